@@ -4,7 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"net/netip"
-	"os"
 	"runtime"
 	"slices"
 	"testing"
@@ -106,7 +105,7 @@ func TestVectorSurrogate(t *testing.T) {
 func TestLimit(t *testing.T) {
 	const limit = 8
 	peers := 120
-	if os.Getenv("OVERWEAVE_SEEDS") != "" {
+	if soaking() {
 		peers = 300
 	}
 	for _, tt := range []struct {

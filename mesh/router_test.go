@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -39,6 +40,9 @@ func start(t testing.TB, c Config, join ...func(*Router)) *running {
 	}
 	r, err := New(c)
 	require.NoError(t, err)
+	if !soaking() { // an attempt that happens to coincide with a step of a test must do so in every run, or in none
+		r.dial.random = rand.New(rand.NewPCG(uint64(c.Name), 0)).Int64N
+	}
 	for _, j := range join {
 		j(r)
 	}

@@ -89,6 +89,9 @@ func (s *simulation) disagreement() string {
 	return ""
 }
 
+// soaking reports whether the tests run as part of `make soak`.
+func soaking() bool { return os.Getenv("OVERWEAVE_SEEDS") != "" }
+
 // seeds returns which seeds to run: a few, or as many as OVERWEAVE_SEEDS says.
 func seeds(few int) (list []uint64) {
 	n, err := strconv.Atoi(os.Getenv("OVERWEAVE_SEEDS"))

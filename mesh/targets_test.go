@@ -119,6 +119,8 @@ func TestTargetInHostsFile(t *testing.T) {
 		c.Network, c.Targets = hostsFile{c.Network}, []string{"two"}
 		one := start(t, c)
 		time.Sleep(10 * time.Second)
+		// If both dial at the same moment, one connection is closed. So the second starts when an attempt has just failed.
+		time.Sleep(time.Until(one.Status().Targets[0].Next) + 100*time.Millisecond)
 		two := start(t, inMemory(n, 2, 1))
 		time.Sleep(time.Minute)
 		require.Len(t, connected(two), 1)
