@@ -39,13 +39,12 @@ mesh/gossip/gossiptest   | mesh/gossip mesh/peer                          | -   
 mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle | -                                   | a contract: its users must not depend on an engine
 mesh/overlay/overlaytest | mesh/overlay mesh/peer                         | github.com/stretchr/testify         | the contract's fakes and its suite of tests
 
-mesh                     | mesh/gossip mesh/overlay mesh/peer mesh/internal/... crypto internal/lifecycle internal/ratelimit | golang.org/x/sync      | runs on any system; system calls only where it can do without
-mesh/internal/...        | mesh/internal/... mesh/peer                    | -                                   | parts of mesh that know nothing of its engine
+mesh                     | mesh/gossip mesh/overlay mesh/peer crypto internal/gobwire internal/lifecycle internal/ratelimit | golang.org/x/sync      | runs on any system; system calls only where it can do without
 mesh/meshtest            | mesh                                           | -                                   | a network in memory for the engine
 
 ipam                     | mesh/gossip mesh/peer ipam/internal/... internal/boltfile internal/lifecycle | go.etcd.io/bbolt golang.org/x/sync  | runs over any bus of gossip, so not mesh; on any system, so no system calls
 ipam/internal/...        | ipam/internal/... mesh/peer                    | -                                   | pure parts
-ipam/internal/wire       | ipam/internal/... mesh/gossip mesh/peer        | -                                   | the contract limits the length of a message
+ipam/internal/wire       | ipam/internal/... mesh/gossip mesh/peer internal/gobwire | -                                   | the contract limits the length of a message
 ipam/ipamtest            | ipam mesh/gossip mesh/peer                     | -                                   | fakes of ipam's seams
 dns                      | mesh/gossip mesh/peer internal/lifecycle       | golang.org/x/sync                   | runs over any bus of gossip, so not mesh; knows nothing of DNS messages
 dns/dnsserver            | internal/utf                                   | github.com/miekg/dns golang.org/x/net golang.org/x/sync | serves any look-up, so not dns; alone knows DNS messages
@@ -81,6 +80,7 @@ internal/ethtool         | -                                              | gola
 internal/boltfile        | -                                              | go.etcd.io/bbolt                    | damaged files are the same for ipam and the daemon
 internal/utf             | -                                              | -                                   | text files are saved in the same encodings everywhere
 internal/checksum        | -                                              | -                                   | one Internet checksum for all packages
+internal/gobwire         | -                                              | -                                   | one reader of the framing of gob for mesh and ipam
 internal/cowmap          | -                                              | -                                   | one copy-on-write map for all packages
 internal/mmsg            | -                                              | golang.org/x/sys                    | one wrapper of recvmmsg and sendmmsg for all packages
 internal/pathmtu         | -                                              | -                                   | one search for all link protocols, without a clock

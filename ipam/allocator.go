@@ -75,7 +75,7 @@ func New(c Config) (*Allocator, error) {
 		return nil, err
 	}
 	channel := Channel
-	a.codec = wire.Gob{}
+	a.codec = new(wire.Gob)
 	if !a.core.is4() {
 		channel, a.codec = Channel6, wire.Compact{}
 	}

@@ -19,7 +19,7 @@ func TestFirstRingAfterLongWait(t *testing.T) {
 		now := testTime.Add(20 * time.Hour)
 		a.tick(now)
 		tells := func(from, to *core) {
-			s, err := wire.Gob{}.DecodeState(wire.Gob{}.EncodeState(from.gossiped()))
+			s, err := new(wire.Gob).DecodeState(new(wire.Gob).EncodeState(from.gossiped()))
 			require.NoError(t, err)
 			require.NoError(t, to.receive(from.self, s, now))
 		}

@@ -48,7 +48,7 @@ func badRing(seeds int) *ring.Ring {
 
 // TestFaultsAreBounded: neither long lists of seeds nor many senders use much memory, and new faults replace old ones.
 func TestFaultsAreBounded(t *testing.T) {
-	for _, form := range []wire.Codec{wire.Gob{}, wire.Compact{}} {
+	for _, form := range []wire.Codec{new(wire.Gob), wire.Compact{}} {
 		_, err := form.DecodeState(form.EncodeState(wire.State{Ring: badRing(paxos.MaxVoters + 1), CopyOf: 77}))
 		require.Error(t, err)
 	}
@@ -92,7 +92,7 @@ func TestProposalsAreChecked(t *testing.T) {
 	for i := range many {
 		many[i] = peer.Name(i + 1)
 	}
-	for _, form := range []wire.Codec{wire.Gob{}, wire.Compact{}} {
+	for _, form := range []wire.Codec{new(wire.Gob), wire.Compact{}} {
 		for _, bad := range [][]peer.Name{{2, 2}, {3, 1}, many} {
 			_, err := form.DecodeState(form.EncodeState(wire.State{Reclaim: reclaim.Announcement{Proposal: reclaim.Proposal{Peers: bad}}}))
 			require.Error(t, err)
@@ -131,7 +131,7 @@ func TestDenialEndsWithMoreFreeSpace(t *testing.T) {
 // TestContactAgeInCachedState: a state is encoded once and reused, but not for so long that an old contact seems younger.
 func TestContactAgeInCachedState(t *testing.T) {
 	v := &snapshot{state: wire.State{CopyOf: 1, Ring: badRing(1), Contact: testTime}}
-	for _, form := range []wire.Codec{wire.Gob{}, wire.Compact{}} {
+	for _, form := range []wire.Codec{new(wire.Gob), wire.Compact{}} {
 		for after := range 40 {
 			s, err := form.DecodeState(v.encode(testTime.Add(time.Duration(after)*time.Second), form))
 			require.NoError(t, err)
@@ -162,7 +162,7 @@ func (s *slowSender) Unicast(ctx context.Context, to peer.Name, _ []byte) error 
 func TestSlowPeerDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &slowSender{slow: 2}
-		a := &Allocator{sender: s, codec: wire.Gob{}, now: time.Now, core: actor(t, 1, "10.32.0.0/24", Seed(p(1), p(2)))}
+		a := &Allocator{sender: s, codec: new(wire.Gob), now: time.Now, core: actor(t, 1, "10.32.0.0/24", Seed(p(1), p(2)))}
 		a.published.Store(a.core.snapshot(nil))
 		var out outbox
 		for i := range 5 {

@@ -52,7 +52,7 @@ func deliver(t *testing.T, c *core, m vectortest.Message) {
 		raw = raw[1:]
 	}
 	if m.Tag != nil && *m.Tag != wire.TagUpdate {
-		r, err := wire.Gob{}.DecodeRange(raw)
+		r, err := new(wire.Gob).DecodeRange(raw)
 		require.NoError(t, err)
 		if *m.Tag == wire.TagRequest {
 			c.requested(m.From, r, testTime)
@@ -61,7 +61,7 @@ func deliver(t *testing.T, c *core, m vectortest.Message) {
 		}
 		return
 	}
-	s, err := wire.Gob{}.DecodeState(raw)
+	s, err := new(wire.Gob).DecodeState(raw)
 	require.NoError(t, err)
 	require.NoError(t, c.receive(m.From, s, testTime))
 }

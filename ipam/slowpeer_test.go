@@ -35,7 +35,7 @@ func TestStuckLinkDelaysNoCollection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := actor(t, 1, "10.32.0.0/24", Seed(p(1), p(2)))
 		s := &stuckSender{live: maxQueries, tried: make(map[peer.Name]bool)}
-		a := &Allocator{sender: s, codec: wire.Gob{}, now: time.Now, core: c}
+		a := &Allocator{sender: s, codec: new(wire.Gob), now: time.Now, core: c}
 		a.published.Store(c.snapshot(nil))
 		var all []peer.Name
 		for i := range peer.Name(maxQueries) {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/overweave/overweave/mesh/internal/gobwire"
+	"github.com/overweave/overweave/internal/gobwire"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )

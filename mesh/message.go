@@ -3,7 +3,7 @@ package mesh
 import (
 	"fmt"
 
-	"github.com/overweave/overweave/mesh/internal/gobwire"
+	"github.com/overweave/overweave/internal/gobwire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

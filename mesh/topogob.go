@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/overweave/overweave/mesh/internal/gobwire"
+	"github.com/overweave/overweave/internal/gobwire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

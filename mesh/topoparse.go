@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/overweave/overweave/mesh/internal/gobwire"
+	"github.com/overweave/overweave/internal/gobwire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 

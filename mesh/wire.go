@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/crypto"
-	"github.com/overweave/overweave/mesh/internal/gobwire"
+	"github.com/overweave/overweave/internal/gobwire"
 )
 
 const (

@@ -71,7 +71,7 @@ func TestCompactCountsAreBounded(t *testing.T) {
 
 // TestContactTravelsAsAge, by the sender's clock.
 func TestContactTravelsAsAge(t *testing.T) {
-	for _, form := range []Codec{Gob{}, Compact{}} {
+	for _, form := range []Codec{new(Gob), Compact{}} {
 		for contact, age := range map[time.Time]uint64{{}: 0, time.Unix(1000, 0): 1, time.Unix(940, 0): 61, time.Unix(2000, 0): 1} {
 			s, err := form.DecodeState(form.EncodeState(State{Now: 1000, CopyOf: 1, Contact: contact}))
 			require.NoError(t, err)

@@ -4,15 +4,23 @@ import (
 	"bytes"
 	"encoding/gob"
 	"fmt"
+	"sync"
 
+	"github.com/overweave/overweave/internal/gobwire"
 	"github.com/overweave/overweave/mesh/gossip"
 )
 
 // Gob is used here only, and for streams of one value within bounds: a message is as long as the bus's
 // [gossip.MaxMessage] at most, checked again here, and what was stored is not longer than maxStored.
 
-// maxStored is more than the largest ring takes in a store, in bytes.
-const maxStored = 64 << 20
+const (
+	// maxStored is more than the largest ring takes in a store, in bytes.
+	maxStored = 64 << 20
+	// maxDecoders is how many decoders are cached. Definitions differ between versions, and type numbers between processes.
+	maxDecoders = 8
+	// maxDecoded is how many bytes a cached decoder may have read. That bounds its memory, since interface values can define more types.
+	maxDecoded = 64 << 10
+)
 
 // EncodeGob returns a gob stream of one value.
 func EncodeGob(v any) []byte {
@@ -23,15 +31,89 @@ func EncodeGob(v any) []byte {
 	return buf.Bytes()
 }
 
-// decode reads a message.
-func decode(b []byte, v any) error { return decodeBounded(b, v, gossip.MaxMessage) }
-
 // DecodeGob reads a value from a store.
-func DecodeGob(b []byte, v any) error { return decodeBounded(b, v, maxStored) }
-
-func decodeBounded(b []byte, v any, most int) error {
-	if len(b) > most {
+func DecodeGob(b []byte, v any) error {
+	if len(b) > maxStored {
 		return fmt.Errorf("%w: %d bytes", errTooLong, len(b))
 	}
-	return gob.NewDecoder(bytes.NewReader(b)).Decode(v)
+	return newDecoder().decode(b, v)
+}
+
+// decoder is a gob decoder whose stream arrives in parts.
+type decoder struct {
+	gob   *gob.Decoder
+	input bytes.Reader
+	read  int // bytes
+}
+
+func newDecoder() *decoder {
+	d := new(decoder)
+	d.gob = gob.NewDecoder(&d.input)
+	return d
+}
+
+func (d *decoder) decode(b []byte, v any) error {
+	d.input.Reset(b)
+	defer d.input.Reset(nil) // b is borrowed
+	d.read += len(b)
+	return d.gob.Decode(v)
+}
+
+// decoderCache decodes messages. Every message repeats its type definitions, and compiling them takes much longer than decoding the value.
+// So decoders are kept, and get only the value of a message whose definitions they have read before. The cache is safe for concurrent
+// use. The zero value is empty.
+type decoderCache struct {
+	mu   sync.Mutex
+	idle map[string]*decoder // by definitions
+}
+
+// decode reads a message.
+func (c *decoderCache) decode(b []byte, v any) error {
+	if len(b) > gossip.MaxMessage {
+		return fmt.Errorf("%w: %d bytes", errTooLong, len(b))
+	}
+	definitions, value, ok := splitStream(b)
+	if !ok {
+		return newDecoder().decode(b, v)
+	}
+	d := c.take(definitions)
+	if d == nil {
+		d, value = newDecoder(), b
+	}
+	err := d.decode(value, v)
+	if err == nil && d.read <= maxDecoded {
+		c.put(definitions, d)
+	}
+	return err
+}
+
+// take removes the decoder for some definitions from the cache and returns it; nil if there is none.
+func (c *decoderCache) take(definitions []byte) *decoder {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d := c.idle[string(definitions)]
+	delete(c.idle, string(definitions))
+	return d
+}
+
+// put adds a decoder. A full cache is emptied first.
+func (c *decoderCache) put(definitions []byte, d *decoder) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.idle == nil || len(c.idle) == maxDecoders {
+		c.idle = map[string]*decoder{}
+	}
+	c.idle[string(definitions)] = d
+}
+
+// splitStream splits a gob stream into its type definitions and its value. ok is false unless exactly one item follows the definitions.
+func splitStream(b []byte) (definitions, value []byte, ok bool) {
+	r := gobwire.NewReader(b)
+	for r.Len() > 0 {
+		at := len(b) - r.Len()
+		if item := r.Item(); item.Int() >= 0 { // definitions have negative type numbers
+			return b[:at], b[at:], !item.Bad() && r.Len() == 0
+		}
+	}
+	return nil, nil, false
 }

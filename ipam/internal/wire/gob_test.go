@@ -62,20 +62,20 @@ func TestGobVectors(t *testing.T) {
 
 func requireState(t *testing.T, want State, raw []byte) {
 	t.Helper()
-	got, err := Gob{}.DecodeState(raw)
+	got, err := new(Gob).DecodeState(raw)
 	require.NoError(t, err)
 	require.Equal(t, want, got)
-	again, err := Gob{}.DecodeState(Gob{}.EncodeState(got))
+	again, err := new(Gob).DecodeState(new(Gob).EncodeState(got))
 	require.NoError(t, err)
 	require.Equal(t, want, again)
 }
 
 func requireRange(t *testing.T, want vectortest.Range, raw []byte) {
 	t.Helper()
-	got, err := Gob{}.DecodeRange(raw)
+	got, err := new(Gob).DecodeRange(raw)
 	require.NoError(t, err)
 	require.Equal(t, want.Span(), got)
-	again, err := Gob{}.DecodeRange(Gob{}.EncodeRange(got))
+	again, err := new(Gob).DecodeRange(new(Gob).EncodeRange(got))
 	require.NoError(t, err)
 	require.Equal(t, got, again)
 }
@@ -105,7 +105,7 @@ func TestFieldsOnTheWire(t *testing.T) {
 	}
 	r := ring.Divide(addr.FromPrefix(netip.MustParsePrefix("10.32.0.0/12")), []peer.Name{1, 2})
 	s := State{Now: 7, Nicknames: map[peer.Name]string{1: "one"}, Ring: r, CopyOf: 2}
-	require.NoError(t, gob.NewDecoder(bytes.NewReader(Gob{}.EncodeState(s))).Decode(&w))
+	require.NoError(t, gob.NewDecoder(bytes.NewReader(new(Gob).EncodeState(s))).Decode(&w))
 	require.EqualValues(t, 7, w.Now)
 	require.Equal(t, map[uint64]string{1: "one"}, w.Nicknames)
 	require.Nil(t, w.Paxos)
@@ -114,21 +114,21 @@ func TestFieldsOnTheWire(t *testing.T) {
 	require.Equal(t, uint32(0x0a280000), w.Ring.Entries[1].Token)
 
 	w.Ring = nil
-	require.NoError(t, gob.NewDecoder(bytes.NewReader(Gob{}.EncodeState(State{Claims: paxos.Claims{}}))).Decode(&w))
+	require.NoError(t, gob.NewDecoder(bytes.NewReader(new(Gob).EncodeState(State{Claims: paxos.Claims{}}))).Decode(&w))
 	require.NotNil(t, w.Paxos, "an elector sends its votes even if there are none")
 	require.Nil(t, w.Ring)
 
 	w.Paxos = nil
-	require.NoError(t, gob.NewDecoder(bytes.NewReader(Gob{}.EncodeState(State{}))).Decode(&w))
+	require.NoError(t, gob.NewDecoder(bytes.NewReader(new(Gob).EncodeState(State{}))).Decode(&w))
 	require.Nil(t, w.Paxos, "an observer sends no votes")
 }
 
 // TestHostileMaps: a message of a few bytes must not make room for as many entries as it says it has.
 func TestHostileMaps(t *testing.T) {
-	b := Gob{}.EncodeState(State{Claims: paxos.Claims{{Name: 1, UID: 1}: {}}, Nicknames: map[peer.Name]string{1: "x"}})
+	b := new(Gob).EncodeState(State{Claims: paxos.Claims{{Name: 1, UID: 1}: {}}, Nicknames: map[peer.Name]string{1: "x"}})
 	for i := range b {
 		hostile := append(bytes.Clone(b[:i]), 0xfb, 0x7f, 0xff, 0xff, 0xff, 0xff) // a length of 2^39
-		_, _ = Gob{}.DecodeState(append(hostile, b[min(i+6, len(b)):]...))
+		_, _ = new(Gob).DecodeState(append(hostile, b[min(i+6, len(b)):]...))
 	}
 }
 
@@ -140,12 +140,12 @@ func TestDecodeRefuses(t *testing.T) {
 		"end too large":   {Ring: &wireRing{Start: 0, End: 1 << 33, Entries: []wireToken{{Peer: 1}}}},
 		"voter is 0":      {Paxos: map[wireVoter]wireClaim{{}: {}}},
 	} {
-		_, err := Gob{}.DecodeState(EncodeGob(w))
+		_, err := new(Gob).DecodeState(EncodeGob(w))
 		require.Error(t, err, name)
 	}
-	_, err := Gob{}.DecodeRange(EncodeGob(wireRange{0, 1 << 32}))
+	_, err := new(Gob).DecodeRange(EncodeGob(wireRange{0, 1 << 32}))
 	require.ErrorIs(t, err, errNumber)
-	_, err = Gob{}.DecodeState(make([]byte, 11<<20))
+	_, err = new(Gob).DecodeState(make([]byte, 11<<20))
 	require.ErrorIs(t, err, errTooLong)
 }
 
@@ -157,15 +157,16 @@ func FuzzDecodeState(f *testing.F) {
 	}
 	for _, s := range compactStates() {
 		if s.Ring == nil || s.Ring.Range.End.Words()[0] == 0 {
-			f.Add(Gob{}.EncodeState(s))
+			f.Add(new(Gob).EncodeState(s))
 		}
 	}
+	var codec Gob // no input may spoil its decoders for later messages
 	f.Fuzz(func(t *testing.T, b []byte) {
-		s, err := Gob{}.DecodeState(b)
+		s, err := codec.DecodeState(b)
 		if err != nil {
 			return
 		}
-		again, err := Gob{}.DecodeState(Gob{}.EncodeState(s))
+		again, err := codec.DecodeState(codec.EncodeState(s))
 		require.NoError(t, err)
 		s.Age = 0 // what is sent is a contact
 		require.Equal(t, s, again)
@@ -178,7 +179,7 @@ func TestStatesAreReadAsWritten(t *testing.T) {
 		if want.Ring != nil {
 			want.Ring = ring.Divide(addr.FromPrefix(netip.MustParsePrefix("10.32.0.0/12")), []peer.Name{1, 2})
 		}
-		got, err := Gob{}.DecodeState(Gob{}.EncodeState(want))
+		got, err := new(Gob).DecodeState(new(Gob).EncodeState(want))
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
@@ -191,8 +192,8 @@ func FuzzDecodeRange(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if r, err := (Gob{}).DecodeRange(b); err == nil {
-			again, err := Gob{}.DecodeRange(Gob{}.EncodeRange(r))
+		if r, err := new(Gob).DecodeRange(b); err == nil {
+			again, err := new(Gob).DecodeRange(new(Gob).EncodeRange(r))
 			require.NoError(t, err)
 			require.Equal(t, r, again)
 		}

@@ -66,13 +66,13 @@ type wireLock struct {
 type wireRange struct{ Start, End uint64 }
 
 // Gob is the codec of Weave Net 2.8 (sections 2.3 and 2.4 of docs/protocol/weavenet-ipam.md): gob streams of one value each.
-// Gob matches fields by name and kind.
-type Gob struct{}
+// Gob matches fields by name and kind. It is safe for concurrent use, and the zero value is ready.
+type Gob struct{ decoders decoderCache }
 
-var _ Codec = Gob{}
+var _ Codec = (*Gob)(nil)
 
 // EncodeState implements [Codec].
-func (Gob) EncodeState(s State) []byte {
+func (*Gob) EncodeState(s State) []byte {
 	w := wireState{
 		Now: s.Now, Nicknames: make(map[uint64]string, len(s.Nicknames)),
 		Reclaim: toWireDelays(s.Delays), Contact: toWireAge(s),
@@ -90,11 +90,11 @@ func (Gob) EncodeState(s State) []byte {
 }
 
 // DecodeState implements [Codec].
-func (Gob) DecodeState(b []byte) (State, error) {
+func (g *Gob) DecodeState(b []byte) (State, error) {
 	// Gob allocates a nil map with as many entries as the message announces; so none is nil, and a second look tells whether
 	// the votes are empty or absent.
 	w := wireState{Nicknames: map[uint64]string{}, Paxos: map[wireVoter]wireClaim{}, Reclaim: map[uint64]uint64{}}
-	if err := decode(b, &w); err != nil {
+	if err := g.decoders.decode(b, &w); err != nil {
 		return State{}, fmt.Errorf("ipam: decode state: %w", err)
 	}
 	s := State{Now: w.Now, Nicknames: make(map[peer.Name]string, len(w.Nicknames)), Delays: fromWireDelays(w.Reclaim), Age: w.Contact}
@@ -114,7 +114,7 @@ func (Gob) DecodeState(b []byte) (State, error) {
 		s.CopyOf, _ = peer.FromUint64(w.Ring.Peer) // 0 if it is no name
 		s.Merges = w.Joins
 		s.Ring, err = fromWireRing(w.Ring)
-	} else if len(w.Paxos) > 0 || hasEmptyVotes(b) {
+	} else if len(w.Paxos) > 0 || g.hasEmptyVotes(b) {
 		s.Claims, err = fromWireClaims(w.Paxos)
 	}
 	if err != nil {
@@ -124,23 +124,23 @@ func (Gob) DecodeState(b []byte) (State, error) {
 }
 
 // hasEmptyVotes tells present from absent, for a message whose map of votes is empty if it is there.
-func hasEmptyVotes(b []byte) bool {
+func (g *Gob) hasEmptyVotes(b []byte) bool {
 	var w struct {
 		Now   int64 // something to have in common with a state of no votes
 		Paxos *map[wireVoter]wireClaim
 	}
-	return decode(b, &w) == nil && w.Paxos != nil
+	return g.decoders.decode(b, &w) == nil && w.Paxos != nil
 }
 
 // EncodeRange implements [Codec].
-func (Gob) EncodeRange(r addr.Range) []byte {
+func (*Gob) EncodeRange(r addr.Range) []byte {
 	return EncodeGob(wireRange{r.Start.Uint64(), r.End.Uint64()})
 }
 
 // DecodeRange implements [Codec].
-func (Gob) DecodeRange(b []byte) (addr.Range, error) {
+func (g *Gob) DecodeRange(b []byte) (addr.Range, error) {
 	var w wireRange
-	if err := decode(b, &w); err != nil {
+	if err := g.decoders.decode(b, &w); err != nil {
 		return addr.Range{}, fmt.Errorf("ipam: decode range: %w", err)
 	}
 	if w.Start > math.MaxUint32 || w.End > math.MaxUint32 {

@@ -1,4 +1,4 @@
-// Package gobwire reads and writes the few elements of the encoding/gob stream format that the mesh's wire is made of
+// Package gobwire reads and writes the few elements of the encoding/gob stream format that the wires of mesh and ipam are made of
 // (section 0.1 of docs/protocol/weavenet-mesh.md), so that messages need no reflection and are bounded by the bytes at hand.
 package gobwire
 
