@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"time"
 
@@ -27,6 +28,9 @@ const (
 	failed    = 125                // exit code if the command did not run, or a signal has ended it
 	exitMark  = "init: exit code " // before the exit code, on the console
 	drainTime = 10 * time.Second
+	// timerSlack is by how much the timers of processes in a guest may be late. The runtime of a busy Go program wakes a thread every 20 µs,
+	// which would keep a guest busy.
+	timerSlack = time.Millisecond
 )
 
 // bootOrders tell the first process of a guest what to do. They are a file in JSON.
@@ -139,6 +143,10 @@ func (orders bootOrders) run(end func()) (code int, err error) {
 	out, err := openOutput("/dev/ttyS1")
 	if err != nil {
 		return 0, err
+	}
+	runtime.LockOSThread() // the command inherits the slack of this thread
+	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0); err != nil {
+		return 0, fmt.Errorf("setting the timer slack: %w", err)
 	}
 	cmd := exec.Command(orders.Args[0], orders.Args[1:]...)
 	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = append(orders.Env, "TMPDIR="+guestTemp), orders.Dir, out, out

@@ -18,6 +18,12 @@ const (
 	qemuMemory  = "1G"
 	// Two processors, to test concurrency in the kernel.
 	qemuProcessors = "2"
+	// qemuAccel emulates all processors in one thread. With a thread for each, qemu 7.2 can keep a stale translation of code that the kernel
+	// patches, and the guest hangs; and on a busy machine one processor spins while the other waits for its turn. There is no KVM: on some
+	// virtual machines /dev/kvm can be opened but does not work, and qemu hangs without an error.
+	qemuAccel = "tcg,thread=single"
+	// qemuModel has instructions for AES-GCM, and for random numbers, which the kernel otherwise has to gather first.
+	qemuModel = "qemu64,+aes,+pclmulqdq,+ssse3,+sse4.1,+rdrand"
 	// bootFile is the file in the initramfs with the bootOrders.
 	bootFile = "/overweave.json"
 	// rootTag and sharedTag are the 9p mount tags of the host's directories.
@@ -29,6 +35,15 @@ const (
 
 // bootModules are the modules for mounting the files of the host. The kernel loads all other modules from there.
 var bootModules = [...]string{"virtio_pci", "9pnet_virtio", "9p"}
+
+// kernelArgs are the arguments of the guest's kernel.
+var kernelArgs = [...]string{
+	"console=ttyS0", "quiet", "panic=-1",
+	"no_timer_check", // or the kernel takes the timer of a slow processor for a broken one
+	"tsc=reliable",   // or each reading of the clock is a system call and an access to an emulated device
+	// Hardening and self-tests cost much time in emulation, and the guest runs only our tests.
+	"mitigations=off", "init_on_alloc=0", "hardened_usercopy=off", "lsm=capability", "cryptomgr.notests", "nowatchdog",
+}
 
 // QemuGuest returns a guest with qemu and the kernel from a package of the distribution, either in the toolbox or installed.
 func QemuGuest() (Guest, error) {
@@ -97,12 +112,11 @@ func (v vm) launch(c GuestCommand) (p *GuestProcess, err error) {
 }
 
 func (v vm) options(bootArgs []string) []string {
-	// No KVM: on some virtual machines /dev/kvm can be opened but does not work, and qemu hangs without an error.
 	return []string{
-		"-accel", "tcg", "-smp", qemuProcessors, "-m", qemuMemory, "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
+		"-accel", qemuAccel, "-cpu", qemuModel, "-smp", qemuProcessors, "-m", qemuMemory,
+		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", v.kernel, "-initrd", "/proc/self/fd/3",
-		// Without no_timer_check, the kernel takes the timer of a slow processor for a broken one.
-		"-append", "console=ttyS0 quiet panic=-1 no_timer_check " + bootMark + "=" + bootFile + " -- " + strings.Join(bootArgs, " "),
+		"-append", strings.Join(slices.Concat(kernelArgs[:], []string{bootMark + "=" + bootFile, "--"}, bootArgs), " "),
 		"-fsdev", "local,id=root,path=/,security_model=none,multidevs=remap",
 		"-device", "virtio-9p-pci,fsdev=root,mount_tag=" + rootTag,
 		"-fsdev", "local,id=shared,path=" + os.TempDir() + ",security_model=none,multidevs=remap",

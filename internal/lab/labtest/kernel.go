@@ -58,8 +58,7 @@ func requireKernel(t *testing.T, quiet bool, features []lab.Feature) (here bool)
 		Unavailable(t, fmt.Errorf("%w, and a guest has no race detector", missing))
 	}
 	t.Parallel()
-	defer guests.enter(t, quiet)()
-	output, code, err := guests.run(t, features, request{Args: arguments(t), Env: os.Environ(), Dir: folder(t)})
+	output, code, err := guests.run(t, features, quiet)
 	if len(output) > 0 {
 		t.Logf("in a guest kernel:\n%s", output)
 	}

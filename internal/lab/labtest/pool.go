@@ -1,25 +1,31 @@
 package labtest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"sync"
 	"testing"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/overweave/overweave/internal/lab"
 )
 
-// maxTests is how many tests run in a guest at the same time. It has one processor.
-const maxTests = 4
+const (
+	// maxTests is how many tests run in a guest at the same time. It gets one processor of this machine at most.
+	maxTests = 4
+	// maxEmulated is the same for emulated processors. With more, the heartbeats and polls of all tests leave no time for progress.
+	maxEmulated = 2
+)
 
 // guests are the guests shared by the tests of this process. They are package state, since tests have no other common state.
-var guests = pool{places: make(chan struct{}, maxTests)}
+var guests = pool{places: semaphore.NewWeighted(maxTests)}
 
 // pool has at most one running guest of each kind, and boots it when it is needed.
 type pool struct {
-	places chan struct{} // holds an element for each test that has begun
-	quiet  sync.RWMutex  // locked by a test that must run alone, and read-locked by all other tests
+	places *semaphore.Weighted // held by the tests that run
 	turn   turn
 
 	mu      sync.Mutex // held while a guest boots
@@ -28,25 +34,25 @@ type pool struct {
 	lacks   map[string]error // by guest and features, why tests cannot run there
 }
 
-// enter waits until a test may run, alone or concurrently with other tests of this process. leave must be called after the test.
-func (p *pool) enter(t testing.TB, quiet bool) (leave func()) {
-	lock, unlock := p.quiet.RLock, p.quiet.RUnlock
+// enter waits until a test may run in a guest, alone or concurrently with other tests of this process. leave must be called after the test.
+func (p *pool) enter(t testing.TB, guest lab.Guest, quiet bool) (leave func()) {
+	places := int64(1)
 	if quiet {
-		lock, unlock = p.quiet.Lock, p.quiet.Unlock
+		places = maxTests
+	} else if guest.Emulated() {
+		places = maxTests / maxEmulated
 	}
-	p.places <- struct{}{}
-	lock()
-	if err := p.turn.begin(); err != nil {
+	if err := p.turn.begin(); err != nil { // first, or the guest would lose its turn between two tests
 		t.Logf("other processes may run tests in a guest at the same time: %v", err)
 	}
+	_ = p.places.Acquire(context.Background(), places) // it fails only if the context ends
 	return func() {
+		p.places.Release(places)
 		p.turn.end()
-		unlock()
-		<-p.places
 	}
 }
 
-// turn holds a place among the processes that use guests while tests run in a guest.
+// turn holds a place among the processes that use guests while tests run in a guest or wait for it.
 type turn struct {
 	mu    sync.Mutex
 	tests int
@@ -76,7 +82,7 @@ var errEmulated = errors.New("faster guests lack a feature")
 // run runs a test in the first guest that boots and has the features. It returns the output and the exit code of the test. The
 // error wraps [lab.ErrNoFeature] if no guest has all features. If faster guests boot but lack one, it returns errEmulated instead of
 // starting one with emulated processors.
-func (p *pool) run(t *testing.T, needs []lab.Feature, r request) (output string, code int, err error) {
+func (p *pool) run(t *testing.T, needs []lab.Feature, quiet bool) (output string, code int, err error) {
 	candidates, err := lab.Guests()
 	if err != nil {
 		return "", 0, err
@@ -89,7 +95,7 @@ func (p *pool) run(t *testing.T, needs []lab.Feature, r request) (output string,
 		place := fmt.Sprint(guest, needs)
 		err := p.unfit(place)
 		if err == nil {
-			output, code, err = p.runIn(t, guest, r)
+			output, code, err = p.runIn(t, guest, quiet)
 			what := lacking(output)
 			if err == nil && what == "" || err != nil && !errors.Is(err, errDead) {
 				return output, code, err
@@ -122,13 +128,14 @@ func (p *pool) giveUp(place string, why error) {
 
 // runIn runs a test in a guest, which it boots if necessary. If the guest crashes, it runs the test again in a new guest, since
 // the test need not be the cause. After several crashes it returns an error.
-func (p *pool) runIn(t *testing.T, guest lab.Guest, r request) (output string, code int, err error) {
+func (p *pool) runIn(t *testing.T, guest lab.Guest, quiet bool) (output string, code int, err error) {
+	defer p.enter(t, guest, quiet)()
 	for range maxGuests {
 		s, err := p.session(t, guest)
 		if err != nil {
 			return "", 0, err
 		}
-		output, code, err = s.run(t, r)
+		output, code, err = s.run(t, request{Args: arguments(t), Env: os.Environ(), Dir: folder(t)})
 		if !errors.Is(err, errGone) {
 			return output, code, err
 		}

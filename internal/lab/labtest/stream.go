@@ -14,9 +14,9 @@ import (
 
 const (
 	streamPatience = time.Minute           // maximum time until a stream continues
-	streamPace     = 10 * time.Millisecond // a faster one would keep a guest kernel busy
-	streamPiece    = 4 << 10               // bytes per write
-	streamSome     = 16 << 10              // bytes after which a stream counts as continuing
+	streamPace     = 25 * time.Millisecond // a faster one would keep a guest kernel busy
+	streamPiece    = 2 << 10               // bytes per write: more than one segment
+	streamSome     = 4 * streamPiece       // bytes after which a stream counts as continuing
 	streamStands   = 2 * streamPace        // minimum duration of a stall
 )
 
