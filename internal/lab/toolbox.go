@@ -67,20 +67,29 @@ func FindFile(installed string) string {
 // LockGuests waits until at most as many other processes of this user have guests as there are processors, and counts the caller among them
 // until it closes the file. Guests wait half of the time, but many at once take longer than one after the other.
 func LockGuests() (*os.File, error) {
-	dir, err := Toolbox()
-	if err != nil {
-		return nil, err
-	}
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-		return nil, err
-	}
 	for {
-		for i := range runtime.NumCPU() + 1 {
-			f, err := tryLockFile(fmt.Sprintf("%s-guest-%d.lock", dir, i))
-			if !errors.Is(err, errLocked) {
-				return f, err
-			}
+		f, _, err := lockSlot("guest", runtime.NumCPU()+1)
+		if !errors.Is(err, errLocked) {
+			return f, err
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+}
+
+// lockSlot locks the first free one of n slots that the processes of this user share, until the file is closed. It returns errLocked if
+// none is free.
+func lockSlot(kind string, n int) (f *os.File, slot int, err error) {
+	dir, err := Toolbox()
+	if err != nil {
+		return nil, 0, err
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return nil, 0, err
+	}
+	for slot := range n {
+		if f, err := tryLockFile(fmt.Sprintf("%s-%s-%d.lock", dir, kind, slot)); !errors.Is(err, errLocked) {
+			return f, slot, err
+		}
+	}
+	return nil, 0, errLocked
 }

@@ -109,7 +109,9 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 	libraries := filepath.Join(string(u), umlLibraries)
 	cmd.Dir, cmd.Env = libraries, []string{"LD_LIBRARY_PATH=" + libraries, "TMPDIR=" + roomyTemp()}
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = console, console, []*os.File{c.Stdout, far}
-	if err := cmd.Start(); err != nil {
+	// Each system call and page fault in the guest is a switch between two processes of this machine. Between processors, which have to
+	// be woken, it takes up to six times as long.
+	if err := startPinned(cmd); err != nil {
 		return nil, errors.Join(err, console.Close(), near.Close())
 	}
 	return &GuestProcess{cmd: cmd, files: []*os.File{console, near}, status: func(int) (int, error) {
