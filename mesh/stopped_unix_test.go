@@ -24,6 +24,10 @@ func quick(r *Router) { r.pace = pace{time.Second, 5 * time.Second, 5 * time.Sec
 // TestStoppedProcess: a process is stopped for longer than the timeout of its peers, which send more to it than sockets can
 // hold. When it continues, it returns as the same peer. The others stay connected meanwhile.
 func TestStoppedProcess(t *testing.T) {
+	if targets := os.Getenv(stoppedTargets); targets != "" {
+		runChild(t, targets)
+		return
+	}
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}
@@ -61,9 +65,9 @@ func TestStoppedProcess(t *testing.T) {
 	require.Equal(t, before, since(), "the connection of the others is the same")
 }
 
-// startChild runs TestChildToStop in a process of its own, until the test ends.
+// startChild has runChild called in a process of its own, until the test ends.
 func startChild(t *testing.T, targets string) *os.Process {
-	cmd := exec.Command(os.Args[0], "-test.run=^TestChildToStop$")
+	cmd := exec.Command(os.Args[0], "-test.run=^TestStoppedProcess$")
 	cmd.Env = append(os.Environ(), stoppedTargets+"="+targets)
 	stdin, err := cmd.StdinPipe()
 	require.NoError(t, err)
@@ -76,12 +80,8 @@ func startChild(t *testing.T, targets string) *os.Process {
 	return cmd.Process
 }
 
-// TestChildToStop is the process that TestStoppedProcess stops. It ends with its input.
-func TestChildToStop(t *testing.T) {
-	targets := os.Getenv(stoppedTargets)
-	if targets == "" {
-		t.Skip("not that process")
-	}
+// runChild is the process that TestStoppedProcess stops. It ends with its input.
+func runChild(t *testing.T, targets string) {
 	r := start(t, loopback(3, strings.Fields(targets)...), quick, func(r *Router) {
 		_, err := r.Join("words", &echo{})
 		require.NoError(t, err)

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
@@ -59,7 +60,7 @@ func newNode(t *testing.T, h *lab.Host, name, last peer.Name, under string, whic
 		return errors.Join(netlink.LinkSetHardwareAddr(dev, hw), netlink.AddrAdd(dev, &netlink.Addr{IPNet: to}))
 	})
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
-		t.Skip("no TAP devices here: ", err)
+		labtest.Unavailable(t, fmt.Errorf("TAP devices: %w", err))
 	}
 	require.NoError(t, err)
 	var o overlay.Overlay

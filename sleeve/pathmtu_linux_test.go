@@ -2,6 +2,7 @@ package sleeve_test
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"sync/atomic"
 	"testing"
@@ -81,7 +82,7 @@ func TestPathMTUOfBothFamilies(t *testing.T) {
 	loopback(t)
 	socket, err := sleeve.Listen(netip.MustParseAddrPort("[::]:0"))
 	if err != nil {
-		t.Skip("no IPv6 here: ", err)
+		labtest.Unavailable(t, fmt.Errorf("IPv6: %w", err))
 	}
 	defer func() { _ = socket.Close() }()
 	for range 2 {

@@ -1,6 +1,7 @@
 package sleeve_test
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"syscall"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
@@ -115,7 +117,7 @@ type channelTest struct{ from, to, source, dest string }
 func testChannels(t *testing.T, c channelTest) {
 	sender, err := sleeve.Listen(netip.AddrPortFrom(netip.MustParseAddr(c.from), 0))
 	if err != nil && netip.MustParseAddr(c.from).Is6() {
-		t.Skip("no IPv6 here: ", err)
+		labtest.Unavailable(t, fmt.Errorf("IPv6: %w", err))
 	}
 	require.NoError(t, err)
 	defer func() { _ = sender.Close() }()

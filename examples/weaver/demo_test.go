@@ -50,7 +50,7 @@ func TestDemoOrdinaryUser(t *testing.T) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	stdout, stderr, code := run(t, cmd)
 	if code != 0 && strings.Contains(stderr, lab.ErrNotPermitted.Error()) {
-		t.Skip(stderr)
+		labtest.Unavailable(t, lab.ErrNotPermitted)
 	}
 	require.Zero(t, code, stderr)
 	requireReport(t, stdout, 2)

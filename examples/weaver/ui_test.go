@@ -110,7 +110,7 @@ var screenshots = flag.String("screenshots", "", "folder to write the screenshot
 // TestScreenshots makes the screenshot of the documentation: go test ./examples/weaver -run TestScreenshots -args -screenshots=../../docs/images
 func TestScreenshots(t *testing.T) {
 	if *screenshots == "" {
-		t.Skip("needs the flag -screenshots")
+		t.Skip("makes the picture in the documentation, only with the flag -screenshots")
 	}
 	ctx := t.Context()
 	cluster, err := demo.NewCluster(demo.ClusterConfig{Hosts: 6, Password: "tell nobody", Daemon: weaverPath(t), Flags: []string{"--mode", "bridge"}})

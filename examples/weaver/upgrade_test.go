@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -43,7 +44,7 @@ func releasedWeaver(t *testing.T) string {
 	require.NoError(t, err)
 	git := []string{"-c", "safe.directory=" + top}
 	if exec.Command("git", append(git, "-C", top, "cat-file", "-e", firstRelease)...).Run() != nil {
-		t.Skip("needs the history of the repository, to build the first release")
+		labtest.Unavailable(t, errors.New("the history of the repository, to build the first release"))
 	}
 	command(top, "git", append(git, "archive", "--output", archive, firstRelease)...)
 	command(source, "tar", "-xf", archive)

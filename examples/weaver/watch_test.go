@@ -106,7 +106,7 @@ func TestDemoPage(t *testing.T) {
 				url = regexp.MustCompile(`http://127\.0\.0\.1:\d+/\?token=\w+`).FindString(lines.Text())
 			}
 			if url == "" && strings.Contains(text, lab.ErrNotPermitted.Error()) {
-				t.Skip(text)
+				labtest.Unavailable(t, lab.ErrNotPermitted)
 			}
 			require.NotEmpty(t, url, text)
 			jar, err := cookiejar.New(nil)

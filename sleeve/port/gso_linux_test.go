@@ -30,7 +30,7 @@ func queues(t *testing.T, h *lab.Host, index int) overlay.Port {
 		return address("tap0", index)
 	})
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
-		t.Skip("no TAP devices here: ", err)
+		labtest.Unavailable(t, fmt.Errorf("TAP devices: %w", err))
 	}
 	require.NoError(t, err)
 	if p.Queues() == 1 {

@@ -1,6 +1,7 @@
 package labtest_test
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -40,17 +41,13 @@ func TestRequireEveryFeature(t *testing.T) {
 	}
 }
 
-// trialVariable is the environment variable that enables the trials: tests whose results are checked by other tests. It contains
-// their names.
+// trialVariable is the environment variable with the names of trials: tests whose results are checked by other tests.
 const trialVariable = "OVERWEAVE_LAB_TRIAL"
 
-// TestTrial runs the enabled trials, in a guest if this kernel lacks netem.
+// TestTrial runs the named trials, or else one that passes, in a guest if this kernel lacks netem.
 func TestTrial(t *testing.T) {
 	lab.Boot() // the first process of a guest has no environment yet that says what to do
-	if os.Getenv(trialVariable) == "" {
-		t.Skip("runs as part of other tests only")
-	}
-	for trial := range strings.SplitSeq(os.Getenv(trialVariable), ",") {
+	for trial := range strings.SplitSeq(cmp.Or(os.Getenv(trialVariable), "pass"), ",") {
 		t.Run(trial, func(t *testing.T) {
 			if labtest.RequireKernel(t, lab.Netem) {
 				try(t, trial)
@@ -62,6 +59,8 @@ func TestTrial(t *testing.T) {
 func try(t *testing.T, trial string) {
 	fmt.Println("trial", trial, "in guest", lab.InGuest(), "short", testing.Short())
 	switch trial {
+	case "pass":
+		require.NoError(t, lab.Netem.Probe())
 	case "fail":
 		t.Error("as told")
 	case "panic":
