@@ -17,7 +17,7 @@ demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between
 	go run ./examples/weaver demo
 
 test: ## all tests that need neither Docker nor Kubernetes, as root or as any user; what they need beside Go is downloaded to the user's cache, and not installed
-	@go run ./internal/lab/runtests -timeout=25m -p=4 -parallel=16 $(SLOW) ./...
+	@go run ./internal/lab/runtests -count=1 -timeout=25m -p=4 -parallel=16 $(SLOW) ./...
 
 test-docker: ## the network driver and the proxy with two Docker engines; the current one is built once, which takes some minutes
 	@go run ./internal/lab/runtests -tags=docker -count=1 -timeout=25m -parallel=16 -run '^(TestDocker|TestEngine)' ./internal/lab/docker ./examples/weaver
