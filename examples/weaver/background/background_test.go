@@ -132,7 +132,9 @@ func TestUnit(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "weave.service")
 	require.NoError(t, os.WriteFile(file, []byte(text), 0o644))
-	out, err := exec.Command(verify, "verify", "--man=no", file).CombinedOutput()
+	cmd := exec.Command(verify, "verify", "--user", "--man=no", file) // without --user it writes to /run/systemd
+	cmd.Env = append(os.Environ(), "XDG_RUNTIME_DIR="+t.TempDir())
+	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, string(out))
 	require.NotContains(t, string(out), "weave.service")
 }

@@ -4,11 +4,21 @@ package browser
 import (
 	"context"
 	"errors"
+	"fmt"
+	"html"
 	"os"
+	"path/filepath"
 
 	"github.com/chromedp/chromedp"
 
 	"github.com/overweave/overweave/internal/lab"
+)
+
+const (
+	// fontConfig is the configuration of fontconfig, with a folder for its cache and one with fonts. The first cache is the one that is
+	// written: that of the system stays as it is.
+	fontConfig = `<fontconfig><cachedir>%s</cachedir><dir>%s</dir><include ignore_missing="yes">/etc/fonts/fonts.conf</include></fontconfig>`
+	fontFolder = "/usr/share/fonts/truetype/dejavu"
 )
 
 // Open starts a browser that shows a page, and returns its context for package chromedp. The caller must call close.
@@ -21,8 +31,12 @@ func Open(ctx context.Context, url string, width, height int) (page context.Cont
 	if err != nil {
 		return nil, nil, err
 	}
+	fonts := filepath.Join(profile, "fonts.conf")
+	if err := os.WriteFile(fonts, fmt.Appendf(nil, fontConfig, html.EscapeString(profile), html.EscapeString(lab.FindFile(fontFolder))), 0o600); err != nil {
+		return nil, nil, errors.Join(err, os.RemoveAll(profile))
+	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath(program), chromedp.WindowSize(width, height), chromedp.UserDataDir(profile),
+		chromedp.ExecPath(program), chromedp.WindowSize(width, height), chromedp.UserDataDir(profile), chromedp.Env("FONTCONFIG_FILE="+fonts),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), // it connects to the page only
 	)
 	if os.Geteuid() == 0 {

@@ -20,6 +20,16 @@ import (
 // ErrNoApt means that this system has no apt.
 var ErrNoApt = errors.New("packages can be downloaded on Debian and systems derived from it only")
 
+// noHooks is a configuration of apt that removes the commands which other packages have it run. They would update caches of this system
+// from our package lists, and notify its services.
+const noHooks = `#clear APT::Update::Pre-Invoke;
+#clear APT::Update::Post-Invoke;
+#clear APT::Update::Post-Invoke-Success;
+#clear APT::Update::Post-Invoke-Stats;
+#clear APT::Install;
+#clear AptCli::Hooks;
+`
+
 // Source downloads packages with the sources and keys of apt on this system, but with separate package lists and a separate
 // cache.
 type Source struct {
@@ -71,6 +81,9 @@ func open(ctx context.Context, s Source) (Source, error) {
 		if err := os.MkdirAll(filepath.Join(s.dir, sub), 0o755); err != nil {
 			return Source{}, err
 		}
+	}
+	if err := os.WriteFile(s.config(), []byte(noHooks), 0o644); err != nil {
+		return Source{}, err
 	}
 	_, err := s.run(ctx, "apt-get", "update", "-q")
 	return s, err
@@ -160,6 +173,7 @@ func relink(root string) error {
 }
 
 func (s Source) packages() string { return filepath.Join(s.dir, "packages") }
+func (s Source) config() string   { return filepath.Join(s.dir, "apt.conf") }
 
 // run runs a program of apt or dpkg in the download directory, and returns its output.
 func (s Source) run(ctx context.Context, program string, args ...string) (string, error) {
@@ -170,7 +184,7 @@ func (s Source) run(ctx context.Context, program string, args ...string) (string
 	if strings.HasPrefix(program, "apt") {
 		args = append([]string{
 			"-o", "Dir::State=" + filepath.Join(s.dir, "state"), "-o", "Dir::Cache=" + filepath.Join(s.dir, "cache"),
-			"-o", "Dir::State::status=" + installed, "-o", "Debug::NoLocking=1", "-o", "APT::Sandbox::User=root",
+			"-o", "Dir::State::status=" + installed, "-o", "Debug::NoLocking=1", "-o", "APT::Sandbox::User=root", "-c", s.config(),
 		}, args...)
 	}
 	if s.list != "" && strings.HasPrefix(program, "apt") {

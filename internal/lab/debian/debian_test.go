@@ -1,6 +1,7 @@
 package debian
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -15,6 +16,24 @@ func TestPlan(t *testing.T) {
 `
 	require.Equal(t, []string{"kmod", "libcacard0"}, packageNames(plan))
 	require.EqualValues(t, 186248, downloadSize(plan))
+}
+
+// TestHooksDoNotRun opens a source on a system whose apt has hooks, and no package lists to download.
+func TestHooksDoNotRun(t *testing.T) {
+	dir := t.TempDir()
+	mark, config := filepath.Join(dir, "mark"), filepath.Join(dir, "system.conf")
+	text := `Dir::Etc::Parts "` + dir + `"; Dir::Etc::SourceList "/dev/null"; Dir::Etc::SourceParts "/dev/null";` + "\n"
+	for _, hook := range []string{"Pre-Invoke", "Post-Invoke", "Post-Invoke-Success"} {
+		text += "APT::Update::" + hook + ` { "touch '` + mark + `'"; };` + "\n"
+	}
+	require.NoError(t, os.WriteFile(config, []byte(text), 0o644))
+	t.Setenv("APT_CONFIG", config)
+	_, err := Open(t.Context(), t.TempDir())
+	if errors.Is(err, ErrNoApt) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	require.NoFileExists(t, mark)
 }
 
 // TestRelink checks that absolute links point to files below the root, unless they are for files of the system.
