@@ -6,9 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
 	"runtime"
+	"strconv"
 	"strings"
 	"time"
 
@@ -19,7 +18,6 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/odp"
 )
 
 const (
@@ -142,50 +140,13 @@ func cpuOf(all, without int) (time.Duration, error) {
 
 // pairsVswitch runs the daemons of Open vSwitch in a host.
 func pairsVswitch(ctx context.Context, h *lab.Host, frames int) (s pairsSwitch, err error) {
-	dir, err := os.MkdirTemp("", "ovs")
+	v, err := startVswitch(ctx, h.Do)
 	if err != nil {
 		return s, err
 	}
-	defer os.RemoveAll(dir)
-	env := append(os.Environ(), "OVS_RUNDIR="+dir, "OVS_DBDIR="+dir, "OVS_LOGDIR="+dir)
-	run := func(args ...string) ([]byte, error) {
-		cmd := h.Command(ctx, args[0], args[1:]...)
-		cmd.Env = env
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			err = fmt.Errorf("%v: %w: %.300s", args, err, out)
-		}
-		return out, err
-	}
-	if _, err := exec.LookPath("ovs-vswitchd"); err != nil {
-		return s, err
-	}
-	defer func() {
-		for _, daemon := range []string{"ovs-vswitchd", "ovsdb-server"} {
-			_, _ = run("ovs-appctl", "-t", daemon, "exit")
-		}
-	}()
-	// Before it has seen ten seconds of the monotonic clock, ovs-vswitchd counts no CPUs and starts no handler thread.
-	if err := pause(ctx, 11*time.Second-odp.MonotonicTime()); err != nil {
-		return s, err
-	}
-	for _, args := range [][]string{
-		{"ovsdb-tool", "create", dir + "/bench.db", lab.FindFile("/usr/share/openvswitch/vswitch.ovsschema")},
-		{"ovsdb-server", "--remote=punix:" + dir + "/db.sock", "--pidfile", "--detach", dir + "/bench.db"},
-		{"ovs-vsctl", "--no-wait", "init"},
-		{"ovs-vswitchd", "--pidfile", "--detach", "--log-file"},
-		{"ovs-vsctl", "add-br", missBridge, "--", "add-port", missBridge, missInPort, "--", "add-port", missBridge, missOutPort},
-	} {
-		if _, err := run(args...); err != nil {
-			return s, err
-		}
-	}
-	pid, err := os.ReadFile(dir + "/ovs-vswitchd.pid")
-	if err != nil {
-		return s, err
-	}
-	s, err = pairTraffic(h, frames, func() (time.Duration, error) { return processCPU(strings.TrimSpace(string(pid))) })
-	if out, ferr := run("ovs-dpctl", "dump-flows"); ferr == nil {
+	defer v.stop()
+	s, err = pairTraffic(h, frames, func() (time.Duration, error) { return processCPU(strconv.Itoa(v.pid)) })
+	if out, ferr := v.run(ctx, "ovs-dpctl", "dump-flows"); ferr == nil {
 		s.Flows = strings.Count(string(out), "\n")
 	}
 	return s, err

@@ -6,17 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/bench/stats"
-	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -175,39 +171,12 @@ func (s *learner) handle(up *odp.Upcall) {
 
 // missesSwitch runs ovs-vswitchd with a learning bridge.
 func (r *odpResult) missesSwitch(ctx context.Context) error {
-	const db = "/run/openvswitch/bench.db"
-	defer func() {
-		for _, daemon := range []string{"ovs-vswitchd", "ovsdb-server"} {
-			_ = exec.Command("ovs-appctl", "-t", daemon, "exit").Run()
-		}
-	}()
-	// Before it has seen ten seconds of the monotonic clock, ovs-vswitchd counts no CPUs and starts no handler thread.
-	select {
-	case <-time.After(11*time.Second - odp.MonotonicTime()):
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	for _, args := range [][]string{
-		{"mkdir", "-p", "/run/openvswitch"},
-		{"ovsdb-tool", "create", db, lab.FindFile("/usr/share/openvswitch/vswitch.ovsschema")},
-		{"ovsdb-server", "--remote=punix:/run/openvswitch/db.sock", "--pidfile", "--detach", db},
-		{"ovs-vsctl", "--no-wait", "init"},
-		{"ovs-vswitchd", "--pidfile", "--detach", "--log-file=/run/openvswitch/vswitchd.log"},
-		{"ovs-vsctl", "add-br", missBridge, "--", "add-port", missBridge, missInPort, "--", "add-port", missBridge, missOutPort},
-	} {
-		if out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%v: %w: %.300s", args, err, out)
-		}
-	}
-	text, err := os.ReadFile("/run/openvswitch/ovs-vswitchd.pid")
+	v, err := startVswitch(ctx, func(f func() error) error { return f() })
 	if err != nil {
 		return err
 	}
-	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	if err != nil {
-		return err
-	}
-	r.SwitchMiss, r.SwitchCost, r.SwitchFlow, err = r.traffic(ctx, pid)
+	defer v.stop()
+	r.SwitchMiss, r.SwitchCost, r.SwitchFlow, err = r.traffic(ctx, v.pid)
 	return err
 }
 
