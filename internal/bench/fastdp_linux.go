@@ -95,7 +95,10 @@ const pingTurns = 10
 
 // throughput takes the figures of all modes, which stand side by side, in turns.
 func (o fastdpOptions) throughput(ctx context.Context, modes []fastdpMode, res *fastdpResult) (err error) {
-	figures := sleeveFigures()[:2] // ping, stream
+	figures, err := choose("figure", figureNames(), "ping,stream", sleeveFigures())
+	if err != nil {
+		return err
+	}
 	var pairs []*pair
 	runs := make([]group, len(modes))
 	defer func() {

@@ -39,6 +39,7 @@ func TestFastDPBench(t *testing.T) {
 	var text strings.Builder
 	require.NoError(t, res.print(&text))
 	require.Contains(t, text.String(), "| fastdp-esp ")
+	require.Contains(t, text.String(), "stream, Gbit/s")
 }
 
 func TestFastDPBenchRefusesWhatItDoesNotKnow(t *testing.T) {
