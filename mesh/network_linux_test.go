@@ -39,9 +39,8 @@ func TestUnanswered(t *testing.T) {
 	near, far := connect()
 	raw, err := far.SyscallConn()
 	require.NoError(t, err)
-	nothing := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K}} // the system drops all that arrives, before it acknowledges it
-	require.NoError(t, raw.Control(func(fd uintptr) {
-		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &nothing[0]})
+	require.NoError(t, raw.Control(func(fd uintptr) { // the system drops segments with a lower TTL before it acknowledges them
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MINTTL, 255)
 	}))
 	require.NoError(t, err)
 	require.False(t, unanswered(near))
