@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -42,6 +41,7 @@ func (n *node) addr() string { return fmt.Sprintf("10.60.0.%d", n.name) }
 // newNode starts a node on a host. Peers are in a line: the neighbours of peer N are N-1 and N+1.
 func newNode(t *testing.T, h *lab.Host, name, last peer.Name, under string, which string) *node {
 	t.Helper()
+	labtest.RequireTAP(t)
 	n := &node{host: h, name: name, under: netip.AddrPortFrom(netip.MustParseAddr(under), 6783)}
 	var socket *sleeve.Socket
 	err := h.Do(func() (err error) {
@@ -59,9 +59,6 @@ func newNode(t *testing.T, h *lab.Host, name, last peer.Name, under string, whic
 		to := &net.IPNet{IP: netip.MustParseAddr(n.addr()).AsSlice(), Mask: net.CIDRMask(24, 32)}
 		return errors.Join(netlink.LinkSetHardwareAddr(dev, hw), netlink.AddrAdd(dev, &netlink.Addr{IPNet: to}))
 	})
-	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
-		labtest.Unavailable(t, fmt.Errorf("TAP devices: %w", err))
-	}
 	require.NoError(t, err)
 	var o overlay.Overlay
 	o = start(t, name, socket)

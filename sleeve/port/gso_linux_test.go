@@ -1,10 +1,8 @@
 package port_test
 
 import (
-	"errors"
 	"fmt"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,6 +19,7 @@ import (
 // queues gives a host a TAP device with several queues.
 func queues(t *testing.T, h *lab.Host, index int) overlay.Port {
 	t.Helper()
+	labtest.RequireTAP(t)
 	var p *port.TAP
 	err := h.Do(func() (err error) {
 		p, err = port.OpenTAP(port.TAPConfig{Name: "tap0", MTU: mtu, Queues: 4})
@@ -29,9 +28,6 @@ func queues(t *testing.T, h *lab.Host, index int) overlay.Port {
 		}
 		return address("tap0", index)
 	})
-	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
-		labtest.Unavailable(t, fmt.Errorf("TAP devices: %w", err))
-	}
 	require.NoError(t, err)
 	if p.Queues() == 1 {
 		require.Contains(t, p.Status().Offloads["queues"], "the kernel has no more")
