@@ -53,11 +53,17 @@ func TestWrongPassword(t *testing.T) {
 	requireFails(t, t.Context(), Config{Peers: []string{a.ListenAddr().String()}}, mesh.ErrPassword)
 }
 
+// TestNoPeerReachable: the error says why, unless the deadline was so short that the first attempt had not ended.
 func TestNoPeerReachable(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	err := requireFails(t, ctx, Config{Peers: []string{"127.0.0.1:1"}}, context.DeadlineExceeded)
-	require.ErrorIs(t, err, syscall.ECONNREFUSED, "it says why")
+	for limit := 100 * time.Millisecond; ; limit *= 2 {
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		err := requireFails(t, ctx, Config{Peers: []string{"127.0.0.1:1"}}, context.DeadlineExceeded)
+		cancel()
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			return
+		}
+		require.Less(t, limit, patience, "no reason in %q", err)
+	}
 }
 
 // TestNoNameServer: joining ends with its context, and not when the resolver gives up.
