@@ -14,9 +14,14 @@ import (
 
 // TestForwardLoop: two servers have each other as upstream. A query ends where it returns.
 func TestForwardLoop(t *testing.T) {
+	const timeout = 2 * time.Second // the query has to return before it, also on a busy machine
 	a, b := listenLoopback(t), listenLoopback(t)
-	sa := start(t, Config{Sockets: a, Upstreams: upstreams(b.Addr()), ForwardTimeout: 100 * time.Millisecond})
-	sb := start(t, Config{Sockets: b, Upstreams: upstreams(a.Addr()), ForwardTimeout: 100 * time.Millisecond})
+	sa := newServer(t, Config{Sockets: a, Upstreams: upstreams(b.Addr()), ForwardTimeout: timeout})
+	sb := newServer(t, Config{Sockets: b, Upstreams: upstreams(a.Addr()), ForwardTimeout: timeout})
+	for _, s := range []*Server{sa, sb} {
+		s.forward.headStart = time.Hour // no query is repeated
+		run(t, s)
+	}
 	for _, network := range []string{"udp", "tcp"} {
 		before := sa.Status().Forwarded
 		require.Equal(t, dns.RcodeServerFailure, resolve(t, network, a.Addr(), "loop.example.com.", dns.TypeA).Rcode)
