@@ -170,6 +170,7 @@ func TestWeaveSeeds(t *testing.T) {
 		return a.output("dns-lookup", "b") == fromB+"\n" && b.output("dns-lookup", "a") == fromA+"\n"
 	})
 	waitFor(t, func() bool { return a.reaches("a", fromB) })
+	b.prints("", "stop") // or it would connect again, and tell its ring
 	a.prints("", "stop")
 	a.end("a")
 	a.launch("--name", "::5")
