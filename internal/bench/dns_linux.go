@@ -195,7 +195,7 @@ func answersPerCPU(ctx context.Context, o dnsOptions, client, dir, port string, 
 	if _, err := send(1); err != nil { // until it has read its names
 		return 0, err
 	}
-	pid := strconv.Itoa(server.Process.Pid)
+	pid := server.Process.Pid
 	before, err := processCPU(pid)
 	if err != nil {
 		return 0, err

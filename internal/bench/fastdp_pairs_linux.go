@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"runtime"
-	"strconv"
 	"strings"
 	"time"
 
@@ -145,7 +144,7 @@ func pairsVswitch(ctx context.Context, h *lab.Host, frames int) (s pairsSwitch, 
 		return s, err
 	}
 	defer v.stop()
-	s, err = pairTraffic(h, frames, func() (time.Duration, error) { return processCPU(strconv.Itoa(v.pid)) })
+	s, err = pairTraffic(h, frames, func() (time.Duration, error) { return processCPU(v.pid) })
 	if out, ferr := v.run(ctx, "ovs-dpctl", "dump-flows"); ferr == nil {
 		s.Flows = strings.Count(string(out), "\n")
 	}
@@ -153,7 +152,7 @@ func pairsVswitch(ctx context.Context, h *lab.Host, frames int) (s pairsSwitch, 
 }
 
 // processCPU returns the time that a process has used, in ticks of 10 ms.
-func processCPU(pid string) (time.Duration, error) {
+func processCPU(pid int) (time.Duration, error) {
 	user, system, err := processTicks(pid)
 	return time.Duration(user+system) * 10 * time.Millisecond, err
 }

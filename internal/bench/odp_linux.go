@@ -272,22 +272,22 @@ func (c missCost) String() string {
 
 // processTime divides what time a process takes during f by a count.
 func processTime(pid, count int, f func() error) (c missCost, err error) {
-	user, system, err := processTicks(strconv.Itoa(pid))
+	user, system, err := processTicks(pid)
 	if err != nil {
 		return c, err
 	}
 	if err := f(); err != nil {
 		return c, err
 	}
-	userEnd, systemEnd, err := processTicks(strconv.Itoa(pid))
+	userEnd, systemEnd, err := processTicks(pid)
 	const tick = 1e6 / 100 // microseconds of a tick as /proc tells them
 	c.User, c.System = tick*float64(userEnd-user)/float64(count), tick*float64(systemEnd-system)/float64(count)
 	return c, err
 }
 
 // processTicks reads /proc/PID/stat.
-func processTicks(pid string) (user, system uint64, err error) {
-	text, err := os.ReadFile("/proc/" + pid + "/stat")
+func processTicks(pid int) (user, system uint64, err error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, 0, err
 	}

@@ -16,7 +16,6 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -217,13 +216,13 @@ func sleepOrEnd(ctx context.Context, d time.Duration) error {
 // coresOf returns how many cores a process uses.
 func coresOf(ctx context.Context, pid int, d time.Duration) (float64, error) {
 	start := time.Now()
-	before, err := processCPU(strconv.Itoa(pid))
+	before, err := processCPU(pid)
 	if err != nil {
 		return 0, err
 	}
 	if err := sleepOrEnd(ctx, d); err != nil {
 		return 0, err
 	}
-	now, err := processCPU(strconv.Itoa(pid))
+	now, err := processCPU(pid)
 	return (now - before).Seconds() / time.Since(start).Seconds(), err
 }
