@@ -13,6 +13,9 @@ import (
 // socketMode permits access to the control socket for its owner only.
 const socketMode = 0o600
 
+// maxSocketPath is the longest path of a Unix socket, in bytes.
+const maxSocketPath = len(syscall.RawSockaddrUnix{}.Path) - 1
+
 // Listen opens the control socket. Only the owner has access to a Unix socket. A socket left by a crashed daemon is replaced.
 func Listen(address string) (net.Listener, error) {
 	if !filepath.IsAbs(address) {
@@ -28,6 +31,10 @@ func Listen(address string) (net.Listener, error) {
 // listenUnix opens a Unix socket. It creates the socket with a temporary name and restricted permissions, and then renames it,
 // which replaces the socket of a crashed daemon.
 func listenUnix(path string) (net.Listener, error) {
+	temporary := fmt.Sprintf("%s.%d", path, os.Getpid())
+	if excess := len(temporary) - maxSocketPath; excess > 0 {
+		return nil, fmt.Errorf("control socket %s: the path is %d bytes too long for a Unix socket", path, excess)
+	}
 	if c, err := net.DialTimeout("unix", path, time.Second); err == nil {
 		_ = c.Close()
 		return nil, fmt.Errorf("another daemon listens at %s", path)
@@ -38,7 +45,6 @@ func listenUnix(path string) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)
 	}
-	temporary := fmt.Sprintf("%s.%d", path, os.Getpid())
 	_ = os.Remove(temporary)                  // left by a crashed daemon with the same process ID, which is common in containers
 	old := syscall.Umask(0o777 &^ socketMode) // of the whole process, which creates no other files at this time
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: temporary, Net: "unix"})
