@@ -35,7 +35,7 @@ const (
 // web page by name, and chats with it.
 func TestAmongContainers(t *testing.T) {
 	labtest.Require(t)
-	dir := openDir(t)
+	dir := labtest.TempDir(t)
 	for _, program := range []string{"weaver", "station"} {
 		out, err := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "github.com/overweave/overweave/examples/"+program).CombinedOutput()
 		require.NoError(t, err, string(out))
@@ -160,13 +160,4 @@ func start(t *testing.T, h *demo.Host, name string, args ...string) *process {
 		close(done)
 	})
 	return p
-}
-
-// openDir returns a folder that other users can enter.
-func openDir(t *testing.T) string {
-	dir, err := os.MkdirTemp("", "station-")
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
-	require.NoError(t, os.Chmod(dir, 0o755))
-	return dir
 }

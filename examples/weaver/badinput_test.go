@@ -102,7 +102,7 @@ func newHost(t *testing.T) *host { return addHost(t, labtest.New(t), "127.0.0.1"
 func addHost(t *testing.T, l *lab.Lab, address string) *host {
 	h, err := l.Host("host-" + address)
 	require.NoError(t, err)
-	dir := t.TempDir()
+	dir := labtest.TempDir(t)
 	return &host{Host: h, t: t, dir: dir, args: []string{
 		"launch", "--host", address, "--no-dns", "--log-level", "error",
 		"--http-addr", filepath.Join(dir, "sock"), "--db-prefix", filepath.Join(dir, "db-"), "--import=",
@@ -200,7 +200,7 @@ func TestLaunchFails(t *testing.T) {
 	t.Run("no privileges", func(t *testing.T) {
 		labtest.RequireUsers(t)
 		h := newHost(t)
-		weaver := filepath.Join(openDir(t), "weaver")
+		weaver := filepath.Join(labtest.TempDir(t), "weaver")
 		copyFile(t, weaver, weaverPath(t))
 		before := h.devices()
 		cmd := h.Command(context.Background(), weaver, append(h.args, "--http-addr", "", "--db-prefix", "")...)
@@ -214,15 +214,6 @@ func TestLaunchFails(t *testing.T) {
 }
 
 const nobody = 65534 // the user and the group without any rights
-
-// openDir returns a temporary directory with access for all users.
-func openDir(t *testing.T) string {
-	dir, err := os.MkdirTemp("", "weaver-test-")
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
-	require.NoError(t, os.Chmod(dir, 0o755))
-	return dir
-}
 
 func copyFile(t *testing.T, to, from string) {
 	b, err := os.ReadFile(from)

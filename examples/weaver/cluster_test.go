@@ -9,12 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/weavetest"
 )
 
 // TestLinkSocket checks that commands in the add-on's container find its daemon, also after a restart, but not instead of another one.
 func TestLinkSocket(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "weaver.sock")
+	path := filepath.Join(labtest.TempDir(t), "weaver.sock")
 	for _, control := range []string{"/weavedb/weaver.sock", "/weavedb/weaver.sock", "/other"} {
 		require.NoError(t, linkSocket(path, control))
 		target, err := os.Readlink(path)

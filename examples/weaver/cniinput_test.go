@@ -10,6 +10,8 @@ import (
 	"unicode/utf16"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // utf16LE encodes a text in UTF-16 with a byte-order mark, as Windows does.
@@ -25,7 +27,7 @@ func utf16LE(text string) string {
 // configuration, its error contains the address of the control socket.
 func TestCNIStandardInput(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := labtest.TempDir(t)
 	dead := filepath.Join(dir, "dead")
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: dead, Net: "unix"})
 	require.NoError(t, err)

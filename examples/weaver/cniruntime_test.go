@@ -18,6 +18,7 @@ import (
 
 	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // cniVersions are the versions of CNI that the plugin supports.
@@ -34,7 +35,7 @@ type runtime struct {
 // runtime returns a runtime for a network with additional keys in its configuration.
 func (h *host) runtime(network, version string, more map[string]any) *runtime {
 	h.t.Helper()
-	dir := h.t.TempDir()
+	dir := labtest.TempDir(h.t)
 	bin := filepath.Join(dir, "weaver")
 	require.NoError(h.t, os.Symlink(weaverPath(h.t), bin))
 	plugin := map[string]any{"type": "weaver", "socket": h.socket(), "capabilities": map[string]bool{"ips": true}}

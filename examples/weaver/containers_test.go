@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // inside runs a command in the network namespace of the host, where it must succeed, and returns its output.
@@ -78,7 +79,7 @@ func TestAttachWhileWaiting(t *testing.T) {
 func TestAttachStopped(t *testing.T) {
 	h := newServer(t)
 	h.start("--mode", "bridge")
-	socket := filepath.Join(t.TempDir(), "d.sock")
+	socket := filepath.Join(labtest.TempDir(t), "d.sock")
 	l, err := net.Listen("unix", socket)
 	require.NoError(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -40,7 +40,7 @@ func TestDemo(t *testing.T) {
 func TestDemoOrdinaryUser(t *testing.T) {
 	labtest.Require(t)
 	labtest.RequireUsers(t) // without, the other demos run as an ordinary user
-	dir := openDir(t)
+	dir := labtest.TempDir(t)
 	weaver := filepath.Join(dir, "weaver")
 	copyFile(t, weaver, weaverPath(t))
 	t.Setenv("TMPDIR", dir)
@@ -146,7 +146,7 @@ func TestDemoInterrupted(t *testing.T) {
 	labtest.Require(t)
 	for _, after := range []string{"hosts and containers", "links established", "ping"} {
 		t.Run(after, func(t *testing.T) {
-			t.Setenv("TMPDIR", t.TempDir())
+			t.Setenv("TMPDIR", labtest.TempDir(t))
 			cmd := exec.Command(weaverPath(t), "demo", "--seconds", "60", "--timeout", "10m")
 			stderr, err := cmd.StderrPipe()
 			require.NoError(t, err)

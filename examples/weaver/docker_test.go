@@ -60,7 +60,7 @@ func withEngines(t *testing.T, g docker.Generation, number int) (hosts []*host) 
 	t.Cleanup(p.mu.Unlock)
 	require.NoError(t, p.start(g, number))
 	for i, d := range p.hosts[:number] {
-		dir := t.TempDir()
+		dir := labtest.TempDir(t)
 		h := &host{Host: d.Host, t: t, dir: dir, docker: d, args: []string{
 			"launch", "--host", fmt.Sprintf("10.0.0.%d", i+1), "--name", fmt.Sprintf("0a:00:00:00:00:%02x", i+1), "--log-level", "warning",
 			"--http-addr", filepath.Join(dir, "sock"), "--db-prefix", filepath.Join(dir, "db-"), "--import=", "--plugin",

@@ -156,7 +156,7 @@ func TestNameTaken(t *testing.T) {
 
 // second returns the same host for a second daemon with separate files and a separate socket.
 func (h *host) second() *host {
-	dir := h.t.TempDir()
+	dir := labtest.TempDir(h.t)
 	return &host{Host: h.Host, t: h.t, dir: dir, args: []string{
 		"launch", "--host", h.args[2], "--no-dns", "--log-level", "error", "--ipalloc-init", "consensus=1",
 		"--http-addr", filepath.Join(dir, "sock"), "--db-prefix", filepath.Join(dir, "db-"),

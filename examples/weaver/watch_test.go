@@ -86,7 +86,7 @@ func TestDemoPage(t *testing.T) {
 	labtest.Require(t)
 	for _, user := range []string{"root", "nobody"} {
 		t.Run(user, func(t *testing.T) {
-			program, dir := weaverPath(t), openDir(t)
+			program, dir := weaverPath(t), labtest.TempDir(t)
 			t.Setenv("TMPDIR", dir)
 			var attributes *syscall.SysProcAttr
 			if user == "nobody" {

@@ -237,7 +237,7 @@ func requireUserNamespaces(t *testing.T) {
 	cmd := childCommand("devices")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWUSER}
 	if err := cmd.Run(); err != nil {
-		t.Skip("this system does not let us make user namespaces:", err)
+		labtest.Unavailable(t, fmt.Errorf("user namespaces: %w", err))
 	}
 }
 
@@ -277,10 +277,7 @@ func TestOrdinaryUser(t *testing.T) {
 
 // asNobody returns a command that runs this binary as a user without privileges.
 func asNobody(t *testing.T, args ...string) *exec.Cmd {
-	dir, err := os.MkdirTemp("", "overweave-lab")
-	require.NoError(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	require.NoError(t, os.Chmod(dir, 0o755))
+	dir := labtest.TempDir(t)
 	path := filepath.Join(dir, "lab.test")
 	program, err := os.ReadFile("/proc/self/exe")
 	require.NoError(t, err)

@@ -28,6 +28,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // TestNeighbours checks that all nodes are connected, directly or through others, and that no node dials many.
@@ -126,7 +127,7 @@ func TestManifest(t *testing.T) {
 // TestNotReady checks that the log tells why a node takes no pods, and nothing of the time in which the daemon starts.
 func TestNotReady(t *testing.T) {
 	var log strings.Builder
-	socket := filepath.Join(t.TempDir(), "weaver.sock")
+	socket := filepath.Join(labtest.TempDir(t), "weaver.sock")
 	a, err := New(Config{Node: "n1", Control: socket, API: &rest.Config{}, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
@@ -161,7 +162,7 @@ func (refusing) RoundTrip(q *http.Request) (*http.Response, error) {
 // the condition of the node.
 func TestNotAnnounced(t *testing.T) {
 	var asked atomic.Int32
-	socket := filepath.Join(t.TempDir(), "weaver.sock")
+	socket := filepath.Join(labtest.TempDir(t), "weaver.sock")
 	l, err := net.Listen("unix", socket)
 	require.NoError(t, err)
 	daemon := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

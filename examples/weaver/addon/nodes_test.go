@@ -20,6 +20,8 @@ import (
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // configMap is an API server with the register of peers, and one node.
@@ -97,7 +99,7 @@ func TestManyDeletedNodes(t *testing.T) {
 	taken := map[string]int{}
 	var wg sync.WaitGroup
 	for i := range live {
-		socket := filepath.Join(t.TempDir(), "weaver.sock")
+		socket := filepath.Join(labtest.TempDir(t), "weaver.sock")
 		l, err := net.Listen("unix", socket)
 		require.NoError(t, err)
 		daemon := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -12,6 +12,8 @@ import (
 
 	dockercontainer "github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // TestExtraHosts reads a file /etc/hosts as Docker writes it. Linked containers that DNS does not know have an entry.
@@ -34,7 +36,7 @@ func TestExtraHosts(t *testing.T) {
 		"named":  `{"Config":{"Hostname":"other","Domainname":"weave.local",` + proxied,
 		"beside": `{"Config":{"Hostname":"23456789abcd"}}`,
 	}
-	socket := filepath.Join(t.TempDir(), "docker.sock")
+	socket := filepath.Join(labtest.TempDir(t), "docker.sock")
 	l, err := net.Listen("unix", socket)
 	require.NoError(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

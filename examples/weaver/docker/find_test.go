@@ -11,11 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/docker"
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // TestNames tests answers in the format of Docker.
 func TestNames(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "docker.sock")
+	socket := filepath.Join(labtest.TempDir(t), "docker.sock")
 	engine := docker.Engine{Host: "unix://" + socket}
 	require.Empty(t, engine.Names(t.Context(), "a", "weave.local."), "without Docker")
 	l, err := net.Listen("unix", socket)

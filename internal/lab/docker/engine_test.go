@@ -26,7 +26,7 @@ func TestEngine(t *testing.T) {
 			}
 			labHost, err := l.Host("a")
 			require.NoError(t, err)
-			h, err := docker.NewHost(labHost, g, t.TempDir())
+			h, err := docker.NewHost(labHost, g, labtest.TempDir(t))
 			require.NoError(t, err)
 			defer func() { require.NoError(t, h.Close()) }()
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

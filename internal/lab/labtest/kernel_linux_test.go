@@ -118,9 +118,7 @@ func TestResultsComeOutOfTheGuest(t *testing.T) {
 		labtest.RequireKernel(t, lab.Netem) // says so
 		return
 	}
-	temp, err := os.MkdirTemp("", "lab") // a short path, for sockets
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = os.RemoveAll(temp) })
+	temp := labtest.TempDir(t)
 	out, code := runTrials(t, "pass,fail,panic,exit,skip", "TMPDIR="+temp)
 	require.Equal(t, 1, code, out)
 	for _, c := range []struct{ trial, result, said string }{

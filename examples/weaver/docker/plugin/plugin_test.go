@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // fake is an overlay in memory, with the range 10.32.0.0/12.
@@ -123,7 +125,7 @@ func TestProtocol(t *testing.T) {
 
 // TestRelay calls the plugin while its daemon runs, and after it has ended.
 func TestRelay(t *testing.T) {
-	dir := t.TempDir()
+	dir := labtest.TempDir(t)
 	f := newFake()
 	l, err := net.Listen("unix", filepath.Join(dir, "control"))
 	require.NoError(t, err)

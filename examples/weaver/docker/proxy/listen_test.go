@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 func TestDefaultAddress(t *testing.T) {
@@ -27,7 +29,7 @@ func TestDefaultAddress(t *testing.T) {
 
 // TestLink: the address of the proxy may be that of another socket, but not that of Docker.
 func TestLink(t *testing.T) {
-	dir := t.TempDir()
+	dir := labtest.TempDir(t)
 	own, other := filepath.Join(dir, "docker.sock"), filepath.Join(dir, "other.sock")
 	for _, path := range []string{own, other} {
 		l, err := net.Listen("unix", path)
@@ -65,7 +67,7 @@ func makeCertificate(t *testing.T, dir string) {
 
 // TestCertificates lets a client with a certificate in, and refuses one without.
 func TestCertificates(t *testing.T) {
-	dir := t.TempDir()
+	dir := labtest.TempDir(t)
 	t.Setenv("DOCKER_CERT_PATH", dir)
 	_, err := TLS{Verify: true}.Config()
 	require.ErrorContains(t, err, "--tlscert")
