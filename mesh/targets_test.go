@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -183,7 +185,7 @@ func TestIPv6OverTCP(t *testing.T) {
 	c.Listen = netip.MustParseAddrPort("[::1]:0")
 	l, err := tcpNetwork{}.Listen(t.Context(), c.Listen)
 	if err != nil {
-		t.Skip("no IPv6 on this host: ", err)
+		labtest.Unavailable(t, fmt.Errorf("IPv6: %w", err))
 	}
 	require.NoError(t, l.Close())
 	one := start(t, c)

@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"testing"
@@ -8,6 +9,8 @@ import (
 
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 func TestForwardUnchanged(t *testing.T) {
@@ -26,7 +29,7 @@ func TestForwardUnchanged(t *testing.T) {
 func TestForwardOverIPv6(t *testing.T) {
 	sockets, err := Listen("[::1]:0")
 	if err != nil {
-		t.Skipf("no IPv6 loopback here: %v", err)
+		labtest.Unavailable(t, fmt.Errorf("IPv6: %w", err))
 	}
 	require.NoError(t, sockets.Close())
 	up := newUpstream(t, "[::1]:0", known)

@@ -132,7 +132,7 @@ func TestMissingPrivilegesAreNamed(t *testing.T) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWUSER} // with no rights outside of it
 	out, err := cmd.CombinedOutput()
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, unix.ENOSPC) {
-		t.Skip("this system does not let us make user namespaces:", err)
+		labtest.Unavailable(t, fmt.Errorf("user namespaces: %w", err))
 	}
 	require.NoError(t, err, string(out))
 	for line := range strings.Lines(string(out)) {

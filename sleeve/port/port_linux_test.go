@@ -36,6 +36,7 @@ const mtu = 1400
 // tap gives a host a TAP device with addresses.
 func tap(t *testing.T, h *lab.Host, index int) overlay.Port {
 	t.Helper()
+	labtest.RequireTAP(t)
 	var p overlay.Port
 	err := h.Do(func() error {
 		tap, err := port.OpenTAP(port.TAPConfig{Name: "tap0", MTU: mtu})
@@ -45,9 +46,6 @@ func tap(t *testing.T, h *lab.Host, index int) overlay.Port {
 		p = tap
 		return address("tap0", index)
 	})
-	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
-		labtest.Unavailable(t, err)
-	}
 	require.NoError(t, err)
 	return p
 }
