@@ -1,15 +1,13 @@
 // Command runtests runs `go test` with its arguments. It first downloads missing programs for the tests: a kernel with Open
 // vSwitch, ESP and netem, qemu to run it, and the tools of Open vSwitch. With -tags=docker it also gets two Docker engines, one of
 // which it builds. It unpacks them in the user's cache directory, installs nothing, and needs no root privileges. At the end it
-// reports the number of skipped tests with the reasons.
+// reports the number of skipped tests with the reasons, and removes the processes and temporary files that tests have left.
 package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"slices"
 	"syscall"
@@ -18,7 +16,11 @@ import (
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE}
+	if !signal.Ignored(syscall.SIGHUP) { // it is ignored under nohup
+		signals = append(signals, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	defer stop()
 	if err := fetch(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "tests that need another kernel or the tools of Open vSwitch may be skipped:", err)
@@ -31,32 +33,10 @@ func main() {
 	if len(os.Args) == 1 {
 		return
 	}
-	code, err := run(ctx, os.Args[1:])
+	code, err := run(ctx, os.Stdout, "go", append([]string{"test", "-json"}, os.Args[1:]...)...)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1
 	}
 	os.Exit(code)
-}
-
-// run runs go test, reports on it, and returns its exit code.
-func run(ctx context.Context, args []string) (code int, err error) {
-	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-json"}, args...)...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	cmd.Stderr = os.Stderr
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return 0, err
-	}
-	if err := cmd.Start(); err != nil {
-		return 0, err
-	}
-	r := newReport(os.Stdout)
-	err = r.read(out)
-	var exit *exec.ExitError
-	if waitErr := cmd.Wait(); !errors.As(waitErr, &exit) {
-		err = errors.Join(err, waitErr)
-	}
-	r.summary()
-	return cmd.ProcessState.ExitCode(), err
 }

@@ -1,0 +1,55 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"time"
+)
+
+// interruptTime is how long go test may take to end after an interrupt. Then it is killed.
+const interruptTime = 3 * time.Second
+
+// run runs a command with the output of go test -json, writes a report to w, and returns the exit code.
+//
+// Tests do not clean up if they are interrupted, time out or crash, and some of them start daemons. So the command gets its own
+// temporary directory, and run ends by killing all descendants of this process and removing that directory.
+func run(ctx context.Context, w io.Writer, name string, args ...string) (code int, err error) {
+	temp, err := os.MkdirTemp("", "tests") // a short name: the path of a Unix socket is limited to 107 bytes
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, killChildren(), os.RemoveAll(temp)) }()
+	if err := os.Chmod(temp, 0o711); err != nil { // some tests run programs as another user
+		return 0, err
+	}
+	if err := adoptOrphans(); err != nil {
+		return 0, err
+	}
+
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Env = append(os.Environ(), "TMPDIR="+temp)
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	cmd.WaitDelay = interruptTime
+	cmd.Stderr = os.Stderr
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return 0, err
+	}
+	if err := cmd.Start(); err != nil {
+		return 0, err
+	}
+	stop := reapChildren(cmd.Process.Pid)
+	defer stop()
+
+	r := newReport(w)
+	err = r.read(out)
+	var exit *exec.ExitError
+	if waitErr := cmd.Wait(); !errors.As(waitErr, &exit) {
+		err = errors.Join(err, waitErr)
+	}
+	r.summary()
+	return cmd.ProcessState.ExitCode(), err
+}
