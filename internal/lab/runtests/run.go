@@ -6,11 +6,17 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
+	"slices"
 	"time"
 )
 
 // interruptTime is how long go test may take to end after an interrupt. Then it is killed.
 const interruptTime = 3 * time.Second
+
+// userSetting matches the environment variables that tests do not inherit. They would change what weaver does, or direct it to the
+// user's own daemon, Docker engine or cluster.
+var userSetting = regexp.MustCompile(`^(WEAVE|DOCKER|ORIG_DOCKER|KUBERNETES|CNI)_`)
 
 // run runs a command with the output of go test -json, writes a report to w, and returns the exit code.
 //
@@ -30,7 +36,7 @@ func run(ctx context.Context, w io.Writer, name string, args ...string) (code in
 	}
 
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Env = append(os.Environ(), "TMPDIR="+temp)
+	cmd.Env = append(slices.DeleteFunc(os.Environ(), userSetting.MatchString), "TMPDIR="+temp)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = interruptTime
 	cmd.Stderr = os.Stderr

@@ -67,3 +67,13 @@ func TestRunReapsOrphans(t *testing.T) {
 	require.NoError(t, err)
 	require.Zero(t, code)
 }
+
+func TestRunHidesUserSettings(t *testing.T) {
+	t.Setenv("WEAVE_PASSWORD", "secret")
+	t.Setenv("DOCKER_HOST", "unix:///no/docker.sock")
+	t.Setenv("OVERWEAVE_GUEST", "qemu")
+	var out bytes.Buffer
+	_, err := run(t.Context(), &out, "sh", "-c", `echo "$WEAVE_PASSWORD,$DOCKER_HOST,$OVERWEAVE_GUEST"`)
+	require.NoError(t, err)
+	require.Equal(t, ",,qemu\n", out.String())
+}
