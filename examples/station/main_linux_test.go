@@ -40,6 +40,7 @@ func TestAmongContainers(t *testing.T) {
 		out, err := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "github.com/overweave/overweave/examples/"+program).CombinedOutput()
 		require.NoError(t, err, string(out))
 	}
+	require.NoError(t, os.Chmod(filepath.Join(dir, "station"), 0o755)) // whatever the umask
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	c, err := demo.NewCluster(demo.ClusterConfig{Hosts: 3, Password: password, Daemon: filepath.Join(dir, "weaver")})

@@ -200,8 +200,7 @@ func TestLaunchFails(t *testing.T) {
 	t.Run("no privileges", func(t *testing.T) {
 		labtest.RequireUsers(t)
 		h := newHost(t)
-		weaver := filepath.Join(labtest.TempDir(t), "weaver")
-		copyFile(t, weaver, weaverPath(t))
+		weaver := labtest.PublicProgram(t, weaverPath(t))
 		before := h.devices()
 		cmd := h.Command(context.Background(), weaver, append(h.args, "--http-addr", "", "--db-prefix", "")...)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
@@ -214,12 +213,6 @@ func TestLaunchFails(t *testing.T) {
 }
 
 const nobody = 65534 // the user and the group without any rights
-
-func copyFile(t *testing.T, to, from string) {
-	b, err := os.ReadFile(from)
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(to, b, 0o755))
-}
 
 // TestRefusedByPeer starts new peers with a different password, and with the name of a running peer.
 func TestRefusedByPeer(t *testing.T) {

@@ -41,8 +41,7 @@ func TestDemoOrdinaryUser(t *testing.T) {
 	labtest.Require(t)
 	labtest.RequireUsers(t) // without, the other demos run as an ordinary user
 	dir := labtest.TempDir(t)
-	weaver := filepath.Join(dir, "weaver")
-	copyFile(t, weaver, weaverPath(t))
+	weaver := labtest.PublicProgram(t, weaverPath(t))
 	t.Setenv("TMPDIR", dir)
 	require.NoError(t, os.Chmod(dir, 0o777))
 	cmd := exec.Command(weaver, "demo", "--json", "--seconds", "1", "--timeout", "10m")

@@ -91,8 +91,7 @@ func TestDemoPage(t *testing.T) {
 			var attributes *syscall.SysProcAttr
 			if user == "nobody" {
 				labtest.RequireUsers(t)
-				program = filepath.Join(dir, "weaver")
-				copyFile(t, program, weaverPath(t))
+				program = labtest.PublicProgram(t, program)
 				require.NoError(t, os.Chmod(dir, 0o777))
 				attributes = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 			}

@@ -277,13 +277,9 @@ func TestOrdinaryUser(t *testing.T) {
 
 // asNobody returns a command that runs this binary as a user without privileges.
 func asNobody(t *testing.T, args ...string) *exec.Cmd {
-	dir := labtest.TempDir(t)
-	path := filepath.Join(dir, "lab.test")
-	program, err := os.ReadFile("/proc/self/exe")
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(path, program, 0o755))
+	path := labtest.PublicProgram(t, "/proc/self/exe")
 	cmd := exec.CommandContext(t.Context(), path, args...)
-	cmd.Dir = dir
+	cmd.Dir = filepath.Dir(path)
 	cmd.Env = []string{"OVERWEAVE_REQUIRE_LAB=1"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	return cmd

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -25,4 +26,18 @@ func RequireUsers(t testing.TB) {
 	if f := strings.Fields(string(users)); os.Getuid() != 0 || len(f) == 3 && f[2] == "1" {
 		Unavailable(t, errors.New("root, to run programs as another user"))
 	}
+}
+
+// PublicProgram returns the path of a temporary copy of a program, which all users may run.
+func PublicProgram(t testing.TB, path string) string {
+	t.Helper()
+	program, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	public := filepath.Join(TempDir(t), filepath.Base(path))
+	if err := errors.Join(os.WriteFile(public, program, 0o700), os.Chmod(public, 0o755)); err != nil { // whatever the umask
+		t.Fatal(err)
+	}
+	return public
 }
