@@ -67,7 +67,7 @@ func TestAmongContainers(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []netip.Addr{addr}, found)
 	require.NoError(t, other.Reach(ctx, addr), "it answers a ping")
-	require.Contains(t, get(t, ctx, other, addr), "main.go")
+	require.Contains(t, get(t, ctx, other, addr), `href="station"`, "it serves its working directory")
 	chat(t, other, p)
 	require.NoError(t, p.in.Close())
 	require.NoError(t, p.cmd.Wait(), &p.errs)
@@ -137,6 +137,7 @@ type process struct {
 // start starts a program on a host as an ordinary user, if this one may do that, and otherwise as an ordinary user already.
 func start(t *testing.T, h *demo.Host, name string, args ...string) *process {
 	cmd := exec.Command(name, args...)
+	cmd.Dir = filepath.Dir(name) // the checkout may be private
 	p := &process{cmd: cmd}
 	cmd.Env, cmd.Stderr = append(os.Environ(), "PASSWORD="+password), &p.errs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
