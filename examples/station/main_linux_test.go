@@ -141,7 +141,7 @@ func start(t *testing.T, h *demo.Host, name string, args ...string) *process {
 	p := &process{cmd: cmd}
 	cmd.Env, cmd.Stderr = append(os.Environ(), "PASSWORD="+password), &p.errs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if users, _ := os.ReadFile("/proc/self/uid_map"); os.Getuid() == 0 && len(strings.Fields(string(users))) == 3 && strings.Fields(string(users))[2] != "1" {
+	if labtest.CanSwitchUser() {
 		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
 	}
 	in, err := cmd.StdinPipe()

@@ -19,11 +19,17 @@ func RequireTAP(t testing.TB) {
 	_ = tun.Close()
 }
 
-// RequireUsers skips a test if this process may not start others as another user: it is not root, or root of a user namespace that has no other user.
+// CanSwitchUser reports whether this process may start others as another user: it is root, and its user namespace has more than one user.
+func CanSwitchUser() bool {
+	users, _ := os.ReadFile("/proc/self/uid_map")
+	f := strings.Fields(string(users))
+	return os.Getuid() == 0 && (len(f) != 3 || f[2] != "1")
+}
+
+// RequireUsers skips a test unless [CanSwitchUser].
 func RequireUsers(t testing.TB) {
 	t.Helper()
-	users, _ := os.ReadFile("/proc/self/uid_map")
-	if f := strings.Fields(string(users)); os.Getuid() != 0 || len(f) == 3 && f[2] == "1" {
+	if !CanSwitchUser() {
 		Unavailable(t, errors.New("root, to run programs as another user"))
 	}
 }
