@@ -1,6 +1,7 @@
 package port_test
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -32,7 +33,7 @@ func queues(t *testing.T, h *lab.Host, index int) overlay.Port {
 	if p.Queues() == 1 {
 		require.Contains(t, p.Status().Offloads["queues"], "the kernel has no more")
 		t.Cleanup(func() { _ = p.Close() })
-		t.Skip("the kernel has TAP devices of one queue alone")
+		labtest.Unavailable(t, errors.New("TAP devices with several queues"))
 	}
 	require.Equal(t, 4, p.Queues())
 	require.Equal(t, "4", p.Status().Offloads["queues"])

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // TestMain makes the test binary act as the program: as the supervisor, or as a job that logs its arguments and a variable.
@@ -126,10 +128,7 @@ func TestUnit(t *testing.T) {
 	require.Contains(t, text, `ExecStart="/bin/true" supervise --once "/var/lib/50%% \"off\"\\"`)
 	require.Contains(t, text, "\nRestart=always\n")
 	require.Contains(t, u.text("/bin/true", false), "\nRestart=no\n")
-	verify, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Skip("no systemd-analyze")
-	}
+	verify := labtest.RequireTool(t, "systemd-analyze", "systemd")
 	file := filepath.Join(t.TempDir(), "weave.service")
 	require.NoError(t, os.WriteFile(file, []byte(text), 0o644))
 	cmd := exec.Command(verify, "verify", "--user", "--man=no", file) // without --user it writes to /run/systemd

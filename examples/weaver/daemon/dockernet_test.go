@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // TestReconcileDockerNetwork checks that the addresses for Docker are freed that were lost with the previous run, but not those that
@@ -80,7 +81,7 @@ func TestConnectClaimsAddress(t *testing.T) {
 // TestEarlierWaitProgram checks that the daemon starts if it cannot replace the waiting program of an earlier version, as on a full disk.
 func TestEarlierWaitProgram(t *testing.T) {
 	if err := wait.CheckStatic(); err != nil {
-		t.Skip(err)
+		labtest.Unavailable(t, err)
 	}
 	d, dir := &daemon{log: slog.New(slog.DiscardHandler)}, t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "w.new", "in the way"), 0o700))

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 func TestPlan(t *testing.T) {
@@ -30,7 +32,7 @@ func TestHooksDoNotRun(t *testing.T) {
 	t.Setenv("APT_CONFIG", config)
 	_, err := Open(t.Context(), t.TempDir())
 	if errors.Is(err, ErrNoApt) {
-		t.Skip(err)
+		labtest.Unavailable(t, err)
 	}
 	require.NoError(t, err)
 	require.NoFileExists(t, mark)

@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // TestProvide puts this program into a folder, replaces another version there, and leaves an equal one alone.
 func TestProvide(t *testing.T) {
 	if err := CheckStatic(); err != nil {
-		t.Skip(err)
+		labtest.Unavailable(t, err)
 	}
 	program := filepath.Join(t.TempDir(), "w")
 	require.NoError(t, os.WriteFile(program, []byte("old"), 0o600))
