@@ -8,7 +8,8 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 )
 
-// NewAESGCM returns AES-256-GCM (NIST SP 800-38D) with nonces of 12 bytes. It is safe for concurrent use.
+// NewAESGCM returns an AES-256-GCM cipher (NIST SP 800-38D) with 12-byte nonces. The cipher is safe
+// for concurrent use.
 func NewAESGCM(k Key) (cipher.AEAD, error) {
 	block, err := aes.NewCipher(k[:])
 	if err != nil {
@@ -17,7 +18,8 @@ func NewAESGCM(k Key) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// NewChaCha20Poly1305 returns ChaCha20-Poly1305 (RFC 8439) with nonces of 12 bytes. It is safe for concurrent use.
+// NewChaCha20Poly1305 returns a ChaCha20-Poly1305 cipher (RFC 8439) with 12-byte nonces. The cipher
+// is safe for concurrent use.
 func NewChaCha20Poly1305(k Key) (cipher.AEAD, error) {
 	aead, err := chacha20poly1305.New(k[:])
 	if err != nil {

@@ -9,42 +9,49 @@ import (
 	"golang.org/x/crypto/nacl/secretbox"
 )
 
-// DatagramOverhead is what sealing adds to a datagram, in bytes: its number and the seal.
+// DatagramOverhead is the number of bytes that sealing adds to a datagram, for the sequence number
+// and the authentication tag.
 const DatagramOverhead = 8 + Overhead
 
-// ErrReplay is returned for a datagram that came before, or is too old to tell.
+// ErrReplay is returned for a datagram that was already received or is older than the replay
+// window.
 var ErrReplay = errors.New("crypto: datagram replayed or too old")
 
-// Channel keeps two rows of numbers apart, so that datagrams that take different ways do not wait for each other. It is the
-// first bit of a datagram's number.
+// Channel selects one of two independent sequence number spaces, so that datagrams sent in
+// different ways do not have to wait for each other. It is encoded as the most significant bit of
+// the sequence number.
 type Channel uint8
 
 const (
-	// Fragmentable datagrams may be cut by the network.
+	// Fragmentable is the channel for datagrams that the network may fragment.
 	Fragmentable Channel = 0
-	// DontFragment datagrams may not.
+	// DontFragment is the channel for datagrams that the network must not fragment.
 	DontFragment Channel = 1
 
 	channelBit = 1 << 63
 )
 
-// DatagramSealer seals one direction. It is safe for concurrent use.
+// DatagramSealer seals the datagrams sent in one direction. It is safe for concurrent use.
 type DatagramSealer struct {
 	key   hidden
 	nonce nonce
 	next  [2]atomic.Uint64
 }
 
-// NewDatagramSealer starts at number 0 on both channels. initiator says whether this end, the sender, dialled.
+// NewDatagramSealer returns a sealer whose sequence numbers start at 0 on both channels. The
+// initiator argument reports whether the local end dialled the connection.
 //
-// WARNING: two sealers with the same key and the same initiator, at one end or at both, use the same nonces: what they seal can be
-// read and forged. Unless the wire of Weave Net prescribes the initiator, use [KeyPair.DatagramSession], which rules that out.
+// WARNING: two sealers with the same key and the same initiator value reuse nonces, which lets an
+// attacker read and forge their datagrams. This applies whether they are at the same end or at
+// opposite ends. Prefer [KeyPair.DatagramSession], which prevents the mistake, unless Weave Net's
+// protocol dictates which end is the initiator.
 func NewDatagramSealer(k Key, initiator bool) *DatagramSealer {
 	return &DatagramSealer{key: hide(k), nonce: newNonce(initiator, false)}
 }
 
-// Seal appends number, seal and sealed payload to dst, DatagramOverhead bytes more than the payload; the two must not
-// overlap.
+// Seal appends the sequence number, the authentication tag and the encrypted payload to dst, and
+// returns the extended slice. It appends len(payload)+DatagramOverhead bytes. The dst and payload
+// slices must not overlap.
 func (s *DatagramSealer) Seal(dst []byte, ch Channel, payload []byte) []byte {
 	number := s.next[ch].Add(1) - 1
 	if ch == DontFragment {
@@ -56,7 +63,8 @@ func (s *DatagramSealer) Seal(dst []byte, ch Channel, payload []byte) []byte {
 	return secretbox.Seal(dst, payload, (*[24]byte)(&n), s.key())
 }
 
-// DatagramOpener opens one direction and refuses replays. It is safe for concurrent use.
+// DatagramOpener opens the datagrams received from one sealer and rejects replays. It is safe for
+// concurrent use.
 type DatagramOpener struct {
 	key   hidden
 	nonce nonce
@@ -65,14 +73,16 @@ type DatagramOpener struct {
 	windows [2]Window
 }
 
-// NewDatagramOpener starts with nothing seen. initiator says whether the other end, the sender, dialled. See
-// [KeyPair.DatagramSession], which returns an opener together with its sealer.
+// NewDatagramOpener returns an opener with an empty replay window. The initiator argument reports
+// whether the remote end dialled the connection. Most callers should use [KeyPair.DatagramSession],
+// which returns a matching sealer and opener.
 func NewDatagramOpener(k Key, initiator bool) *DatagramOpener {
 	return &DatagramOpener{key: hide(k), nonce: newNonce(initiator, false)}
 }
 
-// Open appends the payload to dst; it must not overlap with datagram. The error is ErrOpen or ErrReplay; either leaves the
-// opener as it was.
+// Open authenticates and decrypts a datagram and appends its payload to dst, which must not overlap
+// the datagram. It fails with [ErrOpen] or [ErrReplay]; a failure does not change the opener's
+// state.
 func (o *DatagramOpener) Open(dst, datagram []byte) (payload []byte, ch Channel, err error) {
 	if len(datagram) < DatagramOverhead {
 		return dst, 0, ErrOpen

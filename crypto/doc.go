@@ -1,21 +1,26 @@
-// Package crypto derives session keys from a password, and seals messages with them, which encrypts and authenticates them.
+// Package crypto derives session keys from a shared password and uses them to seal (encrypt and
+// authenticate) messages.
 //
-// Each end of a connection generates a key pair ([GenerateKeyPair]), sends its public key to the other, and gets a sealer for
-// what it sends and an opener for what it receives:
+// Each end of a connection calls [GenerateKeyPair] and sends its public key to the other end. It
+// then creates a session, which consists of a sealer for outgoing messages and an opener for
+// incoming messages. There are two kinds of session:
 //
-//   - [KeyPair.DatagramSession] is for datagrams, which may be lost and reordered. They carry a number, and the opener refuses
-//     replays (see [Window]).
-//   - [KeyPair.StreamSession] is for the messages of a stream, such as a TCP connection, which all arrive in order. After a
-//     message that does not open the stream has to be closed.
+//   - [KeyPair.DatagramSession] is for datagrams, which may be lost or reordered. Each datagram
+//     carries a sequence number, and the opener rejects replays (see [Window]).
+//   - [KeyPair.StreamSession] is for messages that arrive reliably and in order, as on a TCP
+//     connection. If a message fails to open, the stream must be closed.
 //
-// If the two passwords differ, both ends get a session, and the first message fails with [ErrOpen].
+// Creating a session succeeds even if the two ends have different passwords. The mismatch shows
+// when the first message fails with [ErrOpen].
 //
-// Passwords should be random and long: a host that takes part in the exchange of public keys, or changes them on the way, can
-// test passwords offline, at the price of one SHA-256 each.
+// Use a long, random password. An attacker who takes part in a key exchange, or who replaces the
+// public keys in transit, can run an offline dictionary attack at a cost of one SHA-256 per guess.
 //
-// The format is that of Weave Net 2.8: NaCl secretbox (XSalsa20 and Poly1305), with one key for both directions, whose nonces
-// differ in the first byte. See sections 2.5 and 2.6 of docs/protocol/weavenet-mesh.md, and section 5 of
-// docs/protocol/weavenet-sleeve.md. For other algorithms derive keys with [Derive].
+// Messages are sealed with NaCl secretbox (XSalsa20 and Poly1305), compatibly with Weave Net 2.8.
+// Both directions use the same key, and their nonces differ in the first byte. The format is
+// specified in sections 2.5 and 2.6 of docs/protocol/weavenet-mesh.md and section 5 of
+// docs/protocol/weavenet-sleeve.md. To use another cipher, derive its keys with [Derive].
 //
-// The package has the name of one in the standard library. Import it as owcrypto where both are needed.
+// The standard library also has a package named crypto. If you need both, import this package as
+// owcrypto.
 package crypto

@@ -6,12 +6,15 @@ import (
 	"sync/atomic"
 )
 
-// ErrKeyPairUsed is returned for the second session of a key pair, which would repeat the nonces of the first.
+// ErrKeyPairUsed is returned when a key pair is asked for a second session of the same kind, which
+// would reuse the first session's nonces.
 var ErrKeyPairUsed = errors.New("crypto: key pair already used; generate one for each connection")
 
-// DatagramSession returns the sealer and the opener of this end of a session. Both ends make the same call, each with its own
-// key pair and the public key of the other. The end with the greater public key is the initiator, so the two ends never use the
-// same nonces. A key pair makes one such session; a second call returns [ErrKeyPairUsed].
+// DatagramSession returns the sealer and opener for the local end of a datagram session. Both ends
+// call it, each with its own key pair and the other end's public key. The end with the greater
+// public key becomes the initiator, so the two ends never use the same nonces.
+//
+// A key pair can create only one datagram session. A second call returns [ErrKeyPairUsed].
 func (k KeyPair) DatagramSession(remotePublic, password []byte) (*DatagramSealer, *DatagramOpener, error) {
 	key, initiator, err := k.agree(remotePublic, password, datagramUse)
 	if err != nil {
@@ -20,7 +23,8 @@ func (k KeyPair) DatagramSession(remotePublic, password []byte) (*DatagramSealer
 	return NewDatagramSealer(key, initiator), NewDatagramOpener(key, !initiator), nil
 }
 
-// StreamSession is DatagramSession for the messages of a stream. A key pair may make one session of each kind.
+// StreamSession is like [KeyPair.DatagramSession], but for messages that arrive reliably and in
+// order. A key pair can create one session of each kind.
 func (k KeyPair) StreamSession(remotePublic, password []byte) (*StreamSealer, *StreamOpener, error) {
 	key, initiator, err := k.agree(remotePublic, password, streamUse)
 	if err != nil {

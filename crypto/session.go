@@ -13,19 +13,20 @@ import (
 	"golang.org/x/crypto/salsa20/salsa"
 )
 
-// KeySize is the length of keys, public keys included, in bytes.
+// KeySize is the length in bytes of symmetric, private and public keys.
 const KeySize = 32
 
-// Key is a symmetric key. Its text forms hide it, so that it does not end up in a log.
+// Key is a symmetric key. It is redacted when formatted or marshalled, so that it cannot leak into
+// a log by accident.
 type Key [KeySize]byte
 
-// String hides the key.
+// String returns a placeholder instead of the key.
 func (Key) String() string { return "crypto.Key(hidden)" }
 
-// Format hides the key whatever the verb.
+// Format prints a placeholder instead of the key, for every verb.
 func (k Key) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, k.String()) }
 
-// MarshalText hides the key in JSON and in structured logs.
+// MarshalText returns a placeholder, which keeps the key out of JSON and structured logs.
 func (k Key) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
 // hidden returns a key. Package fmt does not call the methods of a Key in an unexported field, and would print its bytes. Of a
@@ -34,20 +35,21 @@ type hidden func() *[KeySize]byte
 
 func hide(k Key) hidden { return func() *[KeySize]byte { return (*[KeySize]byte)(&k) } }
 
-// ErrBadPublicKey is wrapped by errors of [KeyPair.Session] about public keys that are malformed, or of low order, with
-// which the session would depend on the password alone.
+// ErrBadPublicKey is wrapped by the error that [KeyPair.Session] returns for a malformed or
+// low-order public key. A low-order key would make the session key depend on the password alone.
 var ErrBadPublicKey = errors.New("bad public key")
 
 // errOwnPublicKey is returned if the public key of the other end is that of this end: sent back, or compared with itself.
 var errOwnPublicKey = fmt.Errorf("crypto: %w: it is that of this end", ErrBadPublicKey)
 
-// KeyPair is one end's X25519 key pair, made anew for each connection. The zero KeyPair makes no sessions.
+// KeyPair is an ephemeral X25519 key pair. Generate a new pair for every connection. The zero
+// KeyPair cannot create sessions.
 type KeyPair struct {
 	private *ecdh.PrivateKey
 	used    *usedSessions // shared by copies
 }
 
-// GenerateKeyPair makes a fresh pair.
+// GenerateKeyPair returns a new random key pair.
 func GenerateKeyPair() (KeyPair, error) {
 	k, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
@@ -56,7 +58,8 @@ func GenerateKeyPair() (KeyPair, error) {
 	return KeyPair{private: k, used: new(usedSessions)}, nil
 }
 
-// NewKeyPair makes the pair of a given private key of KeySize bytes; for tests that replay a recorded exchange.
+// NewKeyPair returns the key pair for a private key of KeySize bytes. It is intended for tests that
+// replay a recorded key exchange.
 func NewKeyPair(private []byte) (KeyPair, error) {
 	k, err := ecdh.X25519().NewPrivateKey(private)
 	if err != nil {
@@ -65,7 +68,8 @@ func NewKeyPair(private []byte) (KeyPair, error) {
 	return KeyPair{private: k, used: new(usedSessions)}, nil
 }
 
-// Public returns the key to send to the other end. That of the zero KeyPair is zero, which every other end refuses.
+// Public returns the public key to send to the remote end. The zero KeyPair has an all-zero public
+// key, which the remote end rejects.
 func (k KeyPair) Public() (public [KeySize]byte) {
 	if k.private != nil {
 		copy(public[:], k.private.PublicKey().Bytes())
@@ -73,11 +77,14 @@ func (k KeyPair) Public() (public [KeySize]byte) {
 	return public
 }
 
-// Session computes the session key that both ends share if they know the same password, which is used as it is. To seal and open
-// with it, take [KeyPair.DatagramSession] or [KeyPair.StreamSession], which also choose the initiator.
+// Session computes the session key. Both ends obtain the same key if they use the same password,
+// byte for byte:
 //
 //	shared  = HSalsa20(X25519(own private key, remote public key), 16 zero bytes)
 //	session = SHA-256(shared | password)
+//
+// To seal and open messages, use [KeyPair.DatagramSession] or [KeyPair.StreamSession] instead,
+// which also decide which end is the initiator.
 func (k KeyPair) Session(remotePublic, password []byte) (Key, error) {
 	if k.private == nil {
 		return Key{}, errors.New("crypto: session of no key pair")
@@ -95,8 +102,8 @@ func (k KeyPair) Session(remotePublic, password []byte) (Key, error) {
 	return sha256.Sum256(append(shared[:], password...)), nil
 }
 
-// Derive makes n bytes of key material from a key, by HKDF-SHA256 (RFC 5869) without salt. Different labels give
-// independent results.
+// Derive expands a key into n bytes of key material, using HKDF-SHA256 (RFC 5869) without a salt.
+// Different labels produce independent keys.
 func Derive(k Key, label string, n int) ([]byte, error) {
 	out, err := hkdf.Key(sha256.New, k[:], nil, label, n)
 	if err != nil {

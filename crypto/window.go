@@ -5,11 +5,15 @@ import (
 	"slices"
 )
 
-// Window is a replay window: it tells new sequence numbers from repeated ones. Numbers are divided into spans of 2^20. The window
-// covers the span of the highest number so far and the one before it, and refuses older numbers. This is the rule of section 5.4
-// of docs/protocol/weavenet-sleeve.md. The zero value is ready to use and has seen nothing. It is not safe for concurrent use.
+// Window is a sliding replay window that detects repeated sequence numbers. The zero value is an
+// empty window, ready to use. A Window is not safe for concurrent use.
 //
-// It takes 20 KiB of memory if nothing is lost, three times that if one number in a hundred is, and 260 KiB at most.
+// Sequence numbers are grouped into spans of 2^20. The window covers the span that contains the
+// highest number seen and the preceding span, and rejects anything older, as specified in section
+// 5.4 of docs/protocol/weavenet-sleeve.md.
+//
+// A window uses 20 KiB of memory without packet loss, about 60 KiB at 1 % loss, and never more than
+// 260 KiB.
 type Window struct {
 	top   uint64  // index of the current span
 	spans [2]span // the current and the previous one; that with an even index is the first
@@ -34,7 +38,7 @@ type page struct {
 	packed  bool
 }
 
-// Accept reports whether n is seen for the first time, and notes it.
+// Accept records the sequence number n and reports whether it is new.
 func (w *Window) Accept(n uint64) bool {
 	index, at := n>>spanBits, n>>pageBits&(spanPages-1)
 	switch {

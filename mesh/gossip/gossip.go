@@ -1,18 +1,28 @@
-// Package gossip is the contract between replicated state and the bus that carries it to other peers.
+// Package gossip replicates state between peers. It defines the interface between a component that
+// holds replicated state and the bus that carries its updates.
 //
-// A component with replicated state, such as an address ring or a table of names, joins a named channel of a [Bus]: it passes
-// a [Receiver], and gets a [Sender]. The mesh engine is a Bus. Package gossiptest has another one, deterministic and in
-// memory, and a conformance suite for those of applications.
+// The easiest way to replicate a value is [State], which works with any type that can be merged,
+// such as a [Set]:
 //
-// Most components need no Receiver of their own: [State] replicates any value that merges, such as a [Set].
+//	guests, err := gossip.NewState(router, "guests", gossip.Set{}, gossip.DecodeSet, nil)
+//	...
+//	guests.Change(func(gossip.Set) gossip.Set { return gossip.Set{"alice"} })
 //
-// # Guarantees of a bus
+// A component that needs more control, such as an address allocator, implements [Receiver] and
+// joins a named channel of a [Bus], which returns a [Sender] for that channel.
 //
-// Messages between two peers may be lost, delayed, repeated and reordered. So merging the same data twice or late must be
-// harmless, as with a CRDT. Lost data is repaired by anti-entropy: at each gossip interval, and when a peer becomes
-// reachable, the bus asks each Receiver for its complete state, and sends it to some neighbours.
+// In production the bus is a mesh.Router. Package gossiptest provides a deterministic in-memory bus
+// for tests, and a conformance suite for your own bus implementations.
 //
-// An error or a panic in a Receiver is counted and logged. It neither closes a connection nor affects another channel.
+// # Delivery guarantees
+//
+// Messages may be lost, delayed, duplicated and reordered, so merging the same data twice or late
+// must be harmless, as it is for a CRDT. Anti-entropy repairs losses: at every gossip interval, and
+// whenever a peer becomes reachable, the bus asks each Receiver for its complete state and sends
+// that state to a few neighbours.
+//
+// If a Receiver returns an error or panics, the bus counts and logs the fault. It does not close
+// the connection, and other channels are unaffected.
 package gossip
 
 import (
@@ -23,92 +33,104 @@ import (
 )
 
 var (
-	// ErrUnreachable is returned by [Sender.Unicast] if there is no route or no link to the next hop, or if the peer is the
-	// sender itself.
+	// ErrUnreachable is returned by [Sender.Unicast] if there is no route to the destination, if
+	// the next hop is not connected, or if the destination is the local peer.
 	ErrUnreachable = errors.New("peer unreachable")
-	// ErrChannelTaken is returned by [Bus.Join] if the channel has a receiver already.
+	// ErrChannelTaken is returned by [Bus.Join] if the channel already has a receiver.
 	ErrChannelTaken = errors.New("gossip channel taken")
-	// ErrRunning is returned by [Bus.Join] if the bus is running: channels must be joined before.
+	// ErrRunning is returned by [Bus.Join] if the bus has already started. Join all channels before
+	// running the bus.
 	ErrRunning = errors.New("bus is running")
 )
 
-// MaxMessage is the largest payload, in bytes, that every bus supports: the limit of Weave Net 2.8 (10 MiB), less room
-// for encryption and header.
+// MaxMessage is the largest payload in bytes that every bus supports. It is Weave Net 2.8's limit
+// of 10 MiB, minus room for the header and encryption.
 const MaxMessage = 10<<20 - 1<<10
 
-// Data is a part of the state of a channel that waits to be sent. A bus merges the data that waits for a slow link, and
-// encodes it when the link is free.
+// Data is an update that is waiting to be sent on a channel. While a connection is busy, the bus
+// merges the pending updates into one, and it encodes the result when the connection is ready.
 //
-// One Data may be queued for several links: both methods may be called concurrently, at any time after it was passed to the
-// bus.
+// The same Data may be queued for several connections, so both methods may be called concurrently
+// and at any time after the Data was passed to the bus.
 type Data interface {
-	// Encode returns the messages with the data, usually one. The bus keeps the slices, and does not change them. Encode
-	// may read the current state instead of a copy. A message longer than [MaxMessage] is dropped, and counted as a fault of
-	// the channel.
+	// Encode returns the update as one or more messages. It may encode the component's current
+	// state rather than a snapshot. The bus retains the slices but does not modify them. A message
+	// longer than [MaxMessage] is dropped and counted as a fault of the channel.
 	Encode() [][]byte
 
-	// Merge returns the union of the receiver and other, which is Data of the same channel. It changes neither. It may be
-	// called from within Broadcast and Gossip of that channel's [Sender], so it takes no locks that are held around those.
+	// Merge returns the union of the receiver and other, which belongs to the same channel, without
+	// modifying either. [Sender.Broadcast] and [Sender.Gossip] may call Merge, so it must not
+	// acquire locks that their callers hold.
 	Merge(other Data) Data
 }
 
-// Sender sends on one channel. It is safe for concurrent use. None of its methods calls back into the Receiver, so
-// they may be called with the component's locks held; all they may call of the component is [Data.Merge].
+// Sender sends messages on one channel. It is safe for concurrent use. Its methods never call the
+// Receiver, so a component may call them while holding its own locks. The only callback they make
+// is [Data.Merge].
 type Sender interface {
-	// Unicast sends a copy of msg to one peer, over several hops if need be. It waits for room in the queue of the next hop
-	// until ctx ends, but not for the message to arrive.
+	// Unicast sends a copy of msg to one peer, via other peers if necessary. It blocks until there
+	// is room in the next hop's queue or ctx is done. It does not wait for the message to arrive.
 	Unicast(ctx context.Context, to peer.Name, msg []byte) error
 
-	// Broadcast sends data to all reachable peers, along a tree in which each peer forwards it. It never blocks.
+	// Broadcast sends data to all reachable peers, which forward it along a spanning tree. It never
+	// blocks.
 	Broadcast(data Data)
 
-	// Gossip sends data to some random neighbours, which forward the part that was new to them. It never blocks.
+	// Gossip sends data to a few random neighbours, each of which forwards the part that it had not
+	// seen before. It never blocks.
 	Gossip(data Data)
 }
 
-// Receiver is implemented by a component. A bus calls the methods of one Receiver one at a time, in a goroutine for this
-// channel only: a Receiver that blocks delays its own channel, whose bounded queue drops further messages then. Payloads are
-// untrusted; the Receiver may keep the slices.
+// Receiver handles the messages of one channel. The bus calls its methods one at a time from a
+// goroutine dedicated to the channel. A Receiver that blocks therefore delays only its own channel,
+// and further messages are dropped once the channel's queue is full. Payloads are untrusted. The
+// Receiver may retain them.
 //
-// The bus forwards a returned Data to other peers; nil means that there is nothing to forward.
+// If a method returns non-nil Data, the bus forwards that data to other peers.
 type Receiver interface {
-	// OnUnicast handles a message of another peer to this one.
+	// OnUnicast handles a message addressed to the local peer.
 	OnUnicast(from peer.Name, msg []byte) error
 
-	// OnBroadcast merges a broadcast of from. It returns all received data, new or not, since peers further down the tree
-	// depend on it.
+	// OnBroadcast merges a broadcast that originated at the peer from. It must return all of the
+	// received data, even if the data is not new, because peers further down the tree may not have
+	// it yet.
 	OnBroadcast(from peer.Name, msg []byte) (Data, error)
 
-	// OnGossip merges a message of a neighbour. It returns only the data that was new: other data would circulate for ever.
+	// OnGossip merges a message from a neighbour. It must return only the data that was new;
+	// otherwise the data would circulate forever.
 	OnGossip(msg []byte) (Data, error)
 
-	// OnPeerGone is called when a peer has left the mesh. A [JoinReceiver] is also told of new ones.
+	// OnPeerGone is called after a peer has left the mesh. Implement [JoinReceiver] to be notified
+	// of new peers as well.
 	OnPeerGone(name peer.Name)
 
-	// State returns the complete state, or nil if there is none. It must be quick.
+	// State returns the complete state, or nil if the state is empty. It must return quickly.
 	State() Data
 }
 
-// Bus carries channels, and knows the peers of the mesh. It is safe for concurrent use. Self, Member and Members never wait and
-// never call back, so they may be called with a component's locks held.
+// Bus carries gossip channels and tracks the members of the mesh. It is safe for concurrent use.
+// Self, Member and Members never block and never call a Receiver, so a component may call them
+// while holding its own locks.
 type Bus interface {
-	// Join registers r for a channel. It fails with [ErrRunning] if the bus is already running. It does not call r before
-	// it returns.
+	// Join registers r as the receiver for a channel and returns the channel's sender. It fails
+	// with [ErrRunning] if the bus has already started. The bus does not call r before Join
+	// returns.
 	Join(channel string, r Receiver) (Sender, error)
 
-	// Self returns the peer that this end of the bus belongs to.
+	// Self returns the local peer.
 	Self() Member
 
-	// Member returns a peer, which may be this one; ok is false if it is not in the mesh.
+	// Member looks up a peer, including the local peer, by name. The result ok is false if the peer
+	// is not in the mesh.
 	Member(name peer.Name) (m Member, ok bool)
 
-	// Members lists all peers in the mesh, this one included, in order of names.
+	// Members returns all peers in the mesh, including the local peer, sorted by name.
 	Members() []Member
 }
 
-// Member is a peer as a bus knows it.
+// Member describes a peer in the mesh.
 type Member struct {
 	Name     peer.Name
-	UID      peer.UID // 0 while only the name is known
-	Nickname string   // shown to people; may be empty
+	UID      peer.UID // zero if the peer is known only by name
+	Nickname string   // human-readable name; may be empty
 }

@@ -2,21 +2,23 @@ package gossip
 
 import "github.com/overweave/overweave/mesh/peer"
 
-// JoinReceiver is a [Receiver] that is also told of new members. Buses check for it with a type assertion.
+// JoinReceiver is an optional interface that a [Receiver] implements to be notified of new members.
 type JoinReceiver interface {
 	Receiver
 
-	// OnPeerJoined is called when a peer has joined the mesh, and [Bus.Member] returns it. Its UID and nickname may be known
-	// only later. It is not called for a peer that restarts before OnPeerGone was called.
+	// OnPeerJoined is called after a peer has joined the mesh and is visible to [Bus.Member]. The
+	// peer's UID and nickname may not be known yet. If a peer restarts before OnPeerGone has been
+	// called for it, OnPeerJoined is not called again.
 	OnPeerJoined(name peer.Name)
 }
 
-// SizedBus is a [Bus] that knows the expected number of peers before it has found them. Components check for it with a type
-// assertion; ipam derives from it how many peers must agree on the first address ring.
+// SizedBus is an optional interface for a [Bus] that knows how many peers to expect before it has
+// connected to them. Package ipam uses it to decide how many peers must agree on the initial
+// address ring.
 type SizedBus interface {
 	Bus
 
-	// ExpectedPeers returns the number of peers that this one was configured to find, plus one for itself. Like Members it never
-	// waits and never calls back.
+	// ExpectedPeers returns the number of configured peers, plus one for the local peer. Like
+	// Members, it never blocks and never calls a Receiver.
 	ExpectedPeers() int
 }

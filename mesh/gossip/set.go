@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// Set is a grow-only set (G-Set) of strings, for a [State]. A literal may be in any order; Merge returns sorted sets.
+// Set is a grow-only set (G-Set) of strings for use with [State]. A Set literal may list its
+// elements in any order; Merge always returns a sorted set.
 type Set []string
 
 // Merge implements [Mergeable].
@@ -16,7 +17,8 @@ func (s Set) Merge(other Set) (union Set, more bool) {
 	return union, len(union) > len(own)
 }
 
-// MarshalBinary implements [encoding.BinaryMarshaler]: each string follows its length, a varint.
+// MarshalBinary implements [encoding.BinaryMarshaler]. Each string is prefixed with its length as a
+// varint.
 func (s Set) MarshalBinary() (b []byte, err error) {
 	for _, text := range s {
 		b = binary.AppendUvarint(b, uint64(len(text)))
@@ -25,7 +27,7 @@ func (s Set) MarshalBinary() (b []byte, err error) {
 	return b, nil
 }
 
-// DecodeSet parses the result of MarshalBinary.
+// DecodeSet parses a set encoded by [Set.MarshalBinary].
 func DecodeSet(b []byte) (s Set, err error) {
 	for len(b) > 0 {
 		size, n := binary.Uvarint(b)

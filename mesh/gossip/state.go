@@ -9,15 +9,18 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Mergeable is a state-based CRDT: states merge to the same result in any order, repeatedly or late.
+// Mergeable is a state-based CRDT. Merging a group of states must produce the same result
+// regardless of their order and of any duplicates.
 type Mergeable[T any] interface {
 	encoding.BinaryMarshaler
-	// Merge returns the union of the receiver and other, and whether that is more than the receiver. It changes neither.
+	// Merge returns the union of the receiver and other, and reports whether the union differs from
+	// the receiver. It must not modify either value.
 	Merge(other T) (union T, more bool)
 }
 
-// State replicates a value to all peers of a channel. Changes are broadcast, and lost ones are repaired by the anti-entropy
-// of the bus. It receives no unicasts. It is safe for concurrent use.
+// State replicates a value to every peer that has joined a channel. Changes are broadcast
+// immediately, and the bus's anti-entropy repairs lost updates. State does not handle unicasts. It
+// is safe for concurrent use.
 type State[T Mergeable[T]] struct {
 	decode  func([]byte) (T, error)
 	changed func(T)
@@ -27,8 +30,11 @@ type State[T Mergeable[T]] struct {
 	value T
 }
 
-// NewState joins a channel with an initial value. decode parses the result of MarshalBinary; its input is untrusted. changed,
-// which may be nil, is called after other peers have changed the value, by one goroutine at a time.
+// NewState joins a channel and returns a State holding the initial value.
+//
+// The decode function parses the output of the value's MarshalBinary method and must treat its
+// input as untrusted. If changed is not nil, it is called, from one goroutine at a time, whenever
+// another peer changes the value.
 func NewState[T Mergeable[T]](bus Bus, channel string, initial T, decode func([]byte) (T, error), changed func(T)) (*State[T], error) {
 	switch {
 	case bus == nil:
@@ -52,8 +58,9 @@ func (s *State[T]) Value() T {
 	return s.value
 }
 
-// Change calls f with the value, and merges the result: the new value, or only the part that is new. A change is broadcast. f
-// must neither change its argument nor call the State.
+// Change calls f with the current value, merges the result into the state, and broadcasts the
+// result if the state changed. The function f may return either the complete new value or only the
+// additions. It must not modify its argument or call methods of the State.
 func (s *State[T]) Change(f func(T) T) {
 	delta, _, more := s.apply(f)
 	if more {

@@ -6,9 +6,11 @@ import "crypto/sha256"
 // name.
 const hardwareSalt = "9oBJ0Jmip-"
 
-// FromHardware derives a name from the contents of the machine-id file and of the system UUID file of a host, as read,
-// newlines included. The same host gets the same name. It is a locally administered MAC address of a single station. One of
-// the files may be empty; with both empty use Random.
+// FromHardware derives a stable name from the contents of a host's machine-id file and system UUID
+// file. Pass the contents unchanged, including newlines. The result is a locally administered
+// unicast MAC address.
+//
+// Either argument may be empty. If both are empty, use [Random] instead.
 func FromHardware(machineID, systemUUID []byte) Name {
 	h := sha256.New()
 	h.Write([]byte(hardwareSalt))

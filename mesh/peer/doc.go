@@ -1,8 +1,11 @@
-// Package peer has the identifiers of a mesh: the Name of a peer, the UID of one run of it, and its ShortID for headers with
-// few bits.
+// Package peer defines the identifiers used in a mesh. A [Name] identifies a peer across restarts,
+// a [UID] identifies a single run of a peer, and a [ShortID] stands in for the name in packet
+// headers that have few bits to spare.
 //
-// All three are small comparable values without pointers. The zero Name and the zero UID mean that there is none. The package
-// imports only the standard library, so that ipam, dns and the overlays do not depend on the mesh engine.
+// All three are small comparable values that can be used as map keys. The zero Name and the zero
+// UID mean "no peer" and "unknown". The package imports only the standard library, so that ipam,
+// dns and the overlays can name peers without depending on the mesh engine.
 //
-// Encodings are those of sections 1.1 to 1.4 of docs/protocol/weavenet-mesh.md, for names of the MAC kind.
+// The encodings are specified in sections 1.1 to 1.4 of docs/protocol/weavenet-mesh.md. Only
+// MAC-style names are supported.
 package peer

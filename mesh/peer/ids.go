@@ -8,11 +8,12 @@ import (
 	"strconv"
 )
 
-// UID identifies one run of a peer, and tells two hosts with the same name apart. It is random, and new at each start. It is
-// zero for peers of which only the name is known.
+// UID identifies a single run of a peer. It is chosen at random on every start, so it also
+// distinguishes two hosts that use the same name. The UID is zero for a peer that is known only by
+// name.
 type UID uint64
 
-// NewUID returns a random UID, never zero.
+// NewUID returns a random, non-zero UID.
 func NewUID() UID {
 	var b [8]byte
 	for {
@@ -23,7 +24,7 @@ func NewUID() UID {
 	}
 }
 
-// ParseUID parses the decimal form of the handshake.
+// ParseUID parses a UID in the decimal form used by the handshake.
 func ParseUID(s string) (UID, error) {
 	v, err := strconv.ParseUint(s, 10, 64)
 	if err != nil {
@@ -35,17 +36,17 @@ func ParseUID(s string) (UID, error) {
 // String returns the decimal form.
 func (u UID) String() string { return strconv.FormatUint(uint64(u), 10) }
 
-// ShortID identifies a peer in the tunnel keys of the kernel datapath. It has 12 bits. If two peers claim the same one, the
-// one with the lower name owns it.
+// ShortID is a 12-bit peer identifier used in the tunnel keys of the kernel datapath. If two peers
+// claim the same ShortID, the peer with the lower name keeps it.
 type ShortID uint16
 
 // MaxShortID is the largest ShortID.
 const MaxShortID ShortID = 1<<12 - 1
 
-// ErrInvalidShortID is returned for short IDs that cannot be parsed, or have more than 12 bits.
+// ErrInvalidShortID is returned for a short ID that is malformed or does not fit in 12 bits.
 var ErrInvalidShortID = errors.New("invalid short peer id")
 
-// ParseShortID parses the decimal form of the handshake.
+// ParseShortID parses a short ID in the decimal form used by the handshake.
 func ParseShortID(s string) (ShortID, error) {
 	v, err := strconv.ParseUint(s, 10, 12)
 	if err != nil {

@@ -9,19 +9,21 @@ import (
 	"strings"
 )
 
-// NameSize is the length of a Name in its raw form, in bytes.
+// NameSize is the length in bytes of a Name's binary form.
 const NameSize = 6
 
-// Name identifies a peer, over restarts. It has 48 bits and is written like a MAC address. Names are ordered as numbers,
-// which is also the order of their raw forms. The zero Name means that there is no peer, as in routing tables; of the
-// decoders only UnmarshalText, which reads status reports, accepts it.
+// Name identifies a peer across restarts. It is a 48-bit value written like a MAC address. Names
+// sort numerically, in the same order as their binary forms.
+//
+// The zero Name means "no peer", for example in a routing table. All decoders reject it except
+// [Name.UnmarshalText].
 type Name uint64
 
-// ErrInvalidName is returned for names that cannot be parsed, or are not allowed.
+// ErrInvalidName is returned for a name that is malformed or not allowed.
 var ErrInvalidName = errors.New("invalid peer name")
 
-// Parse parses the text form: six groups of one or two hex digits separated by ':', or fewer groups and one "::" for at least
-// two groups of zeros ("12::9a:bc"). It refuses the name of all zeros.
+// Parse parses a name written as six colon-separated groups of one or two hex digits. A single "::"
+// may replace two or more groups of zeros, as in "12::9a:bc". Parse rejects the all-zero name.
 func Parse(s string) (Name, error) {
 	n, ok := parse(s)
 	if !ok {
@@ -33,7 +35,7 @@ func Parse(s string) (Name, error) {
 	return n, nil
 }
 
-// MustParse is Parse for constant names. It panics on an error.
+// MustParse is like [Parse] but panics on error. It is intended for constant names.
 func MustParse(s string) Name {
 	n, err := Parse(s)
 	if err != nil {
@@ -74,7 +76,8 @@ func parseGroups(s string) (v Name, n int, ok bool) {
 	return v, n, true
 }
 
-// FromBytes parses the raw form: six bytes, big-endian, not all zero. A MAC address has this form.
+// FromBytes parses a name's binary form, which is six big-endian bytes like a MAC address. It
+// rejects the all-zero name.
 func FromBytes(b []byte) (Name, error) {
 	if len(b) != NameSize {
 		return 0, fmt.Errorf("%w: %d raw bytes, want %d", ErrInvalidName, len(b), NameSize)
@@ -86,7 +89,8 @@ func FromBytes(b []byte) (Name, error) {
 	return n, nil
 }
 
-// FromUint64 parses the numeric form of gob messages. It refuses zero, and numbers of more than 48 bits.
+// FromUint64 converts the numeric form used in gob messages. It rejects zero and values that do not
+// fit in 48 bits.
 func FromUint64(v uint64) (Name, error) {
 	n := Name(v)
 	if !n.IsValid() {
@@ -95,17 +99,18 @@ func FromUint64(v uint64) (Name, error) {
 	return n, nil
 }
 
-// Random returns a name that is very likely unique: locally administered and not a group address.
+// Random returns a random name, which is very unlikely to collide with another. The name is a
+// locally administered unicast MAC address.
 func Random() Name {
 	var b [NameSize]byte
 	_, _ = rand.Read(b[:]) // never fails: crypto/rand ends the process first
 	return local(b)
 }
 
-// IsValid reports whether n is not zero and has at most 48 bits.
+// IsValid reports whether n is non-zero and fits in 48 bits.
 func (n Name) IsValid() bool { return n != 0 && n < 1<<48 }
 
-// Bytes returns the raw form.
+// Bytes returns the name's binary form.
 func (n Name) Bytes() [NameSize]byte {
 	var b [NameSize]byte
 	binary.BigEndian.PutUint16(b[:], uint16(n>>32))
@@ -113,7 +118,7 @@ func (n Name) Bytes() [NameSize]byte {
 	return b
 }
 
-// AppendBytes appends the raw form to b.
+// AppendBytes appends the name's binary form to b.
 func (n Name) AppendBytes(b []byte) []byte {
 	raw := n.Bytes()
 	return append(b, raw[:]...)
@@ -133,14 +138,15 @@ func (n Name) appendTo(b []byte) []byte {
 	return b
 }
 
-// String returns the full text form, "0a:00:00:00:00:01".
+// String returns the full text form, such as "0a:00:00:00:00:01".
 func (n Name) String() string { return string(n.appendTo(make([]byte, 0, 17))) }
 
 // MarshalText implements [encoding.TextMarshaler].
 func (n Name) MarshalText() ([]byte, error) { return n.AppendText(nil) }
 
-// UnmarshalText implements [encoding.TextUnmarshaler]. Unlike Parse it accepts the all-zero and the empty text as the zero
-// Name, so that status reports, which have it in routes to the peer itself, can be parsed.
+// UnmarshalText implements [encoding.TextUnmarshaler]. Unlike [Parse], it accepts empty text and
+// the all-zero name, because status reports use the zero Name as the next hop of a peer's route to
+// itself.
 func (n *Name) UnmarshalText(text []byte) error {
 	if s := string(text); s == "" || s == Name(0).String() {
 		*n = 0

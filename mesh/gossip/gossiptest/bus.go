@@ -14,23 +14,26 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Config configures the network between the peers. The zero value has delays but no loss.
+// Config describes the simulated network. The zero value delays messages but does not lose them.
 type Config struct {
-	// Seed is that of all random choices.
+	// Seed seeds all random choices.
 	Seed uint64
-	// Delay is the mean time a message takes; each takes from half to three halves of it. 0 means 10 ms.
+	// Delay is the mean latency of a message. Each message takes between 0.5 and 1.5 times this
+	// long. Zero means 10 ms.
 	Delay time.Duration
-	// Loss is the share of messages that are lost, from 0 to 1.
+	// Loss is the fraction of messages that are lost, from 0 to 1.
 	Loss float64
-	// Duplicate is the share of messages that arrive twice, from 0 to 1.
+	// Duplicate is the fraction of messages that are delivered twice, from 0 to 1.
 	Duplicate float64
-	// Interval is the time between two rounds in which a node sends its complete state to some neighbours. 0 means 30 s,
-	// negative means never.
+	// Interval is the time between anti-entropy rounds, in which each node sends its complete state
+	// to a few neighbours. Zero means 30 s; a negative value disables anti-entropy.
 	Interval time.Duration
-	// Gone is how long an unreachable peer stays in the mesh. Until then messages to it are lost without an error; then
-	// OnPeerGone is called. 0 means 10 s; with a negative value it stays.
+	// Gone is how long an unreachable peer remains a member before OnPeerGone is called. During
+	// that time, messages to the peer are silently lost. Zero means 10 s; a negative value means
+	// forever.
 	Gone time.Duration
-	// Queue is how many messages may wait for one Receiver; more are dropped. 0 means 1,000.
+	// Queue is the number of messages that can wait for a Receiver before further messages are
+	// dropped. Zero means 1,000.
 	Queue int
 }
 
@@ -42,7 +45,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Bus connects nodes. It is safe for concurrent use.
+// Bus is a simulated network of nodes. It is safe for concurrent use.
 type Bus struct {
 	config Config
 	wake   chan struct{} // signals new work to Run
@@ -58,7 +61,7 @@ type Bus struct {
 	finished bool
 }
 
-// New returns a bus without nodes.
+// New returns a bus with no nodes.
 func New(c Config) *Bus {
 	return &Bus{
 		config: c.withDefaults(),
@@ -69,8 +72,8 @@ func New(c Config) *Bus {
 	}
 }
 
-// Run starts the existing nodes, moves messages until ctx ends, and returns nil when all its goroutines have ended. A bus
-// runs once.
+// Run starts the existing nodes and delivers messages until ctx is done. It returns nil after all
+// of its goroutines have exited. Run may be called only once.
 func (b *Bus) Run(ctx context.Context) error {
 	b.mu.Lock()
 	if b.running || b.finished {
@@ -192,19 +195,19 @@ func (b *Bus) draws(n *Node, channel string) *rand.Rand {
 	return rand.New(rand.NewPCG(b.config.Seed^n.run<<48, h.Sum64()))
 }
 
-// Stats counts messages. One that goes to several peers counts once for each.
+// Stats holds message counters. A message sent to several peers is counted once per peer.
 type Stats struct {
 	Sent       uint64 // passed to the network
-	Lost       uint64 // at random, or because the receiver was unreachable when they arrived
+	Lost       uint64 // dropped at random, or because the destination was unreachable on arrival
 	Duplicated uint64
 	Delivered  uint64 // passed to a Receiver
-	Overflowed uint64 // dropped because the queue of a Receiver was full
-	Oversized  uint64 // longer than gossip.MaxMessage, not sent
-	Errors     uint64 // returned by Receivers
-	Panics     uint64 // of Receivers and of Data
+	Overflowed uint64 // dropped because the Receiver's queue was full
+	Oversized  uint64 // not sent because they exceeded gossip.MaxMessage
+	Errors     uint64 // errors returned by Receivers
+	Panics     uint64 // panics in methods of Receiver or Data
 }
 
-// Stats returns the counts so far.
+// Stats returns the current counters.
 func (b *Bus) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -214,7 +217,8 @@ func (b *Bus) Stats() Stats {
 // maxFaults bounds what Faults remembers.
 const maxFaults = 16
 
-// Faults returns the first errors and panics of Receivers, sixteen at most. A panic comes with its stack.
+// Faults returns the first 16 errors and panics raised by Receivers. Each panic includes its stack
+// trace.
 func (b *Bus) Faults() []error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

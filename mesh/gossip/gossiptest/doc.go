@@ -1,12 +1,15 @@
-// Package gossiptest carries gossip between many peers in one process, with loss, duplication, delay, crashes and partitions
-// from a seed. It is for tests of components that use a [gossip.Bus].
+// Package gossiptest provides an in-memory [gossip.Bus] for testing components with replicated
+// state. It simulates many peers in one process, with message loss, duplication, delay, crashes and
+// partitions.
 //
-// A test makes a [Bus], a [Node] for each peer, joins components to the nodes' channels and runs the bus. Within a bubble of
-// testing/synctest the time between messages costs nothing, and the same seed gives the same run, as far as the components
-// are deterministic themselves: nothing here depends on the order in which goroutines happen to run.
+// A test creates a [Bus], adds a [Node] for each peer, joins its components to the nodes, and runs
+// the bus. Inside a testing/synctest bubble, delays take no real time. The simulation does not
+// depend on goroutine scheduling, so the same seed reproduces the same run as long as the
+// components are deterministic too.
 //
-// Every peer is the neighbour of every other that it can reach. Broadcasts spread along a binary tree, so they rely on what
-// OnBroadcast returns, as they do in a real mesh. Delays vary, so messages overtake each other.
+// All peers that can reach each other are neighbours. Broadcasts spread along a binary tree, so
+// they depend on the data that OnBroadcast returns, as they do in a real mesh. Delays vary, so
+// messages can be reordered.
 //
-// [TestBus] is the conformance suite for buses.
+// [TestBus] is a conformance suite for other implementations of gossip.Bus.
 package gossiptest

@@ -16,8 +16,8 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Node is one run of one peer on a bus, from Start to Crash. It is the [gossip.Bus] of the components of this peer. It is
-// safe for concurrent use.
+// Node is a single run of a peer, from Start until Crash. It implements [gossip.Bus] for that
+// peer's components and is safe for concurrent use.
 type Node struct {
 	bus  *Bus
 	self gossip.Member
@@ -48,8 +48,8 @@ type sight struct {
 	lost   bool // unreachable; it is replaced by a new sight if the peer returns
 }
 
-// Node adds a peer, or a new run of one whose node has crashed; it panics if the peer has a node already. Components join
-// the node's channels, then it is started, by Run or by Start.
+// Node adds a peer to the bus, or restarts a peer that has crashed. It panics if the peer already
+// has a live node. Join the node's channels first, then start it with [Bus.Run] or [Node.Start].
 func (b *Bus) Node(m gossip.Member) *Node {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -121,9 +121,11 @@ func (n *Node) Start() {
 	n.bus.start(n)
 }
 
-// Crash ends the node between two calls of a Receiver, and waits for running calls; so it must not be called by a Receiver.
-// Further messages of its senders are lost. Other peers notice it after Config.Gone. A new node of the same name is a
-// restart. It is idempotent.
+// Crash stops the node abruptly and discards anything that it sends afterwards. Other peers notice
+// after Config.Gone. To simulate a restart, add a new node with the same name.
+//
+// Crash waits for running Receiver methods to return, so a Receiver must not call it. It is
+// idempotent.
 func (n *Node) Crash() {
 	b := n.bus
 	b.mu.Lock()

@@ -8,8 +8,9 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Partition splits the peers into groups that do not reach each other; peers in no group form another one. It replaces an
-// earlier partition. Messages that are being sent across the border are lost.
+// Partition splits the network into groups that cannot reach each other, replacing any earlier
+// partition. Peers that are not listed form one more group. Messages in flight between groups are
+// lost.
 func (b *Bus) Partition(groups ...[]peer.Name) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -22,7 +23,7 @@ func (b *Bus) Partition(groups ...[]peer.Name) {
 	b.reachChanged()
 }
 
-// Heal ends the partition.
+// Heal removes the partition.
 func (b *Bus) Heal() { b.Partition() }
 
 // reach reports whether y is reachable from x. The caller holds mu.

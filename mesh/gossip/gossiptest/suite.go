@@ -11,17 +11,20 @@ import (
 
 // Carrier describes the bus under test to [TestBus].
 type Carrier struct {
-	// Open returns the ends of some peers, which reach each other once run is called. run uses t.Cleanup to stop what it
-	// starts. Both are called in the bubble, if there is one.
+	// Open returns a bus for each of several peers, and a function run that starts and connects
+	// them. The run function must register its cleanup with t.Cleanup. Unless Real is set, both
+	// functions are called inside a synctest bubble.
 	Open func(t *testing.T, peers int) (ends []gossip.Bus, run func())
-	// Real is set for buses with sockets below them: their tests run in real time. All others run in bubbles of
-	// testing/synctest.
+	// Real runs the tests in real time, which a bus that uses sockets requires. Otherwise they run
+	// in testing/synctest bubbles.
 	Real bool
-	// Wait is the timeout for expected events. 0 means 2 min, enough for two gossip intervals.
+	// Wait is the timeout for expected events. Zero means 2 minutes, which covers two gossip
+	// intervals.
 	Wait time.Duration
 }
 
-// TestBus is the conformance suite for a bus with the contract of [gossip.Bus], [gossip.Sender] and [gossip.Receiver].
+// TestBus checks that a bus meets the contracts of [gossip.Bus], [gossip.Sender] and
+// [gossip.Receiver].
 func TestBus(t *testing.T, c Carrier) {
 	c.Wait = cmp.Or(c.Wait, 2*time.Minute)
 	for _, test := range []struct {
