@@ -7,6 +7,8 @@ IPSEEDS  ?= 10000
 FUZZTIME ?= 30s
 BENCH    ?= .
 MEASURE  ?= ipam mesh odp sleeve station fastdp
+# "./..." stops at module boundaries, so each module with tests for "make test" is listed.
+PACKAGES := ./... ./examples/weaver/... ./internal/bench/...
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
 SLOW     := ./examples/weaver ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec ./internal/bench ./internal/lab/... ./mesh ./ipam
 QEMU     ?= ^(TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationConntrackZones|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelOutside|TestKernelRepair)$$
@@ -17,14 +19,14 @@ demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between
 	go run ./examples/weaver demo
 
 test: ## all tests that need neither Docker nor Kubernetes, as root or as any user; what they need beside Go is downloaded to the user's cache, and not installed
-	@go run ./internal/lab/runtests -count=1 -timeout=25m -p=4 -parallel=16 $(SLOW) ./...
+	@go run ./internal/lab/runtests -count=1 -timeout=25m -p=4 -parallel=16 $(SLOW) $(PACKAGES)
 
 test-docker: ## the network driver and the proxy with two Docker engines; the current one is built once, which takes some minutes
 	@go run ./internal/lab/runtests -tags=docker -count=1 -timeout=25m -parallel=16 -run '^(TestDocker|TestEngine)' ./internal/lab/docker ./examples/weaver
 
 test-qemu: ## with an emulated processor: the tests that no faster guest can run, and one of each package that needs a guest
 	@OVERWEAVE_GUEST=qemu go run ./internal/lab/runtests -count=1 -parallel=4 -run '$(QEMU)' \
-	  ./odp ./fastdp/... ./sleeve/... ./mesh/overlay ./internal/lab/... ./internal/bench ./examples/...
+	  ./odp ./fastdp/... ./sleeve/... ./mesh/overlay ./internal/lab/... ./internal/bench ./examples/... ./examples/weaver/...
 
 test-kubernetes: ## the add-on in a real cluster of two nodes, as root; Kubernetes is built once, which takes a quarter of an hour
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=90m -run TestCluster ./examples/weaver/addon
@@ -36,7 +38,7 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	go test -count=1 -timeout=24h -run 'TestCrash' ./ipam -args -crashes=200
 	go test -count=1 -timeout=24h -run TestStress ./examples/weaver -args -namespaces=500
 	go test -tags=docker -count=1 -timeout=24h -run TestDockerManyContainers ./examples/weaver -args -containers=100
-	@set -e; for pkg in $$(go list ./...); do \
+	@set -e; for pkg in $$(go list work); do \
 	  for target in $$(go test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 	    echo "== $$pkg $$target"; fuzz="go test -run ^$$ -fuzz ^$$target$$ -fuzztime $(FUZZTIME) $$pkg"; \
 	    $$fuzz || $$fuzz; \
@@ -44,7 +46,7 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	done
 
 bench: ## Go benchmarks, then the measurements of whole packages that MEASURE names; it takes long, and the machine for itself
-	go test -run '^$$' -bench '$(BENCH)' -benchmem ./...
+	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PACKAGES)
 	@set -e; for what in $(MEASURE); do echo "== $$what"; go run ./internal/bench $$what; done
 
 lint: ## format, vet, staticcheck, tidy

@@ -113,6 +113,9 @@ var reserved = map[string][]string{
 	"github.com/vishvananda/netns":        {"internal/...", "examples/...", testsOnly},
 }
 
+// unrestricted lists the modules that the policy does not cover. They are build tools that nothing imports.
+var unrestricted = []string{"internal/release", "internal/tools"}
+
 // testsOnly stands for the tests of all packages.
 const testsOnly = "tests"
 
@@ -234,7 +237,7 @@ func judgeOthers(r rule, pkg, imported string, test bool) error {
 	return fmt.Errorf("%s imports %s, but may import of others %v, because: %s", pkg, imported, r.others, r.why)
 }
 
-// TestImports holds every import of every file of the module against the policy.
+// TestImports holds every import of every file of the workspace against the policy.
 func TestImports(t *testing.T) {
 	rules, err := parsePolicy()
 	require.NoError(t, err)
@@ -244,7 +247,7 @@ func TestImports(t *testing.T) {
 			return err
 		}
 		if name := d.Name(); d.IsDir() {
-			if name == "testdata" || name != "." && (strings.ContainsAny(name[:1], "._") || isModule(file)) {
+			if name == "testdata" || name != "." && (strings.ContainsAny(name[:1], "._") || slices.Contains(unrestricted, filepath.ToSlash(file))) {
 				return fs.SkipDir
 			}
 			return nil
@@ -267,12 +270,6 @@ func TestImports(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.Greater(t, len(packages), 5, "the walk found hardly anything")
-}
-
-// isModule reports whether a folder is a module of its own, which depends on what it likes.
-func isModule(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, "go.mod"))
-	return err == nil
 }
 
 func importsOf(file string) (out []string, err error) {

@@ -14,7 +14,7 @@ const (
 	// guestVariable is the environment variable with the executable for the guest, or qemuGuest.
 	guestVariable = "OVERWEAVE_GUEST"
 	qemuGuest     = "qemu"
-	// sharedGuest is the path of an optional guest executable, relative to the root of the module.
+	// sharedGuest is the path of an optional guest executable, relative to the root of the workspace.
 	sharedGuest = "../shared/lab/guest"
 )
 
@@ -61,7 +61,7 @@ func InGuest() bool { return slices.Contains(os.Environ(), GuestMark) }
 //   - the executable in the environment variable OVERWEAVE_GUEST, or qemu if its value is "qemu". If it is set, there are no
 //     others.
 //   - User Mode Linux
-//   - the executable lab/guest in the directory "shared" beside the module
+//   - the executable lab/guest in the directory "shared" beside the workspace
 //   - qemu with the kernel from a package of the distribution
 //
 // A guest executable gets a command as its arguments. It runs the command as root on another kernel, with the files of this
@@ -76,7 +76,7 @@ func Guests() ([]Guest, error) {
 	if uml, err := UMLGuest(); err == nil && named == "" {
 		found = append(found, uml)
 	}
-	if path, err := filepath.Abs(filepath.Join(moduleRoot(), sharedGuest)); err == nil && named == "" {
+	if path, err := filepath.Abs(filepath.Join(workspaceRoot(), sharedGuest)); err == nil && named == "" {
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
 			found = append(found, executable(path))
 		}
@@ -91,12 +91,12 @@ func Guests() ([]Guest, error) {
 	return found, nil
 }
 
-// moduleRoot returns the nearest directory with a go.mod file, starting from the working directory, or else the working
-// directory.
-func moduleRoot() string {
+// workspaceRoot returns the nearest directory with a go.work file, starting from the working directory.
+// It falls back to the working directory.
+func workspaceRoot() string {
 	here, _ := os.Getwd()
 	for dir := here; ; dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+		if _, err := os.Stat(filepath.Join(dir, "go.work")); err == nil {
 			return dir
 		}
 		if dir == filepath.Dir(dir) {

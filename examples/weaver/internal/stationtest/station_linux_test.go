@@ -1,4 +1,4 @@
-package main
+package stationtest
 
 import (
 	"bufio"
@@ -31,7 +31,7 @@ const (
 	nobody   = 65534
 )
 
-// TestAmongContainers runs the program as an ordinary user on a host without a daemon. A container on another host reads its
+// TestAmongContainers runs examples/station as an ordinary user on a host without a daemon. A container on another host reads its
 // web page by name, and chats with it.
 func TestAmongContainers(t *testing.T) {
 	labtest.Require(t)
