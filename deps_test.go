@@ -47,7 +47,7 @@ ipam/internal/...        | ipam/internal/... mesh/peer                    | -   
 ipam/internal/wire       | ipam/internal/... mesh/gossip mesh/peer internal/gobwire | -                                   | the contract limits the length of a message
 ipam/ipamtest            | ipam mesh/gossip mesh/peer                     | -                                   | fakes of ipam's seams
 dns                      | mesh/gossip mesh/peer internal/lifecycle       | golang.org/x/sync                   | runs over any bus of gossip, so not mesh; knows nothing of DNS messages
-dns/dnsserver            | internal/utf                                   | github.com/miekg/dns golang.org/x/net golang.org/x/sync | serves any look-up, so not dns; alone knows DNS messages
+dns/dnsserver            | internal/textfile                              | github.com/miekg/dns golang.org/x/net golang.org/x/sync | serves any look-up, so not dns; alone knows DNS messages
 
 sleeve                   | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/udp sleeve/internal/v1 sleeve/internal/v2 | - | the mesh uses it through the contract mesh/overlay
 sleeve/internal/v1       | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/packet internal/pathmtu sleeve/internal/udp internal/cowmap internal/ratelimit | - | the protocol of Weave Net 2.8, which does not need sleeve2
@@ -78,6 +78,7 @@ fastdp/fastdptest        | fastdp fastdp/ipsec mesh/overlay mesh/peer odp | -   
 
 internal/ethtool         | -                                              | golang.org/x/sys                    | one request to the kernel that two packages need
 internal/boltfile        | -                                              | go.etcd.io/bbolt                    | damaged files are the same for ipam and the daemon
+internal/textfile        | -                                              | -                                   | one bounded reader for every text file
 internal/utf             | -                                              | -                                   | text files are saved in the same encodings everywhere
 internal/checksum        | -                                              | -                                   | one Internet checksum for all packages
 internal/gobwire         | -                                              | -                                   | one reader of the framing of gob for mesh and ipam

@@ -1,7 +1,6 @@
 package dnsserver
 
 import (
-	"io"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -11,12 +10,12 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/overweave/overweave/internal/utf"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 const (
 	resolvConfInterval = 5 * time.Second // between two checks of the file
-	resolvConfSize     = 64 << 10        // the most that is read of it, in bytes
+	resolvConfSize     = 64 << 10        // size limit in bytes
 	dnsPort            = 53
 )
 
@@ -58,12 +57,7 @@ func (r *resolvConf) servers(now time.Time) []netip.AddrPort {
 }
 
 func (r *resolvConf) read() error {
-	file, err := os.Open(r.path)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	info, err := file.Stat()
+	info, err := os.Stat(r.path)
 	if err != nil {
 		return err
 	}
@@ -71,7 +65,7 @@ func (r *resolvConf) read() error {
 	if mark == r.mark {
 		return nil
 	}
-	content, err := io.ReadAll(io.LimitReader(file, resolvConfSize))
+	content, err := textfile.ReadRegular(r.path, resolvConfSize)
 	if err != nil {
 		return err
 	}
@@ -95,12 +89,11 @@ type unknownServer struct {
 // parseResolvConf returns the servers of the nameserver lines, in order and without duplicates, and the values that are no
 // addresses. Other lines are ignored.
 //
-// It accepts more than the C library does: any line ends, comments directly after an address, brackets, ports, and several
+// It accepts more than the C library does: comments directly after an address, brackets, ports, and several
 // addresses on a line. The C library ignores such servers silently, and names would not resolve.
 func parseResolvConf(content []byte) (servers []netip.AddrPort, unknown []unknownServer) {
-	text := strings.ReplaceAll(string(utf.Decode(content)), "\r\n", "\n")
 	line := 0
-	for l := range strings.SplitSeq(strings.ReplaceAll(text, "\r", "\n"), "\n") {
+	for l := range strings.SplitSeq(string(content), "\n") {
 		line++
 		if comment := strings.IndexAny(l, "#;"); comment >= 0 {
 			l = l[:comment]

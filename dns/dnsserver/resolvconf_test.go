@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 // TestParseResolvConf: servers are read from files of many forms, and other values are reported.
@@ -44,7 +46,9 @@ func TestParseResolvConf(t *testing.T) {
 		"nameserver 10.0.0.256\nnameserver 10.0.0.1:0\nnameserver 10.0.0.3":              {"10.0.0.3:53", "1 10.0.0.256, 2 10.0.0.1:0"},
 	} {
 		var servers, unknown []string
-		got, rest := parseResolvConf([]byte(content))
+		text, err := textfile.ReadAll(strings.NewReader(content), resolvConfSize)
+		require.NoError(t, err)
+		got, rest := parseResolvConf(text)
 		for _, s := range got {
 			servers = append(servers, s.String())
 		}
