@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/weave"
+	"github.com/overweave/overweave/internal/device"
+)
+
+func newAttach() *cobra.Command {
+	var r api.AttachRequest
+	var addrs []string
+	var subnet string
+	cmd := &cobra.Command{
+		Use:   "attach CONTAINER",
+		Short: "Give a container an interface on the overlay; prints its addresses. CONTAINER is a network namespace (path, name or PID), or the name or ID of a Docker container",
+		Args:  cobra.ExactArgs(1),
+	}
+	socket := addSocketFlag(cmd)
+	cmd.Flags().StringSliceVar(&addrs, "address", nil, "address with prefix length to claim (default: allocated)")
+	cmd.Flags().StringSliceVar(&r.Names, "name", nil, "name to register for the addresses")
+	cmd.Flags().StringVar(&r.ID, "id", "", "ID of the attachment (default: derived from the namespace)")
+	cmd.Flags().StringVar(&r.Interface, "interface", device.DefaultInterface, "name of the interface in the namespace")
+	cmd.Flags().StringVar(&subnet, "subnet", "", "subnet for the allocated address (default: that of the daemon)")
+	cmd.Flags().BoolVar(&r.DefaultRoute, "default-route", false, "make the host the default gateway of the namespace; requires launch --expose")
+	cmd.Flags().BoolVar(&r.NoMulticastRoute, "no-multicast-route", false, "add no route for multicast")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		c, missing := lookUpContainer(cmd.Context(), args[0])
+		if r.NetNS = absolute(args[0]); c.NetNS != "" {
+			id := c.ID
+			if r.Interface != device.DefaultInterface {
+				id += "/" + r.Interface
+			}
+			r.NetNS, r.ID = c.NetNS, cmp.Or(r.ID, id)
+			if name := c.FQDN(); len(r.Names) == 0 && name != "" {
+				r.Names = []string{name}
+			}
+		}
+		var errs flagErrors
+		r.Subnet = read(&errs, "subnet", subnet, input.Subnet)
+		r.Addresses = readList(&errs, "address", addrs, func(s string) (netip.Prefix, error) { return input.Address(s, r.Subnet) })
+		if len(errs) > 0 {
+			return errors.Join(errs...)
+		}
+		client, err := newClient(*socket)
+		if err != nil {
+			return err
+		}
+		a, err := client.Attach(cmd.Context(), r)
+		if refused := new(api.Error); missing != nil && errors.As(err, &refused) {
+			return missing // the daemon knows only that it is no network namespace
+		}
+		if err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("name") {
+			for _, name := range r.Names { // the daemon ignores those outside of its domain
+				if _, err := fullName(cmd.Context(), weave.Host{Client: client}, name); err != nil {
+					fmt.Fprintln(cmd.ErrOrStderr(), "WARNING: name not registered:", err)
+				}
+			}
+		}
+		for _, addr := range a.Addresses {
+			fmt.Fprintln(cmd.OutOrStdout(), addr)
+		}
+		return nil
+	}
+	return cmd
+}
+
+// absolute returns the path of a network namespace as the daemon needs it, which has another working directory, and names as they are.
+func absolute(netns string) string {
+	if netns = input.Trim(netns); !strings.Contains(netns, "/") {
+		return netns
+	}
+	path, err := filepath.Abs(netns)
+	if err != nil {
+		return netns
+	}
+	return path
+}
+
+func newDetach() *cobra.Command {
+	var r api.DetachRequest
+	cmd := &cobra.Command{
+		Use:   "detach [CONTAINER]",
+		Short: "Detach a container from the overlay; frees its addresses and names",
+		Args:  cobra.MaximumNArgs(1),
+	}
+	socket := addSocketFlag(cmd)
+	cmd.Flags().StringVar(&r.ID, "id", "", "ID of the attachment, instead of the container; required if that has several")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		r.NetNS = absolute(strings.Join(args, ""))
+		if (r.NetNS == "") == (r.ID == "") {
+			return fmt.Errorf("want a namespace or --id, and not both")
+		}
+		client, err := newClient(*socket)
+		if err != nil {
+			return err
+		}
+		err = client.Detach(cmd.Context(), r)
+		if err != nil && r.ID == "" {
+			if c, found := findContainer(cmd.Context(), r.NetNS); found {
+				return client.Detach(cmd.Context(), api.DetachRequest{NetNS: c.NetNS})
+			}
+		}
+		return err
+	}
+	return cmd
+}

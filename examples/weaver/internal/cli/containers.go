@@ -1,0 +1,201 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/container"
+	"github.com/overweave/overweave/examples/weaver/docker"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/weave"
+	"github.com/overweave/overweave/internal/device"
+)
+
+// finder finds the containers of Docker.
+func finder() container.Finder { return docker.Engine{} }
+
+// findContainer finds a running Docker container, unless ref is a network namespace.
+func findContainer(ctx context.Context, ref string) (c container.Container, found bool) {
+	c, _ = lookUpContainer(ctx, ref)
+	return c, c.NetNS != ""
+}
+
+// lookUpContainer is findContainer with the reason why there is none, nil for a network namespace.
+func lookUpContainer(ctx context.Context, ref string) (c container.Container, err error) {
+	ref = input.Trim(ref)
+	_, none := device.ResolveNetNS(ref)
+	if !errors.Is(none, device.ErrNoNetNS) {
+		return c, nil
+	}
+	if c, err = finder().Find(ctx, ref); err != nil { // the container may run on another host
+		return container.Container{}, fmt.Errorf("%w; %w", none, err)
+	}
+	if c.NetNS == "" {
+		return c, fmt.Errorf("the container %s does not run: it is %s", ref, c.State)
+	}
+	return c, nil
+}
+
+// containerID returns the ID of a running Docker container, and any other text as it is.
+func containerID(ctx context.Context, ref string) string {
+	if c, found := findContainer(ctx, ref); found {
+		return c.ID
+	}
+	return ref
+}
+
+// addHostFlags adds the flags for commands that work on this host and its containers.
+func addHostFlags(cmd *cobra.Command) func() (weave.Host, error) {
+	socket := addSocketFlag(cmd)
+	bridge := cmd.Flags().String("weave-bridge", "weave", "name of the host's bridge")
+	return func() (weave.Host, error) {
+		client, err := newClient(*socket)
+		return weave.Host{Client: client, Bridge: *bridge, Containers: finder(), Warnings: cmd.ErrOrStderr()}, err
+	}
+}
+
+const addressHelp = "ADDRESS is an address with a prefix length, net:SUBNET for an allocated one of a subnet, or net:default"
+
+func newExpose() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "expose [ADDRESS...]",
+		Short: "Give this host an address on the overlay; prints it",
+		Long:  "Give this host addresses on the overlay, by default an allocated one. It keeps them until weaver hide.\n" + addressHelp,
+	}
+	host := addHostFlags(cmd)
+	name := cmd.Flags().String("name", "", "name to register for the addresses")
+	noMasquerade := cmd.Flags().Bool("no-masquerade", false, "do not masquerade traffic between the subnet and other networks")
+	return printsAddresses(cmd, host, func(ctx context.Context, h weave.Host, args []string) ([]netip.Prefix, error) {
+		full, err := fullName(ctx, h, *name)
+		if err != nil {
+			return nil, err
+		}
+		return h.Expose(ctx, args, full, !*noMasquerade)
+	})
+}
+
+func newHide() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "hide [ADDRESS...]",
+		Short: "Remove addresses of this host from the overlay",
+		Long:  "Remove addresses of this host from the overlay, by default the allocated ones.\n" + addressHelp,
+	}
+	return printsAddresses(cmd, addHostFlags(cmd), func(ctx context.Context, h weave.Host, args []string) ([]netip.Prefix, error) {
+		return h.Hide(ctx, args)
+	})
+}
+
+// printsAddresses completes a command that prints the addresses it has changed.
+func printsAddresses(
+	cmd *cobra.Command, host func() (weave.Host, error), run func(context.Context, weave.Host, []string) ([]netip.Prefix, error),
+) *cobra.Command {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		h, err := host()
+		if err != nil {
+			return err
+		}
+		if args, err = weave.ParseAddresses(input.List(args...)); err != nil {
+			return err
+		}
+		list, err := run(cmd.Context(), h, args)
+		for _, addr := range list {
+			fmt.Fprintln(cmd.OutOrStdout(), addr)
+		}
+		return err
+	}
+	return cmd
+}
+
+// fullName adds the domain of containers to a name without a domain. It fails for names that the daemon would ignore.
+func fullName(ctx context.Context, h weave.Host, name string) (string, error) {
+	if name == "" {
+		return "", nil
+	}
+	name, err := input.HostName(name)
+	if err != nil {
+		return "", fmt.Errorf("--name: %w", err)
+	}
+	domain, err := h.Client.WeaveNet(ctx, http.MethodGet, "/domain")
+	if refused := new(api.Error); errors.As(err, &refused) {
+		return "", errors.New("--name: the daemon serves no names, since it runs with --no-dns")
+	}
+	if err != nil {
+		return "", err
+	}
+	if name = strings.TrimSuffix(name, "."); !strings.Contains(name, ".") {
+		name += "." + strings.TrimSuffix(domain, ".")
+	}
+	if !strings.HasSuffix(strings.ToLower(name)+".", "."+domain) {
+		return "", fmt.Errorf("--name: %s is not in the domain %s", name, domain)
+	}
+	return name, nil
+}
+
+// newNameCommand returns the command dns-add or dns-remove.
+func newNameCommand(remove bool) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "dns-add [ADDRESS...] [CONTAINER]", Short: "Add a name for a container, or for addresses without one",
+	}
+	if remove {
+		cmd.Use, cmd.Short = "dns-remove [ADDRESS...] [CONTAINER]", "Remove names of a container, or of addresses without one"
+	}
+	host := addHostFlags(cmd)
+	name := cmd.Flags().String("name", "", "the name (default: the host name of the container, or all names of these addresses for dns-remove)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		h, err := host()
+		if err != nil {
+			return err
+		}
+		full, err := fullName(cmd.Context(), h, *name)
+		if err != nil {
+			return err
+		}
+		n, err := weave.ParseNames(args, full)
+		if err != nil {
+			return fmt.Errorf("%w: see weaver %s --help", err, cmd.Name())
+		}
+		if remove {
+			return h.RemoveNames(cmd.Context(), n)
+		}
+		return h.AddNames(cmd.Context(), n)
+	}
+	return cmd
+}
+
+func newList() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "ps [CONTAINER...]",
+		Short: "List the interfaces on the overlay: container, MAC address and addresses; works without a daemon",
+	}
+	host := addHostFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		h, err := host()
+		if err != nil {
+			return err
+		}
+		text, err := h.List(cmd.Context(), args)
+		fmt.Fprint(cmd.OutOrStdout(), text)
+		return err
+	}
+	return cmd
+}
+
+func newPrime() *cobra.Command {
+	cmd := &cobra.Command{Use: "prime", Short: "Wait until addresses can be allocated", Args: cobra.NoArgs}
+	host := addHostFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		h, err := host()
+		if err != nil {
+			return err
+		}
+		return h.Prime(cmd.Context())
+	}
+	return cmd
+}

@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/demo"
+	"github.com/overweave/overweave/internal/lab"
+)
+
+// demoFlags are the flags of the demo command.
+type demoFlags struct {
+	hosts, seconds int
+	password       string
+	overlay, mode  string
+	timeout        time.Duration
+	keep, asJSON   bool
+	ui             bool
+}
+
+func newDemo() *cobra.Command {
+	var f demoFlags
+	cmd := &cobra.Command{
+		Use:   "demo",
+		Short: "Run a cluster on this machine: hosts and containers in network namespaces, with a daemon on each host",
+		Args:  cobra.NoArgs,
+	}
+	s := cmd.Flags()
+	s.IntVar(&f.hosts, "hosts", 2, "number of hosts")
+	s.IntVar(&f.seconds, "seconds", 3, "duration of the TCP measurement")
+	s.StringVar(&f.password, "password", "", "password of the peers; empty: no encryption (default: random)")
+	s.StringVar(&f.overlay, "overlay", "", "use only this overlay: fastdp2, fastdp, sleeve2 or sleeve (default: the best available)")
+	s.StringVar(&f.mode, "mode", "", "mode of the daemons, see launch")
+	s.DurationVar(&f.timeout, "timeout", time.Minute, "limit for the set-up; a busy or slow machine may need more")
+	s.BoolVar(&f.keep, "keep", false, "keep everything running until interrupted")
+	s.BoolVar(&f.ui, "ui", false, "keep everything running, and open the topology page: one host is disconnected again and again, and returns")
+	s.BoolVar(&f.asJSON, "json", false, "print one JSON object instead of a table")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if f.seconds < 1 {
+			return fmt.Errorf("--seconds %d: want at least 1", f.seconds)
+		}
+		if f.timeout <= 0 {
+			return fmt.Errorf("--timeout %v: want more than 0", f.timeout)
+		}
+		page, closePage, err := openPage(f.ui)
+		defer closePage()
+		if err != nil {
+			return err
+		}
+		code, done, err := lab.Reexec()
+		if err != nil {
+			return err
+		}
+		if done {
+			return exitCode(code)
+		}
+		if !s.Changed("password") {
+			f.password = rand.Text()
+		}
+		return f.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr(), page)
+	}
+	return cmd
+}
+
+func (f *demoFlags) run(ctx context.Context, out, progress io.Writer, page *demoPage) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	c := demo.Config{
+		Hosts: f.hosts, Password: f.password, Setup: f.timeout, Stream: time.Duration(f.seconds) * time.Second,
+		Daemon: self, Progress: progress, Terminal: isTerminal(os.Stderr),
+	}
+	for flag, value := range map[string]string{"--overlays": f.overlay, "--mode": f.mode} {
+		if value != "" {
+			c.Flags = append(c.Flags, flag, value)
+		}
+	}
+	if f.keep {
+		c.Keep = func(ctx context.Context, cluster *demo.Cluster) { keep(ctx, cluster, progress) }
+	}
+	if f.ui {
+		c.Keep = func(ctx context.Context, cluster *demo.Cluster) { page.show(ctx, cluster, progress) }
+	}
+	report, err := demo.Run(ctx, c)
+	if f.asJSON {
+		if errOut := json.NewEncoder(out).Encode(report); err == nil {
+			err = errOut
+		}
+		return err
+	}
+	if err == nil {
+		fmt.Fprintln(out)
+		report.WriteTable(out)
+	}
+	return err
+}
+
+// keep prints commands to examine the hosts, and waits until ctx ends.
+func keep(ctx context.Context, cluster *demo.Cluster, out io.Writer) {
+	fmt.Fprintln(out, "\nThe cluster runs until you interrupt this command. To examine it:")
+	for _, h := range cluster.Hosts {
+		fmt.Fprintf(out, "  nsenter --net=%s ip addr       # in %s\n", h.Container.Path(), h.Container.Name())
+		fmt.Fprintf(out, "  weaver status --http-addr %s   # the daemon of %s\n", h.Socket(), h.Name)
+	}
+	<-ctx.Done()
+}
+
+// isTerminal reports whether f is a terminal, on which a line can be overwritten.
+func isTerminal(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.Mode()&os.ModeCharDevice != 0
+}

@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/daemon"
+)
+
+func newDowngrade() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "downgrade",
+		Short: "Prepare this host for Weave Net 2.8, with its containers and addresses, after the daemon was stopped; prints the next step",
+	}
+	file := cmd.Flags().String("export", "", "data file to write for Weave Net (default: the one it had on this host)")
+	return afterDaemon(cmd, func(c daemon.Config) error {
+		d, err := daemon.Downgrade(c, *file)
+		if err != nil {
+			return err
+		}
+		return printNextStep(cmd.OutOrStdout(), d)
+	})
+}
+
+// launchVariables are environment variables with which Weave Net starts in the mode of the existing devices. It refuses to start
+// in any other.
+var launchVariables = map[daemon.Mode]string{
+	daemon.ModeBridge: "WEAVE_NO_FASTDP=1 ",
+	daemon.ModeDirect: "WEAVE_NO_BRIDGED_FASTDP=1 ",
+}
+
+func printNextStep(out io.Writer, d daemon.Downgraded) error {
+	options := "--name " + d.Peer
+	if d.Range != "" {
+		options += " --ipalloc-range " + d.Range
+	}
+	text := "This host is ready for Weave Net 2.8.\n"
+	if d.File != "" {
+		text += fmt.Sprintf("Its data file is %s, with %d addresses in use.\n", d.File, d.Addresses)
+	}
+	_, err := fmt.Fprintf(out, "%s\nNext step, with the password and the peers of your cluster:\n\n    %sweave launch %s PEER...\n", text, launchVariables[d.Mode], options)
+	return err
+}

@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/examples/weaver/policy/kube"
+	"github.com/overweave/overweave/examples/weaver/policy/nft"
+)
+
+const getState = "kubectl get namespaces,pods,networkpolicies -A -o json"
+
+func newPolicy() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "policy",
+		Short: "Explain the network policies of a Kubernetes cluster, and show what they deny",
+		Args:  cobra.NoArgs,
+	}
+	cmd.AddCommand(newPolicyExplain(), newPolicyWatch())
+	return cmd
+}
+
+func newPolicyExplain() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "explain POD POD:PORT[/PROTOCOL]",
+		Short: "Name the rule that allows or denies a connection; each POD is NAMESPACE/NAME or an address",
+		Example: "  " + getState + " | weaver policy explain shop/web shop/db:5432\n" +
+			"  weaver policy explain --state cluster.json 192.0.2.7 shop/web:http",
+		Args: cobra.ExactArgs(2),
+	}
+	file := cmd.Flags().String("state", "-", "file with the output of '"+getState+"'; - for standard input")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		state, err := readState(cmd, *file)
+		if err != nil {
+			return err
+		}
+		c, err := state.ParseConnection(input.Trim(args[0]), input.Trim(args[1]))
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s\n", c, policy.Decide(state, c))
+		return err
+	}
+	return cmd
+}
+
+// readState reads the objects of a cluster, and prints what is wrong with its policies.
+func readState(cmd *cobra.Command, file string) (*policy.State, error) {
+	var r io.Reader = cmd.InOrStdin()
+	if file = input.Trim(file); file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return nil, fmt.Errorf("--state: %w", err)
+		}
+		defer f.Close()
+		r = f
+	} else if info, err := os.Stdin.Stat(); err == nil && r == os.Stdin && info.Mode()&os.ModeCharDevice != 0 {
+		return nil, fmt.Errorf("no state of a cluster on standard input: `%s` prints it", getState)
+	}
+	state, problems, err := kube.Read(r)
+	if err != nil {
+		return nil, fmt.Errorf("--state %s: %w", file, err)
+	}
+	for name, list := range problems {
+		for _, text := range list {
+			fmt.Fprintf(cmd.ErrOrStderr(), "weaver: policy %s: %s\n", name, text)
+		}
+	}
+	return state, nil
+}
+
+func newPolicyWatch() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "watch",
+		Short: "Print the connections that network policies deny on this host",
+		Args:  cobra.NoArgs,
+	}
+	file := cmd.Flags().String("state", "", "file with the output of '"+getState+"', to print the reasons")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		var state *policy.State
+		if *file != "" {
+			var err error
+			if state, err = readState(cmd, *file); err != nil {
+				return err
+			}
+		}
+		log, err := nft.OpenLog(nft.Config{})
+		if err != nil {
+			return err
+		}
+		done := make(chan struct{})
+		defer close(done)
+		go func() {
+			select {
+			case <-cmd.Context().Done():
+			case <-done:
+			}
+			_ = log.Close() // ends Read
+		}()
+		for {
+			d, err := log.Read()
+			if cmd.Context().Err() != nil {
+				return nil
+			}
+			if err != nil {
+				return errors.Join(errors.New("reading the log of denied connections"), err)
+			}
+			text := fmt.Sprintf("%s (%s)", enforce.Summary(d), d.Direction)
+			if state != nil {
+				text = enforce.Denied{Denial: d, Decision: policy.Decide(state, d.Connection)}.String()
+			}
+			if _, err := fmt.Fprintln(cmd.OutOrStdout(), time.Now().Format(time.RFC3339), text); err != nil {
+				return err
+			}
+		}
+	}
+	return cmd
+}

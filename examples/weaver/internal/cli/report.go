@@ -1,0 +1,82 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/bugreport"
+)
+
+func newReport() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "report [-f TEMPLATE | --archive [--all-hosts] [--anonymize]]",
+		Short: "Write an archive for a bug report; or print the report in the format of Weave Net, or a Go template on it",
+		Long: "Without --archive, print the report in the format of Weave Net, or a Go template on it; see also status --json.\n" +
+			"With --archive, write the state, log, last events and network configuration of this host to a file. It contains no passwords or keys.",
+		Args: cobra.NoArgs,
+	}
+	host := addHostFlags(cmd)
+	format := cmd.Flags().StringP("format", "f", "{{json .}}", "Go template on the fields of the report")
+	archive := cmd.Flags().Bool("archive", false, "write an archive for a bug report, and print its name")
+	output := cmd.Flags().StringP("output", "o", "", "name of the archive; - for standard output (default: one with host and time)")
+	all := cmd.Flags().Bool("all-hosts", false, "with --archive, include all hosts of the mesh")
+	anonymize := cmd.Flags().Bool("anonymize", false, "with --archive, replace all IP and MAC addresses, each by the same one everywhere")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		h, err := host()
+		if err != nil {
+			return err
+		}
+		if *archive || *output != "" || *all || *anonymize {
+			return writeArchive(cmd.Context(), h.Client, *output, *all, *anonymize, cmd.OutOrStdout())
+		}
+		text, err := h.Report(cmd.Context(), *format)
+		fmt.Fprint(cmd.OutOrStdout(), text)
+		return err
+	}
+	return cmd
+}
+
+// writeArchive writes an archive. Without a daemon, it has the configuration of the host only.
+func writeArchive(ctx context.Context, client *api.Client, name string, all, anonymize bool, out io.Writer) error {
+	query := url.Values{}
+	for key, set := range map[string]bool{"all": all, "anonymize": anonymize} {
+		if set {
+			query.Set(key, "yes")
+		}
+	}
+	data, err := client.Get(ctx, "/archive?"+query.Encode())
+	if errors.Is(err, api.ErrNoDaemon) {
+		if anonymize {
+			return fmt.Errorf("--anonymize: %w", err)
+		}
+		files := bugreport.Host(ctx, nil)
+		files["missing.txt"] = []byte(err.Error() + "\n")
+		var b bytes.Buffer
+		err = bugreport.Write(&b, map[string]bugreport.Files{"host": files})
+		data = b.Bytes()
+	}
+	if err != nil {
+		return err
+	}
+	if name == "-" {
+		_, err = out.Write(data)
+		return err
+	}
+	if name == "" {
+		name = bugreport.FileName(time.Now())
+	}
+	if err := os.WriteFile(name, data, 0o600); err != nil { // in place: the name may be that of a device
+		return err
+	}
+	_, err = fmt.Fprintln(out, name)
+	return err
+}

@@ -1,0 +1,69 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/topology"
+)
+
+func newTop() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "top",
+		Short: "Show the traffic of this host: by link, container and multicast group",
+		Long:  "Show the traffic of this host by link, container and multicast group: continuously on a terminal, once elsewhere.",
+		Args:  cobra.NoArgs,
+	}
+	socket := addSocketFlag(cmd)
+	interval := cmd.Flags().Duration("interval", 2*time.Second, "time between two measurements, at least 1s")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *interval < time.Second {
+			return fmt.Errorf("--interval %v: want at least 1s", *interval)
+		}
+		client, err := newClient(*socket)
+		if err != nil {
+			return err
+		}
+		return top(cmd.Context(), client, cmd.OutOrStdout(), *interval, isTerminal(os.Stdout))
+	}
+	return cmd
+}
+
+// top prints the rates after each interval, on a terminal until ctx ends.
+func top(ctx context.Context, client *api.Client, out io.Writer, interval time.Duration, terminal bool) error {
+	const clear = "\x1b[H\x1b[2J" // moves the cursor to the top and clears the screen
+	for first := true; ; first = false {
+		var h topology.Host
+		if err := client.Call(ctx, http.MethodGet, "/host", nil, &h); err != nil {
+			return ignoreInterrupt(ctx, err)
+		}
+		if !first { // the first answer has no rates yet
+			if terminal {
+				fmt.Fprint(out, clear)
+			}
+			if err := h.WriteRates(out); err != nil || !terminal {
+				return err
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(interval):
+		}
+	}
+}
+
+// ignoreInterrupt returns nil if the user has interrupted a command that runs until then.
+func ignoreInterrupt(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}

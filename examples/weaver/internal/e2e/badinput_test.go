@@ -1,0 +1,265 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/docker"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// TestBadArguments checks that invalid arguments are refused with one line, before the daemon starts.
+func TestBadArguments(t *testing.T) {
+	t.Parallel()
+	weaver := weaverPath(t)
+	for name, tt := range map[string]struct {
+		args []string
+		says string
+	}{
+		"range":               {[]string{"launch", "--ipalloc-range", "10.32.0.0/33"}, "--ipalloc-range"},
+		"range with host":     {[]string{"launch", "--ipalloc-range", "10.32.0.1/12"}, "did you mean 10.32.0.0/12"},
+		"port":                {[]string{"launch", "--port", "65535"}, "--port must be below 65535"},
+		"grace":               {[]string{"launch", "--ipalloc-grace", "-3s"}, "--ipalloc-grace must not be negative"},
+		"number of peers":     {[]string{"launch", "--ipalloc-init", "consensus=-3"}, "--ipalloc-init"},
+		"several":             {[]string{"launch", "--name", "me", "--log-level", "loud"}, "--log-level"},
+		"peer":                {[]string{"launch", "host:port:more"}, `peer address "host:port:more"`},
+		"peer without a host": {[]string{"launch", ":6783"}, `peer address ":6783"`},
+		"name":                {[]string{"launch", "--name", "me"}, "--name"},
+		"birth":               {[]string{"launch", "--ipalloc-init", "seeds=1"}, "--ipalloc-init"},
+		"log level":           {[]string{"launch", "--log-level", "loud"}, "--log-level"},
+		"trusted subnets":     {[]string{"launch", "--trusted-subnets", "here"}, "--trusted-subnets"},
+		"MTU":                 {[]string{"launch", "--mtu", "10"}, "MTU 10"},
+		"unknown flag":        {[]string{"launch", "--wave"}, "--wave: see weaver launch --help"},
+		"unknown command":     {[]string{"weave"}, `"weave"`},
+		"attach to nothing":   {[]string{"attach"}, "received 0: see weaver attach --help"},
+		"address":             {[]string{"attach", "x", "--address", "10.1"}, "--address"},
+		"no daemon":           {[]string{"status", "--http-addr", "/nonexistent/socket"}, "no daemon listens"},
+		"multicast name":      {[]string{"launch", "--name", "03::1"}, "--name: 03:00:00:00:00:01 is a multicast address"},
+		"nickname":            {[]string{"launch", "--nickname", "a\nb"}, "--nickname"},
+		"host":                {[]string{"launch", "--host", "eth0"}, "--host"},
+		"host with port":      {[]string{"launch", "--host", "127.0.0.1:6783"}, "--host"},
+		"mode":                {[]string{"launch", "--mode", "fast"}, `--mode: "fast" is none of bridge`},
+		"overlay":             {[]string{"launch", "--overlays", "sleeve, slevee"}, `--overlays: "slevee" is none of fastdp2`},
+		"bridge":              {[]string{"launch", "--weave-bridge", "weave network"}, "--weave-bridge"},
+		"bridge like a veth":  {[]string{"launch", "--weave-bridge", "vethwe-tap"}, "--weave-bridge"},
+		"no peer":             {[]string{"rmpeer", " "}, "want the name"},
+		"multicast seed":      {[]string{"launch", "--ipalloc-init", "seed=03::1"}, "--ipalloc-init"},
+		"IPv6 range":          {[]string{"launch", "--ipalloc-range", "fd00::/64"}, "--ipalloc-range"},
+		"small range":         {[]string{"launch", "--ipalloc-range", "10.32.0.0/31"}, "--ipalloc-range"},
+		"multicast range":     {[]string{"launch", "--ipalloc-range", "224.0.0.0/8"}, "--ipalloc-range"},
+		"subnet elsewhere":    {[]string{"launch", "--ipalloc-default-subnet", "192.168.1.0/24"}, "--ipalloc-default-subnet"},
+		"expose":              {[]string{"launch", "--expose", "--ipalloc-range="}, "--expose needs --ipalloc-range"},
+		"reclaim":             {[]string{"launch", "--ipalloc-reclaim-after", "30s"}, "--ipalloc-reclaim-after"},
+		"protocol":            {[]string{"launch", "--min-protocol-version", "3"}, "--min-protocol-version"},
+		"DNS address":         {[]string{"launch", "--dns-listen-address", "localhost:53"}, "--dns-listen-address"},
+		"DNS domain":          {[]string{"launch", "--dns-domain", "weave local"}, "--dns-domain"},
+		"DNS timeout":         {[]string{"launch", "--dns-fallback-timeout", "-1s"}, "--dns-fallback-timeout"},
+		"DNS clients":         {[]string{"launch", "--dns-allow", "home"}, "--dns-allow"},
+		"metrics":             {[]string{"launch", "--metrics-addr", "6782"}, "--metrics-addr"},
+		"control socket":      {[]string{"launch", "--http-addr", "weaver.sock"}, "--http-addr"},
+		"socket of a command": {[]string{"status", "--http-addr", "weaver.sock"}, "--http-addr"},
+		"multicast peer":      {[]string{"launch", "224.0.0.1"}, `peer address "224.0.0.1"`},
+		"subnet":              {[]string{"attach", "x", "--subnet", "10.32.1.5/24"}, "--subnet: 10.32.1.5/24 has bits"},
+		"network as address":  {[]string{"attach", "x", "--address", "10.32.0.0/12"}, "--address"},
+		"reset":               {[]string{"reset", "--weave-bridge", "a/b"}, "--weave-bridge"},
+		"hosts":               {[]string{"demo", "--hosts", "1"}, "1 hosts"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, stderr, code := run(t, exec.Command(weaver, tt.args...))
+			require.NotZero(t, code)
+			require.Contains(t, stderr, tt.says)
+			require.Equal(t, 1, strings.Count(strings.TrimSpace(stderr), "\n")+1, "one line: %s", stderr)
+		})
+	}
+}
+
+// host is a host of a lab with daemons as separate processes.
+type host struct {
+	*lab.Host
+	t       *testing.T
+	dir     string
+	args    []string
+	program string       // of another version; empty: of this one
+	docker  *docker.Host // nil without an engine
+}
+
+func newHost(t *testing.T) *host { return addHost(t, labtest.New(t), "127.0.0.1") }
+
+// addHost adds a host with an address at which its daemons listen.
+func addHost(t *testing.T, l *lab.Lab, address string) *host {
+	h, err := l.Host("host-" + address)
+	require.NoError(t, err)
+	dir := labtest.TempDir(t)
+	return &host{Host: h, t: t, dir: dir, args: []string{
+		"launch", "--host", address, "--no-dns", "--log-level", "error",
+		"--http-addr", filepath.Join(dir, "sock"), "--db-prefix", filepath.Join(dir, "db-"), "--import=",
+	}}
+}
+
+// command returns the command for a daemon with additional flags.
+func (h *host) command(args ...string) *lab.Cmd {
+	command := h.Command
+	if h.docker != nil {
+		command = h.docker.Command
+	}
+	return command(context.Background(), cmp.Or(h.program, weaverPath(h.t)), append(h.args, args...)...)
+}
+
+// start starts a daemon and waits until its control socket answers.
+func (h *host) start(args ...string) *lab.Cmd {
+	h.t.Helper()
+	cmd := h.command(args...)
+	cmd.Stderr = os.Stderr // it says there why it ends, if it does
+	require.NoError(h.t, cmd.Start())
+	h.t.Cleanup(func() { // before its files are removed
+		if h.docker != nil {
+			_ = h.docker.Signal(cmd, syscall.SIGKILL)
+		}
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
+	waitFor(h.t, func() bool {
+		conn, err := net.Dial("unix", h.socket())
+		if err == nil {
+			conn.Close()
+		}
+		return err == nil
+	})
+	return cmd
+}
+
+func (h *host) socket() string { return filepath.Join(h.dir, "sock") }
+
+// devices returns the names of the host's network devices.
+func (h *host) devices() (names []string) {
+	require.NoError(h.t, h.Do(func() error {
+		links, err := net.Interfaces()
+		for _, l := range links {
+			names = append(names, l.Name)
+		}
+		return err
+	}))
+	return names
+}
+
+// fails runs a daemon that must fail with a message of one line, and leave nothing behind.
+func (h *host) fails(says string, args ...string) {
+	h.t.Helper()
+	before := h.devices()
+	cmd := h.command(args...)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	require.NoError(h.t, cmd.Start())
+	tooLong := time.AfterFunc(waitAtMost, func() { _ = cmd.Process.Kill() })
+	require.Error(h.t, cmd.Wait())
+	tooLong.Stop()
+	require.Equal(h.t, 1, cmd.ProcessState.ExitCode(), stderr.String())
+	require.Contains(h.t, stderr.String(), says)
+	require.Equal(h.t, 1, strings.Count(strings.TrimSpace(stderr.String()), "\n")+1, stderr.String())
+	require.Equal(h.t, before, h.devices())
+	require.NoFileExists(h.t, h.socket())
+}
+
+// TestLaunchFails tests daemons that cannot start, or that end because of errors reported by peers.
+func TestLaunchFails(t *testing.T) {
+	t.Parallel()
+	t.Run("UDP port taken", func(t *testing.T) {
+		h := newHost(t)
+		conn, err := h.ListenPacket("udp4", "127.0.0.1:6783")
+		require.NoError(t, err)
+		defer conn.Close()
+		h.fails("6783")
+	})
+	t.Run("TCP port taken", func(t *testing.T) {
+		h := newHost(t)
+		l, err := h.Listen("tcp4", "127.0.0.1:6783")
+		require.NoError(t, err)
+		defer l.Close()
+		h.fails("6783")
+	})
+	t.Run("bridge is no bridge", func(t *testing.T) {
+		newHost(t).fails("lo", "--weave-bridge", "lo")
+	})
+	t.Run("control socket is a file", func(t *testing.T) {
+		h := newHost(t)
+		h.fails("no socket", "--http-addr", os.Args[0])
+	})
+	t.Run("no privileges", func(t *testing.T) {
+		labtest.RequireUsers(t)
+		h := newHost(t)
+		weaver := labtest.PublicProgram(t, weaverPath(t))
+		before := h.devices()
+		cmd := h.Command(context.Background(), weaver, append(h.args, "--http-addr", "", "--db-prefix", "")...)
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
+		var stderr strings.Builder
+		cmd.Stderr = &stderr
+		require.Error(t, cmd.Run())
+		require.Contains(t, stderr.String(), "this takes root")
+		require.Equal(t, before, h.devices())
+	})
+}
+
+const nobody = 65534 // the user and the group without any rights
+
+// TestRefusedByPeer starts new peers with a different password, and with the name of a running peer.
+func TestRefusedByPeer(t *testing.T) {
+	t.Parallel()
+	first, second := connected(t)
+	daemon := first.start("--name", "0a:00:00:00:00:01", "--password", "open sesame")
+
+	second.fails("password", "--name", "0a:00:00:00:00:02", "--password", "open barley", "10.0.0.1")
+	second.fails("password", "--name", "0a:00:00:00:00:02", "10.0.0.1")
+	second.fails("launch it with --name ", "--name", "0a:00:00:00:00:01", "--password", "open sesame", "10.0.0.1")
+
+	require.NoError(t, daemon.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, daemon.Wait(), "it was not disturbed")
+}
+
+// get requests a path from a daemon's control socket.
+func get(t *testing.T, socket, path string) string {
+	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", socket)
+	}}}
+	resp, err := c.Get("http://weaver" + path)
+	require.NoError(t, err)
+	defer resp.Body.Close()
+	require.Equal(t, http.StatusOK, resp.StatusCode)
+	body, err := io.ReadAll(resp.Body)
+	require.NoError(t, err)
+	return string(body)
+}
+
+// TestAttachUnknown checks that attaching an invalid namespace is refused, and allocates nothing.
+func TestAttachUnknown(t *testing.T) {
+	t.Parallel()
+	h := newHost(t)
+	daemon := h.start()
+	socket := h.socket()
+	for _, ns := range []string{"no-such", "/etc/passwd", "4194304"} {
+		_, stderr, code := run(t, exec.Command(weaverPath(t), "attach", "--http-addr", socket, ns))
+		require.NotZero(t, code)
+		require.Contains(t, stderr, "no such network namespace")
+	}
+	stdout, _, code := run(t, exec.Command(weaverPath(t), "status", "--http-addr", socket))
+	require.Zero(t, code)
+	require.Contains(t, stdout, "Attached: 0")
+	metrics := get(t, socket, "/metrics")
+	require.Contains(t, metrics, "weave_max_ips 1.048576e+06")
+	require.Contains(t, metrics, `weave_ips{state="local-used"} 0`)
+	require.NoError(t, daemon.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, daemon.Wait())
+	require.Equal(t, []string{"lo"}, h.devices(), "an unused bridge is removed")
+}

@@ -1,0 +1,93 @@
+package e2e
+
+import (
+	"context"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab"
+)
+
+const policyState = `
+{kind: NetworkPolicy, metadata: {name: db, namespace: shop}, spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}}
+---
+{kind: Pod, metadata: {name: web, namespace: shop, labels: {app: web}}}
+---
+{kind: Pod, metadata: {name: db, namespace: shop, labels: {app: db}}}
+`
+
+// TestNetworkPolicies attaches pods like a container runtime of Kubernetes, and checks that they are isolated from their beginning,
+// while the daemon is restarted, and no longer when it runs without policies.
+func TestNetworkPolicies(t *testing.T) {
+	t.Parallel()
+	state := filepath.Join(t.TempDir(), "state.yaml")
+	require.NoError(t, os.WriteFile(state, []byte(policyState), 0o600))
+	h, weaver := newNode(t, "--mode", "bridge", "--network-policies", state)
+	r := h.runtime("pods", "1.0.0", nil)
+	pods := map[string]*lab.Namespace{}
+	addrs := map[string]string{}
+	for _, name := range []string{"db", "web", "late"} {
+		c, err := h.Container(name)
+		require.NoError(t, err)
+		rt := eth0("c-"+name, c.Path())
+		rt.Args = [][2]string{{"IgnoreUnknown", "1"}, {"K8S_POD_NAMESPACE", "shop"}, {"K8S_POD_NAME", name}}
+		pods[name], addrs[name] = c, net.JoinHostPort(r.add(rt).IPs[0].Address.IP.String(), "80")
+		l, err := c.Listen("tcp", addrs[name])
+		require.NoError(t, err)
+		defer l.Close()
+	}
+	reaches := func(from, to string) bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		conn, err := pods[from].DialContext(ctx, "tcp", addrs[to])
+		if err == nil {
+			_ = conn.Close()
+		}
+		return err == nil
+	}
+	check := func() {
+		t.Helper()
+		require.False(t, reaches("late", "db"), "no rule allows it")
+		require.False(t, reaches("db", "late"), "the API server has not described this pod, so it is isolated")
+		waitFor(t, func() bool { return reaches("web", "db") })
+		waitFor(t, func() bool { return reaches("late", "web") })
+	}
+	check()
+	out, _, _ := run(t, exec.Command(weaverPath(t), "status", "--http-addr", h.socket()))
+	require.Contains(t, out, "IsolatedPods: 2")
+
+	require.NoError(t, weaver.Process.Signal(os.Interrupt))
+	_ = weaver.Wait()
+	check()
+	weaver = h.start("--expose", "--mode", "bridge", "--network-policies", state)
+	check()
+	require.NoError(t, os.WriteFile(state, []byte(policyState+"---\n{kind: Pod, metadata: {name: late, namespace: shop, labels: {app: web}}}\n"), 0o600))
+	waitFor(t, func() bool { return reaches("late", "db") && reaches("db", "late") })
+
+	require.NoError(t, os.WriteFile(state, []byte(policyState), 0o600))
+	waitFor(t, func() bool { return !reaches("late", "db") })
+	require.NoError(t, weaver.Process.Signal(os.Interrupt))
+	_ = weaver.Wait()
+	h.start("--expose", "--mode", "bridge")
+	waitFor(t, func() bool { return reaches("late", "db") }) // the rules are gone with the policies
+}
+
+func TestPolicyExplain(t *testing.T) {
+	state := filepath.Join(t.TempDir(), "state.yaml")
+	text := policyState + `---
+{kind: Pod, metadata: {name: a, namespace: shop, labels: {app: db}}, status: {podIP: 10.32.0.9}}
+`
+	require.NoError(t, os.WriteFile(state, []byte(text), 0o600))
+	out, _, code := run(t, exec.Command(weaverPath(t), "policy", "explain", "--state", state, "192.0.2.1", "shop/a:80"))
+	require.Zero(t, code)
+	require.Equal(t, "192.0.2.1 to 10.32.0.9, TCP port 80\ndenied: policy shop/db isolates shop/a (ingress), and has no rule for the connection\n", out)
+	_, errs, code := run(t, exec.Command(weaverPath(t), "policy", "explain", "--state", state+"x", "192.0.2.1", "shop/a:80"))
+	require.Equal(t, 1, code)
+	require.Contains(t, errs, "--state: open "+state+"x: no such file or directory")
+}

@@ -1,0 +1,268 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netlink"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/demo"
+	"github.com/overweave/overweave/examples/weaver/trace"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// tracedCluster starts three hosts in a row, each with a container: the second one relays between the others.
+func tracedCluster(t *testing.T, flags ...string) (context.Context, []*demo.Host) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	t.Cleanup(cancel)
+	cluster, err := demo.NewCluster(demo.ClusterConfig{Hosts: 3, Password: "tell nobody", Daemon: weaverPath(t), Flags: flags})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, cluster.Close()) })
+	hosts := cluster.Hosts
+	blackhole(t, hosts[0], hosts[2].Underlay)
+	blackhole(t, hosts[2], hosts[0].Underlay)
+	for _, h := range hosts {
+		require.NoError(t, h.Launch(ctx))
+	}
+	for _, h := range hosts {
+		require.NoError(t, h.Attach(ctx))
+	}
+	require.NoError(t, hosts[0].Reach(ctx, hosts[2].Address.Addr()))
+	return ctx, hosts
+}
+
+// traced runs the trace command on a host, and returns its result and whether it reported that the packet has arrived. It repeats a
+// trace in which a host did not answer in time.
+func traced(t *testing.T, h *demo.Host, args ...string) (r trace.Result, arrived bool) {
+	t.Helper()
+	waitFor(t, func() bool {
+		out, errs, code := weaver(t, h, append([]string{"trace", "--json"}, args...)...)
+		if strings.Contains(errs, "no answer from") {
+			return false
+		}
+		r = trace.Result{}
+		require.NoError(t, json.Unmarshal([]byte(out), &r), errs)
+		arrived = code == 0
+		return !slices.ContainsFunc(r.Hops, func(hop trace.Hop) bool { return hop.Silent != "" })
+	})
+	return r, arrived
+}
+
+// requirePath checks that a packet and its answer were seen at all points of all hosts.
+func requirePath(t *testing.T, r trace.Result, overlay string, hosts ...string) {
+	t.Helper()
+	require.Len(t, r.Hops, len(hosts), "%+v", r)
+	for i, hop := range r.Hops {
+		require.Equal(t, hosts[i], hop.Host)
+		require.Empty(t, hop.Silent)
+		for _, p := range hop.Points {
+			require.True(t, !p.Visible || p.Sent >= 0 && p.Answered >= 0, "%s: %+v", hop.Host, p)
+			require.Empty(t, p.Fault)
+			if p.Kind == trace.Overlay {
+				require.Equal(t, overlay, p.Name)
+			}
+		}
+	}
+}
+
+func TestTrace(t *testing.T) {
+	t.Parallel()
+	labtest.Require(t)
+	ctx, hosts := tracedCluster(t, "--mode", "bridge")
+	first, last := hosts[0], hosts[2]
+	r, ok := traced(t, first, "c1", "c3")
+	require.True(t, ok)
+	require.Contains(t, r.Summary, "answered after")
+	requirePath(t, r, "sleeve2", "host1", "host2", "host3")
+
+	l, err := last.Container.Listen("tcp4", last.Address.Addr().String()+":80")
+	require.NoError(t, err)
+	defer l.Close()
+	r, ok = traced(t, hosts[1], "c1.weave.local", last.Address.Addr().String(), "TCP/80") // asked from another host
+	require.True(t, ok)
+	requirePath(t, r, "sleeve2", "host1", "host2", "host3")
+	r, ok = traced(t, first, "c1", "c3", "81")
+	require.True(t, ok)
+	require.Contains(t, r.Summary, "nothing listens on tcp/81 in c3")
+	r, _ = traced(t, first, "c1", "c2", "udp/81")
+	require.Contains(t, r.Summary, "nothing listens on udp/81 in c2")
+	requirePath(t, r, "sleeve2", "host1", "host2")
+
+	t.Run("live", func(t *testing.T) {
+		pinging, enough := context.WithCancel(ctx)
+		var pings sync.WaitGroup
+		pings.Go(func() {
+			for range time.Tick(10 * time.Millisecond) { // also while the hosts begin to watch, one after the other
+				if _, err := first.Ping(pinging, last.Address.Addr(), 1); pinging.Err() != nil {
+					return
+				} else if err != nil {
+					t.Error(err)
+				}
+			}
+		})
+		r, ok := traced(t, last, "--live", "c1", "c3")
+		enough()
+		pings.Wait()
+		require.True(t, ok)
+		require.Equal(t, "arrived, and was answered", r.Summary)
+		requirePath(t, r, "sleeve2", "host1", "host2", "host3")
+		out, errs, code := weaver(t, first, "trace", "--live", "--wait", "1s", "c1", "c3", "udp/9")
+		require.Equal(t, 1, code, out)
+		require.Contains(t, errs, "no such packet (udp/9)")
+	})
+	t.Run("dropped", func(t *testing.T) { testDrops(ctx, t, hosts) })
+}
+
+// testDrops breaks the network in different ways. Each must be named.
+func testDrops(ctx context.Context, t *testing.T, hosts []*demo.Host) {
+	first, middle, last := hosts[0], hosts[1], hosts[2]
+	requireDrop := func(says string, args ...string) {
+		t.Helper()
+		r, ok := traced(t, first, args...)
+		require.False(t, ok, "%+v", r)
+		require.Contains(t, r.Summary, says, "%+v", r)
+	}
+	requireDrop("no host has the address 10.32.9.9", "c1", "10.32.9.9")
+	requireDrop("longer than the MTU", "c1", "c3", "--size", "1400")
+
+	drop := func(in interface{ Do(func() error) error }, family nftables.TableFamily, hook *nftables.ChainHook) (remove func()) {
+		t.Helper()
+		table := &nftables.Table{Name: "test", Family: family}
+		change := func(f func(*nftables.Conn)) {
+			require.NoError(t, in.Do(func() error {
+				conn, err := nftables.New()
+				require.NoError(t, err)
+				f(conn)
+				return conn.Flush()
+			}))
+		}
+		change(func(c *nftables.Conn) {
+			c.AddTable(table)
+			chain := c.AddChain(&nftables.Chain{Name: "all", Table: table, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityFilter})
+			c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}})
+		})
+		return func() { change(func(c *nftables.Conn) { c.DelTable(table) }) }
+	}
+	remove := drop(last.Container, nftables.TableFamilyIPv4, nftables.ChainHookInput)
+	r, ok := traced(t, first, "c1", "c3")
+	require.True(t, ok)
+	require.Contains(t, r.Summary, "arrived at c3, which has not answered: its own firewall")
+	remove()
+	remove = drop(last, nftables.TableFamilyBridge, nftables.ChainHookForward)
+	requireDrop("between host3, bridge weave and host3, container", "c1", "c3")
+	remove()
+	remove = drop(first, nftables.TableFamilyBridge, nftables.ChainHookForward)
+	requireDrop("between host1, container", "c1", "c3")
+	remove()
+
+	set := func(change func(netlink.Link) error) {
+		require.NoError(t, last.Container.Do(func() error {
+			link, err := netlink.LinkByName("ethwe")
+			require.NoError(t, err)
+			return change(link)
+		}))
+	}
+	set(netlink.LinkSetDown)
+	requireDrop("between host3, bridge weave and host3, container", "c1", "c3")
+	set(netlink.LinkSetUp)
+	require.NoError(t, first.Reach(ctx, last.Address.Addr()))
+
+	require.NoError(t, middle.Kill())
+	waitFor(t, func() bool { r, err := first.Client.Report(ctx); return err == nil && len(r.Router.Peers) == 1 })
+	requireDrop("it is in the range of host3, which is unreachable", "c1", last.Address.Addr().String())
+	_, errs, _ := weaver(t, first, "trace", "c1", "c3")
+	require.Contains(t, errs, `no host has a container "c3"`)
+}
+
+// TestTracePolicies checks that a trace names the network policy that denies a connection.
+func TestTracePolicies(t *testing.T) {
+	t.Parallel()
+	labtest.Require(t)
+	state := filepath.Join(t.TempDir(), "state.yaml")
+	require.NoError(t, os.WriteFile(state, []byte(policyState+"---\n"+
+		"{kind: NetworkPolicy, metadata: {name: quiet, namespace: shop}, spec: {podSelector: {matchLabels: {app: quiet}}, policyTypes: [Egress]}}\n---\n"+
+		"{kind: Pod, metadata: {name: quiet, namespace: shop, labels: {app: quiet}}}\n"), 0o600))
+	ctx, c := newCluster(t, "", "--mode", "bridge", "--network-policies", state)
+	pods := []string{"quiet", "db"}
+	for _, h := range c.Hosts {
+		require.NoError(t, h.Launch(ctx))
+	}
+	for i, h := range c.Hosts {
+		_, err := h.Client.Attach(ctx, api.AttachRequest{NetNS: h.Container.Path(), ID: pods[i], Pod: &api.Pod{Namespace: "shop", Name: pods[i]}})
+		require.NoError(t, err)
+	}
+	quiet, db := c.Hosts[0], c.Hosts[1]
+	waitFor(t, func() bool { r, err := quiet.Client.Report(ctx); return err == nil && len(r.Router.Peers) == 2 })
+	r, ok := traced(t, quiet, "shop/quiet", "shop/db", "tcp/5432")
+	require.False(t, ok)
+	require.Contains(t, r.Summary, "policy shop/quiet isolates shop/quiet (egress)", "%+v", r)
+
+	require.NoError(t, os.WriteFile(state, []byte(policyState), 0o600))
+	waitFor(t, func() bool {
+		r, ok = traced(t, db, "shop/quiet", "shop/db", "tcp/5432")
+		return strings.Contains(r.Summary, "policy shop/db isolates shop/db (ingress)")
+	})
+	require.False(t, ok)
+}
+
+// TestTraceSilentHost traces through a host with an earlier version, which cannot report.
+func TestTraceSilentHost(t *testing.T) {
+	t.Parallel()
+	labtest.Require(t)
+	l := labtest.New(t)
+	sw, err := l.Switch("lan")
+	require.NoError(t, err)
+	var hosts []*host
+	for i, address := range []string{"10.99.0.1", "10.99.0.2"} {
+		h := addHost(t, l, address)
+		_, err := sw.Join(h.Host, netip.MustParsePrefix(address+"/24"))
+		require.NoError(t, err)
+		if i == 1 {
+			h.use(releasedWeaver(t))
+		}
+		h.start("--mode", "bridge", "--ipalloc-init", "consensus=2", "--name", "0a:00:00:00:00:0"+address[len(address)-1:], "10.99.0.1", "10.99.0.2")
+		hosts = append(hosts, h)
+	}
+	for _, h := range hosts {
+		h.attach(api.AttachRequest{NetNS: h.container("c" + h.Name()).Path(), ID: "c"})
+	}
+	to := hosts[1].report().Attachments[0].Addresses[0].Addr().String()
+	out, errs, _ := hosts[0].weaver("trace", "c", to)
+	require.Contains(t, out, "answered after", errs)
+	require.Contains(t, out, "no host has the address "+to, "the earlier version does not say that it has it")
+}
+
+// TestKernelTrace traces packets that the datapath in the kernel forwards.
+func TestKernelTrace(t *testing.T) {
+	if !labtest.RequireKernel(t, lab.OpenVSwitch, lab.ESP) {
+		return
+	}
+	for _, mode := range []string{"bridged_fastdp", "fastdp"} {
+		t.Run(mode, func(t *testing.T) {
+			ctx, hosts := tracedCluster(t, "--mode", mode)
+			waitFor(t, func() bool {
+				return link(ctx, hosts[0], hosts[1]) == "fastdp2, encrypted" && link(ctx, hosts[1], hosts[2]) == "fastdp2, encrypted"
+			})
+			r, ok := traced(t, hosts[0], "c1", "c3")
+			require.True(t, ok)
+			requirePath(t, r, "fastdp2", "host1", "host2", "host3")
+			r, ok = traced(t, hosts[0], "c1", "10.32.9.9")
+			require.False(t, ok)
+			require.Contains(t, r.Summary, "no host has the address 10.32.9.9")
+		})
+	}
+}

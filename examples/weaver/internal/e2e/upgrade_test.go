@@ -1,0 +1,173 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// firstRelease is the commit of the first released version.
+const firstRelease = "c29b6c2"
+
+// releasedWeaver returns the path of the weaver command of the first release, built from the history of the repository. It is
+// cached with the other programs for tests.
+func releasedWeaver(t *testing.T) string {
+	t.Helper()
+	tools, err := lab.Toolbox()
+	require.NoError(t, err)
+	weaver := filepath.Join(filepath.Dir(tools), "released", "weaver-"+firstRelease)
+	if _, err := os.Stat(weaver); err == nil {
+		return weaver
+	}
+	source := t.TempDir()
+	archive := filepath.Join(source, "source.tar")
+	command := func(dir, name string, args ...string) {
+		cmd := exec.Command(name, args...)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s %v: %s", name, args, out)
+	}
+	top, err := filepath.Abs("../../../..")
+	require.NoError(t, err)
+	git := []string{"-c", "safe.directory=" + top}
+	if exec.Command("git", append(git, "-C", top, "cat-file", "-e", firstRelease)...).Run() != nil {
+		labtest.Unavailable(t, errors.New("the history of the repository, to build the first release"))
+	}
+	command(top, "git", append(git, "archive", "--output", archive, firstRelease)...)
+	command(source, "tar", "-xf", archive)
+	fresh := filepath.Join(source, "weaver")
+	command(source, "go", "build", "-o", fresh, "./examples/weaver")
+	require.NoError(t, os.MkdirAll(filepath.Dir(weaver), 0o755))
+	program, err := os.ReadFile(fresh)
+	require.NoError(t, err)
+	partial := weaver + "." + filepath.Base(source)
+	require.NoError(t, os.WriteFile(partial, program, 0o755))
+	require.NoError(t, os.Rename(partial, weaver))
+	return weaver
+}
+
+// member is a host of a cluster that is upgraded.
+type member struct {
+	*host
+	peers     []string
+	daemon    *lab.Cmd
+	ended     chan struct{} // closed when daemon has ended
+	container *lab.Namespace
+	addr      netip.Prefix
+}
+
+// run stops the running daemon and starts one of the given version.
+func (m *member) run(weaver string) {
+	m.t.Helper()
+	if m.daemon != nil {
+		end(m.t, m.daemon, syscall.SIGTERM)
+	}
+	m.use(weaver)
+	daemon, ended := m.start(m.peers...), make(chan struct{})
+	go func() {
+		_ = daemon.Wait()
+		close(ended)
+	}()
+	m.daemon, m.ended = daemon, ended
+}
+
+// use makes the host start daemons of another version, which may be the first release.
+func (h *host) use(weaver string) {
+	h.program = weaver
+	h.args = slices.DeleteFunc(h.args, func(arg string) bool { return arg == "--import=" }) // the first release has no such flag
+}
+
+// supervise restarts the daemon if it has ended, as the supervisor of a host does: the first release ends if the kernel does not
+// answer for 5 s.
+func (m *member) supervise() {
+	select {
+	case <-m.ended:
+		m.daemon = nil
+		m.run(m.program)
+	default:
+	}
+}
+
+// testUpgrade upgrades three hosts from the first release one by one, and rolls one back. No TCP connection between containers
+// may break, no address may change, and all links must use the preferred overlay of the mode.
+func testUpgrade(t *testing.T, released, mode, overlay string) {
+	l := labtest.New(t)
+	underlay, err := l.Switch("underlay")
+	require.NoError(t, err)
+	all := []string{"10.99.0.1", "10.99.0.2", "10.99.0.3"}
+	var members []*member
+	for i, address := range all {
+		m := &member{host: addHost(t, l, address), peers: slices.Delete(slices.Clone(all), i, i+1)}
+		m.args = append(m.args, "--name", fmt.Sprintf("02::%d", i+1), "--mode", mode, "--password", "secret", "--ipalloc-init", "consensus=3")
+		_, err := underlay.Join(m.Host, netip.PrefixFrom(netip.MustParseAddr(address), 24))
+		require.NoError(t, err)
+		m.run(released)
+		members = append(members, m)
+	}
+	waitFor(t, func() bool { return allUse(members, overlay) })
+	var streams []*labtest.Stream
+	for i, m := range members {
+		m.container = m.host.container("container-" + all[i])
+		m.addr = m.attach(api.AttachRequest{NetNS: m.container.Path()}).Addresses[0]
+		for _, other := range members[:i] {
+			streams = append(streams, labtest.NewStream(t, m.container, other.container, other.addr.Addr()))
+		}
+	}
+	for _, step := range []struct {
+		host   int
+		weaver string
+	}{{0, weaverPath(t)}, {1, weaverPath(t)}, {2, weaverPath(t)}, {1, released}} {
+		m := members[step.host]
+		began := time.Now()
+		m.run(step.weaver)
+		waitFor(t, func() bool { return allUse(members, overlay) })
+		for _, s := range streams {
+			s.GoOn()
+		}
+		t.Logf("host %d with %s: all links use %s after %v", step.host, filepath.Base(step.weaver), overlay, time.Since(began))
+		require.Equal(t, []netip.Prefix{m.addr}, addresses(t, m.container, "ethwe"))
+		require.Equal(t, []netip.Prefix{m.addr}, m.report().Attachments[0].Addresses)
+	}
+}
+
+// allUse reports whether all members are connected with each other over the given overlay.
+func allUse(members []*member, overlay string) bool {
+	for _, m := range members {
+		m.supervise()
+		use := 0
+		for _, c := range m.report().Router.Connections {
+			if c.Link.Overlay == overlay && c.Link.Established {
+				use++
+			}
+		}
+		if use != len(members)-1 {
+			return false
+		}
+	}
+	return true
+}
+
+func TestUpgrade(t *testing.T) {
+	t.Parallel()
+	testUpgrade(t, releasedWeaver(t), "bridge", "sleeve2")
+}
+
+func TestKernelUpgrade(t *testing.T) {
+	released := releasedWeaver(t) // outside of the guest
+	if labtest.RequireKernel(t, lab.OpenVSwitch) {
+		testUpgrade(t, released, "bridged_fastdp", "fastdp2")
+	}
+}
