@@ -10,7 +10,7 @@ MEASURE  ?= ipam mesh odp sleeve station fastdp
 # "./..." stops at module boundaries, so each module with tests for "make test" is listed.
 PACKAGES := ./... ./examples/weaver/... ./internal/bench/...
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
-SLOW     := ./examples/weaver ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec ./internal/bench ./internal/lab/... ./mesh ./ipam
+SLOW     := ./examples/weaver/internal/e2e ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec ./internal/bench ./internal/lab/... ./mesh ./ipam
 QEMU     ?= ^(TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationConntrackZones|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelOutside|TestKernelRepair)$$
 
 .PHONY: demo test test-docker test-kubernetes test-qemu soak bench lint release
@@ -22,7 +22,7 @@ test: ## all tests that need neither Docker nor Kubernetes, as root or as any us
 	@go run ./internal/lab/runtests -count=1 -timeout=25m -p=4 -parallel=16 $(SLOW) $(PACKAGES)
 
 test-docker: ## the network driver and the proxy with two Docker engines; the current one is built once, which takes some minutes
-	@go run ./internal/lab/runtests -tags=docker -count=1 -timeout=25m -parallel=16 -run '^(TestDocker|TestEngine)' ./internal/lab/docker ./examples/weaver
+	@go run ./internal/lab/runtests -tags=docker -count=1 -timeout=25m -parallel=16 -run '^(TestDocker|TestEngine)' ./internal/lab/docker ./examples/weaver/internal/e2e
 
 test-qemu: ## with an emulated processor: the tests that no faster guest can run, and one of each package that needs a guest
 	@OVERWEAVE_GUEST=qemu go run ./internal/lab/runtests -count=1 -parallel=4 -run '$(QEMU)' \
@@ -36,8 +36,8 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run 'Converge|Simulation|Limit$$|ManyKills' ./dns ./mesh ./sleeve/station
 	go test -count=1 -timeout=24h -run 'TestSimulation' ./ipam -args -seeds=$(IPSEEDS)
 	go test -count=1 -timeout=24h -run 'TestCrash' ./ipam -args -crashes=200
-	go test -count=1 -timeout=24h -run TestStress ./examples/weaver -args -namespaces=500
-	go test -tags=docker -count=1 -timeout=24h -run TestDockerManyContainers ./examples/weaver -args -containers=100
+	go test -count=1 -timeout=24h -run TestStress ./examples/weaver/internal/e2e -args -namespaces=500
+	go test -tags=docker -count=1 -timeout=24h -run TestDockerManyContainers ./examples/weaver/internal/e2e -args -containers=100
 	@set -e; for pkg in $$(go list work); do \
 	  for target in $$(go test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 	    echo "== $$pkg $$target"; fuzz="go test -run ^$$ -fuzz ^$$target$$ -fuzztime $(FUZZTIME) $$pkg"; \
