@@ -12,8 +12,10 @@ PACKAGES := ./... ./examples/weaver/... ./internal/bench/...
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
 SLOW     := ./examples/weaver/internal/e2e ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec ./internal/bench ./internal/lab/... ./mesh ./ipam
 QEMU     ?= ^(TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationConntrackZones|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelOutside|TestKernelRepair)$$
+TAGS     := docker,kubernetes,importers
+WORKSPACE := go run ./internal/tools/workspace
 
-.PHONY: demo test test-docker test-kubernetes test-qemu soak bench lint release
+.PHONY: tidy pin apidiff demo test test-docker test-kubernetes test-qemu soak bench lint release
 
 demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
 	go run ./examples/weaver demo
@@ -49,13 +51,20 @@ bench: ## Go benchmarks, then the measurements of whole packages that MEASURE na
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PACKAGES)
 	@set -e; for what in $(MEASURE); do echo "== $$what"; go run ./internal/bench $$what; done
 
-lint: ## format, vet, staticcheck, tidy
+lint: ## format, vet, staticcheck, and whether the go.mod files are tidy
 	@test -z "$$(gofmt -l .)" || { echo "not formatted:"; gofmt -l .; exit 1; }
-	go vet ./...
-	go vet -tags docker,kubernetes ./examples/weaver/... ./internal/lab/docker
-	go tool staticcheck -tags docker,kubernetes ./...
-	go mod tidy -diff
-	cd internal/release && go vet . && $$(cd ../.. && go tool -n staticcheck) . && go mod tidy -diff
+	go vet -tags $(TAGS) work
+	go tool staticcheck -tags $(TAGS) work
+	@$(WORKSPACE) check
+
+tidy: ## tidy all go.mod files; use this instead of "go mod tidy"
+	@$(WORKSPACE) tidy
+
+pin: ## make the daemon's module require the SDK at HEAD, for "go install"
+	@$(WORKSPACE) pin
+
+apidiff: ## check that the API of the last release is intact
+	@$(WORKSPACE) apidiff
 
 release: ## binaries, packages and a container image in dist/, from a clean checkout
 	cd internal/release && go run . -C ../.. -o ../../dist
