@@ -17,9 +17,10 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Allocator allocates the addresses of one peer. It is safe for concurrent use.
+// Allocator allocates addresses on behalf of one peer. It is safe for concurrent use.
 //
-// Calls that change anything, or that need a ring, wait for Run. Addresses that [New] has loaded can be looked up at once.
+// Methods that change state or need the ring block until [Allocator.Run] has started. Addresses
+// that [New] loaded from the store can be looked up immediately.
 type Allocator struct {
 	bus    gossip.Bus
 	sender gossip.Sender
@@ -55,9 +56,11 @@ type batch struct {
 
 func newBatch() *batch { return &batch{done: make(chan struct{})} }
 
-// New checks c, joins the bus, and loads the store. It starts nothing; see Run.
+// New validates c, joins the bus and loads the store. It starts no goroutines; call [Allocator.Run]
+// next.
 //
-// If the store belongs to another peer name or universe, its contents are reported to the log and replaced.
+// If the store was written for a different peer name or universe, New logs its contents and
+// discards them.
 func New(c Config) (*Allocator, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -108,15 +111,20 @@ func (m membership) Names() []peer.Name {
 	return out
 }
 
-// Allocate gives owner an address of subnet, and returns it with the prefix length of the subnet. The zero subnet is the
-// default one. An owner has one address in a subnet, so the call may be repeated. It waits for the bootstrap, and for a range
-// from another peer, until ctx ends; see [ErrNoRing] and [ErrExhausted].
+// Allocate assigns an address in subnet to owner and returns it with the subnet's prefix length. A
+// zero subnet selects the default subnet. If the owner already has an address in the subnet,
+// Allocate returns that address.
 //
-// The first and the last address of the subnet are not allocated: of IPv4 they are those of the network and broadcast; of
-// IPv6 the first is the anycast address of routers (RFC 4291, 2.6.1).
+// Allocate blocks while the ring is being bootstrapped or while it waits for space from another
+// peer. If ctx is done first, the error wraps [ErrNoRing] or [ErrExhausted].
 //
-// The call can fail although an address was found: ctx ends at that moment, or the store fails. The address stays with the
-// owner then, which may repeat the call or free it; an address for [Anonymous] is freed.
+// The first and last addresses of a subnet are never allocated. In IPv4 they are the network and
+// broadcast addresses; in IPv6 the first is the Subnet-Router anycast address (RFC 4291, section
+// 2.6.1).
+//
+// Allocate can fail after it has chosen an address, if ctx is cancelled at that moment or the store
+// fails. The owner then keeps the address, and can either retry or free it. An address chosen for
+// [Anonymous] is freed automatically.
 func (a *Allocator) Allocate(ctx context.Context, owner string, subnet netip.Prefix) (netip.Prefix, error) {
 	if !subnet.IsValid() {
 		subnet = a.core.subnet
@@ -160,9 +168,12 @@ func (a *Allocator) takeBack(owner string, p netip.Prefix) {
 	a.core.retryAllocs(a.now())
 }
 
-// Claim records that owner has an address that was not allocated by this process. If another peer owns the range, Claim asks
-// it for the address, and waits for the answer. It fails with [ErrConflict] if another owner or peer has the address, and
-// succeeds if owner has it already. Addresses outside the universe are recorded without asking.
+// Claim records that owner uses a specific address. If the address lies in another peer's range,
+// Claim asks that peer for it and waits for the response. Addresses outside the universe are
+// recorded without asking any peer.
+//
+// Claim succeeds if owner already has the address, and fails with [ErrConflict] if a different
+// owner or peer is using it.
 func (a *Allocator) Claim(ctx context.Context, owner string, p netip.Prefix) error {
 	if err := errors.Join(checkOwner(owner), a.core.checkAddr(p)); err != nil {
 		return fmt.Errorf("ipam: %w", err)
@@ -190,7 +201,7 @@ func (a *Allocator) Claim(ctx context.Context, owner string, p netip.Prefix) err
 	return nil
 }
 
-// Prime waits until there is an address ring. If there is none, it starts the bootstrap.
+// Prime blocks until the address ring exists, and starts the bootstrap if necessary.
 func (a *Allocator) Prime(ctx context.Context) error {
 	a.mu.Lock()
 	if a.ended || a.core.released {
@@ -218,8 +229,8 @@ func (a *Allocator) Prime(ctx context.Context) error {
 	return nil
 }
 
-// Lookup returns the addresses that owner has in subnet, in the order in which it got them. The zero subnet is the default
-// one. The first and the last address of the subnet are not listed.
+// Lookup returns the owner's addresses in subnet, oldest first. A zero subnet selects the default
+// subnet. The first and last addresses of the subnet are never returned.
 func (a *Allocator) Lookup(owner string, subnet netip.Prefix) []netip.Prefix {
 	if !subnet.IsValid() {
 		subnet = a.core.subnet
@@ -236,13 +247,13 @@ func (a *Allocator) Lookup(owner string, subnet netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// Owned is an owner with its addresses, in the order in which it got them.
+// Owned lists an owner's addresses, oldest first.
 type Owned struct {
 	Owner string         `json:"owner"`
 	Addrs []netip.Prefix `json:"addrs"`
 }
 
-// Owners lists all owners with their addresses, by name.
+// Owners returns all owners and their addresses, sorted by owner name.
 func (a *Allocator) Owners() []Owned {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -259,8 +270,8 @@ func (a *Allocator) Owners() []Owned {
 	return out
 }
 
-// Free takes an address from owner. It returns when that is stored. It fails with [ErrNotOwned] if owner does not have the
-// address.
+// Free releases one of the owner's addresses and waits until the change is stored. It fails with
+// [ErrNotOwned] if the address does not belong to owner.
 func (a *Allocator) Free(ctx context.Context, owner string, ip netip.Addr) error {
 	a.mu.Lock()
 	if a.ended {
@@ -278,8 +289,8 @@ func (a *Allocator) Free(ctx context.Context, owner string, ip netip.Addr) error
 	return nil
 }
 
-// FreeAll takes all addresses from owner. It returns when that is stored. It fails with [ErrNotOwned] if owner has none.
-// Waiting calls for this owner go on.
+// FreeAll releases all of the owner's addresses and waits until the change is stored. It fails with
+// [ErrNotOwned] if the owner has no addresses. It does not cancel the owner's pending calls.
 func (a *Allocator) FreeAll(ctx context.Context, owner string) error {
 	a.mu.Lock()
 	if a.ended {
@@ -297,13 +308,16 @@ func (a *Allocator) FreeAll(ctx context.Context, owner string) error {
 	return nil
 }
 
-// Release removes this peer from the address ring: another peer gets all our ranges, our allocations are dropped, and waiting
-// and later calls fail with [ErrReleased]. It returns when this is stored and was passed to the bus. There is no
-// confirmation: keep Run and the bus running for about a second, until a neighbour has received it. Ranges that other peers give
-// us in that time, since they are leaving as well or answer an earlier request, are passed on.
+// Release removes the local peer from the ring. It transfers all local ranges to another peer and
+// forgets all local allocations. Pending and later calls fail with [ErrReleased].
 //
-// A peer of Weave Net 2.8 cannot hold ranges that were reclaimed. If there is no other peer, we keep these, and the log says
-// so. A peer that has lost its store, and has reached no majority since, keeps its ranges until the others reclaim them.
+// Release returns once the change has been stored and handed to the bus. Other peers do not
+// acknowledge it, so keep the allocator and the bus running for about another second. Ranges that
+// arrive during that time, for example from a peer that is also leaving, are transferred too.
+//
+// Some ranges cannot be transferred. Weave Net 2.8 cannot own reclaimed ranges, so the allocator
+// keeps them and logs the fact if no other peer is available. A peer that has lost its store and
+// has not reached a majority since keeps its ranges until other peers reclaim them.
 func (a *Allocator) Release(ctx context.Context) error {
 	var known []peer.Name
 	for _, m := range a.bus.Members() {
@@ -323,12 +337,16 @@ func (a *Allocator) Release(ctx context.Context) error {
 	return nil
 }
 
-// TakeOver gives us all ranges of a peer that is gone for good, and returns how many addresses became free here. First it
-// asks the reachable peers for their rings, for a few seconds at most, so that it does not take ranges that the peer had
-// given away; the log names the peers that do not answer. Disputes with the peer end in our favour.
+// TakeOver transfers all ranges of a dead peer to the local peer, and returns the number of free
+// addresses gained. It also settles any disputes with the dead peer in favour of the local peer.
 //
-// It fails with [ErrReachable] for a peer in the mesh, and returns 0 for ourselves and for a peer without ranges. Only one
-// peer of a cluster may take over another: the operator has to see to that.
+// To avoid taking ranges that the dead peer had already given away, TakeOver first fetches the ring
+// from every reachable peer. It waits a few seconds at most, and logs the peers that did not
+// respond.
+//
+// TakeOver fails with [ErrReachable] if the peer is still in the mesh. It returns 0 for the local
+// peer and for a peer that owns no ranges. The caller must ensure that only one peer in the cluster
+// takes over a given peer.
 func (a *Allocator) TakeOver(ctx context.Context, gone peer.Name) (uint64, error) {
 	var others []peer.Name
 	for _, m := range a.bus.Members() {
@@ -365,15 +383,15 @@ func (a *Allocator) TakeOver(ctx context.Context, gone peer.Name) (uint64, error
 	return n, nil
 }
 
-// Find returns the peer that text names, by nickname or by name. ok is false if it is not known. It fails with [ErrAmbiguous]
-// if several peers have the nickname.
+// Find looks up a peer by nickname or name. The result ok is false if the peer is unknown. Find
+// fails with [ErrAmbiguous] if several peers share the nickname.
 func (a *Allocator) Find(text string) (name peer.Name, ok bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.core.find(text)
 }
 
-// DefaultSubnet returns the subnet of calls that name none.
+// DefaultSubnet returns the subnet used by calls that do not specify a subnet.
 func (a *Allocator) DefaultSubnet() netip.Prefix { return a.core.subnet }
 
 func checkOwner(owner string) error {

@@ -30,10 +30,10 @@ const (
 	holdingHeader  = 9
 )
 
-// BoltStore is a Store in a file of bbolt. It is safe for concurrent use.
+// BoltStore is a [Store] backed by a bbolt file. It is safe for concurrent use.
 //
-// It can open a file of Weave Net 2.8: until the first Commit, Load returns what Weave Net has stored, so that a host can change
-// over with its addresses. The data of Weave Net stays as it is.
+// It can also open a Weave Net 2.8 data file, so that a migrating host keeps its addresses. Load
+// returns Weave Net's data until the first Commit, and that data is never modified.
 type BoltStore struct {
 	path string
 	file *boltfile.File
@@ -41,8 +41,9 @@ type BoltStore struct {
 
 var _ Store = (*BoltStore)(nil)
 
-// OpenStore opens the store at path, and creates it if it is missing; its folder must exist. One process at a time can
-// have it open. The error wraps [ErrCorrupt] if the file is damaged, as those of later calls do.
+// OpenStore opens the store at path, creating the file if necessary. The directory must exist. Only
+// one process can have the store open at a time. If the file is damaged, OpenStore and the store's
+// methods return errors that wrap [ErrCorrupt].
 func OpenStore(path string) (*BoltStore, error) {
 	file, err := openDurable(path)
 	if err != nil {
@@ -81,7 +82,7 @@ func syncDir(dir string) {
 	_ = d.Close()
 }
 
-// Close closes the file. It may be called twice.
+// Close closes the file. It is idempotent.
 func (s *BoltStore) Close() error { return s.file.Close() }
 
 // Load implements [Store].

@@ -14,14 +14,15 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Channel is the gossip channel of the allocator, as in Weave Net 2.8.
+// Channel is the gossip channel used by IPv4 allocators, including Weave Net 2.8's.
 const Channel = "IPallocation"
 
-// Channel6 is the gossip channel of an allocator of IPv6, which Weave Net 2.8 does not have.
+// Channel6 is the gossip channel used by IPv6 allocators. Weave Net 2.8 does not support IPv6.
 const Channel6 = "IPallocation6"
 
-// DefaultReclaimAfter is the delay of a zero [Config.ReclaimAfter]. An outage of a night is over before, and half of it,
-// after which a peer reports that it is cut off, is long enough for an operator to see to a partition.
+// DefaultReclaimAfter is the default for [Config.ReclaimAfter]. It outlasts an overnight outage. A
+// peer reports that it is cut off after half of this time, which leaves the operator the other half
+// to repair the partition.
 const DefaultReclaimAfter = 24 * time.Hour
 
 // minReclaim is the least Config.ReclaimAfter that is not off.
@@ -49,44 +50,52 @@ const (
 
 // Config configures an allocator.
 type Config struct {
-	// Bus carries the gossip, and knows the peers. Required. New joins [Channel], or [Channel6] for IPv6.
+	// Bus carries the allocator's gossip and tracks the peers. It is required. New joins [Channel],
+	// or [Channel6] for IPv6.
 	Bus gossip.Bus
-	// Universe is the range that is divided among the peers; it is the same at all of them. Required. It has at least 4
-	// addresses, no host bits, and does not include the last address of its family. For IPv4 and IPv6 take two allocators,
-	// each with a Store of its own; they share nothing but the Bus.
+	// Universe is the prefix that the peers divide among themselves. It is required and must be the
+	// same on every peer. It must contain at least 4 addresses, have no host bits set, and exclude
+	// the highest address of its family.
 	Universe netip.Prefix
-	// DefaultSubnet is the subnet of calls that name none. It overlaps the universe. Zero means the universe.
+	// DefaultSubnet is the subnet used by calls that do not specify a subnet. It must overlap the
+	// universe. Zero means the whole universe.
 	DefaultSubnet netip.Prefix
-	// Bootstrap says how the peers get the first ring. Zero means Consensus(0).
+	// Bootstrap selects how the peers create the initial ring. Zero means Consensus(0).
 	Bootstrap Bootstrap
 	// Birth is used if Bootstrap is zero.
 	//
 	// Deprecated: use Bootstrap.
 	Birth Birth
-	// Targets returns the number of peers that this one was told to connect to, for Consensus(0). It is called with locks
-	// held, must be quick, and must not call the allocator. Nil means the number that the Bus expects if it is a
-	// [gossip.SizedBus], as mesh.Router is, and 0 otherwise.
+	// Targets returns the number of peers that the local peer is configured to connect to, from
+	// which Consensus(0) derives its quorum. It is called with locks held, so it must return
+	// quickly and must not call the allocator. If Targets is nil, the number comes from the Bus if
+	// it implements [gossip.SizedBus], as mesh.Router does, and is 0 otherwise.
 	Targets func() int
-	// Store keeps what must survive a restart. Nil means that nothing does: addresses in use may be allocated again then. The
-	// caller closes it, after Run has returned.
+	// Store persists the ring and the allocations. If it is nil, nothing is persisted, and
+	// addresses that are still in use may be allocated again after a restart. The caller closes the
+	// store after Run has returned.
 	Store Store
-	// Adopt lists addresses that were found in use on this machine. They are claimed before anything is allocated. Addresses
-	// of the other family are ignored.
+	// Adopt lists addresses that are already in use on this host. They are claimed before the first
+	// allocation. Addresses of the other IP family are ignored.
 	Adopt []Holding
-	// ReclaimAfter is how long a peer must be unreachable before other peers reclaim its ranges; at least a minute. Configure
-	// the same value at all peers, longer than any partition in which both sides keep running. If the values of the owners
-	// and the reachable peers differ, the longest counts. Nothing is reclaimed while one of them does not support it. Zero
-	// means DefaultReclaimAfter. A negative value disables reclaim, for all peers that know this one.
+	// ReclaimAfter is how long a peer must be unreachable before other peers reclaim its ranges.
+	// The minimum is one minute. Zero means [DefaultReclaimAfter]. A negative value disables
+	// reclaiming on every peer that knows the local peer.
+	//
+	// Use the same value on all peers, and make it longer than any partition during which both
+	// sides keep running. If range owners or reachable peers have different values, the longest
+	// applies. Nothing is reclaimed while any of these peers lacks support for reclaiming.
 	ReclaimAfter time.Duration
-	// Now is the clock. Nil means time.Now.
+	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
-	// Rand selects the peers to ask for ranges. It is used under the allocator's lock. Nil means a random seed.
+	// Rand chooses which peer to ask for space. It is used only under the allocator's lock. Nil
+	// means a randomly seeded source.
 	Rand *rand.Rand
-	// Log receives what an operator should know. Nil discards it.
+	// Log receives messages for the operator. Nil discards them.
 	Log *slog.Logger
 }
 
-// Bootstrap says how the peers of a cluster get their first ring. The zero Bootstrap is Consensus(0).
+// Bootstrap selects how a cluster creates its initial ring. The zero value is Consensus(0).
 type Bootstrap struct {
 	mode  bootstrapMode
 	size  int
@@ -106,13 +115,15 @@ const (
 	byObserving
 )
 
-// Consensus has the peers agree on the first ring by a vote, when an address is first needed. n is the number of peers that
-// the cluster starts with, more than half of which must vote. With n below 1 it is derived from [Config.Targets] and the
-// reachable peers.
+// Consensus returns a Bootstrap in which the peers vote on the initial ring when the first address
+// is needed. The argument n is the initial size of the cluster, and more than half of those peers
+// must vote. If n is less than 1, it is derived from [Config.Targets] and the number of reachable
+// peers.
 func Consensus(n int) Bootstrap { return Bootstrap{mode: byConsensus, size: max(n, 0)} }
 
-// Seed divides the universe among the named peers without a vote. All peers of the cluster must be configured with the same
-// names, for ever. Without names it is Consensus(0).
+// Seed returns a Bootstrap that divides the universe among the named peers without a vote. Every
+// peer in the cluster must be given the same list, and the list must never change. With no names,
+// Seed is equivalent to Consensus(0).
 func Seed(names ...peer.Name) Bootstrap {
 	if len(names) == 0 {
 		return Consensus(0)
@@ -120,7 +131,8 @@ func Seed(names ...peer.Name) Bootstrap {
 	return Bootstrap{mode: bySeed, seeds: slices.Clone(names)}
 }
 
-// Observer neither votes nor creates a ring, but waits for one from other peers.
+// Observer returns a Bootstrap in which the local peer neither votes nor creates a ring, but waits
+// to receive the ring from other peers.
 func Observer() Bootstrap { return Bootstrap{mode: byObserving} }
 
 // String returns "consensus", "consensus=3", "seed=..." or "observer".

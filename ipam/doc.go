@@ -1,45 +1,63 @@
-// Package ipam allocates IP addresses on many hosts, without a central store and usually without asking another host.
+// Package ipam allocates IP addresses across many hosts without a central store, and usually
+// without contacting another host.
 //
-// The peers divide one range of addresses, the universe, in a ring of ranges with one owner each. A peer allocates addresses
-// of its own ranges from memory, and asks another peer for part of a range when they are full. The ring is gossiped, and is a
-// CRDT: copies that were changed at many peers merge into one. The package is compatible with Weave Net 2.8 on the wire, and
-// works in one cluster with it.
+// The peers share one large prefix, called the universe, and divide it into ranges. The list of
+// ranges and their owners is called the ring. Each peer allocates from its own ranges, and asks
+// another peer for more space when it runs out. The ring is a CRDT that is replicated by gossip, so
+// changes made by different peers merge without coordination.
 //
-// An [Allocator] works over any [gossip.Bus]: the mesh engine, the deterministic one of gossiptest, or your own.
+// An [Allocator] runs over any [gossip.Bus], such as a mesh.Router or the in-memory bus in package
+// gossiptest:
 //
-//	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: store})
+//	a, err := ipam.New(ipam.Config{
+//		Bus:      bus,
+//		Universe: netip.MustParsePrefix("10.32.0.0/12"),
+//		Store:    store,
+//	})
+//	...
 //	go a.Run(ctx)
 //	addr, err := a.Allocate(ctx, "container-1", netip.Prefix{})
 //
-// Addresses belong to the name of the peer, which must be the same at each start. [Saved.Origin] returns it from the [Store]. For
-// IPv4 and IPv6 take two allocators, each with a Store of its own.
+// Ranges belong to a peer name, so a peer must use the same name every time it starts.
+// [Saved.Origin] reads the name back from the [Store]. To allocate both IPv4 and IPv6 addresses,
+// create two allocators with separate stores. An IPv4 allocator can share a cluster with Weave Net
+// 2.8.
 //
 // # Guarantees
 //
-//   - Durable: an answer is returned, and a change is gossiped, only after it is in the Store. An address is still allocated
-//     after a crash at any instruction.
-//   - Idempotent: allocations, for an owner and a subnet, and claims can be repeated.
-//   - Unique: no two owners get the same address, except in the cases below, which [Status] reports.
-//   - Available: no message stops the allocator or closes a connection. Where two peers claim a range, the addresses in use
-//     stay in use, and new ones are allocated elsewhere. Allocation pauses while peers may still ask for addresses that they
-//     use, for at most three minutes in ten, and until the ring is confirmed after a restart or a long absence.
+//   - Allocations are durable. A change is committed to the Store before it is returned or
+//     gossiped, so it survives a crash at any point.
+//   - Calls are idempotent. Repeating a claim, or an allocation for the same owner and subnet,
+//     returns the same result.
+//   - Addresses are unique, except in the failure cases described below, which [Status] reports.
+//   - No message can stop the allocator or close a connection. If two peers claim the same range,
+//     existing addresses stay in use and new addresses come from other ranges.
+//
+// Allocation pauses in two situations: after a restart or a long absence, until other peers have
+// confirmed the ring; and after a conflict, while other peers may still claim addresses that they
+// are using. Pauses of the second kind add up to at most three minutes in any ten.
 //
 // # Bootstrap
 //
-// The peers agree on the first ring by a vote (Paxos), or get it from the configuration: see [Bootstrap]. Peers that do not
-// reach each other at that time may make several rings, which give out the same addresses. When these meet, one ring gives
-// way. Its peers keep the addresses that they use; those that were allocated twice are reported as [Stray].
+// The peers either agree on the initial ring using Paxos or read it from their configuration; see
+// [Bootstrap]. If the cluster is partitioned at that moment, each side may create its own ring and
+// allocate the same addresses. When the sides meet, one ring replaces the other. Peers keep the
+// addresses they are using, and duplicates are reported as [Stray] addresses.
 //
 // # Failures
 //
-// The ranges of a peer that is unreachable for [Config.ReclaimAfter], a day by default, are reclaimed by the others, if the
-// peers that agree own a majority of the address space. If it returns, it keeps the addresses that it uses and that were not
-// allocated again.
+// If a peer is unreachable for [Config.ReclaimAfter] (one day by default), the remaining peers
+// reclaim its ranges, provided that they own a majority of the address space. If the peer returns,
+// it keeps the addresses that have not been reallocated.
 //
-// A peer that reaches no majority for half of that time is cut off. It keeps allocating from its own ranges, but the other
-// side of the partition may reclaim and allocate these once the time is over. So let ReclaimAfter be longer than any
-// partition in which both sides keep running. Without a majority nothing is reclaimed: an operator calls [Allocator.TakeOver]
-// for the peers that are gone. A peer that is removed for good should call [Allocator.Release] before.
+// A peer that cannot reach a majority for half of that time reports that it is cut off. It
+// continues to allocate from its own ranges, although the majority may eventually reclaim them. Set
+// ReclaimAfter to more than the longest partition during which both sides keep running.
 //
-// Reclaim is off while a reachable peer or an owner does not support it, as those of Weave Net 2.8.
+// Ranges are not reclaimed automatically without a majority, or while any range owner or reachable
+// peer lacks support for it, as Weave Net 2.8 does. In those cases an operator calls
+// [Allocator.TakeOver] for each dead peer. A peer that leaves the cluster permanently should call
+// [Allocator.Release] first.
+//
+// See docs/ipam.md for the allocator's states and invariants.
 package ipam

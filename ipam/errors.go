@@ -2,43 +2,46 @@ package ipam
 
 import "errors"
 
-// Errors are always wrapped with details; test for them with [errors.Is]. Where a context has ended, its error is wrapped
-// beside them.
+// These errors are always wrapped with details, so test for them with [errors.Is]. If a call failed
+// because its context was done, the error also wraps the context's error.
 var (
-	// ErrInvalidSubnet is returned for subnets and ranges with host bits set, with fewer than four addresses, or of the
-	// wrong family.
+	// ErrInvalidSubnet is returned for a subnet or range that has host bits set, contains fewer
+	// than four addresses, or belongs to the wrong IP family.
 	ErrInvalidSubnet = errors.New("invalid subnet")
-	// ErrInvalidOwner is returned for an empty owner and for one that is too long.
+	// ErrInvalidOwner is returned if an owner name is empty or too long.
 	ErrInvalidOwner = errors.New("invalid owner")
-	// ErrOutOfRange is returned for subnets that share no address with the universe.
+	// ErrOutOfRange is returned for a subnet that does not overlap the universe.
 	ErrOutOfRange = errors.New("out of bounds")
-	// ErrExhausted is wrapped when a context ends before an address of the subnet became free, here or at another peer.
+	// ErrExhausted is returned if the context is done before any peer has a free address in the
+	// subnet.
 	ErrExhausted = errors.New("no free address in the subnet")
-	// ErrNotGiving is wrapped when a context ends while no new addresses are allocated here; Status.NotGiving has the reason.
+	// ErrNotGiving is returned if the context is done while allocation is paused. Status.NotGiving
+	// gives the reason for the pause.
 	ErrNotGiving = errors.New("no new addresses are given out")
-	// ErrNoRing is wrapped when a context ends before the peers have agreed on a ring. [WriteWeaveNet] returns it for a peer
-	// that has no ring.
+	// ErrNoRing is returned if the context is done before the peers have agreed on a ring.
+	// [WriteWeaveNet] returns it if the saved state has no ring.
 	ErrNoRing = errors.New("waiting for the peers to agree on a ring")
-	// ErrConflict is returned for the claim of an address that another owner or peer has.
+	// ErrConflict is returned when claiming an address that another owner or peer is using.
 	ErrConflict = errors.New("address conflict")
-	// ErrNotOwned is returned when an owner frees an address that it does not have.
+	// ErrNotOwned is returned when freeing an address that does not belong to the owner.
 	ErrNotOwned = errors.New("address not owned")
-	// ErrReachable is returned for the takeover of a peer that is in the mesh.
+	// ErrReachable is returned when taking over a peer that is still in the mesh.
 	ErrReachable = errors.New("peer is alive")
-	// ErrAmbiguous is returned for a nickname that several peers carry.
+	// ErrAmbiguous is returned for a nickname that several peers share.
 	ErrAmbiguous = errors.New("ambiguous nickname")
 	// ErrReleased is returned by allocations and claims after [Allocator.Release].
 	ErrReleased = errors.New("address space was released")
-	// ErrBusy is returned while too many calls wait.
+	// ErrBusy is returned if too many calls are already waiting.
 	ErrBusy = errors.New("too many waiting requests")
-	// ErrStore is returned when a change could not be stored. It is valid in memory and will be stored later, or lost with the
-	// process: repeat the call.
+	// ErrStore is returned if a change could not be committed. The change has taken effect in
+	// memory and the commit will be retried, but a crash would lose it, so repeat the call.
 	ErrStore = errors.New("not stored")
-	// ErrCorrupt is returned for a store whose contents cannot be read.
+	// ErrCorrupt is returned if the store's contents cannot be read.
 	ErrCorrupt = errors.New("corrupt store")
-	// ErrNotRunning is returned to the bus for messages that arrive while Run is not running; the first states before it count all the
-	// same. It is also wrapped when a context ends before Run was called.
+	// ErrNotRunning is returned if the context is done before Run has been called. It is also
+	// returned to the bus for messages that arrive while Run is not running, although the first few
+	// states received before Run are still merged.
 	ErrNotRunning = errors.New("allocator is not running")
-	// ErrClosed is returned when Run has ended.
+	// ErrClosed is returned after Run has returned.
 	ErrClosed = errors.New("allocator is closed")
 )

@@ -161,13 +161,13 @@ func (c *core) strays() iter.Seq[stray] {
 	}
 }
 
-// Stray is an address in use here that lies in another peer's range: our ring has given way to another one, or a dispute
-// about the range was lost.
+// Stray is an address that is in use locally but lies in another peer's range. This happens when
+// the local ring is replaced by another ring, or when the local peer loses a dispute.
 type Stray struct {
 	Owner  string
 	Addr   netip.Addr
-	Peer   peer.Name // the owner of the range, which is asked for the address
-	Denied bool      // that peer uses the address as well: it was allocated twice before the rings merged
+	Peer   peer.Name // owner of the range, which is being asked for the address
+	Denied bool      // the peer is using the address too, so it is a duplicate
 }
 
 // maxStrays bounds the list in Status.

@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Anonymous as owner stands for an unknown identifier: the address is recorded under its own text form. Allocation is not
-// idempotent for it.
+// Anonymous is the owner to use when no identifier is available. The address is recorded with its
+// own text form as the owner name. Allocating for Anonymous is not idempotent.
 const Anonymous = "_"
 
 // claimAttempts is how often the request for a claim may fail to be sent before the claim fails.

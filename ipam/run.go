@@ -68,9 +68,12 @@ func (l live) Merge(other gossip.Data) gossip.Data { return l }
 
 func (a *Allocator) encoded() []byte { return a.published.Load().encode(a.now(), a.codec) }
 
-// Run commits changes, sends messages and handles timeouts until ctx ends. Then it commits what is left, fails the waiting
-// calls with [ErrClosed], and returns nil. An allocator runs once. A failing store does not end Run: calls return the error,
-// and the commit is repeated.
+// Run commits changes, sends messages and handles timeouts until ctx is done. It then commits any
+// remaining changes, fails pending calls with [ErrClosed] and returns nil. Run may be called only
+// once.
+//
+// A failing store does not stop Run. The affected calls return the error, and the commit is
+// retried.
 func (a *Allocator) Run(ctx context.Context) error {
 	if err := a.run.Begin(); err != nil {
 		return fmt.Errorf("ipam: %w", err)

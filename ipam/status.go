@@ -11,19 +11,19 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Status is a snapshot of an allocator. Numbers of addresses that do not fit are the largest uint64. The first fields are
-// those of Weave Net 2.8.
+// Status is a snapshot of an allocator's state. Address counts saturate at the largest uint64. The
+// first fields match Weave Net 2.8's status report.
 type Status struct {
-	Paxos            *Vote          // nil unless there is a vote about the first ring
+	Paxos            *Vote          // nil unless a vote on the initial ring is in progress
 	Range            string         // the universe
-	RangeNumIPs      uint64         // its size
-	ActiveIPs        int            // addresses in use here, inside the universe
-	DefaultSubnet    string         // the subnet of calls that name none
-	Entries          []Entry        // the ring, ascending
-	PendingClaims    []PendingClaim // claims that wait
-	PendingAllocates []string       // allocations that wait: "owner subnet"
+	RangeNumIPs      uint64         // size of the universe
+	ActiveIPs        int            // local allocations inside the universe
+	DefaultSubnet    string         // subnet used by calls that do not specify a subnet
+	Entries          []Entry        // the ring, in address order
+	PendingClaims    []PendingClaim // claims that are waiting
+	PendingAllocates []string       // allocations that are waiting, as "owner subnet"
 
-	State string // one line, as in Weave Net 2.8
+	State string // one-line summary, worded as in Weave Net 2.8
 
 	// Birth is the same as Bootstrap.
 	//
@@ -31,53 +31,54 @@ type Status struct {
 	Birth string
 
 	Seeds      []peer.Name // the peers among which the universe was first divided
-	FreeIPs    uint64      // free addresses here
-	ForeignIPs int         // addresses recorded here that lie outside the universe
-	Peers      []PeerSpace // the owners of the ring
-	Disputes   []Dispute   // ranges of ours that other peers claim; no new addresses are allocated there
-	Faults     []Fault     // rings of other peers that cannot be merged with ours
-	Strays     []Stray     // addresses in use here that lie in ranges of other peers
-	NotGiving  string      // why no new addresses are allocated here; empty if they are
-	Suspect    bool        // the ring is the stored or the configured one, and no peer has confirmed it yet; blocks allocation
-	Fenced     bool        // after a long absence, a majority has to confirm the ring; blocks allocation
+	FreeIPs    uint64      // free addresses in local ranges
+	ForeignIPs int         // local claims outside the universe
+	Peers      []PeerSpace // peers that own ranges
+	Disputes   []Dispute   // local ranges that other peers also claim; they are not allocated from
+	Faults     []Fault     // remote rings that cannot be merged with the local ring
+	Strays     []Stray     // addresses in use locally that lie in other peers' ranges
+	NotGiving  string      // why allocation is paused; empty if it is not
+	Suspect    bool        // no peer has confirmed the stored or configured ring yet; pauses allocation
+	Fenced     bool        // a majority must confirm the ring after a long absence; pauses allocation
 
 	// Twin is the same as DuplicateName.
 	//
 	// Deprecated: use DuplicateName.
 	Twin bool
 
-	CutOff     bool      // no majority of the address space was reachable for so long that other peers may reclaim our ranges
-	ReclaimOff string    // why the ranges of unreachable peers are not reclaimed; empty if they are
-	Reclaiming []Reclaim // ranges that are being reclaimed, if a majority agrees
-	InDoubt    []Holding // allocations from before a long absence that are not verified yet
-	Lost       []Holding // allocations that were not ours any more after an absence, until their owners are freed; at most 256
-	Released   bool      // all our ranges were given away
-	Commits    uint64    // to the store, successful or not
-	StoreError string    // of the last commit; empty if it succeeded
+	CutOff     bool      // no majority has been reachable for so long that local ranges may be reclaimed
+	ReclaimOff string    // why automatic reclaiming is disabled; empty if it is enabled
+	Reclaiming []Reclaim // ranges that will be reclaimed if a majority agrees
+	InDoubt    []Holding // allocations from before a long absence that have not been verified yet
+	Lost       []Holding // allocations lost during an absence, listed until freed; at most 256
+	Released   bool      // Release has transferred all local ranges
+	Commits    uint64    // number of commits to the store, including failures
+	StoreError string    // error from the last commit; empty if it succeeded
 
-	Bootstrap     string `json:"bootstrap"`      // how the first ring is made: see [Bootstrap.String]
-	DuplicateName bool   `json:"duplicate_name"` // another running peer has our name, or our store is outdated; blocks allocation
+	Bootstrap     string `json:"bootstrap"`      // how the initial ring is created; see [Bootstrap.String]
+	DuplicateName bool   `json:"duplicate_name"` // another running peer has the same name, or the store is stale; pauses allocation
 }
 
-// Vote is the state of the vote about the first ring.
+// Vote is the state of the vote on the initial ring.
 type Vote struct {
 	Elector    bool
 	KnownNodes int
-	Quorum     int // 0 before this peer starts a vote itself
+	Quorum     int // 0 until the local peer starts a vote
 }
 
-// Entry is a range of the ring. A range that wraps around the end of the universe is two entries.
+// Entry is one range in the ring. A range that wraps around the end of the universe appears as two
+// entries.
 type Entry struct {
 	Token       string // first address
 	Size        uint64
 	Peer        peer.Name
 	Nickname    string
-	IsKnownPeer bool // in the mesh, or ourselves
+	IsKnownPeer bool // the owner is the local peer or is in the mesh
 	Version     uint32
 	Free        uint64 // as last reported by the owner
 }
 
-// PendingClaim is a claim that waits.
+// PendingClaim is a call to Claim that has not completed yet.
 type PendingClaim struct {
 	Ident string
 	CIDR  struct {
@@ -86,7 +87,7 @@ type PendingClaim struct {
 	}
 }
 
-// PeerSpace is the address space of one peer.
+// PeerSpace summarizes the ranges that one peer owns.
 type PeerSpace struct {
 	Peer      peer.Name
 	Nickname  string
@@ -95,17 +96,17 @@ type PeerSpace struct {
 	Free      uint64 // as last reported
 }
 
-// Dispute is a range of ours that another peer claims.
+// Dispute is a local range that another peer also claims.
 type Dispute struct {
-	Token  string // the first address of our range
+	Token  string // first address of the local range
 	Peer   peer.Name
 	Ranges []string // the parts that the peer claims
-	InUse  uint64   // addresses in use here, in these parts
+	InUse  uint64   // number of local allocations in those parts
 	Reason string
 	Since  time.Time
 }
 
-// Fault is a ring of another peer that cannot be merged with ours.
+// Fault describes a remote ring that cannot be merged with the local ring.
 type Fault struct {
 	Peer   peer.Name // 0 if not known
 	Reason string
@@ -113,13 +114,13 @@ type Fault struct {
 	Times  uint64
 }
 
-// Reclaim is a range of an unreachable peer that is being reclaimed.
+// Reclaim is a range that is being reclaimed from an unreachable peer.
 type Reclaim struct {
 	Range string
 	Peer  peer.Name
 }
 
-// Status returns a snapshot.
+// Status returns a snapshot of the allocator's state.
 func (a *Allocator) Status() Status {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -11,23 +11,26 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Holding is an address that an owner has.
+// Holding is an allocated address and its owner.
 type Holding struct {
 	Owner string       `json:"owner"`
-	Addr  netip.Prefix `json:"addr"` // the address, with the length of its subnet
+	Addr  netip.Prefix `json:"addr"` // the address, with its subnet's prefix length
 }
 
-// Saved is what a Store holds.
+// Saved is the content of a [Store].
 type Saved struct {
-	// State is the state of the allocator, apart from the addresses: opaque bytes. Nil if none was ever committed.
+	// State is the allocator's state, excluding the allocations, in an opaque encoding. It is nil
+	// if no state has been committed.
 	State []byte
-	// Holdings are the addresses and their owners, in the order in which they were first put.
+	// Holdings lists the allocations in the order in which they were first stored.
 	Holdings []Holding
-	// Rewrite tells that this was read from another place or layout, and that the first Commit must hold all of it.
+	// Rewrite reports that the data was imported from another location or format, so the first
+	// Commit must write all of it.
 	Rewrite bool
 }
 
-// Origin returns the name of the peer whose state was saved, and the range that it allocated from. Both are zero if State is nil.
+// Origin returns the peer name and universe for which the state was saved. Both are zero if State
+// is nil.
 func (s Saved) Origin() (self peer.Name, universe netip.Prefix, err error) {
 	if s.State == nil {
 		return 0, netip.Prefix{}, nil
@@ -39,38 +42,41 @@ func (s Saved) Origin() (self peer.Name, universe netip.Prefix, err error) {
 	return state.Peer, state.Universe, nil
 }
 
-// Change is one step from one consistent Saved to the next.
+// Change is an atomic update to a [Store].
 type Change struct {
-	// Reset forgets everything that was saved, before the rest of the change is applied.
+	// Reset discards the store's content before the rest of the change is applied.
 	Reset bool
-	// State replaces the state. Nil leaves it.
+	// State replaces the saved state, unless it is nil.
 	State []byte
-	// Delete forgets the holdings of these addresses; those that are not held are ignored.
+	// Delete lists addresses whose holdings are removed. Unknown addresses are ignored.
 	Delete []netip.Addr
-	// Put records holdings. There is one holding for an address: the last one put. An address is never in Delete and Put
-	// of one Change.
+	// Put lists holdings to record. Each replaces any earlier holding of the same address. An
+	// address never appears in both Delete and Put.
 	Put []Holding
 }
 
-// Store keeps what an allocator must find again after its process was killed at any instruction.
+// Store persists an allocator's state so that it survives a crash at any point.
 //
-// The allocator calls the methods of its Store one at a time: Load once, before all else, then Commit as often as
-// something has changed. It owns nothing that it hands over for longer than the call, so a Store copies what it keeps;
-// and what Load returns is the allocator's.
+// The allocator never calls a Store concurrently. It calls Load once, and then Commit whenever
+// something has changed. Commit must copy any data that it retains. The allocator takes ownership
+// of the data that Load returns.
 type Store interface {
-	// Load returns what the last successful Commit left, or an empty Saved if there never was one. An error means that
-	// the contents cannot be trusted; the allocator does not start then.
+	// Load returns the state as of the last successful Commit, or an empty Saved if nothing has
+	// been committed. An error means that the content cannot be trusted, and prevents the allocator
+	// from starting.
 	Load() (Saved, error)
 
-	// Commit applies c as a whole, or not at all, and returns nil only after c would survive the end of the process and
-	// of the machine. After an error either may be the case; the allocator commits the same facts again later, and until
-	// then tells callers that their changes are not stored. Commit may take long: the allocator gathers changes
-	// meanwhile, and commits them together.
+	// Commit applies c atomically, and returns nil only once c would survive a crash or power
+	// failure. After an error, the change may or may not have been applied; the allocator retries
+	// it later, and until then tells callers that their changes are not stored.
+	//
+	// Commit may be slow. The allocator batches the changes made in the meantime into the next
+	// commit.
 	Commit(c Change) error
 }
 
-// MemStore is a Store in memory. It survives an allocator and not the process, which is what tests of restarts need.
-// The zero MemStore is empty and ready for use. It is safe for concurrent use.
+// MemStore is an in-memory [Store]. It outlives an allocator, which makes it useful for testing
+// restarts. The zero value is an empty store, ready to use. It is safe for concurrent use.
 type MemStore struct {
 	mu       sync.Mutex
 	state    []byte
@@ -140,7 +146,7 @@ func (s *MemStore) Commit(c Change) error {
 	return nil
 }
 
-// Fail makes every Commit fail with err from now on; nil ends that.
+// Fail makes every subsequent Commit return err. Passing nil restores normal operation.
 func (s *MemStore) Fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -33,9 +33,9 @@ const weaveBucket = "top"
 // weaveVersion is the version of the layout, major and minor.
 var weaveVersion = []byte{1, 0}
 
-// ReadWeaveNet reads the data file of Weave Net 2.8 at path, and changes nothing. What it returns can be committed to a
-// Store. State is nil if the file has no address ring. The error wraps [fs.ErrNotExist] if there is no file; it fails while
-// Weave Net runs.
+// ReadWeaveNet reads a Weave Net 2.8 data file without modifying it. The result can be committed to
+// a [Store]; its State is nil if the file contains no ring. If the file does not exist, the error
+// wraps [fs.ErrNotExist]. ReadWeaveNet fails while Weave Net is running.
 func ReadWeaveNet(path string) (saved Saved, err error) {
 	if _, err := os.Stat(path); err != nil { // opening it would make it
 		return Saved{}, fmt.Errorf("ipam: load: %w", err)
@@ -55,9 +55,9 @@ func ReadWeaveNet(path string) (saved Saved, err error) {
 	return saved, nil
 }
 
-// WriteWeaveNet writes what a Store has saved as the data file of Weave Net 2.8 at path. Of a file that exists it replaces
-// the ring and the addresses in one transaction, and keeps the rest. It fails while Weave Net runs, without a ring, and for a
-// range of IPv6.
+// WriteWeaveNet writes saved state to a Weave Net 2.8 data file. In an existing file it replaces
+// the ring and the allocations in one transaction and preserves everything else. It fails if Weave
+// Net is running, if there is no ring, or if the universe is IPv6.
 func WriteWeaveNet(path string, saved Saved) (err error) {
 	values, owned, err := toWeave(saved)
 	if err != nil {

@@ -25,7 +25,8 @@ type (
 	// Trunc truncates the packet to this many bytes, at least 14, for the next Output or Userspace. Since Linux 4.8.
 	Trunc uint32
 
-	// Meter drops the packet if it exceeds the rate of this meter. Without such a meter it has no effect. Since Linux 4.15.
+	// Meter drops the packet if it exceeds the rate of the meter with this ID. It has no effect if
+	// the meter does not exist. Since Linux 4.15.
 	Meter uint32
 
 	// Drop drops the packet with a reason that drop monitors report; 0 is the default. It must be the last action. Since Linux
@@ -38,8 +39,8 @@ type (
 	// Clone runs actions on a copy of the packet. Since Linux 4.19.
 	Clone []Action
 
-	// DecTTL decrements the TTL or hop limit. If it reaches 0, the kernel runs these actions instead of those that follow. Since
-	// Linux 5.7.
+	// DecTTL decrements the TTL or hop limit. If the value reaches 0, the kernel runs the nested
+	// actions instead of the remaining actions. Since Linux 5.7.
 	DecTTL []Action
 
 	// PopVLAN removes the outermost VLAN tag.
@@ -54,7 +55,7 @@ type (
 	// CTClear removes the packet's connection tracking state.
 	CTClear struct{}
 
-	// PushEth adds an Ethernet header to a packet that has none.
+	// PushEth adds an Ethernet header to a layer 3 packet.
 	PushEth Ethernet
 
 	// PushNSH adds a network service header.
@@ -64,8 +65,9 @@ type (
 	UnknownAction Attr
 )
 
-// Userspace sends the packet to the netlink socket with this port ID, as an [Upcall] of kind [ActionUpcall]. With per-CPU
-// dispatch the kernel chooses the socket, but PID must still not be 0.
+// Userspace sends the packet to a netlink socket as an [Upcall] of kind [ActionUpcall]. PID is the
+// socket's port ID. With per-CPU dispatch the kernel chooses the socket, but PID must still be
+// non-zero.
 type Userspace struct {
 	PID        uint32
 	Data       []byte // returned in the upcall
@@ -75,14 +77,16 @@ type Userspace struct {
 	Unknown    []Attr
 }
 
-// Set replaces a header or metadata by the given key. The flow's match must guarantee that the header exists. Setting a [Tunnel]
-// determines the outer header of packets that later Outputs send to tunnel ports.
+// Set overwrites a header or metadata with the given key. The flow's match must guarantee that the
+// header is present. Setting a [Tunnel] determines the outer header that later Output actions use
+// on tunnel ports.
 type Set struct{ Key Key }
 
-// SetMasked replaces the bits of a header or of metadata that are 1 in the mask. [SetBits] creates it.
+// SetMasked overwrites selected bits of a header or metadata. Use [SetBits] to create it.
 type SetMasked struct{ value, mask Key }
 
-// SetBits replaces the bits of a key that are 1 in the mask. It clears the other bits of the value, as the kernel requires.
+// SetBits returns an action that overwrites the bits set in mask with the corresponding bits of
+// value. It clears the remaining bits of value, as the kernel requires.
 func SetBits[K Key](value, mask K) SetMasked { return setMasked(value, mask) }
 
 func setMasked(value, mask Key) SetMasked { return SetMasked{within(value, mask), mask} }
@@ -90,7 +94,7 @@ func setMasked(value, mask Key) SetMasked { return SetMasked{within(value, mask)
 // Value returns the new value of the bits.
 func (a SetMasked) Value() Key { return a.value }
 
-// Mask returns which bits are replaced.
+// Mask returns the mask of the bits that are overwritten.
 func (a SetMasked) Mask() Key { return a.mask }
 
 // PushVLAN adds a VLAN tag: see [Tag].
@@ -99,7 +103,7 @@ type PushVLAN struct {
 	TCI  VLAN
 }
 
-// PushMPLS adds an MPLS label behind the Ethernet header.
+// PushMPLS inserts an MPLS label after the Ethernet header.
 type PushMPLS struct {
 	Entry LSE
 	Type  EtherType // TypeMPLS or TypeMPLSMC
@@ -124,7 +128,7 @@ type HashAlgorithm uint32
 // Hash algorithms.
 const (
 	HashL4    HashAlgorithm = iota // over addresses and ports
-	HashSymL4                      // the same for both directions, since Linux 6.5
+	HashSymL4                      // symmetric: equal for both directions; since Linux 6.5
 )
 
 // Hash computes a hash that flows can match as [DPHash] after a [Recirc].
@@ -133,7 +137,8 @@ type Hash struct {
 	Basis     uint32
 }
 
-// CheckPktLen chooses actions by the length of the packet without its VLAN tag. Since Linux 5.2.
+// CheckPktLen selects one of two action lists by the packet's length, excluding its VLAN tag. Since
+// Linux 5.2.
 type CheckPktLen struct {
 	Len       uint16 // in bytes, more than 0
 	Greater   []Action
@@ -149,7 +154,7 @@ type PSample struct {
 // CT sends the packet through connection tracking. Flows can match the result after a [Recirc]. Since Linux 4.3.
 type CT struct {
 	Commit      bool // add the connection to the table
-	ForceCommit bool // the same, with this packet's direction as the original one
+	ForceCommit bool // like Commit, but makes this packet's direction the original direction
 	Zone        uint16
 	Mark        CTMark // with MarkMask: set these bits of the connection's mark; needs Commit
 	MarkMask    CTMark
@@ -163,8 +168,8 @@ type CT struct {
 	Unknown     []Attr
 }
 
-// NAT describes the address translation of a connection. Without Src and Dst, the translation that the connection already has is
-// applied. Src and Dst require Commit.
+// NAT describes the address translation of a connection. If neither Src nor Dst is set, the
+// connection's existing translation is applied. Src and Dst require CT.Commit.
 type NAT struct {
 	Src, Dst         bool // translate the source, or the destination; not both
 	MinIP, MaxIP     netip.Addr

@@ -8,8 +8,8 @@ import (
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
-// Batch is a list of requests that [Conn.Run] sends in few system calls. The zero value is an empty batch. Reset keeps the memory
-// for reuse. A Batch is not safe for concurrent use.
+// Batch is a list of requests that [Conn.Run] sends with a minimum of system calls. The zero value
+// is an empty batch. A Batch is not safe for concurrent use.
 type Batch struct {
 	enc   nla.Encoder
 	items []batchItem
@@ -23,7 +23,7 @@ type batchItem struct {
 	err    error // of encoding
 }
 
-// Reset empties the batch.
+// Reset empties the batch and keeps its memory for reuse.
 func (b *Batch) Reset() {
 	b.enc.B = b.enc.B[:0]
 	b.items = b.items[:0]
@@ -32,21 +32,21 @@ func (b *Batch) Reset() {
 // Len returns the number of requests.
 func (b *Batch) Len() int { return len(b.items) }
 
-// PutFlow adds a request like that of [Conn.PutFlow].
+// PutFlow queues the equivalent of [Conn.PutFlow].
 func (b *Batch) PutFlow(dp Index, f Flow) { b.add("put a flow", dp, cmdNew, 0, f.appendTo) }
 
-// CreateFlow adds a request like that of [Conn.CreateFlow].
+// CreateFlow queues the equivalent of [Conn.CreateFlow].
 func (b *Batch) CreateFlow(dp Index, f Flow) {
 	b.add("create a flow", dp, cmdNew, flagCreate, f.appendTo)
 }
 
-// ModifyFlow adds a request like that of [Conn.ModifyFlow].
+// ModifyFlow queues the equivalent of [Conn.ModifyFlow].
 func (b *Batch) ModifyFlow(dp Index, f Flow) { b.add("modify a flow", dp, cmdSet, 0, f.appendTo) }
 
-// DeleteFlow adds a request like that of [Conn.DeleteFlow]. The deleted flow is not returned.
+// DeleteFlow queues the equivalent of [Conn.DeleteFlow], but does not return the deleted flow.
 func (b *Batch) DeleteFlow(dp Index, f Flow) { b.add("delete a flow", dp, cmdDel, 0, f.appendIdentity) }
 
-// Execute adds a request like that of [Conn.Execute].
+// Execute queues the equivalent of [Conn.Execute].
 func (b *Batch) Execute(dp Index, x Execute) {
 	b.add("execute a packet", dp, cmdExecute, 0, x.appendTo)
 	b.items[len(b.items)-1].packet = true
@@ -64,15 +64,15 @@ func (b *Batch) add(op string, dp Index, cmd uint8, flags uint16, body func(*nla
 	b.items = append(b.items, batchItem{at: mark, op: op, err: b.enc.Err})
 }
 
-// BatchError lists the requests of a batch that failed. All others succeeded. errors.Is and errors.As examine the errors of all
-// of them.
+// BatchError lists the failed requests of a batch. Requests that are not listed succeeded. The
+// functions errors.Is and errors.As examine the error of every failed request.
 type BatchError struct {
 	Failed []RequestError
 }
 
 // RequestError is the failure of one request of a batch.
 type RequestError struct {
-	Request int // counted from 0
+	Request int // index in the batch, starting at 0
 	Err     error
 }
 
@@ -91,11 +91,11 @@ func (e *BatchError) Unwrap() []error {
 	return errs
 }
 
-// BrokenBatchError reports that answers to a batch were lost. The requests before From are done, except those in Failed. The
-// outcome of the others is unknown.
+// BrokenBatchError reports that some responses to a batch were lost. The requests before index From
+// succeeded unless they are listed in Failed. The outcome of the remaining requests is unknown.
 type BrokenBatchError struct {
 	From   int
-	Failed []RequestError // refusals received before
+	Failed []RequestError // failures received before the loss
 	Err    error
 }
 
@@ -112,9 +112,10 @@ const (
 	maxSendCount = 1024      // requests in one system call; their refusals must fit into the receive buffer
 )
 
-// Run sends all requests of a batch in order, and waits until the kernel has processed them. If some fail, the others are still
-// done, and the error is a [BatchError]. After a [BrokenBatchError] the outcome of the remaining requests is unknown. After any
-// other error, no request was done. The batch can be run again.
+// Run sends the requests of a batch in order and waits until the kernel has processed them. A
+// failed request does not stop the batch; failures are collected in a [BatchError]. If responses
+// were lost, the error is a [BrokenBatchError]. Any other error means that no request was executed.
+// A batch can be run more than once.
 func (c *Conn) Run(ctx context.Context, b *Batch) error {
 	end, err := c.begin(ctx)
 	if err != nil {

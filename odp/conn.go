@@ -20,20 +20,24 @@ type Config struct {
 	// Dial opens the sockets; nil means [DialKernel].
 	Dial func(SocketOptions) (Socket, error)
 
-	// NetNS is a file descriptor of the network namespace with the datapaths. It must stay open as long as the Conn. 0 means the
-	// namespace of the thread that calls Open; the Conn keeps it alive until Close. All methods act in this namespace, on any
-	// thread. Opening readers and creating devices from a thread in another namespace requires CAP_SYS_ADMIN.
+	// NetNS is a file descriptor for the network namespace that contains the datapaths. It must
+	// stay open as long as the Conn. Zero means the namespace of the thread that calls Open, which
+	// the Conn keeps alive until Close.
+	//
+	// All methods operate in this namespace, whichever thread calls them. Opening a reader or
+	// creating a device from a thread in another namespace requires CAP_SYS_ADMIN.
 	NetNS int
 
-	// Timeout limits every request whose context has no earlier deadline; 0 means 5 seconds. It includes the wait for other
-	// requests. A listing is one request. A batch has this time for every 1024 requests.
+	// Timeout limits each request, including the time it spends waiting for other requests, unless
+	// its context has an earlier deadline. Zero means 5 seconds. A dump counts as one request, and
+	// a batch gets one Timeout per 1024 requests.
 	Timeout time.Duration
 
-	// ReceiveBuffer is the number of bytes that the kernel may queue for each socket; 0 means 4 MiB. More than net.core.rmem_max
-	// requires CAP_NET_ADMIN; without it, the kernel uses its limit.
+	// ReceiveBuffer is the size in bytes of each socket's receive queue. Zero means 4 MiB. Without
+	// CAP_NET_ADMIN, the kernel caps the size at net.core.rmem_max.
 	ReceiveBuffer int
 
-	// MaxDump limits the size of a listing in bytes; 0 means 1 GiB.
+	// MaxDump limits the size in bytes of a dump of flows, vports or datapaths. Zero means 1 GiB.
 	MaxDump int
 }
 

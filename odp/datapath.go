@@ -8,7 +8,8 @@ import (
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
-// Features are the user features of a datapath: what the program that handles its upcalls supports.
+// Features are a datapath's user features, which tell the kernel about the capabilities of the
+// upcall handler.
 type Features uint32
 
 // User features.
@@ -17,16 +18,16 @@ const (
 	Unaligned Features = 1 << iota
 	// VportPIDs allows several upcall sockets per vport.
 	VportPIDs
-	// TCRecircSharing takes over recirculation IDs from tc.
+	// TCRecircSharing shares recirculation IDs with tc.
 	TCRecircSharing
 	// PerCPU selects the upcall socket by CPU instead of by vport (per-CPU dispatch). Since Linux 5.15.
 	PerCPU
 )
 
-// Datapath describes a datapath at the time when it was read.
+// Datapath is a snapshot of a kernel datapath.
 type Datapath struct {
 	Index      Index
-	Name       string // of the datapath and of its local port, port 0
+	Name       string // name of the datapath and of its local port (port 0)
 	Features   Features
 	UpcallPIDs []uint32 // upcall sockets by CPU, with feature PerCPU
 	Stats      DatapathStats
@@ -52,18 +53,20 @@ type MaskStats struct {
 
 // DatapathSpec describes a new datapath.
 type DatapathSpec struct {
-	// Name is the name of the datapath and of its local port, a new network device: 1 to 15 bytes.
+	// Name names the datapath and its local port, which is a new network device. It must be 1 to 15
+	// bytes long.
 	Name string
 	// Features are the user features; 0 means Unaligned and VportPIDs.
 	Features Features
-	// UpcallPID is the upcall socket of the local port; 0 means none.
+	// UpcallPID is the upcall socket of the local port. Zero means that the port sends no upcalls.
 	UpcallPID uint32
 	// UpcallPIDs are the upcall sockets by CPU, with feature PerCPU. If there are fewer sockets than CPUs, CPU n uses socket n
 	// modulo their number.
 	UpcallPIDs []uint32
 }
 
-// CreateDatapath creates a datapath. It exists until it is deleted, even after this process has ended.
+// CreateDatapath creates a datapath. The datapath outlives the process and exists until it is
+// deleted.
 func (c *Conn) CreateDatapath(ctx context.Context, spec DatapathSpec) (Datapath, error) {
 	op := "create datapath " + orQuotes(spec.Name)
 	if err := checkName(spec.Name); err != nil {
@@ -92,8 +95,8 @@ func appendFeatures(e *nla.Encoder, f Features, pids []uint32) {
 	}
 }
 
-// SetFeatures replaces the features of a datapath. With PerCPU, pids are the new upcall sockets by CPU; nil keeps the present
-// ones.
+// SetFeatures replaces a datapath's user features. With PerCPU, pids lists the upcall socket for
+// each CPU; nil keeps the current sockets.
 func (c *Conn) SetFeatures(ctx context.Context, dp Index, f Features, pids []uint32) (Datapath, error) {
 	d, err := c.datapath(ctx, "set the features of a datapath", request{cmd: cmdSet, flags: flagEcho, dp: dp, body: func(e *nla.Encoder) {
 		appendFeatures(e, f, pids)
@@ -101,8 +104,9 @@ func (c *Conn) SetFeatures(ctx context.Context, dp Index, f Features, pids []uin
 	return d, c.explainFeatures(ctx, f, err)
 }
 
-// SetMasksCache sets the size of the mask cache of a datapath, in entries per CPU; 0 disables it. The request also sets the
-// features, so the present ones must be given. Since Linux 5.9.
+// SetMasksCache sets the size of a datapath's mask cache, in entries per CPU. Zero disables the
+// cache. The kernel overwrites the user features with f in the same request, so pass the current
+// features. Since Linux 5.9.
 func (c *Conn) SetMasksCache(ctx context.Context, dp Index, f Features, entries uint32) (Datapath, error) {
 	return c.datapath(ctx, "set the masks cache of a datapath", request{cmd: cmdSet, flags: flagEcho, dp: dp, body: func(e *nla.Encoder) {
 		appendFeatures(e, f, nil)
@@ -110,7 +114,8 @@ func (c *Conn) SetMasksCache(ctx context.Context, dp Index, f Features, entries 
 	}})
 }
 
-// Datapath returns the datapath with a name. The error is os.ErrNotExist if there is none.
+// Datapath looks up a datapath by name. The error matches os.ErrNotExist if the datapath does not
+// exist.
 func (c *Conn) Datapath(ctx context.Context, name string) (Datapath, error) {
 	op := "find datapath " + orQuotes(name)
 	if err := checkName(name); err != nil {
@@ -119,7 +124,7 @@ func (c *Conn) Datapath(ctx context.Context, name string) (Datapath, error) {
 	return c.datapath(ctx, op, request{cmd: cmdGet, body: func(e *nla.Encoder) { e.String(dpName, name) }})
 }
 
-// DatapathByIndex returns the datapath with an index.
+// DatapathByIndex looks up a datapath by index.
 func (c *Conn) DatapathByIndex(ctx context.Context, dp Index) (Datapath, error) {
 	return c.datapath(ctx, "find a datapath", request{cmd: cmdGet, dp: dp})
 }
@@ -130,8 +135,8 @@ func (c *Conn) DeleteDatapath(ctx context.Context, dp Index) error {
 	return c.do(ctx, "delete a datapath", request{family: c.families.datapath, cmd: cmdDel, dp: dp}, nil)
 }
 
-// Datapaths lists the datapaths in the network namespace. All are read before the first is yielded. If that fails, the error is
-// yielded.
+// Datapaths lists the datapaths in the network namespace. It reads the complete list before
+// yielding the first element, and yields the error if reading fails.
 func (c *Conn) Datapaths(ctx context.Context) iter.Seq2[Datapath, error] {
 	return list(ctx, c, "list datapaths", request{family: c.families.datapath, cmd: cmdGet}, decodeDatapath)
 }

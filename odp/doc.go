@@ -1,57 +1,71 @@
-// Package odp controls the Open vSwitch datapath of the Linux kernel over generic netlink, in pure Go: datapaths, vports, flows
-// with all keys and actions of the kernel's interface, upcalls, meters, connection limits, and notifications.
+// Package odp controls the Linux kernel's Open vSwitch datapath over generic netlink, in pure Go.
+// It supports datapaths, vports, flows with all of the kernel's keys and actions, upcalls, meters,
+// connection limits and change notifications.
+//
+// This example creates a datapath, attaches eth1, and forwards ARP frames from eth1 to port 2
+// (error handling omitted):
 //
 //	c, err := odp.Open(ctx, odp.Config{})
 //	dp, err := c.CreateDatapath(ctx, odp.DatapathSpec{Name: "dp0"})
 //	up, err := c.OpenUpcalls(odp.UpcallConfig{})
-//	port, err := c.CreateVport(ctx, dp.Index, odp.VportSpec{Name: "eth1", Type: odp.Netdev, UpcallPIDs: []uint32{up.PID()}})
+//	port, err := c.CreateVport(ctx, dp.Index, odp.VportSpec{
+//		Name: "eth1", Type: odp.Netdev, UpcallPIDs: []uint32{up.PID()},
+//	})
 //	err = c.PutFlow(ctx, dp.Index, odp.Flow{
 //		Match:   odp.Match{odp.Exact(odp.InPort(port.Number)), odp.Exact(odp.TypeARP)},
 //		Actions: []odp.Action{odp.Output(2)},
 //	})
 //
+// The package makes no forwarding decisions and does not support hardware offload (tc flower).
+// Package odptest provides a fake kernel for tests.
+//
 // # Types
 //
-//   - [Conn] sends requests to the kernel. It is safe for concurrent use and starts no goroutines.
-//   - [Flow] is a [Match] and a list of [Action]. A Match is a list of fields, made by [Exact], [Masked] and [Any] from keys such
-//     as [InPort], [Ethernet] and [IPv4]. Headers that the kernel requires in a match are added.
-//   - [Batch] sends many requests in one system call.
-//   - [UpcallReader] receives the packets that no flow matches. It reuses its memory.
-//   - [EventReader] receives notifications of changes.
-//   - [Notation] formats and parses flows as ovs-dpctl does.
-//
-// The package makes no forwarding decisions, and does not support hardware offload (tc flower).
+//   - A [Conn] sends requests to the kernel. It is safe for concurrent use and starts no
+//     goroutines.
+//   - A [Flow] consists of a [Match] and a list of [Action] values. Build the fields of a Match by
+//     passing keys such as [InPort], [Ethernet] and [IPv4] to [Exact], [Masked] or [Any].
+//     Prerequisite headers are added automatically.
+//   - A [Batch] sends many requests in one system call.
+//   - An [UpcallReader] receives packets that match no flow, without allocating.
+//   - An [EventReader] receives change notifications.
+//   - A [Notation] formats and parses flows in ovs-dpctl syntax.
 //
 // # Errors
 //
-// An [OpError] is a request that the kernel refused. Test it with errors.Is: os.ErrNotExist, os.ErrExist, os.ErrPermission,
-// syscall.EBUSY. An [UnsupportedError] names a feature that the kernel lacks; the Conn probes for it after a failure. A
-// [FlowError] names what is wrong with a match or an action that the kernel would refuse with a bare EINVAL. A [Batch] reports
-// the errno only: call [Conn.Probe] first, or send the request on its own.
+// When the kernel rejects a request, the error is an [OpError]. Use errors.Is to compare it with
+// os.ErrNotExist, os.ErrExist, os.ErrPermission or an errno such as syscall.EBUSY.
 //
-// Every request has a deadline. The Conn can still be used after one has passed; it drops the late answer.
+// Two other types explain failures for which the kernel would return only an errno. A [FlowError]
+// describes an invalid match or action. An [UnsupportedError] names a missing kernel feature, which
+// the Conn probes for after a request has failed. Requests in a [Batch] report only the errno; for
+// a better diagnosis, call [Conn.Probe] first or send the request separately.
 //
-// Attributes that this package does not know, from newer kernels, are kept and printed.
+// Every request has a deadline. A Conn remains usable after a timeout and discards the late
+// response.
 //
-// # Kernels
+// Unknown attributes from newer kernels are preserved and printed.
 //
-// The package requires Linux 4.20, and probes for later features ([Conn.Probe]). Older kernels mostly work, with these
-// differences:
+// # Kernel versions
 //
-//   - Up to 4.19, notifications report changes of datapaths and vports as [Created].
-//   - Linux 4.5 may create a vport of type [VXLAN] whose UDP port is in use, and leave its device down; see [Conn.RaiseDevice].
-//   - Linux 4.3 lists actions that set a tunnel in a different format. Such flows are listed with a [DecodeError].
-//   - Before 4.0, flows have no identifiers. Deleting a flow by its UFID alone deletes all flows: check [FeatureUFID] first.
+// The package requires Linux 4.20 and probes for newer features; see [Conn.Probe]. Older kernels
+// mostly work, with these differences:
 //
-// Other programs may replace the features of a datapath: ovs-dpctl does so whenever it opens one. This has no effect on a
-// datapath with [PerCPU] and sockets, which is the better choice where the kernel supports it. [Conn.Subscribe] reports such
-// changes.
+//   - Before 4.20, notifications report modified datapaths and vports as [Created].
+//   - Linux 4.5 may create a [VXLAN] vport whose UDP port is already in use and leave its device
+//     down; see [Conn.RaiseDevice].
+//   - Linux 4.3 dumps set-tunnel actions in a different format, so such flows are returned with a
+//     [DecodeError].
+//   - Before 4.0, flows have no identifiers, and deleting a flow by UFID alone deletes every flow.
+//     Check [FeatureUFID] first.
+//
+// Other programs can overwrite a datapath's user features; ovs-dpctl does so whenever it opens a
+// datapath. A datapath that uses [PerCPU] dispatch is not affected, so prefer PerCPU if the kernel
+// supports it. [Conn.Subscribe] reports such changes.
 //
 // # Netlink
 //
-// Package github.com/mdlayher/genetlink looks up the netlink families of the datapath when a Conn is opened. Requests, upcalls
-// and notifications are framed here, because the library allocates a buffer for each message. A Batch encodes all its requests
-// into one buffer, and an UpcallReader decodes packets in place.
-//
-// Package odptest is a fake kernel for tests.
+// The package uses github.com/mdlayher/genetlink only to look up the netlink families, because that
+// library allocates a buffer for every message. A Batch encodes all of its requests into one
+// buffer, and an UpcallReader decodes packets in place.
 package odp

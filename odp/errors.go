@@ -15,8 +15,8 @@ var (
 	// ErrMalformed means that a message or a text could not be decoded: see [DecodeError] and [SyntaxError].
 	ErrMalformed = errors.New("malformed")
 
-	// ErrInvalidFlow means that the arguments of a request are invalid: a match or an action list, see [FlowError], or the name
-	// or type of a device.
+	// ErrInvalidFlow means that a request has an invalid match or action list (see [FlowError]), or
+	// an invalid device name or type.
 	ErrInvalidFlow = errors.New("invalid flow")
 
 	// ErrDumpInterrupted means that the table changed during every attempt to list it.
@@ -26,17 +26,19 @@ var (
 	// state. The subscription continues.
 	ErrEventsLost = errors.New("notifications lost")
 
-	// ErrUnknownOutcome means that the answer was lost: the kernel may or may not have done what was requested.
+	// ErrUnknownOutcome means that the response was lost, so the request may or may not have been
+	// executed.
 	ErrUnknownOutcome = errors.New("answers lost, the outcome is unknown")
 )
 
-// OpError is a request that failed or that the kernel refused. errors.Is compares it with errnos such as syscall.EBUSY, and with
-// os.ErrNotExist, os.ErrExist and os.ErrPermission. ENODEV (no such datapath, port or device) counts as os.ErrNotExist.
+// OpError describes a request that failed or that the kernel rejected. Use errors.Is to compare it
+// with an errno such as syscall.EBUSY, or with os.ErrNotExist, os.ErrExist or os.ErrPermission.
+// ENODEV (no such datapath, port or device) matches os.ErrNotExist.
 type OpError struct {
-	Op      string // what was requested: "create vport vxlan0"
+	Op      string // the operation, such as "create vport vxlan0"
 	Err     error  // a syscall.Errno if the kernel refused
-	Message string // the kernel's explanation, if it gave one (extended acknowledgement)
-	Offset  int    // of the attribute in the request that was refused, in bytes; 0 if unknown
+	Message string // the kernel's explanation (extended ACK), if any
+	Offset  int    // byte offset of the rejected attribute in the request; 0 if unknown
 }
 
 // Error implements error.
@@ -70,13 +72,14 @@ func opError(op string, err error) error {
 	return &OpError{Op: op, Err: err}
 }
 
-// UnsupportedError is a feature that the kernel lacks. It wraps [ErrNotSupported] and the kernel's answer.
+// UnsupportedError describes a feature that the kernel lacks. It wraps [ErrNotSupported] and the
+// kernel's error.
 type UnsupportedError struct {
 	Feature string // for instance "action ct"
 	Since   string // the first kernel version with the feature, "" if unknown
 	Kernel  string // release of the running kernel, "" if unknown
 	Hint    string // how to enable the feature, or ""
-	Err     error  // answer of the kernel, or nil
+	Err     error  // the kernel's error, or nil
 }
 
 // Error implements error.
@@ -94,7 +97,7 @@ func (e *UnsupportedError) Error() string {
 	return s
 }
 
-// Unwrap returns ErrNotSupported and the kernel's answer.
+// Unwrap returns ErrNotSupported and the kernel's error.
 func (e *UnsupportedError) Unwrap() []error {
 	if e.Err == nil {
 		return []error{ErrNotSupported}
@@ -114,7 +117,7 @@ func (e *DecodeError) Error() string { return "odp: malformed " + e.What + ": " 
 // Unwrap returns ErrMalformed.
 func (e *DecodeError) Unwrap() error { return ErrMalformed }
 
-// FlowError is a match or an action that the kernel does not accept, and the reason. It wraps [ErrInvalidFlow].
+// FlowError explains why the kernel would reject a match or an action. It wraps [ErrInvalidFlow].
 type FlowError struct {
 	Field  string // "tcp", "action trunc"
 	Reason string
@@ -126,10 +129,10 @@ func (e *FlowError) Error() string { return "odp: invalid flow: " + e.Field + ":
 // Unwrap returns ErrInvalidFlow.
 func (e *FlowError) Unwrap() error { return ErrInvalidFlow }
 
-// SyntaxError is text that is not valid in the notation of ovs-dpctl. It wraps [ErrMalformed].
+// SyntaxError describes text that is not valid ovs-dpctl syntax. It wraps [ErrMalformed].
 type SyntaxError struct {
-	Text   string // all of the text
-	Offset int    // of the error, in bytes
+	Text   string // the complete input
+	Offset int    // byte offset of the error
 	Reason string
 }
 

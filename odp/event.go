@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// Change is what happened to an object.
+// Change is the kind of change that an [Event] reports.
 type Change uint8
 
-// Changes. Before Linux 4.20, changes of datapaths and vports are reported as Created.
+// Kinds of change. Before Linux 4.20, modified datapaths and vports are reported as Created.
 const (
 	Created Change = cmdNew
 	Deleted Change = cmdDel
@@ -33,8 +33,9 @@ func (c Change) String() string {
 	return "?"
 }
 
-// Event is a change made by any process, including this one. One of Datapath, Vport and Flow is set. The kernel does not report
-// the deletion of vports and flows with their datapath, nor that of flows by [Conn.FlushFlows].
+// Event reports a change made by any process, including the calling process. Exactly one of
+// Datapath, Vport and Flow is set. The kernel sends no events for vports and flows that are deleted
+// along with their datapath, or for flows deleted by [Conn.FlushFlows].
 type Event struct {
 	Change   Change
 	Index    Index // the datapath that changed, or whose object changed
@@ -64,7 +65,8 @@ type EventReader struct {
 	closed   atomic.Bool
 }
 
-// Subscribe starts to receive notifications of changes. To miss no change, call Subscribe before listing the objects.
+// Subscribe returns a reader for change notifications. To avoid missing a change, subscribe before
+// listing the objects.
 func (c *Conn) Subscribe(topics Topics) (*EventReader, error) {
 	sock, err := c.dial(SocketOptions{Protocol: ProtocolGeneric, ReceiveBuffer: c.cfg.ReceiveBuffer})
 	if err != nil {
@@ -96,8 +98,9 @@ func (r *EventReader) Close() error {
 	return r.sock.Close()
 }
 
-// Read waits for the next event. After [ErrEventsLost], list the objects again and continue to read: every change after Read has
-// returned is reported, as an event or by another ErrEventsLost.
+// Read waits for the next event. If it returns [ErrEventsLost], list the objects again and keep
+// reading. Every change made after Read returns is reported, either as an event or by another
+// ErrEventsLost.
 func (r *EventReader) Read(ctx context.Context) (Event, error) {
 	if len(r.queue) == 0 {
 		if err := r.fill(ctx); err != nil {

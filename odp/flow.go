@@ -11,20 +11,21 @@ import (
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
-// Flow is an entry of the flow table: a match, and the actions for the packets that match.
+// Flow is a flow table entry. It consists of a match and the actions to run on matching packets.
 //
-// The kernel identifies a flow by its UFID if it was created with one, and otherwise by all values in its match, including the
-// bits that the masks ignore. So keep the match as it was given or listed. Flows have no priorities: if a packet matches two
-// flows, either may apply.
+// The kernel identifies a flow by its UFID, if it was created with a UFID. Otherwise it uses every
+// value in the match, including masked-out bits, so keep the match exactly as it was created or
+// dumped. Flows have no priorities: if a packet matches two flows, either may apply.
 type Flow struct {
 	UFID    UFID
 	Match   Match
-	Actions []Action // none: packets are dropped
+	Actions []Action // an empty list drops the packet
 	Stats   FlowStats
 	Unknown []Attr // attributes of newer kernels
 
-	// ActionsOmitted means that the kernel has left out the actions, on request or because they are too long for a listing.
-	// [Conn.GetFlow] returns them. Writing such a flow without actions is an error.
+	// ActionsOmitted reports that the kernel left out the actions, either on request or because
+	// they are too long for a dump. Use [Conn.GetFlow] to fetch them. Writing such a flow back
+	// without actions is an error.
 	ActionsOmitted bool
 }
 
@@ -37,12 +38,14 @@ type FlowStats struct {
 	TCPFlags TCPFlags
 }
 
-// Idle returns the time since the last packet, given the present [MonotonicTime]. It returns false if there was no packet.
+// Idle returns the time since the flow last matched a packet, given the current [MonotonicTime]. It
+// returns false if the flow has never been used.
 func (s FlowStats) Idle(now time.Duration) (time.Duration, bool) {
 	return max(now-s.Used, 0), s.Used != 0
 }
 
-// DumpOptions select what a listing of flows omits. Flows without a UFID are always listed with their match.
+// DumpOptions selects the parts of each flow that [Conn.Flows] omits. A flow without a UFID always
+// includes its match.
 type DumpOptions struct {
 	OmitKey, OmitMask, OmitActions bool
 }
@@ -53,14 +56,18 @@ const (
 	omitActions = 4
 )
 
-// PutFlow creates a flow, or replaces the actions of the existing flow with the same UFID or match. The masks of an existing flow
-// do not change. If an existing flow has a UFID and does not match an EtherType, the kernel refuses to replace it, with
-// syscall.ENOENT: use [Conn.ModifyFlow]. The kernel also returns ENOENT when it detects an overlap with another flow.
+// PutFlow creates a flow, or replaces the actions of an existing flow with the same UFID or match.
+// It does not change an existing flow's masks.
+//
+// The kernel returns syscall.ENOENT in two cases: if the flow overlaps another flow, and if the
+// existing flow has a UFID but does not match on an EtherType. Use [Conn.ModifyFlow] in the second
+// case.
 func (c *Conn) PutFlow(ctx context.Context, dp Index, f Flow) error {
 	return c.writeFlow(ctx, "put a flow", dp, f, cmdNew, 0)
 }
 
-// CreateFlow creates a flow. The error is syscall.EEXIST if a flow with the same UFID or match exists, or one that overlaps.
+// CreateFlow creates a flow. It fails with syscall.EEXIST if an existing flow has the same UFID or
+// match, or overlaps the new flow.
 func (c *Conn) CreateFlow(ctx context.Context, dp Index, f Flow) error {
 	return c.writeFlow(ctx, "create a flow", dp, f, cmdNew, flagCreate)
 }
@@ -126,7 +133,8 @@ func (c *Conn) ClearFlow(ctx context.Context, dp Index, f Flow) error {
 	}}, nil)
 }
 
-// GetFlow returns a flow, which is identified by f.UFID or else by f.Match. The error is os.ErrNotExist if there is none.
+// GetFlow looks up a flow by f.UFID, or by f.Match if f has no UFID. The error matches
+// os.ErrNotExist if the flow does not exist.
 func (c *Conn) GetFlow(ctx context.Context, dp Index, f Flow) (Flow, error) {
 	return c.flow(ctx, "get a flow", request{cmd: cmdGet, dp: dp, body: f.appendIdentity})
 }
@@ -141,9 +149,10 @@ func (c *Conn) FlushFlows(ctx context.Context, dp Index) error {
 	return c.do(ctx, "flush flows", request{family: c.families.flow, cmd: cmdDel, dp: dp}, nil)
 }
 
-// Flows lists the flows of a datapath. All are read before the first is yielded. Flows created or deleted meanwhile may be
-// missing or listed twice. A flow that cannot be decoded is yielded with a [DecodeError], and the iteration continues. Action
-// lists of many kilobytes are omitted: see Flow.ActionsOmitted.
+// Flows lists a datapath's flows. It reads the complete list before yielding the first flow. Flows
+// that are created or deleted during the dump may be missing or appear twice. A flow that cannot be
+// decoded is yielded with a [DecodeError], and the iteration continues. Very long action lists are
+// omitted; see Flow.ActionsOmitted.
 func (c *Conn) Flows(ctx context.Context, dp Index, o DumpOptions) iter.Seq2[Flow, error] {
 	flags := uint32(bit(o.OmitKey))*omitKey | uint32(bit(o.OmitMask))*omitMask | uint32(bit(o.OmitActions))*omitActions
 	r := request{family: c.families.flow, cmd: cmdGet, dp: dp, body: func(e *nla.Encoder) {

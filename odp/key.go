@@ -9,9 +9,11 @@ import (
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
-// Key is an attribute of a packet's flow key: the fields of one header, or metadata such as the input port. Only this package
-// implements it. The same types serve as values, as masks (bits that are 1 must match) and in [Set] actions. Numbers are in the
-// machine's byte order; the package converts them.
+// Key is one attribute of a packet's flow key: either the fields of a header or metadata such as
+// the input port. Only this package implements Key.
+//
+// The same types serve as values, as masks (in which the bits set to 1 must match), and as
+// arguments of [Set] actions. Numbers are in host byte order; the package converts them.
 type Key interface {
 	keyType() uint16
 	appendPayload(e *nla.Encoder)

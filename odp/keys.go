@@ -31,8 +31,8 @@ type (
 	// TCPFlags are the 12 flag bits of a TCP header.
 	TCPFlags uint16
 
-	// PacketType in a match means packets without an Ethernet header (layer 3), instead of an [Ethernet] key. It is not sent to
-	// the kernel.
+	// PacketType replaces the [Ethernet] key in a match for layer 3 packets, which have no Ethernet
+	// header. It is not sent to the kernel.
 	PacketType struct {
 		Namespace uint16 // 1: ID is an EtherType
 		ID        uint16
@@ -56,8 +56,8 @@ const (
 	TypeNSH    EtherType = 0x894f
 )
 
-// TypeLLC in a match means IEEE 802.2 frames, which have a length instead of an EtherType, such as those of spanning tree. The
-// kernel represents it by a mask without a key.
+// TypeLLC matches IEEE 802.2 frames, such as spanning tree BPDUs, which carry a length instead of
+// an EtherType. The kernel represents this match as a mask without a key.
 const TypeLLC EtherType = 0
 
 // IP protocols of the headers that the datapath parses.
@@ -72,8 +72,9 @@ const (
 // Ethernet holds the Ethernet addresses of a frame.
 type Ethernet struct{ Src, Dst MAC }
 
-// VLAN is the tag control information of a VLAN tag, with bit 0x1000 set if there is a tag: see [Tag]. Match the type of the tag
-// (0x8100 or 0x88a8) with an [EtherType] beside it, and the headers after the tag with [Inside].
+// VLAN is the tag control information of a VLAN tag. Bit 0x1000 is set if the tag is present; see
+// [Tag]. To match the tag's type (0x8100 or 0x88a8), add an [EtherType] field. To match the headers
+// after the tag, use [Inside].
 type VLAN uint16
 
 // vlanPresent is the bit of a VLAN key that indicates a tag.
@@ -120,9 +121,9 @@ type (
 	UDP struct{ Src, Dst uint16 }
 	// SCTP holds the ports of an SCTP packet.
 	SCTP struct{ Src, Dst uint16 }
-	// ICMP holds type and code of an ICMP message for IPv4.
+	// ICMP holds the type and code of an ICMPv4 message.
 	ICMP struct{ Type, Code uint8 }
-	// ICMPv6 holds type and code of an ICMP message for IPv6.
+	// ICMPv6 holds the type and code of an ICMPv6 message.
 	ICMPv6 struct{ Type, Code uint8 }
 )
 

@@ -77,13 +77,17 @@ func (f Field) Inner() (Match, bool) {
 	return pair(values, masks), true
 }
 
-// Match selects the packets of a flow. It has at most one field of each key type, in any order. Metadata without a field is not
-// matched. Headers that the kernel requires in a match are added as wildcards: the Ethernet header, the IPv4 header for EtherType
-// 0x0800, the ports for protocol 6. So it is enough to list the fields that matter:
+// Match selects the packets that a flow applies to. It holds at most one field per key type, in any
+// order. Metadata that has no field is wildcarded.
+//
+// You only need to list the fields that matter. Headers that the kernel requires are added as
+// wildcards, such as the Ethernet header, the IPv4 header for EtherType 0x0800, and the ports for
+// protocol 6:
 //
 //	odp.Match{odp.Exact(odp.InPort(1)), odp.Exact(odp.TypeIPv4), odp.Masked(odp.IPv4{Proto: 6}, odp.IPv4{Proto: 0xff})}
 //
-// A match with a [VLAN] field selects only packets with a VLAN tag. A match without one selects only packets without a tag.
+// A match with a [VLAN] field selects only tagged packets, and a match without that field selects
+// only untagged packets.
 type Match []Field
 
 // pair combines the keys and masks of the same type, in the order of the keys.
@@ -130,7 +134,8 @@ func (m Match) field(typ uint16) (Field, bool) {
 	return Field{}, false
 }
 
-// Get returns the value and the mask of the key of type K, and false if the match has none. The mask of a wildcard is zero.
+// Get returns the value and mask of the match's key of type K, and reports whether the key is
+// present. A wildcard has a zero mask.
 func Get[K Key](m Match) (value, mask K, ok bool) {
 	for _, f := range m {
 		if v, is := f.value.(K); is {
@@ -141,7 +146,7 @@ func Get[K Key](m Match) (value, mask K, ok bool) {
 	return value, mask, false
 }
 
-// UFID returns an identifier for the flow with this match: the FNV-1a hash of the match as it is sent.
+// UFID derives a flow identifier from the match. It is the FNV-1a hash of the encoded match.
 func (m Match) UFID() (UFID, error) {
 	var e nla.Encoder
 	if err := m.appendTo(&e); err != nil {
@@ -175,8 +180,9 @@ func (m Match) appendTo(e *nla.Encoder) error {
 	return e.Err
 }
 
-// Complete returns the match as it is sent: sorted, with the headers that the kernel requires. The error is a [FlowError] if the
-// kernel would refuse the match: a duplicate key, or a header whose presence the other fields do not guarantee.
+// Complete returns the match in the form sent to the kernel: sorted, and with the required headers
+// added. It returns a [FlowError] if the kernel would reject the match, because it contains a
+// duplicate key or a header whose presence the other fields do not guarantee.
 func (m Match) Complete() (Match, error) {
 	_, layer3 := m.field(keyPacketType)
 	return m.complete(!layer3)

@@ -127,14 +127,14 @@ func (m *MeterInfo) decodeBand(typ uint16, p []byte) error {
 	return nil
 }
 
-// DefaultZone is the zone of the [ZoneLimit] that applies to all zones without a limit of their own.
+// DefaultZone identifies the [ZoneLimit] that applies to every zone without its own limit.
 const DefaultZone = -1
 
 // ZoneLimit limits the number of tracked connections in a zone of [CT], for all datapaths in the network namespace together.
 type ZoneLimit struct {
 	Zone  int32  // 0 to 65535, or DefaultZone
 	Limit uint32 // 0 means no limit
-	Count uint32 // present number of connections
+	Count uint32 // current number of connections
 }
 
 const zoneLimitLen = 12
@@ -149,7 +149,7 @@ func (c *Conn) DeleteZoneLimits(ctx context.Context, zones ...int32) error {
 	return c.limits(ctx, "delete connection limits", cmdLimitDel, zoneLimits(zones), nil)
 }
 
-// ZoneLimits returns the limits of the given zones, or all limits if none is given.
+// ZoneLimits returns the limits of the given zones. With no arguments, it returns all limits.
 func (c *Conn) ZoneLimits(ctx context.Context, zones ...int32) (out []ZoneLimit, err error) {
 	err = c.limits(ctx, "get connection limits", cmdLimitGet, zoneLimits(zones), &out)
 	return out, err

@@ -8,19 +8,23 @@ import (
 	"time"
 )
 
-// Notation formats and parses flows in the notation of ovs-dpctl. The zero value writes port numbers and omits wildcards. A
-// Notation is safe for concurrent use if its functions are.
+// Notation formats and parses flows in ovs-dpctl syntax. The zero value prints port numbers and
+// omits wildcards. A Notation is safe for concurrent use if its function fields are.
 //
-// Parsing verbose text returns the original match, except for masks without a key. Where ovs-dpctl omits information, Notation
-// writes more, which ovs-dpctl may not be able to parse. Notation parses all output of ovs-dpctl except the data of ovs-vswitchd
-// in userspace actions, such as slow_path(action), whose encoding depends on its version. Notation writes such data as
-// userdata(0102).
+// Parsing verbose output returns the original match, except for masks without a key. Notation
+// prints some information that ovs-dpctl omits, and ovs-dpctl may be unable to parse those
+// additions.
+//
+// Notation can parse everything that ovs-dpctl prints, except for the private data that
+// ovs-vswitchd puts in userspace actions, such as slow_path(action), whose encoding varies between
+// versions. Notation prints such data as userdata(0102).
 type Notation struct {
 	// Verbose includes wildcards, as value/0.
 	Verbose bool
 	// PortName returns the name of a port, or "" to write its number. nil writes numbers.
 	PortName func(number uint32) string
-	// Now is the present [MonotonicTime]. If it is not 0, Flow includes the time since the flow was last used.
+	// Now is the current [MonotonicTime]. If it is non-zero, Flow prints the time since the flow
+	// was last used.
 	Now time.Duration
 	// PortNumber returns the number of a port, given its name. With nil, only numbers are accepted.
 	PortNumber func(name string) (uint32, bool)
@@ -152,7 +156,8 @@ func (a CheckPktLen) String() string   { return actionString(a) }
 func (a PSample) String() string       { return actionString(a) }
 func (a CT) String() string            { return actionString(a) }
 
-// UFID is a unique flow identifier, chosen by the program that creates the flow: up to 16 bytes, usually 16. "" means none.
+// UFID is a unique flow identifier chosen by the program that creates the flow. It is at most 16
+// bytes long, and usually exactly 16. The empty string means that the flow has no identifier.
 type UFID string
 
 // String returns the identifier as ovs-dpctl writes it. 16 bytes are written as four numbers in the machine's byte order, with

@@ -20,8 +20,8 @@ type Execute struct {
 	Hash uint64
 	// MRU is Upcall.MRU: the size of the largest fragment from which Packet was reassembled, or 0.
 	MRU uint16
-	// UpcallPID is the socket for upcalls that the actions cause; 0 means that of the port. Since Linux 6.17; older kernels
-	// ignore it.
+	// UpcallPID is the socket that receives upcalls caused by the actions. Zero means the port's
+	// socket. Kernels before Linux 6.17 ignore this field.
 	UpcallPID uint32
 
 	probe bool

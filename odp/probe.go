@@ -33,9 +33,12 @@ func (a *probeResults) set(f Feature, has bool) {
 	a.known[f] = has
 }
 
-// Probe tests whether the kernel supports a feature. It returns nil if so, an [UnsupportedError] if not, and another error if the
-// test was not conclusive. The Conn remembers conclusive results. Actions and keys are tested in the datapath dp. The test
-// affects no packets, and removes its flow or datapath unless the Conn is closed meanwhile.
+// Probe tests whether the kernel supports a feature. It returns nil if the feature is supported, an
+// [UnsupportedError] if it is not, and a different error if the test was inconclusive. The Conn
+// caches conclusive results.
+//
+// Actions and keys are tested in the datapath dp. The test does not affect any packets, and it
+// removes its temporary flow or datapath unless the Conn is closed first.
 func (c *Conn) Probe(ctx context.Context, dp Index, f Feature) error {
 	has, known := c.probed.get(f)
 	if !known {

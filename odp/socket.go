@@ -12,19 +12,22 @@ const (
 	ProtocolGeneric = 16 // all other requests
 )
 
-// Socket is a netlink socket. [DialKernel] opens one to the kernel, and package odptest has a fake. Send, Receive, SetDeadline
-// and Close may be called concurrently, but Send and Receive not concurrently with themselves.
+// Socket is a netlink socket. [DialKernel] opens a real socket, and package odptest provides a
+// fake. One Send and one Receive may run concurrently with each other and with SetDeadline and
+// Close.
 type Socket interface {
 	// Send sends one or more complete messages, each aligned to 4 bytes. It does not retain messages.
 	Send(messages []byte) error
 
-	// Receive waits for a datagram, and reads all that are queued, one into each buffer. It returns their number, and sets their
-	// lengths; a length greater than the buffer means that the datagram was truncated. The error is syscall.ENOBUFS once after
-	// datagrams were lost, os.ErrDeadlineExceeded if the deadline has passed and no datagram is queued, and net.ErrClosed after
-	// Close.
+	// Receive waits for a datagram and then reads as many as are queued, one per buffer. It stores
+	// their lengths and returns their count. A length greater than the buffer's means that the
+	// datagram was truncated.
+	//
+	// Receive returns syscall.ENOBUFS once after datagrams have been lost, os.ErrDeadlineExceeded
+	// if the deadline has passed and the queue is empty, and net.ErrClosed after Close.
 	Receive(bufs [][]byte, lengths []int) (n int, err error)
 
-	// SetDeadline sets the deadline of present and future calls. The zero time means no deadline.
+	// SetDeadline sets the deadline for pending and future calls. The zero time means no deadline.
 	SetDeadline(t time.Time) error
 
 	// Join subscribes to a multicast group.
@@ -41,7 +44,7 @@ type Socket interface {
 type SocketOptions struct {
 	Protocol      int
 	ReceiveBuffer int  // bytes that the kernel may queue
-	NetNS         int  // file descriptor of the network namespace; 0 means that of the calling thread
+	NetNS         int  // network namespace descriptor; 0 means the calling thread's namespace
 	Silent        bool // do not report losses as ENOBUFS, and keep queueing after a loss (NETLINK_NO_ENOBUFS)
 }
 

@@ -26,8 +26,9 @@ const (
 	erspanLen = 12
 )
 
-// Tunnel is the outer header of a packet received from a tunnel port or, in a [Set] action, of a packet to be sent to one. The
-// addresses select IPv4 or IPv6. In a mask, each bit of Flags that is set matches the flag. A Set action requires Dst.
+// Tunnel is the outer header of a packet received on a tunnel port. In a [Set] action it is the
+// outer header to send, and Dst is required. The address family selects IPv4 or IPv6. In a mask,
+// each bit set in Flags matches the corresponding flag.
 type Tunnel struct {
 	ID               uint64 // VNI or key; valid if it is not 0 or if Flags has TunnelKey
 	Src, Dst         netip.Addr

@@ -8,14 +8,14 @@ import (
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
-// TunnelDevice describes a tunnel device that gets the outer header of each packet from flows (external or metadata mode). Attach
-// it as a vport of type [Netdev]. Compared with a vport of a tunnel type, it needs no vport module, returns clearer errors, and
-// outlives the datapath.
+// TunnelDevice describes a tunnel device in external (metadata) mode, in which flows supply the
+// outer header of each packet. Attach the device as a [Netdev] vport. Unlike a tunnel vport, it
+// needs no vport kernel module, produces clearer errors, and outlives the datapath.
 type TunnelDevice struct {
 	Name string    // 1 to 15 bytes
 	Kind VportType // VXLAN, Geneve or GRE
 	Port uint16    // UDP port of VXLAN and Geneve; 0 means 4789 and 6081
-	MTU  uint32    // 0 means 65535 for VXLAN, and the kernel's default for others
+	MTU  uint32    // 0 means 65535 for VXLAN and the kernel's default for other kinds
 	GBP  bool      // VXLAN group policy
 }
 
@@ -42,8 +42,9 @@ const (
 	greMetadata = 18
 )
 
-// CreateTunnelDevice creates a device and sets it up. The error is syscall.EEXIST if another device has the name or the UDP port,
-// and syscall.EADDRINUSE if a socket has the port.
+// CreateTunnelDevice creates a tunnel device and brings it up. It fails with syscall.EEXIST if
+// another device uses the name or the UDP port, and with syscall.EADDRINUSE if a socket is bound to
+// the port.
 func (c *Conn) CreateTunnelDevice(ctx context.Context, d TunnelDevice) error {
 	if err := checkName(d.Name); err != nil {
 		return err
@@ -63,7 +64,8 @@ func (c *Conn) DeleteDevice(ctx context.Context, name string) error {
 	return c.link(ctx, "delete device "+name, rtmDelLink, 0, deviceBody(name, 0))
 }
 
-// RaiseDevice sets a device up, and reports whether it was down. A tunnel device that is down drops all frames.
+// RaiseDevice brings a device up and reports whether it was down. A tunnel device that is down
+// drops all frames.
 func (c *Conn) RaiseDevice(ctx context.Context, name string) (raised bool, err error) {
 	if err := checkName(name); err != nil {
 		return false, err

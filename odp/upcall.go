@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
-// UpcallKind is the reason of an upcall.
+// UpcallKind is the reason for an upcall.
 type UpcallKind uint8
 
 // Kinds of upcalls.
@@ -33,7 +33,7 @@ type Upcall struct {
 	Actions  ActionData // ActionUpcall: actions of the flow, if requested
 	Userdata []byte     // ActionUpcall: data of the action
 	Tunnel   []byte     // ActionUpcall: tunnel of the egress port, if requested; see EgressTunnel
-	Hash     uint64     // for Execute; since Linux 5.5, 0 if there is none
+	Hash     uint64     // pass to Execute; 0 if absent; since Linux 5.5
 	Len      uint32     // original length of a truncated packet, else 0
 	MRU      uint16     // size of the largest fragment of a reassembled packet, else 0
 }
@@ -97,8 +97,9 @@ type UpcallConfig struct {
 	Batch int
 	// ReceiveBuffer is the number of bytes that the kernel may queue; 0 means Config.ReceiveBuffer.
 	ReceiveBuffer int
-	// KeepQueueing makes the kernel continue to queue upcalls after a loss, and not report losses in [ReaderStats]. Otherwise it
-	// stops queueing until the queue is empty. DatapathStats counts losses in both cases.
+	// KeepQueueing makes the kernel continue to queue upcalls after an overflow, but overflows are
+	// then missing from [ReaderStats]. By default the kernel stops queueing until the queue has
+	// drained. DatapathStats counts the lost packets either way.
 	KeepQueueing bool
 }
 
@@ -167,9 +168,12 @@ func (r *UpcallReader) Close() error {
 	return r.sock.Close()
 }
 
-// Read waits for an upcall, and returns all that are queued, up to len(ups). The error is that of the context, net.ErrClosed
-// after Close, io.ErrShortBuffer if ups is empty, or an error of the socket. Losses and malformed datagrams are no errors: see
-// Stats. Read does not allocate if it is called with the same context each time.
+// Read waits for an upcall, stores as many queued upcalls as fit in ups, and returns their count.
+// It does not allocate if it is always called with the same context.
+//
+// Read returns the context's error, net.ErrClosed after Close, io.ErrShortBuffer if ups is empty,
+// or a socket error. Lost and malformed datagrams are counted in [UpcallReader.Stats] rather than
+// returned as errors.
 func (r *UpcallReader) Read(ctx context.Context, ups []Upcall) (n int, err error) {
 	if len(ups) == 0 {
 		return 0, opError("read upcalls", io.ErrShortBuffer)

@@ -2,7 +2,8 @@ package odp
 
 import "github.com/overweave/overweave/odp/internal/nla"
 
-// KeyData is an encoded flow key, as in an [Upcall]. Its methods for single keys decode nothing else, and do not allocate.
+// KeyData is an encoded flow key, as found in an [Upcall]. The methods that return a single key
+// decode only that key and do not allocate.
 type KeyData []byte
 
 // find returns the payload of an attribute with the given type and length; -1 means any length.

@@ -45,7 +45,7 @@ const LocalPort = 0
 // AnyPort in a [VportSpec] lets the kernel choose the number.
 const AnyPort = ^uint32(0)
 
-// Vport describes a port of a datapath at the time when it was read.
+// Vport is a snapshot of a datapath port.
 type Vport struct {
 	Datapath    Index
 	Number      uint32
@@ -76,8 +76,9 @@ type VportSpec struct {
 	Type VportType
 	// Number is the port number, 1 to 65534; 0 or AnyPort lets the kernel choose.
 	Number uint32
-	// UpcallPIDs are the upcall sockets; the kernel selects one by a hash of the flow. Without any, missed packets are lost,
-	// unless the datapath has feature PerCPU. More than one requires feature VportPIDs.
+	// UpcallPIDs lists the upcall sockets, from which the kernel selects one by flow hash. If the
+	// list is empty, packets that match no flow are dropped, unless the datapath uses PerCPU
+	// dispatch. Multiple sockets require the VportPIDs feature.
 	UpcallPIDs []uint32
 	DstPort    uint16 // UDP port of VXLAN and Geneve; 0 means 4789 and 6081
 	GBP        bool   // VXLAN group policy
@@ -137,7 +138,8 @@ func appendPIDs(e *nla.Encoder, pids []uint32) {
 	e.U32s(vportUpcallPID, pids)
 }
 
-// SetUpcallPIDs replaces the upcall sockets of a vport. Without any, missed packets are lost.
+// SetUpcallPIDs replaces a vport's upcall sockets. If pids is empty, packets that match no flow are
+// dropped.
 func (c *Conn) SetUpcallPIDs(ctx context.Context, dp Index, number uint32, pids ...uint32) (Vport, error) {
 	return c.vport(ctx, fmt.Sprintf("set the upcall sockets of port %d", number), request{cmd: cmdSet, flags: flagEcho, dp: dp,
 		body: func(e *nla.Encoder) {
@@ -146,7 +148,8 @@ func (c *Conn) SetUpcallPIDs(ctx context.Context, dp Index, number uint32, pids 
 		}})
 }
 
-// Vport returns the vport with a name, in any datapath. The error is os.ErrNotExist if there is none.
+// Vport looks up a vport by name in all datapaths. The error matches os.ErrNotExist if the vport
+// does not exist.
 func (c *Conn) Vport(ctx context.Context, name string) (Vport, error) {
 	op := "find vport " + orQuotes(name)
 	if err := checkName(name); err != nil {
@@ -155,7 +158,7 @@ func (c *Conn) Vport(ctx context.Context, name string) (Vport, error) {
 	return c.vport(ctx, op, request{cmd: cmdGet, body: func(e *nla.Encoder) { e.String(vportName, name) }})
 }
 
-// VportByNumber returns the vport with a number.
+// VportByNumber looks up a vport by port number.
 func (c *Conn) VportByNumber(ctx context.Context, dp Index, number uint32) (Vport, error) {
 	return c.vport(ctx, fmt.Sprintf("find port %d", number), request{cmd: cmdGet, dp: dp,
 		body: func(e *nla.Encoder) { e.U32(vportPortNo, number) }})
@@ -167,7 +170,8 @@ func (c *Conn) DeleteVport(ctx context.Context, dp Index, number uint32) error {
 		body: func(e *nla.Encoder) { e.U32(vportPortNo, number) }}, nil)
 }
 
-// Vports lists the vports of a datapath. All are read before the first is yielded. If that fails, the error is yielded.
+// Vports lists a datapath's vports. It reads the complete list before yielding the first element,
+// and yields the error if reading fails.
 func (c *Conn) Vports(ctx context.Context, dp Index) iter.Seq2[Vport, error] {
 	return list(ctx, c, "list vports", request{family: c.families.vport, cmd: cmdGet, dp: dp}, decodeVport)
 }

@@ -1,43 +1,55 @@
-// Package ipsec encrypts the tunnels of package fastdp in the kernel: with ESP in transport mode around the UDP packets of
-// VXLAN, as Weave Net 2.8 does. The wire format and the kernel state are specified in docs/protocol/weavenet-ipsec.md.
+// Package ipsec encrypts fastdp's VXLAN tunnels in the kernel, using ESP in transport mode.
 //
-//	kernel, err := ipsec.OpenKernel()              // the network namespace of the calling thread
+// Create a [Protector] and pass it to fastdp:
+//
+//	kernel, err := ipsec.OpenKernel() // in the calling thread's network namespace
 //	defer kernel.Close()
 //	p, err := ipsec.New(ipsec.Config{Kernel: kernel})
-//	err = p.Guard(6784)                            // before the tunnel device exists
+//	err = p.Guard(6784) // before the tunnel device is created
 //	go p.Run(ctx)
 //	dp, err := fastdp.New(fastdp.Config{Protector: p, ...})
 //
+// The package builds on all systems. For tests without Linux or privileges, use the fake kernel in
+// package ipsectest. The wire format, which is compatible with Weave Net 2.8, and the kernel state
+// are specified in docs/protocol/weavenet-ipsec.md.
+//
 // # Guarantees
 //
-//   - Nothing enters or leaves a guarded tunnel port in the clear, unless the mesh allows it for a connection without a key. If
-//     a policy, an association or this program is missing, packets are dropped. [Protector.Guard] blocks the port first of all,
-//     and only [Protector.Release] and [Reset] remove the block. The exception is another program that flushes the policy
-//     database: packets then pass until [Protector.Run] has restored the policies, some milliseconds later.
-//   - Decrypted packets are dropped unless they have the outer addresses and the port of their association.
-//   - Traffic continues while a connection is replaced and while either end restarts. The state of a closed tunnel, or of a
-//     previous run, is kept for [Config.Hold], or until a newer tunnel between the same addresses replaces it. Then it is
-//     removed. After a restart this also keeps tunnels open for a while that were allowed in the clear.
-//   - Keys change after [Config.RekeyAfter] or [Config.RekeyPackets], without loss of packets. The key for what Weave Net 2.8
-//     receives changes only with the connection.
-//   - No key is used twice: that would repeat nonces of AES-GCM. If another program deletes the association of sent packets, a
-//     new peer is asked for a new key. Towards 2.8 the tunnel then fails until the next connection, with [ErrLost].
+//   - A guarded tunnel port never sends or accepts unencrypted packets, except for connections that
+//     the mesh has deliberately left unencrypted. If a policy or security association is missing,
+//     or the program is not running, packets are dropped. [Protector.Guard] installs this block
+//     before anything else, and only [Protector.Release] and [Reset] remove it. However, if another
+//     program flushes the policy database, packets can pass for the few milliseconds until
+//     [Protector.Run] restores the policies.
+//   - A decrypted packet is dropped unless its outer addresses and port match its security
+//     association.
+//   - Traffic keeps flowing while a connection is replaced or either end restarts. State left by a
+//     closed tunnel or a previous run is kept for [Config.Hold], or until a new tunnel between the
+//     same addresses replaces it. This also applies to unencrypted tunnels, which stay open for
+//     that time after a restart.
+//   - Keys are rotated without packet loss after [Config.RekeyAfter] or [Config.RekeyPackets]. The
+//     key for packets sent to Weave Net 2.8 changes only when the connection does.
+//   - No key is installed twice, because that would reuse AES-GCM nonces. If another program
+//     deletes an outbound association, the Protector asks the remote peer for a new key. Weave Net
+//     2.8 cannot supply a new key, so its tunnel fails with [ErrLost] until the next connection.
 //
-// # Clean-up
+// # Cleaning up
 //
-// A program that ends leaves everything in the kernel. To clean up, remove the tunnel device and call [Protector.Release], or
-// [Reset] if no Protector runs. A program that starts without encryption calls Reset before it creates the tunnel device, since
-// a previous run may have left the port blocked. If that run also left tunnels and flows, call [fastdp.RemoveTunnels] before
-// Reset: without the block they would send in the clear.
+// All state stays in the kernel when the program exits. To remove it, delete the tunnel device and
+// then call [Protector.Release], or [Reset] if no Protector is running.
 //
-// # Limits
+// A program that starts without encryption should call Reset before it creates the tunnel device,
+// because a previous run may have left the port blocked. Call [fastdp.RemoveTunnels] before Reset;
+// otherwise leftover flows would send unencrypted packets once the block is gone.
 //
-//   - Relays see frames in the clear. A member of the mesh can forge the source of a frame. Sizes and times of packets are
-//     visible. There is no UDP encapsulation for NAT. All packets of a direction share an association.
-//   - Every program in the network namespace that uses a guarded UDP port is blocked. Policies with a priority value below
-//     783100 take precedence over ours.
-//   - On old kernels VXLAN hides its ports from policies. [Probe] detects that. There is no other way to encrypt in the kernel
-//     then, and links use sleeve.
+// # Limitations
 //
-// The package builds on all systems. Without Linux or without privileges, [Config.Kernel] can be that of package ipsectest.
+//   - Relays see decrypted frames, and any member of the mesh can forge a frame's source. Packet
+//     sizes and timing are visible on the wire.
+//   - There is no UDP encapsulation for NAT traversal. All packets in one direction share a single
+//     security association.
+//   - A guarded UDP port is blocked for every program in the network namespace. Policies with a
+//     priority value below 783100 take precedence over this package's policies.
+//   - On old kernels, policies cannot see the ports of VXLAN packets. [Probe] detects this; links
+//     must then use sleeve for encryption.
 package ipsec

@@ -19,7 +19,7 @@ import (
 
 // Defaults of [Config].
 const (
-	DefaultHold         = time.Minute // like that of flows in package fastdp
+	DefaultHold         = time.Minute // matches the hold time of flows in package fastdp
 	DefaultGrace        = 10 * time.Second
 	DefaultRekeyAfter   = time.Hour
 	DefaultRekeyPackets = 1 << 32
@@ -32,25 +32,29 @@ const (
 	watchRetry = time.Second            // after Kernel.Watch has failed
 )
 
-// ErrLost is wrapped by errors about a tunnel to Weave Net 2.8 whose key another program has deleted from the kernel. It wraps
-// [fastdp.ErrNewConnection], since 2.8 announces its key once per connection.
+// ErrLost means that another program deleted the key of a tunnel to Weave Net 2.8. It wraps
+// [fastdp.ErrNewConnection], because Weave Net announces its key only once per connection.
 var ErrLost = fmt.Errorf("association deleted by another program: %w", fastdp.ErrNewConnection)
 
 // Config configures a [Protector].
 type Config struct {
-	// Kernel has the policies and associations. Required. It must stay open until Run has returned and all protections are
-	// closed.
+	// Kernel provides access to the IPsec policies and associations. It is required, and must stay
+	// open until Run has returned and every Protection is closed.
 	Kernel Kernel
-	// Hold is how long the state of a closed tunnel, or of a previous run, is kept. 0 means DefaultHold, a negative value none.
+	// Hold is how long to keep state left by a closed tunnel or a previous run. Zero means
+	// DefaultHold; a negative value removes the state immediately.
 	Hold time.Duration
-	// Grace is how long an old key stays valid after the new one has carried packets. 0 means DefaultGrace.
+	// Grace is how long an old key stays valid after its replacement has carried packets. Zero
+	// means DefaultGrace.
 	Grace time.Duration
 	// RekeyAfter is the age at which a key is replaced. 0 means DefaultRekeyAfter. With Weave Net 2.8 it is at least an hour.
 	RekeyAfter time.Duration
-	// RekeyPackets is the number of packets after which a key is replaced. It is checked in each sweep. 0 means
-	// DefaultRekeyPackets. With Weave Net 2.8 a key is at least an hour old.
+	// RekeyPackets is the number of packets after which a key is replaced. The count is checked
+	// during each sweep. Zero means DefaultRekeyPackets. With Weave Net 2.8, a key is kept for at
+	// least an hour regardless.
 	RekeyPackets uint64
-	// Sweep is the interval at which the kernel is compared with the wanted state, besides its events. 0 means DefaultSweep.
+	// Sweep is the interval between full comparisons of the kernel's state with the desired state.
+	// Kernel events trigger additional comparisons. Zero means DefaultSweep.
 	Sweep time.Duration
 	// Log receives repairs, and failures that are not returned to a caller. Nil discards them.
 	Log *slog.Logger
@@ -75,8 +79,10 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Protector guards tunnel ports and encrypts tunnels. It implements [fastdp.Protector] and is safe for concurrent use. Guard,
-// Protect and Allow take effect without Run; Run reports to links, ends holds, changes keys and repairs.
+// Protector guards tunnel ports and encrypts tunnels. It implements [fastdp.Protector] and is safe
+// for concurrent use. Guard, Protect and Allow take effect immediately. Run must be running for
+// links to receive reports, and for held state to expire, keys to be rotated and damage to be
+// repaired.
 type Protector struct {
 	cfg  Config
 	run  lifecycle.Run
@@ -111,9 +117,9 @@ func New(cfg Config) (*Protector, error) {
 	}, nil
 }
 
-// Guard blocks a tunnel port for all packets but those of protected or allowed tunnels, and adopts the state that a previous
-// run left for it. Call it before the tunnel device is created. Repeated calls do nothing. After an error the port may be
-// blocked only in part.
+// Guard blocks all packets on a tunnel port unless they belong to a protected or allowed tunnel,
+// and adopts any state that a previous run left for the port. Call it before creating the tunnel
+// device. Guard is idempotent. After an error, the port may be only partially blocked.
 func (g *Protector) Guard(port uint16) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -154,8 +160,9 @@ func blocks(port uint16) (policies []Policy) {
 	return policies
 }
 
-// Run maintains the state in the kernel until ctx ends, and returns nil once all its goroutines have ended. The state stays in
-// the kernel: the port remains blocked, and the next run adopts the tunnels. It may be called once.
+// Run maintains the kernel's state until ctx is done, and returns nil after all of its goroutines
+// have exited. It leaves the state in the kernel, so the port stays blocked and the next run can
+// adopt the tunnels. Run may be called only once.
 func (g *Protector) Run(ctx context.Context) error {
 	if err := g.run.Begin(); err != nil {
 		return fmt.Errorf("ipsec: %w", err)

@@ -6,31 +6,35 @@ import (
 	"net/netip"
 )
 
-// Kernel is the policy and association databases (SPD and SAD) of a network namespace. [OpenKernel] returns those of the
-// running kernel; package ipsectest has them in memory. All methods but Watch are called by one goroutine at a time, and must
-// have deadlines of their own.
+// Kernel gives access to a network namespace's security policy database (SPD) and security
+// association database (SAD). [OpenKernel] returns the real implementation, and package ipsectest
+// provides a fake. Except for Watch, the methods are never called concurrently and must enforce
+// their own timeouts.
 type Kernel interface {
-	// PutPolicy adds a policy, or atomically replaces the one with the same selector and direction.
+	// PutPolicy adds a policy, atomically replacing any policy with the same selector and
+	// direction.
 	PutPolicy(Policy) error
-	// DeletePolicy deletes the policy with that selector and direction; other fields do not matter. The error wraps
-	// [os.ErrNotExist] if there is none.
+	// DeletePolicy deletes the policy with the same selector and direction, ignoring all other
+	// fields. The error wraps [os.ErrNotExist] if the policy does not exist.
 	DeletePolicy(Policy) error
-	// AddAssociation adds an association. The error wraps [os.ErrExist] if there is one with that destination and SPI.
+	// AddAssociation adds an association. The error wraps [os.ErrExist] if an association with the
+	// same destination and SPI exists.
 	AddAssociation(Association) error
-	// DeleteAssociation deletes the association with that destination and SPI. The error wraps [os.ErrNotExist] if there is
-	// none.
+	// DeleteAssociation deletes the association with the same destination and SPI. The error wraps
+	// [os.ErrNotExist] if the association does not exist.
 	DeleteAssociation(Association) error
 	// List returns the policies and associations that have the priorities and request IDs of this package.
 	List() ([]Policy, []Association, error)
-	// Watch calls changed for each change of the databases, including those by this package, until ctx ends; then it returns
-	// nil. An error means that changes were missed. Watch can be called again.
+	// Watch calls changed for every change to the databases, including changes made by this
+	// package, and returns nil when ctx is done. An error means that changes were missed; Watch can
+	// then be called again.
 	Watch(ctx context.Context, changed func(Event)) error
 }
 
-// Direction is a direction of packets, seen from this host.
+// Direction is the direction of traffic relative to the local host.
 type Direction uint8
 
-// The directions that policies are for.
+// Policy directions.
 const (
 	In Direction = iota
 	Out
@@ -44,17 +48,17 @@ func (d Direction) String() string {
 	return "out"
 }
 
-// Action is what a policy does with packets.
+// Action determines how a policy handles matching packets.
 type Action uint8
 
-// The actions of policies.
+// Policy actions.
 const (
-	// Block drops them.
+	// Block drops the packets.
 	Block Action = iota
-	// Clear passes them in the clear.
+	// Clear lets the packets pass unencrypted.
 	Clear
-	// ESP requires encryption: inbound packets are dropped if they were in the clear, and outbound packets if there is no
-	// association.
+	// ESP requires encryption. Inbound packets are dropped if they are unencrypted, and outbound
+	// packets are dropped if there is no association.
 	ESP
 )
 
@@ -80,13 +84,14 @@ type Policy struct {
 	Selector
 	Direction Direction
 	Action    Action
-	// ReqID is the request ID of the associations that satisfy an ESP policy. SPI requires a certain one of them; 0: any.
+	// ReqID is the request ID of the associations that satisfy an ESP policy. If SPI is non-zero,
+	// only the association with that SPI satisfies the policy.
 	ReqID, SPI uint32
 }
 
-// Association is an entry of the association database: the key of one direction.
+// Association is a security association, which holds the key for one direction of a tunnel.
 type Association struct {
-	Selector        // with prefixes of one address each
+	Selector        // both prefixes contain a single address
 	SPI      uint32 // chosen by the receiver
 	ReqID    uint32
 	Key      Key // List omits it
@@ -96,9 +101,9 @@ type Association struct {
 
 // Event is a change of the databases.
 type Event struct {
-	// Port is the port of a changed policy; 0: none.
+	// Port is the port of the changed policy, or 0 if no policy changed.
 	Port uint16
-	// SPI is the index of a deleted association; 0: none.
+	// SPI identifies the deleted association, or is 0 if no association was deleted.
 	SPI uint32
 	// All means that a database was flushed.
 	All bool

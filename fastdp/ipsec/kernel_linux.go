@@ -23,14 +23,15 @@ const (
 	icvBits        = 128
 )
 
-// XFRM is the IPsec of the kernel, in the network namespace of the thread that opened it. It is safe for concurrent use.
+// XFRM implements [Kernel] with the Linux IPsec subsystem, in the network namespace of the thread
+// that opened it. It is safe for concurrent use.
 type XFRM struct {
 	requests *netlink.Handle
 	events   *nl.NetlinkSocket
 }
 
-// OpenKernel opens the IPsec of the calling thread's network namespace. It requires CAP_NET_ADMIN there. The error wraps
-// [errors.ErrUnsupported] if the kernel has no IPsec.
+// OpenKernel opens the IPsec subsystem in the calling thread's network namespace, which requires
+// CAP_NET_ADMIN. The error wraps [errors.ErrUnsupported] if the kernel does not support IPsec.
 func OpenKernel() (*XFRM, error) {
 	requests, err := netlink.NewHandle(unix.NETLINK_XFRM)
 	if errors.Is(err, unix.EPROTONOSUPPORT) {
@@ -52,7 +53,8 @@ func OpenKernel() (*XFRM, error) {
 	return k, nil
 }
 
-// Close ends Watch. The state in the kernel stays. Call it once, after all requests have ended.
+// Close stops Watch and leaves the kernel's state in place. Call it once, after all requests have
+// completed.
 func (k *XFRM) Close() error {
 	k.requests.Close()
 	k.events.Close()

@@ -10,7 +10,7 @@ import (
 
 var errUnsupported = fmt.Errorf("ipsec: %w on this system", errors.ErrUnsupported)
 
-// XFRM is the IPsec of a kernel. There is none for this system.
+// XFRM is not supported on this system.
 type XFRM struct{}
 
 // OpenKernel returns an error that wraps [errors.ErrUnsupported].

@@ -51,13 +51,14 @@ func parseAnnouncement(b []byte) (a announcement, err error) {
 	return a, nil
 }
 
-// KeySize is the length of the key of an association in bytes: a key of AES-256 and a salt for GCM.
+// KeySize is the length in bytes of an association's key, which consists of an AES-256 key and a
+// GCM salt.
 const KeySize = 36
 
-// Key is the key of an association. It is hidden when it is formatted.
+// Key is an association's key. It is redacted when formatted or marshalled.
 type Key [KeySize]byte
 
-// Format hides the key whatever the verb.
+// Format prints a placeholder instead of the key, for every verb.
 func (Key) Format(f fmt.State, _ rune) { _, _ = f.Write([]byte("ipsec.Key(hidden)")) }
 
 // MarshalText hides the key in JSON and in structured logs.

@@ -12,10 +12,10 @@ import (
 
 const probePort = 6784
 
-// Probe tests whether the running kernel supports this package: it needs ESP with AES-GCM, and policies that see the ports of
-// VXLAN. The test runs in a network namespace of its own, which requires CAP_SYS_ADMIN. The error wraps [errors.ErrUnsupported]
-// if the kernel lacks one of them; other errors mean that the test failed. Call it once, and do not encrypt in the kernel if it
-// fails.
+// Probe tests whether the running kernel supports ESP with AES-GCM and can match policies on VXLAN
+// ports. The test runs in a temporary network namespace, which requires CAP_SYS_ADMIN. The error
+// wraps [errors.ErrUnsupported] if either feature is missing; any other error means that the test
+// could not be completed. Call Probe once, and do not use kernel encryption if it fails.
 func Probe() error {
 	done := make(chan error, 1)
 	go func() {

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Release removes all state of a tunnel port from the kernel, including that of previous runs. The block is removed last: what
-// is sent to the port afterwards is in the clear. Open tunnels fail. Remove the tunnel device first. If no Protector runs, use
-// [Reset].
+// Release removes all kernel state for a tunnel port, including state from previous runs, and makes
+// open tunnels fail. It removes the block last, after which packets sent to the port are
+// unencrypted, so delete the tunnel device first. If no Protector is running, use [Reset].
 func (g *Protector) Release(port uint16) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -38,10 +38,13 @@ func (g *Protector) Release(port uint16) error {
 	return nil
 }
 
-// Reset removes all state of a tunnel port from a kernel, or of all ports if port is 0. The blocks are removed last: what is
-// sent to the port afterwards is in the clear. It is for hosts on which no Protector runs: to clean up after the tunnel device
-// was removed, and before tunnels are used without a Protector. In the second case call [fastdp.RemoveTunnels] first, since
-// flows of a previous run would continue in the clear. Reset removes as much as it can, and returns all errors.
+// Reset removes all kernel state for a tunnel port, or for all ports if port is 0. It removes as
+// much as it can and returns all errors. The blocks are removed last, after which packets sent to
+// the port are unencrypted.
+//
+// Use Reset only when no Protector is running: either to clean up after deleting the tunnel device,
+// or before using tunnels without encryption. In the second case, call [fastdp.RemoveTunnels]
+// first, so that flows from a previous run do not start sending unencrypted packets.
 func Reset(kernel Kernel, port uint16) error {
 	policies, associations, err := kernel.List()
 	if err != nil {
@@ -72,7 +75,8 @@ func Reset(kernel Kernel, port uint16) error {
 	return nil
 }
 
-// Ports returns the tunnel ports with state of a Protector in a kernel, in no order.
+// Ports returns the tunnel ports for which a Protector has left state in the kernel, in no
+// particular order.
 func Ports(kernel Kernel) ([]uint16, error) {
 	policies, associations, err := kernel.List()
 	if err != nil {

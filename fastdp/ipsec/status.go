@@ -9,32 +9,33 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Status describes a [Protector]. Packets are counted in each sweep.
+// Status is a snapshot of a [Protector]. Packet counters are updated during each sweep.
 type Status struct {
-	Ports   []uint16       `json:"ports"` // that are guarded
+	Ports   []uint16       `json:"ports"` // guarded ports
 	Tunnels []TunnelStatus `json:"tunnels,omitempty"`
-	// Numbers of policies and associations: Adopted from a previous run, Repaired after another program changed them, and
-	// Removed because they were unused.
+	// Adopted, Repaired and Removed count the policies and associations that were adopted from a
+	// previous run, repaired after another program changed them, and removed because they were
+	// unused.
 	Adopted  uint64 `json:"adopted"`
 	Repaired uint64 `json:"repaired"`
 	Removed  uint64 `json:"removed"`
-	Error    string `json:"error,omitempty"` // of the last sweep
+	Error    string `json:"error,omitempty"` // error from the last sweep
 }
 
 // TunnelStatus describes the state between two addresses.
 type TunnelStatus struct {
 	Local, Remote netip.Addr
 	Port          uint16    `json:"port"`
-	Peer          peer.Name `json:"peer,omitempty"` // of the newest tunnel
-	Open          int       `json:"open"`           // tunnels; 0: on hold
+	Peer          peer.Name `json:"peer,omitempty"` // remote peer of the newest tunnel
+	Open          int       `json:"open"`           // number of open tunnels; 0 while the state is on hold
 	Action        string    `json:"action"`
-	SPI           uint32    `json:"spi,omitempty"` // of sent packets
-	Sent          uint64    `json:"sent"`          // packets, by associations that exist
+	SPI           uint32    `json:"spi,omitempty"` // SPI of outbound packets
+	Sent          uint64    `json:"sent"`          // packets sent with the current associations
 	Received      uint64    `json:"received"`
 	Error         string    `json:"error,omitempty"`
 }
 
-// Status returns the present state.
+// Status returns a snapshot of the Protector's state.
 func (g *Protector) Status() Status {
 	g.mu.Lock()
 	defer g.mu.Unlock()

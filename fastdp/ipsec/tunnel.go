@@ -24,7 +24,7 @@ const (
 
 var errManyKeys = errors.New("too many key announcements in one connection")
 
-// Protection is the protection of one tunnel. It is safe for concurrent use.
+// Protection secures one tunnel. It is safe for concurrent use.
 type Protection struct {
 	g      *Protector
 	t      fastdp.Tunnel
@@ -64,8 +64,8 @@ func (g *Protector) Protect(t fastdp.Tunnel, send func(payload []byte) error, re
 	return p, nil
 }
 
-// Allow implements [fastdp.Protector]. While an encrypted tunnel is open between the same addresses and port, a tunnel in the
-// clear carries nothing.
+// Allow implements [fastdp.Protector]. An unencrypted tunnel carries no traffic while an encrypted
+// tunnel with the same addresses and port is open.
 func (g *Protector) Allow(t fastdp.Tunnel) (fastdp.Protection, error) {
 	if t.Key != nil {
 		return nil, errors.New("ipsec: allow: the tunnel has a key")
@@ -165,7 +165,8 @@ func (p *Protection) addInbound(in *association) error {
 	return errors.New("no free SPI")
 }
 
-// Control implements [fastdp.Protection]. It takes an announcement of the remote. After a wrong one the protection fails.
+// Control implements [fastdp.Protection]. It handles a key announcement from the remote peer. An
+// invalid announcement makes the protection fail.
 func (p *Protection) Control(payload []byte) {
 	g := p.g
 	g.mu.Lock()

@@ -106,7 +106,7 @@ func (k *Kernel) Dial(o odp.SocketOptions) (odp.Socket, error) {
 	return s, nil
 }
 
-// RemoveModule removes the Open vSwitch datapath from the kernel.
+// RemoveModule simulates a kernel without the openvswitch module.
 func (k *Kernel) RemoveModule() { k.with(func() { k.absent = true }) }
 
 // Refuse makes the next requests fail with the given errors, one for each request. A request with error 0 succeeds.
@@ -114,13 +114,14 @@ func (k *Kernel) Refuse(errs ...syscall.Errno) {
 	k.with(func() { k.refusals = append(k.refusals, errs...) })
 }
 
-// LoseReplies drops the answers to the next n requests without reporting the loss.
+// LoseReplies silently drops the responses to the next n requests.
 func (k *Kernel) LoseReplies(n int) { k.with(func() { k.lost += n }) }
 
-// SendStale sends the acknowledgement of an earlier request before the answer to each of the next n requests.
+// SendStale precedes the response to each of the next n requests with the acknowledgement of an
+// earlier request.
 func (k *Kernel) SendStale(n int) { k.with(func() { k.stale += n }) }
 
-// InterruptDumps marks the next n listings as interrupted by a change of the table.
+// InterruptDumps marks the next n dumps as interrupted by a concurrent change.
 func (k *Kernel) InterruptDumps(n int) { k.with(func() { k.interrupts += n }) }
 
 // SendUnknown adds an attribute of the unknown type 99 to all objects.

@@ -1,30 +1,35 @@
-// Package port connects an overlay switch to the host: with a TAP device ([OpenTAP]), usually a port of a bridge, or with a
-// packet socket on an existing interface ([OpenPacket]), usually one end of a veth pair whose other end is in the bridge. Both
-// implement the port contract of mesh/overlay, for which overlaytest.Port is a fake in memory.
+// Package port connects an overlay switch to the host's network stack. [OpenTAP] creates a TAP
+// device, which you would usually add to a bridge. [OpenPacket] opens a packet socket on an
+// existing interface, usually one end of a veth pair whose other end is in a bridge. Both implement
+// [overlay.Port]. For tests, package overlaytest provides an in-memory port.
 //
 // # Offloads
 //
-// Both use the segmentation and checksum offloads of the kernel. One system call then transfers a GSO frame of up to 64 KiB with
-// a virtio network header. ReadFrames and WriteFrames pass GSO frames on, so that traffic between containers of two hosts keeps
-// its offloads. Read returns complete frames: the port computes the checksums and cuts the segments.
+// Both kinds of port use the kernel's segmentation and checksum offloads, so a single system call
+// can transfer a GSO frame of up to 64 KiB. ReadFrames and WriteFrames pass GSO frames through
+// intact, which preserves the offloads between containers on different hosts. Read returns ordinary
+// frames instead: the port segments them and fills in their checksums.
 //
-// Some GSO frames cannot be described to a packet socket: those of UDP before Linux 6.2, and those of SCTP. They are lost, and
-// counted as malformed. Turn these offloads off at the end of the veth pair that the frames come from:
+// A packet socket cannot receive SCTP GSO frames, or UDP GSO frames before Linux 6.2. Such frames
+// are dropped and counted as malformed. To avoid this, disable the offloads on the sending end of
+// the veth pair:
 //
 //	ethtool -K END tx-udp-segmentation off tx-sctp-segmentation off
 //
-// TAP devices do this by themselves. GSO frames inside of a tunnel, such as VXLAN or Geneve, are cut by the port. Turning off
-// tx-udp_tnl-segmentation and similar offloads at that end saves this work.
+// TAP devices do not need this step. GSO frames inside a tunnel such as VXLAN or Geneve are
+// segmented by the port. You can avoid that work by also disabling tx-udp_tnl-segmentation and
+// related offloads.
 //
 // # Queues
 //
-// A TAP device may have several queues ([TAPConfig]), each read by a goroutine of its own. The kernel assigns flows to them, so
-// that the frames of a flow keep their order.
+// A TAP device can have several queues, each read by its own goroutine; see [TAPConfig]. The kernel
+// assigns each flow to one queue, so frames within a flow stay in order.
 //
 // # Requirements
 //
-// Linux. On other systems, opening a port returns an error that wraps [errors.ErrUnsupported]. TAP devices need CAP_NET_ADMIN and
-// packet sockets CAP_NET_RAW, in the user namespace that owns the network namespace.
+// The package works only on Linux. On other systems, opening a port fails with
+// [errors.ErrUnsupported]. TAP devices require CAP_NET_ADMIN and packet sockets require
+// CAP_NET_RAW, in the user namespace that owns the network namespace.
 package port
 
 import "sync/atomic"
@@ -33,10 +38,11 @@ import "sync/atomic"
 type TAPConfig struct {
 	// Name is the name of the device, at most 15 bytes. The device is created if it does not exist. Required.
 	Name string
-	// MTU is the MTU to set, in bytes. Zero leaves it as it is: 1500 for a new device.
+	// MTU is the device's MTU in bytes. Zero keeps the current value, which is 1500 for a new
+	// device.
 	MTU int
-	// Queues is the number of queues, at most 16. Zero means one. If there are more, all of them have to be read with
-	// [TAP.ReadQueue].
+	// Queues is the number of queues, at most 16. Zero means one. If there are several, the caller
+	// must read every queue with [TAP.ReadQueue].
 	Queues int
 }
 
@@ -46,7 +52,7 @@ type PacketConfig struct {
 	Interface string
 }
 
-// Status is the state of a port, and the number of frames that it has dropped since it was opened.
+// Status holds the state of a port and counts the frames dropped since it was opened.
 type Status struct {
 	// TooLong counts frames that did not fit into the buffer of the reader.
 	TooLong uint64 `json:"too_long"`
@@ -54,10 +60,11 @@ type Status struct {
 	Malformed uint64 `json:"malformed"`
 	// Overflows counts frames that the kernel dropped because they were not read in time. Packet sockets only.
 	Overflows uint64 `json:"overflows"`
-	// Refused counts frames that were written, but refused by the kernel: the device is down, its queue is full, or its MTU is
-	// too small.
+	// Refused counts written frames that the kernel rejected because the device was down, its queue
+	// was full, or its MTU was too small.
 	Refused uint64 `json:"refused"`
-	// Offloads has, for each offload of the system, "in use" or why not, and the number of queues.
+	// Offloads maps each offload to "in use" or to the reason why it is not in use. It also reports
+	// the number of queues.
 	Offloads map[string]string `json:"offloads,omitempty"`
 }
 

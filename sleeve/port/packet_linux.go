@@ -34,8 +34,8 @@ type Packet struct {
 	writers      sync.Pool // of *packetWriter
 }
 
-// OpenPacket opens a packet socket. The error wraps [os.ErrNotExist] if there is no such interface, and [os.ErrPermission] if
-// packet sockets may not be used.
+// OpenPacket opens a packet socket. The error wraps [os.ErrNotExist] if the interface does not
+// exist, and [os.ErrPermission] if the process may not use packet sockets.
 func OpenPacket(c PacketConfig) (*Packet, error) {
 	p := &Packet{describesUDP: describesUDP()}
 	p.name = c.Interface

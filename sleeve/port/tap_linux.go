@@ -40,8 +40,8 @@ type tapQueue struct {
 	direct tapFrameReader
 }
 
-// OpenTAP creates a TAP device, sets its MTU, and brings it up. The error wraps [os.ErrNotExist] if the system has no TAP
-// devices, and [os.ErrPermission] if they may not be used.
+// OpenTAP creates a TAP device, sets its MTU and brings it up. The error wraps [os.ErrNotExist] if
+// the system does not support TAP devices, and [os.ErrPermission] if the process may not use them.
 func OpenTAP(c TAPConfig) (*TAP, error) {
 	t := &TAP{offloads: map[string]string{}}
 	t.name = c.Name

@@ -1,5 +1,6 @@
-// Package ipsectest has the policy and association databases of package ipsec in memory, and applies them to packets. With it
-// users of package ipsec are tested without a kernel and without privileges.
+// Package ipsectest provides in-memory IPsec policy and association databases and applies them to
+// simulated packets. Use it to test code that uses package ipsec without privileges or kernel
+// support.
 //
 //	a, b := ipsectest.NewKernel(), ipsectest.NewKernel()
 //	... ipsec.New(ipsec.Config{Kernel: a}) ...
@@ -43,22 +44,24 @@ type associationID struct {
 
 var _ ipsec.Kernel = (*Kernel)(nil)
 
-// NewKernel returns a kernel with empty databases, which pass all packets in the clear.
+// NewKernel returns a kernel with empty databases, which lets all packets pass unencrypted.
 func NewKernel() *Kernel {
 	return &Kernel{
 		policies: map[policyID]ipsec.Policy{}, associations: map[associationID]ipsec.Association{}, watchers: map[chan ipsec.Event]bool{},
 	}
 }
 
-// OnChange has a function called after each change, without a lock held. Nil ends that.
+// OnChange registers a function to be called after every change, with no lock held. Passing nil
+// removes the function.
 func (k *Kernel) OnChange(changed func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.changed = changed
 }
 
-// OnRequest has a function called before each request except Watch, with the name of the method. An error of the function becomes
-// the result of the request. The function is not called concurrently. Nil ends that.
+// OnRequest registers a function to be called with the method name before every request except
+// Watch. If the function returns an error, the request fails with that error. The function is never
+// called concurrently. Passing nil removes it.
 func (k *Kernel) OnRequest(fail func(request string) error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -14,15 +14,15 @@ type Packet struct {
 	Rewritten netip.Addr
 }
 
-// Outcome is what happened to a packet.
+// Outcome is the fate of a packet.
 type Outcome uint8
 
 // The outcomes.
 const (
-	Unsent    Outcome = iota // dropped by the host that would send it
-	Refused                  // dropped by the host that it arrived at
-	Plain                    // arrived in the clear
-	Encrypted                // arrived, and was encrypted on the way
+	Unsent    Outcome = iota // dropped by the sending host
+	Refused                  // dropped by the receiving host
+	Plain                    // delivered unencrypted
+	Encrypted                // delivered, and encrypted in transit
 )
 
 // String returns the outcome in lower case.
@@ -33,11 +33,12 @@ func (o Outcome) String() string {
 // Trace describes the path of a packet.
 type Trace struct {
 	Outcome Outcome
-	Exposed bool   // it was on the path in the clear
-	SPI     uint32 // of the association it was sent with; 0: none
+	Exposed bool   // the packet was on the wire unencrypted
+	SPI     uint32 // SPI that the packet was sent with; 0 if unencrypted
 }
 
-// Send sends a packet and returns what happened to it. The associations that it uses count it.
+// Send simulates sending a packet and reports the outcome. It updates the counters of the
+// associations that it uses.
 func Send(from, to *Kernel, p Packet) Trace {
 	policy, ok := from.lookup(p, ipsec.Out)
 	if ok && policy.Action == ipsec.Block {

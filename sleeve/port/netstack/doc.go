@@ -1,17 +1,22 @@
-// Package netstack is a TCP/IP stack in memory as a port of an overlay switch. With it, a program has an address, a MAC address
-// and sockets of its own on the Ethernet of the overlay, without privileges and without a device.
+// Package netstack provides a user-space TCP/IP stack that plugs into an overlay switch as a port.
+// It gives a program its own IP address, MAC address and sockets on the overlay network, without
+// privileges or a network device.
 //
-//	p, err := netstack.Open(netstack.Config{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.7/12")}})
+//	p, err := netstack.Open(netstack.Config{
+//		Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.7/12")},
+//	})
 //	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Port: p, Self: name, Overlays: overlays})
 //	l, err := p.Listen("tcp", ":80")
 //
-// Package station composes it with all else that a program needs to join a network.
+// Most programs should use package station, which combines this stack with everything else needed
+// to join a network.
 //
-// The stack is that of gVisor. It answers ARP and ping, and reports memberships of multicast groups by IGMP and MLD. Its
-// sockets have the interfaces and errors of package net. Addresses are IP addresses: names are resolved by the caller.
+// The stack is gVisor's. It responds to ARP and ping, and reports multicast memberships with IGMP
+// and MLD. Its sockets implement the interfaces of package net and return the same errors. It
+// accepts only IP addresses, so the caller must resolve host names.
 //
 // # Offloads
 //
-// GSO frames of TCP pass unsplit between the stack and the switch, in both directions, as between a kernel and a network card
-// with segmentation offload. Those of UDP are cut.
+// TCP GSO frames pass between the stack and the switch without being segmented, as they would
+// between a kernel and a network card with segmentation offload. UDP GSO frames are segmented.
 package netstack

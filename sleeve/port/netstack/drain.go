@@ -10,8 +10,8 @@ import (
 // drainInterval is how often Drain looks.
 const drainInterval = 5 * time.Millisecond
 
-// Drain waits until the other ends have received what was written to connections that are closed by now, or until ctx ends.
-// [Port.Close] does not wait for that.
+// Drain waits until the remote ends have received all data written to connections that are now
+// closed, or until ctx is done. [Port.Close] does not wait for this data.
 func (p *Port) Drain(ctx context.Context) error {
 	tick := time.NewTicker(drainInterval)
 	defer tick.Stop()

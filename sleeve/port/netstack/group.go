@@ -8,12 +8,12 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip"
 )
 
-// Group is a UDP socket in a multicast group. Read and ReadFrom return the datagrams to the group, our own excepted; Write
-// sends to the group, and WriteTo to any address.
+// Group is a UDP socket that has joined a multicast group. Read and ReadFrom return datagrams sent
+// to the group by other hosts. Write sends to the group, and WriteTo sends to any address.
 type Group struct{ *packetConn }
 
-// JoinGroup joins the multicast group of an IP address and port, such as "239.1.1.1:5000". Close leaves it. Several sockets may
-// be in one group, and all get its datagrams.
+// JoinGroup joins the multicast group at an address such as "239.1.1.1:5000". Closing the socket
+// leaves the group. Several sockets can join the same group, and each receives every datagram.
 func (p *Port) JoinGroup(address string) (*Group, error) {
 	at, err := parse("udp", address)
 	if err == nil && !at.Addr().IsMulticast() {

@@ -13,7 +13,8 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 )
 
-// DialContext connects to an IP address and port, like [net.Dialer.DialContext]. Networks are "tcp" and "udp", also with "4" or "6".
+// DialContext connects to an IP address and port, like [net.Dialer.DialContext]. The network must
+// be "tcp", "tcp4", "tcp6", "udp", "udp4" or "udp6".
 func (p *Port) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	to, err := parse(network, address)
 	if err != nil || to.Addr().IsUnspecified() {
@@ -64,8 +65,9 @@ func (p *Port) dialTCP(ctx context.Context, network string, to netip.AddrPort) (
 	}
 }
 
-// Listen accepts TCP connections, like [net.Listen]. Without an IP address, as in ":80", it listens on all addresses of the stack:
-// with "tcp" on those of IPv4 and IPv6. Port 0 selects a free one.
+// Listen listens for TCP connections, like [net.Listen]. If the address has no host, as in ":80",
+// it listens on all of the stack's addresses, covering both IPv4 and IPv6 for network "tcp". Port 0
+// selects a free port.
 func (p *Port) Listen(network, address string) (net.Listener, error) {
 	at, err := parse(network, address)
 	if err != nil || isUDP(network) {

@@ -23,7 +23,8 @@ import (
 )
 
 const (
-	// DefaultMTU is the MTU of a zero Config, in bytes: that of containers on an underlay with an MTU of 1500.
+	// DefaultMTU is the default for Config.MTU, in bytes. It matches the MTU of containers on an
+	// underlay with an MTU of 1500.
 	DefaultMTU = 1376
 
 	minMTU = 1280 // of IPv6
@@ -35,11 +36,13 @@ const (
 type Config struct {
 	// Name is shown in status reports. Empty means "netstack".
 	Name string
-	// MAC is the Ethernet address. Zero means a random one.
+	// MAC is the Ethernet address. Zero means a random address.
 	MAC overlay.MAC
-	// Addresses are the IP addresses, each with the length of its subnet. Others can be added with [Port.AddAddress].
+	// Addresses lists the stack's IP addresses with their prefix lengths. Use [Port.AddAddress] to
+	// add more later.
 	Addresses []netip.Prefix
-	// Gateway is the next hop for destinations outside these subnets. Without one they are unreachable.
+	// Gateway is the next hop for destinations outside those subnets. If it is zero, such
+	// destinations are unreachable.
 	Gateway netip.Addr
 	// MTU is the largest IP packet, in bytes, from 1280 to 65521. Zero means DefaultMTU.
 	MTU int
@@ -77,7 +80,7 @@ type Port struct {
 
 var _ overlay.SegmentedPort = (*Port)(nil)
 
-// Open starts a stack. It has to be closed.
+// Open starts a stack. The caller must close it.
 func Open(c Config) (*Port, error) {
 	if c.MTU == 0 {
 		c.MTU = DefaultMTU
@@ -150,8 +153,8 @@ func tuneTCP(s *stack.Stack) error {
 	return nil
 }
 
-// AddAddress adds an IP address with the length of its subnet, and announces it on the Ethernet, where caches may have the MAC
-// address of a previous owner.
+// AddAddress adds an IP address with its prefix length. It also announces the address, because
+// other hosts may have cached the MAC address of its previous owner.
 func (p *Port) AddAddress(a netip.Prefix) error {
 	addr := a.Addr().Unmap()
 	if !a.IsValid() || addr.IsUnspecified() || addr.IsMulticast() {
@@ -180,7 +183,8 @@ func (p *Port) Name() string { return p.name }
 // MTU implements [overlay.Port].
 func (p *Port) MTU() int { return p.mtu }
 
-// Close implements [overlay.Port]. All sockets fail from now on. It returns when all goroutines of the stack have ended.
+// Close implements [overlay.Port]. It makes all sockets fail and waits for the stack's goroutines
+// to exit.
 func (p *Port) Close() error {
 	p.closing.Do(func() {
 		close(p.closed)
@@ -193,9 +197,9 @@ func (p *Port) Close() error {
 
 // Status is a snapshot of a Port. The counters start at zero.
 type Status struct {
-	Overflows uint64 `json:"overflows"` // frames to the switch that were dropped, since it did not read them in time
-	TooLong   uint64 `json:"too_long"`  // frames to the switch that did not fit into the buffer of its reader
-	Malformed uint64 `json:"malformed"` // frames from the switch with invalid headers, lengths or checksums
+	Overflows uint64 `json:"overflows"` // outgoing frames dropped because the switch did not read them in time
+	TooLong   uint64 `json:"too_long"`  // outgoing frames that did not fit in the reader's buffer
+	Malformed uint64 `json:"malformed"` // incoming frames with an invalid header, length or checksum
 }
 
 // Status returns a snapshot.

@@ -68,7 +68,7 @@ func (p *Port) copyFrame(f *overlay.Frame, packet *stack.PacketBuffer) bool {
 	return true
 }
 
-// Read implements [overlay.Port]. It returns complete frames: GSO frames are cut.
+// Read implements [overlay.Port]. It segments GSO frames.
 func (p *Port) Read(bufs [][]byte, sizes []int) (int, error) {
 	for {
 		n := 0

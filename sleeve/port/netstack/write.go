@@ -22,7 +22,8 @@ func (p *Port) Write(frames [][]byte) error {
 	return nil
 }
 
-// WriteFrames implements [overlay.SegmentedPort]. Frames to other stations are ignored.
+// WriteFrames implements [overlay.SegmentedPort]. Frames addressed to other MAC addresses are
+// ignored.
 func (p *Port) WriteFrames(frames []overlay.Frame) error {
 	dispatcher := p.link.dispatcher.Load()
 	if dispatcher == nil {
