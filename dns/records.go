@@ -16,7 +16,8 @@ type records struct {
 	names   map[string]*node // by lower-case name, including the names above
 	addrs   map[netip.Addr][]*record
 	live    int
-	left    map[peer.Name]bool // origins that have left the mesh, and whose entries are held
+	left    map[peer.Name]bool   // origins that have left the mesh, and whose entries are held
+	suspect func(peer.Name) bool // see Config.Suspect
 }
 
 type record struct {
@@ -38,6 +39,7 @@ func newRecords(domain string) *records {
 		names:   map[string]*node{},
 		addrs:   map[netip.Addr][]*record{},
 		left:    map[peer.Name]bool{},
+		suspect: func(peer.Name) bool { return false },
 	}
 }
 
@@ -137,9 +139,10 @@ func (r *records) setSpelling(e Entry) bool {
 func (r *records) index(rec *record) {
 	r.live++
 	r.addrs[rec.Addr] = insert(r.addrs[rec.Addr], rec)
-	n := r.node(rec.key.name)
+	owner := publicName(rec.key.name)
+	n := r.node(owner)
 	n.live = insert(n.live, rec)
-	for name := range r.above(rec.key.name) {
+	for name := range r.above(owner) {
 		r.node(name).below++
 	}
 }
@@ -152,10 +155,11 @@ func (r *records) unindex(rec *record) {
 	} else {
 		delete(r.addrs, rec.Addr)
 	}
-	n := r.names[rec.key.name]
+	owner := publicName(rec.key.name)
+	n := r.names[owner]
 	n.live = remove(n.live, rec)
-	r.dropEmpty(rec.key.name, n)
-	for name := range r.above(rec.key.name) {
+	r.dropEmpty(owner, n)
+	for name := range r.above(owner) {
 		n := r.names[name]
 		n.below--
 		r.dropEmpty(name, n)
@@ -212,36 +216,53 @@ func compareRecord(rec *record, k key) int { return rec.key.compare(k) }
 
 // lookup returns the addresses of a name without duplicates; ok is true also for a name that only has names below it.
 func (r *records) lookup(name string) (addrs []netip.Addr, ok bool) {
-	n, ok := r.names[lower(fqdn(name))]
-	if !ok || len(n.live) == 0 {
-		return nil, ok
+	n := r.find(lower(fqdn(name)))
+	if n == nil || len(n.live) == 0 {
+		return nil, n != nil
 	}
 	addrs = r.answering(n.live)
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	return slices.Compact(addrs), true
 }
 
-// answering returns the addresses of records. Those of peers that have left are among them only if there are no others.
+// An originState ranks the origins of a name. Lower is better.
+type originState int
+
+const (
+	originAlive originState = iota
+	originSuspect
+	originLeft
+)
+
+// answering returns the addresses of the records whose origins are in the best state. The result is
+// never empty, because an address that may be dead is more useful to a client than no address.
 func (r *records) answering(recs []*record) []netip.Addr {
-	addrs := make([]netip.Addr, 0, len(recs))
+	shared := slices.ContainsFunc(recs, func(rec *record) bool { return rec.Origin != recs[0].Origin })
+	addrs, best := make([]netip.Addr, 0, len(recs)), originLeft
 	for _, rec := range recs {
-		if !r.left[rec.Origin] {
+		state := originAlive
+		switch {
+		case r.left[rec.Origin]:
+			state = originLeft
+		case shared && r.suspect(rec.Origin):
+			state = originSuspect
+		}
+		if state < best {
+			addrs, best = addrs[:0], state
+		}
+		if state == best {
 			addrs = append(addrs, rec.Addr)
 		}
-	}
-	if len(addrs) > 0 {
-		return addrs
-	}
-	for _, rec := range recs {
-		addrs = append(addrs, rec.Addr)
 	}
 	return addrs
 }
 
-// reverse returns the first name of an address, in table order.
+// reverse returns the first name of an address in table order, skipping wildcards.
 func (r *records) reverse(addr netip.Addr) (string, bool) {
-	if recs := r.addrs[addr]; len(recs) > 0 {
-		return recs[0].Hostname, true
+	for _, rec := range r.addrs[addr] {
+		if !isWildcard(rec.Hostname) {
+			return rec.Hostname, true
+		}
 	}
 	return "", false
 }
@@ -266,7 +287,7 @@ func (r *records) sorted() []Entry {
 	slices.SortFunc(recs, func(a, b *record) int { return a.key.compare(b.key) })
 	out := make([]Entry, len(recs))
 	for i, rec := range recs {
-		out[i] = rec.Entry
+		out[i] = rec.public()
 	}
 	return out
 }

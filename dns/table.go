@@ -50,6 +50,11 @@ type Config struct {
 	// Keep reports whether an entry of this peer that others remember from a previous run is still right. Then it is taken over,
 	// and otherwise withdrawn. It is called with the table locked. Nil withdraws all that are not registered again.
 	Keep func(Entry) bool
+	// Suspect reports whether a peer that is still a member of the mesh appears to be unreachable.
+	// Lookups omit the addresses of suspect peers unless all owners of the name are suspect. The
+	// function is called during lookups, only for names that several peers have registered. It must
+	// not block or call the table. If nil, no peer is suspect.
+	Suspect func(peer.Name) bool
 	// Now is the clock. Nil means time.Now.
 	Now func() time.Time
 	// Log receives what an operator should know. Nil discards it.
@@ -116,6 +121,9 @@ func New(c Config) (*Table, error) {
 		recs:       newRecords(domain),
 	}
 	t.state = &state{t: t}
+	if c.Suspect != nil {
+		t.recs.suspect = func(p peer.Name) bool { return p != t.self && c.Suspect(p) }
+	}
 	if t.now == nil {
 		t.now = time.Now
 	}
@@ -182,7 +190,7 @@ func (t *Table) Register(name, owner string, addr netip.Addr) error {
 	if !within(lower(name), t.domain) {
 		return fmt.Errorf("dns: register %q: %w %s", name, ErrOutsideDomain, t.domain)
 	}
-	if err := checkName(name); err != nil {
+	if err := checkName(storedName(name)); err != nil {
 		return fmt.Errorf("dns: register: %w", err)
 	}
 	if len(owner) > maxOwner {
@@ -191,7 +199,7 @@ func (t *Table) Register(name, owner string, addr netip.Addr) error {
 	if !addr.Is4() {
 		return fmt.Errorf("dns: register %s: %w: %v", name, ErrNotIPv4, addr)
 	}
-	e := t.restore(Entry{Hostname: name, Origin: t.self, Owner: owner, Addr: addr})
+	e := t.restore(Entry{Hostname: storedName(name), Origin: t.self, Owner: owner, Addr: addr})
 	t.broadcast([]Entry{e})
 	return nil
 }
@@ -228,7 +236,7 @@ func (m Match) normal() Match {
 }
 
 func (m Match) matches(k key) bool {
-	return (m.Name == "" || m.Name == k.name) && (m.Owner == "" || m.Owner == k.owner) &&
+	return (m.Name == "" || m.Name == publicName(k.name)) && (m.Owner == "" || m.Owner == k.owner) &&
 		(!m.Addr.IsValid() || m.Addr == k.addr)
 }
 

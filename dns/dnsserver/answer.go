@@ -3,6 +3,7 @@ package dnsserver
 import (
 	"bytes"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/miekg/dns"
@@ -21,8 +22,9 @@ const (
 // answerer answers queries from a zone. It does no I/O.
 type answerer struct {
 	zone    Zone
-	domain  string // lower case, with final dot, as names of messages are written
-	ttl     uint32 // seconds
+	domain  string         // lower case, with final dot, as names of messages are written
+	ttl     uint32         // seconds
+	ranges  []netip.Prefix // see Config.Ranges
 	shuffle func(n int, swap func(i, j int))
 }
 
@@ -234,11 +236,15 @@ func (a *answerer) reverse(query *dns.Msg) *dns.Msg {
 		return nil
 	}
 	name, ok := a.zone.Reverse(addr)
-	if !ok {
+	switch {
+	case !ok && !slices.ContainsFunc(a.ranges, func(p netip.Prefix) bool { return p.Contains(addr) }):
 		return nil
-	}
-	if unknownEDNS(query) {
+	case unknownEDNS(query):
 		return newReply(query, dns.RcodeBadVers)
+	case !ok && !a.ready():
+		return newReply(query, dns.RcodeServerFailure)
+	case !ok:
+		return newReply(query, dns.RcodeNameError)
 	}
 	reply := newReply(query, dns.RcodeSuccess)
 	if q.Qtype == dns.TypePTR || q.Qtype == dns.TypeANY {

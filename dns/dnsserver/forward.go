@@ -25,7 +25,7 @@ var (
 // forwarder forwards queries to upstreams. It is safe for concurrent use.
 type forwarder struct {
 	upstreams func() []netip.AddrPort
-	self      netip.AddrPort // never asked
+	self      func() []netip.AddrPort // the listen addresses, which are never asked
 	timeout   time.Duration
 	headStart time.Duration
 	health    health
@@ -61,7 +61,13 @@ func (f *forwarder) servers() []netip.AddrPort {
 
 // isSelf reports whether an upstream is this server, as far as its address tells. ask detects the other cases.
 func (f *forwarder) isSelf(s netip.AddrPort) bool {
-	return s == f.self || f.self.Addr().IsUnspecified() && s.Port() == f.self.Port() && s.Addr().IsLoopback()
+	local := s.Addr().IsLoopback() || s.Addr().IsUnspecified()
+	return slices.Contains(f.self(), s) || local && f.listensEverywhere(s.Port())
+}
+
+// listensEverywhere reports whether this server has bound port on the wildcard address.
+func (f *forwarder) listensEverywhere(port uint16) bool {
+	return slices.ContainsFunc(f.self(), func(a netip.AddrPort) bool { return a.Addr().IsUnspecified() && a.Port() == port })
 }
 
 // do returns the answer to a query for its client, within the timeout. If an equal query is being forwarded, it waits for

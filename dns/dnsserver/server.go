@@ -42,71 +42,87 @@ type ReadyZone interface {
 	Ready() bool
 }
 
-// Config configures a Server.
+// Config configures a [Server].
 type Config struct {
-	// Sockets receive the queries. Required. New takes them over, and Run closes them.
+	// Sockets receive the queries. The server takes ownership, and [Server.Run] closes them. At least
+	// one of Sockets and Addresses is required.
 	Sockets *Sockets
-	// Zone has the names. Required.
+	// Addresses returns further addresses to listen on. Use it for addresses that come and go, and
+	// call [Server.Rebind] whenever its result may have changed. The ports must not be zero.
+	Addresses func() ([]netip.AddrPort, error)
+	// Zone holds the DNS records. It is required.
 	Zone Zone
-	// Domain is the domain of the zone, with or without the final dot. Empty means that of a Zone with a method Domain, such as
-	// a dns.Table, or else "weave.local.".
+	// Domain is the domain of the zone, with or without the trailing dot. If empty, the server uses
+	// the result of the zone's Domain method if it has one, as a dns.Table does, or "weave.local.".
 	Domain string
-	// TTL is how long an answer may be cached, in whole seconds. 0 means 1 second; a negative value forbids caching.
+	// Ranges are the IPv4 address ranges for which the zone is authoritative. A reverse lookup of an
+	// unnamed address in these ranges gets NXDOMAIN instead of being forwarded.
+	Ranges []netip.Prefix
+	// TTL is how long clients may cache a response, rounded down to seconds. The default is 1 second.
+	// A negative value disables caching.
 	TTL time.Duration
-	// Upstreams returns the resolvers for all other names, preferred first. It is called for each such query, and must not
-	// block. Nil means those of ResolvConf.
+	// Upstreams returns the resolvers for names outside the zone, in order of preference. It is called
+	// for every forwarded query and must not block. It takes precedence over ResolvConf.
 	Upstreams func() []netip.AddrPort
-	// ResolvConf is the path of a resolver file with the upstreams. It is checked every 5 seconds at most, and read again
-	// when it has changed. Empty means that there are no upstreams.
+	// ResolvConf is the path of a resolv.conf file that lists the upstreams. The server checks it for
+	// changes at most every 5 seconds. It takes precedence over HostResolvers.
 	ResolvConf string
-	// ForwardTimeout is the time for an answer of all upstreams together. 0 means 5 seconds.
+	// HostResolvers makes the server forward to the resolvers in /etc/resolv.conf. If that file lists
+	// only the stub of systemd-resolved or this server, the upstreams of systemd-resolved are used as
+	// well. Without Upstreams, ResolvConf and HostResolvers, names outside the zone get SERVFAIL.
+	HostResolvers bool
+	// ForwardTimeout limits the total time spent on upstreams for one query. The default is 5 seconds.
 	ForwardTimeout time.Duration
-	// Allow is an allow list for forwarded queries; those of other clients are refused. Names of the zone are answered to all
-	// clients. Nil allows all clients, and is only for addresses that are not public; an empty list allows none.
+	// Allow lists the clients whose queries may be forwarded; other clients get REFUSED. Names in the
+	// zone are answered for every client. A nil slice allows all clients, which is only safe on a
+	// private address. An empty slice allows no client.
 	Allow []netip.Prefix
-	// MaxForwards is how many queries may wait for upstreams at a time; a quarter of that for one client. 0 means 1024.
+	// MaxForwards limits the number of queries that wait for upstreams. A single client may use a
+	// quarter of the limit. The default is 1024.
 	MaxForwards int
-	// MaxConns is how many TCP connections may be open at a time; a quarter of that for one client. 0 means 256.
+	// MaxConns limits the number of open TCP connections. A single client may use a quarter of the
+	// limit. The default is 256.
 	MaxConns int
-	// Shuffle puts addresses in a random order, as rand.Shuffle does. It is called by several goroutines at once. Nil means
-	// rand.Shuffle of math/rand/v2.
+	// Shuffle randomizes the order of the addresses in a response. It must be safe for concurrent
+	// use. The default is [rand.Shuffle].
 	Shuffle func(n int, swap func(i, j int))
-	// Log receives what an operator should know. Nil discards it.
+	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
 }
 
-// Server answers DNS queries. It is safe for concurrent use.
+// A Server answers DNS queries. It is safe for concurrent use.
 type Server struct {
-	sockets  *Sockets
-	answerer answerer
-	forward  *forwarder
-	log      *slog.Logger
-	allow    []netip.Prefix // nil: all
-	waiting  *quota         // of queries for the upstreams
-	conns    *quota         // of TCP connections
-	ran      atomic.Bool
-	counts   counts
+	sockets   *Sockets // nil if Config.Sockets was not set
+	listeners listeners
+	answerer  answerer
+	forward   *forwarder
+	log       *slog.Logger
+	allow     []netip.Prefix // nil: all
+	waiting   *quota         // of queries for the upstreams
+	conns     *quota         // of TCP connections
+	ran       atomic.Bool
+	counts    counts
 }
 
-// New returns a server. It starts nothing.
+// New validates c and returns a server. Call [Server.Run] to start it.
 func New(c Config) (*Server, error) {
-	if c.Sockets == nil || c.Zone == nil {
-		return nil, errors.New("dnsserver: sockets and zone are required")
+	if c.Sockets == nil && c.Addresses == nil || c.Zone == nil {
+		return nil, errors.New("dnsserver: Config needs a Zone and either Sockets or Addresses")
 	}
 	if z, ok := c.Zone.(interface{ Domain() string }); ok && c.Domain == "" {
 		c.Domain = z.Domain()
 	}
 	domain := canonical(cmp.Or(c.Domain, defaultDomain))
 	if domain == "" || domain == "." {
-		return nil, fmt.Errorf("dnsserver: %q is no domain", c.Domain)
+		return nil, fmt.Errorf("dnsserver: invalid domain %q", c.Domain)
 	}
 	if c.ForwardTimeout < 0 || c.MaxForwards < 0 || c.MaxConns < 0 {
-		return nil, errors.New("dnsserver: negative limit")
+		return nil, errors.New("dnsserver: ForwardTimeout, MaxForwards and MaxConns must not be negative")
 	}
 	s := &Server{
 		sockets: c.Sockets,
 		answerer: answerer{
-			zone: c.Zone, domain: domain, ttl: seconds(cmp.Or(c.TTL, defaultTTL)), shuffle: c.Shuffle,
+			zone: c.Zone, domain: domain, ranges: slices.Clone(c.Ranges), ttl: seconds(cmp.Or(c.TTL, defaultTTL)), shuffle: c.Shuffle,
 		},
 		log:     c.Log,
 		allow:   slices.Clone(c.Allow),
@@ -119,17 +135,22 @@ func New(c Config) (*Server, error) {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	upstreams := c.Upstreams
-	if upstreams == nil {
-		file := &resolvConf{path: c.ResolvConf, log: s.log}
-		upstreams = func() []netip.AddrPort { return file.servers(time.Now()) }
-	}
+	s.listeners.init(c.Sockets, c.Addresses, s.log)
 	s.forward = &forwarder{
-		upstreams: upstreams,
-		self:      c.Sockets.Addr(),
+		upstreams: c.Upstreams,
+		self:      s.listeners.addresses,
 		timeout:   cmp.Or(c.ForwardTimeout, defaultForwardTimeout),
 		headStart: headStart,
 		calls:     map[string]*call{},
+	}
+	switch {
+	case c.Upstreams != nil:
+	case c.ResolvConf == "" && c.HostResolvers:
+		host := newHostResolvers("/", s.forward.isSelf, s.log)
+		s.forward.upstreams = func() []netip.AddrPort { return host.servers(time.Now()) }
+	default:
+		file := &resolvConf{path: c.ResolvConf, log: s.log}
+		s.forward.upstreams = func() []netip.AddrPort { return file.servers(time.Now()) }
 	}
 	return s, nil
 }
@@ -139,27 +160,43 @@ func seconds(d time.Duration) uint32 {
 	return uint32(min(max(0, d/time.Second), 1<<31-1)) // RFC 2181, section 8
 }
 
-// Run serves until its context ends, and closes the sockets. It returns nil then, or an error if the sockets were closed
-// before. A server runs once.
+// Run serves queries until the context is canceled, then closes all sockets and returns nil. It
+// returns an error if Config.Sockets is closed earlier. Run may be called only once.
 func (s *Server) Run(parent context.Context) error {
 	if s.ran.Swap(true) {
-		return errors.New("dnsserver: Run was called before")
+		return errors.New("dnsserver: Run was already called")
 	}
-	s.forward.servers() // so that errors of the resolver file are logged before the first query
 	ctx, cancel := context.WithCancelCause(parent)
+	defer cancel(nil)
 	var wg sync.WaitGroup
-	for range max(2, runtime.GOMAXPROCS(0)) {
-		wg.Go(func() { cancel(s.serveUDP(ctx, &wg)) })
+	s.listeners.start(func(sockets *Sockets) {
+		stopped := func(err error) {
+			if sockets == s.sockets { // Rebind closes the other sockets in normal operation
+				cancel(err)
+			}
+		}
+		for range max(2, runtime.GOMAXPROCS(0)) {
+			wg.Go(func() { stopped(s.serveUDP(ctx, &wg, sockets.udp)) })
+		}
+		wg.Go(func() { stopped(s.serveTCP(ctx, &wg, sockets.tcp)) })
+	})
+	if err := s.Rebind(); err != nil {
+		s.log.Warn("cannot listen for DNS queries", "err", err)
 	}
-	wg.Go(func() { cancel(s.serveTCP(ctx, &wg)) })
+	s.forward.servers() // log errors in the resolver file now, not at the first query
 	<-ctx.Done()
-	_ = s.sockets.Close()
+	s.listeners.stop()
 	wg.Wait()
 	if parent.Err() == nil {
 		return fmt.Errorf("dnsserver: %w", context.Cause(ctx))
 	}
 	return nil
 }
+
+// Rebind calls Config.Addresses, opens sockets on new addresses and closes the sockets of addresses
+// that are no longer listed. If an address cannot be bound, Rebind handles the remaining addresses
+// and returns the error; the next call tries again. Rebind does nothing unless Run is running.
+func (s *Server) Rebind() error { return s.listeners.rebind() }
 
 // reply decides about a query that was received over a network, "udp" or "tcp". It returns the answer, or a query to forward,
 // or neither if the message gets no reply.
@@ -203,7 +240,7 @@ func (s *Server) pass(ctx context.Context, f *exchange) []byte {
 	answer, err := s.forward.do(ctx, f)
 	if err != nil {
 		s.counts.failed.Add(1)
-		s.log.Debug("question not answered upstream", "name", f.query.Question[0].Name, "err", err)
+		s.log.Debug("no upstream answered the query", "name", f.query.Question[0].Name, "err", err)
 		return failure(f.query, dns.RcodeServerFailure)
 	}
 	return answer

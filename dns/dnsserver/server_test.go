@@ -56,7 +56,7 @@ func TestRun(t *testing.T) {
 	require.Equal(t, dns.RcodeSuccess, resolve(t, "udp", s.sockets.Addr(), "one.weave.local.", dns.TypeA).Rcode)
 	require.NoError(t, s.sockets.Close())
 	require.ErrorIs(t, <-done, net.ErrClosed, "closed under it")
-	require.ErrorContains(t, s.Run(t.Context()), "Run was called before")
+	require.ErrorContains(t, s.Run(t.Context()), "Run was already called")
 }
 
 // TestRunEnds: the server ends at once, with a query at an upstream and an idle connection.
@@ -323,7 +323,8 @@ func TestStatus(t *testing.T) {
 	resolve(t, "udp", s.sockets.Addr(), "www.example.com.", dns.TypeA)
 	require.NotNil(t, ask(t, "udp", s.sockets.Addr(), []byte{0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 3, 'o'}, patience))
 	require.Equal(t, Status{
-		Address: s.sockets.Addr(), Domain: "weave.local.", TTL: time.Second, Upstreams: []netip.AddrPort{up.addr},
+		Address: s.sockets.Addr(), Addresses: []netip.AddrPort{s.sockets.Addr()},
+		Domain: "weave.local.", TTL: time.Second, Upstreams: []netip.AddrPort{up.addr},
 		Queries: 3, Malformed: 1, Forwarded: 1,
 	}, s.Status())
 }

@@ -2,14 +2,16 @@ package dnsserver
 
 import (
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"time"
 )
 
 // Status is a snapshot of a server. Counters start at 0 with New.
 type Status struct {
-	Address   netip.AddrPort
-	Domain    string // lower case, with final dot
+	Address   netip.AddrPort   // the first of Addresses, or zero
+	Addresses []netip.AddrPort // all current listen addresses
+	Domain    string           // lower case, with final dot
 	TTL       time.Duration
 	Upstreams []netip.AddrPort
 
@@ -29,8 +31,14 @@ type counts struct {
 
 // Status returns the state of the server.
 func (s *Server) Status() Status {
+	addrs := slices.Clone(s.listeners.addresses())
+	var first netip.AddrPort
+	if len(addrs) > 0 {
+		first = addrs[0]
+	}
 	return Status{
-		Address:   s.sockets.Addr(),
+		Address:   first,
+		Addresses: addrs,
 		Domain:    s.answerer.domain,
 		TTL:       time.Duration(s.answerer.ttl) * time.Second,
 		Upstreams: s.forward.servers(),

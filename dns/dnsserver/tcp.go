@@ -18,9 +18,9 @@ const (
 )
 
 // serveTCP accepts connections until the socket is closed. Each gets a goroutine in wg.
-func (s *Server) serveTCP(ctx context.Context, wg *sync.WaitGroup) error {
+func (s *Server) serveTCP(ctx context.Context, wg *sync.WaitGroup, l *net.TCPListener) error {
 	for {
-		conn, err := s.sockets.tcp.Accept()
+		conn, err := l.Accept()
 		if err != nil {
 			if err := s.pause(ctx, err); err != nil {
 				return err

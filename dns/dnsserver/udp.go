@@ -16,10 +16,10 @@ const readPause = 50 * time.Millisecond
 
 // serveUDP reads queries until the socket is closed. It runs in several goroutines. Each forwarded query gets a goroutine in
 // wg.
-func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup) error {
+func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, conn *net.UDPConn) error {
 	buf := make([]byte, maxDatagram)
 	for {
-		n, session, err := dns.ReadFromSessionUDP(s.sockets.udp, buf)
+		n, session, err := dns.ReadFromSessionUDP(conn, buf)
 		if err != nil {
 			if err := s.pause(ctx, err); err != nil {
 				return err
@@ -29,7 +29,7 @@ func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup) error {
 		client := clientOf(session.RemoteAddr().(*net.UDPAddr).AddrPort())
 		msg, forward := s.reply(buf[:n], "udp", client)
 		if msg != nil {
-			_, _ = dns.WriteToSessionUDP(s.sockets.udp, msg, session) // a lost answer is repeated by the client
+			_, _ = dns.WriteToSessionUDP(conn, msg, session) // a lost answer is repeated by the client
 		}
 		if forward == nil {
 			continue
@@ -41,7 +41,7 @@ func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup) error {
 		e := &exchange{"udp", bytes.Clone(buf[:n]), forward}
 		wg.Go(func() {
 			defer s.waiting.release(client)
-			_, _ = dns.WriteToSessionUDP(s.sockets.udp, s.pass(ctx, e), session)
+			_, _ = dns.WriteToSessionUDP(conn, s.pass(ctx, e), session)
 		})
 	}
 }

@@ -49,7 +49,7 @@ func (f *forwarder) exchange(ctx context.Context, e *exchange, server netip.Addr
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	if f.self.Addr().IsUnspecified() && server.Port() == f.self.Port() && sameHost(conn) {
+	if f.listensEverywhere(server.Port()) && sameHost(conn) {
 		return nil, nil, errSelf
 	}
 	query := slices.Clone(e.raw)
