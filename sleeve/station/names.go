@@ -8,46 +8,104 @@ import (
 	"net/netip"
 	"strings"
 	"time"
+
+	"github.com/overweave/overweave/dns"
 )
 
-// ErrNameTaken is returned by [Join] if another host has the name.
+// ErrNameTaken is returned by [Join] if another host has registered Config.Hostname.
 var ErrNameTaken = errors.New("host name is taken")
 
-// nameDelay is how long a name may still belong to another host. That may be the previous run of this program, killed a moment ago
-// in a container that was replaced.
-const nameDelay = 2 * time.Second
+const (
+	// nameDelay is how long a station waits for another host to release its name. That host may be the
+	// previous run of this program, in a container that was replaced a moment ago.
+	nameDelay = 2 * time.Second
 
-// register gives this host its name. A configured one has to be free, or to become free soon.
+	// nameProbeTime is how long a station watches for conflicts after it has registered a name, as in
+	// mDNS probing (RFC 6762, section 8.1). Two stations that register a name at the same moment
+	// notice each other if gossip takes less than this between them.
+	nameProbeTime = 500 * time.Millisecond
+	// nameProbeInterval is the time between two checks, each of which repeats the announcement. A
+	// single broadcast can miss a station that has only just joined the topology.
+	nameProbeInterval = 100 * time.Millisecond
+)
+
+// register registers the configured host name. Without one, it tries the name of the machine and
+// falls back to a name that includes the peer name.
 func (n *Node) register(ctx context.Context) error {
-	label := n.cfg.Hostname
-	if label == "" {
-		label = machineLabel()
-		if n.takenBy(label).IsValid() {
-			label += fmt.Sprintf("-%06x", uint64(n.peer)&0xffffff)
-		}
+	if n.cfg.Hostname != "" {
+		return n.claimName(ctx, n.cfg.Hostname, nameDelay)
 	}
-	limited, cancel := context.WithTimeout(ctx, nameDelay)
-	defer cancel()
-	for other := n.takenBy(label); other.IsValid(); other = n.takenBy(label) {
-		select {
-		case <-time.After(topologyInterval):
-		case <-limited.Done():
-			return fmt.Errorf("%w: %s is %s", ErrNameTaken, n.full(label), other)
-		}
+	label := machineLabel()
+	if err := n.claimName(ctx, label, 0); !errors.Is(err, ErrNameTaken) {
+		return err
 	}
-	n.hostname = n.full(label)
-	return n.names.Register(n.hostname, owner, n.addr.Addr())
+	return n.claimName(ctx, fmt.Sprintf("%s-%06x", label, uint64(n.peer)&0xffffff), nameDelay)
 }
 
-// takenBy returns the address of another host with a name; it is invalid if there is none.
-func (n *Node) takenBy(label string) netip.Addr {
-	addrs, _ := n.names.Lookup(n.full(label))
-	for _, a := range addrs {
-		if a != n.addr.Addr() { // which a previous run may have left
-			return a
+// claimName makes label the host name of this station. If another host has the name, it waits up to
+// patience for it to be released.
+func (n *Node) claimName(ctx context.Context, label string, patience time.Duration) error {
+	name, deadline := n.full(label), time.Now().Add(patience)
+	for {
+		other, taken := n.conflict(name)
+		if !taken {
+			if won, err := n.probe(ctx, name); won || err != nil {
+				return err
+			}
+		} else if !time.Now().Before(deadline) {
+			return fmt.Errorf("%w: %s belongs to %s", ErrNameTaken, name, other.Addr)
+		}
+		if err := pause(ctx, nameProbeInterval); err != nil {
+			if taken {
+				return fmt.Errorf("%w: %s belongs to %s: %w", ErrNameTaken, name, other.Addr, err)
+			}
+			return err
 		}
 	}
-	return netip.Addr{}
+}
+
+// probe registers name and reports whether it stayed free of conflicts. Otherwise it withdraws the
+// name. In a conflict the station with the lower address wins, so it waits for the other station to
+// withdraw. If that does not happen, the other host has finished joining and keeps the name.
+func (n *Node) probe(ctx context.Context, name string) (won bool, err error) {
+	for start := time.Now(); err == nil; err = pause(ctx, nameProbeInterval) {
+		if err := n.names.Register(name, owner, n.addr.Addr()); err != nil {
+			return false, err
+		}
+		other, taken := n.conflict(name)
+		if !taken && (time.Since(start) >= nameProbeTime || n.alone()) {
+			n.hostname = name
+			return true, nil
+		}
+		if taken && (other.Addr.Less(n.addr.Addr()) || time.Since(start) >= nameDelay) {
+			break
+		}
+	}
+	n.names.Unregister(dns.Match{Name: name})
+	return false, err
+}
+
+// alone reports whether this station is the only member of the network.
+func (n *Node) alone() bool { return n.router != nil && len(n.router.Members()) == 1 }
+
+// conflict returns the entry with the lowest address among other hosts that have registered name.
+// Wildcards do not count, and neither does an entry that a previous run left for our own address.
+func (n *Node) conflict(name string) (other dns.Entry, found bool) {
+	for _, e := range n.names.Entries() {
+		if e.Live() && e.Addr != n.addr.Addr() && strings.EqualFold(e.Hostname, name+".") && (!found || e.Addr.Less(other.Addr)) {
+			other, found = e, true
+		}
+	}
+	return other, found
+}
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 func (n *Node) full(label string) string { return label + "." + n.cfg.Domain }
