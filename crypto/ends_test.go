@@ -54,7 +54,7 @@ func TestSessionRefusals(t *testing.T) {
 	_, _, err = one.DatagramSession(nil, nil)
 	require.ErrorIs(t, err, ErrBadPublicKey)
 	_, _, err = KeyPair{}.StreamSession(remote[:], nil)
-	require.ErrorContains(t, err, "no key pair")
+	require.ErrorContains(t, err, "key pair is not initialized")
 	_, _, err = one.DatagramSession(remote[:], nil)
 	require.NoError(t, err)
 	copied := one

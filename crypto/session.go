@@ -40,7 +40,7 @@ func hide(k Key) hidden { return func() *[KeySize]byte { return (*[KeySize]byte)
 var ErrBadPublicKey = errors.New("bad public key")
 
 // errOwnPublicKey is returned if the public key of the other end is that of this end: sent back, or compared with itself.
-var errOwnPublicKey = fmt.Errorf("crypto: %w: it is that of this end", ErrBadPublicKey)
+var errOwnPublicKey = fmt.Errorf("crypto: %w: remote key equals the local key", ErrBadPublicKey)
 
 // KeyPair is an ephemeral X25519 key pair. Generate a new pair for every connection. The zero
 // KeyPair cannot create sessions.
@@ -87,7 +87,7 @@ func (k KeyPair) Public() (public [KeySize]byte) {
 // which also decide which end is the initiator.
 func (k KeyPair) Session(remotePublic, password []byte) (Key, error) {
 	if k.private == nil {
-		return Key{}, errors.New("crypto: session of no key pair")
+		return Key{}, errors.New("crypto: create session: key pair is not initialized")
 	}
 	pub, err := ecdh.X25519().NewPublicKey(remotePublic)
 	if err != nil {

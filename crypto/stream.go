@@ -13,7 +13,7 @@ const Overhead = secretbox.Overhead
 // ErrOpen is wrapped by the error returned for a message or datagram that fails authentication,
 // either because it was sealed with a different key or password or because it was modified in
 // transit.
-var ErrOpen = errors.New("crypto: sealed message does not open")
+var ErrOpen = errors.New("crypto: message authentication failed")
 
 // StreamSealer seals the messages sent in one direction of a stream. Both ends count messages and
 // use the count as part of the nonce, so messages must arrive in the order in which they were

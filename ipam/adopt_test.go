@@ -137,7 +137,7 @@ func TestCollectionNeedsEachRing(t *testing.T) {
 	require.False(t, over(done))
 	c.tick(testTime.Add(collectFor))
 	require.True(t, over(done))
-	require.Contains(t, log.String(), "no ring received from some peers")
+	require.Contains(t, log.String(), "some peers did not send their ring")
 	for i, silent := range map[int]bool{2: false, 3: true, 4: true} {
 		require.Equal(t, silent, strings.Contains(log.String(), p(i).String()), "%d", i)
 	}

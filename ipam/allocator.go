@@ -403,7 +403,7 @@ func checkOwner(owner string) error {
 
 func (c *core) checkAddr(p netip.Prefix) error {
 	if !p.IsValid() || p.Addr().BitLen() != c.prefix.Addr().BitLen() || p.Addr().Is4In6() {
-		return fmt.Errorf("%w - not an address of the family of %v with a prefix length: %v", ErrInvalidSubnet, c.prefix, p)
+		return fmt.Errorf("%w - expected an address and prefix length in the same IP family as %v: %v", ErrInvalidSubnet, c.prefix, p)
 	}
 	return nil
 }

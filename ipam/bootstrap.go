@@ -160,7 +160,7 @@ func (c *core) bootstrapped(r *ring.Ring, fresh bool, now time.Time) {
 		}
 		return
 	}
-	c.log.Warn("address ring has ranges of a previous run, of which nothing is stored: only adopted addresses are known to be in use",
+	c.log.Warn("address ring contains ranges from a previous run whose state was lost; only adopted addresses are known to be in use",
 		"ranges", len(own))
 	if c.liveness.Enabled() {
 		c.liveness.AssumeAway(c.view(), now) // it is not known for how long we were away

@@ -163,7 +163,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("ipam: universe: %w", err)
 	}
 	if r := addr.FromPrefix(c.Universe); r.Empty() || r.End == addr.From64(1<<32) {
-		return c, fmt.Errorf("ipam: universe: %w %v: must not contain the last address there is", ErrInvalidSubnet, c.Universe)
+		return c, fmt.Errorf("ipam: universe: %w %v: must not contain the highest address of its IP family", ErrInvalidSubnet, c.Universe)
 	}
 	if !c.DefaultSubnet.IsValid() {
 		c.DefaultSubnet = c.Universe
@@ -217,7 +217,7 @@ func checkSubnet(p netip.Prefix) error {
 	case !p.IsValid():
 		return fmt.Errorf("%w: %v", ErrInvalidSubnet, p)
 	case p.Addr().Is4In6() || p.Addr().Is6() && lowest6().Overlaps(p):
-		return fmt.Errorf("%w - an IPv4 address in the form of IPv6: %v", ErrInvalidSubnet, p)
+		return fmt.Errorf("%w - IPv4-mapped IPv6 address: %v", ErrInvalidSubnet, p)
 	case p.Bits() < minBits || p.Bits() > p.Addr().BitLen()-minHostBits:
 		return fmt.Errorf("%w - smaller than minimum size 4: %v", ErrInvalidSubnet, p)
 	case p.Masked() != p:

@@ -92,7 +92,7 @@ func (c *core) ringChanged() {
 	c.forgetNicknames()
 	if t, nearLimit := c.ring.NearVersionLimit(); nearLimit && !c.nearLimit {
 		c.nearLimit = true
-		c.log.Warn("token versions half used up: replace this peer of Weave Net, or ranges that it grants will be void",
+		c.log.Warn("Weave Net peer has used half of its token versions; migrate it before the ranges that it grants become invalid",
 			"peer", c.name(t.Peer), "version", t.Version)
 	}
 }
@@ -241,15 +241,15 @@ func (x condition) String() string {
 	case noRing:
 		return "there is no address ring yet"
 	case duplicateName:
-		return "duplicate peer name, or outdated store: no new addresses are allocated"
+		return "duplicate peer name or outdated store; allocation is paused"
 	case fenced:
-		return "absent for long: waiting for a majority of the address space to confirm the ring - use 'rmpeer' for dead peers"
+		return "this host was offline for a long time and is waiting for a majority to confirm its address ranges; use 'rmpeer' for dead peers"
 	case unconfirmed:
 		return "waiting for a peer to confirm the address ring"
 	case holdDown:
-		return "hold-down: other peers first ask for addresses that they use already"
+		return "hold-down: waiting for other peers to claim the addresses that they already use"
 	case cutOff:
-		return "no majority of the address space reachable for long: other peers may reclaim our ranges - use 'rmpeer' for dead peers"
+		return "no majority of the address space has been reachable for a long time, so other peers may reclaim this host's ranges; use 'rmpeer' for dead peers"
 	}
 	return ""
 }

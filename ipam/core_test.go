@@ -257,7 +257,7 @@ func TestReclaimOff(t *testing.T) {
 		require.Empty(t, n[0].Status().ReclaimOff)
 		w.stores[name(1)].Fail(errors.New("full"))
 		w.pass(10 * time.Minute)
-		require.Equal(t, "02:00:00:00:00:01(host1) should reclaim the ranges of 02:00:00:00:00:04(host4), and does not: see its status", n[1].Status().ReclaimOff)
+		require.Equal(t, "02:00:00:00:00:01(host1) is responsible for reclaiming the ranges of 02:00:00:00:00:04(host4) but has not done so; check its status", n[1].Status().ReclaimOff)
 		w.memberOnly(77)
 		w.pass(time.Minute)
 		require.Contains(t, n[1].Status().ReclaimOff, "02:00:00:00:00:4d does not support reclaim")

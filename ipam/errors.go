@@ -17,7 +17,7 @@ var (
 	ErrExhausted = errors.New("no free address in the subnet")
 	// ErrNotGiving is returned if the context is done while allocation is paused. Status.NotGiving
 	// gives the reason for the pause.
-	ErrNotGiving = errors.New("no new addresses are given out")
+	ErrNotGiving = errors.New("address allocation is paused")
 	// ErrNoRing is returned if the context is done before the peers have agreed on a ring.
 	// [WriteWeaveNet] returns it if the saved state has no ring.
 	ErrNoRing = errors.New("waiting for the peers to agree on a ring")

@@ -69,7 +69,7 @@ func (c *core) mergeRing(from peer.Name, offer conflict.Offer, now time.Time) er
 	}
 	outdated := !c.merged && c.lacksGifts(res.Conflicts, offer.Ring)
 	if c.duplicate.Check(res.Ahead, c.disputes, now) {
-		c.log.Error("duplicate peer name, or outdated store: allocation paused", "peer", c.self,
+		c.log.Error("allocation paused: duplicate peer name or outdated store", "peer", c.self,
 			"at", res.Ahead[0])
 		outdated = outdated || !c.liveness.MajorityFor(c.liveness.Settle(), now.Round(0)) // this run has just begun
 	}
@@ -138,7 +138,7 @@ func (c *core) pursueMerge(now time.Time) {
 // leaveRing gives up our ring for another one. The addresses in use here stay in use: the ring may give them to other peers,
 // which are asked for them; see ownership.go.
 func (c *core) leaveRing(offer conflict.Offer) {
-	c.log.Warn("address ring replaced by a conflicting one", "peer", c.name(offer.From),
+	c.log.Warn("address ring replaced by a conflicting ring", "peer", c.name(offer.From),
 		"seeds", c.names(offer.Ring.Seeds), "our_seeds", c.names(c.ring.Seeds), "addresses_to_move", c.taken.Len().Uint64())
 	c.disputes = nil
 	c.reclaimer.Reset()
@@ -192,7 +192,7 @@ func (c *core) noteFault(from peer.Name, err error, now time.Time) {
 			delete(c.faults, oldest)
 		}
 		f.since = now
-		c.log.Warn("address ring of a peer rejected", "peer", c.name(from), "err", err)
+		c.log.Warn("peer's address ring rejected", "peer", c.name(from), "err", err)
 	}
 	f.err, f.times = err, f.times+1
 	c.faults[from] = f

@@ -71,7 +71,7 @@ func (c *core) checkCollection(now time.Time) {
 	}
 	maps.Copy(s.silent, s.missing)
 	if len(s.silent) > 0 {
-		c.log.Warn("no ring received from some peers before a takeover: ranges that the peer granted to them may be lost",
+		c.log.Warn("some peers did not send their ring before the takeover; ranges that the dead peer granted to them may be lost",
 			"peers", c.names(named(s.silent)))
 	}
 	close(s.done)

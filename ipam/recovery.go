@@ -50,7 +50,7 @@ func (c *core) follow(fx liveness.Effects, now time.Time) {
 		c.dirty.state = true
 	}
 	if fx.CutOff {
-		c.log.Warn("no majority reachable for long: other peers may reclaim our address ranges", "last_contact", c.liveness.Contact())
+		c.log.Warn("majority of the address space unreachable for too long; other peers may reclaim this host's ranges", "last_contact", c.liveness.Contact())
 	}
 	if fx.Returned {
 		c.rules.fence(c, now)
@@ -95,7 +95,7 @@ func (c *core) carryOut(fx reclaim.Effects, now time.Time) {
 	}
 	c.out.queryAll(fx.Ask)
 	if len(fx.Withdrawn) > 0 {
-		c.log.Info("reclaim aborted: peer returned or another peer is proposer", "peers", c.names(fx.Withdrawn))
+		c.log.Info("reclaim aborted: the peer returned, or another peer is reclaiming it", "peers", c.names(fx.Withdrawn))
 	}
 	if len(fx.Silent) > 0 {
 		c.log.Warn("reclaim blocked: no ring received from some peers", "peers", c.names(fx.Silent))
@@ -137,11 +137,11 @@ func (c *core) reclaimBlocked(now time.Time) string {
 	case reclaim.Unsupported:
 		return fmt.Sprintf("%s does not support reclaim: it has no allocator, runs Weave Net, or has reclaim disabled", c.name(x.Peer))
 	case reclaim.NoAnswer:
-		return fmt.Sprintf("%s does not send its ring", c.name(x.Peer))
+		return fmt.Sprintf("%s has not sent its ring", c.name(x.Peer))
 	case reclaim.NoEpochLeft:
-		return fmt.Sprintf("the ranges of %s were reclaimed too often - use 'rmpeer'", c.name(x.Peer))
+		return fmt.Sprintf("the ranges of %s were reclaimed too often; use 'rmpeer'", c.name(x.Peer))
 	case reclaim.ProposerIdle:
-		return fmt.Sprintf("%s should reclaim the ranges of %s, and does not: see its status", c.name(x.Proposer), c.name(x.Peer))
+		return fmt.Sprintf("%s is responsible for reclaiming the ranges of %s but has not done so; check its status", c.name(x.Proposer), c.name(x.Peer))
 	}
 	return ""
 }

@@ -129,7 +129,7 @@ func TestHighVersionsOfWeaveNet(t *testing.T) {
 		hear()
 		require.Equal(t, []addr.Range{part(128, 256)}, c.ring.Owned(c.self), "%x", version)
 		hear()
-		warnings := bytes.Count(log.Bytes(), []byte("half used up"))
+		warnings := bytes.Count(log.Bytes(), []byte("half of its token versions"))
 		require.Equal(t, version >= 1<<25, warnings == 1, "%x: %d", version, warnings)
 	}
 }

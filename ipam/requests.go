@@ -132,7 +132,7 @@ func (c *core) exhausted(subnet netip.Prefix) error {
 		return ErrExhausted
 	}
 	most := slices.MaxFunc(donors, func(a, b ring.Donor) int { return cmp.Compare(a.Free, b.Free) })
-	return fmt.Errorf("%w: %s has some, and is unreachable", ErrExhausted, c.name(most.Peer))
+	return fmt.Errorf("%w: %s has free addresses but is unreachable", ErrExhausted, c.name(most.Peer))
 }
 
 // silentWeight scales the weight of peers that do not answer, so that they come last.

@@ -296,7 +296,7 @@ func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 	case why != 0:
 		return fmt.Errorf("%w: %v: %w", ErrNotGiving, why, ctx.Err())
 	case a.core.isUnverified(w.owner, w.subnet):
-		return fmt.Errorf("%w: it is not known yet whether a previous address of the owner is still valid: %w", ErrNotGiving, ctx.Err())
+		return fmt.Errorf("%w: the owner's previous address has not been verified yet: %w", ErrNotGiving, ctx.Err())
 	}
 	return fmt.Errorf("%w: %w", a.core.exhausted(w.subnet), ctx.Err())
 }

@@ -110,7 +110,7 @@ func (s *sim) restart(i int, n *node) {
 // logged receives what peer i logs. When it proposes a reclaim, it may be cut off, and the unreachable peers return.
 func (s *sim) logged(i int, r slog.Record) {
 	s.events.count(r.Message)
-	if r.Message == "address ring replaced by a conflicting one" {
+	if r.Message == "address ring replaced by a conflicting ring" {
 		s.mu.Lock()
 		s.changedOver[name(i)] = true
 		s.mu.Unlock()

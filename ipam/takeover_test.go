@@ -23,7 +23,7 @@ func TestTakeOver(t *testing.T) {
 		w.kill(name(3))
 		w.pass(time.Minute) // Gone
 		_, err = a.Allocate(w.within(time.Minute), "y", netip.MustParsePrefix("10.32.0.192/26"))
-		require.ErrorContains(t, err, "(host3) has some, and is unreachable")
+		require.ErrorContains(t, err, "(host3) has free addresses but is unreachable")
 		who, ok, err := a.Find("host3")
 		require.NoError(t, err)
 		require.True(t, ok)

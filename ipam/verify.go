@@ -21,7 +21,7 @@ const maxLost = 256
 // fence begins the verification. What is in dispute stays so, until the rival is heard again.
 func (c *core) fence(now time.Time) {
 	c.liveness.Fence(now)
-	c.log.Warn("absent for long: a majority has to confirm the address ring",
+	c.log.Warn("this host was offline for a long time; waiting for other peers to confirm its address ranges",
 		"last_contact", c.liveness.Contact())
 	for _, h := range c.allocated.all() {
 		if c.universe.Contains(addr.FromNetip(h.Addr.Addr())) {
@@ -43,7 +43,7 @@ func (c *core) checkFence(now time.Time) {
 	case liveness.FenceConfirmed:
 		c.log.Info("address ring confirmed by a majority")
 	case liveness.FenceAbandoned:
-		c.log.Warn("no majority reachable: using our address ranges, which may have been reclaimed")
+		c.log.Warn("no majority reachable; using this host's address ranges although they may have been reclaimed")
 	default:
 		return
 	}

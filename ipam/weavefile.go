@@ -102,7 +102,7 @@ func toWeave(saved Saved) (values map[string][]byte, owned map[string]weaveOwned
 	case s.Ring == nil:
 		return nil, nil, ErrNoRing
 	case !s.Universe.Addr().Is4():
-		return nil, nil, fmt.Errorf("%w: Weave Net has no IPv6: %v", errors.ErrUnsupported, s.Universe)
+		return nil, nil, fmt.Errorf("%w: Weave Net does not support IPv6: %v", errors.ErrUnsupported, s.Universe)
 	}
 	owned = map[string]weaveOwned{}
 	for _, h := range saved.Holdings {
@@ -119,7 +119,7 @@ func keepContainers(top *bolt.Bucket, owned map[string]weaveOwned) error {
 	before := map[string]weaveOwned{}
 	if v := top.Get([]byte("ownedAddresses")); v != nil {
 		if err := wire.DecodeGob(v, &before); err != nil {
-			return fmt.Errorf("%w: ownedAddresses of Weave Net: %w", ErrCorrupt, err)
+			return fmt.Errorf("%w: Weave Net's ownedAddresses: %w", ErrCorrupt, err)
 		}
 	}
 	for owner, o := range owned {
@@ -143,12 +143,12 @@ func loadWeave(tx *bolt.Tx) (Saved, error) {
 			continue
 		}
 		if err := wire.DecodeGob(v, into); err != nil {
-			return Saved{}, fmt.Errorf("%w: %s of Weave Net: %w", ErrCorrupt, key, err)
+			return Saved{}, fmt.Errorf("%w: Weave Net's %s: %w", ErrCorrupt, key, err)
 		}
 	}
 	r, err := wire.DecodeRing(top.Get([]byte("ring")))
 	if err != nil {
-		return Saved{}, fmt.Errorf("%w: ring of Weave Net: %w", ErrCorrupt, err)
+		return Saved{}, fmt.Errorf("%w: Weave Net's ring: %w", ErrCorrupt, err)
 	}
 	return fromWeave(name, r, owned)
 }
@@ -156,7 +156,7 @@ func loadWeave(tx *bolt.Tx) (Saved, error) {
 func fromWeave(name uint64, r *ring.Ring, owned map[string]weaveOwned) (Saved, error) {
 	self, err := peer.FromUint64(name)
 	if err != nil {
-		return Saved{}, fmt.Errorf("%w: peer name of Weave Net: %w", ErrCorrupt, err)
+		return Saved{}, fmt.Errorf("%w: Weave Net's peer name: %w", ErrCorrupt, err)
 	}
 	universe, ok := prefixOf(r.Range)
 	if !ok || r.Empty() {
@@ -167,7 +167,7 @@ func fromWeave(name uint64, r *ring.Ring, owned map[string]weaveOwned) (Saved, e
 		for _, c := range o.Cidrs {
 			p := netip.PrefixFrom(addr.From64(c.Addr).Netip(true), c.PrefixLen)
 			if c.Addr > math.MaxUint32 || !p.IsValid() {
-				return Saved{}, fmt.Errorf("%w: address of %q of Weave Net", ErrCorrupt, owner)
+				return Saved{}, fmt.Errorf("%w: Weave Net's address for %q", ErrCorrupt, owner)
 			}
 			saved.Holdings = append(saved.Holdings, Holding{owner, p})
 		}

@@ -193,7 +193,7 @@ func (c *Conn) waitTurn(ctx context.Context, deadline time.Time) error {
 		if err := contextError(ctx); err != nil {
 			return err
 		}
-		return fmt.Errorf("other requests take too long: %w", os.ErrDeadlineExceeded)
+		return fmt.Errorf("timed out waiting for other requests: %w", os.ErrDeadlineExceeded)
 	}
 }
 

@@ -20,7 +20,7 @@ var (
 	ErrInvalidFlow = errors.New("invalid flow")
 
 	// ErrDumpInterrupted means that the table changed during every attempt to list it.
-	ErrDumpInterrupted = errors.New("listing interrupted by changes each time")
+	ErrDumpInterrupted = errors.New("dump repeatedly interrupted by concurrent changes")
 
 	// ErrEventsLost means that notifications were lost because they were not read in time. List the objects again to learn their
 	// state. The subscription continues.
@@ -28,7 +28,7 @@ var (
 
 	// ErrUnknownOutcome means that the response was lost, so the request may or may not have been
 	// executed.
-	ErrUnknownOutcome = errors.New("answers lost, the outcome is unknown")
+	ErrUnknownOutcome = errors.New("responses lost; the outcome is unknown")
 )
 
 // OpError describes a request that failed or that the kernel rejected. Use errors.Is to compare it

@@ -192,7 +192,7 @@ func (g *Protector) watch(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		g.cfg.Log.Warn("ipsec: events lost, comparing everything", "err", err)
+		g.cfg.Log.Warn("ipsec: kernel events lost, resynchronizing", "err", err)
 		g.changed(Event{All: true})
 		select {
 		case <-ctx.Done():

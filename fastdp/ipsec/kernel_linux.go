@@ -35,7 +35,7 @@ type XFRM struct {
 func OpenKernel() (*XFRM, error) {
 	requests, err := netlink.NewHandle(unix.NETLINK_XFRM)
 	if errors.Is(err, unix.EPROTONOSUPPORT) {
-		return nil, fmt.Errorf("ipsec: %w: no XFRM in this kernel", errors.ErrUnsupported)
+		return nil, fmt.Errorf("ipsec: %w: this kernel does not support XFRM", errors.ErrUnsupported)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("ipsec: open: %w", err)

@@ -64,7 +64,7 @@ func probe() error {
 	case err != nil:
 		return err
 	case failed == 0:
-		return fmt.Errorf("%w: VXLAN of this kernel hides ports from policies", errors.ErrUnsupported)
+		return fmt.Errorf("%w: this kernel's IPsec policies cannot match VXLAN ports", errors.ErrUnsupported)
 	}
 	return nil
 }

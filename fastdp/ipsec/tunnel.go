@@ -130,7 +130,7 @@ func (p *Protection) firstFlags() byte {
 // announce creates a new inbound association, and has its key announced to the remote afterwards.
 func (p *Protection) announce(flags byte, now time.Time) error {
 	if len(p.todo) >= maxPending {
-		return errors.New("too many key announcements wait to be sent")
+		return errors.New("too many key announcements are queued")
 	}
 	a := announcement{flags: flags}
 	_, _ = rand.Read(a.nonce[:]) // never fails

@@ -28,7 +28,7 @@ func NewUID() UID {
 func ParseUID(s string) (UID, error) {
 	v, err := strconv.ParseUint(s, 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("invalid peer UID %q: want a decimal number of 64 bits", s)
+		return 0, fmt.Errorf("invalid peer UID %q: want a 64-bit decimal number", s)
 	}
 	return UID(v), nil
 }

@@ -94,7 +94,7 @@ func FromBytes(b []byte) (Name, error) {
 func FromUint64(v uint64) (Name, error) {
 	n := Name(v)
 	if !n.IsValid() {
-		return 0, fmt.Errorf("%w: %#x has no place in 48 bits, or is zero", ErrInvalidName, v)
+		return 0, fmt.Errorf("%w: %#x is zero or exceeds 48 bits", ErrInvalidName, v)
 	}
 	return n, nil
 }
