@@ -36,7 +36,7 @@ odp/...                  | odp odp/...                                    | gith
 
 mesh/gossip              | mesh/peer                                      | -                                   | a contract: its users must not depend on an engine
 mesh/gossip/gossiptest   | mesh/gossip mesh/peer                          | -                                   | the contract's fake
-mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle | -                                   | a contract: its users must not depend on an engine
+mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle internal/ratelimit | -                                   | a contract: its users must not depend on an engine
 mesh/overlay/overlaytest | mesh/overlay mesh/peer                         | github.com/stretchr/testify         | the contract's fakes and its suite of tests
 
 mesh                     | mesh/gossip mesh/overlay mesh/peer crypto internal/gobwire internal/lifecycle internal/ratelimit | golang.org/x/sync      | runs on any system; system calls only where it can do without

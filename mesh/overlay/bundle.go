@@ -34,6 +34,7 @@ var ErrNoCommonOverlay = errors.New("no overlays in common with peer")
 type Bundle struct {
 	sw     *Switch
 	remote peer.Name
+	bpdus  bool // the remote peer announced BPDUFeatureKey
 	report func(Event)
 	best   atomic.Pointer[member] // nil: nothing to send over
 

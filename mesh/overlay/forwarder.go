@@ -7,9 +7,6 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// spanningTree is the group address of bridge protocol frames, which never leave a host.
-var spanningTree = MAC{0x01, 0x80, 0xc2, 0x00, 0x00, 0x00}
-
 // Decision is where one frame goes. It depends only on the addresses of the frame, the routes, the FDB, and the memberships
 // of groups, so an overlay may cache it until one of these changes. Decisions for frames of [IsMembership] must not be cached.
 type Decision struct {
@@ -30,21 +27,23 @@ type Decision struct {
 type DropReason uint8
 
 const (
-	DropNone     DropReason = iota
-	DropShort               // no Ethernet header
-	DropSpanning            // bridge protocol frame
-	DropLocal               // both stations are on this host
-	DropForeign             // captured here, but its source station is known at another peer
-	DropNoRoute             // the destination peer is unreachable
-	DropNobody              // to be flooded, but there is no neighbour to flood to
-	DropNoLink              // there is no link to the next hop
-	DropNoMember            // to a group without a member behind any neighbour; or a membership report without a router behind any
-	DropOwn                 // received from a neighbour, with this peer as its source: a loop, or forged
+	DropNone        DropReason = iota
+	DropShort                  // no Ethernet header
+	DropSpanning               // bridge protocol frame
+	DropLocal                  // both stations are on this host
+	DropForeign                // captured here, but its source station is known at another peer
+	DropNoRoute                // the destination peer is unreachable
+	DropNobody                 // to be flooded, but there is no neighbour to flood to
+	DropNoLink                 // there is no link to the next hop
+	DropNoMember               // to a group without a member behind any neighbour; or a membership report without a router behind any
+	DropOwn                    // received from a neighbour, with this peer as its source: a loop, or forged
+	DropSourceLimit            // the source address is new, and its peer has introduced too many addresses
 	numDropReasons
 )
 
 var dropNames = [numDropReasons]string{
 	"none", "short", "spanning_tree", "local", "foreign_source", "no_route", "no_neighbour", "no_link", "no_member", "own_source",
+	"source_limit",
 }
 
 // String returns the name of the reason in status reports and metrics.
@@ -61,11 +60,14 @@ type Forwarder struct {
 	links    linkTable
 	watchers watchers
 	snooper  snooper
+	mobility mobility
+	limits   learnLimits
 }
 
 // NewForwarder returns a Forwarder for the peer self, with no routes and no stations.
 func NewForwarder(self peer.Name) *Forwarder {
 	f := &Forwarder{self: self}
+	f.mobility.init()
 	f.snooper.due = make(chan struct{}, 1)
 	f.view.Store(newView(self, noRoutes{}, nil, map[MAC][]peer.Name{}))
 	f.macs.changed = func(m MAC) { f.watchers.tell(Change{Station: m}) }
@@ -123,6 +125,12 @@ func (f *Forwarder) linksChanged() { f.watchers.tell(Change{}) }
 
 // Captured decides about a frame that a station of this host has sent, and records where the station is.
 func (f *Forwarder) Captured(now time.Time, dst, src MAC) Decision {
+	if f.macs.refresh(src, f.self, now) {
+		return f.Outbound(dst)
+	}
+	if drop := f.Admit(now, src, f.self); drop != DropNone {
+		return Decision{Drop: drop}
+	}
 	if !f.LearnLocal(now, src) {
 		return Decision{Drop: DropForeign}
 	}
@@ -132,14 +140,11 @@ func (f *Forwarder) Captured(now time.Time, dst, src MAC) Decision {
 // LearnLocal records that a station of this host has sent a frame. It returns false, and records nothing, if the station was
 // seen at another peer in the last ten seconds: then the frame may be our own, coming back.
 func (f *Forwarder) LearnLocal(now time.Time, src MAC) bool {
-	return f.macs.learn(src, f.self, now, false)
+	return !f.mobility.probeReturned(now, src) && f.macs.learn(src, f.self, now, false)
 }
 
 // Outbound decides about a frame of a station of this host by its destination only.
 func (f *Forwarder) Outbound(dst MAC) Decision {
-	if dst == spanningTree {
-		return Decision{Drop: DropSpanning}
-	}
 	at, known := f.macs.lookup(dst)
 	switch {
 	case !known:
@@ -154,7 +159,10 @@ func (f *Forwarder) Outbound(dst MAC) Decision {
 // Received decides about a frame that was received from a neighbour, with the peers that this has given. It records where the
 // source station is if the frame is for this peer; relays learn nothing.
 func (f *Forwarder) Received(now time.Time, srcPeer, dstPeer peer.Name, dst, src MAC) Decision {
-	if dstPeer == f.self {
+	if dstPeer == f.self && srcPeer != f.self && !f.macs.refresh(src, srcPeer, now) {
+		if drop := f.Admit(now, src, srcPeer); drop != DropNone {
+			return Decision{Drop: drop}
+		}
 		f.LearnRemote(now, src, srcPeer)
 	}
 	return f.Inbound(srcPeer, dstPeer, dst)
@@ -192,6 +200,9 @@ func (f *Forwarder) relay(src, dst peer.Name) Decision {
 }
 
 func (f *Forwarder) flood(d Decision, dst MAC) Decision {
+	if dst == spanningTree {
+		return f.floodBPDU(d)
+	}
 	v := f.view.Load()
 	d.Flood = v.flood(d.Source, dst)
 	if len(d.Flood) > 0 || d.Local {
@@ -209,6 +220,7 @@ func (f *Forwarder) Station(m MAC) (at peer.Name, known bool) { return f.macs.lo
 
 // Expire removes stations that were last seen more than MACAge before now.
 func (f *Forwarder) Expire(now time.Time) {
+	f.limits.expire(now)
 	f.macs.removeIf(func(st *station) bool { return st.silence(now) > MACAge })
 }
 

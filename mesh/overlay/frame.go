@@ -43,6 +43,9 @@ func ParseMAC(s string) (MAC, error) {
 // IsGroup reports whether m is a multicast or the broadcast address.
 func (m MAC) IsGroup() bool { return m[0]&1 != 0 }
 
+// isStation reports whether m can be the address of a station.
+func (m MAC) isStation() bool { return !m.IsGroup() && m != MAC{} }
+
 // String returns the usual text form.
 func (m MAC) String() string {
 	var b strings.Builder

@@ -22,6 +22,7 @@ const (
 // members, so the group is queried, and expires early unless one answers.
 type localGroups struct {
 	querier  querier
+	disabled bool // snooping is off, so the peer always requests all groups
 	hasPort  bool // to send queries
 	members  map[netip.Addr]*localGroup
 	router   time.Time // until when a router counts as present
@@ -136,7 +137,7 @@ func (g *localGroups) current(now time.Time) (a Announcement) {
 	}
 	slices.SortFunc(a.Groups, compareMACs)
 	a.Groups = slices.Compact(a.Groups)
-	a.All = g.routed(now) || now.Before(g.overflow) || now.Before(g.settled)
+	a.All = g.disabled || g.routed(now) || now.Before(g.overflow) || now.Before(g.settled)
 	return a
 }
 

@@ -23,8 +23,8 @@ const (
 	maxPerShard   = MaxMACs / macShards
 	macRefreshGap = time.Second // accuracy of the time of the last frame, so that not each frame writes to shared memory
 
-	// macHold is how long after its last frame at another peer a station cannot move here: its frames may be our own, coming
-	// back. Weave Net waits for ten minutes.
+	// macHold is how long after a station's last frame at another peer a local frame with its address
+	// may be an echo. Within this time the station moves here only after a loop probe; see mobility.go.
 	macHold = 10 * time.Second
 
 	// macIdle is how long a station must be silent to be replaced by another of its peer.
@@ -78,10 +78,20 @@ func (t *macTable) lookup(m MAC) (peer.Name, bool) {
 	return 0, false
 }
 
+// refresh reports whether m is already known at p, and if so updates its age.
+func (t *macTable) refresh(m MAC, p peer.Name, now time.Time) bool {
+	st := t.shard(m).load()[m]
+	if st == nil || st.peer != p {
+		return false
+	}
+	st.touch(now)
+	return true
+}
+
 // learn records that m was seen at p. A station of another peer moves if move is set, or if it was not seen there for a
 // while; learn returns false if it does not move. Group addresses and zero are not learned.
 func (t *macTable) learn(m MAC, p peer.Name, now time.Time, move bool) bool {
-	if m.IsGroup() || m == (MAC{}) {
+	if !m.isStation() {
 		return true
 	}
 	s := t.shard(m)

@@ -60,9 +60,21 @@ func (s *snooper) signal() {
 func (f *Forwarder) startSnooping(now time.Time, port bool) {
 	f.snooper.mu.Lock()
 	defer f.snooper.mu.Unlock()
+	if f.snooper.local.disabled {
+		return
+	}
 	f.snooper.local.start(newQuerier(f.self), now, port)
 	f.snooper.left = map[peer.Name]uint64{}
 	f.snooper.on.Store(true)
+}
+
+// disableSnooping makes this peer request all groups and ignore the memberships of other peers.
+func (f *Forwarder) disableSnooping() {
+	f.snooper.mu.Lock()
+	f.snooper.local.disabled = true
+	changes := f.setSaid(nil)
+	f.snooper.mu.Unlock()
+	f.tell(changes)
 }
 
 // tendGroups returns the queries for stations of this host that are due, and the announcements to other peers; nil if they are
@@ -90,6 +102,9 @@ func (f *Forwarder) tendGroups(now time.Time) (queries [][]byte, news Membership
 func (f *Forwarder) SetMemberships(m Memberships) {
 	f.snooper.mu.Lock()
 	heard, told := m[f.self]
+	if f.snooper.local.disabled {
+		m = nil
+	}
 	if ours, announced := f.view.Load().said[f.self]; announced {
 		m = m.with(f.self, ours)
 	} else if told {
@@ -127,7 +142,7 @@ func (f *Forwarder) CapturedFrame(now time.Time, frame []byte) Decision {
 		return Decision{Drop: DropShort}
 	}
 	d := f.Captured(now, dst, src)
-	if !dst.IsGroup() || !f.snooper.on.Load() || d.Drop == DropForeign {
+	if !dst.IsGroup() || !f.snooper.on.Load() || d.Drop == DropForeign || d.Drop == DropSourceLimit {
 		return d
 	}
 	m, ok := parseMembership(frame)

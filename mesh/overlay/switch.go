@@ -34,6 +34,10 @@ type SwitchConfig struct {
 	// second, and must not block. The other peers pass them to SetMemberships of their Forwarders. Nil turns snooping off,
 	// and this peer gets the frames of all groups. See [Memberships].
 	Announce func(Memberships)
+	// NoSnooping turns IGMP and MLD snooping off. The switch sends no queries and floods all multicast
+	// frames. If Announce is set, it also asks the other peers for all groups, which replaces the
+	// memberships that an earlier run of this peer announced.
+	NoSnooping bool
 	// Forwarder makes the decisions of this switch. Nil means a new one. A datapath in the kernel shares it.
 	Forwarder *Forwarder
 	// Log receives what an operator should know. Nil discards it.
@@ -98,6 +102,9 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	if s.forwarder == nil {
 		s.forwarder = NewForwarder(c.Self)
 	}
+	if c.NoSnooping {
+		s.forwarder.disableSnooping()
+	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
@@ -129,7 +136,7 @@ func (s *Switch) Forwarder() *Forwarder { return s.forwarder }
 // on hold and another one takes its place, with Healthy when it is used again, and with Failed when no usable link remains. It must not
 // block, nor close the bundle.
 func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, report func(Event)) (*Bundle, error) {
-	b := &Bundle{sw: s, remote: p.Remote, report: report}
+	b := &Bundle{sw: s, remote: p.Remote, bpdus: p.Features[BPDUFeatureKey] == "1", report: report}
 	if err := b.prepare(p, s.overlays, s.names, send); err != nil {
 		b.Close()
 		return nil, err
@@ -159,6 +166,11 @@ func (s *Switch) move(ctx context.Context) error {
 	queues := s.queues()
 	failed := make(chan error, len(queues))
 	var wg sync.WaitGroup
+	if s.port != nil {
+		s.forwarder.mobility.running.Store(true)
+		defer s.forwarder.mobility.running.Store(false)
+		wg.Go(func() { s.runMobility(ctx) })
+	}
 	for _, read := range queues {
 		wg.Go(func() { failed <- s.readPort(read) })
 	}
@@ -221,7 +233,9 @@ func (s *Switch) readPort(read func([]Frame) (int, error)) error {
 		now := time.Now()
 		for i := range frames[:n] {
 			f := &frames[i]
-			s.apply(b, s.forwarder.CapturedFrame(now, f.Data), f)
+			if d := s.forwarder.CapturedFrame(now, f.Data); d.Drop != DropForeign || !s.forwarder.Defer(now, *f) {
+				s.apply(b, d, f)
+			}
 		}
 		s.flush(b, true)
 	}

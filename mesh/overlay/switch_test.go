@@ -63,8 +63,10 @@ func TestVectorFrameDecisions(t *testing.T) {
 			synctest.Wait()
 			var actions []string
 			for range len(port.Written()) {
-				require.Equal(t, frame, <-port.Written())
-				actions = append(actions, "inject hint=false")
+				if written := <-port.Written(); !isLoopProbe(written) {
+					require.Equal(t, frame, written)
+					actions = append(actions, "inject hint=false")
+				}
 			}
 			for _, l := range carrier.links {
 				for _, f := range l.take() {

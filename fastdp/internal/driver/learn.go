@@ -7,6 +7,22 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
+// admit learns the source address of a frame that missed the flow table. It returns false if the
+// frame must be neither forwarded nor given a flow.
+func (s *state) admit(k translate.FlowKey, frame []byte, now time.Time) bool {
+	f := s.translator.Forwarder
+	if k.Kind == translate.KindSource {
+		// While the switch decides whether a station has moved here, a drop flow would lose its frames.
+		return s.learn(k, now) || !s.translator.FDB.Admits(k.MAC, k.Port) || !f.Defer(now, overlay.Frame{Data: frame})
+	}
+	if src, known := f.Routes().Named(k.VNI.Src()); known && f.Admit(now, k.MAC, src) != overlay.DropNone {
+		s.count.stationsRefused.Add(1)
+		return false
+	}
+	s.learn(k, now)
+	return true
+}
+
 // learn records where the station is whose frames match the flow: in the table of ports and in that of peers. It returns false if
 // the source is not trusted; then the translation of the flow drops its frames.
 func (s *state) learn(k translate.FlowKey, now time.Time) bool {

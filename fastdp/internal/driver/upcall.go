@@ -86,8 +86,8 @@ func (h *handler) miss(up *odp.Upcall, f translate.FrameKey, now time.Time) {
 			h.count.odd.Add(1)
 			return
 		}
-		if translate.IsStation(k.MAC) && k.Kind.MatchesSource() {
-			h.learn(k, now)
+		if translate.IsStation(k.MAC) && k.Kind.MatchesSource() && !h.admit(k, up.Packet, now) {
+			return
 		}
 		r := t.Translate(k)
 		if !r.SlowPath && !r.Stale {

@@ -12,6 +12,8 @@ func (t *Translator) localSource(k FlowKey) Result {
 		return resultDrop
 	}
 	switch port, known := t.FDB.Port(k.MAC); {
+	case !known && t.FDB.Admits(k.MAC, k.Port):
+		return resultStale // the station has just moved to this host; an upcall has to learn its port
 	case !known:
 		return resultDrop // the port has reached its quota of stations
 	case port != k.Port:
