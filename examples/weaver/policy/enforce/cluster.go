@@ -20,6 +20,17 @@ func (e *Enforcer) Sync(o policy.Objects, problems map[policy.NamespacedName][]s
 	})
 }
 
+// SetSourceError records why the source of the objects, such as a file, cannot be used. The objects
+// from the last Sync stay in effect, and [Status.Faults] shows the error until it is cleared with nil.
+func (e *Enforcer) SetSourceError(err error) {
+	if err != nil {
+		err = fmt.Errorf("network policies not loaded, any previous rules stay in effect: %w", err)
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.fault("source of policies", err)
+}
+
 // known records that the objects are known. The caller holds mu.
 func (e *Enforcer) known() {
 	if !e.ready {

@@ -7,7 +7,12 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/file"
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/internal/textfile"
 )
+
+// maxStored limits the size of [Config.File]. A pod takes about 500 bytes, and Kubernetes supports
+// 150,000 pods.
+const maxStored = 256 << 20
 
 // restore reads the objects of the previous run. Without them, the rules of that run stay until the API server answers.
 func (e *Enforcer) restore() {
@@ -16,7 +21,7 @@ func (e *Enforcer) restore() {
 	if e.cfg.File == "" || e.ready {
 		return
 	}
-	data, err := os.ReadFile(e.cfg.File)
+	data, err := textfile.ReadRegular(e.cfg.File, maxStored)
 	var o policy.Objects
 	if err == nil {
 		err = json.Unmarshal(data, &o)

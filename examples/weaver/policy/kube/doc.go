@@ -1,5 +1,10 @@
-// Package kube converts objects of the Kubernetes API to those of package policy, and reads them from files.
+// Package kube converts Kubernetes API objects to the types of package policy, and reads them from
+// files.
 //
-// It accepts objects from any version of the API, and malformed ones. What it does not understand matches nothing, so that the
-// pods that a policy selects stay isolated, and is described in a list of problems.
+// [Read] parses the output of kubectl get or hand-written manifests, and [Watch] follows such a file
+// as it changes. Both are strict: a misspelled field or a truncated file is an error, because
+// ignoring it could allow traffic that the author meant to deny.
+//
+// [Policy] and [Pod] convert objects that came from an API server of any version. An invalid value
+// in a policy matches nothing, so the selected pods stay isolated, and it is reported as a problem.
 package kube

@@ -51,7 +51,8 @@ func (c *converter) isolates(s *networking.NetworkPolicySpec) (dirs [2]bool) {
 		case strings.EqualFold(string(t), string(networking.PolicyTypeEgress)):
 			dirs[policy.Egress] = true
 		default:
-			c.problem("policyTypes: %q is neither Ingress nor Egress", t)
+			c.problem("policyTypes: %q is neither Ingress nor Egress, so both directions are isolated", t)
+			dirs = [2]bool{true, true}
 		}
 	}
 	if len(s.PolicyTypes) == 0 {

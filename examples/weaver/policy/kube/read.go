@@ -2,6 +2,7 @@ package kube
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,97 +11,201 @@ import (
 
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/util/yaml"
+	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/internal/utf"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
-// Problems are the fields of policies that are not enforced as written.
+// Problems lists, for each policy, the fields that are not enforced as written.
 type Problems map[policy.NamespacedName][]string
 
-// MaxFile is the maximum size of a file for [Read], in bytes.
+// MaxFile is an upper bound on the size of the input of [Read], in bytes.
+//
+// Deprecated: Read applies lower limits, which depend on the format.
 const MaxFile = 1 << 30
 
-// Read reads namespaces, pods and network policies in JSON or YAML, as printed by
+const (
+	// maxJSON admits about 8,000 pods as kubectl prints them.
+	maxJSON    = 128 << 20
+	maxObjects = 200_000
+	// maxObjectSize is twice the API server's limit, to allow for indentation.
+	maxObjectSize = 6 << 20
+	// A value of three bytes can decode to a struct of 400 bytes, so values are limited as well.
+	maxObjectValues = 50_000
+	maxPolicyValues = 1_000_000 // in all policies together, because they stay in memory
+	maxListDepth    = 3
+)
+
+var errTooManyObjects = fmt.Errorf("too large: the limit is %d objects", maxObjects)
+
+// Read reads namespaces, pods and network policies in JSON or YAML, such as the output of
 //
 //	kubectl get namespaces,pods,networkpolicies --all-namespaces -o json
 //
-// and ignores other objects. The problems name the policies that are not enforced as written.
+// As with kubectl, a pod or policy without a namespace belongs to the namespace "default". Built-in
+// kinds that do not affect policies, such as Service and Deployment, are skipped.
+//
+// Read returns an error for unknown kinds, API versions and fields, for duplicate keys and objects,
+// and for input that appears truncated. It accepts up to 128 MiB of JSON or 16 MiB of YAML. Invalid
+// values inside a policy are not errors: they match nothing, and are returned as problems.
 func Read(r io.Reader) (s *policy.State, problems Problems, err error) {
-	data, err := io.ReadAll(io.LimitReader(r, MaxFile+1))
+	text, err := textfile.ReadAll(r, maxJSON)
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(data) > MaxFile {
-		return nil, nil, fmt.Errorf("more than %d bytes", MaxFile)
-	}
-	s, problems = policy.NewState(), Problems{}
-	d := yaml.NewYAMLOrJSONDecoder(bytes.NewReader(utf.Decode(data)), 4096)
-	known := 0
-	for {
-		var raw json.RawMessage
-		if err := d.Decode(&raw); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return nil, nil, fmt.Errorf("neither JSON nor YAML: %w", err)
-		}
-		n, err := add(s, problems, raw)
-		if err != nil {
-			return nil, nil, err
-		}
-		known += n
-	}
-	if known == 0 {
-		return nil, nil, errors.New("no namespaces, pods or network policies in the input")
-	}
-	return s, problems, nil
+	return parse(text)
 }
 
-// add adds an object or the items of a list to the state, and returns their number.
-func add(s *policy.State, problems Problems, raw json.RawMessage) (known int, err error) {
-	var o struct {
-		Kind  string
-		Items []json.RawMessage
+func parse(text []byte) (*policy.State, Problems, error) {
+	docs, err := documents(text)
+	if err != nil {
+		return nil, nil, err
 	}
-	if len(raw) == 0 || string(raw) == "null" {
-		return 0, nil
+	if err := checkEnd(text); err != nil {
+		return nil, nil, err
 	}
-	if err := json.Unmarshal(raw, &o); err != nil {
-		return 0, fmt.Errorf("not a Kubernetes object: %w", err)
-	}
-	if strings.HasSuffix(o.Kind, "List") {
-		for _, item := range o.Items {
-			if o.Kind != "List" {
-				item = withKind(item, strings.TrimSuffix(o.Kind, "List"))
-			}
-			n, err := add(s, problems, item)
-			if err != nil {
-				return 0, err
-			}
-			known += n
+	p := parser{state: policy.NewState(), problems: Problems{}, seen: map[string]bool{}}
+	for _, doc := range docs {
+		if err := p.add(doc.json, "", 0); err != nil {
+			return nil, nil, fmt.Errorf("document at line %d: %w", doc.line, err)
 		}
-		return known, nil
 	}
-	var object any
-	switch o.Kind {
+	if len(p.seen) == 0 {
+		return nil, nil, errors.New("no namespaces, pods or network policies in the input")
+	}
+	return p.state, p.problems, nil
+}
+
+// checkEnd rejects YAML that stops where a value should follow.
+func checkEnd(text []byte) error {
+	text = bytes.TrimRight(text, " \t\n")
+	last := bytes.TrimSpace(text[bytes.LastIndexByte(text, '\n')+1:])
+	if bytes.HasSuffix(last, []byte(":")) && !bytes.Contains(last, []byte("#")) || string(last) == "-" {
+		return fmt.Errorf("line %d: no value after %.60q; the file may be truncated (write {} or [] for an empty value)", lineBreaks(text)+1, last)
+	}
+	return nil
+}
+
+// A parser collects the objects of one file.
+type parser struct {
+	state        *policy.State
+	problems     Problems
+	seen         map[string]bool // by kind and name
+	objects      int
+	policyValues int
+}
+
+// add adds an object or the items of a list. The API server omits the kind of the items in a typed
+// list such as PodList, so the caller passes it as itemKind.
+func (p *parser) add(raw []byte, itemKind string, depth int) error {
+	if p.objects++; p.objects > maxObjects {
+		return errTooManyObjects
+	}
+	var head struct {
+		Kind, APIVersion string
+		Items            rawJSON
+	}
+	if raw[0] != '{' {
+		return fmt.Errorf("not a Kubernetes object: %.40s", raw)
+	}
+	if err := json.Unmarshal(raw, &head); err != nil {
+		return fmt.Errorf("not a Kubernetes object: %w", err)
+	}
+	kind := cmp.Or(head.Kind, itemKind)
+	if err := checkKind(kind, head.APIVersion); err != nil {
+		return err
+	}
+	switch itemKind, isList := strings.CutSuffix(kind, "List"); {
+	case isList:
+		return p.addList(raw, itemKind, depth)
+	case head.Items != nil:
+		return fmt.Errorf(`%s has "items" but is not a list`, kind)
+	case apiVersions[kind] == nil:
+		return nil
+	}
+	return p.addObject(raw, kind)
+}
+
+func (p *parser) addList(raw []byte, itemKind string, depth int) error {
+	if depth == maxListDepth {
+		return fmt.Errorf("lists are nested more than %d levels deep", maxListDepth)
+	}
+	var list struct {
+		meta.TypeMeta `json:",inline"`
+		Metadata      meta.ListMeta `json:"metadata"`
+		Items         rawJSON       `json:"items"`
+	}
+	if err := unmarshalStrict(raw, &list, func(string) bool { return false }); err != nil {
+		return fmt.Errorf("%sList: %w", itemKind, err)
+	}
+	if list.Metadata.Continue != "" {
+		return fmt.Errorf("%sList is one page of a longer list: metadata.continue is set", itemKind)
+	}
+	if string(list.Items) == "null" {
+		return nil
+	}
+	items := json.NewDecoder(bytes.NewReader(list.Items))
+	if open, _ := items.Token(); open != json.Delim('[') {
+		return fmt.Errorf(`%sList: "items" is missing or not a list`, itemKind)
+	}
+	for i := 0; items.More(); i++ {
+		var item json.RawMessage
+		err := items.Decode(&item)
+		if err == nil {
+			err = p.add(item, itemKind, depth+1)
+		}
+		if err != nil {
+			return fmt.Errorf("items[%d]: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func (p *parser) addObject(raw []byte, kind string) error {
+	_, values, _ := measure(raw) // the depth of the whole document was checked
+	if len(raw) > maxObjectSize || values > maxObjectValues {
+		return fmt.Errorf("%s is too large: the limits are %d MiB and %d values", kind, maxObjectSize>>20, maxObjectValues)
+	}
+	var object meta.Object
+	tolerated := isNewerField
+	switch kind {
 	case "Namespace":
 		object = new(core.Namespace)
 	case "Pod":
 		object = new(core.Pod)
-	case "NetworkPolicy":
-		object = new(networking.NetworkPolicy)
 	default:
-		return 0, nil
+		if p.policyValues += values; p.policyValues > maxPolicyValues {
+			return fmt.Errorf("too large: the limit is %d values in all policies", maxPolicyValues)
+		}
+		object = new(networking.NetworkPolicy)
+		tolerated = func(path string) bool { return path == "status" } // Kubernetes 1.24 to 1.27 print it
 	}
-	if err := json.Unmarshal(raw, object); err != nil {
-		return 0, fmt.Errorf("%s: %w", o.Kind, err)
+	err := unmarshalStrict(raw, object, tolerated)
+	if object.GetName() == "" {
+		return fmt.Errorf("%s: %w", kind, cmp.Or(err, errors.New("metadata.name is missing")))
 	}
-	Add(s, problems, object)
-	return 1, nil
+	id := fmt.Sprintf("%s %.300q", kind, object.GetName())
+	if kind != "Namespace" {
+		object.SetNamespace(cmp.Or(object.GetNamespace(), meta.NamespaceDefault))
+		id = fmt.Sprintf("%s %.400q", kind, object.GetNamespace()+"/"+object.GetName())
+	}
+	if err == nil {
+		err = checkObject(raw, object)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", id, err)
+	}
+	if p.seen[id] {
+		return fmt.Errorf("%s is defined twice", id)
+	}
+	p.seen[id] = true
+	Add(p.state, p.problems, object)
+	return nil
 }
 
-// Add adds a namespace, pod or network policy to the state, and ignores other objects.
+// Add adds a *core.Namespace, *core.Pod or *networking.NetworkPolicy to s, and records the problems
+// of a policy. It ignores objects of other types.
 func Add(s *policy.State, problems Problems, object any) {
 	switch o := object.(type) {
 	case *core.Namespace:
@@ -113,15 +218,4 @@ func Add(s *policy.State, problems Problems, object any) {
 			problems[p.NamespacedName] = found
 		}
 	}
-}
-
-// withKind adds the kind to an item of a typed list, which the API server leaves out.
-func withKind(item json.RawMessage, kind string) json.RawMessage {
-	var fields map[string]json.RawMessage
-	if json.Unmarshal(item, &fields) != nil || fields["kind"] != nil || fields == nil {
-		return item
-	}
-	fields["kind"], _ = json.Marshal(kind) // a string can be encoded
-	out, _ := json.Marshal(fields)         // so can valid messages
-	return out
 }
