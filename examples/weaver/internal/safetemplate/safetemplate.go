@@ -1,0 +1,115 @@
+// Package safetemplate executes Go templates from untrusted clients with bounded time and memory.
+//
+// Package text/template cannot be canceled and has no limits, so the parsed template is rewritten:
+// every loop iteration, template call and function result is charged to a budget, as is the output.
+package safetemplate
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"text/template"
+	"time"
+)
+
+const (
+	maxSource = 8 << 10
+	// The budget, in bytes, and the timeout grow with the data, so that a template can visit all of
+	// a large report.
+	baseBudget    = 8 << 20
+	budgetPerByte = 4
+	baseTimeout   = 800 * time.Millisecond
+	timePerByte   = time.Microsecond
+)
+
+var (
+	// ErrSyntax matches the errors for templates that cannot be parsed.
+	ErrSyntax = errors.New("invalid template")
+	// ErrLimit is wrapped by the errors for templates that exceed a limit.
+	ErrLimit = errors.New("template exceeds a limit")
+)
+
+// syntaxError keeps the parser's message, which clients of Weave Net's API expect unchanged.
+type syntaxError struct{ error }
+
+func (syntaxError) Is(target error) bool { return target == ErrSyntax }
+
+// Execute applies a template to data, which must be encodable as JSON. In addition to the standard
+// functions, the template can call json. Execute stops when ctx is canceled.
+func Execute(ctx context.Context, source string, data any) (string, error) {
+	if len(source) > maxSource {
+		return "", fmt.Errorf("%w: it is longer than %d bytes", ErrLimit, maxSource)
+	}
+	r := new(run)
+	t, err := template.New("report").Funcs(r.funcs()).Parse(source)
+	if err != nil {
+		return "", syntaxError{err}
+	}
+	if err := instrument(t); err != nil {
+		return "", err
+	}
+	t.Funcs(template.FuncMap{stepFunc: r.step, resultFunc: r.result}) // after Parse, so that the source cannot call them
+
+	encoded, err := json.Marshal(data)
+	if err != nil {
+		return "", err
+	}
+	timeout := baseTimeout + time.Duration(len(encoded))*timePerByte
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w: it runs longer than %s", ErrLimit, timeout.Round(100*time.Millisecond)))
+	defer cancel()
+	r.ctx, r.budget = ctx, baseBudget+budgetPerByte*int64(len(encoded))
+	if err := t.Execute(r, data); r.err != nil {
+		return "", r.err // without the position, which would show the inserted calls
+	} else if err != nil {
+		return "", err
+	}
+	return r.out.String(), nil
+}
+
+// A run is the state of one execution.
+type run struct {
+	ctx    context.Context
+	budget int64
+	err    error
+	out    strings.Builder
+}
+
+// check returns an error if the execution must stop, or has fewer than n bytes of its budget left.
+func (r *run) check(n int64) error {
+	if r.err == nil && n > r.budget {
+		r.err = fmt.Errorf("%w: it loops too often or produces too much text", ErrLimit)
+	}
+	if r.err == nil {
+		r.err = context.Cause(r.ctx)
+	}
+	return r.err
+}
+
+func (r *run) spend(n int) error {
+	r.budget -= int64(n)
+	return r.check(0)
+}
+
+func (r *run) Write(b []byte) (int, error) {
+	if err := r.spend(len(b)); err != nil {
+		return 0, err
+	}
+	return r.out.Write(b)
+}
+
+func (r *run) step(cost int) (string, error) { return "", r.spend(cost) }
+
+// result charges for the result of a call. Methods need it as much as functions do: time.Time.Format
+// can double the length of its argument.
+func (r *run) result(v any) (any, error) {
+	n := 0
+	switch v := v.(type) {
+	case string:
+		n = len(v)
+	case []byte:
+		n = len(v)
+	}
+	return v, r.spend(n)
+}

@@ -1,0 +1,93 @@
+package safetemplate
+
+import (
+	"context"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"text/template"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+var data = struct {
+	Names []string
+	Ports map[string]int
+	Time  time.Time
+	None  *int
+}{Names: []string{"a", "<b>"}, Ports: map[string]int{"dns": 53}, Time: time.Date(2020, 11, 1, 0, 0, 0, 0, time.UTC)}
+
+var ordinary = []string{
+	"", "text", "{{.}}", `{{range $i, $n := .Names}}{{if $i}}, {{end}}{{printf "%-10s|%*d" $n 4 $i}}{{else}}none{{end}}`,
+	`{{define "n"}}{{. | html | println}}{{end}}{{range .Names}}{{template "n" .}}{{end}}`,
+	`{{index .Ports "dns" | printf "%[1]d %[1]x"}} {{(.Time.AddDate 1 0 0).Format "2006"}} {{len .Names}}`,
+	`{{with or .None (slice .Names 1)}}{{js .}}{{end}}{{range 5}}{{if eq . 2}}{{break}}{{end}}{{.}}{{end}}{{and 1 .None}}`,
+}
+
+func TestSameResultAsTextTemplate(t *testing.T) {
+	for _, source := range ordinary {
+		var want strings.Builder
+		require.NoError(t, template.Must(template.New("").Parse(source)).Execute(&want, data))
+		got, err := Execute(t.Context(), source, data)
+		require.NoError(t, err, source)
+		require.Equal(t, want.String(), got)
+	}
+}
+
+// The fake clock stands still during execution, so the budget alone has to stop these templates.
+func TestLimits(t *testing.T) {
+	const large = `{{$x := "1"}}{{range 20}}{{$x = print $x $x}}{{end}}`
+	for _, source := range []string{
+		`{{range 3000}}{{printf "%999999d" 1}}{{end}}`,
+		`{{range 1000000000}}{{end}}`,
+		`{{range 1000000000}}{{continue}}{{end}}`,
+		`{{if 0}}{{else}}{{with 1}}{{range 99999}}{{range 99999}}{{end}}{{end}}{{end}}{{end}}`,
+		`{{range 99999}}{{printf "%999d" 1}}{{end}}`,
+		`{{printf "%*d" 999999 1}}`,
+		`{{$x := "1"}}{{range 99}}{{$x = $.Time.Format $x}}{{end}}`,
+		`{{"1"` + strings.Repeat("| .Time.Format", 99) + `}}`,
+		`{{"\\"` + strings.Repeat("| json", 99) + `}}`,
+		large + `{{print` + strings.Repeat(" $x", 2000) + `}}`,
+		large + `{{printf "` + strings.Repeat("%[1]s", 1000) + `" $x}}`,
+		`{{define "a"}}{{template "b"}}{{end}}{{define "b"}}{{template "a"}}{{end}}{{template "a"}}`,
+		strings.Repeat("a", maxSource+1),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			_, err := Execute(t.Context(), source, data)
+			runtime.ReadMemStats(&after)
+			require.ErrorIs(t, err, ErrLimit, source)
+			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(150<<20), source)
+		})
+	}
+}
+
+type canceler struct{ cancel func() }
+
+func (c canceler) Cancel() string { c.cancel(); return "" }
+
+func TestCancel(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	_, err := Execute(ctx, `{{$_ := .Cancel}}{{range 10}}{{end}}`, canceler{cancel})
+	require.ErrorIs(t, err, context.Canceled)
+}
+
+func TestErrors(t *testing.T) {
+	_, err := Execute(t.Context(), `{{_step -999}}`, data)
+	require.ErrorIs(t, err, ErrSyntax)
+	_, err = Execute(t.Context(), `{{.Nothing}}`, data)
+	require.ErrorContains(t, err, "can't evaluate field Nothing")
+}
+
+func FuzzExecute(f *testing.F) {
+	for _, source := range ordinary {
+		f.Add(source)
+	}
+	f.Fuzz(func(t *testing.T, source string) {
+		out, _ := Execute(t.Context(), source, data)
+		require.Less(t, len(out), 2*baseBudget)
+	})
+}
