@@ -22,12 +22,13 @@ import (
 )
 
 const (
-	namespace    = "kube-system"
-	objectName   = "weave-net" // of all objects, as in Weave Net
-	prefix       = "kube-peers.weave.works/"
-	peersKey     = prefix + "peers"
-	maxConflicts = 20
-	maxWait      = time.Second // after a conflict, so that hundreds of nodes do not fail each other's updates
+	namespace     = "kube-system"
+	objectName    = "weave-net" // of all objects, as in Weave Net
+	prefix        = "kube-peers.weave.works/"
+	peersKey      = prefix + "peers"
+	maxConflicts  = 20
+	maxAnnotation = 256 << 10   // the API server's limit for all annotations of an object
+	maxWait       = time.Second // after a conflict, so that hundreds of nodes do not fail each other's updates
 )
 
 // member is a peer with its node, in the form of Weave Net.
@@ -75,7 +76,9 @@ func (r *register) decode(annotations map[string]string) error {
 		r.annotations = map[string]string{}
 	}
 	var list struct{ Peers []member }
-	if text := r.annotations[peersKey]; text != "" {
+	if text := r.annotations[peersKey]; len(text) > maxAnnotation {
+		return fmt.Errorf("annotation %s: longer than %d bytes", peersKey, maxAnnotation)
+	} else if text != "" {
 		if err := json.Unmarshal([]byte(text), &list); err != nil {
 			return fmt.Errorf("annotation %s: %w", peersKey, err)
 		}

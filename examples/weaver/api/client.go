@@ -26,6 +26,8 @@ var ErrNoDaemon = errors.New("no daemon listens")
 // ErrNotAttached is the error of [Client.Detach] if the attachment does not exist.
 var ErrNotAttached = errors.New("not attached")
 
+var errTooLarge = fmt.Errorf("response too large: the limit is %d MiB", maxResponse>>20)
+
 // Error is the answer of a daemon that did not fulfil a request. After any other error of a [Client], the outcome of the request
 // is unknown: the daemon could not be reached, or the connection was lost.
 type Error struct {
@@ -76,11 +78,25 @@ const maxSocketPath = 107
 // the reason in the same field.
 const WaitingHeader = "Weaver-Waiting"
 
+// CauseHeader is a response header of the Weave Net API. That API answers some failed requests with
+// a success status or a generic message, so the daemon puts the actual cause into this header.
+const CauseHeader = "Weaver-Cause"
+
+const (
+	// maxResponse limits a response, and each line of a streamed response. The largest responses are
+	// the report of a cluster with thousands of hosts, and an archive of all hosts.
+	maxResponse  = 256 << 20
+	maxErrorText = 64 << 10
+)
+
 // Client sends requests to a daemon. It is safe for concurrent use and keeps no connection open.
 type Client struct {
 	// Waiting, if not nil, is called when a request takes more than some seconds, and when the reason for that changes. It runs
 	// in another goroutine, and not after the method for the request has returned. Set it before the first request.
 	Waiting func(reason string)
+	// Strict makes a request fail if its response has a [CauseHeader], even if Weave Net would
+	// report success. Set it before the first request.
+	Strict bool
 
 	address string
 	http    http.Client
@@ -95,7 +111,17 @@ func NewClient(address string) *Client {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
-	return &Client{address: address, http: http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}}
+	return &Client{address: address, http: newHTTPClient(dial)}
+}
+
+func newHTTPClient(dial func(ctx context.Context, network, addr string) (net.Conn, error)) http.Client {
+	return http.Client{
+		Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
+		// The server redirects paths that it has cleaned, which turns DELETE /peer/. into DELETE /peer.
+		CheckRedirect: func(*http.Request, []*http.Request) error {
+			return errors.New(`invalid argument: a name must not be empty, "." or ".."`)
+		},
+	}
 }
 
 // Attach creates an interface on the overlay in a network namespace. It waits until an address is allocated.
@@ -113,7 +139,7 @@ func (c *Client) AttachOpen(ctx context.Context, r AttachRequest, ns *os.File) (
 		}
 		return &sendingConn{UnixConn: conn.(*net.UnixConn), file: ns}, nil
 	}
-	sending := &Client{Waiting: c.Waiting, address: c.address, http: http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}}
+	sending := &Client{Waiting: c.Waiting, address: c.address, http: newHTTPClient(dial)}
 	return sending.Attach(ctx, r)
 }
 
@@ -200,8 +226,13 @@ func (c *Client) Stream(ctx context.Context, path string, f func(line []byte) er
 		return err
 	}
 	defer resp.Body.Close()
-	for r := bufio.NewReader(resp.Body); ; {
+	body := &io.LimitedReader{R: resp.Body}
+	for r := bufio.NewReader(body); ; {
+		body.N = maxResponse
 		line, err := r.ReadBytes('\n')
+		if body.N == 0 {
+			return c.explain(errTooLarge)
+		}
 		if len(line) > 0 {
 			if err := f(line); err != nil {
 				return err
@@ -251,7 +282,10 @@ func (c *Client) send(ctx context.Context, host, method, path string, body []byt
 		return nil, err
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
+	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
+	if len(answer) > maxResponse {
+		err = errTooLarge
+	}
 	if err != nil {
 		return nil, c.explain(err)
 	}
@@ -275,11 +309,15 @@ func (c *Client) request(ctx context.Context, host, method, path string, body []
 	if err != nil {
 		return nil, c.explain(err)
 	}
+	if cause := resp.Header.Get(CauseHeader); cause != "" && c.Strict {
+		_ = resp.Body.Close()
+		return nil, &Error{Status: http.StatusBadRequest, Text: cause}
+	}
 	if resp.StatusCode/100 == 2 {
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorText))
 	if err != nil {
 		return nil, c.explain(err)
 	}

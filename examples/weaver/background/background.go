@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 // Service is a daemon that runs in the background. All methods may be called by different processes.
@@ -131,9 +132,12 @@ func (s Service) Remove(ctx context.Context) error {
 	return errors.Join(s.runner().remove(ctx), ignoreMissing(os.Remove(s.path(jobFile))))
 }
 
+// maxFile limits the size of the files that describe a service.
+const maxFile = 1 << 20
+
 // Job returns the job of the service, also if that does not run.
 func (s Service) Job() (job Job, err error) {
-	text, err := os.ReadFile(s.path(jobFile))
+	text, err := textfile.ReadRegular(s.path(jobFile), maxFile)
 	if err == nil {
 		err = json.Unmarshal(text, &job)
 	}

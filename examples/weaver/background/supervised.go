@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 const (
@@ -124,7 +125,7 @@ func (s supervised) state(context.Context) (st State) {
 	if s.supervisor() == 0 {
 		return st
 	}
-	text, err := os.ReadFile(s.path(stateFile))
+	text, err := textfile.ReadRegular(s.path(stateFile), maxFile)
 	if err != nil || json.Unmarshal(text, &st) != nil {
 		return State{Running: true}
 	}

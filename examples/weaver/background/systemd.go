@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 // unitDir is the folder for units of the administrator.
@@ -30,7 +31,7 @@ func (u unit) file() string { return filepath.Join(unitDir, u.Name+".service") }
 
 // isForeign reports whether the administrator has a unit of the same name, such as one that calls "weave launch".
 func (u unit) isForeign() bool {
-	text, err := os.ReadFile(u.file())
+	text, err := textfile.ReadRegular(u.file(), maxFile)
 	return err == nil && !strings.HasPrefix(string(text), unitMark)
 }
 

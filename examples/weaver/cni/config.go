@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/file"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 // network is the part of a configuration that identifies the network and its daemon. DEL needs nothing else, so an error in the
@@ -169,7 +170,10 @@ func WriteConfig(dir, plugins string, settings map[string]any) error {
 	}
 	text = append(text, '\n')
 	path := filepath.Join(dir, ConfigFile)
-	last, _ := os.ReadFile(path)                                             // a crash may have left an empty one
+	last, err := textfile.ReadRegular(path, maxConfig) // a crash may have left an empty file
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("CNI configuration: %w", err)
+	}
 	former := bytes.Replace(text, []byte(configVersion), []byte("1.0.0"), 1) // that of an earlier version
 	if len(last) > 0 && !bytes.Equal(last, former) {
 		return nil

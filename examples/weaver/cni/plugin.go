@@ -10,11 +10,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/skel"
@@ -23,7 +23,7 @@ import (
 	"github.com/containernetworking/cni/pkg/version"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/utf"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 const (
@@ -34,21 +34,24 @@ const (
 	daemonPoll, daemonTime = 200 * time.Millisecond, 25 * time.Second
 	// commandTimeout limits the time for a command.
 	commandTimeout = 40 * time.Second
+	stdinTimeout   = 10 * time.Second
+	// maxConfig limits the configuration. It leaves room for the list of attachments that GC
+	// receives, and for about 10,000 port mappings.
+	maxConfig = 1 << 20
 )
 
 // Called reports whether a container runtime has started this process as a plugin: with the command in the environment, and
 // without arguments.
 func Called() bool { return os.Getenv("CNI_COMMAND") != "" && len(os.Args) == 1 }
 
-// Main runs the command in the environment, and returns the exit code.
+// Main runs the command that CNI_COMMAND names, and returns the exit code for the process.
 func Main() int {
-	if err := decodeStdin(); err != nil {
-		fmt.Fprintln(os.Stderr, "weaver:", err)
-		return 1
+	err := decodeStdin()
+	if err == nil {
+		err = skel.PluginMainFuncsWithError(
+			skel.CNIFuncs{Add: timed(add), Del: timed(del), Check: timed(check), GC: timed(collect), Status: timed(status)},
+			version.PluginSupports("0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"), "")
 	}
-	err := skel.PluginMainFuncsWithError(
-		skel.CNIFuncs{Add: timed(add), Del: timed(del), Check: timed(check), GC: timed(collect), Status: timed(status)},
-		version.PluginSupports("0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"), "")
 	if err == nil {
 		return 0
 	}
@@ -58,17 +61,36 @@ func Main() int {
 	return 1
 }
 
-// decodeStdin converts the configuration on standard input to UTF-8 without a byte-order mark, as the CNI library requires.
-func decodeStdin() error {
-	r, w, err := os.Pipe()
-	if err != nil {
-		return err
+// decodeStdin replaces standard input with a pipe that carries the configuration in UTF-8. The CNI
+// library always reads os.Stdin, and does so without a limit.
+func decodeStdin() *types.Error {
+	if os.Getenv("CNI_COMMAND") == "VERSION" { // which reads no input
+		return nil
 	}
-	go func(stdin *os.File) {
+	var config []byte
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		config, err = textfile.ReadAll(os.Stdin, maxConfig)
+		done <- err
+	}()
+	var err error
+	select {
+	case err = <-done:
+	case <-time.After(stdinTimeout):
+		err = fmt.Errorf("input did not end within %s", stdinTimeout)
+	}
+	var r, w *os.File
+	if err == nil {
+		r, w, err = os.Pipe()
+	}
+	if err != nil {
+		return types.NewError(types.ErrIOFailure, "read network configuration from standard input", err.Error())
+	}
+	go func() {
 		defer w.Close()
-		data, _ := io.ReadAll(stdin) // after an error the data is incomplete, and not valid JSON
-		_, _ = w.Write(utf.Decode(data))
-	}(os.Stdin)
+		_, _ = w.Write(config)
+	}()
 	os.Stdin = r
 	return nil
 }
@@ -124,7 +146,7 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 
 // attach passes the open namespace on, since a daemon in a container does not see the paths of the runtime.
 func (c *config) attach(ctx context.Context, r api.AttachRequest) (api.Attachment, error) {
-	ns, err := os.Open(r.NetNS)
+	ns, err := os.OpenFile(r.NetNS, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a named pipe must not block the plugin
 	if err != nil || !strings.HasPrefix(c.Socket, "/") {
 		return c.client().Attach(ctx, r) // which explains what is wrong with the path
 	}

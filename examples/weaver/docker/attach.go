@@ -23,6 +23,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 // Attachments are the containers that are attached to the overlay by their ID.
@@ -217,10 +218,16 @@ func (w *Watcher) connect(ctx context.Context, c dockercontainer.InspectResponse
 	return err
 }
 
+// maxHostsFile limits the size of /etc/hosts, which the container can write to.
+const maxHostsFile = 1 << 20
+
 // extraHosts returns the entries of --add-host and the aliases of --link as NAME:IP. Docker has written the address for host-gateway and
 // those of linked containers to the file /etc/hosts.
 func (w *Watcher) extraHosts(ctx context.Context, c dockercontainer.InspectResponse) (list []string) {
-	file, _ := os.ReadFile(c.HostsPath) // without it, such entries are missing
+	file, err := textfile.ReadRegular(c.HostsPath, maxHostsFile)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		w.Log.Warn("links and host-gateway omitted from /etc/hosts", "container", c.ID, "err", err)
+	}
 	for _, entry := range c.HostConfig.ExtraHosts {
 		i := strings.IndexAny(entry, ":=")
 		if i < 0 {

@@ -106,6 +106,9 @@ func (s *Service) Call(ctx context.Context, to peer.Name, method string, in, out
 	if err != nil {
 		return err
 	}
+	if len(body) > maxRequest { // the peer would drop it without a response
+		return fmt.Errorf("request to %s: %d bytes exceed the limit of %d", s.name(to), len(body), maxRequest)
+	}
 	if to == s.bus.Self().Name {
 		return s.callSelf(ctx, method, body, out)
 	}
@@ -141,7 +144,7 @@ func (s *Service) callSelf(ctx context.Context, method string, body []byte, out 
 func (s *Service) result(from peer.Name, m message, out any) error {
 	switch {
 	case m.kind == failure:
-		return fmt.Errorf("%s: %s", s.name(from), m.body)
+		return fmt.Errorf("%s: %.4096s", s.name(from), m.body)
 	case m.kind == unknown:
 		return fmt.Errorf("%s: %w", s.name(from), ErrUnsupported)
 	case out == nil:

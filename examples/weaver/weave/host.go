@@ -125,7 +125,10 @@ func (h Host) name(ctx context.Context, method, owner string, addr netip.Addr, f
 		path += "?" + url.Values{"fqdn": {fqdn}}.Encode()
 	}
 	_, err := h.Client.WeaveNet(ctx, method, path)
-	if notFound(err) {
+	switch {
+	case notFound(err) && h.Client.Strict && fqdn != "":
+		return fmt.Errorf("name %s: DNS is disabled, because the daemon runs with --no-dns", fqdn)
+	case notFound(err):
 		return nil
 	}
 	return err
@@ -163,6 +166,14 @@ func (h Host) changeNames(ctx context.Context, method string, n Names) error {
 			if n.Addrs, err = h.addressesOf(c); err != nil {
 				return err
 			}
+		}
+	}
+	if h.Client.Strict && method == http.MethodPut {
+		if n.Name == "" {
+			return fmt.Errorf("the host name of %s has no domain; specify a name with --name", n.Container)
+		}
+		if len(n.Addrs) == 0 {
+			return fmt.Errorf("%s has no address on the overlay; attach it first", n.Container)
 		}
 	}
 	if n.Name == "" && method == http.MethodPut {

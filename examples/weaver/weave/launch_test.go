@@ -134,3 +134,10 @@ func TestInstallCNI(t *testing.T) {
 	require.NoError(t, err)
 	require.FileExists(t, target)
 }
+
+func TestMistypedPasswordOptionIsRejected(t *testing.T) {
+	for _, option := range []string{"--passwd", "--pasword=x", "--Password=x"} {
+		_, err := parseLaunch([]string{option}, func(string) bool { return false })
+		require.ErrorContains(t, err, "did you mean --password?")
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/internal/spelling"
 )
 
 // launchOptions are the arguments of launch, translated to those of this project's daemon.
@@ -26,7 +28,11 @@ var valued = words(`host port min-protocol-version name nickname password log-le
 	dns-fallback-timeout resolv-conf weave-bridge docker-bridge datapath trusted-subnets db-prefix proc-path host-root
 	peer-discovery-url token advertise-address plugin-socket plugin-mesh-socket H hostname-from-label hostname-match
 	hostname-replacement tlscacert tlscert tlskey
-	mode overlays dns-allow ipalloc-reclaim-after ipalloc-grace import`)
+	mode overlays dns-allow ipalloc-reclaim-after ipalloc-grace import network-policies password-file config`)
+
+// protective are the options that must not be ignored when they are mistyped, because the daemon
+// would run without the protection that they enable.
+var protective = []string{"password", "password-file", "network-policies", "tlsverify"}
 
 // translated are options that this daemon has under other names.
 var translated = map[string][]string{"no-fastdp": {"--mode=bridge", "--no-tap"}, "no-bridged-fastdp": {"--mode=fastdp"}}
@@ -59,6 +65,13 @@ func parseLaunch(args []string, supported func(string) bool) (o launchOptions, e
 		}
 		o.add(name, value, assigned, supported)
 	}
+	for _, name := range o.ignored {
+		for _, meant := range protective {
+			if spelling.Resembles(name, meant) {
+				return o, fmt.Errorf("unknown option %s; did you mean --%s?", dashes(name), meant)
+			}
+		}
+	}
 	if o.given["resume"] && len(o.peers) > 0 {
 		return o, errors.New("--resume uses the peers of the previous launch: give none")
 	}
@@ -71,7 +84,9 @@ func (o *launchOptions) add(name, value string, assigned bool, supported func(st
 	o.given[name] = !off
 	switch name {
 	case "password":
-		o.password = value
+		if o.password = value; value == "" {
+			o.args = append(o.args, "--password=") // so that the daemon reports it
+		}
 	case "port":
 		o.port = value
 	case "ipalloc-range", "iprange":

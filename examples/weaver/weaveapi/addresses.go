@@ -22,6 +22,9 @@ const unknownAfter = time.Second
 // claimTime is how long such a claim continues after that.
 const claimTime = 10 * time.Minute
 
+// maxBackgroundClaims limits the number of such claims. It is four for each port of a bridge.
+const maxBackgroundClaims = 4096
+
 // minSubnet is the size of the smallest subnet.
 const minSubnet = 4
 
@@ -105,6 +108,7 @@ func (s server) allocate(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case gaveUp(err):
+		setCause(w, err)
 		write(w, cancelled)
 	case err != nil:
 		answer(w, err)
@@ -127,37 +131,56 @@ func (s server) claim(w http.ResponseWriter, r *http.Request) {
 		answer(w, err)
 		return
 	}
+	id := r.PathValue("id")
 	claim := func(ctx context.Context) error {
 		if err := s.Host.Vacate(ctx, addr.Addr()); err != nil {
 			return err
 		}
-		id := r.PathValue("id")
 		if err := s.IPAM.Claim(ctx, id, addr); err != nil {
 			return err
 		}
 		return s.record(id, addr.Addr())
 	}
-	if r.FormValue("noErrorOnUnknown") != "true" {
-		err = claim(r.Context())
+	if s.flag(w, r, "noErrorOnUnknown") {
+		err = s.claimInBackground(r.Context(), addr, claim)
 	} else {
-		ended := make(chan error, 1)
-		go func() { // it continues after the answer, since the container uses the address
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), claimTime)
-			defer cancel()
-			ended <- claim(ctx)
-		}()
-		select {
-		case err = <-ended:
-		case <-time.After(unknownAfter):
-		}
+		err = claim(r.Context())
 	}
 	switch {
 	case gaveUp(err):
+		setCause(w, err)
 		write(w, cancelled)
 	case err != nil:
 		http.Error(w, "Unable to claim: "+plain(err), http.StatusBadRequest)
 	default:
 		w.WriteHeader(http.StatusNoContent)
+	}
+}
+
+// claimInBackground returns the result of claim, or nil if claim takes longer than unknownAfter. The
+// claim continues in that case, because the container already uses the address.
+func (s server) claimInBackground(ctx context.Context, addr netip.Prefix, claim func(context.Context) error) error {
+	select {
+	case s.claims <- struct{}{}:
+	default:
+		return fmt.Errorf("%d claims are already waiting for other peers", maxBackgroundClaims)
+	}
+	ended := make(chan error, 1)
+	go func() {
+		defer func() { <-s.claims }()
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), claimTime)
+		defer cancel()
+		err := claim(ctx)
+		if err != nil {
+			s.Log.Warn("address claim failed", "addr", addr, "err", err)
+		}
+		ended <- err
+	}()
+	select {
+	case err := <-ended:
+		return err
+	case <-time.After(unknownAfter):
+		return nil
 	}
 }
 

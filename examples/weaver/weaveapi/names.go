@@ -46,8 +46,11 @@ func (s server) addName(w http.ResponseWriter, r *http.Request) {
 	addr, err := parseIP(r)
 	if name := r.FormValue("fqdn"); err == nil && name != "" {
 		err = s.Names.Register(name, r.PathValue("id"), addr)
+	} else if err == nil {
+		s.ignored(w, r, errors.New("parameter fqdn is missing; send it in the URL or as application/x-www-form-urlencoded"))
 	}
 	if errors.Is(err, dns.ErrOutsideDomain) || errors.Is(err, dns.ErrNotIPv4) {
+		s.ignored(w, r, err)
 		err = nil
 	}
 	noContent(w, err)
@@ -56,6 +59,9 @@ func (s server) addName(w http.ResponseWriter, r *http.Request) {
 func (s server) removeName(w http.ResponseWriter, r *http.Request) {
 	addr, err := parseIP(r)
 	match := dns.Match{Name: r.URL.Query().Get("fqdn"), Owner: r.PathValue("id"), Addr: addr}
+	if err == nil && match.Name == "" && (r.ContentLength > 0 || len(r.Form) > 0 && !r.Form.Has("fqdn")) {
+		s.ignored(w, r, errors.New("only the URL parameter fqdn selects a name, so all matching names were removed"))
+	}
 	switch {
 	case err != nil:
 	case match == dns.Match{}:

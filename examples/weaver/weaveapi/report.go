@@ -2,15 +2,19 @@ package weaveapi
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"net/http"
-	"strings"
-	"text/template"
 	"time"
 
+	"github.com/overweave/overweave/examples/weaver/internal/safetemplate"
 	"github.com/overweave/overweave/examples/weaver/status"
 )
 
 const templateError = "error during template execution"
+
+// maxTemplates is how many templates run at a time. Further requests wait.
+const maxTemplates = 2
 
 func (s server) proxy() []string {
 	if s.ProxyAddresses == nil {
@@ -29,6 +33,7 @@ func (s server) statusPart(w http.ResponseWriter, r *http.Request) {
 	case !known:
 		http.NotFound(w, r)
 	case !service:
+		setCause(w, fmt.Errorf("%s is disabled", r.PathValue("part")))
 		http.Error(w, templateError, http.StatusInternalServerError)
 	default:
 		write(w, text)
@@ -52,20 +57,25 @@ func (s server) report(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "error: must supply one format parameter", http.StatusBadRequest)
 		return
 	}
-	t, err := template.New("report").Funcs(template.FuncMap{"json": func(v any) (string, error) {
-		text, err := json.Marshal(v)
-		return string(text), err
-	}}).Parse(formats[0])
-	if err != nil {
+	select {
+	case s.templates <- struct{}{}:
+	case <-r.Context().Done():
+		http.Error(w, "request canceled", http.StatusServiceUnavailable)
+		return
+	}
+	text, err := func() (string, error) {
+		defer func() { <-s.templates }()
+		return safetemplate.Execute(r.Context(), formats[0], s.describe())
+	}()
+	switch {
+	case errors.Is(err, safetemplate.ErrSyntax), errors.Is(err, safetemplate.ErrLimit):
 		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	var b strings.Builder
-	if err := t.Execute(&b, s.describe()); err != nil {
+	case err != nil:
+		s.Log.Debug("report template failed", "err", setCause(w, err)) // anyone may send templates, so do not flood the log
 		http.Error(w, templateError, http.StatusInternalServerError)
-		return
+	default:
+		write(w, text)
 	}
-	write(w, b.String())
 }
 
 // Report has the fields of Weave Net's report: section 9 of docs/protocol/weavenet-http-api.md. Parts of services that are off are

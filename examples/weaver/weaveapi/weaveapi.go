@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/netip"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -28,6 +30,9 @@ type Config struct {
 	Host Host
 	// ProxyAddresses returns where the proxy for Docker's API listens. Nil: there is none.
 	ProxyAddresses func() []string
+	// Log receives the requests that were ignored although their response reports success, as in
+	// Weave Net. If it is nil, nothing is logged.
+	Log *slog.Logger
 }
 
 // Host is implemented by the daemon.
@@ -49,6 +54,8 @@ type Host interface {
 // ErrUnknownPeer means that a peer has no address space.
 var ErrUnknownPeer = errors.New("`weaver status ipam` shows who has addresses")
 
+var errNoPeer = errors.New("parameter peer is missing")
+
 // maxBody limits the length of a form.
 const maxBody = 1 << 20
 
@@ -63,13 +70,26 @@ func (m methods) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
+	// A parameter that cannot be parsed must not count as absent: DELETE /name without fqdn removes
+	// all names.
+	err := r.ParseForm()
+	if err == nil {
+		err = r.ParseMultipartForm(maxBody)
+	}
+	if err != nil && !errors.Is(err, http.ErrNotMultipart) {
+		http.Error(w, "unable to parse form: "+err.Error(), http.StatusBadRequest)
+		return
+	}
 	h(w, r)
 }
 
 // NewMux returns the handler for all paths.
 func NewMux(c Config) *http.ServeMux {
 	mux := http.NewServeMux()
-	s := server{c}
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
+	s := server{c, make(chan struct{}, maxTemplates), make(chan struct{}, maxBackgroundClaims)}
 	mux.Handle("/report", methods{"GET": s.report})
 	mux.Handle("/status", methods{"GET": s.status})
 	mux.Handle("/status/{part}", methods{"GET": s.statusPart})
@@ -94,22 +114,46 @@ func NewMux(c Config) *http.ServeMux {
 	return mux
 }
 
-type server struct{ Config }
+type server struct {
+	Config
+	templates, claims chan struct{} // semaphores
+}
+
+// ignored records why a request, or a part of it, has no effect although the response must report
+// success. Call it before writing the response.
+func (s server) ignored(w http.ResponseWriter, r *http.Request, cause error) {
+	s.Log.Warn("API request ignored", "method", r.Method, "path", fmt.Sprintf("%.200s", r.URL.Path), "err", setCause(w, cause))
+}
+
+// setCause passes the cause of a failure to clients that know [api.CauseHeader], and returns its text.
+func setCause(w http.ResponseWriter, cause error) string {
+	text := strings.Join(strings.FieldsFunc(fmt.Sprintf("%.1000s", cause), unicode.IsControl), " ")
+	w.Header().Set(api.CauseHeader, text)
+	return text
+}
+
+// flag returns a boolean parameter. As in Weave Net, every value other than "true" means false.
+func (s server) flag(w http.ResponseWriter, r *http.Request, name string) bool {
+	value := r.FormValue(name)
+	if value != "" && value != "true" && value != "false" {
+		s.ignored(w, r, fmt.Errorf("parameter %s=%q is treated as false (valid: true, false)", name, value))
+	}
+	return value == "true"
+}
 
 func (s server) connect(w http.ResponseWriter, r *http.Request) {
-	err := r.ParseForm()
-	if err == nil {
-		err = s.Host.Connect(r.Form.Get("replace") == "true", r.Form["peer"])
+	replace := s.flag(w, r, "replace")
+	if !replace && !r.Form.Has("peer") {
+		s.ignored(w, r, errNoPeer)
 	}
-	answer(w, err)
+	answer(w, s.Host.Connect(replace, r.Form["peer"]))
 }
 
 func (s server) forget(w http.ResponseWriter, r *http.Request) {
-	err := r.ParseForm()
-	if err == nil {
-		err = s.Host.Forget(r.Form["peer"])
+	if !r.Form.Has("peer") {
+		s.ignored(w, r, errNoPeer)
 	}
-	answer(w, err)
+	answer(w, s.Host.Forget(r.Form["peer"]))
 }
 
 // leave releases the address space even if containers are attached: the caller removes them.
@@ -125,12 +169,16 @@ func (s server) leave(w http.ResponseWriter, r *http.Request) {
 
 func (s server) takeOver(w http.ResponseWriter, r *http.Request) {
 	if s.IPAM == nil {
+		s.ignored(w, r, errors.New("address allocation is disabled"))
 		return
 	}
 	n, err := s.Host.TakeOver(r.Context(), r.PathValue("peer"))
 	if err != nil && !errors.Is(err, ErrUnknownPeer) {
 		answer(w, err)
 		return
+	}
+	if err != nil {
+		s.ignored(w, r, err)
 	}
 	_, _ = fmt.Fprintf(w, "%d IPs taken over from %s\n", n, r.PathValue("peer"))
 }

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/examples/weaver/internal/httplimit"
 	"github.com/overweave/overweave/internal/device"
 )
 
@@ -71,7 +72,8 @@ func (r Relay) Run(ctx context.Context) error {
 	mux.HandleFunc("GET "+relayPath, func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, r) })
 	mux.HandleFunc("DELETE "+relayPath, func(http.ResponseWriter, *http.Request) { end() })
 	mux.HandleFunc("POST /{method}", r.pass)
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: restartTime}
+	server := &http.Server{Handler: mux}
+	httplimit.Control(server, l)
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -238,5 +240,5 @@ func (r Relay) find(ctx context.Context) (found Relay, err error) {
 		return found, err
 	}
 	defer answer.Body.Close()
-	return found, json.NewDecoder(answer.Body).Decode(&found)
+	return found, json.NewDecoder(io.LimitReader(answer.Body, maxBody)).Decode(&found)
 }

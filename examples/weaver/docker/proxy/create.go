@@ -15,20 +15,22 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/examples/weaver/internal/httplimit"
 )
 
 const (
-	// maxBody is the maximum size of a request to create a container.
-	maxBody = 16 << 20
+	// maxBody limits a request to create a container. It is twice the 2 MiB that Linux allows by
+	// default for the arguments and environment of a process.
+	maxBody = 4 << 20
 	// maxHostname is the maximum length of a host name in Linux.
 	maxHostname = 64
 )
 
 // create adds the waiting program to a new container, and the DNS settings.
 func (p *Proxy) create(w http.ResponseWriter, r *http.Request) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	body, status, err := httplimit.ReadBody(w, r, maxBody)
 	if err != nil {
-		fail(w, http.StatusBadRequest, err.Error())
+		fail(w, status, err.Error())
 		return
 	}
 	body, err = p.rewrite(r, body)
@@ -52,7 +54,9 @@ func (p *Proxy) create(w http.ResponseWriter, r *http.Request) {
 // rewrite returns the body of a request for a new container. Fields that this program does not know stay as they are.
 func (p *Proxy) rewrite(r *http.Request, body []byte) ([]byte, error) {
 	var all map[string]any
-	if err := decode(body, &all); err != nil || all == nil {
+	if err := decode(body, &all); err != nil && strings.Contains(err.Error(), "exceeded max depth") {
+		return nil, fmt.Errorf("invalid request: %w", err)
+	} else if err != nil || all == nil {
 		return body, nil // Docker has a message for it
 	}
 	c := object(all)

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -11,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"github.com/overweave/overweave/internal/textfile"
 )
 
 // DefaultSocket is the Unix socket of the proxy. Other paths are links to it.
@@ -133,6 +136,9 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(one, other)
 }
 
+// maxPEM limits a certificate or key file. A bundle of all public CAs has about 250 KiB.
+const maxPEM = 1 << 20
+
 // TLS are the options for TLS, with the meaning that they have for Docker.
 type TLS struct {
 	Enabled, Verify bool
@@ -148,13 +154,18 @@ func (t TLS) Config() (*tls.Config, error) {
 	if home, err := os.UserHomeDir(); dir == "" && err == nil {
 		dir = filepath.Join(home, ".docker")
 	}
-	file := func(given, name string) string {
-		if given != "" {
-			return given
-		}
-		return filepath.Join(dir, name)
+	read := func(given, name string) ([]byte, error) {
+		return textfile.Read(cmp.Or(given, filepath.Join(dir, name)), maxPEM)
 	}
-	pair, err := tls.LoadX509KeyPair(file(t.Cert, "cert.pem"), file(t.Key, "key.pem"))
+	cert, err := read(t.Cert, "cert.pem")
+	if err != nil {
+		return nil, fmt.Errorf("--tlscert: %w", err)
+	}
+	key, err := read(t.Key, "key.pem")
+	if err != nil {
+		return nil, fmt.Errorf("--tlskey: %w", err)
+	}
+	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return nil, fmt.Errorf("certificate of the proxy (--tlscert, --tlskey): %w", err)
 	}
@@ -162,13 +173,13 @@ func (t TLS) Config() (*tls.Config, error) {
 	if !t.Verify {
 		return c, nil
 	}
-	ca, err := os.ReadFile(file(t.CA, "ca.pem"))
+	ca, err := read(t.CA, "ca.pem")
 	if err != nil {
-		return nil, fmt.Errorf("certificates of clients of the proxy (--tlscacert): %w", err)
+		return nil, fmt.Errorf("--tlscacert: %w", err)
 	}
 	c.ClientCAs, c.ClientAuth = x509.NewCertPool(), tls.RequireAndVerifyClientCert
 	if !c.ClientCAs.AppendCertsFromPEM(ca) {
-		return nil, errors.New("certificates of clients of the proxy (--tlscacert): the file has none")
+		return nil, errors.New("--tlscacert: the file contains no PEM certificate")
 	}
 	return c, nil
 }

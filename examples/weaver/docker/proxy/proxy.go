@@ -141,6 +141,10 @@ func (p *Proxy) exec(w http.ResponseWriter, r *http.Request, id string) {
 	p.pass.ServeHTTP(w, r)
 }
 
+// maxHeld limits a response that the proxy holds back. The description of a container repeats most
+// of the request that created it.
+const maxHeld = 4 * maxBody
+
 // heldAnswer keeps an answer until it is sent. The answers to requests that start containers are small.
 type heldAnswer struct {
 	http.ResponseWriter
@@ -160,6 +164,9 @@ func (h *heldAnswer) WriteHeader(status int) {
 func (h *heldAnswer) Write(b []byte) (int, error) {
 	if h.status == 0 {
 		h.status = http.StatusOK
+	}
+	if len(h.body)+len(b) > maxHeld {
+		return 0, errors.New("response from Docker is too large")
 	}
 	h.body = append(h.body, b...)
 	return len(b), nil

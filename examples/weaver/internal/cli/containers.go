@@ -57,6 +57,9 @@ func addHostFlags(cmd *cobra.Command) func() (weave.Host, error) {
 	bridge := cmd.Flags().String("weave-bridge", "weave", "name of the host's bridge")
 	return func() (weave.Host, error) {
 		client, err := newClient(*socket)
+		if err == nil {
+			client.Strict = true
+		}
 		return weave.Host{Client: client, Bridge: *bridge, Containers: finder(), Warnings: cmd.ErrOrStderr()}, err
 	}
 }
