@@ -86,6 +86,7 @@ internal/cowmap          | -                                              | -   
 internal/mmsg            | -                                              | golang.org/x/sys                    | one wrapper of recvmmsg and sendmmsg for all packages
 internal/pathmtu         | -                                              | -                                   | one search for all link protocols, without a clock
 internal/ratelimit       | -                                              | -                                   | one token bucket for state machines without a clock
+internal/portlimit       | -                                              | github.com/mdlayher/netlink golang.org/x/sys | port security for a Linux bridge, whoever created it
 internal/lifecycle       | -                                              | -                                   | mistakes in the use of engines are found and worded once
 internal/apitest         | all                                            | -                                   | every public constructor is held to one rule
 internal/device          | internal/ethtool                               | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | wiring of the host; mdlayher/netlink for deadlines of nftables
