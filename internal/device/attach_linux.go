@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -29,7 +30,7 @@ func Attach(ctx context.Context, a Attachment) (Attached, error) {
 	if a.Interface == "" {
 		a.Interface = DefaultInterface
 	}
-	if err := errors.Join(checkNames(a.HostName, a.Interface), checkAddresses(a.Addresses...), checkGateway(a.Gateway)); err != nil {
+	if err := a.Check(); err != nil {
 		return Attached{}, err
 	}
 	kind := "bridge"
@@ -153,7 +154,10 @@ func (at *attacher) create() error {
 	veth.PeerHardwareAddr = at.MAC
 	veth.PeerNamespace = netlink.NsFd(at.ns.Fd())
 	if err := netlink.LinkAdd(veth); err != nil {
-		return failed(err, "making the veth pair %s, %s", at.HostName, at.Interface)
+		if _, other := linkOfType(at.HostName, "veth"); other == nil && errors.Is(err, os.ErrExist) {
+			err = fmt.Errorf("%w: port %s leads to another interface (%w)", ErrAttached, at.HostName, err)
+		}
+		return failed(err, "creating the veth pair %s, %s", at.HostName, at.Interface)
 	}
 	at.undo.add(func() error { return remove(at.HostName, "veth") })
 	at.done.Created = true
@@ -171,7 +175,7 @@ func (at *attacher) join() error {
 	if at.Join == nil || at.host.Attrs().MasterIndex == master {
 		return nil
 	}
-	return failed(at.Join(at.HostName), "making %s a port of %s", at.HostName, at.Bridge)
+	return failed(at.Join(at.HostName), "adding %s to %s", at.HostName, at.Bridge)
 }
 
 // configure configures the container's end. Like the following steps, it runs in the container's namespace.
@@ -198,7 +202,7 @@ func (at *attacher) configure() error {
 		}
 	}
 	if err := netlink.LinkSetUp(containerEnd); err != nil {
-		return failed(err, "putting %s up", at.Interface)
+		return failed(err, "bringing %s up", at.Interface)
 	}
 	return at.addRoutes(containerEnd)
 }

@@ -11,7 +11,7 @@ import (
 // EnsureBridge creates a bridge or adopts an existing one, and sets it up. The error wraps [ErrWrongKind] if another kind of
 // device has the name. If it fails, it removes a bridge that it has created.
 func EnsureBridge(b Bridge) (done Changes, err error) {
-	if err := checkNames(b.Name); err != nil {
+	if err := CheckNames(b.Name); err != nil {
 		return nil, err
 	}
 	bridge, err := linkOfType(b.Name, "bridge")
@@ -64,7 +64,7 @@ func RemoveBridge(name string) error { return remove(name, "bridge") }
 // Without p.Offload, it disables the offloads of the inner end. The kernel then completes checksums and segments frames before
 // they reach the outer end.
 func EnsurePair(p Pair) (done Changes, err error) {
-	if err := checkNames(p.Inner, p.Outer); err != nil {
+	if err := CheckNames(p.Inner, p.Outer); err != nil {
 		return nil, err
 	}
 	bridge, err := linkOfType(p.Bridge, "bridge")
@@ -77,7 +77,7 @@ func EnsurePair(p Pair) (done Changes, err error) {
 	inner, outer, err := findPair(p)
 	if errors.Is(err, ErrNoDevice) {
 		if err := createPair(p); err != nil {
-			return nil, failed(err, "making the veth pair %s, %s", p.Inner, p.Outer)
+			return nil, failed(err, "creating the veth pair %s, %s", p.Inner, p.Outer)
 		}
 		done = Changes{created}
 		inner, outer, err = findPair(p)

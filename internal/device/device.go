@@ -9,6 +9,7 @@
 package device
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"net/netip"
@@ -16,13 +17,15 @@ import (
 
 var (
 	// ErrWrongKind means that a device with the name exists, but has another type.
-	ErrWrongKind = errors.New("there is a device of this name, but of another kind")
+	ErrWrongKind = errors.New("a device of another type has this name")
 	// ErrNoDevice means that no network device has the name.
 	ErrNoDevice = errors.New("no such network device")
 	// ErrRouted means that a container already has a different default route.
-	ErrRouted = errors.New("the container has another default route already")
+	ErrRouted = errors.New("the container already has a different default route")
 	// ErrAttached means that a container is already attached by a different port.
 	ErrAttached = errors.New("the container is attached already")
+	// ErrBridgeFull means that a bridge has reached the kernel's limit of ports.
+	ErrBridgeFull = errors.New("a Linux bridge has at most 1023 ports; mode fastdp does not have this limit")
 )
 
 // Bridge describes a Linux bridge.
@@ -81,6 +84,11 @@ type Attachment struct {
 	NoMulticastRoute bool
 	// Owner is as in [Settings].
 	Owner string
+}
+
+// Check returns an error if a name or an address is invalid.
+func (a Attachment) Check() error {
+	return errors.Join(CheckNames(a.HostName, cmp.Or(a.Interface, DefaultInterface)), checkAddresses(a.Addresses...), checkGateway(a.Gateway))
 }
 
 // port returns the settings of the host's end. For a datapath they contain no bridge, see Join.

@@ -22,6 +22,36 @@ type Firewall struct {
 	// Local are addresses of containers of this host that see the source address of connections from other networks. Answers come
 	// back to this host, which has the default route of its containers.
 	Local []netip.Addr
+	// Isolation keeps the containers of another network away from the overlay.
+	Isolation Isolation
+}
+
+// Isolation describes a device, usually Docker's bridge, whose containers may neither open
+// connections to the overlay nor reach the ports on which this host talks to its peers.
+type Isolation struct {
+	// Device is the name of the device. If it is empty, nothing is isolated.
+	Device string
+	// Port is the TCP and UDP port for peers. The next UDP port, for VXLAN, is blocked too.
+	Port uint16
+}
+
+// isolation returns the rules that isolate a device, by the name of their chain. Replies pass, so
+// that the overlay can still connect to ports that Docker has published.
+func (f Firewall) isolation() map[string][]string {
+	i := f.Isolation
+	if i.Device == "" {
+		return nil
+	}
+	port := func(protocol string, port uint16) string {
+		return fmt.Sprintf("-i %s -p %s --dport %d -j DROP", i.Device, protocol, port)
+	}
+	return map[string][]string{
+		"forward": {
+			fmt.Sprintf("-i %s -o %s --ctdir REPLY -j RETURN", i.Device, f.Bridge),
+			fmt.Sprintf("-i %s -o %s -j DROP", i.Device, f.Bridge),
+		},
+		"input": {port("tcp", i.Port), port("udp", i.Port), port("udp", i.Port+1)},
+	}
 }
 
 // Firewalled is the result of [EnsureFirewall].

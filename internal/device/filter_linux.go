@@ -19,6 +19,8 @@ const (
 	filterTimeout = 5 * time.Second
 	// filterAttempts is the number of attempts if another program changes the same rules concurrently.
 	filterAttempts = 5
+	// tablePrefix and the name of the bridge form the name of our own tables.
+	tablePrefix = "overweave-"
 )
 
 // EnsureFirewall creates the missing rules of f, and removes those of earlier calls that are no longer needed, in one
@@ -33,33 +35,36 @@ const (
 //
 // Obstacles are also returned with an error. The error wraps [errors.ErrUnsupported] if the kernel has no nftables.
 func EnsureFirewall(f Firewall) (done Firewalled, err error) {
-	err = checkNames(f.Bridge)
+	err = CheckNames(f.Bridge)
 	if err == nil {
 		err = checkAddresses(f.Exposed...)
+	}
+	if err == nil && f.Isolation.Device != "" {
+		err = CheckNames(f.Isolation.Device)
 	}
 	if err != nil {
 		return done, err
 	}
-	done, err = applyRules(f.Bridge, f.forwarding(), f.translation())
+	done, err = applyRules(f.Bridge, f.forwarding(), f.translation(), f.isolation())
 	done.Obstacles = append(hostObstacles(f), done.Obstacles...)
 	return done, failed(err, "the packet filter")
 }
 
 // RemoveFirewall removes the rules for a bridge. It is no error if there are none.
 func RemoveFirewall(bridge string) error {
-	if err := checkNames(bridge); err != nil {
+	if err := CheckNames(bridge); err != nil {
 		return err
 	}
-	_, err := applyRules(bridge, nil, nil)
+	_, err := applyRules(bridge, nil, nil, nil)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}
 	return failed(err, "the packet filter")
 }
 
-func applyRules(bridge string, forwarding, translation []string) (done Firewalled, err error) {
+func applyRules(bridge string, forwarding, translation []string, isolation map[string][]string) (done Firewalled, err error) {
 	for range filterAttempts {
-		done, err = tryRules(bridge, forwarding, translation)
+		done, err = tryRules(bridge, forwarding, translation, isolation)
 		if !errors.Is(err, os.ErrNotExist) {
 			break
 		}
@@ -67,7 +72,7 @@ func applyRules(bridge string, forwarding, translation []string) (done Firewalle
 	return done, err
 }
 
-func tryRules(bridge string, forwarding, translation []string) (done Firewalled, err error) {
+func tryRules(bridge string, forwarding, translation []string, isolation map[string][]string) (done Firewalled, err error) {
 	conn, err := openFilter()
 	if err != nil {
 		return done, unsupported(err)
@@ -80,10 +85,14 @@ func tryRules(bridge string, forwarding, translation []string) (done Firewalled,
 	done.Obstacles = there.obstacles
 	added, removed := there.forward(conn, forwarding)
 	moreAdded, moreRemoved := there.translate(conn, translation)
+	drops, dropsRemoved, err := isolate(conn, bridge, isolation)
+	if err != nil {
+		return done, err
+	}
 	if err := conn.Flush(); err != nil {
 		return done, err
 	}
-	done.Added, done.Removed = append(added, moreAdded...), removed+moreRemoved
+	done.Added, done.Removed = slices.Concat(added, moreAdded, drops), removed+moreRemoved+dropsRemoved
 	return done, nil
 }
 
@@ -115,7 +124,7 @@ type ruleset struct {
 }
 
 func readRules(conn *nftables.Conn, bridge string) (*ruleset, error) {
-	r := &ruleset{bridge: bridge, table: &nftables.Table{Family: filterFamily, Name: "overweave-" + bridge}}
+	r := &ruleset{bridge: bridge, table: &nftables.Table{Family: filterFamily, Name: tablePrefix + bridge}}
 	tables, err := conn.ListTablesOfFamily(filterFamily)
 	if err != nil {
 		return nil, unsupported(err)

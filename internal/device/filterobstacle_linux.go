@@ -34,9 +34,33 @@ func Obstacles(f Firewall) ([]string, error) {
 	return list, failed(err, "the packet filter")
 }
 
-// DropsInput describes a chain that drops or rejects what is sent to this host by default, if no rule in its table is for a port, with a
-// command to change that. It returns "" if there is none. ufw and firewalld have their rules for ports in other chains.
+// DropsInput describes a chain that drops or rejects incoming traffic by default and has no rule for
+// the peer port in its table, with a command that opens the port. It returns "" if there is none.
 func DropsInput(port uint16) (text string, err error) {
+	c, does, err := closedInput(func(conn *nftables.Conn, r *nftables.Rule) bool { return hasPort(conn, r, port) })
+	if c == nil {
+		return "", err
+	}
+	return fmt.Sprintf("the chain %s of the nftables table %s %s what peers send: `%[4]s tcp dport %[5]d accept` and `%[4]s udp dport %[5]d-%[6]d accept` change that",
+		c.Name, c.Table.Name, does, insertCommand(c), port, port+1), nil
+}
+
+// DropsDNS is like [DropsInput] for DNS queries that containers send via one of the devices. A rule
+// for the port or for one of the devices is assumed to accept them.
+func DropsDNS(port uint16, devices ...string) (text string, err error) {
+	c, does, err := closedInput(func(conn *nftables.Conn, r *nftables.Rule) bool {
+		return hasPort(conn, r, port) || acceptsFrom(r, devices)
+	})
+	if c == nil {
+		return "", err
+	}
+	return fmt.Sprintf("the chain %s of the nftables table %s %s DNS queries from containers to port %d: `%s` opens the port",
+		c.Name, c.Table.Name, does, port, acceptCommand(c, port, devices)), nil
+}
+
+// closedInput returns an input chain that drops or rejects by default, unless opens is true for a
+// rule in its table. ufw and firewalld keep their rules for ports in other chains of the table.
+func closedInput(opens func(*nftables.Conn, *nftables.Rule) bool) (closed *nftables.Chain, does string, err error) {
 	err = reading(func(conn *nftables.Conn) error {
 		chains, err := conn.ListChains()
 		if err != nil {
@@ -50,24 +74,51 @@ func DropsInput(port uint16) (text string, err error) {
 			if err != nil {
 				return err
 			}
-			does := drops(c, rules)
-			if does == "" {
+			verdict := drops(c, rules)
+			if verdict == "" {
 				continue
 			}
-			open, err := anyRule(conn, chains, c.Table, func(r *nftables.Rule) bool { return hasPort(conn, r, port) })
+			open, err := anyRule(conn, chains, c.Table, func(r *nftables.Rule) bool { return opens(conn, r) })
 			if err != nil {
 				return err
 			}
-			if open {
-				continue
+			if !open {
+				closed, does = c, verdict
 			}
-			insert := fmt.Sprintf("nft insert rule %s %s %s", familyName(c.Table), c.Table.Name, c.Name)
-			text = fmt.Sprintf("the chain %s of the nftables table %s %s what peers send: `%s tcp dport %d accept` and `%s udp dport %d-%d accept` change that",
-				c.Name, c.Table.Name, does, insert, port, insert, port, port+1)
 		}
 		return nil
 	})
-	return text, failed(err, "the packet filter")
+	if err != nil {
+		return nil, "", failed(err, "the packet filter")
+	}
+	return closed, does, nil
+}
+
+// acceptsFrom reports whether a rule names one of the devices. It skips Docker's and our own
+// forwarding rules, which share the table with the input chain.
+func acceptsFrom(r *nftables.Rule, devices []string) bool {
+	forwarding := r.Chain != nil && (strings.Contains(strings.ToUpper(r.Chain.Name), "FORWARD") || strings.HasPrefix(r.Chain.Name, "DOCKER"))
+	return !forwarding && slices.ContainsFunc(devices, func(device string) bool { return mentions(r, device) })
+}
+
+func insertCommand(c *nftables.Chain) string {
+	return fmt.Sprintf("nft insert rule %s %s %s", familyName(c.Table), c.Table.Name, c.Name)
+}
+
+// acceptCommand returns a shell command that opens a TCP and UDP port to the devices. A table of
+// iptables must be changed with iptables, which refuses to list rules that it cannot parse.
+func acceptCommand(c *nftables.Chain, port uint16, devices []string) string {
+	var commands []string
+	for _, device := range devices {
+		for _, protocol := range []string{"udp", "tcp"} {
+			command := fmt.Sprintf("%s iifname %s %s dport %d accept", insertCommand(c), device, protocol, port)
+			if c.Table.Family == filterFamily && c.Table.Name == "filter" && c.Name == "INPUT" {
+				command = fmt.Sprintf("iptables -I INPUT -i %s -p %s --dport %d -j ACCEPT", device, protocol, port)
+			}
+			commands = append(commands, command)
+		}
+	}
+	return strings.Join(commands, " && ")
 }
 
 // reading calls f with a connection to nftables that has a timeout. A kernel without nftables has no rules.
@@ -156,7 +207,7 @@ func obstacleIn(conn *nftables.Conn, all []*nftables.Chain, c *nftables.Chain, r
 		return fmt.Sprintf("firewalld %s what the overlay forwards: `firewall-cmd --permanent --zone=trusted --add-interface=%s && "+
 			"firewall-cmd --reload` changes that", does, bridge), nil
 	}
-	insert := fmt.Sprintf("nft insert rule %s %s %s", familyName(c.Table), c.Table.Name, c.Name)
+	insert := insertCommand(c)
 	return fmt.Sprintf("the chain %s of the nftables table %s %s all that it does not accept itself: `%s iifname %s accept` and "+
 		"`%s oifname %s accept` change that", c.Name, c.Table.Name, does, insert, bridge, insert, bridge), nil
 }

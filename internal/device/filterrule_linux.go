@@ -2,15 +2,18 @@ package device
 
 import (
 	"bytes"
+	"encoding/binary"
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
 	"github.com/google/nftables/xt"
+	"golang.org/x/sys/unix"
 )
 
 // Rules in a table of iptables must have exactly the expressions that iptables-nft creates for the same rule. If it finds any
@@ -39,6 +42,16 @@ func compile(rule string) (list []expr.Any) {
 			list = append(list, inSubnet(12, op, netip.MustParsePrefix(value))...) // offset of the source address in the IPv4 header
 		case "-d":
 			list = append(list, inSubnet(16, op, netip.MustParsePrefix(value))...)
+		case "-p": // this option and the next two are for our own tables only, which iptables does not read
+			protocol := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[value]
+			list = append(list, compare(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: register}, op, []byte{protocol})...)
+		case "--dport":
+			port, _ := strconv.ParseUint(value, 10, 16) // formatted by this package
+			load := &expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
+			list = append(list, compare(load, op, binary.BigEndian.AppendUint16(nil, uint16(port)))...)
+		case "--ctdir":
+			const reply = 1 // IP_CT_DIR_REPLY, the only value that the rules use
+			list = append(list, compare(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: register}, op, []byte{reply})...)
 		case "--ctstate":
 			info := &xt.ConntrackMtinfo3{}
 			info.MatchFlags, info.StateMask = uint16(xt.ConntrackState), 1<<1|1<<2 // ESTABLISHED, RELATED

@@ -18,6 +18,9 @@ type Link struct {
 	Index  int
 	Master int // index of the bridge or datapath whose port it is, or 0
 	Peer   int // index of the other end of a veth pair, in the network namespace of that end
+	// PeerNetNS is the ID under which this host knows the namespace of that end, or -1 if both ends
+	// are on this host.
+	PeerNetNS int
 }
 
 // Changes describes the changes that a call has made on the host, for the log. It is empty if no change was necessary.

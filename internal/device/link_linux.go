@@ -37,7 +37,7 @@ func describe(l netlink.Link) Link {
 		Index: a.Index, Master: a.MasterIndex,
 	}
 	if link.Kind == "veth" {
-		link.Peer = a.ParentIndex
+		link.Peer, link.PeerNetNS = a.ParentIndex, a.NetNsID
 	}
 	return link
 }
@@ -85,6 +85,8 @@ func (s Settings) repairs(l Link, master int) (list []repair) {
 				if now, _ := linkByName(s.Bridge); now == nil || now.Attrs().Index != master { // removed after it was found
 					return ErrNoDevice
 				}
+			case errors.Is(err, unix.EXFULL):
+				return fmt.Errorf("%w (%w)", ErrBridgeFull, err)
 			case err == nil && s.Hairpin:
 				return netlink.LinkSetHairpin(link, true)
 			}

@@ -25,7 +25,7 @@ var notThere = []error{unix.ENOENT, unix.ESRCH, unix.ENOTDIR, unix.ENAMETOOLONG,
 // OpenNetNS opens the network namespace with a path, for instance one returned by [ResolveNetNS]. The error wraps [ErrNoNetNS] if
 // it does not exist, and [os.ErrPermission] if the process has no access.
 func OpenNetNS(path string) (*NetNS, error) {
-	f, err := os.Open(path)
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0) // opening a FIFO would block
 	if slices.ContainsFunc(notThere, func(none error) bool { return errors.Is(err, none) }) {
 		return nil, fmt.Errorf("%q: %w", path, ErrNoNetNS)
 	}
@@ -33,10 +33,29 @@ func OpenNetNS(path string) (*NetNS, error) {
 		return nil, fmt.Errorf("opening a network namespace: %w%s", err, hint(err))
 	}
 	if kind, err := unix.IoctlRetInt(int(f.Fd()), unix.NS_GET_NSTYPE); err != nil || kind != unix.CLONE_NEWNET {
-		_ = f.Close()
-		return nil, fmt.Errorf("%q is not a network namespace: %w", path, ErrNoNetNS)
+		defer f.Close()
+		if info, err := f.Stat(); err == nil && isMountPoint(f, info) {
+			return nil, fmt.Errorf("%q: %w: %w", path, ErrNoNetNS, errNotMounted)
+		}
+		return nil, fmt.Errorf("%q: %w: %w", path, ErrNoNetNS, errOtherFile)
 	}
 	return &NetNS{f: f}, nil
+}
+
+var (
+	errOtherFile  = errors.New("the file is not a network namespace")
+	errNotMounted = errors.New("the file exists, but no namespace is mounted on it; " +
+		"if this process has its own mount namespace, mount the directory with rslave or rshared propagation")
+)
+
+// isMountPoint reports whether a file looks like the empty file on which a named namespace is
+// mounted. A process sees this bare file if the mount did not propagate to its mount namespace.
+func isMountPoint(f *os.File, info os.FileInfo) bool {
+	var fs unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &fs) != nil || fs.Type == unix.NSFS_MAGIC || fs.Type == unix.PROC_SUPER_MAGIC {
+		return false
+	}
+	return info.Mode().IsRegular() && info.Size() == 0
 }
 
 // CurrentNetNS opens the network namespace of the calling thread.
@@ -58,6 +77,7 @@ func ResolveNetNS(ref string) (string, error) {
 			paths = append(paths, filepath.Join("/proc", ref, "ns/net"))
 		}
 	}
+	var cause error // why a file that exists is not a namespace
 	for _, path := range paths {
 		ns, err := OpenNetNS(path)
 		if err == nil {
@@ -66,8 +86,14 @@ func ResolveNetNS(ref string) (string, error) {
 		if !errors.Is(err, ErrNoNetNS) {
 			return "", err
 		}
+		if cause == nil && (errors.Is(err, errNotMounted) || errors.Is(err, errOtherFile)) {
+			cause = err
+		}
 	}
-	return "", fmt.Errorf("%q is no path, no name in %s, and no process: %w", ref, netNSDirs[0], ErrNoNetNS)
+	if cause != nil {
+		return "", cause
+	}
+	return "", fmt.Errorf("%q: %w: want a path, a name in %s or a process ID that is visible in this process's mount and PID namespaces", ref, ErrNoNetNS, netNSDirs[0])
 }
 
 func isNumber(s string) bool {

@@ -125,3 +125,37 @@ func Obstacles(Firewall) ([]string, error) { return nil, errors.ErrUnsupported }
 
 // DropsInput is for Linux.
 func DropsInput(uint16) (string, error) { return "", errors.ErrUnsupported }
+
+// DropsDNS is for Linux.
+func DropsDNS(uint16, ...string) (string, error) { return "", errors.ErrUnsupported }
+
+// PinRoutes is for Linux.
+func PinRoutes(string, []netip.Prefix, []netip.Addr) (Changes, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// DefaultGateways is for Linux.
+func DefaultGateways(string) ([]netip.Addr, error) { return nil, errors.ErrUnsupported }
+
+// Answers is for Linux.
+func Answers(context.Context, string, []netip.Addr) ([]netip.Addr, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// Events is for Linux.
+type Events struct{}
+
+// LinkEvents is for Linux.
+func LinkEvents() (*Events, error) { return nil, errors.ErrUnsupported }
+
+// ContainerAddressEvents is for Linux.
+func ContainerAddressEvents() (*Events, error) { return nil, errors.ErrUnsupported }
+
+// Drain is for Linux.
+func (*Events) Drain() (namespaces map[int]bool, lost bool) { return nil, true }
+
+// Close is for Linux.
+func (*Events) Close() error { return nil }
+
+// PeerAddresses is for Linux.
+func PeerAddresses([]Link) ([][]netip.Prefix, error) { return nil, errors.ErrUnsupported }

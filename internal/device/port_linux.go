@@ -11,7 +11,7 @@ import (
 // container has no such interface. The error wraps [ErrWrongKind] if the interface is not connected to the bridge; the name is
 // returned as well if its other end is on this host. Other errors are those of [Attach].
 func PortOf(netns, iface, bridge string) (string, error) {
-	if err := checkNames(iface); err != nil {
+	if err := CheckNames(iface); err != nil {
 		return "", err
 	}
 	ns, err := openContainer(netns)

@@ -11,7 +11,7 @@ import (
 // it there. Until then both ends are on this host. It ignores the fields for settings in the container. If the ends exist, it
 // fails.
 func Prepare(a Attachment) (net.HardwareAddr, error) {
-	if err := checkNames(a.HostName, a.Interface); err != nil {
+	if err := CheckNames(a.HostName, a.Interface); err != nil {
 		return nil, err
 	}
 	kind := "bridge"

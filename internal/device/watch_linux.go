@@ -50,6 +50,8 @@ func WatchFirewall(ctx context.Context, f func()) error {
 		switch m.Header.Type {
 		case unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_DELRULE:
 			return bytes.Contains(m.Data, []byte(markPrefix))
+		case unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_DELTABLE:
+			return bytes.Contains(m.Data, []byte(tablePrefix))
 		case unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWCHAIN:
 			return bytes.Contains(m.Data, chain)
 		}

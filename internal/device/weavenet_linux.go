@@ -33,7 +33,7 @@ func weaveForwarding(bridge string) []string {
 // RemoveWeaveNetRules removes the rules of Weave Net 2.8 for a bridge from iptables-nft and iptables-legacy. Weave Net creates
 // them again when it starts. The rules of its policy controller, and those on which they depend, stay.
 func RemoveWeaveNetRules(bridge string) (found WeaveNetRules, err error) {
-	if err := checkNames(bridge); err != nil {
+	if err := CheckNames(bridge); err != nil {
 		return found, err
 	}
 	err = found.remove(bridge)

@@ -24,7 +24,7 @@ const (
 // controller. They drop what these sets do not know. Call it when other rules enforce the network policies. It is no error if there
 // are none.
 func RemoveWeaveNetPolicy(bridge string) (removed []string, err error) {
-	if err := checkNames(bridge); err != nil {
+	if err := CheckNames(bridge); err != nil {
 		return nil, err
 	}
 	found := WeaveNetRules{controller: true}

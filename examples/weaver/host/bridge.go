@@ -1,334 +1,110 @@
 package host
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"net"
-	"os"
-	"runtime"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/device"
-	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/odp"
-	"github.com/overweave/overweave/sleeve/port"
+	"github.com/overweave/overweave/internal/wiring"
 )
 
-// Mode determines how containers are connected to the overlays. The names are those of Weave Net.
+// Mode selects how containers are connected to the overlays. The names are the ones Weave Net uses.
 type Mode string
 
-// Modes.
 const (
-	// ModeBridge uses a Linux bridge, and overlays in user space.
+	// ModeBridge uses a Linux bridge and forwards frames in user space.
 	ModeBridge Mode = "bridge"
-	// ModeBridged uses a Linux bridge connected to a datapath in the kernel.
+	// ModeBridged uses a Linux bridge that is connected to a kernel datapath.
 	ModeBridged Mode = "bridged_fastdp"
-	// ModeDirect connects containers to a datapath in the kernel, without a bridge.
+	// ModeDirect connects containers directly to a kernel datapath.
 	ModeDirect Mode = "fastdp"
 )
 
-// DefaultBridge is the name of the bridge of Weave Net.
+// DefaultBridge is the name of Weave Net's bridge.
 const DefaultBridge = "weave"
-
-const (
-	// defaultMTU leaves room for the headers of every overlay with encryption on an underlay with an MTU of 1460 bytes, the
-	// smallest common one. It is also the default of Weave Net.
-	defaultMTU = 1376
-	maxTAPMTU  = 65535 - 14 // a TAP device counts the Ethernet header
-
-	// maxQueues limits the number of queues of the TAP device, because the reader of each queue needs buffers for GSO frames.
-	maxQueues = 8
-)
 
 // Config configures [Open].
 type Config struct {
 	// Name is the name of the bridge, or of the datapath in ModeDirect.
 	Name string
-	// MAC is the MAC address of the bridge: the peer's name, as in Weave Net.
+	// MAC is the bridge's MAC address. Weave Net uses the peer name.
 	MAC net.HardwareAddr
-	// Mode is the configured mode, "" to choose one.
+	// Mode selects the devices. If it is empty, Open chooses.
 	Mode Mode
-	// MTU is the configured MTU, 0 to choose one.
+	// MTU is the MTU in bytes. If it is zero, Open chooses.
 	MTU int
-	// NoTAP disables TAP devices.
+	// NoTAP makes the switch use a packet socket instead of a TAP device.
 	NoTAP bool
-	// Wiring are the parts created by previous runs, and Save stores them after a change.
+	// Wiring lists the devices that previous runs created. Save stores the list after each change.
 	Wiring Wiring
 	Save   func(Wiring) error
-	// Attached are the attachments with an existing interface.
+	// Attached lists the attachments whose interface still exists.
 	Attached []api.Attachment
 }
 
-// Bridge is the host's bridge and the port that connects the switch to it. Its reconciler tasks create the devices at the start
-// and repair them later. Its exported fields are constant after Open, except Attached.
+// Bridge is the host's bridge together with the port that connects the switch to it. Its exported
+// fields, except Attached, do not change after [Open].
 type Bridge struct {
 	Name     string
-	Adopted  bool // created by a previous run
-	MTU      int  // of containers, and of the bridge if a daemon created it
+	Adopted  bool // a previous run created the bridge
+	MTU      int  // of the containers' interfaces
 	Mode     Mode
 	Port     *LivePort
-	Kind     string                  // type of the port, for the status
+	Kind     string                  // type of the port, for status output
 	Note     string                  // why the preferred type is not used
-	Datapath string                  // name of the datapath, "" if none
-	Attached func() []api.Attachment // present attachments; to be set before the first container is attached
+	Datapath string                  // name of the datapath, or ""
+	Attached func() []api.Attachment // returns the current attachments; set it before attaching the first container
 
-	exposed func() Exposed   // set by OpenFirewall
-	own     bool             // created by a daemon; the settings of other bridges are not changed
-	mac     net.HardwareAddr // of the bridge, or of the datapath's local port
-	devices deviceNames
-	host    *Reconciler
-	wiring  Wiring             // what daemons have created on this host
-	save    func(Wiring) error // stores wiring
-	gone    bool               // the datapath was removed, including its tunnels
+	bridge wiring.Bridge
 }
 
-// Open creates the bridge for the configured mode, or adopts an existing one, and connects the switch to it. If no mode is
-// configured and containers are attached, it uses the mode of the previous run, to whose bridge they are connected.
+// Open creates or adopts the bridge, connects the switch's port to it, and adds tasks to r that
+// repair both. If no mode is configured and containers are attached, Open keeps the previous mode.
+//
+// Deprecated: Use hostnet.Open.
 func Open(c Config, r *Reconciler) (*Bridge, error) {
-	b := &Bridge{
-		Name: c.Name, mac: c.MAC, Mode: c.Mode, devices: namesFor(c.Name), host: r, Port: newLivePort(r.Poke),
-		wiring: c.Wiring, save: c.Save, Attached: func() []api.Attachment { return c.Attached }, exposed: func() (none Exposed) { return none },
-	}
-	if b.Mode == "" && len(c.Attached) > 0 && !(c.NoTAP && b.wiring.Mode == ModeBridged) { // that mode needs a TAP device
-		b.Mode = b.wiring.Mode
-	}
-	links, err := ReadLinks()
+	b := &Bridge{Attached: func() []api.Attachment { return c.Attached }}
+	w := &b.bridge
+	err := w.Open(wiring.Config{
+		Name: c.Name, MAC: c.MAC, Mode: wiring.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
+		Wiring: c.Wiring.internal(), Save: saveWith(c.Save), Ports: b.ports, InUse: len(c.Attached) > 0,
+	}, r.r)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.checkOwners(); err != nil {
-		return nil, err
-	}
-	b.chooseMTU(c, links)
-	if b.Mode == "" {
-		b.choose(c.NoTAP, links)
-	}
-	if err := b.convert(); err != nil {
-		return nil, err
-	}
-	if err := b.open(c.NoTAP); err != nil {
-		return nil, errors.Join(err, b.Close())
-	}
+	b.Name, b.Adopted, b.MTU, b.Mode = w.Name, w.Adopted, w.MTU, Mode(w.Mode)
+	b.Port, b.Kind, b.Note, b.Datapath = &LivePort{w.Port}, w.Kind, w.Note, w.Datapath
 	return b, nil
 }
 
+func (b *Bridge) ports() (names []string) {
+	for _, att := range b.Attached() {
+		names = append(names, att.Port)
+	}
+	return names
+}
+
 // TAP returns the name of the TAP device, which is a port of the bridge or of the datapath.
-func (b *Bridge) TAP() string { return b.devices.tap }
+func (b *Bridge) TAP() string { return b.bridge.TAP() }
 
-// DatapathPair returns the name of the end of a veth pair that connects the datapath to the bridge in ModeBridged.
-func (b *Bridge) DatapathPair() string { return b.devices.dpOuter }
+// DatapathPair returns the datapath's end of the veth pair that leads to the bridge in [ModeBridged].
+func (b *Bridge) DatapathPair() string { return b.bridge.DatapathPair() }
 
-// TunnelsRemoved reports whether Close has removed the datapath with its tunnels.
-func (b *Bridge) TunnelsRemoved() bool { return b.gone }
+// TunnelsRemoved reports whether Close has removed the datapath and its tunnels.
+func (b *Bridge) TunnelsRemoved() bool { return b.bridge.TunnelsRemoved() }
 
-// choose selects the mode in which Weave Net uses the bridge, else the best one that the kernel supports: with a datapath, if TAP
-// devices are available too.
-func (b *Bridge) choose(noTAP bool, links Links) {
-	b.Mode = ModeBridge
-	if noTAP {
-		return
-	}
-	if mode := b.modeOfWeaveNet(links); mode != "" {
-		b.Mode = mode
-		return
-	}
-	if b.MTU >= maxTAPMTU {
-		b.Note = "the MTU of the bridge is too large for tunnels of the kernel"
-		return
-	}
-	if err := withDatapaths(func(context.Context, *odp.Conn) error { return nil }); err != nil {
-		b.Note = err.Error()
-		return
-	}
-	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
-	if err != nil {
-		b.Note = err.Error()
-		return
-	}
-	_ = tun.Close()
-	b.Mode = ModeBridged
-}
+// PortMTU returns the MTU for new ports. On another program's bridge, the value leaves the bridge's
+// MTU unchanged.
+func (b *Bridge) PortMTU(links Links) int { return b.bridge.PortMTU(wiring.Links(links)) }
 
-// open creates the devices. Each depends on those before it.
-func (b *Bridge) open(noTAP bool) error {
-	if err := b.host.Start("device names", b.restoreNames); err != nil {
-		return err
-	}
-	if b.Mode != ModeDirect {
-		if err := b.keep(Part{partBridge, b.Name}, b.ensureBridge); err != nil {
-			return err
-		}
-	}
-	switch b.Mode {
-	case ModeBridge:
-		return b.join(noTAP)
-	case ModeBridged:
-		b.Datapath = b.devices.datapath
-		if err := b.keepPair(b.devices.dpOuter, true); err != nil {
-			return err
-		}
-	case ModeDirect:
-		b.Datapath = b.Name
-	}
-	if err := b.keep(Part{partDatapath, b.Datapath}, b.ensureDatapath); err != nil {
-		return err
-	}
-	b.Kind = "datapath, tap"
-	return b.keepTAP("")
-}
+// ReadPortMTU is like PortMTU, but lists the host's devices itself if it needs them.
+func (b *Bridge) ReadPortMTU() (int, error) { return b.bridge.ReadPortMTU() }
 
-// keep creates a part of the host's configuration, and adds a task to maintain it.
-func (b *Bridge) keep(p Part, ensure Ensurer) error {
-	if err := b.record(p); err != nil {
-		return err
-	}
-	err := b.host.Start(p.Kind+" "+p.Name, ensure)
-	if errors.Is(err, device.ErrWrongKind) || errors.Is(err, os.ErrExist) {
-		err = fmt.Errorf("%w (if a daemon in another mode left it, `weaver reset` removes it)", err)
-	}
-	return err
-}
+// Close disconnects the switch. It also removes the devices, unless containers are attached or the
+// host has an address on the overlay.
+func (b *Bridge) Close() error { return b.bridge.Close() }
 
-func (b *Bridge) ensureBridge(context.Context) (device.Changes, error) {
-	if b.own {
-		return device.EnsureBridge(device.Bridge{Name: b.Name, MAC: b.mac, MTU: b.MTU, Owner: b.Name})
-	}
-	links, err := b.host.links()
-	switch l, exists := links.ByName[b.Name]; {
-	case err != nil:
-		return nil, err
-	case !exists:
-		return nil, fmt.Errorf("bridge %s: %w", b.Name, device.ErrNoDevice)
-	case l.Kind != "bridge":
-		return nil, fmt.Errorf("bridge %s: %w", b.Name, device.ErrWrongKind)
-	case !l.Up:
-		return nil, fmt.Errorf("bridge %s is down: it was made by another program, which has to set it up", b.Name)
-	}
-	return nil, nil
-}
+// LivePort is the switch's port on a network device. If the device is deleted, reads block until
+// it has been recreated. It implements overlay.QueuedPort.
+type LivePort struct{ *livePort }
 
-// keepPair maintains the veth pair whose inner end is a port of the bridge. It removes a pair with a different outer end, which
-// belongs to another mode.
-func (b *Bridge) keepPair(outer string, offload bool) error {
-	return b.keep(Part{partPair, outer}, func(context.Context) (device.Changes, error) {
-		links, err := b.host.links()
-		if err != nil {
-			return nil, err
-		}
-		pair := device.Pair{
-			Bridge: b.Name, Inner: b.devices.inner, Outer: outer, MTU: b.PortMTU(links), Offload: offload, Owner: b.Name,
-		}
-		done, err := device.EnsurePair(pair)
-		if errors.Is(err, device.ErrWrongKind) {
-			if err := device.RemovePair(b.devices.inner); err != nil {
-				return nil, err
-			}
-			done, err = device.EnsurePair(pair)
-		}
-		return done, err
-	})
-}
-
-// ensureDatapath creates the datapath unless it exists, and sets its local port up.
-func (b *Bridge) ensureDatapath(context.Context) (device.Changes, error) {
-	links, err := b.host.links()
-	if err != nil {
-		return nil, err
-	}
-	switch l, exists := links.ByName[b.Datapath]; {
-	case exists && l.Kind != linkKinds[partDatapath]:
-		return nil, fmt.Errorf("datapath %s: %w", b.Datapath, device.ErrWrongKind)
-	case !exists:
-		if err := ensureDatapath(b.Datapath); err != nil {
-			return nil, err
-		}
-	}
-	return device.Configure(device.Settings{Name: b.Datapath, MTU: b.MTU, MAC: b.mac, Owner: b.Name})
-}
-
-// join opens the port of the switch: a TAP device if possible, else a packet socket. It removes the veth pairs of other modes and
-// of Weave Net, which would forward frames twice, or receive flooded frames without a reader.
-func (b *Bridge) join(noTAP bool) error {
-	if err := b.removePart(Part{partPair, b.devices.dpOuter}); err != nil {
-		return err
-	}
-	if noTAP {
-		b.Note = "TAP devices are disabled by --no-tap"
-		return b.keepPacket()
-	}
-	err := b.keepTAP(b.Name)
-	if errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) {
-		b.Note = err.Error()
-		return b.keepPacket()
-	}
-	if err != nil {
-		return err
-	}
-	b.Kind = "tap"
-	return b.removePart(Part{partPair, b.devices.outer})
-}
-
-// keepTAP maintains the TAP device, as a port of the bridge if one is given. The device exists only while it is open.
-func (b *Bridge) keepTAP(bridge string) error {
-	name := b.devices.tap
-	return b.host.Start("TAP "+name, func(context.Context) (done device.Changes, err error) {
-		works, read := b.Port.works(), b.host.links
-		if !works {
-			read = ReadLinks // the device may have been removed since the last read
-		}
-		links, err := read()
-		if err != nil {
-			return nil, err
-		}
-		switch _, exists := links.ByName[name]; {
-		case exists && !works:
-			return nil, fmt.Errorf("TAP device %s: %w: another process has it", name, os.ErrExist)
-		case !exists:
-			if err := b.Port.replace(b.openTAP); err != nil {
-				return nil, err
-			}
-			done = device.Changes{"created"}
-		}
-		settings := device.Settings{Name: name, Bridge: bridge, MTU: b.MTU, Owner: b.Name}
-		if bridge != "" {
-			settings.MTU = b.PortMTU(links)
-		}
-		changed, err := device.Configure(settings)
-		return append(done, changed...), err
-	})
-}
-
-// openTAP opens a TAP device with one queue for each processor, so that all processors encrypt frames.
-func (b *Bridge) openTAP() (overlay.SegmentedPort, error) {
-	return segmented(port.OpenTAP(port.TAPConfig{Name: b.devices.tap, Queues: min(runtime.GOMAXPROCS(0), maxQueues)}))
-}
-
-// keepPacket maintains the packet socket and its veth pair.
-func (b *Bridge) keepPacket() error {
-	b.Kind = "packet socket"
-	if err := b.keepPair(b.devices.outer, false); err != nil {
-		return err
-	}
-	return b.host.Start("packet socket on "+b.devices.outer, func(context.Context) (device.Changes, error) {
-		if b.Port.works() {
-			return nil, nil
-		}
-		return device.Changes{"opened"}, b.Port.replace(func() (overlay.SegmentedPort, error) {
-			return segmented(port.OpenPacket(port.PacketConfig{Interface: b.devices.outer}))
-		})
-	})
-}
-
-// Close disconnects the switch from the bridge. It removes the devices created by this or a previous run, unless containers use
-// them or the host has an address on the overlay: connections through a router survive a restart of the daemon.
-func (b *Bridge) Close() error {
-	err := b.Port.Close()
-	if errors.Is(err, net.ErrClosed) {
-		err = nil
-	}
-	if len(b.Attached()) > 0 || len(b.exposed().Subnets) > 0 {
-		return err
-	}
-	return errors.Join(err, b.removeAll())
-}
+type livePort = wiring.LivePort

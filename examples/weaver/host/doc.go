@@ -1,7 +1,7 @@
-// Package host maintains the network configuration of a host for a daemon: the bridge or datapath between containers and
-// overlays, the port of the switch, and the firewall rules. A [Reconciler] compares the configuration with the actual state and
-// repairs differences.
+// Package host holds the weaver daemon's helpers for the host's network: device names, the bridge
+// lock, and the cleanup behind "weaver reset" and "weaver downgrade".
 //
-// The devices stay when the daemon ends, so that containers remain attached. The package finds them again by a list that the
-// daemon stores ([Wiring]), and by the aliases of the devices. It never changes devices of other programs.
+// To wire containers to an overlay in your own program, use
+// [github.com/overweave/overweave/fastdp/hostnet]. [Bridge], [Reconciler] and [Firewall] are an older
+// interface to the same implementation.
 package host

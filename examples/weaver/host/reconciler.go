@@ -2,229 +2,79 @@ package host
 
 import (
 	"context"
-	"errors"
 	"log/slog"
-	"sync"
+	"net/netip"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
-
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/wiring"
 )
 
-const (
-	// reconcileInterval is the interval for checking state without notifications from the kernel, such as firewall rules.
-	reconcileInterval = 10 * time.Second
-	// settleTime is the time to wait for further notifications after the first one.
-	settleTime = 50 * time.Millisecond
+// Reconciler runs tasks that repair the host's network configuration. It runs them after every
+// netlink notification and every 10 seconds, and retries tasks that fail.
+type Reconciler struct{ r *wiring.Reconciler }
 
-	// startTries is the number of attempts for a task at the start, if a device is missing.
-	startTries = 5
-
-	// A failed task is retried after firstPause. The pause doubles with each failure, up to lastPause.
-	firstPause = 100 * time.Millisecond
-	lastPause  = 5 * time.Second
-	// A task may make repairs in repairBurst runs at once, and then in one per lastPause, in case another program keeps reverting the
-	// repairs.
-	repairBurst = 20
-)
-
-// Reconciler compares the configured state of the host with the actual one, and repairs differences: after notifications from the
-// kernel, and every reconcileInterval. It reports failed repairs and retries them.
-type Reconciler struct {
-	log  *slog.Logger
-	wake chan struct{}
-
-	running sync.Mutex // held while tasks run
-	tasks   []*task
-	watches []func(context.Context) // that poke it, until ctx ends
-	devices *Links                  // cached by links until a task changes something, or nil
-
-	mu      sync.Mutex // guards the fields below, and err of the tasks
-	repairs int
-}
-
-// Ensurer brings a part of the host into its configured state, and returns the changes, none if it already was.
+// An Ensurer brings one part of the host into its configured state and describes what it changed.
 type Ensurer func(context.Context) (device.Changes, error)
 
-// task maintains one part of the host's configuration.
-type task struct {
-	name   string
-	ensure Ensurer
-	err    error
-	pacer
-}
+// NewReconciler returns a Reconciler without tasks.
+func NewReconciler(log *slog.Logger) *Reconciler { return &Reconciler{wiring.NewReconciler(log)} }
 
-// pacer determines when a task may run next.
-type pacer struct {
-	next   time.Time
-	pause  time.Duration // after the last failure
-	earned time.Time     // theoretical arrival time of the generic cell rate algorithm, which limits the rate of repairs
-}
+// Add adds a task. Tasks run in the order in which they were added. Add must not be called after Run.
+func (r *Reconciler) Add(name string, ensure Ensurer) { r.r.Add(name, wiring.Ensurer(ensure)) }
 
-func NewReconciler(log *slog.Logger) *Reconciler {
-	return &Reconciler{log: log, wake: make(chan struct{}, 1)}
-}
-
-// Add adds a task. Tasks run in this order. It must not be called after Run.
-func (r *Reconciler) Add(name string, ensure Ensurer) {
-	r.tasks = append(r.tasks, &task{name: name, ensure: ensure})
-}
-
-// links returns the network devices of the host. Only tasks may call it.
-func (r *Reconciler) links() (Links, error) {
-	if r.devices == nil {
-		links, err := ReadLinks()
-		if err != nil {
-			return links, err
-		}
-		r.devices = &links
-	}
-	return *r.devices, nil
-}
-
-// ensure calls an Ensurer, and discards the cached devices if it changed something.
-func (r *Reconciler) ensure(ctx context.Context, f Ensurer) (device.Changes, error) {
-	changes, err := f(ctx)
-	if len(changes) > 0 || err != nil {
-		r.devices = nil
-	}
-	return changes, err
-}
-
-// Start runs a task for the first time, and adds it if it succeeds. If a device is missing, because it was removed in the
-// meantime, start first repairs the devices of earlier tasks.
+// Start runs a task once and adds it if it succeeds. If the task fails because a device is missing,
+// Start runs the earlier tasks and tries again.
 func (r *Reconciler) Start(name string, ensure Ensurer) error {
-	changes, err := r.ensure(context.Background(), ensure)
-	for try := 1; try < startTries && (errors.Is(err, device.ErrNoDevice) || errors.Is(err, unix.ENODEV)); try++ {
-		r.Pass(context.Background(), time.Now())
-		changes, err = r.ensure(context.Background(), ensure)
-	}
-	if err != nil {
-		return err
-	}
-	if len(changes) > 0 {
-		r.log.Info("host configured", "what", name, "changes", changes)
-	}
-	r.Add(name, ensure)
-	return nil
+	return r.r.Start(name, wiring.Ensurer(ensure))
 }
 
-// Poke triggers a pass soon.
-func (r *Reconciler) Poke() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
-}
+// Poke schedules a pass. It does not block.
+func (r *Reconciler) Poke() { r.r.Poke() }
 
-// Run reconciles until ctx ends.
-func (r *Reconciler) Run(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { r.watch(ctx, device.Watch, r.Poke); return nil })
-	for _, watch := range r.watches {
-		g.Go(func() error { watch(ctx); return nil })
-	}
-	g.Go(func() error { r.repeat(ctx); return nil })
-	return g.Wait()
-}
+// Run runs the tasks until ctx is cancelled.
+func (r *Reconciler) Run(ctx context.Context) error { return r.r.Run(ctx) }
 
-// watch calls f after notifications from the kernel.
-func (r *Reconciler) watch(ctx context.Context, notify func(context.Context, func()) error, f func()) {
-	for ctx.Err() == nil {
-		if err := notify(ctx, f); err != nil {
-			r.log.Warn("no notifications from the kernel, polling", "err", err, "interval", reconcileInterval)
-			pause(ctx, reconcileInterval)
-		}
-	}
-}
-
-func (r *Reconciler) repeat(ctx context.Context) {
-	for ctx.Err() == nil {
-		timer := time.NewTimer(time.Until(r.Pass(ctx, time.Now())))
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		case <-r.wake:
-			pause(ctx, settleTime)
-			select {
-			case <-r.wake:
-			default:
-			}
-		}
-		timer.Stop()
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
-
-// Pass runs all tasks that are not paused, and returns the time of the next pass without a notification.
+// Pass runs every task that is not backing off, and returns the time at which the next pass is due.
 func (r *Reconciler) Pass(ctx context.Context, now time.Time) (next time.Time) {
-	r.running.Lock()
-	defer r.running.Unlock()
-	r.devices = nil
-	next = now.Add(reconcileInterval)
-	for _, t := range r.tasks {
-		if ctx.Err() != nil {
-			break
-		}
-		if !now.Before(t.next) {
-			r.run(ctx, t, now)
-		}
-		if t.next.After(now) && t.next.Before(next) {
-			next = t.next
-		}
-	}
-	return next
+	return r.r.Pass(ctx, now)
 }
 
-// run runs a task. It logs repairs and new errors.
-func (r *Reconciler) run(ctx context.Context, t *task, now time.Time) {
-	changes, err := r.ensure(ctx, t.ensure)
-	t.settled(now, len(changes) > 0, err)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if err != nil && (t.err == nil || t.err.Error() != err.Error()) {
-		r.log.Warn("host state not as configured, retrying", "what", t.name, "err", err)
-	}
-	if len(changes) > 0 {
-		r.repairs++
-		r.log.Warn("host state repaired", "what", t.name, "changes", changes)
-	}
-	t.err = err
+// Status returns the number of repairs so far and the errors of the tasks that are failing.
+func (r *Reconciler) Status() (repairs int, faults []string) { return r.r.Status() }
+
+// Firewall maintains the rules that let container traffic pass the host's firewall.
+type Firewall struct {
+	f          *wiring.Firewall
+	masquerade bool
 }
 
-// settled updates the pacer after a run.
-func (p *pacer) settled(now time.Time, repaired bool, err error) {
-	if repaired {
-		if p.earned.Before(now) {
-			p.earned = now
-		}
-		p.earned = p.earned.Add(lastPause)
-		p.next = p.earned.Add(-repairBurst * lastPause)
-	}
-	if err == nil {
-		p.pause = 0
-		return
-	}
-	p.pause = min(max(2*p.pause, firstPause), lastPause)
-	p.next = now.Add(p.pause)
+// Exposed lists the overlay subnets in which the host has an address.
+type Exposed struct {
+	Subnets []netip.Prefix
+	Routed  []netip.Prefix // subnets that are not masqueraded
+	Local   []netip.Addr   // containers that see the real source address of connections from other networks
 }
 
-// Status returns the number of repairs, and the present differences from the configuration.
-func (r *Reconciler) Status() (repairs int, faults []string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, t := range r.tasks {
-		if t.err != nil {
-			faults = append(faults, t.err.Error())
-		}
+// OpenFirewall creates the rules for a bridge and adds a task that maintains them. Call it before
+// attaching containers. The rules are removed together with the bridge.
+//
+// Deprecated: hostnet.Host maintains the rules itself.
+func OpenFirewall(b *Bridge, masquerade bool, exposed func() Exposed) (*Firewall, error) {
+	f, err := wiring.NewFirewall(&b.bridge, device.Isolation{}, func() wiring.Exposed {
+		e := exposed()
+		return wiring.Exposed{Subnets: e.Subnets, Routed: e.Routed, Local: e.Local, Masquerade: masquerade}
+	})
+	if err != nil {
+		return nil, err
 	}
-	return r.repairs, faults
+	f.Check()
+	return &Firewall{f, masquerade}, nil
+}
+
+// Status returns the state of the rules.
+func (f *Firewall) Status() api.FirewallStatus {
+	st := f.f.Status()
+	return api.FirewallStatus{Exposed: st.Exposed, Masquerade: f.masquerade, Repairs: st.Repairs, Trouble: st.Trouble}
 }

@@ -6,17 +6,17 @@ import (
 	"net/netip"
 	"os"
 	"strings"
-
-	"golang.org/x/sys/unix"
+	"syscall"
 )
 
 // maxName is the maximum length of the name of a network device in bytes.
 const maxName = 15
 
-func checkNames(names ...string) error {
+// CheckNames returns an error if the kernel would refuse one of the names for a network device.
+func CheckNames(names ...string) error {
 	for _, name := range names {
 		if name == "" || len(name) > maxName || strings.ContainsAny(name, " /") {
-			return fmt.Errorf("%q is no name for a network device: it has 1 to %d bytes, no space and no slash", name, maxName)
+			return fmt.Errorf("invalid network device name %q: want 1 to %d bytes without spaces or slashes", name, maxName)
 		}
 	}
 	return nil
@@ -25,7 +25,7 @@ func checkNames(names ...string) error {
 func checkAddresses(addrs ...netip.Prefix) error {
 	for _, addr := range addrs {
 		if !addr.IsValid() || !addr.Addr().Is4() {
-			return fmt.Errorf("%s is no IPv4 address with the length of a prefix", addr)
+			return fmt.Errorf("invalid address %s: want an IPv4 address with a prefix length", addr)
 		}
 	}
 	return nil
@@ -33,15 +33,17 @@ func checkAddresses(addrs ...netip.Prefix) error {
 
 func checkGateway(addr netip.Addr) error {
 	if addr.IsValid() && !addr.Is4() {
-		return fmt.Errorf("%s is no IPv4 address for a gateway", addr)
+		return fmt.Errorf("invalid gateway %s: want an IPv4 address", addr)
 	}
 	return nil
 }
 
+const privileges = " (this takes root, or the capabilities CAP_NET_ADMIN and CAP_SYS_ADMIN)"
+
 // hint returns a hint about the required privileges for permission errors, "" for others.
 func hint(err error) string {
-	if errors.Is(err, os.ErrPermission) {
-		return " (this takes root, or the capabilities CAP_NET_ADMIN and CAP_SYS_ADMIN)"
+	if errors.Is(err, os.ErrPermission) && !strings.Contains(err.Error(), privileges) {
+		return privileges
 	}
 	return ""
 }
@@ -51,7 +53,7 @@ func failed(err error, format string, args ...any) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, unix.ENODEV) { // it was removed after it was found
+	if errors.Is(err, syscall.ENODEV) { // it was removed after it was found
 		err = ErrNoDevice
 	}
 	return fmt.Errorf("%s: %w%s", fmt.Sprintf(format, args...), err, hint(err))

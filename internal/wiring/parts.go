@@ -1,4 +1,4 @@
-package host
+package wiring
 
 import (
 	"errors"
@@ -33,7 +33,7 @@ func (p Part) remove() error {
 	case partFirewall:
 		return device.RemoveFirewall(p.Name)
 	}
-	return fmt.Errorf("a %s is nothing that a daemon makes", p.Kind)
+	return fmt.Errorf("remove %s: unknown kind of device %q", p.Name, p.Kind)
 }
 
 // Wiring lists the parts that daemons have created on this host and not removed. It is in the state file, so that a daemon can
@@ -76,7 +76,7 @@ func (b *Bridge) convert() error {
 	for _, p := range leftovers(b.wiring.Made, b.Mode.wanted(b.Name)) {
 		err := b.removePart(p)
 		if err != nil && (p.Name == b.Name || !errors.Is(err, errPorts)) {
-			return fmt.Errorf("the %s %s of a run in mode %s: %w", p.Kind, p.Name, b.wiring.Mode, err)
+			return fmt.Errorf("remove %s %s of a previous run in mode %s: %w", p.Kind, p.Name, b.wiring.Mode, err)
 		}
 	}
 	if b.wiring.Mode == b.Mode {

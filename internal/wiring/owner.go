@@ -1,4 +1,4 @@
-package host
+package wiring
 
 import (
 	"cmp"
@@ -13,12 +13,19 @@ import (
 	"github.com/overweave/overweave/internal/device"
 )
 
+var (
+	// ErrInUse means that another program has the name of the bridge.
+	ErrInUse = errors.New("bridge name is in use")
+	// ErrLeftover means that a device of another type has a name that the bridge needs.
+	ErrLeftover = errors.New("a run in another mode may have left it behind")
+)
+
 // Lock ensures that only one daemon uses a bridge. The lock is an abstract Unix socket. The names of these are unique
 // within a network namespace, and the kernel removes them when the process ends.
 func Lock(bridge string) (io.Closer, error) {
 	lock, err := net.Listen("unix", "@overweave/"+bridge)
 	if err != nil {
-		return nil, fmt.Errorf("another daemon works on the bridge %s of this host: choose another with --weave-bridge (%w)", bridge, err)
+		return nil, fmt.Errorf("another daemon works on the bridge %s: %w (%w)", bridge, ErrInUse, err)
 	}
 	return lock, nil
 }
@@ -52,14 +59,14 @@ func (b *Bridge) checkOwners() error {
 	}
 	for _, name := range []string{b.devices.tap, b.devices.inner, b.devices.outer, b.devices.dpOuter} {
 		if l, exists := links.ByName[name]; exists && !b.made(links, l) && !links.ofWeaveNet(l) {
-			return fmt.Errorf("the network device %s was made by another program, or a daemon uses it: end that, or rename the device", name)
+			return fmt.Errorf("the network device %s was made by another program, or another daemon uses it; stop that program or rename the device", name)
 		}
 	}
 	l, exists := links.ByName[b.Name]
 	b.Adopted = exists && b.made(links, l)
 	b.own = !exists || b.Adopted || slices.ContainsFunc(links.ports(b.Name), links.ofWeaveNet)
 	if b.Mode == ModeDirect && !b.own && b.Name != DefaultBridge {
-		return fmt.Errorf("the datapath %s was made by another program: choose another name with --weave-bridge", b.Name)
+		return fmt.Errorf("the datapath %s was made by another program: %w", b.Name, ErrInUse)
 	}
 	return nil
 }
@@ -67,7 +74,7 @@ func (b *Bridge) checkOwners() error {
 // restoreNames restores the names of renamed devices. It removes a renamed bridge if there is another one already, made by a task that
 // missed the first. Its ports return to the other one.
 func (b *Bridge) restoreNames(context.Context) (done device.Changes, err error) {
-	links, err := b.host.links()
+	links, err := b.host.Links()
 	if err != nil {
 		return nil, err
 	}
@@ -161,9 +168,7 @@ func (b *Bridge) ReadPortMTU() (int, error) {
 func (b *Bridge) otherPorts(links Links, bridge string) string {
 	d := namesFor(bridge)
 	known := []string{d.tap, d.inner, d.outer, d.dpOuter}
-	for _, att := range b.Attached() {
-		known = append(known, att.Port)
-	}
+	known = append(known, b.ports()...)
 	var names []string
 	for _, l := range links.ports(bridge) {
 		if !slices.Contains(known, l.Name) {

@@ -1,4 +1,4 @@
-package host
+package wiring
 
 import (
 	"context"
@@ -46,7 +46,7 @@ func EndEncryption(datapath string, tunnelPort uint16) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("tunnels of a run with a password: %w", err)
+		return fmt.Errorf("remove tunnels of a previous encrypted run: %w", err)
 	}
 	return resetPorts(ports)
 }
@@ -58,7 +58,7 @@ func encryptedPorts() ([]uint16, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("encryption of a previous run: %w", err)
+		return nil, fmt.Errorf("remove IPsec state of a previous run: %w", err)
 	}
 	ports, err := ipsec.Ports(kernel)
 	return ports, errors.Join(err, kernel.Close())
@@ -135,7 +135,7 @@ func ResetEncryption(tunnelPort uint16) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("encryption of a previous run: %w", err)
+		return fmt.Errorf("remove IPsec state of a previous run: %w", err)
 	}
 	return errors.Join(ipsec.Reset(kernel, tunnelPort), kernel.Close())
 }

@@ -1,0 +1,173 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// programVariable passes the built program on to tests in a guest, where compiling would be slow.
+const programVariable = "CONTAINERS_PROGRAM"
+
+func TestMain(m *testing.M) {
+	labtest.Enter()
+	if os.Getenv(programVariable) == "" {
+		dir, err := os.MkdirTemp("", "containers")
+		if err == nil {
+			defer os.RemoveAll(dir)
+			err = buildCopy(dir)
+		}
+		if err != nil {
+			panic(err)
+		}
+		os.Setenv(programVariable, filepath.Join(dir, "daemon"))
+	}
+	m.Run()
+}
+
+// buildCopy builds a copy of main.go in a module of its own, which cannot import internal packages.
+// The module starts with the SDK's requirements, so that the build needs no network.
+func buildCopy(dir string) error {
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		return err
+	}
+	for _, path := range []string{"main.go", "../../go.mod", "../../go.sum"} {
+		data, err := os.ReadFile(path)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(dir, filepath.Base(path)), data, 0o644)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	const sdk = "github.com/overweave/overweave"
+	for _, args := range [][]string{
+		{"mod", "edit", "-module=example.org/daemon", "-require=" + sdk + "@v0.0.0", "-replace=" + sdk + "=" + root},
+		{"build", "-buildvcs=false", "-o", "daemon", "."},
+	} {
+		cmd := exec.Command("go", args...)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOWORK=off")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("go %s: %w\n%s", args[0], err, out)
+		}
+	}
+	return nil
+}
+
+func TestFitsOnAFewPages(t *testing.T) {
+	source, err := os.ReadFile("main.go")
+	require.NoError(t, err)
+	require.LessOrEqual(t, strings.Count(string(source), "\n"), 250)
+}
+
+func TestThisKernel(t *testing.T) {
+	labtest.Require(t)
+	overlay := "fastdp2"
+	if lab.Missing(lab.OpenVSwitch, lab.ESP) != nil {
+		overlay = "sleeve2"
+	}
+	twoHosts(t, "secret", overlay)
+}
+
+func TestFastdp(t *testing.T) {
+	if labtest.RequireKernel(t, lab.OpenVSwitch, lab.ESP) {
+		twoHosts(t, "secret", "fastdp2")
+	}
+}
+
+func twoHosts(t *testing.T, password, overlay string) {
+	labtest.RequireTAP(t)
+	ping := labtest.RequireTool(t, "ping", "iputils-ping")
+	l := labtest.New(t)
+	a, b := newDaemon(t, l, "a", password), newDaemon(t, l, "b", password)
+	_, err := l.Link(a.host, b.host, lab.LinkConfig{A: netip.MustParsePrefix("192.0.2.1/24"), B: netip.MustParsePrefix("192.0.2.2/24")})
+	require.NoError(t, err)
+	a.start()
+	stop := b.start("192.0.2.1")
+
+	client, err := a.host.Container("client")
+	require.NoError(t, err)
+	serverLab := labtest.New(t)
+	server, err := serverLab.Host("server")
+	require.NoError(t, err)
+	a.request("PUT", "/client?netns="+client.Path())
+	addr := netip.MustParsePrefix(b.request("PUT", "/server?netns="+server.Path())).Addr().String()
+	answers := func() bool { return client.Command(t.Context(), ping, "-c1", "-W1", addr).Run() == nil }
+	eventually(t, "the ping is answered", answers)
+	uses := regexp.MustCompile(`(?i)"overlay":"` + overlay + `"`)
+	eventually(t, "the link uses "+overlay, func() bool { return uses.MatchString(a.request("GET", "/")) && answers() })
+
+	stop()
+	b.start("192.0.2.1")
+	eventually(t, "the container is still attached after a restart", answers)
+	require.Contains(t, b.request("GET", "/"), addr+"/12")
+
+	a.request("DELETE", "/client")
+	require.False(t, answers())
+	require.NoError(t, serverLab.Close())
+	eventually(t, "the address is freed when the container exits", func() bool { return !strings.Contains(b.request("GET", "/"), addr+"/12") })
+}
+
+func eventually(t *testing.T, what string, f func() bool) {
+	t.Helper()
+	require.Eventually(t, f, time.Minute, 100*time.Millisecond, what)
+}
+
+type daemon struct {
+	t             *testing.T
+	host          *lab.Host
+	dir, password string
+}
+
+func newDaemon(t *testing.T, l *lab.Lab, name, password string) daemon {
+	host, err := l.Host(name)
+	require.NoError(t, err)
+	dir := labtest.TempDir(t)
+	return daemon{t, host, dir, password}
+}
+
+func (d daemon) dial(context.Context, string, string) (net.Conn, error) {
+	return net.Dial("unix", filepath.Join(d.dir, "containers.sock"))
+}
+
+func (d daemon) start(peers ...string) (stop func()) {
+	cmd := d.host.Command(context.Background(), os.Getenv(programVariable), peers...)
+	cmd.Dir, cmd.Env, cmd.Stderr = d.dir, append(os.Environ(), "PASSWORD="+d.password), d.t.Output()
+	require.NoError(d.t, cmd.Start())
+	eventually(d.t, "the daemon listens", func() bool {
+		conn, err := d.dial(d.t.Context(), "", "")
+		return err == nil && conn.Close() == nil
+	})
+	return func() {
+		require.NoError(d.t, cmd.Process.Signal(os.Interrupt))
+		require.NoError(d.t, cmd.Wait())
+	}
+}
+
+func (d daemon) request(method, path string) string {
+	req, err := http.NewRequestWithContext(d.t.Context(), method, "http://host"+path, nil)
+	require.NoError(d.t, err)
+	resp, err := (&http.Transport{DialContext: d.dial, DisableKeepAlives: true}).RoundTrip(req)
+	require.NoError(d.t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	require.NoError(d.t, err)
+	require.Equal(d.t, http.StatusOK, resp.StatusCode, "%s", body)
+	return strings.TrimSpace(string(body))
+}

@@ -1,0 +1,163 @@
+package hostnet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/wiring"
+)
+
+var (
+	// ErrNoNetNS is wrapped by the error of Attach if the network namespace does not exist or is not
+	// visible to this process.
+	ErrNoNetNS = device.ErrNoNetNS
+	// ErrAttached is wrapped by the error of Attach if the container's interface is connected to a
+	// different port, or the port to a different interface.
+	ErrAttached = device.ErrAttached
+)
+
+// Attachment describes the veth pair that connects a container to the overlay.
+type Attachment struct {
+	// Port is the name of the host's end of the pair, 1 to 15 bytes. It identifies the attachment.
+	// [PortName] derives a name from a container ID. Required.
+	Port string
+	// NetNS is the container's network namespace: a path, a name in /run/netns, or a process ID.
+	NetNS string
+	// Interface is the name of the container's end. The default is "ethwe".
+	Interface string
+	// MAC is the MAC address of a new interface. If it is nil, the kernel picks a random address.
+	MAC net.HardwareAddr
+	// Addresses are the interface's IPv4 addresses, each with the prefix length of its subnet.
+	Addresses []netip.Prefix
+	// Gateway, if valid, becomes the container's default route. It may lie outside the subnets.
+	Gateway netip.Addr
+	// NoMulticastRoute omits the route that sends 224.0.0.0/4 via the interface.
+	NoMulticastRoute bool
+	// Hairpin lets the bridge send a frame back through the port on which it arrived. A Kubernetes pod
+	// needs this to reach itself via a service address.
+	Hairpin bool
+}
+
+// PortName returns a device name for [Attachment.Port] that is derived from a hash of the bridge's
+// name and an ID of any length. The result is the same in every release.
+func PortName(bridge, id string) string { return wiring.PortName(cmp.Or(bridge, DefaultBridge), id) }
+
+// Attacher is the part of [Host] that manages containers. Accept an Attacher in your own code to test
+// it with hostnettest.Fake. Implementations are safe for concurrent use, but calls for the same port
+// or the same namespace must not overlap.
+type Attacher interface {
+	// Attach connects a container and returns its MAC address; see [Host.Attach].
+	Attach(ctx context.Context, a Attachment) (net.HardwareAddr, error)
+	// Detach removes a container's interface; see [Host.Detach].
+	Detach(ctx context.Context, port string) error
+	// Ports lists the attached containers that still have their interface; see [Host.Ports].
+	Ports() ([]string, error)
+}
+
+var _ Attacher = (*Host)(nil)
+
+// Attach creates a veth pair between the bridge and a container, configures the addresses and routes,
+// and announces the addresses with gratuitous ARP. It returns the MAC address of the container's
+// interface.
+//
+// Attach is idempotent. If the pair exists, it adds the missing addresses and routes and removes
+// nothing. If it fails or ctx is cancelled, it undoes its changes. After Close, the error wraps
+// [net.ErrClosed].
+func (h *Host) Attach(ctx context.Context, a Attachment) (mac net.HardwareAddr, err error) {
+	err = h.connect(ctx, a, func(to device.Attachment) (err error) {
+		if to.NetNS, err = device.ResolveNetNS(a.NetNS); err != nil {
+			return err
+		}
+		done, err := device.Attach(ctx, to)
+		mac = done.MAC
+		return err
+	})
+	return mac, err
+}
+
+// Prepare is like Attach for a container runtime that configures the interface itself, as Docker does
+// for network plugins. It leaves the container's end on the host under the name a.Interface, and
+// ignores the namespace, addresses and routes. It fails if either end exists.
+func (h *Host) Prepare(ctx context.Context, a Attachment) (mac net.HardwareAddr, err error) {
+	err = h.connect(ctx, a, func(to device.Attachment) (err error) {
+		mac, err = device.Prepare(to)
+		return err
+	})
+	return mac, err
+}
+
+// If another program has just deleted the bridge, Attach waits this long for Run to recreate it.
+const (
+	bridgeRetries       = 20
+	bridgeRetryInterval = 100 * time.Millisecond
+)
+
+// connect calls create with the settings for a veth pair, and has the port repaired from then on.
+func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Attachment) error) (err error) {
+	b := &h.bridge
+	to := device.Attachment{
+		Bridge: b.Name, Owner: b.Name, MTU: b.MTU, HostName: a.Port, Interface: cmp.Or(a.Interface, device.DefaultInterface),
+		MAC: a.MAC, Addresses: a.Addresses, Gateway: a.Gateway, NoMulticastRoute: a.NoMulticastRoute, Hairpin: a.Hairpin,
+	}
+	if err := cmp.Or(h.checkOpen(), to.Check(), ctx.Err()); err != nil {
+		return err
+	}
+	if to.PortMTU, err = b.ReadPortMTU(); err != nil {
+		return err
+	}
+	if b.Mode == wiring.ModeDirect {
+		to.Join = func(port string) error { return h.ports.join(ctx, port) }
+	}
+	h.firstRule.Do(h.firewall.Check)
+	finish := h.ports.begin(a)
+	defer h.Wake() // a repair may have skipped the port in the meantime
+	err = create(to)
+	for try := 0; try < bridgeRetries && errors.Is(err, device.ErrNoDevice); try++ {
+		h.Wake()
+		select {
+		case <-time.After(bridgeRetryInterval):
+			err = create(to)
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+	}
+	return errors.Join(err, finish(ctx, err == nil))
+}
+
+// Detach removes a container's veth pair, and with it the container's addresses and routes. It does
+// not need the namespace, and it succeeds if the pair no longer exists. Call it also for containers
+// that have exited, so that the Host forgets them.
+func (h *Host) Detach(ctx context.Context, port string) error {
+	if err := cmp.Or(h.checkOpen(), device.CheckNames(port)); err != nil {
+		return err
+	}
+	return h.ports.remove(ctx, port)
+}
+
+// Ports returns the sorted port names of the attached containers, including containers from previous
+// runs. A port disappears from the list when its veth pair does, which is shortly after the
+// container's namespace is destroyed. While Run runs, Ports is cheap unless a device has changed.
+func (h *Host) Ports() ([]string, error) {
+	if err := h.checkOpen(); err != nil {
+		return nil, err
+	}
+	links, err := h.reconciler.Links()
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(h.ports.names(), func(port string) bool { return !links.Veth(port) }), nil
+}
+
+func (h *Host) checkOpen() error {
+	if h.closed.Load() {
+		return fmt.Errorf("bridge %s: %w", h.cfg.Bridge, net.ErrClosed)
+	}
+	return nil
+}

@@ -1,0 +1,123 @@
+package hostnet
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/wiring"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// DefaultBridge is the default name of the bridge.
+const DefaultBridge = "weave"
+
+// Mode selects the devices between the containers and the overlay.
+type Mode string
+
+const (
+	// ModeBridge connects containers to a Linux bridge and forwards frames in user space. It works
+	// on every kernel.
+	ModeBridge Mode = "bridge"
+	// ModeBridgedFastdp connects containers to a Linux bridge, and the bridge to a kernel datapath.
+	ModeBridgedFastdp Mode = "bridged_fastdp"
+	// ModeFastdp connects containers directly to a kernel datapath. It is not limited to the 1,023
+	// ports of a Linux bridge, but traffic between containers bypasses netfilter.
+	ModeFastdp Mode = "fastdp"
+)
+
+// Config configures a [Host]. Only Self is required.
+type Config struct {
+	// Self is the name of this peer. It becomes the MAC address of the bridge.
+	Self peer.Name
+	// Bridge is the name of the bridge, or of the datapath in ModeFastdp. The default is
+	// DefaultBridge. If another program created a bridge of this name, the Host adds ports to it but
+	// does not change its settings.
+	Bridge string
+	// Mode selects the devices. The default is ModeBridgedFastdp if the kernel supports it, and
+	// ModeBridge otherwise.
+	Mode Mode
+	// MTU is the MTU of the containers' interfaces in bytes. The default is the MTU of an adopted
+	// bridge, or else 1376, which fits every overlay with encryption into packets of 1,460 bytes.
+	MTU int
+	// NoTAP connects the switch with a packet socket instead of a TAP device, which is slower. It
+	// makes ModeBridge the default, and has no effect in the other modes.
+	NoTAP bool
+
+	// DockerBridge is the name of Docker's bridge; the default is "docker0". While that device exists,
+	// the firewall drops connections from it to the overlay and to this host's peer ports, so that a
+	// container must be attached to reach the overlay.
+	DockerBridge string
+	// AllowDockerBridge turns that protection off.
+	AllowDockerBridge bool
+	// PeerPort is the TCP and UDP port on which this host talks to its peers; the default is 6783.
+	// VXLAN uses the next UDP port.
+	PeerPort uint16
+
+	// Attached lists containers that were attached before Open. The Host finds the ports that it
+	// created by itself, so you need this field only to adopt another program's ports and to restore
+	// Hairpin after a repair. Only the fields Port and Hairpin are used.
+	Attached []Attachment
+	// State is the data that a previous run passed to SaveState, or nil.
+	State []byte
+	// SaveState durably stores an opaque record of the devices that the Host has created. It is called
+	// by Open and Close. With this record, a later run can change Mode or Bridge and remove the old
+	// devices, and it keeps the previous mode by default while containers are attached. SaveState may
+	// be nil if Mode and Bridge never change.
+	SaveState func([]byte) error
+
+	// Log receives a message for each repair and each new fault. Nil discards the messages.
+	Log *slog.Logger
+}
+
+// withDefaults validates c and fills in its defaults.
+func (c Config) withDefaults() (Config, error) {
+	switch {
+	case !c.Self.IsValid():
+		return c, errors.New("hostnet: Config.Self is required")
+	case c.Mode != "" && c.Mode != ModeBridge && c.Mode != ModeBridgedFastdp && c.Mode != ModeFastdp:
+		return c, fmt.Errorf("hostnet: unknown mode %q (valid: %s, %s, %s)", c.Mode, ModeBridge, ModeBridgedFastdp, ModeFastdp)
+	case c.MTU != 0 && (c.MTU < 68 || c.MTU > 65535): // the limits of IPv4, RFC 791
+		return c, fmt.Errorf("hostnet: invalid MTU %d: want 68 to 65535", c.MTU)
+	}
+	c.Bridge = cmp.Or(c.Bridge, DefaultBridge)
+	c.DockerBridge = cmp.Or(c.DockerBridge, "docker0")
+	c.PeerPort = cmp.Or(c.PeerPort, fastdp.DefaultPort-1)
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	if err := device.CheckNames(c.Bridge, c.DockerBridge); err != nil {
+		return c, fmt.Errorf("hostnet: %w", err)
+	}
+	return c, nil
+}
+
+func (c Config) isolation() device.Isolation {
+	if c.AllowDockerBridge {
+		return device.Isolation{}
+	}
+	return device.Isolation{Device: c.DockerBridge, Port: c.PeerPort}
+}
+
+func (c Config) loadState() (w wiring.Wiring, err error) {
+	if len(c.State) == 0 {
+		return w, nil
+	}
+	if err := json.Unmarshal(c.State, &w); err != nil {
+		return w, fmt.Errorf("hostnet: invalid Config.State: %w", err)
+	}
+	return w, nil
+}
+
+func (c Config) saveState(w wiring.Wiring) error {
+	if c.SaveState == nil {
+		return nil
+	}
+	data, err := json.Marshal(w)
+	if err != nil {
+		return err
+	}
+	return c.SaveState(data)
+}

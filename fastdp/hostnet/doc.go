@@ -1,0 +1,39 @@
+// Package hostnet connects network namespaces on a Linux host to an overlay network.
+//
+// A [Host] owns a bridge, the port through which an [overlay.Switch] exchanges frames with that
+// bridge, and one veth pair for each container. If the kernel has Open vSwitch, the Host also creates
+// a datapath, so that package fastdp can forward frames without copying them to user space.
+//
+//	host, err := hostnet.Open(hostnet.Config{Self: name})
+//	defer host.Close()
+//	sw, err := overlay.NewSwitch(overlay.SwitchConfig{Self: name, Port: host.Port(), Overlays: overlays})
+//	go host.Run(ctx)
+//
+//	port := hostnet.PortName(hostnet.DefaultBridge, "web")
+//	mac, err := host.Attach(ctx, hostnet.Attachment{Port: port, NetNS: "/run/netns/web", Addresses: addrs})
+//	err = host.Detach(ctx, port)
+//
+// The program in examples/containers is a complete daemon that adds the mesh, address allocation and
+// the kernel datapath. Package hostnettest has a fake for tests that run without root.
+//
+// # Restarts
+//
+// The devices outlive the process, so containers keep their interfaces while your program restarts.
+// The next [Open] recognizes the devices by their aliases and adopts them, and [Host.Ports] tells you
+// which containers are still there. A Host also adopts the devices of Weave Net 2.8, whose names it
+// uses.
+//
+// # Repair
+//
+// While [Host.Run] runs, the Host restores any of its devices, addresses and firewall rules that
+// another program deletes or changes, and reconnects the containers' ports. It reacts to netlink
+// notifications within about 50 ms and verifies everything every 10 seconds. It does not change
+// anything inside a container after [Host.Attach] has returned, and it does not recreate a veth pair
+// that was deleted. Use [Host.Maintain] to add repairs of your own.
+//
+// # Requirements
+//
+// The process needs CAP_NET_ADMIN, CAP_NET_RAW and CAP_SYS_ADMIN, but no external programs. The host
+// is the network namespace of the process. Overlay addresses are IPv4. On systems other than Linux
+// the package compiles, and Open returns an error that wraps [errors.ErrUnsupported].
+package hostnet

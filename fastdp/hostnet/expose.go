@@ -1,0 +1,135 @@
+package hostnet
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/wiring"
+)
+
+// Exposure describes how the host itself takes part in the overlay.
+type Exposure struct {
+	// Addresses are the host's IPv4 addresses on the bridge, each with the prefix length of its subnet.
+	// The firewall lets the host route between these subnets and other networks, so an address can
+	// serve as [Attachment.Gateway]. The Host does not turn on net.ipv4.ip_forward.
+	Addresses []netip.Prefix
+	// Masquerade translates addresses between these subnets and other networks in both directions, so
+	// that neither side needs a route to the other.
+	Masquerade bool
+	// Routed lists subnets that are exempt from masquerading.
+	Routed []netip.Prefix
+	// Local lists containers on this host that see the real source address of connections from other
+	// networks. Their default route must lead to this host.
+	Local []netip.Addr
+	// Underlay lists addresses that must stay reachable outside the overlay, such as peers and DNS
+	// servers. If one lies inside an exposed subnet, it gets a host route via its previous next hop,
+	// and the host cannot reach a container with the same address. The default gateways are always
+	// included.
+	Underlay []netip.Addr
+}
+
+// Expose gives the host addresses on the overlay, replacing the Exposure of the previous call. The
+// zero Exposure takes the host off the overlay. A call that changes nothing is cheap. If Expose fails,
+// Run keeps trying to apply e. Firewall errors are not returned; they appear in [Status].
+//
+// The Host does not store e. After a restart, call Expose before Run and Attach, or the firewall
+// rules of the previous run are removed until you do.
+func (h *Host) Expose(e Exposure) error {
+	if err := errors.Join(h.checkOpen(), device.Attachment{HostName: h.cfg.Bridge, Addresses: e.Addresses}.Check()); err != nil {
+		return err
+	}
+	err := h.exposure.set(e)
+	h.firewall.Check()
+	return err
+}
+
+// exposure maintains the host's addresses and the routes that keep underlay addresses off the bridge.
+type exposure struct {
+	bridge string
+	log    *slog.Logger
+	want   atomic.Pointer[Exposure]
+
+	mu      sync.Mutex     // held while addresses or routes are changed
+	surplus []netip.Prefix // addresses that could not be removed yet
+}
+
+func (x *exposure) current() Exposure {
+	if e := x.want.Load(); e != nil {
+		return *e
+	}
+	return Exposure{}
+}
+
+// rules returns what the firewall rules depend on.
+func (x *exposure) rules() wiring.Exposed {
+	e := x.current()
+	rules := wiring.Exposed{Masquerade: e.Masquerade, Routed: e.Routed, Local: e.Local}
+	for _, addr := range e.Addresses {
+		rules.Subnets = append(rules.Subnets, addr.Masked())
+	}
+	return rules
+}
+
+func (x *exposure) set(e Exposure) error {
+	e.Addresses, e.Routed = slices.Clone(e.Addresses), slices.Clone(e.Routed)
+	e.Local, e.Underlay = slices.Clone(e.Local), slices.Clone(e.Underlay)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	old := x.want.Swap(&e)
+	if old != nil && slices.Equal(old.Addresses, e.Addresses) && slices.Equal(old.Underlay, e.Underlay) {
+		return nil
+	}
+	if old != nil {
+		x.surplus = append(x.surplus, old.Addresses...)
+	}
+	done, err := x.apply(e)
+	if len(done) > 0 {
+		x.log.Info("host configured", "what", "addresses of the host", "changes", done)
+	}
+	return err
+}
+
+func (x *exposure) repair(context.Context) (device.Changes, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	e := x.current()
+	if len(e.Addresses) == 0 && len(x.surplus) == 0 {
+		return nil, nil
+	}
+	return x.apply(e)
+}
+
+// apply pins the underlay routes before it adds the addresses, so that no packet for a peer is ever
+// routed to the bridge. It removes old addresses last, so that the subnet's route stays in place.
+func (x *exposure) apply(e Exposure) (done device.Changes, err error) {
+	gateways, err := device.DefaultGateways(x.bridge)
+	errs := []error{err}
+	if err == nil {
+		underlay := slices.Concat(e.Underlay, gateways)
+		slices.SortFunc(underlay, netip.Addr.Compare)
+		done, err = device.PinRoutes(x.bridge, e.Addresses, slices.Compact(underlay))
+		errs = append(errs, err)
+		if len(done) > 0 {
+			x.log.Warn("overlay range overlaps with underlay addresses, keeping them off the bridge", "routes", done, "range", x.rules().Subnets)
+		}
+	}
+	for _, addr := range e.Addresses {
+		changes, err := device.AddAddress(x.bridge, addr)
+		done, errs = append(done, changes...), append(errs, err)
+	}
+	x.surplus = slices.DeleteFunc(x.surplus, func(addr netip.Prefix) bool {
+		if slices.Contains(e.Addresses, addr) {
+			return true
+		}
+		err := device.RemoveAddress(x.bridge, addr)
+		errs = append(errs, err)
+		return err == nil
+	})
+	return done, errors.Join(errs...)
+}

@@ -1,0 +1,202 @@
+package hostnet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/lifecycle"
+	"github.com/overweave/overweave/internal/wiring"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+// ErrInUse is wrapped by the error of [Open] if another Host uses the bridge, or if another program
+// owns a datapath of that name.
+var ErrInUse = wiring.ErrInUse
+
+// Host is the network wiring of this host for one overlay. It is safe for concurrent use.
+type Host struct {
+	cfg        Config
+	lock       io.Closer
+	reconciler *wiring.Reconciler
+	bridge     wiring.Bridge
+	firewall   *wiring.Firewall
+	ports      portTable
+	exposure   exposure
+	addresses  addressCache
+
+	run       lifecycle.Run
+	firstRule sync.Once // creates the firewall rules before the first container is attached
+	closed    atomic.Bool
+}
+
+// Open creates the bridge and the switch's port, or adopts them from a previous run. If it fails, it
+// removes the devices again unless containers are attached to them.
+func Open(c Config) (*Host, error) {
+	c, err := c.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	if runtime.GOOS != "linux" {
+		return nil, fmt.Errorf("hostnet: %w on %s", errors.ErrUnsupported, runtime.GOOS)
+	}
+	h := &Host{cfg: c, reconciler: wiring.NewReconciler(c.Log)}
+	if h.lock, err = wiring.Lock(c.Bridge); err != nil {
+		return nil, err
+	}
+	if err := h.open(); err != nil {
+		return nil, errors.Join(err, h.lock.Close())
+	}
+	return h, nil
+}
+
+func (h *Host) open() error {
+	c := h.cfg
+	state, err := c.loadState()
+	if err != nil {
+		return err
+	}
+	links, err := wiring.ReadLinks()
+	if err != nil {
+		return err
+	}
+	h.ports.adopt(&h.bridge, links.Attached(c.Bridge), c.Attached)
+	mac := c.Self.Bytes()
+	err = h.bridge.Open(wiring.Config{
+		Name: c.Bridge, MAC: mac[:], Mode: wiring.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
+		Wiring: state, Save: c.saveState, Ports: h.ports.names, InUse: slices.ContainsFunc(h.ports.names(), links.Veth),
+	}, h.reconciler)
+	if err != nil {
+		return err
+	}
+	h.exposure.bridge, h.exposure.log = c.Bridge, c.Log
+	h.reconciler.Add("addresses of the host", h.exposure.repair)
+	if h.firewall, err = wiring.NewFirewall(&h.bridge, c.isolation(), h.exposure.rules); err != nil {
+		return errors.Join(err, h.bridge.Close())
+	}
+	h.reconciler.Add("container ports", func(ctx context.Context) (device.Changes, error) {
+		links, err := h.reconciler.Links()
+		if err != nil {
+			return nil, err
+		}
+		return h.ports.repair(ctx, links)
+	})
+	return nil
+}
+
+// Port returns the port for [overlay.SwitchConfig]. If its device is deleted, reads block until Run
+// has recreated the device.
+func (h *Host) Port() overlay.Port { return h.bridge.Port }
+
+// NewDatapath returns the kernel datapath for the Host's devices. In [ModeBridge] there is no
+// datapath, and the error wraps [errors.ErrUnsupported]; use only sleeve in that case. In the other
+// modes, call NewDatapath once before attaching containers, run the datapath, and list its overlays
+// first in [overlay.SwitchConfig].
+//
+// c.Forwarder is required. NewDatapath overwrites the fields Self, Name, Port, MTU, UserPort and
+// HostPort. If c.Protector is nil, it removes the tunnels and the IPsec state of an earlier encrypted
+// run, because that state would drop unencrypted frames.
+func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
+	b := &h.bridge
+	if b.Datapath == "" {
+		return nil, fmt.Errorf("hostnet: no datapath in mode %s: %w", b.Mode, errors.ErrUnsupported)
+	}
+	c.Self, c.Name, c.Port, c.MTU = h.cfg.Self, b.Datapath, h.cfg.PeerPort+1, b.MTU
+	c.UserPort, c.HostPort, c.Log = b.TAP(), b.Mode == wiring.ModeDirect, cmp.Or(c.Log, h.cfg.Log)
+	d, err := fastdp.New(c)
+	if err != nil {
+		return nil, err
+	}
+	if c.Protector == nil {
+		if err := wiring.EndEncryption(c.Name, c.Port); err != nil {
+			return nil, err
+		}
+	}
+	if b.Mode == wiring.ModeDirect {
+		err = h.ports.useDatapath(d)
+	} else {
+		err = d.AddPort(context.Background(), b.DatapathPair()) // does not block before the datapath runs
+	}
+	if err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+// Maintain adds a task that Run calls after its own repairs: whenever a network device or an address
+// of the host changes, after [Host.Wake], and every 10 seconds. Use it to release the addresses of
+// containers that have exited, for example.
+//
+// The task returns a description of each repair that it made. Run logs repairs and errors, reports
+// them in [Status], and backs off if the task keeps failing or repairing. Tasks run one at a time, so a
+// task that blocks delays all repairs. Maintain must be called before Run.
+func (h *Host) Maintain(name string, task func(context.Context) (repairs []string, err error)) {
+	h.reconciler.Add(name, func(ctx context.Context) (device.Changes, error) { return task(ctx) })
+}
+
+// Wake makes Run verify the host and call the tasks soon. It does not block.
+func (h *Host) Wake() { h.reconciler.Poke() }
+
+// Run repairs the wiring until ctx is cancelled, and then returns nil. A repair that fails is
+// retried and reported in [Status]. Run may be called once.
+func (h *Host) Run(ctx context.Context) error {
+	if err := errors.Join(h.run.Begin(), h.checkOpen()); err != nil {
+		return fmt.Errorf("hostnet: %w", err)
+	}
+	return h.reconciler.Run(ctx)
+}
+
+// Close closes the switch's port and releases the bridge for another Host. It also removes the
+// devices and firewall rules, unless a container is attached or the host is exposed. Call Close after
+// Run has returned. Further calls do nothing.
+func (h *Host) Close() error {
+	if h.closed.Swap(true) {
+		return nil
+	}
+	h.addresses.close()
+	return errors.Join(h.bridge.Close(), h.lock.Close())
+}
+
+// Status describes a [Host].
+type Status struct {
+	Bridge   string `json:"bridge"`
+	Datapath string `json:"datapath,omitempty"` // name of the kernel datapath; empty in ModeBridge
+	Mode     Mode   `json:"mode"`
+	MTU      int    `json:"mtu"`     // of the containers' interfaces, in bytes
+	Adopted  bool   `json:"adopted"` // a previous run created the bridge
+
+	Port     string `json:"port"`               // how the switch is connected, such as "tap" or "packet socket"
+	Fallback string `json:"fallback,omitempty"` // why a faster mode or port is not used
+
+	Repairs  int            `json:"repairs"`          // number of repairs since Open
+	Faults   []string       `json:"faults,omitempty"` // errors of the repairs that are currently failing
+	Firewall FirewallStatus `json:"firewall"`
+}
+
+// FirewallStatus describes the firewall rules of a [Host].
+type FirewallStatus struct {
+	Exposed []netip.Prefix `json:"exposed,omitempty"` // subnets for which the rules are in place
+	Repairs int            `json:"repairs"`           // how often the rules were restored since Open
+	// Warnings describe errors, and rules or settings of other programs that may block traffic.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// Status returns the current state of the Host. It makes no system calls.
+func (h *Host) Status() Status {
+	b, f := &h.bridge, h.firewall.Status()
+	st := Status{
+		Bridge: b.Name, Datapath: b.Datapath, Mode: Mode(b.Mode), MTU: b.MTU, Adopted: b.Adopted, Port: b.Kind, Fallback: b.Note,
+		Firewall: FirewallStatus{Exposed: slices.Clone(f.Exposed), Repairs: f.Repairs, Warnings: slices.Clone(f.Trouble)},
+	}
+	st.Repairs, st.Faults = h.reconciler.Status()
+	return st
+}

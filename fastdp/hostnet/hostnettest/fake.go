@@ -1,0 +1,131 @@
+// Package hostnettest helps to test programs that use package hostnet.
+//
+// [Fake] is a [hostnet.Attacher] that keeps its namespaces in memory, so tests need neither root nor
+// Linux. [TestAttacher] is the conformance suite that both Fake and [hostnet.Host] pass.
+package hostnettest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/device"
+)
+
+// Fake is an in-memory [hostnet.Attacher]. It carries no frames. The zero value is a host without
+// namespaces. A Fake is safe for concurrent use.
+type Fake struct {
+	mu         sync.Mutex
+	namespaces map[string]bool
+	ports      map[string]hostnet.Attachment
+	created    uint32 // number of interfaces so far, for MAC addresses
+}
+
+var _ hostnet.Attacher = (*Fake)(nil)
+
+// AddNetNS creates a namespace. Use the name as [hostnet.Attachment.NetNS].
+func (f *Fake) AddNetNS(name string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.namespaces == nil {
+		f.namespaces, f.ports = map[string]bool{}, map[string]hostnet.Attachment{}
+	}
+	f.namespaces[name] = true
+}
+
+// RemoveNetNS destroys a namespace and its interfaces, as the kernel does when a container exits.
+func (f *Fake) RemoveNetNS(name string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.namespaces, name)
+	maps.DeleteFunc(f.ports, func(_ string, a hostnet.Attachment) bool { return a.NetNS == name })
+}
+
+// Attachments returns the interfaces of a namespace, sorted by port name. Each entry combines all
+// calls of Attach for its port.
+func (f *Fake) Attachments(netns string) []hostnet.Attachment {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var list []hostnet.Attachment
+	for _, port := range slices.Sorted(maps.Keys(f.ports)) {
+		if a := f.ports[port]; a.NetNS == netns {
+			a.MAC, a.Addresses = slices.Clone(a.MAC), slices.Clone(a.Addresses)
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// Attach implements [hostnet.Attacher].
+func (f *Fake) Attach(ctx context.Context, a hostnet.Attachment) (net.HardwareAddr, error) {
+	a.Interface = cmp.Or(a.Interface, device.DefaultInterface)
+	valid := device.Attachment{HostName: a.Port, Interface: a.Interface, Addresses: a.Addresses, Gateway: a.Gateway}
+	if err := cmp.Or(valid.Check(), ctx.Err()); err != nil {
+		return nil, err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.check(a); err != nil {
+		return nil, fmt.Errorf("attaching %s: %w", a.NetNS, err)
+	}
+	old, exists := f.ports[a.Port]
+	switch {
+	case exists:
+		a.MAC = old.MAC
+	case a.MAC != nil:
+		a.MAC = slices.Clone(a.MAC)
+	default:
+		f.created++
+		a.MAC = net.HardwareAddr{0x02, 0, 0, byte(f.created >> 16), byte(f.created >> 8), byte(f.created)}
+	}
+	addrs := old.Addresses
+	for _, addr := range a.Addresses {
+		if !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	a.Addresses, a.Gateway = addrs, cmp.Or(a.Gateway, old.Gateway)
+	f.ports[a.Port] = a
+	return slices.Clone(a.MAC), nil
+}
+
+// check returns the error with which the kernel would refuse a.
+func (f *Fake) check(a hostnet.Attachment) error {
+	if !f.namespaces[a.NetNS] {
+		return hostnet.ErrNoNetNS
+	}
+	for _, other := range f.ports {
+		samePort, sameInterface := other.Port == a.Port, other.NetNS == a.NetNS && other.Interface == a.Interface
+		if samePort != sameInterface {
+			return hostnet.ErrAttached
+		}
+		routed := other.NetNS == a.NetNS && other.Gateway.IsValid()
+		if routed && a.Gateway.IsValid() && (!samePort || other.Gateway != a.Gateway) {
+			return device.ErrRouted
+		}
+	}
+	return nil
+}
+
+// Detach implements [hostnet.Attacher].
+func (f *Fake) Detach(_ context.Context, port string) error {
+	if err := device.CheckNames(port); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.ports, port)
+	return nil
+}
+
+// Ports implements [hostnet.Attacher].
+func (f *Fake) Ports() ([]string, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Sorted(maps.Keys(f.ports)), nil
+}

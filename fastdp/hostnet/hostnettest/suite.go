@@ -1,0 +1,201 @@
+package hostnettest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+)
+
+// Subject is an implementation under test, with the means to observe it.
+type Subject struct {
+	// Attacher has no containers at first.
+	Attacher hostnet.Attacher
+	// NewNetNS creates an empty namespace. destroy returns when the namespace's interfaces are gone.
+	NewNetNS func() (netns string, destroy func())
+	// Addresses returns the IPv4 addresses of an interface, and whether the interface exists.
+	Addresses func(netns, iface string) (addrs []netip.Prefix, exists bool)
+}
+
+// TestAttacher checks that an implementation behaves as [hostnet.Attacher] documents. It calls open
+// once for each subtest.
+func TestAttacher(t *testing.T, open func(*testing.T) Subject) {
+	for _, test := range []struct {
+		name string
+		run  func(suite)
+	}{
+		{"AttachAndDetach", suite.attachAndDetach},
+		{"AttachAgain", suite.attachAgain},
+		{"TwoInterfaces", suite.twoInterfaces},
+		{"Conflicts", suite.conflicts},
+		{"FailureLeavesNothing", suite.failureLeavesNothing},
+		{"ContainerExits", suite.containerExits},
+		{"Concurrent", suite.concurrent},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(suite{t, open(t)}) })
+	}
+}
+
+var (
+	first  = netip.MustParsePrefix("10.32.0.1/12")
+	second = netip.MustParsePrefix("10.32.0.2/12")
+)
+
+type suite struct {
+	*testing.T
+	Subject
+}
+
+func (s suite) attachAndDetach() {
+	netns, _ := s.NewNetNS()
+	want := net.HardwareAddr{2, 0, 0, 0, 0, 7}
+	if mac := s.attach(hostnet.Attachment{Port: "port1", NetNS: netns, MAC: want, Addresses: []netip.Prefix{first}}); !bytes.Equal(mac, want) {
+		s.Errorf("MAC address = %s, want %s", mac, want)
+	}
+	s.wantPorts("port1")
+	s.wantAddresses(netns, "ethwe", first)
+	for range 2 {
+		s.detach("port1")
+		s.wantPorts()
+		s.wantNoInterface(netns, "ethwe")
+	}
+}
+
+func (s suite) attachAgain() {
+	netns, _ := s.NewNetNS()
+	a := hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{first}, Gateway: second.Addr().Next()}
+	mac := s.attach(a)
+	s.attach(a)
+	a.Addresses = []netip.Prefix{second}
+	if again := s.attach(a); !bytes.Equal(again, mac) {
+		s.Errorf("MAC address changed from %s to %s", mac, again)
+	}
+	s.wantPorts("port1")
+	s.wantAddresses(netns, "ethwe", first, second)
+}
+
+func (s suite) twoInterfaces() {
+	netns, _ := s.NewNetNS()
+	s.attach(hostnet.Attachment{Port: "port2", NetNS: netns, Interface: "eth1", Addresses: []netip.Prefix{second}})
+	s.attach(hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{first}})
+	s.wantPorts("port1", "port2")
+	s.detach("port1")
+	s.wantAddresses(netns, "eth1", second)
+}
+
+func (s suite) conflicts() {
+	netns, _ := s.NewNetNS()
+	other, _ := s.NewNetNS()
+	s.attach(hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{first}, Gateway: second.Addr()})
+	s.refuse(s.Context(), hostnet.Attachment{Port: "port2", NetNS: netns}, hostnet.ErrAttached)
+	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", NetNS: other}, hostnet.ErrAttached)
+	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", NetNS: netns, Interface: "eth1"}, hostnet.ErrAttached)
+
+	// A second default route is refused, and the address of that call is removed again.
+	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{second}, Gateway: second.Addr().Next()}, nil)
+	s.wantPorts("port1")
+	s.wantAddresses(netns, "ethwe", first)
+	s.wantNoInterface(other, "ethwe")
+}
+
+func (s suite) failureLeavesNothing() {
+	netns, _ := s.NewNetNS()
+	s.refuse(s.Context(), hostnet.Attachment{Port: "port1", NetNS: "no-such-namespace"}, hostnet.ErrNoNetNS)
+	s.refuse(s.Context(), hostnet.Attachment{Port: "port1"}, hostnet.ErrNoNetNS)
+	for _, a := range []hostnet.Attachment{
+		{},
+		{Port: "a-name-that-is-too-long"},
+		{Port: "port1", Interface: "a/b"},
+		{Port: "port1", Addresses: []netip.Prefix{{}}},
+		{Port: "port1", Addresses: []netip.Prefix{netip.MustParsePrefix("fd00::1/64")}},
+	} {
+		a.NetNS = netns
+		s.refuse(s.Context(), a, nil)
+	}
+	cancelled, cancel := context.WithCancel(s.Context())
+	cancel()
+	s.refuse(cancelled, hostnet.Attachment{Port: "port1", NetNS: netns}, context.Canceled)
+	s.wantPorts()
+	s.wantNoInterface(netns, "ethwe")
+}
+
+func (s suite) containerExits() {
+	netns, destroy := s.NewNetNS()
+	s.attach(hostnet.Attachment{Port: "port1", NetNS: netns, Addresses: []netip.Prefix{first}})
+	destroy()
+	s.wantPorts()
+
+	restarted, _ := s.NewNetNS()
+	s.attach(hostnet.Attachment{Port: "port1", NetNS: restarted, Addresses: []netip.Prefix{second}})
+	s.wantPorts("port1")
+	s.wantAddresses(restarted, "ethwe", second)
+}
+
+func (s suite) concurrent() {
+	var ports []string
+	var wg sync.WaitGroup
+	for i := range 8 {
+		netns, _ := s.NewNetNS()
+		port := fmt.Sprint("port", i)
+		ports = append(ports, port)
+		wg.Go(func() {
+			if _, err := s.Attacher.Attach(s.Context(), hostnet.Attachment{Port: port, NetNS: netns}); err != nil {
+				s.Errorf("Attach(%s): %v", port, err)
+			}
+		})
+	}
+	wg.Wait()
+	s.wantPorts(ports...)
+}
+
+func (s suite) attach(a hostnet.Attachment) net.HardwareAddr {
+	s.Helper()
+	mac, err := s.Attacher.Attach(s.Context(), a)
+	if err != nil || len(mac) != 6 {
+		s.Fatalf("Attach(%+v) = %v, %v", a, mac, err)
+	}
+	return mac
+}
+
+// refuse checks that Attach fails, with an error that wraps want unless want is nil.
+func (s suite) refuse(ctx context.Context, a hostnet.Attachment, want error) {
+	s.Helper()
+	if _, err := s.Attacher.Attach(ctx, a); err == nil || want != nil && !errors.Is(err, want) {
+		s.Errorf("Attach(%+v) = %v, want an error that wraps %v", a, err, want)
+	}
+}
+
+func (s suite) detach(port string) {
+	s.Helper()
+	if err := s.Attacher.Detach(s.Context(), port); err != nil {
+		s.Fatalf("Detach(%s): %v", port, err)
+	}
+}
+
+func (s suite) wantPorts(want ...string) {
+	s.Helper()
+	if ports, err := s.Attacher.Ports(); err != nil || !slices.Equal(ports, want) {
+		s.Errorf("Ports() = %v, %v, want %v", ports, err, want)
+	}
+}
+
+func (s suite) wantAddresses(netns, iface string, want ...netip.Prefix) {
+	s.Helper()
+	if addrs, exists := s.Addresses(netns, iface); !exists || !slices.Equal(addrs, want) {
+		s.Errorf("%s has addresses %v (exists: %t), want %v", iface, addrs, exists, want)
+	}
+}
+
+func (s suite) wantNoInterface(netns, iface string) {
+	s.Helper()
+	if _, exists := s.Addresses(netns, iface); exists {
+		s.Errorf("%s exists in %s", iface, netns)
+	}
+}

@@ -1,0 +1,17 @@
+//go:build !linux
+
+package hostnet_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+)
+
+func TestUnsupported(t *testing.T) {
+	_, err := hostnet.Open(hostnet.Config{Self: 1})
+	require.ErrorIs(t, err, errors.ErrUnsupported)
+}
