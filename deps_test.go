@@ -74,6 +74,8 @@ fastdp/internal/testbed  | mesh/overlay mesh/overlay/overlaytest mesh/peer odp |
 fastdp/internal/rig      | mesh/overlay mesh/overlay/overlaytest mesh/peer odp odp/odptest fastdp/internal/testbed fastdp/internal/translate | - | a datapath under test over a kernel in memory
 fastdp/ipsec             | fastdp mesh/overlay mesh/peer crypto internal/lifecycle | github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | ESP behind a seam of fastdp, which does not need it
 fastdp/ipsec/ipsectest   | fastdp/ipsec                                   | -                                   | the databases of the kernel in memory
+fastdp/hostnet           | fastdp mesh/overlay mesh/peer internal/device internal/lifecycle internal/wiring | github.com/google/nftables | wiring of containers, for any mesh; nftables in tests only
+fastdp/hostnet/hostnettest | fastdp/hostnet internal/device               | -                                   | the fake of hostnet.Attacher and its suite of tests
 fastdp/fastdptest        | fastdp fastdp/ipsec mesh/overlay mesh/peer odp | -                                   | fakes of fastdp's seams
 
 internal/ethtool         | -                                              | golang.org/x/sys                    | one request to the kernel that two packages need
@@ -90,6 +92,7 @@ internal/portlimit       | -                                              | gith
 internal/lifecycle       | -                                              | -                                   | mistakes in the use of engines are found and worded once
 internal/apitest         | all                                            | -                                   | every public constructor is held to one rule
 internal/device          | internal/ethtool                               | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | wiring of the host; mdlayher/netlink for deadlines of nftables
+internal/wiring          | fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/device | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
 internal/lab             | internal/device                                | github.com/google/nftables github.com/vishvananda/netlink github.com/vishvananda/netns golang.org/x/sys | hosts made of namespaces
 internal/lab/browser     | internal/lab                                   | github.com/chromedp/chromedp        | pages are tested in a real browser
 internal/lab/...         | internal/lab internal/lab/debian internal/lab/docker internal/device | golang.org/x/sys golang.org/x/sync | parts of the lab

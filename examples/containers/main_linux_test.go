@@ -86,6 +86,12 @@ func TestThisKernel(t *testing.T) {
 }
 
 func TestFastdp(t *testing.T) {
+	if labtest.RequireOpenVSwitch(t) {
+		twoHosts(t, "", "fastdp2")
+	}
+}
+
+func TestEncryptedFastdp(t *testing.T) {
 	if labtest.RequireKernel(t, lab.OpenVSwitch, lab.ESP) {
 		twoHosts(t, "secret", "fastdp2")
 	}
@@ -93,7 +99,6 @@ func TestFastdp(t *testing.T) {
 
 func twoHosts(t *testing.T, password, overlay string) {
 	labtest.RequireTAP(t)
-	ping := labtest.RequireTool(t, "ping", "iputils-ping")
 	l := labtest.New(t)
 	a, b := newDaemon(t, l, "a", password), newDaemon(t, l, "b", password)
 	_, err := l.Link(a.host, b.host, lab.LinkConfig{A: netip.MustParsePrefix("192.0.2.1/24"), B: netip.MustParsePrefix("192.0.2.2/24")})
@@ -107,8 +112,8 @@ func twoHosts(t *testing.T, password, overlay string) {
 	server, err := serverLab.Host("server")
 	require.NoError(t, err)
 	a.request("PUT", "/client?netns="+client.Path())
-	addr := netip.MustParsePrefix(b.request("PUT", "/server?netns="+server.Path())).Addr().String()
-	answers := func() bool { return client.Command(t.Context(), ping, "-c1", "-W1", addr).Run() == nil }
+	addr := netip.MustParsePrefix(b.request("PUT", "/server?netns="+server.Path())).Addr()
+	answers := func() bool { return ping(t, client, addr) }
 	eventually(t, "the ping is answered", answers)
 	uses := regexp.MustCompile(`(?i)"overlay":"` + overlay + `"`)
 	eventually(t, "the link uses "+overlay, func() bool { return uses.MatchString(a.request("GET", "/")) && answers() })
@@ -116,12 +121,27 @@ func twoHosts(t *testing.T, password, overlay string) {
 	stop()
 	b.start("192.0.2.1")
 	eventually(t, "the container is still attached after a restart", answers)
-	require.Contains(t, b.request("GET", "/"), addr+"/12")
+	require.Contains(t, b.request("GET", "/"), addr.String()+"/12")
 
 	a.request("DELETE", "/client")
 	require.False(t, answers())
 	require.NoError(t, serverLab.Close())
-	eventually(t, "the address is freed when the container exits", func() bool { return !strings.Contains(b.request("GET", "/"), addr+"/12") })
+	eventually(t, "the address is freed when the container exits", func() bool { return !strings.Contains(b.request("GET", "/"), addr.String()+"/12") })
+}
+
+// ping reports whether an ICMP echo request is answered within a second.
+func ping(t *testing.T, from *lab.Namespace, to netip.Addr) bool {
+	conn, err := from.ListenPacket("ip4:icmp", "0.0.0.0")
+	require.NoError(t, err)
+	defer conn.Close()
+	require.NoError(t, conn.SetDeadline(time.Now().Add(time.Second)))
+	request := []byte{8, 0, 0xf7, 0xff, 0, 0, 0, 0} // type, code, checksum, identifier, sequence number
+	if _, err := conn.WriteTo(request, &net.IPAddr{IP: to.AsSlice()}); err != nil {
+		return false
+	}
+	reply := make([]byte, 64)
+	_, sender, err := conn.ReadFrom(reply)
+	return err == nil && reply[0] == 0 && sender.String() == to.String()
 }
 
 func eventually(t *testing.T, what string, f func() bool) {

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -46,6 +47,7 @@ var refused = map[string]struct {
 	"dnsserver.ListenAhead": {func() error { return failure(dnsserver.ListenAhead("")) }, "dnsserver: listen: want an IP address and a port"},
 	"fastdp.New":            {func() error { return failure(fastdp.New(fastdp.Config{})) }, "fastdp: Config.Self is required"},
 	"gossip.NewState":       {func() error { return failure(gossip.NewState(nil, "", gossip.Set(nil), nil, nil)) }, "gossip: state: bus is required"},
+	"hostnet.Open":          {func() error { return failure(hostnet.Open(hostnet.Config{})) }, "hostnet: Config.Self is required"},
 	"ipam.New":              {func() error { return failure(ipam.New(ipam.Config{})) }, "ipam: Config.Bus is required"},
 	"ipam.OpenStore":        {func() error { return failure(ipam.OpenStore("")) }, "ipam: open store"},
 	"ipsec.New":             {func() error { return failure(ipsec.New(ipsec.Config{})) }, "ipsec: Config.Kernel is required"},

@@ -389,11 +389,11 @@ func useLegacyFilter() error {
 func TestFirewallRefusesWhatItCannotDo(t *testing.T) {
 	for says, f := range map[string]device.Firewall{
 		"1 to 15 bytes":   {Bridge: "a-name-that-is-too-long"},
-		"no space":        {Bridge: "a bridge"},
-		"no IPv4 address": {Bridge: "weave", Exposed: []netip.Prefix{netip.MustParsePrefix("fd00::/64")}},
+		"without spaces":        {Bridge: "a bridge"},
+		"want an IPv4 address": {Bridge: "weave", Exposed: []netip.Prefix{netip.MustParsePrefix("fd00::/64")}},
 	} {
 		_, err := device.EnsureFirewall(f)
 		require.ErrorContains(t, err, says)
 	}
-	require.ErrorContains(t, device.RemoveFirewall(""), "no name for a network device")
+	require.ErrorContains(t, device.RemoveFirewall(""), "invalid network device name")
 }

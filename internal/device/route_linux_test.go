@@ -92,7 +92,7 @@ func TestPorts(t *testing.T) {
 		_, err = device.PortOf(c[0].Path(), "eth8", "weave")
 		require.ErrorIs(t, err, device.ErrWrongKind)
 		_, err = device.PortOf(c[0].Path(), "sixteen-bytes-16", "weave")
-		require.ErrorContains(t, err, "no name")
+		require.ErrorContains(t, err, "invalid network device name")
 		_, err = device.Ports(h.Path())
 		require.ErrorIs(t, err, device.ErrOwnNetNS)
 	})
