@@ -13,7 +13,8 @@ import (
 	"github.com/overweave/overweave/internal/lab/debian"
 )
 
-// Versions of the current engine and of what it runs containers with. They are modules, from which [Fetch] builds the programs.
+// The Go modules from which [Fetch] builds the current engine and its runc. Debian's newest package,
+// docker.io 28.5, is too old: the tests need Docker 29, whose API 1.52 removed fields that the proxy adds back.
 const (
 	engineModule = "github.com/moby/moby/v2"
 	engineAt     = "v2.0.0-beta.14" // API 1.54, at least 1.40
@@ -49,9 +50,10 @@ func (g Generation) Missing() error {
 	return nil
 }
 
-// Fetch downloads the missing engines to the user's cache, or builds them there. It installs nothing.
-func Fetch(ctx context.Context) error {
-	if Old.Missing() == nil && Current.Missing() == nil {
+// Fetch puts an engine into the user's cache, unless it is there already. It installs nothing.
+// The old engine is always included, because it supplies containerd, iptables and the client.
+func Fetch(ctx context.Context, g Generation) error {
+	if Old.Missing() == nil && g.Missing() == nil {
 		return nil
 	}
 	dir, err := toolbox()
@@ -75,7 +77,7 @@ func Fetch(ctx context.Context) error {
 	if Old.Missing() != nil { // another process may have fetched it meanwhile
 		err = unpack(ctx, filepath.Join(work, "old"), dir)
 	}
-	if err == nil && Current.Missing() != nil {
+	if err == nil && g.Missing() != nil {
 		err = build(ctx, filepath.Join(work, "current"), dir)
 	}
 	return errors.Join(err, os.RemoveAll(work))

@@ -22,7 +22,7 @@ import (
 type Cluster struct {
 	Nodes []*Node
 	dir   string
-	tools string
+	cache string // see toolbox
 }
 
 const (
@@ -31,12 +31,13 @@ const (
 )
 
 // New starts a cluster. The files are in dir, which must not be in memory.
+// [Fetch] must have succeeded before.
 func New(ctx context.Context, l *lab.Lab, dir string, nodes int) (_ *Cluster, err error) {
-	tools, err := toolbox()
+	cache, err := toolbox()
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{dir: dir, tools: tools}
+	c := &Cluster{dir: dir, cache: cache}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Close())
@@ -77,6 +78,15 @@ func (c *Cluster) Close() error {
 }
 
 func (c *Cluster) path(name string) string { return filepath.Join(c.dir, name) }
+
+// program returns the name by which a node runs a program. Programs that were not installed from
+// conda-forge are found in the node's PATH.
+func (c *Cluster) program(name string) string {
+	if path := filepath.Join(c.cache, condaDir, "bin", name); !allInPath() && exists(path) {
+		return path
+	}
+	return name
+}
 
 // kubeconfig is the file with which all components connect, as administrators.
 const kubeconfig = `apiVersion: v1
@@ -133,7 +143,7 @@ func (c *Cluster) startControlPlane(ctx context.Context) error {
 
 // Kubectl runs kubectl on the first node with an input, and returns its output.
 func (c *Cluster) Kubectl(ctx context.Context, input string, args ...string) (string, error) {
-	cmd := c.Nodes[0].Command(ctx, filepath.Join(c.tools, "kubectl"), append([]string{"--kubeconfig", c.path("kubeconfig")}, args...)...)
+	cmd := c.Nodes[0].Command(ctx, c.program("kubectl"), append([]string{"--kubeconfig", c.path("kubeconfig")}, args...)...)
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.CombinedOutput()
 	if err != nil {

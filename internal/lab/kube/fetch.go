@@ -7,7 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,34 +16,54 @@ import (
 	"github.com/overweave/overweave/internal/lab/docker"
 )
 
-// Versions of the modules from which [Fetch] builds the programs.
 const (
-	kubernetesAt = "1.36.3"
-	etcdAt       = "v3.6.17"
+	// version is the minor version of Kubernetes that [Fetch] installs from conda-forge.
+	version = "1.34"
+
+	// The subdirectories of the toolbox.
+	condaDir = "conda-" + version
+	cniDir   = "cni"
+
+	// fetchTime is the timeout for all downloads.
+	fetchTime = 20 * time.Minute
 )
 
 var (
-	components = []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet", "kubectl"}
-	// packages are the Debian packages with the CNI plugins that every cluster has.
-	packages = []string{"containernetworking-plugins"}
+	programs      = []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet", "kubectl"}
+	condaPackages = []string{"etcd", "kubernetes-server=" + version, "kubernetes-node=" + version, "kubernetes-client=" + version}
 )
 
-// fetchTime is the timeout for the download and the build.
-const fetchTime = time.Hour
-
-// toolbox returns the directory in the user's cache with the programs.
+// toolbox returns the directory in the user's cache that holds the downloads.
 func toolbox() (string, error) {
 	dir, err := lab.Toolbox()
-	return filepath.Join(filepath.Dir(dir), "kubernetes-"+kubernetesAt), err
+	return filepath.Join(filepath.Dir(dir), "kubernetes"), err
 }
 
-// Fetch builds Kubernetes and etcd in the user's cache, unless they are there. It installs nothing.
+// allInPath reports whether PATH has all the programs. A partial set is not used, because it is
+// usually a lone kubectl whose version does not match the server.
+func allInPath() bool { return !slices.ContainsFunc(programs, notInPath) }
+
+func notInPath(program string) bool {
+	_, err := exec.LookPath(program)
+	return err != nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// Fetch downloads the programs that a cluster needs into the user's cache, and installs nothing on the
+// system. It uses Kubernetes and etcd from PATH if they are all there, and otherwise gets them from
+// conda-forge with micromamba. containerd and the CNI plugins come from Debian packages.
 func Fetch(ctx context.Context) error {
-	if err := docker.Fetch(ctx); err != nil { // with containerd, runc and iptables
-		return err
-	}
+	ctx, cancel := context.WithTimeout(ctx, fetchTime)
+	defer cancel()
 	dir, err := toolbox()
 	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	lock, err := lab.LockFile(dir + ".lock")
@@ -51,113 +71,60 @@ func Fetch(ctx context.Context) error {
 		return err
 	}
 	defer lock.Close()
-	if _, err := os.Stat(dir); err == nil {
-		return nil
-	}
-	fmt.Printf("building Kubernetes %s for tests into %s; this takes a quarter of an hour, once\n", kubernetesAt, dir)
-	ctx, cancel := context.WithTimeout(ctx, fetchTime)
-	defer cancel()
-	work, err := os.MkdirTemp(filepath.Dir(dir), "kubernetes-build-")
-	if err != nil {
-		return err
-	}
-	out := filepath.Join(work, "out")
-	for _, step := range []func(context.Context, string, string) error{buildKubernetes, buildEtcd, unpackPlugins} {
-		if err == nil {
-			err = step(ctx, work, out)
+	if !allInPath() {
+		if err := create(ctx, filepath.Join(dir, condaDir), installKubernetes); err != nil {
+			return err
 		}
 	}
+	if err := create(ctx, filepath.Join(dir, cniDir), unpackPlugins); err != nil {
+		return err
+	}
+	return docker.Fetch(ctx, docker.Old) // for containerd, runc and iptables
+}
+
+// create creates dir unless it exists. download works in a scratch directory and returns the
+// subdirectory that becomes dir, so an interrupted download is never mistaken for a complete one.
+func create(ctx context.Context, dir string, download func(ctx context.Context, scratch string) (string, error)) error {
+	if exists(dir) {
+		return nil
+	}
+	scratch, err := os.MkdirTemp(filepath.Dir(dir), "download-")
+	if err != nil {
+		return err
+	}
+	result, err := download(ctx, scratch)
 	if err == nil {
-		err = os.Rename(out, dir)
+		err = os.Rename(result, dir)
 	}
-	return errors.Join(err, os.RemoveAll(work))
+	return errors.Join(err, os.RemoveAll(scratch))
 }
 
-// staged matches the requirements of Kubernetes for its own modules, which are released with other versions.
-var staged = regexp.MustCompile(`(?m)^\s+(k8s\.io/\S+) v0\.0\.0$`)
-
-func buildKubernetes(ctx context.Context, work, out string) error {
-	const module = "k8s.io/kubernetes"
-	dir := filepath.Join(work, "kubernetes")
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return err
+// installKubernetes creates a conda environment. Its programs are Go binaries, which survive being moved.
+func installKubernetes(ctx context.Context, scratch string) (string, error) {
+	if notInPath("micromamba") {
+		missing := slices.DeleteFunc(slices.Clone(programs), func(p string) bool { return !notInPath(p) })
+		return "", fmt.Errorf("not found in PATH: %s; install these programs, or install micromamba so that the tests can download %s from conda-forge",
+			strings.Join(missing, ", "), strings.Join(condaPackages, " "))
 	}
-	cache, err := run(ctx, dir, "mod", "download", "-json", module+"@v"+kubernetesAt)
-	if err != nil {
-		return err
+	fmt.Printf("downloading Kubernetes %s and etcd for tests from conda-forge; nothing is installed\n", version)
+	env := filepath.Join(scratch, "env")
+	args := []string{"create", "--yes", "--quiet", "--root-prefix", filepath.Join(scratch, "root"), "--prefix", env, "--override-channels", "--channel", "conda-forge"}
+	if out, err := exec.CommandContext(ctx, "micromamba", append(args, condaPackages...)...).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("micromamba create: %w: %s", err, out)
 	}
-	found := regexp.MustCompile(`"GoMod": "(.+)"`).FindStringSubmatch(cache)
-	if found == nil {
-		return fmt.Errorf("no file go.mod of Kubernetes in %s", cache)
-	}
-	requirements, err := os.ReadFile(found[1])
-	if err != nil {
-		return err
-	}
-	text := "module tools\n\ngo 1.26.0\n\nrequire " + module + " v" + kubernetesAt + "\n\nreplace (\n"
-	for _, m := range staged.FindAllStringSubmatch(string(requirements), -1) {
-		text += fmt.Sprintf("\t%s => %[1]s v0.%s\n", m[1], strings.TrimPrefix(kubernetesAt, "1."))
-	}
-	var programs []string
-	for _, name := range components {
-		programs = append(programs, module+"/cmd/"+name)
-	}
-	return build(ctx, dir, out, text+")\n", programs...)
+	return env, nil
 }
 
-func buildEtcd(ctx context.Context, work, out string) error {
-	const module = "go.etcd.io/etcd/server/v3"
-	dir := filepath.Join(work, "etcd")
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return err
-	}
-	if err := build(ctx, dir, out, "module tools\n\ngo 1.26.0\n\nrequire "+module+" "+etcdAt+"\n", module); err != nil {
-		return err
-	}
-	return os.Rename(filepath.Join(out, "server"), filepath.Join(out, "etcd"))
-}
-
-// build builds programs in a module of their own.
-func build(ctx context.Context, dir, out, module string, programs ...string) error {
-	tools := "//go:build tools\n\npackage tools\n\n"
-	for _, p := range programs {
-		tools += "import _ \"" + p + "\"\n"
-	}
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, "go.mod"), []byte(module), 0o644), os.WriteFile(filepath.Join(dir, "tools.go"), []byte(tools), 0o644)); err != nil {
-		return err
-	}
-	if _, err := run(ctx, dir, "mod", "tidy"); err != nil {
-		return err
-	}
-	_, err := run(ctx, dir, append([]string{"build", "-trimpath", "-ldflags=-s -w", "-o", out + "/"}, programs...)...)
-	return err
-}
-
-func run(ctx context.Context, dir string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-mod=mod", "GOWORK=off", "CGO_ENABLED=0")
-	var said strings.Builder
-	cmd.Stderr = &said
-	text, err := cmd.Output()
+// unpackPlugins unpacks the standard CNI plugins.
+func unpackPlugins(ctx context.Context, scratch string) (string, error) {
+	source, err := debian.Open(ctx, filepath.Join(scratch, "packages"))
 	if err != nil {
-		err = fmt.Errorf("go %s: %w: %s", args[0], err, said.String())
+		return "", err
 	}
-	return string(text), err
-}
-
-// unpackPlugins puts the CNI plugins into the folder "cni".
-func unpackPlugins(ctx context.Context, work, out string) error {
-	source, err := debian.Open(ctx, filepath.Join(work, "packages"))
+	set, err := source.Resolve(ctx, nil, []string{"containernetworking-plugins"})
 	if err != nil {
-		return err
+		return "", err
 	}
-	set, err := source.Resolve(ctx, nil, packages)
-	if err != nil {
-		return err
-	}
-	root := filepath.Join(work, "root")
-	if err := set.Unpack(ctx, root); err != nil {
-		return err
-	}
-	return os.Rename(filepath.Join(root, "usr", "lib", "cni"), filepath.Join(out, "cni"))
+	root := filepath.Join(scratch, "root")
+	return filepath.Join(root, "usr", "lib", "cni"), set.Unpack(ctx, root)
 }

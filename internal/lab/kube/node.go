@@ -55,7 +55,7 @@ func (c *Cluster) addNode(ctx context.Context, l *lab.Lab, underlay *lab.Switch,
 		return nil, err
 	}
 	n := &Node{Host: h, Name: name, cluster: c, number: number}
-	out, err := n.Command(ctx, "sh", "-c", arrange, "sh", dir, filepath.Join(c.tools, "cni")).CombinedOutput()
+	out, err := n.Command(ctx, "sh", "-c", arrange, "sh", dir, filepath.Join(c.cache, cniDir)).CombinedOutput()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w: %s", name, err, out), n.close())
 	}
@@ -64,11 +64,7 @@ func (c *Cluster) addNode(ctx context.Context, l *lab.Lab, underlay *lab.Switch,
 
 // run starts a component in the background. Its output is in the file of its name, beside the folders of the node.
 func (n *Node) run(name string, args ...string) error {
-	path := filepath.Join(n.cluster.tools, name)
-	if _, err := os.Stat(path); err != nil {
-		path = name // a program of Debian
-	}
-	cmd := n.Command(context.Background(), path, args...)
+	cmd := n.Command(context.Background(), n.cluster.program(name), args...)
 	log, err := os.Create(filepath.Join(n.Dir, name+".log"))
 	if err != nil {
 		return err

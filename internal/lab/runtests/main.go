@@ -26,7 +26,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "tests that need another kernel or the tools of Open vSwitch may be skipped:", err)
 	}
 	if slices.Contains(os.Args, "-tags=docker") {
-		if err := docker.Fetch(ctx); err != nil {
+		if err := docker.Fetch(ctx, docker.Current); err != nil {
 			fmt.Fprintln(os.Stderr, "tests that need Docker may be skipped:", err)
 		}
 	}
