@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"encoding/gob"
 	"net/netip"
+	"runtime"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -123,12 +126,26 @@ func TestFieldsOnTheWire(t *testing.T) {
 	require.Nil(t, w.Paxos, "an observer sends no votes")
 }
 
-// TestHostileMaps: a message of a few bytes must not make room for as many entries as it says it has.
+// TestHostileMaps checks that a short message cannot make the decoder allocate memory for the number of
+// entries that the message claims. It replaces each byte of the value in turn by a large count.
 func TestHostileMaps(t *testing.T) {
-	b := new(Gob).EncodeState(State{Claims: paxos.Claims{{Name: 1, UID: 1}: {}}, Nicknames: map[peer.Name]string{1: "x"}})
-	for i := range b {
-		hostile := append(bytes.Clone(b[:i]), 0xfb, 0x7f, 0xff, 0xff, 0xff, 0xff) // a length of 2^39
-		_, _ = new(Gob).DecodeState(append(hostile, b[min(i+6, len(b)):]...))
+	const limit = 256 << 10 // far above the cost of compiling the types, far below a map of 2^16 entries
+	definitions, item, ok := splitStream(new(Gob).EncodeState(State{
+		Claims: paxos.Claims{{Name: 1, UID: 1}: {}}, Nicknames: map[peer.Name]string{1: "x"}, Delays: map[peer.Name]time.Duration{1: time.Hour},
+	}))
+	require.True(t, ok)
+	require.EqualValues(t, len(item)-1, item[0], "the length prefix is one byte")
+	value := item[1:]
+	for _, count := range [][]byte{{0xfd, 1, 0, 0}, {0xfd, 0xff, 0xff, 0xff}, {0xfb, 0x7f, 0xff, 0xff, 0xff, 0xff}} { // 2^16, 2^24, 2^39
+		for i := range value {
+			hostile := slices.Concat(value[:i], count, value[i+1:])
+			message := slices.Concat(definitions, []byte{byte(len(hostile))}, hostile)
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			_, _ = new(Gob).DecodeState(message)
+			runtime.ReadMemStats(&after)
+			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(limit), "count %x at byte %d", count, i)
+		}
 	}
 }
 
