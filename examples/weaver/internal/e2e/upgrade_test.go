@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -19,16 +20,27 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// firstRelease is the commit of the first released version.
-const firstRelease = "c29b6c2"
+// releases lists the commits of all released versions, oldest first.
+var releases = []string{"c29b6c2", "7350fda"}
 
-// releasedWeaver returns the path of the weaver command of the first release, built from the history of the repository. It is
-// cached with the other programs for tests.
+// releasedWeaver returns the path of the weaver command of the first release.
 func releasedWeaver(t *testing.T) string {
 	t.Helper()
+	return weaverAt(t, releases[0])
+}
+
+// building keeps parallel tests from building the same release at the same time.
+var building sync.Mutex
+
+// weaverAt returns the path of the weaver command of a release. It builds the command from the git
+// history and caches it with the other programs for tests.
+func weaverAt(t *testing.T, commit string) string {
+	t.Helper()
+	building.Lock()
+	defer building.Unlock()
 	tools, err := lab.Toolbox()
 	require.NoError(t, err)
-	weaver := filepath.Join(filepath.Dir(tools), "released", "weaver-"+firstRelease)
+	weaver := filepath.Join(filepath.Dir(tools), "released", "weaver-"+commit)
 	if _, err := os.Stat(weaver); err == nil {
 		return weaver
 	}
@@ -43,13 +55,13 @@ func releasedWeaver(t *testing.T) string {
 	top, err := filepath.Abs("../../../..")
 	require.NoError(t, err)
 	git := []string{"-c", "safe.directory=" + top}
-	if exec.Command("git", append(git, "-C", top, "cat-file", "-e", firstRelease)...).Run() != nil {
-		labtest.Unavailable(t, errors.New("the history of the repository, to build the first release"))
+	if exec.Command("git", append(git, "-C", top, "cat-file", "-e", commit)...).Run() != nil {
+		labtest.Unavailable(t, errors.New("the history of the repository, to build release "+commit))
 	}
-	command(top, "git", append(git, "archive", "--output", archive, firstRelease)...)
+	command(top, "git", append(git, "archive", "--output", archive, commit)...)
 	command(source, "tar", "-xf", archive)
 	fresh := filepath.Join(source, "weaver")
-	command(source, "go", "build", "-o", fresh, "./examples/weaver")
+	command(source, "go", "build", "-trimpath", "-o", fresh, "./examples/weaver")
 	require.NoError(t, os.MkdirAll(filepath.Dir(weaver), 0o755))
 	program, err := os.ReadFile(fresh)
 	require.NoError(t, err)
@@ -101,7 +113,7 @@ func (m *member) supervise() {
 	}
 }
 
-// testUpgrade upgrades three hosts from the first release one by one, and rolls one back. No TCP connection between containers
+// testUpgrade upgrades three hosts from a release one by one, and rolls one back. No TCP connection between containers
 // may break, no address may change, and all links must use the preferred overlay of the mode.
 func testUpgrade(t *testing.T, released, mode, overlay string) {
 	l := labtest.New(t)
@@ -162,12 +174,22 @@ func allUse(members []*member, overlay string) bool {
 
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	testUpgrade(t, releasedWeaver(t), "bridge", "sleeve2")
+	for _, commit := range releases {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			testUpgrade(t, weaverAt(t, commit), "bridge", "sleeve2")
+		})
+	}
 }
 
 func TestKernelUpgrade(t *testing.T) {
-	released := releasedWeaver(t) // outside of the guest
-	if labtest.RequireKernel(t, lab.OpenVSwitch) {
-		testUpgrade(t, released, "bridged_fastdp", "fastdp2")
+	for _, commit := range releases {
+		weaverAt(t, commit) // built outside of the guest
+	}
+	if !labtest.RequireKernel(t, lab.OpenVSwitch) {
+		return
+	}
+	for _, commit := range releases {
+		t.Run(commit, func(t *testing.T) { testUpgrade(t, weaverAt(t, commit), "bridged_fastdp", "fastdp2") })
 	}
 }
