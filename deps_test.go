@@ -295,6 +295,19 @@ func importsOf(file string) (out []string, err error) {
 	return out, nil
 }
 
+// TestSDKRequirements keeps the daemon's dependencies out of the SDK's go.mod. Every requirement there,
+// even one that only a test needs, becomes a minimum version in the projects that import the SDK.
+func TestSDKRequirements(t *testing.T) {
+	mod, err := os.ReadFile("go.mod")
+	require.NoError(t, err)
+	for _, unwanted := range []string{
+		"k8s.io/", "github.com/moby/", "github.com/docker/", "github.com/prometheus/", "github.com/spf13/",
+		"github.com/containernetworking/", "github.com/chromedp/", "golang.zx2c4.com/", "honnef.co/", module + "/",
+	} {
+		require.NotContains(t, string(mod), unwanted)
+	}
+}
+
 // TestPolicyRefuses shows that the policy can fail.
 func TestPolicyRefuses(t *testing.T) {
 	rules, err := parsePolicy()

@@ -75,10 +75,28 @@ func newKernelSocket(conn *netlink.Conn, o SocketOptions) (*kernelSocket, error)
 			return nil, err
 		}
 	}
-	s := &kernelSocket{conn: conn, raw: raw, port: conn.PID()}
+	port, err := boundPort(raw)
+	if err != nil {
+		return nil, err
+	}
+	s := &kernelSocket{conn: conn, raw: raw, port: port}
 	s.receive, s.write = s.receiveFrom, s.writeTo
 	s.try = func(fd uintptr) { s.receiveFrom(fd) }
 	return s, nil
+}
+
+// boundPort returns the port ID of a netlink socket. netlink.Conn.PID would do the same, but it needs
+// a version of that module that raises golang.org/x/net and golang.org/x/sys for our importers.
+func boundPort(raw syscall.RawConn) (uint32, error) {
+	var addr unix.Sockaddr
+	var err error
+	if closed := raw.Control(func(fd uintptr) { addr, err = unix.Getsockname(int(fd)) }); closed != nil {
+		return 0, closed
+	}
+	if err != nil {
+		return 0, os.NewSyscallError("getsockname", err)
+	}
+	return addr.(*unix.SockaddrNetlink).Pid, nil
 }
 
 func (s *kernelSocket) Port() uint32            { return s.port }
