@@ -1,4 +1,4 @@
-# Everything here needs Go and nothing else.
+# CONTRIBUTING.md and docs/testing.md describe these targets.
 
 export CGO_ENABLED = 0
 
@@ -8,14 +8,19 @@ FUZZTIME ?= 30s
 BENCH    ?= .
 MEASURE  ?= ipam mesh odp sleeve station fastdp
 # "./..." stops at module boundaries, so each module with tests for "make test" is listed.
-PACKAGES := ./... ./examples/weaver/... ./internal/bench/...
+PACKAGES := ./... ./examples/weaver/... ./internal/bench/... ./internal/tools/...
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
 SLOW     := ./examples/weaver/internal/e2e ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec ./internal/bench ./internal/lab/... ./mesh ./ipam
 QEMU     ?= ^(TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationConntrackZones|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelOutside|TestKernelRepair)$$
+# The SDK's packages that call third-party modules. "make test-minimum" runs their tests.
+MINIMUM  := ./crypto ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./internal/boltfile ./internal/device
+# The control plane, which also builds on macOS and Windows.
+PORTABLE := ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/station ./examples/station
 TAGS     := docker,kubernetes,importers
 WORKSPACE := go run ./internal/tools/workspace
 
-.PHONY: tidy pin apidiff demo test test-docker test-kubernetes test-qemu soak bench lint release
+.PHONY: demo test test-docker test-qemu test-kubernetes test-minimum test-importers test-package test-race
+.PHONY: soak bench cross lint tidy pin apidiff release
 
 demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
 	go run ./examples/weaver demo
@@ -30,8 +35,24 @@ test-qemu: ## with an emulated processor: the tests that no faster guest can run
 	@OVERWEAVE_GUEST=qemu go run ./internal/lab/runtests -count=1 -parallel=4 -run '$(QEMU)' \
 	  ./odp ./fastdp/... ./sleeve/... ./mesh/overlay ./internal/lab/... ./internal/bench ./examples/... ./examples/weaver/...
 
-test-kubernetes: ## the add-on in a real cluster of two nodes, as root; Kubernetes is built once, which takes a quarter of an hour
-	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=90m -run TestCluster ./examples/weaver/addon
+test-kubernetes: ## the add-on in a real cluster of two nodes, as root; needs Kubernetes and etcd in PATH, or micromamba
+	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
+
+# The workspace selects the highest version that any module requires, so the other targets never see the SDK's own versions.
+test-minimum: ## the SDK with the lowest dependency versions that its go.mod allows
+	GOWORK=off go vet ./...
+	GOWORK=off go run ./internal/lab/runtests -count=1 -short -timeout=25m -parallel=16 $(MINIMUM)
+
+test-importers: ## the committed HEAD as other projects see it: go get, go install, and the pin
+	go test -tags importers -count=1 -timeout=25m -run TestImporters ./internal/tools/workspace
+
+test-package: ## the Debian package: installed, run by systemd and removed in a sandbox, as root
+	go test -count=1 ./internal/release
+
+# Guests have no race detector, so tests that need a guest are skipped. Daemons that the weave command starts report races only to their log.
+test-race: ## the race detector, which needs a C compiler
+	OVERWEAVE_REQUIRE_LAB= CGO_ENABLED=1 go test -race -count=1 -short -timeout=30m -skip '^TestDemo|^TestWeave' \
+	  ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./internal/device ./examples/weaver/...
 
 # Go's fuzzer sometimes fails only because its time is over (golang/go#75804). A real failure leaves its input in testdata, so it fails again.
 soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every fuzz target for FUZZTIME
@@ -51,6 +72,13 @@ bench: ## Go benchmarks, then the measurements of whole packages that MEASURE na
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PACKAGES)
 	@set -e; for what in $(MEASURE); do echo "== $$what"; go run ./internal/bench $$what; done
 
+cross: ## build everything for linux/arm64, and the control plane with its tests for macOS and Windows
+	GOOS=linux GOARCH=arm64 go build $(PACKAGES)
+	@set -e; for os in darwin windows; do \
+	  echo "== $$os"; GOOS=$$os go build $(PORTABLE); \
+	  for pkg in $$(go list $(PORTABLE)); do GOOS=$$os go test -c -o /dev/null $$pkg; done; \
+	done
+
 lint: ## format, vet, staticcheck, and whether the go.mod files are tidy
 	@test -z "$$(gofmt -l .)" || { echo "not formatted:"; gofmt -l .; exit 1; }
 	go vet -tags $(TAGS) work
@@ -67,4 +95,4 @@ apidiff: ## check that the API of the last release is intact
 	@$(WORKSPACE) apidiff
 
 release: ## binaries, packages and a container image in dist/, from a clean checkout
-	cd internal/release && go run . -C ../.. -o ../../dist
+	go run ./internal/release -o dist
