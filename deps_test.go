@@ -105,6 +105,12 @@ examples/...             | all                                            | all 
 // programs may import mesh, and so may station, which composes one. No other library may, since components meet it at the contracts.
 var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "internal/apitest", "internal/bench", "examples/..."}
 
+// features are the optional parts of the daemon. Only the packages in assemblers may import them, so that the daemon's core and its parts
+// do not depend on a feature, and no feature depends on another.
+const features = "examples/weaver/internal/feature/..."
+
+var assemblers = []string{"examples/weaver/internal/launch", "examples/weaver/internal/cli", "examples/weaver/daemon"}
+
 // reserved modules are for some packages only, tests included, whatever the policy says of a package.
 var reserved = map[string][]string{
 	"github.com/spf13/cobra":              {"examples/..."},
@@ -213,6 +219,9 @@ func judge(rules []rule, pkg, imported string, test bool) error {
 func judgeOurs(r rule, pkg, imported string, test bool) error {
 	if imported == "mesh" && !covers(programs, pkg) {
 		return fmt.Errorf("%s imports mesh, but only programs do: components meet it at mesh/gossip and mesh/overlay", pkg)
+	}
+	if covers([]string{features}, imported) && !covers(assemblers, pkg) && !test {
+		return fmt.Errorf("%s imports the feature %s, but only %v may: features plug into the core through hooks", pkg, imported, assemblers)
 	}
 	if covers(r.ours, imported) || imported == pkg {
 		return nil
@@ -336,6 +345,9 @@ func TestPolicyRefuses(t *testing.T) {
 		{"sleeve", "github.com/spf13/cobra", true, "reserved"},
 		{"sleeve/port", module + "/internal/device", false, "may import of ours"},
 		{"examples/weaver/daemon", module + "/mesh", false, ""},
+		{"examples/weaver/internal/core", module + "/examples/weaver/internal/feature/docker", false, "through hooks"},
+		{"examples/weaver/internal/attach", module + "/examples/weaver/internal/feature/kubernetes", false, "through hooks"},
+		{"examples/weaver/internal/launch", module + "/examples/weaver/internal/feature/docker", false, ""},
 		{"examples/weaver", "github.com/spf13/cobra", false, ""},
 		{"crypto", "C", false, "without cgo"},
 		{"crypto", "example.org/left/pad", false, "may import of others"},

@@ -2,19 +2,19 @@ package daemon
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
-	"math"
 	"net/netip"
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
+	"regexp"
 	"time"
 
+	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/host"
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
+	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -146,104 +146,63 @@ const (
 	ModeDirect  = host.ModeDirect
 )
 
-const (
-	defaultPort = 6783
-	minMTU      = 576
-	// defaultGrace is long enough for a restart of Docker, which gives its containers 10 s to end before it starts them again. It is that
-	// of Weave Net.
-	defaultGrace = 30 * time.Second
-	maxMTU       = 65535
-	maxProtocol  = 2           // of the mesh
-	devicePrefix = "vethwe"    // of the names of devices other than the bridge
-	minReclaim   = time.Minute // of package ipam
-)
+// Docker configures the connection to a Docker engine. With the zero value the daemon does not use Docker.
+type Docker struct {
+	// API is the address of Docker's API. Empty: $DOCKER_HOST, or Docker's default socket.
+	API string
+	// Plugin enables the network driver and IPAM driver "weavemesh". It requires HTTPAddr.
+	Plugin bool
+	// PluginSocket is the socket on which Docker calls them. Empty: that of the name, in Docker's directory for plugins.
+	PluginSocket string
 
-// withDefaults returns the configuration with defaults, or an error if it is not valid.
-func (c Config) withDefaults() (Config, error) {
-	if c.Nickname == "" {
-		c.Nickname, _ = os.Hostname() // the nickname may be empty
-	}
-	setDefault(&c.Port, defaultPort)
-	setDefault(&c.Bridge, host.DefaultBridge)
-	setDefault(&c.DefaultSubnet, c.Range)
-	setDefault(&c.DNSDomain, "weave.local.")
-	setDefault(&c.DNSListen, "0.0.0.0:53")
-	setDefault(&c.DNSTTL, time.Second)
-	setDefault(&c.Grace, defaultGrace)
-	setDefault(&c.Docker.PluginSocket, DefaultPluginSocket)
-	if !c.Host.IsValid() {
-		c.Host = netip.IPv4Unspecified()
-	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
-	return c, c.validate()
+	// Proxy enables the proxy for Docker's API, with the settings below. It requires DBPrefix.
+	Proxy bool
+	// Listen are the addresses of the proxy. Empty: [proxy.DefaultAddress].
+	Listen []string
+	TLS    proxy.TLS
+	// OnlyIfAsked, HostnameLabel, HostnameMatch and HostnameReplacement are as in [proxy.Config].
+	OnlyIfAsked                        bool
+	HostnameLabel, HostnameReplacement string
+	HostnameMatch                      *regexp.Regexp
+	RewriteInspect                     bool // show the address on the overlay
+	WithoutDNS                         bool // give containers neither a name nor a DNS server
+	NoMulticastRoute                   bool // give containers no route for multicast
+	NoHosts                            bool // leave their /etc/hosts as it is
+	// Bridge is Docker's bridge. Containers reach the DNS server at its address. Empty: docker0.
+	Bridge string
 }
 
-// validate returns an error for an invalid configuration, before anything is changed on the host. The errors name the flags of
-// the command line.
-func (c Config) validate() error {
-	if err := input.CheckPeerName(c.Name); err != nil {
-		return fmt.Errorf("--name: %w", err)
-	}
-	switch {
-	case strings.HasPrefix(c.Bridge, devicePrefix):
-		return fmt.Errorf("--weave-bridge: names that begin with %s are those of other devices of the daemon", devicePrefix)
-	case c.MTU != 0 && c.MTU < minMTU || c.MTU > maxMTU:
-		return fmt.Errorf("--mtu: MTU %d is not between %d and %d", c.MTU, minMTU, maxMTU)
-	case c.Port == math.MaxUint16:
-		return errors.New("--port must be below 65535: tunnels use the next port")
-	case !slices.Contains([]Mode{"", ModeBridge, ModeBridged, ModeDirect}, c.Mode):
-		return fmt.Errorf("--mode: %q is none of %s, %s and %s", c.Mode, ModeBridge, ModeBridged, ModeDirect)
-	case c.Host.IsMulticast():
-		return fmt.Errorf("--host: %s is a multicast address", c.Host)
-	case c.MinProtocol < 0 || c.MinProtocol > maxProtocol:
-		return fmt.Errorf("--min-protocol-version: %d is not between 1 and %d", c.MinProtocol, maxProtocol)
-	case c.Grace < 0:
-		return errors.New("--ipalloc-grace must not be negative")
-	case c.ReclaimAfter > 0 && c.ReclaimAfter < minReclaim:
-		return fmt.Errorf("--ipalloc-reclaim-after: %s is less than %s", c.ReclaimAfter, minReclaim)
-	case c.DNSForwardTimeout < 0:
-		return errors.New("--dns-fallback-timeout must not be negative")
-	case c.Expose && !c.Range.IsValid():
-		return errors.New("--expose needs --ipalloc-range: the host gets its address on the overlay from there")
-	case !c.Range.IsValid() && c.DefaultSubnet.IsValid():
-		return errors.New("--ipalloc-default-subnet needs --ipalloc-range")
-	case c.Range.IsValid() && !c.DefaultSubnet.Overlaps(c.Range):
-		return fmt.Errorf("--ipalloc-default-subnet: %s is not in --ipalloc-range %s", c.DefaultSubnet, c.Range)
-	}
-	return c.validateDocker()
-}
+// ImportAuto makes a new peer search for the data file in the usual places of Weave Net.
+const ImportAuto = weavenet.ImportAuto
 
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
-}
+// DefaultPluginSocket is the socket on which Docker calls the plugin.
+const DefaultPluginSocket = docker.DefaultPluginSocket
 
-// path returns the path of one of the daemon's files. If DBPrefix is a directory without a final slash, the files are in it, unless an
-// earlier version has put them beside it.
-func (c Config) path(name string) string {
-	if info, err := os.Stat(c.DBPrefix); err == nil && info.IsDir() {
-		if _, err := os.Stat(c.DBPrefix + stateFile); err != nil {
-			return filepath.Join(c.DBPrefix, name)
-		}
-	}
-	return c.DBPrefix + name
-}
+// RelayCommand is the command of this program that runs the relay of the Docker plugin.
+const RelayCommand = docker.RelayCommand
 
 // HasStore reports whether an allocator has run with these files.
-func (c Config) HasStore() bool {
-	_, err := os.Stat(c.path(ipamFile))
-	return c.DBPrefix != "" && err == nil
-}
+func (c Config) HasStore() bool { return c.split().HasStore() }
 
-// file returns the path of one of the daemon's files, and creates its directory.
-func (c Config) file(name string) (string, error) {
-	path := c.path(name)
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return "", fmt.Errorf("directory for the daemon's files: %w", err)
+// split distributes the configuration over the core and the features.
+func (c Config) split() launch.Config {
+	return launch.Config{
+		Config: core.Config{
+			Version: c.Version, Name: c.Name, Identity: c.Identity, Nickname: c.Nickname,
+			Host: c.Host, Port: c.Port, Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID,
+			Password: c.Password, TrustedSubnets: c.TrustedSubnets,
+			ConnLimit: c.ConnLimit, NoDiscovery: c.NoDiscovery, MinProtocol: c.MinProtocol,
+			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP,
+			Expose: c.Expose, NoMasquerade: c.NoMasquerade, NoMasqueradeLocal: c.NoMasqueradeLocal,
+			Range: c.Range, AllowOverlap: c.AllowOverlap, DefaultSubnet: c.DefaultSubnet,
+			Bootstrap: c.Bootstrap, ReclaimAfter: c.ReclaimAfter, Grace: c.Grace,
+			NoDNS: c.NoDNS, DNSDomain: c.DNSDomain, DNSListen: c.DNSListen, DNSTTL: c.DNSTTL,
+			DNSForwardTimeout: c.DNSForwardTimeout, ResolvConf: c.ResolvConf, DNSAllow: c.DNSAllow,
+			HTTPAddr: c.HTTPAddr, DBPrefix: c.DBPrefix, Log: c.Log,
+		},
+		Docker:      docker.Config(c.Docker),
+		Kubernetes:  kubernetes.Config{Cluster: c.Cluster},
+		WeaveNet:    weavenet.Config{Addr: c.WeaveNetAddr, StatusAddr: c.StatusAddr, Import: c.Import},
+		Diagnostics: diagnostics.Config{MetricsAddr: c.MetricsAddr, UIAddr: c.UIAddr},
 	}
-	return path, nil
 }

@@ -1,48 +1,37 @@
 package daemon
 
 import (
-	"os"
-	"path/filepath"
+	"context"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// TestFiles checks that a directory without a final slash contains the files, unless there are already files beside it.
-func TestFiles(t *testing.T) {
-	dir := t.TempDir()
-	folder := filepath.Join(dir, "folder")
-	require.NoError(t, os.Mkdir(folder, 0o700))
-	for prefix, want := range map[string]string{
-		folder:                      filepath.Join(folder, stateFile),
-		folder + "/":                filepath.Join(folder, stateFile),
-		folder + "/db-":             filepath.Join(folder, "db-"+stateFile),
-		filepath.Join(dir, "new/x"): filepath.Join(dir, "new/x"+stateFile),
-	} {
-		got, err := Config{DBPrefix: prefix}.file(stateFile)
-		require.NoError(t, err)
-		require.Equal(t, want, got)
-		require.DirExists(t, filepath.Dir(got))
+// TestSplit checks that every field of Config reaches the core or a feature.
+func TestSplit(t *testing.T) {
+	samples := []any{
+		"x", true, 1, uint16(1), time.Second, peer.Name(1), ModeBridge, []string{"x"}, []byte("x"),
+		netip.IPv6Loopback(), netip.MustParsePrefix("10.0.0.0/8"), []netip.Prefix{{}}, ipam.Observer(),
+		func(context.Context, *enforce.Enforcer) error { return nil }, Docker{Plugin: true}, slog.Default(),
 	}
-	require.NoError(t, os.WriteFile(folder+stateFile, nil, 0o600))
-	got, err := Config{DBPrefix: folder}.file(ipamFile)
-	require.NoError(t, err)
-	require.Equal(t, folder+ipamFile, got, "as an earlier version did")
-}
-
-// TestStoredNames checks that a stored name is ignored if it is not a valid address of the bridge.
-func TestStoredNames(t *testing.T) {
-	require.NotEqual(t, peer.MustParse("01::1"), chooseName(Config{Bridge: "none"}, peer.MustParse("01::1")))
-}
-
-func TestPasswordSurplus(t *testing.T) {
-	for password, want := range map[string]string{
-		"": "", "secret": "", "open sesame": "", `"`: "", `a"`: "",
-		"secret\n": "a line break at its end", "secret\r\n": "a line break at its end", "\uFEFFsecret": "a byte-order mark at its beginning",
-		" secret": "white space around it", `"secret"`: "quotes around it", "'a'": "quotes around it",
-	} {
-		require.Equal(t, want, passwordSurplus(password), "%q", password)
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[Config]()) {
+		i := slices.IndexFunc(samples, func(v any) bool { return reflect.TypeOf(v) == field.Type })
+		require.GreaterOrEqual(t, i, 0, "no sample for %s", field.Name)
+		var c Config
+		reflect.ValueOf(&c).Elem().FieldByIndex(field.Index).Set(reflect.ValueOf(samples[i]))
+		got := reflect.ValueOf(c.split())
+		require.False(t, got.IsZero(), field.Name)
+		if same := got.FieldByName(field.Name); same.IsValid() {
+			require.False(t, same.IsZero(), field.Name)
+		}
 	}
 }

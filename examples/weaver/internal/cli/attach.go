@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
 	"github.com/overweave/overweave/examples/weaver/weave"
 	"github.com/overweave/overweave/internal/device"
 )
@@ -45,9 +46,9 @@ func newAttach() *cobra.Command {
 				r.Names = []string{name}
 			}
 		}
-		var errs flagErrors
-		r.Subnet = read(&errs, "subnet", subnet, input.Subnet)
-		r.Addresses = readList(&errs, "address", addrs, func(s string) (netip.Prefix, error) { return input.Address(s, r.Subnet) })
+		var errs flagvalue.Errors
+		r.Subnet = flagvalue.Read(&errs, "subnet", subnet, input.Subnet)
+		r.Addresses = flagvalue.ReadList(&errs, "address", addrs, func(s string) (netip.Prefix, error) { return input.Address(s, r.Subnet) })
 		if len(errs) > 0 {
 			return errors.Join(errs...)
 		}

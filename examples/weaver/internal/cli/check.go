@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/check"
+	"github.com/overweave/overweave/examples/weaver/internal/launch"
 )
 
 func newCheck() *cobra.Command {
@@ -17,11 +18,11 @@ func newCheck() *cobra.Command {
 		Long: "Find what may prevent this host from working, before and after weaver is installed. It changes nothing, and takes ten seconds at most.\n" +
 			"Give it the flags that `weaver launch` gets; if the daemon runs, its settings count. PEER is host or host:port. The exit code is 1 if a check failed.",
 	}
-	var f launchFlags
-	f.register(cmd)
+	var f launch.Flags
+	f.Register(cmd.Flags())
 	asJSON := cmd.Flags().Bool("json", false, "print the results as JSON")
 	cmd.RunE = func(cmd *cobra.Command, peers []string) error {
-		d, err := f.config(peers)
+		d, err := f.Config(version, peers)
 		if err != nil {
 			return err
 		}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/addon"
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/daemon"
+	"github.com/overweave/overweave/examples/weaver/internal/launch"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -111,14 +111,14 @@ func runInCluster(ctx context.Context, args []string) error {
 		}
 	}
 	if env.Policies {
-		c.Cluster = a.Policies
+		c.Kubernetes.Cluster = a.Policies
 	}
 	if err := linkSocket(api.DefaultSocket, env.Control); err != nil {
 		c.Log.Warn("commands in this container need the flag --http-addr", "addr", env.Control, "err", err)
 	}
 	parts, ctx := errgroup.WithContext(ctx)
 	parts.Go(func() error {
-		if err := daemon.Run(ctx, c); err != nil || ctx.Err() != nil {
+		if err := launch.Run(ctx, c); err != nil || ctx.Err() != nil {
 			return err
 		}
 		return errors.New("the daemon has ended")
@@ -137,7 +137,7 @@ func downgradeNode(env addon.Environment) error {
 	if _, err := os.Stat(c.DBPrefix + "weaver.db"); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	_, err = daemon.Downgrade(c, env.WeaveNet)
+	_, err = launch.Downgrade(c, env.WeaveNet)
 	return err
 }
 
@@ -150,19 +150,19 @@ func linkSocket(path, control string) error {
 }
 
 // clusterConfig parses the flags of the daemon. bootstrapGiven reports whether they say how the first address ring is made.
-func clusterConfig(env addon.Environment, args []string) (c daemon.Config, bootstrapGiven bool, err error) {
-	var f launchFlags
+func clusterConfig(env addon.Environment, args []string) (c launch.Config, bootstrapGiven bool, err error) {
+	var f launch.Flags
 	cmd := &cobra.Command{}
-	f.register(cmd)
+	f.Register(cmd.Flags())
 	if err := cmd.ParseFlags(append(env.Flags, args...)); err != nil {
 		return c, false, err
 	}
-	c, err = f.config(cmd.Flags().Args())
+	c, err = f.Config(version, cmd.Flags().Args())
 	return c, cmd.Flags().Changed("ipalloc-init"), err
 }
 
 // findPeers asks the API server for the other nodes, until it answers. If it does not, a node that has run before goes on without.
-func findPeers(ctx context.Context, a *addon.Addon, c daemon.Config) (peers []string, all int, err error) {
+func findPeers(ctx context.Context, a *addon.Addon, c launch.Config) (peers []string, all int, err error) {
 	_, err = os.Stat(c.DBPrefix + "weaver.db")
 	known, reported := err == nil, ""
 	for end := time.Now().Add(apiPatience); ; {

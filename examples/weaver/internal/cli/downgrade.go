@@ -6,7 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/overweave/overweave/examples/weaver/daemon"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
+	"github.com/overweave/overweave/examples/weaver/internal/launch"
 )
 
 func newDowngrade() *cobra.Command {
@@ -15,8 +17,8 @@ func newDowngrade() *cobra.Command {
 		Short: "Prepare this host for Weave Net 2.8, with its containers and addresses, after the daemon was stopped; prints the next step",
 	}
 	file := cmd.Flags().String("export", "", "data file to write for Weave Net (default: the one it had on this host)")
-	return afterDaemon(cmd, func(c daemon.Config) error {
-		d, err := daemon.Downgrade(c, *file)
+	return afterDaemon(cmd, func(c launch.Config) error {
+		d, err := launch.Downgrade(c, *file)
 		if err != nil {
 			return err
 		}
@@ -26,12 +28,12 @@ func newDowngrade() *cobra.Command {
 
 // launchVariables are environment variables with which Weave Net starts in the mode of the existing devices. It refuses to start
 // in any other.
-var launchVariables = map[daemon.Mode]string{
-	daemon.ModeBridge: "WEAVE_NO_FASTDP=1 ",
-	daemon.ModeDirect: "WEAVE_NO_BRIDGED_FASTDP=1 ",
+var launchVariables = map[host.Mode]string{
+	host.ModeBridge: "WEAVE_NO_FASTDP=1 ",
+	host.ModeDirect: "WEAVE_NO_BRIDGED_FASTDP=1 ",
 }
 
-func printNextStep(out io.Writer, d daemon.Downgraded) error {
+func printNextStep(out io.Writer, d weavenet.Downgraded) error {
 	options := "--name " + d.Peer
 	if d.Range != "" {
 		options += " --ipalloc-range " + d.Range

@@ -10,13 +10,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
 )
 
-const getState = "kubectl get namespaces,pods,networkpolicies -A -o json"
+const getState = kubernetes.StateCommand
 
 func newPolicy() *cobra.Command {
 	cmd := &cobra.Command{

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/examples/weaver/ui/observer"
 )
@@ -26,7 +27,7 @@ func newUI() *cobra.Command {
 		Short: "Show hosts, containers, links and traffic in a browser",
 		Long: "Show hosts, containers, links and traffic in a browser. The page is served on a loopback address and needs the token in the printed URL.\n" +
 			"Without PEER it comes from the daemon of this host. With PEER, which is host or host:port, this command joins the mesh as a peer\n" +
-			"without containers, so that it runs on any machine. The password is in $" + passwordVariable + ".",
+			"without containers, so that it runs on any machine. The password is in $" + core.PasswordVariable + ".",
 	}
 	socket := addSocketFlag(cmd)
 	listen := cmd.Flags().String("listen", "127.0.0.1:0", "host:port to serve the page on; another address than loopback gives other hosts access, without encryption")
@@ -49,7 +50,7 @@ func newUI() *cobra.Command {
 		}
 		if len(peers) > 0 {
 			o, err := observer.New(observer.Config{
-				Peers: input.List(peers...), Password: []byte(os.Getenv(passwordVariable)), Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
+				Peers: input.List(peers...), Password: []byte(os.Getenv(core.PasswordVariable)), Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
 			})
 			if err != nil {
 				return err

@@ -1,0 +1,203 @@
+package attach
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/ipam"
+)
+
+// Attach attaches a network namespace. It first allocates the addresses, since that may take long, then registers the names, and
+// then creates the interface. If a step fails, it reverses the steps of this request, but not those of earlier ones.
+func (m *Manager) Attach(ctx context.Context, r api.AttachRequest) (att api.Attachment, err error) {
+	if r.Wait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.Wait)
+		defer cancel()
+	}
+	r.Interface = cmp.Or(r.Interface, device.DefaultInterface)
+	ns, unlock, err := m.lockNamespace(ctx, cmp.Or(r.Entry, r.NetNS), r.Interface, m.Wiring.bridge.Name)
+	if err != nil {
+		return att, err
+	}
+	defer unlock()
+	id, err := m.identify(ns, r.ID)
+	if err != nil {
+		return att, err
+	}
+	unlockID, err := m.Lock(ctx, id)
+	if err != nil {
+		return att, err
+	}
+	defer unlockID()
+	before, known := m.Get(id)
+	if known && before.Port != ns.port {
+		if before, known, err = m.inherit(ctx, before, r); err != nil {
+			return att, err
+		}
+	}
+	if known && ns.port == "" {
+		before.Addresses = m.stillHeld(before)
+	}
+	att = api.Attachment{
+		ID: id, Container: before.Container, NetNS: ns.path, Interface: r.Interface, Port: cmp.Or(ns.port, host.PortName(m.Wiring.bridge.Name, id)),
+		Addresses: before.Addresses, Names: before.Names, Gateway: before.Gateway,
+		MTU: cmp.Or(before.MTU, m.Wiring.bridge.MTU), Pod: cmp.Or(r.Pod, before.Pod), Hairpin: r.Hairpin || before.Hairpin,
+	}
+	if other, taken := m.OfPort(att.Port); taken && other != id {
+		return att, fmt.Errorf("%s and %s would have the same interface name on the host: choose another name with --id", id, other)
+	}
+	var undo rollback
+	if err := m.attach(ctx, &att, r, &undo); err != nil {
+		undone := undo.run(ctx)
+		if undone == nil {
+			undone = m.restore(id, before, known)
+		}
+		return att, errors.Join(err, undone)
+	}
+	m.log.Info("attached", "attachment", id, "addresses", att.Addresses, "names", att.Names)
+	if r.Entry != "" {
+		att.NetNS = r.NetNS // that path may exist for a later run of the daemon
+		stored := att
+		if att.Pod == nil {
+			stored.MAC = "" // only adopted containers without a pod have one
+		}
+		return att, m.Put(stored)
+	}
+	return att, nil
+}
+
+// attach runs the steps of Attach, and adds their reversal to the rollback.
+func (m *Manager) attach(ctx context.Context, att *api.Attachment, r api.AttachRequest, undo *rollback) error {
+	before := *att
+	if err := m.Put(before); err != nil {
+		return err
+	}
+	held := owner.Addresses(m.ipam, att.ID)
+	undo.add(func(ctx context.Context) error { return m.freeBut(ctx, att.ID, held) })
+	addrs, err := m.addresses(ctx, att.ID, r)
+	if err != nil {
+		return err
+	}
+	if r.DefaultRoute {
+		if att.Gateway, err = awaitGateway(ctx, m.gateways, m.expose, addrs); err != nil {
+			return err
+		}
+	}
+	att.Addresses = slices.Clone(before.Addresses) // in the order of their addition
+	for _, addr := range addrs {
+		if !slices.Contains(att.Addresses, addr) {
+			att.Addresses = append(att.Addresses, addr)
+		}
+	}
+	att.Names = mergeNames(before.Names, r.Names)
+	undo.add(func(context.Context) error { return m.Names.Replace(*att, before) })
+	if err := m.Names.Register(*att); err != nil {
+		return err
+	}
+	if err := m.Put(*att); err != nil {
+		return err
+	}
+	if att.MAC, err = m.Wiring.create(ctx, *att, r.NoMulticastRoute, undo); err != nil {
+		return err
+	}
+	if err = m.Hooks.beforeAttach(ctx, *att); err != nil && len(before.Addresses) == 0 {
+		err = errors.Join(err, device.RemovePair(att.Port))
+	}
+	return err
+}
+
+// inherit handles a container that was restarted with the same ID in a new namespace. It keeps its addresses unless the request
+// has some, but not its names. inherit waits some time until the kernel has removed the old namespace. Another container that shares the
+// network of this one may still be in it, and then loses the interface, as it loses those of Docker.
+func (m *Manager) inherit(ctx context.Context, old api.Attachment, r api.AttachRequest) (api.Attachment, bool, error) {
+	err := awaitEnd(ctx, old)
+	if err != nil && ctx.Err() == nil && Gone(old.NetNS) {
+		err = m.Wiring.Remove(ctx, old.Port)
+	}
+	if err != nil {
+		return old, true, err
+	}
+	if len(r.Addresses) > 0 {
+		return api.Attachment{}, false, m.End(ctx, old)
+	}
+	m.Names.Unregister(old.ID)
+	old.Names, old.Gateway = nil, netip.Addr{}
+	return old, true, nil
+}
+
+// addresses returns the addresses for the namespace: those in the request, which it claims, or an allocated one.
+func (m *Manager) addresses(ctx context.Context, id string, r api.AttachRequest) ([]netip.Prefix, error) {
+	if len(r.Addresses) == 0 {
+		if m.ipam == nil {
+			return nil, fmt.Errorf("%w: no address was requested, and it runs without --ipalloc-range", ErrUnfit)
+		}
+		addr, err := m.ipam.Allocate(ctx, id, r.Subnet)
+		if errors.Is(err, ipam.ErrReleased) {
+			err = fmt.Errorf("%w, by `weaver leave`: restart the daemon if this host stays", err)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return []netip.Prefix{addr}, nil
+	}
+	for _, addr := range r.Addresses {
+		if m.ipam == nil {
+			break
+		}
+		if err := m.Vacate(ctx, addr.Addr()); err != nil {
+			return nil, err
+		}
+		if err := m.ipam.Claim(ctx, id, addr); err != nil {
+			return nil, err
+		}
+	}
+	return r.Addresses, nil
+}
+
+// stillHeld returns the recorded addresses of an attachment without an interface that are still allocated to it. If a daemon was
+// killed after it had freed them, before it deleted the attachment, another container may have them.
+func (m *Manager) stillHeld(att api.Attachment) []netip.Prefix {
+	if m.ipam == nil {
+		return att.Addresses
+	}
+	held := owner.Addresses(m.ipam, att.ID)
+	return slices.DeleteFunc(slices.Clone(att.Addresses), func(addr netip.Prefix) bool {
+		return !iplist.Has(held, addr.Addr())
+	})
+}
+
+// freeBut frees the addresses of an attachment except those to keep.
+func (m *Manager) freeBut(ctx context.Context, id string, keep []netip.Prefix) error {
+	var errs []error
+	for _, addr := range owner.Addresses(m.ipam, id) {
+		if !iplist.Has(keep, addr.Addr()) {
+			errs = append(errs, m.ipam.Free(ctx, id, addr.Addr()))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// rollback is a list of functions that reverse the steps done so far.
+type rollback []func(context.Context) error
+
+func (r *rollback) add(step func(context.Context) error) { *r = append(*r, step) }
+
+// run reverses the steps, the last one first, even if ctx has ended.
+func (r *rollback) run(ctx context.Context) error {
+	ctx = context.WithoutCancel(ctx)
+	var errs []error
+	for _, step := range slices.Backward(*r) {
+		errs = append(errs, step(ctx))
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,130 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/ipam"
+)
+
+// Detach removes an attachment. If there is none with the ID, it frees the addresses that the allocator has for it.
+func (m *Manager) Detach(ctx context.Context, r api.DetachRequest) error {
+	id := r.ID
+	if id == "" {
+		var err error
+		if id, err = m.find(r.NetNS); err != nil {
+			return err
+		}
+	}
+	if err := owner.CheckID(id); err != nil {
+		return err
+	}
+	unlock, err := m.Lock(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	att, known := m.Get(id)
+	if !known && len(owner.Addresses(m.ipam, id)) == 0 {
+		return fmt.Errorf("%s is %w", id, api.ErrNotAttached)
+	}
+	att.ID = id
+	left := slices.DeleteFunc(slices.Clone(att.Addresses), func(addr netip.Prefix) bool { return iplist.Has(r.Addresses, addr.Addr()) })
+	if len(r.Addresses) > 0 && len(left) > 0 {
+		return m.reduce(ctx, att, left)
+	}
+	remove := m.End
+	if r.Reserve && known {
+		remove = m.disconnect // its addresses are freed as those of a container that has ended: see ensure
+	}
+	if err := remove(context.WithoutCancel(ctx), att); err != nil {
+		return err
+	}
+	m.log.Info("detached", "attachment", id)
+	return nil
+}
+
+// reduce removes the addresses of an attachment that are not in left, with their names. It frees them last: as long as
+// network policies count them as this pod's, no other container may get them. After an error, the call can be repeated.
+func (m *Manager) reduce(ctx context.Context, att api.Attachment, left []netip.Prefix) error {
+	for _, addr := range att.Addresses {
+		if slices.Contains(left, addr) {
+			continue
+		}
+		m.Names.withdraw(dns.Match{Owner: att.ID, Addr: addr.Addr()})
+		if err := device.RemoveContainerAddress(att.NetNS, att.Port, addr); err != nil {
+			return err
+		}
+	}
+	m.log.Info("addresses removed", "attachment", att.ID, "left", left)
+	att.Addresses = left
+	err := m.Put(att)
+	if err == nil {
+		err = m.Hooks.beforeAttach(ctx, att) // a hook may wait until ctx is canceled
+	}
+	if err != nil {
+		return err
+	}
+	return m.freeBut(context.WithoutCancel(ctx), att.ID, left)
+}
+
+// End removes the names, interface and addresses of an attachment, and then deletes it. It removes the host's end of the veth
+// pair, which also removes the other end, so it does not need the namespace.
+func (m *Manager) End(ctx context.Context, att api.Attachment) error {
+	if err := m.disconnect(ctx, att); err != nil { // the interface still has the addresses
+		return err
+	}
+	if m.ipam != nil {
+		if err := m.ipam.FreeAll(ctx, att.ID); err != nil && !errors.Is(err, ipam.ErrNotOwned) {
+			return err
+		}
+	}
+	return m.Delete(att.ID)
+}
+
+// disconnect removes the names and the interface of an attachment.
+func (m *Manager) disconnect(ctx context.Context, att api.Attachment) error {
+	m.Names.Unregister(att.ID)
+	for _, hook := range m.Hooks.AfterDetach {
+		hook(att.ID)
+	}
+	return m.Wiring.Remove(ctx, att.Port)
+}
+
+// Vacate releases the attachment with an address if its container no longer exists, without waiting for the end of the grace
+// period.
+func (m *Manager) Vacate(ctx context.Context, addr netip.Addr) error {
+	for _, att := range m.List() {
+		if !iplist.Has(att.Addresses, addr) {
+			continue
+		}
+		if ports, err := device.Ports(att.NetNS); err == nil && slices.Contains(ports, att.Port) || errors.Is(err, device.ErrOwnNetNS) {
+			continue
+		}
+		if awaitEnd(ctx, att) != nil {
+			continue // the namespace has another name, and is still in use
+		}
+		limited, cancel := context.WithTimeout(ctx, tidyTime) // the request that has the lock may wait for this one
+		unlock, err := m.Lock(limited, att.ID)
+		cancel()
+		if err != nil {
+			continue
+		}
+		if now, known := m.Get(att.ID); known && now.Port == att.Port {
+			err = m.End(ctx, now)
+		}
+		unlock()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

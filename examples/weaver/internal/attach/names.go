@@ -1,0 +1,111 @@
+package attach
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/examples/weaver/api"
+)
+
+// Names keeps the DNS records of attachments. With DNS disabled, its methods do nothing.
+type Names struct {
+	dns    *dns.Table
+	domain string
+	table  *Table
+	log    *slog.Logger
+}
+
+// entries returns the DNS entries for the names of an attachment, in the order of the names.
+func (n *Names) entries(att api.Attachment) (list []dns.Match) {
+	for _, name := range att.Names {
+		for _, addr := range att.Addresses {
+			list = append(list, dns.Match{Name: n.qualify(name), Owner: cmp.Or(att.Container, att.ID), Addr: addr.Addr()})
+		}
+	}
+	return list
+}
+
+// Register registers the names of an attachment. After an error with one name, it continues with the others. Names outside the
+// domain are ignored, as by Weave Net: a container may have a host name for other purposes.
+func (n *Names) Register(att api.Attachment) error {
+	if n.dns == nil {
+		return nil
+	}
+	var errs []error
+	for _, e := range n.entries(att) {
+		err := n.dns.Register(e.Name, e.Owner, e.Addr)
+		if errors.Is(err, dns.ErrOutsideDomain) {
+			n.log.Info("name not registered", "attachment", att.ID, "err", err)
+			continue
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// Replace withdraws the names that only the old state of an attachment has, and registers those of the new one. Names that clients
+// have given to the container stay.
+func (n *Names) Replace(before, after api.Attachment) error {
+	if n.dns == nil {
+		return nil
+	}
+	keep := n.entries(after)
+	for _, e := range n.entries(before) {
+		if !slices.Contains(keep, e) {
+			n.dns.Unregister(e)
+		}
+	}
+	return n.Register(after)
+}
+
+// Unregister withdraws all names of an attachment, including those that clients have given to it.
+func (n *Names) Unregister(id string) {
+	if n.dns == nil {
+		return
+	}
+	n.dns.Unregister(dns.Match{Owner: id})
+	if att, _ := n.table.Get(id); att.Container != "" { // which may have other attachments
+		for _, addr := range att.Addresses {
+			n.dns.Unregister(dns.Match{Owner: att.Container, Addr: addr.Addr()})
+		}
+	}
+}
+
+// qualify adds the domain of containers to a name without a domain.
+func (n *Names) qualify(name string) string {
+	if strings.Contains(strings.TrimSuffix(name, "."), ".") {
+		return name
+	}
+	return strings.TrimSuffix(name, ".") + "." + n.domain
+}
+
+// Add gives an attachment additional names, unless it has been detached or rewired in the meantime.
+func (n *Names) Add(ctx context.Context, to api.Attachment, names []string) error {
+	unlock, err := n.table.Lock(ctx, to.ID)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	att, known := n.table.Get(to.ID)
+	if !known || att.Port != to.Port {
+		return nil
+	}
+	att.Names = mergeNames(att.Names, names)
+	return errors.Join(n.table.Put(att), n.Register(att))
+}
+
+func (n *Names) withdraw(records dns.Match) {
+	if n.dns != nil {
+		n.dns.Unregister(records)
+	}
+}
+
+// mergeNames returns the names of both lists, sorted and without duplicates.
+func mergeNames(x, y []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(x, y))))
+}

@@ -1,0 +1,104 @@
+package attach
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/internal/device"
+)
+
+func newManager(t *testing.T, c Config) *Manager {
+	c.Bridge, c.Log = &host.Bridge{}, slog.New(slog.DiscardHandler)
+	m, err := New(c)
+	require.NoError(t, err)
+	return m
+}
+
+// TestReconcile checks the classification of attachments by the state of their interfaces.
+func TestReconcile(t *testing.T) {
+	const grace = 10 * time.Second
+	start := time.Unix(1000, 0)
+	at := func(id string) api.Attachment { return api.Attachment{ID: id, Port: "port-" + id} }
+	ids := func(list []api.Attachment) (out []string) {
+		for _, att := range list {
+			out = append(out, att.ID)
+		}
+		return out
+	}
+	for name, tt := range map[string]struct {
+		known                  []api.Attachment
+		links                  []string
+		since                  map[string]time.Time
+		delay                  time.Duration
+		present, lost, expired []string
+		back                   []string
+		next                   time.Time
+	}{
+		"nothing":              {},
+		"all is well":          {known: []api.Attachment{at("a"), at("b")}, links: []string{"port-b", "port-a"}, present: []string{"a", "b"}},
+		"another daemon's":     {links: []string{"port-x"}},
+		"gone":                 {known: []api.Attachment{at("a"), at("b")}, links: []string{"port-b"}, present: []string{"b"}, lost: []string{"a"}, next: start.Add(grace)},
+		"gone for a while":     {known: []api.Attachment{at("a")}, since: map[string]time.Time{"a": start.Add(-3 * time.Second)}, next: start.Add(grace - 3*time.Second)},
+		"gone for too long":    {known: []api.Attachment{at("a")}, since: map[string]time.Time{"a": start.Add(-grace)}, expired: []string{"a"}},
+		"postponed":            {known: []api.Attachment{at("a")}, since: map[string]time.Time{"a": start.Add(-time.Minute)}, delay: time.Minute, next: start.Add(grace)},
+		"postponed too little": {known: []api.Attachment{at("a")}, since: map[string]time.Time{"a": start.Add(-time.Minute - grace)}, delay: time.Minute, expired: []string{"a"}},
+		"back":                 {known: []api.Attachment{at("a")}, links: []string{"port-a"}, since: map[string]time.Time{"a": start.Add(-grace)}, present: []string{"a"}, back: []string{"a"}},
+		"forgotten":            {since: map[string]time.Time{"a": start.Add(-grace)}},
+		"nothing of it made":   {known: []api.Attachment{{ID: "a"}}, lost: []string{"a"}, next: start.Add(grace)},
+		"the first of two": {
+			known: []api.Attachment{at("a"), at("b")}, since: map[string]time.Time{"b": start.Add(-time.Second)},
+			lost: []string{"a"}, next: start.Add(grace - time.Second),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			links := host.Links{ByName: map[string]device.Link{}}
+			for _, l := range tt.links {
+				links.ByName[l] = device.Link{Name: l, Kind: "veth"}
+			}
+			delay := func(string, time.Time, time.Time) time.Duration { return tt.delay }
+			v := reconcile(tt.known, links, review{since: tt.since, grace: grace, delay: delay}, start)
+			require.Equal(t, tt.present, ids(v.present))
+			require.Equal(t, tt.back, ids(v.back))
+			require.Equal(t, tt.lost, ids(v.lost))
+			require.Equal(t, tt.expired, ids(v.expired))
+			require.Equal(t, tt.next, v.next)
+			require.Len(t, v.since, len(tt.known)-len(tt.present), "no memory of others is kept")
+		})
+	}
+}
+
+// TestReleaseReportsError checks that the reconciler gets the error for a container that cannot be
+// released, as on a full disk, so that it logs a persistent error only once.
+func TestReleaseReportsError(t *testing.T) {
+	s, err := store.Open(store.Prefix(t.TempDir()))
+	require.NoError(t, err)
+	att := api.Attachment{ID: "web", Port: "none"}
+	r := &reconciler{m: newManager(t, Config{Store: s, Known: []api.Attachment{att}})}
+	require.NoError(t, s.Close())
+	again, err := r.release(t.Context(), review{expired: []api.Attachment{att}})
+	require.True(t, again)
+	require.ErrorContains(t, err, "release container web")
+}
+
+// TestFullDisk checks that a container that cannot be released does not delay the repairs of others.
+func TestFullDisk(t *testing.T) {
+	s, err := store.Open(store.Prefix(t.TempDir()))
+	require.NoError(t, err)
+	tasks := host.NewReconciler(slog.New(slog.DiscardHandler))
+	r := newReconciler(newManager(t, Config{Store: s, Known: []api.Attachment{{ID: "ended", Port: "none"}}}), tasks, 0)
+	require.NoError(t, s.Close()) // no write succeeds
+	now := time.Now()
+	tasks.Pass(t.Context(), now)
+	_, faults := tasks.Status()
+	require.Len(t, faults, 1)
+	require.Contains(t, faults[0], "release container ended")
+	r.m.attached["other"] = api.Attachment{ID: "other", Port: "none"}
+	tasks.Pass(t.Context(), now)
+	require.Contains(t, r.last.since, "other")
+}

@@ -1,0 +1,183 @@
+package core
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/control"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/attach"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/internal/utf"
+	"github.com/overweave/overweave/ipam"
+)
+
+// maxBody limits the size of a request on the control socket.
+const maxBody = 1 << 20
+
+// controlAPI handles the requests on the control socket that package api describes.
+type controlAPI struct{ *Services }
+
+// serve serves the control socket until ctx is canceled, which also cancels waiting requests.
+func (s controlAPI) serve(ctx context.Context, l net.Listener) error {
+	var h http.Handler = s.Mux
+	for _, wrap := range s.Hooks.Control {
+		h = wrap(l.Addr(), h)
+	}
+	return httpapi.Serve(ctx, l, &http.Server{Handler: h, ConnContext: control.WithConn}, s.Log)
+}
+
+// routes returns the handler of our own API.
+func (s controlAPI) routes() *http.ServeMux {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /attach", Handle(s.attachRequest, s.attachWaitsFor))
+	mux.HandleFunc("POST /detach", Handle(s.detachRequest, func(api.DetachRequest) string { return busyElsewhere }))
+	mux.HandleFunc("GET /report", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, s.Report()) })
+	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
+		if err := ready(s.Services); err != nil {
+			http.Error(w, status.OneLine(err.Error()), http.StatusServiceUnavailable)
+		}
+	})
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, status.Summary(s.Overview())) })
+	mux.HandleFunc("GET /status/{part}", s.statusPart)
+	mux.HandleFunc("POST /connect", s.connect)
+	mux.HandleFunc("POST /forget", s.forget)
+	mux.HandleFunc("DELETE /peer", s.leave)
+	mux.HandleFunc("DELETE /peer/{peer}", s.takeOver)
+	return mux
+}
+
+// Handle returns a handler that decodes a JSON request, calls f and encodes the result. waitsFor returns why a request takes
+// long.
+func Handle[In, Out any](f func(context.Context, In) (Out, error), waitsFor func(In) string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var in In
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+		if err == nil {
+			decoder := json.NewDecoder(bytes.NewReader(utf.Decode(body)))
+			decoder.DisallowUnknownFields()
+			err = decoder.Decode(&in)
+		}
+		if err != nil {
+			http.Error(w, "invalid request: "+err.Error(), http.StatusBadRequest)
+			return
+		}
+		var out Out
+		httpapi.WhileWaiting(w, r, func() string { return waitsFor(in) }, func() { out, err = f(r.Context(), in) })
+		if err != nil {
+			fail(w, err)
+			return
+		}
+		httpapi.WriteJSON(w, out)
+	}
+}
+
+// fail sends an error to the client, in one line.
+func fail(w http.ResponseWriter, err error) {
+	http.Error(w, status.OneLine(err.Error()), statusOf(err))
+}
+
+// statusOf returns the HTTP status code for an error; see [api.Error].
+func statusOf(err error) int {
+	is := func(kind error) bool { return errors.Is(err, kind) }
+	switch {
+	case is(api.ErrNotAttached), is(ErrUnknownPeer):
+		return http.StatusNotFound
+	case is(ipam.ErrConflict), is(ipam.ErrReachable):
+		return http.StatusConflict
+	case is(attach.ErrUnfit), is(ipam.ErrOutOfRange), is(ipam.ErrInvalidSubnet):
+		return http.StatusUnprocessableEntity
+	case is(context.Canceled), is(context.DeadlineExceeded), is(ipam.ErrBusy), is(ipam.ErrStore), is(ipam.ErrClosed):
+		return http.StatusServiceUnavailable
+	}
+	return http.StatusBadRequest
+}
+
+func (s controlAPI) statusPart(w http.ResponseWriter, r *http.Request) {
+	part := r.PathValue("part")
+	render, ok := status.Parts[strings.ToLower(input.Trim(part))]
+	if !ok {
+		parts := slices.Sorted(maps.Keys(status.Parts))
+		http.Error(w, fmt.Sprintf("no status %q: want one of %s", part, strings.Join(parts, ", ")), http.StatusNotFound)
+		return
+	}
+	_, _ = io.WriteString(w, render(s.Report()))
+}
+
+// connect handles a request to connect to peers.
+func (s controlAPI) connect(w http.ResponseWriter, r *http.Request) {
+	s.changeTargets(w, r, func() error { return s.Targets.Connect(input.Trim(r.Form.Get("replace")) == "true", r.Form["peer"]) })
+}
+
+func (s controlAPI) forget(w http.ResponseWriter, r *http.Request) {
+	s.changeTargets(w, r, func() error { return s.Targets.Forget(r.Form["peer"]) })
+}
+
+// changeTargets changes the list for a request, and sends the answer.
+func (s controlAPI) changeTargets(w http.ResponseWriter, r *http.Request, f func() error) {
+	r.Body = http.MaxBytesReader(nil, r.Body, maxBody)
+	err := r.ParseForm()
+	if err == nil {
+		err = f()
+	}
+	if err != nil {
+		fail(w, err)
+	}
+}
+
+// leave transfers the host's address space to other peers permanently: section 1.8 of docs/protocol/weavenet-ipam.md, and section
+// 4 of docs/protocol/weavenet-http-api.md. Afterwards this host allocates no addresses. The request fails while containers are
+// attached, since other peers would reuse their addresses. Unlike Weave Net, it also fails without a range, so that the operator
+// notices the mistake.
+func (s controlAPI) leave(w http.ResponseWriter, r *http.Request) {
+	if s.IPAM == nil {
+		fail(w, attach.ErrNoRange)
+		return
+	}
+	attached := slices.DeleteFunc(s.Attachments.List(), func(att api.Attachment) bool { return !attach.Present(att) }) // others have ended
+	foreign := slices.DeleteFunc(s.Owners.Foreign(), func(p netip.Prefix) bool { return !s.Config.Range.Contains(p.Addr()) })
+	if n := len(attached) + len(foreign); n > 0 {
+		http.Error(w, fmt.Sprintf("detach the containers first (%d attached): other peers would reuse their addresses", n), http.StatusConflict)
+		return
+	}
+	if err := s.IPAM.Release(r.Context()); err != nil {
+		fail(w, err)
+		return
+	}
+	s.Log.Info("address space released to other peers")
+	if err := s.HostAddrs.RemoveAll(); err != nil {
+		s.Log.Warn("host address not removed", "err", err)
+	}
+	w.WriteHeader(http.StatusNoContent)
+}
+
+// takeOver transfers the address space of a permanently removed peer to this host. Unlike Weave Net, it fails for unknown peers
+// and without a range.
+func (s controlAPI) takeOver(w http.ResponseWriter, r *http.Request) {
+	if s.IPAM == nil {
+		fail(w, attach.ErrNoRange)
+		return
+	}
+	text := input.Trim(r.PathValue("peer"))
+	reason := func() string { return "the reachable peers, which are asked for ranges that they got from the peer" }
+	var n uint64
+	var err error
+	httpapi.WhileWaiting(w, r, reason, func() { n, err = s.TakeOver(r.Context(), text) })
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	_, _ = io.WriteString(w, fmt.Sprintf("%d IPs taken over from %s\n", n, text))
+}

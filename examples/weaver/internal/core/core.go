@@ -1,0 +1,295 @@
+// Package core is the core of the weaver daemon. It composes the packages of the SDK into an
+// Ethernet network across hosts, with address allocation and DNS for containers. Start reading at
+// [Run].
+//
+// Everything that concerns a particular container runtime or client is a [Feature]. Features import
+// the core; the core never imports a feature.
+package core
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/overweave/overweave/examples/weaver/control"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/attach"
+	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
+	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/examples/weaver/internal/targets"
+	"github.com/overweave/overweave/internal/boltfile"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/sleeve"
+)
+
+// Run runs a daemon with the given features until ctx is canceled or a part of the daemon fails.
+//
+// If the daemon fails to start, Run reverts its changes to the host. Once it has started, the bridge
+// and the interfaces of containers outlive it, so that containers stay attached across a restart. A
+// bridge without containers is removed, unless the host has an address on it.
+func Run(ctx context.Context, c Config, features ...Feature) (err error) {
+	if c, err = c.WithDefaults(); err != nil {
+		return err
+	}
+	d := &daemon{features: features}
+	d.Startup, d.Reconciler = Startup{Config: c, Log: c.Log}, host.NewReconciler(c.Log)
+	defer func() { err = errors.Join(err, d.close()) }()
+	if err := d.open(); err != nil {
+		return advise(err)
+	}
+	return d.run(ctx)
+}
+
+// daemon builds the services and runs them. No service refers to it.
+type daemon struct {
+	Services
+	features []Feature
+
+	control     net.Listener // nil if there is no control socket
+	peers       net.Listener
+	sleeve      *sleeve.Overlay
+	fresh       bool                   // there was no state file
+	saved       store.Allocations      // of the previous run, or imported
+	allocations *store.AllocationsFile // nil if none is kept
+	found       attach.Inventory
+	names       *nameService
+}
+
+// open builds the parts without running them. Each step depends on the steps before it. The steps
+// that are most likely to fail come first, before anything on the host is changed.
+func (d *daemon) open() error {
+	d.Hooks.Report = append(d.Hooks.Report, reportProcess(time.Now()))
+	for _, step := range []func() error{
+		d.openStore, d.openSockets, d.survey, d.openBridge, d.buildMesh, d.buildIPAM, d.buildAttachments, d.initFeatures,
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	if d.allocations != nil {
+		d.allocations.Keep()
+	}
+	return nil
+}
+
+func (d *daemon) openStore() (err error) {
+	if d.Store, err = store.Open(d.Config.Files()); err != nil {
+		return err
+	}
+	d.OnClose(d.Store.Close)
+	d.fresh = d.Store.Name() == 0
+	return nil
+}
+
+// openSockets locks the bridge, opens the listening sockets of the core and of the features, and
+// chooses the peer name, which a feature may have imported.
+func (d *daemon) openSockets() error {
+	c := &d.Config
+	lock, err := host.Lock(c.Bridge)
+	if err != nil {
+		return err
+	}
+	d.OnClose(lock.Close)
+	if c.HTTPAddr != "" {
+		if d.control, err = control.Listen(c.HTTPAddr); err != nil {
+			return err
+		}
+		d.closeSocket(d.control)
+	}
+	peers := netip.AddrPortFrom(c.Host, c.Port)
+	if d.peers, err = net.Listen("tcp", peers.String()); err != nil {
+		return fmt.Errorf("TCP port %d for peers (--host, --port): %w", c.Port, err)
+	}
+	d.closeSocket(d.peers)
+	if c.Host.IsUnspecified() {
+		peers = netip.AddrPortFrom(netip.Addr{}, c.Port) // IPv4 and IPv6, as for TCP
+	}
+	socket, err := sleeve.Listen(peers)
+	if err != nil {
+		return fmt.Errorf("UDP port %d for frames (--host, --port): %w", c.Port, err)
+	}
+	d.closeSocket(socket)
+	for _, f := range d.features {
+		if p, ok := f.(Preparer); ok {
+			if err := p.Prepare(&d.Startup); err != nil {
+				return err
+			}
+		}
+	}
+	if d.saved, err = identify(&d.Startup); err != nil {
+		return err
+	}
+	d.sleeve, err = sleeve.New(sleeve.Config{Self: c.Name, Socket: socket, Log: d.Log})
+	return err
+}
+
+// survey finds the containers and routes that the host already has.
+func (d *daemon) survey() (err error) {
+	d.found, err = attach.Survey(attach.SurveyConfig{
+		Bridge: d.Config.Bridge, Store: d.Store, Holdings: d.saved.Saved.Holdings, Imported: d.Import != nil, Log: d.Log,
+	})
+	if err != nil {
+		return err
+	}
+	d.Owners, d.Adopted = owner.NewRegistry(d.Store, d.found.Foreign), d.found.Adopted
+	return checkRange(&d.Startup, d.saved.Range)
+}
+
+// openBridge opens the bridge, connects it to the overlays and restores the host's addresses on it.
+func (d *daemon) openBridge() error {
+	attached, err := attach.Connected(d.Store)
+	if err != nil {
+		return err
+	}
+	c, mac := d.Config, d.Config.Name.Bytes()
+	d.Bridge, err = host.Open(host.Config{
+		Name: c.Bridge, MAC: mac[:], Mode: c.Mode, MTU: c.MTU, NoTAP: c.NoTAP,
+		Wiring: d.Store.Wiring(), Save: d.Store.SetWiring, Attached: attached,
+	}, d.Reconciler)
+	if err != nil {
+		return err
+	}
+	d.Plane, err = dataplane.Open(dataplane.Config{
+		Self: c.Name, Sleeve: d.sleeve, Bridge: d.Bridge, TunnelPort: c.tunnelPort(),
+		Encrypt: len(c.Password) > 0, Overlays: c.Overlays, Log: d.Log,
+	})
+	if err != nil {
+		return err
+	}
+	d.OnClose(d.Plane.Close)
+	d.Hooks.Report = append(d.Hooks.Report, d.Plane.Report)
+	d.HostAddrs, err = hostaddr.Open(hostaddr.Config{
+		Bridge: d.Bridge, Reconciler: d.Reconciler, Store: d.Store,
+		Range: c.Range, Expose: c.Expose, Fresh: d.fresh, Imported: d.Import != nil,
+	})
+	return err
+}
+
+func (d *daemon) buildMesh() (err error) {
+	c := d.Config
+	if d.Targets, err = targets.Open(targets.Config{Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID}, d.Store); err != nil {
+		return err
+	}
+	d.Router, err = mesh.New(mesh.Config{
+		Name: c.Name, ShortID: d.Store.ShortID(), Nickname: c.Nickname,
+		Listen: netip.AddrPortFrom(c.Host, c.Port), Listener: d.peers, DefaultPort: c.Port,
+		Password: c.Password, TrustedSubnets: c.TrustedSubnets, MinProtocol: c.MinProtocol,
+		Targets: d.Targets.Current(), ConnLimit: c.ConnLimit, NoDiscovery: c.NoDiscovery,
+		Switch: d.Plane.Switch, Log: d.Log,
+	})
+	if err != nil {
+		return err
+	}
+	d.Targets.Bind(d.Router)
+	return d.Plane.Join(d.Router)
+}
+
+func (d *daemon) buildIPAM() (err error) {
+	c := d.Config
+	if !c.Range.IsValid() {
+		return nil
+	}
+	config := ipam.Config{
+		Bus: d.Router, Universe: c.Range, DefaultSubnet: c.DefaultSubnet,
+		Bootstrap: c.Bootstrap, ReclaimAfter: c.ReclaimAfter, Log: d.Log,
+	}
+	if c.DBPrefix != "" {
+		if d.allocations, err = c.Files().OpenAllocations(d.Import); err != nil {
+			return err
+		}
+		d.OnClose(d.allocations.Close)
+		config.Store = d.allocations.BoltStore
+	}
+	if config.Adopt, err = inUse(c.Range, d.found, d.HostAddrs); err != nil {
+		return err
+	}
+	d.IPAM, err = ipam.New(config)
+	return err
+}
+
+// buildAttachments builds DNS, the attachments and the firewall. The firewall rules depend on the
+// attachments, and must exist before a client can attach a container.
+func (d *daemon) buildAttachments() (err error) {
+	c := d.Config
+	if d.names, err = openNames(&d.Services); err != nil {
+		return err
+	}
+	d.Attachments, err = attach.New(attach.Config{
+		Store: d.Store, Known: d.found.Known, Bridge: d.Bridge, Datapath: d.Plane.Datapath, Reconciler: d.Reconciler,
+		IPAM: d.IPAM, Names: d.Names, Domain: c.DNSDomain, Gateways: d.HostAddrs, Expose: c.Expose, Log: d.Log,
+	})
+	if err != nil {
+		return err
+	}
+	d.Bridge.Attached = d.Attachments.List
+	if err := openFirewall(&d.Services); err != nil {
+		return err
+	}
+	attach.Maintain(d.Attachments, d.Reconciler, c.Grace)
+	return nil
+}
+
+func (d *daemon) initFeatures() error {
+	d.Mux = controlAPI{&d.Services}.routes()
+	for _, f := range d.features {
+		if err := f.Init(&d.Services); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// run runs all parts until ctx is canceled or one part fails. The parts that serve clients stop
+// first, because they use the engines.
+func (d *daemon) run(ctx context.Context) error {
+	base, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	engines := rungroup.New(base)
+	d.Plane.Start(engines)
+	engines.Service("mesh", d.Router.Run)
+	engines.Task("peers", func(ctx context.Context) error { return checkStart(ctx, &d.Services) })
+	engines.Service("short id", func(ctx context.Context) error { return keepShortID(ctx, &d.Services) })
+	if d.IPAM != nil {
+		engines.Service("addresses", d.IPAM.Run)
+	}
+	d.names.start(engines)
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(engines.Context(), cancel)
+	front := rungroup.New(ctx)
+	front.Service("host state", d.Reconciler.Run)
+	keeper := &hostaddr.Keeper{Set: d.HostAddrs, Self: d.Config.Name, Expose: d.Config.Expose, IPAM: d.IPAM, Names: d.Names, Log: d.Log}
+	former := keeper.Former() // before clients can allocate more
+	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
+	front.Service("former peers", func(ctx context.Context) error { return d.Targets.KeepFormerPeers(ctx, d.Log) })
+	if d.control != nil {
+		front.Service("control socket", func(ctx context.Context) error { return controlAPI{&d.Services}.serve(ctx, d.control) })
+	}
+	for _, f := range d.features {
+		front.Task(f.Name(), f.Run)
+	}
+	err := front.Wait()
+	stop()
+	return errors.Join(err, engines.Wait())
+}
+
+// advise adds advice to the error for a damaged state file, or for missing privileges.
+func advise(err error) error {
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return fmt.Errorf("%w; run it as root", err)
+	}
+	if errors.Is(err, boltfile.ErrDamaged) || errors.Is(err, ipam.ErrCorrupt) {
+		return fmt.Errorf("%w; restore the file from a backup, or move it away to start without it", err)
+	}
+	return err
+}

@@ -1,0 +1,126 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+
+	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/attach"
+	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
+	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/examples/weaver/internal/targets"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
+)
+
+// Feature is an optional part of the daemon, such as the integration with Docker. A feature owns its
+// configuration and its flags, and reaches the core only through [Services].
+type Feature interface {
+	// Name identifies the feature in errors.
+	Name() string
+	// Init is called once, in the order of the features, after the core has been built and before
+	// any part of it runs. It registers the feature's hooks and routes.
+	Init(*Services) error
+	// Run does the feature's work until ctx is canceled. It may return nil earlier if there is
+	// nothing to do. An error stops the daemon. The core keeps running until Run has returned.
+	Run(ctx context.Context) error
+}
+
+// Preparer is a Feature that has work to do before the core changes anything on the host, such as
+// opening a listener that may be in use.
+type Preparer interface {
+	Prepare(*Startup) error
+}
+
+// Startup is the part of the core that exists before the host is changed.
+type Startup struct {
+	// Config has its defaults applied. Config.Name is final only after Prepare.
+	Config Config
+	Log    *slog.Logger
+	Store  *store.Store
+	// Import may be set by a Preparer to give a new peer the name and addresses of its predecessor.
+	Import *store.Import
+
+	closers []func() error
+}
+
+// OnClose registers a function to call when the daemon has stopped or has failed to start. The
+// functions are called in reverse order.
+func (s *Startup) OnClose(f func() error) { s.closers = append(s.closers, f) }
+
+// Listen opens a TCP listener that is closed with the daemon, or returns nil if the address is
+// empty. Errors name the flag. If loopback is true, the address must be a loopback address.
+func (s *Startup) Listen(flag, address string, loopback bool) (net.Listener, error) {
+	if address == "" {
+		return nil, nil
+	}
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", flag, err)
+	}
+	s.closeSocket(l)
+	if loopback && !httpapi.IsLoopback(l.Addr()) {
+		return nil, fmt.Errorf("%s: %s is not a loopback address, and only this host may have access", flag, address)
+	}
+	return l, nil
+}
+
+// closeSocket closes a socket with the daemon, unless its user has closed it by then.
+func (s *Startup) closeSocket(socket io.Closer) {
+	s.OnClose(func() error {
+		if err := socket.Close(); !errors.Is(err, net.ErrClosed) {
+			return err
+		}
+		return nil
+	})
+}
+
+func (s *Startup) close() error {
+	var errs []error
+	for _, f := range slices.Backward(s.closers) {
+		errs = append(errs, f())
+	}
+	return errors.Join(errs...)
+}
+
+// Services are the parts of the core. The fields do not change after the features have been
+// initialized, and the parts are safe for concurrent use.
+type Services struct {
+	Startup
+
+	Reconciler  *host.Reconciler
+	Bridge      *host.Bridge
+	Plane       *dataplane.Plane
+	Router      *mesh.Router
+	Targets     *targets.List
+	IPAM        *ipam.Allocator // nil if addresses are not allocated
+	Owners      *owner.Registry
+	HostAddrs   *hostaddr.Set
+	Names       *dns.Table      // nil if DNS is disabled
+	Attachments *attach.Manager // has the hooks for attaching and detaching
+	Adopted     []attach.Adopted
+	Mux         *http.ServeMux // routes of the control socket
+
+	Hooks Hooks
+}
+
+// Hooks let features extend the core. Add hooks only in Init.
+type Hooks struct {
+	// Report adds to the report from which status, check, watch and the metrics are derived.
+	Report []func(*api.Report)
+	// Ready returns an error while a new container would not get a working network.
+	Ready []func() error
+	// Control wraps the handler of the control socket, which listens at addr.
+	Control []func(addr net.Addr, next http.Handler) http.Handler
+}

@@ -1,0 +1,205 @@
+package core
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// PasswordVariable is the environment variable for the password. Unlike a flag, it is not visible in the list of processes.
+const PasswordVariable = "WEAVE_PASSWORD"
+
+// overlayNames are the names of all overlays, the preferred ones first.
+var overlayNames = []string{"fastdp2", "fastdp", "sleeve2", "sleeve"}
+
+// LocalFlags are the flags that locate a daemon on its host: its port, bridge, files and control
+// socket. Commands that work on a stopped daemon have these flags too.
+type LocalFlags struct {
+	port                       uint16
+	bridge, dbPrefix, httpAddr string
+}
+
+// Register defines the flags. SocketUsage is the help text of --http-addr.
+func (p *LocalFlags) Register(s *pflag.FlagSet, socketUsage string) {
+	s.Uint16Var(&p.port, "port", 6783, "TCP and UDP port for peers; tunnels use the next UDP port")
+	s.StringVar(&p.bridge, "weave-bridge", "weave", "name of the host's bridge")
+	s.StringVar(&p.dbPrefix, "db-prefix", "/var/lib/weaver/", "prefix of the daemon's files; blank: store nothing")
+	s.StringVar(&p.httpAddr, "http-addr", api.DefaultSocket, socketUsage)
+}
+
+// Read stores the values of the flags in c.
+func (p *LocalFlags) Read(errs *flagvalue.Errors, c *Config) {
+	c.Port = p.port
+	c.Bridge = flagvalue.Read(errs, "weave-bridge", p.bridge, input.DeviceName)
+	c.DBPrefix = flagvalue.Read(errs, "db-prefix", p.dbPrefix, input.Text)
+	c.HTTPAddr = flagvalue.Read(errs, "http-addr", p.httpAddr, api.ParseAddress)
+}
+
+// Flags are the core's flags of the launch command. Where Weave Net has the same flag, the name and
+// the default are the same.
+type Flags struct {
+	Local LocalFlags
+
+	name, nickname, host, password, logLevel string
+	launchID, mode                           string
+	ipallocInit, ipallocRange, ipallocSubnet string
+	dnsDomain, dnsListen, resolvConf         string
+	trusted, overlays, dnsAllow              []string
+	connLimit, minProtocol, mtu, dnsTTL      int
+	noDiscovery, noDNS, noTAP, resume        bool
+	expose, noMasquerade, noMasqLocal        bool
+	allowOverlap                             bool
+	dnsForwardTimeout, ipallocReclaim, grace time.Duration
+}
+
+// Register defines the flags.
+func (f *Flags) Register(s *pflag.FlagSet) {
+	f.Local.Register(s, "control socket: a path, or host:port; blank: none")
+	s.StringVar(&f.name, "name", "", "name of this peer, in the form of a MAC address (default: from the last run, Weave Net, the bridge, or the hardware)")
+	s.StringVar(&f.nickname, "nickname", "", "nickname of this peer (default: the host name)")
+	s.StringVar(&f.host, "host", "", "address to listen on for peers (default: all)")
+	s.StringVar(&f.password, "password", "", "password shared by all peers, enables encryption (default: $"+PasswordVariable+")")
+	s.StringSliceVar(&f.trusted, "trusted-subnets", nil, "subnets of the underlay between which frames are not encrypted")
+	s.BoolVar(&f.resume, "resume", false, "connect to the peers of the previous run, with later changes")
+	s.StringVar(&f.launchID, "launch-id", "", "another value discards later changes of the peers")
+	_ = s.MarkHidden("launch-id") // the flag exists
+	s.IntVar(&f.connLimit, "conn-limit", 200, "maximum number of connections to peers, 0 for no limit")
+	s.BoolVar(&f.noDiscovery, "no-discovery", false, "connect only to the given peers, not to peers discovered through them")
+	s.IntVar(&f.minProtocol, "min-protocol-version", 1, "lowest protocol version to accept")
+	s.StringVar(&f.logLevel, "log-level", "info", "debug, info, warning or error")
+
+	s.StringVar(&f.mode, "mode", "", "bridge, bridged_fastdp or fastdp: how containers are connected to the overlays (default: bridged_fastdp if the kernel supports it)")
+	s.StringSliceVar(&f.overlays, "overlays", nil, "overlays to offer to peers: fastdp2, fastdp, sleeve2, sleeve (default: all available)")
+	s.IntVar(&f.mtu, "mtu", 0, "MTU of bridge and containers in bytes; 0: that of the existing bridge, 1376 for a new one")
+	s.BoolVar(&f.noTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
+	s.BoolVar(&f.expose, "expose", false, "give the host an address on the overlay, and route between containers and other networks")
+	s.BoolVar(&f.noMasquerade, "no-masquerade", false, "with --expose, do not masquerade traffic between containers and other networks")
+
+	s.BoolVar(&f.noMasqLocal, "no-masq-local", false, "with --expose, containers of this host see the source address of connections from other networks")
+
+	s.StringVar(&f.ipallocRange, "ipalloc-range", "10.32.0.0/12", "address range for allocation, the same on all peers; blank: no allocation")
+	s.BoolVar(&f.allowOverlap, "ipalloc-allow-overlap", false, "start although the range overlaps with a route of this host")
+	s.StringVar(&f.ipallocSubnet, "ipalloc-default-subnet", "", "subnet for containers that request none (default: the range)")
+	s.DurationVar(&f.ipallocReclaim, "ipalloc-reclaim-after", 0, "reclaim the address space of peers unreachable for this time, at least 1m, longer than any partition, the same on all peers; 0: a day; -1s: never")
+	s.DurationVar(&f.grace, "ipalloc-grace", 0, "time for which the addresses of a stopped container stay reserved, in case it is restarted; 0: 30s")
+	s.StringVar(&f.ipallocInit, "ipalloc-init", "", "how peers bootstrap the address ring: consensus[=COUNT], seed=PEER,... or observer")
+
+	s.BoolVar(&f.noDNS, "no-dns", false, "disable the DNS server")
+	s.StringVar(&f.dnsDomain, "dns-domain", "weave.local.", "DNS domain of containers")
+	s.StringVar(&f.dnsListen, "dns-listen-address", "0.0.0.0:53", "listen address of the DNS server")
+	s.IntVar(&f.dnsTTL, "dns-ttl", 1, "TTL of DNS answers in seconds")
+	s.DurationVar(&f.dnsForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to other name servers")
+	s.StringVar(&f.resolvConf, "resolv-conf", "", "file with the name servers for other domains")
+	s.StringSliceVar(&f.dnsAllow, "dns-allow", nil, "subnets whose queries for other domains are forwarded (default: this host, the range, and private addresses)")
+}
+
+// Config converts the flags and the peers on the command line to a configuration. It checks each
+// value by itself; [Config.WithDefaults] checks their combination.
+func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
+	c := Config{
+		Password: []byte(cmp.Or(f.password, os.Getenv(PasswordVariable))),
+		Resume:   f.resume, LaunchID: f.launchID, ConnLimit: f.connLimit, NoDiscovery: f.noDiscovery, MinProtocol: f.minProtocol,
+		MTU: f.mtu, NoTAP: f.noTAP, Expose: f.expose, NoMasquerade: f.noMasquerade, NoMasqueradeLocal: f.noMasqLocal,
+		NoDNS: f.noDNS, DNSTTL: time.Duration(f.dnsTTL) * time.Second, DNSForwardTimeout: f.dnsForwardTimeout,
+		AllowOverlap: f.allowOverlap, ReclaimAfter: f.ipallocReclaim, Grace: f.grace,
+	}
+	if f.dnsTTL == 0 {
+		c.DNSTTL = -1 // 0 means the default there
+	}
+	if f.connLimit == 0 {
+		c.ConnLimit = -1 // likewise
+	}
+	c.Name = flagvalue.Read(errs, "name", f.name, input.PeerName)
+	c.Nickname = flagvalue.Read(errs, "nickname", f.nickname, input.Text)
+	c.Host = flagvalue.Read(errs, "host", f.host, input.Addr)
+	c.TrustedSubnets = flagvalue.ReadList(errs, "trusted-subnets", f.trusted, input.Network)
+	c.Mode = flagvalue.Read(errs, "mode", f.mode, parseMode)
+	c.Overlays = flagvalue.ReadList(errs, "overlays", f.overlays, parseOverlay)
+	c.Range = flagvalue.Read(errs, "ipalloc-range", f.ipallocRange, input.Subnet)
+	c.DefaultSubnet = flagvalue.Read(errs, "ipalloc-default-subnet", f.ipallocSubnet, input.Subnet)
+	c.Bootstrap = flagvalue.Read(errs, "ipalloc-init", f.ipallocInit, parseBootstrap)
+	c.DNSDomain = flagvalue.Read(errs, "dns-domain", f.dnsDomain, input.Domain)
+	c.ResolvConf = flagvalue.Read(errs, "resolv-conf", f.resolvConf, input.Text)
+	c.DNSListen = flagvalue.Read(errs, "dns-listen-address", f.dnsListen, parseDNSListen)
+	c.DNSAllow = flagvalue.ReadList(errs, "dns-allow", f.dnsAllow, input.Network)
+	f.Local.Read(errs, &c)
+	c.Log = flagvalue.Read(errs, "log-level", cmp.Or(input.Trim(f.logLevel), "info"), newLogger)
+	for _, p := range input.List(peers...) {
+		target, err := input.Target(p)
+		if err != nil {
+			*errs = append(*errs, err)
+		}
+		c.Peers = append(c.Peers, target)
+	}
+	return c
+}
+
+func parseMode(s string) (host.Mode, error) {
+	mode, err := input.Choice(s, string(host.ModeBridge), string(host.ModeBridged), string(host.ModeDirect))
+	return host.Mode(mode), err
+}
+
+func parseOverlay(s string) (string, error) { return input.Choice(s, overlayNames...) }
+
+// parseDNSListen parses the listen address of the DNS server.
+func parseDNSListen(s string) (string, error) {
+	const port = 53
+	addr, err := input.AddrPort(s, port)
+	return addr.String(), err
+}
+
+// parseBootstrap parses how the first address ring is created: consensus, consensus=N, seed=name,... or observer.
+func parseBootstrap(s string) (ipam.Bootstrap, error) {
+	mode, value, given := strings.Cut(s, "=")
+	switch mode = strings.ToLower(input.Trim(mode)); {
+	case mode == "consensus" && !given:
+		return ipam.Consensus(0), nil
+	case mode == "consensus":
+		n, err := strconv.Atoi(input.Trim(value))
+		if err != nil || n < 0 {
+			return ipam.Bootstrap{}, fmt.Errorf("consensus=%s: want a number of peers", value)
+		}
+		return ipam.Consensus(n), nil
+	case mode == "seed" && given:
+		var names []peer.Name
+		for _, text := range input.List(value) {
+			name, err := input.PeerName(text)
+			if err != nil {
+				return ipam.Bootstrap{}, err
+			}
+			names = append(names, name)
+		}
+		if len(names) == 0 {
+			return ipam.Bootstrap{}, errors.New("seed=: want names of peers")
+		}
+		return ipam.Seed(names...), nil
+	case mode == "observer" && !given:
+		return ipam.Observer(), nil
+	}
+	return ipam.Bootstrap{}, fmt.Errorf("%q is none of consensus[=COUNT], seed=PEER,... and observer", s)
+}
+
+func newLogger(level string) (*slog.Logger, error) {
+	levels := map[string]slog.Level{
+		"debug": slog.LevelDebug, "info": slog.LevelInfo, "warning": slog.LevelWarn, "warn": slog.LevelWarn, "error": slog.LevelError,
+	}
+	l, ok := levels[strings.ToLower(level)]
+	if !ok {
+		return nil, fmt.Errorf("%q is none of debug, info, warning and error", level)
+	}
+	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: l})), nil
+}

@@ -1,0 +1,82 @@
+package core
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/attach"
+)
+
+// Report returns the complete state of the daemon.
+func (s *Services) Report() api.Report {
+	r := s.Overview()
+	if s.Names != nil {
+		r.DNS.Entries = s.Names.Entries()
+	}
+	return r
+}
+
+// Overview is like Report, but omits the DNS records, of which there may be very many.
+func (s *Services) Overview() api.Report {
+	r := api.Report{
+		Version: s.Config.Version, Router: s.Router.Status(), Bridge: bridgeStatus(s),
+		Attachments: s.Attachments.List(), Targets: s.Targets.Current(),
+	}
+	if s.IPAM != nil {
+		st := s.IPAM.Status()
+		r.IPAM = &st
+	}
+	for _, hook := range s.Hooks.Report {
+		hook(&r)
+	}
+	return r
+}
+
+// reportProcess returns the hook that describes the daemon's process.
+func reportProcess(started time.Time) func(*api.Report) {
+	return func(r *api.Report) { r.Started, r.Outdated = started, replaced("self") }
+}
+
+// replaced reports whether the program file of a process no longer exists, or another one has its path.
+func replaced(pid string) bool {
+	path, err := os.Readlink(filepath.Join("/proc", pid, "exe"))
+	return err == nil && strings.HasSuffix(path, " (deleted)")
+}
+
+// bridgeStatus returns the actual state of the host, not the configured one.
+func bridgeStatus(s *Services) api.BridgeStatus {
+	b := s.Bridge
+	st := api.BridgeStatus{Name: b.Name, Mode: string(b.Mode), Port: b.Kind, PortNote: b.Note}
+	st.Addresses, st.Trouble = s.HostAddrs.Actual()
+	st.Repairs, st.Faults = s.Reconciler.Status()
+	links, err := host.ReadLinks()
+	if err != nil {
+		st.Faults = append(st.Faults, err.Error())
+		return st
+	}
+	st.MTU = links.ByName[b.Name].MTU
+	st.Missing = slices.DeleteFunc(attach.Missing(s.Attachments.List(), links), s.Attachments.Working)
+	return st
+}
+
+// ready returns why a container that starts now would not get a working network, nil if it would.
+func ready(s *Services) error {
+	if s.Config.Expose {
+		if addrs, trouble := s.HostAddrs.Usable(); len(addrs) == 0 {
+			return fmt.Errorf("the host has no address on the overlay yet: %s", cmp.Or(trouble, "it waits for one"))
+		}
+	}
+	for _, hook := range s.Hooks.Ready {
+		if err := hook(); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package core
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/control"
+	"github.com/overweave/overweave/examples/weaver/input"
+)
+
+// attachRequest handles a request to attach a container.
+func (s controlAPI) attachRequest(ctx context.Context, r api.AttachRequest) (api.Attachment, error) {
+	r, err := interpret(r)
+	if err != nil {
+		return api.Attachment{}, err
+	}
+	if f := control.File(ctx); f != nil {
+		r.Entry = fmt.Sprintf("/proc/self/fd/%d", f.Fd())
+	}
+	return s.Attachments.Attach(ctx, r)
+}
+
+// detachRequest handles a request to detach a container.
+func (s controlAPI) detachRequest(ctx context.Context, r api.DetachRequest) (struct{}, error) {
+	r.NetNS, r.ID = input.Trim(r.NetNS), input.Trim(r.ID)
+	return struct{}{}, s.Attachments.Detach(ctx, r)
+}
+
+// interpret returns the request with canonical values, or the error of the first invalid field.
+func interpret(r api.AttachRequest) (out api.AttachRequest, err error) {
+	out = r
+	out.NetNS = input.Trim(r.NetNS)
+	if out.ID, err = input.Text(r.ID); err != nil {
+		return out, fmt.Errorf("id: %w", err)
+	}
+	if r.Interface != "" {
+		if out.Interface, err = input.DeviceName(r.Interface); err != nil {
+			return out, fmt.Errorf("interface: %w", err)
+		}
+	}
+	for _, addr := range r.Addresses {
+		if err := input.CheckAddress(addr); err != nil {
+			return out, fmt.Errorf("address: %w", err)
+		}
+	}
+	out.Names = nil
+	for _, text := range r.Names {
+		if input.Trim(text) == "" {
+			continue
+		}
+		name, err := input.HostName(text)
+		if err != nil {
+			return out, fmt.Errorf("name: %w", err)
+		}
+		out.Names = append(out.Names, name)
+	}
+	return out, nil
+}
+
+// attachWaitsFor returns what a request to attach a container waits for.
+func (s controlAPI) attachWaitsFor(r api.AttachRequest) string {
+	if s.IPAM != nil {
+		if reason := s.addressWaitsFor(r); reason != "" {
+			return reason
+		}
+	}
+	if host, trouble := s.HostAddrs.Usable(); r.DefaultRoute && s.Config.Expose && len(host) == 0 {
+		return "an address on the overlay for this host, the gateway of the default route: " + cmp.Or(trouble, "none is allocated yet")
+	}
+	return busyElsewhere
+}
+
+const busyElsewhere = "an earlier request for the same container, or the kernel"
+
+// addressWaitsFor returns why the allocation for a request takes long, "" if the request does not wait for the allocator.
+func (s controlAPI) addressWaitsFor(r api.AttachRequest) string {
+	st := s.IPAM.Status()
+	subnet := r.Subnet
+	if subnet == (netip.Prefix{}) {
+		subnet = s.IPAM.DefaultSubnet()
+	}
+	allocates := len(r.Addresses) == 0 &&
+		slices.ContainsFunc(st.PendingAllocates, func(p string) bool { return strings.HasSuffix(p, " "+subnet.String()) })
+	switch {
+	case !allocates && (len(r.Addresses) == 0 || len(st.PendingClaims) == 0):
+		return ""
+	case st.NotGiving != "" && st.State != st.NotGiving:
+		return fmt.Sprintf("an address: %s; %s", st.NotGiving, st.State)
+	case st.NotGiving != "":
+		return "an address: " + st.NotGiving
+	case allocates:
+		return fmt.Sprintf("an address: none is free in %s; `weaver detach` frees those of a container", subnet)
+	}
+	return "the address: the peer that owns it has not answered yet"
+}

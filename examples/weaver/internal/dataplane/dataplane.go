@@ -1,0 +1,179 @@
+// Package dataplane assembles the parts of the daemon that carry frames: the sleeve overlays, the
+// kernel datapath with its encryption, and the switch that chooses between them.
+package dataplane
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
+	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/sleeve"
+)
+
+// Config configures a Plane.
+type Config struct {
+	Self       peer.Name
+	Sleeve     *sleeve.Overlay
+	Bridge     *host.Bridge // closed by the Plane
+	TunnelPort uint16       // UDP port of the kernel's tunnels
+	Encrypt    bool         // the mesh has a password
+	Overlays   []string     // overlays to offer; empty means all that are available
+	Log        *slog.Logger
+}
+
+// Plane forwards frames between the host's bridge and other peers.
+type Plane struct {
+	Switch   *overlay.Switch
+	Datapath *fastdp.Datapath // nil if the kernel does not forward frames
+
+	cfg       Config
+	protector *ipsec.Protector // nil if the kernel does not encrypt
+	xfrm      *ipsec.XFRM      // used by protector
+	groups    *gossip.State[overlay.Memberships]
+}
+
+// Open builds the overlays and the switch. If it fails, it closes the bridge.
+func Open(c Config) (*Plane, error) {
+	p := &Plane{cfg: c}
+	if err := p.build(); err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	return p, nil
+}
+
+func (p *Plane) build() (err error) {
+	c, forwarder := p.cfg, overlay.NewForwarder(p.cfg.Self)
+	if err := p.buildDatapath(forwarder); err != nil {
+		return err
+	}
+	overlays := p.overlays()
+	if len(overlays) == 0 {
+		return fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Overlays, ", "), c.Bridge.Mode)
+	}
+	p.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{
+		Self: c.Self, Overlays: overlays, Port: c.Bridge.Port, Forwarder: forwarder, Announce: p.announceGroups, Log: c.Log,
+	})
+	return err
+}
+
+// Join registers the gossip channel for multicast memberships. Call it before Start.
+func (p *Plane) Join(bus gossip.Bus) (err error) {
+	p.groups, err = gossip.NewState(bus, overlay.MulticastChannel, nil, overlay.ParseMemberships, p.Switch.Forwarder().SetMemberships)
+	return err
+}
+
+// Start runs the overlays and the switch in g.
+func (p *Plane) Start(g *rungroup.Group) {
+	g.Service("frames", p.cfg.Sleeve.Run)
+	if p.protector != nil {
+		g.Service("encryption in the kernel", p.protector.Run)
+	}
+	if p.Datapath != nil {
+		g.Service("datapath", p.Datapath.Run)
+	}
+	g.Service("switch", p.Switch.Run)
+}
+
+// Report adds the state of the switch, the datapath and its encryption to r.
+func (p *Plane) Report(r *api.Report) {
+	r.Switch = p.Switch.Status()
+	if p.Datapath != nil {
+		st := p.Datapath.Status()
+		r.Datapath = &st
+	}
+	if p.protector != nil {
+		st := p.protector.Status()
+		r.Encryption = &st
+	}
+}
+
+// overlays returns the available overlays that are configured, the preferred ones first.
+func (p *Plane) overlays() (list []overlay.Overlay) {
+	if p.Datapath != nil {
+		list = append(list, p.Datapath.Overlays()...)
+	}
+	list = append(list, p.cfg.Sleeve.Overlays()...)
+	if len(p.cfg.Overlays) == 0 {
+		return list
+	}
+	return slices.DeleteFunc(list, func(o overlay.Overlay) bool { return !slices.Contains(p.cfg.Overlays, o.Name()) })
+}
+
+// announceGroups announces the multicast memberships of this host's containers to the other peers. The switch calls it while it
+// runs.
+func (p *Plane) announceGroups(m overlay.Memberships) {
+	p.groups.Change(func(overlay.Memberships) overlay.Memberships { return m })
+}
+
+// buildDatapath creates the part for the kernel's datapath, with ESP if there is a password and the kernel supports it.
+func (p *Plane) buildDatapath(f *overlay.Forwarder) (err error) {
+	b := p.cfg.Bridge
+	if b.Datapath == "" {
+		return nil
+	}
+	c := fastdp.Config{
+		Self: p.cfg.Self, Forwarder: f, Name: b.Datapath, Port: p.cfg.TunnelPort, MTU: b.MTU, UserPort: b.TAP(),
+		HostPort: b.Mode == host.ModeDirect, Log: p.cfg.Log,
+	}
+	if err := p.buildProtector(); err != nil {
+		return err
+	}
+	if p.protector != nil {
+		c.Protector = p.protector
+	}
+	if p.Datapath, err = fastdp.New(c); err != nil {
+		return err
+	}
+	if b.Mode == host.ModeBridged {
+		return p.Datapath.AddPort(context.Background(), b.DatapathPair()) // it does not run yet, so this does not block
+	}
+	return nil
+}
+
+// buildProtector creates the part that encrypts tunnels with ESP. If the kernel has no ESP, encrypted links use overlays in user
+// space. Without a password, it removes the encryption of a previous run with one.
+func (p *Plane) buildProtector() error {
+	if !p.cfg.Encrypt {
+		return host.EndEncryption(p.cfg.Bridge.Datapath, p.cfg.TunnelPort)
+	}
+	kernel, err := ipsec.OpenKernel()
+	if err == nil {
+		p.xfrm = kernel
+		err = ipsec.Probe()
+	}
+	if err != nil {
+		p.cfg.Log.Warn("kernel cannot encrypt tunnels, links use sleeve", "err", err)
+		if p.xfrm == nil {
+			return nil
+		}
+		return host.EndEncryption(p.cfg.Bridge.Datapath, p.cfg.TunnelPort) // it would drop unencrypted frames to hosts in trusted subnets
+	}
+	p.protector, err = ipsec.New(ipsec.Config{Kernel: kernel, Log: p.cfg.Log})
+	return err
+}
+
+// Close closes the bridge. It removes the encryption only if the tunnels were removed. Otherwise both stay for the next
+// daemon.
+func (p *Plane) Close() error {
+	errs := []error{p.cfg.Bridge.Close()}
+	if p.protector != nil && p.cfg.Bridge.TunnelsRemoved() {
+		for _, port := range p.protector.Status().Ports { // including tunnels to peers with a different port
+			errs = append(errs, p.protector.Release(port))
+		}
+	}
+	if p.xfrm != nil {
+		errs = append(errs, p.xfrm.Close())
+	}
+	return errors.Join(errs...)
+}

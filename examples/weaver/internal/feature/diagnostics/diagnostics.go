@@ -1,0 +1,155 @@
+// Package diagnostics is the daemon feature behind the metrics, the topology page and the commands
+// trace, watch and top.
+package diagnostics
+
+import (
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/diagnosis"
+	"github.com/overweave/overweave/examples/weaver/events"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/attach"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/examples/weaver/trace"
+	"github.com/overweave/overweave/examples/weaver/ui"
+)
+
+// Config configures the feature. Everything is also available on the control socket.
+type Config struct {
+	// MetricsAddr is an additional address, host:port, on which metrics are served.
+	MetricsAddr string
+	// UIAddr is the loopback address, host:port, of the topology page. If empty, it is not served.
+	UIAddr string
+}
+
+// Flags are the feature's flags of the launch command.
+type Flags struct{ metricsAddr, uiAddr string }
+
+// Register defines the flags.
+func (f *Flags) Register(s *pflag.FlagSet) {
+	s.StringVar(&f.uiAddr, "ui-addr", "", "host:port on loopback to serve the topology page on, whose URL 'weaver ui' prints; blank: none")
+	s.StringVar(&f.metricsAddr, "metrics-addr", "", "host:port to serve metrics on; blank: only on the control socket")
+}
+
+// Config converts the flags to a configuration.
+func (f *Flags) Config(errs *flagvalue.Errors) Config {
+	return Config{
+		MetricsAddr: flagvalue.Read(errs, "metrics-addr", f.metricsAddr, input.HostPort),
+		UIAddr:      flagvalue.Read(errs, "ui-addr", f.uiAddr, input.HostPort),
+	}
+}
+
+// Feature implements [core.Feature].
+type Feature struct {
+	cfg      Config
+	history  *events.Log
+	policies func() *enforce.Enforcer
+
+	log           *slog.Logger
+	metrics, page net.Listener // nil if not configured
+	exporter      http.Handler
+	service       *diagnosis.Service
+	pageServer    *ui.Server
+}
+
+// New returns the feature. History is the handler behind the daemon's logger. Policies is called in
+// Init, and returns the enforcer of network policies or nil.
+func New(c Config, history *events.Log, policies func() *enforce.Enforcer) *Feature {
+	return &Feature{cfg: c, history: history, policies: policies}
+}
+
+// Name implements [core.Feature].
+func (*Feature) Name() string { return "diagnostics" }
+
+// Prepare opens the listeners. The page has no authentication of users, so it is limited to loopback.
+func (f *Feature) Prepare(s *core.Startup) (err error) {
+	if f.metrics, err = s.Listen("--metrics-addr", f.cfg.MetricsAddr, false); err != nil {
+		return err
+	}
+	f.page, err = s.Listen("--ui-addr", f.cfg.UIAddr, true)
+	return err
+}
+
+// Init registers the diagnostic routes of the control socket.
+func (f *Feature) Init(s *core.Services) (err error) {
+	f.service, err = diagnosis.New(diagnosis.Config{
+		Version: s.Config.Version, Bus: s.Router, Switch: s.Plane.Switch, Policies: f.policies(),
+		Report: withoutEnded(s.Report), Overview: withoutEnded(s.Overview), Log: s.Log, History: f.history,
+	})
+	if err != nil {
+		return err
+	}
+	f.log, f.exporter, f.pageServer = s.Log, status.MetricsHandler(s.Overview), ui.Resume(f.service, pageToken(s.Store))
+	f.service.Register(s.Mux)
+	s.Mux.Handle("GET /metrics", f.exporter)
+	s.Mux.HandleFunc("GET /ui", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, f.pageURL()) })
+	s.Mux.HandleFunc("POST /trace", core.Handle(f.service.Trace, func(trace.Request) string { return "the packet" }))
+	return nil
+}
+
+// Run answers the diagnostic requests of other peers, and serves the metrics and the page.
+func (f *Feature) Run(ctx context.Context) error {
+	g := rungroup.New(ctx)
+	g.Service("diagnosis", f.service.Run)
+	if f.metrics != nil {
+		mux := http.NewServeMux()
+		mux.Handle("GET /metrics", f.exporter)
+		g.Service("metrics", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.metrics, mux, f.log) })
+	}
+	if f.page != nil {
+		g.Service("topology page", func(ctx context.Context) error {
+			return httpapi.Serve(ctx, f.page, &http.Server{Handler: f.pageServer, IdleTimeout: httpapi.IdleTimeout}, f.log)
+		})
+	}
+	return g.Wait()
+}
+
+// pageURL returns the URL of the topology page, or "" if it is not served.
+func (f *Feature) pageURL() string {
+	if f.page == nil {
+		return ""
+	}
+	return f.pageServer.URL(f.page.Addr().String())
+}
+
+const keyPageToken = "pagetoken"
+
+// pageToken returns the token of the topology page. It stays the same, so that open pages continue after a restart.
+func pageToken(s *store.Store) (token string) {
+	if s.Get(keyPageToken, &token); token == "" {
+		token = rand.Text()
+		_ = s.Set(keyPageToken, token) // after an error, pages have to be opened again
+	}
+	return token
+}
+
+// withoutEnded returns a function that leaves out of reports the containers that have ended, whose addresses are still reserved.
+func withoutEnded(report func() api.Report) func() api.Report {
+	return func() api.Report {
+		r := report()
+		links, err := host.ReadLinks()
+		if err != nil {
+			return r
+		}
+		r.Attachments = slices.DeleteFunc(r.Attachments, func(att api.Attachment) bool {
+			_, exists := links.ByName[att.Port]
+			return !exists && attach.Gone(att.NetNS)
+		})
+		return r
+	}
+}

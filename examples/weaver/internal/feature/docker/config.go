@@ -1,0 +1,102 @@
+package docker
+
+import (
+	"errors"
+	"regexp"
+
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/docker/proxy"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+)
+
+// Config configures the connection to a Docker engine. With the zero value the daemon does not use Docker.
+type Config struct {
+	// API is the address of Docker's API. Empty: $DOCKER_HOST, or Docker's default socket.
+	API string
+	// Plugin enables the network driver and IPAM driver "weavemesh". It requires HTTPAddr.
+	Plugin bool
+	// PluginSocket is the socket on which Docker calls them. Empty: that of the name, in Docker's directory for plugins.
+	PluginSocket string
+
+	// Proxy enables the proxy for Docker's API, with the settings below. It requires DBPrefix.
+	Proxy bool
+	// Listen are the addresses of the proxy. Empty: [proxy.DefaultAddress].
+	Listen []string
+	TLS    proxy.TLS
+	// OnlyIfAsked, HostnameLabel, HostnameMatch and HostnameReplacement are as in [proxy.Config].
+	OnlyIfAsked                        bool
+	HostnameLabel, HostnameReplacement string
+	HostnameMatch                      *regexp.Regexp
+	RewriteInspect                     bool // show the address on the overlay
+	WithoutDNS                         bool // give containers neither a name nor a DNS server
+	NoMulticastRoute                   bool // give containers no route for multicast
+	NoHosts                            bool // leave their /etc/hosts as it is
+	// Bridge is Docker's bridge. Containers reach the DNS server at its address. Empty: docker0.
+	Bridge string
+}
+
+// DefaultPluginSocket is the socket on which Docker calls the plugin.
+const DefaultPluginSocket = "/run/docker/plugins/" + plugin.Name + ".sock"
+
+// Validate returns an error if the configuration needs something that the core does not provide.
+func (c Config) Validate(daemon core.Config) error {
+	if c.Plugin && daemon.HTTPAddr == "" {
+		return errors.New("--plugin needs --http-addr: Docker's calls come in there")
+	}
+	if c.Proxy && daemon.DBPrefix == "" {
+		return errors.New("--proxy needs --db-prefix: containers mount a folder there")
+	}
+	return nil
+}
+
+// Flags are the flags of launch for Docker. Names and defaults are those of Weave Net.
+type Flags struct {
+	api, socket, bridge              string
+	plugin, proxy                    bool
+	listen                           []string
+	tls                              proxy.TLS
+	label, match, replacement        string
+	rewriteInspect, onlyIfAsked      bool
+	noHosts, withoutDNS, noMulticast bool
+}
+
+// Register defines the flags.
+func (f *Flags) Register(s *pflag.FlagSet) {
+	s.StringVar(&f.api, "docker-api", "", "address of Docker's API (default: $DOCKER_HOST, or Docker's socket)")
+	s.BoolVar(&f.plugin, "plugin", false, "serve Docker networks with the driver "+plugin.Name)
+	s.StringVar(&f.socket, "plugin-mesh-socket", "", "socket on which Docker calls the driver (default: in Docker's directory for plugins)")
+	s.StringVar(&f.bridge, "docker-bridge", "docker0", "name of Docker's bridge")
+	s.BoolVar(&f.proxy, "proxy", false, "run a proxy for Docker's API, which attaches the containers that are created through it")
+	s.StringArrayVarP(&f.listen, "listen", "H", nil, "address of the proxy: unix://PATH or tcp://HOST:PORT (default: unix://"+proxy.DefaultSocket+")")
+	s.BoolVar(&f.tls.Enabled, "tls", false, "the proxy uses TLS on TCP")
+	s.BoolVar(&f.tls.Verify, "tlsverify", false, "the proxy uses TLS, and requires certificates of clients")
+	s.StringVar(&f.tls.CA, "tlscacert", "", "certificate authority of clients (default: ca.pem in $DOCKER_CERT_PATH or ~/.docker)")
+	s.StringVar(&f.tls.Cert, "tlscert", "", "certificate of the proxy (default: cert.pem there)")
+	s.StringVar(&f.tls.Key, "tlskey", "", "key of the proxy (default: key.pem there)")
+	s.BoolVar(&f.onlyIfAsked, "no-default-ipalloc", false, "attach only containers with the variable WEAVE_CIDR")
+	s.StringVar(&f.label, "hostname-from-label", "", "label of a container with its host name")
+	s.StringVar(&f.match, "hostname-match", "(.*)", "regular expression; the part of a container's name that it matches is replaced to get the host name")
+	s.StringVar(&f.replacement, "hostname-replacement", "$1", "replacement, in which $1 and ${name} stand for groups")
+	s.BoolVar(&f.rewriteInspect, "rewrite-inspect", false, "show addresses on the overlay in the answers to 'docker inspect'")
+	s.BoolVar(&f.noHosts, "no-rewrite-hosts", false, "leave /etc/hosts in containers as it is")
+	s.BoolVar(&f.withoutDNS, "without-dns", false, "give containers neither a DNS name nor a DNS server")
+	s.BoolVar(&f.noMulticast, "no-multicast-route", false, "give containers no route for multicast")
+}
+
+// Config converts the flags to a configuration.
+func (f *Flags) Config(errs *flagvalue.Errors) Config {
+	c := Config{
+		Plugin: f.plugin, Proxy: f.proxy, TLS: f.tls, OnlyIfAsked: f.onlyIfAsked, HostnameLabel: f.label, HostnameReplacement: f.replacement,
+		RewriteInspect: f.rewriteInspect, WithoutDNS: f.withoutDNS, NoMulticastRoute: f.noMulticast, NoHosts: f.noHosts,
+		HostnameMatch: flagvalue.Read(errs, "hostname-match", f.match, regexp.Compile),
+	}
+	c.Listen = flagvalue.ReadList(errs, "listen", f.listen, input.Text)
+	c.Bridge = flagvalue.Read(errs, "docker-bridge", f.bridge, input.DeviceName)
+	c.API = flagvalue.Read(errs, "docker-api", f.api, input.Text)
+	c.PluginSocket = flagvalue.Read(errs, "plugin-mesh-socket", f.socket, input.Text)
+	return c
+}

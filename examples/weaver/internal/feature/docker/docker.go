@@ -1,0 +1,135 @@
+// Package docker is the daemon feature that serves a Docker engine: the network and IPAM drivers,
+// the proxy for Docker's API, and DNS names for containers.
+package docker
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/netip"
+	"strings"
+	"time"
+
+	engine "github.com/overweave/overweave/examples/weaver/docker"
+	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/docker/proxy"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
+)
+
+// engineTime limits how long grace periods wait for Docker. After a restart, Docker answers requests
+// only once it has started its containers again.
+const engineTime = 5 * time.Minute
+
+// Feature implements [core.Feature].
+type Feature struct {
+	cfg  Config
+	core *core.Services
+
+	watcher   *engine.Watcher // nil if neither the plugin nor the proxy is enabled
+	proxy     *proxy.Proxy    // nil if the proxy is disabled
+	listeners proxy.Listeners
+}
+
+// New returns the feature.
+func New(c Config) *Feature {
+	c.PluginSocket = cmp.Or(c.PluginSocket, DefaultPluginSocket)
+	return &Feature{cfg: c}
+}
+
+// Name implements [core.Feature].
+func (*Feature) Name() string { return "Docker" }
+
+// Prepare makes the plugin available before Docker asks for it. Docker's calls wait until the
+// daemon has started.
+func (f *Feature) Prepare(s *core.Startup) error {
+	if !f.cfg.Plugin {
+		return nil
+	}
+	relay := plugin.Relay{Socket: f.cfg.PluginSocket, Control: s.Config.HTTPAddr, Version: s.Config.Version}
+	return relay.Start(context.Background(), func() error { return startRelay(relay) })
+}
+
+// Init builds the plugin, the proxy and the watcher of Docker's events.
+func (f *Feature) Init(s *core.Services) error {
+	f.core = s
+	c := f.cfg
+	if !c.Plugin && !c.Proxy {
+		return nil
+	}
+	waitDir, err := s.Config.Files().File("w")
+	if err != nil {
+		return err
+	}
+	networks, options, subnet := newNetwork(s), &networkOptions{store: s.Store}, netip.Prefix{}
+	if c.Plugin {
+		s.Mux.Handle(plugin.Path, http.StripPrefix(strings.TrimSuffix(plugin.Path, "/"), plugin.Handler(networks, options, s.Log)))
+		subnet = s.Config.DefaultSubnet
+	}
+	domain := s.Config.DNSDomain
+	if c.WithoutDNS || s.Config.NoDNS {
+		domain = ""
+	}
+	f.watcher, err = engine.New(engine.Config{
+		Host: c.API, Domain: domain, Subnet: subnet, Networks: networks, Options: options, Attachments: s.Attachments,
+		WaitDir: waitDir, NoMulticastRoute: c.NoMulticastRoute, NoHosts: c.NoHosts, Log: s.Log,
+	})
+	if err != nil {
+		return err
+	}
+	s.Attachments.Hooks.GraceDelay = append(s.Attachments.Hooks.GraceDelay, func(o owner.Owner, lost, now time.Time) time.Duration {
+		return graceDelay(o, lost, cmp.Or(f.watcher.Connected(), now))
+	})
+	if !c.Proxy {
+		return nil
+	}
+	if err := f.provideWait(waitDir); err != nil {
+		return err
+	}
+	return f.openProxy(waitDir)
+}
+
+// graceDelay postpones the grace period of a container until Docker is available, because Docker may
+// start the container again. Available is when Docker came back, or the current time if it is down.
+func graceDelay(o owner.Owner, lost, available time.Time) time.Duration {
+	if o.Kind == owner.Sandbox {
+		return 0
+	}
+	return min(max(0, available.Sub(lost)), engineTime)
+}
+
+// Run follows Docker's events and serves the proxy.
+func (f *Feature) Run(ctx context.Context) error {
+	g := rungroup.New(ctx)
+	g.Task("names of adopted containers", f.nameAdopted)
+	if f.watcher != nil {
+		g.Service("events", f.watcher.Run)
+	}
+	for _, l := range f.listeners.All {
+		server := &http.Server{Handler: f.proxy}
+		server.RegisterOnShutdown(f.proxy.EndStreams)
+		g.Service("API proxy", func(ctx context.Context) error { return httpapi.Serve(ctx, l, server, f.core.Log) })
+	}
+	return g.Wait()
+}
+
+// nameAdopted registers the DNS names of adopted containers, even if the plugin and the proxy are
+// disabled. It runs in the background, because Docker may be slow to answer.
+func (f *Feature) nameAdopted(ctx context.Context) error {
+	s := f.core
+	if s.Names == nil {
+		return nil
+	}
+	for _, c := range s.Adopted {
+		names := engine.Engine{Host: f.cfg.API}.Names(ctx, c.RuntimeID, s.Config.DNSDomain)
+		if len(names) == 0 {
+			continue
+		}
+		if err := s.Attachments.Names.Add(ctx, c.Attachment, names); err != nil && ctx.Err() == nil {
+			s.Log.Warn("container names not registered", "attachment", c.ID, "names", names, "err", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,99 @@
+package docker
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/docker/proxy"
+	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/internal/device"
+)
+
+// ProxyAddresses returns the addresses on which the proxy listens.
+func (f *Feature) ProxyAddresses() []string { return f.listeners.Addresses }
+
+// provideWait puts the waiting program into the directory for containers. If that fails, as on a full disk, an earlier version does as well.
+func (f *Feature) provideWait(dir string) error {
+	err := wait.Provide(dir, f.cfg.NoMulticastRoute)
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("program for containers of the proxy: %w", err)
+	if _, missing := os.Stat(filepath.Join(dir, filepath.Base(wait.Path))); missing != nil || errors.Is(err, wait.ErrDynamic) {
+		return err
+	}
+	f.core.Log.Warn("containers get an earlier version", "err", err)
+	return nil
+}
+
+// openProxy opens the proxy for Docker's API.
+func (f *Feature) openProxy(waitDir string) error {
+	c := f.cfg
+	security, err := c.TLS.Config()
+	if err != nil {
+		return err
+	}
+	p := proxy.Config{
+		API: f.watcher.API(), Await: f.watcher.Await, AwaitExec: f.watcher.AwaitExec, WaitDir: waitDir, Domain: f.core.Config.DNSDomain, OnlyIfAsked: c.OnlyIfAsked,
+		HostnameLabel: c.HostnameLabel, HostnameMatch: c.HostnameMatch, HostnameReplacement: c.HostnameReplacement, Log: f.core.Log,
+	}
+	if !f.core.Config.NoDNS && !c.WithoutDNS {
+		p.Resolver = f.resolver
+	}
+	if c.RewriteInspect {
+		p.Find = func(id string) (addr netip.Prefix, mac string, ok bool) {
+			att, _ := f.core.Attachments.Get(id)
+			if len(att.Addresses) == 0 {
+				return addr, "", false
+			}
+			return att.Addresses[0], macOf(att), true
+		}
+	}
+	if f.proxy, err = proxy.New(p); err != nil {
+		return err
+	}
+	upstream := f.watcher.API().DaemonHost()
+	addresses := c.Listen
+	if len(addresses) == 0 {
+		addresses = []string{proxy.DefaultAddress(upstream)}
+	}
+	f.listeners, err = proxy.Listen(addresses, strings.TrimPrefix(upstream, "unix://"), security)
+	f.core.OnClose(f.listeners.Close)
+	return err
+}
+
+// macOf returns the MAC address of a container's interface, "" if the container has just ended.
+func macOf(att api.Attachment) (mac string) {
+	ns, err := device.OpenNetNS(att.NetNS)
+	if err != nil {
+		return ""
+	}
+	defer ns.Close()
+	_ = ns.Do(func() error {
+		link, err := net.InterfaceByName(att.Interface)
+		if err == nil {
+			mac = link.HardwareAddr.String()
+		}
+		return err
+	})
+	return mac
+}
+
+// resolver returns the address at which containers reach the DNS server: that of Docker's bridge, unless it listens elsewhere.
+func (f *Feature) resolver() netip.Addr {
+	if listen, err := netip.ParseAddrPort(f.core.Config.DNSListen); err == nil && !listen.Addr().IsUnspecified() {
+		return listen.Addr()
+	}
+	addrs, err := device.Addresses(cmp.Or(f.cfg.Bridge, "docker0"))
+	if err != nil || len(addrs) == 0 {
+		return netip.Addr{}
+	}
+	return addrs[0].Addr()
+}

@@ -1,0 +1,105 @@
+// Package kubernetes is the daemon feature that enforces the network policies of a Kubernetes
+// cluster on the pods of this host.
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
+	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/examples/weaver/policy/kube"
+)
+
+// Config configures the feature.
+type Config struct {
+	// Cluster follows a Kubernetes cluster until its context is canceled, and reports changes to
+	// the enforcer. If Cluster is nil, no network policies are enforced.
+	Cluster func(context.Context, *enforce.Enforcer) error
+}
+
+// StateCommand prints the objects of a cluster that network policies depend on.
+const StateCommand = "kubectl get namespaces,pods,networkpolicies -A -o json"
+
+// Flags are the feature's flags of the launch command.
+type Flags struct{ policies string }
+
+// Register defines the flags.
+func (f *Flags) Register(s *pflag.FlagSet) {
+	s.StringVar(&f.policies, "network-policies", "", "file with the output of '"+StateCommand+"', read again when it changes: enforce the network policies in it; blank: none")
+}
+
+// Config converts the flags to a configuration.
+func (f *Flags) Config(errs *flagvalue.Errors, log *slog.Logger) (c Config) {
+	if file := flagvalue.Read(errs, "network-policies", f.policies, input.Text); file != "" {
+		c.Cluster = func(ctx context.Context, e *enforce.Enforcer) error {
+			return kube.Follow(ctx, file, log, func(o policy.Objects, p kube.Problems) { e.Sync(o, p) })
+		}
+	}
+	return c
+}
+
+// Feature implements [core.Feature].
+type Feature struct {
+	cfg      Config
+	core     *core.Services
+	enforcer *enforce.Enforcer // nil if no policies are enforced
+}
+
+// New returns the feature.
+func New(c Config) *Feature { return &Feature{cfg: c} }
+
+// Name implements [core.Feature].
+func (*Feature) Name() string { return "Kubernetes" }
+
+// Enforcer returns the enforcer of network policies that Init has built, or nil.
+func (f *Feature) Enforcer() *enforce.Enforcer { return f.enforcer }
+
+// Init builds the enforcer and hooks it into attaching, detaching, the report and readiness.
+func (f *Feature) Init(s *core.Services) error {
+	f.core = s
+	if err := f.buildPolicies(s); err != nil {
+		return err
+	}
+	f.addHooks()
+	return nil
+}
+
+func (f *Feature) addHooks() {
+	attaching, daemon := &f.core.Attachments.Hooks, &f.core.Hooks
+	attaching.BeforeAttach = append(attaching.BeforeAttach, f.isolate)
+	if f.enforcer == nil {
+		return
+	}
+	attaching.AfterDetach = append(attaching.AfterDetach, f.enforcer.Detach)
+	attaching.Check = append(attaching.Check, f.isolateAdopted)
+	daemon.Report = append(daemon.Report, func(r *api.Report) {
+		st := f.enforcer.Status()
+		r.Policies = &st
+	})
+	daemon.Ready = append(daemon.Ready, func() error {
+		if !f.enforcer.Status().Synced {
+			return errors.New("the network policies of the cluster are not in effect yet")
+		}
+		return nil
+	})
+}
+
+// Run follows the cluster and enforces its policies.
+func (f *Feature) Run(ctx context.Context) error {
+	if f.enforcer == nil {
+		return nil
+	}
+	g := rungroup.New(ctx)
+	g.Service("network policies", f.enforcer.Run)
+	g.Service("state of the cluster", func(ctx context.Context) error { return f.cfg.Cluster(ctx, f.enforcer) })
+	return g.Wait()
+}

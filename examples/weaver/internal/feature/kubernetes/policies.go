@@ -1,0 +1,150 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/examples/weaver/policy/enforce"
+	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/internal/device"
+)
+
+// policiesFile is the name of the file with the objects of the cluster.
+const policiesFile = "policies.json"
+
+func policyTable(bridge string) nft.Config { return nft.Config{Table: "overweave-policy-" + bridge} }
+
+// RemovePolicies removes the rules of a run with network policies.
+func RemovePolicies(bridge string) error {
+	table := policyTable(bridge)
+	err := errors.Join(nft.NewFilter(table).Remove(), nft.NewGuard(table).Remove())
+	if errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return err
+}
+
+// buildPolicies creates the part that enforces network policies. The rules of the previous run stay in effect until it has its own.
+func (f *Feature) buildPolicies(s *core.Services) (err error) {
+	if f.cfg.Cluster == nil {
+		return RemovePolicies(s.Config.Bridge)
+	}
+	table := policyTable(s.Config.Bridge)
+	c := enforce.Config{
+		Filter: nft.NewFilter(table), Guard: nft.NewGuard(table), Prepare: nft.BridgeNetfilter,
+		OpenLog: func() (enforce.Log, error) { return nft.OpenLog(table) },
+		Active:  f.replacePolicyController, Unprotected: f.withoutPolicies, Log: s.Log,
+	}
+	if s.Bridge.Mode == host.ModeDirect {
+		c.Bypassed = "in mode " + string(host.ModeDirect) + ", frames between containers do not pass the packet filter"
+	}
+	if s.Config.DBPrefix != "" {
+		if c.File, err = s.Config.Files().File(policiesFile); err != nil {
+			return err
+		}
+	}
+	for _, att := range s.Attachments.List() {
+		if isEndpoint(att) {
+			c.Endpoints = append(c.Endpoints, endpointOf(att))
+		}
+	}
+	f.enforcer, err = enforce.New(c)
+	return err
+}
+
+// replacePolicyController removes the rules of Weave Net's policy controller, which drop connections to pods that it does not know.
+func (f *Feature) replacePolicyController() error {
+	f.core.Reconciler.Poke() // to isolate the pods that it has isolated
+	removed, err := device.RemoveWeaveNetPolicy(f.core.Config.Bridge)
+	if len(removed) > 0 {
+		f.core.Log.Info("rules of Weave Net's policy controller removed", "removed", removed)
+	}
+	return err
+}
+
+// isEndpoint reports whether network policies apply to an attachment: that of a pod that has started.
+func isEndpoint(att api.Attachment) bool { return att.Pod != nil && att.MAC != "" }
+
+func endpointOf(att api.Attachment) policy.Endpoint {
+	e := policy.Endpoint{
+		ID: att.ID, Pod: policy.NamespacedName{Namespace: att.Pod.Namespace, Name: att.Pod.Name}, PodUID: att.Pod.UID, Port: att.Port,
+	}
+	e.MAC, _ = net.ParseMAC(att.MAC) // it was formatted by us
+	for _, p := range att.Addresses {
+		e.Addrs = append(e.Addrs, netip.Addr.Unmap(p.Addr()))
+	}
+	return e
+}
+
+// isolate applies the network policies to a pod before it starts. Other containers have none.
+func (f *Feature) isolate(ctx context.Context, att api.Attachment) error {
+	if !isEndpoint(att) {
+		return nil
+	}
+	if err := f.core.Attachments.Put(att); err != nil || f.enforcer == nil { // with its MAC address, also for a later run with policies
+		return err
+	}
+	return f.enforcer.Attach(ctx, endpointOf(att))
+}
+
+// isolateAdopted applies the network policies to an adopted container if its address is that of a pod of the cluster. The reconciler calls
+// it, since the cluster may become known later. Unlike other attachments without a pod, those of adopted containers have a MAC address.
+func (f *Feature) isolateAdopted(ctx context.Context, att api.Attachment) (err error) {
+	if f.enforcer == nil || att.Pod != nil || att.MAC == "" {
+		return nil
+	}
+	for _, addr := range att.Addresses {
+		pod, known := f.podAt(addr.Addr())
+		if !known {
+			continue
+		}
+		f.core.Attachments.WithLock(att, func(att api.Attachment) {
+			att.Pod = &api.Pod{Namespace: pod.Namespace, Name: pod.Name}
+			if err = f.enforcer.Attach(ctx, endpointOf(att)); err == nil {
+				f.core.Log.Info("network policies applied to an adopted pod", "attachment", att.ID, "pod", pod)
+				err = f.core.Attachments.Put(att)
+			}
+		})
+		break
+	}
+	return err
+}
+
+// podAt returns the pod of the cluster that has an address.
+func (f *Feature) podAt(addr netip.Addr) (name policy.NamespacedName, known bool) {
+	name = f.enforcer.Decide(policy.Connection{Source: addr}).Ends[policy.Egress].Pod
+	return name, name != policy.NamespacedName{}
+}
+
+// withoutPolicies describes the pods of this host to which no network policies apply, "" if there are none. Their addresses are those of no
+// attachment: Weave Net has attached them, and a daemon in a container does not see them unless it has the folder with their network
+// namespaces. Or a version attached them that did not store the MAC addresses of pods while it had no policies.
+func (f *Feature) withoutPolicies() string {
+	if f.core.IPAM == nil {
+		return ""
+	}
+	var pods []string
+	for _, o := range f.core.IPAM.Owners() {
+		if att, _ := f.core.Attachments.Get(o.Owner); isEndpoint(att) {
+			continue
+		}
+		for _, addr := range o.Addrs {
+			if pod, known := f.podAt(addr.Addr()); known {
+				pods = append(pods, pod.String())
+			}
+		}
+	}
+	if len(pods) == 0 {
+		return ""
+	}
+	slices.Sort(pods)
+	return "network policies do not apply to these pods until they are restarted: " + strings.Join(slices.Compact(pods), ", ")
+}

@@ -1,0 +1,110 @@
+package weavenet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Downgraded describes a host after [Downgrade].
+type Downgraded struct {
+	File      string    // data file for Weave Net; "" if this peer has no address range
+	Peer      string    // peer name for Weave Net
+	Range     string    // address range for Weave Net
+	Addresses int       // number of addresses in use on this host
+	Mode      host.Mode // mode for Weave Net
+}
+
+// Downgrade prepares a host for Weave Net 2.8. It writes the data file of Weave Net, and removes the flows,
+// tunnels and encryption that Weave Net cannot parse or that would block its tunnels. The bridge and its containers stay.
+// Downgrade uses only Bridge, Port, HTTPAddr and DBPrefix of the configuration. file is the path of the data file; empty: that of
+// the previous installation of Weave Net. It fails while a daemon runs. It can be repeated until Weave Net is started.
+func Downgrade(c core.Config, file string) (d Downgraded, err error) {
+	if c, err = c.WithDefaults(); err != nil {
+		return d, err
+	}
+	st, err := store.Open(c.Files())
+	if err != nil {
+		return d, err
+	}
+	defer func() { err = errors.Join(err, st.Close()) }()
+	if err := core.CheckStopped(c); err != nil {
+		return d, err
+	}
+	w, err := exportWeaveNet(c, st, file)
+	if err != nil {
+		return d, err
+	}
+	if w.Peer == 0 { // a daemon without files has left its name at the bridge
+		if w.Peer, err = peer.FromBytes(device.BridgeAddr(c.Bridge)); err != nil {
+			return d, fmt.Errorf("no daemon has run on this host with --db-prefix %q and --weave-bridge %s; give the values that it had", c.DBPrefix, c.Bridge)
+		}
+	}
+	d = Downgraded{File: w.file, Peer: w.Peer.String(), Addresses: len(w.Saved.Holdings)}
+	if w.Range.IsValid() {
+		d.Range = w.Range.String()
+	}
+	if d.Mode, err = host.PrepareDatapaths(c.Bridge); err != nil {
+		return d, err
+	}
+	return d, errors.Join(host.PrepareBridge(c.Bridge, d.Mode), device.RemoveFirewall(c.Bridge), st.SetWiring(host.Wiring{}))
+}
+
+// exportWeaveNet converts the allocator's file to the data file of Weave Net, and then removes it. If this daemon is started
+// again later, it imports the data file, which Weave Net may have changed. Without an address ring there is nothing to convert, but there
+// may be something to import later.
+func exportWeaveNet(c core.Config, s *store.Store, file string) (w dataFile, err error) {
+	if c.DBPrefix == "" {
+		return w, nil
+	}
+	own, err := c.Files().HasAllocations()
+	if err != nil {
+		return w, err
+	}
+	last := lastFile(s)
+	if !own {
+		if last.Current && last.File != "" {
+			return readWeaveNet(last.File) // it was written by an earlier call
+		}
+		return dataFile{Allocations: store.Allocations{Peer: s.Name(), Range: last.Range}}, s.Set(keyWeaveNet, fileRecord{Current: true, Range: last.Range})
+	}
+	if w.Allocations, err = c.Files().LoadAllocations(); err != nil {
+		return w, err
+	}
+	for i, h := range w.Saved.Holdings { // the plugin of Weave Net frees the addresses of the container
+		w.Saved.Holdings[i].Owner = owner.Parse(h.Owner).Container
+	}
+	if w.file = file; file == "" {
+		w.file = last.File
+	}
+	if w.file == "" {
+		w.file = findWeaveNet(weaveNetFiles)
+	}
+	if w.file == "" {
+		w.file = defaultWeaveNetFile
+	}
+	if err := os.MkdirAll(filepath.Dir(w.file), 0o700); err != nil {
+		return w, err
+	}
+	err = ipam.WriteWeaveNet(w.file, w.Saved)
+	if errors.Is(err, ipam.ErrNoRing) {
+		w, err = dataFile{Allocations: store.Allocations{Peer: cmp.Or(s.Name(), w.Peer), Range: w.Range}}, nil
+	}
+	if err != nil {
+		return w, err
+	}
+	if err := s.Set(keyWeaveNet, fileRecord{File: w.file, Current: true, Range: w.Range}); err != nil {
+		return w, err
+	}
+	return w, c.Files().RemoveAllocations()
+}

@@ -1,0 +1,173 @@
+package weavenet
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/ipam"
+)
+
+// ImportAuto makes a new peer search for the data file in the usual places of Weave Net.
+const ImportAuto = "auto"
+
+// defaultWeaveNetFile is the path of the data file on a host that had none.
+const defaultWeaveNetFile = "/var/lib/weave/weavedata.db"
+
+// weaveNetFiles are patterns for the data file of Weave Net 2.8: on Kubernetes, as a Docker plugin, and in the volume of the
+// container weavedb if it was started by the weave command.
+var weaveNetFiles = []string{
+	"/var/lib/weave/weave-netdata.db",
+	defaultWeaveNetFile,
+	"/weavedb/weave-netdata.db",
+	"/weavedb/weavedata.db",
+	"/var/lib/docker/volumes/*/_data/weavedata.db",
+}
+
+// dataFile is the contents of a data file of Weave Net.
+type dataFile struct {
+	file string
+	store.Allocations
+}
+
+// findWeaveNet returns the most recently written data file, "" if there is none.
+func findWeaveNet(patterns []string) (newest string) {
+	var written time.Time
+	for _, path := range matching(patterns) {
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && info.ModTime().After(written) {
+			newest, written = path, info.ModTime()
+		}
+	}
+	return newest
+}
+
+// matching returns the files that match any of some valid patterns.
+func matching(patterns []string) (paths []string) {
+	for _, pattern := range patterns {
+		found, _ := filepath.Glob(pattern)
+		paths = append(paths, found...)
+	}
+	return paths
+}
+
+// RemoveFiles removes the data files in which a new peer searches for the data of Weave Net, so that it starts without them.
+func RemoveFiles() error {
+	var errs []error
+	for _, path := range matching(weaveNetFiles) {
+		errs = append(errs, os.Remove(path))
+	}
+	return errors.Join(errs...)
+}
+
+// readWeaveNet loads a data file of Weave Net.
+func readWeaveNet(file string) (w dataFile, err error) {
+	w.file = file
+	if w.Saved, err = ipam.ReadWeaveNet(file); err == nil {
+		w.Peer, w.Range, err = w.Saved.Origin()
+	}
+	return w, err
+}
+
+// importWeaveNet returns the data of Weave Net to import. There is none if the peer has data of its own.
+func importWeaveNet(c core.Config, from string, s *store.Store) (w dataFile, err error) {
+	if c.DBPrefix == "" {
+		return w, nil
+	}
+	own, err := c.Files().HasAllocations()
+	last := lastFile(s)
+	switch {
+	case own || err != nil:
+		return w, err
+	case from != "" && from != ImportAuto:
+		w, err = openWeaveNet(c, from)
+		if err != nil {
+			err = fmt.Errorf("--import: %w", err)
+		}
+		return w, err
+	case from == "" || c.Bridge != host.DefaultBridge || s.ShortID() != 0 && !last.Current:
+		return w, nil // the file may belong to another daemon on this host, and a peer that has run before is not new
+	}
+	file := findWeaveNet(append([]string{last.File}, weaveNetFiles...))
+	if file == "" {
+		return w, nil
+	}
+	if w, err = openWeaveNet(c, file); err != nil {
+		c.Log.Warn("data of Weave Net not imported", "file", file, "err", err)
+		return dataFile{}, nil
+	}
+	return w, nil
+}
+
+// openWeaveNet loads a data file of Weave Net, and checks whether it matches the configuration.
+func openWeaveNet(c core.Config, file string) (dataFile, error) {
+	w, err := readWeaveNet(file)
+	switch {
+	case err != nil:
+	case w.Peer == 0:
+		err = fmt.Errorf("%s has no address ring", file)
+	case c.Name != 0 && c.Name != w.Peer:
+		err = fmt.Errorf("%s is of peer %s, not of %s as --name says", file, w.Peer, c.Name)
+	case c.Range.IsValid() && c.Range != w.Range:
+		err = fmt.Errorf("%s is of the address range %s; start with --ipalloc-range %[2]s", file, w.Range)
+	}
+	return w, err
+}
+
+// importInto stores the data of Weave Net in the peer's own files.
+func (w dataFile) importInto(to ipam.Store, s *store.Store, log *slog.Logger) error {
+	if w.Saved.State == nil {
+		return nil
+	}
+	known, err := s.Attachments()
+	if err != nil {
+		return err
+	}
+	for i, h := range w.Saved.Holdings { // Downgrade has given the addresses of pods to their containers
+		for _, att := range known {
+			if owner.Parse(att.ID).Container == h.Owner && iplist.Has(att.Addresses, h.Addr.Addr()) {
+				w.Saved.Holdings[i].Owner = att.ID
+			}
+		}
+	}
+	if err := to.Commit(ipam.Change{State: w.Saved.State, Put: w.Saved.Holdings}); err != nil {
+		return err
+	}
+	log.Info("data of Weave Net imported", "file", w.file, "peer", w.Peer, "range", w.Range, "addresses", len(w.Saved.Holdings))
+	return s.Set(keyWeaveNet, fileRecord{File: w.file})
+}
+
+// asImport returns the data in the form in which the core takes it over, or nil if there is no data.
+func (w dataFile) asImport(s *store.Store, log *slog.Logger) *store.Import {
+	if w.Saved.State == nil {
+		return nil
+	}
+	last := lastFile(s)
+	return &store.Import{
+		Allocations: w.Allocations,
+		Commit:      func(to ipam.Store) error { return w.importInto(to, s, log) },
+		Undo:        func() error { return s.Set(keyWeaveNet, last) },
+	}
+}
+
+const keyWeaveNet = "weavenet"
+
+// fileRecord identifies the data file of Weave Net that was imported, or written by Downgrade.
+type fileRecord struct {
+	File    string       // "" if Downgrade had nothing to write
+	Current bool         // Weave Net's data are newer than those of this peer
+	Range   netip.Prefix `json:",omitzero"` // address range at the time of Downgrade
+}
+
+func lastFile(s *store.Store) (f fileRecord) {
+	s.Get(keyWeaveNet, &f)
+	return f
+}

@@ -1,0 +1,115 @@
+// Package weavenet is the daemon feature for compatibility with Weave Net 2.8 on this host. It serves
+// Weave Net's HTTP API, imports its data file, and hands the host back to it.
+package weavenet
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/netip"
+
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
+	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/examples/weaver/weaveapi"
+)
+
+// Config configures the feature.
+type Config struct {
+	// Addr is a loopback address, host:port, on which Weave Net's HTTP API is served. The API is
+	// also served on the control socket, unless other hosts can reach that socket.
+	Addr string
+	// StatusAddr is an address, host:port, on which only the status, the report and the metrics are
+	// served.
+	StatusAddr string
+	// Import is the data file of Weave Net 2.8 from which a new peer imports its name, allocations
+	// and address space, or ImportAuto. If it is empty, nothing is imported.
+	Import string
+}
+
+// Flags are the feature's flags of the launch command.
+type Flags struct{ importFile, weaveNetAddr, statusAddr string }
+
+// Register defines the flags.
+func (f *Flags) Register(s *pflag.FlagSet) {
+	s.StringVar(&f.importFile, "import", ImportAuto, "data file of Weave Net 2.8 from which a new peer imports its name and addresses; blank: none")
+	s.StringVar(&f.weaveNetAddr, "weave-addr", "", "host:port on loopback for clients of Weave Net, such as the weave command; blank: none, unless --http-addr is one")
+	s.StringVar(&f.statusAddr, "status-addr", "", "host:port to serve the status, report and metrics of Weave Net on; blank: none")
+}
+
+// Config converts the flags to a configuration.
+func (f *Flags) Config(errs *flagvalue.Errors) Config {
+	return Config{
+		Addr:       flagvalue.Read(errs, "weave-addr", f.weaveNetAddr, input.HostPort),
+		StatusAddr: flagvalue.Read(errs, "status-addr", f.statusAddr, input.HostPort),
+		Import:     flagvalue.Read(errs, "import", f.importFile, input.Text),
+	}
+}
+
+// Feature implements [core.Feature].
+type Feature struct {
+	cfg            Config
+	proxyAddresses func() []string
+
+	core        *core.Services
+	api, status net.Listener // nil if not configured
+	mux         *http.ServeMux
+}
+
+// New returns the feature. ProxyAddresses returns the addresses of the proxy for Docker's API, and is
+// nil if there is no proxy.
+func New(c Config, proxyAddresses func() []string) *Feature {
+	return &Feature{cfg: c, proxyAddresses: proxyAddresses}
+}
+
+// Name implements [core.Feature].
+func (*Feature) Name() string { return "Weave Net compatibility" }
+
+// Prepare looks for data to import and opens the listeners. Weave Net's API has no authentication,
+// so the complete API is limited to loopback.
+func (f *Feature) Prepare(s *core.Startup) error {
+	data, err := importWeaveNet(s.Config, f.cfg.Import, s.Store)
+	if err != nil {
+		return err
+	}
+	s.Import = data.asImport(s.Store, s.Log)
+	if f.api, err = s.Listen("--weave-addr", f.cfg.Addr, true); err != nil {
+		return err
+	}
+	f.status, err = s.Listen("--status-addr", f.cfg.StatusAddr, false)
+	return err
+}
+
+// Init adds Weave Net's API to the control socket.
+func (f *Feature) Init(s *core.Services) error {
+	f.core = s
+	f.mux = weaveapi.NewMux(weaveapi.Config{
+		Report: s.Report, IPAM: s.IPAM, Names: s.Names, Host: apiHost{s}, ProxyAddresses: f.proxyAddresses,
+		Anonymous: func(addr netip.Addr) error { return s.Owners.SetExternal(addr, true) },
+	})
+	s.Hooks.Control = append(s.Hooks.Control, f.withAPI)
+	return nil
+}
+
+// Run serves the listeners.
+func (f *Feature) Run(ctx context.Context) error {
+	g, s := rungroup.New(ctx), f.core
+	if f.api != nil {
+		server := &http.Server{Handler: f.withAPI(f.api.Addr(), s.Mux)}
+		g.Service("API", func(ctx context.Context) error { return httpapi.Serve(ctx, f.api, server, s.Log) })
+	}
+	if f.status != nil {
+		mux := http.NewServeMux()
+		for _, path := range []string{"/status", "/status/", "/report"} {
+			mux.Handle(path, f.mux)
+		}
+		mux.Handle("GET /metrics", status.MetricsHandler(s.Overview))
+		g.Service("status", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.status, mux, s.Log) })
+	}
+	return g.Wait()
+}

@@ -1,0 +1,183 @@
+package hostaddr
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Keeper allocates the address of --expose, replaces addresses that the host has lost to another
+// peer, and frees addresses that the host no longer uses.
+type Keeper struct {
+	Set    *Set
+	Self   peer.Name
+	Expose bool            // the value of --expose
+	IPAM   *ipam.Allocator // nil if addresses are not allocated
+	Names  *dns.Table      // nil if DNS is disabled
+	Log    *slog.Logger
+}
+
+const (
+	firstExposeRetry = time.Second
+	lastExposeRetry  = time.Minute
+)
+
+// Former returns the addresses that the host has when the daemon starts, or that are allocated to it.
+func (k *Keeper) Former() []netip.Prefix {
+	return iplist.Union(owner.Addresses(k.IPAM, owner.HostID), k.Set.Taken())
+}
+
+// Run brings the host's addresses into the configured state, and again when it has lost one.
+func (k *Keeper) Run(ctx context.Context, former []netip.Prefix) error {
+	for ctx.Err() == nil {
+		k.tryExposures(ctx, former)
+		k.awaitLoss(ctx)
+		former = k.Set.Taken()
+	}
+	return nil
+}
+
+// awaitLoss returns when a container on another host has one of this host's addresses: this one was cut off or suspended for so long that
+// its address space was reclaimed.
+func (k *Keeper) awaitLoss(ctx context.Context) {
+	tick := time.NewTicker(lastExposeRetry)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		held := owner.Addresses(k.IPAM, owner.HostID) // an address may have been lost and got again
+		if slices.ContainsFunc(k.Set.Addresses(), func(addr netip.Prefix) bool { return !iplist.Has(held, addr.Addr()) && k.hasLost(addr) }) {
+			return
+		}
+	}
+}
+
+// tryExposures allocates the address of --expose, and frees the former ones that are no longer in use. It retries after errors.
+func (k *Keeper) tryExposures(ctx context.Context, former []netip.Prefix) {
+	for wait := firstExposeRetry; ; wait = min(2*wait, lastExposeRetry) {
+		err := k.expose(ctx, former)
+		if errors.Is(err, ipam.ErrReleased) {
+			err = nil // the address space was released, so the host gets no address
+		}
+		if ctx.Err() == nil {
+			k.Set.setTrouble(err)
+		}
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		k.Log.Warn("host address not as configured", "err", err, "retry", wait)
+		select {
+		case <-ctx.Done():
+		case <-time.After(wait):
+		}
+	}
+}
+
+// expose allocates the address of --expose, if the flag is set.
+func (k *Keeper) expose(ctx context.Context, former []netip.Prefix) error {
+	if k.Expose {
+		addr, err := k.IPAM.Allocate(ctx, owner.HostID, netip.Prefix{})
+		if err != nil {
+			return fmt.Errorf("allocate an address for the host: %w", err)
+		}
+		before := k.Set.Addresses()
+		if err := k.Set.setFlag(addr); err != nil {
+			return err
+		}
+		for _, old := range before {
+			if !iplist.Has(k.Set.Addresses(), old.Addr()) {
+				k.moveNames(old, addr)
+			}
+		}
+		k.Log.Info("host address configured", "addr", addr)
+	}
+	if err := k.replaceLost(ctx); err != nil {
+		return err
+	}
+	return k.freeExposures(ctx, former)
+}
+
+// replaceTime is the limit for the allocation of another address for one that the host has lost.
+const replaceTime = 10 * time.Second
+
+// replaceLost replaces the host's addresses that containers on other hosts have: the address space of this host was reclaimed while it was
+// away. That of --expose was replaced already.
+func (k *Keeper) replaceLost(ctx context.Context) error {
+	if k.IPAM == nil {
+		return nil
+	}
+	for _, addr := range k.Set.Addresses() {
+		err := k.IPAM.Claim(ctx, owner.HostID, addr) // waits until that is known
+		if !errors.Is(err, ipam.ErrConflict) || !k.hasLost(addr) {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, replaceTime) // the subnet may be full, or too small for an allocation
+		next, err := k.IPAM.Allocate(limited, owner.HostID, addr.Masked())
+		cancel()
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			k.Log.Warn("host address removed, since another host has it", "addr", addr, "err", err)
+			err = k.Set.Remove(addr)
+		} else if err = k.Set.replace(addr, next); err == nil {
+			k.Log.Warn("host address replaced, since another host has it", "addr", addr, "by", next)
+		}
+		k.moveNames(addr, next)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasLost reports whether the allocator has recorded the loss of an address of this host.
+func (k *Keeper) hasLost(addr netip.Prefix) bool {
+	return k.IPAM != nil && slices.ContainsFunc(k.IPAM.Status().Lost, func(h ipam.Holding) bool {
+		return h.Owner == owner.HostID && h.Addr.Addr() == addr.Addr()
+	})
+}
+
+// freeExposures frees the former addresses that the host no longer has. It leaves others, because clients first allocate an address
+// and then expose it.
+func (k *Keeper) freeExposures(ctx context.Context, former []netip.Prefix) error {
+	keep := k.Set.Taken()
+	for _, addr := range former {
+		if k.IPAM == nil || iplist.Has(keep, addr.Addr()) {
+			continue
+		}
+		if err := k.IPAM.Free(ctx, owner.HostID, addr.Addr()); err != nil && !errors.Is(err, ipam.ErrNotOwned) {
+			return fmt.Errorf("free the host's former address %s: %w", addr, err)
+		}
+	}
+	return nil
+}
+
+// moveNames gives the names of a former address of this host to another one. If that is invalid, it withdraws them.
+func (k *Keeper) moveNames(from, to netip.Prefix) {
+	if k.Names == nil {
+		return
+	}
+	for _, e := range k.Names.Entries() {
+		if e.Origin != k.Self || e.Owner != owner.HostID || e.Addr != from.Addr() || !e.Live() || !to.IsValid() {
+			continue
+		}
+		if err := k.Names.Register(e.Hostname, owner.HostID, to.Addr()); err != nil {
+			k.Log.Warn("name of the host not registered for its new address", "name", e.Hostname, "addr", to, "err", err)
+		}
+	}
+	k.Names.Unregister(dns.Match{Owner: owner.HostID, Addr: from.Addr()})
+}

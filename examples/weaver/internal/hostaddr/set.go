@@ -1,0 +1,280 @@
+// Package hostaddr manages the host's own addresses on the overlay. A [Set] keeps them on the bridge
+// and in the state file, and a [Keeper] keeps them in step with the address allocator.
+package hostaddr
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/internal/device"
+)
+
+const keyExposures = "exposures"
+
+// Config configures a Set.
+type Config struct {
+	Bridge     *host.Bridge
+	Reconciler *host.Reconciler
+	Store      *store.Store
+	Range      netip.Prefix
+	Expose     bool // the value of --expose
+	Fresh      bool // there was no state file
+	Imported   bool // another program has managed the bridge since the last run
+}
+
+// exposure is an address of this host on the overlay.
+type exposure struct {
+	Address netip.Prefix
+	Bridge  string
+	// Flag means that the address was allocated for --expose, and is removed without that flag. Other addresses, exposed by Weave
+	// Net or by a command, stay.
+	Flag bool `json:",omitempty"`
+	// Routed means that traffic between the subnet and other networks is not masqueraded.
+	Routed bool `json:",omitempty"`
+}
+
+// Set maintains the host's addresses on the overlay. It stores them, so that they can be restored after the bridge was
+// removed, and removed when they are no longer configured.
+type Set struct {
+	device string       // the bridge
+	within netip.Prefix // the range
+	save   func([]exposure) error
+	poke   func() // asks the reconciler to update the firewall
+
+	changing sync.Mutex // held while addresses are added to or removed from the bridge; locked before mu
+	mu       sync.Mutex // guards the fields below
+	list     []exposure
+	trouble  error // why there is no address for --expose yet
+	checked  bool  // the addresses are as configured, and no other host has got them while this one was off
+}
+
+// Open loads the stored addresses. It removes the address of --expose if the flag is no longer set or the range has
+// changed.
+func Open(c Config) (*Set, error) {
+	list, recorded, err := load(c.Store)
+	if err != nil {
+		return nil, err
+	}
+	if !recorded || c.Imported { // Weave Net may have changed them since
+		if list, err = findExposures(c, list); err != nil {
+			return nil, err
+		}
+	}
+	e := &Set{device: c.Bridge.Name, within: c.Range, save: func(list []exposure) error { return c.Store.Set(keyExposures, list) }, poke: c.Reconciler.Poke}
+	for _, x := range list {
+		stays := !x.Flag || c.Expose && c.Range.Contains(x.Address.Addr())
+		if !stays || x.Bridge != e.device {
+			if err := device.RemoveAddress(x.Bridge, x.Address); err != nil {
+				return nil, err
+			}
+		}
+		if stays {
+			x.Bridge = e.device
+			e.list = append(e.list, x)
+		}
+	}
+	if !recorded || !slices.Equal(list, e.list) {
+		if err := e.save(e.list); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.Reconciler.Start("addresses of the host", e.ensure); err != nil {
+		c.Reconciler.Add("addresses of the host", e.ensure) // the task reports the error and tries again
+	}
+	return e, nil
+}
+
+// findExposures returns the addresses of the bridge: as they are stored, and others in the range. These belong to --expose if a version
+// created the bridge that did not store them, and otherwise to Weave Net, or to a daemon whose state file is lost.
+func findExposures(c Config, stored []exposure) (list []exposure, err error) {
+	addrs, err := device.Addresses(c.Bridge.Name)
+	flag := c.Bridge.Adopted && !c.Imported && (c.Expose || !c.Fresh)
+	for _, addr := range addrs {
+		if i := slices.IndexFunc(stored, func(x exposure) bool { return x.Address == addr }); i >= 0 {
+			list = append(list, stored[i])
+		} else if c.Range.Contains(addr.Addr()) {
+			list = append(list, exposure{Address: addr, Bridge: c.Bridge.Name, Flag: flag})
+		}
+	}
+	return list, err
+}
+
+// ensure adds missing addresses to the bridge.
+func (e *Set) ensure(context.Context) (done device.Changes, err error) {
+	e.changing.Lock()
+	defer e.changing.Unlock()
+	var errs []error
+	for _, addr := range e.Addresses() {
+		changes, err := device.AddAddress(e.device, addr)
+		done, errs = append(done, changes...), append(errs, err)
+	}
+	return done, errors.Join(errs...)
+}
+
+// Addresses returns the configured addresses.
+func (e *Set) Addresses() (list []netip.Prefix) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, x := range e.list {
+		list = append(list, x.Address)
+	}
+	return list
+}
+
+// Subnets returns the subnets of the configured addresses.
+func (e *Set) Subnets() (subnets host.Exposed) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, x := range e.list {
+		subnets.Subnets = append(subnets.Subnets, x.Address.Masked())
+		if x.Routed {
+			subnets.Routed = append(subnets.Routed, x.Address.Masked())
+		}
+	}
+	return subnets
+}
+
+// Actual returns the addresses that the bridge has, and why others are missing.
+func (e *Set) Actual() (list []netip.Prefix, trouble string) {
+	wanted := e.Addresses()
+	has, err := device.Addresses(e.device)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err = cmp.Or(e.trouble, err); err != nil {
+		trouble = err.Error()
+	}
+	return slices.DeleteFunc(has, func(addr netip.Prefix) bool {
+		return !slices.Contains(wanted, addr) && !e.within.Contains(addr.Addr())
+	}), trouble
+}
+
+// Usable returns the same as Actual, but no address until they are checked: containers keep their gateway.
+func (e *Set) Usable() (list []netip.Prefix, trouble string) {
+	list, trouble = e.Actual()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.checked {
+		return nil, trouble
+	}
+	return list, trouble
+}
+
+// Taken returns the addresses that must not be allocated to containers: those of the host, including manually added ones.
+func (e *Set) Taken() []netip.Prefix {
+	actual, _ := e.Actual()
+	return iplist.Union(e.Addresses(), actual)
+}
+
+// setFlag sets the address of --expose, and replaces the previous one.
+func (e *Set) setFlag(addr netip.Prefix) error {
+	return e.change(func(list []exposure) []exposure {
+		list = slices.DeleteFunc(list, func(x exposure) bool { return x.Flag && x.Address != addr })
+		if !slices.ContainsFunc(list, func(x exposure) bool { return x.Address == addr }) {
+			list = append(list, exposure{Address: addr, Bridge: e.device, Flag: true})
+		}
+		return list
+	})
+}
+
+// Add adds an address for a client.
+func (e *Set) Add(addr netip.Prefix, masquerade bool) error {
+	if err := input.CheckAddress(addr); err != nil {
+		return err
+	}
+	return e.change(func(list []exposure) []exposure {
+		i := slices.IndexFunc(list, func(x exposure) bool { return x.Address == addr })
+		if i < 0 {
+			return append(list, exposure{Address: addr, Bridge: e.device, Routed: !masquerade})
+		}
+		list[i].Routed = !masquerade
+		return list
+	})
+}
+
+// Remove removes an address, also if it was added by another program.
+func (e *Set) Remove(addr netip.Prefix) error {
+	err := e.change(func(list []exposure) []exposure {
+		return slices.DeleteFunc(list, func(x exposure) bool { return x.Address == addr })
+	})
+	return errors.Join(err, device.RemoveAddress(e.device, addr))
+}
+
+// replace replaces an address by another one, which the host may have already.
+func (e *Set) replace(addr, by netip.Prefix) error {
+	return e.change(func(list []exposure) []exposure {
+		i := slices.IndexFunc(list, func(x exposure) bool { return x.Address == addr })
+		switch {
+		case i < 0: // removed meanwhile
+		case slices.ContainsFunc(list, func(x exposure) bool { return x.Address == by }):
+			return slices.Delete(list, i, i+1)
+		default:
+			list[i].Address = by
+		}
+		return list
+	})
+}
+
+// RemoveAll removes all addresses.
+func (e *Set) RemoveAll() error { return e.change(func([]exposure) []exposure { return nil }) }
+
+// change replaces the list by the one that edit returns. It stores the new list before it changes the bridge.
+func (e *Set) change(edit func([]exposure) []exposure) error {
+	defer e.poke()
+	e.changing.Lock()
+	defer e.changing.Unlock()
+	e.mu.Lock()
+	old := e.list
+	e.mu.Unlock()
+	list := edit(slices.Clone(old))
+	if err := e.save(list); err != nil {
+		return err
+	}
+	for _, x := range list {
+		if _, err := device.AddAddress(e.device, x.Address); err != nil {
+			return err
+		}
+	}
+	e.mu.Lock()
+	e.list = list
+	e.mu.Unlock()
+	var errs []error
+	for _, x := range old {
+		if !slices.ContainsFunc(list, func(y exposure) bool { return x.Address == y.Address }) {
+			errs = append(errs, device.RemoveAddress(e.device, x.Address))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (e *Set) setTrouble(err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.trouble, e.checked = err, e.checked || err == nil
+}
+
+// load returns the stored addresses. Recorded is false if the list was never stored.
+func load(s *store.Store) (list []exposure, recorded bool, err error) {
+	recorded, err = s.Lookup(keyExposures, &list)
+	return list, recorded, err
+}
+
+// Reset removes the address of --expose from its bridge, which may belong to another program and
+// then stays, and forgets all stored addresses.
+func Reset(s *store.Store) error {
+	list, _, err := load(s)
+	errs := []error{err}
+	for _, x := range list {
+		if x.Flag {
+			errs = append(errs, device.RemoveAddress(x.Bridge, x.Address))
+		}
+	}
+	return errors.Join(append(errs, s.Set(keyExposures, []exposure(nil)))...)
+}

@@ -1,0 +1,19 @@
+// Package iplist works with lists of interface addresses, such as 10.32.0.1/12.
+package iplist
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// Has reports whether one of the prefixes has the address addr, whatever its prefix length.
+func Has(list []netip.Prefix, addr netip.Addr) bool {
+	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Addr() == addr })
+}
+
+// Union returns the elements of both lists, sorted and without duplicates.
+func Union(x, y []netip.Prefix) []netip.Prefix {
+	all := slices.Concat(x, y)
+	slices.SortFunc(all, netip.Prefix.Compare)
+	return slices.Compact(all)
+}

@@ -1,0 +1,109 @@
+// Package launch assembles the weaver daemon from its core and its four features.
+package launch
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/events"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+)
+
+// Config configures the core and all features.
+type Config struct {
+	core.Config
+	Docker      docker.Config
+	Kubernetes  kubernetes.Config
+	WeaveNet    weavenet.Config
+	Diagnostics diagnostics.Config
+}
+
+func (c Config) withDefaults() (_ Config, err error) {
+	if c.Config, err = c.Config.WithDefaults(); err != nil {
+		return c, err
+	}
+	return c, c.Docker.Validate(c.Config)
+}
+
+// Run runs the daemon with all features; see [core.Run].
+func Run(ctx context.Context, c Config) error {
+	c, err := c.withDefaults()
+	if err != nil {
+		return err
+	}
+	history := events.NewLog(c.Log.Handler())
+	c.Log = slog.New(history)
+
+	cluster, containers := kubernetes.New(c.Kubernetes), docker.New(c.Docker)
+	var proxyAddresses func() []string
+	if c.Docker.Proxy {
+		proxyAddresses = containers.ProxyAddresses
+	}
+	return core.Run(ctx, c.Config,
+		cluster,
+		diagnostics.New(c.Diagnostics, history, cluster.Enforcer),
+		weavenet.New(c.WeaveNet, proxyAddresses),
+		containers, // last, because it starts a process that outlives a failed start
+	)
+}
+
+// Reset removes everything that the core and the features have set up on this host; see [core.Reset].
+func Reset(c Config) error {
+	c, err := c.withDefaults()
+	if err != nil {
+		return err
+	}
+	if err := core.Reset(c.Config); err != nil {
+		return err
+	}
+	return errors.Join(kubernetes.RemovePolicies(c.Bridge), docker.Reset(c.Docker, c.Config))
+}
+
+// Downgrade prepares this host for Weave Net and removes the network policies; see [weavenet.Downgrade].
+func Downgrade(c Config, file string) (d weavenet.Downgraded, err error) {
+	if c, err = c.withDefaults(); err != nil {
+		return d, err
+	}
+	if d, err = weavenet.Downgrade(c.Config, file); err != nil {
+		return d, err
+	}
+	return d, kubernetes.RemovePolicies(c.Bridge)
+}
+
+// Flags are the flags of the launch command.
+type Flags struct {
+	core        core.Flags
+	docker      docker.Flags
+	kubernetes  kubernetes.Flags
+	weaveNet    weavenet.Flags
+	diagnostics diagnostics.Flags
+}
+
+// Register defines the flags.
+func (f *Flags) Register(s *pflag.FlagSet) {
+	f.core.Register(s)
+	f.docker.Register(s)
+	f.kubernetes.Register(s)
+	f.weaveNet.Register(s)
+	f.diagnostics.Register(s)
+}
+
+// Config converts the flags and the peers on the command line to a configuration. The error lists
+// every invalid value.
+func (f *Flags) Config(version string, peers []string) (Config, error) {
+	var errs flagvalue.Errors
+	c := Config{
+		Config: f.core.Config(&errs, peers), Docker: f.docker.Config(&errs),
+		WeaveNet: f.weaveNet.Config(&errs), Diagnostics: f.diagnostics.Config(&errs),
+	}
+	c.Version, c.Kubernetes = version, f.kubernetes.Config(&errs, c.Log)
+	return c, errors.Join(errs...)
+}

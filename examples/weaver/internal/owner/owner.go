@@ -1,0 +1,80 @@
+// Package owner classifies the owners of addresses. The allocator, the DNS table and Weave Net's
+// files identify an owner by a string; this package is the only place that interprets the string.
+package owner
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/cni"
+	"github.com/overweave/overweave/ipam"
+)
+
+// reserved is the prefix of IDs that do not belong to attachments.
+const reserved = "weave:"
+
+// HostID is the ID that owns the host's own addresses on the overlay.
+const HostID = reserved + "expose"
+
+// Kind says what sort of thing owns an address.
+type Kind uint8
+
+// The kinds of owners.
+const (
+	Container      Kind = iota // a container or network namespace that was attached under its own ID
+	Sandbox                    // an interface that a container runtime added through the CNI plugin
+	DockerEndpoint             // an endpoint of a Docker network, which is identified by its address
+	Host                       // this host
+	External                   // a client or a container that the daemon does not manage
+)
+
+// Owner is the owner of addresses and DNS records.
+type Owner struct {
+	Kind Kind
+	// ID is the string under which the allocator and the DNS table store the owner.
+	ID string
+	// Container is the container's ID in its runtime for a Sandbox, and equal to ID otherwise.
+	Container string
+	// Addr is the owner's address if the owner is identified by its address.
+	Addr netip.Addr
+}
+
+// Parse classifies an ID. It treats every ID that is an address as a DockerEndpoint; use
+// [Registry.Lookup] to tell external clients apart.
+func Parse(id string) Owner {
+	o := Owner{ID: id, Container: cni.ContainerID(id)}
+	o.Addr, _ = netip.ParseAddr(id) // most IDs are not addresses
+	switch {
+	case id == HostID:
+		o.Kind = Host
+	case strings.HasPrefix(id, reserved), id == ipam.Anonymous:
+		o.Kind = External
+	case o.Addr.IsValid():
+		o.Kind = DockerEndpoint
+	case o.Container != id:
+		o.Kind = Sandbox
+	}
+	return o
+}
+
+// CheckID returns an error if an attachment may not have the ID.
+func CheckID(id string) error {
+	if kind := Parse(id).Kind; kind == Host || kind == External {
+		return fmt.Errorf("the ID %q is reserved for other owners of addresses", id)
+	}
+	return nil
+}
+
+// Addresses returns the addresses that are allocated to an ID. The allocator may be nil.
+func Addresses(allocator *ipam.Allocator, id string) []netip.Prefix {
+	if allocator == nil {
+		return nil
+	}
+	for _, o := range allocator.Owners() {
+		if o.Owner == id {
+			return o.Addrs
+		}
+	}
+	return nil
+}

@@ -1,0 +1,64 @@
+package owner
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+)
+
+const keyAnonymous = "anonymous"
+
+// Registry remembers which addresses belong to external owners. The allocator stores such an
+// address under its own text, exactly like the address of a Docker endpoint, so the ID alone does
+// not reveal the kind. A Registry is safe for concurrent use.
+type Registry struct {
+	store   *store.Store
+	foreign []netip.Prefix
+
+	mu   sync.Mutex
+	list []netip.Addr // allocated by clients with the ID ipam.Anonymous
+}
+
+// NewRegistry loads the records of previous runs. Foreign lists the addresses of containers that
+// other programs have connected to the bridge.
+func NewRegistry(s *store.Store, foreign []netip.Prefix) *Registry {
+	r := &Registry{store: s, foreign: foreign}
+	s.Get(keyAnonymous, &r.list)
+	return r
+}
+
+// Foreign returns the addresses of containers that other programs have connected to the bridge.
+func (r *Registry) Foreign() []netip.Prefix { return slices.Clone(r.foreign) }
+
+// Lookup classifies an ID of the allocator.
+func (r *Registry) Lookup(id string) Owner {
+	o := Parse(id)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if o.Kind == DockerEndpoint && (iplist.Has(r.foreign, o.Addr) || slices.Contains(r.list, o.Addr)) {
+		o.Kind = External
+	}
+	return o
+}
+
+// SetExternal records whether an address was allocated by an external client. The record stays
+// until Docker gets the address.
+func (r *Registry) SetExternal(addr netip.Addr, on bool) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if slices.Contains(r.list, addr) == on {
+		return nil
+	}
+	list := slices.DeleteFunc(slices.Clone(r.list), func(x netip.Addr) bool { return x == addr })
+	if on {
+		list = append(list, addr)
+	}
+	if err := r.store.Set(keyAnonymous, list); err != nil {
+		return err
+	}
+	r.list = list
+	return nil
+}

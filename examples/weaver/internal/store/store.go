@@ -1,0 +1,200 @@
+// Package store manages the daemon's files: the state file, which holds the peer name, the
+// attachments and small JSON records, and the file of the address allocator.
+package store
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/internal/boltfile"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+var (
+	bucketMeta        = []byte("meta")
+	bucketAttachments = []byte("attachments") // ID -> api.Attachment as JSON
+	keyName           = []byte("peername")    // text
+	keyShortID        = []byte("shortid")     // decimal text
+)
+
+const keyWiring = "wiring"
+
+// Store is the state file. A nil *Store stores nothing and finds nothing. It is safe for concurrent use.
+type Store struct {
+	path string
+	db   *boltfile.File
+}
+
+// Open opens or creates the state file. It returns nil if the prefix is empty.
+func Open(p Prefix) (*Store, error) {
+	if p == "" {
+		return nil, nil
+	}
+	path, err := p.File(stateFile)
+	if err != nil {
+		return nil, err
+	}
+	db, err := boltfile.Open(path)
+	if errors.Is(err, boltfile.ErrInUse) {
+		return nil, fmt.Errorf("%s is in use: another daemon runs with this --db-prefix", path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open state file %s: %w", path, err)
+	}
+	err = db.Update(func(tx *bolt.Tx) error {
+		_, errMeta := tx.CreateBucketIfNotExists(bucketMeta)
+		_, errAtt := tx.CreateBucketIfNotExists(bucketAttachments)
+		return errors.Join(errMeta, errAtt)
+	})
+	if err != nil {
+		_ = db.Close()
+		return nil, fmt.Errorf("write state file %s: %w", path, err)
+	}
+	return &Store{path, db}, nil
+}
+
+// Close closes the file.
+func (s *Store) Close() error {
+	if s == nil {
+		return nil
+	}
+	return s.db.Close()
+}
+
+// Name returns the peer name of the previous run, zero if there is none.
+func (s *Store) Name() (n peer.Name) {
+	if s == nil {
+		return 0
+	}
+	_ = s.db.View(func(tx *bolt.Tx) error {
+		return n.UnmarshalText(tx.Bucket(bucketMeta).Get(keyName)) // an invalid name counts as missing
+	})
+	return n
+}
+
+// SetName stores the peer name.
+func (s *Store) SetName(n peer.Name) error {
+	if s == nil || s.Name() == n {
+		return nil
+	}
+	return s.db.Update(func(tx *bolt.Tx) error {
+		return tx.Bucket(bucketMeta).Put(keyName, []byte(n.String()))
+	})
+}
+
+// ShortID returns the short ID of the previous run, zero if there is none.
+func (s *Store) ShortID() (id peer.ShortID) {
+	if s == nil {
+		return 0
+	}
+	_ = s.db.View(func(tx *bolt.Tx) error {
+		id, _ = peer.ParseShortID(string(tx.Bucket(bucketMeta).Get(keyShortID))) // as for the name
+		return nil
+	})
+	return id
+}
+
+// SetShortID stores the short ID.
+func (s *Store) SetShortID(id peer.ShortID) error {
+	if s == nil || s.ShortID() == id {
+		return nil
+	}
+	return s.db.Update(func(tx *bolt.Tx) error {
+		return tx.Bucket(bucketMeta).Put(keyShortID, []byte(id.String()))
+	})
+}
+
+// Wiring returns the parts that daemons have created on this host.
+func (s *Store) Wiring() (w host.Wiring) {
+	s.Get(keyWiring, &w)
+	return w
+}
+
+// SetWiring stores the list of parts that daemons have created on this host.
+func (s *Store) SetWiring(w host.Wiring) error { return s.Set(keyWiring, w) }
+
+// Attachments returns all stored attachments.
+func (s *Store) Attachments() (out []api.Attachment, err error) {
+	if s == nil {
+		return nil, nil
+	}
+	err = s.db.View(func(tx *bolt.Tx) error {
+		return tx.Bucket(bucketAttachments).ForEach(func(id, value []byte) error {
+			var a api.Attachment
+			if err := json.Unmarshal(value, &a); err != nil {
+				return fmt.Errorf("read state file %s: %w: attachment %q: %w", s.path, boltfile.ErrDamaged, id, err)
+			}
+			out = append(out, a)
+			return nil
+		})
+	})
+	return out, err
+}
+
+// PutAttachments stores attachments. They are on disk when it returns without an error.
+func (s *Store) PutAttachments(list ...api.Attachment) error {
+	if s == nil {
+		return nil
+	}
+	return s.db.Update(func(tx *bolt.Tx) error {
+		for _, a := range list {
+			value, err := json.Marshal(a)
+			if err != nil {
+				return err
+			}
+			if err := tx.Bucket(bucketAttachments).Put([]byte(a.ID), value); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// DeleteAttachment deletes the record of an attachment.
+func (s *Store) DeleteAttachment(id string) error {
+	if s == nil {
+		return nil
+	}
+	return s.db.Update(func(tx *bolt.Tx) error {
+		return tx.Bucket(bucketAttachments).Delete([]byte(id))
+	})
+}
+
+// Get decodes the JSON record with the given key into v, and reports whether the record exists.
+// An invalid record counts as missing.
+func (s *Store) Get(key string, v any) bool {
+	found, err := s.Lookup(key, v)
+	return found && err == nil
+}
+
+// Lookup is like Get, but returns an error for an invalid record.
+func (s *Store) Lookup(key string, v any) (found bool, err error) {
+	if s == nil {
+		return false, nil
+	}
+	err = s.db.View(func(tx *bolt.Tx) error {
+		value := tx.Bucket(bucketMeta).Get([]byte(key))
+		if found = value != nil; !found {
+			return nil
+		}
+		return json.Unmarshal(value, v)
+	})
+	return found, err
+}
+
+// Set stores v as a JSON record. Each part of the daemon defines the keys of its own records.
+func (s *Store) Set(key string, v any) error {
+	if s == nil {
+		return nil
+	}
+	value, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return s.db.Update(func(tx *bolt.Tx) error { return tx.Bucket(bucketMeta).Put([]byte(key), value) })
+}

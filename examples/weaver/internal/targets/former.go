@@ -1,0 +1,79 @@
+package targets
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
+	"time"
+)
+
+const keyFormerPeers = "peers"
+
+const (
+	maxFormerPeers = 16               // stored addresses
+	storePeers     = 10 * time.Minute // how often they are stored
+	aloneAtStart   = 5 * time.Second  // after which they are dialled
+)
+
+// formerPeers are addresses of peers that were connected.
+type formerPeers struct {
+	Targets   []string // the peers to connect to at that time; if they are others, so may be the mesh
+	Addresses []string
+}
+
+// KeepFormerPeers stores addresses of connected peers. If none of the peers to connect to answers at the start, it dials these. Otherwise
+// a host that has rebooted would stay alone until they are back, as the others have forgotten it.
+func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
+	var last formerPeers
+	l.store.Get(keyFormerPeers, &last)
+	targets := l.Current()
+	alone, cancel := context.WithTimeout(ctx, aloneAtStart)
+	defer cancel()
+	if l.router.WaitPeers(alone, 1) != nil && ctx.Err() == nil && len(last.Addresses) > 0 && slices.Equal(last.Targets, targets) {
+		log.Info("none of the peers to connect to answers, trying others", "peers", last.Addresses)
+		if err := l.router.Connect(false, last.Addresses...); err != nil {
+			return err
+		}
+		_ = l.router.WaitPeers(ctx, 1) // an error is one of the peers to connect to
+		l.router.Forget(last.Addresses...)
+	}
+	again := time.NewTicker(storePeers)
+	defer again.Stop()
+	for {
+		select {
+		case <-again.C:
+		case <-ctx.Done():
+		}
+		if now := l.connectedPeers(last.Addresses); len(now.Addresses) > 0 && !reflect.DeepEqual(now, last) {
+			if err := l.store.Set(keyFormerPeers, now); err != nil {
+				log.Warn("addresses of peers not stored", "err", err)
+			}
+			last = now
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+	}
+}
+
+// connectedPeers returns addresses of connected peers, if possible the same as last time.
+func (l *List) connectedPeers(last []string) formerPeers {
+	p := formerPeers{Targets: l.Current()}
+	var others []string
+	for _, c := range l.router.Status().Connections {
+		addr := c.Address
+		if !c.Outbound { // it comes from any port
+			addr = netip.AddrPortFrom(addr.Addr(), l.router.Addr().Port())
+		}
+		if text := addr.String(); slices.Contains(last, text) {
+			p.Addresses = append(p.Addresses, text)
+		} else if !slices.Contains(p.Targets, text) {
+			others = append(others, text)
+		}
+	}
+	slices.Sort(p.Addresses)
+	p.Addresses = append(p.Addresses, others[:min(len(others), max(0, maxFormerPeers-len(p.Addresses)))]...)
+	return p
+}

@@ -1,0 +1,122 @@
+// Package targets keeps the list of peers that the daemon connects to, and the addresses of former
+// neighbours to fall back on, across restarts.
+package targets
+
+import (
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/mesh"
+)
+
+const keyTargets = "targets"
+
+// Config describes the peers on the command line.
+type Config struct {
+	Peers    []string
+	Resume   bool   // use the list of the previous run, whatever Peers says
+	LaunchID string // identifies the command line
+}
+
+// List is the list of peers to connect to. It applies changes to the mesh and stores them. It is
+// safe for concurrent use.
+type List struct {
+	store  *store.Store
+	router *mesh.Router
+
+	mu sync.Mutex
+	record
+}
+
+// Open returns the list that the previous run stored if the command line is unchanged or asks to
+// resume, and the peers on the command line otherwise. Call Bind before changing the list.
+func Open(c Config, s *store.Store) (*List, error) {
+	var last record
+	known := s.Get(keyTargets, &last)
+	given := canonical(c.Peers)
+	last.Given, last.Now = canonical(last.Given), canonical(last.Now)
+	if !c.Resume && (!known || !slices.Equal(last.Given, given) || last.Launch != c.LaunchID) {
+		last.Now = given
+	}
+	l := &List{store: s, record: record{Given: given, Launch: c.LaunchID, Now: last.Now}}
+	return l, s.Set(keyTargets, l.record)
+}
+
+// Bind sets the router that was created with the current list.
+func (l *List) Bind(r *mesh.Router) { l.router = r }
+
+// record holds the peers to connect to, as given by clients: section 2 of docs/protocol/weavenet-http-api.md.
+type record struct {
+	Given  []string // on the command line
+	Launch string   `json:",omitempty"` // Config.LaunchID
+	Now    []string // after changes by clients
+}
+
+// canonical returns the targets in canonical form. An earlier version stored them as typed.
+func canonical(targets []string) (list []string) {
+	for _, text := range targets {
+		if t, err := input.Target(text); err == nil {
+			text = t
+		}
+		list = append(list, text)
+	}
+	return list
+}
+
+// Current returns the peers to connect to.
+func (l *List) Current() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.Now)
+}
+
+// change changes the list. It stores the new list before it returns.
+func (l *List) change(f func(now []string) ([]string, error)) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var err error
+	l.Now, err = f(slices.Clone(l.Now))
+	return errors.Join(err, l.store.Set(keyTargets, l.record))
+}
+
+// Connect adds peers to connect to, or replaces the list. It accepts the valid ones, and returns the errors of the others.
+func (l *List) Connect(replace bool, peers []string) error {
+	return l.change(func(now []string) ([]string, error) {
+		var errs []error
+		var valid []string
+		for _, text := range input.List(peers...) {
+			p, err := input.Target(text)
+			if err == nil {
+				err = mesh.CheckTarget(p)
+			}
+			if errs = append(errs, err); err == nil {
+				valid = append(valid, p)
+			}
+		}
+		err := errors.Join(errs...)
+		if len(valid) == 0 && err != nil {
+			return now, err
+		}
+		if replace {
+			now = nil
+		}
+		for _, p := range valid {
+			if !slices.Contains(now, p) {
+				now = append(now, p)
+			}
+		}
+		return now, errors.Join(err, l.router.Connect(replace, valid...)) // at once, since their number decides about the first ring
+	})
+}
+
+// Forget removes peers from the list.
+func (l *List) Forget(peers []string) error {
+	return l.change(func(now []string) ([]string, error) {
+		gone := canonical(input.List(peers...))
+		l.router.Forget(gone...)
+		return slices.DeleteFunc(now, func(p string) bool { return slices.Contains(gone, p) }), nil
+	})
+}
