@@ -26,23 +26,27 @@ import (
 type Config struct {
 	// Node is the name of this node. Required.
 	Node string
-	// API is the address of the API server, with credentials. Nil: those that a pod has.
+	// API holds the API server's address and credentials. If it is nil, the pod's in-cluster
+	// configuration is used.
 	API *rest.Config
 	// Control is the control socket of the daemon. Required.
 	Control string
-	// KeepPeers means that the daemon keeps the peers that it has. Otherwise it connects to the nodes of the cluster.
+	// KeepPeers leaves the daemon's list of peers unchanged. Otherwise the daemon connects to the
+	// cluster's nodes.
 	KeepPeers bool
-	// Host is where the folders of the host are: the CNI files are installed below it. Empty: they are not installed.
+	// Host is the directory at which the host's file system is mounted. The CNI files are installed
+	// below it, or not at all if it is empty.
 	Host string
-	// NoHairpin is for the CNI configuration.
+	// NoHairpin disables hairpin mode in the CNI configuration.
 	NoHairpin bool
-	// Expose is the address of the host on the overlay, with prefix length. Empty: the daemon allocates one.
+	// Expose is the host's overlay address, with a prefix length. If it is empty, the daemon
+	// allocates the address.
 	Expose string
-	// Log is the logger. Nil: log messages are discarded.
+	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
-// Addon runs beside a daemon of a node.
+// Addon connects a node's daemon to the Kubernetes API server.
 type Addon struct {
 	Config
 	api    client
@@ -74,7 +78,8 @@ const (
 	lastRetry  = 30 * time.Second
 )
 
-// Run does the work until ctx ends. While the API server or the daemon does not answer, it waits.
+// Run runs the add-on until ctx is canceled. It retries while the API server or the daemon is
+// unavailable.
 func (a *Addon) Run(ctx context.Context) error {
 	nodes := newNodes(a)
 	parts := new(errgroup.Group)

@@ -7,17 +7,18 @@ import (
 	"strings"
 )
 
-// Environment are the settings of the add-on from the environment of its container. The variables are those of Weave Net.
+// Environment holds the add-on's settings, which come from the same environment variables as in
+// Weave Net.
 type Environment struct {
 	Node     string
-	Host     string   // where the folders of the host are
-	Peers    []string // empty: asked from the API server
+	Host     string   // mount point of the host's file system
+	Peers    []string // if empty, the peers come from the API server
 	Flags    []string // for the daemon
 	Control  string   // the daemon's control socket
-	Expose   string   // address of the host on the overlay, instead of an allocated one
+	Expose   string   // fixed overlay address for the host
 	Policies bool
 	Hairpin  bool
-	Init     bool   // the files of the host are installed by a container that has run before
+	Init     bool   // an init container has installed the host's files
 	WeaveNet string // data file of Weave Net
 }
 

@@ -17,7 +17,8 @@ const (
 	configDir = "etc/cni/net.d"
 )
 
-// Install installs the CNI plugin on a host, and its configuration unless there is one. From then on the host takes pods.
+// Install installs the CNI plugin on a host, and creates the CNI configuration if it is missing.
+// The host can run pods afterwards.
 func Install(host string, noHairpin bool) error {
 	if err := installPlugin(host); err != nil {
 		return err

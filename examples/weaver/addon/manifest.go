@@ -10,10 +10,10 @@ import (
 //go:embed manifest.yaml
 var manifest string
 
-// Manifest are the settings of the manifest that installs the add-on.
+// Manifest holds the settings for the manifest that installs the add-on.
 type Manifest struct {
 	Image  string
-	Secret string // name of the Secret with the password, and of its key; empty: no encryption
+	Secret string // name of the password's Secret and of its key; empty disables encryption
 	Args   []string
 	Env    []Variable
 }

@@ -81,8 +81,8 @@ func stripPod(o any) (any, error) {
 	return small, nil
 }
 
-// Policies follows the objects of the cluster until ctx ends. It is a Config.Cluster for the daemon. If the API server does not answer,
-// the last objects count.
+// Policies passes the cluster's objects to e until ctx is canceled. Use it as the daemon's
+// Config.Cluster. While the API server is unavailable, the last known objects stay in effect.
 func (a *Addon) Policies(ctx context.Context, e *enforce.Enforcer) error {
 	var mu sync.Mutex // held while the lists are passed on, so that no later event is lost or overtaken
 	live := false

@@ -1,8 +1,12 @@
-// Package api defines the protocol between a weaver daemon and its clients on the control socket, and provides a client: HTTP
-// with JSON for attach, detach and report, and the plain-text requests of Weave Net.
+// Package api defines the protocol of a weaver daemon's control socket and provides a client for
+// it. The protocol is HTTP: attach, detach and report use JSON, and the requests inherited from
+// Weave Net use plain text.
 //
-// The control socket is a Unix socket with access for its owner only. A process with access to it has the privileges of the
-// daemon.
+//	client := api.NewClient(api.DefaultSocket)
+//	attachment, err := client.Attach(ctx, api.AttachRequest{NetNS: "/run/netns/web"})
+//
+// By default the control socket is a Unix socket that only its owner can open. Any process that can
+// open it has the daemon's privileges.
 package api
 
 import (
@@ -26,53 +30,60 @@ const DefaultSocket = "/run/weaver.sock"
 type AttachRequest struct {
 	// NetNS is the network namespace: a path, a name below /run/netns, or the ID of a process in it.
 	NetNS string `json:"netns"`
-	// ID identifies the attachment, which owns the addresses and names. A container that is restarted with the same ID within
-	// some seconds keeps its address. Empty: the name of the namespace, followed by "/" and the interface unless that is the
-	// default, or a random ID; an existing attachment keeps its ID.
+	// ID identifies the attachment, which owns the addresses and names. A container that restarts
+	// with the same ID within the grace period keeps its address.
+	//
+	// If ID is empty, an existing attachment keeps its ID. A new attachment is named after the
+	// namespace, followed by "/" and the interface unless that is the default interface. If the
+	// namespace has no name, the ID is random.
 	ID string `json:"id,omitempty"`
-	// Interface is the name of the interface in the namespace. Empty: ethwe. A namespace may have several interfaces, each with
-	// an attachment of its own.
+	// Interface is the interface name inside the namespace. The default is ethwe. A namespace can
+	// have several interfaces, and each is a separate attachment.
 	Interface string `json:"interface,omitempty"`
-	// Addresses are the addresses to claim, with prefix lengths. Empty: the daemon allocates one.
+	// Addresses lists the addresses to claim, with prefix lengths. If it is empty, the daemon
+	// allocates an address.
 	Addresses []netip.Prefix `json:"addresses,omitempty"`
-	// Subnet is the subnet for the allocated address. Zero: the daemon's default subnet.
+	// Subnet is the subnet to allocate from. The zero value selects the daemon's default subnet.
 	Subnet netip.Prefix `json:"subnet,omitzero"`
 	// DefaultRoute adds a default route via the address of the host on the overlay. The request waits until the host has an
 	// address.
 	DefaultRoute bool `json:"defaultRoute,omitempty"`
-	// NoMulticastRoute adds no route for multicast, which then follows the other routes of the namespace.
+	// NoMulticastRoute omits the multicast route, so multicast follows the namespace's other
+	// routes.
 	NoMulticastRoute bool `json:"noMulticastRoute,omitempty"`
-	// Hairpin lets the namespace reach itself by the address of a service that the host translates.
+	// Hairpin lets the namespace reach itself via a service address that the host translates.
 	Hairpin bool `json:"hairpin,omitempty"`
 	// Names are the DNS names to register for the addresses, with or without the domain.
 	Names []string `json:"names,omitempty"`
-	// Pod is the pod of Kubernetes that the namespace belongs to, to which network policies apply. Nil: it is none.
+	// Pod is the Kubernetes pod that owns the namespace, or nil. Network policies apply only to
+	// pods.
 	Pod *Pod `json:"pod,omitempty"`
-	// Wait limits the time for the request. After it, the error describes the reason of the delay. Zero: as long as the client
-	// waits.
+	// Wait is the timeout for the request. When it expires, the error says what the daemon was
+	// waiting for. Zero means that the daemon waits until the client disconnects.
 	Wait time.Duration `json:"wait,omitempty"`
-	// Entry is a path by which the daemon can open the namespace if NetNS is not one, as in a container. The daemon sets it for
-	// requests of [Client.AttachOpen].
+	// Entry is a path at which the daemon can open the namespace when it cannot see NetNS, for
+	// example because it runs in a container. The daemon sets it for requests made with
+	// [Client.AttachOpen].
 	Entry string `json:"-"`
 }
 
 // Attachment describes an interface on the overlay in a network namespace.
 type Attachment struct {
 	ID        string         `json:"id"`
-	Container string         `json:"container,omitempty"` // ID in its runtime, if that is known and not the ID of the attachment
+	Container string         `json:"container,omitempty"` // container ID, if known and different from ID
 	NetNS     string         `json:"netns"`
-	Interface string         `json:"interface"` // in the namespace
+	Interface string         `json:"interface"` // interface name inside the namespace
 	Port      string         `json:"port"`      // the host's end of the veth pair
-	Addresses []netip.Prefix `json:"addresses"` // empty until one is allocated
+	Addresses []netip.Prefix `json:"addresses"` // empty until an address is allocated
 	Names     []string       `json:"names,omitempty"`
-	Gateway   netip.Addr     `json:"gateway,omitzero"` // of the default route, if requested
-	MAC       string         `json:"mac,omitempty"`    // of the interface; in the answer to AttachRequest, and for pods
+	Gateway   netip.Addr     `json:"gateway,omitzero"` // next hop of the default route, if requested
+	MAC       string         `json:"mac,omitempty"`    // set in the response to an AttachRequest, and for pods
 	Pod       *Pod           `json:"pod,omitempty"`
-	MTU       int            `json:"mtu,omitempty"` // of the interface in bytes, as set by the daemon
+	MTU       int            `json:"mtu,omitempty"` // in bytes, as set by the daemon
 	Hairpin   bool           `json:"hairpin,omitempty"`
 }
 
-// Pod identifies a pod of Kubernetes.
+// Pod identifies a Kubernetes pod.
 type Pod struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
@@ -83,10 +94,12 @@ type Pod struct {
 type DetachRequest struct {
 	NetNS string `json:"netns,omitempty"`
 	ID    string `json:"id,omitempty"`
-	// Addresses are the addresses to remove. The interface is removed with the last one. Empty: all.
+	// Addresses lists the addresses to remove. If it is empty, all addresses are removed. The
+	// interface is removed together with its last address.
 	Addresses []netip.Prefix `json:"addresses,omitempty"`
-	// Reserve keeps all addresses for a while, as after the end of a container. Until other hosts and services know that it has
-	// gone, they would take the next one with its address for it.
+	// Reserve keeps the addresses reserved for the grace period, as when a container exits.
+	// Otherwise, hosts and services that have not noticed the removal could mistake the next owner
+	// of an address for this container.
 	Reserve bool `json:"reserve,omitempty"`
 }
 
@@ -97,21 +110,21 @@ type Report struct {
 	Router      mesh.Status
 	Switch      overlay.SwitchStatus
 	Bridge      BridgeStatus
-	Datapath    *fastdp.Status  `json:",omitempty"` // nil without one
-	Encryption  *ipsec.Status   `json:",omitempty"` // of the datapath's tunnels; nil without
-	IPAM        *ipam.Status    `json:",omitempty"` // nil if it is off
-	DNS         *DNSStatus      `json:",omitempty"` // nil if it is off
+	Datapath    *fastdp.Status  `json:",omitempty"` // nil without a kernel datapath
+	Encryption  *ipsec.Status   `json:",omitempty"` // nil unless the datapath's tunnels are encrypted
+	IPAM        *ipam.Status    `json:",omitempty"` // nil if address allocation is disabled
+	DNS         *DNSStatus      `json:",omitempty"` // nil if DNS is disabled
 	Policies    *enforce.Status `json:",omitempty"` // nil if no network policies are enforced
 	Attachments []Attachment
 	Targets     []string // the peers to connect to, as configured
-	Outdated    bool     `json:",omitempty"` // the file of the program was replaced since the start, as by an upgrade
+	Outdated    bool     `json:",omitempty"` // the executable was replaced after the daemon started
 }
 
 // BridgeStatus describes the bridge and the other parts of the host's configuration.
 type BridgeStatus struct {
 	Name      string
 	Mode      string
-	Addresses []netip.Prefix // of the host on the overlay
+	Addresses []netip.Prefix // the host's overlay addresses
 	Port      string         // type of the port between bridge and switch: "tap" or "packet socket"
 	PortNote  string         `json:",omitempty"` // why the preferred type is not used
 	Trouble   string         `json:",omitempty"` // why the host has no address although it is configured to have one

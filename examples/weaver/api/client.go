@@ -23,13 +23,13 @@ import (
 // ErrNoDaemon is wrapped by errors of a [Client] if no daemon listens at its address.
 var ErrNoDaemon = errors.New("no daemon listens")
 
-// ErrNotAttached is the error of [Client.Detach] if the attachment does not exist.
+// ErrNotAttached matches the error from [Client.Detach] if the attachment does not exist.
 var ErrNotAttached = errors.New("not attached")
 
 var errTooLarge = fmt.Errorf("response too large: the limit is %d MiB", maxResponse>>20)
 
-// Error is the answer of a daemon that did not fulfil a request. After any other error of a [Client], the outcome of the request
-// is unknown: the daemon could not be reached, or the connection was lost.
+// Error is a daemon's response to a request that failed. If a [Client] returns any other error, the
+// daemon was unreachable or the connection was lost, so the outcome of the request is unknown.
 type Error struct {
 	// Status is the HTTP status code: 404 if the object does not exist, 409 if it is in use, 422 if the configuration of the
 	// daemon does not permit the request, 503 if the request may succeed later, 400 otherwise.
@@ -67,15 +67,15 @@ func ParseAddress(text string) (string, error) {
 	return address, nil
 }
 
-// Host is the name of the daemon in requests of a [Client]. On a TCP address, requests for other names are for the API of Weave Net
-// where both have the same path.
+// Host is the Host header that a [Client] sends. Where the daemon's own API and the Weave Net API
+// share a path on a TCP listener, this header selects the daemon's own API.
 const Host = "weaver"
 
 // maxSocketPath is the maximum length of the path of a Unix socket in Linux.
 const maxSocketPath = 107
 
-// WaitingHeader is a header field. If a request has it and takes long, the daemon sends interim responses (102 Processing) with
-// the reason in the same field.
+// WaitingHeader is a request header that asks for progress reports. If the request takes long, the
+// daemon sends interim responses (102 Processing) with the reason in the same header.
 const WaitingHeader = "Weaver-Waiting"
 
 // CauseHeader is a response header of the Weave Net API. That API answers some failed requests with
@@ -91,8 +91,9 @@ const (
 
 // Client sends requests to a daemon. It is safe for concurrent use and keeps no connection open.
 type Client struct {
-	// Waiting, if not nil, is called when a request takes more than some seconds, and when the reason for that changes. It runs
-	// in another goroutine, and not after the method for the request has returned. Set it before the first request.
+	// Waiting, if not nil, is called when a request takes more than a few seconds, and again
+	// whenever the reason changes. It runs in another goroutine, but never after the request's
+	// method has returned. Set it before the first request.
 	Waiting func(reason string)
 	// Strict makes a request fail if its response has a [CauseHeader], even if Weave Net would
 	// report success. Set it before the first request.
@@ -129,8 +130,8 @@ func (c *Client) Attach(ctx context.Context, r AttachRequest) (a Attachment, err
 	return a, c.call(ctx, http.MethodPost, "/attach", r, &a)
 }
 
-// AttachOpen is Attach for a network namespace that the client has open, and the daemon may not find by its path. It needs a Unix
-// socket.
+// AttachOpen is like Attach, but passes the open namespace to the daemon, which may be unable to
+// see its path. It requires a Unix socket.
 func (c *Client) AttachOpen(ctx context.Context, r AttachRequest, ns *os.File) (a Attachment, err error) {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, "unix", c.address)
@@ -168,7 +169,8 @@ func (c *Client) Report(ctx context.Context) (r Report, err error) {
 	return r, c.call(ctx, http.MethodGet, "/report", nil, &r)
 }
 
-// Ready returns why a container that starts now would not get a working network, nil if it would.
+// Ready returns nil if a container that starts now would get a working network, and the reason
+// otherwise.
 func (c *Client) Ready(ctx context.Context) error {
 	_, err := c.do(ctx, http.MethodGet, "/ready", nil)
 	return err
@@ -196,8 +198,8 @@ func (c *Client) TakeOver(ctx context.Context, peer string) (string, error) {
 	return string(body), err
 }
 
-// Connect adds peers to connect to, each host or host:port. With replace, it replaces those configured before. The daemon stores
-// the list.
+// Connect adds peers, each given as host or host:port, to the daemon's stored list of targets. If
+// replace is true, they replace the list.
 func (c *Client) Connect(ctx context.Context, replace bool, peers ...string) error {
 	form := url.Values{"peer": peers, "replace": {strconv.FormatBool(replace)}}
 	return c.call(ctx, http.MethodPost, "/connect?"+form.Encode(), nil, nil)
@@ -208,18 +210,19 @@ func (c *Client) Forget(ctx context.Context, peers ...string) error {
 	return c.call(ctx, http.MethodPost, "/forget?"+url.Values{"peer": peers}.Encode(), nil, nil)
 }
 
-// Call sends a request with the JSON of in, and decodes the answer into out. Either may be nil. Packages with requests of their own
-// use it.
+// Call sends in as JSON and decodes the response into out. Either may be nil. It is meant for
+// packages that add their own routes to the daemon.
 func (c *Client) Call(ctx context.Context, method, path string, in, out any) error {
 	return c.call(ctx, method, path, in, out)
 }
 
-// Get returns the answer to a request for a path.
+// Get sends a GET request and returns the response body.
 func (c *Client) Get(ctx context.Context, path string) ([]byte, error) {
 	return c.do(ctx, http.MethodGet, path, nil)
 }
 
-// Stream sends a request and calls f with each line of the answer, until ctx or the answer ends, or f returns an error.
+// Stream sends a GET request and calls f with each line of the response. It returns when the
+// response ends, ctx is canceled or f returns an error.
 func (c *Client) Stream(ctx context.Context, path string, f func(line []byte) error) error {
 	resp, err := c.request(ctx, Host, http.MethodGet, path, nil)
 	if err != nil {
@@ -266,7 +269,7 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 	return nil
 }
 
-// WeaveNet sends a request of Weave Net's HTTP API, and returns the text of the answer.
+// WeaveNet sends a request to the Weave Net HTTP API and returns the response body.
 func (c *Client) WeaveNet(ctx context.Context, method, path string) (string, error) {
 	body, err := c.send(ctx, "localhost", method, path, nil)
 	return string(body), err

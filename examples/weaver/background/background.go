@@ -1,5 +1,5 @@
-// Package background runs a daemon in the background: as a unit of systemd where that runs, otherwise under a supervisor process.
-// Both restart it after a crash.
+// Package background runs a daemon in the background, as a systemd unit if systemd is running and
+// under a supervisor process otherwise. Both restart the daemon after a crash.
 package background
 
 import (
@@ -18,24 +18,25 @@ import (
 	"github.com/overweave/overweave/internal/textfile"
 )
 
-// Service is a daemon that runs in the background. All methods may be called by different processes.
+// Service is a daemon that runs in the background. Its state is on disk, so different processes can
+// call its methods.
 type Service struct {
-	Name string // of the unit
-	Dir  string // for its files
+	Name string // name of the systemd unit
+	Dir  string // directory for the service's files
 }
 
-// Job is what a service runs.
+// Job describes the process that a service runs.
 type Job struct {
-	Args    []string // of this program
+	Args    []string // arguments for this executable
 	Env     []string // in addition to the usual environment; it may contain passwords
-	Restart bool     // after it ends for any reason but Stop
+	Restart bool     // restart the process whenever it exits, except after Stop
 }
 
 // State is the state of a service.
 type State struct {
 	Exists   bool // it was started, and not removed
 	Running  bool // it was not stopped; it may be waiting for a restart
-	PID      int  // of the daemon, 0 if there is none at present
+	PID      int  // process ID of the daemon, or 0
 	Restarts int  // since Start
 	Restart  bool // as in Job
 }
@@ -72,13 +73,14 @@ var errRunning = errors.New("it runs already")
 const (
 	jobFile = "background.json"
 	pollFor = 50 * time.Millisecond
-	// ShutdownTime is how long a daemon may take to end before it is killed.
+	// ShutdownTime is how long a daemon may take to exit before it is killed.
 	ShutdownTime = 10 * time.Second
 )
 
 func (s Service) path(name string) string { return filepath.Join(s.Dir, name) }
 
-// Start starts a job. It does not wait until that serves requests. It fails if the service runs.
+// Start starts a job without waiting for it to become ready. It fails if the service is already
+// running.
 func (s Service) Start(ctx context.Context, job Job) error {
 	if s.State(ctx).Running {
 		return errRunning
@@ -100,10 +102,10 @@ func writeJob(s Service, job Job) error {
 	return file.Write(s.path(jobFile), text, 0o600)
 }
 
-// Stop ends the daemon, and returns when it has ended. It does nothing if the service does not run.
+// Stop stops the daemon and waits for it to exit. It does nothing if the service is not running.
 func (s Service) Stop(ctx context.Context) error { return s.runner().stop(ctx) }
 
-// Restart ends the daemon and starts it again with the same job, as after a crash.
+// Restart stops the daemon and starts it again with the same job.
 func (s Service) Restart(ctx context.Context) error {
 	if !s.State(ctx).Exists {
 		return errors.New("it was not started")
@@ -122,7 +124,7 @@ func (s Service) State(ctx context.Context) State {
 	return st
 }
 
-// Log writes what the daemon has logged. With follow, it continues until ctx ends.
+// Log writes the daemon's log to out. If follow is true, it continues until ctx is canceled.
 func (s Service) Log(ctx context.Context, out io.Writer, follow bool) error {
 	return s.runner().log(ctx, out, follow)
 }
@@ -135,7 +137,7 @@ func (s Service) Remove(ctx context.Context) error {
 // maxFile limits the size of the files that describe a service.
 const maxFile = 1 << 20
 
-// Job returns the job of the service, also if that does not run.
+// Job returns the service's job, even if the service is stopped.
 func (s Service) Job() (job Job, err error) {
 	text, err := textfile.ReadRegular(s.path(jobFile), maxFile)
 	if err == nil {

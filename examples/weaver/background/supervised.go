@@ -33,7 +33,8 @@ const (
 	lockTries = 10 // a process that asks for the state holds the lock for a moment
 )
 
-// Command is the argument with which this program has to call [Supervise]. The next argument is the folder of the service.
+// Command is the subcommand for which this executable must call [Supervise]. The next argument is
+// the service's directory.
 const Command = "supervise"
 
 // supervised runs a service under a supervisor process.
@@ -188,8 +189,8 @@ func (s supervised) log(ctx context.Context, out io.Writer, follow bool) error {
 	}
 }
 
-// Supervise runs the job of the service in a folder, and restarts it when it ends. When ctx ends, it ends the job. If this process
-// is killed, the kernel ends the job.
+// Supervise runs the job of the service in dir, and restarts the job when it exits. It stops the
+// job when ctx is canceled. If the supervisor is killed, the kernel stops the job.
 func Supervise(ctx context.Context, dir string) error {
 	s := supervised{Service{Dir: dir}}
 	job, err := s.Job()
@@ -296,8 +297,8 @@ func (j Job) command(ctx context.Context) (*exec.Cmd, error) {
 	return cmd, nil
 }
 
-// Environment returns the variables of this process that a job needs: those of Weave Net and of Docker. `weave env` sets the one that
-// begins with ORIG.
+// Environment returns the environment variables that a job inherits from this process: the
+// variables for Weave Net and Docker, including ORIG_DOCKER_HOST, which "weave env" sets.
 func Environment() (list []string) {
 	for _, v := range os.Environ() {
 		if strings.HasPrefix(v, "WEAVE") || strings.HasPrefix(v, "DOCKER_") || strings.HasPrefix(v, "ORIG_DOCKER_") || strings.HasPrefix(v, "CHECKPOINT_") {

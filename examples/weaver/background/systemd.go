@@ -153,7 +153,7 @@ func systemctl(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// RunJob replaces this process by the job of the service in a folder. It is what the unit of systemd runs.
+// RunJob replaces this process with the job of the service in dir. The systemd unit calls it.
 func RunJob(ctx context.Context, dir string) error {
 	job, err := Service{Dir: dir}.Job()
 	if err != nil {

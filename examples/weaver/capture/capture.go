@@ -19,12 +19,13 @@ const bufferSize = 1 << 20
 // Packet is a captured frame.
 type Packet struct {
 	Time     time.Time
-	Outgoing bool   // the host has sent it by the device; otherwise it has received it
-	Length   int    // of the whole frame in bytes; a GSO frame counts as one
+	Outgoing bool   // sent by the host, rather than received
+	Length   int    // length of the whole frame in bytes; a GSO frame is not split
 	Data     []byte // the part that the filter has selected, from the Ethernet header on; valid until the next Read
 }
 
-// Capture reads the packets of one device. Read must not be called concurrently; Close ends it.
+// Capture reads the packets of one device. Read must not be called concurrently, and Close unblocks
+// it.
 type Capture struct {
 	file *os.File
 	raw  interface {
@@ -34,8 +35,8 @@ type Capture struct {
 	buf, control []byte
 }
 
-// Open captures packets of a device in the network namespace of the calling thread. The filter returns how many bytes of a packet
-// to copy, and 0 for those to skip.
+// Open starts capturing on a device in the calling thread's network namespace. The filter returns
+// the number of bytes to copy from each packet, or 0 to skip the packet.
 func Open(device string, filter []bpf.Instruction) (*Capture, error) {
 	link, err := net.InterfaceByName(device)
 	if err != nil {

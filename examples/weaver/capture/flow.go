@@ -10,7 +10,7 @@ import (
 
 // Protocols of a [Flow], by their numbers in the header of IPv4.
 const (
-	ARP  = 0 // not in the header: a request or an answer for the address of a station
+	ARP  = 0 // not an IP protocol: an ARP request or reply
 	ICMP = unix.IPPROTO_ICMP
 	TCP  = unix.IPPROTO_TCP
 	UDP  = unix.IPPROTO_UDP
@@ -24,7 +24,7 @@ type Flow struct {
 	FromPort, ToPort uint16
 }
 
-// Reverse returns the flow of the answers.
+// Reverse returns the flow in the opposite direction.
 func (f Flow) Reverse() Flow {
 	f.From, f.To = f.To, f.From
 	if f.Protocol != ICMP {
@@ -50,8 +50,8 @@ const (
 	arpFrame    = ethernet + arpLength // without padding
 )
 
-// Parse returns the flow of an IPv4 packet or an ARP message. ok is false for all others, and for fragments without a header of
-// the protocol.
+// Parse returns the flow of an IPv4 packet or an ARP message. ok is false for other frames, and for
+// fragments without a transport header.
 func Parse(frame []byte) (f Flow, ok bool) {
 	if len(frame) < ethernet+minIP {
 		return f, false
@@ -97,7 +97,8 @@ func parseIP(packet []byte) (f Flow, ok bool) {
 
 func addr(frame []byte, at int) netip.Addr { return netip.AddrFrom4([4]byte(frame[at : at+4])) }
 
-// Between is a filter for the headers of IPv4 packets and ARP messages between two addresses, in both directions.
+// Between returns a filter that captures the headers of IPv4 packets and ARP messages between two
+// addresses, in both directions.
 func Between(a, b netip.Addr) []bpf.Instruction {
 	x, y := binary.BigEndian.Uint32(a.AsSlice()), binary.BigEndian.Uint32(b.AsSlice())
 	// pair accepts a packet whose addresses are at the given offsets.

@@ -44,11 +44,11 @@ func parseNetwork(data []byte) (n network, err error) {
 	return n, nil
 }
 
-// Name is the name of the plugin in configurations of Weave Net. A cluster's network files have it.
+// Name is the plugin type that Weave Net uses, and that a cluster's CNI configuration refers to.
 const Name = "weave-net"
 
-// ClusterSocket is the control socket of the daemon that is the add-on of a cluster. It is in a folder that the host shares with the
-// add-on, also in the manifest of Weave Net.
+// ClusterSocket is the control socket of the Kubernetes add-on. Both our manifest and Weave Net's
+// manifest mount its directory from the host.
 const ClusterSocket = "/var/lib/weave/weaver.sock"
 
 // inCluster reports whether the runtime has called the plugin by [Name], so that the daemon is the add-on of a cluster.
@@ -69,7 +69,8 @@ func (n network) prefix() string { return "cni:" + n.Name + "/" }
 // id returns the ID of an attachment at the daemon.
 func (n network) id(container, iface string) string { return n.prefix() + container + "/" + iface }
 
-// ContainerID returns the ID of the container to which an attachment of this plugin belongs, and other IDs as they are.
+// ContainerID extracts the container ID from the ID of an attachment made by this plugin. It
+// returns other IDs unchanged.
 func ContainerID(attachment string) string {
 	if parts := strings.Split(attachment, "/"); strings.HasPrefix(attachment, "cni:") && len(parts) == 3 {
 		return parts[1]
@@ -148,14 +149,14 @@ func (c *config) previous() (*types100.Result, error) {
 	return r, nil
 }
 
-// ConfigFile is the name of the file with the network configuration of a cluster, as in Weave Net.
+// ConfigFile is the name of a cluster's CNI configuration file, the same as in Weave Net.
 const ConfigFile = "10-weave.conflist"
 
 // configVersion is the highest version that the plugin of Weave Net 2.8 accepts. It finds the file on the way back.
 const configVersion = "0.3.0"
 
-// WriteConfig writes [ConfigFile] to a folder, unless there is one. plugins is the folder with the programs of plugins, and settings are
-// those of ours.
+// WriteConfig creates [ConfigFile] in dir unless the file already exists. plugins is the directory
+// of the CNI executables, and settings holds this plugin's configuration keys.
 func WriteConfig(dir, plugins string, settings map[string]any) error {
 	settings["type"] = Name
 	list := []any{settings}

@@ -1,8 +1,9 @@
-// Package cni implements a CNI plugin, with which Kubernetes and other runtimes attach containers to the overlay. It supports CNI
-// 0.3.0 to 1.1.0. It sends all requests to the daemon over the control socket, and stores nothing itself.
+// Package cni implements the CNI plugin through which Kubernetes and other runtimes attach
+// containers to the overlay. It supports CNI 0.3.0 to 1.1.0. The plugin is stateless and sends
+// every request to the daemon's control socket.
 //
-// The ID of an attachment is "cni:NETWORK/CONTAINER/INTERFACE". The addresses are allocated to this ID. So all commands can be
-// repeated, and DEL works after the network namespace is gone.
+// Addresses are allocated to the attachment ID "cni:NETWORK/CONTAINER/INTERFACE". This makes every
+// command idempotent, and lets DEL work after the network namespace is gone.
 package cni
 
 import (
@@ -40,8 +41,8 @@ const (
 	maxConfig = 1 << 20
 )
 
-// Called reports whether a container runtime has started this process as a plugin: with the command in the environment, and
-// without arguments.
+// Called reports whether a container runtime started this process as a plugin, that is, with
+// CNI_COMMAND set and without arguments.
 func Called() bool { return os.Getenv("CNI_COMMAND") != "" && len(os.Args) == 1 }
 
 // Main runs the command that CNI_COMMAND names, and returns the exit code for the process.

@@ -1,4 +1,4 @@
-// Package control opens the control socket of a daemon.
+// Package control opens the daemon's control socket and receives file descriptors on it.
 package control
 
 import (
@@ -16,7 +16,8 @@ const socketMode = 0o600
 // maxSocketPath is the longest path of a Unix socket, in bytes.
 const maxSocketPath = len(syscall.RawSockaddrUnix{}.Path) - 1
 
-// Listen opens the control socket. Only the owner has access to a Unix socket. A socket left by a crashed daemon is replaced.
+// Listen opens the control socket at an absolute path or at host:port. A Unix socket is accessible
+// only to its owner, and replaces a stale socket left by a crashed daemon.
 func Listen(address string) (net.Listener, error) {
 	if !filepath.IsAbs(address) {
 		l, err := net.Listen("tcp", address)

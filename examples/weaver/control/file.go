@@ -65,13 +65,14 @@ func (c *fileConn) Close() error {
 
 type connKey struct{}
 
-// WithConn is for [net/http.Server.ConnContext]. It makes the connection known to [File].
+// WithConn stores the connection in the context, where [File] finds it. Use it as
+// [net/http.Server.ConnContext].
 func WithConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// File returns the file that the client has sent on the connection of a request, nil if there is none. It is open as long as the
-// connection.
+// File returns the file descriptor that the client passed on the request's connection, or nil if it
+// passed none. The file stays open until the connection closes.
 func File(ctx context.Context) *os.File {
 	c, ok := ctx.Value(connKey{}).(*fileConn)
 	if !ok {

@@ -26,9 +26,9 @@ import (
 	"github.com/overweave/overweave/internal/textfile"
 )
 
-// Attachments are the containers that are attached to the overlay by their ID.
+// Attachments attaches and detaches containers by their ID.
 type Attachments interface {
-	// Attach is called again for what is missing.
+	// Attach may be called repeatedly, and adds whatever is still missing.
 	Attach(ctx context.Context, r api.AttachRequest) (api.Attachment, error)
 	// Detach fails with [api.ErrNotAttached] if there is no such container.
 	Detach(ctx context.Context, r api.DetachRequest) error
@@ -45,11 +45,12 @@ func (w *Watcher) inspect(ctx context.Context, id string) (c dockercontainer.Ins
 	return c, err == nil && c.State != nil && c.State.Running && c.NetworkSettings != nil, err
 }
 
-// Await waits until a container that was just started is attached, if it was created through the proxy. If that fails, the container
-// ends, so that Docker's restart policy tries again.
+// Await waits until a newly started container is attached, if it was created through the proxy. If
+// attaching fails, Await kills the container so that Docker's restart policy can retry.
 func (w *Watcher) Await(ctx context.Context, id string) error { return w.await(ctx, id, true) }
 
-// AwaitExec is like Await, for a container whose program may have begun. It leaves the container alone if it fails.
+// AwaitExec is like Await for a container whose program may already be running. It never kills the
+// container.
 func (w *Watcher) AwaitExec(ctx context.Context, id string) error { return w.await(ctx, id, false) }
 
 func (w *Watcher) await(ctx context.Context, id string, isNew bool) error {

@@ -1,6 +1,6 @@
-// Package docker connects the containers of a Docker engine to the overlay: those on networks of the driver "weavemesh" (package
-// plugin), and those that are started through the API proxy (package proxy). It watches Docker's events to register names and to
-// release addresses.
+// Package docker connects Docker containers to the overlay. It handles containers on networks that
+// use the "weavemesh" driver (package plugin) and containers started through the API proxy (package
+// proxy). A [Watcher] follows Docker's events to register names and release addresses.
 package docker
 
 import (
@@ -26,7 +26,7 @@ import (
 // DefaultNetwork is the name of the Docker network that exists on each host with the plugin.
 const DefaultNetwork = "weave"
 
-// Networks are the containers of Docker networks, as the watcher needs them.
+// Networks tracks the endpoints of Docker networks for the watcher.
 type Networks interface {
 	// Describe records to which container an address belongs, and registers the names.
 	Describe(ctx context.Context, e Endpoint) error
@@ -36,7 +36,7 @@ type Networks interface {
 
 // Endpoint is a container's interface on a Docker network.
 type Endpoint struct {
-	ID        string // of the endpoint
+	ID        string // endpoint ID
 	Container string // ID of the container
 	NetNS     string // path of its network namespace
 	Address   netip.Addr
@@ -45,15 +45,17 @@ type Endpoint struct {
 
 // Config configures a [Watcher].
 type Config struct {
-	// Host is the address of Docker's API. Empty: $DOCKER_HOST, or Docker's default socket.
+	// Host is the address of the Docker API. The default is $DOCKER_HOST, or else Docker's default
+	// socket.
 	Host string
 	// Domain is the DNS domain of containers.
 	Domain string
-	// Subnet is the subnet of the network [DefaultNetwork]. Zero: that network is not created.
+	// Subnet is the subnet of [DefaultNetwork]. If it is the zero value, that network is not
+	// created.
 	Subnet netip.Prefix
-	// Networks are the containers of Docker networks. Required.
+	// Networks tracks the endpoints of Docker networks. It is required.
 	Networks Networks
-	// Options are the options of Docker networks. Required.
+	// Options stores the options of Docker networks. It is required.
 	Options plugin.Options
 	// Attachments attaches the containers that are created through the proxy. Required.
 	Attachments Attachments
@@ -63,11 +65,11 @@ type Config struct {
 	NoMulticastRoute bool
 	// NoHosts leaves the file /etc/hosts of containers as Docker writes it.
 	NoHosts bool
-	// Log is the logger. Nil: log messages are discarded.
+	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
-// Watcher watches a Docker engine. It makes requests only after events.
+// Watcher follows a Docker engine's events. It does not poll.
 type Watcher struct {
 	Config
 	api       *client.Client
@@ -101,8 +103,8 @@ func New(c Config) (*Watcher, error) {
 // API returns the client for the engine.
 func (w *Watcher) API() *client.Client { return w.api }
 
-// Address returns the address of the Docker engine in an environment. After `weave env`, DOCKER_HOST is the address of the proxy, and
-// another variable has that of the engine.
+// Address returns the Docker engine's address from the environment. After "weave env", DOCKER_HOST
+// points to the proxy, so the engine's address is taken from ORIG_DOCKER_HOST.
 func Address(lookup func(string) (string, bool)) string {
 	host, behindProxy := lookup("ORIG_DOCKER_HOST")
 	if !behindProxy {
@@ -114,7 +116,8 @@ func Address(lookup func(string) (string, bool)) string {
 	return cmp.Or(host, client.DefaultDockerHost)
 }
 
-// Dial returns a client for the Docker engine at an address, or for that of the environment. It connects with the first request.
+// Dial returns a client for the Docker engine at host, or at the address from the environment if
+// host is empty. The client connects on its first request.
 func Dial(host string) (*client.Client, error) {
 	if host == "" {
 		host = Address(os.LookupEnv)
@@ -134,7 +137,7 @@ const (
 	settleTime = time.Minute
 )
 
-// Run watches the engine until ctx ends. While there is none, it waits.
+// Run watches the engine until ctx is canceled. It waits while the engine is not running.
 func (w *Watcher) Run(ctx context.Context) error {
 	defer w.api.Close()
 	defer w.end()
@@ -158,7 +161,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// Connected returns since when the engine runs, and the daemon knows its containers; zero while it does not.
+// Connected returns the time since which the watcher has been connected to the engine and has known
+// its containers. It returns the zero time while it is disconnected.
 func (w *Watcher) Connected() time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()

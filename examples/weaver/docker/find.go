@@ -31,7 +31,8 @@ func (e Engine) Find(ctx context.Context, ref string) (container.Container, erro
 	return c, err
 }
 
-// Names returns the names that Weave Net registers for a container. Without Docker it returns none.
+// Names returns the DNS names that Weave Net would register for a container. It returns nil if
+// Docker is unavailable.
 func (e Engine) Names(ctx context.Context, id, domain string) []string {
 	if id == "" {
 		return nil

@@ -11,9 +11,12 @@ import (
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 )
 
-// Retire is for a daemon that ends for a longer time. It removes the Docker network [DefaultNetwork] unless containers are on it; busy are
-// the IDs of these. If no network of the plugin is left, it also ends the relay. Without relay, or while Docker does not run, it does
-// nothing. It fails with [ErrNotRetired] if an operator has stopped Docker, which any connection would start.
+// Retire cleans up after a daemon that will stay stopped. It removes [DefaultNetwork], unless
+// containers still use it, in which case it returns their IDs. If no network uses the plugin any
+// more, it also stops the relay.
+//
+// Retire does nothing if there is no relay or Docker is not running. It returns [ErrNotRetired] if
+// an operator has stopped Docker, because connecting would start Docker again.
 func Retire(ctx context.Context, host string, relay plugin.Relay) (busy []string, err error) {
 	if _, err := os.Stat(relay.Socket); err != nil {
 		return nil, nil

@@ -1,4 +1,5 @@
-// Package file replaces files in one step, so that readers and a crash find the old or the new one.
+// Package file replaces files atomically. Readers see either the old or the new content, even after
+// a crash.
 package file
 
 import (
@@ -7,7 +8,8 @@ import (
 	"os"
 )
 
-// Replace replaces the file at a path by the one that create makes at another path beside it.
+// Replace calls create with a temporary path in the same directory, syncs the new file, and renames
+// it to path.
 func Replace(path string, create func(path string) error) error {
 	temporary := path + ".new"
 	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -38,7 +40,7 @@ func sync(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// Write replaces the contents of a file.
+// Write atomically replaces the contents of a file.
 func Write(path string, data []byte, mode fs.FileMode) error {
 	return Replace(path, func(path string) error { return os.WriteFile(path, data, mode) })
 }

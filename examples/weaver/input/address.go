@@ -43,7 +43,7 @@ func Subnet(s string) (netip.Prefix, error) {
 	return p, checkUnicast(p)
 }
 
-// Network parses a network of clients or peers: a CIDR, or a single address.
+// Network parses a CIDR or a single IP address, and returns it as a masked prefix.
 func Network(s string) (netip.Prefix, error) {
 	s = Trim(s)
 	if addr, err := Addr(s); err == nil && addr.Zone() == "" {
@@ -68,7 +68,8 @@ func Addr(s string) (netip.Addr, error) {
 	return addr.Unmap(), nil
 }
 
-// Address parses the address of a container. If it has no prefix length, it gets that of the subnet that contains it.
+// Address parses a container's IPv4 address. The prefix length may be omitted if the address is in
+// subnet, in which case the subnet's prefix length is used.
 func Address(s string, subnet netip.Prefix) (netip.Prefix, error) {
 	s = Trim(s)
 	p, err := netip.ParsePrefix(s)
@@ -93,7 +94,8 @@ func CheckAddress(p netip.Prefix) error {
 	return checkUnicast(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
 }
 
-// AddrPort parses an IP address with an optional port. port is the default.
+// AddrPort parses an IP address with an optional port. If the port is omitted, the port argument is
+// used.
 func AddrPort(s string, port uint16) (netip.AddrPort, error) {
 	s = Trim(s)
 	if ap, err := netip.ParseAddrPort(s); err == nil {
@@ -114,7 +116,7 @@ func CheckPeerName(name peer.Name) error {
 	return nil
 }
 
-// PeerName parses the name of a peer, in any of the usual notations of a MAC address.
+// PeerName parses a peer name in any common MAC address notation.
 func PeerName(s string) (peer.Name, error) {
 	s = Trim(s)
 	if mac, err := net.ParseMAC(s); err == nil && len(mac) == peer.NameSize {
@@ -127,8 +129,8 @@ func PeerName(s string) (peer.Name, error) {
 	return name, CheckPeerName(name)
 }
 
-// Target parses the address of a peer: host or host:port. It returns a canonical form, with host names in lower case and IPv6
-// addresses without a port not in brackets.
+// Target parses a peer's address, given as host or host:port. In the result, host names are in
+// lower case, and an IPv6 address has brackets only if a port follows.
 func Target(s string) (string, error) {
 	target := Trim(s)
 	if !strings.Contains(target, "%") { // the zone of an IPv6 address is the name of an interface, in which case matters

@@ -1,5 +1,6 @@
-// Package input parses values from flags, arguments and files that people write. It tolerates quotes, white space and other
-// artefacts of copied text. Errors quote the value; callers add the name of the flag or field.
+// Package input parses the values that people type into flags, arguments and files. It tolerates
+// surrounding quotes, white space and the invisible characters of pasted text. Errors quote the
+// value, and callers add the name of the flag or field.
 package input
 
 import (
@@ -12,8 +13,8 @@ import (
 // blank reports whether a character is white space or has no width. Text copied from documents may contain such characters.
 func blank(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
-// Trim removes white space, byte-order marks and one pair of quotes around a value. Some tools keep the quotes in files with
-// variables.
+// Trim removes white space, byte-order marks and one pair of quotes around a value. Some tools pass
+// on the quotes that they read in an environment file.
 func Trim(s string) string {
 	s = strings.TrimFunc(s, blank)
 	if n := len(s); n >= 2 && s[0] == s[n-1] && (s[0] == '"' || s[0] == '\'') {
@@ -22,7 +23,7 @@ func Trim(s string) string {
 	return s
 }
 
-// Text parses a value that may be any text on one line.
+// Text trims a value and rejects it if it contains a control character, such as a newline.
 func Text(s string) (string, error) {
 	s = Trim(s)
 	if strings.ContainsFunc(s, unicode.IsControl) {
@@ -31,7 +32,7 @@ func Text(s string) (string, error) {
 	return s, nil
 }
 
-// List returns the elements of lists separated by commas or white space. It omits empty elements.
+// List splits its arguments at commas and white space, and returns the non-empty elements.
 func List(lists ...string) (elements []string) {
 	for _, s := range lists {
 		for _, e := range strings.FieldsFunc(s, func(r rune) bool { return r == ',' || blank(r) }) {
@@ -43,7 +44,8 @@ func List(lists ...string) (elements []string) {
 	return elements
 }
 
-// Choice returns the word that equals the value, ignoring case.
+// Choice returns the element of words that equals s, ignoring case. The words must be in lower
+// case.
 func Choice(s string, words ...string) (string, error) {
 	s = strings.ToLower(Trim(s))
 	if !slices.Contains(words, s) {
@@ -52,7 +54,7 @@ func Choice(s string, words ...string) (string, error) {
 	return s, nil
 }
 
-// HostName parses the DNS name of a container. It removes the slash with which names of Docker begin.
+// HostName parses a container's DNS name. It removes the leading slash of a Docker container name.
 func HostName(s string) (string, error) {
 	name := strings.TrimPrefix(Trim(s), "/")
 	wrong := strings.ContainsFunc(name, func(r rune) bool {
@@ -64,7 +66,7 @@ func HostName(s string) (string, error) {
 	return name, nil
 }
 
-// DeviceName parses the name of a network device, according to the rules of the kernel.
+// DeviceName parses a network interface name by the kernel's rules.
 func DeviceName(s string) (string, error) {
 	const longest = 15
 	s = Trim(s)
@@ -75,7 +77,7 @@ func DeviceName(s string) (string, error) {
 	return s, nil
 }
 
-// Domain parses the domain of containers, which may begin with a dot as in lists of search domains.
+// Domain parses the DNS domain for containers. It removes a leading dot.
 func Domain(s string) (string, error) {
 	return HostName(strings.TrimPrefix(Trim(s), "."))
 }

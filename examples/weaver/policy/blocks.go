@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Block allows traffic with a range of addresses, both ends included.
+// Block allows traffic to or from an inclusive range of addresses.
 type Block struct {
 	First, Last netip.Addr
 	Ports       PortRange

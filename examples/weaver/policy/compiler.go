@@ -8,8 +8,9 @@ import (
 	"slices"
 )
 
-// Compiler compiles a [State] to the rules for the endpoints of this host. Its cost depends on what changes: for a label of a pod
-// it compares the pod with the peers that local rules name, and looks at each chain once.
+// Compiler compiles a [State] into the rules for this host's endpoints. It works incrementally:
+// when a pod's label changes, it compares that pod with the peers named in local rules, and visits
+// each chain once.
 //
 // A Compiler is not safe for concurrent use.
 type Compiler struct {
@@ -47,7 +48,7 @@ func (c *Compiler) forget() {
 	}
 }
 
-// State returns the state, for decisions. Only the methods of the Compiler may change it.
+// State returns the current state for use with [Decide]. The caller must not modify it.
 func (c *Compiler) State() *State { return c.state }
 
 // SetNamespace adds a namespace or replaces its labels.
@@ -57,7 +58,8 @@ func (c *Compiler) SetNamespace(name string, labels map[string]string) {
 	c.relabelled(name, before)
 }
 
-// DeleteNamespace deletes the labels of a namespace. Its pods and policies are deleted one by one.
+// DeleteNamespace deletes a namespace's labels. The caller deletes its pods and policies
+// separately.
 func (c *Compiler) DeleteNamespace(name string) {
 	before := c.state.namespaceLabels(name)
 	c.state.DeleteNamespace(name)
@@ -111,8 +113,8 @@ func (c *Compiler) touch(addrs []netip.Addr) {
 	}
 }
 
-// Update returns the changes of the rules since the last call. From time to time it returns all rules, without those that have become
-// useless.
+// Update returns the rule changes since the previous call. Occasionally it returns a complete set
+// of rules instead, in order to drop unused rules.
 func (c *Compiler) Update() Update {
 	if c.worn() {
 		return c.Rules()

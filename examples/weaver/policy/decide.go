@@ -23,11 +23,12 @@ func (v Verdict) String() string { return [...]string{"no opinion", "allow", "de
 // Decision is the result of [Decide]. A connection passes if neither end denies it.
 type Decision struct {
 	Verdict Verdict
-	// Self means that the pod connects to itself, from which no policy isolates it.
+	// Self reports that the pod connects to itself, which is always allowed.
 	Self bool
-	// Node means that the pod connects to its own node, or the node to it, which no policy denies.
+	// Node reports that the connection is between a pod and its own node, which is always allowed.
 	Node bool
-	// Ends are the judgements for both pods, by Direction: Egress is that of the source, Ingress that of the destination.
+	// Ends holds the judgement for each pod, indexed by Direction: Egress for the source and
+	// Ingress for the destination.
 	Ends [2]Judgement
 }
 
@@ -42,7 +43,8 @@ type Judgement struct {
 	Isolating []NamespacedName
 }
 
-// Decide decides about a new connection. Replies belong to it, and need no decision.
+// Decide returns the verdict for a new connection. Replies are part of the connection and need no
+// separate decision.
 func Decide(s *State, c Connection) (d Decision) {
 	if c.Source == c.Destination {
 		return Decision{Self: true}
@@ -149,7 +151,7 @@ func (d Decision) String() string {
 	return "allowed: no policy isolates either end"
 }
 
-// Describe describes the judgement with its reason. dir is the direction that it is for.
+// Describe returns the judgement and its reason as text. dir is the direction that was judged.
 func (j Judgement) Describe(dir Direction) string {
 	switch {
 	case j.Verdict == Allow:

@@ -1,9 +1,17 @@
-// Package policy decides which connections the NetworkPolicy objects of a Kubernetes cluster (networking.k8s.io/v1) allow, and
-// compiles them to the rules of one host.
+// Package policy decides which connections the NetworkPolicy objects of a Kubernetes cluster
+// (networking.k8s.io/v1) allow, and compiles the policies into packet filter rules for one host.
 //
-// [Decide] is the semantics: a pure function of a [State] and a [Connection]. It also names the rule that decided. [Compiler]
-// turns a changing State into an equivalent [Update] for a packet filter at a time, with a cost that depends on the change.
-// Package nft applies updates to the kernel, and package enforce runs both on a host.
+// [Decide] defines the semantics. It is a pure function of a [State] and a [Connection], and it
+// also names the deciding rule:
 //
-// The package has no dependencies on Kubernetes, the kernel or the clock. Package kube converts objects of the API.
+//	c, err := state.ParseConnection("shop/web", "shop/db:5432")
+//	...
+//	fmt.Println(policy.Decide(state, c))
+//
+// A [Compiler] turns each change of the state into an [Update] for a packet filter, at a cost
+// proportional to the change. Package nft applies updates to the kernel, and package enforce runs
+// the compiler and the filter on a host.
+//
+// This package does not depend on Kubernetes, the kernel or the clock. Package kube converts
+// Kubernetes API objects to its types.
 package policy

@@ -39,26 +39,27 @@ func (p Protocol) String() string {
 	return fmt.Sprintf("protocol %d", uint8(p))
 }
 
-// Pod is a pod with its own network. Pods that use the network of their node, and pods that have ended, are no pods to a policy:
-// they have no Addrs.
+// Pod is a Kubernetes pod. Policies ignore pods that use the host network and pods that have
+// terminated, so such pods have no Addrs.
 type Pod struct {
 	NamespacedName
-	UID    string // distinguishes pods that had the same name one after the other; may be empty
+	UID    string // distinguishes successive pods with the same name; may be empty
 	Labels map[string]string
 	Addrs  []netip.Addr
 	Ports  []NamedPort
 	Since  time.Time    `json:",omitzero"`  // when the pod got its network; the zero time if that is not known
 	Node   []netip.Addr `json:",omitempty"` // addresses of its node; empty if they are not known
 
-	// Unknown means that the API server has not described the pod yet, so that its labels are not known. Each policy that may
-	// select it isolates it. Rules apply to it only if they do not depend on labels of pods.
+	// Unknown reports that the API server has not described the pod yet, so its labels are unknown.
+	// Every policy that might select the pod isolates it, and only rules that do not depend on pod
+	// labels apply to it.
 	Unknown bool
 }
 
 // on reports whether an address is that of the pod's node.
 func (p *Pod) on(node netip.Addr) bool { return p != nil && slices.Contains(p.Node, node) }
 
-// NamedPort is a port that a container of a pod gives a name.
+// NamedPort is a named container port.
 type NamedPort struct {
 	Name     string
 	Protocol Protocol
@@ -94,7 +95,8 @@ func (d Direction) String() string {
 	return "ingress"
 }
 
-// Policy selects pods of its own namespace. It isolates them in one or both directions, and allows some connections in them.
+// Policy selects pods in its own namespace, isolates them in one or both directions, and lists the
+// connections that remain allowed.
 type Policy struct {
 	NamespacedName
 	Pods    Selector
@@ -112,12 +114,14 @@ type Rule struct {
 
 // Peer matches the other end of a connection: either pods by their labels, or addresses. The zero value matches nothing.
 type Peer struct {
-	// Namespaces selects the namespaces of the pods. Nil means that of the policy.
+	// Namespaces selects the namespaces of the pods. If it is nil, the policy's own namespace is
+	// used.
 	Namespaces *Selector
-	// Pods selects pods in these namespaces. Nil means all, if Namespaces is not nil.
+	// Pods selects pods in these namespaces. If only Namespaces is set, all of their pods match.
 	Pods *Selector
 
-	// Block matches addresses, except those in Except. It is used only if both selectors are nil.
+	// Block matches the addresses that are not in Except. It is used only if both selectors are
+	// nil.
 	Block  netip.Prefix
 	Except []netip.Prefix
 }
@@ -152,11 +156,12 @@ func (p Port) fixed() PortRange {
 	return PortRange{Protocol: p.Protocol, First: p.First, Last: p.Last}
 }
 
-// Connection is described by its first packet, after the address translation of services.
+// Connection describes a connection by its first packet, after service addresses have been
+// translated.
 type Connection struct {
 	Source, Destination netip.Addr
 	Protocol            Protocol
-	Port                uint16 // of the destination; 0 for protocols without ports
+	Port                uint16 // destination port; 0 for protocols without ports
 }
 
 // String returns for instance "10.32.0.1 to 10.32.0.2, TCP port 80".

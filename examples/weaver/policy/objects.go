@@ -2,7 +2,7 @@ package policy
 
 import "maps"
 
-// Objects are the objects of a cluster that a [State] is made of. They can be encoded as JSON.
+// Objects holds the cluster objects that make up a [State]. It can be encoded as JSON.
 type Objects struct {
 	Namespaces map[string]map[string]string `json:"namespaces"` // labels by name
 	Pods       []Pod                        `json:"pods"`

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// ParseConnection returns the connection from one end to another as people write them: "NAMESPACE/POD" or an address, with
-// ":PORT" at the destination. The port is a number, or the name that the pod gives it; "/udp" or "/sctp" may follow.
+// ParseConnection parses the two ends of a connection. Each end is "NAMESPACE/POD" or an IP
+// address, and the destination is followed by ":PORT". The port is a number or the name of one of
+// the pod's ports, optionally followed by "/udp" or "/sctp".
 func (s *State) ParseConnection(from, to string) (c Connection, err error) {
 	sources, _, err := s.parseEnd(from)
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 
 const lastPort = math.MaxUint16
 
-// PortRange is a range of destination ports of a protocol, both ends included. With [AnyProtocol] it stands for all traffic.
+// PortRange is an inclusive range of destination ports for a protocol. With [AnyProtocol] it
+// matches all traffic.
 type PortRange struct {
 	Protocol    Protocol
 	First, Last uint16

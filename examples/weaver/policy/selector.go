@@ -13,7 +13,8 @@ import (
 // Selector selects by labels: all of its requirements must be met. The empty selector selects everything.
 type Selector []Requirement
 
-// MarshalJSON keeps an empty selector, which matches everything, apart from none.
+// MarshalJSON encodes the selector so that an empty selector, which matches everything, stays
+// distinct from a missing selector.
 func (s Selector) MarshalJSON() ([]byte, error) {
 	if len(s) == 0 {
 		return []byte("[]"), nil
@@ -25,7 +26,7 @@ func (s Selector) MarshalJSON() ([]byte, error) {
 type Requirement struct {
 	Key      string
 	Operator Operator
-	Values   []string // of In and NotIn
+	Values   []string // used by In and NotIn
 }
 
 // Operator is the operator of a [Requirement].
@@ -40,7 +41,8 @@ const (
 	DoesNotExist          // the label is missing
 )
 
-// Equal returns the requirements that labels have the given values, in order of their keys.
+// Equal returns a selector that requires each label to have the given value. The requirements are
+// sorted by key.
 func Equal(labels map[string]string) (s Selector) {
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		s = append(s, Requirement{Key: key, Operator: In, Values: []string{labels[key]}})

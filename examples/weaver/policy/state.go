@@ -11,10 +11,11 @@ import (
 // nameLabel is a label that each namespace has.
 const nameLabel = "kubernetes.io/metadata.name"
 
-// State is what a decision depends on: namespaces, pods, policies, and the pods that run on this host. Objects may come in any
-// order, and may refer to objects that are not there yet.
+// State holds the input of a decision: namespaces, pods, policies and this host's endpoints.
+// Objects may be added in any order, and may refer to objects that do not exist yet.
 //
-// A State is not safe for concurrent use. The objects that it is given, and their maps and slices, must not be changed afterwards.
+// A State is not safe for concurrent use. It retains the objects passed to it, so the caller must
+// not modify them or their maps and slices afterwards.
 type State struct {
 	namespaces map[string]map[string]string
 	policies   map[string][]*Policy // by namespace, sorted by name
@@ -42,7 +43,7 @@ type Endpoint struct {
 	Addrs  []netip.Addr
 
 	Port string           // the host's end of the interface; it need not exist yet
-	MAC  net.HardwareAddr // of the pod's end
+	MAC  net.HardwareAddr // MAC address inside the pod
 }
 
 // NewState returns an empty State.
@@ -59,7 +60,8 @@ func (s *State) SetNamespace(name string, labels map[string]string) {
 	s.namespaces[name] = withName(name, labels)
 }
 
-// DeleteNamespace deletes the labels of a namespace. Its pods and policies are deleted one by one.
+// DeleteNamespace deletes a namespace's labels. The caller deletes its pods and policies
+// separately.
 func (s *State) DeleteNamespace(name string) { delete(s.namespaces, name) }
 
 // namespaceLabels returns the labels of a namespace, which are only its name if the namespace is not known.
@@ -127,7 +129,8 @@ func (s *State) SetPod(p Pod) { s.setPod(p) }
 // DeletePod deletes a pod.
 func (s *State) DeletePod(name NamespacedName) { s.deletePod(name) }
 
-// Attach adds or replaces an endpoint of this host. Its pod has the addresses from now on, whether or not the pod is known.
+// Attach adds or replaces an endpoint on this host. From then on its addresses belong to its pod,
+// even if the pod is not known yet.
 func (s *State) Attach(e Endpoint) { s.attach(e) }
 
 // Detach deletes an endpoint.
@@ -251,8 +254,9 @@ func without(a, b []netip.Addr) (list []netip.Addr) {
 	return list
 }
 
-// PodAt returns the pod with an address. If several claim it, because the API server has not yet reported the end of an old one,
-// it is the one on this host, or else the one whose network is the newest.
+// PodAt returns the pod that has an address. Several pods can claim an address until the API server
+// reports that the old pod has terminated. PodAt then prefers a pod on this host, and otherwise the
+// pod whose network was set up last.
 func (s *State) PodAt(addr netip.Addr) (Pod, bool) {
 	if p := s.podAt(addr); p != nil {
 		return *p, true

@@ -2,14 +2,16 @@ package policy
 
 import "net/netip"
 
-// Update describes how the rules of a host change. It is applied as a whole: first what is removed, then what is added.
+// Update describes a change to a host's rules. It is applied atomically, with removals before
+// additions.
 //
-// The rules work as follows. Each isolated pod has a [Chain] for the direction. The chain accepts a new connection if one of its
-// blocks contains the address of the other end, or if it has an [Entry] for a class of the other end. Everything else is denied.
-// A class has all pods that no rule on this host distinguishes. So a packet needs a fixed number of look-ups, however many
-// policies, rules and pods there are.
+// Each isolated pod has a [Chain] for each isolated direction. The chain accepts a new connection
+// if one of its blocks contains the remote address, or if it has an [Entry] for a class of the
+// remote pod. It denies everything else. A class is a set of pods that no rule on this host tells
+// apart. A packet therefore needs a fixed number of lookups, regardless of the number of policies,
+// rules and pods.
 type Update struct {
-	// Reset means that the update describes all rules, and replaces those in effect.
+	// Reset reports that the update contains all rules and replaces the current rules.
 	Reset bool
 
 	RemovedSubjects, AddedSubjects []Subject
@@ -25,7 +27,8 @@ type Subject struct {
 	Chain     uint32
 }
 
-// Chain is what some isolated pods are allowed in one direction. Its blocks do not overlap, and do not change.
+// Chain holds the traffic allowed in one direction for a group of isolated pods. Its blocks do not
+// overlap and never change.
 type Chain struct {
 	ID        uint32
 	Direction Direction
@@ -40,21 +43,21 @@ type Entry struct {
 	Ports        PortRange
 }
 
-// Grouping is a way to divide pods into classes. There are two, since the classes of one that distinguishes everything would be as
-// many as namespaces times apps.
+// Grouping is a way to partition pods into classes. There are two groupings, because a single
+// partition would need a class for every combination of namespace and application.
 type Grouping uint8
 
 // Groupings.
 const (
-	ByNamespace Grouping = iota // by what rules say about all pods of a namespace
-	ByPod                       // by what rules say about some pods
+	ByNamespace Grouping = iota // for rules that select whole namespaces
+	ByPod                       // for rules that select individual pods
 )
 
 // Member is the address of a pod that belongs to a class. It may have a class in each grouping.
 type Member struct {
 	Addr     netip.Addr
 	Grouping Grouping
-	Class    uint32 // differs from those of the other grouping
+	Class    uint32 // unique across both groupings
 }
 
 // Empty reports whether the update changes nothing.
@@ -63,9 +66,9 @@ func (u *Update) Empty() bool {
 		len(u.RemovedChains)+len(u.AddedChains)+len(u.AddedEntries) == 0
 }
 
-// Denial is a denied packet that would have begun a connection.
+// Denial describes a denied packet that would have opened a connection.
 type Denial struct {
 	Connection
 	SourcePort uint16
-	Direction  Direction // of the pod whose policies deny it
+	Direction  Direction // as seen by the pod whose policies denied the packet
 }

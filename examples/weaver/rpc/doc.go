@@ -1,6 +1,8 @@
-// Package rpc sends requests between the daemons of a mesh. They travel as unicast messages of a gossip channel, so they reach
-// each peer, directly or through others, and only peers that know the password of the mesh can send them.
+// Package rpc sends requests between the daemons of a mesh. Requests are unicast gossip messages,
+// so they reach every peer, relayed if necessary. In an encrypted mesh, only peers that know the
+// password can send them.
 //
-// A [Service] at each peer serves requests by method. Bodies are JSON. A peer without the channel, such as one of Weave Net, does
-// not answer: see [ErrNoAnswer].
+// Each peer runs a [Service] that dispatches requests by method name. Request and response bodies
+// are JSON. A peer that lacks the channel, such as a Weave Net peer, never responds; see
+// [ErrNoAnswer].
 package rpc

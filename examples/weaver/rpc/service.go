@@ -16,7 +16,7 @@ import (
 const Channel = "weaver-rpc"
 
 const (
-	// AnswerTime is how long [Service.Call] waits for an answer if its context does not end earlier.
+	// AnswerTime is the timeout of [Service.Call].
 	AnswerTime = 5 * time.Second
 
 	maxServed  = 16 // requests of other peers at the same time
@@ -25,7 +25,8 @@ const (
 )
 
 var (
-	// ErrNoAnswer means that a peer has not answered in time. It runs Weave Net or an earlier version of weaver, or is overloaded.
+	// ErrNoAnswer means that a peer did not respond in time. It may run Weave Net or an older
+	// weaver, or be overloaded.
 	ErrNoAnswer = errors.New("no answer")
 	// ErrUnsupported means that a peer does not support the request, because it runs an earlier version.
 	ErrUnsupported = errors.New("request not supported by the version of the peer")
@@ -33,7 +34,7 @@ var (
 	errBusy = errors.New("too many requests")
 )
 
-// Silence describes why a peer does not answer, given the error of [Service.Call].
+// Silence turns an error from [Service.Call] into an explanation for the user.
 func Silence(err error) string {
 	switch {
 	case errors.Is(err, ErrNoAnswer):
@@ -47,7 +48,8 @@ func Silence(err error) string {
 // Handler serves the requests of one method. from may be this peer. The result is encoded as JSON.
 type Handler func(ctx context.Context, from peer.Name, body []byte) (any, error)
 
-// Service serves requests of other peers, and sends requests to them. It is safe for concurrent use, except Handle.
+// Service sends requests to other peers and serves their requests. It is safe for concurrent use,
+// except for [Handle].
 type Service struct {
 	bus      gossip.Bus
 	sender   gossip.Sender
@@ -67,7 +69,7 @@ type call struct {
 	answer chan message
 }
 
-// New joins the channel. The caller adds handlers before it runs the bus.
+// New joins the gossip channel. Add all handlers before the bus runs.
 func New(bus gossip.Bus) (*Service, error) {
 	s := &Service{bus: bus, handlers: map[string]Handler{}, waiting: map[uint64]call{}}
 	var err error
@@ -86,7 +88,7 @@ func Handle[In any](s *Service, method string, f func(ctx context.Context, from 
 	}
 }
 
-// Run serves requests until ctx ends, and returns when all handlers have returned.
+// Run serves requests until ctx is canceled, and then waits for the running handlers.
 func (s *Service) Run(ctx context.Context) error {
 	s.mu.Lock()
 	s.ctx = ctx
@@ -99,8 +101,8 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// Call sends a request to a peer and decodes the answer into out, which may be nil. Requests to this peer itself are served at
-// once.
+// Call sends a request to a peer and decodes the response into out, which may be nil. A request to
+// the local peer calls the handler directly. The encoded request must not exceed 64 KiB.
 func (s *Service) Call(ctx context.Context, to peer.Name, method string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {

@@ -46,7 +46,8 @@ func subnetOf(arg string) (path string, ok bool) {
 	}
 }
 
-// ErrNoAllocation means that an argument asks for an allocated address, and the daemon allocates none.
+// ErrNoAllocation means that an argument asks for an allocated address although address allocation
+// is disabled.
 var ErrNoAllocation = errors.New("IP address allocation must be enabled to use 'net:'")
 
 // obtain allocates or claims the addresses for an owner. Without arguments, it allocates one of the default subnet.

@@ -14,18 +14,18 @@ import (
 	"github.com/overweave/overweave/examples/weaver/container"
 )
 
-// Command is the command weave.
+// Command implements the weave command.
 type Command struct {
 	Host
 	Out, Err io.Writer
-	// Version is that of this program.
+	// Version is the version of this executable.
 	Version string
 	// Service runs the daemon.
 	Service background.Service
 	// Supported reports whether the daemon has an option.
 	Supported func(option string) bool
 
-	// Retire, if not nil, is called after the daemon with a control socket was stopped.
+	// Retire, if not nil, is called with the daemon's control socket after the daemon has stopped.
 	Retire func(ctx context.Context, socket string) error
 
 	getenv    func(string) string
@@ -57,7 +57,7 @@ func (f failure) Error() string { return f.text }
 // errUsage makes the command print its usage.
 var errUsage = errors.New("usage")
 
-// New returns the command for the environment of this process.
+// New returns a Command configured from this process's environment variables.
 func New(version string, containers container.Finder, supported func(option string) bool) (*Command, error) {
 	env := func(name, otherwise string) string {
 		if value := os.Getenv(name); value != "" {

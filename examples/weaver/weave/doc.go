@@ -1,3 +1,4 @@
-// Package weave implements the command line of Weave Net 2.8 for a daemon of this project: the commands, outputs and exit codes that
-// scripts rely on. The operations of [Host] are also those of the command weaver.
+// Package weave implements the weave command of Weave Net 2.8 on top of the weaver daemon, with the
+// subcommands, output and exit codes that scripts rely on. The weaver command shares the operations
+// of [Host].
 package weave

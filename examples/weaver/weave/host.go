@@ -18,11 +18,11 @@ import (
 	"github.com/overweave/overweave/internal/device"
 )
 
-// Host is this host, its daemon and its containers.
+// Host operates on the local host, its daemon and its containers.
 type Host struct {
 	Client     *api.Client
 	Bridge     string           // as configured in the daemon
-	Containers container.Finder // of the container runtime
+	Containers container.Finder // looks up containers in the runtime
 	Warnings   io.Writer
 }
 
@@ -136,9 +136,9 @@ func (h Host) name(ctx context.Context, method, owner string, addr netip.Addr, f
 
 // Names describes names to add or remove.
 type Names struct {
-	Addrs     []netip.Addr // empty: those of the container
+	Addrs     []netip.Addr // if empty, the container's addresses
 	Container string       // name or ID; "" for a name without a container
-	Name      string       // "": the host name of the container
+	Name      string       // if empty, the container's host name
 }
 
 // AddNames adds names for addresses.

@@ -44,7 +44,7 @@ func (c *Command) changeNamesOf(ctx context.Context, args []string, change func(
 	return err
 }
 
-// ParseNames parses the arguments [IP...] [CONTAINER] of commands about names.
+// ParseNames parses the arguments [IP...] [CONTAINER] of dns-add and dns-remove.
 func ParseNames(args []string, name string) (n Names, err error) {
 	n.Name = name
 	for len(args) > 0 {

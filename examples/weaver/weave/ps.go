@@ -17,9 +17,10 @@ import (
 // shortID is the length of names in the list of containers.
 const shortID = 12
 
-// List returns a line for each interface that is connected to the bridge: name, MAC address and addresses. Without arguments, it
-// lists the bridge and all containers; otherwise those in the arguments, named as there. It looks into the network namespaces, so it
-// needs no daemon.
+// List returns one line for each interface connected to the bridge, with its name, MAC address and
+// IP addresses. If refs is empty, it lists the bridge and all containers. Otherwise it lists the
+// given containers under the given names. It inspects the network namespaces directly, so it works
+// without a daemon.
 func (h Host) List(ctx context.Context, refs []string) (string, error) {
 	if _, err := device.Addresses(h.Bridge); err != nil {
 		return "", err

@@ -119,7 +119,7 @@ func (c *Command) prime(ctx context.Context, args []string) error {
 	return c.Prime(ctx)
 }
 
-// Prime waits until there is an address ring.
+// Prime waits until the address ring is initialized.
 func (h Host) Prime(ctx context.Context) error {
 	_, err := h.Client.WeaveNet(ctx, http.MethodGet, "/ring")
 	return err

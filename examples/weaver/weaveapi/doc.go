@@ -1,3 +1,4 @@
-// Package weaveapi serves the HTTP API of Weave Net 2.8, for the weave command, scripts and programs written for it. The paths,
-// texts and status codes are those of docs/protocol/weavenet-http-api.md.
+// Package weaveapi serves the HTTP API of Weave Net 2.8 for the weave command and for scripts and
+// programs that were written for it. docs/protocol/weavenet-http-api.md specifies the paths,
+// responses and status codes.
 package weaveapi

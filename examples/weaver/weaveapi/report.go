@@ -78,8 +78,8 @@ func (s server) report(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Report has the fields of Weave Net's report: section 9 of docs/protocol/weavenet-http-api.md. Parts of services that are off are
-// left out.
+// Report has the fields of Weave Net's report, as specified in section 9 of
+// docs/protocol/weavenet-http-api.md. The sections of disabled services are omitted.
 type Report struct {
 	Ready        bool
 	Version      string
@@ -94,7 +94,7 @@ type Report struct {
 	Proxy  *Proxy  `json:",omitempty"`
 }
 
-// Proxy is the proxy for Docker's API.
+// Proxy is the report's section about the Docker API proxy.
 type Proxy struct{ Addresses []string }
 
 func (s server) describe() Report {

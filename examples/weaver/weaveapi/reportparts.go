@@ -55,7 +55,7 @@ type BroadcastRoute struct {
 	Via    []string
 }
 
-// Connection is a connection of this peer, or a target without one.
+// Connection is a connection of this peer, or a target that is not connected.
 type Connection struct {
 	Address     string
 	Outbound    bool
@@ -63,7 +63,7 @@ type Connection struct {
 	Attrs       map[string]any
 }
 
-// MAC is the place of a station.
+// MAC is an FDB entry: a MAC address and the peer at which it was learned.
 type MAC struct {
 	Mac, Name, NickName string
 	LastSeen            time.Time
@@ -166,7 +166,7 @@ type DNS struct {
 	Entries  []Name
 }
 
-// Name is an address of a name, or a tombstone of one.
+// Name is a DNS record or its tombstone.
 type Name struct {
 	Hostname, Origin, ContainerID string
 	Address                       netip.Addr

@@ -17,18 +17,21 @@ import (
 	"github.com/overweave/overweave/ipam"
 )
 
-// Config has the parts of a daemon that the API gives access to.
+// Config holds the parts of the daemon that the API exposes.
 type Config struct {
 	// Report returns the state of the daemon.
 	Report func() api.Report
-	// IPAM allocates addresses, and Names has the names of containers. If one is nil, its paths do not exist.
+	// IPAM allocates addresses, and Names holds the DNS records. If either is nil, its routes are
+	// not registered.
 	IPAM  *ipam.Allocator
 	Names *dns.Table
-	// Anonymous is called for each address that a client gets with the ID [ipam.Anonymous], before the answer. Nil: nothing is.
+	// Anonymous, if not nil, is called for each address allocated to the ID [ipam.Anonymous],
+	// before the response is sent.
 	Anonymous func(netip.Addr) error
 	// Host changes the host and the mesh.
 	Host Host
-	// ProxyAddresses returns where the proxy for Docker's API listens. Nil: there is none.
+	// ProxyAddresses returns the listen addresses of the Docker API proxy. It is nil if the proxy
+	// is disabled.
 	ProxyAddresses func() []string
 	// Log receives the requests that were ignored although their response reports success, as in
 	// Weave Net. If it is nil, nothing is logged.
@@ -43,11 +46,11 @@ type Host interface {
 	Hide(addr netip.Prefix) error
 	// Vacate frees an address if the container that has it no longer exists.
 	Vacate(ctx context.Context, addr netip.Addr) error
-	// Connect adds or replaces the peers to connect to, and Forget removes some.
+	// Connect adds or replaces the peers to connect to. Forget removes peers from that list.
 	Connect(replace bool, peers []string) error
 	Forget(peers []string) error
-	// TakeOver takes over the address space of a peer that is gone, given by name or nickname. The error wraps [ErrUnknownPeer] if
-	// it has none.
+	// TakeOver takes over the address ranges of a removed peer, given by name or nickname. The
+	// error wraps [ErrUnknownPeer] if that peer owns no ranges.
 	TakeOver(ctx context.Context, peer string) (addresses uint64, err error)
 }
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 )
 
-// MulticastOption is the option of a network whose containers get a route for multicast.
+// MulticastOption is the network option that gives containers a multicast route.
 const MulticastOption = "works.weave.multicast"
 
 // genericOptions is the key of the options that the user gives with --opt.
@@ -36,7 +36,7 @@ func (d *driver) createNetwork(_ context.Context, r networkRequest) (any, error)
 	return empty, d.options.SetMulticast(r.NetworkID, multicast)
 }
 
-// ParseMulticast parses the value of [MulticastOption]. Without a value the option is on.
+// ParseMulticast parses the value of [MulticastOption]. An empty value enables the option.
 func ParseMulticast(value string) (bool, error) {
 	if value == "" {
 		return true, nil

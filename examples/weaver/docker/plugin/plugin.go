@@ -1,5 +1,6 @@
-// Package plugin implements Docker's protocol for plugins, version 1, as the network driver and IPAM driver "weavemesh". It knows
-// nothing of the overlay beyond [Network]. Section 2 of docs/protocol/weavenet-docker.md describes the protocol.
+// Package plugin implements the "weavemesh" network driver and IPAM driver, using version 1 of
+// Docker's plugin protocol. It reaches the overlay only through the [Network] interface. Section 2
+// of docs/protocol/weavenet-docker.md describes the protocol.
 package plugin
 
 import (
@@ -19,11 +20,12 @@ import (
 // Name is the name of both drivers.
 const Name = "weavemesh"
 
-// Network is the overlay, as the drivers need it. Its methods are called concurrently.
+// Network is the drivers' interface to the overlay. Its methods are called concurrently.
 type Network interface {
-	// Subnets returns the range of the overlay, and the subnet for networks without one.
+	// Subnets returns the overlay's address range and the default subnet for new networks.
 	Subnets() (all, standard netip.Prefix, err error)
-	// Allocate returns a free address of a subnet. It waits until there is one, or ctx ends.
+	// Allocate allocates an address in a subnet. It waits until an address is free or ctx is
+	// canceled.
 	Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error)
 	// Claim reserves an address chosen by the user, with the prefix length of its network.
 	Claim(ctx context.Context, addr netip.Prefix) error
@@ -39,7 +41,7 @@ type Network interface {
 type Endpoint struct {
 	ID      string // hexadecimal
 	Address netip.Prefix
-	MAC     net.HardwareAddr // nil: any
+	MAC     net.HardwareAddr // nil lets the driver choose
 }
 
 // portIDs is the number of characters of an endpoint's ID in the names of its devices.
@@ -48,10 +50,11 @@ const portIDs = 9
 // HostPort returns the name of the host's end of an endpoint's veth pair.
 func HostPort(endpoint string) string { return "vethwl" + endpoint[:min(portIDs, len(endpoint))] }
 
-// ContainerPort returns the name of the other end until Docker moves and renames it.
+// ContainerPort returns the name that the container's end of the veth pair has until Docker moves
+// and renames it.
 func ContainerPort(endpoint string) string { return "vethwg" + endpoint[:min(portIDs, len(endpoint))] }
 
-// Options remembers the options of networks, which Docker tells only when it creates them.
+// Options stores network options, which Docker sends only when it creates a network.
 type Options interface {
 	// Multicast reports whether containers get a route for multicast.
 	Multicast(network string) bool

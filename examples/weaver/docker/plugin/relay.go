@@ -60,7 +60,8 @@ func removePort(body []byte) {
 	}
 }
 
-// Run serves the socket until ctx ends or a client ends the relay. It replaces an existing socket.
+// Run serves the socket until ctx is canceled or a client stops the relay. It replaces an existing
+// socket.
 func (r Relay) Run(ctx context.Context) error {
 	l, err := r.listen()
 	if err != nil {
@@ -172,7 +173,8 @@ func client(address string) *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
 }
 
-// Start starts the relay as another process with start, unless it runs already, and waits until it answers.
+// Start calls start to launch the relay as a separate process, unless the relay is already running,
+// and waits until it responds.
 func (r Relay) Start(ctx context.Context, start func() error) error {
 	running, err := r.find(ctx)
 	if err == nil && running == r {
@@ -191,7 +193,7 @@ func (r Relay) Start(ctx context.Context, start func() error) error {
 	return r.await(ctx, true)
 }
 
-// End ends the relay for a daemon, if it runs. Docker then finds no plugin.
+// End stops the daemon's relay if it is running. Docker can no longer find the plugin afterwards.
 func (r Relay) End(ctx context.Context) error {
 	running, err := r.find(ctx)
 	if err != nil || running.Control != r.Control {

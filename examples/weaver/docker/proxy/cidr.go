@@ -11,14 +11,15 @@ import (
 // Addresses are the addresses that a container asks for.
 type Addresses struct {
 	Fixed   []netip.Prefix
-	Subnets []netip.Prefix // an address of each is allocated; the zero value is the default subnet
+	Subnets []netip.Prefix // one address is allocated in each; a zero prefix is the default subnet
 }
 
 // variable is the environment variable with which a container chooses its addresses.
 const variable = "WEAVE_CIDR="
 
-// Wanted returns the addresses for a container. ok is false if it does not belong on the overlay: it uses the network of the host,
-// of another container or of the user, or it says so.
+// Wanted returns the addresses that a container requests. ok is false if the container opts out of
+// the overlay, or if it uses the host's network, another container's network or a user-defined
+// network.
 func Wanted(networkMode string, env []string, byDefault bool) (a Addresses, ok bool, err error) {
 	switch networkMode {
 	case "", "default", "bridge", "none":

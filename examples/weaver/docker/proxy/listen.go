@@ -24,7 +24,7 @@ const defaultPort = "12375" // as for Weave Net
 // Listeners are the sockets of a proxy.
 type Listeners struct {
 	All       []net.Listener
-	Addresses []string // as clients give them in DOCKER_HOST, those of TCP first
+	Addresses []string // in DOCKER_HOST syntax, TCP addresses first
 }
 
 // Close closes all listeners and removes their sockets. Links to a socket stay.
@@ -38,7 +38,8 @@ func (l Listeners) Close() error {
 	return errors.Join(errs...)
 }
 
-// DefaultAddress returns the address at which the proxy listens if the user gives none: of the same kind as that of Docker.
+// DefaultAddress returns the proxy's default listen address: TCP if Docker listens on TCP, and a
+// Unix socket otherwise.
 func DefaultAddress(dockerHost string) string {
 	if strings.HasPrefix(dockerHost, "tcp://") {
 		return "tcp://0.0.0.0:" + defaultPort
@@ -46,8 +47,9 @@ func DefaultAddress(dockerHost string) string {
 	return "unix://" + DefaultSocket
 }
 
-// Listen opens the sockets. Addresses are paths or host:port, with or without the scheme. A Unix socket has the owner and the mode
-// of Docker's own. security is for TCP; nil: none.
+// Listen opens the proxy's sockets. Each address is a path or host:port, with an optional scheme.
+// The Unix socket gets the owner and mode of Docker's socket. If security is not nil, TCP listeners
+// use TLS.
 func Listen(addresses []string, dockerSocket string, security *tls.Config) (l Listeners, err error) {
 	defer func() {
 		if err != nil {
@@ -139,13 +141,13 @@ func sameFile(a, b string) bool {
 // maxPEM limits a certificate or key file. A bundle of all public CAs has about 250 KiB.
 const maxPEM = 1 << 20
 
-// TLS are the options for TLS, with the meaning that they have for Docker.
+// TLS holds the TLS options, which mean the same as Docker's options.
 type TLS struct {
 	Enabled, Verify bool
-	CA, Cert, Key   string // files; empty: ca.pem, cert.pem and key.pem in $DOCKER_CERT_PATH or ~/.docker
+	CA, Cert, Key   string // paths; the defaults are ca.pem, cert.pem and key.pem in $DOCKER_CERT_PATH or ~/.docker
 }
 
-// Config returns the configuration of a server, nil without TLS.
+// Config returns the server's TLS configuration, or nil if TLS is disabled.
 func (t TLS) Config() (*tls.Config, error) {
 	if !t.Enabled && !t.Verify {
 		return nil, nil

@@ -1,6 +1,7 @@
-// Package proxy implements a proxy for Docker's API. Containers that are created through it have an interface on the overlay, with
-// an address and a name, before their first process runs. All other requests pass unchanged. Section 1 of
-// docs/protocol/weavenet-docker.md describes the behaviour.
+// Package proxy implements a proxy for the Docker API. A container created through the proxy gets
+// an overlay interface, an address and a DNS name before its first process runs. All other requests
+// are passed through unchanged. Section 1 of docs/protocol/weavenet-docker.md describes the
+// behaviour.
 package proxy
 
 import (
@@ -27,25 +28,28 @@ type Config struct {
 	API *client.Client
 	// Await waits until a running container is attached. If that fails, it kills the container. Required.
 	Await func(ctx context.Context, id string) error
-	// AwaitExec is the same for a container in which a client starts another process. It does not kill the container. Nil: Await is called.
+	// AwaitExec is like Await for a container in which a client starts another process. It must not
+	// kill the container. If it is nil, Await is used.
 	AwaitExec func(ctx context.Context, id string) error
 	// WaitDir is the directory of the host with the program of package wait. Required.
 	WaitDir string
 
 	// Domain is the DNS domain of containers.
 	Domain string
-	// Resolver returns the address of the DNS server for containers. Nil: DNS is off.
+	// Resolver returns the address of the DNS server for containers. It is nil if DNS is disabled.
 	Resolver func() netip.Addr
-	// OnlyIfAsked leaves containers alone that do not ask for an address.
+	// OnlyIfAsked attaches only containers that request an address.
 	OnlyIfAsked bool
-	// HostnameLabel is the label whose value is the host name of a container. Empty: the name of the container is used.
+	// HostnameLabel names the label that holds a container's host name. If it is empty, the
+	// container name is used.
 	HostnameLabel string
-	// HostnameMatch is replaced by HostnameReplacement in that name. Nil: nothing is.
+	// HostnameMatch, if not nil, matches the parts of that name to replace with
+	// HostnameReplacement.
 	HostnameMatch       *regexp.Regexp
 	HostnameReplacement string
-	// Find is used to put the address on the overlay into the answers to inspect requests. Nil: they are not changed.
+	// Find, if not nil, supplies the overlay address to insert into responses to inspect requests.
 	Find Finder
-	// Log is the logger. Nil: log messages are discarded.
+	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
@@ -58,7 +62,7 @@ type Proxy struct {
 	endStreams context.CancelFunc
 }
 
-// EndStreams closes the connections that have become streams. It is for [http.Server.RegisterOnShutdown].
+// EndStreams closes hijacked connections. Pass it to [http.Server.RegisterOnShutdown].
 func (p *Proxy) EndStreams() { p.endStreams() }
 
 // New returns a proxy.
@@ -182,12 +186,13 @@ func (h *heldAnswer) send() {
 	}
 }
 
-// Made reports whether a container was created through a proxy: this one, or that of Weave Net.
+// Made reports whether a container was created through this proxy or through Weave Net's proxy.
 func Made(c container.InspectResponse) bool {
 	return c.Config != nil && len(c.Config.Entrypoint) > 0 && c.Config.Entrypoint[0] == wait.Path && WaitSource(c) != ""
 }
 
-// WaitSource returns the directory of the host that a container has mounted at [wait.Dir], "" if none.
+// WaitSource returns the host directory that a container has mounted at [wait.Dir], or "" if there
+// is no such mount.
 func WaitSource(c container.InspectResponse) string {
 	for _, m := range c.Mounts {
 		if strings.TrimSuffix(m.Destination, "/") == wait.Dir {

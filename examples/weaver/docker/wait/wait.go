@@ -34,10 +34,11 @@ const (
 	exitNotFound = 127 // as shells and Docker do
 )
 
-// Called reports whether this process is the program.
+// Called reports whether this process was started as [Path].
 func Called() bool { return os.Args[0] == Path }
 
-// Main waits, and executes the arguments. It returns the exit code if that fails.
+// Main waits until the container is attached and then executes its arguments. It returns an exit
+// code only if that fails.
 func Main() int {
 	args := os.Args[1:]
 	if len(args) == 0 {
@@ -87,8 +88,8 @@ func attached() bool {
 	return false
 }
 
-// Provide puts the program into a directory of the host, which containers mount as [Dir]. The directory must exist as long as these
-// containers.
+// Provide installs the program in a host directory that containers mount as [Dir]. The directory
+// must outlive these containers.
 func Provide(dir string, noMulticastRoute bool) error {
 	if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755)); err != nil { // whatever the umask: any user of a container runs it
 		return err
@@ -110,7 +111,7 @@ func Provide(dir string, noMulticastRoute bool) error {
 	return err
 }
 
-// ErrDynamic means that this program needs libraries, which containers do not have.
+// ErrDynamic means that this executable needs shared libraries, which containers may lack.
 var ErrDynamic = errors.New("this program is not statically linked, and would not run in containers: build it with CGO_ENABLED=0")
 
 // CheckStatic returns [ErrDynamic] if this program cannot run in containers.

@@ -7,8 +7,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
 
-// Sync replaces all objects by those that the API server has listed, with the problems of policies. It is called first, and after
-// each new list. Rules change only where objects differ.
+// Sync replaces all objects and policy problems with a complete listing from the API server. Call
+// it first, and again after each new listing. Only the rules of changed objects are updated.
 func (e *Enforcer) Sync(o policy.Objects, problems map[policy.NamespacedName][]string) {
 	e.change(func(c *policy.Compiler) {
 		c.Replace(o)
@@ -44,7 +44,7 @@ func (e *Enforcer) SetNamespace(name string, labels map[string]string) {
 	e.change(func(c *policy.Compiler) { c.SetNamespace(name, labels) })
 }
 
-// DeleteNamespace deletes a namespace. Its pods and policies are deleted one by one.
+// DeleteNamespace deletes a namespace. The caller deletes its pods and policies separately.
 func (e *Enforcer) DeleteNamespace(name string) {
 	e.change(func(c *policy.Compiler) { c.DeleteNamespace(name) })
 }
@@ -92,9 +92,10 @@ func (e *Enforcer) change(f func(*policy.Compiler)) {
 	e.poke()
 }
 
-// Attach isolates a pod that is about to start on this host, and returns when the kernel does so. What the pod may do follows when
-// the API server has described it. If no objects of the cluster are known yet, Attach waits for them. After an error the pod must
-// not start.
+// Attach isolates a pod that is about to start on this host, and returns once the kernel enforces
+// the isolation. Rules that depend on the pod's labels follow when the API server has described the
+// pod. If no cluster objects are known yet, Attach waits for them. If it returns an error, the pod
+// must not be started.
 func (e *Enforcer) Attach(ctx context.Context, endpoint policy.Endpoint) error {
 	select {
 	case <-e.synced:
@@ -128,8 +129,8 @@ func (e *Enforcer) attach(endpoint policy.Endpoint) error {
 	return e.apply()
 }
 
-// Detach removes an endpoint. It does not fail: what remains in the kernel concerns an interface that no longer exists, and is
-// removed later.
+// Detach removes an endpoint. It cannot fail: any rules left in the kernel refer to an interface
+// that no longer exists, and are removed later.
 func (e *Enforcer) Detach(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -149,7 +150,7 @@ func (e *Enforcer) detach(id string) {
 	e.poke()
 }
 
-// Decide decides about a connection, as the rules do.
+// Decide returns the verdict that the current policies give for a connection.
 func (e *Enforcer) Decide(c policy.Connection) policy.Decision {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -19,7 +19,7 @@ type Denied struct {
 	Decision policy.Decision
 }
 
-// Summary returns a line as in the log of Weave Net, for which users search.
+// Summary describes a denial in the wording of Weave Net's log, which users search for.
 func Summary(d policy.Denial) string {
 	from, to := d.Source.String(), d.Destination.String()
 	if d.Port != 0 {
@@ -39,7 +39,7 @@ func (d Denied) String() string {
 // Blocked is a label set of the metric weavenpc_blocked_connections_total.
 type Blocked struct {
 	Protocol string // tcp, udp, sctp or other
-	Port     string // of the destination, or "other" for those beyond the first 100
+	Port     string // destination port, or "other" after the first 100 combinations
 }
 
 // MarshalText returns for instance "tcp/80".
@@ -127,7 +127,8 @@ func (e *Enforcer) denied(denial policy.Denial) {
 	e.denials.silent = 0
 }
 
-// Watch calls f for each denied connection, until ctx ends or f returns an error. If f is slow, it misses some.
+// Watch calls f for each denied connection until ctx is canceled or f returns an error. Denials are
+// dropped if f cannot keep up.
 func (e *Enforcer) Watch(ctx context.Context, f func(Denied) error) error {
 	w := make(chan Denied, maxWaiting)
 	e.mu.Lock()

@@ -1,8 +1,9 @@
-// Package enforce keeps the packet filter of a host in step with the network policies of a cluster.
+// Package enforce keeps a host's packet filter in sync with the network policies of a cluster.
 //
-// An [Enforcer] is told what happens in the cluster by a client of the API server, and which pods run on the host by whatever
-// attaches them. Both may call it at any time, and need not wait for each other. Nothing that the API server does, or fails to do,
-// ends the isolation of a pod.
+// Create an [Enforcer] with [New] and run it. A client of the API server reports cluster objects
+// with [Enforcer.Sync] and the Set and Delete methods, and the code that attaches pods calls
+// [Enforcer.Attach] and [Enforcer.Detach]. The two can call at any time, without coordination. Pods
+// stay isolated if the API server fails or is unreachable.
 package enforce
 
 import (
@@ -17,50 +18,54 @@ import (
 	"github.com/overweave/overweave/internal/lifecycle"
 )
 
-// Filter enforces the compiled rules: nft.Filter. Methods are not called concurrently.
+// Filter enforces compiled rules. It is implemented by nft.Filter. Its methods are not called
+// concurrently.
 type Filter interface {
 	// Apply applies an update as a whole, or returns an error and changes nothing.
 	Apply(policy.Update) error
-	// Check returns an error if the rules are not those of the last updates.
+	// Check returns an error if the installed rules differ from the applied updates.
 	Check() error
 }
 
-// Guard enforces the addresses that pods send with: nft.Guard. Methods are not called concurrently.
+// Guard prevents pods from spoofing their source addresses. It is implemented by nft.Guard. Its
+// methods are not called concurrently.
 type Guard interface {
 	Reset([]policy.Endpoint) error
 	Set(policy.Endpoint) error
 	Delete(port string) error
 }
 
-// Log has the packets that the filter has denied: nft.Log.
+// Log delivers the packets that the filter has denied. It is implemented by nft.Log.
 type Log interface {
 	Read() (policy.Denial, error)
-	Close() error // ends Read
+	Close() error // unblocks Read
 }
 
 // Config configures an [Enforcer]. Only Filter is required.
 type Config struct {
 	Filter Filter
-	// Guard is not used if it is nil.
+	// Guard prevents address spoofing. It may be nil.
 	Guard Guard
-	// Endpoints are the pods that have been on this host since before this process. They stay isolated.
+	// Endpoints lists the pods that were attached before this process started. They stay isolated.
 	Endpoints []policy.Endpoint
-	// OpenLog opens the log of denied packets. Nil: they are not reported.
+	// OpenLog opens the log of denied packets. If it is nil, denials are not reported.
 	OpenLog func() (Log, error)
-	// Prepare is called now and then, and brings settings of the host into the state that the filter needs. Nil: nothing.
+	// Prepare, if not nil, is called periodically to apply the host settings that the filter needs.
 	Prepare func() error
-	// Active is called when the rules are in effect, and again until it succeeds. It can remove those of another controller. Nil: nothing.
+	// Active, if not nil, is called once the rules are in effect, and is retried until it succeeds.
+	// It can remove the rules of another policy controller.
 	Active func() error
-	// Bypassed is the reason why packets between pods do not pass the filter. Policies that isolate pods of this host are then
-	// reported as not enforced. Empty: they pass it.
+	// Bypassed, if not empty, explains why packets between pods bypass the filter. Policies that
+	// isolate pods on this host are then reported as not enforced.
 	Bypassed string
-	// Unprotected describes pods of this host that are not attached, so that no policies apply to them; "" if there are none. [Enforcer.Status]
-	// calls it. Nil: there are none.
+	// Unprotected, if not nil, is called by [Enforcer.Status]. It describes the pods on this host
+	// that are not attached and therefore have no policies, or returns "" if there are no such
+	// pods.
 	Unprotected func() string
-	// File holds the objects of the cluster while the process does not run, so that pods can be isolated before the API server
-	// answers. Empty: none.
+	// File is where the cluster objects are saved between runs, so that pods can be isolated before
+	// the API server responds. If it is empty, nothing is saved.
 	File string
-	// Log is the logger. Nil: log messages are discarded.
+	// Log receives log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
@@ -132,8 +137,8 @@ func New(c Config) (*Enforcer, error) {
 	return e, nil
 }
 
-// Run enforces the policies until ctx ends. The rules stay in effect then. Until the objects of the cluster are known, those of the
-// previous run do.
+// Run enforces the policies until ctx is canceled, and leaves the rules in effect when it returns.
+// It uses the objects saved by the previous run until the current objects are known.
 func (e *Enforcer) Run(ctx context.Context) error {
 	if err := e.run.Begin(); err != nil {
 		return err

@@ -9,11 +9,11 @@ import (
 
 // Status describes the state of an [Enforcer].
 type Status struct {
-	Synced   bool // the objects of the cluster are known, at least those of an earlier run, and the kernel accepts their rules
+	Synced   bool // current or saved objects are known, and the kernel accepted their rules
 	Isolated int  // addresses of pods on this host that policies isolate in some direction
 	Errors   int  // failed operations
 	Repairs  int  // how often rules had to be restored
-	// Faults describe what does not work, for instance that policies are not enforced.
+	// Faults describes failures that keep policies from being enforced.
 	Faults []string
 	// Problems describe policies that are not enforced as written, whose pods are isolated, and faults that leave the policies in effect.
 	Problems []string
@@ -21,7 +21,7 @@ type Status struct {
 	Blocked map[Blocked]uint64
 }
 
-// Status returns the present state.
+// Status returns a snapshot of the enforcer's state.
 func (e *Enforcer) Status() Status {
 	unprotected := ""
 	if e.cfg.Unprotected != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
 
-// Pod converts a pod. It has no addresses if it has ended, since they may belong to another pod already, or if it uses the network
-// of its node.
+// Pod converts a pod. The result has no addresses if the pod uses the host network, or if it has
+// terminated, because another pod may already be using its addresses.
 func Pod(o *core.Pod) policy.Pod {
 	p := policy.Pod{
 		NamespacedName: policy.NamespacedName{Namespace: o.Namespace, Name: o.Name},

@@ -103,8 +103,8 @@ func (c *converter) peer(field string, o *networking.NetworkPolicyPeer) (p polic
 	return p
 }
 
-// ParseCIDR parses a CIDR as all versions of the API server accepted it: with host bits, zeros before decimal numbers, and IPv4 in
-// IPv6 notation.
+// ParseCIDR parses a CIDR in any form that some version of the API server has accepted, including
+// host bits, leading zeros and IPv4-mapped IPv6 addresses.
 func ParseCIDR(text string) (netip.Prefix, error) {
 	text = strings.TrimSpace(text)
 	address, bits, found := strings.Cut(text, "/")

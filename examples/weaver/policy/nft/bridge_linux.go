@@ -10,8 +10,9 @@ import (
 // bridgeSettings make the kernel show bridged packets to the packet filter.
 var bridgeSettings = []string{"/proc/sys/net/bridge/bridge-nf-call-iptables", "/proc/sys/net/bridge/bridge-nf-call-ip6tables"}
 
-// BridgeNetfilter makes the kernel show bridged packets to the packet filter, in the network namespace of the calling thread. Without
-// that, policies have no effect between pods on one host. The error wraps [os.ErrNotExist] if the module br_netfilter is missing.
+// BridgeNetfilter makes bridged packets pass through the packet filter in the calling thread's
+// network namespace. Otherwise policies have no effect between pods on the same host. The error
+// wraps [os.ErrNotExist] if the br_netfilter module is not loaded.
 func BridgeNetfilter() error {
 	var errs []error
 	for _, path := range bridgeSettings {

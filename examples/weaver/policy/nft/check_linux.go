@@ -27,8 +27,9 @@ func (s *size) apply(u policy.Update) {
 	}
 }
 
-// Check returns an error if another program has removed rules, or all isolated pods of a direction. It costs little, and does not
-// compare every element. The next update must be a reset then.
+// Check returns an error if another program has removed rules, or has removed all isolated pods of
+// a direction. After an error, the next update must be a reset. Check is cheap because it does not
+// compare every set element.
 func (f *Filter) Check() error {
 	return f.cfg.commit(func(conn *nftables.Conn) error {
 		chains, err := conn.ListChainsOfTableFamily(f.table.Family)

@@ -8,11 +8,12 @@ const (
 
 // Config configures a [Filter] or a [Guard]. The zero value means the defaults.
 type Config struct {
-	// Table is the name of the table. Empty: overweave-policy.
+	// Table is the name of the nftables table. The default is overweave-policy.
 	Table string
-	// LogGroup is the NFLOG group that receives the first bytes of denied packets. 0: 86.
+	// LogGroup is the NFLOG group that receives the headers of denied packets. The default is 86.
 	LogGroup uint16
-	// NetNS is a file descriptor of the network namespace. 0: that of the calling thread.
+	// NetNS is a file descriptor for the network namespace. Zero selects the calling thread's
+	// namespace.
 	NetNS int
 }
 

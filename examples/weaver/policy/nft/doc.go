@@ -1,9 +1,10 @@
-// Package nft enforces network policies with nftables, without any other program.
+// Package nft enforces network policies with nftables, using netlink directly.
 //
-// A [Filter] applies the updates of package policy. It judges new connections where the kernel forwards them, also those that stay
-// on a Linux bridge: the kernel shows these to the packet filter if bridge-nf-call-iptables is 1, which [BridgeNetfilter] ensures.
-// Traffic of the host itself is not forwarded, and so is never denied. A [Guard] lets each pod send with its own addresses only.
+// A [Filter] applies the updates that package policy compiles. It judges new connections in the
+// forward hook. That includes connections within a Linux bridge, provided that
+// bridge-nf-call-iptables is 1, which [BridgeNetfilter] ensures. The host's own traffic is not
+// forwarded, so it is never denied. A [Guard] prevents pods from spoofing their source addresses.
 //
-// Both have tables of their own, and stay in effect when the process ends. The first update of the next process replaces the rules
-// in one transaction.
+// The filter and the guard have separate tables, which stay in effect after the process exits. The
+// first update of the next process replaces the rules in one transaction.
 package nft

@@ -61,7 +61,7 @@ type Filter struct {
 	size  size
 }
 
-// NewFilter returns a Filter. It changes nothing.
+// NewFilter returns a Filter. It does not touch the kernel.
 func NewFilter(c Config) *Filter {
 	c = c.withDefaults()
 	return &Filter{cfg: c, table: &nftables.Table{Name: c.Table, Family: nftables.TableFamilyINet}}
@@ -95,7 +95,7 @@ func replaceTable(conn *nftables.Conn, t *nftables.Table) {
 	conn.AddTable(t)
 }
 
-// Remove removes all rules, so that no policy is enforced. It is no error if there are none.
+// Remove removes all rules, so that no policy is enforced. It succeeds if there are no rules.
 func (f *Filter) Remove() error {
 	return f.cfg.commit(func(conn *nftables.Conn) error {
 		conn.AddTable(f.table)

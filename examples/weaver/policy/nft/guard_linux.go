@@ -13,24 +13,26 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
 
-// Guard drops what a pod sends with the MAC or IP address of another one: at the port of the bridge, before anything else sees it.
-// Otherwise a pod could evade its own policies, and pretend to be a pod that others allow.
+// Guard drops frames that a pod sends with a MAC or IP address other than its own. It does so at
+// the bridge port, before any other processing. Otherwise a pod could evade its own policies or
+// impersonate an allowed pod.
 //
-// Frames that are neither IP nor ARP are dropped, since the packet filter does not see what is in them; so are packets between IPv6
-// link-local addresses other than ICMPv6, which no policy can name. A Guard is not safe for concurrent use.
+// It also drops frames that are neither IP nor ARP, because the packet filter cannot inspect them,
+// and packets between IPv6 link-local addresses, except ICMPv6, because no policy can name those
+// addresses. A Guard is not safe for concurrent use.
 type Guard struct {
 	cfg   Config
 	table *nftables.Table
 	ports map[string]policy.Endpoint
 }
 
-// NewGuard returns a Guard without ports. It changes nothing.
+// NewGuard returns a Guard without ports. It does not touch the kernel.
 func NewGuard(c Config) *Guard {
 	c = c.withDefaults()
 	return &Guard{cfg: c, table: &nftables.Table{Name: c.Table, Family: nftables.TableFamilyBridge}, ports: map[string]policy.Endpoint{}}
 }
 
-// Reset guards these ports, and no others, in one transaction.
+// Reset replaces the set of guarded ports in one transaction.
 func (g *Guard) Reset(ports []policy.Endpoint) error {
 	wanted := map[string]policy.Endpoint{}
 	for _, p := range ports {
@@ -66,7 +68,7 @@ func (g *Guard) Set(p policy.Endpoint) error {
 	return g.change(p.Port, &p)
 }
 
-// Delete ends the guard of a port. It is no error if there is none.
+// Delete stops guarding a port. It succeeds if the port is not guarded.
 func (g *Guard) Delete(name string) error { return g.change(name, nil) }
 
 func (g *Guard) change(name string, p *policy.Endpoint) error {
@@ -100,7 +102,7 @@ func (g *Guard) change(name string, p *policy.Endpoint) error {
 	return nil
 }
 
-// Remove removes all rules, so that no port is guarded. It is no error if there are none.
+// Remove removes all rules, so that no port is guarded. It succeeds if there are no rules.
 func (g *Guard) Remove() error {
 	clear(g.ports)
 	return g.cfg.commit(func(conn *nftables.Conn) error {

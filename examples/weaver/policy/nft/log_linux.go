@@ -32,7 +32,8 @@ const (
 	netlinkFixed  = 4  // length of struct nfgenmsg
 )
 
-// OpenLog opens the log. Only one process at a time can do so; for others the error wraps [unix.EPERM], as without privileges.
+// OpenLog opens the log. Only one process can have it open. The error wraps [unix.EPERM] if another
+// process has it open or the caller lacks privileges.
 func OpenLog(c Config) (*Log, error) {
 	c = c.withDefaults()
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: c.NetNS})
@@ -66,7 +67,7 @@ func configure(conn *netlink.Conn, group uint16, attributes []netlink.Attribute)
 	return err
 }
 
-// Read waits for the next denied packet. Close ends it with an error that wraps [os.ErrClosed].
+// Read waits for the next denied packet. After Close it returns an error that wraps [os.ErrClosed].
 func (l *Log) Read() (policy.Denial, error) {
 	for {
 		for len(l.pending) > 0 {

@@ -16,7 +16,7 @@ func (*Filter) Apply(policy.Update) error { return errors.ErrUnsupported }
 func (*Filter) Check() error              { return errors.ErrUnsupported }
 func (*Filter) Remove() error             { return errors.ErrUnsupported }
 
-// Guard drops what a pod sends with addresses of others. It exists only on Linux.
+// Guard prevents pods from spoofing their source addresses. It is available only on Linux.
 type Guard struct{}
 
 func NewGuard(Config) *Guard                 { return &Guard{} }

@@ -29,7 +29,7 @@ type Pod struct {
 	Addrs []netip.Addr
 }
 
-// New adds a node to a lab. Its addresses on the bridge may be none.
+// New adds a node to a lab. addrs are assigned to the node's bridge, and may be empty.
 func New(l *lab.Lab, name string, addrs ...netip.Prefix) (*Node, error) {
 	h, err := l.Host(name)
 	if err != nil {

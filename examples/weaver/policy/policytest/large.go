@@ -7,8 +7,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
 
-// Large is a cluster of namespaces with apps of five pods each. Each namespace has ten policies, among them those that most
-// clusters have: deny everything, allow DNS, allow the namespace itself, monitoring and ingress controllers.
+// Large generates a cluster whose namespaces run applications of five pods each. Each namespace has
+// ten policies, including the most common kinds: deny everything, and allow DNS, the namespace
+// itself, monitoring and ingress controllers.
 type Large struct {
 	Namespaces, Pods int // Pods in each namespace
 }

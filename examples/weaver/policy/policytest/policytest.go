@@ -1,7 +1,9 @@
-// Package policytest provides test vectors for network policies: policies, and which pods reach which with them.
+// Package policytest provides test vectors for network policies. Each vector lists policies and the
+// connectivity between pods that results from them.
 //
-// The vectors come from policy-assistant of kubernetes-sigs/network-policy-api, whose generator is that of mattfenwick/cyclonus,
-// and from the end-to-end tests of kubernetes/kubernetes. Both are licensed under Apache-2.0.
+// The vectors come from policy-assistant in kubernetes-sigs/network-policy-api, which uses the
+// generator from mattfenwick/cyclonus, and from the end-to-end tests in kubernetes/kubernetes. Both
+// are licensed under Apache-2.0.
 package policytest
 
 import (
@@ -50,7 +52,7 @@ type Case struct {
 type Step struct {
 	Do     []Change
 	Expect []int
-	Pods   []string // order of rows and columns; nil: that of Vectors.Pods
+	Pods   []string // order of rows and columns; nil means Vectors.Pods
 }
 
 // Change changes the cluster. One of its fields is set, and the labels and addresses that belong to it.
@@ -73,7 +75,7 @@ func Load(t testing.TB) *Vectors {
 	return &v
 }
 
-// Cluster is what a state is kept in: a [policy.State], or something that follows it.
+// Cluster receives the changes of a case. [policy.State] implements it.
 type Cluster interface {
 	SetNamespace(name string, labels map[string]string)
 	DeleteNamespace(name string)
@@ -83,7 +85,7 @@ type Cluster interface {
 	DeletePolicy(policy.NamespacedName)
 }
 
-// World plays a case.
+// World runs a case step by step.
 type World struct {
 	vectors *Vectors
 	ipv6    bool
@@ -138,7 +140,7 @@ func Port(text string) (policy.Protocol, uint16) {
 	return map[string]policy.Protocol{"TCP": policy.TCP, "UDP": policy.UDP, "SCTP": policy.SCTP}[protocol], uint16(n)
 }
 
-// Do makes the changes of a step.
+// Do applies the changes of a step.
 func (w *World) Do(t testing.TB, s Step) {
 	t.Helper()
 	for _, c := range s.Do {

@@ -6,7 +6,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
 
-// Rules executes updates like a packet filter, and reports those that a kernel would refuse.
+// Rules simulates a packet filter, and rejects updates that the kernel would reject.
 type Rules struct {
 	chains   map[uint32]policy.Chain
 	entries  map[policy.Entry]bool
