@@ -18,6 +18,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 // ErrNoDaemon is wrapped by errors of a [Client] if no daemon listens at its address.
@@ -324,7 +326,7 @@ func (c *Client) request(ctx context.Context, host, method, path string, body []
 	if err != nil {
 		return nil, c.explain(err)
 	}
-	return nil, &Error{Status: resp.StatusCode, Text: strings.TrimSpace(string(text))}
+	return nil, &Error{Status: resp.StatusCode, Text: escape.Line(strings.TrimSpace(string(text)))}
 }
 
 // interim passes the reason in an interim response to Waiting.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/events"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/status"
 )
 
@@ -90,7 +91,8 @@ func Write(out io.Writer, hosts map[string]Files) error {
 	now := time.Now()
 	for host, files := range hosts {
 		for name, data := range files {
-			header := &tar.Header{Name: folder(host) + "/" + name, Mode: 0o600, Size: int64(len(data)), ModTime: now, Format: tar.FormatPAX}
+			data := []byte(escape.Text(string(data))) // names and contents may come from other hosts
+			header := &tar.Header{Name: folder(host) + "/" + pathElement(name, "file"), Mode: 0o600, Size: int64(len(data)), ModTime: now, Format: tar.FormatPAX}
 			if err := archive.WriteHeader(header); err != nil {
 				return err
 			}
@@ -105,18 +107,22 @@ func Write(out io.Writer, hosts map[string]Files) error {
 	return zip.Close()
 }
 
-// folder returns a name for the folder of a host, whose nickname may be any text.
-func folder(host string) string {
-	host = strings.Map(func(r rune) rune {
-		if strings.ContainsRune(`/\:*?"<>|`, r) || r < ' ' {
+// folder returns the name of a host's directory in the archive.
+func folder(host string) string { return pathElement(host, "host") }
+
+// pathElement turns any text into a file name that is valid on all systems and cannot point outside
+// its directory. It returns fallback if nothing usable is left.
+func pathElement(name, fallback string) string {
+	name = strings.Map(func(r rune) rune {
+		if strings.ContainsRune(`/\:*?"<>|`, r) {
 			return '_'
 		}
 		return r
-	}, host)
-	if strings.Trim(host, ". ") == "" {
-		return "host"
+	}, escape.Line(name))
+	if strings.Trim(name, ". ") == "" {
+		return fallback
 	}
-	return host
+	return name
 }
 
 // FileName is the default name of an archive.

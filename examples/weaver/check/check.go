@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 // Config says what to check. The zero value of a field means what `weaver launch` does by default.
@@ -61,15 +62,15 @@ func Run(ctx context.Context, c Config) []Result {
 	asked, cancelAsked := context.WithTimeout(ctx, limit/2)
 	defer cancelAsked()
 	report, err := c.Client.Report(asked)
-	running := Result{Check: "daemon", State: OK, Text: "does not run"}
+	running := Result{Check: "daemon", State: OK, Text: "not running"}
 	if err != nil && !errors.Is(err, api.ErrNoDaemon) {
-		return []Result{{Check: "daemon", State: Failed, Text: "cannot be asked: " + err.Error()}}
+		return []Result{{Check: "daemon", State: Failed, Text: "cannot query the daemon: " + err.Error()}}
 	}
 	if err == nil {
-		running.Text = fmt.Sprintf("version %s runs since %s", report.Version, report.Started.Format(time.DateTime))
+		running.Text = fmt.Sprintf("version %s, running since %s", report.Version, report.Started.Format(time.DateTime))
 		c.adopt(report)
 		checks = []func(context.Context, *Config) []Result{checkKernel, checkFirewall, checkResolver, checkPeers}
-		for _, check := range []func(context.Context, *Config, api.Report) []Result{checkReport, checkLinks, checkNeighbours} {
+		for _, check := range []func(context.Context, *Config, api.Report) []Result{checkReport, checkRing, checkLinks, checkNeighbours} {
 			checks = append(checks, func(ctx context.Context, c *Config) []Result { return check(ctx, c, report) })
 		}
 	}
@@ -123,7 +124,7 @@ func Worst(list []Result) State {
 
 // Write writes the results as text.
 func Write(out io.Writer, list []Result) error {
-	for _, r := range list {
+	for _, r := range escape.Strings(list) {
 		if _, err := fmt.Fprintf(out, "%-8s %-10s %s\n", r.State, r.Check, r.Text); err != nil {
 			return err
 		}

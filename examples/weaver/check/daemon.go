@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
@@ -23,7 +24,12 @@ const (
 // checkReport returns the problems that the daemon reports itself.
 func checkReport(ctx context.Context, _ *Config, r api.Report) (list []Result) {
 	for _, text := range status.Problems(r) {
-		list = append(list, problem("daemon", Failed, text))
+		result := Result{Check: "daemon", State: Failed, Text: text}
+		// Other problems can quote names from remote hosts, which must never be offered as commands.
+		if slices.Contains(r.Bridge.Firewall.Trouble, text) {
+			result = problem("daemon", Failed, text)
+		}
+		list = append(list, result)
 	}
 	if r.DNS != nil && len(r.DNS.Upstreams) > 0 {
 		list = append(list, checkServers(ctx, r.DNS.Upstreams, r.DNS.Address)...)
@@ -31,22 +37,47 @@ func checkReport(ctx context.Context, _ *Config, r api.Report) (list []Result) {
 	return list
 }
 
-// checkLinks looks at the data paths to the neighbours.
+// checkRing reports on a cluster that has no address ring yet. That is normal until the first
+// container needs an address, provided that enough peers are present to create the ring then.
+func checkRing(_ context.Context, _ *Config, r api.Report) []Result {
+	if r.IPAM == nil || len(r.IPAM.Entries) > 0 || r.IPAM.Paxos != nil || r.IPAM.Released || len(r.IPAM.PendingAllocates) > 0 {
+		return nil
+	}
+	var size int
+	if _, err := fmt.Sscanf(r.IPAM.Bootstrap, "consensus=%d", &size); err == nil && len(r.Router.Peers) <= size/2 {
+		return []Result{{Check: "addresses", State: Warning, Text: fmt.Sprintf(
+			"creating the address ring takes %d of %d peers, but the cluster has %d; containers will wait for their addresses", size/2+1, size, len(r.Router.Peers))}}
+	}
+	return []Result{{Check: "addresses", State: OK, Text: "the address ring will be created when the first container needs an address"}}
+}
+
+// checkLinks checks the data path to each directly connected peer. It prints a line for each link
+// that needs attention, and a total only if no link is down.
 func checkLinks(_ context.Context, c *Config, r api.Report) (list []Result) {
-	good := 0
+	up := 0
 	for _, conn := range r.Router.Connections {
 		if time.Since(conn.Since) < linkTime && !conn.Link.Established {
-			list = append(list, Result{Check: "links", State: OK, Text: "that to " + cmp.Or(conn.Nickname, conn.Name.String()) + " is being established"})
+			list = append(list, Result{Check: "links", State: OK, Text: "the link to " + cmp.Or(conn.Nickname, conn.Name.String()) + " is being established"})
 			continue
 		}
 		result := checkLink(c, r, conn)
-		if result.State == OK {
-			good++
-			continue
+		if result.State != Failed {
+			up++
 		}
-		list = append(list, result)
+		if result.State != OK {
+			list = append(list, result)
+		}
 	}
-	return append(list, Result{Check: "links", State: OK, Text: fmt.Sprintf("%d of %d work as they should", good, len(r.Router.Connections))})
+	switch all := len(r.Router.Connections); {
+	case all == 0:
+		list = append(list, Result{Check: "links", State: OK, Text: "no peers are connected"})
+	case up == all:
+		list = append(list, Result{Check: "links", State: OK, Text: fmt.Sprintf("%d of %d up", up, all)})
+	}
+	if indirect := len(r.Router.Peers) - 1 - len(r.Router.Connections); indirect > 0 {
+		list = append(list, Result{Check: "links", State: OK, Text: fmt.Sprintf("peers without a direct connection, reached via other peers: %d", indirect)})
+	}
+	return list
 }
 
 func checkLink(c *Config, r api.Report, conn mesh.ConnStatus) Result {
@@ -56,14 +87,14 @@ func checkLink(c *Config, r api.Report, conn mesh.ConnStatus) Result {
 	switch {
 	case conn.State != "established" || !l.Established:
 		result.State = Failed
-		result.Text = fmt.Sprintf("%s is reached by TCP, but not by UDP: %s", name, cmp.Or(status.WhyNotBetter(conn), "no answer"))
+		result.Text = fmt.Sprintf("%s is reachable over TCP but not over UDP: %s", name, cmp.Or(status.WhyNotBetter(conn), "no response"))
 		result.Fix = "on both hosts: iptables -I INPUT -p udp --dport " + ports + " -j ACCEPT"
 	case l.MTU > 0 && l.MTU < r.Bridge.MTU:
 		result.State = Warning
-		result.Text = fmt.Sprintf("the path to %s carries packets of %d bytes, and containers send up to %d: large ones are fragmented or lost", name, l.MTU, r.Bridge.MTU)
+		result.Text = fmt.Sprintf("the path to %s has an MTU of %d, but containers use %d; larger packets are fragmented or lost", name, l.MTU, r.Bridge.MTU)
 		result.Fix = fmt.Sprintf("on all hosts: weaver launch --mtu %d", l.MTU)
 	case len(conn.Links) > 0 && conn.Links[0].Overlay != l.Overlay:
-		result.State, result.Text = Warning, fmt.Sprintf("frames to %s take %s, since %s", name, l.Overlay, status.WhyNotBetter(conn))
+		result.State, result.Text = Warning, fmt.Sprintf("the link to %s fell back to %s because %s", name, l.Overlay, status.WhyNotBetter(conn))
 	}
 	return result
 }
@@ -87,8 +118,8 @@ func checkNeighbours(ctx context.Context, c *Config, r api.Report) (list []Resul
 			list = append(list, Result{Check: "neighbours", State: OK, Text: fmt.Sprintf("%s runs version %s", n.Host, n.Version)})
 		}
 	}
-	if len(list) == 0 {
-		list = append(list, Result{Check: "neighbours", State: OK, Text: fmt.Sprintf("%d with the same version and time", len(neighbours))})
+	if len(list) == 0 && len(neighbours) > 0 {
+		list = append(list, Result{Check: "neighbours", State: OK, Text: fmt.Sprintf("%d checked: same version, clocks in sync", len(neighbours))})
 	}
 	return list
 }

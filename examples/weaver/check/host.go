@@ -17,27 +17,10 @@ import (
 	"github.com/overweave/overweave/internal/device"
 )
 
-// checkKernel looks for what makes frames faster. The overlay also works without.
-func checkKernel(context.Context, *Config) []Result {
-	var u unix.Utsname
-	_ = unix.Uname(&u) // it does not fail
-	release := unix.ByteSliceToString(u.Release[:])
-	loaded := func(module string) bool { _, err := os.Stat("/sys/module/" + module); return err == nil }
-	files, _ := filepath.Glob("/lib/modules/" + release + "/kernel/net/openvswitch/openvswitch.ko*") // the pattern is valid
-	r := Result{Check: "kernel", State: OK, Text: "Linux " + release + " with Open vSwitch: frames are forwarded in the kernel"}
-	if !loaded("openvswitch") && len(files) == 0 {
-		r.Text = "Linux " + release + " has no Open vSwitch: frames are forwarded in user space"
-	}
-	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		return []Result{r, {Check: "kernel", State: Warning, Text: "there is no /dev/net/tun, so a slower port is used", Fix: "modprobe tun"}}
-	}
-	return []Result{r}
-}
-
 // checkFiles checks that the daemon can write its files.
 func checkFiles(_ context.Context, c *Config) []Result {
 	if c.DBPrefix == "" {
-		return []Result{{Check: "files", State: OK, Text: "none are stored"}}
+		return []Result{{Check: "files", State: OK, Text: "the daemon stores no state"}}
 	}
 	dir := filepath.Dir(c.DBPrefix + "x")
 	info, err := os.Stat(dir)
@@ -50,7 +33,7 @@ func checkFiles(_ context.Context, c *Config) []Result {
 	switch {
 	case err != nil:
 	case !info.IsDir():
-		err = fmt.Errorf("%s is no directory", dir)
+		err = fmt.Errorf("%s is not a directory", dir)
 	default:
 		if err = unix.Access(dir, unix.W_OK); err == nil {
 			err = unix.Statfs(dir, &disk)
@@ -60,9 +43,9 @@ func checkFiles(_ context.Context, c *Config) []Result {
 		}
 	}
 	if err != nil {
-		return []Result{{Check: "files", State: Failed, Text: fmt.Sprintf("%s cannot be written: %v; --db-prefix changes it", c.DBPrefix, err)}}
+		return []Result{{Check: "files", State: Failed, Text: fmt.Sprintf("cannot write to %s: %v; choose another location with --db-prefix", c.DBPrefix, err)}}
 	}
-	return []Result{{Check: "files", State: OK, Text: c.DBPrefix + " can be written"}}
+	return []Result{{Check: "files", State: OK, Text: c.DBPrefix + " is writable"}}
 }
 
 // checkPorts checks that the ports of the daemon are free.
@@ -82,8 +65,8 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 		state                           State
 	}{
 		{"tcp", peers, "--port", "for peers", Failed},
-		{"udp", peers, "--port", "for frames", Failed},
-		{"udp4", tunnels, "--port", "for tunnels of the kernel", Warning},
+		{"udp", peers, "--port", "for overlay traffic", Failed},
+		{"udp4", tunnels, "--port", "for kernel tunnels", Warning},
 		{"udp" + dns, c.DNSListen, "--dns-listen-address", "for DNS", Failed},
 		{"tcp" + dns, c.DNSListen, "--dns-listen-address", "for DNS", Failed},
 	} {
@@ -95,21 +78,21 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 			continue
 		}
 		if errors.Is(err, unix.EADDRNOTAVAIL) && p.purpose == "for DNS" {
-			list = append(list, Result{Check: "ports", State: Warning, Text: "the DNS server waits until this host has the address of " + p.address})
+			list = append(list, Result{Check: "ports", State: Warning, Text: "the DNS server will wait until this host has the address in " + p.address})
 			continue
 		}
-		advice := p.flag + " selects another"
+		advice := "choose another with " + p.flag
 		if errors.Is(err, fs.ErrPermission) {
 			advice = "run this command as root"
 		}
-		if strings.HasPrefix(err.Error(), "weaver (") { // the programs have the same name
-			advice = "if that is Weave Net, `weave stop` ends it"
+		if strings.HasPrefix(err.Error(), "in use by weaver (") { // the programs have the same name
+			advice = "if that is Weave Net, stop it with `weave stop`"
 		}
 		text := fmt.Sprintf("%s port %s %s: %v; %s", strings.ToUpper(p.network[:3]), p.address[strings.LastIndexByte(p.address, ':')+1:], p.purpose, err, advice)
 		list = append(list, problem("ports", p.state, text))
 	}
 	if len(list) == 0 {
-		list = append(list, Result{Check: "ports", State: OK, Text: "are free"})
+		list = append(list, Result{Check: "ports", State: OK, Text: "all required ports are free"})
 	}
 	return list
 }
@@ -128,7 +111,7 @@ func tryPort(network, address string) error {
 	}
 	if errors.Is(err, unix.EADDRINUSE) {
 		port, _ := strconv.Atoi(address[strings.LastIndexByte(address, ':')+1:])
-		return fmt.Errorf("%s has it", portOwner(network[:3], port))
+		return fmt.Errorf("in use by %s", portOwner(network[:3], port))
 	}
 	return err
 }
@@ -142,29 +125,29 @@ func checkBridge(_ context.Context, c *Config) []Result {
 	for _, l := range links {
 		if l.Name == c.Bridge && l.Kind != "bridge" && l.Kind != "openvswitch" {
 			return []Result{{
-				Check: "bridge", State: Failed, Text: fmt.Sprintf("the device %s is no bridge, but %s; --weave-bridge selects another name", l.Name, l.Kind),
+				Check: "bridge", State: Failed, Text: fmt.Sprintf("device %s is a %s, not a bridge; choose another name with --weave-bridge", l.Name, l.Kind),
 				Fix: "ip link delete " + l.Name,
 			}}
 		}
 	}
-	return []Result{{Check: "bridge", State: OK, Text: c.Bridge + " can be used"}}
+	return []Result{{Check: "bridge", State: OK, Text: "the name " + c.Bridge + " is available"}}
 }
 
 // checkRange checks that the host does not use the address range for other networks.
 func checkRange(_ context.Context, c *Config) []Result {
 	if !c.Range.IsValid() {
-		return []Result{{Check: "range", State: OK, Text: "no addresses are allocated"}}
+		return []Result{{Check: "range", State: OK, Text: "address allocation is disabled"}}
 	}
 	route, err := device.Overlap(c.Range, c.Bridge)
 	switch {
 	case err != nil:
 		return []Result{{Check: "range", State: Failed, Text: err.Error()}}
 	case route != "" && c.AllowOverlap:
-		return []Result{{Check: "range", State: Warning, Text: fmt.Sprintf("%s overlaps with a route of this host, to %s: containers do not reach its destinations", c.Range, route)}}
+		return []Result{{Check: "range", State: Warning, Text: fmt.Sprintf("%s overlaps with this host's route to %s; containers cannot reach that network", c.Range, route)}}
 	case route != "":
-		return []Result{{Check: "range", State: Failed, Text: fmt.Sprintf("%s overlaps with a route of this host, to %s; --ipalloc-range selects another, on all hosts", c.Range, route)}}
+		return []Result{{Check: "range", State: Failed, Text: fmt.Sprintf("%s overlaps with this host's route to %s; choose another --ipalloc-range on all hosts", c.Range, route)}}
 	}
-	return []Result{{Check: "range", State: OK, Text: c.Range.String() + " is free"}}
+	return []Result{{Check: "range", State: OK, Text: c.Range.String() + " does not overlap with any route"}}
 }
 
 // checkFirewall looks for rules that drop what peers send, or what containers exchange.
@@ -172,7 +155,7 @@ func checkFirewall(_ context.Context, c *Config) (list []Result) {
 	obstacles, err := device.Obstacles(device.Firewall{Bridge: c.Bridge})
 	input, errInput := device.DropsInput(c.Port)
 	if err := errors.Join(err, errInput); err != nil {
-		return []Result{{Check: "firewall", State: Warning, Text: "cannot be read: " + strings.ReplaceAll(err.Error(), "\n", "; ")}}
+		return []Result{{Check: "firewall", State: Warning, Text: "cannot read the rules: " + strings.ReplaceAll(err.Error(), "\n", "; ")}}
 	}
 	for _, text := range obstacles {
 		list = append(list, problem("firewall", Failed, text))
@@ -181,7 +164,7 @@ func checkFirewall(_ context.Context, c *Config) (list []Result) {
 		list = append(list, problem("firewall", Warning, "unless a rule accepts peers, "+input))
 	}
 	if len(list) == 0 {
-		list = append(list, Result{Check: "firewall", State: OK, Text: "drops nothing of the overlay"})
+		list = append(list, Result{Check: "firewall", State: OK, Text: "no rule blocks overlay traffic"})
 	}
 	return list
 }

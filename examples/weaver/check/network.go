@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,20 +41,20 @@ func checkResolver(ctx context.Context, c *Config) []Result {
 
 func checkServers(ctx context.Context, servers []netip.AddrPort, own string) []Result {
 	if len(servers) == 0 {
-		return []Result{{Check: "resolver", State: Warning, Text: "no name server for other domains"}}
+		return []Result{{Check: "resolver", State: Warning, Text: "no upstream name server is configured, so containers cannot resolve external names"}}
 	}
 	for _, s := range servers {
 		if isOwn(s, own) {
-			return []Result{{Check: "resolver", State: Failed, Text: fmt.Sprintf("the name server %s is the one of weaver itself, which would ask itself; --resolv-conf selects another file", s)}}
+			return []Result{{Check: "resolver", State: Failed, Text: fmt.Sprintf("name server %s is weaver's own DNS server, so queries would loop; choose another file with --resolv-conf", s)}}
 		}
 		if err := query(ctx, s); err != nil {
-			return []Result{{Check: "resolver", State: Warning, Text: fmt.Sprintf("the name server %s does not answer: %v", s, err)}}
+			return []Result{{Check: "resolver", State: Warning, Text: fmt.Sprintf("name server %s does not respond: %v", s, err)}}
 		}
 	}
-	return []Result{{Check: "resolver", State: OK, Text: "all name servers answer"}}
+	return []Result{{Check: "resolver", State: OK, Text: "all upstream name servers respond"}}
 }
 
-// isOwn reports whether a server is at an address on which this host listens for DNS.
+// isOwn reports whether packets to s reach a socket on this host that listens at the given address.
 func isOwn(s netip.AddrPort, listen string) bool {
 	own, err := netip.ParseAddrPort(listen)
 	if err != nil || own.Port() != s.Port() {
@@ -101,24 +102,38 @@ func checkPeer(ctx context.Context, c *Config, p string) Result {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	r := Result{Check: "peer", State: Failed}
 	var late net.Error
+	var dial *net.OpError
 	var noName *net.DNSError
 	switch {
 	case err == nil:
 		_ = conn.Close()
-		r.State, r.Text = OK, fmt.Sprintf("%s accepts TCP connections, after %.1f ms", address, time.Since(began).Seconds()*1000)
+		r.State, r.Text = OK, fmt.Sprintf("%s accepts TCP connections (%.1f ms)", address, time.Since(began).Seconds()*1000)
 	case errors.As(err, &noName):
-		r.Text = fmt.Sprintf("the name of %s cannot be resolved: %v", address, noName)
+		r.Text = fmt.Sprintf("cannot resolve %s: %v", address, noName)
+	case errors.As(err, &dial) && errors.Is(err, unix.ECONNREFUSED) && isSelf(c, dial.Addr):
+		r.State, r.Text = OK, address+" is this host"
 	case errors.Is(err, unix.ECONNREFUSED):
-		r.Text = address + " refuses TCP connections: no daemon listens there"
+		r.Text = address + " refuses TCP connections: no daemon is listening there"
 		r.Fix = "on that host: weaver launch"
 		if port != "6783" {
 			r.Fix += " --port " + port
 		}
 	case errors.As(err, &late) && late.Timeout():
-		r.Text = address + " does not answer: a firewall on the way or on that host drops TCP"
+		r.Text = address + " does not respond: the host is down, or a firewall drops the connection"
 		r.Fix = fmt.Sprintf("on that host: nft insert rule inet filter input tcp dport %s accept", port)
 	default:
 		r.Text = err.Error()
 	}
 	return r
+}
+
+// isSelf reports whether this host's daemon will listen at addr. Many clusters give every host the
+// same peer list, so a host finds its own address in it.
+func isSelf(c *Config, addr net.Addr) bool {
+	tcp, ok := addr.(*net.TCPAddr)
+	if !ok {
+		return false
+	}
+	target := netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
+	return isOwn(target, netip.AddrPortFrom(cmp.Or(c.Host, netip.IPv4Unspecified()), c.Port).String())
 }

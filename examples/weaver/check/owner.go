@@ -23,7 +23,7 @@ func portOwner(protocol string, port int) string {
 			}
 		}
 	}
-	return "another program, or a tunnel device,"
+	return "another program or a tunnel device"
 }
 
 // inodes returns those of the sockets on a local port in a file such as /proc/net/tcp.

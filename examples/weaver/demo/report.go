@@ -48,7 +48,7 @@ func (r *Report) WriteTable(out io.Writer) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.Name, h.Peer, h.Underlay, h.Container, h.Address, h.DNSName, h.Port)
 	}
 	_ = w.Flush()
-	encrypted := "in the clear"
+	encrypted := "unencrypted"
 	if r.Encrypted {
 		encrypted = "encrypted"
 	}

@@ -21,7 +21,7 @@ func (s *Service) Register(mux *http.ServeMux) {
 		if text := r.FormValue("after"); text != "" {
 			var err error
 			if after, err = strconv.ParseUint(text, 10, 64); err != nil {
-				http.Error(w, fmt.Sprintf("after=%q is no ID of an event", text), http.StatusBadRequest)
+				http.Error(w, fmt.Sprintf("invalid event ID in after=%q", text), http.StatusBadRequest)
 				return
 			}
 		}

@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -63,4 +64,20 @@ func (s *Service) state() events.State {
 		}
 	}
 	return st
+}
+
+// resolve returns the addresses of a name in the cluster's DNS, given with or without the domain.
+func (s *Service) resolve(name string) (addrs []netip.Addr) {
+	d := s.cfg.Report().DNS
+	if d == nil {
+		return nil
+	}
+	name = strings.TrimSuffix(name, ".") + "."
+	for _, e := range d.Entries {
+		if e.Live() && (strings.EqualFold(e.Hostname, name) || strings.EqualFold(e.Hostname, name+d.Domain)) {
+			addrs = append(addrs, e.Addr)
+		}
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return slices.Compact(addrs)
 }

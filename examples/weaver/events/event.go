@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 // Event is something that has happened.
@@ -32,7 +34,7 @@ func (e Event) String() string {
 	if e.Bad {
 		mark = "!"
 	}
-	return fmt.Sprintf("%s %s %-9s %s", e.Time.Local().Format("15:04:05.000"), mark, e.Kind, e.Text)
+	return fmt.Sprintf("%s %s %-9s %s", e.Time.Local().Format("15:04:05.000"), mark, escape.Line(string(e.Kind)), escape.Line(e.Text))
 }
 
 // Kind is the kind of an [Event].
@@ -69,9 +71,9 @@ type Link struct {
 
 func (l Link) describe() string {
 	if !l.Works {
-		return "link to " + l.Host + " does not work" + because(l.Reason)
+		return "link to " + l.Host + " is down" + because(l.Reason)
 	}
-	in := "in the clear"
+	in := "unencrypted"
 	if l.Encrypted {
 		in = "encrypted"
 	}
@@ -91,15 +93,15 @@ func compare(before, now State) (list []Event) {
 		nick := cmp.Or(is, was, name)
 		switch {
 		case added:
-			list = append(list, Event{Kind: KindHost, Peer: nick, Text: nick + " is in the mesh"})
+			list = append(list, Event{Kind: KindHost, Peer: nick, Text: nick + " joined the cluster"})
 		case removed:
-			list = append(list, Event{Kind: KindHost, Bad: true, Peer: nick, Text: nick + " has left the mesh, or is unreachable"})
+			list = append(list, Event{Kind: KindHost, Bad: true, Peer: nick, Text: nick + " left the cluster or is unreachable"})
 		}
 	})
 	changes(withoutReasons(before.Links), withoutReasons(now.Links), func(name string, was, is Link, _, removed bool) {
 		is.Reason = now.Links[name].Reason
 		if removed {
-			list = append(list, Event{Kind: KindLink, Bad: true, Peer: was.Host, Overlay: was.Overlay, Text: "link to " + was.Host + " has ended"})
+			list = append(list, Event{Kind: KindLink, Bad: true, Peer: was.Host, Overlay: was.Overlay, Text: "link to " + was.Host + " closed"})
 			return
 		}
 		list = append(list, Event{Kind: KindLink, Bad: !is.Works, Peer: is.Host, Overlay: is.Overlay, Reason: is.Reason, Text: is.describe()})
@@ -112,9 +114,9 @@ func compare(before, now State) (list []Event) {
 		list = append(list, e)
 	})
 	changes(before.Names, now.Names, func(name, was, is string, _, removed bool) {
-		e := Event{Kind: KindName, Addr: is, Text: name + " is " + is}
+		e := Event{Kind: KindName, Addr: is, Text: name + " resolves to " + is}
 		if removed {
-			e.Addr, e.Text = was, name+" is removed, it was "+was
+			e.Addr, e.Text = was, name+" removed (was "+was+")"
 		}
 		list = append(list, e)
 	})
@@ -130,7 +132,7 @@ func compare(before, now State) (list []Event) {
 	}
 	for _, text := range before.Problems {
 		if !slices.Contains(now.Problems, text) {
-			list = append(list, Event{Kind: KindFault, Reason: text, Text: "over: " + text})
+			list = append(list, Event{Kind: KindFault, Reason: text, Text: "resolved: " + text})
 		}
 	}
 	return list

@@ -40,10 +40,10 @@ func TestCompare(t *testing.T) {
 		texts = append(texts, mark+e.Text)
 	}
 	require.Equal(t, []string{
-		"! b has left the mesh, or is unreachable", "c is in the mesh",
-		"! link to b has ended", "! link to c does not work: no answer",
+		"! b left the cluster or is unreachable", "c joined the cluster",
+		"! link to b closed", "! link to c is down: no answer",
 		"db is attached 10.32.0.2", "web is detached 10.32.0.1",
-		"web.weave.local. is 10.32.0.2", "! 3 frames dropped: no route", "! no disk", "over: no address",
+		"web.weave.local. resolves to 10.32.0.2", "! 3 frames dropped: no route", "! no disk", "resolved: no address",
 	}, texts)
 }
 

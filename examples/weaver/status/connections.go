@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -14,7 +15,7 @@ import (
 func targetsText(r api.Report) string {
 	var b strings.Builder
 	for _, t := range r.Targets {
-		fmt.Fprintln(&b, t)
+		fmt.Fprintln(&b, escape.Line(t))
 	}
 	return b.String()
 }
@@ -34,7 +35,7 @@ func connectionLines(r api.Report, reasons bool) string {
 			}
 			line += " " + attributes
 		}
-		fmt.Fprintln(&b, line)
+		fmt.Fprintln(&b, OneLine(line))
 		if reasons {
 			b.WriteString(c.better)
 		}
@@ -74,7 +75,7 @@ func WhyNotBetter(c mesh.ConnStatus) string {
 	if len(c.Links) == 0 || c.Links[0].Overlay == c.Link.Overlay {
 		return OneLine(c.Link.Reason)
 	}
-	return fmt.Sprintf("%s is not used: %s", c.Links[0].Overlay, OneLine(cmp.Or(c.Links[0].Reason, "it is being established")))
+	return fmt.Sprintf("%s is not in use: %s", c.Links[0].Overlay, OneLine(cmp.Or(c.Links[0].Reason, "not established yet")))
 }
 
 // betterLinks returns a line for each overlay that is preferred to the one in use, with the reason why it is not used and the
@@ -85,7 +86,7 @@ func betterLinks(c mesh.ConnStatus) string {
 		if l.Overlay == c.Link.Overlay {
 			break
 		}
-		fmt.Fprintf(&b, "   %s: %s", l.Overlay, OneLine(cmp.Or(l.Reason, "not established yet")))
+		fmt.Fprintf(&b, "   %s: %s", escape.Line(l.Overlay), OneLine(cmp.Or(l.Reason, "not established yet")))
 		if !l.Next.IsZero() {
 			fmt.Fprintf(&b, ", next try: %s", l.Next.Format(time.RFC3339))
 		}

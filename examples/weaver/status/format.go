@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -23,7 +24,7 @@ func named(n peer.Name, nickname string) string {
 	if nickname == "" {
 		return n.String()
 	}
-	return fmt.Sprintf("%s(%s)", n, nickname)
+	return fmt.Sprintf("%s(%s)", n, escape.Line(nickname))
 }
 
 func listOrNone[T fmt.Stringer](list []T) string {
@@ -37,8 +38,9 @@ func listOrNone[T fmt.Stringer](list []T) string {
 	return strings.Join(texts, ", ")
 }
 
-// OneLine joins the lines of a text. Joined errors have one line each.
-func OneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
+// OneLine formats a message as a single line that is safe to display. It separates the lines of
+// joined errors with semicolons and escapes all other control characters.
+func OneLine(text string) string { return escape.Line(strings.ReplaceAll(text, "\n", "; ")) }
 
 func btoi(b bool) int {
 	if b {

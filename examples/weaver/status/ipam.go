@@ -16,10 +16,10 @@ func ipamText(r api.Report) string {
 	}
 	text := spaceLines(r)
 	if text == "" {
-		return r.IPAM.State + "\n" // there is no address ring yet
+		return OneLine(r.IPAM.State) + "\n" // there is no address ring yet
 	}
 	if why := r.IPAM.ReclaimOff; why != "" {
-		text += fmt.Sprintf("Reclaim of unreachable peers is disabled: %s\n", why)
+		text += fmt.Sprintf("Reclaim of unreachable peers is disabled: %s\n", OneLine(why))
 	}
 	return text
 }

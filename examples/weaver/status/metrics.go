@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -134,7 +135,7 @@ func collectLinks(out chan<- prometheus.Metric, c mesh.ConnStatus) {
 		if !used && l.Sent.Frames+l.Received.Frames == 0 {
 			continue
 		}
-		labels := []string{c.Name.String(), strings.ToValidUTF8(c.Nickname, "?"), l.Overlay} // others would make the whole answer fail
+		labels := []string{c.Name.String(), c.Nickname, l.Overlay}
 		with := func(more string) []string { return append(slices.Clone(labels), more) }
 		counter(out, descLinkBytes, float64(l.Sent.Bytes), with("sent")...)
 		counter(out, descLinkBytes, float64(l.Received.Bytes), with("received")...)
@@ -202,9 +203,9 @@ func collectDNS(out chan<- prometheus.Metric, s *api.DNSStatus) {
 }
 
 func gauge(out chan<- prometheus.Metric, d *prometheus.Desc, v float64, labels ...string) {
-	out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+	out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, escape.Strings(labels)...)
 }
 
 func counter(out chan<- prometheus.Metric, d *prometheus.Desc, v float64, labels ...string) {
-	out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v, labels...)
+	out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v, escape.Strings(labels)...)
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 // Parts formats each part of the status, by the argument of `weave status`, as Weave Net does:
@@ -26,7 +27,7 @@ func peersText(r api.Report) string {
 			if c.Established {
 				state = "established"
 			}
-			fmt.Fprintf(&b, "   %s %-21s %-37s %s\n", arrow(c.Outbound), c.Address, named(c.Name, c.Nickname), state)
+			fmt.Fprintf(&b, "   %s %-21s %-37s %s\n", arrow(c.Outbound), escape.Line(c.Address), named(c.Name, c.Nickname), state)
 		}
 	}
 	return b.String()
@@ -40,7 +41,7 @@ func dnsText(r api.Report) string {
 	for _, e := range r.DNS.Entries {
 		if e.Live() {
 			name := strings.TrimSuffix(e.Hostname, "."+r.DNS.Domain)
-			fmt.Fprintf(&b, "%-12s %-15s %12.12s %s\n", name, e.Addr, e.Owner, e.Origin)
+			fmt.Fprintf(&b, "%-12s %-15s %12.12s %s\n", escape.Line(name), e.Addr, escape.Line(e.Owner), e.Origin)
 		}
 	}
 	return b.String()

@@ -6,20 +6,15 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/ipam"
 )
-
-// isSelf reports whether a target is this host, as in a list of peers that is the same on all hosts.
-func isSelf(t mesh.TargetStatus) bool {
-	return t.State == "never" && strings.Contains(t.Reason, "connected to ourselves")
-}
 
 // outdated returns what to do after an upgrade, "" if there was none.
 func outdated(r api.Report) string {
 	if !r.Outdated {
 		return ""
 	}
-	return "the program was replaced, as by an upgrade, and the old version still runs: restart the daemon (systemctl restart weaver, or weave daemon restart)"
+	return "the program was upgraded or replaced, but the old version is still running; restart the daemon (systemctl restart weaver, or weave daemon restart)"
 }
 
 // Problems returns what an operator should know: everything that is not as configured, or does not work. A healthy host has none.
@@ -37,7 +32,7 @@ func Problems(r api.Report) (list []string) {
 		add(c.Reason)
 	}
 	for _, t := range r.Router.Targets {
-		if state, _ := targetState(t); (state == "failed" || state == "retrying") && !isSelf(t) {
+		if isMissing(r.Router, t) {
 			add(fmt.Sprintf("peer %s: %s", t.Address, t.Reason))
 		}
 	}
@@ -45,7 +40,7 @@ func Problems(r api.Report) (list []string) {
 	add(r.Bridge.Faults...)
 	add(r.Bridge.Firewall.Trouble...)
 	if len(r.Bridge.Missing) > 0 {
-		add("interfaces of containers are gone: " + strings.Join(r.Bridge.Missing, ", "))
+		add("container interfaces are missing: " + strings.Join(r.Bridge.Missing, ", "))
 	}
 	if r.Datapath != nil && !r.Datapath.Running {
 		add("datapath: " + r.Datapath.Problem)
@@ -54,7 +49,7 @@ func Problems(r api.Report) (list []string) {
 		add(r.Encryption.Error)
 	}
 	if r.IPAM != nil {
-		add(r.IPAM.NotGiving, r.IPAM.StoreError)
+		add(allocationProblem(r.IPAM), r.IPAM.StoreError)
 		for _, f := range r.IPAM.Faults {
 			add(fmt.Sprintf("the address ring of peer %s is ignored: %s", f.Peer, f.Reason))
 		}
@@ -72,4 +67,19 @@ func Problems(r api.Report) (list []string) {
 		add(r.Policies.Problems...)
 	}
 	return list
+}
+
+// allocationProblem returns the reason why addresses cannot be allocated, unless the reason is a
+// normal phase that no request is waiting on. The address ring is created on demand by the first
+// allocation, and the hold-down after a start ends by itself.
+func allocationProblem(s *ipam.Status) string {
+	waiting := len(s.PendingAllocates)+len(s.PendingClaims) > 0 || s.Paxos != nil && s.Paxos.KnownNodes < s.Paxos.Quorum
+	noRing := len(s.Entries) == 0 && !s.Released && !s.DuplicateName
+	switch {
+	case !waiting && (noRing || strings.Contains(s.NotGiving, "hold-down")):
+		return ""
+	case noRing && s.Paxos != nil:
+		return s.NotGiving + ": " + s.State
+	}
+	return s.NotGiving
 }

@@ -195,6 +195,9 @@ func (c *Collector) ask(ctx context.Context, m gossip.Member) {
 	if ctx.Err() != nil {
 		return
 	}
+	if err == nil { // a newline between JSON tokens would end the message in a line-based stream
+		description, err = json.Marshal(description)
+	}
 	silent := errors.Is(err, rpc.ErrNoAnswer) || errors.Is(err, rpc.ErrUnsupported)
 	if err != nil {
 		description = c.describeSilent(m, err)

@@ -8,11 +8,13 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/traffic"
 )
 
 // WriteRates writes the traffic of the host as text: by link, container and multicast group, the largest first.
 func (h Host) WriteRates(out io.Writer) error {
+	h = escape.Strings(h)
 	table := tabwriter.NewWriter(out, 10, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "LINK\tOVERLAY\tSENT\tRECEIVED\tLOSS\tROUND TRIP")
 	for _, l := range sorted(h.Links, func(l Link) traffic.Rate { return l.Rate }) {

@@ -155,7 +155,7 @@ func TestDescribe(t *testing.T) {
 	h := d.Describe(now.Add(10*time.Second), r)
 	require.Equal(t, []topology.Link{{
 		Peer: 2, Nickname: "b", Overlay: "sleeve2", Encrypted: true, Works: true, MTU: 1000, RTT: 1.2, Loss: 1,
-		Reason: "fastdp2 is not used: no; answer", Rate: traffic.Rate{Sent: 1000, Received: 9900},
+		Reason: "fastdp2 is not in use: no; answer", Rate: traffic.Rate{Sent: 1000, Received: 9900},
 	}}, h.Links)
 	require.Equal(t, []string{"*.1.2.3"}, h.Groups)
 	var out strings.Builder

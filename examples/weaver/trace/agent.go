@@ -22,7 +22,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Config configures an [Agent]. All fields but Policies and Log are required.
+// Config configures an [Agent]. All fields except Policies, Log and Resolve are required.
 type Config struct {
 	Bus      gossip.Bus
 	RPC      *rpc.Service
@@ -30,6 +30,9 @@ type Config struct {
 	Switch   *overlay.Switch
 	Policies *enforce.Enforcer // nil if none are enforced
 	Log      *slog.Logger
+	// Resolve returns the addresses of a name in the cluster's DNS, given with or without the
+	// domain. If it is nil, only the names that containers were attached with are known.
+	Resolve func(name string) []netip.Addr
 }
 
 // Methods of package rpc.
@@ -99,7 +102,7 @@ func (a *Agent) find(text string) (list []Endpoint) {
 			}
 			return err
 		}); err != nil {
-			a.Log.Debug("trace: MAC address not known", "attachment", att.ID, "err", err)
+			a.Log.Debug("trace: MAC address unknown", "attachment", att.ID, "err", err)
 		}
 		list = append(list, e)
 	}
@@ -129,7 +132,8 @@ func named(att api.Attachment, text string) bool {
 		att.Pod != nil && text == att.Pod.Namespace+"/"+att.Pod.Name ||
 		slices.ContainsFunc(att.Names, func(name string) bool {
 			name = strings.TrimSuffix(name, ".")
-			return strings.EqualFold(name, text) || strings.EqualFold(name, label)
+			short, _, _ := strings.Cut(name, ".")
+			return strings.EqualFold(name, text) || strings.EqualFold(name, label) || strings.EqualFold(short, text)
 		})
 }
 
@@ -162,7 +166,7 @@ func (a *Agent) source(r watchRequest) (api.Attachment, error) {
 		return att, fmt.Errorf("%s is not attached here", r.From)
 	}
 	if !slices.ContainsFunc(att.Addresses, func(p netip.Prefix) bool { return p.Masked().Contains(r.To.Addr) }) {
-		return att, fmt.Errorf("%s is not in a subnet of %s on the overlay, %v", r.To.Addr, r.From.Name, att.Addresses)
+		return att, fmt.Errorf("%s is outside the overlay subnets of %s %v", r.To.Addr, r.From.Name, att.Addresses)
 	}
 	return att, nil
 }

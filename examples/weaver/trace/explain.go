@@ -52,9 +52,9 @@ func (a *Agent) explain(r watchRequest) *explanation {
 	if r.To.Peer == self {
 		a.explainPolicy(e, connection, policy.Ingress)
 		if att, found := a.attachment(report, r.To.Addr); found {
-			p := Point{Kind: Container, Name: att.Port, Text: r.To.Name + " gets it", Hint: firewallHint(report)}
+			p := Point{Kind: Container, Name: att.Port, Text: r.To.Name + " receives it", Hint: firewallHint(report)}
 			if slices.Contains(report.Bridge.Missing, att.ID) {
-				p.Fault = "the interface of " + r.To.Name + " does not exist any more"
+				p.Fault = "the interface of " + r.To.Name + " no longer exists"
 			}
 			e.add(p, att.Port)
 		}
@@ -130,7 +130,7 @@ func (a *Agent) nextHop(r watchRequest) (hop peer.Name, why string) {
 		if at, known := f.Station(r.To.MAC); known && at != r.To.Peer {
 			return hop, fmt.Sprintf("its MAC address was last seen at %s", a.name(at))
 		} else if !known && r.From.Peer == a.Bus.Self().Name {
-			return hop, "flooded, since its MAC address was not seen recently"
+			return hop, "flooded because its MAC address was not seen recently"
 		}
 	}
 	if hop != r.To.Peer {
@@ -156,7 +156,7 @@ func (a *Agent) describeLink(report api.Report, to peer.Name) overlay.LinkStatus
 }
 
 func describe(l overlay.LinkStatus, to string) string {
-	text := []string{"to " + to, "in the clear", fmt.Sprintf("MTU %d", l.MTU)}
+	text := []string{"to " + to, "unencrypted", fmt.Sprintf("MTU %d", l.MTU)}
 	if l.Encrypted {
 		text[1] = "encrypted"
 	}
@@ -170,9 +170,9 @@ func describe(l overlay.LinkStatus, to string) string {
 func problem(l overlay.LinkStatus, r watchRequest) string {
 	switch {
 	case l.Overlay == "" || !l.Established:
-		return "no overlay works to the next host: " + cmp.Or(l.Reason, "it is being established")
+		return "the link to the next host is down: " + cmp.Or(l.Reason, "not established yet")
 	case l.MTU > 0 && r.Size > l.MTU:
-		return fmt.Sprintf("the packet has %d bytes, and the MTU of the path is %d", r.Size, l.MTU)
+		return fmt.Sprintf("the packet has %d bytes, but the path MTU is %d", r.Size, l.MTU)
 	}
 	return ""
 }
@@ -189,7 +189,7 @@ func (a *Agent) unreachable(report api.Report, p peer.Name) string {
 			return t.Address + ": " + t.Reason
 		}
 	}
-	return "the host has left, or is cut off"
+	return "the host has left the cluster or is unreachable"
 }
 
 // bridgePorts returns the devices between the bridge and the overlays.
@@ -223,7 +223,7 @@ func tunnels(r api.Report) (list []string) {
 
 func firewallHint(r api.Report) string {
 	if len(r.Bridge.Firewall.Trouble) == 0 {
-		return "a firewall of the host may drop it, see `nft list ruleset` and `iptables-legacy -L FORWARD`"
+		return "the host's firewall may be dropping it; see `nft list ruleset` and `iptables-legacy -L FORWARD`"
 	}
 	return strings.Join(r.Bridge.Firewall.Trouble, "; ")
 }

@@ -46,7 +46,7 @@ func (a *Agent) probe(ctx context.Context, r watchRequest) (o outcome, err error
 	case err == nil, errors.Is(err, ping.ErrNoAnswer), errors.As(err, &late) && late.Timeout(), errors.Is(err, unix.EHOSTUNREACH):
 		// without an answer, the points at which the probe was seen say more
 	case errors.Is(err, unix.EMSGSIZE):
-		o.Error = "the packet is longer than the MTU that the container knows for the path"
+		o.Error = "the packet is larger than the container's MTU for this path"
 	default:
 		o.Error = err.Error()
 	}

@@ -30,17 +30,17 @@ const (
 // Trace runs a trace. It takes some seconds, or with Live as long as the request says.
 func (a *Agent) Trace(ctx context.Context, r Request) (result Result, err error) {
 	if r.Size < 0 || r.Size > maxPing || r.Size > 0 && r.Number != capture.ICMP {
-		return result, fmt.Errorf("size %d: want at most %d, with icmp", r.Size, maxPing)
+		return result, fmt.Errorf("invalid size %d: only icmp probes have a size, of at most %d bytes", r.Size, maxPing)
 	}
 	wait := cmp.Or(r.Wait, defaultWait)
 	if wait < 0 || wait > maxWait-defaultWait {
-		return result, fmt.Errorf("waiting time %v: want at most %v", wait, maxWait-defaultWait)
+		return result, fmt.Errorf("invalid wait time %v: the maximum is %v", wait, maxWait-defaultWait)
 	}
 	if result.From, err = a.locate(ctx, r.From); err != nil {
 		return result, err
 	}
 	if result.From.Peer == 0 {
-		return result, fmt.Errorf("no host has the container %s", r.From)
+		return result, fmt.Errorf("cannot trace from %s: no host reports a container with that address", r.From)
 	}
 	if result.To, err = a.locate(ctx, r.To); err != nil {
 		return result, err
@@ -54,7 +54,7 @@ func (a *Agent) Trace(ctx context.Context, r Request) (result Result, err error)
 	}}
 	t.follow(ctx)
 	if len(t.hosts) == 0 {
-		return result, fmt.Errorf("%s does not answer: %s", result.From.Host, result.Hops[0].Silent)
+		return result, fmt.Errorf("%s does not respond: %s", result.From.Host, result.Hops[0].Silent)
 	}
 	o, err := t.observe(ctx, r.Live, wait)
 	if err != nil {
@@ -70,12 +70,24 @@ func (a *Agent) locate(ctx context.Context, text string) (Endpoint, error) {
 	text = input.Trim(text)
 	addr, notAddress := netip.ParseAddr(text)
 	if notAddress == nil && !addr.Is4() {
-		return Endpoint{}, fmt.Errorf("%s is no IPv4 address", text)
+		return Endpoint{}, fmt.Errorf("%s is not an IPv4 address", text)
 	}
 	var silent []string
+	var registered []netip.Addr
 	found := a.find(text)
+	if len(found) == 0 && notAddress != nil && a.Resolve != nil {
+		registered = a.Resolve(text)
+	}
+	if len(registered) == 1 { // DNS also has names added later, and containers on hosts that cannot report
+		return a.locate(ctx, registered[0].String())
+	}
 	if len(found) == 0 {
 		found, silent = a.ask(ctx, text)
+	}
+	if len(found) == 0 {
+		for _, addr := range registered {
+			found = append(found, Endpoint{Addr: addr})
+		}
 	}
 	switch {
 	case len(found) == 1:
@@ -85,9 +97,9 @@ func (a *Agent) locate(ctx context.Context, text string) (Endpoint, error) {
 		for _, e := range found {
 			names = append(names, e.String())
 		}
-		return Endpoint{}, fmt.Errorf("%q is ambiguous: use the address of one of %s", text, strings.Join(names, ", "))
+		return Endpoint{}, fmt.Errorf("%q matches several containers (%s); use an address instead", text, strings.Join(names, ", "))
 	case notAddress != nil && len(silent) > 0:
-		return Endpoint{}, fmt.Errorf("no host has a container %q, but there was no answer from %s", text, strings.Join(silent, ", "))
+		return Endpoint{}, fmt.Errorf("no host has a container %q, but there was no response from %s", text, strings.Join(silent, ", "))
 	case notAddress != nil:
 		return Endpoint{}, fmt.Errorf("no host has a container %q", text)
 	}
@@ -244,7 +256,7 @@ func (t *run) await(ctx context.Context, wait time.Duration) (f capture.Flow, er
 		case <-time.After(livePoll):
 		}
 	}
-	return f, fmt.Errorf("no such packet (%s) from %s to %s within %v", t.result.Protocol, t.result.From, t.result.To, wait)
+	return f, fmt.Errorf("saw no %s packet from %s to %s within %v", t.result.Protocol, t.result.From, t.result.To, wait)
 }
 
 // note sets the times at which the packet and its answer were seen.

@@ -5,10 +5,13 @@ import (
 	"io"
 	"text/tabwriter"
 	"time"
+
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 // Write writes the result as text. It begins with what became of the packet.
 func (r Result) Write(out io.Writer) error {
+	r = escape.Strings(r)
 	fmt.Fprintf(out, "%s\n\n%s -> %s, %s\n", r.Summary, r.From, r.To, r.Protocol)
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "  host\tpoint\tname\tsent\tanswer\tdecision")

@@ -44,6 +44,14 @@ func (r *Result) judge(o outcome) {
 	}
 	to := cmp.Or(r.To.Name, r.To.Addr.String())
 	r.Arrived = o.Answer > 0 || !r.OnlyARP && last >= 0 && places[last].Kind == Container && last == len(places)-1 && len(places) > 1
+	// A reply at the sender proves delivery, even if the destination's host cannot report.
+	replied := !r.OnlyARP && len(places) > 0 && places[0].Visible && places[0].Answered >= 0
+	r.Arrived = r.Arrived || replied
+	// UDP is not acknowledged, so silence means nothing once the packet is out of sight.
+	unconfirmed := !r.Arrived && !r.OnlyARP && last >= 0 && r.Number == capture.UDP && r.outOfSight(places, last)
+	if r.Arrived || unconfirmed {
+		r.withdrawFaults(places)
+	}
 	switch {
 	case o.Error != "":
 		r.Summary = "NOT SENT: " + o.Error
@@ -53,12 +61,44 @@ func (r *Result) judge(o outcome) {
 		r.Summary = "answered after " + milliseconds(o.Answer)
 	case r.Arrived:
 		r.Summary = r.noAnswer(places, to)
+	case unconfirmed:
+		r.Summary = fmt.Sprintf("UNCONFIRMED: last seen at %s; no host reports on the rest of the path, and UDP needs no reply", places[last])
 	case r.OnlyARP && last == len(places)-1 && places[last].Kind == Container:
-		r.Summary = fmt.Sprintf("NOT SENT: %s does not answer requests for its MAC address (ARP)", to)
+		r.Summary = fmt.Sprintf("NOT SENT: %s does not answer ARP requests", to)
 	case r.OnlyARP:
-		r.Summary = "NOT SENT: the request for the MAC address (ARP) was dropped " + r.dropped(places, last)
+		r.Summary = "NOT SENT: the ARP request was dropped " + r.dropped(places, last)
 	default:
 		r.Summary = "DROPPED " + r.dropped(places, last)
+	}
+}
+
+// outOfSight reports whether the packet was last seen on its way to a host that cannot report, with
+// no known fault ahead of it.
+func (r *Result) outOfSight(places []place, last int) bool {
+	for _, p := range places[last:] {
+		if p.Fault != "" && !r.unknownDestination(p) {
+			return false
+		}
+	}
+	return r.To.Peer == 0 || r.silent() != "" && last == len(places)-1
+}
+
+// unknownDestination reports whether p is the point at which the path ends because no host claims
+// the destination address.
+func (r *Result) unknownDestination(p place) bool { return r.To.Peer == 0 && p.Kind == Overlay }
+
+// withdrawFaults turns the faults that hosts predicted into remarks, for a packet that was not
+// found to be dropped.
+func (r *Result) withdrawFaults(places []place) {
+	for _, p := range places {
+		switch {
+		case p.Fault == "":
+		case r.unknownDestination(p):
+			p.Name, p.Text = "unknown", fmt.Sprintf("not followed further: no host reports a container with the address %s", r.To.Addr)
+		default:
+			p.Text = "passed, although " + p.Fault
+		}
+		p.Fault = ""
 	}
 }
 
@@ -80,7 +120,7 @@ func (r *Result) dropped(places []place, last int) string {
 	}
 	for _, p := range places[last+1:] {
 		if p.Visible {
-			return fmt.Sprintf("between %s and %s: %s", places[last], p, cmp.Or(p.Hint, "the reason is not known"))
+			return fmt.Sprintf("between %s and %s: %s", places[last], p, cmp.Or(p.Hint, "reason unknown"))
 		}
 	}
 	return "after " + places[max(0, last)].String()
@@ -105,11 +145,11 @@ func (r *Result) noAnswer(places []place, to string) string {
 	}
 	switch {
 	case first == 0:
-		return "arrived, and was answered"
+		return "arrived and was answered"
 	case first < len(places):
-		return fmt.Sprintf("arrived, but the answer was DROPPED after %s: trace the way back, from %s", places[first], to)
+		return fmt.Sprintf("arrived, but the answer was DROPPED after %s; trace the return path from %s", places[first], to)
 	case r.Number == capture.UDP:
-		return fmt.Sprintf("arrived at %s, which has not answered, as programs that use UDP need not", to)
+		return fmt.Sprintf("arrived at %s, which did not reply; that is normal for many UDP services", to)
 	}
-	return fmt.Sprintf("arrived at %s, which has not answered: its own firewall, or a route of its own, may be the reason", to)
+	return fmt.Sprintf("arrived at %s, which did not reply; check the container's own firewall and routes", to)
 }

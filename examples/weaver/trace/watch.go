@@ -71,7 +71,7 @@ type sightingKey struct {
 func (a *Agent) watch(r watchRequest) (watchReply, error) {
 	received := time.Now()
 	if r.Wait <= 0 || r.Wait > maxWait {
-		return watchReply{}, fmt.Errorf("waiting time %v: want at most %v", r.Wait, maxWait)
+		return watchReply{}, fmt.Errorf("invalid wait time %v: the maximum is %v", r.Wait, maxWait)
 	}
 	if !r.From.Addr.Is4() || !r.To.Addr.Is4() {
 		return watchReply{}, errors.New("a trace needs IPv4 addresses")
@@ -81,7 +81,7 @@ func (a *Agent) watch(r watchRequest) (watchReply, error) {
 	a.mu.Lock()
 	if len(a.watches) >= maxWatches || a.watches[r.ID] != nil {
 		a.mu.Unlock()
-		return watchReply{}, errors.New("too many traces at the same time")
+		return watchReply{}, errors.New("too many concurrent traces")
 	}
 	a.watches[r.ID] = w
 	w.timer = time.AfterFunc(r.Wait, func() { a.end(r.ID) })
@@ -91,7 +91,7 @@ func (a *Agent) watch(r watchRequest) (watchReply, error) {
 		for _, name := range devices {
 			c, err := capture.Open(name, capture.Between(r.From.Addr, r.To.Addr))
 			if err != nil {
-				a.Log.Debug("trace: device not watched", "err", err)
+				a.Log.Debug("trace: cannot capture on device", "err", err)
 				continue
 			}
 			e.points[i].Visible = true

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/container"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/internal/device"
 )
 
@@ -98,7 +99,7 @@ func (h Host) bridgeLine() (string, error) {
 
 // listLine returns a line of the list.
 func listLine(name, mac string, addrs []netip.Prefix) string {
-	line := fmt.Sprintf("%.*s %s", shortID, name, mac)
+	line := fmt.Sprintf("%.*s %s", shortID, escape.Line(name), mac)
 	for _, addr := range addrs {
 		line += " " + addr.String()
 	}

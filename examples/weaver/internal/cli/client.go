@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 // addSocketFlag adds the flag for the address of the control socket.
@@ -21,6 +22,6 @@ func newClient(address string) (*api.Client, error) {
 		return nil, fmt.Errorf("--http-addr: %w", err)
 	}
 	client := api.NewClient(address)
-	client.Waiting = func(reason string) { fmt.Fprintln(os.Stderr, "weaver: waiting for", reason) }
+	client.Waiting = func(reason string) { fmt.Fprintln(os.Stderr, "weaver: waiting for", escape.Line(reason)) }
 	return client, nil
 }

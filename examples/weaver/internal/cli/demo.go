@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/demo"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/internal/lab"
 )
 
@@ -76,7 +77,7 @@ func (f *demoFlags) run(ctx context.Context, out, progress io.Writer, page *demo
 	}
 	c := demo.Config{
 		Hosts: f.hosts, Password: f.password, Setup: f.timeout, Stream: time.Duration(f.seconds) * time.Second,
-		Daemon: self, Progress: progress, Terminal: isTerminal(os.Stderr),
+		Daemon: self, Progress: escape.Raw(progress), Terminal: isTerminal(os.Stderr),
 	}
 	for flag, value := range map[string]string{"--overlays": f.overlay, "--mode": f.mode} {
 		if value != "" {

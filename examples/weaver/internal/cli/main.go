@@ -6,17 +6,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
-	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/cni"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/status"
 )
 
 // version is the version of this program. The Go toolchain derives it from the tag or the commit.
@@ -43,12 +45,15 @@ func Main(customVersion string) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	stdout, stderr := escape.NewWriter(os.Stdout), escape.NewWriter(os.Stderr)
+	defer stdout.Flush()
+	defer stderr.Flush()
 	if filepath.Base(os.Args[0]) == "weave" {
-		return runWeave(ctx)
+		return runWeave(ctx, stdout, stderr)
 	}
 	done, err := calledByWeaveNet(ctx)
 	if !done {
-		err = newRoot().ExecuteContext(ctx)
+		err = execute(ctx, os.Args[1:], stdout, stderr)
 	}
 	interrupted := ctx.Err() != nil
 	var code exitCode
@@ -56,13 +61,22 @@ func Main(customVersion string) int {
 	case errors.As(err, &code):
 		return int(code)
 	case err != nil && interrupted && errors.Is(err, context.Canceled):
-		fmt.Fprintln(os.Stderr, "weaver: interrupted")
+		fmt.Fprintln(stderr, "weaver: interrupted")
 		return 130 // the exit status that shells report for SIGINT
 	case err != nil:
-		fmt.Fprintln(os.Stderr, "weaver:", strings.ReplaceAll(err.Error(), "\n", "; ")) // joined errors have one line each
+		fmt.Fprintln(stderr, "weaver:", status.OneLine(err.Error()))
 		return 1
 	}
 	return 0
+}
+
+// execute runs the weaver command with the given arguments.
+func execute(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	root := newRoot()
+	root.SetArgs(args)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	return root.ExecuteContext(ctx)
 }
 
 // exitCode is an error that ends the process with an exit code, and prints nothing.

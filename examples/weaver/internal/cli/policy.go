@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
@@ -72,7 +73,7 @@ func readState(cmd *cobra.Command, file string) (*policy.State, error) {
 	}
 	for name, list := range problems {
 		for _, text := range list {
-			fmt.Fprintf(cmd.ErrOrStderr(), "weaver: policy %s: %s\n", name, text)
+			fmt.Fprintf(cmd.ErrOrStderr(), "weaver: policy %s: %s\n", escape.Line(name.String()), escape.Line(text))
 		}
 	}
 	return state, nil
@@ -118,7 +119,7 @@ func newPolicyWatch() *cobra.Command {
 			if state != nil {
 				text = enforce.Denied{Denial: d, Decision: policy.Decide(state, d.Connection)}.String()
 			}
-			if _, err := fmt.Fprintln(cmd.OutOrStdout(), time.Now().Format(time.RFC3339), text); err != nil {
+			if _, err := fmt.Fprintln(cmd.OutOrStdout(), time.Now().Format(time.RFC3339), escape.Line(text)); err != nil {
 				return err
 			}
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/bugreport"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 func newReport() *cobra.Command {
@@ -68,7 +69,7 @@ func writeArchive(ctx context.Context, client *api.Client, name string, all, ano
 		return err
 	}
 	if name == "-" {
-		_, err = out.Write(data)
+		_, err = escape.Raw(out).Write(data)
 		return err
 	}
 	if name == "" {

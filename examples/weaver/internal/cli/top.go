@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/topology"
 )
 
@@ -46,7 +47,7 @@ func top(ctx context.Context, client *api.Client, out io.Writer, interval time.D
 		}
 		if !first { // the first answer has no rates yet
 			if terminal {
-				fmt.Fprint(out, clear)
+				fmt.Fprint(escape.Raw(out), clear)
 			}
 			if err := h.WriteRates(out); err != nil || !terminal {
 				return err

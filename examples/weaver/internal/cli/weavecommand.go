@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -13,7 +14,7 @@ import (
 )
 
 // runWeave runs the command of Weave Net, and returns its exit code.
-func runWeave(ctx context.Context) int {
+func runWeave(ctx context.Context, stdout, stderr io.Writer) int {
 	flags := newLaunch().Flags()
 	supported := func(option string) bool {
 		if option == "proxy" && wait.CheckStatic() != nil {
@@ -23,9 +24,10 @@ func runWeave(ctx context.Context) int {
 	}
 	command, err := weave.New(version, finder(), supported)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
+		fmt.Fprintln(stderr, err)
 		return 1
 	}
+	command.Out, command.Err, command.Warnings = stdout, stderr, stderr
 	command.Retire = func(ctx context.Context, socket string) error { return retireDocker(ctx, command.Service, socket) }
 	return command.Run(ctx, os.Args[1:])
 }

@@ -92,16 +92,17 @@ func TestCheckBeforeLaunch(t *testing.T) {
 		want   string
 	}{
 		{"healthy", nil, nil, ""},
-		{"TCP port in use", listen("tcp4", "10.99.0.1:6783"), nil, fmt.Sprintf("(process %d) has it; --port selects another", os.Getpid())},
-		{"UDP port in use", listen("udp4", "10.99.0.1:6783"), nil, "UDP port 6783 for frames"},
-		{"tunnel port in use", listen("udp4", "10.99.0.1:6784"), nil, "UDP port 6784 for tunnels of the kernel"},
+		{"own address in the peer list", nil, []string{"10.99.0.1"}, ""},
+		{"TCP port in use", listen("tcp4", "10.99.0.1:6783"), nil, fmt.Sprintf("(process %d); choose another with --port", os.Getpid())},
+		{"UDP port in use", listen("udp4", "10.99.0.1:6783"), nil, "UDP port 6783 for overlay traffic"},
+		{"tunnel port in use", listen("udp4", "10.99.0.1:6784"), nil, "UDP port 6784 for kernel tunnels"},
 		{"ports in use at other addresses", listen("tcp4", "10.99.0.1:6783"), []string{"--host", "127.0.0.1", "--dns-listen-address", "[::1]:53"}, ""},
 		{"resolver of the system", listen("udp4", "127.0.0.53:53"), nil, "UDP port 53 for DNS"},
 		{"no bridge", func(h, _ *host) error {
 			return h.Do(func() error {
 				return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "weave"}, PeerName: "other"})
 			})
-		}, nil, "the device weave is no bridge, but veth"},
+		}, nil, "device weave is a veth, not a bridge"},
 		{"range in use", func(h, _ *host) error {
 			return h.Do(func() error {
 				lo, err := netlink.LinkByName("lo")
@@ -110,8 +111,8 @@ func TestCheckBeforeLaunch(t *testing.T) {
 				require.NoError(t, err)
 				return netlink.RouteAdd(&netlink.Route{LinkIndex: lo.Attrs().Index, Dst: subnet})
 			})
-		}, nil, "10.32.0.0/12 overlaps with a route of this host, to 10.40.0.0/24"},
-		{"files cannot be written", func(*host, *host) error { return os.WriteFile(file, nil, 0o600) }, []string{"--db-prefix", file + "/db-"}, "is no directory"},
+		}, nil, "10.32.0.0/12 overlaps with this host's route to 10.40.0.0/24"},
+		{"files cannot be written", func(*host, *host) error { return os.WriteFile(file, nil, 0o600) }, []string{"--db-prefix", file + "/db-"}, "is not a directory"},
 		{"forwarding is dropped", func(h, _ *host) error {
 			h.nft(func(c *nftables.Conn) {
 				drop := nftables.ChainPolicyDrop
@@ -139,10 +140,10 @@ func TestCheckBeforeLaunch(t *testing.T) {
 			return nil
 		}, nil, ""},
 		{"peer without daemon", nil, []string{"10.99.0.2"}, "10.99.0.2:6783 refuses TCP connections"},
-		{"peer behind a firewall", func(_, peer *host) error { peer.dropInput(false); return nil }, []string{"10.99.0.2"}, "10.99.0.2:6783 does not answer: a firewall"},
-		{"peer without a name", nil, []string{"nowhere.invalid"}, "the name of nowhere.invalid:6783 cannot be resolved"},
-		{"name server is weaver itself", resolver("10.99.0.1"), []string{"--resolv-conf", file}, "10.99.0.1:53 is the one of weaver itself"}, // two causes: the file, and the listen address
-		{"name server is silent", resolver("10.99.0.9"), []string{"--resolv-conf", file}, "10.99.0.9:53 does not answer"},
+		{"peer behind a firewall", func(_, peer *host) error { peer.dropInput(false); return nil }, []string{"10.99.0.2"}, "10.99.0.2:6783 does not respond: the host is down, or a firewall"},
+		{"peer without a name", nil, []string{"nowhere.invalid"}, "cannot resolve nowhere.invalid:6783"},
+		{"name server is weaver itself", resolver("10.99.0.1"), []string{"--resolv-conf", file}, "10.99.0.1:53 is weaver's own DNS server"}, // two causes: the file, and the listen address
+		{"name server is silent", resolver("10.99.0.9"), []string{"--resolv-conf", file}, "10.99.0.9:53 does not respond"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			h, peer := pair(t)
@@ -216,9 +217,9 @@ func TestCheckDaemon(t *testing.T) {
 		require.NoError(t, err)
 		return netlink.LinkDel(link)
 	}))
-	require.Contains(t, first.checked(), "interfaces of containers are gone: c1")
+	require.Contains(t, first.checked(), "container interfaces are missing: c1")
 	want := []string{
-		"host3 is reached by TCP, but not by UDP", "the path to host4 carries packets of", "weaver launch --mtu", "host5 cannot report: it runs Weave Net or an earlier version",
+		"host3 is reachable over TCP but not over UDP", "the path to host4 has an MTU of", "weaver launch --mtu", "host5 cannot report: it runs Weave Net or an earlier version",
 	}
 	var got string
 	defer func() { t.Log(got) }()

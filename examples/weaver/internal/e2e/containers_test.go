@@ -72,7 +72,7 @@ func TestAttachWhileWaiting(t *testing.T) {
 	text := h.checked()
 	cancel()
 	<-done
-	require.NotContains(t, text, "interfaces of containers are gone")
+	require.NotContains(t, text, "container interfaces are missing")
 }
 
 // TestAttachStopped: the container has ended, or its name is mistyped.

@@ -51,7 +51,7 @@ func traced(t *testing.T, h *demo.Host, args ...string) (r trace.Result, arrived
 	t.Helper()
 	waitFor(t, func() bool {
 		out, errs, code := weaver(t, h, append([]string{"trace", "--json"}, args...)...)
-		if strings.Contains(errs, "no answer from") {
+		if strings.Contains(errs, "no response from") {
 			return false
 		}
 		r = trace.Result{}
@@ -118,11 +118,11 @@ func TestTrace(t *testing.T) {
 		enough()
 		pings.Wait()
 		require.True(t, ok)
-		require.Equal(t, "arrived, and was answered", r.Summary)
+		require.Equal(t, "arrived and was answered", r.Summary)
 		requirePath(t, r, "sleeve2", "host1", "host2", "host3")
 		out, errs, code := weaver(t, first, "trace", "--live", "--wait", "1s", "c1", "c3", "udp/9")
 		require.Equal(t, 1, code, out)
-		require.Contains(t, errs, "no such packet (udp/9)")
+		require.Contains(t, errs, "saw no udp/9 packet")
 	})
 	t.Run("dropped", func(t *testing.T) { testDrops(ctx, t, hosts) })
 }
@@ -137,7 +137,7 @@ func testDrops(ctx context.Context, t *testing.T, hosts []*demo.Host) {
 		require.Contains(t, r.Summary, says, "%+v", r)
 	}
 	requireDrop("no host has the address 10.32.9.9", "c1", "10.32.9.9")
-	requireDrop("longer than the MTU", "c1", "c3", "--size", "1400")
+	requireDrop("larger than the container's MTU", "c1", "c3", "--size", "1400")
 
 	drop := func(in interface{ Do(func() error) error }, family nftables.TableFamily, hook *nftables.ChainHook) (remove func()) {
 		t.Helper()
@@ -160,7 +160,7 @@ func testDrops(ctx context.Context, t *testing.T, hosts []*demo.Host) {
 	remove := drop(last.Container, nftables.TableFamilyIPv4, nftables.ChainHookInput)
 	r, ok := traced(t, first, "c1", "c3")
 	require.True(t, ok)
-	require.Contains(t, r.Summary, "arrived at c3, which has not answered: its own firewall")
+	require.Contains(t, r.Summary, "arrived at c3, which did not reply; check the container's own firewall")
 	remove()
 	remove = drop(last, nftables.TableFamilyBridge, nftables.ChainHookForward)
 	requireDrop("between host3, bridge weave and host3, container", "c1", "c3")
@@ -243,7 +243,8 @@ func TestTraceSilentHost(t *testing.T) {
 	to := hosts[1].report().Attachments[0].Addresses[0].Addr().String()
 	out, errs, _ := hosts[0].weaver("trace", "c", to)
 	require.Contains(t, out, "answered after", errs)
-	require.Contains(t, out, "no host has the address "+to, "the earlier version does not say that it has it")
+	require.Contains(t, out, "no host reports a container with the address "+to, "the earlier version does not say that it has it")
+	require.NotContains(t, out, "DROPPED")
 }
 
 // TestKernelTrace traces packets that the datapath in the kernel forwards.

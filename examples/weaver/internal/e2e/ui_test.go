@@ -75,7 +75,7 @@ func TestPage(t *testing.T) {
 	for _, h := range cluster.Hosts {
 		require.NoError(t, h.Attach(ctx))
 	}
-	const evil = `<img src=x onerror="document.title='owned'">`
+	const evil = `<img src=x onerror="document.title='owned'">` + "\u202e"
 	second := cluster.Hosts[1].Container.Path()
 	_, err := cluster.Hosts[1].Client.Attach(ctx, api.AttachRequest{NetNS: second, Interface: "eth1", ID: evil})
 	require.NoError(t, err)
@@ -92,17 +92,17 @@ func TestPage(t *testing.T) {
 	require.NoError(t, chromedp.Do(page, chromedp.Click("#list .container")))
 	requireText(t, page, "#details", "sleeve2")
 	requireText(t, page, "#details", cluster.Hosts[1].Address.Addr().String())
-	requireText(t, page, "#details", evil)
+	requireText(t, page, "#details", strings.ReplaceAll(evil, "\u202e", `\u202e`))
 	require.Equal(t, "Overweave", evaluate[string](t, page, "document.title"), "the name of a container is text")
 
 	require.NoError(t, chromedp.Do(page, chromedp.KeyEvent("\x1b")))
 	require.NoError(t, cluster.Hosts[1].Kill())
-	requireText(t, page, "#summary", "1 hosts, 1 containers")
+	requireText(t, page, "#summary", "1 host, 1 container")
 	requireText(t, page, "#list", "gone")
-	requireText(t, page, "#events", "host2 has left the mesh")
+	requireText(t, page, "#events", "host2 left the cluster")
 	require.NoError(t, cluster.Hosts[1].Launch(ctx))
 	requireText(t, page, "#summary", "2 hosts, 3 containers")
-	requireText(t, page, "#events", "host2 is in the mesh")
+	requireText(t, page, "#events", "host2 joined the cluster")
 }
 
 var screenshots = flag.String("screenshots", "", "folder to write the screenshot of the documentation to")
@@ -136,7 +136,7 @@ func TestScreenshots(t *testing.T) {
 		}
 	}()
 	require.NoError(t, chromedp.Do(page, chromedp.Click(`#list li:nth-child(3) button`)))
-	requireText(t, page, "#details", "Who talks to whom")
+	requireText(t, page, "#details", "Traffic by address")
 	image, err := chromedp.Run(page, chromedp.CaptureScreenshot())
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(*screenshots, "topology.png"), image, 0o644))

@@ -46,8 +46,8 @@ func TestWatchAndTop(t *testing.T) {
 		}
 	}
 	require.NoError(t, second.Launch(ctx))
-	requireEvent(events.KindHost, "host2 is in the mesh")
-	requireEvent(events.KindLink, "link to host2 uses sleeve2, in the clear")
+	requireEvent(events.KindHost, "host2 joined the cluster")
+	requireEvent(events.KindLink, "link to host2 uses sleeve2, unencrypted")
 	for _, h := range c.Hosts {
 		require.NoError(t, h.Attach(ctx))
 	}
@@ -76,7 +76,7 @@ func TestWatchAndTop(t *testing.T) {
 		require.Regexp(t, row, rates)
 	}
 	require.NoError(t, second.Kill())
-	requireEvent(events.KindHost, "host2 has left the mesh")
+	requireEvent(events.KindHost, "host2 left the cluster")
 	require.NoError(t, watch.Process.Signal(os.Interrupt))
 	require.NoError(t, watch.Wait())
 }

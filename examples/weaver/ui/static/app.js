@@ -1,7 +1,7 @@
 // Connects the page to the server and to its user.
 import * as graph from "./graph.js";
 import * as panels from "./panels.js";
-import { addEvents, hosts, update } from "./state.js";
+import { addEvents, hosts, parse, update } from "./state.js";
 
 const byId = (id) => document.getElementById(id);
 const slowInterval = 1000;     // between two changes of lists and details, in ms
@@ -81,11 +81,11 @@ function connect() {
   };
   source.addEventListener("topology", (e) => {
     let moved;
-    timed(() => (moved = update(JSON.parse(e.data))));
+    timed(() => (moved = update(parse(e.data))));
     refresh(moved);
   });
   source.addEventListener("events", (e) => {
-    addEvents(JSON.parse(e.data));
+    addEvents(parse(e.data));
     refresh(false);
   });
 }

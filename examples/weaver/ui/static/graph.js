@@ -12,20 +12,20 @@ let colours = {};
 // The colours of links by mode: each has a class for a link, and the classes with their texts.
 export const modes = {
   overlay: {
-    classes: { kernel: "in the kernel (fastdp)", user: "in user space (sleeve2)", old: "of Weave Net (sleeve)", bad: "does not work", none: "not known" },
+    classes: { kernel: "kernel (fastdp)", user: "user space (sleeve2)", old: "Weave Net protocol (sleeve)", bad: "down", none: "unknown" },
     of: (l) => (!l.overlay ? "none" : l.overlay.startsWith("fastdp") ? "kernel" : l.overlay === "sleeve2" ? "user" : "old"),
   },
-  encryption: { classes: { kernel: "encrypted", old: "in the clear", bad: "does not work", none: "not known" }, of: (l) => (!l.overlay ? "none" : l.encrypted ? "kernel" : "old") },
+  encryption: { classes: { kernel: "encrypted", old: "unencrypted", bad: "down", none: "unknown" }, of: (l) => (!l.overlay ? "none" : l.encrypted ? "kernel" : "old") },
   loss: {
-    classes: { kernel: "none", old: "up to 1 %", bad: "more, or does not work", none: "not known" },
+    classes: { kernel: "none", old: "up to 1 %", bad: "over 1 %, or down", none: "unknown" },
     of: (l) => (!l.overlay ? "none" : !l.loss ? "kernel" : l.loss <= 1 ? "old" : "bad"),
   },
   latency: {
-    classes: { kernel: "up to 5 ms", user: "up to 50 ms", old: "more", bad: "does not work", none: "not known" },
+    classes: { kernel: "up to 5 ms", user: "up to 50 ms", old: "over 50 ms", bad: "down", none: "unknown" },
     of: (l) => (!l.rtt ? "none" : l.rtt <= 5 ? "kernel" : l.rtt <= 50 ? "user" : "old"),
   },
   traffic: {
-    classes: { none: "less than 10 kbit/s", user: "up to 10 Mbit/s", kernel: "up to 1 Gbit/s", old: "more", bad: "does not work" },
+    classes: { none: "less than 10 kbit/s", user: "up to 10 Mbit/s", kernel: "up to 1 Gbit/s", old: "over 1 Gbit/s", bad: "down" },
     of: (l) => {
       const bits = 8 * ((l.sent || 0) + (l.received || 0));
       return bits < 1e4 ? "none" : bits < 1e7 ? "user" : bits < 1e9 ? "kernel" : "old";

@@ -52,8 +52,10 @@ export function showList(search, selected, select) {
   }));
   if (focused) [...document.querySelectorAll("#list button")].find((b) => b.dataset.key === focused)?.focus();
   byId("more").hidden = found.length <= maxEntries;
-  byId("more").textContent = `${found.length - maxEntries} more: search for them`;
+  byId("more").textContent = `${found.length - maxEntries} more; use the search to find them`;
 }
+
+const count = (n, noun) => `${n} ${noun}${n === 1 ? "" : "s"}`;
 
 export function showSummary(connected) {
   const present = [...hosts.values()].filter((h) => !h.gone);
@@ -61,8 +63,8 @@ export function showSummary(connected) {
   const troubled = present.filter((h) => h.troubled).length;
   const range = present.find((h) => h.range)?.range;
   const used = present.reduce((n, h) => n + (h.range?.used || 0), 0);
-  const text = [`${present.length} hosts`, `${containers} containers`, range && `${used} of ${range.size} addresses of ${range.all} in use`,
-    troubled && `${troubled} hosts with problems`, !connected && "CONNECTION LOST, trying again"].filter(Boolean).join(", ");
+  const text = [count(present.length, "host"), count(containers, "container"), range && `${used} of ${range.size} addresses in ${range.all} in use`,
+    troubled && `${count(troubled, "host")} with problems`, !connected && "CONNECTION LOST, reconnecting"].filter(Boolean).join(", ");
   if (byId("summary").textContent !== text) byId("summary").textContent = text;
 }
 
@@ -84,8 +86,8 @@ function addressName(address) {
 }
 
 function describeLink(link) {
-  if (!link.overlay) return link.works ? "not known" : "does not work";
-  return [link.overlay, link.encrypted ? "encrypted" : "in the clear", link.rtt && `${link.rtt} ms`, link.loss && `${link.loss} % lost`].filter(Boolean).join(", ");
+  if (!link.overlay) return link.works ? "unknown" : "down";
+  return [link.overlay, link.encrypted ? "encrypted" : "unencrypted", link.rtt && `${link.rtt} ms`, link.loss && `${link.loss} % lost`].filter(Boolean).join(", ");
 }
 
 export function showDetails(peer) {
@@ -94,7 +96,7 @@ export function showDetails(peer) {
     byId("details").replaceChildren(element("p", { className: "note" }, "Select a host in the list or the graph."));
     return;
   }
-  const facts = [host.gone ? `has left at ${new Date(host.gone).toLocaleTimeString()}` : host.version && `weaver ${host.version}`, host.mode && `mode ${host.mode}`,
+  const facts = [host.gone ? `left at ${new Date(host.gone).toLocaleTimeString()}` : host.version && `weaver ${host.version}`, host.mode && `mode ${host.mode}`,
     host.mtu && `MTU ${host.mtu}`, host.addresses?.join(" "), host.range && `${(100 * host.range.owned / host.range.size).toFixed(1)} % of the address range`];
   const wrong = problems(host);
   byId("details").replaceChildren(
@@ -103,8 +105,8 @@ export function showDetails(peer) {
     ...table("Links", ["to", "", "sent", "received"], (host.links || []).map((l) => row(nameOf(l.peer), describeLink(l), rate(l.sent), rate(l.received)))),
     ...table("Containers", ["", "address", "sent", "received"],
       (host.containers || []).slice(0, maxEntries).map((c) => row(labelOf(c), c.addresses?.map((a) => a.split("/")[0]).join(" "), rate(c.sent), rate(c.received)))),
-    ...table("Who talks to whom", ["from", "to", "rate"], (host.talks || []).map((t) => row(addressName(t.from), addressName(t.to), rate(t.bytes)))),
-    ...table("Multicast groups with members here", ["group"], (host.groups || []).map((g) => row(g))),
+    ...table("Traffic by address", ["from", "to", "rate"], (host.talks || []).map((t) => row(addressName(t.from), addressName(t.to), rate(t.bytes)))),
+    ...table("Multicast groups joined on this host", ["group"], (host.groups || []).map((g) => row(g))),
   );
 }
 

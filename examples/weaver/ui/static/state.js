@@ -7,6 +7,17 @@ export const events = [];       // the oldest first
 const keptEvents = 2000;
 const keptGone = 10 * 60 * 1000; // how long a host is shown that has left, in ms
 
+// Characters that can hide or reorder text. Some scripts and emoji need the zero-width joiners.
+const unsafe = /(?![\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+const escapeCharacter = (c) => c.split("").map((unit) => "\\u" + unit.charCodeAt(0).toString(16).padStart(4, "0")).join("");
+
+// parse decodes a message from the server and escapes unsafe characters in all its strings. A
+// reviver makes parsing several times slower, so messages in plain ASCII skip it.
+export function parse(json) {
+  if (!/[^ -~]|\\[^"]/.test(json)) return JSON.parse(json);
+  return JSON.parse(json, (_, value) => (typeof value === "string" ? value.replace(unsafe, escapeCharacter) : value));
+}
+
 const linkKey = (a, b) => (a < b ? a + b : b + a);
 
 export const nameOf = (peer) => hosts.get(peer)?.nickname || peer;
@@ -66,7 +77,7 @@ export function problems(host) {
   const list = [...(host.problems || [])];
   if (host.silent) list.push(host.silent);
   for (const link of host.links || []) {
-    if (!link.works && !host.silent) list.push(`link to ${nameOf(link.peer)} does not work: ${link.reason || "it is being established"}`);
+    if (!link.works && !host.silent) list.push(`link to ${nameOf(link.peer)} is down: ${link.reason || "not established yet"}`);
     else if (link.reason) list.push(`link to ${nameOf(link.peer)}: ${link.reason}`);
   }
   return list;

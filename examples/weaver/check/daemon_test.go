@@ -1,0 +1,89 @@
+package check
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+// judge applies change to the report of a healthy host with one neighbour, and runs the checks
+// that need nothing but the report.
+func judge(t *testing.T, change func(*api.Report)) (State, string) {
+	link := overlay.LinkStatus{Overlay: "sleeve2", Established: true}
+	r := api.Report{
+		Router: mesh.Status{
+			Name:        1,
+			Peers:       []mesh.PeerStatus{{Name: 1, Connections: []mesh.PeerConnection{{Name: 2, Address: "192.0.2.2:40000"}}}, {Name: 2}},
+			Connections: []mesh.ConnStatus{{Name: 2, Nickname: "b", State: "established", Link: link, Links: []overlay.LinkStatus{link}}},
+		},
+		IPAM: &ipam.Status{Entries: []ipam.Entry{{Peer: 1}}},
+	}
+	change(&r)
+	c := &Config{Port: 6783}
+	results := slices.Concat(checkReport(t.Context(), c, r), checkRing(t.Context(), c, r), checkLinks(t.Context(), c, r))
+	var text strings.Builder
+	require.NoError(t, Write(&text, results))
+	return Worst(results), strings.Join(strings.Fields(text.String()), " ")
+}
+
+func TestVerdicts(t *testing.T) {
+	refused := func(address string, direct bool) func(*api.Report) {
+		return func(r *api.Report) {
+			r.Router.Targets = []mesh.TargetStatus{{Address: address, Direct: direct, State: "waiting", Reason: "connection refused"}}
+		}
+	}
+	noRing := func(s ipam.Status) func(*api.Report) {
+		return func(r *api.Report) { s.NotGiving = "no ring"; r.IPAM = &s }
+	}
+	for _, tt := range []struct {
+		name      string
+		change    func(*api.Report)
+		state     State
+		has, lack string
+	}{
+		{"healthy", func(*api.Report) {}, OK, "ok links 1 of 1 up", ""},
+		{"alone", func(r *api.Report) { r.Router = mesh.Status{} }, OK, "no peers are connected", "0 of"},
+		{"discovered peer behind NAT", refused("192.0.2.3:6783", false), OK, "", "refused"},
+		{"configured peer that can only dial out", refused("192.0.2.2:6783", true), OK, "", "refused"},
+		{"before the first container", noRing(ipam.Status{Bootstrap: "consensus=3"}), OK, "will be created", ""},
+		{"observer before the first container", noRing(ipam.Status{Bootstrap: "observer"}), OK, "will be created", ""},
+		{"new link", func(r *api.Report) {
+			r.Router.Connections[0].Since, r.Router.Connections[0].Link.Established = time.Now(), false
+		}, OK, "is being established", "0 of"},
+
+		{"too few peers for a ring", noRing(ipam.Status{Bootstrap: "consensus=4"}), Warning, "takes 3 of 4 peers, but the cluster has 2", ""},
+		{"slower overlay", func(r *api.Report) { r.Router.Connections[0].Links[0].Overlay = "fastdp2" }, Warning, "ok links 1 of 1 up", ""},
+
+		{"configured peer is down", refused("192.0.2.3:6783", true), Failed, "peer 192.0.2.3:6783: connection refused", ""},
+		{"container waits for the ring", noRing(ipam.Status{PendingAllocates: []string{"c1"}}), Failed, "no ring", "will be created"},
+		{"vote without a quorum", noRing(ipam.Status{Paxos: &ipam.Vote{Elector: true, KnownNodes: 1, Quorum: 2}}), Failed, "no ring", ""},
+		{"link is down", func(r *api.Report) { r.Router.Connections[0].Link.Established = false }, Failed, "not over UDP", "ok links"},
+		{"command in a name", func(r *api.Report) { r.Bridge.Missing = []string{"`reboot`\x1b"} }, Failed, `\x1b`, "->"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			state, text := judge(t, tt.change)
+			require.Equal(t, tt.state, state, text)
+			require.Contains(t, text, tt.has)
+			if tt.lack != "" {
+				require.NotContains(t, text, tt.lack)
+			}
+		})
+	}
+}
+
+func TestDatapathInstalled(t *testing.T) {
+	index := func(name, line string) fstest.MapFS { return fstest.MapFS{name: {Data: []byte(line + "\n")}} }
+	require.True(t, datapathInstalled(index("modules.builtin", "kernel/net/openvswitch/openvswitch.ko")))
+	require.True(t, datapathInstalled(index("modules.dep", "updates/dkms/openvswitch.ko.zst: kernel/net/nsh/nsh.ko.zst")))
+	require.False(t, datapathInstalled(index("modules.dep", "kernel/drivers/net/tun.ko:")))
+	require.False(t, datapathInstalled(fstest.MapFS{}))
+}
