@@ -46,8 +46,17 @@ func (s *controllerSocket) Send(m netlink.Message) error {
 // SendMessages implements netlink.Socket.
 func (s *controllerSocket) SendMessages([]netlink.Message) error { return errors.ErrUnsupported }
 
-// Receive implements netlink.Socket.
-func (s *controllerSocket) Receive() ([]netlink.Message, error) { return nil, errors.ErrUnsupported }
+// Receive implements netlink.Socket. Versions of package netlink before 1.10 call it instead of ReceiveIter.
+func (s *controllerSocket) Receive() ([]netlink.Message, error) {
+	var messages []netlink.Message
+	for m, err := range s.ReceiveIter() {
+		if err != nil {
+			return nil, err
+		}
+		messages = append(messages, m)
+	}
+	return messages, nil
+}
 
 // ReceiveIter implements netlink.Socket. It yields the whole answer to the request, up to the message that ends it.
 func (s *controllerSocket) ReceiveIter() iter.Seq2[netlink.Message, error] {
