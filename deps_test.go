@@ -51,7 +51,7 @@ dns/dnsserver            | internal/textfile                              | gith
 
 sleeve                   | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/udp sleeve/internal/v1 sleeve/internal/v2 | - | the mesh uses it through the contract mesh/overlay
 sleeve/internal/v1       | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/packet internal/pathmtu sleeve/internal/udp internal/cowmap internal/ratelimit | - | the protocol of Weave Net 2.8, which does not need sleeve2
-sleeve/internal/v2       | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/packet internal/pathmtu sleeve/internal/udp internal/checksum internal/cowmap internal/ratelimit | golang.org/x/sys | the protocol sleeve2, which does not need that of Weave Net 2.8
+sleeve/internal/v2       | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/packet internal/liveness internal/pathmtu sleeve/internal/udp internal/checksum internal/cowmap internal/ratelimit | golang.org/x/sys | the protocol sleeve2, which does not need that of Weave Net 2.8
 sleeve/internal/link     | mesh/overlay mesh/peer sleeve/internal/packet sleeve/internal/udp internal/lifecycle internal/ratelimit | - | what the links of both protocols share
 sleeve/internal/packet   | mesh/overlay internal/checksum                 | -                                   | pure functions on frames, without a link or a socket
 sleeve/internal/udp      | internal/cowmap internal/mmsg                  | golang.org/x/sys                    | sockets and offloads, which know nothing of frames
@@ -67,7 +67,7 @@ fastdp/internal/flowtable | mesh/overlay mesh/peer odp fastdp/internal/quota fas
 fastdp/internal/quota    | internal/ratelimit                             | -                                   | shares of resources, whatever they are
 fastdp/internal/link     | mesh/overlay                                   | -                                   | what both link protocols share
 fastdp/internal/v1       | fastdp/internal/link mesh/overlay              | -                                   | a link protocol without sockets or clock; it does not know the other one
-fastdp/internal/v2       | fastdp/internal/link internal/checksum internal/pathmtu internal/ratelimit mesh/overlay odp | - | a link protocol without sockets or clock; it does not know the other one
+fastdp/internal/v2       | fastdp/internal/link internal/checksum internal/liveness internal/pathmtu internal/ratelimit mesh/overlay odp | - | a link protocol without sockets or clock; it does not know the other one
 fastdp/internal/netdev   | internal/ethtool                               | golang.org/x/sys                    | devices of the host, for the self-test of offloads
 fastdp/internal/linktest | fastdp/internal/link fastdp/internal/testbed internal/checksum mesh/overlay | - | joins two link protocols in memory
 fastdp/internal/testbed  | mesh/overlay mesh/overlay/overlaytest mesh/peer odp | -                              | peers and test vectors that the tests of fastdp share
@@ -86,6 +86,7 @@ internal/checksum        | -                                              | -   
 internal/gobwire         | -                                              | -                                   | one reader of the framing of gob for mesh and ipam
 internal/cowmap          | -                                              | -                                   | one copy-on-write map for all packages
 internal/mmsg            | -                                              | golang.org/x/sys                    | one wrapper of recvmmsg and sendmmsg for all packages
+internal/liveness        | -                                              | -                                   | one failure detector for all link protocols, without a clock
 internal/pathmtu         | -                                              | -                                   | one search for all link protocols, without a clock
 internal/ratelimit       | -                                              | -                                   | one token bucket for state machines without a clock
 internal/portlimit       | -                                              | github.com/mdlayher/netlink golang.org/x/sys | port security for a Linux bridge, whoever created it

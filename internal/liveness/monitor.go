@@ -1,0 +1,235 @@
+// Package liveness decides whether a path to a peer works, from the answers to probes sent over it.
+//
+// The method is that of BFD (RFC 5880), driven by demand. An idle path gets a slow heartbeat, a path
+// that carries frames is probed several times a second, and one unanswered probe starts a burst of
+// retries. The path is down when the whole burst goes unanswered.
+//
+// Four rules prevent false alarms and flapping:
+//   - The waits grow with the round-trip time and its variance (RFC 6298).
+//   - The final wait grows when the local process is running late, because the answers may be
+//     waiting in its own socket (Lifeguard, Dadgar et al. 2018).
+//   - Frames received from the peer prolong the burst, because a congested path drops probes too.
+//   - A path that fails repeatedly is held down for longer each time, provided that there is an
+//     alternative.
+//
+// A Monitor has no socket, goroutine or clock. The overlay that owns it passes in the time and
+// defines the format of probes.
+package liveness
+
+import "time"
+
+const (
+	// maxRTT bounds the round-trip samples. Later answers come from a process that was stopped, and
+	// say nothing about the path.
+	maxRTT = 3 * time.Second
+
+	// A timer that fires more than lateAfter past its deadline shows that the process is short of CPU
+	// or was stopped. Ordinary timer jitter is a few milliseconds.
+	lateAfter = 25 * time.Millisecond
+	maxLag    = 2 * time.Second
+
+	// maxExtension is how many further bursts received frames can add. They prove only the inbound
+	// direction, so they must not keep a path up for ever.
+	maxExtension = 3
+
+	// A path that fails within flapWindow of recovering is held down for minHoldDown, and for twice
+	// as long after each further failure.
+	flapWindow  = time.Minute
+	minHoldDown = time.Second
+	maxHoldDown = 30 * time.Second
+)
+
+// Timers are the probe intervals of a Monitor. All fields except HoldDown must be positive.
+type Timers struct {
+	Idle     time.Duration // between probes while the path carries no frames
+	Busy     time.Duration // between probes while it does
+	Retry    time.Duration // between the probes of a burst, if the round trip is short
+	Burst    int           // unanswered probes after which the path is down
+	Down     time.Duration // between probes while the path is down
+	HoldDown time.Duration // how long the path must answer again after an isolated failure
+}
+
+// Fast returns the timers for a peer that has agreed to fast failover. On a LAN they detect a failure
+// within 600 ms while the path carries frames, and within idle + 450 ms otherwise.
+//
+// With 5 % loss in each direction, all nine probes of a burst are lost once in 10^9 bursts, which is
+// once in five years for a busy path.
+func Fast(idle time.Duration) Timers {
+	return Timers{Idle: idle, Busy: 150 * time.Millisecond, Retry: 50 * time.Millisecond, Burst: 9, Down: 500 * time.Millisecond}
+}
+
+// Monitor tracks one path. Set Timers and call Start before any other method; Timers may be replaced
+// later. A Monitor is not safe for concurrent use.
+type Monitor struct {
+	Timers
+
+	up        bool
+	answering time.Time // while down: since when probes are answered again; zero if they are not
+	verifying bool      // the next answer has to be reported
+	due       time.Time // of the next probe or verdict
+	lastProbe time.Time
+	lastReply time.Time
+
+	unanswered int  // probes since the last answer
+	extension  int  // probes added to the burst because frames were received
+	reprieved  bool // the verdict on this burst was postponed once, because its timer was late
+
+	srtt, rttvar time.Duration
+	lag          time.Duration // recent lateness of timers
+
+	holdDown  time.Duration
+	recovered time.Time
+}
+
+// Start assumes that the path works and schedules a probe for now. It is also the way to move the
+// Monitor to another path to the same peer.
+func (m *Monitor) Start(now time.Time) {
+	m.up, m.due, m.lastReply = true, now, now
+	m.endBurst()
+}
+
+// Up reports whether the path may be used.
+func (m *Monitor) Up() bool { return m.up }
+
+// HeldDown reports whether the path answers again, but has not done so for long enough to be used.
+func (m *Monitor) HeldDown() bool { return !m.up && !m.answering.IsZero() }
+
+// Unanswered returns the number of probes sent since the last answer.
+func (m *Monitor) Unanswered() int { return m.unanswered }
+
+// Silence returns the time since the last answer.
+func (m *Monitor) Silence(now time.Time) time.Duration { return now.Sub(m.lastReply) }
+
+// Next returns when Tick has to be called.
+func (m *Monitor) Next() time.Time { return m.due }
+
+// Sending records that frames were sent over the path. It brings the next probe forward.
+func (m *Monitor) Sending(now time.Time) {
+	if m.up && m.unanswered == 0 {
+		m.advance(now, m.Busy)
+	}
+}
+
+// Receiving records that frames have arrived from the peer.
+func (m *Monitor) Receiving() { m.extension = min(m.unanswered, maxExtension*m.Burst) }
+
+// Probed records that a probe from the peer has arrived. If the path is down, it has probably just
+// healed, so the next probe is brought forward.
+func (m *Monitor) Probed(now time.Time) {
+	if !m.watching() {
+		m.advance(now, m.Retry)
+	}
+}
+
+// Verify asks for fresh proof that the path works: a probe is sent at once, and Answered reports the
+// next answer as a recovery even if the path was up all along.
+func (m *Monitor) Verify(now time.Time) {
+	m.verifying = true
+	if m.unanswered == 0 || !m.watching() {
+		m.advance(now, 0)
+	}
+}
+
+// advance moves the next probe forward to the given interval after the last probe.
+func (m *Monitor) advance(now time.Time, interval time.Duration) {
+	if at := later(now, m.lastProbe.Add(interval)); at.Before(m.due) {
+		m.due = at
+	}
+}
+
+// Tick handles the timer, and may be called at any time. It reports whether the caller has to send a
+// probe now, and whether the path has just gone down.
+func (m *Monitor) Tick(now time.Time) (probe, failed bool) {
+	late := now.Sub(m.due)
+	if late < 0 {
+		return false, false
+	}
+	if late > lateAfter {
+		m.lag = min(max(m.lag, late), maxLag)
+	}
+	if m.watching() && m.unanswered >= m.Burst+m.extension {
+		if late > lateAfter && !m.reprieved {
+			m.reprieved = true
+		} else {
+			failed = m.fail(now)
+		}
+	}
+	m.unanswered++
+	m.lastProbe, m.due = now, now.Add(m.wait())
+	return true, failed
+}
+
+// watching reports whether probes are expected to be answered.
+func (m *Monitor) watching() bool { return m.up || !m.answering.IsZero() }
+
+// wait returns how long to wait for an answer to the probe that was just sent.
+func (m *Monitor) wait() time.Duration {
+	timeout := max(m.Retry, m.srtt+4*m.rttvar)
+	switch {
+	case !m.watching():
+		return m.Down
+	case m.unanswered >= m.Burst+m.extension:
+		return timeout + m.lag
+	case m.unanswered == 1:
+		return timeout
+	default:
+		return max(m.Retry, m.srtt/4) // a burst spans two round trips, so that one full queue cannot swallow it
+	}
+}
+
+// fail ends an unanswered burst. It returns false if the path was already down.
+func (m *Monitor) fail(now time.Time) bool {
+	wasUp := m.up
+	m.up, m.answering = false, time.Time{}
+	switch {
+	case !wasUp:
+	case !m.recovered.IsZero() && now.Sub(m.recovered) < flapWindow:
+		m.holdDown = min(max(2*m.holdDown, minHoldDown), maxHoldDown)
+	default:
+		m.holdDown = m.HoldDown
+	}
+	return wasUp
+}
+
+// Answered records an answer to a probe. rtt is zero if it is unknown. alternative tells whether
+// frames have another way to the peer; without one, a hold-down would only prolong the outage. It
+// reports whether the path has recovered, or has given the proof that Verify asked for.
+func (m *Monitor) Answered(now time.Time, rtt time.Duration, alternative bool) (recovered bool) {
+	m.sample(rtt)
+	m.endBurst()
+	m.lastReply, m.lag = now, m.lag*3/4
+	if !m.up {
+		if m.answering.IsZero() {
+			m.answering = now
+		}
+		if alternative && now.Sub(m.answering) < m.holdDown {
+			m.due = later(now, m.lastProbe.Add(m.Down))
+			return false
+		}
+		m.up, m.answering, m.recovered, recovered = true, time.Time{}, now, true
+	}
+	m.due = later(now, m.lastProbe.Add(m.Idle))
+	recovered, m.verifying = recovered || m.verifying, false
+	return recovered
+}
+
+func (m *Monitor) endBurst() { m.unanswered, m.extension, m.reprieved = 0, 0, false }
+
+// sample updates the round-trip estimate as in RFC 6298, section 2.
+func (m *Monitor) sample(rtt time.Duration) {
+	switch {
+	case rtt <= 0 || rtt > maxRTT:
+	case m.srtt == 0:
+		m.srtt, m.rttvar = rtt, rtt/2
+	default:
+		m.rttvar += ((m.srtt - rtt).Abs() - m.rttvar) / 4
+		m.srtt += (rtt - m.srtt) / 8
+	}
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
