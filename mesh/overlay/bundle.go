@@ -26,17 +26,23 @@ const (
 // cannot be used.
 var ErrNoCommonOverlay = errors.New("no overlays in common with peer")
 
-// Bundle has the links of one mesh connection, one for each overlay that both ends have, and sends over the best one. It is
-// safe for concurrent use.
+// Bundle holds the links of one mesh connection, one for each overlay that both ends support, and
+// sends over the best of them. It is safe for concurrent use.
 //
-// The best is the first in order of preference that is established and neither failed nor on hold; if there is none, the
-// first that is neither failed nor on hold. If there is none either, the connection fails.
+// The best link is the first in order of preference that is established and neither failed nor on
+// hold. Until a link is established, it is the first that is neither failed nor on hold. If no such
+// link remains, the connection fails.
+//
+// With [Params.FastFailover], a [ProbedLink] takes over from a failed link only after it has answered
+// a new probe, because both links usually share the same network path. While no link works, the bundle
+// is down: the connection stays open, and the [Forwarder] routes around it.
 type Bundle struct {
 	sw     *Switch
 	remote peer.Name
 	bpdus  bool // the remote peer announced BPDUFeatureKey
 	report func(Event)
 	best   atomic.Pointer[member] // nil: nothing to send over
+	down   atomic.Bool            // no link works, but one may recover
 
 	reporting sync.Mutex     // orders the calls of report; taken before mu
 	failing   sync.WaitGroup // closes failed links; added to with mu held and not closed
@@ -47,19 +53,6 @@ type Bundle struct {
 	established bool
 	failed      bool
 	closed      bool
-}
-
-// member is the link of one overlay. Its flags are guarded by the bundle's mu.
-type member struct {
-	name        string
-	index       int
-	link        Link          // nil if it could not be prepared
-	segmented   SegmentedLink // nil if it does not support GSO frames
-	datapath    DatapathLink  // nil if it is not one
-	established bool
-	onHold      bool
-	failed      bool
-	reason      error // of the last OnHold or Failed
 }
 
 // commonOverlays returns the names in both lists, in the order of the peer that has dialled.
@@ -95,7 +88,7 @@ func (b *Bundle) prepare(p Params, overlays map[string]Overlay, ours []string, s
 			m.failed, m.reason = true, err
 		}
 	}
-	best := b.choose()
+	best, _ := choose(b.members, nil)
 	if best == nil {
 		return fmt.Errorf("no common overlay usable: %w", b.reasons())
 	}
@@ -115,6 +108,7 @@ func (b *Bundle) prepareMember(m *member, index int, p Params, o Overlay, send f
 	}
 	p.Report = func(e Event) { b.onEvent(m, e) }
 	p.Receive = b.sw.receive
+	p.HasAlternative = func() bool { return b.hasAlternative(m) }
 	link, err := o.Prepare(p)
 	if err != nil {
 		return err
@@ -122,6 +116,9 @@ func (b *Bundle) prepareMember(m *member, index int, p Params, o Overlay, send f
 	m.link = link
 	m.segmented, _ = link.(SegmentedLink)
 	m.datapath, _ = link.(DatapathLink)
+	if p.FastFailover {
+		m.probed, _ = link.(ProbedLink)
+	}
 	return nil
 }
 
@@ -196,10 +193,6 @@ func (b *Bundle) setsUpDatapath() bool {
 	})
 }
 
-func (m *member) carries(src, dst peer.Name) bool {
-	return m.datapath == nil || m.datapath.Carries(src, dst)
-}
-
 // send sends frames over the best link; it returns false if there is none. captured frames that are flooded were already sent
 // by a datapath. A captured frame for a single peer was passed to the port because the datapath could not carry it then: it
 // has not sent it, even if it can now.
@@ -225,45 +218,45 @@ func (b *Bundle) send(frames []Frame, captured bool) bool {
 	return ok
 }
 
-func (m *member) send(frames []Frame) {
-	if !anySuper(frames) || m.segmented != nil && m.segmented.TakesSegments() {
-		m.link.Send(frames)
-		return
-	}
-	c := cutters.Get().(*cutter)
-	c.cut(frames, m.link.Send)
-	cutters.Put(c)
-}
-
-// onEvent reports to the mesh that the first link is established, that the link in use is on hold, or one that works again takes its place,
-// and that no usable link remains.
+// onEvent handles an event of one link, and reports what it means for the bundle as a whole.
 func (b *Bundle) onEvent(m *member, e Event) {
 	b.reporting.Lock()
 	defer b.reporting.Unlock()
-	before := b.best.Load()
-	first, ended := b.note(m, e)
-	if b.best.Load() != before {
+	before, wasDown := b.best.Load(), b.down.Load()
+	first, ended, doubted := b.note(m, e)
+	best, down := b.best.Load(), b.down.Load()
+	for _, link := range doubted {
+		link.Probe()
+	}
+	if best != before || down != wasDown {
 		b.sw.forwarder.linksChanged()
-		if !ended && (e.Kind == OnHold || e.Kind == Healthy) {
-			b.report(e)
-		}
+	}
+	switch {
+	case ended:
+		b.report(Event{Kind: Failed, Err: fmt.Errorf("no working overlay to %s: %w", b.remote, b.reasons())})
+	case down && !wasDown:
+		b.report(Event{Kind: Down, Err: b.reasons()})
+	case down:
+	case wasDown, m == best && m.probed != nil && e.Kind == Healthy:
+		b.report(Event{Kind: Up})
+	case best != before && (e.Kind == OnHold || e.Kind == Healthy):
+		b.report(e)
 	}
 	if first {
 		b.report(Event{Kind: Established})
 	}
-	if ended {
-		b.report(Event{Kind: Failed, Err: fmt.Errorf("no working overlay to %s: %w", b.remote, b.reasons())})
-	}
 }
 
-// note updates the state of a link, and selects the best one. first is true for the first established link, and ended if no
-// usable link remains.
-func (b *Bundle) note(m *member, e Event) (first, ended bool) {
+// note updates the state of a link and selects the best link. first is true when the first link is
+// established, and ended when no usable link remains. doubted are the links that have to be probed.
+func (b *Bundle) note(m *member, e Event) (first, ended bool, doubted []ProbedLink) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed || b.failed || m.failed {
-		return false, false
+		return false, false, nil
 	}
+	current := b.best.Load()
+	inUse := m == current && m.works()
 	switch e.Kind {
 	case Established:
 		m.established = true
@@ -271,32 +264,32 @@ func (b *Bundle) note(m *member, e Event) (first, ended bool) {
 	case OnHold:
 		m.onHold, m.reason = true, e.Err
 	case Healthy:
-		m.onHold, m.reason = false, nil
+		m.onHold, m.unproven, m.reason = false, false, nil
 	case Failed:
 		m.failed, m.reason = true, e.Err
 		b.failing.Go(m.link.Close) // not within its own call of report
 	}
-	best := b.choose()
-	b.best.Store(best)
-	b.failed = best == nil
-	return first, b.failed
-}
-
-// choose returns the member to send over; nil if there is none. The caller holds mu, or is the only user of the bundle.
-func (b *Bundle) choose() *member {
-	var fallback *member
-	for _, m := range b.members {
-		if m.failed || m.onHold {
-			continue
-		}
-		if m.established {
-			return m
-		}
-		if fallback == nil {
-			fallback = m
+	if inUse && !m.works() {
+		for _, other := range b.members {
+			if other.probed != nil && other.works() {
+				other.unproven = true
+				doubted = append(doubted, other.probed)
+			}
 		}
 	}
-	return fallback
+	best, down := choose(b.members, current)
+	b.best.Store(best)
+	b.down.Store(down)
+	b.failed = best == nil
+	return first, b.failed, doubted
+}
+
+// hasAlternative reports whether frames reach the remote peer without the link of m.
+func (b *Bundle) hasAlternative(m *member) bool {
+	if !b.down.Load() {
+		return b.best.Load() != m
+	}
+	return b.sw.forwarder.Reachable(b.remote)
 }
 
 // reasons returns why members are not used, in one line.

@@ -39,7 +39,7 @@ func TestVectorChooseBest(t *testing.T) {
 		for _, f := range []flags{c.Index0, c.Index1} {
 			b.members = append(b.members, &member{established: f.Established, failed: f.Failed, onHold: f.OnHold})
 		}
-		best := b.choose()
+		best, _ := choose(b.members, nil)
 		index, ok := c.Best.(float64)
 		if !ok {
 			require.Nil(t, best, "%+v", c)

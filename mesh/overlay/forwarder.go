@@ -69,7 +69,7 @@ func NewForwarder(self peer.Name) *Forwarder {
 	f := &Forwarder{self: self}
 	f.mobility.init()
 	f.snooper.due = make(chan struct{}, 1)
-	f.view.Store(newView(self, noRoutes{}, nil, map[MAC][]peer.Name{}))
+	f.view.Store(newView(newSelector(self, noRoutes{}, nil), nil, map[MAC][]peer.Name{}))
 	f.macs.changed = func(m MAC) { f.watchers.tell(Change{Station: m}) }
 	return f
 }
@@ -119,9 +119,6 @@ func (f *Forwarder) SetsUpDatapath(hop peer.Name) bool {
 	b := f.links.Get(hop)
 	return b != nil && b.setsUpDatapath()
 }
-
-// linksChanged tells watchers that frames may go over other links now.
-func (f *Forwarder) linksChanged() { f.watchers.tell(Change{}) }
 
 // Captured decides about a frame that a station of this host has sent, and records where the station is.
 func (f *Forwarder) Captured(now time.Time, dst, src MAC) Decision {
@@ -189,14 +186,6 @@ func (f *Forwarder) Inbound(srcPeer, dstPeer peer.Name, dst MAC) Decision {
 		return d
 	}
 	return f.flood(d, dst)
-}
-
-func (f *Forwarder) relay(src, dst peer.Name) Decision {
-	hop, ok := f.Routes().NextHop(dst)
-	if !ok {
-		return Decision{Drop: DropNoRoute}
-	}
-	return Decision{Source: src, Hop: hop, Dst: dst}
 }
 
 func (f *Forwarder) flood(d Decision, dst MAC) Decision {

@@ -40,6 +40,9 @@ type Params struct {
 	Key *[32]byte
 	// Features are those of the remote peer in the handshake. They are never nil, and must not be changed.
 	Features map[string]string
+	// FastFailover is true if both peers support fast failover. A link may then probe its path many
+	// times a second, and should implement [ProbedLink].
+	FastFailover bool
 
 	// SendControl queues a control message to the link at the other end, over the mesh connection. Messages arrive in order,
 	// or the connection ends.
@@ -51,6 +54,9 @@ type Params struct {
 	// receiver copies what it keeps. It may be called by several goroutines, and from within Send; like Report not with locks
 	// held, since it may call Send.
 	Receive func([]Frame)
+	// HasAlternative reports whether frames can reach the remote peer without this link. A link that
+	// has been flapping should stay on hold only while that is so. It may be nil.
+	HasAlternative func() bool
 }
 
 // Event is a change of the state of a link.
@@ -71,6 +77,11 @@ const (
 	Healthy
 	// Failed means that the link cannot recover, and has to be closed. There are no further reports.
 	Failed
+	// Down means that no link of a [Bundle] works, although one may recover. Links do not report it.
+	Down
+	// Up means that a [Bundle] has a working link again, or that its link has moved to other
+	// addresses. Links do not report it.
+	Up
 )
 
 // Link is one end of an overlay between two peers, for the duration of one mesh connection. It is safe for concurrent use.
@@ -100,6 +111,15 @@ type SegmentedLink interface {
 	Link
 	// TakesSegments reports whether Send accepts GSO frames now.
 	TakesSegments() bool
+}
+
+// ProbedLink is a Link that detects the failure of its path within a few round trips. It stays on hold
+// for as long as the path is down, and also reports Healthy when it has moved to other addresses.
+type ProbedLink interface {
+	Link
+	// Probe asks for proof that the link works now. The link reports Healthy when the remote peer
+	// answers, even if it was not on hold, and OnHold if there is no answer. Probe does not block.
+	Probe()
 }
 
 // DatapathLink is a Link of a datapath in the kernel that makes the same decisions as the switch. Frames of stations of this
@@ -216,4 +236,13 @@ type Routes interface {
 
 	// Named returns the owner of a short ID; ok is false if there is none.
 	Named(id peer.ShortID) (name peer.Name, ok bool)
+}
+
+// MeasuredRoutes are Routes along shortest paths whose lengths are known. They allow a [Forwarder] to
+// route around a failed link at once, without waiting for new routes.
+type MeasuredRoutes interface {
+	Routes
+	// Distance returns the number of links on a shortest path between two peers; ok is false if there
+	// is no path. It is called for every relayed frame, so results should be cached by from.
+	Distance(from, to peer.Name) (links int, ok bool)
 }

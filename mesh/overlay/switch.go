@@ -130,11 +130,15 @@ func (s *Switch) CheckPort(mesh uint16) error {
 // Forwarder returns the Forwarder of the switch.
 func (s *Switch) Forwarder() *Forwarder { return s.forwarder }
 
-// Prepare creates the links for a connection of the mesh. They send nothing before [Bundle.Confirm]. The switch sets
-// SendControl, Report and Receive of p. send sends a message with a mesh tag (1, 2, 3 or ControlTag) to the other end,
-// without blocking. report is called with Established when the first link is established, with OnHold when the link in use is put
-// on hold and another one takes its place, with Healthy when it is used again, and with Failed when no usable link remains. It must not
-// block, nor close the bundle.
+// Prepare creates the links for a mesh connection. They send nothing before [Bundle.Confirm]. The
+// switch fills in the function fields of p. send must queue a message with a mesh tag (1, 2, 3 or
+// ControlTag) for the other end without blocking.
+//
+// report receives these events, and must neither block nor close the bundle:
+//   - Established when the first link is established.
+//   - Down and Up when the bundle loses and regains its path, with [Params.FastFailover] only.
+//   - OnHold when the link in use is replaced by a link that was not probed, and Healthy when it returns.
+//   - Failed when no usable link remains.
 func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, report func(Event)) (*Bundle, error) {
 	b := &Bundle{sw: s, remote: p.Remote, bpdus: p.Features[BPDUFeatureKey] == "1", report: report}
 	if err := b.prepare(p, s.overlays, s.names, send); err != nil {

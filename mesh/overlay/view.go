@@ -17,11 +17,12 @@ const (
 	maxChanges = 64
 )
 
-// view is a snapshot of what flooding depends on: the routes, and the members of groups. Readers take no lock. It is
-// immutable, except for cached results.
+// view is a snapshot of the routes, the state of the links and the members of multicast groups. Readers
+// take no lock. It is immutable apart from cached results.
 type view struct {
 	self    peer.Name
 	routes  Routes
+	paths   *selector
 	said    Memberships
 	members map[MAC][]peer.Name // of said, by group; with ourselves
 
@@ -40,8 +41,9 @@ type floodKey struct {
 	group MAC
 }
 
-func newView(self peer.Name, routes Routes, said Memberships, members map[MAC][]peer.Name) *view {
-	v := &view{self: self, routes: routes, said: said, members: members}
+func newView(paths *selector, said Memberships, members map[MAC][]peer.Name) *view {
+	self, routes := paths.self, paths.routes
+	v := &view{self: self, routes: routes, paths: paths, said: said, members: members}
 	v.reach = sync.OnceValue(func() map[peer.Name]bool {
 		reach := map[peer.Name]bool{}
 		for _, p := range routes.Peers() {
@@ -63,7 +65,7 @@ func newView(self peer.Name, routes Routes, said Memberships, members map[MAC][]
 // flood returns the next hops of a frame that src floods to dst. They are all neighbours in the broadcast tree if dst is no
 // snooped group, or has no known members.
 func (v *view) flood(src peer.Name, dst MAC) []peer.Name {
-	all := v.routes.Flood(src)
+	all := v.paths.flood(src)
 	if len(all) == 0 || !dst.snooped() || len(v.members[dst]) == 0 {
 		return all
 	}
@@ -130,7 +132,14 @@ func (v *view) compute(k floodKey, all []peer.Name) []peer.Name {
 }
 
 // withRoutes returns a view with other routes.
-func (v *view) withRoutes(r Routes) *view { return newView(v.self, r, v.said, v.members) }
+func (v *view) withRoutes(r Routes) *view {
+	return newView(newSelector(v.self, r, v.paths.links), v.said, v.members)
+}
+
+// withLinks returns a view with another state of the links.
+func (v *view) withLinks(links map[peer.Name]bool) *view {
+	return newView(newSelector(v.self, v.routes, links), v.said, v.members)
+}
 
 // withMemberships returns a view with other memberships, and the changes; v itself if there are none.
 func (v *view) withMemberships(said Memberships) (next *view, changes []Change) {
@@ -148,7 +157,7 @@ func (v *view) withMemberships(said Memberships) (next *view, changes []Change) 
 	if len(changes) == 0 {
 		return v, nil
 	}
-	return newView(v.self, v.routes, said, d.members), changes
+	return newView(v.paths, said, d.members), changes
 }
 
 // membershipDiff collects the differences between two memberships.

@@ -1,0 +1,221 @@
+package overlay
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// edges is an undirected graph. Each key has the lower name first.
+type edges map[[2]peer.Name]bool
+
+func edge(a, b peer.Name) [2]peer.Name { return [2]peer.Name{min(a, b), max(a, b)} }
+
+// graphRoutes are the shortest paths in one peer's idea of the graph.
+type graphRoutes struct {
+	noRoutes
+	self peer.Name
+	dist [][]int // by the names of two peers; -1 if there is no path
+}
+
+func newGraphRoutes(self peer.Name, size int, known edges) *graphRoutes {
+	r := &graphRoutes{self: self, dist: make([][]int, size+1)}
+	for from := range r.dist {
+		dist := slices.Repeat([]int{-1}, size+1)
+		dist[from] = 0
+		for queue := []int{from}; len(queue) > 0; queue = queue[1:] {
+			for to := range dist {
+				if dist[to] < 0 && known[edge(peer.Name(queue[0]), peer.Name(to))] {
+					dist[to], queue = dist[queue[0]]+1, append(queue, to)
+				}
+			}
+		}
+		r.dist[from] = dist
+	}
+	return r
+}
+
+func (r *graphRoutes) Distance(from, to peer.Name) (int, bool) {
+	return r.dist[from][to], r.dist[from][to] >= 0
+}
+
+func (r *graphRoutes) Flood(peer.Name) (neighbours []peer.Name) {
+	for n, d := range r.dist[r.self] {
+		if d == 1 {
+			neighbours = append(neighbours, peer.Name(n))
+		}
+	}
+	return neighbours
+}
+
+func (r *graphRoutes) NextHop(dst peer.Name) (peer.Name, bool) {
+	for _, n := range r.Flood(r.self) {
+		if r.dist[n][dst] == r.dist[r.self][dst]-1 {
+			return n, true
+		}
+	}
+	return 0, false
+}
+
+// simulation is a mesh in which some links have failed. Each peer hears of each failure separately.
+type simulation struct {
+	size      int
+	all, dead edges
+	known     map[peer.Name]edges // the edges that each peer's routes still have
+	noticed   map[peer.Name]edges // the peer's own links that it has found to be down
+	selectors map[peer.Name]*selector
+	naive     bool // every peer repairs frames, as plain RFC 5286 would
+}
+
+func newSimulation(size int, all, dead edges) *simulation {
+	s := &simulation{
+		size: size, all: all, dead: dead,
+		known: map[peer.Name]edges{}, noticed: map[peer.Name]edges{}, selectors: map[peer.Name]*selector{},
+	}
+	for p := peer.Name(1); int(p) <= size; p++ {
+		s.known[p], s.noticed[p] = maps.Clone(all), edges{}
+		s.update(p)
+	}
+	return s
+}
+
+func (s *simulation) update(p peer.Name) {
+	links := map[peer.Name]bool{}
+	for n := peer.Name(1); int(n) <= s.size; n++ {
+		if s.all[edge(p, n)] {
+			links[n] = !s.noticed[p][edge(p, n)]
+		}
+	}
+	s.selectors[p] = newSelector(p, newGraphRoutes(p, s.size, s.known[p]), links)
+}
+
+func (s *simulation) notice(p peer.Name, e [2]peer.Name) { s.noticed[p][e] = true; s.update(p) }
+func (s *simulation) hear(p peer.Name, e [2]peer.Name)   { delete(s.known[p], e); s.update(p) }
+
+// send follows a frame without a TTL. It counts the peers that deviate from their routes.
+func (s *simulation) send(src, dst peer.Name) (arrived, looped bool, repairs int) {
+	at := src
+	for range 2 * s.size {
+		from := src
+		if s.naive {
+			from = at
+		}
+		hop, ok := s.selectors[at].nextHop(from, dst)
+		if routed, has := s.selectors[at].routes.NextHop(dst); ok && has && hop != routed {
+			repairs++
+		}
+		if !ok || s.dead[edge(at, hop)] || hop == src { // Inbound drops a peer's own frames
+			return false, false, repairs
+		}
+		if at = hop; at == dst {
+			return true, false, repairs
+		}
+	}
+	return false, true, repairs
+}
+
+// randomFailure returns a random mesh in which a host, a link or three links have failed, and the steps
+// by which its peers find out, in random order.
+func randomFailure(seed uint64) (s *simulation, steps []func()) {
+	r := rand.New(rand.NewPCG(seed, 0))
+	size, density := 4+r.IntN(6), 0.25+0.75*r.Float64()
+	all, dead := edges{}, edges{}
+	var list [][2]peer.Name
+	for a := peer.Name(2); int(a) <= size; a++ {
+		for b := peer.Name(1); b < a; b++ {
+			if b == a-1 || r.Float64() < density {
+				all[edge(a, b)], list = true, append(list, edge(a, b))
+			}
+		}
+	}
+	r.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	if victim := peer.Name(1 + r.IntN(size)); seed%3 == 0 {
+		list = slices.DeleteFunc(list, func(e [2]peer.Name) bool { return e[0] != victim && e[1] != victim })
+	} else {
+		list = list[:2*(seed%3)-1]
+	}
+	s = newSimulation(size, all, dead)
+	for _, e := range list {
+		dead[e] = true
+		steps = append(steps, func() { s.notice(e[0], e) }, func() { s.notice(e[1], e) })
+		for p := peer.Name(1); int(p) <= size; p++ {
+			steps = append(steps, func() { s.hear(p, e) })
+		}
+	}
+	r.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
+	return s, steps
+}
+
+func (s *simulation) eachPair(f func(src, dst peer.Name)) {
+	for src := range s.selectors {
+		for dst := range s.selectors {
+			if src != dst {
+				f(src, dst)
+			}
+		}
+	}
+}
+
+// No frame loops when a host or a link fails, and no repaired frame loops at all. Three independent
+// failures at once can make the routes themselves inconsistent enough for a transient loop; that
+// happened in 3 of 5,000 such meshes.
+func TestRepairFormsNoLoop(t *testing.T) {
+	naiveLoops := 0
+	for seed := range uint64(600) {
+		s, steps := randomFailure(seed)
+		for _, step := range steps {
+			step()
+			s.eachPair(func(src, dst peer.Name) {
+				s.naive = false
+				_, looped, repairs := s.send(src, dst)
+				if independent := seed%3 == 2; repairs > 1 || looped && (repairs > 0 || !independent) {
+					t.Fatalf("seed %d, %d to %d: looped %t, %d repairs", seed, src, dst, looped, repairs)
+				}
+				s.naive = true
+				if _, looped, _ := s.send(src, dst); looped {
+					naiveLoops++
+				}
+			})
+		}
+		s.naive = false
+		s.eachPair(func(src, dst peer.Name) {
+			_, connected := s.selectors[src].measured.Distance(src, dst)
+			arrived, _, _ := s.send(src, dst)
+			require.Equal(t, connected, arrived, "seed %d, %d to %d, after convergence", seed, src, dst)
+		})
+	}
+	require.Greater(t, naiveLoops, 100, "without the selector's rules, the same failures do form loops")
+}
+
+func TestRepairNeedsNoAnnouncement(t *testing.T) {
+	for name, c := range map[string]struct {
+		all      edges
+		dst, via peer.Name
+	}{
+		"neighbour of the destination": {edges{{1, 2}: true, {1, 3}: true, {2, 3}: true}, 2, 3},
+		"second relay":                 {edges{{1, 2}: true, {1, 3}: true, {2, 4}: true, {3, 4}: true}, 4, 3},
+		"second chain":                 {edges{{1, 2}: true, {1, 3}: true, {2, 4}: true, {3, 5}: true, {4, 6}: true, {5, 6}: true}, 6, 3},
+	} {
+		s := newSimulation(6, c.all, edges{{1, 2}: true})
+		s.notice(1, edge(1, 2))
+		hop, _ := s.selectors[1].nextHop(1, c.dst)
+		require.Equal(t, c.via, hop, name)
+		arrived, _, _ := s.send(1, c.dst)
+		require.True(t, arrived, name)
+	}
+}
+
+func TestLinkThatIsDownIsTheLastResort(t *testing.T) {
+	s := newSelector(1, newGraphRoutes(1, 4, edges{{1, 3}: true}), map[peer.Name]bool{2: false, 3: true})
+	hop, ok := s.nextHop(1, 2)
+	require.True(t, ok)
+	require.EqualValues(t, 2, hop)
+	require.ElementsMatch(t, []peer.Name{2, 3}, s.flood(1))
+	_, ok = s.nextHop(1, 4)
+	require.False(t, ok)
+}
