@@ -44,6 +44,7 @@ type vxlanLink struct {
 	controls chan []byte   // messages for the protection
 	running  sync.WaitGroup
 	unsent   []byte // of the running goroutine: a frame of the protocol that could not be sent yet
+	uses     uint64 // of the running goroutine: the tunnel's count of uses at the last step
 	retried  bool   // of the running goroutine: offloads have been turned off because of this link
 
 	mu         sync.Mutex // guards what follows; nothing is called out with it held
@@ -61,13 +62,24 @@ func newLink(d *Datapath, name string, p overlay.Params, outer translate.Outer, 
 	}
 	l.tunnel = &translate.Tunnel{Owner: &d.translator.Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, Outer: outer, UDP: udp, Receive: l.receive}
 	if name == nameV2 {
-		l.tester = v2.New(p.ConnUID, d.cfg.MTU)
+		l.tester = v2.New(p.ConnUID, d.cfg.MTU, p.FastFailover)
 		l.protocol = l.tester
 	} else {
 		l.protocol = v1.New(p.ConnUID, d.cfg.MTU)
 	}
 	l.protocol.Link().Remote = netip.AddrPortFrom(outer.Dst, udp)
 	return l
+}
+
+// probedLink is a link of fastdp2, which can prove on request that it works.
+type probedLink struct{ *vxlanLink }
+
+// Probe implements [overlay.ProbedLink].
+func (l probedLink) Probe() {
+	l.mu.Lock()
+	l.tester.Verify(time.Now())
+	l.mu.Unlock()
+	l.wake()
 }
 
 // Tunnel returns the tunnel of the link, by which flows know it.
@@ -111,6 +123,7 @@ func (l *vxlanLink) Send(frames []overlay.Frame) {
 	if len(out) == 0 {
 		return
 	}
+	l.tunnel.Uses.Add(1)
 	b := l.d.batches.Get().(*odp.Batch)
 	if err := l.d.driver.Execute(b, out); err != nil {
 		l.refused.Add(uint64(len(out)))
@@ -128,7 +141,11 @@ func (l *vxlanLink) actions(src, dst peer.Name) ([]odp.Action, bool) {
 
 // receive gives the protocol a frame without addresses.
 func (l *vxlanLink) receive(frame []byte) {
+	alternative := !l.params.FastFailover || l.params.HasAlternative == nil || l.params.HasAlternative()
 	l.mu.Lock()
+	if l.tester != nil {
+		l.tester.Alternative = alternative
+	}
 	l.protocol.Frame(time.Now(), frame)
 	l.mu.Unlock()
 	l.wake()

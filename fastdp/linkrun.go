@@ -159,6 +159,10 @@ func (l *vxlanLink) step() time.Time {
 	for {
 		now := time.Now()
 		l.mu.Lock()
+		if uses := l.tunnel.Uses.Load(); uses != l.uses && l.tester != nil {
+			l.uses = uses
+			l.tester.Busy(now.Add(l.d.cfg.Sweep * 3 / 2)) // the next sweep of the flows tells more
+		}
 		l.protocol.Tick(now)
 		effects = l.protocol.Link().Effects(effects)
 		next := l.protocol.Next()

@@ -28,7 +28,7 @@ var (
 // Overlays returns the overlays of the datapath, best first, for [overlay.SwitchConfig]. They share tunnels, and a connection
 // has a link of only one of them.
 //
-// The first is "fastdp2", for new peers. It notices failures within three seconds, measures the path MTU, tests offloads, and
+// The first is "fastdp2", for new peers. It notices failures within a second, measures the path MTU, tests offloads, and
 // supports IPv6. The second is "fastdp", which peers of Weave Net 2.8 have too.
 func (d *Datapath) Overlays() []overlay.Overlay {
 	return []overlay.Overlay{&tunnels{d: d, name: nameV2}, &tunnels{d: d, name: Name}}
@@ -63,6 +63,9 @@ func (o *tunnels) Prepare(p overlay.Params) (overlay.Link, error) {
 		o.d.preferred.Update(func(m map[uint64]bool) { m[p.ConnUID] = true })
 	}
 	o.d.driver.AcquireTunnel(udp)
+	if o.name == nameV2 && p.FastFailover {
+		return probedLink{l}, nil
+	}
 	return l, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"sync/atomic"
 
 	"github.com/overweave/overweave/mesh/overlay"
@@ -25,6 +26,12 @@ type Config struct {
 	Self peer.Name
 	// Socket sends and receives the datagrams. Required. [Overlay.Run] closes it.
 	Socket Conn
+	// Uplinks returns the addresses of this host on the underlay network. When the path to a peer fails,
+	// an encrypted link tries these addresses and the peer's, and moves to a pair that works. The list
+	// must not contain addresses on the overlay itself. Uplinks is called from several goroutines, many
+	// times a second during an outage, so it should cache its result; the caller does not modify it.
+	// If it is nil, links try only the source address that the routing table selects.
+	Uplinks func() []netip.Addr
 	// Log receives a line when the address of a peer changes, and debug messages. Nil discards.
 	Log *slog.Logger
 }
@@ -53,7 +60,7 @@ func New(c Config) (*Overlay, error) {
 	if c.Socket == nil {
 		return nil, errors.New("sleeve: Config.Socket is required")
 	}
-	local := &link.Local{Self: c.Self, Conn: linkConn{c.Socket}, Log: c.Log}
+	local := &link.Local{Self: c.Self, Conn: linkConn{c.Socket}, Log: c.Log, Uplinks: c.Uplinks}
 	if local.Log == nil {
 		local.Log = slog.New(slog.DiscardHandler)
 	}
@@ -83,7 +90,15 @@ func (o *Overlay) MeshPort() uint16 { return o.conn.LocalAddr().Port() }
 //
 // The link of an outbound connection sends datagrams to the UDP port with the number of the dialled TCP port. The link of an
 // inbound connection sends to the address that it receives datagrams from.
-func (o *Overlay) Prepare(p overlay.Params) (overlay.Link, error) { return o.v1.Prepare(p) }
+//
+// With [overlay.Params.FastFailover], a connection that has a sleeve2 link gets no sleeve link. Both
+// would use the same UDP port, so the second link could only hide the failure of the first.
+func (o *Overlay) Prepare(p overlay.Params) (overlay.Link, error) {
+	if p.FastFailover && o.v2.Serves(p.ConnUID) {
+		return nil, errors.New("sleeve: sleeve2 is used instead")
+	}
+	return o.v1.Prepare(p)
+}
 
 // Status is the state of an overlay. Each link has a status of its own.
 type Status struct {

@@ -6,10 +6,11 @@ import "time"
 
 // Rules are the constants of a protocol.
 type Rules struct {
-	Probes int // sent for one size until it is given up
-	Step   int // the search ends when the result is known to within so many bytes
-	Floor  int // while nothing larger than this has passed, the search goes on to the last byte
-	Skip   int // a size that cannot be probed; 0 if there is none
+	Probes int  // sent for one size until it is given up
+	Step   int  // the search ends when the result is known to within so many bytes
+	Floor  int  // while nothing larger than this has passed, the search goes on to the last byte
+	Skip   int  // a size that cannot be probed; 0 if there is none
+	Steady bool // the wait between the probes of a size does not double
 }
 
 // Search is a bisection between a size that passes and one that does not. The zero value with Rules is ready, and not running. It
@@ -48,6 +49,9 @@ func (s *Search) probe(size int) {
 	}
 }
 
+// Retry discards the unanswered probes of the current round. Call it after an outage of the whole path.
+func (s *Search) Retry() { s.sent, s.next = 0, time.Time{} }
+
 // Next returns when Tick has something to do; the zero time means at once.
 func (s *Search) Next() time.Time { return s.next }
 
@@ -76,7 +80,10 @@ func (s *Search) Tick(now time.Time, wait time.Duration, pathWorks bool) int {
 			return 0
 		}
 	}
-	s.next = now.Add(wait << s.sent)
+	if !s.Steady {
+		wait <<= s.sent
+	}
+	s.next = now.Add(wait)
 	s.total++
 	s.sent++
 	return s.Size

@@ -102,6 +102,7 @@ func (h *handler) miss(up *odp.Upcall, f translate.FrameKey, now time.Time) {
 			f.Stage = odp.RecircID(r.Actions[0].Port)
 			continue
 		}
+		t.NoteUse(k, r.Actions)
 		h.forward(up, &f, k, r, now)
 		return
 	}

@@ -18,7 +18,7 @@ import (
 // TestStandstill checks that a host that stood still does not take its own silence for that of the remote.
 func TestStandstill(t *testing.T) {
 	for _, protocol := range []func() link.Protocol{
-		func() link.Protocol { return v1.New(7, 1376) }, func() link.Protocol { return v2.New(7, 1376) },
+		func() link.Protocol { return v1.New(7, 1376) }, func() link.Protocol { return v2.New(7, 1376, false) },
 	} {
 		w := linktest.NewWire(protocol(), protocol())
 		w.Run(t, 5*time.Second)
@@ -40,7 +40,7 @@ func TestStandstill(t *testing.T) {
 // TestInvalidInput checks that protocols ignore invalid frames and messages, and everything before they start and after they
 // have failed.
 func TestInvalidInput(t *testing.T) {
-	for _, l := range []link.Protocol{v1.New(7, 1376), v2.New(7, 1376)} {
+	for _, l := range []link.Protocol{v1.New(7, 1376), v2.New(7, 1376, false)} {
 		l.Frame(testbed.Epoch, link.AppendHeartbeat(nil, 7, 1390))
 		l.Control(testbed.Epoch, 0, nil)
 		require.Empty(t, l.Link().Effects(nil), "before it is ready")

@@ -60,12 +60,29 @@ func (t *Translator) Account(k FlowKey, actions []Action, packets, bytes uint64)
 			tunnel.Received.Add(packets, bytes)
 		}
 	}
+	t.NoteUse(k, actions)
 	for _, a := range actions {
 		if a.Kind != OutputTunnel {
 			continue
 		}
 		if tunnel := t.tunnelTo(a); tunnel != nil {
 			tunnel.Sent.Add(packets, bytes)
+		}
+	}
+}
+
+// NoteUse records that a flow has sent frames into its tunnels, which are then probed more often.
+// Flooded frames do not count, or a single ARP request would make every tunnel busy for seconds.
+func (t *Translator) NoteUse(k FlowKey, actions []Action) {
+	if k.Kind != KindToPeer && k.Kind != KindRelay {
+		return
+	}
+	for _, a := range actions {
+		if a.Kind != OutputTunnel {
+			continue
+		}
+		if tunnel := t.tunnelTo(a); tunnel != nil {
+			tunnel.Uses.Add(1)
 		}
 	}
 }

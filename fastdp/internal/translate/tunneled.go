@@ -117,8 +117,11 @@ func (t *Translator) relay(k FlowKey) Result {
 	case t.FailsReversePath(tunnel, src):
 		return Result{SlowPath: true, Reversed: true} // likewise
 	}
-	hop, ok := t.Forwarder.Routes().NextHop(dst)
-	if !ok {
+	hop := t.Forwarder.Inbound(src, dst, k.MAC).Hop
+	if hop == 0 {
+		if _, routed := t.Forwarder.Routes().NextHop(dst); routed {
+			return Result{Transient: true, Reversed: true} // the source has to hear of the new route first
+		}
 		return resultUnreachable
 	}
 	a, ok := t.toNeighbour(hop, src, dst, fallbackUserspace)

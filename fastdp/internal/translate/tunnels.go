@@ -19,6 +19,7 @@ type Tunnel struct {
 	Receive  func(frame []byte) // takes frames without addresses, which it borrows
 	Sent     Counter
 	Received Counter
+	Uses     atomic.Uint64 // grows whenever unicast frames are seen to enter the tunnel
 }
 
 // arrivalKey has what frames from a tunnel are recognized by.

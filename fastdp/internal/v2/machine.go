@@ -8,60 +8,78 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/link"
+	"github.com/overweave/overweave/internal/liveness"
 	"github.com/overweave/overweave/internal/pathmtu"
 	"github.com/overweave/overweave/internal/ratelimit"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
 const (
-	fastInterval  = 250 * time.Millisecond // of probes, until one is answered and while an answer is missing
-	usualInterval = 500 * time.Millisecond
-	holdInterval  = time.Second // while the link is on hold
+	heartbeat = 500 * time.Millisecond // between probes of an idle link
 
-	minTimeout = 2500 * time.Millisecond // for an answer; busy hosts get more time
-	maxTimeout = 10 * time.Second
+	// maxAnswerAge is how old a probe may be for its answer to count.
+	maxAnswerAge = 10 * time.Second
 
-	// A link on hold is used again when probes have been answered for a while, without a gap longer than the timeout. The
-	// while doubles each time that the link is put on hold within flapWindow of having come back.
-	minRecovery = 500 * time.Millisecond
-	maxRecovery = 30 * time.Second
-	flapWindow  = time.Minute
+	// shortWindow is how long the answer to a short probe shows that only the length is the problem.
+	shortWindow = 2500 * time.Millisecond
 
-	answersPerSecond = 16
+	answersPerSecond     = 16
+	fastAnswersPerSecond = 64 // a burst has 20 full and 20 short probes a second
 )
 
-var errNoAnswer = errors.New("no answer")
+// slowTimers apply to peers without fast failover, and to all peers until the first answer, because the
+// other end may still be setting up its tunnel. They put a link on hold after 2.5 s of silence.
+var slowTimers = liveness.Timers{
+	Idle: heartbeat, Busy: heartbeat, Retry: 250 * time.Millisecond, Burst: 8, Down: time.Second, HoldDown: heartbeat,
+}
+
+// fastTimers returns the timers for peers with fast failover. Each probe costs a netlink request and
+// an upcall at both ends, so busy links are probed a little less often than in user space.
+func fastTimers() liveness.Timers {
+	t := liveness.Fast(heartbeat)
+	t.Busy, t.Down = 200*time.Millisecond, slowTimers.Down
+	return t
+}
+
+var (
+	errNoAnswer = errors.New("no answer")
+	errHeldDown = errors.New("held down after a recent failure")
+)
 
 // Machine implements [link.Protocol]. A full probe is as long as the longest frames of the overlay, so that answers to full
 // probes show that the path takes them.
 type Machine struct {
 	link.Lifecycle
+	// Alternative tells whether frames have another way to the peer. The caller keeps it current.
+	Alternative bool
+
 	connUID uint64
-	full    int // length of a full probe
+	full    int  // length of a full probe
+	fast    bool // both peers support fast failover
 	answers ratelimit.Limiter
 
-	started  time.Time // time base of probes
-	number   uint32    // of the last probe
-	due      time.Time // when the next probe is
-	lastFull time.Time // when a full probe was answered last; before the first answer, when the protocol started
-	lastAny  time.Time // when a probe of any length was answered last
-	slowest  time.Duration
-	recent   recentProbes
-
-	answeredSince time.Time // on hold: since when full probes have been answered without a gap; zero: they are not
-	recovered     time.Time // when the link came back last
-	recovery      time.Duration
-	search        pathmtu.Search
-	test          OffloadTest
+	live      liveness.Monitor // fed by full probes only
+	busyUntil time.Time        // flows are assumed to use the tunnel until then
+	started   time.Time        // time base of probes
+	number    uint32           // of the last probe
+	lastShort time.Time        // when a shorter probe was last answered
+	silence   time.Duration    // after which the link was put on hold
+	search    pathmtu.Search
+	test      OffloadTest
 }
 
 var _ link.Protocol = (*Machine)(nil)
 
-// New returns the protocol of a link for IP packets of up to mtu bytes.
-func New(connUID uint64, mtu int) *Machine {
+// New returns the protocol of a link for IP packets of up to mtu bytes. fast tells whether both peers
+// support fast failover.
+func New(connUID uint64, mtu int, fast bool) *Machine {
+	rate := answersPerSecond
+	if fast {
+		rate = fastAnswersPerSecond
+	}
 	return &Machine{
-		Lifecycle: link.NewLifecycle(), connUID: connUID, full: min(mtu+overlay.HeaderLen, maxProbe), recovery: minRecovery,
-		answers: ratelimit.Limiter{Interval: time.Second / answersPerSecond, Burst: answersPerSecond},
+		Lifecycle: link.NewLifecycle(), Alternative: true, connUID: connUID, full: min(mtu+overlay.HeaderLen, maxProbe), fast: fast,
+		answers: ratelimit.Limiter{Interval: time.Second / time.Duration(rate), Burst: rate},
 		search:  pathmtu.Search{Rules: pathmtu.Rules{Probes: 3, Step: 1}},
 	}
 }
@@ -71,84 +89,64 @@ func (m *Machine) Link() *link.Lifecycle { return &m.Lifecycle }
 
 // Start implements [link.Protocol].
 func (m *Machine) Start(now time.Time) {
-	m.started, m.due, m.lastFull = now, now, now
-	m.answeredSince = time.Time{}
+	m.started, m.live.Timers = now, slowTimers
+	m.live.Start(now)
 	m.test.stop()
 	m.Tick(now)
 }
+
+// Busy records that flows send frames into the tunnel, and will presumably do so until the given time.
+func (m *Machine) Busy(until time.Time) { m.busyUntil = until }
+
+// Verify sends a probe at once. Its answer is reported as Healthy, unless the link has to stay on hold.
+func (m *Machine) Verify(now time.Time) { m.live.Verify(now) }
 
 // Tick implements [link.Protocol].
 func (m *Machine) Tick(now time.Time) {
 	if !m.Live() {
 		return
 	}
-	if late := now.Sub(m.Next()); late > link.Standstill {
-		m.lastFull = m.lastFull.Add(late)
-		if m.lastFull.After(now) {
-			m.lastFull = now
-		}
+	if now.Before(m.busyUntil) {
+		m.live.Sending(now)
 	}
-	if now.Sub(m.lastFull) >= m.timeout() {
+	probe, failed := m.live.Tick(now)
+	if failed {
+		m.silence = m.live.Silence(now).Round(100 * time.Millisecond)
+		m.search.Start(MinProbe, m.full-1, 1)
+	}
+	if probe && !m.live.Up() && !m.live.HeldDown() {
 		m.lose(now)
 	}
 	m.tickTest(now)
-	if now.Before(m.due) {
+	if !probe {
 		return
 	}
-	missing := now.Sub(m.lastFull) >= 2*usualInterval
 	m.send(now, m.full)
-	if missing { // shorter probes show whether it is the length
+	m.test.lossy = m.test.lossy || m.live.Unanswered() > 1
+	if m.live.Unanswered() > 2 { // shorter probes show whether the length is the problem
 		m.send(now, MinProbe)
-		if m.shortPass(now) {
-			if length := m.search.Tick(now, m.slowest, true); length != 0 {
+		if !m.live.Up() && m.shortPass(now) {
+			if length := m.search.Tick(now, m.RTT, true); length != 0 {
 				m.send(now, length)
 			}
 		}
 	}
-	m.due = now.Add(m.interval(missing))
 }
-
-// interval returns the time until the next probe.
-func (m *Machine) interval(missing bool) time.Duration {
-	switch {
-	case m.IsOnHold():
-		return holdInterval
-	case missing || !m.Answered:
-		return fastInterval
-	}
-	return usualInterval
-}
-
-// timeout returns how long full probes may stay without an answer. Hosts that share a busy processor answer late over a path that
-// works, and a link that gave up then would flap.
-func (m *Machine) timeout() time.Duration { return min(minTimeout+4*m.slowest, maxTimeout) }
 
 // shortPass reports whether short probes are answered now.
 func (m *Machine) shortPass(now time.Time) bool {
-	return !m.lastAny.IsZero() && now.Sub(m.lastAny) < m.timeout()
+	return !m.lastShort.IsZero() && now.Sub(m.lastShort) < min(shortWindow, m.live.Silence(now))
 }
 
 func (m *Machine) send(now time.Time, length int) {
 	m.number++
-	if length == m.full {
-		m.recent.sent(m.number)
-	}
 	p := Probe{ConnUID: m.connUID, Kind: KindProbe, Number: m.number, Sent: now.Sub(m.started)}
 	m.Do(link.Effect{Kind: link.SendFrame, Frame: p.AppendTo(nil, length)})
 }
 
 // lose puts the link on hold because full probes are not answered. It updates the reason of a link on hold.
 func (m *Machine) lose(now time.Time) {
-	if !m.IsOnHold() || m.Err == m.test.held {
-		if !m.recovered.IsZero() && now.Sub(m.recovered) < flapWindow {
-			m.recovery = min(2*m.recovery, maxRecovery)
-		} else {
-			m.recovery = minRecovery
-		}
-		m.search.Start(MinProbe, m.full-1, 1)
-	}
-	m.answeredSince = time.Time{}
-	reason := m.Silence(errNoAnswer, m.timeout().Round(100*time.Millisecond))
+	reason := m.Silence(errNoAnswer, m.silence)
 	switch {
 	case m.shortPass(now) && m.search.Running():
 		reason = fmt.Errorf("the path does not take packets of %d bytes", m.full-overlay.HeaderLen)
@@ -165,10 +163,7 @@ func (m *Machine) Next() time.Time {
 	if !m.Live() {
 		return time.Time{}
 	}
-	next := m.due
-	if timeout := m.lastFull.Add(m.timeout()); !m.IsOnHold() && timeout.Before(next) {
-		next = timeout
-	}
+	next := m.live.Next()
 	if m.test.running && m.test.due.Before(next) {
 		next = m.test.due
 	}
@@ -190,6 +185,9 @@ func (m *Machine) Frame(now time.Time, frame []byte) {
 	case KindVerdict:
 		m.handleVerdict(now, p)
 	case KindProbe:
+		if m.fast && len(frame) >= m.full {
+			m.live.Probed(now)
+		}
 		p.Kind = KindAnswer
 		m.answer(now, p, frame)
 	case KindTest:
@@ -209,40 +207,40 @@ func (m *Machine) answer(now time.Time, p Probe, frame []byte) {
 // handleAnswer takes the answer to a probe.
 func (m *Machine) handleAnswer(now time.Time, p Probe) {
 	rtt := now.Sub(m.started) - p.Sent
-	if rtt < 0 || rtt > maxTimeout || p.Number > m.number {
+	if rtt < 0 || rtt > maxAnswerAge || p.Number > m.number {
 		return // not to a probe that we wait for
 	}
-	m.RTT, m.lastAny = rtt, now
-	m.slowest = max(rtt, m.slowest*7/8)
-	m.search.Acknowledged(int(p.Size))
+	m.RTT = rtt
 	if int(p.Size) < m.full {
+		m.lastShort = now
+		m.search.Acknowledged(int(p.Size))
 		return
 	}
-	gap := now.Sub(m.lastFull)
-	m.lastFull, m.MTU = now, m.full-overlay.HeaderLen
-	m.recent.answer(p.Number)
+	if m.fast {
+		m.live.Timers = fastTimers()
+	}
+	m.MTU = m.full - overlay.HeaderLen
 	if !m.Answered {
 		m.test.begin(now)
 	}
 	m.Establish()
-	if m.IsOnHold() {
-		m.tryRecovery(now, gap)
+	proven := m.live.Answered(now, rtt, m.Alternative)
+	switch {
+	case !m.live.Up():
+		m.Err = errHeldDown
+	case m.IsOnHold():
+		m.tryRecovery(now)
+	case proven:
+		m.Do(link.Effect{Kind: link.Report, Event: overlay.Event{Kind: overlay.Healthy}})
 	}
 }
 
-// tryRecovery ends the hold once full probes have been answered for long enough, unless the self-test of offloads forbids it.
-func (m *Machine) tryRecovery(now time.Time, gap time.Duration) {
-	if m.answeredSince.IsZero() || gap > m.timeout() {
-		m.answeredSince = now
-	}
-	if now.Sub(m.answeredSince) < m.recovery {
-		return
-	}
+// tryRecovery ends the hold of a link whose path works, unless the self-test of offloads forbids it.
+func (m *Machine) tryRecovery(now time.Time) {
 	if !m.test.running {
 		m.test.begin(now)
 	}
 	if m.Err = m.test.held; m.Err == nil {
-		m.recovered = now
 		m.Heal()
 	}
 }

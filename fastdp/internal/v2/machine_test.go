@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
-func newPair() *linktest.Wire { return linktest.NewWire(New(7, 1376), New(7, 1376)) }
+func newPair() *linktest.Wire { return linktest.NewWire(New(7, 1376, false), New(7, 1376, false)) }
 
 func TestProbes(t *testing.T) {
 	w := newPair()
@@ -35,7 +35,7 @@ func TestProbes(t *testing.T) {
 		w.Run(t, 4*time.Second)
 		require.Equal(t, []overlay.EventKind{overlay.Healthy}, w.Events(0))
 		require.Equal(t, []overlay.EventKind{overlay.Healthy}, w.Events(1))
-		w.Run(t, 2*flapWindow)
+		w.Run(t, 2*time.Minute)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestProbesLossyPath(t *testing.T) {
 // TestProbesBusyHosts lets answers take longer and longer, and some seconds pass without one, as on busy hosts. Once answers
 // are fast again, a failure is noticed as fast as before.
 func TestProbesBusyHosts(t *testing.T) {
-	w := linktest.NewWire(New(7, 1376), New(7, 1376))
+	w := linktest.NewWire(New(7, 1376, false), New(7, 1376, false))
 	w.Run(t, 5*time.Second)
 	for _, w.Delay = range []time.Duration{100 * time.Millisecond, 300 * time.Millisecond, 600 * time.Millisecond} {
 		w.Run(t, 3*time.Second)
@@ -93,7 +93,7 @@ func TestProbesFlapping(t *testing.T) {
 	}
 	require.Greater(t, last, 25*time.Second, "each time it takes longer")
 	require.Less(t, last, 35*time.Second)
-	w.Run(t, 2*flapWindow)
+	w.Run(t, 2*time.Minute)
 	require.Less(t, back(), 3*time.Second, "until it has been steady")
 }
 
@@ -144,11 +144,51 @@ func TestBlockedPath(t *testing.T) {
 
 // TestAnswerRate checks that a flood of probes causes few answers.
 func TestAnswerRate(t *testing.T) {
-	l := New(7, 1376)
+	l := New(7, 1376, false)
 	linktest.Start(l, testbed.Epoch)
 	l.Effects(nil)
 	for i := range 1000 {
 		l.Frame(testbed.Epoch.Add(time.Duration(i)*time.Microsecond), Probe{ConnUID: 7, Kind: KindProbe, Number: uint32(i)}.AppendTo(nil, 64))
 	}
 	require.Len(t, l.Effects(nil), answersPerSecond)
+}
+
+func TestFastFailover(t *testing.T) {
+	for name, c := range map[string]struct {
+		busy   bool
+		lose   func(from, length int) bool
+		within time.Duration
+	}{
+		"idle":      {false, func(int, int) bool { return true }, 950 * time.Millisecond},
+		"busy":      {true, func(int, int) bool { return true }, 650 * time.Millisecond},
+		"one way":   {true, func(from, _ int) bool { return from == 1 }, 650 * time.Millisecond},
+		"small MTU": {true, func(_, length int) bool { return length > 1250 }, 650 * time.Millisecond},
+	} {
+		m := New(7, 1376, true)
+		w := linktest.NewWire(m, New(7, 1376, true))
+		if c.busy {
+			m.Busy(w.Now.Add(time.Hour))
+		}
+		w.Run(t, 5*time.Second+10*time.Millisecond)
+		m.Verify(w.Now)
+		w.Run(t, 10*time.Millisecond)
+		require.Equal(t, []overlay.EventKind{overlay.Established, overlay.Healthy}, w.Events(0), name)
+		w.Lose = c.lose
+		w.Run(t, c.within)
+		require.Equal(t, []overlay.EventKind{overlay.OnHold}, w.Events(0), name)
+		w.Lose = func(int, int) bool { return false }
+		w.Run(t, 1100*time.Millisecond)
+		require.Equal(t, []overlay.EventKind{overlay.Healthy}, w.Events(0), name)
+	}
+}
+
+func TestFastFailoverToleratesLossForAnHour(t *testing.T) {
+	m := New(7, 1376, true)
+	w := linktest.NewWire(m, New(7, 1376, true))
+	r := rand.New(rand.NewPCG(1, 2))
+	w.Lose = func(int, int) bool { return r.Float64() < 0.05 }
+	m.Busy(w.Now.Add(time.Hour))
+	w.Run(t, time.Hour)
+	require.Equal(t, []overlay.EventKind{overlay.Established}, w.Events(0))
+	require.Equal(t, []overlay.EventKind{overlay.Established}, w.Events(1))
 }

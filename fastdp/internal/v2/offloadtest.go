@@ -16,7 +16,6 @@ const (
 	testWrong = 4
 	// testAnswered is how many of the last full probes must have been answered for lost segments to count as a bad result.
 	// Otherwise it is the path that loses packets.
-	testAnswered = testTries - 1
 
 	testParts = 2 // segments of a frame
 )
@@ -29,6 +28,7 @@ var (
 // OffloadTest is the self-test that shows whether offloads work through the tunnel: section 4 of docs/protocol/fastdp2.md. It
 // runs in rounds while the link is used. The zero value does not run.
 type OffloadTest struct {
+	lossy   bool // a probe went unanswered during this round, so missing segments prove nothing
 	running bool
 	due     time.Time // of the next frame
 	number  uint32    // of the last frame
@@ -46,6 +46,7 @@ type OffloadTest struct {
 
 // begin begins a round.
 func (t *OffloadTest) begin(now time.Time) {
+	t.lossy = false
 	t.running, t.due = true, now
 	t.first, t.tries, t.right, t.wrong = t.number+1, 0, [testParts]bool{}, 0
 }
@@ -105,7 +106,7 @@ func (m *Machine) tickTest(now time.Time) {
 		return
 	}
 	if t.tries >= testTries {
-		if m.recent.answered() >= testAnswered {
+		if !t.lossy {
 			m.conclude(now, errSegmentsLost)
 			return
 		}
@@ -143,33 +144,4 @@ func (m *Machine) conclude(now time.Time, err error) {
 		m.test.held = nil
 	}
 	m.Do(link.Effect{Kind: link.ConcludeTest, Err: err})
-}
-
-// recentProbes are the last full probes, as many as a round of the self-test has frames.
-type recentProbes [testTries]struct {
-	number   uint32
-	answered bool
-}
-
-func (r *recentProbes) sent(number uint32) {
-	copy(r[1:], r[:])
-	r[0].number, r[0].answered = number, false
-}
-
-func (r *recentProbes) answer(number uint32) {
-	for i := range r {
-		if r[i].number == number {
-			r[i].answered = true
-		}
-	}
-}
-
-// answered returns how many were answered.
-func (r *recentProbes) answered() (n int) {
-	for i := range r {
-		if r[i].answered {
-			n++
-		}
-	}
-	return n
 }

@@ -95,7 +95,7 @@ func TestSelfTestBadPath(t *testing.T) {
 // TestSelfTestSkipped checks that a test that could not be sent has no result.
 func TestSelfTestSkipped(t *testing.T) {
 	errNoRoute := errors.New("no way to the peer yet")
-	l := New(7, 1376)
+	l := New(7, 1376, false)
 	linktest.Start(l, testbed.Epoch)
 	l.Effects(nil)
 	l.Frame(testbed.Epoch, Probe{ConnUID: 7, Kind: KindAnswer, Number: 1, Size: 1390}.AppendTo(nil, MinProbe))
@@ -118,7 +118,7 @@ func TestSelfTestSkipped(t *testing.T) {
 }
 
 func TestUnexpectedVerdicts(t *testing.T) {
-	l := New(7, 1376)
+	l := New(7, 1376, false)
 	verdict := func(number uint32, part byte, right bool) {
 		l.Frame(testbed.Epoch, Probe{ConnUID: 7, Kind: KindVerdict, Number: number, Part: part, Right: right}.AppendTo(nil, MinProbe))
 	}
@@ -175,7 +175,7 @@ func TestSelfTestVectors(t *testing.T) {
 	frame, segment := testFrame(Probe{ConnUID: uid, Kind: KindTest, Number: v.Number, Sent: time.Duration(v.Sent)}, v.MTU)
 	require.Equal(t, v.Unfinished, hex.EncodeToString(frame[:payloadAt+verdictEnd]))
 	require.Equal(t, v.Segment, segment)
-	l := New(uid, v.MTU)
+	l := New(uid, v.MTU, false)
 	linktest.Start(l, testbed.Epoch)
 	l.Effects(nil)
 	for i, f := range linktest.Segment(frame, segment, true) {
@@ -198,7 +198,7 @@ func FuzzSelfTest(f *testing.F) {
 	}
 	f.Add(frame[:payloadAt])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		l := New(7, 576)
+		l := New(7, 576, false)
 		linktest.Start(l, testbed.Epoch)
 		l.Effects(nil)
 		l.Frame(testbed.Epoch, b)

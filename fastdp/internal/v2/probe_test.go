@@ -75,7 +75,7 @@ func TestAnswerVectors(t *testing.T) {
 	v := readVectors(t)
 	uid, err := strconv.ParseUint(v.Frames[0].UID, 16, 64)
 	require.NoError(t, err)
-	a, b := New(uid, 1376), New(uid, 1376)
+	a, b := New(uid, 1376, false), New(uid, 1376, false)
 	linktest.Start(a, testbed.Epoch)
 	first := a.Effects(nil)
 	require.Len(t, first, 1)

@@ -13,6 +13,9 @@ type counters struct {
 	Drops                         drops
 }
 
+// ReceivedFrames returns the number of frames received so far.
+func (c *counters) ReceivedFrames() uint64 { return c.receivedFrames.Load() }
+
 func (c *counters) fillStatus(st *overlay.LinkStatus) {
 	st.Sent = overlay.Counter{Frames: c.sentFrames.Load(), Bytes: c.sentBytes.Load()}
 	st.Received = overlay.Counter{Frames: c.receivedFrames.Load(), Bytes: c.receivedBytes.Load()}

@@ -35,6 +35,7 @@ type Local struct {
 	ReadsClass bool                     // the socket knows the traffic class of received datagrams
 	Offloads   func() map[string]string // the offloads of the system and their state; may be nil
 	SendSingly func(remote netip.Addr)  // turns segmentation offload off for a remote for some time; nil if it is not in use
+	Uplinks    func() []netip.Addr      // the addresses of this host on the underlay; may be nil
 }
 
 // Check returns an error if no link can be made from p.

@@ -1,6 +1,7 @@
 package v2
 
 import (
+	"net/netip"
 	"testing"
 	"time"
 
@@ -26,7 +27,7 @@ func TestBundles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := time.Unix(1, 0)
-			m := newMachine(overlay.Params{Outbound: true, RemoteAddr: linktest.AddrA}, 100)
+			m := newMachine(overlay.Params{Outbound: true, RemoteAddr: linktest.AddrA}, netip.Addr{}, 100)
 			m.bundles.tested = true
 			m.confirm(now)
 			m.receiveHello(now)

@@ -3,6 +3,8 @@ package v2
 import (
 	"crypto/rand"
 	"encoding/binary"
+	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,7 +14,10 @@ import (
 	"github.com/overweave/overweave/sleeve/internal/link"
 )
 
-var _ overlay.SegmentedLink = (*Link)(nil)
+var (
+	_ overlay.SegmentedLink = (*Link)(nil)
+	_ overlay.ProbedLink    = (*Link)(nil)
+)
 
 // Link is the local end of the data path to a neighbour. It implements [overlay.SegmentedLink].
 type Link struct {
@@ -23,12 +28,14 @@ type Link struct {
 
 	route     atomic.Pointer[route] // nil while nothing can be sent
 	gsoFrames atomic.Uint32         // sent so far
+	demand    atomic.Uint32         // signalled by senders, and cleared when the machine has served it
 
 	link.Base
 	// guarded by Mu
 	machine     machine
 	epochs      epochs // senders and receivers load the present epochs without Mu
 	remoteHello hello
+	received    uint64 // frames, at the last tick
 }
 
 func newLink(local *link.Local, p overlay.Params, links *cowmap.Map[uint32, *Link], senders *sync.Pool) *Link {
@@ -40,7 +47,7 @@ func newLink(local *link.Local, p overlay.Params, links *cowmap.Map[uint32, *Lin
 	if p.Key != nil {
 		seal = tagLen
 	}
-	l.machine = newMachine(l.Params, frameOverhead+seal+overlay.HeaderLen)
+	l.machine = newMachine(l.Params, l.Source, frameOverhead+seal+overlay.HeaderLen)
 	l.machine.bundles.tested = local.SendSingly != nil
 	_, _ = rand.Read(l.hello.check[:]) // never fails
 	if hasFastAES() {
@@ -67,6 +74,9 @@ func (l *Link) Confirm() {
 // TakesSegments implements [overlay.SegmentedLink].
 func (l *Link) TakesSegments() bool { return true }
 
+// Probe implements [overlay.ProbedLink].
+func (l *Link) Probe() { l.input(func(m *machine, now time.Time) { m.live.Verify(now) }) }
+
 // Control implements [overlay.Link]. The only control message is the hello (section 2); the first one counts.
 func (l *Link) Control(tag byte, payload []byte) {
 	remoteHello, ok := parseHello(payload)
@@ -79,6 +89,9 @@ func (l *Link) Control(tag byte, payload []byte) {
 		return
 	}
 	l.remoteHello = remoteHello
+	if l.usesUplinks() {
+		l.machine.paths.announced = parseUplinks(payload)
+	}
 	aes := l.hello.capabilities&remoteHello.capabilities&fastAES != 0
 	if err := l.epochs.init(aes, l.hello.check, remoteHello.check); err != nil {
 		l.Log.Error("sleeve: derive keys", "err", err)
@@ -102,11 +115,13 @@ func (l *Link) input(change func(m *machine, now time.Time)) {
 // publish copies the machine's state for senders. The caller holds Mu.
 func (l *Link) publish() {
 	m := &l.machine
+	l.demand.And(^m.served)
+	m.served = 0
 	if !m.ready() {
 		return
 	}
 	r := route{
-		remote: m.remote, link: l.remoteHello.link, size: m.path.size, mtu: m.mtu(),
+		endpoints: m.paths.current, link: l.remoteHello.link, size: m.path.size, mtu: m.mtu(),
 		ecn: l.remoteHello.capabilities&evaluatesECN != 0,
 	}
 	if old := l.route.Load(); old == nil || *old != r {
@@ -119,6 +134,11 @@ func (l *Link) tick(now time.Time, buf []action) (actions []action, next time.Ti
 	if e := l.epochs.send.Load(); e != nil {
 		l.machine.sent(now, e.epoch, e.next.Load())
 	}
+	if received := l.ReceivedFrames(); received != l.received && l.machine.fast {
+		l.received = received
+		l.machine.live.Receiving()
+	}
+	l.machine.demand = l.demand.Load()
 	l.machine.tick(now)
 	actions = l.machine.take(buf)
 	l.publish()
@@ -129,44 +149,83 @@ func (l *Link) tick(now time.Time, buf []action) (actions []action, next time.Ti
 func (l *Link) do(a action) {
 	switch a.kind {
 	case sendHello:
-		if err := l.Params.SendControl(tagHello, l.hello.append(nil)); err != nil {
+		hello := l.hello.append(nil)
+		if uplinks := l.uplinks(); len(uplinks) > 0 {
+			hello = appendUplinks(hello, uplinks, l.Local.Conn.LocalAddr().Port())
+		}
+		if err := l.Params.SendControl(tagHello, hello); err != nil {
 			l.Log.Debug("sleeve: hello not sent", "err", err)
 			l.input(func(m *machine, now time.Time) { m.helloFailed(now) })
 		}
 	case sendPing:
-		l.sendOwn(func(b []byte, overhead int) []byte { return appendPing(b, a.seq, a.size-overhead) })
+		l.sendPings(a, 1)
 	case sendBundle:
-		l.sendBundle(bundleLen, func(i int, b []byte, overhead int) []byte { return appendPing(b, a.seq+uint64(i), a.size-overhead) })
+		l.sendPings(a, bundleLen)
 	case sendSingly:
 		if r := l.route.Load(); r != nil {
 			l.Log.Info("sleeve: segmentation offload off, since a packet filter on the path drops what it makes", "addr", r.remote)
 			l.Local.SendSingly(r.remote.Addr())
 		}
 	case sendPong:
-		l.sendOwn(func(b []byte, _ int) []byte { return appendPong(b, a.seq, a.size) })
+		l.sendOwn(a.path, 1, func(_ int, s *sender) []byte { return appendPong(s.arena, a.seq, a.size) })
 	case queryPathMTU:
 		l.queryPathMTU()
+	case queryUplinks:
+		uplinks := l.uplinks()
+		l.input(func(m *machine, _ time.Time) { m.paths.setUplinks(uplinks) })
 	case rekey:
 		l.rekey()
 	case reportEvent:
 		l.Params.Report(a.event)
 	case logAddress:
-		l.Log.Info("sleeve: address of peer changed", "addr", l.Status().Remote)
+		if r := l.route.Load(); r != nil {
+			l.Log.Info("sleeve: path to peer changed", "addr", r.remote, "source", r.local)
+		}
 	}
 }
 
-// sendOwn sends a datagram of the protocol itself, whatever its length. appendContent gets the length of header and seal.
-func (l *Link) sendOwn(appendContent func(b []byte, overhead int) []byte) {
-	l.sendBundle(1, func(_ int, b []byte, overhead int) []byte { return appendContent(b, overhead) })
+// usesUplinks reports whether the link may try every uplink of both hosts. An unencrypted link may not:
+// the operator trusts the network that it was set up on, and another uplink may lead to the Internet.
+func (l *Link) usesUplinks() bool { return l.Params.FastFailover && l.Params.Key != nil }
+
+// uplinks returns the addresses of this host that the link may use besides the connection's address.
+func (l *Link) uplinks() []netip.Addr {
+	if !l.usesUplinks() || !l.Source.IsValid() || l.Local.Uplinks == nil {
+		return nil
+	}
+	uplinks := slices.DeleteFunc(slices.Clone(l.Local.Uplinks()), func(a netip.Addr) bool {
+		return a == l.Source || a.Is4() != l.Source.Is4() || !a.IsGlobalUnicast()
+	})
+	return uplinks[:min(len(uplinks), maxUplinks)]
 }
 
-// sendBundle sends n datagrams of the protocol itself in one write.
-func (l *Link) sendBundle(n int, appendContent func(i int, b []byte, overhead int) []byte) {
+// sendPings sends n pings with consecutive sequence numbers in one write.
+func (l *Link) sendPings(a action, n int) {
+	l.Mu.Lock()
+	home := l.machine.paths.home.remote
+	l.Mu.Unlock()
+	l.sendOwn(a.path, n, func(i int, s *sender) []byte {
+		var to netip.Addr
+		if l.Params.FastFailover && s.route.remote != home {
+			to = s.route.remote.Addr()
+		}
+		return appendPing(s.arena, a.seq+uint64(i), to, a.size-s.overhead())
+	})
+}
+
+// sendOwn sends n datagrams of the protocol itself in one write, whatever their length. A zero path
+// means the current path. appendContent returns the sender's arena with the content of a datagram.
+func (l *Link) sendOwn(path endpoints, n int, appendContent func(i int, s *sender) []byte) {
+	r := l.route.Load()
+	if r != nil && path.remote.IsValid() && path != r.endpoints {
+		other := *r
+		other.endpoints, r = path, &other
+	}
 	s := l.senders.Get().(*sender)
-	if s.begin(&l.Base, l.route.Load(), l.epochs.send.Load(), &l.gsoFrames) {
+	if s.begin(&l.Base, r, l.epochs.send.Load(), &l.gsoFrames) {
 		for i := range n {
 			s.start()
-			s.arena = appendContent(i, s.arena, s.overhead())
+			s.arena = appendContent(i, s)
 			s.seal()
 		}
 		s.end()
@@ -219,8 +278,16 @@ func (l *Link) Send(frames []overlay.Frame) {
 		l.Drops.Add(link.DropNoAddress, len(frames))
 		return
 	}
+	sent := sentFrames
 	for i := range frames {
+		if len(frames[i].Data) > pathFloor {
+			sent |= sentLongFrames
+		}
 		s.frame(&frames[i])
+	}
+	if l.Params.FastFailover && l.demand.Load()&sent != sent { // true only once for each probe
+		l.demand.Or(sent)
+		l.Wake()
 	}
 	replies := s.end()
 	l.senders.Put(s)
@@ -234,17 +301,14 @@ func (l *Link) Status() overlay.LinkStatus {
 	l.Mu.Lock()
 	m := &l.machine
 	st := overlay.LinkStatus{
-		Overlay: Name, Encrypted: l.Params.Key != nil, Established: m.state.Established(), Remote: m.remote, RTT: m.rtt,
+		Overlay: Name, Encrypted: l.Params.Key != nil, Established: m.state.Established(), Remote: m.paths.current.remote, RTT: m.rtt,
 		MTU: m.mtu(), MTUFrom: m.path.from, Lost: l.epochs.lost(),
 	}
 	if m.greeted {
 		st.Cipher = l.epochs.keys.cipher()
 	}
-	switch {
-	case m.err != nil:
+	if m.err != nil {
 		st.Reason = m.err.Error()
-	case m.state == link.OnHold:
-		st.Reason = m.silence().Error()
 	}
 	l.Mu.Unlock()
 	l.FillStatus(&st)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/liveness"
 	"github.com/overweave/overweave/internal/ratelimit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
@@ -16,34 +17,45 @@ import (
 const (
 	firstPing   = 20 * time.Millisecond  // until the second ping; doubles up to fastPing
 	fastPing    = 500 * time.Millisecond // while the link is probing or on hold
-	slowPing    = 3 * time.Second        // while it is established
-	holdAfter   = 10 * time.Second       // without an answer
+	slowPing    = 3 * time.Second        // while it is established, without fast failover
 	failAfter   = 60 * time.Second       // without any answer since the link was confirmed
 	rekeyAfter  = 10 * time.Minute
 	rekeyVolume = 1 << 28 // datagrams
 )
 
-var errNoAnswer = errors.New("no answer")
+var (
+	errNoAnswer = errors.New("no answer")
+	errHeldDown = errors.New("held down after repeated failures")
+)
 
 // machine is the state machine of a link (section 5). It has no socket, goroutine or clock: inputs come with the time, and the
 // caller carries out the collected actions. It is not safe for concurrent use.
 type machine struct {
-	overhead int // from an inner IP packet to the UDP payload, with one frame
+	overhead int  // from an inner IP packet to the UDP payload, with one frame
+	fast     bool // both peers support fast failover
 	state    link.State
-	err      error          // why the link failed
-	remote   netip.AddrPort // zero while unknown
-	greeted  bool           // the remote's hello was received
-	hello    time.Time      // when to send the hello; zero once it is sent
+	err      error     // why the link is on hold or has failed
+	greeted  bool      // the remote's hello was received
+	hello    time.Time // when to send the hello; zero once it is sent
 	replies  ratelimit.Limiter
 
-	seq         uint64    // of the last ping
-	ping        time.Time // when to send the next ping
-	pings       int       // sent while not established
-	answered    time.Time // when the last answer was received, or when the link was confirmed
-	answeredSeq uint64    // the latest ping that was answered
-	remoteSeq   uint64    // the highest sequence number of the remote's pings
-	rttSeq      uint64    // the ping that measures the round trip
-	rttSent     time.Time
+	// until the link is established
+	confirmed time.Time
+	ping      time.Time // when to send the next ping
+	tries     int
+
+	live        liveness.Monitor // runs once the link is established
+	paths       candidates
+	demand      demand    // set by the caller
+	served      demand    // handled since the caller last looked
+	alternative bool      // set by the caller: frames have another way to the peer
+	maintained  time.Time // when maintain last did its work
+	askedHome   time.Time
+
+	seq         uint64 // of the last ping
+	pings       [16]sentPing
+	answeredSeq uint64 // the latest ping that was answered
+	remoteSeq   uint64 // the highest sequence number of the remote's pings
 	rtt         time.Duration
 
 	path     path
@@ -60,8 +72,9 @@ type machine struct {
 // action is something that the link has to do for the state machine.
 type action struct {
 	kind  actionKind
-	seq   uint64 // of a ping or pong
-	size  int    // of a ping: length of the datagram, 0 for the shortest; of a pong: the length that it acknowledges
+	seq   uint64    // of a ping or pong
+	size  int       // of a ping: length of the datagram, 0 for the shortest; of a pong: the length that it acknowledges
+	path  endpoints // of a ping or pong; zero for the current path
 	event overlay.Event
 }
 
@@ -74,18 +87,26 @@ const (
 	sendSingly // turn the segmentation offload off for the remote
 	sendPong
 	queryPathMTU // ask the system, and call systemMTU
+	queryUplinks // ask the system, and call paths.setUplinks
 	rekey
 	reportEvent
-	logAddress // the address of the remote has changed
+	logAddress // the link has moved to another path
 )
 
-func newMachine(p overlay.Params, overhead int) machine {
+// newMachine returns the state machine of a link whose datagrams have the given source address.
+func newMachine(p overlay.Params, source netip.Addr, overhead int) machine {
 	m := machine{
-		overhead: overhead, path: newPath(), replies: ratelimit.Limiter{Interval: link.AnswerInterval, Burst: link.AnswerBurst},
+		overhead: overhead, fast: p.FastFailover, path: newPath(p.FastFailover),
+		replies: ratelimit.Limiter{Interval: link.AnswerInterval, Burst: link.AnswerBurst},
 	}
+	if m.live.Timers = slowTimers; m.fast {
+		m.live.Timers = liveness.Fast(heartbeat)
+	}
+	m.paths.home.local = source
 	if p.Outbound {
-		m.remote = p.RemoteAddr
+		m.paths.home.remote = p.RemoteAddr
 	}
+	m.paths.current = m.paths.home
 	return m
 }
 
@@ -99,12 +120,14 @@ func (m *machine) take(buf []action) []action {
 }
 
 // ready reports whether datagrams can be sent.
-func (m *machine) ready() bool { return m.state.Active() && m.greeted && m.remote.IsValid() }
+func (m *machine) ready() bool {
+	return m.state.Active() && m.greeted && m.paths.current.remote.IsValid()
+}
 
 // confirm starts the link.
 func (m *machine) confirm(now time.Time) {
 	m.state.Apply(link.Confirmed)
-	m.hello, m.ping, m.answered, m.epochSince = now, now, now, now
+	m.hello, m.ping, m.confirmed, m.epochSince = now, now, now, now
 	m.tick(now)
 }
 
@@ -118,54 +141,33 @@ func (m *machine) receiveHello(now time.Time) {
 	m.tick(now)
 }
 
-// silence returns why the link is on hold.
-func (m *machine) silence() error { return link.Silence(errNoAnswer, m.remote, holdAfter) }
-
 // tick handles the timers that are due. It may be called at any time.
 func (m *machine) tick(now time.Time) {
 	if !m.state.Active() {
 		return
 	}
-	switch silent := now.Sub(m.answered); {
-	case m.state == link.Probing && silent >= failAfter:
+	if m.state == link.Probing && now.Sub(m.confirmed) >= failAfter {
 		m.state.Apply(link.TimedOut)
-		m.err = link.Silence(errNoAnswer, m.remote, failAfter)
+		m.err = link.Silence(errNoAnswer, m.paths.current.remote, failAfter)
 		m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.Failed, Err: m.err}})
 		return
-	case m.state == link.Established && silent >= holdAfter:
-		m.state.Apply(link.Silent)
-		m.ping = now
-		m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.OnHold, Err: m.silence()}})
 	}
 	if !m.hello.IsZero() && !now.Before(m.hello) {
 		m.hello = time.Time{}
 		m.do(action{kind: sendHello})
 	}
-	if !m.ready() {
-		return
+	switch {
+	case m.state.Established():
+		m.tickLiveness(now)
+	case m.ready() && !now.Before(m.ping):
+		m.sendPing(now)
+		m.ping = now.Add(min(firstPing<<min(m.tries, 10), fastPing))
+		m.tries++
 	}
-	if !now.Before(m.ping) {
-		m.tickPing(now)
-	}
-	if m.state.Established() {
+	if m.state == link.Established {
 		m.tickPath(now)
 		m.tickBundles(now)
 	}
-}
-
-// tickPing sends a ping and schedules the next.
-func (m *machine) tickPing(now time.Time) {
-	m.seq++
-	m.do(action{kind: sendPing, seq: m.seq})
-	m.rttSeq, m.rttSent = m.seq, now
-	if m.state != link.Established {
-		m.ping = now.Add(min(firstPing<<min(m.pings, 10), fastPing))
-		m.pings++
-		return
-	}
-	m.ping = now.Add(slowPing)
-	m.requestPathMTU()
-	m.path.verify()
 }
 
 // tickPath sends the next probe of the path, and a small ping behind it. If only the ping is answered, the probe was too long.
@@ -181,78 +183,30 @@ func (m *machine) tickPath(now time.Time) {
 
 // next returns when tick is due, the zero time if never.
 func (m *machine) next() time.Time {
-	var next time.Time
-	switch m.state {
-	case link.Probing:
-		next = m.answered.Add(failAfter)
-	case link.Established:
-		next = m.answered.Add(holdAfter)
-	case link.OnHold:
-		next = m.ping
-	default:
+	if !m.state.Active() {
 		return time.Time{}
 	}
+	next := m.live.Next()
 	earlier := func(t time.Time) {
 		if !t.IsZero() && t.Before(next) {
 			next = t
 		}
 	}
-	earlier(m.hello)
-	if m.ready() {
-		earlier(m.ping)
+	switch m.state {
+	case link.Probing:
+		if next = m.confirmed.Add(failAfter); m.ready() {
+			earlier(m.ping)
+		}
+	case link.Established:
 		if m.path.search.Running() {
 			earlier(m.path.search.Next())
 		}
-		if m.state.Established() && m.testable() {
+		if m.testable() {
 			earlier(m.bundles.next)
 		}
 	}
+	earlier(m.hello)
 	return next
-}
-
-// receivePing handles a ping of the remote, in a datagram of the given length. Datagrams go to the address that the latest ping
-// came from.
-func (m *machine) receivePing(now time.Time, from netip.AddrPort, seq uint64, size int) {
-	if !m.state.Active() {
-		return
-	}
-	if m.remote != from && seq > m.remoteSeq {
-		if m.remote.IsValid() {
-			m.do(action{kind: logAddress})
-		}
-		m.remote = from
-	}
-	m.remoteSeq = max(m.remoteSeq, seq)
-	if len(m.actions) < link.AnswerBurst && m.replies.Allow(now) {
-		m.do(action{kind: sendPong, seq: seq, size: size})
-	}
-	m.tick(now)
-}
-
-// receivePong handles the answer to a ping, which acknowledges a datagram of the given length.
-func (m *machine) receivePong(now time.Time, seq uint64, size int) {
-	if !m.ready() || seq == 0 || seq > m.seq {
-		return
-	}
-	m.answered, m.answeredSeq = now, max(m.answeredSeq, seq)
-	if seq == m.rttSeq {
-		m.rtt = now.Sub(m.rttSent)
-		m.rttSeq = 0
-	}
-	m.path.acknowledged(now, size)
-	m.bundles.answered(seq)
-	if before := m.state; m.state.Apply(link.Answered) {
-		kind := overlay.Healthy
-		if before == link.Probing {
-			kind = overlay.Established
-			m.requestPathMTU() // before the report, after which frames are sent
-		}
-		m.do(action{kind: reportEvent, event: overlay.Event{Kind: kind}})
-	}
-	if seq >= m.epochSeq && now.Sub(m.epochSince) >= rekeyAfter {
-		m.beginEpoch(now)
-	}
-	m.tick(now)
 }
 
 // sent handles the number of datagrams that were sent in an epoch. After rekeyVolume the next answer begins a new one.
@@ -283,7 +237,7 @@ func (m *machine) systemMTU(now time.Time, pmtu int) {
 	if !m.state.Established() {
 		return
 	}
-	m.path.systemLimit(now, min(pmtu-link.UDPOverhead(m.remote.Addr()), udp.MaxDatagram))
+	m.path.systemLimit(now, min(pmtu-link.UDPOverhead(m.paths.current.remote.Addr()), udp.MaxDatagram))
 	m.tick(now)
 }
 

@@ -24,7 +24,8 @@ func FuzzMachine(f *testing.F) {
 	f.Add(append([]byte{ping, 0, 9, 1}, append(up, volume, wait, 11, 184, pong, 0, 0, 9, 0, wait, 255, 255)...), false)
 	f.Add([]byte{lost, wait, 255, 255, greet, wait, 255, 255, pong, 0, 0, 0, 0}, true)
 	f.Fuzz(func(t *testing.T, b []byte, outbound bool) {
-		l := fuzzed{machine: newMachine(overlay.Params{Outbound: outbound, RemoteAddr: linktest.AddrA}, frameOverhead+16+overlay.HeaderLen)}
+		fast := len(b)%2 == 1
+		l := fuzzed{machine: newMachine(overlay.Params{Outbound: outbound, RemoteAddr: linktest.AddrA, FastFailover: fast}, netip.Addr{}, frameOverhead+16+overlay.HeaderLen)}
 		m, now := &l.machine, time.Unix(1, 0)
 		m.confirm(now)
 		next := func() int { return linktest.TakeNumber(&b) }
@@ -35,7 +36,7 @@ func FuzzMachine(f *testing.F) {
 			case greet:
 				m.receiveHello(now)
 			case ping:
-				m.receivePing(now, netip.AddrPortFrom(linktest.AddrB.Addr(), uint16(1+len(b)%2)), uint64(len(b)%50), next())
+				m.receivePing(now, netip.AddrPortFrom(linktest.AddrB.Addr(), uint16(1+len(b)%2)), netip.Addr{}, uint64(len(b)%50), next())
 			case pong:
 				size := next()
 				seq := m.seq - min(m.seq, uint64(next()>>8))
@@ -110,7 +111,7 @@ func FuzzPath(f *testing.F) {
 	f.Add([]byte{35, 40, 2, 36, 1, 3, 232, 5, 220, 200}, uint16(9000), uint16(600))
 	f.Add([]byte{}, uint16(65535), uint16(65000))
 	f.Fuzz(func(t *testing.T, b []byte, believed, real uint16) {
-		p := newPath()
+		p := newPath(real%2 == 1)
 		now := time.Unix(1, 0)
 		live := func(d time.Duration, believed, real int) {
 			for end := now.Add(d); now.Before(end); now = now.Add(slowPing) {
@@ -137,7 +138,7 @@ func FuzzPath(f *testing.F) {
 
 // TestRekeyByVolume: an epoch ends after a number of datagrams, once the remote has answered in it.
 func TestRekeyByVolume(t *testing.T) {
-	m := newMachine(overlay.Params{Outbound: true, RemoteAddr: linktest.AddrA}, 100)
+	m := newMachine(overlay.Params{Outbound: true, RemoteAddr: linktest.AddrA}, netip.Addr{}, 100)
 	now := time.Unix(1, 0)
 	m.confirm(now)
 	m.receiveHello(now)

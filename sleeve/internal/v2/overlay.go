@@ -45,5 +45,15 @@ func (o *Overlay) Prepare(p overlay.Params) (overlay.Link, error) {
 	return l, nil
 }
 
+// Serves reports whether the connection with the given UID has a link.
+func (o *Overlay) Serves(connUID uint64) bool {
+	for _, l := range o.links.All() {
+		if l.Params.ConnUID == connUID {
+			return true
+		}
+	}
+	return false
+}
+
 // NewReceiver makes a Receiver for one queue of the socket.
 func (o *Overlay) NewReceiver() *Receiver { return newReceiver(&o.links) }

@@ -25,14 +25,22 @@ type path struct {
 	size     int // in use; 0 while unknown
 	from     overlay.MTUSource
 	search   pathmtu.Search
+	rounds   int           // of probes that the size in use has to fail
 	failed   bool          // a size of the present search did not pass
 	believed int           // what the system reported last
 	again    time.Time     // when to probe that again
 	pause    time.Duration // before that, after the last failure
 }
 
-func newPath() path {
-	return path{search: pathmtu.Search{Rules: pathmtu.Rules{Probes: 4, Step: pathStep, Floor: pathFloor}}}
+// newPath returns a path of unknown size. With fast failover its probes do not back off, so that a
+// black hole is found within three seconds; a further round makes up for the shorter time.
+func newPath(fast bool) path {
+	p := path{rounds: verifyRounds}
+	p.search.Rules = pathmtu.Rules{Probes: 4, Step: pathStep, Floor: pathFloor, Steady: fast}
+	if fast {
+		p.rounds++
+	}
+	return p
 }
 
 // systemLimit handles the longest datagram that the system believes to pass. It is probed if it is new, or if it was last probed
@@ -59,7 +67,7 @@ func (p *path) systemLimit(now time.Time, limit int) {
 // verify probes the size in use. If it does not pass, a search follows.
 func (p *path) verify() {
 	if !p.search.Running() && p.size != 0 {
-		p.search.Start(pathFloor, p.size, verifyRounds)
+		p.search.Start(pathFloor, p.size, p.rounds)
 	}
 }
 

@@ -195,8 +195,11 @@ func (r *Receiver) ping(from netip.AddrPort, content []byte, size int) {
 		r.link.Drops.Add(link.DropShort, 1)
 		return
 	}
-	seq := binary.BigEndian.Uint64(content)
-	r.link.input(func(m *machine, now time.Time) { m.receivePing(now, from, seq, size) })
+	seq, to := binary.BigEndian.Uint64(content), netip.Addr{}
+	if r.link.Source.IsValid() { // otherwise the socket is bound to one address
+		to = pingDestination(content)
+	}
+	r.link.input(func(m *machine, now time.Time) { m.receivePing(now, from, to, seq, size) })
 }
 
 func (r *Receiver) pong(content []byte) {
@@ -205,7 +208,11 @@ func (r *Receiver) pong(content []byte) {
 		return
 	}
 	seq, size := binary.BigEndian.Uint64(content), int(binary.BigEndian.Uint16(content[8:]))
-	r.link.input(func(m *machine, now time.Time) { m.receivePong(now, seq, size) })
+	alternative := r.link.Params.HasAlternative != nil && r.link.Params.HasAlternative()
+	r.link.input(func(m *machine, now time.Time) {
+		m.alternative = alternative
+		m.receivePong(now, seq, size)
+	})
 }
 
 // deliver passes all collected frames on, and resets the arena.

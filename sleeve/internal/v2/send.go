@@ -2,7 +2,6 @@ package v2
 
 import (
 	"encoding/binary"
-	"net/netip"
 	"sync/atomic"
 
 	"github.com/overweave/overweave/mesh/overlay"
@@ -43,11 +42,11 @@ func newSender() *sender {
 
 // route is the destination of datagrams, with their limits. It is immutable.
 type route struct {
-	remote netip.AddrPort
-	link   uint32 // id that the datagrams carry
-	size   int    // length of a datagram, at most; 0 while unknown
-	mtu    int    // length of an inner IP packet, at most
-	ecn    bool   // the remote evaluates the ECN field of datagrams
+	endpoints
+	link uint32 // id that the datagrams carry
+	size int    // length of a datagram, at most; 0 while unknown
+	mtu  int    // length of an inner IP packet, at most
+	ecn  bool   // the remote evaluates the ECN field of datagrams
 }
 
 // begin prepares the sender for a link. It returns false if nothing can be sent yet, since r or e is nil.
@@ -60,7 +59,7 @@ func (s *sender) begin(l *link.Base, r *route, e *sendEpoch, gsoFrames *atomic.U
 		s.route.size = pathFloor
 		s.route.mtu = pathFloor - s.overhead() - trailerLen - overlay.HeaderLen
 	}
-	s.template = udp.Message{Remote: r.remote, Local: l.Source, DontFragment: true}
+	s.template = udp.Message{Remote: r.remote, Local: r.local, DontFragment: true}
 	s.filling = false
 	s.outbound.Begin(l)
 	return true

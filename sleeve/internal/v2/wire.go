@@ -2,6 +2,7 @@ package v2
 
 import (
 	"encoding/binary"
+	"net/netip"
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -26,6 +27,8 @@ const (
 	pongLen      = 11
 	helloLen     = 14
 	helloVersion = 1
+	addrLen      = 16
+	uplinkLen    = addrLen + 2 // address and port in a hello
 
 	// frameOverhead is the most that a datagram adds to a frame, without the seal.
 	frameOverhead = headerLen + trailerLen
@@ -44,6 +47,8 @@ const (
 	flagLast  = 0x40 // this is the last segment
 	hopsMask  = 0x3f
 	maxHops   = 63
+
+	flagAddress = 0x01 // of a ping: its destination address follows
 
 	tagHello = 1 // of the control message
 
@@ -188,13 +193,52 @@ func (s *segment) follows(t *segment) bool {
 		s.src == t.src && s.dst == t.dst && s.hops == t.hops
 }
 
-// appendPing appends the content of a ping with a length of n bytes, or of the shortest ping if that is longer.
-func appendPing(b []byte, seq uint64, n int) []byte {
+// appendUplinks appends the sender's further addresses to a hello.
+func appendUplinks(b []byte, uplinks []netip.Addr, port uint16) []byte {
+	b = append(b, byte(len(uplinks)))
+	for _, addr := range uplinks {
+		raw := addr.As16()
+		b = binary.BigEndian.AppendUint16(append(b, raw[:]...), port)
+	}
+	return b
+}
+
+// parseUplinks returns the usable addresses at the end of a hello, maxUplinks at most.
+func parseUplinks(hello []byte) (uplinks []netip.AddrPort) {
+	if len(hello) <= helloLen {
+		return nil
+	}
+	count, rest := min(int(hello[helloLen]), maxUplinks), hello[helloLen+1:]
+	for ; count > 0 && len(rest) >= uplinkLen; count, rest = count-1, rest[uplinkLen:] {
+		addr, port := netip.AddrFrom16([addrLen]byte(rest)).Unmap(), binary.BigEndian.Uint16(rest[addrLen:])
+		if addr.IsGlobalUnicast() && port != 0 {
+			uplinks = append(uplinks, netip.AddrPortFrom(addr, port))
+		}
+	}
+	return uplinks
+}
+
+// appendPing appends the content of a ping, padded to n bytes. If to is valid, the ping names it as its
+// destination, so that the answer can have it as its source address.
+func appendPing(b []byte, seq uint64, to netip.Addr, n int) []byte {
+	start := len(b)
 	b = binary.BigEndian.AppendUint64(b, seq)
-	if padding := n - pingLen; padding > 0 {
+	if to.IsValid() && to.Zone() == "" {
+		raw := to.As16()
+		b = append(append(b, flagAddress), raw[:]...)
+	}
+	if padding := n - (len(b) - start) - 1; padding > 0 {
 		b = append(b, make([]byte, padding)...)
 	}
 	return append(b, kindPing)
+}
+
+// pingDestination returns the address that the content of a ping names, or the zero Addr.
+func pingDestination(content []byte) netip.Addr {
+	if len(content) < pingLen+1+addrLen || content[8]&flagAddress == 0 {
+		return netip.Addr{}
+	}
+	return netip.AddrFrom16([addrLen]byte(content[9:])).Unmap()
 }
 
 // appendPong appends the content of the answer to a ping in a datagram of the given length.

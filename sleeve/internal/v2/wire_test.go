@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -43,9 +44,9 @@ func newEnds(t testing.TB, key *[32]byte, ciphers byte) *ends {
 		l.hello = hello{link: 0x01020304 + uint32(i), check: [checkLen]byte{9, 8, 7, byte(i)}, capabilities: ciphers}
 		l.links.Update(func(links map[uint32]*Link) { links[l.hello.link] = l })
 		l.machine.confirm(now)
-		l.machine.remote = linktest.AddrA
+		l.machine.paths.current.remote = linktest.AddrA
 	}
-	e.a.machine.remote = linktest.AddrB
+	e.a.machine.paths.current.remote = linktest.AddrB
 	e.a.Control(tagHello, e.b.hello.append(nil))
 	e.b.Control(tagHello, e.a.hello.append(nil))
 	e.a.input(func(m *machine, now time.Time) {
@@ -295,7 +296,7 @@ func FuzzOpened(f *testing.F) {
 			f.Add(d[headerLen:len(d)-checkLen], d[headerLen:len(d)-checkLen])
 		}
 	}
-	f.Add(appendPing(nil, 7, 100), appendPong(nil, 1, 1000))
+	f.Add(appendPing(nil, 7, netip.Addr{}, 100), appendPong(nil, 1, 1000))
 	number := uint64(1 << 30)
 	f.Fuzz(func(t *testing.T, first, then []byte) {
 		if len(first)+len(then) > 4096 {

@@ -1,0 +1,185 @@
+package v2
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/overweave/overweave/internal/liveness"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/sleeve/internal/link"
+)
+
+const (
+	// heartbeat is the probe interval of an idle link with fast failover. It is short enough to notice
+	// a dead host within two seconds.
+	heartbeat = 1400 * time.Millisecond
+
+	// With fast failover, the path MTU is verified often only while long frames depend on it.
+	verifyBusy = time.Second
+	verifyIdle = 10 * time.Second
+
+	// candidatesAfter is the number of unanswered probes from which on other paths are probed too.
+	// Ordinary packet loss rarely gets that far.
+	candidatesAfter = 3
+)
+
+// slowTimers apply to peers without fast failover: a ping every 3 s, and a hold after 10 s of silence.
+var slowTimers = liveness.Timers{Idle: slowPing, Busy: slowPing, Retry: time.Second, Burst: 7, Down: fastPing}
+
+// demand describes the frames that were sent since the last probe.
+type demand = uint32
+
+const (
+	sentFrames     demand = 1 << iota
+	sentLongFrames        // longer than every path is assumed to carry
+)
+
+// sentPing records when a ping was sent, to measure the round trip.
+type sentPing struct {
+	seq uint64
+	at  time.Time
+}
+
+// tickLiveness probes the paths of an established link (section 5.1).
+func (m *machine) tickLiveness(now time.Time) {
+	if m.paths.move(m.live.Unanswered() >= m.live.Burst) {
+		m.moved(now)
+	}
+	if m.demand&sentFrames != 0 {
+		m.live.Sending(now)
+	}
+	probe, failed := m.live.Tick(now)
+	if failed {
+		m.state.Apply(link.Silent)
+		m.err = link.Silence(errNoAnswer, m.paths.current.remote, m.live.Silence(now).Round(100*time.Millisecond))
+		m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.OnHold, Err: m.err}})
+	}
+	if !probe {
+		return
+	}
+	m.sendPing(now)
+	m.serve(sentFrames)
+	switch unanswered := m.live.Unanswered(); {
+	case unanswered == 1 && m.live.Up():
+		m.maintain(now)
+	case m.fast && unanswered >= candidatesAfter:
+		m.do(action{kind: queryUplinks})
+		m.paths.round(m.seq, func(seq uint64, path endpoints) { m.do(action{kind: sendPing, seq: seq, path: path}) })
+	}
+}
+
+// sendPing sends a short ping over the current path.
+func (m *machine) sendPing(now time.Time) {
+	m.seq++
+	m.pings[m.seq%uint64(len(m.pings))] = sentPing{m.seq, now}
+	m.do(action{kind: sendPing, seq: m.seq})
+}
+
+// serve marks demand as handled, so that senders signal it again.
+func (m *machine) serve(d demand) { m.demand, m.served = m.demand&^d, m.served|d }
+
+// maintain does the periodic work that accompanies a probe: it verifies the path MTU, and looks whether
+// the home path is back.
+func (m *machine) maintain(now time.Time) {
+	since := now.Sub(m.maintained)
+	if m.fast && since < verifyIdle && (m.demand&sentLongFrames == 0 || since < verifyBusy) {
+		return
+	}
+	m.maintained = now
+	m.serve(sentLongFrames)
+	m.requestPathMTU()
+	m.path.verify()
+	if now.Sub(m.askedHome) >= verifyIdle && m.paths.askHome() {
+		m.askedHome = now
+		m.do(action{kind: sendPing, seq: tagHome<<tagShift | m.seq, path: m.paths.home})
+	}
+}
+
+// moved continues on a new path. The first answer on it is reported as Healthy.
+func (m *machine) moved(now time.Time) {
+	m.do(action{kind: logAddress})
+	m.maintained, m.askedHome = time.Time{}, now
+	m.answer(now, 0)
+	m.live.Verify(now)
+}
+
+// answer records that the current path has answered. rtt is zero if it is unknown.
+func (m *machine) answer(now time.Time, rtt time.Duration) {
+	if !m.live.Answered(now, rtt, m.fast && m.alternative) {
+		if m.live.HeldDown() {
+			m.err = errHeldDown
+		}
+		return
+	}
+	if m.state.Apply(link.Answered) {
+		m.path.search.Retry() // the probes lost in the outage say nothing about their size
+	}
+	m.err = nil
+	m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.Healthy}})
+}
+
+// receivePing handles a ping that came from an address in a datagram of the given length. to is the
+// address of this host to which the peer sent it, if the ping says so.
+func (m *machine) receivePing(now time.Time, from netip.AddrPort, to netip.Addr, seq uint64, size int) {
+	if !m.state.Active() {
+		return
+	}
+	pong := action{kind: sendPong, seq: seq, size: size}
+	if m.fast && m.state.Established() {
+		// The ping proves only the inbound direction, so its source is no more than a candidate.
+		m.paths.learn(from)
+		m.live.Probed(now)
+	} else if seq>>tagShift == tagCurrent {
+		m.follow(from, seq)
+	}
+	if m.fast {
+		if pong.path = (endpoints{to, from}); !to.IsValid() {
+			pong.path.local = m.paths.home.local
+		}
+	}
+	if len(m.actions) < link.AnswerBurst && m.replies.Allow(now) {
+		m.do(pong)
+	}
+	m.tick(now)
+}
+
+// follow moves the link to the address from which the newest ping came.
+func (m *machine) follow(from netip.AddrPort, seq uint64) {
+	if remote := m.paths.current.remote; remote != from && seq > m.remoteSeq {
+		if remote.IsValid() {
+			m.do(action{kind: logAddress})
+		}
+		m.paths.current.remote, m.paths.home.remote = from, from
+	}
+	m.remoteSeq = max(m.remoteSeq, seq)
+}
+
+// receivePong handles the answer to a ping, which acknowledges a datagram of the given length.
+func (m *machine) receivePong(now time.Time, taggedSeq uint64, size int) {
+	tag, seq := int(taggedSeq>>tagShift), taggedSeq&(1<<tagShift-1)
+	if !m.ready() || seq == 0 || seq > m.seq {
+		return
+	}
+	defer m.tick(now)
+	if m.paths.answered(tag, seq); tag != tagCurrent {
+		return
+	}
+	var rtt time.Duration
+	if ping := &m.pings[seq%uint64(len(m.pings))]; ping.seq == seq {
+		rtt, ping.seq = now.Sub(ping.at), 0
+		m.rtt = rtt
+	}
+	m.answeredSeq = max(m.answeredSeq, seq)
+	m.path.acknowledged(now, size)
+	m.bundles.answered(seq)
+	if m.state == link.Probing {
+		m.state.Apply(link.Answered)
+		m.live.Start(now)
+		m.requestPathMTU() // before the report, after which frames are sent
+		m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.Established}})
+	}
+	m.answer(now, rtt)
+	if seq >= m.epochSeq && now.Sub(m.epochSince) >= rekeyAfter {
+		m.beginEpoch(now)
+	}
+}
