@@ -116,8 +116,9 @@ type Report struct {
 	DNS         *DNSStatus      `json:",omitempty"` // nil if DNS is disabled
 	Policies    *enforce.Status `json:",omitempty"` // nil if no network policies are enforced
 	Attachments []Attachment
-	Targets     []string // the peers to connect to, as configured
-	Outdated    bool     `json:",omitempty"` // the executable was replaced after the daemon started
+	Conflicts   []Conflict // nil only if the daemon is too old to report conflicts
+	Targets     []string   // the peers to connect to, as configured
+	Outdated    bool       `json:",omitempty"` // the executable was replaced after the daemon started
 }
 
 // BridgeStatus describes the bridge and the other parts of the host's configuration.

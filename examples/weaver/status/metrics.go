@@ -73,6 +73,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	r := c.report()
 	collectConnections(out, r.Router)
+	collectConflicts(out, r.Conflicts)
 	for _, conn := range r.Router.Connections {
 		collectLinks(out, conn)
 	}

@@ -27,6 +27,7 @@ func Problems(r api.Report) (list []string) {
 		}
 	}
 	add(outdated(r))
+	add(conflictLines(r)...)
 	add(r.Router.Problems...)
 	for _, c := range r.Router.Clones {
 		add(c.Reason)

@@ -12,7 +12,7 @@ import (
 
 // Summary returns the status summary, in the format of Weave Net: section 8.1 of docs/protocol/weavenet-http-api.md.
 func Summary(r api.Report) string {
-	blocks := []string{field("Version", r.Version) + trouble(outdated(r)), routerSummary(r)}
+	blocks := []string{field("Version", r.Version) + trouble(outdated(r)) + trouble(conflictLines(r)...), routerSummary(r)}
 	if r.IPAM != nil {
 		blocks = append(blocks, field("Service", "ipam")+field("Status", r.IPAM.State)+
 			field("Range", r.IPAM.Range)+field("DefaultSubnet", r.IPAM.DefaultSubnet)+ipamTroubles(r.IPAM))

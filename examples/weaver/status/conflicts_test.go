@@ -1,0 +1,32 @@
+package status
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+)
+
+// TestConflicts checks that a conflict appears with both owners in the summary, in the problems
+// that check and watch show, and in the metrics.
+func TestConflicts(t *testing.T) {
+	c := api.Conflict{Kind: api.ConflictAddress, Subject: "10.32.0.1", Owners: [2]string{"web on host1", "db on host2"}, Remedy: "restart web"}
+	r := api.Report{Conflicts: []api.Conflict{c, c, {Kind: api.ConflictPeerName, Owners: [2]string{"\xff"}}}}
+	const line = "address conflict: 10.32.0.1 is claimed by both web on host1 and db on host2; restart web"
+	require.Contains(t, Summary(r), line)
+	require.Contains(t, Problems(r), line)
+
+	w := httptest.NewRecorder()
+	MetricsHandler(func() api.Report { return r }).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	require.Contains(t, w.Body.String(), `weaver_conflict_info{kind="address",other_owner="db on host2",owner="web on host1",subject="10.32.0.1"} 1`)
+	require.Contains(t, w.Body.String(), `weaver_conflicts{kind="peer_name"} 1`)
+	require.Contains(t, w.Body.String(), `weaver_conflicts{kind="ring"} 0`)
+
+	for i := range 1000 {
+		r.Conflicts = append(r.Conflicts, api.Conflict{Subject: fmt.Sprint(i)})
+	}
+	require.Len(t, conflictLines(r), maxConflicts+1)
+}
