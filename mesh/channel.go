@@ -4,343 +4,302 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
-	maxInbox      = 1024     // messages that wait for a channel's receiver
-	maxInboxBytes = 32 << 20 // and their bytes
-	maxMoves      = 2 * maxPeers
+	maxInbox         = 1024     // messages that wait for a channel's receiver
+	maxInboxBytes    = 32 << 20 // their total size
+	maxMemberChanges = 2 * topology.MaxPeers
 )
 
-// channel connects a receiver with the mesh. It has two goroutines that call the application: one passes on received
-// messages, the other encodes those to send. So an application that blocks delays only its own channel: links just queue.
+// A channel connects one receiver to the mesh, and is its gossip.Sender. Only the channel's own two
+// goroutines call the application: one delivers messages, and the other encodes outgoing data.
+// Connections merely fill queues, so an application that blocks delays only its own channel.
 type channel struct {
+	*core
 	name     string
+	index    int // in neighbour.lanes
 	receiver gossip.Receiver
-	joining  gossip.JoinReceiver // the same, nil if it is none
-	router   *Router
-	work     laneQueue
-	stats    channelCounters
+	joining  gossip.JoinReceiver // receiver, if it implements the interface
+	encoder  *sendq.Encoder
+	inbox    inbox
 	ended    chan struct{} // closed when run has returned
 
-	mu            sync.Mutex
-	inbox         []message
-	bytes         int            // of inbox
-	memberChanges []memberChange // peers that have joined or left
-	states        []*link        // that get the full state of the channel
-	all           bool           // some neighbours get the full state
-	signal        chan struct{}
+	counters  sendq.Counters
+	faults    atomic.Uint64
+	lastFault atomic.Pointer[string]
 }
 
-type channelCounters struct {
-	received, receivedBytes atomic.Uint64
-	sent, sentBytes         atomic.Uint64
-	dropped, faults         atomic.Uint64
-	lastFault               atomic.Pointer[string]
-}
-
-func newChannel(r *Router, name string, recv gossip.Receiver) *channel {
-	joining, _ := recv.(gossip.JoinReceiver)
-	return &channel{
-		name: name, receiver: recv, joining: joining, router: r,
-		signal: make(chan struct{}, 1), work: laneQueue{signal: make(chan struct{}, 1)}, ended: make(chan struct{}),
-	}
+func newChannel(co *core, name string, index int, recv gossip.Receiver) *channel {
+	c := &channel{core: co, name: name, index: index, receiver: recv, ended: make(chan struct{})}
+	c.joining, _ = recv.(gossip.JoinReceiver)
+	c.encoder = sendq.NewEncoder(name, co.cfg.Name, &c.counters, c.fault)
+	c.inbox.wake = make(chan struct{}, 1)
+	return c
 }
 
 // Unicast implements gossip.Sender.
 func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) error {
-	v := c.router.view.Load()
-	l := v.linkTo(to)
-	if l == nil {
+	n := c.view.Load().nextHop(to)
+	if n == nil {
 		return c.unreachable(to)
 	}
 	if len(msg) > gossip.MaxMessage {
-		return fmt.Errorf("mesh: channel %s: %w: %d bytes, limit %d", c.name, errTooLong, len(msg), gossip.MaxMessage)
+		return fmt.Errorf("mesh: channel %s: %w: %d bytes, limit %d", c.name, reason.TooLong, len(msg), gossip.MaxMessage)
 	}
-	enc := encodeMessage(tagUnicast, c.name, c.router.cfg.Name, to, msg)
-	if err := l.out.urgentWait(ctx, enc); errors.Is(err, errEnding) {
+	enc := wire.EncodeMessage(wire.TagUnicast, c.name, c.cfg.Name, to, msg)
+	if err := n.Out.SendWait(ctx, enc); errors.Is(err, reason.Closing) {
 		return c.unreachable(to)
 	} else if err != nil {
 		return fmt.Errorf("mesh: channel %s: unicast to %s: %w", c.name, to, err)
 	}
-	c.stats.noteSent(len(enc))
-	l.kick()
+	c.counters.CountSent(len(enc))
 	return nil
 }
 
-// unreachable returns the error for a peer to which no link leads.
 func (c *channel) unreachable(to peer.Name) error {
-	reason := gossip.ErrUnreachable
-	select {
-	case <-c.router.stopped:
-		reason = ErrClosed
-	default:
+	cause := gossip.ErrUnreachable
+	if c.hasStopped() {
+		cause = ErrClosed
 	}
-	return fmt.Errorf("mesh: channel %s: unicast to %s: %w", c.name, to, reason)
+	return fmt.Errorf("mesh: channel %s: unicast to %s: %w", c.name, to, cause)
 }
 
 // Broadcast implements gossip.Sender.
-func (c *channel) Broadcast(data gossip.Data) {
-	if data != nil {
-		c.spread(c.router.cfg.Name, data)
-	}
-}
+func (c *channel) Broadcast(data gossip.Data) { c.broadcast(c.cfg.Name, data) }
 
 // Gossip implements gossip.Sender.
-func (c *channel) Gossip(data gossip.Data) {
-	if data != nil {
-		c.passToSome(c.router.cfg.Name, data)
+func (c *channel) Gossip(data gossip.Data) { c.gossip(c.cfg.Name, data) }
+
+// broadcast sends data, which may be nil, along the broadcast tree of src.
+func (c *channel) broadcast(src peer.Name, data gossip.Data) {
+	if v := c.view.Load(); data != nil {
+		c.push(v, v.graph.BroadcastHops(src), src, data)
 	}
 }
 
-// spread sends data along the broadcast tree of src.
-func (c *channel) spread(src peer.Name, data gossip.Data) {
-	v := c.router.view.Load()
-	it := &item{data: data}
-	for _, hop := range v.graph.spread(src) {
-		c.queue(v.links[hop], src, it)
+// gossip sends data, which may be nil, to some random neighbours other than except.
+func (c *channel) gossip(except peer.Name, data gossip.Data) {
+	if v := c.view.Load(); data != nil {
+		c.push(v, v.graph.GossipTargets(except, rand.IntN), 0, data)
 	}
 }
 
-// passToSome sends data to some neighbours, but not to except.
-func (c *channel) passToSome(except peer.Name, data gossip.Data) {
-	v := c.router.view.Load()
-	it := &item{data: data}
-	for _, hop := range v.graph.choose(except, randomInt) {
-		c.queue(v.links[hop], 0, it)
+func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Data) {
+	it := &sendq.Item{Data: data}
+	for _, hop := range hops {
+		if n := v.neighbours[hop]; n != nil {
+			n.lanes[c.index].Push(src, it)
+		}
 	}
 }
 
-func (c *channel) queue(l *link, src peer.Name, it *item) {
-	if l != nil && !l.lanes[c].ended.Load() {
-		l.lanes[c].push(src, it)
+// deliver queues a received message for the receiver, or drops it if the inbox is full.
+func (c *channel) deliver(m wire.Message) {
+	c.counters.CountReceived(len(m.Payload))
+	if !c.inbox.addMessage(m) {
+		c.counters.Dropped.Add(1)
 	}
-}
-
-func (c *channelCounters) noteSent(bytes int) {
-	c.sent.Add(1)
-	c.sentBytes.Add(uint64(bytes))
-}
-
-func (c *channelCounters) noteReceived(bytes int) {
-	c.received.Add(1)
-	c.receivedBytes.Add(uint64(bytes))
 }
 
 // fault counts and logs an error of the application.
-func (c *channel) fault(what string, err error) {
-	c.stats.faults.Add(1)
-	text := what + ": " + err.Error()
-	c.stats.lastFault.Store(&text)
-	c.router.cfg.Log.Warn("gossip receiver failed", "channel", c.name, "in", what, "err", err)
+func (c *channel) fault(op string, err error) {
+	c.faults.Add(1)
+	text := op + ": " + err.Error()
+	c.lastFault.Store(&text)
+	c.cfg.Log.Warn("gossip receiver failed", "channel", c.name, "in", op, "err", err)
 }
 
-// deliver queues a received message for the receiver. A full queue drops it.
-func (c *channel) deliver(m message) {
-	c.mu.Lock()
-	full := len(c.inbox) >= maxInbox || c.bytes > 0 && c.bytes+len(m.payload) > maxInboxBytes
-	if !full {
-		c.inbox = append(c.inbox, m)
-		c.bytes += len(m.payload)
-	}
-	c.mu.Unlock()
-	c.stats.noteReceived(len(m.payload))
-	if full {
-		c.stats.dropped.Add(1)
-		return
-	}
-	c.wake()
-}
-
-// memberChange tells that a peer has joined or left.
-type memberChange struct {
-	name   peer.Name
-	joined bool // otherwise it has left
-}
-
-// queueMemberChanges queues changes of the membership for the receiver.
-func (c *channel) queueMemberChanges(memberChanges []memberChange) {
-	c.mu.Lock()
-	c.memberChanges = append(c.memberChanges, memberChanges...)
-	if over := len(c.memberChanges) - maxMoves; over > 0 {
-		c.memberChanges = slices.Delete(c.memberChanges, 0, over)
-		c.stats.dropped.Add(uint64(over))
-	}
-	c.mu.Unlock()
-	c.wake()
-}
-
-// handleMemberChange tells the receiver of a change of the membership.
-func (c *channel) handleMemberChange(m memberChange) {
-	if m.joined {
-		c.call("peer joined", func() (gossip.Data, error) { c.joining.OnPeerJoined(m.name); return nil, nil })
-		return
-	}
-	c.call("peer gone", func() (gossip.Data, error) { c.receiver.OnPeerGone(m.name); return nil, nil })
-}
-
-// wantState has the full state sent over a link, or to some neighbours if l is nil.
-func (c *channel) wantState(l *link) {
-	c.mu.Lock()
-	if l == nil {
-		c.all = true
-	} else if !slices.Contains(c.states, l) {
-		c.states = append(c.states, l)
-	}
-	c.mu.Unlock()
-	c.wake()
-}
-
-// forget drops the work for a link that has ended.
-func (c *channel) forget(l *link) {
-	c.mu.Lock()
-	c.states = slices.DeleteFunc(c.states, func(s *link) bool { return s == l })
-	c.mu.Unlock()
-	c.work.end(l.lanes[c])
-}
-
-func (c *channel) wake() {
-	select {
-	case c.signal <- struct{}{}:
-	default:
-	}
-}
-
-// run calls the application until ctx ends.
+// run calls the application until ctx is done.
 func (c *channel) run(ctx context.Context) {
 	defer close(c.ended)
-	var encoder sync.WaitGroup
-	encoder.Go(func() { c.encode(ctx) })
-	c.serve(ctx)
-	encoder.Wait()
-}
-
-// serve calls the receiver until ctx ends.
-func (c *channel) serve(ctx context.Context) {
+	var encoding sync.WaitGroup
+	defer encoding.Wait()
+	encoding.Go(func() { c.encoder.Run(ctx) })
 	for {
 		select {
-		case <-c.signal:
+		case <-c.inbox.wake:
+			c.process(ctx, c.inbox.take())
 		case <-ctx.Done():
 			return
 		}
-		c.mu.Lock()
-		inbox, memberChanges, states, all := c.inbox, c.memberChanges, c.states, c.all
-		c.inbox, c.bytes, c.memberChanges, c.states, c.all = nil, 0, nil, nil, false
-		c.mu.Unlock()
-		for _, m := range inbox {
-			if ctx.Err() != nil {
-				return
-			}
-			c.handle(m)
+	}
+}
+
+func (c *channel) process(ctx context.Context, b backlog) {
+	for _, m := range b.messages {
+		if ctx.Err() != nil {
+			return
 		}
-		for _, m := range memberChanges {
-			if ctx.Err() != nil {
-				return
-			}
-			c.handleMemberChange(m)
+		c.handleMessage(m)
+	}
+	for _, m := range b.members {
+		if ctx.Err() != nil {
+			return
 		}
-		if all || len(states) > 0 {
-			c.sendState(states, all)
+		if m.joined {
+			c.call("peer joined", func() (gossip.Data, error) { c.joining.OnPeerJoined(m.name); return nil, nil })
+		} else {
+			c.call("peer gone", func() (gossip.Data, error) { c.receiver.OnPeerGone(m.name); return nil, nil })
+		}
+	}
+	if !b.antiEntropy && len(b.stateTo) == 0 {
+		return
+	}
+	if state := c.call("state", func() (gossip.Data, error) { return c.receiver.State(), nil }); state != nil {
+		it := &sendq.Item{Data: state}
+		for _, lane := range b.stateTo {
+			lane.Push(0, it)
+		}
+		if b.antiEntropy {
+			c.Gossip(state)
 		}
 	}
 }
 
-// call calls the application; the result is nil if it fails.
-func (c *channel) call(what string, f func() (gossip.Data, error)) (data gossip.Data) {
-	err := guard(func() (err error) {
+func (c *channel) handleMessage(m wire.Message) {
+	switch m.Tag {
+	case wire.TagUnicast:
+		c.call("unicast", func() (gossip.Data, error) { return nil, c.receiver.OnUnicast(m.Src, m.Payload) })
+	case wire.TagBroadcast:
+		data := c.call("broadcast", func() (gossip.Data, error) { return c.receiver.OnBroadcast(m.Src, m.Payload) })
+		if m.Src != c.cfg.Name {
+			c.broadcast(m.Src, data)
+		}
+	case wire.TagGossip:
+		c.gossip(m.Src, c.call("gossip", func() (gossip.Data, error) { return c.receiver.OnGossip(m.Payload) }))
+	}
+}
+
+// call calls the application and returns nil if it fails or panics.
+func (c *channel) call(op string, f func() (gossip.Data, error)) (data gossip.Data) {
+	err := sendq.Guard(func() (err error) {
 		data, err = f()
 		return err
 	})
 	if err != nil {
-		c.fault(what, err)
+		c.fault(op, err)
 		return nil
 	}
 	return data
 }
 
-func (c *channel) handle(m message) {
-	switch m.tag {
-	case tagUnicast:
-		c.call("unicast", func() (gossip.Data, error) { return nil, c.receiver.OnUnicast(m.src, m.payload) })
-	case tagBroadcast:
-		data := c.call("broadcast", func() (gossip.Data, error) { return c.receiver.OnBroadcast(m.src, m.payload) })
-		if data != nil && m.src != c.router.cfg.Name {
-			c.spread(m.src, data)
-		}
-	case tagGossip:
-		data := c.call("gossip", func() (gossip.Data, error) { return c.receiver.OnGossip(m.payload) })
-		if data != nil {
-			c.passToSome(m.src, data)
-		}
+// backlog is the work that waits for a channel's receiver.
+type backlog struct {
+	messages    []wire.Message
+	bytes       int // payload bytes in messages
+	members     []memberChange
+	stateTo     []*sendq.Lane // new connections that need the full state
+	antiEntropy bool          // send the full state to some random neighbours
+}
+
+type memberChange struct {
+	name   peer.Name
+	joined bool // false if the peer has left
+}
+
+// An inbox is a bounded backlog that is safe for concurrent use.
+type inbox struct {
+	mu sync.Mutex
+	backlog
+	wake chan struct{}
+}
+
+// update changes the backlog and wakes the channel's goroutine.
+func (in *inbox) update(f func(*backlog)) {
+	in.mu.Lock()
+	f(&in.backlog)
+	in.mu.Unlock()
+	select {
+	case in.wake <- struct{}{}:
+	default:
 	}
 }
 
-func (c *channel) sendState(links []*link, all bool) {
-	data := c.call("state", func() (gossip.Data, error) { return c.receiver.State(), nil })
-	if data == nil {
-		return
+func (in *inbox) addMessage(m wire.Message) (added bool) {
+	in.update(func(b *backlog) {
+		if added = len(b.messages) < maxInbox && (b.bytes == 0 || b.bytes+len(m.Payload) <= maxInboxBytes); added {
+			b.messages, b.bytes = append(b.messages, m), b.bytes+len(m.Payload)
+		}
+	})
+	return added
+}
+
+func (in *inbox) take() (b backlog) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	b, in.backlog = in.backlog, backlog{}
+	return b
+}
+
+// channelSet holds the joined channels. It does not change once the router runs.
+type channelSet struct{ list []*channel }
+
+func (s *channelSet) named(name []byte) *channel {
+	for _, c := range s.list {
+		if c.name == string(name) {
+			return c
+		}
 	}
-	it := &item{data: data}
-	for _, l := range links {
-		c.queue(l, 0, it)
-	}
-	if all {
-		c.passToSome(c.router.cfg.Name, data)
+	return nil
+}
+
+// attach gives a new neighbour a lane on every channel.
+func (s *channelSet) attach(n *neighbour) {
+	for _, c := range s.list {
+		n.lanes = append(n.lanes, c.encoder.NewLane(&n.Out))
 	}
 }
 
-// encode encodes data for links that are ready for it, until ctx ends.
-func (c *channel) encode(ctx context.Context) {
-	for {
-		select {
-		case <-c.work.signal:
-		case <-ctx.Done():
-			return
+// detach drops all references to a former neighbour, which a blocked receiver would otherwise keep.
+func (s *channelSet) detach(n *neighbour) {
+	for i, lane := range n.lanes {
+		s.list[i].inbox.update(func(b *backlog) {
+			b.stateTo = slices.DeleteFunc(b.stateTo, func(l *sendq.Lane) bool { return l == lane })
+		})
+		lane.Close()
+	}
+}
+
+// sendState sends the full state of every channel to a new neighbour.
+func (s *channelSet) sendState(n *neighbour) {
+	for i, lane := range n.lanes {
+		s.list[i].inbox.update(func(b *backlog) { b.stateTo = append(b.stateTo, lane) })
+	}
+}
+
+// antiEntropy sends the full state of every channel to some random neighbours.
+func (s *channelSet) antiEntropy() {
+	for _, c := range s.list {
+		c.inbox.update(func(b *backlog) { b.antiEntropy = true })
+	}
+}
+
+// notifyMembers tells the receivers that peers have joined or left. The view must show this already.
+func (s *channelSet) notifyMembers(names []peer.Name, joined bool) {
+	for _, c := range s.list {
+		if len(names) == 0 || joined && c.joining == nil {
+			continue
 		}
-		for _, l := range c.work.takeAll() {
-			if ctx.Err() != nil {
-				return
+		c.inbox.update(func(b *backlog) {
+			for _, name := range names {
+				b.members = append(b.members, memberChange{name, joined})
 			}
-			c.encodeLane(l)
-		}
-	}
-}
-
-// encodeLane encodes the next data that waits in a lane, and queues it at the link.
-func (c *channel) encodeLane(l *lane) {
-	for {
-		src, it := l.take()
-		if it == nil {
-			return
-		}
-		pieces, err := it.pieces()
-		if err != nil {
-			c.fault("encode", err)
-		}
-		tag := byte(tagBroadcast)
-		if src == 0 {
-			tag, src = tagGossip, c.router.cfg.Name
-		}
-		var messages [][]byte
-		for _, p := range pieces {
-			if len(p) > gossip.MaxMessage {
-				c.fault("encode", fmt.Errorf("%w: %d bytes, limit %d", errTooLong, len(p), gossip.MaxMessage))
-				continue
+			if over := len(b.members) - maxMemberChanges; over > 0 {
+				b.members = slices.Delete(b.members, 0, over)
+				c.counters.Dropped.Add(uint64(over))
 			}
-			msg := encodeMessage(tag, c.name, src, 0, p)
-			c.stats.noteSent(len(msg))
-			messages = append(messages, msg)
-		}
-		if len(messages) > 0 {
-			l.link.out.pushLane(l, messages)
-			l.link.kick()
-			return
-		}
+		})
 	}
 }

@@ -9,6 +9,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/mesh/internal/dial"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -20,8 +25,6 @@ const (
 	DefaultConnLimit = 200
 
 	defaultGossipInterval = 30 * time.Second
-	// minConnLimit is the least limit: with fewer links, a new peer might find no neighbour that it can share.
-	minConnLimit = 3
 )
 
 // Config configures a [Router]. New copies it.
@@ -86,7 +89,7 @@ func (c Config) withDefaults() Config {
 		c.ShortID = peer.RandomShortID()
 	}
 	if c.Listener != nil && !c.Listen.IsValid() {
-		c.Listen = addrPortOf(c.Listener.Addr())
+		c.Listen = transport.AddrPortOf(c.Listener.Addr())
 	}
 	if c.DefaultPort == 0 {
 		c.DefaultPort = DefaultPort
@@ -95,7 +98,7 @@ func (c Config) withDefaults() Config {
 		c.ConnLimit = DefaultConnLimit
 	}
 	if c.ConnLimit > 0 {
-		c.ConnLimit = max(c.ConnLimit, minConnLimit)
+		c.ConnLimit = max(c.ConnLimit, dial.MinConnLimit)
 	}
 	if c.MinProtocol == 0 {
 		c.MinProtocol = 1
@@ -123,11 +126,11 @@ func (c *Config) validate() error {
 	if c.ShortID > peer.MaxShortID {
 		errs = append(errs, fmt.Errorf("%w %d", peer.ErrInvalidShortID, c.ShortID))
 	}
-	if len(c.Nickname) > maxNickname {
-		errs = append(errs, fmt.Errorf("nickname of %d bytes, at most %d", len(c.Nickname), maxNickname))
+	if len(c.Nickname) > topology.MaxNickname {
+		errs = append(errs, fmt.Errorf("nickname of %d bytes, at most %d", len(c.Nickname), topology.MaxNickname))
 	}
-	if c.MinProtocol < 1 || c.MinProtocol > maxProtocol {
-		errs = append(errs, fmt.Errorf("minimum protocol version %d, want 1 to %d", c.MinProtocol, maxProtocol))
+	if c.MinProtocol < 1 || c.MinProtocol > wire.MaxVersion {
+		errs = append(errs, fmt.Errorf("minimum protocol version %d, want 1 to %d", c.MinProtocol, wire.MaxVersion))
 	}
 	if c.GossipInterval < 0 {
 		errs = append(errs, fmt.Errorf("Config.GossipInterval must not be negative: %s", c.GossipInterval))
@@ -142,7 +145,7 @@ func (c *Config) validate() error {
 			errs = append(errs, err)
 		}
 	}
-	if err := joined(errs); err != nil {
+	if err := reason.Join(errs); err != nil {
 		return fmt.Errorf("mesh: %w", err)
 	}
 	return nil
@@ -159,4 +162,10 @@ func (c *Config) checkName() error {
 // trusts reports whether an address lies in a trusted subnet.
 func (c *Config) trusts(a netip.Addr) bool {
 	return slices.ContainsFunc(c.TrustedSubnets, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
+// CheckTarget returns an error if text is no valid target for [Config] or [Router.Connect]: "host" or "host:port", where host
+// is a name, an IPv4 address, or an IPv6 address, in brackets if a port follows. Names are not resolved.
+func CheckTarget(text string) error {
+	return dial.CheckTarget(text)
 }

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/netip"
 	"os"
@@ -16,6 +15,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/dial"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -33,7 +36,7 @@ func TestUnicastOnEndingLink(t *testing.T) {
 		})
 		two := start(t, inMemory(n, 2, 1))
 		time.Sleep(10 * time.Second)
-		one.view.Load().links[name(2)].out.close() // as it does before the engine hears of it
+		one.view.Load().neighbours[name(2)].Out.Close() // as it does before the engine hears of it
 		err := s.Unicast(t.Context(), name(2), []byte("x"))
 		require.ErrorIs(t, err, gossip.ErrUnreachable)
 		require.NotErrorIs(t, err, ErrClosed)
@@ -41,28 +44,6 @@ func TestUnicastOnEndingLink(t *testing.T) {
 		require.ErrorIs(t, s.Unicast(t.Context(), name(2), []byte("x")), ErrClosed)
 		two.stop()
 	})
-}
-
-// TestTargetWithTakenName: a target that leads to one of two other peers with the same name is retried seldom. One with our
-// own name is not.
-func TestTargetWithTakenName(t *testing.T) {
-	for _, tt := range []struct {
-		err   error
-		never bool
-	}{{ErrNameTaken, false}, {errOurName, true}, {errSelf, true}} {
-		d := newDialer(6783, func(n int64) int64 { return n / 2 })
-		now := time.Unix(0, 0)
-		require.NoError(t, d.connect(false, []string{"192.0.2.1"}, now))
-		s := situation{reachable: func(peer.Name) bool { return false }}
-		require.Len(t, d.pass(s, now), 1)
-		key := "192.0.2.1:6783"
-		d.ended(key, errors.Join(tt.err, errors.New("more")), now)
-		require.Equal(t, tt.never, d.targets[key].never, tt.err)
-		if !tt.never {
-			require.Equal(t, now.Add(retryMax), d.targets[key].next)
-		}
-	}
-	require.ErrorIs(t, errOurName, ErrNameTaken)
 }
 
 // TestNothingStaysOfLinks: a receiver that blocks does not keep ended links in memory.
@@ -78,8 +59,8 @@ func TestNothingStaysOfLinks(t *testing.T) {
 		})
 		release := sync.OnceFunc(func() { close(block) })
 		t.Cleanup(release)
-		c := one.channels[0]
-		c.deliver(message{tag: tagGossip}) // the receiver blocks in it
+		c := one.channels.list[0]
+		c.deliver(wire.Message{Tag: wire.TagGossip}) // the receiver blocks in it
 		synctest.Wait()
 		for range 5 {
 			two := start(t, inMemory(n, 2, 1))
@@ -89,11 +70,11 @@ func TestNothingStaysOfLinks(t *testing.T) {
 			two.stop()
 			time.Sleep(10 * time.Second)
 		}
-		require.Empty(t, one.view.Load().links)
-		c.mu.Lock()
-		require.Empty(t, c.states)
-		c.mu.Unlock()
-		require.Empty(t, c.work.takeAll())
+		require.Empty(t, one.view.Load().neighbours)
+		c.inbox.mu.Lock()
+		require.Empty(t, c.inbox.stateTo)
+		c.inbox.mu.Unlock()
+		require.Zero(t, c.encoder.Backlog())
 		release()
 		one.stop()
 	})
@@ -110,14 +91,14 @@ func TestCounters(t *testing.T) {
 		require.NotZero(t, two.Status().Terminations)
 		c := join(t, n, name(9), 1)
 		for i := range maxSurrogates + 3 {
-			c.send(t, encodeMessage(tagBroadcast, "ch"+strings.Repeat("x", i), name(9), 0, nil))
+			c.send(t, wire.EncodeMessage(wire.TagBroadcast, "ch"+strings.Repeat("x", i), name(9), 0, nil))
 		}
 		synctest.Wait()
 		st := one.Status()
 		require.EqualValues(t, 3, st.Unrelayed)
 		require.Len(t, st.Channels, 1)
 		topo := st.Channels[0]
-		require.Equal(t, topologyChannel, topo.Name)
+		require.Equal(t, wire.TopologyChannel, topo.Name)
 		require.NotZero(t, topo.Received)
 		require.NotZero(t, topo.Sent)
 		require.Zero(t, topo.Dropped)
@@ -129,7 +110,7 @@ func TestCounters(t *testing.T) {
 
 // TestStalledWriter: a connection to a peer that reads nothing ends like one to a peer that sends nothing.
 func TestStalledWriter(t *testing.T) {
-	require.ErrorIs(t, explain(&net.OpError{Op: "write", Err: os.ErrDeadlineExceeded}), errSilence)
+	require.ErrorIs(t, reason.Explain(&net.OpError{Op: "write", Err: os.ErrDeadlineExceeded}), reason.Silence)
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(0)
 		var s gossip.Sender
@@ -145,9 +126,9 @@ func TestStalledWriter(t *testing.T) {
 		require.NoError(t, s.Unicast(t.Context(), name(9), make([]byte, 2<<20))) // more than the pipe holds
 		for range 5 {
 			time.Sleep(20 * time.Second)
-			_, _ = c.Write([]byte{0, 0, 0, 1, tagHeartbeat})
+			_, _ = c.Write([]byte{0, 0, 0, 1, wire.TagHeartbeat})
 		}
-		require.ErrorIs(t, one.Status().Ended[0].Err, errStuck)
+		require.ErrorIs(t, one.Status().Ended[0].Err, reason.Stuck)
 		_ = c.Close()
 		one.stop()
 	})
@@ -179,7 +160,7 @@ func TestNothingRunsAfterRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
 		c := inMemory(n, 1, 50, 51) // there are no peers at 50 and 51
-		c.ConnLimit = minConnLimit
+		c.ConnLimit = dial.MinConnLimit
 		n.Cut(host(1), host(51))
 		r, err := New(c)
 		require.NoError(t, err)
@@ -193,9 +174,9 @@ func TestNothingRunsAfterRun(t *testing.T) {
 			others = append(others, start(t, inMemory(n, i, 1)))
 		}
 		synctest.Wait()
-		half := dial(t, n, 60)
+		half := dialRouter(t, n, 60)
 		_, _ = half.Write([]byte("weave\x01"))
-		time.Sleep(heartbeatInterval + 300*time.Millisecond)
+		time.Sleep(transport.HeartbeatInterval + 300*time.Millisecond)
 		require.Contains(t, goroutines(t), "the first")
 		cancel()
 		require.NoError(t, <-done)

@@ -139,7 +139,8 @@ func (w *watcher) note(what string, name peer.Name) {
 }
 
 func (w *watcher) OnPeerJoined(name peer.Name) { w.note("joined", name) }
-func (w *watcher) OnPeerGone(name peer.Name)   { w.note("gone", name) }
+
+func (w *watcher) OnPeerGone(name peer.Name) { w.note("gone", name) }
 
 // TestPeerJoined: a receiver is told of each new member once, and of each that has left.
 func TestPeerJoined(t *testing.T) {

@@ -13,6 +13,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/admit"
+	"github.com/overweave/overweave/mesh/internal/dial"
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -51,20 +57,20 @@ func TestHostileHalfHandshakes(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
 		one, two := victims(t, n)
 		var conns []net.Conn
-		for i := range maxSetUps + 50 {
-			c := dial(t, n, 100+i)
+		for i := range admit.MaxHandshakes + 50 {
+			c := dialRouter(t, n, 100+i)
 			_, _ = io.WriteString(c, "weave\x01\x02\x00\x00\x00")
 			conns = append(conns, c)
-			time.Sleep(bucketInterval)
+			time.Sleep(admit.AcceptInterval)
 		}
 		synctest.Wait()
-		require.LessOrEqual(t, one.setUps.Load(), int32(maxSetUps))
+		require.LessOrEqual(t, one.gate.Handshakes(), admit.MaxHandshakes)
 		require.NotZero(t, one.Status().Refused)
-		time.Sleep(introLimit)
-		require.Zero(t, one.setUps.Load())
+		time.Sleep(wire.HandshakeTimeout)
+		require.Zero(t, one.gate.Handshakes())
 		require.NotEmpty(t, one.Status().Ended)
 		for _, e := range one.Status().Ended {
-			require.ErrorIs(t, e.Err, errSilence)
+			require.ErrorIs(t, e.Err, reason.Silence)
 		}
 		requireUnharmed(t, one, two)
 		three := start(t, inMemory(n, 3, 1))
@@ -85,14 +91,14 @@ func TestHostileFlood(t *testing.T) {
 	floods := map[string]func(i int) []byte{
 		"empty":     func(int) []byte { return nil },
 		"unknown":   func(i int) []byte { return []byte{byte(20 + i%200), byte(i)} },
-		"heartbeat": func(int) []byte { return []byte{tagHeartbeat} },
+		"heartbeat": func(int) []byte { return []byte{wire.TagHeartbeat} },
 		"gossip on many channels": func(i int) []byte {
 			channel := string([]byte{'c', byte(i), byte(i >> 8), byte(i >> 16)})
-			return encodeMessage(tagGossip, channel, name(9), 0, []byte{byte(i)})
+			return wire.EncodeMessage(wire.TagGossip, channel, name(9), 0, []byte{byte(i)})
 		},
-		"unicast to unknown peers": func(i int) []byte { return encodeMessage(tagUnicast, "c", name(9), peer.Name(1<<40+i), nil) },
+		"unicast to unknown peers": func(i int) []byte { return wire.EncodeMessage(wire.TagUnicast, "c", name(9), peer.Name(1<<40+i), nil) },
 		"broadcast of invented sources": func(i int) []byte {
-			return encodeMessage(tagBroadcast, "c", peer.Name(1<<40+i), 0, []byte{1})
+			return wire.EncodeMessage(wire.TagBroadcast, "c", peer.Name(1<<40+i), 0, []byte{1})
 		},
 	}
 	for what, message := range floods {
@@ -105,7 +111,7 @@ func TestHostileFlood(t *testing.T) {
 				var buf []byte
 				for i := range count {
 					var err error
-					buf, err = c.s.out.append(buf, message(i))
+					buf, err = c.s.Out.Append(buf, message(i))
 					require.NoError(t, err)
 					if len(buf) > 1<<16 || i == count-1 {
 						_, err = c.Write(buf)
@@ -134,27 +140,27 @@ func TestHostileLength(t *testing.T) {
 		n := meshtest.NewNetwork(0)
 		one, two := victims(t, n)
 		c := join(t, n, name(9), 1)
-		_, err := c.Write([]byte{0, 0xa0, 0, 1, tagHeartbeat}) // 10 MiB and one byte
+		_, err := c.Write([]byte{0, 0xa0, 0, 1, wire.TagHeartbeat}) // 10 MiB and one byte
 		require.NoError(t, err)
 		require.True(t, closed(t, c))
 		synctest.Wait()
-		require.ErrorIs(t, one.Status().Ended[0].Err, errTooLong)
+		require.ErrorIs(t, one.Status().Ended[0].Err, reason.TooLong)
 
 		before := heap()
 		for i := range 20 {
 			c := join(t, n, name(10+i), uint64(i))
-			_, err := c.Write([]byte{0, 0xa0, 0, 0, tagHeartbeat})
+			_, err := c.Write([]byte{0, 0xa0, 0, 0, wire.TagHeartbeat})
 			require.NoError(t, err)
 		}
 		synctest.Wait()
 		if after := heap(); after > before {
 			require.Less(t, after-before, uint64(16<<20), "20 of 10 MiB are on their way")
 		}
-		time.Sleep(silenceLimit + 10*time.Second)
+		time.Sleep(transport.ReadTimeout + 10*time.Second)
 		requireUnharmed(t, one, two)
 
 		whole := join(t, n, name(9), 2)
-		frame, err := whole.s.out.append(nil, append([]byte{tagHeartbeat}, make([]byte, maxFrame-1)...))
+		frame, err := whole.s.Out.Append(nil, append([]byte{wire.TagHeartbeat}, make([]byte, wire.MaxFrame-1)...))
 		require.NoError(t, err)
 		_, err = whole.Write(frame)
 		require.NoError(t, err)
@@ -229,8 +235,8 @@ func TestReceiverThatNeverReturns(t *testing.T) {
 		require.NoError(t, err)
 		_, err = r.Join("fine", &echo{})
 		require.NoError(t, err)
-		for _, c := range r.channels {
-			c.deliver(message{tag: tagGossip})
+		for _, c := range r.channels.list {
+			c.deliver(wire.Message{Tag: wire.TagGossip})
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
@@ -242,9 +248,9 @@ func TestReceiverThatNeverReturns(t *testing.T) {
 		require.ErrorIs(t, err, ErrReceiver)
 		require.ErrorContains(t, err, "stuck")
 		require.NotContains(t, err.Error(), "fine")
-		require.Equal(t, receiverPatience, time.Since(begin))
+		require.Equal(t, receiverTimeout, time.Since(begin))
 		close(block)
-		<-r.channels[0].ended
+		<-r.channels.list[0].ended
 	})
 }
 
@@ -257,7 +263,7 @@ func TestHostileSource(t *testing.T) {
 		flooded := make(chan int)
 		go func() {
 			opened := 0
-			for sleep(ctx, 2*time.Millisecond) {
+			for loop.Sleep(ctx, 2*time.Millisecond) {
 				if c, err := n.Host(host(9)).Dial(ctx, netip.Addr{}, netip.AddrPortFrom(host(1), 6783)); err == nil {
 					opened++
 					defer func() { _ = c.Close() }() // half introduced until then
@@ -266,7 +272,7 @@ func TestHostileSource(t *testing.T) {
 			flooded <- opened
 		}()
 		time.Sleep(30 * time.Second)
-		require.LessOrEqual(t, one.setUps.Load(), int32(maxSourceSetUps))
+		require.LessOrEqual(t, one.gate.Handshakes(), admit.MaxSourceHandshakes)
 		three := start(t, inMemory(n, 3, 1))
 		time.Sleep(time.Second)
 		require.True(t, knows(3, one, two, three)())
@@ -298,7 +304,7 @@ func TestAttemptsEnd(t *testing.T) {
 		c := inMemory(meshtest.NewNetwork(0), 1)
 		c.Network, c.Targets = slowNetwork{c.Network}, []string{"nobody.example", "192.0.2.1"}
 		r := start(t, c)
-		time.Sleep(max(resolveLimit, dialLimit) + time.Second)
+		time.Sleep(max(dial.ResolveTimeout, dial.ConnectTimeout) + time.Second)
 		for _, target := range r.Status().Targets {
 			require.Equal(t, "waiting", target.State)
 			require.True(t, errors.Is(target.Err, context.DeadlineExceeded), target.Reason)

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"errors"
 	"math/rand/v2"
 	"strings"
@@ -13,6 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -35,10 +38,13 @@ func (b *bad) fail() error {
 	return errors.New("on purpose")
 }
 
-func (b *bad) OnUnicast(peer.Name, []byte) error                  { return b.fail() }
+func (b *bad) OnUnicast(peer.Name, []byte) error { return b.fail() }
+
 func (b *bad) OnBroadcast(peer.Name, []byte) (gossip.Data, error) { return nil, b.fail() }
-func (b *bad) OnGossip([]byte) (gossip.Data, error)               { return nil, b.fail() }
-func (b *bad) State() gossip.Data                                 { return badData{b} }
+
+func (b *bad) OnGossip([]byte) (gossip.Data, error) { return nil, b.fail() }
+
+func (b *bad) State() gossip.Data { return badData{b} }
 
 // badData fails when it is encoded or merged. It does not block when it is merged: that would block senders on the same
 // channel.
@@ -139,7 +145,7 @@ func TestGossipTravels(t *testing.T) {
 				senders = append(senders, s)
 				_, err = r.Join("ch", e)
 				require.ErrorIs(t, err, gossip.ErrChannelTaken)
-				_, err = r.Join(topologyChannel, e)
+				_, err = r.Join(wire.TopologyChannel, e)
 				require.ErrorIs(t, err, gossip.ErrChannelTaken)
 			}))
 		}
@@ -179,7 +185,7 @@ func TestHostile(t *testing.T) {
 			for j := range b {
 				b[j] = byte(rnd.Uint32())
 			}
-			frame, err := c.s.out.append(nil, append([]byte{byte(i % 20)}, b...))
+			frame, err := c.s.Out.Append(nil, append([]byte{byte(i % 20)}, b...))
 			require.NoError(t, err)
 			_, _ = c.Write(frame)
 			synctest.Wait()
@@ -193,11 +199,11 @@ func TestHostile(t *testing.T) {
 		done := make(chan struct{})
 		go func() { // the write may fail when the other end has had enough
 			defer close(done)
-			var entries []*entry
+			var entries []*topology.Entry
 			for p := range invented {
-				entries = append(entries, &entry{name: p, uid: 1, version: 1})
+				entries = append(entries, &topology.Entry{Name: p, UID: 1, Version: 1})
 			}
-			frame, _ := c.s.out.append(nil, encodeMessage(tagGossip, topologyChannel, name(99), 0, encodeUpdate(entries)))
+			frame, _ := c.s.Out.Append(nil, wire.EncodeMessage(wire.TagGossip, wire.TopologyChannel, name(99), 0, wire.EncodeUpdate(entries)))
 			_, _ = c.Write(frame)
 		}()
 		<-done
@@ -206,7 +212,7 @@ func TestHostile(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		require.True(t, knows(2, one, two)(), "%d", len(one.Members()))
 		require.Empty(t, ended(two))
-		require.True(t, strings.Contains(strings.Join(ended(one), " "), errTooMany.Error()))
+		require.True(t, strings.Contains(strings.Join(ended(one), " "), reason.TooMany.Error()))
 		one.stop()
 		two.stop()
 	})
@@ -224,14 +230,14 @@ func TestVersion1(t *testing.T) {
 			}
 			r := start(t, c)
 			synctest.Wait()
-			conn := dial(t, n, 2)
-			i := introduction{self: features{name: name(2), uid: 9, connID: 4}, minimum: 1, maximum: 1, outbound: true, password: []byte(password)}
-			s, err := i.run(conn, conn)
+			conn := dialRouter(t, n, 2)
+			i := wire.Handshake{Self: wire.Features{Name: name(2), UID: 9, ConnID: 4}, MinVersion: 1, MaxVersion: 1, Outbound: true, Password: []byte(password)}
+			s, err := i.Run(conn, conn)
 			require.NoError(t, err)
-			require.Equal(t, 1, s.version)
+			require.Equal(t, 1, s.Version)
 			cl := &client{conn, s}
-			cl.send(t, []byte{tagHeartbeat})
-			_, err = s.in.next() // its topology
+			cl.send(t, []byte{wire.TagHeartbeat})
+			_, err = s.In.Next() // its topology
 			if password == "wrong" {
 				require.Error(t, err)
 				synctest.Wait()
@@ -244,26 +250,6 @@ func TestVersion1(t *testing.T) {
 			r.stop()
 		})
 	}
-}
-
-// TestUnicastWaits: a unicast waits for room as long as its context allows.
-func TestUnicastWaits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var o outbox
-		require.NoError(t, o.urgentNow(make([]byte, maxUrgent)))
-		require.ErrorIs(t, o.urgentNow([]byte{1}), errQueueFull)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		require.ErrorIs(t, o.urgentWait(ctx, []byte{1}), context.DeadlineExceeded)
-		got := make(chan error)
-		go func() { got <- o.urgentWait(t.Context(), []byte{1}) }()
-		synctest.Wait()
-		_, ok := o.next()
-		require.True(t, ok)
-		require.NoError(t, <-got)
-		o.close()
-		require.ErrorIs(t, o.urgentNow([]byte{1}), errEnding)
-	})
 }
 
 // TestDataPlane: connections are pending until the overlay has established them, and the switch gets routes.
@@ -334,8 +320,10 @@ func (f *fakeOverlay) Prepare(p overlay.Params) (overlay.Link, error) {
 	return f, nil
 }
 
-func (f *fakeOverlay) Confirm()             {}
+func (f *fakeOverlay) Confirm() {}
+
 func (f *fakeOverlay) Send([]overlay.Frame) {}
+
 func (f *fakeOverlay) Control(_ byte, payload []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -343,7 +331,8 @@ func (f *fakeOverlay) Control(_ byte, payload []byte) {
 }
 
 func (f *fakeOverlay) Status() overlay.LinkStatus { return overlay.LinkStatus{Overlay: "fake"} }
-func (f *fakeOverlay) Close()                     {}
+
+func (f *fakeOverlay) Close() {}
 
 // TestRTT: the round trip is measured between peers of this package, and only there.
 func TestRTT(t *testing.T) {
@@ -353,7 +342,7 @@ func TestRTT(t *testing.T) {
 		old := inMemory(n, 3, 1)
 		old.NoDeltas = true
 		r, other, third := start(t, inMemory(n, 1)), start(t, inMemory(n, 2, 1)), start(t, old)
-		time.Sleep(2 * heartbeatInterval)
+		time.Sleep(2 * transport.HeartbeatInterval)
 		for _, c := range r.Status().Connections {
 			if c.Name == name(3) {
 				require.Zero(t, c.RTT)

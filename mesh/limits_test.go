@@ -3,82 +3,17 @@ package mesh
 import (
 	"context"
 	"math/rand/v2"
-	"net/netip"
-	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
-	"weak"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/testvec"
 	"github.com/overweave/overweave/mesh/meshtest"
 )
-
-func TestVectorBucket(t *testing.T) {
-	var want struct {
-		Cases []struct {
-			Calls []struct {
-				Blocked int64 `json:"blocked_ms"`
-				Called  int64 `json:"called_at_ms"`
-			}
-			Case  string
-			Start int64 `json:"start_ns_past_grid"`
-		}
-	}
-	load(t, "accept-token-bucket", nil, &want)
-	for _, w := range want.Cases {
-		start := time.Unix(1e6, 0).Add(time.Duration(w.Start))
-		b := newBucket(start, bucketInterval)
-		for i, c := range w.Calls {
-			got := b.take(start.Add(time.Duration(c.Called) * time.Millisecond))
-			require.InDelta(t, c.Blocked, got.Milliseconds(), 1, "%s, call %d", w.Case, i)
-		}
-	}
-}
-
-// TestBucketClock: the times of a bucket have the monotonic clock. Otherwise a wall clock that is set back by an hour would stop the
-// accept loop for an hour.
-func TestBucketClock(t *testing.T) {
-	b := newBucket(time.Now(), bucketInterval)
-	require.Contains(t, b.next.String(), " m=")
-	b.take(time.Now())
-	require.Contains(t, b.next.String(), " m=")
-}
-
-// TestSources: a source that floods gets half of the accepted connections and a part of the handshakes; the rest is for
-// others.
-func TestSources(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, flood, other := newSources(), netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("192.0.2.1")
-		got, start := 0, time.Now()
-		for time.Since(start) < 10*time.Second {
-			if s.admit(flood, time.Now()) {
-				got++
-				s.settle(flood)
-			}
-			flood = flood.Next() // in the same network
-			time.Sleep(time.Millisecond)
-		}
-		require.InDelta(t, bucketCapacity+int(10*time.Second/sourceInterval), got, 2)
-		require.True(t, s.admit(other, time.Now()))
-		for time.Since(start) < time.Minute { // these stay half introduced
-			s.admit(flood, time.Now())
-			time.Sleep(sourceInterval)
-		}
-		require.Equal(t, maxSourceSetUps, s.watched[sourceOf(flood)].setUps)
-		for range 2 * maxWatched {
-			other = other.Next()
-			require.True(t, s.admit(other, time.Now()))
-			s.settle(other)
-		}
-		require.LessOrEqual(t, len(s.watched), maxWatched)
-		time.Sleep(time.Minute)
-		require.True(t, s.admit(netip.MustParseAddr("198.51.100.1"), time.Now()))
-		require.Len(t, s.watched, 3, "only those with introductions, and the new one")
-	})
-}
 
 func TestVectorSurrogate(t *testing.T) {
 	var want struct {
@@ -89,7 +24,7 @@ func TestVectorSurrogate(t *testing.T) {
 			Remember []string `json:"remembered_after"`
 		}
 	}
-	load(t, "surrogate-dedup", nil, &want)
+	testvec.Load(t, "surrogate-dedup", nil, &want)
 	synctest.Test(t, func(t *testing.T) {
 		s, start := newSurrogates(30*time.Second), time.Now()
 		for _, w := range want.Steps {
@@ -163,12 +98,12 @@ func (s *simulation) watchLimit(limit int) (end func() time.Duration) {
 	result := make(chan time.Duration, 1)
 	go func() {
 		since, longest := map[*running]time.Duration{}, time.Duration(0)
-		for sleep(ctx, often) {
+		for loop.Sleep(ctx, often) {
 			s.mu.Lock()
 			rs := slices.Clone(s.rs)
 			s.mu.Unlock()
 			for _, r := range rs {
-				if len(r.view.Load().links) <= limit {
+				if len(r.view.Load().neighbours) <= limit {
 					delete(since, r)
 					continue
 				}
@@ -205,20 +140,4 @@ func TestDifferentLimits(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		require.LessOrEqual(t, ended()-before, uint64(10))
 	})
-}
-
-// TestOutboxKeepsNothing: an idle link does not hold the data that it has sent, such as the full state of a channel.
-func TestOutboxKeepsNothing(t *testing.T) {
-	var o outbox
-	sent := func() weak.Pointer[lane] {
-		l := &lane{}
-		o.pushLane(l, [][]byte{make([]byte, 1<<20)})
-		w, ok := o.next()
-		require.True(t, ok)
-		require.Same(t, l, w.lane)
-		return weak.Make(l)
-	}()
-	runtime.GC()
-	require.Nil(t, sent.Value())
-	runtime.KeepAlive(&o)
 }

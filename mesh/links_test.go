@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"net"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -10,6 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/dial"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
@@ -25,22 +31,17 @@ func TestConfirmedLinkStays(t *testing.T) {
 	require.NoError(t, err)
 	r, err := New(Config{Name: name(1), Switch: sw})
 	require.NoError(t, err)
-	e := newEngine(r, t.Context())
-	var links []*link
+	var links []*neighbour
 	for _, uid := range []uint64{9, 5} { // the smaller one stays
-		l := &link{router: r, sess: &session{connUID: uid, remote: features{name: name(2), uid: 7, overlays: "fake"}}}
-		l.ctx, l.cancel = context.WithCancelCause(t.Context())
-		l.bundle, err = sw.Prepare(overlay.Params{
-			Self: name(1), Remote: name(2), ConnUID: uid, Features: map[string]string{overlay.FeatureKey: "fake"},
-		}, l.sendControl, l.onOverlay)
-		require.NoError(t, err)
-		links = append(links, l)
+		links = append(links, idleNeighbour(t, r, uid, wire.Features{
+			Name: name(2), UID: 7, Overlays: "fake", Raw: map[string]string{overlay.FeatureKey: "fake"},
+		}))
 	}
 	for _, l := range links {
-		require.NoError(t, e.addLink(l, time.Now()))
+		require.NoError(t, r.connector.table.add(l, time.Now()))
 		require.NotNil(t, sw.Forwarder().Link(name(2), name(1), name(2)), "from then on")
 	}
-	require.ErrorIs(t, context.Cause(links[0].ctx), errDuplicate)
+	require.ErrorIs(t, context.Cause(links[0].Context()), reason.Duplicate)
 	links[0].bundle.Close()
 	require.NotNil(t, sw.Forwarder().Link(name(2), name(1), name(2)))
 	links[1].bundle.Close()
@@ -53,14 +54,12 @@ func TestStateAfterView(t *testing.T) {
 	require.NoError(t, err)
 	_, err = gossip.NewState(r, "names", gossip.Set{}, gossip.DecodeSet, nil)
 	require.NoError(t, err)
-	e := newEngine(r, t.Context())
-	l := &link{router: r, sess: &session{remote: features{name: name(2), uid: 7}}}
-	l.ctx, l.cancel = context.WithCancelCause(t.Context())
-	require.NoError(t, e.addLink(l, time.Now()))
-	require.Empty(t, r.channels[0].states)
-	e.renewOwn(time.Now())
-	require.Equal(t, l, r.view.Load().links[name(2)])
-	require.Equal(t, []*link{l}, r.channels[0].states)
+	l := idleNeighbour(t, r, 0, wire.Features{Name: name(2), UID: 7})
+	require.NoError(t, r.connector.table.add(l, time.Now()))
+	require.Empty(t, r.channels.list[0].inbox.stateTo)
+	r.routing.advertise(time.Now())
+	require.Equal(t, l, r.view.Load().neighbours[name(2)])
+	require.Equal(t, l.lanes, r.channels.list[0].inbox.stateTo)
 }
 
 // TestPeerWithoutDataPlane: a program that only gossips stays connected to a host. No frames are routed through it.
@@ -90,12 +89,11 @@ func TestRoutesWithoutChange(t *testing.T) {
 	require.NoError(t, err)
 	r, err := New(Config{Name: name(1), Switch: sw})
 	require.NoError(t, err)
-	e := newEngine(r, t.Context())
-	e.refresh()
+	r.routing.refresh()
 	routes := sw.Forwarder().Routes()
 	routes.Flood(name(1))
-	r.topo.setOwn(func(*entry) {})
-	e.refresh()
+	r.topo.SetOwn(func(*topology.Entry) {})
+	r.routing.refresh()
 	require.Same(t, routes, sw.Forwarder().Routes())
 	require.Len(t, r.Status().BroadcastRoutes, 1)
 }
@@ -141,7 +139,7 @@ func TestLimitForWeaveNet(t *testing.T) {
 // above the limit it refuses others with a reason.
 func TestLimitOfStar(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const limit, most = minConnLimit, minConnLimit + 64
+		const limit, most = dial.MinConnLimit, dial.MinConnLimit + 64
 		n := meshtest.NewNetwork(time.Millisecond)
 		rs := []*running{}
 		for i := 1; i <= 1+most; i++ {
@@ -167,24 +165,37 @@ func TestLimitOfStar(t *testing.T) {
 
 // TestLimitWithoutSurplus: a peer that needs all its links, far above the limit, does not search for others all the time.
 func TestLimitWithoutSurplus(t *testing.T) {
-	r, err := New(Config{Name: name(1), ConnLimit: minConnLimit})
+	r, err := New(Config{Name: name(1), ConnLimit: dial.MinConnLimit})
 	require.NoError(t, err)
-	e, now := newEngine(r, t.Context()), time.Now()
+	s, now := r.connector.shedder, time.Now()
 	for i := range 100 {
-		e.links[name(2+i)] = &link{}
+		r.neighbours[name(2+i)] = &neighbour{}
 	}
-	e.closeSurplus(now)
-	require.Equal(t, now.Add(shedPause), e.shedding.at)
+	s.shed(now)
+	require.Equal(t, now.Add(shedPause), s.task.Due())
 }
 
 // TestControlMessageLost: a link of the data plane that cannot send a control message loses the connection with it, since what
 // follows would make no sense to the remote.
 func TestControlMessageLost(t *testing.T) {
-	l := &link{sess: &session{}}
-	l.ctx, l.cancel = context.WithCancelCause(t.Context())
-	l.out.writing = true // and does not get on
-	require.NoError(t, l.sendControl(7, make([]byte, maxUrgent)))
-	require.NoError(t, l.ctx.Err())
-	require.ErrorIs(t, l.sendControl(7, nil), errQueueFull)
-	require.ErrorIs(t, context.Cause(l.ctx), errQueueFull)
+	r, err := New(Config{Name: name(1)})
+	require.NoError(t, err)
+	l := idleNeighbour(t, r, 0, wire.Features{Name: name(2)})
+	require.NoError(t, l.sendControl(7, make([]byte, sendq.MaxUrgent)))
+	require.NoError(t, l.Context().Err())
+	require.ErrorIs(t, l.sendControl(7, nil), reason.QueueFull)
+	require.ErrorIs(t, context.Cause(l.Context()), reason.QueueFull)
+}
+
+// idleNeighbour returns a connection that has finished its handshake but is not being served.
+func idleNeighbour(t *testing.T, r *Router, connUID uint64, remote wire.Features) *neighbour {
+	near, far := net.Pipe()
+	n := &neighbour{Conn: r.connector.transport.Open(t.Context(), near, false)}
+	t.Cleanup(func() {
+		n.Close(reason.Stopped)
+		_ = far.Close()
+	})
+	n.Session = &wire.Session{ConnUID: connUID, Remote: remote}
+	require.NoError(t, r.connector.prepare(n))
+	return n
 }

@@ -35,13 +35,3 @@ func (tcpNetwork) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) 
 func (tcpNetwork) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
-
-// addrPortOf returns the address of one end of a connection.
-func addrPortOf(a net.Addr) netip.AddrPort {
-	tcp, ok := a.(*net.TCPAddr)
-	if !ok {
-		return netip.AddrPort{}
-	}
-	ap := tcp.AddrPort()
-	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
-}

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"log/slog"
-	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -11,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/admit"
+	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/meshtest"
 )
 
@@ -47,7 +48,7 @@ func TestRefusalsAreLogged(t *testing.T) {
 		for _, tt := range []struct {
 			wait   time.Duration
 			logged int
-		}{{0, 1}, {refusalInterval - time.Minute, 1}, {time.Minute + 2*retryMax, 2}} {
+		}{{0, 1}, {admit.RefusalInterval - time.Minute, 1}, {time.Minute + 2*dial.RetryMax, 2}} {
 			time.Sleep(tt.wait)
 			synctest.Wait()
 			for i := range logs {
@@ -58,15 +59,4 @@ func TestRefusalsAreLogged(t *testing.T) {
 			r.stop()
 		}
 	})
-}
-
-func TestRefusalsAreBounded(t *testing.T) {
-	r, now, remote := refusals{}, time.Unix(1000, 0), netip.MustParseAddr("10.0.0.1")
-	for range 2 * maxRefusals {
-		r.due(remote, now)
-		remote = remote.Next()
-	}
-	require.Len(t, r, maxRefusals)
-	require.True(t, r.due(remote, now.Add(refusalInterval)))
-	require.Len(t, r, 1)
 }

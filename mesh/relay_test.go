@@ -13,6 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/testvec"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -61,7 +65,8 @@ func (e *echo) OnGossip(msg []byte) (gossip.Data, error) {
 }
 
 func (e *echo) OnPeerGone(n peer.Name) { e.note("gone %s", n) }
-func (e *echo) State() gossip.Data     { return nil }
+
+func (e *echo) State() gossip.Data { return nil }
 
 // words is Data that merges by union.
 type words []string
@@ -81,13 +86,13 @@ func TestVectorRelayRules(t *testing.T) {
 				Callback, Source string
 				Payload          string `json:"payload_hex"`
 			}
-			Received hexBytes `json:"received_hex"`
-			To01     []string `json:"sent_to_01_hex"`
-			To03     []string `json:"sent_to_03_hex"`
+			Received testvec.Hex `json:"received_hex"`
+			To01     []string    `json:"sent_to_01_hex"`
+			To03     []string    `json:"sent_to_03_hex"`
 			What     string
 		}
 	}
-	load(t, "relay-rules", nil, &want)
+	testvec.Load(t, "relay-rules", nil, &want)
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(0)
 		c := old(inMemory(n, 1))
@@ -136,7 +141,7 @@ func TestVectorJoin(t *testing.T) {
 			Peers []string `json:"topology_peers"`
 		} `json:"sent_to_01"`
 	}
-	load(t, "join-gossip", nil, &want)
+	testvec.Load(t, "join-gossip", nil, &want)
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(0)
 		c := old(inMemory(n, 1))
@@ -147,16 +152,16 @@ func TestVectorJoin(t *testing.T) {
 		told := func(c *client) (names []string) {
 			require.NoError(t, c.SetReadDeadline(time.Now().Add(3*time.Second)))
 			for {
-				msg, err := c.s.in.next()
+				msg, err := c.s.In.Next()
 				if err != nil {
 					return names
 				}
-				m, err := parseMessage(msg[0], msg[1:])
+				m, err := wire.ParseMessage(msg[0], msg[1:])
 				require.NoError(t, err)
-				entries, _, err := decodeUpdate(m.payload, nothingKnown)
+				entries, _, err := wire.DecodeUpdate(m.Payload, func(peer.Name) *topology.Entry { return nil })
 				require.NoError(t, err)
 				for _, e := range entries {
-					names = append(names, hex.EncodeToString(e.name.AppendBytes(nil)))
+					names = append(names, hex.EncodeToString(e.Name.AppendBytes(nil)))
 				}
 			}
 		}
@@ -176,7 +181,7 @@ func TestVectorCoalescing(t *testing.T) {
 	var want struct {
 		Written []string `json:"written_in_order"`
 	}
-	load(t, "sender-coalescing", nil, &want)
+	testvec.Load(t, "sender-coalescing", nil, &want)
 	require.Equal(t, []string{"tag 4: [first]", "tag 4: [a b]", "tag 6: 00:00:00:00:00:01|[x y]"}, want.Written)
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(0)
@@ -196,21 +201,21 @@ func TestVectorCoalescing(t *testing.T) {
 		sender.Gossip(words{big})
 		synctest.Wait()
 		ch := sender.(*channel)
-		ch.spread(1, words{"x"}) // a source that is not known has no tree
-		lane := r.view.Load().links[name(2)].lanes[ch]
-		lane.push(1, &item{data: words{"x"}})
+		ch.broadcast(1, words{"x"}) // a source that is not known has no tree
+		lane := r.view.Load().neighbours[name(2)].lanes[ch.index]
+		lane.Push(1, &sendq.Item{Data: words{"x"}})
 		sender.Gossip(words{"b"})
 		sender.Gossip(words{"a"})
-		lane.push(1, &item{data: words{"y"}})
+		lane.Push(1, &sendq.Item{Data: words{"y"}})
 		sender.Gossip(words{"a"})
 		got := cl.received(t)
 		require.Len(t, got, 3)
-		m, err := parseMessage(got[1][0], got[1][1:])
+		m, err := wire.ParseMessage(got[1][0], got[1][1:])
 		require.NoError(t, err)
-		require.Equal(t, "4 a b", fmt.Sprint(m.tag, " ", string(m.payload)))
-		m, err = parseMessage(got[2][0], got[2][1:])
+		require.Equal(t, "4 a b", fmt.Sprint(m.Tag, " ", string(m.Payload)))
+		m, err = wire.ParseMessage(got[2][0], got[2][1:])
 		require.NoError(t, err)
-		require.Equal(t, "6 x y 00:00:00:00:00:01", fmt.Sprint(m.tag, " ", string(m.payload), " ", m.src))
+		require.Equal(t, "6 x y 00:00:00:00:00:01", fmt.Sprint(m.Tag, " ", string(m.Payload), " ", m.Src))
 		_ = cl.Close()
 		r.stop()
 	})

@@ -41,7 +41,7 @@ func start(t testing.TB, c Config, join ...func(*Router)) *running {
 	r, err := New(c)
 	require.NoError(t, err)
 	if !soaking() { // an attempt that happens to coincide with a step of a test must do so in every run, or in none
-		r.dial.random = rand.New(rand.NewPCG(uint64(c.Name), 0)).Int64N
+		r.planner.SetJitter(rand.New(rand.NewPCG(uint64(c.Name), 0)).Int64N)
 	}
 	for _, j := range join {
 		j(r)
@@ -180,7 +180,8 @@ func TestDialsItself(t *testing.T) {
 type slowListener struct{ closed chan struct{} }
 
 func (slowListener) Accept() (net.Conn, error) { return nil, syscall.EMFILE }
-func (slowListener) Addr() net.Addr            { return &net.TCPAddr{} }
+
+func (slowListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 func (l slowListener) Close() error {
 	time.Sleep(time.Second)

@@ -1,25 +1,27 @@
 package mesh
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/internal/lifecycle"
+	"github.com/overweave/overweave/mesh/internal/dial"
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/transport"
 )
 
-// receiverPatience is how long Run waits for receivers when it ends.
-const receiverPatience = 10 * time.Second
-
-// Run takes part in the mesh until ctx ends. It listens first: if the port is in use, the error wraps [syscall.EADDRINUSE]. A
-// router runs once.
+// Run takes part in the mesh until ctx is done. It may be called only once. It opens the listener
+// first; if the port is in use, the error wraps [syscall.EADDRINUSE].
 //
-// When Run returns, all connections are closed, and all goroutines of the router have ended. So it waits for receivers that
-// are in a call, for ten seconds at most. If one does not return, the error wraps [ErrReceiver] and names the channel, and
-// that goroutine ends when the receiver returns.
+// When Run returns, all connections are closed and all of the router's goroutines have exited. It
+// waits up to ten seconds for receivers that are still in a call. If a receiver stays blocked, the
+// error wraps [ErrReceiver] and names the channel, whose goroutine exits when the call returns.
 func (r *Router) Run(ctx context.Context) error {
 	r.mu.Lock()
 	again := r.running.Swap(true)
@@ -27,20 +29,23 @@ func (r *Router) Run(ctx context.Context) error {
 	if again {
 		return fmt.Errorf("mesh: %w", lifecycle.ErrRunBefore)
 	}
+	defer r.changed.Notify()
 	listener, err := r.listen(ctx)
 	if err != nil {
 		r.cfg.Log.Error("mesh not started", "err", err)
-		r.finish(err)
+		r.setResult(err)
 		close(r.stopped)
-		r.changed.tell()
 		return err
 	}
-	err = r.runEngine(ctx, listener)
-	r.finish(err)
+	r.serve(ctx, listener)
+	close(r.stopped)
+	r.changed.Notify()
+	err = r.awaitReceivers()
+	r.setResult(err)
 	return err
 }
 
-// listen opens the listener; it returns nil if none is configured.
+// listen opens the listener. It returns nil if the router is not configured to listen.
 func (r *Router) listen(ctx context.Context) (net.Listener, error) {
 	if !r.cfg.Listen.IsValid() {
 		return nil, nil
@@ -52,7 +57,7 @@ func (r *Router) listen(ctx context.Context) (net.Listener, error) {
 			return nil, fmt.Errorf("mesh: listen: %w", err)
 		}
 	}
-	addr := addrPortOf(listener.Addr())
+	addr := transport.AddrPortOf(listener.Addr())
 	r.addr.Store(&addr)
 	if err := r.checkPort(); err != nil {
 		r.cfg.Log.Warn("data plane on another port", "err", err)
@@ -60,72 +65,94 @@ func (r *Router) listen(ctx context.Context) (net.Listener, error) {
 	return listener, nil
 }
 
-// finish stores the result of Run for Status.
-func (r *Router) finish(err error) {
+// checkPort returns an error if the data plane needs the mesh to listen on a different port.
+func (r *Router) checkPort() error {
+	addr := r.Addr()
+	if r.cfg.Switch == nil || !addr.IsValid() {
+		return nil
+	}
+	return r.cfg.Switch.CheckPort(addr.Port())
+}
+
+// serve runs the loop, the channels and the connections until ctx is done. listener may be nil.
+func (r *Router) serve(ctx context.Context, listener net.Listener) {
+	<-r.loop.Do(func() {
+		r.topo.SetOwn(func(own *topology.Entry) {
+			own.Version-- // nobody has seen the entry yet
+			if !r.cfg.NoDeltas {
+				own.Port = r.Addr().Port()
+			}
+		})
+		r.planner.Start(ctx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(ctx, t) }) })
+	})
+	for _, c := range r.channels.list {
+		go c.run(ctx)
+	}
+	// The loop outlives ctx, so that it keeps the view up to date while the connections close.
+	loopCtx, stopLoop := context.WithCancel(context.Background())
+	var looping, accepting sync.WaitGroup
+	looping.Go(func() { r.loop.Run(loopCtx, r.tasks()...) })
+	if listener != nil {
+		accepting.Go(func() {
+			r.gate.Serve(ctx, listener, r.cfg.Log, func(c net.Conn, done func()) {
+				r.workers.Go(func() { r.connector.accept(ctx, c, done) })
+			})
+		})
+	}
+	<-ctx.Done()
+	if listener != nil {
+		_ = listener.Close()
+	}
+	accepting.Wait()
+	r.workers.Close()
+	stopLoop()
+	looping.Wait()
+}
+
+// tasks returns the loop's tasks. Each task comes after the tasks whose results it uses.
+func (r *Router) tasks() []*loop.Task {
+	antiEntropy := &loop.Task{}
+	antiEntropy.Run = func(now time.Time) {
+		antiEntropy.Schedule(now.Add(r.cfg.GossipInterval))
+		r.channels.antiEntropy()
+		r.tree.AntiEntropy()
+	}
+	antiEntropy.Schedule(time.Now().Add(r.cfg.GossipInterval))
+	return slices.Concat(
+		[]*loop.Task{&r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, antiEntropy},
+		r.tree.Tasks(),
+		[]*loop.Task{&r.connector.shedder.task, &r.planner.Task},
+	)
+}
+
+// awaitReceivers waits for the channels' goroutines, which may be blocked in the application.
+func (r *Router) awaitReceivers() error {
+	timeout, cancel := context.WithTimeout(context.Background(), receiverTimeout)
+	defer cancel()
+	var errs []error
+	for _, c := range r.channels.list {
+		select {
+		case <-c.ended:
+		case <-timeout.Done():
+		}
+		select {
+		case <-c.ended:
+		default:
+			errs = append(errs, fmt.Errorf("mesh: channel %s: %w", c.name, ErrReceiver))
+		}
+	}
+	return reason.Join(errs)
+}
+
+func (r *Router) setResult(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.runErr = err
 }
 
-// outcome reports whether the router has stopped, and its error, or [ErrClosed] if it had none.
-func (r *Router) outcome() (ended bool, err error) {
-	select {
-	case <-r.stopped:
-	default:
-		return false, nil
-	}
+// result returns the error that Run returned, if any.
+func (r *Router) result() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return true, cmp.Or(r.runErr, ErrClosed)
-}
-
-func (r *Router) runEngine(ctx context.Context, listener net.Listener) error {
-	e := newEngine(r, ctx)
-	r.mu.Lock()
-	r.engine = e
-	r.mu.Unlock()
-	engineCtx, stopEngine := context.WithCancel(context.Background())
-	defer stopEngine()
-	var inner, outer sync.WaitGroup
-	for _, c := range r.channels {
-		go c.run(ctx)
-	}
-	outer.Go(func() { e.run(engineCtx) })
-	if listener != nil {
-		inner.Go(func() { r.accept(ctx, listener) })
-		inner.Go(func() { // waited for, since the next router may use the same port
-			<-ctx.Done()
-			_ = listener.Close()
-		})
-	}
-	<-ctx.Done()
-	inner.Wait()
-	r.mu.Lock()
-	r.ending = true
-	r.mu.Unlock()
-	r.links.Wait() // links need the engine when they end
-	stopEngine()
-	outer.Wait()
-	r.changed.tell()
-	return r.awaitReceivers()
-}
-
-// awaitReceivers waits for the goroutines of channels, which may be in a call of the application.
-func (r *Router) awaitReceivers() error {
-	patience, cancel := context.WithTimeout(context.Background(), receiverPatience)
-	defer cancel()
-	var errs []error
-	for _, c := range r.channels {
-		select {
-		case <-c.ended:
-			continue
-		default:
-		}
-		select {
-		case <-c.ended:
-		case <-patience.Done():
-			errs = append(errs, fmt.Errorf("mesh: channel %s: %w", c.name, ErrReceiver))
-		}
-	}
-	return joined(errs)
+	return r.runErr
 }

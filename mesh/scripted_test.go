@@ -1,10 +1,13 @@
 package mesh
 
 import (
+	"bytes"
 	"context"
+	"encoding/gob"
 	"io"
 	"net"
 	"net/netip"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,6 +15,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/testvec"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -21,10 +29,10 @@ import (
 // client is a scripted end of a connection to a router at host(1).
 type client struct {
 	net.Conn
-	s *session
+	s *wire.Session
 }
 
-func dial(t *testing.T, n *meshtest.Network, from int) net.Conn {
+func dialRouter(t *testing.T, n *meshtest.Network, from int) net.Conn {
 	c, err := n.Host(host(from)).Dial(t.Context(), netip.Addr{}, netip.AddrPortFrom(host(1), 6783))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
@@ -33,28 +41,28 @@ func dial(t *testing.T, n *meshtest.Network, from int) net.Conn {
 
 // join introduces a peer of the protocol of Weave Net.
 func join(t *testing.T, n *meshtest.Network, who peer.Name, connID uint64) *client {
-	return joinAs(t, n, features{name: who, connID: connID})
+	return joinAs(t, n, wire.Features{Name: who, ConnID: connID})
 }
 
 // joinAs introduces a peer with these features; its UID follows from its name.
-func joinAs(t *testing.T, n *meshtest.Network, f features) *client {
-	c := dial(t, n, 1000+int(f.name&0xff))
-	f.uid, f.nickname = peer.UID(f.name)+77, "scripted"
-	i := introduction{self: f, minimum: 1, outbound: true}
-	s, err := i.run(c, c)
+func joinAs(t *testing.T, n *meshtest.Network, f wire.Features) *client {
+	c := dialRouter(t, n, 1000+int(f.Name&0xff))
+	f.UID, f.Nickname = peer.UID(f.Name)+77, "scripted"
+	i := wire.Handshake{Self: f, MinVersion: 1, Outbound: true}
+	s, err := i.Run(c, c)
 	require.NoError(t, err)
 	return &client{c, s}
 }
 
 // joinDelta introduces a peer that speaks topology deltas, and then takes whatever comes and shows signs of life.
 func joinDelta(t *testing.T, n *meshtest.Network, who peer.Name) *client {
-	c := joinAs(t, n, features{name: who, connID: 1, delta: true, port: 1})
+	c := joinAs(t, n, wire.Features{Name: who, ConnID: 1, Delta: true, Port: 1})
 	go func() { _, _ = io.Copy(io.Discard, c) }()
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	go func() {
-		for sleep(ctx, heartbeatInterval) {
-			frame, _ := c.s.out.append(nil, []byte{tagHeartbeat})
+		for loop.Sleep(ctx, transport.HeartbeatInterval) {
+			frame, _ := c.s.Out.Append(nil, []byte{wire.TagHeartbeat})
 			if _, err := c.Write(frame); err != nil {
 				return
 			}
@@ -64,12 +72,14 @@ func joinDelta(t *testing.T, n *meshtest.Network, who peer.Name) *client {
 }
 
 // tell sends entries as a topology delta.
-func (c *client) tell(t *testing.T, entries ...*entry) {
-	c.send(t, append([]byte{tagDelta, deltaEntries}, appendEntries(entries)...))
+func (c *client) tell(t *testing.T, entries ...*topology.Entry) {
+	msg, rest := wire.AppendDelta(nil, entries)
+	require.Empty(t, rest)
+	c.send(t, msg)
 }
 
 func (c *client) send(t *testing.T, msg []byte) {
-	frame, err := c.s.out.append(nil, msg)
+	frame, err := c.s.Out.Append(nil, msg)
 	require.NoError(t, err)
 	_, err = c.Write(frame)
 	require.NoError(t, err)
@@ -77,27 +87,27 @@ func (c *client) send(t *testing.T, msg []byte) {
 
 // sendTopology tells of peers and their connections, all established.
 func (c *client) sendTopology(t *testing.T, lists map[peer.Name][]peer.Name) {
-	var entries []*entry
+	var entries []*topology.Entry
 	for n, list := range lists {
 		var conns []byte
 		for _, q := range list {
-			conns = appendConn(conns, conn{remote: q, established: true})
+			conns = topology.AppendConn(conns, topology.Conn{Remote: q, Established: true})
 		}
-		entries = append(entries, &entry{name: n, uid: peer.UID(n) + 77, version: 10, conns: connList(conns)})
+		entries = append(entries, &topology.Entry{Name: n, UID: peer.UID(n) + 77, Version: 10, Conns: topology.ConnList(conns)})
 	}
-	c.send(t, encodeMessage(tagGossip, topologyChannel, c.s.remote.name, 0, encodeUpdate(entries)))
+	c.send(t, wire.EncodeMessage(wire.TagGossip, wire.TopologyChannel, c.s.Remote.Name, 0, wire.EncodeUpdate(entries)))
 }
 
 // received reads what has come until now, other than topology and heartbeats.
 func (c *client) received(t *testing.T) (list [][]byte) {
 	require.NoError(t, c.SetReadDeadline(time.Now().Add(time.Millisecond)))
 	for {
-		msg, err := c.s.in.next()
+		msg, err := c.s.In.Next()
 		if err != nil {
 			return list
 		}
-		m, err := parseMessage(msg[0], msg[1:])
-		if err != nil || string(m.channel) != topologyChannel {
+		m, err := wire.ParseMessage(msg[0], msg[1:])
+		if err != nil || string(m.Channel) != wire.TopologyChannel {
 			list = append(list, msg)
 		}
 	}
@@ -127,12 +137,12 @@ func TestVectorRefusals(t *testing.T) {
 	var want struct {
 		Results []struct {
 			Case     string
-			Sends    hexBytes `json:"client_sends_hex"`
-			Closed   bool     `json:"closed_by_reference"`
-			Password bool     `json:"password_set_at_reference"`
+			Sends    testvec.Hex `json:"client_sends_hex"`
+			Closed   bool        `json:"closed_by_reference"`
+			Password bool        `json:"password_set_at_reference"`
 		}
 	}
-	load(t, "refusals", &in, &want)
+	testvec.Load(t, "refusals", &in, &want)
 	// Where we are stricter, as section 11 of docs/protocol/weavenet-mesh.md advises.
 	stricter := map[string]bool{"max-features-length": true, "low-order-public-key": true, "zero-name": true}
 	for _, w := range want.Results {
@@ -154,7 +164,7 @@ func TestVectorRefusals(t *testing.T) {
 			}
 			r := start(t, c)
 			synctest.Wait()
-			conn := dial(t, n, 2)
+			conn := dialRouter(t, n, 2)
 			_, err := conn.Write(w.Sends)
 			require.NoError(t, err)
 			require.Equal(t, w.Closed || stricter[w.Case], closed(t, conn), "%s: %v", w.Case, r.Status().Ended)
@@ -169,11 +179,11 @@ func TestVectorMalformedGossip(t *testing.T) {
 	var want struct {
 		Results []struct {
 			Case    string
-			StaysUp bool     `json:"connection_stays_up"`
-			Message hexBytes `json:"message_hex"`
+			StaysUp bool        `json:"connection_stays_up"`
+			Message testvec.Hex `json:"message_hex"`
 		}
 	}
-	load(t, "gossip-malformed", &in, &want)
+	testvec.Load(t, "gossip-malformed", &in, &want)
 	for _, w := range want.Results {
 		synctest.Test(t, func(t *testing.T) {
 			n := meshtest.NewNetwork(0)
@@ -200,7 +210,7 @@ func TestVectorDuplicates(t *testing.T) {
 			SecondUID    uint64 `json:"second_uid"`
 		}
 	}
-	load(t, "duplicate-connections", nil, &want)
+	testvec.Load(t, "duplicate-connections", nil, &want)
 	for _, w := range want.Results {
 		synctest.Test(t, func(t *testing.T) {
 			n := meshtest.NewNetwork(0)
@@ -214,28 +224,6 @@ func TestVectorDuplicates(t *testing.T) {
 	}
 }
 
-// joinUID joins with the connection uid that is asked for: it reads the other end's part of it before it sends its own.
-func joinUID(t *testing.T, n *meshtest.Network, uid uint64) net.Conn {
-	c := dial(t, n, 9)
-	_, err := c.Write([]byte("weave\x01\x02\x00"))
-	require.NoError(t, err)
-	in := newFrameReader(c)
-	in.version = 2
-	_, err = in.r.Discard(8)
-	require.NoError(t, err)
-	m, err := in.features()
-	require.NoError(t, err)
-	theirs, err := parseFeatures(m, 2)
-	require.NoError(t, err)
-	ours := features{name: name(9), uid: 9, connID: theirs.connID ^ uid}
-	frame, err := (&frameWriter{version: 2}).append(nil, encodeFeatures(ours.encode(2)))
-	require.NoError(t, err)
-	_, err = c.Write(frame)
-	require.NoError(t, err)
-	synctest.Wait()
-	return c
-}
-
 func TestVectorTieBreak(t *testing.T) {
 	var want struct {
 		Results []struct {
@@ -244,23 +232,20 @@ func TestVectorTieBreak(t *testing.T) {
 			Result   string
 		}
 	}
-	load(t, "duplicate-tie-break", nil, &want)
+	testvec.Load(t, "duplicate-tie-break", nil, &want)
 	for _, w := range want.Results {
 		r, err := New(Config{Name: 1})
 		require.NoError(t, err)
-		e := newEngine(r, t.Context())
-		one, two := &link{router: r}, &link{router: r}
-		for l, uid := range map[*link]string{one: w.Existing, two: w.New} {
-			var u peer.UID
-			u, err = peer.ParseUID(uid)
+		open := func(text string) *neighbour {
+			uid, err := peer.ParseUID(text)
 			require.NoError(t, err)
-			l.ctx, l.cancel = context.WithCancelCause(t.Context())
-			l.sess = &session{connUID: uint64(u), remote: features{name: 2, uid: 5}}
+			return idleNeighbour(t, r, uint64(uid), wire.Features{Name: 2, UID: 5})
 		}
-		e.links[2] = one
-		err = e.settleDuplicate(two)
+		one, two := open(w.Existing), open(w.New)
+		r.neighbours[2] = one
+		err = r.connector.table.resolveDuplicate(two)
 		kept := map[bool]string{true: "keep-new-close-existing", false: "keep-existing-close-new"}[err == nil]
-		if err != nil && one.ctx.Err() != nil {
+		if err != nil && one.Context().Err() != nil {
 			kept = "close-both"
 		}
 		require.Equal(t, w.Result, kept)
@@ -274,7 +259,7 @@ func TestVectorTimeouts(t *testing.T) {
 			Seconds int `json:"nominal_s"`
 		}
 	}
-	load(t, "timeouts", nil, &want)
+	testvec.Load(t, "timeouts", nil, &want)
 	half := []byte{0, 0, 0, 9, 1}
 	for _, w := range want.Results {
 		synctest.Test(t, func(t *testing.T) {
@@ -289,7 +274,7 @@ func TestVectorTimeouts(t *testing.T) {
 					_, _ = c.Write(half)
 				}
 			default:
-				c = dial(t, n, 9)
+				c = dialRouter(t, n, 9)
 				_, _ = c.Write(map[string][]byte{
 					"header and flag, no features": []byte("weave\x01\x02\x00"), "header only": []byte("weave\x01\x02"),
 					"incomplete header": []byte("wea"), "nothing sent at all": nil,
@@ -304,4 +289,25 @@ func TestVectorTimeouts(t *testing.T) {
 			r.stop()
 		})
 	}
+}
+
+// joinUID joins with the connection uid that is asked for: it reads the other end's part of it before it sends its own.
+func joinUID(t *testing.T, n *meshtest.Network, uid uint64) net.Conn {
+	c := dialRouter(t, n, 9)
+	_, err := c.Write([]byte("weave\x01\x02\x00"))
+	require.NoError(t, err)
+	_, err = io.ReadFull(c, make([]byte, 8))
+	require.NoError(t, err)
+	in := wire.NewReader(c)
+	in.Version = 2
+	m, err := in.Features()
+	require.NoError(t, err)
+	theirs, err := strconv.ParseUint(m["ConnID"], 10, 64)
+	require.NoError(t, err)
+	m["Name"], m["UID"], m["ConnID"] = name(9).String(), "9", strconv.FormatUint(theirs^uid, 10)
+	var features bytes.Buffer
+	require.NoError(t, gob.NewEncoder(&features).Encode(m))
+	(&client{c, &wire.Session{Out: &wire.Writer{Version: 2}}}).send(t, features.Bytes())
+	synctest.Wait()
+	return c
 }

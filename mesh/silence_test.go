@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -11,6 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -26,28 +28,28 @@ func TestRouteAroundFailedHost(t *testing.T) {
 			c := inMemory(n, i+1, targets...)
 			c.NoDiscovery = true
 			rs = append(rs, start(t, c, func(r *Router) {
-				r.unanswered = func(c net.Conn) bool {
-					return failed.Load() && (addrPortOf(c.LocalAddr()).Addr() == host(2) || addrPortOf(c.RemoteAddr()).Addr() == host(2))
+				r.connector.transport.Unanswered = func(c net.Conn) bool {
+					return failed.Load() && (transport.AddrPortOf(c.LocalAddr()).Addr() == host(2) || transport.AddrPortOf(c.RemoteAddr()).Addr() == host(2))
 				}
 			}))
 		}
 		report := func(kind overlay.EventKind) {
 			for _, r := range rs {
-				for to, l := range r.view.Load().links {
+				for to, l := range r.view.Load().neighbours {
 					if r == rs[1] || to == name(2) {
-						l.onOverlay(overlay.Event{Kind: kind})
+						r.connector.health.report(l, overlay.Event{Kind: kind})
 					}
 				}
 			}
 		}
 		hop := func(from, to int) peer.Name {
 			g := rs[from-1].view.Load().graph
-			hop, _ := g.next(g.unicast(), name(to))
+			hop, _ := g.FrameHop(name(to))
 			return hop
 		}
 		time.Sleep(20 * time.Second)
 		require.Equal(t, name(2), hop(1, 3))
-		link := rs[0].view.Load().links[name(2)]
+		link := rs[0].view.Load().neighbours[name(2)]
 
 		report(overlay.OnHold) // only the data plane is blocked, or the program is busy
 		time.Sleep(20 * time.Second)
@@ -80,7 +82,7 @@ func TestRouteAroundFailedHost(t *testing.T) {
 		failed.Store(true)
 		time.Sleep(2 * time.Second)
 		require.Equal(t, name(4), hop(1, 3))
-		require.Same(t, link, rs[0].view.Load().links[name(2)], "the connection is the same")
+		require.Same(t, link, rs[0].view.Load().neighbours[name(2)], "the connection is the same")
 		for _, r := range rs {
 			r.stop()
 		}
@@ -98,16 +100,16 @@ func TestRouteAroundMostRelays(t *testing.T) {
 			c := inMemory(n, i+1, targets...)
 			c.NoDiscovery = true
 			rs = append(rs, start(t, c, func(r *Router) {
-				r.unanswered = func(c net.Conn) bool {
-					_, local := failed.Load(addrPortOf(c.LocalAddr()).Addr())
-					_, remote := failed.Load(addrPortOf(c.RemoteAddr()).Addr())
+				r.connector.transport.Unanswered = func(c net.Conn) bool {
+					_, local := failed.Load(transport.AddrPortOf(c.LocalAddr()).Addr())
+					_, remote := failed.Load(transport.AddrPortOf(c.RemoteAddr()).Addr())
 					return local || remote
 				}
 			}))
 		}
 		report := func(from, to int, kind overlay.EventKind) {
-			if l := rs[from-1].view.Load().links[name(to)]; l != nil {
-				l.onOverlay(overlay.Event{Kind: kind})
+			if l := rs[from-1].view.Load().neighbours[name(to)]; l != nil {
+				rs[from-1].connector.health.report(l, overlay.Event{Kind: kind})
 			}
 		}
 		time.Sleep(20 * time.Second)
@@ -118,14 +120,14 @@ func TestRouteAroundMostRelays(t *testing.T) {
 		}
 		time.Sleep(7 * time.Second)
 		g := rs[0].view.Load().graph
-		hop, _ := g.next(g.unicast(), name(3))
+		hop, _ := g.FrameHop(name(3))
 		require.Equal(t, name(5), hop)
 
 		established := func() (list []peer.Name) {
 			for _, c := range rs[0].Status().Connections {
-				rs[0].do(func(e *engine) {
-					for own := range e.r.topo.own().conns.all() {
-						if own.remote == c.Name && own.established {
+				<-rs[0].loop.Do(func() {
+					for own := range rs[0].topo.Own().Conns.All() {
+						if own.Remote == c.Name && own.Established {
 							list = append(list, c.Name)
 						}
 					}
@@ -155,14 +157,11 @@ func TestRouteAroundMostRelays(t *testing.T) {
 func TestLinkWithoutAnswer(t *testing.T) {
 	r, err := New(Config{Name: name(1)})
 	require.NoError(t, err)
-	e := newEngine(r, t.Context())
 	add := func(uid uint64) error {
-		l := &link{router: r, sess: &session{connUID: uid, remote: features{name: name(2), uid: 7}}}
-		l.ctx, l.cancel = context.WithCancelCause(t.Context())
-		return e.addLink(l, time.Now())
+		return r.connector.table.add(idleNeighbour(t, r, uid, wire.Features{Name: name(2), UID: 7}), time.Now())
 	}
 	require.NoError(t, add(5))
-	require.ErrorIs(t, add(9), errDuplicate)
-	r.unanswered = func(net.Conn) bool { return true }
+	require.ErrorIs(t, add(9), reason.Duplicate)
+	r.connector.transport.Unanswered = func(net.Conn) bool { return true }
 	require.NoError(t, add(9))
 }

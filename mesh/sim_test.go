@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/plumtree"
+	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -74,8 +76,8 @@ func (s *simulation) disagreement() string {
 			}
 		}
 		mine := map[peer.Name]uint64{}
-		for _, e := range r.view.Load().graph.entries {
-			mine[e.name] = e.version
+		for _, e := range r.view.Load().graph.Entries() {
+			mine[e.Name] = e.Version
 		}
 		if versions == nil {
 			versions = mine
@@ -197,21 +199,8 @@ func (s *simulation) healAll() {
 func (s *simulation) shape() (most, diameter int) {
 	for _, r := range s.rs {
 		g := r.view.Load().graph
-		most = max(most, len(r.view.Load().links))
-		dist := map[number]int{g.self: 0}
-		for level := []number{g.self}; len(level) > 0; {
-			var next []number
-			for _, p := range level {
-				for _, q := range g.all.of(p) {
-					if _, seen := dist[q]; !seen {
-						dist[q] = dist[p] + 1
-						diameter = max(diameter, dist[q])
-						next = append(next, q)
-					}
-				}
-			}
-			level = next
-		}
+		most = max(most, len(r.view.Load().neighbours))
+		diameter = max(diameter, int(slices.Max(g.Distances())))
 	}
 	return most, diameter
 }
@@ -266,7 +255,7 @@ func (s *simulation) among(i int) []ConnStatus {
 	return slices.DeleteFunc(s.rs[i].Status().Connections, func(c ConnStatus) bool { return c.Name == name(1) })
 }
 
-func isDuplicate(err error) bool { return errors.Is(err, errDuplicate) }
+func isDuplicate(err error) bool { return errors.Is(err, reason.Duplicate) }
 
 // TestEagerLinks: new entries are pushed over few links, which connect the whole mesh.
 func TestEagerLinks(t *testing.T) {
@@ -281,18 +270,19 @@ func TestEagerLinks(t *testing.T) {
 		s.agree(time.Minute)
 		eager, total := map[peer.Name][]peer.Name{}, 0
 		for _, r := range s.rs {
-			r.do(func(e *engine) {
-				require.Len(t, e.links, peers-1)
-				require.GreaterOrEqual(t, e.countEager(), eagerLinks)
-				for name, l := range e.links {
-					if l.eager {
-						eager[r.Self().Name] = append(eager[r.Self().Name], name)
+			<-r.loop.Do(func() {
+				require.Len(t, r.neighbours, peers-1)
+				self := r.Self().Name
+				for name, n := range r.neighbours {
+					if n.tree.Eager() {
+						eager[self] = append(eager[self], name)
 					}
 				}
-				total += e.countEager()
+				require.GreaterOrEqual(t, len(eager[self]), plumtree.MinEager)
+				total += len(eager[self])
 			})
 		}
-		require.Less(t, total, 2*(eagerLinks+1)*peers)
+		require.Less(t, total, 2*(plumtree.MinEager+1)*peers)
 		reached, next := map[peer.Name]bool{name(1): true}, []peer.Name{name(1)}
 		for len(next) > 0 {
 			p := next[0]

@@ -14,12 +14,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/transport"
 )
 
 const stoppedTargets = "OVERWEAVE_TEST_TARGETS" // in the environment of a process that is to be stopped
 
 // quick is the pace of a mesh in which a minute takes five seconds.
-func quick(r *Router) { r.pace = pace{time.Second, 5 * time.Second, 5 * time.Second} }
+func quick(r *Router) {
+	r.connector.transport.Timeouts = transport.Timeouts{Heartbeat: time.Second, Read: 5 * time.Second, Write: 5 * time.Second}
+}
 
 // TestStoppedProcess: a process is stopped for longer than the timeout of its peers, which send more to it than sockets can
 // hold. When it continues, it returns as the same peer. The others stay connected meanwhile.

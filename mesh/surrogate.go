@@ -12,9 +12,10 @@ const (
 	maxRemembered = 4096 // payloads remembered for each
 )
 
-// surrogates relay channels that are not joined here (section 5.7 of docs/protocol/weavenet-mesh.md): gossip is forwarded
-// unless it was seen before. Weave Net remembers a number of payloads for ever. Here channels and payloads are bounded,
-// payloads are remembered by hash, and channels expire when they are idle for an interval. It is safe for concurrent use.
+// surrogates decides which messages are relayed on channels that were not joined locally (section
+// 5.7 of docs/protocol/weavenet-mesh.md). Gossip is relayed unless it was seen recently. Payloads
+// are remembered by hash, and idle channels expire, so memory use is bounded. It is safe for
+// concurrent use.
 type surrogates struct {
 	interval time.Duration
 	seed     maphash.Seed
@@ -34,14 +35,14 @@ func newSurrogates(interval time.Duration) *surrogates {
 	return &surrogates{interval: interval, seed: maphash.MakeSeed(), channels: map[string]*surrogate{}}
 }
 
-// admit reports whether a broadcast of a channel may be forwarded: whether there is room for the channel.
+// admit reports whether a broadcast may be relayed, which requires room for its channel.
 func (s *surrogates) admit(channel []byte, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.channelLocked(channel, now) != nil
 }
 
-// fresh reports whether gossip is new and to be forwarded, and remembers it.
+// fresh reports whether a gossip payload is new and should be relayed. It remembers the payload.
 func (s *surrogates) fresh(channel, payload []byte, now time.Time) bool {
 	h := maphash.Bytes(s.seed, payload)
 	s.mu.Lock()
@@ -67,7 +68,7 @@ func (s *surrogates) fresh(channel, payload []byte, now time.Time) bool {
 	return true
 }
 
-// channelLocked returns the surrogate of a channel; nil if there is no room for it.
+// channelLocked returns the state of a channel, or nil if too many channels are active.
 func (s *surrogates) channelLocked(channel []byte, now time.Time) *surrogate {
 	c := s.channels[string(channel)]
 	if c == nil {

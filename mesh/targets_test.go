@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -51,7 +52,7 @@ func TestTargetsByName(t *testing.T) {
 
 		n.SetName("seed", host(71), host6(2))
 		two := start(t, inMemory6(n, 2))
-		time.Sleep(retryDirectMax * 3 / 2)
+		time.Sleep(dial.RetryDirectMax * 3 / 2)
 		require.Equal(t, map[peer.Name]netip.Addr{name(2): host6(2)}, connected(one))
 		require.Equal(t, "seed:6783", one.Status().Targets[0].Address)
 		require.Equal(t, 1, len(one.Status().Targets), "and it is not dialled by address besides")
@@ -59,7 +60,7 @@ func TestTargetsByName(t *testing.T) {
 		two.stop() // it moves, to an address of the other family
 		n.SetName("seed", host6(2), host(3))
 		three := start(t, inMemory(n, 3))
-		time.Sleep(retryDirectMax * 3 / 2)
+		time.Sleep(dial.RetryDirectMax * 3 / 2)
 		require.Equal(t, map[peer.Name]netip.Addr{name(3): host(3)}, connected(one))
 		one.stop()
 		three.stop()
@@ -79,12 +80,12 @@ func TestTargetOfAllPeers(t *testing.T) {
 		one := start(t, toAll(1))
 		time.Sleep(time.Minute)
 		two := start(t, toAll(2))
-		time.Sleep(retryDirectMax * 3 / 2)
+		time.Sleep(dial.RetryDirectMax * 3 / 2)
 		require.Equal(t, []peer.Name{name(2)}, slices.Collect(maps.Keys(connected(one))))
 		two.stop()
 		time.Sleep(time.Minute)
 		two = start(t, inMemory(n, 2))
-		time.Sleep(retryDirectMax * 3 / 2)
+		time.Sleep(dial.RetryDirectMax * 3 / 2)
 		require.Equal(t, []peer.Name{name(2)}, slices.Collect(maps.Keys(connected(one))))
 		one.stop()
 		two.stop()

@@ -1,15 +1,16 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"slices"
-	"sync"
 
 	"github.com/overweave/overweave/internal/lifecycle"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/reason"
 )
 
 var (
@@ -25,8 +26,8 @@ var (
 // state of each target.
 func (r *Router) WaitPeers(ctx context.Context, n int) error {
 	for {
-		changed := r.changed.next()
-		have := r.view.Load().graph.reach()
+		changed := r.changed.Next()
+		have := r.view.Load().graph.Reachable()
 		if have >= n {
 			return nil
 		}
@@ -47,7 +48,7 @@ func (r *Router) WatchMembers(ctx context.Context) iter.Seq[[]gossip.Member] {
 	return func(yield func([]gossip.Member) bool) {
 		var last []gossip.Member
 		for {
-			changed := r.changed.next()
+			changed := r.changed.Next()
 			if now := r.Members(); !slices.Equal(now, last) {
 				last = slices.Clone(now)
 				if !yield(now) {
@@ -71,17 +72,17 @@ func waitError(have, want int, why error) error {
 
 // cannotGrow returns why there will not be more peers than have; nil if there may be.
 func (r *Router) cannotGrow(have int) error {
-	if ended, err := r.outcome(); ended {
-		return err
+	if r.hasStopped() {
+		return cmp.Or(r.result(), ErrClosed)
 	}
 	if have > 0 {
 		return nil
 	}
-	errs, all := r.targetErrors(func(err error) bool { return misconfiguration(err) != nil })
+	errs, all := r.targetErrors(reason.Misconfigured)
 	if !all {
 		return nil
 	}
-	return joined(errs)
+	return reason.Join(errs)
 }
 
 // whyNotMore adds the reason to the error of a context, if it is known.
@@ -90,7 +91,7 @@ func (r *Router) whyNotMore(have int, ended error) error {
 		return fmt.Errorf("%w: %w", r.whyNoPeers(), ended)
 	}
 	if errs, _ := r.targetErrors(func(err error) bool { return err != nil }); len(errs) > 0 {
-		return fmt.Errorf("%w: %w", joined(errs), ended)
+		return fmt.Errorf("%w: %w", reason.Join(errs), ended)
 	}
 	return ended
 }
@@ -101,12 +102,12 @@ func (r *Router) whyNoPeers() error {
 		return lifecycle.ErrNotRun
 	}
 	if errs, _ := r.targetErrors(func(err error) bool { return err != nil }); len(errs) > 0 {
-		return joined(errs)
+		return reason.Join(errs)
 	}
 	var last error
-	r.look(func(_ *dialer, e *engine) {
-		if e != nil && len(e.past) > 0 {
-			st := e.past[len(e.past)-1]
+	<-r.loop.Do(func() {
+		if ended := r.connector.history.ended; len(ended) > 0 {
+			st := ended[len(ended)-1]
 			last = fmt.Errorf("%s: %w", st.Address, st.Err)
 		}
 	})
@@ -126,10 +127,10 @@ func (r *Router) whyNoPeers() error {
 // at least one. Targets that lead to this peer do not count.
 func (r *Router) targetErrors(want func(error) bool) (errs []error, all bool) {
 	all = true
-	r.look(func(d *dialer, _ *engine) {
-		for _, st := range d.status() {
+	<-r.loop.Do(func() {
+		for _, st := range r.planner.Status() {
 			switch {
-			case !st.Direct || errors.Is(st.Err, errSelf):
+			case !st.Direct || errors.Is(st.Err, reason.Self):
 			case want(st.Err):
 				errs = append(errs, fmt.Errorf("%s: %w", st.Address, st.Err))
 			default:
@@ -138,39 +139,4 @@ func (r *Router) targetErrors(want func(error) bool) (errs []error, all bool) {
 		}
 	})
 	return errs, all && len(errs) > 0
-}
-
-// reach returns the number of other peers that gossip reaches.
-func (g *graph) reach() (n int) {
-	for dst, hop := range g.unicastAll() {
-		if hop != nowhere && number(dst) != g.self {
-			n++
-		}
-	}
-	return n
-}
-
-// broadcast wakes all goroutines that wait for a change. The zero value is ready for use.
-type broadcast struct {
-	mu sync.Mutex
-	c  chan struct{} // nil: no goroutine waits
-}
-
-// next returns a channel that is closed at the next change.
-func (b *broadcast) next() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.c == nil {
-		b.c = make(chan struct{})
-	}
-	return b.c
-}
-
-func (b *broadcast) tell() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.c != nil {
-		close(b.c)
-		b.c = nil
-	}
 }

@@ -1,0 +1,155 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/dial"
+	"github.com/overweave/overweave/mesh/internal/plumtree"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A connector takes each connection from its handshake to its end, on the connection's own goroutine.
+type connector struct {
+	*core
+	transport  *transport.Transport
+	channels   *channelSet
+	dispatcher *dispatcher
+	health     *health
+	table      *connTable
+	shedder    *shedder
+	history    *history
+}
+
+// accept runs an inbound connection, and calls handshakeDone as soon as it has been added or refused.
+func (c *connector) accept(ctx context.Context, nc net.Conn, handshakeDone func()) {
+	n := &neighbour{Conn: c.transport.Open(ctx, nc, false)}
+	err := c.setUp(n)
+	handshakeDone()
+	err = c.serve(n, err)
+	<-c.loop.Do(func() {
+		c.history.record(n, err)
+		c.planner.Replan()
+	})
+}
+
+// dial makes one attempt to connect to a target, and runs the connection if the attempt succeeds.
+func (c *connector) dial(ctx context.Context, target dial.Target) {
+	dialer := dial.Dialer{Network: c.cfg.Network, From: c.cfg.Listen.Addr(), Port: c.cfg.DefaultPort}
+	dialer.Resolved = func(key string, addrs []netip.Addr) []netip.Addr {
+		<-c.loop.Do(func() { addrs = c.planner.Resolved(key, addrs) })
+		return addrs
+	}
+	var n *neighbour
+	nc, err := dialer.Dial(ctx, target)
+	if err == nil {
+		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target}
+		err = c.serve(n, c.setUp(n))
+	}
+	<-c.loop.Do(func() {
+		if n == nil {
+			c.planner.Ended(target.Key, netip.AddrPort{}, err)
+			c.history.terminations++
+		} else {
+			c.planner.Ended(target.Key, n.Remote, err)
+			c.history.record(n, err)
+		}
+		c.changed.Notify()
+	})
+}
+
+// setUp performs steps 1 to 10 in section 2.1 of docs/protocol/weavenet-mesh.md.
+func (c *connector) setUp(n *neighbour) error {
+	n.trusted = c.cfg.trusts(n.Remote.Addr())
+	err := n.Handshake(wire.Handshake{Self: c.features(n), MinVersion: c.cfg.MinProtocol, Password: c.cfg.Password})
+	if err != nil {
+		return err
+	}
+	if err := c.checkName(n); err != nil {
+		return err
+	}
+	if err := c.prepare(n); err != nil {
+		return err
+	}
+	<-c.loop.Do(func() {
+		now := time.Now()
+		if err = c.table.add(n, now); err == nil {
+			c.shedder.check(now)
+		}
+	})
+	if n.Delta && errors.Is(err, ErrLimit) {
+		n.Refuse(wire.GoodbyeMessage()) // tells the peer that it may retry soon
+	}
+	return err
+}
+
+// serve handles messages, unless setUp returned an error, and then releases everything that the
+// connection holds. It returns why the connection ended.
+func (c *connector) serve(n *neighbour, err error) error {
+	if err == nil {
+		err = n.Serve(c.tree.Encoder(n.tree), func(tag byte, body []byte) error {
+			return c.dispatcher.dispatch(n, tag, body)
+		})
+		<-c.loop.Do(func() { c.table.remove(n, n.Cause(err)) })
+	}
+	err = n.Cause(err)
+	n.Close(err)
+	c.channels.detach(n)
+	if n.bundle != nil {
+		n.bundle.Close()
+	}
+	return err
+}
+
+// features returns what the local peer announces in a handshake.
+func (c *connector) features(n *neighbour) wire.Features {
+	own := c.topo.Own()
+	f := wire.Features{
+		Name: own.Name, Nickname: own.Nickname, UID: own.UID, ConnID: uint64(peer.NewUID()),
+		ShortID: own.ShortID, HasShortID: true, Port: own.Port, Trusted: n.trusted, Delta: !c.cfg.NoDeltas,
+	}
+	if c.cfg.Switch != nil {
+		f.Overlays = c.cfg.Switch.Offer()
+	}
+	return f
+}
+
+// checkName refuses connections to the local peer itself, and to other peers with its name.
+func (c *connector) checkName(n *neighbour) error {
+	switch remote := &n.Session.Remote; {
+	case remote.Name != c.cfg.Name:
+		return nil
+	case remote.UID == c.cfg.UID:
+		return reason.Self
+	default:
+		return fmt.Errorf("%w: %s (we are at %s) is also that of another peer at %s", reason.OurName, c.cfg.Name, n.Local, n.Remote)
+	}
+}
+
+// prepare creates the neighbour's topology link, its lanes and, if both ends have a data plane, its
+// overlay links. Old Weave Net peers have a data plane although they list no overlays.
+func (c *connector) prepare(n *neighbour) (err error) {
+	n.tree = plumtree.NewLink(n.name(), &n.Out, n.Delta)
+	c.channels.attach(n)
+	sw, remote := c.cfg.Switch, &n.Session.Remote
+	if sw == nil || remote.Delta && remote.Overlays == "" {
+		return nil
+	}
+	p := overlay.Params{
+		Self: c.cfg.Name, Remote: remote.Name, Local: n.Local, RemoteAddr: n.Remote, Outbound: n.Outbound,
+		ConnUID: n.Session.ConnUID, Features: remote.Raw,
+	}
+	if n.encryptsFrames() {
+		p.Key = (*[32]byte)(n.Session.Key)
+	}
+	n.bundle, err = sw.Prepare(p, n.sendControl, func(e overlay.Event) { c.health.report(n, e) })
+	return err
+}

@@ -1,0 +1,147 @@
+package mesh
+
+import (
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// connTable adds and removes neighbours, and keeps at most one connection to each peer. It belongs to
+// the loop.
+type connTable struct {
+	*core
+	routing  *routing
+	replaced map[peer.Name]peer.UID // for each peer that restarted, its previous UID
+}
+
+// add accepts or refuses a connection whose handshake has finished (step 9 in section 2.1 of
+// docs/protocol/weavenet-mesh.md).
+func (t *connTable) add(n *neighbour, now time.Time) error {
+	if n.Context().Err() != nil {
+		return reason.Stopped
+	}
+	if err := t.planner.Answered(n.dialInfo()); err != nil {
+		return err
+	}
+	name := n.name()
+	known, replaces := t.topo.Entry(name), t.connected(name)
+	if err := t.resolveDuplicate(n); err != nil {
+		return err
+	}
+	restarted := known != nil && known.UID != n.Session.Remote.UID
+	fresh := restarted || !t.topo.Graph().Reaches(name)
+	if !replaces {
+		if err := t.checkLimit(n, fresh); err != nil {
+			return err
+		}
+	}
+	if known == nil {
+		if err := t.addEntry(&n.Session.Remote); err != nil {
+			return err
+		}
+	}
+	t.topo.Hold(name)
+	t.neighbours[name] = n
+	n.established = t.cfg.Switch == nil
+	t.routing.neighboursChanged()
+	t.planner.Connected(n.dialInfo())
+	if n.bundle != nil {
+		n.bundle.Confirm() // on the loop, so that the survivor of two connections is confirmed last
+	}
+	t.tree.Announce(now, name)
+	t.tree.Add(n.tree, fresh)
+	// Even a peer that was reachable may have missed data that was sent over a connection that just
+	// ended. A large mesh leaves that case to anti-entropy.
+	if fresh || replaces || t.topo.Size() < smallMesh {
+		t.routing.greeting = append(t.routing.greeting, n)
+	}
+	return nil
+}
+
+// addEntry adds a new peer to the topology with the details from its handshake.
+func (t *connTable) addEntry(f *wire.Features) error {
+	if t.topo.Size() >= topology.MaxPeers {
+		return reason.TooMany
+	}
+	e := &topology.Entry{
+		Name: f.Name, UID: f.UID, Nickname: f.Nickname, ShortID: f.ShortID, HasShortID: f.HasShortID, Port: f.Port,
+	}
+	e.Normalize()
+	t.topo.Put(e)
+	return nil
+}
+
+// checkLimit refuses a connection only if there are far too many, because the shedder will close a
+// less useful one. A Weave Net peer would immediately redial a connection that was shed, so it may
+// exceed the limit only if it is fresh, which means that it has no other way into the mesh.
+func (t *connTable) checkLimit(n *neighbour, fresh bool) error {
+	limit := t.cfg.ConnLimit
+	ceiling := max(2*limit, limit+64)
+	if !n.Delta && !fresh {
+		ceiling = limit
+	}
+	if limit > 0 && len(t.neighbours) >= ceiling {
+		return fmt.Errorf("%w: %d connections", ErrLimit, len(t.neighbours))
+	}
+	return nil
+}
+
+// resolveDuplicate chooses between a new connection and an existing connection to the same peer. It
+// returns an error if the new connection loses. Both ends keep the connection with the lower UID. If
+// the UIDs are equal, they close both and dial again.
+func (t *connTable) resolveDuplicate(n *neighbour) error {
+	old := t.neighbours[n.name()]
+	switch {
+	case old == nil:
+	case old.Session.Remote.UID != n.Session.Remote.UID:
+		return t.resolveRestart(old, n)
+	case old.Unanswered(): // for example, the peer's address changed and it abandoned the old connection
+		t.drop(old, reason.Silence)
+	case n.Session.ConnUID < old.Session.ConnUID:
+		t.drop(old, reason.Duplicate)
+	case n.Session.ConnUID == old.Session.ConnUID:
+		t.drop(old, reason.Duplicate)
+		return reason.Duplicate
+	default:
+		return reason.Duplicate
+	}
+	return nil
+}
+
+// resolveRestart lets a peer with a new UID replace its old connection. If the replaced UID comes
+// back, two peers are using the same name.
+func (t *connTable) resolveRestart(old, n *neighbour) error {
+	if uid, ok := t.replaced[n.name()]; ok && uid == n.Session.Remote.UID {
+		return fmt.Errorf("%w: %s is the name of peers at %s and at %s", ErrNameTaken, n.name(), old.Remote, n.Remote)
+	}
+	maps.DeleteFunc(t.replaced, func(name peer.Name, _ peer.UID) bool { return t.topo.Entry(name) == nil })
+	t.replaced[n.name()] = old.Session.Remote.UID
+	t.drop(old, reason.Restarted)
+	return nil
+}
+
+// drop closes a neighbour's connection and removes the neighbour.
+func (t *connTable) drop(n *neighbour, cause error) {
+	n.Fail(cause)
+	t.remove(n, cause)
+}
+
+// remove removes a neighbour, unless it has been removed or replaced already.
+func (t *connTable) remove(n *neighbour, cause error) {
+	name := n.name()
+	if t.neighbours[name] != n {
+		return
+	}
+	delete(t.neighbours, name)
+	t.planner.Disconnected(name)
+	t.topo.Release(name)
+	t.tree.Remove(n.tree)
+	t.routing.neighboursChanged()
+	t.routing.collecting.Schedule(time.Now())
+	t.cfg.Log.Info("connection ended", "peer", name, "addr", n.Remote, "reason", cause)
+}

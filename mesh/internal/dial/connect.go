@@ -1,0 +1,79 @@
+package dial
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/reason"
+)
+
+const (
+	// ResolveTimeout limits the lookup of a host name.
+	ResolveTimeout = 10 * time.Second
+	// ConnectTimeout limits the attempt to connect to one address.
+	ConnectTimeout = 10 * time.Second
+	// maxAddresses is how many addresses of a host name are tried.
+	maxAddresses = 16
+)
+
+// Network is the part of mesh.Network that a Dialer needs.
+type Network interface {
+	Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
+	Resolve(ctx context.Context, host string) ([]netip.Addr, error)
+}
+
+// A Dialer opens connections to targets. It is safe for concurrent use.
+type Dialer struct {
+	Network Network
+	From    netip.Addr // the source address, if it matters
+	Port    uint16     // for targets without a port
+	// Resolved receives the addresses of a host name and returns the addresses to try.
+	Resolved func(key string, addrs []netip.Addr) []netip.Addr
+}
+
+// Dial resolves a target and connects to the first of its addresses that responds.
+func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
+	addrs := []netip.Addr{t.endpoint.addr}
+	if !t.endpoint.addr.IsValid() {
+		found, err := d.resolve(ctx, t.endpoint.host)
+		if err != nil {
+			return nil, fmt.Errorf("resolve %s: %w", t.endpoint.host, err)
+		}
+		addrs = d.Resolved(t.Key, found)
+	}
+	var errs []error
+	for _, a := range addrs {
+		attempt, cancel := context.WithTimeout(ctx, ConnectTimeout)
+		c, err := d.Network.Dial(attempt, d.From, netip.AddrPortFrom(a.Unmap(), cmp.Or(t.endpoint.port, d.Port)))
+		cancel()
+		if err == nil {
+			return c, nil
+		}
+		errs = append(errs, err)
+	}
+	if len(errs) == 0 {
+		return nil, fmt.Errorf("no addresses for %s", t.endpoint.host)
+	}
+	return nil, reason.Join(errs)
+}
+
+func (d *Dialer) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(ctx, ResolveTimeout)
+	defer cancel()
+	addrs, err := d.Network.Resolve(ctx, host)
+	addrs = addrs[:min(len(addrs), maxAddresses)]
+	for i, a := range addrs {
+		addrs[i] = a.Unmap() // the resolver maps IPv4 addresses from /etc/hosts to IPv6
+	}
+	return addrs, err
+}
+
+// CheckTarget returns an error unless text is a valid "host" or "host:port".
+func CheckTarget(text string) error {
+	_, err := parseTarget(text)
+	return err
+}

@@ -1,0 +1,115 @@
+package dial
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+)
+
+// Target is an address to dial.
+type Target struct {
+	Key      string // "ip:port" or "host:port"
+	endpoint endpoint
+	state    targetState
+	err      error
+	next     time.Time // time of the next attempt
+	never    bool      // leads to a peer with our name; retried at next, unless next is zero
+	interval time.Duration
+	Direct   bool // configured rather than discovered
+}
+
+// isFinal reports whether the target will never be dialled again.
+func (t *Target) isFinal() bool { return t.never && t.next.IsZero() }
+
+// newTarget returns the target of a learned address.
+func newTarget(key string, addr netip.AddrPort, next time.Time) *Target {
+	e := endpoint{text: key, host: addr.Addr().String(), addr: addr.Addr(), port: addr.Port()}
+	return &Target{Key: key, endpoint: e, next: next, interval: retryFirst}
+}
+
+// targetState is the state of an address to dial (section 7.1 of docs/protocol/weavenet-mesh.md).
+type targetState uint8
+
+const (
+	targetWaiting targetState = iota
+	targetAttempting
+	targetConnected
+	targetSuspended
+)
+
+var targetStates = [...]string{"waiting", "attempting", "connected", "suspended"}
+
+// String returns the name of the state in status reports.
+func (s targetState) String() string { return targetStates[s] }
+
+// endpoint is a parsed target: an IP address or a host name, with an optional port.
+type endpoint struct {
+	text string
+	host string
+	addr netip.Addr // invalid for a host name
+	port uint16     // 0: not given
+}
+
+// parseTarget parses a target.
+func parseTarget(text string) (endpoint, error) {
+	bad := fmt.Errorf("invalid peer address %q: want host or host:port", text)
+	if a, err := netip.ParseAddr(text); err == nil {
+		return endpoint{text: text, host: text, addr: a.Unmap()}, nil
+	}
+	host, port := text, ""
+	if strings.ContainsAny(text, ":[") {
+		var err error
+		if host, port, err = net.SplitHostPort(text); err != nil {
+			return endpoint{}, bad
+		}
+	}
+	e := endpoint{text: text, host: host}
+	if port != "" {
+		p, err := net.LookupPort("tcp", port)
+		if err != nil || p < 0 || p > 1<<16-1 {
+			return endpoint{}, bad
+		}
+		e.port = uint16(p)
+	}
+	if a, err := netip.ParseAddr(host); err == nil {
+		e.addr = a.Unmap()
+		return e, nil
+	}
+	if host == "" || len(host) > 253 || strings.ContainsFunc(host, notHostname) || looksNumeric(host) {
+		return endpoint{}, bad
+	}
+	return e, nil
+}
+
+func notHostname(r rune) bool {
+	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '.' || r == '_')
+}
+
+// looksNumeric reports whether a host name can only be a mistyped address.
+func looksNumeric(host string) bool {
+	return strings.Trim(host, "0123456789.") == ""
+}
+
+const (
+	// retryFirst is the initial retry interval. It grows by half after each failure (section 7.3 of
+	// docs/protocol/weavenet-mesh.md).
+	retryFirst = 2 * time.Second
+	// RetryMax is the longest retry interval.
+	RetryMax = 6 * time.Minute
+	// longLived is how long a connection must have lasted to be redialled immediately when it ends.
+	longLived = time.Minute
+	// RetryDirectMax is the longest retry interval for configured targets. It lets a partitioned mesh
+	// reconnect within two gossip intervals.
+	RetryDirectMax = 20 * time.Second
+	// retryFull is the retry interval for a discovered peer that is at its connection limit, once we
+	// have enough connections. Each attempt would push out another of its neighbours, which would
+	// redial in turn. With unequal limits that would never end.
+	retryFull = 6 * time.Hour
+	// maxAttempts limits how many discovered addresses are dialled at once.
+	maxAttempts = 32
+	// maxLimitedAttempts replaces maxAttempts under a connection limit. It is small because inbound
+	// connections may fill the same slots in the meantime.
+	maxLimitedAttempts = 4
+)

@@ -1,0 +1,28 @@
+package dial
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+const (
+	// passPause is the minimum time between two passes of the Planner.
+	passPause = 200 * time.Millisecond
+	// settleTime is how long no peer must have joined or left before the mesh counts as settled.
+	settleTime = 5 * time.Second
+)
+
+// passInterval returns the pause between passes that are triggered by events. A pass reads the whole
+// topology, so the pause grows with the mesh to keep the share of CPU time small.
+func passInterval(peers int) time.Duration { return passPause + time.Duration(peers)*time.Millisecond }
+
+// yieldDelay returns how long to wait before dialling a discovered peer that has a lower name. That
+// peer dials us too, and one connection is enough. The delay leaves time for our entry to reach it,
+// which takes longer in a large mesh, and the jitter spreads out the attempts that remain necessary.
+func yieldDelay(peers int) time.Duration {
+	return 2*time.Second + time.Duration(peers)*10*time.Millisecond + rand.N(4*time.Second)
+}
+
+// shortcutInterval returns the pause between two checks for distant peers. It leaves time to learn of
+// shortcuts that other peers added, and the jitter keeps peers from acting in lockstep.
+func shortcutInterval() time.Duration { return time.Second + rand.N(time.Second) }

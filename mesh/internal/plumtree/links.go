@@ -1,0 +1,106 @@
+package plumtree
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// MinEager is the number of eager links that a peer maintains. A tree needs only one; the spares
+	// keep updates flowing while a lost connection is being replaced.
+	MinEager = 3
+	// redundantLimit is how many more redundant than new entries an eager link may deliver before it
+	// is pruned.
+	redundantLimit = 64
+	// digestFanout is how many neighbours receive a digest in one round.
+	digestFanout = 3
+)
+
+// A Link is Plumtree's state for one connection.
+type Link struct {
+	name  peer.Name
+	out   *sendq.Outbox
+	delta bool // false for a neighbour that speaks only Weave Net's protocol
+
+	// The remaining fields belong to the loop.
+	eager      bool
+	redundant  int       // redundant entries received, less the new entries
+	versionsAt time.Time // when a version list was last sent
+}
+
+// NewLink returns the Link to a neighbour. delta tells whether both ends support deltas.
+func NewLink(name peer.Name, out *sendq.Outbox, delta bool) *Link {
+	return &Link{name: name, out: out, delta: delta}
+}
+
+// Eager reports whether new entries are pushed over the link. It must be called on the loop.
+func (l *Link) Eager() bool { return l.eager }
+
+// send queues a control message. If the queue is full, the next digests differ and repair the loss.
+func (l *Link) send(msg []byte) { _ = l.out.Send(msg) }
+
+// graft makes the link eager in both directions.
+func (l *Link) graft() {
+	l.eager, l.redundant = true, 0
+	l.send([]byte{wire.TagDelta, wire.DeltaEager})
+}
+
+// linkSet holds the links by neighbour, and decides which of them are eager.
+type linkSet map[peer.Name]*Link
+
+func (s linkSet) countEager() (n int) {
+	for _, l := range s {
+		if l.delta && l.eager {
+			n++
+		}
+	}
+	return n
+}
+
+// prune accounts for an update from l. It makes l lazy if l delivers mostly redundant entries and
+// enough other links are eager.
+func (s linkSet) prune(l *Link, fresh, redundant int) {
+	l.redundant = max(0, l.redundant+redundant-fresh)
+	if l.eager && l.redundant >= redundantLimit && s.countEager() > MinEager+1 {
+		l.eager = false
+		l.send([]byte{wire.TagDelta, wire.DeltaLazy})
+	}
+}
+
+// replace grafts another link if too few are eager after lost has ended or become lazy.
+func (s linkSet) replace(lost *Link) {
+	if s.countEager() >= MinEager {
+		return
+	}
+	for _, l := range s {
+		if l.delta && !l.eager && l != lost {
+			l.graft()
+			return
+		}
+	}
+}
+
+// hasLegacy reports whether any neighbour speaks only Weave Net's protocol.
+func (s linkSet) hasLegacy() bool {
+	for _, l := range s {
+		if !l.delta {
+			return true
+		}
+	}
+	return false
+}
+
+// sampleDelta returns up to n random links that support deltas.
+func (s linkSet) sampleDelta(n int) (links []*Link) {
+	for _, l := range s {
+		if l.delta {
+			links = append(links, l)
+		}
+	}
+	rand.Shuffle(len(links), func(i, j int) { links[i], links[j] = links[j], links[i] })
+	return links[:min(n, len(links))]
+}

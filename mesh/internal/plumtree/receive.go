@@ -1,0 +1,134 @@
+package plumtree
+
+import (
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// ReceiveUpdate handles a topology update in Weave Net's format. It must be called from the
+// connection's reader, not on the loop. An error means that the update is malformed.
+func (t *Tree) ReceiveUpdate(l *Link, payload []byte) error {
+	return t.receiveEntries(l, payload, wire.DecodeUpdate)
+}
+
+// ReceiveDelta handles a delta message, and ignores kinds that it does not know. It must be called
+// from the connection's reader, not on the loop. An error means that the message is malformed.
+func (t *Tree) ReceiveDelta(l *Link, kind byte, body []byte) error {
+	switch kind {
+	case wire.DeltaEntries:
+		return t.receiveEntries(l, body, wire.ParseEntries)
+	case wire.DeltaDigest:
+		digest, err := wire.ParseDigest(body)
+		if err == nil && digest != t.topo.Digest() {
+			<-t.loop.Do(func() { t.sendVersions(l, time.Now()) })
+		}
+		return err
+	case wire.DeltaVersions:
+		stamps, err := wire.ParseStamps(body)
+		if err == nil {
+			ours, theirs := t.topo.CompareVersions(stamps)
+			t.reconcile(l, ours, theirs)
+		}
+		return err
+	case wire.DeltaKnown:
+		names, err := wire.ParseNames(body)
+		if err == nil {
+			ours, theirs := t.topo.CompareNames(names)
+			t.reconcile(l, ours, theirs)
+		}
+		return err
+	case wire.DeltaWant:
+		names, err := wire.ParseNames(body)
+		t.reconcile(l, slices.DeleteFunc(names, func(n peer.Name) bool { return t.topo.Entry(n) == nil }), nil)
+		return err
+	case wire.DeltaEager:
+		<-t.loop.Do(func() { l.eager, l.redundant = true, 0 })
+	case wire.DeltaLazy:
+		<-t.loop.Do(func() {
+			l.eager = false
+			t.links.replace(l)
+		})
+	}
+	return nil
+}
+
+// decoder is the signature of the parsers for both formats of topology entries.
+type decoder func([]byte, func(peer.Name) *topology.Entry) ([]*topology.Entry, []topology.Stamp, error)
+
+// receiveEntries decodes on the reader's goroutine, so that connections decode in parallel, and then
+// merges on the loop.
+func (t *Tree) receiveEntries(l *Link, b []byte, decode decoder) error {
+	t.Counters.CountReceived(len(b))
+	fresh, old, err := decode(b, func(name peer.Name) *topology.Entry {
+		if name == t.self {
+			return nil // reports about the local peer are always decoded, because Merge must see them
+		}
+		return t.topo.Entry(name)
+	})
+	if err == nil && len(fresh)+len(old) > 0 {
+		<-t.loop.Do(func() { t.merge(l, fresh, old, time.Now()) })
+	}
+	return err
+}
+
+// merge applies an update and forwards the new entries. old lists the entries that were not decoded.
+func (t *Tree) merge(l *Link, entries []*topology.Entry, old []topology.Stamp, now time.Time) {
+	size := t.topo.Size()
+	m := t.topo.Merge(entries, l.name)
+	t.topo.Corroborate(old, l.name)
+	t.Counters.Dropped.Add(uint64(m.Dropped))
+	if m.Forged != nil {
+		t.topo.RaiseAbove(m.Forged)
+	}
+	overtaken := m.Foreign != nil || m.Forged != nil
+	if overtaken {
+		t.Announce(now, t.self)
+	}
+	for _, e := range m.Stale {
+		old = append(old, topology.Stamp{Name: e.Name, UID: e.UID, Version: e.Version})
+	}
+	l.out.OmitTopology(t.topo.Covered(old))
+	t.links.prune(l, len(m.Accepted), len(old))
+	if len(m.Accepted) == 0 && !overtaken && t.topo.Size() == size {
+		return
+	}
+	names := make([]peer.Name, len(m.Accepted))
+	for i, e := range m.Accepted {
+		names[i] = e.Name
+	}
+	t.push(l.name, names)
+	t.digestSoon(now)
+	t.OnChange(m, l.name, now)
+}
+
+// sendVersions responds to a digest that differs from ours. While updates are spreading, digests
+// always differ and most newer versions are already on their way. In that case only the names of the
+// known peers are sent, and a full version list follows at most once per anti-entropy interval.
+func (t *Tree) sendVersions(l *Link, now time.Time) {
+	if t.links[l.name] != l || now.Sub(l.versionsAt) < versionsPause {
+		return
+	}
+	l.versionsAt = now
+	entries := t.topo.Entries(nil, true)
+	if now.Sub(t.changedAt) < digestDelay && now.Sub(t.comparedAt) < t.interval {
+		l.send(wire.KnownMessage(entries))
+		return
+	}
+	t.comparedAt = now
+	l.send(wire.VersionsMessage(entries))
+}
+
+// reconcile sends the entries named in ours and requests the entries named in theirs.
+func (t *Tree) reconcile(l *Link, ours, theirs []peer.Name) {
+	if len(ours) > 0 {
+		l.out.AddTopology(ours)
+		<-t.loop.Do(t.flushSoon)
+	}
+	if len(theirs) > 0 {
+		l.send(wire.WantMessage(theirs))
+	}
+}

@@ -1,0 +1,186 @@
+// Package plumtree spreads topology updates through the mesh.
+//
+// Between peers that support deltas it implements Plumtree (Leitão, Pereira and Rodrigues, "Epidemic
+// Broadcast Trees", 2007) with anti-entropy:
+//
+//   - Eager push. A peer forwards new entries immediately over a few eager links. A link that
+//     delivers mostly redundant entries is pruned and becomes lazy. When too few eager links remain,
+//     a lazy link is grafted.
+//   - Lazy push. Where the paper announces individual messages, peers compare one digest of the whole
+//     topology, after changes and periodically. If the digests differ, one side sends its versions,
+//     and the other side responds with newer entries and requests the entries that it lacks.
+//
+// Neighbours that speak only Weave Net's protocol get its updates instead: new entries and,
+// periodically, the whole topology go to a random subset of them.
+package plumtree
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/internal/ratelimit"
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A Tree sends and receives the topology updates of one peer. Its methods must be called on the loop
+// unless they say otherwise.
+type Tree struct {
+	// Counters counts topology messages. Dropped counts entries that exceeded the topology's limits.
+	Counters sendq.Counters
+	// OnChange is called on the loop after an update from a neighbour has changed the topology.
+	OnChange func(m topology.MergeResult, from peer.Name, now time.Time)
+
+	loop     *loop.Loop
+	topo     *topology.Topology
+	self     peer.Name
+	interval time.Duration // of anti-entropy
+	links    linkSet
+
+	pending    map[peer.Name]struct{} // peers to include in the next announcement
+	limiter    ratelimit.Limiter      // of announcements
+	changedAt  time.Time              // when the topology last changed
+	comparedAt time.Time              // when a full version list was last sent
+
+	announcing, digesting, flushing loop.Task
+}
+
+// New returns a Tree without links. interval is how often the caller will call AntiEntropy.
+func New(l *loop.Loop, topo *topology.Topology, interval time.Duration) *Tree {
+	t := &Tree{
+		loop: l, topo: topo, self: topo.Own().Name, interval: interval, links: linkSet{},
+		pending: map[peer.Name]struct{}{}, limiter: ratelimit.Limiter{Burst: announceBurst},
+	}
+	t.announcing.Run, t.digesting.Run, t.flushing.Run = t.sendAnnouncement, t.compareDigests, t.flush
+	return t
+}
+
+// Tasks returns the tasks that the loop must run.
+func (t *Tree) Tasks() []*loop.Task { return []*loop.Task{&t.announcing, &t.digesting, &t.flushing} }
+
+// Add starts exchanging updates over a link. If fresh is set, the neighbour was unreachable until now
+// or has restarted, so the two topologies are synchronized immediately.
+func (t *Tree) Add(l *Link, fresh bool) {
+	t.links[l.name] = l
+	switch {
+	case l.delta && fresh:
+		l.graft()
+		l.send(wire.DigestMessage(t.topo.Digest()))
+	case l.delta && t.links.countEager() < MinEager:
+		l.graft()
+	case fresh:
+		l.out.AddTopology(nil)
+		t.flushSoon()
+	}
+}
+
+// Remove stops sending updates over a link.
+func (t *Tree) Remove(l *Link) {
+	delete(t.links, l.name)
+	t.links.replace(l)
+}
+
+// Announce schedules an update with the local entry and the entry of the named peer.
+func (t *Tree) Announce(now time.Time, name peer.Name) {
+	t.pending[name] = struct{}{}
+	t.announcing.Schedule(t.limiter.Next(now.Add(announceDelay)))
+	t.digestSoon(now)
+}
+
+func (t *Tree) sendAnnouncement(now time.Time) {
+	t.limiter.Interval = announceInterval(t.topo.Size())
+	if !t.limiter.Allow(now) {
+		t.announcing.Schedule(t.limiter.Next(now))
+		return
+	}
+	t.pending[t.self] = struct{}{}
+	t.push(t.self, slices.Collect(maps.Keys(t.pending)))
+	clear(t.pending)
+}
+
+// push queues entries for the eager links and for some legacy neighbours, except the neighbour from.
+func (t *Tree) push(from peer.Name, names []peer.Name) {
+	if len(names) == 0 {
+		return
+	}
+	legacy := t.legacyTargets(from)
+	for name, l := range t.links {
+		if name != from && (l.delta && l.eager || !l.delta && slices.Contains(legacy, name)) {
+			l.out.AddTopology(names)
+		}
+	}
+	t.flushSoon()
+}
+
+// legacyTargets picks gossip targets as Weave Net does. It skips the work if no neighbour needs it.
+func (t *Tree) legacyTargets(except peer.Name) []peer.Name {
+	if !t.links.hasLegacy() {
+		return nil
+	}
+	return t.topo.Graph().GossipTargets(except, rand.IntN)
+}
+
+func (t *Tree) flushSoon() { t.flushing.Throttle(flushInterval(t.topo.Size())) }
+
+func (t *Tree) flush(time.Time) {
+	for _, l := range t.links {
+		l.out.FlushTopology()
+	}
+}
+
+// AntiEntropy sends a digest to some neighbours, and the whole topology to some legacy neighbours.
+func (t *Tree) AntiEntropy() {
+	t.sendDigests()
+	for _, name := range t.legacyTargets(t.self) {
+		if l := t.links[name]; l != nil && !l.delta {
+			l.out.AddTopology(nil)
+			t.flushSoon()
+		}
+	}
+}
+
+func (t *Tree) digestSoon(now time.Time) {
+	t.changedAt = now
+	t.digesting.Schedule(now.Add(digestDelay))
+}
+
+// compareDigests sends digests, and does so again once the topology has stopped changing.
+func (t *Tree) compareDigests(now time.Time) {
+	t.sendDigests()
+	if quiet := t.changedAt.Add(digestDelay); quiet.After(now) {
+		t.digesting.Schedule(quiet)
+	}
+}
+
+func (t *Tree) sendDigests() {
+	for _, l := range t.links.sampleDelta(digestFanout) {
+		l.send(wire.DigestMessage(t.topo.Digest()))
+	}
+}
+
+// Encoder returns the function with which the writer of a link's connection encodes queued entries.
+// Neither Encoder nor its result needs the loop.
+func (t *Tree) Encoder(l *Link) func(sendq.Work, *[]byte, func([]byte) error) error {
+	return func(w sendq.Work, scratch *[]byte, emit func([]byte) error) error {
+		entries := t.topo.Entries(w.Topology, w.All)
+		for len(entries) > 0 {
+			var msg []byte
+			if l.delta {
+				*scratch, entries = wire.AppendDelta((*scratch)[:0], entries)
+				msg = *scratch
+			} else {
+				msg, entries = wire.UpdateMessage(t.self, entries)
+			}
+			t.Counters.CountSent(len(msg))
+			if err := emit(msg); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}

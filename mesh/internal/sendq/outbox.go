@@ -1,0 +1,278 @@
+// Package sendq holds the data that waits to be sent to neighbours. Each connection has an Outbox,
+// and each gossip channel feeds each Outbox through a Lane. Every queue is bounded, so a slow
+// neighbour cannot exhaust memory or delay other neighbours.
+package sendq
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// MaxUrgent limits the bytes of queued unicasts and control messages. An empty queue accepts one
+	// message of any size.
+	MaxUrgent = 1 << 20
+	// maxRelayed is the same limit for messages of channels that are only relayed.
+	maxRelayed = 1 << 20
+	// maxEntries is the number of topology entries per message. It keeps write buffers small.
+	maxEntries = 64
+)
+
+// An Outbox holds the messages that wait to be written to one connection. In order of priority:
+//
+//  1. Urgent messages: heartbeats, unicasts and overlay control. Bounded in bytes.
+//  2. Topology, as peer names whose entries are looked up when they are written. Bounded by the
+//     number of peers.
+//  3. Channel data, one item per Lane. Bounded by merging in the Lane.
+//  4. Relayed messages of channels that were not joined locally. Bounded in bytes.
+//
+// The zero value is an empty Outbox. It is safe for concurrent use, and it keeps the slices that are
+// passed to it.
+type Outbox struct {
+	mu      sync.Mutex
+	urgent  messageQueue
+	relayed messageQueue
+	topo    map[peer.Name]struct{}
+	topoAll bool // send the whole topology
+	flush   bool // the queued topology may be written
+	ready   []Work
+	writer  func()        // starts a writer; nil before Start
+	writing bool          // a writer is running
+	closed  bool          // further messages are refused
+	room    chan struct{} // closed when the urgent queue is emptied; nil while nobody waits
+
+	dropped atomic.Uint64
+}
+
+// Work is what a writer takes from an Outbox in one step.
+type Work struct {
+	Messages [][]byte
+	Topology []peer.Name // the peers whose entries are to be sent
+	All      bool        // send the entries of all peers
+	Done     func()      // if not nil, call it once Messages have been written
+}
+
+type messageQueue struct {
+	list  [][]byte
+	bytes int
+}
+
+func (q *messageQueue) fits(msg []byte, limit int) bool {
+	return q.bytes == 0 || q.bytes+len(msg) <= limit
+}
+
+func (q *messageQueue) push(msg []byte) { q.list, q.bytes = append(q.list, msg), q.bytes+len(msg) }
+
+func (q *messageQueue) take() (list [][]byte) {
+	list, *q = q.list, messageQueue{}
+	return list
+}
+
+// Start begins delivery. From now on, the Outbox calls writer whenever it has work and no writer is
+// running. writer must not block; it starts a goroutine that calls Next until Idle reports true.
+func (o *Outbox) Start(writer func()) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.writer = writer
+	o.wakeLocked()
+}
+
+func (o *Outbox) wakeLocked() {
+	if o.writer != nil && !o.writing && !o.closed && !o.emptyLocked() {
+		o.writing = true
+		o.writer()
+	}
+}
+
+// Send queues an urgent message. The error wraps reason.QueueFull or reason.Closing.
+func (o *Outbox) Send(msg []byte) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.sendLocked(msg)
+}
+
+func (o *Outbox) sendLocked(msg []byte) error {
+	if o.closed {
+		return reason.Closing
+	}
+	if !o.urgent.fits(msg, MaxUrgent) {
+		o.dropped.Add(1)
+		return fmt.Errorf("%w: %d bytes queued", reason.QueueFull, o.urgent.bytes)
+	}
+	o.urgent.push(msg)
+	o.wakeLocked()
+	return nil
+}
+
+// SendWait is like Send, but waits for room until ctx is done.
+func (o *Outbox) SendWait(ctx context.Context, msg []byte) error {
+	for {
+		o.mu.Lock()
+		if o.closed || o.urgent.fits(msg, MaxUrgent) {
+			err := o.sendLocked(msg)
+			o.mu.Unlock()
+			return err
+		}
+		if o.room == nil {
+			o.room = make(chan struct{})
+		}
+		room := o.room
+		o.mu.Unlock()
+		select {
+		case <-room:
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", reason.QueueFull, ctx.Err())
+		}
+	}
+}
+
+// Relay queues a message of a channel that was not joined locally, or drops it if the queue is full.
+func (o *Outbox) Relay(msg []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.closed || !o.relayed.fits(msg, maxRelayed) {
+		o.dropped.Add(1)
+		return
+	}
+	o.relayed.push(msg)
+	o.wakeLocked()
+}
+
+// AddTopology queues the entries of the named peers until the next FlushTopology. A nil slice stands
+// for all peers.
+func (o *Outbox) AddTopology(names []peer.Name) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if names == nil {
+		o.topoAll = true
+	}
+	if o.topo == nil && len(names) > 0 {
+		o.topo = make(map[peer.Name]struct{}, len(names))
+	}
+	for _, n := range names {
+		o.topo[n] = struct{}{}
+	}
+	if len(o.topo) > topology.MaxPeers { // many of these peers must have left
+		o.topo, o.topoAll = nil, true
+	}
+}
+
+// OmitTopology unqueues entries that the neighbour turned out to have already.
+func (o *Outbox) OmitTopology(names []peer.Name) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, n := range names {
+		delete(o.topo, n)
+	}
+}
+
+// FlushTopology releases the queued entries for writing and reports whether there are any.
+func (o *Outbox) FlushTopology() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.flush = o.topoAll || len(o.topo) > 0
+	o.wakeLocked()
+	return o.flush
+}
+
+// pushData queues a lane's encoded item. The writer calls done after writing it.
+func (o *Outbox) pushData(messages [][]byte, done func()) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.closed {
+		o.ready = append(o.ready, Work{Messages: messages, Done: done})
+		o.wakeLocked()
+	}
+}
+
+// Idle reports whether the Outbox is empty. If so, the writer must exit, and the next message starts
+// a new writer.
+func (o *Outbox) Idle() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.writing = !o.emptyLocked()
+	return !o.writing
+}
+
+func (o *Outbox) emptyLocked() bool {
+	return len(o.urgent.list) == 0 && len(o.relayed.list) == 0 && len(o.ready) == 0 && !o.flush
+}
+
+// Next removes and returns the work with the highest priority. It reports false if there is no work.
+func (o *Outbox) Next() (w Work, ok bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch {
+	case len(o.urgent.list) > 0:
+		w.Messages = o.urgent.take()
+		o.signalRoomLocked()
+	case o.flush:
+		w.All, o.topoAll = o.topoAll, false
+		if !w.All {
+			w.Topology = o.takeTopologyLocked()
+		}
+		if w.All || len(o.topo) == 0 {
+			o.topo, o.flush = nil, false
+		}
+	case len(o.ready) > 0:
+		w, o.ready[0] = o.ready[0], Work{} // an idle connection must not pin the data
+		o.ready = o.ready[1:]
+	case len(o.relayed.list) > 0:
+		w.Messages = o.relayed.take()
+	default:
+		return w, false
+	}
+	return w, true
+}
+
+func (o *Outbox) takeTopologyLocked() []peer.Name {
+	names := make([]peer.Name, 0, min(len(o.topo), maxEntries))
+	for n := range o.topo {
+		if len(names) == maxEntries {
+			break
+		}
+		names = append(names, n)
+		delete(o.topo, n)
+	}
+	return names
+}
+
+func (o *Outbox) signalRoomLocked() {
+	if o.room != nil {
+		close(o.room)
+		o.room = nil
+	}
+}
+
+// Close drops all queued messages and refuses further messages.
+func (o *Outbox) Close() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.closed, o.flush, o.topoAll, o.topo, o.ready = true, false, false, nil, nil
+	o.urgent, o.relayed = messageQueue{}, messageQueue{}
+	o.signalRoomLocked()
+}
+
+// Stats is a snapshot of an Outbox.
+type Stats struct {
+	Messages int    // queued messages and channel items
+	Entries  int    // queued topology entries
+	Dropped  uint64 // messages that did not fit
+}
+
+// Stats returns the current queue lengths and the number of drops.
+func (o *Outbox) Stats() Stats {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return Stats{
+		Messages: len(o.urgent.list) + len(o.relayed.list) + len(o.ready),
+		Entries:  len(o.topo),
+		Dropped:  o.dropped.Load(),
+	}
+}

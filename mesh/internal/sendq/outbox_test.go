@@ -1,0 +1,90 @@
+package sendq
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+	"weak"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// TestTopologyInPieces: a writer gets a bounded number of entries at a time, and all of them in the end.
+func TestTopologyInPieces(t *testing.T) {
+	var o Outbox
+	var names, got []peer.Name
+	for i := range 2*maxEntries + 5 {
+		names = append(names, peer.Name(i+1))
+	}
+	o.AddTopology(names)
+	require.True(t, o.FlushTopology())
+	for {
+		w, ok := o.Next()
+		if !ok {
+			break
+		}
+		require.LessOrEqual(t, len(w.Topology), maxEntries)
+		got = append(got, w.Topology...)
+	}
+	slices.Sort(got)
+	require.Equal(t, names, got)
+	require.Zero(t, o.Stats())
+}
+
+// TestUnicastWaits: a unicast waits for room as long as its context allows.
+func TestUnicastWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var o Outbox
+		require.NoError(t, o.Send(make([]byte, MaxUrgent)))
+		require.ErrorIs(t, o.Send([]byte{1}), reason.QueueFull)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.ErrorIs(t, o.SendWait(ctx, []byte{1}), context.DeadlineExceeded)
+		got := make(chan error)
+		go func() { got <- o.SendWait(t.Context(), []byte{1}) }()
+		synctest.Wait()
+		_, ok := o.Next()
+		require.True(t, ok)
+		require.NoError(t, <-got)
+		o.Close()
+		require.ErrorIs(t, o.Send([]byte{1}), reason.Closing)
+	})
+}
+
+// TestOutboxKeepsNothing: an idle link does not hold the data that it has sent, such as the full state of a channel.
+func TestOutboxKeepsNothing(t *testing.T) {
+	var o Outbox
+	sent := func() weak.Pointer[Lane] {
+		l := &Lane{}
+		o.pushData([][]byte{make([]byte, 1<<20)}, func() { l.busy = true })
+		w, ok := o.Next()
+		require.True(t, ok)
+		w.Done()
+		require.True(t, l.busy)
+		return weak.Make(l)
+	}()
+	runtime.GC()
+	require.Nil(t, sent.Value())
+	runtime.KeepAlive(&o)
+}
+
+// TestQueuedTopologyIsBounded queues more names than a topology can hold.
+func TestQueuedTopologyIsBounded(t *testing.T) {
+	var o Outbox
+	for k := range 10 {
+		var names []peer.Name
+		for i := range topology.MaxPeers / 4 {
+			names = append(names, peer.Name(1+k*topology.MaxPeers/4+i))
+		}
+		o.AddTopology(names)
+	}
+	require.LessOrEqual(t, len(o.topo), topology.MaxPeers)
+	require.True(t, o.topoAll)
+}

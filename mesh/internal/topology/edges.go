@@ -1,0 +1,123 @@
+package topology
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// edges are the edges of a graph under construction.
+type edges struct {
+	adjacency
+	established []bool // for each edge
+	partial     bool   // some connections lead to unknown peers and were left out
+}
+
+// connect computes the edges, copying them from prev for entries that have not changed.
+func (g *Graph) connect(prev *Graph) {
+	size := 0
+	for _, e := range g.entries {
+		size += len(e.Conns) / UsualConnSize
+	}
+	list := edges{
+		adjacency:   adjacency{start: make([]int32, 1, len(g.names)+1), to: make([]number, 0, size)},
+		established: make([]bool, 0, size),
+	}
+	now := prev.renumbered(g.names) // nil if all numbers are as in prev
+	var scratch []number
+	old := 0
+	for i, e := range g.entries {
+		for old < len(prev.names) && prev.names[old] < g.names[i] {
+			old++
+		}
+		if old < len(prev.names) && prev.entries[old] == e {
+			list.copy(prev, number(old), now)
+		} else {
+			scratch = list.read(g, e, scratch[:0])
+		}
+		list.start = append(list.start, int32(len(list.to)))
+	}
+	g.all, g.established, g.partial = list.adjacency, list.established, list.partial
+}
+
+// renumbered maps the peer numbers of g to their positions in names, or to nowhere for peers that
+// are missing there. It returns nil if the numbering is unchanged.
+func (g *Graph) renumbered(names []peer.Name) []number {
+	if slices.Equal(g.names, names) {
+		return nil
+	}
+	now := make([]number, len(g.names))
+	i := 0
+	for old, name := range g.names {
+		for i < len(names) && names[i] < name {
+			i++
+		}
+		now[old] = nowhere
+		if i < len(names) && names[i] == name {
+			now[old] = number(i)
+		}
+	}
+	return now
+}
+
+// copy appends the edges that peer p had in prev, renumbered through now.
+func (l *edges) copy(prev *Graph, p number, now []number) {
+	from, end := prev.all.start[p], prev.all.start[p+1]
+	if now == nil {
+		l.to, l.established = append(l.to, prev.all.to[from:end]...), append(l.established, prev.established[from:end]...)
+		return
+	}
+	to, established := l.to, l.established // locals avoid a write barrier per edge
+	for i, old := range prev.all.to[from:end] {
+		if q := now[old]; q != nowhere {
+			to, established = append(to, q), append(established, prev.established[int(from)+i])
+		} else {
+			l.partial = true
+		}
+	}
+	l.to, l.established = to, established
+}
+
+// read appends the edges that an entry lists. If it lists a peer twice, the edge is established only if both are.
+func (l *edges) read(g *Graph, e *Entry, scratch []number) []number {
+	for rest := e.Conns; len(rest) > 0; {
+		c, next, ok := nextConn(rest)
+		if !ok {
+			break
+		}
+		rest = next
+		q, known := g.number(c.Remote)
+		if !known {
+			l.partial = true
+			continue
+		}
+		q <<= 1 // fits, because there are at most MaxPeers
+		if c.Established {
+			q |= 1
+		}
+		scratch = append(scratch, q)
+	}
+	slices.Sort(scratch)
+	for i, q := range scratch {
+		if i == 0 || scratch[i-1]>>1 != q>>1 {
+			l.to, l.established = append(l.to, q>>1), append(l.established, q&1 != 0)
+		}
+	}
+	return scratch
+}
+
+// buildGraph builds a graph from entries that are sorted by name. It copies the edges of unchanged
+// entries from prev, which may be nil.
+func buildGraph(self peer.Name, names []peer.Name, entries []*Entry, prev *Graph) *Graph {
+	g := &Graph{names: names, entries: entries, flood: make(floods, len(names)), floodAll: make(floods, len(names))}
+	g.self, _ = g.number(self)
+	if prev == nil || prev.partial {
+		prev = &Graph{}
+	}
+	g.connect(prev)
+	g.symmetric = sync.OnceValue(g.makeSymmetric)
+	g.unicastAll = sync.OnceValue(func() []number { return g.hops(g.all) })
+	g.unicast = sync.OnceValue(func() []number { return g.hops(g.symmetric()) })
+	return g
+}

@@ -1,0 +1,228 @@
+// Package topology holds what a peer knows about the mesh, and computes routes from it.
+//
+// A Topology has one Entry per peer and merges the updates that neighbours send. A Graph is an
+// immutable snapshot from which routes are derived. The package does no I/O and has no clock.
+package topology
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Topology is the set of known peers and their connections, a CRDT with one version per peer. One
+// goroutine owns a Topology. Other goroutines may call Entry, Entries, Own, Size, Digest,
+// CompareVersions and CompareNames.
+type Topology struct {
+	self  peer.Name
+	graph *Graph // as of the last Rebuild
+
+	// mu guards names, entries and digest against other goroutines. The owner locks it only to write.
+	mu      sync.RWMutex
+	names   []peer.Name // ascending
+	entries []*Entry    // in the same order
+
+	shared  bool              // a Graph refers to names, so copy before writing
+	refs    map[peer.Name]int // the number of local connections to each peer
+	short   *shortTable
+	digest  uint64
+	changed bool // since the last Rebuild
+
+	quota     quota
+	listBytes int // total size of the long connection lists
+}
+
+// New returns a topology that contains only self. pick must return a random number in [0, n).
+func New(self *Entry, pick func(n int) int) *Topology {
+	t := &Topology{self: self.Name, refs: map[peer.Name]int{}}
+	t.quota = quota{soleReporter: map[peer.Name]peer.Name{}, count: map[peer.Name]int{}}
+	t.short = newShortTable(pick)
+	t.Put(self)
+	t.graph = newGraph(t, nil)
+	return t
+}
+
+// Entry returns a peer's entry, or nil if the peer is unknown.
+func (t *Topology) Entry(name peer.Name) *Entry {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.lookup(name)
+}
+
+// lookup is Entry for the owner, or for callers that hold the lock.
+func (t *Topology) lookup(name peer.Name) *Entry {
+	if i, known := find(t.names, name); known {
+		return t.entries[i]
+	}
+	return nil
+}
+
+// Own returns the local peer's entry.
+func (t *Topology) Own() *Entry { return t.Entry(t.self) }
+
+// Size returns the number of known peers, including the local peer.
+func (t *Topology) Size() int {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return len(t.entries)
+}
+
+// Entries returns the entries of the named peers that are known, or all entries if all is set.
+func (t *Topology) Entries(names []peer.Name, all bool) []*Entry {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if all {
+		return slices.Clone(t.entries)
+	}
+	entries := make([]*Entry, 0, len(names))
+	for _, n := range names {
+		if e := t.lookup(n); e != nil {
+			entries = append(entries, e)
+		}
+	}
+	return entries
+}
+
+// A Digest summarizes a topology. Peers with equal digests have the same versions of all entries.
+type Digest struct {
+	Hash  uint64
+	Peers int
+}
+
+// Digest returns the current digest.
+func (t *Topology) Digest() Digest {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return Digest{t.digest, len(t.entries)}
+}
+
+// Graph returns the graph as of the last Rebuild.
+func (t *Topology) Graph() *Graph { return t.graph }
+
+// Stale reports whether the topology has changed since the last Rebuild.
+func (t *Topology) Stale() bool { return t.changed }
+
+// Rebuild brings Graph up to date and reports whether the routes for frames have changed.
+func (t *Topology) Rebuild() (rerouted bool) {
+	if !t.changed {
+		return false
+	}
+	prev := t.graph
+	t.graph, t.changed = newGraph(t, prev), false
+	if !t.graph.sameRoutes(prev) {
+		return true
+	}
+	t.graph.flood = prev.flood // the data plane keeps its Routes, which go on filling this cache
+	return false
+}
+
+// ShortIDs returns the owners of all short IDs. The pointer stays the same until they change.
+func (t *Topology) ShortIDs() *ShortIDs { return t.short.current() }
+
+// ResolveShortID picks a new short ID if a peer with a lower name has claimed the local peer's ID,
+// and reports whether it did. If no ID is free, the caller should retry after a peer has left.
+func (t *Topology) ResolveShortID() bool {
+	if owner, ok := t.short.owner(t.Own().ShortID); !ok || owner == t.self {
+		return false
+	}
+	id, ok := t.short.choose()
+	if ok {
+		t.SetOwn(func(own *Entry) { own.ShortID = id })
+	}
+	return ok
+}
+
+// Put stores e without checking versions or limits.
+func (t *Topology) Put(e *Entry) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	i, known := find(t.names, e.Name)
+	var old *Entry
+	if known {
+		old = t.entries[i]
+		t.withdraw(old)
+		t.entries[i] = e
+	} else {
+		t.unshareNames()
+		t.names, t.entries = slices.Insert(t.names, i, e.Name), slices.Insert(t.entries, i, e)
+	}
+	t.digest ^= e.hash()
+	t.short.replace(old, e)
+	t.listBytes += e.longBytes()
+	t.changed = true
+}
+
+// withdraw subtracts an entry from the totals.
+func (t *Topology) withdraw(e *Entry) {
+	t.digest ^= e.hash()
+	t.listBytes -= e.longBytes()
+}
+
+// shareNames returns the names for use in a Graph. The next change copies them first.
+func (t *Topology) shareNames() []peer.Name {
+	t.shared = true
+	return t.names
+}
+
+func (t *Topology) unshareNames() {
+	if t.shared {
+		t.names, t.shared = slices.Clone(t.names), false
+	}
+}
+
+func (t *Topology) drop(e *Entry) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	i, known := find(t.names, e.Name)
+	if !known {
+		return
+	}
+	t.unshareNames()
+	t.names, t.entries = slices.Delete(t.names, i, i+1), slices.Delete(t.entries, i, i+1)
+	t.withdraw(e)
+	t.short.remove(e)
+	t.quota.gone(e.Name)
+	t.changed = true
+}
+
+// SetOwn replaces the local peer's entry with a copy that has the next version and was modified by
+// change.
+func (t *Topology) SetOwn(change func(e *Entry)) {
+	old := t.Own()
+	e := &Entry{
+		Name: old.Name, UID: old.UID, Version: old.Version + 1, Nickname: old.Nickname,
+		ShortID: old.ShortID, HasShortID: old.HasShortID, Port: old.Port, Conns: old.Conns,
+	}
+	change(e)
+	t.Put(e)
+}
+
+// Hold protects a neighbour from Collect until Release is called.
+func (t *Topology) Hold(name peer.Name) { t.refs[name]++ }
+
+// Release undoes one call of Hold.
+func (t *Topology) Release(name peer.Name) {
+	t.refs[name]--
+	if t.refs[name] <= 0 {
+		delete(t.refs, name)
+	}
+}
+
+// Collect removes and returns the peers that are unreachable in g and not held. g must be up to
+// date.
+func (t *Topology) Collect(g *Graph) (gone []*Entry) {
+	reached := g.reached()
+	for i, e := range g.entries {
+		if !reached[i] && t.refs[e.Name] == 0 && t.Entry(e.Name) == e {
+			t.drop(e)
+			gone = append(gone, e)
+		}
+	}
+	return gone
+}
+
+// newGraph returns a snapshot of t. prev is an earlier snapshot or nil.
+func newGraph(t *Topology, prev *Graph) *Graph {
+	return buildGraph(t.self, t.shareNames(), slices.Clone(t.entries), prev)
+}

@@ -1,0 +1,340 @@
+// Package transport runs one TCP connection to a neighbour: the handshake, reading, writing,
+// heartbeats and timeouts. It does not interpret the messages that it carries.
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/wire"
+)
+
+const (
+	// HeartbeatInterval and ReadTimeout are fixed by Weave Net's protocol. The timeout tolerates one
+	// late heartbeat.
+	HeartbeatInterval = 30 * time.Second
+	ReadTimeout       = 60 * time.Second
+	// writeTimeout is how long a neighbour may take to accept maxWrite bytes.
+	writeTimeout = 60 * time.Second
+)
+
+// Timeouts holds the timing of connections.
+type Timeouts struct {
+	Heartbeat time.Duration // between two heartbeats
+	Read      time.Duration // without any received data
+	Write     time.Duration // for maxWrite bytes
+}
+
+// A Transport holds what the connections of one router share. Tests may change its fields before the
+// first connection is opened.
+type Transport struct {
+	Timeouts Timeouts
+	// Unanswered reports whether the remote host has stopped acknowledging data.
+	Unanswered func(net.Conn) bool
+
+	buffers sync.Pool // of *[]byte
+}
+
+// New returns a Transport with the default timeouts.
+func New() *Transport {
+	t := &Transport{Timeouts: Timeouts{HeartbeatInterval, ReadTimeout, writeTimeout}, Unanswered: Unanswered}
+	t.buffers.New = func() any { return new([]byte) }
+	return t
+}
+
+// A TopologyEncoder encodes the topology entries that w asks for and passes each message to emit,
+// which does not keep it. scratch is a reusable buffer.
+type TopologyEncoder func(w sendq.Work, scratch *[]byte, emit func(msg []byte) error) error
+
+// A Conn is a connection to a neighbour. Its owner calls Handshake, Serve and Close, in this order
+// and from one goroutine. The other methods are safe for concurrent use.
+type Conn struct {
+	Outbound      bool
+	Local, Remote netip.AddrPort
+	Started       time.Time
+
+	// Session, Delta and Source are set by Handshake.
+	Session *wire.Session
+	Delta   bool       // both ends support the delta extension
+	Source  netip.Addr // the source address that the routing table chose for Remote at the start
+
+	// Out holds the messages to be sent. Nothing is written before Serve is called.
+	Out sendq.Outbox
+
+	t      *Transport
+	conn   net.Conn
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	closed chan struct{} // closed once conn has been closed
+
+	probe          probe
+	heartbeat      *time.Timer
+	beating        sync.WaitGroup // done when the timer is stopped and beat is not running
+	writers        sync.WaitGroup
+	sent, received atomic.Uint64 // bytes
+}
+
+// Open takes over a network connection, which is closed when ctx is done.
+func (t *Transport) Open(ctx context.Context, nc net.Conn, outbound bool) *Conn {
+	c := &Conn{
+		Outbound: outbound, Local: AddrPortOf(nc.LocalAddr()), Remote: AddrPortOf(nc.RemoteAddr()),
+		Started: time.Now(), t: t, conn: nc, closed: make(chan struct{}),
+	}
+	c.ctx, c.cancel = context.WithCancelCause(ctx)
+	context.AfterFunc(c.ctx, func() {
+		_ = nc.Close()
+		close(c.closed)
+	})
+	return c
+}
+
+// Context returns a context that is cancelled when the connection fails or is closed.
+func (c *Conn) Context() context.Context { return c.ctx }
+
+// Fail ends the connection without waiting. Only the first cause is kept.
+func (c *Conn) Fail(cause error) { c.cancel(cause) }
+
+// Cause returns why the connection ended: the cause passed to Fail, or else an explanation of err.
+func (c *Conn) Cause(err error) error {
+	if cause := context.Cause(c.ctx); cause != nil {
+		return cause
+	}
+	return reason.Explain(err)
+}
+
+// Handshake performs the handshake.
+func (c *Conn) Handshake(h wire.Handshake) (err error) {
+	h.Outbound = c.Outbound
+	if c.Session, err = h.Run(c.conn, reader{c}); err != nil {
+		return err
+	}
+	c.Session.In.Buffers = &c.t.buffers
+	c.Delta = h.Self.Delta && c.Session.Remote.Delta
+	c.Source = c.initialSource()
+	return nil
+}
+
+// Serve starts the writer and the heartbeats, and passes each received message to handle until an
+// error occurs. The message body is valid only during the call.
+func (c *Conn) Serve(encode TopologyEncoder, handle func(tag byte, body []byte) error) error {
+	c.Out.Start(func() { c.writers.Go(func() { c.write(encode) }) })
+	c.startHeartbeats()
+	for {
+		msg, err := c.Session.In.Next()
+		if err != nil {
+			return c.readError(err)
+		}
+		if len(msg) == 0 || c.handleLiveness(msg) {
+			continue
+		}
+		if err := handle(msg[0], msg[1:]); err != nil {
+			return err
+		}
+	}
+}
+
+// readError blames an early error on the password if the connection uses version 1, whose handshake
+// succeeds even if the passwords differ.
+func (c *Conn) readError(err error) error {
+	if c.Session.Version == 1 && c.Session.Key != nil && time.Since(c.Started) < wire.HeaderTimeout {
+		return fmt.Errorf("%w: %w", reason.Password, err)
+	}
+	return err
+}
+
+// Close ends the connection and waits for its goroutines.
+func (c *Conn) Close(cause error) {
+	c.Fail(cause)
+	<-c.closed
+	c.Out.Close()
+	if c.heartbeat != nil && c.heartbeat.Stop() {
+		c.beating.Done()
+	}
+	c.beating.Wait()
+	c.writers.Wait()
+}
+
+// Stats returns the bytes sent and received after the handshake began, and the latest round-trip
+// time, which is zero if it is unknown.
+func (c *Conn) Stats() (sent, received uint64, rtt time.Duration) {
+	return c.sent.Load(), c.received.Load(), c.probe.last()
+}
+
+// reader counts received bytes. After the handshake it also enforces the read timeout.
+type reader struct{ c *Conn }
+
+func (r reader) Read(b []byte) (int, error) {
+	c := r.c
+	if c.Session != nil {
+		if err := c.conn.SetReadDeadline(time.Now().Add(c.t.Timeouts.Read)); err != nil {
+			return 0, err
+		}
+	}
+	n, err := c.conn.Read(b)
+	c.received.Add(uint64(n))
+	return n, err
+}
+
+func (c *Conn) startHeartbeats() {
+	c.beating.Add(1)
+	c.heartbeat = time.AfterFunc(c.t.Timeouts.Read, c.beat)
+	c.heartbeat.Reset(c.t.Timeouts.Heartbeat) // only after the assignment, because beat reads the field
+	if c.Delta {
+		c.SendHeartbeat() // measures the first round-trip time
+	}
+}
+
+// beat sends a heartbeat and schedules the next. Whoever stops the timer for good marks beating as
+// done.
+func (c *Conn) beat() {
+	if c.ctx.Err() != nil {
+		c.beating.Done()
+		return
+	}
+	c.SendHeartbeat()
+	c.heartbeat.Reset(c.t.Timeouts.Heartbeat)
+	if c.ctx.Err() != nil && c.heartbeat.Stop() {
+		c.beating.Done()
+	}
+}
+
+// SendHeartbeat queues a heartbeat, or a ping if the neighbour supports pings.
+func (c *Conn) SendHeartbeat() {
+	msg := []byte{wire.TagHeartbeat}
+	if c.Delta {
+		msg = c.probe.ping(time.Now())
+	}
+	_ = c.Out.Send(msg) // if the queue is full, the queued messages prove that we are alive
+}
+
+// handleLiveness consumes heartbeats, pings and pongs. It reports false for any other message.
+func (c *Conn) handleLiveness(msg []byte) bool {
+	if !c.Delta || len(msg) < 2 || msg[0] != wire.TagDelta {
+		return msg[0] == wire.TagHeartbeat
+	}
+	switch body := msg[2:]; msg[1] {
+	case wire.DeltaPing:
+		if len(body) <= wire.MaxPing {
+			_ = c.Out.Send(append([]byte{wire.TagDelta, wire.DeltaPong}, body...))
+		}
+	case wire.DeltaPong:
+		c.probe.pong(body, time.Now())
+	default:
+		return false
+	}
+	return true
+}
+
+const (
+	// maxBatch is how many bytes the writer gathers for one system call.
+	maxBatch = 8 << 10
+	// maxWrite is how many bytes share one write deadline. Large messages are split, so that a slow
+	// neighbour is not mistaken for a stuck one.
+	maxWrite = 256 << 10
+)
+
+// write empties the outbox and returns, so an idle connection has no writer goroutine.
+func (c *Conn) write(encode TopologyEncoder) {
+	bufp := c.t.buffers.Get().(*[]byte)
+	defer wire.KeepBuffer(&c.t.buffers, bufp)
+	for {
+		buf, done, err := c.fill((*bufp)[:0], encode)
+		if err == nil {
+			err = c.writeAll(buf)
+		}
+		for _, f := range done {
+			f()
+		}
+		*bufp = buf
+		if err != nil {
+			if !reason.ClosedByRemote(err) { // otherwise the reader may still find the neighbour's reason
+				c.Fail(reason.Explain(err))
+			}
+			c.Out.Close()
+			return
+		}
+		if len(buf) == 0 && c.Out.Idle() {
+			return
+		}
+	}
+}
+
+// fill appends one batch of frames to buf. It returns the functions to call after writing them.
+func (c *Conn) fill(buf []byte, encode TopologyEncoder) (_ []byte, done []func(), err error) {
+	emit := func(msg []byte) (err error) {
+		buf, err = c.Session.Out.Append(buf, msg)
+		return err
+	}
+	for len(buf) < maxBatch && err == nil {
+		w, ok := c.Out.Next()
+		if !ok {
+			break
+		}
+		if w.Done != nil {
+			done = append(done, w.Done)
+		}
+		if w.All || w.Topology != nil {
+			scratch := c.t.buffers.Get().(*[]byte)
+			err = encode(w, scratch, emit)
+			wire.KeepBuffer(&c.t.buffers, scratch)
+		}
+		for i := 0; i < len(w.Messages) && err == nil; i++ {
+			err = emit(w.Messages[i])
+		}
+	}
+	return buf, done, err
+}
+
+func (c *Conn) writeAll(buf []byte) error {
+	for part := range slices.Chunk(buf, maxWrite) {
+		if err := c.conn.SetWriteDeadline(time.Now().Add(c.t.Timeouts.Write)); err != nil {
+			return err
+		}
+		n, err := c.conn.Write(part)
+		c.sent.Add(uint64(n))
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			return fmt.Errorf("%w: %w", reason.Stuck, err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Refuse writes a last message to a neighbour that will not be served. It replaces Serve.
+func (c *Conn) Refuse(msg []byte) {
+	if frame, err := c.Session.Out.Append(nil, msg); err == nil {
+		_ = c.writeAll(frame)
+	}
+}
+
+// Unanswered reports whether the remote host has stopped acknowledging data. The kernel of a busy or
+// suspended peer still acknowledges, so this distinguishes a dead host from a slow process.
+func (c *Conn) Unanswered() bool { return c.t.Unanswered(c.conn) }
+
+// Rerouted reports whether the routing table now chooses a different source address for the
+// neighbour, because the host's address changed or an uplink failed. A new connection may then work.
+func (c *Conn) Rerouted() bool {
+	now := sourceFor(c.Remote)
+	return c.Source.IsValid() && now.IsValid() && now != c.Source
+}
+
+// initialSource returns the value for Source. On an inbound connection the neighbour chose the local
+// address, so the routing table has to be asked.
+func (c *Conn) initialSource() netip.Addr {
+	if _, ok := c.conn.(*net.TCPConn); ok && !c.Outbound {
+		return sourceFor(c.Remote)
+	}
+	return c.Local.Addr()
+}

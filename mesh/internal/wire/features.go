@@ -1,0 +1,218 @@
+package wire
+
+import (
+	"bytes"
+	"encoding/gob"
+	"encoding/hex"
+	"fmt"
+	"strconv"
+
+	"github.com/overweave/overweave/internal/gobwire"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Keys of the features map, section 2.4 of docs/protocol/weavenet-mesh.md.
+const (
+	keyFlavour   = "PeerNameFlavour"
+	keyName      = "Name"
+	keyNickname  = "NickName"
+	keyUID       = "UID"
+	keyConnID    = "ConnID"
+	keyShortID   = "ShortID"
+	keyTrusted   = "Trusted"
+	keyPublicKey = "PublicKey" // version 1 with a password
+	flavour      = "mac"
+
+	// keyDelta is an extension: its value is the version of topology deltas that the sender supports.
+	keyDelta     = "OverweaveDelta"
+	deltaVersion = "1"
+	// keyPort is an extension: the TCP port on which the sender listens.
+	keyPort = "OverweavePort"
+)
+
+// Features holds the properties that a peer announces in the handshake.
+type Features struct {
+	Name       peer.Name
+	Nickname   string
+	UID        peer.UID
+	ConnID     uint64
+	ShortID    peer.ShortID
+	HasShortID bool
+	Trusted    bool   // the sender trusts the receiver's address
+	Overlays   string // the overlays that the sender offers, if any
+	Delta      bool
+	Port       uint16
+	Raw        map[string]string // the map as received; nil when sending
+}
+
+// encode returns the map as it is sent. Version 1 supports only some of the keys.
+func (f *Features) encode(version int) map[string]string {
+	m := map[string]string{
+		keyFlavour: flavour, keyName: f.Name.String(), keyNickname: f.Nickname,
+		keyUID: f.UID.String(), keyConnID: strconv.FormatUint(f.ConnID, 10),
+	}
+	if version == 1 {
+		return m
+	}
+	m[keyTrusted] = strconv.FormatBool(f.Trusted)
+	if f.HasShortID {
+		m[keyShortID] = f.ShortID.String()
+	}
+	if f.Overlays != "" {
+		m[overlay.FeatureKey] = f.Overlays
+	}
+	if f.Delta {
+		m[keyDelta] = deltaVersion
+	}
+	if f.Port != 0 {
+		m[keyPort] = strconv.Itoa(int(f.Port))
+	}
+	return m
+}
+
+// parseFeatures validates a received map. Version 1 defines only five keys, and all others are
+// ignored.
+func parseFeatures(m map[string]string, version int) (f Features, err error) {
+	required := []string{keyFlavour, keyName, keyNickname, keyUID, keyConnID}
+	if version == 1 {
+		m = onlyKeys(m, required)
+	}
+	for _, key := range required {
+		if _, ok := m[key]; !ok {
+			return f, fmt.Errorf("%w: introduction without %s", reason.Incompatible, key)
+		}
+	}
+	if got := m[keyFlavour]; got != flavour {
+		return f, fmt.Errorf("%w: peer names of kind %q, want %q", reason.Incompatible, got, flavour)
+	}
+	f.Raw, f.Nickname = m, m[keyNickname]
+	if f.Name, err = peer.Parse(m[keyName]); err != nil {
+		return f, fmt.Errorf("introduction: %w", err)
+	}
+	if err := f.parseOptional(m); err != nil {
+		return f, fmt.Errorf("introduction: %w", err)
+	}
+	if f.UID, err = peer.ParseUID(m[keyUID]); err != nil {
+		return f, fmt.Errorf("introduction: %w", err)
+	}
+	if f.ConnID, err = strconv.ParseUint(m[keyConnID], 10, 64); err != nil {
+		return f, fmt.Errorf("introduction: %w: connection id %q", reason.Malformed, m[keyConnID])
+	}
+	return f, nil
+}
+
+func (f *Features) parseOptional(m map[string]string) (err error) {
+	if s, ok := m[keyShortID]; ok {
+		if f.ShortID, err = peer.ParseShortID(s); err != nil {
+			return err
+		}
+		f.HasShortID = true
+	}
+	if s, ok := m[keyTrusted]; ok {
+		if f.Trusted, err = strconv.ParseBool(s); err != nil {
+			return fmt.Errorf("%w: trusted is %q", reason.Malformed, s)
+		}
+	}
+	f.Overlays = m[overlay.FeatureKey]
+	f.Delta = m[keyDelta] == deltaVersion
+	if port, err := strconv.ParseUint(m[keyPort], 10, 16); err == nil {
+		f.Port = uint16(port)
+	}
+	return nil
+}
+
+func onlyKeys(m map[string]string, keys []string) map[string]string {
+	out := make(map[string]string, len(keys))
+	for _, k := range keys {
+		if v, ok := m[k]; ok {
+			out[k] = v
+		}
+	}
+	return out
+}
+
+// mapDefinition is the gob type definition of map[string]string with the first free type number, and mapType that number.
+const (
+	mapDefinition = "\x0d\x7f\x04\x01\x02\xff\x80\x00\x01\x0c\x01\x0c\x00\x00"
+	mapType       = 64
+)
+
+// encodeFeatures returns the gob stream that holds the map.
+func encodeFeatures(m map[string]string) []byte {
+	value := gobwire.AppendInt(nil, mapType)
+	value = append(value, 0)
+	value = gobwire.AppendUint(value, uint64(len(m)))
+	for k, v := range m {
+		value = append(gobwire.AppendUint(value, uint64(len(k))), k...)
+		value = append(gobwire.AppendUint(value, uint64(len(v))), v...)
+	}
+	out := gobwire.AppendUint([]byte(mapDefinition), uint64(len(value)))
+	return append(out, value...)
+}
+
+// decodeFeatures decodes a gob stream that holds a map. The caller must have limited the length of
+// b.
+func decodeFeatures(b []byte) (map[string]string, error) {
+	if rest, ok := bytes.CutPrefix(b, []byte(mapDefinition)); ok {
+		if m, ok := decodeMap(rest); ok {
+			return m, nil
+		}
+	}
+	m := map[string]string{} // gob would allocate a nil map with the announced size
+	if err := gob.NewDecoder(bytes.NewReader(b)).Decode(&m); err != nil {
+		return nil, fmt.Errorf("%w: features: %w", reason.Malformed, err)
+	}
+	return m, nil
+}
+
+func decodeMap(b []byte) (map[string]string, bool) {
+	r := gobwire.NewReader(b)
+	v := r.Value(mapType)
+	m := make(map[string]string, 16)
+	for n := v.Uint(); n > 0 && !v.Bad(); n-- {
+		k := v.Bytes()
+		m[string(k)] = string(v.Bytes())
+	}
+	return m, !v.Bad() && v.Len() == 0 && !r.Bad()
+}
+
+// publicKeyOf returns the public key in a version 1 features map, or nil if there is no key.
+func publicKeyOf(m map[string]string) ([]byte, error) {
+	s, ok := m[keyPublicKey]
+	if !ok {
+		return nil, nil
+	}
+	key, err := hex.DecodeString(s)
+	if err != nil {
+		return nil, fmt.Errorf("%w: public key: %w", reason.Malformed, err)
+	}
+	return key, nil
+}
+
+// Features reads the features frame. In version 1, it is the first value of the gob stream with its type definitions.
+func (f *Reader) Features() (map[string]string, error) {
+	if f.Version == 2 {
+		b, err := f.Next()
+		if err != nil {
+			return nil, err
+		}
+		return decodeFeatures(b)
+	}
+	var stream []byte
+	for {
+		item, err := f.gobItem()
+		if err != nil {
+			return nil, err
+		}
+		stream = gobwire.AppendUint(stream, uint64(len(item)))
+		stream = append(stream, item...)
+		r := gobwire.NewReader(item)
+		if typ := r.Int(); r.Bad() || len(stream) > maxFeatures {
+			return nil, fmt.Errorf("%w: features", reason.Malformed)
+		} else if typ > 0 {
+			return decodeFeatures(stream)
+		}
+	}
+}

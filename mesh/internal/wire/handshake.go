@@ -1,0 +1,261 @@
+// Package wire implements the formats of the mesh protocol: the handshake, framing and encryption,
+// gossip messages, and both encodings of topology updates.
+//
+// All input is untrusted, and every decoder limits its allocations. Section numbers refer to
+// docs/protocol/weavenet-mesh.md.
+package wire
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/overweave/overweave/crypto"
+	"github.com/overweave/overweave/mesh/internal/reason"
+)
+
+const (
+	protocolName = "weave"
+	// MaxVersion is the highest supported protocol version.
+	MaxVersion = 2
+	// HeaderTimeout limits the exchange of protocol headers.
+	HeaderTimeout = 10 * time.Second
+	// HandshakeTimeout limits the rest of the handshake.
+	HandshakeTimeout = 60 * time.Second
+)
+
+// A Handshake configures one end of the handshake (section 2). Both ends agree on a version, derive a
+// key if there is a password, and exchange features.
+//
+// With a password, the acceptor sends its features only after it has decrypted the initiator's
+// features, so an attacker gets only one guess per connection (section 11.4). This cannot deadlock,
+// because the initiator always sends immediately.
+type Handshake struct {
+	Self       Features
+	MinVersion int // lowest acceptable version
+	MaxVersion int // highest version to offer; 0 means the constant MaxVersion
+	Password   []byte
+	Outbound   bool
+	keys       *crypto.KeyPair // nil: a new pair is generated
+}
+
+// deadlineWriter is the part of a connection that the handshake needs.
+type deadlineWriter interface {
+	io.Writer
+	SetDeadline(time.Time) error
+	SetReadDeadline(time.Time) error
+	SetWriteDeadline(time.Time) error
+}
+
+// Session is the result of a handshake.
+type Session struct {
+	Version int
+	Remote  Features
+	ConnUID uint64
+	Key     *crypto.Key // nil without password
+	In      *Reader
+	Out     *Writer
+}
+
+// Run performs the handshake, writing to c and reading from r. After an error, the caller must
+// close the connection.
+func (h *Handshake) Run(c deadlineWriter, r io.Reader) (*Session, error) {
+	s := &Session{In: NewReader(r), Out: &Writer{}}
+	if err := c.SetDeadline(time.Now().Add(HeaderTimeout)); err != nil {
+		return nil, err
+	}
+	if err := h.header(c, s); err != nil {
+		return nil, err
+	}
+	if err := c.SetDeadline(time.Now().Add(HandshakeTimeout)); err != nil {
+		return nil, err
+	}
+	exchange := h.version2
+	if s.Version == 1 {
+		exchange = h.version1
+	}
+	m, err := exchange(c, s)
+	if err != nil {
+		return nil, err
+	}
+	if s.Remote, err = parseFeatures(m, s.Version); err != nil {
+		return nil, err
+	}
+	s.ConnUID = h.Self.ConnID ^ s.Remote.ConnID
+	s.In.limit = MaxFrame
+	return s, c.SetWriteDeadline(time.Time{})
+}
+
+func (h *Handshake) versions() (low, high byte) {
+	if h.MaxVersion == 0 {
+		return byte(h.MinVersion), MaxVersion
+	}
+	return byte(h.MinVersion), byte(h.MaxVersion)
+}
+
+// header exchanges headers, and selects the version.
+func (h *Handshake) header(c deadlineWriter, s *Session) error {
+	low, high := h.versions()
+	if _, err := c.Write(append([]byte(protocolName), low, high)); err != nil {
+		return err
+	}
+	var theirs [len(protocolName) + 2]byte
+	if _, err := io.ReadFull(s.In.r, theirs[:]); err != nil {
+		return fmt.Errorf("no header: %w", unexpected(err)) // the remote may be starting or stopping
+	}
+	if !bytes.HasPrefix(theirs[:], []byte(protocolName)) {
+		return fmt.Errorf("%w: unknown header", reason.Incompatible)
+	}
+	theirLow, theirHigh := theirs[len(theirs)-2], theirs[len(theirs)-1]
+	version := min(high, theirHigh)
+	if version < max(low, theirLow) {
+		return fmt.Errorf("%w: versions %d to %d here, %d to %d at the other end", reason.Incompatible, low, high, theirLow, theirHigh)
+	}
+	s.Version = int(version)
+	s.In.Version, s.Out.Version = s.Version, s.Version
+	return nil
+}
+
+func (h *Handshake) keyPair() (crypto.KeyPair, error) {
+	if h.keys != nil {
+		return *h.keys, nil
+	}
+	return crypto.GenerateKeyPair()
+}
+
+// version2 exchanges flags, keys and sealed features.
+func (h *Handshake) version2(c deadlineWriter, s *Session) (map[string]string, error) {
+	if len(h.Password) == 0 {
+		return h.clear2(c, s)
+	}
+	pair, err := h.keyPair()
+	if err != nil {
+		return nil, err
+	}
+	public := pair.Public()
+	if _, err := c.Write(append([]byte{1}, public[:]...)); err != nil {
+		return nil, err
+	}
+	if err := readFlag(s.In.r, 1); err != nil {
+		return nil, err
+	}
+	var remote [crypto.KeySize]byte
+	if _, err := io.ReadFull(s.In.r, remote[:]); err != nil {
+		return nil, unexpected(err)
+	}
+	if err := h.secure(s, pair, remote[:]); err != nil {
+		return nil, err
+	}
+	if !h.Outbound { // wait until the initiator is authenticated
+		m, err := sealedFeatures(s)
+		if err != nil {
+			return nil, err
+		}
+		return m, h.sendFeatures(c, s)
+	}
+	if err := h.sendFeatures(c, s); err != nil {
+		return nil, err
+	}
+	return sealedFeatures(s)
+}
+
+// clear2 is version2 for an unencrypted connection.
+func (h *Handshake) clear2(c deadlineWriter, s *Session) (map[string]string, error) {
+	frame, err := s.Out.Append([]byte{0}, encodeFeatures(h.Self.encode(s.Version)))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.Write(frame); err != nil {
+		return nil, err
+	}
+	if err := readFlag(s.In.r, 0); err != nil {
+		return nil, err
+	}
+	return s.In.Features()
+}
+
+func readFlag(r io.ByteReader, want byte) error {
+	got, err := r.ReadByte()
+	switch {
+	case err != nil:
+		return unexpected(err)
+	case got == want:
+		return nil
+	case got > 1:
+		return fmt.Errorf("%w: encryption flag %d", reason.Incompatible, got)
+	case want == 1:
+		return fmt.Errorf("%w: the other end has none", reason.Password)
+	default:
+		return fmt.Errorf("%w: the other end has one, this one does not", reason.Password)
+	}
+}
+
+func (h *Handshake) sendFeatures(c deadlineWriter, s *Session) error {
+	frame, err := s.Out.Append(nil, encodeFeatures(h.Self.encode(s.Version)))
+	if err != nil {
+		return err
+	}
+	_, err = c.Write(frame)
+	return err
+}
+
+// sealedFeatures reads encrypted features. If decryption fails, or the remote peer hangs up at this
+// point, the passwords differ.
+func sealedFeatures(s *Session) (map[string]string, error) {
+	m, err := s.In.Features()
+	switch {
+	case errors.Is(err, crypto.ErrOpen):
+		return nil, fmt.Errorf("%w: %w", reason.Password, err)
+	case reason.ClosedByRemote(err):
+		return nil, fmt.Errorf("%w: the other end closed on seeing ours: %w", reason.Password, err)
+	}
+	return m, err
+}
+
+// secure derives the key, and starts encryption.
+func (h *Handshake) secure(s *Session, pair crypto.KeyPair, remote []byte) error {
+	key, err := pair.Session(remote, h.Password)
+	if err != nil {
+		return err
+	}
+	s.Key = &key
+	s.In.opener = crypto.NewStreamOpener(key, !h.Outbound)
+	s.Out.sealer = crypto.NewStreamSealer(key, h.Outbound)
+	return nil
+}
+
+// version1 exchanges unencrypted features, which include the public key.
+func (h *Handshake) version1(c deadlineWriter, s *Session) (map[string]string, error) {
+	ours := h.Self.encode(1)
+	var pair crypto.KeyPair
+	if len(h.Password) > 0 {
+		var err error
+		if pair, err = h.keyPair(); err != nil {
+			return nil, err
+		}
+		public := pair.Public()
+		ours[keyPublicKey] = hex.EncodeToString(public[:])
+	}
+	if _, err := c.Write(encodeFeatures(ours)); err != nil {
+		return nil, err
+	}
+	m, err := s.In.Features()
+	if err != nil {
+		return nil, err
+	}
+	remote, err := publicKeyOf(m)
+	switch {
+	case err != nil:
+		return nil, err
+	case remote == nil && len(h.Password) > 0:
+		return nil, fmt.Errorf("%w: the other end has none", reason.Password)
+	case remote != nil && len(h.Password) == 0:
+		return nil, fmt.Errorf("%w: the other end has one, this one does not", reason.Password)
+	case remote != nil:
+		return m, h.secure(s, pair, remote)
+	}
+	return m, nil
+}

@@ -1,0 +1,251 @@
+package wire
+
+import (
+	"bytes"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/overweave/overweave/internal/gobwire"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// maxUpdate is the size at which a topology update is split, in bytes; a single entry may be larger. The receiver merges the
+// parts.
+const maxUpdate = 4 << 20
+
+// fitting returns how many leading entries fit into one message, and their size in bytes. The first
+// entry always fits.
+func fitting(entries []*topology.Entry, sizeOf func(*topology.Entry) int) (n, size int) {
+	for n < len(entries) {
+		more := sizeOf(entries[n])
+		if n > 0 && size+more > maxUpdate {
+			break
+		}
+		n, size = n+1, size+more
+	}
+	return n, size
+}
+
+// A topology update of Weave Net (section 4.1 of docs/protocol/weavenet-mesh.md) is a gob stream of two alternating struct
+// types. This file encodes them without encoding/gob, which spends most of its time on the type definitions that every update
+// repeats. Streams with other type definitions are decoded by encoding/gob.
+
+// gobPeer and gobConn mirror the types on the wire. Gob matches fields by name.
+type gobPeer struct {
+	NameByte   []byte
+	NickName   string
+	UID        uint64
+	Version    uint64
+	ShortID    uint16
+	HasShortID bool
+}
+
+type gobConn struct {
+	NameByte      []byte
+	RemoteTCPAddr string
+	Outbound      bool
+	Established   bool
+}
+
+// The type definitions that encoding/gob writes before the first value of each type, with these type numbers.
+const (
+	peerDefinition = "\x62\xff\x81\x03\x01\x01\x0bpeerSummary\x01\xff\x82\x00\x01\x06\x01\x08NameByte\x01\x0a\x00\x01\x08NickName\x01\x0c\x00" +
+		"\x01\x03UID\x01\x06\x00\x01\x07Version\x01\x06\x00\x01\x07ShortID\x01\x06\x00\x01\x0aHasShortID\x01\x02\x00\x00\x00"
+	connDefinition = "\x0d\xff\x85\x02\x01\x02\xff\x86\x00\x01\xff\x84\x00\x00" +
+		"\x5b\xff\x83\x03\x01\x01\x11connectionSummary\x01\xff\x84\x00\x01\x04\x01\x08NameByte\x01\x0a\x00\x01\x0dRemoteTCPAddr\x01\x0c\x00" +
+		"\x01\x08Outbound\x01\x02\x00\x01\x0bEstablished\x01\x02\x00\x00\x00"
+	peerTypeNumber  = 65
+	connsTypeNumber = 67
+)
+
+// EncodeUpdate encodes entries as one Weave Net topology update. It returns nil if there are no
+// entries.
+func EncodeUpdate(entries []*topology.Entry) []byte {
+	if len(entries) == 0 {
+		return nil
+	}
+	size := len(peerDefinition) + len(connDefinition)
+	for _, e := range entries {
+		size += len(gobEntry(e))
+	}
+	out := append(make([]byte, 0, size), peerDefinition...)
+	for i, e := range entries {
+		value := gobEntry(e)
+		if i == 0 { // the first list comes after its definition
+			r := gobwire.NewReader(value)
+			r.Item()
+			summary := len(value) - r.Len()
+			out = append(append(out, value[:summary]...), connDefinition...)
+			value = value[summary:]
+		}
+		out = append(out, value...)
+	}
+	return out
+}
+
+// gobEntry returns the two gob values that describe an entry, without type definitions.
+func gobEntry(e *topology.Entry) []byte {
+	if b := e.Gob.Load(); b != nil {
+		return *b
+	}
+	summary := gobwire.AppendInt(nil, peerTypeNumber)
+	f := gobFields{b: summary}
+	f.bytes(1, string(e.Name.AppendBytes(nil)))
+	f.bytes(2, e.Nickname)
+	f.uint(3, uint64(e.UID))
+	f.uint(4, e.Version)
+	f.uint(5, uint64(e.ShortID))
+	f.bool(6, e.HasShortID)
+	b := appendItem(nil, append(f.b, 0))
+	b = appendItem(b, gobConns(e))
+	e.Gob.Store(&b)
+	return b
+}
+
+func gobConns(e *topology.Entry) []byte {
+	list := gobwire.AppendInt(nil, connsTypeNumber)
+	list = append(list, 0)
+	list = gobwire.AppendUint(list, uint64(e.Conns.Len()))
+	for c := range e.Conns.All() {
+		f := gobFields{b: list}
+		f.bytes(1, string(c.Remote.AppendBytes(nil)))
+		f.bytes(2, c.Address.String())
+		f.bool(3, c.Outbound)
+		f.bool(4, c.Established)
+		list = append(f.b, 0)
+	}
+	return list
+}
+
+func appendItem(b, item []byte) []byte {
+	return append(gobwire.AppendUint(b, uint64(len(item))), item...)
+}
+
+// gobFields appends the fields of a struct, without zero values.
+type gobFields struct {
+	b    []byte
+	last int
+}
+
+func (f *gobFields) field(n int) {
+	f.b = gobwire.AppendUint(f.b, uint64(n-f.last))
+	f.last = n
+}
+
+func (f *gobFields) bytes(n int, v string) {
+	if v != "" {
+		f.field(n)
+		f.b = append(gobwire.AppendUint(f.b, uint64(len(v))), v...)
+	}
+}
+
+func (f *gobFields) uint(n int, v uint64) {
+	if v != 0 {
+		f.field(n)
+		f.b = gobwire.AppendUint(f.b, v)
+	}
+}
+
+func (f *gobFields) bool(n int, v bool) {
+	if v {
+		f.uint(n, 1)
+	}
+}
+
+// DecodeUpdate decodes a Weave Net topology update. known returns the local entry of a peer, or
+// nil. Entries that do not supersede the local entry are skipped and returned in old, except in
+// updates that need encoding/gob. The result shares no memory with b.
+func DecodeUpdate(b []byte, known func(peer.Name) *topology.Entry) (fresh []*topology.Entry, old []topology.Stamp, err error) {
+	d := updateDecoder{r: gobwire.NewReader(b), shapes: map[int64]*gobShape{}, known: known}
+	if err = d.decode(); errors.Is(err, errUnusualShape) {
+		fresh, err = decodeGenericUpdate(b)
+		return fresh, nil, err
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return d.fresh, d.old, nil
+}
+
+// maxGenericUpdate limits the size of updates that are passed to encoding/gob, which may allocate
+// hundreds of bytes for each byte of input.
+const maxGenericUpdate = 256 << 10
+
+// decodeGenericUpdate is decodeUpdate for all type definitions that encoding/gob supports.
+func decodeGenericUpdate(b []byte) ([]*topology.Entry, error) {
+	if len(b) > maxGenericUpdate {
+		return nil, fmt.Errorf("%w: topology: %d bytes of unusual shape, limit %d", reason.Malformed, len(b), maxGenericUpdate)
+	}
+	var entries []*topology.Entry
+	dec := gob.NewDecoder(bytes.NewReader(b))
+	for {
+		var p gobPeer
+		var conns []gobConn
+		if err := dec.Decode(&p); err == io.EOF {
+			return entries, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+		}
+		if err := dec.Decode(&conns); err == io.EOF {
+			return entries, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+		}
+		list, err := genericList(conns)
+		if err != nil {
+			return nil, err
+		}
+		e, err := p.entry(list)
+		if err != nil {
+			return nil, err
+		}
+		entries = append(entries, e)
+	}
+}
+
+func genericList(conns []gobConn) (list topology.ConnList, err error) {
+	var b []byte
+	for i := range conns {
+		if b, err = conns[i].append(b); err != nil {
+			return "", err
+		}
+	}
+	list = topology.ConnList(b)
+	return list, list.Check()
+}
+
+func (p *gobPeer) entry(conns topology.ConnList) (*topology.Entry, error) {
+	name, err := peer.FromBytes(p.NameByte)
+	if err != nil {
+		return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+	}
+	e := &topology.Entry{
+		Name: name, UID: peer.UID(p.UID), Version: p.Version, Nickname: p.NickName, Conns: conns,
+		ShortID: peer.ShortID(p.ShortID), HasShortID: p.HasShortID && peer.ShortID(p.ShortID) <= peer.MaxShortID,
+	}
+	e.Normalize()
+	return e, nil
+}
+
+func (c *gobConn) append(list []byte) ([]byte, error) {
+	name, err := peer.FromBytes(c.NameByte)
+	if err != nil {
+		return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+	}
+	addr, err := topology.ParseAddress([]byte(c.RemoteTCPAddr))
+	if err != nil {
+		return nil, err
+	}
+	return topology.AppendConn(list, topology.Conn{Remote: name, Outbound: c.Outbound, Established: c.Established, Address: addr}), nil
+}
+
+// UpdateMessage returns one gossip message from self with a Weave Net topology update, and the
+// entries that did not fit.
+func UpdateMessage(self peer.Name, entries []*topology.Entry) (msg []byte, rest []*topology.Entry) {
+	n, _ := fitting(entries, func(e *topology.Entry) int { return len(gobEntry(e)) })
+	return EncodeMessage(TagGossip, TopologyChannel, self, 0, EncodeUpdate(entries[:n])), entries[n:]
+}

@@ -1,0 +1,72 @@
+package mesh
+
+import (
+	"errors"
+
+	"github.com/overweave/overweave/mesh/internal/dial"
+	"github.com/overweave/overweave/mesh/internal/plumtree"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/transport"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A neighbour is the router's state for one connection.
+type neighbour struct {
+	*transport.Conn
+	target dial.Target // zero for an inbound connection
+
+	// These fields are set after the handshake and never change.
+	trusted bool            // the remote address is in a trusted subnet
+	tree    *plumtree.Link  // carries topology updates
+	lanes   []*sendq.Lane   // carry channel data; indexed by channel.index
+	bundle  *overlay.Bundle // carries frames; nil if either end has no data plane
+
+	// These fields belong to the loop.
+	established bool // the data plane has a working link
+	failed      bool // the data plane is silent and the host does not acknowledge TCP data
+	reports     int  // counts the data plane's health reports, so that stale checks can be ignored
+}
+
+func (n *neighbour) name() peer.Name { return n.Session.Remote.Name }
+
+// encryptsFrames reports whether the data plane must encrypt: there is a password, and at least one
+// end does not trust the other's address.
+func (n *neighbour) encryptsFrames() bool {
+	return n.Session.Key != nil && !(n.trusted && n.Session.Remote.Trusted)
+}
+
+// sendControl sends a control message of the data plane. Later messages depend on it, so a full queue
+// ends the connection.
+func (n *neighbour) sendControl(tag byte, payload []byte) error {
+	err := n.Out.Send(append([]byte{tag}, payload...))
+	if err != nil && !errors.Is(err, reason.Closing) {
+		n.Fail(err)
+	}
+	return err
+}
+
+// dialInfo describes the connection to the dial planner.
+func (n *neighbour) dialInfo() dial.Conn {
+	return dial.Conn{
+		Name: n.name(), Addr: n.Remote, Outbound: n.Outbound, Port: n.Session.Remote.Port,
+		Target: n.target.Key, Direct: n.target.Direct,
+	}
+}
+
+// A view is an immutable snapshot of routes and neighbours, for use outside the loop.
+type view struct {
+	graph      *topology.Graph
+	neighbours map[peer.Name]*neighbour
+}
+
+// nextHop returns the neighbour to which unicasts for a peer are sent, or nil if there is no route.
+func (v *view) nextHop(to peer.Name) *neighbour {
+	hop, ok := v.graph.GossipHop(to)
+	if !ok {
+		return nil
+	}
+	return v.neighbours[hop]
+}

@@ -1,0 +1,138 @@
+package mesh
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/overweave/overweave/internal/lifecycle"
+	"github.com/overweave/overweave/mesh/internal/sendq"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
+)
+
+// Status returns a snapshot of the router. It may also be called before and after [Router.Run].
+func (r *Router) Status() Status {
+	cfg, d, v := &r.cfg, r.connector.dispatcher, r.view.Load()
+	st := Status{
+		Name: cfg.Name, Nickname: cfg.Nickname, UID: cfg.UID, ShortID: v.graph.Own().ShortID, Listen: r.Addr(),
+		MinProtocol: cfg.MinProtocol, MaxProtocol: wire.MaxVersion, Encryption: len(cfg.Password) > 0,
+		Discovery: !cfg.NoDiscovery, ConnLimit: cfg.ConnLimit, TrustedSubnets: slices.Clone(cfg.TrustedSubnets),
+		Problems: r.problems(), Peers: peerStatuses(v.graph), Refused: r.gate.Refused(),
+		UnknownTags: d.unknownTags.Load(), Unrouted: d.unrouted.Load(), Unrelayed: d.surrogates.dropped.Load(),
+	}
+	st.UnicastRoutes, st.BroadcastRoutes = routeTables(v.graph)
+	r.mu.Lock()
+	channels := r.channels.list
+	r.mu.Unlock()
+	for _, c := range channels {
+		st.Channels = append(st.Channels, channelStatus(c))
+	}
+	st.Channels = append(st.Channels, trafficStatus(wire.TopologyChannel, &r.tree.Counters))
+
+	established := map[*neighbour]bool{}
+	<-r.loop.Do(func() {
+		for _, t := range r.planner.Status() {
+			st.Targets = append(st.Targets, TargetStatus(t))
+		}
+		for _, n := range r.neighbours {
+			established[n] = n.established
+		}
+		st.Ended, st.Terminations = newestFirst(r.connector.history.ended), r.connector.history.terminations
+		st.Clones = newestFirst(r.clones.list)
+	})
+	for _, name := range slices.Sorted(maps.Keys(v.neighbours)) {
+		n := v.neighbours[name]
+		st.Connections = append(st.Connections, connStatus(n, established[n]))
+	}
+	return st
+}
+
+// problems lists the errors that affect the router as a whole.
+func (r *Router) problems() (list []string) {
+	if !r.running.Load() {
+		list = append(list, "mesh: "+lifecycle.ErrNotRun.Error())
+	}
+	errs := []error{r.result(), r.checkPort()}
+	if r.cfg.Switch != nil {
+		errs = append(errs, r.cfg.Switch.Problem())
+	}
+	for _, err := range errs {
+		if err != nil {
+			list = append(list, err.Error())
+		}
+	}
+	return list
+}
+
+func newestFirst[T any](list []T) []T {
+	list = slices.Clone(list)
+	slices.Reverse(list)
+	return list
+}
+
+func connStatus(n *neighbour, established bool) ConnStatus {
+	queue := n.Out.Stats()
+	st := ConnStatus{
+		Address: n.Remote, Outbound: n.Outbound, State: "pending", Name: n.name(), Nickname: n.Session.Remote.Nickname,
+		Protocol: n.Session.Version, Sealed: n.Session.Key != nil, Encrypted: n.encryptsFrames(), Deltas: n.Delta,
+		Since: n.Started, Dropped: queue.Dropped, Queue: queue.Messages + queue.Entries,
+	}
+	st.Sent, st.Received, st.RTT = n.Stats()
+	if established {
+		st.State = "established"
+	}
+	if n.bundle != nil {
+		st.Link, st.Links = n.bundle.Status(), n.bundle.Statuses()
+	}
+	return st
+}
+
+func channelStatus(c *channel) ChannelStatus {
+	st := trafficStatus(c.name, &c.counters)
+	st.Faults = c.faults.Load()
+	if text := c.lastFault.Load(); text != nil {
+		st.LastFault = *text
+	}
+	c.inbox.mu.Lock()
+	defer c.inbox.mu.Unlock()
+	st.Queue = len(c.inbox.messages)
+	return st
+}
+
+func trafficStatus(name string, c *sendq.Counters) ChannelStatus {
+	return ChannelStatus{
+		Name: name, Received: c.Received.Load(), ReceivedBytes: c.ReceivedBytes.Load(),
+		Sent: c.Sent.Load(), SentBytes: c.SentBytes.Load(), Dropped: c.Dropped.Load(),
+	}
+}
+
+func peerStatuses(g *topology.Graph) []PeerStatus {
+	list := make([]PeerStatus, 0, len(g.Entries()))
+	for _, e := range g.Entries() {
+		st := PeerStatus{
+			Name: e.Name, Nickname: e.Nickname, UID: e.UID, ShortID: e.ShortID, HasShortID: e.HasShortID, Version: e.Version,
+		}
+		for c := range e.Conns.All() {
+			pc := PeerConnection{Name: c.Remote, Address: c.Address.String(), Outbound: c.Outbound, Established: c.Established}
+			if remote := g.Entry(c.Remote); remote != nil {
+				pc.Nickname = remote.Nickname
+			}
+			st.Connections = append(st.Connections, pc)
+		}
+		list = append(list, st)
+	}
+	return list
+}
+
+// routeTables lists the data plane's routes.
+func routeTables(g *topology.Graph) (unicast []UnicastRoute, broadcast []BroadcastRoute) {
+	for _, e := range g.Entries() {
+		if hop, ok := g.FrameHop(e.Name); ok || e == g.Own() {
+			unicast = append(unicast, UnicastRoute{Dest: e.Name, Via: hop})
+		}
+	}
+	for src, via := range g.CachedFloods() {
+		broadcast = append(broadcast, BroadcastRoute{Source: src, Via: via})
+	}
+	return unicast, broadcast
+}

@@ -1,0 +1,131 @@
+package mesh
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// routing derives everything that follows from the topology: the local entry, the view, the data
+// plane's routes and membership events. It belongs to the loop.
+type routing struct {
+	*core
+	channels *channelSet
+
+	// isolated is set while all neighbours appear to have failed. In that case the local network is
+	// down, rerouting cannot help, and no connection is advertised as failed.
+	isolated bool
+	greeting []*neighbour       // new neighbours that are waiting for the state of all channels
+	shortIDs *topology.ShortIDs // as the data plane last received them
+	cost     time.Duration      // of the last refresh
+
+	advertising, collecting, refreshing loop.Task
+}
+
+func newRouting(c *core, channels *channelSet) *routing {
+	r := &routing{core: c, channels: channels}
+	r.advertising.Run, r.collecting.Run = r.advertise, r.collect
+	r.refreshing.Run = func(time.Time) { r.refresh() }
+	r.updateDataPlane(true)
+	return r
+}
+
+// neighboursChanged schedules an update of the local entry for the end of the current batch of events.
+func (r *routing) neighboursChanged() { r.advertising.Schedule(time.Now()) }
+
+// topologyChanged schedules the work that follows an update from a neighbour.
+func (r *routing) topologyChanged(now time.Time) {
+	r.checkShortID(now)
+	r.refreshSoon(now)
+	r.collecting.Schedule(now.Add(collectDelay(r.topo.Size())))
+	r.planner.Replan()
+}
+
+// advertise writes the current connections into the local entry and announces it.
+func (r *routing) advertise(now time.Time) {
+	var list []byte
+	for _, name := range slices.Sorted(maps.Keys(r.neighbours)) {
+		n := r.neighbours[name]
+		list = topology.AppendConn(list, topology.Conn{
+			Remote: name, Outbound: n.Outbound, Address: topology.AddressOf(n.Remote),
+			Established: n.established && (!n.failed || r.isolated),
+		})
+	}
+	r.topo.SetOwn(func(own *topology.Entry) { own.Conns = topology.ConnList(list) })
+	r.tree.Announce(now, r.cfg.Name)
+	if r.topo.Size() < smallMesh {
+		r.refresh()
+		return
+	}
+	r.view.Store(&view{graph: r.topo.Graph(), neighbours: maps.Clone(r.neighbours)})
+	r.changed.Notify()
+	r.refreshSoon(now)
+}
+
+func (r *routing) refreshSoon(now time.Time) {
+	r.refreshing.Schedule(now.Add(routesDelay(r.topo.Size(), r.cost)))
+}
+
+// refresh rebuilds the graph and publishes it.
+func (r *routing) refresh() {
+	r.refreshing.Cancel()
+	start, prev := time.Now(), r.topo.Graph()
+	rerouted := r.topo.Rebuild()
+	r.view.Store(&view{graph: r.topo.Graph(), neighbours: maps.Clone(r.neighbours)})
+	// The state goes out only now that the view includes the new neighbours. Otherwise a broadcast
+	// that a channel makes just after producing its state would miss them.
+	for _, n := range r.greeting {
+		r.channels.sendState(n)
+	}
+	r.greeting = nil
+	r.channels.notifyMembers(r.topo.Graph().Added(prev), true)
+	r.changed.Notify()
+	r.updateDataPlane(rerouted)
+	r.cost = time.Since(start)
+}
+
+// updateDataPlane hands over new routes only if something has changed, because new routes make the
+// data plane revalidate all of its flows.
+func (r *routing) updateDataPlane(rerouted bool) {
+	if r.cfg.Switch == nil {
+		return
+	}
+	if ids := r.topo.ShortIDs(); rerouted || ids != r.shortIDs {
+		r.shortIDs = ids
+		r.cfg.Switch.Forwarder().SetRoutes(topology.NewRoutes(r.topo.Graph(), ids))
+	}
+}
+
+// collect removes the peers that have become unreachable.
+func (r *routing) collect(now time.Time) {
+	if r.topo.Stale() {
+		r.refresh()
+	}
+	gone := r.topo.Collect(r.topo.Graph())
+	if len(gone) == 0 {
+		return
+	}
+	r.refresh()
+	names := make([]peer.Name, len(gone))
+	for i, e := range gone {
+		names[i] = e.Name
+		if sw := r.cfg.Switch; sw != nil {
+			sw.Forwarder().ForgetPeer(e.Name)
+		}
+	}
+	r.cfg.Log.Debug("peers gone", "peers", names)
+	r.channels.notifyMembers(names, false)
+	r.checkShortID(now)
+	r.planner.Replan()
+}
+
+func (r *routing) checkShortID(now time.Time) {
+	if r.topo.ResolveShortID() {
+		r.tree.Announce(now, r.cfg.Name)
+		r.refreshSoon(now)
+	}
+}

@@ -1,0 +1,46 @@
+package mesh
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// smallMesh is the number of peers below which the router does not economize: it recomputes routes
+// immediately when its own connections change, and sends channel state over every new connection.
+const smallMesh = 64
+
+// routesDelay returns how long to gather topology changes before recomputing routes. Waiting 50 times
+// the cost of the last computation limits it to 2% of a CPU. The term for the mesh size covers the
+// routing tables, which are computed lazily and so are missing from cost. The cap bounds convergence.
+func routesDelay(peers int, cost time.Duration) time.Duration {
+	return min(20*time.Millisecond+50*cost+time.Duration(peers)*500*time.Microsecond, 2*time.Second)
+}
+
+// collectDelay returns how long after an update unreachable peers are removed. Entries arrive in any
+// order, so a new peer looks unreachable until its neighbour's entry has arrived too, which takes
+// longer in a large mesh.
+func collectDelay(peers int) time.Duration {
+	return time.Second + time.Duration(peers)*2*time.Millisecond
+}
+
+// shedPause is the average time between closing two surplus connections when there is only one too
+// many. It gives the previous change time to show up in the topology.
+const shedPause = 500 * time.Millisecond
+
+// shedDelay returns how long to wait before closing the next surplus connection. A larger surplus is
+// shed faster. The jitter keeps two peers from closing connections that are each other's alternative.
+func shedDelay(surplus int) time.Duration {
+	pause := shedPause / time.Duration(surplus)
+	return pause/2 + rand.N(pause)
+}
+
+// goodbyeTimeout is how long a neighbour has to close its connection after being told to. Weave Net
+// peers do not understand the request, so their connections always last this long.
+const goodbyeTimeout = time.Second
+
+// ackInterval is how often a TCP connection is examined while the data plane is silent. By then a
+// dead host has missed several retransmissions.
+const ackInterval = 5 * time.Second
+
+// receiverTimeout is how long Run waits for blocked receivers at shutdown.
+const receiverTimeout = 10 * time.Second
