@@ -115,10 +115,19 @@ type Report struct {
 	IPAM        *ipam.Status    `json:",omitempty"` // nil if address allocation is disabled
 	DNS         *DNSStatus      `json:",omitempty"` // nil if DNS is disabled
 	Policies    *enforce.Status `json:",omitempty"` // nil if no network policies are enforced
+	Gaps        []ProtectionGap `json:",omitempty"`
 	Attachments []Attachment
 	Conflicts   []Conflict // nil only if the daemon is too old to report conflicts
 	Targets     []string   // the peers to connect to, as configured
 	Outdated    bool       `json:",omitempty"` // the executable was replaced after the daemon started
+}
+
+// ProtectionGap describes protection, such as encryption, that the configuration asks for but that
+// is not in effect.
+type ProtectionGap struct {
+	Text string
+	// Mistake is true if the configuration is certainly wrong, and false if it may be deliberate.
+	Mistake bool
 }
 
 // BridgeStatus describes the bridge and the other parts of the host's configuration.

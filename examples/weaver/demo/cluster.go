@@ -162,7 +162,10 @@ func (h *Host) Launch(ctx context.Context) error {
 	}
 	defer log.Close()
 	cmd := h.ns.Command(context.WithoutCancel(ctx), c.cfg.Daemon, args...)
-	cmd.Env = append(os.Environ(), "WEAVE_PASSWORD="+c.cfg.Password)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "WEAVE_PASSWORD=") })
+	if c.cfg.Password != "" {
+		cmd.Env = append(cmd.Env, "WEAVE_PASSWORD="+c.cfg.Password)
+	}
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("daemon of %s: %w", h.Name, err)

@@ -100,7 +100,13 @@ func (m *Manager) attach(ctx context.Context, att *api.Attachment, r api.AttachR
 		}
 	}
 	att.Names = mergeNames(before.Names, r.Names)
-	undo.add(func(context.Context) error { return m.Names.Replace(*att, before) })
+	added := m.Names.unregistered(*att)
+	undo.add(func(context.Context) error {
+		for _, record := range added {
+			m.Names.withdraw(record)
+		}
+		return nil
+	})
 	if err := m.Names.Register(*att); err != nil {
 		return err
 	}

@@ -30,6 +30,20 @@ func (n *Names) entries(att api.Attachment) (list []dns.Match) {
 	return list
 }
 
+// unregistered returns the records that Register would add. A failed request must withdraw only
+// those, because a client may have added some of the same names by hand.
+func (n *Names) unregistered(att api.Attachment) []dns.Match {
+	if n.dns == nil || len(att.Names) == 0 {
+		return nil
+	}
+	existing := slices.DeleteFunc(n.dns.Entries(), func(e dns.Entry) bool { return !e.Live() || e.Owner != cmp.Or(att.Container, att.ID) })
+	return slices.DeleteFunc(n.entries(att), func(record dns.Match) bool {
+		return slices.ContainsFunc(existing, func(e dns.Entry) bool {
+			return e.Addr == record.Addr && strings.EqualFold(e.Hostname, strings.TrimSuffix(record.Name, ".")+".")
+		})
+	})
+}
+
 // Register registers the names of an attachment. After an error with one name, it continues with the others. Names outside the
 // domain are ignored, as by Weave Net: a container may have a host name for other purposes.
 func (n *Names) Register(att api.Attachment) error {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
@@ -45,6 +46,9 @@ type Config struct {
 	Password []byte
 	// TrustedSubnets are the subnets of the underlay between which frames are not encrypted.
 	TrustedSubnets []netip.Prefix
+	// Gaps lists the protection that the flags and the environment ask for in vain. The daemon logs
+	// and reports it.
+	Gaps []api.ProtectionGap
 	// ConnLimit is the maximum number of connections to peers, as in mesh.Config. 0: 200; negative: no limit.
 	ConnLimit int
 	// NoDiscovery disables connections to peers that are not in Peers.

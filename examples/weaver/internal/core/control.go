@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,13 +20,11 @@ import (
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/httplimit"
 	"github.com/overweave/overweave/examples/weaver/status"
-	"github.com/overweave/overweave/internal/utf"
+	"github.com/overweave/overweave/internal/textfile"
 	"github.com/overweave/overweave/ipam"
 )
-
-// maxBody limits the size of a request on the control socket.
-const maxBody = 1 << 20
 
 // controlAPI handles the requests on the control socket that package api describes.
 type controlAPI struct{ *Services }
@@ -64,17 +63,12 @@ func (s controlAPI) routes() *http.ServeMux {
 func Handle[In, Out any](f func(context.Context, In) (Out, error), waitsFor func(In) string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var in In
-		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
-		if err == nil {
-			decoder := json.NewDecoder(bytes.NewReader(utf.Decode(body)))
-			decoder.DisallowUnknownFields()
-			err = decoder.Decode(&in)
-		}
-		if err != nil {
+		if err := decodeBody(r.Body, &in); err != nil {
 			http.Error(w, "invalid request: "+err.Error(), http.StatusBadRequest)
 			return
 		}
 		var out Out
+		var err error
 		httpapi.WhileWaiting(w, r, func() string { return waitsFor(in) }, func() { out, err = f(r.Context(), in) })
 		if err != nil {
 			fail(w, err)
@@ -82,6 +76,23 @@ func Handle[In, Out any](f func(context.Context, In) (Out, error), waitsFor func
 		}
 		httpapi.WriteJSON(w, out)
 	}
+}
+
+// decodeBody decodes a body that must consist of one JSON value without unknown fields.
+func decodeBody(body io.Reader, v any) error {
+	text, err := textfile.ReadAll(body, httplimit.MaxBody)
+	if err != nil {
+		return err
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(v); err != nil {
+		return err
+	}
+	if _, err := decoder.Token(); err != io.EOF {
+		return errors.New("unexpected text after the JSON value")
+	}
+	return nil
 }
 
 // fail sends an error to the client, in one line.
@@ -118,7 +129,13 @@ func (s controlAPI) statusPart(w http.ResponseWriter, r *http.Request) {
 
 // connect handles a request to connect to peers.
 func (s controlAPI) connect(w http.ResponseWriter, r *http.Request) {
-	s.changeTargets(w, r, func() error { return s.Targets.Connect(input.Trim(r.Form.Get("replace")) == "true", r.Form["peer"]) })
+	s.changeTargets(w, r, func() error {
+		replace, err := input.Choice(cmp.Or(r.Form.Get("replace"), "false"), "true", "false")
+		if err != nil {
+			return fmt.Errorf("replace: %w", err)
+		}
+		return s.Targets.Connect(replace == "true", r.Form["peer"])
+	})
 }
 
 func (s controlAPI) forget(w http.ResponseWriter, r *http.Request) {
@@ -127,7 +144,6 @@ func (s controlAPI) forget(w http.ResponseWriter, r *http.Request) {
 
 // changeTargets changes the list for a request, and sends the answer.
 func (s controlAPI) changeTargets(w http.ResponseWriter, r *http.Request, f func() error) {
-	r.Body = http.MaxBytesReader(nil, r.Body, maxBody)
 	err := r.ParseForm()
 	if err == nil {
 		err = f()

@@ -253,6 +253,7 @@ func (d *daemon) initFeatures() error {
 func (d *daemon) run(ctx context.Context) error {
 	base, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
+	logProtection(d.Config)
 	engines := rungroup.New(base)
 	d.Plane.Start(engines)
 	engines.Service("mesh", d.Router.Run)

@@ -53,6 +53,7 @@ func (p *LocalFlags) Read(errs *flagvalue.Errors, c *Config) {
 // the default are the same.
 type Flags struct {
 	Local LocalFlags
+	set   *pflag.FlagSet
 
 	name, nickname, host, password, logLevel string
 	launchID, mode                           string
@@ -68,6 +69,7 @@ type Flags struct {
 
 // Register defines the flags.
 func (f *Flags) Register(s *pflag.FlagSet) {
+	f.set = s
 	f.Local.Register(s, "control socket: a path, or host:port; blank: none")
 	s.StringVar(&f.name, "name", "", "name of this peer, in the form of a MAC address (default: from the last run, Weave Net, the bridge, or the hardware)")
 	s.StringVar(&f.nickname, "nickname", "", "nickname of this peer (default: the host name)")
@@ -136,6 +138,7 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 	c.ResolvConf = flagvalue.Read(errs, "resolv-conf", f.resolvConf, input.Text)
 	c.DNSListen = flagvalue.Read(errs, "dns-listen-address", f.dnsListen, parseDNSListen)
 	c.DNSAllow = flagvalue.ReadList(errs, "dns-allow", f.dnsAllow, input.Network)
+	c.Gaps = encryptionGaps(c, f.set.Changed("password"), os.Environ())
 	f.Local.Read(errs, &c)
 	c.Log = flagvalue.Read(errs, "log-level", cmp.Or(input.Trim(f.logLevel), "info"), newLogger)
 	for _, p := range input.List(peers...) {

@@ -27,7 +27,7 @@ func (s *Services) Report() api.Report {
 func (s *Services) Overview() api.Report {
 	r := api.Report{
 		Version: s.Config.Version, Router: s.Router.Status(), Bridge: bridgeStatus(s),
-		Attachments: s.Attachments.List(), Targets: s.Targets.Current(),
+		Attachments: s.Attachments.List(), Targets: s.Targets.Current(), Gaps: slices.Clone(s.Config.Gaps),
 	}
 	if s.IPAM != nil {
 		st := s.IPAM.Status()

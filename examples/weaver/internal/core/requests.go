@@ -31,8 +31,14 @@ func (s controlAPI) detachRequest(ctx context.Context, r api.DetachRequest) (str
 	return struct{}{}, s.Attachments.Detach(ctx, r)
 }
 
+// maxRecords limits the DNS records that one request can create: one for each name and address.
+const maxRecords = 1024
+
 // interpret returns the request with canonical values, or the error of the first invalid field.
 func interpret(r api.AttachRequest) (out api.AttachRequest, err error) {
+	if max(len(r.Addresses), 1)*max(len(r.Names), 1) > maxRecords {
+		return out, fmt.Errorf("too many addresses and names: the limit is %d combinations", maxRecords)
+	}
 	out = r
 	out.NetNS = input.Trim(r.NetNS)
 	if out.ID, err = input.Text(r.ID); err != nil {

@@ -12,18 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/netutil"
+	"github.com/overweave/overweave/examples/weaver/internal/httplimit"
 )
 
-const (
-	headerTimeout   = 10 * time.Second
-	shutdownTimeout = 2 * time.Second
-	scrapeTimeout   = 30 * time.Second
-	maxScrapers     = 32
-
-	// IdleTimeout is how long a server keeps an idle connection open.
-	IdleTimeout = 2 * time.Minute
-)
+const shutdownTimeout = 2 * time.Second
 
 // IsLoopback reports whether only this host can connect to a TCP address.
 func IsLoopback(a net.Addr) bool {
@@ -31,16 +23,27 @@ func IsLoopback(a net.Addr) bool {
 	return err == nil && addr.Addr().Unmap().IsLoopback()
 }
 
-// ServePublic is like Serve for a listener that any host may be able to reach. It limits the number
-// and the duration of connections.
-func ServePublic(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
-	return Serve(ctx, netutil.LimitListener(l, maxScrapers), &http.Server{
-		Handler: h, ReadTimeout: headerTimeout, WriteTimeout: scrapeTimeout, IdleTimeout: IdleTimeout,
-	}, log)
+// Serve serves clients on this host until ctx is canceled, which also cancels their requests. It
+// returns after all handlers have returned.
+func Serve(ctx context.Context, l net.Listener, server *http.Server, log *slog.Logger) error {
+	httplimit.Control(server, l)
+	return serve(ctx, l, server, log)
 }
 
-// Serve serves HTTP until ctx ends, which is also the context of requests. It returns after all handlers have returned.
-func Serve(ctx context.Context, l net.Listener, server *http.Server, log *slog.Logger) error {
+// ServePublic is like Serve, with tighter limits for a listener that any host may reach.
+func ServePublic(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
+	server := &http.Server{Handler: h}
+	httplimit.Public(server)
+	return serve(ctx, l, server, log)
+}
+
+// ServeProxy is like Serve, but does not limit the bodies of requests and responses.
+func ServeProxy(ctx context.Context, l net.Listener, server *http.Server, log *slog.Logger) error {
+	httplimit.Proxy(server)
+	return serve(ctx, l, server, log)
+}
+
+func serve(ctx context.Context, l net.Listener, server *http.Server, log *slog.Logger) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.RWMutex // held for reading by each handler
@@ -54,7 +57,6 @@ func Serve(ctx context.Context, l net.Listener, server *http.Server, log *slog.L
 		}
 		h.ServeHTTP(w, r)
 	})
-	server.ReadHeaderTimeout = headerTimeout
 	server.BaseContext = func(net.Listener) context.Context { return ctx }
 	server.ErrorLog = slog.NewLogLogger(log.Handler(), slog.LevelWarn)
 	ended := make(chan struct{})

@@ -20,7 +20,8 @@ const (
 	idleTimeout  = 2 * time.Minute
 	// maxHeader includes the URL, which carries the list of peers in POST /connect.
 	maxHeader = 64 << 10
-	maxBody   = 256 << 10
+	// MaxBody is the size limit of a request body on a [Control] server, in bytes.
+	MaxBody = 256 << 10
 )
 
 // Public limits a server that any host may reach and whose requests have no body.
@@ -36,7 +37,7 @@ func Control(s *http.Server, l net.Listener) {
 		conns = 4096 // only the owner can connect, and every starting container needs a connection
 	}
 	limit(s, conns, maxHeader)
-	s.Handler = bounded(s.Handler, maxBody)
+	s.Handler = bounded(s.Handler, MaxBody)
 }
 
 // Proxy limits a server whose requests and responses may be streams of any length.

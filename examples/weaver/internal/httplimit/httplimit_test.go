@@ -66,7 +66,7 @@ func TestRequests(t *testing.T) {
 		"idle":           {post + "Content-Length: 2\r\n\r\nhi", "200 OK", idleTimeout},
 		"large header":   {get + "A: " + strings.Repeat("a", 2*maxHeader), "431", time.Second},
 		"announced body": {post + "Content-Length: 999999999\r\n\r\n", "413", time.Second},
-		"chunked body":   {post + "Transfer-Encoding: chunked\r\n\r\nffffff\r\n" + strings.Repeat("a", 2*maxBody), "413", time.Second},
+		"chunked body":   {post + "Transfer-Encoding: chunked\r\n\r\nffffff\r\n" + strings.Repeat("a", 2*MaxBody), "413", time.Second},
 		"slow header":    {get, "", ReadTimeout},
 		"slow body":      {post + "Content-Length: 2\r\n\r\nh", "400", ReadTimeout + time.Second},
 	} {

@@ -104,6 +104,7 @@ func (f *Flags) Config(version string, peers []string) (Config, error) {
 		Config: f.core.Config(&errs, peers), Docker: f.docker.Config(&errs),
 		WeaveNet: f.weaveNet.Config(&errs), Diagnostics: f.diagnostics.Config(&errs),
 	}
-	c.Version, c.Kubernetes = version, f.kubernetes.Config(&errs, c.Log)
+	c.Version, c.Kubernetes = version, f.kubernetes.Config(&errs)
+	c.Gaps = append(c.Gaps, c.Docker.Gaps()...)
 	return c, errors.Join(errs...)
 }

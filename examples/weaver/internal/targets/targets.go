@@ -4,6 +4,7 @@ package targets
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -82,6 +83,9 @@ func (l *List) change(f func(now []string) ([]string, error)) error {
 	return errors.Join(err, l.store.Set(keyTargets, l.record))
 }
 
+// maxTargets limits the list. A daemon needs only a few targets, because it discovers the other peers.
+const maxTargets = 4096
+
 // Connect adds peers to connect to, or replaces the list. It accepts the valid ones, and returns the errors of the others.
 func (l *List) Connect(replace bool, peers []string) error {
 	return l.change(func(now []string) ([]string, error) {
@@ -100,12 +104,16 @@ func (l *List) Connect(replace bool, peers []string) error {
 		if len(valid) == 0 && err != nil {
 			return now, err
 		}
+		before := now
 		if replace {
 			now = nil
 		}
 		for _, p := range valid {
 			if !slices.Contains(now, p) {
 				now = append(now, p)
+			}
+			if len(now) > maxTargets {
+				return before, fmt.Errorf("too many peers to connect to: the limit is %d", maxTargets)
 			}
 		}
 		return now, errors.Join(err, l.router.Connect(replace, valid...)) // at once, since their number decides about the first ring

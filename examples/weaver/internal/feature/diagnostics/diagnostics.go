@@ -113,7 +113,7 @@ func (f *Feature) Run(ctx context.Context) error {
 	}
 	if f.page != nil {
 		g.Service("topology page", func(ctx context.Context) error {
-			return httpapi.Serve(ctx, f.page, &http.Server{Handler: f.pageServer, IdleTimeout: httpapi.IdleTimeout}, f.log)
+			return httpapi.Serve(ctx, f.page, &http.Server{Handler: f.pageServer}, f.log)
 		})
 	}
 	return g.Wait()

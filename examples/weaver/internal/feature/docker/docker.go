@@ -110,7 +110,7 @@ func (f *Feature) Run(ctx context.Context) error {
 	for _, l := range f.listeners.All {
 		server := &http.Server{Handler: f.proxy}
 		server.RegisterOnShutdown(f.proxy.EndStreams)
-		g.Service("API proxy", func(ctx context.Context) error { return httpapi.Serve(ctx, l, server, f.core.Log) })
+		g.Service("API proxy", func(ctx context.Context) error { return httpapi.ServeProxy(ctx, l, server, f.core.Log) })
 	}
 	return g.Wait()
 }

@@ -5,7 +5,6 @@ package kubernetes
 import (
 	"context"
 	"errors"
-	"log/slog"
 
 	"github.com/spf13/pflag"
 
@@ -38,10 +37,11 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 }
 
 // Config converts the flags to a configuration.
-func (f *Flags) Config(errs *flagvalue.Errors, log *slog.Logger) (c Config) {
+func (f *Flags) Config(errs *flagvalue.Errors) (c Config) {
 	if file := flagvalue.Read(errs, "network-policies", f.policies, input.Text); file != "" {
 		c.Cluster = func(ctx context.Context, e *enforce.Enforcer) error {
-			return kube.Follow(ctx, file, log, func(o policy.Objects, p kube.Problems) { e.Sync(o, p) })
+			kube.Watch(ctx, file, func(o policy.Objects, p kube.Problems) { e.Sync(o, p) }, e.SetSourceError)
+			return nil
 		}
 	}
 	return c

@@ -1,0 +1,79 @@
+package core
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/spelling"
+)
+
+// logProtection warns at startup about missing protection. Without the warning, hosts that share a
+// mistake would form a working but unencrypted mesh, and nobody would notice.
+func logProtection(c Config) {
+	if len(c.Password) == 0 {
+		c.Log.Warn("no password is set: traffic is unencrypted, and any host that reaches this one can join")
+	}
+	for _, gap := range c.Gaps {
+		if gap.Mistake {
+			c.Log.Error("protection not in effect", "reason", gap.Text)
+		} else {
+			c.Log.Warn("protection not in effect", "reason", gap.Text)
+		}
+	}
+}
+
+// encryptionGaps looks for signs that the operator wanted encryption and does not get it. flagGiven
+// reports whether --password was on the command line.
+func encryptionGaps(c Config, flagGiven bool, environ []string) (gaps []api.ProtectionGap) {
+	add := func(mistake bool, format string, args ...any) {
+		gaps = append(gaps, api.ProtectionGap{Text: fmt.Sprintf(format, args...), Mistake: mistake})
+	}
+	if len(c.Password) > 0 {
+		for _, all := range []string{"0.0.0.0/0", "::/0"} {
+			if covers(c.TrustedSubnets, netip.MustParsePrefix(all)) {
+				add(false, "container traffic is unencrypted although a password is set: --trusted-subnets covers %s", all)
+			}
+		}
+		return gaps
+	}
+	// Scripts pass on an empty value both when a secret is missing and when encryption is optional.
+	if flagGiven {
+		add(false, "traffic is unencrypted: --password is empty")
+	}
+	for _, variable := range environ {
+		switch name, value, _ := strings.Cut(variable, "="); {
+		case name == PasswordVariable:
+			add(false, "traffic is unencrypted: %s is set but empty", name)
+		case value != "" && resemblesPasswordVariable(name):
+			add(true, "traffic is unencrypted: the environment variable %q is ignored; use %s or --password-file", name, PasswordVariable)
+		}
+	}
+	if len(c.TrustedSubnets) > 0 {
+		add(false, "traffic outside --trusted-subnets is unencrypted too, because no password is set")
+	}
+	return gaps
+}
+
+func resemblesPasswordVariable(name string) bool {
+	name = strings.ToUpper(name)
+	return spelling.Resembles(name, PasswordVariable) ||
+		strings.Contains(name, "WEAVE") && (strings.Contains(name, "PASS") || strings.Contains(name, "PWD"))
+}
+
+// covers reports whether the union of subnets contains all of p.
+func covers(subnets []netip.Prefix, p netip.Prefix) bool {
+	subnets = slices.DeleteFunc(slices.Clone(subnets), func(s netip.Prefix) bool { return !s.Overlaps(p) })
+	if len(subnets) == 0 {
+		return false
+	}
+	if slices.ContainsFunc(subnets, func(s netip.Prefix) bool { return s.Bits() <= p.Bits() }) {
+		return true
+	}
+	bytes := p.Addr().AsSlice()
+	bytes[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+	upperHalf, _ := netip.AddrFromSlice(bytes)
+	return covers(subnets, netip.PrefixFrom(p.Addr(), p.Bits()+1)) && covers(subnets, netip.PrefixFrom(upperHalf, p.Bits()+1))
+}

@@ -1,0 +1,47 @@
+package core
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestEncryptionGaps(t *testing.T) {
+	for _, tt := range []struct {
+		password, trusted, variable, want string
+		flag, mistake                     bool
+	}{
+		{variable: "WEAVER_FLAGS=--expose"},
+		{variable: "DB_PASSWORD=secret"},
+		{variable: "WEAVER_PASSWORD=secret", password: "secret"},
+		{variable: "WEAVER_PASSWORD=secret", want: `"WEAVER_PASSWORD" is ignored`, mistake: true},
+		{variable: "weave_password=secret", want: "is ignored", mistake: true},
+		{variable: "WAEVE_PASSWORD=secret", want: "is ignored", mistake: true},
+		{variable: "WEAVE_PASSWORD_FILE=/secret", want: "is ignored", mistake: true},
+		{variable: "export WEAVE_PASSWORD=secret", want: "is ignored", mistake: true},
+		{variable: "\uFEFFWEAVE_PASSWORD=secret", want: `\ufeffWEAVE_PASSWORD`, mistake: true},
+		{variable: "WEAVE_PASSWORD=", want: "set but empty"},
+		{flag: true, want: "--password is empty"},
+		{trusted: "10.0.0.0/8", want: "no password is set"},
+		{password: "secret", trusted: "10.0.0.0/8 0.0.0.0/1 192.0.2.1/32"},
+		{password: "secret", trusted: "0.0.0.0/0", want: "covers 0.0.0.0/0"},
+		{password: "secret", trusted: "0.0.0.0/1 128.0.0.0/2 192.0.0.0/2", want: "covers 0.0.0.0/0"},
+		{password: "secret", trusted: "::/0", want: "covers ::/0"},
+	} {
+		c := Config{Password: []byte(tt.password)}
+		for _, s := range strings.Fields(tt.trusted) {
+			c.TrustedSubnets = append(c.TrustedSubnets, netip.MustParsePrefix(s))
+		}
+		gaps := encryptionGaps(c, tt.flag, []string{tt.variable})
+		if tt.want == "" {
+			require.Empty(t, gaps, tt)
+			continue
+		}
+		require.Len(t, gaps, 1, tt)
+		require.Contains(t, gaps[0].Text, tt.want)
+		require.NotContains(t, gaps[0].Text, "secret")
+		require.Equal(t, tt.mistake, gaps[0].Mistake, tt)
+	}
+}
