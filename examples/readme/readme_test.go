@@ -54,6 +54,9 @@ var examples = []struct {
 	{"frames", 1, func(t *testing.T, out [2]string) {
 		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
 	}},
+	// This example needs root and Open vSwitch, so it is only compiled. The tests of
+	// examples/containers run the same calls.
+	{"kernel", 0, nil},
 	{"crypto", 1, func(t *testing.T, out [2]string) {
 		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
 	}},
