@@ -30,6 +30,10 @@ type Config struct {
 	DNSListen    string       // empty: no DNS server
 	ResolvConf   string       // empty: none
 	Peers        []string     // to connect to, each host or host:port
+
+	// Protection describes the encryption that the daemon would have. If it is nil, protection is
+	// checked only while a daemon runs.
+	Protection *Protection
 }
 
 // Result is one line of the answer.
@@ -58,7 +62,7 @@ const limit = 8 * time.Second
 func Run(ctx context.Context, c Config) []Result {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	checks := []func(context.Context, *Config) []Result{checkKernel, checkFiles, checkPorts, checkBridge, checkRange, checkFirewall, checkResolver, checkPeers}
+	checks := []func(context.Context, *Config) []Result{checkKernel, checkFiles, checkPorts, checkBridge, checkRange, checkFirewall, checkResolver, checkPeers, checkProtection}
 	asked, cancelAsked := context.WithTimeout(ctx, limit/2)
 	defer cancelAsked()
 	report, err := c.Client.Report(asked)
@@ -69,7 +73,7 @@ func Run(ctx context.Context, c Config) []Result {
 	if err == nil {
 		running.Text = fmt.Sprintf("version %s, running since %s", report.Version, report.Started.Format(time.DateTime))
 		c.adopt(report)
-		checks = []func(context.Context, *Config) []Result{checkKernel, checkFirewall, checkResolver, checkPeers}
+		checks = []func(context.Context, *Config) []Result{checkKernel, checkFirewall, checkResolver, checkPeers, checkProtection}
 		for _, check := range []func(context.Context, *Config, api.Report) []Result{checkReport, checkRing, checkLinks, checkNeighbours} {
 			checks = append(checks, func(ctx context.Context, c *Config) []Result { return check(ctx, c, report) })
 		}
@@ -93,6 +97,7 @@ func Run(ctx context.Context, c Config) []Result {
 
 // adopt takes the configuration of the running daemon.
 func (c *Config) adopt(r api.Report) {
+	c.Protection = &Protection{Password: r.Router.Encryption, Gaps: r.Gaps}
 	c.Port, c.Bridge = r.Router.Listen.Port(), r.Bridge.Name
 	c.DNSListen, c.ResolvConf = "", "" // the servers are in the report
 }

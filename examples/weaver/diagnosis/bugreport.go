@@ -106,8 +106,16 @@ func unpack(packed []byte) (files bugreport.Files, err error) {
 	return files, err
 }
 
+// maxArchives limits concurrent requests for an archive, each of which can hold the files of all hosts.
+const maxArchives = 4
+
 // serveReport sends an archive of this host, or of all hosts, with or without its addresses.
 func (s *Service) serveReport(w http.ResponseWriter, r *http.Request) {
+	defer s.archives.Add(-1)
+	if s.archives.Add(1) > maxArchives {
+		http.Error(w, "too many archives are being collected; try again later", http.StatusServiceUnavailable)
+		return
+	}
 	var request reportRequest
 	if r.FormValue("anonymize") != "" {
 		request.Key = randomKey()

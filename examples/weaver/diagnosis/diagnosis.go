@@ -5,6 +5,7 @@ package diagnosis
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -44,7 +45,8 @@ type Service struct {
 	talks     *traffic.Talks
 	describer *topology.Describer
 	collector *topology.Collector
-	idle      *time.Timer // stops sampling when nothing asks for the traffic any more
+	idle      *time.Timer  // stops sampling when nothing asks for the traffic any more
+	archives  atomic.Int32 // requests for an archive in progress
 }
 
 // Denied connections become events at a limited rate, since these would push out all others.

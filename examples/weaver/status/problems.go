@@ -28,6 +28,11 @@ func Problems(r api.Report) (list []string) {
 	}
 	add(outdated(r))
 	add(conflictLines(r)...)
+	for _, gap := range r.Gaps {
+		if gap.Mistake {
+			add(gap.Text)
+		}
+	}
 	add(r.Router.Problems...)
 	for _, c := range r.Router.Clones {
 		add(c.Reason)

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 
 // Summary returns the status summary, in the format of Weave Net: section 8.1 of docs/protocol/weavenet-http-api.md.
 func Summary(r api.Report) string {
-	blocks := []string{field("Version", r.Version) + trouble(outdated(r)) + trouble(conflictLines(r)...), routerSummary(r)}
+	blocks := []string{field("Version", r.Version) + trouble(outdated(r)) + trouble(conflictLines(r)...) + gapSummary(r.Gaps), routerSummary(r)}
 	if r.IPAM != nil {
 		blocks = append(blocks, field("Service", "ipam")+field("Status", r.IPAM.State)+
 			field("Range", r.IPAM.Range)+field("DefaultSubnet", r.IPAM.DefaultSubnet)+ipamTroubles(r.IPAM))
@@ -36,11 +37,20 @@ func Summary(r api.Report) string {
 			state = "waiting for the state of the cluster"
 		case len(p.Faults) > 0:
 			state = "not enforced completely"
+		case slices.ContainsFunc(p.Problems, func(text string) bool { return strings.HasPrefix(text, "policy ") }):
+			state = "not in effect as written"
 		}
 		blocks = append(blocks, field("Service", "network policies")+field("Status", state)+field("IsolatedPods", p.Isolated)+
 			trouble(p.Faults...)+trouble(p.Problems...))
 	}
 	return strings.Join(blocks, "\n")
+}
+
+func gapSummary(gaps []api.ProtectionGap) (text string) {
+	for _, gap := range gaps {
+		text += trouble(gap.Text)
+	}
+	return text
 }
 
 func routerSummary(r api.Report) string {

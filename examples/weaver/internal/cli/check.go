@@ -30,6 +30,7 @@ func newCheck() *cobra.Command {
 		c := check.Config{
 			Client: api.NewClient(cmp.Or(d.HTTPAddr, api.DefaultSocket)), Host: d.Host, Port: d.Port, Bridge: d.Bridge,
 			Range: d.Range, AllowOverlap: allow, DBPrefix: d.DBPrefix, ResolvConf: d.ResolvConf, Peers: d.Peers,
+			Protection: &check.Protection{Password: len(d.Password) > 0, Gaps: d.Gaps},
 		}
 		if !d.NoDNS {
 			c.DNSListen = d.DNSListen

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/demo"
+	"github.com/overweave/overweave/examples/weaver/internal/httplimit"
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/internal/lab"
 )
@@ -90,7 +91,8 @@ func forward(l net.Listener, socket string) {
 // show serves the page of the first host, and disconnects the last one again and again, until ctx ends.
 func (p *demoPage) show(ctx context.Context, cluster *demo.Cluster, out io.Writer) {
 	page := ui.New(ui.Client{Client: cluster.Hosts[0].Client})
-	server := &http.Server{Handler: page, ReadHeaderTimeout: time.Minute}
+	server := &http.Server{Handler: page}
+	httplimit.Control(server, p.listener)
 	defer server.Close()
 	go func() { _ = server.Serve(p.listener) }() // until it is closed
 	openBrowser(out, page.URL(p.address))

@@ -3,7 +3,6 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"time"
 
@@ -55,21 +54,16 @@ func newPolicyExplain() *cobra.Command {
 }
 
 // readState reads the objects of a cluster, and prints what is wrong with its policies.
-func readState(cmd *cobra.Command, file string) (*policy.State, error) {
-	var r io.Reader = cmd.InOrStdin()
+func readState(cmd *cobra.Command, file string) (state *policy.State, err error) {
+	var problems kube.Problems
 	if file = input.Trim(file); file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
+		if state, problems, err = kube.ReadFile(file); err != nil {
 			return nil, fmt.Errorf("--state: %w", err)
 		}
-		defer f.Close()
-		r = f
-	} else if info, err := os.Stdin.Stat(); err == nil && r == os.Stdin && info.Mode()&os.ModeCharDevice != 0 {
-		return nil, fmt.Errorf("no state of a cluster on standard input: `%s` prints it", getState)
-	}
-	state, problems, err := kube.Read(r)
-	if err != nil {
-		return nil, fmt.Errorf("--state %s: %w", file, err)
+	} else if info, err := os.Stdin.Stat(); err == nil && cmd.InOrStdin() == os.Stdin && info.Mode()&os.ModeCharDevice != 0 {
+		return nil, fmt.Errorf("no cluster state on standard input; pipe in the output of `%s`", getState)
+	} else if state, problems, err = kube.Read(cmd.InOrStdin()); err != nil {
+		return nil, fmt.Errorf("standard input: %w", err)
 	}
 	for name, list := range problems {
 		for _, text := range list {

@@ -11,12 +11,12 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/httplimit"
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/examples/weaver/ui/observer"
 )
@@ -85,7 +85,8 @@ func servePage(ctx context.Context, address string, source ui.Source, show func(
 		return err
 	}
 	page := ui.New(source)
-	server := &http.Server{Handler: page, ReadHeaderTimeout: time.Minute}
+	server := &http.Server{Handler: page}
+	httplimit.Control(server, l)
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
 	show(page.URL(reachable(l.Addr().(*net.TCPAddr).AddrPort()).String()))

@@ -89,5 +89,5 @@ func TestPolicyExplain(t *testing.T) {
 	require.Equal(t, "192.0.2.1 to 10.32.0.9, TCP port 80\ndenied: policy shop/db isolates shop/a (ingress), and has no rule for the connection\n", out)
 	_, errs, code := run(t, exec.Command(weaverPath(t), "policy", "explain", "--state", state+"x", "192.0.2.1", "shop/a:80"))
 	require.Equal(t, 1, code)
-	require.Contains(t, errs, "--state: open "+state+"x: no such file or directory")
+	require.Contains(t, errs, "--state: read "+state+"x: no such file or directory")
 }

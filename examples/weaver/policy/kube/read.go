@@ -57,6 +57,19 @@ func Read(r io.Reader) (s *policy.State, problems Problems, err error) {
 	return parse(text)
 }
 
+// ReadFile is like [Read] for a file or a named pipe. Its errors include the path.
+func ReadFile(path string) (*policy.State, Problems, error) {
+	text, err := textfile.Read(path, maxJSON)
+	if err != nil {
+		return nil, nil, err
+	}
+	s, problems, err := parse(text)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return s, problems, nil
+}
+
 func parse(text []byte) (*policy.State, Problems, error) {
 	docs, err := documents(text)
 	if err != nil {
