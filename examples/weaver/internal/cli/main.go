@@ -95,7 +95,7 @@ func newRoot() *cobra.Command {
 	root.DisableSuggestions = true // errors have one line
 	root.AddCommand(newLaunch(), newAttach(), newDetach(), newStatus(), newConnect(), newForget(), newRemovePeer(), newLeave(), newReset(), newDowngrade(), newDemo(), newVersion(), newSupervise(), newDockerPlugin())
 	root.AddCommand(newExpose(), newHide(), newNameCommand(false), newNameCommand(true), newList(), newReport(), newPrime(), newPolicy(), newClusterCommand())
-	root.AddCommand(newTrace(), newWatch(), newTop(), newUI(), newCheck())
+	root.AddCommand(newTrace(), newWatch(), newTop(), newUI(), newCheck(), newCheckEnv())
 	referToHelp(root)
 	return root
 }

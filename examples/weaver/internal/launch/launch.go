@@ -1,4 +1,4 @@
-// Package launch assembles the weaver daemon from its core and its four features.
+// Package launch assembles the weaver daemon from its core and its features.
 package launch
 
 import (
@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
 )
@@ -24,6 +25,7 @@ type Config struct {
 	Kubernetes  kubernetes.Config
 	WeaveNet    weavenet.Config
 	Diagnostics diagnostics.Config
+	Systemd     systemd.Config
 }
 
 func (c Config) withDefaults() (_ Config, err error) {
@@ -51,6 +53,7 @@ func Run(ctx context.Context, c Config) error {
 		cluster,
 		diagnostics.New(c.Diagnostics, history, cluster.Enforcer),
 		weavenet.New(c.WeaveNet, proxyAddresses),
+		systemd.New(c.Systemd),
 		containers, // last, because it starts a process that outlives a failed start
 	)
 }
@@ -102,7 +105,7 @@ func (f *Flags) Config(version string, peers []string) (Config, error) {
 	var errs flagvalue.Errors
 	c := Config{
 		Config: f.core.Config(&errs, peers), Docker: f.docker.Config(&errs),
-		WeaveNet: f.weaveNet.Config(&errs), Diagnostics: f.diagnostics.Config(&errs),
+		WeaveNet: f.weaveNet.Config(&errs), Diagnostics: f.diagnostics.Config(&errs), Systemd: systemd.FromEnvironment(),
 	}
 	c.Version, c.Kubernetes = version, f.kubernetes.Config(&errs)
 	c.Gaps = append(c.Gaps, c.Docker.Gaps()...)

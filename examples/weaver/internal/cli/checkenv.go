@@ -1,0 +1,25 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
+)
+
+func newCheckEnv() *cobra.Command {
+	return &cobra.Command{
+		Use:   "check-env [FILE]",
+		Short: "Find settings that systemd would ignore in the service's environment file",
+		Long: "Find settings that systemd would ignore in the service's environment file, which is /etc/default/weaver by default.\n" +
+			"The command prints nothing if the file is valid. The service runs it before each start.",
+		Example: "  weaver check-env && systemctl restart weaver",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			path := "/etc/default/weaver"
+			if len(args) > 0 {
+				path = args[0]
+			}
+			return systemd.CheckEnvironmentFile(path)
+		},
+	}
+}
