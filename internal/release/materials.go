@@ -28,6 +28,9 @@ func (r *release) materials() error {
 		if m.Replace != nil {
 			m = m.Replace
 		}
+		if m.Version == "(devel)" { // the SDK, which comes from the same commit as the daemon
+			m = &debug.Module{Path: m.Path, Version: r.version}
+		}
 		parts = append(parts, component(m, cdx.ComponentTypeLibrary))
 	}
 	bom.Components = &parts

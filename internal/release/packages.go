@@ -43,7 +43,7 @@ func (r *release) pack(format, arch, dir string) error {
 	if err != nil {
 		return err
 	}
-	info := nfpm.WithDefaults(r.describe(arch, dir))
+	info := nfpm.WithDefaults(r.describe(format, arch, dir))
 	if err := nfpm.PrepareForPackager(info, format); err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (r *release) pack(format, arch, dir string) error {
 }
 
 // describe returns the description of a package with the files in dir.
-func (r *release) describe(arch, dir string) *nfpm.Info {
+func (r *release) describe(format, arch, dir string) *nfpm.Info {
 	file := func(source, destination, kind string, mode os.FileMode) *files.Content {
 		return &files.Content{
 			Source: source, Destination: destination, Type: kind,
@@ -79,7 +79,6 @@ func (r *release) describe(arch, dir string) *nfpm.Info {
 	}
 	info.Contents = files.Contents{
 		file(r.binary(arch), "/usr/bin/weaver", files.TypeFile, 0o755),
-		file("weaver", "/usr/bin/weave", files.TypeSymlink, 0o777),
 		file("/usr/bin/weaver", "/opt/cni/bin/weaver", files.TypeSymlink, 0o777),
 		file(filepath.Join(dir, "weaver.service"), "/usr/lib/systemd/system/weaver.service", files.TypeFile, 0o644),
 		file(filepath.Join(dir, "weaver.default"), "/etc/default/weaver", files.TypeConfigNoReplace, 0o600),
@@ -88,6 +87,11 @@ func (r *release) describe(arch, dir string) *nfpm.Info {
 		PostInstall: filepath.Join(dir, "postinstall.sh"),
 		PreRemove:   filepath.Join(dir, "preremove.sh"),
 		PostRemove:  filepath.Join(dir, "postremove.sh"),
+	}
+	// During an upgrade, RPM deletes the old package's files after the post-install script has run.
+	// Older packages own /usr/bin/weave, so the script that creates this link has to run later.
+	if format == "rpm" {
+		info.RPM.Scripts.PostTrans, info.Scripts.PostInstall = info.Scripts.PostInstall, ""
 	}
 	return info
 }

@@ -1,9 +1,23 @@
 #!/bin/sh
-# After an upgrade, running daemons are replaced, also those of "weave launch". A new one is not started: it may need options first.
 set -e
+
+# TeX Live has a program named weave too. The package does not own the link, so that both packages
+# can be installed together.
+if [ ! -e /usr/bin/weave ] && [ ! -L /usr/bin/weave ]; then
+	ln -s weaver /usr/bin/weave
+elif [ "$(readlink /usr/bin/weave)" != weaver ]; then
+	echo "weaver: /usr/bin/weave belongs to another program; to get the weave command, run: ln -s /usr/bin/weaver /usr/local/bin/weave" >&2
+fi
+
+# An upgrade restarts the running daemons, including those that "weave launch" started. A first
+# installation starts nothing, because the daemon needs its options first.
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
-	systemctl try-restart weaver.service
+	if /usr/bin/weaver check-env /etc/default/weaver; then
+		systemctl try-restart weaver.service || echo "weaver: the daemon did not start; see journalctl -u weaver" >&2
+	else
+		echo "weaver: the daemon was not restarted, and will not start until /etc/default/weaver is corrected" >&2
+	fi
 	for unit in $(grep -ls '^ExecStart="/usr/bin/weaver"' /etc/systemd/system/*.service); do
 		systemctl try-restart "${unit##*/}"
 	done

@@ -1,6 +1,13 @@
 #!/bin/sh
-# "purge" of Debian removes the stored addresses, too.
+# Debian passes the action, such as "remove" or "upgrade". RPM passes the number of versions that remain.
 set -e
+case "$1" in
+remove | purge | 0)
+	if [ "$(readlink /usr/bin/weave)" = weaver ]; then
+		rm /usr/bin/weave
+	fi
+	;;
+esac
 if [ "$1" = purge ]; then
 	rm -rf /var/lib/weaver
 fi

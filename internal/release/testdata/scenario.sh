@@ -1,0 +1,74 @@
+#!/bin/sh
+# The life of the package, run as a service by the systemd of sandbox.sh. On success it writes the
+# list of files that the package left behind.
+
+(cd /run/changes && echo none && find . -type f -o -type l) >/run/before
+property() { systemctl show --value -p "$1" "${2:-weaver}"; }
+fails() { if "$@"; then return 1; fi; }
+
+mkdir /etc/systemd/system/weaver.service.d
+printf '[Service]\nStandardOutput=append:/run/results/log\nWatchdogSec=3\n' >/etc/systemd/system/weaver.service.d/test.conf
+
+# Another package's weave command survives installation and removal.
+rm -f /usr/bin/weave
+mkdir -p /run/tex/DEBIAN /run/tex/usr/bin
+printf 'Package: tex\nVersion: 1\nArchitecture: all\nMaintainer: test\nDescription: test\n' >/run/tex/DEBIAN/control
+echo tex >/run/tex/usr/bin/weave
+dpkg-deb --build /run/tex /run/tex.deb
+dpkg -i /run/tex.deb
+dpkg -i /run/weaver.deb
+weaver check-env
+dpkg --purge weaver
+grep -qx tex /usr/bin/weave
+dpkg --purge tex
+
+dpkg -i /run/weaver.deb
+test "$(readlink /opt/cni/bin/weaver)" = /usr/bin/weaver
+
+# A password that systemd would skip stops the service.
+echo 'export WEAVE_PASSWORD=secret' >/etc/default/weaver
+fails systemctl start weaver
+systemctl stop weaver
+grep -q 'default/weaver:1: systemd ignores' /run/results/log
+
+# When "systemctl start" returns, the daemon answers. The hardening options leave its features intact.
+printf '%s\n' 'WEAVE_PASSWORD=secret' 'PEERS="127.0.0.2:1 127.0.0.3:1"' \
+	'WEAVER_FLAGS="--mode bridge --expose --ipalloc-init consensus=1"' >/etc/default/weaver
+systemctl start weaver
+weaver status | grep 'Encryption: enabled'
+weave status targets | grep 127.0.0.3:1
+ip -d link show type tun | grep 'master weave'
+ip netns add container
+weaver attach /run/netns/container
+ip -n container addr show ethwe | grep 'inet 10\.'
+weaver detach /run/netns/container
+ip netns del container
+
+# Keepalives arrive, and the watchdog replaces a daemon that hangs.
+pid=$(property MainPID)
+first=$(property WatchdogTimestampMonotonic)
+while [ "$(property WatchdogTimestampMonotonic)" = "$first" ]; do sleep 0.1; done
+test "$(property MainPID)" = "$pid"
+kill -STOP "$pid"
+until [ "$(property MainPID)" != "$pid" ] && systemctl -q is-active weaver; do sleep 0.1; done
+sed -i /WatchdogSec/d /etc/systemd/system/weaver.service.d/test.conf
+
+# An upgrade restarts the service and the units of "weave launch", but not with a broken file.
+printf '[Service]\nExecStart="/usr/bin/weaver" version\nRemainAfterExit=yes\n' >/etc/systemd/system/launched.service
+systemctl daemon-reload
+systemctl start launched
+pid=$(property MainPID) launched=$(property InvocationID launched)
+dpkg -i /run/weaver.deb
+test "$(property MainPID)" != "$pid"
+test "$(property InvocationID launched)" != "$launched"
+pid=$(property MainPID)
+echo 'WEAVER_PASSWORD=secret' >>/etc/default/weaver
+dpkg -i /run/weaver.deb
+test "$(property MainPID)" = "$pid"
+
+dpkg --purge weaver
+fails systemctl is-active launched
+{
+	ip -o link | grep -v 'lo:' | sed 's/^/interface /'
+	cd /run/changes && find . -type f -o -type l | grep -vxFf /run/before || true
+} >/run/results/left
