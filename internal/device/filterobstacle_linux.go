@@ -41,6 +41,10 @@ func DropsInput(port uint16) (text string, err error) {
 	if c == nil {
 		return "", err
 	}
+	if ofFirewalld(c) {
+		return fmt.Sprintf("firewalld %s traffic from peers: `firewall-cmd --permanent --add-port=%[2]d/tcp --add-port=%[2]d-%d/udp && "+
+			"firewall-cmd --reload` opens the ports", does, port, port+1), nil
+	}
 	return fmt.Sprintf("the chain %s of the nftables table %s %s what peers send: `%[4]s tcp dport %[5]d accept` and `%[4]s udp dport %[5]d-%[6]d accept` change that",
 		c.Name, c.Table.Name, does, insertCommand(c), port, port+1), nil
 }
@@ -101,6 +105,10 @@ func acceptsFrom(r *nftables.Rule, devices []string) bool {
 	return !forwarding && slices.ContainsFunc(devices, func(device string) bool { return mentions(r, device) })
 }
 
+// ofFirewalld reports whether firewalld manages a chain. Such a chain must be changed with
+// firewall-cmd, because firewalld discards foreign rules when it reloads.
+func ofFirewalld(c *nftables.Chain) bool { return c.Table.Name == "firewalld" }
+
 func insertCommand(c *nftables.Chain) string {
 	return fmt.Sprintf("nft insert rule %s %s %s", familyName(c.Table), c.Table.Name, c.Name)
 }
@@ -109,6 +117,14 @@ func insertCommand(c *nftables.Chain) string {
 // iptables must be changed with iptables, which refuses to list rules that it cannot parse.
 func acceptCommand(c *nftables.Chain, port uint16, devices []string) string {
 	var commands []string
+	if ofFirewalld(c) { // opening the port in the default zone would expose it to other networks
+		for _, device := range devices {
+			if device != "docker0" { // Docker keeps its bridge in a zone of its own, which accepts everything
+				commands = append(commands, "firewall-cmd --permanent --zone=trusted --add-interface="+device)
+			}
+		}
+		return strings.Join(append(commands, "firewall-cmd --reload"), " && ")
+	}
 	for _, device := range devices {
 		for _, protocol := range []string{"udp", "tcp"} {
 			command := fmt.Sprintf("%s iifname %s %s dport %d accept", insertCommand(c), device, protocol, port)
@@ -203,7 +219,7 @@ func obstacleIn(conn *nftables.Conn, all []*nftables.Chain, c *nftables.Chain, r
 	if err != nil || known {
 		return "", err
 	}
-	if c.Table.Name == "firewalld" {
+	if ofFirewalld(c) {
 		return fmt.Sprintf("firewalld %s what the overlay forwards: `firewall-cmd --permanent --zone=trusted --add-interface=%s && "+
 			"firewall-cmd --reload` changes that", does, bridge), nil
 	}
