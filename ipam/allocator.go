@@ -113,7 +113,7 @@ func (m membership) Names() []peer.Name {
 
 // Allocate assigns an address in subnet to owner and returns it with the subnet's prefix length. A
 // zero subnet selects the default subnet. If the owner already has an address in the subnet,
-// Allocate returns that address.
+// Allocate returns that address; see [Allocator.Verify].
 //
 // Allocate blocks while the ring is being bootstrapped or while it waits for space from another
 // peer. If ctx is done first, the error wraps [ErrNoRing] or [ErrExhausted].

@@ -48,7 +48,8 @@
 //
 // If a peer is unreachable for [Config.ReclaimAfter] (one day by default), the remaining peers
 // reclaim its ranges, provided that they own a majority of the address space. If the peer returns,
-// it keeps the addresses that have not been reallocated.
+// it keeps the addresses that have not been reallocated. Call [Allocator.Verify] before reusing a
+// stored address, and [Allocator.WaitLost] to learn about duplicates of an address in use.
 //
 // A peer that cannot reach a majority for half of that time reports that it is cut off. It
 // continues to allocate from its own ranges, although the majority may eventually reclaim them. Set

@@ -83,6 +83,7 @@ func (c *core) denied(from peer.Name, want addr.Range, now time.Time) {
 	}
 	if c.taken.Contains(want.Start) && c.disputes.WouldGoTo(from, want) {
 		c.conceded.Add(want) // the rival uses the address as well: no reason to refuse its ring any more
+		c.out.queryAll([]peer.Name{from})
 	}
 	c.ownershipDenied(from, want.Start, now)
 }

@@ -1,6 +1,7 @@
 package ipam
 
 import (
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
@@ -111,7 +112,7 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 			defer c.collected(from, now)
 		}
 	}
-	ringBefore, blockedBefore := c.ring, c.blocked(blocksUse) != 0
+	ringBefore, usableBefore, blockedBefore := c.ring, c.usable, c.blocked(blocksUse) != 0
 	var err error
 	if s.Ring != nil {
 		c.hearContact(s, now)
@@ -122,7 +123,7 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 		c.hearVote(from, s, now)
 	}
 	c.pursueMerge(now) // the sender may have announced that it changes over, too
-	if c.ring != ringBefore || (c.blocked(blocksUse) != 0) != blockedBefore {
+	if c.ring != ringBefore || (c.blocked(blocksUse) != 0) != blockedBefore || !slices.Equal(c.usable, usableBefore) {
 		c.retry(now)
 		c.requestOwnership(now)
 	}

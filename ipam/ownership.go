@@ -181,8 +181,7 @@ func (c *core) listStrays() []Stray {
 		}
 		ip := s.addr.Netip(c.is4())
 		owner, _ := c.allocated.owner(ip)
-		x := c.ownership.requests[s.addr]
-		out = append(out, Stray{Owner: owner, Addr: ip, Peer: s.owner, Denied: x.from == s.owner && x.denials > 0})
+		out = append(out, Stray{Owner: owner, Addr: ip, Peer: s.owner, Denied: c.isDuplicate(s.addr)})
 	}
 	return out
 }

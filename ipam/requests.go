@@ -86,6 +86,7 @@ func (c *core) allocateLowest(owner string, subnet netip.Prefix) (netip.Prefix, 
 func (c *core) allocateTo(owner string, p netip.Prefix) {
 	unused := c.taken.Empty()
 	c.put(owner, p)
+	c.forgetLost(owner, func(lost netip.Prefix) bool { return lost.Addr() == p.Addr() })
 	if unused && !c.taken.Empty() {
 		c.reportFree(false) // other peers treat a ring with addresses in use differently
 	}
@@ -94,7 +95,7 @@ func (c *core) allocateTo(owner string, p netip.Prefix) {
 // freeAddrs takes from owner the addresses for which match holds, and reports whether there were any.
 func (c *core) freeAddrs(owner string, match func(netip.Prefix) bool) bool {
 	found := c.eraseAll(owner, match)
-	c.forgetLost(owner)
+	c.forgetLost(owner, match)
 	for _, w := range c.waiting.claims { // adopted addresses that are not recorded yet are not in use any more
 		if w.adopted && w.recordedFor() == owner && match(w.addr) {
 			w.answer(w.addr, nil)

@@ -88,9 +88,9 @@ func (c *core) loseUnverified(from peer.Name, r addr.Range) {
 	c.lost = c.lost[max(len(c.lost)-maxLost, 0):]
 }
 
-// forgetLost drops the lost addresses of an owner that has been told to free its addresses.
-func (c *core) forgetLost(owner string) {
+// forgetLost drops the matching lost addresses of an owner, which has freed them or has them again.
+func (c *core) forgetLost(owner string, match func(netip.Prefix) bool) {
 	n := len(c.lost)
-	c.lost = slices.DeleteFunc(c.lost, func(h Holding) bool { return h.Owner == owner })
+	c.lost = slices.DeleteFunc(c.lost, func(h Holding) bool { return h.Owner == owner && match(h.Addr) })
 	c.dirty.state = c.dirty.state || len(c.lost) != n
 }

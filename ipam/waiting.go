@@ -22,11 +22,12 @@ const (
 // waiting has the calls that cannot be answered yet, each kind in order of arrival. They are retried when the ring changes,
 // and at every tick.
 type waiting struct {
-	primes []*waiter
-	claims []*waiter
-	allocs []*waiter
-	denied map[denial]refusal      // denials, by peer and range
-	asked  map[peer.Name]time.Time // peers that were asked for a range and have not answered, since when
+	primes   []*waiter
+	claims   []*waiter
+	allocs   []*waiter
+	watchers []*waiter               // calls to Verify and WaitLost; len does not count them, because they start no vote
+	denied   map[denial]refusal      // denials, by peer and range
+	asked    map[peer.Name]time.Time // peers that were asked for a range and have not answered, since when
 }
 
 // refusal is how long a denial counts.
@@ -38,10 +39,11 @@ type refusal struct {
 // waiter is a call that waits.
 type waiter struct {
 	owner    string
-	subnet   netip.Prefix // what to allocate from
-	addr     netip.Prefix // what to claim
-	unsent   int          // how often the request could not be sent
-	adopted  bool         // found in use at start; no call waits for the claim
+	subnet   netip.Prefix             // what to allocate from
+	addr     netip.Prefix             // what to claim
+	until    func(*core, string) bool // what to watch for
+	unsent   int                      // how often the request could not be sent
+	adopted  bool                     // found in use at start; no call waits for the claim
 	answered bool
 	result   netip.Prefix
 	err      error
@@ -69,7 +71,7 @@ func (q *waiting) len() int { return len(q.primes) + len(q.claims) + len(q.alloc
 
 // remove drops a call that was cancelled.
 func (q *waiting) remove(w *waiter) {
-	for _, list := range []*[]*waiter{&q.primes, &q.claims, &q.allocs} {
+	for _, list := range []*[]*waiter{&q.primes, &q.claims, &q.allocs, &q.watchers} {
 		if i := slices.Index(*list, w); i >= 0 {
 			*list = slices.Delete(*list, i, i+1)
 		}
@@ -78,12 +80,12 @@ func (q *waiting) remove(w *waiter) {
 
 // fail answers all calls with err.
 func (q *waiting) fail(err error) {
-	for _, list := range [][]*waiter{q.primes, q.claims, q.allocs} {
+	for _, list := range [][]*waiter{q.primes, q.claims, q.allocs, q.watchers} {
 		for _, w := range list {
 			w.answer(netip.Prefix{}, err)
 		}
 	}
-	q.primes, q.claims, q.allocs = nil, nil, nil
+	q.primes, q.claims, q.allocs, q.watchers = nil, nil, nil, nil
 }
 
 // deny notes that d.to gives nothing of d.want.
@@ -145,6 +147,7 @@ func open(list []*waiter) []*waiter {
 
 // retry tries again whatever waits: unverified allocations, then the calls to Prime, claims, and allocations.
 func (c *core) retry(now time.Time) {
+	defer c.answerWatchers()
 	c.restoreVerified()
 	q := &c.waiting
 	if q.len() == 0 {
