@@ -14,8 +14,6 @@ const (
 	testTries = 8
 	// testWrong is how many segments have to arrive with wrong checksums for a bad result: those of two frames.
 	testWrong = 4
-	// testAnswered is how many of the last full probes must have been answered for lost segments to count as a bad result.
-	// Otherwise it is the path that loses packets.
 
 	testParts = 2 // segments of a frame
 )
