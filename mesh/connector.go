@@ -42,7 +42,8 @@ func (c *connector) accept(ctx context.Context, nc net.Conn, handshakeDone func(
 }
 
 // dial makes one attempt to connect to a target, and runs the connection if the attempt succeeds.
-func (c *connector) dial(ctx context.Context, target dial.Target) {
+// replaces is the UID of the connection that it supersedes, or 0.
+func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint64) {
 	dialer := dial.Dialer{Network: c.cfg.Network, From: c.cfg.Listen.Addr(), Port: c.cfg.DefaultPort}
 	dialer.Resolved = func(key string, addrs []netip.Addr) []netip.Addr {
 		<-c.loop.Do(func() { addrs = c.planner.Resolved(key, addrs) })
@@ -51,7 +52,7 @@ func (c *connector) dial(ctx context.Context, target dial.Target) {
 	var n *neighbour
 	nc, err := dialer.Dial(ctx, target)
 	if err == nil {
-		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target}
+		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target, replaces: replaces}
 		err = c.serve(n, c.setUp(n))
 	}
 	<-c.loop.Do(func() {
@@ -64,6 +65,13 @@ func (c *connector) dial(ctx context.Context, target dial.Target) {
 		}
 		c.changed.Notify()
 	})
+}
+
+// replace dials a neighbour at the address where its path works, to supersede its stalled connection.
+func (c *connector) replace(ctx context.Context, n *neighbour) {
+	if addr := n.bundle.Status().Remote.Addr(); addr.IsValid() {
+		c.dial(ctx, dial.Replacement(netip.AddrPortFrom(addr, n.Remote.Port())), n.Session.ConnUID)
+	}
 }
 
 // setUp performs steps 1 to 10 in section 2.1 of docs/protocol/weavenet-mesh.md.
@@ -117,7 +125,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 		ShortID: own.ShortID, HasShortID: true, Port: own.Port, Trusted: n.trusted, Delta: !c.cfg.NoDeltas,
 	}
 	if c.cfg.Switch != nil {
-		f.Overlays = c.cfg.Switch.Offer()
+		f.Overlays, f.Failover, f.Replaces = c.cfg.Switch.Offer(), !c.cfg.NoDeltas, n.replaces
 	}
 	return f
 }
@@ -143,9 +151,10 @@ func (c *connector) prepare(n *neighbour) (err error) {
 	if sw == nil || remote.Delta && remote.Overlays == "" {
 		return nil
 	}
+	n.fastFailover = remote.Failover && !c.cfg.NoDeltas
 	p := overlay.Params{
 		Self: c.cfg.Name, Remote: remote.Name, Local: n.Local, RemoteAddr: n.Remote, Outbound: n.Outbound,
-		ConnUID: n.Session.ConnUID, Features: remote.Raw,
+		ConnUID: n.Session.ConnUID, Features: remote.Raw, FastFailover: n.fastFailover,
 	}
 	if n.encryptsFrames() {
 		p.Key = (*[32]byte)(n.Session.Key)

@@ -100,6 +100,8 @@ func (t *connTable) resolveDuplicate(n *neighbour) error {
 	case old == nil:
 	case old.Session.Remote.UID != n.Session.Remote.UID:
 		return t.resolveRestart(old, n)
+	case n.supersedes(old):
+		t.drop(old, reason.Replaced)
 	case old.Unanswered(): // for example, the peer's address changed and it abandoned the old connection
 		t.drop(old, reason.Silence)
 	case n.Session.ConnUID < old.Session.ConnUID:
@@ -138,7 +140,7 @@ func (t *connTable) remove(n *neighbour, cause error) {
 		return
 	}
 	delete(t.neighbours, name)
-	t.planner.Disconnected(name)
+	t.planner.Disconnected(name, n.fastFailover && n.failure != nil && !reason.ClosedByRemote(cause))
 	t.topo.Release(name)
 	t.tree.Remove(n.tree)
 	t.routing.neighboursChanged()

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"context"
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/loop"
@@ -8,69 +9,108 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
-// health follows the data plane's reports about neighbours and routes around dead hosts.
+// health follows the data plane's reports about the paths to neighbours.
 //
-// A host that loses power keeps its TCP connections until they time out, but the data plane notices
-// the silence within seconds. From then on, frames for other peers must not be routed via that host.
-// Its connection stays open, so that after a short outage everything continues as before.
+// A path and a connection fail independently. When a path is down, its connection is advertised as
+// not established, so that all peers route around it; the connection stays open, and after a short
+// outage everything continues as before. When a path works but its connection does not, the connection
+// is replaced.
 type health struct {
 	*core
 	routing   *routing
-	allFailed time.Time // when all neighbours last appeared to have failed; belongs to the loop
+	replace   func(*neighbour) // dials a connection that supersedes the neighbour's
+	allFailed time.Time        // when all neighbours last appeared to have failed; belongs to the loop
 }
 
 // report handles an event from a neighbour's data plane. It does not wait for the loop, because the
 // data plane may hold locks that the loop needs.
 func (h *health) report(n *neighbour, e overlay.Event) {
-	switch e.Kind {
-	case overlay.Established:
-		h.loop.Do(func() {
-			if h.neighbours[n.name()] == n && !n.established {
-				n.established = true
-				h.routing.neighboursChanged()
-			}
-		})
-	case overlay.OnHold:
-		h.loop.Do(func() {
-			n.reports++
-			report := n.reports
-			n.SendHeartbeat() // gives the remote kernel something to acknowledge
-			h.workers.Go(func() { h.watch(n, report) })
-		})
-	case overlay.Healthy:
-		h.loop.Do(func() {
-			n.reports++
-			h.setFailed(n, false)
-		})
-	case overlay.Failed:
+	h.loop.Do(func() {
+		if h.neighbours[n.name()] != n {
+			return
+		}
+		switch e.Kind {
+		case overlay.Established:
+			n.established = true
+			h.routing.neighboursChanged()
+		case overlay.Down:
+			h.setFailure(n, e.Err)
+			h.examine(n, func(ctx context.Context) { h.watchSilence(ctx, n, e.Err) })
+		case overlay.OnHold:
+			h.examine(n, func(ctx context.Context) { h.watchSilence(ctx, n, nil) })
+		case overlay.Up, overlay.Healthy:
+			h.setFailure(n, nil)
+			h.examine(n, func(ctx context.Context) { h.watchRecovery(ctx, n) })
+		}
+	})
+	if e.Kind == overlay.Failed {
 		n.Fail(e.Err)
 	}
 }
 
-// watch examines the TCP connection of a silent neighbour until its host responds, or until a newer
-// report arrives. The kernel of a peer that is merely busy or suspended still acknowledges data.
-func (h *health) watch(n *neighbour, report int) {
+// examine runs watch in the background, and cancels the neighbour's previous watch.
+func (h *health) examine(n *neighbour, watch func(context.Context)) {
+	if n.stopWatch != nil {
+		n.stopWatch()
+	}
+	ctx, cancel := context.WithCancel(n.Context())
+	n.stopWatch = cancel
+	n.SendHeartbeat() // gives the remote kernel something to acknowledge
+	h.workers.Go(func() { watch(ctx) })
+}
+
+// watchSilence examines the TCP connection of a neighbour whose link has gone silent.
+//
+// down is the data plane's verdict. It is nil for a peer without fast failover, whose frames have
+// moved to an overlay that nobody has tested. Such a peer has failed if its kernel does not acknowledge
+// TCP data either; the kernel of a peer that is merely busy or suspended still does.
+func (h *health) watchSilence(ctx context.Context, n *neighbour, down error) {
 	bound := h.cfg.Listen.Addr().IsValid() && !h.cfg.Listen.Addr().IsUnspecified()
-	for failed := true; failed && loop.Sleep(n.Context(), ackInterval); {
-		failed = n.Unanswered()
-		if failed && !bound && n.Rerouted() {
-			n.Fail(reason.Rerouted)
+	for loop.Sleep(ctx, ackInterval) {
+		failure := down
+		if n.Unanswered() {
+			if !bound && n.Rerouted() {
+				n.Fail(reason.Rerouted)
+			}
+			if failure == nil {
+				failure = reason.HostSilent
+			}
 		}
 		<-h.loop.Do(func() {
-			if n.reports != report {
-				failed = false
-				return
+			if ctx.Err() == nil {
+				h.setFailure(n, failure)
 			}
-			h.setFailed(n, failed)
 		})
+		if failure == nil {
+			return
+		}
 	}
 }
 
-// setFailed records whether a neighbour's host is dead. Its connection is then advertised as not
-// established, so that all peers route around it.
-func (h *health) setFailed(n *neighbour, failed bool) {
-	changed, wasIsolated := n.failed != failed, h.routing.isolated
-	n.failed = failed
+// watchRecovery replaces the connection to a neighbour whose path works while TCP does not. The path
+// may have moved to other addresses, or TCP may have backed off for a minute during the outage. Only
+// the end that dialled does so, because the other end may be unable to.
+func (h *health) watchRecovery(ctx context.Context, n *neighbour) {
+	for range stallChecks {
+		if !n.Outbound || !n.fastFailover || !loop.Sleep(ctx, stallInterval) {
+			return
+		}
+		if n.Unanswered() {
+			h.replace(n) // returns when the new connection has ended
+		}
+	}
+}
+
+// setFailure records why no path to a neighbour works; failure is nil if a path works.
+func (h *health) setFailure(n *neighbour, failure error) {
+	changed, wasIsolated := (n.failure == nil) != (failure == nil), h.routing.isolated
+	n.failure = failure
+	switch {
+	case changed && failure != nil:
+		h.cfg.Log.Info("path to peer down", "peer", n.name(), "err", failure)
+	case changed:
+		h.cfg.Log.Info("path to peer up", "peer", n.name())
+	}
 	if h.routing.isolated = h.isolated(); changed || h.routing.isolated != wasIsolated {
 		h.routing.neighboursChanged()
 	}
@@ -80,7 +120,7 @@ func (h *health) setFailed(n *neighbour, failed bool) {
 // network comes back, the neighbours are heard again one by one.
 func (h *health) isolated() bool {
 	for _, n := range h.neighbours {
-		if !n.failed {
+		if n.failure == nil {
 			return time.Since(h.allFailed) < ackInterval
 		}
 	}

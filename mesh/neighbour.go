@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"context"
 	"errors"
 
 	"github.com/overweave/overweave/mesh/internal/dial"
@@ -16,21 +17,29 @@ import (
 // A neighbour is the router's state for one connection.
 type neighbour struct {
 	*transport.Conn
-	target dial.Target // zero for an inbound connection
+	target   dial.Target // zero for an inbound connection
+	replaces uint64      // UID of the stalled connection that this outbound connection supersedes, or 0
 
 	// These fields are set after the handshake and never change.
-	trusted bool            // the remote address is in a trusted subnet
-	tree    *plumtree.Link  // carries topology updates
-	lanes   []*sendq.Lane   // carry channel data; indexed by channel.index
-	bundle  *overlay.Bundle // carries frames; nil if either end has no data plane
+	trusted      bool            // the remote address is in a trusted subnet
+	fastFailover bool            // both data planes support it
+	tree         *plumtree.Link  // carries topology updates
+	lanes        []*sendq.Lane   // carry channel data; indexed by channel.index
+	bundle       *overlay.Bundle // carries frames; nil if either end has no data plane
 
 	// These fields belong to the loop.
-	established bool // the data plane has a working link
-	failed      bool // the data plane is silent and the host does not acknowledge TCP data
-	reports     int  // counts the data plane's health reports, so that stale checks can be ignored
+	established bool               // the data plane has had a working link
+	failure     error              // why no path to the peer works now; nil if a path works or none has yet
+	stopWatch   context.CancelFunc // ends the examination that the last health report started
 }
 
 func (n *neighbour) name() peer.Name { return n.Session.Remote.Name }
+
+// supersedes reports whether either end opened the connection in order to replace old.
+func (n *neighbour) supersedes(old *neighbour) bool {
+	uid := max(n.replaces, n.Session.Remote.Replaces)
+	return uid != 0 && uid == old.Session.ConnUID
+}
 
 // encryptsFrames reports whether the data plane must encrypt: there is a password, and at least one
 // end does not trust the other's address.

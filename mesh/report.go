@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -29,20 +30,20 @@ func (r *Router) Status() Status {
 	}
 	st.Channels = append(st.Channels, trafficStatus(wire.TopologyChannel, &r.tree.Counters))
 
-	established := map[*neighbour]bool{}
+	paths := map[*neighbour]pathStatus{}
 	<-r.loop.Do(func() {
 		for _, t := range r.planner.Status() {
 			st.Targets = append(st.Targets, TargetStatus(t))
 		}
 		for _, n := range r.neighbours {
-			established[n] = n.established
+			paths[n] = r.connector.health.status(n)
 		}
 		st.Ended, st.Terminations = newestFirst(r.connector.history.ended), r.connector.history.terminations
 		st.Clones = newestFirst(r.clones.list)
 	})
 	for _, name := range slices.Sorted(maps.Keys(v.neighbours)) {
 		n := v.neighbours[name]
-		st.Connections = append(st.Connections, connStatus(n, established[n]))
+		st.Connections = append(st.Connections, connStatus(n, paths[n]))
 	}
 	return st
 }
@@ -70,16 +71,42 @@ func newestFirst[T any](list []T) []T {
 	return list
 }
 
-func connStatus(n *neighbour, established bool) ConnStatus {
+// pathStatus is the part of a ConnStatus that is read on the loop.
+type pathStatus struct {
+	state, reason string
+	via           *neighbour
+}
+
+// status describes how frames reach a neighbour. It must be called on the loop.
+func (h *health) status(n *neighbour) (p pathStatus) {
+	if n.established && n.failure == nil {
+		return pathStatus{state: "established"}
+	}
+	if hop, ok := h.topo.Graph().FrameHop(n.name()); ok && h.connected(hop) && hop != n.name() && h.neighbours[hop].failure == nil {
+		p.via = h.neighbours[hop]
+	}
+	switch {
+	case n.failure == nil:
+		p.state = "pending"
+	case p.via != nil:
+		p.state, p.reason = "relayed", n.failure.Error()
+	default:
+		p.state, p.reason = "unreachable", n.failure.Error()
+	}
+	return p
+}
+
+func connStatus(n *neighbour, path pathStatus) ConnStatus {
 	queue := n.Out.Stats()
 	st := ConnStatus{
-		Address: n.Remote, Outbound: n.Outbound, State: "pending", Name: n.name(), Nickname: n.Session.Remote.Nickname,
+		Address: n.Remote, Outbound: n.Outbound, State: cmp.Or(path.state, "pending"), Reason: path.reason,
+		Name: n.name(), Nickname: n.Session.Remote.Nickname,
 		Protocol: n.Session.Version, Sealed: n.Session.Key != nil, Encrypted: n.encryptsFrames(), Deltas: n.Delta,
 		Since: n.Started, Dropped: queue.Dropped, Queue: queue.Messages + queue.Entries,
 	}
 	st.Sent, st.Received, st.RTT = n.Stats()
-	if established {
-		st.State = "established"
+	if path.via != nil {
+		st.Via, st.ViaNickname = path.via.name(), path.via.Session.Remote.Nickname
 	}
 	if n.bundle != nil {
 		st.Link, st.Links = n.bundle.Status(), n.bundle.Statuses()

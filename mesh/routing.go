@@ -52,7 +52,7 @@ func (r *routing) advertise(now time.Time) {
 		n := r.neighbours[name]
 		list = topology.AppendConn(list, topology.Conn{
 			Remote: name, Outbound: n.Outbound, Address: topology.AddressOf(n.Remote),
-			Established: n.established && (!n.failed || r.isolated),
+			Established: n.established && (n.failure == nil || r.isolated),
 		})
 	}
 	r.topo.SetOwn(func(own *topology.Entry) { own.Conns = topology.ConnList(list) })

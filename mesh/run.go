@@ -83,7 +83,8 @@ func (r *Router) serve(ctx context.Context, listener net.Listener) {
 				own.Port = r.Addr().Port()
 			}
 		})
-		r.planner.Start(ctx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(ctx, t) }) })
+		r.planner.Start(ctx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(ctx, t, 0) }) })
+		r.connector.health.replace = func(n *neighbour) { r.connector.replace(ctx, n) }
 	})
 	for _, c := range r.channels.list {
 		go c.run(ctx)

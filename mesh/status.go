@@ -64,16 +64,24 @@ type PeerConnection struct {
 
 // ConnStatus is a connection of this peer.
 type ConnStatus struct {
-	Address   netip.AddrPort `json:"address"`
-	Outbound  bool           `json:"outbound"`
-	State     string         `json:"state"` // "established", or "pending" while the data plane is not
-	Name      peer.Name      `json:"name"`
-	Nickname  string         `json:"nickname"`
-	Protocol  int            `json:"protocol"`
-	Sealed    bool           `json:"sealed"`    // the mesh connection is encrypted
-	Encrypted bool           `json:"encrypted"` // frames are encrypted: there is a password, and the ends do not both trust the address
-	Deltas    bool           `json:"deltas"`    // both ends support topology deltas
-	Since     time.Time      `json:"since"`
+	Address  netip.AddrPort `json:"address"`
+	Outbound bool           `json:"outbound"`
+	// State tells how frames reach the peer:
+	//   - "established": directly.
+	//   - "pending": the direct path has not worked yet.
+	//   - "relayed": the direct path has failed, and frames are sent to Via instead.
+	//   - "unreachable": the direct path has failed, and there is no other.
+	State       string    `json:"state"`
+	Reason      string    `json:"reason,omitempty"` // why the direct path has failed
+	Via         peer.Name `json:"via,omitzero"`     // the next hop of frames, if that is another peer
+	ViaNickname string    `json:"via_nickname,omitempty"`
+	Name        peer.Name `json:"name"`
+	Nickname    string    `json:"nickname"`
+	Protocol    int       `json:"protocol"`
+	Sealed      bool      `json:"sealed"`    // the mesh connection is encrypted
+	Encrypted   bool      `json:"encrypted"` // frames are encrypted: there is a password, and the ends do not both trust the address
+	Deltas      bool      `json:"deltas"`    // both ends support topology deltas
+	Since       time.Time `json:"since"`
 	// RTT is the last round-trip time, at most some 30 s old; zero if the other end runs Weave Net, which does not support
 	// the measurement.
 	RTT      time.Duration `json:"rtt_ns"`

@@ -42,5 +42,12 @@ const goodbyeTimeout = time.Second
 // dead host has missed several retransmissions.
 const ackInterval = 5 * time.Second
 
+// After a path has recovered, its TCP connection is examined stallChecks times, every stallInterval. On
+// a LAN three retransmissions take 1.4 s; the later checks cover longer round trips.
+const (
+	stallInterval = 2 * time.Second
+	stallChecks   = 5
+)
+
 // receiverTimeout is how long Run waits for blocked receivers at shutdown.
 const receiverTimeout = 10 * time.Second

@@ -310,13 +310,16 @@ func (b *Bundle) reasons() (all error) {
 	return all
 }
 
-// Status returns the state of the link in use, or the zero value if there is none.
+// Status returns the state of the link in use, or the zero value if there is none. While the bundle is
+// down, the link is reported as not established.
 func (b *Bundle) Status() LinkStatus {
 	m := b.best.Load()
 	if m == nil {
 		return LinkStatus{}
 	}
-	return m.link.Status()
+	st := m.link.Status()
+	st.Established = st.Established && !b.down.Load()
+	return st
 }
 
 // Statuses returns the state of the links of all common overlays, in order of preference.

@@ -48,7 +48,7 @@ func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
 	var errs []error
 	for _, a := range addrs {
 		attempt, cancel := context.WithTimeout(ctx, ConnectTimeout)
-		c, err := d.Network.Dial(attempt, d.From, netip.AddrPortFrom(a.Unmap(), cmp.Or(t.endpoint.port, d.Port)))
+		c, err := d.connect(attempt, netip.AddrPortFrom(a.Unmap(), cmp.Or(t.endpoint.port, d.Port)), t.eager)
 		cancel()
 		if err == nil {
 			return c, nil
@@ -59,6 +59,19 @@ func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
 		return nil, fmt.Errorf("no addresses for %s", t.endpoint.host)
 	}
 	return nil, reason.Join(errs)
+}
+
+func (d *Dialer) connect(ctx context.Context, to netip.AddrPort, eager bool) (net.Conn, error) {
+	if eager {
+		return d.dialEagerly(ctx, to)
+	}
+	return d.Network.Dial(ctx, d.From, to)
+}
+
+// Replacement returns a target for a single attempt that the Planner has not scheduled, to replace a
+// stalled connection to the peer at addr.
+func Replacement(addr netip.AddrPort) Target {
+	return Target{endpoint: endpoint{addr: addr.Addr(), port: addr.Port()}}
 }
 
 func (d *Dialer) resolve(ctx context.Context, host string) ([]netip.Addr, error) {

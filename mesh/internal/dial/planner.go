@@ -126,9 +126,13 @@ func (p *Planner) Connected(c Conn) {
 	}
 }
 
-// Disconnected records the loss of a neighbour.
-func (p *Planner) Disconnected(name peer.Name) {
-	p.lost.add(p.listener(p.conns[name]))
+// Disconnected records the loss of a neighbour. cutOff tells whether the network to it has failed.
+func (p *Planner) Disconnected(name peer.Name, cutOff bool) {
+	c := p.listener(p.conns[name])
+	if cutOff {
+		c.cutOff = time.Now()
+	}
+	p.lost.add(c)
 	delete(p.conns, name)
 }
 
@@ -186,6 +190,9 @@ func (p *Planner) pass(now time.Time) {
 				s.learned, s.sample = p.candidates(distant)
 			}
 		}
+	}
+	if p.targets.eager = 0; p.partitioned(now) {
+		p.targets.eager = p.targets.spareEager()
 	}
 	for _, t := range p.targets.pass(s, now) {
 		p.start(*t)

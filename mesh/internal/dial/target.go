@@ -10,6 +10,7 @@ import (
 
 // Target is an address to dial.
 type Target struct {
+	eager    bool   // the current attempt repeats its SYN quickly; see partition.go
 	Key      string // "ip:port" or "host:port"
 	endpoint endpoint
 	state    targetState

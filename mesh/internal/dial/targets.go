@@ -22,6 +22,7 @@ type targetSet struct {
 	resolved map[string][]netip.Addr // the addresses of a host name at the last attempt
 	own      map[netip.Addr]bool     // addresses that led back to the local peer
 	random   func(n int64) int64
+	eager    int // how many more targets the current pass may dial eagerly
 }
 
 func newTargetSet(port uint16, random func(n int64) int64) *targetSet {
@@ -69,9 +70,10 @@ func (d *targetSet) forget(texts []string) {
 
 // candidate is an address learned from the topology.
 type candidate struct {
-	name peer.Name
-	addr netip.AddrPort
-	wait time.Duration // before a first attempt
+	name   peer.Name
+	addr   netip.AddrPort
+	wait   time.Duration // before a first attempt
+	cutOff time.Time     // of a former neighbour: when it was lost after its path had gone down
 }
 
 // situation is the input of a pass.
@@ -196,8 +198,12 @@ func (d *targetSet) start(t *Target, now time.Time) bool {
 		return false
 	}
 	t.state = targetWaiting
-	if t.isFinal() || t.next.After(now) {
+	t.eager = d.eager > 0 && (t.err == nil || noResponse(t.err))
+	if t.isFinal() || !t.eager && t.next.After(now) {
 		return false
+	}
+	if t.eager {
+		d.eager--
 	}
 	t.state = targetAttempting
 	return true

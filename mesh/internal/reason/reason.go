@@ -29,6 +29,8 @@ var (
 	Unknown    = errors.New("discovered address leads to an unknown peer")
 	Silence    = errors.New("no data received for too long")
 	Rerouted   = errors.New("peer stopped responding and the local source address changed")
+	HostSilent = errors.New("host answers neither UDP nor TCP")
+	Replaced   = errors.New("connection stalled and was replaced")
 	Stuck      = errors.New("peer is not reading data")
 	TooLong    = errors.New("message too long")
 	TooMany    = errors.New("too many peers")

@@ -13,13 +13,15 @@ type Routes struct {
 	g     *Graph
 	ids   *ShortIDs
 	trees []atomic.Pointer[[]number] // by source, the next hop to each peer; nil until computed
+	dists []atomic.Pointer[[]int32]  // by source, the distance to each peer; nil until computed
 }
 
-var _ overlay.Routes = (*Routes)(nil)
+var _ overlay.MeasuredRoutes = (*Routes)(nil)
 
 // NewRoutes returns the data plane's routes for a graph.
 func NewRoutes(g *Graph, ids *ShortIDs) *Routes {
-	return &Routes{g: g, ids: ids, trees: make([]atomic.Pointer[[]number], len(g.names))}
+	n := len(g.names)
+	return &Routes{g: g, ids: ids, trees: make([]atomic.Pointer[[]number], n), dists: make([]atomic.Pointer[[]int32], n)}
 }
 
 // NextHop implements overlay.Routes.
@@ -43,6 +45,22 @@ func (r *Routes) FloodHop(src, dst peer.Name) (peer.Name, bool) {
 		r.trees[s].Store(tree)
 	}
 	return r.g.next(*tree, dst)
+}
+
+// Distance implements overlay.MeasuredRoutes.
+func (r *Routes) Distance(from, to peer.Name) (int, bool) {
+	src, hasSrc := r.g.number(from)
+	dst, hasDst := r.g.number(to)
+	if !hasSrc || !hasDst {
+		return 0, false
+	}
+	dist := r.dists[src].Load()
+	if dist == nil {
+		computed := r.g.symmetric().distances(src)
+		dist = &computed
+		r.dists[src].Store(dist)
+	}
+	return int((*dist)[dst]), (*dist)[dst] > 0 || src == dst
 }
 
 // Peers implements overlay.Routes.

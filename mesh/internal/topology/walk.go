@@ -76,13 +76,16 @@ func (g *Graph) reached() []bool {
 
 // Distances returns the number of hops to each peer, in the order of Entries. The distance is 0 for
 // the local peer and for unreachable peers.
-func (g *Graph) Distances() []int32 {
-	dist := make([]int32, len(g.entries))
-	level, next := []number{g.self}, []number(nil)
+func (g *Graph) Distances() []int32 { return g.all.distances(g.self) }
+
+// distances returns the number of hops from src to each peer; 0 for src and for unreachable peers.
+func (a adjacency) distances(src number) []int32 {
+	dist := make([]int32, len(a.start)-1)
+	level, next := []number{src}, []number(nil)
 	for steps := int32(1); len(level) > 0; steps++ {
 		for _, p := range level {
-			for _, q := range g.all.of(p) {
-				if dist[q] == 0 && q != g.self {
+			for _, q := range a.of(p) {
+				if dist[q] == 0 && q != src {
 					dist[q] = steps
 					next = append(next, q)
 				}

@@ -30,6 +30,11 @@ const (
 	deltaVersion = "1"
 	// keyPort is an extension: the TCP port on which the sender listens.
 	keyPort = "OverweavePort"
+	// keyFailover is an extension: its value is the version of fast failover that the sender supports.
+	keyFailover     = "OverweaveFailover"
+	failoverVersion = "1"
+	// keyReplaces is an extension: the UID of a stalled connection that this connection supersedes.
+	keyReplaces = "OverweaveReplaces"
 )
 
 // Features holds the properties that a peer announces in the handshake.
@@ -44,6 +49,8 @@ type Features struct {
 	Overlays   string // the overlays that the sender offers, if any
 	Delta      bool
 	Port       uint16
+	Failover   bool
+	Replaces   uint64            // 0 if the connection replaces no other
 	Raw        map[string]string // the map as received; nil when sending
 }
 
@@ -65,6 +72,12 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.Delta {
 		m[keyDelta] = deltaVersion
+	}
+	if f.Failover {
+		m[keyFailover] = failoverVersion
+	}
+	if f.Replaces != 0 {
+		m[keyReplaces] = strconv.FormatUint(f.Replaces, 10)
 	}
 	if f.Port != 0 {
 		m[keyPort] = strconv.Itoa(int(f.Port))
@@ -117,6 +130,10 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	}
 	f.Overlays = m[overlay.FeatureKey]
 	f.Delta = m[keyDelta] == deltaVersion
+	f.Failover = m[keyFailover] == failoverVersion
+	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {
+		f.Replaces = uid
+	}
 	if port, err := strconv.ParseUint(m[keyPort], 10, 16); err == nil {
 		f.Port = uint16(port)
 	}
