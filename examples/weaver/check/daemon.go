@@ -56,7 +56,7 @@ func checkRing(_ context.Context, _ *Config, r api.Report) []Result {
 func checkLinks(_ context.Context, c *Config, r api.Report) (list []Result) {
 	up := 0
 	for _, conn := range r.Router.Connections {
-		if time.Since(conn.Since) < linkTime && !conn.Link.Established {
+		if time.Since(conn.Since) < linkTime && !conn.Link.Established && conn.Reason == "" {
 			list = append(list, Result{Check: "links", State: OK, Text: "the link to " + cmp.Or(conn.Nickname, conn.Name.String()) + " is being established"})
 			continue
 		}
@@ -85,9 +85,15 @@ func checkLink(c *Config, r api.Report, conn mesh.ConnStatus) Result {
 	result := Result{Check: "links", State: OK}
 	ports := fmt.Sprintf("%d:%d", c.Port, c.Port+1)
 	switch {
+	case conn.Reason != "":
+		result.State, result.Text = Failed, name+" is "+status.WhyNotBetter(conn)
+		result.Fix = "check that " + name + " is running, and that UDP ports " + ports + " are open between both hosts"
 	case conn.State != "established" || !l.Established:
 		result.State = Failed
 		result.Text = fmt.Sprintf("%s is reachable over TCP but not over UDP: %s", name, cmp.Or(status.WhyNotBetter(conn), "no response"))
+		if detour := status.Detour(conn); detour != "" {
+			result.Text += "; frames are " + detour
+		}
 		result.Fix = "on both hosts: iptables -I INPUT -p udp --dport " + ports + " -j ACCEPT"
 	case l.MTU > 0 && l.MTU < r.Bridge.MTU:
 		result.State = Warning

@@ -65,6 +65,7 @@ func New(c Config) (*Service, error) {
 		return nil, err
 	}
 	s := &Service{cfg: c, rpc: service, talks: traffic.NewTalks(c.Log)}
+	service.Outage = s.outage
 	s.agent = trace.NewAgent(trace.Config{Bus: c.Bus, RPC: service, Report: c.Overview, Switch: c.Switch, Policies: c.Policies, Log: c.Log, Resolve: s.resolve})
 	s.events = events.NewRecorder(s.state)
 	c.History.Record(s.events)

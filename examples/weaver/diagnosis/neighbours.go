@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/rpc"
+	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Neighbour is what a directly connected host says of itself.
@@ -50,4 +52,17 @@ func (s *Service) Neighbours(ctx context.Context) []Neighbour {
 	}
 	wg.Wait()
 	return list
+}
+
+// outage implements rpc.Service.Outage.
+func (s *Service) outage(name peer.Name) string {
+	for _, c := range s.cfg.Overview().Router.Connections {
+		if c.Name == name && c.State == "relayed" {
+			return "the direct path is down, and frames are " + status.Detour(c)
+		}
+	}
+	if !s.cfg.Switch.Forwarder().Reachable(name) {
+		return "it is unreachable"
+	}
+	return ""
 }

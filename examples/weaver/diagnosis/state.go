@@ -36,6 +36,7 @@ func (s *Service) state() events.State {
 		name := cmp.Or(c.Nickname, c.Name.String())
 		st.Links[c.Name.String()] = events.Link{
 			Host: name, Overlay: c.Link.Overlay, Encrypted: c.Encrypted, Works: c.State == "established" && c.Link.Established, Reason: status.WhyNotBetter(c),
+			Detour: status.Detour(c),
 		}
 		for reason, n := range c.Link.Drops {
 			if reason == beforeHello {

@@ -67,6 +67,7 @@ type Link struct {
 	Encrypted     bool
 	Works         bool
 	Reason        string // why it does not work, or no better overlay is used
+	Detour        string // "unreachable" or "relayed via HOST"; a change is an event, while a change of Reason is not
 }
 
 func (l Link) describe() string {

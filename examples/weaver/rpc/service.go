@@ -34,9 +34,17 @@ var (
 	errBusy = errors.New("too many requests")
 )
 
+// outageError explains an ErrNoAnswer by the state of the network.
+type outageError string
+
+func (e outageError) Error() string { return string(e) }
+
 // Silence turns an error from [Service.Call] into an explanation for the user.
 func Silence(err error) string {
+	var outage outageError
 	switch {
+	case errors.As(err, &outage):
+		return "cannot report: " + string(outage)
 	case errors.Is(err, ErrNoAnswer):
 		return "cannot report: it runs Weave Net or an earlier version of weaver, or is overloaded"
 	case errors.Is(err, ErrUnsupported):
@@ -51,6 +59,10 @@ type Handler func(ctx context.Context, from peer.Name, body []byte) (any, error)
 // Service sends requests to other peers and serves their requests. It is safe for concurrent use,
 // except for [Handle].
 type Service struct {
+	// Outage is asked when a peer does not answer. It returns what is wrong with the path to the peer, or
+	// "" if the path works. It is optional, and must be set before the first call.
+	Outage func(peer.Name) string
+
 	bus      gossip.Bus
 	sender   gossip.Sender
 	handlers map[string]Handler
@@ -104,6 +116,16 @@ func (s *Service) Run(ctx context.Context) error {
 // Call sends a request to a peer and decodes the response into out, which may be nil. A request to
 // the local peer calls the handler directly. The encoded request must not exceed 64 KiB.
 func (s *Service) Call(ctx context.Context, to peer.Name, method string, in, out any) error {
+	err := s.call(ctx, to, method, in, out)
+	if errors.Is(err, ErrNoAnswer) && s.Outage != nil {
+		if outage := s.Outage(to); outage != "" {
+			return fmt.Errorf("%w: %w", err, outageError(outage))
+		}
+	}
+	return err
+}
+
+func (s *Service) call(ctx context.Context, to peer.Name, method string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
 		return err

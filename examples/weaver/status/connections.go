@@ -27,7 +27,11 @@ func connectionsText(r api.Report) string { return connectionLines(r, true) }
 func connectionLines(r api.Report, reasons bool) string {
 	var b strings.Builder
 	for _, c := range Connections(r) {
-		line := connectionLine(c.Outbound, c.Address, c.State, c.Info)
+		state := c.State
+		if reasons {
+			state = cmp.Or(c.failed, state)
+		}
+		line := connectionLine(c.Outbound, c.Address, state, c.Info)
 		if c.Link != nil {
 			attributes := fmt.Sprintf("mtu=%d", c.Link.MTU)
 			if c.Link.Encrypted {
@@ -48,6 +52,7 @@ type Connection struct {
 	Address, State, Info string
 	Outbound             bool
 	Link                 *overlay.LinkStatus // nil without a connection
+	failed               string              // "relayed" or "unreachable", which Weave Net calls "pending"
 	better               string              // lines about better overlays
 }
 
@@ -60,7 +65,11 @@ func Connections(r api.Report) (list []Connection) {
 		}
 		link := c.Link
 		link.Encrypted = c.Encrypted
-		list = append(list, Connection{c.Address.String(), c.State, info, c.Outbound, &link, betterLinks(c)})
+		conn := Connection{Address: c.Address.String(), State: c.State, Info: info, Outbound: c.Outbound, Link: &link, better: betterLinks(c)}
+		if c.Reason != "" {
+			conn.State, conn.failed, conn.better = "pending", c.State, "   "+WhyNotBetter(c)+"\n"
+		}
+		list = append(list, conn)
 	}
 	for _, t := range r.Router.Targets {
 		if state, ok := targetState(t); ok {
@@ -70,8 +79,23 @@ func Connections(r api.Report) (list []Connection) {
 	return list
 }
 
+// Detour returns "unreachable" or "relayed via HOST" if frames cannot take the direct path to a
+// connected peer, and "" if they can or nothing is known yet.
+func Detour(c mesh.ConnStatus) string {
+	switch {
+	case c.Via != 0:
+		return "relayed via " + OneLine(cmp.Or(c.ViaNickname, c.Via.String()))
+	case c.State == "unreachable":
+		return "unreachable"
+	}
+	return ""
+}
+
 // WhyNotBetter returns why a connection does not use the overlay that it prefers, or why its link does not work; "" if all is well.
 func WhyNotBetter(c mesh.ConnStatus) string {
+	if c.Reason != "" {
+		return Detour(c) + ": " + OneLine(c.Reason)
+	}
 	if len(c.Links) == 0 || c.Links[0].Overlay == c.Link.Overlay {
 		return OneLine(c.Link.Reason)
 	}

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"strings"
@@ -47,6 +48,7 @@ var (
 	descLinkLost     = describe("weaver_link_lost_total", "Datagrams of a neighbour that have not arrived.", "peer", "host", "overlay")
 	descLinkDrops    = describe("weaver_link_drops_total", "Frames and datagrams that a data path has dropped.", "peer", "host", "overlay", "reason")
 	descLinkUp       = describe("weaver_link_up", "1 if frames to a neighbour go over this overlay.", "peer", "host", "overlay")
+	descPathState    = describe("weaver_path_state", "1 for the state of the path to a neighbour: established, pending, relayed or unreachable.", "peer", "host", "state", "via")
 	descLinkRTT      = describe("weaver_link_rtt_seconds", "Last round-trip time of a data path.", "peer", "host", "overlay")
 	descLinkMTU      = describe("weaver_link_mtu_bytes", "Largest packet of containers that a data path carries.", "peer", "host", "overlay")
 	descChannelDrops = describe("weaver_gossip_drops_total", "Gossip messages dropped because a queue was full.", "channel")
@@ -131,6 +133,11 @@ func collectConnections(out chan<- prometheus.Metric, m mesh.Status) {
 
 // collectLinks writes the series of the overlays that a connection uses or has used.
 func collectLinks(out chan<- prometheus.Metric, c mesh.ConnStatus) {
+	via := ""
+	if c.Via != 0 {
+		via = cmp.Or(c.ViaNickname, c.Via.String())
+	}
+	gauge(out, descPathState, 1, c.Name.String(), c.Nickname, c.State, via)
 	for _, l := range c.Links {
 		used := l.Overlay == c.Link.Overlay && c.State == "established"
 		if !used && l.Sent.Frames+l.Received.Frames == 0 {

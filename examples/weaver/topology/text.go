@@ -18,6 +18,10 @@ func (h Host) WriteRates(out io.Writer) error {
 	table := tabwriter.NewWriter(out, 10, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "LINK\tOVERLAY\tSENT\tRECEIVED\tLOSS\tROUND TRIP")
 	for _, l := range sorted(h.Links, func(l Link) traffic.Rate { return l.Rate }) {
+		if l.Detour != "" {
+			fmt.Fprintf(table, "%s\t%s\t-\t-\t-\t-\n", cmp.Or(l.Nickname, l.Peer.String()), l.Detour)
+			continue
+		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%.1f %%\t%.1f ms\n", cmp.Or(l.Nickname, l.Peer.String()), cmp.Or(l.Overlay, "none"), bits(l.Sent), bits(l.Received), l.Loss, l.RTT)
 	}
 	fmt.Fprintln(table, "\nCONTAINER\tADDRESS\tSENT\tRECEIVED")

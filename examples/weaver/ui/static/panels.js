@@ -86,6 +86,7 @@ function addressName(address) {
 }
 
 function describeLink(link) {
+  if (link.detour) return link.detour;
   if (!link.overlay) return link.works ? "unknown" : "down";
   return [link.overlay, link.encrypted ? "encrypted" : "unencrypted", link.rtt && `${link.rtt} ms`, link.loss && `${link.loss} % lost`].filter(Boolean).join(", ");
 }

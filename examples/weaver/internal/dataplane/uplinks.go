@@ -1,0 +1,55 @@
+package dataplane
+
+import (
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/vishvananda/netlink"
+)
+
+// uplinksMaxAge is how long the list of uplinks is cached. Links ask for it on every probe during an
+// outage, and listing the devices of a host with many containers takes milliseconds.
+const uplinksMaxAge = 5 * time.Second
+
+// Uplinks returns a function for sleeve.Config.Uplinks. bridge is the overlay's own device.
+func Uplinks(bridge string) func() []netip.Addr {
+	var mu sync.Mutex
+	var cached []netip.Addr
+	var listed time.Time
+	return func() []netip.Addr {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Since(listed) >= uplinksMaxAge {
+			// After an error the list is incomplete, which only leaves fewer paths to try.
+			links, _ := netlink.LinkList()
+			addrs, _ := netlink.AddrList(nil, 0)
+			cached, listed = uplinkAddrs(links, addrs, bridge), time.Now()
+		}
+		return cached
+	}
+}
+
+// uplinkAddrs returns the addresses of the devices that lead to other hosts. Dummy devices do not, nor
+// do bridges without a physical port, such as docker0.
+func uplinkAddrs(links []netlink.Link, addrs []netlink.Addr, bridge string) (list []netip.Addr) {
+	physical := map[int]bool{} // by the index of a bridge
+	for _, l := range links {
+		if kind := l.Type(); kind == "device" || kind == "bond" || kind == "vlan" {
+			physical[l.Attrs().MasterIndex] = true
+		}
+	}
+	uplink := map[int]bool{}
+	for _, l := range links {
+		a := l.Attrs()
+		local := a.Name == bridge || l.Type() == "dummy" || l.Type() == "bridge" && !physical[a.Index]
+		uplink[a.Index] = !local && a.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp
+	}
+	for _, a := range addrs {
+		if addr, _ := netip.AddrFromSlice(a.IP); uplink[a.LinkIndex] && addr.Unmap().IsGlobalUnicast() {
+			list = append(list, addr.Unmap())
+		}
+	}
+	return list
+}
