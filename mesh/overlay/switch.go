@@ -63,7 +63,8 @@ type Switch struct {
 	portErr atomic.Uint64
 	observe atomic.Pointer[func(*Frame, Decision)] // nil: nothing observes
 
-	scratch sync.Pool // of *batch
+	requests recentRequests
+	scratch  sync.Pool // of *batch
 }
 
 func (c *SwitchConfig) check() error {
@@ -174,6 +175,7 @@ func (s *Switch) move(ctx context.Context) error {
 		s.forwarder.mobility.running.Store(true)
 		defer s.forwarder.mobility.running.Store(false)
 		wg.Go(func() { s.runMobility(ctx) })
+		wg.Go(func() { s.replayRequests(ctx) })
 	}
 	for _, read := range queues {
 		wg.Go(func() { failed <- s.readPort(read) })
@@ -237,6 +239,9 @@ func (s *Switch) readPort(read func([]Frame) (int, error)) error {
 		now := time.Now()
 		for i := range frames[:n] {
 			f := &frames[i]
+			if isResolution(f.Data) {
+				s.requests.add(now, f.Data)
+			}
 			if d := s.forwarder.CapturedFrame(now, f.Data); d.Drop != DropForeign || !s.forwarder.Defer(now, *f) {
 				s.apply(b, d, f)
 			}

@@ -15,7 +15,7 @@ const (
 	heartbeat = 1400 * time.Millisecond
 
 	// With fast failover, the path MTU is verified often only while long frames depend on it.
-	verifyBusy = time.Second
+	verifyBusy = 500 * time.Millisecond
 	verifyIdle = 10 * time.Second
 
 	// candidatesAfter is the number of unanswered probes from which on other paths are probed too.

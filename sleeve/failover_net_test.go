@@ -1,0 +1,262 @@
+package sleeve_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/meshtest"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/sleeve"
+)
+
+// cluster is a set of real routers, switches and sleeve overlays on a simulated network.
+type cluster struct {
+	t     *testing.T
+	tcp   *meshtest.Network
+	hosts map[int]*clusterHost
+	downs atomic.Int64 // paths that any host has declared down
+
+	mu            sync.Mutex
+	rand          *rand.Rand
+	delay, jitter time.Duration // of a datagram
+	loss          float64
+	drop          func(from, to netip.Addr, size int) bool
+	owners        map[netip.Addr]*clusterHost
+}
+
+// clusterHost is one host. It implements sleeve.Conn.
+type clusterHost struct {
+	c      *cluster
+	addrs  []netip.Addr // guarded by c.mu; the routing table selects the first
+	queue  chan sleeve.Message
+	closed chan struct{}
+	once   sync.Once
+
+	port   *overlaytest.Port
+	sw     *overlay.Switch
+	router *mesh.Router
+	stop   func()
+}
+
+// uplink returns the address of host n on a network.
+func uplink(network, n int) netip.Addr {
+	return netip.AddrFrom4([4]byte{10, 0, byte(network), byte(n)})
+}
+
+func hostOf(a netip.Addr) int { return int(a.As4()[3]) }
+
+// newCluster starts hosts 1 to size, with two uplinks each. If relayed is set, hosts 1 and 2 cannot
+// connect to each other. The hosts in legacy do not offer fast failover.
+func newCluster(t *testing.T, size int, relayed bool, legacy ...int) *cluster {
+	c := &cluster{
+		t: t, tcp: meshtest.NewNetwork(time.Millisecond), hosts: map[int]*clusterHost{}, owners: map[netip.Addr]*clusterHost{},
+		rand: rand.New(rand.NewPCG(1, 2)), delay: time.Millisecond,
+	}
+	if relayed {
+		c.tcp.Cut(uplink(0, 1), uplink(0, 2))
+	}
+	for n := 1; n <= size; n++ {
+		c.start(n, size, slices.Contains(legacy, n))
+	}
+	time.Sleep(10 * time.Second)
+	return c
+}
+
+func (c *cluster) start(n, size int, legacy bool) {
+	h := &clusterHost{c: c, queue: make(chan sleeve.Message, 1024), closed: make(chan struct{}), port: overlaytest.NewPort("test")}
+	c.hosts[n] = h
+	c.setAddrs(n, uplink(0, n), uplink(1, n))
+	name := peer.Name(0x020000000000 + n)
+	o, err := sleeve.New(sleeve.Config{Self: name, Socket: h, Uplinks: func() []netip.Addr {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return h.addrs
+	}})
+	require.NoError(c.t, err)
+	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: o.Overlays(), Port: h.port})
+	require.NoError(c.t, err)
+	h.router, err = mesh.New(mesh.Config{
+		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)), Switch: h.sw,
+		Password: []byte("a password for the simulation"), NoDeltas: legacy, Log: slog.New(slog.NewTextHandler(c, nil)),
+	})
+	require.NoError(c.t, err)
+	for other := n + 1; other <= size; other++ {
+		require.NoError(c.t, h.router.Connect(false, uplink(0, other).String()))
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	for _, run := range []func(context.Context) error{o.Run, h.sw.Run, h.router.Run} {
+		running.Go(func() { _ = run(ctx) })
+	}
+	h.stop = func() { cancel(); running.Wait() }
+	c.t.Cleanup(h.stop)
+}
+
+// Write receives the log lines of all routers.
+func (c *cluster) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte("path to peer down")) {
+		c.downs.Add(1)
+	}
+	return len(line), nil
+}
+
+// change changes the network.
+func (c *cluster) change(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+func (c *cluster) setAddrs(n int, addrs ...netip.Addr) {
+	c.change(func() {
+		h := c.hosts[n]
+		for _, a := range h.addrs {
+			delete(c.owners, a)
+		}
+		h.addrs = addrs
+		for _, a := range addrs {
+			c.owners[a] = h
+		}
+	})
+}
+
+// dropUDP drops the datagrams between the hosts for which f returns true.
+func (c *cluster) dropUDP(f func(from, to int) bool) {
+	c.change(func() { c.drop = func(from, to netip.Addr, _ int) bool { return f(hostOf(from), hostOf(to)) } })
+}
+
+// isolate cuts a host off from all others, and returns a function that reconnects it.
+func (c *cluster) isolate(n int) (heal func()) {
+	c.dropUDP(func(from, to int) bool { return from == n || to == n })
+	for other := range c.hosts {
+		c.tcp.Cut(uplink(0, n), uplink(0, other))
+	}
+	return func() {
+		c.change(func() { c.drop = nil })
+		for other := range c.hosts {
+			c.tcp.Heal(uplink(0, n), uplink(0, other))
+		}
+	}
+}
+
+// conn returns what host from reports about its connection to host to.
+func (c *cluster) conn(from, to int) mesh.ConnStatus {
+	for _, conn := range c.hosts[from].router.Status().Connections {
+		if conn.Name == c.hosts[to].sw.Forwarder().Self() {
+			return conn
+		}
+	}
+	return mesh.ConnStatus{}
+}
+
+func (h *clusterHost) WriteBatch(msgs []sleeve.Message) (int, error) {
+	c := h.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, m := range msgs {
+		from := m.Local
+		if !from.IsValid() {
+			from = h.addrs[0]
+		} else if c.owners[from] != h {
+			return i, syscall.EINVAL
+		}
+		to := c.owners[m.Remote.Addr()]
+		if to == nil || c.rand.Float64() < c.loss || c.drop != nil && c.drop(from, m.Remote.Addr(), len(m.Data)+28) {
+			continue
+		}
+		arrived := sleeve.Message{Data: bytes.Clone(m.Data), Remote: netip.AddrPortFrom(from, 6783)}
+		time.AfterFunc(c.delay+time.Duration(c.rand.Float64()*float64(c.jitter)), func() {
+			select {
+			case to.queue <- arrived:
+			default:
+			}
+		})
+	}
+	return len(msgs), nil
+}
+
+func (h *clusterHost) ReadBatch(_ int, msgs []sleeve.Message) (int, error) {
+	select {
+	case m := <-h.queue:
+		msgs[0].Data, msgs[0].Remote = append(msgs[0].Data[:0], m.Data...), m.Remote
+		return 1, nil
+	case <-h.closed:
+		return 0, net.ErrClosed
+	}
+}
+
+func (h *clusterHost) Queues() int                     { return 1 }
+func (h *clusterHost) PathMTU(netip.Addr) (int, error) { return 1500, nil }
+func (h *clusterHost) LocalAddr() netip.AddrPort       { return netip.MustParseAddrPort("0.0.0.0:6783") }
+func (h *clusterHost) Close() error                    { h.once.Do(func() { close(h.closed) }); return nil }
+
+// pinger sends IPv4 packets from a container on host 1 to a container on host 2, which returns them.
+type pinger struct {
+	mu      sync.Mutex
+	last    time.Time
+	longest time.Duration
+}
+
+// ping starts a pinger. The packets may be fragmented; an answer counts when its first fragment arrives.
+func (c *cluster) ping(interval time.Duration, size int) *pinger {
+	packet := func(from, to byte) []byte {
+		f := append([]byte{2, 1, 0, 0, 0, to, 2, 1, 0, 0, 0, from, 8, 0, 0x45}, make([]byte, size-1)...)
+		binary.BigEndian.PutUint16(f[16:], uint16(size))
+		return f
+	}
+	first := func(f []byte) bool { return len(f) > 21 && f[12] == 8 && f[13] == 0 && f[21] == 0 }
+	p, one, two := &pinger{}, c.hosts[1].port, c.hosts[2].port
+	request, reply := packet(1, 2), packet(2, 1)
+	ctx := c.t.Context()
+	go func() {
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				_ = one.Inject(request)
+			case f := <-two.Written():
+				if first(f) {
+					_ = two.Inject(reply)
+				}
+			case f := <-one.Written():
+				if first(f) {
+					p.mu.Lock()
+					p.last, p.longest = time.Now(), max(p.longest, time.Since(p.last))
+					p.mu.Unlock()
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	time.Sleep(3 * time.Second)
+	return p
+}
+
+// gap lets time pass, and returns the longest time without an answer during it.
+func (p *pinger) gap(d time.Duration) time.Duration {
+	p.mu.Lock()
+	p.last, p.longest = time.Now(), 0
+	p.mu.Unlock()
+	time.Sleep(d)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(p.longest, time.Since(p.last))
+}
