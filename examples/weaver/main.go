@@ -1,26 +1,17 @@
-// Command weaver is the reference daemon of Overweave and its command line. It connects containers on several hosts by one
-// Ethernet network, with address allocation and DNS, and without a central store.
+// Command weaver is the reference daemon of Overweave and its command line. It connects containers
+// on many hosts to one Ethernet network, with address allocation, DNS and encryption, and needs no
+// central store.
 //
-//	weaver launch [flags] [PEER...]   run the daemon
-//	weaver attach NETNS               give a network namespace an interface on the overlay
-//	weaver status                     show the state of the daemon
-//	weaver connect PEER               connect to more peers
-//	weaver forget PEER                stop connecting to peers
-//	weaver rmpeer PEER                take over the addresses of a host that was removed permanently
-//	weaver leave                      transfer this host's addresses to other peers, before it is removed
-//	weaver reset                      remove the interfaces, rules and devices of a stopped daemon
-//	weaver downgrade                  prepare this host for Weave Net 2.8
-//	weaver check                      find what may prevent this host from working
-//	weaver trace A B                  follow a packet from one container to another
-//	weaver watch                      print what happens in the network
-//	weaver top                        show the traffic of this host
-//	weaver ui                         show hosts, containers and links in a browser
-//	weaver policy                     explain Kubernetes network policies, and show what they deny
-//	weaver cluster                    be the network of a Kubernetes cluster
-//	weaver demo                       run several hosts on this machine, in network namespaces
+//	weaver demo                run a small cluster on this machine
+//	weaver launch [PEER...]    run the daemon
+//	weaver attach CONTAINER    connect a container to the network
+//	weaver status              show the health of this host and its peers
 //
-// If a container runtime runs it, it acts as a CNI plugin: see package cni. By the name weave, for instance through a symbolic link,
-// it is the command of Weave Net: see package weave.
+// Run "weaver --help" for all commands; docs/flags.md is the reference.
+//
+// When a container runtime starts the program, it acts as a CNI plugin (see package cni). When it is
+// called by the name weave, usually through a symbolic link, it acts as Weave Net's command (see
+// package weave).
 package main
 
 import (

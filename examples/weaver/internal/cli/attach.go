@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
 	"github.com/overweave/overweave/examples/weaver/weave"
 	"github.com/overweave/overweave/internal/device"
@@ -23,17 +24,23 @@ func newAttach() *cobra.Command {
 	var subnet string
 	cmd := &cobra.Command{
 		Use:   "attach CONTAINER",
-		Short: "Give a container an interface on the overlay; prints its addresses. CONTAINER is a network namespace (path, name or PID), or the name or ID of a Docker container",
-		Args:  cobra.ExactArgs(1),
+		Short: "Connect a container to the network",
+		Long: `Give a container an interface on the overlay network and print its addresses.
+
+CONTAINER is the name or ID of a Docker container, or a network namespace given by its name, its
+path or the ID of a process in it.`,
+		Example: `  weaver attach --name web web
+  weaver attach --address 10.32.5.1/12 /run/netns/test`,
+		Args: cobra.ExactArgs(1),
 	}
 	socket := addSocketFlag(cmd)
-	cmd.Flags().StringSliceVar(&addrs, "address", nil, "address with prefix length to claim (default: allocated)")
-	cmd.Flags().StringSliceVar(&r.Names, "name", nil, "name to register for the addresses")
+	cmd.Flags().StringSliceVar(&addrs, "address", nil, "use this address, in CIDR notation (default: allocate one)")
+	cmd.Flags().StringSliceVar(&r.Names, "name", nil, "DNS name to register for the addresses")
 	cmd.Flags().StringVar(&r.ID, "id", "", "ID of the attachment (default: derived from the namespace)")
 	cmd.Flags().StringVar(&r.Interface, "interface", device.DefaultInterface, "name of the interface in the namespace")
-	cmd.Flags().StringVar(&subnet, "subnet", "", "subnet for the allocated address (default: that of the daemon)")
+	cmd.Flags().StringVar(&subnet, "subnet", "", "subnet to allocate from (default: the daemon's default subnet)")
 	cmd.Flags().BoolVar(&r.DefaultRoute, "default-route", false, "make the host the default gateway of the namespace; requires launch --expose")
-	cmd.Flags().BoolVar(&r.NoMulticastRoute, "no-multicast-route", false, "add no route for multicast")
+	cmd.Flags().BoolVar(&r.NoMulticastRoute, "no-multicast-route", false, "do not add a multicast route")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, missing := lookUpContainer(cmd.Context(), args[0])
 		if r.NetNS = absolute(args[0]); c.NetNS != "" {
@@ -66,7 +73,7 @@ func newAttach() *cobra.Command {
 		if cmd.Flags().Changed("name") {
 			for _, name := range r.Names { // the daemon ignores those outside of its domain
 				if _, err := fullName(cmd.Context(), weave.Host{Client: client}, name); err != nil {
-					fmt.Fprintln(cmd.ErrOrStderr(), "WARNING: name not registered:", err)
+					fmt.Fprintln(cmd.ErrOrStderr(), "WARNING: name not registered:", escape.Line(err.Error()))
 				}
 			}
 		}
@@ -94,15 +101,21 @@ func newDetach() *cobra.Command {
 	var r api.DetachRequest
 	cmd := &cobra.Command{
 		Use:   "detach [CONTAINER]",
-		Short: "Detach a container from the overlay; frees its addresses and names",
-		Args:  cobra.MaximumNArgs(1),
+		Short: "Disconnect a container from the network",
+		Long: `Remove a container's interface and release its addresses and DNS names.
+
+CONTAINER is the name or ID of a Docker container, or a network namespace given by its name, its
+path or the ID of a process in it.`,
+		Example: `  weaver detach web
+  weaver detach --id web/eth1`,
+		Args: cobra.MaximumNArgs(1),
 	}
 	socket := addSocketFlag(cmd)
-	cmd.Flags().StringVar(&r.ID, "id", "", "ID of the attachment, instead of the container; required if that has several")
+	cmd.Flags().StringVar(&r.ID, "id", "", "select the attachment by its ID; required if the container has several")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		r.NetNS = absolute(strings.Join(args, ""))
 		if (r.NetNS == "") == (r.ID == "") {
-			return fmt.Errorf("want a namespace or --id, and not both")
+			return errors.New("specify either a container or --id, but not both")
 		}
 		client, err := newClient(*socket)
 		if err != nil {

@@ -5,24 +5,30 @@ import (
 	"encoding/json"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/check"
-	"github.com/overweave/overweave/examples/weaver/internal/launch"
 )
 
 func newCheck() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check [PEER...]",
-		Short: "Find what may prevent this host from working, before and after weaver is installed",
-		Long: "Find what may prevent this host from working, before and after weaver is installed. It changes nothing, and takes ten seconds at most.\n" +
-			"Give it the flags that `weaver launch` gets; if the daemon runs, its settings count. PEER is host or host:port. The exit code is 1 if a check failed.",
+		Short: "Look for problems on this host",
+		Long: `Look for anything that could keep this host from working: ports, files, routes, firewalls, name
+servers, peers and links. The check changes nothing and takes at most ten seconds. The exit status
+is 1 if any check fails.
+
+Before the daemon runs, pass the same flags and peers as to "weaver launch"; all of its flags are
+accepted. While the daemon runs, its own settings are checked instead.`,
+		Example: `  weaver check
+  weaver check --ipalloc-range 10.48.0.0/16 host2 host3`,
 	}
-	var f launch.Flags
-	f.Register(cmd.Flags())
+	f := addLaunchFlags(cmd.Flags())
+	f.VisitAll(func(flag *pflag.Flag) { flag.Hidden = flag.Name != "http-addr" }) // launch documents them
 	asJSON := cmd.Flags().Bool("json", false, "print the results as JSON")
 	cmd.RunE = func(cmd *cobra.Command, peers []string) error {
-		d, err := f.Config(version, peers)
+		d, err := f.config(peers)
 		if err != nil {
 			return err
 		}
@@ -46,5 +52,6 @@ func newCheck() *cobra.Command {
 		}
 		return err
 	}
+	addConfigFlag(cmd, configOfLaunch)
 	return cmd
 }

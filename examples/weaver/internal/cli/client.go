@@ -12,7 +12,7 @@ import (
 
 // addSocketFlag adds the flag for the address of the control socket.
 func addSocketFlag(cmd *cobra.Command) *string {
-	return cmd.Flags().String("http-addr", api.DefaultSocket, "control socket of the daemon: a path, or host:port")
+	return cmd.Flags().String("http-addr", api.DefaultSocket, "the daemon's control socket, as a path or host:port")
 }
 
 // newClient returns a client for the daemon at the given address, the value of the flag.

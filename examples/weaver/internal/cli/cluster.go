@@ -23,9 +23,16 @@ import (
 
 // newClusterCommand returns the commands for the add-on of a Kubernetes cluster.
 func newClusterCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "cluster", Short: "Be the network of a Kubernetes cluster", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use:   "cluster",
+		Short: "Install and run the Kubernetes add-on",
+		Args:  cobra.NoArgs,
+	}
 	cmd.AddCommand(newManifest(), &cobra.Command{
-		Use: "run [FLAG...]", Short: "Run the daemon in a pod of the cluster, with settings from the environment and flags of launch",
+		Use:   "run [FLAG...]",
+		Short: "Run the daemon in a pod of the add-on",
+		Long: `Run the daemon in a pod of the add-on. Settings come from the environment and from any flags of
+"weaver launch".`,
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if slices.Contains(args, "--help") || slices.Contains(args, "-h") {
@@ -34,8 +41,10 @@ func newClusterCommand() *cobra.Command {
 			return runInCluster(cmd.Context(), args)
 		},
 	}, &cobra.Command{
-		Use: "downgrade", Short: "Prepare a node for Weave Net 2.8, in an init container of its pod", Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error { return downgradeNode(addon.ReadEnvironment(os.Getenv)) },
+		Use:   "downgrade",
+		Short: "Prepare a node for Weave Net 2.8, from an init container",
+		Args:  cobra.NoArgs,
+		RunE:  func(*cobra.Command, []string) error { return downgradeNode(addon.ReadEnvironment(os.Getenv)) },
 	})
 	return cmd
 }
@@ -44,7 +53,9 @@ func newManifest() *cobra.Command {
 	var m addon.Manifest
 	var env []string
 	cmd := &cobra.Command{
-		Use: "manifest [-- FLAG...]", Short: "Print the manifest that installs the add-on; further flags are those of launch",
+		Use:     "manifest [-- FLAG...]",
+		Short:   "Print the manifest that installs the add-on",
+		Long:    "Print the manifest that installs the add-on. Flags after \"--\" are passed to \"weaver launch\".",
 		Example: "  weaver cluster manifest --password-secret weave-passwd | kubectl apply -f -",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, v := range env {
@@ -54,14 +65,17 @@ func newManifest() *cobra.Command {
 				}
 				m.Env = append(m.Env, addon.Variable{Name: name, Value: value})
 			}
+			if err := checkBooleans(newLaunch().Flags(), args); err != nil { // fail here rather than in every pod
+				return err
+			}
 			m.Args = args
 			return m.Write(cmd.OutOrStdout())
 		},
 	}
 	s := cmd.Flags()
 	s.StringVar(&m.Image, "image", "overweave/weaver:"+version, "container image")
-	s.StringVar(&m.Secret, "password-secret", "", "Secret with the password, in a key of the same name (default: no encryption)")
-	s.StringArrayVar(&env, "env", nil, "variable of the add-on as NAME=VALUE, such as IPALLOC_RANGE=10.0.0.0/16")
+	s.StringVar(&m.Secret, "password-secret", "", "name of the Secret that holds the password, under a key of the same name (default: no encryption)")
+	s.StringArrayVar(&env, "env", nil, "environment variable for the add-on, as NAME=VALUE, such as IPALLOC_RANGE=10.0.0.0/16")
 	return cmd
 }
 
@@ -75,7 +89,7 @@ func calledByWeaveNet(ctx context.Context) (done bool, err error) {
 	case filepath.Base(os.Args[0]) == "launch.sh":
 		return true, runInCluster(ctx, os.Args[1:])
 	case len(os.Args) == 1 && os.Getenv("KUBERNETES_SERVICE_HOST") != "":
-		slog.Info("network policies are enforced by the container weave; this one can be removed from the manifest")
+		slog.Info("the weave container enforces network policies; this container can be removed from the manifest")
 		<-ctx.Done()
 		return true, nil
 	}
@@ -121,7 +135,7 @@ func runInCluster(ctx context.Context, args []string) error {
 		if err := launch.Run(ctx, c); err != nil || ctx.Err() != nil {
 			return err
 		}
-		return errors.New("the daemon has ended")
+		return errors.New("the daemon stopped")
 	})
 	parts.Go(func() error { return a.Run(ctx) })
 	return parts.Wait()
@@ -151,14 +165,12 @@ func linkSocket(path, control string) error {
 
 // clusterConfig parses the flags of the daemon. bootstrapGiven reports whether they say how the first address ring is made.
 func clusterConfig(env addon.Environment, args []string) (c launch.Config, bootstrapGiven bool, err error) {
-	var f launch.Flags
-	cmd := &cobra.Command{}
-	f.Register(cmd.Flags())
-	if err := cmd.ParseFlags(append(env.Flags, args...)); err != nil {
+	f, err := parseLaunchFlags(append(env.Flags, args...))
+	if err != nil {
 		return c, false, err
 	}
-	c, err = f.Config(version, cmd.Flags().Args())
-	return c, cmd.Flags().Changed("ipalloc-init"), err
+	c, err = f.config(f.Args())
+	return c, f.Changed("ipalloc-init"), err
 }
 
 // findPeers asks the API server for the other nodes, until it answers. If it does not, a node that has run before goes on without.
@@ -175,7 +187,7 @@ func findPeers(ctx context.Context, a *addon.Addon, c launch.Config) (peers []st
 		case ctx.Err() != nil:
 			return nil, 0, ctx.Err()
 		case known && time.Now().After(end):
-			c.Log.Warn("the API server does not answer; connecting to the nodes of the last run", "err", err)
+			c.Log.Warn("API server not responding; connecting to the nodes known from the previous run", "err", err)
 			return nil, 0, nil
 		}
 		if reported != err.Error() {

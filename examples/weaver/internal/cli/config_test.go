@@ -15,14 +15,11 @@ import (
 
 // parseLaunch returns the configuration for flags of launch.
 func parseLaunch(args ...string) (launch.Config, error) {
-	var f launch.Flags
-	cmd := newLaunch()
-	cmd.ResetFlags()
-	f.Register(cmd.Flags())
-	if err := cmd.ParseFlags(args); err != nil {
+	f, err := parseLaunchFlags(args)
+	if err != nil {
 		return launch.Config{}, err
 	}
-	return f.Config(version, cmd.Flags().Args())
+	return f.config(f.Args())
 }
 
 // TestLaunchFlags checks that variants of flags, as people and tools write them, have the same meaning as the canonical form.

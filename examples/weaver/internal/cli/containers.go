@@ -38,7 +38,7 @@ func lookUpContainer(ctx context.Context, ref string) (c container.Container, er
 		return container.Container{}, fmt.Errorf("%w; %w", none, err)
 	}
 	if c.NetNS == "" {
-		return c, fmt.Errorf("the container %s does not run: it is %s", ref, c.State)
+		return c, fmt.Errorf("container %s is not running (state: %s)", ref, c.State)
 	}
 	return c, nil
 }
@@ -64,16 +64,20 @@ func addHostFlags(cmd *cobra.Command) func() (weave.Host, error) {
 	}
 }
 
-const addressHelp = "ADDRESS is an address with a prefix length, net:SUBNET for an allocated one of a subnet, or net:default"
-
 func newExpose() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "expose [ADDRESS...]",
-		Short: "Give this host an address on the overlay; prints it",
-		Long:  "Give this host addresses on the overlay, by default an allocated one. It keeps them until weaver hide.\n" + addressHelp,
+		Short: "Give this host an address on the network",
+		Long: `Give this host addresses on the overlay network and print them. By default one address is
+allocated. The host keeps its addresses until you run "weaver hide".
+
+Each ADDRESS is an address in CIDR notation, net:SUBNET for an address allocated from that subnet,
+or net:default.`,
+		Example: `  weaver expose
+  weaver expose --name gateway 10.32.0.254/12`,
 	}
 	host := addHostFlags(cmd)
-	name := cmd.Flags().String("name", "", "name to register for the addresses")
+	name := cmd.Flags().String("name", "", "DNS name to register for the addresses")
 	noMasquerade := cmd.Flags().Bool("no-masquerade", false, "do not masquerade traffic between the subnet and other networks")
 	return printsAddresses(cmd, host, func(ctx context.Context, h weave.Host, args []string) ([]netip.Prefix, error) {
 		full, err := fullName(ctx, h, *name)
@@ -87,8 +91,12 @@ func newExpose() *cobra.Command {
 func newHide() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hide [ADDRESS...]",
-		Short: "Remove addresses of this host from the overlay",
-		Long:  "Remove addresses of this host from the overlay, by default the allocated ones.\n" + addressHelp,
+		Short: "Remove this host's address from the network",
+		Long: `Remove addresses that "weaver expose" has added, by default the allocated ones.
+
+Each ADDRESS is an address in CIDR notation, net:SUBNET for an address allocated from that subnet,
+or net:default.`,
+		Example: "  weaver hide",
 	}
 	return printsAddresses(cmd, addHostFlags(cmd), func(ctx context.Context, h weave.Host, args []string) ([]netip.Prefix, error) {
 		return h.Hide(ctx, args)
@@ -127,7 +135,7 @@ func fullName(ctx context.Context, h weave.Host, name string) (string, error) {
 	}
 	domain, err := h.Client.WeaveNet(ctx, http.MethodGet, "/domain")
 	if refused := new(api.Error); errors.As(err, &refused) {
-		return "", errors.New("--name: the daemon serves no names, since it runs with --no-dns")
+		return "", errors.New("--name: the daemon runs with --no-dns")
 	}
 	if err != nil {
 		return "", err
@@ -144,13 +152,19 @@ func fullName(ctx context.Context, h weave.Host, name string) (string, error) {
 // newNameCommand returns the command dns-add or dns-remove.
 func newNameCommand(remove bool) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "dns-add [ADDRESS...] [CONTAINER]", Short: "Add a name for a container, or for addresses without one",
+		Use:   "dns-add [ADDRESS...] [CONTAINER]",
+		Short: "Register a DNS name",
+		Long:  "Register a DNS name for a container, or for addresses that belong to no container.",
+		Example: `  weaver dns-add web --name shop
+  weaver dns-add 192.0.2.7 --name printer`,
 	}
 	if remove {
-		cmd.Use, cmd.Short = "dns-remove [ADDRESS...] [CONTAINER]", "Remove names of a container, or of addresses without one"
+		cmd.Use, cmd.Short = "dns-remove [ADDRESS...] [CONTAINER]", "Remove DNS names"
+		cmd.Long = "Remove DNS names from a container, or from addresses that belong to no container."
+		cmd.Example = "  weaver dns-remove web --name shop"
 	}
 	host := addHostFlags(cmd)
-	name := cmd.Flags().String("name", "", "the name (default: the host name of the container, or all names of these addresses for dns-remove)")
+	name := cmd.Flags().String("name", "", "DNS name (default: the container's host name for dns-add, all names for dns-remove)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		h, err := host()
 		if err != nil {
@@ -162,7 +176,7 @@ func newNameCommand(remove bool) *cobra.Command {
 		}
 		n, err := weave.ParseNames(args, full)
 		if err != nil {
-			return fmt.Errorf("%w: see weaver %s --help", err, cmd.Name())
+			return fmt.Errorf("%w; see weaver %s --help", err, cmd.Name())
 		}
 		if remove {
 			return h.RemoveNames(cmd.Context(), n)
@@ -175,7 +189,10 @@ func newNameCommand(remove bool) *cobra.Command {
 func newList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ps [CONTAINER...]",
-		Short: "List the interfaces on the overlay: container, MAC address and addresses; works without a daemon",
+		Short: "List the containers on the network",
+		Long: `List this host's interfaces on the overlay network, each with its container, MAC address and IP
+addresses. This command works without a daemon.`,
+		Example: "  weaver ps",
 	}
 	host := addHostFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -191,7 +208,13 @@ func newList() *cobra.Command {
 }
 
 func newPrime() *cobra.Command {
-	cmd := &cobra.Command{Use: "prime", Short: "Wait until addresses can be allocated", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use:     "prime",
+		Short:   "Wait until addresses can be allocated",
+		Long:    "Create the address ring if the cluster has none yet, and wait until addresses can be allocated.",
+		Example: "  weaver prime",
+		Args:    cobra.NoArgs,
+	}
 	host := addHostFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		h, err := host()

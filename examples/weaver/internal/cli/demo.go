@@ -30,25 +30,29 @@ func newDemo() *cobra.Command {
 	var f demoFlags
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Run a cluster on this machine: hosts and containers in network namespaces, with a daemon on each host",
-		Args:  cobra.NoArgs,
+		Short: "Run a small cluster on this machine",
+		Long: `Run a cluster on this machine and measure it. Hosts and containers are network namespaces, and each
+host runs a real daemon. Everything is removed when the demo exits.`,
+		Example: `  weaver demo
+  weaver demo --hosts 5 --ui`,
+		Args: cobra.NoArgs,
 	}
 	s := cmd.Flags()
 	s.IntVar(&f.hosts, "hosts", 2, "number of hosts")
-	s.IntVar(&f.seconds, "seconds", 3, "duration of the TCP measurement")
-	s.StringVar(&f.password, "password", "", "password of the peers; empty: no encryption (default: random)")
+	s.IntVar(&f.seconds, "seconds", 3, "duration of the TCP throughput test in seconds")
+	s.StringVar(&f.password, "password", "", "password of the cluster; empty disables encryption (default: random)")
 	s.StringVar(&f.overlay, "overlay", "", "use only this overlay: fastdp2, fastdp, sleeve2 or sleeve (default: the best available)")
-	s.StringVar(&f.mode, "mode", "", "mode of the daemons, see launch")
-	s.DurationVar(&f.timeout, "timeout", time.Minute, "limit for the set-up; a busy or slow machine may need more")
-	s.BoolVar(&f.keep, "keep", false, "keep everything running until interrupted")
-	s.BoolVar(&f.ui, "ui", false, "keep everything running, and open the topology page: one host is disconnected again and again, and returns")
+	s.StringVar(&f.mode, "mode", "", "value of --mode for the daemons; see weaver launch --help")
+	s.DurationVar(&f.timeout, "timeout", time.Minute, "timeout for setting up the cluster; raise it on a slow machine")
+	s.BoolVar(&f.keep, "keep", false, "keep the cluster running until interrupted")
+	s.BoolVar(&f.ui, "ui", false, "keep the cluster running and open the topology page, while one host repeatedly fails and recovers")
 	s.BoolVar(&f.asJSON, "json", false, "print one JSON object instead of a table")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if f.seconds < 1 {
-			return fmt.Errorf("--seconds %d: want at least 1", f.seconds)
+			return fmt.Errorf("--seconds %d: must be at least 1", f.seconds)
 		}
 		if f.timeout <= 0 {
-			return fmt.Errorf("--timeout %v: want more than 0", f.timeout)
+			return fmt.Errorf("--timeout %v: must be positive", f.timeout)
 		}
 		page, closePage, err := openPage(f.ui)
 		defer closePage()
@@ -112,10 +116,4 @@ func keep(ctx context.Context, cluster *demo.Cluster, out io.Writer) {
 		fmt.Fprintf(out, "  weaver status --http-addr %s   # the daemon of %s\n", h.Socket(), h.Name)
 	}
 	<-ctx.Done()
-}
-
-// isTerminal reports whether f is a terminal, on which a line can be overwritten.
-func isTerminal(f *os.File) bool {
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }

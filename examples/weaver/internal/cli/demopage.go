@@ -97,7 +97,7 @@ func (p *demoPage) show(ctx context.Context, cluster *demo.Cluster, out io.Write
 	go func() { _ = server.Serve(p.listener) }() // until it is closed
 	openBrowser(out, page.URL(p.address))
 	last := cluster.Hosts[len(cluster.Hosts)-1]
-	fmt.Fprintf(out, "%s is disconnected after %v, and returns after %v more; interrupt this command to end the demo\n", last.Name, connectedTime, disconnectedTime)
+	fmt.Fprintf(out, "%s will disconnect after %v and reconnect %v later; press Ctrl-C to stop the demo\n", last.Name, connectedTime, disconnectedTime)
 	for {
 		if !pause(ctx, connectedTime) {
 			return

@@ -12,8 +12,12 @@ import (
 func newRemovePeer() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rmpeer PEER...",
-		Short: "Take over the addresses of hosts that were removed permanently; run it on one host only, and never for a host that may return",
-		Args:  cobra.MinimumNArgs(1),
+		Short: "Take over the addresses of a dead host",
+		Long: `Take over the address ranges of hosts that are permanently gone. Each PEER is a name or a nickname.
+
+Run this command on one host only, and never for a host that may come back.`,
+		Example: "  weaver rmpeer host3",
+		Args:    cobra.MinimumNArgs(1),
 	}
 	socket := addSocketFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -23,7 +27,7 @@ func newRemovePeer() *cobra.Command {
 		}
 		for _, peer := range args {
 			if input.Trim(peer) == "" {
-				return errors.New("want the name or the nickname of a peer")
+				return errors.New("missing peer; specify its name or nickname")
 			}
 			answer, err := client.TakeOver(cmd.Context(), peer)
 			if err != nil {
@@ -39,8 +43,11 @@ func newRemovePeer() *cobra.Command {
 func newLeave() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "leave",
-		Short: "Transfer this host's addresses to other peers, before it is removed permanently; detach its containers first",
-		Args:  cobra.NoArgs,
+		Short: "Hand this host's addresses over to its peers",
+		Long: `Transfer this host's address ranges to other peers before you remove the host for good. Detach its
+containers first.`,
+		Example: "  weaver leave && systemctl disable --now weaver",
+		Args:    cobra.NoArgs,
 	}
 	socket := addSocketFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -11,13 +11,13 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/background"
 	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
-	"github.com/overweave/overweave/examples/weaver/internal/launch"
 )
 
 // newDockerPlugin returns the command with which the daemon starts the relay of the Docker plugin. A service manager may run it,
@@ -27,8 +27,10 @@ func newDockerPlugin() *cobra.Command {
 	var background bool
 	cmd := &cobra.Command{
 		Use:   docker.RelayCommand,
-		Short: "Listen for Docker's calls to the network driver, also while no daemon runs",
-		Args:  cobra.NoArgs,
+		Short: "Relay Docker's calls to the network driver",
+		Long: `Listen for Docker's calls to the network driver and relay them to the daemon. The daemon starts this
+command itself. Run it from a service manager to make the driver available before the daemon starts.`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if background {
 				return runInBackground("--plugin-mesh-socket", r.Socket, "--http-addr", r.Control)
@@ -40,7 +42,7 @@ func newDockerPlugin() *cobra.Command {
 	s := cmd.Flags()
 	s.StringVar(&r.Socket, "plugin-mesh-socket", docker.DefaultPluginSocket, "socket on which Docker calls the driver")
 	s.StringVar(&r.Control, "http-addr", api.DefaultSocket, "control socket of the daemon")
-	s.BoolVar(&background, "background", false, "return at once, and keep running")
+	s.BoolVar(&background, "background", false, "return immediately and keep running in the background")
 	return cmd
 }
 
@@ -61,13 +63,12 @@ func retireDocker(ctx context.Context, s background.Service, socket string) erro
 	if err != nil {
 		return err
 	}
-	var f launch.Flags
-	cmd := &cobra.Command{}
-	f.Register(cmd.Flags())
-	if err := cmd.ParseFlags(job.Args); err != nil {
+	f := addLaunchFlags(pflag.NewFlagSet("launch", pflag.ContinueOnError))
+	acceptYesAndNo(f.FlagSet)
+	if err := f.Parse(job.Args); err != nil {
 		return err
 	}
-	c, _ := f.Config(version, nil) // an invalid flag must not prevent the cleanup
+	c, _ := f.daemon.Config(version, nil) // an invalid flag must not prevent the cleanup
 	relay := plugin.Relay{Socket: cmp.Or(c.Docker.PluginSocket, docker.DefaultPluginSocket), Control: socket}
 	busy, err := engine.Retire(ctx, cmp.Or(c.Docker.API, engine.Address(job.Variable)), relay)
 	if errors.Is(err, engine.ErrNotRetired) {
@@ -79,7 +80,7 @@ func retireDocker(ctx context.Context, s background.Service, socket string) erro
 		for i, id := range busy {
 			busy[i] = id[:min(shown, len(id))]
 		}
-		fmt.Fprintf(os.Stderr, "WARNING: the Docker network %s stays, since containers are on it: %s\n", engine.DefaultNetwork, strings.Join(busy, " "))
+		fmt.Fprintf(os.Stderr, "WARNING: the Docker network %s was not removed because containers still use it: %s\n", engine.DefaultNetwork, strings.Join(busy, " "))
 	}
 	return err
 }

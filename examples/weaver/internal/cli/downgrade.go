@@ -14,9 +14,12 @@ import (
 func newDowngrade() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "downgrade",
-		Short: "Prepare this host for Weave Net 2.8, with its containers and addresses, after the daemon was stopped; prints the next step",
+		Short: "Prepare this host to return to Weave Net 2.8",
+		Long: `Prepare this host to run Weave Net 2.8 again, keeping its containers and their addresses. Stop the
+daemon first. The command prints the next step.`,
+		Example: "  systemctl stop weaver && weaver downgrade",
 	}
-	file := cmd.Flags().String("export", "", "data file to write for Weave Net (default: the one it had on this host)")
+	file := cmd.Flags().String("export", "", "where to write Weave Net's data file (default: its previous location on this host)")
 	return afterDaemon(cmd, func(c launch.Config) error {
 		d, err := launch.Downgrade(c, *file)
 		if err != nil {

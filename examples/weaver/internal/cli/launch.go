@@ -3,7 +3,6 @@ package cli
 import (
 	"errors"
 	"log/slog"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -13,26 +12,42 @@ import (
 )
 
 func newLaunch() *cobra.Command {
-	var f launch.Flags
 	cmd := &cobra.Command{
-		Use:   "launch [flags] [PEER...]",
-		Short: "Run the daemon in the foreground, connected to the given peers (host or host:port)",
-		RunE: func(cmd *cobra.Command, peers []string) error {
-			c, err := f.Config(version, peers)
-			if err != nil {
-				return err
-			}
-			return launch.Run(cmd.Context(), c)
-		},
+		Use:   "launch [PEER...]",
+		Short: "Run the daemon in the foreground",
+		Long: `Run the daemon in the foreground and connect to the given peers.
+
+Each PEER is host or host:port. One peer is enough to join a cluster; the others are discovered.
+Traffic is encrypted only if you set a password, which must be the same on all hosts.
+
+The file for --config is YAML. Its keys are the names of the flags below, plus "peers" for the list
+of peers. Unknown keys are errors, and the command line overrides the file.`,
+		Example: `  weaver launch --password-file /etc/weaver/password host2 host3
+  weaver launch --expose --ipalloc-range 10.48.0.0/16 host2
+  weaver launch --config /etc/weaver/config.yaml`,
 	}
-	f.Register(cmd.Flags())
+	f := addLaunchFlags(cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, peers []string) error {
+		c, err := f.config(peers)
+		if err != nil {
+			return err
+		}
+		return launch.Run(cmd.Context(), c)
+	}
+	addConfigFlag(cmd, "read flags and peers from this YAML file")
 	return cmd
 }
+
+// configOfLaunch is the help text of --config for commands other than launch.
+const configOfLaunch = "read flags from the YAML file that launch uses"
 
 func newReset() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reset",
-		Short: "Remove the interfaces, bridge, firewall rules, datapath and encryption of a stopped daemon from this host; keeps its files",
+		Short: "Remove a stopped daemon's devices and firewall rules",
+		Long: `Remove the container interfaces, bridge, datapath, firewall rules and IPsec state that a stopped
+daemon has left on this host. The daemon's files are kept.`,
+		Example: "  systemctl stop weaver && weaver reset",
 	}
 	return afterDaemon(cmd, launch.Reset)
 }
@@ -40,16 +55,17 @@ func newReset() *cobra.Command {
 // afterDaemon completes a command for a host on which the daemon is stopped.
 func afterDaemon(cmd *cobra.Command, run func(launch.Config) error) *cobra.Command {
 	var p core.LocalFlags
-	p.Register(cmd.Flags(), "control socket, to check that no daemon runs; blank: no check")
+	p.Register(cmd.Flags(), "control socket, used to verify that the daemon is stopped; empty skips the check")
 	cmd.Args = cobra.NoArgs
-	cmd.RunE = func(*cobra.Command, []string) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var errs flagvalue.Errors
-		c := core.Config{Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))}
+		c := core.Config{Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelWarn}))}
 		p.Read(&errs, &c)
 		if len(errs) > 0 {
 			return errors.Join(errs...)
 		}
 		return run(launch.Config{Config: c})
 	}
+	addConfigFlag(cmd, configOfLaunch)
 	return cmd
 }

@@ -6,14 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
 	"syscall"
-
-	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/cni"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
@@ -70,61 +67,7 @@ func Main(customVersion string) int {
 	return 0
 }
 
-// execute runs the weaver command with the given arguments.
-func execute(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	root := newRoot()
-	root.SetArgs(args)
-	root.SetOut(stdout)
-	root.SetErr(stderr)
-	return root.ExecuteContext(ctx)
-}
-
 // exitCode is an error that ends the process with an exit code, and prints nothing.
 type exitCode int
 
 func (c exitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
-
-func newRoot() *cobra.Command {
-	root := &cobra.Command{
-		Use:           "weaver",
-		Short:         "One Ethernet across hosts, without a central store",
-		SilenceUsage:  true,
-		SilenceErrors: true,
-	}
-	root.CompletionOptions.DisableDefaultCmd = true
-	root.DisableSuggestions = true // errors have one line
-	root.AddCommand(newLaunch(), newAttach(), newDetach(), newStatus(), newConnect(), newForget(), newRemovePeer(), newLeave(), newReset(), newDowngrade(), newDemo(), newVersion(), newSupervise(), newDockerPlugin())
-	root.AddCommand(newExpose(), newHide(), newNameCommand(false), newNameCommand(true), newList(), newReport(), newPrime(), newPolicy(), newClusterCommand())
-	root.AddCommand(newTrace(), newWatch(), newTop(), newUI(), newCheck(), newCheckEnv())
-	referToHelp(root)
-	return root
-}
-
-// referToHelp adds the command for help to errors about unknown flags, and about a wrong number of arguments.
-func referToHelp(cmd *cobra.Command) {
-	explain := func(cmd *cobra.Command, err error) error {
-		if err == nil {
-			return nil
-		}
-		return fmt.Errorf("%w: see %s --help", err, cmd.CommandPath())
-	}
-	cmd.SetFlagErrorFunc(explain)
-	if check := cmd.Args; check != nil {
-		cmd.Args = func(cmd *cobra.Command, args []string) error { return explain(cmd, check(cmd, args)) }
-	}
-	for _, c := range cmd.Commands() {
-		referToHelp(c)
-	}
-}
-
-func newVersion() *cobra.Command {
-	return &cobra.Command{
-		Use:   "version",
-		Short: "Print the version",
-		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), "weaver", version)
-			return err
-		},
-	}
-}

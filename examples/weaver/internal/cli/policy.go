@@ -22,7 +22,7 @@ const getState = kubernetes.StateCommand
 func newPolicy() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "policy",
-		Short: "Explain the network policies of a Kubernetes cluster, and show what they deny",
+		Short: "Debug Kubernetes network policies",
 		Args:  cobra.NoArgs,
 	}
 	cmd.AddCommand(newPolicyExplain(), newPolicyWatch())
@@ -32,9 +32,12 @@ func newPolicy() *cobra.Command {
 func newPolicyExplain() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain POD POD:PORT[/PROTOCOL]",
-		Short: "Name the rule that allows or denies a connection; each POD is NAMESPACE/NAME or an address",
-		Example: "  " + getState + " | weaver policy explain shop/web shop/db:5432\n" +
-			"  weaver policy explain --state cluster.json 192.0.2.7 shop/web:http",
+		Short: "Show which rule allows or denies a connection",
+		Long: `Show which network policy rule allows or denies a connection. Each POD is NAMESPACE/NAME or an
+address.`,
+		Example: `  kubectl get namespaces,pods,networkpolicies -A -o json > cluster.json
+  weaver policy explain --state cluster.json shop/web shop/db:5432
+  weaver policy explain --state cluster.json 192.0.2.7 shop/web:http`,
 		Args: cobra.ExactArgs(2),
 	}
 	file := cmd.Flags().String("state", "-", "file with the output of '"+getState+"'; - for standard input")
@@ -75,11 +78,12 @@ func readState(cmd *cobra.Command, file string) (state *policy.State, err error)
 
 func newPolicyWatch() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "watch",
-		Short: "Print the connections that network policies deny on this host",
-		Args:  cobra.NoArgs,
+		Use:     "watch",
+		Short:   "Print the connections that policies deny on this host",
+		Example: "  weaver policy watch --state cluster.json",
+		Args:    cobra.NoArgs,
 	}
-	file := cmd.Flags().String("state", "", "file with the output of '"+getState+"', to print the reasons")
+	file := cmd.Flags().String("state", "", "file with the output of '"+getState+"'; adds the reason to each line")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var state *policy.State
 		if *file != "" {

@@ -19,18 +19,22 @@ import (
 
 func newReport() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "report [-f TEMPLATE | --archive [--all-hosts] [--anonymize]]",
-		Short: "Write an archive for a bug report; or print the report in the format of Weave Net, or a Go template on it",
-		Long: "Without --archive, print the report in the format of Weave Net, or a Go template on it; see also status --json.\n" +
-			"With --archive, write the state, log, last events and network configuration of this host to a file. It contains no passwords or keys.",
+		Use:   "report",
+		Short: "Collect data for a bug report",
+		Long: `With --archive, write this host's state, log, recent events and network configuration to a file that
+you can attach to a bug report. The archive contains no passwords or keys.
+
+Without --archive, print the daemon's report in Weave Net's format. See also "weaver status --json".`,
+		Example: `  weaver report --archive --all-hosts --anonymize
+  weaver report -f '{{.Router.Name}}'`,
 		Args: cobra.NoArgs,
 	}
 	host := addHostFlags(cmd)
-	format := cmd.Flags().StringP("format", "f", "{{json .}}", "Go template on the fields of the report")
-	archive := cmd.Flags().Bool("archive", false, "write an archive for a bug report, and print its name")
-	output := cmd.Flags().StringP("output", "o", "", "name of the archive; - for standard output (default: one with host and time)")
-	all := cmd.Flags().Bool("all-hosts", false, "with --archive, include all hosts of the mesh")
-	anonymize := cmd.Flags().Bool("anonymize", false, "with --archive, replace all IP and MAC addresses, each by the same one everywhere")
+	format := cmd.Flags().StringP("format", "f", "{{json .}}", "format the report with this Go template")
+	archive := cmd.Flags().Bool("archive", false, "write an archive for a bug report and print its name")
+	output := cmd.Flags().StringP("output", "o", "", "file name of the archive, or - for standard output (default: derived from host and time)")
+	all := cmd.Flags().Bool("all-hosts", false, "with --archive, include every host in the cluster")
+	anonymize := cmd.Flags().Bool("anonymize", false, "with --archive, replace all IP and MAC addresses with consistent pseudonyms")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		h, err := host()
 		if err != nil {

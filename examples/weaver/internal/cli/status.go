@@ -2,39 +2,62 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
 func newStatus() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status [connections|peers|dns|ipam|targets]",
-		Short: "Show the state of the daemon",
-		Args:  cobra.MaximumNArgs(1),
+		Short: "Show the health of this host and its peers",
+		Long: `Show the health of this host and its peers.
+
+On a terminal, status prints one line of health and a table of peers, in colour unless NO_COLOR is
+set. With --details, or when the output is not a terminal, it prints the full status in a layout
+that scripts can rely on. An argument selects one part of the status.`,
+		Example: `  weaver status
+  weaver status connections
+  weaver status --json`,
+		Args: cobra.MaximumNArgs(1),
 	}
 	socket := addSocketFlag(cmd)
 	asJSON := cmd.Flags().Bool("json", false, "print the whole report as JSON")
+	details := cmd.Flags().Bool("details", false, "print the full status even on a terminal")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		client, err := newClient(*socket)
 		if err != nil {
 			return err
 		}
-		if *asJSON {
+		out, part := cmd.OutOrStdout(), strings.Join(args, "")
+		if *asJSON || part == "" && !*details && isTerminal(os.Stdout) {
 			report, err := client.Report(cmd.Context())
 			if err != nil {
 				return err
 			}
-			out := json.NewEncoder(cmd.OutOrStdout())
-			out.SetIndent("", "  ")
-			return out.Encode(report)
+			if !*asJSON {
+				_, err = io.WriteString(escape.Raw(out), overview(report, painter(colourAllowed())))
+				return err
+			}
+			encoder := json.NewEncoder(out)
+			encoder.SetIndent("", "  ")
+			return encoder.Encode(report)
 		}
-		text, err := client.StatusText(cmd.Context(), strings.Join(args, ""))
+		text, err := client.StatusText(cmd.Context(), part)
+		if match := closest(part, statusParts); errors.As(err, new(*api.Error)) && match != "" && match != part {
+			return fmt.Errorf("%w; did you mean %q?", err, match)
+		}
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprint(cmd.OutOrStdout(), text)
+		_, err = io.WriteString(out, text)
 		return err
 	}
 	return cmd

@@ -18,15 +18,17 @@ import (
 func newTop() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Show the traffic of this host: by link, container and multicast group",
-		Long:  "Show the traffic of this host by link, container and multicast group: continuously on a terminal, once elsewhere.",
-		Args:  cobra.NoArgs,
+		Short: "Show traffic by link and container",
+		Long: `Show this host's traffic by link, container and multicast group. On a terminal the display refreshes
+continuously; otherwise one measurement is printed.`,
+		Example: "  weaver top --interval 5s",
+		Args:    cobra.NoArgs,
 	}
 	socket := addSocketFlag(cmd)
-	interval := cmd.Flags().Duration("interval", 2*time.Second, "time between two measurements, at least 1s")
+	interval := cmd.Flags().Duration("interval", 2*time.Second, "time between measurements, at least 1s")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *interval < time.Second {
-			return fmt.Errorf("--interval %v: want at least 1s", *interval)
+			return fmt.Errorf("--interval %v: must be at least 1s", *interval)
 		}
 		client, err := newClient(*socket)
 		if err != nil {

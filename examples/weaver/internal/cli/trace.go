@@ -14,16 +14,20 @@ func newTrace() *cobra.Command {
 	var r trace.Request
 	cmd := &cobra.Command{
 		Use:   "trace FROM TO [icmp|tcp/PORT|udp/PORT]",
-		Short: "Follow a packet from one container to another, on any hosts, and say where and why it is dropped",
-		Long: "Follow a packet from one container to another, on any hosts, and say where and why it is dropped.\n" +
-			"FROM and TO are DNS names, IDs or addresses of containers, NAMESPACE/POD, or addresses of hosts on the overlay.",
-		Example: "  weaver trace web db tcp/5432\n  weaver trace --live web db tcp/5432",
-		Args:    cobra.RangeArgs(2, 3),
+		Short: "Follow a packet between two containers",
+		Long: `Send a probe from one container to another, on any hosts, and show where it goes. If it is dropped,
+trace says where and why. The exit status is 1 unless the packet is known to have arrived.
+
+FROM and TO are DNS names, container IDs, NAMESPACE/POD, or addresses on the overlay network.`,
+		Example: `  weaver trace web db tcp/5432
+  weaver trace --live web db tcp/5432
+  weaver trace --size 1376 web db`,
+		Args: cobra.RangeArgs(2, 3),
 	}
 	socket := addSocketFlag(cmd)
-	cmd.Flags().BoolVar(&r.Live, "live", false, "send no probe, but follow the next packet of that protocol between the containers")
-	cmd.Flags().DurationVar(&r.Wait, "wait", 30*time.Second, "with --live, how long to wait for it")
-	cmd.Flags().IntVar(&r.Size, "size", 0, "length of an ICMP probe in bytes, which is not fragmented (default: a small one)")
+	cmd.Flags().BoolVar(&r.Live, "live", false, "follow the next real packet between the containers instead of sending a probe")
+	cmd.Flags().DurationVar(&r.Wait, "wait", 30*time.Second, "how long --live waits for a packet")
+	cmd.Flags().IntVar(&r.Size, "size", 0, "size of the ICMP probe in bytes; it is sent with fragmentation disabled (default: small)")
 	asJSON := cmd.Flags().Bool("json", false, "print the result as JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if r.From, r.To = containerID(cmd.Context(), args[0]), containerID(cmd.Context(), args[1]); len(args) > 2 {

@@ -24,14 +24,20 @@ import (
 func newUI() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ui [PEER...]",
-		Short: "Show hosts, containers, links and traffic in a browser",
-		Long: "Show hosts, containers, links and traffic in a browser. The page is served on a loopback address and needs the token in the printed URL.\n" +
-			"Without PEER it comes from the daemon of this host. With PEER, which is host or host:port, this command joins the mesh as a peer\n" +
-			"without containers, so that it runs on any machine. The password is in $" + core.PasswordVariable + ".",
+		Short: "Show the cluster in a browser",
+		Long: `Show hosts, containers, links and traffic in a browser. The page is served on a loopback address and
+requires the token in the printed URL.
+
+Without arguments, the data comes from this host's daemon. With a PEER (host or host:port), the
+command joins the cluster itself, so it works on a machine without a daemon. It then takes the
+password from --password-file or $WEAVE_PASSWORD.`,
+		Example: `  weaver ui
+  weaver ui --password-file ~/.weaver-password host1`,
 	}
 	socket := addSocketFlag(cmd)
-	listen := cmd.Flags().String("listen", "127.0.0.1:0", "host:port to serve the page on; another address than loopback gives other hosts access, without encryption")
+	listen := cmd.Flags().String("listen", "127.0.0.1:0", "host:port to serve the page on; a non-loopback address gives other hosts unencrypted access")
 	noBrowser := cmd.Flags().Bool("no-browser", false, "only print the URL")
+	passwordFile := cmd.Flags().String("password-file", "", "with PEER, read the cluster's password from this file")
 	cmd.RunE = func(cmd *cobra.Command, peers []string) error {
 		address, err := input.HostPort(*listen)
 		if err != nil {
@@ -49,8 +55,14 @@ func newUI() *cobra.Command {
 			return err
 		}
 		if len(peers) > 0 {
+			password := os.Getenv(core.PasswordVariable)
+			if cmd.Flags().Changed("password-file") {
+				if password, err = readPassword(*passwordFile); err != nil {
+					return err
+				}
+			}
 			o, err := observer.New(observer.Config{
-				Peers: input.List(peers...), Password: []byte(os.Getenv(core.PasswordVariable)), Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
+				Peers: input.List(peers...), Password: []byte(password), Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
 			})
 			if err != nil {
 				return err

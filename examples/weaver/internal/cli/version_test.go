@@ -1,13 +1,9 @@
 package cli
 
 import (
-	"bytes"
 	"runtime/debug"
-	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 )
 
@@ -17,31 +13,9 @@ func TestVersion(t *testing.T) {
 	}
 	require.Equal(t, "devel", moduleVersion(nil, false))
 
-	var out bytes.Buffer
-	cmd := newRoot()
-	cmd.SetArgs([]string{"version"})
-	cmd.SetOut(&out)
-	require.NoError(t, cmd.Execute())
-	require.Equal(t, "weaver "+version+"\n", out.String())
-}
-
-// TestHelp asks every command for its help, which must not run it.
-func TestHelp(t *testing.T) {
-	var ask func(cmd *cobra.Command)
-	ask = func(cmd *cobra.Command) {
-		path := strings.Fields(cmd.CommandPath())[1:]
-		var out bytes.Buffer
-		root := newRoot()
-		root.SetArgs(append(path, "--help"))
-		root.SetOut(&out)
-		require.NoError(t, root.Execute(), path)
-		require.Contains(t, out.String(), "Usage:\n", path)
-		cmd.Flags().VisitAll(func(f *pflag.Flag) { // pflag takes what stands in backquotes for the name of the value
-			require.NotContains(t, f.Usage, "`", "%s --%s", path, f.Name)
-		})
-		for _, sub := range cmd.Commands() {
-			ask(sub)
-		}
+	for _, arg := range []string{"version", "--version"} {
+		out, err := weaver(t, arg)
+		require.NoError(t, err)
+		require.Equal(t, "weaver "+version+"\n", out)
 	}
-	ask(newRoot())
 }

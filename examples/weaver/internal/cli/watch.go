@@ -14,17 +14,23 @@ import (
 func newWatch() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "watch",
-		Short: "Print what happens in the network: hosts, links, containers, names, and dropped packets with the reason",
-		Long:  "Print what happens in the network, until it is interrupted. The output is text on a terminal, and JSON lines elsewhere.",
-		Args:  cobra.NoArgs,
+		Short: "Print network events as they happen",
+		Long: `Print events until interrupted: changes to hosts, links, containers and DNS names, problems, and
+dropped packets with the reason. The output is text on a terminal and JSON lines otherwise.`,
+		Example: `  weaver watch --all
+  weaver watch | jq 'select(.bad)'`,
+		Args: cobra.NoArgs,
 	}
 	socket := addSocketFlag(cmd)
-	all := cmd.Flags().Bool("all", false, "begin with the events that the daemon remembers")
-	asJSON := cmd.Flags().Bool("json", !isTerminal(os.Stdout), "print JSON lines")
+	all := cmd.Flags().Bool("all", false, "start with the recent events that the daemon has stored")
+	asJSON := cmd.Flags().Bool("json", false, "print JSON lines (default: when the output is not a terminal)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		client, err := newClient(*socket)
 		if err != nil {
 			return err
+		}
+		if !cmd.Flags().Changed("json") {
+			*asJSON = !isTerminal(os.Stdout)
 		}
 		path := "/events"
 		if *all {
@@ -43,7 +49,7 @@ func newWatch() *cobra.Command {
 			return err
 		})
 		if err == nil && cmd.Context().Err() == nil {
-			err = errors.New("the daemon has ended")
+			err = errors.New("the daemon stopped")
 		}
 		return ignoreInterrupt(cmd.Context(), err)
 	}

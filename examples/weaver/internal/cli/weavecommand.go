@@ -2,14 +2,20 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/overweave/overweave/examples/weaver/background"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/examples/weaver/weave"
 )
 
@@ -22,6 +28,11 @@ func runWeave(ctx context.Context, stdout, stderr io.Writer) int {
 		}
 		return len(option) > 1 && flags.Lookup(option) != nil || len(option) == 1 && flags.ShorthandLookup(option) != nil
 	}
+	args, err := weaveArgs(os.Args[1:])
+	if err != nil {
+		fmt.Fprintln(stderr, status.OneLine(err.Error()))
+		return 1
+	}
 	command, err := weave.New(version, finder(), supported)
 	if err != nil {
 		fmt.Fprintln(stderr, err)
@@ -29,7 +40,49 @@ func runWeave(ctx context.Context, stdout, stderr io.Writer) int {
 	}
 	command.Out, command.Err, command.Warnings = stdout, stderr, stderr
 	command.Retire = func(ctx context.Context, socket string) error { return retireDocker(ctx, command.Service, socket) }
-	return command.Run(ctx, os.Args[1:])
+	return command.Run(ctx, args)
+}
+
+// weaveBooleans are the boolean options of the weave command that weaver launch does not have.
+var weaveBooleans = strings.Fields("no-restart no-fastdp no-bridged-fastdp replace force restore rewrite-hosts without-masquerade")
+
+// weaveArgs checks the arguments of the weave command for misused boolean options. For launch, it
+// also joins each of the daemon's flags with its value, because package weave knows only Weave Net's
+// options and would take the value of a newer flag for a peer.
+func weaveArgs(args []string) (joined []string, err error) {
+	flags := pflag.NewFlagSet("weave", pflag.ContinueOnError)
+	command := slices.IndexFunc(args, func(arg string) bool { return arg != "--local" })
+	isLaunch := command >= 0 && args[command] == "launch"
+	if isLaunch {
+		flags = newLaunch().Flags()
+	} else {
+		flags.Bool("without-dns", false, "")
+		flags.Bool("no-multicast-route", false, "")
+	}
+	for _, name := range weaveBooleans {
+		flags.Bool(name, false, "")
+	}
+	if err := checkBooleans(flags, args); err != nil || !isLaunch {
+		return args, err
+	}
+	for i := 0; i < len(args); i++ {
+		arg := args[i]
+		if f := lookupFlag(flags, arg); f != nil && f.NoOptDefVal == "" && i+1 < len(args) {
+			i++
+			arg += "=" + args[i]
+		}
+		switch name, value, _ := strings.Cut(arg, "="); {
+		case name == "--config": // the defaults that weave launch passes as flags would override the file
+			return nil, errors.New("weave launch does not support --config; use weaver launch")
+		case name == "--password-file" && value != "": // the daemon has another working directory
+			if value, err = filepath.Abs(value); err != nil {
+				return nil, err
+			}
+			arg = name + "=" + value
+		}
+		joined = append(joined, arg)
+	}
+	return joined, nil
 }
 
 // newSupervise returns the command that runs a daemon for "weave launch".

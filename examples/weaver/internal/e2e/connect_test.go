@@ -55,7 +55,7 @@ func TestConnectAndForget(t *testing.T) {
 	first.requireTargets("10.0.0.3")
 	_, stderr, code = first.weaver("connect", "--replace", "")
 	require.NotZero(t, code)
-	require.Contains(t, stderr, "want the address of a peer")
+	require.Contains(t, stderr, "missing peer address")
 	first.requireTargets("10.0.0.3")
 	end(t, daemon, syscall.SIGTERM)
 	first.start("--name", "0a:00:00:00:00:01", "10.0.0.7")

@@ -1,0 +1,111 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// launchFlagGroups sorts the flags of launch into the sections of its help. A flag belongs to the
+// first group with a matching pattern.
+var launchFlagGroups = []struct{ title, patterns string }{
+	{"General", "config log-level db-prefix name nickname"},
+	{"Peer", "host port no-discovery conn-limit resume min-protocol-version"},
+	{"Encryption", "password* trusted-subnets"},
+	{"Network", "mode overlays mtu no-tap weave-bridge expose no-masq* *-snooping network-policies"},
+	{"Address allocation", "ipalloc-*"},
+	{"DNS", "no-dns dns-* resolv-conf"},
+	{"API and monitoring", "*-addr"},
+	{"Docker", "*docker-* plugin*"},
+	{"Docker proxy", "proxy listen tls* hostname-* *rewrite-* no-default-ipalloc without-dns no-multicast-route"},
+	{"Migration", "import"},
+}
+
+// A flagSection is a list of flags under one heading.
+type flagSection struct {
+	title string
+	flags *pflag.FlagSet
+}
+
+// flagSections returns the visible flags of a command, without --help. Only launch has so many that
+// they need more than one section.
+func flagSections(cmd *cobra.Command) (sections []flagSection) {
+	placed := map[string]bool{"help": true}
+	add := func(title, patterns string) {
+		set := pflag.NewFlagSet(title, pflag.ContinueOnError)
+		set.SortFlags = false
+		for pattern := range strings.FieldsSeq(patterns) {
+			cmd.Flags().VisitAll(func(f *pflag.Flag) {
+				if match, _ := path.Match(pattern, f.Name); match && !f.Hidden && !placed[f.Name] {
+					placed[f.Name] = true
+					set.AddFlag(f)
+				}
+			})
+		}
+		if set.HasFlags() {
+			sections = append(sections, flagSection{title, set})
+		}
+	}
+	if cmd.Name() != "launch" {
+		add("Flags", "*")
+		return sections
+	}
+	for _, g := range launchFlagGroups {
+		add(g.title+" flags", g.patterns)
+	}
+	add("Other flags", "*")
+	return sections
+}
+
+// writeUsage writes the part of a command's help that follows its description.
+func writeUsage(cmd *cobra.Command) error {
+	var b strings.Builder
+	fmt.Fprintf(&b, "Usage:\n  %s\n", useLine(cmd))
+	if cmd.HasExample() {
+		fmt.Fprintf(&b, "\nExamples:\n%s\n", cmd.Example)
+	}
+	other := &cobra.Group{Title: "Commands"}
+	if len(cmd.Groups()) > 0 {
+		other.Title = "Other commands"
+	}
+	for _, g := range append(slices.Clone(cmd.Groups()), other) {
+		heading := "\n" + g.Title + ":\n"
+		for _, sub := range cmd.Commands() {
+			if sub.GroupID == g.ID && sub.IsAvailableCommand() {
+				fmt.Fprintf(&b, "%s  %-*s  %s\n", heading, sub.NamePadding(), sub.Name(), sub.Short)
+				heading = ""
+			}
+		}
+	}
+	const defaultWidth, minWidth = 100, 80
+	width, _ := terminalWidth(os.Stdout)
+	if width < minWidth {
+		width = defaultWidth
+	}
+	for _, s := range flagSections(cmd) {
+		fmt.Fprintf(&b, "\n%s:\n%s", s.title, s.flags.FlagUsagesWrapped(width))
+	}
+	if cmd.HasAvailableSubCommands() {
+		fmt.Fprintf(&b, "\nRun \"%s COMMAND --help\" for more information about a command.\n", cmd.CommandPath())
+	}
+	_, err := io.WriteString(cmd.OutOrStderr(), b.String())
+	return err
+}
+
+// useLine returns the synopsis of a command.
+func useLine(cmd *cobra.Command) string {
+	if cmd.HasAvailableSubCommands() {
+		return cmd.CommandPath() + " COMMAND"
+	}
+	line := cmd.CommandPath()
+	if len(flagSections(cmd)) > 0 {
+		line += " [flags]"
+	}
+	return line + strings.TrimPrefix(cmd.Use, cmd.Name())
+}

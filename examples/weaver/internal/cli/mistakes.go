@@ -1,0 +1,187 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/input"
+)
+
+// explainUsageErrors makes the errors for unknown commands, unknown flags and wrong arguments end
+// in a suggestion or in a pointer to the help. Cobra's own suggestions cover only commands, and take
+// several lines.
+func explainUsageErrors(cmd *cobra.Command) {
+	seeHelp := func(err error) error {
+		if err == nil {
+			return nil
+		}
+		return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
+	}
+	unknownCommand := func(name string) error {
+		var names []string
+		for _, sub := range cmd.Commands() {
+			if !sub.Hidden {
+				names = append(names, sub.Name())
+			}
+		}
+		if match := closest(name, names); match != "" {
+			return fmt.Errorf("unknown command %q; did you mean %q?", name, match)
+		}
+		return seeHelp(fmt.Errorf("unknown command %q", name))
+	}
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 { // the flag belongs to a misspelled command
+			return unknownCommand(cmd.Flags().Arg(0))
+		}
+		if unknown := new(pflag.NotExistError); errors.As(err, &unknown) {
+			name := unknown.GetSpecifiedName()
+			if letters := unknown.GetSpecifiedShortnames(); letters != "" { // a long flag with one dash
+				name, _, _ = strings.Cut(letters, "=")
+			}
+			if match := closest(name, flagNames(cmd.Flags())); match != "" {
+				return fmt.Errorf("%w; did you mean --%s?", err, match)
+			}
+		}
+		return seeHelp(err)
+	})
+	if cmd.HasSubCommands() {
+		// Cobra validates arguments only for a command that can run. Otherwise it would answer a
+		// misspelled subcommand with the help and exit status 0.
+		cmd.Args = cobra.ArbitraryArgs
+		cmd.RunE = func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return unknownCommand(args[0])
+			}
+			return cmd.Help()
+		}
+	} else if validate := cmd.Args; validate != nil {
+		cmd.Args = func(_ *cobra.Command, args []string) error {
+			err := validate(cmd, args)
+			if err != nil {
+				err = fmt.Errorf("wrong number of arguments (got %d, usage: %s)", len(args), useLine(cmd))
+			}
+			return seeHelp(err)
+		}
+	}
+}
+
+func flagNames(flags *pflag.FlagSet) (names []string) {
+	flags.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	return names
+}
+
+// closest returns the candidate that word is most likely a misspelling or an abbreviation of, or ""
+// if no candidate is similar.
+func closest(word string, candidates []string) (match string) {
+	word = strings.ReplaceAll(strings.ToLower(word), "_", "-")
+	best := min(len(word)/3, 3) + 1 // tolerate one mistake per three letters, up to three
+	for _, c := range candidates {
+		if d := editDistance(word, c); d < best {
+			match, best = c, d
+		}
+	}
+	for _, c := range candidates {
+		if match == "" && len(word) >= 3 && strings.HasPrefix(c, word) {
+			match = c
+		}
+	}
+	return match
+}
+
+// editDistance returns the number of insertions, deletions, substitutions and swaps of adjacent
+// bytes that turn a into b (the optimal string alignment distance).
+func editDistance(a, b string) int {
+	var older, previous []int
+	for i := range len(a) + 1 {
+		row := make([]int, len(b)+1)
+		for j := range row {
+			switch {
+			case i == 0 || j == 0:
+				row[j] = i + j
+			case a[i-1] == b[j-1]:
+				row[j] = previous[j-1]
+			case i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]:
+				row[j] = 1 + min(previous[j], row[j-1], older[j-2])
+			default:
+				row[j] = 1 + min(previous[j], row[j-1], previous[j-1])
+			}
+		}
+		older, previous = previous, row
+	}
+	return previous[len(b)]
+}
+
+var booleanWords = map[string]bool{"true": true, "yes": true, "on": true, "false": false, "no": false, "off": false}
+
+// checkBooleans rejects a boolean flag that is followed by a word such as "true" or "no". The flag
+// parser would turn the flag on, whatever the word says, and take the word for a peer or a
+// container. An argument that really has such a name can be given after "--".
+func checkBooleans(flags *pflag.FlagSet, args []string) error {
+	for i := 0; i+1 < len(args) && args[i] != "--"; i++ {
+		f := lookupFlag(flags, args[i])
+		switch {
+		case f == nil:
+		case f.NoOptDefVal == "":
+			i++ // skip the flag's value
+		case f.Value.Type() == "bool":
+			word := strings.ToLower(input.Trim(args[i+1]))
+			value, isBoolean := booleanWords[word]
+			if word == "0" || word == "1" {
+				// These are process IDs for attach, but never peers for a command with launch's flags.
+				value, isBoolean = word == "1", flags.Lookup("port") != nil
+			}
+			if isBoolean {
+				return fmt.Errorf("%s %s: a boolean flag takes no separate value; %s", args[i], args[i+1], booleanAdvice(f, value))
+			}
+		}
+	}
+	return nil
+}
+
+func booleanAdvice(f *pflag.Flag, value bool) string {
+	if value {
+		return "write just --" + f.Name
+	}
+	return fmt.Sprintf("write --%s=false", f.Name)
+}
+
+// lookupFlag returns the flag that arg consists of, or nil if arg is anything else.
+func lookupFlag(flags *pflag.FlagSet, arg string) *pflag.Flag {
+	switch name := strings.TrimLeft(arg, "-"); {
+	case name == arg:
+		return nil
+	case len(name) == 1:
+		return flags.ShorthandLookup(name)
+	default:
+		return flags.Lookup(name)
+	}
+}
+
+// acceptYesAndNo lets all boolean flags in the set take the values yes, no, on and off as well.
+func acceptYesAndNo(flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Value.Type() == "bool" {
+			f.Value = booleanValue{f.Value}
+		}
+	})
+}
+
+type booleanValue struct{ pflag.Value }
+
+func (b booleanValue) IsBoolFlag() bool { return true }
+
+func (b booleanValue) Set(text string) error {
+	text = strings.ToLower(input.Trim(text))
+	if value, known := booleanWords[text]; known {
+		text = strconv.FormatBool(value)
+	}
+	if b.Value.Set(text) != nil {
+		return errors.New("must be true or false")
+	}
+	return nil
+}

@@ -1,0 +1,170 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A peerRow is one line of the peer table.
+type peerRow struct {
+	name, address, path, overlay, rtt string
+	colour                            colour // of the path; red means that the peer cannot be reached
+}
+
+// overview formats the status for a person at a terminal: one line of health, the problems if there
+// are any, and a table of peers.
+func overview(r api.Report, p painter) string {
+	problems := status.Problems(r)
+	r = escape.Strings(r)
+	rows := peerRows(r)
+	reachable, unreachable := 0, 0
+	for _, row := range rows {
+		if row.colour == red {
+			unreachable++
+		} else if row.path != pathConnecting {
+			reachable++
+		}
+	}
+	health := p.paint(green, "Healthy")
+	switch {
+	case len(problems) > 0:
+		health = p.paint(red, "Unhealthy")
+	case unreachable > 0:
+		health = p.paint(yellow, "Degraded")
+	}
+	peers, encryption := "no peers", "unencrypted"
+	if len(rows) > 0 {
+		peers = fmt.Sprintf("%d of %s reachable", reachable, count(len(rows), "peer"))
+	}
+	if r.Router.Encryption {
+		encryption = "encrypted"
+	}
+
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s: %s, %s, %s, %s\n", health, displayName(r.Router.Name, r.Router.Nickname), peers, count(len(r.Attachments), "container"), encryption)
+	for _, text := range problems {
+		fmt.Fprintf(&b, "  %s %s\n", p.paint(red, "!"), text)
+	}
+	if len(rows) > 0 {
+		b.WriteString("\n" + peerTable(rows, p))
+	}
+	if len(problems)+unreachable > 0 {
+		b.WriteString("\nRun \"weaver check\" for advice, or \"weaver status --details\" for the full status.\n")
+	}
+	return b.String()
+}
+
+const (
+	pathConnecting  = "connecting"
+	pathUnreachable = "unreachable"
+)
+
+// peerRows returns a row for every other member of the cluster, and for every host that has dropped
+// out of it but still owns addresses.
+func peerRows(r api.Report) (rows []peerRow) {
+	names := map[peer.Name]string{}
+	addresses := map[peer.Name]string{} // as seen by any peer
+	for _, p := range r.Router.Peers {
+		names[p.Name] = displayName(p.Name, p.Nickname)
+		for _, c := range p.Connections {
+			if addr, err := netip.ParseAddrPort(c.Address); err == nil {
+				addresses[c.Name] = addr.Addr().String()
+			}
+		}
+	}
+	byPeer := map[peer.Name]peerRow{}
+	if r.IPAM != nil {
+		for _, p := range r.IPAM.Peers {
+			byPeer[p.Peer] = peerRow{name: displayName(p.Peer, p.Nickname), path: pathUnreachable, colour: red}
+		}
+	}
+	for p, name := range names {
+		byPeer[p] = peerRow{name: name, address: addresses[p], path: pathUnreachable, colour: red}
+	}
+	for _, c := range r.Router.Connections {
+		byPeer[c.Name] = connectionRow(c, names)
+	}
+	for _, route := range r.Router.UnicastRoutes {
+		row, known := byPeer[route.Dest]
+		if known && row.overlay == "" && route.Via != route.Dest && names[route.Via] != "" {
+			row.path, row.colour = "relayed via "+names[route.Via], yellow
+			byPeer[route.Dest] = row
+		}
+	}
+	delete(byPeer, r.Router.Name)
+	for _, row := range byPeer {
+		rows = append(rows, row)
+	}
+	slices.SortFunc(rows, func(a, b peerRow) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.address, b.address)) })
+	return rows
+}
+
+// linkSetupTime is how long a new connection may go without a working link before the peer counts
+// as unreachable.
+const linkSetupTime = 10 * time.Second
+
+func connectionRow(c mesh.ConnStatus, names map[peer.Name]string) peerRow {
+	row := peerRow{name: displayName(c.Name, c.Nickname), address: c.Address.Addr().String()}
+	switch {
+	case c.State == "established":
+		row.path, row.overlay, row.colour = "direct", c.Link.Overlay, green
+		if rtt := cmp.Or(c.Link.RTT, c.RTT); rtt > 0 {
+			row.rtt = fmt.Sprintf("%.2f ms", rtt.Seconds()*1000)
+		}
+	case time.Since(c.Since) < linkSetupTime:
+		row.path, row.colour = pathConnecting, yellow
+	default:
+		row.path, row.colour = pathUnreachable, red
+	}
+	return row
+}
+
+// peerTable aligns the columns itself, because text/tabwriter counts colour sequences as text.
+func peerTable(rows []peerRow, p painter) string {
+	const pathColumn = 2
+	table := [][]string{{"NAME", "ADDRESS", "PATH", "OVERLAY", "RTT"}}
+	for _, r := range rows {
+		table = append(table, []string{r.name, cmp.Or(r.address, "-"), r.path, cmp.Or(r.overlay, "-"), cmp.Or(r.rtt, "-")})
+	}
+	widths := make([]int, len(table[0]))
+	for _, cells := range table {
+		for column, cell := range cells {
+			widths[column] = max(widths[column], utf8.RuneCountInString(cell))
+		}
+	}
+	var b strings.Builder
+	for i, cells := range table {
+		var line string
+		for column, cell := range cells {
+			c := plain
+			if i == 0 {
+				c = bold
+			} else if column == pathColumn {
+				c = rows[i-1].colour
+			}
+			line += p.paint(c, cell) + strings.Repeat(" ", widths[column]-utf8.RuneCountInString(cell)+2)
+		}
+		b.WriteString(strings.TrimRight(line, " ") + "\n")
+	}
+	return b.String()
+}
+
+func displayName(name peer.Name, nickname string) string { return cmp.Or(nickname, name.String()) }
+
+func count(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprint(n, " ", noun)
+}

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"net/netip"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+func TestOverview(t *testing.T) {
+	r := api.Report{Router: mesh.Status{Name: 1, Nickname: "host1", Peers: []mesh.PeerStatus{{Name: 1}}}}
+	require.Equal(t, "Healthy: host1, no peers, 0 containers, unencrypted\n", overview(r, false))
+
+	r.Router.Encryption, r.Attachments = true, []api.Attachment{{ID: "web"}}
+	r.Router.Peers = append(r.Router.Peers,
+		mesh.PeerStatus{Name: 2, Nickname: "host2", Connections: []mesh.PeerConnection{{Name: 3, Address: "192.0.2.3:40000"}}},
+		mesh.PeerStatus{Name: 3, Nickname: "host3\x1b[2J"})
+	r.Router.Connections = []mesh.ConnStatus{{
+		Name: 2, Nickname: "host2", Address: netip.MustParseAddrPort("192.0.2.2:6783"), State: "established",
+		Link: overlay.LinkStatus{Overlay: "fastdp2", Established: true, RTT: 250 * time.Microsecond},
+	}}
+	r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 2, Via: 2}, {Dest: 3, Via: 2}}
+	require.Equal(t, `Healthy: host1, 2 of 2 peers reachable, 1 container, encrypted
+
+NAME          ADDRESS    PATH               OVERLAY  RTT
+host2         192.0.2.2  direct             fastdp2  0.25 ms
+host3\x1b[2J  192.0.2.3  relayed via host2  -        -
+`, overview(r, false))
+
+	r.IPAM = &ipam.Status{Peers: []ipam.PeerSpace{{Peer: 1, Reachable: true}, {Peer: 4, Nickname: "host4"}}}
+	require.Regexp(t, `^Degraded: host1, 2 of 3 peers reachable(?s:.*)\nhost4 +- +unreachable `, overview(r, false))
+
+	r.Bridge.Faults = []string{"the bridge is down"}
+	require.Regexp(t, `^Unhealthy: .*\n  ! the bridge is down\n`, overview(r, false))
+
+	coloured := overview(r, true)
+	require.Contains(t, coloured, "\x1b[31munreachable\x1b[0m")
+	require.Equal(t, overview(r, false), regexp.MustCompile("\x1b\\[\\d+m").ReplaceAllString(coloured, ""), "colour does not shift the columns")
+}
