@@ -14,8 +14,8 @@ import (
 
 const hostile = "\x1b[2J\u202e\xff\r\nFORGED"
 
-// fill sets every string in v to hostile text and gives every slice and pointer one element, so
-// that the test also covers fields that are added to the report later.
+// fill sets every string in v to hostile text and gives every slice, map and pointer one element,
+// so that the test also covers fields that are added to the report later.
 func fill(v reflect.Value) {
 	if !v.CanSet() {
 		return
@@ -23,6 +23,14 @@ func fill(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString(hostile)
+	case reflect.Uint64:
+		v.SetUint(1)
+	case reflect.Map:
+		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+		fill(key)
+		fill(value)
+		v.Set(reflect.MakeMap(v.Type()))
+		v.SetMapIndex(key, value)
 	case reflect.Struct:
 		for i := range v.NumField() {
 			fill(v.Field(i))
@@ -41,7 +49,6 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 	fill(reflect.ValueOf(&r).Elem())
 	r.Router.Targets[0].State = "waiting"
 	r.Router.Connections[0].Link.Overlay = "sleeve"
-	r.Router.Connections[0].Links[0].Sent.Frames = 1
 	metrics := httptest.NewRecorder()
 	MetricsHandler(func() api.Report { return r }).ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	require.Equal(t, http.StatusOK, metrics.Code, metrics.Body.String())

@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/internal/reference"
+)
+
+const referenceIntro = `# Commands and flags
+
+This page lists every ~weaver~ command with its flags. ~weaver COMMAND --help~ prints the same text.
+For the ~weave~ command, see [weave-command.md](weave-command.md).
+
+A boolean flag takes its value after an equals sign: write ~--expose~ or ~--expose=false~.
+~--expose false~ is an error.
+
+## Configuration file
+
+~weaver launch --config FILE~ reads flags from a YAML file of at most 64 KiB. ~check~, ~reset~ and
+~downgrade~ accept the same file.
+
+~~~yaml
+peers: [host2, host3]
+password-file: /etc/weaver/password
+expose: true
+trusted-subnets:
+  - 192.168.0.0/16
+~~~
+
+Each key is the name of a flag of ~launch~, or ~peers~. Unknown keys, duplicate keys and keys without a
+value are errors. A flag on the command line replaces the key of the same name, and peers on the
+command line replace ~peers~. The daemon reads the file once, at startup.
+
+The password comes from the command line if it is given there, otherwise from the configuration
+file, otherwise from ~WEAVE_PASSWORD~. A password file holds at most 4 KiB and must not be empty.
+Newlines at its end are not part of the password.
+
+## Shell completion
+
+The Debian and RPM packages install completion for bash, zsh and fish. Without a package, add this
+line to your shell's startup file, with the name of your shell:
+
+    source <(weaver completion bash)
+`
+
+// TestReference checks that docs/flags.md matches the commands.
+func TestReference(t *testing.T) {
+	var b strings.Builder
+	b.WriteString(strings.ReplaceAll(referenceIntro, "~", "`"))
+	root := newRoot(io.Discard, io.Discard)
+	for _, group := range root.Groups() {
+		fmt.Fprintf(&b, "\n## %s\n", group.Title)
+		for _, top := range root.Commands() {
+			if top.GroupID == group.ID {
+				walk(top, func(cmd *cobra.Command) { describeCommand(&b, cmd) })
+			}
+		}
+	}
+	reference.Check(t, "../../../../docs/flags.md", b.String())
+}
+
+func describeCommand(b *strings.Builder, cmd *cobra.Command) {
+	if cmd.Hidden || cmd.HasSubCommands() {
+		return
+	}
+	description := cmd.Long
+	if description == "" {
+		description = cmd.Short + "."
+	}
+	fmt.Fprintf(b, "\n### %s\n\n    %s\n\n%s\n", cmd.CommandPath(), useLine(cmd), description)
+	if cmd.HasExample() {
+		fmt.Fprintf(b, "\n  %s\n", strings.ReplaceAll(cmd.Example, "\n", "\n  "))
+	}
+	for _, section := range flagSections(cmd) {
+		b.WriteString("\n" + reference.Header(section.title, "Default", "Description"))
+		section.flags.VisitAll(func(f *pflag.Flag) {
+			kind, usage := pflag.UnquoteUsage(f)
+			name := strings.TrimSpace("--" + f.Name + " " + kind)
+			if f.Shorthand != "" {
+				name = "-" + f.Shorthand + ", " + name
+			}
+			var value string
+			if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
+				value = "`" + strings.Replace(f.DefValue, ":"+version, ":VERSION", 1) + "`"
+			}
+			b.WriteString(reference.Row("`"+name+"`", value, usage))
+		})
+	}
+}

@@ -1,0 +1,56 @@
+package status
+
+import (
+	"os"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/reference"
+)
+
+const referenceIntro = `# Metrics
+
+The daemon serves Prometheus metrics at ~/metrics~ on its control socket, and on the addresses given
+by ~--metrics-addr~ and ~--status-addr~:
+
+    weaver launch --metrics-addr 127.0.0.1:6786 host2
+    curl -s http://127.0.0.1:6786/metrics
+
+Metrics that start with ~weave_~ or ~weavenpc_~ have the same names as in Weave Net, so existing
+dashboards keep working. A service that is disabled has no series. The standard ~go_~ and ~process_~
+metrics are served as well. [examples/weaver/monitoring](../examples/weaver/monitoring) has a
+dashboard and alert rules.
+
+`
+
+// TestReference checks that docs/metrics.md matches a scrape of a daemon with every feature in use.
+func TestReference(t *testing.T) {
+	var r api.Report
+	fill(reflect.ValueOf(&r).Elem())
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collector{func() api.Report { return r }})
+	families, err := registry.Gather()
+	require.NoError(t, err)
+
+	page := strings.ReplaceAll(referenceIntro, "~", "`") + reference.Header("Metric", "Type", "Labels", "Description")
+	for _, family := range families {
+		var labels []string
+		for _, label := range family.Metric[0].Label {
+			labels = append(labels, label.GetName())
+		}
+		page += reference.Row("`"+family.GetName()+"`", strings.ToLower(family.GetType().String()), strings.Join(labels, ", "), family.GetHelp())
+	}
+
+	source, err := os.ReadFile("metrics.go")
+	require.NoError(t, err)
+	for _, match := range regexp.MustCompile(`describe\("(\w+)"`).FindAllSubmatch(source, -1) {
+		require.True(t, strings.Contains(page, "`"+string(match[1])+"`"), "the report in this test produces no %s", match[1])
+	}
+	reference.Check(t, "../../../docs/metrics.md", page)
+}
