@@ -20,7 +20,7 @@ TAGS     := docker,kubernetes,importers
 WORKSPACE := go run ./internal/tools/workspace
 
 .PHONY: demo test test-docker test-qemu test-kubernetes test-minimum test-importers test-package test-race
-.PHONY: soak bench cross lint tidy pin apidiff release
+.PHONY: soak bench cross lint docs tidy pin apidiff release
 
 demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
 	go run ./examples/weaver demo
@@ -84,6 +84,9 @@ lint: ## format, vet, staticcheck, and whether the go.mod files are tidy
 	go vet -tags $(TAGS) work
 	go tool staticcheck -tags $(TAGS) work
 	@$(WORKSPACE) check
+
+docs: ## regenerate docs/flags.md and docs/metrics.md from the code
+	go test ./examples/weaver/internal/cli ./examples/weaver/status -run TestReference -args -update
 
 tidy: ## tidy all go.mod files; use this instead of "go mod tidy"
 	@$(WORKSPACE) tidy

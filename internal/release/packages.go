@@ -83,6 +83,16 @@ func (r *release) describe(format, arch, dir string) *nfpm.Info {
 		file(filepath.Join(dir, "weaver.service"), "/usr/lib/systemd/system/weaver.service", files.TypeFile, 0o644),
 		file(filepath.Join(dir, "weaver.default"), "/etc/default/weaver", files.TypeConfigNoReplace, 0o600),
 	}
+	for _, c := range []struct{ shell, destination, format string }{
+		{"bash", "/usr/share/bash-completion/completions/weaver", ""},
+		{"fish", "/usr/share/fish/vendor_completions.d/weaver.fish", ""},
+		{"zsh", "/usr/share/zsh/vendor-completions/_weaver", "deb"},
+		{"zsh", "/usr/share/zsh/site-functions/_weaver", "rpm"},
+	} {
+		content := file(filepath.Join(dir, "completion."+c.shell), c.destination, files.TypeFile, 0o644)
+		content.Packager = c.format
+		info.Contents = append(info.Contents, content)
+	}
 	info.Scripts = nfpm.Scripts{
 		PostInstall: filepath.Join(dir, "postinstall.sh"),
 		PreRemove:   filepath.Join(dir, "preremove.sh"),

@@ -9,9 +9,9 @@ import (
 func newCheckEnv() *cobra.Command {
 	return &cobra.Command{
 		Use:   "check-env [FILE]",
-		Short: "Find settings that systemd would ignore in the service's environment file",
-		Long: "Find settings that systemd would ignore in the service's environment file, which is /etc/default/weaver by default.\n" +
-			"The command prints nothing if the file is valid. The service runs it before each start.",
+		Short: "Validate the environment file of the systemd service",
+		Long: "Find settings that systemd would ignore in the service's environment file, by default\n" +
+			"/etc/default/weaver. The command prints nothing if the file is valid. The service runs it before\neach start.",
 		Example: "  weaver check-env && systemctl restart weaver",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -46,7 +46,7 @@ func addCompletions(cmd *cobra.Command) {
 		cmd.ValidArgsFunction = fromReport(unreachablePeers)
 	case "trace":
 		cmd.ValidArgsFunction = fromReport(containerNames)
-	case "attach", "detach": // a network namespace can be given as a path
+	case "attach", "detach", "check-env": // the argument can be a path
 	default:
 		cmd.ValidArgsFunction = cobra.NoFileCompletions
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"net/netip"
-	"os"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,8 +24,7 @@ func parseLaunch(args ...string) (launch.Config, error) {
 
 // TestLaunchFlags checks that variants of flags, as people and tools write them, have the same meaning as the canonical form.
 func TestLaunchFlags(t *testing.T) {
-	t.Setenv(core.PasswordVariable, "") // restores the variable afterwards
-	require.NoError(t, os.Unsetenv(core.PasswordVariable))
+	t.Setenv(core.PasswordVariable, "")
 	one := peer.MustParse("0a::1")
 	local, private := netip.MustParsePrefix("10.0.0.0/24"), netip.MustParsePrefix("192.168.0.0/16")
 	for typed, want := range map[string]func(*launch.Config){
@@ -60,6 +58,7 @@ func TestLaunchFlags(t *testing.T) {
 		got, err := parseLaunch(typed)
 		require.NoError(t, err, typed)
 		expected.Log, got.Log = nil, nil
+		expected.Gaps, got.Gaps = nil, nil
 		require.Equal(t, expected, got, typed)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/spelling"
 )
 
 // explainUsageErrors makes the errors for unknown commands, unknown flags and wrong arguments end
@@ -29,7 +30,7 @@ func explainUsageErrors(cmd *cobra.Command) {
 				names = append(names, sub.Name())
 			}
 		}
-		if match := closest(name, names); match != "" {
+		if match := spelling.Closest(name, names); match != "" {
 			return fmt.Errorf("unknown command %q; did you mean %q?", name, match)
 		}
 		return seeHelp(fmt.Errorf("unknown command %q", name))
@@ -43,7 +44,7 @@ func explainUsageErrors(cmd *cobra.Command) {
 			if letters := unknown.GetSpecifiedShortnames(); letters != "" { // a long flag with one dash
 				name, _, _ = strings.Cut(letters, "=")
 			}
-			if match := closest(name, flagNames(cmd.Flags())); match != "" {
+			if match := spelling.Closest(name, flagNames(cmd.Flags())); match != "" {
 				return fmt.Errorf("%w; did you mean --%s?", err, match)
 			}
 		}
@@ -73,47 +74,6 @@ func explainUsageErrors(cmd *cobra.Command) {
 func flagNames(flags *pflag.FlagSet) (names []string) {
 	flags.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
 	return names
-}
-
-// closest returns the candidate that word is most likely a misspelling or an abbreviation of, or ""
-// if no candidate is similar.
-func closest(word string, candidates []string) (match string) {
-	word = strings.ReplaceAll(strings.ToLower(word), "_", "-")
-	best := min(len(word)/3, 3) + 1 // tolerate one mistake per three letters, up to three
-	for _, c := range candidates {
-		if d := editDistance(word, c); d < best {
-			match, best = c, d
-		}
-	}
-	for _, c := range candidates {
-		if match == "" && len(word) >= 3 && strings.HasPrefix(c, word) {
-			match = c
-		}
-	}
-	return match
-}
-
-// editDistance returns the number of insertions, deletions, substitutions and swaps of adjacent
-// bytes that turn a into b (the optimal string alignment distance).
-func editDistance(a, b string) int {
-	var older, previous []int
-	for i := range len(a) + 1 {
-		row := make([]int, len(b)+1)
-		for j := range row {
-			switch {
-			case i == 0 || j == 0:
-				row[j] = i + j
-			case a[i-1] == b[j-1]:
-				row[j] = previous[j-1]
-			case i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]:
-				row[j] = 1 + min(previous[j], row[j-1], older[j-2])
-			default:
-				row[j] = 1 + min(previous[j], row[j-1], previous[j-1])
-			}
-		}
-		older, previous = previous, row
-	}
-	return previous[len(b)]
 }
 
 var booleanWords = map[string]bool{"true": true, "yes": true, "on": true, "false": false, "no": false, "off": false}

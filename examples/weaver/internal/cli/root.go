@@ -52,7 +52,7 @@ func newRoot(stdout, stderr io.Writer) *cobra.Command {
 	group("Peers", newConnect(), newForget(), newLeave(), newRemovePeer(), newPrime())
 	group("Troubleshooting", newCheck(), newTrace(), newWatch(), newTop(), newUI(), newReport())
 	group("Kubernetes and Docker", newClusterCommand(), newPolicy(), newDockerPlugin())
-	group("Maintenance", newReset(), newDowngrade())
+	group("Maintenance", newCheckEnv(), newReset(), newDowngrade())
 	root.AddCommand(newVersion(), newSupervise())
 	root.InitDefaultCompletionCmd()
 

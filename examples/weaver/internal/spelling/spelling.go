@@ -12,6 +12,25 @@ func Resembles(typed, name string) bool {
 	return within(strings.ToLower(typed), strings.ToLower(name), maxEdits)
 }
 
+// Closest returns the name that typed most likely abbreviates or misspells, or "" if no name is
+// similar. The names must be in lower case.
+func Closest(typed string, names []string) string {
+	typed = strings.ReplaceAll(strings.ToLower(typed), "_", "-")
+	for edits := range min(len(typed)/2, maxEdits) + 1 { // two edits turn a short word into anything
+		for _, name := range names {
+			if within(typed, name, edits) {
+				return name
+			}
+		}
+	}
+	for _, name := range names {
+		if len(typed) > maxEdits && strings.HasPrefix(name, typed) {
+			return name
+		}
+	}
+	return ""
+}
+
 func within(a, b string, edits int) bool {
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
