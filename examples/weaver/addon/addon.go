@@ -85,7 +85,7 @@ func (a *Addon) Run(ctx context.Context) error {
 	parts := new(errgroup.Group)
 	parts.Go(func() error { nodes.follow(ctx); return nil })
 	parts.Go(func() error {
-		a.persist(ctx, "node takes no pods yet", a.prepare)
+		a.persist(ctx, "node not ready for pods yet", a.prepare)
 		a.persist(ctx, "node not announced as ready", a.announce)
 		nodes.reclaim(ctx)
 		return nil
@@ -116,7 +116,7 @@ func (a *Addon) persist(ctx context.Context, failure string, task func(context.C
 func (a *Addon) prepare(ctx context.Context) error {
 	if a.Expose != "" {
 		if refused, err := a.daemon.WeaveNet(ctx, http.MethodPut, "/ip/weave:expose/"+a.Expose); err != nil || refused != "" {
-			a.Log.Warn("address of this host not reserved", "addr", a.Expose, "err", cmp.Or(refused, fmt.Sprint(err)))
+			a.Log.Warn("host address not reserved", "addr", a.Expose, "err", cmp.Or(refused, fmt.Sprint(err)))
 		}
 		if _, err := a.daemon.WeaveNet(ctx, http.MethodPost, "/expose/"+a.Expose); err != nil {
 			return err
@@ -147,7 +147,7 @@ func (a *Addon) announce(ctx context.Context) error {
 	a.Log.Info("node is ready for pods", "node", a.Node)
 	if a.Host != "" {
 		if other := preferred(a.Host); other != "" {
-			a.Log.Warn("pods get another network, since its CNI configuration comes first; remove it unless it delegates to this one", "file", other)
+			a.Log.Warn("another CNI configuration takes precedence; remove it unless it delegates to this plugin", "file", other)
 		}
 	}
 	return nil
@@ -169,7 +169,7 @@ func (a *Addon) setCondition(ctx context.Context, kind core.NodeConditionType, s
 func (a *Addon) Peers(ctx context.Context) (peers []string, all int, err error) {
 	var list core.NodeList
 	if err := a.api.core.Get().Resource("nodes").Do(ctx).Into(&list); err != nil {
-		return nil, 0, fmt.Errorf("nodes of the cluster: %w", err)
+		return nil, 0, fmt.Errorf("list nodes: %w", err)
 	}
 	addresses := map[string]string{}
 	for i := range list.Items {

@@ -79,7 +79,7 @@ func (n *nodes) follow(ctx context.Context) {
 			continue
 		}
 		if peers := neighbours(n.Node, n.addresses()); !n.KeepPeers && !slices.Equal(peers, last) {
-			n.persist(ctx, "nodes to connect to not updated", func(ctx context.Context) error { return n.daemon.Connect(ctx, true, peers...) })
+			n.persist(ctx, "peer list not updated", func(ctx context.Context) error { return n.daemon.Connect(ctx, true, peers...) })
 			last = peers
 		}
 	}
@@ -120,7 +120,7 @@ func neighbours(self string, all map[string]string) (list []string) {
 func (n *nodes) reclaim(ctx context.Context) {
 	for {
 		if n.synced() {
-			n.persist(ctx, "address space of deleted nodes not reclaimed", n.reclaimOnce)
+			n.persist(ctx, "address ranges of deleted nodes not reclaimed", n.reclaimOnce)
 		}
 		select {
 		case <-ctx.Done():
@@ -193,9 +193,9 @@ func (n *nodes) takeOver(ctx context.Context, m member) (done bool) {
 	}
 	text, err := n.daemon.TakeOver(ctx, m.PeerName)
 	if err != nil && !notFound(err) {
-		n.Log.Warn("address space of a deleted node is kept", "node", m.NodeName, "peer", m.PeerName, "err", err)
+		n.Log.Warn("address ranges of deleted node not reclaimed", "node", m.NodeName, "peer", m.PeerName, "err", err)
 		return false
 	}
-	n.Log.Info("address space of a deleted node reclaimed", "node", m.NodeName, "peer", m.PeerName, "result", strings.TrimSpace(text))
+	n.Log.Info("address ranges of deleted node reclaimed", "node", m.NodeName, "peer", m.PeerName, "result", strings.TrimSpace(text))
 	return true
 }

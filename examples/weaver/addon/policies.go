@@ -120,7 +120,7 @@ func (a *Addon) Policies(ctx context.Context, e *enforce.Enforcer) error {
 	e.Sync(objects(kinds))
 	live = true
 	mu.Unlock()
-	a.Log.Info("network policies of the cluster are known")
+	a.Log.Info("network policies synced")
 	a.reportPolicies(ctx, e)
 	return nil
 }

@@ -119,7 +119,7 @@ func (a *Addon) register(ctx context.Context, change func(*register)) error {
 		case <-time.After(rand.N(maxWait)):
 		}
 	}
-	return errors.New("the register of peers changes too often")
+	return errors.New("update the peer list in the ConfigMap: too many conflicting updates")
 }
 
 // configMap returns the ConfigMap with the register, and creates it if it is missing.

@@ -59,12 +59,12 @@ func ParseAddress(text string) (string, error) {
 	}
 	if strings.HasPrefix(address, "/") {
 		if len(address) > maxSocketPath {
-			return "", fmt.Errorf("the path of the control socket has %d bytes, at most %d", len(address), maxSocketPath)
+			return "", fmt.Errorf("control socket path is too long: %d bytes (limit: %d)", len(address), maxSocketPath)
 		}
 		return address, nil
 	}
 	if _, _, err := net.SplitHostPort(address); err != nil {
-		return "", fmt.Errorf("%q is no absolute path of a socket, and no host:port", text)
+		return "", fmt.Errorf("invalid control socket %q: want an absolute path or host:port", text)
 	}
 	return address, nil
 }
@@ -266,7 +266,7 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 		return err
 	}
 	if err := json.Unmarshal(answer, out); err != nil {
-		return fmt.Errorf("invalid answer of the daemon to %s: %w", path, err)
+		return fmt.Errorf("invalid response from the daemon to %s: %w", path, err)
 	}
 	return nil
 }
@@ -341,11 +341,11 @@ func (c *Client) interim(_ int, header textproto.MIMEHeader) error {
 func (c *Client) explain(err error) error {
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		return fmt.Errorf("no permission to open the control socket %s: run this command as the user of the daemon", c.address)
+		return fmt.Errorf("no permission to open the control socket %s; run this command as the daemon's user, usually root", c.address)
 	case errors.Is(err, os.ErrNotExist):
-		return fmt.Errorf("%w at %s: there is no such socket; start `weaver launch`, or give the address of its --http-addr", ErrNoDaemon, c.address)
+		return fmt.Errorf("%w at %s: there is no such socket; start `weaver launch`, or pass the daemon's --http-addr", ErrNoDaemon, c.address)
 	case errors.Is(err, syscall.ECONNREFUSED) && strings.HasPrefix(c.address, "/"):
-		return fmt.Errorf("%w at %s: the daemon that made the socket has ended; start `weaver launch`", ErrNoDaemon, c.address)
+		return fmt.Errorf("%w at %s: the daemon that created the socket has stopped; start `weaver launch`", ErrNoDaemon, c.address)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("%w at %s: start `weaver launch`", ErrNoDaemon, c.address)
 	}

@@ -68,7 +68,7 @@ func (s Service) runner() runner {
 	return supervised{s}
 }
 
-var errRunning = errors.New("it runs already")
+var errRunning = errors.New("the service is already running")
 
 const (
 	jobFile = "background.json"
@@ -108,7 +108,7 @@ func (s Service) Stop(ctx context.Context) error { return s.runner().stop(ctx) }
 // Restart stops the daemon and starts it again with the same job.
 func (s Service) Restart(ctx context.Context) error {
 	if !s.State(ctx).Exists {
-		return errors.New("it was not started")
+		return errors.New("the service has not been started")
 	}
 	return s.runner().restart(ctx)
 }
@@ -144,7 +144,7 @@ func (s Service) Job() (job Job, err error) {
 		err = json.Unmarshal(text, &job)
 	}
 	if err != nil {
-		err = fmt.Errorf("the job of the service: %w", err)
+		err = fmt.Errorf("read the service's job: %w", err)
 	}
 	return job, err
 }

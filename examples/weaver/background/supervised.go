@@ -72,7 +72,7 @@ func (s supervised) start(ctx context.Context) error {
 			if err == nil {
 				return nil // so has the daemon, and its log says why
 			}
-			return fmt.Errorf("the supervisor has ended: %w", err)
+			return fmt.Errorf("the supervisor exited: %w", err)
 		case <-ctx.Done():
 			return errors.Join(ctx.Err(), cmd.Process.Kill())
 		case <-time.After(pollFor):
@@ -208,7 +208,7 @@ func Supervise(ctx context.Context, dir string) error {
 		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	}
 	if err != nil {
-		return fmt.Errorf("another supervisor runs in %s: %w", dir, err)
+		return fmt.Errorf("another supervisor is running in %s: %w", dir, err)
 	}
 	if err := errors.Join(lock.Truncate(0), writeAt(lock, fmt.Sprintln(os.Getpid()))); err != nil {
 		return err

@@ -35,7 +35,7 @@ func check(ctx context.Context, args *skel.CmdArgs) error {
 		return err
 	}
 	if told == nil {
-		return invalid("prevResult: it is missing")
+		return invalid("prevResult is missing")
 	}
 	report, err := c.client().Report(ctx)
 	if err != nil {
@@ -64,7 +64,7 @@ func expected(told *types100.Result, att api.Attachment, iface, netns string) (w
 		return i.Name == iface && i.Sandbox == netns
 	})
 	if inside < 0 {
-		return want, invalid("prevResult: it has no interface %s in %s", iface, netns)
+		return want, invalid("prevResult has no interface %s in %s", iface, netns)
 	}
 	want.mac = told.Interfaces[inside].Mac
 	for _, ip := range told.IPs {
@@ -76,7 +76,7 @@ func expected(told *types100.Result, att api.Attachment, iface, netns string) (w
 			return want, invalid("prevResult: %v", err)
 		}
 		if !slices.Contains(att.Addresses, addr) {
-			return want, fmt.Errorf("%s has not been given the address %s, but has %v", att.ID, addr, att.Addresses)
+			return want, fmt.Errorf("%s does not own the address %s; it owns %v", att.ID, addr, att.Addresses)
 		}
 		want.addrs = append(want.addrs, addr)
 	}
@@ -124,7 +124,7 @@ func compare(want, got state, iface string) error {
 	}
 	for _, addr := range want.addrs {
 		if !slices.Contains(got.addrs, addr) {
-			return fmt.Errorf("%s has not the address %s, but %v", iface, addr, got.addrs)
+			return fmt.Errorf("%s lacks the address %s; it has %v", iface, addr, got.addrs)
 		}
 	}
 	for _, gateway := range want.gateways {
@@ -161,7 +161,7 @@ func blockReason(r api.Report, defaultRoute bool) string {
 	s := r.IPAM
 	switch {
 	case s == nil:
-		return "the daemon allocates no addresses: it runs without --ipalloc-range"
+		return "address allocation is disabled: the daemon runs without --ipalloc-range"
 	case s.NotGiving != "" && (s.State != "idle" || s.Released):
 		return s.NotGiving
 	case s.FreeIPs == 0 && len(s.PendingAllocates) > 0:

@@ -35,8 +35,8 @@ func parseNetwork(data []byte) (n network, err error) {
 		return n, invalid("%v", err)
 	}
 	if list.Plugins != nil {
-		return n, invalid("this is a list of plugins, as in a file .conflist: a runtime gives each plugin its element of \"plugins\", " +
-			"with cniVersion and name of the list")
+		return n, invalid("this is a list of plugins (a .conflist file); pass one element of \"plugins\", " +
+			"together with the list's cniVersion and name")
 	}
 	if n.Socket, err = api.ParseAddress(cmp.Or(input.Trim(n.Socket), defaultSocket())); err != nil {
 		return n, invalid("socket: %v", err)
@@ -114,7 +114,7 @@ func (c *config) request() (r api.AttachRequest, err error) {
 	r.Hairpin = c.Hairpin == nil || *c.Hairpin
 	r.NoMulticastRoute = true // multicast follows the default route, as with the plugin of Weave Net
 	if kind := strings.ToLower(input.Trim(c.IPAM.Type)); !slices.Contains([]string{"", "weaver", "weave-ipam"}, kind) {
-		return r, invalid("ipam.type: %q is not asked for addresses, weaver gives them itself", c.IPAM.Type)
+		return r, invalid("ipam.type: %q is not supported, because weaver allocates addresses itself", c.IPAM.Type)
 	}
 	if input.Trim(c.IPAM.Subnet) != "" {
 		if r.Subnet, err = input.Subnet(c.IPAM.Subnet); err != nil {

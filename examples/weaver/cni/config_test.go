@@ -37,18 +37,18 @@ var goodConfigs = map[string]api.AttachRequest{
 
 var badConfigs = map[string]string{
 	`{"name":"n","cniVersion":"1.1.0","plugins":[{"type":"weaver"}]}`:             "this is a list of plugins",
-	`{"name":"n","runtimeConfig":{"ips":["10.32.0.0/12"]}}`:                       "runtimeConfig.ips: 10.32.0.0/12 is the address of a network",
-	`{"name":"n","socket":"weaver.sock"}`:                                         `socket: "weaver.sock" is no absolute path`,
+	`{"name":"n","runtimeConfig":{"ips":["10.32.0.0/12"]}}`:                       "runtimeConfig.ips: 10.32.0.0/12 is a network or broadcast address",
+	`{"name":"n","socket":"weaver.sock"}`:                                         `socket: invalid control socket "weaver.sock"`,
 	`{"name":"n","socket":5}`:                                                     "socket",
 	`{"name":"n","defaultRoute":"yes"}`:                                           "defaultRoute",
 	`{"name":"n","ipam":"10.32.1.0/24"}`:                                          "ipam",
-	`{"name":"n","ipam":{"type":"host-local"}}`:                                   `ipam.type: "host-local" is not asked`,
-	`{"name":"n","ipam":{"subnet":"10.32.1.0"}}`:                                  `ipam.subnet: "10.32.1.0" is no CIDR`,
+	`{"name":"n","ipam":{"type":"host-local"}}`:                                   `ipam.type: "host-local" is not supported`,
+	`{"name":"n","ipam":{"subnet":"10.32.1.0"}}`:                                  `ipam.subnet: invalid IPv4 CIDR "10.32.1.0"`,
 	`{"name":"n","ipam":{"subnet":"10.32.1.5/24"}}`:                               "did you mean 10.32.1.0/24?",
-	`{"name":"n","ipam":{"subnet":"fd00::/64"}}`:                                  `ipam.subnet: "fd00::/64" is no CIDR of IPv4`,
-	`{"name":"n","runtimeConfig":{"ips":["10.32.1.5"]}}`:                          `runtimeConfig.ips: "10.32.1.5" is no IPv4 address with`,
-	`{"name":"n","runtimeConfig":{"ips":["fd00::5/64"]}}`:                         `runtimeConfig.ips: "fd00::5/64" is no`,
-	`{"name":"n","runtimeConfig":{"ips":["web"]}}`:                                `runtimeConfig.ips: "web" is no`,
+	`{"name":"n","ipam":{"subnet":"fd00::/64"}}`:                                  `ipam.subnet: invalid IPv4 CIDR "fd00::/64"`,
+	`{"name":"n","runtimeConfig":{"ips":["10.32.1.5"]}}`:                          `runtimeConfig.ips: invalid address "10.32.1.5"`,
+	`{"name":"n","runtimeConfig":{"ips":["fd00::5/64"]}}`:                         `runtimeConfig.ips: invalid address "fd00::5/64"`,
+	`{"name":"n","runtimeConfig":{"ips":["web"]}}`:                                `runtimeConfig.ips: invalid address "web"`,
 	`{"name":"n","runtimeConfig":{"ips":"10.32.1.5/24"}}`:                         "ips",
 	`{"name":"n","dns":{"nameservers":"10.32.0.1"}}`:                              "nameservers",
 	`{"name":"n","cniVersion":"1.1.0","prevResult":[]}`:                           "prevResult",
@@ -171,7 +171,7 @@ func TestNoAddon(t *testing.T) {
 	for _, command := range []func(context.Context, *skel.CmdArgs) error{add, del} {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
-			require.ErrorContains(t, timed(command)(args), "the add-on does not run on this node")
+			require.ErrorContains(t, timed(command)(args), "the add-on is not running on this node")
 			require.GreaterOrEqual(t, time.Since(begin), daemonTime)
 		})
 	}
@@ -221,5 +221,5 @@ func TestExpected(t *testing.T) {
 	require.ErrorContains(t, err, "no interface eth1")
 	att.Addresses = nil
 	_, err = expected(told, att, "eth0", "/ns")
-	require.ErrorContains(t, err, "has not been given the address 10.32.0.5/12")
+	require.ErrorContains(t, err, "does not own the address 10.32.0.5/12")
 }

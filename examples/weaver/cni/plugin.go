@@ -276,7 +276,7 @@ func (n network) failure(err error) error {
 	}
 	text := err.Error()
 	if errors.Is(err, api.ErrNoDaemon) && inCluster() {
-		text = "the add-on does not run on this node; `kubectl get pods -n kube-system -l name=weave-net -o wide` shows its pod"
+		text = "the add-on is not running on this node; `kubectl get pods -n kube-system -l name=weave-net -o wide` shows its pod"
 	}
 	return types.NewError(code, "network "+n.Name, text)
 }

@@ -38,10 +38,10 @@ func listenUnix(path string) (net.Listener, error) {
 	}
 	if c, err := net.DialTimeout("unix", path, time.Second); err == nil {
 		_ = c.Close()
-		return nil, fmt.Errorf("another daemon listens at %s", path)
+		return nil, fmt.Errorf("another daemon is listening at %s", path)
 	}
 	if info, err := os.Lstat(path); err == nil && info.Mode()&os.ModeSocket == 0 {
-		return nil, fmt.Errorf("control socket %s: the file exists and is no socket", path)
+		return nil, fmt.Errorf("control socket %s: the file exists and is not a socket", path)
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)

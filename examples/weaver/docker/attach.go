@@ -132,7 +132,7 @@ func (w *Watcher) attach(ctx context.Context, c dockercontainer.InspectResponse,
 }
 
 // errElsewhere is the error for containers of another host. This one may have a process with the same ID, which must not be touched.
-var errElsewhere = errors.New("it is on another host: DOCKER_HOST or --docker-api leads there")
+var errElsewhere = errors.New("it is on another host: DOCKER_HOST or --docker-api points to a remote engine")
 
 // whyGone says why this host does not have the process of a container: it has ended, as Docker will know in a moment, or runs elsewhere.
 func (w *Watcher) whyGone(ctx context.Context, c dockercontainer.InspectResponse) error {
@@ -160,7 +160,7 @@ func elsewhere(c dockercontainer.InspectResponse) bool {
 }
 
 // errEnded is the error for a client that has started a container which ended before it was attached.
-var errEnded = errors.New("it ended while it was being attached")
+var errEnded = errors.New("it exited while it was being attached")
 
 func (w *Watcher) attachOnce(c dockercontainer.InspectResponse) error {
 	ctx, end := context.WithCancel(w.ctx)
@@ -208,7 +208,7 @@ func (w *Watcher) connect(ctx context.Context, c dockercontainer.InspectResponse
 	}
 	if !w.NoHosts {
 		if err := container.RewriteHosts(self, attached.Addresses, w.extraHosts(ctx, c)); err != nil {
-			w.Log.Warn("file /etc/hosts of a container not written", "container", c.ID, "err", err)
+			w.Log.Warn("container's /etc/hosts not updated", "container", c.ID, "err", err)
 		}
 	}
 	if w.NoMulticastRoute {
@@ -278,7 +278,7 @@ func (w *Watcher) died(id string) {
 // removed releases the addresses of a removed container at once. Those of a stopped one stay reserved for some time.
 func (w *Watcher) removed(ctx context.Context, id string) {
 	if err := w.Attachments.Detach(ctx, api.DetachRequest{ID: id}); err != nil && !errors.Is(err, api.ErrNotAttached) {
-		w.Log.Warn("removed container not released", "container", id, "err", err)
+		w.Log.Warn("addresses of removed container not released", "container", id, "err", err)
 	}
 }
 
@@ -293,7 +293,7 @@ func (w *Watcher) keepWaitDir(c dockercontainer.Summary) {
 			continue
 		}
 		if err := wait.Provide(m.Source, w.NoMulticastRoute); err != nil {
-			w.Log.Warn("container of another proxy cannot start", "container", c.ID, "err", err)
+			w.Log.Warn("container created by another proxy cannot start", "container", c.ID, "err", err)
 		}
 	}
 }

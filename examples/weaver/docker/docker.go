@@ -151,7 +151,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		}
 		if !silent {
 			silent = true
-			w.Log.Warn("connection to Docker ended, trying again", "err", err)
+			w.Log.Warn("connection to Docker lost, reconnecting", "err", err)
 		}
 		select {
 		case <-time.After(retry):
@@ -197,9 +197,9 @@ func (w *Watcher) ensureNetwork(ctx context.Context, existing []network.Summary)
 		}
 		switch {
 		case n.Driver != plugin.Name:
-			w.Log.Warn("the Docker network is not on the overlay; remove it to have it created again", "network", n.Name, "driver", n.Driver)
+			w.Log.Warn("Docker network uses another driver; remove it so that it is recreated", "network", n.Name, "driver", n.Driver)
 		case len(n.IPAM.Config) == 1 && n.IPAM.Config[0].Subnet != w.Subnet:
-			w.Log.Warn("the Docker network has another subnet than the overlay; remove it to have it created again",
+			w.Log.Warn("Docker network's subnet differs from the overlay's; remove it so that it is recreated",
 				"network", n.Name, "subnet", n.IPAM.Config[0].Subnet, "want", w.Subnet)
 		}
 		return nil

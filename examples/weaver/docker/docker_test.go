@@ -153,7 +153,7 @@ func TestNetworkIsReplaced(t *testing.T) {
 	var log strings.Builder
 	w.Log = slog.New(slog.NewTextHandler(&log, nil))
 	w.replaceNetwork(t.Context())
-	require.Contains(t, log.String(), "is not on the overlay")
+	require.Contains(t, log.String(), "uses another driver")
 	existing = "[]"
 	for _, name := range []string{"other", "weave", "weave"} {
 		var work errgroup.Group

@@ -124,7 +124,7 @@ func (w *Watcher) report(ctx context.Context, id string, err error) bool {
 	if err == nil || ctx.Err() != nil || errors.Is(err, errEnded) {
 		return false
 	}
-	w.Log.Warn("container not connected completely", "container", id, "err", err)
+	w.Log.Warn("container not fully connected", "container", id, "err", err)
 	return !errors.Is(err, errElsewhere)
 }
 

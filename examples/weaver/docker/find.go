@@ -26,7 +26,7 @@ func (e Engine) Find(ctx context.Context, ref string) (container.Container, erro
 	found, err := e.inspect(ctx, ref)
 	c := describe(found)
 	if err == nil && c.IsElsewhere() {
-		err = fmt.Errorf("container %s is on another host: DOCKER_HOST leads there", ref)
+		err = fmt.Errorf("container %s is on another host: DOCKER_HOST points to a remote engine", ref)
 	}
 	return c, err
 }

@@ -36,7 +36,7 @@ func Retire(ctx context.Context, host string, relay plugin.Relay) (busy []string
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("networks of Docker: %w", err)
+		return nil, fmt.Errorf("list Docker networks: %w", err)
 	}
 	left := len(networks.Items)
 	for _, n := range networks.Items {

@@ -15,7 +15,7 @@ import (
 var errStopped = errors.New("docker.service is stopped")
 
 // ErrNotRetired is returned by [Retire] if it needs an engine that an operator has stopped.
-var ErrNotRetired = fmt.Errorf("%w: its network %s and the process that answers its requests stay; to remove them, start it and run this command again",
+var ErrNotRetired = fmt.Errorf("%w: the network %s and the plugin relay remain; to remove them, start Docker and run this command again",
 	errStopped, DefaultNetwork)
 
 // stopped reports whether a connection would start an engine that was stopped: systemd listens at its socket, and starts it for any client.

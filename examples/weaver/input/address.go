@@ -19,7 +19,7 @@ var notUnicast = []netip.Prefix{
 func checkUnicast(p netip.Prefix) error {
 	for _, r := range notUnicast {
 		if r.Overlaps(p) {
-			return fmt.Errorf("%s has no addresses for hosts: it overlaps with %s", p, r)
+			return fmt.Errorf("%s is not usable for hosts: it overlaps %s", p, r)
 		}
 	}
 	return nil
@@ -34,11 +34,11 @@ func Subnet(s string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(s)
 	switch {
 	case err != nil || !p.Addr().Is4():
-		return netip.Prefix{}, fmt.Errorf("%q is no CIDR of IPv4 such as 10.32.0.0/12", s)
+		return netip.Prefix{}, fmt.Errorf("invalid IPv4 CIDR %q (example: 10.32.0.0/12)", s)
 	case p != p.Masked():
-		return netip.Prefix{}, fmt.Errorf("%s has bits behind its prefix; did you mean %s?", p, p.Masked())
+		return netip.Prefix{}, fmt.Errorf("%s has host bits set; did you mean %s?", p, p.Masked())
 	case p.Bits() > smallestSubnet:
-		return netip.Prefix{}, fmt.Errorf("%s is too small: want a prefix of at most %d bits", p, smallestSubnet)
+		return netip.Prefix{}, fmt.Errorf("%s is too small: the prefix length must be at most %d", p, smallestSubnet)
 	}
 	return p, checkUnicast(p)
 }
@@ -51,7 +51,7 @@ func Network(s string) (netip.Prefix, error) {
 	}
 	p, err := netip.ParsePrefix(s)
 	if err != nil {
-		return p, fmt.Errorf("%q is no CIDR such as 10.0.0.0/8, and no address", s)
+		return p, fmt.Errorf("invalid CIDR or IP address %q", s)
 	}
 	return p.Masked(), nil
 }
@@ -63,7 +63,7 @@ func Addr(s string) (netip.Addr, error) {
 	inner, closed := strings.CutSuffix(inner, "]")
 	addr, err := netip.ParseAddr(inner)
 	if err != nil || open != closed {
-		return netip.Addr{}, fmt.Errorf("%q is no IP address", s)
+		return netip.Addr{}, fmt.Errorf("invalid IP address %q", s)
 	}
 	return addr.Unmap(), nil
 }
@@ -77,7 +77,7 @@ func Address(s string, subnet netip.Prefix) (netip.Prefix, error) {
 		p, err = netip.PrefixFrom(addr, subnet.Bits()), nil
 	}
 	if err != nil || !p.Addr().Is4() {
-		return netip.Prefix{}, fmt.Errorf("%q is no IPv4 address with a prefix length, such as 10.32.0.5/12", s)
+		return netip.Prefix{}, fmt.Errorf("invalid address %q: want an IPv4 address with a prefix length, such as 10.32.0.5/12", s)
 	}
 	return p, CheckAddress(p)
 }
@@ -89,7 +89,7 @@ func CheckAddress(p netip.Prefix) error {
 		return nil
 	}
 	if p.Bits() <= smallestSubnet && (p.Addr() == p.Masked().Addr() || !p.Contains(p.Addr().Next())) {
-		return fmt.Errorf("%s is the address of a network or its broadcast address, not that of a host", p)
+		return fmt.Errorf("%s is a network or broadcast address, not a host address", p)
 	}
 	return checkUnicast(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
 }
@@ -104,14 +104,14 @@ func AddrPort(s string, port uint16) (netip.AddrPort, error) {
 	if addr, err := Addr(s); err == nil {
 		return netip.AddrPortFrom(addr, port), nil
 	}
-	return netip.AddrPort{}, fmt.Errorf("%q is no IP address with a port, such as 0.0.0.0:%d", s, port)
+	return netip.AddrPort{}, fmt.Errorf("invalid IP address or port %q (example: 0.0.0.0:%d)", s, port)
 }
 
 // CheckPeerName returns an error if the name is a multicast MAC address. The peer's name is the MAC address of the bridge, which
 // must be a unicast address.
 func CheckPeerName(name peer.Name) error {
 	if name.Bytes()[0]&1 != 0 {
-		return fmt.Errorf("%s is a multicast address, which no peer can have: the first byte must be even", name)
+		return fmt.Errorf("%s is a multicast address; the first byte of a peer name must be even", name)
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func Target(s string) (string, error) {
 		host = h
 	}
 	if addr, err := netip.ParseAddr(host); err == nil && (addr.IsMulticast() || addr.IsUnspecified()) {
-		return "", fmt.Errorf("invalid peer address %q: no peer has this address", target)
+		return "", fmt.Errorf("invalid peer address %q: not a unicast address", target)
 	}
 	return target, nil
 }
@@ -156,7 +156,7 @@ func Target(s string) (string, error) {
 func HostPort(s string) (string, error) {
 	s = Trim(s)
 	if _, _, err := net.SplitHostPort(s); err != nil {
-		return "", fmt.Errorf("%q is no host:port", s)
+		return "", fmt.Errorf("invalid address %q: want host:port", s)
 	}
 	return s, nil
 }

@@ -48,44 +48,44 @@ func TestList(t *testing.T) {
 func TestTexts(t *testing.T) {
 	requireAll(t, Text, itself, map[string]string{"host 1\n": "host 1", "a\nb": "!control character", "a\x1b[1m": "!control character"})
 	choice := func(s string) (string, error) { return Choice(s, "one", "two") }
-	requireAll(t, choice, itself, map[string]string{"one": "one", " TWO ": "two", "three": `!"three" is none of one, two`, "": "!none of"})
+	requireAll(t, choice, itself, map[string]string{"one": "one", " TWO ": "two", "three": `!unknown value "three" (valid: one, two)`, "": "!unknown value"})
 	requireAll(t, HostName, itself, map[string]string{
 		"web": "web", "/web": "web", " /web\n": "web", "web_1-a": "web_1-a", "web.weave.local.": "web.weave.local.", "Web": "Web", "büro": "büro",
 		"my web": "!host name", "": "!host name", "/": "!host name", "a/b": "!host name", "web;": "!host name", "web\x00": "!host name",
 	})
 	requireAll(t, Domain, itself, map[string]string{"weave.local.": "weave.local.", ".weave.local": "weave.local", "weave local": "!host name"})
 	requireAll(t, DeviceName, itself, map[string]string{
-		"weave": "weave", " eth1 ": "eth1", "br-0.100": "br-0.100", "": "!name for a network device", "a/b": "!name for", "a b": "!name for",
-		"eth0:1": "!name for", "..": "!name for", "sixteen-bytes-xx": "!1 to 15 bytes",
+		"weave": "weave", " eth1 ": "eth1", "br-0.100": "br-0.100", "": "!interface name", "a/b": "!interface name", "a b": "!interface name",
+		"eth0:1": "!interface name", "..": "!interface name", "sixteen-bytes-xx": "!1 to 15 bytes",
 	})
 }
 
 func TestAddresses(t *testing.T) {
 	requireAll(t, Subnet, netip.Prefix.String, map[string]string{
-		"10.32.0.0/12": "10.32.0.0/12", " 10.32.0.0/12\r": "10.32.0.0/12", "10.32.0.1/12": "!did you mean 10.32.0.0/12?", "10.32.0.0": "!no CIDR",
-		"fd00::/64": "!IPv4", "10.0.0.0/31": "!too small", "224.0.0.0/8": "!no addresses for hosts", "127.0.0.0/8": "!no addresses for hosts",
-		"0.0.0.0/0": "!no addresses for hosts", "240.0.0.0/8": "240.0.0.0/8",
+		"10.32.0.0/12": "10.32.0.0/12", " 10.32.0.0/12\r": "10.32.0.0/12", "10.32.0.1/12": "!did you mean 10.32.0.0/12?", "10.32.0.0": "!CIDR",
+		"fd00::/64": "!IPv4", "10.0.0.0/31": "!too small", "224.0.0.0/8": "!not usable for hosts", "127.0.0.0/8": "!not usable for hosts",
+		"0.0.0.0/0": "!not usable for hosts", "240.0.0.0/8": "240.0.0.0/8",
 	})
 	requireAll(t, Network, netip.Prefix.String, map[string]string{
 		"10.0.0.0/8": "10.0.0.0/8", "10.1.2.3/8": "10.0.0.0/8", "10.1.2.3": "10.1.2.3/32", "[fd00::1]": "fd00::1/128", "fd00::1/64": "fd00::/64",
-		"here": "!no CIDR", "10.0.0.0/33": "!no CIDR", "fe80::1%eth0": "!no CIDR",
+		"here": "!CIDR", "10.0.0.0/33": "!CIDR", "fe80::1%eth0": "!CIDR",
 	})
 	requireAll(t, Addr, netip.Addr.String, map[string]string{
-		"10.0.0.1": "10.0.0.1", "[fd00::1]": "fd00::1", "::ffff:10.0.0.1": "10.0.0.1", "fe80::1%eth0": "fe80::1%eth0", "[fd00::1": "!no IP address",
-		"10.0.0.1:80": "!no IP address", "host": "!no IP address",
+		"10.0.0.1": "10.0.0.1", "[fd00::1]": "fd00::1", "::ffff:10.0.0.1": "10.0.0.1", "fe80::1%eth0": "fe80::1%eth0", "[fd00::1": "!invalid IP address",
+		"10.0.0.1:80": "!invalid IP address", "host": "!invalid IP address",
 	})
 	within := func(s string) (netip.Prefix, error) { return Address(s, netip.MustParsePrefix("10.32.1.0/24")) }
 	requireAll(t, within, netip.Prefix.String, map[string]string{
-		"10.32.1.5": "10.32.1.5/24", "10.32.2.5/12": "10.32.2.5/12", "10.32.2.5": "!prefix length", "10.32.0.0/12": "!address of a network",
-		"10.47.255.255/12": "!broadcast", "10.0.0.0/31": "10.0.0.0/31", "10.0.0.1/32": "10.0.0.1/32", "224.0.0.5/24": "!no addresses for hosts",
-		"fd00::5/64": "!no IPv4 address with",
+		"10.32.1.5": "10.32.1.5/24", "10.32.2.5/12": "10.32.2.5/12", "10.32.2.5": "!prefix length", "10.32.0.0/12": "!network or broadcast",
+		"10.47.255.255/12": "!broadcast", "10.0.0.0/31": "10.0.0.0/31", "10.0.0.1/32": "10.0.0.1/32", "224.0.0.5/24": "!not usable for hosts",
+		"fd00::5/64": "!want an IPv4 address",
 	})
 	dns := func(s string) (netip.AddrPort, error) { return AddrPort(s, 53) }
 	requireAll(t, dns, netip.AddrPort.String, map[string]string{
 		"10.0.0.1:5353": "10.0.0.1:5353", "10.0.0.1": "10.0.0.1:53", "[fd00::1]": "[fd00::1]:53", "fd00::1": "[fd00::1]:53", "[::]:53": "[::]:53",
-		"localhost:53": "!no IP address with a port", "5353": "!no IP address with a port",
+		"localhost:53": "!IP address or port", "5353": "!IP address or port",
 	})
-	requireAll(t, HostPort, itself, map[string]string{":6782": ":6782", "127.0.0.1:6782 ": "127.0.0.1:6782", "6782": "!no host:port", "::1:6782": "!no host:port"})
+	requireAll(t, HostPort, itself, map[string]string{":6782": ":6782", "127.0.0.1:6782 ": "127.0.0.1:6782", "6782": "!want host:port", "::1:6782": "!want host:port"})
 }
 
 func TestPeers(t *testing.T) {
@@ -95,8 +95,8 @@ func TestPeers(t *testing.T) {
 	})
 	requireAll(t, Target, itself, map[string]string{
 		"10.0.0.1": "10.0.0.1", " Host-1 ": "host-1", "HOST:6783": "host:6783", "[fd00::1]": "fd00::1", "[FD00::1]:6783": "[fd00::1]:6783",
-		"fe80::1%Eth0": "fe80::1%Eth0", "http://host": "!invalid peer address", "": "!invalid peer address", "0.0.0.0": "!no peer has",
-		"224.0.0.1:6783": "!no peer has", "a:b:c": "!invalid peer address",
+		"fe80::1%Eth0": "fe80::1%Eth0", "http://host": "!invalid peer address", "": "!invalid peer address", "0.0.0.0": "!not a unicast",
+		"224.0.0.1:6783": "!not a unicast", "a:b:c": "!invalid peer address",
 	})
 }
 

@@ -27,7 +27,7 @@ func Trim(s string) string {
 func Text(s string) (string, error) {
 	s = Trim(s)
 	if strings.ContainsFunc(s, unicode.IsControl) {
-		return "", fmt.Errorf("%q has a control character in it", s)
+		return "", fmt.Errorf("%q contains a control character", s)
 	}
 	return s, nil
 }
@@ -49,7 +49,7 @@ func List(lists ...string) (elements []string) {
 func Choice(s string, words ...string) (string, error) {
 	s = strings.ToLower(Trim(s))
 	if !slices.Contains(words, s) {
-		return "", fmt.Errorf("%q is none of %s", s, strings.Join(words, ", "))
+		return "", fmt.Errorf("unknown value %q (valid: %s)", s, strings.Join(words, ", "))
 	}
 	return s, nil
 }
@@ -61,7 +61,7 @@ func HostName(s string) (string, error) {
 		return r < unicode.MaxASCII && !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.", r) || blank(r)
 	})
 	if wrong || name == "" {
-		return "", fmt.Errorf("%q is no host name: want letters, digits, hyphens and dots", s)
+		return "", fmt.Errorf("invalid host name %q: want letters, digits, hyphens and dots", s)
 	}
 	return name, nil
 }
@@ -72,7 +72,7 @@ func DeviceName(s string) (string, error) {
 	s = Trim(s)
 	wrong := func(r rune) bool { return r == '/' || r == ':' || unicode.IsControl(r) || blank(r) }
 	if s == "" || len(s) > longest || s == "." || s == ".." || strings.ContainsFunc(s, wrong) {
-		return "", fmt.Errorf("%q is no name for a network device: want 1 to %d bytes without spaces, slashes and colons", s, longest)
+		return "", fmt.Errorf("invalid interface name %q: want 1 to %d bytes without spaces, slashes or colons", s, longest)
 	}
 	return s, nil
 }

@@ -25,7 +25,7 @@ func (s *State) ParseConnection(from, to string) (c Connection, err error) {
 		end, port = strings.Trim(to[:i], "[]"), to[i+1:]
 	}
 	if port == "" {
-		return c, fmt.Errorf("%q has no port: want for instance x/web:80", to)
+		return c, fmt.Errorf("%q has no port (example: shop/web:80)", to)
 	}
 	destinations, pod, err := s.parseEnd(end)
 	if err != nil {
@@ -66,7 +66,7 @@ func cutProtocol(text string) (rest string, protocol Protocol, err error) {
 	if colon < 0 {
 		return text, TCP, nil
 	}
-	return text, TCP, fmt.Errorf("%q is none of the protocols tcp, udp and sctp", text[slash+1:])
+	return text, TCP, fmt.Errorf("unknown protocol %q (valid: tcp, udp, sctp)", text[slash+1:])
 }
 
 // parseEnd returns the addresses of an end, and the pod that has them, or nil.
@@ -84,7 +84,7 @@ func (s *State) parseEnd(text string) ([]netip.Addr, *Pod, error) {
 	case pod == nil:
 		return nil, nil, fmt.Errorf("there is no pod %s", text)
 	case len(pod.Addrs) == 0:
-		return nil, nil, fmt.Errorf("pod %s has no address of its own: it uses the network of its node, has ended, or has not started yet. Policies do not apply to it", text)
+		return nil, nil, fmt.Errorf("pod %s has no address of its own, so policies do not apply to it: it uses the host network, has terminated or has not started yet", text)
 	}
 	return pod.Addrs, pod, nil
 }

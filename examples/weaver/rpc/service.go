@@ -29,7 +29,7 @@ var (
 	// weaver, or be overloaded.
 	ErrNoAnswer = errors.New("no answer")
 	// ErrUnsupported means that a peer does not support the request, because it runs an earlier version.
-	ErrUnsupported = errors.New("request not supported by the version of the peer")
+	ErrUnsupported = errors.New("the peer's version does not support this request")
 	// errBusy is the failure of requests beyond maxServed.
 	errBusy = errors.New("too many requests")
 )
@@ -179,7 +179,7 @@ func (s *Service) result(from peer.Name, m message, out any) error {
 		return nil
 	}
 	if err := json.Unmarshal(m.body, out); err != nil {
-		return fmt.Errorf("invalid answer of %s: %w", s.name(from), err)
+		return fmt.Errorf("invalid response from %s: %w", s.name(from), err)
 	}
 	return nil
 }
@@ -204,7 +204,7 @@ func (s *Service) serve(ctx context.Context, from peer.Name, m message) message 
 		body, err = json.Marshal(out)
 	}
 	if err == nil && len(body) > gossip.MaxMessage/2 {
-		err = fmt.Errorf("the answer has %d bytes", len(body))
+		err = fmt.Errorf("response too large: %d bytes", len(body))
 	}
 	if err != nil {
 		return message{kind: failure, id: m.id, body: []byte(err.Error())}
@@ -235,7 +235,7 @@ func (r *receiver) OnUnicast(from peer.Name, msg []byte) error {
 // accept serves a request in a goroutine of its own.
 func (s *Service) accept(from peer.Name, m message) error {
 	if len(m.body) > maxRequest {
-		return fmt.Errorf("request of %d bytes", len(m.body))
+		return fmt.Errorf("request too large: %d bytes", len(m.body))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

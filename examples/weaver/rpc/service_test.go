@@ -60,7 +60,7 @@ func TestCall(t *testing.T) {
 		require.EqualError(t, a.Call(t.Context(), 2, "upper", "", &out), "b: nothing to write")
 		require.ErrorContains(t, a.Call(t.Context(), 2, "upper", 7, &out), "invalid request")
 		require.ErrorIs(t, a.Call(t.Context(), 2, "lower", "", &out), ErrUnsupported)
-		require.ErrorContains(t, a.Call(t.Context(), 2, "upper", "x", new(int)), "invalid answer of b")
+		require.ErrorContains(t, a.Call(t.Context(), 2, "upper", "x", new(int)), "invalid response from b")
 
 		began := time.Now()
 		require.ErrorIs(t, a.Call(t.Context(), 3, "upper", "x", &out), ErrNoAnswer)

@@ -55,7 +55,7 @@ type Host interface {
 }
 
 // ErrUnknownPeer means that a peer has no address space.
-var ErrUnknownPeer = errors.New("`weaver status ipam` shows who has addresses")
+var ErrUnknownPeer = errors.New("`weaver status ipam` lists the peers that own addresses")
 
 var errNoPeer = errors.New("parameter peer is missing")
 

@@ -43,7 +43,7 @@ type poolRequest struct {
 
 func (d *driver) requestPool(_ context.Context, r poolRequest) (any, error) {
 	if r.V6 {
-		return nil, errors.New("the overlay has no IPv6 addresses to allocate: create the network without --ipv6")
+		return nil, errors.New("the overlay has no IPv6 addresses to allocate; create the network without --ipv6")
 	}
 	all, standard, err := d.net.Subnets()
 	if err != nil {
@@ -65,7 +65,7 @@ func (d *driver) requestPool(_ context.Context, r poolRequest) (any, error) {
 		}
 	}
 	if !p.within.Overlaps(all) {
-		return nil, fmt.Errorf("%s is not in the overlay's address range %s: choose a --subnet in it", p.within, all)
+		return nil, fmt.Errorf("%s is not in the overlay's address range %s; choose a --subnet within it", p.within, all)
 	}
 	// The network's own address stands for a gateway. It is not used, and Docker reserves no other one for each host.
 	return struct {

@@ -25,7 +25,7 @@ func (d *driver) createNetwork(_ context.Context, r networkRequest) (any, error)
 	for key, value := range generic {
 		text, _ := value.(string)
 		if key != MulticastOption {
-			d.log.Warn("unknown option of a Docker network ignored", "network", r.NetworkID, "option", key)
+			d.log.Warn("unknown Docker network option ignored", "network", r.NetworkID, "option", key)
 			continue
 		}
 		var err error

@@ -65,7 +65,7 @@ func removePort(body []byte) {
 func (r Relay) Run(ctx context.Context) error {
 	l, err := r.listen()
 	if err != nil {
-		return fmt.Errorf("socket of the Docker plugin: %w", err)
+		return fmt.Errorf("Docker plugin socket: %w", err)
 	}
 	ctx, end := context.WithCancel(ctx)
 	defer end()
@@ -127,7 +127,7 @@ func (r Relay) pass(w http.ResponseWriter, req *http.Request) {
 		write(w, http.StatusOK, empty)
 		return
 	case err != nil:
-		write(w, http.StatusServiceUnavailable, failure{fmt.Sprintf("weaver does not serve Docker networks on this host, start `weaver launch --plugin`: %v", err)})
+		write(w, http.StatusServiceUnavailable, failure{fmt.Sprintf("weaver does not serve Docker networks on this host; start `weaver launch --plugin`: %v", err)})
 		return
 	}
 	defer answer.Body.Close()
@@ -186,7 +186,7 @@ func (r Relay) Start(ctx context.Context, start func() error) error {
 		}
 	}
 	if err := start(); err != nil {
-		return fmt.Errorf("start the relay of the Docker plugin: %w", err)
+		return fmt.Errorf("start the Docker plugin relay: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, restartTime)
 	defer cancel()
@@ -225,7 +225,7 @@ func (r Relay) await(ctx context.Context, answers bool) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("relay of the Docker plugin at %s: %w", r.Socket, cmp.Or(err, ctx.Err()))
+			return fmt.Errorf("Docker plugin relay at %s: %w", r.Socket, cmp.Or(err, ctx.Err()))
 		}
 		time.Sleep(retryTime / 10)
 	}

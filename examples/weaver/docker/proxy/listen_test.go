@@ -36,7 +36,7 @@ func TestLink(t *testing.T) {
 		require.NoError(t, err)
 		defer l.Close()
 	}
-	require.ErrorContains(t, link(own, own), "is the socket of Docker itself")
+	require.ErrorContains(t, link(own, own), "is Docker's own socket")
 	require.FileExists(t, own)
 	for range 2 {
 		require.NoError(t, link(other, own))

@@ -112,7 +112,7 @@ func Provide(dir string, noMulticastRoute bool) error {
 }
 
 // ErrDynamic means that this executable needs shared libraries, which containers may lack.
-var ErrDynamic = errors.New("this program is not statically linked, and would not run in containers: build it with CGO_ENABLED=0")
+var ErrDynamic = errors.New("this program is not statically linked and would not run in containers; build it with CGO_ENABLED=0")
 
 // CheckStatic returns [ErrDynamic] if this program cannot run in containers.
 func CheckStatic() error {

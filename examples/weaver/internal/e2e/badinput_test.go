@@ -51,8 +51,8 @@ func TestBadArguments(t *testing.T) {
 		"nickname":            {[]string{"launch", "--nickname", "a\nb"}, "--nickname"},
 		"host":                {[]string{"launch", "--host", "eth0"}, "--host"},
 		"host with port":      {[]string{"launch", "--host", "127.0.0.1:6783"}, "--host"},
-		"mode":                {[]string{"launch", "--mode", "fast"}, `--mode: "fast" is none of bridge`},
-		"overlay":             {[]string{"launch", "--overlays", "sleeve, slevee"}, `--overlays: "slevee" is none of fastdp2`},
+		"mode":                {[]string{"launch", "--mode", "fast"}, `--mode: unknown value "fast" (valid: bridge`},
+		"overlay":             {[]string{"launch", "--overlays", "sleeve, slevee"}, `--overlays: unknown value "slevee" (valid: fastdp2`},
 		"bridge":              {[]string{"launch", "--weave-bridge", "weave network"}, "--weave-bridge"},
 		"bridge like a veth":  {[]string{"launch", "--weave-bridge", "vethwe-tap"}, "--weave-bridge"},
 		"no peer":             {[]string{"rmpeer", " "}, "missing peer"},
@@ -72,7 +72,7 @@ func TestBadArguments(t *testing.T) {
 		"control socket":      {[]string{"launch", "--http-addr", "weaver.sock"}, "--http-addr"},
 		"socket of a command": {[]string{"status", "--http-addr", "weaver.sock"}, "--http-addr"},
 		"multicast peer":      {[]string{"launch", "224.0.0.1"}, `peer address "224.0.0.1"`},
-		"subnet":              {[]string{"attach", "x", "--subnet", "10.32.1.5/24"}, "--subnet: 10.32.1.5/24 has bits"},
+		"subnet":              {[]string{"attach", "x", "--subnet", "10.32.1.5/24"}, "--subnet: 10.32.1.5/24 has host bits"},
 		"network as address":  {[]string{"attach", "x", "--address", "10.32.0.0/12"}, "--address"},
 		"reset":               {[]string{"reset", "--weave-bridge", "a/b"}, "--weave-bridge"},
 		"hosts":               {[]string{"demo", "--hosts", "1"}, "1 hosts"},
@@ -195,7 +195,7 @@ func TestLaunchFails(t *testing.T) {
 	})
 	t.Run("control socket is a file", func(t *testing.T) {
 		h := newHost(t)
-		h.fails("no socket", "--http-addr", os.Args[0])
+		h.fails("not a socket", "--http-addr", os.Args[0])
 	})
 	t.Run("no privileges", func(t *testing.T) {
 		labtest.RequireUsers(t)

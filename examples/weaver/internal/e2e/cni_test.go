@@ -104,7 +104,7 @@ func TestCNICheck(t *testing.T) {
 	h, _ := newNode(t, "--ipalloc-grace", "1h")
 	r := h.runtime("pods", "1.1.0", nil)
 	for says, harm := range map[string]func(link netlink.Link, addr netip.Prefix) error{
-		"has not the address": func(link netlink.Link, addr netip.Prefix) error { return device.RemoveAddress("eth0", addr) },
+		"lacks the address": func(link netlink.Link, addr netip.Prefix) error { return device.RemoveAddress("eth0", addr) },
 		"no default route": func(link netlink.Link, addr netip.Prefix) error {
 			everywhere := &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}
 			return netlink.RouteDel(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: everywhere})

@@ -40,13 +40,13 @@ func TestCNIStandardInput(t *testing.T) {
 	none := filepath.Join(dir, "none")
 	for name, tt := range map[string]struct{ stdin, says string }{
 		"plain":              {config(none), none + ": there is no such socket"},
-		"daemon has ended":   {config(dead), dead + ": the daemon that made the socket has ended"},
+		"daemon has ended":   {config(dead), dead + ": the daemon that created the socket has stopped"},
 		"byte-order mark":    {"\uFEFF" + config(none), none},
 		"Windows line ends":  {strings.ReplaceAll(config(none), ", ", ",\r\n"), none},
 		"UTF-16":             {utf16LE(config(none)), none},
 		"URL":                {config("unix://" + none), none},
 		"spaces":             {config(" " + none + " "), none},
-		"relative path":      {config("none"), "no absolute path of a socket, and no host:port"},
+		"relative path":      {config("none"), "want an absolute path or host:port"},
 		"whole conflist":     {`{"cniVersion": "1.0.0", "name": "pods", "plugins": [` + config(none) + `]}`, "this is a list of plugins"},
 		"no configuration":   {"", "network config"},
 		"configuration cut":  {config(none)[:30], "network config"},

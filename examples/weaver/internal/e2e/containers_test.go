@@ -54,7 +54,7 @@ func TestHostCommands(t *testing.T) {
 	require.EqualValues(t, 1, h.report().IPAM.ActiveIPs)
 	_, stderr, code = h.weaver("expose", "10.2.1.1")
 	require.Equal(t, 1, code)
-	require.Contains(t, stderr, `"10.2.1.1" is no IPv4 address with a prefix length`)
+	require.Contains(t, stderr, `"10.2.1.1": want an IPv4 address with a prefix length`)
 }
 
 // TestAttachWhileWaiting: an attachment that waits for its first address has no interface yet, and has lost none.

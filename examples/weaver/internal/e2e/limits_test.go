@@ -308,8 +308,13 @@ func TestLimitsOfListeners(t *testing.T) {
 		}
 		withinASecond(t, func(ctx context.Context) { // the DNS server has worked off the flood
 			resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return h.DialContext(ctx, "udp", dnsAddr) }}
-			_, err := resolver.LookupNetIP(ctx, "ip4", "none.weave.local.")
-			require.ErrorContains(t, err, "no such host")
+			waitFor(t, func() bool { // queries are lost while the socket's buffer is full
+				ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+				defer cancel()
+				_, err := resolver.LookupNetIP(ctx, "ip4", "none.weave.local.")
+				answer, ok := errors.AsType[*net.DNSError](err)
+				return ok && answer.IsNotFound
+			})
 		})
 	})
 	require.Contains(t, get(t, h.socket(), "/status"), "Version", "the daemon has survived")

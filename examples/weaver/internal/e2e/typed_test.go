@@ -86,7 +86,7 @@ func TestNamesOfContainers(t *testing.T) {
 		_, stderr, code := h.weaver("attach", "--name", typed, " "+c+"\n")
 		if want == "" {
 			require.NotZero(t, code, typed)
-			require.Contains(t, stderr, "is no host name")
+			require.Contains(t, stderr, "invalid host name")
 			require.Empty(t, h.report().Attachments)
 			continue
 		}

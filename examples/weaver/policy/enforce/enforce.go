@@ -120,7 +120,7 @@ type Enforcer struct {
 // New returns an Enforcer. It changes nothing on the host.
 func New(c Config) (*Enforcer, error) {
 	if c.Filter == nil {
-		return nil, errors.New("enforce: no Filter")
+		return nil, errors.New("enforce: Config.Filter is required")
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -258,7 +258,7 @@ func (e *Enforcer) apply() error {
 func (e *Enforcer) reportBypass() {
 	var err error
 	if len(e.isolated) > 0 {
-		err = fmt.Errorf("network policies select pods of this host, but are not enforced: %s", e.cfg.Bypassed)
+		err = fmt.Errorf("network policies select pods on this host but are not enforced: %s", e.cfg.Bypassed)
 	}
 	e.fault("bypass", err)
 }
@@ -269,11 +269,11 @@ func (e *Enforcer) fault(what string, err error) {
 	switch {
 	case err == nil && before != nil:
 		delete(e.faults, what)
-		e.log.Info("network policies: fault is over", "what", what)
+		e.log.Info("network policy fault resolved", "component", what)
 	case err != nil:
 		e.errors++
 		if e.faults[what] = err; before == nil || before.Error() != err.Error() {
-			e.log.Warn("network policies: fault", "what", what, "err", err)
+			e.log.Warn("network policy fault", "component", what, "err", err)
 		}
 	}
 }
@@ -287,7 +287,7 @@ func (e *Enforcer) check() {
 		return
 	}
 	if err := e.cfg.Filter.Check(); err != nil {
-		e.log.Warn("network policies: rules were changed by another program, restoring them", "err", err)
+		e.log.Warn("restoring network policy rules that another program changed", "err", err)
 		e.repairs++
 		e.stale, e.unguarded = true, true
 	}

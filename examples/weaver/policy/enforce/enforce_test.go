@@ -183,7 +183,7 @@ func TestBypassIsReported(t *testing.T) {
 		require.Empty(t, e.Status().Faults, "no policy selects the pod")
 		e.SetPolicy(denyAll)
 		time.Sleep(time.Second)
-		require.Equal(t, []string{"network policies select pods of this host, but are not enforced: frames of mode fastdp do not pass the packet filter"},
+		require.Equal(t, []string{"network policies select pods on this host but are not enforced: frames of mode fastdp do not pass the packet filter"},
 			e.Status().Faults)
 		require.Zero(t, f.applied)
 	})

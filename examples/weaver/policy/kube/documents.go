@@ -89,13 +89,15 @@ func (r *rawJSON) UnmarshalJSON(b []byte) error {
 // measure returns the length of the JSON object at the start of text and the number of values in
 // it. It does not validate the text, and returns its whole length if the object does not end.
 func measure(text []byte) (length, values int, err error) {
-	depth, quoted := 0, false
+	depth, quoted, stringStart := 0, false, 0
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
+		case quoted && i-stringStart > maxObjectSize:
+			return 0, 0, fmt.Errorf("too large: a string is longer than %d MiB", maxObjectSize>>20)
 		case quoted && c == '\\':
 			i++
 		case c == '"':
-			quoted = !quoted
+			quoted, stringStart = !quoted, i
 		case quoted:
 		case c == ',':
 			values++
@@ -123,7 +125,7 @@ func yamlDocuments(text []byte) (docs []document, err error) {
 		if err := d.Decode(&doc); err == io.EOF {
 			return docs, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("neither JSON nor YAML: %w", err)
+			return nil, fmt.Errorf("neither JSON nor YAML: %w%s", err, syntaxHint(text))
 		}
 		start, root := len(e.out), doc.Content[0]
 		if root.ShortTag() == "!!null" {
@@ -134,6 +136,22 @@ func yamlDocuments(text []byte) (docs []document, err error) {
 		}
 		docs = append(docs, document{root.Line, bytes.Clone(e.out[start:])})
 	}
+}
+
+// syntaxHint names common causes of syntax errors that are hard to see in an editor.
+func syntaxHint(text []byte) string {
+	number := 0
+	for line := range bytes.Lines(text) {
+		switch number++; {
+		case bytes.HasPrefix(bytes.TrimLeft(line, " "), []byte("\t")):
+			return fmt.Sprintf("; line %d is indented with a tab", number)
+		case bytes.HasPrefix(line, []byte("```")):
+			return fmt.Sprintf("; line %d is a Markdown code fence", number)
+		case bytes.ContainsRune(line, '\u00a0'):
+			return fmt.Sprintf("; line %d contains a no-break space", number)
+		}
+	}
+	return ""
 }
 
 // checkYAML applies the limits that have to hold before the parser runs.

@@ -32,7 +32,8 @@ func TestNotUnderstood(t *testing.T) {
 		{peers, "{ipBlock: {cidr: 10.0.0.0/33}}", `"10.0.0.0/33" is not a CIDR`},
 		{peers, "{ipBlock: {cidr: 10.0.0.0/8, except: [10.0.0.1]}}", `except[0]: "10.0.0.1" is not a CIDR`},
 		{peers, "{podSelector: {matchExpressions: [{key: a, operator: Like}]}}", `operator "Like" is unknown`},
-		{ports, "{port: 80, protocol: ICMP}", `protocol "ICMP" is none of TCP, UDP and SCTP`},
+		{ports, "{port: 80, protocol: ICMP}", `unknown protocol "ICMP"`},
+		{ports, "{port: '80'}", "write port numbers without quotes"},
 		{ports, "{port: 0}", "0 to 0 is not a range of ports"},
 		{ports, "{port: 90, endPort: 80}", "90 to 80 is not a range of ports"},
 		{ports, "{port: 90, endPort: 70000}", "90 to 70000 is not a range of ports"},
@@ -130,12 +131,12 @@ func TestRead(t *testing.T) {
 			for _, test := range []struct{ from, to, problem string }{
 				{"web", "shop/db:80", `"web" is neither an address nor a pod`},
 				{"shop/none", "shop/db:80", "there is no pod shop/none"},
-				{"shop/proxy", "shop/db:80", "uses the network of its node"},
+				{"shop/proxy", "shop/db:80", "uses the host network"},
 				{"shop/web", "shop/db", "has no port"},
 				{"shop/web", "fd00::1", "has no port"},
 				{"shop/web", "shop/db:none", "neither a port from 1 to 65535 nor the name of a TCP port"},
 				{"shop/web", "shop/db:0", "neither a port"},
-				{"shop/web", "shop/db:53/icmp", "none of the protocols"},
+				{"shop/web", "shop/db:53/icmp", "unknown protocol"},
 				{"fd00::1", "shop/db:80", "no addresses of the same family"},
 			} {
 				_, err := s.ParseConnection(test.from, test.to)

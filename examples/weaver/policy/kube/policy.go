@@ -11,6 +11,7 @@ import (
 	networking "k8s.io/api/networking/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
@@ -133,7 +134,7 @@ func ParseCIDR(text string) (netip.Prefix, error) {
 func (c *converter) port(field string, o *networking.NetworkPolicyPort) (p policy.Port) {
 	protocol, ok := protocolOf(o.Protocol)
 	if !ok {
-		c.problem("%s matches nothing: protocol %q is none of TCP, UDP and SCTP", field, *o.Protocol)
+		c.problem("%s matches nothing: unknown protocol %q (valid: TCP, UDP, SCTP)", field, *o.Protocol)
 		return p
 	}
 	switch {
@@ -143,6 +144,8 @@ func (c *converter) port(field string, o *networking.NetworkPolicyPort) (p polic
 		return policy.Port{Protocol: protocol}
 	case o.Port.Type == intstr.String && (o.Port.StrVal == "" || o.EndPort != nil):
 		c.problem("%s matches nothing: the port is a name, and endPort needs a number", field)
+	case o.Port.Type == intstr.String && len(validation.IsValidPortName(o.Port.StrVal)) > 0:
+		c.problem("%s matches nothing: %.60q is not a valid port name; write port numbers without quotes", field, o.Port.StrVal)
 	case o.Port.Type == intstr.String:
 		return policy.Port{Protocol: protocol, Name: o.Port.StrVal}
 	default:

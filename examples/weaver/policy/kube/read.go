@@ -29,7 +29,7 @@ const (
 	// maxJSON admits about 8,000 pods as kubectl prints them.
 	maxJSON    = 128 << 20
 	maxObjects = 200_000
-	// maxObjectSize is twice the API server's limit, to allow for indentation.
+	// maxObjectSize is twice the API server's request limit, to allow for indentation.
 	maxObjectSize = 6 << 20
 	// A value of three bytes can decode to a struct of 400 bytes, so values are limited as well.
 	maxObjectValues = 50_000

@@ -1,13 +1,16 @@
 package kube
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
+	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -83,10 +86,32 @@ func checkObject(raw []byte, object meta.Object) error {
 	if ns := object.GetNamespace(); ns != "" && len(validation.IsDNS1123Label(ns)) > 0 {
 		return errors.New("invalid namespace: want lower-case letters, digits and hyphens")
 	}
-	p, isPolicy := object.(*networking.NetworkPolicy)
-	if !isPolicy {
-		return nil
+	if len(validation.IsDNS1123Subdomain(object.GetName())) > 0 {
+		return errors.New("invalid name: want lower-case letters, digits, hyphens and dots")
 	}
+	switch o := object.(type) {
+	case *networking.NetworkPolicy:
+		return cmp.Or(checkLabels("spec.podSelector.matchLabels", o.Spec.PodSelector.MatchLabels), checkPolicy(raw, o))
+	case *core.Pod:
+		if _, err := netip.ParseAddr(o.Status.PodIP); err != nil && o.Status.PodIP != "" {
+			return fmt.Errorf("status.podIP: invalid IP address %.60q", o.Status.PodIP)
+		}
+	}
+	return checkLabels("metadata.labels", object.GetLabels())
+}
+
+// checkLabels rejects labels that the API server would reject. A stray space in a label would
+// otherwise keep a policy from selecting its pod.
+func checkLabels(field string, labels map[string]string) error {
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(labels[key])) > 0 {
+			return fmt.Errorf("%s: invalid label %+.320q: %+.70q", field, key, labels[key])
+		}
+	}
+	return nil
+}
+
+func checkPolicy(raw []byte, p *networking.NetworkPolicy) error {
 	var generic struct{ Spec map[string]any }
 	if err := json.Unmarshal(raw, &generic); err != nil {
 		return err

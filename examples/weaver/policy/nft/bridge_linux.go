@@ -21,7 +21,7 @@ func BridgeNetfilter() error {
 			err = os.WriteFile(path, []byte("1"), 0)
 		}
 		if errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("bridged packets bypass the packet filter, since the kernel module br_netfilter is not loaded: %w", err)
+			return fmt.Errorf("bridged packets bypass the packet filter because the kernel module br_netfilter is not loaded: %w", err)
 		}
 		errs = append(errs, err)
 	}

@@ -115,9 +115,9 @@ func (g *Guard) Remove() error {
 func check(p policy.Endpoint) error {
 	switch {
 	case p.Port == "" || len(p.Port) >= unix.IFNAMSIZ:
-		return fmt.Errorf("%q is no name for a network device", p.Port)
+		return fmt.Errorf("invalid interface name %q", p.Port)
 	case len(p.MAC) != 6:
-		return fmt.Errorf("port %s: %q is no MAC address of Ethernet", p.Port, p.MAC)
+		return fmt.Errorf("port %s: invalid Ethernet address %q", p.Port, p.MAC)
 	case slices.ContainsFunc(p.Addrs, func(a netip.Addr) bool { return !a.IsValid() }):
 		return errors.New("port " + p.Port + ": invalid address")
 	}

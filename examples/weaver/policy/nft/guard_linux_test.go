@@ -112,7 +112,7 @@ func TestGuard(t *testing.T) {
 	require.NoError(t, guard.Remove())
 	check(false)
 
-	require.ErrorContains(t, guard.Set(policy.Endpoint{Port: "a-name-that-is-too-long"}), "no name for a network device")
+	require.ErrorContains(t, guard.Set(policy.Endpoint{Port: "a-name-that-is-too-long"}), "invalid interface name")
 	require.ErrorContains(t, guard.Set(policy.Endpoint{Port: "pod1"}), "MAC address")
 }
 

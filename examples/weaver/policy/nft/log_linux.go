@@ -47,7 +47,7 @@ func OpenLog(c Config) (*Log, error) {
 	} {
 		if err := configure(conn, c.LogGroup, attributes); err != nil {
 			if errors.Is(err, unix.EPERM) {
-				err = fmt.Errorf("%w: another program reads it, or privileges are missing", err)
+				err = fmt.Errorf("%w: another program is reading it, or privileges are missing", err)
 			}
 			return nil, errors.Join(fmt.Errorf("log of denied packets, NFLOG group %d: %w", c.LogGroup, err), conn.Close())
 		}
