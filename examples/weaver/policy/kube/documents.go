@@ -16,7 +16,7 @@ const (
 	// maxDepth limits nesting. The managedFields of a pod, the deepest real data, need about 20.
 	maxDepth = 100
 	// The YAML parser builds a tree of about 200 bytes per value, so YAML has tighter limits than
-	// JSON. They admit about 1,000 pods as kubectl prints them.
+	// JSON. They admit several hundred pods as kubectl prints them.
 	maxYAML        = 16 << 20
 	maxYAMLEntries = 300_000
 	// maxYAMLValues applies after aliases are expanded. An entry is at most a key and a value.

@@ -26,7 +26,7 @@ type Problems map[policy.NamespacedName][]string
 const MaxFile = 1 << 30
 
 const (
-	// maxJSON admits about 8,000 pods as kubectl prints them.
+	// maxJSON admits several thousand pods as kubectl prints them.
 	maxJSON    = 128 << 20
 	maxObjects = 200_000
 	// maxObjectSize is twice the API server's request limit, to allow for indentation.
