@@ -9,6 +9,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/check"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/policy/kube"
 )
 
 func newCheck() *cobra.Command {
@@ -31,6 +33,11 @@ accepted. While the daemon runs, its own settings are checked instead.`,
 		d, err := f.config(peers)
 		if err != nil {
 			return err
+		}
+		if file := input.Trim(f.Lookup("network-policies").Value.String()); file != "" {
+			if _, _, err := kube.ReadFile(file); err != nil {
+				d.Gaps = append(d.Gaps, api.ProtectionGap{Text: "network policies would not be loaded: " + err.Error(), Mistake: true})
+			}
 		}
 		allow := d.AllowOverlap || d.HasStore() // a host that has used the range starts in spite of a new route
 		c := check.Config{

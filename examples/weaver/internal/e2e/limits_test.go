@@ -125,9 +125,10 @@ func TestLimitsOfFilesReadOnce(t *testing.T) {
 	h := newHost(t)
 	launch := func(args ...string) []string { return slices.Concat(h.args, args) }
 	readers := map[string][]string{
-		"--state":  {"policy", "explain", "a/b", "a/c:80"},
-		"--import": launch(),
-		//CLI
+		"--state":         {"policy", "explain", "a/b", "a/c:80"},
+		"--import":        launch(),
+		"--config":        launch(),
+		"--password-file": launch(),
 	}
 	if wait.CheckStatic() == nil { // the proxy requires a static executable
 		readers["--tlscert"] = launch("--proxy", "--tls", "-H=127.0.0.1:12375", "--tlskey=/dev/null")
@@ -137,8 +138,12 @@ func TestLimitsOfFilesReadOnce(t *testing.T) {
 			if flag == "--password-file" && name == "aliases" {
 				continue // any short text is a valid password
 			}
+			says := path
+			if flag == "--tlscert" {
+				says = flag // the TLS library does not know the path
+			}
 			t.Run(flag+"/"+name, func(t *testing.T) {
-				withinASecond(t, func(ctx context.Context) { requireRefusal(t, h.limited(ctx, append(args, flag, path)...), flag) })
+				withinASecond(t, func(ctx context.Context) { requireRefusal(t, h.limited(ctx, append(args, flag, path)...), says) })
 			})
 		}
 	}

@@ -42,8 +42,8 @@ func (h *host) startLogged(cmd *lab.Cmd) (log func() string) {
 }
 
 // checkOutput runs weaver check on the host.
-func (h *host) checkOutput() (out string, passed bool) {
-	text, err := h.Command(h.t.Context(), weaverPath(h.t), "check", "--http-addr", h.socket()).Output()
+func (h *host) checkOutput(flags ...string) (out string, passed bool) {
+	text, err := h.Command(h.t.Context(), weaverPath(h.t), append([]string{"check", "--http-addr", h.socket()}, flags...)...).Output()
 	return string(text), err == nil
 }
 
@@ -76,6 +76,10 @@ func TestDamagedPolicyFileIsReported(t *testing.T) {
 	t.Parallel()
 	state := filepath.Join(t.TempDir(), "state.yaml")
 	h := newHost(t)
+	out, passed := h.checkOutput("--network-policies", state)
+	require.Contains(t, out, "policies would not be loaded")
+	require.False(t, passed)
+
 	log := h.startLogged(h.command("--mode=bridge", "--network-policies", state, "--log-level=warning"))
 	shows := func(text string) string {
 		var status string
