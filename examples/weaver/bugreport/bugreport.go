@@ -1,5 +1,6 @@
-// Package bugreport writes an archive for reports of faults: the state, log and events of daemons, and the network configuration of
-// their hosts. It contains no passwords or keys, and addresses can be replaced.
+// Package bugreport writes an archive to attach to a bug report. It contains the state, log and
+// events of daemons and the network configuration of their hosts, but no passwords or keys.
+// Addresses can be anonymized.
 package bugreport
 
 import (
@@ -26,10 +27,10 @@ import (
 type Contents struct {
 	Report api.Report
 	Events []events.Event
-	Log    string // the last lines
+	Log    string // the most recent lines
 }
 
-// Files are the files of one host, by their names.
+// Files maps file names to contents, for one host.
 type Files map[string][]byte
 
 // commands describe the network of a host. None of them prints keys. Those that are not installed are left out.
@@ -41,8 +42,8 @@ var commands = []string{
 // commandTime limits all commands together. A host that asks for the files waits for [rpc.AnswerTime].
 const commandTime = 3 * time.Second
 
-// Host returns the files about the configuration of this host. If key is not nil, addresses are replaced, and the same key replaces them
-// in the same way.
+// Host returns the files that describe this host's network configuration. If key is not nil,
+// addresses are replaced with pseudonyms; the same key always produces the same pseudonyms.
 func Host(ctx context.Context, key []byte) Files {
 	ctx, cancel := context.WithTimeout(ctx, commandTime)
 	defer cancel()
@@ -68,7 +69,7 @@ func run(ctx context.Context, line string) []byte {
 	return fmt.Appendf(nil, "$ %s\n%s\n", line, out)
 }
 
-// Daemon returns the files about a daemon.
+// Daemon returns the files that describe a daemon. The key has the same meaning as for [Host].
 func Daemon(c Contents, key []byte) Files {
 	a := anonymizer{key}
 	report, err := json.MarshalIndent(c.Report, "", " ")
@@ -84,7 +85,8 @@ func Daemon(c Contents, key []byte) Files {
 	}
 }
 
-// Write writes an archive with a folder for each host.
+// Write writes a gzipped tar archive with one directory per host. It escapes control characters in
+// the files and their names, since both may come from other hosts.
 func Write(out io.Writer, hosts map[string]Files) error {
 	zip := gzip.NewWriter(out)
 	archive := tar.NewWriter(zip)
@@ -125,7 +127,7 @@ func pathElement(name, fallback string) string {
 	return name
 }
 
-// FileName is the default name of an archive.
+// FileName returns the default name of an archive created at the given time.
 func FileName(now time.Time) string {
 	host, _ := os.Hostname()
 	return fmt.Sprintf("weaver-report-%s-%s.tar.gz", folder(host), now.Format("20060102-150405"))

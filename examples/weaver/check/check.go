@@ -1,5 +1,5 @@
-// Package check looks for whatever may prevent a host from working in the network, before and after weaver is installed. It changes
-// nothing.
+// Package check looks for anything that could keep a host from working in the network. It works
+// both before the daemon is started and while it runs, and it changes nothing on the host.
 package check
 
 import (
@@ -18,37 +18,38 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
-// Config says what to check. The zero value of a field means what `weaver launch` does by default.
+// Config describes the daemon to check for. Its fields correspond to the flags of `weaver launch`.
 type Config struct {
-	Client       *api.Client // for the daemon of this host, which need not run
-	Host         netip.Addr  // to listen on for peers; zero: all
+	Client       *api.Client // connects to this host's daemon, which need not be running
+	Host         netip.Addr  // address to listen on for peers; zero means all
 	Port         uint16
 	Bridge       string
-	Range        netip.Prefix // zero: none
-	AllowOverlap bool         // of Range with a route of the host
-	DBPrefix     string       // prefix of the daemon's files; empty: it stores nothing
-	DNSListen    string       // empty: no DNS server
-	ResolvConf   string       // empty: none
-	Peers        []string     // to connect to, each host or host:port
+	Range        netip.Prefix // address range; zero disables allocation
+	AllowOverlap bool         // Range may overlap with a route of the host
+	DBPrefix     string       // prefix of the daemon's files; empty if it stores nothing
+	DNSListen    string       // address of the DNS server; empty if it is disabled
+	ResolvConf   string       // file that lists the upstream name servers; may be empty
+	Peers        []string     // peers to connect to, each host or host:port
 
 	// Protection describes the encryption that the daemon would have. If it is nil, protection is
 	// checked only while a daemon runs.
 	Protection *Protection
 }
 
-// Result is one line of the answer.
+// Result is one finding of a check.
 type Result struct {
 	Check string `json:"check"`
 	State State  `json:"state"`
 	Text  string `json:"text"`
-	// Fix is a command that helps, if there is one.
+	// Fix is a command that resolves the problem, if one is known.
 	Fix string `json:"fix,omitempty"`
 }
 
-// State says how serious a result is.
+// State is the severity of a [Result].
 type State string
 
-// States. Something that failed prevents the host, or its containers, from working. A warning makes it slower, or will matter later.
+// A failure keeps the host or its containers from working. A warning means that the host is slower
+// than it could be, or that something will cause trouble later.
 const (
 	OK      State = "ok"
 	Warning State = "warning"
@@ -58,7 +59,8 @@ const (
 // limit is the time for all checks.
 const limit = 8 * time.Second
 
-// Run runs all checks at the same time, and returns their results in a fixed order. It takes ten seconds at most.
+// Run runs all checks concurrently and returns their results in a fixed order. It takes at most ten
+// seconds.
 func Run(ctx context.Context, c Config) []Result {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -60,7 +60,7 @@ type Host struct {
 	Name      string
 	Peer      peer.Name
 	Underlay  netip.Addr
-	Address   netip.Prefix // of the container; set by Attach
+	Address   netip.Prefix // the container's address, set by Attach
 	Client    *api.Client
 	Container *lab.Namespace
 
@@ -75,7 +75,7 @@ type Host struct {
 // NewCluster creates the namespaces. It starts no daemons.
 func NewCluster(c ClusterConfig) (cluster *Cluster, err error) {
 	if c.Hosts < 2 || c.Hosts > maxHosts {
-		return nil, fmt.Errorf("%d hosts: want 2 to %d", c.Hosts, maxHosts)
+		return nil, fmt.Errorf("invalid number of hosts %d: must be between 2 and %d", c.Hosts, maxHosts)
 	}
 	cluster = &Cluster{cfg: c}
 	defer func() {
@@ -121,7 +121,7 @@ func (c *Cluster) newHost(number int, addr netip.Addr, sw *lab.Switch) (*Host, e
 		return nil, err
 	}
 	if err := h.ns.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }); err != nil {
-		return nil, fmt.Errorf("host as a router: %w", err)
+		return nil, fmt.Errorf("enable forwarding on the host: %w", err)
 	}
 	h.Container, err = h.ns.Container(fmt.Sprintf("c%d", number))
 	return h, err
@@ -178,13 +178,14 @@ func (h *Host) Launch(ctx context.Context) error {
 	return h.until(ctx, func(api.Report) bool { return true })
 }
 
-// Disconnect cuts the host off from the others, until Reconnect.
+// Disconnect takes the host off the network until Reconnect is called.
 func (h *Host) Disconnect() error { return h.link.Cut() }
 
 // Reconnect reverses Disconnect.
 func (h *Host) Reconnect() error { return h.link.Heal() }
 
-// AddContainer adds a container to the host, which is not attached yet. Its name must be unique in the cluster.
+// AddContainer creates a container on the host without attaching it. The name must be unique in the
+// cluster.
 func (h *Host) AddContainer(name string) (*lab.Namespace, error) { return h.ns.Container(name) }
 
 // Command returns a command that runs on the host.
@@ -209,10 +210,10 @@ func (h *Host) lastWords() string {
 	return strings.TrimSpace(string(b[max(0, len(b)-most):]))
 }
 
-// Stop stops the daemon with SIGTERM, and waits until it has ended.
+// Stop sends SIGTERM to the daemon and waits for it to exit.
 func (h *Host) Stop() error { return h.end(syscall.SIGTERM) }
 
-// Kill stops the daemon with SIGKILL, and waits until it has ended.
+// Kill sends SIGKILL to the daemon and waits for it to exit.
 func (h *Host) Kill() error { return h.end(syscall.SIGKILL) }
 
 func (h *Host) end(signal syscall.Signal) error {
@@ -240,7 +241,7 @@ func (h *Host) until(ctx context.Context, ok func(api.Report) bool) error {
 	return poll(ctx, func() error {
 		select {
 		case <-h.exited:
-			return giveUp{fmt.Errorf("daemon of %s ended: %s", h.Name, h.lastWords())}
+			return giveUp{fmt.Errorf("daemon of %s exited: %s", h.Name, h.lastWords())}
 		default:
 		}
 		r, err := h.Client.Report(ctx)
@@ -248,7 +249,7 @@ func (h *Host) until(ctx context.Context, ok func(api.Report) bool) error {
 			return err
 		}
 		if !ok(r) {
-			return fmt.Errorf("%s is not there yet", h.Name)
+			return fmt.Errorf("%s is not ready yet", h.Name)
 		}
 		return nil
 	})
@@ -310,8 +311,8 @@ func (h *Host) Reach(ctx context.Context, to netip.Addr) error {
 	})
 }
 
-// Ping sends pings from the container, one after the other, and returns the round-trip times of those that were answered. It
-// fails if there was no answer.
+// Ping sends count pings from the container, one at a time, and returns the round-trip time of each
+// reply. It fails if no reply arrives.
 func (h *Host) Ping(ctx context.Context, to netip.Addr, count int) (trips []time.Duration, err error) {
 	var p *ping.Pinger
 	if err := h.Container.Do(func() (err error) { p, err = ping.New(); return err }); err != nil {

@@ -27,7 +27,7 @@ const (
 type Config struct {
 	// Hosts is the number of hosts, 2 to 32.
 	Hosts int
-	// Password is the password of the peers. Empty: no encryption.
+	// Password is the cluster's password. If it is empty, traffic is unencrypted.
 	Password string
 	// Setup limits the time until the containers can resolve each other's names. 0 means 1 minute.
 	Setup time.Duration
@@ -36,7 +36,8 @@ type Config struct {
 	// Daemon is the path of the weaver program, and Flags are additional flags for its launch command.
 	Daemon string
 	Flags  []string
-	// Progress is the destination of progress messages, or nil. Terminal means that lines on it can be overwritten.
+	// Progress receives progress messages and may be nil. Terminal reports whether its lines can be
+	// overwritten.
 	Progress io.Writer
 	Terminal bool
 	// Keep, if not nil, is called after the last step, while the cluster still runs.
@@ -73,7 +74,7 @@ func (r *run) all(ctx context.Context) (err error) {
 		}
 	}()
 	limit := cmp.Or(r.cfg.Setup, setupTimeout)
-	setup, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("not done after %s", limit))
+	setup, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %s", limit))
 	defer cancel()
 	steps := []struct {
 		name string
@@ -157,7 +158,7 @@ func (r *run) waitBest(ctx context.Context) error {
 	defer cancel()
 	for _, h := range r.cluster.Hosts {
 		err := h.until(some, func(rep api.Report) bool {
-			r.progress.detail("%s tries %s", h.Name, rep.Switch.Overlays[0])
+			r.progress.detail("%s is trying %s", h.Name, rep.Switch.Overlays[0])
 			return !slices.ContainsFunc(rep.Router.Connections, func(c mesh.ConnStatus) bool {
 				return c.State == "established" && c.Link.Overlay != rep.Switch.Overlays[0]
 			})

@@ -12,11 +12,11 @@ type Report struct {
 	OK        bool               `json:"ok"`
 	Hosts     []HostReport       `json:"hosts"`
 	PingMS    PingReport         `json:"ping_ms"`
-	DNS       map[string]string  `json:"dns"`        // name asked for -> address answered
+	DNS       map[string]string  `json:"dns"`        // resolved addresses by name
 	TCPMbitS  float64            `json:"tcp_mbit_s"` // one stream, first to last container
 	Overlay   string             `json:"overlay"`    // overlay in use
 	Encrypted bool               `json:"encrypted"`
-	Seconds   map[string]float64 `json:"seconds"` // since the start: until each step was done
+	Seconds   map[string]float64 `json:"seconds"` // time from the start to the end of each step
 	Error     string             `json:"error,omitempty"`
 }
 

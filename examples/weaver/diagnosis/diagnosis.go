@@ -1,5 +1,5 @@
-// Package diagnosis explains what the network does, for the daemon of a host: it composes the packages that trace packets, record
-// events and describe the state of all hosts.
+// Package diagnosis provides the daemon's side of the troubleshooting commands. It combines packet
+// traces, the event log, traffic measurement and bug reports into one [Service].
 package diagnosis
 
 import (
@@ -27,16 +27,16 @@ import (
 // Config configures a [Service].
 type Config struct {
 	Version  string
-	Bus      gossip.Bus // not running yet
+	Bus      gossip.Bus // must not be running yet
 	Switch   *overlay.Switch
 	Policies *enforce.Enforcer // nil if none are enforced
-	Report   func() api.Report // the whole one
-	Overview func() api.Report // without DNS entries
+	Report   func() api.Report // returns the complete report
+	Overview func() api.Report // returns the report without DNS entries, which is cheaper
 	Log      *slog.Logger
-	History  *events.Log // of this daemon
+	History  *events.Log // the daemon's log
 }
 
-// Service is the diagnosis of one host.
+// Service answers diagnostic requests from this host's clients and from other peers.
 type Service struct {
 	cfg       Config
 	rpc       *rpc.Service
@@ -58,7 +58,7 @@ const (
 // sampleTime is how long packets are sampled after the traffic was asked for.
 const sampleTime = 20 * time.Second
 
-// New creates the parts. They answer other peers while Run runs.
+// New returns a Service. It answers other peers only while [Service.Run] is running.
 func New(c Config) (*Service, error) {
 	service, err := rpc.New(c.Bus)
 	if err != nil {
@@ -80,7 +80,7 @@ func New(c Config) (*Service, error) {
 	return s, nil
 }
 
-// Run runs the parts until ctx ends.
+// Run serves requests and records events until ctx is canceled.
 func (s *Service) Run(ctx context.Context) error {
 	stop := s.cfg.Switch.Forwarder().Watch(func(c overlay.Change) {
 		if c.Station == (overlay.MAC{}) { // links or routes
@@ -116,7 +116,8 @@ func (s *Service) Trace(ctx context.Context, r trace.Request) (trace.Result, err
 	return s.agent.Trace(ctx, r)
 }
 
-// Describe describes this host. Packets of its containers are sampled from then on, as long as it is called again.
+// Describe returns the state and traffic of this host. The first call starts sampling the
+// containers' packets, and sampling stops 20 seconds after the last call.
 func (s *Service) Describe() topology.Host {
 	s.idle.Reset(sampleTime)
 	return s.describer.Describe(time.Now(), s.cfg.Overview())

@@ -11,7 +11,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/topology"
 )
 
-// Register adds the requests of this package to the API of the daemon. Answers are JSON, one value a line.
+// Register adds the diagnostic routes to the daemon's API. Except for the bug report archive,
+// responses are JSON with one value per line.
 func (s *Service) Register(mux *http.ServeMux) {
 	mux.HandleFunc("GET /host", func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(s.Describe()) })
 	mux.HandleFunc("GET /archive", s.serveReport)

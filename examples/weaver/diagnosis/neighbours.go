@@ -11,12 +11,12 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Neighbour is what a directly connected host says of itself.
+// Neighbour holds the version and clock offset of a directly connected host.
 type Neighbour struct {
 	Host    string        `json:"host"`
 	Version string        `json:"version,omitempty"`
-	Ahead   time.Duration `json:"ahead,omitempty"`  // of its clock to ours, in nanoseconds
-	Silent  string        `json:"silent,omitempty"` // why it says nothing
+	Ahead   time.Duration `json:"ahead,omitempty"`  // how far its clock is ahead of ours, in nanoseconds
+	Silent  string        `json:"silent,omitempty"` // the reason why it did not respond
 }
 
 // about is the answer to methodAbout.
@@ -31,7 +31,7 @@ const (
 	neighbourTime = 2 * time.Second
 )
 
-// Neighbours asks all directly connected hosts at the same time.
+// Neighbours queries all directly connected hosts concurrently.
 func (s *Service) Neighbours(ctx context.Context) []Neighbour {
 	ctx, cancel := context.WithTimeoutCause(ctx, neighbourTime, rpc.ErrNoAnswer)
 	defer cancel()

@@ -1,5 +1,6 @@
-// Package events records what happens in the network: hosts and links that come and go, containers, names, faults, and dropped
-// packets. A [Recorder] compares the states of the daemon, so components need not know of it.
+// Package events records changes to hosts, links, containers and DNS names, as well as problems and
+// dropped packets. A [Recorder] derives events by comparing snapshots of the daemon's state, so
+// other components do not have to report them.
 package events
 
 import (
@@ -12,15 +13,15 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
-// Event is something that has happened.
+// Event is one change in the network.
 type Event struct {
-	ID   uint64    `json:"id"` // increases by one with each event, and with a restart of the daemon
+	ID   uint64    `json:"id"` // increases by one per event, and jumps ahead when the daemon restarts
 	Time time.Time `json:"time"`
 	Kind Kind      `json:"kind"`
-	// Bad says that something does not work as it should.
+	// Bad reports whether the event indicates a problem.
 	Bad  bool   `json:"bad,omitempty"`
 	Text string `json:"text"` // one line
-	// Peer, Container, Overlay, Addr and Reason are parts of the text, for programs.
+	// Peer, Container, Overlay, Addr and Reason repeat parts of Text for use by programs.
 	Peer      string `json:"peer,omitempty"` // nickname, or name
 	Container string `json:"container,omitempty"`
 	Overlay   string `json:"overlay,omitempty"`
@@ -28,7 +29,7 @@ type Event struct {
 	Reason    string `json:"reason,omitempty"`
 }
 
-// String returns the event as a line of text.
+// String returns the event as one line of text that is safe to print.
 func (e Event) String() string {
 	mark := " "
 	if e.Bad {
@@ -51,12 +52,12 @@ const (
 	KindLog       Kind = "log"
 )
 
-// State is what events are derived from.
+// State is a snapshot of the daemon. Events are the differences between two snapshots.
 type State struct {
-	Hosts      map[string]string // nicknames, by the name of the peer
-	Links      map[string]Link   // by the name of the peer
-	Containers map[string]string // addresses, by the ID
-	Names      map[string]string // addresses, by the DNS name
+	Hosts      map[string]string // nicknames by peer name
+	Links      map[string]Link   // links by peer name
+	Containers map[string]string // addresses by attachment ID
+	Names      map[string]string // addresses by DNS name
 	Drops      map[string]uint64 // numbers of dropped frames, by reason
 	Problems   []string
 }
@@ -66,7 +67,7 @@ type Link struct {
 	Host, Overlay string
 	Encrypted     bool
 	Works         bool
-	Reason        string // why it does not work, or no better overlay is used
+	Reason        string // why the link is down, or why it does not use a better overlay
 	Detour        string // "unreachable" or "relayed via HOST"; a change is an event, while a change of Reason is not
 }
 

@@ -11,10 +11,10 @@ import (
 // keptLines is the number of lines that a [Log] keeps.
 const keptLines = 2000
 
-// Log is a [slog.Handler] that keeps the last lines, of level Info and above, and passes all on to another handler. Warnings and errors
-// are events, too.
+// Log is a [slog.Handler] that passes every record on to another handler and keeps the most recent
+// lines at level Info and above. It can also turn warnings and errors into events.
 type Log struct {
-	slog.Handler // the other one
+	slog.Handler // the next handler
 	text         slog.Handler
 	lines        *lines
 	attrs        []slog.Attr // of all records
@@ -33,14 +33,14 @@ func NewLog(next slog.Handler) *Log {
 	return &Log{next, slog.NewTextHandler(l, nil), l, nil}
 }
 
-// Record makes warnings and errors events of a recorder.
+// Record adds all future warnings and errors to r as events.
 func (l *Log) Record(r *Recorder) {
 	l.lines.mu.Lock()
 	defer l.lines.mu.Unlock()
 	l.lines.recorder = r
 }
 
-// Lines returns the last lines, the oldest first.
+// Lines returns the most recent lines, oldest first.
 func (l *Log) Lines() string {
 	l.lines.mu.Lock()
 	defer l.lines.mu.Unlock()

@@ -16,8 +16,8 @@ const (
 	maxPerChange    = 100                    // events, so that a large change does not push out all others
 )
 
-// Recorder keeps the last events. It looks for changes every ten seconds, each second while something watches, and soon after Poke.
-// It is safe for concurrent use.
+// Recorder keeps the most recent events. It checks for changes every ten seconds, every second
+// while a call to Watch is active, and shortly after Poke. It is safe for concurrent use.
 type Recorder struct {
 	state func() State
 	wake  chan struct{}
@@ -32,7 +32,8 @@ type Recorder struct {
 	watchers int
 }
 
-// NewRecorder returns a recorder. state returns the present state of the daemon; its maps are not changed afterwards.
+// NewRecorder returns a Recorder. The state function returns a snapshot of the daemon, whose maps
+// must not be modified afterwards.
 func NewRecorder(state func() State) *Recorder {
 	first := uint64(time.Now().UnixMilli()) // clients that stay connected over a restart skip lower IDs than the last
 	return &Recorder{state: state, wake: make(chan struct{}, 1), next: first, added: make(chan struct{})}
@@ -46,7 +47,7 @@ func (r *Recorder) Poke() {
 	}
 }
 
-// Run looks for changes until ctx ends.
+// Run checks for changes until ctx is canceled.
 func (r *Recorder) Run(ctx context.Context) error {
 	for {
 		r.Look()
@@ -68,7 +69,8 @@ func (r *Recorder) Run(ctx context.Context) error {
 	}
 }
 
-// Look looks for changes now. What exists at the first look is no event.
+// Look checks for changes immediately. The first call only takes the initial snapshot and produces
+// no events.
 func (r *Recorder) Look() {
 	r.looking.Lock()
 	defer r.looking.Unlock()
@@ -109,7 +111,8 @@ func (r *Recorder) Add(list ...Event) {
 	r.added = make(chan struct{})
 }
 
-// After returns the events after the one with an ID, the oldest first. A channel is closed when there are more.
+// After returns the events whose ID is greater than id, oldest first, and a channel that is closed
+// when more events are added.
 func (r *Recorder) After(id uint64) (list []Event, more <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -121,15 +124,16 @@ func (r *Recorder) After(id uint64) (list []Event, more <-chan struct{}) {
 	return nil, r.added
 }
 
-// Last returns the ID of the last event. If there was none, the next one has a higher ID.
+// Last returns the ID of the most recent event. All future events have a greater ID, even if no
+// event has been recorded yet.
 func (r *Recorder) Last() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.next - 1
 }
 
-// Watch calls f with the events after the one with an ID, and with new ones, until ctx ends or f returns an error. If f is so slow that
-// events are no longer kept, it misses them.
+// Watch calls f with the events whose ID is greater than id, and then with new events, until ctx is
+// canceled or f returns an error. If f falls more than [Kept] events behind, it misses the oldest.
 func (r *Recorder) Watch(ctx context.Context, id uint64, f func([]Event) error) error {
 	r.count(1)
 	defer r.count(-1)

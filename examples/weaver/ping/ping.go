@@ -23,12 +23,12 @@ const (
 	headers = 28
 )
 
-// ErrNoAnswer is wrapped by the error of [Pinger.Ping] if no answer arrives in time.
+// ErrNoAnswer is wrapped by the error from [Pinger.Ping] when the request times out.
 var ErrNoAnswer = errors.New("no answer")
 
 // Pinger sends ICMP echo requests from the network namespace in which it was created. The caller must close it.
 type Pinger struct {
-	// ID and Seq identify the last request. Seq is increased before each.
+	// ID and Seq identify the most recent request. Seq is incremented before each request.
 	ID, Seq uint16
 
 	size int // 0: the minimum
@@ -39,13 +39,14 @@ type Pinger struct {
 func New() (*Pinger, error) {
 	conn, err := net.ListenIP("ip4:icmp", nil)
 	if err != nil {
-		return nil, fmt.Errorf("socket for ping: %w", err)
+		return nil, fmt.Errorf("open ICMP socket: %w", err)
 	}
 	return &Pinger{conn: conn, ID: uint16(rand.Uint32())}, nil
 }
 
-// Size sets the length of requests in bytes, with the headers of IPv4 and ICMP. They are not fragmented: if the path MTU is smaller,
-// Ping fails with an error that wraps [syscall.EMSGSIZE].
+// Size sets the length of requests in bytes, including the IPv4 and ICMP headers, and disables
+// fragmentation. If the path MTU is smaller, Ping fails with an error that wraps
+// [syscall.EMSGSIZE].
 func (p *Pinger) Size(bytes int) error {
 	raw, err := p.conn.SyscallConn()
 	if err != nil {
@@ -62,7 +63,7 @@ func (p *Pinger) Size(bytes int) error {
 // Close releases the socket.
 func (p *Pinger) Close() error { return p.conn.Close() }
 
-// Ping sends a request and returns the round-trip time. It waits for the answer for one second at most.
+// Ping sends a request and returns the round-trip time. It waits at most one second for the reply.
 func (p *Pinger) Ping(ctx context.Context, to netip.Addr) (time.Duration, error) {
 	p.Seq++
 	payload := binary.BigEndian.AppendUint64([]byte("overweave"), uint64(time.Now().UnixNano()))

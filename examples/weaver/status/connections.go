@@ -47,16 +47,17 @@ func connectionLines(r api.Report, reasons bool) string {
 	return b.String()
 }
 
-// Connection is a connection, or a target without one, as Weave Net shows it.
+// Connection is one line of `weave status connections`: either a connection, or a target that is
+// not connected.
 type Connection struct {
 	Address, State, Info string
 	Outbound             bool
-	Link                 *overlay.LinkStatus // nil without a connection
+	Link                 *overlay.LinkStatus // nil for a target that is not connected
 	failed               string              // "relayed" or "unreachable", which Weave Net calls "pending"
 	better               string              // lines about better overlays
 }
 
-// Connections returns the connections, and the targets without one.
+// Connections returns the connections, followed by the targets that are not connected.
 func Connections(r api.Report) (list []Connection) {
 	for _, c := range r.Router.Connections {
 		info := fmt.Sprintf("%-6s %s", cmp.Or(c.Link.Overlay, "none"), named(c.Name, c.Nickname))
@@ -91,7 +92,8 @@ func Detour(c mesh.ConnStatus) string {
 	return ""
 }
 
-// WhyNotBetter returns why a connection does not use the overlay that it prefers, or why its link does not work; "" if all is well.
+// WhyNotBetter explains why a connection is not using its preferred overlay, or why its link is
+// down. It returns "" if the preferred overlay works.
 func WhyNotBetter(c mesh.ConnStatus) string {
 	if c.Reason != "" {
 		return Detour(c) + ": " + OneLine(c.Reason)

@@ -1,2 +1,4 @@
-// Package status formats the report of a daemon: as text in the formats of Weave Net, and as metrics for Prometheus.
+// Package status presents a daemon's [api.Report] as text in Weave Net's layouts, as a list of
+// problems, and as Prometheus metrics. Text that comes from other hosts is escaped, so the output
+// is safe to print.
 package status

@@ -8,8 +8,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
-// Parts formats each part of the status, by the argument of `weave status`, as Weave Net does:
-// section 8.2 of docs/protocol/weavenet-http-api.md.
+// Parts maps each argument of `weave status` to the function that formats that part. The layouts
+// are specified in section 8.2 of docs/protocol/weavenet-http-api.md.
 var Parts = map[string]func(api.Report) string{
 	"targets":     targetsText,
 	"connections": connectionsText,

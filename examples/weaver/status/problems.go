@@ -17,7 +17,8 @@ func outdated(r api.Report) string {
 	return "the program was upgraded or replaced, but the old version is still running; restart the daemon (systemctl restart weaver, or weave daemon restart)"
 }
 
-// Problems returns what an operator should know: everything that is not as configured, or does not work. A healthy host has none.
+// Problems returns one line for everything that is broken or differs from the configuration. The
+// list is empty on a healthy host.
 func Problems(r api.Report) (list []string) {
 	add := func(texts ...string) {
 		for _, text := range texts {

@@ -8,8 +8,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 )
 
-// WeaveNetSummary returns the summary with the lines of Weave Net and no others. proxy are the addresses of the proxy for Docker's
-// API; nil means that there is none.
+// WeaveNetSummary is like [Summary], but prints only the lines that Weave Net prints. The proxy
+// argument lists the addresses of the Docker API proxy, and is nil if the proxy is disabled.
 func WeaveNetSummary(r api.Report, proxy []string) string {
 	blocks := []string{field("Version", r.Version+" (version check update disabled)"), routerSummary(r)}
 	if r.IPAM != nil {
@@ -30,8 +30,9 @@ func WeaveNetSummary(r api.Report, proxy []string) string {
 	return strings.Join(blocks, "\n")
 }
 
-// WeaveNetPart returns a part of the status with the lines of Weave Net and no others. service is false if the part belongs to a
-// service that is off, and known if there is such a part.
+// WeaveNetPart formats one part of the status, with only the lines that Weave Net prints. The
+// result service is false if the part belongs to a disabled service, and known is false if no part
+// has that name.
 func WeaveNetPart(r api.Report, part string) (text string, service, known bool) {
 	switch part {
 	case "connections":

@@ -15,11 +15,11 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Method is the method of package rpc with which a host describes itself.
+// Method is the RPC method that returns a host's description.
 const Method = "topology/host"
 
 const (
-	// MinInterval is the time between two questions to the same host.
+	// MinInterval is the shortest time between two queries to the same host.
 	MinInterval = 2 * time.Second
 	// maxRate is the number of hosts asked per second, so that the interval is longer in a large mesh.
 	maxRate     = 25
@@ -27,13 +27,14 @@ const (
 	flushPause  = 250 * time.Millisecond
 )
 
-// Update has the hosts that have changed.
+// Update lists the hosts that have changed or left.
 type Update struct {
 	Hosts []json.RawMessage `json:"hosts,omitempty"` // each a [Host]
 	Gone  []peer.Name       `json:"gone,omitempty"`
 }
 
-// AppendJSON appends the JSON of the update. It saves the check of the descriptions, which [json.Marshal] would repeat.
+// AppendJSON appends the JSON encoding of u to b. It is faster than [json.Marshal] because it does
+// not validate the host descriptions again.
 func (u Update) AppendJSON(b []byte) ([]byte, error) {
 	gone, err := json.Marshal(u.Gone)
 	b = append(b, `{"hosts":[`...)
@@ -47,7 +48,8 @@ func (u Update) AppendJSON(b []byte) ([]byte, error) {
 	return append(append(b, gone...), '}'), err
 }
 
-// Collector asks all hosts to describe themselves, as long as something watches them.
+// Collector polls all hosts for their descriptions while at least one call to [Collector.Watch] is
+// active.
 type Collector struct {
 	bus    gossip.Bus
 	rpc    *rpc.Service
@@ -68,13 +70,14 @@ type host struct {
 	asking      bool
 }
 
-// NewCollector returns a collector. peers returns the topology of the mesh.
+// NewCollector returns a Collector. The peers function must return the current topology of the
+// mesh.
 func NewCollector(bus gossip.Bus, service *rpc.Service, peers func() []mesh.PeerStatus) *Collector {
 	return &Collector{bus: bus, rpc: service, router: peers, hosts: map[peer.Name]*host{}}
 }
 
-// Watch calls f with all hosts, and then with those that have changed, until ctx ends or f returns an error. A slow f gets fewer
-// updates, and misses nothing.
+// Watch calls f with all hosts, and then with each batch of changes, until ctx is canceled or f
+// returns an error. If f is slow, changes are merged into fewer updates, but no change is lost.
 func (c *Collector) Watch(ctx context.Context, f func(Update) error) error {
 	c.begin(ctx)
 	defer c.end()

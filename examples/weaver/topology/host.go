@@ -1,5 +1,6 @@
-// Package topology describes the hosts of a mesh with their containers, links and traffic, as `weaver top` and the topology page show
-// them. Each host describes itself; a [Collector] asks all of them.
+// Package topology describes the hosts of a cluster with their containers, links and traffic, for
+// `weaver top` and the topology page. Each host describes itself with a [Describer], and a
+// [Collector] gathers the descriptions.
 package topology
 
 import (
@@ -18,30 +19,31 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Host is a host with its part of the network. Rates are in bytes per second.
+// Host describes one host with its containers and links. Rates are in bytes per second.
 type Host struct {
 	Peer       peer.Name      `json:"peer"`
 	Nickname   string         `json:"nickname,omitempty"`
 	Version    string         `json:"version,omitempty"`
 	Mode       string         `json:"mode,omitempty"`
 	MTU        int            `json:"mtu,omitempty"`
-	Addresses  []netip.Prefix `json:"addresses,omitempty"` // on the overlay
-	Range      *Range         `json:"range,omitempty"`     // nil if it allocates no addresses
+	Addresses  []netip.Prefix `json:"addresses,omitempty"` // the host's own addresses on the overlay
+	Range      *Range         `json:"range,omitempty"`     // nil if address allocation is disabled
 	Containers []Container    `json:"containers,omitempty"`
 	Links      []Link         `json:"links,omitempty"`
 	Talks      []traffic.Talk `json:"talks,omitempty"`
-	Groups     []string       `json:"groups,omitempty"` // multicast groups with members here: see groupName
+	Groups     []string       `json:"groups,omitempty"` // multicast groups joined on this host
 	Problems   []string       `json:"problems,omitempty"`
-	// Silent is why the host does not describe itself. Its links are then those that other peers know of.
+	// Silent is the reason why the host did not describe itself. Links then contains only what
+	// other peers know.
 	Silent string `json:"silent,omitempty"`
 }
 
-// Range is the part of a host in the address range.
+// Range describes a host's share of the address range.
 type Range struct {
-	All   string `json:"all"`   // the range
-	Size  uint64 `json:"size"`  // addresses in it
-	Owned uint64 `json:"owned"` // of this host
-	Used  int    `json:"used"`  // by its containers
+	All   string `json:"all"`   // the whole range in CIDR notation
+	Size  uint64 `json:"size"`  // number of addresses in the range
+	Owned uint64 `json:"owned"` // number of addresses that this host owns
+	Used  int    `json:"used"`  // number of addresses that its containers use
 }
 
 // Container is an interface on the overlay in a network namespace.
@@ -73,10 +75,11 @@ type Describer struct {
 	talks *traffic.Talks
 }
 
-// NewDescriber returns a Describer that gets the addresses of packets from talks.
+// NewDescriber returns a Describer that takes the traffic between addresses from talks.
 func NewDescriber(talks *traffic.Talks) *Describer { return &Describer{talks: talks} }
 
-// Describe describes the host of a report. Rates are those since the last call.
+// Describe builds a host's description from its report. Rates cover the time since the previous
+// call.
 func (d *Describer) Describe(now time.Time, r api.Report) Host {
 	h := Host{
 		Peer: r.Router.Name, Nickname: r.Router.Nickname, Version: r.Version, Mode: r.Bridge.Mode, MTU: r.Bridge.MTU,
@@ -129,7 +132,7 @@ func datagrams(l overlay.LinkStatus) uint64 {
 	return max(l.Received.Frames, l.Received.Bytes/uint64(max(l.MTU, 1)))
 }
 
-// Links describes the links of connections. rates are those of a [Describer], or nil.
+// Links describes the link of each connection. The rates come from a [Describer] and may be nil.
 func Links(connections []mesh.ConnStatus, rates map[string]traffic.Rate) (list []Link) {
 	for _, c := range connections {
 		list = append(list, link(c, rates))

@@ -12,7 +12,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/traffic"
 )
 
-// WriteRates writes the traffic of the host as text: by link, container and multicast group, the largest first.
+// WriteRates writes the host's traffic as tables by link, container and multicast group, largest
+// first.
 func (h Host) WriteRates(out io.Writer) error {
 	h = escape.Strings(h)
 	table := tabwriter.NewWriter(out, 10, 0, 2, ' ', 0)
@@ -41,7 +42,8 @@ func (h Host) WriteRates(out io.Writer) error {
 	return table.Flush()
 }
 
-// Label returns the first name of a container, or its ID, of which 12 characters are enough.
+// Label returns the container's first name, or else its ID. A runtime's 64-character ID is
+// shortened to 12 characters.
 func (c Container) Label() string {
 	if len(c.Names) > 0 {
 		return c.Names[0]

@@ -49,7 +49,8 @@ const (
 	minID      = 12 // least length of the beginning of a container's ID
 )
 
-// Agent takes part in the traces of all hosts, and runs those that its own host asks for.
+// Agent runs the traces that are requested on this host, and takes part in traces that other hosts
+// run.
 type Agent struct {
 	Config
 	mu       sync.Mutex // guards watches

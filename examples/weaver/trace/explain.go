@@ -84,6 +84,12 @@ func (a *Agent) explainOverlay(e *explanation, report api.Report, r watchRequest
 	}
 	p := Point{Kind: Overlay, Visible: true}
 	hop, why := a.nextHop(r)
+	for _, c := range report.Router.Connections {
+		if c.Name == hop && c.Via != 0 { // the switch fails over before the routes change
+			hop, why = c.Via, "relayed, because the direct path to "+a.name(hop)+" is down"
+			break
+		}
+	}
 	switch {
 	case r.To.Peer == 0:
 		p.Name, p.Fault = "none", fmt.Sprintf("no host has the address %s%s", r.To.Addr, owner(report, r.To.Addr))

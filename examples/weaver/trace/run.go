@@ -27,7 +27,8 @@ const (
 	maxPing     = 65507 + 28 // largest IPv4 packet with ICMP
 )
 
-// Trace runs a trace. It takes some seconds, or with Live as long as the request says.
+// Trace runs a trace, which takes a few seconds. A live trace can take as long as r.Wait. A dropped
+// packet is a result, not an error.
 func (a *Agent) Trace(ctx context.Context, r Request) (result Result, err error) {
 	if r.Size < 0 || r.Size > maxPing || r.Size > 0 && r.Number != capture.ICMP {
 		return result, fmt.Errorf("invalid size %d: only icmp probes have a size, of at most %d bytes", r.Size, maxPing)

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 )
 
-// Write writes the result as text. It begins with what became of the packet.
+// Write writes the result as text: the summary first, then a table of the path.
 func (r Result) Write(out io.Writer) error {
 	r = escape.Strings(r)
 	fmt.Fprintf(out, "%s\n\n%s -> %s, %s\n", r.Summary, r.From, r.To, r.Protocol)

@@ -1,8 +1,11 @@
-// Package trace finds out how a packet gets from one container to another, or why it does not.
+// Package trace finds out how a packet travels from one container to another, or why it does not
+// arrive.
 //
-// The daemon that is asked, of any host, finds both ends and follows the path from host to host. Each host on it explains its
-// decision and captures the packet at its devices. Then a probe is sent from the network namespace of the first container, so that it
-// takes the way of all packets; or, with [Request].Live, the next packet of the containers is observed.
+// Any daemon in the cluster can run a trace with [Agent.Trace]. It locates both containers and
+// follows the path from host to host. Each host on the path explains its forwarding decision and
+// captures packets on its devices. The first host then sends a probe from the source container's
+// network namespace, so that the probe takes the same path as real traffic. With [Request].Live, no
+// probe is sent and the next real packet is observed instead.
 package trace
 
 import (
@@ -19,24 +22,26 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Request asks for a trace.
+// Request describes the packet to trace.
 type Request struct {
-	// From and To are containers: the ID or a name of an attachment, or an address on the overlay. To may be an address that no host
-	// knows.
+	// From and To identify containers by attachment ID, DNS name or overlay address. To may be an
+	// address that no host claims.
 	From string `json:"from"`
 	To   string `json:"to"`
 	Protocol
-	// Size is the length of an ICMP probe in bytes, which is not fragmented. 0: a small one.
+	// Size is the length of an ICMP probe in bytes. The probe is sent with fragmentation disabled.
+	// Zero selects a small probe.
 	Size int `json:"size,omitempty"`
-	// Live observes the next packet between the containers instead of a probe, and waits for it as long as Wait says.
+	// Live observes the next real packet between the containers instead of sending a probe. Wait
+	// limits how long to wait for that packet.
 	Live bool          `json:"live,omitempty"`
-	Wait time.Duration `json:"wait,omitempty"` // 0: 30 s
+	Wait time.Duration `json:"wait,omitempty"` // zero means 30 s
 }
 
-// Protocol is what a packet carries.
+// Protocol is an IP protocol number with a destination port.
 type Protocol struct {
 	Number uint8  `json:"protocol"`
-	Port   uint16 `json:"port,omitempty"` // of the destination; 0 for ICMP
+	Port   uint16 `json:"port,omitempty"` // zero for ICMP
 }
 
 // ErrProtocol is wrapped by the errors of [ParseProtocol].
@@ -44,7 +49,8 @@ var ErrProtocol = errors.New("want icmp, tcp/PORT or udp/PORT")
 
 var protocolNames = map[string]uint8{"icmp": capture.ICMP, "tcp": capture.TCP, "udp": capture.UDP}
 
-// ParseProtocol parses "icmp", "tcp/80" or "udp:53". A port alone is one of TCP, and an empty text is ICMP.
+// ParseProtocol parses text such as "icmp", "tcp/80" or "udp:53". A bare port number means TCP, and
+// empty text means ICMP.
 func ParseProtocol(text string) (p Protocol, err error) {
 	name, port, hasPort := strings.Cut(strings.ReplaceAll(strings.ToLower(input.Trim(text)), ":", "/"), "/")
 	if _, err := strconv.Atoi(name); err == nil && !hasPort {
@@ -68,7 +74,7 @@ func ParseProtocol(text string) (p Protocol, err error) {
 	return p, nil
 }
 
-// String returns for instance "tcp/80".
+// String returns the protocol in a form such as "tcp/80".
 func (p Protocol) String() string {
 	for name, number := range protocolNames {
 		switch {
@@ -91,7 +97,7 @@ type Endpoint struct {
 	MAC  overlay.MAC `json:"mac,omitzero"`
 }
 
-// String returns for instance "web (10.32.0.1 on host1)".
+// String returns the endpoint in a form such as "web (10.32.0.1 on host1)".
 func (e Endpoint) String() string {
 	if e.Name == "" {
 		return e.Addr.String()
@@ -104,12 +110,12 @@ type Result struct {
 	From Endpoint `json:"from"`
 	To   Endpoint `json:"to"`
 	Protocol
-	// Arrived says that the packet has reached the container.
+	// Arrived reports whether the packet reached the destination container.
 	Arrived bool `json:"arrived"`
-	// OnlyARP says that the container did not send the packet, since it got no answer to its request for the MAC address. The times of
-	// the points are those of that request.
+	// OnlyARP reports that the container never sent the packet because its ARP request went
+	// unanswered. The times in Hops then refer to the ARP request.
 	OnlyARP bool `json:"only_arp,omitempty"`
-	// Summary says what became of the packet, and if it was dropped, where and why.
+	// Summary states the outcome in one line, including where and why the packet was dropped.
 	Summary string `json:"summary"`
 	Hops    []Hop  `json:"hops"`
 }
@@ -118,22 +124,24 @@ type Result struct {
 type Hop struct {
 	Peer peer.Name `json:"peer"`
 	Host string    `json:"host"`
-	// Silent is why the host reports nothing.
+	// Silent is the reason why the host did not report, or empty if it did.
 	Silent string  `json:"silent,omitempty"`
 	Points []Point `json:"points,omitempty"`
 }
 
-// Point is a point on the path at which a decision is taken, or a packet can be seen.
+// Point is a place on the path where a forwarding decision is made or where packets can be
+// captured.
 type Point struct {
 	Kind Kind   `json:"kind"`
-	Name string `json:"name"`           // of the device, overlay or policy
+	Name string `json:"name"`           // name of the device, overlay or policy
 	Text string `json:"text,omitempty"` // the decision, and the reason for it
-	// Fault is why packets do not get beyond this point.
+	// Fault is the reason why packets do not get past this point.
 	Fault string `json:"fault,omitempty"`
-	// Hint is what may be wrong if a packet was expected here and did not arrive.
+	// Hint suggests a cause in case a packet was expected here but did not arrive.
 	Hint string `json:"hint,omitempty"`
-	// Visible says that packets can be seen here. Sent and Answered are when that happened, in nanoseconds since the packet was first
-	// seen; negative if it did not.
+	// Visible reports whether packets can be captured here. Sent and Answered are the times at
+	// which the packet and its reply were seen, in nanoseconds since the packet was first seen
+	// anywhere. A negative time means not seen.
 	Visible  bool          `json:"visible"`
 	Sent     time.Duration `json:"sent"`
 	Answered time.Duration `json:"answered"`

@@ -207,7 +207,7 @@ func (a *Agent) end(id uint64) {
 	}
 }
 
-// Close ends all watches.
+// Close stops all packet captures on this host.
 func (a *Agent) Close() error {
 	a.mu.Lock()
 	ids := make([]uint64, 0, len(a.watches))

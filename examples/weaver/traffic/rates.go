@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// Counter counts bytes since any fixed time.
+// Counter holds the bytes sent and received since an arbitrary starting point.
 type Counter struct{ Sent, Received uint64 }
 
-// Rate is a number of bytes per second, rounded to two digits.
+// Rate holds bytes per second, rounded to two significant digits.
 type Rate struct {
 	Sent     uint64 `json:"sent,omitempty"`
 	Received uint64 `json:"received,omitempty"`
@@ -56,8 +56,8 @@ type Meter struct {
 	rates map[string]Rate
 }
 
-// Rates returns the rates since the last call. If that was less than half a second ago, it returns the same ones again. A counter that
-// is new has no rate yet.
+// Rates returns the rates since the previous call. If that call was less than half a second ago, it
+// returns the previous result. A counter that appears for the first time has no rate yet.
 func (m *Meter) Rates(now time.Time, counters map[string]Counter) map[string]Rate {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -32,8 +32,9 @@ type Talk struct {
 	Bytes uint64     `json:"bytes"` // per second, estimated from samples
 }
 
-// Talks finds out which addresses the containers of a host send to. It samples packets at their ports; the more there are, the fewer
-// it looks at. It is safe for concurrent use.
+// Talks measures the traffic from a host's containers to each destination address. It samples
+// packets at the containers' ports, and lowers the sampling ratio as the packet rate grows. It is
+// safe for concurrent use.
 type Talks struct {
 	log   *slog.Logger
 	mu    sync.Mutex
@@ -52,7 +53,7 @@ type port struct {
 	samples int    // since the last call of Rates
 }
 
-// NewTalks returns Talks without ports.
+// NewTalks returns a Talks that does not sample any ports yet.
 func NewTalks(log *slog.Logger) *Talks {
 	return &Talks{log: log, ports: map[string]*port{}, pairs: map[pair]uint64{}}
 }
@@ -72,8 +73,9 @@ func sample(every uint32) []bpf.Instruction {
 	}
 }
 
-// Rates returns the traffic since the last call, the largest first, or the last result if that was just now, and looks at the given
-// ports from now on. The first call returns nothing. It must be called in the host's network namespace.
+// Rates returns the traffic since the previous call, largest first, and samples the named ports
+// from now on. The first call returns nothing, and a call within half a second of the previous call
+// returns the previous result. It must be called in the host's network namespace.
 func (t *Talks) Rates(now time.Time, names []string) []Talk {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,7 +174,7 @@ func (p *port) adapt(interval time.Duration) {
 	}
 }
 
-// Close stops sampling, until the next call of Rates.
+// Close stops sampling until the next call to Rates.
 func (t *Talks) Close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/topology"
 )
 
-// Client is a [Source] that asks a daemon by its control socket.
+// Client is a [Source] that queries a daemon through its control socket.
 type Client struct{ *api.Client }
 
 // Topology implements [Source].

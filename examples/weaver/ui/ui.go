@@ -1,5 +1,6 @@
-// Package ui serves the topology page: the hosts of a mesh with their containers, links, traffic and events, in a browser. The page is
-// read-only, needs no other server, and is protected by a token.
+// Package ui serves the topology page, which shows a cluster's hosts, containers, links, traffic
+// and events in a browser. The page is read-only, loads nothing from other servers, and is
+// protected by a token.
 package ui
 
 import (
@@ -27,11 +28,12 @@ import (
 //go:embed static
 var static embed.FS
 
-// Source has what the page shows. Both methods call f until ctx ends or f returns an error, and are safe for concurrent use.
+// Source provides the data for the page. Both methods call f until ctx is canceled or f returns an
+// error, and must be safe for concurrent use.
 type Source interface {
-	// Topology calls f with all hosts, and then with those that change.
+	// Topology calls f with all hosts, and then with each batch of changes.
 	Topology(ctx context.Context, f func(topology.Update) error) error
-	// Events calls f with the events that the daemon remembers, and then with new ones.
+	// Events calls f with the stored events, and then with each batch of new events.
 	Events(ctx context.Context, f func([]events.Event) error) error
 }
 
@@ -44,10 +46,10 @@ type Server struct {
 // maxPages bounds the browsers that get updates at the same time.
 const maxPages = 32
 
-// New returns a server for a source, with a new token.
+// New returns a Server with a new random token.
 func New(source Source) *Server { return Resume(source, rand.Text()) }
 
-// Resume is like New, with the token of a previous server: its open pages continue.
+// Resume is like [New], but reuses the token of a previous server so that open pages keep working.
 func Resume(source Source, token string) *Server {
 	s := &Server{token: token}
 	files, err := fs.Sub(static, "static")
@@ -82,7 +84,8 @@ var securityHeaders = map[string]string{
 	"Cache-Control":          "no-store",
 }
 
-// ServeHTTP implements [http.Handler]. The first request has the token in its query, further ones have it in a cookie.
+// ServeHTTP implements [http.Handler]. A browser sends the token in the query of its first request,
+// and in a cookie afterwards.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for name, value := range securityHeaders {
 		w.Header().Set(name, value)

@@ -36,11 +36,19 @@ func overview(r api.Report, p painter) string {
 			reachable++
 		}
 	}
+	var warnings []string
+	for _, gap := range r.Gaps {
+		if !gap.Mistake { // mistakes are among the problems
+			warnings = append(warnings, gap.Text)
+		}
+	}
+	failedOver := slices.ContainsFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return c.State == "relayed" })
+	degraded := unreachable > 0 || failedOver
 	health := p.paint(green, "Healthy")
 	switch {
 	case len(problems) > 0:
 		health = p.paint(red, "Unhealthy")
-	case unreachable > 0:
+	case degraded:
 		health = p.paint(yellow, "Degraded")
 	}
 	peers, encryption := "no peers", "unencrypted"
@@ -56,10 +64,13 @@ func overview(r api.Report, p painter) string {
 	for _, text := range problems {
 		fmt.Fprintf(&b, "  %s %s\n", p.paint(red, "!"), text)
 	}
+	for _, text := range warnings {
+		fmt.Fprintf(&b, "  %s %s\n", p.paint(yellow, "!"), text)
+	}
 	if len(rows) > 0 {
 		b.WriteString("\n" + peerTable(rows, p))
 	}
-	if len(problems)+unreachable > 0 {
+	if len(problems) > 0 || degraded {
 		b.WriteString("\nRun \"weaver check\" for advice, or \"weaver status --details\" for the full status.\n")
 	}
 	return b.String()
@@ -92,15 +103,15 @@ func peerRows(r api.Report) (rows []peerRow) {
 	for p, name := range names {
 		byPeer[p] = peerRow{name: name, address: addresses[p], path: pathUnreachable, colour: red}
 	}
-	for _, c := range r.Router.Connections {
-		byPeer[c.Name] = connectionRow(c, names)
-	}
 	for _, route := range r.Router.UnicastRoutes {
 		row, known := byPeer[route.Dest]
-		if known && row.overlay == "" && route.Via != route.Dest && names[route.Via] != "" {
+		if known && route.Via != route.Dest && names[route.Via] != "" {
 			row.path, row.colour = "relayed via "+names[route.Via], yellow
 			byPeer[route.Dest] = row
 		}
+	}
+	for _, c := range r.Router.Connections {
+		byPeer[c.Name] = connectionRow(c)
 	}
 	delete(byPeer, r.Router.Name)
 	for _, row := range byPeer {
@@ -114,15 +125,17 @@ func peerRows(r api.Report) (rows []peerRow) {
 // as unreachable.
 const linkSetupTime = 10 * time.Second
 
-func connectionRow(c mesh.ConnStatus, names map[peer.Name]string) peerRow {
+func connectionRow(c mesh.ConnStatus) peerRow {
 	row := peerRow{name: displayName(c.Name, c.Nickname), address: c.Address.Addr().String()}
 	switch {
+	case c.Via != 0:
+		row.path, row.colour = status.Detour(c), yellow
 	case c.State == "established":
 		row.path, row.overlay, row.colour = "direct", c.Link.Overlay, green
 		if rtt := cmp.Or(c.Link.RTT, c.RTT); rtt > 0 {
 			row.rtt = fmt.Sprintf("%.2f ms", rtt.Seconds()*1000)
 		}
-	case time.Since(c.Since) < linkSetupTime:
+	case c.State == "pending" && time.Since(c.Since) < linkSetupTime:
 		row.path, row.colour = pathConnecting, yellow
 	default:
 		row.path, row.colour = pathUnreachable, red

@@ -34,6 +34,17 @@ host2         192.0.2.2  direct             fastdp2  0.25 ms
 host3\x1b[2J  192.0.2.3  relayed via host2  -        -
 `, overview(r, false))
 
+	r.Router.Connections = append(r.Router.Connections, mesh.ConnStatus{
+		Name: 3, Nickname: "host3", Address: netip.MustParseAddrPort("192.0.2.3:6783"), State: "unreachable", Since: time.Now(),
+	})
+	require.Regexp(t, `^Degraded: host1, 1 of 2 peers reachable(?s:.*)\nhost3 +192.0.2.3 +unreachable `, overview(r, false))
+	c := &r.Router.Connections[1]
+	c.State, c.Via, c.ViaNickname = "relayed", 2, "host2"
+	require.Regexp(t, `^Degraded: host1, 2 of 2 peers reachable(?s:.*)\nhost3 +192.0.2.3 +relayed via host2 `, overview(r, false))
+
+	r.Gaps = []api.ProtectionGap{{Text: "the password is empty"}}
+	require.Contains(t, overview(r, false), "\n  ! the password is empty\n")
+
 	r.IPAM = &ipam.Status{Peers: []ipam.PeerSpace{{Peer: 1, Reachable: true}, {Peer: 4, Nickname: "host4"}}}
 	require.Regexp(t, `^Degraded: host1, 2 of 3 peers reachable(?s:.*)\nhost4 +- +unreachable `, overview(r, false))
 

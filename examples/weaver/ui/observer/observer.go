@@ -1,4 +1,5 @@
-// Package observer joins a mesh as a peer without containers, to show its state on a machine without a daemon.
+// Package observer joins a cluster as a peer without containers, so that the topology page can be
+// shown on a machine that has no daemon.
 package observer
 
 import (
@@ -20,12 +21,12 @@ import (
 
 // Config configures an [Observer].
 type Config struct {
-	Peers    []string // to connect to, each host or host:port
-	Password []byte   // of the mesh; empty: none
+	Peers    []string // peers to connect to, each host or host:port
+	Password []byte   // the cluster's password; empty if it is unencrypted
 	Log      *slog.Logger
 }
 
-// Observer is a peer that only asks the others. It implements ui.Source.
+// Observer is a peer that only queries other peers. It implements ui.Source.
 type Observer struct {
 	sleeve    *sleeve.Overlay
 	sw        *overlay.Switch
@@ -77,7 +78,7 @@ func (o *Observer) state() events.State {
 	return s
 }
 
-// Run runs the peer until ctx ends.
+// Run runs the peer until ctx is canceled.
 func (o *Observer) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{o.sleeve.Run, o.sw.Run, o.router.Run, o.rpc.Run, o.events.Run} {
@@ -86,7 +87,8 @@ func (o *Observer) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Wait waits for the first peer. The error is the reason why there is none, such as a wrong password.
+// Wait blocks until the first peer is connected. If it fails, the error gives the cause, such as a
+// wrong password.
 func (o *Observer) Wait(ctx context.Context) error { return o.router.WaitPeers(ctx, 1) }
 
 // Topology implements ui.Source.

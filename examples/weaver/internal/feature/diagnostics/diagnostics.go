@@ -42,8 +42,8 @@ type Flags struct{ metricsAddr, uiAddr string }
 
 // Register defines the flags.
 func (f *Flags) Register(s *pflag.FlagSet) {
-	s.StringVar(&f.uiAddr, "ui-addr", "", "host:port on loopback to serve the topology page on, whose URL 'weaver ui' prints; blank: none")
-	s.StringVar(&f.metricsAddr, "metrics-addr", "", "host:port to serve metrics on; blank: only on the control socket")
+	s.StringVar(&f.uiAddr, "ui-addr", "", "serve the topology page at this loopback host:port; 'weaver ui' prints its URL")
+	s.StringVar(&f.metricsAddr, "metrics-addr", "", "serve metrics at this host:port, in addition to the control socket")
 }
 
 // Config converts the flags to a configuration.

@@ -19,7 +19,7 @@ type Config struct {
 	API string
 	// Plugin enables the network driver and IPAM driver "weavemesh". It requires HTTPAddr.
 	Plugin bool
-	// PluginSocket is the socket on which Docker calls them. Empty: that of the name, in Docker's directory for plugins.
+	// PluginSocket is the socket on which Docker calls them. Empty: that of the name, in Docker's plugin directory.
 	PluginSocket string
 
 	// Proxy enables the proxy for Docker's API, with the settings below. It requires DBPrefix.
@@ -33,7 +33,7 @@ type Config struct {
 	HostnameMatch                      *regexp.Regexp
 	RewriteInspect                     bool // show the address on the overlay
 	WithoutDNS                         bool // give containers neither a name nor a DNS server
-	NoMulticastRoute                   bool // give containers no route for multicast
+	NoMulticastRoute                   bool // do not add a multicast route to containers
 	NoHosts                            bool // leave their /etc/hosts as it is
 	// Bridge is Docker's bridge. Containers reach the DNS server at its address. Empty: docker0.
 	Bridge string
@@ -66,25 +66,25 @@ type Flags struct {
 
 // Register defines the flags.
 func (f *Flags) Register(s *pflag.FlagSet) {
-	s.StringVar(&f.api, "docker-api", "", "address of Docker's API (default: $DOCKER_HOST, or Docker's socket)")
-	s.BoolVar(&f.plugin, "plugin", false, "serve Docker networks with the driver "+plugin.Name)
-	s.StringVar(&f.socket, "plugin-mesh-socket", "", "socket on which Docker calls the driver (default: in Docker's directory for plugins)")
+	s.StringVar(&f.api, "docker-api", "", "address of Docker's API (default: $DOCKER_HOST or Docker's socket)")
+	s.BoolVar(&f.plugin, "plugin", false, "provide the Docker network driver "+plugin.Name)
+	s.StringVar(&f.socket, "plugin-mesh-socket", "", "socket on which Docker calls the driver (default: in Docker's plugin directory)")
 	s.StringVar(&f.bridge, "docker-bridge", "docker0", "name of Docker's bridge")
-	s.BoolVar(&f.proxy, "proxy", false, "run a proxy for Docker's API, which attaches the containers that are created through it")
-	s.StringArrayVarP(&f.listen, "listen", "H", nil, "address of the proxy: unix://PATH or tcp://HOST:PORT (default: unix://"+proxy.DefaultSocket+")")
-	s.BoolVar(&f.tls.Enabled, "tls", false, "the proxy uses TLS on TCP")
-	s.BoolVar(&f.tls.Verify, "tlsverify", false, "the proxy uses TLS, and requires certificates of clients")
-	s.StringVar(&f.tls.CA, "tlscacert", "", "certificate authority of clients (default: ca.pem in $DOCKER_CERT_PATH or ~/.docker)")
-	s.StringVar(&f.tls.Cert, "tlscert", "", "certificate of the proxy (default: cert.pem there)")
-	s.StringVar(&f.tls.Key, "tlskey", "", "key of the proxy (default: key.pem there)")
-	s.BoolVar(&f.onlyIfAsked, "no-default-ipalloc", false, "attach only containers with the variable WEAVE_CIDR")
-	s.StringVar(&f.label, "hostname-from-label", "", "label of a container with its host name")
-	s.StringVar(&f.match, "hostname-match", "(.*)", "regular expression; the part of a container's name that it matches is replaced to get the host name")
-	s.StringVar(&f.replacement, "hostname-replacement", "$1", "replacement, in which $1 and ${name} stand for groups")
-	s.BoolVar(&f.rewriteInspect, "rewrite-inspect", false, "show addresses on the overlay in the answers to 'docker inspect'")
-	s.BoolVar(&f.noHosts, "no-rewrite-hosts", false, "leave /etc/hosts in containers as it is")
-	s.BoolVar(&f.withoutDNS, "without-dns", false, "give containers neither a DNS name nor a DNS server")
-	s.BoolVar(&f.noMulticast, "no-multicast-route", false, "give containers no route for multicast")
+	s.BoolVar(&f.proxy, "proxy", false, "run a proxy for Docker's API that attaches the containers created through it")
+	s.StringArrayVarP(&f.listen, "listen", "H", nil, "listen address of the proxy, as unix://PATH or tcp://HOST:PORT (default: unix://"+proxy.DefaultSocket+")")
+	s.BoolVar(&f.tls.Enabled, "tls", false, "use TLS on the proxy's TCP addresses")
+	s.BoolVar(&f.tls.Verify, "tlsverify", false, "use TLS and require client certificates")
+	s.StringVar(&f.tls.CA, "tlscacert", "", "CA certificate for verifying clients (default: ca.pem in $DOCKER_CERT_PATH or ~/.docker)")
+	s.StringVar(&f.tls.Cert, "tlscert", "", "certificate of the proxy (default: cert.pem in the same directory)")
+	s.StringVar(&f.tls.Key, "tlskey", "", "private key of the proxy (default: key.pem in the same directory)")
+	s.BoolVar(&f.onlyIfAsked, "no-default-ipalloc", false, "attach only containers that set WEAVE_CIDR")
+	s.StringVar(&f.label, "hostname-from-label", "", "take a container's host name from this label")
+	s.StringVar(&f.match, "hostname-match", "(.*)", "regular expression for the part of a container's name to replace when deriving its host name")
+	s.StringVar(&f.replacement, "hostname-replacement", "$1", "replacement for --hostname-match; $1 and ${name} refer to its groups")
+	s.BoolVar(&f.rewriteInspect, "rewrite-inspect", false, "show overlay addresses in the output of 'docker inspect'")
+	s.BoolVar(&f.noHosts, "no-rewrite-hosts", false, "do not rewrite /etc/hosts in containers")
+	s.BoolVar(&f.withoutDNS, "without-dns", false, "do not register containers in DNS or set their name server")
+	s.BoolVar(&f.noMulticast, "no-multicast-route", false, "do not add a multicast route to containers")
 }
 
 // Config converts the flags to a configuration.

@@ -33,7 +33,7 @@ type Flags struct{ policies string }
 
 // Register defines the flags.
 func (f *Flags) Register(s *pflag.FlagSet) {
-	s.StringVar(&f.policies, "network-policies", "", "file with the output of '"+StateCommand+"', read again when it changes: enforce the network policies in it; blank: none")
+	s.StringVar(&f.policies, "network-policies", "", "enforce the network policies in this file, which holds the output of '"+StateCommand+"' and is reloaded when it changes")
 }
 
 // Config converts the flags to a configuration.
