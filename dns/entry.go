@@ -17,22 +17,24 @@ const (
 )
 
 var (
-	// ErrOutsideDomain is returned by [Table.Register] for names outside the domain of the table.
+	// ErrOutsideDomain is returned by [Table.Register] if the name is not in the table's domain.
 	ErrOutsideDomain = errors.New("name outside the domain")
-	// ErrInvalidName is returned for names that are invalid in DNS, and for owners that are too long.
+	// ErrInvalidName is returned if a name is not valid in DNS or an owner is too long.
 	ErrInvalidName = errors.New("invalid name")
-	// ErrNotIPv4 is returned by [Table.Register]: an address has 32 bits in the messages of Weave Net 2.8.
+	// ErrNotIPv4 is returned by [Table.Register] for an IPv6 address, which the wire format cannot
+	// carry.
 	ErrNotIPv4 = errors.New("not an IPv4 address")
 )
 
-// Entry is an address of a name, or a tombstone of one. A name may have several entries, and an address several names.
+// An Entry maps a name to one address, or is the tombstone of such a mapping. A name may have
+// several addresses, and an address may have several names.
 type Entry struct {
-	Hostname  string     // full name with final dot, in its first spelling
-	Origin    peer.Name  // the peer that has registered it
-	Owner     string     // the owner at the origin: a container ID or any other text
+	Hostname  string     // fully qualified, with trailing dot, in the case that was seen first
+	Origin    peer.Name  // peer that registered the entry
+	Owner     string     // container ID or other text chosen by the origin
 	Addr      netip.Addr // IPv4
-	Version   int64      // starts at 0, and rises by one when the entry is removed or registered again
-	Tombstone int64      // when it was removed, in Unix seconds; 0 while it is live
+	Version   int64      // starts at 0 and increases with each removal or re-registration
+	Tombstone int64      // time of removal in Unix seconds, or 0 if the entry is live
 }
 
 // Live reports whether the entry is not a tombstone.
@@ -109,11 +111,11 @@ func within(name, domain string) bool {
 // checkName refuses full names that are invalid in DNS.
 func checkName(name string) error {
 	if len(name) > maxHostname-1 { // a name takes one byte more in a DNS message than as text
-		return fmt.Errorf("%w: %d bytes, at most %d", ErrInvalidName, len(name), maxHostname-1)
+		return fmt.Errorf("%w: %d bytes exceed the limit of %d", ErrInvalidName, len(name), maxHostname-1)
 	}
 	for label := range strings.SplitSeq(strings.TrimSuffix(name, "."), ".") {
 		if label == "" || len(label) > maxLabel || strings.ContainsAny(label, "\\\x00") {
-			return fmt.Errorf("%w %q: labels have 1 to %d bytes, no backslash and no zero byte", ErrInvalidName, name, maxLabel)
+			return fmt.Errorf("%w %q: each label must be 1 to %d bytes long and must not contain a backslash or NUL", ErrInvalidName, name, maxLabel)
 		}
 	}
 	return nil

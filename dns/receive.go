@@ -98,7 +98,7 @@ func (t *Table) checkClock(at int64, now time.Time) int64 {
 		return at
 	}
 	if t.counts.skewed.Add(1) == 1 { // log once; Status has the count
-		t.log.Warn("clock skew of a peer", "theirs", at, "ours", ours, "limit", MaxSkew)
+		t.log.Warn("peer clock is out of sync", "peer_time", at, "local_time", ours, "limit", MaxSkew)
 	}
 	return ours
 }

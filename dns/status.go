@@ -2,27 +2,27 @@ package dns
 
 import "sync/atomic"
 
-// Status is a snapshot of a table. Counters start at 0 with New.
+// Status is a snapshot of a [Table]. The counters are cumulative since [New].
 type Status struct {
-	Domain     string // lower case, with final dot
+	Domain     string // lower case, with trailing dot
 	Live       int    // live entries
-	Own        int    // of those, the ones of this peer
+	Own        int    // live entries registered by this peer
 	Tombstones int    // removed entries
-	Parked     int    // entries, not among these, that wait for their origin to join
+	Parked     int    // additional entries that are waiting for their origin to join
 
 	Malformed      uint64 // malformed messages
-	Skewed         uint64 // messages of peers whose clock differs by more than MaxSkew; they were merged
-	BadEntries     uint64 // invalid entries, which were dropped
-	UnknownOrigin  uint64 // entries dropped because their origin did not join
+	Skewed         uint64 // messages whose timestamp was off by more than MaxSkew; they were still merged
+	BadEntries     uint64 // invalid entries that were dropped
+	UnknownOrigin  uint64 // entries dropped because their origin never joined
 	Refused        uint64 // entries refused because the table is full
-	SelfCorrection uint64 // outdated entries of ours that were corrected
+	SelfCorrection uint64 // stale copies of this peer's entries that it corrected
 }
 
 type counts struct {
 	malformed, skewed, bad, unknown, refused, corrected atomic.Uint64
 }
 
-// Status returns the state of the table. It walks the table once.
+// Status returns a snapshot of the table's state. It scans this peer's entries.
 func (t *Table) Status() Status {
 	t.mu.RLock()
 	live, own, all := t.recs.live, t.recs.liveOf(t.self), len(t.recs.all)

@@ -24,7 +24,7 @@ const (
 	countAbove = 64 << 10
 )
 
-var errMalformed = errors.New("malformed name message")
+var errMalformed = errors.New("malformed DNS gossip message")
 
 // The gob types of section 2.1 of docs/protocol/weavenet-dns.md. Gob matches fields by name.
 type (
@@ -98,7 +98,7 @@ func decode(msg []byte, now int64) (at int64, entries []Entry, bad int, err erro
 		}
 	}()
 	if len(msg) > gossip.MaxMessage {
-		return 0, nil, 0, fmt.Errorf("%w: %d bytes, at most %d", errMalformed, len(msg), gossip.MaxMessage)
+		return 0, nil, 0, fmt.Errorf("%w: %d bytes exceed the limit of %d", errMalformed, len(msg), gossip.MaxMessage)
 	}
 	if err := checkCount(msg); err != nil {
 		return 0, nil, 0, err

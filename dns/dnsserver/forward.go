@@ -17,8 +17,8 @@ const (
 )
 
 var (
-	errNoUpstream = errors.New("no upstream")
-	errMismatch   = errors.New("answer to another question")
+	errNoUpstream = errors.New("no upstream resolver")
+	errMismatch   = errors.New("response does not match the query")
 	errSelf       = errors.New("upstream is this server")
 )
 

@@ -50,7 +50,7 @@ func (r *resolvConf) servers(now time.Time) []netip.AddrPort {
 	r.checked = now
 	err := r.read()
 	if err != nil && !r.failing {
-		r.log.Warn("resolver file not read", "path", r.path, "err", err)
+		r.log.Warn("cannot read resolver file", "path", r.path, "err", err)
 	}
 	r.failing = err != nil
 	return r.current
@@ -71,10 +71,10 @@ func (r *resolvConf) read() error {
 	}
 	servers, unknown := parseResolvConf(content)
 	for _, u := range unknown {
-		r.log.Warn("name server in resolver file ignored: want an IP address", "path", r.path, "line", u.line, "value", u.value)
+		r.log.Warn("ignoring name server that is not an IP address", "path", r.path, "line", u.line, "value", u.value)
 	}
 	if len(servers) == 0 {
-		r.log.Warn("resolver file names no name server", "path", r.path)
+		r.log.Warn("resolver file lists no name servers", "path", r.path)
 	}
 	r.mark, r.current = mark, servers
 	return nil

@@ -72,7 +72,7 @@ func TestResolvConfWarns(t *testing.T) {
 		now = now.Add(resolvConfInterval)
 	}
 	require.Equal(t, 1, strings.Count(log.String(), "line=1 value=ns.example.com"), log.String())
-	require.Equal(t, 1, strings.Count(log.String(), "names no name server"), log.String())
+	require.Equal(t, 1, strings.Count(log.String(), "lists no name servers"), log.String())
 }
 
 func TestResolvConfFollowsFile(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 	"golang.org/x/net/ipv6"
 )
 
-// Sockets are a UDP and a TCP socket on one address and port. They are safe for concurrent use.
+// Sockets is a pair of UDP and TCP sockets bound to the same address. It is safe for concurrent
+// use.
 type Sockets struct {
 	udp *net.UDPConn
 	tcp *net.TCPListener
@@ -25,12 +26,12 @@ type Sockets struct {
 // listenTries is how often Listen tries to find a port that is free for both protocols.
 const listenTries = 16
 
-// Listen opens both sockets on an IP address and port ("10.32.0.1:53", "[::1]:53", "0.0.0.0:53"). Port 0 selects one that is
-// free for both.
+// Listen binds UDP and TCP sockets to an IP address and port, such as "10.32.0.1:53", "[::1]:53" or
+// "0.0.0.0:53". If the port is 0, Listen picks a port that is free for both protocols.
 func Listen(addr string) (*Sockets, error) { return listenWith(&net.ListenConfig{}, addr) }
 
-// ListenAhead is [Listen] for an address that this host may get later, such as that of a bridge that another program creates at boot. Only
-// Linux supports that.
+// ListenAhead is like [Listen], but can bind an address that the host does not have yet, such as
+// the address of a bridge that another program creates at boot. This works only on Linux.
 func ListenAhead(addr string) (*Sockets, error) {
 	return listenWith(&net.ListenConfig{Control: freeBind}, addr)
 }
@@ -81,13 +82,14 @@ func noteDestinations(udp *net.UDPConn) {
 	_ = ipv6.NewPacketConn(udp).SetControlMessage(ipv6.FlagDst|ipv6.FlagInterface, true)
 }
 
-// Addr returns the address of both sockets.
+// Addr returns the address to which the sockets are bound.
 func (s *Sockets) Addr() netip.AddrPort {
 	ap := s.tcp.Addr().(*net.TCPAddr).AddrPort()
 	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
 }
 
-// Close closes both. Calls that wait on them return errors that wrap [net.ErrClosed]. It is idempotent.
+// Close closes both sockets. Blocked calls return an error that wraps [net.ErrClosed]. Close is
+// idempotent.
 func (s *Sockets) Close() error {
 	s.closeOnce.Do(func() { s.closeErr = errors.Join(s.udp.Close(), s.tcp.Close()) })
 	return s.closeErr

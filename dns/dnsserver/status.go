@@ -7,29 +7,29 @@ import (
 	"time"
 )
 
-// Status is a snapshot of a server. Counters start at 0 with New.
+// Status is a snapshot of a [Server]. The counters are cumulative since [New].
 type Status struct {
 	Address   netip.AddrPort   // the first of Addresses, or zero
 	Addresses []netip.AddrPort // all current listen addresses
-	Domain    string           // lower case, with final dot
+	Domain    string           // lower case, with trailing dot
 	TTL       time.Duration
 	Upstreams []netip.AddrPort
 
-	Queries   uint64 // received messages
-	Ignored   uint64 // of those, answers and fragments, which get no reply
-	Malformed uint64 // of those, malformed ones
-	Forwarded uint64 // of those, forwarded to upstreams
-	Failed    uint64 // of the forwarded ones, not answered by any upstream
-	Denied    uint64 // queries that were not forwarded because of Config.Allow
-	Dropped   uint64 // queries that were not forwarded because too many were waiting, in all or of the client
-	Refused   uint64 // TCP connections that were closed because too many were open, in all or of the client
+	Queries   uint64 // messages received
+	Ignored   uint64 // responses and truncated headers, which get no reply
+	Malformed uint64 // queries that could not be parsed
+	Forwarded uint64 // queries forwarded to upstreams
+	Failed    uint64 // forwarded queries that no upstream answered
+	Denied    uint64 // queries refused because of Config.Allow
+	Dropped   uint64 // queries not forwarded because of Config.MaxForwards
+	Refused   uint64 // TCP connections closed because of Config.MaxConns
 }
 
 type counts struct {
 	queries, ignored, malformed, forwarded, failed, denied, dropped, refused atomic.Uint64
 }
 
-// Status returns the state of the server.
+// Status returns a snapshot of the server's state.
 func (s *Server) Status() Status {
 	addrs := slices.Clone(s.listeners.addresses())
 	var first netip.AddrPort

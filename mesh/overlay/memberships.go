@@ -142,12 +142,12 @@ func ParseMemberships(b []byte) (Memberships, error) {
 			return nil, err
 		}
 		if name <= last {
-			return nil, fmt.Errorf("%w: peers in disorder", ErrMemberships)
+			return nil, fmt.Errorf("%w: peers are not sorted", ErrMemberships)
 		}
 		m[name], last, b = a, name, rest
 	}
 	if len(b) > 0 {
-		return nil, fmt.Errorf("%w: %d bytes at the end", ErrMemberships, len(b))
+		return nil, fmt.Errorf("%w: %d trailing bytes", ErrMemberships, len(b))
 	}
 	return m, nil
 }
@@ -168,7 +168,7 @@ func parseAnnouncement(b []byte) (name peer.Name, a Announcement, rest []byte, e
 	for i := range count {
 		g := MAC(b[i*len(MAC{}):])
 		if !g.snooped() || i > 0 && compareMACs(a.Groups[i-1], g) >= 0 {
-			return 0, a, nil, fmt.Errorf("%w: group %s of %s", ErrMemberships, g, name)
+			return 0, a, nil, fmt.Errorf("%w: invalid or unsorted group %s of peer %s", ErrMemberships, g, name)
 		}
 		a.Groups = append(a.Groups, g)
 	}

@@ -79,9 +79,9 @@ func (n *Node) exhausted() error {
 	case most.Peer == 0:
 		return fmt.Errorf("%w %s", ipam.ErrExhausted, n.cfg.Network)
 	case most.IsKnownPeer:
-		why = "does not answer: see its status"
+		why = "does not respond; check its status"
 	}
-	return fmt.Errorf("%w %s: %s (%s) has some, and %s", ipam.ErrExhausted, n.cfg.Network, most.Nickname, most.Peer, why)
+	return fmt.Errorf("%w %s: %s (%s) has free addresses but %s", ipam.ErrExhausted, n.cfg.Network, most.Nickname, most.Peer, why)
 }
 
 // claim claims an address. The peer that has to grant it may not answer.
@@ -92,7 +92,7 @@ func (n *Node) claim(ctx context.Context, a netip.Prefix) error {
 }
 
 // errNoRing means that this program has to divide the address range itself.
-var errNoRing = errors.New("no host has divided the address range")
+var errNoRing = errors.New("the address range is not initialized yet")
 
 // waitRing waits until the address range is divided. Daemons do that among themselves. If there are only programs in the mesh, it is
 // up to the one with the lowest peer name.

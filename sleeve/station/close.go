@@ -15,9 +15,10 @@ const (
 	flushInterval = 5 * time.Millisecond
 )
 
-// Close leaves the network. Data that was written to closed connections is still delivered, for a second at most; open sockets
-// fail. The address is returned, unless it is stored. Close returns when all goroutines have ended. The error is that of a part that
-// had failed before. It is idempotent.
+// Close leaves the network and waits for all goroutines to exit. It spends up to a second
+// delivering data that was written to already closed connections; sockets that are still open fail.
+// The address is released unless Config.Dir is set. If the node had failed earlier, Close returns
+// the cause. Close is idempotent.
 func (n *Node) Close() error {
 	n.closing.Do(func() {
 		n.leave()
@@ -42,7 +43,7 @@ func (n *Node) leave() {
 	defer cancelRest()
 	if n.store == nil { // also if joining failed, since an address may have been granted all the same
 		if err := n.ipam.Release(ctx); err != nil {
-			n.cfg.Log.Warn("address not returned", "err", err)
+			n.cfg.Log.Warn("cannot release address", "err", err)
 		}
 	}
 	n.flush(ctx)

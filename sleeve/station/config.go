@@ -13,35 +13,37 @@ import (
 	"github.com/overweave/overweave/mesh"
 )
 
-// DefaultNetwork is the address range of a zero Config: that of weaver and Weave Net.
+// DefaultNetwork is the default address range. It matches the default of weaver and Weave Net.
 const DefaultNetwork = "10.32.0.0/12"
 
 // maxLabel is the length of a host name without domain (RFC 1035, 2.3.4).
 const maxLabel = 63
 
-// Config configures a Node. The zero Config founds a network without encryption.
+// Config configures a [Node]. The zero Config creates a new, unencrypted network.
 type Config struct {
-	// Peers are hosts to connect to, as "host" or "host:port"; one that can be reached is enough. Without any, the program founds a
-	// network.
+	// Peers lists the hosts to connect to, as "host" or "host:port". One reachable host is enough.
+	// If Peers is empty, the station creates a new network.
 	Peers []string
-	// Password is that of the network. Empty means that nothing is encrypted.
+	// Password is the network's shared secret. If empty, traffic is unencrypted.
 	Password string
-	// Hostname is the name in DNS, with or without the domain. No other host may have it. Empty means the name of the machine, and if
-	// that is taken one that begins with it.
+	// Hostname is the station's DNS name, with or without the domain. It must be unique in the
+	// network. The default is the machine's host name, with a suffix if that name is taken.
 	Hostname string
-	// Dir is a folder to store the peer name and the address in, so that a program gets them back after it was killed. It is created
-	// if it does not exist, and belongs to one running program. Empty means that nothing is stored.
+	// Dir is a directory in which the peer name and the address are stored across restarts. It is
+	// created if necessary, and only one running station may use it. If empty, nothing is stored.
 	Dir string
-	// Listen is the address and port for connections of other peers, over TCP and UDP, such as ":6783". Empty means port 6783
-	// without Peers, and the first free one from 6790 on otherwise.
+	// Listen is the TCP and UDP address on which the station accepts other peers, such as ":6783".
+	// The default is port 6783 if Peers is empty, and otherwise the first free port from 6790
+	// upwards.
 	Listen string
-	// Network is the address range that all hosts share. Zero means DefaultNetwork.
+	// Network is the address range shared by all hosts. The default is DefaultNetwork.
 	Network netip.Prefix
-	// Domain is the domain of all names. Empty means "weave.local.".
+	// Domain is the network's DNS domain. The default is "weave.local.".
 	Domain string
-	// MTU is the largest IP packet, in bytes. Zero means 1376, for an underlay with an MTU of 1500.
+	// MTU is the maximum size of an IP packet in bytes. The default is 1376, which suits an
+	// underlay with an MTU of 1500.
 	MTU int
-	// Log receives what an operator should know. Nil discards it.
+	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
 }
 
@@ -58,7 +60,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Network = netip.MustParsePrefix(DefaultNetwork)
 	}
 	if !c.Network.Addr().Is4() {
-		return c, fmt.Errorf("Config.Network: %s is not a range of IPv4", c.Network)
+		return c, fmt.Errorf("Config.Network: %s is not an IPv4 range", c.Network)
 	}
 	if c.Domain = strings.ToLower(strings.Trim(strings.TrimSpace(c.Domain), ".")); c.Domain == "" {
 		c.Domain = strings.TrimSuffix(dns.DefaultDomain, ".")
@@ -76,12 +78,12 @@ func (c *Config) label() (string, error) {
 	name := strings.TrimSuffix(strings.ToLower(strings.TrimSpace(c.Hostname)), ".")
 	name = strings.TrimSuffix(name, "."+c.Domain)
 	if name == "" && c.Hostname != "" {
-		return "", errors.New("Config.Hostname: empty")
+		return "", errors.New("Config.Hostname: name is blank")
 	}
 	for label := range strings.SplitSeq(name, ".") {
 		if len(label) > maxLabel || strings.ContainsFunc(label, notInHostname) || strings.HasPrefix(label, "-") || strings.HasSuffix(label, "-") ||
 			label == "" && name != "" {
-			return "", fmt.Errorf("Config.Hostname: %q is not a host name: letters, digits and hyphens", c.Hostname)
+			return "", fmt.Errorf("Config.Hostname: invalid host name %q; use letters, digits and hyphens", c.Hostname)
 		}
 	}
 	return name, nil

@@ -1,37 +1,51 @@
-// Package station lets a Go program join the network as a host of its own. It needs no privileges, no device, no daemon on the same
-// machine and no control server.
+// Package station lets a Go program join an overlay network directly. The program needs no
+// privileges, network device, local daemon or control server.
 //
 //	n, err := station.Join(ctx, station.Config{Peers: []string{"10.0.0.5"}, Password: secret, Hostname: "sensor-7"})
 //	defer n.Close()
-//	l, err := n.Listen("tcp", ":80")          // http://sensor-7.weave.local, for all containers and programs of the network
-//	c, err := n.Dial("tcp", "database:5432")  // a container, by its name
-//	g, err := n.JoinGroup("239.1.1.1:5000")   // multicast with all hosts of the Ethernet
+//	l, err := n.Listen("tcp", ":80")          // reachable as http://sensor-7.weave.local
+//	c, err := n.Dial("tcp", "database:5432")  // connect to a container by name
+//	g, err := n.JoinGroup("239.1.1.1:5000")   // join a multicast group
 //
-// The program is a peer of the mesh, and has an IP address, a DNS name and a MAC address. Other peers see an ordinary container.
+// Such a program is called a station. It is a peer of the mesh with its own IP address, MAC address
+// and DNS name, and it looks like an ordinary container to the other peers.
 //
-// # The first program
+// # Creating and joining a network
 //
-// Without Peers a program founds a network, and listens on port 6783, so that others reach it by its address only. All programs
-// with Peers join an existing network, of weaver, of Weave Net or of other programs. They listen as well, for direct connections,
-// on the first free port from 6790 on.
+// A station without [Config.Peers] creates a new network. It listens on the default port, 6783, so
+// other peers need only its IP address. A station with Peers joins an existing network, which may
+// consist of weaver daemons, Weave Net routers or other stations. It accepts direct connections on the
+// first free port from 6790 upwards.
 //
-// Programs that name each other as Peers, and have ":6783" as Listen, may start in any order: they wait for each other, and found
-// the network if there is none. Without Peers, a program that restarts founds a second one, which merges with the first as soon as
-// the other programs have connected again. A founder that starts at boot needs a Config.Dir, or has to wait for the network: its
-// address on the underlay is part of its name.
+// Stations that list each other in Peers and set Listen to ":6783" can start in any order. They wait
+// for each other and create the network if it does not exist yet.
+//
+// When a station without Peers restarts, it creates a second network, which merges with the original
+// as soon as the other stations reconnect. Its peer name depends on its underlay address. If it starts
+// at boot, either set [Config.Dir] or wait until the machine has its address.
+//
+// # Names
+//
+// After registering its DNS name, a station watches for half a second for another station that
+// registered the same name at the same moment. One of them keeps the name. The other station gets
+// [ErrNameTaken], or picks a different name if [Config.Hostname] is empty. Conflicts across a network
+// partition cannot be detected; the name then resolves to both addresses.
 //
 // # Addresses
 //
-// A program asks for one address and owns no more, and returns it in [Node.Close]. A program that is killed keeps it: its peer name,
-// from which the address follows, is derived from the machine, its address on the underlay and the port on which it listens. The
-// next program to start there has the same. So however often programs are killed and started, a machine has no more addresses
-// than programs were running at the same time. With Config.Dir, a program keeps its own on any port, and after its machine has got
-// another address.
+// A station allocates exactly one address and releases it in [Node.Close]. A station that is killed
+// keeps its address. Its peer name is derived from the machine, the underlay address and the listen
+// port, so a restarted station gets the same peer name and the same address. Crashes therefore do not
+// leak addresses: a machine never holds more addresses than the number of stations that ran on it
+// concurrently. With [Config.Dir], a station also keeps its address when the port or the underlay
+// address changes.
 //
-// The free addresses belong to the hosts, or to the program that has founded the network. While that is down, no further programs can
-// join. If it has ended for good without [Node.Close], start a daemon in the network, and 'weaver rmpeer' there takes them over.
+// Free addresses are owned by the daemons, or by the station that created the network. No new station
+// can join while their owner is down. If the owner is gone for good and did not call [Node.Close],
+// start a daemon in the network and run "weaver rmpeer" to take over its addresses.
 //
-// A new container is a new machine in this sense. If it is killed, its address is reclaimed after a day: see package ipam.
-// Containers on different machines that were given the same host name need a Config.Hostname each: a program that looks like a running
-// one takes its place.
+// A new container counts as a new machine. If a station is killed together with its container, its
+// address is reclaimed after a day; see package ipam. Containers on different machines that share a
+// host name each need their own [Config.Hostname]. Otherwise they may derive the same peer name and
+// conflict with each other.
 package station

@@ -110,7 +110,7 @@ func pause(ctx context.Context, d time.Duration) error {
 
 func (n *Node) full(label string) string { return label + "." + n.cfg.Domain }
 
-// Resolve returns the addresses of a host of the network. The domain may be missing.
+// Resolve returns the addresses of a host in the overlay network. The domain is optional.
 func (n *Node) Resolve(_ context.Context, host string) ([]netip.Addr, error) {
 	name := strings.ToLower(strings.TrimSuffix(host, "."))
 	if name != n.cfg.Domain && !strings.HasSuffix(name, "."+n.cfg.Domain) {

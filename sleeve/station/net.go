@@ -9,13 +9,13 @@ import (
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
-// Dial connects to a host of the network, by name or IP address, like [net.Dial].
+// Dial is like [net.Dial], but connects to a host in the overlay network by name or IP address.
 func (n *Node) Dial(network, address string) (net.Conn, error) {
 	return n.DialContext(context.Background(), network, address)
 }
 
-// DialContext is [Node.Dial] with a context, which is for connecting only. If a name has several addresses it tries one after the
-// other.
+// DialContext is like [Node.Dial]. The context applies only until the connection is established. If
+// the name has several addresses, they are tried in turn.
 func (n *Node) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	list, err := n.resolve(ctx, address)
 	if err != nil {
@@ -30,23 +30,25 @@ func (n *Node) DialContext(ctx context.Context, network, address string) (net.Co
 	return c, err
 }
 
-// Listen accepts TCP connections from hosts of the network, like [net.Listen]: usually on ":80" or another port.
+// Listen is like [net.Listen], but accepts TCP connections from the overlay network. The address is
+// usually just a port, such as ":80".
 func (n *Node) Listen(network, address string) (net.Listener, error) {
 	return n.port.Listen(network, address)
 }
 
-// ListenPacket receives UDP datagrams, like [net.ListenPacket].
+// ListenPacket is like [net.ListenPacket], but opens a UDP socket in the overlay network.
 func (n *Node) ListenPacket(network, address string) (net.PacketConn, error) {
 	return n.port.ListenPacket(network, address)
 }
 
-// JoinGroup joins a multicast group, such as "239.1.1.1:5000", together with all hosts of the Ethernet.
+// JoinGroup joins a multicast group in the overlay network, such as "239.1.1.1:5000".
 func (n *Node) JoinGroup(address string) (*netstack.Group, error) { return n.port.JoinGroup(address) }
 
 // idleTime is how long an HTTP client keeps an idle connection, as in package http.
 const idleTime = 90 * time.Second
 
-// HTTPClient returns a client for the hosts of the network. It does not reach others.
+// HTTPClient returns an HTTP client that connects through the overlay network. It cannot reach
+// hosts outside that network.
 func (n *Node) HTTPClient() *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: n.DialContext, ForceAttemptHTTP2: true, IdleConnTimeout: idleTime}}
 }

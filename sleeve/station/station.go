@@ -22,7 +22,7 @@ import (
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
-// Node is this program as a host on the network. It is safe for concurrent use.
+// A Node is a running station. It is safe for concurrent use.
 type Node struct {
 	// constant after Join
 	cfg      Config
@@ -49,11 +49,12 @@ type Node struct {
 	err      error // of Close
 }
 
-// Join joins a network. It returns when the program has its address and name. ctx is for joining only; [Node.Close] leaves the
-// network.
+// Join joins or creates a network, and returns once the station has an address and a name. The
+// context applies only to joining; call [Node.Close] to leave.
 //
-// The error wraps [mesh.ErrPassword] if the password is wrong, [ErrNameTaken] if another host has the name, [ipam.ErrExhausted]
-// if no address is free, and that of ctx if it ends before; then it also says why no peer could be reached.
+// The error wraps [mesh.ErrPassword] if the password is wrong, [ErrNameTaken] if another host has
+// the name, and [ipam.ErrExhausted] if no address is free. If ctx is canceled first, the error
+// wraps the context's error and explains why no peer could be reached.
 func Join(ctx context.Context, c Config) (*Node, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -238,7 +239,7 @@ func (n *Node) waitLink(ctx context.Context) error {
 		select {
 		case <-changed:
 		case <-n.done:
-			return errors.New("no link to a peer: the node has ended")
+			return errors.New("no link to a peer: the node stopped")
 		case <-ctx.Done():
 			return fmt.Errorf("no link to a peer: %w", ctx.Err())
 		}

@@ -11,20 +11,20 @@ import (
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
-// Addr returns the IP address.
+// Addr returns the station's IP address in the overlay network.
 func (n *Node) Addr() netip.Addr { return n.addr.Addr() }
 
-// Hostname returns the name in DNS, with the domain.
+// Hostname returns the station's DNS name, including the domain.
 func (n *Node) Hostname() string { return n.hostname }
 
-// ListenAddr returns the address and port on which other peers connect to this one.
+// ListenAddr returns the underlay address on which the station accepts other peers.
 func (n *Node) ListenAddr() netip.AddrPort { return n.listens }
 
-// Done returns a channel that is closed when the node has failed, or is being closed. Then all sockets fail, and [Node.Close]
-// returns why.
+// Done returns a channel that is closed when the node fails or is closed. All sockets fail after
+// that, and [Node.Close] returns the cause.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Status is a snapshot of a node: that of each of its parts.
+// Status is a snapshot of each component of a [Node].
 type Status struct {
 	Mesh      mesh.Status
 	Switch    overlay.SwitchStatus
@@ -34,7 +34,7 @@ type Status struct {
 	Names     dns.Status
 }
 
-// Status returns a snapshot.
+// Status returns a snapshot of the node's state.
 func (n *Node) Status() Status {
 	return Status{n.router.Status(), n.sw.Status(), n.sleeve.Status(), n.port.Status(), n.ipam.Status(), n.names.Status()}
 }
