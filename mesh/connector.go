@@ -126,6 +126,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 	}
 	if c.cfg.Switch != nil {
 		f.Overlays, f.Failover, f.Replaces = c.cfg.Switch.Offer(), !c.cfg.NoDeltas, n.replaces
+		f.BPDUs = true
 	}
 	return f
 }

@@ -47,6 +47,7 @@ type Features struct {
 	HasShortID bool
 	Trusted    bool   // the sender trusts the receiver's address
 	Overlays   string // the overlays that the sender offers, if any
+	BPDUs      bool   // the sender forwards spanning tree frames; set only for sending
 	Delta      bool
 	Port       uint16
 	Failover   bool
@@ -69,6 +70,9 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.Overlays != "" {
 		m[overlay.FeatureKey] = f.Overlays
+	}
+	if f.BPDUs {
+		m[overlay.BPDUFeatureKey] = "1"
 	}
 	if f.Delta {
 		m[keyDelta] = deltaVersion
