@@ -103,7 +103,7 @@ internal/portlimit       | -                                              | gith
 internal/lifecycle       | -                                              | -                                   | mistakes in the use of engines are found and worded once
 internal/apitest         | all                                            | -                                   | every public constructor is held to one rule
 internal/device          | internal/ethtool                               | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | wiring of the host; mdlayher/netlink for deadlines of nftables
-internal/wiring          | fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/device | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
+internal/wiring          | fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/device internal/portlimit | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
 internal/lab             | internal/device                                | github.com/google/nftables github.com/vishvananda/netlink github.com/vishvananda/netns golang.org/x/sys | hosts made of namespaces
 internal/lab/browser     | internal/lab                                   | github.com/chromedp/chromedp        | pages are tested in a real browser
 internal/lab/...         | internal/lab internal/lab/debian internal/lab/docker internal/device | golang.org/x/sys golang.org/x/sync | parts of the lab

@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// Channel is the gossip channel of the table.
+	// Channel is the name of the gossip channel that carries the table.
 	Channel = "nameserver"
-	// DefaultDomain is the domain of a zero Config.
+	// DefaultDomain is used if Config.Domain is empty.
 	DefaultDomain = "weave.local."
-	// MaxSkew is how much a peer's clock may differ from ours before its messages count as skewed. Peers of Weave Net 2.8
-	// refuse such messages, so our clock must not differ more from theirs.
+	// MaxSkew is the clock difference beyond which a peer's messages are counted as skewed. Weave
+	// Net 2.8 rejects such messages, so clocks in a mixed cluster must agree within this limit.
 	MaxSkew = 900 * time.Second
 
 	defaultMaxEntries = 1 << 18
@@ -36,32 +36,41 @@ const (
 	ownTombstoneAge = 3 * tombstoneAge
 )
 
-// Config configures a Table.
+// Config configures a [Table].
 type Config struct {
-	// Bus carries the gossip and knows the peers. Required.
+	// Bus carries the gossip and tracks the members of the mesh. It is required.
 	Bus gossip.Bus
-	// Domain is the domain of all names, with or without the final dot. Empty means DefaultDomain.
+	// Domain is the domain of all names, with or without the trailing dot. The default is
+	// DefaultDomain.
 	Domain string
-	// MaxEntries limits the table, tombstones included: further entries of other peers are refused. 0 means 262144.
+	// MaxEntries limits the size of the table, including tombstones. When the table is full, new
+	// entries from other peers are refused. The default is 262144.
 	MaxEntries int
-	// Hold is how long the names of a peer that has left are still answered, so that a restart of its program does not interrupt
-	// them. If another peer has the name too, only the addresses there are. [Table.Run] ends it. 0 means not at all.
+	// Hold is how long a peer's names keep resolving after it leaves the mesh, so that restarting a
+	// daemon does not interrupt DNS. Held addresses are returned only if no remaining peer has the
+	// name. [Table.Run] drops them when the time is up. If Hold is zero, they are dropped
+	// immediately.
 	Hold time.Duration
-	// Keep reports whether an entry of this peer that others remember from a previous run is still right. Then it is taken over,
-	// and otherwise withdrawn. It is called with the table locked. Nil withdraws all that are not registered again.
+	// Keep is called when other peers still have an entry from a previous run of this peer. If it
+	// returns true, the table adopts the entry; otherwise it withdraws the entry. Keep is called
+	// with the table locked. If nil, all entries that were not registered again are withdrawn.
 	Keep func(Entry) bool
 	// Suspect reports whether a peer that is still a member of the mesh appears to be unreachable.
 	// Lookups omit the addresses of suspect peers unless all owners of the name are suspect. The
 	// function is called during lookups, only for names that several peers have registered. It must
 	// not block or call the table. If nil, no peer is suspect.
 	Suspect func(peer.Name) bool
-	// Now is the clock. Nil means time.Now.
+	// OnChange is called after Register or Unregister has changed entries of this peer, in the
+	// caller's goroutine and without locks. Removed entries are passed as tombstones. Use it to store
+	// names across restarts. It may be nil.
+	OnChange func([]Entry)
+	// Now returns the current time. The default is [time.Now].
 	Now func() time.Time
-	// Log receives what an operator should know. Nil discards it.
+	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
 }
 
-// Table is one peer's copy of the names. It is safe for concurrent use.
+// A Table is one peer's replica of the DNS records. It is safe for concurrent use.
 type Table struct {
 	// constant
 	self       peer.Name
@@ -71,6 +80,7 @@ type Table struct {
 	maxEntries int
 	hold       time.Duration
 	keep       func(Entry) bool
+	onChange   func([]Entry)
 	now        func() time.Time
 	made       time.Time
 	log        *slog.Logger
@@ -92,7 +102,7 @@ type Table struct {
 	heard bool // a neighbour has sent its table, or a part of it
 }
 
-// New returns an empty table, and joins the channel of the bus. It starts nothing.
+// New returns an empty table and joins its gossip channel on c.Bus. It starts no goroutines.
 func New(c Config) (*Table, error) {
 	if c.Bus == nil {
 		return nil, errors.New("dns: Config.Bus is required")
@@ -114,6 +124,7 @@ func New(c Config) (*Table, error) {
 		maxEntries: cmp.Or(c.MaxEntries, defaultMaxEntries),
 		hold:       c.Hold,
 		keep:       c.Keep,
+		onChange:   c.OnChange,
 		left:       map[peer.Name]time.Time{},
 		peerLeft:   make(chan struct{}, 1),
 		now:        c.Now,
@@ -139,8 +150,9 @@ func New(c Config) (*Table, error) {
 	return t, nil
 }
 
-// Run removes expired tombstones every 30 minutes, and ends holds, until ctx ends; then it returns nil. The table also answers
-// and gossips while Run is not running. Run may be called once.
+// Run performs periodic maintenance until ctx is canceled, and then returns nil. It removes expired
+// tombstones every 30 minutes and drops entries when their Config.Hold has elapsed. Lookups and
+// gossip work without Run. It may be called only once.
 func (t *Table) Run(ctx context.Context) error {
 	if err := t.run.Begin(); err != nil {
 		return fmt.Errorf("dns: %w", err)
@@ -178,13 +190,14 @@ func expired(e Entry, now int64) bool {
 	return !e.Live() && (now-e.Tombstone > tombstoneAge || e.Tombstone-now > tombstoneAhead)
 }
 
-// Domain returns the domain of the table, in lower case and with final dot.
+// Domain returns the table's domain in lower case, with the trailing dot.
 func (t *Table) Domain() string { return t.domain }
 
-// Register adds an address of a name, on behalf of owner, and announces it to all peers. The final dot of name may be
-// missing; a name without the domain is outside of it. A call may be repeated, and announces the entry again.
+// Register adds addr to name on behalf of owner and announces the entry to all peers. The name must
+// include the domain; the trailing dot is optional. A name that starts with "*." is a wildcard.
+// Registering an existing entry announces it again.
 //
-// Errors wrap ErrOutsideDomain, ErrInvalidName or ErrNotIPv4.
+// The error wraps [ErrOutsideDomain], [ErrInvalidName] or [ErrNotIPv4].
 func (t *Table) Register(name, owner string, addr netip.Addr) error {
 	name, addr = fqdn(name), addr.Unmap()
 	if !within(lower(name), t.domain) {
@@ -194,36 +207,52 @@ func (t *Table) Register(name, owner string, addr netip.Addr) error {
 		return fmt.Errorf("dns: register: %w", err)
 	}
 	if len(owner) > maxOwner {
-		return fmt.Errorf("dns: register %s: %w: owner of %d bytes, at most %d", name, ErrInvalidName, len(owner), maxOwner)
+		return fmt.Errorf("dns: register %s: %w: owner is %d bytes long, the limit is %d", name, ErrInvalidName, len(owner), maxOwner)
 	}
 	if !addr.Is4() {
 		return fmt.Errorf("dns: register %s: %w: %v", name, ErrNotIPv4, addr)
 	}
-	e := t.restore(Entry{Hostname: storedName(name), Origin: t.self, Owner: owner, Addr: addr})
+	e, changed := t.restore(Entry{Hostname: storedName(name), Origin: t.self, Owner: owner, Addr: addr})
 	t.broadcast([]Entry{e})
+	if changed {
+		t.notify([]Entry{e})
+	}
 	return nil
 }
 
 // restore makes an entry of ours live, and returns it as stored.
-func (t *Table) restore(e Entry) Entry {
+func (t *Table) restore(e Entry) (stored Entry, changed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if old, ok := t.recs.get(e); ok {
 		if old.Live() {
-			return old
+			return old, false
 		}
 		e.Version = old.Version + 1
 	}
 	t.changes.Add(1)
-	return t.recs.put(e)
+	return t.recs.put(e), true
 }
 
-// Match selects entries of this peer: those that match all fields that are not zero. The zero Match selects none, so that a
-// field that is empty by mistake removes nothing; see [Table.UnregisterAll].
+// notify calls Config.OnChange.
+func (t *Table) notify(entries []Entry) {
+	if t.onChange == nil || len(entries) == 0 {
+		return
+	}
+	public := make([]Entry, len(entries))
+	for i, e := range entries {
+		public[i] = e.public()
+	}
+	t.onChange(public)
+}
+
+// A Match selects this peer's entries. An entry must match every non-zero field. The zero Match
+// selects nothing, so that an accidentally empty field cannot remove all entries; use
+// [Table.UnregisterAll] for that.
 type Match struct {
-	Name  string     // full name, case ignored; the final dot may be missing
-	Owner string     // exactly
-	Addr  netip.Addr // exactly
+	Name  string     // fully qualified and case-insensitive; the trailing dot is optional
+	Owner string     // compared exactly
+	Addr  netip.Addr // compared exactly
 }
 
 // normal brings the fields into the form of keys.
@@ -240,8 +269,8 @@ func (m Match) matches(k key) bool {
 		(!m.Addr.IsValid() || m.Addr == k.addr)
 }
 
-// Unregister removes entries that this peer has registered, announces that to all peers, and returns their number. It cannot
-// remove entries of other peers.
+// Unregister removes this peer's entries that match m, announces the removal to all peers, and
+// returns the number of entries removed. It cannot remove other peers' entries.
 func (t *Table) Unregister(m Match) int {
 	if m == (Match{}) {
 		return 0
@@ -249,11 +278,12 @@ func (t *Table) Unregister(m Match) int {
 	return t.remove(m.normal().matches)
 }
 
-// UnregisterAll removes all entries that this peer has registered, like [Table.Unregister].
+// UnregisterAll is like [Table.Unregister], but removes all of this peer's entries.
 func (t *Table) UnregisterAll() int { return t.remove(func(key) bool { return true }) }
 
 func (t *Table) remove(which func(key) bool) int {
 	removed := t.markRemoved(which, t.now().Unix())
+	t.notify(removed)
 	t.broadcast(removed)
 	return len(removed)
 }
@@ -281,8 +311,8 @@ func (t *Table) broadcast(entries []Entry) {
 	}
 }
 
-// Ready reports whether the table has the names of other peers, as far as it can know: in the first seconds that takes a message from a
-// neighbour.
+// Ready reports whether the table has probably received the other peers' entries. It becomes true
+// when a neighbour has sent its table, or five seconds after [New].
 func (t *Table) Ready() bool {
 	if t.now().Sub(t.made) >= learnTime {
 		return true
@@ -292,23 +322,25 @@ func (t *Table) Ready() bool {
 	return t.heard && t.pending.size() == 0
 }
 
-// Lookup returns the addresses of a name, in ascending order and without duplicates. Case is ignored, and the final dot may
-// be missing. ok is false if the name does not exist; a name in the domain exists without addresses if there are names below
-// it. The caller may change the slice.
+// Lookup returns the addresses of name, sorted and without duplicates. The name is
+// case-insensitive, its trailing dot is optional, and wildcards apply. The result ok is false if
+// the name does not exist. A name that only has names below it exists but has no addresses. The
+// caller may modify the slice.
 func (t *Table) Lookup(name string) (addrs []netip.Addr, ok bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.recs.lookup(name)
 }
 
-// Reverse returns a name of the address: the first one in the order of Entries.
+// Reverse returns the first name of addr in the order of [Table.Entries], ignoring wildcards.
 func (t *Table) Reverse(addr netip.Addr) (name string, ok bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.recs.reverse(addr.Unmap())
 }
 
-// Entries returns a copy of the table, tombstones included, ordered by lower-case name, origin, owner and address.
+// Entries returns a copy of all entries, including tombstones. They are sorted by lower-case name,
+// origin, owner and address, with wildcards after ordinary host names.
 func (t *Table) Entries() []Entry {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

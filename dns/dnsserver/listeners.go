@@ -21,6 +21,7 @@ type listeners struct {
 	mu    sync.Mutex
 	serve func(*Sockets) // nil unless the server is running
 	bound map[netip.AddrPort]*Sockets
+	order []netip.AddrPort // the last result of wanted
 }
 
 func (l *listeners) init(fixed *Sockets, wanted func() ([]netip.AddrPort, error), log *slog.Logger) {
@@ -32,7 +33,9 @@ func (l *listeners) init(fixed *Sockets, wanted func() ([]netip.AddrPort, error)
 func (l *listeners) addresses() []netip.AddrPort { return *l.addrs.Load() }
 
 func (l *listeners) publish() {
-	addrs := slices.SortedFunc(maps.Keys(l.bound), netip.AddrPort.Compare)
+	addrs := slices.SortedFunc(maps.Keys(l.bound), func(a, b netip.AddrPort) int {
+		return slices.Index(l.order, a) - slices.Index(l.order, b)
+	})
 	if l.fixed != nil {
 		addrs = slices.Insert(addrs, 0, l.fixed.Addr())
 	}
@@ -74,6 +77,7 @@ func (l *listeners) rebind() error {
 	if err != nil {
 		return fmt.Errorf("dnsserver: list addresses: %w", err)
 	}
+	l.order = wanted
 	for addr, sockets := range l.bound {
 		if !slices.Contains(wanted, addr) {
 			_ = sockets.Close()

@@ -25,20 +25,23 @@ const (
 	defaultMaxConns       = 256
 )
 
-// Zone looks names up. Its methods are called by several goroutines at once, for every query, and must not block.
+// A Zone holds the records that a [Server] answers from. Its methods are called concurrently for
+// every query and must not block.
 type Zone interface {
-	// Lookup returns the addresses of a full name with final dot. Its ASCII letters are in lower case, and it has no escapes:
-	// labels are any bytes except dots. ok says that the name exists, possibly without addresses. The server may change the
-	// slice.
+	// Lookup returns the addresses of a fully qualified name. The name has a trailing dot,
+	// lower-case ASCII letters and no escape sequences; its labels may contain any byte except a
+	// dot. The result ok reports whether the name exists, even if it has no addresses. The server
+	// may modify the slice.
 	Lookup(name string) (addrs []netip.Addr, ok bool)
-	// Reverse returns a full name of the address, in any case, and without escapes like those of Lookup.
+	// Reverse returns a fully qualified name for addr, in any case and without escape sequences.
 	Reverse(addr netip.Addr) (name string, ok bool)
 }
 
-// ReadyZone is a [Zone] that may not have all names yet. Until it has, queries for unknown names fail, so that clients repeat them.
+// A ReadyZone is a [Zone] that may still be loading. Until it is ready, queries for unknown names
+// get SERVFAIL instead of NXDOMAIN, so that clients retry.
 type ReadyZone interface {
 	Zone
-	// Ready reports whether an unknown name does not exist.
+	// Ready reports whether the zone has finished loading.
 	Ready() bool
 }
 
@@ -107,7 +110,7 @@ type Server struct {
 // New validates c and returns a server. Call [Server.Run] to start it.
 func New(c Config) (*Server, error) {
 	if c.Sockets == nil && c.Addresses == nil || c.Zone == nil {
-		return nil, errors.New("dnsserver: Config needs a Zone and either Sockets or Addresses")
+		return nil, errors.New("dnsserver: sockets and zone are required")
 	}
 	if z, ok := c.Zone.(interface{ Domain() string }); ok && c.Domain == "" {
 		c.Domain = z.Domain()
@@ -164,7 +167,7 @@ func seconds(d time.Duration) uint32 {
 // returns an error if Config.Sockets is closed earlier. Run may be called only once.
 func (s *Server) Run(parent context.Context) error {
 	if s.ran.Swap(true) {
-		return errors.New("dnsserver: Run was already called")
+		return errors.New("dnsserver: Run was called before")
 	}
 	ctx, cancel := context.WithCancelCause(parent)
 	defer cancel(nil)

@@ -56,7 +56,7 @@ func TestRun(t *testing.T) {
 	require.Equal(t, dns.RcodeSuccess, resolve(t, "udp", s.sockets.Addr(), "one.weave.local.", dns.TypeA).Rcode)
 	require.NoError(t, s.sockets.Close())
 	require.ErrorIs(t, <-done, net.ErrClosed, "closed under it")
-	require.ErrorContains(t, s.Run(t.Context()), "Run was already called")
+	require.ErrorContains(t, s.Run(t.Context()), "Run was called before")
 }
 
 // TestRunEnds: the server ends at once, with a query at an upstream and an idle connection.

@@ -47,6 +47,13 @@ type Config struct {
 	// NoTAP connects the switch with a packet socket instead of a TAP device, which is slower. It
 	// makes ModeBridge the default, and has no effect in the other modes.
 	NoTAP bool
+	// NoMulticastSnooping turns the bridge's IGMP and MLD snooping off. Set it together with
+	// NoSnooping in the switch's configuration.
+	NoMulticastSnooping bool
+	// MaxPortMACs limits the MAC addresses that the Linux bridge learns from one container. Frames from
+	// further addresses are dropped until entries age out; kernels before 5.18 only stop learning. The
+	// default is 1024, and a negative value removes the limit. ModeFastdp has a fixed limit of 4096.
+	MaxPortMACs int
 
 	// DockerBridge is the name of Docker's bridge; the default is "docker0". While that device exists,
 	// the firewall drops connections from it to the overlay and to this host's peer ports, so that a

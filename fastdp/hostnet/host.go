@@ -73,6 +73,7 @@ func (h *Host) open() error {
 	mac := c.Self.Bytes()
 	err = h.bridge.Open(wiring.Config{
 		Name: c.Bridge, MAC: mac[:], Mode: wiring.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
+		NoSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
 		Wiring: state, Save: c.saveState, Ports: h.ports.names, InUse: slices.ContainsFunc(h.ports.names(), links.Veth),
 	}, h.reconciler)
 	if err != nil {

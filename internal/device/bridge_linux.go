@@ -52,6 +52,11 @@ func createBridge(b Bridge) (netlink.Link, error) {
 // forwarding table. An address that was set explicitly does not change with the ports.
 func setUpBridge(bridge netlink.Link, b Bridge) (Changes, error) {
 	done, err := Settings{Name: b.Name, MAC: b.MAC, MTU: b.MTU, Owner: b.Owner}.configure(describe(bridge), 0)
+	if br, ok := bridge.(*netlink.Bridge); ok && err == nil && b.NoSnooping && br.MulticastSnooping != nil && *br.MulticastSnooping {
+		attrs := netlink.NewLinkAttrs()
+		attrs.Index, attrs.Name = br.Index, br.Name // with br's other attributes, the request would set them all again
+		done, err = append(done, "multicast snooping off"), netlink.BridgeSetMcastSnoop(&netlink.Bridge{LinkAttrs: attrs}, false)
+	}
 	return append(done, hastenNeighbours(b.Name)...), err
 }
 

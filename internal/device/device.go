@@ -36,6 +36,8 @@ type Bridge struct {
 	MAC net.HardwareAddr
 	// MTU is the MTU in bytes; 0 means the kernel's choice, the smallest of the ports.
 	MTU int
+	// NoSnooping turns multicast snooping off. If false, the setting is left as it is.
+	NoSnooping bool
 	// Owner is as in [Settings].
 	Owner string
 }

@@ -52,6 +52,10 @@ type Config struct {
 	MTU int
 	// NoTAP disables TAP devices.
 	NoTAP bool
+	// NoSnooping turns the bridge's multicast snooping off.
+	NoSnooping bool
+	// MaxPortMACs limits the MAC addresses on each container port: 0 for the default, negative for no limit.
+	MaxPortMACs int
 	// Wiring are the parts created by previous runs, and Save stores them after a change.
 	Wiring Wiring
 	Save   func(Wiring) error
@@ -74,15 +78,16 @@ type Bridge struct {
 	Note     string // why the preferred type is not used
 	Datapath string // name of the datapath, "" if none
 
-	ports   func() []string  // of attached containers
-	exposed func() Exposed   // set by NewFirewall
-	own     bool             // created by a daemon; the settings of other bridges are not changed
-	mac     net.HardwareAddr // of the bridge, or of the datapath's local port
-	devices deviceNames
-	host    *Reconciler
-	wiring  Wiring             // what daemons have created on this host
-	save    func(Wiring) error // stores wiring
-	gone    bool               // the datapath was removed, including its tunnels
+	ports      func() []string  // of attached containers
+	exposed    func() Exposed   // set by NewFirewall
+	own        bool             // created by a daemon; the settings of other bridges are not changed
+	mac        net.HardwareAddr // of the bridge, or of the datapath's local port
+	noSnooping bool
+	devices    deviceNames
+	host       *Reconciler
+	wiring     Wiring             // what daemons have created on this host
+	save       func(Wiring) error // stores wiring
+	gone       bool               // the datapath was removed, including its tunnels
 }
 
 // Open creates the bridge for the configured mode, or adopts an existing one, and connects the switch to it. If no mode is
@@ -90,7 +95,7 @@ type Bridge struct {
 func (b *Bridge) Open(c Config, r *Reconciler) error {
 	*b = Bridge{
 		Name: c.Name, mac: c.MAC, Mode: c.Mode, devices: namesFor(c.Name), host: r, Port: newLivePort(r.Poke),
-		wiring: c.Wiring, save: c.Save, ports: c.Ports, exposed: func() (none Exposed) { return none },
+		wiring: c.Wiring, save: c.Save, ports: c.Ports, noSnooping: c.NoSnooping, exposed: func() (none Exposed) { return none },
 	}
 	if b.Mode == "" && c.InUse && !(c.NoTAP && b.wiring.Mode == ModeBridged) { // that mode needs a TAP device
 		b.Mode = b.wiring.Mode
@@ -112,6 +117,7 @@ func (b *Bridge) Open(c Config, r *Reconciler) error {
 	if err := b.open(c.NoTAP); err != nil {
 		return errors.Join(err, b.Close())
 	}
+	b.limitPorts(c.MaxPortMACs)
 	return nil
 }
 
@@ -194,7 +200,7 @@ func (b *Bridge) keep(p Part, ensure Ensurer) error {
 
 func (b *Bridge) ensureBridge(context.Context) (device.Changes, error) {
 	if b.own {
-		return device.EnsureBridge(device.Bridge{Name: b.Name, MAC: b.mac, MTU: b.MTU, Owner: b.Name})
+		return device.EnsureBridge(device.Bridge{Name: b.Name, MAC: b.mac, MTU: b.MTU, NoSnooping: b.noSnooping, Owner: b.Name})
 	}
 	links, err := b.host.Links()
 	switch l, exists := links.ByName[b.Name]; {

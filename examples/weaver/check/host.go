@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/examples/weaver/internal/dnsport"
 	"github.com/overweave/overweave/internal/device"
 )
 
@@ -76,6 +77,9 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 		err := tryPort(p.network, p.address)
 		if err == nil {
 			continue
+		}
+		if p.purpose == "for DNS" && !errors.Is(err, fs.ErrPermission) && dnsport.CanFallBack(p.address) {
+			continue // the daemon will listen on the bridges instead
 		}
 		if errors.Is(err, unix.EADDRNOTAVAIL) && p.purpose == "for DNS" {
 			list = append(list, Result{Check: "ports", State: Warning, Text: "the DNS server will wait until this host has the address in " + p.address})

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -42,6 +43,9 @@ func checkResolver(ctx context.Context, c *Config) []Result {
 func checkServers(ctx context.Context, servers []netip.AddrPort, own string) []Result {
 	if len(servers) == 0 {
 		return []Result{{Check: "resolver", State: Warning, Text: "no upstream name server is configured, so containers cannot resolve external names"}}
+	}
+	if others := slices.DeleteFunc(slices.Clone(servers), func(s netip.AddrPort) bool { return isOwn(s, own) }); len(others) > 0 {
+		servers = others // the daemon skips its own addresses
 	}
 	for _, s := range servers {
 		if isOwn(s, own) {

@@ -102,7 +102,7 @@ type Config struct {
 	DNSTTL time.Duration
 	// DNSForwardTimeout is the timeout for queries to other name servers. 0: 5 s.
 	DNSForwardTimeout time.Duration
-	// ResolvConf is the file with the name servers for other domains. Empty: only DNSDomain is resolved.
+	// ResolvConf is the file with the name servers for other domains. Empty: the host's resolvers.
 	ResolvConf string
 	// DNSAllow are the subnets whose queries for other domains are forwarded. Empty: the host's addresses, Range, and private
 	// addresses.

@@ -55,9 +55,10 @@ func Choice(s string, words ...string) (string, error) {
 }
 
 // HostName parses a container's DNS name. It removes the leading slash of a Docker container name.
+// The first label may be the wildcard "*".
 func HostName(s string) (string, error) {
 	name := strings.TrimPrefix(Trim(s), "/")
-	wrong := strings.ContainsFunc(name, func(r rune) bool {
+	wrong := strings.ContainsFunc(strings.TrimPrefix(name, "*."), func(r rune) bool {
 		return r < unicode.MaxASCII && !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.", r) || blank(r)
 	})
 	if wrong || name == "" {
@@ -79,5 +80,8 @@ func DeviceName(s string) (string, error) {
 
 // Domain parses the DNS domain for containers. It removes a leading dot.
 func Domain(s string) (string, error) {
+	if strings.Contains(s, "*") {
+		return "", fmt.Errorf("invalid domain %q: a domain cannot be a wildcard", s)
+	}
 	return HostName(strings.TrimPrefix(Trim(s), "."))
 }

@@ -45,7 +45,11 @@ func parseIP(r *http.Request) (netip.Addr, error) {
 func (s server) addName(w http.ResponseWriter, r *http.Request) {
 	addr, err := parseIP(r)
 	if name := r.FormValue("fqdn"); err == nil && name != "" {
-		err = s.Names.Register(name, r.PathValue("id"), addr)
+		register := s.Names.Register
+		if s.AddName != nil {
+			register = s.AddName
+		}
+		err = register(name, r.PathValue("id"), addr)
 	} else if err == nil {
 		s.ignored(w, r, errors.New("parameter fqdn is missing; send it in the URL or as application/x-www-form-urlencoded"))
 	}

@@ -25,6 +25,8 @@ type Config struct {
 	// not registered.
 	IPAM  *ipam.Allocator
 	Names *dns.Table
+	// AddName, if not nil, is called instead of Names.Register, so that the daemon can store the name.
+	AddName func(name, owner string, addr netip.Addr) error
 	// Anonymous, if not nil, is called for each address allocated to the ID [ipam.Anonymous],
 	// before the response is sent.
 	Anonymous func(netip.Addr) error

@@ -18,7 +18,7 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"General", "config log-level db-prefix name nickname"},
 	{"Peer", "host port no-discovery conn-limit resume min-protocol-version"},
 	{"Encryption", "password* trusted-subnets"},
-	{"Network", "mode overlays mtu no-tap weave-bridge expose no-masq* *-snooping network-policies"},
+	{"Network", "mode overlays mtu no-tap weave-bridge expose no-masq* *-snooping max-port-macs network-policies"},
 	{"Address allocation", "ipalloc-*"},
 	{"DNS", "no-dns dns-* resolv-conf"},
 	{"API and monitoring", "*-addr"},

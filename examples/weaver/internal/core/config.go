@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/dnsport"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -67,6 +68,10 @@ type Config struct {
 	Overlays []string
 	// NoTAP makes the daemon use a packet socket on a veth pair instead of a TAP device.
 	NoTAP bool
+	// NoMulticastSnooping sends all multicast groups to all hosts and containers.
+	NoMulticastSnooping bool
+	// MaxPortMACs limits the MAC addresses behind one bridge port. 0: 1024; negative: no limit.
+	MaxPortMACs int
 	// Expose gives the host an address on the overlay. It requires Range.
 	Expose bool
 	// NoMasquerade disables masquerading of traffic that an exposed host routes between the overlay and other networks. Both
@@ -97,13 +102,13 @@ type Config struct {
 	NoDNS bool
 	// DNSDomain is the domain of containers. Empty: weave.local.
 	DNSDomain string
-	// DNSListen is the listen address of the DNS server. Empty: 0.0.0.0:53.
+	// DNSListen is the listen address of the DNS server. Empty: 0.0.0.0:53, or the bridges' addresses if that is in use.
 	DNSListen string
 	// DNSTTL is the TTL of answers. 0: one second; negative: a TTL of 0.
 	DNSTTL time.Duration
 	// DNSForwardTimeout is the timeout for queries to other name servers. 0: 5 s.
 	DNSForwardTimeout time.Duration
-	// ResolvConf is the file with the name servers for other domains. Empty: only DNSDomain is resolved.
+	// ResolvConf is the file with the name servers for other domains. Empty: the host's resolvers.
 	ResolvConf string
 	// DNSAllow are the subnets whose queries for other domains are forwarded. Empty: the host's addresses, Range, and private
 	// addresses.
@@ -139,7 +144,7 @@ func (c Config) WithDefaults() (Config, error) {
 	setDefault(&c.Bridge, host.DefaultBridge)
 	setDefault(&c.DefaultSubnet, c.Range)
 	setDefault(&c.DNSDomain, "weave.local.")
-	setDefault(&c.DNSListen, "0.0.0.0:53")
+	setDefault(&c.DNSListen, dnsport.Default)
 	setDefault(&c.DNSTTL, time.Second)
 	setDefault(&c.Grace, defaultGrace)
 	if !c.Host.IsValid() {

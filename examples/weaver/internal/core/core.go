@@ -160,7 +160,7 @@ func (d *daemon) openBridge() error {
 	}
 	d.Plane, err = dataplane.Open(dataplane.Config{
 		Self: c.Name, Sleeve: d.sleeve, Bridge: d.Bridge, TunnelPort: c.tunnelPort(),
-		Encrypt: len(c.Password) > 0, Overlays: c.Overlays, Log: d.Log,
+		Encrypt: len(c.Password) > 0, Overlays: c.Overlays, NoSnooping: c.NoMulticastSnooping, Log: d.Log,
 	})
 	if err != nil {
 		return err
@@ -231,6 +231,9 @@ func (d *daemon) buildAttachments() (err error) {
 		return err
 	}
 	d.Bridge.Attached = d.Attachments.List
+	if err := restoreNames(&d.Services); err != nil {
+		return err
+	}
 	if err := openFirewall(&d.Services); err != nil {
 		return err
 	}

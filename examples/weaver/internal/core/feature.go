@@ -112,6 +112,9 @@ type Services struct {
 	Adopted     []attach.Adopted
 	Mux         *http.ServeMux // routes of the control socket
 
+	// DockerBridge is the name of Docker's bridge, if a feature has set it in Init.
+	DockerBridge string
+
 	Hooks Hooks
 }
 

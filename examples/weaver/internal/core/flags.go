@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/dnsport"
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -63,6 +64,8 @@ type Flags struct {
 	connLimit, minProtocol, mtu, dnsTTL      int
 	noDiscovery, noDNS, noTAP, resume        bool
 	expose, noMasquerade, noMasqLocal        bool
+	noSnooping                               bool
+	maxPortMACs                              int
 	allowOverlap                             bool
 	dnsForwardTimeout, ipallocReclaim, grace time.Duration
 }
@@ -88,6 +91,8 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	s.StringSliceVar(&f.overlays, "overlays", nil, "overlays to offer to peers: fastdp2, fastdp, sleeve2, sleeve (default: all available)")
 	s.IntVar(&f.mtu, "mtu", 0, "MTU of bridge and containers in bytes; 0: that of the existing bridge, 1376 for a new one")
 	s.BoolVar(&f.noTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
+	s.BoolVar(&f.noSnooping, "no-multicast-snooping", false, "receive and send all multicast groups, for containers whose firewall drops IGMP queries")
+	s.IntVar(&f.maxPortMACs, "max-port-macs", 1024, "maximum number of MAC addresses behind one container's bridge port, 0 for no limit")
 	s.BoolVar(&f.expose, "expose", false, "give the host an address on the overlay, and route between containers and other networks")
 	s.BoolVar(&f.noMasquerade, "no-masquerade", false, "with --expose, do not masquerade traffic between containers and other networks")
 
@@ -102,10 +107,10 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 
 	s.BoolVar(&f.noDNS, "no-dns", false, "disable the DNS server")
 	s.StringVar(&f.dnsDomain, "dns-domain", "weave.local.", "DNS domain of containers")
-	s.StringVar(&f.dnsListen, "dns-listen-address", "0.0.0.0:53", "listen address of the DNS server")
+	s.StringVar(&f.dnsListen, "dns-listen-address", dnsport.Default, "listen address of the DNS server; if a system resolver occupies the default, the addresses of docker0 and the overlay are used")
 	s.IntVar(&f.dnsTTL, "dns-ttl", 1, "TTL of DNS answers in seconds")
 	s.DurationVar(&f.dnsForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to other name servers")
-	s.StringVar(&f.resolvConf, "resolv-conf", "", "file with the name servers for other domains")
+	s.StringVar(&f.resolvConf, "resolv-conf", "", "resolv.conf file with the upstream name servers (default: the host's resolvers)")
 	s.StringSliceVar(&f.dnsAllow, "dns-allow", nil, "subnets whose queries for other domains are forwarded (default: this host, the range, and private addresses)")
 }
 
@@ -118,9 +123,13 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 		MTU: f.mtu, NoTAP: f.noTAP, Expose: f.expose, NoMasquerade: f.noMasquerade, NoMasqueradeLocal: f.noMasqLocal,
 		NoDNS: f.noDNS, DNSTTL: time.Duration(f.dnsTTL) * time.Second, DNSForwardTimeout: f.dnsForwardTimeout,
 		AllowOverlap: f.allowOverlap, ReclaimAfter: f.ipallocReclaim, Grace: f.grace,
+		NoMulticastSnooping: f.noSnooping, MaxPortMACs: cmp.Or(f.maxPortMACs, -1),
 	}
 	if f.dnsTTL == 0 {
 		c.DNSTTL = -1 // 0 means the default there
+	}
+	if f.maxPortMACs < 0 {
+		*errs = append(*errs, errors.New("--max-port-macs must not be negative"))
 	}
 	if f.connLimit == 0 {
 		c.ConnLimit = -1 // likewise

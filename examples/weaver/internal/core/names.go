@@ -1,10 +1,9 @@
 package core
 
 import (
-	"errors"
-	"fmt"
+	"context"
+	"net/netip"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/overweave/overweave/dns"
@@ -15,7 +14,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
 	"github.com/overweave/overweave/examples/weaver/internal/targets"
+	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // nameHold is how long other hosts answer the names of a host whose daemon has ended: longer than a restart takes.
@@ -35,8 +36,14 @@ func openNames(s *Services) (n *nameService, err error) {
 		n.table, err = dns.New(dns.Config{Bus: s.Router, Log: s.Log})
 		return n, err
 	}
-	keep := func(e dns.Entry) bool { return isNamed(s, e) }
-	if n.table, err = dns.New(dns.Config{Bus: s.Router, Domain: s.Config.DNSDomain, Hold: nameHold, Keep: keep, Log: s.Log}); err != nil {
+	forwarder := s.Plane.Switch.Forwarder()
+	n.table, err = dns.New(dns.Config{
+		Bus: s.Router, Domain: s.Config.DNSDomain, Hold: nameHold, Log: s.Log,
+		Keep:     func(e dns.Entry) bool { return isNamed(s, e) },
+		Suspect:  func(p peer.Name) bool { return !forwarder.Reachable(p) },
+		OnChange: func(changed []dns.Entry) { syncStoredNames(s, changed) },
+	})
+	if err != nil {
 		return nil, err
 	}
 	s.Names, s.Hooks.Report = n.table, append(s.Hooks.Report, n.report)
@@ -45,23 +52,26 @@ func openNames(s *Services) (n *nameService, err error) {
 }
 
 func openDNSServer(s *Services) (*dnsserver.Server, error) {
-	sockets, err := dnsserver.Listen(s.Config.DNSListen)
-	if errors.Is(err, syscall.EADDRNOTAVAIL) { // such as that of docker0 at boot
-		s.Log.Warn("DNS server waits for its address, which this host does not have", "addr", s.Config.DNSListen)
-		sockets, err = dnsserver.ListenAhead(s.Config.DNSListen)
-	}
+	sockets, err := listenDNS(s)
 	if err != nil {
-		return nil, fmt.Errorf("listening for DNS at %s (choose another address with --dns-listen-address, or --no-dns): %w", s.Config.DNSListen, err)
+		return nil, err
 	}
-	s.closeSocket(sockets)
 	allow := s.Config.DNSAllow
 	if len(allow) == 0 {
 		allow = host.DNSClients(s.Config.Range)
 	}
-	return dnsserver.New(dnsserver.Config{
+	c := dnsserver.Config{
 		Sockets: sockets, Zone: zone{s.Names, s.Targets, s.Router}, Domain: s.Config.DNSDomain, TTL: s.Config.DNSTTL,
-		ResolvConf: s.Config.ResolvConf, Allow: allow, ForwardTimeout: s.Config.DNSForwardTimeout, Log: s.Log,
-	})
+		Ranges: []netip.Prefix{s.Config.Range}, ResolvConf: s.Config.ResolvConf, HostResolvers: true,
+		Allow: allow, ForwardTimeout: s.Config.DNSForwardTimeout, Log: s.Log,
+	}
+	if sockets != nil {
+		return dnsserver.New(c)
+	}
+	c.Addresses = func() ([]netip.AddrPort, error) { return bridgeDNSAddresses(s) }
+	server, err := dnsserver.New(c)
+	s.Reconciler.Add("DNS listen addresses", func(context.Context) (device.Changes, error) { return nil, server.Rebind() })
+	return server, err
 }
 
 func (n *nameService) start(g *rungroup.Group) {
@@ -74,8 +84,11 @@ func (n *nameService) start(g *rungroup.Group) {
 func (n *nameService) report(r *api.Report) {
 	st := n.server.Status()
 	r.DNS = &api.DNSStatus{
-		Domain: n.table.Domain(), Address: st.Address.String(), Upstreams: st.Upstreams,
+		Domain: n.table.Domain(), Upstreams: st.Upstreams,
 		TTL: n.ttl, Table: n.table.Status(), Server: st,
+	}
+	if st.Address.IsValid() { // invalid while the server is waiting for a bridge to get an address
+		r.DNS.Address = st.Address.String()
 	}
 }
 

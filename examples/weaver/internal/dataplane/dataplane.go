@@ -29,6 +29,7 @@ type Config struct {
 	TunnelPort uint16       // UDP port of the kernel's tunnels
 	Encrypt    bool         // the mesh has a password
 	Overlays   []string     // overlays to offer; empty means all that are available
+	NoSnooping bool         // flood all multicast groups
 	Log        *slog.Logger
 }
 
@@ -62,7 +63,8 @@ func (p *Plane) build() (err error) {
 		return fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Overlays, ", "), c.Bridge.Mode)
 	}
 	p.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{
-		Self: c.Self, Overlays: overlays, Port: c.Bridge.Port, Forwarder: forwarder, Announce: p.announceGroups, Log: c.Log,
+		Self: c.Self, Overlays: overlays, Port: c.Bridge.Port, Forwarder: forwarder,
+		Announce: p.announceGroups, NoSnooping: c.NoSnooping, Log: c.Log,
 	})
 	return err
 }

@@ -54,6 +54,7 @@ func (f *Feature) Prepare(s *core.Startup) error {
 
 // Init builds the plugin, the proxy and the watcher of Docker's events.
 func (f *Feature) Init(s *core.Services) error {
+	s.DockerBridge = f.cfg.Bridge
 	f.core = s
 	c := f.cfg
 	if !c.Plugin && !c.Proxy {

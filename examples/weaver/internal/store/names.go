@@ -1,0 +1,91 @@
+package store
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+// bucketNames maps Name.key to a Name as JSON. Versions that do not know the bucket leave it alone.
+var bucketNames = []byte("names")
+
+// Name is a DNS record that a client has added.
+type Name struct {
+	Name  string
+	Owner string
+	Addr  netip.Addr
+	// Attached reports whether Owner was an attached container when the record was added.
+	Attached bool `json:",omitempty"`
+}
+
+func (n Name) key() []byte {
+	return fmt.Appendf(nil, "%s %s %s", n.Addr, strings.ToLower(strings.TrimSuffix(n.Name, ".")), n.Owner)
+}
+
+// Names returns the stored DNS records. It skips invalid records.
+func (s *Store) Names() (names []Name, err error) {
+	if s == nil {
+		return nil, nil
+	}
+	err = s.db.View(func(tx *bolt.Tx) error {
+		b := tx.Bucket(bucketNames)
+		if b == nil {
+			return nil
+		}
+		return b.ForEach(func(_, value []byte) error {
+			if n := (Name{}); json.Unmarshal(value, &n) == nil {
+				names = append(names, n)
+			}
+			return nil
+		})
+	})
+	return names, err
+}
+
+// PutName stores a DNS record.
+func (s *Store) PutName(n Name) error {
+	if s == nil {
+		return nil
+	}
+	value, err := json.Marshal(n)
+	if err != nil {
+		return err
+	}
+	return s.db.Update(func(tx *bolt.Tx) error {
+		b, err := tx.CreateBucketIfNotExists(bucketNames)
+		if err != nil {
+			return err
+		}
+		return b.Put(n.key(), value)
+	})
+}
+
+// DeleteNames deletes DNS records. It does not write to the disk if none of them is stored.
+func (s *Store) DeleteNames(names []Name) error {
+	if s == nil {
+		return nil
+	}
+	var stored [][]byte
+	err := s.db.View(func(tx *bolt.Tx) error {
+		for _, n := range names {
+			if b := tx.Bucket(bucketNames); b != nil && b.Get(n.key()) != nil {
+				stored = append(stored, n.key())
+			}
+		}
+		return nil
+	})
+	if err != nil || len(stored) == 0 {
+		return err
+	}
+	return s.db.Update(func(tx *bolt.Tx) error {
+		for _, key := range stored {
+			if err := tx.Bucket(bucketNames).Delete(key); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
