@@ -11,6 +11,7 @@ import (
 var errLinux = errors.New("this measurement needs Linux")
 
 func runDNS(context.Context, []string, io.Writer) error       { return errLinux }
+func runFailover(context.Context, []string, io.Writer) error  { return errLinux }
 func runFastDP(context.Context, []string, io.Writer) error    { return errLinux }
 func runMulticast(context.Context, []string, io.Writer) error { return errLinux }
 func runODP(context.Context, []string, io.Writer) error       { return errLinux }

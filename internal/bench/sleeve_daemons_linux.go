@@ -140,6 +140,10 @@ func runChild(ctx context.Context, kind, config string, out io.Writer) error {
 		return told(ctx, config, say, runPing)
 	case "weaver":
 		return told(ctx, config, say, runWeaver)
+	case "member":
+		return told(ctx, config, say, runMember)
+	case "spin":
+		return told(ctx, config, say, runSpin)
 	case "host":
 		return told(ctx, config, say, runHost)
 	case "wireguard":

@@ -95,7 +95,7 @@ func choose[T any](what string, names []string, chosen string, table []T) ([]T, 
 	for name := range strings.SplitSeq(chosen, ",") {
 		i := slices.Index(names, name)
 		if i < 0 {
-			return nil, fmt.Errorf("sleeve: no %s %q; there are %s", what, name, strings.Join(names, ", "))
+			return nil, fmt.Errorf("unknown %s %q (valid: %s)", what, name, strings.Join(names, ", "))
 		}
 		out = append(out, table[i])
 	}

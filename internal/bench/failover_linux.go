@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overweave/overweave/internal/bench/stats"
+	"github.com/overweave/overweave/internal/lab"
+)
+
+// failoverResult is the outcome of one scenario.
+type failoverResult struct {
+	Scenario  string  `json:"scenario"`
+	Overlay   string  `json:"overlay"`
+	Gap       float64 `json:"gap_seconds"`
+	Target    float64 `json:"target_seconds"`
+	Failovers int     `json:"failovers"` // how often any daemon declared a path down
+}
+
+// runFailover measures how long traffic between two containers stops when something fails. Each
+// scenario has its own hosts, which run the reference daemon in network namespaces.
+func runFailover(ctx context.Context, args []string, out io.Writer) error {
+	var names []string
+	for _, s := range scenarios() {
+		names = append(names, s.name)
+	}
+	fs := flag.NewFlagSet("failover", flag.ContinueOnError)
+	only := fs.String("only", "", "comma-separated scenarios to run: "+strings.Join(names, ", "))
+	watch := fs.Duration("watch", 20*time.Second, "how long to watch the traffic after a fault")
+	jobs := fs.Int("jobs", 1, "scenarios to run at the same time")
+	verbose := fs.Bool("verbose", false, "print the logs of the daemons to standard error")
+	asJSON := fs.Bool("json", false, "print one JSON object")
+	if err := fs.Parse(args); err != nil {
+		return err
+	}
+	chosen, err := choose("scenario", names, *only, scenarios())
+	if err != nil {
+		return err
+	}
+	if *jobs < 1 || *watch <= 0 {
+		return errors.New("failover: --jobs and --watch must be positive")
+	}
+	if code, done, err := lab.Reexec(); err != nil {
+		return err
+	} else if done {
+		os.Exit(code)
+	}
+	results := make([]failoverResult, len(chosen))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(*jobs)
+	for i, s := range chosen {
+		group.Go(func() (err error) {
+			if results[i], err = measureFailover(ctx, s, *watch, *verbose); err != nil {
+				return fmt.Errorf("%s: %w", s.name, err)
+			}
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	if *asJSON {
+		return json.NewEncoder(out).Encode(map[string]any{"scenarios": results})
+	}
+	var rows [][]string
+	for _, r := range results {
+		rows = append(rows, []string{r.Scenario, r.Overlay, fmt.Sprintf("%.2f s", r.Gap), fmt.Sprintf("%.0f s", r.Target), strconv.Itoa(r.Failovers)})
+	}
+	return stats.PrintTable(out, []string{"scenario", "overlay", "longest gap", "target", "paths declared down"}, rows)
+}
+
+func measureFailover(ctx context.Context, s scenario, watch time.Duration, verbose bool) (r failoverResult, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	c := &site{scenario: s, ctx: ctx}
+	defer func() {
+		cancel()
+		logs := c.close()
+		r.Failovers = strings.Count(logs, "path to peer down")
+		if verbose {
+			fmt.Fprintf(os.Stderr, "%s, measured from %s:\n%s", s.name, c.since.Format(time.StampMilli), logs)
+		}
+	}()
+	if c.build(); c.err != nil {
+		return r, c.err
+	}
+	c.since = time.Now()
+	s.fault(c)
+	if c.result == 0 {
+		c.sleep(watch)
+		c.result = c.ping.longestGap(c.since)
+	}
+	return failoverResult{Scenario: s.name, Overlay: c.overlay, Gap: c.result.Seconds(), Target: max(s.target, time.Second).Seconds()}, c.err
+}

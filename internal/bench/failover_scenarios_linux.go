@@ -1,0 +1,153 @@
+package main
+
+import (
+	"context"
+	"io"
+	"net"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+)
+
+// scenario is a fault that happens while a container on host 1 pings a container on host 2.
+type scenario struct {
+	name   string
+	relays int           // if not zero, hosts 1 and 2 reach each other only through so many relays
+	clear  bool          // no password, because the scenario needs kernel forwarding and ESP may be missing
+	size   int           // of the UDP payload; zero means 56 bytes
+	target time.Duration // zero means one second
+	fault  func(*site)
+}
+
+// between are the nftables matches for packets between hosts 1 and 2.
+var between = []string{"iifname r1 oifname r2", "iifname r2 oifname r1"}
+
+func scenarios() []scenario {
+	restart := func(host int, signal syscall.Signal) func(*site) {
+		return func(c *site) { c.stop(host, signal); c.launch(host) }
+	}
+	return []scenario{
+		{name: "no-fault", fault: func(*site) {}},
+		{name: "loaded", fault: (*site).load},
+		{name: "term-endpoint", fault: restart(2, syscall.SIGTERM)},
+		{name: "kill-endpoint", fault: restart(2, syscall.SIGKILL)},
+		{name: "term-relay", relays: 1, fault: restart(3, syscall.SIGTERM)},
+		{name: "kill-relay", relays: 1, fault: restart(3, syscall.SIGKILL)},
+		{name: "stopped-relay", relays: 2, fault: func(c *site) { c.stop(3, syscall.SIGTERM) }},
+		{name: "frozen-relay", relays: 2, fault: func(c *site) { c.signal(3, syscall.SIGSTOP) }},
+		{name: "relay-off", relays: 2, fault: func(c *site) { c.powerOff(3) }},
+		{name: "down-30s", clear: true, fault: func(c *site) {
+			c.stop(2, syscall.SIGTERM)
+			c.sleep(30 * time.Second)
+			c.launch(2)
+		}},
+		{name: "frozen-endpoint", clear: true, fault: func(c *site) {
+			c.signal(2, syscall.SIGSTOP)
+			c.sleep(30 * time.Second)
+			c.signal(2, syscall.SIGCONT)
+		}},
+		{name: "blackhole-all", fault: func(c *site) { c.drop(between...) }},
+		{name: "blackhole-udp", fault: func(c *site) { c.drop(between[0]+" meta l4proto != tcp", between[1]+" meta l4proto != tcp") }},
+		{name: "blackhole-one-way", fault: func(c *site) { c.drop(between[0]) }},
+		{name: "partition-90s", fault: func(c *site) {
+			c.drop("iifname r2", "oifname r2")
+			c.sleep(90 * time.Second)
+			c.run(c.router.Namespace, "nft", "flush chain ip faults forward")
+			c.since = time.Now()
+		}},
+		{name: "address-change", target: 3 * time.Second, fault: func(c *site) {
+			c.run(c.hosts[2].Namespace, "ip", "addr del 10.99.2.2/24 dev eth0", "addr add 10.99.2.3/24 dev eth0",
+				"route replace 10.99.0.0/16 via 10.99.2.1 metric 2")
+		}},
+		{name: "link-lost", fault: func(c *site) { c.run(c.hosts[2].Namespace, "ip", "link set eth0 down") }},
+		{name: "mtu-1300", size: 1348, target: 3 * time.Second, fault: func(c *site) { c.drop("meta length > 1300") }},
+		{name: "container-moves", fault: (*site).moveContainer},
+		{name: "container-moves-mac", fault: func(c *site) {
+			var old *net.Interface
+			c.try(func() error {
+				return c.containers[2].Do(func() (err error) { old, err = net.InterfaceByName("ethwe"); return err })
+			})
+			if c.moveContainer(); c.err == nil {
+				c.sysctl(c.containers[3], "conf/ethwe/arp_notify")
+				c.run(c.containers[3], "ip", "link set ethwe address "+old.HardwareAddr.String())
+			}
+		}},
+		{name: "dead-name", target: 3 * time.Second, fault: (*site).deadName},
+	}
+}
+
+func (c *site) powerOff(host int) {
+	c.run(c.hosts[host].Namespace, "ip", "link set eth0 down")
+	c.stop(host, syscall.SIGKILL)
+}
+
+// moveContainer moves the address of the pinged container to host 3.
+func (c *site) moveContainer() {
+	c.try(func() error { return c.client(2).Detach(c.ctx, api.DetachRequest{ID: "c2"}) })
+	c.attach(3, 2)
+}
+
+// load starts two busy loops and a TCP stream that saturates the path. Nothing fails, so no path should
+// be declared down.
+func (c *site) load() {
+	c.try(func() error {
+		for range 2 {
+			spinner, err := startChild(c.ctx, c.router.Namespace, "spin", struct{}{})
+			if err != nil {
+				return err
+			}
+			c.children = append(c.children, spinner)
+		}
+		listener, err := c.containers[2].Listen("tcp", ":9")
+		if err != nil {
+			return err
+		}
+		defer listener.Close()
+		source, err := c.containers[1].DialContext(c.ctx, "tcp", containerAddr(2).String()+":9")
+		if err != nil {
+			return err
+		}
+		context.AfterFunc(c.ctx, func() { _ = source.Close() })
+		sink, err := listener.Accept()
+		if err != nil {
+			return err
+		}
+		context.AfterFunc(c.ctx, func() { _ = sink.Close() })
+		go func() { _, _ = io.Copy(io.Discard, sink) }()
+		go func() {
+			for buf, err := make([]byte, streamBuffer), error(nil); err == nil; {
+				_, err = source.Write(buf)
+			}
+		}()
+		return nil
+	})
+}
+
+// runSpin keeps one CPU busy.
+func runSpin(ctx context.Context, _ struct{}, _ func(any) error) error {
+	for ctx.Err() == nil {
+	}
+	return nil
+}
+
+// deadName measures how long DNS still returns the address of a dead host's container beside a live one.
+func (c *site) deadName() {
+	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return c.hosts[1].DialContext(ctx, network, "127.0.0.1:53")
+	}}
+	resolvesTo := func(containers ...int) func() bool {
+		return func() bool {
+			addrs, _ := resolver.LookupNetIP(c.ctx, "ip4", "web.weave.local.")
+			missing := func(n int) bool { return !slices.Contains(addrs, containerAddr(n)) }
+			return len(addrs) == len(containers) && !slices.ContainsFunc(containers, missing)
+		}
+	}
+	c.attach(3, 3)
+	c.await("both DNS records", resolvesTo(2, 3))
+	c.powerOff(2)
+	since := time.Now()
+	c.await("the dead host's record to disappear", resolvesTo(3))
+	c.result = time.Since(since)
+}
