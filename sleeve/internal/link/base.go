@@ -33,6 +33,8 @@ type Base struct {
 	Log    *slog.Logger
 	// PathTooSmall is called for each datagram that is longer than the path MTU. It is set before the link is used.
 	PathTooSmall func()
+	// SourceRefused is called when the system refuses a source address. It may be nil.
+	SourceRefused func(netip.Addr)
 
 	counters
 

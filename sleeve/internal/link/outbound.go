@@ -97,6 +97,9 @@ func (l *Base) Write(messages []udp.Message) {
 		}
 		if messages[0].Local.IsValid() && (errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENETUNREACH)) {
 			// The host may have lost this address, as with DHCP. The remote follows to the one that the routing table selects.
+			if l.SourceRefused != nil {
+				l.SourceRefused(messages[0].Local)
+			}
 			for i := range messages {
 				messages[i].Local = netip.Addr{}
 			}

@@ -43,6 +43,9 @@ func newLink(local *link.Local, p overlay.Params, links *cowmap.Map[uint32, *Lin
 	l.epochs.keys = keys{session: p.Key, uid: p.ConnUID, dialler: p.Outbound}
 	l.Init(local, p, Name)
 	l.PathTooSmall = func() { l.input(func(m *machine, _ time.Time) { m.requestPathMTU() }) }
+	if p.FastFailover {
+		l.SourceRefused = func(a netip.Addr) { l.input(func(m *machine, now time.Time) { m.sourceRefused(now, a) }) }
+	}
 	seal := checkLen
 	if p.Key != nil {
 		seal = tagLen

@@ -103,6 +103,15 @@ func (m *machine) moved(now time.Time) {
 	m.live.Verify(now)
 }
 
+// sourceRefused handles a source address that the system has refused. If the host has lost the address
+// in use, the routing table selects another, and the first answer tells the mesh that the path has moved.
+func (m *machine) sourceRefused(now time.Time, source netip.Addr) {
+	if m.state.Established() && source == m.paths.current.local {
+		m.paths.current.local = netip.Addr{}
+		m.live.Verify(now)
+	}
+}
+
 // answer records that the current path has answered. rtt is zero if it is unknown.
 func (m *machine) answer(now time.Time, rtt time.Duration) {
 	if !m.live.Answered(now, rtt, m.fast && m.alternative) {
