@@ -29,7 +29,11 @@ func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 	var last formerPeers
 	l.store.Get(keyFormerPeers, &last)
 	targets := l.Current()
-	alone, cancel := context.WithTimeout(ctx, aloneAtStart)
+	patience := aloneAtStart
+	if len(targets) == 0 {
+		patience = 0 // there is no attempt to wait for, and the other hosts redial only after a backoff
+	}
+	alone, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if l.router.WaitPeers(alone, 1) != nil && ctx.Err() == nil && len(last.Addresses) > 0 && slices.Equal(last.Targets, targets) {
 		log.Info("none of the peers to connect to answers, trying others", "peers", last.Addresses)
