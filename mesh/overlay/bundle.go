@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -25,6 +26,12 @@ const (
 // ErrNoCommonOverlay is returned by [Switch.Prepare] if the peers have no overlay in common, but not if they have one that
 // cannot be used.
 var ErrNoCommonOverlay = errors.New("no overlays in common with peer")
+
+// These reasons stand in when a link reports none.
+var (
+	errOnHold = errors.New("on hold")
+	errFailed = errors.New("failed")
+)
 
 // Bundle holds the links of one mesh connection, one for each overlay that both ends support, and
 // sends over the best of them. It is safe for concurrent use.
@@ -90,7 +97,7 @@ func (b *Bundle) prepare(p Params, overlays map[string]Overlay, ours []string, s
 	}
 	best, _ := choose(b.members, nil)
 	if best == nil {
-		return fmt.Errorf("no common overlay usable: %w", b.reasons())
+		return fmt.Errorf("no common overlay usable: %w", b.reasons(nil))
 	}
 	b.best.Store(best)
 	return nil
@@ -233,9 +240,9 @@ func (b *Bundle) onEvent(m *member, e Event) {
 	}
 	switch {
 	case ended:
-		b.report(Event{Kind: Failed, Err: fmt.Errorf("no working overlay to %s: %w", b.remote, b.reasons())})
+		b.report(Event{Kind: Failed, Err: fmt.Errorf("no working overlay to %s: %w", b.remote, b.reasons(nil))})
 	case down && !wasDown:
-		b.report(Event{Kind: Down, Err: b.reasons()})
+		b.report(Event{Kind: Down, Err: b.reasons(func(m *member) bool { return m.link != nil })})
 	case down:
 	case wasDown, m == best && m.probed != nil && e.Kind == Healthy:
 		b.report(Event{Kind: Up})
@@ -262,11 +269,11 @@ func (b *Bundle) note(m *member, e Event) (first, ended bool, doubted []ProbedLi
 		m.established = true
 		first, b.established = !b.established, true
 	case OnHold:
-		m.onHold, m.reason = true, e.Err
+		m.onHold, m.reason = true, cmp.Or(e.Err, errOnHold)
 	case Healthy:
 		m.onHold, m.unproven, m.reason = false, false, nil
 	case Failed:
-		m.failed, m.reason = true, e.Err
+		m.failed, m.reason = true, cmp.Or(e.Err, errFailed)
 		b.failing.Go(m.link.Close) // not within its own call of report
 	}
 	if inUse && !m.works() {
@@ -292,12 +299,12 @@ func (b *Bundle) hasAlternative(m *member) bool {
 	return b.sw.forwarder.Reachable(b.remote)
 }
 
-// reasons returns why members are not used, in one line.
-func (b *Bundle) reasons() (all error) {
+// reasons returns why members are not used, in one line. If filter is not nil, it selects the members.
+func (b *Bundle) reasons(filter func(*member) bool) (all error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, m := range b.members {
-		if m.reason == nil {
+		if m.reason == nil || filter != nil && !filter(m) {
 			continue
 		}
 		err := fmt.Errorf("%s: %w", m.name, m.reason)
