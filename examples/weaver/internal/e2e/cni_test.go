@@ -175,7 +175,7 @@ func TestCNIRefused(t *testing.T) {
 	fails(r, eth0("c2", "/proc/none"), types.ErrInternal, "no such network namespace")
 	loopback := eth0("c2", d.Path())
 	loopback.IfName = "lo"
-	fails(r, loopback, types.ErrInternal, "another kind")
+	fails(r, loopback, types.ErrInternal, "another type")
 	outside := map[string]any{"defaultRoute": false, "ipam": map[string]string{"subnet": "192.168.0.0/24"}}
 	fails(h.runtime("pods", "1.1.0", outside), eth0("c2", d.Path()), types.ErrInvalidNetworkConfig, "out of bounds")
 	bad := map[string]any{"ipam": map[string]string{"subnet": "10.32.1.0"}}
