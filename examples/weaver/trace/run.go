@@ -241,12 +241,19 @@ func (t *run) forget(ctx context.Context) error {
 
 // await waits for a packet that the first container sends to the second.
 func (t *run) await(ctx context.Context, wait time.Duration) (f capture.Flow, err error) {
+	// Captures report with some delay. Hosts may already have forgotten a packet that entered the
+	// path before this moment, so only later packets at the first point count.
+	since := time.Now().Add(t.hosts[0].ahead)
+	entry := slices.IndexFunc(t.result.Hops[t.hosts[0].hop].Points, func(p Point) bool { return p.Visible })
 	for end := time.Now().Add(wait); time.Now().Before(end); {
 		var seen []sighting
 		if err := t.agent.RPC.Call(ctx, t.result.From.Peer, methodSeen, seenRequest{ID: t.request.ID}, &seen); err != nil {
 			return f, err
 		}
 		for _, s := range seen {
+			if s.Point != entry || s.Time.Before(since) {
+				continue
+			}
 			if s.Flow.From == t.result.From.Addr && s.Flow.Protocol == t.result.Number && (t.result.Port == 0 || s.Flow.ToPort == t.result.Port) {
 				return s.Flow, nil
 			}

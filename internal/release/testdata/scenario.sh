@@ -36,6 +36,7 @@ printf '%s\n' 'WEAVE_PASSWORD=secret' 'PEERS="127.0.0.2:1 127.0.0.3:1"' \
 	'WEAVER_FLAGS="--mode bridge --expose --ipalloc-init consensus=1"' >/etc/default/weaver
 systemctl start weaver
 weaver status | grep 'Encryption: enabled'
+bash -c '. /usr/share/bash-completion/completions/weaver && complete -p weaver'
 weave status targets | grep 127.0.0.3:1
 ip -d link show type tun | grep 'master weave'
 ip netns add container

@@ -75,7 +75,7 @@ func TestBadArguments(t *testing.T) {
 		"subnet":              {[]string{"attach", "x", "--subnet", "10.32.1.5/24"}, "--subnet: 10.32.1.5/24 has host bits"},
 		"network as address":  {[]string{"attach", "x", "--address", "10.32.0.0/12"}, "--address"},
 		"reset":               {[]string{"reset", "--weave-bridge", "a/b"}, "--weave-bridge"},
-		"hosts":               {[]string{"demo", "--hosts", "1"}, "1 hosts"},
+		"hosts":               {[]string{"demo", "--hosts", "1"}, "invalid number of hosts 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, stderr, code := run(t, exec.Command(weaver, tt.args...))

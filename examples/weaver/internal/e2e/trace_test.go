@@ -184,8 +184,8 @@ func testDrops(ctx context.Context, t *testing.T, hosts []*demo.Host) {
 	require.NoError(t, middle.Kill())
 	waitFor(t, func() bool { r, err := first.Client.Report(ctx); return err == nil && len(r.Router.Peers) == 1 })
 	requireDrop("it is in the range of host3, which is unreachable", "c1", last.Address.Addr().String())
-	_, errs, _ := weaver(t, first, "trace", "c1", "c3")
-	require.Contains(t, errs, `no host has a container "c3"`)
+	_, errs, _ := weaver(t, first, "trace", "c1", "c4")
+	require.Contains(t, errs, `no host has a container "c4"`)
 }
 
 // TestTracePolicies checks that a trace names the network policy that denies a connection.

@@ -75,7 +75,7 @@ func TestPage(t *testing.T) {
 	for _, h := range cluster.Hosts {
 		require.NoError(t, h.Attach(ctx))
 	}
-	const evil = `<img src=x onerror="document.title='owned'">` + "\u202e"
+	const evil = "a\u202e" + `<img src=x onerror="document.title='owned'">`
 	second := cluster.Hosts[1].Container.Path()
 	_, err := cluster.Hosts[1].Client.Attach(ctx, api.AttachRequest{NetNS: second, Interface: "eth1", ID: evil})
 	require.NoError(t, err)

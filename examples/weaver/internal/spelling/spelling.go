@@ -16,7 +16,7 @@ func Resembles(typed, name string) bool {
 // similar. The names must be in lower case.
 func Closest(typed string, names []string) string {
 	typed = strings.ReplaceAll(strings.ToLower(typed), "_", "-")
-	for edits := range min(len(typed)/2, maxEdits) + 1 { // two edits turn a short word into anything
+	for edits := range min((len(typed)-1)/2, maxEdits) + 1 { // two edits turn a short word into anything
 		for _, name := range names {
 			if within(typed, name, edits) {
 				return name
