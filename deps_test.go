@@ -39,15 +39,16 @@ mesh/gossip/gossiptest   | mesh/gossip mesh/peer                          | -   
 mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle internal/ratelimit | -                                   | a contract: its users must not depend on an engine
 mesh/overlay/overlaytest | mesh/overlay mesh/peer                         | github.com/stretchr/testify         | the contract's fakes and its suite of tests
 
-mesh                     | mesh/gossip mesh/overlay mesh/peer mesh/internal/... internal/lifecycle | -                                   | runs on any system; system calls only where it can do without
+mesh                     | mesh/gossip mesh/overlay mesh/peer mesh/internal/... internal/lifecycle internal/ratelimit | -                                   | runs on any system; system calls only where it can do without
 mesh/internal/reason     | -                                              | -                                   | errors that all parts of the mesh share
 mesh/internal/loop       | -                                              | -                                   | an event loop that knows nothing of peers
 mesh/internal/testvec    | -                                              | -                                   | recorded test vectors
 mesh/internal/topology   | mesh/overlay mesh/peer mesh/internal/reason    | -                                   | pure: no I/O and no clock
 mesh/internal/wire       | crypto mesh/overlay mesh/peer internal/gobwire mesh/internal/reason mesh/internal/topology | -                                   | formats and the handshake
 mesh/internal/sendq      | mesh/gossip mesh/peer mesh/internal/reason mesh/internal/topology mesh/internal/wire | -                                   | bounded queues without sockets
-mesh/internal/transport  | mesh/internal/reason mesh/internal/sendq mesh/internal/wire | -                                   | one connection, whatever it carries
-mesh/internal/admit      | mesh/internal/loop mesh/internal/transport     | -                                   | limits on inbound connections
+mesh/internal/transport  | mesh/internal/loop mesh/internal/reason mesh/internal/sendq mesh/internal/wire | -                                   | one connection, whatever it carries
+mesh/internal/identity   | mesh/peer mesh/internal/reason                 | -                                   | pure: which of two peers with one name stays
+mesh/internal/admit      | mesh/internal/loop mesh/internal/transport     | mesh/internal/loop -                                   | limits on inbound connections
 mesh/internal/dial       | mesh/peer mesh/internal/loop mesh/internal/reason mesh/internal/topology | -                                   | what to dial and when
 mesh/internal/plumtree   | mesh/peer internal/ratelimit mesh/internal/loop mesh/internal/sendq mesh/internal/topology mesh/internal/wire | -                                   | spreads topology through send queues, without sockets
 mesh/meshtest            | mesh                                           | -                                   | a network in memory for the engine

@@ -22,7 +22,8 @@ const (
 // loop.
 type cloneLog struct {
 	*core
-	list []CloneStatus // most recently heard last
+	names *nameGuard
+	list  []CloneStatus // most recently heard last
 }
 
 // record notes that the neighbour via has reported such an entry.
@@ -40,6 +41,10 @@ func (l *cloneLog) record(other *topology.Entry, via peer.Name, now time.Time) {
 	}
 	if c.Heard == sureOfDuplicate {
 		l.cfg.Log.Warn("another peer has our name", "uid", c.UID, "err", c.Err)
+	}
+	// The instances overtake each other in turn, so one round later both have logged the problem.
+	if n := l.neighbours[via]; n != nil && c.Heard > sureOfDuplicate {
+		l.names.claim(n)
 	}
 	l.list = append(l.list, c)
 	if len(l.list) > maxClones {

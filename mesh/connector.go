@@ -3,11 +3,12 @@ package mesh
 import (
 	"context"
 	"errors"
-	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"time"
 
+	"github.com/overweave/overweave/mesh/internal/admit"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/reason"
@@ -26,6 +27,8 @@ type connector struct {
 	health     *health
 	table      *connTable
 	shedder    *shedder
+	names      *nameGuard
+	gate       *admit.Gate
 	history    *history
 }
 
@@ -81,7 +84,7 @@ func (c *connector) setUp(n *neighbour) error {
 	if err != nil {
 		return err
 	}
-	if err := c.checkName(n); err != nil {
+	if err := c.names.check(n); err != nil {
 		return err
 	}
 	if err := c.prepare(n); err != nil {
@@ -90,6 +93,8 @@ func (c *connector) setUp(n *neighbour) error {
 	<-c.loop.Do(func() {
 		now := time.Now()
 		if err = c.table.add(n, now); err == nil {
+			c.names.joined.CompareAndSwap(0, now.UnixNano())
+			c.gate.Remember(n.Remote.Addr())
 			c.shedder.check(now)
 		}
 	})
@@ -124,23 +129,14 @@ func (c *connector) features(n *neighbour) wire.Features {
 		Name: own.Name, Nickname: own.Nickname, UID: own.UID, ConnID: uint64(peer.NewUID()),
 		ShortID: own.ShortID, HasShortID: true, Port: own.Port, Trusted: n.trusted, Delta: !c.cfg.NoDeltas,
 	}
+	if f.Delta {
+		f.Started, f.Joined = c.names.started, c.names.joined.Load()
+	}
 	if c.cfg.Switch != nil {
 		f.Overlays, f.Failover, f.Replaces = c.cfg.Switch.Offer(), !c.cfg.NoDeltas, n.replaces
 		f.BPDUs = true
 	}
 	return f
-}
-
-// checkName refuses connections to the local peer itself, and to other peers with its name.
-func (c *connector) checkName(n *neighbour) error {
-	switch remote := &n.Session.Remote; {
-	case remote.Name != c.cfg.Name:
-		return nil
-	case remote.UID == c.cfg.UID:
-		return reason.Self
-	default:
-		return fmt.Errorf("%w: %s (we are at %s) is also that of another peer at %s", reason.OurName, c.cfg.Name, n.Local, n.Remote)
-	}
 }
 
 // prepare creates the neighbour's topology link, its lanes and, if both ends have a data plane, its
@@ -162,4 +158,34 @@ func (c *connector) prepare(n *neighbour) (err error) {
 	}
 	n.bundle, err = sw.Prepare(p, n.sendControl, func(e overlay.Event) { c.health.report(n, e) })
 	return err
+}
+
+// maxEnded is how many ended connections Status lists.
+const maxEnded = 16
+
+// history remembers connections that have ended. It belongs to the loop.
+type history struct {
+	log          *slog.Logger
+	ended        []EndedStatus // oldest first
+	terminations uint64        // includes failed attempts
+	refusals     admit.Refusals
+}
+
+// record adds a connection that has ended.
+func (h *history) record(n *neighbour, err error) {
+	if errors.Is(err, reason.Self) {
+		return
+	}
+	h.terminations++
+	st := EndedStatus{Address: n.Remote, Outbound: n.Outbound, At: time.Now(), Reason: err.Error(), Err: err}
+	if n.Session != nil {
+		st.Name = n.name()
+	}
+	if reason.Refused(err) && h.refusals.Due(n.Remote.Addr(), st.At) {
+		h.log.Info("peer refused", "addr", n.Remote, "err", err)
+	}
+	h.ended = append(h.ended, st)
+	if len(h.ended) > maxEnded {
+		h.ended = h.ended[1:]
+	}
 }

@@ -2,21 +2,18 @@ package mesh
 
 import (
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/wire"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 // connTable adds and removes neighbours, and keeps at most one connection to each peer. It belongs to
 // the loop.
 type connTable struct {
 	*core
-	routing  *routing
-	replaced map[peer.Name]peer.UID // for each peer that restarted, its previous UID
+	routing *routing
 }
 
 // add accepts or refuses a connection whose handshake has finished (step 9 in section 2.1 of
@@ -99,7 +96,10 @@ func (t *connTable) resolveDuplicate(n *neighbour) error {
 	switch {
 	case old == nil:
 	case old.Session.Remote.UID != n.Session.Remote.UID:
-		return t.resolveRestart(old, n)
+		if old.Session.Remote.UID != n.predecessor && old.Session.Remote.UID != 0 {
+			return reason.Duplicate // old arrived after the name check, which the retry will repeat
+		}
+		t.drop(old, reason.Restarted)
 	case n.supersedes(old):
 		t.drop(old, reason.Replaced)
 	case old.Unanswered(): // for example, the peer's address changed and it abandoned the old connection
@@ -112,18 +112,6 @@ func (t *connTable) resolveDuplicate(n *neighbour) error {
 	default:
 		return reason.Duplicate
 	}
-	return nil
-}
-
-// resolveRestart lets a peer with a new UID replace its old connection. If the replaced UID comes
-// back, two peers are using the same name.
-func (t *connTable) resolveRestart(old, n *neighbour) error {
-	if uid, ok := t.replaced[n.name()]; ok && uid == n.Session.Remote.UID {
-		return fmt.Errorf("%w: %s is the name of peers at %s and at %s", ErrNameTaken, n.name(), old.Remote, n.Remote)
-	}
-	maps.DeleteFunc(t.replaced, func(name peer.Name, _ peer.UID) bool { return t.topo.Entry(name) == nil })
-	t.replaced[n.name()] = old.Session.Remote.UID
-	t.drop(old, reason.Restarted)
 	return nil
 }
 

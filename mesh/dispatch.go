@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/mesh/internal/identity"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -18,6 +19,7 @@ type dispatcher struct {
 	*core
 	channels   *channelSet
 	surrogates *surrogates
+	names      *nameGuard
 
 	unknownTags, unrouted atomic.Uint64
 }
@@ -66,6 +68,9 @@ func (d *dispatcher) dispatchGossip(n *neighbour, m wire.Message) error {
 			return fmt.Errorf("%w: unicast on the topology channel", reason.Malformed)
 		}
 		return d.tree.ReceiveUpdate(n.tree, m.Payload)
+	}
+	if string(m.Channel) == identity.Channel {
+		d.names.receive(n, m.Src, m.Payload) // gossip is also relayed below
 	}
 	if c := d.channels.named(m.Channel); c != nil {
 		m.Channel, m.Payload = nil, slices.Clone(m.Payload) // the read buffer will be reused

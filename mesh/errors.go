@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/overweave/overweave/mesh/internal/reason"
 )
@@ -26,3 +27,19 @@ var (
 	// ErrReceiver is returned by [Router.Run] if a receiver is still blocked in a call at shutdown.
 	ErrReceiver = errors.New("receiver did not return")
 )
+
+// A DuplicateError reports that this peer has left the mesh because another running peer had its name
+// first. It wraps [ErrNameTaken]. See [Router.WaitDuplicate].
+type DuplicateError struct {
+	Conflict NameConflict // Conflict.Duplicate is this peer
+}
+
+// Error names both peers with their nicknames and addresses.
+func (e *DuplicateError) Error() string {
+	c := e.Conflict
+	return fmt.Sprintf("%v: %s is already used by %s, so %s needs a different name",
+		ErrNameTaken, c.Name, c.Original.describe(), c.Duplicate.describe())
+}
+
+// Unwrap returns an error that wraps [ErrNameTaken].
+func (e *DuplicateError) Unwrap() error { return reason.OurName }

@@ -21,6 +21,7 @@ type neighbour struct {
 	replaces uint64      // UID of the stalled connection that this outbound connection supersedes, or 0
 
 	// These fields are set after the handshake and never change.
+	predecessor  peer.UID        // an earlier instance of the peer that is gone, or has to go
 	trusted      bool            // the remote address is in a trusted subnet
 	fastFailover bool            // both data planes support it
 	tree         *plumtree.Link  // carries topology updates

@@ -4,6 +4,9 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"syscall"
+
+	"github.com/overweave/overweave/mesh/internal/transport"
 )
 
 // Network opens and accepts the connections of a router: TCP, or a simulation. It is safe for concurrent use. The addresses
@@ -21,11 +24,16 @@ type Network interface {
 type tcpNetwork struct{}
 
 func (tcpNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
-	return new(net.ListenConfig).Listen(ctx, "tcp", addr.String())
+	var lc net.ListenConfig
+	lc.SetMultipathTCP(false) // most kernels cannot limit the segment size of an MPTCP socket
+	return lc.Listen(ctx, "tcp", addr.String())
 }
 
 func (tcpNetwork) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
-	d := net.Dialer{}
+	d := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
+		_ = transport.ClampMSS(raw) // without it, the connection still works on most paths
+		return nil
+	}}
 	if from.IsValid() && !from.IsUnspecified() && from.Is4() == to.Addr().Is4() {
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))
 	}

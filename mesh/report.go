@@ -18,7 +18,8 @@ func (r *Router) Status() Status {
 		Name: cfg.Name, Nickname: cfg.Nickname, UID: cfg.UID, ShortID: v.graph.Own().ShortID, Listen: r.Addr(),
 		MinProtocol: cfg.MinProtocol, MaxProtocol: wire.MaxVersion, Encryption: len(cfg.Password) > 0,
 		Discovery: !cfg.NoDiscovery, ConnLimit: cfg.ConnLimit, TrustedSubnets: slices.Clone(cfg.TrustedSubnets),
-		Problems: r.problems(), Peers: peerStatuses(v.graph), Refused: r.gate.Refused(),
+		Problems: r.problems(), Conflicts: r.names.status(),
+		Peers: peerStatuses(v.graph), Refused: r.gate.Refused(),
 		UnknownTags: d.unknownTags.Load(), Unrouted: d.unrouted.Load(), Unrelayed: d.surrogates.dropped.Load(),
 	}
 	st.UnicastRoutes, st.BroadcastRoutes = routeTables(v.graph)
@@ -54,6 +55,9 @@ func (r *Router) problems() (list []string) {
 		list = append(list, "mesh: "+lifecycle.ErrNotRun.Error())
 	}
 	errs := []error{r.result(), r.checkPort()}
+	if err := r.names.duplicate.Load(); err != nil {
+		errs = append(errs, err)
+	}
 	if r.cfg.Switch != nil {
 		errs = append(errs, r.cfg.Switch.Problem())
 	}

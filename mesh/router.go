@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/admit"
+	"github.com/overweave/overweave/mesh/internal/identity"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/internal/wire"
@@ -20,6 +21,7 @@ type Router struct {
 	*core
 	channels  *channelSet
 	routing   *routing
+	names     *nameGuard
 	clones    *cloneLog
 	connector *connector
 	gate      *admit.Gate
@@ -37,11 +39,12 @@ func New(c Config) (*Router, error) {
 	}
 	co, channels := newCore(c), &channelSet{}
 	routing := newRouting(co, channels)
-	table := &connTable{core: co, routing: routing, replaced: map[peer.Name]peer.UID{}}
-	r := &Router{core: co, channels: channels, routing: routing, clones: &cloneLog{core: co}, gate: admit.NewGate()}
+	table := &connTable{core: co, routing: routing}
+	names := newNameGuard(co)
+	r := &Router{core: co, names: names, channels: channels, routing: routing, clones: &cloneLog{core: co, names: names}, gate: admit.NewGate()}
 	r.connector = &connector{
-		core: co, transport: transport.New(), channels: channels, table: table,
-		dispatcher: &dispatcher{core: co, channels: channels, surrogates: newSurrogates(c.GossipInterval)},
+		core: co, transport: transport.New(), channels: channels, table: table, names: names, gate: r.gate,
+		dispatcher: &dispatcher{core: co, channels: channels, names: names, surrogates: newSurrogates(c.GossipInterval)},
 		health:     &health{core: co, routing: routing},
 		shedder:    newShedder(co, table),
 		history:    &history{log: c.Log, refusals: admit.Refusals{}},
@@ -59,14 +62,15 @@ func New(c Config) (*Router, error) {
 }
 
 // Join subscribes recv to the named channel and returns the channel's sender. It implements
-// [gossip.Bus], and must be called before [Router.Run]. The name "topology" is reserved.
+// [gossip.Bus], and must be called before [Router.Run]. The names "topology" and
+// "overweave-identity" are reserved.
 func (r *Router) Join(name string, recv gossip.Receiver) (gossip.Sender, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.running.Load():
 		return nil, fmt.Errorf("mesh: join %q: %w", name, gossip.ErrRunning)
-	case name == wire.TopologyChannel || r.channels.named([]byte(name)) != nil:
+	case name == wire.TopologyChannel || name == identity.Channel || r.channels.named([]byte(name)) != nil:
 		return nil, fmt.Errorf("mesh: join %q: %w", name, gossip.ErrChannelTaken)
 	case name == "" || len(name) > wire.MaxChannelName:
 		return nil, fmt.Errorf("mesh: join: channel name of %d bytes, want 1 to %d", len(name), wire.MaxChannelName)

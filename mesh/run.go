@@ -57,6 +57,15 @@ func (r *Router) listen(ctx context.Context) (net.Listener, error) {
 			return nil, fmt.Errorf("mesh: listen: %w", err)
 		}
 	}
+	if tcp, ok := listener.(*net.TCPListener); ok {
+		raw, err := tcp.SyscallConn()
+		if err == nil {
+			err = transport.ClampMSS(raw)
+		}
+		if err != nil {
+			r.cfg.Log.Debug("cannot limit the TCP segment size of inbound connections", "err", err)
+		}
+	}
 	addr := transport.AddrPortOf(listener.Addr())
 	r.addr.Store(&addr)
 	if err := r.checkPort(); err != nil {
@@ -76,6 +85,9 @@ func (r *Router) checkPort() error {
 
 // serve runs the loop, the channels and the connections until ctx is done. listener may be nil.
 func (r *Router) serve(ctx context.Context, listener net.Listener) {
+	connCtx, withdraw := context.WithCancelCause(ctx)
+	defer withdraw(nil)
+	r.names.withdraw = withdraw
 	<-r.loop.Do(func() {
 		r.topo.SetOwn(func(own *topology.Entry) {
 			own.Version-- // nobody has seen the entry yet
@@ -83,8 +95,8 @@ func (r *Router) serve(ctx context.Context, listener net.Listener) {
 				own.Port = r.Addr().Port()
 			}
 		})
-		r.planner.Start(ctx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(ctx, t, 0) }) })
-		r.connector.health.replace = func(n *neighbour) { r.connector.replace(ctx, n) }
+		r.planner.Start(connCtx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(connCtx, t, 0) }) })
+		r.connector.health.replace = func(n *neighbour) { r.connector.replace(connCtx, n) }
 	})
 	for _, c := range r.channels.list {
 		go c.run(ctx)
@@ -95,8 +107,8 @@ func (r *Router) serve(ctx context.Context, listener net.Listener) {
 	looping.Go(func() { r.loop.Run(loopCtx, r.tasks()...) })
 	if listener != nil {
 		accepting.Go(func() {
-			r.gate.Serve(ctx, listener, r.cfg.Log, func(c net.Conn, done func()) {
-				r.workers.Go(func() { r.connector.accept(ctx, c, done) })
+			r.gate.Serve(ctx, listener, r.cfg.Log, &r.workers, func(c net.Conn, done func()) {
+				r.connector.accept(connCtx, c, done)
 			})
 		})
 	}

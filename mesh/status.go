@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -28,8 +29,9 @@ type Status struct {
 
 	Peers           []PeerStatus     `json:"peers"`
 	Connections     []ConnStatus     `json:"connections"`
-	Ended           []EndedStatus    `json:"ended"`  // recently ended connections, last one first
-	Clones          []CloneStatus    `json:"clones"` // other runs with our name (duplicate peer name), last one first
+	Ended           []EndedStatus    `json:"ended"`               // recently ended connections, last one first
+	Clones          []CloneStatus    `json:"clones"`              // other runs with our name (duplicate peer name), last one first
+	Conflicts       []NameConflict   `json:"conflicts,omitempty"` // duplicate peer names anywhere in the mesh
 	Targets         []TargetStatus   `json:"targets"`
 	UnicastRoutes   []UnicastRoute   `json:"unicast_routes"`   // of the data plane
 	BroadcastRoutes []BroadcastRoute `json:"broadcast_routes"` // of the data plane, those computed so far
@@ -159,4 +161,34 @@ type ChannelStatus struct {
 	Queue         int    `json:"queue"` // messages that wait for the receiver
 	Faults        uint64 `json:"faults"`
 	LastFault     string `json:"last_fault,omitempty"`
+}
+
+// A NameConflict describes two running peers that have the same name, typically because a machine was
+// cloned together with its state. The original keeps its connections, and the duplicate is refused.
+//
+// Every peer lists a conflict for ten minutes after it was last reported. The duplicate lists it for
+// as long as it runs, and can recognize itself by its UID.
+type NameConflict struct {
+	Name      peer.Name    `json:"name"`
+	Original  PeerInstance `json:"original"`
+	Duplicate PeerInstance `json:"duplicate"`
+	Last      time.Time    `json:"last"` // when the conflict was last reported
+}
+
+func (c NameConflict) users() string {
+	return fmt.Sprintf("%s is used by %s and by %s", c.Name, c.Original.describe(), c.Duplicate.describe())
+}
+
+// A PeerInstance is one of the processes in a [NameConflict].
+type PeerInstance struct {
+	UID      peer.UID `json:"uid,string"`
+	Nickname string   `json:"nickname"`
+	Address  string   `json:"address"` // "ip:port"
+}
+
+func (i PeerInstance) describe() string {
+	if i.Nickname == "" {
+		return "the peer at " + i.Address
+	}
+	return fmt.Sprintf("%q at %s", i.Nickname, i.Address)
 }

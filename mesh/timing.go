@@ -51,3 +51,23 @@ const (
 
 // receiverTimeout is how long Run waits for blocked receivers at shutdown.
 const receiverTimeout = 10 * time.Second
+
+// probeInterval is how often a probe to the previous holder of a peer name is repeated, in case the
+// route to it was changing.
+const probeInterval = 250 * time.Millisecond
+
+// probeTimeout returns how long the previous holder of a peer name has to respond. A peer that
+// restarts after a power failure waits this long, so it is short: one second allows for two TCP
+// retransmissions. If a running peer misses it anyway, that peer outranks the copy when it reconnects.
+func probeTimeout(rtt time.Duration) time.Duration { return min(time.Second+4*rtt, stalledTimeout) }
+
+// stalledTimeout replaces probeTimeout while the previous holder's kernel acknowledges the probes,
+// which shows that the process is only busy or suspended.
+const stalledTimeout = 5 * time.Second
+
+// reportInterval and reportBurst limit how often a peer floods the mesh with reports of duplicate
+// names, and how often it logs them. A copy that runs an older version keeps retrying.
+const (
+	reportInterval = 5 * time.Second
+	reportBurst    = 4
+)

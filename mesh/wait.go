@@ -42,6 +42,29 @@ func (r *Router) WaitPeers(ctx context.Context, n int) error {
 	}
 }
 
+// WaitDuplicate blocks until this peer turns out to be a copy of another running peer, and then
+// returns a [*DuplicateError]. Otherwise it returns the error of ctx when ctx is done, or [ErrClosed]
+// when the router stops. It may be called before [Router.Run].
+//
+// A duplicate closes its connections and never reconnects, although Run keeps running. The program
+// should exit with the error, or start a new router under a new name. In the second case it must also
+// discard state that belongs to the old name, such as allocated addresses.
+func (r *Router) WaitDuplicate(ctx context.Context) error {
+	for {
+		changed := r.changed.Next()
+		if err := r.names.duplicate.Load(); err != nil {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-r.stopped:
+			return ErrClosed
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
 // WatchMembers yields what [Router.Members] returns, and again after each change, until ctx ends or [Router.Run] has returned. It may
 // be called before Run. If several changes happen while the caller is busy, it gets the last state only.
 func (r *Router) WatchMembers(ctx context.Context) iter.Seq[[]gossip.Member] {
@@ -74,6 +97,9 @@ func waitError(have, want int, why error) error {
 func (r *Router) cannotGrow(have int) error {
 	if r.hasStopped() {
 		return cmp.Or(r.result(), ErrClosed)
+	}
+	if err := r.names.duplicate.Load(); err != nil {
+		return err
 	}
 	if have > 0 {
 		return nil

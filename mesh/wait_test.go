@@ -96,7 +96,7 @@ func TestWaitPeersSaysWhy(t *testing.T) {
 		waits   bool // until the context ends
 	}{
 		{"wrong password", []int{1}, func(c *Config) { c.Password = []byte("other") }, ErrPassword, "10.0.0.1:6783: password does not match", false},
-		{"name taken", []int{1}, func(c *Config) { c.Name = name(1) }, ErrNameTaken, "is also that of another peer at 10.0.0.1", false},
+		{"name taken", []int{1}, func(c *Config) { c.Name = name(1) }, ErrNameTaken, "the peer at 10.0.0.1:6783", false},
 		{"no listener", []int{9}, nil, syscall.ECONNREFUSED, "10.0.0.9:6783", true},
 		{"no targets", nil, nil, errNoTargets, "there are no targets", true},
 		{"no port either", nil, func(c *Config) { c.Listen = netip.AddrPort{} }, errNoneListen, "Config.Listen is not set", true},

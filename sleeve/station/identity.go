@@ -49,7 +49,9 @@ func (c *Config) listen() (*sockets, error) {
 }
 
 func listenOn(address string) (*sockets, error) {
-	l, err := net.Listen("tcp", address)
+	var lc net.ListenConfig
+	lc.SetMultipathTCP(false) // lets the mesh limit the segment size; see mesh.Config.Listener
+	l, err := lc.Listen(context.Background(), "tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("listen for peers: %w", err)
 	}

@@ -89,7 +89,11 @@ func (a attempt) join(ctx context.Context, c Config) (*Node, error) {
 	}
 	n.run()
 	if err := n.enter(ctx); err != nil {
-		return nil, errors.Join(err, n.Close())
+		closeErr := n.Close()
+		if errors.Is(closeErr, mesh.ErrNameTaken) { // this is the cause of err
+			return nil, closeErr
+		}
+		return nil, errors.Join(err, closeErr)
 	}
 	return n, nil
 }
@@ -193,7 +197,7 @@ func (n *Node) run() {
 	n.stop = stop
 	n.parts, ctx = errgroup.WithContext(ctx)
 	n.done = ctx.Done()
-	for _, part := range []func(context.Context) error{n.sleeve.Run, n.router.Run, n.ipam.Run, n.names.Run} {
+	for _, part := range []func(context.Context) error{n.sleeve.Run, n.router.Run, n.failIfDuplicate, n.ipam.Run, n.names.Run} {
 		n.parts.Go(func() error { return part(ctx) })
 	}
 	portCtx, stopPort := context.WithCancel(ctx)
@@ -202,6 +206,18 @@ func (n *Node) run() {
 		defer close(n.noPort)
 		return n.sw.Run(portCtx)
 	})
+}
+
+// failIfDuplicate makes the node fail if it turns out to be a copy of another running peer.
+func (n *Node) failIfDuplicate(ctx context.Context) error {
+	err := n.router.WaitDuplicate(ctx)
+	switch {
+	case !errors.Is(err, mesh.ErrNameTaken):
+		return nil
+	case n.cfg.Dir != "":
+		return fmt.Errorf("%w; if %s was copied from that peer, delete it", err, n.cfg.Dir)
+	}
+	return err
 }
 
 // enter waits for a peer, and gets an address and a name.

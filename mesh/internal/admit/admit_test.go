@@ -42,39 +42,6 @@ func TestBucketClock(t *testing.T) {
 	require.Contains(t, b.next.String(), " m=")
 }
 
-// TestSources: a source that floods gets half of the accepted connections and a part of the handshakes; the rest is for
-// others.
-func TestSources(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, flood, other := newSources(), netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("192.0.2.1")
-		got, start := 0, time.Now()
-		for time.Since(start) < 10*time.Second {
-			if s.admit(flood, time.Now()) {
-				got++
-				s.release(flood)
-			}
-			flood = flood.Next() // in the same network
-			time.Sleep(time.Millisecond)
-		}
-		require.InDelta(t, bucketCapacity+int(10*time.Second/sourceInterval), got, 2)
-		require.True(t, s.admit(other, time.Now()))
-		for time.Since(start) < time.Minute { // these stay half introduced
-			s.admit(flood, time.Now())
-			time.Sleep(sourceInterval)
-		}
-		require.Equal(t, MaxSourceHandshakes, s.watched[sourceOf(flood)].handshakes)
-		for range 2 * maxWatched {
-			other = other.Next()
-			require.True(t, s.admit(other, time.Now()))
-			s.release(other)
-		}
-		require.LessOrEqual(t, len(s.watched), maxWatched)
-		time.Sleep(time.Minute)
-		require.True(t, s.admit(netip.MustParseAddr("198.51.100.1"), time.Now()))
-		require.Len(t, s.watched, 3, "only those with introductions, and the new one")
-	})
-}
-
 func TestRefusalsAreBounded(t *testing.T) {
 	r, now, remote := Refusals{}, time.Unix(1000, 0), netip.MustParseAddr("10.0.0.1")
 	for range 2 * maxRefusals {
@@ -84,4 +51,77 @@ func TestRefusalsAreBounded(t *testing.T) {
 	require.Len(t, r, maxRefusals)
 	require.True(t, r.Due(remote, now.Add(RefusalInterval)))
 	require.Len(t, r, 1)
+}
+
+// fakeConn records whether the Gate has closed it.
+type fakeConn struct{ closed bool }
+
+func (c *fakeConn) Close() error {
+	c.closed = true
+	return nil
+}
+
+// TestSources checks that a flooding source gets half of the shared rate and a quarter of the slots.
+func TestSources(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, flood, other := NewGate(), netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("192.0.2.1")
+		admit := func(a netip.Addr, finish bool) bool {
+			s, _ := g.admit(a, &fakeConn{}, time.Now())
+			if s != nil && finish {
+				g.release(s)
+			}
+			return s != nil
+		}
+		got, start := 0, time.Now()
+		for time.Since(start) < 10*time.Second {
+			if admit(flood, true) {
+				got++
+			}
+			flood = flood.Next() // in the same subnet
+			time.Sleep(time.Millisecond)
+		}
+		require.InDelta(t, bucketCapacity+int(10*time.Second/sourceInterval), got, 2)
+		require.True(t, admit(other, false))
+		for time.Since(start) < time.Minute {
+			admit(flood, false)
+			time.Sleep(sourceInterval)
+		}
+		require.Equal(t, MaxSourceHandshakes, g.held[sourceOf(flood)])
+		for range 2 * maxWatched {
+			other = other.Next()
+			require.True(t, admit(other, true))
+		}
+		require.LessOrEqual(t, len(g.sources), maxWatched)
+		time.Sleep(time.Minute)
+		require.True(t, admit(netip.MustParseAddr("198.51.100.1"), false))
+		require.Len(t, g.sources, 1, "idle sources expire")
+		require.Len(t, g.held, 3, "only sources with unfinished handshakes")
+	})
+}
+
+// TestKnownAddressTakesASlot fills every slot from a different address.
+func TestKnownAddressTakesASlot(t *testing.T) {
+	g, now, a := NewGate(), time.Now(), netip.MustParseAddr("10.0.0.1")
+	conns := make([]fakeConn, MaxHandshakes)
+	var wait time.Duration
+	for i := range conns {
+		_, wait = g.admit(a, &conns[i], now)
+		a = a.Next()
+	}
+	require.InDelta(t, (MaxHandshakes-bucketCapacity)*AcceptInterval, wait, float64(2*AcceptInterval), "the shared rate applies")
+	s, _ := g.admit(a, &fakeConn{}, now)
+	require.Nil(t, s)
+
+	g.Remember(a)
+	s, wait = g.admit(a, &fakeConn{}, now)
+	require.NotNil(t, s)
+	require.Zero(t, wait)
+	require.True(t, conns[0].closed)
+	require.Equal(t, MaxHandshakes, g.Handshakes())
+
+	for range 2 * maxKnown {
+		a = a.Next()
+		g.Remember(a)
+	}
+	require.Len(t, g.known, maxKnown)
 }

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/overweave/overweave/internal/ratelimit"
 	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
@@ -18,6 +19,8 @@ const (
 	redundantLimit = 64
 	// digestFanout is how many neighbours receive a digest in one round.
 	digestFanout = 3
+	// comparisonBurst is how many version lists may arrive at once, after a delay in the network.
+	comparisonBurst = 4
 )
 
 // A Link is Plumtree's state for one connection.
@@ -25,6 +28,8 @@ type Link struct {
 	name  peer.Name
 	out   *sendq.Outbox
 	delta bool // false for a neighbour that speaks only Weave Net's protocol
+
+	comparisons ratelimit.Limiter // of version lists received; belongs to the connection's reader
 
 	// The remaining fields belong to the loop.
 	eager      bool
@@ -34,7 +39,7 @@ type Link struct {
 
 // NewLink returns the Link to a neighbour. delta tells whether both ends support deltas.
 func NewLink(name peer.Name, out *sendq.Outbox, delta bool) *Link {
-	return &Link{name: name, out: out, delta: delta}
+	return &Link{name: name, out: out, delta: delta, comparisons: ratelimit.Limiter{Interval: versionsPause, Burst: comparisonBurst}}
 }
 
 // Eager reports whether new entries are pushed over the link. It must be called on the loop.

@@ -18,6 +18,11 @@ func (t *Tree) ReceiveUpdate(l *Link, payload []byte) error {
 // ReceiveDelta handles a delta message, and ignores kinds that it does not know. It must be called
 // from the connection's reader, not on the loop. An error means that the message is malformed.
 func (t *Tree) ReceiveDelta(l *Link, kind byte, body []byte) error {
+	// Even an empty list makes us read and send the whole topology, so lists are rate-limited. A
+	// well-behaved neighbour sends at most one list per versionsPause.
+	if (kind == wire.DeltaVersions || kind == wire.DeltaKnown) && !l.comparisons.Allow(time.Now()) {
+		return nil
+	}
 	switch kind {
 	case wire.DeltaEntries:
 		return t.receiveEntries(l, body, wire.ParseEntries)

@@ -153,7 +153,8 @@ func (t *Tree) digestSoon(now time.Time) {
 func (t *Tree) compareDigests(now time.Time) {
 	t.sendDigests()
 	if quiet := t.changedAt.Add(digestDelay); quiet.After(now) {
-		t.digesting.Schedule(quiet)
+		// Any sooner, and the neighbours would ignore the digest because they have just responded.
+		t.digesting.Schedule(now.Add(max(quiet.Sub(now), versionsPause)))
 	}
 }
 

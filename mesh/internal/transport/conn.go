@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/wire"
@@ -77,6 +78,7 @@ type Conn struct {
 	cancel context.CancelCauseFunc
 	closed chan struct{} // closed once conn has been closed
 
+	meter          meter // belongs to the reader
 	probe          probe
 	heartbeat      *time.Timer
 	beating        sync.WaitGroup // done when the timer is stopped and beat is not running
@@ -130,7 +132,7 @@ func (c *Conn) Serve(encode TopologyEncoder, handle func(tag byte, body []byte) 
 	c.Out.Start(func() { c.writers.Go(func() { c.write(encode) }) })
 	c.startHeartbeats()
 	for {
-		msg, err := c.Session.In.Next()
+		msg, err := c.next()
 		if err != nil {
 			return c.readError(err)
 		}
@@ -141,6 +143,14 @@ func (c *Conn) Serve(encode TopologyEncoder, handle func(tag byte, body []byte) 
 			return err
 		}
 	}
+}
+
+// next reads one message. If the neighbour exceeds its rate, next pauses first, and TCP flow control
+// slows the neighbour down.
+func (c *Conn) next() ([]byte, error) {
+	loop.Sleep(c.ctx, c.meter.pause(time.Now()))
+	c.meter.startMessage()
+	return c.Session.In.Next()
 }
 
 // readError blames an early error on the password if the connection uses version 1, whose handshake
@@ -175,13 +185,14 @@ type reader struct{ c *Conn }
 
 func (r reader) Read(b []byte) (int, error) {
 	c := r.c
-	if c.Session != nil {
+	if c.Session != nil && c.meter.progressed() {
 		if err := c.conn.SetReadDeadline(time.Now().Add(c.t.Timeouts.Read)); err != nil {
 			return 0, err
 		}
 	}
 	n, err := c.conn.Read(b)
 	c.received.Add(uint64(n))
+	c.meter.count(n)
 	return n, err
 }
 
@@ -212,7 +223,7 @@ func (c *Conn) beat() {
 func (c *Conn) SendHeartbeat() {
 	msg := []byte{wire.TagHeartbeat}
 	if c.Delta {
-		msg = c.probe.ping(time.Now())
+		msg = c.probe.ping(time.Now(), nil)
 	}
 	_ = c.Out.Send(msg) // if the queue is full, the queued messages prove that we are alive
 }
@@ -235,13 +246,8 @@ func (c *Conn) handleLiveness(msg []byte) bool {
 	return true
 }
 
-const (
-	// maxBatch is how many bytes the writer gathers for one system call.
-	maxBatch = 8 << 10
-	// maxWrite is how many bytes share one write deadline. Large messages are split, so that a slow
-	// neighbour is not mistaken for a stuck one.
-	maxWrite = 256 << 10
-)
+// maxBatch is how many bytes the writer gathers for one system call.
+const maxBatch = 8 << 10
 
 // write empties the outbox and returns, so an idle connection has no writer goroutine.
 func (c *Conn) write(encode TopologyEncoder) {
@@ -312,13 +318,6 @@ func (c *Conn) writeAll(buf []byte) error {
 	return nil
 }
 
-// Refuse writes a last message to a neighbour that will not be served. It replaces Serve.
-func (c *Conn) Refuse(msg []byte) {
-	if frame, err := c.Session.Out.Append(nil, msg); err == nil {
-		_ = c.writeAll(frame)
-	}
-}
-
 // Unanswered reports whether the remote host has stopped acknowledging data. The kernel of a busy or
 // suspended peer still acknowledges, so this distinguishes a dead host from a slow process.
 func (c *Conn) Unanswered() bool { return c.t.Unanswered(c.conn) }
@@ -338,3 +337,31 @@ func (c *Conn) initialSource() netip.Addr {
 	}
 	return c.Local.Addr()
 }
+
+// Refuse writes a last message to a neighbour that will not be served. It replaces Serve.
+func (c *Conn) Refuse(msg []byte) {
+	if frame, err := c.Session.Out.Append(nil, msg); err == nil {
+		_ = c.writeAll(frame)
+	}
+}
+
+// Exchange writes one message and reads one message, between Handshake and Serve. The result is valid
+// until the next read.
+func (c *Conn) Exchange(msg []byte) ([]byte, error) {
+	frame, err := c.Session.Out.Append(nil, msg)
+	if err == nil {
+		err = c.writeAll(frame)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c.next()
+}
+
+// Ping sends a ping, and calls pong on the reader's goroutine if it is answered before the next
+// heartbeat. The neighbour must support deltas.
+func (c *Conn) Ping(pong func()) { _ = c.Out.Send(c.probe.ping(time.Now(), pong)) }
+
+// Acknowledged reports whether the remote kernel has acknowledged everything that was written. It
+// reports false if that is unknown.
+func (c *Conn) Acknowledged() bool { return acknowledged(c.conn) }

@@ -81,3 +81,20 @@ func TestUnansweredWithoutAddress(t *testing.T) {
 		require.Eventually(t, func() bool { return Unanswered(conn) }, 10*time.Second, 100*time.Millisecond, c[0])
 	}
 }
+
+// TestAcknowledged distinguishes a process that does not read from a host that does not respond.
+func TestAcknowledged(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer l.Close()
+	c, err := net.Dial("tcp", l.Addr().String())
+	require.NoError(t, err)
+	defer c.Close()
+	_, err = c.Write([]byte("x"))
+	require.NoError(t, err)
+	require.Eventually(t, func() bool { return acknowledged(c) }, time.Minute, time.Millisecond)
+	require.NoError(t, c.SetWriteDeadline(time.Now().Add(50*time.Millisecond)))
+	_, err = c.Write(make([]byte, 16<<20))
+	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+	require.False(t, acknowledged(c))
+}

@@ -26,6 +26,7 @@ const (
 	DeltaPing     = 8  // up to MaxPing bytes to be echoed
 	DeltaPong     = 9  // the body of a DeltaPing
 	DeltaKnown    = 10 // for each peer whose entry the sender has: name (6)
+	DeltaVerdict  = 16 // first message if both ends sent keySince; empty, or why the receiver is refused
 )
 
 // MaxPing is the maximum length of a ping that is answered.

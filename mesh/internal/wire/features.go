@@ -35,6 +35,9 @@ const (
 	failoverVersion = "1"
 	// keyReplaces is an extension: the UID of a stalled connection that this connection supersedes.
 	keyReplaces = "OverweaveReplaces"
+	// keySince is an extension: "started,joined" in Unix nanoseconds, which ranks peers that have the
+	// same name. It also announces that the sender will send DeltaVerdict.
+	keySince = "OverweaveSince"
 )
 
 // Features holds the properties that a peer announces in the handshake.
@@ -53,6 +56,9 @@ type Features struct {
 	Failover   bool
 	Replaces   uint64            // 0 if the connection replaces no other
 	Raw        map[string]string // the map as received; nil when sending
+
+	// Started and Joined are as in identity.Instance. Started is 0 if they are not announced.
+	Started, Joined int64
 }
 
 // encode returns the map as it is sent. Version 1 supports only some of the keys.
@@ -82,6 +88,9 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.Replaces != 0 {
 		m[keyReplaces] = strconv.FormatUint(f.Replaces, 10)
+	}
+	if f.Started != 0 {
+		m[keySince] = fmt.Sprintf("%d,%d", f.Started, f.Joined)
 	}
 	if f.Port != 0 {
 		m[keyPort] = strconv.Itoa(int(f.Port))
@@ -138,6 +147,11 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {
 		f.Replaces = uid
 	}
+	if s, ok := m[keySince]; ok {
+		if _, err := fmt.Sscanf(s, "%d,%d", &f.Started, &f.Joined); err != nil || f.Started == 0 {
+			return fmt.Errorf("%w: %s is %.40q", reason.Malformed, keySince, s)
+		}
+	}
 	if port, err := strconv.ParseUint(m[keyPort], 10, 16); err == nil {
 		f.Port = uint16(port)
 	}
@@ -180,6 +194,9 @@ func decodeFeatures(b []byte) (map[string]string, error) {
 		if m, ok := decodeMap(rest); ok {
 			return m, nil
 		}
+	}
+	if err := checkDefinitions(b); err != nil {
+		return nil, err
 	}
 	m := map[string]string{} // gob would allocate a nil map with the announced size
 	if err := gob.NewDecoder(bytes.NewReader(b)).Decode(&m); err != nil {

@@ -207,3 +207,22 @@ func (f *Writer) appendGob(dst, msg []byte) []byte {
 // maxFeatures limits the encoded features, which arrive before the peer is authenticated. Weave Net
 // 2.8 sends less than 300 bytes.
 const maxFeatures = 64 << 10
+
+// maxDefinitions limits the type definitions in a gob stream, and with them how deeply types can be
+// nested. Weave Net's streams define at most three types.
+const maxDefinitions = 16
+
+var errDefinitions = fmt.Errorf("%w: more than %d gob type definitions", reason.Malformed, maxDefinitions)
+
+// checkDefinitions applies maxDefinitions to a stream before it is passed to encoding/gob.
+func checkDefinitions(stream []byte) error {
+	r := gobwire.NewReader(stream)
+	for n := 0; r.Len() > 0 && !r.Bad(); {
+		if item := r.Item(); item.Int() < 0 {
+			if n++; n > maxDefinitions {
+				return errDefinitions
+			}
+		}
+	}
+	return nil
+}

@@ -180,6 +180,9 @@ func decodeGenericUpdate(b []byte) ([]*topology.Entry, error) {
 	if len(b) > maxGenericUpdate {
 		return nil, fmt.Errorf("%w: topology: %d bytes of unusual shape, limit %d", reason.Malformed, len(b), maxGenericUpdate)
 	}
+	if err := checkDefinitions(b); err != nil {
+		return nil, err
+	}
 	var entries []*topology.Entry
 	dec := gob.NewDecoder(bytes.NewReader(b))
 	for {

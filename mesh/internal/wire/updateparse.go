@@ -23,6 +23,9 @@ type updateDecoder struct {
 	old    []topology.Stamp
 }
 
+// maxFields limits the fields of a struct type. The real types have six and four.
+const maxFields = 64
+
 // gobShape is the definition of a struct or slice type.
 type gobShape struct {
 	fields []gobField
@@ -124,7 +127,9 @@ func (d *updateDecoder) value() (gobwire.Reader, *gobShape, error) {
 			if err != nil {
 				return item, nil, err
 			}
-			d.shapes[-typ] = shape
+			if d.shapes[-typ] = shape; len(d.shapes) > maxDefinitions {
+				return item, nil, errDefinitions
+			}
 			continue
 		}
 		shape := d.shapes[typ]
@@ -308,7 +313,7 @@ func skipCommon(r *gobwire.Reader) bool {
 
 func (s *gobShape) parseFields(r *gobwire.Reader) error {
 	n := r.Uint()
-	if n > uint64(r.Len()) {
+	if n > uint64(r.Len()) || n > maxFields {
 		return errUnusualShape
 	}
 	for range n {

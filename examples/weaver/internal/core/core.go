@@ -106,7 +106,9 @@ func (d *daemon) openSockets() error {
 		d.closeSocket(d.control)
 	}
 	peers := netip.AddrPortFrom(c.Host, c.Port)
-	if d.peers, err = net.Listen("tcp", peers.String()); err != nil {
+	var lc net.ListenConfig
+	lc.SetMultipathTCP(false) // lets the mesh limit the segment size; see mesh.Config.Listener
+	if d.peers, err = lc.Listen(context.Background(), "tcp", peers.String()); err != nil {
 		return fmt.Errorf("TCP port %d for peers (--host, --port): %w", c.Port, err)
 	}
 	d.closeSocket(d.peers)

@@ -1,0 +1,54 @@
+package transport
+
+import "time"
+
+const (
+	// maxWrite is how many bytes of a message share one deadline, in both directions. A slow neighbour
+	// is not mistaken for a stuck one, but it cannot trickle a message forever either.
+	maxWrite = 256 << 10
+
+	// MessagesPerSecond and BytesPerSecond limit what is read from one connection. They are far above
+	// what gossip needs, and keep a single neighbour from monopolizing a CPU.
+	MessagesPerSecond = 20_000
+	BytesPerSecond    = 50_000_000
+	// burst is how much unused time a neighbour may save up.
+	burst = time.Second
+	// minPause avoids a timer for every message while a neighbour is being slowed down.
+	minPause = 10 * time.Millisecond
+)
+
+// A meter enforces the minimum and the maximum rate at which a neighbour may send.
+type meter struct {
+	busyUntil time.Time     // when the input so far would have ended at the maximum rate
+	cost      time.Duration // of the input since the last call of pause
+	bytes     int           // read since the current message was requested
+	renew     bool          // the read deadline is to be renewed
+}
+
+// pause returns how long to wait before reading the next message.
+func (m *meter) pause(now time.Time) time.Duration {
+	if earliest := now.Add(-burst); m.busyUntil.Before(earliest) {
+		m.busyUntil = earliest
+	}
+	m.busyUntil, m.cost = m.busyUntil.Add(m.cost), 0
+	if wait := m.busyUntil.Sub(now); wait >= minPause {
+		return wait
+	}
+	return 0
+}
+
+func (m *meter) startMessage() {
+	m.cost += time.Second / MessagesPerSecond
+	m.bytes, m.renew = 0, true
+}
+
+// count records n bytes of input. The first bytes of a message earn a new deadline, and so does every
+// further maxWrite.
+func (m *meter) count(n int) {
+	m.cost += time.Duration(n) * (time.Second / BytesPerSecond)
+	m.renew = m.bytes == 0 || (m.bytes+n)/maxWrite > m.bytes/maxWrite
+	m.bytes += n
+}
+
+// progressed reports whether the next read gets a new deadline.
+func (m *meter) progressed() bool { return m.renew }
