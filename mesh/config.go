@@ -19,62 +19,80 @@ import (
 )
 
 const (
-	// DefaultPort is the TCP port of a zero Config.
+	// DefaultPort is the default for Config.DefaultPort.
 	DefaultPort = 6783
-	// DefaultConnLimit is the connection limit of a zero Config.
+	// DefaultConnLimit is the default for Config.ConnLimit.
 	DefaultConnLimit = 200
 
 	defaultGossipInterval = 30 * time.Second
 )
 
-// Config configures a [Router]. New copies it.
+// Config configures a [Router]. Only Name is required. [New] makes a copy of the Config.
 type Config struct {
-	// Name is the name of this peer. Required.
+	// Name identifies this peer and must be unique in the mesh.
 	Name peer.Name
-	// UID identifies this run of the peer. Zero means a random one.
+	// UID distinguishes this process from earlier processes with the same name. If it is zero, a random
+	// UID is used.
 	UID peer.UID
-	// ShortID is the short ID to claim first: that of the previous run, so that kernel flows with it stay valid. Zero means a
-	// random one. [Router.Status] has the current one.
+	// ShortID is the short ID to claim first. Pass the ID from before a restart, so that kernel flows
+	// that contain it stay valid. If it is zero, a random ID is used. [Router.Status] reports the
+	// current ID, which changes if another peer has a better claim.
 	ShortID peer.ShortID
-	// Nickname is shown to people, for example the host name. It may be empty.
+	// Nickname is a name for humans, such as the host name. It may be empty, and is limited to 255
+	// bytes.
 	Nickname string
-	// Listen is the address and TCP port to listen on. A specific address is also the source of outgoing connections. Port
-	// 0 selects a free one. The unspecified address, such as [::], means all addresses. The zero AddrPort means not to listen; for
-	// sleeve.Listen it means all addresses.
+	// Listen is the address and TCP port to listen on. Port 0 picks a free port, and an unspecified
+	// address such as [::] means all addresses. A specific address is also used as the source of
+	// outgoing connections. If Listen is the zero value, the router does not listen. (This differs from
+	// sleeve.Listen, where the zero value means all addresses.)
 	Listen netip.AddrPort
-	// Listener is used instead of a new one, for programs that need to know early whether the port is free. Run closes it. Listen
-	// defaults to its address.
+	// Listener is an existing listener to use, for programs that need to know early whether the port is
+	// free. Run closes it. Listen defaults to its address.
+	//
+	// Open the listener with Multipath TCP disabled (see [net.ListenConfig.SetMultipathTCP]). Otherwise
+	// the router may be unable to limit the segment size, and connections from older versions can stall
+	// on paths that drop large packets silently.
 	Listener net.Listener
-	// Password is the secret of the mesh. Empty means that connections are not encrypted.
+	// Password is the shared secret of the mesh. If it is empty, connections are neither encrypted nor
+	// authenticated.
 	Password []byte
-	// Targets are the peers to connect to from the start, as "host" or "host:port". See [Router.Connect], and
+	// Targets lists the peers to dial, each as "host" or "host:port". See also [Router.Connect] and
 	// [CheckTarget].
 	Targets []string
-	// DefaultPort is for targets without a port, and for peers known by their address only. Zero means 6783.
+	// DefaultPort is used for targets without a port, and for discovered peers whose port is unknown.
+	// Zero means 6783.
 	DefaultPort uint16
-	// ConnLimit is how many connections this peer has, if possible. Zero means 200; a negative value means no limit. New
-	// connections are accepted even so, and another one is closed that the mesh can do without. In a larger mesh, a peer
-	// dials others only up to a third of the limit, at least four, so that there is room for inbound connections. Less than 3
-	// means 3. If the mesh needs all connections, as at the centre of a star, new ones are accepted up to twice the limit, or
-	// up to 64 more if that is larger.
+	// ConnLimit is the number of connections that this peer tries not to exceed. Zero means 200, a
+	// negative value means no limit, and 1 and 2 are raised to 3.
+	//
+	// A peer at its limit still accepts a new connection, and then closes another connection that the
+	// mesh can do without. If the mesh needs every connection, as at the centre of a star, the peer
+	// accepts up to twice the limit or 64 more than the limit, whichever is larger. In a mesh that
+	// exceeds the limit, a peer stops dialling at a third of the limit (but not below four
+	// connections), which leaves room for inbound connections.
 	ConnLimit int
-	// NoDiscovery restricts outgoing connections to targets. Otherwise the peer also dials peers that it learns of.
+	// NoDiscovery makes the peer dial only its targets. By default it also dials the peers that it
+	// learns about through the mesh.
 	NoDiscovery bool
-	// TrustedSubnets are networks in which the data plane needs no encryption, if both ends agree.
+	// TrustedSubnets lists networks in which frames need no encryption. Frames are sent unencrypted
+	// only if each end trusts the other end's address.
 	TrustedSubnets []netip.Prefix
-	// MinProtocol is the lowest accepted version of the protocol. Zero means 1. With 2, a man in the middle cannot force a
-	// handshake in the clear; all peers of Weave Net since 1.1 support it.
+	// MinProtocol is the lowest protocol version to accept. Zero means 1. Set it to 2 to keep a man in
+	// the middle from forcing an unencrypted handshake. Weave Net has supported version 2 since release
+	// 1.1.
 	MinProtocol int
-	// GossipInterval is how often each channel's full state goes to some neighbours. Zero means 30 s.
+	// GossipInterval is how often the full state of each channel is sent to some random neighbours.
+	// Zero means 30 seconds.
 	GossipInterval time.Duration
-	// NoDeltas turns off the extensions between peers of this package, for tests and measurements of the protocol of Weave Net.
+	// NoDeltas disables the protocol extensions, so that the peer speaks only Weave Net's protocol. It
+	// is meant for tests and measurements.
 	NoDeltas bool
-	// Switch is the data plane. Nil means none: connections count as established at once. Peers of Weave Net close connections to
-	// such a peer after a minute.
+	// Switch is the data plane, which carries Ethernet frames. If it is nil, connections count as
+	// established immediately, and Weave Net peers close their connections to this peer after a minute.
 	Switch *overlay.Switch
-	// Network opens connections. Nil means TCP.
+	// Network opens connections. If it is nil, the router uses TCP.
 	Network Network
-	// Log receives what an operator should know. Nil discards it.
+	// Log receives messages for the operator. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
@@ -121,13 +139,13 @@ func (c *Config) validate() error {
 		errs = append(errs, c.checkName())
 	}
 	if c.Switch != nil && c.Name.IsValid() && c.Switch.Forwarder().Self() != c.Name {
-		errs = append(errs, fmt.Errorf("Config.Switch is that of peer %s, not of %s", c.Switch.Forwarder().Self(), c.Name))
+		errs = append(errs, fmt.Errorf("Config.Switch belongs to peer %s, not to %s", c.Switch.Forwarder().Self(), c.Name))
 	}
 	if c.ShortID > peer.MaxShortID {
 		errs = append(errs, fmt.Errorf("%w %d", peer.ErrInvalidShortID, c.ShortID))
 	}
 	if len(c.Nickname) > topology.MaxNickname {
-		errs = append(errs, fmt.Errorf("nickname of %d bytes, at most %d", len(c.Nickname), topology.MaxNickname))
+		errs = append(errs, fmt.Errorf("nickname is %d bytes long, limit %d", len(c.Nickname), topology.MaxNickname))
 	}
 	if c.MinProtocol < 1 || c.MinProtocol > wire.MaxVersion {
 		errs = append(errs, fmt.Errorf("minimum protocol version %d, want 1 to %d", c.MinProtocol, wire.MaxVersion))
@@ -164,8 +182,9 @@ func (c *Config) trusts(a netip.Addr) bool {
 	return slices.ContainsFunc(c.TrustedSubnets, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// CheckTarget returns an error if text is no valid target for [Config] or [Router.Connect]: "host" or "host:port", where host
-// is a name, an IPv4 address, or an IPv6 address, in brackets if a port follows. Names are not resolved.
+// CheckTarget returns an error unless text is a valid target for [Config] or [Router.Connect]. A
+// target is "host" or "host:port", where host is a DNS name, an IPv4 address or an IPv6 address. An
+// IPv6 address needs brackets if a port follows. CheckTarget does not resolve names.
 func CheckTarget(text string) error {
 	return dial.CheckTarget(text)
 }

@@ -101,7 +101,7 @@ func TestSwitchDoesNotFit(t *testing.T) {
 			c.Switch, c.Log = sw, out.logger()
 			c.Name = name(3)
 			_, err = New(c)
-			require.ErrorContains(t, err, "mesh: Config.Switch is that of peer "+name(i).String()+", not of "+name(3).String())
+			require.ErrorContains(t, err, "mesh: Config.Switch belongs to peer "+name(i).String()+", not to "+name(3).String())
 			c.Name = name(i)
 			rs = append(rs, start(t, c))
 		}

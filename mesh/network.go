@@ -9,18 +9,21 @@ import (
 	"github.com/overweave/overweave/mesh/internal/transport"
 )
 
-// Network opens and accepts the connections of a router: TCP, or a simulation. It is safe for concurrent use. The addresses
-// of its connections and listeners are of type *net.TCPAddr.
+// A Network opens and accepts a router's connections. The default is TCP, and package meshtest
+// provides a simulation. Implementations must be safe for concurrent use, and their connections and
+// listeners must have addresses of type [*net.TCPAddr].
 type Network interface {
-	// Listen opens a listener. If the port is taken the error wraps [syscall.EADDRINUSE].
+	// Listen opens a listener. If the port is in use, the error wraps [syscall.EADDRINUSE].
 	Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error)
-	// Dial connects from a local address, or from any if that is invalid or unspecified. It returns when ctx ends.
+	// Dial opens a connection, and gives up when ctx is done. If from is invalid or unspecified, the
+	// source address is chosen automatically.
 	Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
-	// Resolve returns the addresses of a host name, of both families: at least one if err is nil.
+	// Resolve returns the IPv4 and IPv6 addresses of a host name. It returns at least one address or an
+	// error.
 	Resolve(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// tcpNetwork is TCP.
+// tcpNetwork is the default Network.
 type tcpNetwork struct{}
 
 func (tcpNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Status is a snapshot of a router.
+// Status is a snapshot of a router. The caller owns its contents.
 type Status struct {
 	Name           peer.Name      `json:"name"`
 	Nickname       string         `json:"nickname"`
@@ -20,31 +20,32 @@ type Status struct {
 	MaxProtocol    int            `json:"max_protocol"`
 	Encryption     bool           `json:"encryption"` // a password is set
 	Discovery      bool           `json:"discovery"`
-	ConnLimit      int            `json:"conn_limit"` // negative: none
+	ConnLimit      int            `json:"conn_limit"` // negative if there is no limit
 	TrustedSubnets []netip.Prefix `json:"trusted_subnets"`
-	// Problems are errors of the router as a whole: Run was not called, or has returned an error, or the data plane is not
-	// running or listens on another port. Errors of single connections are in Targets and Ended. All three stay after Run has
+	// Problems lists errors that affect the whole router: Run was not called or has failed, this peer
+	// is a duplicate, or the data plane is not running or expects a different port. Errors of
+	// individual connections are in Targets and Ended. All three fields remain available after Run has
 	// returned.
 	Problems []string `json:"problems,omitempty"`
 
 	Peers           []PeerStatus     `json:"peers"`
 	Connections     []ConnStatus     `json:"connections"`
-	Ended           []EndedStatus    `json:"ended"`               // recently ended connections, last one first
-	Clones          []CloneStatus    `json:"clones"`              // other runs with our name (duplicate peer name), last one first
+	Ended           []EndedStatus    `json:"ended"`               // recently ended connections, newest first
+	Clones          []CloneStatus    `json:"clones"`              // other instances with this peer's name, newest first
 	Conflicts       []NameConflict   `json:"conflicts,omitempty"` // duplicate peer names anywhere in the mesh
 	Targets         []TargetStatus   `json:"targets"`
-	UnicastRoutes   []UnicastRoute   `json:"unicast_routes"`   // of the data plane
-	BroadcastRoutes []BroadcastRoute `json:"broadcast_routes"` // of the data plane, those computed so far
-	Channels        []ChannelStatus  `json:"channels"`         // those joined, and "topology"
+	UnicastRoutes   []UnicastRoute   `json:"unicast_routes"`   // for frames
+	BroadcastRoutes []BroadcastRoute `json:"broadcast_routes"` // for frames; computed on demand
+	Channels        []ChannelStatus  `json:"channels"`         // the joined channels and "topology"
 
 	Terminations uint64 `json:"terminations"` // connections and attempts that have ended
-	Refused      uint64 `json:"refused"`      // inbound connections beyond the limits
+	Refused      uint64 `json:"refused"`      // inbound connections that were closed because of a limit
 	UnknownTags  uint64 `json:"unknown_tags"` // messages with an unknown tag
-	Unrouted     uint64 `json:"unrouted"`     // unicasts that could not be relayed for want of a route
-	Unrelayed    uint64 `json:"unrelayed"`    // messages of channels not joined here that were dropped for want of room
+	Unrouted     uint64 `json:"unrouted"`     // unicasts that were dropped because there was no route
+	Unrelayed    uint64 `json:"unrelayed"`    // messages on unjoined channels that exceeded the relay limits
 }
 
-// PeerStatus is a peer in the topology.
+// PeerStatus describes a peer in the topology.
 type PeerStatus struct {
 	Name        peer.Name        `json:"name"`
 	Nickname    string           `json:"nickname"`
@@ -55,7 +56,7 @@ type PeerStatus struct {
 	Connections []PeerConnection `json:"connections"`
 }
 
-// PeerConnection is a connection as one of its ends reports it.
+// PeerConnection describes a connection as one of its ends reports it.
 type PeerConnection struct {
 	Name        peer.Name `json:"name"`
 	Nickname    string    `json:"nickname"`
@@ -64,7 +65,7 @@ type PeerConnection struct {
 	Established bool      `json:"established"`
 }
 
-// ConnStatus is a connection of this peer.
+// ConnStatus describes one of this peer's connections.
 type ConnStatus struct {
 	Address  netip.AddrPort `json:"address"`
 	Outbound bool           `json:"outbound"`
@@ -81,76 +82,77 @@ type ConnStatus struct {
 	Nickname    string    `json:"nickname"`
 	Protocol    int       `json:"protocol"`
 	Sealed      bool      `json:"sealed"`    // the mesh connection is encrypted
-	Encrypted   bool      `json:"encrypted"` // frames are encrypted: there is a password, and the ends do not both trust the address
+	Encrypted   bool      `json:"encrypted"` // frames are encrypted; see Config.TrustedSubnets
 	Deltas      bool      `json:"deltas"`    // both ends support topology deltas
 	Since       time.Time `json:"since"`
-	// RTT is the last round-trip time, at most some 30 s old; zero if the other end runs Weave Net, which does not support
-	// the measurement.
+	// RTT is the latest round-trip time, measured about every 30 seconds. It is zero if the other end
+	// runs Weave Net, which does not support the measurement.
 	RTT      time.Duration `json:"rtt_ns"`
 	Sent     uint64        `json:"sent_bytes"`
 	Received uint64        `json:"received_bytes"`
 	Dropped  uint64        `json:"dropped"` // messages that were dropped because the queue was full
-	Queue    int           `json:"queue"`   // messages that wait
+	Queue    int           `json:"queue"`   // messages waiting to be sent
 
-	Link  overlay.LinkStatus   `json:"link,omitzero"`   // the one in use
-	Links []overlay.LinkStatus `json:"links,omitempty"` // of all overlays in common
+	Link  overlay.LinkStatus   `json:"link,omitzero"`   // the link in use
+	Links []overlay.LinkStatus `json:"links,omitempty"` // one for each overlay that both ends support
 }
 
-// EndedStatus is a connection that has ended.
+// EndedStatus describes a connection that has ended.
 type EndedStatus struct {
 	Address  netip.AddrPort `json:"address"`
 	Outbound bool           `json:"outbound"`
-	Name     peer.Name      `json:"name"` // zero if the handshake did not get that far
+	Name     peer.Name      `json:"name"` // zero if the handshake failed
 	Reason   string         `json:"reason"`
 	At       time.Time      `json:"at"`
 
-	// Err is the reason as an error, for errors.Is with ErrPassword, ErrNameTaken and others.
+	// Err is Reason as an error. Use errors.Is to test for ErrPassword, ErrNameTaken and so on.
 	Err error `json:"-"`
 }
 
-// CloneStatus is another run with our name that gossip reports. If Heard stays small, it is a previous run that some peer has
-// not dropped yet. If Heard keeps rising, there is another running peer with our name (duplicate peer name): both announce
-// ever newer versions.
+// CloneStatus describes a topology entry that has this peer's name but a different UID. If Heard
+// stays below 3, the entry is left over from before a restart. If Heard keeps rising, another
+// running peer has the same name, and each keeps overtaking the other's version. See also
+// [NameConflict].
 type CloneStatus struct {
 	UID   peer.UID  `json:"uid,string"`
-	Via   peer.Name `json:"via"`   // the neighbour that has reported it last
+	Via   peer.Name `json:"via"`   // the neighbour that reported it last
 	Heard int       `json:"heard"` // how often its version was higher than ours
 	Last  time.Time `json:"last"`
-	// Address is the address of that run by the list of another peer, as "ip:port"; empty if none lists it.
+	// Address is the other instance's "ip:port", or empty if no peer lists it.
 	Address string `json:"address,omitempty"`
-	// Reason has both addresses, once it is certain that there are two peers.
+	// Reason names both addresses. It is set once the other instance is known to be running.
 	Reason string `json:"reason,omitempty"`
 
-	// Err is the reason as an error, which wraps ErrNameTaken.
+	// Err is Reason as an error. It wraps ErrNameTaken.
 	Err error `json:"-"`
 }
 
-// TargetStatus is an address to dial.
+// TargetStatus describes an address that the router dials.
 type TargetStatus struct {
 	Address string    `json:"address"`
-	Direct  bool      `json:"direct"` // given by the operator; otherwise learned from the mesh
-	State   string    `json:"state"`  // "waiting", "attempting", "connected", "suspended"; "never" if it leads to no other peer
+	Direct  bool      `json:"direct"` // configured rather than discovered
+	State   string    `json:"state"`  // "waiting", "attempting", "connected", "suspended", or "never" if it has this peer's name
 	Reason  string    `json:"reason,omitempty"`
 	Next    time.Time `json:"next,omitzero"` // next attempt
 
-	// Err is the reason as an error, for errors.Is with ErrPassword, ErrNameTaken and others.
+	// Err is Reason as an error. Use errors.Is to test for ErrPassword, ErrNameTaken and so on.
 	Err error `json:"-"`
 }
 
-// UnicastRoute is the next hop to a peer. For this peer, Via is zero.
+// UnicastRoute gives the next hop for frames to a peer. Via is zero for this peer itself.
 type UnicastRoute struct {
 	Dest peer.Name `json:"dest"`
 	Via  peer.Name `json:"via"`
 }
 
-// BroadcastRoute has the neighbours to which broadcast frames of a peer are forwarded.
+// BroadcastRoute lists the neighbours to which broadcast frames from Source are forwarded.
 type BroadcastRoute struct {
 	Source peer.Name   `json:"source"`
 	Via    []peer.Name `json:"via"`
 }
 
-// ChannelStatus has the counters of a gossip channel. Those of "topology" are for topology updates, where Dropped counts
-// peers, or updates of them, for which there was no room.
+// ChannelStatus holds the counters of a gossip channel. The channel "topology" counts topology
+// updates, and its Dropped field counts entries that exceeded the limits of the topology.
 type ChannelStatus struct {
 	Name          string `json:"name"`
 	Received      uint64 `json:"received"`
@@ -158,7 +160,7 @@ type ChannelStatus struct {
 	Sent          uint64 `json:"sent"`
 	SentBytes     uint64 `json:"sent_bytes"`
 	Dropped       uint64 `json:"dropped"`
-	Queue         int    `json:"queue"` // messages that wait for the receiver
+	Queue         int    `json:"queue"` // messages waiting for the receiver
 	Faults        uint64 `json:"faults"`
 	LastFault     string `json:"last_fault,omitempty"`
 }

@@ -19,11 +19,13 @@ var (
 	errNoneListen = errors.New("there are no targets, and Config.Listen is not set")
 )
 
-// WaitPeers waits until n other peers are reachable, directly or by relay. It may be called before Run.
+// WaitPeers blocks until at least n other peers are reachable, directly or via other peers. It may
+// be called before [Router.Run].
 //
-// It returns early if that is not going to happen without help: [Router.Run] has returned, or all targets have refused this
-// peer, for example with [ErrPassword], and none is connected. If ctx ends first, the error wraps that of ctx, and has the
-// state of each target.
+// It returns an error early if waiting is pointless: the router has stopped, this peer is a
+// duplicate (see [DuplicateError]), or no peer is connected and every target has refused this peer,
+// for example with [ErrPassword]. If ctx is done first, the error wraps the context's error and
+// explains why each target has failed.
 func (r *Router) WaitPeers(ctx context.Context, n int) error {
 	for {
 		changed := r.changed.Next()
@@ -65,8 +67,9 @@ func (r *Router) WaitDuplicate(ctx context.Context) error {
 	}
 }
 
-// WatchMembers yields what [Router.Members] returns, and again after each change, until ctx ends or [Router.Run] has returned. It may
-// be called before Run. If several changes happen while the caller is busy, it gets the last state only.
+// WatchMembers yields the result of [Router.Members] immediately and after every change, until ctx
+// is done or the router stops. A caller that falls behind skips to the latest list. It may be
+// called before [Router.Run].
 func (r *Router) WatchMembers(ctx context.Context) iter.Seq[[]gossip.Member] {
 	return func(yield func([]gossip.Member) bool) {
 		var last []gossip.Member
@@ -93,7 +96,8 @@ func waitError(have, want int, why error) error {
 	return fmt.Errorf("mesh: %d of %d peers reachable: %w", have, want, why)
 }
 
-// cannotGrow returns why there will not be more peers than have; nil if there may be.
+// cannotGrow returns the reason why no further peers will become reachable, or nil if they still
+// may.
 func (r *Router) cannotGrow(have int) error {
 	if r.hasStopped() {
 		return cmp.Or(r.result(), ErrClosed)
@@ -111,7 +115,7 @@ func (r *Router) cannotGrow(have int) error {
 	return reason.Join(errs)
 }
 
-// whyNotMore adds the reason to the error of a context, if it is known.
+// whyNotMore adds the reason for the missing peers, if it is known, to a context's error.
 func (r *Router) whyNotMore(have int, ended error) error {
 	if have == 0 {
 		return fmt.Errorf("%w: %w", r.whyNoPeers(), ended)
@@ -149,8 +153,8 @@ func (r *Router) whyNoPeers() error {
 	return errNoneListen
 }
 
-// targetErrors returns the errors of the operator's targets for which want holds. all is true if these are all targets, and
-// at least one. Targets that lead to this peer do not count.
+// targetErrors returns the errors of the configured targets that match want. all reports whether
+// there is at least one such target and no other. Targets that lead to this peer are ignored.
 func (r *Router) targetErrors(want func(error) bool) (errs []error, all bool) {
 	all = true
 	<-r.loop.Do(func() {

@@ -19,9 +19,11 @@ type loss struct {
 	random      func() float64
 }
 
-// SetLoss sets the probability of a loss. As with TCP, lost data is sent again after 200 ms, then after twice as long each
-// time, and delays the data behind it; six losses in a row break the connection. Attempts to connect get lost too. random
-// returns numbers in [0, 1), and is called by one goroutine at a time.
+// SetLoss sets the probability of packet loss for the whole network. As in TCP, lost data is
+// retransmitted after 200 ms, the timeout doubles each time, and later data has to wait. Six losses
+// in a row break the connection. Attempts to connect are affected too.
+//
+// random must return numbers in [0, 1). It is called by one goroutine at a time.
 func (n *Network) SetLoss(probability float64, random func() float64) {
 	if probability == 0 {
 		n.loss.Store(nil)

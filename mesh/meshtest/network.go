@@ -1,8 +1,18 @@
-// Package meshtest has an in-memory network for tests of programs that use the mesh. Routers with connections from it need no
-// sockets, and run under testing/synctest, so that minutes of a large mesh pass in moments.
+// Package meshtest simulates a network in memory, for testing programs that use package mesh.
 //
-// A [Network] has hosts with one address each. Traffic between two hosts can be cut, healed and delayed, and connections can
-// be reset. Loss applies to all traffic.
+// Routers on a simulated network need no sockets and can run under [testing/synctest], where minutes
+// in the life of a large mesh pass in moments. Give each router a [Host] as its network:
+//
+//	network := meshtest.NewNetwork(time.Millisecond)
+//	addr := netip.MustParseAddr("10.0.0.2")
+//	r, err := mesh.New(mesh.Config{
+//		Name:    peer.Random(),
+//		Network: network.Host(addr),
+//		Listen:  netip.AddrPortFrom(addr, mesh.DefaultPort),
+//		Targets: []string{"10.0.0.1"},
+//	})
+//
+// Then inject faults with [Network.Cut], [Network.Reset] and [Network.SetLoss].
 package meshtest
 
 import (
@@ -19,7 +29,7 @@ import (
 	"time"
 )
 
-// Network connects hosts in memory. It is safe for concurrent use.
+// A Network connects simulated hosts. It is safe for concurrent use.
 type Network struct {
 	mu        sync.Mutex
 	listeners map[netip.AddrPort]*listener
@@ -31,7 +41,8 @@ type Network struct {
 	loss      atomic.Pointer[loss]
 }
 
-// NewNetwork returns a network in which all hosts reach each other; bytes take delay from one end to the other.
+// NewNetwork returns a network in which all hosts can reach each other, with the given one-way
+// delay.
 func NewNetwork(delay time.Duration) *Network {
 	return &Network{
 		listeners: map[netip.AddrPort]*listener{}, conns: map[*conn]int{}, cut: map[[2]netip.Addr]bool{},
@@ -39,7 +50,7 @@ func NewNetwork(delay time.Duration) *Network {
 	}
 }
 
-// SetName makes a host name resolve to addresses.
+// SetName makes a host name resolve to the given addresses.
 func (n *Network) SetName(name string, addrs ...netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -53,10 +64,11 @@ func pair(a, b netip.Addr) [2]netip.Addr {
 	return [2]netip.Addr{a, b}
 }
 
-// Cut stops all traffic between two addresses: data waits, and connections cannot be opened.
+// Cut blocks all traffic between two addresses. Existing connections stall without an error, and
+// attempts to connect time out.
 func (n *Network) Cut(a, b netip.Addr) { n.setCut(a, b, true) }
 
-// Heal ends a Cut: the waiting data arrives.
+// Heal undoes [Network.Cut]. Data that was held back is delivered.
 func (n *Network) Heal(a, b netip.Addr) { n.setCut(a, b, false) }
 
 func (n *Network) setCut(a, b netip.Addr, cut bool) {
@@ -75,7 +87,7 @@ func (n *Network) setCut(a, b netip.Addr, cut bool) {
 	}
 }
 
-// Reset breaks all connections between two addresses.
+// Reset aborts all connections between two addresses, as a TCP reset would.
 func (n *Network) Reset(a, b netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -87,16 +99,17 @@ func (n *Network) Reset(a, b netip.Addr) {
 	}
 }
 
-// Host returns the network as seen from an address, which is the source of dialled connections.
+// Host returns the host with the given address.
 func (n *Network) Host(addr netip.Addr) *Host { return &Host{net: n, addr: addr} }
 
-// Host is a host of a Network. It implements the Network of package mesh.
+// A Host is one address on a [Network]. It implements the Network interface of package mesh.
 type Host struct {
 	net  *Network
 	addr netip.Addr
 }
 
-// Listen opens a listener on the address of the host, whatever address at has; port 0 means 6783.
+// Listen opens a listener on the host's address. It uses only the port of at, and port 0 means
+// 6783.
 func (h *Host) Listen(_ context.Context, at netip.AddrPort) (net.Listener, error) {
 	n := h.net
 	n.mu.Lock()
@@ -110,7 +123,7 @@ func (h *Host) Listen(_ context.Context, at netip.AddrPort) (net.Listener, error
 	return l, nil
 }
 
-// Resolve returns the addresses that [Network.SetName] has set.
+// Resolve returns the addresses that were registered with [Network.SetName].
 func (h *Host) Resolve(_ context.Context, host string) ([]netip.Addr, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -120,7 +133,8 @@ func (h *Host) Resolve(_ context.Context, host string) ([]netip.Addr, error) {
 	return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 }
 
-// Dial connects to a listener. Behind a cut it waits until ctx ends or ten seconds have passed.
+// Dial connects from the host's address to a listener. If the path is cut, it fails after ten
+// seconds or when ctx is done.
 func (h *Host) Dial(ctx context.Context, _ netip.Addr, to netip.AddrPort) (net.Conn, error) {
 	n := h.net
 	if late, arrives := n.loss.Load().resend(firstSyn); late > 0 {
