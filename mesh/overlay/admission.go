@@ -58,9 +58,9 @@ func (l *learnLimits) expire(now time.Time) {
 }
 
 // Admit checks the source address of a frame that entered the overlay at the given peer, before the
-// address is learned. It returns [DropSourceLimit] if the address is new and the peer has introduced
-// too many addresses (4,096 at once, then 100 per second), [DropOwn] for a loop probe of this host,
-// and [DropNone] otherwise. Frames from known stations are always admitted.
+// address is learned. It returns [DropSourceLimit] if the address is new and the peer has
+// introduced too many addresses (4,096 at once, then 100 per second), [DropOwn] for a loop probe
+// from this host, and [DropNone] otherwise. Known addresses are always admitted.
 //
 // [Forwarder.Captured] and [Forwarder.Received] include this check. A kernel datapath calls Admit
 // before it installs a flow for a remote source address.

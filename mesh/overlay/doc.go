@@ -1,39 +1,50 @@
-// Package overlay is the contract between the mesh, which knows peers and routes, and the overlays, which carry Ethernet frames
-// between peers. It also decides where frames go, for all overlays alike.
+// Package overlay connects the mesh, which knows the peers and the routes between them, to the
+// overlays, which carry Ethernet frames. It also makes the forwarding decisions for all overlays.
 //
-//   - An [Overlay], such as sleeve, carries frames over a [Link] for each connection of the mesh. A [Port] is where frames
-//     enter and leave the host.
-//   - [Forwarder] is the forwarding decision. It has no sockets and no clock, and reads the routes and the forwarding
-//     database (FDB) of MAC addresses without locks.
-//   - [Switch] moves frames from the port through the Forwarder to the links, and from the links to the port and to other
-//     links. For each connection it selects one of the overlays that both peers have.
+//   - An [Overlay], such as sleeve, provides one [Link] for each connection of the mesh.
+//   - A [Port] is where frames enter and leave the host.
+//   - A [Forwarder] decides where each frame goes. It has no sockets and no clock, and it reads the
+//     routes and the forwarding database (FDB) without locks.
+//   - A [Switch] moves frames between the port and the links as the Forwarder decides. For each
+//     connection, it selects one of the overlays that both peers support.
+//
+// Package overlaytest provides fakes of these interfaces and a conformance suite for overlays.
+//
+// # Address learning
+//
+// The switch learns the peer of each MAC address from the frames that it sees. If an address that was
+// just active at another peer appears on the local port, the switch first probes the port for a loop,
+// and accepts the move after 100 ms; see [Forwarder.Defer]. The rate of new addresses is limited for
+// each peer; see [Forwarder.Admit].
 //
 // # Multicast
 //
-// Weave Net floods multicast frames. A [Switch] with Announce set snoops IGMP and MLD (RFC 4541): it queries the stations of
-// its host for their memberships, in place of a router, and announces these to the other peers. Peers share the
-// [Memberships], usually by gossip:
+// If [SwitchConfig.Announce] is set, the switch snoops IGMP and MLD (RFC 4541). It acts as the querier
+// for its host and announces the local memberships to the other peers. Peers usually share their
+// [Memberships] by gossip:
 //
 //	var state *gossip.State[overlay.Memberships]
-//	sw, err := overlay.NewSwitch(overlay.SwitchConfig{ // and so on
+//	sw, err := overlay.NewSwitch(overlay.SwitchConfig{ // other fields omitted
 //		Announce: func(m overlay.Memberships) {
 //			state.Change(func(overlay.Memberships) overlay.Memberships { return m })
 //		},
 //	})
 //	state, err = gossip.NewState(bus, overlay.MulticastChannel, nil, overlay.ParseMemberships, sw.Forwarder().SetMemberships)
 //
-// A frame to an IP multicast group with known members is only sent to neighbours that lead to a member. All other multicast
-// frames are flooded: to groups without known members, to 224.0.0.0/24 and all addresses that share its MAC addresses, and to
-// all nodes of IPv6. So are all groups to peers that announce nothing, such as those of Weave Net, to peers that have just
-// started or returned, and to peers with a multicast router, which is detected by its queries. Frames also reach the hosts of peers on
-// their way. A bridge there that snoops takes the queries for those of a router, and passes all multicast frames of stations
-// to the switch.
+// A frame for an IP multicast group with known members goes only to neighbours that lead to a member.
+// Peers that relay the frame also deliver it locally. The following traffic is always flooded:
 //
-// Membership reports are only sent where a router may be. A station with an older version stays silent if it hears the report
-// of another one, and its own peer would not learn of it.
+//   - groups without known members
+//   - 224.0.0.0/24, and every group that maps to the same MAC addresses
+//   - the IPv6 all-nodes group
 //
-// # Rules
+// A peer receives every group if it announces nothing (as in Weave Net), has just started or returned,
+// has [SwitchConfig.NoSnooping] set, or has a multicast router. Routers are detected by their queries.
+// In the same way, a snooping Linux bridge treats the switch as a router and passes it all multicast
+// frames.
 //
-// Frames are forwarded by the rules in sections 3 to 8 of docs/protocol/weavenet-overlay.md, as in Weave Net 2.8. Package
-// overlaytest has fakes of all interfaces, and a conformance suite for overlays.
+// Membership reports are sent only towards possible routers. With older protocol versions, a member
+// that hears another member's report suppresses its own, and its peer would never learn of it.
+//
+// The forwarding rules are specified in sections 3 to 8 and 13 of docs/protocol/weavenet-overlay.md.
 package overlay

@@ -7,36 +7,39 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Decision is where one frame goes. It depends only on the addresses of the frame, the routes, the FDB, and the memberships
-// of groups, so an overlay may cache it until one of these changes. Decisions for frames of [IsMembership] must not be cached.
+// A Decision says where a frame goes. It depends only on the frame's addresses, the routes, the FDB
+// and the multicast memberships, so an overlay may cache it until [Forwarder.Watch] reports a
+// change. Decisions for frames that match [IsMembership] must not be cached.
 type Decision struct {
-	// Local says that the frame goes to the stations of this host.
+	// Local reports whether the frame is delivered on this host.
 	Local bool
 	// Source is the peer at which the frame entered the overlay. It is sent with every copy.
 	Source peer.Name
-	// Hop is the neighbour to which the frame goes for delivery at Dst; zero if it is not forwarded to a single peer.
+	// Hop is the next hop of a unicast frame, and Dst is the peer that delivers it. Both are zero
+	// if the frame is not forwarded to a single peer.
 	Hop, Dst peer.Name
-	// Flood lists the neighbours that get a copy each, to deliver and to flood further. It must not be changed.
+	// Flood lists the neighbours that each get a copy to deliver and to flood onwards. The caller
+	// must not modify the slice.
 	Flood []peer.Name
-	// Drop is why the frame is dropped; DropNone if it is not.
+	// Drop is the reason for dropping the frame, or DropNone.
 	Drop DropReason
 }
 
-// DropReason is why a frame is dropped. Not all reasons are faults: a frame between two stations of one host does not belong
-// in the overlay.
+// A DropReason explains why a frame was dropped. Not every reason indicates a fault. For example, a
+// frame between two containers on the same host does not belong in the overlay.
 type DropReason uint8
 
 const (
 	DropNone        DropReason = iota
-	DropShort                  // no Ethernet header
-	DropSpanning               // bridge protocol frame
-	DropLocal                  // both stations are on this host
-	DropForeign                // captured here, but its source station is known at another peer
+	DropShort                  // the Ethernet header is incomplete
+	DropSpanning               // a BPDU, and no neighbour forwards BPDUs
+	DropLocal                  // source and destination are both on this host
+	DropForeign                // a local frame whose source address belongs to another peer; usually an echo
 	DropNoRoute                // the destination peer is unreachable
-	DropNobody                 // to be flooded, but there is no neighbour to flood to
+	DropNobody                 // the frame should be flooded, but there are no neighbours
 	DropNoLink                 // there is no link to the next hop
-	DropNoMember               // to a group without a member behind any neighbour; or a membership report without a router behind any
-	DropOwn                    // received from a neighbour, with this peer as its source: a loop, or forged
+	DropNoMember               // no neighbour leads to a group member or, for a membership report, to a router
+	DropOwn                    // a frame from this peer has come back, because of a loop or forgery
 	DropSourceLimit            // the source address is new, and its peer has introduced too many addresses
 	numDropReasons
 )
@@ -49,10 +52,11 @@ var dropNames = [numDropReasons]string{
 // String returns the name of the reason in status reports and metrics.
 func (d DropReason) String() string { return dropNames[d] }
 
-// Forwarder decides where frames go, and over which links. It is safe for concurrent use. Decisions take no lock, except to
-// record a station that is new or has moved.
+// A Forwarder decides where frames go and which links they take. It is safe for concurrent use.
+// Decisions are lock-free unless the source address is new or has moved.
 //
-// An overlay that caches decisions, such as a datapath in the kernel, is told by [Forwarder.Watch] when they are outdated.
+// An overlay that caches decisions, such as a kernel datapath, uses [Forwarder.Watch] to learn when
+// they become stale.
 type Forwarder struct {
 	self     peer.Name
 	view     atomic.Pointer[view]
@@ -64,7 +68,7 @@ type Forwarder struct {
 	limits   learnLimits
 }
 
-// NewForwarder returns a Forwarder for the peer self, with no routes and no stations.
+// NewForwarder returns a Forwarder for the peer self, with no routes and an empty FDB.
 func NewForwarder(self peer.Name) *Forwarder {
 	f := &Forwarder{self: self}
 	f.mobility.init()
@@ -83,7 +87,7 @@ func (noRoutes) Peers() []peer.Name                              { return nil }
 func (noRoutes) ShortID(peer.Name) (peer.ShortID, bool)          { return 0, false }
 func (noRoutes) Named(peer.ShortID) (peer.Name, bool)            { return 0, false }
 
-// Self returns the peer for which it decides.
+// Self returns the name of the local peer.
 func (f *Forwarder) Self() peer.Name { return f.self }
 
 // Routes returns the routes in use.
@@ -97,11 +101,13 @@ func (f *Forwarder) SetRoutes(r Routes) {
 	f.watchers.tell(Change{})
 }
 
-// Watch has changed called after each change that decisions depend on, until stop is called; a call may still be running
-// then. Calls come from any goroutine, also concurrently, and must not block.
+// Watch registers a function that is called after every change that affects decisions. Calls may
+// come from any goroutine, may be concurrent, and must not block. A call may still be in progress
+// when stop returns.
 func (f *Forwarder) Watch(changed func(Change)) (stop func()) { return f.watchers.add(changed) }
 
-// Link returns the link to a neighbour for frames that entered the overlay at src and leave it at dst; nil if there is none.
+// Link returns the link to the neighbour hop for frames from the peer src to the peer dst, or nil
+// if there is no such link.
 func (f *Forwarder) Link(hop, src, dst peer.Name) Link {
 	b := f.links.Get(hop)
 	if b == nil {
@@ -113,14 +119,15 @@ func (f *Forwarder) Link(hop, src, dst peer.Name) Link {
 	return nil
 }
 
-// SetsUpDatapath reports whether frames to a neighbour go over another overlay only while the link of a datapath is set up, which is
-// preferred.
+// SetsUpDatapath reports whether a preferred kernel link to a neighbour is still being established,
+// so that frames use another overlay only temporarily.
 func (f *Forwarder) SetsUpDatapath(hop peer.Name) bool {
 	b := f.links.Get(hop)
 	return b != nil && b.setsUpDatapath()
 }
 
-// Captured decides about a frame that a station of this host has sent, and records where the station is.
+// Captured learns the source address of a frame that originated on this host and decides where the
+// frame goes.
 func (f *Forwarder) Captured(now time.Time, dst, src MAC) Decision {
 	if f.macs.refresh(src, f.self, now) {
 		return f.Outbound(dst)
@@ -134,13 +141,14 @@ func (f *Forwarder) Captured(now time.Time, dst, src MAC) Decision {
 	return f.Outbound(dst)
 }
 
-// LearnLocal records that a station of this host has sent a frame. It returns false, and records nothing, if the station was
-// seen at another peer in the last ten seconds: then the frame may be our own, coming back.
+// LearnLocal records that the address src is on this host. If the address was seen at another peer
+// in the last ten seconds, the frame may be an echo. In that case LearnLocal records nothing and
+// returns false, and the caller should pass the frame to [Forwarder.Defer].
 func (f *Forwarder) LearnLocal(now time.Time, src MAC) bool {
 	return !f.mobility.probeReturned(now, src) && f.macs.learn(src, f.self, now, false)
 }
 
-// Outbound decides about a frame of a station of this host by its destination only.
+// Outbound is like [Forwarder.Captured], but considers only the destination and learns nothing.
 func (f *Forwarder) Outbound(dst MAC) Decision {
 	at, known := f.macs.lookup(dst)
 	switch {
@@ -153,8 +161,9 @@ func (f *Forwarder) Outbound(dst MAC) Decision {
 	}
 }
 
-// Received decides about a frame that was received from a neighbour, with the peers that this has given. It records where the
-// source station is if the frame is for this peer; relays learn nothing.
+// Received decides where a frame from a neighbour goes. The peers srcPeer and dstPeer come from the
+// overlay header. The source address is learned only if the frame is for this peer; relays do not
+// learn.
 func (f *Forwarder) Received(now time.Time, srcPeer, dstPeer peer.Name, dst, src MAC) Decision {
 	if dstPeer == f.self && srcPeer != f.self && !f.macs.refresh(src, srcPeer, now) {
 		if drop := f.Admit(now, src, srcPeer); drop != DropNone {
@@ -165,15 +174,15 @@ func (f *Forwarder) Received(now time.Time, srcPeer, dstPeer peer.Name, dst, src
 	return f.Inbound(srcPeer, dstPeer, dst)
 }
 
-// LearnRemote notes that a station has sent a frame that entered the overlay at another peer. The latest frame counts. Frames that
-// are said to come from this peer are ignored.
+// LearnRemote records that the address src is at another peer. The most recent frame wins. A claim
+// that the address is at the local peer is ignored.
 func (f *Forwarder) LearnRemote(now time.Time, src MAC, at peer.Name) {
 	if at != f.self {
 		f.macs.learn(src, at, now, true)
 	}
 }
 
-// Inbound decides about a frame that was received from a neighbour, without its source station.
+// Inbound is like [Forwarder.Received], but ignores the source address and learns nothing.
 func (f *Forwarder) Inbound(srcPeer, dstPeer peer.Name, dst MAC) Decision {
 	if srcPeer == f.self {
 		return Decision{Drop: DropOwn}
@@ -204,20 +213,21 @@ func (f *Forwarder) flood(d Decision, dst MAC) Decision {
 	return d
 }
 
-// Station returns the peer at which a station was last seen.
+// Station returns the peer at which a MAC address was last seen.
 func (f *Forwarder) Station(m MAC) (at peer.Name, known bool) { return f.macs.lookup(m) }
 
-// Expire removes stations that were last seen more than MACAge before now.
+// Expire removes the FDB entries that have been idle for longer than [MACAge].
 func (f *Forwarder) Expire(now time.Time) {
 	f.limits.expire(now)
 	f.macs.removeIf(func(st *station) bool { return st.silence(now) > MACAge })
 }
 
-// ForgetPeer removes the stations of a peer that has left. If it returns, it gets the frames of all groups until it announces its own.
+// ForgetPeer removes the FDB entries of a peer that has left. If the peer returns, it receives all
+// multicast groups until it announces its memberships again.
 func (f *Forwarder) ForgetPeer(name peer.Name) {
 	f.forget(name)
 	f.macs.removeIf(func(st *station) bool { return st.peer == name })
 }
 
-// MACs lists the known stations in order of their addresses.
+// MACs returns the FDB entries, sorted by address.
 func (f *Forwarder) MACs() []MACEntry { return f.macs.list() }

@@ -9,29 +9,30 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// HeaderLen is the length of an Ethernet header without tags, in bytes.
+// HeaderLen is the length in bytes of an Ethernet header without VLAN tags.
 const HeaderLen = 14
 
-// Frame is an Ethernet frame with its addresses in the overlay.
+// A Frame is an Ethernet frame together with its overlay header.
 type Frame struct {
-	// Data is the frame from destination address to the end of its payload, without check sequence.
+	// Data holds the frame from the destination address to the end of the payload, without the FCS.
 	Data []byte
 	// Src is the peer at which the frame entered the overlay.
 	Src peer.Name
-	// Dst is the peer that delivers the frame. For a flooded frame it is the next hop, at every hop.
+	// Dst is the peer that delivers the frame. For a flooded frame, it is always the next hop.
 	Dst peer.Name
-	// Flooded says that the frame is flooded, so its sender gets no ICMP errors.
+	// Flooded reports whether the frame is being flooded. Flooded frames never cause ICMP errors.
 	Flooded bool
-	// Hops is how many links the frame has passed, for overlays that limit it.
+	// Hops counts the links that the frame has crossed, for overlays that enforce a hop limit.
 	Hops uint8
-	// Segments is set for a GSO frame. Only a SegmentedPort or SegmentedLink gets one.
+	// Segments is set for a GSO frame. GSO frames are passed only to a [SegmentedPort] or
+	// [SegmentedLink].
 	Segments Segments
 }
 
-// MAC is an Ethernet address.
+// A MAC is an Ethernet address.
 type MAC [6]byte
 
-// ParseMAC parses "02:00:00:00:00:01".
+// ParseMAC parses an Ethernet address such as "02:00:00:00:00:01".
 func ParseMAC(s string) (MAC, error) {
 	hw, err := net.ParseMAC(s)
 	if err != nil || len(hw) != len(MAC{}) {
@@ -40,13 +41,13 @@ func ParseMAC(s string) (MAC, error) {
 	return MAC(hw), nil
 }
 
-// IsGroup reports whether m is a multicast or the broadcast address.
+// IsGroup reports whether m is a multicast or broadcast address.
 func (m MAC) IsGroup() bool { return m[0]&1 != 0 }
 
 // isStation reports whether m can be the address of a station.
 func (m MAC) isStation() bool { return !m.IsGroup() && m != MAC{} }
 
-// String returns the usual text form.
+// String returns the address in colon-separated hexadecimal form.
 func (m MAC) String() string {
 	var b strings.Builder
 	for i := range m {

@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// MaxGroups bounds the groups that a peer announces. A peer whose stations are members of more gets the frames of all groups.
+	// MaxGroups limits the number of groups that a peer announces. A peer whose containers have
+	// joined more groups receives all multicast traffic.
 	MaxGroups = 512
 
 	// refreshInterval is how often a peer repeats an unchanged announcement: peers drop the oldest announcements first, which

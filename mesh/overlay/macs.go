@@ -11,12 +11,15 @@ import (
 )
 
 const (
-	// MACAge is how long an FDB entry is kept after the last frame of the station.
+	// MACAge is how long an FDB entry is kept after the last frame from its address.
 	MACAge = 10 * time.Minute
-	// MaxMACs bounds the FDB, so that a peer that invents addresses can neither exhaust memory nor displace those of other
-	// peers. It is divided into 256 parts by address. In a full part, a new station replaces the longest silent one of the peer
-	// with most entries. If that is its own peer, the replaced one must have been silent for a minute; otherwise the new one is
-	// not learned, and frames to it are flooded.
+	// MaxMACs limits the size of the FDB, so that a peer that invents addresses can neither exhaust
+	// memory nor evict other peers' entries.
+	//
+	// The FDB is split into 256 shards by address. When a shard is full, a new address evicts the
+	// least recently seen entry of the peer with the most entries. A peer evicts its own entries
+	// only after they have been idle for a minute. Otherwise the new address is not learned, and
+	// frames to it are flooded.
 	MaxMACs = 1 << 16
 
 	macShards     = 256 // selected by one byte
@@ -33,7 +36,7 @@ const (
 	macRefusal = time.Second
 )
 
-// MACEntry is an FDB entry: the peer at which a station is.
+// A MACEntry is an FDB entry. It records the peer at which an address was last seen.
 type MACEntry struct {
 	MAC      MAC       `json:"mac"`
 	Peer     peer.Name `json:"peer"`

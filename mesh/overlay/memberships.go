@@ -15,7 +15,8 @@ import (
 const (
 	// MulticastChannel is the gossip channel for Memberships.
 	MulticastChannel = "multicast"
-	// MaxAnnouncers bounds the peers of a Memberships. Of more, the latest are kept, and the others get the frames of all groups.
+	// MaxAnnouncers limits the number of peers in a [Memberships]. Beyond the limit, the most
+	// recent announcements are kept, and the remaining peers receive all groups.
 	MaxAnnouncers = 2048
 
 	membershipsFormat  = 1
@@ -23,20 +24,21 @@ const (
 	flagAll            = 1
 )
 
-// ErrMemberships is returned by [ParseMemberships].
+// ErrMemberships is wrapped by the errors of [ParseMemberships].
 var ErrMemberships = errors.New("overlay: malformed memberships")
 
-// Memberships are the groups of which the stations of each peer are members, as announced. It is an immutable CRDT, for a
-// gossip.State on the channel MulticastChannel. The zero value is empty.
+// Memberships maps each peer to the multicast groups that it has announced. It is an immutable
+// CRDT, intended for a gossip.State on [MulticastChannel]. The zero value is empty.
 type Memberships map[peer.Name]Announcement
 
-// Announcement has the memberships of one peer.
+// An Announcement lists the multicast memberships of one peer.
 type Announcement struct {
-	// Version rises with each announcement of the peer; the highest counts.
+	// Version increases with each announcement from the peer. The highest version wins.
 	Version uint64
-	// All requests the frames of all groups: the peer has a multicast router, or does not know its groups.
+	// All requests every group. A peer sets it if it has a multicast router, does not know its
+	// memberships yet, or has snooping turned off.
 	All bool
-	// Groups are the addresses of the groups' frames in ascending order, each once, at most MaxGroups.
+	// Groups holds the MAC addresses of at most MaxGroups groups, sorted and without duplicates.
 	Groups []MAC
 }
 
@@ -62,8 +64,8 @@ func (a Announcement) merge(b Announcement) Announcement {
 	return Announcement{Version: a.Version, All: all, Groups: groups[:min(len(groups), MaxGroups)]}
 }
 
-// Merge returns the union of both, with the latest announcement of each peer, and whether it has more than the receiver. It
-// changes neither.
+// Merge returns the latest announcement of each peer in m and other, and reports whether the result
+// differs from m. It modifies neither argument.
 func (m Memberships) Merge(other Memberships) (union Memberships, more bool) {
 	union = m
 	for name, b := range other {
@@ -102,9 +104,12 @@ func (m Memberships) latest() Memberships {
 	return out
 }
 
-// MarshalBinary implements [encoding.BinaryMarshaler]. The format, integers big-endian: 1, the number of peers in 2 bytes,
-// and for each in ascending order its name in 6, its version in 8, a byte whose bit 0 is set if it wants all groups, the
-// number of its groups in 2, and their addresses in 6 bytes each, ascending. The error is always nil.
+// MarshalBinary implements [encoding.BinaryMarshaler]. It never fails.
+//
+// The encoding starts with the byte 1 and the number of peers (2 bytes). For each peer in ascending
+// order, it then has the name (6 bytes), the version (8 bytes), a flags byte in which bit 0 means
+// All, the number of groups (2 bytes), and the sorted group addresses (6 bytes each). Integers are
+// big-endian.
 func (m Memberships) MarshalBinary() ([]byte, error) {
 	if len(m) > MaxAnnouncers {
 		m = m.latest()
@@ -125,7 +130,8 @@ func (m Memberships) MarshalBinary() ([]byte, error) {
 	return out, nil
 }
 
-// ParseMemberships parses the result of [Memberships.MarshalBinary]; it ignores unknown flags. Errors wrap ErrMemberships.
+// ParseMemberships parses the output of [Memberships.MarshalBinary]. It ignores unknown flags. Its
+// errors wrap [ErrMemberships].
 func ParseMemberships(b []byte) (Memberships, error) {
 	if len(b) < 3 || b[0] != membershipsFormat {
 		return nil, fmt.Errorf("%w: unknown format", ErrMemberships)

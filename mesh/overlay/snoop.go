@@ -52,10 +52,13 @@ type membershipMessage struct {
 	body []byte     // from the type on
 }
 
-// IsMembership reports whether a frame is a membership message of IGMP or MLD. Its decision depends on more than its
-// addresses: see [Forwarder.CapturedFrame]. All of them are sent to groups, with protocol 2 in IPv4 (EtherType 0x0800), and
-// with protocol 58 and the ICMPv6 types 130 to 132 and 143 in IPv6 (0x86dd), possibly with VLAN tags. A datapath must pass
-// all of them to the switch.
+// IsMembership reports whether frame is an IGMP or MLD message. The decision for such a frame
+// depends on its contents (see [Forwarder.CapturedFrame]), so a datapath must pass all of them to
+// the switch.
+//
+// These frames have a multicast destination and may have VLAN tags. They carry protocol 2 in IPv4
+// (EtherType 0x0800), or protocol 58 with ICMPv6 type 130, 131, 132 or 143 in IPv6 (EtherType
+// 0x86dd).
 func IsMembership(frame []byte) bool {
 	_, ok := parseMembership(frame)
 	return ok

@@ -97,8 +97,9 @@ func (f *Forwarder) tendGroups(now time.Time) (queries [][]byte, news Membership
 	return queries, news
 }
 
-// SetMemberships replaces the announcements of the peers; those of unreachable peers are ignored. Ours is not taken from m;
-// but if it is newer there, we announce again.
+// SetMemberships replaces the announcements of the other peers. Announcements of unreachable peers
+// have no effect. This peer's own entry in m is not adopted, but if it is newer than the local
+// announcement, the switch announces again with a higher version.
 func (f *Forwarder) SetMemberships(m Memberships) {
 	f.snooper.mu.Lock()
 	heard, told := m[f.self]
@@ -133,9 +134,10 @@ func (f *Forwarder) tell(changes []Change) {
 	}
 }
 
-// CapturedFrame decides about a frame of a station of this host, as Captured does, and learns memberships from it. Membership
-// reports go only to routers, and to peers that do not announce their groups: stations that receive them might stay silent
-// (RFC 4541, 2.1.1).
+// CapturedFrame is like [Forwarder.Captured], but takes a whole frame and also learns multicast
+// memberships from it. Membership reports are sent only to routers and to peers that do not
+// announce their groups, because a member that hears a report may suppress its own (RFC 4541,
+// section 2.1.1).
 func (f *Forwarder) CapturedFrame(now time.Time, frame []byte) Decision {
 	dst, src, ok := addresses(frame)
 	if !ok {
@@ -155,8 +157,8 @@ func (f *Forwarder) CapturedFrame(now time.Time, frame []byte) Decision {
 	return f.report(Decision{Source: f.self})
 }
 
-// ReceivedFrame decides about a frame of a neighbour, as Received does. Membership reports go to stations of this host only
-// if there is a router among them.
+// ReceivedFrame is like [Forwarder.Received], but takes a whole frame. It delivers membership
+// reports locally only if this host has a multicast router.
 func (f *Forwarder) ReceivedFrame(now time.Time, srcPeer, dstPeer peer.Name, frame []byte) Decision {
 	dst, src, ok := addresses(frame)
 	if !ok {
@@ -199,13 +201,13 @@ func (f *Forwarder) report(d Decision) Decision {
 	return d
 }
 
-// GroupEntry has the peers of the members of a group.
+// A GroupEntry lists the peers that have members of a multicast group.
 type GroupEntry struct {
 	Group   MAC         `json:"group"`
 	Members []peer.Name `json:"members"`
 }
 
-// Groups lists the groups with members at reachable peers, in order of their addresses.
+// Groups returns the multicast groups that have members at reachable peers, sorted by address.
 func (f *Forwarder) Groups() (out []GroupEntry) {
 	v := f.view.Load()
 	for g, members := range v.members {
@@ -224,8 +226,8 @@ func (f *Forwarder) Groups() (out []GroupEntry) {
 	return out
 }
 
-// WantAll lists the other reachable peers that get the frames of all groups, in order of their names: those that announce no
-// groups, or have a multicast router.
+// WantAll returns the other reachable peers that receive all multicast groups, sorted by name.
+// These peers have either announced nothing or requested all groups.
 func (f *Forwarder) WantAll() []peer.Name {
 	return slices.SortedFunc(slices.Values(f.view.Load().wantAll()), cmp.Compare)
 }

@@ -38,6 +38,9 @@ const (
 // they would share their free range with a peer that needs addresses for many containers. Which one follows from the peer name,
 // so that the next run has it again.
 func (n *Node) allocate(ctx context.Context) (netip.Prefix, error) {
+	if _, err := n.ipam.Verify(ctx, owner); err != nil { // a stored address may have been reclaimed and reused
+		return netip.Prefix{}, err
+	}
 	if held := n.ipam.Lookup(owner, netip.Prefix{}); len(held) > 0 {
 		return n.ipam.Allocate(ctx, owner, netip.Prefix{}) // waits until it is confirmed
 	}
