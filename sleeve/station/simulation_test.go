@@ -113,9 +113,9 @@ func TestManyContainers(t *testing.T) {
 	})
 }
 
-// TestFounderGone: the peer with the free addresses is unreachable, or does not answer. The error says so.
+// TestFounderGone: the peer with the free addresses is unreachable, or does not respond. The error says so.
 func TestFounderGone(t *testing.T) {
-	for want, crash := range map[string]bool{"is unreachable": true, "does not answer": false} {
+	for want, crash := range map[string]bool{"is unreachable": true, "does not respond": false} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			s := &simulation{bus: gossiptest.New(gossiptest.Config{Seed: 1, Gone: time.Millisecond}), ctx: ctx}
