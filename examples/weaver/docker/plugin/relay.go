@@ -65,7 +65,7 @@ func removePort(body []byte) {
 func (r Relay) Run(ctx context.Context) error {
 	l, err := r.listen()
 	if err != nil {
-		return fmt.Errorf("Docker plugin socket: %w", err)
+		return fmt.Errorf("open the Docker plugin socket: %w", err)
 	}
 	ctx, end := context.WithCancel(ctx)
 	defer end()
@@ -225,7 +225,7 @@ func (r Relay) await(ctx context.Context, answers bool) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("Docker plugin relay at %s: %w", r.Socket, cmp.Or(err, ctx.Err()))
+			return fmt.Errorf("wait for the Docker plugin relay at %s: %w", r.Socket, cmp.Or(err, ctx.Err()))
 		}
 		time.Sleep(retryTime / 10)
 	}

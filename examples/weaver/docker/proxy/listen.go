@@ -74,7 +74,7 @@ func Listen(addresses []string, dockerSocket string, security *tls.Config) (l Li
 		}
 		one, err := net.Listen("tcp", strings.TrimPrefix(address, "tcp://"))
 		if err != nil {
-			return l, fmt.Errorf("Docker API proxy (-H): %w", err)
+			return l, fmt.Errorf("proxy address (-H): %w", err)
 		}
 		l.Addresses = append(l.Addresses, "tcp://"+one.Addr().String())
 		if security != nil {
@@ -95,7 +95,7 @@ func listenUnix(dockerSocket string) (net.Listener, error) {
 	}
 	l, err := net.Listen("unix", DefaultSocket)
 	if err != nil {
-		return nil, fmt.Errorf("Docker API proxy: %w", err)
+		return nil, fmt.Errorf("proxy socket: %w", err)
 	}
 	mode, uid, gid := fs.FileMode(0o600), 0, 0
 	if info, err := os.Stat(dockerSocket); err == nil {
@@ -115,12 +115,12 @@ func link(path, dockerSocket string) error {
 	case sameFile(path, DefaultSocket):
 		return nil
 	case sameFile(path, dockerSocket):
-		return fmt.Errorf("Docker API proxy (-H): %s is Docker's own socket", path)
+		return fmt.Errorf("proxy address (-H): %s is Docker's own socket", path)
 	}
 	info, err := os.Lstat(path)
 	switch {
 	case err == nil && info.Mode()&(fs.ModeSymlink|fs.ModeSocket) == 0:
-		return fmt.Errorf("Docker API proxy: %s exists and is not a socket", path)
+		return fmt.Errorf("proxy socket: %s exists and is not a socket", path)
 	case err == nil:
 		err = os.Remove(path)
 	case errors.Is(err, fs.ErrNotExist):
