@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsport"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -38,7 +39,7 @@ type LocalFlags struct {
 func (p *LocalFlags) Register(s *pflag.FlagSet, socketUsage string) {
 	s.Uint16Var(&p.port, "port", 6783, "TCP and UDP port for peers; tunnels use the next UDP port")
 	s.StringVar(&p.bridge, "weave-bridge", "weave", "name of the host's bridge")
-	s.StringVar(&p.dbPrefix, "db-prefix", "/var/lib/weaver/", "prefix of the daemon's files; blank: store nothing")
+	s.StringVar(&p.dbPrefix, "db-prefix", "/var/lib/weaver/", "path prefix of the daemon's state files; empty stores nothing")
 	s.StringVar(&p.httpAddr, "http-addr", api.DefaultSocket, socketUsage)
 }
 
@@ -73,45 +74,45 @@ type Flags struct {
 // Register defines the flags.
 func (f *Flags) Register(s *pflag.FlagSet) {
 	f.set = s
-	f.Local.Register(s, "control socket: a path, or host:port; blank: none")
-	s.StringVar(&f.name, "name", "", "name of this peer, in the form of a MAC address (default: from the last run, Weave Net, the bridge, or the hardware)")
+	f.Local.Register(s, "control socket, as a path or host:port; empty disables it")
+	s.StringVar(&f.name, "name", "", "name of this peer, in the form of a MAC address (default: kept from the previous run, or derived from Weave Net, the bridge or the hardware)")
 	s.StringVar(&f.nickname, "nickname", "", "nickname of this peer (default: the host name)")
 	s.StringVar(&f.host, "host", "", "address to listen on for peers (default: all)")
-	s.StringVar(&f.password, "password", "", "password shared by all peers, enables encryption (default: $"+PasswordVariable+")")
-	s.StringSliceVar(&f.trusted, "trusted-subnets", nil, "subnets of the underlay between which frames are not encrypted")
-	s.BoolVar(&f.resume, "resume", false, "connect to the peers of the previous run, with later changes")
-	s.StringVar(&f.launchID, "launch-id", "", "another value discards later changes of the peers")
+	s.StringVar(&f.password, "password", "", "encrypt traffic with this password, which all peers must share (default: $"+PasswordVariable+")")
+	s.StringSliceVar(&f.trusted, "trusted-subnets", nil, "underlay subnets in which container traffic is sent unencrypted")
+	s.BoolVar(&f.resume, "resume", false, "connect to the peers of the previous run, including changes made by connect and forget")
+	s.StringVar(&f.launchID, "launch-id", "", "a new value discards the changes made by connect and forget")
 	_ = s.MarkHidden("launch-id") // the flag exists
-	s.IntVar(&f.connLimit, "conn-limit", 200, "maximum number of connections to peers, 0 for no limit")
+	s.IntVar(&f.connLimit, "conn-limit", 200, "maximum number of connections to peers; 0 means no limit")
 	s.BoolVar(&f.noDiscovery, "no-discovery", false, "connect only to the given peers, not to peers discovered through them")
 	s.IntVar(&f.minProtocol, "min-protocol-version", 1, "lowest protocol version to accept")
-	s.StringVar(&f.logLevel, "log-level", "info", "debug, info, warning or error")
+	s.StringVar(&f.logLevel, "log-level", "info", "log level: debug, info, warning or error")
 
-	s.StringVar(&f.mode, "mode", "", "bridge, bridged_fastdp or fastdp: how containers are connected to the overlays (default: bridged_fastdp if the kernel supports it)")
+	s.StringVar(&f.mode, "mode", "", "how containers connect to the overlay: bridge, bridged_fastdp or fastdp (default: bridged_fastdp if the kernel supports it)")
 	s.StringSliceVar(&f.overlays, "overlays", nil, "overlays to offer to peers: fastdp2, fastdp, sleeve2, sleeve (default: all available)")
-	s.IntVar(&f.mtu, "mtu", 0, "MTU of bridge and containers in bytes; 0: that of the existing bridge, 1376 for a new one")
+	s.IntVar(&f.mtu, "mtu", 0, "MTU of the bridge and containers in bytes (default: the existing bridge's MTU, or 1376)")
 	s.BoolVar(&f.noTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
 	s.BoolVar(&f.noSnooping, "no-multicast-snooping", false, "receive and send all multicast groups, for containers whose firewall drops IGMP queries")
 	s.IntVar(&f.maxPortMACs, "max-port-macs", 1024, "maximum number of MAC addresses behind one container's bridge port, 0 for no limit")
 	s.BoolVar(&f.expose, "expose", false, "give the host an address on the overlay, and route between containers and other networks")
 	s.BoolVar(&f.noMasquerade, "no-masquerade", false, "with --expose, do not masquerade traffic between containers and other networks")
 
-	s.BoolVar(&f.noMasqLocal, "no-masq-local", false, "with --expose, containers of this host see the source address of connections from other networks")
+	s.BoolVar(&f.noMasqLocal, "no-masq-local", false, "with --expose, preserve the source address of external connections to this host's containers")
 
-	s.StringVar(&f.ipallocRange, "ipalloc-range", "10.32.0.0/12", "address range for allocation, the same on all peers; blank: no allocation")
-	s.BoolVar(&f.allowOverlap, "ipalloc-allow-overlap", false, "start although the range overlaps with a route of this host")
-	s.StringVar(&f.ipallocSubnet, "ipalloc-default-subnet", "", "subnet for containers that request none (default: the range)")
-	s.DurationVar(&f.ipallocReclaim, "ipalloc-reclaim-after", 0, "reclaim the address space of peers unreachable for this time, at least 1m, longer than any partition, the same on all peers; 0: a day; -1s: never")
-	s.DurationVar(&f.grace, "ipalloc-grace", 0, "time for which the addresses of a stopped container stay reserved, in case it is restarted; 0: 30s")
+	s.StringVar(&f.ipallocRange, "ipalloc-range", "10.32.0.0/12", "address range for containers, which must be the same on all peers; empty disables allocation")
+	s.BoolVar(&f.allowOverlap, "ipalloc-allow-overlap", false, "start even if the range overlaps with a route on this host")
+	s.StringVar(&f.ipallocSubnet, "ipalloc-default-subnet", "", "subnet for containers that do not request one (default: the whole range)")
+	s.DurationVar(&f.ipallocReclaim, "ipalloc-reclaim-after", 0, "reclaim the addresses of peers that have been unreachable for this long; it must be at least 1m, longer than any partition, and the same on all peers; -1s means never (default: 24h)")
+	s.DurationVar(&f.grace, "ipalloc-grace", 0, "how long a stopped container's addresses stay reserved in case it restarts (default: 30s)")
 	s.StringVar(&f.ipallocInit, "ipalloc-init", "", "how peers bootstrap the address ring: consensus[=COUNT], seed=PEER,... or observer")
 
 	s.BoolVar(&f.noDNS, "no-dns", false, "disable the DNS server")
 	s.StringVar(&f.dnsDomain, "dns-domain", "weave.local.", "DNS domain of containers")
 	s.StringVar(&f.dnsListen, "dns-listen-address", dnsport.Default, "listen address of the DNS server; if a system resolver occupies the default, the addresses of docker0 and the overlay are used")
 	s.IntVar(&f.dnsTTL, "dns-ttl", 1, "TTL of DNS answers in seconds")
-	s.DurationVar(&f.dnsForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to other name servers")
+	s.DurationVar(&f.dnsForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to upstream name servers")
 	s.StringVar(&f.resolvConf, "resolv-conf", "", "resolv.conf file with the upstream name servers (default: the host's resolvers)")
-	s.StringSliceVar(&f.dnsAllow, "dns-allow", nil, "subnets whose queries for other domains are forwarded (default: this host, the range, and private addresses)")
+	s.StringSliceVar(&f.dnsAllow, "dns-allow", nil, "subnets whose queries are forwarded upstream (default: this host, the address range and private addresses)")
 }
 
 // Config converts the flags and the peers on the command line to a configuration. It checks each
@@ -211,7 +212,7 @@ func newLogger(level string) (*slog.Logger, error) {
 	}
 	l, ok := levels[strings.ToLower(level)]
 	if !ok {
-		return nil, fmt.Errorf("%q is none of debug, info, warning and error", level)
+		return nil, fmt.Errorf("unknown level %q (valid: debug, info, warning, error)", level)
 	}
-	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: l})), nil
+	return slog.New(slog.NewTextHandler(escape.NewWriter(os.Stderr), &slog.HandlerOptions{Level: l})), nil
 }

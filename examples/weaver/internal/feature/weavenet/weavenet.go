@@ -37,9 +37,9 @@ type Flags struct{ importFile, weaveNetAddr, statusAddr string }
 
 // Register defines the flags.
 func (f *Flags) Register(s *pflag.FlagSet) {
-	s.StringVar(&f.importFile, "import", ImportAuto, "data file of Weave Net 2.8 from which a new peer imports its name and addresses; blank: none")
-	s.StringVar(&f.weaveNetAddr, "weave-addr", "", "host:port on loopback for clients of Weave Net, such as the weave command; blank: none, unless --http-addr is one")
-	s.StringVar(&f.statusAddr, "status-addr", "", "host:port to serve the status, report and metrics of Weave Net on; blank: none")
+	s.StringVar(&f.importFile, "import", ImportAuto, "Weave Net 2.8 data file from which a new peer imports its name and addresses; empty disables the import")
+	s.StringVar(&f.weaveNetAddr, "weave-addr", "", "serve Weave Net's API, which the weave command uses, at this loopback host:port (default: --http-addr, if that is a host:port)")
+	s.StringVar(&f.statusAddr, "status-addr", "", "serve the status, report and metrics in Weave Net's format at this host:port")
 }
 
 // Config converts the flags to a configuration.
