@@ -28,6 +28,7 @@ func measurements() []measurement {
 		{"dns", "the DNS server with 10,000 names next to CoreDNS", runDNS},
 		{"failover", "three or four hosts: how long traffic stops when a path, a relay or a daemon fails", runFailover},
 		{"fastdp", "two containers on two hosts in the kernel: fastdp next to VXLAN, in the clear and in ESP; many MACs", runFastDP},
+		{"idle", "a daemon with 1,000 attached namespaces and no traffic: CPU time", runIdle},
 		{"ipam", "one allocator: allocations in memory and on disk, merging a gossiped ring, memory", runIPAM},
 		{"mesh", "many peers in one process over TCP: time and cost to agree on who is there", runMesh},
 		{"multicast", "one sender and fifty receivers on five hosts: the highest rate without loss", runMulticast},
