@@ -181,7 +181,11 @@ func (c *containers) attach(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), time.Minute) // the first allocation waits for the peers
 	defer cancel()
 	port := hostnet.PortName(hostnet.DefaultBridge, r.PathValue("id"))
-	addr, err := c.alloc.Allocate(ctx, port, netip.Prefix{})
+	var addr netip.Prefix
+	_, err := c.alloc.Verify(ctx, port) // another peer may have taken over a stored address
+	if err == nil {
+		addr, err = c.alloc.Allocate(ctx, port, netip.Prefix{})
+	}
 	if err == nil {
 		_, err = c.host.Attach(ctx, hostnet.Attachment{Port: port, NetNS: r.FormValue("netns"), Addresses: []netip.Prefix{addr}})
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 )
 
-// idleSettle lets gossip and repair catch up with the new containers before the measurement.
+// idleSettle lets gossip, repair and IPv6 autoconfiguration catch up with the new containers before the measurement.
 const idleSettle = 15 * time.Second
 
 type idleResult struct {
@@ -80,10 +80,6 @@ func measureIdle(ctx context.Context, weaver string, containers int, window time
 	h, began := cluster.Hosts[0], time.Now()
 	for i := range containers {
 		c, err := h.AddContainer(fmt.Sprintf("idle%d", i))
-		if err == nil {
-			// Router solicitations of a thousand interfaces, flooded to each other, are traffic and not idleness.
-			err = c.Do(func() error { return os.WriteFile("/proc/sys/net/ipv6/conf/default/disable_ipv6", []byte("1"), 0) })
-		}
 		if err == nil {
 			_, err = h.Client.Attach(ctx, api.AttachRequest{NetNS: c.Path(), ID: c.Name(), Names: []string{c.Name() + ".weave.local."}})
 		}

@@ -15,7 +15,8 @@ import (
 // the request that caused it, so a cache that calls Drain before each use never misses a completed
 // change. It is not safe for concurrent use.
 type Events struct {
-	fd int
+	fd            int
+	allNamespaces bool
 }
 
 // LinkEvents subscribes to changes of the network devices in this namespace.
@@ -40,34 +41,36 @@ func subscribe(groups uint32, allNamespaces bool) (*Events, error) {
 		_ = unix.Close(fd)
 		return nil, fmt.Errorf("subscribing to netlink notifications: %w", err)
 	}
-	return &Events{fd}, nil
+	return &Events{fd, allNamespaces}, nil
 }
 
 // maxDrain bounds a call of Drain while a container changes its addresses in a tight loop.
 const maxDrain = 4096
 
-// Drain discards the queued notifications and returns the IDs of the namespaces that they came from,
-// with -1 for this namespace. If lost is true, any namespace may have changed.
-func (e *Events) Drain() (namespaces map[int]bool, lost bool) {
-	var data [1]byte // only the origin of a notification matters
+// Drain discards the queued notifications and returns what they were about: device indexes for
+// [LinkEvents], and namespace IDs for [ContainerAddressEvents]. If lost is true, anything may have
+// changed.
+func (e *Events) Drain() (changed map[int]bool, lost bool) {
+	const indexAt = unix.SizeofNlMsghdr + 4 // of ifi_index in struct ifinfomsg
+	var data [indexAt + 4]byte              // the kernel discards the rest of a notification
 	control := make([]byte, unix.CmsgSpace(4))
-	namespaces = map[int]bool{}
+	changed = map[int]bool{}
 	for range maxDrain {
 		_, n, _, _, err := unix.Recvmsg(e.fd, data[:], control, 0)
 		switch {
 		case errors.Is(err, unix.EAGAIN):
-			return namespaces, lost
+			return changed, lost
 		case errors.Is(err, unix.ENOBUFS):
 			lost = true
 		case err != nil:
-			return namespaces, true
-		case n >= unix.CmsgLen(4):
-			namespaces[int(int32(binary.NativeEndian.Uint32(control[unix.CmsgLen(0):])))] = true
-		default:
-			namespaces[-1] = true
+			return changed, true
+		case !e.allNamespaces:
+			changed[int(binary.NativeEndian.Uint32(data[indexAt:]))] = true
+		case n >= unix.CmsgLen(4): // notifications from this namespace carry no ID
+			changed[int(binary.NativeEndian.Uint32(control[unix.CmsgLen(0):]))] = true
 		}
 	}
-	return namespaces, true
+	return changed, true
 }
 
 // Close ends the subscription. It must be called only once.

@@ -30,6 +30,27 @@ func Links() ([]Link, error) {
 	return links, nil
 }
 
+// Lookup describes one network device. The error wraps [ErrNoDevice] if it does not exist.
+func Lookup(name string) (Link, error) {
+	l, err := linkByName(name)
+	if err != nil {
+		return Link{}, failed(err, "device %s", name)
+	}
+	return describe(l), nil
+}
+
+// LookupIndex is like [Lookup] for the index of a device.
+func LookupIndex(index int) (Link, error) {
+	l, err := netlink.LinkByIndex(index)
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
+		err = ErrNoDevice
+	}
+	if err != nil {
+		return Link{}, failed(err, "device number %d", index)
+	}
+	return describe(l), nil
+}
+
 func describe(l netlink.Link) Link {
 	a := l.Attrs()
 	link := Link{

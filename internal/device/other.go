@@ -138,7 +138,7 @@ func PinRoutes(string, []netip.Prefix, []netip.Addr) (Changes, error) {
 func DefaultGateways(string) ([]netip.Addr, error) { return nil, errors.ErrUnsupported }
 
 // Answers is for Linux.
-func Answers(context.Context, string, []netip.Addr) ([]netip.Addr, error) {
+func Answers(context.Context, string, []netip.Addr) (map[netip.Addr]net.HardwareAddr, error) {
 	return nil, errors.ErrUnsupported
 }
 
@@ -152,10 +152,16 @@ func LinkEvents() (*Events, error) { return nil, errors.ErrUnsupported }
 func ContainerAddressEvents() (*Events, error) { return nil, errors.ErrUnsupported }
 
 // Drain is for Linux.
-func (*Events) Drain() (namespaces map[int]bool, lost bool) { return nil, true }
+func (*Events) Drain() (changed map[int]bool, lost bool) { return nil, true }
 
 // Close is for Linux.
 func (*Events) Close() error { return nil }
 
 // PeerAddresses is for Linux.
 func PeerAddresses([]Link) ([][]netip.Prefix, error) { return nil, errors.ErrUnsupported }
+
+// Lookup is for Linux.
+func Lookup(string) (Link, error) { return Link{}, errors.ErrUnsupported }
+
+// LookupIndex is for Linux.
+func LookupIndex(int) (Link, error) { return Link{}, errors.ErrUnsupported }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"hash/crc32"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -125,9 +126,9 @@ func DefaultGateways(bridge string) (list []netip.Addr, err error) {
 // arpWait is how long Answers waits for replies. It covers a round trip between continents.
 const arpWait = 300 * time.Millisecond
 
-// Answers returns those of the addresses that answer ARP requests on a device. The device must have
-// an IPv4 address. It blocks for up to 300 ms.
-func Answers(ctx context.Context, device string, addrs []netip.Addr) (found []netip.Addr, err error) {
+// Answers returns the MAC addresses of those IP addresses that answer ARP requests on a device. It
+// blocks for up to 300 ms.
+func Answers(ctx context.Context, device string, addrs []netip.Addr) (found map[netip.Addr]net.HardwareAddr, err error) {
 	link, err := linkByName(device)
 	if err != nil {
 		return nil, failed(err, "device %s", device)
@@ -149,10 +150,10 @@ func Answers(ctx context.Context, device string, addrs []netip.Addr) (found []ne
 		if err != nil {
 			return nil, failed(err, "listing the neighbours of %s", device)
 		}
-		found = nil
+		found = map[netip.Addr]net.HardwareAddr{}
 		for _, n := range neighbours {
 			if addr, _ := netip.AddrFromSlice(n.IP.To4()); n.State&valid != 0 && slices.Contains(addrs, addr) {
-				found = append(found, addr)
+				found[addr] = n.HardwareAddr
 			}
 		}
 		if len(found) == len(addrs) {

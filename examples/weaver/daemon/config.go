@@ -170,6 +170,8 @@ type Docker struct {
 	NoHosts                            bool // leave their /etc/hosts as it is
 	// Bridge is Docker's bridge. Containers reach the DNS server at its address. Empty: docker0.
 	Bridge string
+	// AllowBridge lets the containers on that bridge reach the overlay and this host's peer ports.
+	AllowBridge bool
 }
 
 // ImportAuto makes a new peer search for the data file in the usual places of Weave Net.

@@ -102,6 +102,9 @@ func (s server) allocate(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	id := r.PathValue("id")
+	if h, ok := s.Host.(interface{ ReserveInUse(context.Context) }); ok { // Host cannot gain methods
+		h.ReserveInUse(r.Context())
+	}
 	addr, err := s.IPAM.Allocate(r.Context(), id, subnet)
 	if err == nil {
 		err = s.record(id, addr.Addr())

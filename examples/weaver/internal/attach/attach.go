@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/ipam"
 )
@@ -25,7 +25,7 @@ func (m *Manager) Attach(ctx context.Context, r api.AttachRequest) (att api.Atta
 		defer cancel()
 	}
 	r.Interface = cmp.Or(r.Interface, device.DefaultInterface)
-	ns, unlock, err := m.lockNamespace(ctx, cmp.Or(r.Entry, r.NetNS), r.Interface, m.Wiring.bridge.Name)
+	ns, unlock, err := m.lockNamespace(ctx, cmp.Or(r.Entry, r.NetNS), r.Interface, m.bridge)
 	if err != nil {
 		return att, err
 	}
@@ -49,9 +49,9 @@ func (m *Manager) Attach(ctx context.Context, r api.AttachRequest) (att api.Atta
 		before.Addresses = m.stillHeld(before)
 	}
 	att = api.Attachment{
-		ID: id, Container: before.Container, NetNS: ns.path, Interface: r.Interface, Port: cmp.Or(ns.port, host.PortName(m.Wiring.bridge.Name, id)),
+		ID: id, Container: before.Container, NetNS: ns.path, Interface: r.Interface, Port: cmp.Or(ns.port, hostnet.PortName(m.bridge, id)),
 		Addresses: before.Addresses, Names: before.Names, Gateway: before.Gateway,
-		MTU: cmp.Or(before.MTU, m.Wiring.bridge.MTU), Pod: cmp.Or(r.Pod, before.Pod), Hairpin: r.Hairpin || before.Hairpin,
+		MTU: cmp.Or(before.MTU, m.mtu), Pod: cmp.Or(r.Pod, before.Pod), Hairpin: r.Hairpin || before.Hairpin,
 	}
 	if other, taken := m.OfPort(att.Port); taken && other != id {
 		return att, fmt.Errorf("%s and %s would have the same interface name on the host: choose another name with --id", id, other)
@@ -113,11 +113,11 @@ func (m *Manager) attach(ctx context.Context, att *api.Attachment, r api.AttachR
 	if err := m.Put(*att); err != nil {
 		return err
 	}
-	if att.MAC, err = m.Wiring.create(ctx, *att, r.NoMulticastRoute, undo); err != nil {
+	if att.MAC, err = m.wire(ctx, *att, r.NoMulticastRoute); err != nil {
 		return err
 	}
 	if err = m.Hooks.beforeAttach(ctx, *att); err != nil && len(before.Addresses) == 0 {
-		err = errors.Join(err, device.RemovePair(att.Port))
+		err = errors.Join(err, m.unwire(context.WithoutCancel(ctx), att.Port))
 	}
 	return err
 }
@@ -128,7 +128,7 @@ func (m *Manager) attach(ctx context.Context, att *api.Attachment, r api.AttachR
 func (m *Manager) inherit(ctx context.Context, old api.Attachment, r api.AttachRequest) (api.Attachment, bool, error) {
 	err := awaitEnd(ctx, old)
 	if err != nil && ctx.Err() == nil && Gone(old.NetNS) {
-		err = m.Wiring.Remove(ctx, old.Port)
+		err = m.unwire(ctx, old.Port)
 	}
 	if err != nil {
 		return old, true, err
@@ -143,6 +143,7 @@ func (m *Manager) inherit(ctx context.Context, old api.Attachment, r api.AttachR
 
 // addresses returns the addresses for the namespace: those in the request, which it claims, or an allocated one.
 func (m *Manager) addresses(ctx context.Context, id string, r api.AttachRequest) ([]netip.Prefix, error) {
+	m.Extras.Reserve(ctx)
 	if len(r.Addresses) == 0 {
 		if m.ipam == nil {
 			return nil, fmt.Errorf("%w: no address was requested, and it runs without --ipalloc-range", ErrUnfit)
@@ -162,6 +163,11 @@ func (m *Manager) addresses(ctx context.Context, id string, r api.AttachRequest)
 		}
 		if err := m.Vacate(ctx, addr.Addr()); err != nil {
 			return nil, err
+		}
+		if extra := owner.ExtraPrefix + id; iplist.Has(owner.Addresses(m.ipam, extra), addr.Addr()) {
+			if err := m.ipam.Free(ctx, extra, addr.Addr()); err != nil { // the container now asks for an address that it added
+				return nil, err
+			}
 		}
 		if err := m.ipam.Claim(ctx, id, addr); err != nil {
 			return nil, err

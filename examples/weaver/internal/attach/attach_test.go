@@ -2,7 +2,6 @@ package attach
 
 import (
 	"context"
-	"log/slog"
 	"net/netip"
 	"strings"
 	"testing"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
@@ -113,7 +111,7 @@ func TestNamesAfterFailedAttach(t *testing.T) {
 // TestGatewayWaits checks that no container gets an address of the host as its gateway before that is known to stay.
 func TestGatewayWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e, err := hostaddr.Open(hostaddr.Config{Bridge: &host.Bridge{Name: "lo"}, Reconciler: host.NewReconciler(slog.New(slog.DiscardHandler)), Range: netip.MustParsePrefix("127.0.0.0/8")})
+		e, err := hostaddr.Open(hostaddr.Config{Bridge: "lo", Range: netip.MustParsePrefix("127.0.0.0/8")})
 		require.NoError(t, err)
 		container := []netip.Prefix{netip.MustParsePrefix("127.0.0.2/8")}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

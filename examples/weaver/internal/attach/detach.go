@@ -96,7 +96,7 @@ func (m *Manager) disconnect(ctx context.Context, att api.Attachment) error {
 	for _, hook := range m.Hooks.AfterDetach {
 		hook(att.ID)
 	}
-	return m.Wiring.Remove(ctx, att.Port)
+	return m.unwire(ctx, att.Port)
 }
 
 // Vacate releases the attachment with an address if its container no longer exists, without waiting for the end of the grace

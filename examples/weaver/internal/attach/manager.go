@@ -14,7 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
-	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -28,17 +28,17 @@ var (
 
 // Config configures a Manager.
 type Config struct {
-	Store      *store.Store
-	Known      []api.Attachment // attachments of previous runs and of adopted containers
-	Bridge     *host.Bridge
-	Datapath   *fastdp.Datapath // used only in host.ModeDirect
-	Reconciler *host.Reconciler
-	IPAM       *ipam.Allocator // nil if addresses are not allocated
-	Names      *dns.Table      // nil if DNS is disabled
-	Domain     string
-	Gateways   Gateways
-	Expose     bool // the host has, or will get, an address on the overlay
-	Log        *slog.Logger
+	Store    *store.Store
+	Known    []api.Attachment // attachments of previous runs and of adopted containers
+	Host     hostnet.Attacher
+	Bridge   string
+	MTU      int             // of the containers' interfaces
+	IPAM     *ipam.Allocator // nil if addresses are not allocated
+	Names    *dns.Table      // nil if DNS is disabled
+	Domain   string
+	Gateways Gateways
+	Expose   bool // the host has, or will get, an address on the overlay
+	Log      *slog.Logger
 }
 
 // Hooks let features take part in the life of attachments. Add hooks before the daemon runs.
@@ -73,9 +73,12 @@ func (h *Hooks) beforeAttach(ctx context.Context, att api.Attachment) error {
 type Manager struct {
 	*Table
 	Names  *Names
-	Wiring *Wiring
+	Extras *Extras // may be nil; set it before the daemon runs
 	Hooks  Hooks
 
+	host     hostnet.Attacher
+	bridge   string
+	mtu      int
 	ipam     *ipam.Allocator
 	gateways Gateways
 	expose   bool
@@ -88,10 +91,10 @@ type Manager struct {
 func New(c Config) (*Manager, error) {
 	table := &Table{store: c.Store, attached: map[string]api.Attachment{}, busy: map[string]chan struct{}{}}
 	m := &Manager{
-		Table:  table,
-		Names:  &Names{dns: c.Names, domain: c.Domain, table: table, log: c.Log},
-		Wiring: &Wiring{bridge: c.Bridge, datapath: c.Datapath, reconciler: c.Reconciler},
-		ipam:   c.IPAM, gateways: c.Gateways, expose: c.Expose, log: c.Log,
+		Table: table,
+		Names: &Names{dns: c.Names, domain: c.Domain, table: table, log: c.Log},
+		host:  c.Host, bridge: c.Bridge, mtu: c.MTU,
+		ipam: c.IPAM, gateways: c.Gateways, expose: c.Expose, log: c.Log,
 	}
 	links, err := host.ReadLinks()
 	for _, att := range c.Known {
@@ -107,16 +110,9 @@ func New(c Config) (*Manager, error) {
 	return m, err
 }
 
-// reconnect registers the names of an attachment, and adds its interface to the datapath, after a restart of the daemon or a loss of the
-// interface.
+// reconnect registers the names of an attachment after a restart of the daemon or a loss of the interface.
 func (m *Manager) reconnect(att api.Attachment) {
 	if err := m.Names.Register(att); err != nil {
 		m.log.Warn("name not restored", "attachment", att.ID, "err", err)
-	}
-	if m.Wiring.bridge.Mode != host.ModeDirect {
-		return
-	}
-	if err := m.Wiring.join(att.Port); err != nil {
-		m.log.Warn("port not restored", "attachment", att.ID, "err", err)
 	}
 }

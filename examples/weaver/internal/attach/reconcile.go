@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/internal/device"
 )
@@ -25,22 +24,28 @@ type reconciler struct {
 	timer      *time.Timer // triggers the next pass
 }
 
+// Tasks runs the repairs of the host; [hostnet.Host] implements it.
+type Tasks interface {
+	Maintain(name string, task func(context.Context) (repairs []string, err error))
+	Wake()
+}
+
 // Maintain adds the tasks for the attachments of m to the host's reconciler. The addresses of a
 // container stay reserved for the grace period after its interface has disappeared.
-func Maintain(m *Manager, tasks *host.Reconciler, grace time.Duration) {
+func Maintain(m *Manager, tasks Tasks, grace time.Duration) {
 	newReconciler(m, tasks, grace)
 }
 
-func newReconciler(m *Manager, tasks *host.Reconciler, grace time.Duration) *reconciler {
+func newReconciler(m *Manager, tasks Tasks, grace time.Duration) *reconciler {
 	delay := func(id string, lost, now time.Time) (longest time.Duration) {
 		for _, hook := range m.Hooks.GraceDelay {
 			longest = max(longest, hook(owner.Parse(id), lost, now))
 		}
 		return longest
 	}
-	r := &reconciler{m: m, last: review{grace: grace, delay: delay}, timer: time.AfterFunc(0, tasks.Poke)}
-	tasks.Add("containers", r.ensure)
-	tasks.Add("ended containers", r.reportUnreleased)
+	r := &reconciler{m: m, last: review{grace: grace, delay: delay}, timer: time.AfterFunc(0, tasks.Wake)}
+	tasks.Maintain("containers", r.ensure)
+	tasks.Maintain("ended containers", r.reportUnreleased)
 	return r
 }
 
@@ -59,11 +64,11 @@ type review struct {
 
 // reconcile compares the attachments with the veth devices of the host, and returns the next review. It ignores devices without
 // an attachment and addresses with an unknown owner, because they may belong to a previous installation of Weave Net.
-func reconcile(known []api.Attachment, links host.Links, last review, now time.Time) review {
+func reconcile(known []api.Attachment, ports Ports, last review, now time.Time) review {
 	v := review{grace: last.grace, delay: last.delay, since: map[string]time.Time{}}
 	for _, att := range known {
 		lost, before := last.since[att.ID]
-		if links.Veth(att.Port) {
+		if ports.Has(att.Port) {
 			v.present = append(v.present, att)
 			if before {
 				v.back = append(v.back, att)
@@ -86,21 +91,21 @@ func reconcile(known []api.Attachment, links host.Links, last review, now time.T
 	return v
 }
 
-// ensure is the reconciler task for attachments. It repairs ports, and releases the attachments of removed containers.
-func (r *reconciler) ensure(ctx context.Context) (done device.Changes, err error) {
+// ensure is the reconciler task for attachments. It updates the MTU and the gateway of containers, and releases the attachments of removed containers.
+func (r *reconciler) ensure(ctx context.Context) (done []string, err error) {
 	known, now := r.m.List(), time.Now() // read before the devices, so that new attachments do not seem lost
-	links, err := host.ReadLinks()
+	ports, err := r.m.host.Ports()
 	if err != nil {
 		return nil, err
 	}
-	r.last = reconcile(known, links, r.last, now)
+	r.last = reconcile(known, ports, r.last, now)
 	for _, att := range r.last.back {
 		r.m.WithLock(att, r.m.reconnect)
 	}
 	var errs []error
-	again, mtu := false, r.m.Wiring.bridge.PortMTU(links)
+	again := false
 	for _, att := range r.last.present {
-		changes, busy, err := r.ensurePort(att, links, mtu)
+		changes, busy, err := r.ensureMTU(att)
 		routed, late, errRoute := r.ensureGateway(att)
 		done, errs = append(append(done, changes...), routed...), append(errs, err, errRoute)
 		for _, check := range r.m.Hooks.Check {
@@ -121,49 +126,33 @@ func (r *reconciler) ensure(ctx context.Context) (done device.Changes, err error
 
 // reportUnreleased is a reconciler task that does nothing but report errors of release, such as those of a full disk. After an error, a
 // task pauses, and ensure must not: other containers may need repairs.
-func (r *reconciler) reportUnreleased(context.Context) (device.Changes, error) {
+func (r *reconciler) reportUnreleased(context.Context) ([]string, error) {
 	return nil, r.unreleased
 }
 
-// ensurePort ensures that the host's end of a container's interface is a port of the bridge, and that both ends have the
-// configured MTU. It changes nothing else in the container, which belongs to the container and its runtime. It skips attachments
-// locked by a request.
-func (r *reconciler) ensurePort(att api.Attachment, links host.Links, portMTU int) (done device.Changes, busy bool, err error) {
-	b := r.m.Wiring.bridge
-	want := device.Settings{Name: att.Port, Bridge: b.Name, Hairpin: att.Hairpin, MTU: portMTU, Owner: b.Name}
-	if b.Mode == host.ModeDirect {
-		want.Bridge = ""                     // the datapath restores its ports itself
-		want.Free = links.OnBridge(att.Port) // connected to the bridge by a run in another mode
-	}
-	if att.MTU == b.MTU && want.Fits(links.ByName[att.Port], links.ByName[b.Name].Index) {
+// ensureMTU gives the container's end of an interface the configured MTU if that has changed since the
+// container was attached. It skips attachments locked by a request.
+func (r *reconciler) ensureMTU(att api.Attachment) (done []string, busy bool, err error) {
+	if att.MTU == r.m.mtu {
 		return nil, false, nil
 	}
 	locked := r.m.WithLock(att, func(att api.Attachment) {
-		var changes device.Changes
-		if changes, err = device.Configure(want); len(changes) > 0 {
-			done = append(done, fmt.Sprintf("%s: %v", att.ID, changes))
+		if err = r.resize(att); err == nil {
+			done = []string{fmt.Sprintf("%s: MTU %d in the container", att.ID, r.m.mtu)}
 		}
-		if att.MTU == b.MTU {
-			return
-		}
-		resized := r.resize(att)
-		if resized == nil {
-			done = append(done, fmt.Sprintf("%s: MTU %d in the container", att.ID, b.MTU))
-		}
-		err = errors.Join(err, resized)
 	})
 	if errors.Is(err, device.ErrNoDevice) && !Present(att) { // removed in the meantime
-		return done, true, nil
+		return nil, true, nil
 	}
 	return done, !locked, err
 }
 
 // resize sets the container's end of an interface to the configured MTU, and stores it.
 func (r *reconciler) resize(att api.Attachment) error {
-	if err := device.SetContainerMTU(att.NetNS, att.Port, r.m.Wiring.bridge.MTU); err != nil {
+	if err := device.SetContainerMTU(att.NetNS, att.Port, r.m.mtu); err != nil {
 		return err
 	}
-	att.MTU = r.m.Wiring.bridge.MTU
+	att.MTU = r.m.mtu
 	return r.m.Put(att)
 }
 

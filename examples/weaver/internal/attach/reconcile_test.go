@@ -1,20 +1,21 @@
 package attach
 
 import (
+	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
 )
 
 func newManager(t *testing.T, c Config) *Manager {
-	c.Bridge, c.Log = &host.Bridge{}, slog.New(slog.DiscardHandler)
+	c.Host, c.Log = new(hostnettest.Fake), slog.New(slog.DiscardHandler)
 	m, err := New(c)
 	require.NoError(t, err)
 	return m
@@ -57,12 +58,8 @@ func TestReconcile(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			links := host.Links{ByName: map[string]device.Link{}}
-			for _, l := range tt.links {
-				links.ByName[l] = device.Link{Name: l, Kind: "veth"}
-			}
 			delay := func(string, time.Time, time.Time) time.Duration { return tt.delay }
-			v := reconcile(tt.known, links, review{since: tt.since, grace: grace, delay: delay}, start)
+			v := reconcile(tt.known, slices.Sorted(slices.Values(tt.links)), review{since: tt.since, grace: grace, delay: delay}, start)
 			require.Equal(t, tt.present, ids(v.present))
 			require.Equal(t, tt.back, ids(v.back))
 			require.Equal(t, tt.lost, ids(v.lost))
@@ -90,15 +87,19 @@ func TestReleaseReportsError(t *testing.T) {
 func TestFullDisk(t *testing.T) {
 	s, err := store.Open(store.Prefix(t.TempDir()))
 	require.NoError(t, err)
-	tasks := host.NewReconciler(slog.New(slog.DiscardHandler))
+	tasks := new(taskList)
 	r := newReconciler(newManager(t, Config{Store: s, Known: []api.Attachment{{ID: "ended", Port: "none"}}}), tasks, 0)
 	require.NoError(t, s.Close()) // no write succeeds
-	now := time.Now()
-	tasks.Pass(t.Context(), now)
-	_, faults := tasks.Status()
-	require.Len(t, faults, 1)
-	require.Contains(t, faults[0], "release container ended")
-	r.m.attached["other"] = api.Attachment{ID: "other", Port: "none"}
-	tasks.Pass(t.Context(), now)
-	require.Contains(t, r.last.since, "other")
+	_, err = (*tasks)[0](t.Context())
+	require.NoError(t, err, "an error would make the task back off")
+	_, err = (*tasks)[1](t.Context())
+	require.ErrorContains(t, err, "release container ended")
+	require.Contains(t, r.last.since, "ended")
 }
+
+type taskList []func(context.Context) ([]string, error)
+
+func (l *taskList) Maintain(_ string, task func(context.Context) ([]string, error)) {
+	*l = append(*l, task)
+}
+func (l *taskList) Wake() {}

@@ -4,82 +4,41 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
-	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/device"
 )
 
-// datapathTimeout limits the time for adding a port to the kernel datapath.
-const datapathTimeout = 5 * time.Second
+// Ports is the sorted list of the attachments' ports that exist, as [hostnet.Attacher] returns it.
+type Ports []string
 
-// Wiring creates and removes the veth pairs of attachments.
-type Wiring struct {
-	bridge     *host.Bridge
-	datapath   *fastdp.Datapath
-	reconciler *host.Reconciler
+// Has reports whether a port exists.
+func (p Ports) Has(port string) bool {
+	_, found := slices.BinarySearch(p, port)
+	return found
 }
 
-// create creates the interface or completes an existing one, and returns its MAC address. It is the last step, and reverses itself
-// if it fails.
-func (w *Wiring) create(ctx context.Context, att api.Attachment, noMulticast bool, undo *rollback) (string, error) {
-	b := w.bridge
-	portMTU, err := b.ReadPortMTU()
-	if err != nil {
-		return "", err
-	}
-	to := device.Attachment{
-		Bridge: b.Name, NetNS: att.NetNS, HostName: att.Port, Interface: att.Interface,
-		MTU: b.MTU, PortMTU: portMTU, Addresses: att.Addresses, Gateway: att.Gateway,
-		NoMulticastRoute: noMulticast, Hairpin: att.Hairpin, Owner: b.Name,
-	}
-	if b.Mode == host.ModeDirect {
-		to.Join = func(port string) error {
-			undo.add(func(ctx context.Context) error { return w.datapath.RemovePort(ctx, port) })
-			return w.join(port)
-		}
-	}
-	done, err := device.Attach(ctx, to)
-	if errors.Is(err, device.ErrNoDevice) { // the bridge has just been removed
-		w.reconciler.Pass(ctx, time.Now())
-		done, err = device.Attach(ctx, to)
-	}
-	return done.MAC.String(), err
+// wire creates the interface or completes an existing one, and returns its MAC address. It undoes
+// its changes if it fails.
+func (m *Manager) wire(ctx context.Context, att api.Attachment, noMulticast bool) (string, error) {
+	mac, err := m.host.Attach(ctx, hostnet.Attachment{
+		Port: att.Port, NetNS: att.NetNS, Interface: att.Interface, Addresses: att.Addresses, Gateway: att.Gateway,
+		NoMulticastRoute: noMulticast, Hairpin: att.Hairpin,
+	})
+	return mac.String(), err
 }
 
-// Remove removes a veth pair, given the name of the host's end. There may be none.
-func (w *Wiring) Remove(ctx context.Context, port string) error {
+// unwire removes a veth pair, given the name of the host's end. There may be none.
+func (m *Manager) unwire(ctx context.Context, port string) error {
 	if port == "" {
 		return nil
 	}
-	var err error
-	if w.bridge.Mode == host.ModeDirect {
-		err = w.datapath.RemovePort(ctx, port)
-	}
-	return errors.Join(err, device.RemovePair(port))
-}
-
-// Prepare creates the veth pair of an attachment and leaves the container's end, named iface, on the
-// host, for a runtime that moves it itself. It returns the MAC address of that end.
-func (w *Wiring) Prepare(port, iface string, mac net.HardwareAddr, portMTU int) (net.HardwareAddr, error) {
-	b := w.bridge
-	to := device.Attachment{Bridge: b.Name, HostName: port, Interface: iface, MAC: mac, MTU: b.MTU, PortMTU: portMTU, Owner: b.Name}
-	if b.Mode == host.ModeDirect {
-		to.Join = w.join
-	}
-	return device.Prepare(to)
-}
-
-// join adds the host's end of a veth pair to the datapath.
-func (w *Wiring) join(port string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), datapathTimeout)
-	defer cancel()
-	return w.datapath.AddPort(ctx, port)
+	return m.host.Detach(ctx, port)
 }
 
 const (
@@ -93,8 +52,8 @@ func awaitEnd(ctx context.Context, old api.Attachment) error {
 	late := time.NewTimer(tidyTime)
 	defer late.Stop()
 	for {
-		if links, err := host.ReadLinks(); err != nil || !links.Veth(old.Port) {
-			return err
+		if !Present(old) {
+			return nil
 		}
 		select {
 		case <-tick.C:
@@ -109,8 +68,11 @@ func awaitEnd(ctx context.Context, old api.Attachment) error {
 // Present reports whether the interface of an attachment exists. It reads the present state, since a request may have created it
 // meanwhile.
 func Present(att api.Attachment) bool {
-	links, err := host.ReadLinks()
-	return err != nil || links.Veth(att.Port)
+	if att.Port == "" {
+		return false
+	}
+	link, err := device.Lookup(att.Port)
+	return link.Kind == "veth" || err != nil && !errors.Is(err, device.ErrNoDevice)
 }
 
 // survivors returns the devices of this host, without those of containers that have ended: the kernel removes these some time later.
@@ -136,9 +98,9 @@ func Gone(path string) bool {
 }
 
 // Missing returns the attachments that have lost their interface. Those of containers that have ended are no fault.
-func Missing(list []api.Attachment, links host.Links) (ids []string) {
+func Missing(list []api.Attachment, ports Ports) (ids []string) {
 	for _, att := range list {
-		if !links.Veth(att.Port) && !Gone(att.NetNS) {
+		if !ports.Has(att.Port) && !Gone(att.NetNS) {
 			ids = append(ids, att.ID)
 		}
 	}
@@ -161,3 +123,6 @@ func Connected(s *store.Store) ([]api.Attachment, error) {
 	links, err := host.ReadLinks()
 	return slices.DeleteFunc(known, func(att api.Attachment) bool { return !links.Veth(att.Port) }), err
 }
+
+// MTU returns the MTU of new interfaces.
+func (m *Manager) MTU() int { return m.mtu }

@@ -8,8 +8,10 @@ package core
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"net/netip"
@@ -17,7 +19,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/control"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
 	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
 	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
@@ -25,7 +26,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/examples/weaver/internal/targets"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/boltfile"
+	"github.com/overweave/overweave/internal/wiring"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/sleeve"
@@ -41,7 +44,7 @@ func Run(ctx context.Context, c Config, features ...Feature) (err error) {
 		return err
 	}
 	d := &daemon{features: features}
-	d.Startup, d.Reconciler = Startup{Config: c, Log: c.Log}, host.NewReconciler(c.Log)
+	d.Startup = Startup{Config: c, Log: c.Log}
 	defer func() { err = errors.Join(err, d.close()) }()
 	if err := d.open(); err != nil {
 		return advise(err)
@@ -54,6 +57,7 @@ type daemon struct {
 	Services
 	features []Feature
 
+	bridgeLock  io.Closer    // held until the host is opened, which takes the lock itself
 	control     net.Listener // nil if there is no control socket
 	peers       net.Listener
 	sleeve      *sleeve.Overlay
@@ -94,11 +98,12 @@ func (d *daemon) openStore() (err error) {
 // chooses the peer name, which a feature may have imported.
 func (d *daemon) openSockets() error {
 	c := &d.Config
-	lock, err := host.Lock(c.Bridge)
+	lock, err := wiring.Lock(c.Bridge)
 	if err != nil {
 		return err
 	}
-	d.OnClose(lock.Close)
+	d.bridgeLock = lock
+	d.closeSocket(lock)
 	if c.HTTPAddr != "" {
 		if d.control, err = control.Listen(c.HTTPAddr); err != nil {
 			return err
@@ -148,20 +153,29 @@ func (d *daemon) survey() (err error) {
 
 // openBridge opens the bridge, connects it to the overlays and restores the host's addresses on it.
 func (d *daemon) openBridge() error {
-	attached, err := attach.Connected(d.Store)
+	c := d.Config
+	state, err := json.Marshal(d.Store.Wiring())
 	if err != nil {
 		return err
 	}
-	c, mac := d.Config, d.Config.Name.Bytes()
-	d.Bridge, err = host.Open(host.Config{
-		Name: c.Bridge, MAC: mac[:], Mode: c.Mode, MTU: c.MTU, NoTAP: c.NoTAP,
-		Wiring: d.Store.Wiring(), Save: d.Store.SetWiring, Attached: attached,
-	}, d.Reconciler)
-	if err != nil {
+	config := hostnet.Config{
+		Self: c.Name, Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP, PeerPort: c.Port,
+		DockerBridge: d.DockerBridge, AllowDockerBridge: d.AllowDockerBridge,
+		NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
+		State: state, SaveState: d.Store.SetWiringJSON, Log: d.Log,
+	}
+	for _, att := range d.found.Known {
+		config.Attached = append(config.Attached, hostnet.Attachment{Port: att.Port, Hairpin: att.Hairpin})
+	}
+	if err := d.bridgeLock.Close(); err != nil {
 		return err
 	}
+	if d.Host, err = hostnet.Open(config); err != nil {
+		return err
+	}
+	d.Mode = d.Host.Status().Mode
 	d.Plane, err = dataplane.Open(dataplane.Config{
-		Self: c.Name, Sleeve: d.sleeve, Bridge: d.Bridge, TunnelPort: c.tunnelPort(),
+		Self: c.Name, Sleeve: d.sleeve, Host: d.Host,
 		Encrypt: len(c.Password) > 0, Overlays: c.Overlays, NoSnooping: c.NoMulticastSnooping, Log: d.Log,
 	})
 	if err != nil {
@@ -170,7 +184,7 @@ func (d *daemon) openBridge() error {
 	d.OnClose(d.Plane.Close)
 	d.Hooks.Report = append(d.Hooks.Report, d.Plane.Report)
 	d.HostAddrs, err = hostaddr.Open(hostaddr.Config{
-		Bridge: d.Bridge, Reconciler: d.Reconciler, Store: d.Store,
+		Bridge: c.Bridge, Adopted: d.Host.Status().Adopted, Store: d.Store,
 		Range: c.Range, Expose: c.Expose, Fresh: d.fresh, Imported: d.Import != nil,
 	})
 	return err
@@ -226,20 +240,22 @@ func (d *daemon) buildAttachments() (err error) {
 		return err
 	}
 	d.Attachments, err = attach.New(attach.Config{
-		Store: d.Store, Known: d.found.Known, Bridge: d.Bridge, Datapath: d.Plane.Datapath, Reconciler: d.Reconciler,
+		Store: d.Store, Known: d.found.Known, Host: d.Host, Bridge: c.Bridge, MTU: d.Host.Status().MTU,
 		IPAM: d.IPAM, Names: d.Names, Domain: c.DNSDomain, Gateways: d.HostAddrs, Expose: c.Expose, Log: d.Log,
 	})
 	if err != nil {
 		return err
 	}
-	d.Bridge.Attached = d.Attachments.List
 	if err := restoreNames(&d.Services); err != nil {
 		return err
 	}
-	if err := openFirewall(&d.Services); err != nil {
-		return err
-	}
-	attach.Maintain(d.Attachments, d.Reconciler, c.Grace)
+	d.Attachments.Extras = attach.NewExtras(attach.ExtraConfig{
+		Table: d.Attachments.Table, Actual: d.Host.ContainerAddresses, Gateways: d.HostAddrs,
+		IPAM: d.IPAM, Range: c.Range, Nickname: c.Nickname, Log: d.Log,
+	})
+	d.Hooks.Report = append(d.Hooks.Report, d.Attachments.Extras.Report)
+	openFirewall(&d.Services)
+	attach.Maintain(d.Attachments, d.Host, c.Grace)
 	return nil
 }
 
@@ -273,7 +289,9 @@ func (d *daemon) run(ctx context.Context) error {
 	defer cancel()
 	context.AfterFunc(engines.Context(), cancel)
 	front := rungroup.New(ctx)
-	front.Service("host state", d.Reconciler.Run)
+	front.Service("host state", d.Host.Run)
+	front.Service("underlay routes", d.HostAddrs.Run)
+	front.Task("extra addresses", d.Attachments.Extras.Run)
 	keeper := &hostaddr.Keeper{Set: d.HostAddrs, Self: d.Config.Name, Expose: d.Config.Expose, IPAM: d.IPAM, Names: d.Names, Log: d.Log}
 	former := keeper.Former() // before clients can allocate more
 	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
@@ -293,6 +311,12 @@ func (d *daemon) run(ctx context.Context) error {
 func advise(err error) error {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		return fmt.Errorf("%w; run it as root", err)
+	}
+	if errors.Is(err, hostnet.ErrInUse) {
+		return fmt.Errorf("%w; choose another name with --weave-bridge", err)
+	}
+	if errors.Is(err, wiring.ErrLeftover) {
+		return fmt.Errorf("%w, which `weaver reset` removes", err)
 	}
 	if errors.Is(err, boltfile.ErrDamaged) || errors.Is(err, ipam.ErrCorrupt) {
 		return fmt.Errorf("%w; restore the file from a backup, or move it away to start without it", err)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
 	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
 	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
@@ -20,6 +19,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/examples/weaver/internal/targets"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 )
@@ -51,6 +51,9 @@ type Startup struct {
 	Store  *store.Store
 	// Import may be set by a Preparer to give a new peer the name and addresses of its predecessor.
 	Import *store.Import
+	// DockerBridge and AllowDockerBridge may be set by a Preparer; see hostnet.Config.
+	DockerBridge      string
+	AllowDockerBridge bool
 
 	closers []func() error
 }
@@ -99,8 +102,8 @@ func (s *Startup) close() error {
 type Services struct {
 	Startup
 
-	Reconciler  *host.Reconciler
-	Bridge      *host.Bridge
+	Host        *hostnet.Host
+	Mode        hostnet.Mode // in use; Config.Mode may be empty
 	Plane       *dataplane.Plane
 	Router      *mesh.Router
 	Targets     *targets.List
@@ -111,9 +114,6 @@ type Services struct {
 	Attachments *attach.Manager // has the hooks for attaching and detaching
 	Adopted     []attach.Adopted
 	Mux         *http.ServeMux // routes of the control socket
-
-	// DockerBridge is the name of Docker's bridge, if a feature has set it in Init.
-	DockerBridge string
 
 	Hooks Hooks
 }

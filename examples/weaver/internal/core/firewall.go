@@ -1,28 +1,32 @@
 package core
 
 import (
+	"context"
 	"net/netip"
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/examples/weaver/internal/underlay"
 	"github.com/overweave/overweave/ipam"
 )
 
-// openFirewall raises the kernel's neighbour limits, creates the firewall rules and keeps them in
-// place.
-func openFirewall(s *Services) error {
-	host.RaiseNeighbourLimits(s.Config.Range, s.Log)
-	firewall, err := host.OpenFirewall(s.Bridge, !s.Config.NoMasquerade, func() host.Exposed {
-		e := s.HostAddrs.Subnets()
-		if s.Config.NoMasqueradeLocal {
-			e.Local = localAddresses(s.Attachments.List(), s.IPAM)
-		}
-		return e
-	})
-	s.Hooks.Report = append(s.Hooks.Report, func(r *api.Report) { r.Bridge.Firewall = firewall.Status() })
-	return err
+// openFirewall raises the kernel's neighbour limits, and applies the host's addresses together with
+// the firewall rules and routes that depend on them.
+func openFirewall(s *Services) {
+	c := s.Config
+	host.RaiseNeighbourLimits(c.Range, s.Log)
+	routing := hostaddr.Routing{
+		Expose: s.Host.Expose, Masquerade: !c.NoMasquerade,
+		Underlay: underlay.New(underlay.Config{Bridge: c.Bridge, Targets: s.Targets.Current, Mesh: s.Router.Status, ResolvConf: c.ResolvConf}),
+	}
+	if c.NoMasqueradeLocal {
+		routing.Local = func() []netip.Addr { return localAddresses(s.Attachments.List(), s.IPAM) }
+		s.Host.Maintain("local addresses", func(context.Context) ([]string, error) { return nil, s.HostAddrs.Refresh() })
+	}
+	s.HostAddrs.Start(routing)
 }
 
 // localAddresses returns the addresses of the containers on this host. It includes allocated

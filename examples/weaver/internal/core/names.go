@@ -14,7 +14,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
 	"github.com/overweave/overweave/examples/weaver/internal/targets"
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -70,7 +69,7 @@ func openDNSServer(s *Services) (*dnsserver.Server, error) {
 	}
 	c.Addresses = func() ([]netip.AddrPort, error) { return bridgeDNSAddresses(s) }
 	server, err := dnsserver.New(c)
-	s.Reconciler.Add("DNS listen addresses", func(context.Context) (device.Changes, error) { return nil, server.Rebind() })
+	s.Host.Maintain("DNS listen addresses", func(context.Context) ([]string, error) { return nil, server.Rebind() })
 	return server, err
 }
 

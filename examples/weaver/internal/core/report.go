@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
+	"github.com/overweave/overweave/internal/device"
 )
 
 // Report returns the complete state of the daemon.
@@ -25,9 +25,10 @@ func (s *Services) Report() api.Report {
 
 // Overview is like Report, but omits the DNS records, of which there may be very many.
 func (s *Services) Overview() api.Report {
+	attachments := s.Attachments.List()
 	r := api.Report{
-		Version: s.Config.Version, Router: s.Router.Status(), Bridge: bridgeStatus(s),
-		Attachments: s.Attachments.List(), Targets: s.Targets.Current(), Gaps: slices.Clone(s.Config.Gaps),
+		Version: s.Config.Version, Router: s.Router.Status(), Bridge: bridgeStatus(s, attachments),
+		Attachments: attachments, Targets: s.Targets.Current(), Gaps: slices.Clone(s.Config.Gaps),
 	}
 	if s.IPAM != nil {
 		st := s.IPAM.Status()
@@ -51,18 +52,23 @@ func replaced(pid string) bool {
 }
 
 // bridgeStatus returns the actual state of the host, not the configured one.
-func bridgeStatus(s *Services) api.BridgeStatus {
-	b := s.Bridge
-	st := api.BridgeStatus{Name: b.Name, Mode: string(b.Mode), Port: b.Kind, PortNote: b.Note}
+func bridgeStatus(s *Services, attachments []api.Attachment) api.BridgeStatus {
+	h := s.Host.Status()
+	st := api.BridgeStatus{
+		Name: h.Bridge, Mode: string(h.Mode), Port: h.Port, PortNote: h.Fallback, Repairs: h.Repairs, Faults: h.Faults,
+		Firewall: api.FirewallStatus{
+			Exposed: h.Firewall.Exposed, Masquerade: !s.Config.NoMasquerade, Repairs: h.Firewall.Repairs, Trouble: h.Firewall.Warnings,
+		},
+	}
 	st.Addresses, st.Trouble = s.HostAddrs.Actual()
-	st.Repairs, st.Faults = s.Reconciler.Status()
-	links, err := host.ReadLinks()
+	bridge, _ := device.Lookup(h.Bridge) // the faults say so if it is missing
+	st.MTU = bridge.MTU
+	ports, err := s.Host.Ports()
 	if err != nil {
 		st.Faults = append(st.Faults, err.Error())
 		return st
 	}
-	st.MTU = links.ByName[b.Name].MTU
-	st.Missing = slices.DeleteFunc(attach.Missing(s.Attachments.List(), links), s.Attachments.Working)
+	st.Missing = slices.DeleteFunc(attach.Missing(attachments, ports), s.Attachments.Working)
 	return st
 }
 

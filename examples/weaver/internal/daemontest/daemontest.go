@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
@@ -36,9 +36,9 @@ func Store(t *testing.T) *store.Store {
 	return s
 }
 
-// Attachments returns a Manager for a bridge that does not exist. The allocator may be nil.
+// Attachments returns a Manager for a host without containers. The allocator may be nil.
 func Attachments(t *testing.T, allocator *ipam.Allocator, known ...api.Attachment) *attach.Manager {
-	m, err := attach.New(attach.Config{Known: known, Bridge: &host.Bridge{Name: "none"}, IPAM: allocator, Log: slog.New(slog.DiscardHandler)})
+	m, err := attach.New(attach.Config{Known: known, Host: new(hostnettest.Fake), IPAM: allocator, Log: slog.New(slog.DiscardHandler)})
 	check(t, err)
 	return m
 }

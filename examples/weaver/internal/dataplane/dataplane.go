@@ -3,7 +3,6 @@
 package dataplane
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,10 +10,11 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -25,11 +25,10 @@ import (
 type Config struct {
 	Self       peer.Name
 	Sleeve     *sleeve.Overlay
-	Bridge     *host.Bridge // closed by the Plane
-	TunnelPort uint16       // UDP port of the kernel's tunnels
-	Encrypt    bool         // the mesh has a password
-	Overlays   []string     // overlays to offer; empty means all that are available
-	NoSnooping bool         // flood all multicast groups
+	Host       *hostnet.Host // closed by the Plane
+	Encrypt    bool          // the mesh has a password
+	Overlays   []string      // overlays to offer; empty means all that are available
+	NoSnooping bool          // flood all multicast groups
 	Log        *slog.Logger
 }
 
@@ -60,10 +59,10 @@ func (p *Plane) build() (err error) {
 	}
 	overlays := p.overlays()
 	if len(overlays) == 0 {
-		return fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Overlays, ", "), c.Bridge.Mode)
+		return fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Overlays, ", "), c.Host.Status().Mode)
 	}
 	p.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{
-		Self: c.Self, Overlays: overlays, Port: c.Bridge.Port, Forwarder: forwarder,
+		Self: c.Self, Overlays: overlays, Port: c.Host.Port(), Forwarder: forwarder,
 		Announce: p.announceGroups, NoSnooping: c.NoSnooping, Log: c.Log,
 	})
 	return err
@@ -120,34 +119,25 @@ func (p *Plane) announceGroups(m overlay.Memberships) {
 
 // buildDatapath creates the part for the kernel's datapath, with ESP if there is a password and the kernel supports it.
 func (p *Plane) buildDatapath(f *overlay.Forwarder) (err error) {
-	b := p.cfg.Bridge
-	if b.Datapath == "" {
+	if p.cfg.Host.Status().Mode == hostnet.ModeBridge {
 		return nil
-	}
-	c := fastdp.Config{
-		Self: p.cfg.Self, Forwarder: f, Name: b.Datapath, Port: p.cfg.TunnelPort, MTU: b.MTU, UserPort: b.TAP(),
-		HostPort: b.Mode == host.ModeDirect, Log: p.cfg.Log,
 	}
 	if err := p.buildProtector(); err != nil {
 		return err
 	}
+	c := fastdp.Config{Forwarder: f}
 	if p.protector != nil {
 		c.Protector = p.protector
 	}
-	if p.Datapath, err = fastdp.New(c); err != nil {
-		return err
-	}
-	if b.Mode == host.ModeBridged {
-		return p.Datapath.AddPort(context.Background(), b.DatapathPair()) // it does not run yet, so this does not block
-	}
-	return nil
+	p.Datapath, err = p.cfg.Host.NewDatapath(c)
+	return err
 }
 
-// buildProtector creates the part that encrypts tunnels with ESP. If the kernel has no ESP, encrypted links use overlays in user
-// space. Without a password, it removes the encryption of a previous run with one.
+// buildProtector creates the part that encrypts tunnels with ESP. If the kernel has no ESP, encrypted
+// links use overlays in user space.
 func (p *Plane) buildProtector() error {
 	if !p.cfg.Encrypt {
-		return host.EndEncryption(p.cfg.Bridge.Datapath, p.cfg.TunnelPort)
+		return nil
 	}
 	kernel, err := ipsec.OpenKernel()
 	if err == nil {
@@ -156,20 +146,23 @@ func (p *Plane) buildProtector() error {
 	}
 	if err != nil {
 		p.cfg.Log.Warn("kernel cannot encrypt tunnels, links use sleeve", "err", err)
-		if p.xfrm == nil {
-			return nil
-		}
-		return host.EndEncryption(p.cfg.Bridge.Datapath, p.cfg.TunnelPort) // it would drop unencrypted frames to hosts in trusted subnets
+		return nil
 	}
 	p.protector, err = ipsec.New(ipsec.Config{Kernel: kernel, Log: p.cfg.Log})
 	return err
 }
 
+// removed reports whether a datapath is known to be gone, and its tunnels with it.
+func removed(datapath string) bool {
+	exists, err := device.Exists(datapath)
+	return !exists && err == nil
+}
+
 // Close closes the bridge. It removes the encryption only if the tunnels were removed. Otherwise both stay for the next
 // daemon.
 func (p *Plane) Close() error {
-	errs := []error{p.cfg.Bridge.Close()}
-	if p.protector != nil && p.cfg.Bridge.TunnelsRemoved() {
+	errs := []error{p.cfg.Host.Close()}
+	if p.protector != nil && removed(p.cfg.Host.Status().Datapath) {
 		for _, port := range p.protector.Status().Ports { // including tunnels to peers with a different port
 			errs = append(errs, p.protector.Release(port))
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
@@ -46,7 +47,7 @@ func TestFreeExposures(t *testing.T) {
 	}
 	exposed := allocate("10.32.1.0/24")
 	allocate("10.32.2.0/24") // removed since
-	k := &Keeper{IPAM: allocator, Set: &Set{poke: func() {}, device: "none", list: []exposure{{Address: exposed}}}}
+	k := &Keeper{IPAM: allocator, Set: &Set{device: "none", list: []exposure{{Address: exposed}}}}
 	former := k.Former()
 	fresh := allocate("10.32.3.0/24")
 	require.NoError(t, k.freeExposures(t.Context(), former))
@@ -91,11 +92,11 @@ func TestExposedHostReturns(t *testing.T) {
 		k.IPAM, _ = start(2, 2, store, ipam.Holding{Owner: owner.HostID, Addr: lost}, ipam.Holding{Owner: owner.HostID, Addr: kept})
 		var saved []exposure
 		save := func(list []exposure) error { saved = list; return nil }
-		k.Set = &Set{poke: func() {}, device: "none", list: []exposure{{Address: kept}}, save: save}
+		k.Set = &Set{routing: Routing{Expose: func(hostnet.Exposure) error { return nil }}, device: "none", list: []exposure{{Address: kept}}, save: save}
 		require.NoError(t, k.replaceLost(ctx))
 		require.Empty(t, saved)
 		k.Set.list = []exposure{{Address: lost, Routed: true}}
-		require.ErrorContains(t, k.replaceLost(ctx), "device none")
+		require.NoError(t, k.replaceLost(ctx))
 		require.Len(t, saved, 1)
 		require.Equal(t, exposure{Address: owner.Addresses(k.IPAM, owner.HostID)[0], Routed: true}, saved[0])
 		require.NotEqual(t, lost, saved[0].Address)

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
@@ -21,13 +20,13 @@ const keyExposures = "exposures"
 
 // Config configures a Set.
 type Config struct {
-	Bridge     *host.Bridge
-	Reconciler *host.Reconciler
-	Store      *store.Store
-	Range      netip.Prefix
-	Expose     bool // the value of --expose
-	Fresh      bool // there was no state file
-	Imported   bool // another program has managed the bridge since the last run
+	Bridge   string
+	Adopted  bool // a previous run created the bridge
+	Store    *store.Store
+	Range    netip.Prefix
+	Expose   bool // the value of --expose
+	Fresh    bool // there was no state file
+	Imported bool // another program has managed the bridge since the last run
 }
 
 // exposure is an address of this host on the overlay.
@@ -44,10 +43,10 @@ type exposure struct {
 // Set maintains the host's addresses on the overlay. It stores them, so that they can be restored after the bridge was
 // removed, and removed when they are no longer configured.
 type Set struct {
-	device string       // the bridge
-	within netip.Prefix // the range
-	save   func([]exposure) error
-	poke   func() // asks the reconciler to update the firewall
+	device  string       // the bridge
+	within  netip.Prefix // the range
+	save    func([]exposure) error
+	routing Routing // set by Start
 
 	changing sync.Mutex // held while addresses are added to or removed from the bridge; locked before mu
 	mu       sync.Mutex // guards the fields below
@@ -68,7 +67,7 @@ func Open(c Config) (*Set, error) {
 			return nil, err
 		}
 	}
-	e := &Set{device: c.Bridge.Name, within: c.Range, save: func(list []exposure) error { return c.Store.Set(keyExposures, list) }, poke: c.Reconciler.Poke}
+	e := &Set{device: c.Bridge, within: c.Range, save: func(list []exposure) error { return c.Store.Set(keyExposures, list) }}
 	for _, x := range list {
 		stays := !x.Flag || c.Expose && c.Range.Contains(x.Address.Addr())
 		if !stays || x.Bridge != e.device {
@@ -86,60 +85,36 @@ func Open(c Config) (*Set, error) {
 			return nil, err
 		}
 	}
-	if err := c.Reconciler.Start("addresses of the host", e.ensure); err != nil {
-		c.Reconciler.Add("addresses of the host", e.ensure) // the task reports the error and tries again
-	}
 	return e, nil
 }
 
 // findExposures returns the addresses of the bridge: as they are stored, and others in the range. These belong to --expose if a version
 // created the bridge that did not store them, and otherwise to Weave Net, or to a daemon whose state file is lost.
 func findExposures(c Config, stored []exposure) (list []exposure, err error) {
-	addrs, err := device.Addresses(c.Bridge.Name)
-	flag := c.Bridge.Adopted && !c.Imported && (c.Expose || !c.Fresh)
+	addrs, err := device.Addresses(c.Bridge)
+	flag := c.Adopted && !c.Imported && (c.Expose || !c.Fresh)
 	for _, addr := range addrs {
 		if i := slices.IndexFunc(stored, func(x exposure) bool { return x.Address == addr }); i >= 0 {
 			list = append(list, stored[i])
 		} else if c.Range.Contains(addr.Addr()) {
-			list = append(list, exposure{Address: addr, Bridge: c.Bridge.Name, Flag: flag})
+			list = append(list, exposure{Address: addr, Bridge: c.Bridge, Flag: flag})
 		}
 	}
 	return list, err
 }
 
-// ensure adds missing addresses to the bridge.
-func (e *Set) ensure(context.Context) (done device.Changes, err error) {
-	e.changing.Lock()
-	defer e.changing.Unlock()
-	var errs []error
-	for _, addr := range e.Addresses() {
-		changes, err := device.AddAddress(e.device, addr)
-		done, errs = append(done, changes...), append(errs, err)
-	}
-	return done, errors.Join(errs...)
-}
-
 // Addresses returns the configured addresses.
-func (e *Set) Addresses() (list []netip.Prefix) {
+func (e *Set) Addresses() []netip.Prefix {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, x := range e.list {
+	return addressesOf(e.list)
+}
+
+func addressesOf(exposures []exposure) (list []netip.Prefix) {
+	for _, x := range exposures {
 		list = append(list, x.Address)
 	}
 	return list
-}
-
-// Subnets returns the subnets of the configured addresses.
-func (e *Set) Subnets() (subnets host.Exposed) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, x := range e.list {
-		subnets.Subnets = append(subnets.Subnets, x.Address.Masked())
-		if x.Routed {
-			subnets.Routed = append(subnets.Routed, x.Address.Masked())
-		}
-	}
-	return subnets
 }
 
 // Actual returns the addresses that the bridge has, and why others are missing.
@@ -227,7 +202,6 @@ func (e *Set) RemoveAll() error { return e.change(func([]exposure) []exposure { 
 
 // change replaces the list by the one that edit returns. It stores the new list before it changes the bridge.
 func (e *Set) change(edit func([]exposure) []exposure) error {
-	defer e.poke()
 	e.changing.Lock()
 	defer e.changing.Unlock()
 	e.mu.Lock()
@@ -237,21 +211,15 @@ func (e *Set) change(edit func([]exposure) []exposure) error {
 	if err := e.save(list); err != nil {
 		return err
 	}
-	for _, x := range list {
-		if _, err := device.AddAddress(e.device, x.Address); err != nil {
-			return err
-		}
+	e.routing.Underlay.Update(context.Background(), addressesOf(list))
+	if err := e.apply(list); err != nil {
+		_ = e.apply(old) // the first error is the cause
+		return err
 	}
 	e.mu.Lock()
+	defer e.mu.Unlock()
 	e.list = list
-	e.mu.Unlock()
-	var errs []error
-	for _, x := range old {
-		if !slices.ContainsFunc(list, func(y exposure) bool { return x.Address == y.Address }) {
-			errs = append(errs, device.RemoveAddress(e.device, x.Address))
-		}
-	}
-	return errors.Join(errs...)
+	return nil
 }
 
 func (e *Set) setTrouble(err error) {

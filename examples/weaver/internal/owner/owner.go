@@ -17,6 +17,10 @@ const reserved = "weave:"
 // HostID is the ID that owns the host's own addresses on the overlay.
 const HostID = reserved + "expose"
 
+// ExtraPrefix and the ID of an attachment form the owner of the addresses that a container has added
+// to its interface by itself.
+const ExtraPrefix = reserved + "extra:"
+
 // Kind says what sort of thing owns an address.
 type Kind uint8
 

@@ -118,6 +118,9 @@ func (s *Store) Wiring() (w host.Wiring) {
 // SetWiring stores the list of parts that daemons have created on this host.
 func (s *Store) SetWiring(w host.Wiring) error { return s.Set(keyWiring, w) }
 
+// SetWiringJSON is like SetWiring for the encoded list that package hostnet provides.
+func (s *Store) SetWiringJSON(data []byte) error { return s.Set(keyWiring, json.RawMessage(data)) }
+
 // Attachments returns all stored attachments.
 func (s *Store) Attachments() (out []api.Attachment, err error) {
 	if s == nil {

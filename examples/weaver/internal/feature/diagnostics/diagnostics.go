@@ -15,7 +15,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/diagnosis"
 	"github.com/overweave/overweave/examples/weaver/events"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
@@ -89,7 +88,7 @@ func (f *Feature) Prepare(s *core.Startup) (err error) {
 func (f *Feature) Init(s *core.Services) (err error) {
 	f.service, err = diagnosis.New(diagnosis.Config{
 		Version: s.Config.Version, Bus: s.Router, Switch: s.Plane.Switch, Policies: f.policies(),
-		Report: withoutEnded(s.Report), Overview: withoutEnded(s.Overview), Log: s.Log, History: f.history,
+		Report: withoutEnded(s.Host.Ports, s.Report), Overview: withoutEnded(s.Host.Ports, s.Overview), Log: s.Log, History: f.history,
 	})
 	if err != nil {
 		return err
@@ -139,16 +138,15 @@ func pageToken(s *store.Store) (token string) {
 }
 
 // withoutEnded returns a function that leaves out of reports the containers that have ended, whose addresses are still reserved.
-func withoutEnded(report func() api.Report) func() api.Report {
+func withoutEnded(listPorts func() ([]string, error), report func() api.Report) func() api.Report {
 	return func() api.Report {
 		r := report()
-		links, err := host.ReadLinks()
+		ports, err := listPorts()
 		if err != nil {
 			return r
 		}
 		r.Attachments = slices.DeleteFunc(r.Attachments, func(att api.Attachment) bool {
-			_, exists := links.ByName[att.Port]
-			return !exists && attach.Gone(att.NetNS)
+			return !attach.Ports(ports).Has(att.Port) && attach.Gone(att.NetNS)
 		})
 		return r
 	}

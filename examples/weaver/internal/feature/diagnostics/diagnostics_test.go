@@ -6,7 +6,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 )
@@ -14,13 +13,14 @@ import (
 // TestMissing checks that the end of a container is no fault, other than the loss of its interface.
 func TestMissing(t *testing.T) {
 	list := []api.Attachment{{ID: "ended", NetNS: "/proc/0/ns/net", Port: "p1"}, {ID: "runs", NetNS: "/proc/self/ns/net", Port: "p2"}}
-	require.Equal(t, []string{"runs"}, attach.Missing(list, host.Links{}))
-	report := withoutEnded(func() api.Report {
+	require.Equal(t, []string{"runs"}, attach.Missing(list, nil))
+	ports := func() ([]string, error) { return []string{"lo"}, nil }
+	report := withoutEnded(ports, func() api.Report {
 		return api.Report{Bridge: api.BridgeStatus{Missing: []string{"runs"}}, Attachments: append(list, api.Attachment{ID: "works", Port: "lo"})}
 	})
 	require.Equal(t, []string{"runs", "works"}, []string{report().Attachments[0].ID, report().Attachments[1].ID})
 
-	waits := withoutEnded(func() api.Report { return api.Report{Attachments: list[1:]} })
+	waits := withoutEnded(ports, func() api.Report { return api.Report{Attachments: list[1:]} })
 	require.Len(t, waits().Attachments, 1, "it waits for an address, and has lost no interface")
 }
 

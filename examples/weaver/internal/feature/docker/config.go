@@ -37,6 +37,8 @@ type Config struct {
 	NoHosts                            bool // leave their /etc/hosts as it is
 	// Bridge is Docker's bridge. Containers reach the DNS server at its address. Empty: docker0.
 	Bridge string
+	// AllowBridge lets the containers on that bridge reach the overlay and this host's peer ports.
+	AllowBridge bool
 }
 
 // DefaultPluginSocket is the socket on which Docker calls the plugin.
@@ -56,6 +58,7 @@ func (c Config) Validate(daemon core.Config) error {
 // Flags are the flags of launch for Docker. Names and defaults are those of Weave Net.
 type Flags struct {
 	api, socket, bridge              string
+	allowBridge                      bool
 	plugin, proxy                    bool
 	listen                           []string
 	tls                              proxy.TLS
@@ -70,6 +73,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	s.BoolVar(&f.plugin, "plugin", false, "provide the Docker network driver "+plugin.Name)
 	s.StringVar(&f.socket, "plugin-mesh-socket", "", "socket on which Docker calls the driver (default: in Docker's plugin directory)")
 	s.StringVar(&f.bridge, "docker-bridge", "docker0", "name of Docker's bridge")
+	s.BoolVar(&f.allowBridge, "allow-docker-bridge", false, "let containers on Docker's bridge reach the overlay and this host's peer ports")
 	s.BoolVar(&f.proxy, "proxy", false, "run a proxy for Docker's API that attaches the containers created through it")
 	s.StringArrayVarP(&f.listen, "listen", "H", nil, "listen address of the proxy, as unix://PATH or tcp://HOST:PORT (default: unix://"+proxy.DefaultSocket+")")
 	s.BoolVar(&f.tls.Enabled, "tls", false, "use TLS on the proxy's TCP addresses")
@@ -90,7 +94,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 // Config converts the flags to a configuration.
 func (f *Flags) Config(errs *flagvalue.Errors) Config {
 	c := Config{
-		Plugin: f.plugin, Proxy: f.proxy, TLS: f.tls, OnlyIfAsked: f.onlyIfAsked, HostnameLabel: f.label, HostnameReplacement: f.replacement,
+		AllowBridge: f.allowBridge, Plugin: f.plugin, Proxy: f.proxy, TLS: f.tls, OnlyIfAsked: f.onlyIfAsked, HostnameLabel: f.label, HostnameReplacement: f.replacement,
 		RewriteInspect: f.rewriteInspect, WithoutDNS: f.withoutDNS, NoMulticastRoute: f.noMulticast, NoHosts: f.noHosts,
 		HostnameMatch: flagvalue.Read(errs, "hostname-match", f.match, regexp.Compile),
 	}

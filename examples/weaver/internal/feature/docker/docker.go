@@ -42,9 +42,10 @@ func New(c Config) *Feature {
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "Docker" }
 
-// Prepare makes the plugin available before Docker asks for it. Docker's calls wait until the
-// daemon has started.
+// Prepare names Docker's bridge for the firewall, and makes the plugin available before Docker asks
+// for it. Docker's calls wait until the daemon has started.
 func (f *Feature) Prepare(s *core.Startup) error {
+	s.DockerBridge, s.AllowDockerBridge = f.cfg.Bridge, f.cfg.AllowBridge
 	if !f.cfg.Plugin {
 		return nil
 	}
@@ -54,7 +55,6 @@ func (f *Feature) Prepare(s *core.Startup) error {
 
 // Init builds the plugin, the proxy and the watcher of Docker's events.
 func (f *Feature) Init(s *core.Services) error {
-	s.DockerBridge = f.cfg.Bridge
 	f.core = s
 	c := f.cfg
 	if !c.Plugin && !c.Proxy {

@@ -1,6 +1,8 @@
 package docker
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -16,12 +18,12 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam"
 )
@@ -29,7 +31,7 @@ import (
 // newServices returns the services of a host without a bridge.
 func newServices(t *testing.T, s *store.Store, allocator *ipam.Allocator, known ...api.Attachment) *core.Services {
 	return &core.Services{
-		Startup: core.Startup{Log: slog.New(slog.DiscardHandler)}, IPAM: allocator, Bridge: &host.Bridge{Name: "none"},
+		Startup: core.Startup{Log: slog.New(slog.DiscardHandler)}, IPAM: allocator,
 		Owners: owner.NewRegistry(s, nil), Attachments: daemontest.Attachments(t, allocator, known...), Mux: http.NewServeMux(),
 	}
 }
@@ -86,12 +88,19 @@ func TestConnectClaimsAddress(t *testing.T) {
 	addr := netip.MustParsePrefix("10.32.0.9/16")
 	old := api.Attachment{ID: addr.Addr().String(), Port: "vethwl012345678", Addresses: []netip.Prefix{addr}}
 	d := newNetwork(newServices(t, nil, daemontest.Allocator(t), old))
+	d.host = noBridge{}
 	require.NoError(t, d.Claim(t.Context(), addr))
 	require.NoError(t, d.core.Attachments.End(t.Context(), old))
 	require.Empty(t, d.core.IPAM.Owners())
 	_, err := d.Connect(t.Context(), plugin.Endpoint{ID: "0123456789ab", Address: addr})
 	require.ErrorContains(t, err, "bridge none")
 	require.Equal(t, []netip.Prefix{addr}, owner.Addresses(d.core.IPAM, old.ID))
+}
+
+type noBridge struct{ preparer }
+
+func (noBridge) Prepare(context.Context, hostnet.Attachment) (net.HardwareAddr, error) {
+	return nil, errors.New("bridge none")
 }
 
 // TestEarlierWaitProgram checks that the daemon starts if it cannot replace the waiting program of an earlier version, as on a full disk.

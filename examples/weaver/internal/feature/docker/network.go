@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/ipam"
 )
@@ -25,13 +26,20 @@ import (
 // text of the address is the ID of the attachment, and the owner of the address, as in Weave Net.
 type network struct {
 	core *core.Services
+	host preparer
 
 	mu       sync.Mutex
 	reserved map[netip.Addr]time.Time // when an address without an endpoint was reserved: for a new container, or as the user asked
 }
 
+// preparer is the part of hostnet.Host that the driver uses.
+type preparer interface {
+	Prepare(context.Context, hostnet.Attachment) (net.HardwareAddr, error)
+	Detach(ctx context.Context, port string) error
+}
+
 func newNetwork(s *core.Services) *network {
-	return &network{core: s, reserved: map[netip.Addr]time.Time{}}
+	return &network{core: s, host: s.Host, reserved: map[netip.Addr]time.Time{}}
 }
 
 func (n *network) Subnets() (all, standard netip.Prefix, err error) {
@@ -45,6 +53,7 @@ func (n *network) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr
 	if n.core.IPAM == nil {
 		return netip.Addr{}, attach.ErrNoRange
 	}
+	n.core.Attachments.Extras.Reserve(ctx)
 	addr, err := n.core.IPAM.Allocate(ctx, ipam.Anonymous, subnet)
 	if err == nil {
 		n.reserve(addr.Addr())
@@ -117,7 +126,7 @@ func (n *network) Free(ctx context.Context, addr netip.Addr) error {
 }
 
 func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareAddr, error) {
-	a, b := n.core.Attachments, n.core.Bridge
+	a := n.core.Attachments
 	id := e.Address.Addr().String()
 	unlock, err := a.Lock(ctx, id)
 	if err != nil {
@@ -132,16 +141,12 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 			return nil, err
 		}
 	}
-	portMTU, err := b.ReadPortMTU()
-	if err != nil {
-		return nil, err
-	}
-	att := api.Attachment{ID: id, Interface: device.DefaultInterface, Port: plugin.HostPort(e.ID), Addresses: []netip.Prefix{e.Address}, MTU: b.MTU}
+	att := api.Attachment{ID: id, Interface: device.DefaultInterface, Port: plugin.HostPort(e.ID), Addresses: []netip.Prefix{e.Address}, MTU: a.MTU()}
 	if err := a.Put(att); err != nil {
 		return nil, err
 	}
 	n.release(e.Address.Addr())
-	mac, err := a.Wiring.Prepare(att.Port, plugin.ContainerPort(e.ID), e.MAC, portMTU)
+	mac, err := n.host.Prepare(ctx, hostnet.Attachment{Port: att.Port, Interface: plugin.ContainerPort(e.ID), MAC: e.MAC})
 	if err != nil {
 		return nil, errors.Join(err, a.Delete(id))
 	}
@@ -153,7 +158,7 @@ func (n *network) Disconnect(ctx context.Context, endpoint string) error {
 	a, port := n.core.Attachments, plugin.HostPort(endpoint)
 	id, known := a.OfPort(port)
 	if !known {
-		return device.RemovePair(port)
+		return n.host.Detach(ctx, port)
 	}
 	unlock, err := a.Lock(ctx, id)
 	if err != nil {
@@ -161,7 +166,7 @@ func (n *network) Disconnect(ctx context.Context, endpoint string) error {
 	}
 	defer unlock()
 	a.Names.Unregister(id)
-	if err := a.Wiring.Remove(ctx, port); err != nil {
+	if err := n.host.Detach(ctx, port); err != nil {
 		return err
 	}
 	if o := owner.Parse(id); o.Kind == owner.DockerEndpoint {

@@ -9,11 +9,11 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/device"
 )
 
@@ -43,8 +43,8 @@ func (f *Feature) buildPolicies(s *core.Services) (err error) {
 		OpenLog: func() (enforce.Log, error) { return nft.OpenLog(table) },
 		Active:  f.replacePolicyController, Unprotected: f.withoutPolicies, Log: s.Log,
 	}
-	if s.Bridge.Mode == host.ModeDirect {
-		c.Bypassed = "in mode " + string(host.ModeDirect) + ", frames between containers do not pass the packet filter"
+	if s.Mode == hostnet.ModeFastdp {
+		c.Bypassed = "in mode " + string(hostnet.ModeFastdp) + ", frames between containers do not pass the packet filter"
 	}
 	if s.Config.DBPrefix != "" {
 		if c.File, err = s.Config.Files().File(policiesFile); err != nil {
@@ -62,7 +62,7 @@ func (f *Feature) buildPolicies(s *core.Services) (err error) {
 
 // replacePolicyController removes the rules of Weave Net's policy controller, which drop connections to pods that it does not know.
 func (f *Feature) replacePolicyController() error {
-	f.core.Reconciler.Poke() // to isolate the pods that it has isolated
+	f.core.Host.Wake() // to isolate the pods that it has isolated
 	removed, err := device.RemoveWeaveNetPolicy(f.core.Config.Bridge)
 	if len(removed) > 0 {
 		f.core.Log.Info("rules of Weave Net's policy controller removed", "removed", removed)

@@ -90,3 +90,6 @@ func (h apiHost) TakeOver(ctx context.Context, name string) (uint64, error) {
 	}
 	return n, err
 }
+
+// ReserveInUse keeps the allocator from handing out addresses that containers have added themselves.
+func (h apiHost) ReserveInUse(ctx context.Context) { h.core.Attachments.Extras.Reserve(ctx) }

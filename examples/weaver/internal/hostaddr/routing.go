@@ -1,0 +1,70 @@
+package hostaddr
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"github.com/overweave/overweave/examples/weaver/internal/underlay"
+	"github.com/overweave/overweave/fastdp/hostnet"
+)
+
+// underlayInterval is the interval at which new peers and DNS servers are looked for.
+const underlayInterval = 5 * time.Second
+
+// Routing says how the host routes for the subnets of its addresses.
+type Routing struct {
+	Expose     func(hostnet.Exposure) error // applies the addresses
+	Masquerade bool
+	Local      func() []netip.Addr // see hostnet.Exposure; may be nil
+	Underlay   *underlay.Tracker   // may be nil
+}
+
+// Start applies the stored addresses. It must be called before the Set is changed.
+func (e *Set) Start(r Routing) {
+	e.routing = r
+	e.update(context.Background())
+}
+
+// Run keeps the routes to the underlay up to date until ctx is canceled.
+func (e *Set) Run(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(underlayInterval):
+			e.update(ctx)
+		}
+	}
+}
+
+func (e *Set) update(ctx context.Context) {
+	e.changing.Lock()
+	defer e.changing.Unlock()
+	e.routing.Underlay.Update(ctx, e.Addresses())
+	_ = e.apply(e.list) // the host retries, and reports the error in its status
+}
+
+// Refresh applies the current result of Routing.Local.
+func (e *Set) Refresh() error {
+	if !e.changing.TryLock() { // the holder applies it shortly
+		return nil
+	}
+	defer e.changing.Unlock()
+	return e.apply(e.list)
+}
+
+// apply configures the host. The caller must hold e.changing.
+func (e *Set) apply(list []exposure) error {
+	r := e.routing
+	want := hostnet.Exposure{Addresses: addressesOf(list), Masquerade: r.Masquerade, Underlay: r.Underlay.Addresses()}
+	for _, x := range list {
+		if x.Routed {
+			want.Routed = append(want.Routed, x.Address.Masked())
+		}
+	}
+	if r.Local != nil {
+		want.Local = r.Local()
+	}
+	return r.Expose(want)
+}

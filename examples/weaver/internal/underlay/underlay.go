@@ -1,0 +1,208 @@
+// Package underlay finds the addresses that an exposed host must keep reaching outside the overlay
+// although they lie inside its overlay subnets: peers and DNS servers.
+package underlay
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/textfile"
+	"github.com/overweave/overweave/mesh"
+)
+
+const (
+	// lookupTimeout bounds the DNS lookups of one update, which a client of "expose" waits for.
+	lookupTimeout = 2 * time.Second
+	// lookupInterval is how long the addresses of a target's host name are cached.
+	lookupInterval = time.Minute
+	// maxRemembered bounds the memory for addresses, which other peers can suggest.
+	maxRemembered = 4096
+	maxResolvConf = 1 << 20
+)
+
+// Config configures a Tracker.
+type Config struct {
+	Bridge     string
+	Targets    func() []string    // the peers that the operator has named
+	Mesh       func() mesh.Status // for connected and discovered peers
+	ResolvConf string             // a file with name servers besides the system's files, or ""
+}
+
+// Tracker decides which addresses inside the overlay subnets belong to the underlay.
+//
+// A target that the operator has named always does. A discovered peer or a DNS server may just as
+// well run in a container, so it belongs to the underlay only if no container answers an
+// ARP request for its address. A Tracker is safe for concurrent use, and a nil Tracker knows no
+// addresses.
+type Tracker struct {
+	cfg Config
+
+	updating sync.Mutex // guards the fields below
+	place    map[netip.Addr]place
+	names    map[string][]netip.Addr
+	resolved time.Time
+
+	mu    sync.Mutex
+	addrs []netip.Addr
+}
+
+// place is what is known about an address.
+type place uint8
+
+const (
+	silent  place = iota // no ARP reply so far; it is asked again
+	peer                 // a peer was connected there via the underlay, and may connect again
+	overlay              // answered on the overlay; it stays there while its container restarts
+)
+
+// New returns a Tracker that knows no addresses yet.
+func New(c Config) *Tracker { return &Tracker{cfg: c, place: map[netip.Addr]place{}} }
+
+// Addresses returns the result of the last Update.
+func (t *Tracker) Addresses() []netip.Addr {
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.addrs
+}
+
+// Update looks for underlay addresses inside the subnets of the host's overlay addresses. Call it
+// before the host gets a new address, and then periodically. It may block for a few seconds.
+func (t *Tracker) Update(ctx context.Context, own []netip.Prefix) {
+	if t == nil {
+		return
+	}
+	t.updating.Lock()
+	defer t.updating.Unlock()
+	var list []netip.Addr
+	if len(own) > 0 {
+		t.classify(ctx, own)
+		list = t.targets(ctx)
+		for addr, p := range t.place {
+			if p != overlay {
+				list = append(list, addr)
+			}
+		}
+	}
+	list = slices.DeleteFunc(list, func(addr netip.Addr) bool { return !captured(own, addr) })
+	slices.SortFunc(list, netip.Addr.Compare)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.addrs = slices.Compact(list)
+}
+
+// captured reports whether a host with the given addresses routes addr to its bridge.
+func captured(own []netip.Prefix, addr netip.Addr) bool {
+	return slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Contains(addr) }) &&
+		!slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == addr })
+}
+
+func (t *Tracker) classify(ctx context.Context, own []netip.Prefix) {
+	var peers []netip.Addr
+	status := t.cfg.Mesh()
+	current, _ := device.Addresses(t.cfg.Bridge) // a missing bridge captures nothing
+	for _, c := range status.Connections {
+		addr := c.Address.Addr().Unmap()
+		if p, known := t.place[addr]; captured(own, addr) && (known && p == silent || !captured(current, addr)) {
+			t.remember(addr, peer) // the connection cannot have come via the bridge
+		}
+		peers = append(peers, addr)
+	}
+	for _, target := range status.Targets {
+		if addr, err := netip.ParseAddrPort(target.Address); err == nil {
+			peers = append(peers, addr.Addr().Unmap())
+		}
+	}
+	candidates := slices.DeleteFunc(slices.Concat(peers, Resolvers(t.cfg.ResolvConf)), func(addr netip.Addr) bool { return !captured(own, addr) || t.place[addr] != silent })
+	maps.DeleteFunc(t.place, func(addr netip.Addr, p place) bool { return p == silent && !slices.Contains(candidates, addr) })
+	if len(candidates) == 0 {
+		return
+	}
+	slices.SortFunc(candidates, netip.Addr.Compare)
+	candidates = slices.Compact(candidates)
+	answered, err := device.Answers(ctx, t.cfg.Bridge, candidates[:min(len(candidates), maxRemembered)])
+	if err != nil {
+		return // the bridge is being repaired
+	}
+	for _, addr := range candidates {
+		// Linux answers ARP requests for any of its addresses on any interface, so a peer's bridge
+		// answers for the peer's underlay address.
+		mac, ok := answered[addr]
+		if ok && !(slices.Contains(peers, addr) && isBridgeOf(status.Peers, mac)) {
+			t.remember(addr, overlay)
+		} else {
+			t.remember(addr, silent)
+		}
+	}
+}
+
+// isBridgeOf reports whether mac belongs to a peer's bridge, which has the peer name as its address.
+func isBridgeOf(peers []mesh.PeerStatus, mac net.HardwareAddr) bool {
+	return slices.ContainsFunc(peers, func(p mesh.PeerStatus) bool {
+		name := p.Name.Bytes()
+		return bytes.Equal(name[:], mac)
+	})
+}
+
+func (t *Tracker) remember(addr netip.Addr, p place) {
+	if _, known := t.place[addr]; known || len(t.place) < maxRemembered {
+		t.place[addr] = p
+	}
+}
+
+// targets returns the addresses of the operator's targets.
+func (t *Tracker) targets(ctx context.Context) (list []netip.Addr) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	expired, names := time.Since(t.resolved) >= lookupInterval, map[string][]netip.Addr{}
+	for _, target := range t.cfg.Targets() {
+		addrs, known := t.names[target]
+		if !known || expired {
+			if found := Lookup(ctx, target); len(found) > 0 { // otherwise DNS may be down, so keep the last answer
+				addrs = found
+			}
+		}
+		names[target], list = addrs, append(list, addrs...)
+	}
+	if t.names = names; expired {
+		t.resolved = time.Now()
+	}
+	return list
+}
+
+// Lookup returns the IPv4 addresses of a target, which is a host with an optional port.
+func Lookup(ctx context.Context, target string) []netip.Addr {
+	if host, _, err := net.SplitHostPort(target); err == nil {
+		target = host
+	}
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip4", target) // the mesh reports targets that do not resolve
+	for i := range addrs {
+		addrs[i] = addrs[i].Unmap()
+	}
+	return addrs
+}
+
+// Resolvers returns the name servers of the host, of systemd-resolved and of another file, if given.
+func Resolvers(other string) (list []netip.Addr) {
+	for _, path := range []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", other} {
+		text, _ := textfile.ReadRegular(path, maxResolvConf) // any of the files may be missing
+		for line := range strings.Lines(string(text)) {
+			if words := strings.Fields(line); len(words) >= 2 && words[0] == "nameserver" {
+				if addr, err := netip.ParseAddr(words[1]); err == nil {
+					list = append(list, addr.Unmap())
+				}
+			}
+		}
+	}
+	return list
+}
