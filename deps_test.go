@@ -70,7 +70,7 @@ sleeve/internal/linktest | mesh/overlay mesh/peer sleeve/internal/udp     | gith
 sleeve/sleevetest        | sleeve                                         | -                                   | a network in memory for sleeve
 sleeve/port              | mesh/overlay internal/checksum internal/mmsg   | github.com/vishvananda/netlink golang.org/x/sys | devices of the host, for any overlay
 sleeve/port/netstack     | mesh/overlay internal/checksum                 | gvisor.dev/gvisor                   | a TCP/IP stack for any overlay; apart from sleeve/port, which does not need that module
-sleeve/station           | mesh mesh/gossip mesh/overlay mesh/peer ipam dns sleeve sleeve/port/netstack | golang.org/x/sync | composes what a program needs to join a network by itself
+sleeve/station           | mesh mesh/gossip mesh/overlay mesh/peer ipam dns sleeve sleeve/port/netstack internal/textfile | golang.org/x/sync | composes what a program needs to join a network by itself
 fastdp                   | mesh/overlay mesh/peer odp fastdp/internal/... internal/cowmap | -                   | an overlay: the mesh knows only the contract
 fastdp/internal/driver   | mesh/overlay mesh/peer odp fastdp/internal/flowtable fastdp/internal/link fastdp/internal/quota fastdp/internal/translate | - | runs a datapath; it does not know the protocols of links
 fastdp/internal/translate | mesh/overlay mesh/peer odp fastdp/internal/quota internal/cowmap | -                  | the flow compiler is pure: it has no kernel and no clock

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/overweave/overweave/internal/textfile"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
@@ -151,10 +152,13 @@ func (c *Config) underlayAddr(ctx context.Context) netip.Addr {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr()
 }
 
-// storedName returns the peer name in the folder, or else stores one.
+// maxNameFile limits the size of the file that holds the peer name, in bytes.
+const maxNameFile = 4096
+
+// storedName returns the peer name stored in dir. If there is none, it creates and stores a random name.
 func storedName(dir string) (peer.Name, error) {
 	path := filepath.Join(dir, "peer")
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadRegular(path, maxNameFile)
 	if err == nil {
 		name, err := peer.Parse(strings.TrimSpace(string(b)))
 		if err != nil {
