@@ -102,6 +102,7 @@ internal/pathmtu         | -                                              | -   
 internal/ratelimit       | -                                              | -                                   | one token bucket for state machines without a clock
 internal/portlimit       | -                                              | github.com/mdlayher/netlink golang.org/x/sys | port security for a Linux bridge, whoever created it
 internal/lifecycle       | -                                              | -                                   | mistakes in the use of engines are found and worded once
+internal/failovertest    | all                                            | -                                   | failover involves the mesh, the switch and an overlay together
 internal/apitest         | all                                            | -                                   | every public constructor is held to one rule
 internal/device          | internal/ethtool                               | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | wiring of the host; mdlayher/netlink for deadlines of nftables
 internal/wiring          | fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/device internal/portlimit | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
@@ -115,7 +116,7 @@ examples/...             | all                                            | all 
 `
 
 // programs may import mesh, and so may station, which composes one. No other library may, since components meet it at the contracts.
-var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "internal/apitest", "internal/bench", "examples/..."}
+var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "internal/apitest", "internal/failovertest", "internal/bench", "examples/..."}
 
 // features are the optional parts of the daemon. Only the packages in assemblers may import them, so that the daemon's core and its parts
 // do not depend on a feature, and no feature depends on another.

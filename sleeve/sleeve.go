@@ -20,18 +20,24 @@ const Name = v1.Name
 // ErrNoAddress is wrapped by errors of Prepare: the address of the remote is unknown or cannot be reached through the socket.
 var ErrNoAddress = link.ErrNoAddress
 
+// Uplinks provides the addresses of a host that has several uplinks. It must be safe for concurrent use.
+type Uplinks interface {
+	// Addrs returns the host's addresses on the underlay network, without any address on the overlay
+	// itself. It is called many times a second during an outage, so it should cache its result. The
+	// caller does not modify the slice.
+	Addrs() []netip.Addr
+}
+
 // Config configures an Overlay.
 type Config struct {
 	// Self is the name of this peer. Required.
 	Self peer.Name
 	// Socket sends and receives the datagrams. Required. [Overlay.Run] closes it.
 	Socket Conn
-	// Uplinks returns the addresses of this host on the underlay network. When the path to a peer fails,
-	// an encrypted link tries these addresses and the peer's, and moves to a pair that works. The list
-	// must not contain addresses on the overlay itself. Uplinks is called from several goroutines, many
-	// times a second during an outage, so it should cache its result; the caller does not modify it.
-	// If it is nil, links try only the source address that the routing table selects.
-	Uplinks func() []netip.Addr
+	// Uplinks lists this host's addresses. When the path to a peer fails, an encrypted link tries these
+	// addresses and the peer's, and moves to a pair that works. If Uplinks is nil, links try only the
+	// source address that the routing table selects.
+	Uplinks Uplinks
 	// Log receives a line when the address of a peer changes, and debug messages. Nil discards.
 	Log *slog.Logger
 }
@@ -60,7 +66,10 @@ func New(c Config) (*Overlay, error) {
 	if c.Socket == nil {
 		return nil, errors.New("sleeve: Config.Socket is required")
 	}
-	local := &link.Local{Self: c.Self, Conn: linkConn{c.Socket}, Log: c.Log, Uplinks: c.Uplinks}
+	local := &link.Local{Self: c.Self, Conn: linkConn{c.Socket}, Log: c.Log}
+	if c.Uplinks != nil {
+		local.Uplinks = c.Uplinks.Addrs
+	}
 	if local.Log == nil {
 		local.Log = slog.New(slog.DiscardHandler)
 	}

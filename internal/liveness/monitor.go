@@ -114,10 +114,14 @@ func (m *Monitor) Sending(now time.Time) {
 func (m *Monitor) Receiving() { m.extension = min(m.unanswered, maxExtension*m.Burst) }
 
 // Probed records that a probe from the peer has arrived. If the path is down, it has probably just
-// healed, so the next probe is brought forward.
+// healed, so the next probe is brought forward. A heartbeat that is half due is sent along with the
+// answer, so that both ends of an idle path wake up once per interval rather than twice.
 func (m *Monitor) Probed(now time.Time) {
-	if !m.watching() {
+	switch {
+	case !m.watching():
 		m.advance(now, m.Retry)
+	case m.unanswered == 0 && now.Sub(m.lastProbe) >= m.Idle/2:
+		m.advance(now, 0)
 	}
 }
 

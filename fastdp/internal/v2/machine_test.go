@@ -192,3 +192,17 @@ func TestFastFailoverToleratesLossForAnHour(t *testing.T) {
 	require.Equal(t, []overlay.EventKind{overlay.Established}, w.Events(0))
 	require.Equal(t, []overlay.EventKind{overlay.Established}, w.Events(1))
 }
+
+// An overloaded peer answers probes and tests seconds late. That is no fault of the offloads.
+func TestSlowPeerFailsNoSelfTest(t *testing.T) {
+	w := newPair()
+	w.Delay = 1400 * time.Millisecond
+	w.Run(t, 10*time.Second)
+	m := w.Ends[0].(*Machine)
+	m.test.begin(w.Now)
+	w.Delay = 2500 * time.Millisecond
+	w.Run(t, time.Minute)
+	for _, err := range w.Results[0] {
+		require.NoError(t, err)
+	}
+}

@@ -103,6 +103,7 @@ func (m *Machine) tickTest(now time.Time) {
 	if !t.running || now.Before(t.due) {
 		return
 	}
+	t.lossy = t.lossy || m.live.Silence(now) > 2*heartbeat // an overloaded peer delays verdicts too
 	if t.tries >= testTries {
 		if !t.lossy {
 			m.conclude(now, errSegmentsLost)

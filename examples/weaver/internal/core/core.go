@@ -135,7 +135,7 @@ func (d *daemon) openSockets() error {
 	if d.saved, err = identify(&d.Startup); err != nil {
 		return err
 	}
-	d.sleeve, err = sleeve.New(sleeve.Config{Self: c.Name, Socket: socket, Uplinks: dataplane.Uplinks(c.Bridge), Log: d.Log})
+	d.sleeve, err = sleeve.New(sleeve.Config{Self: c.Name, Socket: socket, Uplinks: &dataplane.Uplinks{Bridge: c.Bridge}, Log: d.Log})
 	return err
 }
 

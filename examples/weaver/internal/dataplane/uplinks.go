@@ -13,22 +13,26 @@ import (
 // outage, and listing the devices of a host with many containers takes milliseconds.
 const uplinksMaxAge = 5 * time.Second
 
-// Uplinks returns a function for sleeve.Config.Uplinks. bridge is the overlay's own device.
-func Uplinks(bridge string) func() []netip.Addr {
-	var mu sync.Mutex
-	var cached []netip.Addr
-	var listed time.Time
-	return func() []netip.Addr {
-		mu.Lock()
-		defer mu.Unlock()
-		if time.Since(listed) >= uplinksMaxAge {
-			// After an error the list is incomplete, which only leaves fewer paths to try.
-			links, _ := netlink.LinkList()
-			addrs, _ := netlink.AddrList(nil, 0)
-			cached, listed = uplinkAddrs(links, addrs, bridge), time.Now()
-		}
-		return cached
+// Uplinks implements sleeve.Uplinks for this host.
+type Uplinks struct {
+	Bridge string // the overlay's own device
+
+	mu     sync.Mutex
+	cached []netip.Addr
+	listed time.Time
+}
+
+// Addrs implements sleeve.Uplinks.
+func (u *Uplinks) Addrs() []netip.Addr {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if time.Since(u.listed) >= uplinksMaxAge {
+		// After an error the list is incomplete, which only leaves fewer paths to try.
+		links, _ := netlink.LinkList()
+		addrs, _ := netlink.AddrList(nil, 0)
+		u.cached, u.listed = uplinkAddrs(links, addrs, u.Bridge), time.Now()
 	}
+	return u.cached
 }
 
 // uplinkAddrs returns the addresses of the devices that lead to other hosts. Dummy devices do not, nor

@@ -1,4 +1,4 @@
-package sleeve_test
+package failovertest
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package sleeve_test
+package failovertest
 
 import (
 	"bytes"
@@ -40,7 +40,7 @@ type cluster struct {
 	owners        map[netip.Addr]*clusterHost
 }
 
-// clusterHost is one host. It implements sleeve.Conn.
+// clusterHost is one host. It implements sleeve.Conn and sleeve.Uplinks.
 type clusterHost struct {
 	c      *cluster
 	addrs  []netip.Addr // guarded by c.mu; the routing table selects the first
@@ -83,11 +83,7 @@ func (c *cluster) start(n, size int, legacy bool) {
 	c.hosts[n] = h
 	c.setAddrs(n, uplink(0, n), uplink(1, n))
 	name := peer.Name(0x020000000000 + n)
-	o, err := sleeve.New(sleeve.Config{Self: name, Socket: h, Uplinks: func() []netip.Addr {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return h.addrs
-	}})
+	o, err := sleeve.New(sleeve.Config{Self: name, Socket: h, Uplinks: h})
 	require.NoError(c.t, err)
 	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: o.Overlays(), Port: h.port})
 	require.NoError(c.t, err)
@@ -163,6 +159,12 @@ func (c *cluster) conn(from, to int) mesh.ConnStatus {
 		}
 	}
 	return mesh.ConnStatus{}
+}
+
+func (h *clusterHost) Addrs() []netip.Addr {
+	h.c.mu.Lock()
+	defer h.c.mu.Unlock()
+	return h.addrs
 }
 
 func (h *clusterHost) WriteBatch(msgs []sleeve.Message) (int, error) {
