@@ -87,7 +87,7 @@ func checkLink(c *Config, r api.Report, conn mesh.ConnStatus) Result {
 	switch {
 	case conn.Reason != "":
 		result.State, result.Text = Failed, name+" is "+status.WhyNotBetter(conn)
-		result.Fix = "check that " + name + " is running, and that UDP ports " + ports + " are open between both hosts"
+		result.Fix = "check that the host is running, and that UDP ports " + ports + " are open between both hosts"
 	case conn.State != "established" || !l.Established:
 		result.State = Failed
 		result.Text = fmt.Sprintf("%s is reachable over TCP but not over UDP: %s", name, cmp.Or(status.WhyNotBetter(conn), "no response"))

@@ -121,9 +121,9 @@ func TestBooleanWithSeparateValue(t *testing.T) {
 func TestWeaveLaunchArguments(t *testing.T) {
 	file, err := filepath.Abs("secret")
 	require.NoError(t, err)
-	args, err := weaveArgs(strings.Fields("launch --password-file secret --no-dns host2 --ui-addr 127.0.0.1:1"))
+	args, err := weaveArgs(strings.Fields("launch --password-file secret --no-restart=No host2 --ui-addr 127.0.0.1:1"))
 	require.NoError(t, err)
-	require.Equal(t, []string{"launch", "--password-file=" + file, "--no-dns", "host2", "--ui-addr=127.0.0.1:1"}, args)
+	require.Equal(t, []string{"launch", "--password-file=" + file, "--no-restart=false", "host2", "--ui-addr=127.0.0.1:1"}, args)
 	_, err = weaveArgs([]string{"launch", "--config", "weaver.yaml"})
 	require.ErrorContains(t, err, "use weaver launch")
 }

@@ -71,7 +71,11 @@ func weaveArgs(args []string) (joined []string, err error) {
 			i++
 			arg += "=" + args[i]
 		}
-		switch name, value, _ := strings.Cut(arg, "="); {
+		name, value, _ := strings.Cut(arg, "=")
+		on, isBoolean := booleanWords[strings.ToLower(value)]
+		switch f := lookupFlag(flags, name); {
+		case isBoolean && f != nil && f.Value.Type() == "bool": // package weave would take "no" for true
+			arg = fmt.Sprint(name, "=", on)
 		case name == "--config": // the defaults that weave launch passes as flags would override the file
 			return nil, errors.New("weave launch does not support --config; use weaver launch")
 		case name == "--password-file" && value != "": // the daemon has another working directory
