@@ -151,9 +151,15 @@ func (n *nodes) reclaimOnce(ctx context.Context) error {
 		if !slices.Contains(r.members, self) {
 			r.members = append(r.members, self)
 		}
+		// A cloned node may have registered with the peer name of the original before it renamed itself.
+		elsewhere := map[string]bool{}
+		for _, m := range r.members {
+			if _, exists := live[m.NodeName]; exists && m.NodeName != self.NodeName {
+				elsewhere[m.PeerName] = true
+			}
+		}
 		gone := slices.DeleteFunc(slices.Clone(r.members), func(m member) bool {
-			_, exists := live[m.NodeName]
-			return m == self || reached[m.PeerName] || exists && m.NodeName != self.NodeName
+			return m == self || reached[m.PeerName] || elsewhere[m.PeerName]
 		})
 		share := max(minShare, len(gone)/max(len(live), 1))
 		mine = nil

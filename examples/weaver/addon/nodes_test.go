@@ -144,6 +144,31 @@ func TestManyDeletedNodes(t *testing.T) {
 	require.Less(t, server.requests, all)
 }
 
+// TestRenamedClone checks that a cloned node, which registered with the peer name of the original,
+// does not take over the original's address space while the original is rebooting.
+func TestRenamedClone(t *testing.T) {
+	const original, renamed = "00:00:00:00:00:01", "00:00:00:00:00:02"
+	server := newConfigMap("original")
+	r := register{members: []member{{original, "original"}, {original, "clone"}}, annotations: map[string]string{}}
+	server.object.Annotations = r.encode()
+	api := httptest.NewServer(server)
+	defer api.Close()
+	daemon := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			t.Errorf("unexpected request %s %s", r.Method, r.URL)
+		}
+		_, _ = fmt.Fprintf(w, `{"Router": {"Name": %q}}`, renamed)
+	}))
+	defer daemon.Close()
+	a, err := New(Config{Node: "clone", Control: daemon.Listener.Addr().String(), API: &rest.Config{Host: api.URL}})
+	require.NoError(t, err)
+	n := &nodes{Addon: a, list: cache.NewStore(cache.MetaNamespaceKeyFunc), deleted: make(chan struct{}, 1)}
+	for _, name := range []string{"original", "clone"} {
+		require.NoError(t, n.list.Add(&core.Node{ObjectMeta: meta.ObjectMeta{Name: name}}))
+	}
+	require.NoError(t, n.reclaimOnce(t.Context()))
+}
+
 // TestRegisterTogether has all nodes of a new cluster register themselves at once.
 func TestRegisterTogether(t *testing.T) {
 	const all = 60

@@ -57,6 +57,8 @@ func Problems(r api.Report) (list []string) {
 	}
 	if r.IPAM != nil {
 		add(allocationProblem(r.IPAM), r.IPAM.StoreError)
+	}
+	if r.IPAM != nil && r.Conflicts == nil { // newer daemons report these as conflicts
 		for _, f := range r.IPAM.Faults {
 			add(fmt.Sprintf("the address ring of peer %s is ignored: %s", f.Peer, f.Reason))
 		}

@@ -105,7 +105,10 @@ func (s server) allocate(w http.ResponseWriter, r *http.Request) {
 	if h, ok := s.Host.(interface{ ReserveInUse(context.Context) }); ok { // Host cannot gain methods
 		h.ReserveInUse(r.Context())
 	}
-	addr, err := s.IPAM.Allocate(r.Context(), id, subnet)
+	var addr netip.Prefix
+	if _, err = s.IPAM.Verify(r.Context(), id); err == nil { // the client is about to use a stored address
+		addr, err = s.IPAM.Allocate(r.Context(), id, subnet)
+	}
 	if err == nil {
 		err = s.record(id, addr.Addr())
 	}
@@ -137,6 +140,9 @@ func (s server) claim(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
 	claim := func(ctx context.Context) error {
 		if err := s.Host.Vacate(ctx, addr.Addr()); err != nil {
+			return err
+		}
+		if _, err := s.IPAM.Verify(ctx, id); err != nil {
 			return err
 		}
 		if err := s.IPAM.Claim(ctx, id, addr); err != nil {

@@ -45,8 +45,10 @@ func (m *Manager) Attach(ctx context.Context, r api.AttachRequest) (att api.Atta
 			return att, err
 		}
 	}
-	if known && ns.port == "" {
-		before.Addresses = m.stillHeld(before)
+	if ns.port == "" {
+		if before.Addresses, err = m.reusable(ctx, id, before.Addresses); err != nil {
+			return att, err
+		}
 	}
 	att = api.Attachment{
 		ID: id, Container: before.Container, NetNS: ns.path, Interface: r.Interface, Port: cmp.Or(ns.port, hostnet.PortName(m.bridge, id)),
@@ -176,16 +178,19 @@ func (m *Manager) addresses(ctx context.Context, id string, r api.AttachRequest)
 	return r.Addresses, nil
 }
 
-// stillHeld returns the recorded addresses of an attachment without an interface that are still allocated to it. If a daemon was
-// killed after it had freed them, before it deleted the attachment, another container may have them.
-func (m *Manager) stillHeld(att api.Attachment) []netip.Prefix {
+// reusable returns those recorded addresses that a new interface of the attachment may use again.
+// Another host may have allocated an address while this host was down. Another container may have it
+// if the daemon was killed after it freed the address but before it deleted the attachment.
+func (m *Manager) reusable(ctx context.Context, id string, recorded []netip.Prefix) ([]netip.Prefix, error) {
 	if m.ipam == nil {
-		return att.Addresses
+		return recorded, nil
 	}
-	held := owner.Addresses(m.ipam, att.ID)
-	return slices.DeleteFunc(slices.Clone(att.Addresses), func(addr netip.Prefix) bool {
-		return !iplist.Has(held, addr.Addr())
-	})
+	lost, err := m.ipam.Verify(ctx, id)
+	if len(lost) > 0 {
+		m.log.Warn("container addresses given up: another host is using them", "attachment", id, "addresses", lost)
+	}
+	held := owner.Addresses(m.ipam, id)
+	return slices.DeleteFunc(slices.Clone(recorded), func(addr netip.Prefix) bool { return !iplist.Has(held, addr.Addr()) }), err
 }
 
 // freeBut frees the addresses of an attachment except those to keep.

@@ -20,8 +20,10 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/control"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
+	"github.com/overweave/overweave/examples/weaver/internal/conflicts"
 	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
 	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
+	"github.com/overweave/overweave/examples/weaver/internal/identity"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
@@ -49,7 +51,10 @@ func Run(ctx context.Context, c Config, features ...Feature) (err error) {
 	if err := d.open(); err != nil {
 		return advise(err)
 	}
-	return d.run(ctx)
+	if err = d.run(ctx); errors.Is(err, mesh.ErrNameTaken) {
+		err = yieldName(&d.Services, c.Name != 0, err)
+	}
+	return err
 }
 
 // daemon builds the services and runs them. No service refers to it.
@@ -64,6 +69,7 @@ type daemon struct {
 	fresh       bool                   // there was no state file
 	saved       store.Allocations      // of the previous run, or imported
 	allocations *store.AllocationsFile // nil if none is kept
+	conflicts   *conflicts.Monitor
 	found       attach.Inventory
 	names       *nameService
 }
@@ -73,7 +79,7 @@ type daemon struct {
 func (d *daemon) open() error {
 	d.Hooks.Report = append(d.Hooks.Report, reportProcess(time.Now()))
 	for _, step := range []func() error{
-		d.openStore, d.openSockets, d.survey, d.openBridge, d.buildMesh, d.buildIPAM, d.buildAttachments, d.initFeatures,
+		d.openStore, d.openSockets, d.survey, d.openBridge, d.buildMesh, d.buildIPAM, d.buildAttachments, d.buildMonitor, d.initFeatures,
 	} {
 		if err := step(); err != nil {
 			return err
@@ -259,6 +265,12 @@ func (d *daemon) buildAttachments() (err error) {
 	return nil
 }
 
+func (d *daemon) buildMonitor() (err error) {
+	d.conflicts, err = conflicts.New(conflicts.Config{Bus: d.Router, IPAM: d.IPAM, Attachment: d.Attachments.Get, Running: attach.Present})
+	d.Hooks.Report = append(d.Hooks.Report, d.conflicts.Report)
+	return err
+}
+
 func (d *daemon) initFeatures() error {
 	d.Mux = controlAPI{&d.Services}.routes()
 	for _, f := range d.features {
@@ -278,8 +290,11 @@ func (d *daemon) run(ctx context.Context) error {
 	engines := rungroup.New(base)
 	d.Plane.Start(engines)
 	engines.Service("mesh", d.Router.Run)
+	engines.Task("peer name", d.Router.WaitDuplicate)
 	engines.Task("peers", func(ctx context.Context) error { return checkStart(ctx, &d.Services) })
-	engines.Service("short id", func(ctx context.Context) error { return keepShortID(ctx, &d.Services) })
+	engines.Service("short id", func(ctx context.Context) error {
+		return identity.KeepShortID(ctx, d.Plane.Switch.Forwarder(), d.Config.Name, d.Store, d.Log)
+	})
 	if d.IPAM != nil {
 		engines.Service("addresses", d.IPAM.Run)
 	}
@@ -296,6 +311,7 @@ func (d *daemon) run(ctx context.Context) error {
 	former := keeper.Former() // before clients can allocate more
 	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
 	front.Service("former peers", func(ctx context.Context) error { return d.Targets.KeepFormerPeers(ctx, d.Log) })
+	front.Service("conflicts", d.conflicts.Run)
 	if d.control != nil {
 		front.Service("control socket", func(ctx context.Context) error { return controlAPI{&d.Services}.serve(ctx, d.control) })
 	}

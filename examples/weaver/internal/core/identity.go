@@ -1,29 +1,39 @@
 package core
 
 import (
-	"bytes"
 	"cmp"
-	"context"
-	"os"
-	"slices"
+	"errors"
+	"fmt"
 
-	"github.com/overweave/overweave/examples/weaver/host"
-	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/attach"
+	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
+	"github.com/overweave/overweave/examples/weaver/internal/identity"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/internal/device"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Files in which Linux stores the identity of a host. The first readable file of each group is used. Those below /host are of a pod.
-var (
-	machineIDFiles  = []string{"/etc/machine-id", "/var/lib/dbus/machine-id", "/host/etc/machine-id", "/host/var/lib/dbus/machine-id"}
-	systemUUIDFiles = []string{"/sys/class/dmi/id/product_uuid", "/sys/hypervisor/uuid"}
-)
+// RenamedError is returned by [Run] if another running peer has the name of this peer. The daemon has
+// given up that name and its addresses; run it again with the new name.
+type RenamedError struct{ Name peer.Name }
+
+func (e *RenamedError) Error() string {
+	return fmt.Sprintf("another peer has the name of this peer, which is now called %s; start the daemon again", e.Name)
+}
 
 // identify chooses the peer name and stores it. It returns the allocator state that the peer starts
 // from, which is either imported or left by the previous run.
 func identify(s *Startup) (saved store.Allocations, err error) {
+	c := identity.Config{Name: s.Config.Name, Bridge: s.Config.Bridge, Salt: s.Config.Identity}
+	machine := identity.ThisMachine()
+	if changed := machine.Changed(s.Store); changed != "" {
+		if err := renewIfCopied(s, c, changed); err != nil {
+			return saved, err
+		}
+	}
+	if s.Import != nil && s.Import.Peer == identity.Original(s.Store) {
+		s.Import = nil // the data to import was cloned too
+	}
 	last := s.Store.Name()
 	if s.Import != nil {
 		saved, last = s.Import.Allocations, s.Import.Peer
@@ -31,67 +41,57 @@ func identify(s *Startup) (saved store.Allocations, err error) {
 		return saved, err
 	}
 	// The allocator's file has the name if the state file is lost, or if it is a copy of Weave Net's file.
-	s.Config.Name = chooseName(s.Config, cmp.Or(last, saved.Peer))
+	s.Config.Name = identity.Choose(c, cmp.Or(last, saved.Peer))
 	s.Log.Info("starting", "peer", s.Config.Name, "nickname", s.Config.Nickname)
-	return saved, s.Store.SetName(s.Config.Name)
+	if err := s.Store.SetName(s.Config.Name); err != nil {
+		return saved, err
+	}
+	return saved, machine.Save(s.Store)
 }
 
-// chooseName returns the name of this peer: the configured one; else that of the previous run, or of Weave Net if its data is
-// imported; else the MAC address of the bridge, which Weave Net sets to the peer's name; else one derived from the host's
-// hardware IDs; else a random one.
-func chooseName(c Config, last peer.Name) peer.Name {
-	if input.CheckPeerName(last) != nil { // an earlier version stored names without checking them
-		last = 0
+// renewIfCopied handles files that were written on a machine with other IDs. They are not a copy if
+// the operator insists on the stored name, or if the peer's bridge or containers are still here.
+func renewIfCopied(s *Startup, c identity.Config, changed string) error {
+	original := s.Store.Name()
+	bridge, _ := peer.FromBytes(device.BridgeAddr(c.Bridge)) // 0 without a bridge
+	attached, err := attach.Connected(s.Store)
+	if err != nil || c.Name == original || bridge == original || len(attached) > 0 {
+		return err
 	}
-	if name := cmp.Or(c.Name, last); name != 0 {
-		return name
+	name := identity.Choose(c, 0)
+	if name == original {
+		name = peer.Random()
 	}
-	if name, err := peer.FromBytes(device.BridgeAddr(c.Bridge)); err == nil {
-		return name
-	}
-	machine, system := firstFile(machineIDFiles), firstFile(systemUUIDFiles)
-	machine = append(machine, c.Identity...)
-	if c.Bridge != host.DefaultBridge && machine != nil { // several daemons on one host are several peers
-		machine = append(machine, c.Bridge...)
-	}
-	if machine == nil && system == nil {
-		return peer.Random()
-	}
-	return peer.FromHardware(machine, system)
+	s.Log.Warn("state files come from another machine; starting as a new peer", "changed", changed, "original", original, "peer", name)
+	return renew(s, original, name)
 }
 
-// firstFile returns the contents of the first file that has an ID, nil if there is none. Images of machines have an empty file, or one
-// with the word "uninitialized".
-func firstFile(paths []string) []byte {
-	for _, path := range paths {
-		if b, err := os.ReadFile(path); err == nil && !slices.Contains([]string{"", "uninitialized"}, string(bytes.TrimSpace(b))) {
-			return b
-		}
+// yieldName handles the error of a daemon that was refused because another running peer has its name.
+// The daemon becomes a new peer, unless the operator chose the name or containers depend on it.
+func yieldName(s *Services, configured bool, refusal error) error {
+	name := peer.Random()
+	if configured {
+		return fmt.Errorf("%w; if this host is a copy of the other, launch it with --name %s", refusal, name)
 	}
-	return nil
+	attached, err := attach.Connected(s.Store)
+	if err != nil {
+		return errors.Join(refusal, err)
+	}
+	if n := len(attached) + len(s.Adopted) + len(s.Owners.Foreign()); n > 0 {
+		return fmt.Errorf("%w; the containers on this host may have duplicate addresses: "+
+			"stop them, or run 'weaver reset', and start the daemon again to make this host a new peer", refusal)
+	}
+	s.Log.Warn("peer name is in use; starting again as a new peer", "original", s.Config.Name, "peer", name, "err", refusal)
+	if err := errors.Join(s.HostAddrs.RemoveAll(), renew(&s.Startup, s.Config.Name, name)); err != nil {
+		return errors.Join(refusal, err)
+	}
+	return &RenamedError{name}
 }
 
-// keepShortID stores the short ID that the mesh assigns to this peer, so that the next run uses the same one. Flows in the
-// kernels of all hosts contain it.
-func keepShortID(ctx context.Context, s *Services) error {
-	changed := make(chan struct{}, 1)
-	stop := s.Plane.Switch.Forwarder().Watch(func(overlay.Change) {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	})
-	defer stop()
-	for {
-		if id, ok := s.Plane.Switch.Forwarder().Routes().ShortID(s.Config.Name); ok {
-			if err := s.Store.SetShortID(id); err != nil {
-				s.Log.Warn("short id not stored", "err", err)
-			}
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil
-		}
+// renew drops everything from the state file that belongs to the original peer.
+func renew(s *Startup, original, name peer.Name) error {
+	if err := hostaddr.Reset(s.Store); err != nil {
+		return err
 	}
+	return identity.Renew(s.Store, original, name)
 }

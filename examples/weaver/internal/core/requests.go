@@ -86,6 +86,9 @@ const busyElsewhere = "an earlier request for the same container, or the kernel"
 // addressWaitsFor returns why the allocation for a request takes long, "" if the request does not wait for the allocator.
 func (s controlAPI) addressWaitsFor(r api.AttachRequest) string {
 	st := s.IPAM.Status()
+	if _, restarted := s.Attachments.Get(cmp.Or(r.ID, r.NetNS)); restarted && (st.Suspect || st.Fenced) {
+		return "other peers to confirm the container's address: " + st.NotGiving
+	}
 	subnet := r.Subnet
 	if subnet == (netip.Prefix{}) {
 		subnet = s.IPAM.DefaultSubnet()

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/mesh"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
@@ -44,9 +43,6 @@ func checkStart(ctx context.Context, s *Services) error {
 		if err := hopeless(st.Targets); err != nil {
 			if errors.Is(err, mesh.ErrPassword) && surplus != "" {
 				return fmt.Errorf("%w; ours, from --password or WEAVE_PASSWORD, has %s", err, surplus)
-			}
-			if errors.Is(err, mesh.ErrNameTaken) {
-				return fmt.Errorf("%w; if one host is a copy of the other, launch it with --name %s", err, peer.Random())
 			}
 			return err
 		}

@@ -47,21 +47,11 @@ func (k *Keeper) Run(ctx context.Context, former []netip.Prefix) error {
 	return nil
 }
 
-// awaitLoss returns when a container on another host has one of this host's addresses: this one was cut off or suspended for so long that
-// its address space was reclaimed.
+// awaitLoss returns when another host turns out to be using one of this host's addresses, or when ctx
+// is canceled.
 func (k *Keeper) awaitLoss(ctx context.Context) {
-	tick := time.NewTicker(lastExposeRetry)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		held := owner.Addresses(k.IPAM, owner.HostID) // an address may have been lost and got again
-		if slices.ContainsFunc(k.Set.Addresses(), func(addr netip.Prefix) bool { return !iplist.Has(held, addr.Addr()) && k.hasLost(addr) }) {
-			return
-		}
+	if k.IPAM == nil || k.IPAM.WaitLost(ctx, owner.HostID) != nil {
+		<-ctx.Done() // without address space, there is nothing to lose
 	}
 }
 
@@ -78,7 +68,7 @@ func (k *Keeper) tryExposures(ctx context.Context, former []netip.Prefix) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		k.Log.Warn("host address not as configured", "err", err, "retry", wait)
+		k.Log.Warn("host address not configured, retrying", "err", err, "retry", wait)
 		select {
 		case <-ctx.Done():
 		case <-time.After(wait):
@@ -88,6 +78,9 @@ func (k *Keeper) tryExposures(ctx context.Context, former []netip.Prefix) {
 
 // expose allocates the address of --expose, if the flag is set.
 func (k *Keeper) expose(ctx context.Context, former []netip.Prefix) error {
+	if err := k.replaceLost(ctx); err != nil {
+		return err
+	}
 	if k.Expose {
 		addr, err := k.IPAM.Allocate(ctx, owner.HostID, netip.Prefix{})
 		if err != nil {
@@ -104,24 +97,28 @@ func (k *Keeper) expose(ctx context.Context, former []netip.Prefix) error {
 		}
 		k.Log.Info("host address configured", "addr", addr)
 	}
-	if err := k.replaceLost(ctx); err != nil {
-		return err
-	}
 	return k.freeExposures(ctx, former)
 }
 
 // replaceTime is the limit for the allocation of another address for one that the host has lost.
 const replaceTime = 10 * time.Second
 
-// replaceLost replaces the host's addresses that containers on other hosts have: the address space of this host was reclaimed while it was
-// away. That of --expose was replaced already.
+// replaceLost checks the host's addresses against the other peers, which may have taken over its
+// address space while it was away. It replaces the addresses that another host is using, and then
+// lets the Set put the stored addresses on the bridge.
 func (k *Keeper) replaceLost(ctx context.Context) error {
 	if k.IPAM == nil {
 		return nil
 	}
+	if _, err := k.IPAM.Verify(ctx, owner.HostID); err != nil {
+		return err
+	}
 	for _, addr := range k.Set.Addresses() {
-		err := k.IPAM.Claim(ctx, owner.HostID, addr) // waits until that is known
-		if !errors.Is(err, ipam.ErrConflict) || !k.hasLost(addr) {
+		err := k.IPAM.Claim(ctx, owner.HostID, addr) // fails for an address that Verify has freed
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if !errors.Is(err, ipam.ErrConflict) || k.allocatedHere(addr.Addr()) {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, replaceTime) // the subnet may be full, or too small for an allocation
@@ -131,24 +128,22 @@ func (k *Keeper) replaceLost(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if err != nil {
-			k.Log.Warn("host address removed, since another host has it", "addr", addr, "err", err)
+			k.Log.Warn("host address removed: another host is using it", "addr", addr, "err", err)
 			err = k.Set.Remove(addr)
 		} else if err = k.Set.replace(addr, next); err == nil {
-			k.Log.Warn("host address replaced, since another host has it", "addr", addr, "by", next)
+			k.Log.Warn("host address replaced: another host is using it", "addr", addr, "new_addr", next)
 		}
 		k.moveNames(addr, next)
 		if err != nil {
 			return err
 		}
 	}
-	return nil
+	return k.Set.release()
 }
 
-// hasLost reports whether the allocator has recorded the loss of an address of this host.
-func (k *Keeper) hasLost(addr netip.Prefix) bool {
-	return k.IPAM != nil && slices.ContainsFunc(k.IPAM.Status().Lost, func(h ipam.Holding) bool {
-		return h.Owner == owner.HostID && h.Addr.Addr() == addr.Addr()
-	})
+// allocatedHere reports whether any owner on this host has the address.
+func (k *Keeper) allocatedHere(addr netip.Addr) bool {
+	return slices.ContainsFunc(k.IPAM.Owners(), func(o ipam.Owned) bool { return iplist.Has(o.Addrs, addr) })
 }
 
 // freeExposures frees the former addresses that the host no longer has. It leaves others, because clients first allocate an address

@@ -3,6 +3,7 @@ package hostaddr
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/internal/underlay"
@@ -54,9 +55,21 @@ func (e *Set) Refresh() error {
 	return e.apply(e.list)
 }
 
+// release puts the withheld addresses that are still configured on the bridge.
+func (e *Set) release() error {
+	e.changing.Lock()
+	defer e.changing.Unlock()
+	if len(e.withheld) == 0 {
+		return nil
+	}
+	e.withheld = nil
+	return e.apply(e.list)
+}
+
 // apply configures the host. The caller must hold e.changing.
 func (e *Set) apply(list []exposure) error {
 	r := e.routing
+	list = slices.DeleteFunc(slices.Clone(list), func(x exposure) bool { return slices.Contains(e.withheld, x.Address) })
 	want := hostnet.Exposure{Addresses: addressesOf(list), Masquerade: r.Masquerade, Underlay: r.Underlay.Addresses()}
 	for _, x := range list {
 		if x.Routed {

@@ -48,15 +48,18 @@ type Set struct {
 	save    func([]exposure) error
 	routing Routing // set by Start
 
-	changing sync.Mutex // held while addresses are added to or removed from the bridge; locked before mu
-	mu       sync.Mutex // guards the fields below
-	list     []exposure
-	trouble  error // why there is no address for --expose yet
-	checked  bool  // the addresses are as configured, and no other host has got them while this one was off
+	changing sync.Mutex     // held while addresses are added to or removed from the bridge; locked before mu
+	withheld []netip.Prefix // stored addresses that stay off the bridge until they are verified; guarded by changing
+
+	mu      sync.Mutex // guards the fields below
+	list    []exposure
+	trouble error // why there is no address for --expose yet
+	checked bool  // the addresses are as configured, and no other host has got them while this one was off
 }
 
 // Open loads the stored addresses. It removes the address of --expose if the flag is no longer set or the range has
-// changed.
+// changed. After a reboot, the stored addresses stay off the bridge until a Keeper has verified that no
+// other host is using them.
 func Open(c Config) (*Set, error) {
 	list, recorded, err := load(c.Store)
 	if err != nil {
@@ -85,6 +88,10 @@ func Open(c Config) (*Set, error) {
 			return nil, err
 		}
 	}
+	present, _ := e.Actual()
+	e.withheld = slices.DeleteFunc(e.Addresses(), func(addr netip.Prefix) bool {
+		return slices.Contains(present, addr) || !c.Range.Contains(addr.Addr())
+	})
 	return e, nil
 }
 

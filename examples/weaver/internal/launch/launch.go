@@ -43,7 +43,15 @@ func Run(ctx context.Context, c Config) error {
 	}
 	history := events.NewLog(c.Log.Handler())
 	c.Log = slog.New(history)
+	err = run(ctx, c, history)
+	if renamed, ok := errors.AsType[*core.RenamedError](err); ok {
+		c.Name = renamed.Name // a configured name is never given up, so this happens only once
+		return run(ctx, c, history)
+	}
+	return err
+}
 
+func run(ctx context.Context, c Config, history *events.Log) error {
 	cluster, containers := kubernetes.New(c.Kubernetes), docker.New(c.Docker)
 	var proxyAddresses func() []string
 	if c.Docker.Proxy {

@@ -87,6 +87,25 @@ func (s *Store) SetName(n peer.Name) error {
 	})
 }
 
+// StartOver gives the peer a new name, and deletes the short ID, the attachments and the DNS
+// records of the old peer.
+func (s *Store) StartOver(name peer.Name) error {
+	if s == nil {
+		return nil
+	}
+	return s.db.Update(func(tx *bolt.Tx) error {
+		meta := tx.Bucket(bucketMeta)
+		err := errors.Join(meta.Put(keyName, []byte(name.String())), meta.Delete(keyShortID), tx.DeleteBucket(bucketAttachments))
+		if err == nil && tx.Bucket(bucketNames) != nil {
+			err = tx.DeleteBucket(bucketNames)
+		}
+		if err == nil {
+			_, err = tx.CreateBucket(bucketAttachments)
+		}
+		return err
+	})
+}
+
 // ShortID returns the short ID of the previous run, zero if there is none.
 func (s *Store) ShortID() (id peer.ShortID) {
 	if s == nil {

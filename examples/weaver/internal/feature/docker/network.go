@@ -69,7 +69,10 @@ func (n *network) Claim(ctx context.Context, addr netip.Prefix) error {
 	if att, known := n.core.Attachments.Get(id); known && attach.Present(att) || iplist.Has(n.core.Owners.Foreign(), addr.Addr()) || !n.reserve(addr.Addr()) {
 		return fmt.Errorf("%w: address %s is already in use on this host", ipam.ErrConflict, addr.Addr())
 	}
-	err := n.core.IPAM.Claim(ctx, id, addr)
+	_, err := n.core.IPAM.Verify(ctx, id) // the address may still be recorded from before a reboot
+	if err == nil {
+		err = n.core.IPAM.Claim(ctx, id, addr)
+	}
 	if err != nil {
 		n.release(addr.Addr())
 	}

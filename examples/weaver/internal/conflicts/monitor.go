@@ -1,0 +1,196 @@
+// Package conflicts finds the addresses, address ranges and peer names that have two owners, and
+// names both owners in the daemon's report.
+//
+// Allocations are not replicated, so only the host with the duplicate of an address knows about the
+// conflict, and it does not know who has the address on the other host. The two hosts therefore
+// exchange notices for as long as the conflict lasts. Older daemons and Weave Net ignore them.
+package conflicts
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	channel = "weaver-conflicts"
+
+	// interval is how often notices are repeated. A notice expires after two repetitions are missed.
+	interval = 10 * time.Second
+	lifetime = 3 * interval
+	// minPause limits how often a round can be started early.
+	minPause = 200 * time.Millisecond
+	// sendTimeout keeps a stalled connection from delaying the notices to other peers.
+	sendTimeout = time.Second
+
+	// A notice lists at most maxEntries duplicates and as many holders. With descriptions of up to
+	// maxText characters, it stays below maxNotice bytes even if JSON escapes every character.
+	maxEntries = 128
+	maxText    = 128
+	maxNotice  = 256 << 10
+)
+
+// notice is what a peer tells another peer about the addresses that both are using. The maps have
+// descriptions of the sender's owners. Each notice replaces the previous notice of the sender.
+type notice struct {
+	Duplicates map[netip.Addr]string `json:",omitempty"` // addresses in the recipient's ranges
+	Holders    map[netip.Addr]string `json:",omitempty"` // the response to the recipient's duplicates
+
+	received time.Time
+}
+
+// Config configures a Monitor.
+type Config struct {
+	Bus  gossip.Bus      // not running yet
+	IPAM *ipam.Allocator // nil if addresses are not allocated
+	// Attachment returns the attachment with an ID.
+	Attachment func(id string) (api.Attachment, bool)
+	// Running reports whether the container of an attachment is running.
+	Running func(api.Attachment) bool
+}
+
+// Monitor reports conflicts. It is safe for concurrent use.
+type Monitor struct {
+	cfg    Config
+	sender gossip.Sender
+	wake   chan struct{}
+
+	mu    sync.Mutex
+	heard map[peer.Name]notice
+}
+
+// New joins the gossip channel for notices.
+func New(c Config) (m *Monitor, err error) {
+	m = &Monitor{cfg: c, wake: make(chan struct{}, 1), heard: map[peer.Name]notice{}}
+	m.sender, err = c.Bus.Join(channel, receiver{m})
+	return m, err
+}
+
+// Run exchanges notices until ctx is canceled. It sends nothing while there is no duplicate address.
+func (m *Monitor) Run(ctx context.Context) error {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	var told []peer.Name
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		case <-m.wake:
+			time.Sleep(minPause)
+		}
+		notices := m.notices()
+		for _, p := range told {
+			if _, still := notices[p]; !still {
+				m.send(ctx, p, notice{})
+			}
+		}
+		for p, n := range notices {
+			m.send(ctx, p, n)
+		}
+		told = slices.Collect(maps.Keys(notices))
+	}
+}
+
+// poke starts the next round early.
+func (m *Monitor) poke() {
+	select {
+	case m.wake <- struct{}{}:
+	default:
+	}
+}
+
+// notices returns the notices to send, by recipient.
+func (m *Monitor) notices() map[peer.Name]notice {
+	out := map[peer.Name]notice{}
+	if m.cfg.IPAM == nil {
+		return out
+	}
+	for p, n := range m.current() {
+		if holders := m.holders(n.Duplicates); len(holders) > 0 {
+			out[p] = notice{Holders: holders}
+		}
+	}
+	for _, d := range m.duplicates(m.cfg.IPAM.Status()) {
+		n := out[d.peer]
+		if n.Duplicates == nil {
+			n.Duplicates = map[netip.Addr]string{}
+		}
+		if len(n.Duplicates) < maxEntries {
+			n.Duplicates[d.addr] = d.owner
+		}
+		out[d.peer] = n
+	}
+	return out
+}
+
+func (m *Monitor) send(ctx context.Context, to peer.Name, n notice) {
+	n.shorten()
+	msg, _ := json.Marshal(n) // a notice can always be encoded
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+	_ = m.sender.Unicast(ctx, to, msg) // the next round repeats the notice
+}
+
+func (n notice) shorten() {
+	for _, owners := range []map[netip.Addr]string{n.Duplicates, n.Holders} {
+		for addr, text := range owners {
+			owners[addr] = fmt.Sprintf("%.*s", maxText, text)
+		}
+	}
+}
+
+// current returns the notices that have not expired. The caller must not change their maps.
+func (m *Monitor) current() map[peer.Name]notice {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.heard, func(_ peer.Name, n notice) bool { return time.Since(n.received) > lifetime })
+	return maps.Clone(m.heard)
+}
+
+// receiver implements [gossip.Receiver]. The channel carries only unicast messages.
+type receiver struct{ m *Monitor }
+
+func (r receiver) OnUnicast(from peer.Name, msg []byte) error {
+	if len(msg) > maxNotice {
+		return fmt.Errorf("conflict notice from %s: %d bytes exceed the limit of %d", from, len(msg), maxNotice)
+	}
+	n := notice{received: time.Now()}
+	if err := json.Unmarshal(msg, &n); err != nil {
+		return fmt.Errorf("conflict notice from %s: %w", from, err)
+	}
+	if len(n.Duplicates) > maxEntries || len(n.Holders) > maxEntries {
+		return fmt.Errorf("conflict notice from %s: more than %d addresses", from, maxEntries)
+	}
+	if _, member := r.m.cfg.Bus.Member(from); !member {
+		return nil // keeps the number of stored notices bounded
+	}
+	n.shorten()
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	if !maps.Equal(n.Duplicates, r.m.heard[from].Duplicates) {
+		r.m.poke()
+	}
+	r.m.heard[from] = n
+	return nil
+}
+
+func (r receiver) OnPeerGone(name peer.Name) {
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	delete(r.m.heard, name)
+}
+
+func (receiver) OnBroadcast(peer.Name, []byte) (gossip.Data, error) { return nil, nil }
+func (receiver) OnGossip([]byte) (gossip.Data, error)               { return nil, nil }
+func (receiver) State() gossip.Data                                 { return nil }
