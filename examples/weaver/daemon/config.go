@@ -20,49 +20,56 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Config configures a daemon. With the zero value it runs with the defaults of Weave Net and serves DNS, but allocates no
-// addresses and has no control socket.
+// Config configures a daemon. The zero value uses Weave Net's defaults and serves DNS, but does not
+// allocate addresses or open a control socket.
 type Config struct {
 	// Version is shown in reports.
 	Version string
 
-	// Name is the peer's name. Zero: the name of the previous run, else the MAC address of the bridge if it exists, else one
-	// derived from the host's hardware IDs, else a random one.
+	// Name is the peer name. If it is zero, the daemon uses the name of the previous run, the MAC
+	// address of an existing bridge, a name derived from the host's hardware IDs or a random name,
+	// in that order of preference. With a zero Name, a cloned machine becomes a new peer
+	// automatically.
 	Name peer.Name
-	// Identity distinguishes hosts with the same hardware IDs, such as copied virtual machines, if the name is derived from these.
+	// Identity is mixed into a name that is derived from hardware IDs. It distinguishes hosts whose
+	// IDs are the same, such as cloned virtual machines.
 	Identity string
-	// Nickname is shown in status texts. Empty: the host name.
+	// Nickname identifies the peer in status output. The default is the host name.
 	Nickname string
 
-	// Host is the address to listen on for peers. Zero: all addresses.
+	// Host is the address on which the daemon listens for peers. The default is all addresses.
 	Host netip.Addr
-	// Port is the TCP and UDP port for peers. 0: 6783.
+	// Port is the TCP and UDP port for peers. The default is 6783.
 	Port uint16
-	// Peers are the peers to connect to, each host or host:port.
+	// Peers lists the peers to connect to, each as host or host:port.
 	Peers []string
-	// Resume replaces Peers by those of the previous run, with later changes by clients.
+	// Resume ignores Peers and uses the list of the previous run, including changes made by
+	// clients.
 	Resume bool
-	// LaunchID identifies a command line. Changes of the peers by clients are kept as long as it and Peers stay the same.
+	// LaunchID identifies a command line. Changes that clients make to the list of peers survive a
+	// restart as long as LaunchID and Peers stay the same.
 	LaunchID string
-	// Password enables encryption between peers. Empty: no encryption.
+	// Password enables encryption between peers. If it is empty, traffic is unencrypted.
 	Password []byte
-	// TrustedSubnets are the subnets of the underlay between which frames are not encrypted.
+	// TrustedSubnets lists the underlay subnets between which frames are sent unencrypted.
 	TrustedSubnets []netip.Prefix
-	// ConnLimit is the maximum number of connections to peers, as in mesh.Config. 0: 200; negative: no limit.
+	// ConnLimit is the maximum number of connections to peers. The default is 200. A negative value
+	// removes the limit.
 	ConnLimit int
 	// NoDiscovery disables connections to peers that are not in Peers.
 	NoDiscovery bool
-	// MinProtocol is the lowest protocol version to accept, 1 or 2. 0: 1.
+	// MinProtocol is the lowest protocol version to accept, 1 or 2. The default is 1.
 	MinProtocol int
 
-	// Mode determines how containers are connected to the overlays. Empty: ModeBridged, or ModeBridge if the kernel has no
-	// datapath.
+	// Mode determines how containers are connected to the overlays. The default is ModeBridged, or
+	// ModeBridge if the kernel has no Open vSwitch datapath.
 	Mode Mode
-	// Bridge is the name of the bridge, or of the datapath in ModeDirect. Empty: weave.
+	// Bridge is the name of the bridge, or of the datapath in ModeDirect. The default is "weave".
 	Bridge string
-	// MTU is the MTU of the bridge and of containers in bytes, at most 65521. 0: that of the existing bridge, 1376 for a new one.
+	// MTU is the MTU of the bridge and the containers in bytes, at most 65521. By default an
+	// existing bridge keeps its MTU, and a new bridge gets 1376.
 	MTU int
-	// Overlays are the names of the overlays to offer to peers. Empty: all available ones.
+	// Overlays lists the overlays to offer to peers. The default is all that are available.
 	Overlays []string
 	// NoTAP makes the daemon use a packet socket on a veth pair instead of a TAP device.
 	NoTAP bool
@@ -75,71 +82,83 @@ type Config struct {
 	// NoMasqueradeLocal lets containers of this host see the source address of connections from other networks.
 	NoMasqueradeLocal bool
 
-	// Range is the address range for allocation, the same on all peers. Zero: no allocation.
+	// Range is the address range to allocate from. It must be the same on all peers. If it is zero,
+	// address allocation is disabled.
 	Range netip.Prefix
 	// AllowOverlap accepts a Range that overlaps with a route of the host.
 	AllowOverlap bool
-	// DefaultSubnet is the subnet for containers that request none. Zero: Range.
+	// DefaultSubnet is the subnet for containers that do not request a subnet. The default is
+	// Range.
 	DefaultSubnet netip.Prefix
 	// Bootstrap determines how peers agree on the first address ring.
 	Bootstrap ipam.Bootstrap
 
-	// ReclaimAfter is the time after which other peers reclaim the address space of an unreachable peer, see package ipam. 0: its
-	// default; negative: never.
+	// ReclaimAfter is how long a peer may be unreachable before other peers reclaim its address
+	// space. The default is one day. A negative value disables reclaiming.
 	ReclaimAfter time.Duration
 
-	// Grace is the time for which the addresses of a container stay reserved after its interface is removed. A restarted
-	// container keeps its addresses, and an address is not reused while ARP and DNS caches may still contain it. 0: 30 s.
+	// Grace is how long a container's addresses stay reserved after its interface has disappeared.
+	// This lets a restarted container keep its addresses, and prevents reuse while ARP and DNS
+	// caches may still hold them. The default is 30 seconds.
 	Grace time.Duration
 
 	// NoDNS disables the DNS server.
 	NoDNS bool
-	// DNSDomain is the domain of containers. Empty: weave.local.
+	// DNSDomain is the DNS domain of containers. The default is "weave.local.".
 	DNSDomain string
-	// DNSListen is the listen address of the DNS server. Empty: 0.0.0.0:53.
+	// DNSListen is the listen address of the DNS server. The default is "0.0.0.0:53".
 	DNSListen string
-	// DNSTTL is the TTL of answers. 0: one second; negative: a TTL of 0.
+	// DNSTTL is the TTL of DNS responses. The default is one second. A negative value sets a TTL of
+	// 0.
 	DNSTTL time.Duration
-	// DNSForwardTimeout is the timeout for queries to other name servers. 0: 5 s.
+	// DNSForwardTimeout is the timeout for queries to upstream servers. The default is five
+	// seconds.
 	DNSForwardTimeout time.Duration
-	// ResolvConf is the file with the name servers for other domains. Empty: the host's resolvers.
+	// ResolvConf is the file that lists the upstream servers for other domains. The default is the
+	// host's resolvers.
 	ResolvConf string
-	// DNSAllow are the subnets whose queries for other domains are forwarded. Empty: the host's addresses, Range, and private
-	// addresses.
+	// DNSAllow lists the subnets whose queries for other domains are forwarded. The default is the
+	// host's addresses, Range and all private addresses.
 	DNSAllow []netip.Prefix
 
-	// Cluster follows a Kubernetes cluster until its context ends, and tells the Enforcer what changes; see package enforce. The
-	// daemon then enforces the network policies on attachments that are pods. Nil: there are no policies.
+	// Cluster follows a Kubernetes cluster until its context is canceled, and reports changes to
+	// the enforcer. The daemon then enforces the cluster's network policies on the attachments that
+	// are pods. If Cluster is nil, no policies are enforced.
 	Cluster func(context.Context, *enforce.Enforcer) error
 
-	// HTTPAddr is the address of the control socket: the path of a Unix socket or host:port. Empty: none.
+	// HTTPAddr is the address of the control socket: the path of a Unix socket, or host:port. If it
+	// is empty, there is no control socket.
 	HTTPAddr string
-	// WeaveNetAddr is a loopback address, host:port, for clients of Weave Net. Its HTTP API is also served at a loopback HTTPAddr.
-	// Empty: none.
+	// WeaveNetAddr is an optional loopback address, host:port, on which Weave Net's HTTP API is
+	// served. That API is also served on HTTPAddr if HTTPAddr is a loopback address.
 	WeaveNetAddr string
-	// StatusAddr is the address for the status, report and metrics of Weave Net's HTTP API, host:port. Empty: none.
+	// StatusAddr is an optional address, host:port, that serves only the status, the report and the
+	// metrics of Weave Net's HTTP API.
 	StatusAddr string
-	// MetricsAddr is the address for metrics, host:port, in addition to the control socket. Empty: none.
+	// MetricsAddr is an optional address, host:port, that serves metrics in addition to the control
+	// socket.
 	MetricsAddr string
-	// UIAddr is a loopback address, host:port, for the topology page. Empty: none.
+	// UIAddr is an optional loopback address, host:port, that serves the topology page.
 	UIAddr string
-	// DBPrefix is the prefix of the daemon's files. Directories are created. Empty: no files, and no state after a restart.
+	// DBPrefix is the common prefix of the paths of the daemon's files. Missing directories are
+	// created. If it is empty, the daemon keeps no state across restarts.
 	DBPrefix string
-	// Import is the data file of Weave Net 2.8 from which a new peer imports its name, allocations and address space, or
-	// ImportAuto. Empty: none.
+	// Import is the Weave Net 2.8 data file from which a new peer imports its name, allocations and
+	// address space, or [ImportAuto]. If it is empty, nothing is imported.
 	Import string
 
 	// Docker configures the connection to a Docker engine.
 	Docker Docker
 
-	// Log is the logger. Nil: log messages are discarded.
+	// Log receives the daemon's log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
-// Mode determines how containers are connected to the overlays. The names are those of Weave Net.
+// Mode determines how containers are connected to the overlays. The values are the same as in Weave
+// Net.
 type Mode = host.Mode
 
-// Modes; see package host.
+// The modes are described in package host.
 const (
 	ModeBridge  = host.ModeBridge
 	ModeBridged = host.ModeBridged
@@ -148,16 +167,17 @@ const (
 
 // Docker configures the connection to a Docker engine. With the zero value the daemon does not use Docker.
 type Docker struct {
-	// API is the address of Docker's API. Empty: $DOCKER_HOST, or Docker's default socket.
+	// API is the address of Docker's API. The default is $DOCKER_HOST, or Docker's standard socket.
 	API string
 	// Plugin enables the network driver and IPAM driver "weavemesh". It requires HTTPAddr.
 	Plugin bool
-	// PluginSocket is the socket on which Docker calls them. Empty: that of the name, in Docker's directory for plugins.
+	// PluginSocket is the socket on which Docker calls the drivers. The default is
+	// [DefaultPluginSocket].
 	PluginSocket string
 
 	// Proxy enables the proxy for Docker's API, with the settings below. It requires DBPrefix.
 	Proxy bool
-	// Listen are the addresses of the proxy. Empty: [proxy.DefaultAddress].
+	// Listen lists the addresses of the proxy. The default is [proxy.DefaultAddress].
 	Listen []string
 	TLS    proxy.TLS
 	// OnlyIfAsked, HostnameLabel, HostnameMatch and HostnameReplacement are as in [proxy.Config].
@@ -168,13 +188,14 @@ type Docker struct {
 	WithoutDNS                         bool // give containers neither a name nor a DNS server
 	NoMulticastRoute                   bool // give containers no route for multicast
 	NoHosts                            bool // leave their /etc/hosts as it is
-	// Bridge is Docker's bridge. Containers reach the DNS server at its address. Empty: docker0.
+	// Bridge is the name of Docker's bridge, at whose address containers reach the DNS server. The
+	// default is "docker0".
 	Bridge string
 	// AllowBridge lets the containers on that bridge reach the overlay and this host's peer ports.
 	AllowBridge bool
 }
 
-// ImportAuto makes a new peer search for the data file in the usual places of Weave Net.
+// ImportAuto makes a new peer look for Weave Net's data file in its standard locations.
 const ImportAuto = weavenet.ImportAuto
 
 // DefaultPluginSocket is the socket on which Docker calls the plugin.

@@ -18,15 +18,22 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
 )
 
-// Run runs a daemon until ctx ends or a part of it fails. If it fails to start, it reverses its changes to the host. After it has
-// started, the bridge and the interfaces of containers stay when it ends, so that containers are still attached when the daemon
-// is restarted. A bridge without containers is removed, unless the host has an address on it.
+// Run runs a daemon until ctx is canceled or a part of the daemon fails.
+//
+// If the daemon fails to start, Run reverts its changes to the host. Once it has started, the
+// bridge and the interfaces of containers outlive it, so that containers stay attached across a
+// restart. A bridge without containers is removed, unless the host has an address on it.
+//
+// Run does not change GOMAXPROCS. The weaver command halves it, which leaves CPUs to the containers
+// and makes a single TCP stream slightly faster.
 func Run(ctx context.Context, c Config) error { return launch.Run(ctx, c.split()) }
 
-// Reset removes the devices and rules of stopped daemons from this host: the interfaces of containers, the bridge and its
-// firewall rules, datapaths with their tunnels, and then the encryption of the tunnels. It uses only Bridge, Port, HTTPAddr and
-// DBPrefix of the configuration. The files stay, since they contain the host's address space and the addresses of containers that
-// may be restarted. Reset fails if a daemon uses the files, the control socket or the port.
+// Reset removes what stopped daemons have left on this host: the interfaces of containers, the
+// bridge, firewall rules, and datapaths with their tunnels and encryption. It keeps the daemon's
+// files, which hold the host's address space and the addresses of containers that may be restarted.
+//
+// Reset uses only the Bridge, Port, HTTPAddr and DBPrefix fields of c. It fails if a running daemon
+// is using the files, the control socket or the port.
 func Reset(c Config) error { return launch.Reset(c.split()) }
 
 // Downgraded describes a host after [Downgrade].
@@ -38,14 +45,18 @@ type Downgraded struct {
 	Mode      Mode   // mode for Weave Net
 }
 
-// Downgrade prepares a host for Weave Net 2.8. It writes the data file of Weave Net, and removes network policies, and the flows,
-// tunnels and encryption that Weave Net cannot parse or that would block its tunnels. The bridge and its containers stay.
-// Downgrade uses only Bridge, Port, HTTPAddr and DBPrefix of the configuration. file is the path of the data file; empty: that of
-// the previous installation of Weave Net. It fails while a daemon runs. It can be repeated until Weave Net is started.
+// Downgrade prepares this host for Weave Net 2.8. It writes Weave Net's data file, and removes the
+// network policies as well as the flows, tunnels and encryption that would get in Weave Net's way.
+// The bridge and its containers stay.
+//
+// File is the path of the data file. If it is empty, Downgrade uses the path of the previous Weave
+// Net installation. Downgrade uses only the Bridge, Port, HTTPAddr and DBPrefix fields of c. It
+// fails while a daemon is running, and may be repeated until Weave Net is started.
 func Downgrade(c Config, file string) (Downgraded, error) {
 	d, err := launch.Downgrade(c.split(), file)
 	return Downgraded(d), err
 }
 
-// RemoveWeaveNet removes the data files in which a new peer searches for the data of Weave Net, so that it starts without them.
+// RemoveWeaveNet deletes Weave Net's data files from their standard locations, so that a new peer
+// does not import them.
 func RemoveWeaveNet() error { return weavenet.RemoveFiles() }
