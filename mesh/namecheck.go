@@ -258,7 +258,7 @@ func (g *nameGuard) record(c identity.Conflict, via *neighbour) {
 	now := time.Now()
 	if c.Evicts(g.cfg.Name, g.self(via), now) {
 		if err := (&DuplicateError{publicConflict(c, now)}); g.duplicate.CompareAndSwap(nil, err) {
-			g.cfg.Log.Error("left the mesh because of a duplicate peer name", "err", err)
+			g.cfg.Log.Warn("left the mesh because of a duplicate peer name", "err", err)
 			g.withdraw(err)
 			g.changed.Notify()
 		}

@@ -290,7 +290,7 @@ func (d *daemon) run(ctx context.Context) error {
 	engines := rungroup.New(base)
 	d.Plane.Start(engines)
 	engines.Service("mesh", d.Router.Run)
-	engines.Task("peer name", d.Router.WaitDuplicate)
+	engines.Task("join the mesh", d.Router.WaitDuplicate)
 	engines.Task("peers", func(ctx context.Context) error { return checkStart(ctx, &d.Services) })
 	engines.Service("short id", func(ctx context.Context) error {
 		return identity.KeepShortID(ctx, d.Plane.Switch.Forwarder(), d.Config.Name, d.Store, d.Log)
