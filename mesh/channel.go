@@ -56,10 +56,10 @@ func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) error {
 		return c.unreachable(to)
 	}
 	if len(msg) > gossip.MaxMessage {
-		return fmt.Errorf("mesh: channel %s: %w: %d bytes, limit %d", c.name, reason.TooLong, len(msg), gossip.MaxMessage)
+		return fmt.Errorf("mesh: channel %s: %w: %d bytes, limit %d", c.name, reason.ErrTooLong, len(msg), gossip.MaxMessage)
 	}
 	enc := wire.EncodeMessage(wire.TagUnicast, c.name, c.cfg.Name, to, msg)
-	if err := n.Out.SendWait(ctx, enc); errors.Is(err, reason.Closing) {
+	if err := n.Out.SendWait(ctx, enc); errors.Is(err, reason.ErrClosing) {
 		return c.unreachable(to)
 	} else if err != nil {
 		return fmt.Errorf("mesh: channel %s: unicast to %s: %w", c.name, to, err)

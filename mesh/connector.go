@@ -173,7 +173,7 @@ type history struct {
 
 // record adds a connection that has ended.
 func (h *history) record(n *neighbour, err error) {
-	if errors.Is(err, reason.Self) {
+	if errors.Is(err, reason.ErrSelf) {
 		return
 	}
 	h.terminations++

@@ -20,7 +20,7 @@ type connTable struct {
 // docs/protocol/weavenet-mesh.md).
 func (t *connTable) add(n *neighbour, now time.Time) error {
 	if n.Context().Err() != nil {
-		return reason.Stopped
+		return reason.ErrStopped
 	}
 	if err := t.planner.Answered(n.dialInfo()); err != nil {
 		return err
@@ -63,7 +63,7 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 // addEntry adds a new peer to the topology with the details from its handshake.
 func (t *connTable) addEntry(f *wire.Features) error {
 	if t.topo.Size() >= topology.MaxPeers {
-		return reason.TooMany
+		return reason.ErrTooMany
 	}
 	e := &topology.Entry{
 		Name: f.Name, UID: f.UID, Nickname: f.Nickname, ShortID: f.ShortID, HasShortID: f.HasShortID, Port: f.Port,
@@ -97,20 +97,20 @@ func (t *connTable) resolveDuplicate(n *neighbour) error {
 	case old == nil:
 	case old.Session.Remote.UID != n.Session.Remote.UID:
 		if old.Session.Remote.UID != n.predecessor && old.Session.Remote.UID != 0 {
-			return reason.Duplicate // old arrived after the name check, which the retry will repeat
+			return reason.ErrDuplicate // old arrived after the name check, which the retry will repeat
 		}
-		t.drop(old, reason.Restarted)
+		t.drop(old, reason.ErrRestarted)
 	case n.supersedes(old):
-		t.drop(old, reason.Replaced)
+		t.drop(old, reason.ErrReplaced)
 	case old.Unanswered(): // for example, the peer's address changed and it abandoned the old connection
-		t.drop(old, reason.Silence)
+		t.drop(old, reason.ErrSilence)
 	case n.Session.ConnUID < old.Session.ConnUID:
-		t.drop(old, reason.Duplicate)
+		t.drop(old, reason.ErrDuplicate)
 	case n.Session.ConnUID == old.Session.ConnUID:
-		t.drop(old, reason.Duplicate)
-		return reason.Duplicate
+		t.drop(old, reason.ErrDuplicate)
+		return reason.ErrDuplicate
 	default:
-		return reason.Duplicate
+		return reason.ErrDuplicate
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func (d *dispatcher) dispatch(n *neighbour, tag byte, body []byte) error {
 func (d *dispatcher) dispatchDelta(n *neighbour, body []byte) error {
 	switch {
 	case len(body) == 0:
-		return fmt.Errorf("%w: empty delta", reason.Malformed)
+		return fmt.Errorf("%w: empty delta", reason.ErrMalformed)
 	case body[0] == wire.DeltaGoodbye:
 		return fmt.Errorf("%w of the other end", ErrLimit)
 	}
@@ -65,7 +65,7 @@ func (d *dispatcher) dispatchGossip(n *neighbour, m wire.Message) error {
 	}
 	if string(m.Channel) == wire.TopologyChannel {
 		if m.Tag == wire.TagUnicast {
-			return fmt.Errorf("%w: unicast on the topology channel", reason.Malformed)
+			return fmt.Errorf("%w: unicast on the topology channel", reason.ErrMalformed)
 		}
 		return d.tree.ReceiveUpdate(n.tree, m.Payload)
 	}

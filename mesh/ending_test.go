@@ -110,7 +110,7 @@ func TestCounters(t *testing.T) {
 
 // TestStalledWriter: a connection to a peer that reads nothing ends like one to a peer that sends nothing.
 func TestStalledWriter(t *testing.T) {
-	require.ErrorIs(t, reason.Explain(&net.OpError{Op: "write", Err: os.ErrDeadlineExceeded}), reason.Silence)
+	require.ErrorIs(t, reason.Explain(&net.OpError{Op: "write", Err: os.ErrDeadlineExceeded}), reason.ErrSilence)
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(0)
 		var s gossip.Sender
@@ -128,7 +128,7 @@ func TestStalledWriter(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			_, _ = c.Write([]byte{0, 0, 0, 1, wire.TagHeartbeat})
 		}
-		require.ErrorIs(t, one.Status().Ended[0].Err, reason.Stuck)
+		require.ErrorIs(t, one.Status().Ended[0].Err, reason.ErrStuck)
 		_ = c.Close()
 		one.stop()
 	})

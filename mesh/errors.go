@@ -11,14 +11,14 @@ import (
 // fields in [Status] and on the result of [Router.WaitPeers].
 var (
 	// ErrPassword means that the two ends have different passwords, or that only one end has a password.
-	ErrPassword = reason.Password
+	ErrPassword = reason.ErrPassword
 	// ErrNameTaken means that two running peers have the same name. The error text includes both
 	// addresses.
-	ErrNameTaken = reason.NameTaken
+	ErrNameTaken = reason.ErrNameTaken
 	// ErrIncompatible means that the other end speaks a different protocol or an unsupported version.
-	ErrIncompatible = reason.Incompatible
+	ErrIncompatible = reason.ErrIncompatible
 	// ErrLimit means that the connection was closed because either end reached its connection limit.
-	ErrLimit = reason.Limit
+	ErrLimit = reason.ErrLimit
 )
 
 var (
@@ -42,4 +42,4 @@ func (e *DuplicateError) Error() string {
 }
 
 // Unwrap returns an error that wraps [ErrNameTaken].
-func (e *DuplicateError) Unwrap() error { return reason.OurName }
+func (e *DuplicateError) Unwrap() error { return reason.ErrOurName }

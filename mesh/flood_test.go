@@ -65,7 +65,7 @@ func TestTrickledMessage(t *testing.T) {
 			time.Sleep(transport.ReadTimeout / 6)
 			_, _ = c.Write([]byte{0})
 		}
-		require.ErrorIs(t, one.Status().Ended[0].Err, reason.Silence)
+		require.ErrorIs(t, one.Status().Ended[0].Err, reason.ErrSilence)
 	})
 }
 

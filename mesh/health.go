@@ -70,10 +70,10 @@ func (h *health) watchSilence(ctx context.Context, n *neighbour, down error) {
 		failure := down
 		if n.Unanswered() {
 			if !bound && n.Rerouted() {
-				n.Fail(reason.Rerouted)
+				n.Fail(reason.ErrRerouted)
 			}
 			if failure == nil {
-				failure = reason.HostSilent
+				failure = reason.ErrHostSilent
 			}
 		}
 		<-h.loop.Do(func() {

@@ -39,7 +39,7 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 				require.Len(t, r.Status().Connections, 1)
 				require.Equal(t, "established", r.Status().Connections[0].State)
 			}
-			require.ErrorIs(t, rs[1].Status().Ended[0].Err, reason.Replaced)
+			require.ErrorIs(t, rs[1].Status().Ended[0].Err, reason.ErrReplaced)
 		}
 		for _, r := range rs {
 			r.stop()

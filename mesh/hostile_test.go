@@ -70,7 +70,7 @@ func TestHostileHalfHandshakes(t *testing.T) {
 		require.Zero(t, one.gate.Handshakes())
 		require.NotEmpty(t, one.Status().Ended)
 		for _, e := range one.Status().Ended {
-			require.ErrorIs(t, e.Err, reason.Silence)
+			require.ErrorIs(t, e.Err, reason.ErrSilence)
 		}
 		requireUnharmed(t, one, two)
 		three := start(t, inMemory(n, 3, 1))
@@ -144,7 +144,7 @@ func TestHostileLength(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, closed(t, c))
 		synctest.Wait()
-		require.ErrorIs(t, one.Status().Ended[0].Err, reason.TooLong)
+		require.ErrorIs(t, one.Status().Ended[0].Err, reason.ErrTooLong)
 
 		before := heap()
 		for i := range 20 {

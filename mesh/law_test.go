@@ -212,7 +212,7 @@ func TestHostile(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		require.True(t, knows(2, one, two)(), "%d", len(one.Members()))
 		require.Empty(t, ended(two))
-		require.True(t, strings.Contains(strings.Join(ended(one), " "), reason.TooMany.Error()))
+		require.True(t, strings.Contains(strings.Join(ended(one), " "), reason.ErrTooMany.Error()))
 		one.stop()
 		two.stop()
 	})

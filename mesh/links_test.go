@@ -41,7 +41,7 @@ func TestConfirmedLinkStays(t *testing.T) {
 		require.NoError(t, r.connector.table.add(l, time.Now()))
 		require.NotNil(t, sw.Forwarder().Link(name(2), name(1), name(2)), "from then on")
 	}
-	require.ErrorIs(t, context.Cause(links[0].Context()), reason.Duplicate)
+	require.ErrorIs(t, context.Cause(links[0].Context()), reason.ErrDuplicate)
 	links[0].bundle.Close()
 	require.NotNil(t, sw.Forwarder().Link(name(2), name(1), name(2)))
 	links[1].bundle.Close()
@@ -183,8 +183,8 @@ func TestControlMessageLost(t *testing.T) {
 	l := idleNeighbour(t, r, 0, wire.Features{Name: name(2)})
 	require.NoError(t, l.sendControl(7, make([]byte, sendq.MaxUrgent)))
 	require.NoError(t, l.Context().Err())
-	require.ErrorIs(t, l.sendControl(7, nil), reason.QueueFull)
-	require.ErrorIs(t, context.Cause(l.Context()), reason.QueueFull)
+	require.ErrorIs(t, l.sendControl(7, nil), reason.ErrQueueFull)
+	require.ErrorIs(t, context.Cause(l.Context()), reason.ErrQueueFull)
 }
 
 // idleNeighbour returns a connection that has finished its handshake but is not being served.
@@ -192,7 +192,7 @@ func idleNeighbour(t *testing.T, r *Router, connUID uint64, remote wire.Features
 	near, far := net.Pipe()
 	n := &neighbour{Conn: r.connector.transport.Open(t.Context(), near, false)}
 	t.Cleanup(func() {
-		n.Close(reason.Stopped)
+		n.Close(reason.ErrStopped)
 		_ = far.Close()
 	})
 	n.Session = &wire.Session{ConnUID: connUID, Remote: remote}

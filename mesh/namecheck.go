@@ -91,7 +91,7 @@ func (g *nameGuard) exchangeVerdicts(n *neighbour, ours []byte) error {
 	}
 	body, ok := bytes.CutPrefix(msg, []byte{wire.TagDelta, wire.DeltaVerdict})
 	if !ok {
-		return fmt.Errorf("%w: expected a verdict", reason.Malformed)
+		return fmt.Errorf("%w: expected a verdict", reason.ErrMalformed)
 	}
 	if len(body) == 0 {
 		return nil
@@ -108,11 +108,11 @@ func (g *nameGuard) exchangeVerdicts(n *neighbour, ours []byte) error {
 func (g *nameGuard) checkOwnName(n *neighbour) error {
 	other := instanceOf(n)
 	if other.UID == g.cfg.UID {
-		return reason.Self
+		return reason.ErrSelf
 	}
 	c := identity.Judge(g.cfg.Name, g.self(n), other)
 	if other.Started == 0 { // an older version, so neither side can tell which is the copy
-		return fmt.Errorf("%w: %s", reason.OurName, publicConflict(c, time.Time{}).users())
+		return fmt.Errorf("%w: %s", reason.ErrOurName, publicConflict(c, time.Time{}).users())
 	}
 	g.report(c, n)
 	return conflictError(c)
@@ -151,7 +151,7 @@ func (g *nameGuard) checkIncumbent(n *neighbour) (*identity.Conflict, error) {
 		case waited >= stalledTimeout:
 			// The process exists, because its kernel acknowledges, but it may be shutting down. The
 			// newcomer gets no verdict and will retry.
-			return nil, fmt.Errorf("%w: %s at %s is not responding", reason.Duplicate, n.name(), via.Remote)
+			return nil, fmt.Errorf("%w: %s at %s is not responding", reason.ErrDuplicate, n.name(), via.Remote)
 		}
 		if send && !outranked {
 			g.probe(via, n.name())
@@ -177,7 +177,7 @@ func (g *nameGuard) checkIncumbent(n *neighbour) (*identity.Conflict, error) {
 			send = true
 		case <-changed:
 		case <-n.Context().Done():
-			return nil, reason.Stopped
+			return nil, reason.ErrStopped
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (n *neighbour) encryptsFrames() bool {
 // ends the connection.
 func (n *neighbour) sendControl(tag byte, payload []byte) error {
 	err := n.Out.Send(append([]byte{tag}, payload...))
-	if err != nil && !errors.Is(err, reason.Closing) {
+	if err != nil && !errors.Is(err, reason.ErrClosing) {
 		n.Fail(err)
 	}
 	return err

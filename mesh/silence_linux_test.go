@@ -28,11 +28,11 @@ func TestRerouted(t *testing.T) {
 			r.neighbours[n.name()] = n
 			r.connector.health.report(n, overlay.Event{Kind: overlay.OnHold})
 			time.Sleep(ackInterval + time.Second)
-			defer n.Fail(reason.Stopped)
+			defer n.Fail(reason.ErrStopped)
 			return context.Cause(n.Context())
 		}
 		all, one := netip.MustParseAddrPort("[::]:6783"), netip.MustParseAddrPort("127.0.0.2:6783")
-		require.ErrorIs(t, ended("127.0.0.2", all), reason.Rerouted)
+		require.ErrorIs(t, ended("127.0.0.2", all), reason.ErrRerouted)
 		require.NoError(t, ended("127.0.0.1", all))
 		require.NoError(t, ended("127.0.0.2", one), "the operator has selected it")
 	})

@@ -161,7 +161,7 @@ func TestLinkWithoutAnswer(t *testing.T) {
 		return r.connector.table.add(idleNeighbour(t, r, uid, wire.Features{Name: name(2), UID: 7}), time.Now())
 	}
 	require.NoError(t, add(5))
-	require.ErrorIs(t, add(9), reason.Duplicate)
+	require.ErrorIs(t, add(9), reason.ErrDuplicate)
 	r.connector.transport.Unanswered = func(net.Conn) bool { return true }
 	require.NoError(t, add(9))
 }

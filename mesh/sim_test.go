@@ -255,7 +255,7 @@ func (s *simulation) among(i int) []ConnStatus {
 	return slices.DeleteFunc(s.rs[i].Status().Connections, func(c ConnStatus) bool { return c.Name == name(1) })
 }
 
-func isDuplicate(err error) bool { return errors.Is(err, reason.Duplicate) }
+func isDuplicate(err error) bool { return errors.Is(err, reason.ErrDuplicate) }
 
 // TestEagerLinks: new entries are pushed over few links, which connect the whole mesh.
 func TestEagerLinks(t *testing.T) {

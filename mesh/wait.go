@@ -160,7 +160,7 @@ func (r *Router) targetErrors(want func(error) bool) (errs []error, all bool) {
 	<-r.loop.Do(func() {
 		for _, st := range r.planner.Status() {
 			switch {
-			case !st.Direct || errors.Is(st.Err, reason.Self):
+			case !st.Direct || errors.Is(st.Err, reason.ErrSelf):
 			case want(st.Err):
 				errs = append(errs, fmt.Errorf("%s: %w", st.Address, st.Err))
 			default:

@@ -49,7 +49,7 @@ func (d *targetSet) spareEager() int {
 // connection is reachable, and the ordinary backoff applies to it.
 func noResponse(err error) bool {
 	for _, silent := range []error{
-		reason.Silence, context.DeadlineExceeded, os.ErrDeadlineExceeded, syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.ENETUNREACH,
+		reason.ErrSilence, context.DeadlineExceeded, os.ErrDeadlineExceeded, syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.ENETUNREACH,
 	} {
 		if errors.Is(err, silent) {
 			return true

@@ -110,7 +110,7 @@ func (p *Planner) Resolved(key string, addrs []netip.Addr) []netip.Addr {
 func (p *Planner) Answered(c Conn) error {
 	if c.Outbound {
 		if !c.Direct && p.topo.Entry(c.Name) == nil && !p.lost.contains(c.Name) {
-			return fmt.Errorf("%w: %s at %s", reason.Unknown, c.Name, c.Addr)
+			return fmt.Errorf("%w: %s at %s", reason.ErrUnknown, c.Name, c.Addr)
 		}
 		p.targets.answered[c.Target] = c.Name
 	}
@@ -151,7 +151,7 @@ func (p *Planner) Ended(key string, remote netip.AddrPort, err error) {
 	if t := set.targets[key]; !remote.IsValid() && t != nil && t.Direct && t.err == nil && p.ctx.Err() == nil {
 		p.cfg.Log.Info("peer unreachable", "addr", key, "err", err) // only the first failure in a row
 	}
-	if errors.Is(err, reason.Self) && len(set.own) < maxAddresses {
+	if errors.Is(err, reason.ErrSelf) && len(set.own) < maxAddresses {
 		set.own[remote.Addr()] = true
 	}
 	set.ended(key, err, now)

@@ -25,18 +25,18 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	lived := t.state == targetConnected && now.Sub(t.next) > longLived
 	t.state, t.err = targetWaiting, err
 	switch {
-	case errors.Is(err, reason.Self) && len(d.others(d.resolved[key])) == 0, errors.Is(err, reason.OurName): // a host name may lead to other peers too
+	case errors.Is(err, reason.ErrSelf) && len(d.others(d.resolved[key])) == 0, errors.Is(err, reason.ErrOurName): // a host name may lead to other peers too
 		t.never, t.interval, t.next = true, RetryMax, time.Time{}
-		if errors.Is(err, reason.Self) { // the address may pass to another host
+		if errors.Is(err, reason.ErrSelf) { // the address may pass to another host
 			t.next = now.Add(RetryMax)
 		}
-	case errors.Is(err, reason.NameTaken): // only an operator can fix this
+	case errors.Is(err, reason.ErrNameTaken): // only an operator can fix this
 		t.interval = RetryMax
 		d.later(t, now)
-	case lived && !errors.Is(err, reason.Limit):
+	case lived && !errors.Is(err, reason.ErrLimit):
 		t.next, t.interval = now, retryFirst
 	default:
-		if errors.Is(err, reason.Limit) { // there will be room later
+		if errors.Is(err, reason.ErrLimit) { // there will be room later
 			t.interval = min(t.interval, 2*retryFirst)
 		}
 		d.later(t, now)
@@ -63,7 +63,7 @@ func (d *targetSet) later(t *Target, now time.Time) {
 // Configured targets are exempt: they are redialled only while the peer is unreachable, and may
 // then be the only way back into the mesh.
 func (d *targetSet) postponeFull(key string, now time.Time) {
-	if t := d.targets[key]; t != nil && !t.Direct && errors.Is(t.err, reason.Limit) {
+	if t := d.targets[key]; t != nil && !t.Direct && errors.Is(t.err, reason.ErrLimit) {
 		t.next = now.Add(retryFull/2 + time.Duration(d.random(int64(retryFull))))
 	}
 }

@@ -162,7 +162,7 @@ func (d *targetSet) validDirect(e endpoint, key string, s situation) bool {
 		}
 	}
 	t := d.targets[key]
-	satisfied := s.satisfied || t != nil && errors.Is(t.err, reason.Limit) // a full target is unnecessary while other peers lead to it
+	satisfied := s.satisfied || t != nil && errors.Is(t.err, reason.ErrLimit) // a full target is unnecessary while other peers lead to it
 	return !(satisfied && answered != 0 && s.reachable(answered))
 }
 

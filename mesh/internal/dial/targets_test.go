@@ -187,7 +187,7 @@ func TestTargetWithoutRoom(t *testing.T) {
 	}
 	require.Len(t, d.pass(s, now), 2)
 	for _, key := range []string{given, learned} {
-		d.ended(key, reason.Limit, now)
+		d.ended(key, reason.ErrLimit, now)
 		d.postponeFull(key, now)
 	}
 	require.Greater(t, d.targets[learned].next.Sub(now), time.Hour)
@@ -204,7 +204,7 @@ func TestOwnAddressOfAnother(t *testing.T) {
 		want: 1, learned: []candidate{{name: name(2), addr: netip.MustParseAddrPort(key)}}, reachable: func(peer.Name) bool { return false },
 	}
 	require.Len(t, d.pass(s, now), 1)
-	d.ended(key, reason.Self, now)
+	d.ended(key, reason.ErrSelf, now)
 	require.Empty(t, d.pass(s, now.Add(time.Minute)))
 	require.Len(t, d.pass(s, now.Add(time.Hour)), 1)
 }
@@ -215,7 +215,7 @@ func TestTargetWithTakenName(t *testing.T) {
 	for _, tt := range []struct {
 		err   error
 		never bool
-	}{{reason.NameTaken, false}, {reason.OurName, true}, {reason.Self, true}} {
+	}{{reason.ErrNameTaken, false}, {reason.ErrOurName, true}, {reason.ErrSelf, true}} {
 		d := newTargetSet(6783, func(n int64) int64 { return n / 2 })
 		now := time.Unix(0, 0)
 		require.NoError(t, d.connect(false, []string{"192.0.2.1"}, now))
@@ -228,7 +228,7 @@ func TestTargetWithTakenName(t *testing.T) {
 			require.Equal(t, now.Add(RetryMax), d.targets[key].next)
 		}
 	}
-	require.ErrorIs(t, reason.OurName, reason.NameTaken)
+	require.ErrorIs(t, reason.ErrOurName, reason.ErrNameTaken)
 }
 
 func name(i int) peer.Name { return peer.Name(0x0a0000000000 + i) }

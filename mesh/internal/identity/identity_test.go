@@ -70,7 +70,7 @@ func FuzzParse(f *testing.F) {
 	require.Equal(f, m, got)
 	for n := range len(m.Encode()) {
 		_, err := Parse(m.Encode()[:n])
-		require.ErrorIs(f, err, reason.Malformed)
+		require.ErrorIs(f, err, reason.ErrMalformed)
 	}
 	f.Add(m.Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -50,7 +50,7 @@ func (m Message) Encode() []byte {
 func Parse(b []byte) (m Message, err error) {
 	next := func(n int) []byte {
 		if len(b) < n {
-			err = fmt.Errorf("%w: truncated identity message", reason.Malformed)
+			err = fmt.Errorf("%w: truncated identity message", reason.ErrMalformed)
 			return make([]byte, n)
 		}
 		field := b[:n]

@@ -12,33 +12,33 @@ import (
 
 // Reasons that package mesh exports and documents.
 var (
-	Password     = errors.New("password does not match")
-	NameTaken    = errors.New("peer name is taken")
-	Incompatible = errors.New("not a compatible peer")
-	Limit        = errors.New("connection limit")
+	ErrPassword     = errors.New("password does not match")
+	ErrNameTaken    = errors.New("peer name is taken")
+	ErrIncompatible = errors.New("not a compatible peer")
+	ErrLimit        = errors.New("connection limit")
 )
 
-// OurName is NameTaken for the case that the name is the local peer's, where retrying is useless.
-var OurName = fmt.Errorf("our %w", NameTaken)
+// ErrOurName is ErrNameTaken for the case that the name is the local peer's, where retrying is useless.
+var ErrOurName = fmt.Errorf("our %w", ErrNameTaken)
 
 // Reasons that programs see only as text.
 var (
-	Malformed  = errors.New("malformed message")
-	Self       = errors.New("connected to ourselves")
-	Duplicate  = errors.New("another connection to the same peer was kept")
-	Unknown    = errors.New("discovered address leads to an unknown peer")
-	Silence    = errors.New("no data received for too long")
-	Rerouted   = errors.New("peer stopped responding and the local source address changed")
-	HostSilent = errors.New("host answers neither UDP nor TCP")
-	Replaced   = errors.New("connection stalled and was replaced")
-	Stuck      = errors.New("peer is not reading data")
-	TooLong    = errors.New("message too long")
-	TooMany    = errors.New("too many peers")
-	Stopped    = errors.New("router is stopping")
-	Restarted  = errors.New("peer restarted and opened a new connection")
-	QueueFull  = errors.New("queue to the peer is full")
-	PeerClosed = errors.New("closed by the other end")
-	Closing    = errors.New("connection is closing")
+	ErrMalformed  = errors.New("malformed message")
+	ErrSelf       = errors.New("connected to ourselves")
+	ErrDuplicate  = errors.New("another connection to the same peer was kept")
+	ErrUnknown    = errors.New("discovered address leads to an unknown peer")
+	ErrSilence    = errors.New("no data received for too long")
+	ErrRerouted   = errors.New("peer stopped responding and the local source address changed")
+	ErrHostSilent = errors.New("host answers neither UDP nor TCP")
+	ErrReplaced   = errors.New("connection stalled and was replaced")
+	ErrStuck      = errors.New("peer is not reading data")
+	ErrTooLong    = errors.New("message too long")
+	ErrTooMany    = errors.New("too many peers")
+	ErrStopped    = errors.New("router is stopping")
+	ErrRestarted  = errors.New("peer restarted and opened a new connection")
+	ErrQueueFull  = errors.New("queue to the peer is full")
+	ErrPeerClosed = errors.New("closed by the other end")
+	ErrClosing    = errors.New("connection is closing")
 )
 
 // Join is like errors.Join but keeps the text on one line, as status reports require.
@@ -59,18 +59,20 @@ func Explain(err error) error {
 	case Refused(err):
 		return err
 	case ClosedByRemote(err):
-		return fmt.Errorf("%w: %w", PeerClosed, err)
-	case errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, Stuck):
-		return fmt.Errorf("%w: %w", Silence, err)
+		return fmt.Errorf("%w: %w", ErrPeerClosed, err)
+	case errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, ErrStuck):
+		return fmt.Errorf("%w: %w", ErrSilence, err)
 	}
 	return err
 }
 
 // Misconfigured reports whether err will persist until an operator changes a password or a name.
-func Misconfigured(err error) bool { return errors.Is(err, Password) || errors.Is(err, NameTaken) }
+func Misconfigured(err error) bool {
+	return errors.Is(err, ErrPassword) || errors.Is(err, ErrNameTaken)
+}
 
 // Refused reports whether the two ends reached each other but cannot work together.
-func Refused(err error) bool { return Misconfigured(err) || errors.Is(err, Incompatible) }
+func Refused(err error) bool { return Misconfigured(err) || errors.Is(err, ErrIncompatible) }
 
 // ClosedByRemote reports whether err means that the other end closed the connection.
 func ClosedByRemote(err error) bool {

@@ -189,7 +189,7 @@ func (e *Encoder) encode(src peer.Name, it *Item) (messages [][]byte) {
 	}
 	for _, p := range pieces {
 		if len(p) > gossip.MaxMessage {
-			e.fault("encode", fmt.Errorf("%w: %d bytes, limit %d", reason.TooLong, len(p), gossip.MaxMessage))
+			e.fault("encode", fmt.Errorf("%w: %d bytes, limit %d", reason.ErrTooLong, len(p), gossip.MaxMessage))
 			continue
 		}
 		msg := wire.EncodeMessage(tag, e.channel, src, 0, p)

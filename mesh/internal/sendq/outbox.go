@@ -90,7 +90,7 @@ func (o *Outbox) wakeLocked() {
 	}
 }
 
-// Send queues an urgent message. The error wraps reason.QueueFull or reason.Closing.
+// Send queues an urgent message. The error wraps reason.ErrQueueFull or reason.ErrClosing.
 func (o *Outbox) Send(msg []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -99,11 +99,11 @@ func (o *Outbox) Send(msg []byte) error {
 
 func (o *Outbox) sendLocked(msg []byte) error {
 	if o.closed {
-		return reason.Closing
+		return reason.ErrClosing
 	}
 	if !o.urgent.fits(msg, MaxUrgent) {
 		o.dropped.Add(1)
-		return fmt.Errorf("%w: %d bytes queued", reason.QueueFull, o.urgent.bytes)
+		return fmt.Errorf("%w: %d bytes queued", reason.ErrQueueFull, o.urgent.bytes)
 	}
 	o.urgent.push(msg)
 	o.wakeLocked()
@@ -127,7 +127,7 @@ func (o *Outbox) SendWait(ctx context.Context, msg []byte) error {
 		select {
 		case <-room:
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", reason.QueueFull, ctx.Err())
+			return fmt.Errorf("%w: %w", reason.ErrQueueFull, ctx.Err())
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestUnicastWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var o Outbox
 		require.NoError(t, o.Send(make([]byte, MaxUrgent)))
-		require.ErrorIs(t, o.Send([]byte{1}), reason.QueueFull)
+		require.ErrorIs(t, o.Send([]byte{1}), reason.ErrQueueFull)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.ErrorIs(t, o.SendWait(ctx, []byte{1}), context.DeadlineExceeded)
@@ -54,7 +54,7 @@ func TestUnicastWaits(t *testing.T) {
 		require.True(t, ok)
 		require.NoError(t, <-got)
 		o.Close()
-		require.ErrorIs(t, o.Send([]byte{1}), reason.Closing)
+		require.ErrorIs(t, o.Send([]byte{1}), reason.ErrClosing)
 	})
 }
 

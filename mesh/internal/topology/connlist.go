@@ -79,7 +79,7 @@ func parseAnyAddress(text string) (Address, error) {
 		}
 	}
 	if len(text) > MaxAddrText {
-		return Address{}, fmt.Errorf("%w: address of %d bytes", reason.Malformed, len(text))
+		return Address{}, fmt.Errorf("%w: address of %d bytes", reason.ErrMalformed, len(text))
 	}
 	return Address{kind: addrText, raw: text}, nil
 }
@@ -213,13 +213,13 @@ func (l ConnList) Check() error {
 	for rest := l; len(rest) > 0; n++ {
 		c, next, ok := nextConn(rest)
 		if !ok || n == MaxPeers {
-			return fmt.Errorf("%w: connection list", reason.Malformed)
+			return fmt.Errorf("%w: connection list", reason.ErrMalformed)
 		}
 		ascending = ascending && c.Remote > last
 		last, rest = c.Remote, next
 	}
 	if !ascending && l.repeats() {
-		return fmt.Errorf("%w: connection list with a peer twice", reason.Malformed)
+		return fmt.Errorf("%w: connection list with a peer twice", reason.ErrMalformed)
 	}
 	return nil
 }

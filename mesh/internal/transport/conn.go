@@ -157,7 +157,7 @@ func (c *Conn) next() ([]byte, error) {
 // succeeds even if the passwords differ.
 func (c *Conn) readError(err error) error {
 	if c.Session.Version == 1 && c.Session.Key != nil && time.Since(c.Started) < wire.HeaderTimeout {
-		return fmt.Errorf("%w: %w", reason.Password, err)
+		return fmt.Errorf("%w: %w", reason.ErrPassword, err)
 	}
 	return err
 }
@@ -309,7 +309,7 @@ func (c *Conn) writeAll(buf []byte) error {
 		n, err := c.conn.Write(part)
 		c.sent.Add(uint64(n))
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			return fmt.Errorf("%w: %w", reason.Stuck, err)
+			return fmt.Errorf("%w: %w", reason.ErrStuck, err)
 		}
 		if err != nil {
 			return err

@@ -112,7 +112,7 @@ func ParseEntries(b []byte, known func(peer.Name) *topology.Entry) (fresh []*top
 	c := cursor{b: b}
 	for len(c.b) > 0 {
 		if len(fresh)+len(old) == topology.MaxPeers {
-			return nil, nil, reason.TooMany
+			return nil, nil, reason.ErrTooMany
 		}
 		head := topology.Entry{Name: c.name(), UID: c.uid(), Version: c.uvarint()}
 		flags := c.next(1)[0]
@@ -127,7 +127,7 @@ func ParseEntries(b []byte, known func(peer.Name) *topology.Entry) (fresh []*top
 		nickname := len(c.next(uint64(c.next(1)[0])))
 		conns := len(c.next(c.uvarint()))
 		if c.bad || head.ShortID > peer.MaxShortID {
-			return nil, nil, fmt.Errorf("%w: topology delta", reason.Malformed)
+			return nil, nil, fmt.Errorf("%w: topology delta", reason.ErrMalformed)
 		}
 		if have := known(head.Name); have != nil && !head.Supersedes(have) {
 			old = append(old, topology.Stamp{Name: head.Name, UID: head.UID, Version: head.Version})
@@ -158,12 +158,12 @@ func ParseStamps(b []byte) ([]topology.Stamp, error) {
 	stamps := make([]topology.Stamp, 0, min(len(b)/15, topology.MaxPeers))
 	for len(c.b) > 0 {
 		if len(stamps) == topology.MaxPeers {
-			return nil, reason.TooMany
+			return nil, reason.ErrTooMany
 		}
 		stamps = append(stamps, topology.Stamp{Name: c.name(), UID: c.uid(), Version: c.uvarint()})
 	}
 	if c.bad {
-		return nil, fmt.Errorf("%w: topology versions", reason.Malformed)
+		return nil, fmt.Errorf("%w: topology versions", reason.ErrMalformed)
 	}
 	slices.SortFunc(stamps, func(a, b topology.Stamp) int { return cmp.Compare(a.Name, b.Name) })
 	return slices.CompactFunc(stamps, func(a, b topology.Stamp) bool { return a.Name == b.Name }), nil
@@ -175,12 +175,12 @@ func ParseNames(b []byte) ([]peer.Name, error) {
 	names := make([]peer.Name, 0, min(len(b)/peer.NameSize, topology.MaxPeers))
 	for len(c.b) > 0 {
 		if len(names) == topology.MaxPeers {
-			return nil, reason.TooMany
+			return nil, reason.ErrTooMany
 		}
 		names = append(names, c.name())
 	}
 	if c.bad {
-		return nil, fmt.Errorf("%w: topology names", reason.Malformed)
+		return nil, fmt.Errorf("%w: topology names", reason.ErrMalformed)
 	}
 	return names, nil
 }
@@ -218,7 +218,7 @@ func ParseDigest(body []byte) (topology.Digest, error) {
 	c := cursor{b: body}
 	hash, n := binary.BigEndian.Uint64(c.next(8)), c.uvarint()
 	if c.bad || n > math.MaxInt32 {
-		return topology.Digest{}, fmt.Errorf("%w: topology digest", reason.Malformed)
+		return topology.Digest{}, fmt.Errorf("%w: topology digest", reason.ErrMalformed)
 	}
 	return topology.Digest{Hash: hash, Peers: int(n)}, nil
 }

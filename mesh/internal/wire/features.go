@@ -107,11 +107,11 @@ func parseFeatures(m map[string]string, version int) (f Features, err error) {
 	}
 	for _, key := range required {
 		if _, ok := m[key]; !ok {
-			return f, fmt.Errorf("%w: introduction without %s", reason.Incompatible, key)
+			return f, fmt.Errorf("%w: introduction without %s", reason.ErrIncompatible, key)
 		}
 	}
 	if got := m[keyFlavour]; got != flavour {
-		return f, fmt.Errorf("%w: peer names of kind %q, want %q", reason.Incompatible, got, flavour)
+		return f, fmt.Errorf("%w: peer names of kind %q, want %q", reason.ErrIncompatible, got, flavour)
 	}
 	f.Raw, f.Nickname = m, m[keyNickname]
 	if f.Name, err = peer.Parse(m[keyName]); err != nil {
@@ -124,7 +124,7 @@ func parseFeatures(m map[string]string, version int) (f Features, err error) {
 		return f, fmt.Errorf("introduction: %w", err)
 	}
 	if f.ConnID, err = strconv.ParseUint(m[keyConnID], 10, 64); err != nil {
-		return f, fmt.Errorf("introduction: %w: connection id %q", reason.Malformed, m[keyConnID])
+		return f, fmt.Errorf("introduction: %w: connection id %q", reason.ErrMalformed, m[keyConnID])
 	}
 	return f, nil
 }
@@ -138,7 +138,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	}
 	if s, ok := m[keyTrusted]; ok {
 		if f.Trusted, err = strconv.ParseBool(s); err != nil {
-			return fmt.Errorf("%w: trusted is %q", reason.Malformed, s)
+			return fmt.Errorf("%w: trusted is %q", reason.ErrMalformed, s)
 		}
 	}
 	f.Overlays = m[overlay.FeatureKey]
@@ -149,7 +149,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	}
 	if s, ok := m[keySince]; ok {
 		if _, err := fmt.Sscanf(s, "%d,%d", &f.Started, &f.Joined); err != nil || f.Started == 0 {
-			return fmt.Errorf("%w: %s is %.40q", reason.Malformed, keySince, s)
+			return fmt.Errorf("%w: %s is %.40q", reason.ErrMalformed, keySince, s)
 		}
 	}
 	if port, err := strconv.ParseUint(m[keyPort], 10, 16); err == nil {
@@ -200,7 +200,7 @@ func decodeFeatures(b []byte) (map[string]string, error) {
 	}
 	m := map[string]string{} // gob would allocate a nil map with the announced size
 	if err := gob.NewDecoder(bytes.NewReader(b)).Decode(&m); err != nil {
-		return nil, fmt.Errorf("%w: features: %w", reason.Malformed, err)
+		return nil, fmt.Errorf("%w: features: %w", reason.ErrMalformed, err)
 	}
 	return m, nil
 }
@@ -224,7 +224,7 @@ func publicKeyOf(m map[string]string) ([]byte, error) {
 	}
 	key, err := hex.DecodeString(s)
 	if err != nil {
-		return nil, fmt.Errorf("%w: public key: %w", reason.Malformed, err)
+		return nil, fmt.Errorf("%w: public key: %w", reason.ErrMalformed, err)
 	}
 	return key, nil
 }
@@ -248,7 +248,7 @@ func (f *Reader) Features() (map[string]string, error) {
 		stream = append(stream, item...)
 		r := gobwire.NewReader(item)
 		if typ := r.Int(); r.Bad() || len(stream) > maxFeatures {
-			return nil, fmt.Errorf("%w: features", reason.Malformed)
+			return nil, fmt.Errorf("%w: features", reason.ErrMalformed)
 		} else if typ > 0 {
 			return decodeFeatures(stream)
 		}

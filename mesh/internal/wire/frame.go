@@ -94,7 +94,7 @@ func (f *Reader) frame() ([]byte, error) {
 // by announcing a length.
 func (f *Reader) body(n uint64) ([]byte, error) {
 	if n > uint64(f.limit) {
-		return nil, fmt.Errorf("%w: %d bytes, limit %d", reason.TooLong, n, f.limit)
+		return nil, fmt.Errorf("%w: %d bytes, limit %d", reason.ErrTooLong, n, f.limit)
 	}
 	lent := f.lend()
 	buf := (*lent)[:0]
@@ -126,7 +126,7 @@ func (f *Reader) gobFrame() ([]byte, error) {
 	typ, zero := r.Int(), r.Uint()
 	out := r.Bytes()
 	if r.Bad() || typ != gobwire.Bytes || zero != 0 || r.Len() != 0 {
-		return nil, fmt.Errorf("%w: expected a byte slice", reason.Malformed)
+		return nil, fmt.Errorf("%w: expected a byte slice", reason.ErrMalformed)
 	}
 	return out, nil
 }
@@ -147,7 +147,7 @@ func (f *Reader) gobUint() (uint64, error) {
 	}
 	size := 256 - int(c)
 	if size > 8 {
-		return 0, fmt.Errorf("%w: gob length of %d bytes", reason.Malformed, size)
+		return 0, fmt.Errorf("%w: gob length of %d bytes", reason.ErrMalformed, size)
 	}
 	var v uint64
 	for range size {
@@ -177,14 +177,14 @@ type Writer struct {
 	sealed  []byte // reused
 }
 
-// Append appends the frame for msg to dst. The error wraps reason.TooLong if msg does not fit.
+// Append appends the frame for msg to dst. The error wraps reason.ErrTooLong if msg does not fit.
 func (f *Writer) Append(dst, msg []byte) ([]byte, error) {
 	n := len(msg)
 	if f.sealer != nil {
 		n += crypto.Overhead
 	}
 	if n > MaxFrame {
-		return dst, fmt.Errorf("%w: %d bytes, limit %d", reason.TooLong, n, MaxFrame)
+		return dst, fmt.Errorf("%w: %d bytes, limit %d", reason.ErrTooLong, n, MaxFrame)
 	}
 	if f.Version == 1 {
 		return f.appendGob(dst, msg), nil
@@ -212,7 +212,7 @@ const maxFeatures = 64 << 10
 // nested. Weave Net's streams define at most three types.
 const maxDefinitions = 16
 
-var errDefinitions = fmt.Errorf("%w: more than %d gob type definitions", reason.Malformed, maxDefinitions)
+var errDefinitions = fmt.Errorf("%w: more than %d gob type definitions", reason.ErrMalformed, maxDefinitions)
 
 // checkDefinitions applies maxDefinitions to a stream before it is passed to encoding/gob.
 func checkDefinitions(stream []byte) error {

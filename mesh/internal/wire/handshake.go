@@ -107,12 +107,12 @@ func (h *Handshake) header(c deadlineWriter, s *Session) error {
 		return fmt.Errorf("no header: %w", unexpected(err)) // the remote may be starting or stopping
 	}
 	if !bytes.HasPrefix(theirs[:], []byte(protocolName)) {
-		return fmt.Errorf("%w: unknown header", reason.Incompatible)
+		return fmt.Errorf("%w: unknown header", reason.ErrIncompatible)
 	}
 	theirLow, theirHigh := theirs[len(theirs)-2], theirs[len(theirs)-1]
 	version := min(high, theirHigh)
 	if version < max(low, theirLow) {
-		return fmt.Errorf("%w: versions %d to %d here, %d to %d at the other end", reason.Incompatible, low, high, theirLow, theirHigh)
+		return fmt.Errorf("%w: versions %d to %d here, %d to %d at the other end", reason.ErrIncompatible, low, high, theirLow, theirHigh)
 	}
 	s.Version = int(version)
 	s.In.Version, s.Out.Version = s.Version, s.Version
@@ -185,11 +185,11 @@ func readFlag(r io.ByteReader, want byte) error {
 	case got == want:
 		return nil
 	case got > 1:
-		return fmt.Errorf("%w: encryption flag %d", reason.Incompatible, got)
+		return fmt.Errorf("%w: encryption flag %d", reason.ErrIncompatible, got)
 	case want == 1:
-		return fmt.Errorf("%w: the other end has none", reason.Password)
+		return fmt.Errorf("%w: the other end has none", reason.ErrPassword)
 	default:
-		return fmt.Errorf("%w: the other end has one, this one does not", reason.Password)
+		return fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
 	}
 }
 
@@ -208,9 +208,9 @@ func sealedFeatures(s *Session) (map[string]string, error) {
 	m, err := s.In.Features()
 	switch {
 	case errors.Is(err, crypto.ErrOpen):
-		return nil, fmt.Errorf("%w: %w", reason.Password, err)
+		return nil, fmt.Errorf("%w: %w", reason.ErrPassword, err)
 	case reason.ClosedByRemote(err):
-		return nil, fmt.Errorf("%w: the other end closed on seeing ours: %w", reason.Password, err)
+		return nil, fmt.Errorf("%w: the other end closed on seeing ours: %w", reason.ErrPassword, err)
 	}
 	return m, err
 }
@@ -251,9 +251,9 @@ func (h *Handshake) version1(c deadlineWriter, s *Session) (map[string]string, e
 	case err != nil:
 		return nil, err
 	case remote == nil && len(h.Password) > 0:
-		return nil, fmt.Errorf("%w: the other end has none", reason.Password)
+		return nil, fmt.Errorf("%w: the other end has none", reason.ErrPassword)
 	case remote != nil && len(h.Password) == 0:
-		return nil, fmt.Errorf("%w: the other end has one, this one does not", reason.Password)
+		return nil, fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
 	case remote != nil:
 		return m, h.secure(s, pair, remote)
 	}

@@ -48,11 +48,11 @@ func ParseMessage(tag byte, body []byte) (m Message, err error) {
 	m.Src, m.Dst = peer.Name(src), peer.Name(dst)
 	switch {
 	case r.Bad():
-		return Message{}, fmt.Errorf("%w: gossip message with tag %d", reason.Malformed, tag)
+		return Message{}, fmt.Errorf("%w: gossip message with tag %d", reason.ErrMalformed, tag)
 	case len(m.Channel) > MaxChannelName:
-		return Message{}, fmt.Errorf("%w: channel name of %d bytes", reason.Malformed, len(m.Channel))
+		return Message{}, fmt.Errorf("%w: channel name of %d bytes", reason.ErrMalformed, len(m.Channel))
 	case !m.Src.IsValid() || !m.Dst.IsValid():
-		return Message{}, fmt.Errorf("%w: gossip message with tag %d: %w", reason.Malformed, tag, peer.ErrInvalidName)
+		return Message{}, fmt.Errorf("%w: gossip message with tag %d: %w", reason.ErrMalformed, tag, peer.ErrInvalidName)
 	}
 	return m, nil
 }

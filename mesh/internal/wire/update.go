@@ -178,7 +178,7 @@ const maxGenericUpdate = 256 << 10
 // decodeGenericUpdate is decodeUpdate for all type definitions that encoding/gob supports.
 func decodeGenericUpdate(b []byte) ([]*topology.Entry, error) {
 	if len(b) > maxGenericUpdate {
-		return nil, fmt.Errorf("%w: topology: %d bytes of unusual shape, limit %d", reason.Malformed, len(b), maxGenericUpdate)
+		return nil, fmt.Errorf("%w: topology: %d bytes of unusual shape, limit %d", reason.ErrMalformed, len(b), maxGenericUpdate)
 	}
 	if err := checkDefinitions(b); err != nil {
 		return nil, err
@@ -191,12 +191,12 @@ func decodeGenericUpdate(b []byte) ([]*topology.Entry, error) {
 		if err := dec.Decode(&p); err == io.EOF {
 			return entries, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+			return nil, fmt.Errorf("%w: topology: %w", reason.ErrMalformed, err)
 		}
 		if err := dec.Decode(&conns); err == io.EOF {
 			return entries, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+			return nil, fmt.Errorf("%w: topology: %w", reason.ErrMalformed, err)
 		}
 		list, err := genericList(conns)
 		if err != nil {
@@ -224,7 +224,7 @@ func genericList(conns []gobConn) (list topology.ConnList, err error) {
 func (p *gobPeer) entry(conns topology.ConnList) (*topology.Entry, error) {
 	name, err := peer.FromBytes(p.NameByte)
 	if err != nil {
-		return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+		return nil, fmt.Errorf("%w: topology: %w", reason.ErrMalformed, err)
 	}
 	e := &topology.Entry{
 		Name: name, UID: peer.UID(p.UID), Version: p.Version, Nickname: p.NickName, Conns: conns,
@@ -237,7 +237,7 @@ func (p *gobPeer) entry(conns topology.ConnList) (*topology.Entry, error) {
 func (c *gobConn) append(list []byte) ([]byte, error) {
 	name, err := peer.FromBytes(c.NameByte)
 	if err != nil {
-		return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+		return nil, fmt.Errorf("%w: topology: %w", reason.ErrMalformed, err)
 	}
 	addr, err := topology.ParseAddress([]byte(c.RemoteTCPAddr))
 	if err != nil {

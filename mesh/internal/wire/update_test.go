@@ -43,7 +43,7 @@ func TestLongestEntryFits(t *testing.T) {
 		require.Less(t, n, MaxFrame/2)
 	}
 	e.Conns = topology.ConnList(topology.AppendConn(list, topology.Conn{Remote: 1}))
-	require.ErrorIs(t, e.Conns.Check(), reason.Malformed)
+	require.ErrorIs(t, e.Conns.Check(), reason.ErrMalformed)
 }
 
 // TestListsNameAPeerOnce: a list that names a peer twice is malformed on either wire, whatever its order.
@@ -55,11 +55,11 @@ func TestListsNameAPeerOnce(t *testing.T) {
 		}
 		bad := []*topology.Entry{{Name: 9, UID: 1, Conns: topology.ConnList(list)}}
 		_, _, err := ParseEntries(appendEntries(bad), nothingKnown)
-		require.ErrorIs(t, err, reason.Malformed)
+		require.ErrorIs(t, err, reason.ErrMalformed)
 		_, _, err = DecodeUpdate(EncodeUpdate(bad), nothingKnown)
-		require.ErrorIs(t, err, reason.Malformed)
+		require.ErrorIs(t, err, reason.ErrMalformed)
 		_, err = decodeGenericUpdate(EncodeUpdate(bad))
-		require.ErrorIs(t, err, reason.Malformed)
+		require.ErrorIs(t, err, reason.ErrMalformed)
 	}
 	require.NoError(t, topology.ConnList(topology.AppendConn(topology.AppendConn(nil, topology.Conn{Remote: 6}), topology.Conn{Remote: 5})).Check())
 }
@@ -68,7 +68,7 @@ func TestListsNameAPeerOnce(t *testing.T) {
 func TestGenericUpdatesAreBounded(t *testing.T) {
 	update := genericUpdate(t, maxGenericUpdate)
 	_, _, err := DecodeUpdate(update, nothingKnown)
-	require.ErrorIs(t, err, reason.Malformed)
+	require.ErrorIs(t, err, reason.ErrMalformed)
 	require.ErrorContains(t, err, "unusual shape")
 	_, _, err = DecodeUpdate(genericUpdate(t, 0), nothingKnown)
 	require.NoError(t, err)

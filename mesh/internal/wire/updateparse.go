@@ -96,7 +96,7 @@ func (d *updateDecoder) decode() error {
 // add appends a peer to fresh or old. The connection list of an old entry is not decoded.
 func (d *updateDecoder) add(f *fieldValues, list *gobwire.Reader, shape *gobShape) error {
 	if len(d.fresh)+len(d.old) == topology.MaxPeers {
-		return reason.TooMany
+		return reason.ErrTooMany
 	}
 	e, err := f.entry()
 	if err != nil {
@@ -120,7 +120,7 @@ func (d *updateDecoder) value() (gobwire.Reader, *gobShape, error) {
 		item := d.r.Item()
 		typ := item.Int()
 		if item.Bad() {
-			return item, nil, fmt.Errorf("%w: truncated topology", reason.Malformed)
+			return item, nil, fmt.Errorf("%w: truncated topology", reason.ErrMalformed)
 		}
 		if typ < 0 {
 			shape, err := parseShape(&item)
@@ -149,7 +149,7 @@ func (d *updateDecoder) conns(r *gobwire.Reader, shape *gobShape) (topology.Conn
 	}
 	n := r.Uint()
 	if n > uint64(r.Len()) || n > topology.MaxPeers {
-		return "", fmt.Errorf("%w: topology: %d connections in %d bytes", reason.Malformed, n, r.Len())
+		return "", fmt.Errorf("%w: topology: %d connections in %d bytes", reason.ErrMalformed, n, r.Len())
 	}
 	list := make([]byte, 0, topology.UsualConnSize*n)
 	for range n {
@@ -159,7 +159,7 @@ func (d *updateDecoder) conns(r *gobwire.Reader, shape *gobShape) (topology.Conn
 		}
 		name, err := peer.FromBytes(f.name)
 		if err != nil {
-			return "", fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+			return "", fmt.Errorf("%w: topology: %w", reason.ErrMalformed, err)
 		}
 		addr, err := topology.ParseAddress(f.text)
 		if err != nil {
@@ -168,7 +168,7 @@ func (d *updateDecoder) conns(r *gobwire.Reader, shape *gobShape) (topology.Conn
 		list = topology.AppendConn(list, topology.Conn{Remote: name, Outbound: f.flags&1 != 0, Established: f.flags&2 != 0, Address: addr})
 	}
 	if r.Bad() || r.Len() != 0 {
-		return "", fmt.Errorf("%w: topology: connection list", reason.Malformed)
+		return "", fmt.Errorf("%w: topology: connection list", reason.ErrMalformed)
 	}
 	conns := topology.ConnList(list)
 	return conns, conns.Check()
@@ -188,13 +188,13 @@ func (f *fieldValues) read(r *gobwire.Reader, shape *gobShape) error {
 	for {
 		delta := r.Uint()
 		if r.Bad() {
-			return fmt.Errorf("%w: truncated topology", reason.Malformed)
+			return fmt.Errorf("%w: truncated topology", reason.ErrMalformed)
 		}
 		if delta == 0 {
 			return nil
 		}
 		if delta > uint64(len(shape.fields)) || at+int(delta) >= len(shape.fields) {
-			return fmt.Errorf("%w: topology: no such field", reason.Malformed)
+			return fmt.Errorf("%w: topology: no such field", reason.ErrMalformed)
 		}
 		at += int(delta)
 		if err := f.set(r, shape.fields[at]); err != nil {
@@ -216,7 +216,7 @@ func (f *fieldValues) set(r *gobwire.Reader, field gobField) error {
 	case fieldShortID:
 		f.shortID = r.Uint()
 		if f.shortID > 1<<16-1 {
-			return fmt.Errorf("%w: short id of more than 16 bits", reason.Malformed)
+			return fmt.Errorf("%w: short id of more than 16 bits", reason.ErrMalformed)
 		}
 	case fieldOutbound:
 		f.setFlag(r, 1)
@@ -253,7 +253,7 @@ func skip(r *gobwire.Reader, kind int64) error {
 func (f *fieldValues) entry() (*topology.Entry, error) {
 	name, err := peer.FromBytes(f.name)
 	if err != nil {
-		return nil, fmt.Errorf("%w: topology: %w", reason.Malformed, err)
+		return nil, fmt.Errorf("%w: topology: %w", reason.ErrMalformed, err)
 	}
 	e := &topology.Entry{
 		Name: name, UID: peer.UID(f.uid), Version: f.version, Nickname: string(f.text),

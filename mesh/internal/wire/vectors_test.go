@@ -123,7 +123,7 @@ func TestVectorFrameSize(t *testing.T) {
 	_, err := out.Append(nil, make([]byte, want.MaxSealed))
 	require.NoError(t, err)
 	_, err = out.Append(nil, make([]byte, want.MaxSealed+1))
-	require.ErrorIs(t, err, reason.TooLong)
+	require.ErrorIs(t, err, reason.ErrTooLong)
 }
 
 type side struct {
@@ -277,8 +277,8 @@ func TestVectorPasswordMismatch(t *testing.T) {
 		require.Equal(t, w.InitiatorOK, initiator == nil, "%+v: %v", w, initiator)
 		require.Equal(t, w.AcceptorOK, acceptor == nil, "%+v: %v", w, acceptor)
 		if !w.InitiatorOK {
-			require.ErrorIs(t, initiator, reason.Password)
-			require.ErrorIs(t, acceptor, reason.Password)
+			require.ErrorIs(t, initiator, reason.ErrPassword)
+			require.ErrorIs(t, acceptor, reason.ErrPassword)
 		}
 	}
 }
