@@ -93,8 +93,6 @@ func TestAcknowledged(t *testing.T) {
 	_, err = c.Write([]byte("x"))
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return acknowledged(c) }, time.Minute, time.Millisecond)
-	require.NoError(t, c.SetWriteDeadline(time.Now().Add(50*time.Millisecond)))
-	_, err = c.Write(make([]byte, 16<<20))
-	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-	require.False(t, acknowledged(c))
+	go func() { _, _ = c.Write(make([]byte, 64<<20)) }() // more than both ends can hold; Close ends it
+	require.Eventually(t, func() bool { return !acknowledged(c) }, time.Minute, time.Millisecond)
 }
