@@ -17,7 +17,7 @@ import (
 const (
 	// DefaultPort is the default UDP port of tunnels: the default TCP port of the mesh plus one.
 	DefaultPort = 6784
-	// DefaultMTU leaves room for the headers of the tunnel and of its encryption in packets of 1,460 bytes.
+	// DefaultMTU leaves room for the tunnel and encryption headers in a packet of 1,460 bytes.
 	DefaultMTU = 1376
 
 	minMTU = 576
@@ -36,33 +36,38 @@ const (
 type Config struct {
 	// Self is the name of this peer. Required.
 	Self peer.Name
-	// Forwarder decides where frames go. It must be that of the [overlay.Switch] which has the overlays. Required.
+	// Forwarder decides where frames go. It must be shared with the [overlay.Switch] that uses the
+	// datapath's overlays. Required.
 	Forwarder *overlay.Forwarder
-	// Name is the name of the datapath and of its device. "" means "datapath". A datapath that exists is adopted with its flows
-	// and ports. Self-tests of offloads set its device up.
+	// Name is the name of the datapath and of its device. The default is "datapath". An existing
+	// datapath is adopted with its flows and ports. The offload self-test brings the device up.
 	Name string
 	// Port is the UDP port of the tunnels for inbound connections: the TCP port of the mesh plus one. 0 means DefaultPort.
 	Port uint16
-	// MTU is the size of the largest IP packet in the overlay, in bytes. 0 means DefaultMTU. Devices of stations must not have
-	// a larger one. Heartbeats of that size show whether the path takes it.
+	// MTU is the size of the largest IP packet on the overlay, in bytes. The default is DefaultMTU.
+	// Attached devices must not have a larger MTU. Heartbeats of this size verify that the path
+	// carries it.
 	MTU int
-	// UserPort is the name of the device, such as a TAP, that connects the datapath with the switch: local stations reach peers
-	// through it that only other overlays reach. The device is attached as soon as it exists. "" means none: such frames pass
-	// user space one by one.
+	// UserPort names the device, such as a TAP, that connects the datapath to the switch. It
+	// carries local frames for peers that only other overlays reach, and is attached as soon as it
+	// exists. If it is empty, such frames go through user space as upcalls.
 	UserPort string
 	// HostPort makes the datapath's own device a port for the host itself.
 	HostPort bool
-	// Protector guards and encrypts tunnels. Nil means that tunnels are open, and that connections with a key get no link.
+	// Protector guards and encrypts the tunnels. If it is nil, the tunnel ports are open, and
+	// encrypted connections get no link.
 	Protector Protector
-	// ODP says how to reach the kernel. The zero value means that of this host, in the present network namespace.
+	// ODP configures access to the kernel. The zero value selects this host's kernel, in the
+	// current network namespace.
 	ODP odp.Config
-	// Readers is the number of upcall handlers for frames of this host that no flow matches. There are half as many more for
-	// frames from tunnels. 0 means one for each CPU that the program may use. It is limited to the number of CPUs, and to 16.
+	// Readers is the number of upcall handlers for local frames. Half as many again handle frames
+	// from tunnels. The default is GOMAXPROCS. It is limited to the number of CPUs, and to 16.
 	Readers int
-	// MaxFlows bounds the number of flows. Further frames pass user space one by one. 0 means 262,144.
+	// MaxFlows limits the number of flows. Frames that would need further flows go through user
+	// space. The default is 262,144.
 	MaxFlows int
-	// Hold is how long flows to an unreachable peer are kept, so that a restart of either end does not interrupt them. 0 means
-	// a minute, a negative value none.
+	// Hold is how long flows to an unreachable peer are kept, so that a restart at either end does
+	// not interrupt traffic. The default is one minute, and a negative value disables it.
 	Hold time.Duration
 	// Sweep is the interval at which flows and ports are compared with the kernel. 0 means 5 s.
 	Sweep time.Duration
@@ -95,9 +100,9 @@ func (c Config) check() error {
 	case c.Forwarder == nil:
 		return errors.New("Config.Forwarder is required")
 	case c.Forwarder.Self() != c.Self:
-		return fmt.Errorf("Config.Forwarder is that of %s, not of %s: %w", c.Forwarder.Self(), c.Self, peer.ErrInvalidName)
+		return fmt.Errorf("Config.Forwarder belongs to %s, not to %s: %w", c.Forwarder.Self(), c.Self, peer.ErrInvalidName)
 	case len(c.Name) > 15 || len(c.UserPort) > 15:
-		return errors.New("a device's name has at most 15 bytes")
+		return errors.New("device name is longer than 15 bytes")
 	case c.MTU < minMTU || c.MTU > maxMTU:
 		return fmt.Errorf("MTU %d is not between %d and %d", c.MTU, minMTU, maxMTU)
 	case c.Readers < 0:

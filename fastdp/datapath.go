@@ -15,8 +15,8 @@ import (
 	"github.com/overweave/overweave/odp"
 )
 
-// Datapath runs one datapath of the kernel as the switch of this host, with tunnels to other peers. It is safe for concurrent
-// use.
+// Datapath runs a kernel datapath as this host's switch, with tunnels to other peers. It is safe
+// for concurrent use.
 type Datapath struct {
 	cfg        Config
 	log        *slog.Logger
@@ -34,7 +34,7 @@ type Datapath struct {
 // testCounters count self-tests of offloads.
 type testCounters struct{ passed, failed, skipped atomic.Uint64 }
 
-// New returns a Datapath. It starts nothing.
+// New validates c and returns a Datapath. It does not touch the kernel before Run.
 func New(c Config) (*Datapath, error) {
 	c = c.withDefaults()
 	if err := c.check(); err != nil {
@@ -61,20 +61,22 @@ func (d *Datapath) useDevices(h netdev.Host) {
 	d.devices, d.offloads = h, netdev.NewOffloads(h, d.log)
 }
 
-// Run sets up the datapath and keeps its ports and flows right until ctx ends. It fails if the datapath cannot be set up at
-// first, with an error that wraps [odp.ErrNotSupported] if the kernel does not support it; later it tries again. Datapath,
-// ports and flows stay in the kernel when Run returns, and continue to forward. Run may be called once.
+// Run sets up the datapath and maintains its ports and flows until ctx is done. It fails only if
+// the initial setup fails; the error wraps [odp.ErrNotSupported] if the kernel lacks Open vSwitch.
+// Later failures are retried. The datapath, its ports and its flows stay in the kernel when Run
+// returns, and keep forwarding. Run may be called only once.
 func (d *Datapath) Run(ctx context.Context) error { return d.driver.Run(ctx) }
 
-// AddPort attaches a device, such as the host's end of a container's veth pair, as a port for stations of this host. While the
-// datapath runs it returns when frames flow; before, the device is attached as soon as the datapath runs. A device that another
-// program removes, or that returns under its name, is attached again, until RemovePort. The device must have at most the MTU of
-// the datapath. The error wraps [os.ErrNotExist] if there is no such device, and syscall.EBUSY if it belongs to a bridge.
+// AddPort attaches a device, such as the host end of a container's veth pair, as a local port. If
+// the datapath is running, AddPort returns when frames can flow; otherwise the device is attached
+// when Run starts. Until RemovePort is called, the device is reattached whenever another program
+// detaches or recreates it. Its MTU must not exceed the datapath's. The error wraps
+// [os.ErrNotExist] if there is no such device, and syscall.EBUSY if it belongs to a bridge.
 func (d *Datapath) AddPort(ctx context.Context, device string) error {
 	return d.driver.AddPort(ctx, device)
 }
 
-// RemovePort takes a device out of the datapath. It is no error if the device is no port.
+// RemovePort detaches a device from the datapath. It succeeds if the device is not attached.
 func (d *Datapath) RemovePort(ctx context.Context, device string) error {
 	return d.driver.RemovePort(ctx, device)
 }
@@ -84,9 +86,9 @@ func TunnelPorts(ctx context.Context, conn *odp.Conn, dp odp.Index) (udp []uint1
 	return driver.TunnelPorts(ctx, conn, dp)
 }
 
-// RemoveTunnels removes the tunnels of a datapath, and then all its flows, so that it sends nothing to other peers. It is for a
-// datapath on which no [Datapath] runs. Call it before the protection of its tunnels is removed: flows outlive the program, and
-// what they sent encrypted must not continue in the clear.
+// RemoveTunnels removes the tunnels of a datapath and then all its flows, so that it sends nothing
+// to other peers. No [Datapath] may be running on it. Call it before removing the tunnels'
+// protection: flows outlive the program, and would otherwise continue unencrypted.
 func RemoveTunnels(ctx context.Context, conn *odp.Conn, dp odp.Index) error {
 	return driver.RemoveTunnels(ctx, conn, dp)
 }

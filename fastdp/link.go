@@ -158,7 +158,7 @@ func (l *vxlanLink) Control(tag byte, payload []byte) {
 			select {
 			case l.controls <- append([]byte(nil), payload...):
 			default:
-				l.log.Debug("fastdp: control message dropped, too many wait", "tag", tag)
+				l.log.Debug("fastdp: control message dropped, queue full", "tag", tag)
 			}
 		}
 		return

@@ -212,6 +212,7 @@ func TestOffloadsFail(t *testing.T) {
 		require.True(t, devices.off)
 		require.EqualValues(t, 1, r.Status().Counts["repairs"])
 
+		time.Sleep(250 * time.Millisecond) // between two probes, so that no answer arrives during the restart
 		r.stop()
 		r.start(nil) // it is noticed what is so already
 		require.Equal(t, "in use", r.tunnelOffloads())

@@ -17,7 +17,7 @@ const offloadName = "checksums and segmentation"
 
 // The driver's part of the self-test of offloads: section 4 of docs/protocol/fastdp2.md.
 
-var errNoRoute = errors.New("no way to the peer yet")
+var errNoRoute = errors.New("no route to the peer yet")
 
 // sendTest sends a frame of the self-test.
 func (l *vxlanLink) sendTest(e link.Effect) {

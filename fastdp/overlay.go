@@ -10,31 +10,35 @@ import (
 )
 
 const (
-	// Name is the name in the mesh's handshake of the overlay that peers of Weave Net 2.8 have too.
+	// Name is "fastdp", the handshake name of the overlay that Weave Net 2.8 supports.
 	Name = "fastdp"
 
 	nameV2 = "fastdp2"
 )
 
 var (
-	// ErrNoAddress is wrapped by errors of Prepare: no tunnel is possible between the addresses of the connection.
+	// ErrNoAddress is wrapped by the error from Prepare if no tunnel is possible between the
+	// addresses of the connection.
 	ErrNoAddress = errors.New("no usable addresses for a tunnel")
-	// ErrNoProtector is wrapped by errors of Prepare: the connection is to be encrypted, and there is no [Protector].
-	ErrNoProtector = errors.New("no encryption in the kernel configured")
-	// ErrSuperseded is wrapped by errors of Prepare: the connection has a link of "fastdp2", and needs none of "fastdp".
+	// ErrNoProtector is wrapped by the error from Prepare if the connection requires encryption and
+	// there is no [Protector].
+	ErrNoProtector = errors.New("kernel encryption is not configured")
+	// ErrSuperseded is wrapped by the error from Prepare for "fastdp" if the connection already has
+	// a "fastdp2" link.
 	ErrSuperseded = errors.New("fastdp2 is used instead")
 )
 
-// Overlays returns the overlays of the datapath, best first, for [overlay.SwitchConfig]. They share tunnels, and a connection
-// has a link of only one of them.
+// Overlays returns the datapath's overlays in order of preference, for [overlay.SwitchConfig]. They
+// share the tunnels, so a connection gets a link from only one of them.
 //
-// The first is "fastdp2", for new peers. It notices failures within a second, measures the path MTU, tests offloads, and
-// supports IPv6. The second is "fastdp", which peers of Weave Net 2.8 have too.
+// The first is "fastdp2", for Overweave peers. It detects failures within a second, measures the
+// path MTU, tests offloads and supports IPv6. The second is "fastdp", which Weave Net 2.8 also
+// supports.
 func (d *Datapath) Overlays() []overlay.Overlay {
 	return []overlay.Overlay{&tunnels{d: d, name: nameV2}, &tunnels{d: d, name: Name}}
 }
 
-// Overlay returns the overlay "fastdp" alone, for peers that connect as Weave Net 2.8 does.
+// Overlay returns only the "fastdp" overlay, for a peer that should behave like Weave Net 2.8.
 func (d *Datapath) Overlay() overlay.Overlay { return d.Overlays()[1] }
 
 // tunnels is one overlay of a datapath.
@@ -75,11 +79,11 @@ func (o *tunnels) check(p overlay.Params, outer translate.Outer) error {
 	case p.Self != o.d.cfg.Self || !p.Remote.IsValid() || p.Remote == p.Self:
 		return fmt.Errorf("link from %s to %s: %w", p.Self, p.Remote, peer.ErrInvalidName)
 	case p.SendControl == nil || p.Report == nil || p.Receive == nil:
-		return errors.New("link without functions")
+		return errors.New("link parameters lack SendControl, Report or Receive")
 	case !outer.Src.IsValid() || !outer.Dst.IsValid() || outer.Src.Is4() != outer.Dst.Is4() || outer.Dst.IsUnspecified() || outer.Src.IsUnspecified():
 		return fmt.Errorf("%w: %s and %s", ErrNoAddress, outer.Src, outer.Dst)
 	case outer.Src.Zone() != "" || outer.Dst.Zone() != "":
-		return fmt.Errorf("%w: %s and %s: the kernel's tunnels have no zones", ErrNoAddress, outer.Src, outer.Dst)
+		return fmt.Errorf("%w: %s and %s: kernel tunnels do not support IPv6 zones", ErrNoAddress, outer.Src, outer.Dst)
 	case p.Outbound && (p.RemoteAddr.Port() == 0 || p.RemoteAddr.Port() == 65535):
 		return fmt.Errorf("%w: port %d", ErrNoAddress, p.RemoteAddr.Port())
 	case p.Key != nil && o.d.cfg.Protector == nil:

@@ -7,12 +7,12 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// ErrNewConnection is wrapped by errors of a [Protector] about a tunnel that cannot be protected again within its connection.
-// The link then fails until the next connection. After other errors the link is on hold, and the tunnel is protected again
-// after a while.
+// ErrNewConnection is wrapped by a [Protector] error if the tunnel cannot be protected again
+// without a new connection. The link then fails. After any other error, the link goes on hold and
+// protection is retried with backoff.
 var ErrNewConnection = errors.New("requires a new connection")
 
-// Tunnel describes the tunnel of one link to a [Protector]. It is constant.
+// Tunnel describes the tunnel of one link to a [Protector]. Its fields do not change.
 type Tunnel struct {
 	Self, Remote peer.Name
 	// Local and RemoteAddr are the outer addresses, of one family. They do not change during the life of the link.
@@ -23,48 +23,53 @@ type Tunnel struct {
 	Outbound bool
 	// ConnUID is the same at both ends and different for each connection.
 	ConnUID uint64
-	// Key is the session key of the connection; nil if the tunnel is in the clear.
+	// Key is the session key of the connection, or nil if the tunnel is unencrypted.
 	Key *[32]byte
 	// Rekeys is true if the remote accepts and sends new keys at any time. Peers of Weave Net 2.8 do not.
 	Rekeys bool
-	// Again is true if an earlier Protection of the same connection has failed. The remote does not repeat what it has sent to
-	// that one.
+	// Again is true if an earlier Protection for the same connection has failed. The peer does not
+	// repeat the messages that it sent to the earlier Protection.
 	Again bool
 }
 
-// Protector guards the tunnel ports of a datapath and encrypts tunnels in the kernel. Package fastdp/ipsec implements it. It is
-// safe for concurrent use. Its methods may wait for requests to the kernel.
+// Protector guards the tunnel ports of a datapath and encrypts tunnels in the kernel. Package
+// fastdp/ipsec implements it. It must be safe for concurrent use, and its methods may block on
+// kernel requests.
 //
-// With a Protector nothing passes a tunnel port in either direction, except packets of tunnels with a Protection.
+// With a Protector, only the packets of tunnels that have a Protection pass a tunnel port, in
+// either direction.
 type Protector interface {
-	// Guard blocks a tunnel port in both directions and for all addresses, before it is opened for the first time. Packets of
-	// protected tunnels continue to pass. Repeated calls do no harm. The block outlasts the datapath, since flows do too.
+	// Guard blocks a tunnel port in both directions and for all addresses, except for protected
+	// tunnels. It is called before the port is first opened, and is idempotent. The block outlives
+	// the Datapath, because the flows do too.
 	Guard(port uint16) error
 
-	// Protect sets up the near end of an encrypted tunnel. Before it returns, and before it calls send, it must be ready for
-	// packets from t.RemoteAddr.
+	// Protect sets up the local end of an encrypted tunnel. It must be ready to receive packets
+	// from t.RemoteAddr before it calls send and before it returns.
 	//
-	// send sends a payload of 64 bytes to the Protection at the other end, through the control connection. It queues and does
-	// not wait. report(nil) says that sent packets are protected; no frame is sent before. report with an error says that the
-	// Protection has failed. Both functions may be called from within Protect, and from any goroutine until Close returns, but
-	// not from within Control, Status or Close.
+	// send queues a 64-byte payload for the Protection at the other end, via the mesh connection,
+	// without blocking. report(nil) signals that outgoing packets are protected; no frame is sent
+	// before that. report with an error signals that the Protection has failed. Both functions may
+	// be called from within Protect, and from any goroutine until Close returns, but not from
+	// within Control, Status or Close.
 	//
-	// While a new connection replaces an old one there are two tunnels to a remote. The newer one is used, and closing the
-	// older one does not affect it.
+	// While a new connection replaces an old connection, there are two tunnels to the same peer.
+	// The newer tunnel is used, and closing the older tunnel must not affect it.
 	Protect(t Tunnel, send func(payload []byte) error, report func(error)) (Protection, error)
 
-	// Allow lets a tunnel pass in the clear. t.Key is nil.
+	// Allow lets an unencrypted tunnel pass. t.Key is nil.
 	Allow(t Tunnel) (Protection, error)
 }
 
 // Protection is the protection of one tunnel. It is safe for concurrent use.
 type Protection interface {
-	// Control takes a payload from the other end. It comes from the network, may hold anything, and is borrowed.
+	// Control handles a payload from the other end. The payload is untrusted, and must not be
+	// retained.
 	Control(payload []byte)
 	// Status returns the present state.
 	Status() ProtectionStatus
-	// Close ends the right of the tunnel to pass, now or after a hold time. It returns when send and report are not called any
-	// more. It is idempotent.
+	// Close withdraws the tunnel's permission to pass, immediately or after a hold time. When it
+	// returns, send and report are no longer called. It is idempotent.
 	Close()
 }
 

@@ -9,14 +9,14 @@ import (
 	"github.com/overweave/overweave/odp"
 )
 
-// Status describes a Datapath for people and for metrics. The state of its links is in their own status. Numbers count since
-// the start unless they say otherwise.
+// Status is a snapshot of a Datapath. Each link reports its own status separately. Counters run
+// from the start unless stated otherwise.
 type Status struct {
 	Running bool   `json:"running"`
 	Problem string `json:"problem,omitempty"` // why it does not run
 	Name    string `json:"name"`
 	MTU     int    `json:"mtu"`
-	// Readers receive the frames without a flow from the kernel.
+	// Readers describes the upcall handlers.
 	Readers []ReaderStatus `json:"readers"`
 	Ports   []PortStatus   `json:"ports"`
 	Links   int            `json:"links"` // confirmed ones
@@ -25,11 +25,11 @@ type Status struct {
 	// Kernel has the counters of the kernel as of the last sweep.
 	Kernel odp.DatapathStats `json:"kernel"`
 	Masks  int               `json:"masks"`
-	// Counts are numbers of events by name. Those that are zero are left out.
+	// Counts maps event names to how often they occurred. Zero counts are omitted.
 	Counts map[string]uint64 `json:"counts"`
 }
 
-// ReaderStatus describes a reader of frames without a flow. Numbers count since its socket was opened.
+// ReaderStatus describes an upcall handler. Its counters run from when its socket was opened.
 type ReaderStatus struct {
 	Tunnels bool            `json:"tunnels"` // for frames from tunnels, not for those of this host
 	Socket  uint32          `json:"socket"`
@@ -42,8 +42,8 @@ type PortStatus struct {
 	Name   string `json:"name"`
 	Role   string `json:"role"` // local, user, tunnel or none
 	UDP    uint16 `json:"udp,omitempty"`
-	// Offloads says for a tunnel whether checksums and segmentation are left to the interfaces of the host: "in use", or why
-	// not. The results of self-tests are in the status of the links.
+	// Offloads tells whether a tunnel leaves checksums and segmentation to the host's interfaces.
+	// It is "in use" or the reason why not. The self-test results are in the status of each link.
 	Offloads string `json:"offloads,omitempty"`
 }
 

@@ -19,8 +19,9 @@ const (
 	readBackoff   = 10 * time.Millisecond // after the second error in a row, and longer by this after each further one
 )
 
-// Run receives datagrams for all [Overlay.Overlays] until ctx ends or the socket fails. It closes the socket, and returns when
-// all its goroutines have ended. The error is nil if ctx ended. Run closes no links. It may be called once.
+// Run receives datagrams for all of [Overlay.Overlays] until ctx is done or the socket fails. It
+// closes the socket, but not the links, and returns when its goroutines have exited. The error is
+// nil if ctx is done. Run may be called only once.
 func (o *Overlay) Run(ctx context.Context) error {
 	if err := o.local.Run.Begin(); err != nil {
 		return fmt.Errorf("sleeve: %w", err)

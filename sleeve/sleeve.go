@@ -14,10 +14,11 @@ import (
 	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 )
 
-// Name is "sleeve", the name of the overlay for peers of Weave Net 2.8 in the mesh's handshake.
+// Name is "sleeve", the handshake name of the overlay that Weave Net 2.8 supports.
 const Name = v1.Name
 
-// ErrNoAddress is wrapped by errors of Prepare: the address of the remote is unknown or cannot be reached through the socket.
+// ErrNoAddress is wrapped by the error from Prepare if the peer's address is unknown or cannot be
+// reached through the socket.
 var ErrNoAddress = link.ErrNoAddress
 
 // Uplinks provides the addresses of a host that has several uplinks. It must be safe for concurrent use.
@@ -38,12 +39,12 @@ type Config struct {
 	// addresses and the peer's, and moves to a pair that works. If Uplinks is nil, links try only the
 	// source address that the routing table selects.
 	Uplinks Uplinks
-	// Log receives a line when the address of a peer changes, and debug messages. Nil discards.
+	// Log receives path changes and debug messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
-// Overlay carries frames over UDP in the format of Weave Net 2.8; it implements [overlay.Overlay]. Its socket also serves the
-// overlay for peers of Overweave, see [Overlay.Overlays]. It is safe for concurrent use.
+// Overlay implements [overlay.Overlay] with the UDP format of Weave Net 2.8. Its socket also serves
+// the sleeve2 overlay; see [Overlay.Overlays]. It is safe for concurrent use.
 type Overlay struct {
 	// constant
 	conn  Conn
@@ -58,7 +59,7 @@ type Overlay struct {
 
 var _ overlay.PortedOverlay = (*Overlay)(nil)
 
-// New makes an overlay; it starts nothing.
+// New validates c and returns an Overlay. It starts no goroutines.
 func New(c Config) (*Overlay, error) {
 	if !c.Self.IsValid() {
 		return nil, fmt.Errorf("sleeve: Config.Self is required: %w", peer.ErrInvalidName)
@@ -85,8 +86,9 @@ func New(c Config) (*Overlay, error) {
 	return &Overlay{conn: c.Socket, local: local, v1: v1.New(local), v2: v2.New(local)}, nil
 }
 
-// Overlays returns all overlays of the socket, best first, as [overlay.SwitchConfig] takes them: "sleeve2", which only peers of
-// Overweave know, and o itself. [Overlay.Run] serves both.
+// Overlays returns the overlays that share the socket, in order of preference, for
+// [overlay.SwitchConfig]. The first is "sleeve2", which only Overweave peers support, and the
+// second is o itself. [Overlay.Run] serves both.
 func (o *Overlay) Overlays() []overlay.Overlay { return []overlay.Overlay{o.v2, o} }
 
 // Name implements [overlay.Overlay]; it returns the constant Name.
@@ -109,7 +111,7 @@ func (o *Overlay) Prepare(p overlay.Params) (overlay.Link, error) {
 	return o.v1.Prepare(p)
 }
 
-// Status is the state of an overlay. Each link has a status of its own.
+// Status is a snapshot of an Overlay. Each link reports its own status separately.
 type Status struct {
 	Local string `json:"local"` // address and port of the socket
 	Links int    `json:"links"` // confirmed links of the Overlay itself
@@ -121,7 +123,8 @@ type Status struct {
 	// Deprecated: use UnknownLink.
 	Strangers  uint64 `json:"strangers"`
 	ReadErrors uint64 `json:"read_errors"` // errors of the socket
-	// Offloads has, for each offload of the system, "in use" or why not; nil if the socket has none.
+	// Offloads maps each socket offload to "in use" or to the reason why it is not. It is nil if
+	// the socket has no offloads.
 	Offloads map[string]string `json:"offloads,omitempty"`
 }
 

@@ -10,15 +10,15 @@ var _ ClassConn = (*Socket)(nil)
 
 // Socket is the UDP socket of an overlay. It implements [ClassConn].
 //
-// On Linux it has one receive queue for each processor, from 2 to 8, among which the kernel spreads remotes. It uses segmentation and
-// receive offload (UDP_SEGMENT, UDP_GRO) where the kernel has them. On other systems it has one queue and no offloads, and assumes a
-// path MTU of 1500.
+// On Linux it has one receive queue per CPU, between 2 and 8, and the kernel distributes peers
+// among them. It uses segmentation and receive offload (UDP_SEGMENT, UDP_GRO) if the kernel
+// supports them. On other systems it has one queue and no offloads, and assumes a path MTU of 1500.
 type Socket struct{ socket *udp.Socket }
 
-// Listen opens the socket on an address and port: usually the unspecified address, or none, and the number of the mesh's
-// TCP port. Port 0 takes any that is free. With no address, as in the zero AddrPort, it listens on IPv6 and IPv4 where the
-// system has both; in mesh.Config.Listen the zero AddrPort means not to listen. The error wraps [syscall.EADDRINUSE] if the port
-// is taken.
+// Listen opens a Socket. The port is usually the mesh's TCP port; port 0 selects a free port. If
+// addr has no IP address, the socket listens on all IPv4 and IPv6 addresses. (This differs from
+// mesh.Config.Listen, where the zero AddrPort disables listening.) The error wraps
+// [syscall.EADDRINUSE] if the port is in use.
 func Listen(addr netip.AddrPort) (*Socket, error) {
 	s, err := udp.Listen(addr)
 	if err != nil {
@@ -49,7 +49,7 @@ func (s *Socket) LocalAddr() netip.AddrPort { return s.socket.LocalAddr() }
 // ReadsClass implements [ClassConn].
 func (s *Socket) ReadsClass() bool { return s.socket.ReadsClass() }
 
-// Offloads returns, for each offload of the system, "in use" or why it is not used.
+// Offloads maps each socket offload to "in use" or to the reason why it is not.
 func (s *Socket) Offloads() map[string]string { return s.socket.Offloads() }
 
 // Close implements [Conn].

@@ -94,7 +94,7 @@ func TestPartsMissing(t *testing.T) {
 	for want, err := range map[string]error{
 		"SwitchConfig.Overlays is required":  failure(overlay.NewSwitch(overlay.SwitchConfig{Self: self})),
 		"SwitchConfig.Overlays contains nil": failure(overlay.NewSwitch(overlay.SwitchConfig{Self: self, Overlays: []overlay.Overlay{nil}})),
-		"SwitchConfig.Forwarder is that of": failure(overlay.NewSwitch(overlay.SwitchConfig{
+		"SwitchConfig.Forwarder belongs to": failure(overlay.NewSwitch(overlay.SwitchConfig{
 			Self: self, Overlays: []overlay.Overlay{memory}, Forwarder: overlay.NewForwarder(self + 1),
 		})),
 		"Config.Socket is required":             failure(sleeve.New(sleeve.Config{Self: self})),

@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// FeatureKey is the key of the handshake for the names of a peer's overlays, preferred first, separated by spaces.
+	// FeatureKey is the handshake key that lists a peer's overlays, in order of preference and
+	// separated by spaces.
 	FeatureKey = "Overlays"
-	// ControlTag is the tag of mesh messages with control messages of a Bundle.
+	// ControlTag is the tag of the mesh messages that carry a Bundle's control messages.
 	ControlTag = 7
 
 	// legacyOverlay is the overlay of a peer that sends no FeatureKey. Its control messages have mesh tags of their own.
@@ -23,8 +24,8 @@ const (
 	maxCommon     = 256 // the index has one byte
 )
 
-// ErrNoCommonOverlay is returned by [Switch.Prepare] if the peers have no overlay in common, but not if they have one that
-// cannot be used.
+// ErrNoCommonOverlay is returned by [Switch.Prepare] if the peers have no overlay in common. A
+// common overlay that cannot be used causes a different error.
 var ErrNoCommonOverlay = errors.New("no overlays in common with peer")
 
 // These reasons stand in when a link reports none.
@@ -129,7 +130,8 @@ func (b *Bundle) prepareMember(m *member, index int, p Params, o Overlay, send f
 	return nil
 }
 
-// Confirm starts the bundle: frames for its remote peer go to it, and its links begin to send. After Close it has no effect.
+// Confirm activates the bundle: frames for its peer are routed to it, and its links start sending.
+// It has no effect after Close.
 func (b *Bundle) Confirm() {
 	b.mu.Lock()
 	if b.closed {
@@ -147,8 +149,7 @@ func (b *Bundle) Confirm() {
 	}
 }
 
-// Control handles a control message: the tag and payload of a mesh message with tag 1, 2, 3 or ControlTag. It ignores
-// malformed ones.
+// Control handles a mesh message with the tag 1, 2, 3 or ControlTag. It ignores malformed messages.
 func (b *Bundle) Control(tag byte, payload []byte) {
 	index := 0
 	if !b.legacy {
@@ -345,8 +346,8 @@ func (b *Bundle) Statuses() []LinkStatus {
 	return out
 }
 
-// Close stops using the bundle, closes its links, and returns when all their goroutines have ended. It is idempotent. It must
-// not be called within report, for which it waits.
+// Close closes the bundle's links and waits for their goroutines to exit. It is idempotent. Calling
+// it from the report function would deadlock.
 func (b *Bundle) Close() {
 	b.mu.Lock()
 	b.closed = true

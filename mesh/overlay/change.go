@@ -5,10 +5,10 @@ import (
 	"sync"
 )
 
-// Change says which earlier decisions may be outdated.
+// Change identifies the forwarding decisions that may be outdated.
 type Change struct {
-	// Station is the address of a station or group for which decisions may have changed. If it is zero, all decisions may
-	// have: the routes, the links or the short IDs have changed.
+	// Station is the MAC address, unicast or multicast, whose decisions may have changed. If it is
+	// zero, the routes, links or short IDs have changed, which may affect every decision.
 	Station MAC
 }
 

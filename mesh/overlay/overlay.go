@@ -7,11 +7,11 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Overlay is one way to carry frames between two peers that have a mesh connection, such as sleeve. It is safe for
-// concurrent use.
+// Overlay is a way of carrying frames between two connected peers, such as sleeve. It must be safe
+// for concurrent use.
 type Overlay interface {
-	// Name is the name of the overlay in the handshake: without spaces, the same on all peers, and never reused for another
-	// protocol.
+	// Name returns the overlay's name in the handshake. The name must contain no spaces, be the
+	// same on all peers, and never be reused for another protocol.
 	Name() string
 
 	// Prepare creates the local end of a link. It may receive, but sends nothing before [Link.Confirm], since the connection
@@ -22,15 +22,16 @@ type Overlay interface {
 // PortedOverlay is an Overlay with a port that other peers derive from the TCP port of the mesh.
 type PortedOverlay interface {
 	Overlay
-	// MeshPort returns the TCP port on which the mesh must listen for that; 0 if any is possible.
+	// MeshPort returns the TCP port on which the mesh must listen, or 0 if any port will do.
 	MeshPort() uint16
 }
 
 // Params describes a connection to an overlay. Fields are constant; functions are safe for concurrent use.
 type Params struct {
 	Self, Remote peer.Name
-	// Local and RemoteAddr are the ends of the TCP connection. For an outbound one RemoteAddr is the address on which the
-	// remote peer listens, from which an overlay may derive its own ports; for an inbound one the port is ephemeral.
+	// Local and RemoteAddr are the ends of the TCP connection. For an outbound connection,
+	// RemoteAddr is the peer's listening address, from which an overlay may derive its own ports.
+	// For an inbound connection, its port is ephemeral.
 	Local, RemoteAddr netip.AddrPort
 	// Outbound is true at the end that has dialled.
 	Outbound bool
@@ -38,7 +39,8 @@ type Params struct {
 	ConnUID uint64
 	// Key is the session key of the connection; nil if frames are not encrypted.
 	Key *[32]byte
-	// Features are those of the remote peer in the handshake. They are never nil, and must not be changed.
+	// Features holds the remote peer's handshake features. It is never nil, and must not be
+	// modified.
 	Features map[string]string
 	// FastFailover is true if both peers support fast failover. A link may then probe its path many
 	// times a second, and should implement [ProbedLink].
@@ -47,12 +49,13 @@ type Params struct {
 	// SendControl queues a control message to the link at the other end, over the mesh connection. Messages arrive in order,
 	// or the connection ends.
 	SendControl func(tag byte, payload []byte) error
-	// Report reports a change of the state of the link, once it is confirmed. It may be called from any goroutine, but not
-	// from within a call of one of the Link's methods, and not with locks held that those methods take.
+	// Report reports a change in the state of a confirmed link. It may be called from any
+	// goroutine, but not from within a method of the Link, nor while holding a lock that those
+	// methods take.
 	Report func(Event)
-	// Receive handles received frames, and answers that the link itself has created for a sender. They are borrowed: the
-	// receiver copies what it keeps. It may be called by several goroutines, and from within Send; like Report not with locks
-	// held, since it may call Send.
+	// Receive handles received frames, and replies that the link itself generates, such as ICMP
+	// errors. It does not retain the frames. It may be called concurrently and from within Send. It
+	// may in turn call Send, so the caller must hold no locks.
 	Receive func([]Frame)
 	// HasAlternative reports whether frames can reach the remote peer without this link. A link that
 	// has been flapping should stay on hold only while that is so. It may be nil.
@@ -89,24 +92,25 @@ type Link interface {
 	// Confirm allows the link to send. It is called at most once, and does not block. After Close it has no effect.
 	Confirm()
 
-	// Send sends frames to the remote peer. There is no guarantee that they arrive; dropped ones are counted. Frames are
-	// borrowed for the time of the call. It may wait for a socket, but not for the remote peer. Before Confirm and after
-	// Close it drops all frames.
+	// Send sends frames to the remote peer on a best-effort basis, and counts the frames that it
+	// drops. It must not retain the frames. It may block on a socket, but not on the remote peer.
+	// It drops all frames before Confirm and after Close.
 	Send(frames []Frame)
 
-	// Control handles a control message of the link at the other end. The payload is untrusted, and borrowed.
-	// It does not block.
+	// Control handles a control message from the link at the other end. The payload is untrusted,
+	// and must not be retained. Control must not block.
 	Control(tag byte, payload []byte)
 
 	// Status returns the state of the link.
 	Status() LinkStatus
 
-	// Close ends the link, and returns when all its goroutines have ended; Report and Receive are not called afterwards. So
-	// it must not be called from within these. It is idempotent.
+	// Close closes the link and waits for its goroutines to exit. Report and Receive are not called
+	// afterwards, and Close must not be called from within them. It is idempotent.
 	Close()
 }
 
-// SegmentedLink is a Link that supports GSO frames. For other links they are segmented.
+// SegmentedLink is a Link that supports GSO frames. The switch segments such frames for any other
+// link.
 type SegmentedLink interface {
 	Link
 	// TakesSegments reports whether Send accepts GSO frames now.
@@ -122,10 +126,11 @@ type ProbedLink interface {
 	Probe()
 }
 
-// DatapathLink is a Link of a datapath in the kernel that makes the same decisions as the switch. Frames of stations of this
-// host reach the remote peer through it without the switch. The Port gets only those that also go to other links. So the
-// switch does not send it flooded frames of these stations. It does send it those for a single peer, which the Port gets only
-// because another link carried them a moment ago.
+// DatapathLink is a Link of a kernel datapath that makes the same forwarding decisions as the
+// switch. Local frames reach the remote peer without passing through the switch, and appear on the
+// Port only if other links need them too. The switch therefore does not send flooded local frames
+// over a DatapathLink. It does send local unicast frames, which appear on the Port only if another
+// link was carrying them a moment ago.
 type DatapathLink interface {
 	Link
 	// Carries reports whether the link can carry frames that entered the overlay at src and leave it at dst. Otherwise they
@@ -180,13 +185,14 @@ type Port interface {
 	// Name is the name of the device, for status reports.
 	Name() string
 
-	// Read waits for frames and fills bufs with them, one each, and sizes with their lengths in bytes; it returns how many
-	// it filled, at least one if err is nil. bufs and sizes are equally long; a frame longer than its buffer is dropped and
-	// counted, not cut. After Close it returns an error that wraps [net.ErrClosed].
+	// Read waits for frames, stores one frame in each of bufs and its length in sizes, and returns
+	// the number of frames, which is at least one if err is nil. bufs and sizes have the same
+	// length. A frame that is longer than its buffer is dropped and counted rather than truncated.
+	// After Close, the error wraps [net.ErrClosed].
 	Read(bufs [][]byte, sizes []int) (int, error)
 
-	// Write sends frames to the host. They are borrowed for the time of the call. If the host does not accept them, they are
-	// dropped. After an error the port is unusable.
+	// Write sends frames to the host, and must not retain them. Frames that the host does not
+	// accept are dropped. After an error, the port is unusable.
 	Write(frames [][]byte) error
 
 	// MTU is the current MTU of the device, in bytes.
@@ -199,14 +205,15 @@ type Port interface {
 // SegmentedPort is a Port that supports GSO frames, which saves segmentation.
 type SegmentedPort interface {
 	Port
-	// ReadFrames is Read for frames of which some may be GSO frames: the Data of each of frames is a buffer, whose length
-	// and Segments are set for those that it fills. It may return before all available frames are read.
+	// ReadFrames is like Read, but may return GSO frames. It uses the Data of each element of
+	// frames as a buffer, and sets its length and Segments. It may return before it has read all
+	// available frames.
 	ReadFrames(frames []Frame) (int, error)
-	// WriteFrames is Write for frames of which some may be GSO frames. It may change the Data of those.
+	// WriteFrames is like Write, but accepts GSO frames, whose Data it may modify.
 	WriteFrames(frames []Frame) error
 }
 
-// QueuedPort is a SegmentedPort with several queues, so that several cores handle the frames of this host.
+// QueuedPort is a SegmentedPort with several queues, so that several CPUs can handle local frames.
 type QueuedPort interface {
 	SegmentedPort
 	// Queues is the number of queues, at least one. It is constant. The frames of one flow are in one queue, in order.
@@ -215,8 +222,8 @@ type QueuedPort interface {
 	ReadQueue(queue int, frames []Frame) (int, error)
 }
 
-// Routes are the routes between peers. Implementations are immutable: there is a new one for each change of the topology or
-// of the short IDs.
+// Routes is an immutable snapshot of the routes between peers. Each change of the topology or of
+// the short IDs produces a new snapshot.
 type Routes interface {
 	// NextHop returns the next hop to dst; ok is false if dst is this peer or unreachable.
 	NextHop(dst peer.Name) (hop peer.Name, ok bool)
@@ -224,8 +231,8 @@ type Routes interface {
 	// Flood returns our next hops in the broadcast tree of src. The caller must not change the result.
 	Flood(src peer.Name) []peer.Name
 
-	// FloodHop returns the neighbour of Flood(src) behind which dst is in the broadcast tree of src; ok is false if dst is
-	// not behind this peer.
+	// FloodHop returns the member of Flood(src) that leads to dst in the broadcast tree of src. ok
+	// is false if the tree does not reach dst via this peer.
 	FloodHop(src, dst peer.Name) (hop peer.Name, ok bool)
 
 	// Peers returns the reachable peers, this one included, in no particular order. The caller must not change the result.

@@ -25,27 +25,30 @@ const (
 type SwitchConfig struct {
 	// Self is the name of this peer. Required.
 	Self peer.Name
-	// Overlays are the ways to carry frames, preferred first. At least one. "fastdp" has to come before "sleeve" if both
-	// are there: peers of Weave Net 2.8 count them in that order.
+	// Overlays lists the available overlays in order of preference. At least one is required. If
+	// both "fastdp" and "sleeve" are present, "fastdp" must come first, because Weave Net 2.8
+	// numbers them in that order.
 	Overlays []Overlay
-	// Port connects the stations of this host. Nil means none: the peer only relays. [Switch.Run] closes it.
+	// Port connects the local containers. If it is nil, the peer only relays. [Switch.Run] closes
+	// it.
 	Port Port
-	// Announce, if set, sends the memberships of stations of this host to the other peers. It is called at most five times a
-	// second, and must not block. The other peers pass them to SetMemberships of their Forwarders. Nil turns snooping off,
-	// and this peer gets the frames of all groups. See [Memberships].
+	// Announce sends the local multicast memberships to the other peers, which pass them to
+	// [Forwarder.SetMemberships]. It is called at most five times a second, and must not block. If
+	// it is nil, snooping is off and this peer receives all groups. See [Memberships].
 	Announce func(Memberships)
 	// NoSnooping turns IGMP and MLD snooping off. The switch sends no queries and floods all multicast
 	// frames. If Announce is set, it also asks the other peers for all groups, which replaces the
 	// memberships that an earlier run of this peer announced.
 	NoSnooping bool
-	// Forwarder makes the decisions of this switch. Nil means a new one. A datapath in the kernel shares it.
+	// Forwarder makes the switch's forwarding decisions, and is shared with a kernel datapath. If
+	// it is nil, the switch creates its own.
 	Forwarder *Forwarder
-	// Log receives what an operator should know. Nil discards it.
+	// Log receives messages for the operator. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
-// Switch is the Ethernet switch of one peer: a port to this host's stations on one side, links to neighbours on the other.
-// It is safe for concurrent use.
+// Switch is the Ethernet switch of one peer. It has a port to the local containers on one side, and
+// links to its neighbours on the other. It is safe for concurrent use.
 type Switch struct {
 	// constant
 	self      peer.Name
@@ -76,12 +79,12 @@ func (c *SwitchConfig) check() error {
 	case slices.Contains(c.Overlays, nil):
 		return errors.New("SwitchConfig.Overlays contains nil")
 	case c.Forwarder != nil && c.Forwarder.Self() != c.Self:
-		return fmt.Errorf("SwitchConfig.Forwarder is that of %s, not of %s", c.Forwarder.Self(), c.Self)
+		return fmt.Errorf("SwitchConfig.Forwarder belongs to %s, not to %s", c.Forwarder.Self(), c.Self)
 	}
 	return nil
 }
 
-// NewSwitch returns a switch. It starts nothing.
+// NewSwitch validates c and returns a Switch. It starts no goroutines.
 func NewSwitch(c SwitchConfig) (*Switch, error) {
 	if err := c.check(); err != nil {
 		return nil, fmt.Errorf("overlay: switch: %w", err)
@@ -93,12 +96,12 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	for _, o := range c.Overlays {
 		name := o.Name()
 		if _, twice := s.overlays[name]; twice || name == "" || strings.ContainsAny(name, " \t\n") {
-			return nil, fmt.Errorf("overlay: switch: bad or repeated overlay name %q", name)
+			return nil, fmt.Errorf("overlay: switch: invalid or duplicate overlay name %q", name)
 		}
 		s.names, s.overlays[name] = append(s.names, name), o
 	}
 	if fast := slices.Index(s.names, "fastdp"); fast >= 0 && slices.Contains(s.names[:fast], legacyOverlay) {
-		return nil, errors.New("overlay: switch: fastdp has to come before sleeve")
+		return nil, errors.New("overlay: switch: fastdp must come before sleeve")
 	}
 	if s.forwarder == nil {
 		s.forwarder = NewForwarder(c.Self)
@@ -116,8 +119,8 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 // Offer returns the names of the overlays, for the handshake's FeatureKey.
 func (s *Switch) Offer() string { return strings.Join(s.names, " ") }
 
-// CheckPort returns an error if other peers cannot reach an overlay of a mesh that listens on the given TCP port: see
-// [PortedOverlay].
+// CheckPort returns an error if an overlay would be unreachable when the mesh listens on the given
+// TCP port. See [PortedOverlay].
 func (s *Switch) CheckPort(mesh uint16) error {
 	for _, name := range s.names {
 		if o, ok := s.overlays[name].(PortedOverlay); ok && o.MeshPort() != 0 && o.MeshPort() != mesh {
@@ -149,9 +152,10 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 	return b, nil
 }
 
-// Run forwards frames of the port until ctx ends or the port fails. It also removes expired stations, and queries
-// memberships. Frames of links are forwarded by the goroutines of the overlays, whether or not Run is running. It closes the
-// port before it returns; the error is nil if ctx has ended. It may be called once.
+// Run forwards frames from the port until ctx is done or the port fails. It also expires FDB
+// entries and sends membership queries. Frames from links are forwarded by the overlays' own
+// goroutines, whether or not Run is running. Run closes the port before it returns, and returns nil
+// if ctx is done. It may be called only once.
 func (s *Switch) Run(ctx context.Context) error {
 	if err := s.run.Begin(); err != nil {
 		return fmt.Errorf("overlay: switch: %w", err)
@@ -262,9 +266,10 @@ func (s *Switch) receive(frames []Frame) {
 	s.scratch.Put(b)
 }
 
-// Observe has f called for each frame that the switch forwards or drops, with its decision, until stop is called; a call may still
-// be running then. It replaces an earlier f. Calls come from several goroutines; the frame is borrowed, and forwarding waits for f.
-// Frames that a datapath in the kernel forwards are not observed. It is for diagnosis: without f it costs nothing.
+// Observe calls f with every frame that the switch forwards or drops, and with its decision, until
+// stop is called; a call may still be in progress then. It replaces any previous observer. f is
+// called concurrently, delays forwarding while it runs, and must not retain the frame. Frames that
+// the kernel forwards are not observed. Without an observer there is no overhead.
 func (s *Switch) Observe(f func(*Frame, Decision)) (stop func()) {
 	s.observe.Store(&f)
 	return func() { s.observe.CompareAndSwap(&f, nil) }
@@ -320,8 +325,8 @@ type SwitchStatus struct {
 	Drops      map[string]uint64 `json:"drops,omitempty"`      // dropped frames, by reason
 }
 
-// Problem returns why frames of this host are not forwarded: Run was not called, or its error, or no mesh sets routes. Otherwise it
-// returns nil.
+// Problem returns why local frames are not being forwarded: Run was not called, Run has failed, or
+// no mesh provides routes. It returns nil if all is well.
 func (s *Switch) Problem() error {
 	if err := s.run.Check(); err != nil {
 		return fmt.Errorf("overlay: switch: %w", err)
@@ -330,7 +335,7 @@ func (s *Switch) Problem() error {
 		return *err
 	}
 	if s.forwarder.Routes() == (noRoutes{}) {
-		return errors.New("overlay: switch: no routes: the Config of the mesh needs this switch")
+		return errors.New("overlay: switch: no routes; set mesh.Config.Switch to this switch")
 	}
 	return nil
 }

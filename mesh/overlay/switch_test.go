@@ -282,7 +282,7 @@ func TestSwitchRunEnds(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- sw.Run(ctx) }()
 		synctest.Wait()
-		require.ErrorContains(t, sw.Problem(), "the Config of the mesh needs this switch")
+		require.ErrorContains(t, sw.Problem(), "set mesh.Config.Switch")
 		sw.Forwarder().SetRoutes(starRoutes())
 		require.NoError(t, sw.Problem())
 		cancel()

@@ -1,6 +1,7 @@
-// Package sleevetest simulates a UDP network in memory, so that an overlay of several peers can run in one process, without
-// sockets and without privileges. [Shape] sets loss, duplication, delay, reordering, congestion marks and path MTUs.
-// [Conn.SetOutside] simulates address translation. The network can be used in a bubble of testing/synctest.
+// Package sleevetest simulates a UDP network in memory, so that several peers can run in one
+// process without sockets or privileges. A [Shape] sets loss, duplication, delay, reordering,
+// congestion marks and path MTUs, and [Conn.SetOutside] simulates NAT. The network works inside a
+// testing/synctest bubble.
 package sleevetest
 
 import (
@@ -35,11 +36,11 @@ type Shape struct {
 	Loss float64
 	// Duplicate is the share of datagrams that are delivered twice, from 0 to 1.
 	Duplicate float64
-	// Mark is the share of datagrams that get a congestion mark, of those that support ECN, from 0 to 1.
+	// Mark is the fraction of ECN-capable datagrams that receive a congestion mark, from 0 to 1.
 	Mark float64
 	// Delay is the time that a datagram takes. With zero it is delivered before WriteBatch returns.
 	Delay time.Duration
-	// Jitter is the maximum of a random time that is added to Delay. It reorders datagrams.
+	// Jitter is the upper limit of a random delay that is added to Delay. It reorders datagrams.
 	Jitter time.Duration
 }
 
@@ -52,7 +53,7 @@ type Network struct {
 	free  [][]byte
 }
 
-// New makes a network with an MTU of 1500, and without loss and delay.
+// New returns a network with an MTU of 1500 and no loss or delay.
 func New(seed uint64) *Network {
 	return &Network{
 		rand: rand.New(rand.NewPCG(seed, seed)), shape: Shape{MTU: defaultMTU}, conns: map[netip.AddrPort]*Conn{},
@@ -172,8 +173,8 @@ type Conn struct {
 	closed  chan struct{}
 }
 
-// SetOutside sets the address that the network knows the socket by, like a new mapping of an address translator: datagrams come
-// from there, and only those sent there are received. LocalAddr does not change.
+// SetOutside changes the socket's public address, as a new NAT mapping would. Its datagrams then
+// come from addr, and it receives only datagrams sent to addr. LocalAddr does not change.
 func (c *Conn) SetOutside(addr netip.AddrPort) {
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()

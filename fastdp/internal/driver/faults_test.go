@@ -151,7 +151,7 @@ func TestPortsDeleted(t *testing.T) {
 		for k, steps := range r.consistent() {
 			require.NotContains(t, steps, rig.ToPort(2), "%+v", k)
 		}
-		require.ErrorContains(t, r.AddPort(t.Context(), "datapath"), "cannot be one")
+		require.ErrorContains(t, r.AddPort(t.Context(), "datapath"), "cannot be a local port")
 	})
 }
 

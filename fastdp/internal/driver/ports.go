@@ -43,7 +43,7 @@ func newPorts(s *state) *ports {
 // add attaches a device: now if the datapath runs, otherwise as soon as it does.
 func (p *ports) add(ctx context.Context, device string) error {
 	if device == "" || len(device) > 15 || device == p.cfg.Name {
-		return fmt.Errorf("fastdp: add port: %q cannot be one", device)
+		return fmt.Errorf("fastdp: add port %q: device cannot be a local port", device)
 	}
 	p.want(device, true)
 	k := p.kernel.Load()

@@ -93,7 +93,7 @@ func (o *Offloads) Reconcile(device string) {
 		}
 	}
 	if err != nil {
-		o.log.Debug("fastdp: offloads of a tunnel not read or set", "device", device, "err", err)
+		o.log.Debug("fastdp: cannot read or set tunnel offloads", "device", device, "err", err)
 	}
 }
 

@@ -149,9 +149,9 @@ func (m *Machine) lose(now time.Time) {
 	reason := m.Silence(errNoAnswer, m.silence)
 	switch {
 	case m.shortPass(now) && m.search.Running():
-		reason = fmt.Errorf("the path does not take packets of %d bytes", m.full-overlay.HeaderLen)
+		reason = fmt.Errorf("the path does not carry packets of %d bytes", m.full-overlay.HeaderLen)
 	case m.shortPass(now):
-		reason = fmt.Errorf("the path takes packets of up to %d bytes, and %d are needed", m.search.Low-overlay.HeaderLen, m.full-overlay.HeaderLen)
+		reason = fmt.Errorf("the path carries packets of up to %d bytes, and %d are needed", m.search.Low-overlay.HeaderLen, m.full-overlay.HeaderLen)
 	}
 	m.Hold(reason)
 	m.Err = reason

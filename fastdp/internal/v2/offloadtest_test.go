@@ -94,14 +94,14 @@ func TestSelfTestBadPath(t *testing.T) {
 
 // TestSelfTestSkipped checks that a test that could not be sent has no result.
 func TestSelfTestSkipped(t *testing.T) {
-	errNoRoute := errors.New("no way to the peer yet")
+	errNoRoute := errors.New("no route to the peer yet")
 	l := New(7, 1376, false)
 	linktest.Start(l, testbed.Epoch)
 	l.Effects(nil)
 	l.Frame(testbed.Epoch, Probe{ConnUID: 7, Kind: KindAnswer, Number: 1, Size: 1390}.AppendTo(nil, MinProbe))
 	l.Tick(testbed.Epoch)
 	l.test.Skip(testbed.Epoch, errNoRoute)
-	require.EqualError(t, l.test.result, "not tested: no way to the peer yet")
+	require.EqualError(t, l.test.result, "not tested: no route to the peer yet")
 	require.ErrorIs(t, l.test.result, errNoRoute)
 	for _, a := range l.Effects(nil) {
 		require.NotEqual(t, link.ConcludeTest, a.Kind)

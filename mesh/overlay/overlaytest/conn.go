@@ -11,35 +11,35 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// End is what one peer brings to a connection.
+// End describes one peer of a connection.
 type End struct {
-	// Overlay is the overlay at this end. It runs already if it has to.
+	// Overlay is the overlay at this end. If it has a Run method, it must be running already.
 	Overlay overlay.Overlay
 	// Self is the peer's name.
 	Self peer.Name
 	// Addr is the peer's end of the mesh connection.
 	Addr netip.AddrPort
-	// Features are what the peer says of itself in the handshake. Nil means nothing.
+	// Features holds the peer's handshake features. It may be nil.
 	Features map[string]string
-	// Datagrams returns how many datagrams the peer has put on the medium so far. Nil means that this is not known.
+	// Datagrams returns how many datagrams the peer has sent so far. It is nil if that is unknown.
 	Datagrams func() int
 }
 
-// Conn stands for a mesh connection between two peers, which A has dialled: it carries the control messages of their
-// links, in order.
+// Conn simulates a mesh connection that A has dialled. It delivers the control messages of the two
+// links in order.
 type Conn struct {
 	A, B *Side
 }
 
-// Side is one end of a Conn with its link. It notes what the link reports and receives.
+// Side is one end of a Conn. It records the events and frames that its link delivers.
 type Side struct {
-	// Params are what Prepare gives to the overlay. They may be changed before that.
+	// Params is passed to the overlay by Prepare, and may be modified before that.
 	Params overlay.Params
 	// Link is nil before Prepare.
 	Link overlay.Link
-	// Events has what the link reported; there is room for 64.
+	// Events receives the link's events. It buffers 64.
 	Events chan overlay.Event
-	// Frames has copies of what the link received; there is room for 4,096, and what finds none is dropped.
+	// Frames receives copies of the link's incoming frames. It buffers 4,096 and drops the rest.
 	Frames chan overlay.Frame
 
 	end     End
@@ -60,7 +60,8 @@ type control struct {
 	payload []byte
 }
 
-// Connect makes a connection whose links are not prepared yet. key is its session key, nil for none.
+// Connect returns a connection whose links are not prepared yet. key is the session key, or nil for
+// an unencrypted connection.
 func Connect(a, b End, connUID uint64, key *[32]byte) *Conn {
 	c := &Conn{A: newSide(a, b), B: newSide(b, a)}
 	c.A.Params.Outbound = true
@@ -138,7 +139,8 @@ func (s *Side) breach(text string) {
 	s.breaches = append(s.breaches, text)
 }
 
-// Breaches lists the link's calls that the contract forbids: before Confirm, or after Close.
+// Breaches lists the calls with which the link violated its contract, by making them before Confirm
+// or after Close.
 func (s *Side) Breaches() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -9,8 +9,9 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Network is the medium under in-memory overlays. It joins the two links that were prepared for one connection in overlays
-// of one name, and carries their frames without loss or delay until told otherwise. It is safe for concurrent use.
+// Network connects in-memory overlays. It joins the two links that overlays with the same name
+// prepare for a connection, and by default carries their frames without loss or delay. It is safe
+// for concurrent use.
 type Network struct {
 	mu    sync.Mutex // guards all below and the state of links; no call leaves the package while it is held
 	wires map[wireID][]*link
@@ -29,12 +30,13 @@ type direction struct {
 	from, to peer.Name
 }
 
-// NewNetwork makes an empty network.
+// NewNetwork returns an empty network.
 func NewNetwork() *Network {
 	return &Network{wires: map[wireID][]*link{}, cuts: map[direction]bool{}}
 }
 
-// Overlay returns the overlay called name at the peer self. Overlays of one name reach each other.
+// Overlay returns the overlay with the given name at the peer self. Overlays with the same name can
+// reach each other.
 func (n *Network) Overlay(self peer.Name, name string) *Overlay {
 	return &Overlay{net: n, self: self, name: name}
 }
@@ -69,10 +71,11 @@ func (o *Overlay) Prepare(p overlay.Params) (overlay.Link, error) {
 	return l, nil
 }
 
-// Cut loses everything that this overlay sends to a peer from now on; what comes from there still arrives.
+// Cut drops everything that this overlay sends to a peer from now on. Frames from that peer still
+// arrive.
 func (o *Overlay) Cut(to peer.Name) { o.setCut(to, true) }
 
-// Heal ends what Cut began.
+// Heal reverses Cut.
 func (o *Overlay) Heal(to peer.Name) { o.setCut(to, false) }
 
 func (o *Overlay) setCut(to peer.Name, cut bool) {
@@ -84,7 +87,7 @@ func (o *Overlay) setCut(to peer.Name, cut bool) {
 	}
 }
 
-// Hold puts the links to a peer on hold, for the reason err. They report it, and carry frames all the same.
+// Hold makes the links to a peer report OnHold with the reason err. They continue to carry frames.
 func (o *Overlay) Hold(to peer.Name, err error) {
 	o.tell(to, overlay.Event{Kind: overlay.OnHold, Err: err})
 }

@@ -13,7 +13,8 @@ import (
 // portQueue is how many frames wait in each direction of a Port.
 const portQueue = 4096
 
-// Port is a port in memory: the test plays the host's stations. It is safe for concurrent use.
+// Port is an in-memory port for which the test plays the host's containers. It is safe for
+// concurrent use.
 type Port struct {
 	name string
 	mtu  atomic.Int64
@@ -27,15 +28,15 @@ type Port struct {
 
 var _ overlay.Port = (*Port)(nil)
 
-// NewPort makes a port with an MTU of 1,500 bytes.
+// NewPort returns a port with an MTU of 1,500 bytes.
 func NewPort(name string) *Port {
 	p := &Port{name: name, in: make(chan []byte, portQueue), out: make(chan []byte, portQueue), done: make(chan struct{})}
 	p.mtu.Store(1500)
 	return p
 }
 
-// Inject lets the host's stations send frames, copies of those given. It waits for room. After Close it returns an error
-// that wraps [net.ErrClosed].
+// Inject queues copies of frames as if local containers had sent them. It blocks while the queue is
+// full. After Close, the error wraps [net.ErrClosed].
 func (p *Port) Inject(frames ...[]byte) error {
 	for _, f := range frames {
 		select {
@@ -52,14 +53,15 @@ func (p *Port) Inject(frames ...[]byte) error {
 	return nil
 }
 
-// Written is where the frames arrive that were written to the port, for the stations of the host. Up to 4,096 wait there;
-// more are dropped. It is never closed.
+// Written returns the channel that receives the frames written to the port. It buffers 4,096 frames
+// and drops the rest. It is never closed.
 func (p *Port) Written() <-chan []byte { return p.out }
 
-// Dropped returns how many frames were too long for a reader's buffer, or found the queue of Written full.
+// Dropped returns how many frames were dropped because they exceeded a reader's buffer or because
+// the Written channel was full.
 func (p *Port) Dropped() uint64 { return p.dropped.Load() }
 
-// SetMTU changes what MTU returns.
+// SetMTU sets the value that MTU returns.
 func (p *Port) SetMTU(mtu int) { p.mtu.Store(int64(mtu)) }
 
 // Name implements [overlay.Port].

@@ -8,7 +8,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Routes are fixed routes for tests, not to be changed once they are in use.
+// Routes holds fixed routes for tests. It must not be modified once it is in use.
 type Routes struct {
 	Hops   map[peer.Name]peer.Name               // neighbour by destination
 	Floods map[peer.Name][]peer.Name             // neighbours by source

@@ -20,8 +20,8 @@ type Carrier struct {
 	// Open creates the overlay at two peers that reach each other over a medium without loss. It uses t.Cleanup to stop what
 	// it starts. It runs in the bubble, if there is one.
 	Open func(t *testing.T) (a, b End)
-	// Real is set for overlays with sockets or a kernel below them: their tests run in real time. All others run in bubbles
-	// of testing/synctest.
+	// Real is set for overlays that use real sockets or a kernel, whose tests run in real time.
+	// Other overlays are tested inside a testing/synctest bubble.
 	Real bool
 	// ClearOnly is set for overlays without encryption.
 	ClearOnly bool
@@ -33,8 +33,8 @@ type Carrier struct {
 	MaxFrame int
 }
 
-// TestOverlay is the conformance suite for an overlay with the contract of [overlay.Overlay] and [overlay.Link], without a key
-// and with one.
+// TestOverlay checks that an overlay meets the contracts of [overlay.Overlay] and [overlay.Link],
+// with and without encryption.
 func TestOverlay(t *testing.T, c Carrier) {
 	c.Wait = cmp.Or(c.Wait, 2*time.Minute)
 	c.MaxFrame = cmp.Or(c.MaxFrame, 1200)

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrNoAddress is wrapped by errors of Prepare: the address of the remote is unknown or cannot be reached through the socket.
-var ErrNoAddress = errors.New("no usable address of the remote")
+var ErrNoAddress = errors.New("no usable address for the peer")
 
 // defaultPathMTU is the path MTU in bytes that links assume while the system does not know it: that of Ethernet.
 const defaultPathMTU = 1500
@@ -44,7 +44,7 @@ func (l *Local) Check(p overlay.Params) error {
 	case p.Self != l.Self || !p.Remote.IsValid() || p.Remote == p.Self:
 		return fmt.Errorf("sleeve: link from %s to %s: %w", p.Self, p.Remote, peer.ErrInvalidName)
 	case p.SendControl == nil || p.Report == nil || p.Receive == nil:
-		return errors.New("sleeve: link parameters without SendControl, Report or Receive")
+		return errors.New("sleeve: link parameters lack SendControl, Report or Receive")
 	}
 	if p.Outbound {
 		remote, local := p.RemoteAddr.Addr().Unmap(), l.Conn.LocalAddr().Addr()

@@ -166,7 +166,7 @@ func (l *Link) do(a action) {
 		l.sendPings(a, bundleLen)
 	case sendSingly:
 		if r := l.route.Load(); r != nil {
-			l.Log.Info("sleeve: segmentation offload off, since a packet filter on the path drops what it makes", "addr", r.remote)
+			l.Log.Info("sleeve: segmentation offload disabled because a packet filter on the path drops GSO packets", "addr", r.remote)
 			l.Local.SendSingly(r.remote.Addr())
 		}
 	case sendPong:
