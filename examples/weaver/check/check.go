@@ -34,6 +34,11 @@ type Config struct {
 	// Protection describes the encryption that the daemon would have. If it is nil, protection is
 	// checked only while a daemon runs.
 	Protection *Protection
+	// DockerBridge is the name of Docker's bridge; empty means docker0.
+	DockerBridge string
+
+	dnsServers []netip.AddrPort // addresses of the running daemon's DNS server
+	targets    []string         // peers of the running daemon
 }
 
 // Result is one finding of a check.
@@ -64,7 +69,7 @@ const limit = 8 * time.Second
 func Run(ctx context.Context, c Config) []Result {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	checks := []func(context.Context, *Config) []Result{checkKernel, checkFiles, checkPorts, checkBridge, checkRange, checkFirewall, checkResolver, checkPeers, checkProtection}
+	checks := []func(context.Context, *Config) []Result{checkKernel, checkFiles, checkPorts, checkBridge, checkRange, checkUnderlay, checkFirewall, checkResolver, checkPeers, checkProtection}
 	asked, cancelAsked := context.WithTimeout(ctx, limit/2)
 	defer cancelAsked()
 	report, err := c.Client.Report(asked)
@@ -75,7 +80,7 @@ func Run(ctx context.Context, c Config) []Result {
 	if err == nil {
 		running.Text = fmt.Sprintf("version %s, running since %s", report.Version, report.Started.Format(time.DateTime))
 		c.adopt(report)
-		checks = []func(context.Context, *Config) []Result{checkKernel, checkFirewall, checkResolver, checkPeers, checkProtection}
+		checks = []func(context.Context, *Config) []Result{checkKernel, checkUnderlay, checkFirewall, checkResolver, checkPeers, checkProtection}
 		for _, check := range []func(context.Context, *Config, api.Report) []Result{checkReport, checkRing, checkLinks, checkNeighbours} {
 			checks = append(checks, func(ctx context.Context, c *Config) []Result { return check(ctx, c, report) })
 		}
@@ -102,6 +107,13 @@ func (c *Config) adopt(r api.Report) {
 	c.Protection = &Protection{Password: r.Router.Encryption, Gaps: r.Gaps}
 	c.Port, c.Bridge = r.Router.Listen.Port(), r.Bridge.Name
 	c.DNSListen, c.ResolvConf = "", "" // the servers are in the report
+	c.Range, c.targets = netip.Prefix{}, r.Targets
+	if r.IPAM != nil {
+		c.Range, _ = netip.ParsePrefix(r.IPAM.Range) // an invalid range disables the checks that need it
+	}
+	if r.DNS != nil {
+		c.dnsServers = append(r.DNS.Server.Addresses, r.DNS.Server.Address) // earlier releases report only Address
+	}
 }
 
 // command matches a command in the text of a problem.

@@ -158,7 +158,8 @@ func checkRange(_ context.Context, c *Config) []Result {
 func checkFirewall(_ context.Context, c *Config) (list []Result) {
 	obstacles, err := device.Obstacles(device.Firewall{Bridge: c.Bridge})
 	input, errInput := device.DropsInput(c.Port)
-	if err := errors.Join(err, errInput); err != nil {
+	dns, errDNS := dropsDNS(c)
+	if err := errors.Join(err, errInput, errDNS); err != nil {
 		return []Result{{Check: "firewall", State: Warning, Text: "cannot read the rules: " + strings.ReplaceAll(err.Error(), "\n", "; ")}}
 	}
 	for _, text := range obstacles {
@@ -166,6 +167,9 @@ func checkFirewall(_ context.Context, c *Config) (list []Result) {
 	}
 	if input != "" { // a rule may accept peers by their addresses, or in another chain
 		list = append(list, problem("firewall", Warning, "unless a rule accepts peers, "+input))
+	}
+	if dns != "" {
+		list = append(list, problem("firewall", Warning, "unless a rule accepts them by address, "+dns))
 	}
 	if len(list) == 0 {
 		list = append(list, Result{Check: "firewall", State: OK, Text: "no rule blocks overlay traffic"})

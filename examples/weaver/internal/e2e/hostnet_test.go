@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -159,4 +160,34 @@ func TestDockerBridgeFlags(t *testing.T) {
 		h.report()
 		require.Equal(t, want, h.rules()["overweave-weave forward"])
 	}
+}
+
+// TestCheckNamesBlockedDNS checks that "weaver check" names the DNS port on a host whose firewall
+// accepts only the peer ports, and that the command it prints silences the warning.
+func TestCheckNamesBlockedDNS(t *testing.T) {
+	t.Parallel()
+	nft := labtest.RequireTool(t, "nft", "nftables")
+	h := newHost(t)
+	require.NoError(t, h.Do(func() error { _, err := device.EnsureBridge(device.Bridge{Name: "docker0"}); return err }))
+	addAddress(t, h.Namespace, "docker0", netip.MustParseAddr("172.17.0.1"), 16)
+	h.args = slices.DeleteFunc(h.args, func(arg string) bool { return arg == "--no-dns" })
+	h.start("--dns-listen-address", "172.17.0.1:53")
+	require.NotContains(t, h.checked(), "DNS queries")
+
+	h.dropInput(false)
+	const fix = "insert rule inet test input iifname docker0 udp dport 53 accept"
+	require.Contains(t, h.checked(), fix)
+	require.NoError(t, h.Command(t.Context(), nft, fix).Run())
+	require.NotContains(t, h.checked(), "DNS queries")
+}
+
+// TestCheckNamesUnderlayInsideTheRange checks the warning for a peer that only the default route covers.
+func TestCheckNamesUnderlayInsideTheRange(t *testing.T) {
+	t.Parallel()
+	h := newHost(t)
+	const warning = "peer 10.40.1.2 lies inside the range 10.32.0.0/12"
+	require.Contains(t, h.checked("10.40.1.2"), warning)
+	require.NotContains(t, h.checked("--ipalloc-range", "10.48.0.0/16", "10.40.1.2"), "inside the range")
+	h.start("10.40.1.2")
+	require.Contains(t, h.checked(), warning)
 }
