@@ -1,4 +1,4 @@
-// Package container finds containers of container runtimes, and gets their names and IDs.
+// Package container looks up the containers of a container runtime and rewrites their /etc/hosts.
 package container
 
 import (
@@ -10,19 +10,19 @@ import (
 	"strings"
 )
 
-// Container is a container of a runtime.
+// Container describes a container as its runtime reports it.
 type Container struct {
 	ID         string // 64 hexadecimal digits
 	Name       string // without a leading slash
-	PID        int    // of its first process on this host; 0 if it does not run
+	PID        int    // of the container's main process on this host; 0 if it is not running
 	State      string // running, paused, restarting, created, exited or dead
-	NetNS      string // path of its network namespace; "" if it does not run
+	NetNS      string // path of the network namespace; "" if the container is not running
 	Hostname   string
 	Domainname string
-	HostsPath  string // the file that it has as /etc/hosts
+	HostsPath  string // the file on the host that is mounted as /etc/hosts
 }
 
-// FQDN returns the host name with its domain, "" if it has none.
+// FQDN returns the container's fully qualified host name, or "" if the name has no domain.
 func (c Container) FQDN() string {
 	name := strings.Trim(c.Hostname+"."+c.Domainname, ".")
 	if !strings.Contains(name, ".") {
@@ -31,10 +31,11 @@ func (c Container) FQDN() string {
 	return name
 }
 
-// ErrUnknown means that a runtime has no such container.
+// ErrUnknown means that the runtime does not know the container.
 var ErrUnknown = errors.New("no such container")
 
-// Finder finds a container by its name, its ID or the beginning of its ID. The error wraps [ErrUnknown] if there is none.
+// Finder looks up a container by name, ID or ID prefix. The error wraps [ErrUnknown] if no
+// container matches.
 type Finder interface {
 	Find(ctx context.Context, ref string) (Container, error)
 }
@@ -42,7 +43,8 @@ type Finder interface {
 // containerIDs matches the container IDs that Docker, containerd and CRI-O use in the names of control groups.
 var containerIDs = regexp.MustCompile(`[0-9a-f]{64}`)
 
-// ID returns the runtime's ID for the container of a process, "" if the process is not in a container.
+// ID returns the ID of the container in which a process runs, as found in the process's cgroup
+// path. It returns "" if the process is not in a container.
 func ID(pid int) string {
 	groups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
 	if err != nil {
@@ -55,7 +57,8 @@ func ID(pid int) string {
 	return ids[len(ids)-1]
 }
 
-// IsElsewhere reports whether the process with the container's process ID is in another container: the runtime is that of another host.
+// IsElsewhere reports whether the container's process ID belongs to a different container on this
+// host, which means that the runtime runs on another host.
 func (c Container) IsElsewhere() bool {
 	id := ID(c.PID)
 	return id != "" && id != c.ID

@@ -10,9 +10,10 @@ import (
 	"strings"
 )
 
-// RewriteHosts replaces the file /etc/hosts of a container. The container keeps the file that it has mounted. Docker writes to the
-// path on the host, so after the change that gets another file, and later changes by Docker do not reach the container. It changes no
-// other file that the user has mounted there, such as that of the host.
+// RewriteHosts writes the container's overlay addresses and the extra entries, each NAME:IP, to its
+// /etc/hosts. It then puts a copy in place of the file on the host. The container keeps the
+// original mounted, so Docker's later writes go to the copy and cannot undo the change. If the user
+// has mounted another file as /etc/hosts, such as the host's own, RewriteHosts does nothing.
 func RewriteHosts(c Container, addrs []netip.Prefix, extra []string) error {
 	if c.ID == "" || filepath.Base(filepath.Dir(c.HostsPath)) != c.ID { // where Docker has its own
 		return nil

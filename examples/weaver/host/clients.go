@@ -14,8 +14,9 @@ var localRanges = []netip.Prefix{
 	netip.MustParsePrefix("::1/128"), netip.MustParsePrefix("fc00::/7"), netip.MustParsePrefix("fe80::/10"),
 }
 
-// DNSClients returns the subnets whose queries for other domains are forwarded by default: the local network, the overlay's range
-// and this host. A resolver that is open to the internet can be abused for amplification attacks.
+// DNSClients returns the subnets from which the DNS server forwards queries by default: private
+// networks, the overlay's range and this host's addresses. A resolver that is open to the internet
+// can be abused for amplification attacks.
 func DNSClients(overlay netip.Prefix) []netip.Prefix {
 	list := slices.Clone(localRanges)
 	if overlay.IsValid() {

@@ -7,8 +7,9 @@ import (
 	"github.com/overweave/overweave/internal/device"
 )
 
-// RaiseNeighbourLimits raises the limits of the kernel's neighbour table according to the size of the overlay's range. All network
-// namespaces share the table, which has 1,024 entries by default. If it is full, connections between containers fail at random.
+// RaiseNeighbourLimits raises the limits of the kernel's neighbour (ARP) table to suit the size of
+// the overlay's range. All network namespaces share this table, which holds 1,024 entries by
+// default. When it is full, connections between containers fail at random.
 func RaiseNeighbourLimits(overlay netip.Prefix, log *slog.Logger) {
 	if !overlay.IsValid() {
 		return
