@@ -32,7 +32,7 @@ func AddAddress(device string, addr netip.Prefix) (done Changes, err error) {
 	if routed {
 		done = Changes{"route to " + addr.Masked().String()}
 	}
-	return done, failed(err, "adding the route to %s by %s", addr.Masked(), device)
+	return done, failed(err, "adding the route to %s via %s", addr.Masked(), device)
 }
 
 // RemoveAddress removes an IPv4 address from a device. It is no error if the device does not have the address.

@@ -142,7 +142,7 @@ func (at *attacher) find() error {
 	case elsewhere != nil:
 		return elsewhere
 	}
-	return fmt.Errorf("%w by %s, not by %s", ErrAttached, name, at.HostName)
+	return fmt.Errorf("%w, via port %s instead of %s", ErrAttached, name, at.HostName)
 }
 
 // create creates the pair, with one end in the container.

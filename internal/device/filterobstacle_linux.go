@@ -45,7 +45,7 @@ func DropsInput(port uint16) (text string, err error) {
 		return fmt.Sprintf("firewalld %s traffic from peers: `firewall-cmd --permanent --add-port=%[2]d/tcp --add-port=%[2]d-%d/udp && "+
 			"firewall-cmd --reload` opens the ports", does, port, port+1), nil
 	}
-	return fmt.Sprintf("the chain %s of the nftables table %s %s what peers send: `%[4]s tcp dport %[5]d accept` and `%[4]s udp dport %[5]d-%[6]d accept` change that",
+	return fmt.Sprintf("the chain %s of the nftables table %s %s traffic from peers: `%[4]s tcp dport %[5]d accept` and `%[4]s udp dport %[5]d-%[6]d accept` open the ports",
 		c.Name, c.Table.Name, does, insertCommand(c), port, port+1), nil
 }
 
@@ -57,6 +57,10 @@ func DropsDNS(port uint16, devices ...string) (text string, err error) {
 	})
 	if c == nil {
 		return "", err
+	}
+	if ofFirewalld(c) {
+		return fmt.Sprintf("firewalld %s DNS queries from containers to port %d: `firewall-cmd --permanent --zone=trusted --add-interface=%s && "+
+			"firewall-cmd --reload` allows them", does, port, strings.Join(devices, " --add-interface=")), nil
 	}
 	return fmt.Sprintf("the chain %s of the nftables table %s %s DNS queries from containers to port %d: `%s` opens the port",
 		c.Name, c.Table.Name, does, port, acceptCommand(c, port, devices)), nil
@@ -220,12 +224,12 @@ func obstacleIn(conn *nftables.Conn, all []*nftables.Chain, c *nftables.Chain, r
 		return "", err
 	}
 	if ofFirewalld(c) {
-		return fmt.Sprintf("firewalld %s what the overlay forwards: `firewall-cmd --permanent --zone=trusted --add-interface=%s && "+
-			"firewall-cmd --reload` changes that", does, bridge), nil
+		return fmt.Sprintf("firewalld %s forwarded overlay traffic: `firewall-cmd --permanent --zone=trusted --add-interface=%s && "+
+			"firewall-cmd --reload` allows it", does, bridge), nil
 	}
 	insert := insertCommand(c)
-	return fmt.Sprintf("the chain %s of the nftables table %s %s all that it does not accept itself: `%s iifname %s accept` and "+
-		"`%s oifname %s accept` change that", c.Name, c.Table.Name, does, insert, bridge, insert, bridge), nil
+	return fmt.Sprintf("the chain %s of the nftables table %s %s forwarded traffic by default: `%s iifname %s accept` and "+
+		"`%s oifname %s accept` allow the overlay's traffic", c.Name, c.Table.Name, does, insert, bridge, insert, bridge), nil
 }
 
 // endsWith returns "drops" or "rejects" if a rule does so with all packets, and "" otherwise.
@@ -262,13 +266,13 @@ func mentions(r *nftables.Rule, device string) bool {
 func hostObstacles(f Firewall) (list []string) {
 	names, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names") // missing where there is no iptables-legacy
 	if slices.Contains(strings.Fields(string(names)), "filter") {
-		list = append(list, fmt.Sprintf("iptables-legacy filters here, which only its own command can change: "+
-			"have its chain FORWARD accept what enters and leaves by %s, or move its rules to iptables-nft", f.Bridge))
+		list = append(list, fmt.Sprintf("this host has iptables-legacy rules, which the daemon cannot change; "+
+			"make their FORWARD chain accept traffic to and from %s, or migrate them to iptables-nft", f.Bridge))
 	}
 	forward, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
 	if err == nil && len(f.Exposed) > 0 && bytes.Equal(bytes.TrimSpace(forward), []byte("0")) {
-		list = append(list, "the host does not forward, so containers do not reach the outside, nor it them: "+
-			"`sysctl -w net.ipv4.ip_forward=1` changes that")
+		list = append(list, "the host does not forward IP packets, so containers and other networks cannot reach each other: "+
+			"`sysctl -w net.ipv4.ip_forward=1` enables forwarding")
 	}
 	return list
 }

@@ -293,7 +293,7 @@ func TestClosedChains(t *testing.T) {
 		says   string
 	}{
 		"firewalld":          {"firewalld", accept, []expr.Any{reject}, "firewall-cmd --permanent --zone=trusted --add-interface=weave"},
-		"reject":             {"mine", accept, []expr.Any{count, reject}, "mine rejects all that it does not accept itself: `nft insert rule inet mine forward iifname weave accept`"},
+		"reject":             {"mine", accept, []expr.Any{count, reject}, "mine rejects forwarded traffic by default: `nft insert rule inet mine forward iifname weave accept`"},
 		"drop":               {"mine", accept, []expr.Any{&expr.Log{Key: 1 << unix.NFTA_LOG_PREFIX, Data: []byte("x")}, verdict(expr.VerdictDrop)}, "mine drops"},
 		"policy":             {"mine", drop, nil, "mine drops"},
 		"open":               {"mine", accept, nil, ""},
@@ -363,7 +363,7 @@ func TestObstaclesAreNamed(t *testing.T) {
 		if err := useLegacyFilter(); err != nil {
 			labtest.Unavailable(t, fmt.Errorf("the kernel has no filter of iptables-legacy: %w", err))
 		}
-		require.Contains(t, obstacles(exposed), "iptables-legacy filters here")
+		require.Contains(t, obstacles(exposed), "has iptables-legacy rules")
 	})
 }
 

@@ -48,7 +48,7 @@ func ensureNeighbours(folder string, addresses int) (changed []string, err error
 			continue
 		}
 		if err := os.WriteFile(path, []byte(strconv.Itoa(limit.value)), 0); err != nil {
-			return changed, fmt.Errorf("raise neighbour limit: %w; `sysctl -w net.ipv4.neigh.default.%s=%d` does it", err, limit.name, limit.value)
+			return changed, fmt.Errorf("raise neighbour limit: %w; run `sysctl -w net.ipv4.neigh.default.%s=%d`", err, limit.name, limit.value)
 		}
 		changed = append(changed, fmt.Sprintf("%s=%d", limit.name, limit.value))
 	}

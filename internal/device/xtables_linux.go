@@ -96,7 +96,7 @@ func readXT(socket int, name string) (t xtTable, entries []xtEntry, err error) {
 	for rest := buf[header:]; len(rest) >= xtHeader; {
 		next := int(binary.NativeEndian.Uint16(rest[xtNextAt:]))
 		if next < xtHeader || next > len(rest) {
-			return t, nil, fmt.Errorf("table %s: an entry of %d bytes", name, next)
+			return t, nil, fmt.Errorf("table %s: invalid entry size %d", name, next)
 		}
 		entries, rest = append(entries, xtEntry(rest[:next])), rest[next:]
 	}

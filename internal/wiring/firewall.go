@@ -138,7 +138,7 @@ func (f *Firewall) look(now rules) {
 		f.status.Repairs++
 		f.log.Warn("firewall rules restored", "added", added, "removed", done.Removed)
 	default:
-		f.log.Info("rules of the firewall", "added", added, "removed", done.Removed)
+		f.log.Info("firewall rules updated", "added", added, "removed", done.Removed)
 	}
 	f.made, f.status.Exposed = &now, now.Subnets
 }

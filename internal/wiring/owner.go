@@ -15,7 +15,7 @@ import (
 
 var (
 	// ErrInUse means that another program has the name of the bridge.
-	ErrInUse = errors.New("bridge name is in use")
+	ErrInUse = errors.New("the name is in use")
 	// ErrLeftover means that a device of another type has a name that the bridge needs.
 	ErrLeftover = errors.New("a run in another mode may have left it behind")
 )
@@ -25,7 +25,7 @@ var (
 func Lock(bridge string) (io.Closer, error) {
 	lock, err := net.Listen("unix", "@overweave/"+bridge)
 	if err != nil {
-		return nil, fmt.Errorf("another daemon works on the bridge %s: %w (%w)", bridge, ErrInUse, err)
+		return nil, fmt.Errorf("lock bridge %s: %w by another daemon (%w)", bridge, ErrInUse, err)
 	}
 	return lock, nil
 }
@@ -66,7 +66,7 @@ func (b *Bridge) checkOwners() error {
 	b.Adopted = exists && b.made(links, l)
 	b.own = !exists || b.Adopted || slices.ContainsFunc(links.ports(b.Name), links.ofWeaveNet)
 	if b.Mode == ModeDirect && !b.own && b.Name != DefaultBridge {
-		return fmt.Errorf("the datapath %s was made by another program: %w", b.Name, ErrInUse)
+		return fmt.Errorf("datapath %s: %w by another program", b.Name, ErrInUse)
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/overweave/overweave/internal/wiring"
 )
 
-// Mode selects how containers are connected to the overlays. The names are the ones Weave Net uses.
+// Mode selects how containers are connected to the overlays. Weave Net uses the same names.
 type Mode string
 
 const (

@@ -15,7 +15,7 @@ import (
 // netlink notification and every 10 seconds, and retries tasks that fail.
 type Reconciler struct{ r *wiring.Reconciler }
 
-// An Ensurer brings one part of the host into its configured state and describes what it changed.
+// An Ensurer brings one part of the host into its configured state and describes its changes.
 type Ensurer func(context.Context) (device.Changes, error)
 
 // NewReconciler returns a Reconciler without tasks.

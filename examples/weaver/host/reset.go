@@ -13,7 +13,7 @@ import (
 type Part struct{ Kind, Name string }
 
 // Wiring lists the parts that daemons have created on this host and not yet removed. The daemon
-// stores it, so that it can remove its own devices later without touching those of other programs.
+// stores it, so that it can remove its own devices later without touching other programs' devices.
 type Wiring struct {
 	Mode Mode // of the previous run
 	Made []Part
@@ -55,7 +55,7 @@ func Reset(bridge string, links Links, w Wiring, save func(Wiring) error) error 
 }
 
 // EndEncryption removes the IPsec state of a previous run with a password, which would drop
-// unencrypted frames. It removes that run's tunnels and flows first, so that none of its traffic is
+// unencrypted frames. It removes that run's tunnels and flows first, so that its traffic is never
 // sent unencrypted.
 func EndEncryption(datapath string, tunnelPort uint16) error {
 	return wiring.EndEncryption(datapath, tunnelPort)

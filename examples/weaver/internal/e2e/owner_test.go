@@ -187,7 +187,7 @@ func TestSecondDaemon(t *testing.T) {
 	second := first.second()
 	own := []string{"--mode", "bridge", "--port", "7783", "--weave-bridge", "weave2", "--ipalloc-range", "10.200.0.0/16"}
 	for says, flags := range map[string][]string{
-		"another daemon works on the bridge weave": {"--port", "7783"},
+		"bridge weave: the name is in use by another daemon": {"--port", "7783"},
 		"TCP port 6783 for peers":                  {"--weave-bridge", "weave2"},
 		"another daemon runs with this":            append(own, "--db-prefix", filepath.Join(first.dir, "db-")),
 	} {
