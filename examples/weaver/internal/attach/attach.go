@@ -16,8 +16,9 @@ import (
 	"github.com/overweave/overweave/ipam"
 )
 
-// Attach attaches a network namespace. It first allocates the addresses, since that may take long, then registers the names, and
-// then creates the interface. If a step fails, it reverses the steps of this request, but not those of earlier ones.
+// Attach attaches a network namespace. It allocates the addresses first, because that may take a
+// long time, then registers the DNS names, and finally creates the interface. If a step fails,
+// Attach undoes this request and leaves the effects of earlier requests in place.
 func (m *Manager) Attach(ctx context.Context, r api.AttachRequest) (att api.Attachment, err error) {
 	if r.Wait > 0 {
 		var cancel context.CancelFunc
@@ -56,7 +57,7 @@ func (m *Manager) Attach(ctx context.Context, r api.AttachRequest) (att api.Atta
 		MTU: cmp.Or(before.MTU, m.mtu), Pod: cmp.Or(r.Pod, before.Pod), Hairpin: r.Hairpin || before.Hairpin,
 	}
 	if other, taken := m.OfPort(att.Port); taken && other != id {
-		return att, fmt.Errorf("%s and %s would have the same interface name on the host: choose another name with --id", id, other)
+		return att, fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with --id", id, other)
 	}
 	var undo rollback
 	if err := m.attach(ctx, &att, r, &undo); err != nil {
@@ -148,11 +149,11 @@ func (m *Manager) addresses(ctx context.Context, id string, r api.AttachRequest)
 	m.Extras.Reserve(ctx)
 	if len(r.Addresses) == 0 {
 		if m.ipam == nil {
-			return nil, fmt.Errorf("%w: no address was requested, and it runs without --ipalloc-range", ErrUnfit)
+			return nil, fmt.Errorf("%w: address allocation is disabled; request a specific address, or set --ipalloc-range", ErrUnfit)
 		}
 		addr, err := m.ipam.Allocate(ctx, id, r.Subnet)
 		if errors.Is(err, ipam.ErrReleased) {
-			err = fmt.Errorf("%w, by `weaver leave`: restart the daemon if this host stays", err)
+			err = fmt.Errorf("%w by `weaver leave`; restart the daemon to rejoin the cluster", err)
 		}
 		if err != nil {
 			return nil, err

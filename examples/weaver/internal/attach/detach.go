@@ -15,7 +15,8 @@ import (
 	"github.com/overweave/overweave/ipam"
 )
 
-// Detach removes an attachment. If there is none with the ID, it frees the addresses that the allocator has for it.
+// Detach removes an attachment. If no attachment has the ID, Detach frees any addresses that are
+// allocated to the ID.
 func (m *Manager) Detach(ctx context.Context, r api.DetachRequest) error {
 	id := r.ID
 	if id == "" {

@@ -26,7 +26,7 @@ const gatewayPoll = 20 * time.Millisecond
 // has one, since both may be waiting for the bootstrap of the address ring.
 func awaitGateway(ctx context.Context, g Gateways, expose bool, addrs []netip.Prefix) (netip.Addr, error) {
 	if !expose && len(g.Addresses()) == 0 {
-		return netip.Addr{}, fmt.Errorf("%w: a default route leads to the host's address on the overlay, and it has none: "+
+		return netip.Addr{}, fmt.Errorf("%w: a default route needs the host's overlay address as its gateway; "+
 			`run "weaver expose", launch it with --expose, or set "defaultRoute" to false`, ErrUnfit)
 	}
 	tick := time.NewTicker(gatewayPoll)
@@ -39,7 +39,7 @@ func awaitGateway(ctx context.Context, g Gateways, expose bool, addrs []netip.Pr
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return netip.Addr{}, fmt.Errorf("%w: the host has no address on the overlay yet: %s", ctx.Err(), cmp.Or(trouble, "it waits for one"))
+			return netip.Addr{}, fmt.Errorf("%w: the host has no address on the overlay yet: %s", ctx.Err(), cmp.Or(trouble, "the allocation is still pending"))
 		}
 	}
 }
@@ -76,6 +76,6 @@ func chooseGateway(host, addrs []netip.Prefix) (netip.Addr, error) {
 			}
 		}
 	}
-	return netip.Addr{}, fmt.Errorf("%w: the host's address on the overlay, %v, is in no subnet with %v: "+
+	return netip.Addr{}, fmt.Errorf("%w: the host's overlay address %v does not share a subnet with %v; "+
 		`choose a subnet of --ipalloc-default-subnet, or set "defaultRoute" to false`, ErrUnfit, host, addrs)
 }

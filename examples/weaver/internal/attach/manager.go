@@ -20,10 +20,10 @@ import (
 
 var (
 	// ErrUnfit is wrapped by the errors of requests that the daemon's configuration does not permit.
-	ErrUnfit = errors.New("the daemon is not configured for that")
+	ErrUnfit = errors.New("not supported by the daemon's configuration")
 
 	// ErrNoRange is the error for requests that need the allocator when there is no allocator.
-	ErrNoRange = fmt.Errorf("%w: it allocates no addresses, since it runs without --ipalloc-range", ErrUnfit)
+	ErrNoRange = fmt.Errorf("%w: address allocation is disabled because --ipalloc-range is empty", ErrUnfit)
 )
 
 // Config configures a Manager.
@@ -113,6 +113,6 @@ func New(c Config) (*Manager, error) {
 // reconnect registers the names of an attachment after a restart of the daemon or a loss of the interface.
 func (m *Manager) reconnect(att api.Attachment) {
 	if err := m.Names.Register(att); err != nil {
-		m.log.Warn("name not restored", "attachment", att.ID, "err", err)
+		m.log.Warn("DNS name not restored", "attachment", att.ID, "err", err)
 	}
 }

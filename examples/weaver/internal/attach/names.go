@@ -44,8 +44,9 @@ func (n *Names) unregistered(att api.Attachment) []dns.Match {
 	})
 }
 
-// Register registers the names of an attachment. After an error with one name, it continues with the others. Names outside the
-// domain are ignored, as by Weave Net: a container may have a host name for other purposes.
+// Register registers the DNS names of an attachment, and continues after an error with one name.
+// Like Weave Net, it ignores names outside the domain, because a container may have a host name for
+// other purposes.
 func (n *Names) Register(att api.Attachment) error {
 	if n.dns == nil {
 		return nil
@@ -54,7 +55,7 @@ func (n *Names) Register(att api.Attachment) error {
 	for _, e := range n.entries(att) {
 		err := n.dns.Register(e.Name, e.Owner, e.Addr)
 		if errors.Is(err, dns.ErrOutsideDomain) {
-			n.log.Info("name not registered", "attachment", att.ID, "err", err)
+			n.log.Info("DNS name not registered", "attachment", att.ID, "err", err)
 			continue
 		}
 		errs = append(errs, err)
@@ -62,8 +63,8 @@ func (n *Names) Register(att api.Attachment) error {
 	return errors.Join(errs...)
 }
 
-// Replace withdraws the names that only the old state of an attachment has, and registers those of the new one. Names that clients
-// have given to the container stay.
+// Replace withdraws the DNS records that before has and after lacks, and registers the records of
+// after. Records that clients have added for the container are kept.
 func (n *Names) Replace(before, after api.Attachment) error {
 	if n.dns == nil {
 		return nil

@@ -50,7 +50,7 @@ func (t *Table) identify(ns namespace, asked string) (string, error) {
 	id, known := t.OfPort(ns.port)
 	switch {
 	case known && asked != "" && asked != id:
-		return "", fmt.Errorf("%s is attached already, as %s: detach that first", ns.ref, id)
+		return "", fmt.Errorf("%s is already attached as %s; detach it first", ns.ref, id)
 	case known:
 		return id, nil
 	case asked != "":
@@ -88,7 +88,7 @@ func (t *Table) find(ref string) (string, error) {
 	case len(ids) == 1:
 		return ids[0], nil
 	case len(ids) > 1:
-		return "", fmt.Errorf("%s has %d attachments, %s: say which one by its ID", ref, len(ids), strings.Join(ids, ", "))
+		return "", fmt.Errorf("%s has %d attachments (%s); specify one by its ID", ref, len(ids), strings.Join(ids, ", "))
 	case known && filepath.Base(path) == ref:
 		return ref, nil
 	}

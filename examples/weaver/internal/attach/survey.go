@@ -38,7 +38,8 @@ type Adopted struct {
 	RuntimeID string // the container's ID in its runtime, or "" if that is unknown
 }
 
-// Survey loads the stored attachments, and adopts the containers on the bridge that have none.
+// Survey loads the stored attachments, and adopts any containers on the bridge that have no
+// attachment.
 func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 	if inv.Known, err = cfg.Store.Attachments(); err != nil {
 		return inv, err

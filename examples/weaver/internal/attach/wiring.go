@@ -58,7 +58,7 @@ func awaitEnd(ctx context.Context, old api.Attachment) error {
 		select {
 		case <-tick.C:
 		case <-late.C:
-			return fmt.Errorf("%s is attached already, as %s in %s: detach it first", old.ID, old.Interface, old.NetNS)
+			return fmt.Errorf("%s is already attached as %s in %s; detach it first", old.ID, old.Interface, old.NetNS)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -88,7 +88,8 @@ func survivors(known []api.Attachment) (host.Links, error) {
 	}
 }
 
-// Gone reports whether a network namespace no longer has its path. It may still have another one.
+// Gone reports whether the path of a network namespace no longer exists. The namespace itself may
+// still exist under another path.
 func Gone(path string) bool {
 	ns, err := device.OpenNetNS(path)
 	if err == nil {
@@ -97,7 +98,8 @@ func Gone(path string) bool {
 	return errors.Is(err, device.ErrNoNetNS)
 }
 
-// Missing returns the attachments that have lost their interface. Those of containers that have ended are no fault.
+// Missing returns the IDs of the attachments whose container is still running but has lost its
+// interface.
 func Missing(list []api.Attachment, ports Ports) (ids []string) {
 	for _, att := range list {
 		if !ports.Has(att.Port) && !Gone(att.NetNS) {

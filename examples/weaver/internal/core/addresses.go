@@ -31,9 +31,9 @@ func checkRange(s *Startup, lastRange netip.Prefix) error {
 	}
 	containers, err := attach.Connected(s.Store)
 	if err == nil && len(containers) == 0 && !s.Config.AllowOverlap && lastRange != s.Config.Range {
-		return fmt.Errorf("the range %s overlaps with a route of this host, to %s: choose another with --ipalloc-range", s.Config.Range, route)
+		return fmt.Errorf("address range %s overlaps with a route of this host to %s; choose another range with --ipalloc-range", s.Config.Range, route)
 	}
-	s.Log.Warn("the range overlaps with a route of this host", "range", s.Config.Range, "route", route)
+	s.Log.Warn("address range overlaps with a route of this host", "range", s.Config.Range, "route", route)
 	return err
 }
 

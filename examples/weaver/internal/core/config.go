@@ -25,46 +25,53 @@ type Config struct {
 	// Version is shown in reports.
 	Version string
 
-	// Name is the peer's name. Zero: the name of the previous run, else the MAC address of the bridge if it exists, else one
-	// derived from the host's hardware IDs, else a random one.
+	// Name is the peer name. If it is zero, the daemon uses the name of the previous run, the MAC
+	// address of an existing bridge, a name derived from the host's hardware IDs or a random name,
+	// in that order of preference. With a zero Name, a cloned machine becomes a new peer
+	// automatically.
 	Name peer.Name
-	// Identity distinguishes hosts with the same hardware IDs, such as copied virtual machines, if the name is derived from these.
+	// Identity is mixed into a name that is derived from hardware IDs. It distinguishes hosts whose
+	// IDs are the same, such as cloned virtual machines.
 	Identity string
-	// Nickname is shown in status texts. Empty: the host name.
+	// Nickname identifies the peer in status output. The default is the host name.
 	Nickname string
 
-	// Host is the address to listen on for peers. Zero: all addresses.
+	// Host is the address on which the daemon listens for peers. The default is all addresses.
 	Host netip.Addr
-	// Port is the TCP and UDP port for peers. 0: 6783.
+	// Port is the TCP and UDP port for peers. The default is 6783.
 	Port uint16
-	// Peers are the peers to connect to, each host or host:port.
+	// Peers lists the peers to connect to, each as host or host:port.
 	Peers []string
-	// Resume replaces Peers by those of the previous run, with later changes by clients.
+	// Resume ignores Peers and uses the list of the previous run, including changes made by
+	// clients.
 	Resume bool
-	// LaunchID identifies a command line. Changes of the peers by clients are kept as long as it and Peers stay the same.
+	// LaunchID identifies a command line. Changes that clients make to the list of peers survive a
+	// restart as long as LaunchID and Peers stay the same.
 	LaunchID string
-	// Password enables encryption between peers. Empty: no encryption.
+	// Password enables encryption between peers. If it is empty, traffic is unencrypted.
 	Password []byte
-	// TrustedSubnets are the subnets of the underlay between which frames are not encrypted.
+	// TrustedSubnets lists the underlay subnets between which frames are sent unencrypted.
 	TrustedSubnets []netip.Prefix
 	// Gaps lists the protection that the flags and the environment ask for in vain. The daemon logs
 	// and reports it.
 	Gaps []api.ProtectionGap
-	// ConnLimit is the maximum number of connections to peers, as in mesh.Config. 0: 200; negative: no limit.
+	// ConnLimit is the maximum number of connections to peers. The default is 200. A negative value
+	// removes the limit.
 	ConnLimit int
 	// NoDiscovery disables connections to peers that are not in Peers.
 	NoDiscovery bool
-	// MinProtocol is the lowest protocol version to accept, 1 or 2. 0: 1.
+	// MinProtocol is the lowest protocol version to accept, 1 or 2. The default is 1.
 	MinProtocol int
 
-	// Mode determines how containers are connected to the overlays. Empty: ModeBridged, or ModeBridge if the kernel has no
-	// datapath.
+	// Mode determines how containers are connected to the overlays. The default is ModeBridged, or
+	// ModeBridge if the kernel has no Open vSwitch datapath.
 	Mode host.Mode
-	// Bridge is the name of the bridge, or of the datapath in ModeDirect. Empty: weave.
+	// Bridge is the name of the bridge, or of the datapath in ModeDirect. The default is "weave".
 	Bridge string
-	// MTU is the MTU of the bridge and of containers in bytes, at most 65521. 0: that of the existing bridge, 1376 for a new one.
+	// MTU is the MTU of the bridge and the containers in bytes, at most 65521. By default an
+	// existing bridge keeps its MTU, and a new bridge gets 1376.
 	MTU int
-	// Overlays are the names of the overlays to offer to peers. Empty: all available ones.
+	// Overlays lists the overlays to offer to peers. The default is all that are available.
 	Overlays []string
 	// NoTAP makes the daemon use a packet socket on a veth pair instead of a TAP device.
 	NoTAP bool
@@ -81,45 +88,53 @@ type Config struct {
 	// NoMasqueradeLocal lets containers of this host see the source address of connections from other networks.
 	NoMasqueradeLocal bool
 
-	// Range is the address range for allocation, the same on all peers. Zero: no allocation.
+	// Range is the address range to allocate from. It must be the same on all peers. If it is zero,
+	// address allocation is disabled.
 	Range netip.Prefix
 	// AllowOverlap accepts a Range that overlaps with a route of the host.
 	AllowOverlap bool
-	// DefaultSubnet is the subnet for containers that request none. Zero: Range.
+	// DefaultSubnet is the subnet for containers that do not request a subnet. The default is
+	// Range.
 	DefaultSubnet netip.Prefix
 	// Bootstrap determines how peers agree on the first address ring.
 	Bootstrap ipam.Bootstrap
 
-	// ReclaimAfter is the time after which other peers reclaim the address space of an unreachable peer, see package ipam. 0: its
-	// default; negative: never.
+	// ReclaimAfter is how long a peer may be unreachable before other peers reclaim its address
+	// space. The default is one day. A negative value disables reclaiming.
 	ReclaimAfter time.Duration
 
-	// Grace is the time for which the addresses of a container stay reserved after its interface is removed. A restarted
-	// container keeps its addresses, and an address is not reused while ARP and DNS caches may still contain it. 0: 30 s.
+	// Grace is how long a container's addresses stay reserved after its interface has disappeared.
+	// This lets a restarted container keep its addresses, and prevents reuse while ARP and DNS
+	// caches may still hold them. The default is 30 seconds.
 	Grace time.Duration
 
 	// NoDNS disables the DNS server.
 	NoDNS bool
-	// DNSDomain is the domain of containers. Empty: weave.local.
+	// DNSDomain is the DNS domain of containers. The default is "weave.local.".
 	DNSDomain string
 	// DNSListen is the listen address of the DNS server. Empty: 0.0.0.0:53, or the bridges' addresses if that is in use.
 	DNSListen string
-	// DNSTTL is the TTL of answers. 0: one second; negative: a TTL of 0.
+	// DNSTTL is the TTL of DNS responses. The default is one second. A negative value sets a TTL of
+	// 0.
 	DNSTTL time.Duration
-	// DNSForwardTimeout is the timeout for queries to other name servers. 0: 5 s.
+	// DNSForwardTimeout is the timeout for queries to upstream servers. The default is five
+	// seconds.
 	DNSForwardTimeout time.Duration
-	// ResolvConf is the file with the name servers for other domains. Empty: the host's resolvers.
+	// ResolvConf is the file that lists the upstream servers for other domains. The default is the
+	// host's resolvers.
 	ResolvConf string
-	// DNSAllow are the subnets whose queries for other domains are forwarded. Empty: the host's addresses, Range, and private
-	// addresses.
+	// DNSAllow lists the subnets whose queries for other domains are forwarded. The default is the
+	// host's addresses, Range and all private addresses.
 	DNSAllow []netip.Prefix
 
-	// HTTPAddr is the address of the control socket: the path of a Unix socket or host:port. Empty: none.
+	// HTTPAddr is the address of the control socket: the path of a Unix socket, or host:port. If it
+	// is empty, there is no control socket.
 	HTTPAddr string
-	// DBPrefix is the prefix of the daemon's files. Directories are created. Empty: no files, and no state after a restart.
+	// DBPrefix is the common prefix of the paths of the daemon's files. Missing directories are
+	// created. If it is empty, the daemon keeps no state across restarts.
 	DBPrefix string
 
-	// Log is the logger. Nil: log messages are discarded.
+	// Log receives the daemon's log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
@@ -164,13 +179,13 @@ func (c Config) validate() error {
 	}
 	switch {
 	case strings.HasPrefix(c.Bridge, devicePrefix):
-		return fmt.Errorf("--weave-bridge: names that begin with %s are those of other devices of the daemon", devicePrefix)
+		return fmt.Errorf("--weave-bridge: names that start with %s are reserved for the daemon's other devices", devicePrefix)
 	case c.MTU != 0 && c.MTU < minMTU || c.MTU > maxMTU:
 		return fmt.Errorf("--mtu: MTU %d is not between %d and %d", c.MTU, minMTU, maxMTU)
 	case c.Port == math.MaxUint16:
-		return errors.New("--port must be below 65535: tunnels use the next port")
+		return errors.New("--port must be below 65535, because kernel tunnels use the next port")
 	case !slices.Contains([]host.Mode{"", host.ModeBridge, host.ModeBridged, host.ModeDirect}, c.Mode):
-		return fmt.Errorf("--mode: %q is none of %s, %s and %s", c.Mode, host.ModeBridge, host.ModeBridged, host.ModeDirect)
+		return fmt.Errorf("--mode: unknown value %q (valid: %s, %s, %s)", c.Mode, host.ModeBridge, host.ModeBridged, host.ModeDirect)
 	case c.Host.IsMulticast():
 		return fmt.Errorf("--host: %s is a multicast address", c.Host)
 	case c.MinProtocol < 0 || c.MinProtocol > maxProtocol:
@@ -178,11 +193,11 @@ func (c Config) validate() error {
 	case c.Grace < 0:
 		return errors.New("--ipalloc-grace must not be negative")
 	case c.ReclaimAfter > 0 && c.ReclaimAfter < minReclaim:
-		return fmt.Errorf("--ipalloc-reclaim-after: %s is less than %s", c.ReclaimAfter, minReclaim)
+		return fmt.Errorf("--ipalloc-reclaim-after: %s is below the minimum of %s", c.ReclaimAfter, minReclaim)
 	case c.DNSForwardTimeout < 0:
 		return errors.New("--dns-fallback-timeout must not be negative")
 	case c.Expose && !c.Range.IsValid():
-		return errors.New("--expose needs --ipalloc-range: the host gets its address on the overlay from there")
+		return errors.New("--expose needs --ipalloc-range, from which the host's overlay address is allocated")
 	case !c.Range.IsValid() && c.DefaultSubnet.IsValid():
 		return errors.New("--ipalloc-default-subnet needs --ipalloc-range")
 	case c.Range.IsValid() && !c.DefaultSubnet.Overlaps(c.Range):

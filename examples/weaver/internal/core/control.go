@@ -121,7 +121,7 @@ func (s controlAPI) statusPart(w http.ResponseWriter, r *http.Request) {
 	render, ok := status.Parts[strings.ToLower(input.Trim(part))]
 	if !ok {
 		parts := slices.Sorted(maps.Keys(status.Parts))
-		http.Error(w, fmt.Sprintf("no status %q: want one of %s", part, strings.Join(parts, ", ")), http.StatusNotFound)
+		http.Error(w, fmt.Sprintf("unknown status section %q (valid: %s)", part, strings.Join(parts, ", ")), http.StatusNotFound)
 		return
 	}
 	_, _ = io.WriteString(w, render(s.Report()))
@@ -187,7 +187,7 @@ func (s controlAPI) takeOver(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	text := input.Trim(r.PathValue("peer"))
-	reason := func() string { return "the reachable peers, which are asked for ranges that they got from the peer" }
+	reason := func() string { return "the other peers to report which ranges the dead peer had given them" }
 	var n uint64
 	var err error
 	httpapi.WhileWaiting(w, r, reason, func() { n, err = s.TakeOver(r.Context(), text) })

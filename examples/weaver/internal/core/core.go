@@ -7,6 +7,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
 	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
 	"github.com/overweave/overweave/examples/weaver/internal/identity"
+	"github.com/overweave/overweave/examples/weaver/internal/nameservice"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
@@ -71,7 +73,6 @@ type daemon struct {
 	allocations *store.AllocationsFile // nil if none is kept
 	conflicts   *conflicts.Monitor
 	found       attach.Inventory
-	names       *nameService
 }
 
 // open builds the parts without running them. Each step depends on the steps before it. The steps
@@ -79,7 +80,7 @@ type daemon struct {
 func (d *daemon) open() error {
 	d.Hooks.Report = append(d.Hooks.Report, reportProcess(time.Now()))
 	for _, step := range []func() error{
-		d.openStore, d.openSockets, d.survey, d.openBridge, d.buildMesh, d.buildIPAM, d.buildAttachments, d.buildMonitor, d.initFeatures,
+		d.openStore, d.openSockets, d.survey, d.openBridge, d.buildMesh, d.buildIPAM, d.buildDNS, d.buildAttachments, d.buildMonitor, d.initFeatures,
 	} {
 		if err := step(); err != nil {
 			return err
@@ -120,7 +121,7 @@ func (d *daemon) openSockets() error {
 	var lc net.ListenConfig
 	lc.SetMultipathTCP(false) // lets the mesh limit the segment size; see mesh.Config.Listener
 	if d.peers, err = lc.Listen(context.Background(), "tcp", peers.String()); err != nil {
-		return fmt.Errorf("TCP port %d for peers (--host, --port): %w", c.Port, err)
+		return fmt.Errorf("listen on TCP port %d for peers (--host, --port): %w", c.Port, err)
 	}
 	d.closeSocket(d.peers)
 	if c.Host.IsUnspecified() {
@@ -128,7 +129,7 @@ func (d *daemon) openSockets() error {
 	}
 	socket, err := sleeve.Listen(peers)
 	if err != nil {
-		return fmt.Errorf("UDP port %d for frames (--host, --port): %w", c.Port, err)
+		return fmt.Errorf("listen on UDP port %d for frames (--host, --port): %w", c.Port, err)
 	}
 	d.closeSocket(socket)
 	for _, f := range d.features {
@@ -238,13 +239,26 @@ func (d *daemon) buildIPAM() (err error) {
 	return err
 }
 
-// buildAttachments builds DNS, the attachments and the firewall. The firewall rules depend on the
+func (d *daemon) buildDNS() (err error) {
+	c := d.Config
+	d.DNS, err = nameservice.Open(nameservice.Config{
+		Disabled: c.NoDNS, Domain: c.DNSDomain, Listen: c.DNSListen, TTL: c.DNSTTL, ForwardTimeout: c.DNSForwardTimeout,
+		ResolvConf: c.ResolvConf, Allow: c.DNSAllow, Range: c.Range, Bridges: []string{cmp.Or(d.DockerBridge, "docker0"), c.Bridge},
+		Router: d.Router, Reachable: d.Plane.Switch.Forwarder().Reachable, Targets: d.Targets,
+		Host: d.Host, HostAddrs: d.HostAddrs, Store: d.Store, Log: d.Log,
+	})
+	if err != nil {
+		return err
+	}
+	d.OnClose(d.DNS.Close)
+	d.Names, d.Hooks.Report = d.DNS.Table, append(d.Hooks.Report, d.DNS.Report)
+	return nil
+}
+
+// buildAttachments builds the attachments and the firewall. The firewall rules depend on the
 // attachments, and must exist before a client can attach a container.
 func (d *daemon) buildAttachments() (err error) {
 	c := d.Config
-	if d.names, err = openNames(&d.Services); err != nil {
-		return err
-	}
 	d.Attachments, err = attach.New(attach.Config{
 		Store: d.Store, Known: d.found.Known, Host: d.Host, Bridge: c.Bridge, MTU: d.Host.Status().MTU,
 		IPAM: d.IPAM, Names: d.Names, Domain: c.DNSDomain, Gateways: d.HostAddrs, Expose: c.Expose, Log: d.Log,
@@ -252,7 +266,7 @@ func (d *daemon) buildAttachments() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := restoreNames(&d.Services); err != nil {
+	if err := d.DNS.Restore(d.Attachments.List); err != nil {
 		return err
 	}
 	d.Attachments.Extras = attach.NewExtras(attach.ExtraConfig{
@@ -298,7 +312,7 @@ func (d *daemon) run(ctx context.Context) error {
 	if d.IPAM != nil {
 		engines.Service("addresses", d.IPAM.Run)
 	}
-	d.names.start(engines)
+	d.DNS.Start(engines)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
 	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/nameservice"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/examples/weaver/internal/targets"
@@ -74,7 +75,7 @@ func (s *Startup) Listen(flag, address string, loopback bool) (net.Listener, err
 	}
 	s.closeSocket(l)
 	if loopback && !httpapi.IsLoopback(l.Addr()) {
-		return nil, fmt.Errorf("%s: %s is not a loopback address, and only this host may have access", flag, address)
+		return nil, fmt.Errorf("%s: %s is not a loopback address; this service must not be reachable from other hosts", flag, address)
 	}
 	return l, nil
 }
@@ -110,7 +111,8 @@ type Services struct {
 	IPAM        *ipam.Allocator // nil if addresses are not allocated
 	Owners      *owner.Registry
 	HostAddrs   *hostaddr.Set
-	Names       *dns.Table      // nil if DNS is disabled
+	DNS         *nameservice.Service
+	Names       *dns.Table      // the table of DNS; nil if DNS is disabled
 	Attachments *attach.Manager // has the hooks for attaching and detaching
 	Adopted     []attach.Adopted
 	Mux         *http.ServeMux // routes of the control socket

@@ -184,7 +184,7 @@ func parseBootstrap(s string) (ipam.Bootstrap, error) {
 	case mode == "consensus":
 		n, err := strconv.Atoi(input.Trim(value))
 		if err != nil || n < 0 {
-			return ipam.Bootstrap{}, fmt.Errorf("consensus=%s: want a number of peers", value)
+			return ipam.Bootstrap{}, fmt.Errorf("invalid peer count in consensus=%s", value)
 		}
 		return ipam.Consensus(n), nil
 	case mode == "seed" && given:
@@ -197,13 +197,13 @@ func parseBootstrap(s string) (ipam.Bootstrap, error) {
 			names = append(names, name)
 		}
 		if len(names) == 0 {
-			return ipam.Bootstrap{}, errors.New("seed=: want names of peers")
+			return ipam.Bootstrap{}, errors.New("seed= needs at least one peer name")
 		}
 		return ipam.Seed(names...), nil
 	case mode == "observer" && !given:
 		return ipam.Observer(), nil
 	}
-	return ipam.Bootstrap{}, fmt.Errorf("%q is none of consensus[=COUNT], seed=PEER,... and observer", s)
+	return ipam.Bootstrap{}, fmt.Errorf("unknown value %q (valid: consensus, consensus=COUNT, seed=PEER,..., observer)", s)
 }
 
 func newLogger(level string) (*slog.Logger, error) {

@@ -76,7 +76,7 @@ func bridgeStatus(s *Services, attachments []api.Attachment) api.BridgeStatus {
 func ready(s *Services) error {
 	if s.Config.Expose {
 		if addrs, trouble := s.HostAddrs.Usable(); len(addrs) == 0 {
-			return fmt.Errorf("the host has no address on the overlay yet: %s", cmp.Or(trouble, "it waits for one"))
+			return fmt.Errorf("the host has no address on the overlay yet: %s", cmp.Or(trouble, "the allocation is still pending"))
 		}
 	}
 	for _, hook := range s.Hooks.Ready {

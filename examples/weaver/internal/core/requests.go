@@ -76,12 +76,12 @@ func (s controlAPI) attachWaitsFor(r api.AttachRequest) string {
 		}
 	}
 	if host, trouble := s.HostAddrs.Usable(); r.DefaultRoute && s.Config.Expose && len(host) == 0 {
-		return "an address on the overlay for this host, the gateway of the default route: " + cmp.Or(trouble, "none is allocated yet")
+		return "the host's own overlay address, which is the container's gateway: " + cmp.Or(trouble, "the allocation is still pending")
 	}
 	return busyElsewhere
 }
 
-const busyElsewhere = "an earlier request for the same container, or the kernel"
+const busyElsewhere = "the kernel, or an earlier request for the same container"
 
 // addressWaitsFor returns why the allocation for a request takes long, "" if the request does not wait for the allocator.
 func (s controlAPI) addressWaitsFor(r api.AttachRequest) string {
@@ -103,7 +103,7 @@ func (s controlAPI) addressWaitsFor(r api.AttachRequest) string {
 	case st.NotGiving != "":
 		return "an address: " + st.NotGiving
 	case allocates:
-		return fmt.Sprintf("an address: none is free in %s; `weaver detach` frees those of a container", subnet)
+		return fmt.Sprintf("an address: subnet %s is full; `weaver detach` frees the addresses of a container", subnet)
 	}
-	return "the address: the peer that owns it has not answered yet"
+	return "the address: the peer that owns it has not responded yet"
 }

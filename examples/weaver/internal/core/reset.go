@@ -44,12 +44,12 @@ func CheckStopped(c Config) error {
 			network = "unix"
 		}
 		if conn, err := net.DialTimeout(network, c.HTTPAddr, time.Second); err == nil {
-			return errors.Join(fmt.Errorf("a daemon runs: it answers at %s; stop it first", c.HTTPAddr), conn.Close())
+			return errors.Join(fmt.Errorf("a daemon is running at %s; stop it first", c.HTTPAddr), conn.Close())
 		}
 	}
 	socket, err := net.ListenPacket("udp", fmt.Sprintf(":%d", c.Port))
 	if err != nil {
-		return fmt.Errorf("a daemon seems to run, since its port is taken; stop it first: %w", err)
+		return fmt.Errorf("a daemon seems to be running, because its port is in use (%w); stop it first", err)
 	}
 	return socket.Close()
 }

@@ -22,7 +22,7 @@ const (
 func checkStart(ctx context.Context, s *Services) error {
 	surplus := passwordSurplus(string(s.Config.Password))
 	if surplus != "" {
-		s.Log.Warn("password has " + surplus + ", which counts: peers without it are refused")
+		s.Log.Warn("password has " + surplus + "; this is part of the password and must be the same on all peers")
 	}
 	tick := time.NewTicker(startupInterval)
 	defer tick.Stop()
@@ -42,7 +42,7 @@ func checkStart(ctx context.Context, s *Services) error {
 		}
 		if err := hopeless(st.Targets); err != nil {
 			if errors.Is(err, mesh.ErrPassword) && surplus != "" {
-				return fmt.Errorf("%w; ours, from --password or WEAVE_PASSWORD, has %s", err, surplus)
+				return fmt.Errorf("%w; the password of this host has %s", err, surplus)
 			}
 			return err
 		}

@@ -145,7 +145,7 @@ func (p *Plane) buildProtector() error {
 		err = ipsec.Probe()
 	}
 	if err != nil {
-		p.cfg.Log.Warn("kernel cannot encrypt tunnels, links use sleeve", "err", err)
+		p.cfg.Log.Warn("kernel cannot encrypt tunnels, falling back to sleeve", "err", err)
 		return nil
 	}
 	p.protector, err = ipsec.New(ipsec.Config{Kernel: kernel, Log: p.cfg.Log})

@@ -113,10 +113,10 @@ func TestOneAttachmentForEachNamespace(t *testing.T) {
 	first := h.attach(api.AttachRequest{NetNS: c.Path(), ID: "byname"})
 	require.Equal(t, first, h.attach(api.AttachRequest{NetNS: c.Path()}))
 	_, err := h.client().Attach(t.Context(), api.AttachRequest{NetNS: c.Path(), ID: "other"})
-	require.ErrorContains(t, err, "is attached already, as byname")
+	require.ErrorContains(t, err, "is already attached as byname")
 	require.Equal(t, first.Addresses, addresses(t, c, "ethwe"))
 	_, err = h.client().Attach(t.Context(), api.AttachRequest{NetNS: d.Path(), ID: "byname"})
-	require.ErrorContains(t, err, "byname is attached already, as ethwe in "+c.Path())
+	require.ErrorContains(t, err, "byname is already attached as ethwe in "+c.Path())
 	require.NotEqual(t, first.Addresses, h.attach(api.AttachRequest{NetNS: d.Path()}).Addresses)
 
 	require.NoError(t, h.client().Detach(t.Context(), api.DetachRequest{NetNS: c.Path()}))
@@ -224,11 +224,11 @@ func TestFailedAttach(t *testing.T) {
 	}
 	free := netip.MustParsePrefix("10.32.0.77/12")
 	for says, r := range map[string]api.AttachRequest{
-		"choose another name": {NetNS: d.Path(), ID: y},
+		"choose another ID":   {NetNS: d.Path(), ID: y},
 		"address conflict":    {NetNS: d.Path(), ID: "c2", Addresses: append([]netip.Prefix{free}, taken.Addresses...)},
 		"invalid name":        {NetNS: c.Path(), ID: x, Names: []string{"good", "a..weave.local"}, Addresses: []netip.Prefix{free}},
 		"same IP family":      {NetNS: c.Path(), ID: x, Addresses: []netip.Prefix{netip.MustParsePrefix("fd00::1/64")}},
-		"is attached already": {NetNS: c.Path(), ID: "c1"},
+		"is already attached": {NetNS: c.Path(), ID: "c1"},
 		"reserved":            {NetNS: d.Path(), ID: "weave:expose"},
 		`"_"`:                 {NetNS: d.Path(), ID: "_"},
 		"network namespace":   {NetNS: "none", ID: "c2"},

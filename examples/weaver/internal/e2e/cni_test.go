@@ -86,7 +86,7 @@ func TestCNIConfiguration(t *testing.T) {
 	require.Equal(t, r, second.add(storage))
 	_, stderr, code := h.weaver("detach", c.Path())
 	require.NotZero(t, code)
-	require.Contains(t, stderr, "2 attachments, cni:pods/c1/eth0, cni:storage/c1/net1: say which")
+	require.Contains(t, stderr, "2 attachments (cni:pods/c1/eth0, cni:storage/c1/net1); specify one")
 	_, stderr, code = h.weaver("detach", "--id", "cni:pods/c1/eth0")
 	require.Zero(t, code, stderr)
 	require.ErrorContains(t, first.check(pods), "does not know cni:pods/c1/eth0")
@@ -200,7 +200,7 @@ func TestCNIGateway(t *testing.T) {
 	r := h.runtime("pods", "1.1.0", map[string]any{"ipam": map[string]string{"subnet": "10.32.1.0/24"}})
 	c := h.container("c1")
 	_, err := r.AddNetworkList(t.Context(), r.list, eth0("c1", c.Path()))
-	requireCode(t, types.ErrInvalidNetworkConfig, "is in no subnet with", err)
+	requireCode(t, types.ErrInvalidNetworkConfig, "does not share a subnet with", err)
 	require.Equal(t, []string{"lo"}, interfaces(t, c))
 	require.Empty(t, h.ids())
 }

@@ -80,7 +80,7 @@ func TestLeave(t *testing.T) {
 	_, stderr, code = weaver(t, b, "leave")
 	require.Zero(t, code, stderr)
 	waitFor(t, func() bool { return owned(t, a, a) == 1<<20 })
-	require.ErrorContains(t, b.Attach(ctx), "released, by `weaver leave`: restart the daemon")
+	require.ErrorContains(t, b.Attach(ctx), "released by `weaver leave`; restart the daemon")
 	r, err := b.Client.Report(ctx)
 	require.NoError(t, err)
 	require.Empty(t, r.Bridge.Addresses, "the host's own address is another's, too")

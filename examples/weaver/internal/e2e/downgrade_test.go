@@ -48,7 +48,7 @@ func TestDowngrade(t *testing.T) {
 	require.Equal(t, "10.32.0.2/12\n", h.inside("expose"))
 	out, err = h.downgradeCommand().CombinedOutput()
 	require.Error(t, err)
-	require.Contains(t, string(out), "another daemon runs")
+	require.Contains(t, string(out), "another daemon is running")
 	end(t, daemon, syscall.SIGTERM)
 
 	printed, file := h.downgrade()

@@ -30,7 +30,7 @@ func TestImport(t *testing.T) {
 	}))
 	for flags, want := range map[[2]string]string{
 		{"--ipalloc-range", "10.40.0.0/16"}: "start with --ipalloc-range 10.32.0.0/12",
-		{"--name", "02:00:00:00:09:09"}:     "is of peer 02:00:00:00:02:00",
+		{"--name", "02:00:00:00:09:09"}:     "belongs to peer 02:00:00:00:02:00",
 		{"--status-addr", "192.0.2.1:6782"}: "192.0.2.1",
 	} {
 		h.fails(want, "--import", file, "--mode", "bridge", flags[0], flags[1])

@@ -30,9 +30,9 @@ func TestSeveralInterfaces(t *testing.T) {
 	requireReach(t, c, h.Namespace, h.report().Bridge.Addresses[0].Addr())
 
 	_, err := h.client().Attach(t.Context(), api.AttachRequest{NetNS: c.Path(), ID: "c1", Interface: "eth2"})
-	require.ErrorContains(t, err, "c1 is attached already, as ethwe in "+c.Path())
+	require.ErrorContains(t, err, "c1 is already attached as ethwe in "+c.Path())
 	_, err = h.client().Attach(t.Context(), api.AttachRequest{NetNS: c.Path(), ID: "c2", Interface: "eth1"})
-	require.ErrorContains(t, err, "is attached already, as c1b")
+	require.ErrorContains(t, err, "is already attached as c1b")
 
 	end(t, daemon, syscall.SIGKILL)
 	h.start("--expose")

@@ -189,7 +189,7 @@ func TestSecondDaemon(t *testing.T) {
 	for says, flags := range map[string][]string{
 		"bridge weave: the name is in use by another daemon": {"--port", "7783"},
 		"TCP port 6783 for peers":                  {"--weave-bridge", "weave2"},
-		"another daemon runs with this":            append(own, "--db-prefix", filepath.Join(first.dir, "db-")),
+		"another daemon is running with the same":  append(own, "--db-prefix", filepath.Join(first.dir, "db-")),
 	} {
 		command := second.command(flags...)
 		stderr, err := command.CombinedOutput()

@@ -139,5 +139,5 @@ func TestPasswordWithLineBreak(t *testing.T) {
 	t.Parallel()
 	a, b := connected(t)
 	a.start("--name", "0a:00:00:00:00:01", "--password", "open sesame")
-	b.fails("from --password or WEAVE_PASSWORD, has a line break at its end", "--name", "0a:00:00:00:00:02", "--password", "open sesame\n", "10.0.0.1")
+	b.fails("the password of this host has a line break at its end", "--name", "0a:00:00:00:00:02", "--password", "open sesame\n", "10.0.0.1")
 }

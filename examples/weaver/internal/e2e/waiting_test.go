@@ -22,16 +22,16 @@ func TestAttachSaysWhatItWaitsFor(t *testing.T) {
 		says    string
 	}{
 		"no free address": {
-			[]string{"--ipalloc-range", "10.32.0.0/30"}, 2, api.AttachRequest{}, "none is free in 10.32.0.0/30",
+			[]string{"--ipalloc-range", "10.32.0.0/30"}, 2, api.AttachRequest{}, "subnet 10.32.0.0/30 is full",
 		},
-		"no free address in the subnet": {nil, 2, api.AttachRequest{Subnet: subnet}, "none is free in 10.32.0.0/30"},
+		"no free address in the subnet": {nil, 2, api.AttachRequest{Subnet: subnet}, "subnet 10.32.0.0/30 is full"},
 		"no ring":                       {[]string{"--ipalloc-init", "consensus=3"}, 0, api.AttachRequest{}, "awaiting consensus (quorum: 2, known: 1)"},
 		"no ring for a claim": {
 			[]string{"--ipalloc-init", "observer"}, 0, api.AttachRequest{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.5/12")}}, "no address ring",
 		},
 		"no address of the host": {
 			[]string{"--expose", "--ipalloc-default-subnet", "10.32.0.0/30"}, 2,
-			api.AttachRequest{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.7.5/12")}, DefaultRoute: true}, "an address on the overlay for this host",
+			api.AttachRequest{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.7.5/12")}, DefaultRoute: true}, "the host's own overlay address",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

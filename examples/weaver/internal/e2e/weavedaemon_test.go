@@ -61,7 +61,7 @@ func TestWeaveLaunch(t *testing.T) {
 	stdout, stderr, code := h.weave("launch", "--ipalloc-init", "nonsense")
 	require.Equal(t, 1, code)
 	require.Empty(t, stdout)
-	require.Contains(t, stderr, `"nonsense" is none of consensus`)
+	require.Contains(t, stderr, `unknown value "nonsense"`)
 	require.Contains(t, stderr, "The weave container has died. Consult the container logs for further details.\n")
 	h.refuses(7, "weave container is not running.\n", "expose")
 }

@@ -37,7 +37,8 @@ func (k *Keeper) Former() []netip.Prefix {
 	return iplist.Union(owner.Addresses(k.IPAM, owner.HostID), k.Set.Taken())
 }
 
-// Run brings the host's addresses into the configured state, and again when it has lost one.
+// Run configures the host's addresses, and replaces any address that is later lost to another host,
+// until ctx is canceled. Former is the result of an earlier call to [Keeper.Former].
 func (k *Keeper) Run(ctx context.Context, former []netip.Prefix) error {
 	for ctx.Err() == nil {
 		k.tryExposures(ctx, former)
@@ -171,7 +172,7 @@ func (k *Keeper) moveNames(from, to netip.Prefix) {
 			continue
 		}
 		if err := k.Names.Register(e.Hostname, owner.HostID, to.Addr()); err != nil {
-			k.Log.Warn("name of the host not registered for its new address", "name", e.Hostname, "addr", to, "err", err)
+			k.Log.Warn("host name not registered for the new address", "name", e.Hostname, "addr", to, "err", err)
 		}
 	}
 	k.Names.Unregister(dns.Match{Owner: owner.HostID, Addr: from.Addr()})

@@ -124,7 +124,8 @@ func addressesOf(exposures []exposure) (list []netip.Prefix) {
 	return list
 }
 
-// Actual returns the addresses that the bridge has, and why others are missing.
+// Actual returns the addresses that are on the bridge, and the reason why a configured address is
+// missing.
 func (e *Set) Actual() (list []netip.Prefix, trouble string) {
 	wanted := e.Addresses()
 	has, err := device.Addresses(e.device)
@@ -138,7 +139,8 @@ func (e *Set) Actual() (list []netip.Prefix, trouble string) {
 	}), trouble
 }
 
-// Usable returns the same as Actual, but no address until they are checked: containers keep their gateway.
+// Usable is like Actual, but returns no addresses until the Keeper has verified them. A container
+// would otherwise get a gateway that is about to be replaced.
 func (e *Set) Usable() (list []netip.Prefix, trouble string) {
 	list, trouble = e.Actual()
 	e.mu.Lock()
@@ -149,7 +151,8 @@ func (e *Set) Usable() (list []netip.Prefix, trouble string) {
 	return list, trouble
 }
 
-// Taken returns the addresses that must not be allocated to containers: those of the host, including manually added ones.
+// Taken returns the host's addresses, including addresses that were added to the bridge by hand.
+// They must not be allocated to containers.
 func (e *Set) Taken() []netip.Prefix {
 	actual, _ := e.Actual()
 	return iplist.Union(e.Addresses(), actual)
@@ -181,7 +184,7 @@ func (e *Set) Add(addr netip.Prefix, masquerade bool) error {
 	})
 }
 
-// Remove removes an address, also if it was added by another program.
+// Remove removes an address, even if another program added it.
 func (e *Set) Remove(addr netip.Prefix) error {
 	err := e.change(func(list []exposure) []exposure {
 		return slices.DeleteFunc(list, func(x exposure) bool { return x.Address == addr })

@@ -32,9 +32,9 @@ var (
 	systemUUIDFiles = []string{"/sys/class/dmi/id/product_uuid", "/sys/hypervisor/uuid"}
 )
 
-// Choose returns the name of this peer: the configured one; else that of the previous run, or of Weave Net if its data is
-// imported; else the MAC address of the bridge, which Weave Net sets to the peer's name; else one derived from the host's
-// hardware IDs; else a random one.
+// Choose returns the peer name. In order of preference, that is the configured name, last, the MAC
+// address of the bridge (which Weave Net sets to the peer name), a name derived from the host's
+// hardware IDs, or a random name.
 func Choose(c Config, last peer.Name) peer.Name {
 	if input.CheckPeerName(last) != nil { // an earlier version stored names without checking them
 		last = 0

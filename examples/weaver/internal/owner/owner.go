@@ -65,7 +65,7 @@ func Parse(id string) Owner {
 // CheckID returns an error if an attachment may not have the ID.
 func CheckID(id string) error {
 	if kind := Parse(id).Kind; kind == Host || kind == External {
-		return fmt.Errorf("the ID %q is reserved for other owners of addresses", id)
+		return fmt.Errorf("invalid ID %q: reserved for internal use", id)
 	}
 	return nil
 }

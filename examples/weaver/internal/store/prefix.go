@@ -30,7 +30,7 @@ func (p Prefix) Path(name string) string {
 func (p Prefix) File(name string) (string, error) {
 	path := p.Path(name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return "", fmt.Errorf("directory for the daemon's files: %w", err)
+		return "", fmt.Errorf("create the directory for the daemon's files: %w", err)
 	}
 	return path, nil
 }

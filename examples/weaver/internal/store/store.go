@@ -41,7 +41,7 @@ func Open(p Prefix) (*Store, error) {
 	}
 	db, err := boltfile.Open(path)
 	if errors.Is(err, boltfile.ErrInUse) {
-		return nil, fmt.Errorf("%s is in use: another daemon runs with this --db-prefix", path)
+		return nil, fmt.Errorf("%s is in use: another daemon is running with the same --db-prefix", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open state file %s: %w", path, err)

@@ -23,8 +23,10 @@ type formerPeers struct {
 	Addresses []string
 }
 
-// KeepFormerPeers stores addresses of connected peers. If none of the peers to connect to answers at the start, it dials these. Otherwise
-// a host that has rebooted would stay alone until they are back, as the others have forgotten it.
+// KeepFormerPeers periodically stores the addresses of connected peers, and dials the stored
+// addresses if no configured peer responds at startup. Without this, a rebooted host would stay
+// isolated until a configured peer came back, because the rest of the cluster has forgotten the
+// host.
 func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 	var last formerPeers
 	l.store.Get(keyFormerPeers, &last)
@@ -36,7 +38,7 @@ func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 	alone, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if l.router.WaitPeers(alone, 1) != nil && ctx.Err() == nil && len(last.Addresses) > 0 && slices.Equal(last.Targets, targets) {
-		log.Info("none of the peers to connect to answers, trying others", "peers", last.Addresses)
+		log.Info("no configured peer responds, trying former neighbours", "peers", last.Addresses)
 		if err := l.router.Connect(false, last.Addresses...); err != nil {
 			return err
 		}
@@ -52,7 +54,7 @@ func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 		}
 		if now := l.connectedPeers(last.Addresses); len(now.Addresses) > 0 && !reflect.DeepEqual(now, last) {
 			if err := l.store.Set(keyFormerPeers, now); err != nil {
-				log.Warn("addresses of peers not stored", "err", err)
+				log.Warn("peer addresses not stored", "err", err)
 			}
 			last = now
 		}

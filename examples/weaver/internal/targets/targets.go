@@ -86,7 +86,8 @@ func (l *List) change(f func(now []string) ([]string, error)) error {
 // maxTargets limits the list. A daemon needs only a few targets, because it discovers the other peers.
 const maxTargets = 4096
 
-// Connect adds peers to connect to, or replaces the list. It accepts the valid ones, and returns the errors of the others.
+// Connect adds peers to the list, or replaces the list. It accepts the valid addresses and returns
+// an error for the invalid addresses.
 func (l *List) Connect(replace bool, peers []string) error {
 	return l.change(func(now []string) ([]string, error) {
 		var errs []error

@@ -15,16 +15,17 @@ import (
 
 // Config configures the connection to a Docker engine. With the zero value the daemon does not use Docker.
 type Config struct {
-	// API is the address of Docker's API. Empty: $DOCKER_HOST, or Docker's default socket.
+	// API is the address of Docker's API. The default is $DOCKER_HOST, or Docker's standard socket.
 	API string
 	// Plugin enables the network driver and IPAM driver "weavemesh". It requires HTTPAddr.
 	Plugin bool
-	// PluginSocket is the socket on which Docker calls them. Empty: that of the name, in Docker's plugin directory.
+	// PluginSocket is the socket on which Docker calls the drivers. The default is
+	// [DefaultPluginSocket].
 	PluginSocket string
 
 	// Proxy enables the proxy for Docker's API, with the settings below. It requires DBPrefix.
 	Proxy bool
-	// Listen are the addresses of the proxy. Empty: [proxy.DefaultAddress].
+	// Listen lists the addresses of the proxy. The default is [proxy.DefaultAddress].
 	Listen []string
 	TLS    proxy.TLS
 	// OnlyIfAsked, HostnameLabel, HostnameMatch and HostnameReplacement are as in [proxy.Config].
@@ -35,7 +36,8 @@ type Config struct {
 	WithoutDNS                         bool // give containers neither a name nor a DNS server
 	NoMulticastRoute                   bool // do not add a multicast route to containers
 	NoHosts                            bool // leave their /etc/hosts as it is
-	// Bridge is Docker's bridge. Containers reach the DNS server at its address. Empty: docker0.
+	// Bridge is the name of Docker's bridge, at whose address containers reach the DNS server. The
+	// default is "docker0".
 	Bridge string
 	// AllowBridge lets the containers on that bridge reach the overlay and this host's peer ports.
 	AllowBridge bool
@@ -47,10 +49,10 @@ const DefaultPluginSocket = "/run/docker/plugins/" + plugin.Name + ".sock"
 // Validate returns an error if the configuration needs something that the core does not provide.
 func (c Config) Validate(daemon core.Config) error {
 	if c.Plugin && daemon.HTTPAddr == "" {
-		return errors.New("--plugin needs --http-addr: Docker's calls come in there")
+		return errors.New("--plugin needs --http-addr, because Docker's calls arrive on the control socket")
 	}
 	if c.Proxy && daemon.DBPrefix == "" {
-		return errors.New("--proxy needs --db-prefix: containers mount a folder there")
+		return errors.New("--proxy needs --db-prefix, because containers mount a directory from there")
 	}
 	return nil
 }

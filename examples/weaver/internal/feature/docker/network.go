@@ -88,7 +88,7 @@ func (n *network) reserve(addr netip.Addr) bool {
 	}
 	n.reserved[addr] = time.Now()
 	if err := n.core.Owners.SetExternal(addr, false); err != nil {
-		n.core.Log.Warn("address is not freed if Docker loses it", "addr", addr, "err", err)
+		n.core.Log.Warn("address owner not stored; the address may leak if Docker crashes", "addr", addr, "err", err)
 	}
 	return true
 }
@@ -220,7 +220,7 @@ func (n *network) Reconcile(ctx context.Context, inUse []netip.Addr) error {
 		case slices.Contains(inUse, addr):
 			n.reserve(addr)
 		default:
-			n.core.Log.Info("address of a lost Docker endpoint released", "addr", addr)
+			n.core.Log.Info("leaked Docker endpoint address freed", "addr", addr)
 			errs = append(errs, n.Free(ctx, addr))
 		}
 	}

@@ -25,11 +25,11 @@ func (f *Feature) provideWait(dir string) error {
 	if err == nil {
 		return nil
 	}
-	err = fmt.Errorf("program for containers of the proxy: %w", err)
+	err = fmt.Errorf("install the wait program for proxied containers: %w", err)
 	if _, missing := os.Stat(filepath.Join(dir, filepath.Base(wait.Path))); missing != nil || errors.Is(err, wait.ErrDynamic) {
 		return err
 	}
-	f.core.Log.Warn("containers get an earlier version", "err", err)
+	f.core.Log.Warn("wait program not updated, using the previous version", "err", err)
 	return nil
 }
 

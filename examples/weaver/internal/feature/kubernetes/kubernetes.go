@@ -87,7 +87,7 @@ func (f *Feature) addHooks() {
 	})
 	daemon.Ready = append(daemon.Ready, func() error {
 		if !f.enforcer.Status().Synced {
-			return errors.New("the network policies of the cluster are not in effect yet")
+			return errors.New("the cluster's network policies are not in effect yet")
 		}
 		return nil
 	})

@@ -57,7 +57,7 @@ func localOnly(h http.Handler) http.Handler {
 		}
 		_, notIP := netip.ParseAddr(strings.Trim(name, "[]"))
 		if err != nil || !from.Addr().Unmap().IsLoopback() || notIP != nil && !slices.Contains([]string{"", "localhost", api.Host}, name) {
-			http.Error(w, "this API is for clients on this host", http.StatusForbidden)
+			http.Error(w, "this API is available only to clients on this host", http.StatusForbidden)
 			return
 		}
 		h.ServeHTTP(w, r)

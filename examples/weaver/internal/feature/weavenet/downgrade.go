@@ -25,10 +25,10 @@ type Downgraded struct {
 	Mode      host.Mode // mode for Weave Net
 }
 
-// Downgrade prepares a host for Weave Net 2.8. It writes the data file of Weave Net, and removes the flows,
-// tunnels and encryption that Weave Net cannot parse or that would block its tunnels. The bridge and its containers stay.
-// Downgrade uses only Bridge, Port, HTTPAddr and DBPrefix of the configuration. file is the path of the data file; empty: that of
-// the previous installation of Weave Net. It fails while a daemon runs. It can be repeated until Weave Net is started.
+// Downgrade prepares this host for Weave Net 2.8. It writes Weave Net's data file, by default to
+// the path of the previous installation, and removes the flows, tunnels and encryption that would
+// get in Weave Net's way. The bridge and its containers stay. Downgrade fails while a daemon is
+// running, and may be repeated until Weave Net is started.
 func Downgrade(c core.Config, file string) (d Downgraded, err error) {
 	if c, err = c.WithDefaults(); err != nil {
 		return d, err
@@ -47,7 +47,7 @@ func Downgrade(c core.Config, file string) (d Downgraded, err error) {
 	}
 	if w.Peer == 0 { // a daemon without files has left its name at the bridge
 		if w.Peer, err = peer.FromBytes(device.BridgeAddr(c.Bridge)); err != nil {
-			return d, fmt.Errorf("no daemon has run on this host with --db-prefix %q and --weave-bridge %s; give the values that it had", c.DBPrefix, c.Bridge)
+			return d, fmt.Errorf("no daemon has run on this host with --db-prefix %q and --weave-bridge %s; pass the values that the daemon was started with", c.DBPrefix, c.Bridge)
 		}
 	}
 	d = Downgraded{File: w.file, Peer: w.Peer.String(), Addresses: len(w.Saved.Holdings)}

@@ -59,7 +59,8 @@ func matching(patterns []string) (paths []string) {
 	return paths
 }
 
-// RemoveFiles removes the data files in which a new peer searches for the data of Weave Net, so that it starts without them.
+// RemoveFiles deletes Weave Net's data files from their standard locations, so that a new peer does
+// not import them.
 func RemoveFiles() error {
 	var errs []error
 	for _, path := range matching(weaveNetFiles) {
@@ -101,7 +102,7 @@ func importWeaveNet(c core.Config, from string, s *store.Store) (w dataFile, err
 		return w, nil
 	}
 	if w, err = openWeaveNet(c, file); err != nil {
-		c.Log.Warn("data of Weave Net not imported", "file", file, "err", err)
+		c.Log.Warn("Weave Net data not imported", "file", file, "err", err)
 		return dataFile{}, nil
 	}
 	return w, nil
@@ -115,9 +116,9 @@ func openWeaveNet(c core.Config, file string) (dataFile, error) {
 	case w.Peer == 0:
 		err = fmt.Errorf("%s has no address ring", file)
 	case c.Name != 0 && c.Name != w.Peer:
-		err = fmt.Errorf("%s is of peer %s, not of %s as --name says", file, w.Peer, c.Name)
+		err = fmt.Errorf("%s belongs to peer %s, but --name is %s", file, w.Peer, c.Name)
 	case c.Range.IsValid() && c.Range != w.Range:
-		err = fmt.Errorf("%s is of the address range %s; start with --ipalloc-range %[2]s", file, w.Range)
+		err = fmt.Errorf("%s uses the address range %s; start with --ipalloc-range %[2]s", file, w.Range)
 	}
 	return w, err
 }
@@ -141,7 +142,7 @@ func (w dataFile) importInto(to ipam.Store, s *store.Store, log *slog.Logger) er
 	if err := to.Commit(ipam.Change{State: w.Saved.State, Put: w.Saved.Holdings}); err != nil {
 		return err
 	}
-	log.Info("data of Weave Net imported", "file", w.file, "peer", w.Peer, "range", w.Range, "addresses", len(w.Saved.Holdings))
+	log.Info("Weave Net data imported", "file", w.file, "peer", w.Peer, "range", w.Range, "addresses", len(w.Saved.Holdings))
 	return s.Set(keyWeaveNet, fileRecord{File: w.file})
 }
 

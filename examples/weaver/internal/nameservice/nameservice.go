@@ -1,0 +1,170 @@
+// Package nameservice runs the daemon's DNS table and DNS server, and stores the records that
+// clients add by hand.
+package nameservice
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
+	"github.com/overweave/overweave/examples/weaver/internal/owner"
+	"github.com/overweave/overweave/examples/weaver/internal/rungroup"
+	"github.com/overweave/overweave/examples/weaver/internal/store"
+	"github.com/overweave/overweave/examples/weaver/internal/targets"
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// nameHold is how long other hosts keep answering for the names of a daemon that has stopped. It is
+// longer than a restart takes.
+const nameHold = 30 * time.Second
+
+// Config configures a Service.
+type Config struct {
+	Disabled       bool // only withdraw the records of the previous run
+	Domain         string
+	Listen         string
+	TTL            time.Duration
+	ForwardTimeout time.Duration
+	ResolvConf     string
+	Allow          []netip.Prefix // clients whose queries are forwarded
+	Range          netip.Prefix
+	Bridges        []string // where to listen if the default address is taken, in order of preference
+
+	Router    *mesh.Router
+	Reachable func(peer.Name) bool // reports whether frames reach a peer
+	Targets   *targets.List
+	Host      *hostnet.Host
+	HostAddrs *hostaddr.Set
+	Store     *store.Store
+	Log       *slog.Logger
+}
+
+// Service is the daemon's DNS table and DNS server.
+type Service struct {
+	// Table is nil if DNS is disabled.
+	Table *dns.Table
+
+	cfg         Config
+	table       *dns.Table // exists even if DNS is disabled
+	server      *dnsserver.Server
+	sockets     *dnsserver.Sockets // nil if the server opens its own sockets
+	attachments func() []api.Attachment
+}
+
+// Open builds the table and opens the server's sockets. Call Restore before the mesh runs.
+func Open(c Config) (n *Service, err error) {
+	n = &Service{cfg: c}
+	if c.Disabled {
+		n.table, err = dns.New(dns.Config{Bus: c.Router, Log: c.Log})
+		return n, err
+	}
+	n.table, err = dns.New(dns.Config{
+		Bus: c.Router, Domain: c.Domain, Hold: nameHold, Keep: n.isNamed, OnChange: n.syncStoredNames, Log: c.Log,
+		Suspect: func(p peer.Name) bool { return !c.Reachable(p) },
+	})
+	if err != nil {
+		return nil, err
+	}
+	n.Table = n.table
+	if n.sockets, err = n.listenDNS(); err != nil {
+		return nil, err
+	}
+	if n.server, err = n.newServer(); err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	return n, nil
+}
+
+// Close closes the sockets, unless the server has done so.
+func (n *Service) Close() error {
+	if n.sockets == nil {
+		return nil
+	}
+	if err := n.sockets.Close(); !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return nil
+}
+
+func (n *Service) newServer() (*dnsserver.Server, error) {
+	allow := n.cfg.Allow
+	if len(allow) == 0 {
+		allow = host.DNSClients(n.cfg.Range)
+	}
+	c := dnsserver.Config{
+		Sockets: n.sockets, Zone: zone{n.Table, n.cfg.Targets, n.cfg.Router}, Domain: n.cfg.Domain, TTL: n.cfg.TTL,
+		Ranges: []netip.Prefix{n.cfg.Range}, ResolvConf: n.cfg.ResolvConf, HostResolvers: true,
+		Allow: allow, ForwardTimeout: n.cfg.ForwardTimeout, Log: n.cfg.Log,
+	}
+	if n.sockets != nil {
+		return dnsserver.New(c)
+	}
+	c.Addresses = n.bridgeDNSAddresses
+	server, err := dnsserver.New(c)
+	n.cfg.Host.Maintain("DNS listen addresses", func(context.Context) ([]string, error) { return nil, server.Rebind() })
+	return server, err
+}
+
+// Start runs the table and the server in g.
+func (n *Service) Start(g *rungroup.Group) {
+	g.Service("names", n.table.Run)
+	if n.server != nil {
+		g.Service("DNS server", n.server.Run)
+	}
+}
+
+// Report adds the state of DNS to r, without the records.
+func (n *Service) Report(r *api.Report) {
+	if n.server == nil {
+		return
+	}
+	st := n.server.Status()
+	r.DNS = &api.DNSStatus{
+		Domain: n.table.Domain(), Upstreams: st.Upstreams,
+		TTL: max(n.cfg.TTL, 0), Table: n.table.Status(), Server: st,
+	}
+	if st.Address.IsValid() { // invalid while the server is waiting for a bridge to get an address
+		r.DNS.Address = st.Address.String()
+	}
+}
+
+// isNamed reports whether to keep a record of a previous run that another peer still has. A record is
+// kept if its container or host address still exists, or if it belongs to an external owner.
+func (n *Service) isNamed(e dns.Entry) bool {
+	if n.attachments == nil {
+		return false
+	}
+	switch owner.Parse(e.Owner).Kind {
+	case owner.External:
+		return true
+	case owner.Host:
+		return iplist.Has(n.cfg.HostAddrs.Addresses(), e.Addr)
+	}
+	return slices.ContainsFunc(n.attachments(), func(att api.Attachment) bool {
+		return (e.Owner == att.ID || e.Owner == att.Container) && iplist.Has(att.Addresses, e.Addr)
+	})
+}
+
+// zone is the DNS server's view of the table.
+type zone struct {
+	*dns.Table
+	targets *targets.List
+	router  *mesh.Router
+}
+
+// Ready implements [dnsserver.ReadyZone]. A host without peers has no records to wait for.
+func (z zone) Ready() bool {
+	return z.Table.Ready() || len(z.targets.Current()) == 0 && len(z.router.Members()) == 1
+}
