@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"encoding"
 	"errors"
 	"fmt"
@@ -19,12 +20,15 @@ type Mergeable[T any] interface {
 }
 
 // State replicates a value to every peer that has joined a channel. Changes are broadcast
-// immediately, and the bus's anti-entropy repairs lost updates. State does not handle unicasts. It
-// is safe for concurrent use.
+// immediately, and the bus's anti-entropy repairs lost updates. It is safe for concurrent use.
+//
+// Anti-entropy sends the complete value in one message. A value that grows beyond [MaxMessage] no
+// longer reaches new peers, which [State.Err] reports on both sides. Use a [Map] for large data.
 type State[T Mergeable[T]] struct {
 	decode  func([]byte) (T, error)
 	changed func(T)
 	sender  Sender
+	large   oversize
 
 	mu    sync.Mutex
 	value T
@@ -43,11 +47,15 @@ func NewState[T Mergeable[T]](bus Bus, channel string, initial T, decode func([]
 		return nil, errors.New("gossip: state: decode is required")
 	}
 	s := &State[T]{decode: decode, changed: changed, value: initial}
+	s.large.bus, s.large.remote = bus, map[peer.Name]uint64{}
 	sender, err := bus.Join(channel, (*stateReceiver[T])(s))
 	if err != nil {
 		return nil, err
 	}
 	s.sender = sender
+	s.large.mu.Lock()
+	defer s.large.mu.Unlock()
+	s.large.sender = sender
 	return s, nil
 }
 
@@ -58,13 +66,30 @@ func (s *State[T]) Value() T {
 	return s.value
 }
 
+// Err returns an error that wraps [ErrTooLarge] if the local value is too large to be sent to other
+// peers, or if another peer has reported that its value is. In the second case, the local value may be
+// incomplete. The bus also logs both conditions and counts them as faults of the channel.
+//
+// Err encodes the value in order to measure it, so call it from a health check rather than after
+// every change.
+func (s *State[T]) Err() error {
+	b, err := s.Value().MarshalBinary()
+	if err != nil {
+		return fmt.Errorf("gossip: encode state: %w", err)
+	}
+	if len(b) > MaxMessage {
+		return tooLarge(s.large.bus.Self().Name, uint64(len(b)))
+	}
+	return s.large.err()
+}
+
 // Change calls f with the current value, merges the result into the state, and broadcasts the
 // result if the state changed. The function f may return either the complete new value or only the
 // additions. It must not modify its argument or call methods of the State.
 func (s *State[T]) Change(f func(T) T) {
 	delta, _, more := s.apply(f)
 	if more {
-		s.sender.Broadcast(stateData[T]{delta})
+		s.sender.Broadcast(stateData[T]{value: delta})
 	}
 }
 
@@ -92,8 +117,8 @@ func (s *State[T]) merge(msg []byte) (delta T, more bool, err error) {
 // stateReceiver has the methods for the bus, so that they are not public methods of State.
 type stateReceiver[T Mergeable[T]] State[T]
 
-func (r *stateReceiver[T]) OnUnicast(from peer.Name, _ []byte) error {
-	return fmt.Errorf("unexpected unicast from %s", from)
+func (r *stateReceiver[T]) OnUnicast(from peer.Name, msg []byte) error {
+	return r.large.receive(from, msg)
 }
 
 func (r *stateReceiver[T]) OnBroadcast(_ peer.Name, msg []byte) (Data, error) {
@@ -101,7 +126,7 @@ func (r *stateReceiver[T]) OnBroadcast(_ peer.Name, msg []byte) (Data, error) {
 	if err != nil {
 		return nil, err
 	}
-	return stateData[T]{delta}, nil
+	return stateData[T]{value: delta}, nil
 }
 
 func (r *stateReceiver[T]) OnGossip(msg []byte) (Data, error) {
@@ -109,20 +134,30 @@ func (r *stateReceiver[T]) OnGossip(msg []byte) (Data, error) {
 	if err != nil || !more {
 		return nil, err
 	}
-	return stateData[T]{delta}, nil
+	return stateData[T]{value: delta}, nil
 }
 
-func (r *stateReceiver[T]) OnPeerGone(peer.Name) {}
+func (r *stateReceiver[T]) OnPeerJoined(peer.Name) { r.large.notify(false) }
 
-func (r *stateReceiver[T]) State() Data { return stateData[T]{(*State[T])(r).Value()} }
+func (r *stateReceiver[T]) OnPeerGone(name peer.Name) { r.large.forget(name) }
+
+func (r *stateReceiver[T]) State() Data {
+	return stateData[T]{(*State[T])(r).Value(), &r.large}
+}
 
 // stateData is a value to be sent.
-type stateData[T Mergeable[T]] struct{ value T }
+type stateData[T Mergeable[T]] struct {
+	value T
+	large *oversize // set if value is the complete state
+}
 
 func (d stateData[T]) Encode() [][]byte {
 	b, err := d.value.MarshalBinary()
 	if err != nil {
 		panic(fmt.Sprintf("gossip: state does not encode: %v", err)) // the bus counts it as the channel's fault
+	}
+	if d.large != nil {
+		d.large.encoded(len(b))
 	}
 	return [][]byte{b}
 }
@@ -133,5 +168,5 @@ func (d stateData[T]) Merge(other Data) Data {
 		return d
 	}
 	union, _ := d.value.Merge(o.value)
-	return stateData[T]{union}
+	return stateData[T]{union, cmp.Or(d.large, o.large)}
 }
