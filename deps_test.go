@@ -34,7 +34,8 @@ crypto                   | -                                              | gola
 odp                      | odp/internal/...                               | github.com/mdlayher/genetlink github.com/mdlayher/netlink golang.org/x/sys | of use in any network project, without the rest
 odp/...                  | odp odp/...                                    | github.com/mdlayher/genetlink github.com/mdlayher/netlink golang.org/x/sys | parts and fakes of odp
 
-mesh/gossip              | mesh/peer                                      | -                                   | a contract: its users must not depend on an engine
+mesh/gossip              | mesh/peer mesh/gossip/internal/replica internal/lifecycle | -                                   | a contract: its users must not depend on an engine
+mesh/gossip/internal/replica | mesh/peer                                  | -                                   | pure: no I/O and no clock
 mesh/gossip/gossiptest   | mesh/gossip mesh/peer                          | -                                   | the contract's fake
 mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle internal/ratelimit | -                                   | a contract: its users must not depend on an engine
 mesh/overlay/overlaytest | mesh/overlay mesh/peer                         | github.com/stretchr/testify         | the contract's fakes and its suite of tests

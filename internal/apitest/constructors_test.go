@@ -46,6 +46,7 @@ var refused = map[string]struct {
 	"dnsserver.Listen":      {func() error { return failure(dnsserver.Listen("")) }, "dnsserver: listen: want an IP address and a port"},
 	"dnsserver.ListenAhead": {func() error { return failure(dnsserver.ListenAhead("")) }, "dnsserver: listen: want an IP address and a port"},
 	"fastdp.New":            {func() error { return failure(fastdp.New(fastdp.Config{})) }, "fastdp: Config.Self is required"},
+	"gossip.NewMap":         {func() error { return failure(gossip.NewMap(gossip.MapConfig{})) }, "gossip: MapConfig.Bus is required"},
 	"gossip.NewState":       {func() error { return failure(gossip.NewState(nil, "", gossip.Set(nil), nil, nil)) }, "gossip: state: bus is required"},
 	"hostnet.Open":          {func() error { return failure(hostnet.Open(hostnet.Config{})) }, "hostnet: Config.Self is required"},
 	"ipam.New":              {func() error { return failure(ipam.New(ipam.Config{})) }, "ipam: Config.Bus is required"},

@@ -50,6 +50,7 @@ func router() *mesh.Router {
 // engines are all types with a Run, made of what is in memory.
 var engines = map[string]func() engine{
 	"dns.Table":      func() engine { return must(dns.New(dns.Config{Bus: bus()})) },
+	"gossip.Map":     func() engine { return must(gossip.NewMap(gossip.MapConfig{Bus: bus(), Channel: "kv"})) },
 	"gossiptest.Bus": func() engine { return gossiptest.New(gossiptest.Config{}) },
 	"ipam.Allocator": func() engine {
 		return must(ipam.New(ipam.Config{Bus: bus(), Universe: netip.MustParsePrefix("10.32.0.0/12")}))

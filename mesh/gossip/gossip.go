@@ -1,8 +1,14 @@
 // Package gossip replicates state between peers. It defines the interface between a component that
 // holds replicated state and the bus that carries its updates.
 //
-// The easiest way to replicate a value is [State], which works with any type that can be merged,
-// such as a [Set]:
+// A [Map] replicates keys and values, and is not limited by the size of a message:
+//
+//	services, err := gossip.NewMap(gossip.MapConfig{Bus: router, Channel: "services"})
+//	...
+//	go services.Run(ctx)
+//	err = services.Set("web", []byte("10.32.0.1:80"), gossip.WhileMember())
+//
+// A [State] replicates one small value of any type that can be merged, such as a [Set]:
 //
 //	guests, err := gossip.NewState(router, "guests", gossip.Set{}, gossip.DecodeSet, nil)
 //	...

@@ -1,0 +1,97 @@
+// Command kv is a replicated key-value service. Every peer holds all keys and serves them over HTTP.
+//
+//	kv -listen 127.0.0.1:7001 -http 127.0.0.1:8001
+//	kv -listen 127.0.0.1:7002 -http 127.0.0.1:8002 127.0.0.1:7001
+//
+//	curl -X PUT -d blue '127.0.0.1:8001/colour?ttl=1h'
+//	curl 127.0.0.1:8002/colour
+//	curl 127.0.0.1:8002/
+//	curl -X DELETE 127.0.0.1:8002/colour
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overweave/overweave/examples/internal/member"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+func main() { member.Main("kv", run) }
+
+func run(ctx context.Context, args []string, _ io.Writer) error {
+	config, server := mesh.Config{Name: peer.Random()}, &http.Server{ReadTimeout: time.Minute}
+	flags := flag.NewFlagSet("kv", flag.ContinueOnError)
+	flags.TextVar(&config.Listen, "listen", netip.MustParseAddrPort("127.0.0.1:7001"), "`address` for other peers")
+	flags.StringVar(&server.Addr, "http", "127.0.0.1:8001", "`address` for HTTP clients")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	config.Targets = flags.Args()
+	router, err := mesh.New(config)
+	if err != nil {
+		return err
+	}
+	m, err := gossip.NewMap(gossip.MapConfig{Bus: router, Channel: "kv"})
+	if err != nil {
+		return err
+	}
+	server.Handler = handler(m)
+	g, running := errgroup.WithContext(ctx)
+	g.Go(func() error { return router.Run(running) })
+	g.Go(func() error { return m.Run(running) })
+	g.Go(server.ListenAndServe)
+	g.Go(func() error { <-running.Done(); return server.Close() })
+	if err := g.Wait(); ctx.Err() == nil {
+		return err
+	}
+	return nil
+}
+
+func handler(m *gossip.Map) http.Handler {
+	mux := http.NewServeMux()
+	handle := func(pattern string, f func(w http.ResponseWriter, r *http.Request, key string) error) {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			if err := f(w, r, r.PathValue("key")); err != nil {
+				http.Error(w, err.Error(), http.StatusBadRequest)
+			}
+		})
+	}
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
+		for key := range m.All() {
+			fmt.Fprintln(w, key)
+		}
+	})
+	mux.HandleFunc("GET /{key}", func(w http.ResponseWriter, r *http.Request) {
+		if value, ok := m.Get(r.PathValue("key")); ok {
+			_, _ = w.Write(value)
+		} else {
+			http.NotFound(w, r)
+		}
+	})
+	handle("PUT /{key}", func(w http.ResponseWriter, r *http.Request, key string) error {
+		value, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 1<<20))
+		if err != nil {
+			return err
+		}
+		if !r.URL.Query().Has("ttl") {
+			return m.Set(key, value)
+		}
+		ttl, err := time.ParseDuration(r.URL.Query().Get("ttl"))
+		if err != nil {
+			return err
+		}
+		return m.Set(key, value, gossip.WithTTL(ttl))
+	})
+	handle("DELETE /{key}", func(_ http.ResponseWriter, _ *http.Request, key string) error { return m.Delete(key) })
+	return mux
+}

@@ -1,0 +1,139 @@
+package replica
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"sort"
+)
+
+// maxIntervals bounds the gaps in one history, and with them the cost of an insertion and the size of
+// a pull. A write that would open another gap is ignored; a later pull fetches it in order.
+const maxIntervals = 4096
+
+// An interval is an inclusive range of sequence numbers.
+type interval struct{ first, last uint64 }
+
+// A history records which writes of one writer were seen, and which of them are live.
+type history struct {
+	writer Writer
+	seen   []interval // sorted, neither overlapping nor adjacent
+
+	// The log is sorted and compacted lazily, which keeps both adding and killing an entry cheap.
+	log    []*entry
+	sorted int    // log[:sorted] is in its final order
+	dead   int    // entries in log that are dead
+	sum    uint64 // of the hashes of the live entries
+}
+
+// see marks a range as seen, and reports whether any part of it is new.
+func (h *history) see(first, last uint64) bool {
+	i := sort.Search(len(h.seen), func(i int) bool { return h.seen[i].last+1 >= first })
+	j := sort.Search(len(h.seen), func(j int) bool { return h.seen[j].first > last+1 })
+	switch {
+	case i == j && len(h.seen) >= maxIntervals && first > 1:
+		return false
+	case i < j && h.seen[i].first <= first && last <= h.seen[i].last:
+		return false
+	case i < j:
+		first, last = min(first, h.seen[i].first), max(last, h.seen[j-1].last)
+	}
+	h.seen = slices.Replace(h.seen, i, j, interval{first, last})
+	return true
+}
+
+// search returns the index of the first entry in the sorted part of the log that is not before seq.
+func (h *history) search(seq uint64) int {
+	return sort.Search(h.sorted, func(i int) bool { return h.log[i].seq >= seq })
+}
+
+func (h *history) add(e *entry) {
+	switch n := len(h.log); {
+	case h.sorted == n && (n == 0 || h.log[n-1].seq < e.seq):
+		h.sorted++
+	default:
+		h.sorted = h.search(e.seq)
+	}
+	h.log = append(h.log, e)
+	h.sum += h.hash(e.seq)
+}
+
+func (h *history) kill(e *entry) {
+	if !e.dead {
+		e.dead = true
+		h.dead++
+		h.sum -= h.hash(e.seq)
+	}
+}
+
+func (h *history) sort() {
+	slices.SortFunc(h.log[h.sorted:], func(a, b *entry) int { return cmp.Compare(a.seq, b.seq) })
+	h.sorted = len(h.log)
+}
+
+// compact drops the dead entries once they are the majority. It must not be called during live.
+func (h *history) compact() {
+	if h.dead*2 <= len(h.log) {
+		return
+	}
+	h.sort()
+	h.log = slices.DeleteFunc(h.log, func(e *entry) bool { return e.dead })
+	if len(h.log) < cap(h.log)/8 {
+		h.log = append([]*entry(nil), h.log...)
+	}
+	h.sorted, h.dead = len(h.log), 0
+}
+
+// live yields the live entries in a range, in order.
+func (h *history) live(first, last uint64) iter.Seq[*entry] {
+	return func(yield func(*entry) bool) {
+		h.sort()
+		for _, e := range h.log[h.search(first):] {
+			if e.seq > last || !e.dead && !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// walk yields everything that was seen in a range, in order: each live entry with its own sequence
+// number, and each run of dead writes with a nil entry.
+func (h *history) walk(first, last uint64) iter.Seq2[interval, *entry] {
+	return func(yield func(interval, *entry) bool) {
+		start := sort.Search(len(h.seen), func(i int) bool { return h.seen[i].last >= first })
+		for _, in := range h.seen[start:] {
+			next, end := max(in.first, first), min(in.last, last)
+			if next > end {
+				return
+			}
+			for e := range h.live(next, end) {
+				if next < e.seq && !yield(interval{next, e.seq - 1}, nil) || !yield(interval{e.seq, e.seq}, e) {
+					return
+				}
+				next = e.seq + 1
+			}
+			if next <= end && !yield(interval{next, end}, nil) {
+				return
+			}
+		}
+	}
+}
+
+// hash returns the hash of one write.
+func (h *history) hash(seq uint64) uint64 { return mix(mix(h.writer.ID^uint64(h.writer.Owner)) + seq) }
+
+// digest returns a hash of the writes that were seen and of the writes that are live.
+func (h *history) digest() uint64 {
+	sum := h.sum
+	for _, in := range h.seen {
+		sum += mix(h.hash(in.first) + in.last)
+	}
+	return sum
+}
+
+// mix is the finalizer of SplitMix64. Peers trust each other, so the hash need not be cryptographic.
+func mix(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}

@@ -1,0 +1,199 @@
+package replica
+
+import "time"
+
+const (
+	// Buckets is the number of groups into which writers are divided by ID. A digest has one hash per
+	// bucket, so that a pull has to describe only the writers in buckets that differ.
+	Buckets = 64
+	// pageSize is the size at which an update is cut. Other channels wait at most this long for a
+	// connection, which is 20 ms at 100 Mbit/s.
+	pageSize = 256 << 10
+	// summaryEntries is how many live entries one summary covers. It balances the size of a pull (12
+	// bytes per summary) against the response to a summary that differs (up to 3 bytes per entry).
+	summaryEntries = 256
+	// maxSummaries is the number of summaries after which a pull leaves out further buckets.
+	maxSummaries = maxRecords / 4
+)
+
+// A Digest summarizes a replica. Replicas with equal digests have the same content.
+type Digest [Buckets]uint64
+
+// Digest returns the digest of the replica, in time proportional to the number of writers.
+func (r *Replica) Digest() (d Digest) {
+	for i, b := range r.buckets {
+		for _, h := range b {
+			d[i] += h.digest()
+		}
+	}
+	return d
+}
+
+// Pull returns the request to send to a peer that has the given digest, or nil if that peer has
+// nothing to offer. If the request cannot cover all buckets, the random number selects the first.
+func (r *Replica) Pull(theirs *Digest, random uint64) *Message {
+	m, ours, summaries := &Message{Type: TypePull}, r.Digest(), 0
+	for n := range uint64(Buckets) {
+		i := (random + n) % Buckets
+		if theirs[i] == 0 || theirs[i] == ours[i] || summaries > maxSummaries {
+			continue
+		}
+		m.Buckets |= 1 << i
+		for w, h := range r.buckets[i] {
+			s := Section{w, h.summarize()}
+			m.Sections = append(m.Sections, s)
+			summaries += len(s.Records)
+		}
+	}
+	if m.Buckets == 0 {
+		return nil
+	}
+	return m
+}
+
+// summarize covers the seen writes with ranges, each with the hash of its live entries.
+func (h *history) summarize() (records []Record) {
+	size := max(summaryEntries, len(h.log)/4096)
+	for _, in := range h.seen {
+		rec, n := Record{Kind: Summary, First: in.first}, 0
+		for e := range h.live(in.first, in.last) {
+			if n == size {
+				rec.Last = e.seq - 1
+				records = append(records, rec)
+				rec, n = Record{Kind: Summary, First: e.seq}, 0
+			}
+			rec.Hash += h.hash(e.seq)
+			n++
+		}
+		rec.Last = in.last
+		records = append(records, rec)
+	}
+	return records
+}
+
+// Answer returns the next page for the sender of a pull. The writes that the sender has not seen come
+// first. Removals follow only when all of those writes fit, so that a replaced value is not removed
+// long before its replacement arrives.
+func (r *Replica) Answer(pull *Message, now time.Time, random uint64) *Message {
+	theirs := make(map[Writer][]Record, len(pull.Sections))
+	for _, s := range pull.Sections {
+		theirs[s.Writer] = s.Records
+	}
+	p := newPage(now)
+	type summary struct {
+		history *history
+		*Record
+	}
+	var summaries []summary
+	for i, bucket := range r.buckets {
+		if pull.Buckets&(1<<i) == 0 {
+			continue
+		}
+		for w, h := range bucket {
+			next, records := uint64(1), theirs[w]
+			for j := range records {
+				p.addRange(h, next, records[j].First-1)
+				next = records[j].Last + 1
+				summaries = append(summaries, summary{h, &records[j]})
+			}
+			if p.addRange(h, next, maxSeq); p.More {
+				return p.Message
+			}
+		}
+	}
+	// A summary also differs if the sender knows of more removals than we do. Starting at a random
+	// summary keeps such summaries from filling every page.
+	for n := range uint64(len(summaries)) {
+		s := summaries[(random%uint64(len(summaries))+n)%uint64(len(summaries))]
+		if p.addRemovals(s.history, s.Record); p.More {
+			break
+		}
+	}
+	return p.Message
+}
+
+// Pages returns up to limit updates with the current state of the given spans, and reports whether
+// more updates would have been needed.
+func (r *Replica) Pages(spans []Span, limit int, now time.Time) (pages []*Message, truncated bool) {
+	p := newPage(now)
+	for _, s := range spans {
+		h := r.lookup(s.Writer)
+		if h == nil {
+			continue
+		}
+		for in, e := range h.walk(s.First, s.Last) {
+			for !p.add(h, in, e) {
+				if pages = append(pages, p.Message); len(pages) == limit {
+					return pages, true
+				}
+				p = newPage(now)
+			}
+		}
+	}
+	if len(p.Sections) > 0 {
+		pages = append(pages, p.Message)
+	}
+	return pages, false
+}
+
+// A page builds an update of limited size.
+type page struct {
+	*Message
+	now  time.Time
+	size int // estimated size of the encoding
+}
+
+func newPage(now time.Time) *page { return &page{Message: &Message{Type: TypeUpdate}, now: now} }
+
+// add appends a live entry, or a run of dead writes if e is nil. If the page is full, it sets More and
+// returns false.
+func (p *page) add(h *history, in interval, e *entry) bool {
+	if p.size >= pageSize {
+		p.More = true
+		return false
+	}
+	rec := Record{Kind: Dead, First: in.first, Last: in.last}
+	p.size += 4
+	if e != nil {
+		rec.Kind, rec.Key, rec.Value, rec.Time = Value, e.key, e.value, e.time
+		if e.tombstone {
+			rec.Kind = Tombstone
+		}
+		if !e.expires.IsZero() {
+			rec.TTL = max(e.expires.Sub(p.now), 1)
+		}
+		p.size += 12 + len(e.key) + len(e.value)
+	}
+	n := len(p.Sections) - 1
+	if n < 0 || p.Sections[n].Writer != h.writer || p.Sections[n].Span().Last >= in.first {
+		p.Sections = append(p.Sections, Section{Writer: h.writer})
+		p.size += 16
+		n++
+	}
+	p.Sections[n].Records = append(p.Sections[n].Records, rec)
+	return true
+}
+
+func (p *page) addRange(h *history, first, last uint64) {
+	for in, e := range h.walk(first, last) {
+		if !p.add(h, in, e) {
+			return
+		}
+	}
+}
+
+// addRemovals appends the dead writes in the range of a summary, unless the summary matches.
+func (p *page) addRemovals(h *history, summary *Record) {
+	var sum uint64
+	for e := range h.live(summary.First, summary.Last) {
+		sum += h.hash(e.seq)
+	}
+	if sum == summary.Hash {
+		return
+	}
+	for in, e := range h.walk(summary.First, summary.Last) {
+		if e == nil && !p.add(h, in, nil) {
+			return
+		}
+	}
+}

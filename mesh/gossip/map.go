@@ -1,0 +1,267 @@
+package gossip
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/internal/lifecycle"
+	"github.com/overweave/overweave/mesh/gossip/internal/replica"
+)
+
+// MapConfig configures a [Map].
+type MapConfig struct {
+	// Bus carries the map's updates. It is required.
+	Bus Bus
+	// Channel names the map. It is required, and must be the same on all peers that share the map.
+	Channel string
+	// TombstoneTTL is how long peers remember the key and time of a local Delete. Until then, the
+	// Delete also overrides older writes that arrive from the other side of a partition. Values that
+	// the peers had already received stay deleted regardless of this setting. Zero means one hour.
+	TombstoneTTL time.Duration
+	// Now returns the wall-clock time, which is used only to order concurrent writes to a key. Nil
+	// means time.Now.
+	Now func() time.Time
+}
+
+// Map is an eventually consistent map from strings to byte slices. Every peer that joins its channel
+// holds a complete copy in memory, so reads and writes never wait for the network. A peer that
+// restarts begins with an empty map and fetches the entries from the other peers.
+//
+// A write always replaces the value that the writer could see, whatever the peers' clocks say. Among
+// concurrent writes to a key, the write with the latest timestamp wins. A peer that has seen a value
+// being deleted or replaced never accepts that value again, even from a peer that returns after a
+// long partition. There are no transactions, and writes to different keys may arrive in any order.
+//
+// Writes are broadcast immediately. Peers repair losses by comparing digests and fetching only what
+// they lack, one page at a time, so the size of a Map is not limited by [MaxMessage].
+//
+// A Map is safe for concurrent use.
+type Map struct {
+	config MapConfig
+	sender Sender
+	run    lifecycle.Run
+	wake   chan struct{} // tells Run that the earliest expiry has changed
+	outbox chan unicast
+
+	mu       sync.Mutex
+	replica  *replica.Replica
+	watchers map[*watcher]struct{}
+	repair   repair
+	stopped  chan struct{} // closed when Run returns
+}
+
+// NewMap joins a channel and returns an empty Map. Call it before running the bus, and then call
+// [Map.Run].
+func NewMap(c MapConfig) (*Map, error) {
+	switch {
+	case c.Bus == nil:
+		return nil, errors.New("gossip: MapConfig.Bus is required")
+	case c.Channel == "":
+		return nil, errors.New("gossip: MapConfig.Channel is required")
+	case c.TombstoneTTL < 0:
+		return nil, fmt.Errorf("gossip: MapConfig.TombstoneTTL %v is negative", c.TombstoneTTL)
+	}
+	c.TombstoneTTL = cmp.Or(c.TombstoneTTL, time.Hour)
+	if c.Now == nil {
+		c.Now = time.Now
+	}
+	m := &Map{
+		config: c, wake: make(chan struct{}, 1), outbox: make(chan unicast, maxOutbox),
+		watchers: map[*watcher]struct{}{}, stopped: make(chan struct{}),
+	}
+	self := c.Bus.Self()
+	m.replica = replica.New(replica.Config{
+		Self:    replica.Writer{ID: rand.Uint64(), Owner: self.Name, UID: self.UID},
+		Present: m.present, Changed: m.notify,
+	})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var err error
+	if m.sender, err = c.Bus.Join(c.Channel, mapReceiver{m}); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// present reports whether the process that owns an ephemeral writer is still a member.
+func (m *Map) present(w replica.Writer) bool {
+	member, ok := m.config.Bus.Member(w.Owner)
+	return ok && (member.UID == 0 || w.UID == 0 || member.UID == w.UID)
+}
+
+// A SetOption limits the lifetime of an entry. Options can be combined.
+type SetOption func(*setOptions)
+
+type setOptions struct {
+	ttl               time.Duration
+	hasTTL, ephemeral bool
+}
+
+// WithTTL removes the entry after d, which must be positive. Each peer measures the remaining time
+// with its own monotonic clock, so clock skew has no effect.
+func WithTTL(d time.Duration) SetOption {
+	return func(o *setOptions) { o.ttl, o.hasTTL = d, true }
+}
+
+// WhileMember ties the entry to the membership of the local peer. Other peers remove the entry when
+// this peer leaves, fails or restarts. If this peer was merely unreachable, the entries that it still
+// holds reappear when it returns.
+func WhileMember() SetOption { return func(o *setOptions) { o.ephemeral = true } }
+
+// Set stores a copy of value under key and broadcasts the change. It takes O(log n) amortized time
+// and does not wait for other peers. It fails if the key exceeds 4 KiB, if the value exceeds 1 MiB, or
+// if Run has returned.
+func (m *Map) Set(key string, value []byte, options ...SetOption) error {
+	var o setOptions
+	for _, option := range options {
+		option(&o)
+	}
+	switch {
+	case len(value) > replica.MaxValue:
+		return fmt.Errorf("gossip: set %.64q: value of %d bytes exceeds the limit of %d", key, len(value), replica.MaxValue)
+	case o.hasTTL && o.ttl <= 0:
+		return fmt.Errorf("gossip: set %.64q: TTL %v is not positive", key, o.ttl)
+	}
+	return m.write("set", replica.Record{Kind: replica.Value, Key: key, Value: string(value), TTL: o.ttl}, o.ephemeral)
+}
+
+// Delete removes key on all peers. The key does not have to exist. Delete fails if the key exceeds
+// 4 KiB or if Run has returned.
+func (m *Map) Delete(key string) error {
+	return m.write("delete", replica.Record{Kind: replica.Tombstone, Key: key, TTL: m.config.TombstoneTTL}, false)
+}
+
+func (m *Map) write(op string, r replica.Record, ephemeral bool) error {
+	if len(r.Key) > replica.MaxKey {
+		return fmt.Errorf("gossip: %s %.64q: key of %d bytes exceeds the limit of %d", op, r.Key, len(r.Key), replica.MaxKey)
+	}
+	select {
+	case <-m.stopped:
+		return fmt.Errorf("gossip: %s %.64q: the map has stopped", op, r.Key)
+	default:
+	}
+	r.Time = uint64(max(m.config.Now().UnixMicro(), 0))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	span := m.replica.Write(r, ephemeral, time.Now())
+	if r.TTL > 0 {
+		signal(m.wake)
+	}
+	m.sender.Broadcast(mapUpdate{m, []replica.Span{span}})
+	return nil
+}
+
+// Get returns a copy of the value stored under key, and reports whether the key exists.
+func (m *Map) Get(key string) (value []byte, ok bool) {
+	m.mu.Lock()
+	m.replica.Expire(time.Now())
+	v, ok := m.replica.Get(key)
+	m.mu.Unlock()
+	if !ok {
+		return nil, false
+	}
+	return []byte(v), true
+}
+
+// All returns an iterator over a snapshot of the map, sorted by key. The snapshot is taken when the
+// iteration starts. The loop body may call any method of the Map, and may keep the values.
+func (m *Map) All() iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		m.mu.Lock()
+		m.replica.Expire(time.Now())
+		items := m.snapshot()
+		m.mu.Unlock()
+		for _, it := range sortItems(items) {
+			if !yield(it.key, []byte(it.value)) {
+				return
+			}
+		}
+	}
+}
+
+// item is the state of a key in a snapshot.
+type item struct {
+	key, value string
+	exists     bool
+}
+
+// snapshot returns all entries in no particular order. The caller holds mu.
+func (m *Map) snapshot() []item {
+	items := make([]item, 0, m.replica.Len())
+	for key, value := range m.replica.All() {
+		items = append(items, item{key, value, true})
+	}
+	return items
+}
+
+func sortItems(items []item) []item {
+	slices.SortFunc(items, func(a, b item) int { return cmp.Compare(a.key, b.key) })
+	return items
+}
+
+// Run expires entries and synchronizes the map with other peers until ctx is done, and then returns
+// nil. It may be called only once. The map can still be read afterwards.
+func (m *Map) Run(ctx context.Context) error {
+	if err := m.run.Begin(); err != nil {
+		return fmt.Errorf("gossip: map %s: %w", m.config.Channel, err)
+	}
+	defer close(m.stopped)
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	sending.Go(func() { m.sendUnicasts(ctx) })
+	ticker, expiry := time.NewTicker(repairInterval), time.NewTimer(math.MaxInt64)
+	defer ticker.Stop()
+	defer expiry.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+			m.tick()
+		case <-expiry.C:
+		case <-m.wake:
+		}
+		m.mu.Lock()
+		next := m.replica.Expire(time.Now())
+		m.mu.Unlock()
+		if !next.IsZero() {
+			expiry.Reset(time.Until(next))
+		}
+	}
+}
+
+// MapStatus is a snapshot of the size and the counters of a [Map].
+type MapStatus struct {
+	Keys       int `json:"keys"`
+	Tombstones int `json:"tombstones"`
+	Writers    int `json:"writers"` // runs of peers whose writes are tracked
+
+	Pulls       uint64 `json:"pulls"`        // requests for missing writes
+	PulledBytes uint64 `json:"pulled_bytes"` // size of the responses
+	Timeouts    uint64 `json:"timeouts"`     // requests that got no response in time
+	Malformed   uint64 `json:"malformed"`    // messages that could not be decoded
+}
+
+// Status returns a snapshot of the map's size and counters.
+func (m *Map) Status() MapStatus {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.repair.counters
+	s.Keys, s.Tombstones, s.Writers = m.replica.Len(), m.replica.Tombstones(), m.replica.Writers()
+	return s
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,274 @@
+package gossip
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/gossip/internal/replica"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// repairInterval limits how often a Map gossips its digest in addition to the bus's anti-entropy.
+	// It is also how soon the restart of a peer is noticed, for which the bus has no callback.
+	repairInterval = time.Second
+	// pullTimeout allows for one page at 700 kbit/s. A later response is still merged.
+	pullTimeout = 3 * time.Second
+	// pullAttempts is how often a peer is asked before the Map waits for that peer's next digest.
+	pullAttempts = 3
+	// maxSources and maxOutbox bound the peers waiting to be pulled from, and the unsent unicasts.
+	// Anything beyond is dropped, and repeated in the next round of anti-entropy.
+	maxSources = 16
+	maxOutbox  = 64
+	// broadcastPages bounds one broadcast. Peers pull the rest of a larger burst at their own pace.
+	broadcastPages = 8
+)
+
+// repair is the state of a Map's anti-entropy, which docs/protocol/gossip-map.md specifies. A Map
+// pulls from one peer at a time, so that it does not fetch the same writes from several peers.
+type repair struct {
+	announce bool      // gossip the digest at the next tick
+	sources  []source  // peers whose digests differed from ours, oldest first
+	current  source    // the peer that is being pulled from
+	deadline time.Time // for the response; zero if no pull is outstanding
+	counters MapStatus
+}
+
+type source struct {
+	name     peer.Name
+	digest   replica.Digest
+	attempts int
+}
+
+type unicast struct {
+	to  peer.Name
+	msg []byte
+}
+
+// send queues a unicast, because Sender.Unicast may block.
+func (m *Map) send(to peer.Name, msg *replica.Message) {
+	select {
+	case m.outbox <- unicast{to, msg.Encode()}:
+	default:
+	}
+}
+
+func (m *Map) sendUnicasts(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case u := <-m.outbox:
+			sendCtx, cancel := context.WithTimeout(ctx, pullTimeout)
+			_ = m.sender.Unicast(sendCtx, u.to, u.msg) // the peer that pulls times out and retries
+			cancel()
+		}
+	}
+}
+
+func (m *Map) tick() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.replica.DropAbsent()
+	r := &m.repair
+	if !r.deadline.IsZero() && !time.Now().Before(r.deadline) {
+		r.deadline = time.Time{}
+		r.counters.Timeouts++
+		if r.current.attempts++; r.current.attempts < pullAttempts {
+			r.enqueue(r.current)
+		}
+		m.pullNext()
+	}
+	if r.announce {
+		r.announce = false
+		m.sender.Gossip(mapDigest{m})
+	}
+}
+
+// enqueue adds a peer to pull from, unless that peer is waiting already.
+func (r *repair) enqueue(s source) {
+	if len(r.sources) < maxSources && !slices.ContainsFunc(r.sources, func(have source) bool { return have.name == s.name }) {
+		r.sources = append(r.sources, s)
+	}
+}
+
+// pullNext starts a pull unless one is outstanding. The caller holds mu.
+func (m *Map) pullNext() {
+	r := &m.repair
+	for r.deadline.IsZero() && len(r.sources) > 0 {
+		r.current, r.sources = r.sources[0], r.sources[1:]
+		if pull := m.replica.Pull(&r.current.digest, rand.Uint64()); pull != nil {
+			r.deadline = time.Now().Add(pullTimeout)
+			r.counters.Pulls++
+			m.send(r.current.name, pull)
+		}
+	}
+}
+
+// compare schedules a pull if a peer's digest differs from ours, and reports whether it does. The
+// caller holds mu.
+func (m *Map) compare(from peer.Name, digest replica.Digest) bool {
+	r := &m.repair
+	r.sources = slices.DeleteFunc(r.sources, func(s source) bool { return s.name == from })
+	if digest == m.replica.Digest() {
+		return false
+	}
+	r.enqueue(source{name: from, digest: digest})
+	m.pullNext()
+	return true
+}
+
+// mergePage merges the response to a pull and requests the next page. The caller holds mu.
+func (m *Map) mergePage(from peer.Name, page *replica.Message) {
+	r := &m.repair
+	progress := m.replica.Merge(page.Sections, time.Now())
+	signal(m.wake)
+	r.announce = r.announce || progress // our neighbours probably lack the same writes
+	if r.deadline.IsZero() || from != r.current.name {
+		return
+	}
+	r.deadline = time.Time{}
+	if page.More && progress {
+		r.sources = slices.Insert(r.sources, 0, source{name: from, digest: r.current.digest})
+	}
+	m.pullNext()
+}
+
+// digestMessage returns the local digest. The caller holds mu.
+func (m *Map) digestMessage() *replica.Message {
+	// Peers that only relay the channel drop gossip that they have seen before, hence the nonce.
+	return &replica.Message{Type: replica.TypeDigest, From: m.config.Bus.Self().Name, Nonce: rand.Uint64(), Digest: m.replica.Digest()}
+}
+
+// mapReceiver has the methods for the bus, so that they are not public methods of Map.
+type mapReceiver struct{ m *Map }
+
+// handle decodes a message and calls f with the Map locked.
+func (r mapReceiver) handle(b []byte, f func(*replica.Message)) error {
+	msg, err := replica.Decode(b)
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	if err != nil {
+		r.m.repair.counters.Malformed++
+		return fmt.Errorf("gossip: map %s: %w", r.m.config.Channel, err)
+	}
+	r.m.replica.Expire(time.Now())
+	f(msg)
+	return nil
+}
+
+func (r mapReceiver) OnUnicast(from peer.Name, b []byte) error {
+	m := r.m
+	return r.handle(b, func(msg *replica.Message) {
+		switch msg.Type {
+		case replica.TypeDigest:
+			m.compare(from, msg.Digest)
+		case replica.TypePull:
+			if len(m.outbox) < maxOutbox {
+				m.send(from, m.replica.Answer(msg, time.Now(), rand.Uint64()))
+			}
+		case replica.TypeUpdate:
+			m.repair.counters.PulledBytes += uint64(len(b))
+			m.mergePage(from, msg)
+		}
+	})
+}
+
+func (r mapReceiver) OnBroadcast(_ peer.Name, b []byte) (forward Data, err error) {
+	m := r.m
+	err = r.handle(b, func(msg *replica.Message) {
+		if msg.Type != replica.TypeUpdate {
+			return
+		}
+		m.replica.Merge(msg.Sections, time.Now())
+		signal(m.wake)
+		var spans []replica.Span
+		for _, s := range msg.Sections {
+			spans = addSpan(spans, s.Span())
+			m.repair.announce = m.repair.announce || !m.replica.Complete(s.Writer)
+		}
+		forward = mapUpdate{m, spans}
+	})
+	return forward, err
+}
+
+func (r mapReceiver) OnGossip(b []byte) (Data, error) {
+	m := r.m
+	return nil, r.handle(b, func(msg *replica.Message) {
+		if msg.Type == replica.TypeDigest && msg.From != m.config.Bus.Self().Name && m.compare(msg.From, msg.Digest) {
+			m.send(msg.From, m.digestMessage()) // so that the sender pulls from us as well
+		}
+	})
+}
+
+// OnPeerJoined announces the digest, because the digest that the bus sends over a new connection can
+// arrive before there is a route for the response.
+func (r mapReceiver) OnPeerJoined(peer.Name) {
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	r.m.repair.announce = true
+}
+
+func (r mapReceiver) OnPeerGone(name peer.Name) {
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	r.m.replica.DropAbsent()
+	r.m.repair.sources = slices.DeleteFunc(r.m.repair.sources, func(s source) bool { return s.name == name })
+}
+
+func (r mapReceiver) State() Data { return mapDigest(r) }
+
+// mapDigest is the digest of a Map at the time of encoding.
+type mapDigest struct{ m *Map }
+
+func (d mapDigest) Merge(Data) Data { return d }
+
+func (d mapDigest) Encode() [][]byte {
+	d.m.mu.Lock()
+	defer d.m.mu.Unlock()
+	return [][]byte{d.m.digestMessage().Encode()}
+}
+
+// mapUpdate is a pending broadcast. It holds only sequence numbers and reads the entries when it is
+// encoded, so a stalled connection costs constant time and memory however much is written.
+type mapUpdate struct {
+	m     *Map
+	spans []replica.Span
+}
+
+func (u mapUpdate) Merge(other Data) Data {
+	o, _ := other.(mapUpdate)
+	spans := slices.Clone(u.spans)
+	for _, s := range o.spans {
+		spans = addSpan(spans, s)
+	}
+	return mapUpdate{u.m, spans}
+}
+
+// maxSpans bounds a pending broadcast. A peer has two writers, or four around a restart.
+const maxSpans = 8
+
+// addSpan widens the span that has the same writer as s, or appends s.
+func addSpan(spans []replica.Span, s replica.Span) []replica.Span {
+	for i := range spans {
+		if have := &spans[i]; have.Writer == s.Writer {
+			have.First, have.Last = min(have.First, s.First), max(have.Last, s.Last)
+			return spans
+		}
+	}
+	return append(spans[max(len(spans)+1-maxSpans, 0):], s)
+}
+
+func (u mapUpdate) Encode() (messages [][]byte) {
+	u.m.mu.Lock()
+	pages, truncated := u.m.replica.Pages(u.spans, broadcastPages, time.Now())
+	u.m.repair.announce = u.m.repair.announce || truncated
+	u.m.mu.Unlock()
+	for _, p := range pages {
+		messages = append(messages, p.Encode())
+	}
+	return messages
+}
