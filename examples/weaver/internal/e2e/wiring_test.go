@@ -129,7 +129,7 @@ func TestRangeInUse(t *testing.T) {
 		_, err := device.AddAddress("eth0", netip.MustParsePrefix("10.50.1.1/24"))
 		return err
 	}))
-	second.fails("the range 10.50.0.0/17 overlaps with a route of this host", "--ipalloc-range", "10.50.0.0/17")
+	second.fails("range 10.50.0.0/17 overlaps with a route of this host", "--ipalloc-range", "10.50.0.0/17")
 	end(t, second.start("--ipalloc-range", "10.50.0.0/16"), syscall.SIGTERM) // after a reboot
 }
 
