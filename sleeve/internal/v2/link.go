@@ -78,7 +78,7 @@ func (l *Link) Confirm() {
 func (l *Link) TakesSegments() bool { return true }
 
 // Probe implements [overlay.ProbedLink].
-func (l *Link) Probe() { l.input(func(m *machine, now time.Time) { m.live.Verify(now) }) }
+func (l *Link) Probe() { l.input((*machine).takeOver) }
 
 // Control implements [overlay.Link]. The only control message is the hello (section 2); the first one counts.
 func (l *Link) Control(tag byte, payload []byte) {

@@ -50,6 +50,7 @@ type machine struct {
 	served      demand    // handled since the caller last looked
 	alternative bool      // set by the caller: frames have another way to the peer
 	maintained  time.Time // when maintain last did its work
+	takingOver  bool      // a better overlay has failed, and this link has not answered since
 	askedHome   time.Time
 
 	seq         uint64 // of the last ping

@@ -165,3 +165,24 @@ func TestRekeyByVolume(t *testing.T) {
 	m.receivePong(now, m.seq, pingLen)
 	require.True(t, rekeyed())
 }
+
+// When the kernel tunnel has failed with an uplink, sleeve2 does not wait for a second whole burst.
+func TestTakeOverMovesQuickly(t *testing.T) {
+	m := newMachine(overlay.Params{Outbound: true, RemoteAddr: linktest.AddrA, FastFailover: true}, netip.Addr{}, 100)
+	m.paths.announced = []netip.AddrPort{linktest.AddrB}
+	start := time.Unix(1, 0)
+	m.confirm(start)
+	m.receiveHello(start)
+	m.receivePong(start, m.seq, pingLen)
+	m.take(nil)
+	m.takeOver(start)
+	for now := start; m.paths.current.remote != linktest.AddrB; now = now.Add(10 * time.Millisecond) {
+		require.Less(t, now.Sub(start), 150*time.Millisecond)
+		m.tick(now)
+		for _, a := range m.take(nil) {
+			if a.kind == sendPing && a.path.remote == linktest.AddrB {
+				m.receivePong(now, a.seq, pingLen)
+			}
+		}
+	}
+}

@@ -42,7 +42,11 @@ type sentPing struct {
 
 // tickLiveness probes the paths of an established link (section 5.1).
 func (m *machine) tickLiveness(now time.Time) {
-	if m.paths.move(m.live.Unanswered() >= m.live.Burst) {
+	tryFrom, moveFrom := candidatesAfter, m.live.Burst
+	if m.takingOver { // the failed overlay has already sent a burst over the same addresses
+		tryFrom, moveFrom = 1, candidatesAfter
+	}
+	if m.paths.move(m.live.Unanswered() >= moveFrom) {
 		m.moved(now)
 	}
 	if m.demand&sentFrames != 0 {
@@ -59,13 +63,20 @@ func (m *machine) tickLiveness(now time.Time) {
 	}
 	m.sendPing(now)
 	m.serve(sentFrames)
-	switch unanswered := m.live.Unanswered(); {
-	case unanswered == 1 && m.live.Up():
+	if m.live.Unanswered() == 1 && m.live.Up() {
 		m.maintain(now)
-	case m.fast && unanswered >= candidatesAfter:
+	}
+	if m.fast && m.live.Unanswered() >= tryFrom {
 		m.do(action{kind: queryUplinks})
 		m.paths.round(m.seq, func(seq uint64, path endpoints) { m.do(action{kind: sendPing, seq: seq, path: path}) })
 	}
+}
+
+// takeOver tests the link because a better overlay has failed. The cause may be a smaller path MTU, so
+// that is verified too.
+func (m *machine) takeOver(now time.Time) {
+	m.takingOver, m.maintained = true, time.Time{}
+	m.live.Verify(now)
 }
 
 // sendPing sends a short ping over the current path.
@@ -114,6 +125,7 @@ func (m *machine) sourceRefused(now time.Time, source netip.Addr) {
 
 // answer records that the current path has answered. rtt is zero if it is unknown.
 func (m *machine) answer(now time.Time, rtt time.Duration) {
+	m.takingOver = false
 	if !m.live.Answered(now, rtt, m.fast && m.alternative) {
 		if m.live.HeldDown() {
 			m.err = errHeldDown
