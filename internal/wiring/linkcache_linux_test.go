@@ -1,0 +1,58 @@
+package wiring
+
+import (
+	"fmt"
+	"log/slog"
+	"os/exec"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+func TestMain(m *testing.M) { labtest.Main(m) }
+
+// TestLinkCache checks that the cache equals a fresh listing immediately after each kind of change,
+// and that it is reused while nothing changes.
+func TestLinkCache(t *testing.T) {
+	ip := labtest.RequireTool(t, "ip", "iproute2")
+	host, err := labtest.New(t).Host("host")
+	require.NoError(t, err)
+	container, err := host.Container("container")
+	require.NoError(t, err)
+	var flood []string // more notifications than the socket holds
+	for i := range 500 {
+		flood = append(flood, fmt.Sprint("link set br0 mtu ", 1000+i))
+	}
+	require.NoError(t, host.Do(func() error {
+		var cache linkCache
+		defer cache.start(slog.New(slog.DiscardHandler))()
+		for _, commands := range []string{
+			"link add br0 type bridge",
+			"link add v1 type veth peer name v2",
+			"link set v1 master br0",
+			"link set v1 name v3\nlink set v2 name v1\nlink set v3 name v2", // swaps the names
+			"link set v1 netns " + container.Path(),
+			strings.Join(flood, "\n") + "\nlink add br1 type bridge",
+			"link del br0",
+			"link del v2",
+		} {
+			cmd := exec.Command(ip, "-batch", "-")
+			cmd.Stdin = strings.NewReader(commands + "\n")
+			out, err := cmd.CombinedOutput()
+			require.NoError(t, err, "%s", out)
+			want, err := ReadLinks()
+			require.NoError(t, err)
+			got, err := cache.get()
+			require.NoError(t, err)
+			require.Equal(t, want, got, "after %.40s", commands)
+		}
+		first, _ := cache.get()
+		second, _ := cache.get()
+		require.Equal(t, reflect.ValueOf(first.ByName).Pointer(), reflect.ValueOf(second.ByName).Pointer())
+		return nil
+	}))
+}
