@@ -49,14 +49,15 @@ type core struct {
 	formerSeen  time.Time         // when a ring first had tokens of a previous run of ours, of which nothing is stored
 	merged      bool              // a ring of another peer was, in this run
 
-	liveness   *liveness.Tracker
-	reclaimer  reclaim.Reclaimer
-	lost       []Holding   // allocations that were not ours any more after an absence
-	collection *collection // rings for a takeover by the operator
-	merger     conflict.Merger
-	holdDown   conflict.HoldDown
-	duplicate  conflict.DuplicateName
-	faults     map[peer.Name]fault // rings that could not be merged, by sender
+	liveness    *liveness.Tracker
+	reclaimer   reclaim.Reclaimer
+	lost        []Holding   // allocations that were not ours any more after an absence
+	awaitOwners int         // ticks for which Verify still waits for unreachable range owners
+	collection  *collection // rings for a takeover by the operator
+	merger      conflict.Merger
+	holdDown    conflict.HoldDown
+	duplicate   conflict.DuplicateName
+	faults      map[peer.Name]fault // rings that could not be merged, by sender
 
 	announced uint64 // counts changes of what other peers are to hear besides the ring and the nicknames
 	nearLimit bool   // it was logged that versions are used up

@@ -63,6 +63,7 @@ func (c *core) tick(now time.Time) {
 		c.log.Info("duplicate peer name no longer detected")
 	}
 	c.holdDown.Expire(now)
+	c.awaitOwners = max(c.awaitOwners-1, 0)
 	if !c.confirmBy.IsZero() && !now.Before(c.confirmBy) {
 		c.unconfirmed = false
 	}
@@ -123,7 +124,11 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 		c.hearVote(from, s, now)
 	}
 	c.pursueMerge(now) // the sender may have announced that it changes over, too
-	if c.ring != ringBefore || (c.blocked(blocksUse) != 0) != blockedBefore || !slices.Equal(c.usable, usableBefore) {
+	ownChanged := (c.blocked(blocksUse) != 0) != blockedBefore || !slices.Equal(c.usable, usableBefore)
+	if ownChanged {
+		c.awaitOwners = awaitOwnerTicks
+	}
+	if ownChanged || c.ring != ringBefore {
 		c.retry(now)
 		c.requestOwnership(now)
 	}

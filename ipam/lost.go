@@ -14,6 +14,10 @@ import (
 // address away from a running container, so the owner has to ask: with Verify before it starts to
 // use a stored address, and with WaitLost while it is using the address.
 
+// awaitOwnerTicks is how long Verify waits for the new owner of a range to become reachable. On a new
+// connection, the ring can arrive before the topology, so an owner may only seem to be down.
+const awaitOwnerTicks = 3
+
 // Verify checks the owner's addresses against the other peers, frees the addresses that another
 // peer is using, and returns them. Call Verify before putting a stored address back into use, for
 // example after a reboot: [Allocator.Allocate] and [Allocator.Claim] do not check an address that
@@ -22,8 +26,8 @@ import (
 // Verify normally returns immediately. After a restart, it blocks until another peer has confirmed
 // the ring, or for five to ten seconds if no peer is reachable. If the local ranges have been taken
 // over, it also waits for their new owner to respond. After a long absence it waits for a majority,
-// as Allocate does. An address whose new owner is unreachable counts as safe; [Allocator.WaitLost]
-// reports it later if it is not.
+// as Allocate does. If the new owner stays unreachable for about 15 seconds, the address counts as
+// safe; [Allocator.WaitLost] reports it later if it is not.
 func (a *Allocator) Verify(ctx context.Context, owner string) (lost []netip.Prefix, err error) {
 	if err := a.watch(ctx, owner, (*core).isVerified); err != nil {
 		return nil, fmt.Errorf("ipam: verify the addresses of %s: %w", owner, err)
@@ -90,7 +94,7 @@ func (c *core) isVerified(owner string) bool {
 		if !c.universe.Contains(a) || c.isDuplicate(a) {
 			return false
 		}
-		return c.unconfirmed || c.hasRing() && !c.isUsable(a) && c.members.Reachable(c.authority(a))
+		return c.unconfirmed || c.hasRing() && !c.isUsable(a) && (c.awaitOwners > 0 || c.members.Reachable(c.authority(a)))
 	}
 	return len(c.unverified.of(owner)) == 0 && !slices.ContainsFunc(c.allocated.of(owner), undecided) &&
 		!slices.ContainsFunc(c.waiting.claims, func(w *waiter) bool { return w.adopted && w.owner == owner })

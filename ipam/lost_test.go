@@ -71,6 +71,44 @@ func TestReturnedHostVerifies(t *testing.T) {
 	}
 }
 
+// TestRingBeforeTopology checks that Verify waits for the new owner of a range if the ring arrives
+// before that peer appears in the mesh, but not for ever.
+func TestRingBeforeTopology(t *testing.T) {
+	for _, appears := range []bool{true, false} {
+		inWorld(t, "10.32.0.0/16", gossiptest.Config{}, func(t *testing.T, w *world) {
+			config := seed(1, 2, 3)
+			other, _, n := w.start(1, config), w.start(2, config), w.start(3, config)
+			addr := w.allocate(n, "web")
+			w.pass(time.Minute)
+			w.kill(name(3))
+			w.pass(time.Minute)
+			_, err := other.TakeOver(w.within(time.Minute), name(3))
+			require.NoError(t, err)
+			require.NoError(t, other.Claim(w.within(time.Minute), "x", addr))
+			w.pass(time.Minute)
+			w.kill(name(1))
+
+			n = w.start(3, config)
+			lost, ctx := make(chan []netip.Prefix, 1), w.within(time.Minute)
+			go func() {
+				list, err := n.Verify(ctx, "web")
+				if err != nil {
+					t.Error(err)
+				}
+				lost <- list
+			}()
+			w.pass(time.Second)
+			require.False(t, n.Status().Suspect, "the ring has arrived")
+			if appears {
+				w.start(1, config)
+				require.Equal(t, []netip.Prefix{addr}, <-lost)
+			} else {
+				require.Empty(t, <-lost)
+			}
+		})
+	}
+}
+
 // TestWaitLost checks that the owner of an address learns promptly after a partition that another
 // peer is using the address too, and that other owners are not disturbed.
 func TestWaitLost(t *testing.T) {
