@@ -1,6 +1,7 @@
 package ipam
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,7 +86,7 @@ func New(c Config) (*Allocator, error) {
 	a.published.Store(a.core.snapshot(nil))
 	a.core.bootstrapSeeds(a.now())
 	a.core.adopt(c.Adopt)
-	if a.sender, err = c.Bus.Join(channel, receiver{a}); err != nil {
+	if a.sender, err = c.Bus.Join(cmp.Or(c.Channel, channel), receiver{a}); err != nil {
 		return nil, fmt.Errorf("ipam: %w", err)
 	}
 	a.reportRun = func(err error) { a.core.log.Warn("allocator is not running", "err", err) }

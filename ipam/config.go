@@ -50,9 +50,12 @@ const (
 
 // Config configures an allocator.
 type Config struct {
-	// Bus carries the allocator's gossip and tracks the peers. It is required. New joins [Channel],
-	// or [Channel6] for IPv6.
+	// Bus carries the allocator's gossip and tracks the peers. It is required.
 	Bus gossip.Bus
+	// Channel is the gossip channel that New joins. Empty means [Channel], or [Channel6] for IPv6.
+	// To run several pools on one bus, give each pool its own channel and its own Store, and use the
+	// same channel name on every peer. Weave Net peers take part only in the default IPv4 pool.
+	Channel string
 	// Universe is the prefix that the peers divide among themselves. It is required and must be the
 	// same on every peer. It must contain at least 4 addresses, have no host bits set, and exclude
 	// the highest address of its family.
