@@ -1,8 +1,8 @@
 // Package odptest provides a fake kernel for tests of programs that use package odp. It implements the netlink protocol, keeps
 // datapaths, vports and flows in memory, and can inject errors and losses. It runs on any operating system, without privileges.
 //
-// The fake does not apply flows to packets. A test calls [Kernel.Miss] to cause an upcall, and examines the packets returned by
-// [Kernel.Executed]. A [Network] connects the tunnels of several kernels.
+// To test your flows, pass a frame to [Kernel.Inject] and examine what comes out. To test an upcall handler, call
+// [Kernel.Miss] and examine [Kernel.Executed]. A [Network] connects the tunnels of several kernels.
 //
 //	k := odptest.New()
 //	c, err := odp.Open(ctx, odp.Config{Dial: k.Dial})
@@ -35,6 +35,7 @@ const (
 	cmdSet
 
 	cmdMiss    = 1
+	cmdAction  = 2
 	cmdExecute = 3
 )
 
@@ -74,6 +75,7 @@ type datapath struct {
 	ports    map[uint32]*vport
 	flows    map[string]*flow
 	order    []string
+	hit      uint64
 	missed   uint64
 	lost     uint64
 }

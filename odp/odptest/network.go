@@ -11,7 +11,7 @@ import (
 // Network connects the tunnels of several kernels. It delivers a packet sent to a tunnel port to the kernel with the tunnel's
 // destination address, at the port with the same type and UDP port. It loses no packets. Its methods are safe for concurrent use.
 //
-// Kernels do not apply flows: every delivered packet causes an upcall.
+// Every delivered packet causes an upcall. Only [Kernel.Inject] applies flows.
 type Network struct {
 	mu    sync.Mutex
 	hosts map[netip.Addr]*Kernel

@@ -63,7 +63,7 @@ func (k *Kernel) datapath(r request) (out [][]byte, errno syscall.Errno) {
 func (d *datapath) append(m *nla.Encoder) {
 	m.String(1, d.name)
 	stats := m.Begin(3)
-	for _, v := range []uint64{0, d.missed, d.lost, uint64(len(d.flows))} {
+	for _, v := range []uint64{d.hit, d.missed, d.lost, uint64(len(d.flows))} {
 		m.B = binary.NativeEndian.AppendUint64(m.B, v)
 	}
 	m.End(stats)
