@@ -15,6 +15,8 @@
 // and MLD. Its sockets implement the interfaces of package net and return the same errors. It
 // accepts only IP addresses, so the caller must resolve host names.
 //
+// A Port that is opened inside a bubble of testing/synctest runs on the bubble's clock.
+//
 // # Offloads
 //
 // TCP GSO frames pass between the stack and the switch without being segmented, as they would

@@ -66,6 +66,7 @@ type Port struct {
 	mtu   int
 	stack *stack.Stack
 	link  *link
+	pacer *pacer // nil except under testing/synctest
 
 	// of the reader
 	batch []*stack.PacketBuffer
@@ -96,7 +97,7 @@ func Open(c Config) (*Port, error) {
 		return nil, fmt.Errorf("netstack: %w", err)
 	}
 	p := &Port{name: c.Name, mac: c.MAC, mtu: c.MTU, link: newLink(c.MAC, c.MTU), cut: overlay.Ended(), closed: make(chan struct{})}
-	p.stack = stack.New(stack.Options{
+	options := stack.Options{
 		NetworkProtocols: []stack.NetworkProtocolFactory{
 			withICMPFilter(ipv4.NewProtocolWithOptions(ipv4.Options{IGMP: ipv4.IGMPOptions{Enabled: true}})),
 			withICMPFilter(ipv6.NewProtocolWithOptions(ipv6.Options{MLD: ipv6.MLDOptions{Enabled: true}})),
@@ -105,7 +106,12 @@ func Open(c Config) (*Port, error) {
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocol, udp.NewProtocol, icmp.NewProtocol4, icmp.NewProtocol6},
 		HandleLocal:        true,
 		NUDConfigs:         resolution(),
-	})
+	}
+	if inBubble() {
+		p.stack, p.pacer = newPacedStack(options)
+	} else {
+		p.stack = stack.New(options)
+	}
 	if err := p.configure(c); err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
@@ -188,6 +194,9 @@ func (p *Port) MTU() int { return p.mtu }
 func (p *Port) Close() error {
 	p.closing.Do(func() {
 		close(p.closed)
+		if p.pacer != nil {
+			p.pacer.close()
+		}
 		p.stack.Close()
 		p.link.close()
 		p.stack.Wait()
