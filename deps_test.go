@@ -52,6 +52,7 @@ mesh/internal/identity   | mesh/peer mesh/internal/reason                 | -   
 mesh/internal/admit      | mesh/internal/loop mesh/internal/transport     | mesh/internal/loop -                                   | limits on inbound connections
 mesh/internal/dial       | mesh/peer mesh/internal/loop mesh/internal/reason mesh/internal/topology | -                                   | what to dial and when
 mesh/internal/plumtree   | mesh/peer internal/ratelimit mesh/internal/loop mesh/internal/sendq mesh/internal/topology mesh/internal/wire | -                                   | spreads topology through send queues, without sockets
+mesh/metrics             | -                                              | -                                   | reads any status by reflection, so it depends on no engine and no client library
 mesh/meshtest            | mesh                                           | -                                   | a network in memory for the engine
 
 ipam                     | mesh/gossip mesh/peer ipam/internal/... internal/boltfile internal/lifecycle | go.etcd.io/bbolt golang.org/x/sync  | runs over any bus of gossip, so not mesh; on any system, so no system calls
@@ -71,7 +72,9 @@ sleeve/internal/linktest | mesh/overlay mesh/peer sleeve/internal/udp     | gith
 sleeve/sleevetest        | sleeve                                         | -                                   | a network in memory for sleeve
 sleeve/port              | mesh/overlay internal/checksum internal/mmsg   | github.com/vishvananda/netlink golang.org/x/sys | devices of the host, for any overlay
 sleeve/port/netstack     | mesh/overlay internal/checksum                 | gvisor.dev/gvisor                   | a TCP/IP stack for any overlay; apart from sleeve/port, which does not need that module
-sleeve/station           | mesh mesh/gossip mesh/overlay mesh/peer ipam dns sleeve sleeve/port/netstack internal/textfile | golang.org/x/sync | composes what a program needs to join a network by itself
+sleeve/station           | mesh mesh/gossip mesh/overlay mesh/peer ipam dns sleeve sleeve/port/netstack sleeve/station/internal/simulated internal/textfile | golang.org/x/sync | composes what a program needs to join a network by itself
+sleeve/station/internal/simulated | mesh sleeve                           | -                                   | the seam between station and its simulation
+sleeve/station/stationtest | mesh mesh/meshtest sleeve sleeve/sleevetest sleeve/station sleeve/station/internal/simulated | - | stations on a network in memory
 fastdp                   | mesh/overlay mesh/peer odp fastdp/internal/... internal/cowmap | -                   | an overlay: the mesh knows only the contract
 fastdp/internal/driver   | mesh/overlay mesh/peer odp fastdp/internal/flowtable fastdp/internal/link fastdp/internal/quota fastdp/internal/translate | - | runs a datapath; it does not know the protocols of links
 fastdp/internal/translate | mesh/overlay mesh/peer odp fastdp/internal/quota internal/cowmap | -                  | the flow compiler is pure: it has no kernel and no clock
@@ -117,7 +120,7 @@ examples/...             | all                                            | all 
 `
 
 // programs may import mesh, and so may station, which composes one. No other library may, since components meet it at the contracts.
-var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "internal/apitest", "internal/failovertest", "internal/bench", "examples/..."}
+var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/bench", "examples/..."}
 
 // features are the optional parts of the daemon. Only the packages in assemblers may import them, so that the daemon's core and its parts
 // do not depend on a feature, and no feature depends on another.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/sleeve/station/internal/simulated"
 )
 
 // DefaultNetwork is the default address range. It matches the default of weaver and Weave Net.
@@ -45,6 +46,8 @@ type Config struct {
 	MTU int
 	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
+
+	host *simulated.Host // set by Join for package stationtest
 }
 
 // withDefaults checks c and fills in what is zero.

@@ -38,7 +38,7 @@ func requireFails(t *testing.T, ctx context.Context, c Config, want error) error
 	n, err := Join(ctx, c)
 	require.ErrorIs(t, err, want)
 	require.Nil(t, n)
-	s, again := listenOn(c.Listen)
+	s, again := new(Config).listenOn(c.Listen)
 	require.NoError(t, again)
 	require.NoError(t, s.Close())
 	t.Log(err)

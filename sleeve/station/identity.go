@@ -9,12 +9,14 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/overweave/overweave/internal/textfile"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
+	"github.com/overweave/overweave/sleeve/station/internal/simulated"
 )
 
 const (
@@ -26,7 +28,7 @@ const (
 // sockets are where other peers connect to. Both have the same port number.
 type sockets struct {
 	tcp net.Listener
-	udp *sleeve.Socket
+	udp sleeve.Conn
 }
 
 func (s *sockets) Close() error {
@@ -37,19 +39,22 @@ func (s *sockets) Close() error {
 func (c *Config) listen() (*sockets, error) {
 	switch {
 	case c.Listen != "":
-		return listenOn(c.Listen)
+		return c.listenOn(c.Listen)
 	case len(c.Peers) == 0:
-		return listenOn(fmt.Sprintf(":%d", mesh.DefaultPort))
+		return c.listenOn(fmt.Sprintf(":%d", mesh.DefaultPort))
 	}
 	for port := firstPort; port <= lastPort; port++ {
-		if s, err := listenOn(fmt.Sprintf(":%d", port)); err == nil {
+		if s, err := c.listenOn(fmt.Sprintf(":%d", port)); err == nil {
 			return s, nil
 		}
 	}
-	return listenOn(":0") // which returns the error if that was not about the port
+	return c.listenOn(":0") // which returns the error if that was not about the port
 }
 
-func listenOn(address string) (*sockets, error) {
+func (c *Config) listenOn(address string) (*sockets, error) {
+	if c.host != nil {
+		return listenSimulated(c.host, address)
+	}
 	var lc net.ListenConfig
 	lc.SetMultipathTCP(false) // lets the mesh limit the segment size; see mesh.Config.Listener
 	l, err := lc.Listen(context.Background(), "tcp", address)
@@ -57,6 +62,27 @@ func listenOn(address string) (*sockets, error) {
 		return nil, fmt.Errorf("listen for peers: %w", err)
 	}
 	u, err := sleeve.Listen(l.Addr().(*net.TCPAddr).AddrPort())
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return &sockets{l, u}, nil
+}
+
+// listenSimulated uses only the port of the address, since a simulated host has one IP address.
+func listenSimulated(h *simulated.Host, address string) (*sockets, error) {
+	_, service, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, fmt.Errorf("listen for peers: %w", err)
+	}
+	port, err := strconv.ParseUint(service, 10, 16)
+	if err != nil {
+		return nil, fmt.Errorf("listen for peers: invalid port %q", service)
+	}
+	l, err := h.TCP.Listen(context.Background(), netip.AddrPortFrom(h.Addr, uint16(port)))
+	if err != nil {
+		return nil, fmt.Errorf("listen for peers: %w", err)
+	}
+	u, err := h.ListenUDP(netip.AddrPortFrom(h.Addr, l.Addr().(*net.TCPAddr).AddrPort().Port()))
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
@@ -76,6 +102,9 @@ var machineIDFiles = []string{"/etc/machine-id", "/var/lib/dbus/machine-id", "/e
 // derivedName returns the peer name of the program that listens on a port of this machine. While it runs no other program can
 // have it, and after it was killed the next program there has it again, with its address.
 func (c *Config) derivedName(ctx context.Context, port uint16) peer.Name {
+	if h := c.host; h != nil {
+		return machine{id: h.Name, hostname: h.Name, addr: h.Addr}.name(c, port)
+	}
 	m := machine{addr: c.underlayAddr(ctx)}
 	for _, file := range machineIDFiles {
 		if b, err := os.ReadFile(file); err == nil && len(bytes.TrimSpace(b)) > 0 { // in many container images it is empty

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port/netstack"
+	"github.com/overweave/overweave/sleeve/station/internal/simulated"
 )
 
 // A Node is a running station. It is safe for concurrent use.
@@ -60,6 +61,7 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("station: %w", err)
 	}
+	c.host = simulated.FromContext(ctx)
 	var a attempt
 	for {
 		n, err := a.join(ctx, c)
@@ -158,8 +160,13 @@ func (n *Node) compose(s *sockets, found bool) (err error) {
 	if err != nil {
 		return err
 	}
+	var network mesh.Network
+	if c.host != nil {
+		network = c.host.TCP
+	}
 	n.router, err = mesh.New(mesh.Config{
-		Name: n.peer, Nickname: n.nickname(), Listener: s.tcp, Password: []byte(c.Password), Targets: c.Peers, Switch: n.sw, Log: c.Log,
+		Network: network,
+		Name:    n.peer, Nickname: n.nickname(), Listener: s.tcp, Password: []byte(c.Password), Targets: c.Peers, Switch: n.sw, Log: c.Log,
 	})
 	if err != nil {
 		return err
