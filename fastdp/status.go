@@ -32,7 +32,7 @@ type Status struct {
 // ReaderStatus describes an upcall handler. Its counters run from when its socket was opened.
 type ReaderStatus struct {
 	Tunnels bool            `json:"tunnels"` // for frames from tunnels, not for those of this host
-	Socket  uint32          `json:"socket"`
+	Socket  uint32          `json:"socket" metric:"label=socket"`
 	Stats   odp.ReaderStats `json:"stats"`
 }
 

@@ -16,7 +16,7 @@ import (
 type Status struct {
 	Paxos            *Vote          // nil unless a vote on the initial ring is in progress
 	Range            string         // the universe
-	RangeNumIPs      uint64         // size of the universe
+	RangeNumIPs      uint64         `metric:"gauge"` // size of the universe
 	ActiveIPs        int            // local allocations inside the universe
 	DefaultSubnet    string         // subnet used by calls that do not specify a subnet
 	Entries          []Entry        // the ring, in address order
@@ -31,7 +31,7 @@ type Status struct {
 	Birth string
 
 	Seeds      []peer.Name // the peers among which the universe was first divided
-	FreeIPs    uint64      // free addresses in local ranges
+	FreeIPs    uint64      `metric:"gauge"` // free addresses in local ranges
 	ForeignIPs int         // local claims outside the universe
 	Peers      []PeerSpace // peers that own ranges
 	Disputes   []Dispute   // local ranges that other peers also claim; they are not allocated from

@@ -78,7 +78,7 @@ type ConnStatus struct {
 	Reason      string    `json:"reason,omitempty"` // why the direct path has failed
 	Via         peer.Name `json:"via,omitzero"`     // the next hop of frames, if that is another peer
 	ViaNickname string    `json:"via_nickname,omitempty"`
-	Name        peer.Name `json:"name"`
+	Name        peer.Name `json:"name" metric:"label=peer"`
 	Nickname    string    `json:"nickname"`
 	Protocol    int       `json:"protocol"`
 	Sealed      bool      `json:"sealed"`    // the mesh connection is encrypted
@@ -154,7 +154,7 @@ type BroadcastRoute struct {
 // ChannelStatus holds the counters of a gossip channel. The channel "topology" counts topology
 // updates, and its Dropped field counts entries that exceeded the limits of the topology.
 type ChannelStatus struct {
-	Name          string `json:"name"`
+	Name          string `json:"name" metric:"label=channel"`
 	Received      uint64 `json:"received"`
 	ReceivedBytes uint64 `json:"received_bytes"`
 	Sent          uint64 `json:"sent"`

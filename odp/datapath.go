@@ -41,7 +41,7 @@ type DatapathStats struct {
 	Hit    uint64 // packets that matched a flow
 	Missed uint64 // packets that matched no flow
 	Lost   uint64 // missed packets that did not reach user space: queue full, or no socket
-	Flows  uint64 // number of flows
+	Flows  uint64 `metric:"gauge"` // number of flows
 }
 
 // MaskStats describes the cost of flow lookups.

@@ -26,8 +26,8 @@ type Status struct {
 type TunnelStatus struct {
 	Local, Remote netip.Addr
 	Port          uint16    `json:"port"`
-	Peer          peer.Name `json:"peer,omitempty"` // remote peer of the newest tunnel
-	Open          int       `json:"open"`           // number of open tunnels; 0 while the state is on hold
+	Peer          peer.Name `json:"peer,omitempty" metric:"label=peer"` // remote peer of the newest tunnel
+	Open          int       `json:"open"`                               // number of open tunnels; 0 while the state is on hold
 	Action        string    `json:"action"`
 	SPI           uint32    `json:"spi,omitempty"` // SPI of outbound packets
 	Sent          uint64    `json:"sent"`          // packets sent with the current associations
