@@ -51,6 +51,7 @@ mesh/internal/transport  | mesh/internal/loop mesh/internal/reason mesh/internal
 mesh/internal/identity   | mesh/peer mesh/internal/reason                 | -                                   | pure: which of two peers with one name stays
 mesh/internal/admit      | mesh/internal/loop mesh/internal/transport     | mesh/internal/loop -                                   | limits on inbound connections
 mesh/internal/dial       | mesh/peer mesh/internal/loop mesh/internal/reason mesh/internal/topology | -                                   | what to dial and when
+mesh/internal/detector   | mesh/peer mesh/internal/loop mesh/internal/topology | -                                   | failure detection, without sockets
 mesh/internal/plumtree   | mesh/peer internal/ratelimit mesh/internal/loop mesh/internal/sendq mesh/internal/topology mesh/internal/wire | -                                   | spreads topology through send queues, without sockets
 mesh/metrics             | -                                              | -                                   | reads any status by reflection, so it depends on no engine and no client library
 mesh/meshtest            | mesh                                           | -                                   | a network in memory for the engine

@@ -24,6 +24,7 @@ const (
 	// DefaultConnLimit is the default for Config.ConnLimit.
 	DefaultConnLimit = 200
 
+	defaultFailureTimeout = 5 * time.Second
 	defaultGossipInterval = 30 * time.Second
 )
 
@@ -41,6 +42,14 @@ type Config struct {
 	// Nickname is a name for humans, such as the host name. It may be empty, and is limited to 255
 	// bytes.
 	Nickname string
+	// Meta is the initial metadata of this peer, such as a role or a version. It may hold any bytes, up
+	// to 512. See [Router.SetMeta].
+	Meta string
+	// FailureTimeout is how long this peer may be frozen or cut off before the other peers report
+	// [PeerFailed]. Pauses of less than half that time go unreported. Zero means 5 seconds; other values
+	// must be between 100 milliseconds and an hour. If it is negative, this peer is reported only after
+	// its connections have timed out, as older peers are.
+	FailureTimeout time.Duration
 	// Listen is the address and TCP port to listen on. Port 0 picks a free port, and an unspecified
 	// address such as [::] means all addresses. A specific address is also used as the source of
 	// outgoing connections. If Listen is the zero value, the router does not listen. (This differs from
@@ -124,6 +133,9 @@ func (c Config) withDefaults() Config {
 	if c.GossipInterval == 0 {
 		c.GossipInterval = defaultGossipInterval
 	}
+	if c.FailureTimeout == 0 {
+		c.FailureTimeout = defaultFailureTimeout
+	}
 	if c.Network == nil {
 		c.Network = tcpNetwork{}
 	}
@@ -149,6 +161,12 @@ func (c *Config) validate() error {
 	}
 	if c.MinProtocol < 1 || c.MinProtocol > wire.MaxVersion {
 		errs = append(errs, fmt.Errorf("minimum protocol version %d, want 1 to %d", c.MinProtocol, wire.MaxVersion))
+	}
+	if err := checkMeta(c.Meta); err != nil {
+		errs = append(errs, fmt.Errorf("Config.Meta: %w", err))
+	}
+	if t := c.FailureTimeout; t > 0 && t < topology.MinTimeout || t > topology.MaxTimeout {
+		errs = append(errs, fmt.Errorf("Config.FailureTimeout is %s, want %s to %s", t, topology.MinTimeout, topology.MaxTimeout))
 	}
 	if c.GossipInterval < 0 {
 		errs = append(errs, fmt.Errorf("Config.GossipInterval must not be negative: %s", c.GossipInterval))

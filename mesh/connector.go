@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -131,6 +132,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 	}
 	if f.Delta {
 		f.Started, f.Joined = c.names.started, c.names.joined.Load()
+		f.Details = c.introduction(own, n)
 	}
 	if c.cfg.Switch != nil {
 		f.Overlays, f.Failover, f.Replaces = c.cfg.Switch.Offer(), !c.cfg.NoDeltas, n.replaces
@@ -139,10 +141,24 @@ func (c *connector) features(n *neighbour) wire.Features {
 	return f
 }
 
+// introduction returns the local details for a handshake, so that the neighbour's first event about
+// this peer is complete.
+func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Details {
+	p := own.Details.Profile()
+	if p.Suspects = nil; len(p.Addrs) == 0 && n.Local.IsValid() {
+		p.Addrs = []netip.AddrPort{netip.AddrPortFrom(n.Local.Addr(), own.Port)}
+	}
+	return p.Encode()
+}
+
 // prepare creates the neighbour's topology link, its lanes and, if both ends have a data plane, its
 // overlay links. Old Weave Net peers have a data plane although they list no overlays.
 func (c *connector) prepare(n *neighbour) (err error) {
-	n.tree = plumtree.NewLink(n.name(), &n.Out, n.Delta)
+	n.membership = n.Delta && n.Session.Remote.Details != ""
+	n.tree = plumtree.NewLink(n.name(), &n.Out, n.Delta, n.membership)
+	if n.membership {
+		n.Relaxed = func() bool { return n.bundle == nil && len(c.view.Load().neighbours) > fewConnections }
+	}
 	c.channels.attach(n)
 	sw, remote := c.cfg.Switch, &n.Session.Remote
 	if sw == nil || remote.Delta && remote.Overlays == "" {

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"context"
 	"math/rand/v2"
 	"net/netip"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 //	connTable, shedder      decide which connections exist
 //	health                  routes around dead hosts
 //	routing                 publishes routes and the local entry
+//	membership              detects failed peers and reports events
 //	channel                 connects an application to the mesh
 //
 // Other goroutines reach state that belongs to the loop only through loop.Do.
@@ -37,11 +39,15 @@ type core struct {
 	tree       *plumtree.Tree
 	planner    *dial.Planner
 	neighbours map[peer.Name]*neighbour
+	stop       context.CancelFunc // makes Run return; nil before Run
 }
 
 func newCore(cfg Config) *core {
 	c := &core{cfg: cfg, loop: loop.New(), stopped: make(chan struct{}), neighbours: map[peer.Name]*neighbour{}}
 	self := &topology.Entry{Name: cfg.Name, UID: cfg.UID, Nickname: cfg.Nickname, ShortID: cfg.ShortID, HasShortID: true}
+	if !cfg.NoDeltas {
+		self.Details = topology.Profile{Meta: cfg.Meta, Timeout: max(0, cfg.FailureTimeout)}.Encode()
+	}
 	c.topo = topology.New(self, rand.IntN)
 	c.tree = plumtree.New(c.loop, c.topo, cfg.GossipInterval)
 	c.planner = dial.NewPlanner(dial.Config{

@@ -17,6 +17,7 @@ import (
 // A dispatcher routes received messages to their consumers. It runs on the connections' goroutines.
 type dispatcher struct {
 	*core
+	members    *membership
 	channels   *channelSet
 	surrogates *surrogates
 	names      *nameGuard
@@ -52,6 +53,9 @@ func (d *dispatcher) dispatchDelta(n *neighbour, body []byte) error {
 	switch {
 	case len(body) == 0:
 		return fmt.Errorf("%w: empty delta", reason.ErrMalformed)
+	case body[0] == wire.DeltaAlive:
+		d.members.onAlive(n, len(body) == 1)
+		return nil
 	case body[0] == wire.DeltaGoodbye:
 		return fmt.Errorf("%w of the other end", ErrLimit)
 	}

@@ -23,8 +23,19 @@
 //		return err // explains why, for example with ErrPassword
 //	}
 //
-// [Router.Members] lists the peers, [Router.WatchMembers] follows changes, and [Router.Status] reports
-// connections, routes and problems.
+// [Router.Status] reports connections, routes and problems.
+//
+// # Membership
+//
+// [Router.Peers] lists the live peers with their addresses and metadata, and [Router.WatchPeers]
+// reports when they join, change, leave or fail:
+//
+//	for e := range r.WatchPeers(ctx) {
+//		log.Println(e.Kind, e.Peer.Name, e.Peer.Meta, e.Reason)
+//	}
+//
+// A frozen peer is reported within five seconds; see Config.FailureTimeout. Call [Router.SetMeta] to
+// change the local metadata, and [Router.Leave] to stop without being reported as failed.
 //
 // # Sharing data
 //

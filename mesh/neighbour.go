@@ -23,10 +23,13 @@ type neighbour struct {
 	// These fields are set after the handshake and never change.
 	predecessor  peer.UID        // an earlier instance of the peer that is gone, or has to go
 	trusted      bool            // the remote address is in a trusted subnet
+	membership   bool            // both ends support it
 	fastFailover bool            // both data planes support it
 	tree         *plumtree.Link  // carries topology updates
 	lanes        []*sendq.Lane   // carry channel data; indexed by channel.index
 	bundle       *overlay.Bundle // carries frames; nil if either end has no data plane
+
+	watched bool // the neighbour sends us heartbeats; belongs to the reader
 
 	// These fields belong to the loop.
 	established bool               // the data plane has had a working link

@@ -27,13 +27,13 @@ type Network interface {
 type tcpNetwork struct{}
 
 func (tcpNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
-	var lc net.ListenConfig
-	lc.SetMultipathTCP(false) // most kernels cannot limit the segment size of an MPTCP socket
+	lc := net.ListenConfig{KeepAlive: -1} // heartbeats make TCP keep-alives redundant
+	lc.SetMultipathTCP(false)             // most kernels cannot limit the segment size of an MPTCP socket
 	return lc.Listen(ctx, "tcp", addr.String())
 }
 
 func (tcpNetwork) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
-	d := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
+	d := net.Dialer{KeepAlive: -1, Control: func(_, _ string, raw syscall.RawConn) error {
 		_ = transport.ClampMSS(raw) // without it, the connection still works on most paths
 		return nil
 	}}

@@ -3,6 +3,7 @@ package mesh
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,7 +45,7 @@ func New(c Config) (*Router, error) {
 	r := &Router{core: co, names: names, channels: channels, routing: routing, clones: &cloneLog{core: co, names: names}, gate: admit.NewGate()}
 	r.connector = &connector{
 		core: co, transport: transport.New(), channels: channels, table: table, names: names, gate: r.gate,
-		dispatcher: &dispatcher{core: co, channels: channels, names: names, surrogates: newSurrogates(c.GossipInterval)},
+		dispatcher: &dispatcher{core: co, members: routing.members, channels: channels, names: names, surrogates: newSurrogates(c.GossipInterval)},
 		health:     &health{core: co, routing: routing},
 		shedder:    newShedder(co, table),
 		history:    &history{log: c.Log, refusals: admit.Refusals{}},
@@ -54,6 +55,9 @@ func New(c Config) (*Router, error) {
 			r.clones.record(m.Foreign, from, now)
 		}
 		routing.topologyChanged(now)
+		if slices.ContainsFunc(m.Accepted, func(e *topology.Entry) bool { return e.Details.Left() }) {
+			routing.refreshing.Schedule(now)
+		}
 	}
 	if err := co.planner.Connect(true, c.Targets); err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
@@ -129,6 +133,9 @@ func (r *Router) Member(name peer.Name) (gossip.Member, bool) {
 }
 
 // Members returns all known peers, including this peer, sorted by name. It implements [gossip.Bus].
+//
+// A peer that freezes stays in the list until its connections time out after a minute, so that
+// replicated state survives short outages. [Router.Peers] drops such a peer within seconds.
 func (r *Router) Members() []gossip.Member {
 	entries := r.view.Load().graph.Entries()
 	out := make([]gossip.Member, len(entries))

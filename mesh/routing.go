@@ -15,6 +15,7 @@ import (
 type routing struct {
 	*core
 	channels *channelSet
+	members  *membership
 
 	// isolated is set while all neighbours appear to have failed. In that case the local network is
 	// down, rerouting cannot help, and no connection is advertised as failed.
@@ -28,6 +29,7 @@ type routing struct {
 
 func newRouting(c *core, channels *channelSet) *routing {
 	r := &routing{core: c, channels: channels}
+	r.members = newMembership(c, r.announceNow, r.refresh)
 	r.advertising.Run, r.collecting.Run = r.advertise, r.collect
 	r.refreshing.Run = func(time.Time) { r.refresh() }
 	r.updateDataPlane(true)
@@ -55,7 +57,7 @@ func (r *routing) advertise(now time.Time) {
 			Established: n.established && (n.failure == nil || r.isolated),
 		})
 	}
-	r.topo.SetOwn(func(own *topology.Entry) { own.Conns = topology.ConnList(list) })
+	r.topo.SetOwn(func(own *topology.Entry) { own.Conns, own.Details = topology.ConnList(list), r.members.details() })
 	r.tree.Announce(now, r.cfg.Name)
 	if r.topo.Size() < smallMesh {
 		r.refresh()
@@ -64,6 +66,12 @@ func (r *routing) advertise(now time.Time) {
 	r.view.Store(&view{graph: r.topo.Graph(), neighbours: maps.Clone(r.neighbours)})
 	r.changed.Notify()
 	r.refreshSoon(now)
+}
+
+// announceNow is like advertise, but bypasses the rate limit of announcements.
+func (r *routing) announceNow() {
+	r.advertise(time.Now())
+	r.tree.AnnounceNow()
 }
 
 func (r *routing) refreshSoon(now time.Time) {
@@ -83,6 +91,7 @@ func (r *routing) refresh() {
 	}
 	r.greeting = nil
 	r.channels.notifyMembers(r.topo.Graph().Added(prev), true)
+	r.members.publish()
 	r.changed.Notify()
 	r.updateDataPlane(rerouted)
 	r.cost = time.Since(start)
@@ -119,6 +128,7 @@ func (r *routing) collect(now time.Time) {
 	}
 	r.cfg.Log.Debug("peers gone", "peers", names)
 	r.channels.notifyMembers(names, false)
+	r.members.detector.PeersRemoved(now)
 	r.checkShortID(now)
 	r.planner.Replan()
 }

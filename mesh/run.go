@@ -16,8 +16,8 @@ import (
 	"github.com/overweave/overweave/mesh/internal/transport"
 )
 
-// Run takes part in the mesh until ctx is done. It may be called only once. It opens the listener
-// first; if the port is in use, the error wraps [syscall.EADDRINUSE].
+// Run takes part in the mesh until ctx is done or [Router.Leave] is called. It may be called only
+// once. It opens the listener first; if the port is in use, the error wraps [syscall.EADDRINUSE].
 //
 // When Run returns, all connections are closed and all of the router's goroutines have exited. It
 // waits up to ten seconds for receivers that are still in a call. If a receiver stays blocked, the
@@ -85,6 +85,8 @@ func (r *Router) checkPort() error {
 
 // serve runs the loop, the channels and the connections until ctx is done. listener may be nil.
 func (r *Router) serve(ctx context.Context, listener net.Listener) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	connCtx, withdraw := context.WithCancelCause(ctx)
 	defer withdraw(nil)
 	r.names.withdraw = withdraw
@@ -92,9 +94,11 @@ func (r *Router) serve(ctx context.Context, listener net.Listener) {
 		r.topo.SetOwn(func(own *topology.Entry) {
 			own.Version-- // nobody has seen the entry yet
 			if !r.cfg.NoDeltas {
-				own.Port = r.Addr().Port()
+				own.Port, own.Details = r.Addr().Port(), r.routing.members.details()
 			}
 		})
+		r.routing.refresh()
+		r.stop = stop
 		r.planner.Start(connCtx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(connCtx, t, 0) }) })
 		r.connector.health.replace = func(n *neighbour) { r.connector.replace(connCtx, n) }
 	})
@@ -132,7 +136,7 @@ func (r *Router) tasks() []*loop.Task {
 	}
 	antiEntropy.Schedule(time.Now().Add(r.cfg.GossipInterval))
 	return slices.Concat(
-		[]*loop.Task{&r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, antiEntropy},
+		[]*loop.Task{r.routing.members.task(), &r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, antiEntropy},
 		r.tree.Tasks(),
 		[]*loop.Task{&r.connector.shedder.task, &r.planner.Task},
 	)

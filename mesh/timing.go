@@ -49,6 +49,14 @@ const (
 	stallChecks   = 5
 )
 
+// leaveTimeout is how long Leave waits for neighbours to confirm. It allows for three TCP
+// retransmissions, and keeps a frozen neighbour from delaying a shutdown.
+const leaveTimeout = 2 * time.Second
+
+// fewConnections is the number of connections up to which a peer sends every heartbeat of Weave Net's
+// protocol. Each connection then costs 7 bytes per second, which adds up in a full mesh.
+const fewConnections = 8
+
 // receiverTimeout is how long Run waits for blocked receivers at shutdown.
 const receiverTimeout = 10 * time.Second
 

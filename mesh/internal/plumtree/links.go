@@ -25,21 +25,26 @@ const (
 
 // A Link is Plumtree's state for one connection.
 type Link struct {
-	name  peer.Name
-	out   *sendq.Outbox
-	delta bool // false for a neighbour that speaks only Weave Net's protocol
+	name    peer.Name
+	out     *sendq.Outbox
+	delta   bool // false for a neighbour that speaks only Weave Net's protocol
+	details bool // the neighbour supports the details of entries
 
 	comparisons ratelimit.Limiter // of version lists received; belongs to the connection's reader
 
 	// The remaining fields belong to the loop.
 	eager      bool
+	stalled    bool      // the neighbour is not responding
 	redundant  int       // redundant entries received, less the new entries
 	versionsAt time.Time // when a version list was last sent
 }
 
-// NewLink returns the Link to a neighbour. delta tells whether both ends support deltas.
-func NewLink(name peer.Name, out *sendq.Outbox, delta bool) *Link {
-	return &Link{name: name, out: out, delta: delta, comparisons: ratelimit.Limiter{Interval: versionsPause, Burst: comparisonBurst}}
+// NewLink returns the Link to a neighbour. delta and details tell which extensions both ends support.
+func NewLink(name peer.Name, out *sendq.Outbox, delta, details bool) *Link {
+	return &Link{
+		name: name, out: out, delta: delta, details: details,
+		comparisons: ratelimit.Limiter{Interval: versionsPause, Burst: comparisonBurst},
+	}
 }
 
 // Eager reports whether new entries are pushed over the link. It must be called on the loop.
@@ -59,7 +64,7 @@ type linkSet map[peer.Name]*Link
 
 func (s linkSet) countEager() (n int) {
 	for _, l := range s {
-		if l.delta && l.eager {
+		if l.delta && l.eager && !l.stalled {
 			n++
 		}
 	}
@@ -82,7 +87,7 @@ func (s linkSet) replace(lost *Link) {
 		return
 	}
 	for _, l := range s {
-		if l.delta && !l.eager && l != lost {
+		if l.delta && !l.eager && !l.stalled && l != lost {
 			l.graft()
 			return
 		}
@@ -102,7 +107,7 @@ func (s linkSet) hasLegacy() bool {
 // sampleDelta returns up to n random links that support deltas.
 func (s linkSet) sampleDelta(n int) (links []*Link) {
 	for _, l := range s {
-		if l.delta {
+		if l.delta && !l.stalled {
 			links = append(links, l)
 		}
 	}

@@ -50,6 +50,13 @@ func (t *Tree) ReceiveDelta(l *Link, kind byte, body []byte) error {
 		names, err := wire.ParseNames(body)
 		t.reconcile(l, slices.DeleteFunc(names, func(n peer.Name) bool { return t.topo.Entry(n) == nil }), nil)
 		return err
+	case wire.DeltaDetails:
+		names, err := wire.ParseNames(body)
+		t.reconcile(l, slices.DeleteFunc(names, func(n peer.Name) bool {
+			e := t.topo.Entry(n)
+			return e == nil || !e.HasDetails()
+		}), nil)
+		return err
 	case wire.DeltaEager:
 		<-t.loop.Do(func() { l.eager, l.redundant = true, 0 })
 	case wire.DeltaLazy:
@@ -104,10 +111,21 @@ func (t *Tree) merge(l *Link, entries []*topology.Entry, old []topology.Stamp, n
 	names := make([]peer.Name, len(m.Accepted))
 	for i, e := range m.Accepted {
 		names[i] = e.Name
+		if t.Urgent(e, now) {
+			t.forwardUrgent(l, e)
+		}
 	}
 	t.push(l.name, names)
 	t.digestSoon(now)
 	t.OnChange(m, l.name, now)
+}
+
+// forwardUrgent sends an entry over the eager links, and to any neighbours that it lists as suspects.
+func (t *Tree) forwardUrgent(from *Link, e *topology.Entry) {
+	suspects := e.Details.Profile().Suspects
+	t.rush(e, func(l *Link) bool {
+		return l != from && (l.eager || slices.ContainsFunc(suspects, func(s topology.Stamp) bool { return s.Name == l.name }))
+	})
 }
 
 // sendVersions responds to a digest that differs from ours. While updates are spreading, digests

@@ -35,6 +35,9 @@ type Tree struct {
 	Counters sendq.Counters
 	// OnChange is called on the loop after an update from a neighbour has changed the topology.
 	OnChange func(m topology.MergeResult, from peer.Name, now time.Time)
+	// Urgent is called on the loop for each accepted entry, and reports whether the entry must be
+	// forwarded without waiting for the next batch.
+	Urgent func(e *topology.Entry, now time.Time) bool
 
 	loop     *loop.Loop
 	topo     *topology.Topology
@@ -83,6 +86,27 @@ func (t *Tree) Add(l *Link, fresh bool) {
 func (t *Tree) Remove(l *Link) {
 	delete(t.links, l.name)
 	t.links.replace(l)
+}
+
+// SetStalled records whether a neighbour has stopped responding, and grafts a link in its place.
+func (t *Tree) SetStalled(l *Link, stalled bool) {
+	l.stalled = stalled
+	t.links.replace(l)
+}
+
+// AnnounceNow sends the local entry to all neighbours that support details, ahead of queued entries.
+// Other neighbours get it with the next announcement.
+func (t *Tree) AnnounceNow() { t.rush(t.topo.Own(), func(*Link) bool { return true }) }
+
+// rush sends an entry immediately over the chosen links.
+func (t *Tree) rush(e *topology.Entry, chosen func(*Link) bool) {
+	msg, _ := wire.AppendDelta(nil, []*topology.Entry{e}, true)
+	for _, l := range t.links {
+		if l.details && chosen(l) {
+			t.Counters.CountSent(len(msg))
+			l.send(msg)
+		}
+	}
 }
 
 // Announce schedules an update with the local entry and the entry of the named peer.
@@ -159,8 +183,13 @@ func (t *Tree) compareDigests(now time.Time) {
 }
 
 func (t *Tree) sendDigests() {
+	// Older peers relay entries without their details, and digests do not reveal the difference.
+	missing := t.topo.WithoutDetails()
 	for _, l := range t.links.sampleDelta(digestFanout) {
 		l.send(wire.DigestMessage(t.topo.Digest()))
+		if l.details && len(missing) > 0 {
+			l.send(wire.DetailsMessage(missing))
+		}
 	}
 }
 
@@ -172,7 +201,7 @@ func (t *Tree) Encoder(l *Link) func(sendq.Work, *[]byte, func([]byte) error) er
 		for len(entries) > 0 {
 			var msg []byte
 			if l.delta {
-				*scratch, entries = wire.AppendDelta((*scratch)[:0], entries)
+				*scratch, entries = wire.AppendDelta((*scratch)[:0], entries, l.details)
 				msg = *scratch
 			} else {
 				msg, entries = wire.UpdateMessage(t.self, entries)

@@ -47,7 +47,9 @@ type Entry struct {
 	ShortID    peer.ShortID
 	HasShortID bool
 	Port       uint16 // listening port; 0 if unknown, as for Weave Net peers
+	Inherited  bool   // Details stems from an earlier version
 	Conns      ConnList
+	Details    Details
 
 	Gob atomic.Pointer[[]byte] // caches the entry in Weave Net's encoding
 }
@@ -73,7 +75,9 @@ func (e *Entry) Supersedes(old *Entry) bool {
 		return e.Version > old.Version
 	case e.UID != old.UID:
 		return e.UID > old.UID
+	case e.HasShortID != old.HasShortID:
+		return e.HasShortID
 	default:
-		return e.HasShortID && !old.HasShortID
+		return e.HasDetails() && !old.HasDetails()
 	}
 }

@@ -28,6 +28,7 @@ func (t *Topology) Merge(update []*Entry, from peer.Name) (m MergeResult) {
 		case !e.Supersedes(old):
 			m.Stale = append(m.Stale, e)
 		case t.hasRoomFor(e, old):
+			e.inherit(old)
 			t.Put(e)
 			m.Accepted = append(m.Accepted, e)
 		default:

@@ -27,10 +27,10 @@ type quota struct {
 
 // longBytes returns how many bytes of the entry count against maxListBytes.
 func (e *Entry) longBytes() int {
-	if len(e.Conns) <= shortList {
-		return 0
+	if size := len(e.Conns) + len(e.Details); size > shortList {
+		return size
 	}
-	return len(e.Conns)
+	return 0
 }
 
 // heard records that from has reported a peer. A peer that two neighbours report counts against

@@ -23,11 +23,12 @@ type Topology struct {
 	names   []peer.Name // ascending
 	entries []*Entry    // in the same order
 
-	shared  bool              // a Graph refers to names, so copy before writing
-	refs    map[peer.Name]int // the number of local connections to each peer
-	short   *shortTable
-	digest  uint64
-	changed bool // since the last Rebuild
+	shared   bool              // a Graph refers to names, so copy before writing
+	refs     map[peer.Name]int // the number of local connections to each peer
+	short    *shortTable
+	digest   uint64
+	detailed int  // the number of entries for which HasDetails holds
+	changed  bool // since the last Rebuild
 
 	quota     quota
 	listBytes int // total size of the long connection lists
@@ -150,6 +151,9 @@ func (t *Topology) Put(e *Entry) {
 	t.digest ^= e.hash()
 	t.short.replace(old, e)
 	t.listBytes += e.longBytes()
+	if e.HasDetails() {
+		t.detailed++
+	}
 	t.changed = true
 }
 
@@ -157,6 +161,9 @@ func (t *Topology) Put(e *Entry) {
 func (t *Topology) withdraw(e *Entry) {
 	t.digest ^= e.hash()
 	t.listBytes -= e.longBytes()
+	if e.HasDetails() {
+		t.detailed--
+	}
 }
 
 // shareNames returns the names for use in a Graph. The next change copies them first.
@@ -192,7 +199,7 @@ func (t *Topology) SetOwn(change func(e *Entry)) {
 	old := t.Own()
 	e := &Entry{
 		Name: old.Name, UID: old.UID, Version: old.Version + 1, Nickname: old.Nickname,
-		ShortID: old.ShortID, HasShortID: old.HasShortID, Port: old.Port, Conns: old.Conns,
+		ShortID: old.ShortID, HasShortID: old.HasShortID, Port: old.Port, Conns: old.Conns, Details: old.Details,
 	}
 	change(e)
 	t.Put(e)

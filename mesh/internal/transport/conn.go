@@ -69,6 +69,10 @@ type Conn struct {
 	Delta   bool       // both ends support the delta extension
 	Source  netip.Addr // the source address that the routing table chose for Remote at the start
 
+	// Relaxed reports whether heartbeats may be left out while the connection is idle. It may be nil.
+	// It requires Delta and must be set before Serve is called.
+	Relaxed func() bool
+
 	// Out holds the messages to be sent. Nothing is written before Serve is called.
 	Out sendq.Outbox
 
@@ -80,6 +84,7 @@ type Conn struct {
 
 	meter          meter // belongs to the reader
 	probe          probe
+	activity       activity
 	heartbeat      *time.Timer
 	beating        sync.WaitGroup // done when the timer is stopped and beat is not running
 	writers        sync.WaitGroup
@@ -139,7 +144,11 @@ func (c *Conn) Serve(encode TopologyEncoder, handle func(tag byte, body []byte) 
 		if len(msg) == 0 || c.handleLiveness(msg) {
 			continue
 		}
-		if err := handle(msg[0], msg[1:]); err != nil {
+		c.activity.handling.Store(true)
+		err = handle(msg[0], msg[1:])
+		c.noteHeard()
+		c.activity.handling.Store(false)
+		if err != nil {
 			return err
 		}
 	}
@@ -150,6 +159,7 @@ func (c *Conn) Serve(encode TopologyEncoder, handle func(tag byte, body []byte) 
 func (c *Conn) next() ([]byte, error) {
 	loop.Sleep(c.ctx, c.meter.pause(time.Now()))
 	c.meter.startMessage()
+	c.activity.partial.Store(false)
 	return c.Session.In.Next()
 }
 
@@ -193,57 +203,11 @@ func (r reader) Read(b []byte) (int, error) {
 	n, err := c.conn.Read(b)
 	c.received.Add(uint64(n))
 	c.meter.count(n)
+	if n > 0 {
+		c.noteHeard()
+		c.activity.partial.Store(true)
+	}
 	return n, err
-}
-
-func (c *Conn) startHeartbeats() {
-	c.beating.Add(1)
-	c.heartbeat = time.AfterFunc(c.t.Timeouts.Read, c.beat)
-	c.heartbeat.Reset(c.t.Timeouts.Heartbeat) // only after the assignment, because beat reads the field
-	if c.Delta {
-		c.SendHeartbeat() // measures the first round-trip time
-	}
-}
-
-// beat sends a heartbeat and schedules the next. Whoever stops the timer for good marks beating as
-// done.
-func (c *Conn) beat() {
-	if c.ctx.Err() != nil {
-		c.beating.Done()
-		return
-	}
-	c.SendHeartbeat()
-	c.heartbeat.Reset(c.t.Timeouts.Heartbeat)
-	if c.ctx.Err() != nil && c.heartbeat.Stop() {
-		c.beating.Done()
-	}
-}
-
-// SendHeartbeat queues a heartbeat, or a ping if the neighbour supports pings.
-func (c *Conn) SendHeartbeat() {
-	msg := []byte{wire.TagHeartbeat}
-	if c.Delta {
-		msg = c.probe.ping(time.Now(), nil)
-	}
-	_ = c.Out.Send(msg) // if the queue is full, the queued messages prove that we are alive
-}
-
-// handleLiveness consumes heartbeats, pings and pongs. It reports false for any other message.
-func (c *Conn) handleLiveness(msg []byte) bool {
-	if !c.Delta || len(msg) < 2 || msg[0] != wire.TagDelta {
-		return msg[0] == wire.TagHeartbeat
-	}
-	switch body := msg[2:]; msg[1] {
-	case wire.DeltaPing:
-		if len(body) <= wire.MaxPing {
-			_ = c.Out.Send(append([]byte{wire.TagDelta, wire.DeltaPong}, body...))
-		}
-	case wire.DeltaPong:
-		c.probe.pong(body, time.Now())
-	default:
-		return false
-	}
-	return true
 }
 
 // maxBatch is how many bytes the writer gathers for one system call.
@@ -278,6 +242,7 @@ func (c *Conn) write(encode TopologyEncoder) {
 // fill appends one batch of frames to buf. It returns the functions to call after writing them.
 func (c *Conn) fill(buf []byte, encode TopologyEncoder) (_ []byte, done []func(), err error) {
 	emit := func(msg []byte) (err error) {
+		c.noteWritten(msg)
 		buf, err = c.Session.Out.Append(buf, msg)
 		return err
 	}

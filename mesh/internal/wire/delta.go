@@ -26,6 +26,8 @@ const (
 	DeltaPing     = 8  // up to MaxPing bytes to be echoed
 	DeltaPong     = 9  // the body of a DeltaPing
 	DeltaKnown    = 10 // for each peer whose entry the sender has: name (6)
+	DeltaAlive    = 11 // a heartbeat for a watcher; a body means that no more will follow
+	DeltaDetails  = 12 // like DeltaWant, but only for entries that the receiver has with their details
 	DeltaVerdict  = 16 // first message if both ends sent keySince; empty, or why the receiver is refused
 )
 
@@ -38,13 +40,15 @@ const goodbyeLimit = 1
 const (
 	entryHasShortID = 1 << 0
 	entryHasPort    = 1 << 1
+	entryHasDetails = 1 << 2 // sent only to peers that announced keyMember
 )
 
-// maxEntryHead is the maximum size of an encoded entry without its nickname and connections.
-const maxEntryHead = peer.NameSize + 8 + 2*binary.MaxVarintLen64 + 1 + 2 + 2 + 1
+// maxEntryHead is the maximum size of an encoded entry without its nickname, connections and details.
+const maxEntryHead = peer.NameSize + 8 + 3*binary.MaxVarintLen64 + 1 + 2 + 2 + 1
 
-// AppendEntry appends an entry in the form of DeltaEntries.
-func AppendEntry(b []byte, e *topology.Entry) []byte {
+// AppendEntry appends an entry in the form of DeltaEntries. details tells whether the receiver
+// supports them.
+func AppendEntry(b []byte, e *topology.Entry, details bool) []byte {
 	b = e.Name.AppendBytes(b)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.UID))
 	b = binary.AppendUvarint(b, e.Version)
@@ -54,6 +58,9 @@ func AppendEntry(b []byte, e *topology.Entry) []byte {
 	}
 	if e.Port != 0 {
 		flags |= entryHasPort
+	}
+	if details && e.HasDetails() {
+		flags |= entryHasDetails
 	}
 	b = append(b, flags)
 	if e.HasShortID {
@@ -65,7 +72,11 @@ func AppendEntry(b []byte, e *topology.Entry) []byte {
 	b = append(b, byte(len(e.Nickname)))
 	b = append(b, e.Nickname...)
 	b = binary.AppendUvarint(b, uint64(len(e.Conns)))
-	return append(b, e.Conns...)
+	b = append(b, e.Conns...)
+	if flags&entryHasDetails != 0 {
+		b = append(binary.AppendUvarint(b, uint64(len(e.Details))), e.Details...)
+	}
+	return b
 }
 
 // cursor reads fields from the front of a message. After the first error it sets bad and returns
@@ -126,6 +137,11 @@ func ParseEntries(b []byte, known func(peer.Name) *topology.Entry) (fresh []*top
 		rest := c.b
 		nickname := len(c.next(uint64(c.next(1)[0])))
 		conns := len(c.next(c.uvarint()))
+		connsEnd, details := len(rest)-len(c.b)-1, 0
+		if flags&entryHasDetails != 0 {
+			details = len(c.next(c.uvarint()))
+			head.Details = "?" // Supersedes only needs to know that there are details
+		}
 		if c.bad || head.ShortID > peer.MaxShortID {
 			return nil, nil, fmt.Errorf("%w: topology delta", reason.ErrMalformed)
 		}
@@ -133,14 +149,18 @@ func ParseEntries(b []byte, known func(peer.Name) *topology.Entry) (fresh []*top
 			old = append(old, topology.Stamp{Name: head.Name, UID: head.UID, Version: head.Version})
 			continue
 		}
-		text := string(rest[1 : len(rest)-len(c.b)]) // one copy for both, as there are many entries
-		list := topology.ConnList(text[len(text)-conns:])
+		text := string(rest[1 : len(rest)-len(c.b)]) // one copy for all three, as there are many entries
+		list := topology.ConnList(text[connsEnd-conns : connsEnd])
 		if err := list.Check(); err != nil {
 			return nil, nil, err
 		}
+		head.Details = topology.Details(text[len(text)-details:])
+		if flags&entryHasDetails != 0 && !head.Details.Valid() {
+			return nil, nil, fmt.Errorf("%w: details of peer %s", reason.ErrMalformed, head.Name)
+		}
 		fresh = append(fresh, &topology.Entry{
 			Name: head.Name, UID: head.UID, Version: head.Version, Nickname: text[:nickname], Port: head.Port,
-			ShortID: head.ShortID, HasShortID: head.HasShortID, Conns: list,
+			ShortID: head.ShortID, HasShortID: head.HasShortID, Conns: list, Details: head.Details,
 		})
 	}
 	return fresh, old, nil
@@ -188,9 +208,22 @@ func ParseNames(b []byte) ([]peer.Name, error) {
 // GoodbyeMessage returns the DeltaGoodbye that a peer sends when it has too many connections.
 func GoodbyeMessage() []byte { return []byte{TagDelta, DeltaGoodbye, goodbyeLimit} }
 
+// AliveMessage returns a DeltaAlive. more tells whether further heartbeats will follow.
+func AliveMessage(more bool) []byte {
+	if more {
+		return []byte{TagDelta, DeltaAlive}
+	}
+	return []byte{TagDelta, DeltaAlive, 0}
+}
+
 // WantMessage returns a DeltaWant that requests the entries of the named peers.
-func WantMessage(names []peer.Name) []byte {
-	b := []byte{TagDelta, DeltaWant}
+func WantMessage(names []peer.Name) []byte { return namesMessage(DeltaWant, names) }
+
+// DetailsMessage returns a DeltaDetails that requests the details of the named peers.
+func DetailsMessage(names []peer.Name) []byte { return namesMessage(DeltaDetails, names) }
+
+func namesMessage(kind byte, names []peer.Name) []byte {
+	b := []byte{TagDelta, kind}
 	for _, n := range names {
 		b = n.AppendBytes(b)
 	}
@@ -198,11 +231,11 @@ func WantMessage(names []peer.Name) []byte {
 }
 
 // AppendDelta appends one DeltaEntries message to b and returns the entries that did not fit.
-func AppendDelta(b []byte, entries []*topology.Entry) (msg []byte, rest []*topology.Entry) {
-	n, size := fitting(entries, func(e *topology.Entry) int { return maxEntryHead + len(e.Nickname) + len(e.Conns) })
+func AppendDelta(b []byte, entries []*topology.Entry, details bool) (msg []byte, rest []*topology.Entry) {
+	n, size := fitting(entries, func(e *topology.Entry) int { return maxEntryHead + len(e.Nickname) + len(e.Conns) + len(e.Details) })
 	b = append(slices.Grow(b, 2+size), TagDelta, DeltaEntries)
 	for _, e := range entries[:n] {
-		b = AppendEntry(b, e)
+		b = AppendEntry(b, e, details)
 	}
 	return b, entries[n:]
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/internal/gobwire"
 	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -38,6 +39,8 @@ const (
 	// keySince is an extension: "started,joined" in Unix nanoseconds, which ranks peers that have the
 	// same name. It also announces that the sender will send DeltaVerdict.
 	keySince = "OverweaveSince"
+	// keyMember is an extension: the sender supports membership, and the value holds its details.
+	keyMember = "OverweaveMember"
 )
 
 // Features holds the properties that a peer announces in the handshake.
@@ -55,6 +58,7 @@ type Features struct {
 	Port       uint16
 	Failover   bool
 	Replaces   uint64            // 0 if the connection replaces no other
+	Details    topology.Details  // empty if the sender does not support membership
 	Raw        map[string]string // the map as received; nil when sending
 
 	// Started and Joined are as in identity.Instance. Started is 0 if they are not announced.
@@ -91,6 +95,9 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.Started != 0 {
 		m[keySince] = fmt.Sprintf("%d,%d", f.Started, f.Joined)
+	}
+	if f.Details != "" {
+		m[keyMember] = string(f.Details)
 	}
 	if f.Port != 0 {
 		m[keyPort] = strconv.Itoa(int(f.Port))
@@ -151,6 +158,9 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 		if _, err := fmt.Sscanf(s, "%d,%d", &f.Started, &f.Joined); err != nil || f.Started == 0 {
 			return fmt.Errorf("%w: %s is %.40q", reason.ErrMalformed, keySince, s)
 		}
+	}
+	if f.Details = topology.Details(m[keyMember]); f.Details != "" && !f.Details.Valid() {
+		return fmt.Errorf("%w: %s", reason.ErrMalformed, keyMember)
 	}
 	if port, err := strconv.ParseUint(m[keyPort], 10, 16); err == nil {
 		f.Port = uint16(port)

@@ -40,7 +40,8 @@ func FuzzDecodeUpdate(f *testing.F) {
 func FuzzParseEntries(f *testing.F) {
 	e := &topology.Entry{Name: 7, UID: 8, Version: 9, Nickname: "n", ShortID: 3, HasShortID: true, Port: 6783,
 		Conns: topology.ConnList(topology.AppendConn(nil, topology.Conn{Remote: 5, Address: textAddress(f, "x")}))}
-	f.Add(AppendEntry(nil, e))
+	f.Add(AppendEntry(nil, e, false))
+	f.Add(AppendEntry(nil, &topology.Entry{Name: 1, Details: topology.Profile{Meta: "m"}.Encode()}, true))
 	f.Add(appendStamp(nil, e))
 	f.Add(WantMessage([]peer.Name{1, 2})[2:])
 	f.Fuzz(func(t *testing.T, b []byte) {

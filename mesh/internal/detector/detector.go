@@ -1,0 +1,293 @@
+// Package detector finds peers that have frozen or fallen silent, long before their connections time
+// out. It reports them but never closes a connection, so a peer that recovers has lost nothing.
+//
+// Each peer sends heartbeats to a few neighbours, its watchers, so idle traffic does not depend on
+// the number of connections. The rest follows SWIM (Das, Gupta and Motivala, 2002):
+//
+//  1. A watcher that misses a heartbeat pings all of its neighbours, because a partition or a power
+//     failure takes many peers at once, possibly together with their watchers.
+//  2. It lists the neighbours that do not respond as suspects in its topology entry, each with the
+//     version of the suspect's entry.
+//  3. A suspect that is still running refutes the suspicion by announcing a new version.
+//  4. Every peer declares a suspect failed if the refutation does not arrive in time.
+//
+// As in Lifeguard (Dadgar, Phillips and Currey, 2018), a peer that is itself running late waits
+// longer at each step.
+package detector
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A Conn is a connection to a neighbour that supports membership.
+type Conn interface {
+	// Heard returns when data last arrived.
+	Heard() time.Time
+	// SendHeartbeat sends a ping, which the neighbour answers.
+	SendHeartbeat()
+	// Stats returns the round-trip time, among other figures.
+	Stats() (sent, received uint64, rtt time.Duration)
+}
+
+// Config connects a Detector to its router. The functions are called on the loop.
+type Config struct {
+	// Timeout is the failure timeout of the local peer, or 0 if it does not want to be watched.
+	Timeout time.Duration
+	// SendAlive sends a heartbeat to a neighbour or, if more is false, tells it to expect no more.
+	SendAlive func(to peer.Name, more bool)
+	// Stalled reports that a neighbour has stopped responding, or responds again.
+	Stalled func(name peer.Name, stalled bool)
+	// Announce publishes a new version of the local entry, with the result of Suspects, immediately.
+	Announce func()
+	// Changed reports that the result of Failed has changed.
+	Changed func()
+}
+
+// A Detector is the failure detector of one peer. Its methods must be called on the loop.
+type Detector struct {
+	// Task sends heartbeats and checks the deadlines.
+	Task loop.Task
+
+	cfg      Config
+	topo     *topology.Topology
+	self     peer.Name
+	links    map[peer.Name]*link
+	watchers []peer.Name
+	beatAt   time.Time // when the next heartbeats are due
+	sweepAt  time.Time // the earliest time for pinging all neighbours again
+	refuteAt time.Time // the earliest time for another refutation
+	refuted  uint64    // the version with which the local peer last refuted a suspicion
+	wakeAt   time.Time // when Task should run
+	lag      lag
+
+	own      map[peer.Name]accusation       // the local peer's suspects
+	accusers map[peer.Name][]topology.Stamp // the suspects of other peers, by accuser
+	suspects map[topology.Stamp]*suspicion  // all suspicions that have not been refuted
+}
+
+// link is the state of one connection.
+type link struct {
+	Conn
+	timeout time.Duration // the neighbour's failure timeout
+	watched bool          // the neighbour has promised heartbeats
+	asked   time.Time     // when the unanswered ping was sent; zero if there is none
+	stalled bool          // the ping has timed out
+	shunned time.Time     // when the neighbour last suspected the local peer
+}
+
+// An accusation is a suspicion that the local peer has raised.
+type accusation struct {
+	stamp topology.Stamp
+	at    time.Time
+}
+
+// New returns a Detector without connections.
+func New(c Config, topo *topology.Topology) *Detector {
+	d := &Detector{
+		cfg: c, topo: topo, self: topo.Own().Name, links: map[peer.Name]*link{}, own: map[peer.Name]accusation{},
+		accusers: map[peer.Name][]topology.Stamp{}, suspects: map[topology.Stamp]*suspicion{},
+	}
+	d.Task.Run = d.run
+	return d
+}
+
+// Add starts using a connection. timeout is the neighbour's failure timeout.
+func (d *Detector) Add(name peer.Name, c Conn, timeout time.Duration) {
+	d.links[name] = &link{Conn: c, timeout: timeout}
+	if len(d.watchers) < watchers {
+		d.beatAt = time.Time{}
+	}
+	d.wake(time.Now())
+}
+
+// Remove stops using a connection. If the neighbour is a suspect, it remains one.
+func (d *Detector) Remove(name peer.Name) {
+	delete(d.links, name)
+	if i := slices.Index(d.watchers, name); i >= 0 {
+		d.watchers, d.beatAt = slices.Delete(d.watchers, i, i+1), time.Time{}
+		d.wake(time.Now())
+	}
+}
+
+// Watch records whether a neighbour has promised to send heartbeats.
+func (d *Detector) Watch(name peer.Name, watched bool) {
+	if l := d.links[name]; l != nil {
+		l.watched = watched && l.timeout > 0
+		d.wake(time.Now())
+	}
+}
+
+// Suspects returns the neighbours that the local peer suspects.
+func (d *Detector) Suspects() (list []topology.Stamp) {
+	for _, name := range slices.Sorted(maps.Keys(d.own)) {
+		list = append(list, d.own[name].stamp)
+	}
+	return list
+}
+
+// wake makes Task run no later than at.
+func (d *Detector) wake(at time.Time) {
+	d.Task.Schedule(at)
+	d.wakeAt = d.Task.Due()
+}
+
+func (d *Detector) run(now time.Time) {
+	d.lag.observe(now, now.Sub(d.wakeAt))
+	d.sendHeartbeats(now)
+	d.checkHeartbeats(now)
+	accused := d.checkPings(now)
+	if refute := d.mustRefute(now); accused || refute {
+		d.cfg.Announce()
+	}
+	d.judge(now)
+}
+
+// sendHeartbeats sends the heartbeats if they are due.
+func (d *Detector) sendHeartbeats(now time.Time) {
+	if d.cfg.Timeout == 0 || len(d.links) == 0 {
+		return
+	}
+	if !now.Before(d.beatAt) {
+		chosen := d.chooseWatchers(now)
+		for _, name := range d.watchers {
+			if !slices.Contains(chosen, name) {
+				d.cfg.SendAlive(name, false)
+			}
+		}
+		for _, name := range chosen {
+			d.cfg.SendAlive(name, true)
+		}
+		d.watchers, d.beatAt = chosen, now.Add(heartbeatInterval(d.cfg.Timeout))
+		// A peer that watches nobody would not notice that it has been cut off.
+		if !d.watching() {
+			d.links[chosen[0]].ping(now)
+		}
+	}
+	d.wake(d.beatAt)
+}
+
+func (d *Detector) watching() bool {
+	for _, l := range d.links {
+		if l.watched {
+			return true
+		}
+	}
+	return false
+}
+
+// chooseWatchers returns the working neighbours that follow the local peer on a hash ring. In a full
+// mesh this gives every peer the same number of neighbours to watch. Hashing separates peers with
+// similar names, which often share a rack.
+func (d *Detector) chooseWatchers(now time.Time) []peer.Name {
+	position := func(n peer.Name) uint64 { return uint64(n) * 0x9e3779b97f4a7c15 }
+	distance := func(n peer.Name) uint64 {
+		v := (position(n) - position(d.self)) >> 1
+		if l := d.links[n]; l.stalled || now.Sub(l.shunned) < shunTime {
+			v |= 1 << 63
+		}
+		return v
+	}
+	var best []peer.Name
+	for name := range d.links {
+		best = append(best, name)
+		slices.SortFunc(best, func(a, b peer.Name) int { return cmp.Compare(distance(a), distance(b)) })
+		best = best[:min(len(best), watchers)]
+	}
+	return best
+}
+
+// ping asks the neighbour for a response, unless a request is outstanding.
+func (l *link) ping(now time.Time) {
+	if l.asked.IsZero() && l.timeout > 0 {
+		l.asked = now
+		l.SendHeartbeat()
+	}
+}
+
+// checkHeartbeats pings the watched neighbours whose heartbeat is overdue.
+func (d *Detector) checkHeartbeats(now time.Time) {
+	for _, l := range d.links {
+		if l.watched && l.asked.IsZero() && d.expired(l.Heard(), heartbeatTimeout(l.timeout), now) {
+			l.ping(now)
+			d.sweep(now, l.timeout)
+		}
+	}
+}
+
+// sweep pings all neighbours, at most once per pause.
+func (d *Detector) sweep(now time.Time, pause time.Duration) {
+	if now.Before(d.sweepAt) {
+		return
+	}
+	d.sweepAt = now.Add(pause)
+	for _, l := range d.links {
+		l.ping(now)
+	}
+	d.wake(now)
+}
+
+// expired reports whether wait, extended by the local lag, has passed since start. If not, it makes
+// Task run again by then.
+func (d *Detector) expired(start time.Time, wait time.Duration, now time.Time) bool {
+	at := start.Add(wait + d.lag.allowance(now))
+	if at.After(now) {
+		d.wake(at)
+	}
+	return !at.After(now)
+}
+
+// checkPings suspects the neighbours that have not answered a ping, and clears those that have. It
+// reports whether the local peer's suspects have changed.
+func (d *Detector) checkPings(now time.Time) (changed bool) {
+	for name, l := range d.links {
+		if !l.asked.IsZero() && l.Heard().Before(l.asked) {
+			_, _, rtt := l.Stats()
+			d.wake(now.Add(pollInterval(l.timeout)))
+			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) {
+				l.stalled = true
+				d.cfg.Stalled(name, true)
+				d.sweep(now, l.timeout)
+			}
+			changed = l.stalled && d.accuse(name, l, now) || changed
+			continue
+		}
+		if l.stalled {
+			d.cfg.Stalled(name, false)
+		}
+		if l.watched && !l.asked.IsZero() {
+			d.wake(now.Add(pollInterval(l.timeout)))
+		}
+		l.asked, l.stalled = time.Time{}, false
+		if _, accused := d.own[name]; accused {
+			delete(d.own, name)
+			changed = true
+		}
+	}
+	for name, a := range d.own {
+		if d.links[name] == nil && !d.current(a.stamp) {
+			delete(d.own, name)
+			changed = true
+		}
+	}
+	return changed
+}
+
+// accuse lists a stalled neighbour as a suspect, and reports whether that is news. After a refutation
+// only the connection is known to be broken, so the accusation is repeated rarely.
+func (d *Detector) accuse(name peer.Name, l *link, now time.Time) bool {
+	e := d.topo.Entry(name)
+	a, again := d.own[name]
+	if e == nil || e.Details.Left() || !again && len(d.own) == topology.MaxSuspects ||
+		again && (a.stamp == e.Stamp() || now.Sub(a.at) < accusePause(l.timeout)) {
+		return false
+	}
+	d.own[name] = accusation{e.Stamp(), now}
+	return true
+}

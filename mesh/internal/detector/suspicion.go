@@ -1,0 +1,168 @@
+package detector
+
+import (
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A suspicion concerns one version of a peer, and ends when a newer version arrives.
+type suspicion struct {
+	since    time.Time // when the local peer learned of it
+	timeout  time.Duration
+	failed   bool
+	answered bool // the suspect is a neighbour and has been heard since the last ping
+}
+
+// Observe examines an entry that has just been accepted. It reports whether the entry is urgent,
+// because it raises or refutes a suspicion or announces that the peer is leaving.
+func (d *Detector) Observe(e *topology.Entry, now time.Time) (urgent bool) {
+	if len(d.accusers) == 0 && len(d.suspects) == 0 && !e.Details.HasSuspects() {
+		return e.Details.Left()
+	}
+	known, list := d.accusers[e.Name], []topology.Stamp(nil)
+	if e.Details.HasSuspects() {
+		list = e.Details.Profile().Suspects
+		d.accusers[e.Name] = list
+	} else {
+		delete(d.accusers, e.Name)
+	}
+	for _, s := range list {
+		if slices.Contains(known, s) {
+			continue
+		}
+		urgent = urgent || d.suspects[s] == nil
+		if l := d.links[e.Name]; l != nil && s.Name == d.self {
+			l.shunned = now
+		}
+	}
+	for s := range d.suspects {
+		urgent = urgent || s.Name == e.Name && !d.current(s)
+	}
+	if urgent || !slices.Equal(known, list) {
+		d.wake(now)
+	}
+	return urgent || e.Details.Left()
+}
+
+// PeersRemoved tells the Detector that peers have been removed from the topology.
+func (d *Detector) PeersRemoved(now time.Time) { d.wake(now) }
+
+// current reports whether the suspect is known and has not announced a newer version.
+func (d *Detector) current(s topology.Stamp) bool {
+	e := d.topo.Entry(s.Name)
+	return e != nil && e.UID == s.UID && e.Version <= s.Version
+}
+
+// mustRefute reports whether the local peer is suspected and should announce a new version now. If
+// the suspicion names an old version, the accuser has missed the current version, so it counts too.
+func (d *Detector) mustRefute(now time.Time) (refute bool) {
+	own := d.topo.Own()
+	for _, list := range d.accusers {
+		for _, s := range list {
+			refute = refute || s.Name == d.self && s.UID == own.UID && s.Version >= d.refuted && s.Version <= own.Version
+		}
+	}
+	if !refute {
+		return false
+	}
+	if now.Before(d.refuteAt) {
+		d.wake(d.refuteAt)
+		return false
+	}
+	d.refuted, d.refuteAt = own.Version+1, now.Add(pollInterval(max(d.cfg.Timeout, topology.MinTimeout)))
+	return true
+}
+
+// judge updates the suspicions from the accusations of all peers, and declares the suspects failed
+// whose time is up.
+func (d *Detector) judge(now time.Time) {
+	if len(d.own)+len(d.accusers)+len(d.suspects) == 0 {
+		return
+	}
+	standing := map[topology.Stamp]bool{}
+	for _, a := range d.own {
+		standing[a.stamp] = true
+	}
+	for accuser, list := range d.accusers {
+		if d.topo.Entry(accuser) == nil {
+			delete(d.accusers, accuser)
+			continue
+		}
+		for _, s := range list {
+			standing[s] = true
+		}
+	}
+	changed := false
+	for s, state := range d.suspects {
+		// A verdict outlasts the accusation, whose author may have left. Only the peer can revoke it.
+		if !d.current(s) || !standing[s] && !state.failed {
+			changed = changed || state.failed
+			delete(d.suspects, s)
+		}
+	}
+	for s := range standing {
+		if d.suspects[s] == nil && s.Name != d.self && d.current(s) {
+			d.suspect(s, now)
+		}
+	}
+	for s, state := range d.suspects {
+		changed = d.review(s, state, now) || changed
+	}
+	if changed {
+		d.cfg.Changed()
+	}
+}
+
+func (d *Detector) suspect(s topology.Stamp, now time.Time) {
+	timeout := d.topo.Entry(s.Name).Details.Profile().Timeout
+	if timeout == 0 {
+		return
+	}
+	d.suspects[s] = &suspicion{since: now, timeout: timeout}
+	// The ping gives a neighbour a direct way to prove that it is alive. If it stays unanswered, it
+	// also makes an idle connection time out. One accusation is enough, so the ping is not tracked.
+	if l := d.links[s.Name]; l != nil {
+		l.SendHeartbeat()
+	}
+}
+
+// review decides whether a suspect has failed, and reports whether the verdict has changed.
+func (d *Detector) review(s topology.Stamp, state *suspicion, now time.Time) (changed bool) {
+	l := d.links[s.Name]
+	if l != nil && l.Heard().After(state.since) {
+		// The neighbour is alive, although its refutation has not arrived. Test it again later.
+		changed, state.failed, state.since = state.failed, false, now
+		state.answered = true
+	}
+	if state.failed {
+		if l != nil {
+			d.wake(now.Add(heartbeatInterval(state.timeout)))
+		}
+		return false
+	}
+	if !d.expired(state.since, refutationTimeout(state.timeout), now) {
+		d.wake(now.Add(pollInterval(state.timeout)))
+		return changed
+	}
+	if state.answered && l != nil {
+		state.answered, state.since = false, now
+		l.SendHeartbeat()
+		d.wake(now.Add(pollInterval(state.timeout)))
+		return changed
+	}
+	state.failed = true
+	return true
+}
+
+// Failed returns the peers that have been declared failed.
+func (d *Detector) Failed() (names []peer.Name) {
+	for s, state := range d.suspects {
+		if state.failed && d.current(s) {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,62 @@
+package detector
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	// watchers is how many neighbours receive a peer's heartbeats. With the default timeout, each
+	// watcher costs 85 bytes per second on the wire.
+	watchers = 2
+	// shunTime is how long a neighbour that has suspected the local peer is avoided as a watcher. If
+	// the connection to it is broken, the connection has timed out by then.
+	shunTime = time.Minute
+)
+
+// A failure timeout is divided into 40% for a missing heartbeat, 15% for a ping and 35% for a
+// refutation. The last 10% is left for spreading the suspicion through the mesh.
+
+func heartbeatInterval(timeout time.Duration) time.Duration { return timeout * 30 / 100 }
+func heartbeatTimeout(timeout time.Duration) time.Duration  { return timeout * 40 / 100 }
+func pingTimeout(timeout, rtt time.Duration) time.Duration {
+	return timeout*15/100 + min(2*rtt, timeout)
+}
+func refutationTimeout(timeout time.Duration) time.Duration { return timeout * 35 / 100 }
+
+// pollInterval returns the pause between checks while a verdict is pending. The checks also sample
+// the local lag.
+func pollInterval(timeout time.Duration) time.Duration { return timeout / 20 }
+
+// accusePause returns the pause before a neighbour that has refuted a suspicion is accused again.
+func accusePause(timeout time.Duration) time.Duration { return 4 * timeout }
+
+const (
+	// lagFactor converts the delay of one timer into an extension of a deadline. A response passes
+	// through several goroutines on each peer, and each goroutine may be delayed as much as the timer.
+	lagFactor = 8
+	// maxLag keeps a long suspension of the process from disabling detection for minutes.
+	maxLag = 4 * time.Second
+	// lagHalfLife is how quickly the extension decays once timers are punctual again.
+	lagHalfLife = 5 * time.Second
+)
+
+// lag tracks how late the local process runs. A late process may not have read the responses that
+// are waiting for it, so silence is weaker evidence.
+type lag struct {
+	peak time.Duration
+	at   time.Time
+}
+
+func (l *lag) observe(now time.Time, late time.Duration) {
+	if late = min(late, maxLag); late > l.current(now) {
+		l.peak, l.at = late, now
+	}
+}
+
+func (l *lag) current(now time.Time) time.Duration {
+	return time.Duration(float64(l.peak) * math.Exp2(-now.Sub(l.at).Seconds()/lagHalfLife.Seconds()))
+}
+
+// allowance returns how much longer to wait for any response.
+func (l *lag) allowance(now time.Time) time.Duration { return lagFactor * l.current(now) }

@@ -1,0 +1,178 @@
+package topology
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"time"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Limits of a Profile.
+const (
+	MaxMeta     = 512 // bytes
+	MaxAddrs    = 8
+	MaxSuspects = 256
+
+	MinTimeout = 100 * time.Millisecond
+	MaxTimeout = time.Hour
+
+	maxDetails = 16 << 10 // bytes in an encoded Profile
+)
+
+// A Profile is the membership information that a peer publishes in its entry.
+type Profile struct {
+	Left     bool          // the peer is leaving on purpose
+	Timeout  time.Duration // how long the peer may be silent; 0 if it does not want to be watched
+	Meta     string
+	Addrs    []netip.AddrPort
+	Suspects []Stamp // neighbours that have stopped responding, with their versions at that time
+}
+
+// Details is an encoded Profile. It is empty for peers that do not support membership. Every peer
+// stores the details of all peers but rarely reads them, so they stay encoded.
+type Details string
+
+const (
+	detailsLeft     = 1 << 0
+	detailsSuspects = 1 << 1
+)
+
+// Encode returns the profile in the format of section 14.3 of docs/protocol/weavenet-mesh.md.
+func (p Profile) Encode() Details {
+	b := binary.BigEndian.AppendUint32([]byte{0}, uint32(p.Timeout.Milliseconds()))
+	b = append(binary.BigEndian.AppendUint16(b, uint16(len(p.Meta))), p.Meta...)
+	b = append(b, byte(len(p.Addrs)))
+	for _, a := range p.Addrs {
+		ip := a.Addr().AsSlice()
+		b = binary.BigEndian.AppendUint16(append(append(b, byte(len(ip))), ip...), a.Port())
+	}
+	if p.Left {
+		b[0] |= detailsLeft
+	}
+	if len(p.Suspects) > 0 {
+		b[0] |= detailsSuspects
+		b = binary.BigEndian.AppendUint16(b, uint16(len(p.Suspects)))
+	}
+	for _, s := range p.Suspects {
+		b = binary.BigEndian.AppendUint64(s.Name.AppendBytes(b), uint64(s.UID))
+		b = binary.BigEndian.AppendUint64(b, s.Version)
+	}
+	return Details(b)
+}
+
+// Left reports whether the peer has announced that it is leaving.
+func (d Details) Left() bool { return d != "" && d[0]&detailsLeft != 0 }
+
+// HasSuspects reports whether the profile lists any suspects.
+func (d Details) HasSuspects() bool { return d != "" && d[0]&detailsSuspects != 0 }
+
+// Profile decodes valid details. It returns the zero Profile if d is empty.
+func (d Details) Profile() (p Profile) {
+	d.decode(&p)
+	return p
+}
+
+// Valid reports whether d is well formed and within the limits. Unknown flags and trailing bytes
+// are reserved for extensions, and are relayed unchanged.
+func (d Details) Valid() bool { return len(d) <= maxDetails && d.decode(nil) }
+
+// decode validates d and, unless p is nil, stores the fields in p.
+func (d Details) decode(p *Profile) bool {
+	r := fieldReader{rest: string(d)}
+	flags, timeout, meta := r.uint(1), time.Duration(r.uint(4))*time.Millisecond, r.text(r.uint(2))
+	addrs := r.uint(1)
+	if r.bad || len(meta) > MaxMeta || addrs > MaxAddrs || timeout != 0 && (timeout < MinTimeout || timeout > MaxTimeout) {
+		return false
+	}
+	if p != nil {
+		p.Left, p.Timeout, p.Meta = d.Left(), timeout, meta
+	}
+	for range addrs {
+		text, port := r.text(r.uint(1)), r.uint(2)
+		if len(text) != 4 && len(text) != 16 {
+			return false
+		}
+		if p != nil {
+			ip, _ := netip.AddrFromSlice([]byte(text))
+			p.Addrs = append(p.Addrs, netip.AddrPortFrom(ip, uint16(port)))
+		}
+	}
+	if flags&detailsSuspects == 0 {
+		return !r.bad
+	}
+	suspects := r.uint(2)
+	for range min(suspects, MaxSuspects) {
+		s := Stamp{Name: peer.Name(r.uint(peer.NameSize)), UID: peer.UID(r.uint(8)), Version: r.uint(8)}
+		if p != nil {
+			p.Suspects = append(p.Suspects, s)
+		}
+	}
+	return !r.bad && suspects <= MaxSuspects
+}
+
+// fieldReader reads fields from the front of a string. At the end it sets bad and returns zeros.
+type fieldReader struct {
+	rest string
+	bad  bool
+}
+
+func (r *fieldReader) text(n uint64) (s string) {
+	if n > uint64(len(r.rest)) {
+		r.rest, r.bad = "", true
+		return ""
+	}
+	s, r.rest = r.rest[:n], r.rest[n:]
+	return s
+}
+
+// uint reads a big-endian number of n bytes.
+func (r *fieldReader) uint(n uint64) (v uint64) {
+	for _, b := range []byte(r.text(n)) {
+		v = v<<8 | uint64(b)
+	}
+	return v
+}
+
+// HasDetails reports whether the entry has the details that belong to its version.
+func (e *Entry) HasDetails() bool { return e.Details != "" && !e.Inherited }
+
+// inherit keeps the last known details when an older peer has relayed e without them.
+func (e *Entry) inherit(old *Entry) {
+	if e.Details == "" && old.Details != "" && e.UID == old.UID {
+		e.Details, e.Inherited = old.Details, true
+	}
+}
+
+// Stamp returns the stamp of the entry.
+func (e *Entry) Stamp() Stamp { return Stamp{e.Name, e.UID, e.Version} }
+
+// WithoutDetails returns the peers whose details are missing or may be out of date.
+func (t *Topology) WithoutDetails() (names []peer.Name) {
+	if t.detailed == len(t.entries) {
+		return nil
+	}
+	for _, e := range t.entries {
+		if e.UID != 0 && !e.HasDetails() {
+			names = append(names, e.Name)
+		}
+	}
+	return names
+}
+
+// ReachedAvoiding reports for each peer, in the order of Entries, whether a path leads to it that
+// includes none of the peers to avoid.
+func (g *Graph) ReachedAvoiding(avoid []peer.Name) []bool {
+	w := newWalk(g.all)
+	mark := func(reached bool) {
+		for _, name := range avoid {
+			if p, known := g.number(name); known && p != g.self {
+				w.reached[p] = reached
+			}
+		}
+	}
+	mark(true)
+	w.run(g.self, nowhere)
+	mark(false)
+	return w.reached
+}

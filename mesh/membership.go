@@ -1,0 +1,228 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/detector"
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// SetMeta replaces the metadata of this peer, which may have up to 512 bytes. Other peers see the
+// change as a [PeerUpdated] event. After several changes in quick succession, they may see only the
+// last. SetMeta may be called before [Router.Run].
+func (r *Router) SetMeta(meta string) error {
+	if err := checkMeta(meta); err != nil {
+		return fmt.Errorf("mesh: %w", err)
+	}
+	if r.hasStopped() {
+		return ErrClosed
+	}
+	<-r.loop.Do(func() {
+		if m := r.routing.members; m.profile.Meta != meta {
+			m.profile.Meta = meta
+			r.routing.advertise(time.Now())
+		}
+	})
+	return nil
+}
+
+func checkMeta(meta string) error {
+	if len(meta) > topology.MaxMeta {
+		return fmt.Errorf("metadata is %d bytes long, limit %d", len(meta), topology.MaxMeta)
+	}
+	return nil
+}
+
+// Leave tells the other peers that this peer is leaving on purpose, so that they report [PeerLeft]
+// rather than [PeerFailed]. It then stops the router, and [Router.Run] returns.
+//
+// Leave waits up to two seconds for the neighbours to confirm. It returns an error if ctx is done
+// first or if no neighbour confirms, but the router stops in any case. If the router is not running,
+// Leave returns [ErrClosed].
+func (r *Router) Leave(ctx context.Context) error {
+	var stop context.CancelFunc
+	var confirmed chan struct{}
+	asked := 0
+	<-r.loop.Do(func() {
+		if stop = r.stop; stop == nil {
+			return
+		}
+		r.routing.members.profile.Left = true
+		r.routing.announceNow()
+		confirmed = make(chan struct{}, len(r.neighbours))
+		for _, n := range r.neighbours {
+			if n.membership {
+				asked++
+				n.Ping(func() { confirmed <- struct{}{} }) // answered after the entry has been forwarded
+			}
+		}
+	})
+	if stop == nil || r.hasStopped() {
+		return ErrClosed
+	}
+	defer func() {
+		stop()
+		<-r.stopped
+	}()
+	timeout := time.NewTimer(leaveTimeout)
+	defer timeout.Stop()
+	for got := range asked {
+		select {
+		case <-confirmed:
+		case <-ctx.Done():
+			return fmt.Errorf("mesh: leave: %w", ctx.Err())
+		case <-timeout.C:
+			if got == 0 {
+				return fmt.Errorf("mesh: leave: no neighbour responded within %s", leaveTimeout)
+			}
+			return nil
+		}
+	}
+	return nil
+}
+
+// membership maintains the local peer's profile, runs the failure detector and feeds the callers of
+// WatchPeers. It belongs to the loop.
+type membership struct {
+	*core
+	profile       topology.Profile
+	detector      *detector.Detector
+	subscriptions []*subscription
+}
+
+// newMembership calls announce when the local entry must be published immediately, and refresh when
+// the set of failed peers has changed.
+func newMembership(c *core, announce, refresh func()) *membership {
+	m := &membership{core: c, profile: topology.Profile{Meta: c.cfg.Meta, Timeout: max(0, c.cfg.FailureTimeout)}}
+	m.detector = detector.New(detector.Config{
+		Timeout:   m.profile.Timeout,
+		SendAlive: func(to peer.Name, more bool) { _ = c.neighbours[to].Out.Send(wire.AliveMessage(more)) },
+		Stalled:   func(name peer.Name, stalled bool) { c.tree.SetStalled(c.neighbours[name].tree, stalled) },
+		Announce:  announce,
+		Changed:   refresh,
+	}, c.topo)
+	c.tree.Urgent = m.detector.Observe
+	return m
+}
+
+// task returns the failure detector's task.
+func (m *membership) task() *loop.Task { return &m.detector.Task }
+
+// details returns the current profile for the local entry.
+func (m *membership) details() topology.Details {
+	if m.cfg.NoDeltas {
+		return ""
+	}
+	if addrs := m.addrs(); len(addrs) > 0 {
+		m.profile.Addrs = addrs
+	}
+	m.profile.Suspects = m.detector.Suspects()
+	return m.profile.Encode()
+}
+
+// addrs returns the listening address or, if it is a wildcard, the addresses that connections use.
+func (m *membership) addrs() (list []netip.AddrPort) {
+	listen := m.listenAddr()
+	if listen.IsValid() && !listen.Addr().IsUnspecified() {
+		return []netip.AddrPort{listen}
+	}
+	for _, n := range m.neighbours {
+		if a := netip.AddrPortFrom(n.Local.Addr(), listen.Port()); a.IsValid() && !slices.Contains(list, a) {
+			list = append(list, a)
+		}
+	}
+	slices.SortFunc(list, netip.AddrPort.Compare)
+	return list[:min(len(list), topology.MaxAddrs)]
+}
+
+// onAlive handles a heartbeat on the reader's goroutine. Only a change needs the loop.
+func (m *membership) onAlive(n *neighbour, more bool) {
+	if n.watched == more {
+		return
+	}
+	n.watched = more
+	<-m.loop.Do(func() {
+		if m.neighbours[n.name()] == n {
+			m.detector.Watch(n.name(), more)
+		}
+	})
+}
+
+// roster returns the current state of all peers.
+func (m *membership) roster() roster {
+	r := roster{graph: m.topo.Graph(), failed: m.detector.Failed(), port: m.cfg.DefaultPort}
+	down := slices.Clone(r.failed)
+	for _, e := range r.graph.Entries() {
+		if e.Details.Left() {
+			down = append(down, e.Name)
+		}
+	}
+	if len(r.failed) > 0 {
+		r.reached = r.graph.ReachedAvoiding(down)
+	}
+	return r
+}
+
+// publish queues the events that follow from the current graph.
+func (m *membership) publish() {
+	if len(m.subscriptions) == 0 {
+		return
+	}
+	r := m.roster()
+	for _, s := range m.subscriptions {
+		s.update(r)
+	}
+}
+
+// A roster is an immutable snapshot of the peers and their health.
+type roster struct {
+	graph   *topology.Graph
+	failed  []peer.Name
+	reached []bool // by index in graph.Entries; nil if no peer has failed
+	port    uint16 // the default port
+}
+
+// state reports whether the peer at index i of the graph is alive and, if it is not, why.
+func (r roster) state(i int) (alive bool, reason string) {
+	switch e := r.graph.Entries()[i]; {
+	case e.UID == 0:
+		return false, reasonDisconnected
+	case e.Details.Left():
+		return false, reasonLeft
+	case r.reached == nil || r.reached[i]:
+		return true, ""
+	case slices.Contains(r.failed, e.Name):
+		return false, reasonSilent
+	}
+	return false, reasonUnreachable
+}
+
+// peer describes an entry. An older peer does not publish its addresses, so the result has the
+// address at which one of its neighbours sees it.
+func (r roster) peer(e *topology.Entry) Peer {
+	profile := e.Details.Profile()
+	p := Peer{Member: member(e), Meta: profile.Meta, Addrs: profile.Addrs}
+	if e.Details != "" {
+		return p
+	}
+	for witness := range r.graph.Neighbours(e.Name) {
+		for c := range witness.Conns.All() {
+			if a := c.Address.AddrPort(); c.Remote == e.Name && a.IsValid() {
+				if !c.Outbound {
+					a = netip.AddrPortFrom(a.Addr(), cmp.Or(e.Port, r.port))
+				}
+				p.Addrs = []netip.AddrPort{a}
+				return p
+			}
+		}
+	}
+	return p
+}

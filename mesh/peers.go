@@ -1,0 +1,197 @@
+package mesh
+
+import (
+	"context"
+	"iter"
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/topology"
+)
+
+// A Peer describes a live peer.
+type Peer struct {
+	gossip.Member
+	// Meta is the peer's metadata; see [Router.SetMeta]. It is empty for older peers, and for peers that
+	// have only ever been reachable via older peers.
+	Meta string
+	// Addrs lists the addresses on which the peer listens. For a wildcard listener, these are the
+	// addresses that its connections use. The port is 0 if the peer does not listen. The slice must not
+	// be modified.
+	Addrs []netip.AddrPort
+}
+
+// A PeerEventKind says what happened to a peer.
+type PeerEventKind string
+
+// The kinds of events that [Router.WatchPeers] reports.
+const (
+	PeerJoined  PeerEventKind = "join"   // the peer is new, or has recovered
+	PeerUpdated PeerEventKind = "update" // its metadata or addresses have changed
+	PeerLeft    PeerEventKind = "leave"  // it has called Router.Leave
+	PeerFailed  PeerEventKind = "fail"   // it is gone without having called Router.Leave
+)
+
+// A PeerEvent is a change in the set of live peers.
+type PeerEvent struct {
+	Kind PeerEventKind
+	// Peer is the new state of the peer or, if it has left or failed, its last known state.
+	Peer Peer
+	// Reason is "left" for PeerLeft, "recovered" for a PeerJoined event that revokes a failure, and
+	// one of the following for PeerFailed. Otherwise it is empty.
+	//
+	//   - "not responding": the peer was silent for its [Config.FailureTimeout].
+	//   - "unreachable": every route to the peer leads through a peer that is not responding.
+	//   - "disconnected": the last connection that led to the peer has ended.
+	//   - "restarted": a new process has taken over the name. A PeerJoined event follows.
+	Reason string
+}
+
+const (
+	reasonLeft         = "left"
+	reasonRecovered    = "recovered"
+	reasonSilent       = "not responding"
+	reasonUnreachable  = "unreachable"
+	reasonDisconnected = "disconnected"
+	reasonRestarted    = "restarted"
+)
+
+// Peers returns the live peers, including this peer, sorted by name. Unlike [Router.Members], it
+// omits peers that have failed although their connections have not timed out yet.
+func (r *Router) Peers() (list []Peer) {
+	var now roster
+	<-r.loop.Do(func() { now = r.routing.members.roster() })
+	for i, e := range now.graph.Entries() {
+		if alive, _ := now.state(i); alive {
+			list = append(list, now.peer(e))
+		}
+	}
+	return list
+}
+
+// WatchPeers yields a [PeerJoined] event for every live peer, including this peer, and then an event
+// for every change, until ctx is done or the router stops. It may be called before [Router.Run].
+//
+// The events of each peer are in order: a join, any number of updates, and a leave or a failure,
+// after which the peer may join again. Applying them to a map reproduces [Router.Peers].
+//
+// A slow caller never delays the router. Once 4,096 events are waiting, further changes are combined
+// until the caller catches up. It may then miss a peer that came and went, or see a leave as a failure.
+func (r *Router) WatchPeers(ctx context.Context) iter.Seq[PeerEvent] {
+	return func(yield func(PeerEvent) bool) {
+		m, s := r.routing.members, &subscription{wake: make(chan struct{}, 1), behind: true}
+		r.loop.Do(func() { m.subscriptions = append(m.subscriptions, s) })
+		defer r.loop.Do(func() {
+			m.subscriptions = slices.DeleteFunc(m.subscriptions, func(other *subscription) bool { return other == s })
+		})
+		for {
+			var events []PeerEvent
+			<-r.loop.Do(func() {
+				if events, s.queue = s.queue, nil; s.behind {
+					s.update(m.roster())
+				}
+			})
+			for _, e := range events {
+				if ctx.Err() != nil || !yield(e) {
+					return
+				}
+			}
+			select {
+			case <-s.wake:
+			case <-r.stopped:
+				return
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// maxQueuedEvents is the backlog at which a subscription stops following changes.
+const maxQueuedEvents = 4096
+
+// A subscription turns successive rosters into events for one caller. It belongs to the loop.
+type subscription struct {
+	reported []reported // sorted by name
+	queue    []PeerEvent
+	behind   bool // a roster has been skipped
+	wake     chan struct{}
+}
+
+// reported is what a subscriber has been told about a peer.
+type reported struct {
+	Peer
+	details topology.Details // from which Peer was decoded
+	alive   bool
+}
+
+// update queues the differences between the reported state and r.
+func (s *subscription) update(r roster) {
+	if s.behind = len(s.queue) >= maxQueuedEvents; s.behind {
+		return
+	}
+	entries, old := r.graph.Entries(), s.reported
+	s.reported = make([]reported, 0, len(entries))
+	for i, e := range entries {
+		for ; len(old) > 0 && old[0].Name < e.Name; old = old[1:] {
+			s.end(&old[0], reasonDisconnected)
+		}
+		var p reported
+		if len(old) > 0 && old[0].Name == e.Name {
+			p, old = old[0], old[1:]
+		}
+		if s.compare(&p, r, i); p.UID != 0 {
+			s.reported = append(s.reported, p)
+		}
+	}
+	for i := range old {
+		s.end(&old[i], reasonDisconnected)
+	}
+	if len(s.queue) > 0 {
+		select {
+		case s.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// compare queues the events that bring p up to date with the peer at index i of r.
+func (s *subscription) compare(p *reported, r roster, i int) {
+	e := r.graph.Entries()[i]
+	if p.UID != e.UID && e.UID != 0 {
+		s.end(p, reasonRestarted)
+		*p = reported{}
+	}
+	alive, reason := r.state(i)
+	if !alive {
+		s.end(p, reason)
+		return
+	}
+	if p.alive && p.details == e.Details && (e.Details != "" || len(p.Addrs) > 0) {
+		return
+	}
+	now := r.peer(e)
+	switch {
+	case p.UID == 0:
+		s.queue = append(s.queue, PeerEvent{Kind: PeerJoined, Peer: now})
+	case !p.alive:
+		s.queue = append(s.queue, PeerEvent{Kind: PeerJoined, Peer: now, Reason: reasonRecovered})
+	case now.Meta != p.Meta || !slices.Equal(now.Addrs, p.Addrs):
+		s.queue = append(s.queue, PeerEvent{Kind: PeerUpdated, Peer: now})
+	}
+	*p = reported{Peer: now, details: e.Details, alive: true}
+}
+
+// end reports that a peer is gone, unless the subscriber knows that already.
+func (s *subscription) end(p *reported, reason string) {
+	if !p.alive {
+		return
+	}
+	kind := PeerFailed
+	if reason == reasonLeft {
+		kind = PeerLeft
+	}
+	p.alive = false
+	s.queue = append(s.queue, PeerEvent{Kind: kind, Peer: p.Peer, Reason: reason})
+}
