@@ -237,7 +237,7 @@ func TestSimulatedMesh(t *testing.T) {
 			require.Len(t, r.Status().Connections, 9, "full mesh")
 		}
 		n.Cut(host(1), host(2))
-		time.Sleep(2 * time.Minute)
+		time.Sleep(5 * time.Minute) // an idle connection is tested only every three minutes
 		require.True(t, knows(10, rs...)())
 		require.Len(t, rs[0].Status().Connections, 8, "silence ends a link")
 		n.Heal(host(1), host(2))
