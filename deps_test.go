@@ -136,6 +136,7 @@ var reserved = map[string][]string{
 	"github.com/containernetworking/cni":  {"examples/..."},
 	"github.com/miekg/dns":                {"dns/dnsserver", "examples/..."},
 	"github.com/google/gopacket":          {"internal/...", "examples/...", "sleeve/internal/linktest", testsOnly},
+	"github.com/hashicorp/memberlist":     {"internal/bench"},
 	"github.com/chromedp/chromedp":        {"internal/lab/browser", "internal/bench", testsOnly},
 	"go.uber.org/goleak":                  {testsOnly},
 	"github.com/stretchr/testify":         {"mesh/overlay/overlaytest", "sleeve/internal/linktest", testsOnly},

@@ -30,6 +30,7 @@ func measurements() []measurement {
 		{"fastdp", "two containers on two hosts in the kernel: fastdp next to VXLAN, in the clear and in ESP; many MACs", runFastDP},
 		{"idle", "a daemon with 1,000 attached namespaces and no traffic: CPU time", runIdle},
 		{"ipam", "one allocator: allocations in memory and on disk, merging a gossiped ring, memory", runIPAM},
+		{"memberlist", "package mesh next to hashicorp/memberlist: convergence, failure detection, traffic and memory", runMemberlist},
 		{"mesh", "many peers in one process over TCP: time and cost to agree on who is there", runMesh},
 		{"multicast", "one sender and fifty receivers on five hosts: the highest rate without loss", runMulticast},
 		{"odp", "flows and misses of the Open vSwitch datapath, beside ovs-dpctl and ovs-vswitchd", runODP},

@@ -113,7 +113,8 @@ type meshBench struct {
 	got     atomic.Int64 // broadcasts received
 }
 
-func (m *meshBench) address(i int) netip.AddrPort {
+// clusterAddress returns the address of peer i.
+func clusterAddress(i int) netip.AddrPort {
 	n := i + 2
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 77, byte(n >> 8), byte(n)}), 26783)
 }
@@ -174,20 +175,20 @@ func (r *meshResult) noteMemory() (err error) {
 func (m *meshBench) build() error {
 	for i := m.o.first; i < m.o.first+m.o.count; i++ {
 		c := mesh.Config{
-			Name: peer.Name(0x020000000001 + i), Nickname: "host" + strconv.Itoa(i), Listen: m.address(i), DefaultPort: m.address(i).Port(),
+			Name: peer.Name(0x020000000001 + i), Nickname: "host" + strconv.Itoa(i), Listen: clusterAddress(i), DefaultPort: clusterAddress(i).Port(),
 			ConnLimit: m.o.limit, NoDeltas: m.o.wire == "old",
 		}
 		if m.o.limit == 0 {
 			c.ConnLimit = -1
 		}
 		if i > 0 {
-			c.Targets = []string{m.address((i - 1) / 2).String()}
+			c.Targets = []string{clusterAddress((i - 1) / 2).String()}
 		}
 		r, err := mesh.New(c)
 		if err != nil {
 			return err
 		}
-		s, err := r.Join("bench", &benchReceiver{m: m})
+		s, err := r.Join("bench", benchReceiver{&m.got})
 		if err != nil {
 			return err
 		}
@@ -287,12 +288,12 @@ func (m *meshBench) broadcasts(ctx context.Context, res *meshResult) error {
 }
 
 // benchReceiver counts broadcasts and passes them on.
-type benchReceiver struct{ m *meshBench }
+type benchReceiver struct{ got *atomic.Int64 }
 
 func (benchReceiver) OnUnicast(peer.Name, []byte) error { return nil }
 
 func (b benchReceiver) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
-	b.m.got.Add(1)
+	b.got.Add(1)
 	return benchData{msg}, nil
 }
 

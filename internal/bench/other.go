@@ -10,13 +10,14 @@ import (
 
 var errLinux = errors.New("this measurement needs Linux")
 
-func runDNS(context.Context, []string, io.Writer) error       { return errLinux }
-func runFailover(context.Context, []string, io.Writer) error  { return errLinux }
-func runFastDP(context.Context, []string, io.Writer) error    { return errLinux }
-func runIdle(context.Context, []string, io.Writer) error      { return errLinux }
-func runMulticast(context.Context, []string, io.Writer) error { return errLinux }
-func runODP(context.Context, []string, io.Writer) error       { return errLinux }
-func runPage(context.Context, []string, io.Writer) error      { return errLinux }
-func runPolicy(context.Context, []string, io.Writer) error    { return errLinux }
-func runSleeve(context.Context, []string, io.Writer) error    { return errLinux }
-func runStation(context.Context, []string, io.Writer) error   { return errLinux }
+func runDNS(context.Context, []string, io.Writer) error        { return errLinux }
+func runFailover(context.Context, []string, io.Writer) error   { return errLinux }
+func runFastDP(context.Context, []string, io.Writer) error     { return errLinux }
+func runIdle(context.Context, []string, io.Writer) error       { return errLinux }
+func runMemberlist(context.Context, []string, io.Writer) error { return errLinux }
+func runMulticast(context.Context, []string, io.Writer) error  { return errLinux }
+func runODP(context.Context, []string, io.Writer) error        { return errLinux }
+func runPage(context.Context, []string, io.Writer) error       { return errLinux }
+func runPolicy(context.Context, []string, io.Writer) error     { return errLinux }
+func runSleeve(context.Context, []string, io.Writer) error     { return errLinux }
+func runStation(context.Context, []string, io.Writer) error    { return errLinux }
