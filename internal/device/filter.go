@@ -72,6 +72,9 @@ type WeaveNetRules struct {
 	controller bool // remove these, too
 }
 
+// localSetName is the name of the nftables set that holds [Firewall.Local].
+const localSetName = "local"
+
 var multicast = netip.MustParsePrefix("224.0.0.0/4")
 
 // subnets returns the exposed subnets without duplicates.
@@ -106,10 +109,8 @@ func (f Firewall) translation() (rules []string) {
 		}
 		rules = append(rules,
 			fmt.Sprintf("-s %s -d %s -j RETURN", p, multicast))
-		for _, addr := range f.Local {
-			if rule := fmt.Sprintf("-d %s/32 -j RETURN", addr); !slices.Contains(rules, rule) {
-				rules = append(rules, rule)
-			}
+		if rule := "--dset " + localSetName + " -j RETURN"; len(f.Local) > 0 && !slices.Contains(rules, rule) {
+			rules = append(rules, rule)
 		}
 		rules = append(rules,
 			fmt.Sprintf("! -s %s -d %s -j MASQUERADE", p, p),

@@ -3,6 +3,7 @@ package device
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -45,7 +46,7 @@ func EnsureFirewall(f Firewall) (done Firewalled, err error) {
 	if err != nil {
 		return done, err
 	}
-	done, err = applyRules(f.Bridge, f.forwarding(), f.translation(), f.isolation())
+	done, err = applyRules(f.Bridge, f.forwarding(), f.translation(), f.Local, f.isolation())
 	done.Obstacles = append(hostObstacles(f), done.Obstacles...)
 	return done, failed(err, "the packet filter")
 }
@@ -55,16 +56,16 @@ func RemoveFirewall(bridge string) error {
 	if err := CheckNames(bridge); err != nil {
 		return err
 	}
-	_, err := applyRules(bridge, nil, nil, nil)
+	_, err := applyRules(bridge, nil, nil, nil, nil)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}
 	return failed(err, "the packet filter")
 }
 
-func applyRules(bridge string, forwarding, translation []string, isolation map[string][]string) (done Firewalled, err error) {
+func applyRules(bridge string, forwarding, translation []string, local []netip.Addr, isolation map[string][]string) (done Firewalled, err error) {
 	for range filterAttempts {
-		done, err = tryRules(bridge, forwarding, translation, isolation)
+		done, err = tryRules(bridge, forwarding, translation, local, isolation)
 		if !errors.Is(err, os.ErrNotExist) {
 			break
 		}
@@ -72,7 +73,7 @@ func applyRules(bridge string, forwarding, translation []string, isolation map[s
 	return done, err
 }
 
-func tryRules(bridge string, forwarding, translation []string, isolation map[string][]string) (done Firewalled, err error) {
+func tryRules(bridge string, forwarding, translation []string, local []netip.Addr, isolation map[string][]string) (done Firewalled, err error) {
 	conn, err := openFilter()
 	if err != nil {
 		return done, unsupported(err)
@@ -84,6 +85,11 @@ func tryRules(bridge string, forwarding, translation []string, isolation map[str
 	}
 	done.Obstacles = there.obstacles
 	added, removed := there.forward(conn, forwarding)
+	if len(translation) > 0 {
+		if err := there.exempt(conn, local); err != nil {
+			return done, err
+		}
+	}
 	moreAdded, moreRemoved := there.translate(conn, translation)
 	drops, dropsRemoved, err := isolate(conn, bridge, isolation)
 	if err != nil {

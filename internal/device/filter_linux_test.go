@@ -189,6 +189,23 @@ func TestMasquerade(t *testing.T) {
 	requireUnreachable(t, server.Namespace, c, "10.32.0.1")
 }
 
+// TestManyLocalAddresses exempts more containers from masquerading than a bridge has ports.
+func TestManyLocalAddresses(t *testing.T) {
+	h, server, c := outside(t)
+	addRoute(t, server, "10.32.0.0/12", "192.0.2.1")
+	firewall := device.Firewall{Bridge: "weave", Exposed: []netip.Prefix{prefix(9)}, Masquerade: true}
+	for addr := netip.MustParseAddr("10.32.0.1"); len(firewall.Local) < 3000; addr = addr.Next() {
+		firewall.Local = append(firewall.Local, addr)
+	}
+	within(t, h, func() { ensure(t, firewall) })
+	requireCaller(t, "192.0.2.2", server.Namespace, c, "10.32.0.1")
+
+	firewall.Local = firewall.Local[1:]
+	within(t, h, func() { require.Equal(t, device.Firewalled{}, ensure(t, firewall), "no rule changes") })
+	requireCaller(t, "10.32.0.9", server.Namespace, c, "10.32.0.1")
+	within(t, h, func() { require.NoError(t, device.RemoveFirewall("weave")) })
+}
+
 // TestMulticastKeepsItsSource checks that bridged multicast frames are not masqueraded if bridged traffic is filtered.
 func TestMulticastKeepsItsSource(t *testing.T) {
 	h, c := newHost(t, labtest.New(t), "a", 2)

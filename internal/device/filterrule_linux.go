@@ -42,13 +42,16 @@ func compile(rule string) (list []expr.Any) {
 			list = append(list, inSubnet(12, op, netip.MustParsePrefix(value))...) // offset of the source address in the IPv4 header
 		case "-d":
 			list = append(list, inSubnet(16, op, netip.MustParsePrefix(value))...)
-		case "-p": // this option and the next two are for our own tables only, which iptables does not read
+		case "-p": // this option and the next three are for our own tables only, which iptables does not read
 			protocol := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[value]
 			list = append(list, compare(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: register}, op, []byte{protocol})...)
 		case "--dport":
 			port, _ := strconv.ParseUint(value, 10, 16) // formatted by this package
 			load := &expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
 			list = append(list, compare(load, op, binary.BigEndian.AppendUint16(nil, uint16(port)))...)
+		case "--dset": // the destination address is in a set
+			load := &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4}
+			list = append(list, load, &expr.Lookup{SourceRegister: register, SetName: value})
 		case "--ctdir":
 			const reply = 1 // IP_CT_DIR_REPLY, the only value that the rules use
 			list = append(list, compare(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: register}, op, []byte{reply})...)
