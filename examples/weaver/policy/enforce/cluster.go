@@ -120,13 +120,18 @@ func (e *Enforcer) Attach(ctx context.Context, endpoint policy.Endpoint) error {
 func (e *Enforcer) attach(endpoint policy.Endpoint) error {
 	e.endpoints[endpoint.ID] = endpoint
 	e.compiler.Attach(endpoint)
-	if e.cfg.Guard != nil && !e.unguarded && e.cfg.Bypassed == "" {
+	if e.guarding() {
 		if err := e.cfg.Guard.Set(endpoint); err != nil {
 			e.unguarded = true
 			return err
 		}
 	}
 	return e.apply()
+}
+
+// guarding reports whether the guard's rules are in the kernel. The caller holds mu.
+func (e *Enforcer) guarding() bool {
+	return e.cfg.Guard != nil && !e.unguarded && !e.noGuard && e.cfg.Bypassed == ""
 }
 
 // Detach removes an endpoint. It cannot fail: any rules left in the kernel refer to an interface
@@ -144,7 +149,7 @@ func (e *Enforcer) detach(id string) {
 	}
 	delete(e.endpoints, id)
 	e.compiler.Detach(id)
-	if e.cfg.Guard != nil && !e.unguarded && e.cfg.Bypassed == "" && e.cfg.Guard.Delete(endpoint.Port) != nil {
+	if e.guarding() && e.cfg.Guard.Delete(endpoint.Port) != nil {
 		e.unguarded = true
 	}
 	e.poke()

@@ -44,7 +44,9 @@ type Log interface {
 // Config configures an [Enforcer]. Only Filter is required.
 type Config struct {
 	Filter Filter
-	// Guard prevents address spoofing. It may be nil.
+	// Guard prevents address spoofing. It may be nil. If Reset fails with
+	// [errors.ErrUnsupported], policies are enforced without the guard, and [Status.Faults] says so
+	// while they isolate a pod on this host.
 	Guard Guard
 	// Endpoints lists the pods that were attached before this process started. They stay isolated.
 	Endpoints []policy.Endpoint
@@ -107,6 +109,7 @@ type Enforcer struct {
 	changed   bool // since the last save
 	stale     bool // the rules in the kernel are unknown: the next update must have all
 	unguarded bool // the same for the guard
+	noGuard   bool // the kernel does not support the guard
 	active    bool // Config.Active has succeeded
 	endpoints map[string]policy.Endpoint
 	isolated  map[policy.Subject]bool // in the kernel
@@ -216,6 +219,9 @@ func (e *Enforcer) apply() error {
 			list = append(list, endpoint)
 		}
 		err := e.cfg.Guard.Reset(list)
+		if e.noGuard = errors.Is(err, errors.ErrUnsupported); e.noGuard {
+			err = nil
+		}
 		if e.fault(spoofGuard, err); err != nil {
 			return err
 		}

@@ -249,3 +249,28 @@ func (d *denials) Close() error {
 	close(d.closed)
 	return nil
 }
+
+// unsupportedGuard is the guard on a kernel without nftables support for bridges.
+type unsupportedGuard struct{}
+
+func (unsupportedGuard) Reset([]policy.Endpoint) error { return errors.ErrUnsupported }
+func (unsupportedGuard) Set(policy.Endpoint) error     { return errors.ErrUnsupported }
+func (unsupportedGuard) Delete(string) error           { return errors.ErrUnsupported }
+
+func TestPodsStartWithoutGuard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &filter{}
+		e, stop := start(t, enforce.Config{Filter: f, Guard: unsupportedGuard{}})
+		defer stop()
+		e.Sync(policy.Objects{}, nil)
+		time.Sleep(time.Second)
+		require.NoError(t, e.Attach(t.Context(), endpointA))
+		require.True(t, e.Status().Synced)
+		require.Empty(t, e.Status().Faults)
+
+		e.SetPolicy(denyAll)
+		time.Sleep(time.Second)
+		require.True(t, f.denies(toA))
+		require.Len(t, e.Status().Faults, 1)
+	})
+}

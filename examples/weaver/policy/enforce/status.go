@@ -46,6 +46,9 @@ func (e *Enforcer) Status() Status {
 	if err := e.run.Check(); err != nil {
 		s.Faults = append(s.Faults, "network policies are not enforced: "+err.Error())
 	}
+	if e.noGuard && s.Isolated > 0 {
+		s.Faults = append(s.Faults, "pods can evade network policies by forging addresses, because the kernel lacks CONFIG_NF_TABLES_BRIDGE")
+	}
 	if unprotected != "" {
 		s.Faults = append(s.Faults, unprotected)
 	}

@@ -32,7 +32,8 @@ func NewGuard(c Config) *Guard {
 	return &Guard{cfg: c, table: &nftables.Table{Name: c.Table, Family: nftables.TableFamilyBridge}, ports: map[string]policy.Endpoint{}}
 }
 
-// Reset replaces the set of guarded ports in one transaction.
+// Reset replaces the set of guarded ports in one transaction. The error wraps
+// [errors.ErrUnsupported] if the kernel has no nftables support for bridges.
 func (g *Guard) Reset(ports []policy.Endpoint) error {
 	wanted := map[string]policy.Endpoint{}
 	for _, p := range ports {
@@ -56,6 +57,16 @@ func (g *Guard) Reset(ports []policy.Endpoint) error {
 	})
 	if err == nil {
 		g.ports = wanted
+	}
+	return withoutBridgeFamily(err)
+}
+
+// withoutBridgeFamily marks the errors by which kernels refuse the bridge family. Recent kernels
+// refuse the table with EOPNOTSUPP, which already matches [errors.ErrUnsupported]. Older kernels
+// refuse the table with EAFNOSUPPORT, or its base chain with ENOENT.
+func withoutBridgeFamily(err error) error {
+	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.ENOENT) {
+		return fmt.Errorf("%w (%w)", err, errors.ErrUnsupported)
 	}
 	return err
 }
@@ -105,11 +116,11 @@ func (g *Guard) change(name string, p *policy.Endpoint) error {
 // Remove removes all rules, so that no port is guarded. It succeeds if there are no rules.
 func (g *Guard) Remove() error {
 	clear(g.ports)
-	return g.cfg.commit(func(conn *nftables.Conn) error {
+	return withoutBridgeFamily(g.cfg.commit(func(conn *nftables.Conn) error {
 		conn.AddTable(g.table)
 		conn.DelTable(g.table)
 		return nil
-	})
+	}))
 }
 
 func check(p policy.Endpoint) error {
