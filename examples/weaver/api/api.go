@@ -90,6 +90,9 @@ type Pod struct {
 	UID       string `json:"uid,omitempty"`
 }
 
+// String returns "namespace/name".
+func (p Pod) String() string { return p.Namespace + "/" + p.Name }
+
 // DetachRequest requests the removal of an attachment. NetNS can be used instead of ID if the namespace has a single attachment.
 type DetachRequest struct {
 	NetNS string `json:"netns,omitempty"`
@@ -115,11 +118,20 @@ type Report struct {
 	IPAM        *ipam.Status    `json:",omitempty"` // nil if address allocation is disabled
 	DNS         *DNSStatus      `json:",omitempty"` // nil if DNS is disabled
 	Policies    *enforce.Status `json:",omitempty"` // nil if no network policies are enforced
+	Cluster     *ClusterStatus  `json:",omitempty"` // nil unless the daemon runs as a Kubernetes add-on
 	Gaps        []ProtectionGap `json:",omitempty"`
 	Attachments []Attachment
 	Conflicts   []Conflict // nil only if the daemon is too old to report conflicts
 	Targets     []string   // the peers to connect to, as configured
 	Outdated    bool       `json:",omitempty"` // the executable was replaced after the daemon started
+}
+
+// ClusterStatus describes the Kubernetes add-on on this node.
+type ClusterStatus struct {
+	// Problems describe failures, such as an unreachable API server.
+	Problems []string `json:",omitempty"`
+	// Warnings describe what may be deliberate, such as a missing portmap plugin.
+	Warnings []string `json:",omitempty"`
 }
 
 // ProtectionGap describes protection, such as encryption, that the configuration asks for but that

@@ -31,6 +31,11 @@ func checkReport(ctx context.Context, _ *Config, r api.Report) (list []Result) {
 		}
 		list = append(list, result)
 	}
+	if r.Cluster != nil {
+		for _, text := range r.Cluster.Warnings {
+			list = append(list, Result{Check: "kubernetes", State: Warning, Text: text})
+		}
+	}
 	if r.DNS != nil && len(r.DNS.Upstreams) > 0 {
 		list = append(list, checkServers(ctx, r.DNS.Upstreams, r.DNS.Address)...)
 	}

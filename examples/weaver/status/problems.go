@@ -47,7 +47,7 @@ func Problems(r api.Report) (list []string) {
 	add(r.Bridge.Faults...)
 	add(r.Bridge.Firewall.Trouble...)
 	if len(r.Bridge.Missing) > 0 {
-		add("container interfaces are missing: " + strings.Join(r.Bridge.Missing, ", "))
+		add("container interfaces are missing: " + strings.Join(missingNames(r), ", "))
 	}
 	if r.Datapath != nil && !r.Datapath.Running {
 		add("datapath: " + r.Datapath.Problem)
@@ -75,7 +75,21 @@ func Problems(r api.Report) (list []string) {
 		add(r.Policies.Faults...)
 		add(r.Policies.Problems...)
 	}
+	if r.Cluster != nil {
+		add(r.Cluster.Problems...)
+	}
 	return list
+}
+
+// missingNames returns the attachments whose interface is missing, with pods as "namespace/name".
+func missingNames(r api.Report) []string {
+	names := slices.Clone(r.Bridge.Missing)
+	for _, att := range r.Attachments {
+		if i := slices.Index(names, att.ID); i >= 0 && att.Pod != nil {
+			names[i] = att.Pod.String()
+		}
+	}
+	return names
 }
 
 // allocationProblem returns the reason why addresses cannot be allocated, unless the reason is a

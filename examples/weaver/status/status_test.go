@@ -47,3 +47,13 @@ func TestFieldIsALine(t *testing.T) {
 	err := errors.Join(errors.New("no route"), errors.New("no address"))
 	require.Equal(t, "        Trouble: no route; no address\n", trouble(err.Error()))
 }
+
+func TestClusterProblems(t *testing.T) {
+	r := api.Report{
+		Cluster:     &api.ClusterStatus{Problems: []string{"API server unreachable"}, Warnings: []string{"no portmap"}},
+		Attachments: []api.Attachment{{ID: "cni:weave/1f/eth0", Pod: &api.Pod{Namespace: "shop", Name: "web"}}},
+		Bridge:      api.BridgeStatus{Missing: []string{"cni:weave/1f/eth0"}},
+	}
+	require.Equal(t, []string{"container interfaces are missing: shop/web", "API server unreachable"}, Problems(r))
+	require.Contains(t, Summary(r), "no portmap")
+}

@@ -27,6 +27,13 @@ func Summary(r api.Report) string {
 	if r.Datapath != nil {
 		blocks = append(blocks, datapathSummary(r))
 	}
+	if c := r.Cluster; c != nil {
+		state := "running"
+		if len(c.Problems) > 0 {
+			state = "degraded"
+		}
+		blocks = append(blocks, field("Service", "kubernetes")+field("Status", state)+trouble(c.Problems...)+trouble(c.Warnings...))
+	}
 	if r.Policies != nil {
 		p := r.Policies
 		state := "enforced"
@@ -87,7 +94,7 @@ func bridgeSummary(r api.Report) string {
 
 // attachedSummary returns the number of attachments, and the IDs of those whose interface no longer exists.
 func attachedSummary(r api.Report) string {
-	n, missing := len(r.Attachments), r.Bridge.Missing
+	n, missing := len(r.Attachments), missingNames(r)
 	if len(missing) == 0 {
 		return fmt.Sprint(n)
 	}

@@ -100,7 +100,11 @@ func (d *Describer) Describe(now time.Time, r api.Report) Host {
 		ports = append(ports, att.Port)
 		// What the port receives, the container has sent.
 		rate := traffic.Rate{Sent: rates[att.Port].Received, Received: rates[att.Port].Sent}
-		h.Containers = append(h.Containers, Container{att.ID, att.Names, att.Addresses, rate})
+		names := att.Names
+		if len(names) == 0 && att.Pod != nil {
+			names = []string{att.Pod.String()}
+		}
+		h.Containers = append(h.Containers, Container{att.ID, names, att.Addresses, rate})
 	}
 	h.Talks = d.talks.Rates(now, ports)
 	h.Links = Links(r.Router.Connections, rates)

@@ -95,6 +95,8 @@ func (a *Agent) find(text string) (list []Endpoint) {
 		e := Endpoint{Addr: addr, Name: att.ID, Peer: r.Router.Name, Host: r.Router.Nickname}
 		if len(att.Names) > 0 {
 			e.Name = att.Names[0]
+		} else if att.Pod != nil {
+			e.Name = att.Pod.String()
 		}
 		if err := within(att, func() error {
 			link, err := net.InterfaceByName(interfaceOf(att))
@@ -130,7 +132,7 @@ func named(att api.Attachment, text string) bool {
 	text = strings.TrimSuffix(text, ".")
 	label, _, _ := strings.Cut(text, ".")
 	return text == att.ID || text == att.Container || len(text) >= minID && strings.HasPrefix(att.ID, text) ||
-		att.Pod != nil && text == att.Pod.Namespace+"/"+att.Pod.Name ||
+		att.Pod != nil && text == att.Pod.String() ||
 		slices.ContainsFunc(att.Names, func(name string) bool {
 			name = strings.TrimSuffix(name, ".")
 			short, _, _ := strings.Cut(name, ".")

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/container"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/internal/device"
@@ -70,26 +71,30 @@ func (h Host) listAll(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	ids := h.attachments(ctx)
+	known := h.attachments(ctx)
 	lines := make([]string, len(found))
 	for i, c := range found {
-		lines[i] = listLine(cmp.Or(container.ID(c.PID), ids[c.Port], c.Port), c.MAC, c.Addresses)
+		att := known[c.Port]
+		lines[i] = listLine(cmp.Or(container.ID(c.PID), att.ID, c.Port), c.MAC, c.Addresses)
+		if att.Pod != nil && h.Client.Strict { // scripts expect container IDs from the weave command
+			lines[i] = escape.Line(att.Pod.String()) + interfaceText(c.MAC, c.Addresses)
+		}
 	}
 	slices.Sort(lines)
 	return bridge + strings.Join(lines, ""), nil
 }
 
-// attachments returns the IDs of the daemon's attachments by their ports, none if there is no daemon.
-func (h Host) attachments(ctx context.Context) map[string]string {
-	ids := map[string]string{}
+// attachments returns the daemon's attachments by their ports, none if there is no daemon.
+func (h Host) attachments(ctx context.Context) map[string]api.Attachment {
+	byPort := map[string]api.Attachment{}
 	report, err := h.Client.Report(ctx)
 	if err != nil {
-		return ids
+		return byPort
 	}
 	for _, att := range report.Attachments {
-		ids[att.Port] = att.ID
+		byPort[att.Port] = att
 	}
-	return ids
+	return byPort
 }
 
 func (h Host) bridgeLine() (string, error) {
@@ -99,7 +104,12 @@ func (h Host) bridgeLine() (string, error) {
 
 // listLine returns a line of the list.
 func listLine(name, mac string, addrs []netip.Prefix) string {
-	line := fmt.Sprintf("%.*s %s", shortID, escape.Line(name), mac)
+	return fmt.Sprintf("%.*s", shortID, escape.Line(name)) + interfaceText(mac, addrs)
+}
+
+// interfaceText returns the part of a line that follows the name.
+func interfaceText(mac string, addrs []netip.Prefix) string {
+	line := " " + mac
 	for _, addr := range addrs {
 		line += " " + addr.String()
 	}
