@@ -14,7 +14,7 @@ import (
 // maxLookups bounds the lookups for one frame, which ends recirculation loops.
 const maxLookups = 16
 
-// Result describes what a datapath did with an injected frame. A frame that was dropped has no outputs
+// Result is the outcome of injecting a frame into a datapath. A frame that was dropped has no outputs
 // and no miss.
 type Result struct {
 	// Outputs lists the frames that left the datapath, in order.

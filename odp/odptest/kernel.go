@@ -1,7 +1,7 @@
 // Package odptest provides a fake kernel for tests of programs that use package odp. It implements the netlink protocol, keeps
 // datapaths, vports and flows in memory, and can inject errors and losses. It runs on any operating system, without privileges.
 //
-// To test your flows, pass a frame to [Kernel.Inject] and examine what comes out. To test an upcall handler, call
+// To test your flows, pass a frame to [Kernel.Inject] and examine the outputs. To test an upcall handler, call
 // [Kernel.Miss] and examine [Kernel.Executed]. A [Network] connects the tunnels of several kernels.
 //
 //	k := odptest.New()
