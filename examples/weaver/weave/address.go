@@ -29,7 +29,7 @@ func splitAddresses(args []string) (addrs, rest []string) {
 func ParseAddresses(args []string) ([]string, error) {
 	addrs, rest := splitAddresses(args)
 	if len(rest) > 0 {
-		return nil, fmt.Errorf("%q is no IPv4 address with a prefix length, such as 10.32.0.5/12, and no net:SUBNET", rest[0])
+		return nil, fmt.Errorf("%q: want an IPv4 address with a prefix length, such as 10.32.0.5/12, or net:SUBNET", rest[0])
 	}
 	return addrs, nil
 }

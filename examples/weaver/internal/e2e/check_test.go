@@ -239,7 +239,7 @@ func TestCheckDaemon(t *testing.T) {
 	})
 	waitFor(t, func() bool {
 		got = other.checked()
-		return strings.Contains(got, "is ignored") && strings.Contains(got, "10.32.0.0/12")
+		return strings.Contains(got, "ring conflict") && strings.Contains(got, "10.32.0.0/12")
 	})
 }
 

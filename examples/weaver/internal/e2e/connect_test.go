@@ -130,6 +130,6 @@ func TestJoinsLate(t *testing.T) {
 	_, stderr, code := second.weaver("connect", "10.0.0.1")
 	require.Zero(t, code, stderr)
 	waitFor(t, func() bool {
-		return strings.Contains(first.checked()+second.checked(), "another container has its address 10.32.0.1, too")
+		return strings.Contains(first.checked()+second.checked(), "address conflict: 10.32.0.1 is claimed by both c")
 	})
 }

@@ -113,7 +113,7 @@ func TestGuard(t *testing.T) {
 	check(false)
 
 	require.ErrorContains(t, guard.Set(policy.Endpoint{Port: "a-name-that-is-too-long"}), "invalid interface name")
-	require.ErrorContains(t, guard.Set(policy.Endpoint{Port: "pod1"}), "MAC address")
+	require.ErrorContains(t, guard.Set(policy.Endpoint{Port: "pod1"}), "invalid Ethernet address")
 }
 
 // packetSocket returns a socket for all frames of a pod's interface.
