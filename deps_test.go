@@ -52,6 +52,9 @@ mesh/internal/identity   | mesh/peer mesh/internal/reason                 | -   
 mesh/internal/admit      | mesh/internal/loop mesh/internal/transport     | mesh/internal/loop -                                   | limits on inbound connections
 mesh/internal/dial       | mesh/peer mesh/internal/loop mesh/internal/reason mesh/internal/topology | -                                   | what to dial and when
 mesh/internal/detector   | mesh/peer mesh/internal/loop mesh/internal/topology | -                                   | failure detection, without sockets
+mesh/internal/stream     | mesh/gossip mesh/peer                          | -                                   | reliable streams over any lossy carrier
+mesh/internal/unicast    | mesh/gossip mesh/peer mesh/internal/reason mesh/internal/stream | -                                   | flow control for unicasts, without the router
+mesh/rpc                 | mesh/gossip mesh/peer internal/lifecycle       | -                                   | calls over any bus
 mesh/internal/plumtree   | mesh/peer internal/ratelimit mesh/internal/loop mesh/internal/sendq mesh/internal/topology mesh/internal/wire | -                                   | spreads topology through send queues, without sockets
 mesh/metrics             | -                                              | -                                   | reads any status by reflection, so it depends on no engine and no client library
 mesh/meshtest            | mesh                                           | -                                   | a network in memory for the engine

@@ -4,22 +4,27 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/unicast"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 const (
-	maxInbox         = 1024     // messages that wait for a channel's receiver
-	maxInboxBytes    = 32 << 20 // their total size
+	maxInbox         = 1024      // gossip and broadcasts that wait for a channel's receiver
+	maxInboxBytes    = 32 << 20  // their total size; plain unicasts may take as much again
+	maxStreamedBytes = 256 << 10 // unicasts from streams, which wait for room and so need only a short queue
+	messageOverhead  = 256       // what a queued message costs beyond its payload
 	maxMemberChanges = 2 * topology.MaxPeers
 )
 
@@ -36,44 +41,55 @@ type channel struct {
 	inbox    inbox
 	ended    chan struct{} // closed when run has returned
 
+	unicastOut *unicast.Sender
+	unicastIn  *unicast.Receiver
+
 	counters  sendq.Counters
 	faults    atomic.Uint64
 	lastFault atomic.Pointer[string]
 }
 
-func newChannel(co *core, name string, index int, recv gossip.Receiver) *channel {
+func newChannel(co *core, name string, index int, recv gossip.Receiver) (_ *channel, err error) {
 	c := &channel{core: co, name: name, index: index, receiver: recv, ended: make(chan struct{})}
 	c.joining, _ = recv.(gossip.JoinReceiver)
 	c.encoder = sendq.NewEncoder(name, co.cfg.Name, &c.counters, c.fault)
 	c.inbox.wake = make(chan struct{}, 1)
-	return c
+	c.unicastOut = unicast.NewSender(unicast.Config{Channel: name, Mux: co.streams, Lookup: co.streamPeer, Plain: c.sendPlain})
+	c.unicastIn, err = unicast.NewReceiver(co.streams, name)
+	return c, err
 }
 
 // Unicast implements gossip.Sender.
-func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) error {
-	n := c.view.Load().nextHop(to)
-	if n == nil {
-		return c.unreachable(to)
-	}
-	if len(msg) > gossip.MaxMessage {
+func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) (err error) {
+	switch {
+	case c.view.Load().nextHop(to) == nil:
+		err = gossip.ErrUnreachable
+	case len(msg) > gossip.MaxMessage:
 		return fmt.Errorf("mesh: channel %s: %w: %d bytes, limit %d", c.name, reason.ErrTooLong, len(msg), gossip.MaxMessage)
+	default:
+		err = c.unicastOut.Send(ctx, to, msg)
 	}
-	enc := wire.EncodeMessage(wire.TagUnicast, c.name, c.cfg.Name, to, msg)
-	if err := n.Out.SendWait(ctx, enc); errors.Is(err, reason.ErrClosing) {
-		return c.unreachable(to)
-	} else if err != nil {
-		return fmt.Errorf("mesh: channel %s: unicast to %s: %w", c.name, to, err)
+	if err == nil {
+		c.counters.CountSent(len(msg))
+		return nil
 	}
-	c.counters.CountSent(len(enc))
-	return nil
+	if errors.Is(err, gossip.ErrUnreachable) && c.hasStopped() {
+		err = ErrClosed
+	}
+	return fmt.Errorf("mesh: channel %s: unicast to %s: %w", c.name, to, err)
 }
 
-func (c *channel) unreachable(to peer.Name) error {
-	cause := gossip.ErrUnreachable
-	if c.hasStopped() {
-		cause = ErrClosed
+// sendPlain sends Weave Net's unicast message, which has no flow control beyond the next hop.
+func (c *channel) sendPlain(ctx context.Context, to peer.Name, msg []byte) error {
+	n := c.view.Load().nextHop(to)
+	if n == nil {
+		return gossip.ErrUnreachable
 	}
-	return fmt.Errorf("mesh: channel %s: unicast to %s: %w", c.name, to, cause)
+	err := n.Out.SendWait(ctx, wire.EncodeMessage(wire.TagUnicast, c.name, c.cfg.Name, to, msg))
+	if errors.Is(err, reason.ErrClosing) {
+		return gossip.ErrUnreachable
+	}
+	return err
 }
 
 // Broadcast implements gossip.Sender.
@@ -124,9 +140,16 @@ func (c *channel) fault(op string, err error) {
 // run calls the application until ctx is done.
 func (c *channel) run(ctx context.Context) {
 	defer close(c.ended)
-	var encoding sync.WaitGroup
-	defer encoding.Wait()
-	encoding.Go(func() { c.encoder.Run(ctx) })
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	helpers.Go(func() { c.encoder.Run(ctx) })
+	helpers.Go(func() {
+		defer c.unicastOut.Close()
+		c.unicastIn.Serve(func(from peer.Name, msg []byte) {
+			c.counters.CountReceived(len(msg))
+			c.inbox.addStreamed(ctx, wire.Message{Tag: wire.TagUnicast, Src: from, Payload: msg})
+		})
+	})
 	for {
 		select {
 		case <-c.inbox.wake:
@@ -198,10 +221,11 @@ func (c *channel) call(op string, f func() (gossip.Data, error)) (data gossip.Da
 // backlog is the work that waits for a channel's receiver.
 type backlog struct {
 	messages    []wire.Message
-	bytes       int // payload bytes in messages
 	members     []memberChange
 	stateTo     []*sendq.Lane // new connections that need the full state
 	antiEntropy bool          // send the full state to some random neighbours
+
+	gossip, unicasts, streamed quota // of messages
 }
 
 type memberChange struct {
@@ -213,7 +237,8 @@ type memberChange struct {
 type inbox struct {
 	mu sync.Mutex
 	backlog
-	wake chan struct{}
+	wake  chan struct{}
+	taken loop.Signal
 }
 
 // update changes the backlog and wakes the channel's goroutine.
@@ -227,20 +252,62 @@ func (in *inbox) update(f func(*backlog)) {
 	}
 }
 
+// addMessage queues a message if there is room. Unicasts have their own quota, because anti-entropy does
+// not repair their loss.
 func (in *inbox) addMessage(m wire.Message) (added bool) {
 	in.update(func(b *backlog) {
-		if added = len(b.messages) < maxInbox && (b.bytes == 0 || b.bytes+len(m.Payload) <= maxInboxBytes); added {
-			b.messages, b.bytes = append(b.messages, m), b.bytes+len(m.Payload)
+		if m.Tag == wire.TagUnicast {
+			added = b.unicasts.charge(m, math.MaxInt, maxInboxBytes)
+		} else {
+			added = b.gossip.charge(m, maxInbox, maxInboxBytes)
+		}
+		if added {
+			b.messages = append(b.messages, m)
 		}
 	})
 	return added
+}
+
+// addStreamed queues a unicast that arrived on a stream. It waits for room until ctx is done.
+func (in *inbox) addStreamed(ctx context.Context, m wire.Message) {
+	for ctx.Err() == nil {
+		var taken <-chan struct{}
+		in.update(func(b *backlog) {
+			if b.streamed.charge(m, maxInbox, maxStreamedBytes) {
+				b.messages = append(b.messages, m)
+			} else {
+				taken = in.taken.Next()
+			}
+		})
+		if taken == nil {
+			return
+		}
+		select {
+		case <-taken:
+		case <-ctx.Done():
+		}
+	}
 }
 
 func (in *inbox) take() (b backlog) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	b, in.backlog = in.backlog, backlog{}
+	in.taken.Notify()
 	return b
+}
+
+// A quota counts the queued messages of one class.
+type quota struct{ messages, bytes int }
+
+// charge counts m if it fits. An unused quota has room for one message of any size.
+func (q *quota) charge(m wire.Message, maxMessages, maxBytes int) bool {
+	size := messageOverhead + len(m.Payload)
+	if q.messages > 0 && (q.messages >= maxMessages || q.bytes+size > maxBytes) {
+		return false
+	}
+	q.messages, q.bytes = q.messages+1, q.bytes+size
+	return true
 }
 
 // channelSet holds the joined channels. It does not change once the router runs.

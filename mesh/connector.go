@@ -131,6 +131,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 		ShortID: own.ShortID, HasShortID: true, Port: own.Port, Trusted: n.trusted, Delta: !c.cfg.NoDeltas,
 	}
 	if f.Delta {
+		f.Streams = true
 		f.Started, f.Joined = c.names.started, c.names.joined.Load()
 		f.Details = c.introduction(own, n)
 	}

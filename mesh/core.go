@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
+	"github.com/overweave/overweave/mesh/internal/stream"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -29,6 +30,7 @@ type core struct {
 	loop    *loop.Loop
 	workers loop.Group    // connections and their helper goroutines
 	stopped chan struct{} // closed when the loop has ended
+	streams *stream.Mux
 
 	addr    atomic.Pointer[netip.AddrPort] // nil until the router listens
 	view    atomic.Pointer[view]
@@ -54,6 +56,7 @@ func newCore(cfg Config) *core {
 		Port: cfg.DefaultPort, ConnLimit: cfg.ConnLimit, Discovery: !cfg.NoDiscovery, Log: cfg.Log,
 	}, c.topo)
 	c.view.Store(&view{graph: c.topo.Graph()})
+	c.streams = newStreamMux(c)
 	return c
 }
 

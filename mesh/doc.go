@@ -50,10 +50,19 @@
 // To carry Ethernet frames as well, set Config.Switch. The router then sets up overlay links for each
 // connection and keeps the switch's routes up to date.
 //
+// # Streams
+//
+// [Router.Listen] and [Router.Dial] connect any two peers with a [net.Conn], via other peers if
+// necessary, so net/http and gRPC run over the mesh unchanged. Package rpc offers lighter
+// request/response calls.
+//
 // # Guarantees
 //
 //   - Gossip reaches every connected peer. Individual messages may be lost, duplicated or reordered,
 //     and a periodic exchange of the full state repairs the damage.
+//   - Unicasts have flow control: a sender blocks instead of overrunning a slow receiver, and gets an
+//     error after 30 seconds without progress. They can still be lost when a route fails, or if the
+//     destination runs a version without streams.
 //   - A receiver that fails, panics or blocks affects only its own channel. Each channel has its own
 //     goroutines and bounded queues, and connections never wait for it.
 //   - A connection is closed if the other end sends a malformed message, or if it neither sends nor

@@ -108,7 +108,7 @@ func TestFaultsStayInTheirChannel(t *testing.T) {
 			if how != "block" {
 				require.NotZero(t, rs[1].Status().Channels[0].Faults)
 			} else {
-				require.NotZero(t, rs[1].Status().Channels[0].Dropped)
+				require.Zero(t, rs[1].Status().Channels[0].Dropped, "unicasts wait for the receiver")
 			}
 			release()
 			for _, r := range rs {

@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/admit"
 	"github.com/overweave/overweave/mesh/internal/identity"
+	"github.com/overweave/overweave/mesh/internal/stream"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/internal/wire"
@@ -66,22 +67,25 @@ func New(c Config) (*Router, error) {
 }
 
 // Join subscribes recv to the named channel and returns the channel's sender. It implements
-// [gossip.Bus], and must be called before [Router.Run]. The names "topology" and
-// "overweave-identity" are reserved.
+// [gossip.Bus], and must be called before [Router.Run]. The names "topology",
+// "overweave-identity" and "overweave-stream" are reserved.
 func (r *Router) Join(name string, recv gossip.Receiver) (gossip.Sender, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.running.Load():
 		return nil, fmt.Errorf("mesh: join %q: %w", name, gossip.ErrRunning)
-	case name == wire.TopologyChannel || name == identity.Channel || r.channels.named([]byte(name)) != nil:
+	case name == wire.TopologyChannel || name == identity.Channel || name == stream.Channel || r.channels.named([]byte(name)) != nil:
 		return nil, fmt.Errorf("mesh: join %q: %w", name, gossip.ErrChannelTaken)
 	case name == "" || len(name) > wire.MaxChannelName:
 		return nil, fmt.Errorf("mesh: join: channel name of %d bytes, want 1 to %d", len(name), wire.MaxChannelName)
 	case recv == nil:
 		return nil, fmt.Errorf("mesh: join %q: no receiver", name)
 	}
-	c := newChannel(r.core, name, len(r.channels.list), recv)
+	c, err := newChannel(r.core, name, len(r.channels.list), recv)
+	if err != nil {
+		return nil, fmt.Errorf("mesh: join %q: %w", name, err)
+	}
 	r.channels.list = append(r.channels.list, c)
 	return c, nil
 }

@@ -30,6 +30,7 @@ func (r *Router) Run(ctx context.Context) error {
 		return fmt.Errorf("mesh: %w", lifecycle.ErrRunBefore)
 	}
 	defer r.changed.Notify()
+	defer r.runStreams(ctx)()
 	listener, err := r.listen(ctx)
 	if err != nil {
 		r.cfg.Log.Error("mesh not started", "err", err)

@@ -74,8 +74,9 @@ type Data interface {
 // Receiver, so a component may call them while holding its own locks. The only callback they make
 // is [Data.Merge].
 type Sender interface {
-	// Unicast sends a copy of msg to one peer, via other peers if necessary. It blocks until there
-	// is room in the next hop's queue or ctx is done. It does not wait for the message to arrive.
+	// Unicast sends a copy of msg to one peer, via other peers if necessary. It does not wait for
+	// the message to arrive, but it blocks while the path or the remote Receiver is too far behind.
+	// If ctx is done first, it returns an error and the message is not sent.
 	Unicast(ctx context.Context, to peer.Name, msg []byte) error
 
 	// Broadcast sends data to all reachable peers, which forward it along a spanning tree. It never
@@ -89,8 +90,8 @@ type Sender interface {
 
 // Receiver handles the messages of one channel. The bus calls its methods one at a time from a
 // goroutine dedicated to the channel. A Receiver that blocks therefore delays only its own channel,
-// and further messages are dropped once the channel's queue is full. Payloads are untrusted. The
-// Receiver may retain them.
+// and further messages are dropped once the channel's queue is full; a mesh.Router slows the senders
+// of unicasts down instead. Payloads are untrusted. The Receiver may retain them.
 //
 // If a method returns non-nil Data, the bus forwards that data to other peers.
 type Receiver interface {

@@ -20,6 +20,8 @@ const (
 	MaxUrgent = 1 << 20
 	// maxRelayed is the same limit for messages of channels that are only relayed.
 	maxRelayed = 1 << 20
+	// maxBulk is the same limit for stream frames. It holds the full windows of eight pairs of peers.
+	maxBulk = 4<<20 + 64<<10
 	// maxEntries is the number of topology entries per message. It keeps write buffers small.
 	maxEntries = 64
 )
@@ -31,6 +33,7 @@ const (
 //     number of peers.
 //  3. Channel data, one item per Lane. Bounded by merging in the Lane.
 //  4. Relayed messages of channels that were not joined locally. Bounded in bytes.
+//  5. Stream frames, one at a time, so that they delay nothing else. Bounded in bytes.
 //
 // The zero value is an empty Outbox. It is safe for concurrent use, and it keeps the slices that are
 // passed to it.
@@ -38,6 +41,7 @@ type Outbox struct {
 	mu      sync.Mutex
 	urgent  messageQueue
 	relayed messageQueue
+	bulk    messageQueue
 	topo    map[peer.Name]struct{}
 	topoAll bool // send the whole topology
 	flush   bool // the queued topology may be written
@@ -72,6 +76,16 @@ func (q *messageQueue) push(msg []byte) { q.list, q.bytes = append(q.list, msg),
 func (q *messageQueue) take() (list [][]byte) {
 	list, *q = q.list, messageQueue{}
 	return list
+}
+
+// takeOne removes the oldest message.
+func (q *messageQueue) takeOne() [][]byte {
+	if len(q.list) == 1 {
+		return q.take()
+	}
+	msg := q.list[0]
+	q.list[0], q.list, q.bytes = nil, q.list[1:], q.bytes-len(msg)
+	return [][]byte{msg}
 }
 
 // Start begins delivery. From now on, the Outbox calls writer whenever it has work and no writer is
@@ -133,14 +147,19 @@ func (o *Outbox) SendWait(ctx context.Context, msg []byte) error {
 }
 
 // Relay queues a message of a channel that was not joined locally, or drops it if the queue is full.
-func (o *Outbox) Relay(msg []byte) {
+func (o *Outbox) Relay(msg []byte) { o.offer(&o.relayed, maxRelayed, msg) }
+
+// SendBulk queues a stream frame, or drops it if the queue is full.
+func (o *Outbox) SendBulk(msg []byte) { o.offer(&o.bulk, maxBulk, msg) }
+
+func (o *Outbox) offer(q *messageQueue, limit int, msg []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.closed || !o.relayed.fits(msg, maxRelayed) {
+	if o.closed || !q.fits(msg, limit) {
 		o.dropped.Add(1)
 		return
 	}
-	o.relayed.push(msg)
+	q.push(msg)
 	o.wakeLocked()
 }
 
@@ -201,7 +220,7 @@ func (o *Outbox) Idle() bool {
 }
 
 func (o *Outbox) emptyLocked() bool {
-	return len(o.urgent.list) == 0 && len(o.relayed.list) == 0 && len(o.ready) == 0 && !o.flush
+	return len(o.urgent.list) == 0 && len(o.relayed.list) == 0 && len(o.bulk.list) == 0 && len(o.ready) == 0 && !o.flush
 }
 
 // Next removes and returns the work with the highest priority. It reports false if there is no work.
@@ -225,6 +244,8 @@ func (o *Outbox) Next() (w Work, ok bool) {
 		o.ready = o.ready[1:]
 	case len(o.relayed.list) > 0:
 		w.Messages = o.relayed.take()
+	case len(o.bulk.list) > 0:
+		w.Messages = o.bulk.takeOne()
 	default:
 		return w, false
 	}
@@ -255,7 +276,7 @@ func (o *Outbox) Close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.closed, o.flush, o.topoAll, o.topo, o.ready = true, false, false, nil, nil
-	o.urgent, o.relayed = messageQueue{}, messageQueue{}
+	o.urgent, o.relayed, o.bulk = messageQueue{}, messageQueue{}, messageQueue{}
 	o.signalRoomLocked()
 }
 
@@ -271,7 +292,7 @@ func (o *Outbox) Stats() Stats {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return Stats{
-		Messages: len(o.urgent.list) + len(o.relayed.list) + len(o.ready),
+		Messages: len(o.urgent.list) + len(o.relayed.list) + len(o.bulk.list) + len(o.ready),
 		Entries:  len(o.topo),
 		Dropped:  o.dropped.Load(),
 	}

@@ -29,6 +29,9 @@ const (
 	// keyDelta is an extension: its value is the version of topology deltas that the sender supports.
 	keyDelta     = "OverweaveDelta"
 	deltaVersion = "1"
+	// keyStream is an extension: its value is the version of streams that the sender supports.
+	keyStream     = "OverweaveStream"
+	streamVersion = "1"
 	// keyPort is an extension: the TCP port on which the sender listens.
 	keyPort = "OverweavePort"
 	// keyFailover is an extension: its value is the version of fast failover that the sender supports.
@@ -55,6 +58,7 @@ type Features struct {
 	Overlays   string // the overlays that the sender offers, if any
 	BPDUs      bool   // the sender forwards spanning tree frames; set only for sending
 	Delta      bool
+	Streams    bool
 	Port       uint16
 	Failover   bool
 	Replaces   uint64            // 0 if the connection replaces no other
@@ -83,6 +87,9 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.BPDUs {
 		m[overlay.BPDUFeatureKey] = "1"
+	}
+	if f.Streams {
+		m[keyStream] = streamVersion
 	}
 	if f.Delta {
 		m[keyDelta] = deltaVersion
@@ -149,6 +156,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 		}
 	}
 	f.Overlays = m[overlay.FeatureKey]
+	f.Streams = m[keyStream] == streamVersion
 	f.Delta = m[keyDelta] == deltaVersion
 	f.Failover = m[keyFailover] == failoverVersion
 	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {

@@ -1,0 +1,268 @@
+// Package stream builds reliable, ordered, flow-controlled byte streams on top of messages that may be
+// lost, duplicated or reordered. The protocol is specified in docs/protocol/streams.md.
+//
+// A [Mux] holds all streams of one peer. Its owner carries the frames, through Config.Send and
+// [Mux.Receive]. Neither direction ever waits for an application, and a stream needs no goroutine.
+package stream
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Channel is the gossip channel whose unicasts carry the frames.
+const Channel = "overweave-stream"
+
+const (
+	// MaxPerPeer is how many streams one peer may have opened to another at a time.
+	MaxPerPeer = 256
+	// MaxInbound is how many streams all other peers together may have opened to a peer.
+	MaxInbound = 4096
+)
+
+var errTooMany = fmt.Errorf("too many streams: %d to this peer are open", MaxPerPeer)
+
+// Support tells whether a peer understands streams.
+type Support byte
+
+// Only a neighbour's support is known in advance.
+const (
+	Unknown Support = iota
+	Supported
+	Unsupported
+)
+
+// PeerInfo is what the mesh knows about a peer.
+type PeerInfo struct {
+	Member  bool // stays set during a brief loss of the route
+	UID     peer.UID
+	Support Support
+}
+
+// Config connects a Mux to the mesh. The functions must not block or call the Mux.
+type Config struct {
+	Self peer.Name
+	// Send sends a frame to another peer, or drops it. It must not retain the frame.
+	Send func(to peer.Name, frame []byte)
+	// Lookup describes a peer, which may be Self.
+	Lookup func(peer.Name) PeerInfo
+	// Addr returns the address that streams and listeners report.
+	Addr func(p peer.Name, service string) net.Addr
+}
+
+// A Mux holds the streams and listeners of one peer. It is safe for concurrent use.
+type Mux struct {
+	cfg Config
+
+	mu        sync.Mutex
+	paths     map[peer.Name]*path
+	listeners map[string]*Listener
+	inbound   int      // streams that were opened by the other end
+	scratch   []byte   // the frame that is being sent
+	looped    [][]byte // frames to Self; not empty while loopBack runs
+	looping   sync.WaitGroup
+	err       error // not nil once the Mux is closed
+}
+
+// New returns a Mux without streams.
+func New(c Config) *Mux {
+	return &Mux{cfg: c, paths: map[peer.Name]*path{}, listeners: map[string]*Listener{}}
+}
+
+// Dial opens a stream to a service, whose name has 1 to MaxService bytes.
+func (m *Mux) Dial(ctx context.Context, to peer.Name, service string) (*Conn, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	info, p := m.cfg.Lookup(to), m.paths[to]
+	switch {
+	case m.err != nil:
+		return nil, m.err
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case !info.Member:
+		return nil, gossip.ErrUnreachable
+	case info.Support == Unsupported:
+		return nil, errUnsupported
+	case p != nil && len(p.conns)-p.inbound >= MaxPerPeer:
+		return nil, errTooMany
+	}
+	c := m.add(to, info.UID, service, 0)
+	c.send(kindOpen, 0, []byte(service))
+	defer context.AfterFunc(ctx, c.wake)()
+	for c.remoteID == 0 {
+		if c.err != nil || ctx.Err() != nil {
+			c.closed = true
+			c.end(ctx.Err())
+			return nil, c.err
+		}
+		c.changed.Wait()
+	}
+	return c, nil
+}
+
+// add creates a stream. remoteID is 0 for an outbound stream.
+func (m *Mux) add(to peer.Name, uid peer.UID, service string, remoteID uint64) *Conn {
+	p := m.paths[to]
+	if p == nil {
+		p = &path{congestion: newCongestion(), peer: to, uid: uid, conns: map[uint64]*Conn{}}
+		m.paths[to] = p
+	}
+	now := time.Now()
+	c := &Conn{mux: m, path: p, service: service, inbound: remoteID != 0, remoteID: remoteID, heard: now, waitingSince: now}
+	for c.id == 0 || p.conns[c.id] != nil {
+		c.id = rand.Uint64() // random, so that the frames of an earlier stream or process never match
+	}
+	c.changed.L = &m.mu
+	c.timerAt = c.due()
+	c.timer = time.AfterFunc(c.timerAt.Sub(now), c.onTimer)
+	p.conns[c.id] = c
+	if c.inbound {
+		p.inbound++
+		m.inbound++
+	}
+	return c
+}
+
+func (m *Mux) remove(c *Conn) {
+	p := c.path
+	if p.conns[c.id] != c {
+		return
+	}
+	delete(p.conns, c.id)
+	if c.inbound {
+		p.inbound--
+		m.inbound--
+	}
+	if len(p.conns) == 0 {
+		delete(m.paths, p.peer)
+	}
+}
+
+// Receive handles a frame from another peer, and does not retain it. It returns an error if the frame
+// is malformed or of an unknown kind.
+func (m *Mux) Receive(from peer.Name, msg []byte) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.receive(from, msg)
+}
+
+func (m *Mux) receive(from peer.Name, msg []byte) error {
+	f, err := parseFrame(msg)
+	if err != nil || m.err != nil {
+		return err
+	}
+	var c *Conn
+	if p := m.paths[from]; p != nil {
+		c, p.answered = p.conns[f.dst], true
+	}
+	switch {
+	case f.kind == kindOpen:
+		m.accept(from, &f)
+	case c != nil && c.err == nil && (c.remoteID == 0 || c.remoteID == f.src):
+		c.receive(&f, time.Now())
+	case f.kind != kindReset:
+		m.refuse(from, &f, resetUnknown)
+	}
+	return nil
+}
+
+// accept handles a kindOpen frame.
+func (m *Mux) accept(from peer.Name, f *frame) {
+	p, l, info := m.paths[from], m.listeners[string(f.payload)], m.cfg.Lookup(from)
+	if p != nil {
+		for _, c := range p.conns {
+			if c.inbound && c.remoteID == f.src { // our response was lost or is late
+				c.send(kindAck, 0, nil)
+				return
+			}
+		}
+	}
+	switch {
+	case !info.Member: // there is no route back yet; the dialer will repeat the frame
+	case l == nil:
+		m.refuse(from, f, resetNoListener)
+	case m.inbound >= MaxInbound || p != nil && p.inbound >= MaxPerPeer:
+		m.refuse(from, f, resetBusy)
+	default:
+		c := m.add(from, info.UID, l.service, f.src)
+		c.out.limit = f.limit
+		c.send(kindAck, 0, nil)
+		l.backlog = append(l.backlog, c)
+		l.changed.Signal()
+	}
+}
+
+func (m *Mux) refuse(to peer.Name, f *frame, code resetCode) {
+	m.send(to, &frame{kind: kindReset, dst: f.src, src: f.dst, payload: []byte{byte(code)}})
+}
+
+func (m *Mux) send(to peer.Name, f *frame) {
+	switch {
+	case m.err != nil:
+	case to != m.cfg.Self:
+		m.scratch = f.appendTo(m.scratch[:0])
+		m.cfg.Send(to, m.scratch)
+	default:
+		if m.looped = append(m.looped, f.appendTo(nil)); len(m.looped) == 1 {
+			m.looping.Go(m.loopBack)
+		}
+	}
+}
+
+// loopBack delivers the frames of streams from this peer to itself. It needs its own goroutine because
+// the state machine is not reentrant.
+func (m *Mux) loopBack() {
+	for more := true; more; {
+		m.mu.Lock()
+		_ = m.receive(m.cfg.Self, m.looped[0]) // our own frames are valid
+		m.looped[0], m.looped = nil, m.looped[1:]
+		more = len(m.looped) > 0
+		m.mu.Unlock()
+	}
+}
+
+// PeersChanged must be called when the results of Config.Lookup may have changed. It ends the streams
+// to peers that have left or restarted.
+func (m *Mux) PeersChanged() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name, p := range m.paths {
+		info := m.cfg.Lookup(name)
+		if info.Member && info.UID == p.uid {
+			continue
+		}
+		p.uid, p.answered = info.UID, false
+		for _, c := range p.conns {
+			if !info.Member {
+				c.end(errRouteLost)
+			} else if c.err == nil && c.remoteID != 0 {
+				// The stream may already belong to the new process, because frames can overtake
+				// topology updates. If it does not, the new process responds with a reset.
+				c.send(kindProbe, 0, nil)
+			}
+		}
+	}
+}
+
+// Close ends all streams and listeners with the given error.
+func (m *Mux) Close(err error) {
+	defer m.looping.Wait()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.err = err
+	for _, l := range m.listeners {
+		l.shut(err)
+	}
+	for _, p := range m.paths {
+		for _, c := range p.conns {
+			c.end(err)
+		}
+	}
+}

@@ -1,0 +1,229 @@
+// Package unicast adds flow control to the unicasts of a gossip channel.
+//
+// Weave Net's unicast message has no acknowledgement, so a sender can overrun a relay or the receiver.
+// A [Sender] uses that message only for light traffic and for older peers. It moves sustained traffic
+// to a stream, which a [Receiver] reads no faster than the channel's receiver handles the messages.
+package unicast
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/stream"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// plainMessages and plainBytes limit what is sent to a peer before a stream is opened. They are small,
+	// so that a receiver's queue holds the plain messages of a thousand senders.
+	plainMessages = 16
+	plainBytes    = 32 << 10
+
+	// dialPatience is how long messages wait for a peer that is not known to support streams. It is
+	// below the timeouts of typical requests, which must keep working with older peers.
+	dialPatience = time.Second
+	// redialInterval is how often such a peer is tried again. It may only have been overloaded.
+	redialInterval = 10 * time.Second
+	// stallTimeout limits the wait for a receiver. Without a limit, two receivers that send to each other
+	// from their callbacks could deadlock.
+	stallTimeout = 30 * time.Second
+	// idleTimeout is how long a flow is kept after the last call of Send, which may block meanwhile.
+	idleTimeout = 2 * stallTimeout
+)
+
+var errStalled = fmt.Errorf("the receiver has accepted nothing for %v", stallTimeout)
+
+// service returns the name of a channel's stream service. Applications cannot use such names.
+func service(channel string) string { return "\x00" + channel }
+
+// Config describes the channel of a Sender.
+type Config struct {
+	Channel string
+	Mux     *stream.Mux
+	Lookup  func(peer.Name) stream.PeerInfo
+	// Plain sends a message without flow control.
+	Plain func(ctx context.Context, to peer.Name, msg []byte) error
+}
+
+// A Sender sends the unicasts of one channel. It is safe for concurrent use.
+type Sender struct {
+	cfg     Config
+	dialing sync.WaitGroup
+
+	mu     sync.Mutex
+	flows  map[peer.Name]*flow
+	closed bool
+}
+
+// A flow is the recent traffic to one process. Sender.mu guards its fields.
+type flow struct {
+	uid             peer.UID
+	messages, bytes int // sent so far, counted until the first dial
+	used            time.Time
+	idle            *time.Timer
+	dial            *dial // the latest attempt to open a stream, or nil
+}
+
+// A dial is an attempt to open a stream. conn and err are valid once done is closed.
+type dial struct {
+	started time.Time
+	retry   bool // the previous attempt found no support, so messages do not wait for this attempt
+	cancel  context.CancelFunc
+	done    chan struct{}
+	conn    *stream.Conn
+	err     error
+}
+
+func (d *dial) finished() bool {
+	select {
+	case <-d.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// declined reports whether a finished attempt found that the peer accepts only plain messages.
+func (d *dial) declined() bool {
+	return errors.Is(d.err, errors.ErrUnsupported) || errors.Is(d.err, stream.ErrNoListener)
+}
+
+// NewSender returns a Sender, which must be closed after use.
+func NewSender(c Config) *Sender { return &Sender{cfg: c, flows: map[peer.Name]*flow{}} }
+
+// Send sends a copy of msg. It blocks while the receiver is too far behind. If it returns an error, the
+// message was not sent.
+func (s *Sender) Send(ctx context.Context, to peer.Name, msg []byte) error {
+	info := s.cfg.Lookup(to)
+	conn, err := await(ctx, s.choose(to, info.UID, len(msg)), info.Support)
+	if err != nil {
+		return err
+	}
+	if conn == nil {
+		return s.cfg.Plain(ctx, to, msg)
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, errStalled)
+	defer cancel()
+	switch err := conn.WriteAtomic(ctx, binary.BigEndian.AppendUint32(nil, uint32(len(msg))), msg); {
+	case err == nil || errors.Is(err, gossip.ErrUnreachable):
+		return err
+	case ctx.Err() != nil:
+		return fmt.Errorf("%w: %w", reason.ErrQueueFull, err)
+	default:
+		return fmt.Errorf("%w: %w", gossip.ErrUnreachable, err)
+	}
+}
+
+// choose accounts for a message. It returns the dial whose stream should carry the message, or nil if
+// the traffic is still light.
+func (s *Sender) choose(to peer.Name, uid peer.UID, size int) *dial {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil
+	}
+	f := s.flows[to]
+	if f != nil && f.uid != uid {
+		s.remove(to)
+	}
+	if f = s.flows[to]; f == nil {
+		f = &flow{uid: uid}
+		f.idle = time.AfterFunc(idleTimeout, func() { s.expire(to, f) })
+		s.flows[to] = f
+	}
+	f.used = time.Now()
+	switch d := f.dial; {
+	case d == nil:
+		if f.messages, f.bytes = f.messages+1, f.bytes+size; f.messages > plainMessages || f.bytes > plainBytes {
+			f.dial = s.startDial(to, false)
+		}
+	case !d.finished():
+	case d.declined():
+		if f.used.Sub(d.started) >= redialInterval {
+			f.dial = s.startDial(to, true)
+		}
+	case d.err != nil || d.conn.Err() != nil:
+		d.cancel()
+		f.dial = s.startDial(to, false)
+	}
+	return f.dial
+}
+
+// startDial opens a stream in the background. Cancelling the dial closes the stream.
+func (s *Sender) startDial(to peer.Name, retry bool) *dial {
+	ctx, cancel := context.WithCancel(context.Background())
+	d := &dial{started: time.Now(), retry: retry, cancel: cancel, done: make(chan struct{})}
+	s.dialing.Go(func() {
+		d.conn, d.err = s.cfg.Mux.Dial(ctx, to, service(s.cfg.Channel))
+		close(d.done)
+		if d.err == nil {
+			<-ctx.Done()
+			_ = d.conn.Close() // buffered messages are still delivered
+		}
+	})
+	return d
+}
+
+// await returns the stream of d, or nil if the message has to be sent as a plain unicast.
+func await(ctx context.Context, d *dial, support stream.Support) (*stream.Conn, error) {
+	if d == nil || d.retry && !d.finished() {
+		return nil, nil
+	}
+	if !d.finished() {
+		var impatient <-chan time.Time
+		if support != stream.Supported {
+			impatient = time.After(dialPatience - time.Since(d.started))
+		}
+		select {
+		case <-d.done:
+		case <-impatient:
+			return nil, nil
+		case <-ctx.Done():
+			return nil, fmt.Errorf("%w: %w", reason.ErrQueueFull, ctx.Err())
+		}
+	}
+	if d.declined() {
+		return nil, nil
+	}
+	return d.conn, d.err
+}
+
+// expire removes a flow if it is idle.
+func (s *Sender) expire(to peer.Name, f *flow) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.flows[to] != f {
+		return
+	}
+	if left := idleTimeout - time.Since(f.used); left > 0 {
+		f.idle.Reset(left)
+		return
+	}
+	s.remove(to)
+}
+
+func (s *Sender) remove(to peer.Name) {
+	f := s.flows[to]
+	delete(s.flows, to)
+	f.idle.Stop()
+	if f.dial != nil {
+		f.dial.cancel()
+	}
+}
+
+// Close closes all streams. Later messages go to Config.Plain.
+func (s *Sender) Close() {
+	s.mu.Lock()
+	s.closed = true
+	for to := range s.flows {
+		s.remove(to)
+	}
+	s.mu.Unlock()
+	s.dialing.Wait()
+}

@@ -1,0 +1,137 @@
+package mesh
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+
+	"github.com/overweave/overweave/mesh/internal/stream"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A StreamAddr is the address of a listener or of one end of a stream. Both ends of a stream report the
+// service that was dialed.
+type StreamAddr struct {
+	Peer    peer.Name
+	Service string
+}
+
+// Network returns "mesh".
+func (StreamAddr) Network() string { return "mesh" }
+
+// String returns "[peer]:service", which [net.SplitHostPort] accepts unless the service has a colon.
+func (a StreamAddr) String() string { return net.JoinHostPort(a.Peer.String(), a.Service) }
+
+// Listen accepts the streams that peers open to the named service with [Router.Dial]. The name has 1 to
+// 255 bytes, none of them NUL. If the service already has a listener, the error wraps
+// [syscall.EADDRINUSE].
+//
+// Listen may be called before or during [Router.Run]. The listener is closed when the router stops.
+func (r *Router) Listen(service string) (net.Listener, error) {
+	var l net.Listener
+	err := checkService(service)
+	if err == nil {
+		l, err = r.streams.Listen(service)
+	}
+	if err != nil {
+		return nil, streamError("listen", StreamAddr{r.cfg.Name, service}, err)
+	}
+	return l, nil
+}
+
+// Dial opens a stream to a service of a peer, which may be this peer. ctx limits only the dialing.
+//
+// A stream is reliable, ordered and flow-controlled, and it survives a change of route. Its addresses
+// are of type [StreamAddr]. Like a [net.TCPConn], it supports deadlines and has a CloseWrite method.
+// Write and Close do not wait for delivery, so keep the router running until the other end has
+// confirmed what it received. A reader gets [io.EOF] only after all data, and otherwise an error.
+//
+// Errors of Dial and of the stream are of type [*net.OpError], and wrap:
+//
+//   - [gossip.ErrUnreachable] if there is no route, or the peer has been silent for 30 seconds
+//   - [syscall.ECONNREFUSED] if the peer does not listen for the service, or has too many streams
+//   - [errors.ErrUnsupported] if the peer runs Weave Net or a version without streams; this takes three
+//     seconds unless the peer is a neighbour
+//   - [syscall.ECONNRESET] if the peer has restarted, or has closed the stream that is being written to
+//   - [ErrClosed] if this router has stopped
+//
+// A peer may have 256 streams open to each other peer. Relays may run any version. They can read the
+// data, because the mesh encrypts each hop separately; use TLS if that matters.
+func (r *Router) Dial(ctx context.Context, to peer.Name, service string) (net.Conn, error) {
+	var c net.Conn
+	err := checkService(service)
+	if err == nil {
+		c, err = r.streams.Dial(ctx, to, service)
+	}
+	if err != nil {
+		return nil, streamError("dial", StreamAddr{to, service}, err)
+	}
+	return c, nil
+}
+
+func checkService(name string) error {
+	if name == "" || len(name) > wire.MaxChannelName || strings.Contains(name, "\x00") {
+		return fmt.Errorf("invalid service name: want 1 to %d bytes without NUL", wire.MaxChannelName)
+	}
+	return nil
+}
+
+func streamError(op string, addr StreamAddr, err error) error {
+	return &net.OpError{Op: op, Net: addr.Network(), Addr: addr, Err: err}
+}
+
+func newStreamMux(c *core) *stream.Mux {
+	return stream.New(stream.Config{
+		Self:   c.cfg.Name,
+		Lookup: c.streamPeer,
+		Addr:   func(p peer.Name, service string) net.Addr { return StreamAddr{p, service} },
+		Send: func(to peer.Name, frame []byte) {
+			if n := c.view.Load().nextHop(to); n != nil {
+				n.Out.SendBulk(wire.EncodeMessage(wire.TagUnicast, stream.Channel, c.cfg.Name, to, frame))
+			}
+		},
+	})
+}
+
+// streamPeer describes a peer to the stream multiplexer.
+func (c *core) streamPeer(name peer.Name) (info stream.PeerInfo) {
+	v := c.view.Load()
+	if e := v.graph.Entry(name); e != nil {
+		info.Member, info.UID = true, e.UID
+	}
+	switch n := v.neighbours[name]; {
+	case c.cfg.NoDeltas:
+		info.Support = stream.Unsupported
+	case n == nil || n.Session.Version == 1: // the handshake of version 1 cannot announce extensions
+	case n.Session.Remote.Streams:
+		info.Support = stream.Supported
+	default:
+		info.Support = stream.Unsupported
+	}
+	return info
+}
+
+// runStreams passes topology changes on to the streams, and ends them when the router stops. The result
+// waits for that.
+func (c *core) runStreams(ctx context.Context) (wait func()) {
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer c.streams.Close(ErrClosed)
+		for {
+			changed := c.changed.Next()
+			if ctx.Err() != nil || c.hasStopped() { // routes that vanish at shutdown are not the cause
+				return
+			}
+			c.streams.PeersChanged()
+			select {
+			case <-changed:
+			case <-c.stopped:
+			case <-ctx.Done():
+			}
+		}
+	})
+	return wg.Wait
+}
