@@ -5,4 +5,7 @@
 // Each peer runs a [Service] that dispatches requests by method name. Request and response bodies
 // are JSON. A peer that lacks the channel, such as a Weave Net peer, never responds; see
 // [ErrNoAnswer].
+//
+// This package adds the daemon's channel name and error explanations to the SDK's package mesh/rpc,
+// which other programs should use directly.
 package rpc

@@ -1,0 +1,176 @@
+// Package rpc makes request/response calls between the peers of a mesh.
+//
+// Each peer runs a [Service], which dispatches requests by method name. Requests and responses are
+// encoded as JSON:
+//
+//	s, err := rpc.New(rpc.Config{Bus: router})
+//	...
+//	rpc.Handle(s, "upper", func(ctx context.Context, from peer.Name, in string) (string, error) {
+//		return strings.ToUpper(in), nil
+//	})
+//	go s.Run(ctx)
+//
+//	var out string
+//	err = s.Call(ctx, other, "upper", "hello", &out)
+//
+// A call is one unicast in each direction and needs no setup. It is never retried, so a call that fails
+// with [ErrNoAnswer] may or may not have been handled. For large or long-running exchanges, use the
+// streams of package mesh instead. In tests, a bus from package gossiptest can replace the router.
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	maxRequest  = 64 << 10
+	maxResponse = gossip.MaxMessage / 2
+)
+
+var (
+	// ErrNoAnswer means that a peer did not respond within Config.Timeout. The peer may be overloaded or
+	// cut off, or it may not run a Service on the same channel.
+	ErrNoAnswer = errors.New("no answer")
+	// ErrUnknownMethod means that the peer has no handler for the method.
+	ErrUnknownMethod = errors.New("unknown method")
+)
+
+// Config configures a [Service]. Only Bus is required.
+type Config struct {
+	// Bus carries the calls. It must not be running yet.
+	Bus gossip.Bus
+	// Channel is the gossip channel, which must be the same on all peers. Empty means "overweave-rpc".
+	Channel string
+	// Timeout limits how long a call waits for another peer. Zero means 5 seconds.
+	Timeout time.Duration
+	// MaxHandlers limits how many requests from other peers are handled at a time. Further requests fail
+	// with "too many requests". Zero means 16.
+	MaxHandlers int
+}
+
+// A Service calls other peers and handles their calls. It is safe for concurrent use.
+type Service struct {
+	cfg      Config
+	sender   gossip.Sender
+	requests chan incoming // waiting for Run
+	started  atomic.Bool
+
+	mu       sync.Mutex
+	handlers map[string]handler
+	lastID   uint64
+	waiting  map[uint64]call
+}
+
+// A call is a request that waits for its response.
+type call struct {
+	to       peer.Name
+	response chan message
+}
+
+// New joins the gossip channel and returns a Service without handlers.
+func New(c Config) (*Service, error) {
+	if c.Bus == nil {
+		return nil, errors.New("rpc: Config.Bus is required")
+	}
+	if c.Timeout < 0 || c.MaxHandlers < 0 {
+		return nil, errors.New("rpc: Config.Timeout and Config.MaxHandlers must not be negative")
+	}
+	c.Channel, c.Timeout, c.MaxHandlers = cmp.Or(c.Channel, "overweave-rpc"), cmp.Or(c.Timeout, 5*time.Second), cmp.Or(c.MaxHandlers, 16)
+	s := &Service{
+		cfg: c, requests: make(chan incoming, c.MaxHandlers+maxRefusals), handlers: map[string]handler{}, waiting: map[uint64]call{},
+		lastID: rand.Uint64(), // a late response to the previous process must not match a new call
+	}
+	var err error
+	if s.sender, err = c.Bus.Join(c.Channel, receiver{s}); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Call sends a request to a peer and decodes the response into out, which may be nil. A call to the local
+// peer runs the handler directly. The encoded request may have 64 KiB, and the response just under 5 MiB.
+//
+// If the handler fails, the error has the handler's text but does not wrap the handler's error. If there
+// is no route, the error wraps [gossip.ErrUnreachable].
+func (s *Service) Call(ctx context.Context, to peer.Name, method string, in, out any) error {
+	m, err := s.exchange(ctx, to, method, in)
+	switch {
+	case err != nil:
+		return fmt.Errorf("request to %s: %w", s.name(to), err)
+	case m.kind == failure:
+		return fmt.Errorf("%s: %.4096s", s.name(to), m.body)
+	case m.kind == unknown:
+		return fmt.Errorf("%s: %w %q", s.name(to), ErrUnknownMethod, method)
+	case out == nil:
+		return nil
+	}
+	if err := json.Unmarshal(m.body, out); err != nil {
+		return fmt.Errorf("invalid response from %s: %w", s.name(to), err)
+	}
+	return nil
+}
+
+// exchange sends a request and waits for its response.
+func (s *Service) exchange(ctx context.Context, to peer.Name, method string, in any) (message, error) {
+	body, err := json.Marshal(in)
+	switch {
+	case err != nil:
+		return message{}, err
+	case len(method) > maxMethod:
+		return message{}, fmt.Errorf("method name of %d bytes exceeds the limit of %d", len(method), maxMethod)
+	case len(body) > maxRequest: // the peer would drop it without a response
+		return message{}, fmt.Errorf("%d bytes exceed the limit of %d", len(body), maxRequest)
+	}
+	m := message{kind: request, method: method, body: body}
+	if to == s.cfg.Bus.Self().Name {
+		return s.serve(ctx, incoming{to, m}), nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, s.cfg.Timeout, ErrNoAnswer)
+	defer cancel()
+	c := call{to, make(chan message, 1)}
+	s.mu.Lock()
+	s.lastID++
+	m.id, s.waiting[s.lastID] = s.lastID, c
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.waiting, m.id)
+	}()
+	if err := s.sender.Unicast(ctx, to, m.encode()); err != nil {
+		return message{}, cmp.Or(context.Cause(ctx), err)
+	}
+	select {
+	case response := <-c.response:
+		return response, nil
+	case <-ctx.Done():
+		return message{}, context.Cause(ctx)
+	}
+}
+
+// complete passes a response to the call that waits for it.
+func (s *Service) complete(from peer.Name, m message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c, ok := s.waiting[m.id]; ok && c.to == from {
+		delete(s.waiting, m.id)
+		c.response <- m
+	}
+}
+
+// name returns the nickname of a peer, or else its name.
+func (s *Service) name(p peer.Name) string {
+	m, _ := s.cfg.Bus.Member(p)
+	return cmp.Or(m.Nickname, p.String())
+}
