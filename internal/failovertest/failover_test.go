@@ -1,7 +1,6 @@
 package failovertest
 
 import (
-	"bytes"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -164,24 +163,33 @@ func TestPeerWithoutFastFailoverKeepsItsTimers(t *testing.T) {
 }
 
 // A container repeats an ARP request only once a second, so the switch repeats it when a partition heals.
+// It must not repeat announcements: the other side of the partition may have taken over the address.
 func TestFailoverRepeatsAddressResolution(t *testing.T) {
+	arp := func(operation, sender, target byte) []byte {
+		return []byte{
+			0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2, 1, 0, 0, 0, 1, 8, 6,
+			0, 1, 8, 0, 6, 4, 0, operation,
+			2, 1, 0, 0, 0, 1, 10, 32, 0, sender,
+			0, 0, 0, 0, 0, 0, 10, 32, 0, target,
+		}
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, false)
 		heal := c.isolate(2)
 		time.Sleep(90 * time.Second)
-		request := append([]byte("\xff\xff\xff\xff\xff\xff\x02\x01\x00\x00\x00\x01\x08\x06"), make([]byte, 28)...)
-		require.NoError(t, c.hosts[1].port.Inject(request))
+		request, gratuitous, reply := arp(1, 1, 2), arp(1, 9, 9), arp(2, 9, 2)
+		for _, f := range [][]byte{gratuitous, reply, request} {
+			require.NoError(t, c.hosts[1].port.Inject(f))
+		}
 		time.Sleep(100 * time.Millisecond)
 		heal()
-		for limit := time.After(750 * time.Millisecond); ; {
-			select {
-			case f := <-c.hosts[2].port.Written():
-				if bytes.Equal(f, request) {
-					return
-				}
-			case <-limit:
-				t.Fatal("the request did not arrive")
-			}
+		time.Sleep(750 * time.Millisecond)
+		var arrived [][]byte
+		for written := c.hosts[2].port.Written(); len(written) > 0; {
+			arrived = append(arrived, <-written)
 		}
+		require.Contains(t, arrived, request)
+		require.NotContains(t, arrived, gratuitous)
+		require.NotContains(t, arrived, reply)
 	})
 }

@@ -13,6 +13,7 @@ const (
 	requestMaxAge = 1200 * time.Millisecond // the retransmission interval plus replayDelay
 	maxRequests   = 64
 	maxRequestLen = 128
+	arpLen        = 28 // for IPv4 over Ethernet (RFC 826)
 
 	// replayDelay gives the returning peer time to learn its own routes, which it needs to reply.
 	replayDelay = 100 * time.Millisecond
@@ -30,12 +31,19 @@ type recentRequests struct {
 	}
 }
 
-// isResolution reports whether a frame is an ARP broadcast or goes to an IPv6 solicited-node group.
+// isResolution reports whether a frame is a broadcast ARP request or goes to an IPv6 solicited-node group.
+//
+// Gratuitous ARP does not count. Nobody waits for an answer to it, and if the address has moved to
+// another host in the meantime, a repetition would point every ARP cache back to the previous owner.
 func isResolution(frame []byte) bool {
 	if len(frame) < HeaderLen || len(frame) > maxRequestLen || frame[0]&1 == 0 {
 		return false
 	}
-	return string(frame[12:14]) == "\x08\x06" || string(frame[:3]) == "\x33\x33\xff"
+	if arp := frame[HeaderLen:]; string(frame[12:14]) == "\x08\x06" && len(arp) >= arpLen {
+		operation, senderIP, targetIP := arp[6:8], arp[14:18], arp[24:28]
+		return string(operation) == "\x00\x01" && string(senderIP) != string(targetIP)
+	}
+	return string(frame[:3]) == "\x33\x33\xff"
 }
 
 func (r *recentRequests) add(now time.Time, frame []byte) {
