@@ -47,6 +47,36 @@ func TestCompare(t *testing.T) {
 	}, texts)
 }
 
+// TestCompareDetours checks that every change of the way to a host is an event, and that a reason which
+// only counts the seconds is not.
+func TestCompareDetours(t *testing.T) {
+	down := func(detour, silence string) Link {
+		return Link{Host: "b", Overlay: "sleeve2", Detour: detour, Reason: detour + ": no answer for " + silence}
+	}
+	direct := Link{Host: "b", Overlay: "sleeve2", Works: true}
+	before := direct
+	for _, step := range []struct {
+		link Link
+		want string // empty: no event
+	}{
+		{down("relayed via c", "1s"), "link to b is down: relayed via c: no answer for 1s"},
+		{down("relayed via c", "2s"), ""},
+		{down("relayed via d", "3s"), "link to b is down: relayed via d: no answer for 3s"},
+		{down("unreachable", "4s"), "link to b is down: unreachable: no answer for 4s"},
+		{direct, "link to b uses sleeve2, unencrypted"},
+	} {
+		list := compare(State{Links: map[string]Link{"2": before}}, State{Links: map[string]Link{"2": step.link}})
+		before = step.link
+		if step.want == "" {
+			require.Empty(t, list)
+			continue
+		}
+		require.Len(t, list, 1)
+		require.Equal(t, step.want, list[0].Text)
+		require.Equal(t, !step.link.Works, list[0].Bad)
+	}
+}
+
 // TestRecorder checks when a change is seen: after ten seconds, or soon after Poke, or within a second if something watches.
 func TestRecorder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 
@@ -41,7 +43,27 @@ func TestCutOffHostIsShownAsUnreachable(t *testing.T) {
 	var neighbours []diagnosis.Neighbour
 	require.NoError(t, a.client().Call(t.Context(), "GET", "/neighbours", nil, &neighbours))
 	require.Equal(t, []diagnosis.Neighbour{{Host: "b", Silent: "cannot report: it is unreachable"}}, neighbours)
+	a.requireStreamed("/events?after=0", "link to b is down: unreachable: sleeve2: no answer")
+	a.requireStreamed("/topology", `"detour":"unreachable"`)
 
 	require.NoError(t, cable.Heal())
 	waitFor(t, shows(" established ", "status", "connections"))
+	a.requireStreamed("/topology", `"nickname":"b","overlay":"sleeve2","works":true`)
+}
+
+// requireStreamed waits for a line that contains text in a stream of the API. The watch command reads
+// /events, and the topology page reads both /events and /topology.
+func (h *host) requireStreamed(path, text string) {
+	h.t.Helper()
+	ctx, cancel := context.WithTimeout(h.t.Context(), waitAtMost)
+	defer cancel()
+	found := errors.New("found")
+	var lines strings.Builder
+	err := h.client().Stream(ctx, path, func(line []byte) error {
+		if lines.Write(line); strings.Contains(string(line), text) {
+			return found
+		}
+		return nil
+	})
+	require.ErrorIs(h.t, err, found, "%s does not contain %s:\n%s", path, text, &lines)
 }
