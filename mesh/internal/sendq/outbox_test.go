@@ -88,3 +88,21 @@ func TestQueuedTopologyIsBounded(t *testing.T) {
 	require.LessOrEqual(t, len(o.topo), topology.MaxPeers)
 	require.True(t, o.topoAll)
 }
+
+// TestBulkYields checks that a full queue of stream frames neither delays nor displaces other messages.
+func TestBulkYields(t *testing.T) {
+	var o Outbox
+	for o.Stats().Dropped == 0 {
+		o.SendBulk(make([]byte, 32<<10))
+	}
+	w, _ := o.Next()
+	require.Len(t, w.Messages, 1)
+
+	require.NoError(t, o.Send([]byte("urgent")))
+	o.pushData([][]byte{[]byte("gossip")}, nil)
+	o.Relay([]byte("relayed"))
+	for _, want := range []string{"urgent", "gossip", "relayed"} {
+		w, _ := o.Next()
+		require.Equal(t, [][]byte{[]byte(want)}, w.Messages)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -26,6 +27,18 @@ const (
 	// MaxInbound is how many streams all other peers together may have opened to a peer.
 	MaxInbound = 4096
 )
+
+// SystemPrefix starts the names of the services that the mesh itself uses.
+const SystemPrefix = "\x00"
+
+// atLimit reports whether there is no room for another stream. System services may exceed a limit by a
+// quarter, so that an application that has used up its streams does not break them.
+func atLimit(streams, limit int, service string) bool {
+	if strings.HasPrefix(service, SystemPrefix) {
+		limit += limit / 4
+	}
+	return streams >= limit
+}
 
 var errTooMany = fmt.Errorf("too many streams: %d to this peer are open", MaxPerPeer)
 
@@ -90,7 +103,7 @@ func (m *Mux) Dial(ctx context.Context, to peer.Name, service string) (*Conn, er
 		return nil, gossip.ErrUnreachable
 	case info.Support == Unsupported:
 		return nil, errUnsupported
-	case p != nil && len(p.conns)-p.inbound >= MaxPerPeer:
+	case p != nil && atLimit(len(p.conns)-p.inbound, MaxPerPeer, service):
 		return nil, errTooMany
 	}
 	c := m.add(to, info.UID, service, 0)
@@ -188,7 +201,7 @@ func (m *Mux) accept(from peer.Name, f *frame) {
 	case !info.Member: // there is no route back yet; the dialer will repeat the frame
 	case l == nil:
 		m.refuse(from, f, resetNoListener)
-	case m.inbound >= MaxInbound || p != nil && p.inbound >= MaxPerPeer:
+	case atLimit(m.inbound, MaxInbound, l.service) || p != nil && atLimit(p.inbound, MaxPerPeer, l.service):
 		m.refuse(from, f, resetBusy)
 	default:
 		c := m.add(from, info.UID, l.service, f.src)

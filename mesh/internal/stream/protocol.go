@@ -42,16 +42,17 @@ func (c *Conn) send(k kind, seq uint64, payload []byte) {
 
 // sendSegment sends one segment, and reports false if there was no segment to send.
 func (c *Conn) sendSegment(now time.Time) bool {
-	if c.out.sent == 0 {
-		c.waitingSince = now
-	}
+	idle := c.out.sent == 0
 	seq, s := c.out.next(&c.path.congestion, now)
-	switch {
-	case s == nil:
+	if s == nil {
 		return false
-	case len(s.data) == 0:
+	}
+	if idle {
+		c.waitingSince, c.timeouts = now, 0 // earlier probes must not delay a retransmission
+	}
+	if len(s.data) == 0 {
 		c.send(kindFin, seq, nil)
-	default:
+	} else {
 		c.send(kindData, seq, s.data)
 	}
 	return true

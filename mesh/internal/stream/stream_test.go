@@ -115,6 +115,11 @@ func TestLimits(t *testing.T) {
 		require.NoError(t, c.Close())
 		_, err = m.Dial(t.Context(), 2, "test")
 		require.NoError(t, err)
+
+		_, err = l.mux.Listen(SystemPrefix)
+		require.NoError(t, err)
+		_, err = m.Dial(t.Context(), 2, SystemPrefix)
+		require.NoError(t, err, "system services have a reserve")
 	})
 }
 

@@ -40,7 +40,7 @@ const (
 var errStalled = fmt.Errorf("the receiver has accepted nothing for %v", stallTimeout)
 
 // service returns the name of a channel's stream service. Applications cannot use such names.
-func service(channel string) string { return "\x00" + channel }
+func service(channel string) string { return stream.SystemPrefix + channel }
 
 // Config describes the channel of a Sender.
 type Config struct {
