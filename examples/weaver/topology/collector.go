@@ -136,13 +136,19 @@ func (c *Collector) since(version uint64) (u Update, now uint64) {
 func (c *Collector) poll(ctx context.Context) {
 	tick := time.NewTicker(flushPause)
 	defer tick.Stop()
+	self := c.bus.Self().Name
 	for ctx.Err() == nil {
 		members := c.bus.Members()
 		interval := max(MinInterval, time.Duration(len(members))*time.Second/maxRate)
 		c.forget(members)
 		part := 1 + int(time.Duration(len(members))*flushPause/interval)
 		for _, m := range members {
-			if part > 0 && c.due(ctx, m.Name, time.Now(), interval) {
+			if m.Name == self {
+				// This host's links reveal a failed peer, so it does not wait for its turn in a large mesh.
+				if c.due(ctx, m.Name, time.Now(), MinInterval) {
+					go c.ask(ctx, m)
+				}
+			} else if part > 0 && c.due(ctx, m.Name, time.Now(), interval) {
 				part--
 				go c.ask(ctx, m)
 			}
@@ -201,7 +207,8 @@ func (c *Collector) ask(ctx context.Context, m gossip.Member) {
 	if err == nil { // a newline between JSON tokens would end the message in a line-based stream
 		description, err = json.Marshal(description)
 	}
-	silent := errors.Is(err, rpc.ErrNoAnswer) || errors.Is(err, rpc.ErrUnsupported)
+	// A host behind a failed path is asked again without a pause, so that its recovery shows promptly.
+	silent := errors.Is(err, rpc.ErrUnsupported) || errors.Is(err, rpc.ErrNoAnswer) && (c.rpc.Outage == nil || c.rpc.Outage(m.Name) == "")
 	if err != nil {
 		description = c.describeSilent(m, err)
 	}

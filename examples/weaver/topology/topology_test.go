@@ -106,6 +106,46 @@ func TestCollector(t *testing.T) {
 	})
 }
 
+// TestCollectorFollowsOutages checks how often hosts are asked: the local host every MinInterval even in a
+// large mesh, and a host behind a failed path without the pause that applies to older versions.
+func TestCollectorFollowsOutages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const self, cutOff, size = 1, 2, 100
+		bus := gossiptest.New(gossiptest.Config{})
+		node := bus.Node(gossip.Member{Name: self})
+		for name := peer.Name(cutOff); name <= size; name++ {
+			bus.Node(gossip.Member{Name: name}) // never answers
+		}
+		service, err := rpc.New(node)
+		require.NoError(t, err)
+		var askedSelf, timeouts, otherTimeouts atomic.Int64
+		rpc.Handle(service, topology.Method, func(context.Context, peer.Name, struct{}) (any, error) {
+			askedSelf.Add(1)
+			return topology.Host{Peer: self}, nil
+		})
+		service.Outage = func(name peer.Name) string {
+			switch name {
+			case cutOff:
+				timeouts.Add(1)
+				return "it is unreachable"
+			case cutOff + 1:
+				otherTimeouts.Add(1)
+			}
+			return ""
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var running sync.WaitGroup
+		running.Go(func() { _ = bus.Run(ctx) })
+		running.Go(func() { _ = service.Run(ctx) })
+		c := topology.NewCollector(node, service, func() []mesh.PeerStatus { return nil })
+		_ = c.Watch(ctx, func(topology.Update) error { return nil })
+		running.Wait()
+		require.GreaterOrEqual(t, askedSelf.Load(), int64(time.Minute/topology.MinInterval)-1)
+		require.Greater(t, timeouts.Load(), 3*otherTimeouts.Load())
+	})
+}
+
 // pausingBus calls a function in the first call of Members.
 type pausingBus struct {
 	gossip.Bus
