@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -10,14 +11,17 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
-	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/internal/textfile"
 )
 
-const getState = kubernetes.StateCommand
+const (
+	getState = "kubectl get namespaces,pods,networkpolicies,services,nodes -A -o json"
+	maxState = 128 << 20 // as in package kube
+)
 
 func newPolicy() *cobra.Command {
 	cmd := &cobra.Command{
@@ -34,46 +38,54 @@ func newPolicyExplain() *cobra.Command {
 		Use:   "explain POD POD:PORT[/PROTOCOL]",
 		Short: "Show which rule allows or denies a connection",
 		Long: `Show which network policy rule allows or denies a connection. Each POD is NAMESPACE/NAME or an
-address.`,
-		Example: `  kubectl get namespaces,pods,networkpolicies -A -o json > cluster.json
+address. The address of a Service stands for all its backends.`,
+		Example: `  kubectl get namespaces,pods,networkpolicies,services,nodes -A -o json > cluster.json
   weaver policy explain --state cluster.json shop/web shop/db:5432
   weaver policy explain --state cluster.json 192.0.2.7 shop/web:http`,
 		Args: cobra.ExactArgs(2),
 	}
 	file := cmd.Flags().String("state", "-", "file with the output of '"+getState+"'; - for standard input")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		state, err := readState(cmd, *file)
+		cluster, err := readCluster(cmd, *file)
 		if err != nil {
 			return err
 		}
-		c, err := state.ParseConnection(input.Trim(args[0]), input.Trim(args[1]))
+		c, err := cluster.State.ParseConnection(input.Trim(args[0]), input.Trim(args[1]))
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s\n", c, policy.Decide(state, c))
+		text, err := cluster.Explain(c)
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprint(cmd.OutOrStdout(), text)
 		return err
 	}
 	return cmd
 }
 
-// readState reads the objects of a cluster, and prints what is wrong with its policies.
-func readState(cmd *cobra.Command, file string) (state *policy.State, err error) {
-	var problems kube.Problems
+// readCluster reads the objects of a cluster, and prints what is wrong with its policies.
+func readCluster(cmd *cobra.Command, file string) (*kube.Cluster, error) {
+	in, name := cmd.InOrStdin(), "standard input"
 	if file = input.Trim(file); file != "-" {
-		if state, problems, err = kube.ReadFile(file); err != nil {
+		text, err := textfile.Read(file, maxState)
+		if err != nil {
 			return nil, fmt.Errorf("--state: %w", err)
 		}
-	} else if info, err := os.Stdin.Stat(); err == nil && cmd.InOrStdin() == os.Stdin && info.Mode()&os.ModeCharDevice != 0 {
+		in, name = bytes.NewReader(text), "--state: "+file
+	} else if info, err := os.Stdin.Stat(); err == nil && in == os.Stdin && info.Mode()&os.ModeCharDevice != 0 {
 		return nil, fmt.Errorf("no cluster state on standard input; pipe in the output of `%s`", getState)
-	} else if state, problems, err = kube.Read(cmd.InOrStdin()); err != nil {
-		return nil, fmt.Errorf("standard input: %w", err)
 	}
-	for name, list := range problems {
+	cluster, err := kube.ReadCluster(in)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	for name, list := range cluster.Problems {
 		for _, text := range list {
 			fmt.Fprintf(cmd.ErrOrStderr(), "weaver: policy %s: %s\n", escape.Line(name.String()), escape.Line(text))
 		}
 	}
-	return state, nil
+	return cluster, nil
 }
 
 func newPolicyWatch() *cobra.Command {
@@ -87,10 +99,11 @@ func newPolicyWatch() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var state *policy.State
 		if *file != "" {
-			var err error
-			if state, err = readState(cmd, *file); err != nil {
+			cluster, err := readCluster(cmd, *file)
+			if err != nil {
 				return err
 			}
+			state = cluster.State
 		}
 		log, err := nft.OpenLog(nft.Config{})
 		if err != nil {

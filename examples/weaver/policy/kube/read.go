@@ -71,6 +71,11 @@ func ReadFile(path string) (*policy.State, Problems, error) {
 }
 
 func parse(text []byte) (*policy.State, Problems, error) {
+	return parseWith(text, func(string, []byte) error { return nil })
+}
+
+// parseWith passes the objects that do not affect policies to skipped.
+func parseWith(text []byte, skipped func(kind string, raw []byte) error) (*policy.State, Problems, error) {
 	docs, err := documents(text)
 	if err != nil {
 		return nil, nil, err
@@ -78,7 +83,7 @@ func parse(text []byte) (*policy.State, Problems, error) {
 	if err := checkEnd(text); err != nil {
 		return nil, nil, err
 	}
-	p := parser{state: policy.NewState(), problems: Problems{}, seen: map[string]bool{}}
+	p := parser{state: policy.NewState(), problems: Problems{}, seen: map[string]bool{}, skipped: skipped}
 	for _, doc := range docs {
 		if err := p.add(doc.json, "", 0); err != nil {
 			return nil, nil, fmt.Errorf("document at line %d: %w", doc.line, err)
@@ -105,6 +110,7 @@ type parser struct {
 	state        *policy.State
 	problems     Problems
 	seen         map[string]bool // by kind and name
+	skipped      func(kind string, raw []byte) error
 	objects      int
 	policyValues int
 }
@@ -135,7 +141,7 @@ func (p *parser) add(raw []byte, itemKind string, depth int) error {
 	case head.Items != nil:
 		return fmt.Errorf(`%s has "items" but is not a list`, kind)
 	case apiVersions[kind] == nil:
-		return nil
+		return p.skipped(kind, raw)
 	}
 	return p.addObject(raw, kind)
 }
