@@ -4,6 +4,8 @@
 //	weaver_VERSION_ARCH.deb    packages with a systemd unit, a configuration file, and links for `weave` and the CNI plugin
 //	weaver-VERSION.ARCH.rpm
 //	weaver-image.tar           a container image for amd64 and arm64, as an archive of an OCI layout
+//	weaver-kubernetes.yaml     the manifest of the Kubernetes add-on, and the same as a Helm chart
+//	weaver-chart.tgz
 //	weaver.cdx.json            the modules in the binaries (CycloneDX)
 //	SHA256SUMS
 //
@@ -62,7 +64,7 @@ func run(root, out string) error {
 		return err
 	}
 	for _, step := range []func() error{
-		func() error { return r.binaries(root) }, r.packages, r.image, r.materials, r.checksums,
+		func() error { return r.binaries(root) }, r.packages, r.image, r.kubernetes, r.materials, r.checksums,
 	} {
 		if err := step(); err != nil {
 			return err

@@ -3,21 +3,18 @@ package addon
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync"
 	"time"
 
 	core "k8s.io/api/core/v1"
-	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
-
-	"golang.org/x/sync/errgroup"
+	"k8s.io/client-go/tools/cache"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 )
@@ -49,8 +46,10 @@ type Config struct {
 // Addon connects a node's daemon to the Kubernetes API server.
 type Addon struct {
 	Config
-	api    client
-	daemon *api.Client
+	api       client
+	daemon    *api.Client
+	health    *health
+	installer *installer
 }
 
 // New returns an Addon. It does not connect yet.
@@ -67,9 +66,12 @@ func New(c Config) (*Addon, error) {
 			return nil, fmt.Errorf("addon: %w", err)
 		}
 	}
-	a := &Addon{Config: c, daemon: api.NewClient(c.Control)}
+	a := &Addon{Config: c, daemon: api.NewClient(c.Control), health: &health{}}
+	a.installer = &installer{host: c.Host, hairpin: !c.NoHairpin, negotiate: true, probed: map[string][]string{}}
+	observed := rest.CopyConfig(c.API)
+	observed.Wrap(func(next http.RoundTripper) http.RoundTripper { return observer{next, a} })
 	var err error
-	a.api, err = newClient(c.API)
+	a.api, err = newClient(observed)
 	return a, err
 }
 
@@ -82,15 +84,25 @@ const (
 // unavailable.
 func (a *Addon) Run(ctx context.Context) error {
 	nodes := newNodes(a)
-	parts := new(errgroup.Group)
-	parts.Go(func() error { nodes.follow(ctx); return nil })
-	parts.Go(func() error {
-		a.persist(ctx, "node not ready for pods yet", a.prepare)
-		a.persist(ctx, "node not announced as ready", a.announce)
-		nodes.reclaim(ctx)
-		return nil
+	var parts sync.WaitGroup
+	defer parts.Wait()
+	parts.Go(func() { nodes.follow(ctx) })
+	parts.Go(func() { nodes.keepConditions(ctx) })
+	a.persist(ctx, "node not ready for pods yet", func(ctx context.Context) error {
+		err := a.prepare(ctx)
+		a.health.update(func(h *healthState) { h.notReady, h.prepared = err, err == nil })
+		return err
 	})
-	return parts.Wait()
+	if ctx.Err() != nil {
+		return nil
+	}
+	a.Log.Info("node is ready for pods", "node", a.Node)
+	poke(nodes.prepared)
+	parts.Go(func() { a.monitor(ctx) })
+	if cache.WaitForCacheSync(ctx.Done(), nodes.synced) {
+		nodes.reclaim(ctx)
+	}
+	return nil
 }
 
 // persist repeats a task until it succeeds.
@@ -132,37 +144,16 @@ func (a *Addon) prepare(ctx context.Context) error {
 		}
 		return err
 	}
+	if r, err := a.daemon.Report(ctx); err == nil && len(r.Bridge.Addresses) > 0 {
+		a.health.update(func(h *healthState) { h.overlayAddr = r.Bridge.Addresses[0].Addr().String() })
+	}
 	if a.Host == "" {
 		return nil
 	}
-	return Install(a.Host, a.NoHairpin)
-}
-
-// announce lets pods be scheduled to the node.
-func (a *Addon) announce(ctx context.Context) error {
-	err := a.setCondition(ctx, core.NodeNetworkUnavailable, core.ConditionFalse, "WeaverIsReady", "weaver connects the pods")
-	if err != nil {
+	if err := installPlugin(a.Host); err != nil {
 		return err
 	}
-	a.Log.Info("node is ready for pods", "node", a.Node)
-	if a.Host != "" {
-		if other := preferred(a.Host); other != "" {
-			a.Log.Warn("another CNI configuration takes precedence; remove it unless it delegates to this plugin", "file", other)
-		}
-	}
-	return nil
-}
-
-// setCondition sets a condition of the node.
-func (a *Addon) setCondition(ctx context.Context, kind core.NodeConditionType, status core.ConditionStatus, reason, message string) error {
-	now := meta.Now()
-	patch, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []core.NodeCondition{{
-		Type: kind, Status: status, Reason: reason, Message: message, LastHeartbeatTime: now, LastTransitionTime: now,
-	}}}})
-	if err != nil {
-		return err
-	}
-	return a.api.core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(a.Node).SubResource("status").Body(patch).Do(ctx).Error()
+	return a.refreshFiles(ctx)
 }
 
 // Peers returns the addresses of the other nodes, and the number of all nodes. It fails if the API server does not answer in time.

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -24,7 +23,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/yaml"
 	"k8s.io/client-go/rest"
 
-	"github.com/overweave/overweave/examples/weaver/cni"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
@@ -159,7 +157,7 @@ func (refusing) RoundTrip(q *http.Request) (*http.Response, error) {
 }
 
 // TestNotAnnounced checks that the CNI files, of which one is the program, are not installed again each time that the API server refuses
-// the condition of the node.
+// a request.
 func TestNotAnnounced(t *testing.T) {
 	var asked atomic.Int32
 	socket := filepath.Join(labtest.TempDir(t), "weaver.sock")
@@ -175,42 +173,11 @@ func TestNotAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, err := New(Config{Node: "n1", Control: socket, API: &rest.Config{Host: "http://none", Transport: refusing{}}})
 		require.NoError(t, err)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), checkInterval-time.Second)
 		defer cancel()
 		require.NoError(t, a.Run(ctx))
 	})
 	require.EqualValues(t, 1, asked.Load())
-}
-
-// TestInstall installs the files of a host, next to those of Weave Net and again.
-func TestInstall(t *testing.T) {
-	host := t.TempDir()
-	dir := filepath.Join(host, pluginDir)
-	require.NoError(t, os.MkdirAll(dir, 0o755))
-	require.NoError(t, os.Symlink("weave-plugin-2.8.1", filepath.Join(dir, "weave-net")))
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "portmap"), nil, 0o755))
-	for range 2 {
-		require.NoError(t, Install(host, false))
-	}
-	target, err := os.Readlink(filepath.Join(dir, "weave-net"))
-	require.NoError(t, err)
-	require.Equal(t, "weaver", target)
-	config := filepath.Join(host, configDir, cni.ConfigFile)
-	text, err := os.ReadFile(config)
-	require.NoError(t, err)
-	require.JSONEq(t, `{"cniVersion":"0.3.0","name":"weave","plugins":[{"type":"weave-net","hairpinMode":true},{"type":"portmap","capabilities":{"portMappings":true}}]}`, string(text))
-	unfit := strings.Replace(string(text), "0.3.0", "1.0.0", 1) // of an earlier version
-	for before, after := range map[string]string{"own": "own", "": string(text), unfit: string(text)} {
-		require.NoError(t, os.WriteFile(config, []byte(before), 0o644))
-		require.NoError(t, cni.WriteConfig(filepath.Dir(config), dir, map[string]any{"hairpinMode": true}))
-		now, err := os.ReadFile(config)
-		require.NoError(t, err)
-		require.Equal(t, after, string(now))
-	}
-	for _, f := range []struct{ name, preferred string }{{"00-notes.txt", ""}, {"99-loopback.conf", ""}, {"10-calico.conflist", "10-calico.conflist"}} {
-		require.NoError(t, os.WriteFile(filepath.Join(host, configDir, f.name), nil, 0o644))
-		require.Equal(t, f.preferred, preferred(host), f.name)
-	}
 }
 
 // TestStripPod checks that the informer keeps all of a pod that policies depend on.
@@ -320,39 +287,4 @@ func TestPolicies(t *testing.T) {
 	require.Eventually(t, func() bool { return !denied() }, time.Minute, 10*time.Millisecond, "it is listed again")
 	cancel()
 	require.NoError(t, <-done)
-}
-
-// requests records the bodies of requests.
-type requests struct{ bodies []string }
-
-func (r *requests) RoundTrip(q *http.Request) (*http.Response, error) {
-	body, err := io.ReadAll(q.Body)
-	r.bodies = append(r.bodies, string(body))
-	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody, Request: q}, err
-}
-
-// TestReportPolicies checks that the condition of the node follows faults that last.
-func TestReportPolicies(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		sent, fault := &requests{}, atomic.Value{}
-		fault.Store("")
-		a, err := New(Config{Node: "n1", Control: "/none", API: &rest.Config{Host: "http://none", Transport: sent}})
-		require.NoError(t, err)
-		e, err := enforce.New(enforce.Config{Filter: filter{}, Unprotected: func() string { return fault.Load().(string) }})
-		require.NoError(t, err)
-		ctx, cancel := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		running.Go(func() { _ = e.Run(ctx) }) // it returns no error
-		running.Go(func() { a.reportPolicies(ctx, e) })
-		time.Sleep(reportInterval / 2) // changes come between two reports
-		for _, next := range []string{"", "", "for a moment", "", "", "for long", "for long", "for long"} {
-			fault.Store(next)
-			time.Sleep(reportInterval)
-		}
-		cancel()
-		running.Wait()
-		require.Len(t, sent.bodies, 2)
-		require.Contains(t, sent.bodies[0], `"status":"True"`)
-		require.Contains(t, sent.bodies[1], "for long")
-	})
 }

@@ -1,6 +1,9 @@
 package addon
 
 import (
+	"net"
+	"time"
+
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -23,6 +26,9 @@ func newClient(c *rest.Config) (cl client, err error) {
 	codecs := serializer.NewCodecFactory(types)
 	group := func(path string, version schema.GroupVersion) (*rest.RESTClient, error) {
 		c := rest.CopyConfig(c)
+		if c.Dial == nil && c.Transport == nil { // with the default of 30 s, SYN backoff delays the recovery from an outage
+			c.Dial = (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext
+		}
 		c.AcceptContentTypes = "application/vnd.kubernetes.protobuf,application/json" // which takes a quarter of the time to decode
 		c.QPS, c.Burst = 50, 100                                                      // the default is 5 requests per second, too few for many deleted nodes
 		c.APIPath, c.GroupVersion, c.NegotiatedSerializer, c.UserAgent = path, &version, codecs.WithoutConversion(), "weaver"

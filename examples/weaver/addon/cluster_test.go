@@ -20,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/lab/kube"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -141,13 +142,29 @@ func (c *cluster) explain() {
 	}
 }
 
-// install installs the add-on with its own manifest.
-func (c *cluster) install(flags ...string) {
-	manifest, err := exec.Command(c.weaver, append([]string{"cluster", "manifest", "--image", "docker.io/library/weaver:1", "--password-secret", "weave-passwd"}, flags...)...).Output()
+// install installs the add-on with its Helm chart, after checking that the chart renders the same
+// objects as the manifest.
+func (c *cluster) install() {
+	chart := filepath.Join(filepath.Dir(c.weaver), "weaver.tgz")
+	require.NoError(c.t, os.WriteFile(chart, []byte(c.manifest(c.weaver, "weaver", "--helm-chart")), 0o644))
+	_, err := c.Helm(c.t.Context(), "template", chart, "--set", "env.IPALOC_RANGE=10.0.0.0/8")
+	require.ErrorContains(c.t, err, "IPALOC_RANGE")
+	rendered, err := c.Helm(c.t.Context(), "template", chart, "--set", "env.WEAVE_MTU=1300")
 	require.NoError(c.t, err)
+	require.YAMLEq(c.t, c.manifest(c.weaver, "weaver", "--env", "WEAVE_MTU=1300"), rendered)
+
 	c.kubectl("", "create", "secret", "generic", "-n", "kube-system", "weave-passwd", "--from-literal=weave-passwd=secret")
-	c.kubectl(string(manifest), "apply", "-f", "-")
+	_, err = c.Helm(c.t.Context(), "install", "weaver", chart, "--namespace", "kube-system")
+	require.NoError(c.t, err)
 	c.ready()
+}
+
+// manifest returns the manifest that a weaver binary prints for an image.
+func (c *cluster) manifest(weaver, image string, flags ...string) string {
+	args := []string{"cluster", "manifest", "--image", "docker.io/library/" + image + ":1", "--password-secret", "weave-passwd"}
+	out, err := exec.Command(weaver, append(args, flags...)...).Output()
+	require.NoError(c.t, err)
+	return string(out)
 }
 
 // ready waits until all nodes take pods.
@@ -233,11 +250,12 @@ func (c *cluster) addressOf(pod string) string {
 	return strings.TrimSpace(c.kubectl("", "get", "pod", pod, "-o", "jsonpath={.status.podIP}"))
 }
 
-// TestCluster installs the add-on by its manifest, and has pods on both nodes reach each other in all ways. Then it applies policies,
+// TestCluster installs the add-on with Helm on nodes without CNI plugins, and has pods on both nodes reach each other in all ways. Then it applies policies,
 // updates the add-on, and removes a node.
 func TestCluster(t *testing.T) {
 	c := newCluster(t)
 	c.install()
+	t.Run("bare nodes", func(t *testing.T) { c.testBareNodes() })
 	c.kubectl(fmt.Sprintf(web, "a1", "app: web, name: a1", "node1", ", hostPort: 8099")+fmt.Sprintf(web, "a2", "app: web", "node2", "")+
 		fmt.Sprintf(web, "c1", "app: client", "node1", "")+services, "apply", "-f", "-")
 	c.kubectl("", "wait", "--for=condition=Ready", "--timeout=5m", "pods", "--all")
@@ -264,7 +282,11 @@ func TestCluster(t *testing.T) {
 
 	t.Run("multicast", func(t *testing.T) { c.testMulticast("a1", "a2") })
 	t.Run("policies", func(t *testing.T) { c.testPolicies(a2) })
+	t.Run("first packet", func(t *testing.T) { c.testFirstPacket() })
+	t.Run("diagnosis", func(t *testing.T) { c.testDiagnosis() })
+	t.Run("conditions", func(t *testing.T) { c.testConditions() })
 	t.Run("update", func(t *testing.T) { c.testUpdate() })
+	t.Run("refusals", func(t *testing.T) { c.testChangedRange(a2) })
 	t.Run("manifest of Weave Net", func(t *testing.T) { c.testOldManifest(a1, a2) })
 	t.Run("deleted node", func(t *testing.T) { c.testDeletedNode() })
 }
@@ -342,8 +364,13 @@ func (c *cluster) testPolicies(target string) {
 	c.kubectl(policies, "delete", "-f", "-")
 }
 
-// testUpdate replaces the add-on's pods while connections are open between pods on both nodes.
+// testUpdate rolls the add-on back to the released version and upgrades it again, while connections are open between pods on both nodes.
 func (c *cluster) testUpdate() {
+	released := daemontest.WeaverAt(c.t, daemontest.Releases[len(daemontest.Releases)-1])
+	files := image(c.t, released)
+	for _, n := range c.Nodes {
+		require.NoError(c.t, n.Import(c.t.Context(), "released", []string{"/usr/bin/weaver"}, files))
+	}
 	const script = "for i in $(seq 200); do %s & done; wait"
 	serve := fmt.Sprintf(script, "nc -l -p $((5000+i)) -e cat")
 	go func() { _, _ = c.Kubectl(c.t.Context(), "", "exec", "a2", "--", "sh", "-c", serve) }()
@@ -367,8 +394,13 @@ func (c *cluster) testUpdate() {
 		}
 		return err
 	})
-	c.kubectl("", "rollout", "restart", "-n", "kube-system", "daemonset/weave-net")
-	c.kubectl("", "rollout", "status", "-n", "kube-system", "daemonset/weave-net", "--timeout=5m")
+	c.kubectl(c.manifest(released, "released"), "apply", "-f", "-")
+	c.ready()
+	c.startPod("rolled-back", "node2") // with the new CNI configuration and our loopback plugin
+	c.answers("rolled-back", c.addressOf("a1"), "a1")
+	c.kubectl(c.manifest(c.weaver, "weaver"), "apply", "-f", "-")
+	c.ready()
+	c.kubectl("", "delete", "pod", "rolled-back")
 	require.Equal(c.t, 200, strings.Count(<-echoed, "end\n"), "every connection has echoed the last line")
 }
 

@@ -1,68 +1,146 @@
 package addon
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
+
+	"github.com/containernetworking/cni/pkg/invoke"
 
 	"github.com/overweave/overweave/examples/weaver/cni"
 	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/loopback"
+	"github.com/overweave/overweave/examples/weaver/internal/readystamp"
 )
 
+// The manifest mounts the host's CNI directories at these paths below [Config.Host], wherever they
+// are on the host.
 const (
 	pluginDir = "opt/cni/bin"
 	configDir = "etc/cni/net.d"
 )
 
-// Install installs the CNI plugin on a host, and creates the CNI configuration if it is missing.
-// The host can run pods afterwards.
+const probeTimeout = 5 * time.Second
+
+// Install installs the CNI plugin and its configuration on a host, and a loopback plugin if the
+// host lacks it. It leaves a configuration alone that has been edited. The configuration is valid
+// for Weave Net too, so it is limited to CNI 0.3.0.
 func Install(host string, noHairpin bool) error {
 	if err := installPlugin(host); err != nil {
 		return err
 	}
-	dir := filepath.Join(host, configDir)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	return cni.WriteConfig(dir, filepath.Join(host, pluginDir), map[string]any{"hairpinMode": !noHairpin})
+	_, err := (&installer{host: host, hairpin: !noHairpin}).refresh(context.Background())
+	return err
 }
 
-// installPlugin copies this program to the folder of a host with CNI plugins, and links the name of Weave Net's plugin to it. That
+// installPlugin installs this program, and links the name of Weave Net's plugin to it. Weave Net's
 // plugin itself stays, for the way back.
 func installPlugin(host string) error {
 	dir := filepath.Join(host, pluginDir)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
+	err := errors.Join(os.MkdirAll(dir, 0o755), os.MkdirAll(filepath.Join(host, configDir), 0o755))
+	if err == nil {
+		err = copySelf(filepath.Join(dir, "weaver"))
 	}
+	if err == nil {
+		err = file.Replace(filepath.Join(dir, cni.Name), func(path string) error { return os.Symlink("weaver", path) })
+	}
+	if err != nil {
+		return fmt.Errorf("install CNI plugin: %w; if the directory is read-only, choose another with `weaver cluster manifest --cni-bin-dir`", err)
+	}
+	return nil
+}
+
+func copySelf(to string) error {
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
 		return err
 	}
 	defer self.Close()
-	err = file.Replace(filepath.Join(dir, "weaver"), func(path string) error {
+	return file.Replace(to, func(path string) error {
 		f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o755)
 		if err != nil {
 			return err
 		}
 		_, err = io.Copy(f, self)
-		return errors.Join(err, f.Close())
+		return errors.Join(err, f.Sync(), f.Close())
 	})
-	if err == nil {
-		err = file.Replace(filepath.Join(dir, cni.Name), func(path string) error { return os.Symlink("weaver", path) })
-	}
-	if err != nil {
-		return fmt.Errorf("CNI plugin: %w", err)
-	}
-	return nil
 }
 
-// preferred returns the name of the CNI configuration that runtimes use instead of ours: they take the first one by name. It returns
-// "" if that is ours.
+// installer keeps the CNI configuration in step with the plugins on the host.
+type installer struct {
+	host      string
+	hairpin   bool
+	negotiate bool                // offer the CNI versions that all plugins support
+	probed    map[string][]string // supported versions, by a plugin's name, size and time
+}
+
+// refresh updates the files, and returns warnings for the operator.
+func (in *installer) refresh(ctx context.Context) (warnings []string, err error) {
+	// Plugins may be symbolic links that resolve only on the host, so they are not followed here.
+	dir := filepath.Join(in.host, pluginDir)
+	if _, err := os.Lstat(filepath.Join(dir, loopback.Name)); err != nil {
+		// A link to "weaver" would break after a rollback to a version that lacks this plugin.
+		if err := copySelf(filepath.Join(dir, loopback.Name)); err != nil {
+			return nil, fmt.Errorf("install CNI plugin %s: %w", loopback.Name, err)
+		}
+	}
+	var chained, versions []string
+	if in.negotiate {
+		versions = slices.Clone(cniVersions)
+	}
+	for _, name := range []string{"portmap", "bandwidth"} {
+		info, err := os.Lstat(filepath.Join(dir, name))
+		if err != nil {
+			continue
+		}
+		chained = append(chained, name)
+		versions = slices.DeleteFunc(versions, func(v string) bool { return !slices.Contains(in.supported(ctx, info), v) })
+	}
+	if err := ctx.Err(); err != nil { // the probes were cut short
+		return nil, err
+	}
+	edited, err := updateConflist(filepath.Join(in.host, configDir, cni.ConfigFile), newConflist(in.hairpin, chained, versions), in.hairpin)
+	switch {
+	case edited:
+		warnings = append(warnings, cni.ConfigFile+" has been edited and is not kept up to date; delete it to have it generated again")
+	case !slices.Contains(chained, "portmap"):
+		warnings = append(warnings, "hostPort has no effect because the CNI plugin portmap is missing; install the standard CNI plugins on this node")
+	}
+	if other := preferred(in.host); other != "" {
+		warnings = append(warnings, "the CNI configuration "+other+" takes precedence; remove it unless it delegates to this plugin")
+	}
+	return warnings, err
+}
+
+// supported returns the CNI versions of a plugin. A dynamically linked plugin cannot run in the
+// add-on's container, and is assumed to support only the base version.
+func (in *installer) supported(ctx context.Context, plugin os.FileInfo) []string {
+	key := fmt.Sprint(plugin.Name(), plugin.Size(), plugin.ModTime())
+	if versions, found := in.probed[key]; found {
+		return versions
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	info, err := invoke.GetVersionInfo(ctx, filepath.Join(in.host, pluginDir, plugin.Name()), nil)
+	versions := []string{baseVersion}
+	if err == nil {
+		versions = info.SupportedVersions()
+	}
+	if ctx.Err() == nil {
+		in.probed[key] = versions
+	}
+	return versions
+}
+
+// preferred returns the name of the CNI configuration that runtimes use instead of ours, or "".
+// Runtimes take the first file by name.
 func preferred(host string) string {
-	files, _ := os.ReadDir(filepath.Join(host, configDir)) // sorted; Install has just written to it
+	files, _ := os.ReadDir(filepath.Join(host, configDir)) // sorted
 	i := slices.IndexFunc(files, func(f os.DirEntry) bool {
 		return slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(f.Name()))
 	})
@@ -70,4 +148,26 @@ func preferred(host string) string {
 		return ""
 	}
 	return files[i].Name()
+}
+
+// DowngradeCNI removes the CNI versions that Weave Net's plugin refuses from the host's
+// configuration. It fails if that may be necessary but the configuration is not mounted.
+func (e Environment) DowngradeCNI() error {
+	dir := filepath.Join(e.Host, configDir)
+	if _, err := os.Stat(dir); err != nil {
+		if _, never := os.Stat(readystamp.Path(e.Control)); never != nil {
+			return nil // no add-on that negotiates versions has run here
+		}
+		return fmt.Errorf("rewrite the CNI configuration: %w; mount the host's directory in this container", err)
+	}
+	path := filepath.Join(dir, cni.ConfigFile)
+	c, err := readConflist(path)
+	if err != nil || c[versionsKey] == nil {
+		return err
+	}
+	generated := c[checksumKey] == c.checksum()
+	if delete(c, versionsKey); generated {
+		c[checksumKey] = c.checksum()
+	}
+	return c.write(path)
 }

@@ -1,12 +1,25 @@
 package addon
 
 import (
+	"cmp"
 	_ "embed"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
 	"text/template"
+
+	"k8s.io/apimachinery/pkg/util/validation"
 )
 
+// manifest is a template that both this package and Helm execute, so it may use only the functions
+// that both provide.
+//
 //go:embed manifest.yaml
 var manifest string
 
@@ -16,19 +29,75 @@ type Manifest struct {
 	Secret string // name of the password's Secret and of its key; empty disables encryption
 	Args   []string
 	Env    []Variable
+	// CNIBinDir and CNIConfDir are the directories in which the nodes' container runtime looks for
+	// CNI plugins and their configuration. The defaults are /opt/cni/bin and /etc/cni/net.d.
+	CNIBinDir, CNIConfDir string
 }
 
 // Variable is a variable of the container's environment.
 type Variable struct{ Name, Value string }
 
+// variables maps the variables that a manifest may set to a pattern for their values. Most values
+// become flags of the daemon, and are checked as flags.
+var variables = func() map[string]string {
+	m := map[string]string{"EXPECT_NPC": "0|1", "NO_MASQ_LOCAL": "0|1", "HAIRPIN_MODE": "true|false", "WEAVE_EXPOSE_IP": `[0-9.]+/[0-9]+`}
+	for name := range strings.FieldsSeq(`
+		IPALLOC_RANGE IPALLOC_INIT KUBE_PEERS CONN_LIMIT DB_PREFIX EXTRA_ARGS HOST_ROOT WEAVE_PASSWORD WEAVE_MTU
+		WEAVE_NO_FASTDP WEAVE_HTTP_ADDR WEAVE_METRICS_ADDR WEAVE_STATUS_ADDR WEAVE_DEBUG IPTABLES_BACKEND CHECKPOINT_DISABLE
+		KUBERNETES_SERVICE_HOST KUBERNETES_SERVICE_PORT HTTP_PROXY HTTPS_PROXY NO_PROXY TZ GODEBUG GOGC GOMAXPROCS GOMEMLIMIT`) {
+		m[name] = ""
+	}
+	return m
+}()
+
+// Validate returns an error for every unknown variable and invalid value. It does not check the
+// daemon's flags, nor the variables that become flags.
+func (m Manifest) Validate() error {
+	var errs []error
+	fail := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	if !regexp.MustCompile(`^[\w][\w.:/@+\[\]()-]*$`).MatchString(m.Image) {
+		fail("invalid image name %q", m.Image)
+	}
+	if m.Secret != "" && len(validation.IsDNS1123Subdomain(m.Secret)) > 0 {
+		fail("invalid Secret name %q: want lower-case letters, digits, hyphens and dots", m.Secret)
+	}
+	for _, dir := range []string{m.CNIBinDir, m.CNIConfDir} {
+		if dir != "" && !path.IsAbs(dir) {
+			fail("CNI directory %q is not an absolute path", dir)
+		}
+	}
+	seen := map[string]bool{"WEAVE_PASSWORD": m.Secret != ""}
+	for _, v := range m.Env {
+		switch pattern, known := variables[v.Name]; {
+		case !known:
+			fail("unknown variable %q (valid: %s)", v.Name, strings.Join(slices.Sorted(maps.Keys(variables)), ", "))
+		case seen[v.Name]:
+			fail("variable %s is set twice", v.Name)
+		case pattern != "" && !regexp.MustCompile("^("+pattern+")$").MatchString(v.Value):
+			fail("variable %s: invalid value %q (valid: %s)", v.Name, v.Value, pattern)
+		}
+		seen[v.Name] = true
+	}
+	return errors.Join(errs...)
+}
+
+// values returns the data for the template, which are also the default values of the Helm chart.
+func (m Manifest) values() map[string]any {
+	env := map[string]string{}
+	for _, v := range m.Env {
+		env[v.Name] = v.Value
+	}
+	return map[string]any{
+		"image": m.Image, "passwordSecret": m.Secret, "args": append([]string{}, m.Args...), "env": env,
+		"cniBinDir": cmp.Or(m.CNIBinDir, "/"+pluginDir), "cniConfDir": cmp.Or(m.CNIConfDir, "/"+configDir),
+	}
+}
+
 // Write writes the manifest. All values are written as JSON, which is valid in YAML.
 func (m Manifest) Write(w io.Writer) error {
-	if m.Args == nil {
-		m.Args = []string{}
-	}
-	functions := template.FuncMap{"json": func(v any) (string, error) {
+	functions := template.FuncMap{"toString": fmt.Sprint, "toJson": func(v any) (string, error) {
 		text, err := json.Marshal(v)
 		return string(text), err
 	}}
-	return template.Must(template.New("manifest").Funcs(functions).Parse(manifest)).Execute(w, m)
+	return template.Must(template.New("manifest").Funcs(functions).Parse(manifest)).Execute(w, m.values())
 }

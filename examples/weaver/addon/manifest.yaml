@@ -11,6 +11,8 @@ items:
   rules:
   - {apiGroups: [""], resources: [pods, namespaces, nodes], verbs: [get, list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [services], verbs: [list]}
+  - {apiGroups: [networking.k8s.io], resources: [servicecidrs], verbs: [list]}
   - {apiGroups: [""], resources: [nodes/status], verbs: [patch, update]}
 - apiVersion: rbac.authorization.k8s.io/v1
   kind: ClusterRoleBinding
@@ -51,20 +53,21 @@ items:
         - {effect: NoExecute, operator: Exists}
         containers:
         - name: weave
-          image: {{json .Image}}
+          image: {{toJson .image}}
           command: [/usr/bin/weaver, cluster, run]
-          args: {{json .Args}}
+          args: {{toJson .args}}
           env:
           - {name: HOSTNAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: spec.nodeName}}}
-          {{- if .Secret}}
-          - {name: WEAVE_PASSWORD, valueFrom: {secretKeyRef: {name: {{json .Secret}}, key: {{json .Secret}}}}}
+          {{- if .passwordSecret}}
+          - {name: WEAVE_PASSWORD, valueFrom: {secretKeyRef: {name: {{toJson .passwordSecret}}, key: {{toJson .passwordSecret}}}}}
           {{- end}}
-          {{- range .Env}}
-          - {name: {{json .Name}}, value: {{json .Value}}}
+          {{- range $name, $value := .env}}
+          - {name: {{toJson $name}}, value: {{toString $value | toJson}}}
           {{- end}}
           ports:
           - {name: metrics, containerPort: 6782}
-          # It configures links, packet filter and sysctls of the node, and enters the network namespaces of pods.
+          - {name: policy-metrics, containerPort: 6781}
+          # Capabilities are not enough: a pod has no other portable way to open /dev/net/tun and to write sysctls.
           securityContext: {privileged: true}
           resources: {requests: {cpu: 50m, memory: 100Mi}}
           readinessProbe: {httpGet: {host: 127.0.0.1, path: /ready, port: 6784}, periodSeconds: 5}
@@ -79,7 +82,7 @@ items:
           - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
         volumes:
         - {name: weavedb, hostPath: {path: /var/lib/weave, type: DirectoryOrCreate}}
-        - {name: cni-bin, hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}}
-        - {name: cni-conf, hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}}
+        - {name: cni-bin, hostPath: {path: {{toJson .cniBinDir}}, type: DirectoryOrCreate}}
+        - {name: cni-conf, hostPath: {path: {{toJson .cniConfDir}}, type: DirectoryOrCreate}}
         - {name: machine-id, hostPath: {path: /etc/machine-id, type: FileOrCreate}}
         - {name: netns, hostPath: {path: /run/netns, type: DirectoryOrCreate}}

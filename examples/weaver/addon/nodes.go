@@ -24,20 +24,23 @@ const (
 	maxDelay = 5 * time.Second
 	// minShare is how many deleted nodes one node takes at a time. With less, hundreds of nodes would compete for them.
 	minShare = 16
+	// maxShare keeps the locks of one node within lockSpace.
+	maxShare = 128
 )
 
 // nodes follows the nodes of the cluster.
 type nodes struct {
 	*Addon
-	list    cache.Store
-	synced  func() bool
-	run     func(context.Context)
-	changed chan struct{}
-	deleted chan struct{}
+	list     cache.Store
+	synced   func() bool
+	run      func(context.Context)
+	changed  chan struct{}
+	deleted  chan struct{}
+	prepared chan struct{} // the node has become ready
 }
 
 func newNodes(a *Addon) *nodes {
-	n := &nodes{Addon: a, changed: make(chan struct{}, 1), deleted: make(chan struct{}, 1)}
+	n := &nodes{Addon: a, changed: make(chan struct{}, 1), deleted: make(chan struct{}, 1), prepared: make(chan struct{}, 1)}
 	var events cache.ResourceEventHandlerFuncs
 	events.AddFunc = func(any) { poke(n.changed) }
 	events.UpdateFunc = func(any, any) { poke(n.changed) }
@@ -46,7 +49,11 @@ func newNodes(a *Addon) *nodes {
 		ListerWatcher: listWatch(a.api.core, "nodes"), ObjectType: &core.Node{}, Handler: events,
 		Transform: func(o any) (any, error) {
 			if n, ok := o.(*core.Node); ok { // without the images of the node and other long lists
-				return &core.Node{ObjectMeta: meta.ObjectMeta{Name: n.Name}, Status: core.NodeStatus{Addresses: n.Status.Addresses}}, nil
+				small := &core.Node{ObjectMeta: meta.ObjectMeta{Name: n.Name}, Status: core.NodeStatus{Addresses: n.Status.Addresses}}
+				if n.Name == a.Node {
+					small.Annotations, small.Status.Conditions = n.Annotations, n.Status.Conditions
+				}
+				return small, nil
 			}
 			return o, nil
 		},
@@ -161,7 +168,7 @@ func (n *nodes) reclaimOnce(ctx context.Context) error {
 		gone := slices.DeleteFunc(slices.Clone(r.members), func(m member) bool {
 			return m == self || reached[m.PeerName] || elsewhere[m.PeerName]
 		})
-		share := max(minShare, len(gone)/max(len(live), 1))
+		share := min(max(minShare, len(gone)/max(len(live), 1)), maxShare)
 		mine = nil
 		for _, m := range gone {
 			if len(mine) < share && r.lock(m.PeerName, self.PeerName) {

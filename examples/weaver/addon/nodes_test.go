@@ -189,3 +189,25 @@ func TestRegisterTogether(t *testing.T) {
 	nodes, _ := server.register(t)
 	require.Len(t, nodes, all)
 }
+
+// TestRegisterOverflow registers as many nodes as Kubernetes supports.
+func TestRegisterOverflow(t *testing.T) {
+	server := newConfigMap("")
+	api := httptest.NewServer(server)
+	defer api.Close()
+	a, err := New(Config{Node: "n1", Control: "/none", API: &rest.Config{Host: api.URL}})
+	require.NoError(t, err)
+	var all []member
+	for i := range 5000 {
+		all = append(all, member{fmt.Sprintf("%017d", i), fmt.Sprintf("ip-10-0-%d.eu-central-1.compute.internal", i)})
+	}
+	require.NoError(t, a.register(t.Context(), func(r *register) { r.members = all }))
+	require.Less(t, len(server.object.Annotations[peersKey]), maxAnnotation-lockSpace+100)
+	require.NoError(t, a.register(t.Context(), func(r *register) {
+		require.Equal(t, all, r.members)
+		r.members = r.members[4990:]
+	}))
+	nodes, _ := server.register(t)
+	require.Len(t, nodes, 10)
+	require.Empty(t, server.object.Data)
+}

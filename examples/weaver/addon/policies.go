@@ -2,9 +2,7 @@ package addon
 
 import (
 	"context"
-	"strings"
 	"sync"
-	"time"
 
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
@@ -84,6 +82,7 @@ func stripPod(o any) (any, error) {
 // Policies passes the cluster's objects to e until ctx is canceled. Use it as the daemon's
 // Config.Cluster. While the API server is unavailable, the last known objects stay in effect.
 func (a *Addon) Policies(ctx context.Context, e *enforce.Enforcer) error {
+	a.health.update(func(h *healthState) { h.enforcer = e })
 	var mu sync.Mutex // held while the lists are passed on, so that no later event is lost or overtaken
 	live := false
 	event := func(f func()) {
@@ -121,7 +120,6 @@ func (a *Addon) Policies(ctx context.Context, e *enforce.Enforcer) error {
 	live = true
 	mu.Unlock()
 	a.Log.Info("network policies synced")
-	a.reportPolicies(ctx, e)
 	return nil
 }
 
@@ -139,32 +137,4 @@ func objects(kinds []*kind) (policy.Objects, kube.Problems) {
 func nameOf(key string) policy.NamespacedName {
 	namespace, name, _ := cache.SplitMetaNamespaceKey(key) // the cache has made the key
 	return policy.NamespacedName{Namespace: namespace, Name: name}
-}
-
-// policiesEnforced is the condition of nodes that tells whether network policies have an effect.
-const policiesEnforced core.NodeConditionType = "NetworkPoliciesEnforced"
-
-// reportInterval is how often the state of the policies is looked at.
-const reportInterval = 10 * time.Second
-
-// reportPolicies tells the cluster when network policies are not enforced on this node, and when they are again, until ctx ends. It leaves
-// out what lasts for a moment: a pod that starts may have the address of one that the API server still counts as running.
-func (a *Addon) reportPolicies(ctx context.Context, e *enforce.Enforcer) {
-	tick := time.NewTicker(reportInterval)
-	defer tick.Stop()
-	for reported, before := "", ""; ; {
-		status, text := core.ConditionTrue, "network policies are enforced"
-		if faults := e.Status().Faults; len(faults) > 0 {
-			status, text = core.ConditionFalse, strings.Join(faults, "; ")
-		}
-		if text == before && text != reported && a.setCondition(ctx, policiesEnforced, status, "Weaver", text) == nil {
-			reported = text
-		}
-		before = text
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
 }

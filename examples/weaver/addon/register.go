@@ -15,8 +15,6 @@ import (
 	core "k8s.io/api/core/v1"
 	failures "k8s.io/apimachinery/pkg/api/errors"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 )
@@ -27,8 +25,10 @@ const (
 	prefix        = "kube-peers.weave.works/"
 	peersKey      = prefix + "peers"
 	maxConflicts  = 20
-	maxAnnotation = 256 << 10   // the API server's limit for all annotations of an object
-	maxWait       = time.Second // after a conflict, so that hundreds of nodes do not fail each other's updates
+	maxAnnotation = 256 << 10        // the API server's limit for all annotations of an object
+	lockSpace     = 16 << 10         // the part of that limit that is left for locks
+	overflowKey   = "overflow-peers" // in the ConfigMap's data
+	maxWait       = time.Second      // after a conflict, so that hundreds of nodes do not fail each other's updates
 )
 
 // member is a peer with its node, in the form of Weave Net.
@@ -36,6 +36,9 @@ type member struct{ PeerName, NodeName string }
 
 // register is the list of all peers of a cluster, with the locks of those that are being removed. It is kept in the annotations of
 // a ConfigMap, in the form of Weave Net: section 7.3 of docs/protocol/weavenet-ipam.md.
+//
+// Annotations have room for about 2,700 members. Further members are kept in the ConfigMap's data,
+// which Weave Net and earlier versions preserve but do not read.
 type register struct {
 	members     []member
 	annotations map[string]string
@@ -93,6 +96,36 @@ func (r *register) encode() map[string]string {
 	return r.annotations
 }
 
+// addOverflow adds the members that did not fit into the annotation.
+func (r *register) addOverflow(text string) error {
+	if text == "" {
+		return nil
+	}
+	var rest []member
+	if err := json.Unmarshal([]byte(text), &rest); err != nil {
+		return fmt.Errorf("ConfigMap key %s: %w", overflowKey, err)
+	}
+	listed := map[member]bool{} // an earlier version may have added a member to the annotation again
+	for _, m := range r.members {
+		listed[m] = true
+	}
+	r.members = append(r.members, slices.DeleteFunc(rest, func(m member) bool { return listed[m] })...)
+	return nil
+}
+
+// cutOverflow removes the members that do not fit into the annotation, and returns them encoded.
+func (r *register) cutOverflow() string {
+	size := 0
+	for i, m := range r.members {
+		if size += len(`{"PeerName":"","NodeName":""},`) + len(m.PeerName) + len(m.NodeName); size > maxAnnotation-lockSpace {
+			text, _ := json.Marshal(r.members[i:]) // strings can be encoded
+			r.members = r.members[:i]
+			return string(text)
+		}
+	}
+	return ""
+}
+
 // register reads the register, and stores it if change has changed it. change is called again if another node was faster.
 func (a *Addon) register(ctx context.Context, change func(*register)) error {
 	for range maxConflicts {
@@ -104,10 +137,21 @@ func (a *Addon) register(ctx context.Context, change func(*register)) error {
 		if err := r.decode(found.Annotations); err != nil {
 			return err
 		}
+		overflow := found.Data[overflowKey]
+		if err := r.addOverflow(overflow); err != nil {
+			return err
+		}
 		before := maps.Clone(r.annotations)
 		change(&r)
-		if found.Annotations = r.encode(); maps.Equal(before, found.Annotations) {
+		rest := r.cutOverflow()
+		if found.Annotations = r.encode(); maps.Equal(before, found.Annotations) && rest == overflow {
 			return nil
+		}
+		if delete(found.Data, overflowKey); rest != "" {
+			if found.Data == nil {
+				found.Data = map[string]string{}
+			}
+			found.Data[overflowKey] = rest
 		}
 		err = a.api.core.Put().Namespace(namespace).Resource("configmaps").Name(objectName).Body(found).Do(ctx).Error()
 		if !failures.IsConflict(err) {
@@ -137,9 +181,4 @@ func (a *Addon) configMap(ctx context.Context) (*core.ConfigMap, error) {
 func notFound(err error) bool {
 	var answer *api.Error
 	return errors.As(err, &answer) && answer.Status == http.StatusNotFound
-}
-
-// listWatch lists and watches all objects of a kind.
-func listWatch(c rest.Interface, resource string) cache.ListerWatcher {
-	return cache.NewFilteredListWatchFromClient(c, resource, meta.NamespaceAll, func(*meta.ListOptions) {})
 }

@@ -14,6 +14,7 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/readystamp"
 	"github.com/overweave/overweave/internal/device"
 )
 
@@ -144,7 +145,13 @@ func status(ctx context.Context, args *skel.CmdArgs) error {
 	if err != nil {
 		return err
 	}
+	if readystamp.Fresh(c.Socket) { // only the Kubernetes add-on writes the stamp
+		return nil
+	}
 	report, err := c.client().Report(ctx)
+	if err == nil && c.Socket == ClusterSocket {
+		err = c.client().Ready(ctx)
+	}
 	why := blockReason(report, c.wantsDefaultRoute())
 	if err != nil {
 		why = err.Error()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -99,10 +100,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if r.Policies != nil {
 		gauge(out, descIsolated, float64(r.Policies.Isolated))
-		counter(out, descPolicyErrors, float64(r.Policies.Errors))
-		for b, n := range r.Policies.Blocked {
-			counter(out, descBlocked, float64(n), b.Protocol, b.Port)
-		}
+		collectPolicyController(out, *r.Policies)
 	}
 }
 
@@ -216,4 +214,23 @@ func gauge(out chan<- prometheus.Metric, d *prometheus.Desc, v float64, labels .
 
 func counter(out chan<- prometheus.Metric, d *prometheus.Desc, v float64, labels ...string) {
 	out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v, escape.Strings(labels)...)
+}
+
+// PolicyMetricsHandler serves only the metrics that Weave Net's policy controller serves on its own port.
+func PolicyMetricsHandler(status func() enforce.Status) http.Handler {
+	r := prometheus.NewRegistry()
+	r.MustRegister(policyCollector(status))
+	return promhttp.HandlerFor(r, promhttp.HandlerOpts{})
+}
+
+type policyCollector func() enforce.Status
+
+func (policyCollector) Describe(chan<- *prometheus.Desc)       {}
+func (c policyCollector) Collect(out chan<- prometheus.Metric) { collectPolicyController(out, c()) }
+
+func collectPolicyController(out chan<- prometheus.Metric, s enforce.Status) {
+	counter(out, descPolicyErrors, float64(s.Errors))
+	for b, n := range s.Blocked {
+		counter(out, descBlocked, float64(n), b.Protocol, b.Port)
+	}
 }

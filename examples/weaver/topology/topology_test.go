@@ -202,4 +202,7 @@ func TestDescribe(t *testing.T) {
 	require.NoError(t, h.WriteRates(&out))
 	require.Contains(t, out.String(), "b         sleeve2   8 kbit/s  79.2 kbit/s  1.0 %")
 	require.Contains(t, out.String(), "aaaaaaaaaaaa  10.32.0.1")
+
+	r.Attachments[0].Pod = &api.Pod{Namespace: "shop", Name: "web"}
+	require.Equal(t, "shop/web", d.Describe(now.Add(20*time.Second), r).Containers[0].Label())
 }

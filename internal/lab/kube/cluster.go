@@ -152,5 +152,18 @@ func (c *Cluster) Kubectl(ctx context.Context, input string, args ...string) (st
 	return string(out), err
 }
 
+// Helm runs helm on the first node, and returns its output.
+func (c *Cluster) Helm(ctx context.Context, args ...string) (string, error) {
+	program := "helm"
+	if notInPath(program) {
+		program = filepath.Join(c.cache, helmDir, "bin", program)
+	}
+	out, err := c.Nodes[0].Command(ctx, program, append([]string{"--kubeconfig", c.path("kubeconfig")}, args...)...).CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("helm %s: %w: %s", strings.Join(args, " "), err, out)
+	}
+	return string(out), err
+}
+
 // Address returns the address of a node, given its number.
 func Address(number int) netip.Addr { return netip.AddrFrom4([4]byte{10, 97, 0, byte(number)}) }

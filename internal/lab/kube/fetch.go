@@ -23,6 +23,7 @@ const (
 	// The subdirectories of the toolbox.
 	condaDir = "conda-" + version
 	cniDir   = "cni"
+	helmDir  = "helm"
 
 	// fetchTime is the timeout for all downloads.
 	fetchTime = 20 * time.Minute
@@ -55,7 +56,7 @@ func exists(path string) bool {
 
 // Fetch downloads the programs that a cluster needs into the user's cache, and installs nothing on the
 // system. It uses Kubernetes and etcd from PATH if they are all there, and otherwise gets them from
-// conda-forge with micromamba. containerd and the CNI plugins come from Debian packages.
+// conda-forge with micromamba. The same goes for Helm. containerd and the CNI plugins come from Debian packages.
 func Fetch(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
 	defer cancel()
@@ -72,7 +73,12 @@ func Fetch(ctx context.Context) error {
 	}
 	defer lock.Close()
 	if !allInPath() {
-		if err := create(ctx, filepath.Join(dir, condaDir), installKubernetes); err != nil {
+		if err := create(ctx, filepath.Join(dir, condaDir), installer(programs, condaPackages...)); err != nil {
+			return err
+		}
+	}
+	if notInPath("helm") {
+		if err := create(ctx, filepath.Join(dir, helmDir), installer([]string{"helm"}, "kubernetes-helm")); err != nil {
 			return err
 		}
 	}
@@ -99,17 +105,24 @@ func create(ctx context.Context, dir string, download func(ctx context.Context, 
 	return errors.Join(err, os.RemoveAll(scratch))
 }
 
-// installKubernetes creates a conda environment. Its programs are Go binaries, which survive being moved.
-func installKubernetes(ctx context.Context, scratch string) (string, error) {
+// installer returns a function that creates a conda environment with the packages that provide the
+// programs. The programs are Go binaries, which survive being moved.
+func installer(programs []string, packages ...string) func(context.Context, string) (string, error) {
+	return func(ctx context.Context, scratch string) (string, error) {
+		return install(ctx, scratch, programs, packages)
+	}
+}
+
+func install(ctx context.Context, scratch string, programs, packages []string) (string, error) {
 	if notInPath("micromamba") {
 		missing := slices.DeleteFunc(slices.Clone(programs), func(p string) bool { return !notInPath(p) })
 		return "", fmt.Errorf("not found in PATH: %s; install these programs, or install micromamba so that the tests can download %s from conda-forge",
-			strings.Join(missing, ", "), strings.Join(condaPackages, " "))
+			strings.Join(missing, ", "), strings.Join(packages, " "))
 	}
-	fmt.Printf("downloading Kubernetes %s and etcd for tests from conda-forge; nothing is installed\n", version)
+	fmt.Printf("downloading %s for tests from conda-forge; nothing is installed\n", strings.Join(packages, " "))
 	env := filepath.Join(scratch, "env")
 	args := []string{"create", "--yes", "--quiet", "--root-prefix", filepath.Join(scratch, "root"), "--prefix", env, "--override-channels", "--channel", "conda-forge"}
-	if out, err := exec.CommandContext(ctx, "micromamba", append(args, condaPackages...)...).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "micromamba", append(args, packages...)...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("micromamba create: %w: %s", err, out)
 	}
 	return env, nil

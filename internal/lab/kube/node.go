@@ -22,7 +22,7 @@ type Node struct {
 	running []*lab.Cmd
 }
 
-// arrange gives a node its folders. Its arguments are the folder for them, and that with the CNI plugins.
+// arrange gives a node its folders. Its argument is the directory that holds them.
 const arrange = `set -e
 cd "$1"
 mkdir -p lib log opt etc work
@@ -31,7 +31,6 @@ mount --bind log /var/log
 mount --bind opt /opt
 mount -t overlay overlay -o lowerdir=/etc,upperdir=etc,workdir=work /etc
 mkdir -p /etc/cni/net.d /opt/cni/bin /var/lib/kubelet /var/lib/containerd /var/lib/cni /var/log/pods /run/netns
-cp "$2"/* /opt/cni/bin/
 mount --make-rshared /
 echo 1 > /proc/sys/net/ipv4/ip_forward
 ip route add default via 10.97.0.254
@@ -55,11 +54,20 @@ func (c *Cluster) addNode(ctx context.Context, l *lab.Lab, underlay *lab.Switch,
 		return nil, err
 	}
 	n := &Node{Host: h, Name: name, cluster: c, number: number}
-	out, err := n.Command(ctx, "sh", "-c", arrange, "sh", dir, filepath.Join(c.cache, cniDir)).CombinedOutput()
+	out, err := n.Command(ctx, "sh", "-c", arrange, "sh", dir).CombinedOutput()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w: %s", name, err, out), n.close())
 	}
 	return n, nil
+}
+
+// InstallPlugin installs one of the standard CNI plugins. Nodes start without any.
+func (n *Node) InstallPlugin(ctx context.Context, name string) error {
+	const script = `cp "$1" /opt/cni/new && mv /opt/cni/new "/opt/cni/bin/$2"`
+	if out, err := n.Command(ctx, "sh", "-c", script, "sh", filepath.Join(n.cluster.cache, cniDir, name), name).CombinedOutput(); err != nil {
+		return fmt.Errorf("install %s on %s: %w: %s", name, n.Name, err, out)
+	}
+	return nil
 }
 
 // run starts a component in the background. Its output is in the file of its name, beside the folders of the node.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -52,6 +53,7 @@ func newClusterCommand() *cobra.Command {
 func newManifest() *cobra.Command {
 	var m addon.Manifest
 	var env []string
+	var chart bool
 	cmd := &cobra.Command{
 		Use:     "manifest [-- FLAG...]",
 		Short:   "Print the manifest that installs the add-on",
@@ -65,10 +67,13 @@ func newManifest() *cobra.Command {
 				}
 				m.Env = append(m.Env, addon.Variable{Name: name, Value: value})
 			}
-			if err := checkBooleans(newLaunch().Flags(), args); err != nil { // fail here rather than in every pod
+			m.Args = args
+			if err := errors.Join(m.Validate(), checkManifestFlags(m)); err != nil { // fail here rather than in every pod
 				return err
 			}
-			m.Args = args
+			if chart {
+				return m.WriteChart(os.Stdout, version) // binary data, which must not be escaped
+			}
 			return m.Write(cmd.OutOrStdout())
 		},
 	}
@@ -76,7 +81,31 @@ func newManifest() *cobra.Command {
 	s.StringVar(&m.Image, "image", "overweave/weaver:"+version, "container image")
 	s.StringVar(&m.Secret, "password-secret", "", "name of the Secret that holds the password, under a key of the same name (default: no encryption)")
 	s.StringArrayVar(&env, "env", nil, "environment variable for the add-on, as NAME=VALUE, such as IPALLOC_RANGE=10.0.0.0/16")
+	s.StringVar(&m.CNIBinDir, "cni-bin-dir", "/opt/cni/bin", "directory in which the nodes' container runtime looks for CNI plugins")
+	s.StringVar(&m.CNIConfDir, "cni-conf-dir", "/etc/cni/net.d", "directory in which the nodes' container runtime looks for CNI configurations")
+	s.BoolVar(&chart, "helm-chart", false, "print a Helm chart (a .tgz archive) with these settings as its default values")
 	return cmd
+}
+
+// checkManifestFlags checks the flags that the daemon gets from a manifest's arguments and variables.
+func checkManifestFlags(m addon.Manifest) error {
+	values := map[string]string{"HOSTNAME": "node"}
+	for _, v := range m.Env {
+		values[v.Name] = v.Value
+	}
+	env := addon.ReadEnvironment(func(name string) string { return values[name] })
+	f, err := parseLaunchFlags(append(env.Flags, m.Args...))
+	if err != nil {
+		return err
+	}
+	if f.NArg() > 0 {
+		return fmt.Errorf("unexpected argument %q; the add-on finds its peers by itself, or takes them from KUBE_PEERS", f.Arg(0))
+	}
+	c, err := f.daemon.Config(version, env.Peers) // without --password-file, which names a file in the pod
+	if err == nil {
+		_, err = c.Config.WithDefaults()
+	}
+	return err
 }
 
 // calledByWeaveNet runs what the containers of Weave Net's manifest run, with another image: by its own path, or without arguments
@@ -96,8 +125,14 @@ func calledByWeaveNet(ctx context.Context) (done bool, err error) {
 	return false, nil
 }
 
-// apiPatience is how long a node that has run before waits for the API server. It then connects to the nodes of the last run.
-const apiPatience = 10 * time.Second
+const (
+	// apiTimeout limits a request to the API server while a new node starts.
+	apiTimeout = 10 * time.Second
+	// memberTimeout does the same for a node that has run before, whose pods wait for the daemon.
+	memberTimeout = 500 * time.Millisecond
+	// policyMetricsPort is the port of Weave Net's policy controller.
+	policyMetricsPort = "6781"
+)
 
 // runInCluster runs the daemon with the add-on.
 func runInCluster(ctx context.Context, args []string) error {
@@ -115,17 +150,29 @@ func runInCluster(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	member, err := checkStoredRange(c)
+	if err != nil {
+		return err
+	}
 	if c.Peers = env.Peers; len(c.Peers) == 0 {
 		var all int
-		if c.Peers, all, err = findPeers(ctx, a, c); err != nil {
+		if c.Peers, all, err = findPeers(ctx, a, member, c.Log); err != nil {
 			return err
 		}
 		if c.Resume = all == 0; !c.Resume && !bootstrapGiven {
 			c.Bootstrap = ipam.Consensus(all)
 		}
 	}
+	_, noWeaveNet := os.Stat(env.WeaveNet)
+	if err := checkServiceRange(ctx, a, c, member || noWeaveNet == nil); err != nil {
+		return err
+	}
+	c.Kubernetes.Addon, c.Kubernetes.Backends = a.Status, a.Backends
 	if env.Policies {
 		c.Kubernetes.Cluster = a.Policies
+		if host, port, err := net.SplitHostPort(c.Diagnostics.MetricsAddr); err == nil && port != policyMetricsPort {
+			c.Kubernetes.PolicyMetricsAddr = net.JoinHostPort(host, policyMetricsPort)
+		}
 	}
 	if err := linkSocket(api.DefaultSocket, env.Control); err != nil {
 		c.Log.Warn("commands in this container need the flag --http-addr", "addr", env.Control, "err", err)
@@ -146,6 +193,9 @@ func runInCluster(ctx context.Context, args []string) error {
 func downgradeNode(env addon.Environment) error {
 	c, _, err := clusterConfig(env, nil)
 	if err != nil {
+		return err
+	}
+	if err := env.DowngradeCNI(); err != nil {
 		return err
 	}
 	if _, err := os.Stat(c.DBPrefix + "weaver.db"); errors.Is(err, fs.ErrNotExist) {
@@ -173,12 +223,49 @@ func clusterConfig(env addon.Environment, args []string) (c launch.Config, boots
 	return c, f.Changed("ipalloc-init"), err
 }
 
-// findPeers asks the API server for the other nodes, until it answers. If it does not, a node that has run before goes on without.
-func findPeers(ctx context.Context, a *addon.Addon, c launch.Config) (peers []string, all int, err error) {
-	_, err = os.Stat(c.DBPrefix + "weaver.db")
-	known, reported := err == nil, ""
-	for end := time.Now().Add(apiPatience); ; {
-		limited, cancel := context.WithTimeout(ctx, apiPatience)
+// checkStoredRange refuses a changed pod range, with which the daemon would discard the addresses
+// of running pods. It reports whether the node is a member of the network, that is, whether it has
+// allocated addresses before.
+func checkStoredRange(c launch.Config) (member bool, err error) {
+	stored, err := c.Files().LoadAllocations()
+	if err != nil {
+		return false, nil // the daemon fails with the same error, and adds advice
+	}
+	member = len(stored.Saved.Holdings) > 0
+	if member && stored.Range != c.Range {
+		return false, fmt.Errorf("pod range changed from %s to %s; restore IPALLOC_RANGE, or remove the add-on from all nodes and install it again", stored.Range, c.Range)
+	}
+	return member, nil
+}
+
+// checkServiceRange refuses a pod range that overlaps the Service range. A member of the network
+// only warns, in the background, because stopping would disconnect its pods.
+func checkServiceRange(ctx context.Context, a *addon.Addon, c launch.Config, member bool) error {
+	check := func() error {
+		ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+		defer cancel()
+		return a.CheckRange(ctx, c.Range)
+	}
+	if !member {
+		return check()
+	}
+	go func() {
+		if err := check(); err != nil {
+			c.Log.Warn("some Services may be unreachable", "err", err)
+		}
+	}()
+	return nil
+}
+
+// findPeers asks the API server for the other nodes until it answers. A member of the network asks
+// only once, and can do without an answer because it knows the nodes from its previous run.
+func findPeers(ctx context.Context, a *addon.Addon, member bool, log *slog.Logger) (peers []string, all int, err error) {
+	timeout := apiTimeout
+	if member {
+		timeout = memberTimeout
+	}
+	for reported := ""; ; {
+		limited, cancel := context.WithTimeout(ctx, timeout)
 		peers, all, err = a.Peers(limited)
 		cancel()
 		switch {
@@ -186,13 +273,13 @@ func findPeers(ctx context.Context, a *addon.Addon, c launch.Config) (peers []st
 			return peers, all, nil
 		case ctx.Err() != nil:
 			return nil, 0, ctx.Err()
-		case known && time.Now().After(end):
-			c.Log.Warn("API server not responding; connecting to the nodes known from the previous run", "err", err)
+		case member:
+			log.Warn("API server not responding; connecting to the nodes known from the previous run", "err", err)
 			return nil, 0, nil
 		}
 		if reported != err.Error() {
 			reported = err.Error()
-			c.Log.Warn("waiting for the API server", "err", err)
+			log.Warn("waiting for the API server", "err", err)
 		}
 		select {
 		case <-ctx.Done():

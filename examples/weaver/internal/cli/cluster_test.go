@@ -1,11 +1,20 @@
 package cli
 
 import (
+	"io"
+	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	"k8s.io/client-go/rest"
+
+	"github.com/overweave/overweave/examples/weaver/addon"
 )
 
 // TestLinkSocket checks that commands in the add-on's container find its daemon, also after a restart, but not instead of another one.
@@ -18,4 +27,55 @@ func TestLinkSocket(t *testing.T) {
 		require.Equal(t, "/weavedb/weaver.sock", target)
 	}
 	require.Error(t, linkSocket("/none/weaver.sock", "/weavedb/weaver.sock"))
+}
+
+func TestManifestRefusals(t *testing.T) {
+	for args, want := range map[string]string{
+		"--env IPALLOC_RANGE=10.0.0.0/16 --cni-bin-dir /usr/lib/cni -- --log-level=debug": "",
+		"--env IPALOC_RANGE=10.0.0.0/16":  "unknown variable",
+		"--env IPALLOC_RANGE=10.0.0.0/33": "10.0.0.0/33",
+		"--env WEAVE_MTU=big":             "big",
+		"--env EXPECT_NPC=false":          "invalid value",
+		"--env TZ=a --env TZ=b":           "set twice",
+		"--env EXTRA_ARGS=--nonsense":     "nonsense",
+		"--password-secret Weave_Passwd":  "invalid Secret name",
+		"--image=":                        "invalid image",
+		"--cni-conf-dir net.d":            "not an absolute path",
+		"-- --nonsense":                   "nonsense",
+		"IPALLOC_RANGE=10.0.0.0/16":       "unexpected argument",
+	} {
+		var out strings.Builder
+		cmd := newManifest()
+		cmd.SilenceUsage = true
+		cmd.SetOut(&out)
+		cmd.SetErr(io.Discard)
+		cmd.SetArgs(strings.Fields(args))
+		if err := cmd.Execute(); want == "" {
+			require.NoError(t, err)
+			require.Contains(t, out.String(), `path: "/usr/lib/cni"`)
+		} else {
+			require.ErrorContains(t, err, want, args)
+			require.Empty(t, out.String())
+		}
+	}
+}
+
+// blackHole is an API server that never responds.
+type blackHole struct{}
+
+func (blackHole) RoundTrip(q *http.Request) (*http.Response, error) {
+	<-q.Context().Done()
+	return nil, q.Context().Err()
+}
+
+func TestRestartWithoutAPIServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, err := addon.New(addon.Config{Node: "n1", Control: "/none", API: &rest.Config{Host: "http://none", Transport: blackHole{}}})
+		require.NoError(t, err)
+		begin := time.Now()
+		_, all, err := findPeers(t.Context(), a, true, slog.New(slog.DiscardHandler))
+		require.NoError(t, err)
+		require.Zero(t, all)
+		require.Less(t, time.Since(begin), time.Second)
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/cni"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/loopback"
 	"github.com/overweave/overweave/examples/weaver/status"
 )
 
@@ -36,6 +37,9 @@ func Main(customVersion string) int {
 	version = cmp.Or(customVersion, version)
 	if wait.Called() {
 		return wait.Main()
+	}
+	if loopback.Called() {
+		return loopback.Main()
 	}
 	if cni.Called() {
 		return cni.Main()

@@ -188,8 +188,8 @@ func TestSecondDaemon(t *testing.T) {
 	own := []string{"--mode", "bridge", "--port", "7783", "--weave-bridge", "weave2", "--ipalloc-range", "10.200.0.0/16"}
 	for says, flags := range map[string][]string{
 		"bridge weave: the name is in use by another daemon": {"--port", "7783"},
-		"TCP port 6783 for peers":                  {"--weave-bridge", "weave2"},
-		"another daemon is running with the same":  append(own, "--db-prefix", filepath.Join(first.dir, "db-")),
+		"TCP port 6783 for peers":                            {"--weave-bridge", "weave2"},
+		"another daemon is running with the same":            append(own, "--db-prefix", filepath.Join(first.dir, "db-")),
 	} {
 		command := second.command(flags...)
 		stderr, err := command.CombinedOutput()

@@ -1,14 +1,10 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -16,59 +12,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// releases lists the commits of all released versions, oldest first.
-var releases = []string{"c29b6c2", "7350fda"}
+var releases, weaverAt = daemontest.Releases, daemontest.WeaverAt
 
 // releasedWeaver returns the path of the weaver command of the first release.
 func releasedWeaver(t *testing.T) string {
 	t.Helper()
 	return weaverAt(t, releases[0])
-}
-
-// building keeps parallel tests from building the same release at the same time.
-var building sync.Mutex
-
-// weaverAt returns the path of the weaver command of a release. It builds the command from the git
-// history and caches it with the other programs for tests.
-func weaverAt(t *testing.T, commit string) string {
-	t.Helper()
-	building.Lock()
-	defer building.Unlock()
-	tools, err := lab.Toolbox()
-	require.NoError(t, err)
-	weaver := filepath.Join(filepath.Dir(tools), "released", "weaver-"+commit)
-	if _, err := os.Stat(weaver); err == nil {
-		return weaver
-	}
-	source := t.TempDir()
-	archive := filepath.Join(source, "source.tar")
-	command := func(dir, name string, args ...string) {
-		cmd := exec.Command(name, args...)
-		cmd.Dir = dir
-		out, err := cmd.CombinedOutput()
-		require.NoError(t, err, "%s %v: %s", name, args, out)
-	}
-	top, err := filepath.Abs("../../../..")
-	require.NoError(t, err)
-	git := []string{"-c", "safe.directory=" + top}
-	if exec.Command("git", append(git, "-C", top, "cat-file", "-e", commit)...).Run() != nil {
-		labtest.Unavailable(t, errors.New("the history of the repository, to build release "+commit))
-	}
-	command(top, "git", append(git, "archive", "--output", archive, commit)...)
-	command(source, "tar", "-xf", archive)
-	fresh := filepath.Join(source, "weaver")
-	command(source, "go", "build", "-trimpath", "-o", fresh, "./examples/weaver")
-	require.NoError(t, os.MkdirAll(filepath.Dir(weaver), 0o755))
-	program, err := os.ReadFile(fresh)
-	require.NoError(t, err)
-	partial := weaver + "." + filepath.Base(source)
-	require.NoError(t, os.WriteFile(partial, program, 0o755))
-	require.NoError(t, os.Rename(partial, weaver))
-	return weaver
 }
 
 // member is a host of a cluster that is upgraded.

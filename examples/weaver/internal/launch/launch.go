@@ -59,7 +59,7 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 	}
 	return core.Run(ctx, c.Config,
 		cluster,
-		diagnostics.New(c.Diagnostics, history, cluster.Enforcer),
+		diagnostics.New(c.Diagnostics, history, cluster.Enforcer, cluster.TraceServices),
 		weavenet.New(c.WeaveNet, proxyAddresses),
 		systemd.New(c.Systemd),
 		containers, // last, because it starts a process that outlives a failed start

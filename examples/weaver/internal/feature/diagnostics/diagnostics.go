@@ -53,11 +53,14 @@ func (f *Flags) Config(errs *flagvalue.Errors) Config {
 	}
 }
 
+type tracer = func(context.Context, trace.Request) (trace.Result, error)
+
 // Feature implements [core.Feature].
 type Feature struct {
 	cfg      Config
 	history  *events.Log
 	policies func() *enforce.Enforcer
+	extend   func(tracer) tracer
 
 	log           *slog.Logger
 	metrics, page net.Listener // nil if not configured
@@ -67,9 +70,10 @@ type Feature struct {
 }
 
 // New returns the feature. History is the handler behind the daemon's logger. Policies is called in
-// Init, and returns the enforcer of network policies or nil.
-func New(c Config, history *events.Log, policies func() *enforce.Enforcer) *Feature {
-	return &Feature{cfg: c, history: history, policies: policies}
+// Init, and returns the enforcer of network policies or nil. Extend wraps the function that runs
+// traces.
+func New(c Config, history *events.Log, policies func() *enforce.Enforcer, extend func(tracer) tracer) *Feature {
+	return &Feature{cfg: c, history: history, policies: policies, extend: extend}
 }
 
 // Name implements [core.Feature].
@@ -97,7 +101,7 @@ func (f *Feature) Init(s *core.Services) (err error) {
 	f.service.Register(s.Mux)
 	s.Mux.Handle("GET /metrics", f.exporter)
 	s.Mux.HandleFunc("GET /ui", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, f.pageURL()) })
-	s.Mux.HandleFunc("POST /trace", core.Handle(f.service.Trace, func(trace.Request) string { return "the packet" }))
+	s.Mux.HandleFunc("POST /trace", core.Handle(f.extend(f.service.Trace), func(trace.Request) string { return "the packet" }))
 	return nil
 }
 

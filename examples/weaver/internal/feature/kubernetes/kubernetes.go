@@ -5,6 +5,7 @@ package kubernetes
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"github.com/spf13/pflag"
 
@@ -23,6 +24,12 @@ type Config struct {
 	// Cluster follows a Kubernetes cluster until its context is canceled, and reports changes to
 	// the enforcer. If Cluster is nil, no network policies are enforced.
 	Cluster func(context.Context, *enforce.Enforcer) error
+	// Addon returns the state of the add-on. It is nil unless the daemon runs as the add-on.
+	Addon func() api.ClusterStatus
+	// Backends resolves the address of a Service; see addon.Addon.Backends. It may be nil.
+	Backends func(context.Context, policy.Connection) (service string, backends []policy.Connection, err error)
+	// PolicyMetricsAddr is an additional address, host:port, for the metrics of network policies.
+	PolicyMetricsAddr string
 }
 
 // StateCommand prints the objects of a cluster that network policies depend on.
@@ -49,9 +56,10 @@ func (f *Flags) Config(errs *flagvalue.Errors) (c Config) {
 
 // Feature implements [core.Feature].
 type Feature struct {
-	cfg      Config
-	core     *core.Services
-	enforcer *enforce.Enforcer // nil if no policies are enforced
+	cfg       Config
+	core      *core.Services
+	enforcer  *enforce.Enforcer     // nil if no policies are enforced
+	bridgeErr atomic.Pointer[error] // result of the last check of br_netfilter
 }
 
 // New returns the feature.
@@ -70,6 +78,9 @@ func (f *Feature) Init(s *core.Services) error {
 		return err
 	}
 	f.addHooks()
+	if f.cfg.Addon != nil {
+		f.addNodeHooks()
+	}
 	return nil
 }
 
@@ -101,5 +112,8 @@ func (f *Feature) Run(ctx context.Context) error {
 	g := rungroup.New(ctx)
 	g.Service("network policies", f.enforcer.Run)
 	g.Service("state of the cluster", func(ctx context.Context) error { return f.cfg.Cluster(ctx, f.enforcer) })
+	if f.cfg.PolicyMetricsAddr != "" {
+		g.Task("policy metrics", f.servePolicyMetrics)
+	}
 	return g.Wait()
 }

@@ -1,0 +1,59 @@
+package addon
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+
+	core "k8s.io/api/core/v1"
+	networking "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/examples/weaver/policy/kube"
+)
+
+// CheckRange returns an error if the pod address range overlaps the addresses of Services. Clusters
+// before Kubernetes 1.33 do not publish their Service range, and Weave Net's role may not read it.
+// In those cases only the address of the API server's own Service is checked.
+func (a *Addon) CheckRange(ctx context.Context, pods netip.Prefix) error {
+	const remedy = "set IPALLOC_RANGE to another range"
+	var list networking.ServiceCIDRList
+	_ = a.api.networking.Get().Resource("servicecidrs").Do(ctx).Into(&list) // see above
+	for _, item := range list.Items {
+		for _, text := range item.Spec.CIDRs {
+			if services, err := netip.ParsePrefix(text); err == nil && services.Overlaps(pods) {
+				return fmt.Errorf("pod range %s overlaps the Service range %s; %s", pods, services, remedy)
+			}
+		}
+	}
+	if server, err := netip.ParseAddrPort(a.api.core.Get().URL().Host); err == nil && pods.Contains(server.Addr()) {
+		return fmt.Errorf("pod range %s contains %s, the Service address of the API server; %s", pods, server.Addr(), remedy)
+	}
+	return nil
+}
+
+// Backends returns the name of the Service with the cluster IP c.Destination, and the connections
+// that c can be translated to. The name is empty if no Service has that address.
+func (a *Addon) Backends(ctx context.Context, c policy.Connection) (service string, backends []policy.Connection, err error) {
+	var services core.ServiceList
+	if err := a.api.core.Get().Resource("services").Do(ctx).Into(&services); err != nil {
+		return "", nil, fmt.Errorf("list Services: %w", err)
+	}
+	cluster := kube.Cluster{Services: services.Items}
+	s := cluster.ServiceAt(c.Destination)
+	if s == nil {
+		return "", nil, nil
+	}
+	var pods core.PodList
+	err = a.api.core.Get().Namespace(s.Namespace).Resource("pods").Param("labelSelector", labels.Set(s.Spec.Selector).String()).Do(ctx).Into(&pods)
+	if err != nil {
+		return "", nil, fmt.Errorf("list pods: %w", err)
+	}
+	cluster.State = policy.NewState()
+	for i := range pods.Items {
+		cluster.State.SetPod(kube.Pod(&pods.Items[i]))
+	}
+	backends, err = cluster.Backends(s, c)
+	return s.Namespace + "/" + s.Name, backends, err
+}

@@ -1,0 +1,67 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/policy/nft"
+	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/mesh"
+)
+
+// addNodeHooks adds the report and the readiness checks of a daemon that runs as the add-on.
+func (f *Feature) addNodeHooks() {
+	hooks := &f.core.Hooks
+	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, func() error { return cutOff(f.core.Router.Status()) })
+	hooks.Report = append(hooks.Report, func(r *api.Report) {
+		st := f.cfg.Addon()
+		if err := f.bridgeErr.Load(); err != nil && *err != nil {
+			st.Problems = append(st.Problems, (*err).Error())
+		}
+		r.Cluster = &st
+	})
+}
+
+// bridgeNetfilter loads and enables br_netfilter. Services need it even without network policies.
+// The add-on checks readiness every few seconds, so the settings are also restored if they change.
+func (f *Feature) bridgeNetfilter() error {
+	if f.core.Mode == hostnet.ModeFastdp { // this mode has no Linux bridge
+		return nil
+	}
+	err := nft.BridgeNetfilter()
+	f.bridgeErr.Store(&err)
+	return err
+}
+
+// cutOff returns an error if at least as many nodes refuse our password as share it. Nodes in the
+// majority stay ready, so a single misconfigured node does not take a larger cluster down.
+func cutOff(st mesh.Status) error {
+	refused := 0
+	for _, t := range st.Targets {
+		if errors.Is(t.Err, mesh.ErrPassword) {
+			refused++
+		}
+	}
+	if refused < max(len(st.Peers), 1) {
+		return nil
+	}
+	return errors.New("this node is cut off because other nodes have a different password; restart the add-on on all nodes after changing the Secret")
+}
+
+// servePolicyMetrics serves the metrics of Weave Net's policy controller at that controller's
+// address. A failure is only logged, because the daemon's own metrics port has them too.
+func (f *Feature) servePolicyMetrics(ctx context.Context) error {
+	l, err := net.Listen("tcp", f.cfg.PolicyMetricsAddr)
+	if err != nil {
+		f.core.Log.Warn("policy metrics not served", "addr", f.cfg.PolicyMetricsAddr, "err", err)
+		return nil
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", status.PolicyMetricsHandler(f.enforcer.Status))
+	return httpapi.ServePublic(ctx, l, mux, f.core.Log)
+}

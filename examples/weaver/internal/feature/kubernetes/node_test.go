@@ -1,0 +1,22 @@
+package kubernetes
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/mesh"
+)
+
+func TestCutOff(t *testing.T) {
+	refused, down := mesh.TargetStatus{Err: mesh.ErrPassword}, mesh.TargetStatus{Err: errors.New("connection refused")}
+	status := func(peers int, targets ...mesh.TargetStatus) mesh.Status {
+		return mesh.Status{Peers: make([]mesh.PeerStatus, peers), Targets: targets}
+	}
+	require.NoError(t, cutOff(status(1)))
+	require.NoError(t, cutOff(status(1, down, down)))
+	require.NoError(t, cutOff(status(2, refused)), "the other node is in the minority")
+	require.Error(t, cutOff(status(1, refused, down)))
+	require.Error(t, cutOff(status(2, refused, refused, refused)))
+}

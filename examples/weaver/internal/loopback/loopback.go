@@ -1,0 +1,53 @@
+// Package loopback implements the CNI plugin "loopback", which containerd runs for every pod before
+// the network plugin. The Kubernetes add-on installs it on nodes without the standard CNI plugins.
+package loopback
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/containernetworking/cni/pkg/skel"
+	"github.com/containernetworking/cni/pkg/types"
+	types100 "github.com/containernetworking/cni/pkg/types/100"
+	"github.com/containernetworking/cni/pkg/version"
+	"github.com/vishvananda/netlink"
+
+	"github.com/overweave/overweave/internal/device"
+)
+
+// Name is the plugin's type and the name of its executable.
+const Name = "loopback"
+
+// Called reports whether this program was started as the plugin.
+func Called() bool { return filepath.Base(os.Args[0]) == Name }
+
+// Main runs the command that CNI_COMMAND names, and returns the exit code for the process.
+func Main() int {
+	nothing := func(*skel.CmdArgs) error { return nil } // the device goes away with its namespace
+	funcs := skel.CNIFuncs{Add: add, Del: nothing, Check: nothing, GC: nothing, Status: nothing}
+	if err := skel.PluginMainFuncsWithError(funcs, version.All, "CNI plugin loopback, supplied by weaver"); err != nil {
+		_ = err.Print() // the exit code reports the failure too
+		return 1
+	}
+	return 0
+}
+
+func add(args *skel.CmdArgs) error {
+	cniVersion, err := new(version.ConfigDecoder).Decode(args.StdinData)
+	if err != nil {
+		return err
+	}
+	ns, err := device.OpenNetNS(args.Netns)
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+	const name = "lo"
+	if err := ns.Do(func() error { return netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}}) }); err != nil {
+		return err
+	}
+	return types.PrintResult(&types100.Result{
+		CNIVersion: types100.ImplementedSpecVersion,
+		Interfaces: []*types100.Interface{{Name: name, Sandbox: args.Netns}},
+	}, cniVersion)
+}
