@@ -31,7 +31,7 @@ const (
 // SystemPrefix starts the names of the services that the mesh itself uses.
 const SystemPrefix = "\x00"
 
-// atLimit reports whether there is no room for another stream. System services may exceed a limit by a
+// atLimit reports whether another stream would exceed the limit. System services may exceed a limit by a
 // quarter, so that an application that has used up its streams does not break them.
 func atLimit(streams, limit int, service string) bool {
 	if strings.HasPrefix(service, SystemPrefix) {
@@ -52,7 +52,7 @@ const (
 	Unsupported
 )
 
-// PeerInfo is what the mesh knows about a peer.
+// PeerInfo describes a peer as the topology shows it.
 type PeerInfo struct {
 	Member  bool // stays set during a brief loss of the route
 	UID     peer.UID

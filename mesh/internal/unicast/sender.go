@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// plainMessages and plainBytes limit what is sent to a peer before a stream is opened. They are small,
+	// plainMessages and plainBytes limit the traffic to a peer before a stream is opened. They are small,
 	// so that a receiver's queue holds the plain messages of a thousand senders.
 	plainMessages = 16
 	plainBytes    = 32 << 10
