@@ -24,7 +24,7 @@ import (
 const limit = 2 * time.Minute
 
 // pages have the examples.
-var pages = []string{"README.md", "docs/sdk.md"}
+var pages = []string{"README.md", "docs/sdk.md", "docs/mesh.md"}
 
 // marker is the line of a program in testdata that the example replaces.
 const marker = "\t// readme_test.go inserts the example from the documentation here.\n"
@@ -58,6 +58,16 @@ var examples = []struct {
 	// examples/containers run the same calls.
 	{"kernel", 0, nil},
 	{"crypto", 1, func(t *testing.T, out [2]string) {
+		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
+	}},
+	{"members", 1, func(t *testing.T, out [2]string) {
+		require.Regexp(t, `^join \[.*:6783\] hello from host2`, out[0])
+		require.Regexp(t, `^join \[.*:6783\] hello from host1`, out[1])
+	}},
+	{"map", 1, func(t *testing.T, out [2]string) {
+		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
+	}},
+	{"stream", 1, func(t *testing.T, out [2]string) {
 		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
 	}},
 }

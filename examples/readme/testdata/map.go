@@ -1,0 +1,13 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/gossip"
+)
+
+func main() {
+	// readme_test.go inserts the example from the documentation here.
+	done()
+}

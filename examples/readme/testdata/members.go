@@ -1,0 +1,12 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/overweave/overweave/mesh"
+)
+
+func main() {
+	// readme_test.go inserts the example from the documentation here.
+	done()
+}
