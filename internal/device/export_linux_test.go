@@ -81,3 +81,27 @@ func Legacy() (list []string, err error) {
 	}
 	return list, err
 }
+
+// SetLegacyForward gives the FORWARD chain of an empty iptables-legacy table a policy and rules. Each
+// rule is an input interface, an output interface and "ACCEPT" or "DROP".
+func SetLegacyForward(policy string, rules ...[3]string) error {
+	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(socket)
+	t, entries, err := readXT(socket, "filter")
+	if err != nil {
+		return err
+	}
+	verdicts := map[string]int32{"ACCEPT": xtAccept, "DROP": xtDrop}
+	var chain []xtEntry
+	for _, r := range append(rules, [3]string{"", "", policy}) {
+		chain = append(chain, xtRule(r[0], r[1], verdicts[r[2]]))
+	}
+	added := uint32(len(rules) * len(chain[0]))
+	t.Underflow[unix.NF_INET_FORWARD] += added
+	t.HookEntry[unix.NF_INET_LOCAL_OUT] += added
+	t.Underflow[unix.NF_INET_LOCAL_OUT] += added
+	return replaceXT(socket, t, slices.Concat(entries[:1], chain, entries[2:]), func(int) bool { return true })
+}

@@ -64,6 +64,11 @@ type Firewalled struct {
 	Obstacles []string
 }
 
+// ForwardingDisabled is the obstacle of an exposed host with net.ipv4.ip_forward=0. Unlike the other
+// obstacles, it only matters if the host is used as a router.
+const ForwardingDisabled = "the host does not forward IP packets, so containers and other networks cannot reach each other: " +
+	"`sysctl -w net.ipv4.ip_forward=1` enables forwarding"
+
 // WeaveNetRules is the result of [RemoveWeaveNetRules].
 type WeaveNetRules struct {
 	Removed []string // removed chains, each with its table

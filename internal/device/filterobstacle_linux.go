@@ -265,14 +265,13 @@ func mentions(r *nftables.Rule, device string) bool {
 // of the calling thread.
 func hostObstacles(f Firewall) (list []string) {
 	names, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names") // missing where there is no iptables-legacy
-	if slices.Contains(strings.Fields(string(names)), "filter") {
+	if slices.Contains(strings.Fields(string(names)), "filter") && !legacyForwards(f.Bridge) {
 		list = append(list, fmt.Sprintf("this host has iptables-legacy rules, which the daemon cannot change; "+
-			"make their FORWARD chain accept traffic to and from %s, or migrate them to iptables-nft", f.Bridge))
+			"`iptables-legacy -I FORWARD -i %[1]s -j ACCEPT` and `iptables-legacy -I FORWARD -o %[1]s -j ACCEPT` let the overlay's traffic pass", f.Bridge))
 	}
 	forward, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
 	if err == nil && len(f.Exposed) > 0 && bytes.Equal(bytes.TrimSpace(forward), []byte("0")) {
-		list = append(list, "the host does not forward IP packets, so containers and other networks cannot reach each other: "+
-			"`sysctl -w net.ipv4.ip_forward=1` enables forwarding")
+		list = append(list, ForwardingDisabled)
 	}
 	return list
 }

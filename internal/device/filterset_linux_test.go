@@ -359,12 +359,37 @@ func TestObstaclesAreNamed(t *testing.T) {
 		require.Contains(t, obstacles(exposed), "the chain forward of the nftables table mine drops")
 		nft(t, func(c *nftables.Conn) { c.FlushRuleset() })
 		require.Empty(t, obstacles(exposed))
-
-		if err := useLegacyFilter(); err != nil {
-			labtest.Unavailable(t, fmt.Errorf("the kernel has no filter of iptables-legacy: %w", err))
-		}
-		require.Contains(t, obstacles(exposed), "has iptables-legacy rules")
 	})
+}
+
+func TestLegacyObstacles(t *testing.T) {
+	in, out, drop := [3]string{"weave", "", "ACCEPT"}, [3]string{"", "weave", "ACCEPT"}, [3]string{"", "", "DROP"}
+	for name, tt := range map[string]struct {
+		policy  string
+		rules   [][3]string
+		blocked bool
+	}{
+		"empty table":         {policy: "ACCEPT"},
+		"policy drops":        {policy: "DROP", blocked: true},
+		"rule drops":          {policy: "ACCEPT", rules: [][3]string{drop}, blocked: true},
+		"remedy applied":      {policy: "DROP", rules: [][3]string{out, in, drop}},
+		"one direction":       {policy: "DROP", rules: [][3]string{in}, blocked: true},
+		"accepted after drop": {policy: "ACCEPT", rules: [][3]string{drop, in, out}, blocked: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, err := labtest.New(t).Host("a")
+			require.NoError(t, err)
+			within(t, h, func() {
+				if err := useLegacyFilter(); err != nil {
+					labtest.Unavailable(t, fmt.Errorf("the kernel has no filter of iptables-legacy: %w", err))
+				}
+				require.NoError(t, device.SetLegacyForward(tt.policy, tt.rules...))
+				list, err := device.Obstacles(device.Firewall{Bridge: "weave"})
+				require.NoError(t, err)
+				require.Equal(t, tt.blocked, strings.Contains(strings.Join(list, ""), "iptables-legacy -I FORWARD -i weave"), list)
+			})
+		})
+	}
 }
 
 // useLegacyFilter requests the size of the table filter of iptables-legacy, which makes the kernel create the table.
