@@ -139,7 +139,9 @@ func (l *limiter) enforce(port int32) error {
 	if err != nil {
 		return err
 	}
-	if len(entries) <= l.Max*3/4 {
+	// The estimate also grows when an address moves between ports, so a port that has not been
+	// reported yet may never have exceeded the limit.
+	if len(entries) <= l.Max*3/4 || !p.reported && len(entries) < l.Max {
 		if p.reported {
 			l.Log.Info("bridge port accepts new MAC addresses again", "port", p.name)
 		}

@@ -146,3 +146,19 @@ func TestPortUnlocksWhenEntriesAge(t *testing.T) {
 	require.Empty(t, l.full)
 	eventually(t, func() bool { b.send("p", 3000, 1); return b.knows("p", 3000) })
 }
+
+func TestPortBelowLimitStaysOpen(t *testing.T) {
+	b := newBridge(t, "p")
+	l := &limiter{
+		Config: Config{Bridge: "br", Max: limit, Log: slog.New(slog.DiscardHandler)},
+		kernel: b.kernel, counts: map[int32]int{}, full: map[int32]*fullPort{},
+	}
+	const used = limit * 7 / 8
+	b.send("p", 1, used)
+	eventually(t, func() bool { return b.knows("p", used) })
+	for range 2 * limit { // a virtual MAC address keeps moving to this port, and moving away deletes nothing
+		l.count(b.ports["p"], true)
+	}
+	require.False(t, b.locked("p"))
+	require.Empty(t, l.full)
+}
