@@ -163,6 +163,7 @@ type FirewallStatus struct {
 	Masquerade bool           // the host masquerades traffic between these subnets and other networks
 	Repairs    int            // number of times that missing rules were restored
 	Trouble    []string       `json:",omitempty"` // descriptions of rules and settings that may block the overlay's traffic
+	Warnings   []string       `json:",omitempty"` // like Trouble, but no container is known to be affected
 }
 
 // DNSStatus describes the name service.

@@ -31,6 +31,9 @@ func checkReport(ctx context.Context, _ *Config, r api.Report) (list []Result) {
 		}
 		list = append(list, result)
 	}
+	for _, text := range r.Bridge.Firewall.Warnings {
+		list = append(list, problem("firewall", Warning, text))
+	}
 	if r.Cluster != nil {
 		for _, text := range r.Cluster.Warnings {
 			list = append(list, Result{Check: "kubernetes", State: Warning, Text: text})

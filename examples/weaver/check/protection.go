@@ -32,5 +32,5 @@ func checkProtection(_ context.Context, c *Config) (list []Result) {
 	case p.Password:
 		return []Result{{Check: "security", State: OK, Text: "peers are authenticated, and encryption is enabled"}}
 	}
-	return []Result{{Check: "security", State: OK, Text: "no password is set, so traffic is unencrypted and any host can join"}}
+	return []Result{{Check: "security", State: Warning, Text: "no password is set, so traffic is unencrypted and any host can join"}}
 }

@@ -111,6 +111,9 @@ func firewallSummary(f api.FirewallStatus) (text string) {
 	for _, t := range f.Trouble {
 		text += field("Firewall", t)
 	}
+	for _, t := range f.Warnings {
+		text += field("Warning", t)
+	}
 	return text
 }
 

@@ -60,6 +60,13 @@ func bridgeStatus(s *Services, attachments []api.Attachment) api.BridgeStatus {
 			Exposed: h.Firewall.Exposed, Masquerade: !s.Config.NoMasquerade, Repairs: h.Firewall.Repairs, Trouble: h.Firewall.Warnings,
 		},
 	}
+	// A host may be exposed only to serve DNS or to reach the containers itself, and neither needs forwarding.
+	routes := slices.ContainsFunc(attachments, func(att api.Attachment) bool { return att.Gateway.IsValid() })
+	if f := &st.Firewall; !routes {
+		if i := slices.Index(f.Trouble, device.ForwardingDisabled); i >= 0 {
+			f.Trouble, f.Warnings = slices.Delete(f.Trouble, i, i+1), []string{device.ForwardingDisabled}
+		}
+	}
 	st.Addresses, st.Trouble = s.HostAddrs.Actual()
 	bridge, _ := device.Lookup(h.Bridge) // the faults say so if it is missing
 	st.MTU = bridge.MTU

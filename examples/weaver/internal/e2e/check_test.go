@@ -25,7 +25,8 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// checked runs the check command and returns what is not as it should be, a line each.
+// checked runs the check command and returns its failures and warnings, one per line. It omits the
+// warning about a missing password, because most tests run without encryption.
 func (h *host) checked(args ...string) string {
 	h.t.Helper()
 	args = append([]string{"check", "--json", "--http-addr", h.socket(), "--db-prefix", filepath.Join(h.dir, "db-")}, args...)
@@ -36,7 +37,9 @@ func (h *host) checked(args ...string) string {
 	require.NoError(h.t, json.Unmarshal(out, &list), err)
 	require.Equal(h.t, check.Worst(list) == check.Failed, cmd.ProcessState.ExitCode() == 1)
 	require.NotEmpty(h.t, list)
-	list = slices.DeleteFunc(list, func(r check.Result) bool { return r.State == check.OK })
+	list = slices.DeleteFunc(list, func(r check.Result) bool {
+		return r.State == check.OK || r.State == check.Warning && strings.HasPrefix(r.Text, "no password is set")
+	})
 	var text strings.Builder
 	require.NoError(h.t, check.Write(&text, list))
 	return text.String()
@@ -243,10 +246,15 @@ func TestCheckDaemon(t *testing.T) {
 	})
 }
 
-// TestCheckRouter finds that an exposed host does not forward: neither is a fault without the other.
+// TestCheckRouter checks that an exposed host that does not forward gets a warning, which becomes a
+// failure once a container routes via the host.
 func TestCheckRouter(t *testing.T) {
 	t.Parallel()
 	h := newServer(t)
 	h.start("--mode", "bridge", "--expose")
 	waitFor(t, func() bool { return strings.Contains(h.checked(), "-> sysctl -w net.ipv4.ip_forward=1") })
+	h.attach(api.AttachRequest{NetNS: h.container("plain").Path()})
+	require.NotContains(t, h.checked(), "failed")
+	h.attach(api.AttachRequest{NetNS: h.container("routed").Path(), DefaultRoute: true})
+	require.Regexp(t, "failed +daemon +the host does not forward", h.checked())
 }

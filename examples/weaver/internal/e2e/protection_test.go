@@ -66,7 +66,7 @@ func TestMissingEncryptionIsReported(t *testing.T) {
 			require.Contains(t, log(), tt.says)
 			require.Equal(t, tt.inStatus, strings.Contains(get(t, h.socket(), "/status"), tt.says))
 			out, passed := h.checkOutput()
-			require.Contains(t, out, tt.says)
+			require.Regexp(t, "(warning|failed) +security .*"+tt.says, out)
 			require.Equal(t, tt.fails, !passed, out)
 		})
 	}
