@@ -55,7 +55,7 @@ func TestAddressAddedByContainer(t *testing.T) {
 	}
 	require.Equal(t, [2]string{"adder on a", "local on a"}, owners[local.String()])
 	require.Equal(t, "adder on a", owners[remote.String()][0])
-	require.Contains(t, owners[remote.String()][1], "0a:00:00:00:00:02")
+	require.Equal(t, "a container on 0a:00:00:00:00:02(b)", owners[remote.String()][1], "the owner is parsed from the allocator's error")
 
 	removeLocal()
 	removeRemote()
