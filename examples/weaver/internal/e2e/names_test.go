@@ -97,6 +97,7 @@ func TestAddedNamesSurviveRestart(t *testing.T) {
 	kill()
 	waitFor(t, func() bool { return len(h.devices()) < before })
 
+	end(t, h.start("--dns-domain", "mistyped.local."), syscall.SIGTERM)
 	h.start()
 	require.ElementsMatch(t, []string{"*.apps.weave.local. weave:extern", "stays.weave.local. stays"}, h.names())
 }

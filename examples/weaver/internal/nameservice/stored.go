@@ -71,9 +71,9 @@ func (n *Service) Restore(attachments func() []api.Attachment) error {
 		}
 		if !valid {
 			stale = append(stale, record)
-		} else if err := n.Table.Register(record.Name, record.Owner, record.Addr); err != nil { // for example after a change of --dns-domain
+		} else if err := n.Table.Register(record.Name, record.Owner, record.Addr); err != nil {
+			// The record stays stored, so that one start with a mistyped --dns-domain loses nothing.
 			n.cfg.Log.Warn("cannot restore DNS name", "name", record.Name, "err", err)
-			stale = append(stale, record)
 		}
 	}
 	return n.cfg.Store.DeleteNames(stale)
