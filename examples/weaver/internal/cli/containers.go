@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -149,6 +150,9 @@ func fullName(ctx context.Context, h weave.Host, name string) (string, error) {
 	return name, nil
 }
 
+// addressLike matches an argument that was meant as an IPv4 address rather than as a container.
+var addressLike = regexp.MustCompile(`^\d+(\.\d+){2,}(/\d+)?$`)
+
 // newNameCommand returns the command dns-add or dns-remove.
 func newNameCommand(remove bool) *cobra.Command {
 	cmd := &cobra.Command{
@@ -166,6 +170,11 @@ func newNameCommand(remove bool) *cobra.Command {
 	host := addHostFlags(cmd)
 	name := cmd.Flags().String("name", "", "DNS name (default: the container's host name for dns-add, all names for dns-remove)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		for _, arg := range args {
+			if _, err := netip.ParseAddr(arg); err != nil && addressLike.MatchString(arg) {
+				return fmt.Errorf("invalid IP address %q: want an address without a prefix length, such as 10.32.0.7", arg)
+			}
+		}
 		h, err := host()
 		if err != nil {
 			return err
