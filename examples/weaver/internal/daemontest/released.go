@@ -8,8 +8,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -27,7 +25,7 @@ func WeaverAt(t *testing.T, commit string) string {
 	building.Lock()
 	defer building.Unlock()
 	tools, err := lab.Toolbox()
-	require.NoError(t, err)
+	must(t, err)
 	weaver := filepath.Join(filepath.Dir(tools), "released", "weaver-"+commit)
 	if _, err := os.Stat(weaver); err == nil {
 		return weaver
@@ -38,10 +36,12 @@ func WeaverAt(t *testing.T, commit string) string {
 		cmd := exec.Command(name, args...)
 		cmd.Dir = dir
 		out, err := cmd.CombinedOutput()
-		require.NoError(t, err, "%s %v: %s", name, args, out)
+		if err != nil {
+			t.Fatalf("%s %v: %v: %s", name, args, err, out)
+		}
 	}
 	workspace, err := exec.Command("go", "env", "GOWORK").Output()
-	require.NoError(t, err)
+	must(t, err)
 	top := filepath.Dir(string(workspace))
 	git := []string{"-c", "safe.directory=" + top}
 	if exec.Command("git", append(git, "-C", top, "cat-file", "-e", commit)...).Run() != nil {
@@ -51,11 +51,18 @@ func WeaverAt(t *testing.T, commit string) string {
 	command(source, "tar", "-xf", archive)
 	fresh := filepath.Join(source, "weaver")
 	command(source, "go", "build", "-trimpath", "-o", fresh, "./examples/weaver")
-	require.NoError(t, os.MkdirAll(filepath.Dir(weaver), 0o755))
+	must(t, os.MkdirAll(filepath.Dir(weaver), 0o755))
 	program, err := os.ReadFile(fresh)
-	require.NoError(t, err)
+	must(t, err)
 	partial := weaver + "." + filepath.Base(source)
-	require.NoError(t, os.WriteFile(partial, program, 0o755))
-	require.NoError(t, os.Rename(partial, weaver))
+	must(t, os.WriteFile(partial, program, 0o755))
+	must(t, os.Rename(partial, weaver))
 	return weaver
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }
