@@ -45,9 +45,10 @@ type Sample struct {
 //   - A map with string keys contributes the samples of its values, with the label "key".
 //   - A slice has a gauge for its length, whose name ends in "_len".
 //
-// Other types, including named integer types such as IDs, are skipped. The struct tag `metric:"gauge"`
-// makes a uint64 a gauge, and `metric:"-"` skips a field. If the elements of a slice have a field tagged
-// `metric:"label=NAME"`, each element contributes its samples with that field as the label NAME.
+// Other types, including interfaces and named integer types such as IDs, are skipped. The struct tag
+// `metric:"gauge"` makes a uint64 a gauge, and `metric:"-"` skips a field. If the elements of a slice have
+// a field tagged `metric:"label=NAME"`, each element contributes its samples with that field as the
+// label NAME.
 //
 // Your own structs work too, provided that they have no cycles.
 func Read(prefix string, status any) []Sample {
@@ -64,7 +65,7 @@ func (r *reader) read(v reflect.Value, name string, labels map[string]string, ta
 		*r = append(*r, Sample{name + suffix, maps.Clone(labels), value, suffix == "_total"})
 	}
 	switch v.Kind() {
-	case reflect.Invalid:
+	case reflect.Invalid, reflect.Interface:
 	case reflect.Pointer:
 		r.read(v.Elem(), name, labels, tag)
 	case reflect.Struct:

@@ -47,3 +47,7 @@ my_app_rtt_limit_seconds 1.5
 `, text.String())
 	require.Empty(t, metrics.Read("x", nil))
 }
+
+func TestInterfacesAreSkipped(t *testing.T) {
+	require.Empty(t, metrics.Read("x", map[string]any{"int": 1, "bool": true, "nil": nil}))
+}
