@@ -112,8 +112,9 @@ func WithTTL(d time.Duration) SetOption {
 }
 
 // WhileMember ties the entry to the membership of the local peer. Other peers remove the entry when
-// this peer leaves, fails or restarts. If this peer was merely unreachable, the entries that it still
-// holds reappear when it returns.
+// this peer restarts or drops out of [Bus.Members]. A mesh.Router keeps a frozen peer in that list for
+// about a minute, whatever its FailureTimeout. If this peer was merely unreachable, the entries that it
+// still holds reappear when it returns.
 func WhileMember() SetOption { return func(o *setOptions) { o.ephemeral = true } }
 
 // Set stores a copy of value under key and broadcasts the change. It takes O(log n) amortized time
