@@ -101,6 +101,9 @@ func (c *core) streamPeer(name peer.Name) (info stream.PeerInfo) {
 	v := c.view.Load()
 	if e := v.graph.Entry(name); e != nil {
 		info.Member, info.UID = true, e.UID
+		if e.Details != "" { // every version that publishes details has streams
+			info.Support = stream.Supported
+		}
 	}
 	switch n := v.neighbours[name]; {
 	case c.cfg.NoDeltas:

@@ -305,7 +305,7 @@ func TestUnicastToOlderPeers(t *testing.T) {
 		var s gossip.Sender
 		start(t, spoke(n, 1, 2), joining(t, "ch", &echo{}, &s))
 		time.Sleep(20 * time.Second)
-		for to, wantDelay := range map[int]time.Duration{2: 0, 3: time.Second} {
+		for to := range receivers {
 			var delay time.Duration
 			for i := range uint32(300) {
 				began := time.Now()
@@ -314,7 +314,7 @@ func TestUnicastToOlderPeers(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			}
 			require.EqualValues(t, 300, receivers[to].next[1].Load())
-			require.Equal(t, wantDelay, delay)
+			require.Zero(t, delay)
 		}
 	})
 }

@@ -76,7 +76,9 @@ type Data interface {
 type Sender interface {
 	// Unicast sends a copy of msg to one peer, via other peers if necessary. It does not wait for
 	// the message to arrive, but it blocks while the path or the remote Receiver is too far behind.
-	// If ctx is done first, it returns an error and the message is not sent.
+	// If ctx is done first, it returns an error and the message is not sent. A mesh.Router queues
+	// 512 KiB for each peer and channel before it blocks. If no room appears within 30 seconds, the call
+	// fails, and further calls fail immediately until the receiver has caught up.
 	Unicast(ctx context.Context, to peer.Name, msg []byte) error
 
 	// Broadcast sends data to all reachable peers, which forward it along a spanning tree. It never

@@ -45,7 +45,7 @@ var errTooMany = fmt.Errorf("too many streams: %d to this peer are open", MaxPer
 // Support tells whether a peer understands streams.
 type Support byte
 
-// Only a neighbour's support is known in advance.
+// Support is unknown for a peer that is older or behind an older relay, unless it is a neighbour.
 const (
 	Unknown Support = iota
 	Supported

@@ -3,6 +3,7 @@ package stream
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/overweave/overweave/mesh/gossip"
@@ -19,13 +20,15 @@ const (
 	keepalive = 10 * time.Second
 	// silenceTimeout is the silence after which a stream fails although there is a route.
 	silenceTimeout = 30 * time.Second
+	// systemSilenceTimeout replaces silenceTimeout for system services. Their streams carry unicasts, which
+	// must survive every pause that the connections along the route survive.
+	systemSilenceTimeout = 2 * time.Minute
 )
 
 var (
 	errUnsupported = fmt.Errorf("%w: the peer runs a version without streams", errors.ErrUnsupported)
 	errUnanswered  = fmt.Errorf("%w: no response in %v; the peer probably runs a version without streams",
 		errors.ErrUnsupported, openTimeout)
-	errSilent    = fmt.Errorf("%w: no response in %v", gossip.ErrUnreachable, silenceTimeout)
 	errRouteLost = fmt.Errorf("%w: the route was lost", gossip.ErrUnreachable)
 	errFinished  = errors.New("both ends have closed the stream")
 )
@@ -129,9 +132,13 @@ func (c *Conn) onTimer() {
 // retry repeats whatever the other end has not responded to, or gives up.
 func (c *Conn) retry(now time.Time) {
 	c.waitingSince = now
+	timeout := silenceTimeout
+	if strings.HasPrefix(c.service, SystemPrefix) {
+		timeout = systemSilenceTimeout
+	}
 	switch silence := now.Sub(c.heard); {
-	case silence >= silenceTimeout:
-		c.abort(resetAborted, errSilent)
+	case silence >= timeout:
+		c.abort(resetAborted, fmt.Errorf("%w: no response in %v", gossip.ErrUnreachable, timeout))
 	case c.remoteID == 0 && silence >= openTimeout && !c.path.answered && c.mux.cfg.Lookup(c.path.peer).Support != Supported:
 		c.end(errUnanswered)
 	case c.remoteID == 0:

@@ -10,6 +10,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -25,7 +26,7 @@ const (
 	plainMessages = 16
 	plainBytes    = 32 << 10
 
-	// dialPatience is how long messages wait for a peer that is not known to support streams. It is
+	// dialPatience is how long messages are held for a peer that is not known to support streams. It is
 	// below the timeouts of typical requests, which must keep working with older peers.
 	dialPatience = time.Second
 	// redialInterval is how often such a peer is tried again. It may only have been overloaded.
@@ -70,128 +71,90 @@ type flow struct {
 	dial            *dial // the latest attempt to open a stream, or nil
 }
 
-// A dial is an attempt to open a stream. conn and err are valid once done is closed.
-type dial struct {
-	started time.Time
-	retry   bool // the previous attempt found no support, so messages do not wait for this attempt
-	cancel  context.CancelFunc
-	done    chan struct{}
-	conn    *stream.Conn
-	err     error
-}
-
-func (d *dial) finished() bool {
-	select {
-	case <-d.done:
-		return true
-	default:
-		return false
-	}
-}
-
-// declined reports whether a finished attempt found that the peer accepts only plain messages.
-func (d *dial) declined() bool {
-	return errors.Is(d.err, errors.ErrUnsupported) || errors.Is(d.err, stream.ErrNoListener)
-}
-
 // NewSender returns a Sender, which must be closed after use.
 func NewSender(c Config) *Sender { return &Sender{cfg: c, flows: map[peer.Name]*flow{}} }
 
 // Send sends a copy of msg. It blocks while the receiver is too far behind. If it returns an error, the
 // message was not sent.
 func (s *Sender) Send(ctx context.Context, to peer.Name, msg []byte) error {
-	info := s.cfg.Lookup(to)
-	conn, err := await(ctx, s.choose(to, info.UID, len(msg)), info.Support)
-	if err != nil {
-		return err
-	}
-	if conn == nil {
+	d := s.choose(to, len(msg))
+	if d == nil {
 		return s.cfg.Plain(ctx, to, msg)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, errStalled)
+	if d.hold(msg) {
+		return nil
+	}
+	patience := stallTimeout
+	if d.stalled.Load() {
+		patience = 0
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, patience, errStalled)
 	defer cancel()
-	switch err := conn.WriteAtomic(ctx, binary.BigEndian.AppendUint32(nil, uint32(len(msg))), msg); {
-	case err == nil || errors.Is(err, gossip.ErrUnreachable):
+	conn, err := d.await(limited)
+	if conn != nil {
+		err = write(limited, conn, msg)
+	}
+	switch {
+	case err == nil:
+		d.stalled.Store(false)
+		if conn == nil {
+			return s.cfg.Plain(ctx, to, msg)
+		}
+		return nil
+	case errors.Is(err, gossip.ErrUnreachable):
 		return err
-	case ctx.Err() != nil:
+	case errors.Is(err, errStalled):
+		d.stalled.Store(true)
 		return fmt.Errorf("%w: %w", reason.ErrQueueFull, err)
+	case ctx.Err() != nil:
+		return fmt.Errorf("%w: %w", reason.ErrQueueFull, ctx.Err())
 	default:
 		return fmt.Errorf("%w: %w", gossip.ErrUnreachable, err)
 	}
 }
 
+func write(ctx context.Context, conn *stream.Conn, msg []byte) error {
+	return conn.WriteAtomic(ctx, binary.BigEndian.AppendUint32(nil, uint32(len(msg))), msg)
+}
+
 // choose accounts for a message. It returns the dial whose stream should carry the message, or nil if
-// the traffic is still light.
-func (s *Sender) choose(to peer.Name, uid peer.UID, size int) *dial {
+// the traffic is still light or the peer is known not to support streams.
+func (s *Sender) choose(to peer.Name, size int) *dial {
+	info := s.cfg.Lookup(to)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
+	if s.closed || info.Support == stream.Unsupported {
 		return nil
 	}
 	f := s.flows[to]
-	if f != nil && f.uid != uid {
+	if f != nil && f.uid != info.UID {
 		s.remove(to)
 	}
 	if f = s.flows[to]; f == nil {
-		f = &flow{uid: uid}
+		f = &flow{uid: info.UID}
 		f.idle = time.AfterFunc(idleTimeout, func() { s.expire(to, f) })
 		s.flows[to] = f
 	}
 	f.used = time.Now()
+	patience := dialPatience
+	if info.Support == stream.Supported {
+		patience = math.MaxInt64
+	}
 	switch d := f.dial; {
 	case d == nil:
 		if f.messages, f.bytes = f.messages+1, f.bytes+size; f.messages > plainMessages || f.bytes > plainBytes {
-			f.dial = s.startDial(to, false)
+			f.dial = s.startDial(to, patience)
 		}
-	case !d.finished():
+	case !isClosed(d.done) || !isClosed(d.released):
 	case d.declined():
 		if f.used.Sub(d.started) >= redialInterval {
-			f.dial = s.startDial(to, true)
+			f.dial = s.startDial(to, 0)
 		}
 	case d.err != nil || d.conn.Err() != nil:
 		d.cancel()
-		f.dial = s.startDial(to, false)
+		f.dial = s.startDial(to, patience)
 	}
 	return f.dial
-}
-
-// startDial opens a stream in the background. Cancelling the dial closes the stream.
-func (s *Sender) startDial(to peer.Name, retry bool) *dial {
-	ctx, cancel := context.WithCancel(context.Background())
-	d := &dial{started: time.Now(), retry: retry, cancel: cancel, done: make(chan struct{})}
-	s.dialing.Go(func() {
-		d.conn, d.err = s.cfg.Mux.Dial(ctx, to, service(s.cfg.Channel))
-		close(d.done)
-		if d.err == nil {
-			<-ctx.Done()
-			_ = d.conn.Close() // buffered messages are still delivered
-		}
-	})
-	return d
-}
-
-// await returns the stream of d, or nil if the message has to be sent as a plain unicast.
-func await(ctx context.Context, d *dial, support stream.Support) (*stream.Conn, error) {
-	if d == nil || d.retry && !d.finished() {
-		return nil, nil
-	}
-	if !d.finished() {
-		var impatient <-chan time.Time
-		if support != stream.Supported {
-			impatient = time.After(dialPatience - time.Since(d.started))
-		}
-		select {
-		case <-d.done:
-		case <-impatient:
-			return nil, nil
-		case <-ctx.Done():
-			return nil, fmt.Errorf("%w: %w", reason.ErrQueueFull, ctx.Err())
-		}
-	}
-	if d.declined() {
-		return nil, nil
-	}
-	return d.conn, d.err
 }
 
 // expire removes a flow if it is idle.
