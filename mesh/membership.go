@@ -44,9 +44,10 @@ func checkMeta(meta string) error {
 // Leave tells the other peers that this peer is leaving on purpose, so that they report [PeerLeft]
 // rather than [PeerFailed]. It then stops the router, and [Router.Run] returns.
 //
-// Leave waits up to two seconds for the neighbours to confirm. It returns an error if ctx is done
-// first or if no neighbour confirms, but the router stops in any case. If the router is not running,
-// Leave returns [ErrClosed].
+// Leave waits up to two seconds for the neighbours to confirm, and for queued unicasts and stream data
+// to be delivered. Data that is still queued then is discarded. Leave returns an error if no neighbour
+// confirms or if ctx is done before they all have, but the router stops in any case. If the router is
+// not running, Leave returns [ErrClosed].
 func (r *Router) Leave(ctx context.Context) error {
 	var stop context.CancelFunc
 	var confirmed chan struct{}
@@ -68,12 +69,18 @@ func (r *Router) Leave(ctx context.Context) error {
 	if stop == nil || r.hasStopped() {
 		return ErrClosed
 	}
+	timeout := time.NewTimer(leaveTimeout)
+	defer timeout.Stop()
+	flushing, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
 	defer func() {
+		for _, c := range r.channels.list {
+			c.unicastOut.Flush(flushing)
+		}
+		r.streams.Flush(flushing)
 		stop()
 		<-r.stopped
 	}()
-	timeout := time.NewTimer(leaveTimeout)
-	defer timeout.Stop()
 	for got := range asked {
 		select {
 		case <-confirmed:

@@ -53,8 +53,8 @@ func (r *Router) Listen(service string) (net.Listener, error) {
 //
 //   - [gossip.ErrUnreachable] if there is no route, or the peer has been silent for 30 seconds
 //   - [syscall.ECONNREFUSED] if the peer does not listen for the service, or has too many streams
-//   - [errors.ErrUnsupported] if the peer runs Weave Net or a version without streams; this takes three
-//     seconds unless the peer is a neighbour
+//   - [errors.ErrUnsupported] if the peer runs Weave Net or a version without streams; unless the peer
+//     is a neighbour, this takes three seconds, and a frozen peer behind an older relay looks the same
 //   - [syscall.ECONNRESET] if the peer has restarted, or has closed the stream that is being written to
 //   - [ErrClosed] if this router has stopped
 //

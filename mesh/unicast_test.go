@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,5 +94,36 @@ func TestDialFrozenPeer(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		_, err = a.Dial(t.Context(), name(3), "test")
 		require.ErrorIs(t, err, errors.ErrUnsupported)
+	})
+}
+
+// TestLeaveDeliversQueuedData checks that the last unicasts and stream data of a leaving peer arrive, and
+// that a stream to a frozen peer does not keep it from leaving.
+func TestLeaveDeliversQueuedData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, recv := meshtest.NewNetwork(10*time.Millisecond), &slowReceiver{}
+		var s gossip.Sender
+		a := start(t, spoke(n, 1, 2), joining(t, "ch", &echo{}, &s))
+		start(t, spoke(n, 2))
+		b := start(t, spoke(n, 3, 2), joining(t, "ch", recv, new(gossip.Sender)))
+		frozen := start(t, spoke(n, 4, 2))
+		time.Sleep(10 * time.Second)
+		stuck, _ := streamPair(t, a, frozen)
+		out, in := streamPair(t, a, b)
+		n.Cut(host(2), host(4))
+		for _, c := range []net.Conn{stuck, out} {
+			_, err := c.Write(make([]byte, 400<<10))
+			require.NoError(t, errors.Join(err, c.Close()))
+		}
+		for i := range uint32(100) {
+			require.NoError(t, s.Unicast(t.Context(), name(3), binary.BigEndian.AppendUint32(nil, i)))
+		}
+		began := time.Now()
+		require.NoError(t, a.Leave(t.Context()))
+		require.LessOrEqual(t, time.Since(began), leaveTimeout)
+		data, err := io.ReadAll(in)
+		require.NoError(t, err)
+		require.Equal(t, 400<<10, len(data))
+		require.EqualValues(t, 100, recv.next[1].Load())
 	})
 }

@@ -8,8 +8,10 @@ package stream
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -261,6 +263,23 @@ func (m *Mux) PeersChanged() {
 				c.send(kindProbe, 0, nil)
 			}
 		}
+	}
+}
+
+// Flush waits until the existing streams have no unacknowledged data, or until ctx is done.
+func (m *Mux) Flush(ctx context.Context) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var conns []*Conn
+	for _, p := range m.paths {
+		conns = slices.AppendSeq(conns, maps.Values(p.conns))
+	}
+	for _, c := range conns {
+		stop := context.AfterFunc(ctx, c.wake)
+		for len(c.out.segments) > 0 && ctx.Err() == nil { // a stream that ends discards its segments
+			c.changed.Wait()
+		}
+		stop()
 	}
 }
 

@@ -180,6 +180,22 @@ func (s *Sender) remove(to peer.Name) {
 	}
 }
 
+// Flush waits until the messages that are held for a dial have been passed to a stream or to Config.Plain,
+// or until ctx is done.
+func (s *Sender) Flush(ctx context.Context) {
+	var dials []*dial
+	s.mu.Lock()
+	for _, f := range s.flows {
+		if f.dial != nil {
+			dials = append(dials, f.dial)
+		}
+	}
+	s.mu.Unlock()
+	for _, d := range dials {
+		_, _ = d.await(ctx)
+	}
+}
+
 // Close closes all streams. Later messages go to Config.Plain.
 func (s *Sender) Close() {
 	s.mu.Lock()
