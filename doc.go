@@ -1,17 +1,39 @@
-// Package overweave is the root of an SDK of overlay-network building blocks: a mesh of equal peers without a central store, and
-// one Ethernet across all their hosts. It contains no code. Each of these packages can be used alone:
+// Package overweave is the root of an SDK for building overlay networks. The SDK connects equal
+// peers in a mesh that needs no central store, and joins their hosts into one Ethernet network.
+// This package contains no code; import only the packages that you need.
 //
-//   - sleeve/station: a Go program as a host on the network, without privileges.
-//   - mesh: peers that find each other, know the topology, and gossip on named channels.
-//   - mesh/gossip: replicated values, over the mesh or a bus of your own.
-//   - ipam: addresses from a range that all peers share.
-//   - dns and dns/dnsserver: names that all peers know, and a DNS server.
-//   - sleeve: Ethernet frames between peers over UDP, in user space; sleeve/port: TAP devices and packet sockets.
-//   - fastdp: the same in the kernel, with Open vSwitch and VXLAN; fastdp/ipsec: ESP for it.
-//   - mesh/overlay: the switch that both connect to, and the contract for overlays of your own.
-//   - odp: the Open vSwitch datapath of the kernel over generic netlink.
-//   - crypto: session keys from a password, sealed streams and datagrams, replay windows.
+// # Control plane
 //
-// The page docs/sdk.md has an example for each task. Command examples/ethernet is a small daemon composed of these packages, and
-// examples/weaver one for containers. They speak the wire protocols of Weave Net 2.8.
+//   - mesh discovers peers, tracks membership, and carries gossip and streams between peers.
+//   - mesh/gossip replicates values and maps over the mesh or over your own transport.
+//   - mesh/rpc makes request/response calls between peers.
+//   - mesh/peer defines peer names.
+//   - ipam allocates IP addresses from a range that all peers share.
+//   - dns replicates DNS records to all peers, and dns/dnsserver serves them.
+//
+// # Data plane
+//
+//   - sleeve/station lets an unprivileged Go program join the network as a host.
+//   - sleeve forwards Ethernet frames between peers over UDP, in user space.
+//   - sleeve/port provides TAP devices and packet sockets, and sleeve/port/netstack provides a
+//     user-space TCP/IP stack.
+//   - fastdp forwards frames in the kernel with Open vSwitch and VXLAN, and fastdp/ipsec
+//     encrypts them with ESP.
+//   - fastdp/hostnet attaches network namespaces to the overlay, and repairs the host's devices.
+//   - mesh/overlay provides the switch that sleeve and fastdp plug into, and the interfaces for
+//     writing your own overlay.
+//
+// # Supporting packages
+//
+//   - odp controls the kernel's Open vSwitch datapath over generic netlink.
+//   - crypto provides password-based session keys, encrypted streams and datagrams, and replay
+//     protection.
+//   - mesh/metrics converts the status of these components into samples for a monitoring system.
+//
+// Packages whose names end in "test", such as mesh/meshtest, provide fakes and simulations for
+// your tests.
+//
+// The guide in docs/sdk.md has an example for each task. The programs examples/ethernet and
+// examples/containers are small but complete daemons, and examples/weaver is the reference daemon.
+// All three speak the wire protocols of Weave Net 2.8.
 package overweave

@@ -1,10 +1,10 @@
-// Command counter shows a value that all peers of a mesh share: a counter that every peer raises and no peer owns.
+// Command counter replicates a counter to all peers of a mesh.
 //
 //	counter -name 0a::1 -listen 127.0.0.1:7001
 //	counter -name 0a::2 -listen 127.0.0.1:7002 127.0.0.1:7001
 //
-// Each raises it once a second, by one. Each keeps its own part; the sum of the parts is the count, so that it comes out
-// right in whatever order, and however often, the parts arrive.
+// Every peer increments its own share of the counter once a second. The counter's value is the sum
+// of all shares, so it stays correct even if updates are reordered or duplicated.
 package main
 
 import (

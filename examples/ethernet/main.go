@@ -1,9 +1,11 @@
-// Command ethernet connects hosts by an Ethernet of their own. On each it creates the device ow0, with an address that no other host
-// has, and serves the names of all hosts there. It is a small daemon, composed of mesh, ipam, dns and sleeve. Interrupt it to end
-// it; the host gets its address again at the next start.
+// Command ethernet is a small daemon that joins hosts into a private Ethernet network, using
+// packages mesh, ipam, dns and sleeve. On each host it creates the device ow0, allocates a unique
+// IP address for the device, and answers DNS queries for the names of all hosts at that address.
 //
-//	PASSWORD=secret ethernet anna             # on each host, as root
+//	PASSWORD=secret ethernet anna             # on the first host, as root
 //	PASSWORD=secret ethernet ben 10.0.0.5     # with the address of any other host
+//
+// Press Ctrl-C to stop the daemon. The host gets the same address when the daemon restarts.
 package main
 
 import (

@@ -1,5 +1,6 @@
-// Command odp-dump prints the datapaths of the Open vSwitch kernel module, their ports and their flows, as `ovs-dpctl show` and
-// `ovs-dpctl dump-flows` do. Listing takes no privileges. With -m it also prints what is wildcarded.
+// Command odp-dump prints the datapaths, ports and flows of the Open vSwitch kernel module, like
+// `ovs-dpctl show` and `ovs-dpctl dump-flows`. It needs no privileges. With -m, it also prints
+// wildcarded fields.
 package main
 
 import (

@@ -1,11 +1,12 @@
-// Command odp-switch makes an Ethernet switch of network devices: it learns which address is behind which, and installs a flow for
-// each pair of addresses, so that the kernel switches all packets but the first.
+// Command odp-switch connects network devices with a learning Ethernet switch. It learns the port
+// of each MAC address and installs a flow for each pair of addresses, so the kernel forwards every
+// packet after the first.
 //
 //	ip link add a0 type veth peer name a1 netns a
 //	ip link add b0 type veth peer name b1 netns b
 //	odp-switch a0 b0
 //
-// The devices must be up. The datapath goes away when the command ends.
+// The devices must be up. The datapath is deleted when the command exits.
 package main
 
 import (

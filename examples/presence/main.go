@@ -1,9 +1,10 @@
-// Command presence shows who is in a mesh, live in the terminal.
+// Command presence shows a live list of the members of a mesh in the terminal.
 //
 //	presence -nick anna -listen 127.0.0.1:7001
 //	presence -nick ben -listen 127.0.0.1:7002 127.0.0.1:7001
 //
-// It needs no channel: a mesh knows its members. A peer that ends is gone at once; one that becomes unreachable, after a minute.
+// It needs no gossip channel, because the mesh itself tracks membership. A peer that exits is
+// removed immediately, and an unreachable peer is removed once the mesh detects the failure.
 package main
 
 import (

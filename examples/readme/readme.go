@@ -1,2 +1,3 @@
-// Package readme tests the Go examples of the README and of docs/sdk.md: each becomes two programs, which run against each other.
+// Package readme tests the Go examples in the README and docs/sdk.md. It builds two programs from
+// each example and runs them against each other.
 package readme

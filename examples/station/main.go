@@ -1,4 +1,5 @@
-// Command station joins a network as a host of its own, with a web server and a chat by multicast. It needs no privileges.
+// Command station joins an overlay network as a host, and runs a web server and a multicast chat
+// on that network. It needs no privileges.
 //
 //	PASSWORD=secret station anna 10.0.0.5
 package main
