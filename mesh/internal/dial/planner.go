@@ -37,12 +37,13 @@ type Planner struct {
 	// Task runs a pass of the Planner.
 	Task loop.Task
 
-	cfg     Config
-	topo    *topology.Topology
-	targets *targetSet
-	conns   map[peer.Name]Conn
-	lost    lostPeers
-	live    atomic.Int64
+	cfg       Config
+	topo      *topology.Topology
+	targets   *targetSet
+	conns     map[peer.Name]Conn
+	lost      lostPeers
+	forgotten map[peer.Name]bool // neighbours that must not be redialled once they are lost
+	live      atomic.Int64
 
 	ctx   context.Context
 	start func(Target)
@@ -53,7 +54,7 @@ type Planner struct {
 
 // NewPlanner returns a Planner without targets.
 func NewPlanner(c Config, topo *topology.Topology) *Planner {
-	p := &Planner{cfg: c, topo: topo, targets: newTargetSet(c.Port, rand.Int64N), conns: map[peer.Name]Conn{}}
+	p := &Planner{cfg: c, topo: topo, targets: newTargetSet(c.Port, rand.Int64N), conns: map[peer.Name]Conn{}, forgotten: map[peer.Name]bool{}}
 	p.Task.Run = p.pass
 	return p
 }
@@ -78,10 +79,30 @@ func (p *Planner) Connect(replace bool, targets []string) error {
 	return p.targets.connect(replace, targets, time.Now())
 }
 
-// Forget removes configured targets.
+// Forget removes configured targets. The peers at those targets are not redialled as former
+// neighbours either.
 func (p *Planner) Forget(targets []string) {
+	for _, text := range targets {
+		p.forgetNeighbours(text)
+	}
 	p.targets.forget(targets)
 	p.targetsChanged()
+}
+
+// forgetNeighbours keeps the peer at a configured target out of the list of former neighbours.
+func (p *Planner) forgetNeighbours(text string) {
+	e, known := p.targets.direct[text]
+	if !known {
+		return
+	}
+	key := p.targets.key(e)
+	matches := func(c candidate) bool { return c.name == p.targets.answered[key] || c.addr.String() == key }
+	p.lost = slices.DeleteFunc(p.lost, matches)
+	for name, c := range p.conns {
+		if matches(p.listener(c)) {
+			p.forgotten[name] = true
+		}
+	}
 }
 
 func (p *Planner) targetsChanged() {
@@ -132,7 +153,10 @@ func (p *Planner) Disconnected(name peer.Name, cutOff bool) {
 	if cutOff {
 		c.cutOff = time.Now()
 	}
-	p.lost.add(c)
+	if !p.forgotten[name] {
+		p.lost.add(c)
+	}
+	delete(p.forgotten, name)
 	delete(p.conns, name)
 }
 

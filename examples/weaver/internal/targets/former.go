@@ -43,7 +43,10 @@ func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 			return err
 		}
 		_ = l.router.WaitPeers(ctx, 1) // an error is one of the peers to connect to
-		l.router.Forget(last.Addresses...)
+		// Replace the list, because Forget would also keep the mesh from redialling these neighbours.
+		l.mu.Lock()
+		_ = l.router.Connect(true, l.Now...) // invalid targets were reported when they were added
+		l.mu.Unlock()
 	}
 	again := time.NewTicker(storePeers)
 	defer again.Stop()
@@ -73,6 +76,9 @@ func (l *List) connectedPeers(last []string) formerPeers {
 		if !c.Outbound { // it comes from any port
 			addr = netip.AddrPortFrom(addr.Addr(), l.router.Addr().Port())
 		}
+		if l.isForgotten(addr) {
+			continue
+		}
 		if text := addr.String(); slices.Contains(last, text) {
 			p.Addresses = append(p.Addresses, text)
 		} else if !slices.Contains(p.Targets, text) {
@@ -82,4 +88,11 @@ func (l *List) connectedPeers(last []string) formerPeers {
 	slices.Sort(p.Addresses)
 	p.Addresses = append(p.Addresses, others[:min(len(others), max(0, maxFormerPeers-len(p.Addresses)))]...)
 	return p
+}
+
+// isForgotten reports whether the operator has forgotten the target at addr since the daemon started.
+func (l *List) isForgotten(addr netip.AddrPort) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.forgotten[addr.String()] || l.forgotten[addr.Addr().String()]
 }

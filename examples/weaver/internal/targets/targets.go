@@ -30,6 +30,7 @@ type List struct {
 
 	mu sync.Mutex
 	record
+	forgotten map[string]bool // targets removed by Forget
 }
 
 // Open returns the list that the previous run stored if the command line is unchanged or asks to
@@ -42,7 +43,12 @@ func Open(c Config, s *store.Store) (*List, error) {
 	if !c.Resume && (!known || !slices.Equal(last.Given, given) || last.Launch != c.LaunchID) {
 		last.Now = given
 	}
-	l := &List{store: s, record: record{Given: given, Launch: c.LaunchID, Now: last.Now}}
+	if !c.Resume && last.Launch != c.LaunchID { // a new "weave launch" dials only the peers it names
+		if err := s.Set(keyFormerPeers, formerPeers{}); err != nil {
+			return nil, err
+		}
+	}
+	l := &List{store: s, forgotten: map[string]bool{}, record: record{Given: given, Launch: c.LaunchID, Now: last.Now}}
 	return l, s.Set(keyTargets, l.record)
 }
 
@@ -126,6 +132,11 @@ func (l *List) Forget(peers []string) error {
 	return l.change(func(now []string) ([]string, error) {
 		gone := canonical(input.List(peers...))
 		l.router.Forget(gone...)
+		for _, p := range gone {
+			if slices.Contains(now, p) {
+				l.forgotten[p] = true
+			}
+		}
 		return slices.DeleteFunc(now, func(p string) bool { return slices.Contains(gone, p) }), nil
 	})
 }
