@@ -37,7 +37,7 @@ type Attachments interface {
 // inspect returns a container. One that was removed meanwhile does not run. A busy Docker may take long to answer: there is no time limit,
 // since the container waits for its network.
 func (w *Watcher) inspect(ctx context.Context, id string) (c dockercontainer.InspectResponse, running bool, err error) {
-	answer, err := w.api.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
+	answer, err := w.API().ContainerInspect(ctx, id, client.ContainerInspectOptions{})
 	if errdefs.IsNotFound(err) {
 		return c, false, nil
 	}

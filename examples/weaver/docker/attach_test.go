@@ -49,6 +49,8 @@ func TestExtraHosts(t *testing.T) {
 	require.NoError(t, err)
 	defer api.Close()
 	want := []string{"static:10.9.9.9", "outside:172.17.0.1", "six:fd00::1", "database:172.17.0.2", "beside:172.17.0.4", "named:172.17.0.5"}
-	require.Equal(t, want, (&Watcher{Config: Config{Domain: "weave.local."}, api: api}).extraHosts(t.Context(), c))
+	w := &Watcher{Config: Config{Domain: "weave.local."}}
+	w.api.Store(api)
+	require.Equal(t, want, w.extraHosts(t.Context(), c))
 	require.Equal(t, slices.Insert(want, 4, "cache:172.17.0.3"), new(Watcher).extraHosts(t.Context(), c), "without DNS")
 }

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	dockercontainer "github.com/moby/moby/api/types/container"
@@ -72,7 +73,9 @@ type Config struct {
 // Watcher follows a Docker engine's events. It does not poll.
 type Watcher struct {
 	Config
-	api       *client.Client
+	api       atomic.Pointer[client.Client]
+	dial      func() (*client.Client, error)
+	version   string // the engine's newest API version when api was created; used only by Run
 	elsewhere func(dockercontainer.InspectResponse) bool
 
 	ctx   context.Context // of the attachments in progress; ends with Run
@@ -95,13 +98,33 @@ func New(c Config) (*Watcher, error) {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	api, err := Dial(c.Host)
-	w := &Watcher{Config: c, api: api, elsewhere: elsewhere, attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{}}
+	w := &Watcher{Config: c, elsewhere: elsewhere, attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{}}
+	w.api.Store(api)
+	w.dial = func() (*client.Client, error) { return Dial(api.DaemonHost()) }
 	w.ctx, w.end = context.WithCancel(context.Background())
 	return w, err
 }
 
-// API returns the client for the engine.
-func (w *Watcher) API() *client.Client { return w.api }
+// API returns the current client for the engine. The watcher replaces the client when the engine
+// is upgraded or downgraded, so call API again for each request.
+func (w *Watcher) API() *client.Client { return w.api.Load() }
+
+// negotiate pings the engine and replaces the client if the engine's API version has changed. A
+// client never raises the version that it has negotiated, and newer engines refuse old versions.
+func (w *Watcher) negotiate(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	engine, err := w.API().Ping(ctx, client.PingOptions{})
+	if err != nil || engine.APIVersion == w.version {
+		return err
+	}
+	api, err := w.dial()
+	if err != nil {
+		return err
+	}
+	w.version = engine.APIVersion
+	return w.api.Swap(api).Close() // closes only idle connections
+}
 
 // Address returns the Docker engine's address from the environment. After "weave env", DOCKER_HOST
 // points to the proxy, so the engine's address is taken from ORIG_DOCKER_HOST.
@@ -139,7 +162,7 @@ const (
 
 // Run watches the engine until ctx is canceled. It waits while the engine is not running.
 func (w *Watcher) Run(ctx context.Context) error {
-	defer w.api.Close()
+	defer func() { _ = w.API().Close() }()
 	defer w.end()
 	for retry, silent := minRetry, false; ctx.Err() == nil; retry = min(2*retry, maxRetry) {
 		connected, err := w.session(ctx)
@@ -175,9 +198,9 @@ func (w *Watcher) setConnected(since time.Time) {
 	w.connected = since
 }
 
-// replaceNetwork creates the default network again, unless another client has done so.
+// replaceNetwork creates the default network unless it exists.
 func (w *Watcher) replaceNetwork(ctx context.Context) {
-	networks, err := w.api.NetworkList(ctx, client.NetworkListOptions{})
+	networks, err := w.API().NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("name", "^"+DefaultNetwork+"$")})
 	if err == nil {
 		err = w.ensureNetwork(ctx, networks.Items)
 	}
@@ -204,7 +227,7 @@ func (w *Watcher) ensureNetwork(ctx context.Context, existing []network.Summary)
 		}
 		return nil
 	}
-	_, err := w.api.NetworkCreate(ctx, DefaultNetwork, client.NetworkCreateOptions{
+	_, err := w.API().NetworkCreate(ctx, DefaultNetwork, client.NetworkCreateOptions{
 		Driver: plugin.Name, Options: map[string]string{plugin.MulticastOption: "true"},
 		IPAM: &network.IPAM{Driver: plugin.Name, Config: []network.IPAMConfig{{Subnet: w.Subnet}}},
 	})

@@ -7,11 +7,13 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,13 +59,17 @@ func (e endpoints) Detach(context.Context, api.DetachRequest) error { return nil
 
 // newWatcher returns a watcher that does not run.
 func newWatcher(t *testing.T, docker engine) (*Watcher, endpoints) {
-	api, err := client.New(client.WithHTTPClient(&http.Client{Transport: docker}))
+	dial := func() (*client.Client, error) {
+		return client.New(client.WithHTTPClient(&http.Client{Transport: docker}))
+	}
+	api, err := dial()
 	require.NoError(t, err)
 	found := endpoints{}
 	w := &Watcher{
-		Config: Config{Networks: found, Attachments: found, NoHosts: true}, api: api, elsewhere: func(dockercontainer.InspectResponse) bool { return false },
+		Config: Config{Networks: found, Attachments: found, NoHosts: true}, dial: dial, elsewhere: func(dockercontainer.InspectResponse) bool { return false },
 		attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{},
 	}
+	w.api.Store(api)
 	w.Log = slog.New(slog.DiscardHandler)
 	w.ctx, w.end = context.WithCancel(t.Context())
 	return w, found
@@ -219,4 +225,46 @@ func TestExecKillsNothing(t *testing.T) {
 	require.Empty(t, w.failures)
 	require.ErrorContains(t, w.Await(t.Context(), "c1"), "out of bounds")
 	require.ErrorContains(t, container.Wait(), "killed")
+}
+
+func TestUnrelatedIPv6Network(t *testing.T) {
+	created := false
+	w, _ := newWatcher(t, func(r *http.Request) (string, error) {
+		switch {
+		case strings.HasSuffix(r.URL.Path, "/networks/create"):
+			created = true
+			return `{"Id":"n1"}`, nil
+		case strings.HasSuffix(r.URL.Path, "/networks") && !r.URL.Query().Has("filters"):
+			return `[{"Name":"six","Driver":"bridge","IPAM":{"Config":[{"Subnet":"fd00::/64","Gateway":"fd00::1/64"}]}}]`, nil
+		}
+		return "[]", nil
+	})
+	w.Subnet = netip.MustParsePrefix("10.32.0.0/12")
+	require.NoError(t, w.catchUp(t.Context(), new(errgroup.Group)))
+	require.True(t, created)
+}
+
+func TestEngineUpgrade(t *testing.T) {
+	var version atomic.Value
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		only := version.Load().(string)
+		w.Header().Set("Api-Version", only)
+		if r.URL.Path != "/_ping" && !strings.HasPrefix(r.URL.Path, "/v"+only+"/") {
+			w.WriteHeader(http.StatusBadRequest)
+		}
+		_, _ = io.WriteString(w, "[]")
+	}))
+	defer server.Close()
+	w, _ := newWatcher(t, nil)
+	w.dial = func() (*client.Client, error) {
+		return client.New(client.WithHost("tcp://" + server.Listener.Addr().String()))
+	}
+	api, err := w.dial()
+	require.NoError(t, err)
+	w.api.Store(api)
+	for _, v := range []string{"1.41", "1.52", "1.43"} {
+		version.Store(v)
+		require.NoError(t, w.negotiate(t.Context()))
+		require.NoError(t, w.catchUp(t.Context(), new(errgroup.Group)), v)
+	}
 }

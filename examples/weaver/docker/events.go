@@ -19,18 +19,16 @@ import (
 // session subscribes to the events of a running engine, brings the daemon up to date, and then processes the events until the
 // engine ends. connected is false if there is no engine.
 func (w *Watcher) session(ctx context.Context) (connected bool, err error) {
-	if stopped(ctx, w.api) {
+	if stopped(ctx, w.API()) {
 		return false, errStopped
 	}
 	began := time.Now()
-	ping, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	if _, err := w.api.Ping(ping, client.PingOptions{}); err != nil {
+	if err := w.negotiate(ctx); err != nil {
 		return false, err
 	}
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	stream := w.api.Events(ctx, client.EventsListOptions{
+	stream := w.API().Events(ctx, client.EventsListOptions{
 		Since: fmt.Sprint(began.Unix()), // nothing is missed between the list of containers and the first event
 		Filters: client.Filters{}.Add("type", "container", "network").
 			Add("event", "start", "die", "destroy", "connect"),
@@ -64,9 +62,11 @@ func (w *Watcher) session(ctx context.Context) (connected bool, err error) {
 func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 	ctx, cancel := context.WithTimeout(session, requestTimeout)
 	defer cancel()
-	networks, err := w.api.NetworkList(ctx, client.NetworkListOptions{})
-	if err != nil {
-		return err
+	// Always filter network lists. Docker up to 28.0 reports IPv6 gateways with a prefix length,
+	// and one such network makes the whole list undecodable.
+	networks, err := w.API().NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("driver", plugin.Name)})
+	if err != nil { // the stored options still apply, and containers matter more
+		w.Log.Warn("Docker network options not refreshed", "err", err)
 	}
 	for _, n := range networks.Items {
 		if n.Driver != plugin.Name {
@@ -78,10 +78,8 @@ func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 			return err
 		}
 	}
-	if err := w.ensureNetwork(ctx, networks.Items); err != nil {
-		w.Log.Warn("Docker network not created", "err", err)
-	}
-	containers, err := w.api.ContainerList(ctx, client.ContainerListOptions{All: true})
+	w.replaceNetwork(ctx)
+	containers, err := w.API().ContainerList(ctx, client.ContainerListOptions{All: true})
 	if err != nil {
 		return err
 	}
@@ -169,13 +167,13 @@ func (w *Watcher) started(ctx context.Context, id string, isNew bool) error {
 func (w *Watcher) reconcile(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	networks, err := w.api.NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("driver", plugin.Name)})
+	networks, err := w.API().NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("driver", plugin.Name)})
 	if err != nil {
 		return err
 	}
 	var inUse []netip.Addr
 	for _, summary := range networks.Items {
-		n, err := w.api.NetworkInspect(ctx, summary.ID, client.NetworkInspectOptions{})
+		n, err := w.API().NetworkInspect(ctx, summary.ID, client.NetworkInspectOptions{})
 		if err != nil {
 			return err
 		}

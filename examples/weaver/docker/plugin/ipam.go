@@ -41,6 +41,11 @@ type poolRequest struct {
 	V6            bool
 }
 
+// maxOffers limits how often the default subnet is offered in a row. If a pool that the user did not
+// choose overlaps a route or a DNS server of the host, Docker asks for another pool, and keeps
+// asking until the driver fails. The limit leaves room for networks that are created concurrently.
+const maxOffers = 32
+
 func (d *driver) requestPool(_ context.Context, r poolRequest) (any, error) {
 	if r.V6 {
 		return nil, errors.New("the overlay has no IPv6 addresses to allocate; create the network without --ipv6")
@@ -48,6 +53,10 @@ func (d *driver) requestPool(_ context.Context, r poolRequest) (any, error) {
 	all, standard, err := d.net.Subnets()
 	if err != nil {
 		return nil, err
+	}
+	if r.Pool == "" && d.offers.Add(1) > maxOffers {
+		d.offers.Store(0)
+		return nil, fmt.Errorf("the default subnet %s overlaps a route or a DNS server of this host; pass --subnet %[1]s to use it anyway", standard)
 	}
 	p := pool{subnet: standard}
 	if r.Pool != "" {

@@ -20,6 +20,7 @@ type networkRequest struct {
 }
 
 func (d *driver) createNetwork(_ context.Context, r networkRequest) (any, error) {
+	d.offers.Store(0)
 	generic, _ := r.Options[genericOptions].(map[string]any)
 	multicast := false
 	for key, value := range generic {

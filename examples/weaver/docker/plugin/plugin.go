@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -73,11 +74,16 @@ type driver struct {
 	net     Network
 	options Options
 	log     *slog.Logger
+
+	offers atomic.Int32 // how often the default subnet was offered since a network was last created
 }
 
 // Handler returns the handler for Docker's requests.
 func Handler(n Network, o Options, log *slog.Logger) http.Handler {
-	d := &driver{n, o, log}
+	return (&driver{net: n, options: o, log: log}).routes()
+}
+
+func (d *driver) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	for method, out := range constant {
 		mux.HandleFunc("POST /"+method, func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, out) })

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -151,7 +152,11 @@ func TestRelay(t *testing.T) {
 	status, text := call("IpamDriver.RequestAddress", `{"PoolID":"weavepool"}`)
 	require.Equal(t, http.StatusOK, status, text)
 	require.JSONEq(t, `{"Address":"10.40.0.1/16"}`, text)
+	status, text = call("NetworkDriver.ProgramExternalConnectivity", `{}`)
+	require.Equal(t, http.StatusNotFound, status, text)
 	require.NoError(t, daemon.Close())
+	status, text = call("NetworkDriver.RevokeExternalConnectivity", `{}`)
+	require.Equal(t, http.StatusNotFound, status, text)
 	for _, method := range []string{"Plugin.Activate", "NetworkDriver.Leave", "NetworkDriver.DeleteNetwork", "IpamDriver.ReleaseAddress"} {
 		status, text := call(method, `{}`)
 		require.Equal(t, http.StatusOK, status, text)
@@ -181,4 +186,32 @@ func FuzzPool(f *testing.F) {
 		require.NoError(t, err)
 		require.Equal(t, p, again)
 	})
+}
+
+func TestRelayKeepsForeignSocket(t *testing.T) {
+	r := Relay{Socket: filepath.Join(labtest.TempDir(t), "p.sock")}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	ended := make(chan error, 1)
+	require.NoError(t, r.Start(ctx, func() error { go func() { ended <- r.Run(ctx) }(); return nil }))
+	require.NoError(t, os.Remove(r.Socket))
+	successor, err := net.Listen("unix", r.Socket)
+	require.NoError(t, err)
+	defer successor.Close()
+	stop()
+	require.NoError(t, <-ended)
+	require.FileExists(t, r.Socket)
+}
+
+// TestRejectedPool repeats a request as Docker does while the pool overlaps a route.
+func TestRejectedPool(t *testing.T) {
+	d := &driver{net: newFake()}
+	for range maxOffers {
+		_, err := d.requestPool(t.Context(), poolRequest{})
+		require.NoError(t, err)
+	}
+	_, err := d.requestPool(t.Context(), poolRequest{})
+	require.ErrorContains(t, err, "pass --subnet 10.32.0.0/16")
+	_, err = d.requestPool(t.Context(), poolRequest{})
+	require.NoError(t, err, "the next network starts afresh")
 }

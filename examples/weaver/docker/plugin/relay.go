@@ -63,7 +63,7 @@ func removePort(body []byte) {
 // Run serves the socket until ctx is canceled or a client stops the relay. It replaces an existing
 // socket.
 func (r Relay) Run(ctx context.Context) error {
-	l, err := r.listen()
+	l, socket, err := r.listen()
 	if err != nil {
 		return fmt.Errorf("open the Docker plugin socket: %w", err)
 	}
@@ -79,9 +79,12 @@ func (r Relay) Run(ctx context.Context) error {
 	go func() {
 		defer close(stopped)
 		<-ctx.Done()
+		if now, err := os.Stat(r.Socket); err == nil && os.SameFile(now, socket) { // Weave Net may have replaced it
+			_ = os.Remove(r.Socket)
+		}
 		late, cancel := context.WithTimeout(context.WithoutCancel(ctx), restartTime)
 		defer cancel()
-		_ = server.Shutdown(late) // also removes the socket
+		_ = server.Shutdown(late)
 	}()
 	err = server.Serve(l)
 	end()
@@ -92,18 +95,24 @@ func (r Relay) Run(ctx context.Context) error {
 	return err
 }
 
-func (r Relay) listen() (net.Listener, error) {
+// listen returns a listener and its socket file. Closing the listener does not remove the file.
+func (r Relay) listen() (net.Listener, fs.FileInfo, error) {
 	if err := os.MkdirAll(filepath.Dir(r.Socket), 0o755); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if err := os.Remove(r.Socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
+		return nil, nil, err
 	}
-	l, err := net.Listen("unix", r.Socket)
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: r.Socket})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return l, os.Chmod(r.Socket, 0o600)
+	socket, err := os.Stat(r.Socket)
+	if err = errors.Join(err, os.Chmod(r.Socket, 0o600)); err != nil {
+		return nil, nil, errors.Join(err, l.Close())
+	}
+	l.SetUnlinkOnClose(false)
+	return l, socket, nil
 }
 
 // pass answers a call of Docker.
@@ -111,6 +120,10 @@ func (r Relay) pass(w http.ResponseWriter, req *http.Request) {
 	method := req.PathValue("method")
 	if out, known := constant[method]; known {
 		write(w, http.StatusOK, out)
+		return
+	}
+	if _, pattern := new(driver).routes().Handler(req); pattern == "" {
+		http.NotFound(w, req) // tells Docker that an optional method is not implemented
 		return
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, req.Body, maxBody))

@@ -28,12 +28,19 @@ const (
 
 // create adds the waiting program to a new container, and the DNS settings.
 func (p *Proxy) create(w http.ResponseWriter, r *http.Request) {
+	if rewriteBody(w, r, func(body []byte) ([]byte, error) { return p.rewrite(r, body) }) {
+		p.pass.ServeHTTP(w, r)
+	}
+}
+
+// rewriteBody replaces the body of r. If that fails, it sends an error response and returns false.
+func rewriteBody(w http.ResponseWriter, r *http.Request, rewrite func([]byte) ([]byte, error)) bool {
 	body, status, err := httplimit.ReadBody(w, r, maxBody)
 	if err != nil {
 		fail(w, status, err.Error())
-		return
+		return false
 	}
-	body, err = p.rewrite(r, body)
+	body, err = rewrite(body)
 	if err != nil {
 		status := http.StatusBadRequest
 		switch {
@@ -43,12 +50,12 @@ func (p *Proxy) create(w http.ResponseWriter, r *http.Request) {
 			status = http.StatusBadGateway
 		}
 		fail(w, status, err.Error())
-		return
+		return false
 	}
 	r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 	r.Header.Set("Content-Length", strconv.Itoa(len(body)))
 	r.TransferEncoding = nil
-	p.pass.ServeHTTP(w, r)
+	return true
 }
 
 // rewrite returns the body of a request for a new container. Fields that this program does not know stay as they are.
@@ -74,7 +81,7 @@ func (p *Proxy) rewrite(r *http.Request, body []byte) ([]byte, error) {
 	if _, wanted, err := Wanted(mode, env, true); err != nil || !wanted {
 		return body, err // without the look-up of the image
 	}
-	found, err := p.API.ImageInspect(r.Context(), image)
+	found, err := p.CurrentAPI().ImageInspect(r.Context(), image)
 	if errdefs.IsNotFound(err) {
 		return nil, noImage{image, err}
 	}
@@ -175,9 +182,14 @@ func (p *Proxy) setNames(r *http.Request, c, hostConfig object) error {
 			c.set("Domainname", domain)
 		}
 	}
+	return p.setDNS(hostConfig, name != "")
+}
+
+// setDNS adds the DNS server and the search domain. A named container searches its own domain.
+func (p *Proxy) setDNS(hostConfig object, named bool) error {
 	search := "."
-	if name == "" {
-		search = domain + "."
+	if !named {
+		search = strings.Trim(p.Domain, ".") + "."
 	}
 	servers, err := hostConfig.list("Dns")
 	if err != nil {

@@ -15,7 +15,7 @@ func (p *Proxy) inspect(w http.ResponseWriter, r *http.Request) {
 		settings, _ := all["NetworkSettings"].(map[string]any)
 		full, _ := all["Id"].(string)
 		if addr, mac, ok := p.Find(full); ok && settings != nil {
-			settings["IPAddress"], settings["IPPrefixLen"], settings["MacAddress"] = addr.Addr().String(), addr.Bits(), mac
+			setAddress(settings, addr, mac)
 			if body, err := json.Marshal(all); err == nil {
 				answer.body = body
 				answer.header.Del("Content-Length")
@@ -23,6 +23,23 @@ func (p *Proxy) inspect(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	answer.send()
+}
+
+// setAddress writes the overlay address into a container's NetworkSettings. API version 1.52 removed
+// the top-level fields, so its clients read the entry of the default network instead.
+func setAddress(settings map[string]any, addr netip.Prefix, mac string) {
+	set := func(m map[string]any) {
+		m["IPAddress"], m["IPPrefixLen"], m["MacAddress"] = addr.Addr().String(), addr.Bits(), mac
+	}
+	if _, legacy := settings["IPAddress"]; !legacy {
+		networks, _ := settings["Networks"].(map[string]any)
+		for _, name := range []string{"bridge", "none"} {
+			if endpoint, ok := networks[name].(map[string]any); ok {
+				set(endpoint)
+			}
+		}
+	}
+	set(settings)
 }
 
 // Finder returns the address and the MAC address of a container on the overlay.

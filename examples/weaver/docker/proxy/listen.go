@@ -76,7 +76,8 @@ func Listen(addresses []string, dockerSocket string, security *tls.Config) (l Li
 		if err != nil {
 			return l, fmt.Errorf("proxy address (-H): %w", err)
 		}
-		l.Addresses = append(l.Addresses, "tcp://"+one.Addr().String())
+		// Go reports the wildcard address as [::], but scripts look for 0.0.0.0.
+		l.Addresses = append(l.Addresses, "tcp://"+strings.Replace(one.Addr().String(), "[::]:", "0.0.0.0:", 1))
 		if security != nil {
 			one = tls.NewListener(one, security)
 		}

@@ -26,6 +26,9 @@ import (
 type Config struct {
 	// API is the client for the Docker engine. Required.
 	API *client.Client
+	// CurrentAPI, if not nil, returns the client to use instead of API for the proxy's own requests.
+	// It lets the caller replace the client after an engine upgrade.
+	CurrentAPI func() *client.Client
 	// Await waits until a running container is attached. If that fails, it kills the container. Required.
 	Await func(ctx context.Context, id string) error
 	// AwaitExec is like Await for a container in which a client starts another process. It must not
@@ -75,6 +78,9 @@ func New(c Config) (*Proxy, error) {
 	}
 	if c.AwaitExec == nil {
 		c.AwaitExec = c.Await
+	}
+	if c.CurrentAPI == nil {
+		c.CurrentAPI = func() *client.Client { return c.API }
 	}
 	dial := c.API.Dialer()
 	p := &Proxy{Config: c}
@@ -126,6 +132,9 @@ func fail(w http.ResponseWriter, status int, text string) {
 
 // start passes the request on, and holds the answer back until the container is attached.
 func (p *Proxy) start(w http.ResponseWriter, r *http.Request, id string) {
+	if acceptsStartBody(r) && !rewriteBody(w, r, func(body []byte) ([]byte, error) { return p.rewriteStart(r.Context(), id, body) }) {
+		return
+	}
 	answer := &heldAnswer{ResponseWriter: w, header: http.Header{}}
 	p.pass.ServeHTTP(answer, r)
 	if answer.status/100 == 2 {

@@ -86,7 +86,7 @@ func Downgrade(c Config, file string) (d weavenet.Downgraded, err error) {
 	if d, err = weavenet.Downgrade(c.Config, file); err != nil {
 		return d, err
 	}
-	return d, kubernetes.RemovePolicies(c.Bridge)
+	return d, errors.Join(kubernetes.RemovePolicies(c.Bridge), docker.Downgrade(c.Docker, c.Config))
 }
 
 // Flags are the flags of the launch command.

@@ -41,7 +41,7 @@ func (f *Feature) openProxy(waitDir string) error {
 		return err
 	}
 	p := proxy.Config{
-		API: f.watcher.API(), Await: f.watcher.Await, AwaitExec: f.watcher.AwaitExec, WaitDir: waitDir, Domain: f.core.Config.DNSDomain, OnlyIfAsked: c.OnlyIfAsked,
+		API: f.watcher.API(), CurrentAPI: f.watcher.API, Await: f.watcher.Await, AwaitExec: f.watcher.AwaitExec, WaitDir: waitDir, Domain: f.core.Config.DNSDomain, OnlyIfAsked: c.OnlyIfAsked,
 		HostnameLabel: c.HostnameLabel, HostnameMatch: c.HostnameMatch, HostnameReplacement: c.HostnameReplacement, Log: f.core.Log,
 	}
 	if !f.core.Config.NoDNS && !c.WithoutDNS {

@@ -39,11 +39,20 @@ func startRelay(r plugin.Relay) error {
 // Reset removes the Docker network of a stopped daemon, and stops the relay unless another network
 // needs it.
 func Reset(c Config, daemon core.Config) error {
-	relay := plugin.Relay{Socket: cmp.Or(c.PluginSocket, DefaultPluginSocket), Control: daemon.HTTPAddr}
-	_, err := engine.Retire(context.Background(), c.API, relay)
+	_, err := engine.Retire(context.Background(), c.API, relayOf(c, daemon))
 	if errors.Is(err, engine.ErrNotRetired) {
 		daemon.Log.Warn(err.Error())
 		return nil
 	}
 	return err
+}
+
+// Downgrade stops the relay of a stopped daemon, so that Docker connects to Weave Net's plugin
+// instead. Docker's networks stay, because Weave Net takes them over.
+func Downgrade(c Config, daemon core.Config) error {
+	return relayOf(c, daemon).End(context.Background())
+}
+
+func relayOf(c Config, daemon core.Config) plugin.Relay {
+	return plugin.Relay{Socket: cmp.Or(c.PluginSocket, DefaultPluginSocket), Control: daemon.HTTPAddr}
 }
