@@ -152,7 +152,7 @@ func status(ctx context.Context, args *skel.CmdArgs) error {
 	if err == nil && c.Socket == ClusterSocket {
 		err = c.client().Ready(ctx)
 	}
-	why := blockReason(report, c.wantsDefaultRoute())
+	why := blockReason(report, c.wantsDefaultRoute() && !c.exposesHost())
 	if err != nil {
 		why = err.Error()
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,8 +52,15 @@ const Name = "weave-net"
 // manifest mount its directory from the host.
 const ClusterSocket = "/var/lib/weave/weaver.sock"
 
-// inCluster reports whether the runtime has called the plugin by [Name], so that the daemon is the add-on of a cluster.
-func inCluster() bool { return filepath.Base(os.Args[0]) == Name }
+// calledAs reports whether the runtime has called the plugin by the given name.
+func calledAs(name string) bool { return filepath.Base(os.Args[0]) == name }
+
+// inCluster reports whether the daemon is presumably the add-on of a cluster. Plain hosts use Weave
+// Net's plugin names too, but they have the default control socket and not the add-on's.
+func inCluster() bool {
+	exists := func(path string) bool { _, err := os.Stat(path); return err == nil }
+	return (calledAs(Name) || calledAs(IPAMName)) && (exists(ClusterSocket) || !exists(api.DefaultSocket))
+}
 
 func defaultSocket() string {
 	if inCluster() {
@@ -87,6 +95,9 @@ type config struct {
 	IPAM         struct {
 		Type   string `json:"type"`
 		Subnet string `json:"subnet"`
+		// Gateway and Routes apply only under Weave Net's plugin names.
+		Gateway net.IP         `json:"gateway"`
+		Routes  []*types.Route `json:"routes"`
 	} `json:"ipam"`
 	DNS     types.DNS `json:"dns"`
 	Runtime struct {
@@ -113,7 +124,7 @@ func (c *config) request() (r api.AttachRequest, err error) {
 	r.DefaultRoute = c.wantsDefaultRoute()
 	r.Hairpin = c.Hairpin == nil || *c.Hairpin
 	r.NoMulticastRoute = true // multicast follows the default route, as with the plugin of Weave Net
-	if kind := strings.ToLower(input.Trim(c.IPAM.Type)); !slices.Contains([]string{"", "weaver", "weave-ipam"}, kind) {
+	if kind := strings.ToLower(input.Trim(c.IPAM.Type)); !slices.Contains([]string{"", "weaver", IPAMName}, kind) {
 		return r, invalid("ipam.type: %q is not supported, because weaver allocates addresses itself", c.IPAM.Type)
 	}
 	if input.Trim(c.IPAM.Subnet) != "" {

@@ -1,5 +1,5 @@
 // Package cni implements the CNI plugin through which Kubernetes and other runtimes attach
-// containers to the overlay. It supports CNI 0.3.0 to 1.1.0. The plugin is stateless and sends
+// containers to the overlay. It supports CNI 0.1.0 to 1.1.0. The plugin is stateless and sends
 // every request to the daemon's control socket.
 //
 // Addresses are allocated to the attachment ID "cni:NETWORK/CONTAINER/INTERFACE". This makes every
@@ -14,6 +14,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -49,9 +50,11 @@ func Called() bool { return os.Getenv("CNI_COMMAND") != "" && len(os.Args) == 1 
 func Main() int {
 	err := decodeStdin()
 	if err == nil {
-		err = skel.PluginMainFuncsWithError(
-			skel.CNIFuncs{Add: timed(add), Del: timed(del), Check: timed(check), GC: timed(collect), Status: timed(status)},
-			version.PluginSupports("0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"), "")
+		funcs := skel.CNIFuncs{Add: timed(add), Del: timed(del), Check: timed(check), GC: timed(collect), Status: timed(status)}
+		if calledAs(IPAMName) {
+			funcs = skel.CNIFuncs{Add: timed(allocate), Del: timed(release), Check: timed(checkAllocation)}
+		}
+		err = skel.PluginMainFuncsWithError(funcs, version.PluginSupports("0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"), "")
 	}
 	if err == nil {
 		return 0
@@ -125,6 +128,17 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 	}
 	r.ID, r.NetNS, r.Interface = c.id(args.ContainerID, args.IfName), args.Netns, args.IfName
 	r.Wait, r.Pod = peerTimeout, podOf(args.Args)
+	ownRoutes := calledAs(Name) && c.hasOwnRoutes()
+	if ownRoutes {
+		if r.DefaultRoute = false; slices.Contains(c.IPAM.Routes, nil) {
+			return invalid("ipam.routes: an element is null")
+		}
+	}
+	if c.exposesHost() && r.DefaultRoute {
+		if err := awaitAddon(func() error { return c.expose(ctx, r.Subnet) }); err != nil {
+			return c.failure(err)
+		}
+	}
 	var att api.Attachment
 	err = awaitAddon(func() (err error) {
 		att, err = c.attach(ctx, r)
@@ -139,6 +153,12 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 		return c.failure(err)
 	}
 	describe(result, att, args.Netns)
+	if ownRoutes {
+		if err := c.addRoutes(args.Netns, args.IfName); err != nil {
+			return errors.Join(err, c.detach(ctx, r.ID))
+		}
+		result.Routes = append(result.Routes, c.IPAM.Routes...)
+	}
 	if !c.DNS.IsEmpty() {
 		result.DNS = c.DNS
 	}
@@ -195,7 +215,7 @@ func del(ctx context.Context, args *skel.CmdArgs) error {
 	if err != nil {
 		return err
 	}
-	if err := n.detach(ctx, n.id(args.ContainerID, args.IfName)); err != nil || !inCluster() {
+	if err := n.detach(ctx, n.id(args.ContainerID, args.IfName)); err != nil || !calledAs(Name) {
 		return err
 	}
 	return n.detach(ctx, args.ContainerID) // as the plugin of Weave Net has called it
@@ -276,7 +296,8 @@ func (n network) failure(err error) error {
 	}
 	text := err.Error()
 	if errors.Is(err, api.ErrNoDaemon) && inCluster() {
-		text = "the add-on is not running on this node; `kubectl get pods -n kube-system -l name=weave-net -o wide` shows its pod"
+		text = "the add-on is not running on this node; `kubectl get pods -n kube-system -l name=weave-net -o wide` shows its pod " +
+			"(without Kubernetes, run `weave launch`)"
 	}
 	return types.NewError(code, "network "+n.Name, text)
 }
