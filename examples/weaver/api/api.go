@@ -43,6 +43,9 @@ type AttachRequest struct {
 	// Addresses lists the addresses to claim, with prefix lengths. If it is empty, the daemon
 	// allocates an address.
 	Addresses []netip.Prefix `json:"addresses,omitempty"`
+	// AllowNetworkAddress accepts the first address of a subnet, such as 10.2.1.0/24, in Addresses,
+	// as Weave Net does. Such an address is refused by default, because it is usually a typo.
+	AllowNetworkAddress bool `json:"allowNetworkAddress,omitempty"`
 	// Subnet is the subnet to allocate from. The zero value selects the daemon's default subnet.
 	Subnet netip.Prefix `json:"subnet,omitzero"`
 	// DefaultRoute adds a default route via the address of the host on the overlay. The request waits until the host has an

@@ -100,6 +100,9 @@ type Client struct {
 	// Strict makes a request fail if its response has a [CauseHeader], even if Weave Net would
 	// report success. Set it before the first request.
 	Strict bool
+	// PreferWeaveNet makes [Client.WeaveNet] reach Weave Net's API on a Unix socket even for paths
+	// that the daemon's own API also has, such as /status. Set it before the first request.
+	PreferWeaveNet bool
 
 	address string
 	http    http.Client
@@ -273,7 +276,11 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 
 // WeaveNet sends a request to the Weave Net HTTP API and returns the response body.
 func (c *Client) WeaveNet(ctx context.Context, method, path string) (string, error) {
-	body, err := c.send(ctx, "localhost", method, path, nil)
+	host := "localhost"
+	if c.PreferWeaveNet && strings.HasPrefix(c.address, "/") {
+		host = WeaveNetHost
+	}
+	body, err := c.send(ctx, host, method, path, nil)
 	return string(body), err
 }
 
@@ -354,3 +361,7 @@ func (c *Client) explain(err error) error {
 	}
 	return fmt.Errorf("control socket %s: %w", c.address, err)
 }
+
+// WeaveNetHost is the Host header that selects Weave Net's API on the control socket, for the paths
+// that both APIs have.
+const WeaveNetHost = "weavenet"

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/container"
+	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/internal/device"
 )
 
@@ -42,6 +44,10 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 	}
 	if err == nil {
 		request := api.AttachRequest{NetNS: c.NetNS, ID: c.ID, Addresses: addrs, NoMulticastRoute: a.NoMulticastRoute}
+		// Set the field only when it is needed, because older daemons reject it.
+		request.AllowNetworkAddress = !h.Client.Strict && slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
+			return p == p.Masked() && input.CheckAddress(p) != nil
+		})
 		if name := c.FQDN(); name != "" && !a.WithoutDNS {
 			request.Names = []string{name}
 		}

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/background"
@@ -156,9 +158,23 @@ func (c *Command) Run(ctx context.Context, args []string) int {
 	case os.Geteuid() != 0 && args[0] != "version":
 		err = failure{exitFailure, "weave must be run as 'root' when run locally"}
 	default:
+		c.findDaemon(ctx)
 		err = commands[args[0]](c, ctx, args[1:])
 	}
 	return c.explain(ctx, err)
+}
+
+// findDaemon switches to the control socket if a daemon listens there but not on Weave Net's default
+// address, as after "weaver launch" without --weave-addr.
+func (c *Command) findDaemon(ctx context.Context) {
+	listens := func(network, address string) bool {
+		conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, network, address)
+		return err == nil && conn.Close() == nil
+	}
+	if c.getenv("WEAVE_HTTP_ADDR") == "" && listens("unix", c.socket()) && !listens("tcp", defaultAddr) {
+		c.Client = api.NewClient(c.socket())
+		c.Client.PreferWeaveNet = true
+	}
 }
 
 // explain prints an error, and returns the exit code for it.

@@ -141,3 +141,15 @@ func TestMistypedPasswordOptionIsRejected(t *testing.T) {
 		require.ErrorContains(t, err, "did you mean --password?")
 	}
 }
+
+func TestReachableAddress(t *testing.T) {
+	for _, tt := range [][3]string{
+		{"tcp://[::]:12375", "tcp://host1:2375", "tcp://host1:12375"},
+		{"tcp://0.0.0.0:12375", "host1:2375", "tcp://host1:12375"},
+		{"tcp://0.0.0.0:12375", "unix:///run/docker.sock", "tcp://127.0.0.1:12375"},
+		{"tcp://[::]:12375", "", "tcp://127.0.0.1:12375"},
+		{"tcp://10.0.0.1:12375", "tcp://host1:2375", "tcp://10.0.0.1:12375"},
+	} {
+		require.Equal(t, tt[2], reachableAddress(tt[0], tt[1]))
+	}
+}

@@ -93,11 +93,9 @@ func (c *Command) dnsLookup(ctx context.Context, args []string) error {
 	return err
 }
 
-// dnsArgs prints the options of "docker run" for a container that uses the daemon's name server.
-func (c *Command) dnsArgs(ctx context.Context, args []string) error {
-	if len(args) > 0 {
-		return errUsage
-	}
+// dnsArgs prints the options of "docker run" for a container that uses the daemon's name server. It
+// ignores its arguments, because scripts written for Weave Net pass those of "docker run".
+func (c *Command) dnsArgs(ctx context.Context, _ []string) error {
 	server, err := c.Client.WeaveNet(ctx, http.MethodGet, "/dns-address")
 	switch {
 	case notFound(err):

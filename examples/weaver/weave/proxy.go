@@ -19,14 +19,24 @@ func (c *Command) proxyAddress(ctx context.Context) (address string, ok bool, er
 		return "", false, err
 	}
 	address, _, _ = strings.Cut(text, "\n")
+	return reachableAddress(address, c.getenv("DOCKER_HOST")), address != "", nil
+}
+
+// reachableAddress replaces a wildcard in the proxy's address with the host of dockerHost.
+func reachableAddress(address, dockerHost string) string {
+	if !strings.Contains(dockerHost, "://") {
+		dockerHost = "tcp://" + dockerHost
+	}
 	host := "127.0.0.1"
-	if u, err := url.Parse(c.getenv("DOCKER_HOST")); err == nil && u.Scheme == "tcp" && u.Hostname() != "" {
+	if u, err := url.Parse(dockerHost); err == nil && u.Scheme == "tcp" && u.Hostname() != "" {
 		host = u.Hostname()
 	}
-	if port, found := strings.CutPrefix(address, "tcp://0.0.0.0:"); found {
-		address = "tcp://" + net.JoinHostPort(host, port)
+	for _, wildcard := range []string{"tcp://0.0.0.0:", "tcp://[::]:"} {
+		if port, found := strings.CutPrefix(address, wildcard); found {
+			return "tcp://" + net.JoinHostPort(host, port)
+		}
 	}
-	return address, address != "", nil
+	return address
 }
 
 // environment prints the commands with which a shell uses the proxy.

@@ -38,7 +38,7 @@ func installCNI(plugins, configs, socket string) error {
 	if err := os.MkdirAll(plugins, 0o755); err != nil {
 		return err
 	}
-	for _, name := range []string{"weaver", cni.Name} {
+	for _, name := range []string{"weaver", cni.Name, cni.IPAMName} {
 		path := filepath.Join(plugins, name)
 		if path == program {
 			continue

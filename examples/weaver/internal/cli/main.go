@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"runtime/debug"
 	"syscall"
 
@@ -49,7 +48,7 @@ func Main(customVersion string) int {
 	stdout, stderr := escape.NewWriter(os.Stdout), escape.NewWriter(os.Stderr)
 	defer stdout.Flush()
 	defer stderr.Flush()
-	if filepath.Base(os.Args[0]) == "weave" {
+	if calledAsWeave(os.Args) {
 		return runWeave(ctx, stdout, stderr)
 	}
 	done, err := calledByWeaveNet(ctx)

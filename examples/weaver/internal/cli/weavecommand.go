@@ -15,9 +15,17 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/background"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/examples/weaver/weave"
 )
+
+// calledAsWeave reports whether args invoke the weave command. If the executable itself is named
+// weave, the helper processes that it starts have that name too, but they run weaver's commands.
+func calledAsWeave(args []string) bool {
+	helper := len(args) > 1 && (args[1] == docker.RelayCommand || args[1] == background.Command)
+	return filepath.Base(args[0]) == "weave" && !helper
+}
 
 // runWeave runs the command of Weave Net, and returns its exit code.
 func runWeave(ctx context.Context, stdout, stderr io.Writer) int {

@@ -50,6 +50,9 @@ func interpret(r api.AttachRequest) (out api.AttachRequest, err error) {
 		}
 	}
 	for _, addr := range r.Addresses {
+		if r.AllowNetworkAddress && addr == addr.Masked() {
+			addr = netip.PrefixFrom(addr.Addr(), addr.Addr().BitLen()) // it must still be a unicast address
+		}
 		if err := input.CheckAddress(addr); err != nil {
 			return out, fmt.Errorf("address: %w", err)
 		}

@@ -18,7 +18,7 @@ import (
 
 // withAPI adds Weave Net's API to the daemon's own API, unless other hosts can reach addr. The two
 // APIs have some paths in common. For those paths, the daemon's own API takes precedence on a Unix
-// socket and for [api.Client].
+// socket and for [api.Client], unless the request is addressed to [api.WeaveNetHost].
 func (f *Feature) withAPI(addr net.Addr, own http.Handler) http.Handler {
 	unix := addr.Network() == "unix"
 	if !unix && !httpapi.IsLoopback(addr) {
@@ -26,7 +26,7 @@ func (f *Feature) withAPI(addr net.Addr, own http.Handler) http.Handler {
 	}
 	both := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		useOwn := !handles(f.mux, r)
-		if (unix || r.Host == api.Host) && !r.URL.Query().Has("format") {
+		if (unix && r.Host != api.WeaveNetHost || r.Host == api.Host) && !r.URL.Query().Has("format") {
 			useOwn = handles(f.core.Mux, r)
 		}
 		if useOwn {
