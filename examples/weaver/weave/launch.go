@@ -134,6 +134,7 @@ func (c *Command) checkRange(o launchOptions) error {
 // awaitDaemon waits until the daemon answers, and prints its ID. If it ends meanwhile, it is not started again.
 func (c *Command) awaitDaemon(ctx context.Context) error {
 	for {
+		c.findDaemon(ctx) // --http-addr may have moved Weave Net's API
 		name, err := c.Report(ctx, "{{.Router.Name}}")
 		if err == nil {
 			fmt.Fprintf(c.Out, "%x\n", sha256.Sum256([]byte(c.Service.Name+" "+name)))
