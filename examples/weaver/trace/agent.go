@@ -166,7 +166,7 @@ func within(att api.Attachment, f func() error) (err error) {
 func (a *Agent) source(r watchRequest) (api.Attachment, error) {
 	att, found := a.attachment(a.Report(), r.From.Addr)
 	if !found {
-		return att, fmt.Errorf("%s is not attached here", r.From)
+		return att, fmt.Errorf("%s is not attached to this host", r.From)
 	}
 	if !slices.ContainsFunc(att.Addresses, func(p netip.Prefix) bool { return p.Masked().Contains(r.To.Addr) }) {
 		return att, fmt.Errorf("%s is outside the overlay subnets of %s %v", r.To.Addr, r.From.Name, att.Addresses)

@@ -129,7 +129,7 @@ func (d *daemon) openSockets() error {
 	}
 	socket, err := sleeve.Listen(peers)
 	if err != nil {
-		return fmt.Errorf("listen on UDP port %d for frames (--host, --port): %w", c.Port, err)
+		return fmt.Errorf("listen on UDP port %d for overlay traffic (--host, --port): %w", c.Port, err)
 	}
 	d.closeSocket(socket)
 	for _, f := range d.features {
