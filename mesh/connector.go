@@ -157,12 +157,13 @@ func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Det
 func (c *connector) prepare(n *neighbour) (err error) {
 	n.membership = n.Delta && n.Session.Remote.Details != ""
 	n.tree = plumtree.NewLink(n.name(), &n.Out, n.Delta, n.membership)
-	if n.membership {
-		n.Relaxed = func() bool { return n.bundle == nil && len(c.view.Load().neighbours) > fewConnections }
-	}
 	c.channels.attach(n)
 	sw, remote := c.cfg.Switch, &n.Session.Remote
 	if sw == nil || remote.Delta && remote.Overlays == "" {
+		remote.Raw = nil // only overlays need the map, which takes a kilobyte
+		if n.membership {
+			n.IdleHeartbeats = func() int { return idleHeartbeats(len(c.view.Load().neighbours)) }
+		}
 		return nil
 	}
 	n.fastFailover = remote.Failover && !c.cfg.NoDeltas

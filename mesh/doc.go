@@ -66,7 +66,7 @@
 //   - A receiver that fails, panics or blocks affects only its own channel. Each channel has its own
 //     goroutines and bounded queues, and connections never wait for it.
 //   - A connection is closed if the other end sends a malformed message, or if it neither sends nor
-//     accepts data for a minute. An idle connection without a data plane may take four minutes.
+//     accepts data for a minute. An idle connection without a data plane is tested less often.
 //   - All input is limited. For example, a message may have 10 MiB and a mesh 16,384 peers. A flood of
 //     connections does not lock out known peers.
 //   - A running peer is not displaced by a copy with the same name, such as a cloned virtual machine.

@@ -19,10 +19,11 @@ type routing struct {
 
 	// isolated is set while all neighbours appear to have failed. In that case the local network is
 	// down, rerouting cannot help, and no connection is advertised as failed.
-	isolated bool
-	greeting []*neighbour       // new neighbours that are waiting for the state of all channels
-	shortIDs *topology.ShortIDs // as the data plane last received them
-	cost     time.Duration      // of the last refresh
+	isolated      bool
+	greeting      []*neighbour       // new neighbours that are waiting for the state of all channels
+	shortIDs      *topology.ShortIDs // as the data plane last received them
+	collectedSize int                // the size of the topology when collect last ran
+	cost          time.Duration      // of the last refresh
 
 	advertising, collecting, refreshing loop.Task
 }
@@ -82,7 +83,7 @@ func (r *routing) refreshSoon(now time.Time) {
 func (r *routing) refresh() {
 	r.refreshing.Cancel()
 	start, prev := time.Now(), r.topo.Graph()
-	rerouted := r.topo.Rebuild()
+	rerouted := r.topo.Rebuild(r.cfg.Switch != nil)
 	r.view.Store(&view{graph: r.topo.Graph(), neighbours: maps.Clone(r.neighbours)})
 	// The state goes out only now that the view includes the new neighbours. Otherwise a broadcast
 	// that a channel makes just after producing its state would miss them.
@@ -111,6 +112,13 @@ func (r *routing) updateDataPlane(rerouted bool) {
 
 // collect removes the peers that have become unreachable.
 func (r *routing) collect(now time.Time) {
+	// While a large mesh is forming, many peers look unreachable because their neighbours' entries are
+	// still on the way. Removing them would only make anti-entropy fetch them again.
+	size, before := r.topo.Size(), r.collectedSize
+	if r.collectedSize = size; size >= smallMesh && size > before+before/formingGrowth {
+		r.collecting.Schedule(now.Add(collectDelay(size)))
+		return
+	}
 	if r.topo.Stale() {
 		r.refresh()
 	}

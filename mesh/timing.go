@@ -23,6 +23,10 @@ func collectDelay(peers int) time.Duration {
 	return time.Second + time.Duration(peers)*2*time.Millisecond
 }
 
+// A mesh is still forming if it has grown by more than one in formingGrowth peers since unreachable
+// peers were last looked for.
+const formingGrowth = 16
+
 // shedPause is the average time between closing two surplus connections when there is only one too
 // many. It gives the previous change time to show up in the topology.
 const shedPause = 500 * time.Millisecond
@@ -53,9 +57,16 @@ const (
 // retransmissions, and keeps a frozen neighbour from delaying a shutdown.
 const leaveTimeout = 2 * time.Second
 
-// fewConnections is the number of connections up to which a peer sends every heartbeat of Weave Net's
-// protocol. Each connection then costs 7 bytes per second, which adds up in a full mesh.
-const fewConnections = 8
+// idleHeartbeats returns for how many heartbeat intervals a connection may stay idle. A ping in every
+// interval costs 7 bytes per second for each connection, so only peers with few connections do that.
+// Six intervals are three minutes, which is less than the timeout of common NAT gateways. Above 48
+// connections the pause grows, so that the total stays near 30 bytes per second.
+func idleHeartbeats(conns int) int {
+	if conns <= 8 {
+		return 0
+	}
+	return max(6, conns/8)
+}
 
 // receiverTimeout is how long Run waits for blocked receivers at shutdown.
 const receiverTimeout = 10 * time.Second

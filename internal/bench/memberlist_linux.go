@@ -64,7 +64,7 @@ func runMemberlist(ctx context.Context, args []string, out io.Writer) error {
 	fs := flag.NewFlagSet("memberlist", flag.ContinueOnError)
 	sizes := fs.String("peers", "100,300", "cluster sizes, separated by commas")
 	fs.IntVar(&o.limit, "limit", 0, "connection limit of mesh; 0 means its default up to 100 peers and 30 above, to save file descriptors")
-	fs.DurationVar(&o.idle, "idle", 30*time.Second, "how long idle traffic is measured; 3m includes the keep-alives of idle connections")
+	fs.DurationVar(&o.idle, "idle", 30*time.Second, "how long idle traffic is measured")
 	fs.StringVar(&o.library, "library", "", "for child processes: mesh or memberlist")
 	fs.IntVar(&o.size, "size", 0, "for child processes: the number of peers")
 	victim := fs.Bool("victim", false, "for child processes: run only the peer that will be frozen")
@@ -199,8 +199,8 @@ func printColumns(out io.Writer, columns []*column, idle time.Duration) error {
 		}
 	}
 	fmt.Fprintf(&b, "\n\nThe CPU load was %d busy threads per CPU for %s. Idle figures cover %s.\n", loadThreads, loadTime, idle)
-	if idle < 3*time.Minute {
-		b.WriteString("They omit the keep-alive that mesh sends every three minutes, which adds about 0.8 B/s per connection.\n")
+	if idle < 10*time.Minute {
+		b.WriteString("They omit the keep-alives that mesh sends every few minutes, which add up to 30 B/s per peer.\n")
 	}
 	_, err := io.WriteString(out, b.String())
 	return err

@@ -163,7 +163,7 @@ func (t *Topology) WithoutDetails() (names []peer.Name) {
 // ReachedAvoiding reports for each peer, in the order of Entries, whether a path leads to it that
 // includes none of the peers to avoid.
 func (g *Graph) ReachedAvoiding(avoid []peer.Name) []bool {
-	w := newWalk(g.all)
+	w := newWalk(g.edges().adjacency)
 	mark := func(reached bool) {
 		for _, name := range avoid {
 			if p, known := g.number(name); known && p != g.self {

@@ -7,20 +7,24 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// edges are the edges of a graph under construction.
+// edges are the edges of a graph.
 type edges struct {
 	adjacency
 	established []bool // for each edge
 	partial     bool   // some connections lead to unknown peers and were left out
 }
 
-// connect computes the edges, copying them from prev for entries that have not changed.
-func (g *Graph) connect(prev *Graph) {
+// connect computes the edges, copying them from the base graph for entries that have not changed.
+func (g *Graph) connect() *edges {
+	prev := g.base.Load()
+	if prev == nil || prev.edges().partial {
+		prev = &Graph{}
+	}
 	size := 0
 	for _, e := range g.entries {
 		size += len(e.Conns) / UsualConnSize
 	}
-	list := edges{
+	list := &edges{
 		adjacency:   adjacency{start: make([]int32, 1, len(g.names)+1), to: make([]number, 0, size)},
 		established: make([]bool, 0, size),
 	}
@@ -32,13 +36,14 @@ func (g *Graph) connect(prev *Graph) {
 			old++
 		}
 		if old < len(prev.names) && prev.entries[old] == e {
-			list.copy(prev, number(old), now)
+			list.copy(prev.edges(), number(old), now)
 		} else {
 			scratch = list.read(g, e, scratch[:0])
 		}
 		list.start = append(list.start, int32(len(list.to)))
 	}
-	g.all, g.established, g.partial = list.adjacency, list.established, list.partial
+	g.base.Store(g)
+	return list
 }
 
 // renumbered maps the peer numbers of g to their positions in names, or to nowhere for peers that
@@ -62,14 +67,14 @@ func (g *Graph) renumbered(names []peer.Name) []number {
 }
 
 // copy appends the edges that peer p had in prev, renumbered through now.
-func (l *edges) copy(prev *Graph, p number, now []number) {
-	from, end := prev.all.start[p], prev.all.start[p+1]
+func (l *edges) copy(prev *edges, p number, now []number) {
+	from, end := prev.start[p], prev.start[p+1]
 	if now == nil {
-		l.to, l.established = append(l.to, prev.all.to[from:end]...), append(l.established, prev.established[from:end]...)
+		l.to, l.established = append(l.to, prev.to[from:end]...), append(l.established, prev.established[from:end]...)
 		return
 	}
 	to, established := l.to, l.established // locals avoid a write barrier per edge
-	for i, old := range prev.all.to[from:end] {
+	for i, old := range prev.to[from:end] {
 		if q := now[old]; q != nowhere {
 			to, established = append(to, q), append(established, prev.established[int(from)+i])
 		} else {
@@ -107,17 +112,18 @@ func (l *edges) read(g *Graph, e *Entry, scratch []number) []number {
 	return scratch
 }
 
-// buildGraph builds a graph from entries that are sorted by name. It copies the edges of unchanged
-// entries from prev, which may be nil.
+// buildGraph builds a graph from entries that are sorted by name. prev is the previous graph, or nil.
 func buildGraph(self peer.Name, names []peer.Name, entries []*Entry, prev *Graph) *Graph {
-	g := &Graph{names: names, entries: entries, flood: make(floods, len(names)), floodAll: make(floods, len(names))}
+	g := &Graph{names: names, entries: entries}
 	g.self, _ = g.number(self)
-	if prev == nil || prev.partial {
-		prev = &Graph{}
+	if prev != nil {
+		g.base.Store(prev.base.Load())
 	}
-	g.connect(prev)
+	g.edges = sync.OnceValue(g.connect)
+	g.flood = sync.OnceValue(func() floods { return make(floods, len(names)) })
+	g.floodAll = sync.OnceValue(func() floods { return make(floods, len(names)) })
 	g.symmetric = sync.OnceValue(g.makeSymmetric)
-	g.unicastAll = sync.OnceValue(func() []number { return g.hops(g.all) })
+	g.unicastAll = sync.OnceValue(func() []number { return g.hops(g.edges().adjacency) })
 	g.unicast = sync.OnceValue(func() []number { return g.hops(g.symmetric()) })
 	return g
 }

@@ -36,7 +36,9 @@ func (g *Graph) broadcastSet(adj adjacency, src number) (set []peer.Name) {
 }
 
 // BroadcastHops returns the neighbours to which a gossip broadcast from src is forwarded.
-func (g *Graph) BroadcastHops(src peer.Name) []peer.Name { return g.broadcast(g.floodAll, g.all, src) }
+func (g *Graph) BroadcastHops(src peer.Name) []peer.Name {
+	return g.broadcast(g.floodAll(), g.edges().adjacency, src)
+}
 
 // weights returns all neighbours but except, the number of destinations routed via each, and the
 // number of reachable peers.

@@ -9,22 +9,24 @@ import (
 )
 
 // Graph is an immutable snapshot of the topology. Peers are numbered in the order of their names,
-// and routing tables are computed on first use (section 6 of docs/protocol/weavenet-mesh.md). A
-// Graph is safe for concurrent use.
+// and edges and routing tables are computed on first use (section 6 of
+// docs/protocol/weavenet-mesh.md). A Graph is safe for concurrent use.
 type Graph struct {
-	self        number
-	names       []peer.Name // by number
-	entries     []*Entry    // by number
-	all         adjacency   // every listed connection
-	established []bool      // for each edge in all, whether its peer lists it as established
-	partial     bool        // some connections lead to unknown peers and were left out
+	self    number
+	names   []peer.Name // by number
+	entries []*Entry    // by number
+
+	edges func() *edges // every listed connection
+	// base is the most recent graph whose edges have been computed, which may be this graph. It is nil
+	// if there is no such graph.
+	base atomic.Pointer[Graph]
 
 	unicastAll func() []number // next hop by destination, or nowhere; self for the local peer
 	unicast    func() []number // the same over established and symmetric edges
 	symmetric  func() adjacency
 
-	flood    floods // broadcast trees for frames, over established and symmetric edges
-	floodAll floods // broadcast trees for gossip, over all edges
+	flood    func() floods // broadcast trees for frames, over established and symmetric edges
+	floodAll func() floods // broadcast trees for gossip, over all edges
 }
 
 // floods caches, for each source, the local peer's children in that source's broadcast tree. An
@@ -69,16 +71,17 @@ func (g *Graph) number(name peer.Name) (n number, known bool) {
 }
 
 // lists reports whether p lists q as established.
-func (g *Graph) lists(p, q number) bool {
-	i, ok := slices.BinarySearch(g.all.of(p), q)
-	return ok && g.established[int(g.all.start[p])+i]
+func (l *edges) lists(p, q number) bool {
+	i, ok := slices.BinarySearch(l.of(p), q)
+	return ok && l.established[int(l.start[p])+i]
 }
 
 func (g *Graph) makeSymmetric() adjacency {
-	sym := adjacency{start: make([]int32, 1, len(g.names)+1), to: make([]number, 0, len(g.all.to))}
+	all := g.edges()
+	sym := adjacency{start: make([]int32, 1, len(g.names)+1), to: make([]number, 0, len(all.to))}
 	for p := range number(len(g.names)) {
-		for i, q := range g.all.of(p) {
-			if g.established[int(g.all.start[p])+i] && g.lists(q, p) {
+		for i, q := range all.of(p) {
+			if all.established[int(all.start[p])+i] && all.lists(q, p) {
 				sym.to = append(sym.to, q)
 			}
 		}
@@ -97,7 +100,7 @@ func (g *Graph) sameRoutes(other *Graph) bool {
 	}
 	var ours, theirs []number
 	for p := range number(len(g.names)) {
-		ours, theirs = g.appendEstablished(ours[:0], p), other.appendEstablished(theirs[:0], p)
+		ours, theirs = g.edges().appendEstablished(ours[:0], p), other.edges().appendEstablished(theirs[:0], p)
 		if !slices.Equal(ours, theirs) {
 			return false
 		}
@@ -105,13 +108,13 @@ func (g *Graph) sameRoutes(other *Graph) bool {
 	return true
 }
 
-func (g *Graph) appendEstablished(edges []number, p number) []number {
-	for i, q := range g.all.of(p) {
-		if g.established[int(g.all.start[p])+i] {
-			edges = append(edges, q)
+func (l *edges) appendEstablished(to []number, p number) []number {
+	for i, q := range l.of(p) {
+		if l.established[int(l.start[p])+i] {
+			to = append(to, q)
 		}
 	}
-	return edges
+	return to
 }
 
 // next looks up the next hop to dst in a routing table.
@@ -123,16 +126,30 @@ func (g *Graph) next(table []number, dst peer.Name) (hop peer.Name, ok bool) {
 	return g.names[table[i]], true
 }
 
-// find is [slices.BinarySearch] without the branches that the CPU mispredicts.
+// find is like [slices.BinarySearch]. Its cost is dominated by cache misses, so it starts where the
+// name would be if the names were evenly spread, as random and consecutive names are, and widens the
+// range from there. For other distributions it takes at most twice as many steps.
 func find(names []peer.Name, name peer.Name) (at int, found bool) {
-	for n := len(names); n > 0; {
-		half := (n + 1) / 2
-		if names[at+half-1] < name {
-			at += half
-		}
-		n -= half
+	last := len(names) - 1
+	if last < 0 || name <= names[0] {
+		return 0, last >= 0 && name == names[0]
 	}
-	return at, at < len(names) && names[at] == name
+	if name > names[last] {
+		return len(names), false
+	}
+	guess := int(float64(name-names[0])/float64(names[last]-names[0])*float64(last) + 0.5)
+	if names[guess] == name {
+		return guess, true
+	}
+	low, high := guess, guess
+	for step := 4; names[low] > name; step *= 4 {
+		low, high = max(0, low-step), low
+	}
+	for step := 4; names[high] < name; step *= 4 {
+		low, high = high, min(last, high+step)
+	}
+	at, found = slices.BinarySearch(names[low:high+1], name)
+	return low + at, found
 }
 
 // Entries returns all entries, sorted by name. The caller must not modify the slice.
@@ -153,7 +170,7 @@ func (g *Graph) Entry(name peer.Name) *Entry {
 func (g *Graph) Neighbours(name peer.Name) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		if p, known := g.number(name); known {
-			for _, q := range g.all.of(p) {
+			for _, q := range g.edges().of(p) {
 				if !yield(g.entries[q]) {
 					return
 				}
@@ -165,7 +182,7 @@ func (g *Graph) Neighbours(name peer.Name) iter.Seq[*Entry] {
 // Degree returns the number of peers that Neighbours yields.
 func (g *Graph) Degree(name peer.Name) int {
 	if p, known := g.number(name); known {
-		return len(g.all.of(p))
+		return len(g.edges().of(p))
 	}
 	return 0
 }

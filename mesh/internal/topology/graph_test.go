@@ -157,3 +157,23 @@ func TestVectorNeighbours(t *testing.T) {
 		require.NotContains(t, chosen, w.Excluded)
 	}
 }
+
+func TestFindMatchesBinarySearch(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for size := range 200 {
+		var names []peer.Name
+		for range size {
+			names = append(names, peer.Name(1+random.Uint64N(1<<random.IntN(48))))
+		}
+		slices.Sort(names)
+		names = slices.Compact(names)
+		for _, near := range append(slices.Clone(names), 1) {
+			for name := near - 1; name <= near+1; name++ {
+				want, wantFound := slices.BinarySearch(names, name)
+				if got, found := find(names, name); got != want || found != wantFound {
+					t.Fatalf("find(%v, %v) = %d, %t", names, name, got, found)
+				}
+			}
+		}
+	}
+}

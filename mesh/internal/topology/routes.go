@@ -29,7 +29,7 @@ func (r *Routes) NextHop(dst peer.Name) (peer.Name, bool) { return r.g.FrameHop(
 
 // Flood implements overlay.Routes.
 func (r *Routes) Flood(src peer.Name) []peer.Name {
-	return r.g.broadcast(r.g.flood, r.g.symmetric(), src)
+	return r.g.broadcast(r.g.flood(), r.g.symmetric(), src)
 }
 
 // FloodHop implements overlay.Routes.
@@ -88,8 +88,8 @@ func (r *Routes) Named(id peer.ShortID) (peer.Name, bool) {
 // CachedFloods yields the broadcast routes that the data plane has needed so far, by source.
 func (g *Graph) CachedFloods() iter.Seq2[peer.Name, []peer.Name] {
 	return func(yield func(peer.Name, []peer.Name) bool) {
-		for src := range g.flood {
-			if set := g.flood[src].Load(); set != nil && !yield(g.names[src], *set) {
+		for src := range g.flood() {
+			if set := g.flood()[src].Load(); set != nil && !yield(g.names[src], *set) {
 				return
 			}
 		}

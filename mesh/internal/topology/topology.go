@@ -104,15 +104,16 @@ func (t *Topology) Graph() *Graph { return t.graph }
 // Stale reports whether the topology has changed since the last Rebuild.
 func (t *Topology) Stale() bool { return t.changed }
 
-// Rebuild brings Graph up to date and reports whether the routes for frames have changed.
-func (t *Topology) Rebuild() (rerouted bool) {
+// Rebuild brings Graph up to date. If frames is set, it also reports whether the routes for frames
+// have changed, which is expensive.
+func (t *Topology) Rebuild(frames bool) (rerouted bool) {
 	if !t.changed {
 		return false
 	}
 	prev := t.graph
 	t.graph, t.changed = newGraph(t, prev), false
-	if !t.graph.sameRoutes(prev) {
-		return true
+	if !frames || !t.graph.sameRoutes(prev) {
+		return frames
 	}
 	t.graph.flood = prev.flood // the data plane keeps its Routes, which go on filling this cache
 	return false

@@ -69,14 +69,14 @@ func (g *Graph) hopsAlong(adj adjacency, src number) []number {
 
 // reached reports for each peer whether any listed connections lead to it.
 func (g *Graph) reached() []bool {
-	w := newWalk(g.all)
+	w := newWalk(g.edges().adjacency)
 	w.run(g.self, nowhere)
 	return w.reached
 }
 
 // Distances returns the number of hops to each peer, in the order of Entries. The distance is 0 for
 // the local peer and for unreachable peers.
-func (g *Graph) Distances() []int32 { return g.all.distances(g.self) }
+func (g *Graph) Distances() []int32 { return g.edges().distances(g.self) }
 
 // distances returns the number of hops from src to each peer; 0 for src and for unreachable peers.
 func (a adjacency) distances(src number) []int32 {
@@ -103,7 +103,7 @@ func (g *Graph) ReachesWithout(name peer.Name, connected func(peer.Name) bool) b
 	if !known {
 		return false
 	}
-	adj := adjacency{start: g.all.start, to: slices.Clone(g.all.to)}
+	adj := adjacency{start: g.edges().start, to: slices.Clone(g.edges().to)}
 	own := adj.of(g.self)
 	for i, q := range own {
 		if q == neighbour || !connected(g.names[q]) {

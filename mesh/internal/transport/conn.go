@@ -69,9 +69,9 @@ type Conn struct {
 	Delta   bool       // both ends support the delta extension
 	Source  netip.Addr // the source address that the routing table chose for Remote at the start
 
-	// Relaxed reports whether heartbeats may be left out while the connection is idle. It may be nil.
+	// IdleHeartbeats returns how many heartbeats may be left out while the connection is idle. It may be nil.
 	// It requires Delta and must be set before Serve is called.
-	Relaxed func() bool
+	IdleHeartbeats func() int
 
 	// Out holds the messages to be sent. Nothing is written before Serve is called.
 	Out sendq.Outbox

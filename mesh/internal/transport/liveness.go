@@ -7,10 +7,6 @@ import (
 	"github.com/overweave/overweave/mesh/internal/wire"
 )
 
-// idleHeartbeats is how many heartbeat intervals a relaxed connection may stay idle. That is three
-// minutes by default, which is below the shortest common timeout of NAT gateways, four minutes.
-const idleHeartbeats = 6
-
 // activity records when a connection was last used. Times count from Conn.Started.
 type activity struct {
 	heard    atomic.Int64 // when data last arrived
@@ -49,12 +45,15 @@ func (c *Conn) noteWritten(msg []byte) {
 // skipHeartbeat reports whether the heartbeat that is due can be left out, and if so extends the
 // read deadline. Each end keeps its own deadline alive with pings, so the ends need not agree.
 func (c *Conn) skipHeartbeat() bool {
+	if c.IdleHeartbeats == nil {
+		return false
+	}
 	a, t := &c.activity, c.t.Timeouts
-	wrote, idle, limit := a.wrote.Swap(false), time.Since(c.Heard()), idleHeartbeats*t.Heartbeat
-	if !c.Outbound {
+	wrote, idle, limit := a.wrote.Swap(false), time.Since(c.Heard()), time.Duration(c.IdleHeartbeats())*t.Heartbeat
+	if !c.Outbound && limit > 0 {
 		limit += t.Heartbeat // one ping serves both ends
 	}
-	if c.Relaxed == nil || !c.Relaxed() || a.pinged.Load() || a.partial.Load() || wrote && idle >= t.Heartbeat || idle >= limit {
+	if a.pinged.Load() || a.partial.Load() || wrote && idle >= t.Heartbeat || idle >= limit {
 		return false
 	}
 	return c.conn.SetReadDeadline(time.Now().Add(t.Read)) == nil
