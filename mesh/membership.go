@@ -116,7 +116,7 @@ func newMembership(c *core, announce, refresh func()) *membership {
 		Announce:  announce,
 		Changed:   refresh,
 	}, c.topo)
-	c.tree.Urgent = m.detector.Observe
+	c.tree.Urgent, c.tree.Lag = m.detector.Observe, m.detector.Lag
 	return m
 }
 

@@ -138,6 +138,14 @@ func (d *Detector) wake(at time.Time) {
 	d.wakeAt = d.Task.Due()
 }
 
+// poll schedules the next check for a response.
+func (d *Detector) poll(now time.Time, timeout time.Duration) {
+	d.wake(now.Add(pollInterval(timeout) + d.lag.current(now)))
+}
+
+// Lag returns how late the local process has been running recently.
+func (d *Detector) Lag() time.Duration { return d.lag.current(time.Now()) }
+
 func (d *Detector) run(now time.Time) {
 	d.lag.observe(now, now.Sub(d.wakeAt))
 	d.sendHeartbeats(now)
@@ -249,7 +257,7 @@ func (d *Detector) checkPings(now time.Time) (changed bool) {
 	for name, l := range d.links {
 		if !l.asked.IsZero() && l.Heard().Before(l.asked) {
 			_, _, rtt := l.Stats()
-			d.wake(now.Add(pollInterval(l.timeout)))
+			d.poll(now, l.timeout)
 			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) {
 				l.stalled = true
 				d.cfg.Stalled(name, true)
@@ -262,7 +270,7 @@ func (d *Detector) checkPings(now time.Time) (changed bool) {
 			d.cfg.Stalled(name, false)
 		}
 		if l.watched && !l.asked.IsZero() {
-			d.wake(now.Add(pollInterval(l.timeout)))
+			d.poll(now, l.timeout)
 		}
 		l.asked, l.stalled = time.Time{}, false
 		if _, accused := d.own[name]; accused {

@@ -42,7 +42,7 @@ func (d *Detector) Observe(e *topology.Entry, now time.Time) (urgent bool) {
 		urgent = urgent || s.Name == e.Name && !d.current(s)
 	}
 	if urgent || !slices.Equal(known, list) {
-		d.wake(now)
+		d.wake(now.Add(d.lag.current(now) / 4)) // an overloaded peer handles several accusations at once
 	}
 	return urgent || e.Details.Left()
 }
@@ -99,7 +99,9 @@ func (d *Detector) judge(now time.Time) {
 	for s, state := range d.suspects {
 		// A verdict outlasts the accusation, whose author may have left. Only the peer can revoke it.
 		if !d.current(s) || !standing[s] && !state.failed {
-			changed = changed || state.failed
+			if changed = changed || state.failed; !state.failed && d.topo.Entry(s.Name) != nil {
+				d.lag.falseAlarm(now)
+			}
 			delete(d.suspects, s)
 		}
 	}
@@ -144,13 +146,13 @@ func (d *Detector) review(s topology.Stamp, state *suspicion, now time.Time) (ch
 		return false
 	}
 	if !d.expired(state.since, refutationTimeout(state.timeout), now) {
-		d.wake(now.Add(pollInterval(state.timeout)))
+		d.poll(now, state.timeout)
 		return changed
 	}
 	if state.answered && l != nil {
 		state.answered, state.since = false, now
 		l.SendHeartbeat()
-		d.wake(now.Add(pollInterval(state.timeout)))
+		d.poll(now, state.timeout)
 		return changed
 	}
 	state.failed = true

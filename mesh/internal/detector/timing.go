@@ -38,7 +38,11 @@ const (
 	// maxLag keeps a long suspension of the process from disabling detection for minutes.
 	maxLag = 4 * time.Second
 	// lagHalfLife is how quickly the extension decays once timers are punctual again.
-	lagHalfLife = 5 * time.Second
+	lagHalfLife = 15 * time.Second
+	// falseAlarmLag is added to the lag for every suspicion in the mesh that turns out to be false. Each
+	// suspicion causes work for all peers, so without this feedback an overloaded mesh would produce ever
+	// more of them. A hundred false alarms extend the deadlines by eight seconds.
+	falseAlarmLag = 10 * time.Millisecond
 )
 
 // lag tracks how late the local process runs. A late process may not have read the responses that
@@ -53,6 +57,8 @@ func (l *lag) observe(now time.Time, late time.Duration) {
 		l.peak, l.at = late, now
 	}
 }
+
+func (l *lag) falseAlarm(now time.Time) { l.observe(now, l.current(now)+falseAlarmLag) }
 
 func (l *lag) current(now time.Time) time.Duration {
 	return time.Duration(float64(l.peak) * math.Exp2(-now.Sub(l.at).Seconds()/lagHalfLife.Seconds()))

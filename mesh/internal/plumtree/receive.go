@@ -111,7 +111,7 @@ func (t *Tree) merge(l *Link, entries []*topology.Entry, old []topology.Stamp, n
 	names := make([]peer.Name, len(m.Accepted))
 	for i, e := range m.Accepted {
 		names[i] = e.Name
-		if t.Urgent(e, now) {
+		if t.Urgent(e, now) && t.rushes.Allow(now) {
 			t.forwardUrgent(l, e)
 		}
 	}

@@ -14,6 +14,12 @@ const (
 	// versionsPause is the minimum time between two version lists on one connection. A list has a line
 	// for every peer, and the small digest that triggers it must not become an amplifier.
 	versionsPause = time.Second
+	// rushInterval and rushBurst limit how many urgent entries are forwarded in messages of their own.
+	// Beyond that, as during a partition, batches are more efficient.
+	rushInterval = 500 * time.Millisecond
+	rushBurst    = 32
+	// largeMesh is the size from which topology updates can be the cause of an overload.
+	largeMesh = 256
 )
 
 // announceInterval returns the sustained pause between a peer's announcements. Each announcement

@@ -38,6 +38,8 @@ type Tree struct {
 	// Urgent is called on the loop for each accepted entry, and reports whether the entry must be
 	// forwarded without waiting for the next batch.
 	Urgent func(e *topology.Entry, now time.Time) bool
+	// Lag returns how late the local process has been running recently.
+	Lag func() time.Duration
 
 	loop     *loop.Loop
 	topo     *topology.Topology
@@ -50,6 +52,8 @@ type Tree struct {
 	changedAt  time.Time              // when the topology last changed
 	comparedAt time.Time              // when a full version list was last sent
 
+	rushes ratelimit.Limiter // of urgent entries that are forwarded
+
 	announcing, digesting, flushing loop.Task
 }
 
@@ -58,6 +62,7 @@ func New(l *loop.Loop, topo *topology.Topology, interval time.Duration) *Tree {
 	t := &Tree{
 		loop: l, topo: topo, self: topo.Own().Name, interval: interval, links: linkSet{},
 		pending: map[peer.Name]struct{}{}, limiter: ratelimit.Limiter{Burst: announceBurst},
+		rushes: ratelimit.Limiter{Interval: rushInterval, Burst: rushBurst},
 	}
 	t.announcing.Run, t.digesting.Run, t.flushing.Run = t.sendAnnouncement, t.compareDigests, t.flush
 	return t
@@ -149,7 +154,16 @@ func (t *Tree) legacyTargets(except peer.Name) []peer.Name {
 	return t.topo.Graph().GossipTargets(except, rand.IntN)
 }
 
-func (t *Tree) flushSoon() { t.flushing.Throttle(flushInterval(t.topo.Size())) }
+func (t *Tree) flushSoon() { t.flushing.Throttle(flushInterval(t.topo.Size()) + t.backoff()/2) }
+
+// backoff returns how much longer to batch because the process is overloaded. Late updates make
+// digests differ, and repairing the difference would send the same entries twice.
+func (t *Tree) backoff() time.Duration {
+	if t.topo.Size() < largeMesh {
+		return 0
+	}
+	return t.Lag()
+}
 
 func (t *Tree) flush(time.Time) {
 	for _, l := range t.links {
@@ -170,7 +184,7 @@ func (t *Tree) AntiEntropy() {
 
 func (t *Tree) digestSoon(now time.Time) {
 	t.changedAt = now
-	t.digesting.Schedule(now.Add(digestDelay))
+	t.digesting.Schedule(now.Add(digestDelay + 2*t.backoff()))
 }
 
 // compareDigests sends digests, and does so again once the topology has stopped changing.
@@ -178,7 +192,7 @@ func (t *Tree) compareDigests(now time.Time) {
 	t.sendDigests()
 	if quiet := t.changedAt.Add(digestDelay); quiet.After(now) {
 		// Any sooner, and the neighbours would ignore the digest because they have just responded.
-		t.digesting.Schedule(now.Add(max(quiet.Sub(now), versionsPause)))
+		t.digesting.Schedule(now.Add(max(quiet.Sub(now), versionsPause) + 2*t.backoff()))
 	}
 }
 
