@@ -12,6 +12,7 @@ import (
 type suspicion struct {
 	since    time.Time // when the local peer learned of it
 	timeout  time.Duration
+	first    bool // an accuser lists it first; a peer that is briefly cut off counts as one false alarm
 	failed   bool
 	answered bool // the suspect is a neighbour and has been heard since the last ping
 }
@@ -82,32 +83,32 @@ func (d *Detector) judge(now time.Time) {
 	if len(d.own)+len(d.accusers)+len(d.suspects) == 0 {
 		return
 	}
-	standing := map[topology.Stamp]bool{}
+	standing := map[topology.Stamp]bool{} // the value is suspicion.first
 	for _, a := range d.own {
-		standing[a.stamp] = true
+		standing[a.stamp] = false
 	}
 	for accuser, list := range d.accusers {
 		if d.topo.Entry(accuser) == nil {
 			delete(d.accusers, accuser)
 			continue
 		}
-		for _, s := range list {
-			standing[s] = true
+		for i, s := range list {
+			standing[s] = standing[s] || i == 0
 		}
 	}
 	changed := false
 	for s, state := range d.suspects {
 		// A verdict outlasts the accusation, whose author may have left. Only the peer can revoke it.
-		if !d.current(s) || !standing[s] && !state.failed {
-			if changed = changed || state.failed; !state.failed && d.topo.Entry(s.Name) != nil {
+		if _, stands := standing[s]; !d.current(s) || !stands && !state.failed {
+			if changed = changed || state.failed; state.first && !state.failed && d.topo.Entry(s.Name) != nil {
 				d.lag.falseAlarm(now)
 			}
 			delete(d.suspects, s)
 		}
 	}
-	for s := range standing {
+	for s, first := range standing {
 		if d.suspects[s] == nil && s.Name != d.self && d.current(s) {
-			d.suspect(s, now)
+			d.suspect(s, first, now)
 		}
 	}
 	for s, state := range d.suspects {
@@ -118,12 +119,12 @@ func (d *Detector) judge(now time.Time) {
 	}
 }
 
-func (d *Detector) suspect(s topology.Stamp, now time.Time) {
+func (d *Detector) suspect(s topology.Stamp, first bool, now time.Time) {
 	timeout := d.topo.Entry(s.Name).Details.Profile().Timeout
 	if timeout == 0 {
 		return
 	}
-	d.suspects[s] = &suspicion{since: now, timeout: timeout}
+	d.suspects[s] = &suspicion{since: now, timeout: timeout, first: first}
 	// The ping gives a neighbour a direct way to prove that it is alive. If it stays unanswered, it
 	// also makes an idle connection time out. One accusation is enough, so the ping is not tracked.
 	if l := d.links[s.Name]; l != nil {

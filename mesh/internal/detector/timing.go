@@ -41,28 +41,39 @@ const (
 	lagHalfLife = 15 * time.Second
 	// falseAlarmLag is added to the lag for every suspicion in the mesh that turns out to be false. Each
 	// suspicion causes work for all peers, so without this feedback an overloaded mesh would produce ever
-	// more of them. A hundred false alarms extend the deadlines by eight seconds.
+	// more of them.
 	falseAlarmLag = 10 * time.Millisecond
+	// freeAlarms is how many recent false alarms are put down to broken links rather than overload.
+	freeAlarms = 10
 )
 
-// lag tracks how late the local process runs. A late process may not have read the responses that
-// are waiting for it, so silence is weaker evidence.
-type lag struct {
-	peak time.Duration
-	at   time.Time
-}
+// lag tracks how late the local process runs, and how often the mesh raises false alarms. A late
+// process may not have read the responses that are waiting for it, so silence is weaker evidence.
+type lag struct{ timers, alarms decaying }
 
-func (l *lag) observe(now time.Time, late time.Duration) {
-	if late = min(late, maxLag); late > l.current(now) {
-		l.peak, l.at = late, now
-	}
-}
+func (l *lag) observe(now time.Time, late time.Duration) { l.timers.raise(now, late) }
 
-func (l *lag) falseAlarm(now time.Time) { l.observe(now, l.current(now)+falseAlarmLag) }
+func (l *lag) falseAlarm(now time.Time) { l.alarms.raise(now, l.alarms.value(now)+falseAlarmLag) }
 
 func (l *lag) current(now time.Time) time.Duration {
-	return time.Duration(float64(l.peak) * math.Exp2(-now.Sub(l.at).Seconds()/lagHalfLife.Seconds()))
+	return max(l.timers.value(now), l.alarms.value(now)-freeAlarms*falseAlarmLag)
 }
 
 // allowance returns how much longer to wait for any response.
 func (l *lag) allowance(now time.Time) time.Duration { return lagFactor * l.current(now) }
+
+// decaying is a duration of at most maxLag that halves every lagHalfLife.
+type decaying struct {
+	peak time.Duration
+	at   time.Time
+}
+
+func (d *decaying) raise(now time.Time, to time.Duration) {
+	if to = min(to, maxLag); to > d.value(now) {
+		d.peak, d.at = to, now
+	}
+}
+
+func (d *decaying) value(now time.Time) time.Duration {
+	return time.Duration(float64(d.peak) * math.Exp2(-now.Sub(d.at).Seconds()/lagHalfLife.Seconds()))
+}
