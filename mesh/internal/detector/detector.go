@@ -66,6 +66,8 @@ type Detector struct {
 	refuted  uint64    // the version with which the local peer last refuted a suspicion
 	wakeAt   time.Time // when Task should run
 	lag      lag
+	size     int       // of the topology when it last shrank or grew by a large step
+	grownAt  time.Time // when a large mesh last grew by such a step
 
 	own      map[peer.Name]accusation       // the local peer's suspects
 	accusers map[peer.Name][]topology.Stamp // the suspects of other peers, by accuser
@@ -148,6 +150,7 @@ func (d *Detector) Lag() time.Duration { return d.lag.current(time.Now()) }
 
 func (d *Detector) run(now time.Time) {
 	d.lag.observe(now, now.Sub(d.wakeAt))
+	d.noteGrowth(now)
 	d.sendHeartbeats(now)
 	d.checkHeartbeats(now)
 	accused := d.checkPings(now)
@@ -155,6 +158,16 @@ func (d *Detector) run(now time.Time) {
 		d.cfg.Announce()
 	}
 	d.judge(now)
+}
+
+// noteGrowth records whether a large mesh is still forming. All peers are then busy with topology
+// updates, and a late heartbeat says little.
+func (d *Detector) noteGrowth(now time.Time) {
+	size := d.topo.Size()
+	if size >= largeMesh && size > d.size+d.size/formingGrowth {
+		d.size, d.grownAt = size, now
+	}
+	d.size = min(d.size, size)
 }
 
 // sendHeartbeats sends the heartbeats if they are due.
@@ -222,7 +235,8 @@ func (l *link) ping(now time.Time) {
 // checkHeartbeats pings the watched neighbours whose heartbeat is overdue.
 func (d *Detector) checkHeartbeats(now time.Time) {
 	for _, l := range d.links {
-		if l.watched && l.asked.IsZero() && d.expired(l.Heard(), heartbeatTimeout(l.timeout), now) {
+		if l.watched && l.asked.IsZero() && d.expired(l.Heard(), heartbeatTimeout(l.timeout), now) &&
+			d.expired(d.grownAt, formingPause, now) {
 			l.ping(now)
 			d.sweep(now, l.timeout)
 		}
@@ -258,7 +272,7 @@ func (d *Detector) checkPings(now time.Time) (changed bool) {
 		if !l.asked.IsZero() && l.Heard().Before(l.asked) {
 			_, _, rtt := l.Stats()
 			d.poll(now, l.timeout)
-			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) {
+			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) && d.expired(d.grownAt, formingPause, now) {
 				l.stalled = true
 				d.cfg.Stalled(name, true)
 				d.sweep(now, l.timeout)

@@ -12,6 +12,11 @@ const (
 	// shunTime is how long a neighbour that has suspected the local peer is avoided as a watcher. If
 	// the connection to it is broken, the connection has timed out by then.
 	shunTime = time.Minute
+	// Nobody is suspected for formingPause after a mesh of at least largeMesh peers has grown by more
+	// than one in formingGrowth.
+	largeMesh     = 256
+	formingGrowth = 16
+	formingPause  = 10 * time.Second
 )
 
 // A failure timeout is divided into 40% for a missing heartbeat, 15% for a ping and 35% for a
