@@ -212,6 +212,12 @@ func (r roster) state(i int) (alive bool, reason string) {
 	return false, reasonUnreachable
 }
 
+// connected reports whether any connections lead to a peer. Anti-entropy can briefly bring back the
+// entry of a peer that is gone, which must not count as a join.
+func (r roster) connected(e *topology.Entry) bool {
+	return e == r.graph.Own() || r.graph.Reaches(e.Name)
+}
+
 // peer describes an entry. An older peer does not publish its addresses, so the result has the
 // address at which one of its neighbours sees it.
 func (r roster) peer(e *topology.Entry) Peer {

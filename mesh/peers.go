@@ -63,7 +63,7 @@ func (r *Router) Peers() (list []Peer) {
 	var now roster
 	<-r.loop.Do(func() { now = r.routing.members.roster() })
 	for i, e := range now.graph.Entries() {
-		if alive, _ := now.state(i); alive {
+		if alive, _ := now.state(i); alive && now.connected(e) {
 			list = append(list, now.peer(e))
 		}
 	}
@@ -169,6 +169,9 @@ func (s *subscription) compare(p *reported, r roster, i int) {
 		return
 	}
 	if p.alive && p.details == e.Details && (e.Details != "" || len(p.Addrs) > 0) {
+		return
+	}
+	if !p.alive && !r.connected(e) {
 		return
 	}
 	now := r.peer(e)
