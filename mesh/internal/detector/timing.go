@@ -20,12 +20,13 @@ const (
 )
 
 // A failure timeout is divided into 40% for a missing heartbeat, 15% for a ping and 35% for a
-// refutation. The last 10% is left for spreading the suspicion through the mesh.
+// refutation. The last 10% is left for spreading the suspicion through the mesh. Up to half of it
+// may go to the round-trip time, which a recent stall can have inflated.
 
 func heartbeatInterval(timeout time.Duration) time.Duration { return timeout * 30 / 100 }
 func heartbeatTimeout(timeout time.Duration) time.Duration  { return timeout * 40 / 100 }
 func pingTimeout(timeout, rtt time.Duration) time.Duration {
-	return timeout*15/100 + min(2*rtt, timeout)
+	return timeout*15/100 + min(2*rtt, timeout/20)
 }
 func refutationTimeout(timeout time.Duration) time.Duration { return timeout * 35 / 100 }
 
