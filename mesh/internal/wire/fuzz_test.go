@@ -31,7 +31,7 @@ func FuzzDecodeUpdate(f *testing.F) {
 		requireSame(t, entries, EncodeUpdate(entries), decodeUpdateAny)
 		topo := topology.New(&topology.Entry{Name: 1, UID: 1}, rand.IntN)
 		topo.Merge(entries, 2)
-		topo.Rebuild()
+		topo.Rebuild(true)
 		topo.Collect(topo.Graph())
 		requireDigest(t, topo)
 	})
