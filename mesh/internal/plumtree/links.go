@@ -17,6 +17,8 @@ const (
 	// redundantLimit is how many more redundant than new entries an eager link may deliver before it
 	// is pruned.
 	redundantLimit = 64
+	// urgentLazy is how many lazy links also carry an urgent entry.
+	urgentLazy = 2
 	// digestFanout is how many neighbours receive a digest in one round.
 	digestFanout = 3
 	// comparisonBurst is how many version lists may arrive at once, after a delay in the network.

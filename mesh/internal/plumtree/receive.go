@@ -121,9 +121,16 @@ func (t *Tree) merge(l *Link, entries []*topology.Entry, old []topology.Stamp, n
 }
 
 // forwardUrgent sends an entry over the eager links, and to any neighbours that it lists as suspects.
+// Pruning can split the eager links into islands, and an urgent entry cannot wait for digests to bridge
+// them, so it takes a few lazy links as well.
 func (t *Tree) forwardUrgent(from *Link, e *topology.Entry) {
 	suspects := e.Details.Profile().Suspects
+	lazy := 0
 	t.rush(e, func(l *Link) bool {
+		if l != from && !l.eager && !l.stalled && lazy < urgentLazy {
+			lazy++
+			return true
+		}
 		return l != from && (l.eager || slices.ContainsFunc(suspects, func(s topology.Stamp) bool { return s.Name == l.name }))
 	})
 }

@@ -258,7 +258,7 @@ func TestVectorTopologyMerge(t *testing.T) {
 	topo.Hold(in.Initial[1].Name)
 	for _, w := range want.Steps {
 		if len(w.Update) == 0 {
-			topo.Rebuild()
+			topo.Rebuild(true)
 			topo.Collect(topo.Graph())
 		} else {
 			update, _, err := DecodeUpdate(w.Update, nothingKnown)
