@@ -360,7 +360,7 @@ func TestCNIVersion(t *testing.T) {
 	r := h.runtime("pods", "1.1.0", nil)
 	info, err := r.GetVersionInfo(t.Context(), "weaver")
 	require.NoError(t, err)
-	require.Equal(t, cniVersions, info.SupportedVersions())
+	require.Equal(t, append([]string{"0.1.0", "0.2.0"}, cniVersions...), info.SupportedVersions())
 	_, err = r.ValidateNetworkList(t.Context(), r.list)
 	require.NoError(t, err)
 	cmd := exec.Command(r.bin, "version")
