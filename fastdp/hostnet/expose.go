@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -90,7 +91,7 @@ func (x *exposure) set(e Exposure) error {
 	}
 	done, err := x.apply(e)
 	if len(done) > 0 {
-		x.log.Info("host configured", "what", "addresses of the host", "changes", done)
+		x.log.Info("host configured", "what", "addresses of the host", "changes", strings.Join(done, ", "))
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -89,7 +90,7 @@ func (r *Reconciler) Start(name string, ensure Ensurer) error {
 		return err
 	}
 	if len(changes) > 0 {
-		r.log.Info("host configured", "what", name, "changes", changes)
+		r.log.Info("host configured", "what", name, "changes", strings.Join(changes, ", "))
 	}
 	r.Add(name, ensure)
 	return nil
@@ -179,7 +180,7 @@ func (r *Reconciler) run(ctx context.Context, t *task, now time.Time) {
 	}
 	if len(changes) > 0 {
 		r.repairs++
-		r.log.Warn("host state repaired", "what", t.name, "changes", changes)
+		r.log.Warn("host state repaired", "what", t.name, "changes", strings.Join(changes, ", "))
 	}
 	t.err = err
 }
