@@ -42,6 +42,10 @@ func (d *Detector) Observe(e *topology.Entry, now time.Time) (urgent bool) {
 	for s := range d.suspects {
 		urgent = urgent || s.Name == e.Name && !d.current(s)
 	}
+	for _, accused := range d.accusers { // includes accusations that judge has not seen yet
+		urgent = urgent || slices.ContainsFunc(accused, func(s topology.Stamp) bool { return s.Name == e.Name && s.Version+1 == e.Version })
+	}
+	urgent = urgent || len(list) < len(known) // a withdrawal must get as far as the accusation did
 	if urgent || !slices.Equal(known, list) {
 		d.wake(now.Add(d.lag.current(now) / 4)) // an overloaded peer handles several accusations at once
 	}

@@ -125,6 +125,11 @@ func (t *Tree) merge(l *Link, entries []*topology.Entry, old []topology.Stamp, n
 // them, so it takes a few lazy links as well.
 func (t *Tree) forwardUrgent(from *Link, e *topology.Entry) {
 	suspects := e.Details.Profile().Suspects
+	for _, s := range suspects { // a refutation that overtook the accusation was not treated as urgent
+		if newer := t.topo.Entry(s.Name); newer != nil && newer.Version > s.Version && t.rushes.Allow(time.Now()) {
+			t.rush(newer, func(l *Link) bool { return l != from })
+		}
+	}
 	lazy := 0
 	t.rush(e, func(l *Link) bool {
 		if l != from && !l.eager && !l.stalled && lazy < urgentLazy {
