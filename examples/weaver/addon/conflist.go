@@ -46,6 +46,14 @@ func newConflist(hairpin bool, chained, versions []string) conflist {
 	return c
 }
 
+// weaveNetConflist returns the configuration that Weave Net installs.
+func weaveNetConflist(hairpin bool) conflist {
+	return conflist{"cniVersion": baseVersion, "name": "weave", "plugins": []any{
+		conflist{"name": "weave", "type": cni.Name, "hairpinMode": hairpin},
+		conflist{"type": "portmap", "capabilities": conflist{"portMappings": true}, "snat": true},
+	}}
+}
+
 // checksum hashes the content. It does not depend on white space or on the order of keys.
 func (c conflist) checksum() string {
 	content := maps.Clone(c)
@@ -60,10 +68,7 @@ func (c conflist) generated(hairpin bool) bool {
 	if sum, found := c[checksumKey]; found {
 		return sum == c.checksum()
 	}
-	known := []conflist{{"name": "weave", "plugins": []any{
-		conflist{"name": "weave", "type": cni.Name, "hairpinMode": hairpin},
-		conflist{"type": "portmap", "capabilities": conflist{"portMappings": true}, "snat": true},
-	}}}
+	known := []conflist{weaveNetConflist(hairpin)}
 	for _, chained := range [][]string{nil, {"portmap"}, {"bandwidth"}, {"portmap", "bandwidth"}} {
 		known = append(known, newConflist(hairpin, chained, nil))
 	}
@@ -98,14 +103,10 @@ func readConflist(path string) (conflist, error) {
 	return c, nil
 }
 
-// updateConflist writes want to a file unless the file is up to date or has been edited.
-func updateConflist(path string, want conflist, hairpin bool) (edited bool, err error) {
-	have, err := readConflist(path)
-	if err != nil || have != nil && !have.generated(hairpin) {
-		return err == nil, err
+// replace writes want to the file that c was read from, unless the file is up to date.
+func (c conflist) replace(path string, want conflist) error {
+	if want[checksumKey] = want.checksum(); c[checksumKey] == want[checksumKey] {
+		return nil
 	}
-	if want[checksumKey] = want.checksum(); have[checksumKey] == want[checksumKey] {
-		return false, nil
-	}
-	return false, want.write(path)
+	return want.write(path)
 }

@@ -28,8 +28,8 @@ const (
 const probeTimeout = 5 * time.Second
 
 // Install installs the CNI plugin and its configuration on a host, and a loopback plugin if the
-// host lacks it. It leaves a configuration alone that has been edited. The configuration is valid
-// for Weave Net too, so it is limited to CNI 0.3.0.
+// host lacks it. It keeps a configuration that has been edited or that Weave Net wrote. A new
+// configuration is limited to CNI 0.3.0, which Weave Net accepts too.
 func Install(host string, noHairpin bool) error {
 	if err := installPlugin(host); err != nil {
 		return err
@@ -104,12 +104,25 @@ func (in *installer) refresh(ctx context.Context) (warnings []string, err error)
 	if err := ctx.Err(); err != nil { // the probes were cut short
 		return nil, err
 	}
-	edited, err := updateConflist(filepath.Join(in.host, configDir, cni.ConfigFile), newConflist(in.hairpin, chained, versions), in.hairpin)
+	path := filepath.Join(in.host, configDir, cni.ConfigFile)
+	have, err := readConflist(path)
+	if err != nil {
+		return nil, err
+	}
+	fromWeaveNet, hasPortmap := have.checksum() == weaveNetConflist(in.hairpin).checksum(), slices.Contains(chained, "portmap")
 	switch {
-	case edited:
+	case have != nil && !have.generated(in.hairpin):
 		warnings = append(warnings, cni.ConfigFile+" has been edited and is not kept up to date; delete it to have it generated again")
-	case !slices.Contains(chained, "portmap"):
-		warnings = append(warnings, "hostPort has no effect because the CNI plugin portmap is missing; install the standard CNI plugins on this node")
+	case fromWeaveNet && !in.negotiate: // only the images have changed, and they may be changed back
+	case fromWeaveNet && !hasPortmap:
+		// Runtimes can search several directories, so portmap may work although it is not here.
+		warnings = append(warnings, "Weave Net's "+cni.ConfigFile+" is kept because it uses portmap, which is not in the add-on's plugin directory; "+
+			"if pods do not start, install portmap or delete the file")
+	default:
+		if !hasPortmap {
+			warnings = append(warnings, "hostPort has no effect because the CNI plugin portmap is missing; install the standard CNI plugins on this node")
+		}
+		err = have.replace(path, newConflist(in.hairpin, chained, versions))
 	}
 	if other := preferred(in.host); other != "" {
 		warnings = append(warnings, "the CNI configuration "+other+" takes precedence; remove it unless it delegates to this plugin")
@@ -151,7 +164,8 @@ func preferred(host string) string {
 }
 
 // DowngradeCNI removes the CNI versions that Weave Net's plugin refuses from the host's
-// configuration. It fails if that may be necessary but the configuration is not mounted.
+// configuration, and the bandwidth plugin unless the file has been edited. It fails if that may be
+// necessary but the configuration is not mounted.
 func (e Environment) DowngradeCNI() error {
 	dir := filepath.Join(e.Host, configDir)
 	if _, err := os.Stat(dir); err != nil {
@@ -162,12 +176,23 @@ func (e Environment) DowngradeCNI() error {
 	}
 	path := filepath.Join(dir, cni.ConfigFile)
 	c, err := readConflist(path)
-	if err != nil || c[versionsKey] == nil {
+	if err != nil {
 		return err
 	}
-	generated := c[checksumKey] == c.checksum()
-	if delete(c, versionsKey); generated {
+	before := c.checksum()
+	delete(c, versionsKey)
+	if c[checksumKey] == before {
+		// The bandwidth plugin needs the host's veth, which Weave Net omits from its result. Pods
+		// with bandwidth annotations would not start.
+		plugins, _ := c["plugins"].([]any)
+		c["plugins"] = slices.DeleteFunc(plugins, func(p any) bool {
+			plugin, _ := p.(map[string]any)
+			return plugin["type"] == "bandwidth"
+		})
 		c[checksumKey] = c.checksum()
+	}
+	if c.checksum() == before {
+		return nil
 	}
 	return c.write(path)
 }

@@ -81,14 +81,36 @@ func TestConfigFollowsPlugins(t *testing.T) {
 	require.Equal(t, "0.3.0", h.load().CNIVersion, "the versions of this plugin are unknown")
 }
 
+const weaveNet = `{"cniVersion":"0.3.0","name":"weave","plugins":[{"name":"weave","type":"weave-net","hairpinMode":true},
+	{"type":"portmap","capabilities":{"portMappings":true},"snat":true}]}`
+
+func TestWeaveNetConfigStays(t *testing.T) {
+	h := newTestHost(t)
+	require.NoError(t, os.WriteFile(h.config, []byte(weaveNet), 0o644))
+	require.Contains(t, h.warnings(), "is kept")
+	require.Len(t, h.load().Plugins, 2, "the runtime may find portmap in another directory")
+
+	h.addPlugin("portmap", `"0.3.0"`)
+	h.addPlugin("bandwidth", `"0.3.0"`)
+	h.negotiate = false
+	require.Empty(t, h.warnings())
+	require.Len(t, h.load().Plugins, 2, "Weave Net cannot be chained with bandwidth")
+
+	h.negotiate = true
+	require.Empty(t, h.warnings())
+	require.Len(t, h.load().Plugins, 3)
+	require.NoError(t, Environment{Host: h.host}.DowngradeCNI())
+	require.Len(t, h.load().Plugins, 2)
+	require.Empty(t, h.warnings())
+}
+
 func TestEditedConfigStays(t *testing.T) {
 	h := newTestHost(t)
+	h.addPlugin("portmap", `"0.3.0"`)
 	h.warnings()
 	ours, err := os.ReadFile(h.config)
 	require.NoError(t, err)
 	const released = `{"cniVersion":"0.3.0","name":"weave","plugins":[{"hairpinMode":true,"type":"weave-net"},{"capabilities":{"portMappings":true},"type":"portmap"}]}`
-	const weaveNet = `{"cniVersion":"0.3.0","name":"weave","plugins":[{"name":"weave","type":"weave-net","hairpinMode":true},
-		{"type":"portmap","capabilities":{"portMappings":true},"snat":true}]}`
 	for text, edited := range map[string]bool{
 		"": false, released: false, weaveNet: false, strings.Replace(released, "0.3.0", "1.0.0", 1): false,
 		"not JSON": true, strings.Replace(released, "true", "false", 1): true, strings.Replace(string(ours), "true", "false", 1): true,
