@@ -137,3 +137,14 @@ func TestCheckRange(t *testing.T) {
 	require.ErrorContains(t, a.CheckRange(t.Context(), netip.MustParsePrefix("10.0.0.0/8")), "contains 10.96.0.1")
 	require.NoError(t, a.CheckRange(t.Context(), netip.MustParsePrefix("10.32.0.0/12")))
 }
+
+func TestNewNodeJoinsDespiteOverlap(t *testing.T) {
+	a := newTestAddon(t, func(q *http.Request) (*http.Response, error) {
+		if !strings.HasSuffix(q.URL.Path, "/configmaps/"+objectName) {
+			return respond(http.StatusForbidden, "{}")
+		}
+		return respond(http.StatusOK, `{"kind":"ConfigMap","apiVersion":"v1","metadata":{"annotations":{"`+peersKey+
+			`":"{\"Peers\":[{\"PeerName\":\"aa:02\",\"NodeName\":\"n2\"}]}"}}}`)
+	})
+	require.NoError(t, a.CheckRange(t.Context(), netip.MustParsePrefix("10.0.0.0/8")))
+}

@@ -16,10 +16,30 @@ import (
 // CheckRange returns an error if the pod address range overlaps the addresses of Services. Clusters
 // before Kubernetes 1.33 do not publish their Service range, and Weave Net's role may not read it.
 // In those cases only the address of the API server's own Service is checked.
+//
+// If other nodes have already formed the network, CheckRange only logs the overlap. The range can
+// no longer be changed then, and an error would keep every new node out of the cluster.
 func (a *Addon) CheckRange(ctx context.Context, pods netip.Prefix) error {
+	err := a.serviceOverlap(ctx, pods)
+	if err != nil && a.hasMembers(ctx) {
+		a.Log.Warn("some Services may be unreachable", "err", err)
+		return nil
+	}
+	return err
+}
+
+// hasMembers reports whether any node is known to have registered.
+func (a *Addon) hasMembers(ctx context.Context) bool {
+	var c core.ConfigMap
+	var r register
+	err := a.api.core.Get().Namespace(namespace).Resource("configmaps").Name(objectName).Do(ctx).Into(&c)
+	return err == nil && r.decode(c.Annotations) == nil && len(r.members) > 0
+}
+
+func (a *Addon) serviceOverlap(ctx context.Context, pods netip.Prefix) error {
 	const remedy = "set IPALLOC_RANGE to another range"
 	var list networking.ServiceCIDRList
-	_ = a.api.networking.Get().Resource("servicecidrs").Do(ctx).Into(&list) // see above
+	_ = a.api.networking.Get().Resource("servicecidrs").Do(ctx).Into(&list) // see CheckRange
 	for _, item := range list.Items {
 		for _, text := range item.Spec.CIDRs {
 			if services, err := netip.ParsePrefix(text); err == nil && services.Overlaps(pods) {
