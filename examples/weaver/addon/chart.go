@@ -57,7 +57,12 @@ func valuesSchema() any {
 	}
 	env := object{}
 	for name, pattern := range variables {
-		value := object{"type": []string{"string", "integer", "boolean"}} // "--set" converts numbers and booleans
+		// "--set" converts numbers and booleans. Helm prints larger numbers from a values file as
+		// 1e+06, so they have to be quoted.
+		value := object{"type": []string{"string", "integer", "boolean"}, "maximum": 999_999}
+		if name == "WEAVE_NO_FASTDP" { // any value disables the datapath, even "false"
+			value["not"] = object{"enum": []any{false, "false", 0, "0"}}
+		}
 		switch pattern {
 		case "":
 		case "0|1":

@@ -149,6 +149,10 @@ func (c *cluster) install() {
 	require.NoError(c.t, os.WriteFile(chart, []byte(c.manifest(c.weaver, "weaver", "--helm-chart")), 0o644))
 	_, err := c.Helm(c.t.Context(), "template", chart, "--set", "env.IPALOC_RANGE=10.0.0.0/8")
 	require.ErrorContains(c.t, err, "IPALOC_RANGE")
+	for _, value := range []string{"env.WEAVE_NO_FASTDP=false", "env.GOMEMLIMIT=1000000000"} {
+		_, err = c.Helm(c.t.Context(), "template", chart, "--set", value)
+		require.ErrorContains(c.t, err, "schema", value)
+	}
 	rendered, err := c.Helm(c.t.Context(), "template", chart, "--set", "env.WEAVE_MTU=1300")
 	require.NoError(c.t, err)
 	require.YAMLEq(c.t, c.manifest(c.weaver, "weaver", "--env", "WEAVE_MTU=1300"), rendered)

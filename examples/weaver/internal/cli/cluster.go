@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -101,10 +102,17 @@ func checkManifestFlags(m addon.Manifest) error {
 	if f.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q; the add-on finds its peers by itself, or takes them from KUBE_PEERS", f.Arg(0))
 	}
-	c, err := f.daemon.Config(version, env.Peers) // without --password-file, which names a file in the pod
-	if err == nil {
-		_, err = c.Config.WithDefaults()
+	if _, err := netip.ParsePrefix(env.Expose); env.Expose != "" && err != nil {
+		return fmt.Errorf("variable WEAVE_EXPOSE_IP: invalid address %q (example: 10.32.0.1/12)", env.Expose)
 	}
+	c, err := f.daemon.Config(version, env.Peers) // without --password-file, which names a file in the pod
+	if err != nil {
+		return err
+	}
+	if !slices.Contains([]string{"127.0.0.1:6784", "localhost:6784"}, c.WeaveNet.Addr) {
+		return fmt.Errorf("WEAVE_HTTP_ADDR or --weave-addr %q: the manifest's probes need 127.0.0.1:6784", c.WeaveNet.Addr)
+	}
+	_, err = c.Config.WithDefaults()
 	return err
 }
 

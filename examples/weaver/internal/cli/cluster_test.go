@@ -32,17 +32,19 @@ func TestLinkSocket(t *testing.T) {
 func TestManifestRefusals(t *testing.T) {
 	for args, want := range map[string]string{
 		"--env IPALLOC_RANGE=10.0.0.0/16 --cni-bin-dir /usr/lib/cni -- --log-level=debug": "",
-		"--env IPALOC_RANGE=10.0.0.0/16":  "unknown variable",
-		"--env IPALLOC_RANGE=10.0.0.0/33": "10.0.0.0/33",
-		"--env WEAVE_MTU=big":             "big",
-		"--env EXPECT_NPC=false":          "invalid value",
-		"--env TZ=a --env TZ=b":           "set twice",
-		"--env EXTRA_ARGS=--nonsense":     "nonsense",
-		"--password-secret Weave_Passwd":  "invalid Secret name",
-		"--image=":                        "invalid image",
-		"--cni-conf-dir net.d":            "not an absolute path",
-		"-- --nonsense":                   "nonsense",
-		"IPALLOC_RANGE=10.0.0.0/16":       "unexpected argument",
+		"--env IPALOC_RANGE=10.0.0.0/16":       "unknown variable",
+		"--env IPALLOC_RANGE=10.0.0.0/33":      "10.0.0.0/33",
+		"--env WEAVE_EXPOSE_IP=999.1.1.1/77":   "invalid address",
+		"--env WEAVE_HTTP_ADDR=127.0.0.1:7000": "probes",
+		"--env WEAVE_MTU=big":                  "big",
+		"--env EXPECT_NPC=false":               "invalid value",
+		"--env TZ=a --env TZ=b":                "set twice",
+		"--env EXTRA_ARGS=--nonsense":          "nonsense",
+		"--password-secret Weave_Passwd":       "invalid Secret name",
+		"--image=":                             "invalid image",
+		"--cni-conf-dir net.d":                 "not an absolute path",
+		"-- --nonsense":                        "nonsense",
+		"IPALLOC_RANGE=10.0.0.0/16":            "unexpected argument",
 	} {
 		var out strings.Builder
 		cmd := newManifest()
