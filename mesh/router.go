@@ -101,7 +101,8 @@ func (r *Router) Connect(replace bool, targets ...string) (err error) {
 	return err
 }
 
-// Forget removes targets, which must be spelled as they were added. Their connections stay open.
+// Forget removes targets, which must be spelled as they were added. Their connections stay open,
+// but the router does not redial them as lost neighbours when they close.
 func (r *Router) Forget(targets ...string) {
 	if !r.hasStopped() {
 		<-r.loop.Do(func() { r.planner.Forget(targets) })
