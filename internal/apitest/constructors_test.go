@@ -26,6 +26,7 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/rpc"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port"
 )
@@ -57,6 +58,7 @@ var refused = map[string]struct {
 	"overlay.NewSegmenter":  {func() error { return failure(overlay.NewSegmenter(nil, overlay.Segments{Protocol: overlay.TCP4})) }, overlay.ErrSegments.Error()},
 	"port.OpenPacket":       {func() error { return failure(port.OpenPacket(port.PacketConfig{})) }, "port: packet socket"},
 	"port.OpenTAP":          {func() error { return failure(port.OpenTAP(port.TAPConfig{})) }, "port: TAP device"},
+	"rpc.New":               {func() error { return failure(rpc.New(rpc.Config{})) }, "rpc: Config.Bus is required"},
 	"sleeve.New":            {func() error { return failure(sleeve.New(sleeve.Config{})) }, "sleeve: Config.Self is required"},
 }
 

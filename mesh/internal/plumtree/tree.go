@@ -38,7 +38,7 @@ type Tree struct {
 	// Urgent is called on the loop for each accepted entry, and reports whether the entry must be
 	// forwarded without waiting for the next batch.
 	Urgent func(e *topology.Entry, now time.Time) bool
-	// Lag returns how late the local process has been running recently.
+	// Lag returns how late the local process has been running recently. The default returns 0.
 	Lag func() time.Duration
 
 	loop     *loop.Loop
@@ -63,6 +63,7 @@ func New(l *loop.Loop, topo *topology.Topology, interval time.Duration) *Tree {
 		loop: l, topo: topo, self: topo.Own().Name, interval: interval, links: linkSet{},
 		pending: map[peer.Name]struct{}{}, limiter: ratelimit.Limiter{Burst: announceBurst},
 		rushes: ratelimit.Limiter{Interval: rushInterval, Burst: rushBurst},
+		Lag:    func() time.Duration { return 0 },
 	}
 	t.announcing.Run, t.digesting.Run, t.flushing.Run = t.sendAnnouncement, t.compareDigests, t.flush
 	return t

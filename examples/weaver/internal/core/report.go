@@ -64,7 +64,7 @@ func bridgeStatus(s *Services, attachments []api.Attachment) api.BridgeStatus {
 	routes := slices.ContainsFunc(attachments, func(att api.Attachment) bool { return att.Gateway.IsValid() })
 	if f := &st.Firewall; !routes {
 		if i := slices.Index(f.Trouble, device.ForwardingDisabled); i >= 0 {
-			f.Trouble, f.Warnings = slices.Delete(f.Trouble, i, i+1), []string{device.ForwardingDisabled}
+			f.Trouble, f.Warnings = slices.Concat(f.Trouble[:i], f.Trouble[i+1:]), []string{device.ForwardingDisabled}
 		}
 	}
 	st.Addresses, st.Trouble = s.HostAddrs.Actual()

@@ -131,7 +131,7 @@ func TestOutside(t *testing.T) {
 	g.report()
 	require.GreaterOrEqual(t, g.rules()["filter FORWARD"], 3, "before anything can be attached")
 	_, in := g.connect()
-	require.Contains(t, get(t, g.socket(), "/status"), "Firewall: the host does not forward")
+	require.Contains(t, get(t, g.socket(), "/status"), "Warning: the host does not forward")
 	g.forward()
 	requireCaller(t, outsideHost, g.container, g.server.Namespace, outsideServer)
 	full := g.rules()
