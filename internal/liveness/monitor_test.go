@@ -60,7 +60,8 @@ func (p *path) step() {
 		return
 	}
 	p.probes++
-	if p.rand.Float64() >= p.loss && p.rand.Float64() >= p.loss {
+	probeLost, answerLost := p.rand.Float64() < p.loss, p.rand.Float64() < p.loss
+	if !probeLost && !answerLost {
 		rtt := p.rtt + time.Duration(p.rand.Float64()*float64(p.jitter))
 		p.inFlight = append(p.inFlight, answer{p.now, p.now.Add(rtt)})
 		slices.SortFunc(p.inFlight, func(a, b answer) int { return a.arrives.Compare(b.arrives) })
