@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"sync"
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -20,11 +21,27 @@ func inBubble() bool {
 // Idle TCP workers park themselves through the runtime's internals. A bubble does not count them as
 // durably blocked, so its clock would never advance. Paused workers wait on a channel, which does
 // count. The pacer therefore keeps the workers paused, and resumes them briefly when segments arrive.
+//
+// The pacer also holds each segment back until its next round. Otherwise two sockets on the same stack
+// could exchange segments forever in a single instant, while the timer that ends the exchange never fires.
 type pacer struct {
 	tcp        stack.TransportProtocol
 	arrived    chan struct{}
 	stop, done chan struct{}
+
+	mu     sync.Mutex
+	held   []heldSegment
+	closed bool
 }
+
+type heldSegment struct {
+	to  stack.TransportDispatcher
+	pkt *stack.PacketBuffer
+}
+
+// roundDelay is the simulated time between the arrival of a segment and its delivery. It is small enough
+// not to matter to tests, and large enough that a retransmission timer fires within a few thousand rounds.
+const roundDelay = 100 * time.Microsecond
 
 // newPacedStack is like stack.New, but also starts a pacer.
 func newPacedStack(o stack.Options) (*stack.Stack, *pacer) {
@@ -55,14 +72,37 @@ type pacedDispatcher struct {
 }
 
 func (d pacedDispatcher) DeliverTransportPacket(protocol tcpip.TransportProtocolNumber, pkt *stack.PacketBuffer) stack.TransportPacketDisposition {
-	result := d.TransportDispatcher.DeliverTransportPacket(protocol, pkt)
-	if protocol == tcp.ProtocolNumber {
-		select {
-		case d.pacer.arrived <- struct{}{}:
-		default:
-		}
+	if protocol == tcp.ProtocolNumber && d.pacer.hold(d.TransportDispatcher, pkt) {
+		return stack.TransportPacketHandled
 	}
-	return result
+	return d.TransportDispatcher.DeliverTransportPacket(protocol, pkt)
+}
+
+// hold keeps a segment for the next round. It returns false once the pacer is closed.
+func (p *pacer) hold(to stack.TransportDispatcher, pkt *stack.PacketBuffer) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return false
+	}
+	p.held = append(p.held, heldSegment{to, pkt.Clone()})
+	select {
+	case p.arrived <- struct{}{}:
+	default:
+	}
+	return true
+}
+
+// deliver passes the held segments to their sockets.
+func (p *pacer) deliver() {
+	p.mu.Lock()
+	held := p.held
+	p.held = nil
+	p.mu.Unlock()
+	for _, s := range held {
+		s.to.DeliverTransportPacket(tcp.ProtocolNumber, s.pkt)
+		s.pkt.DecRef()
+	}
 }
 
 func (p *pacer) run() {
@@ -77,11 +117,12 @@ func (p *pacer) run() {
 		case <-p.stop:
 			return
 		case <-p.arrived:
-			if delay == time.Microsecond {
+			if delay == roundDelay {
 				continue
 			}
-			delay = time.Microsecond
+			delay = roundDelay
 		case <-due:
+			p.deliver()
 			p.tcp.Resume()
 			p.tcp.Pause() // returns once the workers' queues are empty
 			if delay *= 10; delay > time.Second {
@@ -92,8 +133,12 @@ func (p *pacer) run() {
 	}
 }
 
-// close resumes the workers for good, so that the stack can shut down.
+// close resumes the workers permanently, so that the stack can shut down.
 func (p *pacer) close() {
+	p.mu.Lock()
+	p.closed = true
+	p.mu.Unlock()
 	close(p.stop)
 	<-p.done
+	p.deliver()
 }
