@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -32,11 +31,15 @@ import (
 // program that exceeds it dies with "out of memory".
 const memoryLimit = 512 << 10
 
+// skipWithRace skips a test of the limits if the race detector is on.
+func skipWithRace(t *testing.T) {
+	if labtest.RaceEnabled {
+		t.Skip("the race detector needs more memory and time than the limits allow")
+	}
+}
+
 // limited returns a command that runs weaver on the host under the memory limit.
 func (h *host) limited(ctx context.Context, args ...string) *lab.Cmd {
-	if info, _ := debug.ReadBuildInfo(); slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		h.t.Skip("the race detector needs more memory and time than the limits allow")
-	}
 	script := fmt.Sprintf(`ulimit -d %d && exec "$0" "$@"`, memoryLimit)
 	return h.Command(ctx, "sh", append([]string{"-c", script, weaverPath(h.t)}, args...)...)
 }
@@ -122,6 +125,7 @@ func requireRefusal(t *testing.T, cmd *lab.Cmd, says string) {
 }
 
 func TestLimitsOfFilesReadOnce(t *testing.T) {
+	skipWithRace(t)
 	h := newHost(t)
 	launch := func(args ...string) []string { return slices.Concat(h.args, args) }
 	readers := map[string][]string{
@@ -151,6 +155,7 @@ func TestLimitsOfFilesReadOnce(t *testing.T) {
 
 // The daemon keeps running when a file that it watches is bad, and logs the cause.
 func TestLimitsOfWatchedFiles(t *testing.T) {
+	skipWithRace(t)
 	for name, path := range badFiles(t) {
 		t.Run(name, func(t *testing.T) {
 			h := newServer(t)
@@ -166,6 +171,7 @@ func TestLimitsOfWatchedFiles(t *testing.T) {
 }
 
 func TestLimitsOfStandardInput(t *testing.T) {
+	skipWithRace(t)
 	h := newHost(t)
 	for name, input := range map[string]stream{
 		"oversized": {head: `{"name": "` + strings.Repeat("a", 20<<20) + `"}`},
@@ -234,6 +240,7 @@ func badTemplates() map[string]stream {
 }
 
 func TestLimitsOfListeners(t *testing.T) {
+	skipWithRace(t)
 	const weaveAddr, statusAddr, metricsAddr, uiAddr, proxyAddr = "127.0.0.1:6790", "127.0.0.1:6791", "127.0.0.1:6792", "127.0.0.1:6793", "127.0.0.1:6794"
 	const peerAddr, dnsAddr, commandAddr = "127.0.0.1:6783", "127.0.0.1:5353", "127.0.0.1:6795"
 	h := newServer(t)

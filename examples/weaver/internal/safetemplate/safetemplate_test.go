@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 var data = struct {
@@ -60,7 +62,9 @@ func TestLimits(t *testing.T) {
 			_, err := Execute(t.Context(), source, data)
 			runtime.ReadMemStats(&after)
 			require.ErrorIs(t, err, ErrLimit, source)
-			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(150<<20), source)
+			if !labtest.RaceEnabled { // it makes sync.Pool drop buffers, which are then allocated again
+				require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(150<<20), source)
+			}
 		})
 	}
 }
