@@ -29,10 +29,15 @@ const awaitOwnerTicks = 3
 // as Allocate does. If the new owner stays unreachable for about 15 seconds, the address counts as
 // safe; [Allocator.WaitLost] reports it later if it is not.
 func (a *Allocator) Verify(ctx context.Context, owner string) (lost []netip.Prefix, err error) {
-	if err := a.watch(ctx, owner, (*core).isVerified); err != nil {
-		return nil, fmt.Errorf("ipam: verify the addresses of %s: %w", owner, err)
+	// The verdict and the list of lost addresses must come from the same state. A merge that ends a
+	// dispute makes a denied address undecided again until its new owner has repeated the denial, and
+	// such a merge can happen between the wake-up and the lock.
+	for a.mu.Lock(); a.ended || !a.core.isVerified(owner); a.mu.Lock() {
+		a.mu.Unlock()
+		if err := a.watch(ctx, owner, (*core).isVerified); err != nil {
+			return nil, fmt.Errorf("ipam: verify the addresses of %s: %w", owner, err)
+		}
 	}
-	a.mu.Lock()
 	if lost = a.core.lostBy(owner); len(lost) == 0 {
 		a.mu.Unlock()
 		return nil, nil
