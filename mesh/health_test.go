@@ -1,6 +1,8 @@
 package mesh
 
 import (
+	"errors"
+	"io"
 	"net"
 	"testing"
 	"testing/synctest"
@@ -30,6 +32,7 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 			}))
 		}
 		time.Sleep(10 * time.Second)
+		replaced := 0
 		for range 8 {
 			old := rs[0].view.Load().neighbours[name(2)]
 			rs[0].connector.health.report(old, overlay.Event{Kind: overlay.Up})
@@ -39,8 +42,13 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 				require.Len(t, r.Status().Connections, 1)
 				require.Equal(t, "established", r.Status().Connections[0].State)
 			}
-			require.ErrorIs(t, rs[1].Status().Ended[0].Err, reason.ErrReplaced)
+			// The dialling end closes the old connection, and that can overtake the end of the handshake.
+			if err := rs[1].Status().Ended[0].Err; !errors.Is(err, io.EOF) {
+				require.ErrorIs(t, err, reason.ErrReplaced)
+				replaced++
+			}
 		}
+		require.NotZero(t, replaced)
 		for _, r := range rs {
 			r.stop()
 		}
