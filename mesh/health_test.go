@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"errors"
-	"io"
 	"net"
 	"testing"
 	"testing/synctest"
@@ -24,6 +23,7 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 		var rs []*running
 		for i, targets := range [][]int{{2}, nil} {
 			c := inMemory(tcp, i+1, targets...)
+			c.NoDiscovery = true // otherwise the second peer may redial first and become the dialling end
 			var err error
 			c.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: c.Name, Overlays: []overlay.Overlay{frames.Overlay(c.Name, "test")}})
 			require.NoError(t, err)
@@ -36,19 +36,19 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 		for range 8 {
 			old := rs[0].view.Load().neighbours[name(2)]
 			rs[0].connector.health.report(old, overlay.Event{Kind: overlay.Up})
-			time.Sleep(stallInterval + time.Second)
+			time.Sleep(stallInterval + 10*time.Second)
 			require.NotSame(t, old, rs[0].view.Load().neighbours[name(2)])
 			for _, r := range rs {
 				require.Len(t, r.Status().Connections, 1)
 				require.Equal(t, "established", r.Status().Connections[0].State)
 			}
-			// The dialling end closes the old connection, and that can overtake the end of the handshake.
-			if err := rs[1].Status().Ended[0].Err; !errors.Is(err, io.EOF) {
-				require.ErrorIs(t, err, reason.ErrReplaced)
+			if errors.Is(rs[1].Status().Ended[0].Err, reason.ErrReplaced) {
 				replaced++
 			}
 		}
-		require.NotZero(t, replaced)
+		// The old connection is not really stalled here, so its close occasionally overtakes the new
+		// handshake. The first peer then also redials, and the usual tie-break picks the connection.
+		require.GreaterOrEqual(t, replaced, 4)
 		for _, r := range rs {
 			r.stop()
 		}
