@@ -72,8 +72,9 @@ bench: ## Go benchmarks, then the measurements of whole packages that MEASURE na
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PACKAGES)
 	@set -e; for what in $(MEASURE); do echo "== $$what"; go run ./internal/bench $$what; done
 
-cross: ## build everything for linux/arm64, and the control plane with its tests for macOS and Windows
+cross: ## build everything for linux/arm64, the daemon for 32-bit arm, and the control plane with its tests for macOS and Windows
 	GOOS=linux GOARCH=arm64 go build $(PACKAGES)
+	GOOS=linux GOARCH=arm go build -o /dev/null ./examples/weaver
 	@set -e; for os in darwin windows; do \
 	  echo "== $$os"; GOOS=$$os go build $(PORTABLE); \
 	  for pkg in $$(go list $(PORTABLE)); do GOOS=$$os go test -c -o /dev/null $$pkg; done; \

@@ -102,7 +102,7 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 	}
 	defer far.Close()
 	cmd := exec.Command(filepath.Join(string(u), umlProgram), slices.Concat([]string{
-		"mem=" + strconv.Itoa(umlMemory), "seccomp=auto", "uml_dir=" + work + "/", "quiet", "noreboot", "panic=-1",
+		"mem=" + strconv.FormatInt(umlMemory, 10), "seccomp=auto", "uml_dir=" + work + "/", "quiet", "noreboot", "panic=-1",
 		"root=/dev/root", "rootfstype=hostfs", "rootflags=/", "rw", `init="` + self + `"`, bootMark + `="` + file + `"`,
 		"con=null", "con0=null,fd:1", "ssl=null", "ssl1=null,fd:3", "ssl2=fd:4,null", "--",
 	}, c.BootArgs)...)
