@@ -107,8 +107,8 @@ type Set struct {
 	Bytes int64 // size of the download
 }
 
-// Resolve returns a set of packages: whole ones with all dependencies that are not installed on this system, and bare ones
-// without dependencies.
+// Resolve returns a set of packages. Of the whole packages and their dependencies, it contains those that are not installed
+// on this system. It always contains the bare packages, without their dependencies. A package may be in both lists.
 func (s Source) Resolve(ctx context.Context, whole, bare []string) (Set, error) {
 	names := bare
 	if len(whole) > 0 {
@@ -116,7 +116,7 @@ func (s Source) Resolve(ctx context.Context, whole, bare []string) (Set, error) 
 		if err != nil {
 			return Set{}, err
 		}
-		names = append(packageNames(missing), bare...)
+		names = slices.Compact(slices.Sorted(slices.Values(append(packageNames(missing), bare...))))
 	}
 	plan, err := s.run(ctx, "apt-get", slices.Concat([]string{"download", "--print-uris", "-qq"}, names)...)
 	if err != nil {

@@ -3,6 +3,7 @@ package debian
 import (
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -36,6 +37,32 @@ func TestHooksDoNotRun(t *testing.T) {
 	}
 	require.NoError(t, err)
 	require.NoFileExists(t, mark)
+}
+
+// TestResolveInstalled resolves dpkg, which is installed wherever apt is, from a repository in a directory.
+func TestResolveInstalled(t *testing.T) {
+	dir := t.TempDir()
+	stanza, err := exec.Command("dpkg-query", "--show", "--showformat",
+		"Package: dpkg\nVersion: ${Version}\nArchitecture: ${Architecture}\n", "dpkg").Output()
+	if err != nil {
+		labtest.Unavailable(t, err)
+	}
+	list := filepath.Join(dir, "sources.list")
+	for path, text := range map[string]string{
+		"Packages":     string(stanza) + "Filename: dpkg.deb\nSize: 100\n",
+		"sources.list": "deb [trusted=yes] copy:" + dir + " ./\n",
+		"apt.conf":     `Dir::Etc::Parts "/dev/null"; Dir::Etc::SourceList "` + list + `"; Dir::Etc::SourceParts "/dev/null";`,
+	} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, path), []byte(text), 0o644))
+	}
+	t.Setenv("APT_CONFIG", filepath.Join(dir, "apt.conf"))
+	source, err := Open(t.Context(), t.TempDir())
+	require.NoError(t, err)
+
+	set, err := source.Resolve(t.Context(), []string{"dpkg"}, []string{"dpkg"})
+	require.NoError(t, err)
+	require.Equal(t, []string{"dpkg"}, set.names)
+	require.EqualValues(t, 100, set.Bytes)
 }
 
 // TestRelink checks that absolute links point to files below the root, unless they are for files of the system.

@@ -114,11 +114,18 @@ func (h *Host) StartEngine(ctx context.Context) error {
 	if err := h.engine.Start(); err != nil {
 		return err
 	}
+	exited := make(chan error, 1)
+	go func(engine *lab.Cmd) { exited <- engine.Wait() }(h.engine)
 	for h.Command(ctx, "docker", "version").Run() != nil {
-		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("the Docker engine does not answer: %w; its log is %s", err, h.Log())
+		select {
+		case err := <-exited:
+			h.engine = nil
+			text, _ := os.ReadFile(h.Log()) // the log only adds detail
+			return fmt.Errorf("the Docker engine exited at startup (%v); its log ends with:\n%s", err, text[max(0, len(text)-1000):])
+		case <-ctx.Done():
+			return fmt.Errorf("the Docker engine does not answer: %w; its log is %s", ctx.Err(), h.Log())
+		case <-time.After(startPoll):
 		}
-		time.Sleep(startPoll)
 	}
 	return h.load(ctx)
 }

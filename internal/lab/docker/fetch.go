@@ -89,7 +89,8 @@ func unpack(ctx context.Context, work, dir string) error {
 	if err != nil {
 		return err
 	}
-	set, err := source.Resolve(ctx, packages, nil)
+	// The toolbox refers to the files of these packages by path, so it needs its own copy even if the system has one.
+	set, err := source.Resolve(ctx, packages, packages)
 	if err != nil {
 		return err
 	}
