@@ -219,7 +219,7 @@ func (b *Bundle) send(frames []Frame, captured bool) bool {
 		switch {
 		case m == nil:
 			ok = false
-		case m.datapath == nil || !captured || !frames[i].Flooded:
+		case !captured || !frames[i].Flooded || !m.kernelFloods():
 			m.send(frames[i : i+1])
 		}
 	}

@@ -35,6 +35,14 @@ func (m *member) carries(src, dst peer.Name) bool {
 	return m.datapath == nil || m.datapath.Carries(src, dst)
 }
 
+// kernelFloods reports whether the kernel sends flooded local frames over the link by itself.
+func (m *member) kernelFloods() bool {
+	if l, ok := m.datapath.(interface{ UnicastOnly() bool }); ok {
+		return !l.UnicastOnly()
+	}
+	return m.datapath != nil
+}
+
 func (m *member) send(frames []Frame) {
 	if !anySuper(frames) || m.segmented != nil && m.segmented.TakesSegments() {
 		m.link.Send(frames)

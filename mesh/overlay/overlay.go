@@ -131,6 +131,9 @@ type ProbedLink interface {
 // Port only if other links need them too. The switch therefore does not send flooded local frames
 // over a DatapathLink. It does send local unicast frames, which appear on the Port only if another
 // link was carrying them a moment ago.
+//
+// If the kernel forwards only unicast frames, the link also has a method UnicastOnly() bool that
+// returns true. The switch then sends flooded local frames too.
 type DatapathLink interface {
 	Link
 	// Carries reports whether the link can carry frames that entered the overlay at src and leave it at dst. Otherwise they
