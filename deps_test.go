@@ -38,6 +38,7 @@ mesh/gossip              | mesh/peer mesh/gossip/internal/replica internal/lifec
 mesh/gossip/internal/replica | mesh/peer                                  | -                                   | pure: no I/O and no clock
 mesh/gossip/gossiptest   | mesh/gossip mesh/peer                          | -                                   | the contract's fake
 mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle internal/ratelimit | -                                   | a contract: its users must not depend on an engine
+mesh/overlay/tcp         | mesh/overlay mesh/peer                         | -                                   | an overlay: the mesh knows only the contract
 mesh/overlay/overlaytest | mesh/overlay mesh/peer                         | github.com/stretchr/testify         | the contract's fakes and its suite of tests
 
 mesh                     | mesh/gossip mesh/overlay mesh/peer mesh/internal/... internal/lifecycle internal/ratelimit | -                                   | runs on any system; system calls only where it can do without
@@ -76,7 +77,7 @@ sleeve/internal/linktest | mesh/overlay mesh/peer sleeve/internal/udp     | gith
 sleeve/sleevetest        | sleeve                                         | -                                   | a network in memory for sleeve
 sleeve/port              | mesh/overlay internal/checksum internal/mmsg   | github.com/vishvananda/netlink golang.org/x/sys | devices of the host, for any overlay
 sleeve/port/netstack     | mesh/overlay internal/checksum                 | gvisor.dev/gvisor                   | a TCP/IP stack for any overlay; apart from sleeve/port, which does not need that module
-sleeve/station           | mesh mesh/gossip mesh/overlay mesh/peer ipam dns sleeve sleeve/port/netstack sleeve/station/internal/simulated internal/textfile | golang.org/x/sync | composes what a program needs to join a network by itself
+sleeve/station           | mesh mesh/gossip mesh/overlay mesh/overlay/tcp mesh/peer ipam dns sleeve sleeve/port/netstack sleeve/station/internal/simulated internal/textfile | golang.org/x/sync | composes what a program needs to join a network by itself
 sleeve/station/internal/simulated | mesh sleeve                           | -                                   | the seam between station and its simulation
 sleeve/station/stationtest | mesh mesh/meshtest sleeve sleeve/sleevetest sleeve/station sleeve/station/internal/simulated | - | stations on a network in memory
 fastdp                   | mesh/overlay mesh/peer odp fastdp/internal/... internal/cowmap | -                   | an overlay: the mesh knows only the contract
@@ -124,7 +125,7 @@ examples/...             | all                                            | all 
 `
 
 // programs may import mesh, and so may station, which composes one. No other library may, since components meet it at the contracts.
-var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/bench", "examples/..."}
+var programs = []string{"mesh", "mesh/meshtest", "mesh/overlay/tcp", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/bench", "examples/..."}
 
 // features are the optional parts of the daemon. Only the packages in assemblers may import them, so that the daemon's core and its parts
 // do not depend on a feature, and no feature depends on another.

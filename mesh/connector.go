@@ -146,7 +146,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 // this peer is complete.
 func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Details {
 	p := own.Details.Profile()
-	if p.Suspects = nil; len(p.Addrs) == 0 && n.Local.IsValid() {
+	if p.Suspects, p.Fallbacks = nil, nil; len(p.Addrs) == 0 && n.Local.IsValid() {
 		p.Addrs = []netip.AddrPort{netip.AddrPortFrom(n.Local.Addr(), own.Port)}
 	}
 	return p.Encode()
@@ -170,6 +170,9 @@ func (c *connector) prepare(n *neighbour) (err error) {
 	p := overlay.Params{
 		Self: c.cfg.Name, Remote: remote.Name, Local: n.Local, RemoteAddr: n.Remote, Outbound: n.Outbound,
 		ConnUID: n.Session.ConnUID, Features: remote.Raw, FastFailover: n.fastFailover,
+	}
+	if n.fastFailover {
+		p.SendBulk = func(tag byte, payload []byte) { n.Out.SendBulk(append([]byte{tag}, payload...)) }
 	}
 	if n.encryptsFrames() {
 		p.Key = (*[32]byte)(n.Session.Key)

@@ -29,6 +29,7 @@ func (h *health) report(n *neighbour, e overlay.Event) {
 		if h.neighbours[n.name()] != n {
 			return
 		}
+		h.setOverTCP(n, e)
 		switch e.Kind {
 		case overlay.Established:
 			n.established = true
@@ -46,6 +47,19 @@ func (h *health) report(n *neighbour, e overlay.Event) {
 	if e.Kind == overlay.Failed {
 		n.Fail(e.Err)
 	}
+}
+
+// setOverTCP records whether the connection to a neighbour carries frames itself.
+func (h *health) setOverTCP(n *neighbour, e overlay.Event) {
+	if e.Fallback == n.overTCP {
+		return
+	}
+	if n.overTCP = e.Fallback; n.overTCP {
+		h.cfg.Log.Info("only TCP reaches peer directly", "peer", n.name())
+	} else {
+		n.leftTCP = time.Now()
+	}
+	h.routing.neighboursChanged()
 }
 
 // examine runs watch in the background, and cancels the neighbour's previous watch.
@@ -119,6 +133,11 @@ func (h *health) setFailure(n *neighbour, failure error) {
 // isolated reports whether all neighbours appear to have failed, or did a moment ago: when the local
 // network comes back, the neighbours are heard again one by one.
 func (h *health) isolated() bool {
+	for _, n := range h.neighbours {
+		if n.overTCP {
+			return false
+		}
+	}
 	for _, n := range h.neighbours {
 		if n.failure == nil {
 			return time.Since(h.allFailed) < ackInterval

@@ -131,7 +131,14 @@ func (m *membership) details() topology.Details {
 	if addrs := m.addrs(); len(addrs) > 0 {
 		m.profile.Addrs = addrs
 	}
-	m.profile.Suspects = m.detector.Suspects()
+	m.profile.Suspects, m.profile.Fallbacks = m.detector.Suspects(), nil
+	for name, n := range m.neighbours {
+		if n.listedAsFallback() {
+			m.profile.Fallbacks = append(m.profile.Fallbacks, name)
+		}
+	}
+	slices.Sort(m.profile.Fallbacks)
+	m.profile.Fallbacks = m.profile.Fallbacks[:min(len(m.profile.Fallbacks), topology.MaxFallbacks)]
 	return m.profile.Encode()
 }
 

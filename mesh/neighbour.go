@@ -3,6 +3,7 @@ package mesh
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
@@ -34,6 +35,8 @@ type neighbour struct {
 	// These fields belong to the loop.
 	established bool               // the data plane has had a working link
 	failure     error              // why no path to the peer works now; nil if a path works or none has yet
+	overTCP     bool               // despite failure, frames pass over the connection itself
+	leftTCP     time.Time          // when overTCP last became false
 	stopWatch   context.CancelFunc // ends the examination that the last health report started
 }
 
@@ -59,6 +62,12 @@ func (n *neighbour) sendControl(tag byte, payload []byte) error {
 		n.Fail(err)
 	}
 	return err
+}
+
+// listedAsFallback reports whether the local entry offers the connection for routes over TCP. It still does
+// just after the direct path has recovered, so that the route lasts until both ends have announced that.
+func (n *neighbour) listedAsFallback() bool {
+	return n.overTCP || n.failure == nil && time.Since(n.leftTCP) < fallbackLinger
 }
 
 // dialInfo describes the connection to the dial planner.

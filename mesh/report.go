@@ -9,6 +9,8 @@ import (
 	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Status returns a snapshot of the router. It may also be called before and after [Router.Run].
@@ -22,7 +24,7 @@ func (r *Router) Status() Status {
 		Peers: peerStatuses(v.graph), Refused: r.gate.Refused(),
 		UnknownTags: d.unknownTags.Load(), Unrouted: d.unrouted.Load(), Unrelayed: d.surrogates.dropped.Load(),
 	}
-	st.UnicastRoutes, st.BroadcastRoutes = routeTables(v.graph)
+	st.UnicastRoutes, st.BroadcastRoutes = r.routeTables(v.graph)
 	r.mu.Lock()
 	channels := r.channels.list
 	r.mu.Unlock()
@@ -86,18 +88,30 @@ func (h *health) status(n *neighbour) (p pathStatus) {
 	if n.established && n.failure == nil {
 		return pathStatus{state: "established"}
 	}
-	if hop, ok := h.topo.Graph().FrameHop(n.name()); ok && h.connected(hop) && hop != n.name() && h.neighbours[hop].failure == nil {
-		p.via = h.neighbours[hop]
+	if hop, ok := h.frameHop(h.topo.Graph(), n.name()); ok && h.connected(hop) && hop != n.name() {
+		if via := h.neighbours[hop]; via.failure == nil || via.overTCP && !n.overTCP {
+			p.via = via
+		}
 	}
 	switch {
 	case n.failure == nil:
 		p.state = "pending"
 	case p.via != nil:
 		p.state, p.reason = "relayed", n.failure.Error()
+	case n.overTCP:
+		p.state, p.reason = "tcp", n.failure.Error()
 	default:
 		p.state, p.reason = "unreachable", n.failure.Error()
 	}
 	return p
+}
+
+// frameHop returns the next hop of frames to a peer. Only the data plane's routes include TCP paths.
+func (c *core) frameHop(g *topology.Graph, dst peer.Name) (peer.Name, bool) {
+	if hop, ok := g.FrameHop(dst); ok || c.cfg.Switch == nil {
+		return hop, ok
+	}
+	return c.cfg.Switch.Forwarder().Routes().NextHop(dst)
 }
 
 func connStatus(n *neighbour, path pathStatus) ConnStatus {
@@ -114,6 +128,9 @@ func connStatus(n *neighbour, path pathStatus) ConnStatus {
 	}
 	if n.bundle != nil {
 		st.Link, st.Links = n.bundle.Status(), n.bundle.Statuses()
+	}
+	if i := slices.IndexFunc(st.Links, func(l overlay.LinkStatus) bool { return l.Fallback }); i >= 0 && st.State == "tcp" {
+		st.Link = st.Links[i]
 	}
 	return st
 }
@@ -156,9 +173,9 @@ func peerStatuses(g *topology.Graph) []PeerStatus {
 }
 
 // routeTables lists the data plane's routes.
-func routeTables(g *topology.Graph) (unicast []UnicastRoute, broadcast []BroadcastRoute) {
+func (c *core) routeTables(g *topology.Graph) (unicast []UnicastRoute, broadcast []BroadcastRoute) {
 	for _, e := range g.Entries() {
-		if hop, ok := g.FrameHop(e.Name); ok || e == g.Own() {
+		if hop, ok := c.frameHop(g, e.Name); ok || e == g.Own() {
 			unicast = append(unicast, UnicastRoute{Dest: e.Name, Via: hop})
 		}
 	}

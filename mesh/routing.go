@@ -20,10 +20,11 @@ type routing struct {
 	// isolated is set while all neighbours appear to have failed. In that case the local network is
 	// down, rerouting cannot help, and no connection is advertised as failed.
 	isolated      bool
-	greeting      []*neighbour       // new neighbours that are waiting for the state of all channels
-	shortIDs      *topology.ShortIDs // as the data plane last received them
-	collectedSize int                // the size of the topology when collect last ran
-	cost          time.Duration      // of the last refresh
+	greeting      []*neighbour           // new neighbours that are waiting for the state of all channels
+	shortIDs      *topology.ShortIDs     // as the data plane last received them
+	fallbacks     topology.FallbackEdges // likewise
+	collectedSize int                    // the size of the topology when collect last ran
+	cost          time.Duration          // of the last refresh
 
 	advertising, collecting, refreshing loop.Task
 }
@@ -104,9 +105,10 @@ func (r *routing) updateDataPlane(rerouted bool) {
 	if r.cfg.Switch == nil {
 		return
 	}
-	if ids := r.topo.ShortIDs(); rerouted || ids != r.shortIDs {
-		r.shortIDs = ids
-		r.cfg.Switch.Forwarder().SetRoutes(topology.NewRoutes(r.topo.Graph(), ids))
+	ids, fallbacks := r.topo.ShortIDs(), r.topo.Graph().FallbackEdges()
+	if rerouted || ids != r.shortIDs || !maps.EqualFunc(fallbacks, r.fallbacks, slices.Equal) {
+		r.shortIDs, r.fallbacks = ids, fallbacks
+		r.cfg.Switch.Forwarder().SetRoutes(topology.NewRoutes(r.topo.Graph(), ids).WithFallbacks(fallbacks))
 	}
 }
 

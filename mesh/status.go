@@ -73,6 +73,7 @@ type ConnStatus struct {
 	//   - "established": directly.
 	//   - "pending": the direct path has not worked yet.
 	//   - "relayed": the direct path has failed, and frames are sent to Via instead.
+	//   - "tcp": the direct path has failed and there is no relay, so frames use the connection itself.
 	//   - "unreachable": the direct path has failed, and there is no other.
 	State       string    `json:"state"`
 	Reason      string    `json:"reason,omitempty"` // why the direct path has failed

@@ -53,6 +53,10 @@ const (
 	stallChecks   = 5
 )
 
+// fallbackLinger is how long a connection stays in the routes as a TCP path after UDP has recovered. It
+// covers the longest hold-down at the other end.
+const fallbackLinger = 35 * time.Second
+
 // leaveTimeout is how long Leave waits for neighbours to confirm. It allows for three TCP
 // retransmissions, and keeps a frozen neighbour from delaying a shutdown.
 const leaveTimeout = 2 * time.Second

@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
 )
@@ -85,7 +86,7 @@ func (c *cluster) start(n, size int, legacy bool) {
 	name := peer.Name(0x020000000000 + n)
 	o, err := sleeve.New(sleeve.Config{Self: name, Socket: h, Uplinks: h})
 	require.NoError(c.t, err)
-	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: o.Overlays(), Port: h.port})
+	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: append(o.Overlays(), tcp.New()), Port: h.port})
 	require.NoError(c.t, err)
 	h.router, err = mesh.New(mesh.Config{
 		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)), Switch: h.sw,

@@ -43,7 +43,8 @@ var (
 //
 // With [Params.FastFailover], a [ProbedLink] takes over from a failed link only after it has answered
 // a new probe, because both links usually share the same network path. While no link works, the bundle
-// is down: the connection stays open, and the [Forwarder] routes around it.
+// is down: the connection stays open, and the [Forwarder] routes around it. Frames that
+// have no other way then take the bundle's [FallbackLink], if it has such a link.
 type Bundle struct {
 	sw     *Switch
 	remote peer.Name
@@ -51,6 +52,8 @@ type Bundle struct {
 	report func(Event)
 	best   atomic.Pointer[member] // nil: nothing to send over
 	down   atomic.Bool            // no link works, but one may recover
+
+	fallback fallback
 
 	reporting sync.Mutex     // orders the calls of report; taken before mu
 	failing   sync.WaitGroup // closes failed links; added to with mu held and not closed
@@ -89,6 +92,9 @@ func (b *Bundle) prepare(p Params, overlays map[string]Overlay, ours []string, s
 	if !slices.ContainsFunc(common, func(name string) bool { return overlays[name] != nil }) {
 		return ErrNoCommonOverlay
 	}
+	p.HasFallback = p.FastFailover && p.SendBulk != nil && slices.ContainsFunc(common, func(name string) bool {
+		return isFallback(overlays[name])
+	})
 	for i, name := range common {
 		m := &member{name: name, index: i}
 		b.members = append(b.members, m)
@@ -114,6 +120,9 @@ func (b *Bundle) prepareMember(m *member, index int, p Params, o Overlay, send f
 		}
 		return send(ControlTag, append([]byte{byte(index), tag}, payload...))
 	}
+	if sendBulk := p.SendBulk; sendBulk != nil {
+		p.SendBulk = func(tag byte, payload []byte) { sendBulk(ControlTag, append([]byte{byte(index), tag}, payload...)) }
+	}
 	p.Report = func(e Event) { b.onEvent(m, e) }
 	p.Receive = b.sw.receive
 	p.HasAlternative = func() bool { return b.hasAlternative(m) }
@@ -127,6 +136,11 @@ func (b *Bundle) prepareMember(m *member, index int, p Params, o Overlay, send f
 	if p.FastFailover {
 		m.probed, _ = link.(ProbedLink)
 	}
+	if f, ok := link.(FallbackLink); ok {
+		if m.lastResort, m.probed = true, nil; p.HasFallback && b.fallback.member == nil {
+			b.fallback.member, b.fallback.link = m, f
+		}
+	}
 	return nil
 }
 
@@ -139,6 +153,7 @@ func (b *Bundle) Confirm() {
 		return
 	}
 	b.sw.forwarder.links.set(b.remote, b)
+	b.armFallback()
 	b.mu.Unlock()
 	b.sw.run.Expect(func(err error) { b.sw.log.Warn("switch is not running", "err", err) })
 	b.sw.forwarder.linksChanged()
@@ -177,14 +192,14 @@ func (b *Bundle) live(index int) Link {
 // pick returns the member for frames from src to dst: the best one or, if that is a datapath that cannot carry them, the next
 // one after it that can, on hold or not; nil if there is none.
 func (b *Bundle) pick(src, dst peer.Name) *member {
-	best := b.best.Load()
+	best := b.carrier()
 	if best == nil || best.carries(src, dst) {
 		return best
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, m := range b.members[best.index+1:] {
-		if m.link != nil && !m.failed && m.carries(src, dst) {
+		if m.link != nil && !m.failed && !m.lastResort && m.carries(src, dst) {
 			return m
 		}
 	}
@@ -205,7 +220,7 @@ func (b *Bundle) setsUpDatapath() bool {
 // by a datapath. A captured frame for a single peer was passed to the port because the datapath could not carry it then: it
 // has not sent it, even if it can now.
 func (b *Bundle) send(frames []Frame, captured bool) bool {
-	m := b.best.Load()
+	m := b.carrier()
 	if m == nil {
 		return false
 	}
@@ -231,19 +246,23 @@ func (b *Bundle) onEvent(m *member, e Event) {
 	b.reporting.Lock()
 	defer b.reporting.Unlock()
 	before, wasDown := b.best.Load(), b.down.Load()
+	fellBack, wasSuspect := b.fallback.inUse.Load(), b.fallback.suspect.Load()
 	first, ended, doubted := b.note(m, e)
-	best, down := b.best.Load(), b.down.Load()
+	best, down, fallsBack := b.best.Load(), b.down.Load(), b.fallback.inUse.Load()
 	for _, link := range doubted {
 		link.Probe()
 	}
-	if best != before || down != wasDown {
+	if fallsBack && !fellBack {
+		b.sw.forwarder.verifyRelays()
+	}
+	if best != before || down != wasDown || fallsBack != fellBack || wasSuspect {
 		b.sw.forwarder.linksChanged()
 	}
 	switch {
 	case ended:
 		b.report(Event{Kind: Failed, Err: fmt.Errorf("no working overlay to %s: %w", b.remote, b.reasons(nil))})
-	case down && !wasDown:
-		b.report(Event{Kind: Down, Err: b.reasons(func(m *member) bool { return m.link != nil })})
+	case down && (!wasDown || fallsBack != fellBack):
+		b.report(Event{Kind: Down, Err: b.whyDown(), Fallback: fallsBack})
 	case down:
 	case wasDown, m == best && m.probed != nil && e.Kind == Healthy:
 		b.report(Event{Kind: Up})
@@ -268,7 +287,8 @@ func (b *Bundle) note(m *member, e Event) (first, ended bool, doubted []ProbedLi
 	switch e.Kind {
 	case Established:
 		m.established = true
-		first, b.established = !b.established, true
+		first = !b.established && !m.lastResort
+		b.established = b.established || first
 	case OnHold:
 		m.onHold, m.reason = true, cmp.Or(e.Err, errOnHold)
 	case Healthy:
@@ -287,7 +307,7 @@ func (b *Bundle) note(m *member, e Event) (first, ended bool, doubted []ProbedLi
 	}
 	best, down := choose(b.members, current)
 	b.best.Store(best)
-	b.down.Store(down)
+	b.down.Store(b.fallback.note(m, e, best, down))
 	b.failed = best == nil
 	return first, b.failed, doubted
 }
@@ -319,7 +339,7 @@ func (b *Bundle) reasons(filter func(*member) bool) (all error) {
 }
 
 // Status returns the state of the link in use, or the zero value if there is none. While the bundle is
-// down, the link is reported as not established.
+// down, the link is reported as not established, even if the [FallbackLink] has taken its place.
 func (b *Bundle) Status() LinkStatus {
 	m := b.best.Load()
 	if m == nil {
@@ -351,6 +371,7 @@ func (b *Bundle) Statuses() []LinkStatus {
 func (b *Bundle) Close() {
 	b.mu.Lock()
 	b.closed = true
+	b.fallback.stop()
 	members := b.members
 	b.mu.Unlock()
 	b.sw.forwarder.links.drop(b.remote, b)

@@ -15,6 +15,8 @@ type member struct {
 	datapath  DatapathLink  // nil if it is not one
 	probed    ProbedLink    // nil if it is not one, or the peer does not support fast failover
 
+	lastResort bool // it is a FallbackLink, which choose ignores
+
 	established bool
 	onHold      bool
 	unproven    bool // a better link has failed, and this link has not answered a probe since
@@ -23,7 +25,7 @@ type member struct {
 }
 
 // eligible reports whether nothing speaks against the link. It may not be established yet.
-func (m *member) eligible() bool { return !m.failed && !m.onHold && !m.unproven }
+func (m *member) eligible() bool { return !m.failed && !m.onHold && !m.unproven && !m.lastResort }
 
 // works reports whether the link is known to carry frames.
 func (m *member) works() bool { return m.established && m.eligible() }

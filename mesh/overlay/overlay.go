@@ -45,10 +45,16 @@ type Params struct {
 	// FastFailover is true if both peers support fast failover. A link may then probe its path many
 	// times a second, and should implement [ProbedLink].
 	FastFailover bool
+	// HasFallback is true if the connection has a [FallbackLink], and so may last although this link has
+	// never worked. The link should then keep trying instead of reporting Failed.
+	HasFallback bool
 
 	// SendControl queues a control message to the link at the other end, over the mesh connection. Messages arrive in order,
 	// or the connection ends.
 	SendControl func(tag byte, payload []byte) error
+	// SendBulk is like SendControl, but the message waits until all other messages of the connection have
+	// been sent, and is dropped if too many are waiting. It is nil if the connection cannot do that.
+	SendBulk func(tag byte, payload []byte)
 	// Report reports a change in the state of a confirmed link. It may be called from any
 	// goroutine, but not from within a method of the Link, nor while holding a lock that those
 	// methods take.
@@ -65,7 +71,9 @@ type Params struct {
 // Event is a change of the state of a link.
 type Event struct {
 	Kind EventKind
-	Err  error // why, for Failed and OnHold
+	Err  error // why, for Failed, OnHold and Down
+	// Fallback is true for Down if the bundle's [FallbackLink] works. Down is repeated when that changes.
+	Fallback bool
 }
 
 // EventKind is the new state of a link.
@@ -155,6 +163,8 @@ type LinkStatus struct {
 	RTT         time.Duration  `json:"rtt,omitzero"`     // of the last probe, in nanoseconds; zero if not known
 	Sent        Counter        `json:"sent"`
 	Received    Counter        `json:"received"`
+	// Fallback is true for a [FallbackLink].
+	Fallback bool `json:"fallback,omitempty"`
 	// Lost is how many datagrams of the remote peer have not arrived. Overlays other than sleeve2 do not count them.
 	Lost uint64 `json:"lost,omitempty"`
 	// Offloads has, for each offload that the overlay supports, "in use" or the reason why it is not.
@@ -253,6 +263,7 @@ type Routes interface {
 type MeasuredRoutes interface {
 	Routes
 	// Distance returns the number of links on a shortest path between two peers; ok is false if there
-	// is no path. It is called for every relayed frame, so results should be cached by from.
+	// is no path. A [FallbackLink] counts as more links than any path without such a link has. Distance
+	// is called for every relayed frame, so results should be cached by from.
 	Distance(from, to peer.Name) (links int, ok bool)
 }

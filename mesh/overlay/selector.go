@@ -26,6 +26,7 @@ type selector struct {
 	routes   Routes
 	measured MeasuredRoutes     // nil if the routes have no distances, which rules out repair
 	links    map[peer.Name]bool // whether the link to each connected neighbour works
+	tcp      tcpPaths
 
 	alternates cowmap.Map[peer.Name, peer.Name] // by destination; zero if there is none
 	ownFlood   func() []peer.Name
@@ -38,12 +39,36 @@ func newSelector(self peer.Name, routes Routes, links map[peer.Name]bool) *selec
 	return s
 }
 
+// tcpPaths is what the selector needs to choose a [FallbackLink]. The maps are usually empty.
+type tcpPaths struct {
+	works   map[peer.Name]bool // neighbours whose link is down, but whose fallback link works
+	suspect map[peer.Name]bool // neighbours whose link is late in answering a probe
+}
+
+// withTCP sets the state of the fallback links in a new selector, and returns the selector.
+func (s *selector) withTCP(tcp tcpPaths) *selector {
+	s.tcp = tcp
+	return s
+}
+
 // nextHop returns the neighbour to which to send a unicast frame that entered the overlay at src.
+//
+// The last choice among working paths is TCP. The routes use it only where nothing else leads. Until they
+// do, the source sends over TCP if its way around the failed link is down or suspect as well.
+func (s *selector) nextHop(src, dst peer.Name) (hop peer.Name, ok bool) {
+	hop, ok = s.routedHop(src, dst)
+	if s.tcp.works[dst] && src == s.self && (!s.links[hop] || s.tcp.suspect[hop]) {
+		return dst, true
+	}
+	return hop, ok
+}
+
+// routedHop returns the next hop according to the routes, or an alternate if its link is down.
 //
 // If no working path is known, a link to dst that is down is the last resort. Sending over it costs
 // nothing, restores traffic the moment the path heals, and keeps a kernel tunnel in use while only
 // the daemon at its other end is unresponsive.
-func (s *selector) nextHop(src, dst peer.Name) (hop peer.Name, ok bool) {
+func (s *selector) routedHop(src, dst peer.Name) (hop peer.Name, ok bool) {
 	hop, ok = s.routes.NextHop(dst)
 	switch {
 	case !ok:
@@ -126,17 +151,24 @@ func (f *Forwarder) relay(src, dst peer.Name) Decision {
 func (f *Forwarder) Reachable(name peer.Name) bool {
 	s := f.view.Load().paths
 	hop, ok := s.nextHop(f.self, name)
-	return name == f.self || ok && !s.isDown(hop)
+	return name == f.self || ok && (!s.isDown(hop) || s.tcp.works[hop])
 }
 
 // linksChanged gives the selector the current state of the links, and notifies the watchers.
 func (f *Forwarder) linksChanged() {
 	f.snooper.mu.Lock() // serializes all writers of the view
 	links := map[peer.Name]bool{}
+	tcp := tcpPaths{map[peer.Name]bool{}, map[peer.Name]bool{}}
 	for name, b := range f.links.All() {
 		links[name] = !b.down.Load()
+		if b.fallback.inUse.Load() {
+			tcp.works[name] = true
+		}
+		if b.fallback.suspect.Load() {
+			tcp.suspect[name] = true
+		}
 	}
-	f.view.Store(f.view.Load().withLinks(links))
+	f.view.Store(f.view.Load().withLinks(links, tcp))
 	f.snooper.mu.Unlock()
 	f.watchers.tell(Change{})
 }

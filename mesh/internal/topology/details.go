@@ -10,9 +10,10 @@ import (
 
 // Limits of a Profile.
 const (
-	MaxMeta     = 512 // bytes
-	MaxAddrs    = 8
-	MaxSuspects = 256
+	MaxMeta      = 512 // bytes
+	MaxAddrs     = 8
+	MaxSuspects  = 256
+	MaxFallbacks = 1024
 
 	MinTimeout = 100 * time.Millisecond
 	MaxTimeout = time.Hour
@@ -27,6 +28,8 @@ type Profile struct {
 	Meta     string
 	Addrs    []netip.AddrPort
 	Suspects []Stamp // neighbours that have stopped responding, with their versions at that time
+	// Fallbacks are the neighbours to which frames pass only over the TCP connection.
+	Fallbacks []peer.Name
 }
 
 // Details is an encoded Profile. It is empty for peers that do not support membership. Every peer
@@ -34,8 +37,9 @@ type Profile struct {
 type Details string
 
 const (
-	detailsLeft     = 1 << 0
-	detailsSuspects = 1 << 1
+	detailsLeft      = 1 << 0
+	detailsSuspects  = 1 << 1
+	detailsFallbacks = 1 << 2
 )
 
 // Encode returns the profile in the format of section 14.3 of docs/protocol/weavenet-mesh.md.
@@ -58,6 +62,13 @@ func (p Profile) Encode() Details {
 		b = binary.BigEndian.AppendUint64(s.Name.AppendBytes(b), uint64(s.UID))
 		b = binary.BigEndian.AppendUint64(b, s.Version)
 	}
+	if len(p.Fallbacks) > 0 {
+		b[0] |= detailsFallbacks
+		b = binary.BigEndian.AppendUint16(b, uint16(len(p.Fallbacks)))
+	}
+	for _, name := range p.Fallbacks {
+		b = name.AppendBytes(b)
+	}
 	return Details(b)
 }
 
@@ -66,6 +77,8 @@ func (d Details) Left() bool { return d != "" && d[0]&detailsLeft != 0 }
 
 // HasSuspects reports whether the profile lists any suspects.
 func (d Details) HasSuspects() bool { return d != "" && d[0]&detailsSuspects != 0 }
+
+func (d Details) hasFallbacks() bool { return d != "" && d[0]&detailsFallbacks != 0 }
 
 // Profile decodes valid details. It returns the zero Profile if d is empty.
 func (d Details) Profile() (p Profile) {
@@ -98,17 +111,25 @@ func (d Details) decode(p *Profile) bool {
 			p.Addrs = append(p.Addrs, netip.AddrPortFrom(ip, uint16(port)))
 		}
 	}
-	if flags&detailsSuspects == 0 {
-		return !r.bad
+	var suspects, fallbacks uint64
+	if flags&detailsSuspects != 0 {
+		suspects = r.uint(2)
 	}
-	suspects := r.uint(2)
 	for range min(suspects, MaxSuspects) {
 		s := Stamp{Name: peer.Name(r.uint(peer.NameSize)), UID: peer.UID(r.uint(8)), Version: r.uint(8)}
 		if p != nil {
 			p.Suspects = append(p.Suspects, s)
 		}
 	}
-	return !r.bad && suspects <= MaxSuspects
+	if flags&detailsFallbacks != 0 {
+		fallbacks = r.uint(2)
+	}
+	for range min(fallbacks, MaxFallbacks) {
+		if name := peer.Name(r.uint(peer.NameSize)); p != nil {
+			p.Fallbacks = append(p.Fallbacks, name)
+		}
+	}
+	return !r.bad && suspects <= MaxSuspects && fallbacks <= MaxFallbacks
 }
 
 // fieldReader reads fields from the front of a string. At the end it sets bad and returns zeros.

@@ -100,6 +100,11 @@ func (s *Side) join(other *Side, connUID uint64, key *[32]byte) {
 			return fmt.Errorf("overlaytest: connection closed")
 		}
 	}
+	s.Params.SendBulk = func(tag byte, payload []byte) {
+		if len(other.inbox) < cap(other.inbox)/2 { // the rest is for control messages
+			_ = s.Params.SendControl(tag, payload)
+		}
+	}
 	s.Params.Report = func(e overlay.Event) {
 		s.check(fmt.Sprintf("Report of kind %d", e.Kind), true)
 		select {

@@ -33,6 +33,7 @@ var (
 type machine struct {
 	overhead int  // from an inner IP packet to the UDP payload, with one frame
 	fast     bool // both peers support fast failover
+	patient  bool // the connection has a fallback link, so this link never gives up
 	state    link.State
 	err      error     // why the link is on hold or has failed
 	greeted  bool      // the remote's hello was received
@@ -97,7 +98,7 @@ const (
 // newMachine returns the state machine of a link whose datagrams have the given source address.
 func newMachine(p overlay.Params, source netip.Addr, overhead int) machine {
 	m := machine{
-		overhead: overhead, fast: p.FastFailover, path: newPath(p.FastFailover),
+		overhead: overhead, fast: p.FastFailover, patient: p.HasFallback, path: newPath(p.FastFailover),
 		replies: ratelimit.Limiter{Interval: link.AnswerInterval, Burst: link.AnswerBurst},
 	}
 	if m.live.Timers = slowTimers; m.fast {
@@ -146,6 +147,9 @@ func (m *machine) receiveHello(now time.Time) {
 func (m *machine) tick(now time.Time) {
 	if !m.state.Active() {
 		return
+	}
+	if m.patient && now.Sub(m.confirmed) >= failAfter {
+		m.confirmed = now
 	}
 	if m.state == link.Probing && now.Sub(m.confirmed) >= failAfter {
 		m.state.Apply(link.TimedOut)
