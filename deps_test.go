@@ -37,7 +37,7 @@ odp/...                  | odp odp/...                                    | gith
 mesh/gossip              | mesh/peer mesh/gossip/internal/replica internal/lifecycle | -                                   | a contract: its users must not depend on an engine
 mesh/gossip/internal/replica | mesh/peer                                  | -                                   | pure: no I/O and no clock
 mesh/gossip/gossiptest   | mesh/gossip mesh/peer                          | -                                   | the contract's fake
-mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle internal/ratelimit | -                                   | a contract: its users must not depend on an engine
+mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle internal/ratelimit internal/neighbour | -                                   | a contract: its users must not depend on an engine
 mesh/overlay/tcp         | mesh/overlay mesh/peer                         | -                                   | an overlay: the mesh knows only the contract
 mesh/overlay/overlaytest | mesh/overlay mesh/peer                         | github.com/stretchr/testify         | the contract's fakes and its suite of tests
 
@@ -107,6 +107,7 @@ internal/gobwire         | -                                              | -   
 internal/cowmap          | -                                              | -                                   | one copy-on-write map for all packages
 internal/mmsg            | -                                              | golang.org/x/sys                    | one wrapper of recvmmsg and sendmmsg for all packages
 internal/liveness        | -                                              | -                                   | one failure detector for all link protocols, without a clock
+internal/neighbour       | mesh/peer                                      | -                                   | one table of ARP and neighbour discovery for all forwarders, without a clock
 internal/pathmtu         | -                                              | -                                   | one search for all link protocols, without a clock
 internal/ratelimit       | -                                              | -                                   | one token bucket for state machines without a clock
 internal/portlimit       | -                                              | github.com/mdlayher/netlink golang.org/x/sys | port security for a Linux bridge, whoever created it

@@ -66,6 +66,8 @@ type Forwarder struct {
 	snooper  snooper
 	mobility mobility
 	limits   learnLimits
+
+	neighbours neighbours
 }
 
 // NewForwarder returns a Forwarder for the peer self, with no routes and an empty FDB.
@@ -219,6 +221,7 @@ func (f *Forwarder) Station(m MAC) (at peer.Name, known bool) { return f.macs.lo
 // Expire removes the FDB entries that have been idle for longer than [MACAge].
 func (f *Forwarder) Expire(now time.Time) {
 	f.limits.expire(now)
+	f.neighbours.expire(now)
 	f.macs.removeIf(func(st *station) bool { return st.silence(now) > MACAge })
 }
 
@@ -226,6 +229,7 @@ func (f *Forwarder) Expire(now time.Time) {
 // multicast groups until it announces its memberships again.
 func (f *Forwarder) ForgetPeer(name peer.Name) {
 	f.forget(name)
+	f.neighbours.forget(name)
 	f.macs.removeIf(func(st *station) bool { return st.peer == name })
 }
 

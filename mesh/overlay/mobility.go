@@ -247,7 +247,8 @@ func (s *Switch) replay(now time.Time, frames []deferredFrame) {
 	for _, d := range frames {
 		s.forwarder.moveHere(now, d.src)
 		if d.data != nil {
-			s.apply(&b, s.forwarder.CapturedFrame(now, d.data), &Frame{Data: d.data})
+			decision := s.forwarder.CapturedFrame(now, d.data)
+			s.apply(&b, s.forwarder.Resolve(now, s.self, d.data, decision), &Frame{Data: d.data})
 		}
 	}
 	s.flush(&b, false) // a kernel datapath has not sent these frames

@@ -247,7 +247,7 @@ func (s *Switch) readPort(read func([]Frame) (int, error)) error {
 				s.requests.add(now, f.Data)
 			}
 			if d := s.forwarder.CapturedFrame(now, f.Data); d.Drop != DropForeign || !s.forwarder.Defer(now, *f) {
-				s.apply(b, d, f)
+				s.apply(b, s.forwarder.Resolve(now, s.self, f.Data, d), f)
 			}
 		}
 		s.flush(b, true)
@@ -260,7 +260,8 @@ func (s *Switch) receive(frames []Frame) {
 	now := time.Now()
 	for i := range frames {
 		f := &frames[i]
-		s.apply(b, s.forwarder.ReceivedFrame(now, f.Src, f.Dst, f.Data), f)
+		d := s.forwarder.ReceivedFrame(now, f.Src, f.Dst, f.Data)
+		s.apply(b, s.forwarder.Resolve(now, f.Src, f.Data, d), f)
 	}
 	s.flush(b, false)
 	s.scratch.Put(b)

@@ -163,7 +163,7 @@ func TestChangesByOtherPrograms(t *testing.T) {
 		r.Mesh()
 		r.Miss("a", testbed.All, testbed.Here1)
 		r.Settle()
-		k := translate.FlowKey{Kind: translate.KindFromPort, Port: r.Number("a"), MAC: testbed.All}
+		k := translate.FlowKey{Kind: translate.KindFromPort, Port: r.Number("a"), MAC: testbed.All, Proto: rig.Proto}
 		before := r.consistent()
 		require.NoError(t, r.Conn.ModifyFlow(t.Context(), r.Index(), odp.Flow{UFID: k.UFID(), Match: k.Match()}))
 		foreign := odp.Flow{UFID: "0123456789abcdef", Match: odp.Match{odp.Exact(odp.InPort(8))}}

@@ -13,7 +13,7 @@ import (
 )
 
 // slowPathRate bounds the frames that user space forwards in a second because they have no lasting flow: those to unknown
-// stations, reports of memberships, and those of an origin that has used up its flows. More are dropped.
+// stations, ARP, reports of memberships, and those of an origin that has used up its flows. More are dropped.
 const slowPathRate = 16384
 
 // handle handles a batch of upcalls. A change that happens meanwhile may make a result outdated, so it translates again after
@@ -124,6 +124,8 @@ func (h *handler) forward(up *odp.Upcall, f *translate.FrameKey, k translate.Flo
 		}
 	case k.Kind == translate.KindRelay && r.SlowPath:
 		actions = h.returned(f, up.Packet)
+	case ok:
+		decision, actions = t.Resolve(k, up.Packet, decision, actions, now)
 	}
 	if len(actions) > 0 && (r.Transient || r.SlowPath) && !h.slowPath.Allow(f.Origin(), now) {
 		h.count.limited.Add(1)

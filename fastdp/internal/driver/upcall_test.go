@@ -31,7 +31,7 @@ func TestMiss(t *testing.T) {
 		a, b := r.Number("a"), r.Number("b")
 		require.Equal(t, []translate.Action{{Kind: translate.Recirc, Port: translate.StageLocal}}, flows[translate.FlowKey{Kind: translate.KindSource, Port: a, MAC: testbed.Here1}])
 		want := []translate.Action{rig.ToPort(b), r.ToTunnel(translate.NewVNI(testbed.ID(testbed.Self), testbed.ID(testbed.NameB)))}
-		require.True(t, translate.SameActions(want, flows[translate.FlowKey{Kind: translate.KindFromPort, Port: a, MAC: testbed.All}]), "%+v", flows)
+		require.True(t, translate.SameActions(want, flows[translate.FlowKey{Kind: translate.KindFromPort, Port: a, MAC: testbed.All, Proto: rig.Proto}]), "%+v", flows)
 		got := r.Executed(&seen)
 		require.Len(t, got, 1)
 		require.True(t, translate.SameActions(want, got[0]))
@@ -253,7 +253,7 @@ func TestHold(t *testing.T) {
 		r.Settle()
 		after := r.consistent()
 		require.NotContains(t, after, translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB})
-		require.Equal(t, []translate.Action{rig.ToPort(r.Number("b"))}, after[translate.FlowKey{Kind: translate.KindFromPort, Port: r.Number("a"), MAC: testbed.All}])
+		require.Equal(t, []translate.Action{rig.ToPort(r.Number("b"))}, after[translate.FlowKey{Kind: translate.KindFromPort, Port: r.Number("a"), MAC: testbed.All, Proto: rig.Proto}])
 	})
 }
 
@@ -353,7 +353,7 @@ func TestPeerEnds(t *testing.T) {
 		r.Settle()
 		after := r.consistent()
 		require.Equal(t, []translate.Action{r.ToTunnel(before[toD][0].VNI)}, after[toD], "only the connection has ended")
-		all := translate.FlowKey{Kind: translate.KindFromPort, Port: r.Number("a"), MAC: testbed.All}
+		all := translate.FlowKey{Kind: translate.KindFromPort, Port: r.Number("a"), MAC: testbed.All, Proto: rig.Proto}
 		require.Len(t, after[all], len(before[all])-1)
 	})
 }

@@ -232,6 +232,9 @@ func (r *Rig) MissFromB(v translate.VNI, dst, src overlay.MAC) {
 	synctest.Wait()
 }
 
+// Proto is the protocol of a Frame, which flows for broadcasts match.
+var Proto = translate.Proto{Set: true, Type: 0x88b5}
+
 // Frame returns a short frame.
 func Frame(dst, src overlay.MAC) []byte {
 	b := append(append([]byte(nil), dst[:]...), src[:]...)

@@ -17,7 +17,7 @@ type FrameKey struct {
 	VNI      VNI
 	Outer    Outer
 	VLANs    VLANs
-	Proto    Proto // of frames to an IP multicast group
+	Proto    Proto // of broadcasts and of frames to an IP multicast group
 }
 
 // ParseFrame reads the key of an upcall; ok is false if it lacks a field that every frame has, or has a malformed one.
@@ -36,7 +36,7 @@ func ParseFrame(d odp.KeyData) (f FrameKey, ok bool) {
 	stage, _ := d.RecircID()
 	f.Stage = odp.RecircID(stage)
 	f.VLANs, d = parseTags(d)
-	if isIPGroup(f.Dst) {
+	if hasProto(f.Dst) {
 		f.Proto = parseProto(d)
 	}
 	return f, true

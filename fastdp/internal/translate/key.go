@@ -65,7 +65,7 @@ func (k Kind) MatchesPort() bool { return k != KindToPeer && k != KindDeliver }
 // matchesTunnel reports whether flows match VNI and outer addresses.
 func (k Kind) matchesTunnel() bool { return k == KindTunnelSource || k == KindFlood || k == KindRelay }
 
-// matchesProto reports whether flows to IP groups match the protocol.
+// matchesProto reports whether flows for broadcasts and IP groups match the protocol.
 func (k Kind) matchesProto() bool { return k == KindFromPort || k == KindFlood }
 
 // FlowKey says what a flow matches. It is comparable. Fields that the kind does not match are zero.
@@ -118,10 +118,10 @@ func (k FlowKey) Overlaps(other FlowKey) bool {
 	return other.Kind == kind && other.VLANs == k.VLANs
 }
 
-// needsSlowPath reports whether user space has to handle each frame to a group: the frames report memberships, or the kernel
-// cannot match their protocol, as with IEEE 802.2 frames to IP groups.
+// needsSlowPath reports whether user space has to handle each frame to a group: the frames report memberships or resolve
+// addresses, or the kernel cannot match their protocol, as with IEEE 802.2 frames to IP groups.
 func (k FlowKey) needsSlowPath() bool {
-	return k.Proto.IsMembership() || isIPGroup(k.MAC) && !k.Proto.Set
+	return k.Proto.IsMembership() || k.IsResolution() || hasProto(k.MAC) && !k.Proto.Set
 }
 
 // Origin returns where the frames of a flow enter the datapath; has is false for flows that frames of any origin share.

@@ -58,7 +58,7 @@ func ParseFlow(m odp.Match, id odp.UFID) (k FlowKey, ok bool) {
 		k.MAC = overlay.MAC(eth.Src)
 	}
 	k.VLANs, m = parseVLANs(m)
-	if isIPGroup(k.MAC) {
+	if hasProto(k.MAC) {
 		k.Proto = protoOf(m)
 	}
 	for k.Kind = KindSource; k.Kind < numKinds; k.Kind++ { // the UFID tells which kind it is

@@ -46,7 +46,7 @@ func TestFrameKeys(t *testing.T) {
 	want := map[string]FrameKey{
 		"upcall_miss_heartbeat": {Port: 2, Tunneled: true, VNI: 0x79413a, Outer: ends},
 		"upcall_miss_arp": {Port: 2, Tunneled: true, VNI: 0x79413a, Outer: ends, Src: mac("d2:82:42:13:fd:98"),
-			Dst: mac("ff:ff:ff:ff:ff:ff")},
+			Dst: mac("ff:ff:ff:ff:ff:ff"), Proto: Proto{Set: true, Type: odp.TypeARP}},
 		"upcall_miss_vlan": {Port: 2, Tunneled: true, VNI: 0x79413a, Outer: ends, Src: mac("d2:82:42:13:fd:98"),
 			Dst: mac("62:07:dc:05:05:68"), VLANs: VLANs{First: odp.TypeVLAN}},
 	}

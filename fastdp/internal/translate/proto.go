@@ -5,7 +5,7 @@ import (
 	"github.com/overweave/overweave/odp"
 )
 
-// Proto is the protocol of frames to an IP group, as far as it shows whether they report memberships.
+// Proto is the protocol of broadcasts and of frames to an IP group, as far as it shows whether user space needs them.
 type Proto struct {
 	Set  bool // the frame has an EtherType that the kernel can match
 	Type odp.EtherType
@@ -32,6 +32,16 @@ func (p Proto) IsMembership() bool {
 	}
 	return false
 }
+
+// IsResolution reports whether the frames of a flow are broadcast ARP or multicast neighbour advertisements, which
+// [overlay.Forwarder.Resolve] needs to see.
+func (k FlowKey) IsResolution() bool {
+	const neighbourAdvertisement = 136
+	return k.VLANs == VLANs{} && (k.Proto.Type == odp.TypeARP || k.Proto.ICMP == neighbourAdvertisement)
+}
+
+// hasProto reports whether flows to a MAC address match the protocol.
+func hasProto(m overlay.MAC) bool { return isIPGroup(m) || m == overlay.MAC(odp.Broadcast()) }
 
 // isIPGroup reports whether a MAC address is that of an IPv4 or IPv6 multicast group.
 func isIPGroup(m overlay.MAC) bool {

@@ -153,6 +153,9 @@ func TestTranslate(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			table := newTable(t, true)
+			if c.frame.Dst == testbed.All {
+				c.frame.Proto = Proto{Set: true, Type: odp.TypeIPv4}
+			}
 			k, ok := table.Classify(&c.frame)
 			require.True(t, ok)
 			require.Equal(t, c.shape, k.Kind)
@@ -232,7 +235,7 @@ func TestParseFlow(t *testing.T) {
 			}
 		}
 		f.VLANs = []VLANs{{}, {First: odp.TypeVLAN}, {First: odp.TypeQinQ, Second: odp.TypeVLAN}}[pick(3)]
-		if isIPGroup(f.Dst) {
+		if hasProto(f.Dst) {
 			f.Proto = []Proto{{}, {Set: true, Type: odp.TypeARP}, {Set: true, Type: odp.TypeIPv4, IP: 17}, {Set: true, Type: odp.TypeIPv4, IP: 6},
 				{Set: true, Type: odp.TypeIPv6, IP: 17}, {Set: true, Type: odp.TypeIPv6, IP: odp.ProtoICMPv6, ICMP: 135}}[pick(6)]
 		}

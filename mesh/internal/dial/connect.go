@@ -7,8 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"time"
-
-	"github.com/overweave/overweave/mesh/internal/reason"
 )
 
 const (
@@ -35,7 +33,8 @@ type Dialer struct {
 	Resolved func(key string, addrs []netip.Addr) []netip.Addr
 }
 
-// Dial resolves a target and connects to the first of its addresses that responds.
+// Dial resolves a target and connects to the first of its addresses that responds. Attempts overlap
+// as in RFC 8305 (Happy Eyeballs).
 func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
 	addrs := []netip.Addr{t.endpoint.addr}
 	if !t.endpoint.addr.IsValid() {
@@ -45,20 +44,14 @@ func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
 		}
 		addrs = d.Resolved(t.Key, found)
 	}
-	var errs []error
-	for _, a := range addrs {
-		attempt, cancel := context.WithTimeout(ctx, ConnectTimeout)
-		c, err := d.connect(attempt, netip.AddrPortFrom(a.Unmap(), cmp.Or(t.endpoint.port, d.Port)), t.eager)
-		cancel()
-		if err == nil {
-			return c, nil
-		}
-		errs = append(errs, err)
-	}
-	if len(errs) == 0 {
+	if len(addrs) == 0 {
 		return nil, fmt.Errorf("no addresses for %s", t.endpoint.host)
 	}
-	return nil, reason.Join(errs)
+	return race(ctx, addrs, func(ctx context.Context, a netip.Addr) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+		defer cancel()
+		return d.connect(ctx, netip.AddrPortFrom(a.Unmap(), cmp.Or(t.endpoint.port, d.Port)), t.eager)
+	})
 }
 
 func (d *Dialer) connect(ctx context.Context, to netip.AddrPort, eager bool) (net.Conn, error) {
@@ -78,11 +71,10 @@ func (d *Dialer) resolve(ctx context.Context, host string) ([]netip.Addr, error)
 	ctx, cancel := context.WithTimeout(ctx, ResolveTimeout)
 	defer cancel()
 	addrs, err := d.Network.Resolve(ctx, host)
-	addrs = addrs[:min(len(addrs), maxAddresses)]
 	for i, a := range addrs {
 		addrs[i] = a.Unmap() // the resolver maps IPv4 addresses from /etc/hosts to IPv6
 	}
-	return addrs, err
+	return interleave(addrs)[:min(len(addrs), maxAddresses)], err
 }
 
 // CheckTarget returns an error unless text is a valid "host" or "host:port".

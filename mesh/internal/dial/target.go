@@ -60,7 +60,9 @@ func parseTarget(text string) (endpoint, error) {
 		return endpoint{text: text, host: text, addr: a.Unmap()}, nil
 	}
 	host, port := text, ""
-	if strings.ContainsAny(text, ":[") {
+	if a, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil && a.Is6() && text[0] == '[' && text[len(text)-1] == ']' {
+		host = text[1 : len(text)-1]
+	} else if strings.ContainsAny(text, ":[") {
 		var err error
 		if host, port, err = net.SplitHostPort(text); err != nil {
 			return endpoint{}, bad

@@ -1,0 +1,99 @@
+package overlay
+
+import (
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overweave/overweave/internal/neighbour"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// neighbours holds the IP addresses that stations have claimed.
+type neighbours struct {
+	observe atomic.Pointer[func(Claim)]
+
+	mu    sync.Mutex
+	table neighbour.Table
+}
+
+// A Claim reports that a MAC address has used an IP address in ARP or IPv6 neighbour discovery.
+type Claim struct {
+	Addr netip.Addr
+	// MAC is the source address of the frame, and Peer is where the frame entered the overlay.
+	MAC  MAC
+	Peer peer.Name
+	// PreviousMAC and PreviousPeer describe the claim that this claim has replaced. They are zero if
+	// the address is new or has not moved. A move need not be a fault: floating addresses move, and
+	// the addresses of stopped containers are reused.
+	PreviousMAC  MAC
+	PreviousPeer peer.Name
+}
+
+// ObserveClaims calls observe when an IP address is first claimed, when it moves, and at most once a
+// minute while the same claim is repeated, until stop is called. It replaces any previous observer.
+// observe is called concurrently and must not block.
+//
+// The forwarder sees all claims that are flooded, such as gratuitous ARP. It does not see unicast
+// frames that the local bridge or a kernel datapath forwards.
+func (f *Forwarder) ObserveClaims(observe func(Claim)) (stop func()) {
+	f.neighbours.observe.Store(&observe)
+	return func() { f.neighbours.observe.CompareAndSwap(&observe, nil) }
+}
+
+// Resolve learns IP addresses from ARP and neighbour discovery, and keeps ARP requests for known
+// addresses from being flooded. d is the decision for a frame that entered the overlay at the peer
+// src. For most frames, Resolve returns d unchanged.
+//
+// If frame is a local ARP request for an address at another peer, Resolve overwrites the frame's
+// destination with the MAC address of the target, and returns a decision with a Hop. If the target is
+// on this host, it returns [DropLocal]. The target always replies itself. If it does not, the
+// sender's retransmission is flooded. Gratuitous ARP and duplicate address detection are always
+// flooded. Neighbour solicitations need no such help, because MLD snooping already sends them only
+// to the members of the solicited-node group.
+//
+// A [Switch] calls Resolve for every frame. A kernel datapath calls it for broadcast ARP, for
+// multicast neighbour advertisements, and for any other frame that reaches user space.
+func (f *Forwarder) Resolve(now time.Time, src peer.Name, frame []byte, d Decision) Decision {
+	m, ok := neighbour.Parse(frame)
+	local := src == f.self
+	if !ok || !local && !d.Local || d.Drop == DropForeign || d.Drop == DropOwn || d.Drop == DropSourceLimit {
+		return d
+	}
+	n := &f.neighbours
+	n.mu.Lock()
+	r := n.table.Handle(now, m, src, local)
+	n.mu.Unlock()
+	if observe := n.observe.Load(); r.Report && observe != nil {
+		(*observe)(Claim{Addr: m.Claim, MAC: m.Source, Peer: src, PreviousMAC: r.Previous.MAC, PreviousPeer: r.Previous.Peer})
+	}
+	if r.To == (neighbour.Binding{}) {
+		return d
+	}
+	at, known := f.macs.lookup(r.To.MAC) // the FDB follows a MAC address that moves, but expires sooner
+	if !known {
+		at = r.To.Peer
+	}
+	if at == f.self {
+		return Decision{Drop: DropLocal}
+	}
+	directed := f.relay(f.self, at)
+	if directed.Hop == 0 {
+		return d
+	}
+	copy(frame, r.To.MAC[:])
+	return directed
+}
+
+func (n *neighbours) expire(now time.Time) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.table.Expire(now)
+}
+
+func (n *neighbours) forget(name peer.Name) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.table.ForgetPeer(name)
+}
