@@ -126,7 +126,7 @@ examples/...             | all                                            | all 
 `
 
 // programs may import mesh, and so may station, which composes one. No other library may, since components meet it at the contracts.
-var programs = []string{"mesh", "mesh/meshtest", "mesh/overlay/tcp", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/bench", "examples/..."}
+var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/bench", "examples/..."}
 
 // features are the optional parts of the daemon. Only the packages in assemblers may import them, so that the daemon's core and its parts
 // do not depend on a feature, and no feature depends on another.

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port/netstack"
@@ -152,7 +153,7 @@ func (n *Node) storePath() string { return filepath.Join(n.cfg.Dir, "ipam.db") }
 func (n *Node) compose(s *sockets, found bool) (err error) {
 	c := &n.cfg
 	n.sw, err = overlay.NewSwitch(overlay.SwitchConfig{
-		Self: n.peer, Overlays: n.sleeve.Overlays(), Port: n.port, Log: c.Log,
+		Self: n.peer, Overlays: append(n.sleeve.Overlays(), tcp.New()), Port: n.port, Log: c.Log,
 		Announce: func(m overlay.Memberships) {
 			n.groups.Change(func(overlay.Memberships) overlay.Memberships { return m })
 		},

@@ -93,6 +93,10 @@ func checkLink(c *Config, r api.Report, conn mesh.ConnStatus) Result {
 	result := Result{Check: "links", State: OK}
 	ports := fmt.Sprintf("%d:%d", c.Port, c.Port+1)
 	switch {
+	case conn.State == "tcp":
+		result.State = Warning
+		result.Text = fmt.Sprintf("%s is reachable over TCP but not over UDP, so frames take the slower TCP connection: %s", name, status.OneLine(conn.Reason))
+		result.Fix = "on both hosts: iptables -I INPUT -p udp --dport " + ports + " -j ACCEPT"
 	case conn.Reason != "":
 		result.State, result.Text = Failed, name+" is "+status.WhyNotBetter(conn)
 		result.Fix = "check that the host is running, and that UDP ports " + ports + " are open between both hosts"

@@ -62,6 +62,9 @@ func TestVerdicts(t *testing.T) {
 
 		{"too few peers for a ring", noRing(ipam.Status{Bootstrap: "consensus=4"}), Warning, "takes 3 of 4 peers, but the cluster has 2", ""},
 		{"slower overlay", func(r *api.Report) { r.Router.Connections[0].Links[0].Overlay = "fastdp2" }, Warning, "ok links 1 of 1 up", ""},
+		{"frames over TCP", func(r *api.Report) {
+			r.Router.Connections[0].State, r.Router.Connections[0].Reason = "tcp", "sleeve2: no answer"
+		}, Warning, "the slower TCP connection: sleeve2: no answer", ""},
 
 		{"configured peer is down", refused("192.0.2.3:6783", true), Failed, "peer 192.0.2.3:6783: connection refused", ""},
 		{"container waits for the ring", noRing(ipam.Status{PendingAllocates: []string{"c1"}}), Failed, "no ring", "will be created"},

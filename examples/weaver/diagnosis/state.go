@@ -35,7 +35,7 @@ func (s *Service) state() events.State {
 	for _, c := range r.Router.Connections {
 		name := cmp.Or(c.Nickname, c.Name.String())
 		st.Links[c.Name.String()] = events.Link{
-			Host: name, Overlay: c.Link.Overlay, Encrypted: c.Encrypted, Works: c.State == "established" && c.Link.Established, Reason: status.WhyNotBetter(c),
+			Host: name, Overlay: c.Link.Overlay, Encrypted: c.Encrypted, Works: c.Link.Established && (c.State == "established" || c.State == "tcp"), Reason: status.WhyNotBetter(c),
 			Detour: status.Detour(c),
 		}
 		for reason, n := range c.Link.Drops {

@@ -68,7 +68,7 @@ type Link struct {
 	Encrypted     bool
 	Works         bool
 	Reason        string // why the link is down, or why it does not use a better overlay
-	Detour        string // "unreachable" or "relayed via HOST"; a change is an event, while a change of Reason is not
+	Detour        string // "unreachable", "relayed via HOST" or "over TCP"; a change is an event, while a change of Reason is not
 }
 
 func (l Link) describe() string {

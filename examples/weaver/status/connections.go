@@ -53,7 +53,7 @@ type Connection struct {
 	Address, State, Info string
 	Outbound             bool
 	Link                 *overlay.LinkStatus // nil for a target that is not connected
-	failed               string              // "relayed" or "unreachable", which Weave Net calls "pending"
+	failed               string              // "relayed", "tcp" or "unreachable", which Weave Net does not have
 	better               string              // lines about better overlays
 }
 
@@ -70,6 +70,9 @@ func Connections(r api.Report) (list []Connection) {
 		if c.Reason != "" {
 			conn.State, conn.failed, conn.better = "pending", c.State, "   "+WhyNotBetter(c)+"\n"
 		}
+		if c.State == "tcp" { // scripts for Weave Net wait for "established" before they send traffic
+			conn.State = "established"
+		}
 		list = append(list, conn)
 	}
 	for _, t := range r.Router.Targets {
@@ -80,12 +83,14 @@ func Connections(r api.Report) (list []Connection) {
 	return list
 }
 
-// Detour returns "unreachable" or "relayed via HOST" if frames cannot take the direct path to a
-// connected peer, and "" if they can or nothing is known yet.
+// Detour returns "unreachable", "relayed via HOST" or "over TCP" if frames cannot take the direct path to
+// a connected peer, and "" if they can or nothing is known yet.
 func Detour(c mesh.ConnStatus) string {
 	switch {
 	case c.Via != 0:
 		return "relayed via " + OneLine(cmp.Or(c.ViaNickname, c.Via.String()))
+	case c.State == "tcp":
+		return "over TCP"
 	case c.State == "unreachable":
 		return "unreachable"
 	}

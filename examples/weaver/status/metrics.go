@@ -49,7 +49,7 @@ var (
 	descLinkLost     = describe("weaver_link_lost_total", "Datagrams from a neighbour that were lost in transit.", "peer", "host", "overlay")
 	descLinkDrops    = describe("weaver_link_drops_total", "Frames and datagrams that a data path has dropped.", "peer", "host", "overlay", "reason")
 	descLinkUp       = describe("weaver_link_up", "1 if frames to a neighbour go over this overlay.", "peer", "host", "overlay")
-	descPathState    = describe("weaver_path_state", "1 for the state of the path to a neighbour: established, pending, relayed or unreachable.", "peer", "host", "state", "via")
+	descPathState    = describe("weaver_path_state", "1 for the state of the path to a neighbour: established, pending, relayed, tcp or unreachable.", "peer", "host", "state", "via")
 	descLinkRTT      = describe("weaver_link_rtt_seconds", "Last round-trip time of a data path.", "peer", "host", "overlay")
 	descLinkMTU      = describe("weaver_link_mtu_bytes", "Largest container packet that a data path can carry.", "peer", "host", "overlay")
 	descChannelDrops = describe("weaver_gossip_drops_total", "Gossip messages dropped because a queue was full.", "channel")
@@ -137,7 +137,7 @@ func collectLinks(out chan<- prometheus.Metric, c mesh.ConnStatus) {
 	}
 	gauge(out, descPathState, 1, c.Name.String(), c.Nickname, c.State, via)
 	for _, l := range c.Links {
-		used := l.Overlay == c.Link.Overlay && c.State == "established"
+		used := l.Overlay == c.Link.Overlay && (c.State == "established" || c.State == "tcp")
 		if !used && l.Sent.Frames+l.Received.Frames == 0 {
 			continue
 		}

@@ -164,7 +164,7 @@ func protocols(m mesh.Status) string {
 func countStates(states map[string]int) string {
 	var total int
 	var parts []string
-	for _, s := range []string{"established", "relayed", "unreachable", "pending", "retrying", "failed", "connecting", "waiting"} {
+	for _, s := range []string{"established", "relayed", "tcp", "unreachable", "pending", "retrying", "failed", "connecting", "waiting"} {
 		if n := states[s]; n > 0 {
 			total += n
 			parts = append(parts, fmt.Sprintf("%d %s", n, s))

@@ -65,7 +65,7 @@ type Link struct {
 	RTT       float64   `json:"rtt,omitempty"`  // in ms
 	Loss      float64   `json:"loss,omitempty"` // share of the datagrams from the neighbour that did not arrive, in percent
 	Reason    string    `json:"reason,omitempty"`
-	Detour    string    `json:"detour,omitempty"` // "unreachable" or "relayed via HOST" if the direct path does not work
+	Detour    string    `json:"detour,omitempty"` // "unreachable", "relayed via HOST" or "over TCP" if the direct path does not work
 	traffic.Rate
 }
 
@@ -147,7 +147,7 @@ func Links(connections []mesh.ConnStatus, rates map[string]traffic.Rate) (list [
 func link(c mesh.ConnStatus, rates map[string]traffic.Rate) Link {
 	const digits = 10
 	l := Link{
-		Peer: c.Name, Nickname: c.Nickname, Overlay: c.Link.Overlay, Encrypted: c.Encrypted, Works: c.State == "established" && c.Link.Established,
+		Peer: c.Name, Nickname: c.Nickname, Overlay: c.Link.Overlay, Encrypted: c.Encrypted, Works: c.Link.Established && (c.State == "established" || c.State == "tcp"),
 		MTU: c.Link.MTU, Reason: status.WhyNotBetter(c), Detour: status.Detour(c), Rate: rates[linkKey(c)],
 	}
 	rtt := cmp.Or(c.Link.RTT, c.RTT).Round(100 * time.Microsecond)

@@ -19,7 +19,7 @@ func (h Host) WriteRates(out io.Writer) error {
 	table := tabwriter.NewWriter(out, 10, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "LINK\tOVERLAY\tSENT\tRECEIVED\tLOSS\tROUND TRIP")
 	for _, l := range sorted(h.Links, func(l Link) traffic.Rate { return l.Rate }) {
-		if l.Detour != "" {
+		if l.Detour != "" && !l.Works {
 			fmt.Fprintf(table, "%s\t%s\t-\t-\t-\t-\n", cmp.Or(l.Nickname, l.Peer.String()), l.Detour)
 			continue
 		}

@@ -89,6 +89,9 @@ func (a *Agent) explainOverlay(e *explanation, report api.Report, r watchRequest
 			hop, why = c.Via, "relayed, because the direct path to "+a.name(hop)+" is down"
 			break
 		}
+		if c.Name == hop && c.State == "tcp" {
+			why = strings.TrimPrefix(why+"; over TCP, because no UDP path works: "+c.Reason, "; ")
+		}
 	}
 	switch {
 	case r.To.Peer == 0:

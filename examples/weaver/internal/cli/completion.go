@@ -30,9 +30,9 @@ func addCompletions(cmd *cobra.Command) {
 	words := func(list ...string) cobra.CompletionFunc {
 		return cobra.FixedCompletions(list, cobra.ShellCompDirectiveNoFileComp)
 	}
-	overlays := words("fastdp2", "fastdp", "sleeve2", "sleeve")
+	overlays := []string{"fastdp2", "fastdp", "sleeve2", "sleeve"}
 	for name, complete := range map[string]cobra.CompletionFunc{
-		"mode": words("bridge", "bridged_fastdp", "fastdp"), "overlay": overlays, "overlays": overlays,
+		"mode": words("bridge", "bridged_fastdp", "fastdp"), "overlay": words(overlays...), "overlays": words(append(overlays, "tcp")...),
 		"log-level": words("debug", "info", "warning", "error"),
 	} {
 		_ = cmd.RegisterFlagCompletionFunc(name, complete) // fails if the command has no such flag

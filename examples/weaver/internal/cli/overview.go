@@ -42,7 +42,7 @@ func overview(r api.Report, p painter) string {
 			warnings = append(warnings, gap.Text)
 		}
 	}
-	failedOver := slices.ContainsFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return c.State == "relayed" })
+	failedOver := slices.ContainsFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return c.State == "relayed" || c.State == "tcp" })
 	degraded := unreachable > 0 || failedOver
 	health := p.paint(green, "Healthy")
 	switch {
@@ -130,8 +130,11 @@ func connectionRow(c mesh.ConnStatus) peerRow {
 	switch {
 	case c.Via != 0:
 		row.path, row.colour = status.Detour(c), yellow
-	case c.State == "established":
+	case c.State == "established", c.State == "tcp":
 		row.path, row.overlay, row.colour = "direct", c.Link.Overlay, green
+		if c.State == "tcp" {
+			row.path, row.colour = status.Detour(c), yellow
+		}
 		if rtt := cmp.Or(c.Link.RTT, c.RTT); rtt > 0 {
 			row.rtt = fmt.Sprintf("%.2f ms", rtt.Seconds()*1000)
 		}

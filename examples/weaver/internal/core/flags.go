@@ -26,7 +26,7 @@ import (
 const PasswordVariable = "WEAVE_PASSWORD"
 
 // overlayNames are the names of all overlays, the preferred ones first.
-var overlayNames = []string{"fastdp2", "fastdp", "sleeve2", "sleeve"}
+var overlayNames = []string{"fastdp2", "fastdp", "sleeve2", "sleeve", "tcp"}
 
 // LocalFlags are the flags that locate a daemon on its host: its port, bridge, files and control
 // socket. Commands that work on a stopped daemon have these flags too.
@@ -89,7 +89,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	s.StringVar(&f.logLevel, "log-level", "info", "log level: debug, info, warning or error")
 
 	s.StringVar(&f.mode, "mode", "", "how containers connect to the overlay: bridge, bridged_fastdp or fastdp (default: bridged_fastdp if the kernel supports it)")
-	s.StringSliceVar(&f.overlays, "overlays", nil, "overlays to offer to peers: fastdp2, fastdp, sleeve2, sleeve (default: all available)")
+	s.StringSliceVar(&f.overlays, "overlays", nil, "overlays to offer to peers: fastdp2, fastdp, sleeve2, sleeve, and tcp as their last resort (default: all available)")
 	s.IntVar(&f.mtu, "mtu", 0, "MTU of the bridge and containers in bytes (default: the existing bridge's MTU, or 1376)")
 	s.BoolVar(&f.noTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
 	s.BoolVar(&f.noSnooping, "no-multicast-snooping", false, "receive and send all multicast groups, for containers whose firewall drops IGMP queries")

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
 )
@@ -58,7 +59,7 @@ func (p *Plane) build() (err error) {
 		return err
 	}
 	overlays := p.overlays()
-	if len(overlays) == 0 {
+	if len(overlays) == 0 || overlays[0].Name() == tcp.Name { // tcp only stands in for other overlays
 		return fmt.Errorf("none of the overlays %s is available in mode %s", strings.Join(c.Overlays, ", "), c.Host.Status().Mode)
 	}
 	p.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{
@@ -105,6 +106,7 @@ func (p *Plane) overlays() (list []overlay.Overlay) {
 		list = append(list, p.Datapath.Overlays()...)
 	}
 	list = append(list, p.cfg.Sleeve.Overlays()...)
+	list = append(list, tcp.New())
 	if len(p.cfg.Overlays) == 0 {
 		return list
 	}

@@ -12,7 +12,7 @@ let colours = {};
 // The colours of links by mode: each has a class for a link, and the classes with their texts.
 export const modes = {
   overlay: {
-    classes: { kernel: "kernel (fastdp)", user: "user space (sleeve2)", old: "Weave Net protocol (sleeve)", bad: "down", none: "unknown" },
+    classes: { kernel: "kernel (fastdp)", user: "user space (sleeve2)", old: "Weave Net protocol (sleeve), or TCP", bad: "down", none: "unknown" },
     of: (l) => (!l.overlay ? "none" : l.overlay.startsWith("fastdp") ? "kernel" : l.overlay === "sleeve2" ? "user" : "old"),
   },
   encryption: { classes: { kernel: "encrypted", old: "unencrypted", bad: "down", none: "unknown" }, of: (l) => (!l.overlay ? "none" : l.encrypted ? "kernel" : "old") },
