@@ -74,6 +74,7 @@ sleeve/internal/link     | mesh/overlay mesh/peer sleeve/internal/packet sleeve/
 sleeve/internal/packet   | mesh/overlay internal/checksum                 | -                                   | pure functions on frames, without a link or a socket
 sleeve/internal/udp      | internal/cowmap internal/mmsg                  | golang.org/x/sys                    | sockets and offloads, which know nothing of frames
 sleeve/internal/linktest | mesh/overlay mesh/peer sleeve/internal/udp     | github.com/google/gopacket github.com/stretchr/testify | frames and fakes for the tests of several packages
+sleeve/portmap           | internal/lifecycle                             | github.com/huin/goupnp github.com/jackpal/go-nat-pmp | talks to the gateway; apart from sleeve, which does not need these modules
 sleeve/sleevetest        | sleeve                                         | -                                   | a network in memory for sleeve
 sleeve/port              | mesh/overlay internal/checksum internal/mmsg   | github.com/vishvananda/netlink golang.org/x/sys | devices of the host, for any overlay
 sleeve/port/netstack     | mesh/overlay internal/checksum                 | gvisor.dev/gvisor                   | a TCP/IP stack for any overlay; apart from sleeve/port, which does not need that module

@@ -29,6 +29,7 @@ import (
 	"github.com/overweave/overweave/mesh/rpc"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port"
+	"github.com/overweave/overweave/sleeve/portmap"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -58,6 +59,7 @@ var refused = map[string]struct {
 	"overlay.NewSegmenter":  {func() error { return failure(overlay.NewSegmenter(nil, overlay.Segments{Protocol: overlay.TCP4})) }, overlay.ErrSegments.Error()},
 	"port.OpenPacket":       {func() error { return failure(port.OpenPacket(port.PacketConfig{})) }, "port: packet socket"},
 	"port.OpenTAP":          {func() error { return failure(port.OpenTAP(port.TAPConfig{})) }, "port: TAP device"},
+	"portmap.New":           {func() error { return failure(portmap.New(portmap.Config{})) }, "portmap: Config.Port is required"},
 	"rpc.New":               {func() error { return failure(rpc.New(rpc.Config{})) }, "rpc: Config.Bus is required"},
 	"sleeve.New":            {func() error { return failure(sleeve.New(sleeve.Config{})) }, "sleeve: Config.Self is required"},
 }
@@ -79,6 +81,7 @@ var complete = map[string]string{
 	"overlay.NewForwarder":       "SwitchConfig and fastdp.Config check the name",
 	"peer.NewUID":                "it takes none",
 	"sleeve.Listen":              "it means all addresses and any free port",
+	"tcp.New":                    "it takes none",
 }
 
 // TestConstructors calls every public constructor with zero arguments.
