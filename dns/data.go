@@ -61,7 +61,8 @@ const stateFresh = 30 * time.Second
 // state is the whole table without expired tombstones, as it is when it is encoded. It includes every delta that waits beside
 // it, apart from corrections that a full table has no room for; these are made again.
 type state struct {
-	t *Table
+	t  *Table
+	v6 bool // the IPv6 entries instead of the IPv4 entries
 
 	mu      sync.Mutex // held while encoding; taken before the table's
 	encoded [][]byte   // nil: none yet
@@ -80,14 +81,18 @@ func (s *state) Encode() [][]byte {
 	s.t.mu.RLock()
 	entries := make([]Entry, 0, len(s.t.recs.all))
 	for _, rec := range s.t.recs.all {
-		if !expired(rec.Entry, now.Unix()) {
+		if rec.Addr.Is6() == s.v6 && !expired(rec.Entry, now.Unix()) {
 			entries = append(entries, rec.Entry)
 		}
 	}
 	s.changes = s.t.changes.Load()
 	s.t.mu.RUnlock()
 	slices.SortFunc(entries, wireCompare)
-	s.at, s.encoded = now, encode(now.Unix(), entries)
+	if s.at = now; s.v6 {
+		s.encoded = encode6(now.Unix(), entries)
+	} else {
+		s.encoded = encode(now.Unix(), entries)
+	}
 	return s.encoded
 }
 

@@ -21,8 +21,7 @@ var (
 	ErrOutsideDomain = errors.New("name outside the domain")
 	// ErrInvalidName is returned if a name is not valid in DNS or an owner is too long.
 	ErrInvalidName = errors.New("invalid name")
-	// ErrNotIPv4 is returned by [Table.Register] for an IPv6 address, which the wire format cannot
-	// carry.
+	// ErrNotIPv4 is returned by [Table.Register] for an IPv6 address unless [Config.IPv6] is set.
 	ErrNotIPv4 = errors.New("not an IPv4 address")
 )
 
@@ -32,7 +31,7 @@ type Entry struct {
 	Hostname  string     // fully qualified, with trailing dot, in the case that was seen first
 	Origin    peer.Name  // peer that registered the entry
 	Owner     string     // container ID or other text chosen by the origin
-	Addr      netip.Addr // IPv4
+	Addr      netip.Addr // IPv4, or IPv6 with Config.IPv6
 	Version   int64      // starts at 0 and increases with each removal or re-registration
 	Tombstone int64      // time of removal in Unix seconds, or 0 if the entry is live
 }

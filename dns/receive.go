@@ -18,7 +18,7 @@ func (r receiver) OnUnicast(peer.Name, []byte) error { return nil }
 
 // OnBroadcast forwards all valid entries of a message.
 func (r receiver) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
-	got, err := r.t.receive(msg)
+	got, err := r.t.receive(msg, decode)
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func (r receiver) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 
 // OnGossip forwards the entries that were new.
 func (r receiver) OnGossip(msg []byte) (gossip.Data, error) {
-	got, err := r.t.receive(msg)
+	got, err := r.t.receive(msg, decode)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,10 @@ type received struct {
 	corrected []Entry // those of kept that are entries of this peer and were wrong
 }
 
-func (t *Table) receive(msg []byte) (received, error) {
+// decoder is the type of decode and decode6.
+type decoder func(msg []byte, now int64) (at int64, entries []Entry, bad int, err error)
+
+func (t *Table) receive(msg []byte, decode decoder) (received, error) {
 	now := t.now()
 	at, entries, bad, err := decode(msg, now.Unix())
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,8 @@ import (
 const (
 	// Channel is the name of the gossip channel that carries the table.
 	Channel = "nameserver"
+	// channel6 carries the entries with IPv6 addresses, for which Weave Net's format has no room.
+	channel6 = "nameserver6"
 	// DefaultDomain is used if Config.Domain is empty.
 	DefaultDomain = "weave.local."
 	// MaxSkew is the clock difference beyond which a peer's messages are counted as skewed. Weave
@@ -43,6 +46,9 @@ type Config struct {
 	// Domain is the domain of all names, with or without the trailing dot. The default is
 	// DefaultDomain.
 	Domain string
+	// IPv6 makes the table accept and replicate IPv6 addresses. They travel on a gossip channel of
+	// their own, which peers without this setting relay but do not read.
+	IPv6 bool
 	// MaxEntries limits the size of the table, including tombstones. When the table is full, new
 	// entries from other peers are refused. The default is 262144.
 	MaxEntries int
@@ -76,7 +82,8 @@ type Table struct {
 	self       peer.Name
 	bus        gossip.Bus
 	sender     gossip.Sender
-	domain     string // lower case
+	sender6    gossip.Sender // nil without Config.IPv6
+	domain     string        // lower case
 	maxEntries int
 	hold       time.Duration
 	keep       func(Entry) bool
@@ -147,6 +154,11 @@ func New(c Config) (*Table, error) {
 		return nil, fmt.Errorf("dns: %w", err)
 	}
 	t.sender = sender
+	if c.IPv6 {
+		if t.sender6, err = c.Bus.Join(channel6, receiver6{t, &state{t: t, v6: true}}); err != nil {
+			return nil, fmt.Errorf("dns: %w", err)
+		}
+	}
 	return t, nil
 }
 
@@ -209,7 +221,7 @@ func (t *Table) Register(name, owner string, addr netip.Addr) error {
 	if len(owner) > maxOwner {
 		return fmt.Errorf("dns: register %s: %w: owner is %d bytes long, the limit is %d", name, ErrInvalidName, len(owner), maxOwner)
 	}
-	if !addr.Is4() {
+	if !addr.Is4() && (t.sender6 == nil || !addr.Is6() || addr.Zone() != "") {
 		return fmt.Errorf("dns: register %s: %w: %v", name, ErrNotIPv4, addr)
 	}
 	e, changed := t.restore(Entry{Hostname: storedName(name), Origin: t.self, Owner: owner, Addr: addr})
@@ -306,6 +318,16 @@ func (t *Table) markRemoved(which func(key) bool, now int64) (removed []Entry) {
 
 // broadcast sends entries to all peers. It keeps the slice.
 func (t *Table) broadcast(entries []Entry) {
+	var v6 []Entry
+	for _, e := range entries {
+		if e.Addr.Is6() {
+			v6 = append(v6, e)
+		}
+	}
+	if d := newDelta(t.now().Unix(), v6); d != nil {
+		t.sender6.Broadcast(d)
+		entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.Addr.Is6() })
+	}
 	if d := newDelta(t.now().Unix(), entries); d != nil {
 		t.sender.Broadcast(d)
 	}

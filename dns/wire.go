@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"strings"
 
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -43,8 +42,11 @@ type (
 )
 
 // encode returns messages with the entries in the given order: usually one, and more if it would exceed the limit of the
-// bus. Without entries there is one message too.
+// bus. Without entries there is one message too. The entries must be of one IP family.
 func encode(at int64, entries []Entry) [][]byte {
+	if len(entries) > 0 && entries[0].Addr.Is6() {
+		return encode6(at, entries)
+	}
 	var out [][]byte
 	for {
 		m, size, n := wireMessage{Timestamp: at}, wireHeader, 0
@@ -79,14 +81,13 @@ func (e Entry) wire() wireEntry {
 // entry checks an entry that was received at a time in Unix seconds.
 func (w wireEntry) entry(now int64) (Entry, bool) {
 	origin, err := peer.FromUint64(w.Origin)
-	switch {
-	case err != nil, w.Addr >= 1<<32, len(w.ContainerID) > maxOwner, len(w.Hostname) > maxHostname,
-		!strings.HasSuffix(w.Hostname, "."), w.Version < 0, w.Version >= maxVersion(now), w.Tombstone < 0:
-		return Entry{}, false
-	}
 	var addr [4]byte
 	binary.BigEndian.PutUint32(addr[:], uint32(w.Addr))
-	return Entry{w.Hostname, origin, w.ContainerID, netip.AddrFrom4(addr), w.Version, w.Tombstone}, true
+	e := Entry{w.Hostname, origin, w.ContainerID, netip.AddrFrom4(addr), w.Version, w.Tombstone}
+	if err != nil || w.Addr >= 1<<32 || !e.valid(now) {
+		return Entry{}, false
+	}
+	return e, true
 }
 
 // decode reads a message that was received at a time in Unix seconds. Invalid entries are dropped and counted; err means that

@@ -2,6 +2,7 @@ package dnsserver
 
 import (
 	"bytes"
+	"encoding/hex"
 	"net/netip"
 	"slices"
 	"strings"
@@ -10,11 +11,12 @@ import (
 )
 
 const (
-	headerSize  = 12
-	ednsSize    = 1232 // the size of datagrams that we announce: the network may drop larger ones
-	maxDatagram = 4096 // the largest datagram that we read, and send to clients that support it
-	maxName     = 255  // bytes of a name in wire form
-	reverseTree = "in-addr.arpa."
+	headerSize   = 12
+	ednsSize     = 1232 // the size of datagrams that we announce: the network may drop larger ones
+	maxDatagram  = 4096 // the largest datagram that we read, and send to clients that support it
+	maxName      = 255  // bytes of a name in wire form
+	reverseTree  = "in-addr.arpa."
+	reverseTree6 = "ip6.arpa."
 	// recordSize is the least that an address takes in a compressed answer: a pointer, type, class, TTL, length and address.
 	recordSize = 16
 )
@@ -97,7 +99,7 @@ func (a *answerer) answer(query *dns.Msg, limit int) *dns.Msg {
 		reply = newReply(query, dns.RcodeFormatError)
 	case !isDS && dns.IsSubDomain(a.domain, name):
 		reply = a.local(query, name)
-	case !isDS && dns.IsSubDomain(reverseTree, name):
+	case !isDS && (dns.IsSubDomain(reverseTree, name) || dns.IsSubDomain(reverseTree6, name)):
 		reply = a.reverse(query)
 	case !isDS && dns.CountLabel(name) == 1:
 		reply = a.local(query, name+a.domain)
@@ -237,7 +239,7 @@ func (a *answerer) reverse(query *dns.Msg) *dns.Msg {
 	}
 	name, ok := a.zone.Reverse(addr)
 	switch {
-	case !ok && !slices.ContainsFunc(a.ranges, func(p netip.Prefix) bool { return p.Contains(addr) }):
+	case !ok && !a.inRange(addr):
 		return nil
 	case unknownEDNS(query):
 		return newReply(query, dns.RcodeBadVers)
@@ -254,9 +256,23 @@ func (a *answerer) reverse(query *dns.Msg) *dns.Msg {
 	return reply
 }
 
-// addrOf parses the address from a name below in-addr.arpa: four octets, the last first.
+// inRange reports whether the zone is authoritative for an address.
+func (a *answerer) inRange(addr netip.Addr) bool {
+	z, knows := a.zone.(interface{ Authoritative(netip.Addr) bool })
+	return knows && z.Authoritative(addr) || slices.ContainsFunc(a.ranges, func(p netip.Prefix) bool { return p.Contains(addr) })
+}
+
+// addrOf parses the address from a name below in-addr.arpa: four octets, the last first. Below
+// ip6.arpa the labels are 32 hexadecimal digits (RFC 3596, section 2.5).
 func addrOf(name string) (netip.Addr, bool) {
 	labels := dns.SplitDomainName(name)
+	if dns.IsSubDomain(reverseTree6, name) {
+		digits := labels[:len(labels)-2]
+		slices.Reverse(digits)
+		b, err := hex.DecodeString(strings.Join(digits, ""))
+		addr, _ := netip.AddrFromSlice(b)
+		return addr, err == nil && len(digits) == 32 && addr.Is6() && !addr.Is4In6()
+	}
 	if len(labels) != 6 {
 		return netip.Addr{}, false
 	}

@@ -58,8 +58,9 @@ type Config struct {
 	// Domain is the domain of the zone, with or without the trailing dot. If empty, the server uses
 	// the result of the zone's Domain method if it has one, as a dns.Table does, or "weave.local.".
 	Domain string
-	// Ranges are the IPv4 address ranges for which the zone is authoritative. A reverse lookup of an
-	// unnamed address in these ranges gets NXDOMAIN instead of being forwarded.
+	// Ranges are the address ranges for which the zone is authoritative. A reverse lookup of an
+	// unnamed address in these ranges gets NXDOMAIN instead of being forwarded. If the ranges change at
+	// run time, give the zone a method Authoritative(netip.Addr) bool instead.
 	Ranges []netip.Prefix
 	// TTL is how long clients may cache a response, rounded down to seconds. The default is 1 second.
 	// A negative value disables caching.

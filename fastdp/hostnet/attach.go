@@ -34,10 +34,13 @@ type Attachment struct {
 	Interface string
 	// MAC is the MAC address of a new interface. If it is nil, the kernel picks a random address.
 	MAC net.HardwareAddr
-	// Addresses are the interface's IPv4 addresses, each with the prefix length of its subnet.
+	// Addresses are the interface's addresses, each with the prefix length of its subnet. IPv6
+	// addresses skip duplicate address detection, so they are usable when Attach returns.
 	Addresses []netip.Prefix
-	// Gateway, if valid, becomes the container's default route. It may lie outside the subnets.
+	// Gateway, if valid, becomes the container's IPv4 default route. It may lie outside the subnets.
 	Gateway netip.Addr
+	// Gateway6 is like Gateway for IPv6.
+	Gateway6 netip.Addr
 	// NoMulticastRoute omits the route that sends 224.0.0.0/4 via the interface.
 	NoMulticastRoute bool
 	// Hairpin lets the bridge send a frame back through the port on which it arrived. A Kubernetes pod
@@ -64,7 +67,7 @@ type Attacher interface {
 var _ Attacher = (*Host)(nil)
 
 // Attach creates a veth pair between the bridge and a container, configures the addresses and routes,
-// and announces the addresses with gratuitous ARP. It returns the MAC address of the container's
+// and announces the addresses to their neighbours. It returns the MAC address of the container's
 // interface.
 //
 // Attach is idempotent. If the pair exists, it adds the missing addresses and routes and removes
@@ -104,7 +107,8 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	b := &h.bridge
 	to := device.Attachment{
 		Bridge: b.Name, Owner: b.Name, MTU: b.MTU, HostName: a.Port, Interface: cmp.Or(a.Interface, device.DefaultInterface),
-		MAC: a.MAC, Addresses: a.Addresses, Gateway: a.Gateway, NoMulticastRoute: a.NoMulticastRoute, Hairpin: a.Hairpin,
+		MAC: a.MAC, Addresses: a.Addresses, Gateway: a.Gateway, Gateway6: a.Gateway6,
+		NoMulticastRoute: a.NoMulticastRoute, Hairpin: a.Hairpin,
 	}
 	if err := cmp.Or(h.checkOpen(), to.Check(), ctx.Err()); err != nil {
 		return err

@@ -54,6 +54,9 @@ type Config struct {
 	// further addresses are dropped until entries age out; kernels before 5.18 only stop learning. The
 	// default is 1024, and a negative value removes the limit. ModeFastdp has a fixed limit of 4096.
 	MaxPortMACs int
+	// IPv6 makes the firewall accept the containers' IPv6 traffic, which Docker may otherwise drop. Set
+	// it if you attach containers with IPv6 addresses. It requires an MTU of at least 1280.
+	IPv6 bool
 
 	// DockerBridge is the name of Docker's bridge; the default is "docker0". While that device exists,
 	// the firewall drops connections from it to the overlay and to this host's peer ports, so that a

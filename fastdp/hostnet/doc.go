@@ -34,6 +34,6 @@
 // # Requirements
 //
 // The process needs CAP_NET_ADMIN, CAP_NET_RAW and CAP_SYS_ADMIN, but no external programs. The host
-// is the network namespace of the process. Overlay addresses are IPv4. On systems other than Linux
+// is the network namespace of the process. On systems other than Linux
 // the package compiles, and Open returns an error that wraps [errors.ErrUnsupported].
 package hostnet

@@ -16,9 +16,9 @@ import (
 
 // Exposure describes how the host itself takes part in the overlay.
 type Exposure struct {
-	// Addresses are the host's IPv4 addresses on the bridge, each with the prefix length of its subnet.
+	// Addresses are the host's addresses on the bridge, each with the prefix length of its subnet.
 	// The firewall lets the host route between these subnets and other networks, so an address can
-	// serve as [Attachment.Gateway]. The Host does not turn on net.ipv4.ip_forward.
+	// serve as [Attachment.Gateway]. The Host does not turn on IP forwarding.
 	Addresses []netip.Prefix
 	// Masquerade translates addresses between these subnets and other networks in both directions, so
 	// that neither side needs a route to the other.
@@ -31,7 +31,7 @@ type Exposure struct {
 	// Underlay lists addresses that must stay reachable outside the overlay, such as peers and DNS
 	// servers. If one lies inside an exposed subnet, it gets a host route via its previous next hop,
 	// and the host cannot reach a container with the same address. The default gateways are always
-	// included.
+	// included. IPv6 addresses are ignored.
 	Underlay []netip.Addr
 }
 
@@ -53,6 +53,7 @@ func (h *Host) Expose(e Exposure) error {
 // exposure maintains the host's addresses and the routes that keep underlay addresses off the bridge.
 type exposure struct {
 	bridge string
+	ipv6   bool
 	log    *slog.Logger
 	want   atomic.Pointer[Exposure]
 
@@ -70,7 +71,7 @@ func (x *exposure) current() Exposure {
 // rules returns what the firewall rules depend on.
 func (x *exposure) rules() wiring.Exposed {
 	e := x.current()
-	rules := wiring.Exposed{Masquerade: e.Masquerade, Routed: e.Routed, Local: e.Local}
+	rules := wiring.Exposed{Masquerade: e.Masquerade, Routed: e.Routed, Local: e.Local, IPv6: x.ipv6}
 	for _, addr := range e.Addresses {
 		rules.Subnets = append(rules.Subnets, addr.Masked())
 	}

@@ -23,6 +23,9 @@ import (
 // owns a datapath of that name.
 var ErrInUse = wiring.ErrInUse
 
+// minMTU6 is the smallest MTU of a link that carries IPv6 (RFC 8200, section 5).
+const minMTU6 = 1280
+
 // Host is the network wiring of this host for one overlay. It is safe for concurrent use.
 type Host struct {
 	cfg        Config
@@ -79,7 +82,10 @@ func (h *Host) open() error {
 	if err != nil {
 		return err
 	}
-	h.exposure.bridge, h.exposure.log = c.Bridge, c.Log
+	if c.IPv6 && h.bridge.MTU < minMTU6 {
+		return errors.Join(fmt.Errorf("hostnet: MTU %d is too small for IPv6, which needs %d", h.bridge.MTU, minMTU6), h.bridge.Close())
+	}
+	h.exposure.bridge, h.exposure.ipv6, h.exposure.log = c.Bridge, c.IPv6, c.Log
 	h.reconciler.Add("addresses of the host", h.exposure.repair)
 	if h.firewall, err = wiring.NewFirewall(&h.bridge, c.isolation(), h.exposure.rules); err != nil {
 		return errors.Join(err, h.bridge.Close())

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// AddAddress adds an IPv4 address to a device and announces it to neighbours. If the device has the address, it only restores a
+// AddAddress adds an address to a device and announces it to neighbours. If the device has the address, it only restores a
 // missing route to the subnet, which the kernel adds with the address.
 func AddAddress(device string, addr netip.Prefix) (done Changes, err error) {
 	if err := checkAddresses(addr); err != nil {
@@ -19,6 +19,9 @@ func AddAddress(device string, addr netip.Prefix) (done Changes, err error) {
 	link, err := linkByName(device)
 	if err != nil {
 		return nil, failed(err, "device %s", device)
+	}
+	if is6(addr) {
+		prepareIPv6(device)
 	}
 	added, err := addAddress(link, addr)
 	if err != nil {
@@ -35,7 +38,7 @@ func AddAddress(device string, addr netip.Prefix) (done Changes, err error) {
 	return done, failed(err, "adding the route to %s via %s", addr.Masked(), device)
 }
 
-// RemoveAddress removes an IPv4 address from a device. It is no error if the device does not have the address.
+// RemoveAddress removes an address from a device. It is no error if the device does not have the address.
 func RemoveAddress(device string, addr netip.Prefix) error {
 	if err := checkAddresses(addr); err != nil {
 		return err
@@ -61,7 +64,11 @@ func Addresses(device string) ([]netip.Prefix, error) {
 }
 
 func addAddress(link netlink.Link, addr netip.Prefix) (added bool, err error) {
-	err = netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet(addr)})
+	request := &netlink.Addr{IPNet: ipNet(addr)}
+	if is6(addr) {
+		request.Flags = unix.IFA_F_NODAD // the allocator keeps addresses unique
+	}
+	err = netlink.AddrAdd(link, request)
 	if errors.Is(err, unix.EEXIST) {
 		return false, nil
 	}
@@ -114,8 +121,8 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// announce sends a gratuitous ARP request (RFC 5227 section 3) for an IPv4 address, so that neighbours update the MAC address in
-// their caches.
+// announce sends a gratuitous ARP request (RFC 5227 section 3) or an unsolicited neighbour
+// advertisement, so that neighbours update the MAC address in their caches.
 func announce(link netlink.Link, addr netip.Addr) error {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -127,6 +134,10 @@ func announce(link netlink.Link, addr netip.Addr) error {
 		Ifindex:  link.Attrs().Index,
 		Halen:    6,
 		Addr:     [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff},
+	}
+	if addr.Is6() {
+		to.Protocol, to.Addr = htons(unix.ETH_P_IPV6), [8]byte{0x33, 0x33, 0, 0, 0, 1}
+		return unix.Sendto(fd, advertisement(link.Attrs().HardwareAddr, addr), 0, to)
 	}
 	return unix.Sendto(fd, announcement(link.Attrs().HardwareAddr, addr), 0, to)
 }

@@ -119,7 +119,7 @@ func (at *attacher) attach(ctx context.Context) error {
 		if err := at.waitForPort(ctx); err != nil {
 			return err
 		}
-		if err := at.ns.Do(at.announce); err != nil {
+		if err := at.ns.Do(func() error { return at.announce(ctx) }); err != nil {
 			return err
 		}
 	}
@@ -191,6 +191,9 @@ func (at *attacher) configure() error {
 		}
 	}
 	hastenNeighbours(at.Interface)
+	if slices.ContainsFunc(at.Addresses, is6) {
+		prepareIPv6(at.Interface)
+	}
 	for _, addr := range at.Addresses {
 		added, err := addAddress(containerEnd, addr)
 		if err != nil {
@@ -232,10 +235,13 @@ func (at *attacher) waitForPort(ctx context.Context) error {
 }
 
 // announce announces the new addresses to neighbours, which would otherwise learn them later.
-func (at *attacher) announce() error {
+func (at *attacher) announce(ctx context.Context) error {
 	containerEnd, err := linkByName(at.Interface)
 	if err != nil {
 		return err
+	}
+	if slices.ContainsFunc(at.done.Added, is6) {
+		awaitIPv6(ctx, containerEnd, at.done.Added)
 	}
 	for _, addr := range at.done.Added {
 		_ = announce(containerEnd, addr.Addr())

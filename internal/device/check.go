@@ -24,16 +24,23 @@ func CheckNames(names ...string) error {
 
 func checkAddresses(addrs ...netip.Prefix) error {
 	for _, addr := range addrs {
-		if !addr.IsValid() || !addr.Addr().Is4() {
-			return fmt.Errorf("invalid address %s: want an IPv4 address with a prefix length", addr)
+		if !addr.IsValid() || is6(addr) && !unicast6(addr.Addr()) {
+			return fmt.Errorf("invalid address %s: want a unicast IP address with a prefix length", addr)
 		}
 	}
 	return nil
 }
 
-func checkGateway(addr netip.Addr) error {
-	if addr.IsValid() && !addr.Is4() {
-		return fmt.Errorf("invalid gateway %s: want an IPv4 address", addr)
+func is6(p netip.Prefix) bool { return p.Addr().Is6() }
+
+func unicast6(addr netip.Addr) bool { return addr.Is6() && !addr.Is4In6() && addr.IsGlobalUnicast() }
+
+func checkGateways(v4, v6 netip.Addr) error {
+	switch {
+	case v4.IsValid() && !v4.Is4():
+		return fmt.Errorf("invalid gateway %s: want an IPv4 address", v4)
+	case v6.IsValid() && (!v6.Is6() || v6.Is4In6() || v6.IsMulticast()):
+		return fmt.Errorf("invalid gateway %s: want an IPv6 address", v6)
 	}
 	return nil
 }

@@ -92,6 +92,9 @@ func (n *NetNS) containers(found Container, ports map[int]string) (list []Contai
 			if c.Addresses, err = addresses(containerEnd); err != nil {
 				return err
 			}
+			if c.Addresses6, err = addresses6(containerEnd); err != nil {
+				return err
+			}
 			list = append(list, c)
 		}
 		return err

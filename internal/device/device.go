@@ -75,11 +75,13 @@ type Attachment struct {
 	MTU int
 	// PortMTU is the MTU of the host's end, if it differs. A port lowers the MTU of a bridge whose MTU was not set explicitly.
 	PortMTU int
-	// Addresses are the IPv4 addresses of the container's end, with the prefix lengths of their subnets.
+	// Addresses are the addresses of the container's end, with the prefix lengths of their subnets.
 	Addresses []netip.Prefix
 	// Gateway is the gateway of the container's default route. It must be reachable by the interface, but need not be in the
 	// subnet of an address. Zero: no default route.
 	Gateway netip.Addr
+	// Gateway6 is like Gateway for IPv6.
+	Gateway6 netip.Addr
 	// Hairpin is as in [Settings].
 	Hairpin bool
 	// NoMulticastRoute adds no route for multicast. Otherwise the container gets one unless it has one.
@@ -90,7 +92,7 @@ type Attachment struct {
 
 // Check returns an error if a name or an address is invalid.
 func (a Attachment) Check() error {
-	return errors.Join(CheckNames(a.HostName, cmp.Or(a.Interface, DefaultInterface)), checkAddresses(a.Addresses...), checkGateway(a.Gateway))
+	return errors.Join(CheckNames(a.HostName, cmp.Or(a.Interface, DefaultInterface)), checkAddresses(a.Addresses...), checkGateways(a.Gateway, a.Gateway6))
 }
 
 // port returns the settings of the host's end. For a datapath they contain no bridge, see Join.
@@ -124,11 +126,12 @@ func HostName(id string) string {
 
 // Container is an interface in another network namespace that is connected to a bridge or datapath of this host.
 type Container struct {
-	NetNS     string // path of the namespace
-	PID       int    // of a process in the namespace, 0 if none is visible
-	Interface string
-	Port      string // the host's end of the veth pair
-	MAC       string
-	MTU       int // in bytes
-	Addresses []netip.Prefix
+	NetNS      string // path of the namespace
+	PID        int    // of a process in the namespace, 0 if none is visible
+	Interface  string
+	Port       string // the host's end of the veth pair
+	MAC        string
+	MTU        int            // in bytes
+	Addresses  []netip.Prefix // IPv4
+	Addresses6 []netip.Prefix // as returned by [Addresses6]
 }

@@ -226,7 +226,7 @@ func TestAddressesOfTheHost(t *testing.T) {
 		require.NoError(t, device.RemoveAddress("none", addr))
 		_, err = device.AddAddress("none", addr)
 		require.ErrorIs(t, err, device.ErrNoDevice)
-		for _, bad := range []netip.Prefix{{}, netip.MustParsePrefix("fd00::1/64")} {
+		for _, bad := range []netip.Prefix{{}, netip.MustParsePrefix("ff02::1/64")} {
 			_, err = device.AddAddress("weave", bad)
 			require.ErrorContains(t, err, "IPv4")
 			require.ErrorContains(t, device.RemoveAddress("weave", bad), "IPv4")

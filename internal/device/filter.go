@@ -11,7 +11,7 @@ import (
 type Firewall struct {
 	// Bridge is the name of the bridge, or of a datapath's local port. It need not exist.
 	Bridge string
-	// Exposed are the IPv4 subnets in which the host has an address on the bridge. Traffic from other networks is accepted for
+	// Exposed are the subnets in which the host has an address on the bridge. Traffic from other networks is accepted for
 	// these subnets only.
 	Exposed []netip.Prefix
 	// Masquerade enables masquerading between the exposed subnets and other networks, so that neither side needs a route to the
@@ -24,7 +24,22 @@ type Firewall struct {
 	Local []netip.Addr
 	// Isolation keeps the containers of another network away from the overlay.
 	Isolation Isolation
+	// IPv6 adds the rules for IPv6. An exposed IPv6 subnet implies it.
+	IPv6 bool
+
+	only6 bool // set by family
 }
+
+// family returns the part of f that concerns IPv4, or IPv6. The kernel has separate tables for them.
+func (f Firewall) family(v6 bool) Firewall {
+	f.Exposed = slices.DeleteFunc(slices.Clone(f.Exposed), func(p netip.Prefix) bool { return is6(p) != v6 })
+	f.Local = slices.DeleteFunc(slices.Clone(f.Local), func(addr netip.Addr) bool { return addr.Is6() != v6 })
+	f.only6 = v6
+	return f
+}
+
+// HasIPv6 reports whether f includes rules for IPv6.
+func (f Firewall) HasIPv6() bool { return f.IPv6 || slices.ContainsFunc(f.Exposed, is6) }
 
 // Isolation describes a device, usually Docker's bridge, whose containers may neither open
 // connections to the overlay nor reach the ports on which this host talks to its peers.
@@ -69,6 +84,10 @@ type Firewalled struct {
 const ForwardingDisabled = "the host does not forward IP packets, so containers and other networks cannot reach each other: " +
 	"`sysctl -w net.ipv4.ip_forward=1` enables forwarding"
 
+// ForwardingDisabled6 is like [ForwardingDisabled] for IPv6.
+const ForwardingDisabled6 = "the host does not forward IPv6 packets, so containers and other networks cannot reach each other: " +
+	"`sysctl -w net.ipv6.conf.all.forwarding=1` enables forwarding (an uplink that relies on router advertisements then needs accept_ra=2)"
+
 // WeaveNetRules is the result of [RemoveWeaveNetRules].
 type WeaveNetRules struct {
 	Removed []string // removed chains, each with its table
@@ -80,7 +99,11 @@ type WeaveNetRules struct {
 // localSetName is the name of the nftables set that holds [Firewall.Local].
 const localSetName = "local"
 
-var multicast = netip.MustParsePrefix("224.0.0.0/4")
+var (
+	multicast  = netip.MustParsePrefix("224.0.0.0/4")
+	multicast6 = netip.MustParsePrefix("ff00::/8")
+	linkLocal6 = netip.MustParsePrefix("fe80::/10")
+)
 
 // subnets returns the exposed subnets without duplicates.
 func (f Firewall) subnets() (list []netip.Prefix) {
@@ -103,18 +126,26 @@ func (f Firewall) forwarding() []string {
 		fmt.Sprintf("-o %s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT", f.Bridge))
 }
 
-// translation returns the ordered rules for masquerading. They exclude multicast, which does not leave the overlay.
+// translation returns the ordered rules for masquerading. They exclude multicast and link-local
+// traffic, which does not leave the overlay but passes these rules if br_netfilter is loaded.
 func (f Firewall) translation() (rules []string) {
 	if !f.Masquerade {
 		return nil
+	}
+	lookup := "--dset "
+	if f.only6 {
+		lookup = "--dset6 "
 	}
 	for _, p := range f.subnets() {
 		if slices.ContainsFunc(f.Routed, func(r netip.Prefix) bool { return r.Masked() == p }) {
 			continue
 		}
-		rules = append(rules,
-			fmt.Sprintf("-s %s -d %s -j RETURN", p, multicast))
-		if rule := "--dset " + localSetName + " -j RETURN"; len(f.Local) > 0 && !slices.Contains(rules, rule) {
+		if !is6(p) {
+			rules = append(rules, fmt.Sprintf("-s %s -d %s -j RETURN", p, multicast))
+		} else if len(rules) == 0 {
+			rules = []string{fmt.Sprintf("-d %s -j RETURN", multicast6), fmt.Sprintf("-d %s -j RETURN", linkLocal6), fmt.Sprintf("-s %s -j RETURN", linkLocal6)}
+		}
+		if rule := lookup + localSetName + " -j RETURN"; len(f.Local) > 0 && !slices.Contains(rules, rule) {
 			rules = append(rules, rule)
 		}
 		rules = append(rules,

@@ -3,7 +3,6 @@ package device
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -25,7 +24,7 @@ const (
 )
 
 // EnsureFirewall creates the missing rules of f, and removes those of earlier calls that are no longer needed, in one
-// transaction. It does not change or move other rules, and existing rules stay in effect all the time.
+// transaction per IP family. It does not change or move other rules, and existing rules stay in effect all the time.
 //
 // The rules are in two places. Masquerading has a table of its own, named after the bridge. Forwarded traffic must be accepted in
 // the chain that would drop it, since a separate table cannot override a drop. So if the host has a chain FORWARD in the table
@@ -46,26 +45,40 @@ func EnsureFirewall(f Firewall) (done Firewalled, err error) {
 	if err != nil {
 		return done, err
 	}
-	done, err = applyRules(f.Bridge, f.forwarding(), f.translation(), f.Local, f.isolation())
+	done, err = applyRules(f.family(false), true)
+	if err == nil && f.HasIPv6() {
+		var done6 Firewalled
+		done6, err = applyRules(f.family(true), true)
+		done.Added, done.Removed = append(done.Added, done6.Added...), done.Removed+done6.Removed
+		done.Obstacles = append(done.Obstacles, done6.Obstacles...)
+	}
 	done.Obstacles = append(hostObstacles(f), done.Obstacles...)
 	return done, failed(err, "the packet filter")
 }
 
 // RemoveFirewall removes the rules for a bridge. It is no error if there are none.
 func RemoveFirewall(bridge string) error {
-	if err := CheckNames(bridge); err != nil {
+	return errors.Join(removeRules(Firewall{Bridge: bridge}), RemoveFirewall6(bridge))
+}
+
+// RemoveFirewall6 is like [RemoveFirewall], but removes only the rules for IPv6.
+func RemoveFirewall6(bridge string) error { return removeRules(Firewall{Bridge: bridge}.family(true)) }
+
+func removeRules(f Firewall) error {
+	if err := CheckNames(f.Bridge); err != nil {
 		return err
 	}
-	_, err := applyRules(bridge, nil, nil, nil, nil)
+	_, err := applyRules(f, false)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}
 	return failed(err, "the packet filter")
 }
 
-func applyRules(bridge string, forwarding, translation []string, local []netip.Addr, isolation map[string][]string) (done Firewalled, err error) {
+// applyRules applies the rules of one IP family. If wanted is false, it omits the forwarding rules.
+func applyRules(f Firewall, wanted bool) (done Firewalled, err error) {
 	for range filterAttempts {
-		done, err = tryRules(bridge, forwarding, translation, local, isolation)
+		done, err = tryRules(f, wanted)
 		if !errors.Is(err, os.ErrNotExist) {
 			break
 		}
@@ -73,27 +86,35 @@ func applyRules(bridge string, forwarding, translation []string, local []netip.A
 	return done, err
 }
 
-func tryRules(bridge string, forwarding, translation []string, local []netip.Addr, isolation map[string][]string) (done Firewalled, err error) {
+func tryRules(f Firewall, wanted bool) (done Firewalled, err error) {
+	var forwarding []string
+	if wanted {
+		forwarding = f.forwarding()
+	}
+	translation := f.translation()
 	conn, err := openFilter()
 	if err != nil {
 		return done, unsupported(err)
 	}
 	defer func() { err = errors.Join(err, conn.CloseLasting()) }()
-	there, err := readRules(conn, bridge)
+	there, err := readRules(conn, f.Bridge, f.only6)
 	if err != nil {
 		return done, err
 	}
 	done.Obstacles = there.obstacles
 	added, removed := there.forward(conn, forwarding)
 	if len(translation) > 0 {
-		if err := there.exempt(conn, local); err != nil {
+		if err := there.exempt(conn, f.Local); err != nil {
 			return done, err
 		}
 	}
 	moreAdded, moreRemoved := there.translate(conn, translation)
-	drops, dropsRemoved, err := isolate(conn, bridge, isolation)
-	if err != nil {
-		return done, err
+	var drops []string
+	var dropsRemoved int
+	if !f.only6 { // the isolation table covers both families
+		if drops, dropsRemoved, err = isolate(conn, f.Bridge, f.isolation()); err != nil {
+			return done, err
+		}
 	}
 	if err := conn.Flush(); err != nil {
 		return done, err
@@ -129,9 +150,13 @@ type ruleset struct {
 	obstacles []string
 }
 
-func readRules(conn *nftables.Conn, bridge string) (*ruleset, error) {
-	r := &ruleset{bridge: bridge, table: &nftables.Table{Family: filterFamily, Name: tablePrefix + bridge}}
-	tables, err := conn.ListTablesOfFamily(filterFamily)
+func readRules(conn *nftables.Conn, bridge string, v6 bool) (*ruleset, error) {
+	family := filterFamily
+	if v6 {
+		family = nftables.TableFamilyIPv6
+	}
+	r := &ruleset{bridge: bridge, table: &nftables.Table{Family: family, Name: tablePrefix + bridge}}
+	tables, err := conn.ListTablesOfFamily(family)
 	if err != nil {
 		return nil, unsupported(err)
 	}
@@ -146,14 +171,14 @@ func readRules(conn *nftables.Conn, bridge string) (*ruleset, error) {
 		return nil, err
 	}
 	for _, c := range chains {
-		if !forwards(c) {
+		if !forwards(c, family) {
 			continue
 		}
 		rules, err := conn.GetRules(c.Table, c)
 		if err != nil {
 			return nil, err
 		}
-		if c.Table.Family == filterFamily && c.Table.Name == "filter" && c.Name == "FORWARD" {
+		if c.Table.Family == family && c.Table.Name == "filter" && c.Name == "FORWARD" {
 			r.chain = c
 			r.place(rules)
 			continue

@@ -12,6 +12,9 @@ const elementsPerMessage = 1024
 
 // localSet returns the set that holds [Firewall.Local].
 func (r *ruleset) localSet() *nftables.Set {
+	if r.table.Family == nftables.TableFamilyIPv6 {
+		return &nftables.Set{Table: r.table, Name: localSetName, KeyType: nftables.TypeIP6Addr}
+	}
 	return &nftables.Set{Table: r.table, Name: localSetName, KeyType: nftables.TypeIPAddr}
 }
 
@@ -51,7 +54,7 @@ func (r *ruleset) exempt(conn *nftables.Conn, local []netip.Addr) error {
 	var missing, surplus []nftables.SetElement
 	wanted := map[netip.Addr]bool{}
 	for _, addr := range local {
-		if addr.Is4() && !wanted[addr] && !present[addr] {
+		if addr.IsValid() && !wanted[addr] && !present[addr] {
 			missing = append(missing, nftables.SetElement{Key: addr.AsSlice()})
 		}
 		wanted[addr] = true

@@ -15,17 +15,18 @@ import (
 	"github.com/google/nftables/xt"
 )
 
-// forwards reports whether a chain filters forwarded IPv4 packets.
-func forwards(c *nftables.Chain) bool {
+// forwards reports whether a chain filters the forwarded packets of an IP family. Chains for both
+// families count as IPv4 chains, so that they are examined once.
+func forwards(c *nftables.Chain, family nftables.TableFamily) bool {
 	return c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward &&
-		(c.Table.Family == filterFamily || c.Table.Family == nftables.TableFamilyINet)
+		(c.Table.Family == family || family == filterFamily && c.Table.Family == nftables.TableFamilyINet)
 }
 
 // Obstacles describes rules and settings of the host that may block the overlay's traffic, and how to change them. It changes nothing.
 func Obstacles(f Firewall) ([]string, error) {
 	list := hostObstacles(f)
 	err := reading(func(conn *nftables.Conn) error {
-		there, err := readRules(conn, f.Bridge)
+		there, err := readRules(conn, f.Bridge, false)
 		if err == nil {
 			list = append(list, there.obstacles...)
 		}
@@ -206,8 +207,11 @@ func drops(c *nftables.Chain, rules []*nftables.Rule) (does string) {
 }
 
 func familyName(t *nftables.Table) string {
-	if t.Family == nftables.TableFamilyINet {
+	switch t.Family {
+	case nftables.TableFamilyINet:
 		return "inet"
+	case nftables.TableFamilyIPv6:
+		return "ip6"
 	}
 	return "ip"
 }
@@ -269,9 +273,15 @@ func hostObstacles(f Firewall) (list []string) {
 		list = append(list, fmt.Sprintf("this host has iptables-legacy rules, which the daemon cannot change; "+
 			"`iptables-legacy -I FORWARD -i %[1]s -j ACCEPT` and `iptables-legacy -I FORWARD -o %[1]s -j ACCEPT` let the overlay's traffic pass", f.Bridge))
 	}
-	forward, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
-	if err == nil && len(f.Exposed) > 0 && bytes.Equal(bytes.TrimSpace(forward), []byte("0")) {
+	off := func(setting string) bool {
+		value, _ := os.ReadFile("/proc/sys/net/" + setting)
+		return string(bytes.TrimSpace(value)) == "0"
+	}
+	if len(f.family(false).Exposed) > 0 && off("ipv4/ip_forward") {
 		list = append(list, ForwardingDisabled)
+	}
+	if len(f.family(true).Exposed) > 0 && off("ipv6/conf/all/forwarding") {
+		list = append(list, ForwardingDisabled6)
 	}
 	return list
 }

@@ -20,7 +20,7 @@ import (
 // other expression, for instance that of nftables for the connection state, it reports the table as incompatible and does not
 // list it. After iptables-save and iptables-restore, a rule is still the same, except that its comment is an expression.
 
-// filterFamily is the address family of all tables. The overlay's rules are for IPv4 only.
+// filterFamily is the address family of the tables of iptables, and of Weave Net's rules.
 const filterFamily = nftables.TableFamilyIPv4
 
 // register is the register for all comparisons.
@@ -38,10 +38,9 @@ func compile(rule string) (list []expr.Any) {
 			list = append(list, compare(&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: register}, op, append([]byte(value), 0))...)
 		case "-o":
 			list = append(list, compare(&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: register}, op, append([]byte(value), 0))...)
-		case "-s":
-			list = append(list, inSubnet(12, op, netip.MustParsePrefix(value))...) // offset of the source address in the IPv4 header
-		case "-d":
-			list = append(list, inSubnet(16, op, netip.MustParsePrefix(value))...)
+		case "-s", "-d":
+			subnet := netip.MustParsePrefix(value)
+			list = append(list, inSubnet(addressOffset(words[0] == "-d", is6(subnet)), op, subnet)...)
 		case "-p": // this option and the next three are for our own tables only, which iptables does not read
 			protocol := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[value]
 			list = append(list, compare(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: register}, op, []byte{protocol})...)
@@ -49,8 +48,11 @@ func compile(rule string) (list []expr.Any) {
 			port, _ := strconv.ParseUint(value, 10, 16) // formatted by this package
 			load := &expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
 			list = append(list, compare(load, op, binary.BigEndian.AppendUint16(nil, uint16(port)))...)
-		case "--dset": // the destination address is in a set
-			load := &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4}
+		case "--dset", "--dset6": // the destination address is in a set
+			load := &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: addressOffset(true, false), Len: 4}
+			if words[0] == "--dset6" {
+				load.Offset, load.Len = addressOffset(true, true), 16
+			}
 			list = append(list, load, &expr.Lookup{SourceRegister: register, SetName: value})
 		case "--ctdir":
 			const reply = 1 // IP_CT_DIR_REPLY, the only value that the rules use
@@ -64,6 +66,18 @@ func compile(rule string) (list []expr.Any) {
 		}
 	}
 	return list
+}
+
+// addressOffset returns the offset of the source or destination address in an IP header.
+func addressOffset(destination, v6 bool) uint32 {
+	offset, size := uint32(12), uint32(4)
+	if v6 {
+		offset, size = 8, 16
+	}
+	if destination {
+		offset += size
+	}
+	return offset
 }
 
 func verdict(target string) expr.Any {

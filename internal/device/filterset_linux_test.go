@@ -413,9 +413,9 @@ func useLegacyFilter() error {
 
 func TestFirewallRefusesWhatItCannotDo(t *testing.T) {
 	for says, f := range map[string]device.Firewall{
-		"1 to 15 bytes":        {Bridge: "a-name-that-is-too-long"},
-		"without spaces":       {Bridge: "a bridge"},
-		"want an IPv4 address": {Bridge: "weave", Exposed: []netip.Prefix{netip.MustParsePrefix("fd00::/64")}},
+		"1 to 15 bytes":             {Bridge: "a-name-that-is-too-long"},
+		"without spaces":            {Bridge: "a bridge"},
+		"want a unicast IP address": {Bridge: "weave", Exposed: []netip.Prefix{netip.MustParsePrefix("ff00::/64")}},
 	} {
 		_, err := device.EnsureFirewall(f)
 		require.ErrorContains(t, err, says)

@@ -27,6 +27,11 @@ func EnsureNeighbours(addresses int) (changed []string, err error) {
 	return ensureNeighbours(neighbourSettings, addresses)
 }
 
+// EnsureNeighbours6 is like [EnsureNeighbours] for the IPv6 table, and for a subnet of any size.
+func EnsureNeighbours6() (changed []string, err error) {
+	return ensureNeighbours(strings.Replace(neighbourSettings, "ipv4", "ipv6", 1), neighbourLimits[0].value)
+}
+
 func ensureNeighbours(folder string, addresses int) (changed []string, err error) {
 	for i, limit := range neighbourLimits {
 		path := filepath.Join(folder, limit.name)
@@ -48,7 +53,11 @@ func ensureNeighbours(folder string, addresses int) (changed []string, err error
 			continue
 		}
 		if err := os.WriteFile(path, []byte(strconv.Itoa(limit.value)), 0); err != nil {
-			return changed, fmt.Errorf("raise neighbour limit: %w; run `sysctl -w net.ipv4.neigh.default.%s=%d`", err, limit.name, limit.value)
+			family := "ipv4"
+			if strings.Contains(folder, "ipv6") {
+				family = "ipv6"
+			}
+			return changed, fmt.Errorf("raise neighbour limit: %w; run `sysctl -w net.%s.neigh.default.%s=%d`", err, family, limit.name, limit.value)
 		}
 		changed = append(changed, fmt.Sprintf("%s=%d", limit.name, limit.value))
 	}

@@ -165,3 +165,15 @@ func Lookup(string) (Link, error) { return Link{}, errors.ErrUnsupported }
 
 // LookupIndex is for Linux.
 func LookupIndex(int) (Link, error) { return Link{}, errors.ErrUnsupported }
+
+// Addresses6 is for Linux.
+func Addresses6(string) ([]netip.Prefix, error) { return nil, errors.ErrUnsupported }
+
+// IPv6Enabled is for Linux.
+func IPv6Enabled() bool { return false }
+
+// RemoveFirewall6 is for Linux.
+func RemoveFirewall6(string) error { return errors.ErrUnsupported }
+
+// EnsureNeighbours6 is for Linux.
+func EnsureNeighbours6() ([]string, error) { return nil, nil }

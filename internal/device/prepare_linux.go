@@ -48,7 +48,11 @@ func Announce(netns, port string) error {
 		name := containerEnd.Attrs().Name
 		hastenNeighbours(name)
 		addrs, err := Addresses(name)
-		for _, addr := range addrs {
+		addrs6, _ := addresses6(containerEnd) // without an announcement, neighbours learn them later
+		if len(addrs6) > 0 {
+			hasten("ipv6/neigh", name)
+		}
+		for _, addr := range append(addrs, addrs6...) {
 			err = errors.Join(err, announce(containerEnd, addr.Addr()))
 		}
 		return err

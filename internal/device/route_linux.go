@@ -14,9 +14,12 @@ var everywhere = netip.MustParsePrefix("0.0.0.0/0")
 
 // addRoutes adds the missing routes of a container.
 func (at *attacher) addRoutes(containerEnd netlink.Link) error {
-	if at.Gateway.IsValid() {
-		if err := at.addDefaultRoute(containerEnd); err != nil {
-			return failed(err, "adding a default route via %s", at.Gateway)
+	for _, gateway := range []netip.Addr{at.Gateway, at.Gateway6} {
+		if !gateway.IsValid() {
+			continue
+		}
+		if err := at.addDefaultRoute(containerEnd, gateway); err != nil {
+			return failed(err, "adding a default route via %s", gateway)
 		}
 	}
 	if at.NoMulticastRoute {
@@ -29,13 +32,13 @@ func (at *attacher) addRoutes(containerEnd netlink.Link) error {
 	return nil
 }
 
-func (at *attacher) addDefaultRoute(containerEnd netlink.Link) error {
-	err := at.addRoute(defaultRoute(containerEnd, at.Gateway))
+func (at *attacher) addDefaultRoute(containerEnd netlink.Link, gateway netip.Addr) error {
+	err := at.addRoute(defaultRoute(containerEnd, gateway))
 	if !errors.Is(err, unix.EEXIST) {
 		return err
 	}
 	gateways, err := gateways(containerEnd)
-	if err == nil && !slices.Contains(gateways, at.Gateway) {
+	if err == nil && !slices.Contains(gateways, gateway) {
 		err = ErrRouted
 	}
 	return err
@@ -56,7 +59,7 @@ func ReplaceGateway(netns, port string, old, next netip.Addr) error {
 // defaultRoute returns a default route. It marks the gateway as on-link, because it may be outside of the container's subnet.
 func defaultRoute(containerEnd netlink.Link, gateway netip.Addr) *netlink.Route {
 	return &netlink.Route{
-		LinkIndex: containerEnd.Attrs().Index, Dst: ipNet(everywhere), Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
+		LinkIndex: containerEnd.Attrs().Index, Dst: ipNet(netip.PrefixFrom(gateway, 0).Masked()), Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
 	}
 }
 
@@ -83,12 +86,15 @@ func addSubnetRoute(link netlink.Link, addr netip.Prefix) (added bool, err error
 	}
 	route := &netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(addr.Masked())}
 	found, err := complete(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(netlink.FAMILY_V4, route, netlink.RT_FILTER_OIF|netlink.RT_FILTER_DST)
+		return netlink.RouteListFiltered(familyOf(addr.Addr()), route, netlink.RT_FILTER_OIF|netlink.RT_FILTER_DST)
 	})
 	if err != nil || len(found) > 0 {
 		return false, err
 	}
 	route.Scope, route.Protocol, route.Src = netlink.SCOPE_LINK, unix.RTPROT_KERNEL, addr.Addr().AsSlice()
+	if is6(addr) {
+		route.Src, route.Priority = nil, 256 // as the kernel adds it, so that it goes with the address
+	}
 	err = netlink.RouteAdd(route)
 	if errors.Is(err, unix.EEXIST) { // there is one by another device, which the administrator may have added
 		return false, nil
@@ -96,7 +102,7 @@ func addSubnetRoute(link netlink.Link, addr netip.Prefix) (added bool, err error
 	return err == nil, err
 }
 
-// Gateways returns the gateways of the IPv4 default routes by a device.
+// Gateways returns the gateways of the default routes by a device.
 func Gateways(device string) ([]netip.Addr, error) {
 	link, err := linkByName(device)
 	if err != nil {
@@ -107,11 +113,11 @@ func Gateways(device string) ([]netip.Addr, error) {
 }
 
 func gateways(link netlink.Link) (list []netip.Addr, err error) {
-	routes, err := complete(func() ([]netlink.Route, error) { return netlink.RouteList(link, netlink.FAMILY_V4) })
+	routes, err := complete(func() ([]netlink.Route, error) { return netlink.RouteList(link, netlink.FAMILY_ALL) })
 	for _, r := range routes {
-		gateway, ok := netip.AddrFromSlice(r.Gw.To4())
-		if ok && (r.Dst == nil || r.Dst.String() == everywhere.String()) {
-			list = append(list, gateway)
+		gateway, ok := netip.AddrFromSlice(r.Gw)
+		if ok && destination(r).Bits() == 0 {
+			list = append(list, gateway.Unmap())
 		}
 	}
 	return list, err

@@ -20,11 +20,13 @@ func ignoreRouterAdvertisements(device string) Changes {
 }
 
 // hastenNeighbours shortens the timeouts after which a changed MAC address of a neighbour is detected.
-func hastenNeighbours(device string) Changes {
+func hastenNeighbours(device string) Changes { return hasten("ipv4/neigh", device) }
+
+func hasten(group, device string) Changes {
 	return slices.Concat(
-		sysctl("ipv4/neigh", device, "base_reachable_time", "5"),
-		sysctl("ipv4/neigh", device, "delay_first_probe_time", "2"),
-		sysctl("ipv4/neigh", device, "ucast_solicit", "1"))
+		sysctl(group, device, "base_reachable_time", "5"),
+		sysctl(group, device, "delay_first_probe_time", "2"),
+		sysctl(group, device, "ucast_solicit", "1"))
 }
 
 // stayOut disables IPv6 on a device that is used only for capturing frames.

@@ -32,11 +32,17 @@ func Exists(name string) (bool, error) {
 	return err == nil, failed(err, "device %s", name)
 }
 
-// Watch calls f after each change of network devices and IPv4 addresses in this namespace, and once at the beginning. If
+// Watch calls f after each change of network devices and IP addresses in this namespace, and once at the beginning. If
 // notifications are lost, it also calls f. It returns nil when ctx ends.
 func Watch(ctx context.Context, f func()) error {
-	every := func([]syscall.NetlinkMessage) bool { return true }
-	err := watch(ctx, unix.NETLINK_ROUTE, []uint{unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR}, every, f)
+	// Every new device gets a link-local IPv6 address, which needs no repair.
+	matters := func(m syscall.NetlinkMessage) bool {
+		const scopeAt = 3 // in struct ifaddrmsg
+		isAddress := m.Header.Type == unix.RTM_NEWADDR || m.Header.Type == unix.RTM_DELADDR
+		return !isAddress || len(m.Data) <= scopeAt || m.Data[0] != unix.AF_INET6 || m.Data[scopeAt] == unix.RT_SCOPE_UNIVERSE
+	}
+	anyMatters := func(list []syscall.NetlinkMessage) bool { return slices.ContainsFunc(list, matters) }
+	err := watch(ctx, unix.NETLINK_ROUTE, []uint{unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR}, anyMatters, f)
 	return failed(err, "watching network devices")
 }
 

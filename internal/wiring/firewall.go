@@ -51,7 +51,7 @@ type rules struct {
 }
 
 func (r rules) equal(other rules) bool {
-	return r.isolated == other.isolated && r.Masquerade == other.Masquerade &&
+	return r.isolated == other.isolated && r.Masquerade == other.Masquerade && r.IPv6 == other.IPv6 &&
 		slices.Equal(r.Subnets, other.Subnets) && slices.Equal(r.Routed, other.Routed) && slices.Equal(r.Local, other.Local)
 }
 
@@ -62,6 +62,7 @@ type Exposed struct {
 	Local   []netip.Addr   // containers for which connections from other networks are not masqueraded
 
 	Masquerade bool
+	IPv6       bool // containers have IPv6 addresses, even if the host has none
 }
 
 // NewFirewall adds a task that maintains the rules for a bridge. The rules are first created by
@@ -109,11 +110,14 @@ func (f *Firewall) isolates() bool {
 
 // look creates missing rules and removes wrong ones.
 func (f *Firewall) look(now rules) {
-	want := device.Firewall{Bridge: f.bridge, Exposed: now.Subnets, Masquerade: now.Masquerade, Routed: now.Routed, Local: now.Local}
+	want := device.Firewall{Bridge: f.bridge, Exposed: now.Subnets, Masquerade: now.Masquerade, Routed: now.Routed, Local: now.Local, IPv6: now.IPv6}
 	if now.isolated {
 		want.Isolation = f.isolation
 	}
 	done, err := device.EnsureFirewall(want)
+	if err == nil && !want.HasIPv6() && (f.made == nil || !now.equal(*f.made)) { // this run or the last may have had IPv6
+		err = device.RemoveFirewall6(f.bridge)
+	}
 	trouble := done.Obstacles
 	if err != nil {
 		trouble = append(trouble, err.Error())

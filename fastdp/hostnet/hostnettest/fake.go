@@ -64,7 +64,7 @@ func (f *Fake) Attachments(netns string) []hostnet.Attachment {
 // Attach implements [hostnet.Attacher].
 func (f *Fake) Attach(ctx context.Context, a hostnet.Attachment) (net.HardwareAddr, error) {
 	a.Interface = cmp.Or(a.Interface, device.DefaultInterface)
-	valid := device.Attachment{HostName: a.Port, Interface: a.Interface, Addresses: a.Addresses, Gateway: a.Gateway}
+	valid := device.Attachment{HostName: a.Port, Interface: a.Interface, Addresses: a.Addresses, Gateway: a.Gateway, Gateway6: a.Gateway6}
 	if err := cmp.Or(valid.Check(), ctx.Err()); err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (f *Fake) Attach(ctx context.Context, a hostnet.Attachment) (net.HardwareAd
 			addrs = append(addrs, addr)
 		}
 	}
-	a.Addresses, a.Gateway = addrs, cmp.Or(a.Gateway, old.Gateway)
+	a.Addresses, a.Gateway, a.Gateway6 = addrs, cmp.Or(a.Gateway, old.Gateway), cmp.Or(a.Gateway6, old.Gateway6)
 	f.ports[a.Port] = a
 	return slices.Clone(a.MAC), nil
 }

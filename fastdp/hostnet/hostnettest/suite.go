@@ -114,7 +114,7 @@ func (s suite) failureLeavesNothing() {
 		{Port: "a-name-that-is-too-long"},
 		{Port: "port1", Interface: "a/b"},
 		{Port: "port1", Addresses: []netip.Prefix{{}}},
-		{Port: "port1", Addresses: []netip.Prefix{netip.MustParsePrefix("fd00::1/64")}},
+		{Port: "port1", Addresses: []netip.Prefix{netip.MustParsePrefix("ff02::1/64")}},
 	} {
 		a.NetNS = netns
 		s.refuse(s.Context(), a, nil)

@@ -1,0 +1,93 @@
+package dns
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// receiver6 is the [gossip.Receiver] for the entries with IPv6 addresses. Both families share one
+// table, so [receiver] handles the changes of membership.
+type receiver6 struct {
+	t     *Table
+	state *state
+}
+
+func (receiver6) OnUnicast(peer.Name, []byte) error { return nil }
+func (receiver6) OnPeerGone(peer.Name)              {}
+func (r receiver6) State() gossip.Data              { return r.state }
+
+func (r receiver6) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
+	got, err := r.t.receive(msg, decode6)
+	return newDelta(got.at, got.kept), err
+}
+
+func (r receiver6) OnGossip(msg []byte) (gossip.Data, error) {
+	got, err := r.t.receive(msg, decode6)
+	return newDelta(r.t.now().Unix(), got.fresh), err
+}
+
+// Section 2 of docs/protocol/ipv6.md specifies the messages.
+const (
+	format6 = 1
+	header6 = 1 + 8
+	// fixed6 is the size of an entry without its name and owner.
+	fixed6 = peer.NameSize + 16 + 8 + 8 + 1 + 2
+)
+
+// encode6 is like encode for entries with IPv6 addresses.
+func encode6(at int64, entries []Entry) (out [][]byte) {
+	header := func() []byte { return binary.BigEndian.AppendUint64([]byte{format6}, uint64(at)) }
+	b := header()
+	for _, e := range entries {
+		if len(b)+fixed6+len(e.Hostname)+len(e.Owner) > gossip.MaxMessage {
+			out, b = append(out, b), header()
+		}
+		origin, addr := e.Origin.Bytes(), e.Addr.As16()
+		b = append(append(b, origin[:]...), addr[:]...)
+		b = binary.BigEndian.AppendUint64(b, uint64(e.Version))
+		b = binary.BigEndian.AppendUint64(b, uint64(e.Tombstone))
+		b = binary.BigEndian.AppendUint16(append(b, byte(len(e.Hostname))), uint16(len(e.Owner)))
+		b = append(append(b, e.Hostname...), e.Owner...)
+	}
+	return append(out, b)
+}
+
+// decode6 is like decode for the messages of encode6.
+func decode6(msg []byte, now int64) (at int64, entries []Entry, bad int, err error) {
+	if len(msg) < header6 || len(msg) > gossip.MaxMessage || msg[0] != format6 {
+		return 0, nil, 0, fmt.Errorf("%w: invalid header or size", errMalformed)
+	}
+	at = int64(binary.BigEndian.Uint64(msg[1:]))
+	for b := msg[header6:]; len(b) > 0; {
+		if len(b) < fixed6 {
+			return 0, nil, 0, fmt.Errorf("%w: truncated entry", errMalformed)
+		}
+		nameEnd := fixed6 + int(b[38])
+		end := nameEnd + int(binary.BigEndian.Uint16(b[39:]))
+		if len(b) < end {
+			return 0, nil, 0, fmt.Errorf("%w: truncated entry", errMalformed)
+		}
+		origin, err := peer.FromBytes(b[:6])
+		e := Entry{
+			Hostname: string(b[fixed6:nameEnd]), Origin: origin, Owner: string(b[nameEnd:end]), Addr: netip.AddrFrom16([16]byte(b[6:])),
+			Version: int64(binary.BigEndian.Uint64(b[22:])), Tombstone: int64(binary.BigEndian.Uint64(b[30:])),
+		}
+		if b = b[end:]; err != nil || e.Addr.Is4In6() || !e.valid(now) {
+			bad++
+		} else {
+			entries = append(entries, e)
+		}
+	}
+	return at, entries, bad, nil
+}
+
+// valid checks the texts and counters of an entry that was received at a time in Unix seconds.
+func (e Entry) valid(now int64) bool {
+	return len(e.Owner) <= maxOwner && len(e.Hostname) <= maxHostname && strings.HasSuffix(e.Hostname, ".") &&
+		e.Version >= 0 && e.Version < maxVersion(now) && e.Tombstone >= 0
+}

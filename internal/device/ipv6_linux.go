@@ -1,0 +1,104 @@
+package device
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// IPv6Enabled reports whether new devices in this network namespace get IPv6. It is false if the
+// kernel lacks IPv6 or the administrator has disabled it.
+func IPv6Enabled() bool {
+	disabled, err := os.ReadFile("/proc/sys/net/ipv6/conf/default/disable_ipv6")
+	return err == nil && string(bytes.TrimSpace(disabled)) == "0"
+}
+
+// prepareIPv6 enables IPv6 on a device, which Docker disables in containers without an IPv6 network.
+// It also turns duplicate address detection off for the link-local address, which is derived from a
+// unique MAC address. A router cannot resolve neighbours while that address is tentative.
+func prepareIPv6(device string) {
+	sysctl("ipv6/conf", device, "accept_dad", "0")
+	sysctl("ipv6/conf", device, "disable_ipv6", "0")
+	hasten("ipv6/neigh", device)
+}
+
+func familyOf(addr netip.Addr) int {
+	if addr.Is6() {
+		return netlink.FAMILY_V6
+	}
+	return netlink.FAMILY_V4
+}
+
+// Addresses6 lists the static IPv6 addresses of a device. It omits link-local addresses and addresses
+// that expire, such as those from router advertisements.
+func Addresses6(device string) ([]netip.Prefix, error) {
+	link, err := linkByName(device)
+	if err != nil {
+		return nil, failed(err, "device %s", device)
+	}
+	addrs, err := addresses6(link)
+	return addrs, failed(err, "listing the addresses of %s", device)
+}
+
+func addresses6(link netlink.Link) (out []netip.Prefix, err error) {
+	list, err := complete(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_V6) })
+	for _, a := range slices.Backward(list) { // the kernel lists the newest address first
+		if ip, _ := netip.AddrFromSlice(a.IP); unicast6(ip) && a.Flags&unix.IFA_F_PERMANENT != 0 {
+			ones, _ := a.Mask.Size()
+			out = append(out, netip.PrefixFrom(ip, ones))
+		}
+	}
+	return out, err
+}
+
+// awaitIPv6 waits until a device can use the IPv6 addresses among addrs, for at most portWait. Even
+// without duplicate address detection, the kernel adds the local route of an address, and the
+// multicast route of a device that has just come up, in the background.
+func awaitIPv6(ctx context.Context, link netlink.Link, addrs []netip.Prefix) {
+	ctx, cancel := context.WithTimeout(ctx, portWait)
+	defer cancel()
+	for !readyIPv6(link, addrs) && ctx.Err() == nil {
+		time.Sleep(portPoll)
+	}
+}
+
+func readyIPv6(link netlink.Link, addrs []netip.Prefix) bool {
+	filter := &netlink.Route{Table: unix.RT_TABLE_LOCAL, LinkIndex: link.Attrs().Index}
+	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_V6, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF) // the caller retries
+	routed := func(dst netip.Prefix) bool {
+		return slices.ContainsFunc(routes, func(r netlink.Route) bool { return destination(r) == dst })
+	}
+	return routed(multicast6) && !slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
+		return is6(p) && !routed(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
+	})
+}
+
+// advertisement returns an unsolicited neighbour advertisement for addr (RFC 4861, section 7.2.6),
+// as an IPv6 packet to all nodes. A node that clears the router flag is removed from its neighbours'
+// lists of routers that they learned from router advertisements; static routes stay.
+func advertisement(mac net.HardwareAddr, addr netip.Addr) []byte {
+	const (
+		neighbourAdvertisement, override, targetLinkAddress = 136, 0x20, 2
+		hopLimit, sourceAt, checksumAt                      = 255, 8, 42
+	)
+	icmp := slices.Concat([]byte{neighbourAdvertisement, 0, 0, 0, override, 0, 0, 0}, addr.AsSlice(), []byte{targetLinkAddress, 1}, mac)
+	p := slices.Concat([]byte{6 << 4, 0, 0, 0, 0, byte(len(icmp)), unix.IPPROTO_ICMPV6, hopLimit},
+		addr.AsSlice(), netip.IPv6LinkLocalAllNodes().AsSlice(), icmp)
+	sum := uint32(len(icmp) + unix.IPPROTO_ICMPV6) // with the addresses, these form the pseudo-header
+	for i := sourceAt; i+1 < len(p); i += 2 {
+		sum += uint32(binary.BigEndian.Uint16(p[i:]))
+	}
+	for sum > 0xffff {
+		sum = sum>>16 + sum&0xffff
+	}
+	binary.BigEndian.PutUint16(p[checksumAt:], ^uint16(sum))
+	return p
+}

@@ -1,0 +1,137 @@
+package ipam
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/ipam/internal/block"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// blockChannel carries the notices of block allocators; see docs/protocol/ipv6.md.
+	blockChannel = "IPblocks6"
+	// rangeInterval is how often a derived range is checked for a change.
+	rangeInterval = time.Second
+)
+
+// Run exchanges announcements with the other peers until ctx is done, and then returns nil. It may
+// be called only once.
+func (a *BlockAllocator) Run(ctx context.Context) error {
+	done := make(chan error, 1)
+	go func() { done <- a.notices.Run(ctx) }()
+	tick := time.NewTicker(rangeInterval)
+	defer tick.Stop()
+	var announced netip.Prefix
+	for {
+		if all, _ := a.Prefixes(); all != announced {
+			if announced.IsValid() {
+				a.notify(block.Notice{Peer: a.self, Prefix: announced}, false)
+			}
+			if announced = all; all.IsValid() {
+				a.notify(block.Notice{Peer: a.self, Prefix: all}, true)
+			}
+		}
+		select {
+		case <-tick.C:
+		case err := <-done:
+			return err
+		}
+	}
+}
+
+// announce tells the other peers whether this peer uses an address, unless it is in its own block.
+func (a *BlockAllocator) announce(addr netip.Addr, used bool) {
+	if block.Owner(addr) != a.self {
+		a.notify(block.Notice{Peer: a.self, Prefix: netip.PrefixFrom(addr, addr.BitLen())}, used)
+	}
+}
+
+// notify publishes or withdraws a notice. The map fails only after Run has returned, and the other
+// peers then drop all notices of this peer anyway.
+func (a *BlockAllocator) notify(n block.Notice, on bool) {
+	if on {
+		_ = a.notices.Set(n.String(), nil, gossip.WhileMember())
+	} else {
+		_ = a.notices.Delete(n.String())
+	}
+}
+
+// announcements are the notices of the other peers.
+type announcements struct {
+	ranges map[peer.Name]netip.Prefix
+	users  map[netip.Addr]peer.Name
+}
+
+func (a *BlockAllocator) heard() announcements {
+	h := announcements{map[peer.Name]netip.Prefix{}, map[netip.Addr]peer.Name{}}
+	for key := range a.notices.All() {
+		switch n, ok := block.ParseNotice(key); {
+		case !ok || n.Peer == a.self:
+		case n.Prefix.IsSingleIP():
+			h.users[n.Prefix.Addr()] = n.Peer
+		default:
+			h.ranges[n.Peer] = n.Prefix
+		}
+	}
+	return h
+}
+
+// otherUser returns another peer that uses an address or may allocate it, or zero.
+func (a *BlockAllocator) otherUser(addr netip.Addr, h announcements) peer.Name {
+	if name := block.Owner(addr); name != a.self && h.ranges[name].Contains(addr) {
+		return name
+	}
+	return h.users[addr]
+}
+
+// BlockStatus is a snapshot of a [BlockAllocator].
+type BlockStatus struct {
+	// Range and DefaultSubnet are the result of [BlockAllocator.Prefixes].
+	Range         netip.Prefix `json:"range,omitzero"`
+	DefaultSubnet netip.Prefix `json:"default_subnet,omitzero"`
+	// Block is the part of the default subnet from which this peer allocates.
+	Block netip.Prefix `json:"block,omitzero"`
+	// Active is the number of addresses that are allocated on this peer.
+	Active int `json:"active"`
+	// Peers holds the range of every other member that runs a BlockAllocator. A range that differs
+	// from Range is a fault: the addresses of the two peers cannot reach each other directly.
+	Peers map[peer.Name]netip.Prefix `json:"peers,omitempty"`
+	// Duplicates lists local addresses that another peer uses too, or that lie in its block.
+	Duplicates []BlockDuplicate `json:"duplicates,omitempty"`
+	// Outdated lists local addresses that were allocated from an earlier range.
+	Outdated []Holding `json:"outdated,omitempty"`
+}
+
+// BlockDuplicate is a local address that belongs to another peer as well.
+type BlockDuplicate struct {
+	Holding
+	Peer peer.Name `json:"peer"`
+}
+
+// Status returns a snapshot of the allocator.
+func (a *BlockAllocator) Status() BlockStatus {
+	heard := a.heard()
+	s := BlockStatus{Peers: heard.ranges}
+	if s.Range, s.DefaultSubnet = a.Prefixes(); s.Range.IsValid() {
+		s.Block = block.Of(s.DefaultSubnet, a.self)
+	}
+	a.mu.Lock()
+	all := a.allocated.all()
+	a.mu.Unlock()
+	slices.SortFunc(all, func(x, y Holding) int { return cmp.Or(cmp.Compare(x.Owner, y.Owner), x.Addr.Compare(y.Addr)) })
+	s.Active = len(all)
+	for _, h := range all {
+		if other := a.otherUser(h.Addr.Addr(), heard); other != 0 {
+			s.Duplicates = append(s.Duplicates, BlockDuplicate{h, other})
+		}
+		if a.outdated(h.Addr.Addr(), s.Range) {
+			s.Outdated = append(s.Outdated, h)
+		}
+	}
+	return s
+}
