@@ -49,7 +49,7 @@ func TestWildcardOnTheWire(t *testing.T) {
 	var kept []string
 	restarted, err := New(Config{Bus: &recorder{self: peer1}, Keep: func(e Entry) bool { kept = append(kept, e.Hostname); return true }})
 	require.NoError(t, err)
-	_, err = restarted.receive(msg)
+	_, err = restarted.receive(msg, decode)
 	require.NoError(t, err)
 	require.Contains(t, kept, "*.apps.weave.local.")
 	require.Equal(t, "*.apps.weave.local.", restarted.Entries()[1].Hostname)

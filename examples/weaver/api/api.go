@@ -41,7 +41,7 @@ type AttachRequest struct {
 	// have several interfaces, and each is a separate attachment.
 	Interface string `json:"interface,omitempty"`
 	// Addresses lists the addresses to claim, with prefix lengths. If it is empty, the daemon
-	// allocates an address.
+	// allocates an address of each IP family that it manages, or one address in Subnet.
 	Addresses []netip.Prefix `json:"addresses,omitempty"`
 	// AllowNetworkAddress accepts the first address of a subnet, such as 10.2.1.0/24, in Addresses,
 	// as Weave Net does. Such an address is refused by default, because it is usually a typo.
@@ -77,10 +77,11 @@ type Attachment struct {
 	NetNS     string         `json:"netns"`
 	Interface string         `json:"interface"` // interface name inside the namespace
 	Port      string         `json:"port"`      // the host's end of the veth pair
-	Addresses []netip.Prefix `json:"addresses"` // empty until an address is allocated
+	Addresses []netip.Prefix `json:"addresses"` // of both IP families; empty until an address is allocated
 	Names     []string       `json:"names,omitempty"`
-	Gateway   netip.Addr     `json:"gateway,omitzero"` // next hop of the default route, if requested
-	MAC       string         `json:"mac,omitempty"`    // set in the response to an AttachRequest, and for pods
+	Gateway   netip.Addr     `json:"gateway,omitzero"`  // next hop of the IPv4 default route, if requested
+	Gateway6  netip.Addr     `json:"gateway6,omitzero"` // likewise for IPv6
+	MAC       string         `json:"mac,omitempty"`     // set in the response to an AttachRequest, and for pods
 	Pod       *Pod           `json:"pod,omitempty"`
 	MTU       int            `json:"mtu,omitempty"` // in bytes, as set by the daemon
 	Hairpin   bool           `json:"hairpin,omitempty"`
@@ -116,13 +117,15 @@ type Report struct {
 	Router      mesh.Status
 	Switch      overlay.SwitchStatus
 	Bridge      BridgeStatus
-	Datapath    *fastdp.Status  `json:",omitempty"` // nil without a kernel datapath
-	Encryption  *ipsec.Status   `json:",omitempty"` // nil unless the datapath's tunnels are encrypted
-	IPAM        *ipam.Status    `json:",omitempty"` // nil if address allocation is disabled
-	DNS         *DNSStatus      `json:",omitempty"` // nil if DNS is disabled
-	Policies    *enforce.Status `json:",omitempty"` // nil if no network policies are enforced
-	Cluster     *ClusterStatus  `json:",omitempty"` // nil unless the daemon runs as a Kubernetes add-on
-	Gaps        []ProtectionGap `json:",omitempty"`
+	Datapath    *fastdp.Status    `json:",omitempty"` // nil without a kernel datapath
+	Encryption  *ipsec.Status     `json:",omitempty"` // nil unless the datapath's tunnels are encrypted
+	IPAM        *ipam.Status      `json:",omitempty"` // nil if no IPv4 addresses are allocated
+	IPv6        *ipam.BlockStatus `json:",omitempty"` // nil if no IPv6 addresses are allocated
+	IPv6Off     string            `json:",omitempty"` // why IPv6 is not used although it is configured
+	DNS         *DNSStatus        `json:",omitempty"` // nil if DNS is disabled
+	Policies    *enforce.Status   `json:",omitempty"` // nil if no network policies are enforced
+	Cluster     *ClusterStatus    `json:",omitempty"` // nil unless the daemon runs as a Kubernetes add-on
+	Gaps        []ProtectionGap   `json:",omitempty"`
 	Attachments []Attachment
 	Conflicts   []Conflict // nil only if the daemon is too old to report conflicts
 	Targets     []string   // the peers to connect to, as configured

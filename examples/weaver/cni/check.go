@@ -82,8 +82,10 @@ func expected(told *types100.Result, att api.Attachment, iface, netns string) (w
 		want.addrs = append(want.addrs, addr)
 	}
 	for _, route := range told.Routes {
-		if ones, _ := route.Dst.Mask.Size(); ones == 0 && att.Gateway.IsValid() && route.GW.Equal(att.Gateway.AsSlice()) {
-			want.gateways = append(want.gateways, att.Gateway)
+		for _, gateway := range []netip.Addr{att.Gateway, att.Gateway6} {
+			if ones, _ := route.Dst.Mask.Size(); ones == 0 && gateway.IsValid() && route.GW.Equal(gateway.AsSlice()) {
+				want.gateways = append(want.gateways, gateway)
+			}
 		}
 	}
 	return want, nil
@@ -109,10 +111,11 @@ func look(name, netns string) (got state, err error) {
 			return fmt.Errorf("%s is down", name)
 		}
 		got.mac = iface.HardwareAddr.String()
-		var errAddrs, errRoutes error
-		got.addrs, errAddrs = device.Addresses(name)
-		got.gateways, errRoutes = device.Gateways(name)
-		return errors.Join(errAddrs, errRoutes)
+		v4, err4 := device.Addresses(name)
+		v6, err6 := device.Addresses6(name)
+		got.addrs = append(v4, v6...)
+		got.gateways, err = device.Gateways(name)
+		return errors.Join(err4, err6, err)
 	})
 	return got, err
 }
@@ -167,11 +170,11 @@ func status(ctx context.Context, args *skel.CmdArgs) error {
 func blockReason(r api.Report, defaultRoute bool) string {
 	s := r.IPAM
 	switch {
-	case s == nil:
+	case s == nil && r.IPv6 == nil:
 		return "address allocation is disabled: the daemon runs without --ipalloc-range"
-	case s.NotGiving != "" && (s.State != "idle" || s.Released):
+	case s != nil && s.NotGiving != "" && (s.State != "idle" || s.Released):
 		return s.NotGiving
-	case s.FreeIPs == 0 && len(s.PendingAllocates) > 0:
+	case s != nil && s.FreeIPs == 0 && len(s.PendingAllocates) > 0:
 		return s.State
 	case defaultRoute && len(r.Bridge.Addresses) == 0:
 		return cmp.Or(r.Bridge.Trouble, `the host has no address on the overlay (yet): launch the daemon with --expose, or set "defaultRoute" to false`)

@@ -128,12 +128,12 @@ func (c *config) request() (r api.AttachRequest, err error) {
 		return r, invalid("ipam.type: %q is not supported, because weaver allocates addresses itself", c.IPAM.Type)
 	}
 	if input.Trim(c.IPAM.Subnet) != "" {
-		if r.Subnet, err = input.Subnet(c.IPAM.Subnet); err != nil {
+		if r.Subnet, err = input.AnySubnet(c.IPAM.Subnet); err != nil {
 			return r, invalid("ipam.subnet: %v", err)
 		}
 	}
 	for _, s := range c.Runtime.IPs {
-		addr, err := input.Address(s, r.Subnet)
+		addr, err := input.AnyAddress(s, r.Subnet)
 		if err != nil {
 			return r, invalid("runtimeConfig.ips: %v", err)
 		}

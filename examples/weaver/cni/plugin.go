@@ -196,15 +196,23 @@ func describe(result *types100.Result, att api.Attachment, netns string) {
 		&types100.Interface{Name: att.Port},
 		&types100.Interface{Name: att.Interface, Mac: att.MAC, Sandbox: netns})
 	for _, addr := range att.Addresses {
+		gateway := att.Gateway
+		if addr.Addr().Is6() {
+			gateway = att.Gateway6
+		}
 		result.IPs = append(result.IPs, &types100.IPConfig{
 			Interface: types100.Int(inside),
 			Address:   net.IPNet{IP: addr.Addr().AsSlice(), Mask: net.CIDRMask(addr.Bits(), addr.Addr().BitLen())},
-			Gateway:   att.Gateway.AsSlice(),
+			Gateway:   gateway.AsSlice(),
 		})
 	}
 	if att.Gateway.IsValid() {
 		everywhere := net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}
 		result.Routes = append(result.Routes, &types.Route{Dst: everywhere, GW: att.Gateway.AsSlice()})
+	}
+	if att.Gateway6.IsValid() {
+		everywhere := net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}
+		result.Routes = append(result.Routes, &types.Route{Dst: everywhere, GW: att.Gateway6.AsSlice()})
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 // without any gateway can only mean the host, so it does not count.
 func (c *config) hasOwnRoutes() bool {
 	viaHost := func(r *types.Route) bool {
-		return r != nil && r.Dst.String() == "0.0.0.0/0" && r.GW == nil && c.IPAM.Gateway == nil
+		return r != nil && (r.Dst.String() == "0.0.0.0/0" || r.Dst.String() == "::/0") && r.GW == nil && c.IPAM.Gateway == nil
 	}
 	return len(c.IPAM.Routes) > 0 && !slices.ContainsFunc(c.IPAM.Routes, viaHost)
 }
@@ -35,7 +35,7 @@ func (c *config) addRoutes(netns, iface string) error {
 		}
 		for _, r := range c.IPAM.Routes {
 			route := netlink.Route{LinkIndex: link.Attrs().Index, Dst: &r.Dst, Gw: r.GW}
-			if route.Gw == nil {
+			if route.Gw == nil && (r.Dst.IP.To4() == nil) == (c.IPAM.Gateway.To4() == nil) {
 				route.Gw = c.IPAM.Gateway
 			}
 			if err := netlink.RouteAdd(&route); err != nil && !errors.Is(err, fs.ErrExist) {

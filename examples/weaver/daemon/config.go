@@ -82,14 +82,22 @@ type Config struct {
 	// NoMasqueradeLocal lets containers of this host see the source address of connections from other networks.
 	NoMasqueradeLocal bool
 
-	// Range is the address range to allocate from. It must be the same on all peers. If it is zero,
-	// address allocation is disabled.
+	// Range is the IPv4 range to allocate from. It must be the same on all peers. If it is zero,
+	// no IPv4 addresses are allocated.
 	Range netip.Prefix
 	// AllowOverlap accepts a Range that overlaps with a route of the host.
 	AllowOverlap bool
 	// DefaultSubnet is the subnet for containers that do not request a subnet. The default is
 	// Range.
 	DefaultSubnet netip.Prefix
+	// IPv6 gives containers an IPv6 address in addition to their IPv4 address. Unless Range6 is set,
+	// it comes from a unique local prefix that all peers derive from the IPv4 address ring.
+	IPv6 bool
+	// Range6 and DefaultSubnet6 are like Range and DefaultSubnet for IPv6. Range6 implies IPv6. The
+	// default subnet is the first /64 of the range.
+	Range6, DefaultSubnet6 netip.Prefix
+	// IPv6First lists a container's IPv6 address before its IPv4 address.
+	IPv6First bool
 	// Bootstrap determines how peers agree on the first address ring.
 	Bootstrap ipam.Bootstrap
 
@@ -218,6 +226,7 @@ func (c Config) split() launch.Config {
 			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP,
 			Expose: c.Expose, NoMasquerade: c.NoMasquerade, NoMasqueradeLocal: c.NoMasqueradeLocal,
 			Range: c.Range, AllowOverlap: c.AllowOverlap, DefaultSubnet: c.DefaultSubnet,
+			IPv6: c.IPv6, Range6: c.Range6, DefaultSubnet6: c.DefaultSubnet6, IPv6First: c.IPv6First,
 			Bootstrap: c.Bootstrap, ReclaimAfter: c.ReclaimAfter, Grace: c.Grace,
 			NoDNS: c.NoDNS, DNSDomain: c.DNSDomain, DNSListen: c.DNSListen, DNSTTL: c.DNSTTL,
 			DNSForwardTimeout: c.DNSForwardTimeout, ResolvConf: c.ResolvConf, DNSAllow: c.DNSAllow,

@@ -7,14 +7,20 @@ import (
 	"github.com/overweave/overweave/internal/device"
 )
 
-// RaiseNeighbourLimits raises the limits of the kernel's neighbour (ARP) table to suit the size of
+// RaiseNeighbourLimits raises the limits of the kernel's neighbour (ARP or ND) table to suit the size of
 // the overlay's range. All network namespaces share this table, which holds 1,024 entries by
 // default. When it is full, connections between containers fail at random.
 func RaiseNeighbourLimits(overlay netip.Prefix, log *slog.Logger) {
 	if !overlay.IsValid() {
 		return
 	}
-	changed, err := device.EnsureNeighbours(1 << (overlay.Addr().BitLen() - overlay.Bits()))
+	ensure := device.EnsureNeighbours6
+	if overlay.Addr().Is4() {
+		ensure = func() ([]string, error) {
+			return device.EnsureNeighbours(1 << (overlay.Addr().BitLen() - overlay.Bits()))
+		}
+	}
+	changed, err := ensure()
 	if len(changed) > 0 {
 		log.Info("neighbour table limits raised", "changed", changed)
 	}

@@ -10,9 +10,10 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// notUnicast are the IPv4 ranges without unicast addresses.
+// notUnicast are the ranges without unicast addresses that containers could use.
 var notUnicast = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("224.0.0.0/4"),
+	netip.MustParsePrefix("::/8"), netip.MustParsePrefix("fe80::/10"), netip.MustParsePrefix("ff00::/8"),
 }
 
 // checkUnicast returns an error for ranges and addresses that containers cannot have.
@@ -41,6 +42,44 @@ func Subnet(s string) (netip.Prefix, error) {
 		return netip.Prefix{}, fmt.Errorf("%s is too small: the prefix length must be at most %d", p, smallestSubnet)
 	}
 	return p, checkUnicast(p)
+}
+
+// smallestSubnet6 is the longest prefix that leaves room for a peer name and a number.
+const smallestSubnet6 = 64
+
+// AnySubnet is like [Subnet], but also accepts an IPv6 subnet.
+func AnySubnet(s string) (netip.Prefix, error) {
+	if s = Trim(s); !strings.Contains(s, ":") {
+		return Subnet(s)
+	}
+	p, err := netip.ParsePrefix(s)
+	switch {
+	case err != nil:
+		return netip.Prefix{}, fmt.Errorf("invalid IPv6 CIDR %q (example: fd12:3456:789a::/64)", s)
+	case p != p.Masked():
+		return netip.Prefix{}, fmt.Errorf("%s has host bits set; did you mean %s?", p, p.Masked())
+	case p.Bits() > smallestSubnet6:
+		return netip.Prefix{}, fmt.Errorf("%s is too small: the prefix length must be at most %d", p, smallestSubnet6)
+	}
+	return p, checkUnicast(p)
+}
+
+// AnyAddress is like [Address], but also accepts an IPv6 address.
+func AnyAddress(s string, subnet netip.Prefix) (netip.Prefix, error) {
+	if s = Trim(s); !strings.Contains(s, ":") {
+		return Address(s, subnet)
+	}
+	p, err := netip.ParsePrefix(s)
+	if addr, bare := Addr(s); bare == nil && subnet.Contains(addr) {
+		p, err = netip.PrefixFrom(addr, subnet.Bits()), nil
+	}
+	switch {
+	case err != nil:
+		return netip.Prefix{}, fmt.Errorf("invalid address %q: want an IPv6 address with a prefix length, such as fd12:3456:789a::5/64", s)
+	case p.Bits() < p.Addr().BitLen()-1 && p == p.Masked():
+		return netip.Prefix{}, fmt.Errorf("%s is a network address, not a host address", p)
+	}
+	return p, checkUnicast(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
 }
 
 // Network parses a CIDR or a single IP address, and returns it as a masked prefix.

@@ -11,8 +11,11 @@ import (
 )
 
 func ipamText(r api.Report) string {
-	if r.IPAM == nil {
+	switch {
+	case r.IPAM == nil && r.IPv6 == nil:
 		return "address allocation is disabled\n"
+	case r.IPAM == nil:
+		return blockLine(r)
 	}
 	text := spaceLines(r)
 	if text == "" {
@@ -21,7 +24,7 @@ func ipamText(r api.Report) string {
 	if why := r.IPAM.ReclaimOff; why != "" {
 		text += fmt.Sprintf("Reclaim of unreachable peers is disabled: %s\n", OneLine(why))
 	}
-	return text
+	return text + blockLine(r)
 }
 
 // spaceLines returns a line for each peer with address space, none if there is no address ring.

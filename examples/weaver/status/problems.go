@@ -71,6 +71,7 @@ func Problems(r api.Report) (list []string) {
 			add(fmt.Sprintf("%s must be restarted: its address %v belongs to another host now", h.Owner, h.Addr))
 		}
 	}
+	add(outdatedAddresses(r.IPv6)...)
 	if r.Policies != nil {
 		add(r.Policies.Faults...)
 		add(r.Policies.Problems...)

@@ -18,6 +18,9 @@ func Summary(r api.Report) string {
 		blocks = append(blocks, field("Service", "ipam")+field("Status", r.IPAM.State)+
 			field("Range", r.IPAM.Range)+field("DefaultSubnet", r.IPAM.DefaultSubnet)+ipamTroubles(r.IPAM))
 	}
+	if r.IPv6 != nil || r.IPv6Off != "" {
+		blocks = append(blocks, ipv6Summary(r))
+	}
 	if r.DNS != nil {
 		blocks = append(blocks, field("Service", "dns")+field("Domain", r.DNS.Domain)+field("Address", r.DNS.Address)+
 			field("Upstream", listOrNone(r.DNS.Upstreams))+

@@ -108,6 +108,10 @@ func (f *Fake) check(a hostnet.Attachment) error {
 		if routed && a.Gateway.IsValid() && (!samePort || other.Gateway != a.Gateway) {
 			return device.ErrRouted
 		}
+		routed = other.NetNS == a.NetNS && other.Gateway6.IsValid()
+		if routed && a.Gateway6.IsValid() && (!samePort || other.Gateway6 != a.Gateway6) {
+			return device.ErrRouted
+		}
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/fastdp/hostnet"
@@ -53,7 +54,7 @@ func (m *Manager) Attach(ctx context.Context, r api.AttachRequest) (att api.Atta
 	}
 	att = api.Attachment{
 		ID: id, Container: before.Container, NetNS: ns.path, Interface: r.Interface, Port: cmp.Or(ns.port, hostnet.PortName(m.bridge, id)),
-		Addresses: before.Addresses, Names: before.Names, Gateway: before.Gateway,
+		Addresses: before.Addresses, Names: before.Names, Gateway: before.Gateway, Gateway6: before.Gateway6,
 		MTU: cmp.Or(before.MTU, m.mtu), Pod: cmp.Or(r.Pod, before.Pod), Hairpin: r.Hairpin || before.Hairpin,
 	}
 	if other, taken := m.OfPort(att.Port); taken && other != id {
@@ -85,16 +86,18 @@ func (m *Manager) attach(ctx context.Context, att *api.Attachment, r api.AttachR
 	if err := m.Put(before); err != nil {
 		return err
 	}
-	held := owner.Addresses(m.ipam, att.ID)
+	held := m.pools.Addresses(att.ID)
 	undo.add(func(ctx context.Context) error { return m.freeBut(ctx, att.ID, held) })
 	addrs, err := m.addresses(ctx, att.ID, r)
 	if err != nil {
 		return err
 	}
 	if r.DefaultRoute {
-		if att.Gateway, err = awaitGateway(ctx, m.gateways, m.expose, addrs); err != nil {
+		v4, v6, err := awaitGateways(ctx, m.gateways, m.expose, addrs)
+		if err != nil {
 			return err
 		}
+		att.Gateway, att.Gateway6 = cmp.Or(v4, att.Gateway), cmp.Or(v6, att.Gateway6)
 	}
 	att.Addresses = slices.Clone(before.Addresses) // in the order of their addition
 	for _, addr := range addrs {
@@ -140,39 +143,40 @@ func (m *Manager) inherit(ctx context.Context, old api.Attachment, r api.AttachR
 		return api.Attachment{}, false, m.End(ctx, old)
 	}
 	m.Names.Unregister(old.ID)
-	old.Names, old.Gateway = nil, netip.Addr{}
+	old.Names, old.Gateway, old.Gateway6 = nil, netip.Addr{}, netip.Addr{}
 	return old, true, nil
 }
 
-// addresses returns the addresses for the namespace: those in the request, which it claims, or an allocated one.
+// addresses returns the addresses for the namespace: those in the request, which it claims, or allocated addresses.
 func (m *Manager) addresses(ctx context.Context, id string, r api.AttachRequest) ([]netip.Prefix, error) {
 	m.Extras.Reserve(ctx)
 	if len(r.Addresses) == 0 {
-		if m.ipam == nil {
+		if !m.pools.Enabled() {
 			return nil, fmt.Errorf("%w: address allocation is disabled; request a specific address, or set --ipalloc-range", ErrUnfit)
 		}
-		addr, err := m.ipam.Allocate(ctx, id, r.Subnet)
+		addrs, err := m.pools.Allocate(ctx, id, r.Subnet)
 		if errors.Is(err, ipam.ErrReleased) {
 			err = fmt.Errorf("%w by `weaver leave`; restart the daemon to rejoin the cluster", err)
 		}
-		if err != nil {
-			return nil, err
-		}
-		return []netip.Prefix{addr}, nil
+		return addrs, err
 	}
 	for _, addr := range r.Addresses {
-		if m.ipam == nil {
-			break
+		if !m.pools.Handles(addr.Addr()) {
+			// A running container keeps the IPv6 addresses that it got before IPv6 was turned off.
+			if att, _ := m.Get(id); addr.Addr().Is6() && !slices.Contains(att.Addresses, addr) {
+				return nil, fmt.Errorf("claim %s: %w", addr, addrpool.Disabled(addr.Addr()))
+			}
+			continue
 		}
 		if err := m.Vacate(ctx, addr.Addr()); err != nil {
 			return nil, err
 		}
-		if extra := owner.ExtraPrefix + id; iplist.Has(owner.Addresses(m.ipam, extra), addr.Addr()) {
-			if err := m.ipam.Free(ctx, extra, addr.Addr()); err != nil { // the container now asks for an address that it added
+		if extra := owner.ExtraPrefix + id; iplist.Has(m.pools.Addresses(extra), addr.Addr()) {
+			if err := m.pools.Free(ctx, extra, addr.Addr()); err != nil { // the container now asks for an address that it added
 				return nil, err
 			}
 		}
-		if err := m.ipam.Claim(ctx, id, addr); err != nil {
+		if err := m.pools.Claim(ctx, id, addr); err != nil {
 			return nil, err
 		}
 	}
@@ -183,23 +187,23 @@ func (m *Manager) addresses(ctx context.Context, id string, r api.AttachRequest)
 // Another host may have allocated an address while this host was down. Another container may have it
 // if the daemon was killed after it freed the address but before it deleted the attachment.
 func (m *Manager) reusable(ctx context.Context, id string, recorded []netip.Prefix) ([]netip.Prefix, error) {
-	if m.ipam == nil {
-		return recorded, nil
-	}
-	lost, err := m.ipam.Verify(ctx, id)
+	lost, err := m.pools.Verify(ctx, id)
 	if len(lost) > 0 {
 		m.log.Warn("container addresses given up: another host is using them", "attachment", id, "addresses", lost)
 	}
-	held := owner.Addresses(m.ipam, id)
-	return slices.DeleteFunc(slices.Clone(recorded), func(addr netip.Prefix) bool { return !iplist.Has(held, addr.Addr()) }), err
+	held := m.pools.Addresses(id)
+	return slices.DeleteFunc(slices.Clone(recorded), func(addr netip.Prefix) bool {
+		unmanaged := addr.Addr().Is4() && !m.pools.Handles(addr.Addr())
+		return !unmanaged && !iplist.Has(held, addr.Addr())
+	}), err
 }
 
 // freeBut frees the addresses of an attachment except those to keep.
 func (m *Manager) freeBut(ctx context.Context, id string, keep []netip.Prefix) error {
 	var errs []error
-	for _, addr := range owner.Addresses(m.ipam, id) {
+	for _, addr := range m.pools.Addresses(id) {
 		if !iplist.Has(keep, addr.Addr()) {
-			errs = append(errs, m.ipam.Free(ctx, id, addr.Addr()))
+			errs = append(errs, m.pools.Free(ctx, id, addr.Addr()))
 		}
 	}
 	return errors.Join(errs...)

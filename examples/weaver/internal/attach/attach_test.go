@@ -116,10 +116,10 @@ func TestGatewayWaits(t *testing.T) {
 		container := []netip.Prefix{netip.MustParsePrefix("127.0.0.2/8")}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err = awaitGateway(ctx, e, true, container)
+		_, _, err = awaitGateways(ctx, e, true, container)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		go (&hostaddr.Keeper{Set: e}).Run(t.Context(), nil)
-		gateway, err := awaitGateway(t.Context(), e, true, container)
+		gateway, _, err := awaitGateways(t.Context(), e, true, container)
 		require.NoError(t, err)
 		require.Equal(t, "127.0.0.1", gateway.String())
 	})

@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/internal/device"
-	"github.com/overweave/overweave/ipam"
 )
 
 // Detach removes an attachment. If no attachment has the ID, Detach frees any addresses that are
@@ -34,7 +33,7 @@ func (m *Manager) Detach(ctx context.Context, r api.DetachRequest) error {
 	}
 	defer unlock()
 	att, known := m.Get(id)
-	if !known && len(owner.Addresses(m.ipam, id)) == 0 {
+	if !known && len(m.pools.Addresses(id)) == 0 {
 		return fmt.Errorf("%s is %w", id, api.ErrNotAttached)
 	}
 	att.ID = id
@@ -83,10 +82,8 @@ func (m *Manager) End(ctx context.Context, att api.Attachment) error {
 	if err := m.disconnect(ctx, att); err != nil { // the interface still has the addresses
 		return err
 	}
-	if m.ipam != nil {
-		if err := m.ipam.FreeAll(ctx, att.ID); err != nil && !errors.Is(err, ipam.ErrNotOwned) {
-			return err
-		}
+	if err := m.pools.FreeAll(ctx, att.ID); err != nil {
+		return err
 	}
 	return m.Delete(att.ID)
 }

@@ -3,6 +3,7 @@ package attach
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"time"
@@ -22,11 +23,12 @@ type Gateways interface {
 
 const gatewayPoll = 20 * time.Millisecond
 
-// awaitGateway returns the address of this host for the default route of a container with the addresses addrs. It waits until the host
-// has one, since both may be waiting for the bootstrap of the address ring.
-func awaitGateway(ctx context.Context, g Gateways, expose bool, addrs []netip.Prefix) (netip.Addr, error) {
+// awaitGateways returns the addresses of this host for the default routes of a container with the
+// addresses addrs. It waits until the host has addresses, since both may be waiting for the bootstrap
+// of the address ring.
+func awaitGateways(ctx context.Context, g Gateways, expose bool, addrs []netip.Prefix) (v4, v6 netip.Addr, err error) {
 	if !expose && len(g.Addresses()) == 0 {
-		return netip.Addr{}, fmt.Errorf("%w: a default route needs the host's overlay address as its gateway; "+
+		return v4, v6, fmt.Errorf("%w: a default route needs the host's overlay address as its gateway; "+
 			`run "weaver expose", launch it with --expose, or set "defaultRoute" to false`, ErrUnfit)
 	}
 	tick := time.NewTicker(gatewayPoll)
@@ -34,12 +36,12 @@ func awaitGateway(ctx context.Context, g Gateways, expose bool, addrs []netip.Pr
 	for {
 		host, trouble := g.Usable()
 		if len(host) > 0 {
-			return chooseGateway(host, addrs)
+			return chooseGateways(host, addrs)
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return netip.Addr{}, fmt.Errorf("%w: the host has no address on the overlay yet: %s", ctx.Err(), cmp.Or(trouble, "the allocation is still pending"))
+			return v4, v6, fmt.Errorf("%w: the host has no address on the overlay yet: %s", ctx.Err(), cmp.Or(trouble, "the allocation is still pending"))
 		}
 	}
 }
@@ -48,21 +50,48 @@ func awaitGateway(ctx context.Context, g Gateways, expose bool, addrs []netip.Pr
 // locked by a request.
 func (r *reconciler) ensureGateway(att api.Attachment) (done device.Changes, busy bool, err error) {
 	host := r.m.gateways.Addresses()
-	if !att.Gateway.IsValid() || iplist.Has(host, att.Gateway) {
+	host4, host6 := iplist.Split(host)
+	replacement := func(gateway netip.Addr, candidates []netip.Prefix) (next netip.Addr) {
+		if gateway.IsValid() && !iplist.Has(host, gateway) {
+			next, _ = chooseGateway(candidates, att.Addresses) // zero until the host gets an address
+		}
+		return next
+	}
+	next4, next6 := replacement(att.Gateway, host4), replacement(att.Gateway6, host6)
+	if !next4.IsValid() && !next6.IsValid() {
 		return nil, false, nil
 	}
-	next, err := chooseGateway(host, att.Addresses)
-	if err != nil {
-		return nil, false, nil // until the host gets an address
-	}
 	locked := r.m.WithLock(att, func(att api.Attachment) {
-		if err = device.ReplaceGateway(att.NetNS, att.Port, att.Gateway, next); err == nil {
-			done = device.Changes{fmt.Sprintf("%s: default route via %s", att.ID, next)}
-			att.Gateway = next
-			err = r.m.Put(att)
+		replace := func(gateway *netip.Addr, next netip.Addr) error {
+			if !next.IsValid() {
+				return nil
+			}
+			if err := device.ReplaceGateway(att.NetNS, att.Port, *gateway, next); err != nil {
+				return err
+			}
+			done, *gateway = append(done, fmt.Sprintf("%s: default route via %s", att.ID, next)), next
+			return r.m.Put(att)
 		}
+		err = errors.Join(replace(&att.Gateway, next4), replace(&att.Gateway6, next6))
 	})
 	return done, !locked, err
+}
+
+// chooseGateways returns a gateway for each IP family in which both the host and the container have
+// an address. There must be at least one such family.
+func chooseGateways(host, addrs []netip.Prefix) (v4, v6 netip.Addr, err error) {
+	host4, host6 := iplist.Split(host)
+	addrs4, addrs6 := iplist.Split(addrs)
+	use6 := len(host6) > 0 && len(addrs6) > 0
+	if use6 {
+		v6, err = chooseGateway(host6, addrs6)
+	}
+	if err == nil && !use6 {
+		v4, err = chooseGateway(host, addrs)
+	} else if err == nil && len(host4) > 0 && len(addrs4) > 0 {
+		v4, err = chooseGateway(host4, addrs4)
+	}
+	return v4, v6, err
 }
 
 // chooseGateway returns the first of the host's addresses whose subnet contains an address of the container, because only then

@@ -12,10 +12,10 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/ipam"
 )
 
 var (
@@ -32,9 +32,9 @@ type Config struct {
 	Known    []api.Attachment // attachments of previous runs and of adopted containers
 	Host     hostnet.Attacher
 	Bridge   string
-	MTU      int             // of the containers' interfaces
-	IPAM     *ipam.Allocator // nil if addresses are not allocated
-	Names    *dns.Table      // nil if DNS is disabled
+	MTU      int // of the containers' interfaces
+	Pools    addrpool.Pools
+	Names    *dns.Table // nil if DNS is disabled
 	Domain   string
 	Gateways Gateways
 	Expose   bool // the host has, or will get, an address on the overlay
@@ -79,7 +79,7 @@ type Manager struct {
 	host     hostnet.Attacher
 	bridge   string
 	mtu      int
-	ipam     *ipam.Allocator
+	pools    addrpool.Pools
 	gateways Gateways
 	expose   bool
 	log      *slog.Logger
@@ -94,7 +94,7 @@ func New(c Config) (*Manager, error) {
 		Table: table,
 		Names: &Names{dns: c.Names, domain: c.Domain, table: table, log: c.Log},
 		host:  c.Host, bridge: c.Bridge, mtu: c.MTU,
-		ipam: c.IPAM, gateways: c.Gateways, expose: c.Expose, log: c.Log,
+		pools: c.Pools, gateways: c.Gateways, expose: c.Expose, log: c.Log,
 	}
 	links, err := host.ReadLinks()
 	for _, att := range c.Known {

@@ -54,6 +54,9 @@ func (n *Names) Register(att api.Attachment) error {
 	var errs []error
 	for _, e := range n.entries(att) {
 		err := n.dns.Register(e.Name, e.Owner, e.Addr)
+		if errors.Is(err, dns.ErrNotIPv4) { // the address is from a run with IPv6
+			continue
+		}
 		if errors.Is(err, dns.ErrOutsideDomain) {
 			n.log.Info("DNS name not registered", "attachment", att.ID, "err", err)
 			continue

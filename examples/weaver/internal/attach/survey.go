@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/container"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/internal/device"
@@ -18,11 +19,13 @@ import (
 
 // SurveyConfig configures Survey.
 type SurveyConfig struct {
-	Bridge   string
-	Store    *store.Store
-	Holdings []ipam.Holding // the addresses that the allocator has saved
-	Imported bool           // another program has managed the bridge since the last run
-	Log      *slog.Logger
+	Bridge    string
+	Store     *store.Store
+	Holdings  []ipam.Holding // the addresses that the allocator has saved
+	Holdings6 []ipam.Holding // likewise for IPv6
+	Imported  bool           // another program has managed the bridge since the last run
+	IPv6      bool           // the containers' IPv6 addresses are managed too
+	Log       *slog.Logger
 }
 
 // Inventory describes the containers that the daemon finds when it starts.
@@ -66,10 +69,13 @@ func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container,
 	found, err := device.Containers(cfg.Bridge)
 	known := inv.Known
 	for _, c := range found {
+		if cfg.IPv6 {
+			c.Addresses = append(c.Addresses, c.Addresses6...)
+		}
 		i := slices.IndexFunc(known, func(a api.Attachment) bool { return a.Port == c.Port })
 		switch {
 		case i >= 0:
-			if refresh(&known[i], c, cfg.Imported) {
+			if refresh(&known[i], c, cfg.Imported, cfg.Holdings6) {
 				err = errors.Join(err, cfg.Store.PutAttachments(known[i]))
 			}
 		case strings.HasPrefix(c.Port, device.HostName("")), strings.HasPrefix(c.Port, pluginPort):
@@ -82,12 +88,19 @@ func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container,
 }
 
 // refresh updates an attachment by what its container has now, and reports whether that is something else.
-func refresh(att *api.Attachment, c device.Container, imported bool) (changed bool) {
+func refresh(att *api.Attachment, c device.Container, imported bool, held6 []ipam.Holding) (changed bool) {
 	if Gone(att.NetNS) { // the process in the path has ended, and others are still in the namespace
 		att.NetNS, changed = c.NetNS, true
 	}
 	if imported && !slices.Equal(att.Addresses, c.Addresses) { // Weave Net has changed them
 		att.Addresses, changed = c.Addresses, true
+	}
+	if _, v6 := iplist.Split(att.Addresses); len(v6) == 0 { // a version without IPv6 may have rewritten the record
+		for _, h := range held6 {
+			if slices.Contains(c.Addresses, h.Addr) && (h.Owner == att.ID || h.Owner == h.Addr.Addr().String()) {
+				att.Addresses, changed = append(att.Addresses, h.Addr), true
+			}
+		}
 	}
 	return changed
 }

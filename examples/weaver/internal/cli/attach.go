@@ -34,7 +34,7 @@ path or the ID of a process in it.`,
 		Args: cobra.ExactArgs(1),
 	}
 	socket := addSocketFlag(cmd)
-	cmd.Flags().StringSliceVar(&addrs, "address", nil, "use this address, in CIDR notation (default: allocate one)")
+	cmd.Flags().StringSliceVar(&addrs, "address", nil, "use this address, in CIDR notation (default: allocate one for each IP family)")
 	cmd.Flags().StringSliceVar(&r.Names, "name", nil, "DNS name to register for the addresses")
 	cmd.Flags().StringVar(&r.ID, "id", "", "ID of the attachment (default: derived from the namespace)")
 	cmd.Flags().StringVar(&r.Interface, "interface", device.DefaultInterface, "name of the interface in the namespace")
@@ -54,8 +54,8 @@ path or the ID of a process in it.`,
 			}
 		}
 		var errs flagvalue.Errors
-		r.Subnet = flagvalue.Read(&errs, "subnet", subnet, input.Subnet)
-		r.Addresses = flagvalue.ReadList(&errs, "address", addrs, func(s string) (netip.Prefix, error) { return input.Address(s, r.Subnet) })
+		r.Subnet = flagvalue.Read(&errs, "subnet", subnet, input.AnySubnet)
+		r.Addresses = flagvalue.ReadList(&errs, "address", addrs, func(s string) (netip.Prefix, error) { return input.AnyAddress(s, r.Subnet) })
 		if len(errs) > 0 {
 			return errors.Join(errs...)
 		}

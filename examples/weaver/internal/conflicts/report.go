@@ -26,6 +26,7 @@ func (m *Monitor) Report(r *api.Report) {
 	if r.IPAM != nil {
 		list = slices.Concat(list, ringConflicts(r), m.addressConflicts(r))
 	}
+	list = append(list, m.ipv6Conflicts(r)...)
 	r.Conflicts = append(append([]api.Conflict{}, list...), r.Conflicts...) // never nil
 }
 

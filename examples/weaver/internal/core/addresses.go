@@ -17,23 +17,23 @@ import (
 // checkRange returns an error if the range overlaps with a route of the host, since containers and the destinations of that route
 // could not reach each other. If containers are already attached, the configuration allows it, or the host has used the range before, it only
 // logs a warning: the route may be new, and the host starts again after a reboot.
-func checkRange(s *Startup, lastRange netip.Prefix) error {
-	if !s.Config.Range.IsValid() {
+func checkRange(s *Startup, r netip.Prefix, usedBefore bool) error {
+	if !r.IsValid() {
 		return nil
 	}
 	own := []string{s.Config.Bridge} // the routes of this bridge and of the bridges of previous runs are no conflict
 	for _, p := range s.Store.Wiring().Made {
 		own = append(own, p.Name)
 	}
-	route, err := device.Overlap(s.Config.Range, own...)
+	route, err := device.Overlap(r, own...)
 	if err != nil || route == "" {
 		return err
 	}
 	containers, err := attach.Connected(s.Store)
-	if err == nil && len(containers) == 0 && !s.Config.AllowOverlap && lastRange != s.Config.Range {
-		return fmt.Errorf("address range %s overlaps with a route of this host to %s; choose another range with --ipalloc-range", s.Config.Range, route)
+	if err == nil && len(containers) == 0 && !s.Config.AllowOverlap && !usedBefore {
+		return fmt.Errorf("address range %s overlaps with a route of this host to %s; choose another range with --ipalloc-range", r, route)
 	}
-	s.Log.Warn("address range overlaps with a route of this host", "range", s.Config.Range, "route", route)
+	s.Log.Warn("address range overlaps with a route of this host", "range", r, "route", route)
 	return err
 }
 

@@ -88,14 +88,22 @@ type Config struct {
 	// NoMasqueradeLocal lets containers of this host see the source address of connections from other networks.
 	NoMasqueradeLocal bool
 
-	// Range is the address range to allocate from. It must be the same on all peers. If it is zero,
-	// address allocation is disabled.
+	// Range is the IPv4 range to allocate from. It must be the same on all peers. If it is zero,
+	// no IPv4 addresses are allocated.
 	Range netip.Prefix
 	// AllowOverlap accepts a Range that overlaps with a route of the host.
 	AllowOverlap bool
 	// DefaultSubnet is the subnet for containers that do not request a subnet. The default is
 	// Range.
 	DefaultSubnet netip.Prefix
+	// IPv6 gives containers an IPv6 address in addition to their IPv4 address. Unless Range6 is set,
+	// it comes from a unique local prefix that all peers derive from the IPv4 address ring.
+	IPv6 bool
+	// Range6 and DefaultSubnet6 are like Range and DefaultSubnet for IPv6. Range6 implies IPv6. The
+	// default subnet is the first /64 of the range.
+	Range6, DefaultSubnet6 netip.Prefix
+	// IPv6First lists a container's IPv6 address before its IPv4 address.
+	IPv6First bool
 	// Bootstrap determines how peers agree on the first address ring.
 	Bootstrap ipam.Bootstrap
 
@@ -162,6 +170,7 @@ func (c Config) WithDefaults() (Config, error) {
 	setDefault(&c.DNSListen, dnsport.Default)
 	setDefault(&c.DNSTTL, time.Second)
 	setDefault(&c.Grace, defaultGrace)
+	c.IPv6 = c.IPv6 || c.Range6.IsValid()
 	if !c.Host.IsValid() {
 		c.Host = netip.IPv4Unspecified()
 	}
@@ -196,14 +205,14 @@ func (c Config) validate() error {
 		return fmt.Errorf("--ipalloc-reclaim-after: %s is below the minimum of %s", c.ReclaimAfter, minReclaim)
 	case c.DNSForwardTimeout < 0:
 		return errors.New("--dns-fallback-timeout must not be negative")
-	case c.Expose && !c.Range.IsValid():
+	case c.Expose && !c.Range.IsValid() && !c.IPv6:
 		return errors.New("--expose needs --ipalloc-range, from which the host's overlay address is allocated")
 	case !c.Range.IsValid() && c.DefaultSubnet.IsValid():
 		return errors.New("--ipalloc-default-subnet needs --ipalloc-range")
 	case c.Range.IsValid() && !c.DefaultSubnet.Overlaps(c.Range):
 		return fmt.Errorf("--ipalloc-default-subnet: %s is not in --ipalloc-range %s", c.DefaultSubnet, c.Range)
 	}
-	return nil
+	return c.validateIPv6()
 }
 
 func setDefault[T comparable](field *T, value T) {

@@ -158,7 +158,7 @@ func (s controlAPI) changeTargets(w http.ResponseWriter, r *http.Request, f func
 // attached, since other peers would reuse their addresses. Unlike Weave Net, it also fails without a range, so that the operator
 // notices the mistake.
 func (s controlAPI) leave(w http.ResponseWriter, r *http.Request) {
-	if s.IPAM == nil {
+	if !s.Pools().Enabled() {
 		fail(w, attach.ErrNoRange)
 		return
 	}
@@ -168,9 +168,11 @@ func (s controlAPI) leave(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("detach the containers first (%d attached): other peers would reuse their addresses", n), http.StatusConflict)
 		return
 	}
-	if err := s.IPAM.Release(r.Context()); err != nil {
-		fail(w, err)
-		return
+	if s.IPAM != nil { // an IPv6 block belongs to the peer name, and is never handed over
+		if err := s.IPAM.Release(r.Context()); err != nil {
+			fail(w, err)
+			return
+		}
 	}
 	s.Log.Info("address space released to other peers")
 	if err := s.HostAddrs.RemoveAll(); err != nil {
@@ -182,6 +184,10 @@ func (s controlAPI) leave(w http.ResponseWriter, r *http.Request) {
 // takeOver transfers the address space of a permanently removed peer to this host. Unlike Weave Net, it fails for unknown peers
 // and without a range.
 func (s controlAPI) takeOver(w http.ResponseWriter, r *http.Request) {
+	if s.IPAM == nil && s.IPAM6 != nil {
+		fail(w, fmt.Errorf("%w: there is nothing to take over, because IPv6 addresses are derived from peer names", attach.ErrUnfit))
+		return
+	}
 	if s.IPAM == nil {
 		fail(w, attach.ErrNoRange)
 		return

@@ -64,15 +64,17 @@ type daemon struct {
 	Services
 	features []Feature
 
-	bridgeLock  io.Closer    // held until the host is opened, which takes the lock itself
-	control     net.Listener // nil if there is no control socket
-	peers       net.Listener
-	sleeve      *sleeve.Overlay
-	fresh       bool                   // there was no state file
-	saved       store.Allocations      // of the previous run, or imported
-	allocations *store.AllocationsFile // nil if none is kept
-	conflicts   *conflicts.Monitor
-	found       attach.Inventory
+	bridgeLock   io.Closer    // held until the host is opened, which takes the lock itself
+	control      net.Listener // nil if there is no control socket
+	peers        net.Listener
+	sleeve       *sleeve.Overlay
+	fresh        bool                   // there was no state file
+	saved        store.Allocations      // of the previous run, or imported
+	allocations  *store.AllocationsFile // nil if none is kept
+	allocations6 ipam.Store             // nil if none is kept
+	saved6       ipam.Saved
+	conflicts    *conflicts.Monitor
+	found        attach.Inventory
 }
 
 // open builds the parts without running them. Each step depends on the steps before it. The steps
@@ -80,7 +82,8 @@ type daemon struct {
 func (d *daemon) open() error {
 	d.Hooks.Report = append(d.Hooks.Report, reportProcess(time.Now()))
 	for _, step := range []func() error{
-		d.openStore, d.openSockets, d.survey, d.openBridge, d.buildMesh, d.buildIPAM, d.buildDNS, d.buildAttachments, d.buildMonitor, d.initFeatures,
+		d.checkIPv6, d.openStore, d.openSockets, d.survey, d.openBridge, d.buildMesh, d.buildIPAM, d.buildIPv6,
+		d.buildDNS, d.buildAttachments, d.buildMonitor, d.initFeatures,
 	} {
 		if err := step(); err != nil {
 			return err
@@ -148,14 +151,18 @@ func (d *daemon) openSockets() error {
 
 // survey finds the containers and routes that the host already has.
 func (d *daemon) survey() (err error) {
+	if err := d.openAllocations6(); err != nil {
+		return err
+	}
 	d.found, err = attach.Survey(attach.SurveyConfig{
+		IPv6: d.Config.IPv6, Holdings6: d.saved6.Holdings,
 		Bridge: d.Config.Bridge, Store: d.Store, Holdings: d.saved.Saved.Holdings, Imported: d.Import != nil, Log: d.Log,
 	})
 	if err != nil {
 		return err
 	}
 	d.Owners, d.Adopted = owner.NewRegistry(d.Store, d.found.Foreign), d.found.Adopted
-	return checkRange(&d.Startup, d.saved.Range)
+	return cmp.Or(checkRange(&d.Startup, d.Config.Range, d.saved.Range == d.Config.Range), checkRange(&d.Startup, d.Config.Range6, d.usedRange6()))
 }
 
 // openBridge opens the bridge, connects it to the overlays and restores the host's addresses on it.
@@ -168,7 +175,7 @@ func (d *daemon) openBridge() error {
 	config := hostnet.Config{
 		Self: c.Name, Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP, PeerPort: c.Port,
 		DockerBridge: d.DockerBridge, AllowDockerBridge: d.AllowDockerBridge,
-		NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
+		NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs, IPv6: c.IPv6,
 		State: state, SaveState: d.Store.SetWiringJSON, Log: d.Log,
 	}
 	for _, att := range d.found.Known {
@@ -192,7 +199,7 @@ func (d *daemon) openBridge() error {
 	d.Hooks.Report = append(d.Hooks.Report, d.Plane.Report)
 	d.HostAddrs, err = hostaddr.Open(hostaddr.Config{
 		Bridge: c.Bridge, Adopted: d.Host.Status().Adopted, Store: d.Store,
-		Range: c.Range, Expose: c.Expose, Fresh: d.fresh, Imported: d.Import != nil,
+		Range: c.Range, IPv6: c.IPv6, Expose: c.Expose, Fresh: d.fresh, Imported: d.Import != nil,
 	})
 	return err
 }
@@ -243,8 +250,9 @@ func (d *daemon) buildDNS() (err error) {
 	c := d.Config
 	d.DNS, err = nameservice.Open(nameservice.Config{
 		Disabled: c.NoDNS, Domain: c.DNSDomain, Listen: c.DNSListen, TTL: c.DNSTTL, ForwardTimeout: c.DNSForwardTimeout,
-		ResolvConf: c.ResolvConf, Allow: c.DNSAllow, Range: c.Range, Bridges: []string{cmp.Or(d.DockerBridge, "docker0"), c.Bridge},
-		Router: d.Router, Reachable: d.Plane.Switch.Forwarder().Reachable, Targets: d.Targets,
+		ResolvConf: c.ResolvConf, Allow: c.DNSAllow, Range: c.Range, Pools: d.Pools(),
+		Bridges: []string{cmp.Or(d.DockerBridge, "docker0"), c.Bridge},
+		Router:  d.Router, Reachable: d.Plane.Switch.Forwarder().Reachable, Targets: d.Targets,
 		Host: d.Host, HostAddrs: d.HostAddrs, Store: d.Store, Log: d.Log,
 	})
 	if err != nil {
@@ -261,7 +269,7 @@ func (d *daemon) buildAttachments() (err error) {
 	c := d.Config
 	d.Attachments, err = attach.New(attach.Config{
 		Store: d.Store, Known: d.found.Known, Host: d.Host, Bridge: c.Bridge, MTU: d.Host.Status().MTU,
-		IPAM: d.IPAM, Names: d.Names, Domain: c.DNSDomain, Gateways: d.HostAddrs, Expose: c.Expose, Log: d.Log,
+		Pools: d.Pools(), Names: d.Names, Domain: c.DNSDomain, Gateways: d.HostAddrs, Expose: c.Expose, Log: d.Log,
 	})
 	if err != nil {
 		return err
@@ -312,6 +320,9 @@ func (d *daemon) run(ctx context.Context) error {
 	if d.IPAM != nil {
 		engines.Service("addresses", d.IPAM.Run)
 	}
+	if d.IPAM6 != nil {
+		engines.Service("IPv6 addresses", d.IPAM6.Run)
+	}
 	d.DNS.Start(engines)
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -321,7 +332,7 @@ func (d *daemon) run(ctx context.Context) error {
 	front.Service("host state", d.Host.Run)
 	front.Service("underlay routes", d.HostAddrs.Run)
 	front.Task("extra addresses", d.Attachments.Extras.Run)
-	keeper := &hostaddr.Keeper{Set: d.HostAddrs, Self: d.Config.Name, Expose: d.Config.Expose, IPAM: d.IPAM, Names: d.Names, Log: d.Log}
+	keeper := &hostaddr.Keeper{Set: d.HostAddrs, Self: d.Config.Name, Expose: d.Config.Expose, Pools: d.Pools(), Names: d.Names, Log: d.Log}
 	former := keeper.Former() // before clients can allocate more
 	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
 	front.Service("former peers", func(ctx context.Context) error { return d.Targets.KeepFormerPeers(ctx, d.Log) })

@@ -108,7 +108,8 @@ type Services struct {
 	Plane       *dataplane.Plane
 	Router      *mesh.Router
 	Targets     *targets.List
-	IPAM        *ipam.Allocator // nil if addresses are not allocated
+	IPAM        *ipam.Allocator      // nil if IPv4 addresses are not allocated
+	IPAM6       *ipam.BlockAllocator // likewise for IPv6; see also Pools
 	Owners      *owner.Registry
 	HostAddrs   *hostaddr.Set
 	DNS         *nameservice.Service

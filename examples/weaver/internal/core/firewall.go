@@ -7,10 +7,10 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/underlay"
-	"github.com/overweave/overweave/ipam"
 )
 
 // openFirewall raises the kernel's neighbour limits, and applies the host's addresses together with
@@ -18,12 +18,15 @@ import (
 func openFirewall(s *Services) {
 	c := s.Config
 	host.RaiseNeighbourLimits(c.Range, s.Log)
+	if c.IPv6 {
+		host.RaiseNeighbourLimits(netip.PrefixFrom(netip.IPv6Unspecified(), 0), s.Log) // the range may not be known yet
+	}
 	routing := hostaddr.Routing{
 		Expose: s.Host.Expose, Masquerade: !c.NoMasquerade,
 		Underlay: underlay.New(underlay.Config{Bridge: c.Bridge, Targets: s.Targets.Current, Mesh: s.Router.Status, ResolvConf: c.ResolvConf}),
 	}
 	if c.NoMasqueradeLocal {
-		routing.Local = func() []netip.Addr { return localAddresses(s.Attachments.List(), s.IPAM) }
+		routing.Local = func() []netip.Addr { return localAddresses(s.Attachments.List(), s.Pools()) }
 		s.Host.Maintain("local addresses", func(context.Context) ([]string, error) { return nil, s.HostAddrs.Refresh() })
 	}
 	s.HostAddrs.Start(routing)
@@ -31,17 +34,14 @@ func openFirewall(s *Services) {
 
 // localAddresses returns the addresses of the containers on this host. It includes allocated
 // addresses without an attachment, because a daemon in a container does not see the pods that
-// Weave Net has attached. The allocator may be nil.
-func localAddresses(attached []api.Attachment, allocator *ipam.Allocator) (list []netip.Addr) {
+// Weave Net has attached.
+func localAddresses(attached []api.Attachment, pools addrpool.Pools) (list []netip.Addr) {
 	for _, att := range attached {
 		for _, addr := range att.Addresses {
 			list = append(list, addr.Addr())
 		}
 	}
-	if allocator == nil {
-		return list
-	}
-	for _, o := range allocator.Owners() {
+	for _, o := range pools.Owners() {
 		for _, addr := range o.Addrs {
 			if owner.Parse(o.Owner).Kind != owner.Host && !slices.Contains(list, addr.Addr()) {
 				list = append(list, addr.Addr())

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 )
@@ -26,5 +27,5 @@ func TestExposedLocal(t *testing.T) {
 			attached = append(attached, api.Attachment{ID: id, Addresses: []netip.Prefix{addr}})
 		}
 	}
-	require.Equal(t, want, localAddresses(attached, allocator))
+	require.Equal(t, want, localAddresses(attached, addrpool.Pools{V4: allocator}))
 }

@@ -67,7 +67,7 @@ type Flags struct {
 	expose, noMasquerade, noMasqLocal        bool
 	noSnooping                               bool
 	maxPortMACs                              int
-	allowOverlap                             bool
+	allowOverlap, ipv6                       bool
 	dnsForwardTimeout, ipallocReclaim, grace time.Duration
 }
 
@@ -99,9 +99,10 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 
 	s.BoolVar(&f.noMasqLocal, "no-masq-local", false, "with --expose, preserve the source address of external connections to this host's containers")
 
-	s.StringVar(&f.ipallocRange, "ipalloc-range", "10.32.0.0/12", "address range for containers, which must be the same on all peers; empty disables allocation")
+	s.StringVar(&f.ipallocRange, "ipalloc-range", "10.32.0.0/12", "address ranges for containers, at most one IPv4 and one IPv6 range, which must be the same on all peers; empty disables allocation")
+	s.BoolVar(&f.ipv6, "ipv6", false, "also give containers an IPv6 address, from a unique local prefix unless --ipalloc-range has an IPv6 range")
 	s.BoolVar(&f.allowOverlap, "ipalloc-allow-overlap", false, "start even if the range overlaps with a route on this host")
-	s.StringVar(&f.ipallocSubnet, "ipalloc-default-subnet", "", "subnet for containers that do not request one (default: the whole range)")
+	s.StringVar(&f.ipallocSubnet, "ipalloc-default-subnet", "", "subnets for containers that do not request one, at most one per IP family (default: the whole IPv4 range, and the first /64 of the IPv6 range)")
 	s.DurationVar(&f.ipallocReclaim, "ipalloc-reclaim-after", 0, "reclaim the addresses of peers that have been unreachable for this long; it must be at least 1m, longer than any partition, and the same on all peers; -1s means never (default: 24h)")
 	s.DurationVar(&f.grace, "ipalloc-grace", 0, "how long a stopped container's addresses stay reserved in case it restarts (default: 30s)")
 	s.StringVar(&f.ipallocInit, "ipalloc-init", "", "how peers bootstrap the address ring: consensus[=COUNT], seed=PEER,... or observer")
@@ -123,7 +124,7 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 		Resume:   f.resume, LaunchID: f.launchID, ConnLimit: f.connLimit, NoDiscovery: f.noDiscovery, MinProtocol: f.minProtocol,
 		MTU: f.mtu, NoTAP: f.noTAP, Expose: f.expose, NoMasquerade: f.noMasquerade, NoMasqueradeLocal: f.noMasqLocal,
 		NoDNS: f.noDNS, DNSTTL: time.Duration(f.dnsTTL) * time.Second, DNSForwardTimeout: f.dnsForwardTimeout,
-		AllowOverlap: f.allowOverlap, ReclaimAfter: f.ipallocReclaim, Grace: f.grace,
+		AllowOverlap: f.allowOverlap, IPv6: f.ipv6, ReclaimAfter: f.ipallocReclaim, Grace: f.grace,
 		NoMulticastSnooping: f.noSnooping, MaxPortMACs: cmp.Or(f.maxPortMACs, -1),
 	}
 	if f.dnsTTL == 0 {
@@ -141,8 +142,8 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 	c.TrustedSubnets = flagvalue.ReadList(errs, "trusted-subnets", f.trusted, input.Network)
 	c.Mode = flagvalue.Read(errs, "mode", f.mode, parseMode)
 	c.Overlays = flagvalue.ReadList(errs, "overlays", f.overlays, parseOverlay)
-	c.Range = flagvalue.Read(errs, "ipalloc-range", f.ipallocRange, input.Subnet)
-	c.DefaultSubnet = flagvalue.Read(errs, "ipalloc-default-subnet", f.ipallocSubnet, input.Subnet)
+	c.Range, c.Range6, c.IPv6First = readSubnets(errs, "ipalloc-range", f.ipallocRange)
+	c.DefaultSubnet, c.DefaultSubnet6, _ = readSubnets(errs, "ipalloc-default-subnet", f.ipallocSubnet)
 	c.Bootstrap = flagvalue.Read(errs, "ipalloc-init", f.ipallocInit, parseBootstrap)
 	c.DNSDomain = flagvalue.Read(errs, "dns-domain", f.dnsDomain, input.Domain)
 	c.ResolvConf = flagvalue.Read(errs, "resolv-conf", f.resolvConf, input.Text)

@@ -34,6 +34,10 @@ func (s *Services) Overview() api.Report {
 		st := s.IPAM.Status()
 		r.IPAM = &st
 	}
+	if s.IPAM6 != nil {
+		st := s.IPAM6.Status()
+		r.IPv6 = &st
+	}
 	for _, hook := range s.Hooks.Report {
 		hook(&r)
 	}
@@ -61,12 +65,14 @@ func bridgeStatus(s *Services, attachments []api.Attachment) api.BridgeStatus {
 		},
 	}
 	// A host may be exposed only to serve DNS or to reach the containers itself, and neither needs forwarding.
-	routes := slices.ContainsFunc(attachments, func(att api.Attachment) bool { return att.Gateway.IsValid() })
-	if f := &st.Firewall; !routes {
-		if i := slices.Index(f.Trouble, device.ForwardingDisabled); i >= 0 {
-			f.Trouble, f.Warnings = slices.Concat(f.Trouble[:i], f.Trouble[i+1:]), []string{device.ForwardingDisabled}
+	unlessRouting := func(obstacle string, routes func(api.Attachment) bool) {
+		f := &st.Firewall
+		if i := slices.Index(f.Trouble, obstacle); i >= 0 && !slices.ContainsFunc(attachments, routes) {
+			f.Trouble, f.Warnings = slices.Concat(f.Trouble[:i], f.Trouble[i+1:]), append(f.Warnings, obstacle)
 		}
 	}
+	unlessRouting(device.ForwardingDisabled, func(att api.Attachment) bool { return att.Gateway.IsValid() })
+	unlessRouting(device.ForwardingDisabled6, func(att api.Attachment) bool { return att.Gateway6.IsValid() })
 	st.Addresses, st.Trouble = s.HostAddrs.Actual()
 	bridge, _ := device.Lookup(h.Bridge) // the faults say so if it is missing
 	st.MTU = bridge.MTU

@@ -227,7 +227,7 @@ func TestFailedAttach(t *testing.T) {
 		"choose another ID":   {NetNS: d.Path(), ID: y},
 		"address conflict":    {NetNS: d.Path(), ID: "c2", Addresses: append([]netip.Prefix{free}, taken.Addresses...)},
 		"invalid name":        {NetNS: c.Path(), ID: x, Names: []string{"good", "a..weave.local"}, Addresses: []netip.Prefix{free}},
-		"same IP family":      {NetNS: c.Path(), ID: x, Addresses: []netip.Prefix{netip.MustParsePrefix("fd00::1/64")}},
+		"IPv6 is not enabled": {NetNS: c.Path(), ID: x, Addresses: []netip.Prefix{netip.MustParsePrefix("fd00::1/64")}},
 		"is already attached": {NetNS: c.Path(), ID: "c1"},
 		"reserved":            {NetNS: d.Path(), ID: "weave:expose"},
 		`"_"`:                 {NetNS: d.Path(), ID: "_"},

@@ -57,7 +57,7 @@ func TestBadArguments(t *testing.T) {
 		"bridge like a veth":  {[]string{"launch", "--weave-bridge", "vethwe-tap"}, "--weave-bridge"},
 		"no peer":             {[]string{"rmpeer", " "}, "missing peer"},
 		"multicast seed":      {[]string{"launch", "--ipalloc-init", "seed=03::1"}, "--ipalloc-init"},
-		"IPv6 range":          {[]string{"launch", "--ipalloc-range", "fd00::/64"}, "--ipalloc-range"},
+		"small IPv6 range":    {[]string{"launch", "--ipalloc-range", "fd00::/96"}, "--ipalloc-range"},
 		"small range":         {[]string{"launch", "--ipalloc-range", "10.32.0.0/31"}, "--ipalloc-range"},
 		"multicast range":     {[]string{"launch", "--ipalloc-range", "224.0.0.0/8"}, "--ipalloc-range"},
 		"subnet elsewhere":    {[]string{"launch", "--ipalloc-default-subnet", "192.168.1.0/24"}, "--ipalloc-default-subnet"},

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/fastdp/hostnet"
@@ -47,11 +48,11 @@ func TestFreeExposures(t *testing.T) {
 	}
 	exposed := allocate("10.32.1.0/24")
 	allocate("10.32.2.0/24") // removed since
-	k := &Keeper{IPAM: allocator, Set: &Set{device: "none", list: []exposure{{Address: exposed}}}}
+	k := &Keeper{Pools: addrpool.Pools{V4: allocator}, Set: &Set{device: "none", list: []exposure{{Address: exposed}}}}
 	former := k.Former()
 	fresh := allocate("10.32.3.0/24")
 	require.NoError(t, k.freeExposures(t.Context(), former))
-	require.ElementsMatch(t, []netip.Prefix{exposed, fresh}, owner.Addresses(k.IPAM, owner.HostID))
+	require.ElementsMatch(t, []netip.Prefix{exposed, fresh}, k.Pools.Addresses(owner.HostID))
 }
 
 // TestExposedHostReturns checks that a host that was off for long gets another address for one that a container on another host has got
@@ -89,7 +90,7 @@ func TestExposedHostReturns(t *testing.T) {
 		require.NoError(t, other.Claim(ctx, "container", lost))
 
 		k := &Keeper{Log: slog.New(slog.DiscardHandler)}
-		k.IPAM, _ = start(2, 2, store, ipam.Holding{Owner: owner.HostID, Addr: lost}, ipam.Holding{Owner: owner.HostID, Addr: kept})
+		k.Pools.V4, _ = start(2, 2, store, ipam.Holding{Owner: owner.HostID, Addr: lost}, ipam.Holding{Owner: owner.HostID, Addr: kept})
 		var saved []exposure
 		save := func(list []exposure) error { saved = list; return nil }
 		k.Set = &Set{routing: Routing{Expose: func(hostnet.Exposure) error { return nil }}, device: "none", list: []exposure{{Address: kept}}, save: save}
@@ -98,7 +99,7 @@ func TestExposedHostReturns(t *testing.T) {
 		k.Set.list = []exposure{{Address: lost, Routed: true}}
 		require.NoError(t, k.replaceLost(ctx))
 		require.Len(t, saved, 1)
-		require.Equal(t, exposure{Address: owner.Addresses(k.IPAM, owner.HostID)[0], Routed: true}, saved[0])
+		require.Equal(t, exposure{Address: k.Pools.Addresses(owner.HostID)[0], Routed: true}, saved[0])
 		require.NotEqual(t, lost, saved[0].Address)
 
 		var err error

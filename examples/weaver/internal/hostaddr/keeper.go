@@ -1,15 +1,18 @@
 package hostaddr
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/ipam"
@@ -21,20 +24,22 @@ import (
 type Keeper struct {
 	Set    *Set
 	Self   peer.Name
-	Expose bool            // the value of --expose
-	IPAM   *ipam.Allocator // nil if addresses are not allocated
-	Names  *dns.Table      // nil if DNS is disabled
+	Expose bool // the value of --expose
+	Pools  addrpool.Pools
+	Names  *dns.Table // nil if DNS is disabled
 	Log    *slog.Logger
 }
 
 const (
 	firstExposeRetry = time.Second
 	lastExposeRetry  = time.Minute
+	// rangeInterval is how often the IPv6 range is checked. It changes only when two clusters merge.
+	rangeInterval = 5 * time.Second
 )
 
 // Former returns the addresses that the host has when the daemon starts, or that are allocated to it.
 func (k *Keeper) Former() []netip.Prefix {
-	return iplist.Union(owner.Addresses(k.IPAM, owner.HostID), k.Set.Taken())
+	return iplist.Union(k.Pools.Addresses(owner.HostID), k.Set.Taken())
 }
 
 // Run configures the host's addresses, and replaces any address that is later lost to another host,
@@ -42,7 +47,11 @@ func (k *Keeper) Former() []netip.Prefix {
 func (k *Keeper) Run(ctx context.Context, former []netip.Prefix) error {
 	for ctx.Err() == nil {
 		k.tryExposures(ctx, former)
-		k.awaitLoss(ctx)
+		wait, cancel := context.WithCancel(ctx)
+		var watching sync.WaitGroup
+		watching.Go(func() { k.awaitLoss(wait); cancel() })
+		watching.Go(func() { k.awaitLoss6(wait); cancel() })
+		watching.Wait()
 		former = k.Set.Taken()
 	}
 	return nil
@@ -51,8 +60,28 @@ func (k *Keeper) Run(ctx context.Context, former []netip.Prefix) error {
 // awaitLoss returns when another host turns out to be using one of this host's addresses, or when ctx
 // is canceled.
 func (k *Keeper) awaitLoss(ctx context.Context) {
-	if k.IPAM == nil || k.IPAM.WaitLost(ctx, owner.HostID) != nil {
+	if k.Pools.V4 == nil || k.Pools.V4.WaitLost(ctx, owner.HostID) != nil {
 		<-ctx.Done() // without address space, there is nothing to lose
+	}
+}
+
+// awaitLoss6 returns when the range has changed and no longer contains the host's IPv6 address, or
+// when ctx is canceled.
+func (k *Keeper) awaitLoss6(ctx context.Context) {
+	if k.Pools.V6 == nil {
+		<-ctx.Done()
+		return
+	}
+	ofHost := func(h ipam.Holding) bool { return h.Owner == owner.HostID }
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(rangeInterval):
+			if slices.ContainsFunc(k.Pools.V6.Status().Outdated, ofHost) {
+				return
+			}
+		}
 	}
 }
 
@@ -83,20 +112,22 @@ func (k *Keeper) expose(ctx context.Context, former []netip.Prefix) error {
 		return err
 	}
 	if k.Expose {
-		addr, err := k.IPAM.Allocate(ctx, owner.HostID, netip.Prefix{})
+		addrs, err := k.Pools.Allocate(ctx, owner.HostID, netip.Prefix{})
 		if err != nil {
 			return fmt.Errorf("allocate an address for the host: %w", err)
 		}
-		before := k.Set.Addresses()
-		if err := k.Set.setFlag(addr); err != nil {
-			return err
-		}
-		for _, old := range before {
-			if !iplist.Has(k.Set.Addresses(), old.Addr()) {
-				k.moveNames(old, addr)
+		for _, addr := range addrs {
+			before := k.Set.Addresses()
+			if err := k.Set.setFlag(addr); err != nil {
+				return err
 			}
+			for _, old := range before {
+				if !iplist.Has(k.Set.Addresses(), old.Addr()) {
+					k.moveNames(old, addr)
+				}
+			}
+			k.Log.Info("host address configured", "addr", addr)
 		}
-		k.Log.Info("host address configured", "addr", addr)
 	}
 	return k.freeExposures(ctx, former)
 }
@@ -108,14 +139,22 @@ const replaceTime = 10 * time.Second
 // address space while it was away. It replaces the addresses that another host is using, and then
 // lets the Set put the stored addresses on the bridge.
 func (k *Keeper) replaceLost(ctx context.Context) error {
-	if k.IPAM == nil {
+	if !k.Pools.Enabled() {
 		return nil
 	}
-	if _, err := k.IPAM.Verify(ctx, owner.HostID); err != nil {
+	lost, err := k.Pools.Verify(ctx, owner.HostID)
+	if err != nil {
 		return err
 	}
 	for _, addr := range k.Set.Addresses() {
-		err := k.IPAM.Claim(ctx, owner.HostID, addr) // fails for an address that Verify has freed
+		subnet, err := addr.Masked(), ipam.ErrConflict
+		if addr.Addr().Is6() && iplist.Has(lost, addr.Addr()) {
+			if !k.Pools.Range6().Contains(addr.Addr()) {
+				_, subnet = k.Pools.V6.Prefixes()
+			}
+		} else {
+			err = k.Pools.Claim(ctx, owner.HostID, addr) // fails for an address that Verify has freed
+		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -123,8 +162,9 @@ func (k *Keeper) replaceLost(ctx context.Context) error {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, replaceTime) // the subnet may be full, or too small for an allocation
-		next, err := k.IPAM.Allocate(limited, owner.HostID, addr.Masked())
+		allocated, err := k.Pools.Allocate(limited, owner.HostID, subnet)
 		cancel()
+		next := cmp.Or(allocated...)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -132,7 +172,11 @@ func (k *Keeper) replaceLost(ctx context.Context) error {
 			k.Log.Warn("host address removed: another host is using it", "addr", addr, "err", err)
 			err = k.Set.Remove(addr)
 		} else if err = k.Set.replace(addr, next); err == nil {
-			k.Log.Warn("host address replaced: another host is using it", "addr", addr, "new_addr", next)
+			why := "another host is using it"
+			if subnet != addr.Masked() {
+				why = "the range has changed"
+			}
+			k.Log.Warn("host address replaced: "+why, "addr", addr, "new_addr", next)
 		}
 		k.moveNames(addr, next)
 		if err != nil {
@@ -144,7 +188,7 @@ func (k *Keeper) replaceLost(ctx context.Context) error {
 
 // allocatedHere reports whether any owner on this host has the address.
 func (k *Keeper) allocatedHere(addr netip.Addr) bool {
-	return slices.ContainsFunc(k.IPAM.Owners(), func(o ipam.Owned) bool { return iplist.Has(o.Addrs, addr) })
+	return slices.ContainsFunc(k.Pools.Owners(), func(o ipam.Owned) bool { return iplist.Has(o.Addrs, addr) })
 }
 
 // freeExposures frees the former addresses that the host no longer has. It leaves others, because clients first allocate an address
@@ -152,10 +196,10 @@ func (k *Keeper) allocatedHere(addr netip.Addr) bool {
 func (k *Keeper) freeExposures(ctx context.Context, former []netip.Prefix) error {
 	keep := k.Set.Taken()
 	for _, addr := range former {
-		if k.IPAM == nil || iplist.Has(keep, addr.Addr()) {
+		if iplist.Has(keep, addr.Addr()) {
 			continue
 		}
-		if err := k.IPAM.Free(ctx, owner.HostID, addr.Addr()); err != nil && !errors.Is(err, ipam.ErrNotOwned) {
+		if err := k.Pools.Free(ctx, owner.HostID, addr.Addr()); err != nil {
 			return fmt.Errorf("free the host's former address %s: %w", addr, err)
 		}
 	}

@@ -6,17 +6,20 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/internal/device"
 )
 
-const keyExposures = "exposures"
+// The IPv6 addresses have a key of their own, because versions without IPv6 fail to start with them.
+const keyExposures, keyExposures6 = "exposures", "exposures6"
 
 // Config configures a Set.
 type Config struct {
@@ -24,6 +27,7 @@ type Config struct {
 	Adopted  bool // a previous run created the bridge
 	Store    *store.Store
 	Range    netip.Prefix
+	IPv6     bool // IPv6 addresses are managed too
 	Expose   bool // the value of --expose
 	Fresh    bool // there was no state file
 	Imported bool // another program has managed the bridge since the last run
@@ -45,6 +49,7 @@ type exposure struct {
 type Set struct {
 	device  string       // the bridge
 	within  netip.Prefix // the range
+	ipv6    bool
 	save    func([]exposure) error
 	routing Routing // set by Start
 
@@ -65,14 +70,19 @@ func Open(c Config) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !recorded || c.Imported { // Weave Net may have changed them since
-		if list, err = findExposures(c, list); err != nil {
+	if !recorded || c.Imported { // Weave Net may have changed the IPv4 addresses since
+		found, err := findExposures(c, list)
+		if err != nil {
 			return nil, err
 		}
+		list = append(found, ofFamily(list, true)...)
 	}
-	e := &Set{device: c.Bridge, within: c.Range, save: func(list []exposure) error { return c.Store.Set(keyExposures, list) }}
+	e := &Set{device: c.Bridge, within: c.Range, ipv6: c.IPv6, save: func(list []exposure) error { return save(c.Store, list) }}
 	for _, x := range list {
 		stays := !x.Flag || c.Expose && c.Range.Contains(x.Address.Addr())
+		if x.Address.Addr().Is6() { // the Keeper replaces it if the range has changed
+			stays = c.IPv6 && (!x.Flag || c.Expose)
+		}
 		if !stays || x.Bridge != e.device {
 			if err := device.RemoveAddress(x.Bridge, x.Address); err != nil {
 				return nil, err
@@ -129,6 +139,11 @@ func addressesOf(exposures []exposure) (list []netip.Prefix) {
 func (e *Set) Actual() (list []netip.Prefix, trouble string) {
 	wanted := e.Addresses()
 	has, err := device.Addresses(e.device)
+	if err == nil && e.ipv6 {
+		var has6 []netip.Prefix
+		has6, err = device.Addresses6(e.device)
+		has = append(has, has6...)
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err = cmp.Or(e.trouble, err); err != nil {
@@ -158,10 +173,12 @@ func (e *Set) Taken() []netip.Prefix {
 	return iplist.Union(e.Addresses(), actual)
 }
 
-// setFlag sets the address of --expose, and replaces the previous one.
+// setFlag sets the address of --expose, and replaces the previous address of that IP family.
 func (e *Set) setFlag(addr netip.Prefix) error {
 	return e.change(func(list []exposure) []exposure {
-		list = slices.DeleteFunc(list, func(x exposure) bool { return x.Flag && x.Address != addr })
+		list = slices.DeleteFunc(list, func(x exposure) bool {
+			return x.Flag && x.Address != addr && x.Address.Addr().Is6() == addr.Addr().Is6()
+		})
 		if !slices.ContainsFunc(list, func(x exposure) bool { return x.Address == addr }) {
 			list = append(list, exposure{Address: addr, Bridge: e.device, Flag: true})
 		}
@@ -173,6 +190,9 @@ func (e *Set) setFlag(addr netip.Prefix) error {
 func (e *Set) Add(addr netip.Prefix, masquerade bool) error {
 	if err := input.CheckAddress(addr); err != nil {
 		return err
+	}
+	if addr.Addr().Is6() && !e.ipv6 {
+		return fmt.Errorf("expose %s: %w", addr, addrpool.Disabled(addr.Addr()))
 	}
 	return e.change(func(list []exposure) []exposure {
 		i := slices.IndexFunc(list, func(x exposure) bool { return x.Address == addr })
@@ -241,7 +261,22 @@ func (e *Set) setTrouble(err error) {
 // load returns the stored addresses. Recorded is false if the list was never stored.
 func load(s *store.Store) (list []exposure, recorded bool, err error) {
 	recorded, err = s.Lookup(keyExposures, &list)
-	return list, recorded, err
+	var list6 []exposure
+	_, err6 := s.Lookup(keyExposures6, &list6)
+	return append(list, list6...), recorded, errors.Join(err, err6)
+}
+
+func save(s *store.Store, list []exposure) error {
+	if list6 := ofFamily(list, true); len(list6) > 0 || s.Get(keyExposures6, new([]exposure)) {
+		if err := s.Set(keyExposures6, list6); err != nil {
+			return err
+		}
+	}
+	return s.Set(keyExposures, ofFamily(list, false))
+}
+
+func ofFamily(list []exposure, v6 bool) []exposure {
+	return slices.DeleteFunc(slices.Clone(list), func(x exposure) bool { return x.Address.Addr().Is6() != v6 })
 }
 
 // Reset removes the address of --expose from its bridge, which may belong to another program and
@@ -254,5 +289,5 @@ func Reset(s *store.Store) error {
 			errs = append(errs, device.RemoveAddress(x.Bridge, x.Address))
 		}
 	}
-	return errors.Join(append(errs, s.Set(keyExposures, []exposure(nil)))...)
+	return errors.Join(append(errs, save(s, nil))...)
 }

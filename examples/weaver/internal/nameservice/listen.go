@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsport"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/internal/device"
 )
 
@@ -31,15 +32,27 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 }
 
 // bridgeDNSAddresses returns the addresses at which containers can reach this host. The order
-// matters, because clients use the first address for "docker run --dns".
+// matters, because clients use the first address for "docker run --dns". If the server has its
+// sockets on 0.0.0.0, the result holds only the host's IPv6 addresses on the overlay.
 func (n *Service) bridgeDNSAddresses() (addrs []netip.AddrPort, err error) {
-	for _, bridge := range n.cfg.Bridges {
+	bridges, port := n.cfg.Bridges, uint16(dnsport.Port)
+	if n.sockets != nil {
+		bridges, port = nil, n.sockets.Addr().Port()
+	}
+	for _, bridge := range bridges {
 		prefixes, err := device.Addresses(bridge)
 		if err != nil && !errors.Is(err, device.ErrNoDevice) {
 			return nil, err
 		}
 		for _, p := range prefixes {
-			addrs = append(addrs, netip.AddrPortFrom(p.Addr(), dnsport.Port))
+			addrs = append(addrs, netip.AddrPortFrom(p.Addr(), port))
+		}
+	}
+	if n.cfg.Pools.V6 != nil {
+		actual, _ := n.cfg.HostAddrs.Actual()
+		_, v6 := iplist.Split(actual)
+		for _, p := range v6 {
+			addrs = append(addrs, netip.AddrPortFrom(p.Addr(), port))
 		}
 	}
 	return addrs, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/hostaddr"
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
@@ -40,7 +41,8 @@ type Config struct {
 	ResolvConf     string
 	Allow          []netip.Prefix // clients whose queries are forwarded
 	Range          netip.Prefix
-	Bridges        []string // where to listen if the default address is taken, in order of preference
+	Pools          addrpool.Pools // for the IPv6 range, which may not be known yet
+	Bridges        []string       // where to listen if the default address is taken, in order of preference
 
 	Router    *mesh.Router
 	Reachable func(peer.Name) bool // reports whether frames reach a peer
@@ -67,12 +69,12 @@ type Service struct {
 func Open(c Config) (n *Service, err error) {
 	n = &Service{cfg: c}
 	if c.Disabled {
-		n.table, err = dns.New(dns.Config{Bus: c.Router, Log: c.Log})
+		n.table, err = dns.New(dns.Config{Bus: c.Router, IPv6: c.Pools.V6 != nil, Log: c.Log})
 		return n, err
 	}
 	n.table, err = dns.New(dns.Config{
 		Bus: c.Router, Domain: c.Domain, Hold: nameHold, Keep: n.isNamed, OnChange: n.syncStoredNames, Log: c.Log,
-		Suspect: func(p peer.Name) bool { return !c.Reachable(p) },
+		IPv6: c.Pools.V6 != nil, Suspect: func(p peer.Name) bool { return !c.Reachable(p) },
 	})
 	if err != nil {
 		return nil, err
@@ -102,13 +104,16 @@ func (n *Service) newServer() (*dnsserver.Server, error) {
 	allow := n.cfg.Allow
 	if len(allow) == 0 {
 		allow = host.DNSClients(n.cfg.Range)
+		if all := n.cfg.Pools.Range6(); all.IsValid() { // a derived range is private, and so already allowed
+			allow = append(allow, all)
+		}
 	}
 	c := dnsserver.Config{
-		Sockets: n.sockets, Zone: zone{n.Table, n.cfg.Targets, n.cfg.Router}, Domain: n.cfg.Domain, TTL: n.cfg.TTL,
+		Sockets: n.sockets, Zone: zone{n.Table, n.cfg.Targets, n.cfg.Router, n.cfg.Pools}, Domain: n.cfg.Domain, TTL: n.cfg.TTL,
 		Ranges: []netip.Prefix{n.cfg.Range}, ResolvConf: n.cfg.ResolvConf, HostResolvers: true,
 		Allow: allow, ForwardTimeout: n.cfg.ForwardTimeout, Log: n.cfg.Log,
 	}
-	if n.sockets != nil {
+	if n.sockets != nil && (n.cfg.Pools.V6 == nil || n.sockets.Addr().Addr() != netip.IPv4Unspecified()) {
 		return dnsserver.New(c)
 	}
 	c.Addresses = n.bridgeDNSAddresses
@@ -162,7 +167,11 @@ type zone struct {
 	*dns.Table
 	targets *targets.List
 	router  *mesh.Router
+	pools   addrpool.Pools
 }
+
+// Authoritative keeps reverse lookups in the IPv6 range from being forwarded.
+func (z zone) Authoritative(addr netip.Addr) bool { return z.pools.Range6().Contains(addr) }
 
 // Ready implements [dnsserver.ReadyZone]. A host without peers has no records to wait for.
 func (z zone) Ready() bool {

@@ -69,16 +69,3 @@ func CheckID(id string) error {
 	}
 	return nil
 }
-
-// Addresses returns the addresses that are allocated to an ID. The allocator may be nil.
-func Addresses(allocator *ipam.Allocator, id string) []netip.Prefix {
-	if allocator == nil {
-		return nil
-	}
-	for _, o := range allocator.Owners() {
-		if o.Owner == id {
-			return o.Addrs
-		}
-	}
-	return nil
-}

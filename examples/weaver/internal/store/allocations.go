@@ -101,3 +101,12 @@ func (f *AllocationsFile) Close() (err error) {
 	}
 	return err
 }
+
+// OpenAllocations6 opens or creates the file of the IPv6 allocator.
+func (p Prefix) OpenAllocations6() (*ipam.BoltStore, error) {
+	path, err := p.File(allocations6File)
+	if err != nil {
+		return nil, err
+	}
+	return ipam.OpenStore(path)
+}

@@ -7,8 +7,9 @@ import (
 )
 
 const (
-	stateFile       = "weaver.db"
-	allocationsFile = "ipam.db"
+	stateFile        = "weaver.db"
+	allocationsFile  = "ipam.db"
+	allocations6File = "ipam6.db"
 )
 
 // Prefix is the common prefix of the paths of the daemon's files. If it is empty, the daemon keeps

@@ -6,18 +6,20 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/internal/boltfile"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 var (
 	bucketMeta        = []byte("meta")
-	bucketAttachments = []byte("attachments") // ID -> api.Attachment as JSON
+	bucketAttachments = []byte("attachments") // ID -> attachmentRecord as JSON
 	keyName           = []byte("peername")    // text
 	keyShortID        = []byte("shortid")     // decimal text
 )
@@ -140,6 +142,21 @@ func (s *Store) SetWiring(w host.Wiring) error { return s.Set(keyWiring, w) }
 // SetWiringJSON is like SetWiring for the encoded list that package hostnet provides.
 func (s *Store) SetWiringJSON(data []byte) error { return s.Set(keyWiring, json.RawMessage(data)) }
 
+// attachmentRecord is the stored form of an attachment. Versions without IPv6 cannot repair an
+// attachment that has IPv6 addresses, so these are stored under a key that those versions ignore.
+type attachmentRecord struct {
+	api.Attachment
+	DualStack []netip.Prefix `json:"dualStack,omitempty"` // all addresses, if any is IPv6
+}
+
+func recordOf(a api.Attachment) attachmentRecord {
+	r := attachmentRecord{Attachment: a}
+	if v4, v6 := iplist.Split(a.Addresses); len(v6) > 0 {
+		r.Addresses, r.DualStack = v4, a.Addresses
+	}
+	return r
+}
+
 // Attachments returns all stored attachments.
 func (s *Store) Attachments() (out []api.Attachment, err error) {
 	if s == nil {
@@ -147,11 +164,14 @@ func (s *Store) Attachments() (out []api.Attachment, err error) {
 	}
 	err = s.db.View(func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketAttachments).ForEach(func(id, value []byte) error {
-			var a api.Attachment
+			var a attachmentRecord
 			if err := json.Unmarshal(value, &a); err != nil {
 				return fmt.Errorf("read state file %s: %w: attachment %q: %w", s.path, boltfile.ErrDamaged, id, err)
 			}
-			out = append(out, a)
+			if a.DualStack != nil {
+				a.Addresses = a.DualStack
+			}
+			out = append(out, a.Attachment)
 			return nil
 		})
 	})
@@ -165,7 +185,7 @@ func (s *Store) PutAttachments(list ...api.Attachment) error {
 	}
 	return s.db.Update(func(tx *bolt.Tx) error {
 		for _, a := range list {
-			value, err := json.Marshal(a)
+			value, err := json.Marshal(recordOf(a))
 			if err != nil {
 				return err
 			}

@@ -94,7 +94,7 @@ func TestConnectClaimsAddress(t *testing.T) {
 	require.Empty(t, d.core.IPAM.Owners())
 	_, err := d.Connect(t.Context(), plugin.Endpoint{ID: "0123456789ab", Address: addr})
 	require.ErrorContains(t, err, "bridge none")
-	require.Equal(t, []netip.Prefix{addr}, owner.Addresses(d.core.IPAM, old.ID))
+	require.Equal(t, []netip.Prefix{addr}, d.core.Pools().Addresses(old.ID))
 }
 
 type noBridge struct{ preparer }

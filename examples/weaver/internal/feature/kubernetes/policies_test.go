@@ -123,5 +123,5 @@ func TestPoliciesOfDetachedAddress(t *testing.T) {
 	require.NoError(t, f.core.Attachments.Put(att))
 	require.NoError(t, f.core.Attachments.Detach(t.Context(), api.DetachRequest{ID: att.ID, Addresses: taken}))
 	require.Equal(t, isolatedAddrs{kept[0].Addr(): true}, filter)
-	require.Equal(t, kept, owner.Addresses(f.core.IPAM, att.ID))
+	require.Equal(t, kept, f.core.Pools().Addresses(att.ID))
 }
