@@ -228,8 +228,8 @@ func TestAddressesOfTheHost(t *testing.T) {
 		require.ErrorIs(t, err, device.ErrNoDevice)
 		for _, bad := range []netip.Prefix{{}, netip.MustParsePrefix("ff02::1/64")} {
 			_, err = device.AddAddress("weave", bad)
-			require.ErrorContains(t, err, "IPv4")
-			require.ErrorContains(t, device.RemoveAddress("weave", bad), "IPv4")
+			require.ErrorContains(t, err, "unicast IP address")
+			require.ErrorContains(t, device.RemoveAddress("weave", bad), "unicast IP address")
 		}
 	})
 }
