@@ -37,7 +37,8 @@ odp/...                  | odp odp/...                                    | gith
 mesh/gossip              | mesh/peer mesh/gossip/internal/replica internal/lifecycle | -                                   | a contract: its users must not depend on an engine
 mesh/gossip/internal/replica | mesh/peer                                  | -                                   | pure: no I/O and no clock
 mesh/gossip/gossiptest   | mesh/gossip mesh/peer                          | -                                   | the contract's fake
-mesh/overlay             | mesh/peer internal/checksum internal/cowmap internal/lifecycle internal/ratelimit internal/neighbour | -                                   | a contract: its users must not depend on an engine
+mesh/overlay/internal/handshake | mesh/peer                               | -                                   | the control stream of a session, which knows nothing of the switch
+mesh/overlay             | mesh/peer mesh/overlay/internal/handshake internal/checksum internal/cowmap internal/lifecycle internal/ratelimit internal/neighbour | -                                   | a contract: its users must not depend on an engine
 mesh/overlay/tcp         | mesh/overlay mesh/peer                         | -                                   | an overlay: the mesh knows only the contract
 mesh/overlay/overlaytest | mesh/overlay mesh/peer                         | github.com/stretchr/testify         | the contract's fakes and its suite of tests
 
@@ -114,6 +115,7 @@ internal/ratelimit       | -                                              | -   
 internal/portlimit       | -                                              | github.com/mdlayher/netlink golang.org/x/sys | port security for a Linux bridge, whoever created it
 internal/lifecycle       | -                                              | -                                   | mistakes in the use of engines are found and worded once
 internal/failovertest    | all                                            | -                                   | failover involves the mesh, the switch and an overlay together
+internal/nattest         | all                                            | -                                   | NAT traversal involves the mesh, the switch and an overlay together
 internal/apitest         | all                                            | -                                   | every public constructor is held to one rule
 internal/device          | internal/ethtool                               | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | wiring of the host; mdlayher/netlink for deadlines of nftables
 internal/wiring          | fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/device internal/portlimit | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
@@ -127,7 +129,7 @@ examples/...             | all                                            | all 
 `
 
 // programs may import mesh, and so may station, which composes one. No other library may, since components meet it at the contracts.
-var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/bench", "examples/..."}
+var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/nattest", "internal/bench", "examples/..."}
 
 // features are the optional parts of the daemon. Only the packages in assemblers may import them, so that the daemon's core and its parts
 // do not depend on a feature, and no feature depends on another.

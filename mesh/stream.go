@@ -2,13 +2,16 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/overweave/overweave/mesh/internal/stream"
 	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -121,8 +124,11 @@ func (c *core) streamPeer(name peer.Name) (info stream.PeerInfo) {
 // waits for that.
 func (c *core) runStreams(ctx context.Context) (wait func()) {
 	var wg sync.WaitGroup
+	ctx, cancel := context.WithCancel(ctx)
+	c.startSessions(ctx, &wg)
 	wg.Go(func() {
 		defer c.streams.Close(ErrClosed)
+		defer cancel()
 		for {
 			changed := c.changed.Next()
 			if ctx.Err() != nil || c.hasStopped() { // routes that vanish at shutdown are not the cause
@@ -137,4 +143,43 @@ func (c *core) runStreams(ctx context.Context) (wait func()) {
 		}
 	})
 	return wg.Wait
+}
+
+// sessionService is the service whose streams control the sessions of the data plane.
+const sessionService = "overweave-session"
+
+var errNoSessions = fmt.Errorf("the peer runs a version without direct paths: %w", errors.ErrUnsupported)
+
+// startSessions runs the sessions of the switch until ctx is done and the streams have been closed.
+func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
+	if c.cfg.Switch == nil || c.cfg.NoDeltas {
+		return
+	}
+	l, err := c.streams.Listen(sessionService)
+	if err != nil {
+		c.cfg.Log.Warn("direct paths and end-to-end encryption are off", "err", err)
+		return
+	}
+	cfg := overlay.SessionConfig{
+		AllowDirect: !c.cfg.NoDiscovery,
+		Encrypted:   func() bool { return len(c.cfg.Password) > 0 },
+		Accept: func() (net.Conn, peer.Name, error) {
+			conn, err := l.Accept()
+			if err != nil {
+				return nil, 0, err
+			}
+			return conn, conn.RemoteAddr().(StreamAddr).Peer, nil
+		},
+		Dial: func(ctx context.Context, to peer.Name) (net.Conn, error) {
+			if info := c.streamPeer(to); info.Member && info.Support != stream.Supported {
+				return nil, errNoSessions // frames are waiting, and finding out would take seconds
+			}
+			conn, err := c.streams.Dial(ctx, to, sessionService)
+			if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errors.ErrUnsupported) {
+				err = errNoSessions
+			}
+			return conn, err
+		},
+	}
+	wg.Go(func() { c.cfg.Switch.RunSessions(ctx, cfg) })
 }

@@ -60,6 +60,19 @@ type Conn interface {
 	Close() error
 }
 
+// PunchConn is a Conn with two further abilities that help to find direct paths through NAT. With any
+// other Conn, a peer behind a symmetric NAT stays relayed to most peers behind NAT.
+type PunchConn interface {
+	Conn
+	// WriteTTL sends m.Data to m.Remote with the given TTL or hop limit. If it cannot set the TTL, it
+	// must fail instead of sending the datagram.
+	WriteTTL(m Message, ttl int) error
+	// OpenSpare opens another Conn on the same address and a free port. It has a single queue, and
+	// should be cheap, because hundreds are opened at once. The caller closes it, and uses only its
+	// ReadBatch and WriteBatch methods.
+	OpenSpare() (Conn, error)
+}
+
 // ClassConn is a Conn that can read the traffic class of received datagrams. With any other Conn,
 // peers send their datagrams without ECN, because congestion marks would be lost.
 type ClassConn interface {

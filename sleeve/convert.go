@@ -26,3 +26,7 @@ type linkConn struct{ Conn }
 func (c linkConn) WriteBatch(msgs []udp.Message) (int, error) {
 	return c.Conn.WriteBatch(fromInternal(msgs))
 }
+
+func (c linkConn) ReadBatch(queue int, msgs []udp.Message) (int, error) {
+	return c.Conn.ReadBatch(queue, fromInternal(msgs))
+}

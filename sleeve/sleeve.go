@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/internal/link"
+	"github.com/overweave/overweave/sleeve/internal/udp"
 	v1 "github.com/overweave/overweave/sleeve/internal/v1"
 	v2 "github.com/overweave/overweave/sleeve/internal/v2"
 )
@@ -37,7 +38,8 @@ type Config struct {
 	Socket Conn
 	// Uplinks lists this host's addresses. When the path to a peer fails, an encrypted link tries these
 	// addresses and the peer's, and moves to a pair that works. If Uplinks is nil, links try only the
-	// source address that the routing table selects.
+	// source address that the routing table selects. The addresses are also candidates for direct paths
+	// to peers that have no connection to this host.
 	Uplinks Uplinks
 	// Log receives path changes and debug messages. If it is nil, they are discarded.
 	Log *slog.Logger
@@ -83,6 +85,13 @@ func New(c Config) (*Overlay, error) {
 	if socket, ok := c.Socket.(*Socket); ok && socket.socket.Segments() {
 		local.SendSingly = socket.socket.SendSingly
 	}
+	if socket, ok := c.Socket.(PunchConn); ok {
+		local.WriteTTL = func(m udp.Message, ttl int) error { return socket.WriteTTL(Message(m), ttl) }
+		local.OpenSocket = func() (link.Socket, error) {
+			spare, err := socket.OpenSpare()
+			return linkConn{spare}, err
+		}
+	}
 	return &Overlay{conn: c.Socket, local: local, v1: v1.New(local), v2: v2.New(local)}, nil
 }
 
@@ -90,6 +99,10 @@ func New(c Config) (*Overlay, error) {
 // [overlay.SwitchConfig]. The first is "sleeve2", which only Overweave peers support, and the
 // second is o itself. [Overlay.Run] serves both.
 func (o *Overlay) Overlays() []overlay.Overlay { return []overlay.Overlay{o.v2, o} }
+
+// SetMappedAddrs announces the public addresses that a router forwards to the socket, as candidates for
+// direct paths. It replaces the earlier addresses, and uses only the first two.
+func (o *Overlay) SetMappedAddrs(addrs []netip.AddrPort) { o.v2.SetMapped(addrs) }
 
 // Name implements [overlay.Overlay]; it returns the constant Name.
 func (o *Overlay) Name() string { return Name }

@@ -6,9 +6,12 @@ import (
 	"github.com/overweave/overweave/sleeve/internal/udp"
 )
 
-var _ ClassConn = (*Socket)(nil)
+var (
+	_ ClassConn = (*Socket)(nil)
+	_ PunchConn = (*Socket)(nil)
+)
 
-// Socket is the UDP socket of an overlay. It implements [ClassConn].
+// Socket is the UDP socket of an overlay. It implements [ClassConn] and [PunchConn].
 //
 // On Linux it has one receive queue per CPU, between 2 and 8, and the kernel distributes peers
 // among them. It uses segmentation and receive offload (UDP_SEGMENT, UDP_GRO) if the kernel
@@ -48,6 +51,18 @@ func (s *Socket) LocalAddr() netip.AddrPort { return s.socket.LocalAddr() }
 
 // ReadsClass implements [ClassConn].
 func (s *Socket) ReadsClass() bool { return s.socket.ReadsClass() }
+
+// WriteTTL implements [PunchConn]. It works only on Linux.
+func (s *Socket) WriteTTL(m Message, ttl int) error { return s.socket.WriteTTL(udp.Message(m), ttl) }
+
+// OpenSpare implements [PunchConn].
+func (s *Socket) OpenSpare() (Conn, error) {
+	spare, err := s.socket.OpenSpare()
+	if err != nil {
+		return nil, err
+	}
+	return &Socket{spare}, nil
+}
 
 // Offloads maps each socket offload to "in use" or to the reason why it is not.
 func (s *Socket) Offloads() map[string]string { return s.socket.Offloads() }

@@ -11,14 +11,18 @@ type batch struct {
 }
 
 type outgoing struct {
-	hop    peer.Name
-	frames []Frame
+	hop     peer.Name
+	session *member // if not nil, it carries the frames instead of the hop's bundle
+	frames  []Frame
 }
 
 // add adds a frame for hop. There are few hops in a batch, so a linear search is faster than a map.
-func (b *batch) add(hop peer.Name, f Frame) {
+func (b *batch) add(hop peer.Name, f Frame) { b.addTo(hop, nil, f) }
+
+// addTo is like add, but the frame takes the link of a session unless session is nil.
+func (b *batch) addTo(hop peer.Name, session *member, f Frame) {
 	for i := range b.n {
-		if b.hops[i].hop == hop {
+		if b.hops[i].hop == hop && b.hops[i].session == session {
 			b.hops[i].frames = append(b.hops[i].frames, f)
 			return
 		}
@@ -27,7 +31,7 @@ func (b *batch) add(hop peer.Name, f Frame) {
 		b.hops = append(b.hops, outgoing{})
 	}
 	out := &b.hops[b.n]
-	out.hop, out.frames = hop, append(out.frames[:0], f)
+	out.hop, out.session, out.frames = hop, session, append(out.frames[:0], f)
 	b.n++
 }
 
@@ -37,6 +41,7 @@ func (b *batch) reset() {
 	b.local = b.local[:0]
 	for i := range b.n {
 		clear(b.hops[i].frames)
+		b.hops[i].session = nil
 	}
 	b.n = 0
 }

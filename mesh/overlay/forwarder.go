@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/cowmap"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -62,6 +63,7 @@ type Forwarder struct {
 	view     atomic.Pointer[view]
 	macs     macTable
 	links    linkTable
+	direct   cowmap.Map[peer.Name, *member] // the links of the sessions that have a direct path
 	watchers watchers
 	snooper  snooper
 	mobility mobility
@@ -109,8 +111,12 @@ func (f *Forwarder) SetRoutes(r Routes) {
 func (f *Forwarder) Watch(changed func(Change)) (stop func()) { return f.watchers.add(changed) }
 
 // Link returns the link to the neighbour hop for frames from the peer src to the peer dst, or nil
-// if there is no such link.
+// if there is no such link. A peer to which a session has found a direct path counts as a neighbour
+// for frames from this peer to that peer.
 func (f *Forwarder) Link(hop, src, dst peer.Name) Link {
+	if m := f.view.Load().paths.directSession(hop); m != nil && src == f.self && dst == hop {
+		return m.link
+	}
 	b := f.links.Get(hop)
 	if b == nil {
 		return nil

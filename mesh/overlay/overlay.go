@@ -165,6 +165,9 @@ type LinkStatus struct {
 	Received    Counter        `json:"received"`
 	// Fallback is true for a [FallbackLink].
 	Fallback bool `json:"fallback,omitempty"`
+	// Observed is the address from which the remote peer receives this peer's datagrams. It differs from
+	// the local address behind NAT, and is zero if the peer has not reported it.
+	Observed netip.AddrPort `json:"observed,omitzero"`
 	// Lost is how many datagrams of the remote peer have not arrived. Overlays other than sleeve2 do not count them.
 	Lost uint64 `json:"lost,omitempty"`
 	// Offloads has, for each offload that the overlay supports, "in use" or the reason why it is not.

@@ -27,6 +27,7 @@ type selector struct {
 	measured MeasuredRoutes     // nil if the routes have no distances, which rules out repair
 	links    map[peer.Name]bool // whether the link to each connected neighbour works
 	tcp      tcpPaths
+	direct   map[peer.Name]*member // the links of the sessions that have a direct path
 
 	alternates cowmap.Map[peer.Name, peer.Name] // by destination; zero if there is none
 	ownFlood   func() []peer.Name
@@ -51,11 +52,40 @@ func (s *selector) withTCP(tcp tcpPaths) *selector {
 	return s
 }
 
-// nextHop returns the neighbour to which to send a unicast frame that entered the overlay at src.
+// withSessions sets the direct paths of sessions in a new selector, and returns the selector.
+func (s *selector) withSessions(direct map[peer.Name]*member) *selector {
+	s.direct = direct
+	return s
+}
+
+// nextHop returns the peer to which to send a unicast frame that entered the overlay at src. The direct
+// path of a session is not announced, so it carries only this peer's own frames and cannot form a loop.
+func (s *selector) nextHop(src, dst peer.Name) (hop peer.Name, ok bool) {
+	if src == s.self && s.directSession(dst) != nil {
+		return dst, true
+	}
+	return s.neighbourHop(src, dst)
+}
+
+// directSession returns the link of the session with dst, if that link is the best way to reach dst.
+func (s *selector) directSession(dst peer.Name) *member {
+	if m := s.direct[dst]; m != nil && !s.isAdjacent(dst) {
+		return m
+	}
+	return nil
+}
+
+// isAdjacent reports whether the route to dst is the working link of a connection.
+func (s *selector) isAdjacent(dst peer.Name) bool {
+	hop, ok := s.routes.NextHop(dst)
+	return ok && hop == dst && s.links[dst]
+}
+
+// neighbourHop is like nextHop, but considers only the links of connections.
 //
 // The last choice among working paths is TCP. The routes use it only where nothing else leads. Until they
 // do, the source sends over TCP if its way around the failed link is down or suspect as well.
-func (s *selector) nextHop(src, dst peer.Name) (hop peer.Name, ok bool) {
+func (s *selector) neighbourHop(src, dst peer.Name) (hop peer.Name, ok bool) {
 	hop, ok = s.routedHop(src, dst)
 	if s.tcp.works[dst] && src == s.self && (!s.links[hop] || s.tcp.suspect[hop]) {
 		return dst, true
@@ -150,8 +180,8 @@ func (f *Forwarder) relay(src, dst peer.Name) Decision {
 // host has failed, whether or not frames were flowing. It takes no lock.
 func (f *Forwarder) Reachable(name peer.Name) bool {
 	s := f.view.Load().paths
-	hop, ok := s.nextHop(f.self, name)
-	return name == f.self || ok && (!s.isDown(hop) || s.tcp.works[hop])
+	hop, ok := s.neighbourHop(f.self, name)
+	return name == f.self || s.direct[name] != nil || ok && (!s.isDown(hop) || s.tcp.works[hop])
 }
 
 // linksChanged gives the selector the current state of the links, and notifies the watchers.
@@ -168,7 +198,7 @@ func (f *Forwarder) linksChanged() {
 			tcp.suspect[name] = true
 		}
 	}
-	f.view.Store(f.view.Load().withLinks(links, tcp))
+	f.view.Store(f.view.Load().withLinks(links, tcp, f.direct.All()))
 	f.snooper.mu.Unlock()
 	f.watchers.tell(Change{})
 }

@@ -66,6 +66,8 @@ type Switch struct {
 	portErr atomic.Uint64
 	observe atomic.Pointer[func(*Frame, Decision)] // nil: nothing observes
 
+	sessions atomic.Pointer[sessionTable] // nil unless RunSessions is running
+
 	requests recentRequests
 	scratch  sync.Pool // of *batch
 }
@@ -254,8 +256,8 @@ func (s *Switch) readPort(read func([]Frame) (int, error)) error {
 	}
 }
 
-// receive forwards frames that were received over a link.
-func (s *Switch) receive(frames []Frame) {
+// forward forwards frames that were received over a link.
+func (s *Switch) forward(frames []Frame) {
 	b := s.scratch.Get().(*batch)
 	now := time.Now()
 	for i := range frames {
@@ -288,7 +290,10 @@ func (s *Switch) apply(b *batch, d Decision, f *Frame) {
 		b.local = append(b.local, *f)
 	}
 	if d.Hop != 0 {
-		b.add(d.Hop, Frame{Data: f.Data, Src: d.Source, Dst: d.Dst, Hops: f.Hops, Segments: f.Segments})
+		out := Frame{Data: f.Data, Src: d.Source, Dst: d.Dst, Hops: f.Hops, Segments: f.Segments}
+		if d.Source != s.self || !s.divert(b, d.Hop, &out) {
+			b.add(d.Hop, out)
+		}
 	}
 	for _, hop := range d.Flood {
 		b.add(hop, Frame{Data: f.Data, Src: d.Source, Dst: hop, Flooded: true, Hops: f.Hops, Segments: f.Segments})
@@ -305,7 +310,9 @@ func (s *Switch) flush(b *batch, captured bool) {
 	links := s.forwarder.links.All()
 	for i := range b.hops[:b.n] {
 		out := &b.hops[i]
-		if link := links[out.hop]; link == nil || !link.send(out.frames, captured) {
+		if out.session != nil {
+			out.session.send(out.frames)
+		} else if link := links[out.hop]; link == nil || !link.send(out.frames, captured) {
 			s.drops[DropNoLink].Add(uint64(len(out.frames)))
 		}
 	}
@@ -324,6 +331,7 @@ type SwitchStatus struct {
 	Groups     []GroupEntry      `json:"groups,omitempty"`     // groups with members
 	AllGroups  []peer.Name       `json:"all_groups,omitempty"` // peers that get the frames of all groups
 	Drops      map[string]uint64 `json:"drops,omitempty"`      // dropped frames, by reason
+	Sessions   []SessionStatus   `json:"sessions,omitempty"`   // see [Switch.Sessions]
 }
 
 // Problem returns why local frames are not being forwarded: Run was not called, Run has failed, or
@@ -344,6 +352,7 @@ func (s *Switch) Problem() error {
 // Status returns a snapshot.
 func (s *Switch) Status() SwitchStatus {
 	st := SwitchStatus{Overlays: slices.Clone(s.names), MACs: s.forwarder.MACs(), PortErrors: s.portErr.Load(), Drops: map[string]uint64{}}
+	st.Sessions = s.Sessions()
 	if s.port != nil {
 		st.Port = s.port.Name()
 	}

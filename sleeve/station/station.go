@@ -130,7 +130,7 @@ func (n *Node) open(ctx context.Context, a attempt) (err error) {
 		return err
 	}
 	closers = append(closers, n.port.Close)
-	if n.sleeve, err = sleeve.New(sleeve.Config{Self: n.peer, Socket: s.udp, Log: n.cfg.Log}); err != nil {
+	if n.sleeve, err = sleeve.New(sleeve.Config{Self: n.peer, Socket: s.udp, Uplinks: n.cfg.uplinks(), Log: n.cfg.Log}); err != nil {
 		return err
 	}
 	return n.compose(s, a.found || len(n.cfg.Peers) == 0)

@@ -18,9 +18,21 @@ var ErrNoAddress = errors.New("no usable address for the peer")
 // defaultPathMTU is the path MTU in bytes that links assume while the system does not know it: that of Ethernet.
 const defaultPathMTU = 1500
 
+// Writer sends datagrams. It is safe for concurrent use.
+type Writer interface {
+	WriteBatch(msgs []udp.Message) (int, error)
+}
+
+// Socket is a further socket with one receive queue, which a link opens for itself.
+type Socket interface {
+	Writer
+	ReadBatch(queue int, msgs []udp.Message) (int, error)
+	Close() error
+}
+
 // Conn is what links need of a socket. It is safe for concurrent use.
 type Conn interface {
-	WriteBatch(msgs []udp.Message) (int, error)
+	Writer
 	PathMTU(remote netip.Addr) (int, error)
 	LocalAddr() netip.AddrPort
 }
@@ -36,6 +48,10 @@ type Local struct {
 	Offloads   func() map[string]string // the offloads of the system and their state; may be nil
 	SendSingly func(remote netip.Addr)  // turns segmentation offload off for a remote for some time; nil if it is not in use
 	Uplinks    func() []netip.Addr      // the addresses of this host on the underlay; may be nil
+
+	// These functions serve hole punching. Both may be nil.
+	WriteTTL   func(m udp.Message, ttl int) error
+	OpenSocket func() (Socket, error)
 }
 
 // Check returns an error if no link can be made from p.

@@ -85,9 +85,15 @@ func (s *Outbound) ReplyTooBig(f *overlay.Frame, mtu int) {
 }
 
 // Write writes datagrams to the socket. A datagram that the socket refuses is lost; the others are sent.
-func (l *Base) Write(messages []udp.Message) {
+func (l *Base) Write(messages []udp.Message) { l.WriteTo(nil, messages) }
+
+// WriteTo is like Write, but uses w instead of the socket unless w is nil.
+func (l *Base) WriteTo(w Writer, messages []udp.Message) {
+	if w == nil {
+		w = l.Local.Conn
+	}
 	for len(messages) > 0 {
-		n, err := l.Local.Conn.WriteBatch(messages)
+		n, err := w.WriteBatch(messages)
 		messages = messages[n:]
 		if err == nil || len(messages) == 0 {
 			if n == 0 {

@@ -104,6 +104,9 @@ func (s *Socket) WriteBatch(msgs []Message) (int, error) {
 
 // forRemote returns the endpoint for datagrams with the don't-fragment bit to a remote.
 func (s *Socket) forRemote(remote netip.Addr) *endpoint {
+	if len(s.endpoints) == 1 {
+		return s.endpoints[0]
+	}
 	b := remote.As16()
 	return s.endpoints[1+int(b[len(b)-1])%(len(s.endpoints)-1)]
 }

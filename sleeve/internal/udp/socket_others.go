@@ -2,7 +2,10 @@
 
 package udp
 
-import "net/netip"
+import (
+	"errors"
+	"net/netip"
+)
 
 // Socket is the UDP socket of an overlay.
 type Socket struct{ *Portable }
@@ -15,6 +18,14 @@ func Listen(addr netip.AddrPort) (*Socket, error) {
 	}
 	return &Socket{p}, nil
 }
+
+// OpenSpare opens another socket on the same address and a free port.
+func (s *Socket) OpenSpare() (*Socket, error) {
+	return Listen(netip.AddrPortFrom(s.LocalAddr().Addr(), 0))
+}
+
+// WriteTTL sends nothing, because not every system can set the TTL of a single datagram.
+func (*Socket) WriteTTL(Message, int) error { return errors.ErrUnsupported }
 
 // ReadsClass returns false: congestion marks are not read.
 func (*Socket) ReadsClass() bool { return false }

@@ -38,7 +38,7 @@ func (b *bundles) answered(seq uint64) {
 
 // testable reports whether bundles can be tested: the length in use must be known to pass.
 func (m *machine) testable() bool {
-	return m.bundles.tested && !m.path.search.Running() && m.path.from == overlay.MTUProbed
+	return m.bundles.tested && m.paths.current.socket == 0 && !m.path.search.Running() && m.path.from == overlay.MTUProbed
 }
 
 // tickBundles evaluates a test, and begins the next one.

@@ -1,6 +1,7 @@
 package v2
 
 import (
+	"math"
 	"net/netip"
 	"slices"
 )
@@ -26,7 +27,13 @@ const (
 type endpoints struct {
 	local  netip.Addr // zero: the routing table selects the source address
 	remote netip.AddrPort
+	socket uint32 // zero for the overlay's socket; otherwise the ID of a session's spare socket
 }
+
+// relayed is the path of a session that leads through other peers.
+var relayed = endpoints{socket: math.MaxUint32}
+
+func (e endpoints) valid() bool { return e.remote.IsValid() || e == relayed }
 
 // candidate is a path that may replace the current path.
 type candidate struct {
@@ -72,7 +79,7 @@ func (c *candidates) setUplinks(uplinks []netip.Addr) {
 func (c *candidates) pairs() (list []candidate) {
 	for _, local := range slices.Concat([]netip.Addr{c.home.local, {}}, c.uplinks) {
 		for _, remote := range slices.Concat([]netip.AddrPort{c.home.remote}, c.learned, c.announced) {
-			pair := candidate{endpoints: endpoints{local, remote}}
+			pair := candidate{endpoints: endpoints{local: local, remote: remote}}
 			sameFamily := !local.IsValid() || local.Is4() == remote.Addr().Is4()
 			if sameFamily && pair.endpoints != c.current && !slices.Contains(list, pair) {
 				list = append(list, pair)

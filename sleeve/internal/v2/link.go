@@ -1,6 +1,7 @@
 package v2
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"net/netip"
@@ -19,23 +20,26 @@ var (
 	_ overlay.ProbedLink    = (*Link)(nil)
 )
 
-// Link is the local end of the data path to a neighbour. It implements [overlay.SegmentedLink].
+// Link is the local end of the data path to a neighbour, or to the other peer of a session. It implements [overlay.SegmentedLink].
 type Link struct {
 	// constant
 	links   *cowmap.Map[uint32, *Link] // by the id that datagrams carry
 	senders *sync.Pool                 // of *sender
 	hello   hello                      // that the remote gets
+	session *session                   // nil for a link to a neighbour
 
-	route     atomic.Pointer[route] // nil while nothing can be sent
-	gsoFrames atomic.Uint32         // sent so far
-	demand    atomic.Uint32         // signalled by senders, and cleared when the machine has served it
+	route       atomic.Pointer[route]       // nil while nothing can be sent
+	gsoFrames   atomic.Uint32               // sent so far
+	demand      atomic.Uint32               // signalled by senders, and cleared when the machine has served it
+	observation atomic.Pointer[observation] // nil in a session, and while the link does not work
 
 	link.Base
 	// guarded by Mu
 	machine     machine
 	epochs      epochs // senders and receivers load the present epochs without Mu
 	remoteHello hello
-	received    uint64 // frames, at the last tick
+	received    uint64         // frames, at the last tick
+	seenAs      netip.AddrPort // this host's address, as the remote has reported it
 }
 
 func newLink(local *link.Local, p overlay.Params, links *cowmap.Map[uint32, *Link], senders *sync.Pool) *Link {
@@ -59,6 +63,9 @@ func newLink(local *link.Local, p overlay.Params, links *cowmap.Map[uint32, *Lin
 	if local.ReadsClass {
 		l.hello.capabilities |= evaluatesECN
 	}
+	if p.FastFailover {
+		l.hello.capabilities |= wantsObserved
+	}
 	return l
 }
 
@@ -80,10 +87,28 @@ func (l *Link) TakesSegments() bool { return true }
 // Probe implements [overlay.ProbedLink].
 func (l *Link) Probe() { l.input((*machine).takeOver) }
 
-// Control implements [overlay.Link]. The only control message is the hello (section 2); the first one counts.
+// Control implements [overlay.Link].
 func (l *Link) Control(tag byte, payload []byte) {
+	switch {
+	case tag == tagHello:
+		l.receiveHello(payload)
+	case tag == tagObserved && len(payload) >= uplinkLen:
+		l.input(func(*machine, time.Time) { l.seenAs = parseAddrPort(payload) })
+	case tag == tagSignal && l.session != nil:
+		if s, ok := parseSignal(payload); ok {
+			own := l.session.overlay.addrs(l.Params.Key != nil)
+			l.input(func(m *machine, now time.Time) {
+				m.setAddrs(now, own)
+				m.receiveSignal(now, s)
+			})
+		}
+	}
+}
+
+// receiveHello handles a hello (section 2). The first one counts.
+func (l *Link) receiveHello(payload []byte) {
 	remoteHello, ok := parseHello(payload)
-	if tag != tagHello || !ok {
+	if !ok {
 		return
 	}
 	l.Mu.Lock()
@@ -92,6 +117,7 @@ func (l *Link) Control(tag byte, payload []byte) {
 		return
 	}
 	l.remoteHello = remoteHello
+	l.machine.observes = l.hello.capabilities&remoteHello.capabilities&wantsObserved != 0
 	if l.usesUplinks() {
 		l.machine.paths.announced = parseUplinks(payload)
 	}
@@ -125,10 +151,19 @@ func (l *Link) publish() {
 	}
 	r := route{
 		endpoints: m.paths.current, link: l.remoteHello.link, size: m.path.size, mtu: m.mtu(),
-		ecn: l.remoteHello.capabilities&evaluatesECN != 0,
+		ecn: l.remoteHello.capabilities&evaluatesECN != 0, out: l.writer(m.paths.current),
 	}
 	if old := l.route.Load(); old == nil || *old != r {
-		l.route.Store(&r)
+		l.route.Store(new(r))
+	}
+	if l.session != nil || m.state != link.Established {
+		l.observation.Store(nil)
+		return
+	}
+	socket := l.Local.Conn.LocalAddr()
+	o := observation{by: r.remote.Addr(), local: netip.AddrPortFrom(cmp.Or(r.local, socket.Addr()), socket.Port()), seen: l.seenAs}
+	if old := l.observation.Load(); old == nil || *old != o {
+		l.observation.Store(new(o))
 	}
 }
 
@@ -181,9 +216,15 @@ func (l *Link) do(a action) {
 	case reportEvent:
 		l.Params.Report(a.event)
 	case logAddress:
-		if r := l.route.Load(); r != nil {
+		if r := l.route.Load(); r != nil && r.endpoints == relayed {
+			l.Log.Info("sleeve: path to peer changed to a relay")
+		} else if r != nil {
 			l.Log.Info("sleeve: path to peer changed", "addr", r.remote, "source", r.local)
 		}
+	case sendObserved:
+		_ = l.Params.SendControl(tagObserved, appendAddrPort(nil, a.path.remote)) // fails only if the connection ends
+	default:
+		l.doSession(a)
 	}
 }
 
@@ -209,7 +250,7 @@ func (l *Link) sendPings(a action, n int) {
 	l.Mu.Unlock()
 	l.sendOwn(a.path, n, func(i int, s *sender) []byte {
 		var to netip.Addr
-		if l.Params.FastFailover && s.route.remote != home {
+		if l.Params.FastFailover && l.session == nil && s.route.remote != home {
 			to = s.route.remote.Addr()
 		}
 		return appendPing(s.arena, a.seq+uint64(i), to, a.size-s.overhead())
@@ -219,10 +260,15 @@ func (l *Link) sendPings(a action, n int) {
 // sendOwn sends n datagrams of the protocol itself in one write, whatever their length. A zero path
 // means the current path. appendContent returns the sender's arena with the content of a datagram.
 func (l *Link) sendOwn(path endpoints, n int, appendContent func(i int, s *sender) []byte) {
+	l.sendOwnVia(l.writer(path), path, n, appendContent)
+}
+
+// sendOwnVia is like sendOwn, but uses the given writer for the path.
+func (l *Link) sendOwnVia(out link.Writer, path endpoints, n int, appendContent func(i int, s *sender) []byte) {
 	r := l.route.Load()
-	if r != nil && path.remote.IsValid() && path != r.endpoints {
+	if r != nil && path.valid() {
 		other := *r
-		other.endpoints, r = path, &other
+		other.endpoints, other.out, r = path, out, &other
 	}
 	s := l.senders.Get().(*sender)
 	if s.begin(&l.Base, r, l.epochs.send.Load(), &l.gsoFrames) {
@@ -260,9 +306,15 @@ func (l *Link) queryPathMTU() {
 	if r == nil {
 		return
 	}
-	pmtu, known := l.Local.PathMTU(r.remote.Addr())
+	var pmtu int
+	known := r.endpoints == relayed
+	if known {
+		pmtu = l.session.overlay.relaySize() + link.UDPOverhead(r.remote.Addr())
+	} else {
+		pmtu, known = l.Local.PathMTU(r.remote.Addr())
+	}
 	l.input(func(m *machine, now time.Time) {
-		if known || m.mtu() < pmtu {
+		if m.paths.current.remote == r.remote && (known || m.mtu() < pmtu) {
 			m.systemMTU(now, pmtu)
 		}
 	})
@@ -305,7 +357,7 @@ func (l *Link) Status() overlay.LinkStatus {
 	m := &l.machine
 	st := overlay.LinkStatus{
 		Overlay: Name, Encrypted: l.Params.Key != nil, Established: m.state.Established(), Remote: m.paths.current.remote, RTT: m.rtt,
-		MTU: m.mtu(), MTUFrom: m.path.from, Lost: l.epochs.lost(),
+		MTU: m.mtu(), MTUFrom: m.path.from, Lost: l.epochs.lost(), Observed: l.seenAs,
 	}
 	if m.greeted {
 		st.Cipher = l.epochs.keys.cipher()
@@ -313,13 +365,22 @@ func (l *Link) Status() overlay.LinkStatus {
 	if m.err != nil {
 		st.Reason = m.err.Error()
 	}
+	if m.paths.current == relayed {
+		st.Reason, st.Next = m.search.whyRelayed(time.Now()), m.search.offerAt
+	}
 	l.Mu.Unlock()
 	l.FillStatus(&st)
 	return st
 }
 
 // Close implements [overlay.Link].
-func (l *Link) Close() { l.Stop(l.unregister) }
+func (l *Link) Close() {
+	l.Stop(l.unregister)
+	if l.session != nil {
+		l.closeSockets(func(*spareSocket) bool { return true })
+		l.session.sockets.readers.Wait()
+	}
+}
 
 // register gives the link an id, and makes it the link for datagrams with this id.
 func (l *Link) register() {

@@ -53,6 +53,10 @@ type machine struct {
 	maintained  time.Time // when maintain last did its work
 	takingOver  bool      // a better overlay has failed, and this link has not answered since
 	askedHome   time.Time
+	search      *search // nil unless the link belongs to a session
+
+	observes bool           // the remote wants to know from which address its pings arrive
+	observed netip.AddrPort // what it was last told
 
 	seq         uint64 // of the last ping
 	pings       [16]sentPing
@@ -73,11 +77,12 @@ type machine struct {
 
 // action is something that the link has to do for the state machine.
 type action struct {
-	kind  actionKind
-	seq   uint64    // of a ping or pong
-	size  int       // of a ping: length of the datagram, 0 for the shortest; of a pong: the length that it acknowledges
-	path  endpoints // of a ping or pong; zero for the current path
-	event overlay.Event
+	kind   actionKind
+	seq    uint64    // of a ping or pong
+	size   int       // of a ping: length of the datagram, 0 for the shortest; of a pong: the length that it acknowledges
+	path   endpoints // of a ping or pong; zero for the current path
+	event  overlay.Event
+	signal *signal
 }
 
 type actionKind uint8
@@ -92,7 +97,17 @@ const (
 	queryUplinks // ask the system, and call paths.setUplinks
 	rekey
 	reportEvent
-	logAddress // the link has moved to another path
+	logAddress   // the link has moved to another path
+	sendObserved // tell the remote the address in path
+
+	// The remaining kinds occur only in sessions.
+	queryAddrs // gather this host's addresses, and call setAddrs
+	sendSignal
+	sendOpener // a ping with a low TTL
+	sendProbe  // a ping to an address that has not answered, subject to the host's rate limit
+	sendBirthdayProbe
+	openSockets // open the sockets for birthday probing, and send a ping from each
+	closeSpareSockets
 )
 
 // newMachine returns the state machine of a link whose datagrams have the given source address.
@@ -123,7 +138,7 @@ func (m *machine) take(buf []action) []action {
 
 // ready reports whether datagrams can be sent.
 func (m *machine) ready() bool {
-	return m.state.Active() && m.greeted && m.paths.current.remote.IsValid()
+	return m.state.Active() && m.greeted && m.paths.current.valid()
 }
 
 // confirm starts the link.
@@ -169,6 +184,9 @@ func (m *machine) tick(now time.Time) {
 		m.ping = now.Add(min(firstPing<<min(m.tries, 10), fastPing))
 		m.tries++
 	}
+	if m.search != nil {
+		m.tickSearch(now)
+	}
 	if m.state == link.Established {
 		m.tickPath(now)
 		m.tickBundles(now)
@@ -209,6 +227,12 @@ func (m *machine) next() time.Time {
 		if m.testable() {
 			earlier(m.bundles.next)
 		}
+	}
+	if s := m.search; s != nil {
+		earlier(s.offerAt)
+		earlier(s.roundAt)
+		earlier(s.birthday.openAt)
+		earlier(s.birthday.next)
 	}
 	earlier(m.hello)
 	return next

@@ -36,7 +36,7 @@ func FuzzMachine(f *testing.F) {
 			case greet:
 				m.receiveHello(now)
 			case ping:
-				m.receivePing(now, netip.AddrPortFrom(linktest.AddrB.Addr(), uint16(1+len(b)%2)), netip.Addr{}, uint64(len(b)%50), next())
+				m.receivePing(now, endpoints{remote: netip.AddrPortFrom(linktest.AddrB.Addr(), uint16(1+len(b)%2))}, uint64(len(b)%50), next())
 			case pong:
 				size := next()
 				seq := m.seq - min(m.seq, uint64(next()>>8))

@@ -20,12 +20,20 @@ type Overlay struct {
 	local   *link.Local
 	links   cowmap.Map[uint32, *Link] // by the id that datagrams carry
 	senders sync.Pool                 // of *sender
+
+	// These fields serve the sessions.
+	host       host
+	envelopes  sync.Pool // of *envelopes
+	unwrappers sync.Pool // of *unwrapper
 }
 
 // New makes an Overlay without links.
 func New(l *link.Local) *Overlay {
 	o := &Overlay{local: l}
 	o.senders.New = func() any { return newSender() }
+	o.host.init()
+	o.envelopes.New = newEnvelopes
+	o.unwrappers.New = func() any { return &unwrapper{Receiver: o.NewReceiver()} }
 	return o
 }
 

@@ -43,6 +43,14 @@ func newPath(fast bool) path {
 	return p
 }
 
+// assume uses a size until the next search ends.
+func (p *path) assume(size int, from overlay.MTUSource) {
+	p.size, p.from = size, from
+	if from == overlay.MTUProbed {
+		p.search.Low = size
+	}
+}
+
 // systemLimit handles the longest datagram that the system believes to pass. It is probed if it is new, or if it was last probed
 // long ago.
 func (p *path) systemLimit(now time.Time, limit int) {

@@ -53,6 +53,10 @@ func (m *machine) tickLiveness(now time.Time) {
 		m.live.Sending(now)
 	}
 	probe, failed := m.live.Tick(now)
+	if failed && m.search != nil && m.paths.current != relayed {
+		m.fallBack(now)
+		return
+	}
 	if failed {
 		m.state.Apply(link.Silent)
 		m.err = link.Silence(errNoAnswer, m.paths.current.remote, m.live.Silence(now).Round(100*time.Millisecond))
@@ -66,7 +70,7 @@ func (m *machine) tickLiveness(now time.Time) {
 	if m.live.Unanswered() == 1 && m.live.Up() {
 		m.maintain(now)
 	}
-	if m.fast && m.live.Unanswered() >= tryFrom {
+	if m.fast && m.search == nil && m.live.Unanswered() >= tryFrom {
 		m.do(action{kind: queryUplinks})
 		m.paths.round(m.seq, func(seq uint64, path endpoints) { m.do(action{kind: sendPing, seq: seq, path: path}) })
 	}
@@ -100,7 +104,7 @@ func (m *machine) maintain(now time.Time) {
 	m.serve(sentLongFrames)
 	m.requestPathMTU()
 	m.path.verify()
-	if now.Sub(m.askedHome) >= verifyIdle && m.paths.askHome() {
+	if m.search == nil && now.Sub(m.askedHome) >= verifyIdle && m.paths.askHome() {
 		m.askedHome = now
 		m.do(action{kind: sendPing, seq: tagHome<<tagShift | m.seq, path: m.paths.home})
 	}
@@ -139,27 +143,36 @@ func (m *machine) answer(now time.Time, rtt time.Duration) {
 	m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.Healthy}})
 }
 
-// receivePing handles a ping that came from an address in a datagram of the given length. to is the
-// address of this host to which the peer sent it, if the ping says so.
-func (m *machine) receivePing(now time.Time, from netip.AddrPort, to netip.Addr, seq uint64, size int) {
+// receivePing handles a ping that came over a path in a datagram of the given length. The path's local
+// address is the address to which the peer sent the ping, if the ping says so.
+func (m *machine) receivePing(now time.Time, path endpoints, seq uint64, size int) {
 	if !m.state.Active() {
 		return
 	}
 	pong := action{kind: sendPong, seq: seq, size: size}
-	if m.fast && m.state.Established() {
+	switch {
+	case m.search != nil:
+		m.heard(now, path)
+	case m.fast && m.state.Established():
 		// The ping proves only the inbound direction, so its source is no more than a candidate.
-		m.paths.learn(from)
+		m.paths.learn(path.remote)
+	case seq>>tagShift == tagCurrent:
+		m.follow(path.remote, seq)
+	}
+	if m.fast && m.state.Established() {
 		m.live.Probed(now)
-	} else if seq>>tagShift == tagCurrent {
-		m.follow(from, seq)
 	}
 	if m.fast {
-		if pong.path = (endpoints{to, from}); !to.IsValid() {
+		if pong.path = path; !path.local.IsValid() {
 			pong.path.local = m.paths.home.local
 		}
 	}
 	if len(m.actions) < link.AnswerBurst && m.replies.Allow(now) {
 		m.do(pong)
+		if m.observes && seq>>tagShift == tagCurrent && path.remote != m.observed {
+			m.observed = path.remote
+			m.do(action{kind: sendObserved, path: path})
+		}
 	}
 	m.tick(now)
 }
@@ -175,9 +188,21 @@ func (m *machine) follow(from netip.AddrPort, seq uint64) {
 	m.remoteSeq = max(m.remoteSeq, seq)
 }
 
+// establish handles the first answer of the remote.
+func (m *machine) establish(now time.Time) {
+	m.state.Apply(link.Answered)
+	m.live.Start(now)
+	m.requestPathMTU() // before the report, after which frames are sent
+	m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.Established}})
+}
+
 // receivePong handles the answer to a ping, which acknowledges a datagram of the given length.
 func (m *machine) receivePong(now time.Time, taggedSeq uint64, size int) {
 	tag, seq := int(taggedSeq>>tagShift), taggedSeq&(1<<tagShift-1)
+	if m.search != nil && tag == tagTrial && m.ready() {
+		m.trialAnswered(now, seq, size)
+		return
+	}
 	if !m.ready() || seq == 0 || seq > m.seq {
 		return
 	}
@@ -194,10 +219,7 @@ func (m *machine) receivePong(now time.Time, taggedSeq uint64, size int) {
 	m.path.acknowledged(now, size)
 	m.bundles.answered(seq)
 	if m.state == link.Probing {
-		m.state.Apply(link.Answered)
-		m.live.Start(now)
-		m.requestPathMTU() // before the report, after which frames are sent
-		m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.Established}})
+		m.establish(now)
 	}
 	m.answer(now, rtt)
 	if seq >= m.epochSeq && now.Sub(m.epochSince) >= rekeyAfter {

@@ -24,6 +24,10 @@ type Receiver struct {
 	nonce   [nonceLen]byte
 	class   uint8 // of the outer header of the current datagram
 	gso     gsoFrame
+
+	// These fields are set for the relay and the spare sockets of a session.
+	only   *Link
+	socket uint32 // as in endpoints
 }
 
 // gsoFrame is a GSO frame that is being joined, at the end of the arena.
@@ -72,7 +76,7 @@ func (r *Receiver) selectLink(id uint32) bool {
 	}
 	r.Flush()
 	l := r.links.Get(id)
-	if l == nil || !l.Calls.Begin() {
+	if l == nil || r.only != nil && l != r.only || !l.Calls.Begin() {
 		return false
 	}
 	r.link = l
@@ -195,11 +199,11 @@ func (r *Receiver) ping(from netip.AddrPort, content []byte, size int) {
 		r.link.Drops.Add(link.DropShort, 1)
 		return
 	}
-	seq, to := binary.BigEndian.Uint64(content), netip.Addr{}
+	seq, path := binary.BigEndian.Uint64(content), endpoints{remote: from, socket: r.socket}
 	if r.link.Source.IsValid() { // otherwise the socket is bound to one address
-		to = pingDestination(content)
+		path.local = pingDestination(content)
 	}
-	r.link.input(func(m *machine, now time.Time) { m.receivePing(now, from, to, seq, size) })
+	r.link.input(func(m *machine, now time.Time) { m.receivePing(now, path, seq, size) })
 }
 
 func (r *Receiver) pong(content []byte) {

@@ -43,10 +43,11 @@ func newSender() *sender {
 // route is the destination of datagrams, with their limits. It is immutable.
 type route struct {
 	endpoints
-	link uint32 // id that the datagrams carry
-	size int    // length of a datagram, at most; 0 while unknown
-	mtu  int    // length of an inner IP packet, at most
-	ecn  bool   // the remote evaluates the ECN field of datagrams
+	out  link.Writer // nil: the overlay's socket
+	link uint32      // id that the datagrams carry
+	size int         // length of a datagram, at most; 0 while unknown
+	mtu  int         // length of an inner IP packet, at most
+	ecn  bool        // the remote evaluates the ECN field of datagrams
 }
 
 // begin prepares the sender for a link. It returns false if nothing can be sent yet, since r or e is nil.
@@ -68,7 +69,7 @@ func (s *sender) begin(l *link.Base, r *route, e *sendEpoch, gsoFrames *atomic.U
 // end writes the remaining datagrams. It returns the ICMP errors for the senders of frames that were too long.
 func (s *sender) end() (replies []overlay.Frame) {
 	s.flush()
-	s.base, s.epoch, s.gsoFrames = nil, nil, nil
+	s.base, s.epoch, s.gsoFrames, s.route.out = nil, nil, nil, nil
 	return s.outbound.End()
 }
 
@@ -236,7 +237,7 @@ func (s *sender) seal() {
 func (s *sender) flush() {
 	s.finish()
 	if len(s.messages) > 0 {
-		s.base.Write(s.messages)
+		s.base.WriteTo(s.route.out, s.messages)
 	}
 	clear(s.messages)
 	s.messages, s.arena = s.messages[:0], s.arena[:0]

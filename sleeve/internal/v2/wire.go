@@ -52,8 +52,9 @@ const (
 
 	tagHello = 1 // of the control message
 
-	fastAES      = 1 // capability: AES-GCM is fast
-	evaluatesECN = 2 // capability: the ECN field of datagrams is evaluated
+	fastAES       = 1 // capability: AES-GCM is fast
+	evaluatesECN  = 2 // capability: the ECN field of datagrams is evaluated
+	wantsObserved = 4 // capability: the sender wants to know from which address its pings arrive
 )
 
 // hello is the control message with which each end introduces itself (section 2).
@@ -197,8 +198,7 @@ func (s *segment) follows(t *segment) bool {
 func appendUplinks(b []byte, uplinks []netip.Addr, port uint16) []byte {
 	b = append(b, byte(len(uplinks)))
 	for _, addr := range uplinks {
-		raw := addr.As16()
-		b = binary.BigEndian.AppendUint16(append(b, raw[:]...), port)
+		b = appendAddrPort(b, netip.AddrPortFrom(addr, port))
 	}
 	return b
 }
@@ -208,14 +208,7 @@ func parseUplinks(hello []byte) (uplinks []netip.AddrPort) {
 	if len(hello) <= helloLen {
 		return nil
 	}
-	count, rest := min(int(hello[helloLen]), maxUplinks), hello[helloLen+1:]
-	for ; count > 0 && len(rest) >= uplinkLen; count, rest = count-1, rest[uplinkLen:] {
-		addr, port := netip.AddrFrom16([addrLen]byte(rest)).Unmap(), binary.BigEndian.Uint16(rest[addrLen:])
-		if addr.IsGlobalUnicast() && port != 0 {
-			uplinks = append(uplinks, netip.AddrPortFrom(addr, port))
-		}
-	}
-	return uplinks
+	return parseAddrs(hello[helloLen+1:], min(int(hello[helloLen]), maxUplinks))
 }
 
 // appendPing appends the content of a ping, padded to n bytes. If to is valid, the ping names it as its
