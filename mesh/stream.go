@@ -148,7 +148,11 @@ func (c *core) runStreams(ctx context.Context) (wait func()) {
 // sessionService is the service whose streams control the sessions of the data plane.
 const sessionService = "overweave-session"
 
-var errNoSessions = fmt.Errorf("the peer runs a version without direct paths: %w", errors.ErrUnsupported)
+// noSessions is the error for a peer that does not support sessions.
+type noSessions struct{}
+
+func (noSessions) Error() string { return "the peer runs a version without direct paths" }
+func (noSessions) Unwrap() error { return errors.ErrUnsupported }
 
 // startSessions runs the sessions of the switch until ctx is done and the streams have been closed.
 func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
@@ -163,6 +167,7 @@ func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
 	cfg := overlay.SessionConfig{
 		AllowDirect: !c.cfg.NoDiscovery,
 		Encrypted:   func() bool { return len(c.cfg.Password) > 0 },
+		Responsive:  func(p peer.Name) bool { return c.streamPeer(p).Support == stream.Supported },
 		Accept: func() (net.Conn, peer.Name, error) {
 			conn, err := l.Accept()
 			if err != nil {
@@ -171,12 +176,9 @@ func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
 			return conn, conn.RemoteAddr().(StreamAddr).Peer, nil
 		},
 		Dial: func(ctx context.Context, to peer.Name) (net.Conn, error) {
-			if info := c.streamPeer(to); info.Member && info.Support != stream.Supported {
-				return nil, errNoSessions // frames are waiting, and finding out would take seconds
-			}
 			conn, err := c.streams.Dial(ctx, to, sessionService)
 			if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errors.ErrUnsupported) {
-				err = errNoSessions
+				err = noSessions{}
 			}
 			return conn, err
 		},

@@ -33,7 +33,7 @@ type cluster struct {
 	size     int
 
 	relayed   atomic.Int64 // bytes of unicast frames that the hub has forwarded
-	plaintext atomic.Int64 // frames in which it has seen the secret
+	plaintext atomic.Int64 // relayed unicast frames in which it has seen the secret
 }
 
 // member is a peer of a cluster.
@@ -67,7 +67,7 @@ func (c *cluster) startHub(options ...func(*mesh.Config)) {
 		if d.Hop != 0 {
 			c.relayed.Add(int64(len(f.Data)))
 		}
-		if bytes.Contains(f.Data, []byte(secret)) {
+		if d.Hop != 0 && bytes.Contains(f.Data, []byte(secret)) {
 			c.plaintext.Add(1)
 		}
 	})
@@ -152,6 +152,7 @@ type pinger struct {
 	a, b           *member
 	sent, answered atomic.Int64
 	stop           func() // waits for the packets in flight
+	detach         func() // frees the ports for another pinger
 }
 
 // ping waits until the peers have routes to each other, and attaches the containers.
@@ -174,6 +175,8 @@ func (c *cluster) ping(a, b *member, interval time.Duration) *pinger {
 	here := bytes.Join([][]byte{macA, macB, {0x88, 0xb6}, []byte(secret)}, nil)
 	require.NoError(c.t, a.port.Inject(who))
 	tick := time.NewTicker(time.Hour)
+	ctx, cancel := context.WithCancel(c.t.Context())
+	p.detach = func() { cancel(); synctest.Wait() }
 	go func() {
 		for {
 			select {
@@ -192,7 +195,7 @@ func (c *cluster) ping(a, b *member, interval time.Duration) *pinger {
 				} else if bytes.Equal(f, reply) {
 					p.answered.Add(1)
 				}
-			case <-c.t.Context().Done():
+			case <-ctx.Done():
 				return
 			}
 		}

@@ -81,7 +81,7 @@ func testPair(t *testing.T, c *cluster, a, b site) {
 	if limit := limit(a, b); limit > 0 {
 		t.Logf("direct after %s", p.requireDirect(limit-time.Second)) // the first answer took up to a second
 	} else {
-		time.Sleep(23 * time.Second) // longer than an attempt with birthday probing
+		time.Sleep(23 * time.Second)                   // longer than an attempt with birthday probing
 		if s := one.session(two); a.name != "public" { // a public host is reached over TCP
 			require.Equal(t, c.hub.name, s.Via)
 			require.False(t, s.Direct)

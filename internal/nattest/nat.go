@@ -34,6 +34,7 @@ type NAT struct {
 	cones    map[netip.AddrPort]uint16 // the port of an inside address
 	ports    map[uint16]netip.AddrPort // the inside address of a port
 	admitted flowTable                 // by outside address and remote address
+	forwards map[uint16]bool           // ports that any remote address may use
 	stray    flowTable                 // unsolicited flows
 }
 
@@ -62,6 +63,7 @@ func (l *LAN) AddNAT(prefix string, b Behaviour) *NAT {
 
 func (r *NAT) forget() {
 	r.flows, r.cones, r.ports = map[flow]*mapping{}, map[netip.AddrPort]uint16{}, map[uint16]netip.AddrPort{}
+	r.forwards = map[uint16]bool{}
 	r.admitted, r.stray, r.lastPort = flowTable{}, flowTable{}, uint16(1024+r.net.rand.IntN(60000))
 }
 
@@ -70,6 +72,14 @@ func (r *NAT) Addr() netip.Addr {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
 	return r.addr
+}
+
+// Forward maps an outside port to an inside address, as PCP or UPnP would, and returns the outside address.
+func (r *NAT) Forward(port uint16, inside netip.AddrPort) netip.AddrPort {
+	r.net.mu.Lock()
+	defer r.net.mu.Unlock()
+	r.ports[port], r.forwards[port] = inside, true
+	return netip.AddrPortFrom(r.addr, port)
 }
 
 // Reboot makes the router forget all mappings and connections, and gives it a new outside address.
@@ -139,6 +149,8 @@ func (r *NAT) receive(p packet) {
 	switch {
 	case r.admitted.alive(f):
 		r.admitted[f] = time.Now()
+	case r.forwards[p.to.Port()]:
+		r.admitted[f], r.flows[flow{inside, p.from}] = time.Now(), &mapping{p.to.Port()}
 	case r.FullCone && inside.IsValid():
 	case r.Conntrack:
 		r.stray[f] = time.Now()

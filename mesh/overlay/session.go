@@ -47,6 +47,9 @@ type SessionConfig struct {
 	// Accept waits for a stream from another peer. It must fail once the context of
 	// [Switch.RunSessions] is done.
 	Accept func() (c net.Conn, from peer.Name, err error)
+	// Responsive reports whether a peer is known to accept or refuse a stream promptly. Only frames to
+	// such a peer wait for the handshake. It must not block.
+	Responsive func(peer.Name) bool
 	// Encrypted reports whether the mesh has a password. It must not block.
 	Encrypted func() bool
 	// AllowDirect lets sessions look for direct paths.

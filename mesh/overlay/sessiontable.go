@@ -170,7 +170,8 @@ func (s *session) touch() {
 // startHolding makes frames wait for the next link. Frames do not wait if a link to the peer has worked
 // before: they are being rerouted after a failure, and the handshake may be stuck in the peer's connection.
 func (s *session) startHolding() {
-	if b := s.table.sw.forwarder.links.Get(s.remote); !s.table.cfg.Encrypted() || b != nil && b.hasWorked() {
+	t := s.table
+	if b := t.sw.forwarder.links.Get(s.remote); !t.cfg.Encrypted() || !t.cfg.Responsive(s.remote) || b != nil && b.hasWorked() {
 		return
 	}
 	s.mu.Lock()
