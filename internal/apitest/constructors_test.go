@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -61,6 +62,7 @@ var refused = map[string]struct {
 	"port.OpenTAP":          {func() error { return failure(port.OpenTAP(port.TAPConfig{})) }, "port: TAP device"},
 	"portmap.New":           {func() error { return failure(portmap.New(portmap.Config{})) }, "portmap: Config.Port is required"},
 	"rpc.New":               {func() error { return failure(rpc.New(rpc.Config{})) }, "rpc: Config.Bus is required"},
+	"shortcut.New":          {func() error { return failure(shortcut.New(shortcut.Config{})) }, "shortcut: Config.Subnets is required"},
 	"sleeve.New":            {func() error { return failure(sleeve.New(sleeve.Config{})) }, "sleeve: Config.Self is required"},
 }
 

@@ -1,0 +1,179 @@
+package shortcut
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
+	"github.com/overweave/overweave/internal/ethtool"
+)
+
+// devices describes the bridge and the ports on which it forwards frames.
+type devices struct {
+	name       string
+	index, mtu int
+	ports      map[int]port
+}
+
+type port struct {
+	name string
+	// container is true for a veth device whose other end is in another network namespace, and on
+	// which nothing but the bridge acts on frames.
+	container bool
+}
+
+func gone(err error) bool { return errors.Is(err, unix.ENODEV) }
+
+func readDevices(bridge string) (devices, error) {
+	master, err := netlink.LinkByName(bridge)
+	if err != nil {
+		return devices{}, err
+	}
+	d := devices{name: bridge, index: master.Attrs().Index, mtu: master.Attrs().MTU, ports: map[int]port{}}
+	qdiscs, err := netlink.QdiscList(nil)
+	if err != nil {
+		return d, err
+	}
+	shaped := map[int]bool{}
+	for _, q := range qdiscs {
+		shaped[q.Attrs().LinkIndex] = shaped[q.Attrs().LinkIndex] || q.Type() != "noqueue"
+	}
+	// Package netlink does not decode the bridge's settings for a port, so this is a raw request.
+	request := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
+	request.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
+	request.AddData(nl.NewRtAttr(unix.IFLA_MASTER, nl.Uint32Attr(uint32(d.index))))
+	list, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
+	if err != nil {
+		return d, err
+	}
+	for _, m := range list {
+		const forwarding = "\x03" // BR_STATE_FORWARDING, which also means that the port is up
+		index, attrs := int(nl.DeserializeIfInfomsg(m).Index), attributes(m[unix.SizeofIfInfomsg:])
+		info := attributes(attrs[unix.IFLA_LINKINFO])
+		settings := attributes(info[unix.IFLA_INFO_SLAVE_DATA])
+		if string(settings[unix.IFLA_BRPORT_STATE]) != forwarding {
+			continue
+		}
+		d.ports[index] = port{
+			name: unix.ByteSliceToString(attrs[unix.IFLA_IFNAME]),
+			container: unix.ByteSliceToString(info[unix.IFLA_INFO_KIND]) == "veth" && attrs[unix.IFLA_LINK_NETNSID] != nil &&
+				!shaped[index] && string(settings[unix.IFLA_BRPORT_ISOLATED]) == "\x00" &&
+				len(attrs[unix.IFLA_MTU]) == 4 && int(binary.NativeEndian.Uint32(attrs[unix.IFLA_MTU])) == d.mtu,
+		}
+	}
+	if b, ok := master.(*netlink.Bridge); !ok || b.VlanFiltering != nil && *b.VlanFiltering || master.Attrs().RawFlags&unix.IFF_UP == 0 {
+		clear(d.ports)
+	}
+	return d, nil
+}
+
+func attributes(b []byte) map[uint16][]byte {
+	out := map[uint16][]byte{}
+	list, _ := nl.ParseRouteAttr(b) // a port with malformed attributes is not used
+	for _, a := range list {
+		out[a.Attr.Type&nl.NLA_TYPE_MASK] = a.Value
+	}
+	return out
+}
+
+// checkCaptures returns an error if a packet socket captures on the bridge or on a container's
+// port. The socket would miss the frames that take the shortcut.
+func (d devices) checkCaptures() error {
+	table, err := os.ReadFile("/proc/thread-self/net/packet")
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	for line := range strings.Lines(string(table)) {
+		const protocol, device, all = 3, 4, "0003" // columns, and ETH_P_ALL
+		if f := strings.Fields(line); len(f) > device && f[protocol] == all {
+			switch index, _ := strconv.Atoi(f[device]); {
+			case index == d.index:
+				return fmt.Errorf("a program is capturing on %s", d.name)
+			case d.ports[index].container:
+				return fmt.Errorf("a program is capturing on %s", d.ports[index].name)
+			}
+		}
+	}
+	return nil
+}
+
+// path is a pair of outer addresses, and the VXLAN device for them.
+type path struct {
+	local, remote netip.Addr
+	device        int
+}
+
+func pathOf(r fastdp.RemoteMAC) path { return path{r.Local, r.Remote.Addr(), r.Device} }
+
+// route is where the program sends outer packets. The zero value leaves them to the VXLAN device.
+type route struct {
+	uplink  int
+	nextHop netip.Addr
+}
+
+// findRoutes looks up the routes of new paths, or of all paths after a change of the host.
+func (e *engine) findRoutes(state fastdp.BridgeState) {
+	known := e.routes // only this goroutine writes e.routes
+	if e.take(&e.stale.routes) {
+		known = nil
+	}
+	routes := map[path]route{}
+	for _, r := range state.Remote {
+		p := pathOf(r)
+		if _, done := routes[p]; done || !r.Plain {
+			continue
+		}
+		via, ok := known[p]
+		if !ok {
+			via = e.devices.route(p)
+		}
+		routes[p] = via
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.routes = routes
+}
+
+// route returns the route for a path, or zero if the packets need something that only the kernel's
+// own output path does, such as fragmentation or a lightweight tunnel.
+func (d devices) route(p path) route {
+	if !p.local.Is4() || !p.remote.Is4() || !offloads(d.ports[p.device].name) {
+		return route{}
+	}
+	list, err := netlink.RouteGetWithOptions(p.remote.AsSlice(), &netlink.RouteGetOptions{SrcAddr: p.local.AsSlice()})
+	if err != nil || len(list) != 1 {
+		return route{}
+	}
+	r, size := list[0], d.mtu+program.Overhead
+	uplink, err := netlink.LinkByIndex(r.LinkIndex)
+	if err != nil || r.Type != unix.RTN_UNICAST || r.Encap != nil || r.Via != nil || r.MTU != 0 && r.MTU < size ||
+		uplink.Attrs().EncapType != "ether" || uplink.Attrs().MTU < size {
+		return route{}
+	}
+	if gateway, ok := netip.AddrFromSlice(r.Gw.To4()); ok {
+		return route{r.LinkIndex, gateway}
+	}
+	return route{r.LinkIndex, p.remote}
+}
+
+// offloads reports whether a VXLAN device leaves checksums to the uplink. The datapath turns that
+// off if the uplink fails the self-test, and then all packets must pass the device.
+func offloads(device string) bool {
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	on, err := ethtool.Checksums(fd, device)
+	return on && err == nil
+}

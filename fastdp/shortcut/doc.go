@@ -1,0 +1,40 @@
+// Package shortcut speeds up a [fastdp.Datapath] on a Linux bridge with eBPF. One program redirects
+// frames from a container straight to the VXLAN device, and another moves frames from the tunnel
+// straight into the container's network namespace.
+//
+//	s, err := shortcut.New(shortcut.Config{Subnets: func() []netip.Prefix { return subnets }})
+//	d, err := host.NewDatapath(fastdp.Config{Forwarder: forwarder, Shortcut: s})
+//	go s.Run(ctx)
+//	go d.Run(ctx)
+//
+// The shortcut needs Linux 6.6, CAP_BPF and CAP_NET_ADMIN. Without them all frames take the bridge,
+// and [Shortcut.Status] says why.
+//
+// # Which frames take the shortcut
+//
+// The shortcut carries unfragmented IPv4 packets without options between a container and another
+// host, if both addresses are in one of [Config.Subnets]. It leaves out ports that are not veth
+// devices, are isolated, or have a queueing discipline.
+//
+// These frames bypass netfilter. The shortcut therefore reads the host's nftables rules, and is
+// active only while it can prove that they accept all such packets without translating, marking or
+// logging them. Docker's rules pass this check. Network policies, spoof guards and kube-proxy's
+// rules do not, and neither do legacy iptables, legacy ebtables or IPVS. The shortcut also pauses
+// while a program such as tcpdump captures on the bridge or on a container's port.
+//
+// # Lifetime
+//
+// The programs are detached when Run returns or the process exits. If the process freezes, they
+// stop redirecting within five seconds. The bridge then forwards the frames, so nothing needs to be
+// cleaned up.
+//
+// # Limits
+//
+//   - A new nftables rule stops the shortcut when the kernel's notification arrives, which is
+//     shortly after the rule has taken effect. Legacy filters and captures are noticed within a
+//     second. Call [Shortcut.Refresh] if you need to be sure.
+//   - Conntrack misses the packets that take the shortcut. Rules that are added later see those
+//     connections as new or invalid. Do not run the shortcut if you read flows from conntrack.
+//   - Only the 64 oldest containers send through the shortcut. All containers receive through it.
+//   - Other eBPF programs on netfilter hooks, or later on the same tc hooks, are not detected.
+package shortcut

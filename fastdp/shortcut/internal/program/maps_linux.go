@@ -1,0 +1,220 @@
+// Package program contains the eBPF programs of the shortcut, and the maps that control them.
+//
+// The programs are assembled at run time, so there is no compiler to install and no object file to
+// keep up to date. A frame that a program does not recognize continues to the bridge unchanged.
+package program
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// MaxSubnets is the number of subnets that the programs compare, one after the other.
+	MaxSubnets = 16
+	// Overhead is the length of the outer IPv4, UDP and VXLAN headers and the inner Ethernet header.
+	Overhead = outerLen + overlay.HeaderLen
+
+	outerLen   = 20 + 8 + 8
+	maxEntries = 1 << 16 // further MAC addresses take the bridge
+)
+
+// settings is the only value of the settings map.
+type settings struct {
+	Deadline uint64 // CLOCK_MONOTONIC in nanoseconds, after which all frames take the bridge
+	Mark     uint32
+	_        uint32
+	Subnets  [MaxSubnets]struct{ Addr, Mask [4]byte }
+}
+
+// local is the value for the MAC address of a container on this host.
+type local struct {
+	Sample uint64 // when the next frame takes the bridge
+	Port   uint32
+	_      uint32
+}
+
+// remote is the value for a MAC address behind a tunnel.
+type remote struct {
+	Sample uint64 // when the next frame takes the tunnel device instead of being encapsulated here
+	Peer   uint64
+	Device uint32
+	Uplink uint32 // 0 leaves encapsulation to Device
+	// Family and NextHop form a struct bpf_redir_neigh.
+	Family  uint32
+	NextHop [16]byte
+	Outer   [outerLen]byte // without lengths, checksum and source port
+	Sum     uint32         // of the 16-bit words in the IPv4 header of Outer
+	_       uint32
+}
+
+// Keys of the counters map, besides peer names, which have only 48 bits.
+const (
+	keySent     = 1 << 48
+	keyReceived = 2 << 48
+)
+
+// Programs are the loaded programs and their maps.
+type Programs struct {
+	// Send belongs on the ingress hook of a container's port, and Receive on the ingress hook of a
+	// tunnel device.
+	Send, Receive *ebpf.Program
+
+	settings, locals, remotes, counters *ebpf.Map
+}
+
+// Load loads the programs. They leave all frames to the bridge until Enable is called.
+func Load() (_ *Programs, err error) {
+	p := new(Programs)
+	newMap := func(name string, kind ebpf.MapType, key uint32, value any) (m *ebpf.Map) {
+		spec := &ebpf.MapSpec{Name: name, Type: kind, KeySize: key, ValueSize: uint32(binary.Size(value)), MaxEntries: 1}
+		if kind != ebpf.Array {
+			spec.MaxEntries, spec.Flags = maxEntries, unix.BPF_F_NO_PREALLOC
+		}
+		if err == nil {
+			m, err = ebpf.NewMap(spec)
+		}
+		return m
+	}
+	p.settings = newMap("ow_settings", ebpf.Array, 4, settings{})
+	p.locals = newMap("ow_locals", ebpf.Hash, 6, local{})
+	p.remotes = newMap("ow_remotes", ebpf.Hash, 6, remote{})
+	p.counters = newMap("ow_counters", ebpf.PerCPUHash, 8, overlay.Counter{})
+	if err == nil {
+		p.Send, err = ebpf.NewProgram(&ebpf.ProgramSpec{Name: "ow_send", Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: p.send()})
+	}
+	if err == nil {
+		p.Receive, err = ebpf.NewProgram(&ebpf.ProgramSpec{Name: "ow_receive", Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: p.receive()})
+	}
+	if err == nil {
+		err = errors.Join(p.addCounter(keySent), p.addCounter(keyReceived))
+	}
+	if err != nil {
+		p.Close()
+	}
+	if errors.Is(err, unix.EPERM) { // the library's message blames RLIMIT_MEMLOCK, which Linux 5.11 stopped using
+		return nil, fmt.Errorf("%w; eBPF needs CAP_BPF and CAP_NET_ADMIN outside a user namespace", unix.EPERM)
+	} else if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// Close releases the programs and maps.
+func (p *Programs) Close() {
+	for _, c := range []interface{ Close() error }{p.Send, p.Receive, p.settings, p.locals, p.remotes, p.counters} {
+		_ = c.Close() // closing a descriptor of these kinds does not fail, and nil is allowed
+	}
+}
+
+func monotonic(after time.Duration) uint64 {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // this clock always exists
+	return uint64(now.Nano() + after.Nanoseconds())
+}
+
+// Enable lets the programs carry packets within up to MaxSubnets IPv4 subnets, until the lease
+// expires. Frames from tunnels must have the mark. The update is not atomic, so call Disable before
+// changing the subnets.
+func (p *Programs) Enable(lease time.Duration, mark uint32, subnets []netip.Prefix) error {
+	return p.settings.Put(uint32(0), newSettings(monotonic(lease), mark, subnets))
+}
+
+// Disable leaves all frames to the bridge.
+func (p *Programs) Disable() error { return p.settings.Put(uint32(0), newSettings(0, 0, nil)) }
+
+func newSettings(deadline uint64, mark uint32, subnets []netip.Prefix) *settings {
+	s := &settings{Deadline: deadline, Mark: mark}
+	for i := range s.Subnets {
+		subnet := netip.PrefixFrom(netip.IPv4Unspecified(), 32) // an unused slot matches no valid packet
+		if i < len(subnets) {
+			subnet = subnets[i].Masked()
+		}
+		s.Subnets[i].Addr, s.Subnets[i].Mask = subnet.Addr().As4(), [4]byte(net.CIDRMask(subnet.Bits(), 32))
+	}
+	return s
+}
+
+// SetLocal records that a MAC address is behind the veth device with the given index.
+func (p *Programs) SetLocal(mac overlay.MAC, port int) error {
+	return p.locals.Put(mac[:], &local{Sample: monotonic(localSample), Port: uint32(port)})
+}
+
+// DeleteLocal reverses SetLocal.
+func (p *Programs) DeleteLocal(mac overlay.MAC) error { return p.locals.Delete(mac[:]) }
+
+// Tunnel describes how to reach a remote MAC address.
+type Tunnel struct {
+	// Device is the index of a VXLAN device that has an FDB entry for the address.
+	Device int
+	// Uplink is the index of the device for the outer packets. If it is 0, the program leaves
+	// encapsulation to Device and ignores the remaining fields.
+	Uplink          int
+	Peer            peer.Name
+	Source, NextHop netip.Addr
+	Destination     netip.AddrPort
+	VNI             uint32
+}
+
+// SetRemote records that a MAC address is behind a tunnel.
+func (p *Programs) SetRemote(mac overlay.MAC, t Tunnel) error {
+	r := &remote{Device: uint32(t.Device), Uplink: uint32(t.Uplink), Peer: uint64(t.Peer), Family: unix.AF_INET}
+	if t.Uplink != 0 {
+		if err := p.addCounter(r.Peer); err != nil {
+			return err
+		}
+		const dontFragment, ttl, validVNI = 0x40, 64, 0x08
+		h := r.Outer[:]
+		h[0], h[6], h[8], h[9], h[28] = 0x45, dontFragment, ttl, unix.IPPROTO_UDP, validVNI
+		copy(h[12:], t.Source.AsSlice())
+		copy(h[16:], t.Destination.Addr().AsSlice())
+		binary.BigEndian.PutUint16(h[22:], t.Destination.Port())
+		binary.BigEndian.PutUint32(h[32:], t.VNI<<8)
+		for i := 0; i < 20; i += 2 {
+			r.Sum += uint32(binary.NativeEndian.Uint16(h[i:]))
+		}
+		copy(r.NextHop[:], t.NextHop.AsSlice())
+	}
+	return p.remotes.Put(mac[:], r)
+}
+
+// DeleteRemote reverses SetRemote.
+func (p *Programs) DeleteRemote(mac overlay.MAC) error { return p.remotes.Delete(mac[:]) }
+
+func (p *Programs) addCounter(key uint64) error {
+	cpus, err := ebpf.PossibleCPU()
+	if err == nil {
+		err = p.counters.Update(key, make([]overlay.Counter, cpus), ebpf.UpdateNoExist)
+	}
+	if errors.Is(err, ebpf.ErrKeyExist) {
+		return nil
+	}
+	return err
+}
+
+func (p *Programs) counter(key uint64) (sum overlay.Counter) {
+	var perCPU []overlay.Counter
+	_ = p.counters.Lookup(key, &perCPU) // a missing counter is zero
+	for _, c := range perCPU {
+		sum.Frames, sum.Bytes = sum.Frames+c.Frames, sum.Bytes+c.Bytes
+	}
+	return sum
+}
+
+// Counts returns how many frames have bypassed the bridge in each direction.
+func (p *Programs) Counts() (sent, received overlay.Counter) {
+	return p.counter(keySent), p.counter(keyReceived)
+}
+
+// Encapsulated returns how many frames for a peer have bypassed the tunnel device too.
+func (p *Programs) Encapsulated(name peer.Name) overlay.Counter { return p.counter(uint64(name)) }

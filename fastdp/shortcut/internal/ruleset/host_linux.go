@@ -1,0 +1,104 @@
+package ruleset
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/mdlayher/netlink"
+	rtnetlink "github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+const requestTimeout = 5 * time.Second
+
+// CheckHost returns nil if no packet filter affects the IPv4 packets that the bridge forwards within
+// any of the subnets. Besides r, it considers the older filters of the calling thread's network
+// namespace, which send no notifications.
+func (r *Ruleset) CheckHost(bridge string, subnets []netip.Prefix) error {
+	// The sysctl's value does not settle the question, because each bridge has its own option too.
+	bridged := exists("/proc/sys/net/bridge/bridge-nf-call-iptables")
+	for _, subnet := range subnets {
+		if err := r.Check(Traffic{Bridge: bridge, Subnet: subnet, BridgeNetfilter: bridged}); err != nil {
+			return err
+		}
+	}
+	switch {
+	case exists("/sys/module/ebtable_filter"), exists("/sys/module/ebtable_nat"), exists("/sys/module/ebtable_broute"):
+		return errors.New("ebtables-legacy is loaded, and its rules cannot be checked")
+	case bridged && lines("/proc/thread-self/net/ip_tables_names") > 0:
+		return errors.New("iptables-legacy is in use, and its rules cannot be checked")
+	case bridged && lines("/proc/thread-self/net/ip_vs") > 3: // the heading has three lines
+		return errors.New("IPVS services may translate addresses")
+	}
+	return nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+func lines(path string) int {
+	data, _ := os.ReadFile(path) // the file is missing if the module is not loaded
+	return bytes.Count(data, []byte("\n"))
+}
+
+// Read returns the nftables rules of the calling thread's network namespace. The result may be
+// inconsistent if the rules change meanwhile, so the caller must watch for changes.
+func Read() (*Ruleset, error) {
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
+		return nil, err
+	}
+	var dumps [2][]netlink.Message
+	for i, kind := range []netlink.HeaderType{unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_GETRULE} {
+		header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: netlink.Request | netlink.Dump}
+		if dumps[i], err = conn.Execute(netlink.Message{Header: header, Data: make([]byte, headerLen)}); err != nil {
+			return nil, err
+		}
+	}
+	return parse(dumps[0], dumps[1])
+}
+
+// CheckConnections returns an error if conntrack translates a connection whose replies a bridge may
+// forward within one of the subnets. Such connections outlive the rule that created them.
+func CheckConnections(subnets []netip.Prefix) error {
+	count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
+	if errors.Is(err, os.ErrNotExist) || string(count) == "0\n" {
+		return nil
+	}
+	flows, err := rtnetlink.ConntrackTableList(rtnetlink.ConntrackTable, unix.AF_INET)
+	if err != nil {
+		return fmt.Errorf("list tracked connections: %w", err)
+	}
+	own, err := rtnetlink.AddrList(nil, unix.AF_INET)
+	if err != nil {
+		return fmt.Errorf("list addresses: %w", err)
+	}
+	forwarded := func(subnet netip.Prefix, ip net.IP) bool {
+		addr, _ := netip.AddrFromSlice(ip.To4())
+		return subnet.Contains(addr) && !slices.ContainsFunc(own, func(a rtnetlink.Addr) bool { return a.IP.Equal(ip) })
+	}
+	for _, f := range flows {
+		out, back := f.Forward, f.Reverse
+		if out.SrcIP.Equal(back.DstIP) && out.DstIP.Equal(back.SrcIP) && out.SrcPort == back.DstPort && out.DstPort == back.SrcPort {
+			continue
+		}
+		for _, subnet := range subnets {
+			if forwarded(subnet, back.SrcIP) && forwarded(subnet, back.DstIP) {
+				return fmt.Errorf("connections within %s still use NAT", subnet)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package ruleset
+
+// bits is a byte of which only the bits in the mask known are known.
+type bits struct{ value, known byte }
+
+func exactly(data []byte) []bits {
+	out := make([]bits, len(data))
+	for i, b := range data {
+		out[i] = bits{b, 0xff}
+	}
+	return out
+}
+
+// registers are the registers of nftables: the verdict register, and four more of 16 bytes each.
+// Nothing is known about the zero value.
+type registers [80]bits
+
+// at returns the bytes from a register onwards. Numbers from 8 address the same bytes in units of 4.
+func (r *registers) at(number uint32) []bits {
+	offset := uint64(number) * 16
+	if number >= firstSmallRegister {
+		offset = uint64(number-firstSmallRegister)*4 + 16
+	}
+	return r[min(offset, uint64(len(r))):]
+}
+
+// load stores a value in a register. A nil value is unknown, and so is its length. Loading an
+// unknown value may also fail in the kernel, which ends the rule.
+func (r *registers) load(number uint32, value []bits) match {
+	rest := r.at(number)
+	if value == nil {
+		clear(rest)
+		return possibly
+	}
+	n := copy(rest, value)
+	clear(rest[n:min((n+3)&^3, len(rest))]) // the kernel pads a value to 4 bytes
+	return always
+}
+
+// masked returns value & mask ^ xor, or nil if the lengths do not fit.
+func masked(value []bits, mask, xor []byte) []bits {
+	if len(mask) == 0 || len(mask) != len(xor) || len(mask) > len(value) {
+		return nil
+	}
+	out := make([]bits, len(mask))
+	for i := range out {
+		out[i] = bits{value[i].value&mask[i] ^ xor[i], value[i].known | ^mask[i]}
+	}
+	return out
+}
+
+func compare(value []bits, op uint32, data []byte) match {
+	if op != cmpEq && op != cmpNeq || len(data) == 0 || len(data) > len(value) {
+		return possibly
+	}
+	equal := always
+	for i, b := range data {
+		if (value[i].value^b)&value[i].known != 0 {
+			equal = never
+		} else if value[i].known != 0xff {
+			equal = max(equal, possibly)
+		}
+	}
+	if op == cmpNeq {
+		return never - equal // swaps always and never
+	}
+	return equal
+}

@@ -1,0 +1,145 @@
+// Package ruleset proves that a host's netfilter rules have no effect on certain bridged packets.
+//
+// It evaluates the nftables rules for a packet of which only some bits are known, so a rule matches
+// always, never or possibly. The proof fails if the packet may reach anything but "accept". That
+// includes every expression that this package does not know.
+package ruleset
+
+import (
+	"fmt"
+	"net/netip"
+)
+
+// Traffic describes a class of packets: IPv4 packets without options or VLAN tag that a bridge
+// forwards from one port to another, and whose addresses are both in one subnet.
+type Traffic struct {
+	Bridge string
+	Subnet netip.Prefix
+	// BridgeNetfilter is true if bridged packets may pass the IPv4 hooks.
+	BridgeNetfilter bool
+}
+
+// Values of NFPROTO_*.
+const (
+	familyInet   = 1
+	familyIPv4   = 2
+	familyNetdev = 5
+	familyBridge = 7
+)
+
+// Values of NF_INET_*. The bridge family uses the same numbers for its five hooks.
+const (
+	hookPrerouting  = 0
+	hookForward     = 2
+	hookPostrouting = 4
+	hookIngress     = 5
+)
+
+// Ruleset is a snapshot of the nftables rules of a network namespace.
+type Ruleset struct {
+	chains []*chain
+	byName map[chainName]*chain
+}
+
+type chainName struct {
+	family      byte
+	table, name string
+}
+
+func (n chainName) String() string {
+	family := map[byte]string{familyInet: "inet", familyIPv4: "ip", familyNetdev: "netdev", familyBridge: "bridge"}[n.family]
+	return fmt.Sprintf("chain %q of table %s %q", n.name, family, n.table)
+}
+
+func (n chainName) seesIP() bool { return n.family == familyIPv4 || n.family == familyInet }
+
+type chain struct {
+	chainName
+	base  bool
+	hook  uint32 // of a base chain
+	drops bool   // the policy of a base chain is not "accept"
+	rules [][]expression
+}
+
+// sees reports whether the kernel passes the traffic to the chain.
+func (c *chain) sees(t Traffic) bool {
+	forwarding := c.hook == hookPrerouting || c.hook == hookForward || c.hook == hookPostrouting
+	switch {
+	case !c.base:
+		return false
+	case c.family == familyNetdev, c.family == familyInet && c.hook == hookIngress:
+		return true // assume that the chain's device is a port of the bridge
+	case c.family == familyBridge:
+		return forwarding
+	default:
+		return c.seesIP() && forwarding && t.BridgeNetfilter
+	}
+}
+
+// Check returns nil if the rules accept all of the traffic without changing or recording it.
+// Otherwise the error names a chain that may apply.
+func (r *Ruleset) Check(t Traffic) error {
+	for _, c := range r.chains {
+		if c.sees(t) {
+			w := walk{rules: r, traffic: t, base: c, returns: map[*chain]bool{}}
+			returns, err := w.chain(c)
+			if err != nil {
+				return err
+			}
+			if returns && c.drops {
+				return fmt.Errorf("the policy of %s may drop packets within %s", c, t.Subnet)
+			}
+		}
+		// The replies of a translated connection match no rule, but conntrack must see them to undo
+		// the translation. So a NAT rule matters wherever it is and whatever it matches.
+		for _, rule := range c.rules {
+			if t.BridgeNetfilter && c.seesIP() && translatesInto(rule, t.Subnet) {
+				return fmt.Errorf("%s may translate addresses to %s", c, t.Subnet)
+			}
+		}
+	}
+	return nil
+}
+
+// walk evaluates one base chain and the chains that it jumps to.
+type walk struct {
+	rules   *Ruleset
+	traffic Traffic
+	base    *chain
+	returns map[*chain]bool // results so far, so that each chain is evaluated once
+}
+
+// chain reports whether a packet may return from the chain without a verdict.
+func (w *walk) chain(c *chain) (returns bool, err error) {
+	if returns, done := w.returns[c]; done {
+		return returns, nil
+	}
+	w.returns[c] = true // ends the recursion if an inconsistent dump contains a loop
+	defer func() { w.returns[c] = returns }()
+	for _, rule := range c.rules {
+		o := w.rule(rule)
+		if o.match == never || o.verdict == verdictContinue {
+			continue
+		}
+		continues := o.match == possibly
+		next := w.rules.byName[chainName{c.family, c.table, o.chain}]
+		switch {
+		case o.verdict == verdictAccept:
+		case o.verdict == verdictReturn:
+			returns = true
+		case (o.verdict == verdictJump || o.verdict == verdictGoto) && next != nil:
+			back, err := w.chain(next)
+			if err != nil {
+				return false, err
+			}
+			continues = continues || back && o.verdict == verdictJump
+			returns = returns || back && o.verdict == verdictGoto
+		default:
+			return false, fmt.Errorf("%s may apply to packets within %s", c, w.traffic.Subnet)
+		}
+		if !continues {
+			return returns, nil
+		}
+	}
+	return true, nil
+}

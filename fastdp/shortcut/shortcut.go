@@ -1,0 +1,175 @@
+package shortcut
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync"
+
+	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/internal/lifecycle"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Config configures a [Shortcut].
+type Config struct {
+	// Subnets returns the subnets of the containers on this host. It is called every second. Only
+	// the first 16 IPv4 subnets, in the order of their addresses, use the shortcut. Required.
+	Subnets func() []netip.Prefix
+	// Encapsulate makes the program add the VXLAN headers itself, and hand packets directly to the
+	// network interface. The outer packets then bypass the host's firewall and IPsec policies.
+	// Encrypted links and links over IPv6 keep using the VXLAN device.
+	Encapsulate bool
+	// Log receives a message when the shortcut starts or stops carrying frames. Nil discards it.
+	Log *slog.Logger
+}
+
+// Status is a snapshot of a [Shortcut].
+type Status struct {
+	Active bool   `json:"active"`
+	Reason string `json:"reason,omitempty"` // why it is not active
+	// Ports is the number of containers' ports that have the program.
+	Ports int `json:"ports"`
+	// Sent and Received count the frames that have bypassed the bridge.
+	Sent     overlay.Counter `json:"sent"`
+	Received overlay.Counter `json:"received"`
+}
+
+// Shortcut implements [fastdp.Shortcut]. It is safe for concurrent use.
+type Shortcut struct {
+	cfg     Config
+	run     lifecycle.Run
+	wake    chan struct{}
+	refresh chan chan struct{} // requests for a check; Run closes each when it is done
+	stopped chan struct{}      // closed when Run no longer serves requests
+
+	mu     sync.Mutex
+	state  fastdp.BridgeState
+	kernel kernel // nil unless the programs are loaded
+	reason error  // nil while the shortcut is active
+}
+
+// kernel is the part of a Shortcut that exists only on Linux. The caller holds Shortcut.mu.
+type kernel interface {
+	syncTables()
+	status() Status
+	link(peer.Name) (encapsulates bool, sent overlay.Counter)
+}
+
+var _ fastdp.Shortcut = (*Shortcut)(nil)
+
+// New returns a Shortcut. It does not touch the kernel.
+func New(c Config) (*Shortcut, error) {
+	if c.Subnets == nil {
+		return nil, errors.New("shortcut: Config.Subnets is required")
+	}
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
+	return &Shortcut{
+		cfg: c, wake: make(chan struct{}, 1), refresh: make(chan chan struct{}), stopped: make(chan struct{}),
+		reason: lifecycle.ErrNotRun,
+	}, nil
+}
+
+// Run maintains the programs in the calling thread's network namespace until ctx is cancelled, and
+// then detaches them. If the kernel refuses the programs, Run reports that in [Status] and waits for
+// ctx, because the bridge still works. It returns an error only if it is called twice.
+func (s *Shortcut) Run(ctx context.Context) error {
+	if err := s.run.Begin(); err != nil {
+		return fmt.Errorf("shortcut: %w", err)
+	}
+	err := s.serve(ctx)
+	close(s.stopped)
+	s.mu.Lock()
+	if ctx.Err() != nil {
+		s.reason = errors.New("stopped")
+	} else {
+		s.setReason(err)
+	}
+	s.mu.Unlock()
+	<-ctx.Done()
+	return nil
+}
+
+// setReason records why the shortcut is not active, or that it is. The caller holds mu.
+func (s *Shortcut) setReason(err error) {
+	switch {
+	case err == nil && s.reason != nil:
+		s.cfg.Log.Info("eBPF shortcut in use")
+	case err != nil && (s.reason == nil || s.reason.Error() != err.Error()):
+		s.cfg.Log.Info("eBPF shortcut not in use", "reason", err)
+	}
+	s.reason = err
+}
+
+// Refresh checks the host's rules and captures, and returns when the result has taken effect or ctx
+// is cancelled. Call it after adding a rule or opening a capture that must not miss a packet.
+func (s *Shortcut) Refresh(ctx context.Context) {
+	if s.run.Check() != nil {
+		return
+	}
+	done := make(chan struct{})
+	select {
+	case s.refresh <- done:
+	case <-s.stopped:
+		return
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+// Update implements [fastdp.Shortcut]. Entries that are gone or have changed are updated in the
+// kernel before it returns.
+func (s *Shortcut) Update(state fastdp.BridgeState) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.state = state
+	if s.kernel != nil {
+		s.kernel.syncTables()
+	}
+	s.poke()
+}
+
+func (s *Shortcut) poke() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Link implements [fastdp.Shortcut].
+func (s *Shortcut) Link(neighbour peer.Name) (description string, sent overlay.Counter) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	encapsulates := false
+	if s.kernel != nil {
+		encapsulates, sent = s.kernel.link(neighbour)
+	}
+	switch {
+	case s.reason != nil:
+		return "not in use: " + s.reason.Error(), sent
+	case encapsulates:
+		return "in use, with encapsulation", sent
+	}
+	return "in use", sent
+}
+
+// Status returns the current state of the shortcut.
+func (s *Shortcut) Status() (st Status) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.kernel != nil {
+		st = s.kernel.status()
+	}
+	if st.Active = s.reason == nil; !st.Active {
+		st.Reason = s.reason.Error()
+	}
+	return st
+}

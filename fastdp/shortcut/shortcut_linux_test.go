@@ -1,0 +1,251 @@
+package shortcut
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/ethtool"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// transfer sends random data over TCP and checks that it arrives.
+func transfer(t *testing.T, a, b *host) int {
+	l, err := b.container.Listen("tcp4", b.addr.String()+":0")
+	require.NoError(t, err)
+	defer l.Close()
+	out, err := a.container.DialContext(t.Context(), "tcp4", l.Addr().String())
+	require.NoError(t, err)
+	data := make([]byte, 4<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+	go func() {
+		_, _ = out.Write(data)
+		_ = out.Close()
+	}()
+	in, err := l.Accept()
+	require.NoError(t, err)
+	defer in.Close()
+	require.NoError(t, in.SetDeadline(time.Now().Add(patience)))
+	got, err := io.ReadAll(in)
+	require.NoError(t, err)
+	require.True(t, bytes.Equal(data, got))
+	return len(data)
+}
+
+func TestStream(t *testing.T) {
+	a, b := newHosts(t, false)
+	size := transfer(t, a, b)
+	require.Greater(t, a.Status().Sent.Bytes, uint64(size/2))
+	require.Greater(t, b.Status().Received.Bytes, uint64(size/2))
+	description, encapsulated := a.Link(b.name())
+	require.Equal(t, "in use", description)
+	require.Zero(t, encapsulated)
+}
+
+func TestEncapsulation(t *testing.T) {
+	a, b := newHosts(t, true)
+	encapsulated := func() uint64 { _, sent := a.Link(b.name()); return sent.Bytes }
+	size := transfer(t, a, b)
+	require.Greater(t, encapsulated(), uint64(size/2))
+	description, _ := a.Link(b.name())
+	require.Equal(t, "in use, with encapsulation", description)
+
+	// Without offloads on the uplink, the kernel segments the packets and the receiver verifies them.
+	setChecksums := func(device string, on bool) {
+		a.do(t, func() error {
+			fd, _ := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+			defer unix.Close(fd)
+			return ethtool.SetChecksums(fd, device, on)
+		})
+	}
+	setChecksums(a.uplink, false)
+	before := encapsulated()
+	transfer(t, a, b)
+	require.Greater(t, encapsulated()-before, uint64(size/2))
+
+	await := func(want string) {
+		t.Helper()
+		require.Eventually(t, func() bool { got, _ := a.Link(b.name()); return got == want }, patience, poll)
+	}
+	setChecksums("vxlan", false) // as after a failed self-test
+	await("in use")
+	setChecksums("vxlan", true)
+	await("in use, with encapsulation")
+	a.do(t, func() error { return netlink.LinkSetMTU(mustLink(a.uplink), 1499) })
+	await("in use")
+	a.do(t, func() error { return netlink.LinkSetMTU(mustLink(a.uplink), 1500) })
+	await("in use, with encapsulation")
+
+	encrypted := a.state
+	encrypted.Remote = maps.Clone(a.state.Remote)
+	r := encrypted.Remote[b.mac]
+	r.Plain = false
+	encrypted.Remote[b.mac] = r
+	a.Update(encrypted)
+	before = encapsulated()
+	transfer(t, a, b)
+	require.Equal(t, before, encapsulated(), "an encrypted link needs the kernel's output path")
+}
+
+func TestOtherFramesTakeTheBridge(t *testing.T) {
+	a, b := newHosts(t, false)
+	conn := dial(t, a.container, echo(t, b.container, b.addr))
+	requireBridge(t, a, conn, 3000) // fragments
+
+	outside := netip.MustParseAddr("10.32.1.2")
+	require.NoError(t, b.container.Do(func() error {
+		addr, _ := netlink.ParseAddr(outside.String() + "/16")
+		return netlink.AddrAdd(mustLink(device.DefaultInterface), addr)
+	}))
+	requireBridge(t, a, dial(t, a.container, echo(t, b.container, outside)), 1)
+
+	unknown := a.state
+	unknown.Remote, unknown.Mark = nil, 0x57 // the test's tunnel marks no frames
+	a.Update(unknown)
+	a.Refresh(t.Context())
+	require.True(t, a.Status().Active)
+	requireBridge(t, a, conn, 1)
+}
+
+func TestNewRuleStopsTheShortcut(t *testing.T) {
+	a, b := newHosts(t, true)
+	conn := dial(t, a.container, echo(t, b.container, b.addr))
+	forward := nftables.Chain{Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter}
+	for _, h := range []*host{a, b} {
+		remove := h.addRule(t, nftables.TableFamilyBridge, forward, &expr.Verdict{Kind: expr.VerdictDrop})
+		require.Eventually(t, func() bool { return !h.Status().Active }, patience, poll)
+		require.False(t, answers(conn, 1, 100*time.Millisecond))
+		h.Refresh(t.Context())
+		require.Contains(t, h.Status().Reason, `chain "test" of table bridge "test"`)
+		remove()
+		awaitShortcut(t, a, b)
+	}
+}
+
+// A container connects to a virtual address, as of a Kubernetes Service. The replies come from an
+// ordinary container, and only conntrack knows that their source must be rewritten.
+func TestRepliesToDNAT(t *testing.T) {
+	a, b := newHosts(t, false)
+	if _, err := os.Stat("/proc/sys/net/bridge"); err != nil {
+		labtest.Unavailable(t, fmt.Errorf("br_netfilter: %w", err))
+	}
+	server, service := echo(t, b.container, b.addr), netip.MustParseAddr("10.96.0.1")
+	a.do(t, func() error {
+		addr, _ := netlink.ParseAddr("10.32.0.254/24")
+		_ = os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0)
+		return netlink.AddrAdd(mustLink(bridge), addr)
+	})
+	require.NoError(t, a.container.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: []byte{10, 32, 0, 254}}) }))
+	nat := nftables.Chain{Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityNATDest}
+	a.addRule(t, nftables.TableFamilyIPv4, nat,
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
+		&expr.Cmp{Register: 1, Data: service.AsSlice()},
+		&expr.Immediate{Register: 1, Data: b.addr.AsSlice()},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1})
+	a.Refresh(t.Context())
+	conn := dial(t, a.container, netip.AddrPortFrom(service, server.Port()))
+	requireBridge(t, a, conn, 1)
+
+	// The connection outlives its rule. Masquerading for another network keeps NAT switched on.
+	c, table := new(nftables.Conn), &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "test"}
+	c.FlushTable(table)
+	a.do(t, func() error {
+		_, err := device.EnsureFirewall(device.Firewall{Bridge: bridge, Exposed: []netip.Prefix{subnet}, Masquerade: true})
+		return err
+	})
+	a.do(t, c.Flush)
+	require.Eventually(t, func() bool { return a.Status().Reason == "connections within 10.32.0.0/24 still use NAT" }, patience, poll)
+	requireBridge(t, a, conn, 1)
+	a.do(t, func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) })
+	awaitShortcut(t, a, b)
+}
+
+func TestCaptureSeesAllFrames(t *testing.T) {
+	a, b := newHosts(t, false)
+	var fd int
+	a.do(t, func() (err error) {
+		if fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0); err != nil {
+			return err
+		}
+		all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})
+		return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: mustLink("port").Attrs().Index})
+	})
+	a.Refresh(t.Context())
+	require.Equal(t, "a program is capturing on port", a.Status().Reason)
+	requireBridge(t, a, dial(t, a.container, echo(t, b.container, b.addr)), 1)
+	require.NoError(t, unix.Close(fd))
+	awaitShortcut(t, a, b)
+}
+
+func TestPortWithQdiscIsLeftOut(t *testing.T) {
+	a, b := newHosts(t, false)
+	a.do(t, func() error {
+		attrs := netlink.QdiscAttrs{LinkIndex: mustLink("port").Attrs().Index, Parent: netlink.HANDLE_INGRESS}
+		return netlink.QdiscAdd(&netlink.Ingress{QdiscAttrs: attrs})
+	})
+	require.Eventually(t, func() bool { return a.Status().Ports == 0 }, patience, poll)
+	requireBridge(t, a, dial(t, a.container, echo(t, b.container, b.addr)), 1)
+}
+
+func TestAddressMovesToAnotherPort(t *testing.T) {
+	a, b := newHosts(t, false)
+	require.NoError(t, b.container.Do(func() error {
+		addr, _ := netlink.ParseAddr(b.addr.String() + "/16")
+		eth := mustLink(device.DefaultInterface)
+		_ = netlink.AddrDel(eth, addr)
+		return netlink.LinkSetHardwareAddr(eth, []byte{2, 0, 0, 0, 0, 9}) // the old port stays up
+	}))
+	b.container = b.attach(t, "second", b.mac, b.addr)
+	awaitShortcut(t, a, b)
+}
+
+func TestNothingOutlivesRun(t *testing.T) {
+	a, b := newHosts(t, true)
+	programs := func() (n int) {
+		a.do(t, func() error {
+			for _, name := range []string{"port", "vxlan"} {
+				found, err := link.QueryPrograms(link.QueryOptions{Target: mustLink(name).Attrs().Index, Attach: ebpf.AttachTCXIngress})
+				if err != nil {
+					return err
+				}
+				n += len(found.Programs)
+			}
+			return nil
+		})
+		return n
+	}
+	require.Equal(t, 2, programs())
+	a.stop()
+	require.Eventually(t, func() bool { return programs() == 0 }, patience, poll) // a forking test may briefly share the descriptors
+	require.True(t, answers(dial(t, a.container, echo(t, b.container, b.addr)), 1, patience))
+}
+
+func TestLeaseExpires(t *testing.T) {
+	a, b := newHosts(t, false)
+	conn := dial(t, a.container, echo(t, b.container, b.addr))
+	a.mu.Lock() // freezes the engine
+	defer a.mu.Unlock()
+	programs := a.kernel.(*engine).programs
+	require.NoError(t, programs.Enable(-time.Second, 0, []netip.Prefix{subnet}))
+	sent, received := programs.Counts()
+	require.True(t, answers(conn, 1, patience))
+	sentAfter, receivedAfter := programs.Counts()
+	require.Equal(t, sent, sentAfter)
+	require.Equal(t, received, receivedAfter)
+}
