@@ -16,9 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.zx2c4.com/wireguard/conn"
 	wgdevice "golang.zx2c4.com/wireguard/device"
-	"golang.zx2c4.com/wireguard/tun"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/daemon"
@@ -81,6 +79,7 @@ const wireGuardMTU = wgdevice.DefaultMTU
 
 // wireGuardConfig is what a process is told that is to be wireguard-go. Keys are in hexadecimal.
 type wireGuardConfig struct {
+	Tailscale           bool // use their fork
 	Device              string
 	PrivateKey, PeerKey string
 	Port                uint16
@@ -96,11 +95,10 @@ func runWireGuard(ctx context.Context, c wireGuardConfig, say func(any) error) e
 		return err
 	}
 	defer stop()
-	dev, err := tun.CreateTUN(c.Device, wireGuardMTU)
+	wg, err := c.onTUN()
 	if err != nil {
 		return err
 	}
-	wg := wgdevice.NewDevice(dev, conn.NewDefaultBind(), wgdevice.NewLogger(wgdevice.LogLevelError, "wireguard-go: "))
 	defer wg.Close()
 	err = wg.IpcSet(fmt.Sprintf("private_key=%s\nlisten_port=%d\npublic_key=%s\nendpoint=%s\nallowed_ip=%s\n",
 		c.PrivateKey, c.Port, c.PeerKey, c.Peer, c.Allowed))

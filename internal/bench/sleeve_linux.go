@@ -116,6 +116,7 @@ func sleeveFigures() []figure {
 		{"loaded", "µs", "median ping round trip while one TCP stream runs", true, measureLoadedPing},
 		{"stream", "Gbit/s", "one TCP stream", false, measureStream},
 		{"memory", "MiB", "resident memory of the larger daemon after the stream", true, measureMemory},
+		{"cpu", "s/GB", "CPU time of the daemons and of both ends of one TCP stream, per gigabyte", true, measureStreamCost},
 		{"streams", "Gbit/s", "4 TCP streams in each direction at once, sum", false, measureStreams},
 		{"packets", "1000/s", "64-byte UDP payloads received, the sender not limited", false, measurePackets},
 	}

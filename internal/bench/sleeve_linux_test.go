@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 func TestSleeveBench(t *testing.T) {
 	labtest.Require(t)
 	var out bytes.Buffer
-	modes := []string{"vxlan", reference, "sleeve-plain", "sleeve2"}
+	modes := []string{"vxlan", reference, tailscale, "sleeve-plain", "sleeve2"}
 	require.NoError(t, run(t.Context(), []string{"sleeve", "--only", strings.Join(modes, ","), "--rounds", "1", "--seconds", "0.1", "--json"}, &out))
 	var res sleeveResult
 	require.NoError(t, json.Unmarshal(out.Bytes(), &res), out.String())

@@ -70,7 +70,10 @@ func window(ctx context.Context, c receiverConfig, count *atomic.Uint64, say fun
 	if err := pause(ctx, c.Window); err != nil {
 		return err
 	}
-	if err := say(result(count.Load()-before, time.Since(start))); err != nil {
+	total := count.Load()
+	r := result(total-before, time.Since(start))
+	r.Total = total
+	if err := say(r); err != nil {
 		return err
 	}
 	<-ctx.Done()

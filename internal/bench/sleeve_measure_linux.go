@@ -46,6 +46,7 @@ func (p *pair) carry(ctx context.Context, window time.Duration, flows ...flow) (
 		}
 		return c, err
 	}
+	idle := cpuTime(p.daemons)
 	receivers := make([]*child, len(flows))
 	for i, f := range flows {
 		r, err := start(p.containers[f.to], f.receiver, receiverConfig{Addr: p.addrs[f.to], Streams: f.streams, WarmUp: warmUp, Window: window})
@@ -66,6 +67,7 @@ func (p *pair) carry(ctx context.Context, window time.Duration, flows ...flow) (
 		if err := r.next(&counts[i]); err != nil {
 			return nil, err
 		}
+		counts[i].daemonCPU, counts[i].loadCPU = cpuTime(p.daemons)-idle, cpuTime(children)
 	}
 	return counts, nil
 }
@@ -166,5 +168,8 @@ type (
 	received  struct {
 		Bytes, Packets uint64
 		Seconds        float64
+		Total          uint64 // bytes or packets, including the warm-up
+
+		daemonCPU, loadCPU time.Duration // used until Total was reached; set by carry
 	}
 )

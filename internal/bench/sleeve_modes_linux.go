@@ -33,6 +33,7 @@ func sleeveModes() []mode {
 	return []mode{
 		{name: "vxlan", about: "the kernel's VXLAN and bridge, in the clear", setup: setupVXLAN},
 		{name: reference, about: "wireguard-go on a TUN device, encrypted", setup: setupWireGuard},
+		{name: tailscale, about: "Tailscale's fork of wireguard-go on a TUN device, encrypted", setup: setupWireGuard},
 		{name: "sleeve-plain", about: "sleeve on Weave Net's wire, in the clear", setup: weaverMode(sleeve.Name, "")},
 		{name: "sleeve", about: "sleeve on Weave Net's wire, encrypted", setup: weaverMode(sleeve.Name, "a password of the bench")},
 		{name: "sleeve2-plain", about: "sleeve between two new peers, in the clear", setup: weaverMode("sleeve2", "")},
@@ -120,7 +121,8 @@ func setupWireGuard(ctx context.Context, p *pair) error {
 			return err
 		}
 		err := p.daemon(ctx, i, "wireguard", wireGuardConfig{
-			Device: wireGuardDevice, PrivateKey: hex.EncodeToString(keys[i].Bytes()), PeerKey: hex.EncodeToString(keys[1-i].PublicKey().Bytes()),
+			Tailscale: p.mode.name == tailscale,
+			Device:    wireGuardDevice, PrivateKey: hex.EncodeToString(keys[i].Bytes()), PeerKey: hex.EncodeToString(keys[1-i].PublicKey().Bytes()),
 			Port: 51820, Peer: netip.AddrPortFrom(p.underlay[1-i], 51820), Allowed: routedNet(1 - i), Profile: p.profileFile(i),
 		})
 		if err != nil {

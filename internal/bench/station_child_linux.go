@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.zx2c4.com/wireguard/conn"
-	wgdevice "golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/tun/netstack"
 
 	"github.com/overweave/overweave/internal/bench/stats"
@@ -96,7 +94,7 @@ func openNetstack(_ context.Context, c hostConfig) (*hostStack, error) {
 		return nil, err
 	}
 	w := c.WireGuard
-	wg := wgdevice.NewDevice(dev, conn.NewDefaultBind(), wgdevice.NewLogger(wgdevice.LogLevelError, "wireguard-go: "))
+	wg := w.on(dev)
 	err = wg.IpcSet(fmt.Sprintf("private_key=%s\nlisten_port=%d\npublic_key=%s\nendpoint=%s\nallowed_ip=%s\n",
 		w.PrivateKey, w.Port, w.PeerKey, w.Peer, w.Allowed))
 	if err := errors.Join(err, wg.Up()); err != nil {

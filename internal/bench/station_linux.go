@@ -24,6 +24,7 @@ var stationFigures = []figure{
 	{name: "memory", unit: "MiB", about: "resident memory of the larger process after the stream", smaller: true},
 	{name: "idle", unit: "MiB", about: "resident memory of the dialling process before the stream", smaller: true},
 	{name: "first byte", unit: "ms", about: "from the start of the stack to the first received byte", smaller: true},
+	{name: "cpu", unit: "s/GB", about: "CPU time of both processes per gigabyte of the stream", smaller: true},
 }
 
 // runStation measures two programs with TCP/IP stacks of their own on two hosts: package station next to the netstack of
@@ -74,6 +75,7 @@ func measureStations(ctx context.Context, o sleeveOptions) (res *sleeveResult, e
 		hosts func(*pair) ([2]hostConfig, error)
 	}{
 		{mode{name: reference, about: "wireguard-go and its netstack"}, wireGuardHosts},
+		{mode{name: tailscale, about: "Tailscale's fork of wireguard-go, with the same netstack"}, tailscaleHosts},
 		{mode{name: "station", about: "package station, encrypted"}, stationHosts},
 	}
 	for _, k := range kinds {
@@ -123,8 +125,15 @@ func wireGuardHosts(p *pair) (h [2]hostConfig, err error) {
 	return h, nil
 }
 
+func tailscaleHosts(p *pair) (h [2]hostConfig, err error) {
+	if h, err = wireGuardHosts(p); err == nil {
+		h[0].WireGuard.Tailscale, h[1].WireGuard.Tailscale = true, true
+	}
+	return h, err
+}
+
 // streamBetween starts a receiver and a sender, and returns the figures of one round.
-func (p *pair) streamBetween(ctx context.Context, c [2]hostConfig, o sleeveOptions, name string) (values [4]float64, err error) {
+func (p *pair) streamBetween(ctx context.Context, c [2]hostConfig, o sleeveOptions, name string) (values [5]float64, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, o.window()+warmUp+figureGrace, fmt.Errorf("no figures within %s", figureGrace))
 	defer cancel()
 	if o.profile != "" {
@@ -152,17 +161,20 @@ func (p *pair) streamBetween(ctx context.Context, c [2]hostConfig, o sleeveOptio
 	if err := sender.next(&start); err != nil {
 		return values, err
 	}
+	both := []*child{receiver, sender}
+	before := cpuTime(both)
 	var got received
 	if err := receiver.next(&got); err != nil {
 		return values, err
 	}
+	cost := (cpuTime(both) - before).Seconds() / (float64(got.Total) / 1e9)
 	var memory float64
-	for _, child := range []*child{receiver, sender} {
+	for _, child := range both {
 		m, err := stats.MemoryMiB(child.cmd.Process.Pid, "VmRSS")
 		if err != nil {
 			return values, err
 		}
 		memory = max(memory, m)
 	}
-	return [4]float64{float64(got.Bytes) * 8 / got.Seconds / 1e9, memory, start.Idle, start.FirstByte}, nil
+	return [5]float64{float64(got.Bytes) * 8 / got.Seconds / 1e9, memory, start.Idle, start.FirstByte, cost}, nil
 }

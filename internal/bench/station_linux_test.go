@@ -18,7 +18,7 @@ func TestStationBench(t *testing.T) {
 	require.NoError(t, run(t.Context(), []string{"station", "--rounds", "1", "--seconds", "0.2", "--json"}, &out))
 	var res sleeveResult
 	require.NoError(t, json.Unmarshal(out.Bytes(), &res), out.String())
-	require.Len(t, res.Modes, 2)
+	require.Len(t, res.Modes, 3)
 	for _, m := range res.Modes {
 		for _, f := range m.Figures {
 			require.Empty(t, f.Failed, "%s, %s", m.Mode, f.Name)

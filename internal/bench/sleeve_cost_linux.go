@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"runtime"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+// cpuTime returns the CPU time that running processes have used. The kernel forwards packets in the
+// context of the process that sends them, so the time includes that work.
+func cpuTime(processes []*child) (sum time.Duration) {
+	for _, c := range processes {
+		const scheduled = 2 // CPUCLOCK_SCHED, in the clock ID that clock_getcpuclockid(3) returns
+		var t unix.Timespec
+		_ = unix.ClockGettime(int32(^c.cmd.Process.Pid<<3|scheduled), &t) // a process that has exited fails the measurement anyway
+		sum += time.Duration(t.Nano())
+	}
+	return sum
+}
+
+// measureStreamCost returns the CPU-seconds that both daemons and both ends of a TCP stream use per
+// gigabyte.
+func measureStreamCost(ctx context.Context, p *pair, window time.Duration) (float64, error) {
+	counts, err := p.carry(ctx, window, flow{0, 1, "source", "sink", 1})
+	if err != nil {
+		return 0, err
+	}
+	c := counts[0]
+	return (c.daemonCPU + c.loadCPU).Seconds() / (float64(c.Total) / 1e9), nil
+}
+
+// measureRoundTrip returns the mean time in microseconds in which a TCP connection carries one byte
+// and its echo. Both ends run on one CPU. Otherwise the time to wake a CPU would hide the path.
+func measureRoundTrip(ctx context.Context, p *pair, window time.Duration) (float64, error) {
+	l, err := p.containers[1].Listen("tcp4", netip.AddrPortFrom(p.addrs[1], 0).String())
+	if err != nil {
+		return 0, err
+	}
+	defer l.Close()
+	ctx, cancel := context.WithTimeout(ctx, window+figureGrace)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { _ = l.Close() })()
+	client, err := p.containers[0].DialContext(ctx, "tcp4", l.Addr().String())
+	if err != nil {
+		return 0, err
+	}
+	defer client.Close()
+	server, err := l.Accept()
+	if err != nil {
+		return 0, err
+	}
+	defer server.Close()
+
+	var mean float64
+	var g errgroup.Group
+	g.Go(func() error {
+		return pinned(server, func(f *os.File) error {
+			_, err := io.Copy(struct{ io.Writer }{f}, struct{ io.Reader }{f}) // the wrappers prevent splicing
+			return err
+		})
+	})
+	g.Go(func() error {
+		return pinned(client, func(f *os.File) error {
+			b, trips, start := []byte{0}, 0, time.Now()
+			for ; trips == 0 || time.Since(start) < window; trips++ {
+				if _, err := f.Write(b); err != nil {
+					return err
+				}
+				if _, err := f.Read(b); err != nil {
+					return err
+				}
+			}
+			mean = time.Since(start).Seconds() * 1e6 / float64(trips)
+			return nil
+		})
+	})
+	err = g.Wait()
+	return mean, err
+}
+
+// pinned calls use with a blocking copy of a connection, on the first CPU that the process may use.
+// The calling goroutine must exit afterwards, which discards its thread.
+func pinned(conn net.Conn, use func(*os.File) error) error {
+	runtime.LockOSThread()
+	var allowed, first unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
+		return err
+	}
+	for cpu := 0; first.Count() == 0; cpu++ {
+		if allowed.IsSet(cpu) {
+			first.Set(cpu)
+		}
+	}
+	raw, err := conn.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		return err
+	}
+	fd := -1
+	if failed := raw.Control(func(old uintptr) { fd, err = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, 0) }); failed != nil || err != nil {
+		return errors.Join(failed, err)
+	}
+	timeout := unix.NsecToTimeval(figureGrace.Nanoseconds())
+	err = errors.Join(unix.SetNonblock(fd, false), unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout),
+		unix.SchedSetaffinity(0, &first), conn.Close()) // closing removes the socket from Go's poller
+	f := os.NewFile(uintptr(fd), "connection")
+	defer f.Close()
+	if err != nil {
+		return err
+	}
+	return use(f)
+}
