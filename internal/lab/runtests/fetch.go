@@ -20,7 +20,7 @@ const fetchTime = 20 * time.Minute
 
 // packages are the packages with the programs for tests and benchmarks, and with kmod, which loads the modules of the guest
 // kernel.
-var packages = []string{"qemu-system-x86", "openvswitch-switch", "kmod"}
+var packages = []string{"qemu-system-x86", "openvswitch-switch", "kmod", "nftables"}
 
 // browserPackages are the packages with the browser that opens the topology page. Some systems derived from Debian do not have them.
 var browserPackages = []string{lab.Browser, "fonts-dejavu-core"}
@@ -62,7 +62,7 @@ func fetch(ctx context.Context) error {
 
 // complete reports whether all programs for tests are available.
 func complete() bool {
-	for _, program := range []string{"qemu-system-x86_64", "ovs-dpctl", "ovs-vswitchd", "ovs-vsctl"} {
+	for _, program := range []string{"qemu-system-x86_64", "ovs-dpctl", "ovs-vswitchd", "ovs-vsctl", "nft"} {
 		if _, err := lab.FindTool(program); err != nil {
 			return false
 		}
@@ -119,7 +119,7 @@ func unpack(ctx context.Context, work, toolbox string) error {
 }
 
 // callable are the unpacked programs with a wrapper.
-var callable = []string{"usr/*bin/qemu-system-*", "usr/*bin/ovs*", "usr/lib/openvswitch-switch/ovs*", "usr/*bin/modprobe", "usr/*bin/depmod", "usr/lib/chromium/" + lab.Browser}
+var callable = []string{"usr/*bin/qemu-system-*", "usr/*bin/ovs*", "usr/lib/openvswitch-switch/ovs*", "usr/*bin/modprobe", "usr/*bin/depmod", "usr/*bin/nft", "usr/lib/chromium/" + lab.Browser}
 
 // indexModules writes the index of the kernel's modules, which the installation of the package would do.
 func indexModules(ctx context.Context, bin, root string) error {
