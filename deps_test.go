@@ -99,6 +99,8 @@ fastdp/ipsec/ipsectest   | fastdp/ipsec                                   | -   
 fastdp/shortcut          | fastdp fastdp/shortcut/internal/... mesh/overlay mesh/peer internal/ethtool internal/lifecycle | github.com/cilium/ebpf github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | eBPF behind a seam of fastdp, which does not link it; nftables in tests only
 fastdp/shortcut/internal/program | mesh/overlay mesh/peer                 | github.com/cilium/ebpf golang.org/x/sys | the programs and their maps
 fastdp/shortcut/internal/ruleset | -                                      | github.com/mdlayher/netlink github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | judges netfilter rules, whoever wrote them; nftables in tests only
+fastdp/flowlog           | internal/lifecycle internal/mmsg               | github.com/vishvananda/netlink github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | reads conntrack, so it works with every overlay
+fastdp/flowlog/ipfix     | fastdp/flowlog internal/lifecycle              | -                                   | an encoder for any writer
 fastdp/hostnet           | fastdp mesh/overlay mesh/peer internal/device internal/lifecycle internal/wiring | github.com/google/nftables | wiring of containers, for any mesh; nftables in tests only
 fastdp/hostnet/hostnettest | fastdp/hostnet internal/device               | -                                   | the fake of hostnet.Attacher and its suite of tests
 fastdp/fastdptest        | fastdp fastdp/ipsec mesh/overlay mesh/peer odp | -                                   | fakes of fastdp's seams

@@ -19,6 +19,8 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/fastdp/flowlog/ipfix"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/shortcut"
@@ -49,6 +51,8 @@ var refused = map[string]struct {
 	"dnsserver.Listen":      {func() error { return failure(dnsserver.Listen("")) }, "dnsserver: listen: want an IP address and a port"},
 	"dnsserver.ListenAhead": {func() error { return failure(dnsserver.ListenAhead("")) }, "dnsserver: listen: want an IP address and a port"},
 	"fastdp.New":            {func() error { return failure(fastdp.New(fastdp.Config{})) }, "fastdp: Config.Self is required"},
+	"flowlog.New":           {func() error { return failure(flowlog.New(flowlog.Config{})) }, "flowlog: Config.Bridge is required"},
+	"ipfix.New":             {func() error { return failure(ipfix.New(ipfix.Config{})) }, "ipfix: Config.Writer is required"},
 	"gossip.NewMap":         {func() error { return failure(gossip.NewMap(gossip.MapConfig{})) }, "gossip: MapConfig.Bus is required"},
 	"gossip.NewState":       {func() error { return failure(gossip.NewState(nil, "", gossip.Set(nil), nil, nil)) }, "gossip: state: bus is required"},
 	"hostnet.Open":          {func() error { return failure(hostnet.Open(hostnet.Config{})) }, "hostnet: Config.Self is required"},

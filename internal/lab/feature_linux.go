@@ -21,6 +21,7 @@ var lacking = []error{
 func probe(f Feature) error {
 	try, known := map[Feature]func() error{
 		OpenVSwitch: tryOpenVSwitch, ESP: tryESP, Netem: tryNetem, Geneve: tryGeneve, ConntrackZones: tryConntrackZones, SMP: trySMP, NFTables: tryNFTables,
+		BridgeNetfilter: tryBridgeNetfilter,
 	}[f]
 	if !known {
 		return fmt.Errorf("lab: nothing is known of a kernel feature %q", f)
@@ -84,6 +85,11 @@ func tryConntrackZones() error {
 		return err
 	}
 	return nil
+}
+
+func tryBridgeNetfilter() error {
+	_, err := os.Stat("/proc/sys/net/bridge")
+	return err
 }
 
 func trySMP() error {

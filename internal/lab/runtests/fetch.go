@@ -30,7 +30,7 @@ const noBrowser = "no-browser"
 
 // fetch downloads the missing programs to the toolbox.
 func fetch(ctx context.Context) error {
-	if complete() && !lacksUML() {
+	if complete() && !lacksUML() && !lacksTshark() {
 		return nil
 	}
 	toolbox, err := lab.Toolbox()
@@ -56,6 +56,9 @@ func fetch(ctx context.Context) error {
 	}
 	if err == nil && lacksUML() {
 		err = addUML(ctx, work, toolbox)
+	}
+	if err == nil && lacksTshark() {
+		err = addTshark(ctx, work, toolbox)
 	}
 	return errors.Join(err, os.RemoveAll(work))
 }

@@ -1,0 +1,66 @@
+package flowlog
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// eventInterval is how long events accumulate. Waking up for each event would cost more than
+	// handling it.
+	eventInterval = 100 * time.Millisecond
+	// repairInterval is how often the host's settings are verified.
+	repairInterval = 10 * time.Second
+	// The pause after a scan is idleFactor times the CPU time of the scan, up to maxPause.
+	idleFactor = 50
+	maxPause   = 30 * time.Second
+)
+
+func (r *Recorder) record(ctx context.Context) (err error) {
+	runtime.LockOSThread() // to measure the CPU time of a scan
+	defer runtime.UnlockOSThread()
+	t := newTracker(r.cfg)
+	kernel, err := openConntrack(t)
+	if err != nil {
+		return err
+	}
+	defer kernel.close()
+	// The first scan finds the connections of a previous run, so it precedes the setup.
+	if err := kernel.scan(ctx); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, revert(r.cfg.Bridge)) }()
+	setupErr := prepare(r.cfg.Bridge)
+	r.publish(t, 0, setupErr)
+
+	events, scans := time.NewTicker(eventInterval), time.NewTimer(r.cfg.Interval)
+	defer events.Stop()
+	defer scans.Stop()
+	for verified := time.Now(); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-events.C:
+			kernel.readEvents()
+		case <-scans.C:
+			if setupErr != nil || time.Since(verified) >= repairInterval {
+				setupErr, verified = prepare(r.cfg.Bridge), time.Now()
+			}
+			before := threadTime()
+			scanErr := kernel.scan(ctx)
+			scans.Reset(max(r.cfg.Interval, min(idleFactor*(threadTime()-before), maxPause)))
+			r.publish(t, kernel.dropped(), errors.Join(setupErr, scanErr))
+		}
+	}
+}
+
+// threadTime returns the CPU time of the calling thread.
+func threadTime() time.Duration {
+	var ts unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &ts) // every Linux has this clock
+	return time.Duration(ts.Nano())
+}
