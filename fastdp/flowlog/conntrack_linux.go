@@ -1,7 +1,6 @@
 package flowlog
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -101,19 +100,17 @@ func (c *conntrack) dropped() uint64 {
 }
 
 // scan reads the entries of both address families.
-func (c *conntrack) scan(ctx context.Context) error {
+func (c *conntrack) scan() error {
 	c.readEvents()
 	c.tracker.beginScan(time.Now())
-	if err := c.dump(ctx); err != nil {
+	if err := c.dump(); err != nil {
 		return fmt.Errorf("read the conntrack table: %w", err)
 	}
-	if ctx.Err() == nil {
-		c.tracker.endScan()
-	}
+	c.tracker.endScan()
 	return nil
 }
 
-func (c *conntrack) dump(ctx context.Context) error {
+func (c *conntrack) dump() error {
 	fd, err := openSocket(0) // a new socket has no pages left over from a failed dump
 	if err != nil {
 		return err
@@ -126,7 +123,7 @@ func (c *conntrack) dump(ctx context.Context) error {
 	if _, err := unix.Write(fd, request); err != nil {
 		return err
 	}
-	for ctx.Err() == nil {
+	for {
 		n, err := unix.Read(fd, c.page[:])
 		if err == unix.EINTR {
 			continue
@@ -140,7 +137,6 @@ func (c *conntrack) dump(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
 }
 
 func (c *conntrack) handlePage(page []byte) (done bool, err error) {

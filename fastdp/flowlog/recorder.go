@@ -74,8 +74,8 @@ func New(c Config) (*Recorder, error) {
 	return &Recorder{cfg: c}, nil
 }
 
-// Run records connections in the calling thread's network namespace until ctx is canceled, and then
-// returns nil. It may be called only once.
+// Run records connections in the calling thread's network namespace until ctx is canceled. It then
+// reports the latest counters and returns nil. It may be called only once.
 //
 // Run enables connection tracking and accounting, and passes the bridge's frames through netfilter.
 // The host's firewall must therefore accept packets that are forwarded within the bridge, which

@@ -30,7 +30,7 @@ func (r *Recorder) record(ctx context.Context) (err error) {
 	}
 	defer kernel.close()
 	// The first scan finds the connections of a previous run, so it precedes the setup.
-	if err := kernel.scan(ctx); err != nil {
+	if err := kernel.scan(); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, revert(r.cfg.Bridge)) }()
@@ -43,7 +43,7 @@ func (r *Recorder) record(ctx context.Context) (err error) {
 	for verified := time.Now(); ; {
 		select {
 		case <-ctx.Done():
-			return nil
+			return kernel.scan()
 		case <-events.C:
 			kernel.readEvents()
 		case <-scans.C:
@@ -51,7 +51,7 @@ func (r *Recorder) record(ctx context.Context) (err error) {
 				setupErr, verified = prepare(r.cfg.Bridge), time.Now()
 			}
 			before := threadTime()
-			scanErr := kernel.scan(ctx)
+			scanErr := kernel.scan()
 			scans.Reset(max(r.cfg.Interval, min(idleFactor*(threadTime()-before), maxPause)))
 			r.publish(t, kernel.dropped(), errors.Join(setupErr, scanErr))
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
@@ -76,4 +77,33 @@ func (a *Addon) Backends(ctx context.Context, c policy.Connection) (service stri
 	}
 	backends, err = cluster.Backends(s, c)
 	return s.Namespace + "/" + s.Name, backends, err
+}
+
+// ServiceNames returns "namespace/name" for each address and port of each Service. The key of a node
+// port has the zero address.
+func (a *Addon) ServiceNames(ctx context.Context) (map[netip.AddrPort]string, error) {
+	var services core.ServiceList
+	// With this resource version, the API server responds from its cache.
+	if err := a.api.core.Get().Resource("services").Param("resourceVersion", "0").Do(ctx).Into(&services); err != nil {
+		return nil, fmt.Errorf("list Services: %w", err)
+	}
+	names := map[netip.AddrPort]string{}
+	for i := range services.Items {
+		s := &services.Items[i]
+		name, addrs := s.Namespace+"/"+s.Name, slices.Concat(s.Spec.ClusterIPs, s.Spec.ExternalIPs)
+		for _, ingress := range s.Status.LoadBalancer.Ingress {
+			addrs = append(addrs, ingress.IP)
+		}
+		for _, port := range s.Spec.Ports {
+			if port.NodePort != 0 {
+				names[netip.AddrPortFrom(netip.Addr{}, uint16(port.NodePort))] = name
+			}
+			for _, text := range addrs {
+				if addr, err := netip.ParseAddr(text); err == nil { // a headless Service has "None"
+					names[netip.AddrPortFrom(addr, uint16(port.Port))] = name
+				}
+			}
+		}
+	}
+	return names, nil
 }

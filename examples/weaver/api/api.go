@@ -130,6 +130,8 @@ type Report struct {
 	Conflicts   []Conflict // nil only if the daemon is too old to report conflicts
 	Targets     []string   // the peers to connect to, as configured
 	Outdated    bool       `json:",omitempty"` // the executable was replaced after the daemon started
+
+	Flows *FlowStatus `json:",omitempty"` // nil if flow records are off
 }
 
 // ClusterStatus describes the Kubernetes add-on on this node.

@@ -20,6 +20,7 @@ type Container struct {
 	Hostname   string
 	Domainname string
 	HostsPath  string // the file on the host that is mounted as /etc/hosts
+	Compose    string // "project/service" if Docker Compose has created the container
 }
 
 // FQDN returns the container's fully qualified host name, or "" if the name has no domain.

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/flowrecords"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
@@ -134,6 +135,12 @@ type Config struct {
 	// are pods. If Cluster is nil, no policies are enforced.
 	Cluster func(context.Context, *enforce.Enforcer) error
 
+	// FlowRecords makes the daemon record the containers' connections.
+	FlowRecords bool
+	// IPFIXCollector is an optional UDP address, host:port, to which flow records are exported. It
+	// implies FlowRecords.
+	IPFIXCollector string
+
 	// HTTPAddr is the address of the control socket: the path of a Unix socket, or host:port. If it
 	// is empty, there is no control socket.
 	HTTPAddr string
@@ -234,6 +241,7 @@ func (c Config) split() launch.Config {
 		},
 		Docker:      docker.Config(c.Docker),
 		Kubernetes:  kubernetes.Config{Cluster: c.Cluster},
+		Flows:       flowrecords.Config{Records: c.FlowRecords, Collector: c.IPFIXCollector},
 		WeaveNet:    weavenet.Config{Addr: c.WeaveNetAddr, StatusAddr: c.StatusAddr, Import: c.Import},
 		Diagnostics: diagnostics.Config{MetricsAddr: c.MetricsAddr, UIAddr: c.UIAddr},
 	}

@@ -67,6 +67,9 @@ func describe(c dockercontainer.InspectResponse) container.Container {
 	out := container.Container{ID: c.ID, Name: strings.TrimPrefix(c.Name, "/"), HostsPath: c.HostsPath}
 	if c.Config != nil {
 		out.Hostname, out.Domainname = c.Config.Hostname, c.Config.Domainname
+		if service := c.Config.Labels["com.docker.compose.service"]; service != "" {
+			out.Compose = c.Config.Labels["com.docker.compose.project"] + "/" + service
+		}
 	}
 	if c.State != nil {
 		out.State, out.PID = string(c.State.Status), c.State.Pid

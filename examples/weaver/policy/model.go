@@ -50,6 +50,9 @@ type Pod struct {
 	Since  time.Time    `json:",omitzero"`  // when the pod got its network; the zero time if that is not known
 	Node   []netip.Addr `json:",omitempty"` // addresses of its node; empty if they are not known
 
+	// Workload is the pod's controller, such as "Deployment/web", or empty. Policies ignore it.
+	Workload string `json:",omitempty"`
+
 	// Unknown reports that the API server has not described the pod yet, so its labels are unknown.
 	// Every policy that might select the pod isolates it, and only rules that do not depend on pod
 	// labels apply to it.

@@ -11,16 +11,21 @@ type Objects struct {
 
 // Objects returns the objects of the state, without the endpoints of this host.
 func (s *State) Objects() Objects {
-	o := Objects{Namespaces: maps.Clone(s.namespaces)}
+	o := Objects{Namespaces: maps.Clone(s.namespaces), Policies: s.Policies()}
 	for _, p := range s.objects {
 		o.Pods = append(o.Pods, *p)
 	}
+	return o
+}
+
+// Policies returns all policies in no particular order.
+func (s *State) Policies() (all []Policy) {
 	for _, list := range s.policies {
 		for _, p := range list {
-			o.Policies = append(o.Policies, *p)
+			all = append(all, *p)
 		}
 	}
-	return o
+	return all
 }
 
 // Replace replaces all objects. Endpoints of this host stay. Rules change only where objects differ.

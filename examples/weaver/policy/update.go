@@ -71,4 +71,5 @@ type Denial struct {
 	Connection
 	SourcePort uint16
 	Direction  Direction // as seen by the pod whose policies denied the packet
+	Length     int       // of the IP packet in bytes; 0 if it is not known
 }

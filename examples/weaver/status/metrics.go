@@ -98,6 +98,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	if r.DNS != nil {
 		collectDNS(out, r.DNS)
 	}
+	if r.Flows != nil {
+		collectFlows(out, r.Flows)
+	}
 	if r.Policies != nil {
 		gauge(out, descIsolated, float64(r.Policies.Isolated))
 		collectPolicyController(out, *r.Policies)

@@ -76,6 +76,9 @@ func Problems(r api.Report) (list []string) {
 		add(r.Policies.Faults...)
 		add(r.Policies.Problems...)
 	}
+	if r.Flows != nil {
+		add(flowProblems(r.Flows)...)
+	}
 	if r.Cluster != nil {
 		add(r.Cluster.Problems...)
 	}

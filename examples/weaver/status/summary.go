@@ -53,6 +53,9 @@ func Summary(r api.Report) string {
 		blocks = append(blocks, field("Service", "network policies")+field("Status", state)+field("IsolatedPods", p.Isolated)+
 			trouble(p.Faults...)+trouble(p.Problems...))
 	}
+	if r.Flows != nil {
+		blocks = append(blocks, flowSummary(r.Flows))
+	}
 	return strings.Join(blocks, "\n")
 }
 

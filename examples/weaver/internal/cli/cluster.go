@@ -176,6 +176,7 @@ func runInCluster(ctx context.Context, args []string) error {
 		return err
 	}
 	c.Kubernetes.Addon, c.Kubernetes.Backends = a.Status, a.Backends
+	c.Flows.Services = a.ServiceNames
 	if env.Policies {
 		c.Kubernetes.Cluster = a.Policies
 		if host, port, err := net.SplitHostPort(c.Diagnostics.MetricsAddr); err == nil && port != policyMetricsPort {

@@ -21,7 +21,7 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"Network", "mode overlays mtu no-tap weave-bridge expose no-masq* *-snooping max-port-macs network-policies"},
 	{"Address allocation", "ipalloc-*"},
 	{"DNS", "no-dns dns-* resolv-conf"},
-	{"API and monitoring", "*-addr"},
+	{"API and monitoring", "*-addr flow-records ipfix-collector"},
 	{"Docker", "*docker-* plugin*"},
 	{"Docker proxy", "proxy listen tls* hostname-* *rewrite-* no-default-ipalloc without-dns no-multicast-route"},
 	{"Migration", "import"},

@@ -26,10 +26,10 @@ const (
 func newPolicy() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "policy",
-		Short: "Debug Kubernetes network policies",
+		Short: "Debug, measure and suggest Kubernetes network policies",
 		Args:  cobra.NoArgs,
 	}
-	cmd.AddCommand(newPolicyExplain(), newPolicyWatch())
+	cmd.AddCommand(newPolicyExplain(), newPolicyWatch(), newPolicyStats(), newPolicySuggest())
 	return cmd
 }
 

@@ -12,10 +12,12 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/flowrecords"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+	"github.com/overweave/overweave/fastdp/flowlog"
 )
 
 // Config configures the core and all features.
@@ -25,6 +27,7 @@ type Config struct {
 	Kubernetes  kubernetes.Config
 	WeaveNet    weavenet.Config
 	Diagnostics diagnostics.Config
+	Flows       flowrecords.Config
 	Systemd     systemd.Config
 }
 
@@ -60,6 +63,7 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 	return core.Run(ctx, c.Config,
 		cluster,
 		diagnostics.New(c.Diagnostics, history, cluster.Enforcer, cluster.TraceServices),
+		flowrecords.New(c.Flows, flowrecords.Sources{Policies: cluster.Enforcer, Container: containers.Identify}),
 		weavenet.New(c.WeaveNet, proxyAddresses),
 		systemd.New(c.Systemd),
 		containers, // last, because it starts a process that outlives a failed start
@@ -75,7 +79,7 @@ func Reset(c Config) error {
 	if err := core.Reset(c.Config); err != nil {
 		return err
 	}
-	return errors.Join(kubernetes.RemovePolicies(c.Bridge), docker.Reset(c.Docker, c.Config))
+	return errors.Join(kubernetes.RemovePolicies(c.Bridge), flowlog.Reset(c.Bridge), docker.Reset(c.Docker, c.Config))
 }
 
 // Downgrade prepares this host for Weave Net and removes the network policies; see [weavenet.Downgrade].
@@ -86,7 +90,7 @@ func Downgrade(c Config, file string) (d weavenet.Downgraded, err error) {
 	if d, err = weavenet.Downgrade(c.Config, file); err != nil {
 		return d, err
 	}
-	return d, errors.Join(kubernetes.RemovePolicies(c.Bridge), docker.Downgrade(c.Docker, c.Config))
+	return d, errors.Join(kubernetes.RemovePolicies(c.Bridge), flowlog.Reset(c.Bridge), docker.Downgrade(c.Docker, c.Config))
 }
 
 // Flags are the flags of the launch command.
@@ -96,6 +100,7 @@ type Flags struct {
 	kubernetes  kubernetes.Flags
 	weaveNet    weavenet.Flags
 	diagnostics diagnostics.Flags
+	flows       flowrecords.Flags
 }
 
 // Register defines the flags.
@@ -105,6 +110,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	f.kubernetes.Register(s)
 	f.weaveNet.Register(s)
 	f.diagnostics.Register(s)
+	f.flows.Register(s)
 }
 
 // Config converts the flags and the peers on the command line to a configuration. The error lists
@@ -112,7 +118,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 func (f *Flags) Config(version string, peers []string) (Config, error) {
 	var errs flagvalue.Errors
 	c := Config{
-		Config: f.core.Config(&errs, peers), Docker: f.docker.Config(&errs),
+		Config: f.core.Config(&errs, peers), Docker: f.docker.Config(&errs), Flows: f.flows.Config(&errs),
 		WeaveNet: f.weaveNet.Config(&errs), Diagnostics: f.diagnostics.Config(&errs), Systemd: systemd.FromEnvironment(),
 	}
 	c.Version, c.Kubernetes = version, f.kubernetes.Config(&errs)

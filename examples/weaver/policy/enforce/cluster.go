@@ -161,3 +161,11 @@ func (e *Enforcer) Decide(c policy.Connection) policy.Decision {
 	defer e.mu.Unlock()
 	return policy.Decide(e.compiler.State(), c)
 }
+
+// View calls f with the current objects. The function must not modify or retain the state, and must
+// not call the Enforcer.
+func (e *Enforcer) View(f func(*policy.State)) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	f(e.compiler.State())
+}

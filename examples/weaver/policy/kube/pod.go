@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	core "k8s.io/api/core/v1"
+	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
@@ -18,6 +20,7 @@ func Pod(o *core.Pod) policy.Pod {
 		NamespacedName: policy.NamespacedName{Namespace: o.Namespace, Name: o.Name},
 		UID:            cmp.Or(o.Annotations[core.MirrorPodAnnotationKey], string(o.UID)), // runtimes know a static pod by the former
 		Labels:         o.Labels,
+		Workload:       workload(o),
 	}
 	if o.Spec.HostNetwork || o.Status.Phase == core.PodSucceeded || o.Status.Phase == core.PodFailed {
 		return p
@@ -42,6 +45,19 @@ func Pod(o *core.Pod) policy.Pod {
 		}
 	}
 	return p
+}
+
+// workload names the controller of a pod. A Deployment names each of its ReplicaSets after itself and
+// the hash of the pod template, so the ReplicaSet does not have to be read.
+func workload(o *core.Pod) string {
+	owner := meta.GetControllerOfNoCopy(o)
+	if owner == nil {
+		return ""
+	}
+	if name, found := strings.CutSuffix(owner.Name, "-"+o.Labels["pod-template-hash"]); found && owner.Kind == "ReplicaSet" {
+		return "Deployment/" + name
+	}
+	return owner.Kind + "/" + owner.Name
 }
 
 // parseAddrs returns the addresses that are assigned already, each once.

@@ -110,7 +110,10 @@ func parseLog(m netlink.Message) (d policy.Denial, ok bool) {
 				d.Direction = policy.Egress
 			}
 		case logPayloadAttribute:
-			d.Connection, d.SourcePort, ok = parsePacket(ad.Bytes())
+			packet := ad.Bytes()
+			if d.Connection, d.SourcePort, ok = parsePacket(packet); ok {
+				d.Length = packetLength(packet)
+			}
 		}
 	}
 	return d, ok && ad.Err() == nil
@@ -145,6 +148,14 @@ func parsePacket(b []byte) (c policy.Connection, source uint16, ok bool) {
 	}
 	c.Port = binary.BigEndian.Uint16(rest[2:])
 	return c, binary.BigEndian.Uint16(rest), true
+}
+
+// packetLength returns the length that a valid IP header states. The log holds only the start of a packet.
+func packetLength(b []byte) int {
+	if b[0]>>4 == 4 {
+		return int(binary.BigEndian.Uint16(b[2:]))
+	}
+	return 40 + int(binary.BigEndian.Uint16(b[4:]))
 }
 
 // skipExtensions skips the extension headers of IPv6.

@@ -134,3 +134,10 @@ func (f *Feature) nameAdopted(ctx context.Context) error {
 	}
 	return nil
 }
+
+// Identify returns the name and the Compose service of a container. Both are empty if Docker does not
+// know the container or is unavailable.
+func (f *Feature) Identify(ctx context.Context, id string) (name, compose string) {
+	c, _ := engine.Engine{Host: f.cfg.API}.Find(ctx, id)
+	return c.Name, c.Compose
+}

@@ -1,0 +1,27 @@
+package api
+
+import (
+	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/fastdp/flowlog/ipfix"
+)
+
+// FlowStatus describes the flow records of a host.
+type FlowStatus struct {
+	Recorder flowlog.Status
+	Export   *ipfix.Status `json:",omitempty"` // nil if no collector is configured
+	Rules    []RuleStats   `json:",omitempty"` // the rules that have applied to pods on this host
+}
+
+// RuleStats counts the traffic that one rule of a network policy has allowed, or that the policy has
+// denied. Packets and bytes include both directions of a connection.
+type RuleStats struct {
+	// Policy is "namespace/name", or "other" for all rules beyond the first 1,000 on a host.
+	Policy string `json:"policy"`
+	// Direction is "ingress" or "egress".
+	Direction string `json:"direction"`
+	// Rule is the position in the policy's list for the direction, starting at 1. It is 0 for denied
+	// connections.
+	Rule        int    `json:"rule"`
+	Connections uint64 `json:"connections"`
+	flowlog.Counters
+}

@@ -1,0 +1,71 @@
+package flowrecords
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+)
+
+// ipfixPort is the port that IANA has assigned to IPFIX.
+const ipfixPort = "4739"
+
+// Config configures the feature.
+type Config struct {
+	// Records turns flow records on.
+	Records bool
+	// Collector is the UDP address, host:port, of an IPFIX collector. It implies Records.
+	Collector string
+	// Services lists the names of Kubernetes Services; see addon.Addon.ServiceNames. It may be nil.
+	Services func(context.Context) (map[netip.AddrPort]string, error)
+}
+
+// Enabled reports whether connections are recorded.
+func (c Config) Enabled() bool { return c.Records || c.Collector != "" }
+
+// Flags are the feature's flags of the launch command.
+type Flags struct {
+	records   bool
+	collector string
+}
+
+// Register defines the flags.
+func (f *Flags) Register(s *pflag.FlagSet) {
+	s.BoolVar(&f.records, "flow-records", false, "record the containers' connections for 'weaver flows' and the policy statistics")
+	s.StringVar(&f.collector, "ipfix-collector", "", "export flow records with IPFIX over UDP to this host[:port] (default port "+ipfixPort+"); implies --flow-records")
+}
+
+// Config converts the flags to a configuration.
+func (f *Flags) Config(errs *flagvalue.Errors) Config {
+	return Config{Records: f.records, Collector: flagvalue.Read(errs, "ipfix-collector", f.collector, parseCollector)}
+}
+
+func parseCollector(text string) (string, error) {
+	text = input.Trim(text)
+	if scheme, rest, found := strings.Cut(text, "://"); found {
+		if text = rest; !strings.EqualFold(scheme, "udp") {
+			return "", errors.New("only UDP is supported; want host[:port]")
+		}
+	}
+	if addr, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
+		text = net.JoinHostPort(addr.String(), ipfixPort)
+	} else if !strings.Contains(text, ":") {
+		text += ":" + ipfixPort
+	}
+	address, err := input.HostPort(text)
+	if err != nil {
+		return "", err
+	}
+	host, port, _ := net.SplitHostPort(address)
+	if n, err := strconv.ParseUint(port, 10, 16); host == "" || err != nil || n == 0 {
+		return "", errors.New("want host[:port] with a port from 1 to 65535")
+	}
+	return address, nil
+}

@@ -1,0 +1,63 @@
+package status
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+)
+
+var (
+	descRecorded    = describe("weaver_flow_records_total", "Connections that were recorded, except denied connections.")
+	descRecordDrops = describe("weaver_flow_events_dropped_total", "Conntrack events that the kernel dropped because the daemon did not read them in time.")
+	descExported    = describe("weaver_ipfix_records_total", "IPFIX data records, by outcome: exported or dropped.", "outcome")
+	descRuleConns   = describe("weaver_policy_connections_total", "Connections of this host's pods that a rule allowed, or that a policy denied.", ruleLabels...)
+	descRulePackets = describe("weaver_policy_packets_total", "Packets of the connections that a rule allowed or a policy denied, in both directions.", ruleLabels...)
+	descRuleBytes   = describe("weaver_policy_bytes_total", "Bytes of the connections that a rule allowed or a policy denied, in both directions.", ruleLabels...)
+	ruleLabels      = []string{"policy", "direction", "rule"}
+)
+
+func collectFlows(out chan<- prometheus.Metric, s *api.FlowStatus) {
+	counter(out, descRecorded, float64(s.Recorder.Recorded))
+	counter(out, descRecordDrops, float64(s.Recorder.Dropped))
+	if s.Export != nil {
+		counter(out, descExported, float64(s.Export.Exported), "exported")
+		counter(out, descExported, float64(s.Export.Dropped), "dropped")
+	}
+	for _, r := range s.Rules {
+		rule := strconv.Itoa(r.Rule)
+		if r.Rule == 0 {
+			rule = "denied"
+		}
+		counter(out, descRuleConns, float64(r.Connections), r.Policy, r.Direction, rule)
+		counter(out, descRulePackets, float64(r.Packets), r.Policy, r.Direction, rule)
+		counter(out, descRuleBytes, float64(r.Bytes), r.Policy, r.Direction, rule)
+	}
+}
+
+func flowSummary(s *api.FlowStatus) string {
+	state := "starting"
+	if s.Recorder.Recording {
+		state = "recording"
+	} else if s.Recorder.Fault != "" {
+		state = "not recording"
+	}
+	text := field("Service", "flow records") + field("Status", state) +
+		field("Recorded", fmt.Sprintf("%d (%d events dropped)", s.Recorder.Recorded, s.Recorder.Dropped))
+	if s.Export != nil {
+		text += field("Exported", fmt.Sprintf("%d (%d records dropped)", s.Export.Exported, s.Export.Dropped))
+	}
+	return text + trouble(flowProblems(s)...)
+}
+
+func flowProblems(s *api.FlowStatus) (list []string) {
+	if s.Recorder.Fault != "" {
+		list = append(list, "connections are not recorded: "+s.Recorder.Fault)
+	}
+	if s.Export != nil && s.Export.Fault != "" {
+		list = append(list, "flow records do not reach the IPFIX collector: "+s.Export.Fault)
+	}
+	return list
+}
