@@ -28,7 +28,10 @@
 //   - Frames may be lost, and long IP packets may arrive in fragments. The frames of a flow stay in
 //     order unless the network reorders datagrams.
 //   - With a session key, datagrams are encrypted, authenticated and protected against replay.
-//     Encryption is hop by hop, so relays see the frames that they forward.
+//     Between "sleeve2" peers, unicast frames are encrypted from end to end. Relays can read all
+//     other frames.
+//   - "sleeve2" peers without a connection to each other look for a direct path through NAT; see
+//     [overlay.SessionOverlay] and docs/nat.md.
 //   - Without a session key, any host that can see the traffic can forge it. With "sleeve", an
 //     attacker needs only the names of two peers.
 //   - Neither a received datagram nor a socket error ends a link.

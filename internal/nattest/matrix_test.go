@@ -45,6 +45,7 @@ func limit(a, b site) time.Duration {
 		return 0
 	case a.host.NoIPv4 && !b.host.IPv6, b.host.NoIPv4 && !a.host.IPv6:
 		return 0
+	case a.name == "public" || a.name == "full cone":
 	case a.symmetric() || b.symmetric():
 		return 30 * time.Second
 	}

@@ -90,3 +90,25 @@ func TestBothEndsOpenAtOnce(t *testing.T) {
 		require.Zero(t, c.plaintext.Load())
 	})
 }
+
+// Frames to a neighbour whose link has failed are sealed too, and the session does not outlive the failure.
+func TestFailedLinkToNeighbour(t *testing.T) {
+	simulate(t, func(t *testing.T, c *cluster) {
+		a, b := c.join(c.Internet.AddHost(HostConfig{})), c.join(c.Internet.AddHost(HostConfig{}))
+		time.Sleep(10 * time.Second)
+		p := c.ping(a, b, 10*time.Millisecond)
+		for range 2 {
+			lost := p.sent.Load() - p.answered.Load()
+			c.shapeDirect(always(-1))
+			time.Sleep(3 * time.Second)
+			require.Less(t, p.sent.Load()-p.answered.Load()-lost, int64(90), "lost packets, at 100 per second")
+			require.True(t, a.session(b).EndToEnd)
+			c.plaintext.Store(0)
+			time.Sleep(time.Second)
+			require.Zero(t, c.plaintext.Load())
+			c.Shape(nil)
+			p.requireDirect(5 * time.Second)
+			require.Empty(t, a.sw.Sessions())
+		}
+	})
+}

@@ -23,8 +23,9 @@ const (
 )
 
 var (
-	errReplaced = errors.New("replaced by a new session")
-	errIdle     = errors.New("idle")
+	errReplaced   = errors.New("replaced by a new session")
+	errFailedLink = errors.New("the link of the connection to the peer has failed")
+	errIdle       = errors.New("idle")
 
 	errKernelRelay   = unsupportedError("both peers reach the relay through kernel tunnels")
 	errNothingToGain = unsupportedError("discovery is disabled on one of the peers, and there is no password")
@@ -38,11 +39,12 @@ func (unsupportedError) Unwrap() error   { return errors.ErrUnsupported }
 
 // A sessionLink is a session's link together with the stream that controls it.
 type sessionLink struct {
-	session   *session
-	stream    *handshake.Stream
-	link      SessionLink
-	member    *member // sends over link
-	encrypted bool
+	session    *session
+	stream     *handshake.Stream
+	link       SessionLink
+	member     *member // sends over link
+	encrypted  bool
+	failedLink bool // see session.hasFailedLink
 
 	// A kernel datapath does not pass envelopes to the switch, so they are sent only while both peers
 	// reach the relay in user space.
@@ -57,7 +59,7 @@ type sessionLink struct {
 // handshake agrees on an overlay and a key, and prepares the link. It closes conn if it fails.
 func (s *session) handshake(ctx context.Context, conn net.Conn, outbound bool) (_ *sessionLink, err error) {
 	t := s.table
-	l := &sessionLink{session: s, stream: handshake.NewStream(conn), encrypted: t.cfg.Encrypted()}
+	l := &sessionLink{session: s, stream: handshake.NewStream(conn), encrypted: t.cfg.Encrypted(), failedLink: s.hasFailedLink()}
 	defer func() {
 		if err != nil {
 			_ = conn.Close()
@@ -68,7 +70,9 @@ func (s *session) handshake(ctx context.Context, conn net.Conn, outbound bool) (
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 
 	l.localKernel.Store(s.entersKernel())
-	own := handshake.Hello{Overlays: t.overlays, Encrypted: l.encrypted, AllowDirect: t.cfg.AllowDirect, Kernel: l.localKernel.Load()}
+	own := handshake.Hello{
+		Overlays: t.overlays, Encrypted: l.encrypted, AllowDirect: t.cfg.AllowDirect && !l.failedLink, Kernel: l.localKernel.Load(),
+	}
 	r, err := l.stream.Exchange(own, t.sw.self, s.remote, outbound)
 	if err != nil {
 		return nil, err
@@ -76,6 +80,9 @@ func (s *session) handshake(ctx context.Context, conn net.Conn, outbound bool) (
 	l.remoteKernel.Store(r.Remote.Kernel)
 	direct := own.AllowDirect && r.Remote.AllowDirect
 	if !direct && !l.encrypted {
+		if l.failedLink {
+			return nil, errFailedLink
+		}
 		return nil, errNothingToGain
 	}
 	l.link, err = t.sw.overlays[r.Overlay].(SessionOverlay).PrepareSession(SessionParams{
@@ -182,9 +189,11 @@ func (l *sessionLink) update(bypass bool) (onHold bool, err error) {
 	switch {
 	case err != nil:
 		return false, err
+	case s.table.sw.forwarder.view.Load().paths.isAdjacent(s.remote):
+		return false, errIdle
 	case l.localKernel.Load() && l.remoteKernel.Load():
 		return false, errKernelRelay // which is faster than any path in user space
-	case s.renew.Load() || s.table.cfg.Encrypted() != l.encrypted:
+	case s.renew.Load() || s.table.cfg.Encrypted() != l.encrypted || l.failedLink && !s.hasFailedLink():
 		return false, errReplaced
 	}
 	direct := established && l.link.Status().Remote.IsValid()

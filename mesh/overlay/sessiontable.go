@@ -171,7 +171,7 @@ func (s *session) touch() {
 // before: they are being rerouted after a failure, and the handshake may be stuck in the peer's connection.
 func (s *session) startHolding() {
 	t := s.table
-	if b := t.sw.forwarder.links.Get(s.remote); !t.cfg.Encrypted() || !t.cfg.Responsive(s.remote) || b != nil && b.hasWorked() {
+	if !t.cfg.Encrypted() || !t.cfg.Responsive(s.remote) || s.hasFailedLink() {
 		return
 	}
 	s.mu.Lock()
@@ -181,7 +181,13 @@ func (s *session) startHolding() {
 	}
 }
 
-func (b *Bundle) hasWorked() bool {
+// hasFailedLink reports whether the peer is a neighbour whose link has worked before. That link keeps
+// probing for a direct path. The session leaves the search to it, and so respects its hold-down.
+func (s *session) hasFailedLink() bool {
+	b := s.table.sw.forwarder.links.Get(s.remote)
+	if b == nil {
+		return false
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.established
@@ -297,8 +303,12 @@ func (s *session) connect() (*sessionLink, error) {
 		return s.handshake(t.ctx, conn, false)
 	default:
 	}
-	if !t.cfg.AllowDirect && !t.cfg.Encrypted() {
+	switch {
+	case t.cfg.Encrypted():
+	case !t.cfg.AllowDirect:
 		return nil, errNothingToGain
+	case s.hasFailedLink():
+		return nil, errFailedLink
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, handshakeTimeout)
 	defer cancel()
@@ -334,7 +344,10 @@ func (s *session) status(paths *selector) SessionStatus {
 	if l := s.link.Load(); l != nil {
 		st.Link = l.link.Status()
 		st.Reason, st.EndToEnd = st.Link.Reason, st.Link.Encrypted && s.carrier.Load() != nil
-	} else if err := *s.problem.Load(); errors.Is(err, errors.ErrUnsupported) || err == errHandshakePending {
+		if l.failedLink {
+			st.Reason = errFailedLink.Error()
+		}
+	} else if err := *s.problem.Load(); errors.Is(err, errors.ErrUnsupported) || err == errHandshakePending || err == errFailedLink {
 		st.Reason = err.Error()
 	} else {
 		st.Reason = fmt.Sprintf("no session: %v", err)
