@@ -24,6 +24,7 @@
 //
 // A TAP device can have several queues, each read by its own goroutine; see [TAPConfig]. The kernel
 // assigns each flow to one queue, so frames within a flow stay in order.
+// Batches of frames are written with io_uring where the kernel allows it, and one by one otherwise.
 //
 // # Requirements
 //

@@ -17,6 +17,8 @@ const (
 	tunPath   = "/dev/net/tun"
 	maxQueues = 16
 
+	batchedWrites = "batched writes" // key in Status.Offloads
+
 	// Offloads that the port handles.
 	offloadTCP = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6 | unix.TUN_F_TSO_ECN
 	offloadUDP = unix.TUN_F_USO4 | unix.TUN_F_USO6
@@ -38,6 +40,7 @@ type tapQueue struct {
 	file   *os.File
 	raw    syscall.RawConn
 	direct tapFrameReader
+	ring   ring
 }
 
 // OpenTAP creates a TAP device, sets its MTU and brings it up. The error wraps [os.ErrNotExist] if
@@ -47,6 +50,12 @@ func OpenTAP(c TAPConfig) (*TAP, error) {
 	t.name = c.Name
 	if err := t.open(c); err != nil {
 		return nil, fmt.Errorf("port: TAP device %s: %w", c.Name, err)
+	}
+	t.offloads[batchedWrites] = inUse
+	for _, q := range t.queues {
+		if err := q.ring.open(); err != nil {
+			t.offloads[batchedWrites] = "not in use: " + err.Error()
+		}
 	}
 	t.reader.init(&t.counters)
 	t.writers.New = func() any { return newTAPWriter() }
@@ -167,6 +176,9 @@ func setUp(inet *os.File, c TAPConfig) error {
 // Close implements [overlay.Port].
 func (t *TAP) Close() error {
 	err := t.device.Close()
+	for _, q := range t.queues {
+		q.ring.close()
+	}
 	for _, q := range t.queues[1:] {
 		if cerr := q.file.Close(); !errors.Is(cerr, os.ErrClosed) {
 			err = errors.Join(err, cerr)
@@ -179,6 +191,9 @@ func (t *TAP) Close() error {
 func (t *TAP) Status() Status {
 	st := t.counters.status()
 	st.Offloads = maps.Clone(t.offloads)
+	if st.Offloads[batchedWrites] == inUse && !t.queues[0].ring.usable.Load() {
+		st.Offloads[batchedWrites] = "not in use: io_uring cannot write to this device"
+	}
 	if t.cut.Load() {
 		st.Offloads["writing"] = "the kernel refuses some kinds of GSO frames"
 	}
@@ -245,7 +260,7 @@ func (t *TAP) writeWith(w *tapWriter, frames []overlay.Frame) error {
 		for n < len(frames) && (len(t.queues) == 1 || t.queueOf(&frames[n]) == queue) {
 			n++
 		}
-		err := w.write(t.queues[queue].raw, frames[:n])
+		err := w.write(t.queues[queue], frames[:n])
 		t.counters.refused.Add(w.refused)
 		if w.cut.used {
 			t.cut.Store(true)

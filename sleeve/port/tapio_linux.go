@@ -88,12 +88,13 @@ func (r *tapFrameReader) take(f *overlay.Frame, n int) {
 	r.n++
 }
 
-// tapWriter writes frames one by one, each behind a virtio network header.
+// tapWriter writes frames, each behind a virtio network header.
 type tapWriter struct {
 	header  [vnetLen]byte
 	iovecs  [2]unix.Iovec
 	own     []overlay.Frame // memory for tapPort.Write
 	frames  []overlay.Frame
+	ring    *ring
 	cut     segmentWriter
 	refused uint64
 	err     error
@@ -108,15 +109,22 @@ func newTAPWriter() *tapWriter {
 	return w
 }
 
-func (w *tapWriter) write(raw syscall.RawConn, frames []overlay.Frame) error {
-	w.frames, w.refused, w.err = frames, 0, nil
-	err := raw.Control(w.put)
+func (w *tapWriter) write(q *tapQueue, frames []overlay.Frame) error {
+	w.frames, w.ring, w.refused, w.err = frames, &q.ring, 0, nil
+	err := q.raw.Control(w.put)
 	w.frames, w.iovecs[1].Base = nil, nil
 	return errors.Join(err, w.err)
 }
 
 func (w *tapWriter) writeAll(fd uintptr) {
+	var written uint64
 	for i := range w.frames {
+		if i%ringEntries == 0 {
+			written = w.ring.write(fd, w.frames[i:min(i+ringEntries, len(w.frames))])
+		}
+		if written&(1<<(i%ringEntries)) != 0 {
+			continue
+		}
 		f := &w.frames[i]
 		if putVnet(&w.header, f) != nil {
 			w.refused++
