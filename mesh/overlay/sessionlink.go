@@ -130,7 +130,7 @@ func (l *sessionLink) report(e Event) {
 	l.session.signal()
 }
 
-// serve runs the link, and returns why it has ended.
+// serve runs the link until it fails or is no longer needed, and returns the cause.
 func (l *sessionLink) serve() (err error) {
 	s, t := l.session, l.session.table
 	s.link.Store(l)
@@ -221,7 +221,7 @@ func (l *sessionLink) retire(cause error) {
 	}
 	s.carrier.Store(nil)
 	t.sw.forwarder.setDirect(s.remote, nil)
-	s.previous.Store(l)
+	t.retired.Update(func(links map[peer.Name]*sessionLink) { links[s.remote] = l })
 	s.link.Store(nil)
 	l.stream.Close()
 	t.running.Go(func() {
@@ -229,7 +229,11 @@ func (l *sessionLink) retire(cause error) {
 		case <-time.After(linger):
 		case <-t.ctx.Done():
 		}
-		s.previous.CompareAndSwap(l, nil)
+		t.retired.Update(func(links map[peer.Name]*sessionLink) {
+			if links[s.remote] == l {
+				delete(links, s.remote)
+			}
+		})
 		l.close()
 	})
 }

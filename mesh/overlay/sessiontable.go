@@ -33,6 +33,8 @@ var errHandshakePending = errors.New("the session handshake is in progress")
 // sessionTable holds the sessions of a switch. It is safe for concurrent use.
 type sessionTable struct {
 	cowmap.Map[peer.Name, *session]
+	// retired holds the previous link of each session for a moment, for the frames that are in flight.
+	retired cowmap.Map[peer.Name, *sessionLink]
 
 	sw       *Switch
 	cfg      SessionConfig
@@ -54,10 +56,8 @@ type session struct {
 	renew   atomic.Bool            // the key has to be replaced
 	holding atomic.Bool            // frames wait for the link; changed with mu held
 	carrier atomic.Pointer[member] // carries the frames; nil if they are forwarded hop by hop
-	problem atomic.Pointer[error]  // why there is no link
-
-	// The previous link stays open for a moment, for the frames that are still in flight.
-	link, previous atomic.Pointer[sessionLink]
+	problem atomic.Pointer[error]  // why the last link or handshake ended
+	link    atomic.Pointer[sessionLink]
 
 	mu        sync.Mutex
 	held      []Frame
@@ -131,18 +131,20 @@ func (s *Switch) renewSessions() {
 	}
 }
 
-// unwrap passes envelopes from one peer to its session. It returns false if there is none.
+// unwrap passes envelopes from one peer to its session. It returns false if no link receives them.
 func (t *sessionTable) unwrap(envelopes []Frame) bool {
-	s := t.Get(envelopes[0].Src)
-	if s == nil {
-		return false
+	var current *sessionLink
+	if s := t.Get(envelopes[0].Src); s != nil {
+		current = s.link.Load()
 	}
-	for _, l := range [...]*sessionLink{s.previous.Load(), s.link.Load()} {
-		if l != nil {
-			l.link.Unwrap(envelopes)
-		}
+	retired := t.retired.Get(envelopes[0].Src)
+	if retired != nil && retired != current {
+		retired.link.Unwrap(envelopes)
 	}
-	return true
+	if current != nil {
+		current.link.Unwrap(envelopes)
+	}
+	return current != nil || retired != nil
 }
 
 func (s *session) dropIncoming() {

@@ -79,7 +79,7 @@ func (w *wrapper) WriteBatch(msgs []udp.Message) (int, error) {
 }
 
 // A joiner reassembles datagrams from pieces, which may arrive in any order. An incomplete datagram is
-// overwritten by a later one. It is safe for concurrent use.
+// overwritten by a later datagram. It is safe for concurrent use.
 type joiner struct {
 	mu    sync.Mutex
 	slots [joinSlots]struct {

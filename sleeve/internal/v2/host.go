@@ -22,7 +22,7 @@ const (
 	maxMapped       = 2
 )
 
-// host holds what all sessions of an overlay share. It is safe for concurrent use.
+// host holds the state that all sessions of an overlay share. It is safe for concurrent use.
 type host struct {
 	spareSockets atomic.Int32
 
@@ -50,7 +50,7 @@ func (o *Overlay) SetMapped(addrs []netip.AddrPort) {
 	o.host.mapped = slices.Clone(addrs[:min(len(addrs), maxMapped)])
 }
 
-// An observation is what a neighbour has reported about this host.
+// An observation is a neighbour's report of this host's address.
 type observation struct {
 	by    netip.Addr     // the neighbour
 	local netip.AddrPort // the address of the socket on the way to it

@@ -47,7 +47,7 @@ func (o *Overlay) PrepareSession(p overlay.SessionParams) (overlay.SessionLink, 
 	var seed [32]byte
 	_, _ = cryptorand.Read(seed[:]) // never fails
 	l.machine.becomeSession(p, rand.New(rand.NewChaCha8(seed)))
-	l.session.wrapper.number.Store(randomID()) // keeps its pieces apart from those of the previous session
+	l.session.wrapper.number.Store(randomID()) // avoids the numbers of the previous session's datagrams
 	l.register()
 	return l, nil
 }
