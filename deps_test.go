@@ -31,6 +31,7 @@ const policy = `
 
 mesh/peer                | -                                              | -                                   | everyone names peers, so this is the ground floor
 crypto                   | -                                              | golang.org/x/crypto                 | of use in any network project, without the rest
+crypto/pake              | crypto                                         | github.com/gtank/ristretto255       | apart from crypto, which does not need that module
 odp                      | odp/internal/...                               | github.com/mdlayher/genetlink github.com/mdlayher/netlink golang.org/x/sys | of use in any network project, without the rest
 odp/...                  | odp odp/...                                    | github.com/mdlayher/genetlink github.com/mdlayher/netlink golang.org/x/sys | parts and fakes of odp
 
@@ -47,9 +48,10 @@ mesh/internal/reason     | -                                              | -   
 mesh/internal/loop       | -                                              | -                                   | an event loop that knows nothing of peers
 mesh/internal/testvec    | -                                              | -                                   | recorded test vectors
 mesh/internal/topology   | mesh/overlay mesh/peer mesh/internal/reason    | -                                   | pure: no I/O and no clock
-mesh/internal/wire       | crypto mesh/overlay mesh/peer internal/gobwire mesh/internal/reason mesh/internal/topology | -                                   | formats and the handshake
+mesh/internal/auth       | crypto crypto/pake mesh/peer internal/ratelimit mesh/internal/reason | -             | passwords and rekeying, without sockets or clock
+mesh/internal/wire       | crypto crypto/pake mesh/internal/auth mesh/overlay mesh/peer internal/gobwire mesh/internal/reason mesh/internal/topology | -                                   | formats and the handshake
 mesh/internal/sendq      | mesh/gossip mesh/peer mesh/internal/reason mesh/internal/topology mesh/internal/wire | -                                   | bounded queues without sockets
-mesh/internal/transport  | mesh/internal/loop mesh/internal/reason mesh/internal/sendq mesh/internal/wire | -                                   | one connection, whatever it carries
+mesh/internal/transport  | crypto mesh/internal/loop mesh/internal/reason mesh/internal/sendq mesh/internal/wire | -                                   | one connection, whatever it carries
 mesh/internal/identity   | mesh/peer mesh/internal/reason                 | -                                   | pure: which of two peers with one name stays
 mesh/internal/admit      | mesh/internal/loop mesh/internal/transport     | mesh/internal/loop -                                   | limits on inbound connections
 mesh/internal/dial       | mesh/peer mesh/internal/loop mesh/internal/reason mesh/internal/topology | -                                   | what to dial and when
@@ -57,6 +59,7 @@ mesh/internal/detector   | mesh/peer mesh/internal/loop mesh/internal/topology |
 mesh/internal/stream     | mesh/gossip mesh/peer                          | -                                   | reliable streams over any lossy carrier
 mesh/internal/unicast    | mesh/gossip mesh/peer mesh/internal/reason mesh/internal/stream | -                                   | flow control for unicasts, without the router
 mesh/rpc                 | mesh/gossip mesh/peer internal/lifecycle       | -                                   | calls over any bus
+mesh/keyring             | crypto/pake mesh/gossip mesh/peer mesh/rpc internal/ratelimit | filippo.io/edwards25519 golang.org/x/sync | signed orders over any bus
 mesh/internal/plumtree   | mesh/peer internal/ratelimit mesh/internal/loop mesh/internal/sendq mesh/internal/topology mesh/internal/wire | -                                   | spreads topology through send queues, without sockets
 mesh/metrics             | -                                              | -                                   | reads any status by reflection, so it depends on no engine and no client library
 mesh/meshtest            | mesh                                           | -                                   | a network in memory for the engine
@@ -134,7 +137,7 @@ examples/...             | all                                            | all 
 `
 
 // programs may import mesh, and so may station, which composes one. No other library may, since components meet it at the contracts.
-var programs = []string{"mesh", "mesh/meshtest", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/nattest", "internal/bench", "examples/..."}
+var programs = []string{"mesh", "mesh/keyring", "mesh/meshtest", "sleeve/station", "sleeve/station/...", "internal/apitest", "internal/failovertest", "internal/nattest", "internal/bench", "examples/..."}
 
 // features are the optional parts of the daemon. Only the packages in assemblers may import them, so that the daemon's core and its parts
 // do not depend on a feature, and no feature depends on another.

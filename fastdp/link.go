@@ -169,6 +169,16 @@ func (l *vxlanLink) Control(tag byte, payload []byte) {
 	l.wake()
 }
 
+// Rekey implements [overlay.RekeyedLink].
+func (l *vxlanLink) Rekey() {
+	l.mu.Lock()
+	protection := l.protection
+	l.mu.Unlock()
+	if p, ok := protection.(interface{ Rekey() }); ok {
+		p.Rekey()
+	}
+}
+
 // Status implements [overlay.Link].
 func (l *vxlanLink) Status() overlay.LinkStatus {
 	l.mu.Lock()

@@ -62,6 +62,8 @@ type Protector interface {
 }
 
 // Protection is the protection of one tunnel. It is safe for concurrent use.
+//
+// If a Protection also has a method Rekey(), it is called as described for overlay.RekeyedLink.
 type Protection interface {
 	// Control handles a payload from the other end. The payload is untrusted, and must not be
 	// retained.

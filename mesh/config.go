@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -62,9 +63,18 @@ type Config struct {
 	// the router may be unable to limit the segment size, and connections from older versions can stall
 	// on paths that drop large packets silently.
 	Listener net.Listener
-	// Password is the shared secret of the mesh. If it is empty, connections are neither encrypted nor
-	// authenticated.
+	// Password is the shared secret of the mesh. Without any password, connections are neither
+	// encrypted nor authenticated.
 	Password []byte
+	// Passwords follow Password in the keyring, which holds up to 8 passwords. All are accepted. The
+	// router dials with the first, and tries the others if that is refused. See [Router.SetPasswords].
+	Passwords [][]byte
+	// MinSecurity is the weakest handshake to accept if there is a password. Empty means
+	// [SecurityLegacy], which admits older peers. Use [SecurityPAKE] once there are none.
+	MinSecurity Security
+	// IdentityKey is the key that this peer proves in the handshake, and by which it can be revoked. If
+	// it is nil, the router generates a key that lasts until it stops.
+	IdentityKey ed25519.PrivateKey
 	// Targets lists the peers to dial, each as "host" or "host:port". See also [Router.Connect] and
 	// [CheckTarget].
 	Targets []string
@@ -108,7 +118,9 @@ type Config struct {
 // withDefaults returns a copy with defaults in place of zero values.
 func (c Config) withDefaults() Config {
 	c.Targets, c.TrustedSubnets = slices.Clone(c.Targets), slices.Clone(c.TrustedSubnets)
-	c.Password = slices.Clone(c.Password)
+	if c.IdentityKey = slices.Clone(c.IdentityKey); c.IdentityKey == nil {
+		_, c.IdentityKey, _ = ed25519.GenerateKey(nil) // never fails
+	}
 	if c.UID == 0 {
 		c.UID = peer.NewUID()
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/admit"
+	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/reason"
@@ -36,7 +37,7 @@ type connector struct {
 // accept runs an inbound connection, and calls handshakeDone as soon as it has been added or refused.
 func (c *connector) accept(ctx context.Context, nc net.Conn, handshakeDone func()) {
 	n := &neighbour{Conn: c.transport.Open(ctx, nc, false)}
-	err := c.setUp(n)
+	err := c.setUp(n, 0)
 	handshakeDone()
 	err = c.serve(n, err)
 	<-c.loop.Do(func() {
@@ -54,10 +55,16 @@ func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint6
 		return addrs
 	}
 	var n *neighbour
-	nc, err := dialer.Dial(ctx, target)
-	if err == nil {
+	var err error
+	for attempt := 0; ; attempt++ {
+		var nc net.Conn
+		if nc, err = dialer.Dial(ctx, target); err != nil {
+			break
+		}
 		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target, replaces: replaces}
-		err = c.serve(n, c.setUp(n))
+		if err = c.serve(n, c.setUp(n, attempt)); n.Session != nil || !c.keys.mayRetry(attempt, err) {
+			break
+		}
 	}
 	<-c.loop.Do(func() {
 		if n == nil {
@@ -78,11 +85,19 @@ func (c *connector) replace(ctx context.Context, n *neighbour) {
 	}
 }
 
-// setUp performs steps 1 to 10 in section 2.1 of docs/protocol/weavenet-mesh.md.
-func (c *connector) setUp(n *neighbour) error {
+// setUp performs steps 1 to 10 in section 2.1 of docs/protocol/weavenet-mesh.md. attempt is the
+// number of passwords that the remote end has refused.
+func (c *connector) setUp(n *neighbour, attempt int) error {
 	n.trusted = c.cfg.trusts(n.Remote.Addr())
-	err := n.Handshake(wire.Handshake{Self: c.features(n), MinVersion: c.cfg.MinProtocol, Password: c.cfg.Password})
+	policy := c.keys.policy.Load()
+	err := n.Handshake(c.keys.handshake(policy, attempt, c.features(n)))
 	if err != nil {
+		return err
+	}
+	if s := n.Session; s.Proof != nil {
+		n.auth, s.Proof = auth.NewSession(n.Conn, n.Outbound, *s.Proof, *s.Key), nil
+	}
+	if err := c.keys.admit(n); err != nil {
 		return err
 	}
 	if err := c.names.check(n); err != nil {
@@ -93,7 +108,11 @@ func (c *connector) setUp(n *neighbour) error {
 	}
 	<-c.loop.Do(func() {
 		now := time.Now()
+		if err = c.keys.admit(n); err != nil { // the policy may have changed again
+			return
+		}
 		if err = c.table.add(n, now); err == nil {
+			c.keys.follow(n, policy)
 			c.names.joined.CompareAndSwap(0, now.UnixNano())
 			c.gate.Remember(n.Remote.Addr())
 			c.shedder.check(now)
@@ -131,12 +150,12 @@ func (c *connector) features(n *neighbour) wire.Features {
 		ShortID: own.ShortID, HasShortID: true, Port: own.Port, Trusted: n.trusted, Delta: !c.cfg.NoDeltas,
 	}
 	if f.Delta {
-		f.Streams = true
+		f.Streams, f.Replaces = true, n.replaces
 		f.Started, f.Joined = c.names.started, c.names.joined.Load()
 		f.Details = c.introduction(own, n)
 	}
 	if c.cfg.Switch != nil {
-		f.Overlays, f.Failover, f.Replaces = c.cfg.Switch.Offer(), !c.cfg.NoDeltas, n.replaces
+		f.Overlays, f.Failover = c.cfg.Switch.Offer(), !c.cfg.NoDeltas
 		f.BPDUs = true
 	}
 	return f

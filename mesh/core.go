@@ -19,6 +19,7 @@ import (
 //
 //	connector, dispatcher   run on the goroutines of connections
 //	connTable, shedder      decide which connections exist
+//	keyGuard                applies passwords and revocations
 //	health                  routes around dead hosts
 //	routing                 publishes routes and the local entry
 //	membership              detects failed peers and reports events
@@ -31,6 +32,7 @@ type core struct {
 	workers loop.Group    // connections and their helper goroutines
 	stopped chan struct{} // closed when the loop has ended
 	streams *stream.Mux
+	keys    *keyGuard
 
 	addr    atomic.Pointer[netip.AddrPort] // nil until the router listens
 	view    atomic.Pointer[view]

@@ -43,6 +43,10 @@ func (d *dispatcher) dispatch(n *neighbour, tag byte, body []byte) error {
 			return err
 		}
 		return d.dispatchGossip(n, m)
+	case wire.TagOffered:
+		if n.Session.Version == 1 && n.auth != nil && !d.cfg.NoDeltas {
+			return wire.ErrDowngrade
+		}
 	case wire.TagDelta:
 		if n.Delta {
 			return d.dispatchDelta(n, body)
@@ -59,6 +63,8 @@ func (d *dispatcher) dispatchDelta(n *neighbour, body []byte) error {
 	case body[0] == wire.DeltaAlive:
 		d.members.onAlive(n, len(body) == 1)
 		return nil
+	case body[0] == wire.DeltaRekey:
+		return d.keys.receive(n, body[1:])
 	case body[0] == wire.DeltaGoodbye:
 		return fmt.Errorf("%w of the other end", ErrLimit)
 	}

@@ -244,6 +244,7 @@ func TestVersion1(t *testing.T) {
 				require.ErrorIs(t, r.Status().Ended[0].Err, ErrPassword)
 			} else {
 				require.NoError(t, err)
+				synctest.Wait()
 				require.Equal(t, 1, r.Status().Connections[0].Protocol)
 			}
 			_ = conn.Close()

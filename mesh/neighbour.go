@@ -3,8 +3,10 @@ package mesh
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/reason"
@@ -23,6 +25,7 @@ type neighbour struct {
 
 	// These fields are set after the handshake and never change.
 	predecessor  peer.UID        // an earlier instance of the peer that is gone, or has to go
+	auth         *auth.Session   // nil if the connection is unencrypted
 	trusted      bool            // the remote address is in a trusted subnet
 	membership   bool            // both ends support it
 	fastFailover bool            // both data planes support it
@@ -30,7 +33,8 @@ type neighbour struct {
 	lanes        []*sendq.Lane   // carry channel data; indexed by channel.index
 	bundle       *overlay.Bundle // carries frames; nil if either end has no data plane
 
-	watched bool // the neighbour sends us heartbeats; belongs to the reader
+	watched    bool        // the neighbour sends us heartbeats; belongs to the reader
+	encrypting atomic.Bool // an encrypted connection is being dialled to replace this one
 
 	// These fields belong to the loop.
 	established bool               // the data plane has had a working link

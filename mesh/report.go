@@ -18,11 +18,14 @@ func (r *Router) Status() Status {
 	cfg, d, v := &r.cfg, r.connector.dispatcher, r.view.Load()
 	st := Status{
 		Name: cfg.Name, Nickname: cfg.Nickname, UID: cfg.UID, ShortID: v.graph.Own().ShortID, Listen: r.Addr(),
-		MinProtocol: cfg.MinProtocol, MaxProtocol: wire.MaxVersion, Encryption: len(cfg.Password) > 0,
+		MinProtocol: cfg.MinProtocol, MaxProtocol: wire.MaxVersion,
 		Discovery: !cfg.NoDiscovery, ConnLimit: cfg.ConnLimit, TrustedSubnets: slices.Clone(cfg.TrustedSubnets),
 		Problems: r.problems(), Conflicts: r.names.status(),
 		Peers: peerStatuses(v.graph), Refused: r.gate.Refused(),
 		UnknownTags: d.unknownTags.Load(), Unrouted: d.unrouted.Load(), Unrelayed: d.surrogates.dropped.Load(),
+	}
+	if p := r.keys.policy.Load(); len(p.Passwords) > 0 {
+		st.Encryption, st.MinSecurity = true, securityOf(p.Min)
 	}
 	st.UnicastRoutes, st.BroadcastRoutes = r.routeTables(v.graph)
 	r.mu.Lock()
@@ -122,6 +125,8 @@ func connStatus(n *neighbour, path pathStatus) ConnStatus {
 		Protocol: n.Session.Version, Sealed: n.Session.Key != nil, Encrypted: n.encryptsFrames(), Deltas: n.Delta,
 		Since: n.Started, Dropped: queue.Dropped, Queue: queue.Messages + queue.Entries,
 	}
+	proof, rekeys := n.auth.Proof()
+	st.Security, st.Identity, st.Rekeys = securityOf(proof.Level), proof.Identity, rekeys
 	st.Sent, st.Received, st.RTT = n.Stats()
 	if path.via != nil {
 		st.Via, st.ViaNickname = path.via.name(), path.via.Session.Remote.Nickname

@@ -39,7 +39,13 @@ func New(c Config) (*Router, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
 	}
+	policy, err := c.policy()
+	if err != nil {
+		return nil, fmt.Errorf("mesh: %w", err)
+	}
+	c.Password, c.Passwords = nil, nil // the policy has the current passwords
 	co, channels := newCore(c), &channelSet{}
+	co.keys = newKeyGuard(co, policy)
 	routing := newRouting(co, channels)
 	table := &connTable{core: co, routing: routing}
 	names := newNameGuard(co)

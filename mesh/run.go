@@ -101,6 +101,7 @@ func (r *Router) serve(ctx context.Context, listener net.Listener) {
 		r.routing.refresh()
 		r.stop = stop
 		r.planner.Start(connCtx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(connCtx, t, 0) }) })
+		r.keys.encrypt = func(n *neighbour) { r.connector.dial(connCtx, dial.Replacement(n.Remote), n.Session.ConnUID) }
 		r.connector.health.replace = func(n *neighbour) { r.connector.replace(connCtx, n) }
 	})
 	for _, c := range r.channels.list {
@@ -139,7 +140,7 @@ func (r *Router) tasks() []*loop.Task {
 	return slices.Concat(
 		[]*loop.Task{r.routing.members.task(), &r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, antiEntropy},
 		r.tree.Tasks(),
-		[]*loop.Task{&r.connector.shedder.task, &r.planner.Task},
+		[]*loop.Task{&r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
 	)
 }
 

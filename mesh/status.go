@@ -18,7 +18,8 @@ type Status struct {
 	Listen         netip.AddrPort `json:"listen,omitzero"`
 	MinProtocol    int            `json:"min_protocol"`
 	MaxProtocol    int            `json:"max_protocol"`
-	Encryption     bool           `json:"encryption"` // a password is set
+	Encryption     bool           `json:"encryption"`             // a password is set
+	MinSecurity    Security       `json:"min_security,omitempty"` // empty if no password is set
 	Discovery      bool           `json:"discovery"`
 	ConnLimit      int            `json:"conn_limit"` // negative if there is no limit
 	TrustedSubnets []netip.Prefix `json:"trusted_subnets"`
@@ -86,6 +87,11 @@ type ConnStatus struct {
 	Encrypted   bool      `json:"encrypted"` // frames are encrypted; see Config.TrustedSubnets
 	Deltas      bool      `json:"deltas"`    // both ends support topology deltas
 	Since       time.Time `json:"since"`
+
+	Security Security `json:"security,omitempty"` // the kind of handshake
+	Identity peer.Key `json:"identity,omitzero"`  // the key that the peer proved; only with SecurityPAKE
+	Rekeys   uint64   `json:"rekeys,omitempty"`   // how often the keys followed a change of passwords
+
 	// RTT is the latest round-trip time, measured about every 30 seconds. It is zero if the other end
 	// runs Weave Net, which does not support the measurement.
 	RTT      time.Duration `json:"rtt_ns"`

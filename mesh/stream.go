@@ -166,7 +166,7 @@ func (c *core) startSessions(ctx context.Context, wg *sync.WaitGroup) {
 	}
 	cfg := overlay.SessionConfig{
 		AllowDirect: !c.cfg.NoDiscovery,
-		Encrypted:   func() bool { return len(c.cfg.Password) > 0 },
+		Encrypted:   func() bool { return len(c.keys.policy.Load().Passwords) > 0 },
 		Responsive:  func(p peer.Name) bool { return c.streamPeer(p).Support == stream.Supported },
 		Accept: func() (net.Conn, peer.Name, error) {
 			conn, err := l.Accept()

@@ -94,3 +94,7 @@ const (
 	reportInterval = 5 * time.Second
 	reportBurst    = 4
 )
+
+// rekeyTimeout is how long a connection may keep a password that has been removed. It leaves time for
+// a slow neighbour to receive the same change, and for the links to change their keys within a minute.
+const rekeyTimeout = 30 * time.Second

@@ -27,8 +27,9 @@
 //     closed tunnel or a previous run is kept for [Config.Hold], or until a new tunnel between the
 //     same addresses replaces it. This also applies to unencrypted tunnels, which stay open for
 //     that time after a restart.
-//   - Keys are rotated without packet loss after [Config.RekeyAfter] or [Config.RekeyPackets]. The
-//     key for packets sent to Weave Net 2.8 changes only when the connection does.
+//   - Keys are rotated without packet loss after [Config.RekeyAfter] or [Config.RekeyPackets], and
+//     when the passwords of the mesh change. The key for packets sent to Weave Net 2.8 changes only
+//     when the connection does.
 //   - No key is installed twice, because that would reuse AES-GCM nonces. If another program
 //     deletes an outbound association, the Protector asks the remote peer for a new key. Weave Net
 //     2.8 cannot supply a new key, so its tunnel fails with [ErrLost] until the next connection.

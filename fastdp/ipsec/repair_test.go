@@ -192,6 +192,26 @@ func TestRekey(t *testing.T) {
 	})
 }
 
+// A request during a replacement is not lost, and both have taken effect within a minute.
+func TestRekeyOnRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := twoHosts(t, ipsec.Config{})
+		c := connect(t, a, b, link{key: 1, rekeys: true})
+		c.requireReady()
+		seen := map[uint32]bool{}
+		for second := range 60 {
+			p := packet(a, b)
+			require.Equal(t, ipsectest.Encrypted, p.Outcome)
+			if seen[p.SPI] = true; second < 2 {
+				c.ends[1].(*ipsec.Protection).Rekey()
+			}
+			after(time.Second)
+		}
+		require.Len(t, seen, 3)
+		require.Equal(t, 3, c.announcements(1))
+	})
+}
+
 func TestRekeyByVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := twoHosts(t, ipsec.Config{RekeyPackets: 100})

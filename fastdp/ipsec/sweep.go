@@ -172,7 +172,7 @@ func (p *Protection) rekey(now time.Time) (next time.Time) {
 	}
 	due := p.made.Add(after)
 	full := p.in.Packets >= p.g.cfg.RekeyPackets && (p.t.Rekeys || now.Sub(p.made) >= minRekeyV1)
-	if now.Before(due) && !full {
+	if now.Before(due) && !full && !p.stale {
 		return due
 	}
 	if err := p.renew(0, now); err != nil {

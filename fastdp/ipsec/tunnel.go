@@ -43,6 +43,7 @@ type Protection struct {
 	made   time.Time    // when in was announced
 	asked  time.Time    // when the remote was last asked for a new key
 	rekeys uint64
+	stale  bool                     // Rekey was called after in was announced
 	nonces map[[nonceSize]byte]bool // of the remote: a repeated nonce would repeat a key
 	heard  bool                     // the remote has announced a key
 	ready  bool                     // the link was told that the tunnel is protected
@@ -143,7 +144,7 @@ func (p *Protection) announce(flags byte, now time.Time) error {
 		return err
 	}
 	a.spi = in.SPI
-	p.in, p.made = in, now
+	p.in, p.made, p.stale = in, now, false
 	payload := a.append(nil)
 	p.later(func() error { return p.send(payload) })
 	return nil
@@ -221,6 +222,16 @@ func (p *Protection) control(payload []byte, now time.Time) error {
 		return p.renew(0, now)
 	}
 	return nil
+}
+
+// Rekey replaces the key of inbound packets, as soon as any earlier replacement has finished. The new
+// key depends on a random nonce, which only those can read who have the current key of the mesh
+// connection.
+func (p *Protection) Rekey() {
+	p.g.mu.Lock()
+	defer p.g.mu.Unlock()
+	p.stale = true
+	p.g.kick()
 }
 
 // renew changes the key of inbound packets. The old one stays valid until the remote uses the new one.

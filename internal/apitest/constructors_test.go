@@ -27,6 +27,7 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/rpc"
@@ -59,6 +60,7 @@ var refused = map[string]struct {
 	"ipam.New":              {func() error { return failure(ipam.New(ipam.Config{})) }, "ipam: Config.Bus is required"},
 	"ipam.OpenStore":        {func() error { return failure(ipam.OpenStore("")) }, "ipam: open store"},
 	"ipsec.New":             {func() error { return failure(ipsec.New(ipsec.Config{})) }, "ipsec: Config.Kernel is required"},
+	"keyring.New":           {func() error { return failure(keyring.New(keyring.Config{})) }, "keyring: Config.Bus and Config.Router are required"},
 	"mesh.New":              {func() error { return failure(mesh.New(mesh.Config{})) }, "mesh: Config.Name is required"},
 	"overlay.NewSwitch":     {func() error { return failure(overlay.NewSwitch(overlay.SwitchConfig{})) }, "overlay: switch: SwitchConfig.Self is required"},
 	"overlay.NewSegmenter":  {func() error { return failure(overlay.NewSegmenter(nil, overlay.Segments{Protocol: overlay.TCP4})) }, overlay.ErrSegments.Error()},

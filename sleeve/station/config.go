@@ -27,6 +27,11 @@ type Config struct {
 	Peers []string
 	// Password is the network's shared secret. If empty, traffic is unencrypted.
 	Password string
+	// MorePasswords are accepted in addition to Password, which is useful during a rotation. See
+	// [Node.SetPasswords].
+	MorePasswords []string
+	// MinSecurity is the weakest handshake to accept; see mesh.Config.
+	MinSecurity mesh.Security
 	// Hostname is the station's DNS name, with or without the domain. It must be unique in the
 	// network. The default is the machine's host name, with a suffix if that name is taken.
 	Hostname string

@@ -166,8 +166,8 @@ func (n *Node) compose(s *sockets, found bool) (err error) {
 		network = c.host.TCP
 	}
 	n.router, err = mesh.New(mesh.Config{
-		Network: network,
-		Name:    n.peer, Nickname: n.nickname(), Listener: s.tcp, Password: []byte(c.Password), Targets: c.Peers, Switch: n.sw, Log: c.Log,
+		Network: network, Passwords: keyring(c.MorePasswords), MinSecurity: c.MinSecurity,
+		Name: n.peer, Nickname: n.nickname(), Listener: s.tcp, Password: []byte(c.Password), Targets: c.Peers, Switch: n.sw, Log: c.Log,
 	})
 	if err != nil {
 		return err

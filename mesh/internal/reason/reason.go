@@ -16,10 +16,14 @@ var (
 	ErrNameTaken    = errors.New("peer name is taken")
 	ErrIncompatible = errors.New("not a compatible peer")
 	ErrLimit        = errors.New("connection limit")
+	ErrRevoked      = errors.New("peer is revoked")
 )
 
 // ErrOurName is ErrNameTaken for the case that the name is the local peer's, where retrying is useless.
 var ErrOurName = fmt.Errorf("our %w", ErrNameTaken)
+
+// ErrNoPAKE is ErrIncompatible for a peer that does not meet the minimum security.
+var ErrNoPAKE = fmt.Errorf("%w: the minimum security is pake, and the other end runs an older version or has no password", ErrIncompatible)
 
 // Reasons that programs see only as text.
 var (
@@ -72,7 +76,9 @@ func Misconfigured(err error) bool {
 }
 
 // Refused reports whether the two ends reached each other but cannot work together.
-func Refused(err error) bool { return Misconfigured(err) || errors.Is(err, ErrIncompatible) }
+func Refused(err error) bool {
+	return Misconfigured(err) || errors.Is(err, ErrIncompatible) || errors.Is(err, ErrRevoked)
+}
 
 // ClosedByRemote reports whether err means that the other end closed the connection.
 func ClosedByRemote(err error) bool {

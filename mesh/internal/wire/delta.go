@@ -29,6 +29,7 @@ const (
 	DeltaAlive    = 11 // a heartbeat for a watcher; a body means that no more will follow
 	DeltaDetails  = 12 // like DeltaWant, but only for entries that the receiver has with their details
 	DeltaVerdict  = 16 // first message if both ends sent keySince; empty, or why the receiver is refused
+	DeltaRekey    = 20 // a step of a rekey (1) and its data; see package auth
 )
 
 // MaxPing is the maximum length of a ping that is answered.

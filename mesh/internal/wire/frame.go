@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/crypto"
 	"github.com/overweave/overweave/internal/gobwire"
@@ -174,7 +175,8 @@ func unexpected(err error) error {
 type Writer struct {
 	Version int
 	sealer  *crypto.StreamSealer
-	sealed  []byte // reused
+	next    atomic.Pointer[crypto.StreamSealer] // replaces sealer during a rekey
+	sealed  []byte                              // reused
 }
 
 // Append appends the frame for msg to dst. The error wraps reason.ErrTooLong if msg does not fit.
@@ -191,7 +193,11 @@ func (f *Writer) Append(dst, msg []byte) ([]byte, error) {
 	}
 	dst = binary.BigEndian.AppendUint32(dst, uint32(n))
 	if f.sealer != nil {
-		return f.sealer.Seal(dst, msg), nil
+		dst = f.sealer.Seal(dst, msg)
+		if endsKey(msg) && f.next.Load() != nil {
+			f.sealer = f.next.Swap(nil)
+		}
+		return dst, nil
 	}
 	return append(dst, msg...), nil
 }

@@ -7,13 +7,16 @@ package wire
 
 import (
 	"bytes"
+	"crypto/ed25519"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/crypto"
+	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/reason"
 )
 
@@ -27,6 +30,9 @@ const (
 	HandshakeTimeout = 60 * time.Second
 )
 
+// ErrNoPassword is the case of reason.ErrPassword in which trying another password is useless.
+var ErrNoPassword = fmt.Errorf("%w: the other end has none", reason.ErrPassword)
+
 // A Handshake configures one end of the handshake (section 2). Both ends agree on a version, derive a
 // key if there is a password, and exchange features.
 //
@@ -37,9 +43,15 @@ type Handshake struct {
 	Self       Features
 	MinVersion int // lowest acceptable version
 	MaxVersion int // highest version to offer; 0 means the constant MaxVersion
-	Password   []byte
 	Outbound   bool
-	keys       *crypto.KeyPair // nil: a new pair is generated
+
+	Password         []byte             // empty for an unencrypted connection
+	Accepted         [][]byte           // replaces Password at the acceptor, except in version 1; may be nil
+	Identity         ed25519.PrivateKey // if it is set together with Password, the PAKE is offered
+	RequirePAKE      bool
+	AllowUnencrypted bool // accept a peer without a password despite Password
+
+	keys *crypto.KeyPair // nil: a new pair is generated
 }
 
 // deadlineWriter is the part of a connection that the handshake needs.
@@ -56,6 +68,7 @@ type Session struct {
 	Remote  Features
 	ConnUID uint64
 	Key     *crypto.Key // nil without password
+	Proof   *auth.Proof // nil without password
 	In      *Reader
 	Out     *Writer
 }
@@ -67,21 +80,29 @@ func (h *Handshake) Run(c deadlineWriter, r io.Reader) (*Session, error) {
 	if err := c.SetDeadline(time.Now().Add(HeaderTimeout)); err != nil {
 		return nil, err
 	}
-	if err := h.header(c, s); err != nil {
+	headers, err := h.header(c, s)
+	if err != nil {
 		return nil, err
 	}
 	if err := c.SetDeadline(time.Now().Add(HandshakeTimeout)); err != nil {
 		return nil, err
 	}
-	exchange := h.version2
-	if s.Version == 1 {
-		exchange = h.version1
+	var m map[string]string
+	switch {
+	case headers != nil:
+		m, err = h.version3(c, s, headers)
+	case s.Version == 1:
+		m, err = h.version1(c, s)
+	default:
+		m, err = h.version2(c, s)
 	}
-	m, err := exchange(c, s)
 	if err != nil {
 		return nil, err
 	}
 	if s.Remote, err = parseFeatures(m, s.Version); err != nil {
+		return nil, err
+	}
+	if err := h.verify(s); err != nil {
 		return nil, err
 	}
 	s.ConnUID = h.Self.ConnID ^ s.Remote.ConnID
@@ -90,33 +111,51 @@ func (h *Handshake) Run(c deadlineWriter, r io.Reader) (*Session, error) {
 }
 
 func (h *Handshake) versions() (low, high byte) {
-	if h.MaxVersion == 0 {
+	switch {
+	case h.RequirePAKE:
+		return versionPAKE, versionPAKE
+	case h.offersPAKE():
+		return byte(h.MinVersion), versionPAKE
+	case h.MaxVersion == 0:
 		return byte(h.MinVersion), MaxVersion
 	}
 	return byte(h.MinVersion), byte(h.MaxVersion)
 }
 
-// header exchanges headers, and selects the version.
-func (h *Handshake) header(c deadlineWriter, s *Session) error {
+// header exchanges headers, and selects the version. If it selects the PAKE, it returns the dialler's
+// header followed by the acceptor's header.
+func (h *Handshake) header(c deadlineWriter, s *Session) (headers []byte, err error) {
 	low, high := h.versions()
-	if _, err := c.Write(append([]byte(protocolName), low, high)); err != nil {
-		return err
+	ours := append([]byte(protocolName), low, high)
+	if _, err := c.Write(ours); err != nil {
+		return nil, err
 	}
 	var theirs [len(protocolName) + 2]byte
 	if _, err := io.ReadFull(s.In.r, theirs[:]); err != nil {
-		return fmt.Errorf("no header: %w", unexpected(err)) // the remote may be starting or stopping
+		return nil, fmt.Errorf("no header: %w", unexpected(err)) // the remote may be starting or stopping
 	}
 	if !bytes.HasPrefix(theirs[:], []byte(protocolName)) {
-		return fmt.Errorf("%w: unknown header", reason.ErrIncompatible)
+		return nil, fmt.Errorf("%w: unknown header", reason.ErrIncompatible)
 	}
 	theirLow, theirHigh := theirs[len(theirs)-2], theirs[len(theirs)-1]
 	version := min(high, theirHigh)
-	if version < max(low, theirLow) {
-		return fmt.Errorf("%w: versions %d to %d here, %d to %d at the other end", reason.ErrIncompatible, low, high, theirLow, theirHigh)
+	switch {
+	case version < versionPAKE && h.RequirePAKE:
+		return nil, reason.ErrNoPAKE
+	case theirLow == versionPAKE && len(h.Password) == 0 && h.MaxVersion == 0:
+		return nil, fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
+	case version < max(low, theirLow):
+		return nil, fmt.Errorf("%w: versions %d to %d here, %d to %d at the other end", reason.ErrIncompatible, low, high, theirLow, theirHigh)
 	}
-	s.Version = int(version)
+	s.Version = int(min(version, MaxVersion))
 	s.In.Version, s.Out.Version = s.Version, s.Version
-	return nil
+	switch {
+	case version != versionPAKE || !h.offersPAKE():
+		return nil, nil
+	case h.Outbound:
+		return slices.Concat(ours, theirs[:]), nil
+	}
+	return slices.Concat(theirs[:], ours), nil
 }
 
 func (h *Handshake) keyPair() (crypto.KeyPair, error) {
@@ -130,6 +169,14 @@ func (h *Handshake) keyPair() (crypto.KeyPair, error) {
 func (h *Handshake) version2(c deadlineWriter, s *Session) (map[string]string, error) {
 	if len(h.Password) == 0 {
 		return h.clear2(c, s)
+	}
+	// Two ends that both wait here would have selected the PAKE.
+	if h.AllowUnencrypted && h.offersPAKE() {
+		if flag, err := s.In.r.Peek(1); err != nil {
+			return nil, unexpected(err)
+		} else if flag[0] == 0 {
+			return h.clear2(c, s)
+		}
 	}
 	pair, err := h.keyPair()
 	if err != nil {
@@ -146,20 +193,39 @@ func (h *Handshake) version2(c deadlineWriter, s *Session) (map[string]string, e
 	if _, err := io.ReadFull(s.In.r, remote[:]); err != nil {
 		return nil, unexpected(err)
 	}
-	if err := h.secure(s, pair, remote[:]); err != nil {
-		return nil, err
-	}
 	if !h.Outbound { // wait until the initiator is authenticated
-		m, err := sealedFeatures(s)
+		m, err := h.acceptFeatures(s, pair, remote[:])
 		if err != nil {
-			return nil, err
+			return nil, blamePassword(err)
 		}
 		return m, h.sendFeatures(c, s)
+	}
+	if err := h.secure(s, pair, remote[:], h.Password); err != nil {
+		return nil, err
 	}
 	if err := h.sendFeatures(c, s); err != nil {
 		return nil, err
 	}
-	return sealedFeatures(s)
+	m, err := s.In.Features()
+	return m, blamePassword(err)
+}
+
+// acceptFeatures reads the initiator's features, and keeps the key of the password that decrypts them.
+func (h *Handshake) acceptFeatures(s *Session, pair crypto.KeyPair, remote []byte) (map[string]string, error) {
+	var sealed []byte
+	for i, password := range h.accepted() {
+		err := h.secure(s, pair, remote, password)
+		if err == nil && i == 0 {
+			sealed, err = s.In.frame()
+		}
+		if err != nil {
+			return nil, err
+		}
+		if b, err := s.In.opener.Open(nil, sealed); err == nil {
+			return decodeFeatures(b)
+		}
+	}
+	return nil, crypto.ErrOpen
 }
 
 // clear2 is version2 for an unencrypted connection.
@@ -187,44 +253,47 @@ func readFlag(r io.ByteReader, want byte) error {
 	case got > 1:
 		return fmt.Errorf("%w: encryption flag %d", reason.ErrIncompatible, got)
 	case want == 1:
-		return fmt.Errorf("%w: the other end has none", reason.ErrPassword)
+		return ErrNoPassword
 	default:
 		return fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
 	}
 }
 
 func (h *Handshake) sendFeatures(c deadlineWriter, s *Session) error {
-	frame, err := s.Out.Append(nil, encodeFeatures(h.Self.encode(s.Version)))
-	if err != nil {
-		return err
+	m := h.Self.encode(s.Version)
+	if h.offersPAKE() {
+		m[keyOffered] = "1"
 	}
-	_, err = c.Write(frame)
+	return s.send(c, encodeFeatures(m))
+}
+
+// blamePassword explains an error from reading encrypted features. If decryption fails, or the remote
+// peer hangs up at this point, the passwords differ.
+func blamePassword(err error) error {
+	switch {
+	case errors.Is(err, crypto.ErrOpen):
+		return fmt.Errorf("%w: %w", reason.ErrPassword, err)
+	case reason.ClosedByRemote(err):
+		return fmt.Errorf("%w: the other end closed on seeing ours: %w", reason.ErrPassword, err)
+	}
 	return err
 }
 
-// sealedFeatures reads encrypted features. If decryption fails, or the remote peer hangs up at this
-// point, the passwords differ.
-func sealedFeatures(s *Session) (map[string]string, error) {
-	m, err := s.In.Features()
-	switch {
-	case errors.Is(err, crypto.ErrOpen):
-		return nil, fmt.Errorf("%w: %w", reason.ErrPassword, err)
-	case reason.ClosedByRemote(err):
-		return nil, fmt.Errorf("%w: the other end closed on seeing ours: %w", reason.ErrPassword, err)
-	}
-	return m, err
-}
-
-// secure derives the key, and starts encryption.
-func (h *Handshake) secure(s *Session, pair crypto.KeyPair, remote []byte) error {
-	key, err := pair.Session(remote, h.Password)
+// secure derives the key of the legacy handshake, and starts encryption.
+func (h *Handshake) secure(s *Session, pair crypto.KeyPair, remote, password []byte) error {
+	key, err := pair.Session(remote, password)
 	if err != nil {
 		return err
 	}
-	s.Key = &key
-	s.In.opener = crypto.NewStreamOpener(key, !h.Outbound)
-	s.Out.sealer = crypto.NewStreamSealer(key, h.Outbound)
+	s.Proof = &auth.Proof{Level: auth.Legacy, Password: password}
+	s.encrypt(key, h.Outbound)
 	return nil
+}
+
+func (s *Session) encrypt(key crypto.Key, outbound bool) {
+	s.Key = &key
+	s.In.opener = crypto.NewStreamOpener(key, !outbound)
+	s.Out.sealer = crypto.NewStreamSealer(key, outbound)
 }
 
 // version1 exchanges unencrypted features, which include the public key.
@@ -251,11 +320,13 @@ func (h *Handshake) version1(c deadlineWriter, s *Session) (map[string]string, e
 	case err != nil:
 		return nil, err
 	case remote == nil && len(h.Password) > 0:
-		return nil, fmt.Errorf("%w: the other end has none", reason.ErrPassword)
+		return nil, ErrNoPassword
 	case remote != nil && len(h.Password) == 0:
 		return nil, fmt.Errorf("%w: the other end has one, this one does not", reason.ErrPassword)
 	case remote != nil:
-		return m, h.secure(s, pair, remote)
+		if err = h.secure(s, pair, remote, h.Password); err == nil && h.offersPAKE() {
+			err = s.send(c, []byte{TagOffered})
+		}
 	}
-	return m, nil
+	return m, err
 }

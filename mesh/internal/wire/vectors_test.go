@@ -224,7 +224,7 @@ func TestVectorVersionChoice(t *testing.T) {
 	testvec.Load(t, "version-choice", nil, &want)
 	for _, w := range want.Results {
 		s := &Session{In: NewReader(bytes.NewReader([]byte{'w', 'e', 'a', 'v', 'e', w.TheirMin, w.TheirMax})), Out: &Writer{}}
-		err := (&Handshake{MinVersion: w.OurMin, MaxVersion: w.OurMax}).header(&recorder{}, s)
+		_, err := (&Handshake{MinVersion: w.OurMin, MaxVersion: w.OurMax}).header(&recorder{}, s)
 		require.Equal(t, w.OK, err == nil, "%+v", w)
 		if w.OK {
 			require.Equal(t, w.Version, s.Version)
@@ -245,7 +245,7 @@ func TestVectorHeader(t *testing.T) {
 	for _, w := range want.Results {
 		c := &recorder{}
 		s := &Session{In: NewReader(bytes.NewReader(w.Received)), Out: &Writer{}}
-		err := (&Handshake{MinVersion: 1}).header(c, s)
+		_, err := (&Handshake{MinVersion: 1}).header(c, s)
 		require.Equal(t, w.OK, err == nil, "%x", w.Received)
 		require.Equal(t, w.Version, s.Version)
 		require.Equal(t, []byte(want.Send), c.written.Bytes())

@@ -49,14 +49,15 @@ func (e *receiveEpoch) lost() uint64 {
 }
 
 // receiveEpochs are the epochs that datagrams are accepted from: the previous, the current, and the next one. The previous one is
-// nil at first. It is immutable.
-type receiveEpochs [3]*receiveEpoch
+// nil at first. During a change of the secret there is also the epoch that was offered. It is immutable.
+type receiveEpochs [4]*receiveEpoch
 
 // The indexes into receiveEpochs.
 const (
 	previousEpoch = iota
 	currentEpoch
 	nextEpoch
+	offeredEpoch
 )
 
 // find returns the epoch with the given lowest byte, nil if there is none.
@@ -75,6 +76,7 @@ type epochs struct {
 	send    atomic.Pointer[sendEpoch]     // nil before init
 	receive atomic.Pointer[receiveEpochs] // nil before init
 	retired uint64                        // datagrams lost in epochs that are no longer in receive
+	offered *[32]byte                     // the secret of the offered epoch
 }
 
 // init makes the first epochs, once both hellos are known. aes selects the cipher. local and remote are the check marks of both
@@ -82,7 +84,7 @@ type epochs struct {
 func (e *epochs) init(aes bool, local, remote [checkLen]byte) error {
 	e.keys.aes, e.keys.local, e.keys.remote = aes, local, remote
 	var receive receiveEpochs
-	for i := range receive[currentEpoch:] {
+	for i := range receive[currentEpoch:offeredEpoch] {
 		aead, err := e.keys.receive(uint64(i))
 		if err != nil {
 			return err
@@ -101,7 +103,12 @@ func (e *epochs) init(aes bool, local, remote [checkLen]byte) error {
 // advance makes to the current epoch in the receiving direction. Nothing happens if another receiver has done this before.
 func (e *epochs) advance(to *receiveEpoch) error {
 	old := e.receive.Load()
-	if old[nextEpoch] != to {
+	offered := old[offeredEpoch]
+	switch to {
+	case offered:
+		e.keys.receiveSecret, e.offered, offered = e.offered, nil, nil
+	case old[nextEpoch]:
+	default:
 		return nil
 	}
 	aead, err := e.keys.receive(to.epoch + 1)
@@ -109,7 +116,7 @@ func (e *epochs) advance(to *receiveEpoch) error {
 		return err
 	}
 	e.retired += old[previousEpoch].lost()
-	e.receive.Store(&receiveEpochs{old[currentEpoch], to, {epoch: to.epoch + 1, aead: aead}})
+	e.receive.Store(&receiveEpochs{old[currentEpoch], to, {epoch: to.epoch + 1, aead: aead}, offered})
 	return nil
 }
 

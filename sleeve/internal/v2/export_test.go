@@ -5,8 +5,12 @@ import "time"
 // RekeyVolume is the number of datagrams after which an epoch ends.
 const RekeyVolume = rekeyVolume
 
-// Rekey begins the next epoch of what the link sends.
-func (l *Link) Rekey() { l.rekey() }
+// NextEpoch begins the next epoch of what the link sends.
+func (l *Link) NextEpoch() {
+	l.Mu.Lock()
+	defer l.Mu.Unlock()
+	_ = l.epochs.rekey()
+}
 
 // SendEpoch returns the epoch that the link sends in.
 func (l *Link) SendEpoch() uint64 { return l.epochs.send.Load().epoch }

@@ -1,6 +1,7 @@
 package v2
 
 import (
+	"cmp"
 	"crypto/cipher"
 	"crypto/subtle"
 	"errors"
@@ -33,6 +34,8 @@ type keys struct {
 	uid     uint64    // of the connection
 	dialler bool      // this end dialled the connection
 
+	sendSecret, receiveSecret *[32]byte // replace session after a change of the secret; nil before
+
 	// from the hellos
 	aes           bool
 	local, remote [checkLen]byte // check marks of datagrams to this end and to the remote
@@ -50,21 +53,23 @@ func (k *keys) cipher() string {
 }
 
 // send returns the cipher for an epoch of datagrams to the remote.
-func (k *keys) send(epoch uint64) (cipher.AEAD, error) { return k.derive(epoch, k.dialler, k.remote) }
+func (k *keys) send(epoch uint64) (cipher.AEAD, error) {
+	return k.derive(k.sendSecret, epoch, k.dialler, k.remote)
+}
 
 // receive returns the cipher for an epoch of datagrams to this end.
 func (k *keys) receive(epoch uint64) (cipher.AEAD, error) {
-	return k.derive(epoch, !k.dialler, k.local)
+	return k.derive(k.receiveSecret, epoch, !k.dialler, k.local)
 }
 
 // derive returns the cipher for one direction and epoch. dialler tells whether the sender of the datagrams dialled the
 // connection. check is the check mark of their receiver, which links without a key use.
-func (k *keys) derive(epoch uint64, dialler bool, check [checkLen]byte) (cipher.AEAD, error) {
+func (k *keys) derive(secret *[32]byte, epoch uint64, dialler bool, check [checkLen]byte) (cipher.AEAD, error) {
 	if k.session == nil {
 		return &checkMark{check}, nil
 	}
 	label := fmt.Sprintf("overweave sleeve2 %s dialler=%t connection=%016x epoch=%d", k.cipher(), dialler, k.uid, epoch)
-	material, err := crypto.Derive(*k.session, label, crypto.KeySize)
+	material, err := crypto.Derive(*cmp.Or(secret, k.session), label, crypto.KeySize)
 	if err != nil {
 		return nil, err
 	}

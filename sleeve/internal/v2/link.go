@@ -37,6 +37,7 @@ type Link struct {
 	// guarded by Mu
 	machine     machine
 	epochs      epochs // senders and receivers load the present epochs without Mu
+	secret      secretChange
 	remoteHello hello
 	received    uint64         // frames, at the last tick
 	seenAs      netip.AddrPort // this host's address, as the remote has reported it
@@ -92,6 +93,8 @@ func (l *Link) Control(tag byte, payload []byte) {
 	switch {
 	case tag == tagHello:
 		l.receiveHello(payload)
+	case tag == tagSecret:
+		l.useSecret(payload)
 	case tag == tagObserved && len(payload) >= uplinkLen:
 		l.input(func(*machine, time.Time) { l.seenAs = parseAddrPort(payload) })
 	case tag == tagSignal && l.session != nil:
@@ -286,6 +289,9 @@ func (l *Link) sendOwnVia(out link.Writer, path endpoints, n int, appendContent 
 func (l *Link) rekey() {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()
+	if l.machine.epoch == l.epochs.send.Load().epoch {
+		return // a change of the secret has overtaken the action
+	}
 	if err := l.epochs.rekey(); err != nil {
 		l.Log.Error("sleeve: derive key", "err", err)
 	}
@@ -295,6 +301,9 @@ func (l *Link) rekey() {
 func (l *Link) advance(e *receiveEpoch) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()
+	if e == l.epochs.receive.Load()[offeredEpoch] {
+		time.AfterFunc(secretGrace, l.retireSecret)
+	}
 	if err := l.epochs.advance(e); err != nil {
 		l.Log.Error("sleeve: derive key", "err", err)
 	}

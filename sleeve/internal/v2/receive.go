@@ -108,7 +108,7 @@ func (r *Receiver) open(b []byte) ([]byte, bool) {
 	case !epoch.accept(number):
 		r.link.Drops.Add(link.DropReplayed, 1)
 		return nil, false
-	case epoch == epochs[nextEpoch]:
+	case epoch == epochs[nextEpoch], epoch == epochs[offeredEpoch]:
 		r.link.advance(epoch)
 	}
 	return content, true

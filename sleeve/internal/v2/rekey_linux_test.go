@@ -114,7 +114,7 @@ func TestRekeyUnderLoad(t *testing.T) {
 		}
 	}()
 	for epoch := range uint64(rekeys) {
-		a.Rekey()
+		a.NextEpoch()
 		require.Eventually(t, func() bool { return b.ReceiveEpoch() == epoch+1 }, time.Minute, time.Millisecond)
 		total := int64(0)
 		for i := range sent { // the second that ends from now on began with the new key

@@ -226,7 +226,7 @@ func TestVectors(t *testing.T) {
 			{"next epoch", overlay.Frame{Data: linktest.IPFrame(t, 60, false, true), Src: linktest.A, Dst: linktest.B}},
 		} {
 			if f.name == "next epoch" {
-				e.a.rekey()
+				e.a.NextEpoch()
 			}
 			v := vector{
 				Name: f.name, Cipher: c.cipher, UID: fmt.Sprintf("%016x", uint64(linktest.UID)), Hello: hex.EncodeToString(e.b.hello.append(nil)),

@@ -1,0 +1,294 @@
+package keyring
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/internal/ratelimit"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
+)
+
+const (
+	ordersChannel = "overweave-orders"
+	surveyChannel = "overweave-survey"
+
+	// maxKept is how many earlier passwords a step of a rotation keeps. Abandoned rotations would
+	// otherwise fill the keyring.
+	maxKept = 3
+)
+
+var errNoOperator = errors.New("no operator key is configured")
+
+// Router is the part of a mesh.Router that a [Manager] controls. To make a rotation survive restarts,
+// wrap the router so that SetPasswords stores the passwords before it applies them.
+type Router interface {
+	Passwords() [][]byte
+	SetPasswords(passwords ...[]byte) error
+	SetRevoked([]peer.Identity)
+}
+
+// Config configures a [Manager]. Bus, Router and IdentityKey are required.
+type Config struct {
+	// Bus carries orders and surveys. It must not be running yet.
+	Bus gossip.Bus
+	// Router receives the passwords and revocations.
+	Router Router
+	// IdentityKey must be the same as in the router's configuration.
+	IdentityKey ed25519.PrivateKey
+	// Operator is the public key with which orders must be signed. If it is zero, the peer takes no
+	// orders. Stored orders that were signed with another key are dropped.
+	Operator peer.Key
+	// State is the last value that was passed to SaveState, or nil. It contains no secrets.
+	State []byte
+	// SaveState stores the revocations and the progress of rotations. If it is nil, a restarted peer
+	// admits revoked peers until a neighbour has sent it the revocations again.
+	SaveState func([]byte) error
+	// CheckStorage returns an error if Router.SetPasswords cannot store passwords. The operator then
+	// learns about the problem before a rotation starts. It may be nil.
+	CheckStorage func() error
+	// Log receives messages for the operator. If it is nil, they are discarded.
+	Log *slog.Logger
+}
+
+// A Manager carries out and spreads the operator's orders, and responds to surveys. It is safe for
+// concurrent use.
+type Manager struct {
+	cfg    Config
+	self   peer.Identity
+	calls  *rpc.Service
+	sender gossip.Sender // nil without an operator key
+
+	mu          sync.Mutex
+	orders      orders
+	applied     uint64 // the serial number of the last step of a rotation that was carried out
+	failure     error  // why the latest step was not carried out
+	unsaved     error  // why the state is not stored
+	comparisons ratelimit.Limiter
+}
+
+// state is the stored form of a Manager.
+type state struct {
+	Revocations [][]byte `json:"revocations,omitempty"`
+	Applied     uint64   `json:"applied,omitempty"`
+}
+
+// New joins the bus and passes the stored revocations to the router.
+func New(c Config) (*Manager, error) {
+	switch {
+	case c.Bus == nil || c.Router == nil:
+		return nil, errors.New("keyring: Config.Bus and Config.Router are required")
+	case len(c.IdentityKey) != ed25519.PrivateKeySize:
+		return nil, errors.New("keyring: Config.IdentityKey is required")
+	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	m := &Manager{
+		cfg: c, self: peer.Identity{Name: c.Bus.Self().Name, Key: publicKey(c.IdentityKey)}, orders: orders{},
+		comparisons: ratelimit.Limiter{Interval: comparisonInterval, Burst: comparisonBurst},
+	}
+	var err error
+	if m.calls, err = rpc.New(rpc.Config{Bus: c.Bus, Channel: surveyChannel, Timeout: surveyTimeout}); err != nil {
+		return nil, fmt.Errorf("keyring: %w", err)
+	}
+	rpc.Handle(m.calls, surveyMethod, m.respond)
+	if c.Operator == (peer.Key{}) {
+		return m, nil // the bus relays the orders without checking them
+	}
+	if err := m.load(); err != nil {
+		return nil, fmt.Errorf("keyring: Config.State: %w", err)
+	}
+	if m.sender, err = c.Bus.Join(ordersChannel, receiver{m}); err != nil {
+		return nil, fmt.Errorf("keyring: %w", err)
+	}
+	c.Router.SetRevoked(m.revoked())
+	return m, nil
+}
+
+func publicKey(key ed25519.PrivateKey) peer.Key { return peer.Key(key.Public().(ed25519.PublicKey)) }
+
+func (m *Manager) load() error {
+	var s state
+	if len(m.cfg.State) > 0 {
+		if err := json.Unmarshal(m.cfg.State, &s); err != nil {
+			return err
+		}
+	}
+	m.applied = s.Applied
+	for _, raw := range s.Revocations {
+		if o, err := parseOrder(raw, m.cfg.Operator); err != nil {
+			m.cfg.Log.Warn("stored revocation dropped", "err", err)
+		} else {
+			m.orders[o.subject()] = o
+		}
+	}
+	return nil
+}
+
+// Run responds to surveys until ctx is done. It may be called only once.
+func (m *Manager) Run(ctx context.Context) error { return m.calls.Run(ctx) }
+
+// Submit carries out an order from an [Operator] and sends it to all peers. Submitting an order again is
+// harmless, and repeats the broadcast.
+func (m *Manager) Submit(_ context.Context, order []byte) error {
+	if m.sender == nil {
+		return errNoOperator
+	}
+	o, _, err := m.receive(bytes.Clone(order))
+	if err != nil {
+		return err
+	}
+	m.sender.Broadcast(orders{o.subject(): o})
+	return nil
+}
+
+// receive verifies an order and carries it out, unless a later order has replaced it.
+func (m *Manager) receive(raw []byte) (o *order, fresh bool, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, known := range m.orders {
+		if bytes.Equal(known.raw, raw) {
+			o = known // anti-entropy repeats every order, so skip the signature
+		}
+	}
+	if o == nil {
+		if o, err = parseOrder(raw, m.cfg.Operator); err != nil {
+			return nil, false, err
+		}
+	}
+	if fresh = o.supersedes(m.orders[o.subject()]); fresh {
+		m.orders[o.subject()] = o
+	}
+	changed := false
+	switch {
+	case o.subject() == rotation:
+		changed = m.rotate(m.orders[rotation])
+	case fresh:
+		changed = true
+		m.cfg.Router.SetRevoked(m.revoked())
+		if o.kind == kindRevoke {
+			m.cfg.Log.Warn("peer revoked", "peer", o.target.Name)
+		} else {
+			m.cfg.Log.Info("revocation undone", "peer", o.target.Name)
+		}
+	}
+	if changed || m.unsaved != nil {
+		m.save()
+	}
+	return o, fresh, nil
+}
+
+// rotate carries out a step of a rotation if that is still to be done, and reports whether it did.
+func (m *Manager) rotate(o *order) bool {
+	sealed := o.sealed[m.self.Name]
+	if o.serial <= m.applied || sealed == nil {
+		return false
+	}
+	password, err := unseal(sealed, m.cfg.IdentityKey, m.self.Name, o.serial)
+	switch {
+	case err != nil:
+	case o.expired(time.Now()):
+		err = errors.New("the rotation has expired; check this host's clock")
+	default:
+		err = m.cfg.Router.SetPasswords(rotated(m.cfg.Router.Passwords(), o.kind, password)...)
+	}
+	if err != nil {
+		if m.failure == nil {
+			m.cfg.Log.Error("password not rotated", "err", err)
+		}
+		m.failure = err
+		return false
+	}
+	m.applied, m.failure = o.serial, nil
+	return true
+}
+
+// rotated returns the keyring after a step. No step depends on the earlier steps having arrived.
+func rotated(ring [][]byte, step kind, password []byte) [][]byte {
+	isNew := func(p []byte) bool { return bytes.Equal(p, password) }
+	if step == kindAdd && slices.ContainsFunc(ring, isNew) {
+		return ring
+	}
+	kept := slices.DeleteFunc(slices.Clone(ring), isNew)
+	kept = kept[:min(len(kept), maxKept)]
+	switch step {
+	case kindAdd:
+		return append(kept, password)
+	case kindPromote:
+		return append([][]byte{password}, kept...)
+	}
+	return [][]byte{password}
+}
+
+func (m *Manager) save() {
+	if m.cfg.SaveState == nil {
+		return
+	}
+	revocations := maps.Clone(m.orders)
+	delete(revocations, rotation)
+	data, err := json.Marshal(state{revocations.Encode(), m.applied})
+	if err == nil {
+		err = m.cfg.SaveState(data)
+	}
+	if err != nil && m.unsaved == nil {
+		m.cfg.Log.Error("revocations not stored", "err", err)
+	}
+	m.unsaved = err
+}
+
+// revoked returns the revoked peers, sorted by name. The caller must hold mu once the bus is running.
+func (m *Manager) revoked() (list []peer.Identity) {
+	for _, subject := range slices.Sorted(maps.Keys(m.orders)) {
+		if o := m.orders[subject]; o.kind == kindRevoke {
+			list = append(list, o.target)
+		}
+	}
+	return list
+}
+
+// receiver has the methods for the bus, so that they are not public methods of Manager.
+type receiver struct{ m *Manager }
+
+func (receiver) OnUnicast(peer.Name, []byte) error { return errMalformed }
+func (receiver) OnPeerGone(peer.Name)              {}
+
+func (r receiver) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
+	o, fresh, err := r.m.receive(msg)
+	if err != nil {
+		return nil, err
+	}
+	data := orders{o.subject(): o}
+	if fresh && o.kind == kindRevoke {
+		r.m.sender.Gossip(data) // the broadcast tree may lead through the revoked peer
+	}
+	return data, nil
+}
+
+func (r receiver) OnGossip(msg []byte) (gossip.Data, error) {
+	o, fresh, err := r.m.receive(msg)
+	if !fresh {
+		return nil, err
+	}
+	return orders{o.subject(): o}, nil
+}
+
+func (r receiver) State() gossip.Data {
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	current := maps.Clone(r.m.orders)
+	maps.DeleteFunc(current, func(_ peer.Name, o *order) bool { return o.expired(time.Now()) })
+	if len(current) == 0 {
+		return nil
+	}
+	return current
+}

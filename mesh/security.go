@@ -1,0 +1,260 @@
+package mesh
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/auth"
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Security names a kind of handshake. Two peers always use the strongest kind that both support.
+type Security string
+
+// The kinds of handshake, weakest first. docs/security.md describes what each protects against.
+const (
+	// SecurityNone is neither encrypted nor authenticated.
+	SecurityNone Security = "none"
+	// SecurityLegacy is the handshake of Weave Net and of older versions of this package. An attacker
+	// who takes part in it can run an offline dictionary attack on the password.
+	SecurityLegacy Security = "legacy"
+	// SecurityPAKE resists offline guessing, proves each peer's identity key, and lets a connection
+	// outlive its password.
+	SecurityPAKE Security = "pake"
+)
+
+func securityOf(l auth.Level) Security {
+	return [...]Security{SecurityNone, SecurityLegacy, SecurityPAKE}[l]
+}
+
+func (s Security) level() (auth.Level, error) {
+	switch s {
+	case SecurityNone:
+		return auth.None, nil
+	case SecurityLegacy, "":
+		return auth.Legacy, nil
+	case SecurityPAKE:
+		return auth.PAKE, nil
+	}
+	return 0, fmt.Errorf("unknown security level %q (valid: none, legacy, pake)", string(s))
+}
+
+// Passwords returns a copy of the current passwords.
+func (r *Router) Passwords() [][]byte {
+	ring, _ := auth.Keyring(r.keys.policy.Load().Passwords) // they have been validated
+	return ring
+}
+
+// SetPasswords replaces the passwords; see Config.Passwords. To rotate a password without an outage,
+// take all peers through each of these steps in turn: (old, new), then (new, old), then (new).
+//
+// Open connections authenticate again and change their keys, without losing messages or frames. A
+// connection that has not proved one of the new passwords after 30 seconds is closed. Removing all
+// passwords is an error unless the minimum security is [SecurityNone].
+func (r *Router) SetPasswords(passwords ...[]byte) error {
+	return r.keys.update(func(p *auth.Policy) (err error) {
+		if len(passwords) == 0 && len(p.Passwords) > 0 && p.Min != auth.None {
+			return errors.New("cannot remove all passwords unless the minimum security is none")
+		}
+		p.Passwords, err = auth.Keyring(passwords)
+		return err
+	})
+}
+
+// SetMinSecurity changes Config.MinSecurity. Weaker connections are closed after 30 seconds.
+//
+// To turn on encryption in a running mesh, take all peers through each of these steps in turn: set
+// [SecurityNone], set a password, and raise the minimum again. Two peers replace their connection with
+// an encrypted connection as soon as both have a password.
+func (r *Router) SetMinSecurity(s Security) error {
+	return r.keys.update(func(p *auth.Policy) (err error) {
+		p.Min, err = s.level()
+		return err
+	})
+}
+
+// SetRevoked replaces the list of revoked peers. The router refuses every peer whose name or identity
+// key is in the list, and closes its connections immediately. The list applies only to this router;
+// package mesh/keyring distributes signed revocations to all peers.
+func (r *Router) SetRevoked(revoked []peer.Identity) {
+	_ = r.keys.update(func(p *auth.Policy) error { // cannot make a valid policy invalid
+		p.RevokedNames, p.RevokedKeys = map[peer.Name]bool{}, map[peer.Key]bool{}
+		for _, id := range revoked {
+			p.RevokedNames[id.Name] = true
+			if id.Key != (peer.Key{}) {
+				p.RevokedKeys[id.Key] = true
+			}
+		}
+		return nil
+	})
+}
+
+// policy returns the initial policy.
+func (c *Config) policy() (p *auth.Policy, err error) {
+	p, passwords := &auth.Policy{}, c.Passwords
+	if len(c.Password) > 0 {
+		passwords = append([][]byte{c.Password}, passwords...)
+	}
+	if p.Passwords, err = auth.Keyring(passwords); err != nil {
+		return nil, fmt.Errorf("Config.Passwords: %w", err)
+	}
+	if p.Min, err = c.MinSecurity.level(); err != nil {
+		return nil, fmt.Errorf("Config.MinSecurity: %w", err)
+	}
+	if len(c.IdentityKey) != ed25519.PrivateKeySize {
+		return nil, fmt.Errorf("Config.IdentityKey has %d bytes, want %d", len(c.IdentityKey), ed25519.PrivateKeySize)
+	}
+	return p, c.checkPolicy(p)
+}
+
+func (c *Config) checkPolicy(p *auth.Policy) error {
+	if p.Min == auth.PAKE && c.NoDeltas {
+		return errors.New("Config.NoDeltas disables the handshake that the minimum security requires")
+	}
+	return p.Validate()
+}
+
+// A keyGuard applies the passwords and revocations to handshakes and to open connections.
+type keyGuard struct {
+	*core
+	policy  atomic.Pointer[auth.Policy] // stored on the loop
+	encrypt func(*neighbour)            // dials a connection that supersedes an unencrypted one; set by Run
+
+	// These fields belong to the loop.
+	changes  []policyChange // not yet enforced, oldest first
+	enforcer loop.Task
+}
+
+type policyChange struct {
+	policy   *auth.Policy
+	deadline time.Time
+}
+
+func newKeyGuard(c *core, p *auth.Policy) *keyGuard {
+	g := &keyGuard{core: c}
+	g.policy.Store(p)
+	g.enforcer.Run = g.enforce
+	return g
+}
+
+// handshake returns the parameters of a handshake. attempt selects the password for dialling.
+func (g *keyGuard) handshake(p *auth.Policy, attempt int, self wire.Features) wire.Handshake {
+	h := wire.Handshake{Self: self, MinVersion: g.cfg.MinProtocol}
+	if len(p.Passwords) > 0 {
+		h.Password, h.Accepted = p.Passwords[attempt%len(p.Passwords)], p.Passwords
+		h.AllowUnencrypted, h.RequirePAKE = p.Min == auth.None, p.Min == auth.PAKE
+		if !g.cfg.NoDeltas {
+			h.Identity = g.cfg.IdentityKey
+		}
+	}
+	return h
+}
+
+// mayRetry reports whether a failed attempt to dial should be repeated with the next password.
+func (g *keyGuard) mayRetry(attempt int, err error) bool {
+	return errors.Is(err, ErrPassword) && !errors.Is(err, wire.ErrNoPassword) && attempt+1 < len(g.policy.Load().Passwords)
+}
+
+// admit checks a connection against the current policy, which may be newer than its handshake.
+func (g *keyGuard) admit(n *neighbour) error {
+	p := g.policy.Load()
+	proof, _ := n.auth.Proof()
+	if p.Revokes(n.name(), proof.Identity) {
+		return fmt.Errorf("%w: %s", ErrRevoked, n.name())
+	}
+	return p.Check(proof)
+}
+
+// update changes the policy, and applies the change to the open connections.
+func (g *keyGuard) update(change func(*auth.Policy) error) (err error) {
+	<-g.loop.Do(func() {
+		old := g.policy.Load()
+		p := new(*old)
+		if err = change(p); err == nil {
+			err = g.cfg.checkPolicy(p)
+		}
+		if err != nil {
+			err = fmt.Errorf("mesh: %w", err)
+			return
+		}
+		g.policy.Store(p)
+		for _, n := range g.neighbours {
+			g.follow(n, old)
+		}
+		g.planner.RetryRefused()
+		if p.Min != old.Min || !samePasswords(p, old) {
+			g.changes = append(g.changes, policyChange{p, time.Now().Add(rekeyTimeout)})
+			g.enforcer.Schedule(g.changes[0].deadline)
+		}
+	})
+	return err
+}
+
+func samePasswords(a, b *auth.Policy) bool {
+	return slices.EqualFunc(a.Passwords, b.Passwords, bytes.Equal)
+}
+
+// follow brings a connection from an earlier policy to the current policy. It runs on the loop.
+func (g *keyGuard) follow(n *neighbour, old *auth.Policy) {
+	p := g.policy.Load()
+	if p == old {
+		return
+	}
+	err := g.admit(n)
+	switch {
+	case errors.Is(err, ErrRevoked):
+	case samePasswords(p, old) || len(p.Passwords) == 0 || !n.Delta:
+		return
+	case n.auth == nil:
+		err = n.SendRekey(auth.StepRequest, nil, nil)
+	default:
+		err = n.auth.Begin(p.Passwords, time.Now())
+	}
+	if err != nil && !errors.Is(err, reason.ErrClosing) {
+		n.Fail(err)
+	}
+}
+
+// enforce closes the connections that have had rekeyTimeout to follow a change and have not done so.
+func (g *keyGuard) enforce(now time.Time) {
+	for ; len(g.changes) > 0 && !now.Before(g.changes[0].deadline); g.changes = slices.Delete(g.changes, 0, 1) {
+		for _, n := range g.neighbours {
+			proof, _ := n.auth.Proof()
+			if err := g.admit(n); err != nil && g.changes[0].policy.Check(proof) != nil {
+				n.Fail(err)
+			}
+		}
+	}
+	if len(g.changes) > 0 {
+		g.enforcer.Schedule(g.changes[0].deadline)
+	}
+}
+
+// receive handles a rekey message on the connection's reader.
+func (g *keyGuard) receive(n *neighbour, msg []byte) error {
+	passwords := g.policy.Load().Passwords
+	if n.auth == nil {
+		// On an unencrypted connection, a request means that the sender now has a password.
+		switch {
+		case len(passwords) == 0:
+		case !n.Outbound:
+			return n.SendRekey(auth.StepRequest, nil, nil)
+		case n.encrypting.CompareAndSwap(false, true):
+			g.workers.Go(func() { g.encrypt(n); n.encrypting.Store(false) })
+		}
+		return nil
+	}
+	rekeyed, err := n.auth.Receive(msg, passwords, time.Now())
+	if rekeyed && n.bundle != nil {
+		n.bundle.Rekey()
+	}
+	return err
+}
