@@ -87,6 +87,7 @@ sleeve/station/internal/simulated | mesh sleeve                           | -   
 sleeve/station/stationtest | mesh mesh/meshtest sleeve sleeve/sleevetest sleeve/station sleeve/station/internal/simulated | - | stations on a network in memory
 fastdp                   | mesh/overlay mesh/peer odp fastdp/internal/... internal/cowmap | -                   | an overlay: the mesh knows only the contract
 fastdp/internal/driver   | mesh/overlay mesh/peer odp fastdp/internal/flowtable fastdp/internal/link fastdp/internal/quota fastdp/internal/translate | - | runs a datapath; it does not know the protocols of links
+fastdp/internal/bridged  | mesh/overlay mesh/peer fastdp/internal/link fastdp/internal/netdev fastdp/internal/translate internal/checksum | github.com/mdlayher/netlink github.com/google/nftables golang.org/x/sys | tunnels on a Linux bridge; it does not know the protocols of links
 fastdp/internal/translate | mesh/overlay mesh/peer odp fastdp/internal/quota internal/cowmap | -                  | the flow compiler is pure: it has no kernel and no clock
 fastdp/internal/flowtable | mesh/overlay mesh/peer odp fastdp/internal/quota fastdp/internal/translate | -        | what is known of flows, without a kernel
 fastdp/internal/quota    | internal/ratelimit                             | -                                   | shares of resources, whatever they are
@@ -97,7 +98,7 @@ fastdp/internal/netdev   | internal/ethtool                               | gola
 fastdp/internal/linktest | fastdp/internal/link fastdp/internal/testbed internal/checksum mesh/overlay | - | joins two link protocols in memory
 fastdp/internal/testbed  | mesh/overlay mesh/overlay/overlaytest mesh/peer odp | -                              | peers and test vectors that the tests of fastdp share
 fastdp/internal/rig      | mesh/overlay mesh/overlay/overlaytest mesh/peer odp odp/odptest fastdp/internal/testbed fastdp/internal/translate | - | a datapath under test over a kernel in memory
-fastdp/ipsec             | fastdp mesh/overlay mesh/peer crypto internal/lifecycle | github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | ESP behind a seam of fastdp, which does not need it
+fastdp/ipsec             | fastdp fastdp/internal/netdev mesh/overlay mesh/peer crypto internal/lifecycle | github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | ESP behind a seam of fastdp, which does not need it
 fastdp/ipsec/ipsectest   | fastdp/ipsec                                   | -                                   | the databases of the kernel in memory
 fastdp/shortcut          | fastdp fastdp/shortcut/internal/... mesh/overlay mesh/peer internal/ethtool internal/lifecycle | github.com/cilium/ebpf github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | eBPF behind a seam of fastdp, which does not link it; nftables in tests only
 fastdp/shortcut/internal/program | mesh/overlay mesh/peer                 | github.com/cilium/ebpf golang.org/x/sys | the programs and their maps

@@ -41,7 +41,14 @@ type Config struct {
 	Forwarder *overlay.Forwarder
 	// Name is the name of the datapath and of its device. The default is "datapath". An existing
 	// datapath is adopted with its flows and ports. The offload self-test brings the device up.
+	//
+	// With Bridge, Name has no default. It may name a device whose MTU exceeds MTU by 70 bytes or
+	// more. The kernel deletes the VXLAN devices when that device is deleted.
 	Name string
+	// Bridge selects the back end for kernels without Open vSwitch; see [ProbeBridge]. It names the
+	// Linux bridge to which the containers and UserPort are attached. The bridge must exist, and
+	// UserPort is required. HostPort, Readers and Idle do not apply, and of ODP only NetNS does.
+	Bridge string
 	// Port is the UDP port of the tunnels for inbound connections: the TCP port of the mesh plus one. 0 means DefaultPort.
 	Port uint16
 	// MTU is the size of the largest IP packet on the overlay, in bytes. The default is DefaultMTU.
@@ -64,7 +71,7 @@ type Config struct {
 	// from tunnels. The default is GOMAXPROCS. It is limited to the number of CPUs, and to 16.
 	Readers int
 	// MaxFlows limits the number of flows. Frames that would need further flows go through user
-	// space. The default is 262,144.
+	// space. The default is 262,144. With Bridge, it limits the remote MAC addresses, to 16,384 at most.
 	MaxFlows int
 	// Hold is how long flows to an unreachable peer are kept, so that a restart at either end does
 	// not interrupt traffic. The default is one minute, and a negative value disables it.
@@ -79,7 +86,9 @@ type Config struct {
 
 // withDefaults returns the configuration with the defaults filled in.
 func (c Config) withDefaults() Config {
-	c.Name = cmp.Or(c.Name, "datapath")
+	if c.Bridge == "" {
+		c.Name = cmp.Or(c.Name, "datapath")
+	}
 	c.Port = cmp.Or(c.Port, DefaultPort)
 	c.MTU = cmp.Or(c.MTU, DefaultMTU)
 	c.Readers = min(cmp.Or(c.Readers, runtime.GOMAXPROCS(0)), maxReaders)
@@ -101,8 +110,10 @@ func (c Config) check() error {
 		return errors.New("Config.Forwarder is required")
 	case c.Forwarder.Self() != c.Self:
 		return fmt.Errorf("Config.Forwarder belongs to %s, not to %s: %w", c.Forwarder.Self(), c.Self, peer.ErrInvalidName)
-	case len(c.Name) > 15 || len(c.UserPort) > 15:
+	case len(c.Name) > 15 || len(c.UserPort) > 15 || len(c.Bridge) > 15:
 		return errors.New("device name is longer than 15 bytes")
+	case c.Bridge != "" && c.UserPort == "":
+		return errors.New("Config.UserPort is required with Config.Bridge")
 	case c.MTU < minMTU || c.MTU > maxMTU:
 		return fmt.Errorf("MTU %d is not between %d and %d", c.MTU, minMTU, maxMTU)
 	case c.Readers < 0:

@@ -4,13 +4,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/internal/driver"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/translate"
-	"github.com/overweave/overweave/fastdp/internal/v2"
 	"github.com/overweave/overweave/internal/cowmap"
 	"github.com/overweave/overweave/odp"
 )
@@ -20,7 +18,7 @@ import (
 type Datapath struct {
 	cfg        Config
 	log        *slog.Logger
-	driver     *driver.Driver
+	driver     backend
 	translator *translate.Translator
 	devices    netdev.Host
 
@@ -28,7 +26,6 @@ type Datapath struct {
 	preferred cowmap.Map[uint64, bool]       // connections with a link of fastdp2
 	offloads  *netdev.Offloads
 	tests     testCounters
-	batches   sync.Pool // of *odp.Batch, for links
 }
 
 // testCounters count self-tests of offloads.
@@ -42,16 +39,7 @@ func New(c Config) (*Datapath, error) {
 	}
 	d := &Datapath{cfg: c, log: c.Log}
 	d.useDevices(netdev.Devices{NetNS: c.ODP.NetNS})
-	d.batches.New = func() any { return new(odp.Batch) }
-	dc := driver.Config{
-		Forwarder: c.Forwarder, Name: c.Name, Port: c.Port, UserPort: c.UserPort, HostPort: c.HostPort, ODP: c.ODP,
-		Handlers: c.Readers, MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Idle: c.Idle, Log: c.Log,
-		ConnUID: v2.ConnUID, CheckTunnel: func(device string) { d.offloads.Reconcile(device) },
-	}
-	if c.Protector != nil {
-		dc.Guard = c.Protector.Guard
-	}
-	d.driver = driver.New(dc)
+	d.driver = d.newBackend()
 	d.translator = d.driver.Translator()
 	return d, nil
 }
@@ -71,7 +59,8 @@ func (d *Datapath) Run(ctx context.Context) error { return d.driver.Run(ctx) }
 // the datapath is running, AddPort returns when frames can flow; otherwise the device is attached
 // when Run starts. Until RemovePort is called, the device is reattached whenever another program
 // detaches or recreates it. Its MTU must not exceed the datapath's. The error wraps
-// [os.ErrNotExist] if there is no such device, and syscall.EBUSY if it belongs to a bridge.
+// [os.ErrNotExist] if there is no such device, syscall.EBUSY if it belongs to a bridge, and
+// [errors.ErrUnsupported] with [Config.Bridge].
 func (d *Datapath) AddPort(ctx context.Context, device string) error {
 	return d.driver.AddPort(ctx, device)
 }

@@ -7,14 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/internal/driver"
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v1"
 	"github.com/overweave/overweave/fastdp/internal/v2"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/odp"
 )
 
 const (
@@ -38,14 +36,15 @@ type vxlanLink struct {
 	notOpen       atomic.Uint64 // frames that came while the link was not open
 	refused       atomic.Uint64 // frames that the kernel did not take
 
-	senders  sync.RWMutex  // held for reading by calls of Send; taken by Close to wait for them
-	stop     chan struct{} // closed by Close
-	wakeup   chan struct{} // the protocol may have something to do
-	controls chan []byte   // messages for the protection
-	running  sync.WaitGroup
-	unsent   []byte // of the running goroutine: a frame of the protocol that could not be sent yet
-	uses     uint64 // of the running goroutine: the tunnel's count of uses at the last step
-	retried  bool   // of the running goroutine: offloads have been turned off because of this link
+	senders   sync.RWMutex  // held for reading by calls of Send; taken by Close to wait for them
+	receivers sync.RWMutex  // likewise for deliver, which may call Send
+	stop      chan struct{} // closed by Close
+	wakeup    chan struct{} // the protocol may have something to do
+	controls  chan []byte   // messages for the protection
+	running   sync.WaitGroup
+	unsent    []byte // of the running goroutine: a frame of the protocol that could not be sent yet
+	uses      uint64 // of the running goroutine: the tunnel's count of uses at the last step
+	retried   bool   // of the running goroutine: offloads have been turned off because of this link
 
 	mu         sync.Mutex // guards what follows; nothing is called out with it held
 	protocol   link.Protocol
@@ -60,7 +59,7 @@ func newLink(d *Datapath, name string, p overlay.Params, outer translate.Outer, 
 		d: d, name: name, params: p, log: d.log.With("peer", p.Remote.String(), "overlay", name),
 		stop: make(chan struct{}), wakeup: make(chan struct{}, 1), controls: make(chan []byte, maxPendingControl),
 	}
-	l.tunnel = &translate.Tunnel{Owner: &d.translator.Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, Outer: outer, UDP: udp, Receive: l.receive}
+	l.tunnel = &translate.Tunnel{Owner: &d.translator.Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, Outer: outer, UDP: udp, Receive: l.receive, Deliver: l.deliver}
 	if name == nameV2 {
 		l.tester = v2.New(p.ConnUID, d.cfg.MTU, p.FastFailover)
 		l.protocol = l.tester
@@ -102,7 +101,7 @@ func (l *vxlanLink) Carries(src, dst peer.Name) bool {
 	return own && ok
 }
 
-// Send implements [overlay.Link]. It is for frames that came over another overlay; those of stations go by flows.
+// Send implements [overlay.Link]. It is for the frames that the kernel does not forward by itself.
 func (l *vxlanLink) Send(frames []overlay.Frame) {
 	l.senders.RLock()
 	defer l.senders.RUnlock()
@@ -110,33 +109,47 @@ func (l *vxlanLink) Send(frames []overlay.Frame) {
 		l.notOpen.Add(uint64(len(frames)))
 		return
 	}
-	out := make([]driver.Execution, 0, len(frames))
+	out := packetLists.Get().(*[]translate.Packet)
+	defer packetLists.Put(out)
+	*out = (*out)[:0]
 	for i := range frames {
-		actions, ok := l.actions(frames[i].Src, frames[i].Dst)
+		vni, ok := l.vni(frames[i].Src, frames[i].Dst)
 		if !ok {
 			l.unaddressable.Add(1)
 			continue
 		}
-		out = append(out, driver.Execution{Packet: frames[i].Data, Actions: actions})
+		*out = append(*out, translate.Packet{VNI: vni, Frame: frames[i].Data})
 		l.tunnel.Sent.Add(1, uint64(len(frames[i].Data)))
+		if !frames[i].Flooded { // or one ARP request would make every link busy for seconds
+			l.tunnel.Uses.Add(1)
+		}
 	}
-	if len(out) == 0 {
-		return
+	if len(*out) > 0 && l.d.driver.Send(l.tunnel, *out) != nil {
+		l.refused.Add(uint64(len(*out)))
 	}
-	l.tunnel.Uses.Add(1)
-	b := l.d.batches.Get().(*odp.Batch)
-	if err := l.d.driver.Execute(b, out); err != nil {
-		l.refused.Add(uint64(len(out)))
-	}
-	l.d.batches.Put(b)
+	clear(*out)
 }
 
-// actions returns what the kernel does to send a frame over the link.
-func (l *vxlanLink) actions(src, dst peer.Name) ([]odp.Action, bool) {
-	t := l.d.translator
-	id, known := t.VNI(src, dst)
-	port, exists := t.Ports.Load().Tunnels[l.tunnel.UDP]
-	return []odp.Action{translate.SetTunnel(id, l.tunnel.Outer), odp.Output(port)}, known && exists
+var packetLists = sync.Pool{New: func() any { return new([]translate.Packet) }}
+
+// UnicastOnly tells the switch whether it has to send flooded frames; see [overlay.DatapathLink].
+func (l *vxlanLink) UnicastOnly() bool { return l.d.cfg.Bridge != "" }
+
+// vni returns the VNI of frames between two peers. ok is false if a peer has no short ID, or the
+// tunnel has no port yet.
+func (l *vxlanLink) vni(src, dst peer.Name) (vni translate.VNI, ok bool) {
+	vni, known := l.d.translator.VNI(src, dst)
+	_, exists := l.d.translator.Ports.Load().Tunnels[l.tunnel.UDP]
+	return vni, known && exists
+}
+
+// deliver passes frames from the tunnel to the switch, unless the link is closed.
+func (l *vxlanLink) deliver(frames []overlay.Frame) {
+	l.receivers.RLock()
+	defer l.receivers.RUnlock()
+	if !l.stopped() {
+		l.params.Receive(frames)
+	}
 }
 
 // receive gives the protocol a frame without addresses.
@@ -229,6 +242,8 @@ func (l *vxlanLink) Close() {
 		l.d.driver.Changed(overlay.Change{})
 		close(l.stop)
 	}
+	l.receivers.Lock() // waits for deliver
+	defer l.receivers.Unlock()
 	l.senders.Lock() // waits for Send
 	defer l.senders.Unlock()
 	l.running.Wait()

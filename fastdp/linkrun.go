@@ -4,10 +4,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/internal/driver"
 	"github.com/overweave/overweave/fastdp/internal/link"
+	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/odp"
 )
 
 const (
@@ -209,7 +208,11 @@ func (l *vxlanLink) carryOut(e link.Effect) {
 			l.mu.Unlock()
 		}
 	case link.Report:
+		first := e.Event.Kind == overlay.Established && !l.tunnel.Established.Swap(true)
 		l.params.Report(e.Event)
+		if first && l.UnicastOnly() {
+			l.d.driver.Changed(overlay.Change{}) // the bridge offloads only to established tunnels
+		}
 	case link.SendTest:
 		l.sendTest(e)
 	case link.ConcludeTest:
@@ -222,12 +225,11 @@ func (l *vxlanLink) sendFrame(frame []byte) bool {
 	if !l.open.Load() {
 		return true // the protection has failed since: the frame is lost
 	}
-	actions, ok := l.actions(l.params.Self, l.params.Remote)
+	vni, ok := l.vni(l.params.Self, l.params.Remote)
 	if !ok {
 		return false
 	}
-	var b odp.Batch
-	if err := l.d.driver.Execute(&b, []driver.Execution{{Packet: frame, Actions: actions}}); err != nil {
+	if err := l.d.driver.Send(l.tunnel, []translate.Packet{{VNI: vni, Frame: frame}}); err != nil {
 		l.log.Debug("fastdp: heartbeat not sent", "err", err)
 	}
 	return true

@@ -16,10 +16,10 @@ func (d *Datapath) removeLink(l *vxlanLink) {
 	d.translator.Tunnels.Remove(l.tunnel)
 }
 
-// linksOf returns the links whose tunnels have a UDP port.
-func (d *Datapath) linksOf(udp uint16) (list []*vxlanLink) {
+// linksOf returns the links whose frames a device encapsulates.
+func (d *Datapath) linksOf(device string) (list []*vxlanLink) {
 	for _, l := range d.links.All() {
-		if l.tunnel.UDP == udp {
+		if l.device() == device {
 			list = append(list, l)
 		}
 	}

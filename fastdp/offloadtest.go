@@ -8,7 +8,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
-	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
 )
 
@@ -21,13 +20,13 @@ var errNoRoute = errors.New("no route to the peer yet")
 
 // sendTest sends a frame of the self-test.
 func (l *vxlanLink) sendTest(e link.Effect) {
-	actions, ok := l.actions(l.params.Self, l.params.Remote)
+	vni, ok := l.vni(l.params.Self, l.params.Remote)
 	err := errNoRoute
 	if ok {
 		f := netdev.Frame{
 			Data: e.Frame, Headers: v2.TestPayload, ChecksumStart: v2.TestChecksumStart, ChecksumOffset: v2.TestChecksumOffset, Segment: e.Segment,
 		}
-		err = l.d.driver.ExecuteFromHost(func(device string) error { return l.d.devices.Send(device, f) }, actions)
+		err = l.d.driver.SendFromHost(l.tunnel, vni, func(device string) error { return l.d.devices.Send(device, f) })
 	}
 	if err == nil {
 		return
@@ -54,10 +53,10 @@ func (l *vxlanLink) concludeTest(failure error) {
 	d.tests.failed.Add(1)
 	var err error
 	switch {
-	case off.Reason == nil && !l.retried && d.mostFail(l.tunnel.UDP):
+	case off.Reason == nil && !l.retried && d.mostFail(device):
 		l.retried = true
 		if err = d.offloads.Set(device, netdev.Off{Reason: failure, Trial: l}); err == nil {
-			d.repeatTests(l.tunnel.UDP)
+			d.repeatTests(device)
 			return
 		}
 		err = fmt.Errorf("%w, and offloads cannot be turned off: %w", failure, err)
@@ -70,7 +69,7 @@ func (l *vxlanLink) concludeTest(failure error) {
 }
 
 // device returns the name of the tunnel device.
-func (l *vxlanLink) device() string { return translate.TunnelName(l.tunnel.UDP) }
+func (l *vxlanLink) device() string { return l.d.driver.Device(l.tunnel) }
 
 // endTrial turns offloads on again if they were turned off because of this link and it is not known yet whether that helps.
 func (l *vxlanLink) endTrial() {
@@ -81,10 +80,10 @@ func (l *vxlanLink) endTrial() {
 	}
 }
 
-// mostFail reports whether the last self-tests of most links of a tunnel port have failed.
-func (d *Datapath) mostFail(udp uint16) bool {
+// mostFail reports whether the last self-tests of most links of a tunnel device have failed.
+func (d *Datapath) mostFail(device string) bool {
 	tested, failed := 0, 0
-	for _, l := range d.linksOf(udp) {
+	for _, l := range d.linksOf(device) {
 		if l.tester == nil {
 			continue
 		}
@@ -100,9 +99,9 @@ func (d *Datapath) mostFail(udp uint16) bool {
 	return 2*failed > tested
 }
 
-// repeatTests begins new rounds for the links of a tunnel port that have failed, or are being tested.
-func (d *Datapath) repeatTests(udp uint16) {
-	for _, l := range d.linksOf(udp) {
+// repeatTests begins new rounds for the links of a tunnel device that have failed, or are being tested.
+func (d *Datapath) repeatTests(device string) {
+	for _, l := range d.linksOf(device) {
 		if l.tester == nil {
 			continue
 		}

@@ -86,6 +86,8 @@ func (o *tunnels) check(p overlay.Params, outer translate.Outer) error {
 		return fmt.Errorf("%w: %s and %s: kernel tunnels do not support IPv6 zones", ErrNoAddress, outer.Src, outer.Dst)
 	case p.Outbound && (p.RemoteAddr.Port() == 0 || p.RemoteAddr.Port() == 65535):
 		return fmt.Errorf("%w: port %d", ErrNoAddress, p.RemoteAddr.Port())
+	case o.d.cfg.Bridge != "" && (outer.Src == outer.Dst || outer.Dst.IsLoopback()):
+		return fmt.Errorf("%w: %s is this host", ErrNoAddress, outer.Dst)
 	case p.Key != nil && o.d.cfg.Protector == nil:
 		return ErrNoProtector
 	case outer.Src.Is6() && o.name == Name:

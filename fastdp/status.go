@@ -15,7 +15,9 @@ type Status struct {
 	Running bool   `json:"running"`
 	Problem string `json:"problem,omitempty"` // why it does not run
 	Name    string `json:"name"`
-	MTU     int    `json:"mtu"`
+	// Bridge is [Config.Bridge]. It is empty with Open vSwitch.
+	Bridge string `json:"bridge,omitempty"`
+	MTU    int    `json:"mtu"`
 	// Readers describes the upcall handlers.
 	Readers []ReaderStatus `json:"readers"`
 	Ports   []PortStatus   `json:"ports"`
@@ -49,9 +51,9 @@ type PortStatus struct {
 
 // Status returns the present state of the datapath.
 func (d *Datapath) Status() Status {
-	ds := d.driver.Status()
+	ds := d.backendStatus()
 	st := Status{
-		Running: ds.Running, Problem: ds.Problem, Name: d.cfg.Name, MTU: d.cfg.MTU, Links: len(d.links.All()),
+		Running: ds.Running, Problem: ds.Problem, Name: d.cfg.Name, Bridge: d.cfg.Bridge, MTU: d.cfg.MTU, Links: len(d.links.All()),
 		Flows: ds.Flows, Kernel: ds.Kernel, Masks: ds.Masks, Counts: ds.Counts,
 	}
 	for _, h := range ds.Handlers {
@@ -60,7 +62,7 @@ func (d *Datapath) Status() Status {
 	for _, p := range slices.SortedFunc(maps.Values(d.translator.Ports.Load().ByNumber), byNumber) {
 		port := PortStatus{Number: p.Number, Name: p.Name, Role: p.Role.String(), UDP: p.UDP}
 		if p.Role == translate.RoleTunnel {
-			port.Offloads = d.offloads.Describe(translate.TunnelName(p.UDP))
+			port.Offloads = d.offloads.Describe(p.Name)
 		}
 		st.Ports = append(st.Ports, port)
 	}

@@ -71,7 +71,11 @@ func run(ctx context.Context, peers []string, password []byte) error {
 		name = peer.Random()
 	}
 
-	host, err := hostnet.Open(hostnet.Config{Self: name, Log: log})
+	config := hostnet.Config{Self: name, Log: log}
+	if len(password) > 0 {
+		config.CheckVXLAN = ipsec.Probe
+	}
+	host, err := hostnet.Open(config)
 	if err != nil {
 		return err
 	}

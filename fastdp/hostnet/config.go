@@ -28,6 +28,9 @@ const (
 	// ModeFastdp connects containers directly to a kernel datapath. It is not limited to the 1,023
 	// ports of a Linux bridge, but traffic between containers bypasses netfilter.
 	ModeFastdp Mode = "fastdp"
+	// ModeBridgedVXLAN connects containers to a Linux bridge with VXLAN devices. It needs no Open
+	// vSwitch. The kernel forwards known unicast between neighbours, and user space the other frames.
+	ModeBridgedVXLAN Mode = "bridged_vxlan"
 )
 
 // Config configures a [Host]. Only Self is required.
@@ -38,9 +41,14 @@ type Config struct {
 	// DefaultBridge. If another program created a bridge of this name, the Host adds ports to it but
 	// does not change its settings.
 	Bridge string
-	// Mode selects the devices. The default is ModeBridgedFastdp if the kernel supports it, and
-	// ModeBridge otherwise.
+	// Mode selects the devices. The default is the first of ModeBridgedFastdp, ModeBridgedVXLAN and
+	// ModeBridge that the kernel supports.
 	Mode Mode
+	// CheckVXLAN, if not nil, is called before ModeBridgedVXLAN is used. If it returns an error, the
+	// Host uses ModeBridge and reports the error in [Status]. A program that encrypts frames should set
+	// it to ipsec.Probe, so that unencrypted tunnels of a previous run are removed at once if the kernel
+	// cannot encrypt.
+	CheckVXLAN func() error
 	// MTU is the MTU of the containers' interfaces in bytes. The default is the MTU of an adopted
 	// bridge, or else 1376, which fits every overlay with encryption into packets of 1,460 bytes.
 	MTU int
@@ -89,10 +97,13 @@ func (c Config) withDefaults() (Config, error) {
 	switch {
 	case !c.Self.IsValid():
 		return c, errors.New("hostnet: Config.Self is required")
-	case c.Mode != "" && c.Mode != ModeBridge && c.Mode != ModeBridgedFastdp && c.Mode != ModeFastdp:
-		return c, fmt.Errorf("hostnet: unknown mode %q (valid: %s, %s, %s)", c.Mode, ModeBridge, ModeBridgedFastdp, ModeFastdp)
+	case c.Mode != "" && c.Mode != ModeBridge && c.Mode != ModeBridgedFastdp && c.Mode != ModeFastdp && c.Mode != ModeBridgedVXLAN:
+		return c, fmt.Errorf("hostnet: unknown mode %q (valid: %s, %s, %s, %s)", c.Mode, ModeBridge, ModeBridgedFastdp, ModeBridgedVXLAN, ModeFastdp)
 	case c.MTU != 0 && (c.MTU < 68 || c.MTU > 65535): // the limits of IPv4, RFC 791
 		return c, fmt.Errorf("hostnet: invalid MTU %d: want 68 to 65535", c.MTU)
+	}
+	if c.CheckVXLAN == nil {
+		c.CheckVXLAN = func() error { return nil }
 	}
 	c.Bridge = cmp.Or(c.Bridge, DefaultBridge)
 	c.DockerBridge = cmp.Or(c.DockerBridge, "docker0")

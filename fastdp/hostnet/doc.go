@@ -1,8 +1,8 @@
 // Package hostnet connects network namespaces on a Linux host to an overlay network.
 //
 // A [Host] owns a bridge, the port through which an [overlay.Switch] exchanges frames with that
-// bridge, and one veth pair for each container. If the kernel has Open vSwitch, the Host also creates
-// a datapath, so that package fastdp can forward frames without copying them to user space.
+// bridge, and one veth pair for each container. If the kernel has Open vSwitch or VXLAN, the Host
+// also prepares a datapath, so that package fastdp can forward frames without copying them to user space.
 //
 //	host, err := hostnet.Open(hostnet.Config{Self: name})
 //	defer host.Close()

@@ -75,7 +75,7 @@ func (h *Host) open() error {
 	h.ports.adopt(&h.bridge, links.Attached(c.Bridge), c.Attached)
 	mac := c.Self.Bytes()
 	err = h.bridge.Open(wiring.Config{
-		Name: c.Bridge, MAC: mac[:], Mode: wiring.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
+		Name: c.Bridge, MAC: mac[:], Mode: wiring.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP, CheckVXLAN: c.CheckVXLAN,
 		NoSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
 		Wiring: state, Save: c.saveState, Ports: h.ports.names, InUse: slices.ContainsFunc(h.ports.names(), links.Veth),
 	}, h.reconciler)
@@ -109,8 +109,8 @@ func (h *Host) Port() overlay.Port { return h.bridge.Port }
 // modes, call NewDatapath once before attaching containers, run the datapath, and list its overlays
 // first in [overlay.SwitchConfig].
 //
-// c.Forwarder is required. NewDatapath overwrites the fields Self, Name, Port, MTU, UserPort and
-// HostPort. If c.Protector is nil, it removes the tunnels and the IPsec state of an earlier encrypted
+// c.Forwarder is required. NewDatapath overwrites the fields Self, Name, Bridge, Port, MTU,
+// UserPort and HostPort. If c.Protector is nil, it removes the tunnels and the IPsec state of an earlier encrypted
 // run, because that state would drop unencrypted frames.
 func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	b := &h.bridge
@@ -119,18 +119,23 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	}
 	c.Self, c.Name, c.Port, c.MTU = h.cfg.Self, b.Datapath, h.cfg.PeerPort+1, b.MTU
 	c.UserPort, c.HostPort, c.Log = b.TAP(), b.Mode == wiring.ModeDirect, cmp.Or(c.Log, h.cfg.Log)
+	if c.Bridge = ""; b.Mode == wiring.ModeVXLAN {
+		c.Bridge = b.Name
+	}
 	d, err := fastdp.New(c)
 	if err != nil {
 		return nil, err
 	}
-	if c.Protector == nil {
-		if err := wiring.EndEncryption(c.Name, c.Port); err != nil {
-			return nil, err
-		}
+	if c.Protector == nil && c.Bridge != "" {
+		err = wiring.EndVXLANEncryption(c.Bridge, c.Port)
+	} else if c.Protector == nil {
+		err = wiring.EndEncryption(c.Name, c.Port)
 	}
-	if b.Mode == wiring.ModeDirect {
+	switch {
+	case err != nil:
+	case b.Mode == wiring.ModeDirect:
 		err = h.ports.useDatapath(d)
-	} else {
+	case b.Mode == wiring.ModeBridged:
 		err = d.AddPort(context.Background(), b.DatapathPair()) // does not block before the datapath runs
 	}
 	if err != nil {

@@ -4,10 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"runtime"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/fastdp/internal/netdev"
 )
 
 const probePort = 6784
@@ -17,21 +18,13 @@ const probePort = 6784
 // wraps [errors.ErrUnsupported] if either feature is missing; any other error means that the test
 // could not be completed. Call Probe once, and do not use kernel encryption if it fails.
 func Probe() error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // without unlocking: the thread ends with the goroutine, and its namespace with it
-		done <- probe()
-	}()
-	if err := <-done; err != nil {
+	if err := netdev.InNewNamespace(probe); err != nil {
 		return fmt.Errorf("ipsec: probe: %w", err)
 	}
 	return nil
 }
 
 func probe() error {
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		return fmt.Errorf("namespace: %w", err)
-	}
 	k, err := OpenKernel()
 	if err != nil {
 		return err

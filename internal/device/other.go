@@ -32,6 +32,9 @@ func EnsureBridge(Bridge) (Changes, error) { return nil, errors.ErrUnsupported }
 // RemoveBridge is for Linux.
 func RemoveBridge(string) error { return errors.ErrUnsupported }
 
+// EnsureAnchor is for Linux.
+func EnsureAnchor(string, string, string) (Changes, error) { return nil, errors.ErrUnsupported }
+
 // EnsurePair is for Linux.
 func EnsurePair(Pair) (Changes, error) { return nil, errors.ErrUnsupported }
 

@@ -25,6 +25,8 @@ const (
 	ModeBridged Mode = "bridged_fastdp"
 	// ModeDirect connects containers to a datapath in the kernel, without a bridge.
 	ModeDirect Mode = "fastdp"
+	// ModeVXLAN uses a Linux bridge with VXLAN devices. Weave Net does not have it.
+	ModeVXLAN Mode = "bridged_vxlan"
 )
 
 // DefaultBridge is the name of the bridge of Weave Net.
@@ -52,6 +54,8 @@ type Config struct {
 	MTU int
 	// NoTAP disables TAP devices.
 	NoTAP bool
+	// CheckVXLAN returns why ModeVXLAN must not be used, if so. A nil function rules that mode out.
+	CheckVXLAN func() error
 	// NoSnooping turns the bridge's multicast snooping off.
 	NoSnooping bool
 	// MaxPortMACs limits the MAC addresses on each container port: 0 for the default, negative for no limit.
@@ -76,7 +80,7 @@ type Bridge struct {
 	Port     *LivePort
 	Kind     string // type of the port, for the status
 	Note     string // why the preferred type is not used
-	Datapath string // name of the datapath, "" if none
+	Datapath string // name of the datapath, or of the anchor in ModeVXLAN; "" if none
 
 	ports      func() []string  // of attached containers
 	exposed    func() Exposed   // set by NewFirewall
@@ -111,7 +115,14 @@ func (b *Bridge) Open(c Config, r *Reconciler) error {
 	if b.Mode == "" {
 		b.choose(c.NoTAP, links)
 	}
-	if err := b.convert(); err != nil {
+	if c.Mode == "" && b.Mode == ModeBridge {
+		b.considerVXLAN(c, links)
+	} else if b.Mode == ModeVXLAN {
+		if err := b.checkVXLAN(c, links); err != nil {
+			return err
+		}
+	}
+	if err := b.convert(links); err != nil {
 		return err
 	}
 	if err := b.open(c.NoTAP); err != nil {
@@ -145,17 +156,27 @@ func (b *Bridge) choose(noTAP bool, links Links) {
 		b.Note = "the bridge's MTU is too large for kernel tunnels"
 		return
 	}
-	if err := withDatapaths(func(context.Context, *odp.Conn) error { return nil }); err != nil {
-		b.Note = err.Error()
-		return
+	err := checkOpenVSwitch()
+	if err == nil {
+		err = checkTAP()
 	}
-	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
 		b.Note = err.Error()
 		return
 	}
-	_ = tun.Close()
 	b.Mode = ModeBridged
+}
+
+func checkOpenVSwitch() error {
+	return withDatapaths(func(context.Context, *odp.Conn) error { return nil })
+}
+
+func checkTAP() error {
+	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
+	if err == nil {
+		_ = tun.Close()
+	}
+	return err
 }
 
 // open creates the devices. Each depends on those before it.
@@ -171,6 +192,8 @@ func (b *Bridge) open(noTAP bool) error {
 	switch b.Mode {
 	case ModeBridge:
 		return b.join(noTAP)
+	case ModeVXLAN:
+		return b.openVXLAN()
 	case ModeBridged:
 		b.Datapath = b.devices.datapath
 		if err := b.keepPair(b.devices.dpOuter, true); err != nil {

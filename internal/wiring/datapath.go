@@ -51,6 +51,18 @@ func EndEncryption(datapath string, tunnelPort uint16) error {
 	return resetPorts(ports)
 }
 
+// EndVXLANEncryption is like EndEncryption for ModeVXLAN.
+func EndVXLANEncryption(bridge string, tunnelPort uint16) error {
+	left, err := encryptedPorts()
+	if err != nil || !slices.Contains(left, tunnelPort) {
+		return err
+	}
+	if err := removeVXLAN(bridge); err != nil {
+		return err
+	}
+	return ResetEncryption(tunnelPort)
+}
+
 // encryptedPorts returns the UDP ports of tunnels for which the kernel has encryption state.
 func encryptedPorts() ([]uint16, error) {
 	kernel, err := ipsec.OpenKernel()

@@ -16,6 +16,9 @@ import (
 // frame leaves in the clear. It returns the mode of the existing devices.
 func PrepareDatapaths(bridge string) (mode Mode, err error) {
 	mode = ModeBridge
+	if err := errors.Join(removeVXLAN(bridge), device.RemovePair(namesFor(bridge).anchor)); err != nil {
+		return mode, err
+	}
 	err = withDatapaths(func(ctx context.Context, conn *odp.Conn) error {
 		for name, its := range map[string]Mode{namesFor(bridge).datapath: ModeBridged, bridge: ModeDirect} {
 			dp, err := conn.Datapath(ctx, name)

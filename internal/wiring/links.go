@@ -16,16 +16,17 @@ type deviceNames struct {
 	outer    string // for a packet socket
 	dpOuter  string // for the datapath
 	datapath string // in ModeBridged
+	anchor   string // in ModeVXLAN; its other end is dpOuter
 }
 
 // namesFor returns the device names for a bridge. The default bridge has those of Weave Net. Other bridges have different ones,
 // so that several daemons can run on a host.
 func namesFor(bridge string) deviceNames {
 	if bridge == DefaultBridge {
-		return deviceNames{"vethwe-tap", "vethwe-bridge", "vethwe-pcap", "vethwe-datapath", "datapath"}
+		return deviceNames{"vethwe-tap", "vethwe-bridge", "vethwe-pcap", "vethwe-datapath", "datapath", anchorPrefix + "xlan"}
 	}
 	id := shortHash(bridge)[:6]
-	return deviceNames{"vethwe-t" + id, "vethwe-b" + id, "vethwe-p" + id, "vethwe-d" + id, "datapath-" + id}
+	return deviceNames{"vethwe-t" + id, "vethwe-b" + id, "vethwe-p" + id, "vethwe-d" + id, "datapath-" + id, anchorPrefix + id}
 }
 
 // PortName returns the name of the host's end of an attachment's veth pair. It contains a hash, because IDs are longer than

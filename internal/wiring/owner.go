@@ -57,7 +57,7 @@ func (b *Bridge) checkOwners() error {
 	if err != nil {
 		return err
 	}
-	for _, name := range []string{b.devices.tap, b.devices.inner, b.devices.outer, b.devices.dpOuter} {
+	for _, name := range []string{b.devices.tap, b.devices.inner, b.devices.outer, b.devices.dpOuter, b.devices.anchor} {
 		if l, exists := links.ByName[name]; exists && !b.made(links, l) && !links.ofWeaveNet(l) {
 			return fmt.Errorf("the network device %s was made by another program, or another daemon uses it; stop that program or rename the device", name)
 		}

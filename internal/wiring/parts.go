@@ -1,6 +1,7 @@
 package wiring
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -52,6 +53,8 @@ func (m Mode) wanted(bridge string) []Part {
 		return []Part{{partDatapath, bridge}, firewall}
 	case ModeBridged:
 		return []Part{{partBridge, bridge}, {partPair, devices.dpOuter}, {partDatapath, devices.datapath}, firewall}
+	case ModeVXLAN:
+		return []Part{{partBridge, bridge}, {partPair, devices.anchor}, firewall}
 	default:
 		return []Part{{partBridge, bridge}, {partPair, devices.outer}, firewall}
 	}
@@ -72,17 +75,21 @@ var errPorts = errors.New("it has ports of other programs")
 
 // convert removes the parts of a previous run in another mode, or with another bridge, that this run does not need. The
 // Reconciler then connects attached containers to the new parts.
-func (b *Bridge) convert() error {
-	for _, p := range leftovers(b.wiring.Made, b.Mode.wanted(b.Name)) {
+func (b *Bridge) convert(links Links) error {
+	made := b.wiring.Made
+	if b.made(links, links.ByName[b.devices.anchor]) && !slices.Contains(made, b.anchor()) { // the state file was lost
+		made = append(slices.Clip(made), b.anchor())
+	}
+	for _, p := range leftovers(made, b.Mode.wanted(b.Name)) {
 		err := b.removePart(p)
 		if err != nil && (p.Name == b.Name || !errors.Is(err, errPorts)) {
 			return fmt.Errorf("remove %s %s of a previous run in mode %s: %w", p.Kind, p.Name, b.wiring.Mode, err)
 		}
 	}
-	if b.wiring.Mode == b.Mode {
+	if b.wiring.Mode == b.Mode.stored() {
 		return nil
 	}
-	b.wiring.Mode = b.Mode
+	b.wiring.Mode = b.Mode.stored()
 	return b.save(b.wiring)
 }
 
@@ -114,10 +121,15 @@ func (b *Bridge) removePart(p Part) error {
 		if ports := b.otherPorts(links, p.Name); p.Kind == partBridge && ports != "" {
 			return fmt.Errorf("%w: %s", errPorts, ports)
 		}
+		if p.isAnchor() {
+			if err := removeVXLAN(cmp.Or(owner, b.Name)); err != nil {
+				return err
+			}
+		}
 		if err := p.remove(); err != nil {
 			return err
 		}
-		b.gone = b.gone || p == Part{partDatapath, b.Datapath}
+		b.gone = b.gone || p == Part{partDatapath, b.Datapath} || p == Part{partPair, b.Datapath}
 	}
 	if !slices.Contains(b.wiring.Made, p) {
 		return nil

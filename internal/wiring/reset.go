@@ -10,7 +10,7 @@ import (
 // parts in the state file. Reset calls save when it has removed one.
 func Reset(bridge string, links Links, w Wiring, save func(Wiring) error) error {
 	_, err := device.PinRoutes(bridge, nil, nil)
-	errs := []error{err}
+	errs := []error{err, removeVXLAN(bridge)} // an earlier version may have left the rules of the tunnels
 	b := &Bridge{Name: bridge, devices: namesFor(bridge), wiring: w, save: save, ports: func() []string { return nil }}
 	for _, p := range b.leftBy(links) {
 		err := b.removePart(p)
@@ -33,7 +33,7 @@ func (b *Bridge) leftBy(links Links) []Part {
 	parts := leftovers(b.wiring.Made, nil)
 	for _, p := range []Part{
 		{partFirewall, b.Name}, {partDatapath, b.Name}, {partDatapath, b.devices.datapath},
-		{partPair, b.devices.inner}, {partBridge, b.Name},
+		{partPair, b.devices.inner}, b.anchor(), {partBridge, b.Name},
 	} {
 		l := links.ByName[p.Name]
 		ours := b.made(links, l) || links.ofWeaveNet(l) || b.Name == DefaultBridge && p.Kind != partPair

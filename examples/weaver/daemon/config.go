@@ -62,8 +62,8 @@ type Config struct {
 	// MinProtocol is the lowest protocol version to accept, 1 or 2. The default is 1.
 	MinProtocol int
 
-	// Mode determines how containers are connected to the overlays. The default is ModeBridged, or
-	// ModeBridge if the kernel has no Open vSwitch datapath.
+	// Mode determines how containers are connected to the overlays. The default is the first of
+	// ModeBridged, "bridged_vxlan" and ModeBridge that the kernel supports.
 	Mode Mode
 	// Bridge is the name of the bridge, or of the datapath in ModeDirect. The default is "weave".
 	Bridge string

@@ -207,6 +207,7 @@ func (r *run) noteOverlay(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	r.report.Mode = rep.Bridge.Mode
 	for _, c := range rep.Router.Connections {
 		if c.State == "established" {
 			r.report.Overlay = c.Link.Overlay

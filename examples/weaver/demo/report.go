@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"strings"
 	"text/tabwriter"
 )
 
@@ -14,6 +15,7 @@ type Report struct {
 	PingMS    PingReport         `json:"ping_ms"`
 	DNS       map[string]string  `json:"dns"`        // resolved addresses by name
 	TCPMbitS  float64            `json:"tcp_mbit_s"` // one stream, first to last container
+	Mode      string             `json:"mode"`       // how the hosts forward frames: the value of --mode in use
 	Overlay   string             `json:"overlay"`    // overlay in use
 	Encrypted bool               `json:"encrypted"`
 	Seconds   map[string]float64 `json:"seconds"` // time from the start to the end of each step
@@ -53,9 +55,21 @@ func (r *Report) WriteTable(out io.Writer) {
 		encrypted = "encrypted"
 	}
 	fmt.Fprintf(out, "\ncarried by  %s, %s\n", r.Overlay, encrypted)
+	fmt.Fprintf(out, "forwarding  %s\n", r.forwarding())
 	fmt.Fprintf(out, "ping        %.2f ms median of %d (%.2f to %.2f, %d lost)\n", r.PingMS.Median, r.PingMS.Sent, r.PingMS.Min, r.PingMS.Max, r.PingMS.Lost)
 	for name, addr := range r.DNS {
 		fmt.Fprintf(out, "dns         %s is %s\n", name, addr)
 	}
 	fmt.Fprintf(out, "tcp         %.0f Mbit/s, one stream\n", r.TCPMbitS)
+}
+
+// forwarding says where frames are forwarded.
+func (r Report) forwarding() string {
+	switch {
+	case strings.HasPrefix(r.Overlay, "fastdp"):
+		return "in the kernel, mode " + r.Mode
+	case r.Encrypted:
+		return `in user space; try --password "" for kernel forwarding`
+	}
+	return "in user space"
 }

@@ -49,7 +49,7 @@ func Problems(r api.Report) (list []string) {
 	if len(r.Bridge.Missing) > 0 {
 		add("container interfaces are missing: " + strings.Join(missingNames(r), ", "))
 	}
-	if r.Datapath != nil && !r.Datapath.Running {
+	if r.Datapath != nil && (!r.Datapath.Running || r.Datapath.Problem != "") {
 		add("datapath: " + r.Datapath.Problem)
 	}
 	if r.Encryption != nil {

@@ -147,11 +147,15 @@ func datapathSummary(r api.Report) string {
 	if !d.Running {
 		state = cmp.Or(d.Problem, "starting")
 	}
+	name := d.Name
+	if d.Bridge != "" {
+		name = "VXLAN on bridge " + d.Bridge
+	}
 	flows := 0
 	for _, n := range d.Flows {
 		flows += n
 	}
-	text := field("Service", "datapath") + field("Datapath", d.Name) + field("Status", state) + field("Ports", len(d.Ports)) +
+	text := field("Service", "datapath") + field("Datapath", name) + field("Status", state) + field("Ports", len(d.Ports)) +
 		field("Links", d.Links) + field("Flows", flows) + field("Misses", d.Counts["misses"])
 	if e := r.Encryption; e != nil {
 		text += field("Encryption", cmp.Or(e.Error, fmt.Sprintf("%d tunnels", len(e.Tunnels))))

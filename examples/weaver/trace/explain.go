@@ -207,6 +207,8 @@ func bridgePorts(r api.Report) (list []string) {
 	case r.Bridge.Mode == "fastdp": // containers are ports of the datapath
 	case r.Datapath == nil:
 		list = append(list, r.Switch.Port)
+	case r.Datapath.Bridge != "": // the tunnels are ports of the bridge
+		list = append(tunnels(r), r.Switch.Port)
 	default:
 		for _, p := range r.Datapath.Ports {
 			if p.Role == "local" {

@@ -50,7 +50,7 @@ type Config struct {
 type Driver struct {
 	state
 	ports    *ports
-	fromHost sync.Mutex // held while ExecuteFromHost has a flow
+	fromHost sync.Mutex // held while SendFromHost has a flow
 	started  atomic.Bool
 	running  atomic.Pointer[session]
 	problem  atomic.Pointer[string] // why the datapath does not run

@@ -3,29 +3,44 @@ package driver
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/odp"
 )
 
-// Execution is a packet on which the kernel executes actions.
-type Execution struct {
-	Packet  []byte
-	Actions []odp.Action
-}
+var batches = sync.Pool{New: func() any { return new(odp.Batch) }}
 
-// Execute sends packets. It uses a batch of the caller.
-func (d *Driver) Execute(b *odp.Batch, list []Execution) error {
+// Send sends frames from user space through a tunnel.
+func (d *Driver) Send(t *translate.Tunnel, packets []translate.Packet) error {
 	k := d.kernel.Load()
 	if k == nil {
 		return errNotRunning
 	}
+	b := batches.Get().(*odp.Batch)
+	defer batches.Put(b)
 	b.Reset()
-	for _, x := range list {
-		b.Execute(k.index, odp.Execute{Packet: x.Packet, Actions: x.Actions})
+	for _, p := range packets {
+		actions, err := d.intoTunnel(t, p.VNI)
+		if err != nil {
+			return err
+		}
+		b.Execute(k.index, odp.Execute{Packet: p.Frame, Actions: actions})
 	}
 	return k.conn.Run(context.Background(), b)
 }
+
+// intoTunnel returns the actions that send a frame through a tunnel.
+func (d *Driver) intoTunnel(t *translate.Tunnel, vni translate.VNI) ([]odp.Action, error) {
+	port, exists := d.translator.Ports.Load().Tunnels[t.UDP]
+	if !exists {
+		return nil, errNotRunning
+	}
+	return []odp.Action{translate.SetTunnel(vni, t.Outer), odp.Output(port)}, nil
+}
+
+// Device returns the name of the device that encapsulates the frames of a tunnel.
+func (d *Driver) Device(t *translate.Tunnel) string { return translate.TunnelName(t.UDP) }
 
 // HostFlow is the name of the flow that carries a frame of the host. It exists while the frame is sent, and is not in the flow
 // table: if a run ends in between, the next one removes it as unknown.
@@ -39,11 +54,12 @@ func HostMatch() odp.Match {
 	}
 }
 
-// ExecuteFromHost executes actions on a frame without addresses that send sends by the datapath's own device. Unlike Execute
-// that works for GSO frames.
-func (d *Driver) ExecuteFromHost(send func(device string) error, actions []odp.Action) error {
+// SendFromHost calls send with the datapath's own device, which passes frames without addresses into
+// a tunnel meanwhile. Unlike Send, it works for GSO frames.
+func (d *Driver) SendFromHost(t *translate.Tunnel, vni translate.VNI, send func(device string) error) error {
 	k := d.kernel.Load()
-	if k == nil {
+	actions, err := d.intoTunnel(t, vni)
+	if k == nil || err != nil {
 		return errNotRunning
 	}
 	d.fromHost.Lock()
@@ -55,7 +71,7 @@ func (d *Driver) ExecuteFromHost(send func(device string) error, actions []odp.A
 	if err := k.conn.CreateFlow(ctx, k.index, odp.Flow{UFID: HostFlow, Match: HostMatch(), Actions: actions}); err != nil {
 		return err
 	}
-	err := send(d.cfg.Name)
+	err = send(d.cfg.Name)
 	_, errDelete := k.conn.DeleteFlow(ctx, k.index, odp.Flow{UFID: HostFlow})
 	if isGone(errDelete) {
 		errDelete = nil // a sweep removed it as unknown; the frame may be lost

@@ -25,7 +25,7 @@ const (
 
 // Send has a device send a frame.
 func (d Devices) Send(device string, f Frame) error {
-	fd, err := d.socket(unix.AF_PACKET, unix.SOCK_RAW)
+	fd, err := d.Socket(unix.AF_PACKET, unix.SOCK_RAW, 0)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (d Devices) Send(device string, f Frame) error {
 
 // Offloads reports whether a device takes packets with partial checksums.
 func (d Devices) Offloads(device string) (on bool, err error) {
-	fd, err := d.socket(unix.AF_INET, unix.SOCK_DGRAM)
+	fd, err := d.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0)
 	if err != nil {
 		return false, err
 	}
@@ -65,7 +65,7 @@ func (d Devices) Offloads(device string) (on bool, err error) {
 // SetOffloads sets whether a device takes packets with partial checksums, and GSO packets. If not, the kernel completes them
 // first.
 func (d Devices) SetOffloads(device string, on bool) error {
-	fd, err := d.socket(unix.AF_INET, unix.SOCK_DGRAM)
+	fd, err := d.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0)
 	if err != nil {
 		return err
 	}
@@ -73,10 +73,10 @@ func (d Devices) SetOffloads(device string, on bool) error {
 	return ethtool.SetChecksums(fd, device, on)
 }
 
-// socket opens a socket in the namespace.
-func (d Devices) socket(domain, typ int) (fd int, err error) {
+// Socket opens a socket in the namespace.
+func (d Devices) Socket(domain, typ, protocol int) (fd int, err error) {
 	open := func() {
-		fd, err = unix.Socket(domain, typ|unix.SOCK_CLOEXEC, 0)
+		fd, err = unix.Socket(domain, typ|unix.SOCK_CLOEXEC, protocol)
 		err = os.NewSyscallError("socket", err)
 	}
 	runtime.LockOSThread()
@@ -104,4 +104,22 @@ func (d Devices) socket(domain, typ int) (fd int, err error) {
 func (d Devices) isHere() bool {
 	var want, here unix.Stat_t
 	return unix.Fstat(d.NetNS, &want) == nil && unix.Stat("/proc/thread-self/ns/net", &here) == nil && want.Dev == here.Dev && want.Ino == here.Ino
+}
+
+// InNewNamespace calls f on a thread in a temporary network namespace, which requires CAP_SYS_ADMIN.
+func InNewNamespace(f func() error) error {
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread()
+		if unix.Gettid() == unix.Getpid() {
+			// The main thread never exits, and /proc/PID would show its namespace from now on.
+			defer runtime.UnlockOSThread()
+			done <- InNewNamespace(f)
+		} else if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			done <- os.NewSyscallError("unshare", err)
+		} else {
+			done <- f() // the thread stays locked, so it ends with the goroutine, and the namespace with it
+		}
+	}()
+	return <-done
 }

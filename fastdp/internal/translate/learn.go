@@ -89,7 +89,7 @@ func (t *Translator) NoteUse(k FlowKey, actions []Action) {
 
 // tunnelTo returns the tunnel of an action; nil if it is gone.
 func (t *Translator) tunnelTo(a Action) *Tunnel {
-	list := t.Tunnels.arriving(a.Outer.Reversed(), t.Ports.Load().ByNumber[a.Port].UDP)
+	list := t.Tunnels.Arriving(a.Outer.Reversed(), t.Ports.Load().ByNumber[a.Port].UDP)
 	for _, tunnel := range list {
 		if tunnel.Remote == a.Hop || len(list) == 1 {
 			return tunnel

@@ -46,7 +46,7 @@ func newTable(t testing.TB, tap bool) *Translator {
 	require.NoError(t, err)
 	connect(t, sw, testbed.NameB, testbed.AddrB, "fastdp sleeve")
 	connect(t, sw, testbed.NameC, netip.MustParseAddr("10.0.0.3"), "sleeve")
-	require.NotEmpty(t, table.Tunnels.arriving(outerFromB, 6784))
+	require.NotEmpty(t, table.Tunnels.Arriving(outerFromB, 6784))
 	now := time.Now()
 	for m, port := range map[overlay.MAC]uint32{testbed.Here1: portA, testbed.Here2: portB} {
 		f.LearnLocal(now, m)

@@ -41,7 +41,7 @@ func (t *Translator) isTunnel(port uint32) bool {
 // TunnelFrom returns the tunnel that the frames of a flow arrive by; nil if there is none. If several peers have the same
 // address it is the tunnel to the peer where the frames entered the overlay, or else to one that may have relayed them.
 func (t *Translator) TunnelFrom(k FlowKey) *Tunnel {
-	list := t.Tunnels.arriving(k.Outer, t.Ports.Load().ByNumber[k.Port].UDP)
+	list := t.Tunnels.Arriving(k.Outer, t.Ports.Load().ByNumber[k.Port].UDP)
 	if len(list) == 0 {
 		return nil
 	}

@@ -9,17 +9,27 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Tunnel is the VXLAN tunnel of a link to a neighbour. Everything but the counters is constant.
+// Tunnel is the VXLAN tunnel of a link to a neighbour. Everything but the atomic values is constant.
 type Tunnel struct {
-	Owner    *Tunnels // the tunnels of its datapath
-	Remote   peer.Name
-	ConnUID  uint64
-	Outer    Outer              // addresses of sent frames
-	UDP      uint16             // destination port in both directions
-	Receive  func(frame []byte) // takes frames without addresses, which it borrows
-	Sent     Counter
-	Received Counter
-	Uses     atomic.Uint64 // grows whenever unicast frames are seen to enter the tunnel
+	Owner   *Tunnels // the tunnels of its datapath
+	Remote  peer.Name
+	ConnUID uint64
+	Outer   Outer              // addresses of sent frames
+	UDP     uint16             // destination port in both directions
+	Receive func(frame []byte) // takes frames without addresses, which it borrows
+	// Deliver passes frames that user space has decapsulated to the switch, which borrows them.
+	Deliver func([]overlay.Frame)
+
+	Established atomic.Bool // the peer has answered through the tunnel
+	Sent        Counter
+	Received    Counter
+	Uses        atomic.Uint64 // grows whenever unicast frames are seen to enter the tunnel
+}
+
+// Packet is a frame for a tunnel, with its VNI.
+type Packet struct {
+	VNI   VNI
+	Frame []byte
 }
 
 // arrivalKey has what frames from a tunnel are recognized by.
@@ -60,12 +70,15 @@ func (s *Tunnels) Of(l overlay.Link) *Tunnel {
 	return nil
 }
 
-// arriving returns the tunnels by which frames with these outer addresses arrive, the newest first. The caller must not change
+// Arriving returns the tunnels by which frames with these outer addresses arrive, the newest first. The caller must not change
 // the list.
-func (s *Tunnels) arriving(o Outer, udp uint16) []*Tunnel { return s.byArrival.Get(arrivalKey{o, udp}) }
+func (s *Tunnels) Arriving(o Outer, udp uint16) []*Tunnel { return s.byArrival.Get(arrivalKey{o, udp}) }
 
 // Connection returns the tunnel of a connection; nil if there is none.
 func (s *Tunnels) Connection(uid uint64) *Tunnel { return s.byConn.Get(uid) }
+
+// All returns the tunnels by connection. The caller must not change the map.
+func (s *Tunnels) All() map[uint64]*Tunnel { return s.byConn.All() }
 
 // Add adds a tunnel. It replaces an older one of the same connection.
 func (s *Tunnels) Add(t *Tunnel) {

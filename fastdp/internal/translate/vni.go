@@ -23,6 +23,9 @@ func (v VNI) Src() peer.ShortID { return peer.ShortID(v) & peer.MaxShortID }
 // Dst returns the short ID of the peer where the frame is to leave the overlay.
 func (v VNI) Dst() peer.ShortID { return peer.ShortID(v>>12) & peer.MaxShortID }
 
+// Reversed returns the identifier of frames in the other direction.
+func (v VNI) Reversed() VNI { return NewVNI(v.Dst(), v.Src()) }
+
 // Outer holds the outer IP addresses of a tunnelled frame.
 type Outer struct{ Src, Dst netip.Addr }
 

@@ -63,8 +63,8 @@ type Config struct {
 	// MinProtocol is the lowest protocol version to accept, 1 or 2. The default is 1.
 	MinProtocol int
 
-	// Mode determines how containers are connected to the overlays. The default is ModeBridged, or
-	// ModeBridge if the kernel has no Open vSwitch datapath.
+	// Mode determines how containers are connected to the overlays. The default is the first of
+	// ModeBridged, "bridged_vxlan" and ModeBridge that the kernel supports.
 	Mode host.Mode
 	// Bridge is the name of the bridge, or of the datapath in ModeDirect. The default is "weave".
 	Bridge string
@@ -193,8 +193,8 @@ func (c Config) validate() error {
 		return fmt.Errorf("--mtu: MTU %d is not between %d and %d", c.MTU, minMTU, maxMTU)
 	case c.Port == math.MaxUint16:
 		return errors.New("--port must be below 65535, because kernel tunnels use the next port")
-	case !slices.Contains([]host.Mode{"", host.ModeBridge, host.ModeBridged, host.ModeDirect}, c.Mode):
-		return fmt.Errorf("--mode: unknown value %q (valid: %s, %s, %s)", c.Mode, host.ModeBridge, host.ModeBridged, host.ModeDirect)
+	case !slices.Contains([]host.Mode{"", host.ModeBridge, host.ModeBridged, modeVXLAN, host.ModeDirect}, c.Mode):
+		return fmt.Errorf("--mode: unknown value %q (valid: %s, %s, %s, %s)", c.Mode, host.ModeBridge, host.ModeBridged, modeVXLAN, host.ModeDirect)
 	case c.Host.IsMulticast():
 		return fmt.Errorf("--host: %s is a multicast address", c.Host)
 	case c.MinProtocol < 0 || c.MinProtocol > maxProtocol:

@@ -177,6 +177,7 @@ func (d *daemon) openBridge() error {
 		DockerBridge: d.DockerBridge, AllowDockerBridge: d.AllowDockerBridge,
 		NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs, IPv6: c.IPv6,
 		State: state, SaveState: d.Store.SetWiringJSON, Log: d.Log,
+		CheckVXLAN: func() error { return dataplane.CheckTunnels(len(c.Password) > 0, c.Overlays) },
 	}
 	for _, att := range d.found.Known {
 		config.Attached = append(config.Attached, hostnet.Attachment{Port: att.Port, Hairpin: att.Hairpin})

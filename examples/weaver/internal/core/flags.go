@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/dnsport"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -88,7 +89,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	s.IntVar(&f.minProtocol, "min-protocol-version", 1, "lowest protocol version to accept")
 	s.StringVar(&f.logLevel, "log-level", "info", "log level: debug, info, warning or error")
 
-	s.StringVar(&f.mode, "mode", "", "how containers connect to the overlay: bridge, bridged_fastdp or fastdp (default: bridged_fastdp if the kernel supports it)")
+	s.StringVar(&f.mode, "mode", "", "how containers connect to the overlay: bridged_fastdp, bridged_vxlan, bridge or fastdp (default: the first that the kernel supports)")
 	s.StringSliceVar(&f.overlays, "overlays", nil, "overlays to offer to peers: fastdp2, fastdp, sleeve2, sleeve, and tcp as their last resort (default: all available)")
 	s.IntVar(&f.mtu, "mtu", 0, "MTU of the bridge and containers in bytes (default: the existing bridge's MTU, or 1376)")
 	s.BoolVar(&f.noTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
@@ -162,8 +163,10 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 	return c
 }
 
+const modeVXLAN = host.Mode(hostnet.ModeBridgedVXLAN)
+
 func parseMode(s string) (host.Mode, error) {
-	mode, err := input.Choice(s, string(host.ModeBridge), string(host.ModeBridged), string(host.ModeDirect))
+	mode, err := input.Choice(s, string(host.ModeBridge), string(host.ModeBridged), string(modeVXLAN), string(host.ModeDirect))
 	return host.Mode(mode), err
 }
 

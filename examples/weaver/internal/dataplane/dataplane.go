@@ -135,6 +135,19 @@ func (p *Plane) buildDatapath(f *overlay.Forwarder) (err error) {
 	return err
 }
 
+// CheckTunnels returns why kernel tunnels would carry no frames with these settings, or nil.
+func CheckTunnels(encrypt bool, overlays []string) error {
+	if len(overlays) > 0 && !slices.ContainsFunc(overlays, func(name string) bool { return strings.HasPrefix(name, fastdp.Name) }) {
+		return errors.New("--overlays lists no kernel overlay")
+	}
+	if encrypt {
+		if err := ipsec.Probe(); err != nil {
+			return fmt.Errorf("kernel cannot encrypt tunnels: %w", err)
+		}
+	}
+	return nil
+}
+
 // buildProtector creates the part that encrypts tunnels with ESP. If the kernel has no ESP, encrypted
 // links use overlays in user space.
 func (p *Plane) buildProtector() error {

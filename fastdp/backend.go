@@ -1,0 +1,85 @@
+package fastdp
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/overweave/overweave/fastdp/internal/bridged"
+	"github.com/overweave/overweave/fastdp/internal/driver"
+	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/fastdp/internal/v2"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/odp"
+)
+
+// backend makes the kernel execute the decisions of the Forwarder. Package driver implements it with
+// Open vSwitch, and package bridged with a Linux bridge. The links are the same for both.
+type backend interface {
+	Run(context.Context) error
+	Problem() string
+	Translator() *translate.Translator
+	Changed(overlay.Change)
+
+	AddPort(ctx context.Context, device string) error
+	RemovePort(ctx context.Context, device string) error
+	AcquireTunnel(udp uint16)
+	ReleaseTunnel(udp uint16)
+
+	Device(*translate.Tunnel) string
+	Send(*translate.Tunnel, []translate.Packet) error
+	SendFromHost(t *translate.Tunnel, vni translate.VNI, send func(device string) error) error
+}
+
+func (d *Datapath) newBackend() backend {
+	c := d.cfg
+	var guard func(uint16) error
+	if c.Protector != nil {
+		guard = c.Protector.Guard
+	}
+	checkTunnel := func(device string) { d.offloads.Reconcile(device) }
+	if c.Bridge != "" {
+		return bridged.New(bridged.Config{
+			Forwarder: c.Forwarder, Bridge: c.Bridge, Anchor: c.Name, Port: c.Port, UserPort: c.UserPort, MTU: c.MTU, NetNS: c.ODP.NetNS,
+			MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
+		})
+	}
+	return driver.New(driver.Config{
+		Forwarder: c.Forwarder, Name: c.Name, Port: c.Port, UserPort: c.UserPort, HostPort: c.HostPort, ODP: c.ODP,
+		Handlers: c.Readers, MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Idle: c.Idle, Log: c.Log,
+		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
+	})
+}
+
+// backendStatus returns the status of either back end in the terms of Open vSwitch.
+func (d *Datapath) backendStatus() driver.Status {
+	b, ok := d.driver.(*bridged.Driver)
+	if !ok {
+		return d.driver.(*driver.Driver).Status()
+	}
+	st := b.Status()
+	kernel := odp.DatapathStats{Hit: st.Hits, Missed: st.Misses}
+	for _, n := range st.Flows {
+		kernel.Flows += uint64(n)
+	}
+	return driver.Status{Running: st.Running, Problem: b.Problem(), Flows: st.Flows, Kernel: kernel, Counts: st.Counts}
+}
+
+// ProbeBridge returns nil if the kernel supports [Config.Bridge]. That takes Linux 5.7 or later with
+// the bridge, VXLAN, nftables, the clsact qdisc and the cls_bpf classifier; it loads no eBPF program.
+// ProbeBridge sets up a tunnel in a temporary network namespace, which requires CAP_SYS_ADMIN.
+func ProbeBridge() error {
+	if err := bridged.Probe(); err != nil {
+		return fmt.Errorf("fastdp: tunnels on a Linux bridge: %w", err)
+	}
+	return nil
+}
+
+// RemoveBridgeTunnels is like [RemoveTunnels] for a datapath with [Config.Bridge]. It deletes the
+// VXLAN devices and the nftables table in the current network namespace, and returns the UDP ports
+// that the tunnels had. It succeeds if there is nothing to delete.
+func RemoveBridgeTunnels(bridge string) (udp []uint16, err error) {
+	if udp, err = bridged.Remove(bridge); err != nil {
+		err = fmt.Errorf("fastdp: remove tunnels of %s: %w", bridge, err)
+	}
+	return udp, err
+}

@@ -1,0 +1,264 @@
+package bridged
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/fastdp/internal/netdev"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+// Constants of the kernel that package unix lacks.
+const (
+	addrGenModeNone = 1
+	vxlanDFSet      = 1
+
+	sizeofTcMsg   = 20
+	tcaKind       = 1
+	tcaOptions    = 2
+	tcaBPFOpsLen  = 4
+	tcaBPFOps     = 5
+	tcaBPFFlags   = 8
+	bpfDirect     = 1 // the program returns the verdict
+	clsactHandle  = 0xffff0000
+	clsactParent  = 0xfffffff1
+	clsactIngress = 0xfffffff2
+	tcContinue    = 0xffffffff
+	tcDrop        = 2
+)
+
+const (
+	filterPriority = 100 // leaves room for other programs before and after the filter
+	tunnelTTL      = 64
+)
+
+var (
+	// isolated keeps the bridge from forwarding between the tunnels and the switch's port. Otherwise
+	// the switch would take a remote frame to a departed container for a local frame.
+	isolated = u8(unix.IFLA_BRPORT_ISOLATED, 1)
+	// tunnelFlags make a port carry only the frames for which it has static FDB entries.
+	tunnelFlags = []attr{
+		isolated, u8(unix.IFLA_BRPORT_LEARNING, 0), u8(unix.IFLA_BRPORT_UNICAST_FLOOD, 0), u8(unix.IFLA_BRPORT_MCAST_FLOOD, 0),
+		u8(unix.IFLA_BRPORT_BCAST_FLOOD, 0), u8(unix.IFLA_BRPORT_MULTICAST_ROUTER, 0),
+	}
+
+	passMarked = []unix.SockFilter{loadMark, jumpIf(Mark, 0, 1), ret(tcContinue), ret(tcDrop)}
+	// dropAll is the filter of a sender, which has to listen on a UDP port that nothing guards.
+	dropAll = []unix.SockFilter{ret(tcDrop)}
+)
+
+// device is a network device.
+type device struct {
+	name, kind, alias  string
+	index, master, mtu int
+	up                 bool
+	mac                overlay.MAC
+	local              netip.Addr // of a sender
+	udp                uint16     // of a receiver
+	flags              string     // the values of tunnelFlags
+	filtered           bool       // its tc filter was set since the device was read
+}
+
+func parseDevice(m netlink.Message) device {
+	a := decode(m.Data[unix.SizeofIfInfomsg:])
+	info := decode(a[unix.IFLA_LINKINFO])
+	d := device{
+		name: a.text(unix.IFLA_IFNAME), kind: info.text(unix.IFLA_INFO_KIND), alias: a.text(unix.IFLA_IFALIAS),
+		index: indexOf(m), master: a.u32(unix.IFLA_MASTER), mtu: a.u32(unix.IFLA_MTU),
+		up: binary.NativeEndian.Uint32(m.Data[8:])&unix.IFF_UP != 0,
+	}
+	copy(d.mac[:], a[unix.IFLA_ADDRESS])
+	port := decode(info[unix.IFLA_INFO_SLAVE_DATA])
+	for _, f := range tunnelFlags {
+		d.flags += string(port[f.Type])
+	}
+	if vxlan := decode(info[unix.IFLA_INFO_DATA]); d.kind == "vxlan" && bytes.Equal(vxlan[unix.IFLA_VXLAN_COLLECT_METADATA], []byte{1}) {
+		d.udp = vxlan.be16(unix.IFLA_VXLAN_PORT)
+	} else if d.kind == "vxlan" {
+		d.local, _ = netip.AddrFromSlice(append(vxlan[unix.IFLA_VXLAN_LOCAL], vxlan[unix.IFLA_VXLAN_LOCAL6]...))
+	}
+	return d
+}
+
+// has reports whether the device is a bridge port with these flags, which are a prefix of tunnelFlags.
+func (d device) has(flags []attr) bool {
+	for i, f := range flags {
+		if i >= len(d.flags) || d.flags[i] != f.Data[0] {
+			return false
+		}
+	}
+	return true
+}
+
+// aliasPrefix starts the aliases of a bridge's devices, in the format of package hostnet.
+func aliasPrefix(bridge string) string { return "overweave " + bridge + " " }
+
+func (c rtnl) device(name string) (device, error) {
+	list, err := c.request(unix.RTM_GETLINK, 0, ifinfo(0), text(unix.IFLA_IFNAME, name))
+	if err != nil {
+		return device{}, fmt.Errorf("device %s: %w", name, err)
+	}
+	return parseDevice(list[0]), nil
+}
+
+// tunnels returns the senders and receivers of a bridge by name.
+func (c rtnl) tunnels(bridge string) (map[string]device, error) {
+	list, err := c.request(unix.RTM_GETLINK, netlink.Dump, ifinfo(0), nest(unix.IFLA_LINKINFO, text(unix.IFLA_INFO_KIND, "vxlan")))
+	if err != nil {
+		return nil, fmt.Errorf("list VXLAN devices: %w", err)
+	}
+	devices := map[string]device{}
+	for _, m := range list {
+		if d := parseDevice(m); d.kind == "vxlan" && strings.HasPrefix(d.alias, aliasPrefix(bridge)) {
+			devices[d.name] = d
+		}
+	}
+	return devices, nil
+}
+
+func (c rtnl) deleteDevice(d device) error {
+	if err := c.change(unix.RTM_DELLINK, 0, ifinfo(d.index)); err != nil && !errors.Is(err, unix.ENODEV) {
+		return fmt.Errorf("delete %s: %w", d.name, err)
+	}
+	return nil
+}
+
+func (c rtnl) setFlags(d device, flags []attr) error {
+	return c.change(unix.RTM_SETLINK, 0, header(unix.SizeofIfInfomsg, unix.AF_BRIDGE, d.index), nest(unix.IFLA_PROTINFO, flags...))
+}
+
+// setFilter adds or replaces the ingress filter of a device.
+func (c rtnl) setFilter(d device, program []unix.SockFilter) error {
+	tc := func(handle, parent, info uint32) []byte {
+		b := header(sizeofTcMsg, unix.AF_UNSPEC, d.index)
+		_, _ = binary.Encode(b[8:], binary.NativeEndian, []uint32{handle, parent, info})
+		return b
+	}
+	err := c.change(unix.RTM_NEWQDISC, netlink.Create|netlink.Excl, tc(clsactHandle, clsactParent, 0), text(tcaKind, "clsact"))
+	if err != nil && !errors.Is(err, unix.EEXIST) {
+		return fmt.Errorf("add clsact qdisc: %w", err)
+	}
+	ops, _ := binary.Append(nil, binary.NativeEndian, program)
+	err = c.change(unix.RTM_NEWTFILTER, netlink.Create|netlink.Replace, tc(1, clsactIngress, filterPriority<<16|uint32(htons(unix.ETH_P_ALL))),
+		text(tcaKind, "bpf"), nest(tcaOptions,
+			attr{Type: tcaBPFOpsLen, Data: binary.NativeEndian.AppendUint16(nil, uint16(len(program)))},
+			attr{Type: tcaBPFOps, Data: ops}, u32(tcaBPFFlags, bpfDirect)))
+	if err != nil {
+		return fmt.Errorf("add cls_bpf filter: %w", err)
+	}
+	return nil
+}
+
+// create creates the receiver for want.udp or the sender for want.local. The device is down.
+func (k *linux) create(want device) (device, error) {
+	data := []attr{u8(unix.IFLA_VXLAN_LEARNING, 0)}
+	if want.udp != 0 {
+		data = append(data, u8(unix.IFLA_VXLAN_COLLECT_METADATA, 1), be16(unix.IFLA_VXLAN_PORT, want.udp), u8(unix.IFLA_VXLAN_UDP_ZERO_CSUM6_RX, 1))
+	} else {
+		spare, err := sparePort(netdev.Devices{NetNS: k.cfg.NetNS}, want.local)
+		if err != nil {
+			return device{}, err
+		}
+		local := attr{Type: unix.IFLA_VXLAN_LOCAL, Data: want.local.AsSlice()}
+		if want.local.Is6() {
+			local.Type = unix.IFLA_VXLAN_LOCAL6
+		}
+		data = append(data, local, u32(unix.IFLA_VXLAN_ID, 0), be16(unix.IFLA_VXLAN_PORT, spare), u8(unix.IFLA_VXLAN_TTL, tunnelTTL),
+			u8(unix.IFLA_VXLAN_DF, vxlanDFSet), u8(unix.IFLA_VXLAN_UDP_CSUM, 0), u8(unix.IFLA_VXLAN_UDP_ZERO_CSUM6_TX, 1))
+	}
+	if k.cfg.Anchor != "" {
+		// The lower device does not constrain routing here: FDB entries have their own.
+		anchor, err := k.rtnl.device(k.cfg.Anchor)
+		if err != nil {
+			return device{}, err
+		}
+		data = append(data, u32(unix.IFLA_VXLAN_LINK, anchor.index))
+	}
+	errCreate := k.rtnl.change(unix.RTM_NEWLINK, netlink.Create|netlink.Excl, ifinfo(0), text(unix.IFLA_IFNAME, want.name), u32(unix.IFLA_MTU, k.cfg.MTU),
+		nest(unix.IFLA_LINKINFO, text(unix.IFLA_INFO_KIND, "vxlan"), nest(unix.IFLA_INFO_DATA, data...)))
+	d, err := k.rtnl.device(want.name)
+	// The kernel ignores an alias in the request, so a crash can leave a device without one.
+	unfinished := d.kind == "vxlan" && d.alias == "" && d.master == 0 && !d.up && d.udp == want.udp && d.local == want.local
+	if err != nil || !unfinished {
+		return device{}, fmt.Errorf("create: %w", errors.Join(errCreate, err))
+	}
+	// Without an IPv6 address, the device sends no frames of its own. This fails if IPv6 is disabled.
+	_ = k.rtnl.change(unix.RTM_SETLINK, 0, ifinfo(d.index),
+		nest(unix.IFLA_AF_SPEC, nest(unix.AF_INET6, u8(unix.IFLA_INET6_ADDR_GEN_MODE, addrGenModeNone))))
+	return d, k.rtnl.change(unix.RTM_SETLINK, 0, ifinfo(d.index), text(unix.IFLA_IFALIAS, aliasPrefix(k.cfg.Bridge)+d.name))
+}
+
+// ready reports whether a tunnel device has its settings.
+func (k *linux) ready(d device) bool {
+	return d.up && d.master == k.bridge.index && d.mtu == k.cfg.MTU && d.has(tunnelFlags)
+}
+
+// ensure creates a tunnel device or repairs it. A device is never an unfiltered port of the bridge.
+func (k *linux) ensure(want device) (d device, err error) {
+	d, exists := k.devices[want.name]
+	if !exists {
+		if d, err = k.create(want); err != nil {
+			return d, err
+		}
+		k.devices[d.name] = d
+	}
+	if program := passMarked; !d.filtered {
+		if want.udp == 0 {
+			program = dropAll
+		}
+		if err := k.rtnl.setFilter(d, program); err != nil {
+			return d, err
+		}
+	}
+	if !k.ready(d) {
+		if d, err = k.configure(d); err != nil {
+			return d, err
+		}
+	}
+	d.filtered = true
+	k.devices[d.name] = d
+	return d, nil
+}
+
+// configure makes a device a port of the bridge and brings it up. It repeats no step, because each
+// change wakes the Driver, even if the last step keeps failing.
+func (k *linux) configure(d device) (_ device, err error) {
+	if d.master != k.bridge.index || d.mtu != k.cfg.MTU {
+		err = k.rtnl.change(unix.RTM_SETLINK, 0, ifinfo(d.index), u32(unix.IFLA_MASTER, k.bridge.index), u32(unix.IFLA_MTU, k.cfg.MTU))
+		d.flags = ""
+	}
+	if err == nil && !d.has(tunnelFlags) {
+		err = k.rtnl.setFlags(d, tunnelFlags)
+	}
+	if err == nil {
+		up := ifinfo(d.index)
+		_, _ = binary.Encode(up[8:], binary.NativeEndian, []uint32{unix.IFF_UP, unix.IFF_UP})
+		err = k.rtnl.change(unix.RTM_SETLINK, 0, up)
+	}
+	if err != nil {
+		return d, err
+	}
+	if d, err = k.rtnl.device(d.name); err == nil && !d.has(tunnelFlags) {
+		err = fmt.Errorf("%w: the bridge cannot isolate ports", errors.ErrUnsupported)
+	}
+	return d, err
+}
+
+// isolateUserPort isolates the switch's port if it is a port of the bridge.
+func (k *linux) isolateUserPort() error {
+	if k.user.master != k.bridge.index || k.user.has(tunnelFlags[:1]) {
+		return nil
+	}
+	if err := k.rtnl.setFlags(k.user, tunnelFlags[:1]); err != nil {
+		return fmt.Errorf("isolate %s: %w", k.user.name, err)
+	}
+	k.user.flags = string(isolated.Data)
+	return nil
+}

@@ -1,0 +1,303 @@
+package bridged
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+const (
+	// MaxOffloads limits the offloaded addresses, because the kernel lists an FDB in quadratic time.
+	MaxOffloads = 1 << 14
+
+	// After an update, the next one waits for at least minPause, so that a group of changes causes
+	// one update, and for at least pauseFactor times its duration, which limits the CPU time.
+	minPause    = 2 * time.Millisecond
+	maxPause    = 100 * time.Millisecond // keeps failover fast
+	pauseFactor = 4
+
+	settleInterval = 250 * time.Millisecond // between updates while an offload is about to expire
+	retryInterval  = time.Second            // after an error, and between checks that frames ask for
+)
+
+var (
+	errNotRunning = errors.New("fastdp: the datapath is not running")
+	errNoPorts    = fmt.Errorf("fastdp: %w: local ports belong to the bridge", errors.ErrUnsupported)
+)
+
+// Shortcut is a faster path for some of the offloaded frames.
+type Shortcut interface {
+	// Sync is called after every update of the kernel, from one goroutine.
+	Sync(Snapshot)
+}
+
+// Config configures a Driver. Everything is required unless it says otherwise.
+type Config struct {
+	Forwarder *overlay.Forwarder
+	Bridge    string
+	UserPort  string // the switch's port of the bridge
+	Anchor    string // the kernel deletes the VXLAN devices together with this device; optional
+	Port      uint16 // UDP port of the receiver that always exists
+	MTU       int
+	NetNS     int // file descriptor; 0 selects the namespace of the process
+	MaxFlows  int
+	Hold      time.Duration // how long offloads to an unreachable peer, and unused devices, are kept
+	Sweep     time.Duration // interval
+	Log       *slog.Logger
+
+	// ConnUID returns the connection that a frame without addresses is about.
+	ConnUID func(frame []byte) (uid uint64, ok bool)
+	// Guard closes a tunnel port before it is opened. Optional.
+	Guard func(udp uint16) error
+	// CheckTunnel is called in each sweep for each sender. Optional.
+	CheckTunnel func(device string)
+	// Shortcut is optional.
+	Shortcut Shortcut
+}
+
+// Driver keeps the bridge and its tunnels in line with the Forwarder. It is safe for concurrent use.
+type Driver struct {
+	cfg        Config
+	translator *translate.Translator
+	wake       chan struct{}
+	verify     atomic.Bool  // the next update reads the kernel first
+	suspected  atomic.Int64 // when a frame last set verify, in Unix nanoseconds
+	started    atomic.Bool
+	problem    atomic.Pointer[string]
+	snapshot   atomic.Pointer[Snapshot]
+	count      struct{ hits, misses, heartbeats, odd, loops, adopted, repairs, errors atomic.Uint64 }
+
+	mu     sync.RWMutex // held for reading while kernel sends
+	kernel kernel       // nil if the Driver is not running
+}
+
+// New returns a Driver. It starts nothing.
+func New(c Config) *Driver {
+	d := &Driver{cfg: c, translator: translate.New(c.Forwarder), wake: make(chan struct{}, 1)}
+	d.snapshot.Store(new(Snapshot))
+	return d
+}
+
+// Translator returns the tunnels and ports on which offloads are based.
+func (d *Driver) Translator() *translate.Translator { return d.translator }
+
+// Changed schedules an update of the kernel.
+func (d *Driver) Changed(c overlay.Change) {
+	if c.Station.IsGroup() {
+		return // multicast is not offloaded
+	}
+	select {
+	case d.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (d *Driver) devicesChanged() {
+	d.verify.Store(true)
+	d.Changed(overlay.Change{})
+}
+
+// suspect reads the kernel soon, because a frame took the slow path that should not have.
+func (d *Driver) suspect() {
+	now, last := time.Now().UnixNano(), d.suspected.Load()
+	if time.Duration(now-last).Abs() >= retryInterval && d.suspected.CompareAndSwap(last, now) {
+		d.devicesChanged()
+	}
+}
+
+// AddPort fails, because containers are attached to the bridge.
+func (d *Driver) AddPort(context.Context, string) error { return errNoPorts }
+
+// RemovePort does nothing.
+func (d *Driver) RemovePort(context.Context, string) error { return nil }
+
+// AcquireTunnel does nothing: the devices follow the Translator's tunnels.
+func (d *Driver) AcquireTunnel(uint16) {}
+
+// ReleaseTunnel does nothing.
+func (d *Driver) ReleaseTunnel(uint16) {}
+
+// Device returns the name of the device that encapsulates the frames of a tunnel.
+func (d *Driver) Device(t *translate.Tunnel) string { return senderName(d.cfg.Bridge, t.Outer.Src) }
+
+// Run adopts the state of a previous run and maintains it until ctx is done. It fails only at the
+// start. Everything stays in the kernel when it returns. It may be called once.
+func (d *Driver) Run(ctx context.Context) error {
+	if d.started.Swap(true) {
+		return errors.New("fastdp: Run was called before")
+	}
+	if d.cfg.Guard != nil {
+		if err := d.cfg.Guard(d.cfg.Port); err != nil {
+			return fmt.Errorf("fastdp: guard tunnel port %d: %w", d.cfg.Port, err)
+		}
+	}
+	k, err := openKernel(d.cfg, d)
+	if err != nil {
+		return fmt.Errorf("fastdp: %w", err)
+	}
+	defer k.close()
+	defer d.cfg.Forwarder.Watch(d.Changed)()
+	r, err := k.read()
+	if err != nil {
+		return fmt.Errorf("fastdp: %w", err)
+	}
+	p := newPlanner(d.translator, d.cfg.Hold, min(d.cfg.MaxFlows, MaxOffloads))
+	p.adopt(r, time.Now())
+	p.learnLocal(r, time.Now())
+	d.count.adopted.Add(uint64(len(r.remote)))
+	d.setKernel(k)
+	defer d.setKernel(nil)
+	d.maintain(ctx, k, p)
+	return nil
+}
+
+func (d *Driver) setKernel(k kernel) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.kernel = k
+}
+
+// maintain updates the kernel after each change, and verifies it in each sweep.
+func (d *Driver) maintain(ctx context.Context, k kernel, p *planner) {
+	sweep := time.NewTicker(d.cfg.Sweep)
+	defer sweep.Stop()
+	for ctx.Err() == nil {
+		began := time.Now()
+		settling, err := d.update(k, p)
+		d.setProblem(err)
+		var again <-chan time.Time
+		if err != nil {
+			d.verify.Store(true)
+			again = time.After(retryInterval)
+		} else if settling {
+			again = time.After(settleInterval)
+		}
+		time.Sleep(min(max(pauseFactor*time.Since(began), minPause), maxPause))
+		select {
+		case <-ctx.Done():
+		case <-d.wake:
+		case <-again:
+		case <-sweep.C:
+			d.verify.Store(true)
+		}
+	}
+}
+
+func (d *Driver) update(k kernel, p *planner) (settling bool, err error) {
+	verify := d.verify.Swap(false)
+	if verify {
+		r, err := k.read()
+		if err != nil {
+			return false, err
+		}
+		if r.damaged && d.Problem() == "" {
+			d.count.repairs.Add(1)
+			d.cfg.Log.Warn("fastdp: tunnels were changed by another program, restoring them")
+		}
+		p.learnLocal(r, time.Now())
+		d.account(r, p)
+	}
+	want, settling := p.plan(time.Now())
+	s, err := k.write(want)
+	d.publish(s)
+	if verify && d.cfg.CheckTunnel != nil {
+		for local := range s.Senders {
+			d.cfg.CheckTunnel(senderName(d.cfg.Bridge, local))
+		}
+	}
+	return settling, err
+}
+
+// account adds the frames that the kernel has forwarded to the counters of their tunnels.
+func (d *Driver) account(r reading, p *planner) {
+	now := time.Now()
+	for mac, o := range d.snapshot.Load().Remote {
+		sent, received := r.traffic[flow{o.VNI, mac}], r.traffic[flow{o.VNI.Reversed(), mac}]
+		d.count.hits.Add(sent.Frames + received.Frames)
+		if received.Frames > 0 {
+			p.refresh(mac, o.Peer, now)
+		}
+		for _, t := range d.translator.Tunnels.Arriving(translate.Outer{Src: o.Remote, Dst: o.Local}, o.Port) {
+			if t.Remote != o.Peer {
+				continue
+			}
+			// nftables counts the outer headers too.
+			overhead := uint64(outerHeader(o.Local) + udpHeader + vxlanHeader)
+			t.Sent.Add(sent.Frames, sent.Bytes-min(sent.Bytes, sent.Frames*overhead))
+			t.Received.Add(received.Frames, received.Bytes-min(received.Bytes, received.Frames*overhead))
+			t.Uses.Add(sent.Frames)
+			break
+		}
+	}
+}
+
+// publish makes the result of an update known to the links, the status and the shortcut.
+func (d *Driver) publish(s Snapshot) {
+	var ports []translate.Port
+	for udp, index := range s.Receivers {
+		ports = append(ports, translate.Port{Number: uint32(index), Name: translate.TunnelName(udp), Role: translate.RoleTunnel, UDP: udp})
+	}
+	for local, index := range s.Senders {
+		ports = append(ports, translate.Port{Number: uint32(index), Name: senderName(d.cfg.Bridge, local), Role: translate.RoleTunnel})
+	}
+	d.translator.Ports.Store(translate.NewPorts(ports))
+	d.snapshot.Store(&s)
+	if d.cfg.Shortcut != nil {
+		d.cfg.Shortcut.Sync(s)
+	}
+}
+
+func (d *Driver) setProblem(err error) {
+	text := ""
+	if err != nil {
+		d.count.errors.Add(1)
+		if text = err.Error(); text != d.Problem() {
+			d.cfg.Log.Warn("fastdp: tunnels not updated", "err", err)
+		}
+	}
+	d.problem.Store(&text)
+}
+
+// Problem returns the error of the last update, or "".
+func (d *Driver) Problem() string {
+	if p := d.problem.Load(); p != nil {
+		return *p
+	}
+	return ""
+}
+
+// Status describes a Driver. Flows and Counts use the names of the Open vSwitch back end.
+type Status struct {
+	Running      bool
+	Flows        map[string]int
+	Hits, Misses uint64 // frames that the kernel forwarded, and that came from tunnels to user space
+	Counts       map[string]uint64
+}
+
+// Status returns the present state.
+func (d *Driver) Status() Status {
+	d.mu.RLock()
+	running := d.kernel != nil
+	d.mu.RUnlock()
+	s, c := d.snapshot.Load(), &d.count
+	st := Status{
+		Running: running, Hits: c.hits.Load(), Misses: c.misses.Load(), Counts: map[string]uint64{},
+		Flows: map[string]int{translate.KindToPeer.String(): len(s.Remote), translate.KindDeliver.String(): len(s.Local)},
+	}
+	for name, n := range map[string]*atomic.Uint64{
+		"misses": &c.misses, "heartbeats": &c.heartbeats, "odd": &c.odd, "loops": &c.loops,
+		"flows_adopted": &c.adopted, "repairs": &c.repairs, "upkeep_errors": &c.errors,
+	} {
+		if v := n.Load(); v > 0 {
+			st.Counts[name] = v
+		}
+	}
+	return st
+}

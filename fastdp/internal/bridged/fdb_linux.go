@@ -1,0 +1,135 @@
+package bridged
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+// ntfSticky keeps a bridge from moving an entry. The switch writes the broadcasts of a remote
+// container to its own port, where the bridge would otherwise learn the address.
+const ntfSticky = 0x40
+
+// senderEntry identifies an entry in the FDB of a sender.
+type senderEntry struct {
+	index int
+	mac   overlay.MAC
+}
+
+func ndmsg(index int, state uint16, flags byte) []byte {
+	b := header(unix.SizeofNdMsg, unix.AF_BRIDGE, index)
+	binary.NativeEndian.PutUint16(b[8:], state)
+	b[10] = flags
+	return b
+}
+
+// changeSender adds, replaces or deletes an entry of a sender.
+func (c rtnl) changeSender(typ netlink.HeaderType, flags netlink.HeaderFlags, e senderEntry, o Offload) error {
+	return c.change(typ, flags, ndmsg(e.index, unix.NUD_PERMANENT, unix.NTF_SELF), attr{Type: unix.NDA_LLADDR, Data: e.mac[:]},
+		attr{Type: unix.NDA_DST, Data: o.Remote.AsSlice()}, be16(unix.NDA_PORT, o.Port), u32(unix.NDA_VNI, int(o.VNI)))
+}
+
+// changeBridge adds, replaces or deletes a static entry of the bridge.
+func (c rtnl) changeBridge(typ netlink.HeaderType, flags netlink.HeaderFlags, mac overlay.MAC, port int) error {
+	return c.change(typ, flags, ndmsg(port, unix.NUD_NOARP, unix.NTF_MASTER|ntfSticky), attr{Type: unix.NDA_LLADDR, Data: mac[:]})
+}
+
+// readFDB reads the entries of the bridge and its senders.
+func (k *linux) readFDB(r *reading) error {
+	list, err := k.rtnl.request(unix.RTM_GETNEIGH, netlink.Dump, header(unix.SizeofIfInfomsg, unix.AF_BRIDGE, 0), u32(unix.IFLA_MASTER, k.bridge.index))
+	if err != nil {
+		return fmt.Errorf("list FDB of %s: %w", k.cfg.Bridge, err)
+	}
+	tunnels := map[int]device{}
+	for _, d := range k.devices {
+		tunnels[d.index] = d
+	}
+	k.sent, k.steered = map[senderEntry]Offload{}, map[overlay.MAC]int{}
+	r.local, r.reserved = map[overlay.MAC]int{k.bridge.mac: k.bridge.index}, map[overlay.MAC]bool{}
+	for _, m := range list {
+		a, index, state := decode(m.Data[unix.SizeofNdMsg:]), indexOf(m), binary.NativeEndian.Uint16(m.Data[8:])
+		if len(a[unix.NDA_LLADDR]) != len(overlay.MAC{}) {
+			continue
+		}
+		mac := overlay.MAC(a[unix.NDA_LLADDR])
+		remote, hasRemote := netip.AddrFromSlice(a[unix.NDA_DST])
+		switch d, tunnel := tunnels[index]; {
+		case tunnel && hasRemote:
+			k.sent[senderEntry{index, mac}] = Offload{Path: Path{d.local, remote, a.be16(unix.NDA_PORT)}, VNI: translate.VNI(a.u32(unix.NDA_VNI))}
+		case a.u32(unix.NDA_MASTER) != k.bridge.index: // an address of the port's own device
+		case state == unix.NUD_PERMANENT:
+			r.reserved[mac] = true
+		case tunnel:
+			k.steered[mac] = index
+		case index != k.user.index:
+			r.local[mac], r.reserved[mac] = index, state == unix.NUD_NOARP
+		}
+	}
+	r.remote = map[overlay.MAC]Offload{}
+	for mac, index := range k.steered {
+		if o, ok := k.sent[senderEntry{index, mac}]; ok {
+			r.remote[mac] = o
+		}
+	}
+	return nil
+}
+
+// writeFDB makes the entries match the snapshot. The bridge steers frames to a sender only while
+// that sender has an entry for them. It returns the first error.
+func (k *linux) writeFDB(s Snapshot) (first error) {
+	succeeded := func(err error, mac overlay.MAC) bool {
+		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) { // the device's notification causes a repair
+			return true
+		}
+		if err != nil && first == nil {
+			first = fmt.Errorf("FDB entry %s: %w", mac, err)
+		}
+		return err == nil
+	}
+	for mac, o := range s.Remote {
+		e := senderEntry{s.Senders[o.Local], mac}
+		if o.Peer = 0; k.sent[e] != o {
+			if !succeeded(k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Replace, e, o), mac) {
+				continue
+			}
+			k.sent[e] = o
+		}
+		if k.steered[mac] != e.index && succeeded(k.rtnl.changeBridge(unix.RTM_NEWNEIGH, netlink.Create|netlink.Replace, mac, e.index), mac) {
+			k.steered[mac] = e.index
+		}
+	}
+	for mac, index := range k.steered {
+		if _, wanted := s.Remote[mac]; !wanted && succeeded(k.rtnl.changeBridge(unix.RTM_DELNEIGH, 0, mac, index), mac) {
+			delete(k.steered, mac)
+		}
+	}
+	for e, o := range k.sent {
+		if k.steered[e.mac] != e.index && succeeded(k.rtnl.changeSender(unix.RTM_DELNEIGH, 0, e, o), e.mac) {
+			delete(k.sent, e)
+		}
+	}
+	return first
+}
+
+// sendFromHost adds an entry for the zero address, which is the default entry of a VXLAN device. No
+// other frame uses it, because the bridge floods nothing to a sender.
+func (k *linux) sendFromHost(p Path, vni translate.VNI, f func(device string) error) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	d, exists := k.devices[senderName(k.cfg.Bridge, p.Local)]
+	if !exists || !d.up {
+		return fmt.Errorf("no VXLAN device for %s", p.Local)
+	}
+	e, o := senderEntry{index: d.index}, Offload{Path: p, VNI: vni}
+	if err := k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Excl, e, o); err != nil {
+		return err
+	}
+	return errors.Join(f(d.name), k.rtnl.changeSender(unix.RTM_DELNEIGH, 0, e, o))
+}

@@ -1,0 +1,65 @@
+package bridged
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/netip"
+
+	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+// Mark is the packet mark of tunnel packets that the kernel delivers. It has no bit in common with
+// the marks of kube-proxy, Weave Net, Calico, Cilium and Tailscale.
+const Mark = 0x57
+
+// senderPrefix starts the names of senders.
+const senderPrefix = "vethwe-o"
+
+// senderName returns the name of the sender for a local address.
+func senderName(bridge string, local netip.Addr) string {
+	sum := sha256.Sum256([]byte(bridge + " " + local.String()))
+	return fmt.Sprintf("%s%x", senderPrefix, sum[:4])[:15]
+}
+
+// kernel is the Linux part of a Driver. Only send and sendFromHost are safe for concurrent use.
+type kernel interface {
+	// read returns the present state, and makes it the basis of the next write.
+	read() (reading, error)
+	// write changes what differs from the plan, and continues after an error. It returns the result.
+	write(plan) (Snapshot, error)
+	// send sends a VXLAN packet from user space.
+	send(p Path, packet []byte) error
+	// sendFromHost directs frames without addresses into a tunnel while f sends one through the
+	// sender's device.
+	sendFromHost(p Path, vni translate.VNI, f func(device string) error) error
+	// close leaves the state in the kernel. The handler is not called afterwards.
+	close()
+}
+
+// handler receives the events of a kernel. Its methods are called concurrently, and borrow the data.
+type handler interface {
+	// packet handles a UDP datagram to a tunnel port that the kernel did not deliver.
+	packet(from translate.Outer, udp []byte, scratch *[1]overlay.Frame)
+	// probe handles a frame without addresses that the receiver has decapsulated. partial is true if
+	// its checksum is left to a device, and segment is its GSO size or 0.
+	probe(frame []byte, partial bool, segment int)
+	// devicesChanged signals that a device may need repair.
+	devicesChanged()
+}
+
+// reading is the state of the kernel.
+type reading struct {
+	remote   map[overlay.MAC]Offload // without the names of the peers
+	paths    []Path
+	local    map[overlay.MAC]int      // the ports of the addresses that the bridge has learned, and its own address
+	reserved map[overlay.MAC]bool     // permanent and static entries of the bridge, which must not be replaced
+	traffic  map[flow]overlay.Counter // since the previous reading
+	damaged  bool                     // another program has changed something since the last write
+}
+
+// flow identifies the offloaded frames to or from a remote address, depending on the VNI.
+type flow struct {
+	vni translate.VNI
+	mac overlay.MAC
+}

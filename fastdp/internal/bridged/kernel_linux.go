@@ -1,0 +1,204 @@
+package bridged
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/fastdp/internal/netdev"
+	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+// linux implements kernel. It remembers what it has read and written, and writes only differences.
+type linux struct {
+	*sockets
+	cfg     Config
+	events  rtnl
+	watcher sync.WaitGroup
+
+	mu           sync.Mutex // guards the fields below
+	rtnl         rtnl
+	rules        *rules
+	bridge, user device
+	devices      map[string]device // senders and receivers
+	sent         map[senderEntry]Offload
+	steered      map[overlay.MAC]int // the bridge's entries that lead to senders
+	guarded      map[uint16]bool
+}
+
+func openKernel(c Config, h handler) (_ kernel, err error) {
+	k := &linux{
+		cfg: c, rules: newRules(c.Bridge, c.NetNS), guarded: map[uint16]bool{},
+		sockets: &sockets{host: netdev.Devices{NetNS: c.NetNS}, handler: h},
+	}
+	if k.rtnl, err = dial(c.NetNS, 0); err != nil {
+		return nil, err
+	}
+	if k.events, err = dial(c.NetNS, unix.RTMGRP_LINK); err != nil {
+		return nil, errors.Join(err, k.rtnl.Close())
+	}
+	k.watcher.Go(k.watch)
+	if err := k.sockets.open(); err != nil {
+		k.close()
+		return nil, err
+	}
+	return k, nil
+}
+
+func (k *linux) close() {
+	_, _ = k.events.Close(), k.rtnl.Close()
+	k.watcher.Wait()
+	k.rules.close()
+	k.sockets.close()
+}
+
+// watch reports changes of the relevant devices until the socket is closed.
+func (k *linux) watch() {
+	relevant := func(m netlink.Message) bool {
+		if len(m.Data) < unix.SizeofIfInfomsg {
+			return false
+		}
+		name := decode(m.Data[unix.SizeofIfInfomsg:]).text(unix.IFLA_IFNAME)
+		return name == k.cfg.Bridge || name == k.cfg.UserPort || name == k.cfg.Anchor ||
+			strings.HasPrefix(name, senderPrefix) || strings.HasPrefix(name, "vxlan-")
+	}
+	for {
+		list, err := k.events.Receive()
+		if err != nil && !errors.Is(err, unix.ENOBUFS) {
+			return
+		}
+		if err != nil || slices.ContainsFunc(list, relevant) {
+			k.handler.devicesChanged()
+		}
+	}
+}
+
+func (k *linux) read() (r reading, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.bridge, err = k.rtnl.device(k.cfg.Bridge); err != nil {
+		return r, err
+	}
+	if k.user, err = k.rtnl.device(k.cfg.UserPort); err != nil && !errors.Is(err, unix.ENODEV) {
+		return r, err
+	}
+	devices, err := k.rtnl.tunnels(k.cfg.Bridge)
+	if err != nil {
+		return r, err
+	}
+	for name, d := range k.devices {
+		r.damaged = r.damaged || devices[name].index != d.index || !k.ready(devices[name])
+	}
+	sent, steered := k.sent, k.steered
+	k.devices = devices
+	if err := k.readFDB(&r); err != nil {
+		return r, err
+	}
+	r.damaged = r.damaged || sent != nil && !(maps.Equal(sent, k.sent) && maps.Equal(steered, k.steered))
+	k.rules.read(&r)
+	return r, nil
+}
+
+func (k *linux) write(want plan) (Snapshot, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	s := Snapshot{Remote: want.remote, Local: want.local, Senders: map[netip.Addr]int{}, Receivers: map[uint16]int{}}
+	wanted := map[string]device{translate.TunnelName(k.cfg.Port): {udp: k.cfg.Port}}
+	for p := range want.paths {
+		wanted[translate.TunnelName(p.Port)], wanted[senderName(k.cfg.Bridge, p.Local)] = device{udp: p.Port}, device{local: p.Local}
+	}
+	errs := []error{k.isolateUserPort()}
+	for name, d := range k.devices {
+		if _, ok := wanted[name]; !ok {
+			errs = append(errs, k.rtnl.deleteDevice(d))
+			delete(k.devices, name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		d := wanted[name]
+		d.name = name
+		err := k.guard(d.udp)
+		if err == nil {
+			d, err = k.ensure(d)
+		}
+		switch {
+		case err != nil:
+			errs = append(errs, fmt.Errorf("VXLAN device %s: %w", name, err))
+		case d.udp != 0:
+			s.Receivers[d.udp] = d.index
+		default:
+			s.Senders[d.local] = d.index
+		}
+	}
+	// The switch forwards the frames for which a device is missing.
+	maps.DeleteFunc(s.Remote, func(_ overlay.MAC, o Offload) bool { return s.Senders[o.Local] == 0 || s.Receivers[o.Port] == 0 })
+	return s, errors.Join(append(errs, k.sockets.update(s.Receivers, want.paths), k.writeFDB(s), k.rules.write(s, want.paths))...)
+}
+
+func (k *linux) guard(udp uint16) error {
+	if udp == 0 || k.cfg.Guard == nil || k.guarded[udp] {
+		return nil
+	}
+	err := k.cfg.Guard(udp)
+	k.guarded[udp] = err == nil
+	return err
+}
+
+// Remove deletes the VXLAN devices and the nftables table of a bridge, and returns the UDP ports of
+// the tunnels. No Driver may be running for the bridge.
+func Remove(bridge string) (udp []uint16, err error) {
+	c, err := dial(0, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	devices, err := c.tunnels(bridge)
+	for _, d := range devices {
+		if err = errors.Join(err, c.deleteDevice(d)); d.udp != 0 {
+			udp = append(udp, d.udp)
+		}
+	}
+	r := newRules(bridge, 0)
+	defer r.close()
+	return udp, errors.Join(err, r.removeIfExists())
+}
+
+// Probe sets up a tunnel in a temporary network namespace, to find out whether the kernel has all
+// that a Driver needs.
+func Probe() error { return netdev.InNewNamespace(probe) }
+
+func probe() error {
+	c := Config{Bridge: "probe", UserPort: "none", Port: 6784, MTU: 1376}
+	opened, err := openKernel(c, ignore{})
+	if err != nil {
+		return err
+	}
+	defer opened.close()
+	k := opened.(*linux)
+	err = k.rtnl.change(unix.RTM_NEWLINK, netlink.Create, ifinfo(0), text(unix.IFLA_IFNAME, c.Bridge),
+		nest(unix.IFLA_LINKINFO, text(unix.IFLA_INFO_KIND, "bridge")))
+	if err != nil {
+		return fmt.Errorf("create bridge: %w", err)
+	}
+	if _, err := k.read(); err != nil {
+		return err
+	}
+	p := Path{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), c.Port}
+	_, err = k.write(plan{remote: map[overlay.MAC]Offload{{2}: {Path: p, VNI: 1}}, paths: map[Path]bool{p: true}})
+	return err
+}
+
+// ignore is a handler that does nothing.
+type ignore struct{}
+
+func (ignore) packet(translate.Outer, []byte, *[1]overlay.Frame) {}
+func (ignore) probe([]byte, bool, int)                           {}
+func (ignore) devicesChanged()                                   {}

@@ -1,0 +1,214 @@
+package bridged
+
+import (
+	"maps"
+	"net/netip"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// settleTime is how long a relay is distrusted after the connection to a neighbour has ended. If the
+// neighbour's daemon has stopped, the relay reports that within this time.
+const settleTime = 5 * time.Second
+
+// Path holds the outer addresses of a tunnel, and its UDP port in both directions.
+type Path struct {
+	Local, Remote netip.Addr
+	Port          uint16
+}
+
+func pathOf(t *translate.Tunnel) Path { return Path{t.Outer.Src, t.Outer.Dst, t.UDP} }
+
+// Offload is the tunnel through which the kernel exchanges frames with a remote MAC address.
+type Offload struct {
+	Path
+	VNI  translate.VNI // of sent frames; received frames have VNI.Reversed()
+	Peer peer.Name     // zero if the offload was adopted and its peer is not known yet
+}
+
+// Snapshot describes the frames that the kernel forwards. Its maps must not be changed.
+type Snapshot struct {
+	Remote    map[overlay.MAC]Offload
+	Local     map[overlay.MAC]int // index of the bridge port; 0 if it is not known
+	Senders   map[netip.Addr]int  // device index by local address
+	Receivers map[uint16]int      // device index by UDP port
+}
+
+// plan is the state that the kernel should have.
+type plan struct {
+	remote map[overlay.MAC]Offload
+	local  map[overlay.MAC]int
+	paths  map[Path]bool // from which the kernel accepts packets
+}
+
+// planner derives plans from the decisions of the Forwarder. It has no kernel and no clock, and is
+// not safe for concurrent use.
+type planner struct {
+	t     *translate.Translator
+	hold  time.Duration
+	limit int // of entries
+
+	entries  map[overlay.MAC]*entry
+	paths    map[Path]time.Time  // when each path was last in use
+	ports    map[overlay.MAC]int // the local addresses in the bridge's FDB
+	reserved map[overlay.MAC]bool
+}
+
+// entry is an offload that the Forwarder chooses now, or chose within the hold time.
+type entry struct {
+	Offload
+	active  bool      // it is in the kernel
+	lost    time.Time // since when the Forwarder has not chosen it; zero if it does
+	relayed time.Time // since when the Forwarder has chosen a relay; zero if it does not
+}
+
+func newPlanner(t *translate.Translator, hold time.Duration, limit int) *planner {
+	return &planner{t: t, hold: hold, limit: limit, entries: map[overlay.MAC]*entry{}, paths: map[Path]time.Time{}}
+}
+
+// adopt takes over the state of a previous run for the hold time.
+func (p *planner) adopt(r reading, now time.Time) {
+	for mac, o := range r.remote {
+		p.entries[mac] = &entry{Offload: o, active: true, lost: now}
+	}
+	for _, path := range r.paths {
+		p.paths[path] = now
+	}
+}
+
+// learnLocal tells the Forwarder about the addresses that the bridge has learned. The switch never
+// sees a container that talks only to offloaded addresses. Moves are left to the switch, which
+// checks for loops.
+func (p *planner) learnLocal(r reading, now time.Time) {
+	p.ports, p.reserved = r.local, r.reserved
+	f := p.t.Forwarder
+	for mac := range r.local {
+		if at, known := f.Station(mac); !known || at == f.Self() {
+			f.LearnLocal(now, mac)
+		}
+	}
+}
+
+// refresh keeps the FDB entry of an offloaded address from expiring while the kernel receives its
+// frames. The frames may be older than a move, so they never move an address.
+func (p *planner) refresh(mac overlay.MAC, at peer.Name, now time.Time) {
+	f := p.t.Forwarder
+	_, member := f.Routes().ShortID(at)
+	if current, known := f.Station(mac); member && (!known || current == at) {
+		f.LearnRemote(now, mac, at)
+	}
+}
+
+// plan returns the state that the kernel should have now. settling is true if the plan will change
+// within settleTime even if the Forwarder does not.
+func (p *planner) plan(now time.Time) (want plan, settling bool) {
+	f := p.t.Forwarder
+	want = plan{remote: map[overlay.MAC]Offload{}, local: map[overlay.MAC]int{}, paths: map[Path]bool{}}
+	p.identifyAdopted(now)
+	for _, m := range f.MACs() {
+		if m.Peer == f.Self() {
+			want.local[m.MAC] = p.ports[m.MAC]
+			continue
+		}
+		o, ok := p.direct(m.MAC)
+		if ok && !p.reserved[m.MAC] && (p.entries[m.MAC] != nil || len(p.entries) < p.limit) {
+			p.entries[m.MAC], want.remote[m.MAC] = &entry{Offload: o, active: true}, o
+		}
+	}
+	for mac, e := range p.entries {
+		if _, chosen := want.remote[mac]; !chosen && !p.revise(mac, e, now) {
+			delete(p.entries, mac)
+		} else if e.active {
+			want.remote[mac], want.paths[e.Path] = e.Offload, true
+			settling = settling || !e.relayed.IsZero()
+		}
+	}
+	for _, t := range p.t.Tunnels.All() {
+		want.paths[pathOf(t)] = true
+	}
+	for path := range want.paths {
+		p.paths[path] = now
+	}
+	maps.DeleteFunc(p.paths, func(_ Path, used time.Time) bool { return now.Sub(used) > p.hold })
+	for path := range p.paths {
+		want.paths[path] = true
+	}
+	return want, settling
+}
+
+// identifyAdopted finds the peers of adopted entries once the mesh knows their short IDs.
+func (p *planner) identifyAdopted(now time.Time) {
+	f := p.t.Forwarder
+	for mac, e := range p.entries {
+		if e.Peer != 0 {
+			continue
+		}
+		if name, ok := f.Routes().Named(e.VNI.Dst()); ok && name != f.Self() {
+			e.Peer = name
+			p.refresh(mac, name, now)
+		}
+	}
+}
+
+// direct returns the offload for an address if the Forwarder sends its frames straight to its peer,
+// through a tunnel that has been established.
+func (p *planner) direct(mac overlay.MAC) (Offload, bool) {
+	d := p.t.Forwarder.Outbound(mac)
+	if d.Hop == 0 || d.Hop != d.Dst {
+		return Offload{}, false
+	}
+	t := p.t.Tunnels.Of(p.t.Forwarder.Link(d.Hop, d.Source, d.Dst))
+	vni, ok := p.t.VNI(d.Source, d.Dst)
+	if t == nil || !ok || !t.Established.Load() {
+		return Offload{}, false
+	}
+	return Offload{Path: pathOf(t), VNI: vni, Peer: d.Dst}, true
+}
+
+// revise decides whether an entry that the Forwarder no longer chooses stays in the kernel, because
+// the kernel of a stopped daemon keeps forwarding. It returns false if the entry is to be forgotten.
+func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
+	f := p.t.Forwarder
+	if e.lost.IsZero() {
+		e.lost = now
+	}
+	if at, known := f.Station(mac); known && at != e.Peer || now.Sub(e.lost) >= p.hold || p.renumbered(e) {
+		return false
+	}
+	hop, link, relayed := f.Outbound(mac).Hop, f.Link(e.Peer, f.Self(), e.Peer), time.Time{}
+	switch hop {
+	case 0:
+		// Nothing else leads to the peer. If a relay seemed to a moment ago, it was mistaken.
+		e.active = e.active || now.Sub(e.lost) < settleTime
+	case e.Peer:
+		e.active = e.active && p.reconnecting(e, link)
+	default:
+		// A failed path leaves the link in place, and its frames go to the relay at once. If the
+		// connection has ended instead, the tunnel was working until then.
+		if relayed = e.relayed; relayed.IsZero() {
+			relayed = now
+		}
+		e.active = e.active && (link == nil || p.reconnecting(e, link)) && now.Sub(relayed) < settleTime
+	}
+	e.relayed = relayed
+	return true
+}
+
+// reconnecting reports whether a new connection is setting up the entry's tunnel again. link is the
+// link in use.
+func (p *planner) reconnecting(e *entry, link overlay.Link) bool {
+	if t := p.t.Tunnels.Of(link); t != nil {
+		return !t.Established.Load() && pathOf(t) == e.Path
+	}
+	inbound := translate.Outer{Src: e.Remote, Dst: e.Local}
+	return p.t.SetsUpTunnel(e.Peer) && len(p.t.Tunnels.Arriving(inbound, e.Port)) > 0
+}
+
+// renumbered reports whether one of the two peers has a different short ID now.
+func (p *planner) renumbered(e *entry) bool {
+	own, known := p.t.OwnID()
+	return e.Peer != 0 && (known && own != e.VNI.Src() || p.t.Misdirected(translate.Action{VNI: e.VNI, Dst: e.Peer}))
+}
