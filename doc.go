@@ -17,8 +17,8 @@
 //   - sleeve forwards Ethernet frames between peers over UDP, in user space.
 //   - sleeve/port provides TAP devices and packet sockets, and sleeve/port/netstack provides a
 //     user-space TCP/IP stack.
-//   - fastdp forwards frames in the kernel with Open vSwitch and VXLAN, and fastdp/ipsec
-//     encrypts them with ESP.
+//   - fastdp forwards frames in the kernel with VXLAN and Open vSwitch or a Linux bridge, and
+//     fastdp/ipsec encrypts them with ESP.
 //   - fastdp/hostnet attaches network namespaces to the overlay, and repairs the host's devices.
 //   - mesh/overlay provides the switch that sleeve and fastdp plug into, and the interfaces for
 //     writing your own overlay.

@@ -13,6 +13,17 @@
 // docs/protocol/fastdp2.md, and Weave Net 2.8 peers use "fastdp". Package fastdp/ipsec provides a
 // [Protector] that encrypts the tunnels.
 //
+// # Without Open vSwitch
+//
+// With [Config.Bridge], the datapath uses a Linux bridge and VXLAN devices instead, and speaks the
+// same protocols. The kernel then forwards only known unicast between this host and its neighbours;
+// the switch floods and relays through the same tunnels. Attach containers to the bridge instead of
+// calling AddPort. Package fastdp/hostnet chooses the back end and creates the bridge.
+//
+// The sections below apply to both back ends, with the exceptions listed in
+// docs/kernel-forwarding.md: the bridge uses one path at a time, sends no ICMP errors, has no quotas
+// of its own, and tests and changes the offloads of its sending device.
+//
 // # Guarantees
 //
 //   - Flows, ports and tunnels stay in the kernel when the program exits, and keep forwarding. The

@@ -34,3 +34,20 @@ func Example() {
 	// fastdp 1376
 	// <nil>
 }
+
+// A program chooses the back end by what the kernel offers. This one needs root, and a bridge br0
+// with the containers and the switch's TAP device as ports.
+func ExampleProbeBridge() {
+	self := peer.MustParse("0a:00:00:00:00:01")
+	if err := fastdp.ProbeBridge(); err != nil {
+		fmt.Println("forwarding in user space:", err)
+		return
+	}
+	d, err := fastdp.New(fastdp.Config{Self: self, Forwarder: overlay.NewForwarder(self), Bridge: "br0", UserPort: "tap0"})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	// Pass d.Overlays() to the switch. The tunnels outlive Run until RemoveBridgeTunnels is called.
+	fmt.Println(d.Run(context.Background()))
+}

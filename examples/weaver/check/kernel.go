@@ -18,7 +18,7 @@ func checkKernel(context.Context, *Config) []Result {
 	release := unix.ByteSliceToString(u.Release[:])
 	r := Result{Check: "kernel", State: OK, Text: "Linux " + release + " has Open vSwitch, so frames can be forwarded in the kernel"}
 	if !datapathRegistered() && !datapathInstalled(os.DirFS("/lib/modules/"+release)) {
-		r.Text = "Linux " + release + " has no Open vSwitch, so frames are forwarded in user space"
+		r.Text = "Linux " + release + " has no Open vSwitch, so the daemon uses VXLAN on the bridge if it can; `weaver status` shows the mode"
 	}
 	if _, err := os.Stat("/dev/net/tun"); err != nil {
 		return []Result{r, {Check: "kernel", State: Warning, Text: "/dev/net/tun is missing, so the daemon falls back to a slower packet socket", Fix: "modprobe tun"}}

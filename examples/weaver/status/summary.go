@@ -144,7 +144,7 @@ func trouble(texts ...string) (lines string) {
 func datapathSummary(r api.Report) string {
 	d := r.Datapath
 	state := "running"
-	if !d.Running {
+	if !d.Running || d.Problem != "" {
 		state = cmp.Or(d.Problem, "starting")
 	}
 	name := d.Name
