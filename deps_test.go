@@ -105,7 +105,7 @@ fastdp/shortcut/internal/program | mesh/overlay mesh/peer                 | gith
 fastdp/shortcut/internal/ruleset | -                                      | github.com/mdlayher/netlink github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | judges netfilter rules, whoever wrote them; nftables in tests only
 fastdp/flowlog           | internal/lifecycle internal/mmsg               | github.com/vishvananda/netlink github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | reads conntrack, so it works with every overlay
 fastdp/flowlog/ipfix     | fastdp/flowlog internal/lifecycle              | -                                   | an encoder for any writer
-fastdp/hostnet           | fastdp mesh/overlay mesh/peer internal/device internal/lifecycle internal/wiring | github.com/google/nftables | wiring of containers, for any mesh; nftables in tests only
+fastdp/hostnet           | fastdp mesh/overlay mesh/peer internal/device internal/lifecycle internal/wiring internal/portguard | github.com/google/nftables | wiring of containers, for any mesh; nftables in tests only
 fastdp/hostnet/hostnettest | fastdp/hostnet internal/device               | -                                   | the fake of hostnet.Attacher and its suite of tests
 fastdp/fastdptest        | fastdp fastdp/ipsec mesh/overlay mesh/peer odp | -                                   | fakes of fastdp's seams
 
@@ -119,6 +119,7 @@ internal/cowmap          | -                                              | -   
 internal/mmsg            | -                                              | golang.org/x/sys                    | one wrapper of recvmmsg and sendmmsg for all packages
 internal/liveness        | -                                              | -                                   | one failure detector for all link protocols, without a clock
 internal/neighbour       | mesh/peer                                      | -                                   | one table of ARP and neighbour discovery for all forwarders, without a clock
+internal/portguard       | -                                              | github.com/google/nftables github.com/mdlayher/netlink github.com/vishvananda/netlink golang.org/x/sys | one filter of bridge ports for hostnet and for network policies
 internal/pathmtu         | -                                              | -                                   | one search for all link protocols, without a clock
 internal/ratelimit       | -                                              | -                                   | one token bucket for state machines without a clock
 internal/portlimit       | -                                              | github.com/mdlayher/netlink golang.org/x/sys | port security for a Linux bridge, whoever created it
@@ -127,7 +128,7 @@ internal/failovertest    | all                                            | -   
 internal/nattest         | all                                            | -                                   | NAT traversal involves the mesh, the switch and an overlay together
 internal/apitest         | all                                            | -                                   | every public constructor is held to one rule
 internal/device          | internal/ethtool                               | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | wiring of the host; mdlayher/netlink for deadlines of nftables
-internal/wiring          | fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/device internal/portlimit | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
+internal/wiring          | fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/device internal/portlimit internal/portguard | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
 internal/lab             | internal/device                                | github.com/google/nftables github.com/vishvananda/netlink github.com/vishvananda/netns golang.org/x/sys | hosts made of namespaces
 internal/lab/browser     | internal/lab                                   | github.com/chromedp/chromedp        | pages are tested in a real browser
 internal/lab/...         | internal/lab internal/lab/debian internal/lab/docker internal/device | golang.org/x/sys golang.org/x/sync | parts of the lab

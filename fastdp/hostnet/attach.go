@@ -46,6 +46,8 @@ type Attachment struct {
 	// Hairpin lets the bridge send a frame back through the port on which it arrived. A Kubernetes pod
 	// needs this to reach itself via a service address.
 	Hairpin bool
+	// Router exempts the container from [Config.RAGuard] and [Config.SpoofGuard].
+	Router bool
 }
 
 // PortName returns a device name for [Attachment.Port] that is derived from a hash of the bridge's
@@ -87,7 +89,7 @@ func (h *Host) Attach(ctx context.Context, a Attachment) (mac net.HardwareAddr, 
 
 // Prepare is like Attach for a container runtime that configures the interface itself, as Docker does
 // for network plugins. It leaves the container's end on the host under the name a.Interface, and
-// ignores the namespace, addresses and routes. It fails if either end exists.
+// ignores the namespace and routes. Only [Config.SpoofGuard] uses the addresses. It fails if either end exists.
 func (h *Host) Prepare(ctx context.Context, a Attachment) (mac net.HardwareAddr, err error) {
 	err = h.connect(ctx, a, func(to device.Attachment) (err error) {
 		mac, err = device.Prepare(to)
@@ -122,6 +124,10 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	h.firstRule.Do(h.firewall.Check)
 	finish := h.ports.begin(a)
 	defer h.Wake() // a repair may have skipped the port in the meantime
+	undo, err := h.guard.admit(a, &to)
+	if err != nil {
+		return errors.Join(err, finish(ctx, false))
+	}
 	err = create(to)
 	for try := 0; try < bridgeRetries && errors.Is(err, device.ErrNoDevice); try++ {
 		h.Wake()
@@ -131,6 +137,9 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
+	}
+	if err != nil {
+		undo()
 	}
 	return errors.Join(err, finish(ctx, err == nil))
 }
@@ -142,7 +151,11 @@ func (h *Host) Detach(ctx context.Context, port string) error {
 	if err := cmp.Or(h.checkOpen(), device.CheckNames(port)); err != nil {
 		return err
 	}
-	return h.ports.remove(ctx, port)
+	if err := h.ports.remove(ctx, port); err != nil {
+		return err
+	}
+	h.guard.release(port)
+	return nil
 }
 
 // Ports returns the sorted port names of the attached containers, including containers from previous

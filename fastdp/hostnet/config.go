@@ -66,6 +66,18 @@ type Config struct {
 	// it if you attach containers with IPv6 addresses. It requires an MTU of at least 1280.
 	IPv6 bool
 
+	// RAGuard drops IPv6 router advertisements from containers, which could otherwise make themselves
+	// the default gateway of all other containers. It is on by default if IPv6 is set, unless NoRAGuard
+	// is set. [Attachment.Router] exempts a container. The guard needs a Linux bridge and nftables
+	// support for bridges; without them, [Status.Unguarded] says so.
+	RAGuard, NoRAGuard bool
+	// SpoofGuard drops frames from a container unless they use the MAC address that its interface had
+	// when it was attached, and one of the Addresses in the latest call of Attach or Prepare. It also drops
+	// VLAN tags, protocols other than IP and ARP, and unicast from IPv6 link-local addresses except
+	// ICMPv6. A container that forwards packets or has a floating address needs [Attachment.Router].
+	// Open fails if the guard is not supported.
+	SpoofGuard bool
+
 	// DockerBridge is the name of Docker's bridge; the default is "docker0". While that device exists,
 	// the firewall drops connections from it to the overlay and to this host's peer ports, so that a
 	// container must be attached to reach the overlay.
@@ -78,7 +90,8 @@ type Config struct {
 
 	// Attached lists containers that were attached before Open. The Host finds the ports that it
 	// created by itself, so you need this field only to adopt another program's ports and to restore
-	// Hairpin after a repair. Only the fields Port and Hairpin are used.
+	// Hairpin after a repair and Router after a restart, and to turn SpoofGuard on for containers that
+	// are already attached. Only the fields Port, Hairpin, Router and Addresses are used.
 	Attached []Attachment
 	// State is the data that a previous run passed to SaveState, or nil.
 	State []byte
@@ -99,12 +112,15 @@ func (c Config) withDefaults() (Config, error) {
 		return c, errors.New("hostnet: Config.Self is required")
 	case c.Mode != "" && c.Mode != ModeBridge && c.Mode != ModeBridgedFastdp && c.Mode != ModeFastdp && c.Mode != ModeBridgedVXLAN:
 		return c, fmt.Errorf("hostnet: unknown mode %q (valid: %s, %s, %s, %s)", c.Mode, ModeBridge, ModeBridgedFastdp, ModeBridgedVXLAN, ModeFastdp)
+	case c.RAGuard && c.NoRAGuard:
+		return c, errors.New("hostnet: Config.RAGuard and Config.NoRAGuard are both set")
 	case c.MTU != 0 && (c.MTU < 68 || c.MTU > 65535): // the limits of IPv4, RFC 791
 		return c, fmt.Errorf("hostnet: invalid MTU %d: want 68 to 65535", c.MTU)
 	}
 	if c.CheckVXLAN == nil {
 		c.CheckVXLAN = func() error { return nil }
 	}
+	c.RAGuard = c.RAGuard || c.IPv6 && !c.NoRAGuard
 	c.Bridge = cmp.Or(c.Bridge, DefaultBridge)
 	c.DockerBridge = cmp.Or(c.DockerBridge, "docker0")
 	c.PeerPort = cmp.Or(c.PeerPort, fastdp.DefaultPort-1)

@@ -36,6 +36,7 @@ type Host struct {
 	ports      portTable
 	exposure   exposure
 	addresses  addressCache
+	guard      guard
 
 	run       lifecycle.Run
 	firstRule sync.Once // creates the firewall rules before the first container is attached
@@ -89,6 +90,12 @@ func (h *Host) open() error {
 	h.reconciler.Add("addresses of the host", h.exposure.repair)
 	if h.firewall, err = wiring.NewFirewall(&h.bridge, c.isolation(), h.exposure.rules); err != nil {
 		return errors.Join(err, h.bridge.Close())
+	}
+	if err := h.guard.open(c, h.bridge.Mode, h.ports.names()); err != nil {
+		return errors.Join(err, h.bridge.Close())
+	}
+	if h.guard.kernel != nil {
+		h.reconciler.Add("port guards", h.guard.repair)
 	}
 	h.reconciler.Add("container ports", func(ctx context.Context) (device.Changes, error) {
 		links, err := h.reconciler.Links()
@@ -189,6 +196,8 @@ type Status struct {
 	Port     string `json:"port"`               // how the switch is connected, such as "tap" or "packet socket"
 	Fallback string `json:"fallback,omitempty"` // why a faster mode or port is not used
 
+	Unguarded string `json:"unguarded,omitempty"` // why Config.RAGuard has no effect
+
 	Repairs  int            `json:"repairs"`          // number of repairs since Open
 	Faults   []string       `json:"faults,omitempty"` // errors of the repairs that are currently failing
 	Firewall FirewallStatus `json:"firewall"`
@@ -209,6 +218,7 @@ func (h *Host) Status() Status {
 		Bridge: b.Name, Datapath: b.Datapath, Mode: Mode(b.Mode), MTU: b.MTU, Adopted: b.Adopted, Port: b.Kind, Fallback: b.Note,
 		Firewall: FirewallStatus{Exposed: slices.Clone(f.Exposed), Repairs: f.Repairs, Warnings: slices.Clone(f.Trouble)},
 	}
+	st.Unguarded = h.guard.warning
 	st.Repairs, st.Faults = h.reconciler.Status()
 	return st
 }

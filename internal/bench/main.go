@@ -28,6 +28,7 @@ func measurements() []measurement {
 		{"dns", "the DNS server with 10,000 names next to CoreDNS", runDNS},
 		{"failover", "three or four hosts: how long traffic stops when a path, a relay or a daemon fails", runFailover},
 		{"fastdp", "two containers on two hosts in the kernel: fastdp next to VXLAN, in the clear and in ESP; many MACs", runFastDP},
+		{"flooding", "1,000 simulated containers: frames that address resolution floods per new connection", runFlooding},
 		{"idle", "a daemon with 1,000 attached namespaces and no traffic: CPU time", runIdle},
 		{"ipam", "one allocator: allocations in memory and on disk, merging a gossiped ring, memory", runIPAM},
 		{"memberlist", "package mesh next to hashicorp/memberlist: convergence, failure detection, traffic and memory", runMemberlist},

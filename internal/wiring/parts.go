@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/portguard"
 )
 
 // Part is a device or a set of rules that a daemon creates on the host, except the interfaces of containers.
@@ -32,7 +33,7 @@ func (p Part) remove() error {
 	case partDatapath:
 		return removeDatapath(p.Name)
 	case partFirewall:
-		return device.RemoveFirewall(p.Name)
+		return errors.Join(device.RemoveFirewall(p.Name), portguard.RemoveFor(p.Name))
 	}
 	return fmt.Errorf("remove %s: unknown kind of device %q", p.Name, p.Kind)
 }

@@ -56,6 +56,9 @@ type AttachRequest struct {
 	NoMulticastRoute bool `json:"noMulticastRoute,omitempty"`
 	// Hairpin lets the namespace reach itself via a service address that the host translates.
 	Hairpin bool `json:"hairpin,omitempty"`
+	// Router lets the namespace send IPv6 router advertisements and use any source address, even if the
+	// daemon guards against that. It lasts until the namespace is detached.
+	Router bool `json:"router,omitempty"`
 	// Names are the DNS names to register for the addresses, with or without the domain.
 	Names []string `json:"names,omitempty"`
 	// Pod is the Kubernetes pod that owns the namespace, or nil. Network policies apply only to
@@ -85,6 +88,7 @@ type Attachment struct {
 	Pod       *Pod           `json:"pod,omitempty"`
 	MTU       int            `json:"mtu,omitempty"` // in bytes, as set by the daemon
 	Hairpin   bool           `json:"hairpin,omitempty"`
+	Router    bool           `json:"router,omitempty"`
 }
 
 // Pod identifies a Kubernetes pod.

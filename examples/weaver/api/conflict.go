@@ -4,7 +4,7 @@ import "fmt"
 
 // Conflict describes something that has two owners although it must have only one.
 type Conflict struct {
-	// Kind is ConflictAddress, ConflictRing or ConflictPeerName.
+	// Kind is ConflictAddress, ConflictRing, ConflictPeerName or ConflictTakeover.
 	Kind string
 	// Subject is the address, address range or peer name that both owners claim.
 	Subject string
@@ -19,6 +19,9 @@ const (
 	ConflictAddress  = "address"
 	ConflictRing     = "ring"
 	ConflictPeerName = "peer name"
+	// ConflictTakeover means that the second owner has claimed the first owner's address with ARP or IPv6
+	// neighbour discovery.
+	ConflictTakeover = "takeover"
 )
 
 // String describes the conflict in one line.

@@ -30,7 +30,7 @@ func conflictLines(r api.Report) (lines []string) {
 }
 
 func collectConflicts(out chan<- prometheus.Metric, conflicts []api.Conflict) {
-	counts := map[string]int{api.ConflictAddress: 0, api.ConflictRing: 0, api.ConflictPeerName: 0}
+	counts := map[string]int{api.ConflictAddress: 0, api.ConflictRing: 0, api.ConflictPeerName: 0, api.ConflictTakeover: 0}
 	var listed [][4]string
 	for _, c := range conflicts {
 		counts[c.Kind]++

@@ -56,6 +56,7 @@ func (m *Manager) Attach(ctx context.Context, r api.AttachRequest) (att api.Atta
 		ID: id, Container: before.Container, NetNS: ns.path, Interface: r.Interface, Port: cmp.Or(ns.port, hostnet.PortName(m.bridge, id)),
 		Addresses: before.Addresses, Names: before.Names, Gateway: before.Gateway, Gateway6: before.Gateway6,
 		MTU: cmp.Or(before.MTU, m.mtu), Pod: cmp.Or(r.Pod, before.Pod), Hairpin: r.Hairpin || before.Hairpin,
+		Router: r.Router || before.Router,
 	}
 	if other, taken := m.OfPort(att.Port); taken && other != id {
 		return att, fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with --id", id, other)

@@ -67,6 +67,9 @@ func (m *Manager) reduce(ctx context.Context, att api.Attachment, left []netip.P
 	m.log.Info("addresses removed", "attachment", att.ID, "left", left)
 	att.Addresses = left
 	err := m.Put(att)
+	if err == nil && m.SpoofGuard {
+		_, err = m.wire(ctx, att, true) // tells the guard which addresses are left
+	}
 	if err == nil {
 		err = m.Hooks.beforeAttach(ctx, att) // a hook may wait until ctx is canceled
 	}

@@ -75,6 +75,8 @@ type Manager struct {
 	Names  *Names
 	Extras *Extras // may be nil; set it before the daemon runs
 	Hooks  Hooks
+	// SpoofGuard reports whether the host restricts containers to their addresses. Set it before the daemon runs.
+	SpoofGuard bool
 
 	host     hostnet.Attacher
 	bridge   string

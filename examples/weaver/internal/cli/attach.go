@@ -41,6 +41,7 @@ path or the ID of a process in it.`,
 	cmd.Flags().StringVar(&subnet, "subnet", "", "subnet to allocate from (default: the daemon's default subnet)")
 	cmd.Flags().BoolVar(&r.DefaultRoute, "default-route", false, "make the host the default gateway of the namespace; requires launch --expose")
 	cmd.Flags().BoolVar(&r.NoMulticastRoute, "no-multicast-route", false, "do not add a multicast route")
+	cmd.Flags().BoolVar(&r.Router, "router", false, "exempt the container from --ra-guard and --spoof-guard, so that it can act as a router")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, missing := lookUpContainer(cmd.Context(), args[0])
 		if r.NetNS = absolute(args[0]); c.NetNS != "" {

@@ -4,12 +4,16 @@
 // Allocations are not replicated, so only the host with the duplicate of an address knows about the
 // conflict, and it does not know who has the address on the other host. The two hosts therefore
 // exchange notices for as long as the conflict lasts. Older daemons and Weave Net ignore them.
+//
+// The package also reports takeovers, in which a container claims another's address on the wire.
 package conflicts
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -33,8 +37,9 @@ const (
 	// sendTimeout keeps a stalled connection from delaying the notices to other peers.
 	sendTimeout = time.Second
 
-	// A notice lists at most maxEntries duplicates and as many holders. With descriptions of up to
-	// maxText characters, it stays below maxNotice bytes even if JSON escapes every character.
+	// A notice lists at most maxEntries duplicates, and as many holders and claims. With descriptions of
+	// up to maxText characters, it stays below maxNotice bytes unless JSON has to escape nearly
+	// every character of every entry.
 	maxEntries = 128
 	maxText    = 128
 	maxNotice  = 256 << 10
@@ -45,6 +50,7 @@ const (
 type notice struct {
 	Duplicates map[netip.Addr]string `json:",omitempty"` // addresses in the recipient's ranges
 	Holders    map[netip.Addr]string `json:",omitempty"` // the response to the recipient's duplicates
+	Claims     map[netip.Addr]claim  `json:",omitempty"` // addresses that were last seen at the recipient
 
 	received time.Time
 }
@@ -57,6 +63,11 @@ type Config struct {
 	Attachment func(id string) (api.Attachment, bool)
 	// Running reports whether the container of an attachment is running.
 	Running func(api.Attachment) bool
+	// Self is the name of this peer, and Interfaces lists its interfaces. If Interfaces is nil, takeovers
+	// are not reported.
+	Self       peer.Name
+	Interfaces func() []Interface
+	Log        *slog.Logger
 }
 
 // Monitor reports conflicts. It is safe for concurrent use.
@@ -65,19 +76,29 @@ type Monitor struct {
 	sender gossip.Sender
 	wake   chan struct{}
 
+	takeovers takeovers
+
 	mu    sync.Mutex
 	heard map[peer.Name]notice
 }
 
 // New joins the gossip channel for notices.
 func New(c Config) (m *Monitor, err error) {
-	m = &Monitor{cfg: c, wake: make(chan struct{}, 1), heard: map[peer.Name]notice{}}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	m = &Monitor{cfg: c, wake: make(chan struct{}, 1), heard: map[peer.Name]notice{}, takeovers: takeovers{
+		wake: make(chan struct{}, 1), pending: map[netip.Addr][]sighting{}, suffered: map[netip.Addr]move{}, made: map[netip.Addr]move{},
+	}}
 	m.sender, err = c.Bus.Join(channel, receiver{m})
 	return m, err
 }
 
-// Run exchanges notices until ctx is canceled. It sends nothing while there is no duplicate address.
+// Run exchanges notices until ctx is canceled. It sends nothing while no address is in doubt.
 func (m *Monitor) Run(ctx context.Context) error {
+	if m.cfg.Interfaces != nil {
+		var watching sync.WaitGroup
+		defer watching.Wait()
+		watching.Go(func() { m.watchClaims(ctx) })
+	}
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	var told []peer.Name
@@ -90,6 +111,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 			time.Sleep(minPause)
 		}
 		notices := m.notices()
+		m.addClaims(notices)
 		for _, p := range told {
 			if _, still := notices[p]; !still {
 				m.send(ctx, p, notice{})
@@ -148,6 +170,10 @@ func (n notice) shorten() {
 			owners[addr] = fmt.Sprintf("%.*s", maxText, text)
 		}
 	}
+	for addr, c := range n.Claims {
+		c.Owner = fmt.Sprintf("%.*s", maxText, c.Owner)
+		n.Claims[addr] = c
+	}
 }
 
 // current returns the notices that have not expired. The caller must not change their maps.
@@ -169,7 +195,7 @@ func (r receiver) OnUnicast(from peer.Name, msg []byte) error {
 	if err := json.Unmarshal(msg, &n); err != nil {
 		return fmt.Errorf("conflict notice from %s: %w", from, err)
 	}
-	if len(n.Duplicates) > maxEntries || len(n.Holders) > maxEntries {
+	if len(n.Duplicates) > maxEntries || len(n.Holders) > maxEntries || len(n.Claims) > maxEntries {
 		return fmt.Errorf("conflict notice from %s: more than %d addresses", from, maxEntries)
 	}
 	if _, member := r.m.cfg.Bus.Member(from); !member {
@@ -181,6 +207,7 @@ func (r receiver) OnUnicast(from peer.Name, msg []byte) error {
 	if !maps.Equal(n.Duplicates, r.m.heard[from].Duplicates) {
 		r.m.poke()
 	}
+	r.m.takeovers.noticed(from, r.m.heard[from].Claims, n.Claims)
 	r.m.heard[from] = n
 	return nil
 }
@@ -188,6 +215,7 @@ func (r receiver) OnUnicast(from peer.Name, msg []byte) error {
 func (r receiver) OnPeerGone(name peer.Name) {
 	r.m.mu.Lock()
 	defer r.m.mu.Unlock()
+	r.m.takeovers.noticed(name, r.m.heard[name].Claims, nil)
 	delete(r.m.heard, name)
 }
 

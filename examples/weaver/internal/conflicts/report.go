@@ -28,6 +28,7 @@ func (m *Monitor) Report(r *api.Report) {
 	}
 	list = append(list, m.ipv6Conflicts(r)...)
 	r.Conflicts = append(append([]api.Conflict{}, list...), r.Conflicts...) // never nil
+	r.Conflicts = append(r.Conflicts, m.takeoverConflicts(r, r.Conflicts)...)
 }
 
 func nameConflicts(r *api.Report) (list []api.Conflict) {
@@ -165,6 +166,9 @@ func (m *Monitor) holders(addrs map[netip.Addr]string) map[netip.Addr]string {
 
 // describe returns the name by which an operator knows the owner of an address.
 func (m *Monitor) describe(id string) string {
+	if id == "" {
+		return ""
+	}
 	att, _ := m.cfg.Attachment(id)
 	switch o := owner.Parse(id); {
 	case o.Kind == owner.Host:

@@ -79,6 +79,8 @@ type Config struct {
 	NoMulticastSnooping bool
 	// MaxPortMACs limits the MAC addresses behind one bridge port. 0: 1024; negative: no limit.
 	MaxPortMACs int
+	// RAGuard, NoRAGuard and SpoofGuard are as in hostnet.Config.
+	RAGuard, NoRAGuard, SpoofGuard bool
 	// Expose gives the host an address on the overlay. It requires Range.
 	Expose bool
 	// NoMasquerade disables masquerading of traffic that an exposed host routes between the overlay and other networks. Both

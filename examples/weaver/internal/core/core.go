@@ -176,11 +176,12 @@ func (d *daemon) openBridge() error {
 		Self: c.Name, Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP, PeerPort: c.Port,
 		DockerBridge: d.DockerBridge, AllowDockerBridge: d.AllowDockerBridge,
 		NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs, IPv6: c.IPv6,
+		RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard,
 		State: state, SaveState: d.Store.SetWiringJSON, Log: d.Log,
 		CheckVXLAN: func() error { return dataplane.CheckTunnels(len(c.Password) > 0, c.Overlays) },
 	}
 	for _, att := range d.found.Known {
-		config.Attached = append(config.Attached, hostnet.Attachment{Port: att.Port, Hairpin: att.Hairpin})
+		config.Attached = append(config.Attached, hostnet.Attachment{Port: att.Port, Hairpin: att.Hairpin, Router: att.Router, Addresses: att.Addresses})
 	}
 	if err := d.bridgeLock.Close(); err != nil {
 		return err
@@ -278,6 +279,7 @@ func (d *daemon) buildAttachments() (err error) {
 	if err := d.DNS.Restore(d.Attachments.List); err != nil {
 		return err
 	}
+	d.Attachments.SpoofGuard = c.SpoofGuard
 	d.Attachments.Extras = attach.NewExtras(attach.ExtraConfig{
 		Table: d.Attachments.Table, Actual: d.Host.ContainerAddresses, Gateways: d.HostAddrs,
 		IPAM: d.IPAM, Range: c.Range, Nickname: c.Nickname, Log: d.Log,
@@ -289,7 +291,11 @@ func (d *daemon) buildAttachments() (err error) {
 }
 
 func (d *daemon) buildMonitor() (err error) {
-	d.conflicts, err = conflicts.New(conflicts.Config{Bus: d.Router, IPAM: d.IPAM, Attachment: d.Attachments.Get, Running: attach.Present})
+	d.conflicts, err = conflicts.New(conflicts.Config{
+		Bus: d.Router, IPAM: d.IPAM, Attachment: d.Attachments.Get, Running: attach.Present, Self: d.Config.Name, Log: d.Log,
+		Interfaces: conflicts.Interfaces(d.Config.Bridge, d.HostAddrs.Addresses, d.Attachments.List, d.Host.ContainerAddresses),
+	})
+	d.Plane.Switch.Forwarder().ObserveClaims(d.conflicts.Observe)
 	d.Hooks.Report = append(d.Hooks.Report, d.conflicts.Report)
 	return err
 }

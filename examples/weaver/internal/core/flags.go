@@ -67,6 +67,7 @@ type Flags struct {
 	noDiscovery, noDNS, noTAP, resume        bool
 	expose, noMasquerade, noMasqLocal        bool
 	noSnooping                               bool
+	raGuard, noRAGuard, spoofGuard           bool
 	maxPortMACs                              int
 	allowOverlap, ipv6                       bool
 	dnsForwardTimeout, ipallocReclaim, grace time.Duration
@@ -94,6 +95,9 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	s.IntVar(&f.mtu, "mtu", 0, "MTU of the bridge and containers in bytes (default: the existing bridge's MTU, or 1376)")
 	s.BoolVar(&f.noTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
 	s.BoolVar(&f.noSnooping, "no-multicast-snooping", false, "receive and send all multicast groups, for containers whose firewall drops IGMP queries")
+	s.BoolVar(&f.raGuard, "ra-guard", false, "drop IPv6 router advertisements from containers (default with IPv6 addresses)")
+	s.BoolVar(&f.noRAGuard, "no-ra-guard", false, "let all containers send IPv6 router advertisements, even with IPv6 addresses")
+	s.BoolVar(&f.spoofGuard, "spoof-guard", false, "drop frames from containers that use a MAC or IP address that they were not given")
 	s.IntVar(&f.maxPortMACs, "max-port-macs", 1024, "maximum number of MAC addresses behind one container's bridge port, 0 for no limit")
 	s.BoolVar(&f.expose, "expose", false, "give the host an address on the overlay, and route between containers and other networks")
 	s.BoolVar(&f.noMasquerade, "no-masquerade", false, "with --expose, do not masquerade traffic between containers and other networks")
@@ -127,9 +131,13 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 		NoDNS: f.noDNS, DNSTTL: time.Duration(f.dnsTTL) * time.Second, DNSForwardTimeout: f.dnsForwardTimeout,
 		AllowOverlap: f.allowOverlap, IPv6: f.ipv6, ReclaimAfter: f.ipallocReclaim, Grace: f.grace,
 		NoMulticastSnooping: f.noSnooping, MaxPortMACs: cmp.Or(f.maxPortMACs, -1),
+		RAGuard: f.raGuard, NoRAGuard: f.noRAGuard, SpoofGuard: f.spoofGuard,
 	}
 	if f.dnsTTL == 0 {
 		c.DNSTTL = -1 // 0 means the default there
+	}
+	if f.raGuard && f.noRAGuard {
+		*errs = append(*errs, errors.New("--ra-guard and --no-ra-guard contradict each other"))
 	}
 	if f.maxPortMACs < 0 {
 		*errs = append(*errs, errors.New("--max-port-macs must not be negative"))

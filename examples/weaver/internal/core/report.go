@@ -73,6 +73,9 @@ func bridgeStatus(s *Services, attachments []api.Attachment) api.BridgeStatus {
 	}
 	unlessRouting(device.ForwardingDisabled, func(att api.Attachment) bool { return att.Gateway.IsValid() })
 	unlessRouting(device.ForwardingDisabled6, func(att api.Attachment) bool { return att.Gateway6.IsValid() })
+	if h.Unguarded != "" {
+		st.Firewall.Warnings = append(st.Firewall.Warnings, h.Unguarded)
+	}
 	st.Addresses, st.Trouble = s.HostAddrs.Actual()
 	bridge, _ := device.Lookup(h.Bridge) // the faults say so if it is missing
 	st.MTU = bridge.MTU

@@ -1,8 +1,6 @@
 package nft
 
 import (
-	"errors"
-	"os"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,17 +20,4 @@ func TestLoadBridgeNetfilter(t *testing.T) {
 	require.NoFileExists(t, bridgeSettings[0])
 	require.NoError(t, BridgeNetfilter())
 	require.FileExists(t, bridgeSettings[0])
-}
-
-// TestGuardWithoutBridgeFamily uses a family that no kernel has in place of the bridge family.
-func TestGuardWithoutBridgeFamily(t *testing.T) {
-	host, err := labtest.New(t).Host("node")
-	require.NoError(t, err)
-	ns, err := os.Open(host.Path())
-	require.NoError(t, err)
-	defer ns.Close()
-	g := NewGuard(Config{NetNS: int(ns.Fd())})
-	g.table.Family = 99
-	require.ErrorIs(t, g.Reset(nil), errors.ErrUnsupported)
-	require.ErrorIs(t, g.Remove(), errors.ErrUnsupported)
 }

@@ -149,7 +149,7 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 		return nil, err
 	}
 	n.release(e.Address.Addr())
-	mac, err := n.host.Prepare(ctx, hostnet.Attachment{Port: att.Port, Interface: plugin.ContainerPort(e.ID), MAC: e.MAC})
+	mac, err := n.host.Prepare(ctx, hostnet.Attachment{Port: att.Port, Interface: plugin.ContainerPort(e.ID), MAC: e.MAC, Addresses: att.Addresses})
 	if err != nil {
 		return nil, errors.Join(err, a.Delete(id))
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/portguard"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -57,7 +58,8 @@ func Downgrade(c core.Config, file string) (d Downgraded, err error) {
 	if d.Mode, err = host.PrepareDatapaths(c.Bridge); err != nil {
 		return d, err
 	}
-	return d, errors.Join(host.PrepareBridge(c.Bridge, d.Mode), device.RemoveFirewall(c.Bridge), st.SetWiring(host.Wiring{}))
+	return d, errors.Join(host.PrepareBridge(c.Bridge, d.Mode), device.RemoveFirewall(c.Bridge), portguard.RemoveFor(c.Bridge),
+		st.SetWiring(host.Wiring{}))
 }
 
 // exportWeaveNet converts the allocator's file to the data file of Weave Net, and then removes it. If this daemon is started

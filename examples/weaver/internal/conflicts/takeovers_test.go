@@ -1,0 +1,176 @@
+package conflicts
+
+import (
+	"bytes"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+	"github.com/overweave/overweave/mesh/overlay"
+)
+
+var contested = netip.MustParsePrefix("10.32.0.7/12")
+
+// ethernet is two hosts whose containers claim the contested address.
+type ethernet struct {
+	monitors [2]*Monitor
+	logs     [2]bytes.Buffer
+	last     overlay.Claim
+
+	mu         sync.Mutex
+	interfaces [2][]Interface
+}
+
+func newEthernet(t *testing.T) *ethernet {
+	e, bus := new(ethernet), gossiptest.New(gossiptest.Config{})
+	var running errgroup.Group
+	t.Cleanup(func() { require.NoError(t, running.Wait()) })
+	running.Go(func() error { return bus.Run(t.Context()) })
+	synctest.Wait()
+	for i, name := range names {
+		member := bus.Node(gossip.Member{Name: name, UID: 1})
+		m, err := New(Config{
+			Bus: member, Self: name, Log: slog.New(slog.NewTextHandler(&e.logs[i], nil)),
+			Attachment: func(id string) (api.Attachment, bool) { return api.Attachment{ID: id}, true },
+			Interfaces: func() []Interface {
+				e.mu.Lock()
+				defer e.mu.Unlock()
+				return slices.Clone(e.interfaces[i])
+			},
+		})
+		require.NoError(t, err)
+		running.Go(func() error { return m.Run(t.Context()) })
+		member.Start()
+		e.monitors[i] = m
+	}
+	time.Sleep(time.Second)
+	return e
+}
+
+func macOf(id string) overlay.MAC { return overlay.MAC{2, 0, 0, 0, 0, id[0]} }
+
+// set gives a container one of the states "assigned", "floating", "without" or "gone".
+func (e *ethernet) set(host int, id, state string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.interfaces[host] = slices.DeleteFunc(e.interfaces[host], func(i Interface) bool { return i.ID == id })
+	i := Interface{ID: id, NetNS: id[1:], MAC: func() overlay.MAC { return macOf(id) }}
+	switch state {
+	case "gone":
+		return
+	case "assigned":
+		i.Assigned = []netip.Prefix{contested}
+		fallthrough
+	case "floating":
+		i.Addrs = []netip.Prefix{contested}
+	}
+	e.interfaces[host] = append(e.interfaces[host], i)
+}
+
+// claim has a container send a claim that the given hosts see.
+func (e *ethernet) claim(host int, id string, seenBy ...int) {
+	e.last = overlay.Claim{Addr: contested.Addr(), MAC: macOf(id), Peer: names[host], PreviousMAC: e.last.MAC, PreviousPeer: e.last.Peer}
+	for _, h := range seenBy {
+		e.monitors[h].Observe(e.last)
+	}
+}
+
+// after returns the owners in the takeovers that the hosts report after some time.
+func (e *ethernet) after(d time.Duration) (owners [][2]string) {
+	time.Sleep(d)
+	synctest.Wait()
+	for i, m := range e.monitors {
+		r := api.Report{Router: mesh.Status{Name: names[i], Peers: []mesh.PeerStatus{{Name: names[0], Nickname: "host1"}, {Name: names[1], Nickname: "host2"}}}}
+		m.Report(&r)
+		for _, c := range r.Conflicts {
+			owners = append(owners, c.Owners)
+		}
+	}
+	return owners
+}
+
+func TestTakeovers(t *testing.T) {
+	const soon = 5 * grace
+	taken := [][2]string{{"web on host1", "evil (02:00:00:00:00:65) on host2"}}
+	victim := func(e *ethernet, state string) {
+		e.set(0, "web", state)
+		e.claim(0, "web", 0, 1)
+		time.Sleep(time.Minute)
+	}
+	for name, test := range map[string]func(*testing.T, *ethernet){
+		"by gratuitous ARP, until it is old": func(t *testing.T, e *ethernet) {
+			victim(e, "assigned")
+			e.set(1, "evil", "without")
+			e.claim(1, "evil", 0, 1)
+			e.claim(0, "web", 0, 1)
+			require.Equal(t, taken, e.after(soon))
+			require.Contains(t, e.logs[0].String(), `msg="address taken over" addr=10.32.0.7 owner=web`)
+			require.Empty(t, e.after(claimLifetime))
+			require.Contains(t, e.logs[0].String(), "address takeover ended")
+		},
+		"by unicast, until the container stops": func(t *testing.T, e *ethernet) {
+			victim(e, "assigned")
+			e.set(1, "evil", "without")
+			e.claim(1, "evil", 1)
+			require.Equal(t, taken, e.after(soon))
+			e.set(1, "evil", "gone")
+			require.Empty(t, e.after(soon))
+		},
+		"on the same host": func(t *testing.T, e *ethernet) {
+			victim(e, "assigned")
+			e.set(0, "evil", "floating")
+			e.claim(0, "evil", 0, 1)
+			require.Equal(t, [][2]string{{"web on host1", "evil (02:00:00:00:00:65) on host1"}}, e.after(soon))
+			e.set(0, "evil", "without")
+			require.Empty(t, e.after(soon))
+		},
+		"two masters of a floating address": func(t *testing.T, e *ethernet) {
+			victim(e, "floating")
+			e.set(1, "evil", "floating")
+			e.claim(1, "evil", 0, 1)
+			require.Equal(t, taken, e.after(soon))
+			e.set(0, "web", "without")
+			require.Empty(t, e.after(soon))
+		},
+		"none: a floating address moves back and forth": func(t *testing.T, e *ethernet) {
+			victim(e, "floating")
+			for _, pause := range []time.Duration{0, grace / 2, soon} {
+				for host, ids := range [][2]string{{"web", "backup"}, {"backup", "web"}} {
+					e.set(1-host, ids[1], "floating")
+					e.claim(1-host, ids[1], 0, 1)
+					time.Sleep(grace / 4)
+					e.set(host, ids[0], "without")
+					time.Sleep(pause)
+				}
+			}
+			require.Empty(t, e.after(time.Minute))
+			require.Empty(t, e.logs[0].String()+e.logs[1].String())
+		},
+		"none: an address is reused at once": func(t *testing.T, e *ethernet) {
+			e.claim(0, "old", 0, 1)
+			e.set(1, "new", "assigned")
+			e.claim(1, "new", 0, 1)
+			require.Empty(t, e.after(time.Minute))
+			require.Empty(t, e.logs[0].String()+e.logs[1].String())
+		},
+		"none: another interface of the container responds": func(t *testing.T, e *ethernet) {
+			victim(e, "assigned")
+			e.set(0, "Web", "without") // the same namespace
+			e.claim(0, "Web", 0, 1)
+			require.Empty(t, e.after(soon))
+		},
+	} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, newEthernet(t)) }) })
+	}
+}

@@ -1,0 +1,63 @@
+// Package portguard filters the frames that containers send into a Linux bridge, with a table of the
+// nftables bridge family. It has two filters:
+//
+// The RA guard drops IPv6 router advertisements (RFC 6105), including advertisements that hide
+// behind extension headers, fragmentation or VLAN tags (RFC 7113).
+//
+// The spoof guard drops frames with a MAC or IP address that the container was not given. It also
+// drops what a packet filter could not attribute to the container: frames with VLAN tags, frames
+// that are neither IP nor ARP, and unicast from IPv6 link-local addresses, except ICMPv6.
+package portguard
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+)
+
+// Config configures a [Guard].
+type Config struct {
+	// Table is the name of the nftables table. Required.
+	Table string
+	// NetNS is a file descriptor for the network namespace. Zero selects the calling thread's
+	// namespace.
+	NetNS int
+	// RA and Spoof turn the two filters on.
+	RA, Spoof bool
+}
+
+// A Port is a bridge port whose frames are filtered. The device need not exist yet.
+type Port struct {
+	Name string
+	// MAC and Addrs are the addresses that the spoof guard permits. It ignores a port without MAC.
+	MAC   net.HardwareAddr
+	Addrs []netip.Addr
+}
+
+const nameSize = 16 // IFNAMSIZ
+
+// Check returns an error if the port cannot be guarded.
+func (p Port) Check() error {
+	switch {
+	case p.Name == "" || len(p.Name) >= nameSize:
+		return fmt.Errorf("invalid interface name %q", p.Name)
+	case p.MAC != nil && len(p.MAC) != 6:
+		return fmt.Errorf("port %s: invalid Ethernet address %q", p.Name, p.MAC)
+	case slices.ContainsFunc(p.Addrs, func(a netip.Addr) bool { return !a.IsValid() }):
+		return fmt.Errorf("port %s: invalid address", p.Name)
+	}
+	return nil
+}
+
+// Equal reports whether two ports have the same name and addresses.
+func (p Port) Equal(q Port) bool {
+	return p.Name == q.Name && bytes.Equal(p.MAC, q.MAC) && slices.Equal(p.Addrs, q.Addrs)
+}
+
+// TableFor returns the name of the table that package hostnet uses for a bridge.
+func TableFor(bridge string) string { return "overweave-guard-" + bridge }
+
+// RemoveFor removes the table named by [TableFor], if it exists.
+func RemoveFor(bridge string) error { return New(Config{Table: TableFor(bridge)}).Remove() }
