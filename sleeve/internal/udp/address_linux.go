@@ -9,9 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// putSockaddr writes a remote address for a socket of either family and returns its length.
+// putSockaddr writes a remote address for a socket of either family and returns its length. If an
+// IPv4 socket is given an IPv6 address, such as a candidate of another peer, the kernel refuses the datagram.
 func putSockaddr(sa *unix.RawSockaddrInet6, remote netip.AddrPort, v6 bool) uint32 {
-	if !v6 {
+	if !v6 && remote.Addr().Unmap().Is4() {
 		sa4 := (*unix.RawSockaddrInet4)(unsafe.Pointer(sa))
 		*sa4 = unix.RawSockaddrInet4{Family: unix.AF_INET, Addr: remote.Addr().Unmap().As4()}
 		putPort(&sa4.Port, remote.Port())

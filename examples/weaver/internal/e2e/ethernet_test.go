@@ -169,6 +169,7 @@ func TestSafeEthernet(t *testing.T) {
 
 	end(t, daemon, syscall.SIGTERM)
 	b.start("--no-ra-guard")
+	b.report() // waits until the daemon has started
 	require.False(t, guarded())
 	requireTransfer(t, evil.Namespace, victim.Namespace, victim.addr(1))
 	require.True(t, evil.reaches(victim, ra(evil)))
