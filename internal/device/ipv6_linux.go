@@ -48,6 +48,15 @@ func Addresses6(device string) ([]netip.Prefix, error) {
 	return addrs, failed(err, "listing the addresses of %s", device)
 }
 
+// ContainerAddresses6 is like [Addresses6] for the other end of a port in a container.
+func ContainerAddresses6(netns, port string) (addrs []netip.Prefix, err error) {
+	err = atContainerEnd(netns, port, func(containerEnd netlink.Link) (err error) {
+		addrs, err = addresses6(containerEnd)
+		return err
+	})
+	return addrs, failed(err, "listing the addresses of the container behind %s", port)
+}
+
 func addresses6(link netlink.Link) (out []netip.Prefix, err error) {
 	list, err := complete(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_V6) })
 	for _, a := range slices.Backward(list) { // the kernel lists the newest address first

@@ -180,3 +180,8 @@ func RemoveFirewall6(string) error { return errors.ErrUnsupported }
 
 // EnsureNeighbours6 is for Linux.
 func EnsureNeighbours6() ([]string, error) { return nil, nil }
+
+// ContainerAddresses6 is for Linux.
+func ContainerAddresses6(netns, port string) ([]netip.Prefix, error) {
+	return nil, errors.ErrUnsupported
+}

@@ -41,7 +41,7 @@ func (n *Node) leave() {
 	n.names.UnregisterAll()
 	ctx, cancelRest := context.WithTimeout(context.Background(), farewell) // also if Drain has used up the time
 	defer cancelRest()
-	if n.store == nil { // also if joining failed, since an address may have been granted all the same
+	if n.store == nil && n.ipam != nil { // also if joining failed, since an address may have been granted all the same
 		if err := n.ipam.Release(ctx); err != nil {
 			n.cfg.Log.Warn("cannot release address", "err", err)
 		}

@@ -42,8 +42,16 @@ type Config struct {
 	// The default is port 6783 if Peers is empty, and otherwise the first free port from 6790
 	// upwards.
 	Listen string
-	// Network is the address range shared by all hosts. The default is DefaultNetwork.
+	// Network is the address range shared by all hosts. The default is DefaultNetwork. If it is an IPv6
+	// range, the station has no IPv4 address.
 	Network netip.Prefix
+	// IPv6 gives the station an IPv6 address in addition to its IPv4 address, like the --ipv6 flag of
+	// the daemon. The address comes from Network6 or, if that is zero, from the unique local prefix
+	// that all peers derive from the IPv4 network.
+	IPv6 bool
+	// Network6 is the IPv6 range shared by all hosts, a /64 or larger. It implies IPv6. The station
+	// takes its address from the first /64.
+	Network6 netip.Prefix
 	// Domain is the network's DNS domain. The default is "weave.local.".
 	Domain string
 	// MTU is the maximum size of an IP packet in bytes. The default is 1376, which suits an
@@ -67,9 +75,13 @@ func (c Config) withDefaults() (Config, error) {
 	if !c.Network.IsValid() {
 		c.Network = netip.MustParsePrefix(DefaultNetwork)
 	}
-	if !c.Network.Addr().Is4() {
-		return c, fmt.Errorf("Config.Network: %s is not an IPv4 range", c.Network)
+	if c.Network.Addr().Is6() {
+		if c.Network6.IsValid() && c.Network6 != c.Network {
+			return c, fmt.Errorf("Config.Network: %s is not an IPv4 range, and differs from Network6", c.Network)
+		}
+		c.Network6 = c.Network
 	}
+	c.IPv6 = c.IPv6 || c.Network6.IsValid()
 	if c.Domain = strings.ToLower(strings.Trim(strings.TrimSpace(c.Domain), ".")); c.Domain == "" {
 		c.Domain = strings.TrimSuffix(dns.DefaultDomain, ".")
 	}

@@ -40,6 +40,9 @@
 // concurrently. With [Config.Dir], a station also keeps its address when the port or the underlay
 // address changes.
 //
+// With [Config.IPv6], the station also has an IPv6 address, which is derived from its peer name; see
+// [Node.Addr6]. Names then resolve to the addresses of both families, and Dial tries IPv4 first.
+//
 // Free addresses are owned by the daemons, or by the station that created the network. No new station
 // can join while their owner is down. If the owner is gone for good and did not call [Node.Close],
 // start a daemon in the network and run "weaver rmpeer" to take over its addresses.

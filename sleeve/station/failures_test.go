@@ -163,7 +163,7 @@ func TestBadConfig(t *testing.T) {
 	for want, c := range map[string]Config{
 		"invalid peer address": {Peers: []string{"a b"}},
 		"invalid host name":    {Hostname: "a b"},
-		"not an IPv4 range":    {Network: netip.MustParsePrefix("fd00::/64")},
+		"not an IPv4 range":    {Network: netip.MustParsePrefix("fd00::/64"), Network6: netip.MustParsePrefix("fd01::/64")},
 		"not between":          {Listen: "127.0.0.1:0", MTU: 10},
 		"listen for peers":     {Listen: "nowhere"},
 	} {

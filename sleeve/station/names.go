@@ -92,7 +92,7 @@ func (n *Node) alone() bool { return n.router != nil && len(n.router.Members()) 
 // Wildcards do not count, and neither does an entry that a previous run left for our own address.
 func (n *Node) conflict(name string) (other dns.Entry, found bool) {
 	for _, e := range n.names.Entries() {
-		if e.Live() && e.Addr != n.addr.Addr() && strings.EqualFold(e.Hostname, name+".") && (!found || e.Addr.Less(other.Addr)) {
+		if e.Live() && e.Addr != n.addr.Addr() && e.Addr != n.addr6.Addr() && strings.EqualFold(e.Hostname, name+".") && (!found || e.Addr.Less(other.Addr)) {
 			other, found = e, true
 		}
 	}
@@ -133,6 +133,9 @@ func (n *Node) resolve(ctx context.Context, address string) (list []string, err 
 		return []string{address}, nil
 	}
 	addrs := []netip.Addr{n.Addr()}
+	if n.addr6.IsValid() && n.addr6 != n.addr {
+		addrs = append(addrs, n.Addr6())
+	}
 	if host != "" && host != "localhost" {
 		if addrs, err = n.Resolve(ctx, host); err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 package station
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,8 +30,9 @@ type Node struct {
 	// constant after Join
 	cfg      Config
 	peer     peer.Name
-	hostname string // with domain
-	addr     netip.Prefix
+	hostname string       // with domain
+	addr     netip.Prefix // IPv4, unless the network has only IPv6
+	addr6    netip.Prefix // zero without IPv6
 	listens  netip.AddrPort
 
 	port   *netstack.Port
@@ -38,8 +40,9 @@ type Node struct {
 	sw     *overlay.Switch
 	router *mesh.Router
 	groups *gossip.State[overlay.Memberships]
-	store  *ipam.BoltStore // nil: none
-	ipam   *ipam.Allocator
+	store  *ipam.BoltStore      // nil: none
+	ipam   *ipam.Allocator      // nil without IPv4
+	ipam6  *ipam.BlockAllocator // nil without IPv6
 	names  *dns.Table
 
 	parts    *errgroup.Group
@@ -184,11 +187,16 @@ func (n *Node) compose(s *sockets, found bool) (err error) {
 	if n.store != nil {
 		store = n.store
 	}
-	n.ipam, err = ipam.New(ipam.Config{Bus: n.router, Universe: c.Network, Bootstrap: bootstrap, Store: store, Log: c.Log})
+	if c.Network.Addr().Is4() {
+		n.ipam, err = ipam.New(ipam.Config{Bus: n.router, Universe: c.Network, Bootstrap: bootstrap, Store: store, Log: c.Log})
+	}
+	if err == nil && c.IPv6 { // the address follows from the peer name, so it needs no store
+		n.ipam6, err = ipam.NewBlockAllocator(ipam.BlockConfig{Bus: n.router, Range: c.Network6, IPv4: n.ipam})
+	}
 	if err != nil {
 		return err
 	}
-	n.names, err = dns.New(dns.Config{Bus: n.router, Domain: c.Domain, Log: c.Log})
+	n.names, err = dns.New(dns.Config{Bus: n.router, Domain: c.Domain, IPv6: c.IPv6, Log: c.Log})
 	return err
 }
 
@@ -205,8 +213,14 @@ func (n *Node) run() {
 	n.stop = stop
 	n.parts, ctx = errgroup.WithContext(ctx)
 	n.done = ctx.Done()
-	for _, part := range []func(context.Context) error{n.sleeve.Run, n.router.Run, n.failIfDuplicate, n.ipam.Run, n.names.Run} {
+	for _, part := range []func(context.Context) error{n.sleeve.Run, n.router.Run, n.failIfDuplicate, n.names.Run} {
 		n.parts.Go(func() error { return part(ctx) })
+	}
+	if n.ipam != nil {
+		n.parts.Go(func() error { return n.ipam.Run(ctx) })
+	}
+	if n.ipam6 != nil {
+		n.parts.Go(func() error { return n.ipam6.Run(ctx) })
 	}
 	portCtx, stopPort := context.WithCancel(ctx)
 	n.stopPort, n.noPort = stopPort, make(chan struct{})
@@ -235,7 +249,14 @@ func (n *Node) enter(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if n.addr, err = n.allocate(ctx); err != nil {
+	if n.ipam != nil {
+		n.addr, err = n.allocate(ctx)
+	}
+	if err == nil && n.ipam6 != nil {
+		n.addr6, err = n.ipam6.Allocate(ctx, owner, netip.Prefix{})
+		n.addr = cmp.Or(n.addr, n.addr6)
+	}
+	if err != nil {
 		return err
 	}
 	if len(n.cfg.Peers) > 0 {
@@ -245,6 +266,11 @@ func (n *Node) enter(ctx context.Context) (err error) {
 	}
 	if err := n.register(ctx); err != nil { // after the link is up, since the names of the other hosts have arrived by then
 		return err
+	}
+	if n.addr6.IsValid() && n.addr6 != n.addr {
+		if err := errors.Join(n.port.AddAddress(n.addr6), n.names.Register(n.hostname, owner, n.addr6.Addr())); err != nil {
+			return err
+		}
 	}
 	return n.port.AddAddress(n.addr)
 }

@@ -11,8 +11,12 @@ import (
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
-// Addr returns the station's IP address in the overlay network.
+// Addr returns the station's IP address in the overlay network. It is the IPv4 address, unless the
+// network has only IPv6.
 func (n *Node) Addr() netip.Addr { return n.addr.Addr() }
+
+// Addr6 returns the station's IPv6 address in the overlay network, or the zero Addr without IPv6.
+func (n *Node) Addr6() netip.Addr { return n.addr6.Addr() }
 
 // Hostname returns the station's DNS name, including the domain.
 func (n *Node) Hostname() string { return n.hostname }
@@ -26,15 +30,23 @@ func (n *Node) Done() <-chan struct{} { return n.done }
 
 // Status is a snapshot of each component of a [Node].
 type Status struct {
-	Mesh      mesh.Status
-	Switch    overlay.SwitchStatus
-	Sleeve    sleeve.Status
-	Stack     netstack.Status
-	Addresses ipam.Status
-	Names     dns.Status
+	Mesh       mesh.Status
+	Switch     overlay.SwitchStatus
+	Sleeve     sleeve.Status
+	Stack      netstack.Status
+	Addresses  ipam.Status
+	Names      dns.Status
+	Addresses6 ipam.BlockStatus `json:",omitzero"`
 }
 
 // Status returns a snapshot of the node's state.
 func (n *Node) Status() Status {
-	return Status{n.router.Status(), n.sw.Status(), n.sleeve.Status(), n.port.Status(), n.ipam.Status(), n.names.Status()}
+	s := Status{Mesh: n.router.Status(), Switch: n.sw.Status(), Sleeve: n.sleeve.Status(), Stack: n.port.Status(), Names: n.names.Status()}
+	if n.ipam != nil {
+		s.Addresses = n.ipam.Status()
+	}
+	if n.ipam6 != nil {
+		s.Addresses6 = n.ipam6.Status()
+	}
+	return s
 }

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Protocols of a [Flow], by their numbers in the header of IPv4.
+// Protocols of a [Flow], by their numbers in the header of IPv4. ICMP also stands for ICMPv6, and ARP
+// for neighbour solicitations and advertisements.
 const (
 	ARP  = 0 // not an IP protocol: an ARP request or reply
 	ICMP = unix.IPPROTO_ICMP
@@ -50,7 +51,7 @@ const (
 	arpFrame    = ethernet + arpLength // without padding
 )
 
-// Parse returns the flow of an IPv4 packet or an ARP message. ok is false for other frames, and for
+// Parse returns the flow of an IP packet or an ARP message. ok is false for other frames, and for
 // fragments without a transport header.
 func Parse(frame []byte) (f Flow, ok bool) {
 	if len(frame) < ethernet+minIP {
@@ -62,6 +63,8 @@ func Parse(frame []byte) (f Flow, ok bool) {
 			return f, false
 		}
 		return Flow{From: addr(frame, arpFrom), To: addr(frame, arpTo), Protocol: ARP}, true
+	case unix.ETH_P_IPV6:
+		return parseIPv6(frame[ethernet:])
 	case unix.ETH_P_IP:
 	default:
 		return f, false
@@ -98,8 +101,12 @@ func parseIP(packet []byte) (f Flow, ok bool) {
 func addr(frame []byte, at int) netip.Addr { return netip.AddrFrom4([4]byte(frame[at : at+4])) }
 
 // Between returns a filter that captures the headers of IPv4 packets and ARP messages between two
-// addresses, in both directions.
+// addresses, in both directions. For IPv6 addresses, the filter compares only the last bytes, so it
+// may capture other packets too.
 func Between(a, b netip.Addr) []bpf.Instruction {
+	if a.Is6() {
+		return between6(a, b)
+	}
 	x, y := binary.BigEndian.Uint32(a.AsSlice()), binary.BigEndian.Uint32(b.AsSlice())
 	// pair accepts a packet whose addresses are at the given offsets.
 	pair := func(from, to uint32) []bpf.Instruction {

@@ -35,6 +35,7 @@ type ClusterConfig struct {
 	Password string // empty: no encryption
 	Daemon   string // path of weaver
 	Flags    []string
+	IPv6     bool // give the containers IPv6 addresses too, and use those
 }
 
 // Cluster is a group of hosts on one network, each with a daemon process and a container, all in network namespaces of this
@@ -123,6 +124,11 @@ func (c *Cluster) newHost(number int, addr netip.Addr, sw *lab.Switch) (*Host, e
 	if err := h.ns.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }); err != nil {
 		return nil, fmt.Errorf("enable forwarding on the host: %w", err)
 	}
+	if c.cfg.IPv6 {
+		if err := h.ns.Do(func() error { return os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0) }); err != nil {
+			return nil, fmt.Errorf("enable IPv6 forwarding on the host: %w", err)
+		}
+	}
 	h.Container, err = h.ns.Container(fmt.Sprintf("c%d", number))
 	return h, err
 }
@@ -151,6 +157,9 @@ func (h *Host) Launch(ctx context.Context) error {
 		"--expose", "--http-addr", h.socket, "--db-prefix", h.DBPrefix(), "--import=", "--log-level", "warning",
 	}
 	args = append(args, c.cfg.Flags...)
+	if c.cfg.IPv6 {
+		args = append(args, "--ipv6")
+	}
 	for _, other := range c.Hosts {
 		if other != h {
 			args = append(args, other.Underlay.String())
@@ -261,7 +270,9 @@ func (h *Host) Attach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	h.Address = a.Addresses[0]
+	if h.Address = a.Addresses[0]; h.cluster.cfg.IPv6 {
+		h.Address = a.Addresses[len(a.Addresses)-1]
+	}
 	return nil
 }
 
@@ -287,6 +298,9 @@ func (h *Host) Resolve(ctx context.Context, name string) ([]netip.Addr, error) {
 	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return h.Container.DialContext(ctx, network, server)
 	}}
+	if h.Address.Addr().Is6() {
+		return resolver.LookupNetIP(ctx, "ip6", name+".")
+	}
 	return resolver.LookupNetIP(ctx, "ip4", name+".")
 }
 
@@ -315,7 +329,7 @@ func (h *Host) Reach(ctx context.Context, to netip.Addr) error {
 // reply. It fails if no reply arrives.
 func (h *Host) Ping(ctx context.Context, to netip.Addr, count int) (trips []time.Duration, err error) {
 	var p *ping.Pinger
-	if err := h.Container.Do(func() (err error) { p, err = ping.New(); return err }); err != nil {
+	if err := h.Container.Do(func() (err error) { p, err = ping.NewFor(to); return err }); err != nil {
 		return nil, err
 	}
 	defer p.Close()

@@ -29,6 +29,8 @@ type Config struct {
 	Hosts int
 	// Password is the cluster's password. If it is empty, traffic is unencrypted.
 	Password string
+	// IPv6 gives the containers IPv6 addresses too, and measures with those.
+	IPv6 bool
 	// Setup limits the time until the containers can resolve each other's names. 0 means 1 minute.
 	Setup time.Duration
 	// Stream is the duration of the TCP measurement.
@@ -116,7 +118,7 @@ func explain(ctx context.Context, err error) error {
 }
 
 func (r *run) build(context.Context) (err error) {
-	r.cluster, err = NewCluster(ClusterConfig{Hosts: r.cfg.Hosts, Password: r.cfg.Password, Daemon: r.cfg.Daemon, Flags: r.cfg.Flags})
+	r.cluster, err = NewCluster(ClusterConfig{Hosts: r.cfg.Hosts, Password: r.cfg.Password, Daemon: r.cfg.Daemon, Flags: r.cfg.Flags, IPv6: r.cfg.IPv6})
 	return err
 }
 
@@ -253,12 +255,12 @@ func summarize(trips []time.Duration) PingReport {
 // throughput measures one TCP stream from the first container to the last.
 func (r *run) throughput(ctx context.Context) error {
 	first, last := r.ends()
-	l, err := last.Container.Listen("tcp4", netip.AddrPortFrom(last.Address.Addr(), 0).String())
+	l, err := last.Container.Listen("tcp", netip.AddrPortFrom(last.Address.Addr(), 0).String())
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	conn, err := first.Container.DialContext(ctx, "tcp4", l.Addr().String())
+	conn, err := first.Container.DialContext(ctx, "tcp", l.Addr().String())
 	if err != nil {
 		return err
 	}

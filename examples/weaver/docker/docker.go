@@ -54,6 +54,9 @@ type Config struct {
 	// Subnet is the subnet of [DefaultNetwork]. If it is the zero value, that network is not
 	// created.
 	Subnet netip.Prefix
+	// Subnet6, if not nil, returns the IPv6 subnet of [DefaultNetwork], which then does not need
+	// Subnet. It may block until the subnet is known.
+	Subnet6 func(context.Context) (netip.Prefix, error)
 	// Networks tracks the endpoints of Docker networks. It is required.
 	Networks Networks
 	// Options stores the options of Docker networks. It is required.
@@ -145,7 +148,7 @@ func Dial(host string) (*client.Client, error) {
 	if host == "" {
 		host = Address(os.LookupEnv)
 	}
-	api, err := client.New(client.FromEnv, client.WithHost(host))
+	api, err := client.New(client.FromEnv, client.WithHost(host), client.WithHTTPResponseHook(fixGateways))
 	if err != nil {
 		return nil, fmt.Errorf("address of Docker's API: %w", err)
 	}
@@ -211,7 +214,7 @@ func (w *Watcher) replaceNetwork(ctx context.Context) {
 
 // ensureNetwork creates the default network.
 func (w *Watcher) ensureNetwork(ctx context.Context, existing []network.Summary) error {
-	if !w.Subnet.IsValid() {
+	if !w.Subnet.IsValid() && w.Subnet6 == nil {
 		return nil
 	}
 	for _, n := range existing {
@@ -221,19 +224,32 @@ func (w *Watcher) ensureNetwork(ctx context.Context, existing []network.Summary)
 		switch {
 		case n.Driver != plugin.Name:
 			w.Log.Warn("Docker network uses another driver; remove it so that it is recreated", "network", n.Name, "driver", n.Driver)
-		case len(n.IPAM.Config) == 1 && n.IPAM.Config[0].Subnet != w.Subnet:
+		case n.EnableIPv6 != (w.Subnet6 != nil):
+			w.Log.Warn("Docker network's IP families differ from the overlay's; remove it so that it is recreated", "network", n.Name, "ipv6", n.EnableIPv6)
+		case len(n.IPAM.Config) == 1 && w.Subnet.IsValid() && n.IPAM.Config[0].Subnet != w.Subnet:
 			w.Log.Warn("Docker network's subnet differs from the overlay's; remove it so that it is recreated",
 				"network", n.Name, "subnet", n.IPAM.Config[0].Subnet, "want", w.Subnet)
 		}
 		return nil
 	}
-	_, err := w.API().NetworkCreate(ctx, DefaultNetwork, client.NetworkCreateOptions{
-		Driver: plugin.Name, Options: map[string]string{plugin.MulticastOption: "true"},
-		IPAM: &network.IPAM{Driver: plugin.Name, Config: []network.IPAMConfig{{Subnet: w.Subnet}}},
-	})
-	if err != nil {
+	options := client.NetworkCreateOptions{
+		Driver: plugin.Name, Options: map[string]string{plugin.MulticastOption: "true"}, IPAM: &network.IPAM{Driver: plugin.Name},
+	}
+	if w.Subnet.IsValid() {
+		options.IPAM.Config = []network.IPAMConfig{{Subnet: w.Subnet}}
+	} else {
+		options.EnableIPv4 = new(false) // requires Docker 28
+	}
+	if w.Subnet6 != nil {
+		subnet, err := w.Subnet6(ctx)
+		if err != nil {
+			return err
+		}
+		options.EnableIPv6, options.IPAM.Config = new(true), append(options.IPAM.Config, network.IPAMConfig{Subnet: subnet})
+	}
+	if _, err := w.API().NetworkCreate(ctx, DefaultNetwork, options); err != nil {
 		return fmt.Errorf("create the Docker network %s: %w", DefaultNetwork, err)
 	}
-	w.Log.Info("Docker network created", "network", DefaultNetwork, "subnet", w.Subnet)
+	w.Log.Info("Docker network created", "network", DefaultNetwork, "subnet", options.IPAM.Config[0].Subnet)
 	return nil
 }

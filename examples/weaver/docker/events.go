@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,8 +63,6 @@ func (w *Watcher) session(ctx context.Context) (connected bool, err error) {
 func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 	ctx, cancel := context.WithTimeout(session, requestTimeout)
 	defer cancel()
-	// Always filter network lists. Docker up to 28.0 reports IPv6 gateways with a prefix length,
-	// and one such network makes the whole list undecodable.
 	networks, err := w.API().NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("driver", plugin.Name)})
 	if err != nil { // the stored options still apply, and containers matter more
 		w.Log.Warn("Docker network options not refreshed", "err", err)
@@ -78,7 +77,11 @@ func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 			return err
 		}
 	}
-	w.replaceNetwork(ctx)
+	if w.Subnet6 == nil {
+		w.replaceNetwork(ctx)
+	} else { // the containers must not wait until the subnet is known
+		work.Go(func() error { w.replaceNetwork(session); return nil })
+	}
 	containers, err := w.API().ContainerList(ctx, client.ContainerListOptions{All: true})
 	if err != nil {
 		return err
@@ -147,11 +150,12 @@ func (w *Watcher) started(ctx context.Context, id string, isNew bool) error {
 		return w.attach(ctx, c, isNew)
 	}
 	for _, n := range c.NetworkSettings.Networks {
-		if n.EndpointID == "" || !n.IPAddress.IsValid() {
+		addr := cmp.Or(n.IPAddress, n.GlobalIPv6Address)
+		if n.EndpointID == "" || !addr.IsValid() {
 			continue
 		}
 		err := w.Networks.Describe(ctx, Endpoint{
-			ID: n.EndpointID, Container: c.ID, NetNS: c.NetworkSettings.SandboxKey, Address: n.IPAddress, Names: names(c, n.Aliases, w.Domain),
+			ID: n.EndpointID, Container: c.ID, NetNS: c.NetworkSettings.SandboxKey, Address: addr, Names: names(c, n.Aliases, w.Domain),
 		})
 		if err != nil {
 			if _, running, failed := w.inspect(ctx, id); failed == nil && !running {
@@ -184,7 +188,7 @@ func (w *Watcher) reconcile(ctx context.Context) error {
 			}
 		}
 		for _, e := range n.Network.Containers {
-			inUse = append(inUse, e.IPv4Address.Addr())
+			inUse = append(inUse, e.IPv4Address.Addr(), e.IPv6Address.Addr())
 		}
 	}
 	return w.Networks.Reconcile(ctx, inUse)

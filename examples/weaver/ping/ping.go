@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 )
 
@@ -21,6 +22,8 @@ const (
 	timeout = time.Second
 	// headers is the length of the headers of IPv4 and ICMP.
 	headers = 28
+	// headers6 is the same for IPv6.
+	headers6 = 48
 )
 
 // ErrNoAnswer is wrapped by the error from [Pinger.Ping] when the request times out.
@@ -33,9 +36,10 @@ type Pinger struct {
 
 	size int // 0: the minimum
 	conn *net.IPConn
+	v6   bool
 }
 
-// New returns a pinger for the network namespace of the calling thread.
+// New returns an IPv4 pinger for the network namespace of the calling thread.
 func New() (*Pinger, error) {
 	conn, err := net.ListenIP("ip4:icmp", nil)
 	if err != nil {
@@ -44,7 +48,19 @@ func New() (*Pinger, error) {
 	return &Pinger{conn: conn, ID: uint16(rand.Uint32())}, nil
 }
 
-// Size sets the length of requests in bytes, including the IPv4 and ICMP headers, and disables
+// NewFor is like [New], but returns a pinger for the IP family of addr.
+func NewFor(addr netip.Addr) (*Pinger, error) {
+	if !addr.Is6() {
+		return New()
+	}
+	conn, err := net.ListenIP("ip6:ipv6-icmp", nil)
+	if err != nil {
+		return nil, fmt.Errorf("open ICMPv6 socket: %w", err)
+	}
+	return &Pinger{conn: conn, ID: uint16(rand.Uint32()), v6: true}, nil
+}
+
+// Size sets the length of requests in bytes, including the IP and ICMP headers, and disables
 // fragmentation. If the path MTU is smaller, Ping fails with an error that wraps
 // [syscall.EMSGSIZE].
 func (p *Pinger) Size(bytes int) error {
@@ -54,6 +70,10 @@ func (p *Pinger) Size(bytes int) error {
 	}
 	var set error
 	err = raw.Control(func(fd uintptr) {
+		if p.v6 {
+			set = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_DO)
+			return
+		}
 		set = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO)
 	})
 	p.size = bytes
@@ -67,10 +87,14 @@ func (p *Pinger) Close() error { return p.conn.Close() }
 func (p *Pinger) Ping(ctx context.Context, to netip.Addr) (time.Duration, error) {
 	p.Seq++
 	payload := binary.BigEndian.AppendUint64([]byte("overweave"), uint64(time.Now().UnixNano()))
-	if more := p.size - headers - len(payload); more > 0 {
+	kind, overhead := icmp.Type(ipv4.ICMPTypeEcho), headers
+	if p.v6 {
+		kind, overhead = ipv6.ICMPTypeEchoRequest, headers6
+	}
+	if more := p.size - overhead - len(payload); more > 0 {
 		payload = append(payload, make([]byte, more)...)
 	}
-	request := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: int(p.ID), Seq: int(p.Seq), Data: payload}}
+	request := icmp.Message{Type: kind, Body: &icmp.Echo{ID: int(p.ID), Seq: int(p.Seq), Data: payload}}
 	packet, err := request.Marshal(nil)
 	if err != nil {
 		return 0, err
@@ -100,9 +124,12 @@ func (p *Pinger) Ping(ctx context.Context, to netip.Addr) (time.Duration, error)
 
 // isAnswer reports whether packet is the reply to the last request. A raw socket also receives the replies for other processes.
 func (p *Pinger) isAnswer(packet, payload []byte) bool {
-	const protocolICMP = 1
-	m, err := icmp.ParseMessage(protocolICMP, packet)
-	if err != nil || m.Type != ipv4.ICMPTypeEchoReply {
+	reply := icmp.Type(ipv4.ICMPTypeEchoReply)
+	if p.v6 {
+		reply = ipv6.ICMPTypeEchoReply
+	}
+	m, err := icmp.ParseMessage(reply.Protocol(), packet)
+	if err != nil || m.Type != reply {
 		return false
 	}
 	echo, ok := m.Body.(*icmp.Echo)

@@ -160,7 +160,7 @@ func link(c mesh.ConnStatus, rates map[string]traffic.Rate) Link {
 
 func rangeOf(r api.Report) *Range {
 	if r.IPAM == nil {
-		return nil
+		return nil // a host's share of an IPv6 range is too small to be of interest
 	}
 	part := &Range{All: r.IPAM.Range, Size: r.IPAM.RangeNumIPs, Used: r.IPAM.ActiveIPs}
 	for _, p := range r.IPAM.Peers {

@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/rpc"
 	"github.com/overweave/overweave/internal/device"
@@ -91,8 +93,12 @@ func (a *Agent) attachment(r api.Report, addr netip.Addr) (att api.Attachment, f
 // find returns the endpoints on this host that a text names.
 func (a *Agent) find(text string) (list []Endpoint) {
 	r := a.Report()
-	add := func(att api.Attachment, addr netip.Addr) {
-		e := Endpoint{Addr: addr, Name: att.ID, Peer: r.Router.Name, Host: r.Router.Nickname}
+	add := func(att api.Attachment, addrs ...netip.Prefix) {
+		v4, v6 := iplist.Split(addrs)
+		e := Endpoint{Addr: cmp.Or(cmp.Or(v4...), cmp.Or(v6...)).Addr(), Name: att.ID, Peer: r.Router.Name, Host: r.Router.Nickname}
+		if e.Addr.Is4() {
+			e.Addr6 = cmp.Or(v6...).Addr()
+		}
 		if len(att.Names) > 0 {
 			e.Name = att.Names[0]
 		} else if att.Pod != nil {
@@ -111,17 +117,17 @@ func (a *Agent) find(text string) (list []Endpoint) {
 	}
 	if addr, err := netip.ParseAddr(text); err == nil {
 		if att, found := a.attachment(r, addr); found {
-			add(att, addr)
+			add(att, netip.PrefixFrom(addr, addr.BitLen()))
 		}
 		return list
 	}
 	for _, att := range r.Attachments {
 		if named(att, text) && len(att.Addresses) > 0 {
-			add(att, att.Addresses[0].Addr())
+			add(att, att.Addresses...)
 		}
 	}
 	if len(r.Bridge.Addresses) > 0 && strings.EqualFold(text, r.Router.Nickname) {
-		add(api.Attachment{ID: r.Router.Nickname, Port: r.Bridge.Name}, r.Bridge.Addresses[0].Addr())
+		add(api.Attachment{ID: r.Router.Nickname, Port: r.Bridge.Name}, r.Bridge.Addresses...)
 	}
 	return list
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -114,9 +115,9 @@ func owner(r api.Report, addr netip.Addr) string {
 	if r.IPAM == nil {
 		return ""
 	}
-	var of peer.Name
+	of := ipam.BlockOwner(addr)
 	for _, e := range r.IPAM.Entries { // in order
-		if start, err := netip.ParseAddr(e.Token); err == nil && start.Compare(addr) <= 0 {
+		if start, err := netip.ParseAddr(e.Token); err == nil && addr.Is4() && start.Compare(addr) <= 0 {
 			of = e.Peer
 		}
 	}

@@ -33,9 +33,9 @@ func (a *Agent) probe(ctx context.Context, r watchRequest) (o outcome, err error
 	err = within(att, func() error {
 		switch r.Number {
 		case capture.TCP:
-			return o.dial(ctx, "tcp4")
+			return o.dial(ctx, "tcp")
 		case capture.UDP:
-			return o.dial(ctx, "udp4")
+			return o.dial(ctx, "udp")
 		}
 		return o.ping(ctx, r.Size)
 	})
@@ -54,7 +54,7 @@ func (a *Agent) probe(ctx context.Context, r watchRequest) (o outcome, err error
 }
 
 func (o *outcome) ping(ctx context.Context, size int) error {
-	p, err := ping.New()
+	p, err := ping.NewFor(o.Flow.To)
 	if err != nil {
 		return err
 	}
@@ -85,14 +85,14 @@ func (o *outcome) dial(ctx context.Context, network string) error {
 		o.Flow.FromPort = uint16(32768 + rand.IntN(28000)) // in the range of ephemeral ports
 		local := netip.AddrPortFrom(o.Flow.From, o.Flow.FromPort)
 		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(local)}
-		if network == "udp4" {
+		if network == "udp" {
 			d.LocalAddr = net.UDPAddrFromAddrPort(local)
 		}
 		conn, err = d.DialContext(ctx, network, netip.AddrPortFrom(o.Flow.To, o.Flow.ToPort).String())
 	}
 	if err == nil {
 		defer conn.Close()
-		if network == "udp4" {
+		if network == "udp" {
 			err = exchange(ctx, conn)
 		}
 	}

@@ -46,6 +46,13 @@ func (a *Agent) Trace(ctx context.Context, r Request) (result Result, err error)
 	if result.To, err = a.locate(ctx, r.To); err != nil {
 		return result, err
 	}
+	if r.IPv6 || result.From.Addr.Is6() || result.To.Addr.Is6() {
+		for _, e := range []*Endpoint{&result.From, &result.To} {
+			if e.Addr = cmp.Or(e.Addr6, e.Addr); !e.Addr.Is6() {
+				return result, fmt.Errorf("cannot trace over IPv6: %s is an IPv4 endpoint", e)
+			}
+		}
+	}
 	if result.From.Addr == result.To.Addr {
 		return result, errors.New("both ends are the same container")
 	}
@@ -70,8 +77,8 @@ func (a *Agent) Trace(ctx context.Context, r Request) (result Result, err error)
 func (a *Agent) locate(ctx context.Context, text string) (Endpoint, error) {
 	text = input.Trim(text)
 	addr, notAddress := netip.ParseAddr(text)
-	if notAddress == nil && !addr.Is4() {
-		return Endpoint{}, fmt.Errorf("%s is not an IPv4 address", text)
+	if notAddress == nil && (addr.Is4In6() || addr.Zone() != "") {
+		return Endpoint{}, fmt.Errorf("%s is not a plain IPv4 or IPv6 address", text)
 	}
 	var silent []string
 	var registered []netip.Addr
@@ -81,6 +88,11 @@ func (a *Agent) locate(ctx context.Context, text string) (Endpoint, error) {
 	}
 	if len(registered) == 1 { // DNS also has names added later, and containers on hosts that cannot report
 		return a.locate(ctx, registered[0].String())
+	}
+	if len(registered) == 2 && registered[0].Is4() && registered[1].Is6() {
+		e, err := a.locate(ctx, registered[0].String())
+		e.Addr6 = registered[1]
+		return e, err
 	}
 	if len(found) == 0 {
 		found, silent = a.ask(ctx, text)

@@ -32,6 +32,9 @@ type Request struct {
 	// Size is the length of an ICMP probe in bytes. The probe is sent with fragmentation disabled.
 	// Zero selects a small probe.
 	Size int `json:"size,omitempty"`
+	// IPv6 selects the IPv6 addresses of containers that are given by name. The default is IPv4, unless
+	// one end has only an IPv6 address.
+	IPv6 bool `json:"ipv6,omitempty"`
 	// Live observes the next real packet between the containers instead of sending a probe. Wait
 	// limits how long to wait for that packet.
 	Live bool          `json:"live,omitempty"`
@@ -95,6 +98,8 @@ type Endpoint struct {
 	Peer peer.Name   `json:"peer,omitzero"`  // zero if no host knows the address
 	Host string      `json:"host,omitempty"` // nickname of the peer
 	MAC  overlay.MAC `json:"mac,omitzero"`
+	// Addr6 is the IPv6 address of a container that was found by name and has an IPv4 address too.
+	Addr6 netip.Addr `json:"addr6,omitzero"`
 }
 
 // String returns the endpoint in a form such as "web (10.32.0.1 on host1)".

@@ -43,6 +43,10 @@ func (r *Result) judge(o outcome) {
 		}
 	}
 	to := cmp.Or(r.To.Name, r.To.Addr.String())
+	resolution := "ARP request"
+	if r.From.Addr.Is6() {
+		resolution = "neighbour solicitation"
+	}
 	r.Arrived = o.Answer > 0 || !r.OnlyARP && last >= 0 && places[last].Kind == Container && last == len(places)-1 && len(places) > 1
 	// A reply at the sender proves delivery, even if the destination's host cannot report.
 	replied := !r.OnlyARP && len(places) > 0 && places[0].Visible && places[0].Answered >= 0
@@ -64,9 +68,9 @@ func (r *Result) judge(o outcome) {
 	case unconfirmed:
 		r.Summary = fmt.Sprintf("UNCONFIRMED: last seen at %s; no host reports on the rest of the path, and UDP needs no reply", places[last])
 	case r.OnlyARP && last == len(places)-1 && places[last].Kind == Container:
-		r.Summary = fmt.Sprintf("NOT SENT: %s does not answer ARP requests", to)
+		r.Summary = fmt.Sprintf("NOT SENT: %s does not answer %ss", to, resolution)
 	case r.OnlyARP:
-		r.Summary = "NOT SENT: the ARP request was dropped " + r.dropped(places, last)
+		r.Summary = "NOT SENT: the " + resolution + " was dropped " + r.dropped(places, last)
 	default:
 		r.Summary = "DROPPED " + r.dropped(places, last)
 	}

@@ -73,8 +73,8 @@ func (a *Agent) watch(r watchRequest) (watchReply, error) {
 	if r.Wait <= 0 || r.Wait > maxWait {
 		return watchReply{}, fmt.Errorf("invalid wait time %v: the maximum is %v", r.Wait, maxWait)
 	}
-	if !r.From.Addr.Is4() || !r.To.Addr.Is4() {
-		return watchReply{}, errors.New("a trace needs IPv4 addresses")
+	if !r.From.Addr.IsValid() || r.From.Addr.BitLen() != r.To.Addr.BitLen() {
+		return watchReply{}, errors.New("a trace needs two IPv4 addresses or two IPv6 addresses")
 	}
 	e := a.explain(r)
 	w := &watch{request: r, switched: e.switched, know: map[sightingKey]bool{}}
@@ -120,6 +120,9 @@ func (w *watch) add(c *capture.Capture, point int) {
 
 // concerns reports whether a flow may be that of the trace, or explain its fate.
 func (r *watchRequest) concerns(f capture.Flow) bool {
+	if f.From != r.From.Addr && f.From != r.To.Addr {
+		return false
+	}
 	return f.Protocol == capture.ARP || f.Protocol == capture.ICMP ||
 		f.Protocol == r.Number && (r.Port == 0 || f.FromPort == r.Port || f.ToPort == r.Port)
 }

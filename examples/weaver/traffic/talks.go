@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"cmp"
+	"encoding/binary"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -22,7 +23,7 @@ const (
 	enough   = 500  // samples a second: a port with more looks at half as many packets
 	few      = 100  // and one with fewer at twice as many
 	maxEvery = 1 << 12
-	snapshot = 34 // Ethernet and IPv4 header
+	snapshot = 54 // Ethernet and IPv6 header
 )
 
 // Talk is the traffic from one address to another, or to a multicast group.
@@ -58,12 +59,13 @@ func NewTalks(log *slog.Logger) *Talks {
 	return &Talks{log: log, ports: map[string]*port{}, pairs: map[pair]uint64{}}
 }
 
-// sample is a filter for the headers of one in every IPv4 packets that a port receives from its container.
+// sample is a filter for the headers of one in every IP packets that a port receives from its container.
 func sample(every uint32) []bpf.Instruction {
 	return []bpf.Instruction{
 		bpf.LoadExtension{Num: bpf.ExtType},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.PACKET_OUTGOING, SkipTrue: 6},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.PACKET_OUTGOING, SkipTrue: 7},
 		bpf.LoadAbsolute{Off: 12, Size: 2},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IPV6, SkipTrue: 1},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.ETH_P_IP, SkipTrue: 4},
 		bpf.LoadExtension{Num: bpf.ExtRand},
 		bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: every - 1},
@@ -153,8 +155,18 @@ func (t *Talks) forget(p *port) {
 }
 
 func addresses(frame []byte) (p pair, ok bool) {
-	if len(frame) < snapshot {
+	if len(frame) < 34 {
 		return p, false
+	}
+	if binary.BigEndian.Uint16(frame[12:]) == unix.ETH_P_IPV6 {
+		if len(frame) < snapshot {
+			return p, false
+		}
+		p = pair{netip.AddrFrom16([16]byte(frame[22:])), netip.AddrFrom16([16]byte(frame[38:]))}
+		// Every interface sends neighbour discovery and MLD messages, which are not the container's traffic.
+		const hopByHop = 0
+		control := frame[20] == hopByHop || frame[20] == unix.IPPROTO_ICMPV6 && frame[21] == 255
+		return p, !control
 	}
 	return pair{netip.AddrFrom4([4]byte(frame[26:30])), netip.AddrFrom4([4]byte(frame[30:34]))}, true
 }

@@ -16,6 +16,9 @@ import (
 // addressForm matches the arguments that are addresses. Their numbers are checked later.
 var addressForm = regexp.MustCompile(`^(ip:|net:)?\d+\.\d+\.\d+\.\d+/\d+$|^net:default$`)
 
+// addressForm6 is like addressForm for IPv6, which only the commands of weaver accept.
+var addressForm6 = regexp.MustCompile(`^(ip:|net:)?[[:xdigit:]]*:[[:xdigit:]:]+/\d+$`)
+
 // splitAddresses returns the addresses at the beginning of a command's arguments, and the other arguments.
 func splitAddresses(args []string) (addrs, rest []string) {
 	n := 0
@@ -27,11 +30,34 @@ func splitAddresses(args []string) (addrs, rest []string) {
 
 // ParseAddresses checks that all arguments are addresses.
 func ParseAddresses(args []string) ([]string, error) {
-	addrs, rest := splitAddresses(args)
-	if len(rest) > 0 {
-		return nil, fmt.Errorf("%q: want an IPv4 address with a prefix length, such as 10.32.0.5/12, or net:SUBNET", rest[0])
+	for _, arg := range args {
+		if !addressForm.MatchString(arg) && !addressForm6.MatchString(arg) {
+			return nil, fmt.Errorf("%q: want an IPv4 address with a prefix length, such as 10.32.0.5/12, an IPv6 address with a prefix length, or net:SUBNET", arg)
+		}
 	}
-	return addrs, nil
+	return args, nil
+}
+
+// hostDefaults returns the arguments that stand for the host's addresses if the user gives none: the
+// default subnet of each IP family. Scripts expect a single IPv4 address from the weave command. If
+// prime is set, hostDefaults waits until the IPv6 subnet is known.
+func (h Host) hostDefaults(ctx context.Context, args []string, prime bool) ([]string, error) {
+	if len(args) > 0 || !h.Client.Strict {
+		return args, nil
+	}
+	r, err := h.Client.Report(ctx)
+	if err == nil && r.IPv6 != nil && !r.IPv6.Range.IsValid() && prime {
+		if err = h.Prime(ctx); err == nil {
+			r, err = h.Client.Report(ctx)
+		}
+	}
+	if err != nil || r.IPv6 == nil || !r.IPv6.Range.IsValid() {
+		return nil, err
+	}
+	if r.IPAM != nil {
+		args = []string{"net:default"}
+	}
+	return append(args, "net:"+r.IPv6.DefaultSubnet.String()), nil
 }
 
 // subnetOf returns the path of a subnet in requests; ok is false if the argument is an address.

@@ -78,6 +78,10 @@ func (h Host) findRunning(ctx context.Context, ref string) (container.Container,
 
 // Expose gives this host addresses on the overlay, with an optional name, and returns them.
 func (h Host) Expose(ctx context.Context, args []string, name string, masquerade bool) ([]netip.Prefix, error) {
+	args, err := h.hostDefaults(ctx, args, true)
+	if err != nil {
+		return nil, err
+	}
 	addrs, err := h.obtain(ctx, exposeOwner, args)
 	if err != nil {
 		return nil, err
@@ -98,6 +102,10 @@ func (h Host) Expose(ctx context.Context, args []string, name string, masquerade
 
 // Hide removes addresses of this host from the overlay with their names, and returns them.
 func (h Host) Hide(ctx context.Context, args []string) ([]netip.Prefix, error) {
+	args, err := h.hostDefaults(ctx, args, false)
+	if err != nil {
+		return nil, err
+	}
 	addrs, err := h.recorded(ctx, exposeOwner, args)
 	if err != nil {
 		return nil, err

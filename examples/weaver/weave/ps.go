@@ -56,7 +56,7 @@ func (h Host) List(ctx context.Context, refs []string) (string, error) {
 			return "", err
 		}
 		for _, iface := range found {
-			b.WriteString(listLine(ref, iface.MAC, iface.Addresses))
+			b.WriteString(listLine(ref, iface.MAC, h.shown(iface.Addresses, iface.Addresses6)))
 		}
 	}
 	return b.String(), nil
@@ -75,6 +75,7 @@ func (h Host) listAll(ctx context.Context) (string, error) {
 	lines := make([]string, len(found))
 	for i, c := range found {
 		att := known[c.Port]
+		c.Addresses = h.shown(c.Addresses, c.Addresses6)
 		lines[i] = listLine(cmp.Or(container.ID(c.PID), att.ID, c.Port), c.MAC, c.Addresses)
 		if att.Pod != nil && h.Client.Strict { // scripts expect container IDs from the weave command
 			lines[i] = escape.Line(att.Pod.String()) + interfaceText(c.MAC, c.Addresses)
@@ -99,7 +100,16 @@ func (h Host) attachments(ctx context.Context) map[string]api.Attachment {
 
 func (h Host) bridgeLine() (string, error) {
 	addrs, err := device.Addresses(h.Bridge)
-	return listLine(exposeOwner, device.BridgeAddr(h.Bridge).String(), addrs), err
+	addrs6, err6 := device.Addresses6(h.Bridge)
+	return listLine(exposeOwner, device.BridgeAddr(h.Bridge).String(), h.shown(addrs, addrs6)), cmp.Or(err, err6)
+}
+
+// shown returns the addresses to list. Scripts expect only IPv4 addresses from the weave command.
+func (h Host) shown(v4, v6 []netip.Prefix) []netip.Prefix {
+	if h.Client == nil || !h.Client.Strict {
+		return v4
+	}
+	return slices.Concat(v4, v6)
 }
 
 // listLine returns a line of the list.

@@ -25,6 +25,9 @@ type Config struct {
 	// not registered.
 	IPAM  *ipam.Allocator
 	Names *dns.Table
+	// IPv6, if not nil, extends the API to the IPv6 addresses of the host itself, whose ID is
+	// "weave:expose". As in Weave Net, the API has only IPv4 addresses for other IDs.
+	IPv6 *ipam.BlockAllocator
 	// AddName, if not nil, is called instead of Names.Register, so that the daemon can store the name.
 	AddName func(name, owner string, addr netip.Addr) error
 	// Anonymous, if not nil, is called for each address allocated to the ID [ipam.Anonymous],
@@ -105,6 +108,9 @@ func NewMux(c Config) *http.ServeMux {
 	mux.Handle("/expose/{ip}/{bits}", methods{"POST": s.expose, "DELETE": s.hide})
 	if c.IPAM != nil {
 		s.addAddresses(mux)
+	}
+	if c.IPv6 != nil {
+		s.addHostAddresses6(mux)
 	}
 	if c.Names != nil {
 		s.addNames(mux)
@@ -189,7 +195,7 @@ func (s server) takeOver(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s server) expose(w http.ResponseWriter, r *http.Request) {
-	addr, err := parseCIDR(r)
+	addr, err := s.hostCIDR(r)
 	if err != nil {
 		http.Error(w, "unable to parse ip addr: "+err.Error(), http.StatusBadRequest)
 		return
@@ -210,7 +216,7 @@ func (s server) expose(w http.ResponseWriter, r *http.Request) {
 
 // hide is an addition: the weave command of Weave Net changes the bridge itself.
 func (s server) hide(w http.ResponseWriter, r *http.Request) {
-	addr, err := parseCIDR(r)
+	addr, err := s.hostCIDR(r)
 	if err == nil {
 		err = s.Host.Hide(addr)
 	}

@@ -30,7 +30,7 @@ func (d *driver) parsePool(id string) (p pool, err error) {
 		p.subnet, _ = netip.ParsePrefix(subnet) // an invalid one is zero
 		p.within, _ = netip.ParsePrefix(within)
 	}
-	if !p.subnet.Addr().Is4() || !p.within.Addr().Is4() {
+	if !p.subnet.IsValid() || p.within.Addr().BitLen() != p.subnet.Addr().BitLen() {
 		return p, fmt.Errorf("unknown address pool %q", id)
 	}
 	return p, nil
@@ -46,11 +46,22 @@ type poolRequest struct {
 // asking until the driver fails. The limit leaves room for networks that are created concurrently.
 const maxOffers = 32
 
-func (d *driver) requestPool(_ context.Context, r poolRequest) (any, error) {
-	if r.V6 {
-		return nil, errors.New("the overlay has no IPv6 addresses to allocate; create the network without --ipv6")
+// subnets returns the range and the default subnet of an IP family.
+func (d *driver) subnets(ctx context.Context, v6 bool) (all, standard netip.Prefix, err error) {
+	if !v6 {
+		return d.net.Subnets()
 	}
-	all, standard, err := d.net.Subnets()
+	n, ok := d.net.(Network6)
+	if !ok {
+		return all, standard, errors.New("the overlay has no IPv6 addresses to allocate; create the network without --ipv6")
+	}
+	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
+	defer cancel()
+	return n.Subnets6(ctx)
+}
+
+func (d *driver) requestPool(ctx context.Context, r poolRequest) (any, error) {
+	all, standard, err := d.subnets(ctx, r.V6)
 	if err != nil {
 		return nil, err
 	}
@@ -60,13 +71,13 @@ func (d *driver) requestPool(_ context.Context, r poolRequest) (any, error) {
 	}
 	p := pool{subnet: standard}
 	if r.Pool != "" {
-		if p.subnet, err = input.Subnet(r.Pool); err != nil {
+		if p.subnet, err = input.AnySubnet(r.Pool); err != nil {
 			return nil, err
 		}
 	}
 	p.within = p.subnet
 	if r.SubPool != "" {
-		if p.within, err = input.Subnet(r.SubPool); err != nil {
+		if p.within, err = input.AnySubnet(r.SubPool); err != nil {
 			return nil, err
 		}
 		if !p.subnet.Contains(p.within.Addr()) || p.within.Bits() < p.subnet.Bits() {

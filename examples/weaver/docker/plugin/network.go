@@ -66,10 +66,14 @@ func (d *driver) createEndpoint(ctx context.Context, r endpointRequest) (any, er
 		return nil, err
 	}
 	address, err := netip.ParsePrefix(r.Interface.Address)
-	if err != nil || !address.Addr().Is4() {
+	address6, _ := netip.ParsePrefix(r.Interface.AddressIPv6) // zero on a network without IPv6
+	e := Endpoint{ID: r.EndpointID, Address: address, Address6: address6}
+	switch {
+	case r.Interface.Address == "" && address6.Addr().Is6():
+		e.Address, e.Address6 = address6, netip.Prefix{}
+	case err != nil || !address.Addr().Is4():
 		return nil, fmt.Errorf("the endpoint needs an IPv4 address, not %q", r.Interface.Address)
 	}
-	e := Endpoint{ID: r.EndpointID, Address: address}
 	if wanted := r.Interface.MacAddress; wanted != "" {
 		if e.MAC, err = net.ParseMAC(wanted); err != nil {
 			return nil, err

@@ -38,11 +38,20 @@ type Network interface {
 	Disconnect(ctx context.Context, endpoint string) error
 }
 
+// Network6 is a [Network] that can have IPv6 addresses too. Allocate, Claim and Free then handle both
+// IP families.
+type Network6 interface {
+	Network
+	// Subnets6 is like Subnets for IPv6. It may have to wait for other hosts.
+	Subnets6(ctx context.Context) (all, standard netip.Prefix, err error)
+}
+
 // Endpoint is a container's interface on a network.
 type Endpoint struct {
-	ID      string // hexadecimal
-	Address netip.Prefix
-	MAC     net.HardwareAddr // nil lets the driver choose
+	ID       string           // hexadecimal
+	Address  netip.Prefix     // IPv4, unless the network has only IPv6
+	Address6 netip.Prefix     // set on a network with both IP families
+	MAC      net.HardwareAddr // nil lets the driver choose
 }
 
 // portIDs is the number of characters of an endpoint's ID in the names of its devices.

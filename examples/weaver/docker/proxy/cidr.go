@@ -45,9 +45,9 @@ func Wanted(networkMode string, env []string, byDefault bool) (a Addresses, ok b
 		switch {
 		case subnet == "default" && isSubnet:
 		case isSubnet:
-			p, err = input.Subnet(subnet)
+			p, err = input.AnySubnet(subnet)
 		default:
-			p, err = input.Address(strings.TrimPrefix(word, "ip:"), netip.Prefix{})
+			p, err = input.AnyAddress(strings.TrimPrefix(word, "ip:"), netip.Prefix{})
 		}
 		if err != nil {
 			return a, false, fmt.Errorf("%s%s: %w", variable, text, err)

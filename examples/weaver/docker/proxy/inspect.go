@@ -29,7 +29,11 @@ func (p *Proxy) inspect(w http.ResponseWriter, r *http.Request) {
 // the top-level fields, so its clients read the entry of the default network instead.
 func setAddress(settings map[string]any, addr netip.Prefix, mac string) {
 	set := func(m map[string]any) {
-		m["IPAddress"], m["IPPrefixLen"], m["MacAddress"] = addr.Addr().String(), addr.Bits(), mac
+		address, length := "IPAddress", "IPPrefixLen"
+		if addr.Addr().Is6() {
+			address, length = "GlobalIPv6Address", "GlobalIPv6PrefixLen"
+		}
+		m[address], m[length], m["MacAddress"] = addr.Addr().String(), addr.Bits(), mac
 	}
 	if _, legacy := settings["IPAddress"]; !legacy {
 		networks, _ := settings["Networks"].(map[string]any)

@@ -47,6 +47,13 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 	if inv.Known, err = cfg.Store.Attachments(); err != nil {
 		return inv, err
 	}
+	for i := range inv.Known {
+		if recover6(&inv.Known[i], cfg.Holdings6) {
+			if err := cfg.Store.PutAttachments(inv.Known[i]); err != nil {
+				return inv, err
+			}
+		}
+	}
 	found, err := inv.findContainers(cfg)
 	if err != nil || len(found) == 0 {
 		return inv, err
@@ -75,7 +82,7 @@ func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container,
 		i := slices.IndexFunc(known, func(a api.Attachment) bool { return a.Port == c.Port })
 		switch {
 		case i >= 0:
-			if refresh(&known[i], c, cfg.Imported, cfg.Holdings6) {
+			if refresh(&known[i], c, cfg.Imported) {
 				err = errors.Join(err, cfg.Store.PutAttachments(known[i]))
 			}
 		case strings.HasPrefix(c.Port, device.HostName("")), strings.HasPrefix(c.Port, pluginPort):
@@ -88,18 +95,26 @@ func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container,
 }
 
 // refresh updates an attachment by what its container has now, and reports whether that is something else.
-func refresh(att *api.Attachment, c device.Container, imported bool, held6 []ipam.Holding) (changed bool) {
+func refresh(att *api.Attachment, c device.Container, imported bool) (changed bool) {
 	if Gone(att.NetNS) { // the process in the path has ended, and others are still in the namespace
 		att.NetNS, changed = c.NetNS, true
 	}
 	if imported && !slices.Equal(att.Addresses, c.Addresses) { // Weave Net has changed them
 		att.Addresses, changed = c.Addresses, true
 	}
-	if _, v6 := iplist.Split(att.Addresses); len(v6) == 0 { // a version without IPv6 may have rewritten the record
-		for _, h := range held6 {
-			if slices.Contains(c.Addresses, h.Addr) && (h.Owner == att.ID || h.Owner == h.Addr.Addr().String()) {
-				att.Addresses, changed = append(att.Addresses, h.Addr), true
-			}
+	return changed
+}
+
+// recover6 gives an attachment back the IPv6 addresses that are allocated to it and still on its
+// interface. A version without IPv6 drops them when it rewrites the record.
+func recover6(att *api.Attachment, held []ipam.Holding) (changed bool) {
+	if _, v6 := iplist.Split(att.Addresses); len(v6) > 0 || len(held) == 0 {
+		return false
+	}
+	actual, _ := device.ContainerAddresses6(att.NetNS, att.Port) // the container may have exited
+	for _, h := range held {
+		if slices.Contains(actual, h.Addr) && (h.Owner == att.ID || h.Owner == h.Addr.Addr().String()) {
+			att.Addresses, changed = append(att.Addresses, h.Addr), true
 		}
 	}
 	return changed

@@ -69,8 +69,8 @@ func newExpose() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "expose [ADDRESS...]",
 		Short: "Give this host an address on the network",
-		Long: `Give this host addresses on the overlay network and print them. By default one address is
-allocated. The host keeps its addresses until you run "weaver hide".
+		Long: `Give this host addresses on the overlay network and print them. By default one address of each
+IP family is allocated. The host keeps its addresses until you run "weaver hide".
 
 Each ADDRESS is an address in CIDR notation, net:SUBNET for an address allocated from that subnet,
 or net:default.`,

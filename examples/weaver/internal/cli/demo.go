@@ -22,6 +22,7 @@ type demoFlags struct {
 	password       string
 	overlay, mode  string
 	timeout        time.Duration
+	ipv6           bool
 	keep, asJSON   bool
 	ui             bool
 }
@@ -44,6 +45,7 @@ host runs a real daemon. Everything is removed when the demo exits.`,
 	s.StringVar(&f.overlay, "overlay", "", "use only this overlay: fastdp2, fastdp, sleeve2 or sleeve (default: the best available)")
 	s.StringVar(&f.mode, "mode", "", "value of --mode for the daemons; see weaver launch --help")
 	s.DurationVar(&f.timeout, "timeout", time.Minute, "timeout for setting up the cluster; raise it on a slow machine")
+	s.BoolVar(&f.ipv6, "ipv6", false, "give the containers IPv6 addresses too, and measure with those")
 	s.BoolVar(&f.keep, "keep", false, "keep the cluster running until interrupted")
 	s.BoolVar(&f.ui, "ui", false, "keep the cluster running and open the topology page, while one host repeatedly fails and recovers")
 	s.BoolVar(&f.asJSON, "json", false, "print one JSON object instead of a table")
@@ -81,7 +83,7 @@ func (f *demoFlags) run(ctx context.Context, out, progress io.Writer, page *demo
 	}
 	c := demo.Config{
 		Hosts: f.hosts, Password: f.password, Setup: f.timeout, Stream: time.Duration(f.seconds) * time.Second,
-		Daemon: self, Progress: escape.Raw(progress), Terminal: isTerminal(os.Stderr),
+		IPv6: f.ipv6, Daemon: self, Progress: escape.Raw(progress), Terminal: isTerminal(os.Stderr),
 	}
 	for flag, value := range map[string]string{"--overlays": f.overlay, "--mode": f.mode} {
 		if value != "" {

@@ -28,6 +28,7 @@ FROM and TO are DNS names, container IDs, NAMESPACE/POD, or addresses on the ove
 	cmd.Flags().BoolVar(&r.Live, "live", false, "follow the next real packet between the containers instead of sending a probe")
 	cmd.Flags().DurationVar(&r.Wait, "wait", 30*time.Second, "how long --live waits for a packet")
 	cmd.Flags().IntVar(&r.Size, "size", 0, "size of the ICMP probe in bytes; it is sent with fragmentation disabled (default: small)")
+	cmd.Flags().BoolVarP(&r.IPv6, "ipv6", "6", false, "use the containers' IPv6 addresses")
 	asJSON := cmd.Flags().Bool("json", false, "print the result as JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if r.From, r.To = containerID(cmd.Context(), args[0]), containerID(cmd.Context(), args[1]); len(args) > 2 {

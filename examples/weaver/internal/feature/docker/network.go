@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
+	"github.com/overweave/overweave/examples/weaver/internal/addrpool"
 	"github.com/overweave/overweave/examples/weaver/internal/attach"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/iplist"
@@ -23,7 +24,8 @@ import (
 )
 
 // network connects the containers of Docker networks. Docker asks for an address before it says for which container. So the
-// text of the address is the ID of the attachment, and the owner of the address, as in Weave Net.
+// text of the address is the ID of the attachment, and the owner of the address, as in Weave Net. On a network
+// with both IP families, each address is its own owner, and the IPv4 address is the ID.
 type network struct {
 	core *core.Services
 	host preparer
@@ -49,29 +51,62 @@ func (n *network) Subnets() (all, standard netip.Prefix, err error) {
 	return n.core.Config.Range, n.core.Config.DefaultSubnet, nil
 }
 
+// Subnets6 implements [plugin.Network6].
+func (n *network) Subnets6(ctx context.Context) (all, standard netip.Prefix, err error) {
+	if n.core.IPAM6 == nil {
+		return all, standard, errors.New("the overlay has no IPv6 addresses to allocate; launch the daemon with --ipv6, or create the network without --ipv6")
+	}
+	err = n.core.IPAM6.Prime(ctx)
+	all, standard = n.core.IPAM6.Prefixes()
+	return all, standard, err
+}
+
+// hasEndpoint reports whether a container has the address.
+func (n *network) hasEndpoint(addr netip.Addr) bool {
+	att, known := n.attachmentWith(addr)
+	return known && attach.Present(att)
+}
+
+// attachmentWith returns the attachment of the endpoint that has the address.
+func (n *network) attachmentWith(addr netip.Addr) (att api.Attachment, known bool) {
+	if att, known = n.core.Attachments.Get(addr.String()); known || addr.Is4() {
+		return att, known
+	}
+	for _, att := range n.core.Attachments.List() {
+		if iplist.Has(att.Addresses, addr) {
+			return att, true
+		}
+	}
+	return att, false
+}
+
 func (n *network) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error) {
-	if n.core.IPAM == nil {
+	if !n.core.Pools().Enabled() {
 		return netip.Addr{}, attach.ErrNoRange
 	}
 	n.core.Attachments.Extras.Reserve(ctx)
-	addr, err := n.core.IPAM.Allocate(ctx, ipam.Anonymous, subnet)
-	if err == nil {
-		n.reserve(addr.Addr())
+	addrs, err := n.core.Pools().Allocate(ctx, ipam.Anonymous, subnet)
+	if err != nil {
+		return netip.Addr{}, err
 	}
-	return addr.Addr(), err
+	n.reserve(addrs[0].Addr())
+	return addrs[0].Addr(), nil
 }
 
 func (n *network) Claim(ctx context.Context, addr netip.Prefix) error {
-	if n.core.IPAM == nil {
+	if !n.core.Pools().Enabled() {
 		return attach.ErrNoRange
 	}
+	if !n.core.Pools().Handles(addr.Addr()) {
+		return addrpool.Disabled(addr.Addr())
+	}
 	id := addr.Addr().String()
-	if att, known := n.core.Attachments.Get(id); known && attach.Present(att) || iplist.Has(n.core.Owners.Foreign(), addr.Addr()) || !n.reserve(addr.Addr()) {
+	if n.hasEndpoint(addr.Addr()) || iplist.Has(n.core.Owners.Foreign(), addr.Addr()) || !n.reserve(addr.Addr()) {
 		return fmt.Errorf("%w: address %s is already in use on this host", ipam.ErrConflict, addr.Addr())
 	}
-	_, err := n.core.IPAM.Verify(ctx, id) // the address may still be recorded from before a reboot
+	_, err := n.core.Pools().Verify(ctx, id) // the address may still be recorded from before a reboot
 	if err == nil {
-		err = n.core.IPAM.Claim(ctx, id, addr)
+		err = n.core.Pools().Claim(ctx, id, addr)
 	}
 	if err != nil {
 		n.release(addr.Addr())
@@ -109,23 +144,17 @@ func (n *network) release(addr netip.Addr) {
 // Free frees an address unless an endpoint has it: Docker may release the address of a removed container late, after the daemon
 // has released it itself and given it to another container.
 func (n *network) Free(ctx context.Context, addr netip.Addr) error {
-	if n.core.IPAM == nil {
-		return nil
-	}
 	id := addr.String()
 	unlock, err := n.core.Attachments.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if att, known := n.core.Attachments.Get(id); known && attach.Present(att) {
+	if n.hasEndpoint(addr) {
 		return nil
 	}
 	n.release(addr)
-	if err := n.core.IPAM.Free(ctx, id, addr); !errors.Is(err, ipam.ErrNotOwned) {
-		return err
-	}
-	return nil
+	return n.core.Pools().Free(ctx, id, addr)
 }
 
 func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareAddr, error) {
@@ -139,16 +168,22 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 	if old, known := a.Get(id); known && attach.Present(old) {
 		return nil, fmt.Errorf("%w: a container on this host has the address %s", ipam.ErrConflict, id)
 	}
-	if n.core.IPAM != nil { // the end of an earlier endpoint may have freed the address since Docker has got it
-		if err := n.core.IPAM.Claim(ctx, id, e.Address); err != nil {
+	addrs := []netip.Prefix{e.Address}
+	if e.Address6.IsValid() {
+		addrs = append(addrs, e.Address6)
+	}
+	for _, addr := range addrs { // the end of an earlier endpoint may have freed the address since Docker has got it
+		if err := n.core.Pools().Claim(ctx, addr.Addr().String(), addr); err != nil {
 			return nil, err
 		}
 	}
-	att := api.Attachment{ID: id, Interface: device.DefaultInterface, Port: plugin.HostPort(e.ID), Addresses: []netip.Prefix{e.Address}, MTU: a.MTU()}
+	att := api.Attachment{ID: id, Interface: device.DefaultInterface, Port: plugin.HostPort(e.ID), Addresses: addrs, MTU: a.MTU()}
 	if err := a.Put(att); err != nil {
 		return nil, err
 	}
-	n.release(e.Address.Addr())
+	for _, addr := range addrs {
+		n.release(addr.Addr())
+	}
 	mac, err := n.host.Prepare(ctx, hostnet.Attachment{Port: att.Port, Interface: plugin.ContainerPort(e.ID), MAC: e.MAC, Addresses: att.Addresses})
 	if err != nil {
 		return nil, errors.Join(err, a.Delete(id))
@@ -172,8 +207,11 @@ func (n *network) Disconnect(ctx context.Context, endpoint string) error {
 	if err := n.host.Detach(ctx, port); err != nil {
 		return err
 	}
-	if o := owner.Parse(id); o.Kind == owner.DockerEndpoint {
-		n.reserve(o.Addr) // until Docker releases it
+	if owner.Parse(id).Kind == owner.DockerEndpoint {
+		att, _ := a.Get(id)
+		for _, addr := range att.Addresses {
+			n.reserve(addr.Addr()) // until Docker releases it
+		}
 	}
 	n.core.Log.Info("Docker endpoint removed", "attachment", id, "port", port)
 	return a.Delete(id)
@@ -204,17 +242,14 @@ const transit = 30 * time.Second
 
 // Reconcile implements [engine.Networks]. Addresses are lost if Docker or the daemon ends between two calls.
 func (n *network) Reconcile(ctx context.Context, inUse []netip.Addr) error {
-	if n.core.IPAM == nil {
-		return nil
-	}
 	var errs []error
-	for _, o := range n.core.IPAM.Owners() {
+	for _, o := range n.core.Pools().Owners() {
 		holder := n.core.Owners.Lookup(o.Owner)
 		if holder.Kind != owner.DockerEndpoint {
 			continue
 		}
 		addr := holder.Addr
-		_, attached := n.core.Attachments.Get(o.Owner)
+		_, attached := n.attachmentWith(addr)
 		switch {
 		case attached, n.inTransit(addr): // an attachment is released when its interface is gone
 		case slices.Contains(inUse, addr):

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
+	"github.com/overweave/overweave/examples/weaver/internal/iplist"
 	"github.com/overweave/overweave/internal/device"
 )
 
@@ -53,7 +54,8 @@ func (f *Feature) openProxy(waitDir string) error {
 			if len(att.Addresses) == 0 {
 				return addr, "", false
 			}
-			return att.Addresses[0], macOf(att), true
+			v4, v6 := iplist.Split(att.Addresses)
+			return append(v4, v6...)[0], macOf(att), true
 		}
 	}
 	if f.proxy, err = proxy.New(p); err != nil {

@@ -89,7 +89,7 @@ func (f *Feature) Prepare(s *core.Startup) error {
 func (f *Feature) Init(s *core.Services) error {
 	f.core = s
 	f.mux = weaveapi.NewMux(weaveapi.Config{
-		Report: s.Report, IPAM: s.IPAM, Names: s.Names, AddName: s.DNS.Add,
+		Report: s.Report, IPAM: s.IPAM, IPv6: s.IPAM6, Names: s.Names, AddName: s.DNS.Add,
 		Host: apiHost{s}, ProxyAddresses: f.proxyAddresses, Log: s.Log,
 		Anonymous: func(addr netip.Addr) error { return s.Owners.SetExternal(addr, true) },
 	})
