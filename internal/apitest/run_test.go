@@ -52,6 +52,9 @@ var engines = map[string]func() engine{
 	"dns.Table":      func() engine { return must(dns.New(dns.Config{Bus: bus()})) },
 	"gossip.Map":     func() engine { return must(gossip.NewMap(gossip.MapConfig{Bus: bus(), Channel: "kv"})) },
 	"gossiptest.Bus": func() engine { return gossiptest.New(gossiptest.Config{}) },
+	"ipam.BlockAllocator": func() engine {
+		return must(ipam.NewBlockAllocator(ipam.BlockConfig{Bus: bus(), Range: netip.MustParsePrefix("fd00::/64")}))
+	},
 	"ipam.Allocator": func() engine {
 		return must(ipam.New(ipam.Config{Bus: bus(), Universe: netip.MustParsePrefix("10.32.0.0/12")}))
 	},

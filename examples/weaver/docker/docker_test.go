@@ -268,3 +268,16 @@ func TestEngineUpgrade(t *testing.T) {
 		require.NoError(t, w.catchUp(t.Context(), new(errgroup.Group)), v)
 	}
 }
+
+func TestGatewayWithPrefixLength(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte(`[{"Name":"six","IPAM":{"Config":[{"Subnet":"fd00::/64","Gateway":"fd00::1/64"}]}}]`))
+	}))
+	defer server.Close()
+	api, err := Dial("tcp://" + server.Listener.Addr().String())
+	require.NoError(t, err)
+	defer api.Close()
+	list, err := api.NetworkList(t.Context(), client.NetworkListOptions{})
+	require.NoError(t, err)
+	require.Equal(t, "fd00::1", list.Items[0].IPAM.Config[0].Gateway.String())
+}

@@ -23,6 +23,9 @@ func (s server) addHostAddresses6(mux *http.ServeMux) {
 			}
 		}
 	}
+	if s.IPAM == nil {
+		mux.Handle("/ring", methods{"GET": func(w http.ResponseWriter, r *http.Request) { answer(w, s.IPv6.Prime(r.Context())) }})
+	}
 	mux.Handle("/ip/"+hostID+"/{ip}", methods{"DELETE": byFamily(s.free, s.free6)})
 	mux.Handle("/ip/"+hostID+"/{ip}/{bits}", methods{
 		"GET": byFamily(s.lookup, s.lookup6), "POST": byFamily(s.allocate, s.allocate6), "PUT": byFamily(s.claim, s.claim6),

@@ -311,3 +311,34 @@ func TestIPv6ClustersMerge(t *testing.T) {
 	})
 	require.Contains(t, fmt.Sprint(status.Problems(loser.report())), "is not in the IPv6 range")
 }
+
+// TestIPv6DuplicateName lets two hosts with one peer name allocate the same address while they are
+// apart. When they meet, one daemon must stop, and the other must report the conflict.
+func TestIPv6DuplicateName(t *testing.T) {
+	t.Parallel()
+	hosts := threeInLine(t, underlay4, "--mode=bridge", "--ipalloc-range", range6)
+	original, hub, clone := hosts[0], hosts[1], hosts[2]
+	original.start()
+	daemon := clone.start("--name=02::1")
+	_, first := original.attachNamed("web")
+	_, second := clone.attachNamed("copy")
+	require.Equal(t, first.Addresses, second.Addresses)
+	end(t, daemon, syscall.SIGTERM)
+	hub.start()
+	hub.awaitPeer("10.99.0.1")
+
+	out, err := clone.command("--name=02::1").CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(out), "launch it with --name")
+	waitFor(t, func() bool {
+		return slices.ContainsFunc(hub.report().Conflicts, func(c api.Conflict) bool { return c.Kind == api.ConflictPeerName })
+	})
+
+	// Under a new name, the clone rejoins with its container, and both hosts report the address.
+	clone.start()
+	for _, h := range []*host{original, clone} {
+		waitFor(t, func() bool {
+			return slices.ContainsFunc(h.report().Conflicts, func(c api.Conflict) bool { return c.Subject == first.Addresses[0].Addr().String() })
+		})
+	}
+}
