@@ -9,6 +9,8 @@
 // The table runs over any [gossip.Bus] and uses the wire format of Weave Net 2.8. To serve it over
 // UDP and TCP, use package [github.com/overweave/overweave/dns/dnsserver].
 //
+// With [Config.IPv6], names can have IPv6 addresses too.
+//
 // # Shared names and wildcards
 //
 // Several peers may register the same name, and [Table.Lookup] returns all of its addresses. Set

@@ -19,9 +19,11 @@
 //	addr, err := a.Allocate(ctx, "container-1", netip.Prefix{})
 //
 // Ranges belong to a peer name, so a peer must use the same name every time it starts.
-// [Saved.Origin] reads the name back from the [Store]. To allocate both IPv4 and IPv6 addresses,
-// create two allocators with separate stores. An IPv4 allocator can share a cluster with Weave Net
-// 2.8.
+// [Saved.Origin] reads the name back from the [Store]. An IPv4 allocator can share a cluster with
+// Weave Net 2.8.
+//
+// An Allocator can also divide an IPv6 prefix. For a /64 or larger, prefer a [BlockAllocator], which
+// derives addresses from the peer name and needs no ring. The rest of this page is about Allocator.
 //
 // # Guarantees
 //

@@ -1,5 +1,5 @@
 // Command station joins an overlay network as a host, and runs a web server and a multicast chat
-// on that network. It needs no privileges.
+// on that network. It needs no privileges. Set IPV6=1 to give it an IPv6 address too.
 //
 //	PASSWORD=secret station anna 10.0.0.5
 package main
@@ -19,7 +19,9 @@ func main() {
 	if len(os.Args) < 2 {
 		log.Fatal("usage: station HOSTNAME [PEER...]")
 	}
-	n, err := station.Join(context.Background(), station.Config{Hostname: os.Args[1], Peers: os.Args[2:], Password: os.Getenv("PASSWORD")})
+	n, err := station.Join(context.Background(), station.Config{
+		Hostname: os.Args[1], Peers: os.Args[2:], Password: os.Getenv("PASSWORD"), IPv6: os.Getenv("IPV6") != "",
+	})
 	check(err)
 	web, err := n.Listen("tcp", ":80")
 	check(err)

@@ -43,7 +43,7 @@ func TestAmongContainers(t *testing.T) {
 	require.NoError(t, os.Chmod(filepath.Join(dir, "station"), 0o755)) // whatever the umask
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	c, err := demo.NewCluster(demo.ClusterConfig{Hosts: 3, Password: password, Daemon: filepath.Join(dir, "weaver")})
+	c, err := demo.NewCluster(demo.ClusterConfig{Hosts: 3, Password: password, Daemon: filepath.Join(dir, "weaver"), Flags: []string{"--ipv6"}})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close()) }()
 	for _, h := range c.Hosts[:2] {
@@ -68,6 +68,18 @@ func TestAmongContainers(t *testing.T) {
 	require.Equal(t, []netip.Addr{addr}, found)
 	require.NoError(t, other.Reach(ctx, addr), "it answers a ping")
 	require.Contains(t, get(t, ctx, other, addr), `href="station"`, "it serves its working directory")
+	var addr6 netip.Addr
+	for !addr6.IsValid() {
+		r, err := other.Client.Report(ctx)
+		require.NoError(t, err)
+		for _, e := range r.DNS.Entries {
+			if e.Hostname == "anna.weave.local." && e.Addr.Is6() {
+				addr6 = e.Addr
+			}
+		}
+	}
+	require.NoError(t, other.Reach(ctx, addr6))
+	require.Contains(t, get(t, ctx, other, addr6), `href="station"`)
 	chat(t, other, p)
 	require.NoError(t, p.in.Close())
 	require.NoError(t, p.cmd.Wait(), &p.errs)
@@ -76,7 +88,7 @@ func TestAmongContainers(t *testing.T) {
 // get reads the web page from the container of a host.
 func get(t *testing.T, ctx context.Context, h *demo.Host, addr netip.Addr) string {
 	client := http.Client{Transport: &http.Transport{DialContext: h.Container.DialContext, DisableKeepAlives: true}}
-	r, err := http.NewRequestWithContext(ctx, "GET", "http://"+addr.String(), nil)
+	r, err := http.NewRequestWithContext(ctx, "GET", "http://"+netip.AddrPortFrom(addr, 80).String(), nil)
 	require.NoError(t, err)
 	answer, err := client.Do(r)
 	require.NoError(t, err)
@@ -139,7 +151,7 @@ func start(t *testing.T, h *demo.Host, name string, args ...string) *process {
 	cmd := exec.Command(name, args...)
 	cmd.Dir = filepath.Dir(name) // the checkout may be private
 	p := &process{cmd: cmd}
-	cmd.Env, cmd.Stderr = append(os.Environ(), "PASSWORD="+password), &p.errs
+	cmd.Env, cmd.Stderr = append(os.Environ(), "PASSWORD="+password, "IPV6=1"), &p.errs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if labtest.CanSwitchUser() {
 		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
