@@ -232,6 +232,9 @@ func (g *keyGuard) enforce(now time.Time) {
 				n.Fail(err)
 			}
 		}
+		if g.cfg.Switch != nil {
+			g.cfg.Switch.RenewSessions()
+		}
 	}
 	if len(g.changes) > 0 {
 		g.enforcer.Schedule(g.changes[0].deadline)

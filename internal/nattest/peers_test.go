@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // withoutExtensions makes a peer speak only Weave Net's mesh protocol.
@@ -59,14 +60,30 @@ func TestSessionEndsWithMembership(t *testing.T) {
 		a, b := c.pair()
 		p := c.ping(a, b, 100*time.Millisecond)
 		p.requireDirect(4 * time.Second)
-		b.router.Forget(c.hub.Addrs()[0].String())
-		c.hub.stop()
+		c.hub.router.SetRevoked([]peer.Identity{{Name: b.name}})
 		within(t, 5*time.Second, "end of the session", func() bool { return len(a.sw.Sessions()) == 0 })
 		time.Sleep(3 * time.Second)
 		answered := p.answered.Load()
 		time.Sleep(time.Second)
 		require.Equal(t, answered, p.answered.Load())
 		require.False(t, a.sw.Forwarder().Reachable(b.name))
+	})
+}
+
+func TestPasswordChangeRenewsSessions(t *testing.T) {
+	simulate(t, func(t *testing.T, c *cluster) {
+		a, b := c.pair()
+		p := c.ping(a, b, 50*time.Millisecond)
+		p.requireDirect(4 * time.Second)
+		for _, m := range []*member{c.hub, a, b} {
+			require.NoError(t, m.router.SetPasswords([]byte("the next password"), []byte(c.password)))
+			time.Sleep(time.Second)
+		}
+		time.Sleep(30 * time.Second)
+		p.requireDirect(5 * time.Second)
+		require.Less(t, a.session(b).Link.Sent.Frames, uint64(p.sent.Load()/2), "the link is new")
+		p.requireNoLoss()
+		require.Zero(t, c.plaintext.Load())
 	})
 }
 

@@ -121,8 +121,9 @@ func (t *sessionTable) routesChanged(c Change) {
 	}
 }
 
-// renewSessions makes all sessions repeat their handshake.
-func (s *Switch) renewSessions() {
+// RenewSessions makes all sessions repeat their handshake, and does not block. A mesh.Router calls it
+// after a password change, because a holder of the old password could have intercepted a handshake.
+func (s *Switch) RenewSessions() {
 	if t := s.sessions.Load(); t != nil {
 		for _, ses := range t.All() {
 			ses.renew.Store(true)
