@@ -51,6 +51,9 @@ func (r *Router) Status() Status {
 		n := v.neighbours[name]
 		st.Connections = append(st.Connections, connStatus(n, paths[n]))
 	}
+	if cfg.Switch != nil {
+		noteDirectSessions(st.Connections, cfg.Switch.Sessions())
+	}
 	return st
 }
 
@@ -138,6 +141,18 @@ func connStatus(n *neighbour, path pathStatus) ConnStatus {
 		st.Link = st.Links[i]
 	}
 	return st
+}
+
+// noteDirectSessions updates the connections whose own links have failed, but to whose peers hole punching
+// has found another direct path.
+func noteDirectSessions(conns []ConnStatus, sessions []overlay.SessionStatus) {
+	for _, s := range sessions {
+		i, found := slices.BinarySearchFunc(conns, s.Peer, func(c ConnStatus, name peer.Name) int { return cmp.Compare(c.Name, name) })
+		if found && s.Direct && conns[i].State != "established" {
+			c := &conns[i]
+			c.State, c.Reason, c.Via, c.ViaNickname, c.Link = "established", "", 0, "", s.Link
+		}
+	}
 }
 
 func channelStatus(c *channel) ChannelStatus {

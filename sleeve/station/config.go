@@ -57,6 +57,10 @@ type Config struct {
 	// MTU is the maximum size of an IP packet in bytes. The default is 1376, which suits an
 	// underlay with an MTU of 1500.
 	MTU int
+	// PortMapping asks the default gateway to forward the station's UDP port, with PCP, NAT-PMP or
+	// UPnP. That gives direct paths through a symmetric NAT, but exposes the port to the Internet. It
+	// works only on Linux.
+	PortMapping bool
 	// Log receives messages for the operator. If nil, they are discarded.
 	Log *slog.Logger
 

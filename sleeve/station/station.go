@@ -22,6 +22,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port/netstack"
+	"github.com/overweave/overweave/sleeve/portmap"
 	"github.com/overweave/overweave/sleeve/station/internal/simulated"
 )
 
@@ -37,6 +38,7 @@ type Node struct {
 
 	port   *netstack.Port
 	sleeve *sleeve.Overlay
+	mapper *portmap.Mapper // nil without Config.PortMapping
 	sw     *overlay.Switch
 	router *mesh.Router
 	groups *gossip.State[overlay.Memberships]
@@ -136,6 +138,12 @@ func (n *Node) open(ctx context.Context, a attempt) (err error) {
 	if n.sleeve, err = sleeve.New(sleeve.Config{Self: n.peer, Socket: s.udp, Uplinks: n.cfg.uplinks(), Log: n.cfg.Log}); err != nil {
 		return err
 	}
+	if n.cfg.PortMapping && n.cfg.host == nil { // a simulated host has no gateway
+		n.mapper, err = portmap.New(portmap.Config{Port: n.sleeve.MeshPort(), Changed: n.sleeve.SetMappedAddrs, Log: n.cfg.Log})
+		if err != nil {
+			return err
+		}
+	}
 	return n.compose(s, a.found || len(n.cfg.Peers) == 0)
 }
 
@@ -221,6 +229,9 @@ func (n *Node) run() {
 	}
 	if n.ipam6 != nil {
 		n.parts.Go(func() error { return n.ipam6.Run(ctx) })
+	}
+	if n.mapper != nil {
+		n.parts.Go(func() error { return n.mapper.Run(ctx) })
 	}
 	portCtx, stopPort := context.WithCancel(ctx)
 	n.stopPort, n.noPort = stopPort, make(chan struct{})

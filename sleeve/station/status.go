@@ -9,6 +9,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve"
 	"github.com/overweave/overweave/sleeve/port/netstack"
+	"github.com/overweave/overweave/sleeve/portmap"
 )
 
 // Addr returns the station's IP address in the overlay network. It is the IPv4 address, unless the
@@ -37,6 +38,9 @@ type Status struct {
 	Addresses  ipam.Status
 	Names      dns.Status
 	Addresses6 ipam.BlockStatus `json:",omitzero"`
+
+	NAT         *sleeve.NATStatus `json:",omitempty"` // nil until a peer has reported the station's address
+	PortMapping *portmap.Status   `json:",omitempty"` // nil without Config.PortMapping
 }
 
 // Status returns a snapshot of the node's state.
@@ -48,5 +52,9 @@ func (n *Node) Status() Status {
 	if n.ipam6 != nil {
 		s.Addresses6 = n.ipam6.Status()
 	}
+	if n.mapper != nil {
+		s.PortMapping = new(n.mapper.Status())
+	}
+	s.NAT = n.sleeve.NAT()
 	return s
 }

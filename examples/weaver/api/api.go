@@ -21,6 +21,8 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/sleeve"
+	"github.com/overweave/overweave/sleeve/portmap"
 )
 
 // DefaultSocket is the default path of the control socket.
@@ -120,6 +122,8 @@ type Report struct {
 	Started     time.Time
 	Router      mesh.Status
 	Switch      overlay.SwitchStatus
+	NAT         *sleeve.NATStatus `json:",omitempty"` // nil until a peer has reported this host's address
+	PortMapping *portmap.Status   `json:",omitempty"` // nil without --port-mapping
 	Bridge      BridgeStatus
 	Datapath    *fastdp.Status    `json:",omitempty"` // nil without a kernel datapath
 	Encryption  *ipsec.Status     `json:",omitempty"` // nil unless the datapath's tunnels are encrypted

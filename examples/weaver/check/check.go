@@ -81,7 +81,7 @@ func Run(ctx context.Context, c Config) []Result {
 		running.Text = fmt.Sprintf("version %s, running since %s", report.Version, report.Started.Format(time.DateTime))
 		c.adopt(report)
 		checks = []func(context.Context, *Config) []Result{checkKernel, checkUnderlay, checkFirewall, checkResolver, checkPeers, checkProtection}
-		for _, check := range []func(context.Context, *Config, api.Report) []Result{checkReport, checkRing, checkLinks, checkNeighbours} {
+		for _, check := range []func(context.Context, *Config, api.Report) []Result{checkReport, checkRing, checkLinks, checkNAT, checkNeighbours} {
 			checks = append(checks, func(ctx context.Context, c *Config) []Result { return check(ctx, c, report) })
 		}
 	}

@@ -47,7 +47,7 @@ func fill(v reflect.Value) {
 func TestUntrustedTextIsEscaped(t *testing.T) {
 	var r api.Report
 	fill(reflect.ValueOf(&r).Elem())
-	r.Router.Targets[0].State = "waiting"
+	r.Router.Name, r.Router.Targets[0].State = 2, "waiting" // all other names are 1
 	r.Router.Connections[0].Link.Overlay = "sleeve"
 	metrics := httptest.NewRecorder()
 	MetricsHandler(func() api.Report { return r }).ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))

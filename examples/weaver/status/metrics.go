@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/ipam"
@@ -49,9 +50,11 @@ var (
 	descLinkLost     = describe("weaver_link_lost_total", "Datagrams from a neighbour that were lost in transit.", "peer", "host", "overlay")
 	descLinkDrops    = describe("weaver_link_drops_total", "Frames and datagrams that a data path has dropped.", "peer", "host", "overlay", "reason")
 	descLinkUp       = describe("weaver_link_up", "1 if frames to a neighbour go over this overlay.", "peer", "host", "overlay")
-	descPathState    = describe("weaver_path_state", "1 for the state of the path to a neighbour: established, pending, relayed, tcp or unreachable.", "peer", "host", "state", "via")
+	descPathState    = describe("weaver_path_state", "1 for the state of the path to a neighbour, or to a peer with recent traffic: established, pending, relayed, tcp or unreachable.", "peer", "host", "state", "via")
 	descLinkRTT      = describe("weaver_link_rtt_seconds", "Last round-trip time of a data path.", "peer", "host", "overlay")
 	descLinkMTU      = describe("weaver_link_mtu_bytes", "Largest container packet that a data path can carry.", "peer", "host", "overlay")
+	descNAT          = describe("weaver_nat_type", "1 for the type of NAT in front of this host: none, cone, symmetric or unknown.", "type")
+	descPortMapped   = describe("weaver_port_mapped", "With --port-mapping, 1 if the gateway forwards the UDP port to this host.")
 	descChannelDrops = describe("weaver_gossip_drops_total", "Gossip messages dropped because a queue was full.", "channel")
 )
 
@@ -80,6 +83,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	for _, conn := range r.Router.Connections {
 		collectLinks(out, conn)
 	}
+	collectNAT(out, r)
 	counter(out, descTerminations, float64(r.Router.Terminations))
 	counter(out, descRepairs, float64(r.Bridge.Repairs))
 	gauge(out, descFaults, float64(len(r.Bridge.Faults)))
@@ -157,6 +161,27 @@ func collectLinks(out chan<- prometheus.Metric, c mesh.ConnStatus) {
 		gauge(out, descLinkUp, float64(btoi(used)), labels...)
 		gauge(out, descLinkRTT, l.RTT.Seconds(), labels...)
 		gauge(out, descLinkMTU, float64(l.MTU), labels...)
+	}
+}
+
+// collectNAT writes the series of NAT traversal. A session has the same series as a connection.
+func collectNAT(out chan<- prometheus.Metric, r api.Report) {
+	if r.NAT != nil {
+		gauge(out, descNAT, 1, r.NAT.Type)
+	}
+	if r.PortMapping != nil {
+		gauge(out, descPortMapped, float64(btoi(r.PortMapping.External.IsValid())))
+	}
+	for _, p := range paths.Of(r) {
+		if !p.Session || p.Connected {
+			continue
+		}
+		c := mesh.ConnStatus{Name: p.Peer, Nickname: p.Nickname, State: p.Kind, Via: p.Relay, ViaNickname: p.Via, Link: p.Link}
+		if p.Kind == paths.Direct {
+			c.State = "established"
+		}
+		c.Links = append(c.Links, p.Link)
+		collectLinks(out, c)
 	}
 }
 

@@ -9,10 +9,12 @@ import (
 )
 
 // Parts maps each argument of `weave status` to the function that formats that part. The layouts
-// are specified in section 8.2 of docs/protocol/weavenet-http-api.md.
+// are specified in section 8.2 of docs/protocol/weavenet-http-api.md, except for "paths", which
+// Weave Net does not have.
 var Parts = map[string]func(api.Report) string{
 	"targets":     targetsText,
 	"connections": connectionsText,
+	"paths":       pathsText,
 	"peers":       peersText,
 	"dns":         dnsText,
 	"ipam":        ipamText,

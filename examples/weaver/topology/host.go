@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/examples/weaver/traffic"
 	"github.com/overweave/overweave/mesh"
@@ -30,6 +31,7 @@ type Host struct {
 	Range      *Range         `json:"range,omitempty"`     // nil if address allocation is disabled
 	Containers []Container    `json:"containers,omitempty"`
 	Links      []Link         `json:"links,omitempty"`
+	Relayed    []Link         `json:"relayed,omitempty"` // peers without a connection whose recent traffic takes a relay
 	Talks      []traffic.Talk `json:"talks,omitempty"`
 	Groups     []string       `json:"groups,omitempty"` // multicast groups joined on this host
 	Problems   []string       `json:"problems,omitempty"`
@@ -54,7 +56,7 @@ type Container struct {
 	traffic.Rate
 }
 
-// Link is the data path to a neighbour.
+// Link is the data path to a neighbour, or to a peer behind NAT with recent traffic.
 type Link struct {
 	Peer      peer.Name `json:"peer"`
 	Nickname  string    `json:"nickname,omitempty"`
@@ -89,7 +91,9 @@ func (d *Describer) Describe(now time.Time, r api.Report) Host {
 	if err != nil {
 		h.Problems = append(h.Problems, err.Error())
 	}
-	for _, c := range r.Router.Connections {
+	direct, relayed := sessions(r)
+	direct = slices.Concat(r.Router.Connections, direct)
+	for _, c := range slices.Concat(direct, relayed) {
 		counters[linkKey(c)] = traffic.Counter{Sent: c.Link.Sent.Bytes, Received: c.Link.Received.Bytes}
 		const precise = 1000 // rates are whole numbers, and a few datagrams in some seconds count
 		counters[lossKey(c)] = traffic.Counter{Sent: precise * datagrams(c.Link), Received: precise * c.Link.Lost}
@@ -107,13 +111,29 @@ func (d *Describer) Describe(now time.Time, r api.Report) Host {
 		h.Containers = append(h.Containers, Container{att.ID, names, att.Addresses, rate})
 	}
 	h.Talks = d.talks.Rates(now, ports)
-	h.Links = Links(r.Router.Connections, rates)
+	h.Links, h.Relayed = Links(direct, rates), Links(relayed, rates)
 	for _, g := range r.Switch.Groups {
 		if name := groupName(g.Group); name != "" && slices.Contains(g.Members, h.Peer) {
 			h.Groups = append(h.Groups, name)
 		}
 	}
 	return h
+}
+
+// sessions describes the sessions with peers that are not connected as if they were connections.
+func sessions(r api.Report) (direct, relayed []mesh.ConnStatus) {
+	for _, p := range paths.Of(r) {
+		c := mesh.ConnStatus{Name: p.Peer, Nickname: p.Nickname, State: "established", Encrypted: p.Link.Encrypted, Link: p.Link}
+		switch {
+		case !p.Session || p.Connected:
+		case p.Kind == paths.Direct:
+			direct = append(direct, c)
+		case p.Kind == paths.Relayed:
+			c.State, c.Reason, c.Via, c.ViaNickname = p.Kind, p.Reason, p.Relay, p.Via
+			relayed = append(relayed, c)
+		}
+	}
+	return direct, relayed
 }
 
 // groupName returns the last 23 bits of a group's IPv4 address, which are all that its MAC address has, or the MAC address of an IPv6

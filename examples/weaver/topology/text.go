@@ -18,7 +18,7 @@ func (h Host) WriteRates(out io.Writer) error {
 	h = escape.Strings(h)
 	table := tabwriter.NewWriter(out, 10, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "LINK\tOVERLAY\tSENT\tRECEIVED\tLOSS\tROUND TRIP")
-	for _, l := range sorted(h.Links, func(l Link) traffic.Rate { return l.Rate }) {
+	for _, l := range sorted(slices.Concat(h.Links, h.Relayed), func(l Link) traffic.Rate { return l.Rate }) {
 		if l.Detour != "" && !l.Works {
 			fmt.Fprintf(table, "%s\t%s\t-\t-\t-\t-\n", cmp.Or(l.Nickname, l.Peer.String()), l.Detour)
 			continue

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/ipam"
-	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -22,6 +22,7 @@ type explanation struct {
 	devices  [][]string // for each point, where its packets can be captured
 	switched int        // index of the point at which the switch in user space forwards packets; -1 if there is none
 	next     peer.Name
+	sealed   bool // this host encrypts the packet so that relays cannot read it
 }
 
 func (e *explanation) add(p Point, devices ...string) {
@@ -83,8 +84,11 @@ func (a *Agent) explainOverlay(e *explanation, report api.Report, r watchRequest
 		e.add(Point{Kind: Overlay, Name: a.describeLink(report, r.Previous).Overlay, Text: "received from " + a.name(r.Previous), Visible: true}, tunnels(report)...)
 		return
 	}
-	p := Point{Kind: Overlay, Visible: true}
+	p := Point{Kind: Overlay, Visible: !r.Sealed}
 	hop, why := a.nextHop(r)
+	if r.Sealed {
+		why = strings.TrimPrefix(why+"; encrypted from end to end, so not visible here", "; ")
+	}
 	for _, c := range report.Router.Connections {
 		if c.Name == hop && c.Via != 0 { // the switch fails over before the routes change
 			hop, why = c.Via, "relayed, because the direct path to "+a.name(hop)+" is down"
@@ -93,6 +97,17 @@ func (a *Agent) explainOverlay(e *explanation, report api.Report, r watchRequest
 		if c.Name == hop && c.State == "tcp" {
 			why = strings.TrimPrefix(why+"; over TCP, because no UDP path works: "+c.Reason, "; ")
 		}
+	}
+	if path := pathTo(report, r.To.Peer); r.From.Peer == a.Bus.Self().Name {
+		switch {
+		case path.Kind == paths.Direct && !path.Connected:
+			hop, why = r.To.Peer, "direct path through NAT to "+path.Link.Remote.String()
+		case path.Kind == paths.Relayed && !path.Connected:
+			why += "; relayed: " + path.Reason
+		}
+		// Without a session, the packet itself opens one, unless the kernel forwards it.
+		opens := !path.Session && report.Router.Encryption && !strings.HasPrefix(a.describeLink(report, hop).Overlay, "fastdp")
+		e.sealed = path.Kind == paths.Relayed && (path.EndToEnd || opens)
 	}
 	switch {
 	case r.To.Peer == 0:
@@ -154,15 +169,22 @@ func (a *Agent) name(p peer.Name) string {
 	return cmp.Or(m.Nickname, p.String())
 }
 
-// describeLink returns the status of the link to a neighbour.
-func (a *Agent) describeLink(report api.Report, to peer.Name) overlay.LinkStatus {
-	i := slices.IndexFunc(report.Router.Connections, func(c mesh.ConnStatus) bool { return c.Name == to })
-	if i < 0 {
-		return overlay.LinkStatus{Reason: "there is no connection"}
+// pathTo returns the path to a peer, or the zero Path if the peer is unknown.
+func pathTo(report api.Report, to peer.Name) paths.Path {
+	for _, p := range paths.Of(report) {
+		if p.Peer == to {
+			return p
+		}
 	}
-	link := report.Router.Connections[i].Link
-	link.Encrypted = report.Router.Connections[i].Encrypted
-	return link
+	return paths.Path{}
+}
+
+// describeLink returns the status of the link to a neighbour, or of the direct path of a session.
+func (a *Agent) describeLink(report api.Report, to peer.Name) overlay.LinkStatus {
+	if p := pathTo(report, to); p.Connected || p.Kind == paths.Direct {
+		return p.Link
+	}
+	return overlay.LinkStatus{Reason: "there is no connection"}
 }
 
 func describe(l overlay.LinkStatus, to string) string {

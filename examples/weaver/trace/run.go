@@ -196,7 +196,7 @@ func (t *run) follow(ctx context.Context) {
 		if reply.Next == 0 || slices.ContainsFunc(t.result.Hops, func(h Hop) bool { return h.Peer == reply.Next }) {
 			return
 		}
-		r.Previous, at = at, reply.Next
+		r.Previous, r.Sealed, at = at, r.Sealed || reply.Sealed, reply.Next
 	}
 }
 

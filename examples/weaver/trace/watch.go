@@ -20,6 +20,7 @@ type watchRequest struct {
 	Protocol
 	Size     int           `json:"size,omitempty"`
 	Previous peer.Name     `json:"previous,omitzero"` // host before this one on the path; zero for the first
+	Sealed   bool          `json:"sealed,omitempty"`  // the first host encrypts the packet from end to end
 	Wait     time.Duration `json:"wait"`              // after which the host stops watching
 }
 
@@ -29,7 +30,8 @@ type watchReply struct {
 	Received time.Time `json:"received"`
 	Sent     time.Time `json:"sent"`
 	Points   []Point   `json:"points"`
-	Next     peer.Name `json:"next,omitzero"` // next host; zero at the end of the path
+	Next     peer.Name `json:"next,omitzero"`    // next host; zero at the end of the path
+	Sealed   bool      `json:"sealed,omitempty"` // for the requests to the following hosts
 }
 
 // seenRequest asks for the packets that a watch has collected.
@@ -98,7 +100,7 @@ func (a *Agent) watch(r watchRequest) (watchReply, error) {
 			w.add(c, i)
 		}
 	}
-	return watchReply{Received: received, Sent: time.Now(), Points: e.points, Next: e.next}, nil
+	return watchReply{Received: received, Sent: time.Now(), Points: e.points, Next: e.next, Sealed: e.sealed}, nil
 }
 
 func (w *watch) add(c *capture.Capture, point int) {

@@ -57,15 +57,35 @@ type observation struct {
 	seen  netip.AddrPort // the address that the neighbour sees; zero if it has not said
 }
 
+// observations returns what the neighbours have reported, in no particular order.
+func (o *Overlay) observations() (list []observation) {
+	for _, l := range o.links.All() {
+		if seen := l.observation.Load(); seen != nil {
+			list = append(list, *seen)
+		}
+	}
+	return list
+}
+
+// NAT returns the fields of a sleeve.NATStatus. external is zero if nothing has been observed.
+func (o *Overlay) NAT() (kind string, external netip.AddrPort) {
+	list := slices.DeleteFunc(o.observations(), func(o observation) bool { return !o.seen.IsValid() })
+	if len(list) == 0 {
+		return "", external
+	}
+	sortObservations(list)
+	translated := slices.DeleteFunc(slices.Clone(list), func(o observation) bool { return o.seen == o.local || !o.local.IsValid() })
+	if len(translated) == 0 {
+		return "none", list[0].seen
+	}
+	names := [...]string{natCone: "cone", natUnknown: "unknown", natSymmetric: "symmetric"}
+	return names[classify(translated)], translated[0].seen
+}
+
 // addrs returns the addresses to announce. Without a key they are limited to the networks that the
 // mesh's connections already use, for the reason given at [Link.usesUplinks].
 func (o *Overlay) addrs(keyed bool) addrSet {
-	var observations []observation
-	for _, l := range o.links.All() {
-		if seen := l.observation.Load(); seen != nil {
-			observations = append(observations, *seen)
-		}
-	}
+	observations := o.observations()
 	o.host.mu.Lock()
 	others := slices.Clone(o.host.mapped)
 	o.host.mu.Unlock()
@@ -93,9 +113,7 @@ func bothFamilies(addrs []netip.Addr) (mixed []netip.Addr) {
 
 // gatherAddrs combines observed addresses, the local addresses of connections, and other addresses.
 func gatherAddrs(observations []observation, others []netip.AddrPort) (set addrSet) {
-	slices.SortFunc(observations, func(a, b observation) int {
-		return cmp.Or(cmp.Compare(a.rank(), b.rank()), a.seen.Compare(b.seen), a.local.Compare(b.local))
-	})
+	sortObservations(observations)
 	add := func(addr netip.AddrPort, limit int) {
 		if mayProbe(addr) && len(set.addrs) < limit && !slices.Contains(set.addrs, addr) {
 			set.addrs = append(set.addrs, addr)
@@ -112,6 +130,12 @@ func gatherAddrs(observations []observation, others []netip.AddrPort) (set addrS
 	}
 	set.nat = classify(observations)
 	return set
+}
+
+func sortObservations(list []observation) {
+	slices.SortFunc(list, func(a, b observation) int {
+		return cmp.Or(cmp.Compare(a.rank(), b.rank()), a.seen.Compare(b.seen), a.local.Compare(b.local))
+	})
 }
 
 // rank sorts first the observation that most likely shows the host's public IPv4 address.

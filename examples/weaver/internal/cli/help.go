@@ -16,7 +16,7 @@ import (
 // first group with a matching pattern.
 var launchFlagGroups = []struct{ title, patterns string }{
 	{"General", "config log-level db-prefix name nickname"},
-	{"Peer", "host port no-discovery conn-limit resume min-protocol-version"},
+	{"Peer", "host port no-discovery port-mapping conn-limit resume min-protocol-version"},
 	{"Encryption", "password* trusted-subnets"},
 	{"Network", "mode overlays mtu no-tap weave-bridge expose no-masq* *-snooping max-port-macs network-policies"},
 	{"Address allocation", "ipalloc-*"},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/paths"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
@@ -70,10 +71,23 @@ func overview(r api.Report, p painter) string {
 	if len(rows) > 0 {
 		b.WriteString("\n" + peerTable(rows, p))
 	}
+	if why := detours(r); why != "" {
+		b.WriteString("\n" + why)
+	}
 	if len(problems) > 0 || degraded {
 		b.WriteString("\nRun \"weaver check\" for advice, or \"weaver status --details\" for the full status.\n")
 	}
 	return b.String()
+}
+
+// detours returns a line for each peer whose traffic takes TCP or has found no direct path.
+func detours(r api.Report) (text string) {
+	for _, p := range paths.Of(r) {
+		if p.Kind == paths.TCP || p.Kind == paths.Relayed && p.Session {
+			text += fmt.Sprintf("%s: %s (%s)\n", p.Host(), p, p.Reason)
+		}
+	}
+	return text
 }
 
 const (
@@ -112,6 +126,14 @@ func peerRows(r api.Report) (rows []peerRow) {
 	}
 	for _, c := range r.Router.Connections {
 		byPeer[c.Name] = connectionRow(c)
+	}
+	for _, p := range paths.Of(r) {
+		if row := byPeer[p.Peer]; p.Kind == paths.Relayed {
+			row.path, row.colour = p.String(), yellow
+			byPeer[p.Peer] = row
+		} else if p.Kind == paths.Direct && !p.Connected {
+			byPeer[p.Peer] = connectionRow(mesh.ConnStatus{Name: p.Peer, Nickname: p.Nickname, Address: p.Link.Remote, State: "established", Link: p.Link})
+		}
 	}
 	delete(byPeer, r.Router.Name)
 	for _, row := range byPeer {

@@ -17,7 +17,7 @@ import (
 
 func newStatus() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "status [connections|peers|dns|ipam|targets]",
+		Use:   "status [connections|paths|peers|dns|ipam|targets]",
 		Short: "Show the health of this host and its peers",
 		Long: `Show the health of this host and its peers.
 
@@ -26,6 +26,7 @@ set. With --details, or when the output is not a terminal, it prints the full st
 that scripts can rely on. An argument selects one part of the status.`,
 		Example: `  weaver status
   weaver status connections
+  weaver status paths
   weaver status --json`,
 		Args: cobra.MaximumNArgs(1),
 	}

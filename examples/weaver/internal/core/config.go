@@ -60,6 +60,8 @@ type Config struct {
 	ConnLimit int
 	// NoDiscovery disables connections to peers that are not in Peers.
 	NoDiscovery bool
+	// PortMapping asks the default gateway to forward the UDP port, with PCP, NAT-PMP or UPnP.
+	PortMapping bool
 	// MinProtocol is the lowest protocol version to accept, 1 or 2. The default is 1.
 	MinProtocol int
 

@@ -191,7 +191,7 @@ func (d *daemon) openBridge() error {
 	}
 	d.Mode = d.Host.Status().Mode
 	d.Plane, err = dataplane.Open(dataplane.Config{
-		Self: c.Name, Sleeve: d.sleeve, Host: d.Host,
+		Self: c.Name, Sleeve: d.sleeve, Host: d.Host, PortMapping: c.PortMapping,
 		Encrypt: len(c.Password) > 0, Overlays: c.Overlays, NoSnooping: c.NoMulticastSnooping, Log: d.Log,
 	})
 	if err != nil {

@@ -66,7 +66,7 @@ type Flags struct {
 	connLimit, minProtocol, mtu, dnsTTL      int
 	noDiscovery, noDNS, noTAP, resume        bool
 	expose, noMasquerade, noMasqLocal        bool
-	noSnooping                               bool
+	noSnooping, portMapping                  bool
 	raGuard, noRAGuard, spoofGuard           bool
 	maxPortMACs                              int
 	allowOverlap, ipv6                       bool
@@ -87,6 +87,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	_ = s.MarkHidden("launch-id") // the flag exists
 	s.IntVar(&f.connLimit, "conn-limit", 200, "maximum number of connections to peers; 0 means no limit")
 	s.BoolVar(&f.noDiscovery, "no-discovery", false, "connect only to the given peers, not to peers discovered through them")
+	s.BoolVar(&f.portMapping, "port-mapping", false, "ask the NAT gateway to forward the UDP port to this host, with PCP, NAT-PMP or UPnP")
 	s.IntVar(&f.minProtocol, "min-protocol-version", 1, "lowest protocol version to accept")
 	s.StringVar(&f.logLevel, "log-level", "info", "log level: debug, info, warning or error")
 
@@ -130,7 +131,7 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 		MTU: f.mtu, NoTAP: f.noTAP, Expose: f.expose, NoMasquerade: f.noMasquerade, NoMasqueradeLocal: f.noMasqLocal,
 		NoDNS: f.noDNS, DNSTTL: time.Duration(f.dnsTTL) * time.Second, DNSForwardTimeout: f.dnsForwardTimeout,
 		AllowOverlap: f.allowOverlap, IPv6: f.ipv6, ReclaimAfter: f.ipallocReclaim, Grace: f.grace,
-		NoMulticastSnooping: f.noSnooping, MaxPortMACs: cmp.Or(f.maxPortMACs, -1),
+		PortMapping: f.portMapping, NoMulticastSnooping: f.noSnooping, MaxPortMACs: cmp.Or(f.maxPortMACs, -1),
 		RAGuard: f.raGuard, NoRAGuard: f.noRAGuard, SpoofGuard: f.spoofGuard,
 	}
 	if f.dnsTTL == 0 {

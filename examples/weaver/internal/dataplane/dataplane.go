@@ -20,17 +20,19 @@ import (
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
+	"github.com/overweave/overweave/sleeve/portmap"
 )
 
 // Config configures a Plane.
 type Config struct {
-	Self       peer.Name
-	Sleeve     *sleeve.Overlay
-	Host       *hostnet.Host // closed by the Plane
-	Encrypt    bool          // the mesh has a password
-	Overlays   []string      // overlays to offer; empty means all that are available
-	NoSnooping bool          // flood all multicast groups
-	Log        *slog.Logger
+	Self        peer.Name
+	Sleeve      *sleeve.Overlay
+	Host        *hostnet.Host // closed by the Plane
+	Encrypt     bool          // the mesh has a password
+	Overlays    []string      // overlays to offer; empty means all that are available
+	PortMapping bool          // ask the gateway to forward the port of Sleeve
+	NoSnooping  bool          // flood all multicast groups
+	Log         *slog.Logger
 }
 
 // Plane forwards frames between the host's bridge and other peers.
@@ -41,6 +43,7 @@ type Plane struct {
 	cfg       Config
 	protector *ipsec.Protector // nil if the kernel does not encrypt
 	xfrm      *ipsec.XFRM      // used by protector
+	mapper    *portmap.Mapper  // nil without Config.PortMapping
 	groups    *gossip.State[overlay.Memberships]
 }
 
@@ -57,6 +60,11 @@ func (p *Plane) build() (err error) {
 	c, forwarder := p.cfg, overlay.NewForwarder(p.cfg.Self)
 	if err := p.buildDatapath(forwarder); err != nil {
 		return err
+	}
+	if c.PortMapping {
+		if p.mapper, err = portmap.New(portmap.Config{Port: c.Sleeve.MeshPort(), Changed: c.Sleeve.SetMappedAddrs, Log: c.Log}); err != nil {
+			return err
+		}
 	}
 	overlays := p.overlays()
 	if len(overlays) == 0 || overlays[0].Name() == tcp.Name { // tcp only stands in for other overlays
@@ -84,12 +92,18 @@ func (p *Plane) Start(g *rungroup.Group) {
 	if p.Datapath != nil {
 		g.Service("datapath", p.Datapath.Run)
 	}
+	if p.mapper != nil {
+		g.Service("port mapping", p.mapper.Run)
+	}
 	g.Service("switch", p.Switch.Run)
 }
 
 // Report adds the state of the switch, the datapath and its encryption to r.
 func (p *Plane) Report(r *api.Report) {
-	r.Switch = p.Switch.Status()
+	r.Switch, r.NAT = p.Switch.Status(), p.cfg.Sleeve.NAT()
+	if p.mapper != nil {
+		r.PortMapping = new(p.mapper.Status())
+	}
 	if p.Datapath != nil {
 		st := p.Datapath.Status()
 		r.Datapath = &st

@@ -86,7 +86,7 @@ function addressName(address) {
 }
 
 function describeLink(link) {
-  if (link.detour) return link.detour;
+  if (link.detour) return link.reason || link.detour; // the reason begins with the detour
   if (!link.overlay) return link.works ? "unknown" : "down";
   return [link.overlay, link.encrypted ? "encrypted" : "unencrypted", link.rtt && `${link.rtt} ms`, link.loss && `${link.loss} % lost`].filter(Boolean).join(", ");
 }
@@ -103,7 +103,7 @@ export function showDetails(peer) {
   byId("details").replaceChildren(
     element("h2", {}, nameOf(peer)), element("p", { className: "note" }, [peer, ...facts].filter(Boolean).join(" · ")),
     ...(wrong.length ? [element("h3", {}, "Problems"), element("ul", { className: "bad" }, ...wrong.map((p) => element("li", {}, p)))] : []),
-    ...table("Links", ["to", "", "sent", "received"], (host.links || []).map((l) => row(nameOf(l.peer), describeLink(l), rate(l.sent), rate(l.received)))),
+    ...table("Links", ["to", "", "sent", "received"], [...(host.links || []), ...(host.relayed || [])].map((l) => row(nameOf(l.peer), describeLink(l), rate(l.sent), rate(l.received)))),
     ...table("Containers", ["", "address", "sent", "received"],
       (host.containers || []).slice(0, maxEntries).map((c) => row(labelOf(c), c.addresses?.map((a) => a.split("/")[0]).join(" "), rate(c.sent), rate(c.received)))),
     ...table("Traffic by address", ["from", "to", "rate"], (host.talks || []).map((t) => row(addressName(t.from), addressName(t.to), rate(t.bytes)))),

@@ -1,0 +1,108 @@
+// Package paths tells how frames reach each other peer, and why, by combining the connections, routes and
+// sessions in a report.
+package paths
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// The kinds of paths. Apart from Direct, they are also states of a mesh.ConnStatus.
+const (
+	Direct      = "direct"
+	Relayed     = "relayed"
+	TCP         = "tcp"
+	Pending     = "pending"
+	Unreachable = "unreachable"
+)
+
+// A Path describes how frames reach one peer. Its texts come from other hosts, and are not escaped.
+type Path struct {
+	Peer     peer.Name
+	Nickname string
+	Kind     string
+	Relay    peer.Name // the first relay, if Kind is Relayed
+	Via      string    // its nickname or name
+	ViaTCP   bool      // frames reach that relay over TCP
+	Reason   string    // why Kind is not Direct
+
+	Connected bool               // there is a connection to the peer
+	Session   bool               // there is a session with the peer
+	EndToEnd  bool               // relays cannot decrypt unicast frames
+	Link      overlay.LinkStatus // of the connection or session; zero if there is neither
+}
+
+// Host returns the peer's nickname or, if it has none, its name.
+func (p Path) Host() string { return cmp.Or(p.Nickname, p.Peer.String()) }
+
+// String returns the kind of the path in words, such as "relayed via hub".
+func (p Path) String() string {
+	switch {
+	case p.Kind == TCP:
+		return "over TCP"
+	case p.Kind != Relayed:
+		return p.Kind
+	case p.ViaTCP:
+		return "relayed via " + p.Via + " over TCP"
+	}
+	return "relayed via " + p.Via
+}
+
+// Of returns the path to each other peer, sorted by host.
+func Of(r api.Report) (list []Path) {
+	nicknames, hops := map[peer.Name]string{}, map[peer.Name]peer.Name{}
+	conns, sessions := map[peer.Name]*mesh.ConnStatus{}, map[peer.Name]*overlay.SessionStatus{}
+	for _, p := range r.Router.Peers {
+		nicknames[p.Name] = p.Nickname
+	}
+	for _, route := range r.Router.UnicastRoutes {
+		hops[route.Dest] = route.Via
+	}
+	for i, c := range r.Router.Connections {
+		conns[c.Name], nicknames[c.Name] = &r.Router.Connections[i], c.Nickname
+	}
+	for i, s := range r.Switch.Sessions {
+		sessions[s.Peer] = &r.Switch.Sessions[i]
+	}
+	delete(nicknames, r.Router.Name)
+	for name, nickname := range nicknames {
+		p, via := describe(conns[name], sessions[name], hops[name])
+		if p.Peer, p.Nickname = name, nickname; p.Kind == Relayed {
+			p.Relay, p.Via, p.ViaTCP = via, cmp.Or(nicknames[via], via.String()), conns[via] != nil && conns[via].State == TCP
+		}
+		list = append(list, p)
+	}
+	slices.SortFunc(list, func(a, b Path) int { return cmp.Or(cmp.Compare(a.Host(), b.Host()), cmp.Compare(a.Peer, b.Peer)) })
+	return list
+}
+
+// describe returns the path to a peer and its first relay. c and s may be nil, and hop may be zero.
+func describe(c *mesh.ConnStatus, s *overlay.SessionStatus, hop peer.Name) (p Path, via peer.Name) {
+	if s != nil {
+		p.Session, p.EndToEnd = true, s.EndToEnd
+	}
+	switch {
+	case c != nil:
+		p.Connected, p.Kind, p.Reason, p.Link = true, c.State, c.Reason, c.Link
+		if p.Link.Encrypted = c.Encrypted; c.State == "established" {
+			p.Kind = Direct
+		} else if c.Via != 0 {
+			p.Kind = Relayed
+		}
+		return p, c.Via
+	case s != nil && s.Direct:
+		p.Kind, p.Link = Direct, s.Link
+	case s != nil && s.Via != 0:
+		p.Kind, p.Reason, p.Link, via = Relayed, s.Reason, s.Link, s.Via
+	case hop != 0:
+		p.Kind, p.Reason, via = Relayed, "no connection, and no recent traffic that would need a direct path", hop
+	default:
+		p.Kind, p.Reason = Unreachable, "no route"
+	}
+	return p, via
+}

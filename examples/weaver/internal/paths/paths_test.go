@@ -1,0 +1,41 @@
+package paths
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+func TestOf(t *testing.T) {
+	var r api.Report
+	r.Router.Name = 1
+	for i, nickname := range []string{"self", "b", "c", "d", "e", "f", "g", "h"} {
+		r.Router.Peers = append(r.Router.Peers, mesh.PeerStatus{Name: peer.Name(i + 1), Nickname: nickname})
+	}
+	r.Router.Connections = []mesh.ConnStatus{
+		{Name: 2, Nickname: "b", State: "established"},
+		{Name: 3, Nickname: "c", State: "tcp", Reason: "no answer"},
+		{Name: 4, Nickname: "d", State: "relayed", Via: 2, Reason: "no answer"},
+	}
+	r.Router.UnicastRoutes = []mesh.UnicastRoute{{Dest: 5, Via: 2}, {Dest: 6, Via: 3}, {Dest: 7, Via: 2}}
+	r.Switch.Sessions = []overlay.SessionStatus{{Peer: 5, Direct: true}, {Peer: 6, Via: 3, Reason: "no candidates"}}
+
+	var got []string
+	for _, p := range Of(r) {
+		got = append(got, p.Host()+": "+p.String()+": "+p.Reason)
+	}
+	require.Equal(t, []string{
+		"b: direct: ",
+		"c: over TCP: no answer",
+		"d: relayed via b: no answer",
+		"e: direct: ",
+		"f: relayed via c over TCP: no candidates",
+		"g: relayed via b: no connection, and no recent traffic that would need a direct path",
+		"h: unreachable: no route",
+	}, got)
+}

@@ -1,0 +1,39 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/paths"
+)
+
+// pathsText returns a table that says how frames reach each peer, and why if the path is not direct.
+func pathsText(r api.Report) string {
+	var b strings.Builder
+	table := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "PEER\tPATH\tENCRYPTION\tDETAILS")
+	for _, p := range paths.Of(r) {
+		details := cmp.Or(p.Reason, "-")
+		if p.Kind == paths.Direct {
+			details = fmt.Sprintf("%s to %s", p.Link.Overlay, p.Link.Remote)
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", OneLine(p.Host()), OneLine(p.String()), pathEncryption(r, p), OneLine(details))
+	}
+	_ = table.Flush() // a Builder does not fail
+	return b.String()
+}
+
+func pathEncryption(r api.Report, p paths.Path) string {
+	switch {
+	case p.Kind == paths.Unreachable || p.Kind == paths.Pending:
+		return "-"
+	case p.EndToEnd, p.Kind != paths.Relayed && p.Link.Encrypted:
+		return "end to end"
+	case p.Kind == paths.Relayed && r.Router.Encryption:
+		return "hop by hop"
+	}
+	return "none"
+}
