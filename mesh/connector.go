@@ -150,7 +150,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 		ShortID: own.ShortID, HasShortID: true, Port: own.Port, Trusted: n.trusted, Delta: !c.cfg.NoDeltas,
 	}
 	if f.Delta {
-		f.Streams, f.Replaces = true, n.replaces
+		f.Streams, f.Patches, f.Replaces = true, true, n.replaces
 		f.Started, f.Joined = c.names.started, c.names.joined.Load()
 		f.Details = c.introduction(own, n)
 	}
@@ -175,7 +175,7 @@ func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Det
 // overlay links. Old Weave Net peers have a data plane although they list no overlays.
 func (c *connector) prepare(n *neighbour) (err error) {
 	n.membership = n.Delta && n.Session.Remote.Details != ""
-	n.tree = plumtree.NewLink(n.name(), &n.Out, n.Delta, n.membership)
+	n.tree = plumtree.NewLink(&n.Session.Remote, &n.Out, n.Delta)
 	c.channels.attach(n)
 	sw, remote := c.cfg.Switch, &n.Session.Remote
 	if sw == nil || remote.Delta && remote.Overlays == "" {

@@ -47,12 +47,14 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 	t.topo.Hold(name)
 	t.neighbours[name] = n
 	n.established = t.cfg.Switch == nil
-	t.routing.neighboursChanged()
+	t.routing.neighbourAdded(now, fresh || replaces)
 	t.planner.Connected(n.dialInfo())
 	if n.bundle != nil {
 		n.bundle.Confirm() // on the loop, so that the survivor of two connections is confirmed last
 	}
-	t.tree.Announce(now, name)
+	if fresh || t.topo.Size() < smallMesh {
+		t.tree.Announce(now, name)
+	}
 	t.tree.Add(n.tree, fresh)
 	if n.membership {
 		t.routing.members.detector.Add(name, n.Conn, n.Session.Remote.Details.Profile().Timeout)

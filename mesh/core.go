@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"sync/atomic"
+	"time"
 
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/loop"
@@ -56,6 +57,7 @@ func newCore(cfg Config) *core {
 	c.tree = plumtree.New(c.loop, c.topo, cfg.GossipInterval)
 	c.planner = dial.NewPlanner(dial.Config{
 		Port: cfg.DefaultPort, ConnLimit: cfg.ConnLimit, Discovery: !cfg.NoDiscovery, Log: cfg.Log,
+		Lag: func() time.Duration { return c.tree.Lag() }, // the failure detector replaces tree.Lag later
 	}, c.topo)
 	c.view.Store(&view{graph: c.topo.Graph()})
 	c.streams = newStreamMux(c)

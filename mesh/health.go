@@ -33,7 +33,8 @@ func (h *health) report(n *neighbour, e overlay.Event) {
 		switch e.Kind {
 		case overlay.Established:
 			n.established = true
-			h.routing.neighboursChanged()
+			_, relayed := h.topo.Graph().FrameHop(n.name())
+			h.routing.neighbourAdded(time.Now(), !relayed)
 		case overlay.Down:
 			h.setFailure(n, e.Err)
 			h.examine(n, func(ctx context.Context) { h.watchSilence(ctx, n, e.Err) })

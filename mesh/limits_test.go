@@ -51,6 +51,7 @@ func TestLimit(t *testing.T) {
 	}{
 		{"all at once through the first", 300, 0, func(*simulation, int) int { return 1 }},
 		{"all at once through any", peers, 0, func(s *simulation, i int) int { return 1 + s.random.IntN(i-1) }},
+		{"all at once through the one before", peers, 0, func(_ *simulation, i int) int { return i - 1 }},
 		{"one after the other through the one before", peers, 300 * time.Millisecond, func(_ *simulation, i int) int { return i - 1 }},
 		{"slowly through the first", peers, 7 * time.Second, func(*simulation, int) int { return 1 }},
 	} {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -41,6 +42,18 @@ func newRouting(c *core, channels *channelSet) *routing {
 // neighboursChanged schedules an update of the local entry for the end of the current batch of events.
 func (r *routing) neighboursChanged() { r.advertising.Schedule(time.Now()) }
 
+// neighbourAdded is like neighboursChanged for a new connection, or for its data plane becoming
+// established. If other routes lead to the neighbour already, a large mesh is told only after a delay,
+// so that one update covers the other connections that a joining peer is about to open.
+func (r *routing) neighbourAdded(now time.Time, needed bool) {
+	if needed || r.topo.Size() < plumtree.LargeMesh {
+		r.neighboursChanged()
+		return
+	}
+	r.advertising.Schedule(now.Add(advertiseDelay(r.topo.Size())))
+	r.publishNeighbours(now)
+}
+
 // topologyChanged schedules the work that follows an update from a neighbour.
 func (r *routing) topologyChanged(now time.Time) {
 	r.checkShortID(now)
@@ -51,6 +64,7 @@ func (r *routing) topologyChanged(now time.Time) {
 
 // advertise writes the current connections into the local entry and announces it.
 func (r *routing) advertise(now time.Time) {
+	r.advertising.Cancel()
 	var list []byte
 	for _, name := range slices.Sorted(maps.Keys(r.neighbours)) {
 		n := r.neighbours[name]
@@ -65,6 +79,11 @@ func (r *routing) advertise(now time.Time) {
 		r.refresh()
 		return
 	}
+	r.publishNeighbours(now)
+}
+
+// publishNeighbours updates the neighbours in the view immediately, and the graph soon.
+func (r *routing) publishNeighbours(now time.Time) {
 	r.view.Store(&view{graph: r.topo.Graph(), neighbours: maps.Clone(r.neighbours)})
 	r.changed.Notify()
 	r.refreshSoon(now)

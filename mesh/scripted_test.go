@@ -73,7 +73,7 @@ func joinDelta(t *testing.T, n *meshtest.Network, who peer.Name) *client {
 
 // tell sends entries as a topology delta.
 func (c *client) tell(t *testing.T, entries ...*topology.Entry) {
-	msg, rest := wire.AppendDelta(nil, entries, false)
+	msg, rest := wire.AppendDelta(nil, entries, false, nil)
 	require.Empty(t, rest)
 	c.send(t, msg)
 }

@@ -16,6 +16,10 @@ func routesDelay(peers int, cost time.Duration) time.Duration {
 	return min(20*time.Millisecond+50*cost+time.Duration(peers)*500*time.Microsecond, 2*time.Second)
 }
 
+// advertiseDelay returns how long a connection that is only a shortcut may stay out of the local entry.
+// It is shorter than collectDelay, in case the neighbour loses its other connections meanwhile.
+func advertiseDelay(peers int) time.Duration { return time.Duration(peers) * 2 * time.Millisecond }
+
 // collectDelay returns how long after an update unreachable peers are removed. Entries arrive in any
 // order, so a new peer looks unreachable until its neighbour's entry has arrived too, which takes
 // longer in a large mesh.

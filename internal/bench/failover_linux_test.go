@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -15,6 +16,7 @@ func TestFailoverBench(t *testing.T) {
 	labtest.Require(t)
 	labtest.RequireTool(t, "nft", "nftables")
 	labtest.RequireTool(t, "ip", "iproute2")
+	require.NoError(t, lab.UseToolbox())
 	var out bytes.Buffer
 	require.NoError(t, run(t.Context(), []string{"failover", "--only", "blackhole-udp", "--watch", "5s", "--json"}, &out))
 	var res struct{ Scenarios []failoverResult }

@@ -37,7 +37,7 @@ func dialAddr(t *topology.Topology, c topology.Conn, port uint16) netip.AddrPort
 // addresses, it returns at most MaxPeers and starts at a random entry.
 func learn(t *topology.Topology, connected func(peer.Name) bool, port uint16) (found []candidate) {
 	seen := map[netip.AddrPort]bool{}
-	entries, self := t.Entries(nil, true), t.Own().Name
+	entries, self := t.Entries(), t.Own().Name
 	first := rand.IntN(len(entries))
 	for i := range entries {
 		e := entries[(first+i)%len(entries)]

@@ -29,6 +29,7 @@ type Config struct {
 	ConnLimit int    // zero or less means no limit
 	Discovery bool   // dial discovered peers and former neighbours
 	Log       *slog.Logger
+	Lag       func() time.Duration // how late the local process has been running recently
 }
 
 // A Planner schedules connection attempts. It does no I/O itself. Its methods must be called on the
@@ -50,6 +51,7 @@ type Planner struct {
 
 	size      int       // of the topology at the last pass
 	resizedAt time.Time // when size last changed
+	pacer     pacer
 }
 
 // NewPlanner returns a Planner without targets.
@@ -194,8 +196,8 @@ func (p *Planner) pass(now time.Time) {
 	wanted, atOnce := wantedConns(p.cfg.ConnLimit, p.topo.Size(), settled), maxAttempts
 	var distant []bool
 	if wanted != unlimited {
-		atOnce = maxLimitedAttempts
-		if settled && len(p.conns) >= wanted && len(p.conns) < p.cfg.ConnLimit-1 {
+		atOnce = p.pace(now)
+		if atOnce == maxLimitedAttempts && settled && len(p.conns) >= wanted && len(p.conns) < p.cfg.ConnLimit-1 {
 			if distant = p.planShortcut(now); distant != nil {
 				wanted = len(p.conns) + 1
 			}
@@ -224,6 +226,23 @@ func (p *Planner) pass(now time.Time) {
 	if at := p.targets.due(); !at.IsZero() {
 		p.Task.Schedule(now.Add(max(at.Sub(now), passPause)))
 	}
+}
+
+// pace returns how many discovered addresses may be dialled at once under a connection limit.
+func (p *Planner) pace(now time.Time) int {
+	f := flux{resizedAt: p.resizedAt, sparse: p.size-1 > p.cfg.ConnLimit, lag: p.cfg.Lag()}
+	allowed, again := p.pacer.allow(maxLimitedAttempts, p.topo, f, now)
+	if again.IsZero() {
+		return allowed
+	}
+	p.Task.Schedule(again)
+	// A neighbour that has too many connections cannot close ours until we have others.
+	for name := range p.conns {
+		if len(p.conns) < MinConnLimit && p.topo.Entry(name).Conns.Len() > p.cfg.ConnLimit {
+			return MinConnLimit - len(p.conns)
+		}
+	}
+	return allowed
 }
 
 // settled reports whether the size of the mesh has been stable for settleTime. If not, it schedules

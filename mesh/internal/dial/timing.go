@@ -10,6 +10,11 @@ const (
 	passPause = 200 * time.Millisecond
 	// settleTime is how long no peer must have joined or left before the mesh counts as settled.
 	settleTime = 5 * time.Second
+	// maxHold is the pause between two discovered connections while the topology is in flux.
+	maxHold = 5 * time.Second
+	// lagFactor converts the delay of one timer in an overloaded process into the delay of an update,
+	// which passes through several goroutines on each peer.
+	lagFactor = 8
 )
 
 // passInterval returns the pause between passes that are triggered by events. A pass reads the whole

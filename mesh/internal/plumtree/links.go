@@ -31,6 +31,7 @@ type Link struct {
 	out     *sendq.Outbox
 	delta   bool // false for a neighbour that speaks only Weave Net's protocol
 	details bool // the neighbour supports the details of entries
+	patches bool // the neighbour supports patches
 
 	comparisons ratelimit.Limiter // of version lists received; belongs to the connection's reader
 
@@ -41,10 +42,11 @@ type Link struct {
 	versionsAt time.Time // when a version list was last sent
 }
 
-// NewLink returns the Link to a neighbour. delta and details tell which extensions both ends support.
-func NewLink(name peer.Name, out *sendq.Outbox, delta, details bool) *Link {
+// NewLink returns the Link to a neighbour. delta tells whether both ends support deltas, which the
+// other extensions require.
+func NewLink(remote *wire.Features, out *sendq.Outbox, delta bool) *Link {
 	return &Link{
-		name: name, out: out, delta: delta, details: details,
+		name: remote.Name, out: out, delta: delta, details: delta && remote.Details != "", patches: delta && remote.Patches,
 		comparisons: ratelimit.Limiter{Interval: versionsPause, Burst: comparisonBurst},
 	}
 }

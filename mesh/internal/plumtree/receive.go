@@ -12,7 +12,10 @@ import (
 // ReceiveUpdate handles a topology update in Weave Net's format. It must be called from the
 // connection's reader, not on the loop. An error means that the update is malformed.
 func (t *Tree) ReceiveUpdate(l *Link, payload []byte) error {
-	return t.receiveEntries(l, payload, wire.DecodeUpdate)
+	return t.receiveEntries(l, payload, func(b []byte, known func(peer.Name) *topology.Entry) (got wire.Entries, err error) {
+		got.Fresh, got.Old, err = wire.DecodeUpdate(b, known)
+		return got, err
+	})
 }
 
 // ReceiveDelta handles a delta message, and ignores kinds that it does not know. It must be called
@@ -69,22 +72,36 @@ func (t *Tree) ReceiveDelta(l *Link, kind byte, body []byte) error {
 }
 
 // decoder is the signature of the parsers for both formats of topology entries.
-type decoder func([]byte, func(peer.Name) *topology.Entry) ([]*topology.Entry, []topology.Stamp, error)
+type decoder func([]byte, func(peer.Name) *topology.Entry) (wire.Entries, error)
 
 // receiveEntries decodes on the reader's goroutine, so that connections decode in parallel, and then
 // merges on the loop.
 func (t *Tree) receiveEntries(l *Link, b []byte, decode decoder) error {
 	t.Counters.CountReceived(len(b))
-	fresh, old, err := decode(b, func(name peer.Name) *topology.Entry {
+	got, err := decode(b, func(name peer.Name) *topology.Entry {
 		if name == t.self {
 			return nil // reports about the local peer are always decoded, because Merge must see them
 		}
 		return t.topo.Entry(name)
 	})
-	if err == nil && len(fresh)+len(old) > 0 {
-		<-t.loop.Do(func() { t.merge(l, fresh, old, time.Now()) })
+	if err != nil {
+		return err
 	}
-	return err
+	if len(got.Fresh)+len(got.Old) > 0 {
+		<-t.loop.Do(func() { t.merge(l, got.Fresh, got.Old, time.Now()) })
+	}
+	t.reconcile(l, nil, t.unknownVersions(got.Missed))
+	return nil
+}
+
+// unknownVersions returns the names in stamps, except for the local peer's own announcements.
+func (t *Tree) unknownVersions(stamps []topology.Stamp) (names []peer.Name) {
+	for _, s := range stamps {
+		if own := t.topo.Own(); s.Name != own.Name || s.UID != own.UID || s.Version > own.Version {
+			names = append(names, s.Name)
+		}
+	}
+	return names
 }
 
 // merge applies an update and forwards the new entries. old lists the entries that were not decoded.
@@ -108,14 +125,12 @@ func (t *Tree) merge(l *Link, entries []*topology.Entry, old []topology.Stamp, n
 	if len(m.Accepted) == 0 && !overtaken && t.topo.Size() == size {
 		return
 	}
-	names := make([]peer.Name, len(m.Accepted))
-	for i, e := range m.Accepted {
-		names[i] = e.Name
+	for _, e := range m.Accepted {
 		if t.Urgent(e, now) && t.rushes.Allow(now) {
 			t.forwardUrgent(l, e)
 		}
 	}
-	t.push(l.name, names)
+	t.push(l.name, m.Changes)
 	t.digestSoon(now)
 	t.OnChange(m, l.name, now)
 }
@@ -148,7 +163,7 @@ func (t *Tree) sendVersions(l *Link, now time.Time) {
 		return
 	}
 	l.versionsAt = now
-	entries := t.topo.Entries(nil, true)
+	entries := t.topo.Entries()
 	if now.Sub(t.changedAt) < digestDelay && now.Sub(t.comparedAt) < t.interval {
 		l.send(wire.KnownMessage(entries))
 		return
@@ -160,7 +175,7 @@ func (t *Tree) sendVersions(l *Link, now time.Time) {
 // reconcile sends the entries named in ours and requests the entries named in theirs.
 func (t *Tree) reconcile(l *Link, ours, theirs []peer.Name) {
 	if len(ours) > 0 {
-		l.out.AddTopology(ours)
+		l.out.AddTopology(topology.Whole(ours))
 		<-t.loop.Do(t.flushSoon)
 	}
 	if len(theirs) > 0 {

@@ -10,6 +10,9 @@
 //     topology, after changes and periodically. If the digests differ, one side sends its versions,
 //     and the other side responds with newer entries and requests the entries that it lacks.
 //
+// An entry that replaces an earlier version travels as a patch, which holds only the connections that
+// have changed. A neighbour to whose version the patch does not apply requests the whole entry.
+//
 // Neighbours that speak only Weave Net's protocol get its updates instead: new entries and,
 // periodically, the whole topology go to a random subset of them.
 package plumtree
@@ -48,6 +51,7 @@ type Tree struct {
 	links    linkSet
 
 	pending    map[peer.Name]struct{} // peers to include in the next announcement
+	announced  topology.ConnList      // the local peer's connections in the last announcement
 	limiter    ratelimit.Limiter      // of announcements
 	changedAt  time.Time              // when the topology last changed
 	comparedAt time.Time              // when a full version list was last sent
@@ -106,7 +110,7 @@ func (t *Tree) AnnounceNow() { t.rush(t.topo.Own(), func(*Link) bool { return tr
 
 // rush sends an entry immediately over the chosen links.
 func (t *Tree) rush(e *topology.Entry, chosen func(*Link) bool) {
-	msg, _ := wire.AppendDelta(nil, []*topology.Entry{e}, true)
+	msg, _ := wire.AppendDelta(nil, []*topology.Entry{e}, true, nil)
 	for _, l := range t.links {
 		if l.details && chosen(l) {
 			t.Counters.CountSent(len(msg))
@@ -128,20 +132,22 @@ func (t *Tree) sendAnnouncement(now time.Time) {
 		t.announcing.Schedule(t.limiter.Next(now))
 		return
 	}
-	t.pending[t.self] = struct{}{}
-	t.push(t.self, slices.Collect(maps.Keys(t.pending)))
+	delete(t.pending, t.self)
+	others := topology.Whole(slices.Collect(maps.Keys(t.pending)))
+	t.push(t.self, append(others, topology.Change{Name: t.self, Base: t.announced}))
+	t.announced = t.topo.Own().Conns
 	clear(t.pending)
 }
 
-// push queues entries for the eager links and for some legacy neighbours, except the neighbour from.
-func (t *Tree) push(from peer.Name, names []peer.Name) {
-	if len(names) == 0 {
+// push queues changes for the eager links and for some legacy neighbours, except the neighbour from.
+func (t *Tree) push(from peer.Name, changes []topology.Change) {
+	if len(changes) == 0 {
 		return
 	}
 	legacy := t.legacyTargets(from)
 	for name, l := range t.links {
 		if name != from && (l.delta && l.eager || !l.delta && slices.Contains(legacy, name)) {
-			l.out.AddTopology(names)
+			l.out.AddTopology(changes)
 		}
 	}
 	t.flushSoon()
@@ -160,7 +166,7 @@ func (t *Tree) flushSoon() { t.flushing.Throttle(flushInterval(t.topo.Size()) + 
 // backoff returns how much longer to batch because the process is overloaded. Late updates make
 // digests differ, and repairing the difference would send the same entries twice.
 func (t *Tree) backoff() time.Duration {
-	if t.topo.Size() < largeMesh {
+	if t.topo.Size() < LargeMesh {
 		return 0
 	}
 	return t.Lag()
@@ -212,11 +218,18 @@ func (t *Tree) sendDigests() {
 // Neither Encoder nor its result needs the loop.
 func (t *Tree) Encoder(l *Link) func(sendq.Work, *[]byte, func([]byte) error) error {
 	return func(w sendq.Work, scratch *[]byte, emit func([]byte) error) error {
-		entries := t.topo.Entries(w.Topology, w.All)
+		entries, bases := t.topo.Changed(w.Topology)
+		if w.All {
+			entries = t.topo.Entries()
+		}
 		for len(entries) > 0 {
 			var msg []byte
 			if l.delta {
-				*scratch, entries = wire.AppendDelta((*scratch)[:0], entries, l.details)
+				var patchable []topology.ConnList
+				if l.patches && !w.All {
+					patchable = bases[len(bases)-len(entries):]
+				}
+				*scratch, entries = wire.AppendDelta((*scratch)[:0], entries, l.details, patchable)
 				msg = *scratch
 			} else {
 				msg, entries = wire.UpdateMessage(t.self, entries)

@@ -42,9 +42,9 @@ type Outbox struct {
 	urgent  messageQueue
 	relayed messageQueue
 	bulk    messageQueue
-	topo    map[peer.Name]struct{}
-	topoAll bool // send the whole topology
-	flush   bool // the queued topology may be written
+	topo    map[peer.Name]topology.ConnList // the base of each change
+	topoAll bool                            // send the whole topology
+	flush   bool                            // the queued topology may be written
 	ready   []Work
 	writer  func()        // starts a writer; nil before Start
 	writing bool          // a writer is running
@@ -57,9 +57,9 @@ type Outbox struct {
 // Work is what a writer takes from an Outbox in one step.
 type Work struct {
 	Messages [][]byte
-	Topology []peer.Name // the peers whose entries are to be sent
-	All      bool        // send the entries of all peers
-	Done     func()      // if not nil, call it once Messages have been written
+	Topology []topology.Change // the entries to be sent
+	All      bool              // send the entries of all peers
+	Done     func()            // if not nil, call it once Messages have been written
 }
 
 type messageQueue struct {
@@ -163,19 +163,21 @@ func (o *Outbox) offer(q *messageQueue, limit int, msg []byte) {
 	o.wakeLocked()
 }
 
-// AddTopology queues the entries of the named peers until the next FlushTopology. A nil slice stands
-// for all peers.
-func (o *Outbox) AddTopology(names []peer.Name) {
+// AddTopology queues changes until the next FlushTopology. A nil slice stands for the whole topology.
+// An entry that changes several times is sent once, relative to its first base.
+func (o *Outbox) AddTopology(changes []topology.Change) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if names == nil {
+	if changes == nil {
 		o.topoAll = true
 	}
-	if o.topo == nil && len(names) > 0 {
-		o.topo = make(map[peer.Name]struct{}, len(names))
+	if o.topo == nil && len(changes) > 0 {
+		o.topo = make(map[peer.Name]topology.ConnList, len(changes))
 	}
-	for _, n := range names {
-		o.topo[n] = struct{}{}
+	for _, c := range changes {
+		if _, queued := o.topo[c.Name]; !queued || c.Base == "" {
+			o.topo[c.Name] = c.Base
+		}
 	}
 	if len(o.topo) > topology.MaxPeers { // many of these peers must have left
 		o.topo, o.topoAll = nil, true
@@ -252,16 +254,16 @@ func (o *Outbox) Next() (w Work, ok bool) {
 	return w, true
 }
 
-func (o *Outbox) takeTopologyLocked() []peer.Name {
-	names := make([]peer.Name, 0, min(len(o.topo), maxEntries))
-	for n := range o.topo {
-		if len(names) == maxEntries {
+func (o *Outbox) takeTopologyLocked() []topology.Change {
+	changes := make([]topology.Change, 0, min(len(o.topo), maxEntries))
+	for name, base := range o.topo {
+		if len(changes) == maxEntries {
 			break
 		}
-		names = append(names, n)
-		delete(o.topo, n)
+		changes = append(changes, topology.Change{Name: name, Base: base})
+		delete(o.topo, name)
 	}
-	return names
+	return changes
 }
 
 func (o *Outbox) signalRoomLocked() {

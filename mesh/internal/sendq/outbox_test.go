@@ -23,7 +23,7 @@ func TestTopologyInPieces(t *testing.T) {
 	for i := range 2*maxEntries + 5 {
 		names = append(names, peer.Name(i+1))
 	}
-	o.AddTopology(names)
+	o.AddTopology(topology.Whole(names))
 	require.True(t, o.FlushTopology())
 	for {
 		w, ok := o.Next()
@@ -31,11 +31,23 @@ func TestTopologyInPieces(t *testing.T) {
 			break
 		}
 		require.LessOrEqual(t, len(w.Topology), maxEntries)
-		got = append(got, w.Topology...)
+		for _, c := range w.Topology {
+			got = append(got, c.Name)
+		}
 	}
 	slices.Sort(got)
 	require.Equal(t, names, got)
 	require.Zero(t, o.Stats())
+}
+
+// TestTopologyKeepsFirstBase checks that changes to one entry merge into a change that covers all of them.
+func TestTopologyKeepsFirstBase(t *testing.T) {
+	var o Outbox
+	o.AddTopology([]topology.Change{{Name: 1, Base: "first"}, {Name: 2, Base: "first"}, {Name: 3}})
+	o.AddTopology([]topology.Change{{Name: 1, Base: "second"}, {Name: 2}, {Name: 3, Base: "second"}})
+	o.FlushTopology()
+	w, _ := o.Next()
+	require.ElementsMatch(t, []topology.Change{{Name: 1, Base: "first"}, {Name: 2}, {Name: 3}}, w.Topology)
 }
 
 // TestUnicastWaits: a unicast waits for room as long as its context allows.
@@ -83,7 +95,7 @@ func TestQueuedTopologyIsBounded(t *testing.T) {
 		for i := range topology.MaxPeers / 4 {
 			names = append(names, peer.Name(1+k*topology.MaxPeers/4+i))
 		}
-		o.AddTopology(names)
+		o.AddTopology(topology.Whole(names))
 	}
 	require.LessOrEqual(t, len(o.topo), topology.MaxPeers)
 	require.True(t, o.topoAll)

@@ -166,9 +166,7 @@ func nextConn(l ConnList) (c Conn, rest ConnList, ok bool) {
 	if len(l) < head {
 		return Conn{}, "", false
 	}
-	for i := range peer.NameSize {
-		c.Remote = c.Remote<<8 | peer.Name(l[i])
-	}
+	c.Remote = leadingName(l)
 	flags := l[head-1]
 	c.Outbound, c.Established = flags&connOutbound != 0, flags&connEstablished != 0
 	l = l[head:]
@@ -191,6 +189,12 @@ func nextConn(l ConnList) (c Conn, rest ConnList, ok bool) {
 	}
 	c.Address.raw = string(l[:n])
 	return c, l[n:], true
+}
+
+// leadingName decodes the peer name at the start of b.
+func leadingName[T ~string | ~[]byte](b T) peer.Name {
+	_ = b[5]
+	return peer.Name(b[0])<<40 | peer.Name(b[1])<<32 | peer.Name(b[2])<<24 | peer.Name(b[3])<<16 | peer.Name(b[4])<<8 | peer.Name(b[5])
 }
 
 // All iterates over a valid list.

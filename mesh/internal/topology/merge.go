@@ -5,6 +5,7 @@ import "github.com/overweave/overweave/mesh/peer"
 // MergeResult describes the effect of an update.
 type MergeResult struct {
 	Accepted []*Entry // entries that were stored
+	Changes  []Change // for each accepted entry, the change to pass on
 	Stale    []*Entry // entries that were already known
 	Dropped  int      // entries that exceeded the limits
 	Foreign  *Entry   // an entry with our name and another UID, which our version had to overtake
@@ -14,6 +15,7 @@ type MergeResult struct {
 // Merge applies an update from a neighbour, within the limits.
 func (t *Topology) Merge(update []*Entry, from peer.Name) (m MergeResult) {
 	created := t.addUnknown(update, from)
+	m.Accepted, m.Changes = make([]*Entry, 0, len(update)), make([]Change, 0, len(update))
 	for _, e := range update {
 		old := t.lookup(e.Name)
 		t.quota.heard(e.Name, from)
@@ -24,13 +26,13 @@ func (t *Topology) Merge(update []*Entry, from peer.Name) (m MergeResult) {
 		case e.Name == t.self:
 			t.checkOwnReport(e, &m)
 		case created[e.Name] == e:
-			m.Accepted = append(m.Accepted, e)
+			m.Accepted, m.Changes = append(m.Accepted, e), append(m.Changes, Change{Name: e.Name})
 		case !e.Supersedes(old):
 			m.Stale = append(m.Stale, e)
 		case t.hasRoomFor(e, old):
 			e.inherit(old)
 			t.Put(e)
-			m.Accepted = append(m.Accepted, e)
+			m.Accepted, m.Changes = append(m.Accepted, e), append(m.Changes, Change{e.Name, old.Conns})
 		default:
 			m.Dropped++
 		}

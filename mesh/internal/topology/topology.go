@@ -12,7 +12,7 @@ import (
 )
 
 // Topology is the set of known peers and their connections, a CRDT with one version per peer. One
-// goroutine owns a Topology. Other goroutines may call Entry, Entries, Own, Size, Digest,
+// goroutine owns a Topology. Other goroutines may call Entry, Entries, Changed, Own, Size, Digest,
 // CompareVersions and CompareNames.
 type Topology struct {
 	self  peer.Name
@@ -28,7 +28,9 @@ type Topology struct {
 	short    *shortTable
 	digest   uint64
 	detailed int  // the number of entries for which HasDetails holds
+	unlisted int  // the number of entries without connections
 	changed  bool // since the last Rebuild
+	puts     int  // how many entries have been stored so far
 
 	quota     quota
 	listBytes int // total size of the long connection lists
@@ -69,20 +71,25 @@ func (t *Topology) Size() int {
 	return len(t.entries)
 }
 
-// Entries returns the entries of the named peers that are known, or all entries if all is set.
-func (t *Topology) Entries(names []peer.Name, all bool) []*Entry {
+// Entries returns all entries, sorted by name.
+func (t *Topology) Entries() []*Entry {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if all {
-		return slices.Clone(t.entries)
-	}
-	entries := make([]*Entry, 0, len(names))
-	for _, n := range names {
-		if e := t.lookup(n); e != nil {
-			entries = append(entries, e)
+	return slices.Clone(t.entries)
+}
+
+// Changed returns the current entries of the peers that changes names and that are still known, and
+// the base of each entry.
+func (t *Topology) Changed(changes []Change) (entries []*Entry, bases []ConnList) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	entries, bases = make([]*Entry, 0, len(changes)), make([]ConnList, 0, len(changes))
+	for _, c := range changes {
+		if e := t.lookup(c.Name); e != nil {
+			entries, bases = append(entries, e), append(bases, c.Base)
 		}
 	}
-	return entries
+	return entries, bases
 }
 
 // A Digest summarizes a topology. Peers with equal digests have the same versions of all entries.
@@ -100,6 +107,13 @@ func (t *Topology) Digest() Digest {
 
 // Graph returns the graph as of the last Rebuild.
 func (t *Topology) Graph() *Graph { return t.graph }
+
+// Updates returns a counter that grows by one for each entry that is added or replaced.
+func (t *Topology) Updates() int { return t.puts }
+
+// Incomplete reports whether some peer is known only from a handshake or from another peer's list, so
+// that more peers may lie behind it.
+func (t *Topology) Incomplete() bool { return t.unlisted > 0 }
 
 // Stale reports whether the topology has changed since the last Rebuild.
 func (t *Topology) Stale() bool { return t.changed }
@@ -155,7 +169,11 @@ func (t *Topology) Put(e *Entry) {
 	if e.HasDetails() {
 		t.detailed++
 	}
+	if e.Conns == "" {
+		t.unlisted++
+	}
 	t.changed = true
+	t.puts++
 }
 
 // withdraw subtracts an entry from the totals.
@@ -164,6 +182,9 @@ func (t *Topology) withdraw(e *Entry) {
 	t.listBytes -= e.longBytes()
 	if e.HasDetails() {
 		t.detailed--
+	}
+	if e.Conns == "" {
+		t.unlisted--
 	}
 }
 

@@ -42,14 +42,15 @@ const (
 	entryHasShortID = 1 << 0
 	entryHasPort    = 1 << 1
 	entryHasDetails = 1 << 2 // sent only to peers that announced keyMember
+	entryIsPatch    = 1 << 3 // sent only to peers that announced keyPatch
 )
 
 // maxEntryHead is the maximum size of an encoded entry without its nickname, connections and details.
 const maxEntryHead = peer.NameSize + 8 + 3*binary.MaxVarintLen64 + 1 + 2 + 2 + 1
 
 // AppendEntry appends an entry in the form of DeltaEntries. details tells whether the receiver
-// supports them.
-func AppendEntry(b []byte, e *topology.Entry, details bool) []byte {
+// supports them. Unless patch is nil, it takes the place of the connection list.
+func AppendEntry(b []byte, e *topology.Entry, details bool, patch *topology.Patch) []byte {
 	b = e.Name.AppendBytes(b)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.UID))
 	b = binary.AppendUvarint(b, e.Version)
@@ -63,6 +64,9 @@ func AppendEntry(b []byte, e *topology.Entry, details bool) []byte {
 	if details && e.HasDetails() {
 		flags |= entryHasDetails
 	}
+	if patch != nil {
+		flags |= entryIsPatch
+	}
 	b = append(b, flags)
 	if e.HasShortID {
 		b = binary.BigEndian.AppendUint16(b, uint16(e.ShortID))
@@ -72,12 +76,19 @@ func AppendEntry(b []byte, e *topology.Entry, details bool) []byte {
 	}
 	b = append(b, byte(len(e.Nickname)))
 	b = append(b, e.Nickname...)
-	b = binary.AppendUvarint(b, uint64(len(e.Conns)))
-	b = append(b, e.Conns...)
+	if patch != nil {
+		b = binary.BigEndian.AppendUint32(appendText(appendText(b, patch.Set), patch.Removed), patch.Sum)
+	} else {
+		b = appendText(b, e.Conns)
+	}
 	if flags&entryHasDetails != 0 {
-		b = append(binary.AppendUvarint(b, uint64(len(e.Details))), e.Details...)
+		b = appendText(b, e.Details)
 	}
 	return b
+}
+
+func appendText[T ~string | ~[]byte](b []byte, text T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
 }
 
 // cursor reads fields from the front of a message. After the first error it sets bad and returns
@@ -117,54 +128,98 @@ func (c *cursor) name() peer.Name {
 
 func (c *cursor) uid() peer.UID { return peer.UID(binary.BigEndian.Uint64(c.next(8))) }
 
-// ParseEntries parses the body of DeltaEntries. known returns the local entry of a peer, or nil.
-// Entries that do not supersede the local entry are skipped and returned in old. The result shares
-// no memory with b.
-func ParseEntries(b []byte, known func(peer.Name) *topology.Entry) (fresh []*topology.Entry, old []topology.Stamp, err error) {
+// Entries is the content of a topology update, sorted by how it relates to the local topology.
+type Entries struct {
+	Fresh  []*topology.Entry
+	Old    []topology.Stamp // entries that do not supersede the local entry, and were not decoded
+	Missed []topology.Stamp // newer entries whose patch does not fit the local entry
+}
+
+// maxPatched limits the bytes of the lists that one message may patch, and so the work that a small
+// message can cause. It is enough for 64 peers with 600 connections each.
+const maxPatched = 512 << 10
+
+// ParseEntries parses the body of DeltaEntries. known returns the local entry of a peer, or nil. The
+// result shares no memory with b.
+func ParseEntries(b []byte, known func(peer.Name) *topology.Entry) (got Entries, err error) {
 	c := cursor{b: b}
-	for len(c.b) > 0 {
-		if len(fresh)+len(old) == topology.MaxPeers {
-			return nil, nil, reason.ErrTooMany
+	var scratch []byte
+	budget := maxPatched
+	for n := 0; len(c.b) > 0; n++ {
+		if n == topology.MaxPeers {
+			return Entries{}, reason.ErrTooMany
 		}
-		head := topology.Entry{Name: c.name(), UID: c.uid(), Version: c.uvarint()}
-		flags := c.next(1)[0]
-		head.HasShortID = flags&entryHasShortID != 0
-		if head.HasShortID {
-			head.ShortID = peer.ShortID(binary.BigEndian.Uint16(c.next(2)))
+		var raw rawEntry
+		if raw.read(&c); c.bad || raw.head.ShortID > peer.MaxShortID {
+			return Entries{}, fmt.Errorf("%w: topology delta", reason.ErrMalformed)
 		}
-		if flags&entryHasPort != 0 {
-			head.Port = binary.BigEndian.Uint16(c.next(2))
-		}
-		rest := c.b
-		nickname := len(c.next(uint64(c.next(1)[0])))
-		conns := len(c.next(c.uvarint()))
-		connsEnd, details := len(rest)-len(c.b)-1, 0
-		if flags&entryHasDetails != 0 {
-			details = len(c.next(c.uvarint()))
-			head.Details = "?" // Supersedes only needs to know that there are details
-		}
-		if c.bad || head.ShortID > peer.MaxShortID {
-			return nil, nil, fmt.Errorf("%w: topology delta", reason.ErrMalformed)
-		}
-		if have := known(head.Name); have != nil && !head.Supersedes(have) {
-			old = append(old, topology.Stamp{Name: head.Name, UID: head.UID, Version: head.Version})
+		have := known(raw.head.Name)
+		if have != nil && !raw.head.Supersedes(have) {
+			got.Old = append(got.Old, raw.head.Stamp())
 			continue
 		}
-		text := string(rest[1 : len(rest)-len(c.b)]) // one copy for all three, as there are many entries
-		list := topology.ConnList(text[connsEnd-conns : connsEnd])
-		if err := list.Check(); err != nil {
-			return nil, nil, err
+		if raw.flags&entryIsPatch != 0 {
+			fits := false
+			if have != nil && len(have.Conns) <= budget {
+				scratch, fits = raw.patch.Apply(scratch[:0], have.Conns)
+				raw.conns, budget = scratch, budget-len(have.Conns)
+			}
+			if !fits {
+				got.Missed = append(got.Missed, raw.head.Stamp())
+				continue
+			}
 		}
-		head.Details = topology.Details(text[len(text)-details:])
-		if flags&entryHasDetails != 0 && !head.Details.Valid() {
-			return nil, nil, fmt.Errorf("%w: details of peer %s", reason.ErrMalformed, head.Name)
+		e, err := raw.entry()
+		if err != nil {
+			return Entries{}, err
 		}
-		fresh = append(fresh, &topology.Entry{
-			Name: head.Name, UID: head.UID, Version: head.Version, Nickname: text[:nickname], Port: head.Port,
-			ShortID: head.ShortID, HasShortID: head.HasShortID, Conns: list, Details: head.Details,
-		})
+		got.Fresh = append(got.Fresh, e)
 	}
-	return fresh, old, nil
+	return got, nil
+}
+
+// A rawEntry is an entry whose fields of variable length still refer to the message.
+type rawEntry struct {
+	head                     topology.Entry
+	flags                    byte
+	nickname, conns, details []byte
+	patch                    topology.Patch // replaces conns if flags has entryIsPatch
+}
+
+func (r *rawEntry) read(c *cursor) {
+	r.head.Name, r.head.UID, r.head.Version = c.name(), c.uid(), c.uvarint()
+	r.flags = c.next(1)[0]
+	if r.head.HasShortID = r.flags&entryHasShortID != 0; r.head.HasShortID {
+		r.head.ShortID = peer.ShortID(binary.BigEndian.Uint16(c.next(2)))
+	}
+	if r.flags&entryHasPort != 0 {
+		r.head.Port = binary.BigEndian.Uint16(c.next(2))
+	}
+	r.nickname = c.next(uint64(c.next(1)[0]))
+	if r.flags&entryIsPatch != 0 {
+		r.patch = topology.Patch{Set: c.next(c.uvarint()), Removed: c.next(c.uvarint()), Sum: binary.BigEndian.Uint32(c.next(4))}
+	} else {
+		r.conns = c.next(c.uvarint())
+	}
+	if r.flags&entryHasDetails != 0 {
+		r.details = c.next(c.uvarint())
+		r.head.Details = "?" // Supersedes only needs to know that there are details
+	}
+}
+
+// entry validates the fields and copies them out of the message.
+func (r *rawEntry) entry() (*topology.Entry, error) {
+	text := string(r.nickname) + string(r.conns) + string(r.details) // one allocation, as there are many entries
+	e := &topology.Entry{
+		Name: r.head.Name, UID: r.head.UID, Version: r.head.Version, Port: r.head.Port,
+		ShortID: r.head.ShortID, HasShortID: r.head.HasShortID, Nickname: text[:len(r.nickname)],
+		Conns:   topology.ConnList(text[len(r.nickname) : len(text)-len(r.details)]),
+		Details: topology.Details(text[len(text)-len(r.details):]),
+	}
+	if r.flags&entryHasDetails != 0 && !e.Details.Valid() {
+		return nil, fmt.Errorf("%w: details of peer %s", reason.ErrMalformed, e.Name)
+	}
+	return e, e.Conns.Check()
 }
 
 func appendStamp(b []byte, e *topology.Entry) []byte {
@@ -231,12 +286,18 @@ func namesMessage(kind byte, names []peer.Name) []byte {
 	return b
 }
 
-// AppendDelta appends one DeltaEntries message to b and returns the entries that did not fit.
-func AppendDelta(b []byte, entries []*topology.Entry, details bool) (msg []byte, rest []*topology.Entry) {
+// AppendDelta appends one DeltaEntries message to b and returns the entries that did not fit. bases
+// holds the base of each entry, or is nil if no entry may be sent as a patch.
+func AppendDelta(b []byte, entries []*topology.Entry, details bool, bases []topology.ConnList) (msg []byte, rest []*topology.Entry) {
 	n, size := fitting(entries, func(e *topology.Entry) int { return maxEntryHead + len(e.Nickname) + len(e.Conns) + len(e.Details) })
 	b = append(slices.Grow(b, 2+size), TagDelta, DeltaEntries)
-	for _, e := range entries[:n] {
-		b = AppendEntry(b, e, details)
+	var patch topology.Patch
+	for i, e := range entries[:n] {
+		if bases != nil && patch.Diff(bases[i], e.Conns) {
+			b = AppendEntry(b, e, details, &patch)
+		} else {
+			b = AppendEntry(b, e, details, nil)
+		}
 	}
 	return b, entries[n:]
 }

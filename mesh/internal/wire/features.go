@@ -29,6 +29,9 @@ const (
 	// keyDelta is an extension: its value is the version of topology deltas that the sender supports.
 	keyDelta     = "OverweaveDelta"
 	deltaVersion = "1"
+	// keyPatch is an extension: the sender accepts patches in place of connection lists.
+	keyPatch     = "OverweavePatch"
+	patchVersion = "1"
 	// keyStream is an extension: its value is the version of streams that the sender supports.
 	keyStream     = "OverweaveStream"
 	streamVersion = "1"
@@ -58,6 +61,7 @@ type Features struct {
 	Overlays   string // the overlays that the sender offers, if any
 	BPDUs      bool   // the sender forwards spanning tree frames; set only for sending
 	Delta      bool
+	Patches    bool
 	Streams    bool
 	Port       uint16
 	Failover   bool
@@ -93,6 +97,9 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.Delta {
 		m[keyDelta] = deltaVersion
+	}
+	if f.Patches {
+		m[keyPatch] = patchVersion
 	}
 	if f.Failover {
 		m[keyFailover] = failoverVersion
@@ -158,6 +165,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	f.Overlays = m[overlay.FeatureKey]
 	f.Streams = m[keyStream] == streamVersion
 	f.Delta = m[keyDelta] == deltaVersion
+	f.Patches = m[keyPatch] == patchVersion
 	f.Failover = m[keyFailover] == failoverVersion
 	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {
 		f.Replaces = uid

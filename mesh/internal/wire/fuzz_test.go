@@ -40,13 +40,15 @@ func FuzzDecodeUpdate(f *testing.F) {
 func FuzzParseEntries(f *testing.F) {
 	e := &topology.Entry{Name: 7, UID: 8, Version: 9, Nickname: "n", ShortID: 3, HasShortID: true, Port: 6783,
 		Conns: topology.ConnList(topology.AppendConn(nil, topology.Conn{Remote: 5, Address: textAddress(f, "x")}))}
-	f.Add(AppendEntry(nil, e, false))
-	f.Add(AppendEntry(nil, &topology.Entry{Name: 1, Details: topology.Profile{Meta: "m"}.Encode()}, true))
+	f.Add(AppendEntry(nil, e, false, nil))
+	base, next := listing(1, 2, 3, 4, 5, 6, 7, 9), listing(2, 2, 3, 5, 6, 7, 8, 9)
+	f.Add(patched(base, next))
+	f.Add(AppendEntry(nil, &topology.Entry{Name: 1, Details: topology.Profile{Meta: "m"}.Encode()}, true, nil))
 	f.Add(appendStamp(nil, e))
 	f.Add(WantMessage([]peer.Name{1, 2})[2:])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if entries, _, err := ParseEntries(b, nothingKnown); err == nil {
-			requireSame(t, entries, appendEntries(entries), decodeEntries)
+		if got, err := ParseEntries(b, knowing(base)); err == nil {
+			requireSame(t, got.Fresh, appendEntries(got.Fresh), decodeEntries)
 		}
 		topo := topology.New(&topology.Entry{Name: 1, UID: 1}, rand.IntN)
 		if stamps, err := ParseStamps(b); err == nil {

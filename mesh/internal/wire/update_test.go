@@ -30,7 +30,7 @@ func TestLongestEntryFits(t *testing.T) {
 	var sizes []int
 	for rest := many; len(rest) > 0; {
 		var msg []byte
-		msg, rest = AppendDelta(nil, rest, true)
+		msg, rest = AppendDelta(nil, rest, true, nil)
 		sizes = append(sizes, len(msg))
 	}
 	for rest := many; len(rest) > 0; {
@@ -54,7 +54,7 @@ func TestListsNameAPeerOnce(t *testing.T) {
 			list = topology.AppendConn(list, topology.Conn{Remote: n})
 		}
 		bad := []*topology.Entry{{Name: 9, UID: 1, Conns: topology.ConnList(list)}}
-		_, _, err := ParseEntries(appendEntries(bad), nothingKnown)
+		_, err := ParseEntries(appendEntries(bad), nothingKnown)
 		require.ErrorIs(t, err, reason.ErrMalformed)
 		_, _, err = DecodeUpdate(EncodeUpdate(bad), nothingKnown)
 		require.ErrorIs(t, err, reason.ErrMalformed)
@@ -98,7 +98,7 @@ func TestKnown(t *testing.T) {
 	theirs.Merge([]*topology.Entry{{Name: 1, UID: 1}, {Name: 4, UID: 4}, {Name: 7, UID: 7, Version: 9}, {Name: 8, UID: 8}, {Name: 9, UID: 9}}, 1)
 	theirs.Put(&topology.Entry{Name: 5})
 
-	names, err := ParseNames(KnownMessage(theirs.Entries(nil, true))[2:])
+	names, err := ParseNames(KnownMessage(theirs.Entries())[2:])
 	require.NoError(t, err)
 	lacking, newer := ours.CompareNames(append(names, names...))
 	require.Equal(t, []peer.Name{5}, lacking)
@@ -172,13 +172,13 @@ func decodeUpdateAny(b []byte) ([]*topology.Entry, error) {
 }
 
 func decodeEntries(b []byte) ([]*topology.Entry, error) {
-	e, _, err := ParseEntries(b, nothingKnown)
-	return e, err
+	got, err := ParseEntries(b, nothingKnown)
+	return got.Fresh, err
 }
 
 func appendEntries(entries []*topology.Entry) (b []byte) {
 	for _, e := range entries {
-		b = AppendEntry(b, e, true)
+		b = AppendEntry(b, e, true, nil)
 	}
 	return b
 }
@@ -267,7 +267,7 @@ func TestVectorTopologyMerge(t *testing.T) {
 			require.ElementsMatch(t, w.News, namesOf(m.Accepted), w.What)
 			require.ElementsMatch(t, w.Names, namesOf(update), w.What)
 		}
-		require.Len(t, topo.Entries(nil, true), len(w.After), w.What)
+		require.Len(t, topo.Entries(), len(w.After), w.What)
 		for _, s := range w.After {
 			e := topo.Entry(s.Name)
 			require.NotNil(t, e, w.What)
@@ -301,7 +301,7 @@ func invented(from, count int) (entries []*topology.Entry) {
 // requireDigest checks the incrementally updated digest against a topology built from scratch.
 func requireDigest(t *testing.T, topo *topology.Topology) {
 	rebuilt := topology.New(topo.Own(), rand.IntN)
-	for _, e := range topo.Entries(nil, true) {
+	for _, e := range topo.Entries() {
 		rebuilt.Put(e)
 	}
 	require.Equal(t, rebuilt.Digest(), topo.Digest())
