@@ -41,6 +41,7 @@ func (d *Datapath) newBackend() backend {
 		return bridged.New(bridged.Config{
 			Forwarder: c.Forwarder, Bridge: c.Bridge, Anchor: c.Name, Port: c.Port, UserPort: c.UserPort, MTU: c.MTU, NetNS: c.ODP.NetNS,
 			MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
+			Shortcut: c.shortcutFeed(),
 		})
 	}
 	return driver.New(driver.Config{

@@ -49,6 +49,8 @@ type Config struct {
 	// Linux bridge to which the containers and UserPort are attached. The bridge must exist, and
 	// UserPort is required. HostPort, Readers and Idle do not apply, and of ODP only NetNS does.
 	Bridge string
+	// Shortcut, if not nil, lets some frames bypass Bridge. It has no effect with Open vSwitch.
+	Shortcut Shortcut
 	// Port is the UDP port of the tunnels for inbound connections: the TCP port of the mesh plus one. 0 means DefaultPort.
 	Port uint16
 	// MTU is the size of the largest IP packet on the overlay, in bytes. The default is DefaultMTU.

@@ -31,6 +31,8 @@ type vxlanLink struct {
 	tunnel *translate.Tunnel
 	log    *slog.Logger
 
+	sentBefore overlay.Counter // what the shortcut had sent to the peer when the link was created
+
 	open          atomic.Bool   // frames may be sent: what the state of the protocol says, for Send
 	unaddressable atomic.Uint64 // frames from or to peers without a short ID
 	notOpen       atomic.Uint64 // frames that came while the link was not open
@@ -60,6 +62,7 @@ func newLink(d *Datapath, name string, p overlay.Params, outer translate.Outer, 
 		stop: make(chan struct{}), wakeup: make(chan struct{}, 1), controls: make(chan []byte, maxPendingControl),
 	}
 	l.tunnel = &translate.Tunnel{Owner: &d.translator.Tunnels, Remote: p.Remote, ConnUID: p.ConnUID, Outer: outer, UDP: udp, Receive: l.receive, Deliver: l.deliver}
+	_, l.sentBefore = d.shortcutStatus(p.Remote)
 	if name == nameV2 {
 		l.tester = v2.New(p.ConnUID, d.cfg.MTU, p.FastFailover)
 		l.protocol = l.tester
@@ -209,6 +212,11 @@ func (l *vxlanLink) Status() overlay.LinkStatus {
 	}
 	st.Offloads = map[string]string{offloadName: l.describeOffloads()}
 	l.mu.Unlock()
+	var sent overlay.Counter
+	if st.KernelPath, sent = l.d.shortcutStatus(l.params.Remote); sent.Frames > l.sentBefore.Frames {
+		st.Sent.Frames += sent.Frames - l.sentBefore.Frames
+		st.Sent.Bytes += sent.Bytes - l.sentBefore.Bytes
+	}
 	if protection != nil {
 		p := protection.Status()
 		st.Cipher = p.Cipher

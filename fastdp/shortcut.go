@@ -1,8 +1,12 @@
 package fastdp
 
 import (
+	"cmp"
+	"maps"
 	"net/netip"
+	"slices"
 
+	"github.com/overweave/overweave/fastdp/internal/bridged"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -14,10 +18,10 @@ import (
 type Shortcut interface {
 	// Update replaces the previous state. The datapath does not modify the state afterwards.
 	Update(BridgeState)
-	// Link describes how the shortcut carries frames to a neighbour, or why it does not. It also
-	// returns the frames that it has sent there without the tunnel device, which the datapath
-	// cannot count.
-	Link(neighbour peer.Name) (description string, sent overlay.Counter)
+	// Link returns the name of the path on which the shortcut sends frames to a neighbour, or "" if
+	// they take the bridge. It also returns all frames that it has ever sent there without the
+	// tunnel device, which the datapath cannot count.
+	Link(neighbour peer.Name) (path string, sent overlay.Counter)
 }
 
 // BridgeState is what a datapath on a Linux bridge has told the kernel to forward.
@@ -43,4 +47,42 @@ type RemoteMAC struct {
 	VNI    uint32
 	// Plain is true if the outer packets need no encryption.
 	Plain bool
+}
+
+// shortcutFeed passes the snapshots of the bridge back end to a Shortcut.
+type shortcutFeed struct{ cfg Config }
+
+func (c Config) shortcutFeed() bridged.Shortcut {
+	if c.Shortcut == nil {
+		return nil
+	}
+	return shortcutFeed{c}
+}
+
+func (f shortcutFeed) Sync(s bridged.Snapshot) {
+	state := BridgeState{
+		Bridge: f.cfg.Bridge, Receivers: slices.Sorted(maps.Values(s.Receivers)), Mark: bridged.Mark,
+		Remote: make(map[overlay.MAC]RemoteMAC, len(s.Remote)),
+	}
+	for mac, o := range s.Remote {
+		state.Remote[mac] = RemoteMAC{
+			Peer: o.Peer, Device: s.Senders[o.Local], Local: o.Local, Remote: netip.AddrPortFrom(o.Remote, o.Port), VNI: uint32(o.VNI),
+			// An adopted tunnel has no link that could say whether it is encrypted, so with a
+			// Protector no tunnel counts as plain.
+			Plain: f.cfg.Protector == nil,
+		}
+	}
+	f.cfg.Shortcut.Update(state)
+}
+
+// shortcutStatus returns the kernel path to a neighbour, and the frames that only the shortcut has
+// counted. The path is empty with Open vSwitch.
+func (d *Datapath) shortcutStatus(neighbour peer.Name) (path string, sent overlay.Counter) {
+	if d.cfg.Bridge == "" {
+		return "", sent
+	}
+	if d.cfg.Shortcut != nil {
+		path, sent = d.cfg.Shortcut.Link(neighbour)
+	}
+	return cmp.Or(path, "bridge"), sent
 }

@@ -34,7 +34,7 @@
 //     shortly after the rule has taken effect. Legacy filters and captures are noticed within a
 //     second. Call [Shortcut.Refresh] if you need to be sure.
 //   - Conntrack misses the packets that take the shortcut. Rules that are added later see those
-//     connections as new or invalid. Do not run the shortcut if you read flows from conntrack.
+//     connections as new or invalid. Use [Config.Veto] if you read flows from conntrack.
 //   - Only the 64 oldest containers send through the shortcut. All containers receive through it.
 //   - Other eBPF programs on netfilter hooks, or later on the same tc hooks, are not detected.
 package shortcut

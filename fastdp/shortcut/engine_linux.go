@@ -159,6 +159,11 @@ func (e *engine) checkWith(f func(fastdp.BridgeState) error) {
 // check renews the lease if the shortcut may be used.
 func (e *engine) check() {
 	e.checkWith(func(state fastdp.BridgeState) error {
+		if e.cfg.Veto != nil {
+			if err := e.cfg.Veto(); err != nil {
+				return err
+			}
+		}
 		if state.Bridge == "" {
 			return errors.New("the datapath has not started")
 		}

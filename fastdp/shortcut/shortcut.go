@@ -21,8 +21,11 @@ type Config struct {
 	Subnets func() []netip.Prefix
 	// Encapsulate makes the program add the VXLAN headers itself, and hand packets directly to the
 	// network interface. The outer packets then bypass the host's firewall and IPsec policies.
-	// Encrypted links and links over IPv6 keep using the VXLAN device.
+	// Links over IPv6, and all links of a datapath with a Protector, keep using the VXLAN device.
 	Encapsulate bool
+	// Veto, if not nil, is called every second. While it returns an error, all frames take the
+	// bridge. Use it if you depend on netfilter in a way that no rule shows, such as reading conntrack.
+	Veto func() error
 	// Log receives a message when the shortcut starts or stops carrying frames. Nil discards it.
 	Log *slog.Logger
 }
@@ -145,7 +148,7 @@ func (s *Shortcut) poke() {
 }
 
 // Link implements [fastdp.Shortcut].
-func (s *Shortcut) Link(neighbour peer.Name) (description string, sent overlay.Counter) {
+func (s *Shortcut) Link(neighbour peer.Name) (path string, sent overlay.Counter) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	encapsulates := false
@@ -154,11 +157,11 @@ func (s *Shortcut) Link(neighbour peer.Name) (description string, sent overlay.C
 	}
 	switch {
 	case s.reason != nil:
-		return "not in use: " + s.reason.Error(), sent
+		return "", sent
 	case encapsulates:
-		return "in use, with encapsulation", sent
+		return "ebpf-encap", sent
 	}
-	return "in use", sent
+	return "ebpf", sent
 }
 
 // Status returns the current state of the shortcut.

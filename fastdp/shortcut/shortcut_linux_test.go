@@ -53,8 +53,8 @@ func TestStream(t *testing.T) {
 	size := transfer(t, a, b)
 	require.Greater(t, a.Status().Sent.Bytes, uint64(size/2))
 	require.Greater(t, b.Status().Received.Bytes, uint64(size/2))
-	description, encapsulated := a.Link(b.name())
-	require.Equal(t, "in use", description)
+	path, encapsulated := a.Link(b.name())
+	require.Equal(t, "ebpf", path)
 	require.Zero(t, encapsulated)
 }
 
@@ -63,8 +63,8 @@ func TestEncapsulation(t *testing.T) {
 	encapsulated := func() uint64 { _, sent := a.Link(b.name()); return sent.Bytes }
 	size := transfer(t, a, b)
 	require.Greater(t, encapsulated(), uint64(size/2))
-	description, _ := a.Link(b.name())
-	require.Equal(t, "in use, with encapsulation", description)
+	path, _ := a.Link(b.name())
+	require.Equal(t, "ebpf-encap", path)
 
 	// Without offloads on the uplink, the kernel segments the packets and the receiver verifies them.
 	setChecksums := func(device string, on bool) {
@@ -84,13 +84,13 @@ func TestEncapsulation(t *testing.T) {
 		require.Eventually(t, func() bool { got, _ := a.Link(b.name()); return got == want }, patience, poll)
 	}
 	setChecksums("vxlan", false) // as after a failed self-test
-	await("in use")
+	await("ebpf")
 	setChecksums("vxlan", true)
-	await("in use, with encapsulation")
+	await("ebpf-encap")
 	a.do(t, func() error { return netlink.LinkSetMTU(mustLink(a.uplink), 1499) })
-	await("in use")
+	await("ebpf")
 	a.do(t, func() error { return netlink.LinkSetMTU(mustLink(a.uplink), 1500) })
-	await("in use, with encapsulation")
+	await("ebpf-encap")
 
 	encrypted := a.state
 	encrypted.Remote = maps.Clone(a.state.Remote)

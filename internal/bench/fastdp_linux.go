@@ -20,6 +20,7 @@ const figureTries = 3
 
 type fastdpOptions struct {
 	only    string
+	figures string
 	rounds  int
 	seconds float64
 	pairs   int
@@ -30,7 +31,7 @@ type fastdpOptions struct {
 // runFastDP measures two containers on two hosts of one kernel, joined by fastdp and by what it is compared with, and what
 // fastdp does with many MAC addresses. It runs in a guest kernel if this one lacks what it takes.
 func runFastDP(ctx context.Context, args []string, out io.Writer) error {
-	var o fastdpOptions
+	o := fastdpOptions{figures: "ping,stream"}
 	fs := flag.NewFlagSet("fastdp", flag.ContinueOnError)
 	fs.StringVar(&o.only, "only", "", "only these modes, separated by commas: "+strings.Join(fastdpModeNames(), ", "))
 	fs.IntVar(&o.rounds, "rounds", 9, "number of rounds; the medians of all are printed")
@@ -95,7 +96,7 @@ const pingTurns = 10
 
 // throughput takes the figures of all modes, which stand side by side, in turns.
 func (o fastdpOptions) throughput(ctx context.Context, modes []fastdpMode, res *fastdpResult) (err error) {
-	figures, err := choose("figure", figureNames(), "ping,stream", sleeveFigures())
+	figures, err := choose("figure", figureNames(), o.figures, sleeveFigures())
 	if err != nil {
 		return err
 	}
@@ -118,7 +119,7 @@ func (o fastdpOptions) throughput(ctx context.Context, modes []fastdpMode, res *
 	for round := range o.rounds {
 		for f, fig := range figures {
 			turns := 1
-			if fig.name == "ping" {
+			if fig.name == "ping" || fig.name == "rr" {
 				turns = pingTurns
 			}
 			for turn := range turns {

@@ -14,6 +14,7 @@ func runDNS(context.Context, []string, io.Writer) error        { return errLinux
 func runFailover(context.Context, []string, io.Writer) error   { return errLinux }
 func runFastDP(context.Context, []string, io.Writer) error     { return errLinux }
 func runIdle(context.Context, []string, io.Writer) error       { return errLinux }
+func runKernel(context.Context, []string, io.Writer) error     { return errLinux }
 func runMemberlist(context.Context, []string, io.Writer) error { return errLinux }
 func runMulticast(context.Context, []string, io.Writer) error  { return errLinux }
 func runODP(context.Context, []string, io.Writer) error        { return errLinux }

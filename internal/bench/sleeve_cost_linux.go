@@ -37,6 +37,18 @@ func measureStreamCost(ctx context.Context, p *pair, window time.Duration) (floa
 	return (c.daemonCPU + c.loadCPU).Seconds() / (float64(c.Total) / 1e9), nil
 }
 
+// measurePacketCost returns the microseconds of CPU time that both daemons use per small packet.
+func measurePacketCost(ctx context.Context, p *pair, window time.Duration) (float64, error) {
+	if len(p.daemons) == 0 {
+		return 0, errNoFigure
+	}
+	counts, err := p.carry(ctx, window, flow{0, 1, "blast", "count", 1})
+	if err != nil {
+		return 0, err
+	}
+	return counts[0].daemonCPU.Seconds() * 1e6 / float64(counts[0].Total), nil
+}
+
 // measureRoundTrip returns the mean time in microseconds in which a TCP connection carries one byte
 // and its echo. Both ends run on one CPU. Otherwise the time to wake a CPU would hide the path.
 func measureRoundTrip(ctx context.Context, p *pair, window time.Duration) (float64, error) {

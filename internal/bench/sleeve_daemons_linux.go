@@ -27,12 +27,14 @@ import (
 
 // weaverConfig is what a process is told that is to be weaver's daemon.
 type weaverConfig struct {
-	Name       string
-	Host, Peer netip.Addr
-	Password   string
-	Overlay    string // the only one to offer
-	Socket     string
-	Profile    string
+	Name           string
+	Host, Peer     netip.Addr
+	Password       string
+	Overlay        string // the only one to offer
+	Mode, Shortcut string
+	MTU            int
+	Socket         string
+	Profile        string
 }
 
 // runWeaver is the reference daemon without names and addresses, which carry no frames.
@@ -55,6 +57,7 @@ func runWeaver(ctx context.Context, c weaverConfig, say func(any) error) error {
 	go func() {
 		ended <- daemon.Run(ctx, daemon.Config{
 			Name: name, Nickname: c.Host.String(), Host: c.Host, Peers: []string{c.Peer.String()}, Password: []byte(c.Password), Overlays: []string{c.Overlay},
+			Mode: daemon.Mode(c.Mode), Shortcut: c.Shortcut, MTU: c.MTU,
 			NoDNS: true, HTTPAddr: c.Socket, DBPrefix: filepath.Join(filepath.Dir(c.Socket), c.Host.String()+"-"),
 		})
 	}()

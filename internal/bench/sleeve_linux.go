@@ -113,12 +113,14 @@ type figure struct {
 func sleeveFigures() []figure {
 	return []figure{
 		{"ping", "µs", "median ping round trip under no load", true, measurePing},
+		{"rr", "µs", "mean round trip of one byte on a TCP connection, both ends on one CPU", true, measureRoundTrip},
 		{"loaded", "µs", "median ping round trip while one TCP stream runs", true, measureLoadedPing},
 		{"stream", "Gbit/s", "one TCP stream", false, measureStream},
 		{"memory", "MiB", "resident memory of the larger daemon after the stream", true, measureMemory},
 		{"cpu", "s/GB", "CPU time of the daemons and of both ends of one TCP stream, per gigabyte", true, measureStreamCost},
 		{"streams", "Gbit/s", "4 TCP streams in each direction at once, sum", false, measureStreams},
 		{"packets", "1000/s", "64-byte UDP payloads received, the sender not limited", false, measurePackets},
+		{"packet-cpu", "µs", "CPU time of the daemons per received 64-byte UDP payload", true, measurePacketCost},
 	}
 }
 

@@ -35,7 +35,7 @@ func TestSleeveBench(t *testing.T) {
 		measured[m.Mode] = true
 		require.Positive(t, m.MTU, m.Mode)
 		for _, f := range m.Figures {
-			if len(f.Rounds) == 0 && f.Name == "memory" && m.Mode == "vxlan" {
+			if len(f.Rounds) == 0 && (f.Name == "memory" || f.Name == "packet-cpu") && m.Mode == "vxlan" {
 				continue // the kernel has no daemon
 			}
 			require.Empty(t, f.Failed, "%s, %s", m.Mode, f.Name)

@@ -174,28 +174,30 @@ func routeThrough(name string, dst netip.Prefix) error {
 // weaverMode runs the reference daemon on each host. The link must be the overlay that the mode is about.
 func weaverMode(overlay, password string) func(context.Context, *pair) error {
 	return func(ctx context.Context, p *pair) error {
-		var clients [2]*api.Client
-		for i, h := range p.hosts {
-			socket := filepath.Join(p.dir, fmt.Sprintf("host%d.sock", i+1))
-			clients[i] = api.NewClient(socket)
-			err := p.daemon(ctx, i, "weaver", weaverConfig{
-				Name: peer.MustParse(fmt.Sprintf("0a:00:00:00:00:%02x", i+1)).String(), Host: p.underlay[i], Peer: p.underlay[1-i],
-				Password: password, Overlay: overlay, Socket: socket, Profile: p.profileFile(i),
-			})
-			if err != nil {
-				return err
-			}
-			if p.containers[i], err = h.Container(fmt.Sprintf("c%d", i+1)); err != nil {
-				return err
-			}
-		}
-		for i, c := range clients {
-			if err := p.weaverHost(ctx, i, c, overlay, password != ""); err != nil {
-				return fmt.Errorf("daemon of host %d: %w", i+1, err)
-			}
-		}
-		return nil
+		_, err := p.startWeavers(ctx, weaverConfig{Overlay: overlay, Password: password, Mode: "bridge"})
+		return err
 	}
+}
+
+// startWeavers runs a daemon with a container on each host. It fills in what differs between them.
+func (p *pair) startWeavers(ctx context.Context, c weaverConfig) (clients [2]*api.Client, err error) {
+	for i, h := range p.hosts {
+		c.Name, c.Host, c.Peer = peer.MustParse(fmt.Sprintf("0a:00:00:00:00:%02x", i+1)).String(), p.underlay[i], p.underlay[1-i]
+		c.Socket, c.Profile = filepath.Join(p.dir, fmt.Sprintf("host%d.sock", i+1)), p.profileFile(i)
+		clients[i] = api.NewClient(c.Socket)
+		if err := p.daemon(ctx, i, "weaver", c); err != nil {
+			return clients, err
+		}
+		if p.containers[i], err = h.Container(fmt.Sprintf("c%d", i+1)); err != nil {
+			return clients, err
+		}
+	}
+	for i, client := range clients {
+		if err := p.weaverHost(ctx, i, client, c.Overlay, c.Password != ""); err != nil {
+			return clients, fmt.Errorf("daemon of host %d: %w", i+1, err)
+		}
+	}
+	return clients, nil
 }
 
 // weaverHost waits for a daemon's link and attaches the container.

@@ -170,6 +170,9 @@ type LinkStatus struct {
 	Observed netip.AddrPort `json:"observed,omitzero"`
 	// Lost is how many datagrams of the remote peer have not arrived. Overlays other than sleeve2 do not count them.
 	Lost uint64 `json:"lost,omitempty"`
+	// KernelPath is how a kernel link without Open vSwitch forwards unicast: "bridge", "ebpf" for
+	// the shortcut past the bridge, or "ebpf-encap" if the shortcut also encapsulates.
+	KernelPath string `json:"kernel_path,omitempty"`
 	// Offloads has, for each offload that the overlay supports, "in use" or the reason why it is not.
 	Offloads map[string]string `json:"offloads,omitempty"`
 	// Drops counts dropped frames and datagrams, by reason.

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -126,6 +127,7 @@ type Report struct {
 	PortMapping *portmap.Status   `json:",omitempty"` // nil without --port-mapping
 	Bridge      BridgeStatus
 	Datapath    *fastdp.Status    `json:",omitempty"` // nil without a kernel datapath
+	Shortcut    *shortcut.Status  `json:",omitempty"` // nil unless the mode is bridged_vxlan and --shortcut is not off
 	Encryption  *ipsec.Status     `json:",omitempty"` // nil unless the datapath's tunnels are encrypted
 	IPAM        *ipam.Status      `json:",omitempty"` // nil if no IPv4 addresses are allocated
 	IPv6        *ipam.BlockStatus `json:",omitempty"` // nil if no IPv6 addresses are allocated

@@ -72,6 +72,9 @@ type Config struct {
 	MTU int
 	// Overlays lists the overlays to offer to peers. The default is all that are available.
 	Overlays []string
+	// Shortcut controls the eBPF programs that bypass the bridge in mode bridged_vxlan: "on", which
+	// is the default, "off" or "encapsulate".
+	Shortcut string
 	// NoTAP makes the daemon use a packet socket on a veth pair instead of a TAP device.
 	NoTAP bool
 	// Expose gives the host an address on the overlay. It requires Range.
@@ -230,7 +233,7 @@ func (c Config) split() launch.Config {
 			Host: c.Host, Port: c.Port, Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID,
 			Password: c.Password, TrustedSubnets: c.TrustedSubnets,
 			ConnLimit: c.ConnLimit, NoDiscovery: c.NoDiscovery, MinProtocol: c.MinProtocol,
-			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP,
+			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP, Shortcut: c.Shortcut,
 			Expose: c.Expose, NoMasquerade: c.NoMasquerade, NoMasqueradeLocal: c.NoMasqueradeLocal,
 			Range: c.Range, AllowOverlap: c.AllowOverlap, DefaultSubnet: c.DefaultSubnet,
 			IPv6: c.IPv6, Range6: c.Range6, DefaultSubnet6: c.DefaultSubnet6, IPv6First: c.IPv6First,

@@ -34,6 +34,9 @@ type Config struct {
 	Overview func() api.Report // returns the report without DNS entries, which is cheaper
 	Log      *slog.Logger
 	History  *events.Log // the daemon's log
+	// AwaitCaptures, if not nil, is called when a trace has opened its packet sockets. It returns
+	// when no frames bypass them.
+	AwaitCaptures func(context.Context)
 }
 
 // Service answers diagnostic requests from this host's clients and from other peers.
@@ -66,7 +69,10 @@ func New(c Config) (*Service, error) {
 	}
 	s := &Service{cfg: c, rpc: service, talks: traffic.NewTalks(c.Log)}
 	service.Outage = s.outage
-	s.agent = trace.NewAgent(trace.Config{Bus: c.Bus, RPC: service, Report: c.Overview, Switch: c.Switch, Policies: c.Policies, Log: c.Log, Resolve: s.resolve})
+	s.agent = trace.NewAgent(trace.Config{
+		Bus: c.Bus, RPC: service, Report: c.Overview, Switch: c.Switch, Policies: c.Policies, Log: c.Log, Resolve: s.resolve,
+		AwaitCaptures: c.AwaitCaptures,
+	})
 	s.events = events.NewRecorder(s.state)
 	c.History.Record(s.events)
 	s.describer = topology.NewDescriber(s.talks)

@@ -37,6 +37,9 @@ func connectionLines(r api.Report, reasons bool) string {
 			if c.Link.Encrypted {
 				attributes = "encrypted=true" + attributes // Weave Net prints no space; scripts parse it
 			}
+			if reasons && c.Link.KernelPath != "" {
+				attributes += " path=" + c.Link.KernelPath
+			}
 			line += " " + attributes
 		}
 		fmt.Fprintln(&b, OneLine(line))

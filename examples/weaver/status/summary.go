@@ -157,6 +157,11 @@ func datapathSummary(r api.Report) string {
 	}
 	text := field("Service", "datapath") + field("Datapath", name) + field("Status", state) + field("Ports", len(d.Ports)) +
 		field("Links", d.Links) + field("Flows", flows) + field("Misses", d.Counts["misses"])
+	if s := r.Shortcut; s != nil && s.Active {
+		text += field("Shortcut", "in use")
+	} else if s != nil {
+		text += field("Shortcut", "not in use: "+OneLine(s.Reason))
+	}
 	if e := r.Encryption; e != nil {
 		text += field("Encryption", cmp.Or(e.Error, fmt.Sprintf("%d tunnels", len(e.Tunnels))))
 	}

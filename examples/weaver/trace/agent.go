@@ -35,6 +35,9 @@ type Config struct {
 	// Resolve returns the addresses of a name in the cluster's DNS, given with or without the
 	// domain. If it is nil, only the names that containers were attached with are known.
 	Resolve func(name string) []netip.Addr
+	// AwaitCaptures, if not nil, is called when a trace has opened its packet sockets. It returns
+	// when no frames bypass them.
+	AwaitCaptures func(context.Context)
 }
 
 // Methods of package rpc.
@@ -68,7 +71,14 @@ func NewAgent(c Config) *Agent {
 	}
 	a := &Agent{Config: c, watches: map[uint64]*watch{}}
 	rpc.Handle(c.RPC, methodFind, func(_ context.Context, _ peer.Name, text string) (any, error) { return a.find(text), nil })
-	rpc.Handle(c.RPC, methodWatch, func(_ context.Context, _ peer.Name, r watchRequest) (any, error) { return a.watch(r) })
+	rpc.Handle(c.RPC, methodWatch, func(ctx context.Context, _ peer.Name, r watchRequest) (any, error) {
+		reply, err := a.watch(r)
+		if err == nil && c.AwaitCaptures != nil {
+			c.AwaitCaptures(ctx)
+			reply.Sent = time.Now()
+		}
+		return reply, err
+	})
 	rpc.Handle(c.RPC, methodProbe, func(ctx context.Context, _ peer.Name, r watchRequest) (any, error) { return a.probe(ctx, r) })
 	rpc.Handle(c.RPC, methodSeen, func(_ context.Context, _ peer.Name, r seenRequest) (any, error) { return a.seen(r) })
 	return a

@@ -75,6 +75,9 @@ type Config struct {
 	MTU int
 	// Overlays lists the overlays to offer to peers. The default is all that are available.
 	Overlays []string
+	// Shortcut controls the eBPF programs that bypass the bridge in mode bridged_vxlan: "on", which
+	// is the default, "off" or "encapsulate".
+	Shortcut string
 	// NoTAP makes the daemon use a packet socket on a veth pair instead of a TAP device.
 	NoTAP bool
 	// NoMulticastSnooping sends all multicast groups to all hosts and containers.

@@ -193,6 +193,7 @@ func (d *daemon) openBridge() error {
 	d.Plane, err = dataplane.Open(dataplane.Config{
 		Self: c.Name, Sleeve: d.sleeve, Host: d.Host, PortMapping: c.PortMapping,
 		Encrypt: len(c.Password) > 0, Overlays: c.Overlays, NoSnooping: c.NoMulticastSnooping, Log: d.Log,
+		Shortcut: c.Shortcut, Subnets: d.containerSubnets,
 	})
 	if err != nil {
 		return err
@@ -204,6 +205,14 @@ func (d *daemon) openBridge() error {
 		Range: c.Range, IPv6: c.IPv6, Expose: c.Expose, Fresh: d.fresh, Imported: d.Import != nil,
 	})
 	return err
+}
+
+// containerSubnets returns the addresses of all attachments, with their prefix lengths.
+func (d *daemon) containerSubnets() (subnets []netip.Prefix) {
+	for _, att := range d.Attachments.List() {
+		subnets = append(subnets, att.Addresses...)
+	}
+	return subnets
 }
 
 func (d *daemon) buildMesh() (err error) {

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsport"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
@@ -68,6 +69,7 @@ type Flags struct {
 	expose, noMasquerade, noMasqLocal        bool
 	noSnooping, portMapping                  bool
 	raGuard, noRAGuard, spoofGuard           bool
+	shortcut                                 string
 	maxPortMACs                              int
 	allowOverlap, ipv6                       bool
 	dnsForwardTimeout, ipallocReclaim, grace time.Duration
@@ -94,6 +96,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	s.StringVar(&f.mode, "mode", "", "how containers connect to the overlay: bridged_fastdp, bridged_vxlan, bridge or fastdp (default: the first that the kernel supports)")
 	s.StringSliceVar(&f.overlays, "overlays", nil, "overlays to offer to peers: fastdp2, fastdp, sleeve2, sleeve, and tcp as their last resort (default: all available)")
 	s.IntVar(&f.mtu, "mtu", 0, "MTU of the bridge and containers in bytes (default: the existing bridge's MTU, or 1376)")
+	s.StringVar(&f.shortcut, "shortcut", dataplane.ShortcutOn, "in mode bridged_vxlan, bypass the bridge with eBPF: on, off, or encapsulate to bypass the host's firewall for tunnel packets too")
 	s.BoolVar(&f.noTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
 	s.BoolVar(&f.noSnooping, "no-multicast-snooping", false, "receive and send all multicast groups, for containers whose firewall drops IGMP queries")
 	s.BoolVar(&f.raGuard, "ra-guard", false, "drop IPv6 router advertisements from containers (default with IPv6 addresses)")
@@ -133,6 +136,10 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 		AllowOverlap: f.allowOverlap, IPv6: f.ipv6, ReclaimAfter: f.ipallocReclaim, Grace: f.grace,
 		PortMapping: f.portMapping, NoMulticastSnooping: f.noSnooping, MaxPortMACs: cmp.Or(f.maxPortMACs, -1),
 		RAGuard: f.raGuard, NoRAGuard: f.noRAGuard, SpoofGuard: f.spoofGuard,
+	}
+	c.Shortcut = strings.ToLower(strings.TrimSpace(f.shortcut))
+	if err := dataplane.CheckShortcut(c.Shortcut); err != nil {
+		*errs = append(*errs, fmt.Errorf("--shortcut: %w", err))
 	}
 	if f.dnsTTL == 0 {
 		c.DNSTTL = -1 // 0 means the default there

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -33,6 +35,9 @@ type Config struct {
 	PortMapping bool          // ask the gateway to forward the port of Sleeve
 	NoSnooping  bool          // flood all multicast groups
 	Log         *slog.Logger
+
+	Shortcut string                // see ShortcutOn
+	Subnets  func() []netip.Prefix // of this host's containers; not called before Start
 }
 
 // Plane forwards frames between the host's bridge and other peers.
@@ -45,6 +50,9 @@ type Plane struct {
 	xfrm      *ipsec.XFRM      // used by protector
 	mapper    *portmap.Mapper  // nil without Config.PortMapping
 	groups    *gossip.State[overlay.Memberships]
+
+	shortcut       *shortcut.Shortcut // nil if it is off, or the mode has no use for it
+	needsNetfilter error              // why the shortcut must not be used
 }
 
 // Open builds the overlays and the switch. If it fails, it closes the bridge.
@@ -95,6 +103,9 @@ func (p *Plane) Start(g *rungroup.Group) {
 	if p.mapper != nil {
 		g.Service("port mapping", p.mapper.Run)
 	}
+	if p.shortcut != nil {
+		g.Service("shortcut", p.shortcut.Run)
+	}
 	g.Service("switch", p.Switch.Run)
 }
 
@@ -107,6 +118,10 @@ func (p *Plane) Report(r *api.Report) {
 	if p.Datapath != nil {
 		st := p.Datapath.Status()
 		r.Datapath = &st
+	}
+	if p.shortcut != nil {
+		st := p.shortcut.Status()
+		r.Shortcut = &st
 	}
 	if p.protector != nil {
 		st := p.protector.Status()
@@ -144,6 +159,9 @@ func (p *Plane) buildDatapath(f *overlay.Forwarder) (err error) {
 	c := fastdp.Config{Forwarder: f}
 	if p.protector != nil {
 		c.Protector = p.protector
+	}
+	if err := p.addShortcut(&c); err != nil {
+		return err
 	}
 	p.Datapath, err = p.cfg.Host.NewDatapath(c)
 	return err

@@ -93,6 +93,7 @@ func (f *Feature) Init(s *core.Services) (err error) {
 	f.service, err = diagnosis.New(diagnosis.Config{
 		Version: s.Config.Version, Bus: s.Router, Switch: s.Plane.Switch, Policies: f.policies(),
 		Report: withoutEnded(s.Host.Ports, s.Report), Overview: withoutEnded(s.Host.Ports, s.Overview), Log: s.Log, History: f.history,
+		AwaitCaptures: s.Plane.AwaitCaptures,
 	})
 	if err != nil {
 		return err

@@ -74,6 +74,7 @@ func (f *Feature) Init(s *core.Services) (err error) {
 	if s.Mode == hostnet.ModeFastdp {
 		return fmt.Errorf("--flow-records: in mode %s, frames between containers bypass connection tracking; use --mode %s", s.Mode, hostnet.ModeBridgedFastdp)
 	}
+	s.Plane.NeedNetfilter("flow records are on")
 	f.enforcer, f.services, f.store = f.sources.Policies(), newServices(f.cfg.Services, s.Log), flows.NewStore(f.describe)
 	if f.directory, err = newDirectory(s.Router); err != nil {
 		return err

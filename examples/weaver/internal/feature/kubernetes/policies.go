@@ -37,6 +37,7 @@ func (f *Feature) buildPolicies(s *core.Services) (err error) {
 	if f.cfg.Cluster == nil {
 		return RemovePolicies(s.Config.Bridge)
 	}
+	s.Plane.NeedNetfilter("network policies are on")
 	table := policyTable(s.Config.Bridge)
 	c := enforce.Config{
 		Filter: nft.NewFilter(table), Guard: nft.NewGuard(table), Prepare: nft.BridgeNetfilter,
