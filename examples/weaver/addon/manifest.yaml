@@ -60,6 +60,7 @@ items:
           - {name: HOSTNAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: spec.nodeName}}}
           {{- if .passwordSecret}}
           - {name: WEAVE_PASSWORD, valueFrom: {secretKeyRef: {name: {{toJson .passwordSecret}}, key: {{toJson .passwordSecret}}}}}
+          - {name: WEAVER_SECRET_FILE, value: /etc/weaver/secret/password}
           {{- end}}
           {{- range $name, $value := .env}}
           - {name: {{toJson $name}}, value: {{toString $value | toJson}}}
@@ -80,7 +81,13 @@ items:
           - {name: cni-conf, mountPath: /host/etc/cni/net.d}
           - {name: machine-id, mountPath: /host/etc/machine-id, readOnly: true}
           - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
+          {{- if .passwordSecret}}
+          - {name: password, mountPath: /etc/weaver/secret, readOnly: true}
+          {{- end}}
         volumes:
+        {{- if .passwordSecret}}
+        - {name: password, secret: {secretName: {{toJson .passwordSecret}}, defaultMode: 256, items: [{key: {{toJson .passwordSecret}}, path: password}]}}
+        {{- end}}
         - {name: weavedb, hostPath: {path: /var/lib/weave, type: DirectoryOrCreate}}
         - {name: cni-bin, hostPath: {path: {{toJson .cniBinDir}}, type: DirectoryOrCreate}}
         - {name: cni-conf, hostPath: {path: {{toJson .cniConfDir}}, type: DirectoryOrCreate}}

@@ -28,11 +28,11 @@ var valued = words(`host port min-protocol-version name nickname password log-le
 	dns-fallback-timeout resolv-conf weave-bridge docker-bridge datapath trusted-subnets db-prefix proc-path host-root
 	peer-discovery-url token advertise-address plugin-socket plugin-mesh-socket H hostname-from-label hostname-match
 	hostname-replacement tlscacert tlscert tlskey
-	mode overlays max-port-macs dns-allow ipalloc-reclaim-after ipalloc-grace import network-policies password-file config`)
+	mode overlays max-port-macs dns-allow ipalloc-reclaim-after ipalloc-grace import network-policies password-file min-security operator-key config`)
 
 // protective are the options that must not be ignored when they are mistyped, because the daemon
 // would run without the protection that they enable.
-var protective = []string{"password", "password-file", "network-policies", "tlsverify"}
+var protective = []string{"password", "password-file", "min-security", "operator-key", "network-policies", "tlsverify"}
 
 // translated are options that this daemon has under other names.
 var translated = map[string][]string{"no-fastdp": {"--mode=bridge", "--no-tap"}, "no-bridged-fastdp": {"--mode=fastdp"}}

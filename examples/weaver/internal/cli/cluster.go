@@ -140,6 +140,9 @@ const (
 	memberTimeout = 500 * time.Millisecond
 	// policyMetricsPort is the port of Weave Net's policy controller.
 	policyMetricsPort = "6781"
+	// secretVariable holds the path of the mounted Secret. The manifest sets WEAVE_PASSWORD too, because
+	// an older image ignores this variable and would otherwise run unencrypted.
+	secretVariable = "WEAVER_SECRET_FILE"
 )
 
 // runInCluster runs the daemon with the add-on.
@@ -228,6 +231,7 @@ func clusterConfig(env addon.Environment, args []string) (c launch.Config, boots
 	if err != nil {
 		return c, false, err
 	}
+	f.secret = os.Getenv(secretVariable)
 	c, err = f.config(f.Args())
 	return c, f.Changed("ipalloc-init"), err
 }

@@ -17,7 +17,7 @@ import (
 var launchFlagGroups = []struct{ title, patterns string }{
 	{"General", "config log-level db-prefix name nickname"},
 	{"Peer", "host port no-discovery port-mapping conn-limit resume min-protocol-version"},
-	{"Encryption", "password* trusted-subnets"},
+	{"Encryption", "password* min-security operator-key trusted-subnets"},
 	{"Network", "mode overlays mtu no-tap weave-bridge expose no-masq* *-snooping max-port-macs network-policies"},
 	{"Address allocation", "ipalloc-*"},
 	{"DNS", "no-dns dns-* resolv-conf"},

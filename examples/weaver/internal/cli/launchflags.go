@@ -3,27 +3,25 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/overweave/overweave/examples/weaver/internal/launch"
-	"github.com/overweave/overweave/internal/textfile"
+	"github.com/overweave/overweave/examples/weaver/internal/passwordfile"
 )
-
-const maxPasswordFile = 4 << 10
 
 // launchFlags are the daemon's flags together with --password-file.
 type launchFlags struct {
 	*pflag.FlagSet
 	daemon launch.Flags
+	secret string // the add-on's mounted Secret, which applies unless a flag gives the password
 }
 
 // addLaunchFlags defines the flags of launch in set.
 func addLaunchFlags(set *pflag.FlagSet) *launchFlags {
 	f := &launchFlags{FlagSet: set}
 	f.daemon.Register(set)
-	set.String("password-file", "", "read the password from this file, which keeps it out of the process list")
+	set.String("password-file", "", "read passwords from this file, one per line, and follow its changes; the first is used for dialling")
 	return f
 }
 
@@ -39,38 +37,28 @@ func parseLaunchFlags(args []string) (*launchFlags, error) {
 
 // config returns the daemon's configuration. The error lists every invalid value.
 func (f *launchFlags) config(peers []string) (launch.Config, error) {
-	errPassword := f.loadPassword()
+	file, contents, errPassword := f.loadPassword()
 	c, err := f.daemon.Config(version, peers)
+	if c.Security.File, c.Security.Contents = file, contents; len(contents.Listed) > 0 {
+		c.MorePasswords = contents.Keyring()[1:]
+	}
 	return c, errors.Join(errPassword, err)
 }
 
-// loadPassword sets --password from --password-file, if that flag was given.
-func (f *launchFlags) loadPassword() error {
-	if !f.Changed("password-file") {
-		return nil
+// loadPassword reads the password file, if there is one, and sets --password to its first password.
+func (f *launchFlags) loadPassword() (file passwordfile.File, c passwordfile.Contents, err error) {
+	switch {
+	case f.Changed("password-file") && f.Lookup("password").Value.String() != "":
+		return file, c, errors.New("--password and --password-file cannot be combined")
+	case f.Changed("password-file"):
+		file.Path = f.Lookup("password-file").Value.String()
+	case f.secret != "" && !f.Changed("password"):
+		file = passwordfile.File{Path: f.secret, Secret: true}
+	default:
+		return file, c, nil
 	}
-	if f.Lookup("password").Value.String() != "" {
-		return errors.New("--password and --password-file cannot be combined")
+	if c, err = file.Read(); err != nil {
+		return file, c, fmt.Errorf("--password-file: %w", err)
 	}
-	password, err := readPassword(f.Lookup("password-file").Value.String())
-	if err != nil {
-		return err
-	}
-	return f.Set("password", password)
-}
-
-// readPassword returns the contents of a password file without trailing newlines, as the shell's
-// $(cat FILE) would. An empty name or file is an error, since it would turn encryption off.
-func readPassword(path string) (string, error) {
-	if strings.TrimSpace(path) == "" {
-		return "", errors.New("--password-file: the file name is empty")
-	}
-	text, err := textfile.Read(path, maxPasswordFile)
-	if err != nil {
-		return "", fmt.Errorf("--password-file: %w", err)
-	}
-	if strings.TrimSpace(string(text)) == "" {
-		return "", fmt.Errorf("--password-file: %s is empty", path)
-	}
-	return strings.TrimRight(string(text), "\n"), nil
+	return file, c, f.Set("password", c.Listed[0])
 }

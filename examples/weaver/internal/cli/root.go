@@ -50,6 +50,7 @@ func newRoot(stdout, stderr io.Writer) *cobra.Command {
 	group("Getting started", newDemo(), newLaunch(), newStatus())
 	group("Containers", newAttach(), newDetach(), newList(), newExpose(), newHide(), newNameCommand(false), newNameCommand(true))
 	group("Peers", newConnect(), newForget(), newLeave(), newRemovePeer(), newPrime())
+	group("Security", newPassword(), newPeers(), newOperatorKey())
 	group("Troubleshooting", newCheck(), newTrace(), newWatch(), newTop(), newFlows(), newUI(), newReport())
 	group("Kubernetes and Docker", newClusterCommand(), newPolicy(), newDockerPlugin())
 	group("Maintenance", newCheckEnv(), newReset(), newDowngrade())

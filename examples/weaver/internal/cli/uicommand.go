@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httplimit"
+	"github.com/overweave/overweave/examples/weaver/internal/passwordfile"
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/examples/weaver/ui/observer"
 )
@@ -57,9 +58,11 @@ password from --password-file or $WEAVE_PASSWORD.`,
 		if len(peers) > 0 {
 			password := os.Getenv(core.PasswordVariable)
 			if cmd.Flags().Changed("password-file") {
-				if password, err = readPassword(*passwordFile); err != nil {
-					return err
+				c, err := passwordfile.File{Path: *passwordFile}.Read()
+				if err != nil {
+					return fmt.Errorf("--password-file: %w", err)
 				}
+				password = c.Listed[0]
 			}
 			o, err := observer.New(observer.Config{
 				Peers: input.List(peers...), Password: []byte(password), Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),

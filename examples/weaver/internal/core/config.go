@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/dnsport"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -50,6 +51,10 @@ type Config struct {
 	LaunchID string
 	// Password enables encryption between peers. If it is empty, traffic is unencrypted.
 	Password []byte
+	// MorePasswords are accepted in addition to Password.
+	MorePasswords [][]byte
+	// MinSecurity is the weakest handshake to accept; see mesh.Config.
+	MinSecurity mesh.Security
 	// TrustedSubnets lists the underlay subnets between which frames are sent unencrypted.
 	TrustedSubnets []netip.Prefix
 	// Gaps lists the protection that the flags and the environment ask for in vain. The daemon logs

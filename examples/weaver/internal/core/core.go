@@ -220,10 +220,14 @@ func (d *daemon) buildMesh() (err error) {
 	if d.Targets, err = targets.Open(targets.Config{Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID}, d.Store); err != nil {
 		return err
 	}
+	if d.IdentityKey, err = d.Store.IdentityKey(c.Name); err != nil {
+		return err
+	}
 	d.Router, err = mesh.New(mesh.Config{
 		Name: c.Name, ShortID: d.Store.ShortID(), Nickname: c.Nickname,
 		Listen: netip.AddrPortFrom(c.Host, c.Port), Listener: d.peers, DefaultPort: c.Port,
 		Password: c.Password, TrustedSubnets: c.TrustedSubnets, MinProtocol: c.MinProtocol,
+		Passwords: c.MorePasswords, MinSecurity: c.MinSecurity, IdentityKey: d.IdentityKey,
 		Targets: d.Targets.Current(), ConnLimit: c.ConnLimit, NoDiscovery: c.NoDiscovery,
 		Switch: d.Plane.Switch, Log: d.Log,
 	})

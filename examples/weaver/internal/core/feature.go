@@ -2,6 +2,7 @@ package core
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
@@ -107,6 +108,7 @@ type Services struct {
 	Mode        hostnet.Mode // in use; Config.Mode may be empty
 	Plane       *dataplane.Plane
 	Router      *mesh.Router
+	IdentityKey ed25519.PrivateKey
 	Targets     *targets.List
 	IPAM        *ipam.Allocator      // nil if IPv4 addresses are not allocated
 	IPAM6       *ipam.BlockAllocator // likewise for IPv6; see also Pools

@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -60,7 +61,7 @@ type Flags struct {
 	set   *pflag.FlagSet
 
 	name, nickname, host, password, logLevel string
-	launchID, mode                           string
+	launchID, mode, minSecurity              string
 	ipallocInit, ipallocRange, ipallocSubnet string
 	dnsDomain, dnsListen, resolvConf         string
 	trusted, overlays, dnsAllow              []string
@@ -83,6 +84,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	s.StringVar(&f.nickname, "nickname", "", "nickname of this peer (default: the host name)")
 	s.StringVar(&f.host, "host", "", "address to listen on for peers (default: all)")
 	s.StringVar(&f.password, "password", "", "encrypt traffic with this password, which all peers must share (default: $"+PasswordVariable+")")
+	s.StringVar(&f.minSecurity, "min-security", string(mesh.SecurityLegacy), "weakest handshake to accept if there is a password: none, legacy (admits older peers) or pake")
 	s.StringSliceVar(&f.trusted, "trusted-subnets", nil, "underlay subnets in which container traffic is sent unencrypted")
 	s.BoolVar(&f.resume, "resume", false, "connect to the peers of the previous run, including changes made by connect and forget")
 	s.StringVar(&f.launchID, "launch-id", "", "a new value discards the changes made by connect and forget")
@@ -166,6 +168,9 @@ func (f *Flags) Config(errs *flagvalue.Errors, peers []string) Config {
 	c.ResolvConf = flagvalue.Read(errs, "resolv-conf", f.resolvConf, input.Text)
 	c.DNSListen = flagvalue.Read(errs, "dns-listen-address", f.dnsListen, parseDNSListen)
 	c.DNSAllow = flagvalue.ReadList(errs, "dns-allow", f.dnsAllow, input.Network)
+	c.MinSecurity = flagvalue.Read(errs, "min-security", f.minSecurity, func(text string) (mesh.Security, error) {
+		return parseMinSecurity(text, c.Password)
+	})
 	c.Gaps = encryptionGaps(c, f.set.Changed("password"), os.Environ())
 	f.Local.Read(errs, &c)
 	c.Log = flagvalue.Read(errs, "log-level", cmp.Or(input.Trim(f.logLevel), "info"), newLogger)

@@ -1,13 +1,16 @@
 package core
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/spelling"
+	"github.com/overweave/overweave/mesh"
 )
 
 // logProtection warns at startup about missing protection. Without the warning, hosts that share a
@@ -32,6 +35,9 @@ func encryptionGaps(c Config, flagGiven bool, environ []string) (gaps []api.Prot
 		gaps = append(gaps, api.ProtectionGap{Text: fmt.Sprintf(format, args...), Mistake: mistake})
 	}
 	if len(c.Password) > 0 {
+		if c.MinSecurity == mesh.SecurityNone {
+			add(false, "any host can join although a password is set: --min-security is none")
+		}
 		for _, all := range []string{"0.0.0.0/0", "::/0"} {
 			if covers(c.TrustedSubnets, netip.MustParsePrefix(all)) {
 				add(false, "container traffic is unencrypted although a password is set: --trusted-subnets covers %s", all)
@@ -55,6 +61,19 @@ func encryptionGaps(c Config, flagGiven bool, environ []string) (gaps []api.Prot
 		add(false, "traffic outside --trusted-subnets is unencrypted too, because no password is set")
 	}
 	return gaps
+}
+
+// parseMinSecurity parses --min-security. The default is returned as the zero value.
+func parseMinSecurity(text string, password []byte) (mesh.Security, error) {
+	switch s := mesh.Security(strings.ToLower(input.Trim(text))); {
+	case s == mesh.SecurityLegacy:
+		return "", nil
+	case s == mesh.SecurityPAKE && len(password) == 0:
+		return "", errors.New("pake requires a password")
+	case s == mesh.SecurityNone || s == mesh.SecurityPAKE:
+		return s, nil
+	}
+	return "", fmt.Errorf("unknown level %q (valid: none, legacy, pake)", text)
 }
 
 func resemblesPasswordVariable(name string) bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/flowrecords"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
 	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
@@ -28,6 +29,7 @@ type Config struct {
 	WeaveNet    weavenet.Config
 	Diagnostics diagnostics.Config
 	Flows       flowrecords.Config
+	Security    security.Config
 	Systemd     systemd.Config
 }
 
@@ -65,6 +67,7 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 		diagnostics.New(c.Diagnostics, history, cluster.Enforcer, cluster.TraceServices),
 		flowrecords.New(c.Flows, flowrecords.Sources{Policies: cluster.Enforcer, Container: containers.Identify}),
 		weavenet.New(c.WeaveNet, proxyAddresses),
+		security.New(c.Security),
 		systemd.New(c.Systemd),
 		containers, // last, because it starts a process that outlives a failed start
 	)
@@ -100,6 +103,7 @@ type Flags struct {
 	kubernetes  kubernetes.Flags
 	weaveNet    weavenet.Flags
 	diagnostics diagnostics.Flags
+	security    security.Flags
 	flows       flowrecords.Flags
 }
 
@@ -110,6 +114,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	f.kubernetes.Register(s)
 	f.weaveNet.Register(s)
 	f.diagnostics.Register(s)
+	f.security.Register(s)
 	f.flows.Register(s)
 }
 
@@ -122,6 +127,7 @@ func (f *Flags) Config(version string, peers []string) (Config, error) {
 		WeaveNet: f.weaveNet.Config(&errs), Diagnostics: f.diagnostics.Config(&errs), Systemd: systemd.FromEnvironment(),
 	}
 	c.Version, c.Kubernetes = version, f.kubernetes.Config(&errs)
+	c.Security = f.security.Config(&errs)
 	c.Gaps = append(c.Gaps, c.Docker.Gaps()...)
 	return c, errors.Join(errs...)
 }

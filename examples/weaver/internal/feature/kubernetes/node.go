@@ -50,7 +50,7 @@ func cutOff(st mesh.Status) error {
 	if refused < max(len(st.Peers), 1) {
 		return nil
 	}
-	return errors.New("this node is cut off because other nodes have a different password; restart the add-on on all nodes after changing the Secret")
+	return errors.New("this node is cut off because other nodes have a different password; list both passwords in the Secret until all nodes have the new one")
 }
 
 // servePolicyMetrics serves the metrics of Weave Net's policy controller at that controller's

@@ -1,0 +1,197 @@
+package cli
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
+	"github.com/overweave/overweave/internal/textfile"
+	"github.com/overweave/overweave/mesh/keyring"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const maxKeyFile = 4 << 10
+
+func newOperatorKey() *cobra.Command {
+	return &cobra.Command{
+		Use:   "operator-key FILE",
+		Short: "Create the key that signs revocations and rotations",
+		Long: `Write a new private key to FILE unless the file exists, and print its public key. Launch every daemon
+with the public key as --operator-key. Do not leave the file on the hosts, and use a separate key for each
+cluster.`,
+		Example: "  weaver operator-key operator.pem",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			key, err := readOperatorKey(args[0])
+			if errors.Is(err, fs.ErrNotExist) {
+				key, err = createOperatorKey(args[0])
+			}
+			if err != nil {
+				return err
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), peer.Key(key.Public().(ed25519.PublicKey)))
+			return err
+		},
+	}
+}
+
+func createOperatorKey(path string) (ed25519.PrivateKey, error) {
+	_, key, _ := ed25519.GenerateKey(nil) // never fails
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	return key, errors.Join(pem.Encode(f, &pem.Block{Type: "PRIVATE KEY", Bytes: der}), f.Sync(), f.Close())
+}
+
+func readOperatorKey(path string) (ed25519.PrivateKey, error) {
+	text, err := textfile.Read(path, maxKeyFile)
+	if err != nil {
+		return nil, err
+	}
+	if block, _ := pem.Decode(text); block != nil {
+		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
+		if key, ok := parsed.(ed25519.PrivateKey); ok {
+			return key, nil
+		}
+	}
+	return nil, fmt.Errorf("%s is not an unencrypted Ed25519 private key in PEM format", path)
+}
+
+// operatorFlags are the flags of the commands that sign orders.
+type operatorFlags struct {
+	socket  *string
+	keyFile string
+	timeout time.Duration
+}
+
+func addOperatorFlags(cmd *cobra.Command) *operatorFlags {
+	f := &operatorFlags{socket: addSocketFlag(cmd)}
+	cmd.Flags().StringVar(&f.keyFile, "key-file", "", "file with the operator's private key; see 'weaver operator-key'")
+	cmd.Flags().DurationVar(&f.timeout, "timeout", 2*time.Minute, "how long to wait for lagging peers")
+	return f
+}
+
+// An operatorSession is the state of a command that signs orders.
+type operatorSession struct {
+	keyring.Operator
+	cmd     *cobra.Command
+	client  security.Client
+	timeout time.Duration
+}
+
+func (f *operatorFlags) open(cmd *cobra.Command) (*operatorSession, error) {
+	switch {
+	case f.keyFile == "":
+		return nil, errors.New("--key-file is required; without an operator key, edit the password file of each host instead")
+	case f.timeout <= 0:
+		return nil, errors.New("--timeout must be positive")
+	}
+	key, err := readOperatorKey(f.keyFile)
+	if err != nil {
+		return nil, fmt.Errorf("--key-file: %w", err)
+	}
+	client, err := newClient(*f.socket)
+	if err != nil {
+		return nil, err
+	}
+	s := &operatorSession{cmd: cmd, client: security.Client{API: client}, timeout: f.timeout}
+	last := ""
+	s.Operator = keyring.Operator{Key: key, Cluster: s.client, Progress: func(step string, lagging []keyring.Peer) {
+		if text := progressText(step, lagging); text != last {
+			last = text
+			fmt.Fprint(cmd.OutOrStdout(), text)
+		}
+	}}
+	return s, nil
+}
+
+// wait runs a method of the operator with the timeout.
+func (s *operatorSession) wait(f func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(s.cmd.Context(), s.timeout)
+	defer cancel()
+	err := f(ctx)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("%w; run the same command again to continue", err)
+	}
+	return err
+}
+
+func progressText(step string, lagging []keyring.Peer) string {
+	if len(lagging) == 0 {
+		return step + ": done\n"
+	}
+	text := ""
+	for _, p := range lagging {
+		text += fmt.Sprintf("%s: waiting for %s: %s\n", step, peerLabel(p.Identity.Name, p.Nickname), passwordsText(p))
+	}
+	return text
+}
+
+func peerLabel(name peer.Name, nickname string) string {
+	if nickname == "" {
+		return name.String()
+	}
+	return fmt.Sprintf("%s (%s)", name, escape.Line(nickname))
+}
+
+// passwordsText describes a peer's passwords by their fingerprints, and any problem.
+func passwordsText(p keyring.Peer) string {
+	text := strings.Join(p.Passwords, " ")
+	switch {
+	case p.Identity.Key == peer.Key{}:
+		return escape.Line(p.Problem)
+	case text == "":
+		text = "no password"
+	}
+	if p.Problem != "" {
+		text += " (" + escape.Line(p.Problem) + ")"
+	}
+	return text
+}
+
+// survey asks the daemon at the given address for a survey of all peers.
+func survey(cmd *cobra.Command, socket string) (keyring.Survey, error) {
+	client, err := newClient(socket)
+	if err != nil {
+		return keyring.Survey{}, err
+	}
+	return security.Client{API: client}.Survey(cmd.Context())
+}
+
+// knownPeers returns the members of the mesh, followed by the offline peers that own addresses.
+func (s *operatorSession) knownPeers() (keyring.Survey, error) {
+	known, err := s.client.Survey(s.cmd.Context())
+	if err != nil {
+		return known, err
+	}
+	report, err := s.client.API.Report(s.cmd.Context())
+	if err != nil || report.IPAM == nil {
+		return known, err
+	}
+	members := map[peer.Name]bool{}
+	for _, p := range known.Peers {
+		members[p.Identity.Name] = true
+	}
+	for _, p := range report.IPAM.Peers {
+		if !members[p.Peer] {
+			known.Peers = append(known.Peers, keyring.Peer{Identity: peer.Identity{Name: p.Peer}, Nickname: p.Nickname, Problem: "offline"})
+		}
+	}
+	return known, nil
+}

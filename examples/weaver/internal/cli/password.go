@@ -1,0 +1,214 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/passwordfile"
+	"github.com/overweave/overweave/internal/textfile"
+	"github.com/overweave/overweave/mesh/keyring"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const maxIdentitiesFile = 4 << 20
+
+func newPassword() *cobra.Command {
+	cmd := &cobra.Command{Use: "password", Short: "Compare and rotate the passwords of all hosts"}
+	cmd.AddCommand(newPasswordStatus(), newPasswordRotate())
+	return cmd
+}
+
+func newPasswordStatus() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show which passwords each host has",
+		Long: `Show a fingerprint for each password of each host, starting with the password that it dials with. "?"
+stands for a password that this host does not have. Fingerprints depend on a secret of this host, so they
+cannot be used to guess a password, and other hosts show different fingerprints.
+
+The exit status is 1 if some host has other passwords than this host, or does not respond.`,
+		Example: "  weaver password status",
+		Args:    cobra.NoArgs,
+	}
+	socket := addSocketFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		s, err := survey(cmd, *socket)
+		if err != nil {
+			return err
+		}
+		var own []string
+		for _, p := range s.Peers {
+			if p.Identity.Name == s.Self {
+				own = p.Passwords
+			}
+		}
+		w, different := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0), 0
+		fmt.Fprintln(w, "PEER\tNICKNAME\tSTATE\tPASSWORDS")
+		for _, p := range s.Peers {
+			state := "same"
+			switch {
+			case p.Identity.Name == s.Self:
+				state = "this host"
+			case p.Identity.Key == peer.Key{}:
+				state, different = "unknown", different+1
+			case !slices.Equal(p.Passwords, own):
+				state, different = "different", different+1
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Identity.Name, escape.Line(p.Nickname), state, passwordsText(p))
+		}
+		if err := w.Flush(); err != nil || different == 0 {
+			return err
+		}
+		return fmt.Errorf("%d of %d peers have other passwords or did not respond", different, len(s.Peers))
+	}
+	return cmd
+}
+
+func newPasswordRotate() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "rotate",
+		Short: "Change the password of all hosts without an outage",
+		Long: `Send a new password to all hosts, encrypted to each host's identity key. The hosts add it to their
+password files, dial with it, and remove the old password. Each step waits until all hosts have finished the
+step before, so it is safe to interrupt the command and to run it again.
+
+Only the identities that you confirm get the password. Confirm them at the prompt, or pass the output of
+'weaver peers list' as --identities after you have reviewed it.`,
+		Example: "  weaver password rotate --key-file operator.pem --new-password-file new-password",
+		Args:    cobra.NoArgs,
+	}
+	operator, rotation := addOperatorFlags(cmd), addRotationFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		s, err := operator.open(cmd)
+		if err == nil {
+			err = rotation.load()
+		}
+		if err != nil {
+			return err
+		}
+		return rotation.run(s)
+	}
+	return cmd
+}
+
+// A rotation holds the flags of the commands that rotate the password, and the files that they name.
+type rotation struct {
+	passwordFile, identitiesFile string
+	force                        bool
+
+	password  string
+	confirmed []peer.Identity // nil without identitiesFile
+}
+
+func addRotationFlags(cmd *cobra.Command) *rotation {
+	r := &rotation{}
+	cmd.Flags().StringVar(&r.passwordFile, "new-password-file", "", "file with the new password")
+	cmd.Flags().StringVar(&r.identitiesFile, "identities", "", "file with the identities that get the new password, as 'weaver peers list' prints them (default: ask)")
+	cmd.Flags().BoolVar(&r.force, "force", false, "rotate even though some peers do not get the new password and will be cut off")
+	return r
+}
+
+// load reads the files, so that a mistake is found before any order is signed.
+func (r *rotation) load() error {
+	if r.passwordFile == "" {
+		return errors.New("--new-password-file is required; create it with: head -c 24 /dev/urandom | base64")
+	}
+	c, err := passwordfile.File{Path: r.passwordFile}.Read()
+	if err != nil {
+		return fmt.Errorf("--new-password-file: %w", err)
+	}
+	if r.password = c.Listed[0]; len(c.Listed) > 1 || c.Ambiguous {
+		return fmt.Errorf("--new-password-file: %s has several lines; it must hold only the new password", r.passwordFile)
+	}
+	if r.identitiesFile == "" {
+		if !isTerminal(os.Stdin) {
+			return errors.New("--identities is required without a terminal; review and save the output of 'weaver peers list'")
+		}
+		return nil
+	}
+	text, err := textfile.Read(r.identitiesFile, maxIdentitiesFile)
+	if err == nil {
+		r.confirmed, err = parseIdentities(string(text))
+	}
+	if err != nil {
+		return fmt.Errorf("--identities: %w", err)
+	}
+	return nil
+}
+
+// parseIdentities parses lines of the form "NAME KEY ...". It skips empty lines and comments.
+func parseIdentities(text string) (list []peer.Identity, err error) {
+	for i, line := range strings.Split(text, "\n") {
+		fields := append(strings.Fields(line), "")
+		if fields[0] == "" || strings.HasPrefix(fields[0], "#") {
+			continue
+		}
+		var id peer.Identity
+		if id.Name, err = peer.Parse(fields[0]); err == nil {
+			err = id.Key.UnmarshalText([]byte(fields[1]))
+		}
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("line %d: %w", i+1, err)
+		case slices.Contains(list, id):
+		case hasName(list, id.Name):
+			return nil, fmt.Errorf("line %d: %s is listed with two keys", i+1, id.Name)
+		default:
+			list = append(list, id)
+		}
+	}
+	if len(list) == 0 {
+		return nil, errors.New("no identities in the file")
+	}
+	return list, nil
+}
+
+func hasName(list []peer.Identity, name peer.Name) bool {
+	return slices.ContainsFunc(list, func(id peer.Identity) bool { return id.Name == name })
+}
+
+func (r *rotation) run(s *operatorSession) error {
+	known, err := s.knownPeers()
+	if err != nil {
+		return err
+	}
+	candidates := slices.DeleteFunc(known.Peers, func(p keyring.Peer) bool { return hasName(known.Revoked, p.Identity.Name) })
+	recipients := slices.DeleteFunc(r.confirmed, func(id peer.Identity) bool { return hasName(known.Revoked, id.Name) })
+	var prompt, excluded []string
+	for _, p := range candidates {
+		label := peerLabel(p.Identity.Name, p.Nickname)
+		switch responded := (p.Identity.Key != peer.Key{}); {
+		case hasName(recipients, p.Identity.Name):
+		case !responded:
+			excluded = append(excluded, label+": "+escape.Line(p.Problem))
+		case r.identitiesFile != "":
+			excluded = append(excluded, label+": not in --identities")
+		default:
+			recipients, prompt = append(recipients, p.Identity), append(prompt, identityLine(p))
+		}
+	}
+	if len(excluded) > 0 && !r.force {
+		return fmt.Errorf("the rotation would cut off %s; pass --force to do so", strings.Join(excluded, ", "))
+	}
+	out := s.cmd.OutOrStdout()
+	for _, line := range excluded {
+		fmt.Fprintln(out, "will be cut off:", line)
+	}
+	if r.identitiesFile == "" {
+		fmt.Fprintf(out, "%s\nSend the new password to these %d identities? [y/N] ", strings.Join(prompt, "\n"), len(prompt))
+		answer, _ := bufio.NewReader(os.Stdin).ReadString('\n')
+		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
+			return errors.New("not confirmed; the password is unchanged")
+		}
+	}
+	return s.wait(func(ctx context.Context) error { return s.Rotate(ctx, []byte(r.password), recipients) })
+}

@@ -1,0 +1,182 @@
+package cli
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/mesh/keyring"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+func newPeers() *cobra.Command {
+	cmd := &cobra.Command{Use: "peers", Short: "List the identities of hosts, and revoke them"}
+	cmd.AddCommand(newPeersList(), newPeersRevoke(), newPeersRestore())
+	return cmd
+}
+
+func newPeersList() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "Print the name, identity key and nickname of each host",
+		Long: `Print the name, identity key and nickname of each host. Revoked hosts and hosts that do not respond are
+printed as comments.
+
+Any host that has the password can join under a new identity. To be sure that a key belongs to one of your
+hosts, compare it with the output of --self on that host.`,
+		Example: "  weaver peers list > identities",
+		Args:    cobra.NoArgs,
+	}
+	socket := addSocketFlag(cmd)
+	self := cmd.Flags().Bool("self", false, "print only this host")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		s, err := survey(cmd, *socket)
+		if err != nil {
+			return err
+		}
+		var lines []string
+		for _, p := range s.Peers {
+			switch {
+			case *self && p.Identity.Name == s.Self:
+				lines = []string{identityLine(p)}
+			case *self, hasName(s.Revoked, p.Identity.Name):
+			case p.Identity.Key == peer.Key{}:
+				lines = append(lines, "# "+peerLabel(p.Identity.Name, p.Nickname)+": "+escape.Line(p.Problem))
+			default:
+				lines = append(lines, identityLine(p))
+			}
+		}
+		for _, id := range s.Revoked {
+			if !*self {
+				lines = append(lines, "# "+id.Name.String()+": revoked")
+			}
+		}
+		_, err = fmt.Fprintln(cmd.OutOrStdout(), strings.Join(lines, "\n"))
+		return err
+	}
+	return cmd
+}
+
+func identityLine(p keyring.Peer) string {
+	return strings.TrimSpace(fmt.Sprintf("%s  %s  %s", p.Identity.Name, p.Identity.Key, escape.Line(p.Nickname)))
+}
+
+func newPeersRevoke() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "revoke PEER",
+		Short: "Disconnect a host everywhere, and keep it out",
+		Long: `Make all hosts refuse PEER, which is a name or a nickname. The revocation survives restarts.
+
+A host that knows the password can return under a new identity. Pass --new-password-file to rotate the
+password afterwards, as 'weaver password rotate' does.`,
+		Example: "  weaver peers revoke host3 --key-file operator.pem --new-password-file new-password",
+		Args:    cobra.ExactArgs(1),
+	}
+	operator, rotation := addOperatorFlags(cmd), addRotationFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		rotate := cmd.Flags().Changed("new-password-file") || cmd.Flags().Changed("identities")
+		s, err := operator.open(cmd)
+		if err == nil && rotate {
+			err = rotation.load()
+		}
+		if err != nil {
+			return err
+		}
+		if err := s.revoke(args[0]); err != nil {
+			return err
+		}
+		if rotate {
+			return rotation.run(s)
+		}
+		_, err = fmt.Fprintln(cmd.OutOrStdout(), "The host still knows the password, and can return under a new identity until you run 'weaver password rotate'.")
+		return err
+	}
+	return cmd
+}
+
+func (s *operatorSession) revoke(text string) error {
+	known, err := s.knownPeers()
+	if err != nil {
+		return err
+	}
+	id, err := findPeer(known, text)
+	if err != nil {
+		return err
+	}
+	if err := s.wait(func(ctx context.Context) error { return s.Revoke(ctx, id) }); err != nil {
+		return err
+	}
+	operator := peer.Key(s.Key.Public().(ed25519.PublicKey))
+	for _, p := range known.Peers {
+		if p.Operator != operator && p.Identity.Name != id.Name && !hasName(known.Revoked, p.Identity.Name) {
+			why := "it does not have this operator key"
+			if p.Identity.Key == (peer.Key{}) {
+				why = escape.Line(p.Problem)
+			}
+			fmt.Fprintf(s.cmd.OutOrStdout(), "warning: %s may still admit the revoked host: %s\n", peerLabel(p.Identity.Name, p.Nickname), why)
+		}
+	}
+	return nil
+}
+
+// findPeer resolves a name or a nickname. A name wins, because any peer can take another's name as its
+// nickname. The key of the result is zero if it is unknown.
+func findPeer(known keyring.Survey, text string) (peer.Identity, error) {
+	text = input.Trim(text)
+	name, errName := peer.Parse(text)
+	var found []peer.Identity
+	for _, p := range known.Peers {
+		if errName == nil && p.Identity.Name == name || errName != nil && text != "" && strings.EqualFold(p.Nickname, text) {
+			found = append(found, p.Identity)
+		}
+	}
+	switch {
+	case len(found) > 1:
+		return peer.Identity{}, fmt.Errorf("%d peers have the nickname %q; specify the name, as 'weaver peers list' prints it", len(found), text)
+	case len(found) == 0 && errName != nil:
+		return peer.Identity{}, fmt.Errorf("unknown peer %q; specify its name if it is offline", text)
+	}
+	id := append(found, peer.Identity{Name: name})[0]
+	for _, revoked := range known.Revoked {
+		if revoked.Name == id.Name && id.Key == (peer.Key{}) {
+			id = revoked // repeating the command must not forget the key
+		}
+	}
+	return id, nil
+}
+
+func newPeersRestore() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "restore PEER",
+		Short:   "Undo the revocation of a host",
+		Long:    "Undo the revocation of PEER. If the password was rotated meanwhile, give the host the new password.",
+		Example: "  weaver peers restore 0a:00:00:00:00:03 --key-file operator.pem",
+		Args:    cobra.ExactArgs(1),
+	}
+	operator := addOperatorFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		s, err := operator.open(cmd)
+		if err != nil {
+			return err
+		}
+		known, err := s.knownPeers()
+		if err != nil {
+			return err
+		}
+		id, err := findPeer(known, args[0])
+		if err != nil {
+			return err
+		}
+		if !hasName(known.Revoked, id.Name) {
+			return errors.New(id.Name.String() + " is not revoked")
+		}
+		return s.wait(func(ctx context.Context) error { return s.Restore(ctx, id.Name) })
+	}
+	return cmd
+}

@@ -1,0 +1,183 @@
+package security
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/passwordfile"
+	"github.com/overweave/overweave/mesh/keyring"
+)
+
+// The file is polled, because inotify misses changes behind symbolic links, which is how Kubernetes
+// updates a Secret. A program may be in the middle of writing the file, so new contents count only once
+// they have been read several times in a row. Without a final newline, the last password may be cut off,
+// so the wait is longer.
+const (
+	pollInterval      = time.Second
+	readsTerminated   = 2
+	readsUnterminated = 10
+)
+
+// passwords keeps a router's passwords equal to the password file. It implements [keyring.Router] by
+// writing the file, which is therefore the only place where passwords are stored.
+type passwords struct {
+	keyring.Router
+	file    passwordfile.File
+	watched bool // the file is a regular file
+	log     *slog.Logger
+
+	mu      sync.Mutex
+	current passwordfile.Contents // as passed to the router
+	last    reading
+	repeats int    // how often last was read in a row
+	trouble string // why the file's contents are not in use
+}
+
+type reading struct {
+	contents passwordfile.Contents
+	err      string
+}
+
+func newPasswords(r keyring.Router, f passwordfile.File, initial passwordfile.Contents, log *slog.Logger) *passwords {
+	info, err := os.Stat(f.Path)
+	if initial.Ambiguous {
+		log.Warn("the whole password file is one password", "path", f.Path, "reason", passwordfile.ErrAmbiguous)
+	}
+	return &passwords{Router: r, file: f, watched: err == nil && info.Mode().IsRegular(), current: initial, log: log}
+}
+
+// Passwords implements [keyring.Router]. It leaves out the passwords that exist only for older peers.
+func (p *passwords) Passwords() [][]byte {
+	if p.file.Path == "" {
+		return p.Router.Passwords()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return passwordfile.Bytes(p.current.Listed)
+}
+
+// SetPasswords implements [keyring.Router].
+func (p *passwords) SetPasswords(ring ...[]byte) error {
+	var list []string
+	for _, password := range ring {
+		list = append(list, string(password))
+	}
+	text := passwordfile.Format(list)
+	contents, err := passwordfile.Parse(text)
+	if err != nil || len(text) > passwordfile.MaxSize {
+		return errors.New("the passwords do not fit into the password file")
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	path, err := p.writablePath()
+	if err != nil {
+		return err
+	}
+	if err := file.Write(path, []byte(text), 0o600); err != nil {
+		return err
+	}
+	return p.apply(contents)
+}
+
+func (p *passwords) checkStorage() error {
+	_, err := p.writablePath()
+	return err
+}
+
+// writablePath returns the path at which the file can be replaced.
+func (p *passwords) writablePath() (string, error) {
+	switch {
+	case !p.watched:
+		return "", errors.New("it was not launched with a regular file as --password-file")
+	case p.file.Secret:
+		return "", errors.New("its password comes from a Kubernetes Secret; edit the Secret instead")
+	}
+	path, err := filepath.EvalSymlinks(p.file.Path)
+	if err != nil {
+		return "", err
+	}
+	if err := unix.Access(filepath.Dir(path), unix.W_OK); err != nil {
+		return "", fmt.Errorf("write to %s: %w; move the password file, for example to /var/lib/weaver", filepath.Dir(path), err)
+	}
+	return path, nil
+}
+
+// apply passes new contents to the router. The caller must hold mu.
+func (p *passwords) apply(c passwordfile.Contents) error {
+	if slices.Equal(c.Listed, p.current.Listed) && slices.Equal(c.Former, p.current.Former) {
+		return nil
+	}
+	if err := p.Router.SetPasswords(c.Keyring()...); err != nil {
+		return err
+	}
+	p.current = c
+	p.log.Info("passwords changed", "count", len(c.Listed))
+	return nil
+}
+
+// watch follows the file until ctx is done.
+func (p *passwords) watch(ctx context.Context) {
+	if !p.watched {
+		return
+	}
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			p.poll()
+		}
+	}
+}
+
+func (p *passwords) poll() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c, err := p.file.ReadAgain()
+	if err == nil && c.Ambiguous && !slices.Equal(c.Listed, p.current.Listed) {
+		err = passwordfile.ErrAmbiguous
+	}
+	now, needed := reading{contents: c}, readsTerminated
+	if err != nil {
+		now.err = err.Error()
+	} else if !c.Terminated {
+		needed = readsUnterminated
+	}
+	if !reflect.DeepEqual(now, p.last) {
+		p.last, p.repeats = now, 0
+	}
+	if p.repeats = min(p.repeats+1, needed); p.repeats < needed {
+		return
+	}
+	if err == nil {
+		err = p.apply(c)
+	}
+	trouble := ""
+	if err != nil {
+		trouble = "the password file is ignored, and the previous passwords stay in use: " + err.Error()
+	}
+	if trouble != "" && trouble != p.trouble {
+		p.log.Warn("password file ignored", "path", p.file.Path, "err", err)
+	}
+	p.trouble = trouble
+}
+
+// problem returns why the file's contents are not in use, or "" if they are.
+func (p *passwords) problem() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.trouble
+}

@@ -1,0 +1,68 @@
+package security
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/internal/passwordfile"
+	"github.com/overweave/overweave/mesh"
+)
+
+// following returns passwords for a file behind a symbolic link, and a function that writes the file.
+func following(t *testing.T) (p *passwords, write func(string)) {
+	dir := t.TempDir()
+	f := passwordfile.File{Path: filepath.Join(dir, "link")}
+	write = func(text string) { require.NoError(t, os.WriteFile(filepath.Join(dir, "file"), []byte(text), 0o600)) }
+	write("old\n")
+	require.NoError(t, os.Symlink("file", f.Path))
+	c, err := f.Read()
+	require.NoError(t, err)
+	r, err := mesh.New(mesh.Config{Name: 1, Passwords: c.Keyring()})
+	require.NoError(t, err)
+	return newPasswords(r, f, c, slog.New(slog.DiscardHandler)), write
+}
+
+func TestFollowingTheFile(t *testing.T) {
+	p, write := following(t)
+	for _, step := range []struct {
+		text    string
+		polls   int
+		first   string
+		problem string
+	}{
+		{"", 5, "old", "is empty"},
+		{"# keyring\nn", readsUnterminated - 1, "old", "is empty"},
+		{"# keyring\nnew\n", 1, "old", "is empty"},
+		{"# keyring\nnew\nold\n", 2, "new", ""},
+		{"newer\nnew\n", 5, "new", `add the first line "# keyring"`},
+		{"newer", readsUnterminated, "newer", ""},
+	} {
+		write(step.text)
+		for range step.polls {
+			p.poll()
+		}
+		require.Equal(t, step.first, string(p.Router.Passwords()[0]), step.text)
+		require.Contains(t, p.problem(), step.problem)
+		require.Equal(t, step.problem == "", p.problem() == "")
+	}
+}
+
+func TestRotationWritesTheFile(t *testing.T) {
+	p, _ := following(t)
+	require.NoError(t, p.checkStorage())
+	for want, ring := range map[string][]string{"# keyring\nold\nnew\n": {"old", "new"}, "new\n": {"new"}} {
+		require.NoError(t, p.SetPasswords(passwordfile.Bytes(ring)...))
+		text, err := os.ReadFile(filepath.Join(filepath.Dir(p.file.Path), "file"))
+		require.NoError(t, err)
+		require.Equal(t, want, string(text))
+		require.Equal(t, passwordfile.Bytes(ring), p.Passwords())
+		require.Equal(t, passwordfile.Bytes(ring), p.Router.Passwords()[:len(ring)])
+	}
+	p.file.Secret = true
+	require.ErrorContains(t, p.SetPasswords([]byte("x")), "edit the Secret")
+	require.ErrorContains(t, newPasswords(p.Router, passwordfile.File{}, passwordfile.Contents{}, p.log).checkStorage(), "--password-file")
+}

@@ -1,0 +1,126 @@
+// Package security is the feature that follows the password file, and that carries out the operator's
+// orders to rotate the password or to revoke peers.
+package security
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+
+	"github.com/spf13/pflag"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/flagvalue"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/passwordfile"
+	"github.com/overweave/overweave/mesh/keyring"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	surveyPath = "/keyring/survey"
+	ordersPath = "/keyring/orders"
+	stateKey   = "keyring"
+)
+
+// Config configures the feature.
+type Config struct {
+	// File is the password file. Its path is empty if there is no file.
+	File passwordfile.File
+	// Contents is what File held when the core's passwords were taken from it.
+	Contents passwordfile.Contents
+	// Operator is the key with which orders must be signed. If it is zero, the daemon takes no orders.
+	Operator peer.Key
+}
+
+// Flags are the feature's flags of the launch command.
+type Flags struct{ operator string }
+
+// Register defines the flags.
+func (f *Flags) Register(s *pflag.FlagSet) {
+	s.StringVar(&f.operator, "operator-key", "", "public key that may revoke peers and rotate the password; see 'weaver operator-key'")
+}
+
+// Config converts the flags to a configuration.
+func (f *Flags) Config(errs *flagvalue.Errors) Config {
+	return Config{Operator: flagvalue.Read(errs, "operator-key", f.operator, func(text string) (k peer.Key, err error) {
+		if strings.TrimSpace(text) != "" {
+			err = k.UnmarshalText([]byte(text))
+		}
+		return k, err
+	})}
+}
+
+// Feature implements [core.Feature].
+type Feature struct {
+	cfg       Config
+	passwords *passwords
+	manager   *keyring.Manager
+}
+
+// New returns the feature.
+func New(c Config) *Feature { return &Feature{cfg: c} }
+
+// Name implements [core.Feature].
+func (*Feature) Name() string { return "security" }
+
+// Init implements [core.Feature]. It applies the stored revocations before the first peer can connect.
+func (f *Feature) Init(s *core.Services) (err error) {
+	var state json.RawMessage
+	if _, err := s.Store.Lookup(stateKey, &state); err != nil {
+		return fmt.Errorf("read the stored revocations: %w", err)
+	}
+	f.passwords = newPasswords(s.Router, f.cfg.File, f.cfg.Contents, s.Log)
+	f.manager, err = keyring.New(keyring.Config{
+		Bus: s.Router, Router: f.passwords, IdentityKey: s.IdentityKey, Operator: f.cfg.Operator,
+		State: state, SaveState: func(b []byte) error { return s.Store.Set(stateKey, json.RawMessage(b)) },
+		CheckStorage: f.passwords.checkStorage, Log: s.Log,
+	})
+	if err != nil {
+		return err
+	}
+	s.Hooks.Report = append(s.Hooks.Report, func(r *api.Report) {
+		if text := f.passwords.problem(); text != "" {
+			r.Gaps = append(r.Gaps[:len(r.Gaps):len(r.Gaps)], api.ProtectionGap{Text: text})
+		}
+	})
+	s.Mux.HandleFunc("GET "+surveyPath, func(w http.ResponseWriter, r *http.Request) {
+		if survey, err := f.manager.Survey(r.Context()); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		} else {
+			httpapi.WriteJSON(w, survey)
+		}
+	})
+	s.Mux.HandleFunc("POST "+ordersPath, core.Handle(func(ctx context.Context, order []byte) (struct{}, error) {
+		return struct{}{}, f.manager.Submit(ctx, order)
+	}, func([]byte) string { return "the order to be stored" }))
+	return nil
+}
+
+// Run implements [core.Feature].
+func (f *Feature) Run(ctx context.Context) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() { f.passwords.watch(ctx) })
+	return f.manager.Run(ctx)
+}
+
+// Client implements [keyring.Cluster] via the control socket.
+type Client struct{ API *api.Client }
+
+// Survey implements [keyring.Cluster].
+func (c Client) Survey(ctx context.Context) (s keyring.Survey, err error) {
+	err = c.API.Call(ctx, http.MethodGet, surveyPath, nil, &s)
+	return s, err
+}
+
+// Submit implements [keyring.Cluster].
+func (c Client) Submit(ctx context.Context, order []byte) error {
+	return c.API.Call(ctx, http.MethodPost, ordersPath, order, nil)
+}
