@@ -82,7 +82,7 @@ sleeve/portmap           | internal/lifecycle                             | gith
 sleeve/sleevetest        | sleeve                                         | -                                   | a network in memory for sleeve
 sleeve/port              | mesh/overlay internal/checksum internal/mmsg   | github.com/vishvananda/netlink golang.org/x/sys | devices of the host, for any overlay
 sleeve/port/netstack     | mesh/overlay internal/checksum                 | gvisor.dev/gvisor                   | a TCP/IP stack for any overlay; apart from sleeve/port, which does not need that module
-sleeve/station           | mesh mesh/gossip mesh/overlay mesh/overlay/tcp mesh/peer ipam dns sleeve sleeve/port/netstack sleeve/portmap sleeve/station/internal/simulated internal/textfile | golang.org/x/sync | composes what a program needs to join a network by itself
+sleeve/station           | mesh mesh/gossip mesh/keyring mesh/overlay mesh/overlay/tcp mesh/peer ipam dns sleeve sleeve/port/netstack sleeve/portmap sleeve/station/internal/simulated internal/textfile | golang.org/x/sync | composes what a program needs to join a network by itself
 sleeve/station/internal/simulated | mesh sleeve                           | -                                   | the seam between station and its simulation
 sleeve/station/stationtest | mesh mesh/meshtest sleeve sleeve/sleevetest sleeve/station sleeve/station/internal/simulated | - | stations on a network in memory
 fastdp                   | mesh/overlay mesh/peer odp fastdp/internal/... internal/cowmap | -                   | an overlay: the mesh knows only the contract

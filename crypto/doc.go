@@ -15,6 +15,7 @@
 //
 // Use a long, random password. An attacker who takes part in a key exchange, or who replaces the
 // public keys in transit, can run an offline dictionary attack at a cost of one SHA-256 per guess.
+// Package crypto/pake has a key exchange without this weakness.
 //
 // Messages are sealed with NaCl secretbox (XSalsa20 and Poly1305), compatibly with Weave Net 2.8.
 // Both directions use the same key, and their nonces differ in the first byte. The format is

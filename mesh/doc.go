@@ -25,6 +25,12 @@
 //
 // [Router.Status] reports connections, routes and problems.
 //
+// # Passwords
+//
+// Peers with a password authenticate each other with a handshake that resists offline guessing, unless
+// one of them is an older version; see Config.MinSecurity. [Router.SetPasswords] changes the passwords
+// while the mesh is running. Package mesh/keyring does so for all peers at once, and revokes peers.
+//
 // # Membership
 //
 // [Router.Peers] lists the live peers with their addresses and metadata, and [Router.WatchPeers]

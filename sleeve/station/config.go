@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve/station/internal/simulated"
 )
 
@@ -32,11 +33,18 @@ type Config struct {
 	MorePasswords []string
 	// MinSecurity is the weakest handshake to accept; see mesh.Config.
 	MinSecurity mesh.Security
+	// Operator is the public key that may revoke peers and rotate the password, as in weaver's
+	// --operator-key. If it is zero, the station takes no orders and admits revoked peers.
+	Operator peer.Key
+	// SavePasswords is called at each step of the operator's rotation. It must store the passwords, so
+	// that the program can pass them as Password and MorePasswords when it restarts. If it is nil, the
+	// station cannot take part in such a rotation.
+	SavePasswords func(passwords []string) error
 	// Hostname is the station's DNS name, with or without the domain. It must be unique in the
 	// network. The default is the machine's host name, with a suffix if that name is taken.
 	Hostname string
-	// Dir is a directory in which the peer name and the address are stored across restarts. It is
-	// created if necessary, and only one running station may use it. If empty, nothing is stored.
+	// Dir is a directory in which the peer name, its identity key and the address are stored across
+	// restarts. It is created if necessary, and only one running station may use it. If empty, nothing is stored.
 	Dir string
 	// Listen is the TCP and UDP address on which the station accepts other peers, such as ":6783".
 	// The default is port 6783 if Peers is empty, and otherwise the first free port from 6790

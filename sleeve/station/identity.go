@@ -199,14 +199,19 @@ func storedName(dir string) (peer.Name, error) {
 		return 0, err
 	}
 	name := mark(peer.Random())
+	return name, replaceFile(path, []byte(name.String()+"\n"))
+}
+
+// replaceFile writes a file atomically.
+func replaceFile(path string, data []byte) error {
 	temporary := path + ".new"
 	f, err := os.OpenFile(temporary, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	_, err = f.WriteString(name.String() + "\n")
+	_, err = f.Write(data)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil { // without Sync it might be empty after a power failure
-		return 0, err
+		return err
 	}
-	return name, os.Rename(temporary, path)
+	return os.Rename(temporary, path)
 }

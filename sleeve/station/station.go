@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/keyring"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/tcp"
 	"github.com/overweave/overweave/mesh/peer"
@@ -41,6 +42,7 @@ type Node struct {
 	mapper *portmap.Mapper // nil without Config.PortMapping
 	sw     *overlay.Switch
 	router *mesh.Router
+	orders *keyring.Manager
 	groups *gossip.State[overlay.Memberships]
 	store  *ipam.BoltStore      // nil: none
 	ipam   *ipam.Allocator      // nil without IPv4
@@ -176,11 +178,18 @@ func (n *Node) compose(s *sockets, found bool) (err error) {
 	if c.host != nil {
 		network = c.host.TCP
 	}
+	key, err := c.identityKey()
+	if err != nil {
+		return err
+	}
 	n.router, err = mesh.New(mesh.Config{
-		Network: network, Passwords: keyring(c.MorePasswords), MinSecurity: c.MinSecurity,
+		Network: network, Passwords: toBytes(c.MorePasswords), MinSecurity: c.MinSecurity, IdentityKey: key,
 		Name: n.peer, Nickname: n.nickname(), Listener: s.tcp, Password: []byte(c.Password), Targets: c.Peers, Switch: n.sw, Log: c.Log,
 	})
 	if err != nil {
+		return err
+	}
+	if n.orders, err = c.newManager(n.router, key); err != nil {
 		return err
 	}
 	n.groups, err = gossip.NewState(n.router, overlay.MulticastChannel, nil, overlay.ParseMemberships, n.sw.Forwarder().SetMemberships)
@@ -221,7 +230,7 @@ func (n *Node) run() {
 	n.stop = stop
 	n.parts, ctx = errgroup.WithContext(ctx)
 	n.done = ctx.Done()
-	for _, part := range []func(context.Context) error{n.sleeve.Run, n.router.Run, n.failIfDuplicate, n.names.Run} {
+	for _, part := range []func(context.Context) error{n.sleeve.Run, n.router.Run, n.orders.Run, n.failIfDuplicate, n.names.Run} {
 		n.parts.Go(func() error { return part(ctx) })
 	}
 	if n.ipam != nil {

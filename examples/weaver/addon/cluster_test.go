@@ -285,6 +285,7 @@ func TestCluster(t *testing.T) {
 	require.Contains(t, c.kubectl("", "exec", "-n", "kube-system", "ds/weave-net", "--", "/usr/bin/weaver", "status"), "Addresses: 10.")
 
 	t.Run("multicast", func(t *testing.T) { c.testMulticast("a1", "a2") })
+	t.Run("rotation", func(t *testing.T) { c.testRotation("a1", "a2") })
 	t.Run("policies", func(t *testing.T) { c.testPolicies(a2) })
 	t.Run("first packet", func(t *testing.T) { c.testFirstPacket() })
 	t.Run("diagnosis", func(t *testing.T) { c.testDiagnosis() })

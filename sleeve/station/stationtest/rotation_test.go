@@ -23,6 +23,7 @@ func TestRotationLosesNoFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 20
 		network := stationtest.NewNetwork(25 * time.Millisecond)
+		network.Cut("host1", "host2") // these two use a session via a relay
 		var nodes []*station.Node
 		var sockets []net.PacketConn
 		var sent, received atomic.Int64
@@ -62,6 +63,7 @@ func TestRotationLosesNoFrame(t *testing.T) {
 				time.Sleep(pause)
 			}
 		}
+		send(2*size, 50*time.Millisecond) // opens the session
 		for _, step := range [][]string{{"old", "new"}, {"new", "old"}, {"new"}} {
 			for i, n := range nodes {
 				require.NoError(t, n.SetPasswords(step...))
@@ -72,9 +74,12 @@ func TestRotationLosesNoFrame(t *testing.T) {
 		}
 		send(100, 400*time.Millisecond) // until the old password has been out of use for 40 seconds
 		require.Equal(t, sent.Load(), received.Load())
+		session := nodes[1].Status().Switch.Sessions[0]
+		require.True(t, session.EndToEnd)
+		require.Less(t, session.Link.Sent.Frames, uint64(10), "the session has a new link, and so a new key")
 		for _, n := range nodes {
 			conns := n.Status().Mesh.Connections
-			require.Len(t, conns, size-1)
+			require.GreaterOrEqual(t, len(conns), size-2)
 			for _, c := range conns {
 				require.True(t, c.Since.Before(joined), "the connection was replaced")
 				require.GreaterOrEqual(t, c.Rekeys, uint64(3))

@@ -30,7 +30,7 @@ printed as comments.
 
 Any host that has the password can join under a new identity. To be sure that a key belongs to one of your
 hosts, compare it with the output of --self on that host.`,
-		Example: "  weaver peers list > identities",
+		Example: "  weaver peers list",
 		Args:    cobra.NoArgs,
 	}
 	socket := addSocketFlag(cmd)

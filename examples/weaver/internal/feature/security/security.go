@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"strings"
 	"sync"
 
 	"github.com/spf13/pflag"
@@ -48,9 +47,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 // Config converts the flags to a configuration.
 func (f *Flags) Config(errs *flagvalue.Errors) Config {
 	return Config{Operator: flagvalue.Read(errs, "operator-key", f.operator, func(text string) (k peer.Key, err error) {
-		if strings.TrimSpace(text) != "" {
-			err = k.UnmarshalText([]byte(text))
-		}
+		err = k.UnmarshalText([]byte(text))
 		return k, err
 	})}
 }

@@ -1,0 +1,195 @@
+package e2e
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh"
+)
+
+// securedHosts returns hosts without daemons, each of which has a password file and dials all others.
+func securedHosts(t *testing.T, size int, passwords string, flags ...string) (members []*member) {
+	l := labtest.New(t)
+	underlay, err := l.Switch("underlay")
+	require.NoError(t, err)
+	all := []string{"10.99.0.1", "10.99.0.2", "10.99.0.3"}[:size]
+	for i, address := range all {
+		m := &member{host: addHost(t, l, address), peers: slices.Delete(slices.Clone(all), i, i+1)}
+		m.args = append(m.args, "--name", fmt.Sprintf("02::%d", i+1), "--nickname", fmt.Sprint("host", i+1), "--ipalloc-init", "seed=02::1,02::2")
+		m.args = append(m.args, flags...)
+		if passwords != "" {
+			m.args = append(m.args, "--password-file", m.writeFile("password", passwords))
+		}
+		_, err := underlay.Join(m.Host, netip.PrefixFrom(netip.MustParseAddr(address), 24))
+		require.NoError(t, err)
+		members = append(members, m)
+	}
+	return members
+}
+
+func (h *host) writeFile(name, text string) (path string) {
+	path = filepath.Join(h.dir, name)
+	require.NoError(h.t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// printed runs a command that must succeed, and returns its output.
+func (h *host) printed(args ...string) string {
+	h.t.Helper()
+	stdout, stderr, code := h.weaver(args...)
+	require.Zero(h.t, code, stdout+stderr)
+	return stdout
+}
+
+// awaitHandshakes waits until the host has exactly one established connection of each given kind.
+func (h *host) awaitHandshakes(want ...mesh.Security) {
+	h.t.Helper()
+	waitFor(h.t, func() bool {
+		return slices.EqualFunc(h.report().Router.Connections, want, func(c mesh.ConnStatus, s mesh.Security) bool {
+			return c.Security == s && c.State == "established"
+		})
+	})
+}
+
+// streamBetween attaches a container to each of two hosts, and opens a TCP connection between them.
+func streamBetween(t *testing.T, a, b *member) *labtest.Stream {
+	for i, m := range []*member{a, b} {
+		m.container = m.host.container(fmt.Sprint("container", i))
+		m.addr = m.attach(api.AttachRequest{NetNS: m.container.Path()}).Addresses[0]
+	}
+	return labtest.NewStream(t, a.container, b.container, b.addr.Addr())
+}
+
+func TestRevokeAndRotate(t *testing.T) {
+	t.Parallel()
+	keyFile := filepath.Join(t.TempDir(), "operator.pem")
+	public, stderr, code := run(t, exec.Command(weaverPath(t), "operator-key", keyFile))
+	require.Zero(t, code, stderr)
+	members := securedHosts(t, 3, "old\n", "--operator-key", public, "--min-security", "pake")
+	a, b, stolen := members[0], members[1], members[2]
+	for _, m := range members {
+		m.run(weaverPath(t))
+	}
+	for _, m := range members {
+		m.awaitHandshakes(mesh.SecurityPAKE, mesh.SecurityPAKE)
+	}
+	stream := streamBetween(t, a, b)
+	var list string
+	waitFor(t, func() bool { list = a.printed("peers", "list"); return !strings.Contains(list, "#") })
+	require.Contains(t, list, b.printed("peers", "list", "--self"))
+
+	require.Contains(t, a.printed("peers", "revoke", "host3", "--key-file", keyFile), "revoke: done")
+	stolen.awaitHandshakes()
+	for _, m := range members {
+		m.run(weaverPath(t))
+	}
+	for _, m := range members[:2] {
+		waitFor(t, func() bool {
+			return slices.ContainsFunc(m.report().Router.Ended, func(e mesh.EndedStatus) bool { return strings.Contains(e.Reason, "peer is revoked") })
+		})
+		m.awaitHandshakes(mesh.SecurityPAKE)
+	}
+
+	rotate := []string{"password", "rotate", "--key-file", keyFile, "--new-password-file", a.writeFile("new", "nëw\n"), "--identities"}
+	_, stderr, _ = a.weaver(append(rotate, a.writeFile("one", a.printed("peers", "list", "--self")))...)
+	require.Contains(t, stderr, "would cut off 02:00:00:00:00:02")
+	require.Contains(t, a.printed(append(rotate, a.writeFile("all", list))...), "remove: done")
+	for m, want := range map[*member]string{a: "nëw\n", b: "nëw\n", stolen: "old\n"} {
+		text, err := os.ReadFile(filepath.Join(m.dir, "password"))
+		require.NoError(t, err)
+		require.Equal(t, want, string(text))
+	}
+	stream.GoOn()
+
+	a.printed("peers", "restore", "02::3", "--key-file", keyFile)
+	stolen.writeFile("password", "nëw\n")
+	stolen.awaitHandshakes(mesh.SecurityPAKE, mesh.SecurityPAKE)
+}
+
+func TestRotationByFile(t *testing.T) {
+	t.Parallel()
+	testRotationByFile(t, "bridge", "sleeve2")
+}
+
+func TestKernelRotationByFile(t *testing.T) {
+	if labtest.RequireKernel(t, lab.OpenVSwitch) {
+		testRotationByFile(t, "bridged_fastdp", "fastdp2")
+	}
+}
+
+func testRotationByFile(t *testing.T, mode, overlay string) {
+	members := securedHosts(t, 2, "old\n", "--mode", mode)
+	a, b := members[0], members[1]
+	b.peers = nil // one dialler, so that the first connection is the only one
+	b.run(weaverPath(t))
+	a.run(weaverPath(t))
+	waitFor(t, func() bool { return allUse(members, overlay) })
+	stream := streamBetween(t, a, b)
+	before := a.report()
+	status := func(want string) {
+		waitFor(t, func() bool { out, _, _ := a.weaver("password", "status"); return strings.Contains(out, want) })
+	}
+	for _, text := range []string{"# keyring\nold\nnew\n", "# keyring\nnew\nold\n", "new\n"} {
+		b.writeFile("password", text)
+		status("different")
+		a.writeFile("password", text)
+		status("same")
+		stream.GoOn()
+	}
+	after := a.report().Router.Connections[0]
+	require.Equal(t, before.Router.Connections[0].Since, after.Since)
+	require.GreaterOrEqual(t, after.Rekeys, uint64(3))
+	if before.Encryption != nil {
+		waitFor(t, func() bool { return a.report().Encryption.Tunnels[0].SPI != before.Encryption.Tunnels[0].SPI })
+		stream.GoOn()
+	}
+}
+
+// TestPasswordFileOfRelease checks that a file with several lines, which was one password, still
+// connects a released daemon and a current daemon in both directions.
+func TestPasswordFileOfRelease(t *testing.T) {
+	t.Parallel()
+	const text = "0123456789abcdef0123\nghijklmnopqrstuvwxyz\n"
+	members := securedHosts(t, 2, "", "--mode", "bridge", "--no-discovery")
+	current, released := members[0], members[1]
+	current.args = append(current.args, "--password-file", current.writeFile("password", text))
+	released.args = append(released.args, "--password", strings.TrimSpace(text))
+	for _, current.peers = range [][]string{{"10.99.0.2"}, nil} {
+		if released.peers = nil; current.peers == nil {
+			released.peers = []string{"10.99.0.1"}
+		}
+		current.run(weaverPath(t))
+		released.run(weaverAt(t, releases[len(releases)-1]))
+		current.awaitHandshakes(mesh.SecurityLegacy)
+	}
+}
+
+func TestTurningEncryptionOn(t *testing.T) {
+	t.Parallel()
+	members := securedHosts(t, 2, "", "--mode", "bridge")
+	a, b := members[0], members[1]
+	a.run(weaverPath(t))
+	b.run(weaverPath(t))
+	stream := streamBetween(t, a, b)
+	for _, step := range []struct {
+		m    *member
+		min  string
+		want mesh.Security
+	}{{a, "none", mesh.SecurityNone}, {b, "none", mesh.SecurityPAKE}, {a, "pake", mesh.SecurityPAKE}} {
+		step.m.args = append(step.m.args, "--password-file", step.m.writeFile("password", "secret\n"), "--min-security", step.min)
+		step.m.run(weaverPath(t))
+		step.m.awaitHandshakes(step.want)
+		stream.GoOn()
+	}
+}
