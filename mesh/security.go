@@ -239,9 +239,6 @@ func (g *keyGuard) enforce(now time.Time) {
 	if len(g.changes) > 0 {
 		g.enforcer.Schedule(g.changes[0].deadline)
 	}
-	if g.cfg.Switch != nil {
-		g.cfg.Switch.RenewSessions()
-	}
 }
 
 // receive handles a rekey message on the connection's reader.
