@@ -109,7 +109,7 @@ func families(addrs []netip.Prefix) (text string) {
 }
 
 // testFamilies connects containers directly and through a relay, with each of their addresses.
-func testFamilies(t *testing.T, underlay, overlay, want string, flags ...string) []*host {
+func testFamilies(t *testing.T, underlay, overlay, want string, flags ...string) {
 	hosts := threeInLine(t, underlay, flags...)
 	for _, i := range []int{1, 0, 2} {
 		hosts[i].start()
@@ -139,7 +139,6 @@ func testFamilies(t *testing.T, underlay, overlay, want string, flags ...string)
 	for _, h := range hosts {
 		require.Empty(t, h.report().Conflicts)
 	}
-	return hosts
 }
 
 func TestIPFamilies(t *testing.T) {
@@ -154,7 +153,15 @@ func TestIPFamilies(t *testing.T) {
 	}
 }
 
-// TestKernelIPFamilies sends both families through kernel tunnels of both families.
+// TestIPFamiliesInVXLAN sends both families through the VXLAN ports of a Linux bridge.
+func TestIPFamiliesInVXLAN(t *testing.T) {
+	t.Parallel()
+	for name, underlay := range map[string]string{"over IPv4": underlay4, "over IPv6": underlay6} {
+		t.Run(name, func(t *testing.T) { testFamilies(t, underlay, "fastdp2", "46", "--mode=bridged_vxlan", "--ipv6") })
+	}
+}
+
+// TestKernelIPFamilies sends both families through the tunnels of Open vSwitch.
 func TestKernelIPFamilies(t *testing.T) {
 	if !labtest.RequireKernel(t, lab.OpenVSwitch) {
 		return
