@@ -148,7 +148,7 @@ func Dial(host string) (*client.Client, error) {
 	if host == "" {
 		host = Address(os.LookupEnv)
 	}
-	api, err := client.New(client.FromEnv, client.WithHost(host), client.WithHTTPResponseHook(fixGateways))
+	api, err := client.New(client.FromEnv, client.WithHost(host))
 	if err != nil {
 		return nil, fmt.Errorf("address of Docker's API: %w", err)
 	}
@@ -203,9 +203,9 @@ func (w *Watcher) setConnected(since time.Time) {
 
 // replaceNetwork creates the default network unless it exists.
 func (w *Watcher) replaceNetwork(ctx context.Context) {
-	networks, err := w.API().NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("name", "^"+DefaultNetwork+"$")})
+	networks, err := w.listNetworks(ctx, "name", "^"+DefaultNetwork+"$")
 	if err == nil {
-		err = w.ensureNetwork(ctx, networks.Items)
+		err = w.ensureNetwork(ctx, networks)
 	}
 	if err != nil && ctx.Err() == nil {
 		w.Log.Warn("Docker network not created", "err", err)

@@ -270,14 +270,23 @@ func TestEngineUpgrade(t *testing.T) {
 }
 
 func TestGatewayWithPrefixLength(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write([]byte(`[{"Name":"six","IPAM":{"Config":[{"Subnet":"fd00::/64","Gateway":"fd00::1/64"}]}}]`))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body := `{"Name":"six","IPAM":{"Config":[{"Subnet":"fd00::/64","Gateway":"fd00::1/64"}]}}`
+		if r.URL.Query().Get("filters") == `{"driver":{"weavemesh":true}}` {
+			body = "[" + body + "]"
+		}
+		_, _ = w.Write([]byte(body))
 	}))
 	defer server.Close()
 	api, err := Dial("tcp://" + server.Listener.Addr().String())
 	require.NoError(t, err)
 	defer api.Close()
-	list, err := api.NetworkList(t.Context(), client.NetworkListOptions{})
+	w := new(Watcher)
+	w.api.Store(api)
+	list, err := w.listNetworks(t.Context(), "driver", "weavemesh")
 	require.NoError(t, err)
-	require.Equal(t, "fd00::1", list.Items[0].IPAM.Config[0].Gateway.String())
+	require.Equal(t, "fd00::1", list[0].IPAM.Config[0].Gateway.String())
+	n, err := w.inspectNetwork(t.Context(), "six")
+	require.NoError(t, err)
+	require.Equal(t, list[0].IPAM, n.IPAM)
 }

@@ -63,11 +63,11 @@ func (w *Watcher) session(ctx context.Context) (connected bool, err error) {
 func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 	ctx, cancel := context.WithTimeout(session, requestTimeout)
 	defer cancel()
-	networks, err := w.API().NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("driver", plugin.Name)})
+	networks, err := w.listNetworks(ctx, "driver", plugin.Name)
 	if err != nil { // the stored options still apply, and containers matter more
 		w.Log.Warn("Docker network options not refreshed", "err", err)
 	}
-	for _, n := range networks.Items {
+	for _, n := range networks {
 		if n.Driver != plugin.Name {
 			continue
 		}
@@ -171,23 +171,23 @@ func (w *Watcher) started(ctx context.Context, id string, isNew bool) error {
 func (w *Watcher) reconcile(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	networks, err := w.API().NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("driver", plugin.Name)})
+	networks, err := w.listNetworks(ctx, "driver", plugin.Name)
 	if err != nil {
 		return err
 	}
 	var inUse []netip.Addr
-	for _, summary := range networks.Items {
-		n, err := w.API().NetworkInspect(ctx, summary.ID, client.NetworkInspectOptions{})
+	for _, summary := range networks {
+		n, err := w.inspectNetwork(ctx, summary.ID)
 		if err != nil {
 			return err
 		}
-		for _, c := range n.Network.IPAM.Config {
+		for _, c := range n.IPAM.Config {
 			inUse = append(inUse, c.Gateway)
 			for _, addr := range c.AuxAddress {
 				inUse = append(inUse, addr)
 			}
 		}
-		for _, e := range n.Network.Containers {
+		for _, e := range n.Containers {
 			inUse = append(inUse, e.IPv4Address.Addr(), e.IPv6Address.Addr())
 		}
 	}

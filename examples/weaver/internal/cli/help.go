@@ -19,7 +19,7 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"Peer", "host port no-discovery port-mapping conn-limit resume min-protocol-version"},
 	{"Encryption", "password* min-security operator-key trusted-subnets"},
 	{"Network", "mode overlays mtu no-tap weave-bridge expose no-masq* *-snooping max-port-macs network-policies"},
-	{"Address allocation", "ipalloc-*"},
+	{"Address allocation", "ipalloc-* ipv6"},
 	{"DNS", "no-dns dns-* resolv-conf"},
 	{"API and monitoring", "*-addr flow-records ipfix-collector"},
 	{"Docker", "*docker-* plugin*"},
