@@ -97,6 +97,7 @@ func TestDockerNetwork(t *testing.T) {
 		require.NotContains(t, h.in("fixed", "ip", "route"), "224.0.0.0/4")
 		require.Contains(t, h.in("multi", "ip", "route"), "224.0.0.0/4 dev ethwe0")
 		h.reaches("any", "fixed")
+		waitFor(t, func() bool { s := h.report().Shortcut; return s == nil || s.Active }) // Docker's rules leave the overlay alone
 		h.refusesProcess(h.run("docker", "inspect", "--format", "{{.State.Pid}}", "any"))
 		out, err := h.docker.Command(t.Context(), "docker", "run", "--network", "own", "--ip", "10.40.0.7", "busybox", "true").CombinedOutput()
 		require.Error(t, err, "two containers with one address")
