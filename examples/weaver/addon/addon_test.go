@@ -116,7 +116,7 @@ func TestManifest(t *testing.T) {
 	c := list.Items[5].Spec.Template.Spec.Containers[0]
 	require.Equal(t, odd, c.Image)
 	require.Equal(t, []string{odd}, c.Args)
-	require.Equal(t, core.EnvVar{Name: "V", Value: odd}, c.Env[2])
+	require.Equal(t, core.EnvVar{Name: "V", Value: odd}, c.Env[3])
 	const week = 7 * 24 * 3600
 	require.NotNil(t, c.StartupProbe, "a node that waits for the API server is not restarted")
 	require.Greater(t, c.StartupProbe.PeriodSeconds*c.StartupProbe.FailureThreshold, int32(week))

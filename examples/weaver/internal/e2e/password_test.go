@@ -62,8 +62,8 @@ func (h *host) awaitHandshakes(want ...mesh.Security) {
 	})
 }
 
-// streamBetween attaches a container to each of two hosts, and opens a TCP connection between them.
-func streamBetween(t *testing.T, a, b *member) *labtest.Stream {
+// attachAndStream attaches a container to each of two hosts, and opens a TCP connection between them.
+func attachAndStream(t *testing.T, a, b *member) *labtest.Stream {
 	for i, m := range []*member{a, b} {
 		m.container = m.host.container(fmt.Sprint("container", i))
 		m.addr = m.attach(api.AttachRequest{NetNS: m.container.Path()}).Addresses[0]
@@ -84,7 +84,7 @@ func TestRevokeAndRotate(t *testing.T) {
 	for _, m := range members {
 		m.awaitHandshakes(mesh.SecurityPAKE, mesh.SecurityPAKE)
 	}
-	stream := streamBetween(t, a, b)
+	stream := attachAndStream(t, a, b)
 	var list string
 	waitFor(t, func() bool { list = a.printed("peers", "list"); return !strings.Contains(list, "#") })
 	require.Contains(t, list, b.printed("peers", "list", "--self"))
@@ -135,7 +135,7 @@ func testRotationByFile(t *testing.T, mode, overlay string) {
 	b.run(weaverPath(t))
 	a.run(weaverPath(t))
 	waitFor(t, func() bool { return allUse(members, overlay) })
-	stream := streamBetween(t, a, b)
+	stream := attachAndStream(t, a, b)
 	before := a.report()
 	status := func(want string) {
 		waitFor(t, func() bool { out, _, _ := a.weaver("password", "status"); return strings.Contains(out, want) })
@@ -181,7 +181,7 @@ func TestTurningEncryptionOn(t *testing.T) {
 	a, b := members[0], members[1]
 	a.run(weaverPath(t))
 	b.run(weaverPath(t))
-	stream := streamBetween(t, a, b)
+	stream := attachAndStream(t, a, b)
 	for _, step := range []struct {
 		m    *member
 		min  string
