@@ -65,7 +65,11 @@ func TestTCPTakesOverAndGivesBack(t *testing.T) {
 				require.True(t, c.hosts[1].sw.Forwarder().Reachable(c.hosts[2].sw.Forwarder().Self()))
 
 				c.change(func() { c.drop = nil })
-				require.LessOrEqual(t, p.gap(2*time.Second), 25*time.Millisecond)
+				limit := 25 * time.Millisecond // no ping is lost
+				if s.size > 3 {
+					limit = 250 * time.Millisecond // while the links return one by one, a route may briefly lead over several relays
+				}
+				require.LessOrEqual(t, p.gap(2*time.Second), limit)
 				require.Equal(t, "established", c.conn(2, next).State)
 				sent := c.overTCP(2)
 				time.Sleep(time.Second)
@@ -102,6 +106,7 @@ func TestTCPFromTheStart(t *testing.T) {
 		c.dropUDP(involves(1))
 		for _, n := range []int{4, 3, 2, 1} {
 			c.start(n, 4, false)
+			synctest.Wait() // until it listens
 		}
 		time.Sleep(time.Second)
 		require.Equal(t, "tcp", c.conn(1, 3).State)

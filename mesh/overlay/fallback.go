@@ -1,7 +1,9 @@
 package overlay
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -115,11 +117,18 @@ func (b *Bundle) whyDown() error {
 	if err := b.reasons(func(m *member) bool { return m.link != nil && !m.lastResort }); err != nil {
 		return err
 	}
-	st := b.Status()
-	if st.Remote.IsValid() {
-		return fmt.Errorf("%s: no answer from %s (UDP)", st.Overlay, st.Remote)
+	var reasons []string // of links that have never worked, and so have reported nothing
+	for _, m := range b.members {
+		if m.link == nil || m.lastResort {
+			continue
+		}
+		if remote := m.link.Status().Remote; remote.IsValid() {
+			reasons = append(reasons, fmt.Sprintf("%s: no answer from %s (UDP)", m.name, remote))
+		} else {
+			reasons = append(reasons, m.name+": nothing received from the peer (UDP)")
+		}
 	}
-	return fmt.Errorf("%s: nothing received from the peer (UDP)", st.Overlay)
+	return errors.New(strings.Join(reasons, "; "))
 }
 
 // verifyRelays probes the links to all neighbours, because a bundle has found that only its fallback link
