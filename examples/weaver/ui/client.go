@@ -3,6 +3,7 @@ package ui
 import (
 	"context"
 	"encoding/json"
+	"net/http"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/events"
@@ -32,4 +33,15 @@ func (c Client) Events(ctx context.Context, f func([]events.Event) error) error 
 		}
 		return f([]events.Event{e})
 	})
+}
+
+// forward passes a GET request on to the daemon.
+func (c Client) forward(w http.ResponseWriter, r *http.Request) {
+	body, err := c.Get(r.Context(), r.URL.RequestURI())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(body) // an error means that the page is closed
 }

@@ -1,5 +1,5 @@
 // Package ui serves the topology page, which shows a cluster's hosts, containers, links, traffic
-// and events in a browser. The page is read-only, loads nothing from other servers, and is
+// and events in a browser, and a map of its workloads. The page is read-only, loads nothing from other servers, and is
 // protected by a token.
 package ui
 
@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/examples/weaver/events"
+	"github.com/overweave/overweave/examples/weaver/internal/flows"
 	"github.com/overweave/overweave/examples/weaver/topology"
 )
 
@@ -30,6 +31,9 @@ var static embed.FS
 
 // Source provides the data for the page. Both methods call f until ctx is canceled or f returns an
 // error, and must be safe for concurrent use.
+//
+// The workload map shows connections only if the Source is a [Client], or is also an [http.Handler]
+// that serves the control socket's routes for flow records.
 type Source interface {
 	// Topology calls f with all hosts, and then with each batch of changes.
 	Topology(ctx context.Context, f func(topology.Update) error) error
@@ -57,6 +61,9 @@ func Resume(source Source, token string) *Server {
 		panic(err) // the folder is embedded
 	}
 	s.mux.Handle("GET /", http.FileServerFS(files))
+	for _, path := range []string{flows.EdgesPath, flows.RecordsPath} {
+		s.mux.Handle("GET "+path, flowsHandler(source))
+	}
 	pages := make(chan struct{}, maxPages)
 	s.mux.HandleFunc("GET /updates", func(w http.ResponseWriter, r *http.Request) {
 		select {
@@ -68,6 +75,19 @@ func Resume(source Source, token string) *Server {
 		}
 	})
 	return s
+}
+
+// flowsHandler returns the handler for the page's requests for flow records.
+func flowsHandler(source Source) http.Handler {
+	switch s := source.(type) {
+	case http.Handler:
+		return s
+	case Client:
+		return http.HandlerFunc(s.forward)
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "flow records are available only on a host with a daemon", http.StatusNotImplemented)
+	})
 }
 
 // URL returns the URL of the page with the token, given the address at which it is served.

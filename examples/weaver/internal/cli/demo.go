@@ -47,7 +47,7 @@ host runs a real daemon. Everything is removed when the demo exits.`,
 	s.DurationVar(&f.timeout, "timeout", time.Minute, "timeout for setting up the cluster; raise it on a slow machine")
 	s.BoolVar(&f.ipv6, "ipv6", false, "give the containers IPv6 addresses too, and measure with those")
 	s.BoolVar(&f.keep, "keep", false, "keep the cluster running until interrupted")
-	s.BoolVar(&f.ui, "ui", false, "keep the cluster running and open the topology page, while one host repeatedly fails and recovers")
+	s.BoolVar(&f.ui, "ui", false, "run a small application and open its workload map, while one host repeatedly fails and recovers")
 	s.BoolVar(&f.asJSON, "json", false, "print one JSON object instead of a table")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if f.seconds < 1 {
@@ -94,6 +94,12 @@ func (f *demoFlags) run(ctx context.Context, out, progress io.Writer, page *demo
 		c.Keep = func(ctx context.Context, cluster *demo.Cluster) { keep(ctx, cluster, progress) }
 	}
 	if f.ui {
+		flags, done, err := shopFlags()
+		defer done()
+		if err != nil {
+			return err
+		}
+		c.Flags = append(c.Flags, flags...)
 		c.Keep = func(ctx context.Context, cluster *demo.Cluster) { page.show(ctx, cluster, progress) }
 	}
 	report, err := demo.Run(ctx, c)

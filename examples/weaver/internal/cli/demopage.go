@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/demo"
 	"github.com/overweave/overweave/examples/weaver/internal/httplimit"
+	"github.com/overweave/overweave/examples/weaver/internal/shop"
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/internal/lab"
 )
@@ -22,7 +24,7 @@ const (
 	// a network of its own, which browsers do not reach.
 	pageVariable = "WEAVER_DEMO_PAGE"
 	// connectedTime and disconnectedTime are how long the last host of the demo stays in each state.
-	connectedTime, disconnectedTime = 20 * time.Second, 40 * time.Second
+	connectedTime, disconnectedTime = 60 * time.Second, 20 * time.Second
 )
 
 // demoPage is where the topology page of the demo is served.
@@ -88,14 +90,32 @@ func forward(l net.Listener, socket string) {
 	}
 }
 
-// show serves the page of the first host, and disconnects the last one again and again, until ctx ends.
+// shopFlags returns the daemons' flags for the demo application. The caller must call done at the end.
+func shopFlags() (flags []string, done func(), err error) {
+	dir, err := os.MkdirTemp("", "weaver-demo-shop-")
+	if err != nil {
+		return nil, func() {}, err
+	}
+	path := filepath.Join(dir, "shop.yaml")
+	return []string{"--flow-records", "--network-policies", path}, func() { _ = os.RemoveAll(dir) }, os.WriteFile(path, shop.Manifest(), 0o600)
+}
+
+// show runs the demo application and serves the page of the first host until ctx ends. It disconnects the
+// last host again and again.
 func (p *demoPage) show(ctx context.Context, cluster *demo.Cluster, out io.Writer) {
+	var application sync.WaitGroup
+	defer application.Wait()
+	application.Go(func() {
+		if err := shop.Run(ctx, cluster); err != nil && ctx.Err() == nil {
+			fmt.Fprintln(out, "the demo application failed:", err)
+		}
+	})
 	page := ui.New(ui.Client{Client: cluster.Hosts[0].Client})
 	server := &http.Server{Handler: page}
 	httplimit.Control(server, p.listener)
 	defer server.Close()
 	go func() { _ = server.Serve(p.listener) }() // until it is closed
-	openBrowser(out, page.URL(p.address))
+	openBrowser(out, page.URL(p.address)+"#view=workloads")
 	last := cluster.Hosts[len(cluster.Hosts)-1]
 	fmt.Fprintf(out, "%s will disconnect after %v and reconnect %v later; press Ctrl-C to stop the demo\n", last.Name, connectedTime, disconnectedTime)
 	for {

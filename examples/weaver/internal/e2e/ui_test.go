@@ -10,7 +10,6 @@ import (
 	"net/http/cookiejar"
 	"net/url"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -99,7 +98,7 @@ func TestPage(t *testing.T) {
 	require.NoError(t, cluster.Hosts[1].Kill())
 	requireText(t, page, "#summary", "1 host, 1 container")
 	requireText(t, page, "#list", "gone")
-	requireText(t, page, "#events", "host2 left the cluster")
+	requireText(t, page, "#events", "Host host2 left the cluster")
 	require.NoError(t, cluster.Hosts[1].Launch(ctx))
 	requireText(t, page, "#summary", "2 hosts, 3 containers")
 	requireText(t, page, "#events", "host2 joined the cluster")
@@ -137,9 +136,7 @@ func TestScreenshots(t *testing.T) {
 	}()
 	require.NoError(t, chromedp.Do(page, chromedp.Click(`#list li:nth-child(3) button`)))
 	requireText(t, page, "#details", "Traffic by address")
-	image, err := chromedp.Run(page, chromedp.CaptureScreenshot())
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(*screenshots, "topology.png"), image, 0o644))
+	screenshot(t, page, "topology.png")
 }
 
 // TestObserver serves the page on a host without a daemon, which joins the mesh to ask the others.

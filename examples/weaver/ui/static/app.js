@@ -1,14 +1,22 @@
 // Connects the page to the server and to its user.
+import { element } from "./dom.js";
 import * as graph from "./graph.js";
+import * as map from "./map.js";
 import * as panels from "./panels.js";
 import { addEvents, hosts, parse, update } from "./state.js";
+import { showTimeline } from "./timeline.js";
+import { groupings } from "./workloads.js";
 
 const byId = (id) => document.getElementById(id);
 const slowInterval = 1000;     // between two changes of lists and details, in ms
 const reconnectTime = 40000;   // after which hosts are gone that were not described again, in ms
 const retryInterval = 5000;    // after an error at which the browser gives up, in ms
+const flowsInterval = 2000;    // between two requests for flows, in ms
 
-const state = { selected: "", mode: "overlay", connected: false };
+// The URL's fragment holds the settings that differ from these defaults.
+const defaults = { view: "hosts", select: "", search: "", mode: "overlay", group: "workload" };
+const choices = { view: ["hosts", "workloads"], mode: Object.keys(graph.modes), group: Object.keys(groupings) };
+const state = { ...defaults, connected: false };
 const durations = []; // of the last updates in ms, for tests
 globalThis.overweave = { durations };
 
@@ -19,7 +27,7 @@ function refresh(moved) {
   if (moved) graph.arrange();
   frame ??= requestAnimationFrame(() => {
     frame = undefined;
-    timed(() => graph.draw(state.mode, state.selected));
+    if (state.view === "hosts") timed(() => graph.draw(state.mode, state.select, state.search));
   });
   slowTimer ??= setTimeout(() => {
     slowTimer = undefined;
@@ -29,9 +37,13 @@ function refresh(moved) {
 
 function showPanels() {
   panels.showSummary(state.connected);
-  panels.showList(byId("search").value, state.selected, select);
-  panels.showDetails(state.selected);
-  panels.showTimeline();
+  if (state.view === "workloads") {
+    map.show(state, select, showPanels);
+  } else {
+    panels.showList(state.search, state.select, select);
+    panels.showDetails(state.select);
+  }
+  showTimeline();
 }
 
 function timed(f) {
@@ -42,17 +54,56 @@ function timed(f) {
   if (durations.length > 1000) durations.shift();
 }
 
-function select(peer) {
-  state.selected = peer;
+const select = (key) => change({ select: key });
+
+// change applies settings and records them in the URL. Only a change of view adds to the browser's history.
+function change(settings) {
+  const record = settings.view ? "pushState" : "replaceState";
+  Object.assign(state, settings);
+  const changed = Object.keys(defaults).filter((name) => state[name] !== defaults[name]);
+  history[record](null, "", "#" + new URLSearchParams(changed.map((name) => [name, state[name]])));
+  showSettings();
+}
+
+function readURL() {
+  const given = new URLSearchParams(location.hash.slice(1));
+  for (const [name, standard] of Object.entries(defaults)) {
+    const value = given.get(name) ?? standard;
+    state[name] = choices[name]?.includes(value) === false ? standard : value;
+  }
+  showSettings();
+}
+
+function showSettings() {
+  if (byId("details").contains(getSelection().anchorNode)) getSelection().removeAllRanges(); // or the details would not change
+  document.body.dataset.view = state.view;
+  for (const name of Object.keys(choices)) document.querySelector(`[name=${name}][value=${state[name]}]`).checked = true;
+  if (byId("search").value !== state.search) byId("search").value = state.search;
+  showLegend();
   showPanels();
   refresh(false);
+  pollFlows();
+}
+
+let polling = false;
+
+// pollFlows keeps the map's flows up to date while the map is visible. Each request involves all hosts.
+async function pollFlows() {
+  if (polling) return;
+  for (polling = true; state.view === "workloads" && !document.hidden; ) {
+    const start = performance.now();
+    await map.load();
+    refresh(false);
+    await new Promise((wake) => setTimeout(wake, Math.max(flowsInterval, 4 * (performance.now() - start))));
+  }
+  polling = false;
 }
 
 function showLegend() {
   byId("legend").replaceChildren(...Object.entries(graph.modes[state.mode].classes).map(([name, text]) => {
-    const sample = panels.element("span");
+    const sample = element("span");
     sample.style.background = `var(--${name})`;
-    return panels.element("li", {}, sample, text);
+    return element("li", {}, sample, text);
   }));
 }
 
@@ -90,12 +141,19 @@ function connect() {
   });
 }
 
-byId("search").addEventListener("input", showPanels);
-byId("minute").addEventListener("input", () => panels.showTimeline());
-byId("modes").addEventListener("change", (e) => {
-  state.mode = e.target.value;
-  showLegend();
-  refresh(false);
+addEventListener("hashchange", readURL);
+document.addEventListener("visibilitychange", pollFlows);
+byId("search").addEventListener("input", (e) => change({ search: e.target.value }));
+byId("timeline").addEventListener("input", () => showTimeline());
+byId("views").addEventListener("change", (e) => change({ view: e.target.value, select: "" }));
+byId("modes").addEventListener("change", (e) => change({ mode: e.target.value }));
+byId("groups").addEventListener("change", (e) => change({ group: e.target.value, select: "" }));
+// The map is redrawn every second, so a click could begin and end on different elements.
+byId("map").addEventListener("pointerdown", (e) => select(e.target.closest("[data-key]")?.dataset.key || ""));
+byId("map").addEventListener("keydown", (e) => {
+  if (e.key !== "Enter" && e.key !== " ") return;
+  e.preventDefault();
+  select(e.target.dataset.key);
 });
 byId("theme").addEventListener("click", () => setTheme(document.documentElement.dataset.theme !== "dark"));
 byId("canvas").addEventListener("click", (e) => select(graph.hostAt(e.offsetX, e.offsetY) || ""));
@@ -111,8 +169,7 @@ document.addEventListener("keydown", (e) => {
     e.preventDefault();
     byId("search").focus();
   } else if (e.key === "Escape") {
-    byId("search").value = "";
-    select("");
+    change({ search: "", select: "" });
   }
 });
 new ResizeObserver(() => {
@@ -124,6 +181,5 @@ const dark = matchMedia("(prefers-color-scheme: dark)");
 dark.addEventListener("change", () => setTheme(dark.matches));
 setTheme(dark.matches);
 graph.resize();
-showLegend();
-showPanels();
+readURL();
 connect();

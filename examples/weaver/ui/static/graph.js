@@ -1,5 +1,5 @@
 // Draws hosts, containers and links on a canvas. All that it shows is also in the lists, for screen readers.
-import { hosts, links, nameOf } from "./state.js";
+import { hosts, links, matches, matchesContainer, nameOf } from "./state.js";
 
 const canvas = document.getElementById("canvas");
 const context = canvas.getContext("2d");
@@ -48,7 +48,7 @@ export function classOf(link, mode) {
 
 export function readColours() {
   const style = getComputedStyle(document.documentElement);
-  for (const name of [...order, "text", "faint", "panel", "focus"]) colours[name] = style.getPropertyValue(`--${name}`);
+  for (const name of [...order, "text", "faint", "panel", "focus", "match"]) colours[name] = style.getPropertyValue(`--${name}`);
 }
 
 // arrange gives each host a place that depends on the order of names only: few hosts on a circle, many on a spiral.
@@ -82,12 +82,25 @@ export function resize() {
   context.setTransform(ratio, 0, 0, ratio, 0, 0);
 }
 
-export function draw(mode, selected) {
+export function draw(mode, selected, search) {
   context.clearRect(0, 0, canvas.clientWidth, canvas.clientHeight);
   const points = new Map([...places].map(([peer, place]) => [peer, position(place)]));
   drawLinks(points, mode, selected);
   drawContainers(points);
-  drawHosts(points, selected);
+  const text = search.trim().toLowerCase();
+  const found = new Set(text ? [...hosts.values()].filter((h) => matches(h, text) || h.containers?.some((c) => matchesContainer(c, text))).map((h) => h.peer) : []);
+  drawMatches(points, found);
+  drawHosts(points, selected, found);
+}
+
+function drawMatches(points, found) {
+  context.fillStyle = colours.match;
+  for (const peer of found) {
+    if (!points.has(peer)) continue;
+    context.beginPath();
+    context.arc(...points.get(peer), hosts.size > fewHosts ? 11 : 24, 0, 2 * Math.PI);
+    context.fill();
+  }
 }
 
 function drawLinks(points, mode, selected) {
@@ -127,7 +140,7 @@ function drawContainers(points) {
   context.fill(dots);
 }
 
-function drawHosts(points, selected) {
+function drawHosts(points, selected, found) {
   const groups = { text: new Path2D(), bad: new Path2D(), old: new Path2D() }, radius = hosts.size > fewHosts ? 5 : 10;
   context.font = "12px system-ui, sans-serif";
   context.textAlign = "center";
@@ -136,7 +149,7 @@ function drawHosts(points, selected) {
     const path = groups[host.gone ? "bad" : host.troubled ? "old" : "text"];
     path.moveTo(x + radius, y);
     path.arc(x, y, radius, 0, 2 * Math.PI);
-    if (peer !== selected && hosts.size > fewHosts) continue;
+    if (peer !== selected && hosts.size > fewHosts && !(found.has(peer) && found.size <= fewHosts)) continue;
     context.fillStyle = colours[host.gone ? "bad" : "text"];
     context.fillText(nameOf(peer) + (host.gone ? " (gone)" : ""), x, y + radius + 26);
   }

@@ -1,17 +1,10 @@
-// The lists, details and events beside the graph. All texts of users are set as text, never as HTML.
-import { events, hosts, labelOf, matches, matchesContainer, nameOf, problems, rate } from "./state.js";
+// The summary, and the list and details beside the graph of hosts.
+import { count, element, replace, row, table } from "./dom.js";
+import { hosts, labelOf, matches, matchesContainer, nameOf, problems, rate } from "./state.js";
 
 const maxEntries = 200;
-const minutes = 60;
 
 const byId = (id) => document.getElementById(id);
-
-// element makes an element with properties and children, which are elements or texts.
-export function element(tag, properties = {}, ...children) {
-  const e = Object.assign(document.createElement(tag), properties);
-  e.append(...children.filter((c) => c !== undefined && c !== null));
-  return e;
-}
 
 const compare = (a, b) => nameOf(a.peer).localeCompare(nameOf(b.peer), undefined, { numeric: true });
 
@@ -36,8 +29,7 @@ export function showList(search, selected, select) {
   const key = JSON.stringify([selected, found.length, rows.map(({ host, container }) => [host.peer, host.nickname, !!host.gone, host.troubled, container?.id, container ? 0 : host.containers?.length])]);
   if (key === shown) return;
   shown = key;
-  const focused = document.activeElement?.dataset?.key;
-  byId("list").replaceChildren(...rows.map(({ host, container }) => {
+  replace(byId("list"), ...rows.map(({ host, container }) => {
     const current = selected === host.peer && !container;
     const state = host.gone ? "gone" : host.troubled ? "!" : "";
     const button = element("button", { type: "button", title: container ? container.id : host.peer, onclick: () => select(host.peer) },
@@ -50,12 +42,9 @@ export function showList(search, selected, select) {
     if (host.troubled && !container) button.setAttribute("aria-label", `${nameOf(host.peer)}, ${host.containers?.length || 0} containers, has problems`);
     return element("li", {}, button);
   }));
-  if (focused) [...document.querySelectorAll("#list button")].find((b) => b.dataset.key === focused)?.focus();
   byId("more").hidden = found.length <= maxEntries;
   byId("more").textContent = `${found.length - maxEntries} more; use the search to find them`;
 }
-
-const count = (n, noun) => `${n} ${noun}${n === 1 ? "" : "s"}`;
 
 export function showSummary(connected) {
   const present = [...hosts.values()].filter((h) => !h.gone);
@@ -66,14 +55,6 @@ export function showSummary(connected) {
   const text = [count(present.length, "host"), count(containers, "container"), range && `${used} of ${range.size} addresses in ${range.all} in use`,
     troubled && `${count(troubled, "host")} with problems`, !connected && "CONNECTION LOST, reconnecting"].filter(Boolean).join(", ");
   if (byId("summary").textContent !== text) byId("summary").textContent = text;
-}
-
-const row = (...cells) => element("tr", {}, ...cells.map((c) => element("td", {}, c ?? "")));
-
-function table(title, headings, rows) {
-  if (!rows.length) return [];
-  return [element("h3", {}, title), element("table", {}, element("thead", {}, element("tr", {}, ...headings.map((h) => element("th", { scope: "col" }, h)))),
-    element("tbody", {}, ...rows))];
 }
 
 // addressName returns the name of the container or host with an address, or the address.
@@ -100,7 +81,7 @@ export function showDetails(peer) {
   const facts = [host.gone ? `left at ${new Date(host.gone).toLocaleTimeString()}` : host.version && `weaver ${host.version}`, host.mode && `mode ${host.mode}`,
     host.mtu && `MTU ${host.mtu}`, host.addresses?.join(" "), host.range && `${(100 * host.range.owned / host.range.size).toFixed(1)} % of the address range`];
   const wrong = problems(host);
-  byId("details").replaceChildren(
+  replace(byId("details"),
     element("h2", {}, nameOf(peer)), element("p", { className: "note" }, [peer, ...facts].filter(Boolean).join(" · ")),
     ...(wrong.length ? [element("h3", {}, "Problems"), element("ul", { className: "bad" }, ...wrong.map((p) => element("li", {}, p)))] : []),
     ...table("Links", ["to", "", "sent", "received"], [...(host.links || []), ...(host.relayed || [])].map((l) => row(nameOf(l.peer), describeLink(l), rate(l.sent), rate(l.received)))),
@@ -109,31 +90,4 @@ export function showDetails(peer) {
     ...table("Traffic by address", ["from", "to", "rate"], (host.talks || []).map((t) => row(addressName(t.from), addressName(t.to), rate(t.bytes)))),
     ...table("Multicast groups joined on this host", ["group"], (host.groups || []).map((g) => row(g))),
   );
-}
-
-let timeline = ""; // what the timeline was built from
-
-// showTimeline draws the events of each minute, and lists those of the selected one, or the last ones.
-export function showTimeline(now = Date.now()) {
-  const key = [events.at(-1)?.id, byId("minute").value, Math.floor(now / 10000), document.documentElement.dataset.theme].join();
-  if (key === timeline) return;
-  timeline = key;
-  const bars = byId("bars"), counts = Array.from({ length: minutes }, () => [0, 0]);
-  const ago = (e) => Math.floor((now - Date.parse(e.time)) / 60000);
-  for (const e of events) if (ago(e) < minutes) counts[minutes - 1 - Math.max(0, ago(e))][e.bad ? 1 : 0]++;
-  const style = getComputedStyle(document.documentElement), context = bars.getContext("2d");
-  bars.width = minutes * 8;
-  bars.height = 20;
-  counts.forEach(([good, bad], i) => {
-    const height = (n) => (n ? Math.min(20, 4 + 3 * Math.log2(1 + n)) : 0);
-    context.fillStyle = style.getPropertyValue("--user");
-    context.fillRect(i * 8, 20 - height(good + bad), 6, height(good + bad));
-    context.fillStyle = style.getPropertyValue("--bad");
-    context.fillRect(i * 8, 20 - height(bad), 6, height(bad));
-  });
-  const minute = -Number(byId("minute").value);
-  const list = minute ? events.filter((e) => ago(e) === minute) : events.filter((e) => ago(e) < minutes);
-  byId("when").textContent = minute ? `${minute} min ago: ${list.length} events` : `last hour: ${list.length} events`;
-  byId("events").replaceChildren(...list.slice(-maxEntries).reverse().map((e) => element("li", { className: e.bad ? "bad" : "" },
-    element("time", { dateTime: e.time }, new Date(e.time).toLocaleTimeString()), e.text)));
 }

@@ -101,3 +101,9 @@ export function rate(bytes = 0) {
   }
   return `${Number(value.toPrecision(3))} Gbit/s`;
 }
+
+// size formats a number of bytes.
+export function size(bytes) {
+  const step = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3));
+  return `${Number((bytes / 1000 ** step).toPrecision(3))} ${["B", "kB", "MB", "GB", "TB"][step]}`;
+}

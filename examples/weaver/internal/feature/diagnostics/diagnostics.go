@@ -98,12 +98,18 @@ func (f *Feature) Init(s *core.Services) (err error) {
 	if err != nil {
 		return err
 	}
-	f.log, f.exporter, f.pageServer = s.Log, status.MetricsHandler(s.Overview), ui.Resume(f.service, pageToken(s.Store))
+	f.log, f.exporter, f.pageServer = s.Log, status.MetricsHandler(s.Overview), ui.Resume(pageSource{f.service, s.Mux}, pageToken(s.Store))
 	f.service.Register(s.Mux)
 	s.Mux.Handle("GET /metrics", f.exporter)
 	s.Mux.HandleFunc("GET /ui", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, f.pageURL()) })
 	s.Mux.HandleFunc("POST /trace", core.Handle(f.extend(f.service.Trace), func(trace.Request) string { return "the packet" }))
 	return nil
+}
+
+// pageSource gives the page access to the flow records, which another feature serves.
+type pageSource struct {
+	ui.Source
+	http.Handler
 }
 
 // Run answers the diagnostic requests of other peers, and serves the metrics and the page.
