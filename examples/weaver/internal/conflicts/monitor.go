@@ -57,8 +57,9 @@ type notice struct {
 
 // Config configures a Monitor.
 type Config struct {
-	Bus  gossip.Bus      // not running yet
-	IPAM *ipam.Allocator // nil if addresses are not allocated
+	Bus   gossip.Bus      // not running yet
+	IPAM  *ipam.Allocator // nil if addresses are not allocated
+	Range netip.Prefix    // of IPAM
 	// Attachment returns the attachment with an ID.
 	Attachment func(id string) (api.Attachment, bool)
 	// Running reports whether the container of an attachment is running.

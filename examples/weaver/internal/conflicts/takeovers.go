@@ -51,6 +51,7 @@ type move struct {
 	holder   string // the ID of the local interface that has the address; empty if it is at PreviousPeer
 	claimant string // the ID of the local interface that has sent the claim, if it is known
 	assigned bool   // the claimant had the address on its interface
+	floating bool   // the holder has added the address by itself
 }
 
 // takeovers holds the recent claims. The Monitor's mu must not be acquired while mu is held.
@@ -186,7 +187,7 @@ func (m *Monitor) classify(local snapshot, s sighting, latest bool) (mv move, ok
 		if !latest && !(s.PreviousMAC == holder.MAC() && contains(holder.Assigned, s.Addr)) {
 			return mv, false
 		}
-		mv.holder = holder.ID
+		mv.holder, mv.floating = holder.ID, !contains(holder.Assigned, s.Addr)
 	case s.Peer != m.cfg.Self || s.PreviousPeer == 0 || s.PreviousPeer == s.Peer || s.PreviousMAC == s.MAC:
 		return mv, false
 	}
@@ -275,14 +276,24 @@ func (m *Monitor) claimant(mv move) string {
 	return fmt.Sprintf("%s (%s)", cmp.Or(name, "a container"), mv.MAC)
 }
 
+// isExtra reports whether package attach reports the conflict, with a better remedy. It does so if a
+// container has added an address from the range that is in use on this host, or that could not be
+// reserved.
+func (m *Monitor) isExtra(mv move) bool {
+	if m.cfg.IPAM == nil || !m.cfg.Range.Contains(mv.Addr) {
+		return false
+	}
+	return mv.assigned || mv.floating && len(m.holders(map[netip.Addr]string{mv.Addr: ""})) == 0
+}
+
 // takeoverConflicts returns the takeovers of addresses that have no conflict in known yet.
 func (m *Monitor) takeoverConflicts(r *api.Report, known []api.Conflict) (list []api.Conflict) {
 	suffered, _ := m.takeovers.list()
 	for _, addr := range slices.SortedFunc(maps.Keys(suffered), netip.Addr.Compare) {
-		if slices.ContainsFunc(known, func(c api.Conflict) bool { return c.Subject == addr.String() }) {
+		mv := suffered[addr]
+		if m.isExtra(mv) || slices.ContainsFunc(known, func(c api.Conflict) bool { return c.Subject == addr.String() }) {
 			continue
 		}
-		mv := suffered[addr]
 		list = append(list, api.Conflict{
 			Kind: api.ConflictTakeover, Subject: addr.String(),
 			Owners: [2]string{m.describe(mv.holder) + " on " + hostName(r, r.Router.Name), m.claimant(mv) + " on " + hostName(r, mv.Peer)},
