@@ -169,13 +169,16 @@ func (a *Addon) Peers(ctx context.Context) (peers []string, all int, err error) 
 	return neighbours(a.Node, addresses), len(list.Items), nil
 }
 
-// address returns the IPv4 address at which other nodes reach a node, "" if it has none. It is the same as for Weave Net.
+// address returns the address at which other nodes reach a node, "" if it has none. Like Weave Net, it uses
+// an IPv4 address if there is one.
 func address(n *core.Node) string {
-	found := map[core.NodeAddressType]string{}
+	found, found6 := map[core.NodeAddressType]string{}, map[core.NodeAddressType]string{}
 	for _, a := range n.Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && ip.Is4() {
 			found[a.Type] = a.Address
+		} else if err == nil && ip.IsGlobalUnicast() {
+			found6[a.Type] = a.Address
 		}
 	}
-	return cmp.Or(found[core.NodeInternalIP], found[core.NodeExternalIP])
+	return cmp.Or(found[core.NodeInternalIP], found[core.NodeExternalIP], found6[core.NodeInternalIP], found6[core.NodeExternalIP])
 }

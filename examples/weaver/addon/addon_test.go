@@ -81,6 +81,8 @@ func TestAddress(t *testing.T) {
 	require.Equal(t, "192.0.2.1", address(&n))
 	n.Status.Addresses = append(n.Status.Addresses, core.NodeAddress{Type: core.NodeInternalIP, Address: "10.0.0.1"}, core.NodeAddress{Type: core.NodeInternalIP, Address: "fd00::1"})
 	require.Equal(t, "10.0.0.1", address(&n))
+	n.Status.Addresses = []core.NodeAddress{{Type: core.NodeInternalIP, Address: "fd00::1"}}
+	require.Equal(t, "fd00::1", address(&n))
 }
 
 func TestEnvironment(t *testing.T) {

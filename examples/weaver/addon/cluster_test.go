@@ -292,6 +292,7 @@ func TestCluster(t *testing.T) {
 	t.Run("conditions", func(t *testing.T) { c.testConditions() })
 	t.Run("update", func(t *testing.T) { c.testUpdate() })
 	t.Run("refusals", func(t *testing.T) { c.testChangedRange(a2) })
+	t.Run("dual stack", func(t *testing.T) { c.testDualStack() })
 	t.Run("manifest of Weave Net", func(t *testing.T) { c.testOldManifest(a1, a2) })
 	t.Run("deleted node", func(t *testing.T) { c.testDeletedNode() })
 }

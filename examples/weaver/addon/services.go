@@ -21,6 +21,9 @@ import (
 // If other nodes have already formed the network, CheckRange only logs the overlap. The range can
 // no longer be changed then, and an error would keep every new node out of the cluster.
 func (a *Addon) CheckRange(ctx context.Context, pods netip.Prefix) error {
+	if !pods.IsValid() {
+		return nil
+	}
 	err := a.serviceOverlap(ctx, pods)
 	if err != nil && a.hasMembers(ctx) {
 		a.Log.Warn("some Services may be unreachable", "err", err)

@@ -19,6 +19,9 @@ import (
 
 // Cluster is a running cluster. Its nodes are called node1, node2 and so on, and have the addresses 10.97.0.1, 10.97.0.2 and so on.
 // Services have addresses in 10.96.0.0/16, pods in 10.32.0.0/12.
+//
+// The cluster is dual-stack, with fd00:97::1 and so on for nodes, fd00:96::/112 for Services and
+// fd00:32::/64 for pods. IPv6 is the primary family of the nodes with even numbers.
 type Cluster struct {
 	Nodes []*Node
 	dir   string
@@ -116,7 +119,7 @@ func (c *Cluster) startControlPlane(ctx context.Context) error {
 	for _, command := range [][]string{
 		{"etcd", "--data-dir", c.path("etcd"), "--listen-client-urls", "http://127.0.0.1:2379", "--advertise-client-urls", "http://127.0.0.1:2379",
 			"--listen-peer-urls", "http://127.0.0.1:2380", "--log-level", "warn"},
-		{"kube-apiserver", "--etcd-servers", "http://127.0.0.1:2379", "--service-cluster-ip-range", "10.96.0.0/16", "--token-auth-file", c.path("tokens.csv"),
+		{"kube-apiserver", "--etcd-servers", "http://127.0.0.1:2379", "--service-cluster-ip-range", "10.96.0.0/16,fd00:96::/112", "--token-auth-file", c.path("tokens.csv"),
 			"--authorization-mode", "RBAC", "--cert-dir", c.path("certificates"), "--advertise-address", "10.97.0.1", "--kubelet-preferred-address-types", "InternalIP", "--service-account-issuer", "https://lab",
 			"--service-account-key-file", c.path("accounts.pem"), "--service-account-signing-key-file", c.path("accounts.pem"), "--allow-privileged"},
 	} {
@@ -167,3 +170,5 @@ func (c *Cluster) Helm(ctx context.Context, args ...string) (string, error) {
 
 // Address returns the address of a node, given its number.
 func Address(number int) netip.Addr { return netip.AddrFrom4([4]byte{10, 97, 0, byte(number)}) }
+
+func address6(number int) string { return fmt.Sprint("fd00:97::", number) }

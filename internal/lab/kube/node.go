@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/overweave/overweave/internal/lab"
@@ -22,7 +24,8 @@ type Node struct {
 	running []*lab.Cmd
 }
 
-// arrange gives a node its folders. Its argument is the directory that holds them.
+// arrange gives a node its folders. Its arguments are the directory that holds them, and
+// the node's IPv6 address.
 const arrange = `set -e
 cd "$1"
 mkdir -p lib log opt etc work
@@ -34,6 +37,9 @@ mkdir -p /etc/cni/net.d /opt/cni/bin /var/lib/kubelet /var/lib/containerd /var/l
 mount --make-rshared /
 echo 1 > /proc/sys/net/ipv4/ip_forward
 ip route add default via 10.97.0.254
+echo 1 > /proc/sys/net/ipv6/conf/all/forwarding
+ip address add "$2/64" dev eth0 nodad
+ip route add default via fd00:97::254
 `
 
 func (c *Cluster) addNode(ctx context.Context, l *lab.Lab, underlay *lab.Switch, number int) (*Node, error) {
@@ -54,7 +60,7 @@ func (c *Cluster) addNode(ctx context.Context, l *lab.Lab, underlay *lab.Switch,
 		return nil, err
 	}
 	n := &Node{Host: h, Name: name, cluster: c, number: number}
-	out, err := n.Command(ctx, "sh", "-c", arrange, "sh", dir).CombinedOutput()
+	out, err := n.Command(ctx, "sh", "-c", arrange, "sh", dir, address6(number)).CombinedOutput()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w: %s", name, err, out), n.close())
 	}
@@ -134,9 +140,14 @@ func (n *Node) start(ctx context.Context) error {
 		}
 	}
 	config := n.cluster.path("kubeconfig")
+	addrs, pods := []string{Address(n.number).String(), address6(n.number)}, []string{"10.32.0.0/12", "fd00:32::/64"}
+	if n.number%2 == 0 {
+		slices.Reverse(addrs)
+		slices.Reverse(pods)
+	}
 	return errors.Join(
-		n.run("kubelet", "--config", filepath.Join(n.Dir, "kubelet.yaml"), "--kubeconfig", config, "--hostname-override", n.Name, "--node-ip", Address(n.number).String()),
-		n.run("kube-proxy", "--kubeconfig", config, "--hostname-override", n.Name, "--proxy-mode", "iptables", "--cluster-cidr", "10.32.0.0/12", "--conntrack-max-per-core", "0"))
+		n.run("kubelet", "--config", filepath.Join(n.Dir, "kubelet.yaml"), "--kubeconfig", config, "--hostname-override", n.Name, "--node-ip", strings.Join(addrs, ",")),
+		n.run("kube-proxy", "--kubeconfig", config, "--hostname-override", n.Name, "--proxy-mode", "iptables", "--cluster-cidr", strings.Join(pods, ","), "--conntrack-max-per-core", "0"))
 }
 
 func (n *Node) close() error {

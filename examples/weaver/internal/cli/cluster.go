@@ -257,7 +257,7 @@ func checkServiceRange(ctx context.Context, a *addon.Addon, c launch.Config, mem
 	check := func() error {
 		ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 		defer cancel()
-		return a.CheckRange(ctx, c.Range)
+		return errors.Join(a.CheckRange(ctx, c.Range), a.CheckRange(ctx, c.Range6))
 	}
 	if !member {
 		return check()

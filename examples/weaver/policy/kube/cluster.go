@@ -131,7 +131,7 @@ func (c *Cluster) explain(conn policy.Connection) string {
 	case runsOn(to, source), runsOn(from, destination):
 		return fmt.Sprintf("%s\n%s\n", conn, policy.Decision{Node: true})
 	case to == nil || source == nil || conn.Source == sourceOverlay:
-	case sourceOverlay.IsValid():
+	case sourceOverlay.IsValid() && sourceOverlay.Is4() == conn.Destination.Is4():
 		fmt.Fprintf(&b, "%s is a node, which reaches pods on other nodes from its overlay address %s\n", conn.Source, sourceOverlay)
 		conn.Source = sourceOverlay
 	default:

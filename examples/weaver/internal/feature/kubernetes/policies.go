@@ -129,11 +129,8 @@ func (f *Feature) podAt(addr netip.Addr) (name policy.NamespacedName, known bool
 // attachment: Weave Net has attached them, and a daemon in a container does not see them unless it has the folder with their network
 // namespaces. Or a version attached them that did not store the MAC addresses of pods while it had no policies.
 func (f *Feature) withoutPolicies() string {
-	if f.core.IPAM == nil {
-		return ""
-	}
 	var pods []string
-	for _, o := range f.core.IPAM.Owners() {
+	for _, o := range f.core.Pools().Owners() {
 		if att, _ := f.core.Attachments.Get(o.Owner); isEndpoint(att) {
 			continue
 		}
