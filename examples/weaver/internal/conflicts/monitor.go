@@ -88,6 +88,7 @@ func New(c Config) (m *Monitor, err error) {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	m = &Monitor{cfg: c, wake: make(chan struct{}, 1), heard: map[peer.Name]notice{}, takeovers: takeovers{
 		wake: make(chan struct{}, 1), pending: map[netip.Addr][]sighting{}, suffered: map[netip.Addr]move{}, made: map[netip.Addr]move{},
+		explained: map[netip.Addr]time.Time{},
 	}}
 	m.sender, err = c.Bus.Join(channel, receiver{m})
 	return m, err

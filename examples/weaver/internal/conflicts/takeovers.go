@@ -62,6 +62,9 @@ type takeovers struct {
 	pending  map[netip.Addr][]sighting // oldest first
 	suffered map[netip.Addr]move       // for addresses on this host
 	made     map[netip.Addr]move       // by this host's stations, for addresses on other hosts
+	// explained holds when an address was last reported as an address conflict. Earlier claims were part
+	// of that conflict, and must not outlast it as a takeover.
+	explained map[netip.Addr]time.Time
 }
 
 // Observe records a claim. Pass it to [overlay.Forwarder.ObserveClaims]. It does not block.
@@ -276,6 +279,21 @@ func (m *Monitor) claimant(mv move) string {
 	return fmt.Sprintf("%s (%s)", cmp.Or(name, "a container"), mv.MAC)
 }
 
+// unexplained returns the takeovers that are not part of a current or a past address conflict.
+func (t *takeovers) unexplained(now time.Time, known []api.Conflict) map[netip.Addr]move {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.explained, func(_ netip.Addr, at time.Time) bool { return now.Sub(at) > 2*claimLifetime })
+	for _, c := range known {
+		if addr, err := netip.ParseAddr(c.Subject); err == nil {
+			t.explained[addr] = now
+		}
+	}
+	list := maps.Clone(t.suffered)
+	maps.DeleteFunc(list, func(addr netip.Addr, mv move) bool { return mv.last.Before(t.explained[addr].Add(grace)) })
+	return list
+}
+
 // isExtra reports whether package attach reports the conflict, with a better remedy. It does so if a
 // container has added an address from the range that is in use on this host, or that could not be
 // reserved.
@@ -288,10 +306,10 @@ func (m *Monitor) isExtra(mv move) bool {
 
 // takeoverConflicts returns the takeovers of addresses that have no conflict in known yet.
 func (m *Monitor) takeoverConflicts(r *api.Report, known []api.Conflict) (list []api.Conflict) {
-	suffered, _ := m.takeovers.list()
+	suffered := m.takeovers.unexplained(time.Now(), known)
 	for _, addr := range slices.SortedFunc(maps.Keys(suffered), netip.Addr.Compare) {
 		mv := suffered[addr]
-		if m.isExtra(mv) || slices.ContainsFunc(known, func(c api.Conflict) bool { return c.Subject == addr.String() }) {
+		if m.isExtra(mv) {
 			continue
 		}
 		list = append(list, api.Conflict{

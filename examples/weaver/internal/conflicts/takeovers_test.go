@@ -135,6 +135,13 @@ func TestTakeovers(t *testing.T) {
 			e.set(0, "evil", "without")
 			require.Empty(t, e.after(soon))
 		},
+		"none: the claim was part of an address conflict": func(t *testing.T, e *ethernet) {
+			victim(e, "assigned")
+			e.set(0, "evil", "without")
+			e.claim(0, "evil", 0, 1)
+			e.monitors[0].Report(&api.Report{Conflicts: []api.Conflict{{Kind: api.ConflictAddress, Subject: "10.32.0.7"}}})
+			require.Empty(t, e.after(soon))
+		},
 		"two masters of a floating address": func(t *testing.T, e *ethernet) {
 			victim(e, "floating")
 			e.set(1, "evil", "floating")
