@@ -33,7 +33,7 @@ func runKernel(ctx context.Context, args []string, out io.Writer) error {
 		return errors.New("kernel: want --rounds of at least 1, --seconds above 0 and up to 3600")
 	}
 	if *encrypted {
-		if done, err := elsewhere(lab.ESP); done || err != nil {
+		if done, err := elsewhere(lab.ESP, lab.NFTables); done || err != nil {
 			return err
 		}
 	} else if code, done, err := lab.Reexec(); err != nil {
