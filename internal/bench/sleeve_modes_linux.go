@@ -202,12 +202,14 @@ func (p *pair) startWeavers(ctx context.Context, c weaverConfig) (clients [2]*ap
 
 // weaverHost waits for a daemon's link and attaches the container.
 func (p *pair) weaverHost(ctx context.Context, i int, c *api.Client, overlay string, encrypted bool) error {
+	var waiting error
 	for {
 		report, err := c.Report(ctx)
 		if err == nil {
 			p.mtu = report.Bridge.MTU
 			for _, conn := range report.Router.Connections {
 				if conn.State != "established" || !conn.Link.Established {
+					waiting = fmt.Errorf("the connection is %s: %s %s", conn.State, conn.Reason, conn.Link.Reason)
 					continue
 				}
 				if conn.Link.Overlay != overlay || conn.Encrypted != encrypted {
@@ -225,7 +227,7 @@ func (p *pair) weaverHost(ctx context.Context, i int, c *api.Client, overlay str
 			}
 		}
 		if pause(ctx, pollInterval) != nil {
-			return errors.Join(context.Cause(ctx), err)
+			return errors.Join(context.Cause(ctx), err, waiting)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 const (
 	underlayMTU  = 1500
-	setupTimeout = 30 * time.Second
+	setupTimeout = 3 * time.Minute // a guest kernel on a busy machine needs more than 30 s
 	pollInterval = 50 * time.Millisecond
 )
 
