@@ -19,8 +19,8 @@ import (
 // resolver is the address of Docker's bridge, at which containers reach the DNS server of their host.
 const resolver = "172.17.0.1"
 
-// shop is a compose file that is the same on each host.
-const shop = `
+// shopFile is a compose file that is the same on each host.
+const shopFile = `
 services:
   web: &service
     image: busybox
@@ -46,7 +46,7 @@ func TestDockerServices(t *testing.T) {
 		up := func(h *host, service string) {
 			h.hasNetwork()
 			file := filepath.Join(h.dir, "compose.yaml")
-			require.NoError(t, os.WriteFile(file, []byte(shop), 0o644))
+			require.NoError(t, os.WriteFile(file, []byte(shopFile), 0o644))
 			h.run("docker-compose", "-f", file, "-p", "shop", "up", "-d", service)
 		}
 		up(a, "web")
