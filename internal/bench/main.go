@@ -29,6 +29,7 @@ func measurements() []measurement {
 		{"failover", "three or four hosts: how long traffic stops when a path, a relay or a daemon fails", runFailover},
 		{"fastdp", "two containers on two hosts in the kernel: fastdp next to VXLAN, in the clear and in ESP; many MACs", runFastDP},
 		{"flooding", "1,000 simulated containers: frames that address resolution floods per new connection", runFlooding},
+		{"flows", "real daemons with and without flow records: throughput and new connections", runFlows},
 		{"idle", "a daemon with 1,000 attached namespaces and no traffic: CPU time", runIdle},
 		{"ipam", "one allocator: allocations in memory and on disk, merging a gossiped ring, memory", runIPAM},
 		{"kernel", "two containers on two hosts without Open vSwitch: bridge and eBPF next to the host network and VXLAN", runKernel},

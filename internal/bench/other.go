@@ -13,6 +13,7 @@ var errLinux = errors.New("this measurement needs Linux")
 func runDNS(context.Context, []string, io.Writer) error        { return errLinux }
 func runFailover(context.Context, []string, io.Writer) error   { return errLinux }
 func runFastDP(context.Context, []string, io.Writer) error     { return errLinux }
+func runFlows(context.Context, []string, io.Writer) error      { return errLinux }
 func runIdle(context.Context, []string, io.Writer) error       { return errLinux }
 func runKernel(context.Context, []string, io.Writer) error     { return errLinux }
 func runMemberlist(context.Context, []string, io.Writer) error { return errLinux }

@@ -51,7 +51,7 @@ type flowLab struct {
 func newFlowLab(t *testing.T, mode, overlay string) *flowLab {
 	state := filepath.Join(t.TempDir(), "state.yaml")
 	require.NoError(t, os.WriteFile(state, []byte(flowState), 0o600))
-	ctx, c := newCluster(t, "", "--mode", mode, "--network-policies", state, "--ipfix-collector", "127.0.0.1")
+	ctx, c := newCluster(t, "", "--mode", mode, "--ipv6", "--network-policies", state, "--ipfix-collector", "127.0.0.1")
 	l := &flowLab{t: t, ctx: ctx, hosts: c.Hosts, containers: map[string]*lab.Namespace{}, addrs: map[string][]netip.Addr{}}
 	for _, h := range c.Hosts {
 		l.collect(h)
@@ -87,7 +87,7 @@ func newFlowLab(t *testing.T, mode, overlay string) *flowLab {
 	return l
 }
 
-var flowAddresses = []string{"10.2.1.%d/24"}
+var flowAddresses = []string{"10.2.1.%d/24", "fd00:2::%d/64"}
 
 // collect receives the IPFIX messages of a host.
 func (l *flowLab) collect(h *demo.Host) {

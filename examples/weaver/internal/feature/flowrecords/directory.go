@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -45,6 +46,7 @@ type directory struct {
 	entries *gossip.Map
 
 	mu     sync.RWMutex
+	claims map[netip.Addr][]owner // the existing entries; an address that moves has two for a moment
 	owners map[netip.Addr]owner
 }
 
@@ -53,8 +55,7 @@ func newDirectory(bus gossip.Bus) (*directory, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &directory{self: bus.Self().Name, entries: entries, owners: map[netip.Addr]owner{}}
-	return d, nil
+	return &directory{self: bus.Self().Name, entries: entries, claims: map[netip.Addr][]owner{}, owners: map[netip.Addr]owner{}}, nil
 }
 
 // run announces that this host records flows, and follows the other hosts' entries.
@@ -85,18 +86,32 @@ func (d *directory) run(ctx context.Context) error {
 func (d *directory) set(host peer.Name, addr netip.Addr, l listing) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if o := d.owners[addr]; o.peer != d.self || host == d.self || !o.gone.IsZero() { // this host knows its own addresses best
-		d.owners[addr] = owner{listing: l, peer: host}
-	}
+	d.choose(addr, append(d.otherClaims(host, addr), owner{listing: l, peer: host}))
 }
 
 func (d *directory) remove(host peer.Name, addr netip.Addr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if o := d.owners[addr]; o.peer == host {
+	if rest := d.otherClaims(host, addr); len(rest) > 0 {
+		d.choose(addr, rest)
+	} else if o, known := d.owners[addr]; known {
+		delete(d.claims, addr)
 		o.gone = time.Now()
 		d.owners[addr] = o
 	}
+}
+
+func (d *directory) otherClaims(host peer.Name, addr netip.Addr) []owner {
+	return slices.DeleteFunc(d.claims[addr], func(o owner) bool { return o.peer == host })
+}
+
+// choose stores the claims for an address. This host's claim wins, and otherwise the newest claim.
+func (d *directory) choose(addr netip.Addr, claims []owner) {
+	i := slices.IndexFunc(claims, func(o owner) bool { return o.peer == d.self })
+	if i < 0 {
+		i = len(claims) - 1
+	}
+	d.claims[addr], d.owners[addr] = claims, claims[i]
 }
 
 // add publishes an address of this host.
