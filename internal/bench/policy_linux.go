@@ -7,11 +7,8 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net"
 	"net/netip"
 	"os"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
@@ -124,16 +121,17 @@ func (b *policyBench) run(ctx context.Context, rounds int) error {
 	}
 	defer listener.Close()
 	go serveBytes(listener)
+	load := tcpLoad{from: b.a.Namespace, to: listener.Addr().String(), window: b.window}
 	for range rounds {
 		for with := range 2 {
 			if err := b.enforce(with == 1); err != nil {
 				return err
 			}
-			stream, err := b.stream(ctx)
+			stream, err := load.stream(ctx)
 			if err != nil {
 				return err
 			}
-			connections, err := b.connections(ctx)
+			connections, err := load.connections(ctx)
 			if err != nil {
 				return err
 			}
@@ -154,72 +152,6 @@ func (b *policyBench) enforce(on bool) error {
 		ports = append(ports, policy.Endpoint{Port: p.Port, MAC: p.MAC, Addrs: p.Addrs})
 	}
 	return errors.Join(b.filter.Apply(b.compiler.Rules()), b.guard.Reset(ports))
-}
-
-// serveBytes reads all connections to their ends.
-func serveBytes(l net.Listener) {
-	for {
-		conn, err := l.Accept()
-		if err != nil {
-			return
-		}
-		go func() {
-			_, _ = io.Copy(io.Discard, conn)
-			_ = conn.Close()
-		}()
-	}
-}
-
-func (b *policyBench) dial(ctx context.Context) (net.Conn, error) {
-	return b.a.DialContext(ctx, "tcp", netip.AddrPortFrom(b.b.Addrs[0], 8000).String())
-}
-
-// stream returns the throughput of a TCP stream in Gbit/s.
-func (b *policyBench) stream(ctx context.Context) (float64, error) {
-	conn, err := b.dial(ctx)
-	if err != nil {
-		return 0, err
-	}
-	defer conn.Close()
-	buf, sent, begin := make([]byte, 1<<18), 0, time.Now()
-	for time.Since(begin) < b.window {
-		n, err := conn.Write(buf)
-		if err != nil {
-			return 0, err
-		}
-		sent += n
-	}
-	return float64(sent) * 8 / 1e9 / time.Since(begin).Seconds(), ctx.Err()
-}
-
-// connections returns how many connections per second four workers open and reset.
-func (b *policyBench) connections(ctx context.Context) (float64, error) {
-	var count atomic.Int64
-	var workers sync.WaitGroup
-	errs := make(chan error, 4)
-	begin := time.Now()
-	for range cap(errs) {
-		workers.Go(func() {
-			for time.Since(begin) < b.window && ctx.Err() == nil {
-				conn, err := b.dial(ctx)
-				if err != nil {
-					errs <- err
-					return
-				}
-				_ = conn.(*net.TCPConn).SetLinger(0) // leaves no port behind in TIME_WAIT
-				_ = conn.Close()
-				count.Add(1)
-			}
-		})
-	}
-	workers.Wait()
-	took := time.Since(begin)
-	select {
-	case err := <-errs:
-		return 0, err
-	default:
-		return float64(count.Load()) / took.Seconds(), ctx.Err()
-	}
 }
 
 func (b *policyBench) print(out io.Writer, asJSON bool) error {

@@ -41,8 +41,8 @@ func TestDockerServices(t *testing.T) {
 	t.Parallel()
 	eachEngine(t, 2, func(t *testing.T, hosts []*host) {
 		a, b := hosts[0], hosts[1]
-		a.start("10.0.0.2")
-		b.start("10.0.0.1")
+		a.start("10.0.0.2", "--flow-records")
+		b.start("10.0.0.1", "--flow-records")
 		up := func(h *host, service string) {
 			h.hasNetwork()
 			file := filepath.Join(h.dir, "compose.yaml")
@@ -54,6 +54,10 @@ func TestDockerServices(t *testing.T) {
 		a.reaches("shop_web_1", "db")
 		b.reaches("shop_db_1", "web")
 		b.reaches("shop_db_1", "web.weave.local")
+		waitFor(t, func() bool {
+			out, _, _ := a.weaver("flows", "--json", "--from", "shop/web", "--to", "shop/db")
+			return strings.Contains(out, `"name":"shop_web_1","compose":"shop/web"`) && strings.Contains(out, `"name":"shop_db_1","compose":"shop/db"`)
+		})
 
 		db := strings.Fields(b.in("shop_db_1", "hostname", "-i"))[0]
 		waitFor(t, func() bool { // each container in the group answers, web itself, too

@@ -15,6 +15,8 @@ import (
 
 const (
 	maxCalls = 32 // at a time
+	// maxTotal limits the records or edges of all hosts in one round of requests, to about 100 MB.
+	maxTotal = 100_000
 	// followInterval is the shortest pause between two requests to a host. In a large cluster the
 	// pause is longer, so that at most followRate hosts are asked per second.
 	followInterval = time.Second
@@ -54,7 +56,12 @@ func (c Cluster) ask(ctx context.Context, r Request, cursors map[peer.Name]Curso
 	for i, h := range hosts {
 		if h.Recording {
 			calls.Go(func() error {
-				response, err := c.Call(ctx, h.Peer, Request{r.Kind, r.Filter, cursors[h.Peer]})
+				request, limit := Request{r.Kind, r.Filter, cursors[h.Peer]}, r.Filter.limit(DefaultLimit)
+				if request.After != (Cursor{}) {
+					limit = MaxLimit
+				}
+				request.Filter.Limit = min(limit, max(maxTotal/len(hosts), DefaultLimit))
+				response, err := c.Call(ctx, h.Peer, request)
 				all[i], errs[i] = hostResponse{response, h.Peer, h.Name, time.Now()}, err
 				return nil
 			})
@@ -130,6 +137,7 @@ func (c Cluster) Follow(ctx context.Context, f Filter, send func(Result) error) 
 
 // Edges returns the edges that match the filter. Filter.Limit applies to each host.
 func (c Cluster) Edges(ctx context.Context, f Filter) Result {
+	f.Limit = f.limit(MaxLimit)
 	responses, warnings := c.ask(ctx, Request{Kind: kindEdges, Filter: f}, nil)
 	for _, r := range responses {
 		if r.Omitted > 0 {

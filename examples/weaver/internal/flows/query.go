@@ -85,7 +85,7 @@ func (s *Store) listRecords(r Request, out *Response) {
 	}
 	first, limit := s.written-uint64(len(s.journal)), f.limit(DefaultLimit)
 	if following {
-		if limit = MaxLimit; r.After.Run != s.run {
+		if r.After.Run != s.run {
 			r.After.Written = 0
 		}
 		out.Omitted, first = first-min(first, r.After.Written), max(first, r.After.Written)

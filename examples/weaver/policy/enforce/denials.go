@@ -52,8 +52,8 @@ func (b *Blocked) UnmarshalText(text []byte) error {
 }
 
 const (
-	maxPorts     = 100 // with metrics of their own, for all protocols together
-	maxWaiting   = 256 // for each watcher
+	maxPorts     = 100  // with metrics of their own, for all protocols together
+	maxWaiting   = 1024 // for each watcher; the kernel logs bursts of 500 packets for each direction
 	logInterval  = 100 * time.Millisecond
 	logBurst     = 50
 	reopenPeriod = 10 * time.Second
