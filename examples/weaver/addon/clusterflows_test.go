@@ -104,7 +104,7 @@ func (c *cluster) testFlows() {
 		{"shop/other", service, "--from other"},                    // a pod that had no traffic
 		{"default/c1", service, "--from c1 --to db"},               // another source
 		{"shop/front", db + ":81", "--port 81"},                    // another port
-		{"shop/front", c.addressOf("a1"), "--from front --to a1"},  // another destination
+		{"shop/front", c.addressOf("c1"), "--from front --to c1"},  // another destination
 		{"default/a2", front, "--from default/a2 --to shop/front"}, // the opposite direction
 	} {
 		c.until(denied[0]+" to "+denied[1]+" is denied", func() error {
