@@ -178,6 +178,13 @@ func TestFlows(t *testing.T) {
 	}
 }
 
+// TestVXLANFlows also checks that no packet takes the eBPF shortcut past conntrack.
+func TestVXLANFlows(t *testing.T) {
+	if labtest.RequireKernel(t, lab.NFTables, lab.BridgeNetfilter) {
+		testFlows(t, "bridged_vxlan", "fastdp2")
+	}
+}
+
 func TestKernelFlows(t *testing.T) {
 	if labtest.RequireKernel(t, lab.OpenVSwitch, lab.NFTables, lab.BridgeNetfilter) {
 		testFlows(t, "bridged_fastdp", "fastdp2")
