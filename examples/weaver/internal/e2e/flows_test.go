@@ -178,7 +178,6 @@ func TestFlows(t *testing.T) {
 	}
 }
 
-// TestVXLANFlows also checks that no packet takes the eBPF shortcut past conntrack.
 func TestVXLANFlows(t *testing.T) {
 	if labtest.RequireKernel(t, lab.NFTables, lab.BridgeNetfilter) {
 		testFlows(t, "bridged_vxlan", "fastdp2")
