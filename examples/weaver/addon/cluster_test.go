@@ -290,6 +290,7 @@ func TestCluster(t *testing.T) {
 	t.Run("first packet", func(t *testing.T) { c.testFirstPacket() })
 	t.Run("diagnosis", func(t *testing.T) { c.testDiagnosis() })
 	t.Run("conditions", func(t *testing.T) { c.testConditions() })
+	t.Run("flows", func(t *testing.T) { c.testFlows() })
 	t.Run("update", func(t *testing.T) { c.testUpdate() })
 	t.Run("refusals", func(t *testing.T) { c.testChangedRange(a2) })
 	t.Run("dual stack", func(t *testing.T) { c.testDualStack() })
