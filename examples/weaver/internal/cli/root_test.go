@@ -52,7 +52,7 @@ func TestExamples(t *testing.T) {
 		for line := range strings.Lines(cmd.Example) {
 			_, line, found := strings.Cut(line, "weaver ")
 			line = strings.TrimPrefix(line, "&& weaver ")
-			if end := strings.IndexAny(line, "|#&"); end >= 0 {
+			if end := strings.IndexAny(line, "|#&>"); end >= 0 {
 				line = line[:end]
 			}
 			if found {
