@@ -73,7 +73,7 @@ func (r *Router) SetPasswords(passwords ...[]byte) error {
 //
 // To turn on encryption in a running mesh, take all peers through each of these steps in turn: set
 // [SecurityNone], set a password, and raise the minimum again. Two peers replace their connection with
-// an encrypted connection as soon as both have a password.
+// an encrypted connection as soon as both have a password, which can lose frames for a few round trips.
 func (r *Router) SetMinSecurity(s Security) error {
 	return r.keys.update(func(p *auth.Policy) (err error) {
 		p.Min, err = s.level()

@@ -203,10 +203,9 @@ func TestTurningEncryptionOn(t *testing.T) {
 			require.Equal(t, SecurityNone, onlyConn(t, first).Security)
 
 			require.NoError(t, second.SetPasswords([]byte("a")))
-			for range 100 {
-				time.Sleep(time.Millisecond)
-				require.Len(t, first.Members(), 2)
-			}
+			time.Sleep(100 * time.Millisecond)
+			require.Equal(t, SecurityPAKE, onlyConn(t, first).Security)
+			time.Sleep(5 * time.Second)
 			since := onlyConn(t, first).Since
 			require.NoError(t, first.SetMinSecurity(SecurityPAKE))
 			time.Sleep(2 * rekeyTimeout)

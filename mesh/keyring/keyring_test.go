@@ -290,7 +290,8 @@ func TestSurveyFingerprints(t *testing.T) {
 			s, err = c.hosts[0].manager.Survey(t.Context())
 			require.NoError(t, err)
 		}
-		require.Equal(t, []string{"?"}, s.Peers[2].Passwords[:1], "guesses are limited")
+		require.Equal(t, []string{"?"}, s.Peers[2].Passwords, "guesses are limited")
+		require.Contains(t, s.Peers[2].Problem, "asked too often")
 	})
 }
 

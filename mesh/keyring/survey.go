@@ -141,6 +141,9 @@ func (m *Manager) ask(ctx context.Context, to gossip.Member, passwords [][]byte)
 		return Peer{}, err
 	}
 	r.Peer.Passwords = slices.Repeat([]string{"?"}, r.Count)
+	if r.Count > 0 && len(r.Answers) < len(req.Offers) {
+		r.Peer.Problem = cmp.Or(r.Peer.Problem, "asked too often; try again in a few seconds")
+	}
 	for i, answer := range r.Answers {
 		if match, _, err := initiators[i].Finish(answer); err == nil && match.Index < r.Count {
 			r.Peer.Passwords[match.Index] = m.fingerprint(passwords[i])
@@ -193,10 +196,10 @@ func (m *Manager) describe() Peer {
 func (m *Manager) respond(_ context.Context, _ peer.Name, req request) (resp response, err error) {
 	passwords := m.cfg.Router.Passwords()
 	r := report{Peer: m.describe(), Count: len(passwords)}
-	for _, offer := range req.Offers[:min(len(req.Offers), pake.MaxPasswords)] {
-		if len(passwords) == 0 || !m.mayCompare() {
-			break
-		}
+	if len(passwords) == 0 || !m.mayCompare(len(req.Offers)) {
+		req.Offers = nil
+	}
+	for _, offer := range req.Offers {
 		_, answer, err := pake.Respond(passwords, surveyContext(m.self.Name), offer)
 		if err != nil {
 			return resp, err
@@ -209,9 +212,17 @@ func (m *Manager) respond(_ context.Context, _ peer.Name, req request) (resp res
 	return resp, err
 }
 
-// mayCompare limits all peers together, because a member can forge the source of a request.
-func (m *Manager) mayCompare() bool {
+// mayCompare allows all n comparisons or none, because a partial result would look like a difference. The
+// limit applies to all peers together, because a member can forge the source of a request.
+func (m *Manager) mayCompare(n int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.comparisons.Allow(time.Now())
+	trial, now := m.comparisons, time.Now()
+	for range n {
+		if !trial.Allow(now) {
+			return false
+		}
+	}
+	m.comparisons = trial
+	return true
 }

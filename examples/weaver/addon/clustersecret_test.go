@@ -38,8 +38,9 @@ func (c *cluster) testRotation(from, to string) {
 			"jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}")
 	}
 	before, previous := pods(), ""
+	pod := strings.Fields(c.kubectl("", "get", "pods", "-n", "kube-system", "-l", "name=weave-net", "-o", "name"))[0]
 	fingerprints := func() (string, error) {
-		text, err := c.Kubectl(ctx, "", "exec", "-n", "kube-system", "ds/weave-net", "--", "/usr/bin/weaver", "password", "status")
+		text, err := c.Kubectl(ctx, "", "exec", "-n", "kube-system", pod, "--", "/usr/bin/weaver", "password", "status")
 		_, own, _ := strings.Cut(text, "this host")
 		own, _, _ = strings.Cut(own, "\n")
 		return strings.TrimSpace(own), err // the command fails while the nodes differ

@@ -58,7 +58,7 @@ The exit status is 1 if some host has other passwords than this host, or does no
 			switch {
 			case p.Identity.Name == s.Self:
 				state = "this host"
-			case p.Identity.Key == peer.Key{}:
+			case p.Identity.Key == peer.Key{}, p.Problem != "" && slices.Contains(p.Passwords, "?"):
 				state, different = "unknown", different+1
 			case !slices.Equal(p.Passwords, own):
 				state, different = "different", different+1

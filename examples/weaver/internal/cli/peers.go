@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -112,15 +113,26 @@ func (s *operatorSession) revoke(text string) error {
 	if err := s.wait(func(ctx context.Context) error { return s.Revoke(ctx, id) }); err != nil {
 		return err
 	}
+	after, err := s.client.Survey(s.cmd.Context())
+	if err != nil {
+		return err
+	}
 	operator := peer.Key(s.Key.Public().(ed25519.PublicKey))
 	for _, p := range known.Peers {
-		if p.Operator != operator && p.Identity.Name != id.Name && !hasName(known.Revoked, p.Identity.Name) {
-			why := "it does not have this operator key"
-			if p.Identity.Key == (peer.Key{}) {
-				why = escape.Line(p.Problem)
-			}
-			fmt.Fprintf(s.cmd.OutOrStdout(), "warning: %s may still admit the revoked host: %s\n", peerLabel(p.Identity.Name, p.Nickname), why)
+		var why string
+		switch name := p.Identity.Name; {
+		case hasName(after.Revoked, name):
+			continue
+		case p.Identity.Key == peer.Key{}:
+			why = escape.Line(p.Problem)
+		case p.Operator != operator:
+			why = "it does not have this operator key"
+		case !slices.ContainsFunc(after.Peers, func(q keyring.Peer) bool { return q.Identity.Name == name }):
+			why = "it is no longer connected"
+		default:
+			continue
 		}
+		fmt.Fprintf(s.cmd.OutOrStdout(), "warning: %s may still admit the revoked host: %s\n", peerLabel(p.Identity.Name, p.Nickname), why)
 	}
 	return nil
 }

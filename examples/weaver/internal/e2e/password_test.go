@@ -85,6 +85,8 @@ func TestRevokeAndRotate(t *testing.T) {
 		m.awaitHandshakes(mesh.SecurityPAKE, mesh.SecurityPAKE)
 	}
 	stream := attachAndStream(t, a, b)
+	// A daemon without containers exits if its password is refused soon after it has started.
+	stolen.attach(api.AttachRequest{NetNS: stolen.host.container("stolen").Path()})
 	var list string
 	waitFor(t, func() bool { list = a.printed("peers", "list"); return !strings.Contains(list, "#") })
 	require.Contains(t, list, b.printed("peers", "list", "--self"))
