@@ -51,6 +51,7 @@ type rules struct {
 	socket *netlink.Conn  // of conn
 
 	intact   bool // the table has all its rules
+	failed   bool // the last write failed, perhaps because another program has redefined a set
 	elements [numSets]map[string]overlay.Counter
 }
 
@@ -224,16 +225,19 @@ func (r *rules) removeIfExists() error {
 	})
 }
 
-// create replaces the table in one transaction. Its sets are empty.
+// create replaces the table. Its sets are empty.
 func (r *rules) create(c *nftables.Conn) error {
 	c.DelTable(c.AddTable(r.table)) // adding it first avoids an error if it does not exist
 	c.AddTable(r.table)
-	for i, set := range r.sets {
-		r.elements[i] = map[string]overlay.Counter{}
-		if err := c.AddSet(set, nil); err != nil {
+	if err := errors.Join(c.AddSet(r.sets[setPaths4], nil), c.AddSet(r.sets[setPaths6], nil), c.Flush()); err != nil {
+		return err
+	}
+	for set, key := range map[int][]field{setLocal: {{dstMACAt, 6}}, setRemote: {{vniAt, 4}, {srcMACAt, 6}}} {
+		if err := addRawSet(r.socket, r.sets[set], key); err != nil {
 			return err
 		}
 	}
+	r.elements = [numSets]map[string]overlay.Counter{{}, {}, {}, {}}
 	for _, ch := range r.chains() {
 		c.AddChain(ch.Chain)
 		for _, rule := range ch.rules {
@@ -246,7 +250,7 @@ func (r *rules) create(c *nftables.Conn) error {
 }
 
 // write makes the sets match the snapshot and the paths.
-func (r *rules) write(s Snapshot, paths map[Path]bool) error {
+func (r *rules) write(s Snapshot, paths map[Path]bool) (err error) {
 	want := [numSets]map[string]overlay.Counter{{}, {}, {}, {}}
 	for p := range paths {
 		if p.Local.Is4() {
@@ -262,8 +266,9 @@ func (r *rules) write(s Snapshot, paths map[Path]bool) error {
 		want[setRemote][flowKey(flow{o.VNI, mac})] = overlay.Counter{}
 		want[setRemote][flowKey(flow{o.VNI.Reversed(), mac})] = overlay.Counter{}
 	}
+	defer func() { r.failed = err != nil }()
 	return r.do(func(c *nftables.Conn) error {
-		if !r.intact {
+		if !r.intact || r.failed {
 			if err := r.create(c); err != nil {
 				return err
 			}
