@@ -27,9 +27,15 @@ import (
 // tracedCluster starts three hosts in a row, each with a container: the second one relays between the others.
 func tracedCluster(t *testing.T, flags ...string) (context.Context, []*demo.Host) {
 	t.Helper()
+	return hostsInRow(t, "tell nobody", flags...)
+}
+
+// hostsInRow is tracedCluster with a given password.
+func hostsInRow(t *testing.T, password string, flags ...string) (context.Context, []*demo.Host) {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	t.Cleanup(cancel)
-	cluster, err := demo.NewCluster(demo.ClusterConfig{Hosts: 3, Password: "tell nobody", Daemon: weaverPath(t), Flags: flags})
+	cluster, err := demo.NewCluster(demo.ClusterConfig{Hosts: 3, Password: password, Daemon: weaverPath(t), Flags: flags})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, cluster.Close()) })
 	hosts := cluster.Hosts

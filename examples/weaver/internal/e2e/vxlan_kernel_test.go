@@ -82,7 +82,7 @@ func TestKernelVXLANEncrypted(t *testing.T) {
 }
 
 // TestKernelVXLANMixed runs both back ends, a user-space host and a release in one cluster. Then the
-// VXLAN host relays between the two hosts with Open vSwitch.
+// VXLAN host relays between a kernel tunnel and sleeve.
 func TestKernelVXLANMixed(t *testing.T) {
 	weaverAt(t, "7350fda") // built outside of the guest
 	if !labtest.RequireKernel(t, lab.OpenVSwitch, lab.ESP, lab.NFTables) {
@@ -102,10 +102,10 @@ func TestKernelVXLANMixed(t *testing.T) {
 			waitFor(t, func() bool { // self-tests pass in both directions
 				return vxlan.report().Datapath.Counts["offload_tests"] >= 2 && ovs.linkTo(vxlan).Offloads["checksums and segmentation"] == "in use"
 			})
-			end(t, user.daemon, syscall.SIGTERM)
-			released.dropFromPeer("10.99.0.2", 0)
-			requireDownload(t, ovs, released)
-			requireDownload(t, released, ovs)
+			end(t, released.daemon, syscall.SIGTERM)
+			user.dropFromPeer("10.99.0.2", 0)
+			requireDownload(t, ovs, user)
+			requireDownload(t, user, ovs)
 		})
 	}
 }

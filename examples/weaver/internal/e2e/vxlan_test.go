@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
@@ -132,14 +133,18 @@ func requireDownload(t *testing.T, from, to *member) {
 	data := make([]byte, 256<<10)
 	_, _ = rand.Read(data)
 	go func() {
-		if conn, err := l.Accept(); err == nil {
-			_, _ = conn.Write(data)
-			_ = conn.Close()
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			go func() {
+				_, _ = conn.Write(data)
+				_ = conn.Close()
+			}()
 		}
 	}()
 	var conn net.Conn
 	waitFor(t, func() bool {
-		conn, err = from.container.DialContext(t.Context(), "tcp4", l.Addr().String())
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second) // SYNs back off for too long
+		defer cancel()
+		conn, err = from.container.DialContext(ctx, "tcp4", l.Addr().String())
 		return err == nil
 	})
 	defer conn.Close()
@@ -309,7 +314,7 @@ func TestVXLANRepair(t *testing.T) {
 func TestVXLANTrace(t *testing.T) {
 	t.Parallel()
 	labtest.RequireTAP(t)
-	ctx, hosts := tracedCluster(t, vxlanMode, onlyTunnels, "--password=")
+	ctx, hosts := hostsInRow(t, "", vxlanMode, onlyTunnels)
 	require.NoError(t, hosts[0].Reach(ctx, hosts[1].Address.Addr()))
 	for to, path := range map[string][]string{"c2": {"host1", "host2"}, "c3": {"host1", "host2", "host3"}} {
 		r, arrived := traced(t, hosts[0], "c1", to)
