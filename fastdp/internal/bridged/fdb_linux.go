@@ -123,9 +123,9 @@ func (k *linux) writeFDB(s Snapshot) (first error) {
 func (k *linux) sendFromHost(p Path, vni translate.VNI, f func(device string) error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	d, exists := k.devices[senderName(k.cfg.Bridge, p.Local)]
-	if !exists || !d.up {
-		return fmt.Errorf("no VXLAN device for %s", p.Local)
+	d, err := k.ensure(device{name: senderName(k.cfg.Bridge, p.Local), local: p.Local}) // a link can be established before the next write
+	if err != nil {
+		return err
 	}
 	e, o := senderEntry{index: d.index}, Offload{Path: p, VNI: vni}
 	if err := k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Excl, e, o); err != nil {

@@ -108,10 +108,14 @@ func (r *rules) chains() []chain {
 		return &expr.Lookup{SourceRegister: reg, SetName: r.sets[set].Name, SetID: r.sets[set].ID}
 	}
 	equals := func(data ...byte) expr.Any { return &expr.Cmp{Register: reg, Data: data} }
-	mark := []expr.Any{
-		&expr.Immediate{Register: reg, Data: binary.NativeEndian.AppendUint32(nil, Mark)},
-		&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: reg},
+	setMark := func(value uint32) []expr.Any {
+		return []expr.Any{
+			&expr.Immediate{Register: reg, Data: binary.NativeEndian.AppendUint32(nil, value)},
+			&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: reg},
+		}
 	}
+	mark := setMark(Mark)
+	marked := []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: reg}, equals(binary.NativeEndian.AppendUint32(nil, Mark)...)}
 	// onPath continues with a chain if a packet is on a known path. remote and local are 0 for the
 	// source address and 1 for the destination address.
 	onPath := func(remote, local uint32, target string) (list [][]expr.Any) {
@@ -137,7 +141,9 @@ func (r *rules) chains() []chain {
 		{&nftables.Chain{Table: r.table, Name: "sent"}, [][]expr.Any{
 			{load(0, vniAt, 4), load(1, dstMACAt, 6), in(setRemote)}, // only counts
 		}},
-		{hooked("input", nftables.ChainHookInput), onPath(0, 1, "received")},
+		// A decapsulated frame keeps the mark. If it holds another tunnel packet for this host, that
+		// packet must not be trusted.
+		{hooked("input", nftables.ChainHookInput), append([][]expr.Any{append(marked, setMark(0)...)}, onPath(0, 1, "received")...)},
 		{hooked("output", nftables.ChainHookOutput), onPath(1, 0, "sent")},
 	}
 }

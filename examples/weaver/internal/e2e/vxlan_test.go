@@ -323,7 +323,8 @@ func TestVXLANTrace(t *testing.T) {
 	}
 }
 
-// TestVXLANIgnoresStrangers sends a well-formed tunnel packet from a host that is not a peer.
+// TestVXLANIgnoresStrangers sends well-formed tunnel packets from an address that is not a peer, and
+// from a container through the tunnel.
 func TestVXLANIgnoresStrangers(t *testing.T) {
 	t.Parallel()
 	m := tunnelHosts(t, "10.99.0.%d", vxlanMode+" "+onlyTunnels, vxlanMode+" "+onlyTunnels)
@@ -334,21 +335,26 @@ func TestVXLANIgnoresStrangers(t *testing.T) {
 		return netlink.AddrAdd(l, &netlink.Addr{IPNet: netlink.NewIPNet(net.IPv4(10, 99, 0, 77))})
 	})
 	vni, in := uint32(a.report().Router.ShortID)|uint32(b.report().Router.ShortID)<<12, openRaw(t, b.container)
-	send := func(from string) (frame []byte) {
-		conn, err := a.ListenPacket("udp4", from+":0")
+	send := func(ns *lab.Namespace, from string, to netip.Addr) (frame []byte) {
+		conn, err := ns.ListenPacket("udp4", from+":0")
 		require.NoError(t, err)
 		defer conn.Close()
 		frame = rawFrame(overlay.MAC(containerMAC(t, b.container)), overlay.MAC(containerMAC(t, a.container)), from)
-		_, err = conn.WriteTo(append(binary.BigEndian.AppendUint64(nil, 8<<56|uint64(vni)<<8), frame...), &net.UDPAddr{IP: net.IPv4(10, 99, 0, 2), Port: 6784})
+		packet := append(binary.BigEndian.AppendUint64(nil, 8<<56|uint64(vni)<<8), frame...)
+		_, err = conn.WriteTo(packet, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 6784)))
 		require.NoError(t, err)
 		return frame
 	}
-	waitFor(t, func() bool { return in.received(send("10.99.0.1")) })
+	underlay, exposed := netip.MustParseAddr("10.99.0.2"), netip.MustParsePrefix(strings.TrimSpace(b.inside("expose"))).Addr()
+	waitFor(t, func() bool { return in.received(send(a.Namespace, "10.99.0.1", underlay)) })
+	requireReach(t, a.container, b.Namespace, exposed)
+	waitFor(t, func() bool { return a.report().Datapath.Flows["to_peer"] > 1 })
 	odd := b.report().Datapath.Counts["odd"]
 	for range 20 {
-		require.False(t, in.received(send("10.99.0.77")))
+		require.False(t, in.received(send(a.Namespace, "10.99.0.77", underlay)))
+		require.False(t, in.received(send(a.container, a.addr.Addr().String(), exposed)))
 	}
-	waitFor(t, func() bool { return b.report().Datapath.Counts["odd"] > odd })
+	waitFor(t, func() bool { return b.report().Datapath.Counts["odd"] >= odd+40 })
 }
 
 // TestVXLANPortTaken checks that frames use sleeve while another program has the tunnel port.
