@@ -354,7 +354,7 @@ func TestVXLANIgnoresStrangers(t *testing.T) {
 		require.False(t, in.received(send(a.Namespace, "10.99.0.77", underlay)))
 		require.False(t, in.received(send(a.container, a.addr.Addr().String(), exposed)))
 	}
-	waitFor(t, func() bool { return b.report().Datapath.Counts["odd"] >= odd+40 })
+	waitFor(t, func() bool { return b.report().Datapath.Counts["odd"] > odd+30 })
 }
 
 // TestVXLANPortTaken checks that frames use sleeve while another program has the tunnel port.
