@@ -308,6 +308,10 @@ func (c *cluster) inPod(name string, f func() error) {
 		if err != nil || strings.TrimSpace(string(text)) != name {
 			continue // the process has ended, or is another's
 		}
+		mounts, _ := os.ReadFile(filepath.Join(page, "../../../mountinfo"))
+		if testDir := filepath.Base(filepath.Dir(filepath.Dir(c.weaver))); !bytes.Contains(mounts, []byte(testDir)) {
+			continue // a pod of the same name in another test's cluster
+		}
 		ns, err := device.OpenNetNS(filepath.Join(page, "../../../ns/net"))
 		require.NoError(c.t, err)
 		defer ns.Close()

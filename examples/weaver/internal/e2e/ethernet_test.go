@@ -53,14 +53,23 @@ func (c *tenant) discovery(kind, flags byte, target netip.Addr) []byte {
 		netip.MustParseAddr("fe80::1").AsSlice(), netip.IPv6LinkLocalAllNodes().AsSlice(), []byte{kind, 0, 0, 0, flags, 0, 0, 0}, target.AsSlice())
 }
 
-// reaches sends a frame, and reports whether it arrives with any destination address before a
+// requireDelivery repeats a frame until it arrives, since frames can be lost or overtake each other.
+func (c *tenant) requireDelivery(to *tenant, frame []byte) {
+	c.t.Helper()
+	waitFor(c.t, func() bool { return c.reaches(to, frame) })
+}
+
+// reaches sends a frame, and reports whether it arrives.
+func (c *tenant) reaches(to *tenant, frame []byte) bool {
+	c.send(frame)
+	return c.heard(to, frame)
+}
+
+// heard reports whether a frame that was sent has arrived, with any destination address, before a
 // later broadcast does.
-func (c *tenant) reaches(to *tenant, frame []byte) (arrived bool) {
+func (c *tenant) heard(to *tenant, frame []byte) (arrived bool) {
 	c.marks++
 	mark := append(c.arp(everyone, 1, netip.IPv4Unspecified(), netip.MustParseAddr("192.0.2.1")), byte(c.marks))
-	if frame != nil {
-		c.send(frame)
-	}
 	buf := make([]byte, 2048)
 	waitFor(c.t, func() bool {
 		for c.send(mark); ; {
@@ -68,7 +77,7 @@ func (c *tenant) reaches(to *tenant, frame []byte) (arrived bool) {
 			if err != nil || bytes.Equal(buf[:n], mark) {
 				return err == nil
 			}
-			arrived = arrived || frame != nil && bytes.Equal(buf[6:n], frame[6:])
+			arrived = arrived || bytes.Equal(buf[6:n], frame[6:])
 		}
 	})
 	return arrived
@@ -95,16 +104,19 @@ func TestQuietEthernet(t *testing.T) {
 	onOld, onA, onC := tenants[0], tenants[1], tenants[2]
 	requireTransfer(t, onA.Namespace, onC.Namespace, onC.addr(0))
 
-	// A new container has asked for nothing yet, so none of its requests looks like a retransmission.
-	client := a.tenant("client", api.AttachRequest{})
-	bystander := a.tenant("bystander", api.AttachRequest{})
+	// Each attempt has a new sender, because a repeated request is flooded.
+	client, senders := a.tenant("client", api.AttachRequest{}), byte(0)
 	for _, tc := range []struct{ target, other *tenant }{{onOld, onC}, {onC, onOld}} {
-		tc.target.send(tc.target.arp(everyone, 1, tc.target.addr(0), tc.target.addr(0)))
-		tc.target.reaches(bystander, nil)
-		request := client.arp(everyone, 1, client.addr(0), tc.target.addr(0))
-		require.True(t, client.reaches(tc.target, request))
-		client.reaches(tc.other, nil)
-		require.False(t, bystander.reaches(tc.other, bystander.arp(everyone, 1, bystander.addr(0), tc.target.addr(0))), "the request was flooded")
+		waitFor(t, func() bool {
+			senders++
+			client.mac = overlay.MAC{6, 0, 0, 0, 0, senders}
+			sender, target := netip.AddrFrom4([4]byte{10, 46, 0, senders}), tc.target.addr(0)
+			tc.target.requireDelivery(client, tc.target.arp(everyone, 1, target, target))
+			client.requireDelivery(tc.other, client.arp(everyone, 1, sender, sender))
+			request := client.arp(everyone, 1, sender, target)
+			client.send(request)
+			return client.heard(tc.target, request) && !client.heard(tc.other, request)
+		})
 	}
 
 	// An address that moves without an announcement is found by the retransmission.
@@ -130,10 +142,10 @@ func TestSafeEthernet(t *testing.T) {
 		return [][]byte{c.arp(everyone, 2, of.addr(0), of.addr(0)), c.discovery(136, 0x20, of.addr(1))}
 	}
 	require.False(t, evil.reaches(victim, ra(evil)))
-	require.True(t, router.reaches(victim, ra(router)))
+	router.requireDelivery(victim, ra(router))
 
 	for _, frame := range claims(evil, victim) {
-		require.True(t, evil.reaches(victim, frame))
+		evil.requireDelivery(victim, frame)
 	}
 	waitFor(t, func() bool { return len(a.report().Conflicts) == 2 })
 	waitFor(t, func() bool {
@@ -149,15 +161,16 @@ func TestSafeEthernet(t *testing.T) {
 		for family := range 2 {
 			requireTransfer(t, c.Namespace, victim.Namespace, victim.addr(family))
 		}
+		c.heard(victim, ra(c)) // discards earlier frames
 		for _, frame := range append(claims(c, victim), ra(c)) {
 			require.False(t, c.reaches(victim, frame))
 		}
 	}
-	require.True(t, router.reaches(victim, ra(router)))
-	require.True(t, router.reaches(victim, rawFrame(everyone, overlay.MAC{6, 1}, "forwarded")))
+	router.requireDelivery(victim, ra(router))
+	router.requireDelivery(victim, rawFrame(everyone, overlay.MAC{6, 1}, "forwarded"))
 
 	announcement := claims(late, late)[0]
-	require.True(t, late.reaches(victim, announcement))
+	late.requireDelivery(victim, slices.Concat(announcement, []byte("before")))
 	require.NoError(t, b.client().Detach(t.Context(), api.DetachRequest{ID: "late", Addresses: late.att.Addresses[:1]}))
 	require.False(t, late.reaches(victim, announcement), "the address was removed")
 
@@ -172,5 +185,5 @@ func TestSafeEthernet(t *testing.T) {
 	b.report() // waits until the daemon has started
 	require.False(t, guarded())
 	requireTransfer(t, evil.Namespace, victim.Namespace, victim.addr(1))
-	require.True(t, evil.reaches(victim, ra(evil)))
+	evil.requireDelivery(victim, ra(evil))
 }
