@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/reason"
@@ -23,6 +24,7 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 		return
 	}
 	lived := t.state == targetConnected && now.Sub(t.next) > longLived
+	first := t.Direct && t.err == nil
 	t.state, t.err = targetWaiting, err
 	switch {
 	case errors.Is(err, reason.ErrSelf) && len(d.others(d.resolved[key])) == 0, errors.Is(err, reason.ErrOurName): // a host name may lead to other peers too
@@ -33,6 +35,8 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	case errors.Is(err, reason.ErrNameTaken): // only an operator can fix this
 		t.interval = RetryMax
 		d.later(t, now)
+	case first && errors.Is(err, syscall.ECONNREFUSED):
+		t.next = now.Add(retryStarting)
 	case lived && !errors.Is(err, reason.ErrLimit):
 		t.next, t.interval = now, retryFirst
 	default:

@@ -99,6 +99,9 @@ const (
 	// retryFirst is the initial retry interval. It grows by half after each failure (section 7.3 of
 	// docs/protocol/weavenet-mesh.md).
 	retryFirst = 2 * time.Second
+	// retryStarting is the pause before one extra retry if a configured target refuses the first attempt.
+	// Peers are often started together, so the target is probably about to listen.
+	retryStarting = 200 * time.Millisecond
 	// RetryMax is the longest retry interval.
 	RetryMax = 6 * time.Minute
 	// longLived is how long a connection must have lasted to be redialled immediately when it ends.

@@ -45,8 +45,8 @@ func (t *Topology) CompareVersions(theirs []Stamp) (send, want []peer.Name) {
 }
 
 // CompareNames compares the topology with the names that a neighbour knows. It returns the peers
-// that only this side knows, and the peers that only the neighbour knows. Placeholders count as
-// unknown.
+// that only this side knows, and the peers that only the neighbour knows. Entries without connections
+// count as unknown, because they stem from a handshake or from another peer's list.
 func (t *Topology) CompareNames(theirs []peer.Name) (send, want []peer.Name) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -61,9 +61,9 @@ func (t *Topology) CompareNames(theirs []peer.Name) (send, want []peer.Name) {
 			theirs = theirs[1:]
 		}
 		switch {
-		case listed && e.UID == 0:
+		case listed && e.Conns == "":
 			want = append(want, e.Name)
-		case !listed && e.UID != 0:
+		case !listed && e.Conns != "":
 			send = append(send, e.Name)
 		}
 	}

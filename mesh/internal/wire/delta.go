@@ -327,11 +327,11 @@ func VersionsMessage(entries []*topology.Entry) []byte {
 	return b
 }
 
-// KnownMessage returns a DeltaKnown with the names of all entries that are not placeholders.
+// KnownMessage returns a DeltaKnown with the names of all entries that list connections.
 func KnownMessage(entries []*topology.Entry) []byte {
 	b := append(make([]byte, 0, 2+len(entries)*peer.NameSize), TagDelta, DeltaKnown)
 	for _, e := range entries {
-		if e.UID != 0 {
+		if e.Conns != "" {
 			b = e.Name.AppendBytes(b)
 		}
 	}

@@ -91,12 +91,16 @@ func genericUpdate(t *testing.T, bytes int) []byte {
 
 // TestKnown has two peers exchange what only one of them knows, while the versions of what both know differ.
 func TestKnown(t *testing.T) {
-	ours := topology.New(&topology.Entry{Name: 1, UID: 1}, rand.IntN)
-	ours.Merge([]*topology.Entry{{Name: 3, UID: 3, Version: 9}, {Name: 5, UID: 5}, {Name: 7, UID: 7}}, 3)
-	ours.Put(&topology.Entry{Name: 8}) // only named by another peer
-	theirs := topology.New(&topology.Entry{Name: 3, UID: 3}, rand.IntN)
-	theirs.Merge([]*topology.Entry{{Name: 1, UID: 1}, {Name: 4, UID: 4}, {Name: 7, UID: 7, Version: 9}, {Name: 8, UID: 8}, {Name: 9, UID: 9}}, 1)
-	theirs.Put(&topology.Entry{Name: 5})
+	entry := func(name peer.Name, version uint64) *topology.Entry {
+		return &topology.Entry{Name: name, UID: peer.UID(name), Version: version, Conns: listing(0, 1).Conns}
+	}
+	ours := topology.New(entry(1, 0), rand.IntN)
+	ours.Merge([]*topology.Entry{entry(3, 9), entry(5, 0), entry(7, 0)}, 3)
+	ours.Put(&topology.Entry{Name: 8})         // only named by another peer
+	ours.Put(&topology.Entry{Name: 9, UID: 9}) // only known from its handshake
+	theirs := topology.New(entry(3, 0), rand.IntN)
+	theirs.Merge([]*topology.Entry{entry(1, 0), entry(4, 0), entry(7, 9), entry(8, 0), entry(9, 0)}, 1)
+	theirs.Put(&topology.Entry{Name: 5, UID: 5})
 
 	names, err := ParseNames(KnownMessage(theirs.Entries())[2:])
 	require.NoError(t, err)
