@@ -33,10 +33,12 @@ require (
 	filippo.io/edwards25519 v1.1.0 // indirect
 	github.com/cilium/ebpf v0.15.0 // indirect
 	github.com/gtank/ristretto255 v0.2.0 // indirect
+	github.com/huin/goupnp v1.3.0 // indirect
+	github.com/jackpal/go-nat-pmp v1.1.0 // indirect
 	github.com/mdlayher/genetlink v1.4.0 // indirect
 	github.com/vishvananda/netns v0.0.5 // indirect
 	golang.org/x/crypto v0.58.0 // indirect
-	golang.org/x/exp v0.0.0-20240719175910-8a7402abbf56 // indirect
+	golang.org/x/exp v0.0.0-20261009195045-ca0d7ba23607 // indirect
 )
 
 require (
