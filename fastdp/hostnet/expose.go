@@ -31,7 +31,7 @@ type Exposure struct {
 	// Underlay lists addresses that must stay reachable outside the overlay, such as peers and DNS
 	// servers. If one lies inside an exposed subnet, it gets a host route via its previous next hop,
 	// and the host cannot reach a container with the same address. The default gateways are always
-	// included. IPv6 addresses are ignored.
+	// included.
 	Underlay []netip.Addr
 }
 

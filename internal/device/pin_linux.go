@@ -63,10 +63,11 @@ func routesBeside(bridge string) (pinned map[netip.Addr]netlink.Route, others []
 	if link, err := linkByName(bridge); err == nil {
 		index = link.Attrs().Index
 	}
-	routes, err := complete(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
+	routes, err := complete(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	pinned = map[netip.Addr]netlink.Route{}
 	for _, r := range routes {
 		switch {
+		case r.Family != netlink.FAMILY_V4 && r.Family != netlink.FAMILY_V6: // such as MPLS
 		case r.Protocol == pinProtocol && r.Priority == pinMetric(bridge):
 			pinned[destination(r).Addr()] = r
 		case r.Type == unix.RTN_UNICAST && r.LinkIndex != index:
@@ -107,7 +108,7 @@ func destination(r netlink.Route) netip.Prefix {
 	return netip.PrefixFrom(addr.Unmap(), bits)
 }
 
-// DefaultGateways returns the gateways of the host's IPv4 default routes, except those via the bridge.
+// DefaultGateways returns the gateways of the host's default routes, except those via the bridge.
 func DefaultGateways(bridge string) (list []netip.Addr, err error) {
 	_, routes, err := routesBeside(bridge)
 	for _, r := range routes {
@@ -115,8 +116,8 @@ func DefaultGateways(bridge string) (list []netip.Addr, err error) {
 			continue
 		}
 		for _, hop := range append(r.MultiPath, &netlink.NexthopInfo{Gw: r.Gw}) {
-			if gateway, ok := netip.AddrFromSlice(hop.Gw.To4()); ok {
-				list = append(list, gateway)
+			if gateway, ok := netip.AddrFromSlice(hop.Gw); ok {
+				list = append(list, gateway.Unmap())
 			}
 		}
 	}
@@ -126,8 +127,8 @@ func DefaultGateways(bridge string) (list []netip.Addr, err error) {
 // arpWait is how long Answers waits for replies. It covers a round trip between continents.
 const arpWait = 300 * time.Millisecond
 
-// Answers returns the MAC addresses of those IP addresses that answer ARP requests on a device. It
-// blocks for up to 300 ms.
+// Answers returns the MAC addresses of those IP addresses that answer ARP requests or neighbour
+// solicitations on a device. It blocks for up to 300 ms.
 func Answers(ctx context.Context, device string, addrs []netip.Addr) (found map[netip.Addr]net.HardwareAddr, err error) {
 	link, err := linkByName(device)
 	if err != nil {
@@ -146,14 +147,14 @@ func Answers(ctx context.Context, device string, addrs []netip.Addr) (found map[
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		neighbours, err := complete(func() ([]netlink.Neigh, error) { return netlink.NeighList(index, netlink.FAMILY_V4) })
+		neighbours, err := complete(func() ([]netlink.Neigh, error) { return netlink.NeighList(index, netlink.FAMILY_ALL) })
 		if err != nil {
 			return nil, failed(err, "listing the neighbours of %s", device)
 		}
 		found = map[netip.Addr]net.HardwareAddr{}
 		for _, n := range neighbours {
-			if addr, _ := netip.AddrFromSlice(n.IP.To4()); n.State&valid != 0 && slices.Contains(addrs, addr) {
-				found[addr] = n.HardwareAddr
+			if addr, _ := netip.AddrFromSlice(n.IP); n.State&valid != 0 && slices.Contains(addrs, addr.Unmap()) {
+				found[addr.Unmap()] = n.HardwareAddr
 			}
 		}
 		if len(found) == len(addrs) {

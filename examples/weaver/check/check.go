@@ -24,8 +24,9 @@ type Config struct {
 	Host         netip.Addr  // address to listen on for peers; zero means all
 	Port         uint16
 	Bridge       string
-	Range        netip.Prefix // address range; zero disables allocation
-	AllowOverlap bool         // Range may overlap with a route of the host
+	Range        netip.Prefix // IPv4 address range; zero disables allocation
+	Range6       netip.Prefix // IPv6 address range; zero if there is none, or if it is not known yet
+	AllowOverlap bool         // the ranges may overlap with a route of the host
 	DBPrefix     string       // prefix of the daemon's files; empty if it stores nothing
 	DNSListen    string       // address of the DNS server; empty if it is disabled
 	ResolvConf   string       // file that lists the upstream name servers; may be empty
@@ -107,13 +108,21 @@ func (c *Config) adopt(r api.Report) {
 	c.Protection = &Protection{Password: r.Router.Encryption, Gaps: r.Gaps}
 	c.Port, c.Bridge = r.Router.Listen.Port(), r.Bridge.Name
 	c.DNSListen, c.ResolvConf = "", "" // the servers are in the report
-	c.Range, c.targets = netip.Prefix{}, r.Targets
+	c.Range, c.Range6, c.targets = netip.Prefix{}, netip.Prefix{}, r.Targets
+	if r.IPv6 != nil {
+		c.Range6 = r.IPv6.Range
+	}
 	if r.IPAM != nil {
 		c.Range, _ = netip.ParsePrefix(r.IPAM.Range) // an invalid range disables the checks that need it
 	}
 	if r.DNS != nil {
 		c.dnsServers = append(r.DNS.Server.Addresses, r.DNS.Server.Address) // earlier releases report only Address
 	}
+}
+
+// ranges returns the valid address ranges.
+func (c *Config) ranges() []netip.Prefix {
+	return slices.DeleteFunc([]netip.Prefix{c.Range, c.Range6}, func(r netip.Prefix) bool { return !r.IsValid() })
 }
 
 // command matches a command in the text of a problem.

@@ -137,21 +137,24 @@ func checkBridge(_ context.Context, c *Config) []Result {
 	return []Result{{Check: "bridge", State: OK, Text: "the name " + c.Bridge + " is available"}}
 }
 
-// checkRange checks that the host does not use the address range for other networks.
-func checkRange(_ context.Context, c *Config) []Result {
-	if !c.Range.IsValid() {
+// checkRange checks that the host does not use the address ranges for other networks.
+func checkRange(_ context.Context, c *Config) (list []Result) {
+	if len(c.ranges()) == 0 {
 		return []Result{{Check: "range", State: OK, Text: "address allocation is disabled"}}
 	}
-	route, err := device.Overlap(c.Range, c.Bridge)
-	switch {
-	case err != nil:
-		return []Result{{Check: "range", State: Failed, Text: err.Error()}}
-	case route != "" && c.AllowOverlap:
-		return []Result{{Check: "range", State: Warning, Text: fmt.Sprintf("%s overlaps with this host's route to %s; containers cannot reach that network", c.Range, route)}}
-	case route != "":
-		return []Result{{Check: "range", State: Failed, Text: fmt.Sprintf("%s overlaps with this host's route to %s; choose another --ipalloc-range on all hosts", c.Range, route)}}
+	for _, r := range c.ranges() {
+		state, text := OK, r.String()+" does not overlap with any route"
+		switch route, err := device.Overlap(r, c.Bridge); {
+		case err != nil:
+			state, text = Failed, err.Error()
+		case route != "" && c.AllowOverlap:
+			state, text = Warning, fmt.Sprintf("%s overlaps with this host's route to %s; containers cannot reach that network", r, route)
+		case route != "":
+			state, text = Failed, fmt.Sprintf("%s overlaps with this host's route to %s; choose another --ipalloc-range on all hosts", r, route)
+		}
+		list = append(list, Result{Check: "range", State: state, Text: text})
 	}
-	return []Result{{Check: "range", State: OK, Text: c.Range.String() + " does not overlap with any route"}}
+	return list
 }
 
 // checkFirewall looks for rules that drop what peers send, or what containers exchange.

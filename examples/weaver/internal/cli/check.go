@@ -42,7 +42,7 @@ accepted. While the daemon runs, its own settings are checked instead.`,
 		allow := d.AllowOverlap || d.HasStore() // a host that has used the range starts in spite of a new route
 		c := check.Config{
 			Client: api.NewClient(cmp.Or(d.HTTPAddr, api.DefaultSocket)), Host: d.Host, Port: d.Port, Bridge: d.Bridge,
-			Range: d.Range, AllowOverlap: allow, DBPrefix: d.DBPrefix, ResolvConf: d.ResolvConf, Peers: d.Peers, DockerBridge: d.Docker.Bridge,
+			Range: d.Range, Range6: d.Range6, AllowOverlap: allow, DBPrefix: d.DBPrefix, ResolvConf: d.ResolvConf, Peers: d.Peers, DockerBridge: d.Docker.Bridge,
 			Protection: &check.Protection{Password: len(d.Password) > 0, Gaps: d.Gaps},
 		}
 		if !d.NoDNS {

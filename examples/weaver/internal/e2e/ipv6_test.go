@@ -49,6 +49,44 @@ func threeInLine(t *testing.T, underlay string, flags ...string) (hosts []*host)
 	return hosts
 }
 
+// TestPeerInsideTheIPv6Range checks that an exposed host stays connected to a peer that it reaches via
+// its default route, at an address inside the range.
+func TestPeerInsideTheIPv6Range(t *testing.T) {
+	t.Parallel()
+	l := labtest.New(t)
+	lan, err := l.Switch("lan")
+	require.NoError(t, err)
+	farAddr, gateway := netip.MustParseAddr("fd00:6::99"), netip.MustParsePrefix("2001:db8:99::2/64")
+	exposed, far := addHost(t, l, "2001:db8:99::1"), addHost(t, l, farAddr.String())
+	_, err = lan.Join(exposed.Host, netip.MustParsePrefix("2001:db8:99::1/64"))
+	require.NoError(t, err)
+	_, err = lan.Join(far.Host, gateway)
+	require.NoError(t, err)
+	addAddress(t, far.Namespace, "lo", farAddr, 128)
+	require.NoError(t, exposed.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: gateway.Addr().AsSlice()}) }))
+	far.start("--no-discovery")
+
+	const warning = "peer fd00:6::99 lies inside the range " + range6
+	require.Contains(t, exposed.checked("--ipalloc-range", range6, farAddr.String()), warning)
+	require.Contains(t, exposed.checked("--ipalloc-range", "2001:db8:99::/48"), "2001:db8:99::/48 overlaps with this host's route")
+	pins := func() (routes []netlink.Route) {
+		require.NoError(t, exposed.Do(func() (err error) {
+			routes, err = netlink.RouteListFiltered(netlink.FAMILY_V6, &netlink.Route{Protocol: 83}, netlink.RT_FILTER_PROTOCOL)
+			return err
+		}))
+		return routes
+	}
+
+	exposed.start("--ipalloc-range", range6, farAddr.String())
+	exposed.mustRun("expose")
+	require.Len(t, pins(), 1)
+	requireTransfer(t, exposed.Namespace, far.Namespace, farAddr)
+	exposed.awaitPeer(farAddr.String())
+	require.Contains(t, exposed.checked(), warning)
+	exposed.mustRun("hide")
+	require.Empty(t, pins())
+}
+
 // requireTransfer sends enough data over TCP to need full-size packets.
 func requireTransfer(t *testing.T, from, to *lab.Namespace, at netip.Addr) {
 	t.Helper()

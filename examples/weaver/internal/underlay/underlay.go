@@ -40,8 +40,8 @@ type Config struct {
 //
 // A target that the operator has named always does. A discovered peer or a DNS server may just as
 // well run in a container, so it belongs to the underlay only if no container answers an
-// ARP request for its address. A Tracker is safe for concurrent use, and a nil Tracker knows no
-// addresses.
+// ARP request or a neighbour solicitation for its address. A Tracker is safe for concurrent use,
+// and a nil Tracker knows no addresses.
 type Tracker struct {
 	cfg Config
 
@@ -49,6 +49,7 @@ type Tracker struct {
 	place    map[netip.Addr]place
 	names    map[string][]netip.Addr
 	resolved time.Time
+	ipv6     bool // names includes IPv6 addresses
 
 	mu    sync.Mutex
 	addrs []netip.Addr
@@ -87,7 +88,7 @@ func (t *Tracker) Update(ctx context.Context, own []netip.Prefix) {
 	var list []netip.Addr
 	if len(own) > 0 {
 		t.classify(ctx, own)
-		list = t.targets(ctx)
+		list = t.targets(ctx, slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr().Is6() }))
 		for addr, p := range t.place {
 			if p != overlay {
 				list = append(list, addr)
@@ -111,6 +112,8 @@ func (t *Tracker) classify(ctx context.Context, own []netip.Prefix) {
 	var peers []netip.Addr
 	status := t.cfg.Mesh()
 	current, _ := device.Addresses(t.cfg.Bridge) // a missing bridge captures nothing
+	current6, _ := device.Addresses6(t.cfg.Bridge)
+	current = append(current, current6...)
 	for _, c := range status.Connections {
 		addr := c.Address.Addr().Unmap()
 		if p, known := t.place[addr]; captured(own, addr) && (known && p == silent || !captured(current, addr)) {
@@ -161,31 +164,37 @@ func (t *Tracker) remember(addr netip.Addr, p place) {
 }
 
 // targets returns the addresses of the operator's targets.
-func (t *Tracker) targets(ctx context.Context) (list []netip.Addr) {
+func (t *Tracker) targets(ctx context.Context, ipv6 bool) (list []netip.Addr) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	expired, names := time.Since(t.resolved) >= lookupInterval, map[string][]netip.Addr{}
+	expired, names := time.Since(t.resolved) >= lookupInterval || ipv6 != t.ipv6, map[string][]netip.Addr{}
 	for _, target := range t.cfg.Targets() {
 		addrs, known := t.names[target]
 		if !known || expired {
-			if found := Lookup(ctx, target); len(found) > 0 { // otherwise DNS may be down, so keep the last answer
+			if found := Lookup(ctx, target, ipv6); len(found) > 0 { // otherwise DNS may be down, so keep the last answer
 				addrs = found
 			}
 		}
 		names[target], list = addrs, append(list, addrs...)
 	}
-	if t.names = names; expired {
+	if t.names, t.ipv6 = names, ipv6; expired {
 		t.resolved = time.Now()
 	}
 	return list
 }
 
-// Lookup returns the IPv4 addresses of a target, which is a host with an optional port.
-func Lookup(ctx context.Context, target string) []netip.Addr {
+// Lookup returns the IPv4 addresses of a target, which is a host with an optional port. If ipv6
+// is set, it returns the IPv6 addresses too. Otherwise it sends no AAAA query, which some name
+// servers leave unanswered.
+func Lookup(ctx context.Context, target string, ipv6 bool) []netip.Addr {
 	if host, _, err := net.SplitHostPort(target); err == nil {
 		target = host
 	}
-	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip4", target) // the mesh reports targets that do not resolve
+	network := "ip4"
+	if ipv6 {
+		network = "ip"
+	}
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, network, strings.Trim(target, "[]")) // the mesh reports targets that do not resolve
 	for i := range addrs {
 		addrs[i] = addrs[i].Unmap()
 	}
