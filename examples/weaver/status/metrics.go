@@ -32,6 +32,7 @@ var (
 	descAllocates    = describe("weave_ipam_pending_allocates", "Number of pending allocates.")
 	descClaims       = describe("weave_ipam_pending_claims", "Number of pending claims.")
 	descTroubles     = describe("weaver_ipam_troubles", "Problems in address allocation, by kind. All values are 0 on a healthy host.", "kind")
+	descIPv6         = describe("weaver_ipv6_addresses", "IPv6 addresses that are allocated on this host, by state: current, or outdated if the range has changed.", "state")
 	descRepairs      = describe("weaver_host_repairs_total", "Number of repairs to the host's devices, addresses and rules.")
 	descFaults       = describe("weaver_host_faults", "Number of differences from the configuration that could not be repaired yet.")
 	descFrameDrops   = describe("weaver_frame_drops_total", "Frames that the switch did not forward, by reason.", "reason")
@@ -98,6 +99,10 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if r.IPAM != nil {
 		collectIPAM(out, r.IPAM)
+	}
+	if r.IPv6 != nil {
+		gauge(out, descIPv6, float64(r.IPv6.Active-len(r.IPv6.Outdated)), "current")
+		gauge(out, descIPv6, float64(len(r.IPv6.Outdated)), "outdated")
 	}
 	if r.DNS != nil {
 		collectDNS(out, r.DNS)
