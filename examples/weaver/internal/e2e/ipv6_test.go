@@ -67,8 +67,8 @@ func TestPeerInsideTheIPv6Range(t *testing.T) {
 	far.start("--no-discovery")
 
 	const warning = "peer fd00:6::99 lies inside the range " + range6
-	require.Contains(t, exposed.checked("--ipalloc-range", range6, farAddr.String()), warning)
-	require.Contains(t, exposed.checked("--ipalloc-range", "2001:db8:99::/48"), "2001:db8:99::/48 overlaps with this host's route")
+	require.Contains(t, exposed.checked("--no-dns", "--ipalloc-range", range6, farAddr.String()), warning)
+	require.Contains(t, exposed.checked("--no-dns", "--ipalloc-range", "2001:db8:99::/48"), "2001:db8:99::/48 overlaps with this host's route")
 	pins := func() (routes []netlink.Route) {
 		require.NoError(t, exposed.Do(func() (err error) {
 			routes, err = netlink.RouteListFiltered(netlink.FAMILY_V6, &netlink.Route{Protocol: 83}, netlink.RT_FILTER_PROTOCOL)
