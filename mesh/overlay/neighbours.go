@@ -13,6 +13,7 @@ import (
 // neighbours holds the IP addresses that stations have claimed.
 type neighbours struct {
 	observe atomic.Pointer[func(Claim)]
+	flood   atomic.Bool // claims are still learned and reported, but no request is directed
 
 	mu    sync.Mutex
 	table neighbour.Table
@@ -51,7 +52,7 @@ func (f *Forwarder) ObserveClaims(observe func(Claim)) (stop func()) {
 // on this host, it returns [DropLocal]. The target always replies itself. If it does not, the
 // sender's retransmission is flooded. Gratuitous ARP and duplicate address detection are always
 // flooded. Neighbour solicitations need no such help, because MLD snooping already sends them only
-// to the members of the solicited-node group.
+// to the members of the solicited-node group. With [SwitchConfig.NoSnooping], all requests are flooded.
 //
 // A [Switch] calls Resolve for every frame. A kernel datapath calls it for broadcast ARP, for
 // multicast neighbour advertisements, and for any other frame that reaches user space.
@@ -63,7 +64,7 @@ func (f *Forwarder) Resolve(now time.Time, src peer.Name, frame []byte, d Decisi
 	}
 	n := &f.neighbours
 	n.mu.Lock()
-	r := n.table.Handle(now, m, src, local)
+	r := n.table.Handle(now, m, src, local && !n.flood.Load())
 	n.mu.Unlock()
 	if observe := n.observe.Load(); r.Report && observe != nil {
 		(*observe)(Claim{Addr: m.Claim, MAC: m.Source, Peer: src, PreviousMAC: r.Previous.MAC, PreviousPeer: r.Previous.Peer})

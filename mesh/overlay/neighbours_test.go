@@ -75,6 +75,27 @@ func TestARPRequestsAreDirected(t *testing.T) {
 	})
 }
 
+func TestNoSnoopingFloodsARPRequests(t *testing.T) {
+	for _, noSnooping := range []bool{false, true} {
+		sw, err := overlay.NewSwitch(overlay.SwitchConfig{
+			Self: peerA, Overlays: []overlay.Overlay{overlaytest.NewNetwork().Overlay(peerA, "fast")}, NoSnooping: noSnooping,
+		})
+		require.NoError(t, err)
+		f, now, claims := sw.Forwarder(), time.Now(), 0
+		f.SetRoutes(overlaytest.Routes{Hops: map[peer.Name]peer.Name{peerC: peerC}, Floods: map[peer.Name][]peer.Name{peerA: {peerC}}})
+		f.ObserveClaims(func(overlay.Claim) { claims++ })
+		announcement := arpRequest(macC, "10.0.0.3", "10.0.0.3")
+		f.Resolve(now, peerC, announcement, f.ReceivedFrame(now, peerC, peerA, announcement))
+		var d overlay.Decision
+		for _, target := range []string{"10.0.0.1", "10.0.0.3"} {
+			request := arpRequest(macA, "10.0.0.1", target)
+			d = f.Resolve(now, peerA, request, f.CapturedFrame(now, request))
+		}
+		require.Equal(t, noSnooping, len(d.Flood) > 0)
+		require.Equal(t, 2, claims, "takeovers are still noticed")
+	}
+}
+
 // A forwarder that has seen an address sends requests for it to one peer.
 func ExampleForwarder_Resolve() {
 	f := overlay.NewForwarder(peerA)

@@ -37,8 +37,8 @@ type SwitchConfig struct {
 	// it is nil, snooping is off and this peer receives all groups. See [Memberships].
 	Announce func(Memberships)
 	// NoSnooping turns IGMP and MLD snooping off. The switch sends no queries and floods all multicast
-	// frames. If Announce is set, it also asks the other peers for all groups, which replaces the
-	// memberships that an earlier run of this peer announced.
+	// frames and ARP requests. If Announce is set, it also asks the other peers for all groups, which
+	// replaces the memberships that an earlier run of this peer announced.
 	NoSnooping bool
 	// Forwarder makes the switch's forwarding decisions, and is shared with a kernel datapath. If
 	// it is nil, the switch creates its own.
@@ -110,6 +110,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	}
 	if c.NoSnooping {
 		s.forwarder.disableSnooping()
+		s.forwarder.neighbours.flood.Store(true)
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)

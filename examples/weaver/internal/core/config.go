@@ -85,7 +85,7 @@ type Config struct {
 	Shortcut string
 	// NoTAP makes the daemon use a packet socket on a veth pair instead of a TAP device.
 	NoTAP bool
-	// NoMulticastSnooping sends all multicast groups to all hosts and containers.
+	// NoMulticastSnooping sends all multicast groups and ARP requests to all hosts and containers.
 	NoMulticastSnooping bool
 	// MaxPortMACs limits the MAC addresses behind one bridge port. 0: 1024; negative: no limit.
 	MaxPortMACs int

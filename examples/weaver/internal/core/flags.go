@@ -100,7 +100,7 @@ func (f *Flags) Register(s *pflag.FlagSet) {
 	s.IntVar(&f.mtu, "mtu", 0, "MTU of the bridge and containers in bytes (default: the existing bridge's MTU, or 1376)")
 	s.StringVar(&f.shortcut, "shortcut", dataplane.ShortcutOn, "in mode bridged_vxlan, bypass the bridge with eBPF: on, off, or encapsulate to bypass the host's firewall for tunnel packets too")
 	s.BoolVar(&f.noTAP, "no-tap", false, "connect to the bridge with a packet socket instead of a TAP device")
-	s.BoolVar(&f.noSnooping, "no-multicast-snooping", false, "receive and send all multicast groups, for containers whose firewall drops IGMP queries")
+	s.BoolVar(&f.noSnooping, "no-multicast-snooping", false, "receive and send all multicast groups, for containers whose firewall drops IGMP queries, and flood all ARP requests")
 	s.BoolVar(&f.raGuard, "ra-guard", false, "drop IPv6 router advertisements from containers (default with IPv6 addresses)")
 	s.BoolVar(&f.noRAGuard, "no-ra-guard", false, "let all containers send IPv6 router advertisements, even with IPv6 addresses")
 	s.BoolVar(&f.spoofGuard, "spoof-guard", false, "drop frames from containers that use a MAC or IP address that they were not given")
