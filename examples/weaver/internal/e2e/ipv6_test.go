@@ -64,7 +64,7 @@ func TestPeerInsideTheIPv6Range(t *testing.T) {
 	require.NoError(t, err)
 	addAddress(t, far.Namespace, "lo", farAddr, 128)
 	require.NoError(t, exposed.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: gateway.Addr().AsSlice()}) }))
-	far.start("--no-discovery")
+	far.start("--name", "02::2", "--no-discovery")
 
 	const warning = "peer fd00:6::99 lies inside the range " + range6
 	require.Contains(t, exposed.checked("--no-dns", "--ipalloc-range", range6, farAddr.String()), warning)
@@ -77,7 +77,7 @@ func TestPeerInsideTheIPv6Range(t *testing.T) {
 		return routes
 	}
 
-	exposed.start("--ipalloc-range", range6, farAddr.String())
+	exposed.start("--name", "02::1", "--ipalloc-range", range6, farAddr.String())
 	exposed.mustRun("expose")
 	require.Len(t, pins(), 1)
 	requireTransfer(t, exposed.Namespace, far.Namespace, farAddr)
