@@ -56,17 +56,25 @@ func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint6
 	}
 	var n *neighbour
 	var err error
-	for attempt := 0; ; attempt++ {
+	attempt := 0
+	for ; ; attempt++ {
 		var nc net.Conn
 		if nc, err = dialer.Dial(ctx, target); err != nil {
 			break
 		}
 		n = &neighbour{Conn: c.transport.Open(ctx, nc, true), target: target, replaces: replaces}
-		if err = c.serve(n, c.setUp(n, attempt)); n.Session != nil || !c.keys.mayRetry(attempt, err) {
+		if err = c.serve(n, c.setUp(n, target.Password+attempt)); n.Session != nil || !c.keys.mayRetry(attempt, err) {
 			break
 		}
 	}
+	// A handshake may time out in the queue of a busy peer. Starting over with the refused passwords
+	// would then add to that queue, and keep a restarting cluster apart for minutes.
+	resume := 0
+	if (n == nil || n.Session == nil) && !errors.Is(err, ErrPassword) {
+		resume = target.Password + attempt
+	}
 	<-c.loop.Do(func() {
+		c.planner.ResumeAt(target.Key, resume)
 		if n == nil {
 			c.planner.Ended(target.Key, netip.AddrPort{}, err)
 			c.history.terminations++
@@ -85,8 +93,8 @@ func (c *connector) replace(ctx context.Context, n *neighbour) {
 	}
 }
 
-// setUp performs steps 1 to 10 in section 2.1 of docs/protocol/weavenet-mesh.md. attempt is the
-// number of passwords that the remote end has refused.
+// setUp performs steps 1 to 10 in section 2.1 of docs/protocol/weavenet-mesh.md. attempt selects
+// the password for dialling.
 func (c *connector) setUp(n *neighbour, attempt int) error {
 	n.trusted = c.cfg.trusts(n.Remote.Addr())
 	policy := c.keys.policy.Load()

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -141,6 +142,31 @@ func TestChangedHeaderFails(t *testing.T) {
 			require.ErrorIs(t, errors.Join(a.Status().Ended[0].Err, d.Status().Ended[0].Err), want, versions)
 		})
 	}
+}
+
+// secondDialFails is a network that counts its dials.
+type secondDialFails struct {
+	Network
+	dials *atomic.Int32
+}
+
+func (n secondDialFails) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+	if n.dials.Add(1) == 2 {
+		return nil, errors.New("busy")
+	}
+	return n.Network.Dial(ctx, from, to)
+}
+
+func TestRetrySkipsRefusedPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var dials atomic.Int32
+		_, d := connectPair(t, secured("", "b"), func(c *Config) {
+			c.Passwords, c.Network = ring("a", "b"), secondDialFails{c.Network, &dials}
+		})
+		time.Sleep(10 * time.Second)
+		onlyConn(t, d)
+		require.EqualValues(t, 3, dials.Load())
+	})
 }
 
 func TestConnectionOutlivesPassword(t *testing.T) {

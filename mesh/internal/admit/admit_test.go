@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/internal/testvec"
+	"github.com/overweave/overweave/mesh/internal/wire"
 )
 
 func TestVectorBucket(t *testing.T) {
@@ -89,6 +90,7 @@ func TestSources(t *testing.T) {
 		require.Equal(t, MaxSourceHandshakes, g.held[sourceOf(flood)])
 		for range 2 * maxWatched {
 			other = other.Next()
+			g.Remember(other) // the shared rate would not admit so many at once
 			require.True(t, admit(other, true))
 		}
 		require.LessOrEqual(t, len(g.sources), maxWatched)
@@ -99,6 +101,20 @@ func TestSources(t *testing.T) {
 	})
 }
 
+// TestNobodyWaitsInVain checks that the turns go to connections whose diallers are still waiting for the
+// header, when 300 hosts dial at once.
+func TestNobodyWaitsInVain(t *testing.T) {
+	g, now, a := NewGate(), time.Now(), netip.MustParseAddr("10.0.0.1")
+	for range 300 {
+		_, wait := g.admit(a, &fakeConn{}, now)
+		require.Less(t, wait, wire.HeaderTimeout)
+		a = a.Next()
+	}
+	require.InDelta(t, bucketCapacity+int(maxWait/AcceptInterval), g.Handshakes(), 2)
+	s, _ := g.admit(a, &fakeConn{}, now.Add(time.Second))
+	require.NotNil(t, s, "refused connections use no turn")
+}
+
 // TestKnownAddressTakesASlot fills every slot from a different address.
 func TestKnownAddressTakesASlot(t *testing.T) {
 	g, now, a := NewGate(), time.Now(), netip.MustParseAddr("10.0.0.1")
@@ -106,9 +122,9 @@ func TestKnownAddressTakesASlot(t *testing.T) {
 	var wait time.Duration
 	for i := range conns {
 		_, wait = g.admit(a, &conns[i], now)
-		a = a.Next()
+		a, now = a.Next(), now.Add(AcceptInterval/2)
 	}
-	require.InDelta(t, (MaxHandshakes-bucketCapacity)*AcceptInterval, wait, float64(2*AcceptInterval), "the shared rate applies")
+	require.InDelta(t, (MaxHandshakes/2-bucketCapacity)*AcceptInterval, wait, float64(2*AcceptInterval), "the shared rate applies")
 	s, _ := g.admit(a, &fakeConn{}, now)
 	require.Nil(t, s)
 

@@ -25,6 +25,9 @@ const (
 	MaxSourceHandshakes = MaxHandshakes / 4
 	// maxKnown is how many addresses of former and current neighbours are remembered.
 	maxKnown = 4096
+	// maxWait is the longest wait for a turn. A dialler gives up after 10 s without a header, so a longer
+	// queue would spend every turn on a connection that is already closed.
+	maxWait = 8 * time.Second
 	// errorPause is the wait after Accept fails, which usually means that file descriptors ran out.
 	errorPause = time.Second
 )
@@ -36,7 +39,8 @@ const (
 //
 //   - A source that exceeds its own rate is refused.
 //   - Known addresses are exempt from the shared rate. An unknown source may wait for its turn with
-//     one connection; further connections are refused unless it is their turn already.
+//     one connection; further connections are refused unless it is their turn already. Nobody waits
+//     for more than maxWait.
 //   - If there is no free slot, the source that holds the most slots loses its oldest handshake. A
 //     known address may also take the slot of any unknown address.
 type Gate struct {
@@ -114,7 +118,8 @@ func (g *Gate) admit(from netip.Addr, c io.Closer, now time.Time) (s *slot, wait
 	defer g.mu.Unlock()
 	_, known := g.known[from]
 	s = &slot{source: sourceOf(from), known: known, conn: c}
-	if !known && g.held[s.source] > 0 && g.tokens.next.After(now) || !g.sources.allow(s.source, now) {
+	queue := g.tokens.next.Sub(now)
+	if !known && (queue > maxWait || queue > 0 && g.held[s.source] > 0) || !g.sources.allow(s.source, now) {
 		return nil, 0
 	}
 	if len(g.slots) >= MaxHandshakes || g.held[s.source] >= MaxSourceHandshakes {

@@ -18,3 +18,10 @@ func (p *Planner) RetryRefused() {
 	}
 	p.Replan()
 }
+
+// ResumeAt sets the index of the password with which the next attempt to dial a target begins.
+func (p *Planner) ResumeAt(key string, password int) {
+	if t := p.targets.targets[key]; t != nil {
+		t.Password = password
+	}
+}

@@ -19,6 +19,7 @@ type Target struct {
 	never    bool      // leads to a peer with our name; retried at next, unless next is zero
 	interval time.Duration
 	Direct   bool // configured rather than discovered
+	Password int  // index of the password to try first; see Planner.ResumeAt
 }
 
 // isFinal reports whether the target will never be dialled again.
