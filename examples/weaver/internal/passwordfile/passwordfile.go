@@ -2,8 +2,8 @@
 //
 // The file has one password per line. Earlier versions took the whole file as one password, and such a
 // file may hold anything, such as a PEM block whose first line is public knowledge. Splitting it would
-// admit attackers, so a file is split only if it starts with [Marker] or if every line looks like a strong
-// password.
+// admit attackers, so a file is split only if it starts with [Marker] or if every line looks like a random
+// token.
 package passwordfile
 
 import (
@@ -33,7 +33,7 @@ const (
 )
 
 // ErrAmbiguous explains Contents.Ambiguous.
-var ErrAmbiguous = fmt.Errorf("it has several lines, and some are shorter than %d characters or contain spaces; "+
+var ErrAmbiguous = fmt.Errorf("it has several lines, and some are shorter than %d characters or contain spaces or symbols; "+
 	"to make each line a password, add the first line %q", minUnmarked, Marker)
 
 // Contents is a parsed password file.
@@ -44,6 +44,8 @@ type Contents struct {
 	Former []string
 	// Ambiguous is true if several lines of text were taken as one password.
 	Ambiguous bool
+	// Unmarked is true if the lines were taken as separate passwords although Marker is missing.
+	Unmarked bool
 	// Terminated is true if the file ends with a newline, so that its last line is complete.
 	Terminated bool
 }
@@ -136,6 +138,7 @@ func Parse(text string) (c Contents, err error) {
 		c.Listed = []string{whole}
 	}
 	c.addFormer(whole)
+	c.Unmarked = !marked && len(c.Listed) > 1
 	return c, nil
 }
 
@@ -147,8 +150,14 @@ func isText(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) })
 }
 
+// needsMarker reports whether a line could be public, like a comment, a header or "key=value". It admits
+// only letters, digits and the symbols of base64.
 func needsMarker(line string) bool {
-	return utf8.RuneCountInString(line) < minUnmarked || !isText(line) || strings.ContainsFunc(line, unicode.IsSpace)
+	line = strings.TrimRight(line, "=")
+	return utf8.RuneCountInString(line) < minUnmarked || strings.HasPrefix(line, "--") ||
+		strings.ContainsFunc(line, func(r rune) bool {
+			return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("+/-_", r)
+		})
 }
 
 // Format returns the text of a file with the given passwords. It omits Marker if it can, so that earlier

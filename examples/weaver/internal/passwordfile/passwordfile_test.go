@@ -22,7 +22,7 @@ func TestRead(t *testing.T) {
 	for text, want := range map[string]Contents{
 		"secret":                            {Listed: []string{"secret"}},
 		"\ufeff two words \r\n\r\n":         {Listed: []string{" two words "}, Terminated: true},
-		a + "\r\n\r\n" + b + "\n" + a:       {Listed: []string{a, b}, Former: []string{a + "\n\n" + b + "\n" + a}},
+		a + "\r\n\r\n" + b + "\n" + a:       {Listed: []string{a, b}, Former: []string{a + "\n\n" + b + "\n" + a}, Unmarked: true},
 		"#Keyring \nnew\n\"o\\nld\"\nnew\n": {Listed: []string{"new", "o\nld"}, Former: []string{"#Keyring \nnew\n\"o\\nld\"\nnew"}, Terminated: true},
 
 		// These files keep the meaning that they had as a single password.
@@ -41,6 +41,18 @@ func TestRead(t *testing.T) {
 	} {
 		_, err := read(t, text, false)
 		require.ErrorContains(t, err, want)
+	}
+}
+
+// A line that anybody can guess must not become a password by an upgrade.
+func TestPublicLineIsNoPassword(t *testing.T) {
+	for _, line := range []string{
+		"#managed-by-puppet", "$ANSIBLE_VAULT;1.1;AES256", "-----BEGIN-SECRET-----", "cluster=production", "weave.example.com", "================",
+	} {
+		whole := line + "\noZ0m3k1Vq8hJ2wXr5tYb7uNc9eLd4sAf"
+		c, err := read(t, whole+"\n", false)
+		require.NoError(t, err)
+		require.Equal(t, [][]byte{[]byte(whole)}, c.Keyring())
 	}
 }
 

@@ -54,6 +54,9 @@ func newPasswords(r keyring.Router, f passwordfile.File, initial passwordfile.Co
 	if initial.Ambiguous {
 		log.Warn("the whole password file is one password", "path", f.Path, "reason", passwordfile.ErrAmbiguous)
 	}
+	if initial.Unmarked {
+		log.Warn("each line of the password file is a password; to confirm that, add a first line", "path", f.Path, "line", passwordfile.Marker)
+	}
 	return &passwords{Router: r, file: f, watched: err == nil && info.Mode().IsRegular(), current: initial, log: log}
 }
 
@@ -84,10 +87,30 @@ func (p *passwords) SetPasswords(ring ...[]byte) error {
 	if err != nil {
 		return err
 	}
-	if err := file.Write(path, []byte(text), 0o600); err != nil {
+	if err := replace(path, text); err != nil {
 		return err
 	}
 	return p.apply(contents)
+}
+
+// replace writes the password file atomically. It does not call file.Write with path itself, which would
+// delete path+".new", where the operator may well keep the new password. It syncs the directory, because
+// the other hosts remove the old password once this host has reported the step as done.
+func replace(path, text string) error {
+	temporary := path + ".weaver-tmp"
+	if err := file.Write(temporary, []byte(text), 0o600); err != nil {
+		return err
+	}
+	if err := os.Rename(temporary, path); err != nil {
+		_ = os.Remove(temporary) // the first error is the one to report
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err == nil {
+		_ = dir.Sync() // not every file system can, and the file has been replaced by now
+		_ = dir.Close()
+	}
+	return nil
 }
 
 func (p *passwords) checkStorage() error {

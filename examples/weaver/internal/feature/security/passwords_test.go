@@ -54,6 +54,8 @@ func TestFollowingTheFile(t *testing.T) {
 func TestRotationWritesTheFile(t *testing.T) {
 	p, _ := following(t)
 	require.NoError(t, p.checkStorage())
+	beside := filepath.Join(filepath.Dir(p.file.Path), "file.new")
+	require.NoError(t, os.WriteFile(beside, []byte("new\n"), 0o600))
 	for want, ring := range map[string][]string{"# keyring\nold\nnew\n": {"old", "new"}, "new\n": {"new"}} {
 		require.NoError(t, p.SetPasswords(passwordfile.Bytes(ring)...))
 		text, err := os.ReadFile(filepath.Join(filepath.Dir(p.file.Path), "file"))
@@ -62,6 +64,7 @@ func TestRotationWritesTheFile(t *testing.T) {
 		require.Equal(t, passwordfile.Bytes(ring), p.Passwords())
 		require.Equal(t, passwordfile.Bytes(ring), p.Router.Passwords()[:len(ring)])
 	}
+	require.FileExists(t, beside, "the operator needs it to run the command again")
 	p.file.Secret = true
 	require.ErrorContains(t, p.SetPasswords([]byte("x")), "edit the Secret")
 	require.ErrorContains(t, newPasswords(p.Router, passwordfile.File{}, passwordfile.Contents{}, p.log).checkStorage(), "--password-file")
