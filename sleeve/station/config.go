@@ -39,7 +39,7 @@ type Config struct {
 	// SavePasswords is called at each step of the operator's rotation. It must store the passwords, so
 	// that the program can pass them as Password and MorePasswords when it restarts. If it is nil, the
 	// station cannot take part in such a rotation.
-	SavePasswords func(passwords []string) error
+	SavePasswords func(passwords []string) error `json:"-"`
 	// Hostname is the station's DNS name, with or without the domain. It must be unique in the
 	// network. The default is the machine's host name, with a suffix if that name is taken.
 	Hostname string
