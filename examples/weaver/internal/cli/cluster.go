@@ -105,6 +105,9 @@ func checkManifestFlags(m addon.Manifest) error {
 	if _, err := netip.ParsePrefix(env.Expose); env.Expose != "" && err != nil {
 		return fmt.Errorf("variable WEAVE_EXPOSE_IP: invalid address %q (example: 10.32.0.1/12)", env.Expose)
 	}
+	if m.Secret != "" || values["WEAVE_PASSWORD"] != "" || f.Changed("password-file") {
+		_ = f.Set("password", "known only in the pod") // for --min-security; a string flag takes any value
+	}
 	c, err := f.daemon.Config(version, env.Peers) // without --password-file, which names a file in the pod
 	if err != nil {
 		return err
