@@ -11,7 +11,7 @@ import (
 
 var (
 	descRecorded    = describe("weaver_flow_records_total", "Connections that were recorded, except denied connections.")
-	descRecordDrops = describe("weaver_flow_events_dropped_total", "Conntrack events that the kernel dropped because the daemon did not read them in time.")
+	descRecordDrops = describe("weaver_flow_events_dropped_total", "Conntrack events and denied packets that were not recorded, because they arrived too fast.")
 	descExported    = describe("weaver_ipfix_records_total", "IPFIX data records, by outcome: exported or dropped.", "outcome")
 	descRuleConns   = describe("weaver_policy_connections_total", "Connections of this host's pods that a rule allowed, or that a policy denied.", ruleLabels...)
 	descRulePackets = describe("weaver_policy_packets_total", "Packets of the connections that a rule allowed or a policy denied, in both directions.", ruleLabels...)

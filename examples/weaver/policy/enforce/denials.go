@@ -64,7 +64,8 @@ type denials struct {
 	counts   map[Blocked]uint64
 	watchers map[chan Denied]bool
 	limiter  ratelimit.Limiter
-	silent   int // denials that were not logged
+	silent   int    // denials that were not logged
+	missed   uint64 // denials that a watcher had no room for, and overflows of the log's socket
 }
 
 func newDenials() denials {
@@ -94,12 +95,7 @@ func (e *Enforcer) readLog(ctx context.Context) {
 		e.mu.Unlock()
 		if err == nil {
 			stop := context.AfterFunc(ctx, func() { _ = log.Close() })
-			for err == nil {
-				var d policy.Denial
-				if d, err = log.Read(); err == nil {
-					e.denied(d)
-				}
-			}
+			e.readDenials(log)
 			if stop() {
 				_ = log.Close()
 			}
@@ -108,15 +104,30 @@ func (e *Enforcer) readLog(ctx context.Context) {
 	}
 }
 
-func (e *Enforcer) denied(denial policy.Denial) {
+// readDenials reads an open log until it fails or is closed.
+func (e *Enforcer) readDenials(log Log) {
+	var lost uint64
+	for d, err := log.Read(); err == nil; d, err = log.Read() {
+		before := lost
+		if l, ok := log.(interface{ Lost() uint64 }); ok {
+			lost = l.Lost()
+		}
+		e.denied(d, lost-before)
+	}
+}
+
+// denied handles a denial, and the overflows of the log since the previous denial.
+func (e *Enforcer) denied(denial policy.Denial, overflows uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.denials.missed += overflows
 	d := Denied{Denial: denial, Time: time.Now(), Decision: policy.Decide(e.compiler.State(), denial.Connection)}
 	e.denials.count(d.Connection)
 	for w := range e.denials.watchers {
 		select {
 		case w <- d:
 		default: // the watcher is slow
+			e.denials.missed++
 		}
 	}
 	if !e.denials.limiter.Allow(d.Time) {
@@ -128,7 +139,7 @@ func (e *Enforcer) denied(denial policy.Denial) {
 }
 
 // Watch calls f for each denied connection until ctx is canceled or f returns an error. Denials are
-// dropped if f cannot keep up.
+// dropped if f cannot keep up; see [Status.Unreported].
 func (e *Enforcer) Watch(ctx context.Context, f func(Denied) error) error {
 	w := make(chan Denied, maxWaiting)
 	e.mu.Lock()

@@ -213,6 +213,16 @@ func TestDenialsAreExplained(t *testing.T) {
 		require.Len(t, blocked, 101)
 		require.EqualValues(t, 2, blocked[enforce.Blocked{Protocol: "tcp", Port: "80"}])
 		require.EqualValues(t, 900, blocked[enforce.Blocked{Protocol: "tcp", Port: "other"}])
+
+		require.Zero(t, e.Status().Unreported)
+		for range 1 + 1024 + 7 { // the watcher blocks on the first denial, and 1024 denials can wait
+			log.packets <- policy.Denial{Connection: toA}
+			synctest.Wait()
+		}
+		require.EqualValues(t, 7, e.Status().Unreported)
+		for range 1 + 1024 {
+			<-seen
+		}
 	})
 }
 

@@ -94,3 +94,35 @@ func TestKernel(t *testing.T) {
 	require.Eventually(t, func() bool { return e.Status().Repairs == 1 }, patience, 10*time.Millisecond, "the removal is noticed")
 	require.Eventually(t, func() bool { return dial(b, 100*time.Millisecond) != nil }, patience, time.Millisecond, "the rules are restored")
 }
+
+// TestKernelCountsUnloggedDenials sends denied packets faster than the kernel logs them.
+func TestKernelCountsUnloggedDenials(t *testing.T) {
+	node, err := podlab.New(labtest.New(t), "node", netip.MustParsePrefix("10.32.0.254/12"))
+	require.NoError(t, err)
+	a, err := node.Pod("x/a", netip.PrefixFrom(addrA, 12))
+	require.NoError(t, err)
+	b, err := node.Pod("x/b", netip.PrefixFrom(addrB, 12))
+	require.NoError(t, err)
+	ns, err := os.Open(node.Path())
+	require.NoError(t, err)
+	defer ns.Close()
+	require.NoError(t, node.Do(nft.BridgeNetfilter))
+	e, stop := start(t, enforce.Config{Filter: nft.NewFilter(nft.Config{NetNS: int(ns.Fd())})})
+	defer stop()
+	e.Sync(policy.Objects{Policies: []policy.Policy{denyAll}}, nil)
+	require.NoError(t, e.Attach(t.Context(), policy.Endpoint{ID: "1", Pod: podA, Addrs: a.Addrs, Port: a.Port, MAC: a.MAC}))
+
+	conn, err := b.DialContext(t.Context(), "udp", "10.32.0.1:53")
+	require.NoError(t, err)
+	defer conn.Close()
+	var sent uint64
+	require.Eventually(t, func() bool {
+		for range 1000 {
+			if _, err := conn.Write(nil); err == nil {
+				sent++
+			}
+		}
+		return e.Status().Unreported > 0
+	}, patience, 100*time.Millisecond)
+	require.LessOrEqual(t, e.Status().Unreported, sent-500, "the first burst is logged")
+}

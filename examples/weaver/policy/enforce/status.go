@@ -19,6 +19,10 @@ type Status struct {
 	Problems []string
 	// Blocked counts denied connections.
 	Blocked map[Blocked]uint64
+	// Unreported counts denied packets that [Enforcer.Watch] has missed, because they exceeded the
+	// rate limit of the kernel's log or were not read in time. It is a lower bound, because an
+	// overflow of the log's socket counts as one packet.
+	Unreported uint64 `json:",omitempty"`
 }
 
 // Status returns a snapshot of the enforcer's state.
@@ -31,6 +35,10 @@ func (e *Enforcer) Status() Status {
 	defer e.mu.Unlock()
 	accepted := e.faults[spoofGuard] == nil && e.faults[packetFilter] == nil
 	s := Status{Synced: e.ready && accepted, Repairs: e.repairs, Errors: e.errors, Blocked: maps.Clone(e.denials.counts)}
+	s.Unreported = e.denials.missed
+	if f, ok := e.cfg.Filter.(interface{ Unlogged() uint64 }); ok {
+		s.Unreported += f.Unlogged()
+	}
 	addrs := map[policy.Subject]bool{}
 	for subject := range e.isolated {
 		addrs[policy.Subject{Addr: subject.Addr}] = true

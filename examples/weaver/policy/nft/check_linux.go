@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
@@ -61,6 +62,28 @@ func (f *Filter) Check() error {
 				return fmt.Errorf("%d elements instead of %d in the map %s", len(elements), want, name)
 			}
 		}
+		f.countUnlogged(conn)
 		return nil
 	})
+}
+
+// Unlogged returns the number of packets that were denied but not logged, because they exceeded the
+// log's rate limit. [Filter.Check] updates the number.
+func (f *Filter) Unlogged() uint64 { return f.unlogged }
+
+// countUnlogged reads the counter of the last rule in each direction's deny chain. It ignores errors,
+// because an unreadable counter is no reason to replace the rules.
+func (f *Filter) countUnlogged(conn *nftables.Conn) {
+	for _, dir := range directions {
+		rules, err := conn.GetRules(f.table, &nftables.Chain{Name: denyChain(dir), Table: f.table})
+		if err != nil || len(rules) == 0 {
+			continue
+		}
+		for _, e := range rules[len(rules)-1].Exprs {
+			if c, ok := e.(*expr.Counter); ok {
+				f.unlogged += c.Packets - min(c.Packets, f.counters[dir]) // an operator may reset the counter
+				f.counters[dir] = c.Packets
+			}
+		}
+	}
 }

@@ -59,6 +59,9 @@ type Filter struct {
 	cfg   Config
 	table *nftables.Table
 	size  size
+
+	unlogged uint64    // packets above the log's rate, in this table and the tables that it replaced
+	counters [2]uint64 // the latest readings of this table's counters, by direction
 }
 
 // NewFilter returns a Filter. It does not touch the kernel.
@@ -84,6 +87,9 @@ func (f *Filter) Apply(u policy.Update) error {
 	})
 	if err == nil {
 		f.size.apply(u)
+		if u.Reset {
+			clear(f.counters[:])
+		}
 	}
 	return err
 }

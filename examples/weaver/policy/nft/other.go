@@ -14,6 +14,7 @@ type Filter struct{}
 func NewFilter(Config) *Filter            { return &Filter{} }
 func (*Filter) Apply(policy.Update) error { return errors.ErrUnsupported }
 func (*Filter) Check() error              { return errors.ErrUnsupported }
+func (*Filter) Unlogged() uint64          { return 0 }
 func (*Filter) Remove() error             { return errors.ErrUnsupported }
 
 // Guard prevents pods from spoofing their source addresses. It is available only on Linux.

@@ -200,6 +200,8 @@ func (b *batch) denial(dir policy.Direction) {
 			Key:   1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX | 1<<unix.NFTA_LOG_SNAPLEN,
 			Group: b.group, Snaplen: snapshot, Data: []byte(dir.String()),
 		},
-	})
+		&expr.Counter{},
+	}, verdict(expr.VerdictDrop, ""))
+	// Only packets above the log's rate reach the last rule. Filter.countUnlogged reads its counter.
 	b.rule(name, []expr.Any{&expr.Counter{}}, verdict(expr.VerdictDrop, ""))
 }

@@ -85,7 +85,7 @@ func (f *Feature) Init(s *core.Services) (err error) {
 	}
 	rpc.Handle(f.rpc, rpcMethod, func(_ context.Context, _ peer.Name, r flows.Request) (flows.Response, error) {
 		response := f.store.Respond(r)
-		response.Recorder = f.recorder.Status()
+		response.Recorder = f.status()
 		return response, nil
 	})
 	if f.cfg.Collector != "" {
@@ -106,8 +106,17 @@ func (f *Feature) record(u flowlog.Update) {
 	}
 }
 
+// status returns the recorder's status. Denied packets that were not recorded count as dropped events.
+func (f *Feature) status() flowlog.Status {
+	s := f.recorder.Status()
+	if f.enforcer != nil {
+		s.Dropped += f.enforcer.Status().Unreported
+	}
+	return s
+}
+
 func (f *Feature) report(r *api.Report) {
-	r.Flows = &api.FlowStatus{Recorder: f.recorder.Status(), Rules: f.store.Rules()}
+	r.Flows = &api.FlowStatus{Recorder: f.status(), Rules: f.store.Rules()}
 	if f.exporter != nil {
 		r.Flows.Export = new(f.exporter.Status())
 	}
