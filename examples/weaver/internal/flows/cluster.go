@@ -135,8 +135,10 @@ func (c Cluster) Follow(ctx context.Context, f Filter, send func(Result) error) 
 	}
 }
 
-// Edges returns the edges that match the filter. Filter.Limit applies to each host.
+// Edges returns the edges that match the filter. Without Filter.Limit, each host contributes up to
+// MaxLimit edges.
 func (c Cluster) Edges(ctx context.Context, f Filter) Result {
+	limited := f.Limit > 0
 	f.Limit = f.limit(MaxLimit)
 	responses, warnings := c.ask(ctx, Request{Kind: kindEdges, Filter: f}, nil)
 	for _, r := range responses {
@@ -145,6 +147,10 @@ func (c Cluster) Edges(ctx context.Context, f Filter) Result {
 		}
 	}
 	edges := slices.DeleteFunc(mergeEdges(responses), func(e Edge) bool { return f.Denied && e.Denied == 0 })
+	if limited && len(edges) > f.Limit {
+		warnings = append(warnings, fmt.Sprintf("the %d least recently used edges are omitted", len(edges)-f.Limit))
+		edges = edges[:f.Limit]
+	}
 	return Result{Edges: edges, Warnings: warnings}
 }
 

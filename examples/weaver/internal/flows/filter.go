@@ -39,16 +39,16 @@ type Filter struct {
 	Limit int
 }
 
-var protocols = map[string]uint8{"icmp": 1, "tcp": 6, "udp": 17, "icmpv6": 58, "sctp": 132}
+var protocols = map[string]uint8{"icmp": 1, "igmp": 2, "tcp": 6, "udp": 17, "icmpv6": 58, "sctp": 132}
 
-// protocolName returns a name such as "tcp", or the number.
+// protocolName returns a name such as "tcp" or "protocol 47".
 func protocolName(number uint8) string {
 	for name, n := range protocols {
 		if n == number {
 			return name
 		}
 	}
-	return strconv.Itoa(int(number))
+	return "protocol " + strconv.Itoa(int(number))
 }
 
 // ParseFilter reads the parameters of a request. They have the names of the fields in lower case. An

@@ -247,6 +247,20 @@ func TestStoreIsBounded(t *testing.T) {
 	require.Len(t, s.Rules(), 1)
 }
 
+func TestEdgeLimitAppliesToTheCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig()
+		r.add(1, r.connection(web, 1000, "192.0.2.1", 80))
+		time.Sleep(time.Second)
+		r.add(2, r.connection(db, 1000, "192.0.2.1", 80))
+		require.Len(t, r.Edges(t.Context(), Filter{}).Edges, 2)
+		got := r.Edges(t.Context(), Filter{Limit: 1})
+		require.Len(t, got.Edges, 1)
+		require.Equal(t, "db", got.Edges[0].Source.Name)
+		require.Len(t, got.Warnings, 1)
+	})
+}
+
 func TestFilter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig()
