@@ -108,6 +108,8 @@ func TestWorkloadMap(t *testing.T) {
 	requireTrue(t, page, `document.querySelectorAll(".node.match").length === 3 && document.querySelectorAll(".node.dim").length >= 5`)
 	require.NoError(t, chromedp.Do(page, chromedp.EmulateViewport(420, 800)))
 	requireTrue(t, page, `document.documentElement.scrollWidth <= 420 && [...document.querySelectorAll(".node")].every((n) => n.getBoundingClientRect().right <= 420)`)
+	requireTrue(t, page, `[...document.querySelectorAll("#map text")].map((e) => e.getBoundingClientRect()).filter((r) => r.width).every((a, i, all) =>
+		all.slice(0, i).every((b) => Math.min(a.right, b.right) <= Math.max(a.left, b.left) || Math.abs(a.top - b.top) > 8))`) // no text covers other text
 	screenshot(t, page, "workloads-narrow.png")
 }
 
@@ -183,6 +185,9 @@ func TestLargeWorkloadMap(t *testing.T) {
 			})
 		}
 	}
+	former := end(0) // a container that had the address before svc0-0, and whose flow is the oldest
+	former.Identity = flowlog.Identity{Name: "retired"}
+	source.edges = append(source.edges, flows.Edge{Protocol: 6, Source: former, Destination: end(1), Connections: 1})
 	page := openBrowserFor(t, source, 1280, 760)
 	requireText(t, page, "#summary", "5000 containers")
 	requireText(t, page, "#events", "The link to b uses sleeve2, encrypted.")
@@ -196,6 +201,13 @@ func TestLargeWorkloadMap(t *testing.T) {
 	evaluate[string](t, page, `location.hash = "view=workloads&group=nonsense"`)
 	requireTrue(t, page, mapItem("*")+` && document.querySelectorAll(".node").length === 48`)
 	screenshot(t, page, "workloads-large.png")
+
+	evaluate[string](t, page, `location.hash = "view=workloads&search=retired"`)
+	requireTrue(t, page, mapItem("retired > team1/svc1"))
+	evaluate[string](t, page, `location.hash = "view=workloads&group=container&search=svc0-0"`)
+	requireTrue(t, page, mapItem("svc0-0"))
+	evaluate[string](t, page, `location.hash = "view=workloads"`)
+	requireTrue(t, page, `document.querySelector("#search").value === ""`)
 
 	require.NoError(t, chromedp.Do(page, chromedp.SendKeys("#search", "onerror")))
 	shown := strings.ReplaceAll(hostile, "\u202e", `\u202e`)

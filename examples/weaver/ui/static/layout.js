@@ -45,6 +45,22 @@ export function arrange(nodes, edges, width) {
   return y - card.height / 2;
 }
 
+// labelPlacer returns a function that finds a place for a label along a curve, where it covers no node and no
+// earlier label. If there is no such place, the function returns the middle of the curve, and free is false.
+export function labelPlacer(nodes, width) {
+  const label = { width: 72, height: 28 }, taken = nodes.map(({ x, y }) => ({ x, y, ...card }));
+  const overlaps = (a, b) => 2 * Math.abs(a.x - b.x) < a.width + b.width && 2 * Math.abs(a.y - b.y) < a.height + b.height;
+  return ([a, b, c, d]) => {
+    const places = [0.5, 0.38, 0.62, 0.26, 0.74].map((t) => {
+      const s = 1 - t, [x, y] = [0, 1].map((i) => s ** 3 * a[i] + 3 * s * t * (s * b[i] + t * c[i]) + t ** 3 * d[i]);
+      return { x: Math.max(label.width / 2, Math.min(width - label.width / 2, x)), y, ...label };
+    });
+    const free = places.find((p) => !taken.some((other) => overlaps(p, other)));
+    if (free) taken.push(free);
+    return { ...(free || places[0]), free: !!free };
+  };
+}
+
 // curve returns the four points of the cubic Bézier curve for an edge. An edge to the next row runs straight
 // down. Other edges leave sideways, so that they pass the rows in between.
 export function curve({ from, to, denied }, width) {

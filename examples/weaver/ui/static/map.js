@@ -1,11 +1,12 @@
 // Draws the workload map, and the details of its selected node or edge.
-import { arrange, card, curve } from "./layout.js";
+import { arrange, card, curve, labelPlacer } from "./layout.js";
 import { count, element, replace, row, table } from "./dom.js";
 import { parse, rate, size } from "./state.js";
 import { build, portOf, recent, setFlows } from "./workloads.js";
 
 const maxRows = 50;
-const maxLabels = 24; // edges up to which all have a label
+const maxLabels = 24; // edges up to which labels are shown
+const maxNotes = 3;   // each host of a large cluster can have a warning
 const byId = (id) => document.getElementById(id);
 
 let notes = [];        // why the map may be incomplete
@@ -23,7 +24,9 @@ export async function load() {
   try {
     const result = await get("flows/edges", { since: `${recent}m`, limit: 4000 });
     setFlows(result.edges || []);
-    notes = result.warnings || [];
+    const warnings = result.warnings || [];
+    notes = warnings.slice(0, maxNotes).map((text) => `Warning: ${text}.`);
+    if (warnings.length > maxNotes) notes.push(`${count(warnings.length - maxNotes, "more warning")}.`);
     await loadConnections();
   } catch (error) {
     notes = [`Connections are not shown: ${error.message}`];
@@ -62,18 +65,19 @@ function drawNode(node, selected, searching) {
     svg("text", { x: node.x, y: node.y + 13, class: "note" }, shorten(describeNode(node), 21)));
 }
 
-function drawEdge(edge, width, selected, searching, labelled) {
+function drawEdge(edge, width, selected, searching, crowded, place) {
   const [a, b, c, d] = curve(edge, width), path = `M${a} C${b} ${c} ${d}`;
-  const [x, y] = [0, 1].map((i) => (a[i] + 3 * b[i] + 3 * c[i] + d[i]) / 8);
+  const { x, y, free } = place([a, b, c, d]);
   const weight = Math.min(8, 1.25 + 1.3 * Math.log10(1 + edge.rate / 500));
   const ports = [...new Set(edge.flows.map(portOf))], traffic = edge.denied ? "denied" : edge.rate ? rate(edge.rate) : "";
   const lines = [ports.length > 1 ? count(ports.length, "port") : ports[0], traffic].filter(Boolean);
   const near = edge.from.key === selected || edge.to.key === selected;
-  return button(edge, ["edge", edge.denied && "denied", near && "near", !labelled && "crowded", searching && !edge.from.match && !edge.to.match && "dim"],
+  return button(edge, ["edge", edge.denied && "denied", near && "near", crowded && "crowded", (crowded || !free) && "unlabelled",
+    searching && !edge.from.match && !edge.to.match && "dim"],
     `${describeEdge(edge)}: ${lines.join(", ")}`, selected,
     svg("path", { d: path, class: "target" }),
     svg("path", { d: path, "stroke-width": weight, "marker-end": `url(#${edge.denied ? "denied" : "allowed"})` }),
-    ...lines.map((line, i) => svg("text", { x: Math.max(36, Math.min(width - 36, x)), y: y - 3 + 13 * i }, line)));
+    ...lines.map((line, i) => svg("text", { x, y: y - 3 + 13 * i }, line)));
 }
 
 // show draws the map and fills the details.
@@ -81,8 +85,9 @@ export function show({ group, select: selected, search }, select, refresh) {
   const text = search.trim().toLowerCase(), { nodes, edges, hiddenEdges } = build(group, text);
   const width = byId("map").parentElement.clientWidth, height = arrange(nodes, edges, width);
   byId("map").setAttribute("height", height);
+  const place = labelPlacer(nodes, width); // denied and busy edges come first, and get the best places
   replace(byId("drawing"),
-    ...edges.toReversed().map((e) => drawEdge(e, width, selected, !!text, edges.length <= maxLabels)),
+    ...edges.map((e) => drawEdge(e, width, selected, !!text, edges.length > maxLabels, place)).reverse(),
     ...nodes.map((n) => drawNode(n, selected, !!text)));
   const shownNotes = [...notes, hiddenEdges && `${count(hiddenEdges, "edge")} with little traffic ${hiddenEdges === 1 ? "is" : "are"} hidden.`].filter(Boolean);
   byId("notes").textContent = shownNotes.join(" ");

@@ -11,7 +11,8 @@ let flows = [];     // traffic from one address to one port, as the server has d
 const samples = []; // { at, bytes: Map by flow key }, the oldest first
 
 const bytesOf = (flow) => flow.sent.bytes + flow.received.bytes;
-const keyOf = (f) => [f.protocol, f.source.addr, f.destination.addr, f.destination.port, f.service?.addr].join(" ");
+const endKey = (end) => [end.addr, end.namespace, end.name].join("/"); // containers reuse addresses
+const keyOf = (f) => [f.protocol, endKey(f.source), endKey(f.destination), f.destination.port, f.service?.addr].join(" ");
 
 // Every interface announces its multicast groups (IGMP and MLD), whatever its application does.
 const isHousekeeping = (f) => f.protocol === 2 || (f.protocol === 58 && f.destination.addr.startsWith("ff"));
@@ -54,8 +55,9 @@ export const groupings = {
   namespace: (c) => [c.namespace || c.compose?.split("/")[0] || "no namespace", ""],
 };
 
-// containers returns the owners of all addresses. Only flow records tell the workload of a container, so
-// an idle container gets the workload of a replica with traffic.
+// containers returns the present and former owners of all addresses, and the owner of each end of a flow.
+// Only flow records tell the workload of a container, so an idle container gets the workload of a replica
+// with traffic.
 function containers() {
   const byAddress = new Map(), all = [];
   for (const host of hosts.values()) {
@@ -68,19 +70,25 @@ function containers() {
       for (const address of addresses) byAddress.set(address, container);
     }
   }
-  for (const { addr, port, ...identity } of flows.flatMap((f) => [f.source, f.destination])) {
-    if (!byAddress.has(addr)) {
-      const other = { name: identity.host || addr, kind: identity.name ? undefined : identity.host ? "host" : "external", addresses: [addr] };
-      byAddress.set(addr, other);
-      all.push(other);
+  const byEnd = new Map();
+  for (const end of flows.flatMap((f) => [f.source, f.destination])) { // the newest flow comes first
+    if (byEnd.has(endKey(end))) continue;
+    const { addr, port, ...identity } = end;
+    let owner = byAddress.get(addr);
+    // The topology may know a container only by its ID, so names are compared only with a pod or a newer flow.
+    const former = identity.name && (owner?.namespace || owner?.named) && (owner.name !== identity.name || owner.namespace !== identity.namespace);
+    if (!owner || former) {
+      owner = { name: identity.host || addr, kind: identity.host ? "host" : "external", addresses: [addr] };
+      all.push(owner);
+      if (!former) byAddress.set(addr, owner);
     }
-    const owner = byAddress.get(addr);
-    if (identity.name) Object.assign(owner, identity);
+    if (identity.name) Object.assign(owner, identity, { kind: undefined, named: true });
+    byEnd.set(endKey(end), owner);
   }
   const replicas = new Map(), replicaKey = (c) => `${c.namespace} ${stem(c.name)}`;
   for (const c of all) if (c.workload || c.compose) replicas.set(replicaKey(c), { workload: c.workload, compose: c.compose });
   for (const c of all) if (!c.kind && !c.workload && !c.compose) Object.assign(c, replicas.get(replicaKey(c)));
-  return { all, byAddress };
+  return { all, byEnd };
 }
 
 const matches = (c, text) => [c.name, c.namespace, c.workload, c.compose, c.host, ...c.addresses].some((s) => s?.toLowerCase().includes(text));
@@ -88,7 +96,7 @@ const matches = (c, text) => [c.name, c.namespace, c.workload, c.compose, c.host
 // build returns the map for a grouping. If there are too many groups, it keeps the groups that match the search
 // text and their neighbours or, without a search, the groups with denied connections and the most traffic.
 export function build(grouping, text) {
-  const { all, byAddress } = containers(), groups = new Map();
+  const { all, byEnd } = containers(), groups = new Map();
   for (const c of all) {
     const [label, note] = c.kind === "external" && grouping !== "container" ? ["external", ""] : c.kind ? [c.name, c.kind] : groupings[grouping](c);
     const key = [c.kind, note, label].filter(Boolean).join("/");
@@ -97,7 +105,7 @@ export function build(grouping, text) {
     c.node.members.push(c);
     c.node.match ||= !!text && matches(c, text);
   }
-  const ends = (flow) => [flow.source, flow.destination].map((e) => byAddress.get(e.addr).node);
+  const ends = (flow) => [flow.source, flow.destination].map((e) => byEnd.get(endKey(e)).node);
   for (const flow of flows) {
     const pair = ends(flow);
     for (const node of pair) {
