@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -14,6 +15,48 @@ import (
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/odptest"
 )
+
+func TestARPIsFloodedBetweenRuns(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		sweeping := func(c *Config) { c.Sweep = time.Second }
+		r.stop()
+		r.start(sweeping)
+		link := r.Mesh()
+		self, b := testbed.ID(testbed.Self), testbed.ID(testbed.NameB)
+		r.Miss("a", testbed.AtB, testbed.Here1)
+		r.MissFromB(translate.NewVNI(b, self), testbed.Here1, testbed.AtB)
+		time.Sleep(2 * time.Second)
+		r.Settle()
+		arpFlows := func() map[translate.Kind][]translate.Action {
+			found := map[translate.Kind][]translate.Action{}
+			for k, actions := range r.Flows() {
+				if k.IsResolution() {
+					found[k.Kind] = actions
+				}
+			}
+			return found
+		}
+		require.Empty(t, arpFlows())
+
+		toA, toB, toPeer := rig.ToPort(r.Number("a")), rig.ToPort(r.Number("b")), r.ToTunnel(translate.NewVNI(self, b))
+		link.Close() // the mesh may stop first
+		r.stop()
+		require.Equal(t, []translate.Action{toB, toPeer}, arpFlows()[translate.KindFromPort])
+		require.ElementsMatch(t, []translate.Action{toA, toB}, arpFlows()[translate.KindFlood])
+		request := slices.Concat(testbed.All[:], testbed.Here1[:], []byte{8, 6, 0, 1, 8, 0, 6, 4, 0, 1}, make([]byte, 20))
+		result, err := r.Kernel.Inject("a", request)
+		require.NoError(t, err)
+		require.Len(t, result.Outputs, 2, "the kernel floods a request by itself")
+
+		r.start(sweeping)
+		r.Settle()
+		require.Len(t, arpFlows(), 2, "they are adopted")
+		r.Mesh()
+		time.Sleep(2 * time.Second)
+		r.Settle()
+		require.Empty(t, arpFlows(), "requests are directed again")
+	})
+}
 
 func TestARPRequestsAreDirected(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {

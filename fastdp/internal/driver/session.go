@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )
@@ -29,6 +30,7 @@ type session struct {
 	tunnels     *tunnelUpkeep
 	handlers    *handlers
 	revalidator *revalidator
+	standby     map[translate.FlowKey][]translate.Action // see standby.go
 }
 
 // runSession sets the datapath up and runs it until ctx ends or it is gone. up is true if it came to run.
@@ -38,6 +40,7 @@ func (d *Driver) runSession(ctx context.Context) (up bool, err error) {
 		return false, err
 	}
 	defer func() { _ = conn.Close() }()
+	run := ctx
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	events, err := conn.Subscribe(odp.DatapathEvents | odp.VportEvents) // before anything is listed
@@ -75,6 +78,11 @@ func (d *Driver) runSession(ctx context.Context) (up bool, err error) {
 	cancel(s.maintain(ctx))
 	if err = context.Cause(ctx); isGone(err) {
 		d.flows.Clear()
+	} else if run.Err() != nil {
+		wg.Wait()
+		if err := s.installStandby(ctx); err != nil {
+			d.cfg.Log.Warn("fastdp: ARP broadcasts are not forwarded until the next start", "err", err)
+		}
 	}
 	return true, err
 }
@@ -185,6 +193,7 @@ func (s *session) sweep(ctx context.Context) error {
 	if err := s.revalidator.sweep(ctx); err != nil {
 		return err
 	}
+	s.planStandby(ctx)
 	return s.readCounters(ctx)
 }
 

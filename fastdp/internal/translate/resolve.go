@@ -4,7 +4,21 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/odp"
 )
+
+// BroadcastARP returns the key for the ARP broadcasts of the frames that a source flow admits. ok is
+// false for other kinds of flows, and for frames with VLAN tags, whose broadcasts have ordinary flows.
+func (k FlowKey) BroadcastARP() (arp FlowKey, ok bool) {
+	arp = FlowKey{
+		Kind: KindFromPort, Port: k.Port, VNI: k.VNI, Outer: k.Outer,
+		MAC: overlay.MAC(odp.Broadcast()), Proto: Proto{Set: true, Type: odp.TypeARP},
+	}
+	if k.Kind == KindTunnelSource {
+		arp.Kind = KindFlood
+	}
+	return arp, k.Kind.MatchesSource() && k.VLANs == VLANs{}
+}
 
 // Resolve passes a frame that missed the flow table to [overlay.Forwarder.Resolve], which may change
 // its destination address. It takes the decision and the actions for the frame's flow, and returns the
