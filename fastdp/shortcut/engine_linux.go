@@ -46,6 +46,7 @@ type engine struct {
 	attached map[int]link.Link // by device index
 	rules    *ruleset.Ruleset
 	cleared  []netip.Prefix // subnets that these rules leave alone, and that have no NAT state
+	carried  []netip.Prefix // subnets whose packets have bypassed conntrack; nil while inactive
 
 	// These fields are guarded by Shortcut.mu.
 	stale    stale
@@ -148,11 +149,19 @@ func (e *engine) checkWith(f func(fastdp.BridgeState) error) {
 	e.mu.Lock()
 	state := e.state
 	e.mu.Unlock()
-	if err := f(state); err != nil {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		_ = e.programs.Disable()
-		e.setReason(err)
+	err := f(state)
+	if err == nil {
+		return
+	}
+	e.mu.Lock()
+	_ = e.programs.Disable()
+	e.setReason(err)
+	e.mu.Unlock()
+	if e.carried != nil {
+		if err := ruleset.ResumeTracking(e.carried); err != nil {
+			e.cfg.Log.Warn("conntrack entries not updated, so a stateful firewall may drop existing connections", "err", err)
+		}
+		e.carried = nil
 	}
 }
 
@@ -187,6 +196,7 @@ func (e *engine) check() {
 		}
 		err := e.programs.Enable(lease, state.Mark, subnets)
 		if err == nil {
+			e.carried = subnets
 			e.setReason(nil)
 		}
 		return err

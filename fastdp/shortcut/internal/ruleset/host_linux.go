@@ -17,6 +17,10 @@ import (
 
 const requestTimeout = 5 * time.Second
 
+// Larger rulesets fail the proof without being decoded. Programs such as kube-proxy change them all
+// the time, and decoding 20,000 rules after each change took 0.4 s of CPU time and 300 MB.
+const maxChains, maxRules = 1000, 4000
+
 // CheckHost returns nil if no packet filter affects the IPv4 packets that the bridge forwards within
 // any of the subnets. Besides r, it considers the older filters of the calling thread's network
 // namespace, which send no notifications.
@@ -61,20 +65,32 @@ func Read() (*Ruleset, error) {
 		return nil, err
 	}
 	var dumps [2][]netlink.Message
-	for i, kind := range []netlink.HeaderType{unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_GETRULE} {
-		header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: netlink.Request | netlink.Dump}
+	for i, d := range []struct {
+		kind  netlink.HeaderType
+		name  string
+		limit int
+	}{{unix.NFT_MSG_GETCHAIN, "chains", maxChains}, {unix.NFT_MSG_GETRULE, "rules", maxRules}} {
+		header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | d.kind, Flags: netlink.Request | netlink.Dump}
 		if dumps[i], err = conn.Execute(netlink.Message{Header: header, Data: make([]byte, headerLen)}); err != nil {
 			return nil, err
+		}
+		if len(dumps[i]) > d.limit {
+			return &Ruleset{unread: fmt.Errorf("more than %d nftables %s are too many to check", d.limit, d.name)}, nil
 		}
 	}
 	return parse(dumps[0], dumps[1])
 }
 
+// noConnections reports whether conntrack is not loaded or has no entries.
+func noConnections() bool {
+	count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
+	return errors.Is(err, os.ErrNotExist) || string(count) == "0\n"
+}
+
 // CheckConnections returns an error if conntrack translates a connection whose replies a bridge may
 // forward within one of the subnets. Such connections outlive the rule that created them.
 func CheckConnections(subnets []netip.Prefix) error {
-	count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
-	if errors.Is(err, os.ErrNotExist) || string(count) == "0\n" {
+	if noConnections() {
 		return nil
 	}
 	flows, err := rtnetlink.ConntrackTableList(rtnetlink.ConntrackTable, unix.AF_INET)

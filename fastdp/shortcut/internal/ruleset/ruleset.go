@@ -39,6 +39,7 @@ const (
 type Ruleset struct {
 	chains []*chain
 	byName map[chainName]*chain
+	unread error // why the snapshot is empty
 }
 
 type chainName struct {
@@ -79,6 +80,9 @@ func (c *chain) sees(t Traffic) bool {
 // Check returns nil if the rules accept all of the traffic without changing or recording it.
 // Otherwise the error names a chain that may apply.
 func (r *Ruleset) Check(t Traffic) error {
+	if r.unread != nil {
+		return r.unread
+	}
 	for _, c := range r.chains {
 		if c.sees(t) {
 			w := walk{rules: r, traffic: t, base: c, returns: map[*chain]bool{}}

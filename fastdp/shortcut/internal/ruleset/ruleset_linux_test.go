@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/google/nftables"
@@ -136,6 +137,29 @@ func TestOwnFirewall(t *testing.T) {
 	require.NoError(t, rules.Check(traffic))
 	wider := Traffic{Bridge: "weave", Subnet: netip.MustParsePrefix("10.32.0.0/11"), BridgeNetfilter: true}
 	require.Error(t, rules.Check(wider), "packets that leave the exposed subnet are masqueraded")
+}
+
+func TestLargeRulesetFailsTheProof(t *testing.T) {
+	h, err := labtest.New(t).Host("host")
+	require.NoError(t, err)
+	require.NoError(t, h.Do(func() error {
+		conn, err := nftables.New(nftables.AsLasting())
+		if err != nil {
+			return err
+		}
+		defer conn.CloseLasting()
+		table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "large"})
+		for i := 0; i <= maxChains && err == nil; i++ {
+			conn.AddChain(&nftables.Chain{Table: table, Name: strconv.Itoa(i)})
+			if i%50 == 0 || i == maxChains { // a larger batch overflows the socket's buffer
+				err = conn.Flush()
+			}
+		}
+		return err
+	}))
+	var rules *Ruleset
+	require.NoError(t, h.Do(func() (err error) { rules, err = Read(); return err }))
+	require.ErrorContains(t, rules.Check(traffic), "chains are too many to check")
 }
 
 func FuzzParse(f *testing.F) {
