@@ -33,8 +33,9 @@ func (h *health) report(n *neighbour, e overlay.Event) {
 		switch e.Kind {
 		case overlay.Established:
 			n.established = true
-			_, relayed := h.topo.Graph().FrameHop(n.name())
-			h.routing.neighbourAdded(time.Now(), !relayed)
+			// A direct route in the graph stems from the previous connection, and is about to disappear.
+			hop, routed := h.topo.Graph().FrameHop(n.name())
+			h.routing.neighbourAdded(time.Now(), !routed || hop == n.name())
 		case overlay.Down:
 			h.setFailure(n, e.Err)
 			h.examine(n, func(ctx context.Context) { h.watchSilence(ctx, n, e.Err) })

@@ -3,16 +3,20 @@ package mesh
 import (
 	"errors"
 	"net"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // The path has recovered, but the dialling end's TCP connection has not. The other end sees nothing wrong
@@ -52,5 +56,30 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 		for _, r := range rs {
 			r.stop()
 		}
+	})
+}
+
+// When a connection has just been replaced, the graph still shows the route over the old connection. That
+// is no alternative route, so even a large mesh must be told about the new link immediately.
+func TestOnlyLinkIsAdvertisedImmediately(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tcp := meshtest.NewNetwork(time.Millisecond)
+		r, other := start(t, inMemory(tcp, 1, 2)), start(t, inMemory(tcp, 2))
+		time.Sleep(10 * time.Second)
+		n := r.view.Load().neighbours[name(2)]
+		<-r.loop.Do(func() {
+			for i := range plumtree.LargeMesh {
+				r.topo.Put(&topology.Entry{Name: peer.Name(1<<40 + i)})
+			}
+			n.established = false
+			r.routing.advertise(time.Now())
+		})
+		r.connector.health.report(n, overlay.Event{Kind: overlay.Established})
+		synctest.Wait()
+		conns := slices.Collect(r.topo.Own().Conns.All())
+		require.Len(t, conns, 1)
+		require.True(t, conns[0].Established)
+		r.stop()
+		other.stop()
 	})
 }
