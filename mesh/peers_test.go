@@ -162,6 +162,22 @@ func TestLatePeerAccusesNobody(t *testing.T) {
 	})
 }
 
+// After a freeze, the watchers hear the peer again and withdraw their accusations at once. The peer must
+// refute them nevertheless, because nothing else revokes the verdict of peers that are not its neighbours.
+func TestThawedPeerRecoversEverywhere(t *testing.T) {
+	withWatchedMesh(t, 7, func(_ int, c *Config) { c.NoDiscovery = true }, func(m *watchedMesh) {
+		for frozen := 4; frozen <= 7; frozen++ { // the leaves of the tree, which have different watchers
+			parent := host(frozen / 2)
+			m.net.Cut(parent, host(frozen))
+			<-m.rs[frozen-1].loop.Do(func() { time.Sleep(8 * time.Second) })
+			m.expect(1, 1, describe(PeerFailed, name(frozen), reasonSilent))
+			m.net.Heal(parent, host(frozen))
+			time.Sleep(2 * time.Minute)
+			m.expect(1, 1, describe(PeerJoined, name(frozen), reasonRecovered))
+		}
+	})
+}
+
 func TestMetaLeaveAndRestart(t *testing.T) {
 	withWatchedMesh(t, 12, func(_ int, c *Config) { c.ConnLimit = 4 }, func(m *watchedMesh) {
 		last := m.rs[11]

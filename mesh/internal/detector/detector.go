@@ -64,6 +64,7 @@ type Detector struct {
 	sweepAt  time.Time // the earliest time for pinging all neighbours again
 	refuteAt time.Time // the earliest time for another refutation
 	refuted  uint64    // the version with which the local peer last refuted a suspicion
+	accused  bool      // a suspicion of the local peer has yet to be refuted
 	wakeAt   time.Time // when Task should run
 	lag      lag
 	size     int       // of the topology when it last shrank or grew by a large step

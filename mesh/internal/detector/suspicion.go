@@ -31,6 +31,9 @@ func (d *Detector) Observe(e *topology.Entry, now time.Time) (urgent bool) {
 		delete(d.accusers, e.Name)
 	}
 	for _, s := range list {
+		// The accusation may be withdrawn before Task runs. It must be refuted even then, because peers
+		// that have already reached a verdict keep it until they see a new version.
+		d.accused = d.accused || d.needsRefutation(s)
 		if slices.Contains(known, s) {
 			continue
 		}
@@ -61,23 +64,27 @@ func (d *Detector) current(s topology.Stamp) bool {
 	return e != nil && e.UID == s.UID && e.Version <= s.Version
 }
 
-// mustRefute reports whether the local peer is suspected and should announce a new version now. If
+// needsRefutation reports whether s is a suspicion of the local peer that has not been refuted yet. If
 // the suspicion names an old version, the accuser has missed the current version, so it counts too.
-func (d *Detector) mustRefute(now time.Time) (refute bool) {
-	own := d.topo.Own()
-	for _, list := range d.accusers {
-		for _, s := range list {
-			refute = refute || s.Name == d.self && s.UID == own.UID && s.Version >= d.refuted && s.Version <= own.Version
-		}
+func (d *Detector) needsRefutation(s topology.Stamp) bool {
+	if s.Name != d.self {
+		return false
 	}
-	if !refute {
+	own := d.topo.Own()
+	return s.UID == own.UID && s.Version >= d.refuted && s.Version <= own.Version
+}
+
+// mustRefute reports whether the local peer has been suspected and should announce a new version now.
+func (d *Detector) mustRefute(now time.Time) bool {
+	if !d.accused {
 		return false
 	}
 	if now.Before(d.refuteAt) {
 		d.wake(d.refuteAt)
 		return false
 	}
-	d.refuted, d.refuteAt = own.Version+1, now.Add(pollInterval(max(d.cfg.Timeout, topology.MinTimeout)))
+	d.accused = false
+	d.refuted, d.refuteAt = d.topo.Own().Version+1, now.Add(pollInterval(max(d.cfg.Timeout, topology.MinTimeout)))
 	return true
 }
 
