@@ -260,7 +260,8 @@ func testFlows(t *testing.T, mode, overlay string) {
 	require.Len(t, l.records(l.hosts[1], "--from", "shop/web", "--to", "CACHE", "--protocol", "tcp"), families)
 	require.Regexp(t, `shop/web +shop/db +tcp/8000 +1\d\d\.\d kB +\S+ k?B +closed +ingress rule 2 of shop/db`, l.output(l.hosts[1], "flows", "db"))
 	lines := bufio.NewScanner(followed)
-	require.True(t, lines.Scan() && lines.Scan())
+	require.True(t, lines.Scan(), "the header")
+	require.True(t, lines.Scan())
 	require.Regexp(t, `cache +shop/db +udp/8003 .* denied +no ingress rule of shop/db matches`, lines.Text())
 	require.NoError(t, errors.Join(follow.Process.Signal(os.Interrupt), follow.Wait()))
 	waitFor(t, func() bool {

@@ -1,15 +1,15 @@
 // Package passwordfile reads and writes the file of --password-file.
 //
-// The file has one password per line. Earlier versions took the whole file as one password, and such a
-// file may hold anything, such as a PEM block whose first line is public knowledge. Splitting it would
-// admit attackers, so a file is split only if it starts with [Marker] or if every line looks like a random
-// token.
+// The file has one password per line. Older peers take a whole Kubernetes Secret as one password, and it
+// may hold anything, such as a PEM block whose first line is public knowledge. Splitting such a file would
+// admit attackers, so a file that looks like a single document is split only if it starts with [Marker].
 package passwordfile
 
 import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,14 +27,12 @@ const (
 	// MaxSize is the size limit of the file in bytes.
 	MaxSize = 4 << 10
 
-	// minUnmarked is the length in bytes from which a line counts as a password without Marker.
-	minUnmarked = 16
-	maxListed   = pake.MaxPasswords - 2 // leaves room for Contents.Former
+	maxListed = pake.MaxPasswords - 2 // leaves room for Contents.Former
 )
 
 // ErrAmbiguous explains Contents.Ambiguous.
-var ErrAmbiguous = fmt.Errorf("it has several lines, and some are shorter than %d characters or contain spaces or symbols; "+
-	"to make each line a password, add the first line %q", minUnmarked, Marker)
+var ErrAmbiguous = fmt.Errorf("it has several lines, but looks like one document or wrapped key; "+
+	"to make each line a password, add the first line %q", Marker)
 
 // Contents is a parsed password file.
 type Contents struct {
@@ -117,7 +115,7 @@ func Parse(text string) (c Contents, err error) {
 	switch {
 	case len(lines) == 0:
 		return c, errors.New("is empty")
-	case !marked && !strings.Contains(whole, "\n"), !marked && slices.ContainsFunc(lines, needsMarker):
+	case !marked && !strings.Contains(whole, "\n"), !marked && (!isText(whole) || isDocument(lines)):
 		c.Listed, c.Ambiguous = []string{whole}, len(lines) > 1 && isText(whole)
 		return c, nil
 	}
@@ -150,14 +148,17 @@ func isText(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) })
 }
 
-// needsMarker reports whether a line could be public, like a comment, a header or "key=value". It admits
-// only letters, digits and the symbols of base64.
-func needsMarker(line string) bool {
-	line = strings.TrimRight(line, "=")
-	return utf8.RuneCountInString(line) < minUnmarked || strings.HasPrefix(line, "--") ||
-		strings.ContainsFunc(line, func(r rune) bool {
-			return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("+/-_", r)
-		})
+var (
+	// publicLine matches comments, PEM armour, section headers, markup and settings such as "key=value".
+	publicLine = regexp.MustCompile(`^\s*(#|;|//|--|==|\[|[{}<]|\$[A-Z_]+;|[\w.-]+(=[^=]|: ))`)
+	// wrappedKey matches base64 or hex at the widths of the usual tools, with a last line that is too short
+	// to be safe as a password.
+	wrappedKey = regexp.MustCompile(`^(([\w+/-]{60}|[\w+/-]{64}|[\w+/-]{76})\n)+[\w+/=-]{1,15}$`)
+)
+
+// isDocument reports whether the lines seem to belong together, so that some of them could be guessed.
+func isDocument(lines []string) bool {
+	return slices.ContainsFunc(lines, publicLine.MatchString) || wrappedKey.MatchString(strings.Join(lines, "\n"))
 }
 
 // Format returns the text of a file with the given passwords. It omits Marker if it can, so that earlier

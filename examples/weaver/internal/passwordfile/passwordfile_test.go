@@ -18,17 +18,19 @@ func read(t *testing.T, text string, secret bool) (Contents, error) {
 
 func TestRead(t *testing.T) {
 	const a, b = "aaaaaaaaaaaaaaaa", "ääääääääääääääää"
+	const wrapped = a + a + a + a + "\nAA=="
 	const pem = "-----BEGIN PRIVATE KEY-----\n" + a + "\n-----END PRIVATE KEY-----"
 	for text, want := range map[string]Contents{
 		"secret":                            {Listed: []string{"secret"}},
 		"\ufeff two words \r\n\r\n":         {Listed: []string{" two words "}, Terminated: true},
 		a + "\r\n\r\n" + b + "\n" + a:       {Listed: []string{a, b}, Former: []string{a + "\n\n" + b + "\n" + a}, Unmarked: true},
 		"#Keyring \nnew\n\"o\\nld\"\nnew\n": {Listed: []string{"new", "o\nld"}, Former: []string{"#Keyring \nnew\n\"o\\nld\"\nnew"}, Terminated: true},
+		"new one\nold!\n":                   {Listed: []string{"new one", "old!"}, Former: []string{"new one\nold!"}, Unmarked: true, Terminated: true},
+		"\nsecret":                          {Listed: []string{"secret"}, Former: []string{"\nsecret"}},
 
 		// These files keep the meaning that they had as a single password.
 		pem:                {Listed: []string{pem}, Ambiguous: true},
-		a + "\nAA==":       {Listed: []string{a + "\nAA=="}, Ambiguous: true},
-		"\nsecret":         {Listed: []string{"\nsecret"}},
+		wrapped:            {Listed: []string{wrapped}, Ambiguous: true},
 		"x\x01\xf3\ny\x7f": {Listed: []string{"x\x01\xf3\ny\x7f"}},
 	} {
 		got, err := read(t, text, false)
@@ -47,7 +49,7 @@ func TestRead(t *testing.T) {
 // A line that anybody can guess must not become a password by an upgrade.
 func TestPublicLineIsNoPassword(t *testing.T) {
 	for _, line := range []string{
-		"#managed-by-puppet", "$ANSIBLE_VAULT;1.1;AES256", "-----BEGIN-SECRET-----", "cluster=production", "weave.example.com", "================",
+		"#managed-by-puppet", "$ANSIBLE_VAULT;1.1;AES256", "-----BEGIN-SECRET-----", "cluster=production", "kind: Secret", "================",
 	} {
 		whole := line + "\noZ0m3k1Vq8hJ2wXr5tYb7uNc9eLd4sAf"
 		c, err := read(t, whole+"\n", false)

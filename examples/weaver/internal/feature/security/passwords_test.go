@@ -38,7 +38,7 @@ func TestFollowingTheFile(t *testing.T) {
 		{"# keyring\nn", readsUnterminated - 1, "old", "is empty"},
 		{"# keyring\nnew\n", 1, "old", "is empty"},
 		{"# keyring\nnew\nold\n", 2, "new", ""},
-		{"newer\nnew\n", 5, "new", `add the first line "# keyring"`},
+		{"# from puppet\nnewer\n", 5, "new", `add the first line "# keyring"`},
 		{"newer", readsUnterminated, "newer", ""},
 	} {
 		write(step.text)
