@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // shapeDirect sets the fate of the datagrams that do not involve the hub.
@@ -232,5 +233,53 @@ func TestProbeRateLimit(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		require.InDelta(t, 1000, packets.Load(), 20, "probes in ten seconds")
 		require.Less(t, largest.Load(), int64(100))
+	})
+}
+
+// Birthday probing looks like a port scan, and helps only against a NAT. It must not be aimed at a host
+// that merely has a firewall, nor at a private address, which may belong to a stranger on the local LAN.
+func TestBirthdayProbesOnlyNATs(t *testing.T) {
+	t.Parallel()
+	for name, setUp := range map[string]func(c *cluster) (a, b *member){
+		"no NAT": func(c *cluster) (a, b *member) {
+			return c.join(c.Internet.AddHost(HostConfig{Firewall: true})), c.join(c.Internet.AddHost(HostConfig{Firewall: true}))
+		},
+		"public address unknown": func(c *cluster) (a, b *member) {
+			return c.join(c.behind(Behaviour{})), c.join(c.Internet.AddNAT("192.168.2.0", Behaviour{}).AddHost(HostConfig{NoUDP: true}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *cluster) {
+				a, b := setUp(c)
+				hub := c.hub.Addrs()[0]
+				var scans atomic.Int64
+				c.Shape(func(from, to netip.AddrPort, _ int) time.Duration {
+					if from.Addr() == hub || to.Addr() == hub {
+						return WANDelay
+					}
+					if to.Port() != mesh.DefaultPort {
+						scans.Add(1)
+					}
+					return -1
+				})
+				c.ping(a, b, 500*time.Millisecond)
+				time.Sleep(80 * time.Second) // the third attempt would use birthday probing
+				require.Zero(t, scans.Load())
+			})
+		})
+	}
+}
+
+// A relay may serve thousands of pairs, so a pair that sends nothing has to cost it next to nothing.
+func TestIdleSessionSparesTheRelay(t *testing.T) {
+	simulate(t, func(t *testing.T, c *cluster) {
+		a, b := c.join(c.behind(Behaviour{})), c.join(c.behind(Behaviour{}), func(c *mesh.Config) { c.NoDiscovery = true })
+		c.ping(a, b, 100*time.Millisecond).stop()
+		time.Sleep(10 * time.Second)
+		var frames atomic.Int64
+		c.hub.sw.Observe(func(*overlay.Frame, overlay.Decision) { frames.Add(1) })
+		time.Sleep(100 * time.Second)
+		require.True(t, a.session(b).EndToEnd)
+		require.Less(t, frames.Load(), int64(100), "relayed frames in 100 s")
 	})
 }

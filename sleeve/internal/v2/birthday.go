@@ -43,9 +43,10 @@ func (b *birthday) active() bool { return !b.next.IsZero() }
 
 // birthdayDue reports whether the next attempt should include birthday probing. It is expensive, so
 // only the first attempts and then every eighth do. Between two cone NATs it is a last resort, in case
-// one of them only looks like a cone NAT.
+// one of them only looks like a cone NAT. Without any NAT it would be a pointless port scan.
 func (s *search) birthdayDue() bool {
-	return s.keyed && (s.failures%8 == 2 || s.failures < 2 && max(s.own.nat, s.remote.nat) > natCone)
+	hardest := max(s.own.nat, s.remote.nat)
+	return s.keyed && hardest > natNone && (s.failures%8 == 2 || s.failures < 2 && hardest > natCone)
 }
 
 // plan schedules this end's part. The end that is more likely to have a symmetric NAT opens the

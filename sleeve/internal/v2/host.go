@@ -79,7 +79,7 @@ func (o *Overlay) NAT() (kind string, external netip.AddrPort) {
 		return "none", list[0].seen
 	}
 	names := [...]string{natCone: "cone", natUnknown: "unknown", natSymmetric: "symmetric"}
-	return names[classify(translated)], translated[0].seen
+	return names[max(classify(translated), natCone)], translated[0].seen // classify ignores IPv6
 }
 
 // addrs returns the addresses to announce. Without a key they are limited to the networks that the
@@ -154,7 +154,7 @@ func (o observation) rank() int {
 // classify infers the kind of NAT from sorted observations.
 func classify(observations []observation) natKind {
 	if len(observations) == 0 || !observations[0].seen.Addr().Is4() {
-		return natCone
+		return natNone
 	}
 	first, kind := observations[0], natUnknown
 	for _, o := range observations {
@@ -165,6 +165,9 @@ func classify(observations []observation) natKind {
 		case o.by != first.by || o.seen.Port() == o.local.Port():
 			kind = natCone
 		}
+	}
+	if first.seen == first.local {
+		return natNone
 	}
 	return kind
 }

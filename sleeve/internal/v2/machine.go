@@ -229,6 +229,9 @@ func (m *machine) next() time.Time {
 		}
 	}
 	if s := m.search; s != nil {
+		if s.enabled && m.greeted && m.paths.current == relayed { // its pings are too rare to notice a change of address
+			earlier(s.queried.Add(heartbeat))
+		}
 		earlier(s.offerAt)
 		earlier(s.roundAt)
 		earlier(s.birthday.openAt)

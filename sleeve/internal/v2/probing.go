@@ -13,6 +13,9 @@ const (
 	// heartbeat is the probe interval of an idle link with fast failover. It is short enough to notice
 	// a dead host within two seconds.
 	heartbeat = 1400 * time.Millisecond
+	// relayHeartbeat replaces it on the relayed path of a session. The links along that path detect
+	// failures and keep their NAT mappings alive themselves, and a relay may serve thousands of sessions.
+	relayHeartbeat = 20 * time.Second
 
 	// With fast failover, the path MTU is verified often only while long frames depend on it.
 	verifyBusy = 500 * time.Millisecond

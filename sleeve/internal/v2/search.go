@@ -72,6 +72,7 @@ type search struct {
 func (m *machine) becomeSession(p overlay.SessionParams, random *rand.Rand) {
 	m.paths = candidates{current: relayed, home: relayed}
 	m.patient = true // the switch ends a session that is not needed
+	m.live.Idle = relayHeartbeat
 	m.path.assume(minRelaySize, overlay.MTUFromSystem)
 	m.search = &search{
 		rand: random, enabled: p.AllowDirect, keyed: p.Key != nil, leader: p.Outbound,
@@ -85,7 +86,7 @@ func (m *machine) tickSearch(now time.Time) {
 	if !s.enabled || !m.greeted {
 		return
 	}
-	if now.Sub(s.queried) >= addrsInterval { // heartbeats wake the machine often enough
+	if now.Sub(s.queried) >= addrsInterval { // the machine wakes at least once per heartbeat
 		s.queried = now
 		m.do(action{kind: queryAddrs})
 	}
@@ -239,8 +240,10 @@ func (m *machine) usePath(now time.Time, path endpoints, size int) {
 	s := m.search
 	m.paths.current, m.path, m.maintained = path, newPath(true), time.Time{}
 	if path == relayed {
+		m.live.Idle = relayHeartbeat
 		m.path.assume(minRelaySize, overlay.MTUFromSystem)
 	} else {
+		m.live.Idle = heartbeat
 		m.path.assume(size, overlay.MTUProbed)
 		s.chosen, s.failures, s.birthday = now, 0, birthday{}
 		m.do(action{kind: closeSpareSockets})

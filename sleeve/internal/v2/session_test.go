@@ -176,7 +176,8 @@ func TestClassify(t *testing.T) {
 		seen []string // by different neighbours
 		want natKind
 	}{
-		{nil, natCone},
+		{nil, natNone},
+		{[]string{"192.168.1.2:6783"}, natNone},
 		{[]string{"198.51.100.1:6783"}, natCone},
 		{[]string{"198.51.100.1:1024"}, natUnknown},
 		{[]string{"192.168.1.2:6783", "198.51.100.1:1024"}, natUnknown},

@@ -28,7 +28,8 @@ const (
 type natKind uint8
 
 const (
-	natCone      natKind = iota // no NAT, or the same mapping for all destinations
+	natNone      natKind = iota // no peer has observed a translated IPv4 address
+	natCone                     // the same mapping for all destinations
 	natUnknown                  // the port is translated, and only one peer has observed it
 	natSymmetric                // peers observe different ports
 )
