@@ -65,11 +65,7 @@ func TestTCPTakesOverAndGivesBack(t *testing.T) {
 				require.True(t, c.hosts[1].sw.Forwarder().Reachable(c.hosts[2].sw.Forwarder().Self()))
 
 				c.change(func() { c.drop = nil })
-				limit := 25 * time.Millisecond // no ping is lost
-				if s.size > 3 {
-					limit = 250 * time.Millisecond // while the links return one by one, a route may briefly lead over several relays
-				}
-				require.LessOrEqual(t, p.gap(2*time.Second), limit)
+				require.LessOrEqual(t, p.gap(2*time.Second), 25*time.Millisecond) // no ping is lost
 				require.Equal(t, "established", c.conn(2, next).State)
 				sent := c.overTCP(2)
 				time.Sleep(time.Second)

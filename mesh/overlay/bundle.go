@@ -53,7 +53,8 @@ type Bundle struct {
 	best   atomic.Pointer[member] // nil: nothing to send over
 	down   atomic.Bool            // no link works, but one may recover
 
-	fallback fallback
+	hasBeenDown atomic.Bool
+	fallback    fallback
 
 	reporting sync.Mutex     // orders the calls of report; taken before mu
 	failing   sync.WaitGroup // closes failed links; added to with mu held and not closed
@@ -308,6 +309,7 @@ func (b *Bundle) note(m *member, e Event) (first, ended bool, doubted []ProbedLi
 	best, down := choose(b.members, current)
 	b.best.Store(best)
 	b.down.Store(b.fallback.note(m, e, best, down))
+	b.hasBeenDown.CompareAndSwap(false, b.down.Load())
 	b.failed = best == nil
 	return first, b.failed, doubted
 }

@@ -29,6 +29,10 @@ type selector struct {
 	tcp      tcpPaths
 	direct   map[peer.Name]*member // the links of the sessions that have a direct path
 
+	// recovered holds the neighbours whose link works again after it was down. The routes include such a
+	// link only once both ends have announced it.
+	recovered map[peer.Name]bool
+
 	alternates cowmap.Map[peer.Name, peer.Name] // by destination; zero if there is none
 	ownFlood   func() []peer.Name
 }
@@ -49,6 +53,12 @@ type tcpPaths struct {
 // withTCP sets the state of the fallback links in a new selector, and returns the selector.
 func (s *selector) withTCP(tcp tcpPaths) *selector {
 	s.tcp = tcp
+	return s
+}
+
+// withRecovered sets the recovered links in a new selector, and returns the selector.
+func (s *selector) withRecovered(recovered map[peer.Name]bool) *selector {
+	s.recovered = recovered
 	return s
 }
 
@@ -102,10 +112,15 @@ func (s *selector) routedHop(src, dst peer.Name) (hop peer.Name, ok bool) {
 	hop, ok = s.routes.NextHop(dst)
 	switch {
 	case !ok:
-		return dst, s.isDown(dst)
+		return dst, s.isDown(dst) || s.recovered[dst]
 	case s.measured == nil:
 	case src != s.self:
-		return hop, hop == dst || s.leadsAway(src, hop)
+		if hop == dst || s.leadsAway(src, hop) {
+			return hop, true
+		}
+		// While links recover one by one, the source may have other routes than this relay. A frame
+		// that goes straight to its destination cannot loop.
+		return dst, s.recovered[dst] || s.tcp.works[dst]
 	case !s.links[hop]:
 		if alternate := s.alternate(dst); alternate != 0 {
 			return alternate, true
@@ -159,7 +174,7 @@ func (s *selector) flood(src peer.Name) []peer.Name {
 func (s *selector) floodWithLastResorts() []peer.Name {
 	hops := s.routes.Flood(s.self)
 	for n, works := range s.links {
-		if _, routed := s.routes.NextHop(n); !works && !routed {
+		if _, routed := s.routes.NextHop(n); !routed && (!works || s.recovered[n]) {
 			hops = append(slices.Clip(hops), n)
 		}
 	}
@@ -187,10 +202,13 @@ func (f *Forwarder) Reachable(name peer.Name) bool {
 // linksChanged gives the selector the current state of the links, and notifies the watchers.
 func (f *Forwarder) linksChanged() {
 	f.snooper.mu.Lock() // serializes all writers of the view
-	links := map[peer.Name]bool{}
+	links, recovered := map[peer.Name]bool{}, map[peer.Name]bool{}
 	tcp := tcpPaths{map[peer.Name]bool{}, map[peer.Name]bool{}}
 	for name, b := range f.links.All() {
 		links[name] = !b.down.Load()
+		if links[name] && b.hasBeenDown.Load() {
+			recovered[name] = true
+		}
 		if b.fallback.inUse.Load() {
 			tcp.works[name] = true
 		}
@@ -198,7 +216,7 @@ func (f *Forwarder) linksChanged() {
 			tcp.suspect[name] = true
 		}
 	}
-	f.view.Store(f.view.Load().withLinks(links, tcp, f.direct.All()))
+	f.view.Store(f.view.Load().withLinks(links, recovered, tcp, f.direct.All()))
 	f.snooper.mu.Unlock()
 	f.watchers.tell(Change{})
 }

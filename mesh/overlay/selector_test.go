@@ -219,3 +219,28 @@ func TestLinkThatIsDownIsTheLastResort(t *testing.T) {
 	_, ok = s.nextHop(1, 4)
 	require.False(t, ok)
 }
+
+// The source has heard that the link from 3 to 2 is back on UDP, but the routes of relay 3 still lead through 4,
+// which is no farther from the source. The relay must not drop a frame that it can deliver itself.
+func TestRelayDeliversInsteadOfDropping(t *testing.T) {
+	routes := newGraphRoutes(3, 4, edges{{1, 3}: true, {1, 4}: true, {3, 4}: true, {2, 4}: true})
+	for name, c := range map[string]struct{ udp, tcp bool }{"UDP": {udp: true}, "TCP": {tcp: true}, "neither": {}} {
+		tcp, recovered := tcpPaths{works: map[peer.Name]bool{2: c.tcp}}, map[peer.Name]bool{2: c.udp}
+		s := newSelector(3, routes, map[peer.Name]bool{1: true, 2: c.udp, 4: true}).withRecovered(recovered).withTCP(tcp)
+		hop, ok := s.nextHop(1, 2)
+		require.Equal(t, c.udp || c.tcp, ok, name)
+		require.True(t, !ok || hop == 2, name)
+	}
+}
+
+// A link that was the last resort while it was down must stay in use until the routes include it again.
+func TestRecoveredLinkNeedsNoRoute(t *testing.T) {
+	links := map[peer.Name]bool{2: true, 3: true} // the link to 3 is new, and may not work yet
+	s := newSelector(1, newGraphRoutes(1, 3, edges{}), links).withRecovered(map[peer.Name]bool{2: true})
+	hop, ok := s.nextHop(1, 2)
+	require.True(t, ok)
+	require.EqualValues(t, 2, hop)
+	require.Equal(t, []peer.Name{2}, s.flood(1))
+	_, ok = s.nextHop(1, 3)
+	require.False(t, ok)
+}

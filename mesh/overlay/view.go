@@ -133,12 +133,13 @@ func (v *view) compute(k floodKey, all []peer.Name) []peer.Name {
 
 // withRoutes returns a view with other routes.
 func (v *view) withRoutes(r Routes) *view {
-	return newView(newSelector(v.self, r, v.paths.links).withTCP(v.paths.tcp).withSessions(v.paths.direct), v.said, v.members)
+	p := v.paths
+	return newView(newSelector(v.self, r, p.links).withRecovered(p.recovered).withTCP(p.tcp).withSessions(p.direct), v.said, v.members)
 }
 
 // withLinks returns a view with another state of the links.
-func (v *view) withLinks(links map[peer.Name]bool, tcp tcpPaths, direct map[peer.Name]*member) *view {
-	return newView(newSelector(v.self, v.routes, links).withTCP(tcp).withSessions(direct), v.said, v.members)
+func (v *view) withLinks(links, recovered map[peer.Name]bool, tcp tcpPaths, direct map[peer.Name]*member) *view {
+	return newView(newSelector(v.self, v.routes, links).withRecovered(recovered).withTCP(tcp).withSessions(direct), v.said, v.members)
 }
 
 // withMemberships returns a view with other memberships, and the changes; v itself if there are none.
