@@ -1,6 +1,7 @@
 package v2
 
 import (
+	"bytes"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
@@ -17,7 +18,7 @@ import (
 var _ overlay.RekeyedLink = (*Link)(nil)
 
 const (
-	tagSecret = 9 // of the control message: first epoch (8), random bytes (32)
+	tagSecret = 9 // of the control message: first epoch (8), random bytes (32), checksum (8)
 
 	// secretEpochGap separates the first epoch of a new secret from the current epoch. The sender is at
 	// most one epoch ahead, so the lowest bytes of the accepted epochs cannot collide.
@@ -74,7 +75,15 @@ func (l *Link) prepareSecret() (msg []byte) {
 	}
 	accepted[offeredEpoch], e.offered, l.secret.wanted = &receiveEpoch{epoch: epoch, aead: aead}, secret, false
 	e.receive.Store(&accepted)
-	return append(binary.BigEndian.AppendUint64(nil, epoch), random[:]...)
+	return secretMessage(epoch, random[:])
+}
+
+// secretMessage returns the control message that offers a secret. It has a checksum because any bytes
+// would otherwise be a valid offer, and a secret that only one end has breaks the link for good.
+func secretMessage(epoch uint64, random []byte) []byte {
+	msg := append(binary.BigEndian.AppendUint64(nil, epoch), random...)
+	sum := sha256.Sum256(msg)
+	return append(msg, sum[:8]...)
 }
 
 // retireSecret stops accepting the previous epoch, and starts the next change if one is wanted.
@@ -100,6 +109,9 @@ func (l *Link) useSecret(msg []byte) {
 		return
 	}
 	epoch := binary.BigEndian.Uint64(msg)
+	if !bytes.HasPrefix(msg, secretMessage(epoch, msg[8:][:32])) {
+		return
+	}
 	if epoch <= e.send.Load().epoch {
 		return // a repeated message would repeat nonces
 	}
