@@ -18,6 +18,8 @@ const (
 	ConntrackZones Feature = "conntrack zones"
 	// NFTables is the firewall of iptables-nft and others.
 	NFTables Feature = "nftables"
+	// NFLog is the firewall's packet log, from which policies learn of denied connections.
+	NFLog Feature = "nflog"
 	// BridgeNetfilter is the module br_netfilter, which passes bridged packets through the firewall.
 	BridgeNetfilter Feature = "br_netfilter"
 	// SMP is more than one processor.

@@ -8,6 +8,7 @@ import (
 	"runtime"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -21,7 +22,7 @@ var lacking = []error{
 func probe(f Feature) error {
 	try, known := map[Feature]func() error{
 		OpenVSwitch: tryOpenVSwitch, ESP: tryESP, Netem: tryNetem, Geneve: tryGeneve, ConntrackZones: tryConntrackZones, SMP: trySMP, NFTables: tryNFTables,
-		BridgeNetfilter: tryBridgeNetfilter,
+		BridgeNetfilter: tryBridgeNetfilter, NFLog: tryNFLog,
 	}[f]
 	if !known {
 		return fmt.Errorf("lab: nothing is known of a kernel feature %q", f)
@@ -100,14 +101,20 @@ func trySMP() error {
 }
 
 // tryNFTables adds a rule chain, as firewalls do.
-func tryNFTables() error {
+func tryNFTables() error { return tryRule(&expr.Verdict{Kind: expr.VerdictAccept}) }
+
+func tryNFLog() error { return tryRule(&expr.Log{Key: 1 << unix.NFTA_LOG_GROUP, Group: 1}) }
+
+// tryRule adds a firewall rule with one expression.
+func tryRule(e expr.Any) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return err
 	}
 	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "probe"})
-	conn.AddChain(&nftables.Chain{
+	chain := conn.AddChain(&nftables.Chain{
 		Name: "probe", Table: table, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter,
 	})
+	conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{e}})
 	return conn.Flush()
 }

@@ -173,19 +173,19 @@ func (l *flowLab) send(from string, at netip.AddrPort) {
 }
 
 func TestFlows(t *testing.T) {
-	if labtest.RequireKernel(t, lab.NFTables, lab.BridgeNetfilter) {
+	if labtest.RequireKernel(t, lab.NFLog, lab.BridgeNetfilter) {
 		testFlows(t, "bridge", "sleeve2")
 	}
 }
 
 func TestVXLANFlows(t *testing.T) {
-	if labtest.RequireKernel(t, lab.NFTables, lab.BridgeNetfilter) {
+	if labtest.RequireKernel(t, lab.NFLog, lab.BridgeNetfilter) {
 		testFlows(t, "bridged_vxlan", "fastdp2")
 	}
 }
 
 func TestKernelFlows(t *testing.T) {
-	if labtest.RequireKernel(t, lab.OpenVSwitch, lab.NFTables, lab.BridgeNetfilter) {
+	if labtest.RequireKernel(t, lab.OpenVSwitch, lab.NFLog, lab.BridgeNetfilter) {
 		testFlows(t, "bridged_fastdp", "fastdp2")
 	}
 }
