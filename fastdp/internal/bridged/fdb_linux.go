@@ -120,16 +120,38 @@ func (k *linux) writeFDB(s Snapshot) (first error) {
 
 // sendFromHost adds an entry for the zero address, which is the default entry of a VXLAN device. No
 // other frame uses it, because the bridge floods nothing to a sender.
+//
+// A frame from the daemon still belongs to the daemon's socket after encapsulation, so a firewall
+// that accepts packets by user or cgroup would pass it while it drops the frames of containers. The
+// entry therefore has two destinations. The kernel gives the original frame to the first, which is
+// unspecified and drops it, and sends the peer a clone, which belongs to no socket.
 func (k *linux) sendFromHost(p Path, vni translate.VNI, f func(device string) error) error {
+	return k.withDefaultEntry(p, vni, func(d device) error { return f(d.name) })
+}
+
+func (k *linux) sendProbe(p Path, vni translate.VNI, frame []byte) error {
+	return k.withDefaultEntry(p, vni, func(d device) error { return k.sockets.inject(d.index, frame) })
+}
+
+func (k *linux) withDefaultEntry(p Path, vni translate.VNI, send func(sender device) error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	d, err := k.ensure(device{name: senderName(k.cfg.Bridge, p.Local), local: p.Local}) // a link can be established before the next write
+	d, err := k.ensure(device{name: senderName(k.cfg.Bridge, p.Local), local: p.Local}) // a link can send before the next write
 	if err != nil {
 		return err
 	}
-	e, o := senderEntry{index: d.index}, Offload{Path: p, VNI: vni}
-	if err := k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Excl, e, o); err != nil {
-		return err
+	e, peer := senderEntry{index: d.index}, Offload{Path: p, VNI: vni}
+	nowhere := peer
+	if nowhere.Remote = netip.IPv4Unspecified(); p.Remote.Is6() {
+		nowhere.Remote = netip.IPv6Unspecified()
 	}
-	return errors.Join(f(d.name), k.rtnl.changeSender(unix.RTM_DELNEIGH, 0, e, o))
+	err = k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Excl, e, nowhere)
+	if err == nil {
+		err = k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Append, e, peer)
+	}
+	if err == nil {
+		err = send(d)
+	}
+	// Deleting the unspecified destination deletes the whole entry, even if a crash has left it.
+	return errors.Join(err, k.rtnl.changeSender(unix.RTM_DELNEIGH, 0, e, nowhere))
 }

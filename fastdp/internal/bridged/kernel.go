@@ -22,7 +22,7 @@ func senderName(bridge string, local netip.Addr) string {
 	return fmt.Sprintf("%s%x", senderPrefix, sum[:4])[:15]
 }
 
-// kernel is the Linux part of a Driver. Only send and sendFromHost are safe for concurrent use.
+// kernel is the Linux part of a Driver. Only the methods that send are safe for concurrent use.
 type kernel interface {
 	// read returns the present state, and makes it the basis of the next write.
 	read() (reading, error)
@@ -33,6 +33,8 @@ type kernel interface {
 	// sendFromHost directs frames without addresses into a tunnel while f sends one through the
 	// sender's device.
 	sendFromHost(p Path, vni translate.VNI, f func(device string) error) error
+	// sendProbe sends a frame without addresses through the sender's device.
+	sendProbe(p Path, vni translate.VNI, frame []byte) error
 	// close leaves the state in the kernel. The handler is not called afterwards.
 	close()
 }

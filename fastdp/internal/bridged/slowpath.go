@@ -1,6 +1,7 @@
 package bridged
 
 import (
+	"cmp"
 	"encoding/binary"
 	"net/netip"
 	"sync"
@@ -32,6 +33,10 @@ func outerHeader(a netip.Addr) int {
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Send sends frames from user space through a tunnel. It returns the last error.
+//
+// Until the link is established, its probes take the path of offloaded frames, which the host's
+// firewall may treat differently from the daemon's packets. That path needs netlink requests for
+// each frame, so later probes use a UDP socket, and the offload self-test notices firewall changes.
 func (d *Driver) Send(t *translate.Tunnel, packets []translate.Packet) (err error) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -41,6 +46,10 @@ func (d *Driver) Send(t *translate.Tunnel, packets []translate.Packet) (err erro
 	b := buffers.Get().(*[]byte)
 	defer buffers.Put(b)
 	for _, p := range packets {
+		if !t.Established.Load() && link.Unaddressed(p.Frame) {
+			err = cmp.Or(d.kernel.sendProbe(pathOf(t), p.VNI, p.Frame), err)
+			continue
+		}
 		*b = append(binary.BigEndian.AppendUint64((*b)[:0], vxlanFlags<<32|uint64(p.VNI)<<8), p.Frame...)
 		if errSend := d.kernel.send(pathOf(t), *b); errSend != nil {
 			err = errSend

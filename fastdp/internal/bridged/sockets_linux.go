@@ -89,7 +89,7 @@ func sparePort(host netdev.Devices, a netip.Addr) (uint16, error) {
 	return uint16(sa.(*unix.SockaddrInet6).Port), nil
 }
 
-// sockets are the sockets of the slow path. Only send is safe for concurrent use.
+// sockets are the sockets of the slow path. Only send and inject are safe for concurrent use.
 type sockets struct {
 	host    netdev.Devices
 	handler handler
@@ -97,6 +97,9 @@ type sockets struct {
 	raw     map[int]*os.File // by address family
 	ports   []uint16         // in the filters of raw
 	probes  map[int]*os.File // by index of the receiver; separate, so that probes do not queue behind frames
+	// injector is a packet socket that receives nothing. It stays open, because closing a packet
+	// socket waits for an RCU grace period.
+	injector *os.File
 
 	mu sync.RWMutex // held for reading while a socket of senders is in use
 	// Each path has its own socket, because packets that wait for the address resolution of a dead
@@ -107,6 +110,11 @@ type sockets struct {
 // open opens the raw sockets. They accept nothing until update is called.
 func (s *sockets) open() error {
 	s.raw, s.probes, s.senders = map[int]*os.File{}, map[int]*os.File{}, map[Path]int{}
+	fd, err := s.host.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	s.injector = os.NewFile(uintptr(fd), "packet socket")
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
 		fd, err := s.host.Socket(family, unix.SOCK_RAW|unix.SOCK_NONBLOCK, unix.IPPROTO_UDP)
 		if family == unix.AF_INET6 && errors.Is(err, unix.EAFNOSUPPORT) {
@@ -245,6 +253,16 @@ func (s *sockets) send(p Path, packet []byte) (err error) {
 	return err
 }
 
+// inject transmits a frame on a device.
+func (s *sockets) inject(index int, frame []byte) error {
+	conn, err := s.injector.SyscallConn()
+	if err != nil {
+		return err
+	}
+	errControl := conn.Control(func(fd uintptr) { err = unix.Sendto(int(fd), frame, 0, &unix.SockaddrLinklayer{Ifindex: index}) })
+	return errors.Join(errControl, os.NewSyscallError("sendto", err))
+}
+
 func (s *sockets) connect(p Path) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -273,7 +291,7 @@ func (s *sockets) connect(p Path) error {
 }
 
 func (s *sockets) close() {
-	_ = s.update(nil, nil)
+	_, _ = s.update(nil, nil), s.injector.Close()
 	for _, f := range s.raw {
 		_ = f.Close()
 	}
