@@ -114,21 +114,19 @@ func (r *rules) chains() []chain {
 			&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: reg},
 		}
 	}
-	mark := setMark(Mark)
+	mark := append(setMark(Mark), &expr.Verdict{Kind: expr.VerdictAccept}) // ends only this chain
+	isUDP := []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg}, equals(unix.IPPROTO_UDP)}
 	marked := []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: reg}, equals(binary.NativeEndian.AppendUint32(nil, Mark)...)}
-	// onPath continues with a chain if a packet is on a known path. remote and local are 0 for the
-	// source address and 1 for the destination address.
-	onPath := func(remote, local uint32, target string) (list [][]expr.Any) {
-		for set, f := range []struct{ family, at, size uint32 }{setPaths4: {unix.NFPROTO_IPV4, 12, 4}, setPaths6: {unix.NFPROTO_IPV6, 8, 16}} {
-			list = append(list, []expr.Any{
-				&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg}, equals(unix.IPPROTO_UDP),
-				&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: reg}, equals(byte(f.family)),
-				&expr.Payload{DestRegister: reg, Base: expr.PayloadBaseNetworkHeader, Offset: f.at + remote*f.size, Len: f.size},
-				&expr.Payload{DestRegister: reg + f.size/4, Base: expr.PayloadBaseNetworkHeader, Offset: f.at + local*f.size, Len: f.size},
-				load(f.size/2, portAt, 2), in(set), &expr.Verdict{Kind: expr.VerdictGoto, Chain: target},
-			})
-		}
-		return list
+	// A decapsulated frame keeps the mark. If it holds another tunnel packet for this host, that
+	// packet must not be trusted.
+	input := [][]expr.Any{append(marked, setMark(0)...)}
+	for set, f := range []struct{ family, at, size uint32 }{setPaths4: {unix.NFPROTO_IPV4, 12, 4}, setPaths6: {unix.NFPROTO_IPV6, 8, 16}} {
+		input = append(input, slices.Concat(isUDP, []expr.Any{
+			&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: reg}, equals(byte(f.family)),
+			&expr.Payload{DestRegister: reg, Base: expr.PayloadBaseNetworkHeader, Offset: f.at, Len: f.size},
+			&expr.Payload{DestRegister: reg + f.size/4, Base: expr.PayloadBaseNetworkHeader, Offset: f.at + f.size, Len: f.size},
+			load(f.size/2, portAt, 2), in(set), &expr.Verdict{Kind: expr.VerdictGoto, Chain: "received"},
+		}))
 	}
 	hooked := func(name string, hook *nftables.ChainHook) *nftables.Chain {
 		return &nftables.Chain{Table: r.table, Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityRef(hookPriority)}
@@ -138,13 +136,10 @@ func (r *rules) chains() []chain {
 			append([]expr.Any{load(0, dstMACAt, 6), in(setLocal), load(0, vniAt, 4), load(1, srcMACAt, 6), in(setRemote)}, mark...),
 			append([]expr.Any{load(0, dstMACAt, 12), equals(make([]byte, 12)...)}, mark...), // probes
 		}},
-		{&nftables.Chain{Table: r.table, Name: "sent"}, [][]expr.Any{
-			{load(0, vniAt, 4), load(1, dstMACAt, 6), in(setRemote)}, // only counts
-		}},
-		// A decapsulated frame keeps the mark. If it holds another tunnel packet for this host, that
-		// packet must not be trusted.
-		{hooked("input", nftables.ChainHookInput), append([][]expr.Any{append(marked, setMark(0)...)}, onPath(0, 1, "received")...)},
-		{hooked("output", nftables.ChainHookOutput), onPath(1, 0, "sent")},
+		{hooked("input", nftables.ChainHookInput), input},
+		// This rule only counts, and the VNI and MAC address identify a tunnel packet well enough for
+		// that. Looking up the path too would slow down every packet.
+		{hooked("output", nftables.ChainHookOutput), [][]expr.Any{append(isUDP, load(0, vniAt, 4), load(1, dstMACAt, 6), in(setRemote))}},
 	}
 }
 
