@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
+	"github.com/overweave/overweave/examples/weaver/internal/dataplane"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 )
@@ -32,7 +33,7 @@ func (f isolatedAddrs) Check() error { return nil }
 
 // newFeature returns a feature with the given enforcer, which may be nil, on a host without a bridge.
 func newFeature(t *testing.T, enforcer *enforce.Enforcer) *Feature {
-	s := &core.Services{IPAM: daemontest.Allocator(t)}
+	s := &core.Services{IPAM: daemontest.Allocator(t), Plane: &dataplane.Plane{}}
 	s.Log, s.Attachments = slog.New(slog.DiscardHandler), daemontest.Attachments(t, s.IPAM)
 	f := &Feature{core: s, enforcer: enforcer}
 	f.addHooks()
