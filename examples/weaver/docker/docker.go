@@ -54,9 +54,11 @@ type Config struct {
 	// Subnet is the subnet of [DefaultNetwork]. If it is the zero value, that network is not
 	// created.
 	Subnet netip.Prefix
-	// Subnet6, if not nil, returns the IPv6 subnet of [DefaultNetwork], which then does not need
-	// Subnet. It may block until the subnet is known.
-	Subnet6 func(context.Context) (netip.Prefix, error)
+	// IPv6, if not nil, supplies the IPv6 subnet of [DefaultNetwork], which then does not need Subnet.
+	// Subnets6 may block until the subnet is known.
+	IPv6 interface {
+		Subnets6(context.Context) (all, defaultSubnet netip.Prefix, err error)
+	}
 	// Networks tracks the endpoints of Docker networks. It is required.
 	Networks Networks
 	// Options stores the options of Docker networks. It is required.
@@ -214,7 +216,7 @@ func (w *Watcher) replaceNetwork(ctx context.Context) {
 
 // ensureNetwork creates the default network.
 func (w *Watcher) ensureNetwork(ctx context.Context, existing []network.Summary) error {
-	if !w.Subnet.IsValid() && w.Subnet6 == nil {
+	if !w.Subnet.IsValid() && w.IPv6 == nil {
 		return nil
 	}
 	for _, n := range existing {
@@ -224,7 +226,7 @@ func (w *Watcher) ensureNetwork(ctx context.Context, existing []network.Summary)
 		switch {
 		case n.Driver != plugin.Name:
 			w.Log.Warn("Docker network uses another driver; remove it so that it is recreated", "network", n.Name, "driver", n.Driver)
-		case n.EnableIPv6 != (w.Subnet6 != nil):
+		case n.EnableIPv6 != (w.IPv6 != nil):
 			w.Log.Warn("Docker network's IP families differ from the overlay's; remove it so that it is recreated", "network", n.Name, "ipv6", n.EnableIPv6)
 		case len(n.IPAM.Config) == 1 && w.Subnet.IsValid() && n.IPAM.Config[0].Subnet != w.Subnet:
 			w.Log.Warn("Docker network's subnet differs from the overlay's; remove it so that it is recreated",
@@ -240,8 +242,8 @@ func (w *Watcher) ensureNetwork(ctx context.Context, existing []network.Summary)
 	} else {
 		options.EnableIPv4 = new(false) // requires Docker 28
 	}
-	if w.Subnet6 != nil {
-		subnet, err := w.Subnet6(ctx)
+	if w.IPv6 != nil {
+		_, subnet, err := w.IPv6.Subnets6(ctx)
 		if err != nil {
 			return err
 		}

@@ -77,7 +77,7 @@ func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 			return err
 		}
 	}
-	if w.Subnet6 == nil {
+	if w.IPv6 == nil {
 		w.replaceNetwork(ctx)
 	} else { // the containers must not wait until the subnet is known
 		work.Go(func() error { w.replaceNetwork(session); return nil })

@@ -285,30 +285,6 @@ func (l *Link) sendOwnVia(out link.Writer, path endpoints, n int, appendContent 
 	l.senders.Put(s)
 }
 
-// rekey begins the next epoch in the sending direction.
-func (l *Link) rekey() {
-	l.Mu.Lock()
-	defer l.Mu.Unlock()
-	if l.machine.epoch == l.epochs.send.Load().epoch {
-		return // a change of the secret has overtaken the action
-	}
-	if err := l.epochs.rekey(); err != nil {
-		l.Log.Error("sleeve: derive key", "err", err)
-	}
-}
-
-// advance makes e the current epoch in the receiving direction, after the first datagram of it was received.
-func (l *Link) advance(e *receiveEpoch) {
-	l.Mu.Lock()
-	defer l.Mu.Unlock()
-	if e == l.epochs.receive.Load()[offeredEpoch] {
-		time.AfterFunc(secretGrace, l.retireSecret)
-	}
-	if err := l.epochs.advance(e); err != nil {
-		l.Log.Error("sleeve: derive key", "err", err)
-	}
-}
-
 // queryPathMTU asks the system for the path MTU.
 func (l *Link) queryPathMTU() {
 	r := l.route.Load()

@@ -73,18 +73,15 @@ func (f *Feature) Init(s *core.Services) error {
 	if c.WithoutDNS || s.Config.NoDNS {
 		domain = ""
 	}
-	var subnet6 func(context.Context) (netip.Prefix, error)
-	if c.Plugin && s.IPAM6 != nil {
-		subnet6 = func(ctx context.Context) (netip.Prefix, error) {
-			_, standard, err := networks.Subnets6(ctx)
-			return standard, err
-		}
-	}
-	f.watcher, err = engine.New(engine.Config{
-		Host: c.API, Domain: domain, Subnet: subnet, Subnet6: subnet6,
+	config := engine.Config{
+		Host: c.API, Domain: domain, Subnet: subnet,
 		Networks: networks, Options: options, Attachments: s.Attachments,
 		WaitDir: waitDir, NoMulticastRoute: c.NoMulticastRoute, NoHosts: c.NoHosts, Log: s.Log,
-	})
+	}
+	if c.Plugin && s.IPAM6 != nil {
+		config.IPv6 = networks
+	}
+	f.watcher, err = engine.New(config)
 	if err != nil {
 		return err
 	}
