@@ -25,11 +25,29 @@ var contested = netip.MustParsePrefix("10.32.0.7/12")
 // ethernet is two hosts whose containers claim the contested address.
 type ethernet struct {
 	monitors [2]*Monitor
-	logs     [2]bytes.Buffer
+	logs     [2]logBuffer
 	last     overlay.Claim
 
 	mu         sync.Mutex
 	interfaces [2][]Interface
+}
+
+// logBuffer is a log that the test can read while a monitor runs.
+type logBuffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (b *logBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }
 
 func newEthernet(t *testing.T) *ethernet {
