@@ -69,6 +69,8 @@ type Detector struct {
 	lag      lag
 	size     int       // of the topology when it last shrank or grew by a large step
 	grownAt  time.Time // when a large mesh last grew by such a step
+	busyAt   time.Time // when it last grew, or its new peers were last seen opening connections
+	updates  int       // topology.Updates at busyAt
 
 	own      map[peer.Name]accusation       // the local peer's suspects
 	accusers map[peer.Name][]topology.Stamp // the suspects of other peers, by accuser
@@ -164,9 +166,12 @@ func (d *Detector) run(now time.Time) {
 // noteGrowth records whether a large mesh is still forming. All peers are then busy with topology
 // updates, and a late heartbeat says little.
 func (d *Detector) noteGrowth(now time.Time) {
-	size := d.topo.Size()
+	size, updates := d.topo.Size(), d.topo.Updates()
 	if size >= largeMesh && size > d.size+d.size/formingGrowth {
-		d.size, d.grownAt = size, now
+		d.size, d.grownAt, d.busyAt, d.updates = size, now, now, updates
+	}
+	if now.Sub(d.grownAt) < formingLimit && updates-d.updates > size/2 {
+		d.busyAt, d.updates = now, updates
 	}
 	d.size = min(d.size, size)
 }
@@ -237,7 +242,7 @@ func (l *link) ping(now time.Time) {
 func (d *Detector) checkHeartbeats(now time.Time) {
 	for _, l := range d.links {
 		if l.watched && l.asked.IsZero() && d.expired(l.Heard(), heartbeatTimeout(l.timeout), now) &&
-			d.expired(d.grownAt, formingPause, now) {
+			d.expired(d.busyAt, formingPause, now) {
 			l.ping(now)
 			d.sweep(now, l.timeout)
 		}
@@ -273,7 +278,7 @@ func (d *Detector) checkPings(now time.Time) (changed bool) {
 		if !l.asked.IsZero() && l.Heard().Before(l.asked) {
 			_, _, rtt := l.Stats()
 			d.poll(now, l.timeout)
-			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) && d.expired(d.grownAt, formingPause, now) {
+			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) && d.expired(d.busyAt, formingPause, now) {
 				l.stalled = true
 				d.cfg.Stalled(name, true)
 				d.sweep(now, l.timeout)
