@@ -102,9 +102,14 @@ func TestMessagesAreBoundedAndNumbered(t *testing.T) {
 	s := exportAll(t, &w, slices.Repeat([]flowlog.Update{u}, maxQueue+5)...)
 	require.EqualValues(t, maxQueue+5, s.Exported+s.Dropped)
 	require.GreaterOrEqual(t, s.Dropped, uint64(4), "the queue is bounded")
+	next := 0
 	for i, m := range w.messages[1:] {
 		require.LessOrEqual(t, len(m), maxMessage)
-		require.EqualValues(t, i, binary.BigEndian.Uint32(m[8:]), "sequence number")
+		// The numbers include the dropped records, which leave gaps if the exporter was already writing.
+		sequence := int(binary.BigEndian.Uint32(m[8:]))
+		require.GreaterOrEqual(t, sequence, next)
+		require.LessOrEqual(t, sequence, i+int(s.Dropped))
+		next = sequence + 1
 	}
 }
 
