@@ -184,7 +184,8 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 		// Nothing else leads to the peer. If a relay seemed to a moment ago, it was mistaken.
 		e.active = e.active || now.Sub(e.lost) < settleTime
 	case e.Peer:
-		e.active = e.active && p.reconnecting(e, link)
+		// The link disappears a moment before the route does.
+		e.active = e.active && (link == nil || p.reconnecting(e, link))
 	default:
 		// A failed path leaves the link in place, and its frames go to the relay at once. If the
 		// connection has ended instead, the tunnel was working until then.

@@ -178,6 +178,8 @@ func TestVXLANWithoutDaemons(t *testing.T) {
 			require.NoError(t, err, "a saved ruleset must load: %s", out)
 
 			end(t, a.daemon, syscall.SIGTERM)
+			waitFor(t, func() bool { return len(b.report().Router.Peers) == 1 })
+			s.GoOn()
 			end(t, b.daemon, syscall.SIGKILL)
 			s.GoOn()
 			requireDownload(t, b, a)
