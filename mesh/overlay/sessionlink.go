@@ -216,7 +216,9 @@ func (l *sessionLink) update(bypass bool) (onHold bool, err error) {
 // retire stops sending over the link, and closes it once the frames in flight have arrived.
 func (l *sessionLink) retire(cause error) {
 	s, t := l.session, l.session.table
-	if s.carrier.Load() != nil && cause != errIdle {
+	// If the control stream has failed, the mesh still routes streams through a dead relay. The next
+	// handshake would stall as well, so frames must not wait for it.
+	if s.carrier.Load() != nil && cause == errReplaced {
 		s.startHolding()
 	}
 	s.carrier.Store(nil)
