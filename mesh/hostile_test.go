@@ -203,11 +203,18 @@ func TestDuplicateNameByGossip(t *testing.T) {
 		var rs []*running
 		for i := 1; i <= 5; i++ { // a line, with the same name at both ends
 			c := inMemory(n, i, max(1, i-1))
-			if c.NoDiscovery = true; i == 5 {
+			c.NoDiscovery = true
+			switch i {
+			case 3:
+				c.Targets = nil
+			case 5:
 				c.Name = name(1)
 			}
 			rs = append(rs, start(t, c))
 		}
+		// The middle of the line is connected last. Otherwise a handshake might detect the duplicate.
+		time.Sleep(time.Minute)
+		require.NoError(t, rs[2].Connect(false, host(2).String()))
 		time.Sleep(time.Minute)
 		for i, other := range map[int]int{0: 4, 4: 0} {
 			duplicates := rs[i].Status().Clones
