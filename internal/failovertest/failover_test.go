@@ -73,6 +73,18 @@ func TestFailover(t *testing.T) {
 	}
 }
 
+// The control stream of an end-to-end session times out long after its relay has died. By then the
+// frames use another relay, and replacing the session must not interrupt them.
+func TestNoSecondOutageAfterRelayDies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, true)
+		p := c.ping(20*time.Millisecond, 84)
+		c.isolate(3)
+		time.Sleep(2 * time.Second)
+		require.LessOrEqual(t, p.gap(2*time.Minute), 50*time.Millisecond)
+	})
+}
+
 func TestFailoverReturnsWithoutLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, false)
