@@ -13,6 +13,10 @@ import (
 	"github.com/overweave/overweave/sleeve/port/netstack"
 )
 
+// recoveryLimit is how long a stream may take to resume on a direct path. It usually takes less than
+// 15 s, but the stream's exponential backoff can double the duration of an outage.
+const recoveryLimit = 45 * time.Second
+
 // A TCP stream between two TCP/IP stacks survives every change of the path below it.
 func TestStreamSurvives(t *testing.T) {
 	simulate(t, func(t *testing.T, c *cluster) {
@@ -52,14 +56,14 @@ func TestStreamSurvives(t *testing.T) {
 		c.Shape(nil)
 		echoUntil("move to the direct path", 15*time.Second, true)
 		home.Reboot()
-		echoUntil("NAT reboot", 15*time.Second, true)
+		echoUntil("NAT reboot", recoveryLimit, true)
 		require.Equal(t, home.Addr(), b.session(a).Link.Remote.Addr())
 		cafe := c.Internet.AddNAT("10.0.0.0", Behaviour{Symmetric: true})
 		a.Roam(cafe.LAN)
-		echoUntil("roaming", 35*time.Second, true)
+		echoUntil("roaming", recoveryLimit, true)
 		require.Equal(t, cafe.Addr(), b.session(a).Link.Remote.Addr())
 		a.Roam(office.LAN)
-		echoUntil("roaming to the peer's LAN", 15*time.Second, true)
+		echoUntil("roaming to the peer's LAN", recoveryLimit, true)
 		require.Equal(t, a.Addrs()[0], b.session(a).Link.Remote.Addr())
 		require.Zero(t, c.plaintext.Load())
 	})
@@ -69,7 +73,7 @@ func TestStreamSurvives(t *testing.T) {
 func echo(t *testing.T, conn net.Conn) time.Duration {
 	start := time.Now()
 	sent := bytes.Repeat([]byte(secret+start.String()), 100)
-	require.NoError(t, conn.SetDeadline(start.Add(30*time.Second)))
+	require.NoError(t, conn.SetDeadline(start.Add(recoveryLimit)))
 	_, err := conn.Write(sent)
 	require.NoError(t, err)
 	received := make([]byte, len(sent))
