@@ -3,6 +3,7 @@ package portlimit
 import (
 	"context"
 	"log/slog"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -33,6 +34,10 @@ func newBridge(t *testing.T, ports ...string) *bridge {
 	require.NoError(t, err)
 	b := &bridge{Namespace: host.Namespace, ports: map[string]int32{}, ends: map[string]int32{}}
 	require.NoError(t, b.Do(func() error {
+		// Router solicitations and MLD reports would add FDB entries at random moments.
+		if err := os.WriteFile("/proc/sys/net/ipv6/conf/default/disable_ipv6", []byte("1"), 0); !os.IsNotExist(err) {
+			require.NoError(t, err)
+		}
 		br := &links.Bridge{LinkAttrs: links.LinkAttrs{Name: "br", Flags: 1}}
 		require.NoError(t, links.LinkAdd(br))
 		for _, name := range ports {
