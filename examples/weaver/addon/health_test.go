@@ -115,8 +115,10 @@ func TestOutage(t *testing.T) {
 			return respond(http.StatusOK, `{"kind":"NodeList","apiVersion":"v1","items":[{"metadata":{"name":"n1"}}]}`)
 		}))
 		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait() // client-go may sleep on its way out, and the clock stops when the test returns
 		defer cancel()
-		go n.run(ctx)
+		running.Go(func() { n.run(ctx) })
 		time.Sleep(10 * time.Minute)
 		require.Len(t, n.Status().Problems, 1)
 		require.Contains(t, n.Status().Problems[0], "no route to host")

@@ -80,6 +80,7 @@ func macOf(id string) overlay.MAC { return overlay.MAC{2, 0, 0, 0, 0, id[0]} }
 
 // set gives a container one of the states "assigned", "floating", "without" or "gone".
 func (e *ethernet) set(host int, id, state string) {
+	synctest.Wait() // a check that is due now must not run between this change and the claim that follows it
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.interfaces[host] = slices.DeleteFunc(e.interfaces[host], func(i Interface) bool { return i.ID == id })
