@@ -91,7 +91,9 @@ type Manager struct {
 // DNS records of running containers, and the DNS table withdraws any record of the previous run that
 // is not registered by the time other peers report it.
 func New(c Config) (*Manager, error) {
-	table := &Table{store: c.Store, attached: map[string]api.Attachment{}, busy: map[string]chan struct{}{}}
+	table := &Table{
+		store: c.Store, attached: map[string]api.Attachment{}, changed: map[string]time.Time{}, busy: map[string]chan struct{}{},
+	}
 	m := &Manager{
 		Table: table,
 		Names: &Names{dns: c.Names, domain: c.Domain, table: table, log: c.Log},

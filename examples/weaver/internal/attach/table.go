@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/store"
@@ -19,6 +20,7 @@ type Table struct {
 
 	mu       sync.Mutex // guards the fields below; not held while a request waits
 	attached map[string]api.Attachment
+	changed  map[string]time.Time     // when each attachment was last stored
 	busy     map[string]chan struct{} // by namespace and by ID; closed when the request in progress ends
 }
 
@@ -35,6 +37,13 @@ func (t *Table) Get(id string) (att api.Attachment, known bool) {
 	defer t.mu.Unlock()
 	att, known = t.attached[id]
 	return att, known
+}
+
+// Changed returns when an attachment was last stored, or the zero time if a previous run stored it.
+func (t *Table) Changed(id string) time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.changed[id]
 }
 
 // OfPort returns the ID of the attachment with a port.
@@ -56,7 +65,7 @@ func (t *Table) Put(att api.Attachment) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.attached[att.ID] = att
+	t.attached[att.ID], t.changed[att.ID] = att, time.Now()
 	return nil
 }
 
@@ -76,6 +85,7 @@ func (t *Table) Delete(id string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.attached, id)
+	delete(t.changed, id)
 	return nil
 }
 

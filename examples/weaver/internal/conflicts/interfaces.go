@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/owner"
@@ -21,13 +22,21 @@ type Interface struct {
 	Addrs, Assigned []netip.Prefix
 	// MAC returns the current MAC address, or zero if the interface is gone. It may make system calls.
 	MAC func() overlay.MAC
+	// Changed is when the daemon last configured the interface, or zero if that is not known.
+	Changed time.Time
+}
+
+// Attachments is the daemon's table of attachments.
+type Attachments interface {
+	List() []api.Attachment
+	Changed(id string) time.Time
 }
 
 // Interfaces returns the function for [Config.Interfaces]. host returns the addresses of the bridge,
 // and actual returns the containers' current IPv4 addresses by port. A container is assumed to have the
 // IPv6 addresses that it was given.
 func Interfaces(
-	bridge string, host func() []netip.Prefix, attachments func() []api.Attachment, actual func() (map[string][]netip.Prefix, error),
+	bridge string, host func() []netip.Prefix, attachments Attachments, actual func() (map[string][]netip.Prefix, error),
 ) func() []Interface {
 	lazy := func(read func() net.HardwareAddr) func() overlay.MAC {
 		return sync.OnceValue(func() (m overlay.MAC) {
@@ -39,7 +48,7 @@ func Interfaces(
 		own := host()
 		list := []Interface{{ID: owner.HostID, Addrs: own, Assigned: own, MAC: lazy(func() net.HardwareAddr { return device.BridgeAddr(bridge) })}}
 		current, err := actual()
-		for _, att := range attachments() {
+		for _, att := range attachments.List() {
 			addrs, exists := current[att.Port]
 			if err == nil && !exists {
 				continue
@@ -49,10 +58,11 @@ func Interfaces(
 					addrs = append(addrs, p)
 				}
 			}
-			list = append(list, Interface{att.ID, att.NetNS, addrs, att.Addresses, lazy(func() net.HardwareAddr {
+			mac := lazy(func() net.HardwareAddr {
 				mac, _ := device.PeerMAC(att.Port) // the container may have exited
 				return mac
-			})})
+			})
+			list = append(list, Interface{att.ID, att.NetNS, addrs, att.Addresses, mac, attachments.Changed(att.ID)})
 		}
 		return list
 	}

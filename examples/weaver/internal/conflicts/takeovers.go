@@ -184,6 +184,10 @@ func (m *Monitor) classify(local snapshot, s sighting, latest bool) (mv move, ok
 	mv = move{Claim: s.Claim, last: s.at}
 	holder := local.holder(s.Addr, s.MAC)
 	switch {
+	case holder != nil && s.at.Before(holder.Changed):
+		// The address has been reused since the claim. The holder's own claim would show that too, but it
+		// can be late or lost.
+		return mv, false
 	case holder != nil:
 		// An older claim counts only if it has displaced the holder. Otherwise it may come from a
 		// container that had the address before.

@@ -89,7 +89,7 @@ func (e *ethernet) set(host int, id, state string) {
 	case "gone":
 		return
 	case "assigned":
-		i.Assigned = []netip.Prefix{contested}
+		i.Assigned, i.Changed = []netip.Prefix{contested}, time.Now()
 		fallthrough
 	case "floating":
 		i.Addrs = []netip.Prefix{contested}
@@ -189,6 +189,12 @@ func TestTakeovers(t *testing.T) {
 			e.claim(1, "new", 0, 1)
 			require.Empty(t, e.after(time.Minute))
 			require.Empty(t, e.logs[0].String()+e.logs[1].String())
+		},
+		"none: an address is reused at once, and the announcement is lost": func(t *testing.T, e *ethernet) {
+			e.claim(0, "old", 0, 1)
+			time.Sleep(grace / 2)
+			e.set(1, "new", "assigned")
+			require.Empty(t, e.after(soon))
 		},
 		"none: another interface of the container responds": func(t *testing.T, e *ethernet) {
 			victim(e, "assigned")

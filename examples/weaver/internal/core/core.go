@@ -307,7 +307,7 @@ func (d *daemon) buildMonitor() (err error) {
 	d.conflicts, err = conflicts.New(conflicts.Config{
 		Bus: d.Router, IPAM: d.IPAM, Attachment: d.Attachments.Get, Running: attach.Present, Self: d.Config.Name, Log: d.Log,
 		Range:      d.Config.Range,
-		Interfaces: conflicts.Interfaces(d.Config.Bridge, d.HostAddrs.Addresses, d.Attachments.List, d.Host.ContainerAddresses),
+		Interfaces: conflicts.Interfaces(d.Config.Bridge, d.HostAddrs.Addresses, d.Attachments, d.Host.ContainerAddresses),
 	})
 	d.Plane.Switch.Forwarder().ObserveClaims(d.conflicts.Observe)
 	d.Hooks.Report = append(d.Hooks.Report, d.conflicts.Report)
