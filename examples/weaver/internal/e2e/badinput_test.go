@@ -125,6 +125,9 @@ func (h *host) start(args ...string) *lab.Cmd {
 	cmd.Stderr = os.Stderr // it says there why it ends, if it does
 	require.NoError(h.t, cmd.Start())
 	h.t.Cleanup(func() { // before its files are removed
+		if h.t.Failed() {
+			h.logStatus()
+		}
 		if h.docker != nil {
 			_ = h.docker.Signal(cmd, syscall.SIGKILL)
 		}
@@ -139,6 +142,17 @@ func (h *host) start(args ...string) *lab.Cmd {
 		return err == nil
 	})
 	return cmd
+}
+
+// logStatus adds the daemon's state to the output of a failed test, which may be hard to reproduce.
+func (h *host) logStatus() {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	for _, part := range []string{"", "connections"} {
+		if text, err := h.client().StatusText(ctx, part); err == nil { // the test may have stopped the daemon
+			h.t.Logf("status of %s:\n%s", h.Name(), text)
+		}
+	}
 }
 
 func (h *host) socket() string { return filepath.Join(h.dir, "sock") }
