@@ -1,23 +1,15 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
-	"io"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/lab"
-	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -86,107 +78,6 @@ func TestBadArguments(t *testing.T) {
 	}
 }
 
-// host is a host of a lab with daemons as separate processes.
-type host struct {
-	*lab.Host
-	t       *testing.T
-	dir     string
-	args    []string
-	program string       // of another version; empty: of this one
-	docker  *docker.Host // nil without an engine
-}
-
-func newHost(t *testing.T) *host { return addHost(t, labtest.New(t), "127.0.0.1") }
-
-// addHost adds a host with an address at which its daemons listen.
-func addHost(t *testing.T, l *lab.Lab, address string) *host {
-	h, err := l.Host("host-" + address)
-	require.NoError(t, err)
-	dir := labtest.TempDir(t)
-	return &host{Host: h, t: t, dir: dir, args: []string{
-		"launch", "--host", address, "--no-dns", "--log-level", "error",
-		"--http-addr", filepath.Join(dir, "sock"), "--db-prefix", filepath.Join(dir, "db-"), "--import=",
-	}}
-}
-
-// command returns the command for a daemon with additional flags.
-func (h *host) command(args ...string) *lab.Cmd {
-	command := h.Command
-	if h.docker != nil {
-		command = h.docker.Command
-	}
-	return command(context.Background(), cmp.Or(h.program, weaverPath(h.t)), append(h.args, args...)...)
-}
-
-// start starts a daemon and waits until its control socket answers.
-func (h *host) start(args ...string) *lab.Cmd {
-	h.t.Helper()
-	cmd := h.command(args...)
-	cmd.Stderr = os.Stderr // it says there why it ends, if it does
-	require.NoError(h.t, cmd.Start())
-	h.t.Cleanup(func() { // before its files are removed
-		if h.t.Failed() {
-			h.logStatus()
-		}
-		if h.docker != nil {
-			_ = h.docker.Signal(cmd, syscall.SIGKILL)
-		}
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	waitFor(h.t, func() bool {
-		conn, err := net.Dial("unix", h.socket())
-		if err == nil {
-			conn.Close()
-		}
-		return err == nil
-	})
-	return cmd
-}
-
-// logStatus adds the daemon's state to the output of a failed test, which may be hard to reproduce.
-func (h *host) logStatus() {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	for _, part := range []string{"", "connections"} {
-		if text, err := h.client().StatusText(ctx, part); err == nil { // the test may have stopped the daemon
-			h.t.Logf("status of %s:\n%s", h.Name(), text)
-		}
-	}
-}
-
-func (h *host) socket() string { return filepath.Join(h.dir, "sock") }
-
-// devices returns the names of the host's network devices.
-func (h *host) devices() (names []string) {
-	require.NoError(h.t, h.Do(func() error {
-		links, err := net.Interfaces()
-		for _, l := range links {
-			names = append(names, l.Name)
-		}
-		return err
-	}))
-	return names
-}
-
-// fails runs a daemon that must fail with a message of one line, and leave nothing behind.
-func (h *host) fails(says string, args ...string) {
-	h.t.Helper()
-	before := h.devices()
-	cmd := h.command(args...)
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	require.NoError(h.t, cmd.Start())
-	tooLong := time.AfterFunc(waitAtMost, func() { _ = cmd.Process.Kill() })
-	require.Error(h.t, cmd.Wait())
-	tooLong.Stop()
-	require.Equal(h.t, 1, cmd.ProcessState.ExitCode(), stderr.String())
-	require.Contains(h.t, stderr.String(), says)
-	require.Equal(h.t, 1, strings.Count(strings.TrimSpace(stderr.String()), "\n")+1, stderr.String())
-	require.Equal(h.t, before, h.devices())
-	require.NoFileExists(h.t, h.socket())
-}
-
 // TestLaunchFails tests daemons that cannot start, or that end because of errors reported by peers.
 func TestLaunchFails(t *testing.T) {
 	t.Parallel()
@@ -240,20 +131,6 @@ func TestRefusedByPeer(t *testing.T) {
 
 	require.NoError(t, daemon.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, daemon.Wait(), "it was not disturbed")
-}
-
-// get requests a path from a daemon's control socket.
-func get(t *testing.T, socket, path string) string {
-	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	}}}
-	resp, err := c.Get("http://weaver" + path)
-	require.NoError(t, err)
-	defer resp.Body.Close()
-	require.Equal(t, http.StatusOK, resp.StatusCode)
-	body, err := io.ReadAll(resp.Body)
-	require.NoError(t, err)
-	return string(body)
 }
 
 // TestAttachUnknown checks that attaching an invalid namespace is refused, and allocates nothing.
