@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/meshtest"
@@ -68,7 +67,7 @@ func TestOnlyLinkIsAdvertisedImmediately(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		n := r.view.Load().neighbours[name(2)]
 		<-r.loop.Do(func() {
-			for i := range plumtree.LargeMesh {
+			for i := range topology.LargeMesh {
 				r.topo.Put(&topology.Entry{Name: peer.Name(1<<40 + i)})
 			}
 			n.established = false

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/loop"
-	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -20,12 +19,11 @@ type routing struct {
 
 	// isolated is set while all neighbours appear to have failed. In that case the local network is
 	// down, rerouting cannot help, and no connection is advertised as failed.
-	isolated      bool
-	greeting      []*neighbour           // new neighbours that are waiting for the state of all channels
-	shortIDs      *topology.ShortIDs     // as the data plane last received them
-	fallbacks     topology.FallbackEdges // likewise
-	collectedSize int                    // the size of the topology when collect last ran
-	cost          time.Duration          // of the last refresh
+	isolated  bool
+	greeting  []*neighbour           // new neighbours that are waiting for the state of all channels
+	shortIDs  *topology.ShortIDs     // as the data plane last received them
+	fallbacks topology.FallbackEdges // likewise
+	cost      time.Duration          // of the last refresh
 
 	advertising, collecting, refreshing loop.Task
 }
@@ -46,7 +44,7 @@ func (r *routing) neighboursChanged() { r.advertising.Schedule(time.Now()) }
 // established. If other routes lead to the neighbour already, a large mesh is told only after a delay,
 // so that one update covers the other connections that a joining peer is about to open.
 func (r *routing) neighbourAdded(now time.Time, needed bool) {
-	if needed || r.topo.Size() < plumtree.LargeMesh {
+	if needed || r.topo.Size() < topology.LargeMesh {
 		r.neighboursChanged()
 		return
 	}
@@ -135,9 +133,8 @@ func (r *routing) updateDataPlane(rerouted bool) {
 func (r *routing) collect(now time.Time) {
 	// While a large mesh is forming, many peers look unreachable because their neighbours' entries are
 	// still on the way. Removing them would only make anti-entropy fetch them again.
-	size, before := r.topo.Size(), r.collectedSize
-	if r.collectedSize = size; size >= smallMesh && size > before+before/formingGrowth {
-		r.collecting.Schedule(now.Add(collectDelay(size)))
+	if r.topo.FormingUntil().Add(r.members.detector.Allowance()).After(now) {
+		r.collecting.Schedule(now.Add(collectDelay(r.topo.Size())))
 		return
 	}
 	if r.topo.Stale() {

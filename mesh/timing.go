@@ -27,10 +27,6 @@ func collectDelay(peers int) time.Duration {
 	return time.Second + time.Duration(peers)*2*time.Millisecond
 }
 
-// A mesh is still forming if it has grown by more than one in formingGrowth peers since unreachable
-// peers were last looked for.
-const formingGrowth = 16
-
 // shedPause is the average time between closing two surplus connections when there is only one too
 // many. It gives the previous change time to show up in the topology.
 const shedPause = 500 * time.Millisecond

@@ -67,10 +67,6 @@ type Detector struct {
 	accused  bool      // a suspicion of the local peer has yet to be refuted
 	wakeAt   time.Time // when Task should run
 	lag      lag
-	size     int       // of the topology when it last shrank or grew by a large step
-	grownAt  time.Time // when a large mesh last grew by such a step
-	busyAt   time.Time // when it last grew, or its new peers were last seen opening connections
-	updates  int       // topology.Updates at busyAt
 
 	own      map[peer.Name]accusation       // the local peer's suspects
 	accusers map[peer.Name][]topology.Stamp // the suspects of other peers, by accuser
@@ -151,9 +147,11 @@ func (d *Detector) poll(now time.Time, timeout time.Duration) {
 // Lag returns how late the local process has been running recently.
 func (d *Detector) Lag() time.Duration { return d.lag.current(time.Now()) }
 
+// Allowance returns how much longer any response may take because of Lag.
+func (d *Detector) Allowance() time.Duration { return d.lag.allowance(time.Now()) }
+
 func (d *Detector) run(now time.Time) {
 	d.lag.observe(now, now.Sub(d.wakeAt))
-	d.noteGrowth(now)
 	d.sendHeartbeats(now)
 	d.checkHeartbeats(now)
 	accused := d.checkPings(now)
@@ -163,18 +161,8 @@ func (d *Detector) run(now time.Time) {
 	d.judge(now)
 }
 
-// noteGrowth records whether a large mesh is still forming. All peers are then busy with topology
-// updates, and a late heartbeat says little.
-func (d *Detector) noteGrowth(now time.Time) {
-	size, updates := d.topo.Size(), d.topo.Updates()
-	if size >= largeMesh && size > d.size+d.size/formingGrowth {
-		d.size, d.grownAt, d.busyAt, d.updates = size, now, now, updates
-	}
-	if now.Sub(d.grownAt) < formingLimit && updates-d.updates > size/2 {
-		d.busyAt, d.updates = now, updates
-	}
-	d.size = min(d.size, size)
-}
+// formed reports whether the mesh has formed. Until then a late heartbeat says little.
+func (d *Detector) formed(now time.Time) bool { return d.expired(d.topo.FormingUntil(), 0, now) }
 
 // sendHeartbeats sends the heartbeats if they are due.
 func (d *Detector) sendHeartbeats(now time.Time) {
@@ -241,8 +229,7 @@ func (l *link) ping(now time.Time) {
 // checkHeartbeats pings the watched neighbours whose heartbeat is overdue.
 func (d *Detector) checkHeartbeats(now time.Time) {
 	for _, l := range d.links {
-		if l.watched && l.asked.IsZero() && d.expired(l.Heard(), heartbeatTimeout(l.timeout), now) &&
-			d.expired(d.busyAt, formingPause, now) {
+		if l.watched && l.asked.IsZero() && d.expired(l.Heard(), heartbeatTimeout(l.timeout), now) && d.formed(now) {
 			l.ping(now)
 			d.sweep(now, l.timeout)
 		}
@@ -278,7 +265,7 @@ func (d *Detector) checkPings(now time.Time) (changed bool) {
 		if !l.asked.IsZero() && l.Heard().Before(l.asked) {
 			_, _, rtt := l.Stats()
 			d.poll(now, l.timeout)
-			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) && d.expired(d.busyAt, formingPause, now) {
+			if !l.stalled && d.expired(l.asked, pingTimeout(l.timeout, rtt), now) && d.formed(now) {
 				l.stalled = true
 				d.cfg.Stalled(name, true)
 				d.sweep(now, l.timeout)

@@ -12,13 +12,6 @@ const (
 	// shunTime is how long a neighbour that has suspected the local peer is avoided as a watcher. If
 	// the connection to it is broken, the connection has timed out by then.
 	shunTime = time.Minute
-	// Nobody is suspected for formingPause after a mesh of at least largeMesh peers has grown by more
-	// than one in formingGrowth. The new peers then open connections, so for up to formingLimit the
-	// pause begins again whenever half of the entries have changed.
-	largeMesh     = 256
-	formingGrowth = 16
-	formingPause  = 10 * time.Second
-	formingLimit  = 30 * time.Second
 )
 
 // A failure timeout is divided into 40% for a missing heartbeat, 15% for a ping and 35% for a

@@ -40,6 +40,13 @@ func (p *pacer) allow(wanted int, topo *topology.Topology, f flux, now time.Time
 	if complete := f.resizedAt.Add(settleTime + lagFactor*f.lag); topo.Incomplete() && complete.After(calm) {
 		calm = complete
 	}
+	hold := maxHold + lagFactor*f.lag
+	if spread := topo.SpreadingUntil().Add(lagFactor * f.lag); spread.After(now) {
+		hold += time.Duration(topo.Size()) * holdPerPeer
+		if spread.After(calm) {
+			calm = spread
+		}
+	}
 	if !calm.After(now) {
 		p.heldSince = time.Time{}
 		return wanted, time.Time{}
@@ -48,7 +55,7 @@ func (p *pacer) allow(wanted int, topo *topology.Topology, f flux, now time.Time
 		p.heldSince = now
 	}
 	// Entries take very long to pass through a chain of peers, and a mesh may never be calm.
-	if limit := p.heldSince.Add(maxHold + lagFactor*f.lag); limit.After(now) {
+	if limit := p.heldSince.Add(hold); limit.After(now) {
 		if limit.Before(calm) {
 			return 0, limit
 		}

@@ -48,3 +48,26 @@ func TestPacer(t *testing.T) {
 	update(320)
 	expect(4, "a full mesh needs all connections anyway")
 }
+
+func TestPacerWaitsWhileEntriesSpread(t *testing.T) {
+	list := topology.ConnList(topology.AppendConn(nil, topology.Conn{Remote: 1}))
+	topo := topology.New(&topology.Entry{Name: 1, UID: 1, Conns: list}, rand.IntN)
+	var p pacer
+	now := time.Now()
+	const step, steps = 4 * time.Second, 6
+	for range steps {
+		now = now.Add(step)
+		for range 300 {
+			topo.Put(&topology.Entry{Name: peer.Name(topo.Size() + 1), UID: 1, Conns: list})
+		}
+		topo.NoteGrowth(now)
+		allowed, _ := p.allow(4, topo, flux{resizedAt: now, sparse: true}, now)
+		require.Zero(t, allowed)
+	}
+	f := flux{resizedAt: now, sparse: true}
+	allowed, again := p.allow(4, topo, f, now)
+	require.Zero(t, allowed)
+	require.Equal(t, (steps-1)*step, again.Sub(now), "as long as the growth took")
+	allowed, _ = p.allow(4, topo, f, again)
+	require.Equal(t, 4, allowed)
+}

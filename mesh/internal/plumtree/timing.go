@@ -18,8 +18,6 @@ const (
 	// Beyond that, as during a partition, batches are more efficient.
 	rushInterval = 500 * time.Millisecond
 	rushBurst    = 32
-	// LargeMesh is the size from which topology updates can be the cause of an overload.
-	LargeMesh = 256
 )
 
 // announceInterval returns the sustained pause between a peer's announcements. Each announcement

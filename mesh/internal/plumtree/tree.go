@@ -166,7 +166,7 @@ func (t *Tree) flushSoon() { t.flushing.Throttle(flushInterval(t.topo.Size()) + 
 // backoff returns how much longer to batch because the process is overloaded. Late updates make
 // digests differ, and repairing the difference would send the same entries twice.
 func (t *Tree) backoff() time.Duration {
-	if t.topo.Size() < LargeMesh {
+	if t.topo.Size() < topology.LargeMesh {
 		return 0
 	}
 	return t.Lag()

@@ -32,6 +32,7 @@ type Topology struct {
 	changed  bool // since the last Rebuild
 	puts     int  // how many entries have been stored so far
 
+	growth    growth
 	quota     quota
 	listBytes int // total size of the long connection lists
 }
