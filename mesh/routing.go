@@ -131,9 +131,10 @@ func (r *routing) updateDataPlane(rerouted bool) {
 
 // collect removes the peers that have become unreachable.
 func (r *routing) collect(now time.Time) {
-	// While a large mesh is forming, many peers look unreachable because their neighbours' entries are
-	// still on the way. Removing them would only make anti-entropy fetch them again.
-	if r.topo.FormingUntil().Add(r.members.detector.Allowance()).After(now) {
+	// While entries are spreading, many peers look unreachable because their neighbours' entries are
+	// still on the way. Removing them would only make anti-entropy fetch them again. A peer that joins a
+	// settled mesh must not wait, or it would return departed peers to the neighbours that removed them.
+	if r.topo.SpreadingUntil().Add(r.members.detector.Allowance()).After(now) {
 		r.collecting.Schedule(now.Add(collectDelay(r.topo.Size())))
 		return
 	}

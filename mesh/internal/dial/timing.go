@@ -13,7 +13,7 @@ const (
 	// maxHold is the pause between two discovered connections while the topology is in flux.
 	maxHold = 5 * time.Second
 	// holdPerPeer extends maxHold while a mesh is forming. Discovery therefore waits for as long as more
-	// than ten peers arrive per second. Entries pass through a long chain of peers more slowly than that.
+	// than ten peers arrive per second. A long chain of peers delivers fewer, and so still gets its shortcuts.
 	holdPerPeer = 100 * time.Millisecond
 	// lagFactor converts the delay of one timer in an overloaded process into the delay of an update,
 	// which passes through several goroutines on each peer.

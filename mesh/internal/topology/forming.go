@@ -23,14 +23,17 @@ const (
 
 	// maxSpread limits the estimate of how long entries take to reach all peers.
 	maxSpread = 90 * time.Second
+	// maxForming limits the whole period. Departed peers are not removed during it, so a steady turnover
+	// of peers looks like growth and could prolong the period indefinitely.
+	maxForming = 4 * time.Minute
 )
 
-// growth records how the topology has been growing.
+// growth records how the topology has been growing. A step is growth by more than one in formingGrowth.
 type growth struct {
-	size    int       // when the topology last shrank, or grew by a large step
-	beganAt time.Time // when the current series of such steps began
-	grownAt time.Time // when it last grew by such a step
-	busyAt  time.Time // when it last grew, or its new peers were last seen opening connections
+	size    int       // after the last step, or after peers were removed
+	beganAt time.Time // when the current series of steps began
+	grownAt time.Time // of the last step
+	busyAt  time.Time // of the last step, or when the new peers were last seen opening connections
 	puts    int       // Topology.puts at busyAt
 }
 
@@ -38,6 +41,14 @@ type growth struct {
 // to other peers. A peer that joins a settled mesh receives all entries at once, and its estimate is near
 // zero. If the entries have taken a minute to arrive, the slowest of them may take another minute.
 func (g *growth) spread() time.Duration { return min(g.grownAt.Sub(g.beganAt), maxSpread) }
+
+// limit returns the earlier of at and the end of the longest allowed period.
+func (g *growth) limit(at time.Time) time.Time {
+	if end := g.beganAt.Add(maxForming); at.After(end) {
+		return end
+	}
+	return at
+}
 
 // NoteGrowth updates the results of FormingUntil and SpreadingUntil. Call it after each update from a
 // neighbour.
@@ -52,27 +63,32 @@ func (t *Topology) NoteGrowth(now time.Time) {
 	if now.Sub(g.grownAt) < formingLimit && t.puts-g.puts > size/2 {
 		g.busyAt, g.puts = now, t.puts
 	}
-	g.size = min(g.size, size)
 }
 
 // FormingUntil returns when the mesh will stop counting as forming unless it grows further. The time is
 // in the past, and may be zero, if the mesh has formed. A caller that is running late should wait longer.
 func (t *Topology) FormingUntil() time.Time {
-	switch size, g := len(t.entries), &t.growth; {
-	case size >= minForming && t.Incomplete():
-		return g.busyAt.Add(formingPause + g.spread())
-	case size >= LargeMesh:
-		return g.busyAt.Add(formingPause)
+	switch g := &t.growth; {
+	case t.awaitsEntries():
+		return g.limit(g.busyAt.Add(formingPause + g.spread()))
+	case len(t.entries) >= LargeMesh:
+		return g.limit(g.busyAt.Add(formingPause))
 	default:
 		return time.Time{}
 	}
 }
 
 // SpreadingUntil is like FormingUntil, but returns when all peers can be expected to know each other.
-// That may be at once for a peer that joins a settled mesh.
+// For a peer that joins a settled mesh, that time has passed as soon as it has all entries.
 func (t *Topology) SpreadingUntil() time.Time {
-	if len(t.entries) >= LargeMesh && !t.Incomplete() {
-		return t.growth.grownAt.Add(t.growth.spread())
+	if g := &t.growth; len(t.entries) >= LargeMesh && !t.awaitsEntries() {
+		return g.limit(g.grownAt.Add(g.spread()))
 	}
 	return t.FormingUntil()
+}
+
+// awaitsEntries reports whether entries are missing from a mesh that is large enough to count as forming.
+// A peer without connections cannot expect any entries.
+func (t *Topology) awaitsEntries() bool {
+	return len(t.entries) >= minForming && t.Incomplete() && t.lookup(t.self).Conns != ""
 }

@@ -71,9 +71,19 @@ func TestSlowGrowthExtendsThePause(t *testing.T) {
 	require.Equal(t, [2]time.Duration{formingPause, took}, m.left())
 
 	for size := 1000; size < 3000; size += size / 8 {
-		m.grow(took, size, true)
+		m.grow(took/2, size, true)
 	}
 	require.Equal(t, formingPause+maxSpread, m.left()[0])
 	m.grow(time.Hour, 4000, true)
 	require.Equal(t, formingPause, m.left()[0], "earlier growth is forgotten")
+}
+
+func TestFormingEndsDespiteGrowth(t *testing.T) {
+	m := newGrowingMesh()
+	m.grow(0, 50, true)
+	for began := m.now; m.now.Sub(began) < maxForming; {
+		require.NotZero(t, m.left())
+		m.grow(formingPause, m.Size()+m.Size()/8, true)
+	}
+	require.Zero(t, m.left())
 }

@@ -249,6 +249,7 @@ func (t *Topology) Collect(g *Graph) (gone []*Entry) {
 			gone = append(gone, e)
 		}
 	}
+	t.growth.size = min(t.growth.size, len(t.entries))
 	return gone
 }
 
