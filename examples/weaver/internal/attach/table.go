@@ -20,7 +20,7 @@ type Table struct {
 
 	mu       sync.Mutex // guards the fields below; not held while a request waits
 	attached map[string]api.Attachment
-	changed  map[string]time.Time     // when each attachment was last stored
+	changed  map[string]time.Time     // when the addresses of each attachment last changed
 	busy     map[string]chan struct{} // by namespace and by ID; closed when the request in progress ends
 }
 
@@ -39,7 +39,7 @@ func (t *Table) Get(id string) (att api.Attachment, known bool) {
 	return att, known
 }
 
-// Changed returns when an attachment was last stored, or the zero time if a previous run stored it.
+// Changed returns when the addresses of an attachment last changed, or zero if that was in a previous run.
 func (t *Table) Changed(id string) time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,7 +65,10 @@ func (t *Table) Put(att api.Attachment) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.attached[att.ID], t.changed[att.ID] = att, time.Now()
+	if !slices.Equal(att.Addresses, t.attached[att.ID].Addresses) {
+		t.changed[att.ID] = time.Now()
+	}
+	t.attached[att.ID] = att
 	return nil
 }
 

@@ -22,7 +22,7 @@ type Interface struct {
 	Addrs, Assigned []netip.Prefix
 	// MAC returns the current MAC address, or zero if the interface is gone. It may make system calls.
 	MAC func() overlay.MAC
-	// Changed is when the daemon last configured the interface, or zero if that is not known.
+	// Changed is when the daemon last changed Assigned, or zero if that is not known.
 	Changed time.Time
 }
 
