@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/mesh/internal/detector"
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
@@ -57,12 +58,16 @@ func newCore(cfg Config) *core {
 	c.tree = plumtree.New(c.loop, c.topo, cfg.GossipInterval)
 	c.planner = dial.NewPlanner(dial.Config{
 		Port: cfg.DefaultPort, ConnLimit: cfg.ConnLimit, Discovery: !cfg.NoDiscovery, Log: cfg.Log,
-		Lag: func() time.Duration { return c.tree.Lag() }, // the failure detector replaces tree.Lag later
+		Allowance: c.allowance,
 	}, c.topo)
 	c.view.Store(&view{graph: c.topo.Graph()})
 	c.streams = newStreamMux(c)
 	return c
 }
+
+// allowance returns how much longer to wait for updates because the process is running late. The
+// failure detector supplies tree.Lag once it exists.
+func (c *core) allowance() time.Duration { return detector.Allowance(c.tree.Lag()) }
 
 // listenAddr returns the address of the listener, or the zero value if there is no listener yet.
 func (c *core) listenAddr() netip.AddrPort {

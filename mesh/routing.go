@@ -134,7 +134,7 @@ func (r *routing) collect(now time.Time) {
 	// While entries are spreading, many peers look unreachable because their neighbours' entries are
 	// still on the way. Removing them would only make anti-entropy fetch them again. A peer that joins a
 	// settled mesh must not wait, or it would return departed peers to the neighbours that removed them.
-	if r.topo.SpreadingUntil().Add(r.members.detector.Allowance()).After(now) {
+	if r.topo.SpreadingUntil().Add(r.allowance()).After(now) {
 		r.collecting.Schedule(now.Add(collectDelay(r.topo.Size())))
 		return
 	}

@@ -147,9 +147,6 @@ func (d *Detector) poll(now time.Time, timeout time.Duration) {
 // Lag returns how late the local process has been running recently.
 func (d *Detector) Lag() time.Duration { return d.lag.current(time.Now()) }
 
-// Allowance returns how much longer any response may take because of Lag.
-func (d *Detector) Allowance() time.Duration { return d.lag.allowance(time.Now()) }
-
 func (d *Detector) run(now time.Time) {
 	d.lag.observe(now, now.Sub(d.wakeAt))
 	d.sendHeartbeats(now)
@@ -251,7 +248,7 @@ func (d *Detector) sweep(now time.Time, pause time.Duration) {
 // expired reports whether wait, extended by the local lag, has passed since start. If not, it makes
 // Task run again by then.
 func (d *Detector) expired(start time.Time, wait time.Duration, now time.Time) bool {
-	at := start.Add(wait + d.lag.allowance(now))
+	at := start.Add(wait + Allowance(d.lag.current(now)))
 	if at.After(now) {
 		d.wake(at)
 	}

@@ -60,8 +60,8 @@ func (l *lag) current(now time.Time) time.Duration {
 	return max(l.timers.value(now), l.alarms.value(now)-freeAlarms*falseAlarmLag)
 }
 
-// allowance returns how much longer to wait for any response.
-func (l *lag) allowance(now time.Time) time.Duration { return lagFactor * l.current(now) }
+// Allowance returns how much longer to wait for any response or update, given the result of Lag.
+func Allowance(lag time.Duration) time.Duration { return lagFactor * lag }
 
 // decaying is a duration of at most maxLag that halves every lagHalfLife.
 type decaying struct {

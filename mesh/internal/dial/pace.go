@@ -22,7 +22,7 @@ type pacer struct {
 type flux struct {
 	resizedAt time.Time     // when a peer last joined or left
 	sparse    bool          // the mesh is too large for all peers to connect to each other
-	lag       time.Duration // how late the local process has been running
+	allowance time.Duration // see Config.Allowance
 }
 
 // churnShare is the share of the entries, one in so many, whose change counts as churn.
@@ -35,13 +35,13 @@ func (p *pacer) allow(wanted int, topo *topology.Topology, f flux, now time.Time
 	if f.sparse && topo.Updates()-p.updates > topo.Size()/churnShare+2*maxLimitedAttempts {
 		p.updates, p.churnAt = topo.Updates(), now
 	}
-	calm := p.churnAt.Add(passInterval(topo.Size()) + lagFactor*f.lag)
+	calm := p.churnAt.Add(passInterval(topo.Size()) + f.allowance)
 	// An entry may also be missing for good, so missing entries count only while peers keep arriving.
-	if complete := f.resizedAt.Add(settleTime + lagFactor*f.lag); topo.Incomplete() && complete.After(calm) {
+	if complete := f.resizedAt.Add(settleTime + f.allowance); topo.Incomplete() && complete.After(calm) {
 		calm = complete
 	}
-	hold := maxHold + lagFactor*f.lag
-	if spread := topo.SpreadingUntil().Add(lagFactor * f.lag); spread.After(now) {
+	hold := maxHold + f.allowance
+	if spread := topo.SpreadingUntil().Add(f.allowance); spread.After(now) {
 		hold += time.Duration(topo.Size()) * holdPerPeer
 		if spread.After(calm) {
 			calm = spread

@@ -29,7 +29,7 @@ type Config struct {
 	ConnLimit int    // zero or less means no limit
 	Discovery bool   // dial discovered peers and former neighbours
 	Log       *slog.Logger
-	Lag       func() time.Duration // how late the local process has been running recently
+	Allowance func() time.Duration // how much longer updates take because the process is running late
 }
 
 // A Planner schedules connection attempts. It does no I/O itself. Its methods must be called on the
@@ -230,7 +230,7 @@ func (p *Planner) pass(now time.Time) {
 
 // pace returns how many discovered addresses may be dialled at once under a connection limit.
 func (p *Planner) pace(now time.Time) int {
-	f := flux{resizedAt: p.resizedAt, sparse: p.size-1 > p.cfg.ConnLimit, lag: p.cfg.Lag()}
+	f := flux{resizedAt: p.resizedAt, sparse: p.size-1 > p.cfg.ConnLimit, allowance: p.cfg.Allowance()}
 	allowed, again := p.pacer.allow(maxLimitedAttempts, p.topo, f, now)
 	if again.IsZero() {
 		return allowed

@@ -15,9 +15,6 @@ const (
 	// holdPerPeer extends maxHold while a mesh is forming. Discovery therefore waits for as long as more
 	// than ten peers arrive per second. A long chain of peers delivers fewer, and so still gets its shortcuts.
 	holdPerPeer = 100 * time.Millisecond
-	// lagFactor converts the delay of one timer in an overloaded process into the delay of an update,
-	// which passes through several goroutines on each peer.
-	lagFactor = 8
 )
 
 // passInterval returns the pause between passes that are triggered by events. A pass reads the whole
