@@ -16,7 +16,6 @@ import (
 	"time"
 
 	dockercontainer "github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/singleflight"
 
@@ -87,6 +86,8 @@ type Watcher struct {
 	end   context.CancelFunc
 	calls singleflight.Group // by container and process
 
+	networkRemoved chan struct{} // wakes keepNetwork
+
 	mu        sync.Mutex
 	connected time.Time                     // when the engine has listed its containers; zero while it does not run
 	attached  map[string]int                // process of the attached container, by ID
@@ -104,6 +105,7 @@ func New(c Config) (*Watcher, error) {
 	}
 	api, err := Dial(c.Host)
 	w := &Watcher{Config: c, elsewhere: elsewhere, attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{}}
+	w.networkRemoved = make(chan struct{}, 1)
 	w.api.Store(api)
 	w.dial = func() (*client.Client, error) { return Dial(api.DaemonHost()) }
 	w.ctx, w.end = context.WithCancel(context.Background())
@@ -201,57 +203,4 @@ func (w *Watcher) setConnected(since time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.connected = since
-}
-
-// replaceNetwork creates the default network unless it exists.
-func (w *Watcher) replaceNetwork(ctx context.Context) {
-	networks, err := w.listNetworks(ctx, "name", "^"+DefaultNetwork+"$")
-	if err == nil {
-		err = w.ensureNetwork(ctx, networks)
-	}
-	if err != nil && ctx.Err() == nil {
-		w.Log.Warn("Docker network not created", "err", err)
-	}
-}
-
-// ensureNetwork creates the default network.
-func (w *Watcher) ensureNetwork(ctx context.Context, existing []network.Summary) error {
-	if !w.Subnet.IsValid() && w.IPv6 == nil {
-		return nil
-	}
-	for _, n := range existing {
-		if n.Name != DefaultNetwork {
-			continue
-		}
-		switch {
-		case n.Driver != plugin.Name:
-			w.Log.Warn("Docker network uses another driver; remove it so that it is recreated", "network", n.Name, "driver", n.Driver)
-		case n.EnableIPv6 != (w.IPv6 != nil):
-			w.Log.Warn("Docker network's IP families differ from the overlay's; remove it so that it is recreated", "network", n.Name, "ipv6", n.EnableIPv6)
-		case len(n.IPAM.Config) == 1 && w.Subnet.IsValid() && n.IPAM.Config[0].Subnet != w.Subnet:
-			w.Log.Warn("Docker network's subnet differs from the overlay's; remove it so that it is recreated",
-				"network", n.Name, "subnet", n.IPAM.Config[0].Subnet, "want", w.Subnet)
-		}
-		return nil
-	}
-	options := client.NetworkCreateOptions{
-		Driver: plugin.Name, Options: map[string]string{plugin.MulticastOption: "true"}, IPAM: &network.IPAM{Driver: plugin.Name},
-	}
-	if w.Subnet.IsValid() {
-		options.IPAM.Config = []network.IPAMConfig{{Subnet: w.Subnet}}
-	} else {
-		options.EnableIPv4 = new(false) // requires Docker 28
-	}
-	if w.IPv6 != nil {
-		_, subnet, err := w.IPv6.Subnets6(ctx)
-		if err != nil {
-			return err
-		}
-		options.EnableIPv6, options.IPAM.Config = new(true), append(options.IPAM.Config, network.IPAMConfig{Subnet: subnet})
-	}
-	if _, err := w.API().NetworkCreate(ctx, DefaultNetwork, options); err != nil {
-		return fmt.Errorf("create the Docker network %s: %w", DefaultNetwork, err)
-	}
-	w.Log.Info("Docker network created", "network", DefaultNetwork, "subnet", options.IPAM.Config[0].Subnet)
-	return nil
 }

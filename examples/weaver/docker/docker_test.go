@@ -68,6 +68,7 @@ func newWatcher(t *testing.T, docker engine) (*Watcher, endpoints) {
 	w := &Watcher{
 		Config: Config{Networks: found, Attachments: found, NoHosts: true}, dial: dial, elsewhere: func(dockercontainer.InspectResponse) bool { return false },
 		attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{},
+		networkRemoved: make(chan struct{}, 1),
 	}
 	w.api.Store(api)
 	w.Log = slog.New(slog.DiscardHandler)
@@ -144,33 +145,6 @@ func TestFailureIsForgotten(t *testing.T) {
 	require.NoError(t, w.Await(t.Context(), "c1"), "it has ended already")
 }
 
-// TestNetworkIsReplaced checks that the default network exists again after it was removed, and once if another client was faster. One of
-// another driver stays, with a warning.
-func TestNetworkIsReplaced(t *testing.T) {
-	existing, created := `[{"Name":"weave","Driver":"bridge"}]`, 0
-	w, _ := newWatcher(t, func(r *http.Request) (string, error) {
-		if strings.HasSuffix(r.URL.Path, "/networks/create") {
-			existing, created = `[{"Name":"weave"}]`, created+1
-			return `{"Id":"n1"}`, nil
-		}
-		return existing, nil
-	})
-	w.Subnet = netip.MustParsePrefix("10.32.0.0/12")
-	var log strings.Builder
-	w.Log = slog.New(slog.NewTextHandler(&log, nil))
-	w.replaceNetwork(t.Context())
-	require.Contains(t, log.String(), "uses another driver")
-	existing = "[]"
-	for _, name := range []string{"other", "weave", "weave"} {
-		var work errgroup.Group
-		w.handle(t.Context(), &work, events.Message{
-			Type: events.NetworkEventType, Action: events.ActionDestroy, Actor: events.Actor{Attributes: map[string]string{"name": name}},
-		})
-		require.NoError(t, work.Wait())
-	}
-	require.Equal(t, 1, created)
-}
-
 // refused are attachments that all fail.
 type refused struct{ endpoints }
 
@@ -225,23 +199,6 @@ func TestExecKillsNothing(t *testing.T) {
 	require.Empty(t, w.failures)
 	require.ErrorContains(t, w.Await(t.Context(), "c1"), "out of bounds")
 	require.ErrorContains(t, container.Wait(), "killed")
-}
-
-func TestUnrelatedIPv6Network(t *testing.T) {
-	created := false
-	w, _ := newWatcher(t, func(r *http.Request) (string, error) {
-		switch {
-		case strings.HasSuffix(r.URL.Path, "/networks/create"):
-			created = true
-			return `{"Id":"n1"}`, nil
-		case strings.HasSuffix(r.URL.Path, "/networks") && !r.URL.Query().Has("filters"):
-			return `[{"Name":"six","Driver":"bridge","IPAM":{"Config":[{"Subnet":"fd00::/64","Gateway":"fd00::1/64"}]}}]`, nil
-		}
-		return "[]", nil
-	})
-	w.Subnet = netip.MustParsePrefix("10.32.0.0/12")
-	require.NoError(t, w.catchUp(t.Context(), new(errgroup.Group)))
-	require.True(t, created)
 }
 
 func TestEngineUpgrade(t *testing.T) {

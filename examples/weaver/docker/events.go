@@ -40,6 +40,7 @@ func (w *Watcher) session(ctx context.Context) (connected bool, err error) {
 	if err := w.catchUp(ctx, work); err != nil {
 		return true, err
 	}
+	work.Go(func() error { w.keepNetwork(ctx); return nil })
 	w.setConnected(time.Now())
 	defer w.setConnected(time.Time{})
 	settled := time.NewTimer(settleTime)
@@ -77,11 +78,6 @@ func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 			return err
 		}
 	}
-	if w.IPv6 == nil {
-		w.replaceNetwork(ctx)
-	} else { // the containers must not wait until the subnet is known
-		work.Go(func() error { w.replaceNetwork(session); return nil })
-	}
 	containers, err := w.API().ContainerList(ctx, client.ContainerListOptions{All: true})
 	if err != nil {
 		return err
@@ -108,7 +104,10 @@ func (w *Watcher) handle(ctx context.Context, work *errgroup.Group, m events.Mes
 		return
 	case m.Type == events.NetworkEventType && m.Action == events.ActionDestroy:
 		if m.Actor.Attributes["name"] == DefaultNetwork { // `docker system prune` removes networks that are not in use
-			work.Go(func() error { w.replaceNetwork(ctx); return nil })
+			select {
+			case w.networkRemoved <- struct{}{}:
+			default: // a check is already pending
+			}
 		}
 		return
 	case m.Type == events.ContainerEventType && m.Action == events.ActionStart:
