@@ -98,19 +98,25 @@ func TestMessagesAreBoundedAndNumbered(t *testing.T) {
 	u.Destination.Identity, u.Service.Name = u.Source.Identity, long
 	u.Egress = flowlog.Rule{Policy: long + "/" + long, Number: 1 << 30}
 	u.Ingress = u.Egress
-	var w recording
-	s := exportAll(t, &w, slices.Repeat([]flowlog.Update{u}, maxQueue+5)...)
-	require.EqualValues(t, maxQueue+5, s.Exported+s.Dropped)
-	require.GreaterOrEqual(t, s.Dropped, uint64(4), "the queue is bounded")
-	next := 0
-	for i, m := range w.messages[1:] {
-		require.LessOrEqual(t, len(m), maxMessage)
-		// The numbers include the dropped records, which leave gaps if the exporter was already writing.
-		sequence := int(binary.BigEndian.Uint32(m[8:]))
-		require.GreaterOrEqual(t, sequence, next)
-		require.LessOrEqual(t, sequence, i+int(s.Dropped))
-		next = sequence + 1
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var w recording
+		e, err := New(Config{Writer: &w})
+		require.NoError(t, err)
+		// Each record fills a message. Four messages overflow the queue, and the last waits for a flush.
+		for range maxQueue + 5 {
+			e.Export(u)
+		}
+		go e.Run(t.Context())
+		time.Sleep(2 * flushInterval)
+		require.Equal(t, Status{Exported: maxQueue + 1, Dropped: 4}, e.Status())
+		for i, m := range w.messages[1:] {
+			require.LessOrEqual(t, len(m), maxMessage)
+			if i == maxQueue {
+				i += 4 // the gap tells the collector how many records were lost
+			}
+			require.EqualValues(t, i, binary.BigEndian.Uint32(m[8:]))
+		}
+	})
 }
 
 func TestActiveTimeoutAndTemplates(t *testing.T) {
