@@ -3,6 +3,7 @@ package docker
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
@@ -42,25 +43,28 @@ func (w *Watcher) keepNetwork(ctx context.Context) {
 // ensureNetwork creates the default network unless it exists. The requests have no timeout, because
 // Docker would still complete an abandoned request, and a retry could then create a second network.
 func (w *Watcher) ensureNetwork(ctx context.Context) error {
+	options, err := w.networkOptions(ctx) // first, because the list must be recent
+	if err != nil {
+		return err
+	}
 	existing, err := w.listNetworks(ctx, "name", "^"+DefaultNetwork+"$")
 	if err != nil {
 		return fmt.Errorf("list Docker networks: %w", err)
 	}
-	for _, n := range existing {
-		if n.Name != DefaultNetwork {
-			continue
-		}
-		switch {
-		case n.Driver != plugin.Name:
-			w.Log.Warn("Docker network uses another driver; remove it so that it is recreated", "network", n.Name, "driver", n.Driver)
-		case n.EnableIPv6 != (w.IPv6 != nil):
-			w.Log.Warn("Docker network's IP families differ from the overlay's; remove it so that it is recreated", "network", n.Name, "ipv6", n.EnableIPv6)
-		case len(n.IPAM.Config) == 1 && w.Subnet.IsValid() && n.IPAM.Config[0].Subnet != w.Subnet:
-			w.Log.Warn("Docker network's subnet differs from the overlay's; remove it so that it is recreated",
-				"network", n.Name, "subnet", n.IPAM.Config[0].Subnet, "want", w.Subnet)
-		}
+	existing = slices.DeleteFunc(existing, func(n network.Summary) bool { return n.Name != DefaultNetwork })
+	if len(existing) > 0 {
+		w.checkNetwork(existing)
 		return nil
 	}
+	if _, err := w.API().NetworkCreate(ctx, DefaultNetwork, options); err != nil {
+		return fmt.Errorf("create the Docker network %s: %w", DefaultNetwork, err)
+	}
+	w.Log.Info("Docker network created", "network", DefaultNetwork, "subnet", options.IPAM.Config[0].Subnet)
+	return nil
+}
+
+// networkOptions describes the default network. It blocks until the IPv6 subnet is known.
+func (w *Watcher) networkOptions(ctx context.Context) (client.NetworkCreateOptions, error) {
 	options := client.NetworkCreateOptions{
 		Driver: plugin.Name, Options: map[string]string{plugin.MulticastOption: "true"}, IPAM: &network.IPAM{Driver: plugin.Name},
 	}
@@ -72,13 +76,24 @@ func (w *Watcher) ensureNetwork(ctx context.Context) error {
 	if w.IPv6 != nil {
 		_, subnet, err := w.IPv6.Subnets6(ctx)
 		if err != nil {
-			return err
+			return options, err
 		}
 		options.EnableIPv6, options.IPAM.Config = new(true), append(options.IPAM.Config, network.IPAMConfig{Subnet: subnet})
 	}
-	if _, err := w.API().NetworkCreate(ctx, DefaultNetwork, options); err != nil {
-		return fmt.Errorf("create the Docker network %s: %w", DefaultNetwork, err)
+	return options, nil
+}
+
+// checkNetwork warns if the existing networks with the default name do not suit the overlay.
+func (w *Watcher) checkNetwork(existing []network.Summary) {
+	switch n := existing[0]; {
+	case len(existing) > 1:
+		w.Log.Warn("several Docker networks have the same name; remove all but one by ID", "network", n.Name, "count", len(existing))
+	case n.Driver != plugin.Name:
+		w.Log.Warn("Docker network uses another driver; remove it so that it is recreated", "network", n.Name, "driver", n.Driver)
+	case n.EnableIPv6 != (w.IPv6 != nil):
+		w.Log.Warn("Docker network's IP families differ from the overlay's; remove it so that it is recreated", "network", n.Name, "ipv6", n.EnableIPv6)
+	case len(n.IPAM.Config) == 1 && w.Subnet.IsValid() && n.IPAM.Config[0].Subnet != w.Subnet:
+		w.Log.Warn("Docker network's subnet differs from the overlay's; remove it so that it is recreated",
+			"network", n.Name, "subnet", n.IPAM.Config[0].Subnet, "want", w.Subnet)
 	}
-	w.Log.Info("Docker network created", "network", DefaultNetwork, "subnet", options.IPAM.Config[0].Subnet)
-	return nil
 }

@@ -55,8 +55,12 @@ func (e *networkEngine) answer(r *http.Request) (string, error) {
 	case !strings.HasSuffix(r.URL.Path, "/networks"):
 	case !r.URL.Query().Has("filters"): // an unrelated network that the client cannot decode
 		return `[{"Name":"six","IPAM":{"Config":[{"Gateway":"not an address"}]}}]`, nil
-	case strings.Contains(r.URL.Query().Get("filters"), "name") && len(e.drivers) > 0:
-		return fmt.Sprintf(`[{"Name":"weave","Driver":%q}]`, e.drivers[0]), nil
+	case strings.Contains(r.URL.Query().Get("filters"), "name"):
+		var list []string
+		for _, driver := range e.drivers {
+			list = append(list, fmt.Sprintf(`{"Name":"weave","Driver":%q}`, driver))
+		}
+		return "[" + strings.Join(list, ",") + "]", nil
 	}
 	return "[]", nil
 }
@@ -92,6 +96,13 @@ func (e *networkEngine) watch(t *testing.T, ipv6 bool) {
 	t.Cleanup(func() { _ = e.events.Close(); running.Wait() })
 }
 
+// set replaces the networks that have the default name, as another client would.
+func (e *networkEngine) set(drivers ...string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.drivers = drivers
+}
+
 // reportRemoval sends the event for a removed network.
 func (e *networkEngine) reportRemoval(name string) {
 	fmt.Fprintf(e.events, `{"Type":"network","Action":"destroy","Actor":{"Attributes":{"name":%q}}}`+"\n", name)
@@ -120,6 +131,20 @@ func TestDefaultNetworkIsCreatedOnce(t *testing.T) {
 	}
 }
 
+// TestDefaultNetworkOfOtherClients lets other clients create the network while the watcher waits for
+// the IPv6 subnet.
+func TestDefaultNetworkOfOtherClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := new(networkEngine)
+		e.watch(t, true)
+		synctest.Wait()
+		e.set("weavemesh", "weavemesh")
+		drivers, log := e.settle()
+		require.Len(t, drivers, 2)
+		require.Contains(t, log, "several Docker networks have the same name")
+	})
+}
+
 func TestDefaultNetworkIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &networkEngine{refusals: 5}
@@ -138,9 +163,7 @@ func TestDefaultNetworkIsReplaced(t *testing.T) {
 		require.Equal(t, []string{"bridge"}, drivers)
 		require.Contains(t, log, "uses another driver")
 
-		e.mu.Lock()
-		e.drivers = nil
-		e.mu.Unlock()
+		e.set()
 		e.reportRemoval("other")
 		drivers, _ = e.settle()
 		require.Empty(t, drivers)
