@@ -26,6 +26,9 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // newServices returns the services of a host without a bridge.
@@ -80,6 +83,29 @@ func TestReconcileDockerNetwork(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.Equal(t, []string{"10.32.0.9"}, reconciled())
+}
+
+// TestReconcileDualStack removes a container while the daemon is down. Its attachment outlasts the
+// reconciliation if the grace period is long, and then frees only the IPv4 address.
+func TestReconcileDualStack(t *testing.T) {
+	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: peer.MustParse("0a:00:00:00:00:01")})
+	v6, err := ipam.NewBlockAllocator(ipam.BlockConfig{Bus: bus, Range: netip.MustParsePrefix("fd00::/48"), Store: new(ipam.MemStore)})
+	require.NoError(t, err)
+	ended := make(chan error)
+	go func() { ended <- v6.Run(t.Context()) }()
+	t.Cleanup(func() { require.NoError(t, <-ended) })
+	s := newServices(t, daemontest.Store(t), daemontest.Allocator(t))
+	s.IPAM6 = v6
+	addrs, err := s.Pools().Allocate(t.Context(), ipam.Anonymous, netip.Prefix{})
+	require.NoError(t, err)
+	require.Len(t, addrs, 2)
+	att := api.Attachment{ID: addrs[0].Addr().String(), Port: "vethwl012345678", Addresses: addrs}
+	s.Attachments = daemontest.Attachments(t, s.IPAM, att)
+
+	require.NoError(t, newNetwork(s).Reconcile(t.Context(), nil))
+	require.Len(t, s.IPAM.Owners(), 1, "the grace period has not ended")
+	require.NoError(t, s.Attachments.End(t.Context(), att))
+	require.Empty(t, s.Pools().Owners())
 }
 
 // TestConnectClaimsAddress ends the attachment of a container that has lost its interface, as after a reboot, when Docker has already got

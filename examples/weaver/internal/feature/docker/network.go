@@ -63,21 +63,12 @@ func (n *network) Subnets6(ctx context.Context) (all, standard netip.Prefix, err
 
 // hasEndpoint reports whether a container has the address.
 func (n *network) hasEndpoint(addr netip.Addr) bool {
-	att, known := n.attachmentWith(addr)
-	return known && attach.Present(att)
-}
-
-// attachmentWith returns the attachment of the endpoint that has the address.
-func (n *network) attachmentWith(addr netip.Addr) (att api.Attachment, known bool) {
-	if att, known = n.core.Attachments.Get(addr.String()); known || addr.Is4() {
-		return att, known
+	if att, known := n.core.Attachments.Get(addr.String()); known || addr.Is4() {
+		return known && attach.Present(att)
 	}
-	for _, att := range n.core.Attachments.List() {
-		if iplist.Has(att.Addresses, addr) {
-			return att, true
-		}
-	}
-	return att, false
+	return slices.ContainsFunc(n.core.Attachments.List(), func(att api.Attachment) bool {
+		return iplist.Has(att.Addresses, addr) && attach.Present(att)
+	})
 }
 
 func (n *network) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error) {
@@ -160,17 +151,19 @@ func (n *network) Free(ctx context.Context, addr netip.Addr) error {
 func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareAddr, error) {
 	a := n.core.Attachments
 	id := e.Address.Addr().String()
-	unlock, err := a.Lock(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	defer unlock()
-	if old, known := a.Get(id); known && attach.Present(old) {
-		return nil, fmt.Errorf("%w: a container on this host has the address %s", ipam.ErrConflict, id)
-	}
 	addrs := []netip.Prefix{e.Address}
 	if e.Address6.IsValid() {
 		addrs = append(addrs, e.Address6)
+	}
+	for _, addr := range addrs { // Free must wait until the interface exists
+		unlock, err := a.Lock(ctx, addr.Addr().String())
+		if err != nil {
+			return nil, err
+		}
+		defer unlock()
+	}
+	if old, known := a.Get(id); known && attach.Present(old) {
+		return nil, fmt.Errorf("%w: a container on this host has the address %s", ipam.ErrConflict, id)
 	}
 	for _, addr := range addrs { // the end of an earlier endpoint may have freed the address since Docker has got it
 		if err := n.core.Pools().Claim(ctx, addr.Addr().String(), addr); err != nil {
@@ -249,9 +242,11 @@ func (n *network) Reconcile(ctx context.Context, inUse []netip.Addr) error {
 			continue
 		}
 		addr := holder.Addr
-		_, attached := n.attachmentWith(addr)
+		// An attachment that has lost its interface frees only the address that is its ID. The IPv6
+		// address of a dual-stack endpoint therefore has to be freed here.
+		_, isID := n.core.Attachments.Get(o.Owner)
 		switch {
-		case attached, n.inTransit(addr): // an attachment is released when its interface is gone
+		case isID, n.hasEndpoint(addr), n.inTransit(addr):
 		case slices.Contains(inUse, addr):
 			n.reserve(addr)
 		default:
