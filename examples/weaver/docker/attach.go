@@ -58,16 +58,36 @@ func (w *Watcher) await(ctx context.Context, id string, isNew bool) error {
 	if err != nil {
 		return err
 	}
+	if running && proxy.Made(c) {
+		err = w.attach(ctx, c, isNew)
+	}
+	if running && !errors.Is(err, errEnded) {
+		return err
+	}
 	w.mu.Lock()
 	f, failed := w.failures[cmp.Or(c.ID, id)] // a removed container has no ID
 	w.mu.Unlock()
-	if failed && !running {
-		return f.err // found out by the event, before this call
-	}
-	if !running || !proxy.Made(c) {
+	switch {
+	case failed && (!running || f.pid == c.State.Pid): // the handler of the start event has killed it
+		return f.err
+	case running && w.exitedByItself(ctx, c):
 		return nil
 	}
-	return w.attach(ctx, c, isNew)
+	return err
+}
+
+// exitKilled is the exit code that Docker reports after SIGKILL.
+const exitKilled = 128 + int(syscall.SIGKILL)
+
+// exitedByItself reports whether a container's process has exited without being killed. A program
+// starts as soon as its interface is complete, so a short program can finish before Attach returns.
+// Its client must then get the program's exit code from Docker, and no error from the proxy.
+func (w *Watcher) exitedByItself(ctx context.Context, c dockercontainer.InspectResponse) bool {
+	now, running, err := w.inspect(ctx, c.ID)
+	if err != nil || running && now.State.Pid == c.State.Pid {
+		return false
+	}
+	return now.State == nil || now.State.ExitCode != exitKilled // Docker has no state after --rm
 }
 
 // failure is why a new container could not be attached, and was killed.

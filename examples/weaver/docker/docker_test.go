@@ -159,19 +159,57 @@ func (ended) Attach(_ context.Context, r api.AttachRequest) (api.Attachment, err
 	return api.Attachment{}, fmt.Errorf("%q: %w", r.NetNS, device.ErrNoNetNS)
 }
 
-// TestContainerWithoutProcess checks what the client who starts a container hears if this host does not have its process: that it has ended,
-// as Docker finds out a little later, or that it runs on another host.
+// TestContainerWithoutProcess checks the result of starting a container whose process this host does
+// not have. Docker notices an exit a little later than the watcher.
 func TestContainerWithoutProcess(t *testing.T) {
-	for runs, want := range map[int]error{3: errEnded, 1000: errElsewhere} {
+	failed := errors.New("out of bounds")
+	for _, tt := range []struct {
+		name     string
+		later    string // Docker's state from the third request on
+		killedBy error  // why the handler of the start event killed the process
+		want     error
+	}{
+		{name: "short program", later: `{"ExitCode":0}`},
+		{name: "failing program", later: `{"ExitCode":1}`},
+		{name: "removed", later: `null`},
+		{name: "killed by the user", later: `{"ExitCode":137}`, want: errEnded},
+		{name: "killed by the watcher", later: `null`, killedBy: failed, want: failed},
+		{name: "on another host", later: `{"Running":true,"Pid":1073741824}`, want: errElsewhere},
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			asked := 0
+			var w *Watcher
+			asked, state := 0, `{"Running":true,"Pid":1073741824}`
 			w, found := newWatcher(t, func(*http.Request) (string, error) {
-				asked++
-				return fmt.Sprintf(`{"Id":"c1","State":{"Running":%t,"Pid":%d},"Config":{"Entrypoint":["/w/w"]},"HostConfig":{},"NetworkSettings":{},
-					"Mounts":[{"Source":"/var/lib/weaver/w","Destination":"/w"}]}`, asked < runs, 1<<30), nil
+				if asked++; asked == 3 {
+					state = tt.later
+					if tt.killedBy != nil {
+						w.failures["c1"] = failure{pid: 1 << 30, err: tt.killedBy}
+					}
+				}
+				return `{"Id":"c1","State":` + state + `,"Config":{"Entrypoint":["/w/w"]},"HostConfig":{},"NetworkSettings":{},
+					"Mounts":[{"Source":"/var/lib/weaver/w","Destination":"/w"}]}`, nil
 			})
 			w.Attachments = ended{found}
-			require.ErrorIs(t, w.Await(t.Context(), "c1"), want)
+			require.ErrorIs(t, w.Await(t.Context(), "c1"), tt.want, tt.name)
+		})
+	}
+}
+
+// TestEventIsRetried lets Docker fail the request that follows a container's event.
+func TestEventIsRetried(t *testing.T) {
+	for _, action := range []events.Action{events.ActionStart, events.ActionRename} {
+		synctest.Test(t, func(t *testing.T) {
+			asked := 0
+			w, connected := newWatcher(t, func(*http.Request) (string, error) {
+				if asked++; asked == 1 {
+					return "", errors.New("busy")
+				}
+				return `{"Id":"c1","State":{"Running":true},"NetworkSettings":{"Networks":{"weave":{"EndpointID":"e1","IPAddress":"10.32.0.1"}}}}`, nil
+			})
+			var work errgroup.Group
+			w.handle(t.Context(), &work, events.Message{Type: events.ContainerEventType, Action: action, Actor: events.Actor{ID: "c1"}})
+			require.NoError(t, work.Wait())
+			require.True(t, connected["c1"], action)
 		})
 	}
 }
@@ -191,11 +229,15 @@ func TestExecKillsNothing(t *testing.T) {
 	require.ErrorContains(t, w.Await(t.Context(), "c1"), "it is on another host")
 	w.elsewhere = func(dockercontainer.InspectResponse) bool { return false }
 	require.ErrorContains(t, w.AwaitExec(t.Context(), "c1"), "out of bounds")
-	var work errgroup.Group
-	w.handle(t.Context(), &work, events.Message{
-		Type: events.NetworkEventType, Action: events.ActionConnect, Actor: events.Actor{Attributes: map[string]string{"container": "c1"}},
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // ends the retries
+		defer cancel()
+		var work errgroup.Group
+		w.handle(ctx, &work, events.Message{
+			Type: events.NetworkEventType, Action: events.ActionConnect, Actor: events.Actor{Attributes: map[string]string{"container": "c1"}},
+		})
+		require.NoError(t, work.Wait())
 	})
-	require.NoError(t, work.Wait())
 	require.Empty(t, w.failures)
 	require.ErrorContains(t, w.Await(t.Context(), "c1"), "out of bounds")
 	require.ErrorContains(t, container.Wait(), "killed")

@@ -32,7 +32,7 @@ func (w *Watcher) session(ctx context.Context) (connected bool, err error) {
 	stream := w.API().Events(ctx, client.EventsListOptions{
 		Since: fmt.Sprint(began.Unix()), // nothing is missed between the list of containers and the first event
 		Filters: client.Filters{}.Add("type", "container", "network").
-			Add("event", "start", "die", "destroy", "connect"),
+			Add("event", "start", "die", "destroy", "rename", "connect"),
 	})
 	work := new(errgroup.Group)
 	defer func() { end(); _ = work.Wait() }() // the functions return no error
@@ -87,7 +87,7 @@ func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 		if c.State != container.StateRunning {
 			continue
 		}
-		work.Go(func() error { w.takeOver(session, c.ID); return nil })
+		work.Go(func() error { w.follow(session, c.ID, false); return nil })
 	}
 	return nil
 }
@@ -111,29 +111,32 @@ func (w *Watcher) handle(ctx context.Context, work *errgroup.Group, m events.Mes
 		}
 		return
 	case m.Type == events.ContainerEventType && m.Action == events.ActionStart:
+	case m.Type == events.ContainerEventType && m.Action == events.ActionRename:
+		isNew = false
 	case m.Type == events.NetworkEventType && m.Action == events.ActionConnect:
 		id, isNew = m.Actor.Attributes["container"], false
 	default:
 		return
 	}
-	work.Go(func() error { w.report(ctx, id, w.started(ctx, id, isNew)); return nil })
+	work.Go(func() error { w.follow(ctx, id, isNew); return nil })
 }
 
-// report logs why a container was not connected completely. It returns whether another attempt may help.
-func (w *Watcher) report(ctx context.Context, id string, err error) bool {
-	if err == nil || ctx.Err() != nil || errors.Is(err, errEnded) {
-		return false
-	}
-	w.Log.Warn("container not fully connected", "container", id, "err", err)
-	return !errors.Is(err, errElsewhere)
-}
-
-// takeOver connects a container that ran before the daemon. If that fails, it tries again, since the container may be in use.
-func (w *Watcher) takeOver(ctx context.Context, id string) {
-	for w.report(ctx, id, w.started(ctx, id, false)) {
+// follow connects a container, and retries until that succeeds or the container exits. isNew is as
+// for attach.
+func (w *Watcher) follow(ctx context.Context, id string, isNew bool) {
+	for ; ; isNew = false {
+		err := w.started(ctx, id, isNew)
+		if err == nil || ctx.Err() != nil || errors.Is(err, errEnded) {
+			return
+		}
+		w.Log.Warn("container not fully connected", "container", id, "err", err)
+		if errors.Is(err, errElsewhere) {
+			return
+		}
 		select {
 		case <-time.After(maxRetry):
 		case <-ctx.Done():
+			return
 		}
 	}
 }

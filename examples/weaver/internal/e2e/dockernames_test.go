@@ -43,7 +43,9 @@ func TestDockerProxyNames(t *testing.T) {
 		}
 	}
 	registered(2)
-	require.Equal(t, 2, strings.Count(a.in("foo", "nslookup", "-type=a", "bar.weave.local"), "Address: 10."), "from the DNS server that the container has")
+	waitFor(t, func() bool { // the container's DNS server omits the other host's record until the link is up
+		return strings.Count(a.in("foo", "nslookup", "-type=a", "bar.weave.local"), "Address: 10.") == 2
+	})
 	for range 2 {
 		for _, h := range hosts {
 			h.run("docker", "kill", "foo", "bar")

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // resolver is the address of Docker's bridge, at which containers reach the DNS server of their host.
@@ -109,6 +111,10 @@ func TestDockerNetwork(t *testing.T) {
 
 		names := []string{"any.weave.local.", "fixed.weave.local.", "host.weave.local.", "multi.weave.local."}
 		h.hasNames(names...)
+		h.run("docker", "rename", "multi", "renamed")
+		h.hasNames(append(names[:3:3], "renamed.weave.local.")...)
+		h.run("docker", "rename", "renamed", "multi")
+		h.hasNames(names...)
 		any := address(h, "any")
 		require.True(t, strings.HasPrefix(any, "10.40.3."), any)
 
@@ -121,10 +127,10 @@ func TestDockerNetwork(t *testing.T) {
 		h.reaches("any", "fixed")
 
 		h.stop(daemon, syscall.SIGTERM)
-		began := time.Now()
+		began, starved := time.Now(), labtest.Starved()
 		h.run("docker", "kill", "any", "fixed", "multi") // their addresses are released although no daemon runs
 		h.run("docker", "rm", "any", "fixed", "multi")
-		require.Less(t, time.Since(began), 30*time.Second, "Docker waits 47 seconds for each container without an answer")
+		require.Less(t, time.Since(began), 30*time.Second+labtest.Starved()-starved, "Docker waits 47 seconds for each container without an answer")
 		h.start("--ipalloc-grace", "1s")
 		h.run("docker", "network", "rm", "own", "many")
 		waitFor(t, func() bool { return h.report().IPAM.ActiveIPs == 0 && len(h.report().Attachments) == 0 })
