@@ -18,7 +18,10 @@ const (
 	// manyNodes is the number of nodes up to which each connects to all others. In larger clusters it connects to some, and finds the
 	// others through them.
 	manyNodes = 30
-	// reclaimInterval is the time after which address space is looked at again that could not be reclaimed.
+	// A deleted node keeps its address space while the mesh still reaches it, and nodes are often
+	// powered off just after their deletion. Attempts therefore repeat after firstReclaim, and the
+	// interval doubles up to reclaimInterval.
+	firstReclaim    = 10 * time.Second
 	reclaimInterval = 5 * time.Minute
 	// maxDelay spreads the work of the nodes after a deletion.
 	maxDelay = 5 * time.Second
@@ -123,21 +126,25 @@ func neighbours(self string, all map[string]string) (list []string) {
 	return list
 }
 
-// reclaim reclaims the address space of deleted nodes, now and after each deletion, until ctx ends.
+// reclaim reclaims the address space of deleted nodes until ctx is canceled. The caller must wait
+// until the list of nodes is synced.
 func (n *nodes) reclaim(ctx context.Context) {
-	for {
-		if n.synced() {
-			n.persist(ctx, "address ranges of deleted nodes not reclaimed", n.reclaimOnce)
-		}
+	scheduleReclaims(ctx, n.deleted, func() {
+		n.persist(ctx, "address ranges of deleted nodes not reclaimed", n.reclaimOnce)
+	})
+}
+
+// scheduleReclaims calls attempt now, after each deletion, and at growing intervals in between.
+func scheduleReclaims(ctx context.Context, deleted <-chan struct{}, attempt func()) {
+	for interval := reclaimInterval; ctx.Err() == nil; {
+		attempt()
 		select {
 		case <-ctx.Done():
-			return
-		case <-time.After(reclaimInterval):
-		case <-n.deleted:
-			select {
-			case <-time.After(rand.N(maxDelay)):
-			case <-ctx.Done():
-			}
+		case <-time.After(interval):
+			interval = min(2*interval, reclaimInterval)
+		case <-deleted:
+			interval = firstReclaim
+			sleep(ctx, rand.N(maxDelay))
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package addon
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	core "k8s.io/api/core/v1"
@@ -142,6 +145,24 @@ func TestManyDeletedNodes(t *testing.T) {
 		require.True(t, times == 1 || gone == peer(all-1), gone)
 	}
 	require.Less(t, server.requests, all)
+}
+
+// TestReclaimSchedule checks that a node that is powered off shortly after its deletion does not keep
+// its address space for five minutes, and that a quiet cluster rarely asks the API server.
+func TestReclaimSchedule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 17*time.Minute)
+		defer cancel()
+		deleted, last := make(chan struct{}, 1), time.Now()
+		time.AfterFunc(6*time.Minute, func() { poke(deleted) })
+		var gaps []int // in seconds
+		scheduleReclaims(ctx, deleted, func() {
+			gaps, last = append(gaps, int(time.Since(last).Seconds())), time.Now()
+		})
+		require.Equal(t, []int{0, 300}, gaps[:2])
+		require.InDelta(t, 60, gaps[2], maxDelay.Seconds())
+		require.Equal(t, []int{10, 20, 40, 80, 160, 300}, gaps[3:])
+	})
 }
 
 // TestRenamedClone checks that a cloned node, which registered with the peer name of the original,
