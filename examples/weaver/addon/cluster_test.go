@@ -112,7 +112,7 @@ func newCluster(t *testing.T) *cluster {
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, string(out))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience) // for the cluster and the images
 	defer cancel()
 	c.Cluster, err = kube.New(ctx, labtest.New(t), dir, 2)
 	require.NoError(t, err)
@@ -301,6 +301,14 @@ func TestCluster(t *testing.T) {
 // inPod runs a function in the network namespace of a pod with a web server.
 func (c *cluster) inPod(name string, f func() error) {
 	c.t.Helper()
+	var ns *device.NetNS
+	c.until("the pod "+name+" has written its page", func() (err error) { ns, err = c.podNetNS(name); return err })
+	defer ns.Close()
+	require.NoError(c.t, ns.Do(f))
+}
+
+// podNetNS finds a process of the pod by the page of its web server, and opens its network namespace.
+func (c *cluster) podNetNS(name string) (*device.NetNS, error) {
 	pages, err := filepath.Glob("/proc/[0-9]*/root/www/index.html")
 	require.NoError(c.t, err)
 	for _, page := range pages {
@@ -309,16 +317,11 @@ func (c *cluster) inPod(name string, f func() error) {
 			continue // the process has ended, or is another's
 		}
 		mounts, _ := os.ReadFile(filepath.Join(page, "../../../mountinfo"))
-		if testDir := filepath.Base(filepath.Dir(filepath.Dir(c.weaver))); !bytes.Contains(mounts, []byte(testDir)) {
-			continue // a pod of the same name in another test's cluster
+		if testDir := filepath.Base(filepath.Dir(filepath.Dir(c.weaver))); bytes.Contains(mounts, []byte(testDir)) {
+			return device.OpenNetNS(filepath.Join(page, "../../../ns/net"))
 		}
-		ns, err := device.OpenNetNS(filepath.Join(page, "../../../ns/net"))
-		require.NoError(c.t, err)
-		defer ns.Close()
-		require.NoError(c.t, ns.Do(f))
-		return
 	}
-	require.Fail(c.t, "no process of the pod "+name)
+	return nil, fmt.Errorf("no process of the pod %s in this cluster", name)
 }
 
 // testMulticast sends to a group that a pod on another node has joined.

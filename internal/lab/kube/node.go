@@ -109,6 +109,7 @@ failSwapOn: false
 failCgroupV1: false
 containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
 evictionHard: {nodefs.available: "1%", imagefs.available: "1%"}
+imageGCHighThresholdPercent: 100 # never delete images: they are imported, and cannot be pulled again
 resolvConf: ""
 registerWithTaints: []
 `

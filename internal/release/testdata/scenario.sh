@@ -7,7 +7,7 @@ property() { systemctl show --value -p "$1" "${2:-weaver}"; }
 fails() { if "$@"; then return 1; fi; }
 
 mkdir /etc/systemd/system/weaver.service.d
-printf '[Service]\nStandardOutput=append:/run/results/log\nWatchdogSec=3\n' >/etc/systemd/system/weaver.service.d/test.conf
+printf '[Service]\nStandardOutput=append:/run/results/log\nWatchdogSec=10\n' >/etc/systemd/system/weaver.service.d/test.conf
 
 # Another package's weave command survives installation and removal.
 rm -f /usr/bin/weave
