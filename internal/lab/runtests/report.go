@@ -64,7 +64,7 @@ func (r *report) add(e event) {
 		r.unfinished(e.Package)
 	case e.Test == "":
 	case e.Action == "fail":
-		fmt.Fprint(r.w, strings.Join(r.said[key], ""))
+		fmt.Fprint(r.w, strings.Join(r.said[key], ""), buriedFailure(r.said[key]))
 		delete(r.said, key)
 	case e.Action == "skip":
 		r.skipped[reason(r.said[key])]++
@@ -72,6 +72,23 @@ func (r *report) add(e event) {
 	case e.Action == "pass":
 		delete(r.said, key)
 	}
+}
+
+// screen is the number of lines at the end of the output that a reader sees without scrolling.
+const screen = 20
+
+// buriedFailure returns the first failed assertion of a test if more than a screen of output follows
+// it. Failed tests append the logs of their daemons, and CI systems often show only the end.
+func buriedFailure(said []string) string {
+	i := slices.IndexFunc(said, func(line string) bool { return strings.Contains(line, "\tError Trace:") })
+	if i < 0 || len(said)-i <= screen {
+		return ""
+	}
+	assertion := said[i : i+screen/2]
+	if end := slices.IndexFunc(assertion, position.MatchString); end >= 0 { // the next log message
+		assertion = assertion[:end]
+	}
+	return "    first failed assertion:\n" + strings.Join(assertion, "")
 }
 
 // unfinished prints the output of tests that had not ended when their package ended, for instance after a crash.

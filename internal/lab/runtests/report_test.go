@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -42,4 +43,18 @@ q.go:1: undefined: x
 1 test was skipped:
     1  no guest: there is no qemu
 `, out.String())
+}
+
+func TestReportRepeatsBuriedFailure(t *testing.T) {
+	assertion := []string{"        \tError Trace:\tx_test.go:9\n", "        \tError:      \tShould be true\n"}
+	for logLines, want := range map[int]string{1: "", screen: "    first failed assertion:\n" + strings.Join(assertion, "")} {
+		said := slices.Concat([]string{"    x_test.go:9: \n"}, assertion, slices.Repeat([]string{"    host_test.go:3: status\n"}, logLines))
+		var out strings.Builder
+		r := newReport(&out)
+		for _, line := range said {
+			r.add(event{Action: "output", Package: "p", Test: "TestBad", Output: line})
+		}
+		r.add(event{Action: "fail", Package: "p", Test: "TestBad"})
+		require.Equal(t, strings.Join(said, "")+want, out.String())
+	}
 }
