@@ -93,6 +93,7 @@ type Watcher struct {
 	attached  map[string]int                // process of the attached container, by ID
 	attaching map[string]context.CancelFunc // ends the attachment in progress, by ID
 	failures  map[string]failure            // why new containers were killed, by ID
+	followers map[string]*follower          // containers whose events are being handled, by ID
 }
 
 // New returns a watcher. It does not connect yet.
@@ -104,8 +105,10 @@ func New(c Config) (*Watcher, error) {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	api, err := Dial(c.Host)
-	w := &Watcher{Config: c, elsewhere: elsewhere, attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{}}
-	w.networkRemoved = make(chan struct{}, 1)
+	w := &Watcher{
+		Config: c, elsewhere: elsewhere, networkRemoved: make(chan struct{}, 1), followers: map[string]*follower{},
+		attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{},
+	}
 	w.api.Store(api)
 	w.dial = func() (*client.Client, error) { return Dial(api.DaemonHost()) }
 	w.ctx, w.end = context.WithCancel(context.Background())

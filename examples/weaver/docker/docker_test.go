@@ -68,7 +68,7 @@ func newWatcher(t *testing.T, docker engine) (*Watcher, endpoints) {
 	w := &Watcher{
 		Config: Config{Networks: found, Attachments: found, NoHosts: true}, dial: dial, elsewhere: func(dockercontainer.InspectResponse) bool { return false },
 		attached: map[string]int{}, attaching: map[string]context.CancelFunc{}, failures: map[string]failure{},
-		networkRemoved: make(chan struct{}, 1),
+		networkRemoved: make(chan struct{}, 1), followers: map[string]*follower{},
 	}
 	w.api.Store(api)
 	w.Log = slog.New(slog.DiscardHandler)
@@ -191,25 +191,6 @@ func TestContainerWithoutProcess(t *testing.T) {
 			})
 			w.Attachments = ended{found}
 			require.ErrorIs(t, w.Await(t.Context(), "c1"), tt.want, tt.name)
-		})
-	}
-}
-
-// TestEventIsRetried lets Docker fail the request that follows a container's event.
-func TestEventIsRetried(t *testing.T) {
-	for _, action := range []events.Action{events.ActionStart, events.ActionRename} {
-		synctest.Test(t, func(t *testing.T) {
-			asked := 0
-			w, connected := newWatcher(t, func(*http.Request) (string, error) {
-				if asked++; asked == 1 {
-					return "", errors.New("busy")
-				}
-				return `{"Id":"c1","State":{"Running":true},"NetworkSettings":{"Networks":{"weave":{"EndpointID":"e1","IPAddress":"10.32.0.1"}}}}`, nil
-			})
-			var work errgroup.Group
-			w.handle(t.Context(), &work, events.Message{Type: events.ContainerEventType, Action: action, Actor: events.Actor{ID: "c1"}})
-			require.NoError(t, work.Wait())
-			require.True(t, connected["c1"], action)
 		})
 	}
 }

@@ -3,7 +3,6 @@ package docker
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"time"
@@ -87,7 +86,7 @@ func (w *Watcher) catchUp(session context.Context, work *errgroup.Group) error {
 		if c.State != container.StateRunning {
 			continue
 		}
-		work.Go(func() error { w.follow(session, c.ID, false); return nil })
+		w.follow(session, work, c.ID, false)
 	}
 	return nil
 }
@@ -104,10 +103,7 @@ func (w *Watcher) handle(ctx context.Context, work *errgroup.Group, m events.Mes
 		return
 	case m.Type == events.NetworkEventType && m.Action == events.ActionDestroy:
 		if m.Actor.Attributes["name"] == DefaultNetwork { // `docker system prune` removes networks that are not in use
-			select {
-			case w.networkRemoved <- struct{}{}:
-			default: // a check is already pending
-			}
+			poke(w.networkRemoved)
 		}
 		return
 	case m.Type == events.ContainerEventType && m.Action == events.ActionStart:
@@ -118,27 +114,7 @@ func (w *Watcher) handle(ctx context.Context, work *errgroup.Group, m events.Mes
 	default:
 		return
 	}
-	work.Go(func() error { w.follow(ctx, id, isNew); return nil })
-}
-
-// follow connects a container, and retries until that succeeds or the container exits. isNew is as
-// for attach.
-func (w *Watcher) follow(ctx context.Context, id string, isNew bool) {
-	for ; ; isNew = false {
-		err := w.started(ctx, id, isNew)
-		if err == nil || ctx.Err() != nil || errors.Is(err, errEnded) {
-			return
-		}
-		w.Log.Warn("container not fully connected", "container", id, "err", err)
-		if errors.Is(err, errElsewhere) {
-			return
-		}
-		select {
-		case <-time.After(maxRetry):
-		case <-ctx.Done():
-			return
-		}
-	}
+	w.follow(ctx, work, id, isNew)
 }
 
 // started registers the names of a running container on our networks, and attaches it if it was created through the proxy. isNew is as
