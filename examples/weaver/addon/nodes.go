@@ -40,6 +40,8 @@ type nodes struct {
 	changed  chan struct{}
 	deleted  chan struct{}
 	prepared chan struct{} // the node has become ready
+
+	unreclaimed bool // the last reclaimOnce found deleted nodes in the register
 }
 
 func newNodes(a *Addon) *nodes {
@@ -129,15 +131,19 @@ func neighbours(self string, all map[string]string) (list []string) {
 // reclaim reclaims the address space of deleted nodes until ctx is canceled. The caller must wait
 // until the list of nodes is synced.
 func (n *nodes) reclaim(ctx context.Context) {
-	scheduleReclaims(ctx, n.deleted, func() {
+	scheduleReclaims(ctx, n.deleted, func() bool {
 		n.persist(ctx, "address ranges of deleted nodes not reclaimed", n.reclaimOnce)
+		return n.unreclaimed
 	})
 }
 
-// scheduleReclaims calls attempt now, after each deletion, and at growing intervals in between.
-func scheduleReclaims(ctx context.Context, deleted <-chan struct{}, attempt func()) {
-	for interval := reclaimInterval; ctx.Err() == nil; {
-		attempt()
+// scheduleReclaims calls attempt now, after each deletion, and every reclaimInterval. While attempt
+// reports deleted nodes that still have address space, the interval is shorter.
+func scheduleReclaims(ctx context.Context, deleted <-chan struct{}, attempt func() (unreclaimed bool)) {
+	for interval := firstReclaim; ctx.Err() == nil; {
+		if !attempt() {
+			interval = reclaimInterval
+		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(interval):
@@ -167,8 +173,11 @@ func (n *nodes) reclaimOnce(ctx context.Context) error {
 		}
 		// A cloned node may have registered with the peer name of the original before it renamed itself.
 		elsewhere := map[string]bool{}
+		n.unreclaimed = false
 		for _, m := range r.members {
-			if _, exists := live[m.NodeName]; exists && m.NodeName != self.NodeName {
+			if _, exists := live[m.NodeName]; !exists {
+				n.unreclaimed = true
+			} else if m.NodeName != self.NodeName {
 				elsewhere[m.PeerName] = true
 			}
 		}

@@ -133,6 +133,9 @@ func TestManyDeletedNodes(t *testing.T) {
 					again = false
 				}
 			}
+			if !n.unreclaimed {
+				t.Error("no early retry for the deleted nodes that the mesh reaches")
+			}
 		})
 	}
 	wg.Wait()
@@ -151,17 +154,18 @@ func TestManyDeletedNodes(t *testing.T) {
 // its address space for five minutes, and that a quiet cluster rarely asks the API server.
 func TestReclaimSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 17*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 13*time.Minute)
 		defer cancel()
 		deleted, last := make(chan struct{}, 1), time.Now()
 		time.AfterFunc(6*time.Minute, func() { poke(deleted) })
 		var gaps []int // in seconds
-		scheduleReclaims(ctx, deleted, func() {
+		scheduleReclaims(ctx, deleted, func() bool {
 			gaps, last = append(gaps, int(time.Since(last).Seconds())), time.Now()
+			return len(gaps) >= 3 && len(gaps) < 6 // the mesh reaches the node during three attempts
 		})
 		require.Equal(t, []int{0, 300}, gaps[:2])
 		require.InDelta(t, 60, gaps[2], maxDelay.Seconds())
-		require.Equal(t, []int{10, 20, 40, 80, 160, 300}, gaps[3:])
+		require.Equal(t, []int{10, 20, 40, 300}, gaps[3:])
 	})
 }
 
@@ -188,6 +192,7 @@ func TestRenamedClone(t *testing.T) {
 		require.NoError(t, n.list.Add(&core.Node{ObjectMeta: meta.ObjectMeta{Name: name}}))
 	}
 	require.NoError(t, n.reclaimOnce(t.Context()))
+	require.False(t, n.unreclaimed)
 }
 
 // TestRegisterTogether has all nodes of a new cluster register themselves at once.
