@@ -251,32 +251,44 @@ func (t *run) forget(ctx context.Context) error {
 	return nil
 }
 
-// await waits for a packet that the first container sends to the second.
+// await waits for a packet that the first container sends to the second. It then gives the reply as
+// much time as a probe's reply has; a missing reply is no error.
 func (t *run) await(ctx context.Context, wait time.Duration) (f capture.Flow, err error) {
 	// Captures report with some delay. Hosts may already have forgotten a packet that entered the
 	// path before this moment, so only later packets at the first point count.
 	since := time.Now().Add(t.hosts[0].ahead)
 	entry := slices.IndexFunc(t.result.Hops[t.hosts[0].hop].Points, func(p Point) bool { return p.Visible })
+	f, found, err := t.poll(ctx, wait, func(s sighting) bool {
+		return s.Point == entry && !s.Time.Before(since) &&
+			s.Flow.From == t.result.From.Addr && s.Flow.Protocol == t.result.Number && (t.result.Port == 0 || s.Flow.ToPort == t.result.Port)
+	})
+	if err != nil {
+		return f, err
+	}
+	if !found {
+		return f, fmt.Errorf("saw no %s packet from %s to %s within %v", t.result.Protocol, t.result.From, t.result.To, wait)
+	}
+	_, _, err = t.poll(ctx, probeTime, func(s sighting) bool { return s.Point == entry && s.Flow == f.Reverse() })
+	return f, err
+}
+
+// poll waits until the first host has seen a matching packet, and returns the packet's flow.
+func (t *run) poll(ctx context.Context, wait time.Duration, match func(sighting) bool) (f capture.Flow, found bool, err error) {
 	for end := time.Now().Add(wait); time.Now().Before(end); {
 		var seen []sighting
 		if err := t.agent.RPC.Call(ctx, t.result.From.Peer, methodSeen, seenRequest{ID: t.request.ID}, &seen); err != nil {
-			return f, err
+			return f, false, err
 		}
-		for _, s := range seen {
-			if s.Point != entry || s.Time.Before(since) {
-				continue
-			}
-			if s.Flow.From == t.result.From.Addr && s.Flow.Protocol == t.result.Number && (t.result.Port == 0 || s.Flow.ToPort == t.result.Port) {
-				return s.Flow, nil
-			}
+		if i := slices.IndexFunc(seen, match); i >= 0 {
+			return seen[i].Flow, true, nil
 		}
 		select {
 		case <-ctx.Done():
-			return f, ctx.Err()
+			return f, false, ctx.Err()
 		case <-time.After(livePoll):
 		}
 	}
-	return f, fmt.Errorf("saw no %s packet from %s to %s within %v", t.result.Protocol, t.result.From, t.result.To, wait)
+	return f, false, nil
 }
 
 // note sets the times at which the packet and its answer were seen.

@@ -68,69 +68,93 @@ func traced(t *testing.T, h *demo.Host, args ...string) (r trace.Result, arrived
 	return r, arrived
 }
 
-// requirePath checks that a packet and its answer were seen at all points of all hosts.
-func requirePath(t *testing.T, r trace.Result, overlay string, hosts ...string) {
+// requirePath repeats a trace until the packet and its reply are seen at all points of the given hosts,
+// and returns the summary. On a busy machine a reply can be late, and a link can fall back briefly.
+func requirePath(t *testing.T, h *demo.Host, overlay string, hosts []string, args ...string) string {
 	t.Helper()
-	require.Len(t, r.Hops, len(hosts), "%+v", r)
-	for i, hop := range r.Hops {
-		require.Equal(t, hosts[i], hop.Host)
-		require.Empty(t, hop.Silent)
-		for _, p := range hop.Points {
-			require.True(t, !p.Visible || p.Sent >= 0 && p.Answered >= 0, "%s: %+v", hop.Host, p)
-			require.Empty(t, p.Fault)
-			if p.Kind == trace.Overlay {
-				require.Equal(t, overlay, p.Name)
-			}
+	var r trace.Result
+	waitFor(t, func() bool {
+		var arrived bool
+		r, arrived = traced(t, h, args...)
+		complete := arrived && slices.EqualFunc(r.Hops, hosts, func(hop trace.Hop, host string) bool {
+			return hop.Host == host && !slices.ContainsFunc(hop.Points, func(p trace.Point) bool {
+				return p.Visible && (p.Sent < 0 || p.Answered < 0) || p.Fault != "" || p.Kind == trace.Overlay && p.Name != overlay
+			})
+		})
+		if !complete {
+			t.Logf("incomplete trace: %+v", r)
 		}
-	}
+		return complete
+	})
+	return r.Summary
 }
+
+var wholeRow = []string{"host1", "host2", "host3"}
 
 func TestTrace(t *testing.T) {
 	t.Parallel()
 	labtest.Require(t)
 	ctx, hosts := tracedCluster(t, "--mode", "bridge")
 	first, last := hosts[0], hosts[2]
-	r, ok := traced(t, first, "c1", "c3")
-	require.True(t, ok)
-	require.Contains(t, r.Summary, "answered after")
-	requirePath(t, r, "sleeve2", "host1", "host2", "host3")
-
+	says := func(want string, h *demo.Host, path []string, args ...string) {
+		t.Helper()
+		waitFor(t, func() bool { // the captures can see a reply that is too late for the probe
+			summary := requirePath(t, h, "sleeve2", path, args...)
+			t.Log(summary)
+			return strings.Contains(summary, want)
+		})
+	}
+	says("answered after", first, wholeRow, "c1", "c3")
 	l, err := last.Container.Listen("tcp4", last.Address.Addr().String()+":80")
 	require.NoError(t, err)
 	defer l.Close()
-	r, ok = traced(t, hosts[1], "c1.weave.local", last.Address.Addr().String(), "TCP/80") // asked from another host
-	require.True(t, ok)
-	requirePath(t, r, "sleeve2", "host1", "host2", "host3")
-	r, ok = traced(t, first, "c1", "c3", "81")
-	require.True(t, ok)
-	require.Contains(t, r.Summary, "nothing listens on tcp/81 in c3")
-	r, _ = traced(t, first, "c1", "c2", "udp/81")
-	require.Contains(t, r.Summary, "nothing listens on udp/81 in c2")
-	requirePath(t, r, "sleeve2", "host1", "host2")
+	says("answered after", hosts[1], wholeRow, "c1.weave.local", last.Address.Addr().String(), "TCP/80") // asked from another host
+	says("nothing listens on tcp/81 in c3", first, wholeRow, "c1", "c3", "81")
+	says("nothing listens on udp/81 in c2", first, wholeRow[:2], "c1", "c2", "udp/81")
 
 	t.Run("live", func(t *testing.T) {
-		pinging, enough := context.WithCancel(ctx)
-		var pings sync.WaitGroup
-		pings.Go(func() {
-			for range time.Tick(10 * time.Millisecond) { // also while the hosts begin to watch, one after the other
-				if _, err := first.Ping(pinging, last.Address.Addr(), 1); pinging.Err() != nil {
-					return
-				} else if err != nil {
-					t.Error(err)
-				}
-			}
-		})
-		r, ok := traced(t, last, "--live", "c1", "c3")
-		enough()
-		pings.Wait()
-		require.True(t, ok)
-		require.Equal(t, "arrived and was answered", r.Summary)
-		requirePath(t, r, "sleeve2", "host1", "host2", "host3")
+		defer repeatedly(ctx, func(ctx context.Context) { _, _ = first.Ping(ctx, last.Address.Addr(), 1) })()
+		require.Equal(t, "arrived and was answered", requirePath(t, last, "sleeve2", wholeRow, "--live", "c1", "c3"))
 		out, errs, code := weaver(t, first, "trace", "--live", "--wait", "1s", "c1", "c3", "udp/9")
 		require.Equal(t, 1, code, out)
 		require.Contains(t, errs, "saw no udp/9 packet")
 	})
+	t.Run("live with a slow reply", func(t *testing.T) {
+		server, err := last.Container.ListenPacket("udp4", last.Address.Addr().String()+":7")
+		require.NoError(t, err)
+		defer server.Close()
+		go func() {
+			for {
+				_, from, err := server.ReadFrom(make([]byte, 1))
+				if err != nil {
+					return
+				}
+				time.AfterFunc(800*time.Millisecond, func() { _, _ = server.WriteTo([]byte{0}, from) })
+			}
+		}()
+		defer repeatedly(ctx, func(ctx context.Context) { // each request has a new port, and so its own reply
+			if conn, err := first.Container.DialContext(ctx, "udp4", server.LocalAddr().String()); err == nil {
+				_, _ = conn.Write([]byte{0})
+				_ = conn.SetReadDeadline(time.Now().Add(2 * time.Second))
+				_, _ = conn.Read(make([]byte, 1))
+				_ = conn.Close()
+			}
+		})()
+		require.Equal(t, "arrived and was answered", requirePath(t, last, "sleeve2", wholeRow, "--live", "c1", "c3", "udp/7"))
+	})
 	t.Run("dropped", func(t *testing.T) { testDrops(ctx, t, hosts) })
+}
+
+// repeatedly calls send in the background until stop is called.
+func repeatedly(ctx context.Context, send func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		for tick := time.Tick(10 * time.Millisecond); ctx.Err() == nil; <-tick {
+			send(ctx)
+		}
+	})
+	return func() { cancel(); sender.Wait() }
 }
 
 // testDrops breaks the network in different ways. Each must be named.
@@ -247,8 +271,11 @@ func TestTraceSilentHost(t *testing.T) {
 		h.attach(api.AttachRequest{NetNS: h.container("c" + h.Name()).Path(), ID: "c"})
 	}
 	to := hosts[1].report().Attachments[0].Addresses[0].Addr().String()
-	out, errs, _ := hosts[0].weaver("trace", "c", to)
-	require.Contains(t, out, "answered after", errs)
+	var out string
+	waitFor(t, func() bool { // the link may not be established yet
+		out, _, _ = hosts[0].weaver("trace", "c", to)
+		return strings.Contains(out, "answered after")
+	})
 	require.Contains(t, out, "no host reports a container with the address "+to, "the earlier version does not say that it has it")
 	require.NotContains(t, out, "DROPPED")
 }
@@ -264,10 +291,8 @@ func TestKernelTrace(t *testing.T) {
 			waitFor(t, func() bool {
 				return link(ctx, hosts[0], hosts[1]) == "fastdp2, encrypted" && link(ctx, hosts[1], hosts[2]) == "fastdp2, encrypted"
 			})
-			r, ok := traced(t, hosts[0], "c1", "c3")
-			require.True(t, ok)
-			requirePath(t, r, "fastdp2", "host1", "host2", "host3")
-			r, ok = traced(t, hosts[0], "c1", "10.32.9.9")
+			requirePath(t, hosts[0], "fastdp2", wholeRow, "c1", "c3")
+			r, ok := traced(t, hosts[0], "c1", "10.32.9.9")
 			require.False(t, ok)
 			require.Contains(t, r.Summary, "no host has the address 10.32.9.9")
 		})

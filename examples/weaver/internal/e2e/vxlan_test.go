@@ -319,9 +319,7 @@ func TestVXLANTrace(t *testing.T) {
 	ctx, hosts := hostsInRow(t, "", vxlanMode, onlyTunnels)
 	require.NoError(t, hosts[0].Reach(ctx, hosts[1].Address.Addr()))
 	for to, path := range map[string][]string{"c2": {"host1", "host2"}, "c3": {"host1", "host2", "host3"}} {
-		r, arrived := traced(t, hosts[0], "c1", to)
-		require.True(t, arrived)
-		requirePath(t, r, "fastdp2", path...)
+		requirePath(t, hosts[0], "fastdp2", path, "c1", to)
 	}
 }
 
