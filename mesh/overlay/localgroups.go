@@ -110,11 +110,15 @@ func (g *localGroups) tend(now time.Time) (queries [][]byte) {
 	for group, m := range g.members {
 		switch {
 		case !g.hasPort: // stations cannot be asked whether they are still members, so they stay
-		case !now.Before(m.expires):
-			delete(g.members, group)
 		case m.asks > 0 && !now.Before(m.nextAsk):
 			queries = append(queries, g.querier.specific(group))
 			m.asks, m.nextAsk = m.asks-1, now.Add(lastMemberQuery)
+			// If the process was stalled, the remaining members still need time to answer.
+			if answered := now.Add(2 * lastMemberQuery); m.expires.Before(answered) {
+				m.expires = answered
+			}
+		case !now.Before(m.expires):
+			delete(g.members, group)
 		}
 	}
 	return queries

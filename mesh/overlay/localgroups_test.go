@@ -99,8 +99,25 @@ func TestGroupsShareAddress(t *testing.T) {
 	g.hears(now, report(false, record(toExclude, "239.1.2.3", 0, 0), record(toExclude, "239.129.2.3", 0, 0)))
 	require.Equal(t, []string{snooped}, listed(g, now))
 	g.hears(now, linuxFrame("IGMPv2 leave"))
-	g.tend(now.Add(leaveAge))
+	for _, after := range []time.Duration{0, lastMemberQuery, leaveAge} {
+		g.tend(now.Add(after))
+	}
+	require.Len(t, g.members, 1)
 	require.Equal(t, []string{snooped}, listed(g, now))
+}
+
+// TestGroupIsQueriedAfterStall stalls the process after one of several members has left a group.
+func TestGroupIsQueriedAfterStall(t *testing.T) {
+	g, now := quiet(t)
+	g.hears(now, linuxFrame("IGMPv2 join"))
+	g.hears(now, linuxFrame("IGMPv2 leave"))
+	now = now.Add(2 * leaveAge)
+	require.Len(t, g.tend(now), 1)
+	require.Len(t, g.tend(now.Add(lastMemberQuery)), 1)
+	g.tend(now.Add(2 * lastMemberQuery))
+	require.Equal(t, []string{snooped}, listed(g, now))
+	g.tend(now.Add(3 * lastMemberQuery))
+	require.Empty(t, listed(g, now))
 }
 
 func TestGroupsAreBounded(t *testing.T) {
