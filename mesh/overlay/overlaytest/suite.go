@@ -70,7 +70,7 @@ func (c Carrier) runAll(t *testing.T, key *[32]byte) {
 		{"connections are kept apart", (*trial).apart},
 	} {
 		inside := func(t *testing.T) {
-			x := &trial{T: t, c: c, key: key}
+			x := &trial{T: t, c: c, key: key, sent: map[*Side][]overlay.Frame{}}
 			x.a, x.b = c.Open(t)
 			test.run(x)
 		}
@@ -92,6 +92,7 @@ type trial struct {
 	a, b End
 	uid  uint64
 	id   uint64
+	sent map[*Side][]overlay.Frame // by receiver
 }
 
 // connect makes one more connection, which ends with the test; by then its links must not have broken a rule.
@@ -171,6 +172,7 @@ const minFrame = overlay.HeaderLen + 8
 // deliver sends frames from one side until each has arrived at the other as it was sent, with nothing else.
 func (x *trial) deliver(from, to *Side, frames []overlay.Frame) {
 	x.Helper()
+	x.sent[to] = append(x.sent[to], frames...)
 	missing := map[uint64]overlay.Frame{}
 	for _, f := range frames {
 		missing[number(f)] = f
@@ -183,7 +185,7 @@ func (x *trial) deliver(from, to *Side, frames []overlay.Frame) {
 		for len(missing) > 0 {
 			select {
 			case got := <-to.Frames:
-				x.tick(got, frames, missing)
+				x.tick(got, x.sent[to], missing)
 			case <-retry:
 				break collect
 			case <-deadline:
