@@ -133,7 +133,7 @@ func (m *Manager) attach(ctx context.Context, att *api.Attachment, r api.AttachR
 // has some, but not its names. inherit waits some time until the kernel has removed the old namespace. Another container that shares the
 // network of this one may still be in it, and then loses the interface, as it loses those of Docker.
 func (m *Manager) inherit(ctx context.Context, old api.Attachment, r api.AttachRequest) (api.Attachment, bool, error) {
-	err := awaitEnd(ctx, old)
+	err := awaitEnd(ctx, old, tidyTime)
 	if err != nil && ctx.Err() == nil && Gone(old.NetNS) {
 		err = m.unwire(ctx, old.Port)
 	}

@@ -110,7 +110,7 @@ func (m *Manager) Vacate(ctx context.Context, addr netip.Addr) error {
 		if ports, err := device.Ports(att.NetNS); err == nil && slices.Contains(ports, att.Port) || errors.Is(err, device.ErrOwnNetNS) {
 			continue
 		}
-		if awaitEnd(ctx, att) != nil {
+		if awaitEnd(ctx, att, vacateTime) != nil {
 			continue // the namespace has another name, and is still in use
 		}
 		limited, cancel := context.WithTimeout(ctx, tidyTime) // the request that has the lock may wait for this one

@@ -42,14 +42,17 @@ func (m *Manager) unwire(ctx context.Context, port string) error {
 }
 
 const (
-	tidyTime = 2 * time.Second // maximum time until the kernel has removed the interfaces of a namespace
-	tidyPoll = 20 * time.Millisecond
+	tidyTime = 2 * time.Second // usual maximum until the kernel has removed the interfaces of a namespace
+	// vacateTime replaces tidyTime where a timeout fails a request. The kernel removes one batch of
+	// namespaces at a time, which takes longer on a busy host.
+	vacateTime = 10 * time.Second
+	tidyPoll   = 20 * time.Millisecond
 )
 
-func awaitEnd(ctx context.Context, old api.Attachment) error {
+func awaitEnd(ctx context.Context, old api.Attachment, timeout time.Duration) error {
 	tick := time.NewTicker(tidyPoll)
 	defer tick.Stop()
-	late := time.NewTimer(tidyTime)
+	late := time.NewTimer(timeout)
 	defer late.Stop()
 	for {
 		if !Present(old) {
