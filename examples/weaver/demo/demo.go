@@ -67,6 +67,8 @@ type run struct {
 	progress *progress
 	start    time.Time
 	cluster  *Cluster
+
+	preferredWorks bool // all links have used the preferred overlay
 }
 
 func (r *run) all(ctx context.Context) (err error) {
@@ -169,6 +171,7 @@ func (r *run) waitBest(ctx context.Context) error {
 			return err
 		}
 	}
+	r.preferredWorks = some.Err() == nil
 	return ctx.Err()
 }
 
@@ -202,20 +205,24 @@ func (r *run) waitNames(ctx context.Context) error {
 	return nil
 }
 
-// noteOverlay records the overlay in use. It may have changed since the links were established.
+// noteOverlay records the overlay in use. A link on a busy machine can fall back briefly, so if the
+// preferred overlay has worked before, noteOverlay waits for its return.
 func (r *run) noteOverlay(ctx context.Context) error {
-	first, _ := r.ends()
-	rep, err := first.Client.Report(ctx)
-	if err != nil {
-		return err
-	}
-	r.report.Mode = rep.Bridge.Mode
-	for _, c := range rep.Router.Connections {
-		if c.State == "established" {
-			r.report.Overlay = c.Link.Overlay
+	if r.preferredWorks {
+		if err := r.waitBest(ctx); err != nil {
+			return err
 		}
 	}
-	return nil
+	first, _ := r.ends()
+	return first.until(ctx, func(rep api.Report) bool {
+		r.report.Mode = rep.Bridge.Mode
+		for _, c := range rep.Router.Connections {
+			if c.State == "established" {
+				r.report.Overlay = c.Link.Overlay
+			}
+		}
+		return r.report.Overlay != ""
+	})
 }
 
 // ping pings every container from every other one, and then measures the latency between the first and the last.
