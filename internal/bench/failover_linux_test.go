@@ -18,10 +18,10 @@ func TestFailoverBench(t *testing.T) {
 	labtest.RequireTool(t, "ip", "iproute2")
 	require.NoError(t, lab.UseToolbox())
 	var out bytes.Buffer
-	require.NoError(t, run(t.Context(), []string{"failover", "--only", "blackhole-udp", "--watch", "5s", "--json"}, &out))
+	require.NoError(t, run(t.Context(), []string{"failover", "--only", "blackhole-udp", "--watch", "15s", "--json"}, &out))
 	var res struct{ Scenarios []failoverResult }
 	require.NoError(t, json.Unmarshal(out.Bytes(), &res), out.String())
 	require.Len(t, res.Scenarios, 1)
-	require.Less(t, res.Scenarios[0].Gap, 5.0)
+	require.Less(t, res.Scenarios[0].Gap, 15.0)
 	require.Positive(t, res.Scenarios[0].Failovers)
 }

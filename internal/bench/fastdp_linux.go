@@ -16,8 +16,6 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 )
 
-const figureTries = 3
-
 type fastdpOptions struct {
 	only    string
 	figures string
@@ -139,10 +137,7 @@ func (o fastdpOptions) takeTurn(ctx context.Context, pairs []*pair, res *fastdpR
 	window := sleeveOptions{seconds: o.seconds / float64(parts)}.window()
 	for i := range pairs {
 		i = (i + turn) % len(pairs)
-		value, err := fig.measure(ctx, pairs[i], window)
-		for tries := 1; err != nil && ctx.Err() == nil && tries < figureTries; tries++ { // a machine that is busy
-			value, err = fig.measure(ctx, pairs[i], window)
-		}
+		value, err := fig.take(ctx, pairs[i], window)
 		if err != nil {
 			return fmt.Errorf("%s, %s: %w", res.Modes[i].Mode, fig.name, err)
 		}

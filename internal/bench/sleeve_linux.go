@@ -110,6 +110,19 @@ type figure struct {
 	measure    func(ctx context.Context, p *pair, window time.Duration) (float64, error)
 }
 
+const figureTries = 3
+
+// take measures the figure, and retries after an error, because a busy machine can lose a ping.
+func (f figure) take(ctx context.Context, p *pair, window time.Duration) (value float64, err error) {
+	for range figureTries {
+		value, err = f.measure(ctx, p, window)
+		if err == nil || errors.Is(err, errNoFigure) || ctx.Err() != nil {
+			break
+		}
+	}
+	return value, err
+}
+
 func sleeveFigures() []figure {
 	return []figure{
 		{"ping", "µs", "median ping round trip under no load", true, measurePing},
@@ -178,7 +191,7 @@ func (b *sleeveBench) round(ctx context.Context, res *sleeveResult, round int) e
 	for f, fig := range b.figures {
 		for i := range b.pairs {
 			i = (i + round) % len(b.pairs)
-			value, err := fig.measure(ctx, b.pairs[i], b.o.window())
+			value, err := fig.take(ctx, b.pairs[i], b.o.window())
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}

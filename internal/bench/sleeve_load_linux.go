@@ -56,18 +56,29 @@ func drain(conn net.Conn, bytes *atomic.Uint64) {
 	}
 }
 
-// window watches a counter for the time of the window, says the result, and waits to be killed.
-func window(ctx context.Context, c receiverConfig, count *atomic.Uint64, say func(any) error, result func(uint64, time.Duration) received) error {
-	for count.Load() == 0 { // on a busy machine the sender takes its time to begin
+// awaitProgress waits until a counter differs from its earlier value.
+func awaitProgress(ctx context.Context, count *atomic.Uint64, earlier uint64) error {
+	for count.Load() == earlier {
 		if err := pause(ctx, pollInterval); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// window watches a counter for the time of the window, says the result, and waits to be killed.
+func window(ctx context.Context, c receiverConfig, count *atomic.Uint64, say func(any) error, result func(uint64, time.Duration) received) error {
+	if err := awaitProgress(ctx, count, 0); err != nil { // on a busy machine the sender takes its time to begin
+		return err
 	}
 	if err := pause(ctx, c.WarmUp); err != nil {
 		return err
 	}
 	before, start := count.Load(), time.Now()
 	if err := pause(ctx, c.Window); err != nil {
+		return err
+	}
+	if err := awaitProgress(ctx, count, before); err != nil { // a stall makes the window longer, not empty
 		return err
 	}
 	total := count.Load()
