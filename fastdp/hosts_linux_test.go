@@ -108,8 +108,9 @@ func TestIntegrationFallback(t *testing.T) {
 	_, timeout, _ := strings.Cut(reason, " for ") // a busy host has a longer one
 	without, err := time.ParseDuration(timeout)
 	require.NoError(t, err, reason)
-	require.Less(t, noticed, without+time.Second+st.Standstill())
 	st.GoOn()
+	// A stall counts twice, because an end that was stalled waits that long again for an answer.
+	require.Less(t, noticed, without+time.Second+2*st.Standstill())
 	echo(t, atB, stationAddr(a, 1), 10, 1000)
 	require.NoError(t, a.wire.Heal())
 	c.awaitUse(t, "fastdp2")

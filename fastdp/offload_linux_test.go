@@ -126,7 +126,7 @@ func badOffloads(t *testing.T, spoils bool) {
 	c := s.w.connect(t, a.node, b.node, nil)
 	c.awaitUse(t, fastdp.Name)
 	atA, atB := s.station(a, 1), s.station(b, 1)
-	require.False(t, reachesByTCP(t, atA, atB, stationAddr(b, 1)), "with an old peer's overlay")
+	require.False(t, reachesByTCP(t, atA, atB, stationAddr(b, 1), 4*time.Second), "with an old peer's overlay")
 
 	for _, at := range s.all {
 		s.w.leave(at.node)
@@ -142,7 +142,7 @@ func badOffloads(t *testing.T, spoils bool) {
 	for _, at := range s.all {
 		awaitOffloads(t, at, c, "off: "+why)
 	}
-	require.True(t, reachesByTCP(t, atA, atB, stationAddr(b, 1)), "%+v", a.node.dp.Status())
+	require.True(t, reachesByTCP(t, atA, atB, stationAddr(b, 1), patience), "%+v", a.node.dp.Status())
 	st := labtest.NewStream(t, atA, atB, stationAddr(b, 1))
 
 	setOffload(t, a, "vxlan-6784", unix.ETHTOOL_STXCSUM, 1) // by another program
@@ -225,7 +225,7 @@ func passOn(from, to *os.File) {
 }
 
 // reachesByTCP reports whether a connection can be made between two stations, and a little be said.
-func reachesByTCP(t *testing.T, from, to *lab.Namespace, at netip.Addr) bool {
+func reachesByTCP(t *testing.T, from, to *lab.Namespace, at netip.Addr, timeout time.Duration) bool {
 	t.Helper()
 	var l net.Listener
 	require.NoError(t, to.Do(func() (err error) {
@@ -248,14 +248,14 @@ func reachesByTCP(t *testing.T, from, to *lab.Namespace, at netip.Addr) bool {
 		_ = l.Close()
 		<-done
 	}()
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	conn, err := from.DialContext(ctx, "tcp", netip.AddrPortFrom(at, uint16(l.Addr().(*net.TCPAddr).Port)).String())
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
-	require.NoError(t, conn.SetReadDeadline(time.Now().Add(4*time.Second)))
+	require.NoError(t, conn.SetReadDeadline(time.Now().Add(timeout)))
 	n, _ := conn.Read(make([]byte, 4))
 	return n == 4
 }

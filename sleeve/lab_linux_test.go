@@ -126,10 +126,14 @@ func watch(t *testing.T, r *lab.Host) *os.File {
 // requirePorts checks the UDP packets that have passed: both ports are 6783, and heartbeats have the don't-fragment bit.
 func requirePorts(t *testing.T, seen *os.File) {
 	t.Helper()
-	require.NoError(t, seen.SetReadDeadline(time.Now().Add(100*time.Millisecond)))
+	require.NoError(t, seen.SetReadDeadline(time.Now().Add(time.Minute)))
 	whole, fragments := 0, 0
 	b := make([]byte, 2000)
-	for {
+	for draining := false; ; {
+		if !draining && whole > 0 && fragments > 0 {
+			draining = true
+			require.NoError(t, seen.SetReadDeadline(time.Now().Add(100*time.Millisecond)))
+		}
 		n, err := seen.Read(b)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			break

@@ -2,10 +2,12 @@ package labtest
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -98,8 +100,14 @@ func (f *flow) connect(ctx context.Context, from, to *lab.Namespace, at netip.Ad
 		return err
 	}
 	defer ln.Close()
-	if f.out, err = from.DialContext(ctx, "tcp", ln.Addr().String()); err != nil {
-		return err
+	for end := time.Now().Add(streamPatience); ; time.Sleep(streamPace) {
+		if f.out, err = from.DialContext(ctx, "tcp", ln.Addr().String()); err == nil {
+			break
+		}
+		// Address resolution fails while the links between the hosts are being established.
+		if !errors.Is(err, syscall.EHOSTUNREACH) || time.Now().After(end) {
+			return err
+		}
 	}
 	f.in, err = ln.Accept()
 	return err

@@ -129,8 +129,7 @@ func TestOneAttachmentForEachNamespace(t *testing.T) {
 func TestDeadContainer(t *testing.T) {
 	t.Parallel()
 	h := newServer(t)
-	h.args = append(h.args, "--ipalloc-grace", "2s")
-	daemon := h.start()
+	daemon := h.start("--ipalloc-grace", "1h")
 	db, kill := h.process()
 	first := h.attach(api.AttachRequest{NetNS: db, Names: []string{"db"}})
 	require.Len(t, h.names(), 1)
@@ -146,6 +145,9 @@ func TestDeadContainer(t *testing.T) {
 	second := h.attach(api.AttachRequest{NetNS: web, Names: []string{"web"}})
 	require.NotEqual(t, first.Addresses, second.Addresses, "others still know that as another")
 	require.Equal(t, []string{"web.weave.local. " + second.ID}, h.names())
+	end(t, daemon, syscall.SIGTERM)
+	h.args = append(h.args, "--ipalloc-grace", "2s")
+	daemon = h.start()
 	waitFor(t, func() bool { return len(h.report().Attachments) == 1 })
 	waitFor(t, func() bool { return h.report().IPAM.ActiveIPs == 1 })
 

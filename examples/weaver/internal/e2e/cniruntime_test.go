@@ -2,11 +2,14 @@ package e2e
 
 import (
 	"encoding/json"
+	"errors"
 	"io"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/containernetworking/cni/libcni"
@@ -122,7 +125,11 @@ func requireReach(t *testing.T, from, to *lab.Namespace, at netip.Addr) {
 			_ = conn.Close()
 		}
 	}()
-	conn, err := from.DialContext(t.Context(), "tcp4", l.Addr().String())
+	var conn net.Conn
+	waitFor(t, func() bool { // address resolution fails while the links are being established
+		conn, err = from.DialContext(t.Context(), "tcp4", l.Addr().String())
+		return !errors.Is(err, syscall.EHOSTUNREACH)
+	})
 	require.NoError(t, err)
 	defer conn.Close()
 	b, err := io.ReadAll(conn)

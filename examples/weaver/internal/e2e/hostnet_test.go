@@ -189,5 +189,6 @@ func TestCheckNamesUnderlayInsideTheRange(t *testing.T) {
 	require.Contains(t, h.checked("10.40.1.2"), warning)
 	require.NotContains(t, h.checked("--ipalloc-range", "10.48.0.0/16", "10.40.1.2"), "inside the range")
 	h.start("10.40.1.2")
+	h.report() // waits longer for the daemon's start than "weaver check" does
 	require.Contains(t, h.checked(), warning)
 }

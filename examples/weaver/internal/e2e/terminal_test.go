@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -47,8 +48,9 @@ func TestStatusOnTerminal(t *testing.T) {
 	waitFor(t, func() bool {
 		return strings.HasPrefix(a.onTerminal("NO_COLOR=1", "status"), "Healthy: host1, 1 of 1 peer reachable, 0 containers, encrypted\n")
 	})
-	require.Regexp(t, `\nhost2 +10\.0\.0\.2 +direct +sleeve2 `, a.onTerminal("NO_COLOR=1", "status"))
-	require.Contains(t, a.onTerminal("NO_COLOR=", "status"), "\x1b[32mHealthy\x1b[0m")
+	row := regexp.MustCompile(`\nhost2 +10\.0\.0\.2 +direct +sleeve2 `)
+	waitFor(t, func() bool { return row.MatchString(a.onTerminal("NO_COLOR=1", "status")) })
+	waitFor(t, func() bool { return strings.Contains(a.onTerminal("NO_COLOR=", "status"), "\x1b[32mHealthy\x1b[0m") })
 
 	piped, _, _ := a.weaver("status")
 	require.Contains(t, piped, "        Service: router\n")

@@ -69,12 +69,14 @@ func TestWatchAndTop(t *testing.T) {
 			_, err = conn.Write(make([]byte, 1<<16))
 		}
 	}()
-	rates, errs, code := weaver(t, first, "top", "--interval", "1s")
-	require.Zero(t, code, errs)
+	hostRow, containerRow := regexp.MustCompile(`(?m)^host2 +sleeve2 +[\d.]+ [MG]bit/s`), regexp.MustCompile(`(?m)^c1 +10\.[\d.]+ +[\d.]+ [MG]bit/s`)
+	waitFor(t, func() bool { // the stream can stall for a whole interval
+		rates, errs, code := weaver(t, first, "top", "--interval", "1s")
+		require.Zero(t, code, errs)
+		t.Log(rates)
+		return hostRow.MatchString(rates) && containerRow.MatchString(rates)
+	})
 	require.NoError(t, conn.Close())
-	for _, row := range []string{`(?m)^host2 +sleeve2 +[\d.]+ [MG]bit/s`, `(?m)^c1 +10\.[\d.]+ +[\d.]+ [MG]bit/s`} {
-		require.Regexp(t, row, rates)
-	}
 	require.NoError(t, second.Kill())
 	requireEvent(events.KindHost, "host2 left the cluster")
 	require.NoError(t, watch.Process.Signal(os.Interrupt))

@@ -91,11 +91,15 @@ func TestWeaveEncryption(t *testing.T) {
 		a.alone("--name", "::1", "--password", "open sesame", "--trusted-subnets="+tt.trustA)
 		b.alone("--name", "::2", "--password", "open sesame", "--trusted-subnets="+tt.trustB, "10.0.0.1")
 		for _, h := range hosts {
-			h.established(1)
-			require.Contains(t, h.output("status", "connections"), tt.wants)
-			require.Contains(t, h.output("status", "connections"), "mtu=")
+			var line string
+			waitFor(t, func() bool {
+				line = h.output("status", "connections")
+				return strings.Contains(line, " established ") && strings.Contains(line, "mtu=")
+			})
+			require.Contains(t, line, tt.wants)
 			encrypted := map[bool]string{true: "yes"}[tt.wants[1] == 'e']
-			require.Contains(t, h.metrics(), fmt.Sprintf(`weave_connections{encryption="%s",state="established",type="sleeve2"} 1`, encrypted))
+			metric := fmt.Sprintf(`weave_connections{encryption="%s",state="established",type="sleeve2"} 1`, encrypted)
+			waitFor(t, func() bool { return strings.Contains(h.metrics(), metric) })
 		}
 		a.attachNew("a", "10.2.1.1/24")
 		b.attachNew("b", "ip:10.2.1.2/24")

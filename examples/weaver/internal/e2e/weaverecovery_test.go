@@ -74,7 +74,7 @@ func TestWeaveReset(t *testing.T) {
 	a.attachNew("a1")
 	b.attachNew("b1")
 	a.prints("", "reset")
-	require.Equal(t, 1, strings.Count(b.output("status", "ipam"), "\n"))
+	waitFor(t, func() bool { return strings.Count(b.output("status", "ipam"), "\n") == 1 })
 	a.prints("", "reset")
 	a.launch("--name", "::3", "--ipalloc-init", "consensus=2", "10.0.0.2")
 	a.established(1)
