@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -73,13 +74,28 @@ func (n *Node) Pod(name string, addrs ...netip.Prefix) (*Pod, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p, errors.Join(n.plug(p), ns.Do(func() error {
+	err = errors.Join(n.plug(p), ns.Do(func() error {
 		link, err := netlink.LinkByName("eth0")
 		if err != nil {
 			return err
 		}
 		return setUp(link, addrs)
 	}))
+	if err != nil {
+		return p, err
+	}
+	return p, n.Do(func() error { return awaitUp(p.Port) })
+}
+
+// awaitUp waits until a bridge port is operational. The kernel enables the port asynchronously, and
+// drops frames until then.
+func awaitUp(name string) error {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		if link, err := netlink.LinkByName(name); err != nil || link.Attrs().OperState == netlink.OperUp {
+			return err
+		}
+	}
+	return fmt.Errorf("port %s did not come up", name)
 }
 
 // plug moves the other end of the pod's interface to the node, and connects it to the bridge.
