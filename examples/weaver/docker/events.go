@@ -3,6 +3,7 @@ package docker
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 )
@@ -127,6 +129,7 @@ func (w *Watcher) started(ctx context.Context, id string, isNew bool) error {
 	if proxy.Made(c) {
 		return w.attach(ctx, c, isNew)
 	}
+	var invalid error // returned last, because it is not retried and must not hide other endpoints
 	for _, n := range c.NetworkSettings.Networks {
 		addr := cmp.Or(n.IPAddress, n.GlobalIPv6Address)
 		if n.EndpointID == "" || !addr.IsValid() {
@@ -135,14 +138,16 @@ func (w *Watcher) started(ctx context.Context, id string, isNew bool) error {
 		err := w.Networks.Describe(ctx, Endpoint{
 			ID: n.EndpointID, Container: c.ID, NetNS: c.NetworkSettings.SandboxKey, Address: addr, Names: names(c, n.Aliases, w.Domain),
 		})
-		if err != nil {
+		if errors.Is(err, dns.ErrInvalidName) {
+			invalid = err
+		} else if err != nil {
 			if _, running, failed := w.inspect(ctx, id); failed == nil && !running {
 				return nil // it has ended meanwhile
 			}
 			return err
 		}
 	}
-	return nil
+	return invalid
 }
 
 // reconcile frees the addresses of endpoints that Docker has lost.

@@ -88,3 +88,14 @@ func TestFollowKeepsOrder(t *testing.T) {
 		require.Equal(t, []string{"new.weave.local"}, registered)
 	})
 }
+
+func TestInvalidNameLeavesOtherEndpoints(t *testing.T) {
+	w, _ := newWatcher(t, func(*http.Request) (string, error) {
+		return `{"Id":"c1","State":{"Running":true},"NetworkSettings":{"Networks":{
+			"a":{"EndpointID":"e1","IPAddress":"10.32.0.1"},"b":{"EndpointID":"e2","IPAddress":"10.40.0.1"}}}}`, nil
+	})
+	var described []string
+	w.Networks = describer{describe: func(e Endpoint) error { described = append(described, e.ID); return dns.ErrInvalidName }}
+	require.ErrorIs(t, w.started(t.Context(), "c1", true), dns.ErrInvalidName)
+	require.ElementsMatch(t, []string{"e1", "e2"}, described)
+}
