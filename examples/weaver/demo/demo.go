@@ -213,6 +213,8 @@ func (r *run) noteOverlay(ctx context.Context) error {
 			return err
 		}
 	}
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.cfg.Setup, setupTimeout))
+	defer cancel()
 	first, _ := r.ends()
 	return first.until(ctx, func(rep api.Report) bool {
 		r.report.Mode = rep.Bridge.Mode
