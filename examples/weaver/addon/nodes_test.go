@@ -154,18 +154,18 @@ func TestManyDeletedNodes(t *testing.T) {
 // its address space for five minutes, and that a quiet cluster rarely asks the API server.
 func TestReclaimSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 13*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 22*time.Minute)
 		defer cancel()
 		deleted, last := make(chan struct{}, 1), time.Now()
 		time.AfterFunc(6*time.Minute, func() { poke(deleted) })
 		var gaps []int // in seconds
 		scheduleReclaims(ctx, deleted, func() bool {
 			gaps, last = append(gaps, int(time.Since(last).Seconds())), time.Now()
-			return len(gaps) >= 3 && len(gaps) < 6 // the mesh reaches the node during three attempts
+			return len(gaps) >= 3 // the mesh keeps reaching the deleted node
 		})
 		require.Equal(t, []int{0, 300}, gaps[:2])
 		require.InDelta(t, 60, gaps[2], maxDelay.Seconds())
-		require.Equal(t, []int{10, 20, 40, 300}, gaps[3:])
+		require.Equal(t, []int{10, 20, 40, 80, 160, 300, 300}, gaps[3:])
 	})
 }
 
