@@ -43,8 +43,8 @@ func (m *Manager) unwire(ctx context.Context, port string) error {
 
 const (
 	tidyTime = 2 * time.Second // usual maximum until the kernel has removed the interfaces of a namespace
-	// vacateTime replaces tidyTime where a timeout fails a request. The kernel removes one batch of
-	// namespaces at a time, which takes longer on a busy host.
+	// vacateTime is how long Vacate waits, since it cannot remove an interface by force. The kernel
+	// removes one batch of namespaces at a time, which is slow on a busy host.
 	vacateTime = 10 * time.Second
 	tidyPoll   = 20 * time.Millisecond
 )
