@@ -185,7 +185,7 @@ func (x *trial) deliver(from, to *Side, frames []overlay.Frame) {
 		for len(missing) > 0 {
 			select {
 			case got := <-to.Frames:
-				x.tick(got, x.sent[to], missing)
+				x.tick(to, got, missing)
 			case <-retry:
 				break collect
 			case <-deadline:
@@ -196,11 +196,11 @@ func (x *trial) deliver(from, to *Side, frames []overlay.Frame) {
 }
 
 // tick checks a frame that arrived. One that came late and was sent again may come twice.
-func (x *trial) tick(got overlay.Frame, sent []overlay.Frame, missing map[uint64]overlay.Frame) {
+func (x *trial) tick(at *Side, got overlay.Frame, missing map[uint64]overlay.Frame) {
 	x.Helper()
 	require.GreaterOrEqual(x, len(got.Data), minFrame, "a short frame arrived that was not sent")
 	got.Flooded, got.Hops = false, 0
-	require.Contains(x, sent, got, "a frame arrived that was not sent, or with other peers")
+	require.Contains(x, x.sent[at], got, "a frame arrived that was not sent, or with other peers")
 	delete(missing, number(got))
 }
 

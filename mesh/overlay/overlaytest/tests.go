@@ -78,19 +78,19 @@ func (x *trial) frames() {
 		}
 		x.deliver(from, to, batch)
 		from.Link.Send(nil)
-		x.drain(to, batch)
+		x.drain(to)
 	}
 	x.requireNoFrames(c.A)
 	x.requireNoFrames(c.B)
 }
 
 // drain takes the frames that came twice, which an overlay may deliver.
-func (x *trial) drain(s *Side, sent []overlay.Frame) {
+func (x *trial) drain(s *Side) {
 	x.quiet()
 	for {
 		select {
 		case got := <-s.Frames:
-			x.tick(got, sent, nil)
+			x.tick(s, got, nil)
 		default:
 			return
 		}
