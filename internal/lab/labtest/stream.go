@@ -100,17 +100,22 @@ func (f *flow) connect(ctx context.Context, from, to *lab.Namespace, at netip.Ad
 		return err
 	}
 	defer ln.Close()
-	for end := time.Now().Add(streamPatience); ; time.Sleep(streamPace) {
-		if f.out, err = from.DialContext(ctx, "tcp", ln.Addr().String()); err == nil {
-			break
-		}
-		// Address resolution fails while the links between the hosts are being established.
-		if !errors.Is(err, syscall.EHOSTUNREACH) || time.Now().After(end) {
-			return err
-		}
+	if f.out, err = Dial(ctx, from, ln.Addr()); err != nil {
+		return err
 	}
 	f.in, err = ln.Accept()
 	return err
+}
+
+// Dial connects from a namespace to a listener. It retries while address resolution fails, as it does
+// until the links between the hosts are established.
+func Dial(ctx context.Context, from *lab.Namespace, to net.Addr) (net.Conn, error) {
+	for end := time.Now().Add(streamPatience); ; time.Sleep(streamPace) {
+		conn, err := from.DialContext(ctx, to.Network(), to.String())
+		if !errors.Is(err, syscall.EHOSTUNREACH) || time.Now().After(end) {
+			return conn, err
+		}
+	}
 }
 
 // write sends small amounts of data, so that data in flight does not hide a stall.

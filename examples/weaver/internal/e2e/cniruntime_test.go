@@ -2,14 +2,11 @@ package e2e
 
 import (
 	"encoding/json"
-	"errors"
 	"io"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"testing"
 
 	"github.com/containernetworking/cni/libcni"
@@ -125,11 +122,7 @@ func requireReach(t *testing.T, from, to *lab.Namespace, at netip.Addr) {
 			_ = conn.Close()
 		}
 	}()
-	var conn net.Conn
-	waitFor(t, func() bool { // address resolution fails while the links are being established
-		conn, err = from.DialContext(t.Context(), "tcp4", l.Addr().String())
-		return !errors.Is(err, syscall.EHOSTUNREACH)
-	})
+	conn, err := labtest.Dial(t.Context(), from, l.Addr())
 	require.NoError(t, err)
 	defer conn.Close()
 	b, err := io.ReadAll(conn)
