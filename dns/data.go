@@ -3,6 +3,7 @@ package dns
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/mesh/gossip"
@@ -61,13 +62,42 @@ const stateFresh = 30 * time.Second
 // state is the whole table without expired tombstones, as it is when it is encoded. It includes every delta that waits beside
 // it, apart from corrections that a full table has no room for; these are made again.
 type state struct {
-	t  *Table
-	v6 bool // the IPv6 entries instead of the IPv4 entries
+	t      *Table
+	v6     bool // the IPv6 entries instead of the IPv4 entries
+	sender gossip.Sender
+	heard  atomic.Bool // a neighbour has sent its table, or a part of it
 
 	mu      sync.Mutex // held while encoding; taken before the table's
 	encoded [][]byte   // nil: none yet
 	at      time.Time
 	changes uint64 // of the table when encoded
+}
+
+// includes reports whether an entry belongs to the state at a time in Unix seconds.
+func (s *state) includes(e *Entry, now int64) bool { return e.Addr.Is6() == s.v6 && !expired(*e, now) }
+
+// maxNews is the number of new entries up to which they are forwarded. They take about as many bytes as
+// the digest of a large cluster.
+const maxNews = 256
+
+// news returns the gossip that tells the neighbours about new entries, or nil without entries. A peer that
+// learns many entries has usually just joined, and its neighbours have them already. It returns the state,
+// so that the bus compares digests first.
+func (s *state) news(entries []Entry) gossip.Data {
+	if len(entries) > maxNews {
+		return s
+	}
+	return newDelta(s.t.cfg.Now().Unix(), entries)
+}
+
+// onGossip handles a gossip message, and returns the data to forward.
+func (s *state) onGossip(msg []byte, decode decoder) (gossip.Data, error) {
+	got, err := s.t.receive(msg, decode)
+	if err != nil {
+		return nil, err
+	}
+	s.heard.Store(true)
+	return s.news(got.fresh), nil
 }
 
 // Encode implements [gossip.Data].
@@ -81,7 +111,7 @@ func (s *state) Encode() [][]byte {
 	s.t.mu.RLock()
 	entries := make([]Entry, 0, len(s.t.recs.all))
 	for _, rec := range s.t.recs.all {
-		if rec.Addr.Is6() == s.v6 && !expired(rec.Entry, now.Unix()) {
+		if s.includes(&rec.Entry, now.Unix()) {
 			entries = append(entries, rec.Entry)
 		}
 	}

@@ -89,7 +89,7 @@ func TestReady(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, table.Ready(), "its origin is not known yet")
 	bus.known[peer2] = true
-	table.sender = ignore{}
+	table.state.sender = ignore{}
 	receiver{table}.OnPeerJoined(peer2)
 	require.True(t, table.Ready())
 

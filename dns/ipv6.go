@@ -13,14 +13,11 @@ import (
 
 // receiver6 is the [gossip.Receiver] for the entries with IPv6 addresses. Both families share one
 // table, so [receiver] handles the changes of membership.
-type receiver6 struct {
-	t     *Table
-	state *state
-}
+type receiver6 struct{ t *Table }
 
 func (receiver6) OnUnicast(peer.Name, []byte) error { return nil }
 func (receiver6) OnPeerGone(peer.Name)              {}
-func (r receiver6) State() gossip.Data              { return r.state }
+func (r receiver6) State() gossip.Data              { return r.t.state6 }
 
 func (r receiver6) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 	got, err := r.t.receive(msg, decode6)
@@ -28,8 +25,7 @@ func (r receiver6) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 }
 
 func (r receiver6) OnGossip(msg []byte) (gossip.Data, error) {
-	got, err := r.t.receive(msg, decode6)
-	return newDelta(r.t.cfg.Now().Unix(), got.fresh), err
+	return r.t.state6.onGossip(msg, decode6)
 }
 
 // Section 2 of docs/protocol/ipv6.md specifies the messages.

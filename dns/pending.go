@@ -4,16 +4,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// pendingFor is how long entries wait for their origin. By then neighbours have sent their complete
-// tables again.
+// pendingFor is how long entries wait for their origin. Afterwards, anti-entropy fetches them again.
 const pendingFor = 30 * time.Second
 
 // pending keeps entries whose origin is not in the mesh yet. Gossip may overtake the news that a peer
-// has joined, and the entries would be missing until the next exchange of complete tables. When the
+// has joined, and the entries would be missing until the next round of anti-entropy. When the
 // local peer joins a large mesh, this applies to the whole table. It is safe for concurrent use.
 type pending struct {
 	limit int // of entries
@@ -103,6 +101,20 @@ func (p *pending) due(joined peer.Name, now time.Time) bool {
 	return p.origins[joined] != nil || now.Sub(p.takenAt) > time.Second
 }
 
+// each calls f for the entries that have not expired.
+func (p *pending) each(now time.Time, f func(*Entry)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, origin := range p.origins {
+		if now.After(origin.until) {
+			continue
+		}
+		for _, e := range origin.entries {
+			f(e)
+		}
+	}
+}
+
 func (p *pending) size() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,5 +129,5 @@ func (t *Table) mergePending(now time.Time) {
 	got := t.mergeAll(found, now.Unix())
 	t.membership.Unlock()
 	t.counts.unknown.Add(uint64(dropped))
-	t.send(gossip.Sender.Gossip, got.fresh)
+	t.byFamily(got.fresh, func(s *state, entries []Entry) { s.sender.Gossip(s.news(entries)) })
 }

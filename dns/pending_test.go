@@ -105,7 +105,7 @@ func TestGossipOvertakesMembership(t *testing.T) {
 func TestPendingEntriesAreGossiped(t *testing.T) {
 	table, bus := newTestTable(t)
 	var passed []gossip.Data
-	table.sender = gossipOnly{&passed}
+	table.state.sender = gossipOnly{&passed}
 	e := Entry{"a.weave.local.", peer2, "c", netip.MustParseAddr("10.40.0.1"), 0, 0}
 	relayed, err := receiver{table}.OnBroadcast(peer2, encode(vectorClock, []Entry{e})[0])
 	require.NoError(t, err)
@@ -145,7 +145,7 @@ func TestOriginLeavesDuringMerge(t *testing.T) {
 	bus := &leavingBus{recorder: &recorder{self: peer1, known: map[peer.Name]bool{}}}
 	table, err := New(Config{Bus: bus, Now: func() time.Time { return time.Unix(vectorClock, 0) }})
 	require.NoError(t, err)
-	table.sender = gossipOnly{new([]gossip.Data)}
+	table.state.sender = gossipOnly{new([]gossip.Data)}
 	e := Entry{"a.weave.local.", peer2, "c", netip.MustParseAddr("10.40.0.1"), 0, 0}
 	_, err = receiver{table}.OnBroadcast(peer2, encode(vectorClock, []Entry{e})[0])
 	require.NoError(t, err)

@@ -24,19 +24,10 @@ func (r receiver) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 }
 
 // OnGossip forwards the entries that were new.
-func (r receiver) OnGossip(msg []byte) (gossip.Data, error) {
-	got, err := r.t.receive(msg, decode)
-	if err != nil {
-		return nil, err
-	}
-	r.t.mu.Lock()
-	r.t.heard = true
-	r.t.mu.Unlock()
-	return newDelta(r.t.cfg.Now().Unix(), got.fresh), nil
-}
+func (r receiver) OnGossip(msg []byte) (gossip.Data, error) { return r.t.state.onGossip(msg, decode) }
 
 // OnPeerJoined merges the pending entries: those that arrived before the bus knew their peer. If a bus does not call it, they
-// arrive again with the next complete table.
+// arrive again in a later round of anti-entropy.
 func (r receiver) OnPeerJoined(name peer.Name) {
 	r.t.noteLeft(name, false)
 	if now := r.t.cfg.Now(); r.t.pending.due(name, now) {
@@ -154,7 +145,7 @@ func (t *Table) mergeBatch(got *received, batch []Entry, now int64) {
 
 // mergeOne merges an entry. The caller holds mu.
 func (t *Table) mergeOne(got *received, e Entry, now int64) {
-	if e.Origin == t.self && !t.heard && t.recs.setSpelling(e) { // other peers have kept the spelling of our previous run
+	if e.Origin == t.self && !t.state.heard.Load() && t.recs.setSpelling(e) { // other peers have kept the spelling of our previous run
 		t.changes.Add(1)
 	}
 	old, have := t.recs.get(e)

@@ -25,6 +25,7 @@ type records struct {
 type record struct {
 	Entry
 	key key
+	sum uint64 // Entry.hash
 }
 
 // node is a name. It exists while it, or a name below it, has a live record.
@@ -65,6 +66,7 @@ func (r *records) put(e Entry) Entry {
 		rec = &record{Entry: e, key: k}
 		r.add(rec)
 	}
+	rec.sum = e.hash()
 	switch {
 	case e.Live() && !wasLive:
 		r.index(rec)

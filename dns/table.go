@@ -79,12 +79,11 @@ type Config struct {
 // A Table is one peer's replica of the DNS records. It is safe for concurrent use.
 type Table struct {
 	// constant
-	cfg     Config // with defaults; Domain is in lower case and has the trailing dot
-	self    peer.Name
-	sender  gossip.Sender
-	sender6 gossip.Sender // nil without Config.IPv6
-	made    time.Time
-	state   *state
+	cfg    Config // with defaults; Domain is in lower case and has the trailing dot
+	self   peer.Name
+	made   time.Time
+	state  *state // of the IPv4 entries
+	state6 *state // has no sender without Config.IPv6
 
 	run     lifecycle.Run
 	counts  counts
@@ -97,9 +96,8 @@ type Table struct {
 	left       map[peer.Name]time.Time // peers that have left, and when their entries are dropped
 	peerLeft   chan struct{}           // wakes Run after that; capacity 1
 
-	mu    sync.RWMutex // guards all below
-	recs  *records
-	heard bool // a neighbour has sent its table, or a part of it
+	mu   sync.RWMutex // guards recs
+	recs *records
 }
 
 // New returns an empty table and joins its gossip channel on c.Bus. It starts no goroutines.
@@ -123,7 +121,7 @@ func New(c Config) (*Table, error) {
 		cfg: c, self: c.Bus.Self().Name, made: c.Now(), recs: newRecords(c.Domain),
 		left: map[peer.Name]time.Time{}, peerLeft: make(chan struct{}, 1), pending: pending{limit: c.MaxEntries},
 	}
-	t.state = &state{t: t}
+	t.state, t.state6 = &state{t: t}, &state{t: t, v6: true}
 	if c.Suspect != nil {
 		t.recs.suspect = func(p peer.Name) bool { return p != t.self && c.Suspect(p) }
 	}
@@ -131,9 +129,9 @@ func New(c Config) (*Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("dns: %w", err)
 	}
-	t.sender = sender
+	t.state.sender = sender
 	if c.IPv6 {
-		if t.sender6, err = c.Bus.Join(channel6, receiver6{t, &state{t: t, v6: true}}); err != nil {
+		if t.state6.sender, err = c.Bus.Join(channel6, receiver6{t}); err != nil {
 			return nil, fmt.Errorf("dns: %w", err)
 		}
 	}
@@ -209,7 +207,7 @@ func (t *Table) add(name, owner string, addr netip.Addr) error {
 	if len(owner) > maxOwner {
 		return fmt.Errorf("%w: owner is %d bytes long, the limit is %d", ErrInvalidName, len(owner), maxOwner)
 	}
-	if !addr.Is4() && (t.sender6 == nil || !addr.Is6() || addr.Zone() != "") {
+	if !addr.Is4() && (!t.cfg.IPv6 || !addr.Is6() || addr.Zone() != "") {
 		return fmt.Errorf("%w: %v", ErrNotIPv4, addr)
 	}
 	e, changed := t.restore(Entry{Hostname: name, Origin: t.self, Owner: owner, Addr: addr})
@@ -307,10 +305,12 @@ func (t *Table) markRemoved(which func(key) bool, now int64) (removed []Entry) {
 }
 
 // broadcast sends entries to all peers.
-func (t *Table) broadcast(entries []Entry) { t.send(gossip.Sender.Broadcast, entries) }
+func (t *Table) broadcast(entries []Entry) {
+	t.byFamily(entries, func(s *state, entries []Entry) { s.sender.Broadcast(newDelta(t.cfg.Now().Unix(), entries)) })
+}
 
-// send passes the entries of each IP family to a method of that family's channel.
-func (t *Table) send(method func(gossip.Sender, gossip.Data), entries []Entry) {
+// byFamily calls f with a copy of the entries of each IP family that has entries.
+func (t *Table) byFamily(entries []Entry, f func(*state, []Entry)) {
 	v4, v6 := make([]Entry, 0, len(entries)), []Entry(nil)
 	for _, e := range entries {
 		if e.Addr.Is6() {
@@ -319,11 +319,11 @@ func (t *Table) send(method func(gossip.Sender, gossip.Data), entries []Entry) {
 			v4 = append(v4, e)
 		}
 	}
-	if d := newDelta(t.cfg.Now().Unix(), v6); d != nil {
-		method(t.sender6, d)
+	if len(v6) > 0 {
+		f(t.state6, v6)
 	}
-	if d := newDelta(t.cfg.Now().Unix(), v4); d != nil {
-		method(t.sender, d)
+	if len(v4) > 0 {
+		f(t.state, v4)
 	}
 }
 
@@ -333,9 +333,7 @@ func (t *Table) Ready() bool {
 	if t.cfg.Now().Sub(t.made) >= learnTime {
 		return true
 	}
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.heard && t.pending.size() == 0
+	return t.state.heard.Load() && t.pending.size() == 0
 }
 
 // Lookup returns the addresses of name, sorted and without duplicates. The name is

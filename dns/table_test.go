@@ -311,7 +311,7 @@ func TestDataMerge(t *testing.T) {
 // TestConcurrentUse: concurrent calls, for the race detector.
 func TestConcurrentUse(t *testing.T) {
 	table, bus := newTestTable(t, peer1, peer2)
-	table.sender = discard{}
+	table.state.sender = discard{}
 	var wg sync.WaitGroup
 	for i := range 4 {
 		addr := netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})

@@ -1,26 +1,167 @@
 package mesh
 
 import (
+	"bytes"
+	"slices"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Each peer sends at most two copies of a large state, and yet every peer receives a copy in each round.
-func TestLargeStateReachesAllPeers(t *testing.T) {
-	labtest.Heavy(t)
-	withSparseMesh(t, 40, nil, func(s *simulation) {
-		reached := map[peer.Name]bool{}
-		for _, r := range s.rs {
-			targets := r.view.Load().antiEntropyTargets(true)
-			require.LessOrEqual(s.t, len(targets), 2)
-			for _, name := range targets {
-				reached[name] = true
+// letters is a set of letters in transit.
+type letters []byte
+
+func (l letters) Encode() [][]byte { return [][]byte{l} }
+
+func (l letters) Merge(other gossip.Data) gossip.Data {
+	return letters(slices.Compact(slices.Sorted(slices.Values(slices.Concat(l, other.Encode()[0])))))
+}
+
+// letterState is a set of letters that is its own digest.
+type letterState struct{ letters }
+
+func (s letterState) Digest() []byte { return s.letters }
+
+func (s letterState) Diff(digest []byte) (gossip.Data, error) {
+	if rest := slices.DeleteFunc(slices.Clone(s.letters), func(b byte) bool { return slices.Contains(digest, b) }); len(rest) > 0 {
+		return rest, nil
+	}
+	return nil, nil
+}
+
+// A letterPeer replicates a set of letters by anti-entropy alone.
+type letterPeer struct {
+	*running
+	sender gossip.Sender
+
+	mu       sync.Mutex
+	set      letters
+	received []byte // all letters that have arrived, including duplicates
+}
+
+func startLetterPeer(t *testing.T, c Config, initial string) *letterPeer {
+	p := &letterPeer{set: letters(initial)}
+	p.running = start(t, c, func(r *Router) {
+		var err error
+		p.sender, err = r.Join("letters", p)
+		require.NoError(t, err)
+	})
+	return p
+}
+
+func (*letterPeer) OnUnicast(peer.Name, []byte) error                  { return nil }
+func (*letterPeer) OnBroadcast(peer.Name, []byte) (gossip.Data, error) { return nil, nil }
+func (*letterPeer) OnPeerGone(peer.Name)                               {}
+
+func (p *letterPeer) OnGossip(msg []byte) (gossip.Data, error) {
+	p.add(string(msg))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.received = append(p.received, msg...)
+	return nil, nil
+}
+
+func (p *letterPeer) State() gossip.Data {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return letterState{p.set}
+}
+
+func (p *letterPeer) add(more string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.set = p.set.Merge(letters(more)).(letters)
+}
+
+// receivedAfter waits, and returns the letters that have arrived since its previous call.
+func (p *letterPeer) receivedAfter(d time.Duration) string {
+	time.Sleep(d)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	got := string(p.received)
+	p.received = nil
+	return got
+}
+
+func TestAntiEntropySendsOnlyDifferences(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		a := startLetterPeer(t, inMemory(n, 1), "abc")
+		synctest.Wait()
+		b := startLetterPeer(t, inMemory(n, 2, 1), "bcd")
+		require.Equal(t, "a", b.receivedAfter(time.Second))
+		require.Equal(t, "d", a.receivedAfter(0))
+		require.Empty(t, b.receivedAfter(5*time.Minute))
+
+		a.add("e")
+		require.Equal(t, "e", b.receivedAfter(a.cfg.GossipInterval))
+
+		a.add("f")
+		a.sender.Gossip(a.State())
+		require.Equal(t, "f", b.receivedAfter(time.Second))
+
+		a.add("g")
+		require.NoError(t, a.Leave(t.Context()))
+		require.Equal(t, "abcdefg", b.receivedAfter(time.Second), "a leaving peer cannot wait for a pull")
+	})
+}
+
+func TestNewPeerFetchesOneCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		for i := 1; i <= 4; i++ {
+			startLetterPeer(t, inMemory(n, i, 1), "abc")
+		}
+		time.Sleep(10 * time.Second)
+		require.Equal(t, "abc", startLetterPeer(t, inMemory(n, 5, 1, 2, 3, 4), "").receivedAfter(time.Minute))
+	})
+}
+
+func TestUnansweredPullTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		p := startLetterPeer(t, inMemory(n, 1), "")
+		synctest.Wait()
+		joinDelta(t, n, name(9)).send(t, wire.ChannelMessage(wire.DeltaOffer, "letters", wire.DigestHash([]byte("xyz"))))
+		time.Sleep(100 * time.Millisecond)
+		startLetterPeer(t, inMemory(n, 2, 1), "abc")
+		require.Empty(t, p.receivedAfter(pullTimeout/2))
+		require.Equal(t, "abc", p.receivedAfter(pullTimeout))
+	})
+}
+
+// Earlier releases have topology deltas, but ignore offers.
+func TestOlderNeighbourGetsCompleteState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		startLetterPeer(t, inMemory(n, 1), "abc")
+		synctest.Wait()
+		c := joinAs(t, n, wire.Features{Name: name(9), ConnID: 1, Delta: true})
+		require.NoError(t, c.SetReadDeadline(time.Now().Add(time.Second)))
+		for want := wire.EncodeMessage(wire.TagGossip, "letters", name(1), 0, []byte("abc")); ; {
+			msg, err := c.s.In.Next()
+			if require.NoError(t, err); bytes.Equal(msg, want) {
+				break
 			}
 		}
-		require.Len(s.t, reached, len(s.rs))
+		require.Equal(t, "abc", startLetterPeer(t, old(inMemory(n, 2, 1)), "a").receivedAfter(time.Second))
+	})
+}
+
+func TestStatePassesPeerWithoutChannel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		n.Cut(host(2), host(3))
+		start(t, inMemory(n, 1))
+		startLetterPeer(t, inMemory(n, 2, 1), "abc")
+		require.Contains(t, startLetterPeer(t, inMemory(n, 3, 1), "x").receivedAfter(5*time.Minute), "abc")
 	})
 }

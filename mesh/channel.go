@@ -5,30 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/gossip"
-	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/unicast"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
-)
-
-const (
-	maxInbox         = 1024      // gossip and broadcasts that wait for a channel's receiver
-	maxInboxBytes    = 32 << 20  // their total size; plain unicasts may take as much again
-	maxStreamedBytes = 256 << 10 // unicasts from streams, which wait for room and so need only a short queue
-	messageOverhead  = 256       // what a queued message costs beyond its payload
-	largeState       = 1 << 20   // bytes, or about 10,000 DNS records; see antiEntropyTargets
-	maxMemberChanges = 2 * topology.MaxPeers
 )
 
 // A channel connects one receiver to the mesh, and is its gossip.Sender. Only the channel's own two
@@ -43,7 +31,7 @@ type channel struct {
 	encoder  *sendq.Encoder
 	inbox    inbox
 	recent   recentBroadcasts
-	largeAt  time.Time     // when gossip above largeState last arrived; belongs to run
+	repair   reconciler
 	ended    chan struct{} // closed when run has returned
 
 	unicastOut *unicast.Sender
@@ -58,6 +46,7 @@ func newChannel(co *core, name string, index int, recv gossip.Receiver) (_ *chan
 	c := &channel{core: co, name: name, index: index, receiver: recv, ended: make(chan struct{})}
 	c.joining, _ = recv.(gossip.JoinReceiver)
 	c.encoder = sendq.NewEncoder(name, co.cfg.Name, &c.counters, c.fault)
+	c.repair = reconciler{channel: c, offers: byNeighbour{}}
 	c.inbox.wake = make(chan struct{}, 1)
 	c.unicastOut = unicast.NewSender(unicast.Config{Channel: name, Mux: co.streams, Lookup: co.streamPeer, Plain: c.sendPlain})
 	c.unicastIn, err = unicast.NewReceiver(co.streams, name)
@@ -115,7 +104,10 @@ func (c *channel) broadcast(src peer.Name, data gossip.Data, sum uint32) {
 
 // gossip sends data, which may be nil, to some random neighbours other than except.
 func (c *channel) gossip(except peer.Name, data gossip.Data) {
-	if v := c.view.Load(); data != nil {
+	v := c.view.Load()
+	if _, isState := data.(gossip.DigestData); isState {
+		c.inbox.update(func(b *backlog) { b.gossipState(v, except) })
+	} else if data != nil {
 		c.push(v, v.gossipTargets(except), 0, data)
 	}
 }
@@ -164,10 +156,12 @@ func (c *channel) run(ctx context.Context) {
 	for {
 		select {
 		case <-c.inbox.wake:
-			c.process(ctx, c.inbox.take())
+		case <-c.repair.timeout:
+			c.repair.stopWaiting()
 		case <-ctx.Done():
 			return
 		}
+		c.process(ctx, c.inbox.take())
 	}
 }
 
@@ -191,19 +185,10 @@ func (c *channel) process(ctx context.Context, b backlog) {
 			c.call("peer gone", func() (gossip.Data, error) { c.receiver.OnPeerGone(m.name); return nil, nil })
 		}
 	}
-	if !b.antiEntropy && len(b.stateTo) == 0 {
-		return
+	if b.antiEntropy {
+		b.gossipState(c.view.Load(), c.cfg.Name)
 	}
-	if state := c.call("state", func() (gossip.Data, error) { return c.receiver.State(), nil }); state != nil {
-		it := &sendq.Item{Data: state}
-		for _, lane := range b.stateTo {
-			lane.Push(0, it)
-		}
-		if b.antiEntropy {
-			v, leaving := c.view.Load(), b.processed != nil
-			c.push(v, v.antiEntropyTargets(time.Since(c.largeAt) < 2*c.cfg.GossipInterval && !leaving), 0, state)
-		}
-	}
+	c.repair.process(b)
 }
 
 func (c *channel) handleMessage(m wire.Message) {
@@ -217,8 +202,8 @@ func (c *channel) handleMessage(m wire.Message) {
 			c.broadcast(m.Src, data, sum)
 		}
 	case wire.TagGossip:
-		if len(m.Payload) > largeState {
-			c.largeAt = time.Now()
+		if m.Src == c.repair.awaited {
+			c.repair.stopWaiting()
 		}
 		c.gossip(m.Src, c.call("gossip", func() (gossip.Data, error) { return c.receiver.OnGossip(m.Payload) }))
 	}
@@ -235,96 +220,6 @@ func (c *channel) call(op string, f func() (gossip.Data, error)) (data gossip.Da
 		return nil
 	}
 	return data
-}
-
-// backlog is the work that waits for a channel's receiver.
-type backlog struct {
-	messages    []wire.Message
-	members     []memberChange
-	stateTo     []*sendq.Lane // new connections that need the full state
-	antiEntropy bool          // send the full state to some random neighbours
-	processed   chan struct{} // closed after all of this work; may be nil
-
-	gossip, unicasts, streamed quota // of messages
-}
-
-type memberChange struct {
-	name   peer.Name
-	joined bool // false if the peer has left
-}
-
-// An inbox is a bounded backlog that is safe for concurrent use.
-type inbox struct {
-	mu sync.Mutex
-	backlog
-	wake  chan struct{}
-	taken loop.Signal
-}
-
-// update changes the backlog and wakes the channel's goroutine.
-func (in *inbox) update(f func(*backlog)) {
-	in.mu.Lock()
-	f(&in.backlog)
-	in.mu.Unlock()
-	chans.Wake(in.wake)
-}
-
-// addMessage queues a message if there is room. Unicasts have their own quota, because anti-entropy does
-// not repair their loss.
-func (in *inbox) addMessage(m wire.Message) (added bool) {
-	in.update(func(b *backlog) {
-		if m.Tag == wire.TagUnicast {
-			added = b.unicasts.charge(m, math.MaxInt, maxInboxBytes)
-		} else {
-			added = b.gossip.charge(m, maxInbox, maxInboxBytes)
-		}
-		if added {
-			b.messages = append(b.messages, m)
-		}
-	})
-	return added
-}
-
-// addStreamed queues a unicast that arrived on a stream. It waits for room until ctx is done.
-func (in *inbox) addStreamed(ctx context.Context, m wire.Message) {
-	for ctx.Err() == nil {
-		var taken <-chan struct{}
-		in.update(func(b *backlog) {
-			if b.streamed.charge(m, maxInbox, maxStreamedBytes) {
-				b.messages = append(b.messages, m)
-			} else {
-				taken = in.taken.Next()
-			}
-		})
-		if taken == nil {
-			return
-		}
-		select {
-		case <-taken:
-		case <-ctx.Done():
-		}
-	}
-}
-
-func (in *inbox) take() (b backlog) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	b, in.backlog = in.backlog, backlog{}
-	in.taken.Notify()
-	return b
-}
-
-// A quota counts the queued messages of one class.
-type quota struct{ messages, bytes int }
-
-// charge counts m if it fits. An unused quota has room for one message of any size.
-func (q *quota) charge(m wire.Message, maxMessages, maxBytes int) bool {
-	size := messageOverhead + len(m.Payload)
-	if q.messages > 0 && (q.messages >= maxMessages || q.bytes+size > maxBytes) {
-		return false
-	}
-	q.messages, q.bytes = q.messages+1, q.bytes+size
-	return true
 }
 
 // channelSet holds the joined channels. It does not change once the router runs.
@@ -350,20 +245,22 @@ func (s *channelSet) attach(n *neighbour) {
 func (s *channelSet) detach(n *neighbour) {
 	for i, lane := range n.lanes {
 		s.list[i].inbox.update(func(b *backlog) {
-			b.stateTo = slices.DeleteFunc(b.stateTo, func(l *sendq.Lane) bool { return l == lane })
+			b.stateTo = slices.DeleteFunc(b.stateTo, func(to *neighbour) bool { return to == n })
+			delete(b.offers, n)
+			delete(b.pulls, n)
 		})
 		lane.Close()
 	}
 }
 
-// sendState sends the full state of every channel to a new neighbour.
+// sendState sends the state of every channel to a new neighbour.
 func (s *channelSet) sendState(n *neighbour) {
-	for i, lane := range n.lanes {
-		s.list[i].inbox.update(func(b *backlog) { b.stateTo = append(b.stateTo, lane) })
+	for _, c := range s.list {
+		c.inbox.update(func(b *backlog) { b.stateTo = append(b.stateTo, n) })
 	}
 }
 
-// antiEntropy sends the full state of every channel to some random neighbours.
+// antiEntropy sends the state of every channel to some random neighbours.
 func (s *channelSet) antiEntropy() {
 	for _, c := range s.list {
 		c.inbox.update(func(b *backlog) { b.antiEntropy = true })

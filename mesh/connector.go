@@ -162,7 +162,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 		ShortID: own.ShortID, HasShortID: true, Port: own.Port, Trusted: n.trusted, Delta: !c.cfg.NoDeltas,
 	}
 	if f.Delta {
-		f.Streams, f.Patches, f.Replaces = true, true, n.replaces
+		f.Streams, f.Patches, f.Digests, f.Replaces = true, true, true, n.replaces
 		f.GCM = aeshw.Available()
 		f.Started, f.Joined = c.names.started, c.names.joined.Load()
 		f.Details = c.introduction(own, n)

@@ -60,6 +60,8 @@ func (d *dispatcher) dispatchDelta(n *neighbour, body []byte) error {
 	case body[0] == wire.DeltaAlive:
 		d.members.onAlive(n, len(body) == 1)
 		return nil
+	case body[0] == wire.DeltaOffer || body[0] == wire.DeltaPull:
+		return d.dispatchDigest(n, body[0], body[1:])
 	case body[0] == wire.DeltaRekey:
 		return d.keys.receive(n, body[1:])
 	case body[0] == wire.DeltaGoodbye && len(body) > 1 && body[1] == wire.GoodbyeSurplus:

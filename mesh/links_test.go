@@ -60,7 +60,7 @@ func TestStateAfterView(t *testing.T) {
 	require.Empty(t, r.channels.list[0].inbox.stateTo)
 	r.routing.advertise(time.Now())
 	require.Equal(t, l, r.view.Load().neighbours[name(2)])
-	require.Equal(t, l.lanes, r.channels.list[0].inbox.stateTo)
+	require.Equal(t, []*neighbour{l}, r.channels.list[0].inbox.stateTo)
 }
 
 // TestPeerWithoutDataPlane: a program that only gossips stays connected to a host. No frames are routed through it.

@@ -3,7 +3,6 @@ package mesh
 import (
 	"context"
 	"errors"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
@@ -53,6 +52,9 @@ type neighbour struct {
 }
 
 func (n *neighbour) name() peer.Name { return n.Session.Remote.Name }
+
+// exchangesDigests reports whether both ends support offers and pulls.
+func (n *neighbour) exchangesDigests() bool { return n.Delta && n.Session.Remote.Digests }
 
 // supersedes reports whether either end opened the connection in order to replace old.
 func (n *neighbour) supersedes(old *neighbour) bool {
@@ -112,20 +114,6 @@ func (v *view) gossipTargets(except peer.Name) []peer.Name {
 		}
 	}
 	return chosen
-}
-
-// antiEntropyTargets returns the neighbours that receive a channel's complete state. In a large mesh, a
-// large state would make up most of the traffic, so it goes to only two neighbours. The successor on the
-// first ring is one of them, which gives every peer a copy in every round. The other is random, for the
-// peers that their predecessors cannot dial.
-func (v *view) antiEntropyTargets(large bool) []peer.Name {
-	if large && len(v.graph.Entries()) >= topology.LargeMesh {
-		if next := v.graph.Ring(0).Successors[0]; v.neighbours[next] != nil {
-			all := slices.Collect(maps.Keys(v.neighbours))
-			return slices.Compact([]peer.Name{next, all[rand.IntN(len(all))]})
-		}
-	}
-	return v.gossipTargets(v.graph.Own().Name)
 }
 
 // nextHop returns the neighbour to which unicasts for a peer are sent, or nil if there is no route.

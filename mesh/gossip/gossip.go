@@ -31,7 +31,7 @@
 // Messages may be lost, delayed, duplicated and reordered, so merging the same data twice or late
 // must be harmless, as it is for a CRDT. Anti-entropy repairs losses: at every gossip interval, and
 // whenever a peer becomes reachable, the bus asks each Receiver for its complete state and sends
-// that state to a few neighbours.
+// that state to a few neighbours. A large state should implement [DigestData].
 //
 // If a Receiver returns an error or panics, the bus counts and logs the fault. It does not close
 // the connection, and other channels are unaffected.

@@ -47,3 +47,27 @@ type LeaveReceiver interface {
 	// methods meanwhile, from another goroutine. Afterwards it discards the channel's queued unicasts.
 	OnLeave(ctx context.Context) error
 }
+
+// MaxDigest is the length in bytes of the longest digest. A bus treats a longer digest as empty.
+const MaxDigest = 256 << 10
+
+// DigestData is an optional interface for the result of [Receiver.State]. It lets a bus send only the
+// parts of a large state that a neighbour lacks, and nothing if the two states are equal. Neighbours
+// without support for digests still receive the complete state.
+//
+// Passing a DigestData to [Sender.Gossip], or returning it from [Receiver.OnGossip], starts a round of
+// anti-entropy. That is cheaper than forwarding a large update that most neighbours already have.
+//
+// Like the methods of Data, both methods may be called concurrently and at any time.
+type DigestData interface {
+	Data
+
+	// Digest summarizes the state. Two states must have the same digest exactly if merging them would
+	// change neither state. While the digest is empty, the complete state is sent and requested.
+	Digest() []byte
+
+	// Diff returns at least those parts of the state that a peer with the given digest lacks, or nil
+	// if it lacks nothing. The result is delivered to that peer's OnGossip. The digest is untrusted,
+	// and is never empty.
+	Diff(digest []byte) (Data, error)
+}

@@ -211,13 +211,19 @@ func (c *channel) spread(source peer.Name, data gossip.Data) {
 
 // pass sends data to the neighbours that to names.
 func (c *channel) pass(data gossip.Data, to func() []peer.Name) {
-	c.encode(data, to, func(d *channel, m []byte) error {
-		result, err := d.receiver.OnGossip(m)
-		if result != nil {
-			d.Gossip(result)
-		}
-		return err
-	})
+	if state, ok := data.(gossip.DigestData); ok {
+		c.encode(offer{}, to, func(d *channel, _ []byte) error { return d.pull(state) })
+	} else {
+		c.encode(data, to, (*channel).onGossip)
+	}
+}
+
+func (c *channel) onGossip(m []byte) error {
+	result, err := c.receiver.OnGossip(m)
+	if result != nil {
+		c.Gossip(result)
+	}
+	return err
 }
 
 // encode has data encoded and sent a moment later, since the caller of the sender may hold locks that Encode needs. It calls

@@ -29,6 +29,8 @@ const (
 	DeltaKnown    = 10 // for each peer whose entry the sender has: name (6)
 	DeltaAlive    = 11 // a heartbeat for a watcher; a body means that no more will follow
 	DeltaDetails  = 12 // like DeltaWant, but only for entries that the receiver has with their details
+	DeltaOffer    = 13 // length (1) and name of a channel, hash of the sender's digest (8)
+	DeltaPull     = 14 // length (1) and name of a channel, the sender's digest; may be empty
 	DeltaVerdict  = 16 // first message if both ends sent keySince; empty, or why the receiver is refused
 	DeltaRekey    = 20 // a step of a rekey (1) and its data; see package auth
 )

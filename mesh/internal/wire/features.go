@@ -34,6 +34,9 @@ const (
 	// keyPatch is an extension: the sender accepts patches in place of connection lists.
 	keyPatch     = "OverweavePatch"
 	patchVersion = "1"
+	// keyDigest is an extension: the sender responds to DeltaOffer.
+	keyDigest     = "OverweaveDigest"
+	digestVersion = "1"
 	// keyStream is an extension: its value is the version of streams that the sender supports.
 	keyStream     = "OverweaveStream"
 	streamVersion = "1"
@@ -67,6 +70,7 @@ type Features struct {
 	BPDUs      bool   // the sender forwards spanning tree frames; set only for sending
 	Delta      bool
 	Patches    bool
+	Digests    bool
 	Streams    bool
 	GCM        bool
 	Port       uint16
@@ -109,6 +113,9 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.Patches {
 		m[keyPatch] = patchVersion
+	}
+	if f.Digests {
+		m[keyDigest] = digestVersion
 	}
 	if f.Failover {
 		m[keyFailover] = failoverVersion
@@ -177,6 +184,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	f.GCM = m[keyCipher] == cipherGCM
 	f.Delta = m[keyDelta] == deltaVersion
 	f.Patches = m[keyPatch] == patchVersion
+	f.Digests = m[keyDigest] == digestVersion
 	f.Failover = m[keyFailover] == failoverVersion
 	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {
 		f.Replaces = uid
