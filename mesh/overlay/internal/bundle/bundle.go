@@ -69,18 +69,6 @@ type Bundle struct {
 	closed    atomic.Bool // changed with mu held
 }
 
-// link holds the facts about a link from which its state in the table follows.
-type link struct {
-	prober      prober // nil if the link cannot be probed, or the peer lacks fast failover
-	established bool   // it has worked at some time
-	lossy       bool
-	err         error // why the link is on hold or has failed
-}
-
-type prober interface{ Probe() }
-
-type fallback interface{ SetActive(bool) }
-
 // New returns a Bundle without links.
 func New(c Config) *Bundle {
 	b := &Bundle{cfg: c, tcp: paths.None, created: time.Now()}
@@ -92,9 +80,9 @@ func New(c Config) *Bundle {
 func (b *Bundle) Add(overlay string, l *table.Link, err error) {
 	p, facts := table.Path{Overlay: overlay, Cost: paths.Cost(len(b.links)), Handle: l}, link{err: err}
 	if err != nil {
-		p.State = paths.Failed
-	} else if _, ok := l.Methods.(fallback); ok {
-		if p.Kind, p.State = paths.TCP, paths.Held; b.cfg.HasFallback && b.tcp == paths.None {
+		facts.failed = true
+	} else if facts.fallback, _ = l.Methods.(fallback); facts.fallback != nil {
+		if p.Kind = paths.TCP; b.cfg.HasFallback && b.tcp == paths.None {
 			b.tcp = len(b.links)
 		}
 	} else if b.cfg.FastFailover {
@@ -105,8 +93,7 @@ func (b *Bundle) Add(overlay string, l *table.Link, err error) {
 
 // Start makes the first choice, after all links have been added. If it fails, the bundle must be closed.
 func (b *Bundle) Start() error {
-	b.entries.Current = paths.Choose(b.entries.Paths, paths.None).Best
-	b.entries.Best = b.entries.Current
+	b.choose()
 	b.current.Store(b.copyEntries())
 	if b.entries.Best == paths.None {
 		return fmt.Errorf("no common overlay usable: %w", b.reasons(true))

@@ -1,8 +1,6 @@
 package bundle
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -42,32 +40,27 @@ const (
 	Up
 )
 
-// These reasons stand in when a link reports none.
-var (
-	errOnHold = errors.New("on hold")
-	errFailed = errors.New("failed")
-)
-
 // Handle handles an event of the link with an index.
 func (b *Bundle) Handle(index int, e Event) {
 	b.update(func() Event {
-		p, l := &b.entries.Paths[index], &b.links[index]
-		if p.State == paths.Failed {
+		l := &b.links[index]
+		if l.failed {
 			return Event{}
 		}
-		if p.Kind == paths.TCP && e.Kind != Failed {
-			if p.State = paths.Held; index == b.tcp && (e.Kind == Established || e.Kind == Healthy) {
-				p.State = paths.Up
-			}
+		wasInUse := index == b.entries.Current && l.works()
+		if l.apply(e); l.failed {
+			b.failing.Go(b.entries.Paths[index].Handle.Close) // a link must not be closed from within its own report
+		}
+		if l.fallback != nil {
+			l.established = l.established && index == b.tcp
 			return Event{}
 		}
-		wasInUse := index == b.entries.Current && p.State.Works()
+		b.entries.Established = b.entries.Established || l.established
 		b.endVerification()
-		b.apply(index, e)
-		if wasInUse && !p.State.Works() {
+		if wasInUse && !l.works() {
 			b.demandProof()
 		}
-		if e.Kind == Healthy && l.prober != nil && p.State.Works() && paths.Choose(b.entries.Paths, index).Best == index {
+		if e.Kind == Healthy && l.prober != nil && index == slices.IndexFunc(b.links, link.works) {
 			return Event{Kind: Up} // the link may have moved to other addresses
 		}
 		return e
@@ -82,39 +75,12 @@ func (b *Bundle) SetLossy(index int, lossy bool) {
 	})
 }
 
-// apply derives the state of a link from one of its events.
-func (b *Bundle) apply(index int, e Event) {
-	p, l := &b.entries.Paths[index], &b.links[index]
-	switch e.Kind {
-	case Established:
-		l.established, b.entries.Established = true, true
-	case OnHold:
-		l.err = cmp.Or(e.Err, errOnHold)
-	case Healthy:
-		l.err = nil
-	case Failed:
-		p.State, l.err = paths.Failed, cmp.Or(e.Err, errFailed)
-		b.failing.Go(p.Handle.Close) // a link must not be closed from within its own report
-		return
-	}
-	switch {
-	case l.err == nil && l.established:
-		p.State = paths.Up
-	case l.err == nil:
-		p.State = paths.Untested
-	case l.established && l.prober != nil: // it has worked before, and keeps probing
-		p.State = paths.Down
-	default:
-		p.State = paths.Held
-	}
-}
-
 // demandProof is called when the link in use has failed. The other links usually share its network path,
 // so they count as down until they have answered a new probe.
 func (b *Bundle) demandProof() {
 	for i, l := range b.links {
-		if p := &b.entries.Paths[i]; l.prober != nil && p.State.Works() {
-			p.State = paths.Down
+		if l.prober != nil && l.works() {
+			b.links[i].doubted = true
 			l.prober.Probe()
 		}
 	}
@@ -130,8 +96,8 @@ func (b *Bundle) update(change func() Event) {
 		return
 	}
 	cause := change()
+	b.updateFallback()
 	b.choose()
-	after.Lossy = after.Current != paths.None && b.links[after.Current].lossy
 	if !slices.Equal(before.Paths, after.Paths) || before.Established != after.Established || before.Lossy != after.Lossy {
 		b.publish(false)
 	}
@@ -163,22 +129,32 @@ func (b *Bundle) update(change func() Event) {
 	}
 }
 
-// choose selects the best link, and keeps the fallback link active exactly while no other link works.
-// The fallback link is never the current link, because it does not keep a connection open by itself.
+// choose fills the table in from the facts, and selects the best link. The fallback link is never the
+// current link, because it does not keep a connection open by itself.
 func (b *Bundle) choose() {
 	c := &b.entries
+	for i, l := range b.links {
+		c.Paths[i].State = l.state()
+	}
 	c.Current = paths.Best(c.Paths, c.Current, func(p *table.Path) bool { return p.Kind != paths.TCP })
-	if c.Best = c.Current; c.Current == paths.None || b.tcp == paths.None || c.Paths[b.tcp].State == paths.Failed {
+	c.Best = paths.Choose(c.Paths, c.Current).Best
+	c.Lossy = c.Current != paths.None && b.links[c.Current].lossy
+}
+
+// updateFallback keeps the fallback link active exactly while no other link works, but one may recover.
+func (b *Bundle) updateFallback() {
+	if b.tcp == paths.None || b.links[b.tcp].failed {
 		return
 	}
-	current, tcp := &c.Paths[c.Current], &c.Paths[b.tcp]
-	needed := !current.State.Works() && (c.Down() || b.waiting == nil)
-	tcp.Handle.Methods.(fallback).SetActive(needed)
-	if !needed {
-		tcp.State = paths.Held
-	} else if tcp.State == paths.Up {
-		// The peer is there, so a link that is still untested has had its chance.
-		c.Best, current.State = b.tcp, paths.Down
+	overdue := func(l link) bool { return l.state() == paths.Down || l.state() == paths.Untested && b.waiting == nil }
+	needed := !slices.ContainsFunc(b.links, link.works) && slices.ContainsFunc(b.links, overdue)
+	tcp := &b.links[b.tcp]
+	tcp.fallback.SetActive(needed)
+	tcp.established = tcp.established && needed
+	for i, l := range b.links {
+		if tcp.established && l.state() == paths.Untested {
+			b.links[i].doubted = true // the peer is there, so the link has had its chance
+		}
 	}
 }
 
@@ -196,7 +172,7 @@ func (b *Bundle) Verify() {
 	timer = time.AfterFunc(relayGrace+2*rtt, func() {
 		b.update(func() Event {
 			if b.verifying == timer {
-				b.entries.Paths[index].State = paths.Late
+				b.links[index].late = true
 			}
 			return Event{}
 		})
@@ -211,8 +187,5 @@ func (b *Bundle) endVerification() {
 		return
 	}
 	b.verifying.Stop()
-	b.verifying = nil
-	if p := &b.entries.Paths[b.entries.Current]; p.State == paths.Late {
-		p.State = paths.Up
-	}
+	b.verifying, b.links[b.entries.Current].late = nil, false
 }

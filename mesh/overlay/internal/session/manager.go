@@ -216,7 +216,7 @@ func (m *Manager[F]) Status() (list []Status) {
 			continue
 		}
 		st := Status{Peer: name, Direct: t.InSession()}
-		if st.Carries = st.Direct || t.Sealed != nil; t.Relayed() {
+		if st.Carries = st.Direct || t.Sealed; t.Relayed() {
 			st.Via = t.Best.Via
 		}
 		switch l, err := s.link.Load(), *s.problem.Load(); {

@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// A Path is an entry in a table. Its Handle is the link that frames leave this host on, or nil if the
+// A Path is an entry in a table. Its Handle is the link that the switch gives frames to, or nil if the
 // routes lead to a neighbour that has no link.
 type Path = paths.Path[*Link]
 

@@ -124,14 +124,10 @@ func (s *Snapshot) Link(hop, src, dst peer.Name) *Link {
 
 // OwnLink returns the link that the switch gives this peer's unicast frames for dst to, or nil.
 func (s *Snapshot) OwnLink(dst peer.Name) *Link {
-	switch t := s.Table(dst); {
-	case t.Best == nil:
-		return nil
-	case t.Relayed() && t.Sealed != nil:
-		return t.Sealed
-	default:
-		return t.Best.Handle
+	if p := s.Table(dst).Best; p != nil {
+		return p.Handle
 	}
+	return nil
 }
 
 // RoutedLink returns the link of a connection on which this peer's frames to dst leave, or nil.

@@ -1,6 +1,8 @@
 package table
 
 import (
+	"slices"
+
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -27,10 +29,10 @@ type Table struct {
 	Alternate *Path // nil if there is no second path
 	Reason    paths.Reason
 
-	// Routed is the best path apart from the session's. Envelopes take it.
+	// Routed is the best path that does not involve the session. Envelopes take it.
 	Routed *Path
-	// Sealed is the link of the session, if it encrypts the frames that take a relay.
-	Sealed *Link
+	// Sealed is true if the relay paths begin with the link of a session, which encrypts their frames.
+	Sealed bool
 	// Multicast is true if the best path is a working path of the session, and the peer does not flood
 	// the frames onwards that it receives over that path.
 	Multicast bool
@@ -73,19 +75,31 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 	}
 	if session.Direct {
 		t.Paths = append(t.Paths, Path{Kind: paths.Session, Overlay: session.Overlay, State: paths.Up, Cost: costSession, Handle: session.Link})
-	} else {
-		t.Sealed = session.Link
 	}
 	for i, p := range t.Paths {
 		if p.State.Works() && p.Kind != paths.TCP && s.Failed(dst) { // its kernel may still forward, so frames stay
 			t.Paths[i].State = paths.Down
 		}
 	}
+	t.Routed = t.at(paths.Best(t.Paths, current, func(p *Path) bool { return p.Kind != paths.Session }))
+	if t.Sealed = session.Link != nil && !session.Direct; t.Sealed {
+		t.Paths = sealRelays(t.Paths, session.Link)
+	}
 	choice := paths.Choose(t.Paths, current)
 	t.Best, t.Alternate, t.Reason = t.at(choice.Best), t.at(choice.Alternate), choice.Reason
-	t.Routed = t.at(paths.Best(t.Paths, current, func(p *Path) bool { return p.Kind != paths.Session }))
 	t.Multicast = session.OnDemand && t.InSession() && t.Best.State.Works()
 	return t
+}
+
+// sealRelays returns a copy of list whose relay paths begin with the link of a session.
+func sealRelays(list []Path, session *Link) []Path {
+	list = slices.Clone(list)
+	for i, p := range list {
+		if p.Kind == paths.Relay {
+			list[i].Handle = session
+		}
+	}
+	return list
 }
 
 func (t *Table) at(i int) *Path {
