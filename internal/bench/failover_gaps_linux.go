@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -102,6 +103,13 @@ func (c *site) multicastLossy() {
 	c.drop("iifname r3 numgen random mod 100 < 30", "oifname r3 numgen random mod 100 < 30")
 	c.measure(arrivals)
 	c.await("the tree to avoid the lossy relay", func() bool { return arrivals.longestGap(time.Now().Add(-5*time.Second)) < 3*failoverPing })
+}
+
+// freezeAmongThousand measures how long it takes until each of 1,000 peers reports a frozen peer.
+func (c *site) freezeAmongThousand() {
+	m := &meshBench{o: meshOptions{peers: 1000, processes: 1, steady: c.watch, timeout: 2 * failoverLimit}}
+	c.try(func() error { return m.run(c.ctx, io.Discard) })
+	c.overlay, c.result = "none", m.reported
 }
 
 // vpnOverOverlay connects hosts 1 and 2 by a VPN whose packets cross the overlay, and then cuts the real

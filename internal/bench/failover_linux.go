@@ -46,18 +46,23 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 		return err
 	}
 	results := make([]failoverResult, len(chosen))
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(*jobs)
-	for i, s := range chosen {
-		group.Go(func() (err error) {
-			if results[i], err = measureFailover(ctx, s, *shortcut, *watch, *verbose); err != nil {
-				return fmt.Errorf("%s: %w", s.name, err)
+	for _, alone := range []bool{false, true} {
+		group, ctx := errgroup.WithContext(ctx)
+		group.SetLimit(*jobs)
+		for i, s := range chosen {
+			if s.alone != alone {
+				continue
 			}
-			return nil
-		})
-	}
-	if err := group.Wait(); err != nil {
-		return err
+			group.Go(func() (err error) {
+				if results[i], err = measureFailover(ctx, s, *shortcut, *watch, *verbose); err != nil {
+					return fmt.Errorf("%s: %w", s.name, err)
+				}
+				return nil
+			})
+		}
+		if err := group.Wait(); err != nil {
+			return err
+		}
 	}
 	var rows [][]string
 	for _, r := range results {

@@ -17,6 +17,7 @@ type scenario struct {
 	relays int           // if not zero, hosts 1 and 2 reach each other only through so many relays
 	clear  bool          // no password, because the scenario needs kernel forwarding and ESP may be missing
 	sparse bool          // the mesh is sparse; with relays, hosts 1 and 2 have a session instead of a connection
+	alone  bool          // it needs the whole machine, and so runs after the other scenarios
 	size   int           // of the UDP payload; zero means 56 bytes
 	target time.Duration // zero means one second
 	fault  func(*site)
@@ -92,6 +93,7 @@ func scenarios() []scenario {
 		{name: "multicast-relay-off", clear: true, sparse: true, relays: 2, fault: (*site).multicastRelayOff},
 		{name: "multicast-lossy", clear: true, sparse: true, relays: 2, fault: (*site).multicastLossy},
 		{name: "vpn-over-overlay", fault: (*site).vpnOverOverlay},
+		{name: "frozen-among-1000", alone: true, target: 10 * time.Second, setUp: func(*site) {}, fault: (*site).freezeAmongThousand},
 	}
 }
 

@@ -29,7 +29,7 @@ type measurement struct {
 
 func measurements() []measurement {
 	return []measurement{
-		{"failover", "three or four hosts: how long traffic stops when a path, a relay or a daemon fails", runFailover},
+		{"failover", "how long traffic stops when a path, a relay or a daemon fails", runFailover},
 		{"fastdp", "two containers on two hosts in the kernel: fastdp next to VXLAN, in the clear and in ESP; many MACs", runFastDP},
 		{"flows", "real daemons with and without flow records: throughput and new connections", runFlows},
 		{"kernel", "two containers on two hosts without Open vSwitch: bridge and eBPF next to the host network and VXLAN", runKernel},

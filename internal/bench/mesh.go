@@ -55,6 +55,11 @@ func runMesh(ctx context.Context, args []string, out io.Writer) error {
 	if o.peers < 3 || o.peers > 16000 || o.processes < 1 || o.processes >= o.peers {
 		return errors.New("mesh: want --peers from 3 to 16000, and fewer --processes than peers")
 	}
+	return (&meshBench{o: o}).run(ctx, out)
+}
+
+func (m *meshBench) run(ctx context.Context, out io.Writer) error {
+	o := &m.o
 	var routers sync.WaitGroup
 	defer routers.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -75,7 +80,6 @@ func runMesh(ctx context.Context, args []string, out io.Writer) error {
 	thousands := float64(max(1000, o.peers)) / 1000 // each peer stores the entries of all peers
 	debug.SetMemoryLimit(int64(memoryLimit * thousands * thousands * max(0.1, float64(o.count)/float64(o.peers))))
 	debug.SetGCPercent(400) // a collection marks the data of all peers, and delays all of them together
-	m := &meshBench{o: o}
 	if err := m.build(); err != nil {
 		return err
 	}
@@ -96,6 +100,7 @@ type meshBench struct {
 	received []*benchReceiver
 	start    time.Time
 	startCPU time.Duration
+	reported time.Duration // how long it took until all peers reported the frozen peer
 }
 
 // clusterAddress returns the address of peer i.
@@ -161,8 +166,8 @@ func (m *meshBench) measure(ctx context.Context, parts []*meshPart, out io.Write
 		return err
 	}
 	fmt.Fprintf(out, "idle: %.2f ms of CPU time per peer and second; a broadcast of 1 kB reaches all after %d ms\n", idle, took.Milliseconds())
-	if took, err = m.freeze(ctx, parts[len(parts)-1].cmd.Process, alive); err == nil {
-		fmt.Fprintf(out, "all report a frozen peer after %.1f s\n", took.Seconds())
+	if m.reported, err = m.freeze(ctx, parts[len(parts)-1].cmd.Process, alive); err == nil {
+		fmt.Fprintf(out, "all report a frozen peer after %.1f s\n", m.reported.Seconds())
 	}
 	return err
 }
