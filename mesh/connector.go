@@ -120,6 +120,7 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 		if err = c.keys.admit(n); err != nil { // the policy may have changed again
 			return
 		}
+		c.names.renumber(n)
 		if err = c.table.add(n, now); err == nil {
 			c.readmit(n)
 			c.keys.follow(n, policy)
@@ -165,6 +166,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 		f.Streams, f.Patches, f.Digests, f.Replaces = true, true, true, n.replaces
 		f.GCM = aeshw.Available()
 		f.Started, f.Joined = c.names.started, c.names.joined.Load()
+		f.Renumber = f.Joined == 0
 		f.Details = c.introduction(own, n)
 	}
 	if c.cfg.Switch != nil {

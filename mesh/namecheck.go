@@ -79,6 +79,8 @@ func (g *nameGuard) check(n *neighbour) error {
 	if conflict != nil {
 		verdict = append(verdict, identity.Message{Kind: identity.Report, Conflict: *conflict}.Encode()...)
 		err = conflictError(*conflict)
+	} else {
+		verdict = append(verdict, g.checkShortID(n)...)
 	}
 	if n.Delta && n.Session.Remote.Started != 0 {
 		err = cmp.Or(err, g.exchangeVerdicts(n, verdict))
@@ -95,8 +97,9 @@ func (g *nameGuard) exchangeVerdicts(n *neighbour, ours []byte) error {
 	if !ok {
 		return fmt.Errorf("%w: expected a verdict", reason.ErrMalformed)
 	}
-	if len(body) == 0 {
-		return nil
+	if len(body) <= shortIDSize {
+		n.freeShortID, err = parseFreeShortID(body)
+		return err
 	}
 	m, err := identity.Parse(body)
 	if err != nil {

@@ -27,6 +27,7 @@ type neighbour struct {
 
 	// These fields are set after the handshake and never change.
 	predecessor  peer.UID        // an earlier instance of the peer that is gone, or has to go
+	freeShortID  *peer.ShortID   // set if the neighbour knows another peer with the local short ID
 	auth         *auth.Session   // nil if the connection is unencrypted
 	trusted      bool            // the remote address is in a trusted subnet
 	membership   bool            // both ends support it

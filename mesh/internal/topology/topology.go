@@ -145,14 +145,20 @@ func (t *Topology) ShortIDs() *ShortIDs { return t.short.current() }
 // ResolveShortID picks a new short ID if a peer with a lower name has claimed the local peer's ID,
 // and reports whether it did. If no ID is free, the caller should retry after a peer has left.
 func (t *Topology) ResolveShortID() bool {
-	if owner, ok := t.short.owner(t.Own().ShortID); !ok || owner == t.self {
-		return false
-	}
-	id, ok := t.short.choose()
+	id, ok := t.OtherShortID(t.self, t.Own().ShortID)
 	if ok {
 		t.SetOwn(func(own *Entry) { own.ShortID = id })
 	}
 	return ok
+}
+
+// OtherShortID returns a free short ID for a peer whose claimed ID belongs to another peer. The result ok
+// is false if the claim is valid, or if no ID is free.
+func (t *Topology) OtherShortID(name peer.Name, claimed peer.ShortID) (id peer.ShortID, ok bool) {
+	if owner, taken := t.short.owner(claimed); !taken || owner == name {
+		return 0, false
+	}
+	return t.short.choose()
 }
 
 // Put stores e without checking versions or limits.

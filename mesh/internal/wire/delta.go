@@ -31,7 +31,7 @@ const (
 	DeltaDetails  = 12 // like DeltaWant, but only for entries that the receiver has with their details
 	DeltaOffer    = 13 // length (1) and name of a channel, hash of the sender's digest (8)
 	DeltaPull     = 14 // length (1) and name of a channel, the sender's digest; may be empty
-	DeltaVerdict  = 16 // first message if both ends sent keySince; empty, or why the receiver is refused
+	DeltaVerdict  = 16 // first message if both ends sent keySince; empty, a free short ID (2), or why the receiver is refused
 	DeltaRekey    = 20 // a step of a rekey (1) and its data; see package auth
 )
 

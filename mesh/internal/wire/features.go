@@ -37,6 +37,9 @@ const (
 	// keyDigest is an extension: the sender responds to DeltaOffer.
 	keyDigest     = "OverweaveDigest"
 	digestVersion = "1"
+	// keyRenumber is an extension: the sender has not joined yet, and accepts another short ID in the verdict.
+	keyRenumber     = "OverweaveRenumber"
+	renumberVersion = "1"
 	// keyStream is an extension: its value is the version of streams that the sender supports.
 	keyStream     = "OverweaveStream"
 	streamVersion = "1"
@@ -71,6 +74,7 @@ type Features struct {
 	Delta      bool
 	Patches    bool
 	Digests    bool
+	Renumber   bool
 	Streams    bool
 	GCM        bool
 	Port       uint16
@@ -116,6 +120,9 @@ func (f *Features) encode(version int) map[string]string {
 	}
 	if f.Digests {
 		m[keyDigest] = digestVersion
+	}
+	if f.Renumber {
+		m[keyRenumber] = renumberVersion
 	}
 	if f.Failover {
 		m[keyFailover] = failoverVersion
@@ -185,6 +192,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	f.Delta = m[keyDelta] == deltaVersion
 	f.Patches = m[keyPatch] == patchVersion
 	f.Digests = m[keyDigest] == digestVersion
+	f.Renumber = m[keyRenumber] == renumberVersion
 	f.Failover = m[keyFailover] == failoverVersion
 	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {
 		f.Replaces = uid
