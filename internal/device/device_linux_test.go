@@ -289,7 +289,15 @@ func TestOverlap(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, netlink.RouteAdd(&netlink.Route{LinkIndex: weave.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: dst}))
 		}
+		require.NoError(t, netlink.LinkAdd(&netlink.Veth{
+			LinkAttrs: netlink.LinkAttrs{Name: "port", MasterIndex: weave.Attrs().Index, Flags: net.FlagUp}, PeerName: "exposed",
+		}))
+		require.NoError(t, netlink.LinkSetUp(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "exposed"}}))
+		_, err = device.AddAddress("exposed", netip.MustParsePrefix("10.60.0.1/24"))
+		require.NoError(t, err)
 		for _, tt := range []struct{ r, except, want string }{
+			{"10.60.0.0/16", "weave", ""},
+			{"10.60.0.0/16", "other", "10.60.0.0/24 by exposed"},
 			{"10.32.0.0/12", "", "10.40.0.0/24 by weave"},
 			{"10.40.0.128/25", "", "10.40.0.0/24 by weave"},
 			{"10.32.0.0/12", "weave", ""},

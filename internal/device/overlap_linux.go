@@ -8,8 +8,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// Overlap returns a description of a route of this host that overlaps with a range, "" if there is none. It ignores routes by the
-// devices with the given names, and default routes.
+// Overlap describes a route of this host that overlaps with a range, or returns "" if there is no such route. It ignores
+// default routes, routes via the named devices, and routes via a veth pair that leads to one of the named bridges.
 func Overlap(r netip.Prefix, except ...string) (string, error) {
 	routes, err := complete(func() ([]netlink.Route, error) { return netlink.RouteList(nil, familyOf(r.Addr())) })
 	if err != nil {
@@ -22,6 +22,9 @@ func Overlap(r netip.Prefix, except ...string) (string, error) {
 		}
 		name := "no device"
 		if link, err := netlink.LinkByIndex(route.LinkIndex); err == nil {
+			if leadsToBridge(link, except) {
+				continue
+			}
 			name = link.Attrs().Name
 		}
 		if !slices.Contains(except, name) {
@@ -29,6 +32,19 @@ func Overlap(r netip.Prefix, except ...string) (string, error) {
 		}
 	}
 	return "", nil
+}
+
+// leadsToBridge reports whether link is a veth device whose other end is a port of one of the bridges.
+func leadsToBridge(link netlink.Link, bridges []string) bool {
+	if link.Type() != "veth" || link.Attrs().NetNsID >= 0 {
+		return false
+	}
+	port, err := netlink.LinkByIndex(link.Attrs().ParentIndex)
+	if err != nil {
+		return false
+	}
+	bridge, err := netlink.LinkByIndex(port.Attrs().MasterIndex)
+	return err == nil && slices.Contains(bridges, bridge.Attrs().Name)
 }
 
 // toEverywhere reports whether a route is a default route or a part of one. VPNs override the default route by two halves,
