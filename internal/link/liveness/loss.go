@@ -10,6 +10,9 @@ const (
 	// a row have not. With 30 % loss in each direction that takes 12 rounds. With 1 %, about one window
 	// in 30,000 reaches the limit.
 	lossyRounds = 6
+	// After a loss, followUpRounds rounds follow each other quickly, so that a lossy path is recognized in
+	// about a second. With 30 % loss in each direction, all of them succeed only once in 300 times.
+	followUpRounds = 8
 	// lossyInterval is the longest probe interval of a lossy path, so that its recovery is seen within 16 s.
 	lossyInterval = 500 * time.Millisecond
 )
@@ -36,6 +39,9 @@ func (m *Monitor) Lossy() bool { return m.loss.lossy }
 func (m *Monitor) idleInterval() time.Duration {
 	if m.loss.lossy {
 		return max(m.Busy, lossyInterval)
+	}
+	if bits.TrailingZeros32(m.loss.rounds) < followUpRounds && m.Busy < m.Idle { // older peers answer only a few probes
+		return m.Retry / 2
 	}
 	return max(m.Idle, m.rest)
 }

@@ -254,3 +254,19 @@ func TestLossy(t *testing.T) {
 		require.Less(t, p.now.Sub(start), 18*time.Second, "a lossy path does not rest")
 	}
 }
+
+func TestLossIsRecognizedQuickly(t *testing.T) {
+	var took []time.Duration
+	for seed := range uint64(200) {
+		p := newPath(time.Millisecond)
+		p.rand, p.busy, p.loss = rand.New(rand.NewPCG(seed, 0)), true, 0.3
+		start := p.now
+		for !p.Lossy() {
+			p.step()
+		}
+		took = append(took, p.now.Sub(start))
+	}
+	slices.Sort(took)
+	require.Less(t, took[len(took)/2], time.Second, "median")
+	require.Less(t, took[len(took)*95/100], 2*time.Second, "95th percentile")
+}

@@ -75,7 +75,7 @@ func TestFloodAvoidsLossyRelay(t *testing.T) {
 		a := c.hosts[0]
 		relay := c.relayOf(a)
 		c.lossy.Store(relay)
-		require.Positive(t, c.flood(a, relay, 20*time.Second))
+		require.Positive(t, c.flood(a, relay, 5*time.Second))
 		// The relay would lose half of the frames. It still relays for a moment whenever a whole burst of
 		// probes is lost on its last link, because its other links then return to the routes.
 		require.Less(t, c.flood(a, relay, 20*time.Second), 3*time.Second)
