@@ -91,8 +91,12 @@ func (s *state) news(entries []Entry) gossip.Data {
 }
 
 // onGossip handles a gossip message, and returns the data to forward.
-func (s *state) onGossip(msg []byte, decode decoder) (gossip.Data, error) {
-	got, err := s.t.receive(msg, decode)
+func (s *state) onGossip(msg []byte) (gossip.Data, error) {
+	parse := decode
+	if s.v6 {
+		parse = decode6
+	}
+	got, err := s.t.receive(msg, parse)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ func (r receiver6) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 }
 
 func (r receiver6) OnGossip(msg []byte) (gossip.Data, error) {
-	return r.t.state6.onGossip(msg, decode6)
+	return r.t.state6.onGossip(msg)
 }
 
 // Section 2 of docs/protocol/ipv6.md specifies the messages.

@@ -24,7 +24,7 @@ func (r receiver) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
 }
 
 // OnGossip forwards the entries that were new.
-func (r receiver) OnGossip(msg []byte) (gossip.Data, error) { return r.t.state.onGossip(msg, decode) }
+func (r receiver) OnGossip(msg []byte) (gossip.Data, error) { return r.t.state.onGossip(msg) }
 
 // OnPeerJoined merges the pending entries: those that arrived before the bus knew their peer. If a bus does not call it, they
 // arrive again in a later round of anti-entropy.

@@ -45,11 +45,16 @@ func (r *reconciler) stopWaiting() { r.awaited, r.timeout = 0, nil }
 // process does the work in a backlog that involves the receiver's state.
 func (r *reconciler) process(b backlog) {
 	maps.Copy(r.offers, b.offers)
-	if len(b.stateTo) == 0 && len(b.pulls) == 0 && (len(r.offers) == 0 || r.timeout != nil) {
+	needsDigest := len(b.stateTo) > 0 || len(r.offers) > 0 && r.timeout == nil
+	if !needsDigest && len(b.pulls) == 0 {
 		return
 	}
 	c := r.channel
-	state, digest := r.state()
+	state := c.call("state", func() (gossip.Data, error) { return c.receiver.State(), nil })
+	var digest []byte
+	if needsDigest {
+		digest = r.digestOf(state)
+	}
 	hash, whole := wire.DigestHash(digest), &sendq.Item{Data: state}
 	for n, theirs := range r.offers {
 		if r.timeout != nil {
@@ -78,19 +83,15 @@ func (r *reconciler) process(b backlog) {
 	}
 }
 
-// state returns the receiver's state, which may be nil, and its digest, which may be empty.
-func (r *reconciler) state() (state gossip.Data, digest []byte) {
-	r.channel.call("state", func() (gossip.Data, error) {
-		state = r.channel.receiver.State()
-		if d, ok := state.(gossip.DigestData); ok {
-			digest = d.Digest()
-		}
-		return nil, nil
-	})
-	if len(digest) > gossip.MaxDigest {
-		return state, nil
+// digestOf returns the digest of a state, or nil if it has no usable digest.
+func (r *reconciler) digestOf(state gossip.Data) (digest []byte) {
+	if d, ok := state.(gossip.DigestData); ok {
+		r.channel.call("state", func() (gossip.Data, error) { digest = d.Digest(); return nil, nil })
 	}
-	return state, digest
+	if len(digest) > gossip.MaxDigest {
+		return nil
+	}
+	return digest
 }
 
 // send reports whether an offer or a pull was queued.
