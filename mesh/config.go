@@ -39,7 +39,7 @@ type Config struct {
 	UID peer.UID
 	// ShortID is the short ID to claim first. Pass the ID from before a restart, so that kernel flows
 	// that contain it stay valid. If it is zero, a random ID is used. [Router.Status] reports the
-	// current ID, which changes if another peer has a better claim.
+	// current ID, which changes if it is taken when this peer joins, or if another peer has a better claim.
 	ShortID peer.ShortID
 	// Nickname is a name for humans, such as the host name. It may be empty, and is limited to 255
 	// bytes.
@@ -105,8 +105,8 @@ type Config struct {
 	// the middle from forcing an unencrypted handshake. Weave Net has supported version 2 since release
 	// 1.1.
 	MinProtocol int
-	// GossipInterval is how often the full state of each channel is sent to some random neighbours.
-	// Zero means 30 seconds.
+	// GossipInterval is how often the state of each channel is sent to some random neighbours, or is
+	// compared with their states if it is a gossip.DigestData. Zero means 30 seconds.
 	GossipInterval time.Duration
 	// NoDeltas disables the protocol extensions, so that the peer speaks only Weave Net's protocol. It
 	// is meant for tests and measurements.

@@ -57,6 +57,7 @@ const MaxDigest = 256 << 10
 //
 // Passing a DigestData to [Sender.Gossip], or returning it from [Receiver.OnGossip], starts a round of
 // anti-entropy. That is cheaper than forwarding a large update that most neighbours already have.
+// The bus may use the result of Receiver.State in its place, so the state must already include the data.
 //
 // Like the methods of Data, both methods may be called concurrently and at any time.
 type DigestData interface {

@@ -26,8 +26,9 @@ type Config struct {
 	Loss float64
 	// Duplicate is the fraction of messages that are delivered twice, from 0 to 1.
 	Duplicate float64
-	// Interval is the time between anti-entropy rounds, in which each node sends its complete state
-	// to a few neighbours. Zero means 30 s; a negative value disables anti-entropy.
+	// Interval is the time between anti-entropy rounds, in which each node sends its state to a few
+	// neighbours. Of a [gossip.DigestData], it sends only the difference.
+	// Zero means 30 s; a negative value disables anti-entropy.
 	Interval time.Duration
 	// Gone is how long an unreachable peer remains a member before OnPeerGone is called. During
 	// that time, messages to the peer are silently lost. Zero means 10 s; a negative value means
