@@ -40,8 +40,8 @@ func (m *Monitor) idleInterval() time.Duration {
 	if m.loss.lossy {
 		return max(m.Busy, lossyInterval)
 	}
-	if bits.TrailingZeros32(m.loss.rounds) < followUpRounds && m.Busy < m.Idle { // older peers answer only a few probes
-		return m.Retry / 2
+	if bits.TrailingZeros32(m.loss.rounds) < followUpRounds && m.FollowUp > 0 {
+		return m.FollowUp
 	}
 	return max(m.Idle, m.rest)
 }

@@ -52,6 +52,7 @@ type Timers struct {
 	Idle     time.Duration // between probes while the path carries no frames
 	Busy     time.Duration // between probes while it does
 	Retry    time.Duration // between the probes of a burst, if the round trip is short
+	FollowUp time.Duration // between probes after a lost probe; zero keeps the usual interval
 	Burst    int           // unanswered probes after which the path is down
 	Down     time.Duration // between probes while the path is down
 	HoldDown time.Duration // how long the path must answer again after an isolated failure
@@ -63,7 +64,10 @@ type Timers struct {
 // With 5 % loss in each direction, all nine probes of a burst are lost once in 10^9 bursts, which is
 // once in five years for a busy path.
 func Fast(idle time.Duration) Timers {
-	return Timers{Idle: idle, Busy: 150 * time.Millisecond, Retry: 50 * time.Millisecond, Burst: 9, Down: 500 * time.Millisecond}
+	return Timers{
+		Idle: idle, Busy: 150 * time.Millisecond, Retry: 50 * time.Millisecond, FollowUp: 25 * time.Millisecond,
+		Burst: 9, Down: 500 * time.Millisecond,
+	}
 }
 
 // Monitor tracks one path. Set Timers and call Start before any other method; Timers may be replaced

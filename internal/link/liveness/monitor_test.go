@@ -270,3 +270,26 @@ func TestLossIsRecognizedQuickly(t *testing.T) {
 	require.Less(t, took[len(took)/2], time.Second, "median")
 	require.Less(t, took[len(took)*95/100], 2*time.Second, "95th percentile")
 }
+
+// Each verdict makes all peers recompute their trees, so slight or brief loss must rarely cause a verdict.
+func TestLossIsRarelyOverrated(t *testing.T) {
+	for _, c := range []struct {
+		loss    float64
+		lasting time.Duration
+	}{{0.01, time.Minute}, {0.3, 400 * time.Millisecond}} {
+		verdicts := 0
+		for seed := range uint64(200) {
+			p := newPath(time.Millisecond)
+			p.rand, p.busy, p.loss = rand.New(rand.NewPCG(seed, 0)), true, c.loss
+			for end := p.now.Add(c.lasting); !p.Lossy() && p.now.Before(end.Add(time.Second)); p.step() {
+				if p.Next().After(end) {
+					p.loss = 0
+				}
+			}
+			if p.Lossy() {
+				verdicts++
+			}
+		}
+		require.LessOrEqual(t, verdicts, 2, "of 200 runs with %+v", c)
+	}
+}
