@@ -78,8 +78,9 @@ func (m *meshBench) run(ctx context.Context, out io.Writer) error {
 		}
 	}
 	thousands := float64(max(1000, o.peers)) / 1000 // each peer stores the entries of all peers
-	debug.SetMemoryLimit(int64(memoryLimit * thousands * thousands * max(0.1, float64(o.count)/float64(o.peers))))
-	debug.SetGCPercent(400) // a collection marks the data of all peers, and delays all of them together
+	limit := memoryLimit * thousands * thousands * max(0.1, float64(o.count)/float64(o.peers))
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(int64(limit)))
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a collection marks the data of all peers, and delays all of them together
 	if err := m.build(); err != nil {
 		return err
 	}
