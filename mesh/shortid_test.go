@@ -39,6 +39,15 @@ func TestNewcomerLeavesShortIDToIncumbent(t *testing.T) {
 	}
 }
 
+func TestFirstPeerKeepsItsShortID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		first := startWithShortID(t, inMemory(n, 2), 7)
+		require.NotEqualValues(t, 7, startWithShortID(t, inMemory(n, 1, 2), 7).Status().ShortID)
+		require.EqualValues(t, 7, first.Status().ShortID)
+	})
+}
+
 func TestOlderNewcomerWinsShortIDByName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)
