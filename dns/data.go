@@ -76,20 +76,6 @@ type state struct {
 // includes reports whether an entry belongs to the state at a time in Unix seconds.
 func (s *state) includes(e *Entry, now int64) bool { return e.Addr.Is6() == s.v6 && !expired(*e, now) }
 
-// maxNews is the number of new entries up to which they are forwarded. They take about as many bytes as
-// the digest of a large cluster.
-const maxNews = 256
-
-// news returns the gossip that tells the neighbours about new entries, or nil without entries. A peer that
-// learns many entries has usually just joined, and its neighbours have them already. It returns the state,
-// so that the bus compares digests first.
-func (s *state) news(entries []Entry) gossip.Data {
-	if len(entries) > maxNews {
-		return s
-	}
-	return newDelta(s.t.cfg.Now().Unix(), entries)
-}
-
 // onGossip handles a gossip message, and returns the data to forward.
 func (s *state) onGossip(msg []byte) (gossip.Data, error) {
 	parse := decode
@@ -101,7 +87,7 @@ func (s *state) onGossip(msg []byte) (gossip.Data, error) {
 		return nil, err
 	}
 	s.heard.Store(true)
-	return s.news(got.fresh), nil
+	return newDelta(s.t.cfg.Now().Unix(), got.fresh), nil
 }
 
 // Encode implements [gossip.Data].

@@ -9,21 +9,19 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // tableWith returns a table that knows peer2 and peer3, and has received entries from a neighbour.
-func tableWith(t testing.TB, entries ...Entry) (_ *Table, forwarded gossip.Data) {
+func tableWith(t testing.TB, entries ...Entry) *Table {
 	table, _ := newTestTable(t, peer2, peer3)
-	forwarded, err := receiver{table}.OnGossip(encode(vectorClock, entries)[0])
+	_, err := receiver{table}.OnGossip(encode(vectorClock, entries)[0])
 	require.NoError(t, err)
-	return table, forwarded
+	return table
 }
 
 func digestWith(t testing.TB, entries ...Entry) []byte {
-	table, _ := tableWith(t, entries...)
-	return table.state.Digest()
+	return tableWith(t, entries...).state.Digest()
 }
 
 var webEntry = Entry{Hostname: "web.weave.local.", Origin: peer2, Owner: "c1", Addr: netip.MustParseAddr("10.32.0.1")}
@@ -53,7 +51,7 @@ func TestDigestIgnoresHarmlessDifferences(t *testing.T) {
 	upper.Hostname = "WEB.weave.local."
 	ancient.Origin, ancient.Tombstone = peer3, vectorClock-2*tombstoneAge
 	v6.Addr = netip.MustParseAddr("fd00::1")
-	table, _ := tableWith(t, upper)
+	table := tableWith(t, upper)
 	table.put(ancient, v6)
 	require.Equal(t, digestWith(t, webEntry), table.state.Digest())
 }
@@ -78,7 +76,7 @@ func TestPendingEntriesAreNotFetchedAgain(t *testing.T) {
 func TestDiffOmitsEqualOrigins(t *testing.T) {
 	other := webEntry
 	other.Origin = peer3
-	table, _ := tableWith(t, webEntry, other)
+	table := tableWith(t, webEntry, other)
 	diff, err := table.state.Diff(digestWith(t, webEntry))
 	require.NoError(t, err)
 	require.Equal(t, []Entry{other}, read(t, diff).Entries)
@@ -89,16 +87,6 @@ func TestDiffOmitsEqualOrigins(t *testing.T) {
 
 	_, err = table.state.Diff([]byte{digestFormat, 0})
 	require.ErrorIs(t, err, errMalformed)
-}
-
-func TestWholeTableIsNotForwarded(t *testing.T) {
-	entries := make([]Entry, maxNews+1)
-	for i := range entries {
-		entries[i] = webEntry
-		entries[i].Addr = addrOf(i)
-	}
-	table, forwarded := tableWith(t, entries...)
-	require.Same(t, table.state, forwarded)
 }
 
 // Merging a diff has the same result as merging the complete table.
@@ -115,15 +103,15 @@ func TestDiffIsSufficient(t *testing.T) {
 	}
 	for range 500 {
 		ours, theirs := random(), random()
-		to, _ := tableWith(t, ours...)
-		from, _ := tableWith(t, theirs...)
+		to := tableWith(t, ours...)
+		from := tableWith(t, theirs...)
 		diff, err := from.state.Diff(to.state.Digest())
 		require.NoError(t, err)
 		if diff != nil {
 			_, err = receiver{to}.OnGossip(diff.Encode()[0])
 			require.NoError(t, err)
 		}
-		want, _ := tableWith(t, append(ours, theirs...)...)
+		want := tableWith(t, append(ours, theirs...)...)
 		require.Equal(t, want.Entries(), to.Entries())
 		require.Equal(t, want.state.Digest(), to.state.Digest())
 	}

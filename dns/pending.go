@@ -129,5 +129,5 @@ func (t *Table) mergePending(now time.Time) {
 	got := t.mergeAll(found, now.Unix())
 	t.membership.Unlock()
 	t.counts.unknown.Add(uint64(dropped))
-	t.byFamily(got.fresh, func(s *state, entries []Entry) { s.sender.Gossip(s.news(entries)) })
+	t.byFamily(got.fresh, func(s *state, entries []Entry) { s.sender.Gossip(newDelta(now.Unix(), entries)) })
 }

@@ -2,7 +2,9 @@ package mesh
 
 import (
 	"bytes"
+	"encoding/binary"
 	"maps"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/mesh/gossip"
@@ -11,11 +13,15 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// pullTimeout is how long a channel waits for a complete state before it asks the next neighbour too.
-// It allows for 30,000 DNS records at 15 Mbit/s.
-const pullTimeout = 2 * time.Second
+// A channel that has pulled a complete state asks the next neighbour too once fewer than minPullProgress
+// bytes have arrived in pullTimeout. That is 260 kbit/s, which is well above a connection's other gossip.
+const (
+	pullTimeout     = 2 * time.Second
+	minPullProgress = 64 << 10
+	maxPullTime     = 30 * time.Second // because the bytes may belong to streams
+)
 
-// A reconciler runs the anti-entropy of one channel, and belongs to that channel's goroutine.
+// A reconciler runs the anti-entropy of one channel. Apart from offer, it belongs to that channel's goroutine.
 //
 // A state without a digest is sent whole. Otherwise the sender offers a hash of its digest, a neighbour
 // whose digest differs pulls with that digest, and the sender responds with the difference. Section 14.5
@@ -23,11 +29,14 @@ const pullTimeout = 2 * time.Second
 type reconciler struct {
 	channel *channel
 	offers  byNeighbour // the hashes that have not been compared yet
+	digests atomic.Bool // the state is known to be a gossip.DigestData
 
 	// A new peer gets an offer from each of its neighbours, but needs only one copy of the state. Offers
 	// therefore wait while a complete state is on its way.
-	awaited peer.Name
-	timeout <-chan time.Time // nil if no state is awaited
+	awaited  *neighbour
+	pulled   time.Time
+	received uint64           // bytes from awaited when the timeout began
+	timeout  <-chan time.Time // nil if no state is awaited
 }
 
 // byNeighbour holds the latest message of one kind from each neighbour. The zero value is empty.
@@ -40,7 +49,34 @@ func (m *byNeighbour) put(n *neighbour, value []byte) {
 	(*m)[n] = value
 }
 
-func (r *reconciler) stopWaiting() { r.awaited, r.timeout = 0, nil }
+// offer schedules an offer to a neighbour, and reports whether both ends can compare digests. It replaces
+// a large update: a peer that learns much at once has usually just joined, and its neighbours have the data.
+func (r *reconciler) offer(n *neighbour) bool {
+	if !r.digests.Load() || !n.exchangesDigests() {
+		return false
+	}
+	r.channel.inbox.update(func(b *backlog) { b.sendState(n) })
+	return true
+}
+
+func (r *reconciler) await(n *neighbour) {
+	_, r.received, _ = n.Stats()
+	r.awaited, r.pulled, r.timeout = n, time.Now(), time.After(pullTimeout)
+}
+
+func (r *reconciler) onGossip(from peer.Name) {
+	if r.awaited != nil && r.awaited.name() == from {
+		r.awaited, r.timeout = nil, nil
+	}
+}
+
+func (r *reconciler) onTimeout() {
+	if _, received, _ := r.awaited.Stats(); received-r.received >= minPullProgress && time.Since(r.pulled) < maxPullTime {
+		r.received, r.timeout = received, time.After(pullTimeout) // a second copy would only slow this copy down
+	} else {
+		r.awaited, r.timeout = nil, nil
+	}
+}
 
 // process does the work in a backlog that involves the receiver's state.
 func (r *reconciler) process(b backlog) {
@@ -51,6 +87,9 @@ func (r *reconciler) process(b backlog) {
 	}
 	c := r.channel
 	state := c.call("state", func() (gossip.Data, error) { return c.receiver.State(), nil })
+	if _, ok := state.(gossip.DigestData); ok || state == nil && len(r.offers) > 0 { // an empty state may be nil
+		r.digests.Store(true)
+	}
 	var digest []byte
 	if needsDigest {
 		digest = r.digestOf(state)
@@ -62,7 +101,7 @@ func (r *reconciler) process(b backlog) {
 		}
 		delete(r.offers, n)
 		if !bytes.Equal(theirs, hash) && r.send(n, wire.DeltaPull, digest) && len(digest) == 0 {
-			r.awaited, r.timeout = n.name(), time.After(pullTimeout)
+			r.await(n)
 		}
 	}
 	if state == nil {
@@ -75,12 +114,25 @@ func (r *reconciler) process(b backlog) {
 		}
 	}
 	for n, theirs := range b.pulls {
-		if d, ok := state.(gossip.DigestData); !ok || len(theirs) == 0 {
+		if diff, ok := r.diff(state, theirs); !ok {
 			n.lanes[c.index].Push(0, whole)
-		} else if diff := c.call("diff", func() (gossip.Data, error) { return d.Diff(theirs) }); diff != nil {
+		} else if diff != nil {
 			n.lanes[c.index].Push(0, &sendq.Item{Data: diff})
 		}
 	}
+}
+
+// diff returns the parts of a state that a peer with the given digest lacks. If ok is false, they are unknown.
+func (r *reconciler) diff(state gossip.Data, digest []byte) (diff gossip.Data, ok bool) {
+	d, hasDiff := state.(gossip.DigestData)
+	if !hasDiff || len(digest) == 0 {
+		return nil, false
+	}
+	err := sendq.Guard(func() (err error) { diff, err = d.Diff(digest); return err })
+	if err != nil {
+		r.channel.fault("diff", err)
+	}
+	return diff, err == nil
 }
 
 // digestOf returns the digest of a state, or nil if it has no usable digest.
@@ -112,8 +164,8 @@ func (d *dispatcher) dispatchDigest(n *neighbour, kind byte, body []byte) error 
 	}
 	c := d.channels.named(name)
 	if c == nil {
-		if kind == wire.DeltaOffer { // the peers behind this peer depend on the state being relayed
-			_ = n.Out.Send(wire.ChannelMessage(wire.DeltaPull, string(name), nil)) // Out counts drops
+		if kind == wire.DeltaOffer {
+			d.pullUnjoined(n, name, value)
 		}
 		return nil
 	}
@@ -127,4 +179,14 @@ func (d *dispatcher) dispatchDigest(n *neighbour, kind byte, body []byte) error 
 		}
 	})
 	return nil
+}
+
+// pullUnjoined requests a state that other peers may depend on this peer to relay. Most neighbours offer
+// the same state, so it pulls each state only once per gossip interval.
+func (d *dispatcher) pullUnjoined(n *neighbour, channel, hash []byte) {
+	now := time.Now()
+	round := binary.AppendVarint(nil, now.UnixNano()/int64(d.cfg.GossipInterval))
+	if d.surrogates.fresh(channel, append(round, hash...), now) {
+		_ = n.Out.Send(wire.ChannelMessage(wire.DeltaPull, string(channel), nil)) // Out counts drops
+	}
 }

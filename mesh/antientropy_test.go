@@ -3,6 +3,7 @@ package mesh
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -105,12 +107,38 @@ func TestAntiEntropySendsOnlyDifferences(t *testing.T) {
 		require.Equal(t, "e", b.receivedAfter(a.cfg.GossipInterval))
 
 		a.add("f")
-		a.sender.Gossip(a.State())
-		require.Equal(t, "f", b.receivedAfter(time.Second))
-
-		a.add("g")
 		require.NoError(t, a.Leave(t.Context()))
-		require.Equal(t, "abcdefg", b.receivedAfter(time.Second), "a leaving peer cannot wait for a pull")
+		require.Equal(t, "abcdef", b.receivedAfter(time.Second), "a leaving peer cannot wait for a pull")
+	})
+}
+
+func TestLargeUpdateBecomesOffer(t *testing.T) {
+	update := strings.Repeat("d", sendq.MaxUpdate)
+	for _, isOld := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := meshtest.NewNetwork(time.Millisecond)
+			a := startLetterPeer(t, inMemory(n, 1), "abc")
+			synctest.Wait()
+			c, want := inMemory(n, 2, 1), "d"
+			if isOld {
+				c, want = old(c), update
+			}
+			b := startLetterPeer(t, c, "abc")
+			b.receivedAfter(100 * time.Millisecond)
+			a.add(update)
+			a.sender.Gossip(letters(update))
+			require.Equal(t, want, b.receivedAfter(10*time.Millisecond))
+		})
+	}
+}
+
+func TestLargeResponseIsSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		state := strings.Repeat("a", 2*sendq.MaxUpdate)
+		startLetterPeer(t, inMemory(n, 1), state)
+		synctest.Wait()
+		require.Equal(t, state, startLetterPeer(t, inMemory(n, 2, 1), "b").receivedAfter(time.Second))
 	})
 }
 
@@ -135,6 +163,24 @@ func TestUnansweredPullTimesOut(t *testing.T) {
 		startLetterPeer(t, inMemory(n, 2, 1), "abc")
 		require.Empty(t, p.receivedAfter(pullTimeout/2))
 		require.Equal(t, "abc", p.receivedAfter(pullTimeout))
+	})
+}
+
+func TestPullWaitsWhileBytesArrive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		p := startLetterPeer(t, inMemory(n, 1), "")
+		synctest.Wait()
+		slow := joinDelta(t, n, name(9))
+		slow.send(t, wire.ChannelMessage(wire.DeltaOffer, "letters", wire.DigestHash([]byte("xyz"))))
+		time.Sleep(100 * time.Millisecond)
+		startLetterPeer(t, inMemory(n, 2, 1), "abc")
+		filler := wire.EncodeMessage(wire.TagGossip, "other", name(9), 0, make([]byte, minPullProgress))
+		for range maxPullTime/time.Second - 1 {
+			slow.send(t, filler)
+			require.Empty(t, p.receivedAfter(time.Second))
+		}
+		require.Equal(t, "abc", p.receivedAfter(time.Second))
 	})
 }
 
@@ -163,5 +209,28 @@ func TestStatePassesPeerWithoutChannel(t *testing.T) {
 		start(t, inMemory(n, 1))
 		startLetterPeer(t, inMemory(n, 2, 1), "abc")
 		require.Contains(t, startLetterPeer(t, inMemory(n, 3, 1), "x").receivedAfter(5*time.Minute), "abc")
+	})
+}
+
+func TestRelayPullsEachStateOncePerInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		relay := start(t, inMemory(n, 1))
+		synctest.Wait()
+		c := joinAs(t, n, wire.Features{Name: name(9), ConnID: 1, Delta: true})
+		for range 2 {
+			for _, state := range []string{"a", "a", "b", "a"} {
+				c.send(t, wire.ChannelMessage(wire.DeltaOffer, "letters", wire.DigestHash([]byte(state))))
+			}
+			time.Sleep(relay.cfg.GossipInterval)
+		}
+		require.NoError(t, c.SetReadDeadline(time.Now().Add(time.Millisecond)))
+		pulls := 0
+		for msg, err := c.s.In.Next(); err == nil; msg, err = c.s.In.Next() {
+			if bytes.Equal(msg, wire.ChannelMessage(wire.DeltaPull, "letters", nil)) {
+				pulls++
+			}
+		}
+		require.Equal(t, 4, pulls)
 	})
 }

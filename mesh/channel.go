@@ -104,16 +104,13 @@ func (c *channel) broadcast(src peer.Name, data gossip.Data, sum uint32) {
 
 // gossip sends data, which may be nil, to some random neighbours other than except.
 func (c *channel) gossip(except peer.Name, data gossip.Data) {
-	v := c.view.Load()
-	if _, isState := data.(gossip.DigestData); isState {
-		c.inbox.update(func(b *backlog) { b.gossipState(v, except) })
-	} else if data != nil {
+	if v := c.view.Load(); data != nil {
 		c.push(v, v.gossipTargets(except), 0, data)
 	}
 }
 
 func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Data) {
-	it := &sendq.Item{Data: data}
+	it := &sendq.Item{Data: data, Update: src == 0}
 	for _, hop := range hops {
 		if n := v.neighbours[hop]; n != nil {
 			n.lanes[c.index].Push(src, it)
@@ -157,7 +154,7 @@ func (c *channel) run(ctx context.Context) {
 		select {
 		case <-c.inbox.wake:
 		case <-c.repair.timeout:
-			c.repair.stopWaiting()
+			c.repair.onTimeout()
 		case <-ctx.Done():
 			return
 		}
@@ -186,7 +183,10 @@ func (c *channel) process(ctx context.Context, b backlog) {
 		}
 	}
 	if b.antiEntropy {
-		b.gossipState(c.view.Load(), c.cfg.Name)
+		v := c.view.Load()
+		for _, name := range v.gossipTargets(c.cfg.Name) {
+			b.sendState(v.neighbours[name])
+		}
 	}
 	c.repair.process(b)
 }
@@ -202,9 +202,7 @@ func (c *channel) handleMessage(m wire.Message) {
 			c.broadcast(m.Src, data, sum)
 		}
 	case wire.TagGossip:
-		if m.Src == c.repair.awaited {
-			c.repair.stopWaiting()
-		}
+		c.repair.onGossip(m.Src)
 		c.gossip(m.Src, c.call("gossip", func() (gossip.Data, error) { return c.receiver.OnGossip(m.Payload) }))
 	}
 }
@@ -237,7 +235,7 @@ func (s *channelSet) named(name []byte) *channel {
 // attach gives a new neighbour a lane on every channel.
 func (s *channelSet) attach(n *neighbour) {
 	for _, c := range s.list {
-		n.lanes = append(n.lanes, c.encoder.NewLane(&n.Out))
+		n.lanes = append(n.lanes, c.encoder.NewLane(&n.Out, func() bool { return c.repair.offer(n) }))
 	}
 }
 
@@ -256,7 +254,7 @@ func (s *channelSet) detach(n *neighbour) {
 // sendState sends the state of every channel to a new neighbour.
 func (s *channelSet) sendState(n *neighbour) {
 	for _, c := range s.list {
-		c.inbox.update(func(b *backlog) { b.stateTo = append(b.stateTo, n) })
+		c.inbox.update(func(b *backlog) { b.sendState(n) })
 	}
 }
 

@@ -33,12 +33,10 @@ type backlog struct {
 	gossip, unicasts, streamed quota // of messages
 }
 
-// gossipState adds some random neighbours other than except to stateTo.
-func (b *backlog) gossipState(v *view, except peer.Name) {
-	for _, name := range v.gossipTargets(except) {
-		if n := v.neighbours[name]; n != nil && !slices.Contains(b.stateTo, n) {
-			b.stateTo = append(b.stateTo, n)
-		}
+// sendState adds a neighbour, which may be nil, to stateTo.
+func (b *backlog) sendState(n *neighbour) {
+	if n != nil && !slices.Contains(b.stateTo, n) {
+		b.stateTo = append(b.stateTo, n)
 	}
 }
 

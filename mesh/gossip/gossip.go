@@ -92,7 +92,7 @@ type Sender interface {
 	Broadcast(data Data)
 
 	// Gossip sends data to a few random neighbours, each of which forwards the part that it had not
-	// seen before. It never blocks. A [DigestData] starts a round of anti-entropy instead.
+	// seen before. It never blocks.
 	Gossip(data Data)
 }
 

@@ -55,9 +55,9 @@ const MaxDigest = 256 << 10
 // parts of a large state that a neighbour lacks, and nothing if the two states are equal. Neighbours
 // without support for digests still receive the complete state.
 //
-// Passing a DigestData to [Sender.Gossip], or returning it from [Receiver.OnGossip], starts a round of
-// anti-entropy. That is cheaper than forwarding a large update that most neighbours already have.
-// The bus may use the result of Receiver.State in its place, so the state must already include the data.
+// On such a channel, the bus may also compare digests instead of sending a large update that the neighbours
+// probably have. The state must therefore include any data before it is passed to [Sender.Gossip] or
+// returned from [Receiver.OnGossip].
 //
 // Like the methods of Data, both methods may be called concurrently and at any time.
 type DigestData interface {
@@ -69,6 +69,6 @@ type DigestData interface {
 
 	// Diff returns at least those parts of the state that a peer with the given digest lacks, or nil
 	// if it lacks nothing. The result is delivered to that peer's OnGossip. The digest is untrusted,
-	// and is never empty.
+	// and is never empty. If Diff fails, the bus counts the fault and sends the complete state.
 	Diff(digest []byte) (Data, error)
 }

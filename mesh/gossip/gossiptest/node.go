@@ -196,7 +196,7 @@ func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) error {
 func (c *channel) Broadcast(data gossip.Data) { c.spread(c.node.self.Name, data) }
 
 // Gossip implements [gossip.Sender].
-func (c *channel) Gossip(data gossip.Data) { c.pass(data, c.someNeighbours) }
+func (c *channel) Gossip(data gossip.Data) { c.encode(data, c.someNeighbours, (*channel).onGossip) }
 
 // spread sends data to this node's children in the broadcast tree of source.
 func (c *channel) spread(source peer.Name, data gossip.Data) {
@@ -207,15 +207,6 @@ func (c *channel) spread(source peer.Name, data gossip.Data) {
 		}
 		return err
 	})
-}
-
-// pass sends data to the neighbours that to names.
-func (c *channel) pass(data gossip.Data, to func() []peer.Name) {
-	if state, ok := data.(gossip.DigestData); ok {
-		c.encode(offer{}, to, func(d *channel, _ []byte) error { return d.pull(state) })
-	} else {
-		c.encode(data, to, (*channel).onGossip)
-	}
 }
 
 func (c *channel) onGossip(m []byte) error {
@@ -311,10 +302,15 @@ func (c *channel) tellJoined(name peer.Name) {
 	}
 }
 
-// sendState asks the receiver for its complete state and sends it.
+// sendState asks the receiver for its complete state, and sends or offers it.
 func (c *channel) sendState(to func() []peer.Name) {
 	c.enqueue(func() error {
-		c.pass(c.receiver.State(), to)
+		switch state := c.receiver.State().(type) {
+		case gossip.DigestData:
+			c.encode(offer{}, to, func(d *channel, _ []byte) error { return d.pull(c, state) })
+		default:
+			c.encode(state, to, (*channel).onGossip)
+		}
 		return nil
 	})
 }

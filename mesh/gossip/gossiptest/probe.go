@@ -17,7 +17,7 @@ type probe struct {
 	inside atomic.Bool
 
 	mu    sync.Mutex  // taken by every call
-	state gossip.Data // nil, or the text of the last gossip
+	state gossip.Data // nil, the text of the last gossip, or a digested that never changes
 }
 
 var _ gossip.JoinReceiver = (*probe)(nil)
@@ -49,13 +49,7 @@ func (p *probe) enter(c call) (leave func()) {
 // take notes a message, and fails as it asks for.
 func (p *probe) take(what string, from peer.Name, msg []byte) (gossip.Data, error) {
 	defer p.enter(call{what: what, from: from, msg: string(msg)})()
-	switch string(msg) {
-	case "error":
-		return nil, errors.New("as asked for")
-	case "panic":
-		panic("as asked for")
-	}
-	return text(msg), nil
+	return echo(text(msg))
 }
 
 func (p *probe) OnUnicast(from peer.Name, msg []byte) error {
@@ -69,7 +63,7 @@ func (p *probe) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, error) {
 
 func (p *probe) OnGossip(msg []byte) (gossip.Data, error) {
 	defer p.enter(call{what: "gossip", msg: string(msg)})()
-	if p.state == gossip.Data(text(msg)) {
+	if _, fixed := p.state.(digested); fixed || p.state == gossip.Data(text(msg)) {
 		return nil, nil
 	}
 	p.state = text(msg) // so that peers get it that come into reach later
@@ -95,4 +89,22 @@ func (p *probe) State() gossip.Data {
 type text string
 
 func (d text) Encode() [][]byte                    { return [][]byte{[]byte(d)} }
-func (d text) Merge(other gossip.Data) gossip.Data { return max(d, other.(text)) }
+func (d text) Merge(other gossip.Data) gossip.Data { return max(d, text(other.Encode()[0])) }
+
+// digested is a text that is its own digest. Its Diff fails if the text asks for that.
+type digested struct{ text }
+
+func (d digested) Digest() []byte { return []byte(d.text) }
+
+func (d digested) Diff([]byte) (gossip.Data, error) { return echo(d.text) }
+
+// echo returns its argument, unless that is "error" or "panic".
+func echo(t text) (gossip.Data, error) {
+	switch t {
+	case "error":
+		return nil, errors.New("as asked for")
+	case "panic":
+		panic("as asked for")
+	}
+	return t, nil
+}

@@ -37,6 +37,7 @@ func TestBus(t *testing.T, c Carrier) {
 		{"broadcast", (*trial).broadcast},
 		{"gossip", (*trial).gossip},
 		{"state", (*trial).state},
+		{"digests", (*trial).digests},
 		{"calls with locks held", (*trial).locked},
 		{"faults stay in their channel", (*trial).faults},
 	} {

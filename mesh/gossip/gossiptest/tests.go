@@ -105,6 +105,18 @@ func (x *trial) state() {
 	x.await(probes[2], "gossip", "complete")
 }
 
+// digests checks that a state arrives even if its Diff fails, and that a small update arrives even if
+// it has a digest. A bus that ignores digests passes too.
+func (x *trial) digests() {
+	probes, run := x.open(2)
+	probes[0].state, probes[1].state = digested{"error"}, digested{"panic"}
+	run()
+	x.await(probes[1], "gossip", "error")
+	x.await(probes[0], "gossip", "panic")
+	probes[0].sender.Gossip(digested{"update"})
+	x.await(probes[1], "gossip", "update")
+}
+
 // locked sends with the lock held that all methods of the receiver take.
 func (x *trial) locked() {
 	probes := x.up(2)

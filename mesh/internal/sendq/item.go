@@ -11,9 +11,12 @@ import (
 // it must always be pushed with the same channel and originator.
 type Item struct {
 	Data gossip.Data
+	// Update marks gossip that the neighbour has not asked for and may already have.
+	Update bool
 
 	once     sync.Once
 	messages [][]byte // shared by all connections
+	size     int      // of all messages
 }
 
 // merge returns the union of both items, or newer alone if the application fails to merge them.
@@ -21,7 +24,7 @@ func (i *Item) merge(newer *Item) (*Item, error) {
 	if i == nil || i == newer {
 		return newer, nil
 	}
-	out := &Item{}
+	out := &Item{Update: i.Update && newer.Update}
 	err := Guard(func() error {
 		out.Data = i.Data.Merge(newer.Data)
 		return nil

@@ -19,6 +19,9 @@ const (
 	maxSources = 1024
 	// maxServed is the size in bytes up to which the items of a Lane share one write.
 	maxServed = 32 << 10
+	// MaxUpdate is the size in bytes above which comparing digests is cheaper than sending an update. It is
+	// about the size of the DNS digest of a large cluster.
+	MaxUpdate = 32 << 10
 )
 
 // A Lane holds the data that one channel has to send over one connection (section 5.6 of
@@ -34,6 +37,7 @@ const (
 type Lane struct {
 	encoder *Encoder
 	out     *Outbox
+	offer   func() bool
 	closed  atomic.Bool
 
 	mu         sync.Mutex // held while merging, but not while encoding or writing
@@ -139,8 +143,11 @@ func NewEncoder(channel string, self peer.Name, c *Counters, fault func(op strin
 	return &Encoder{channel: channel, self: self, counters: c, fault: fault, wake: make(chan struct{}, 1)}
 }
 
-// NewLane returns a lane that feeds out.
-func (e *Encoder) NewLane(out *Outbox) *Lane { return &Lane{encoder: e, out: out} }
+// NewLane returns a lane that feeds out. Before it sends an update above MaxUpdate, it calls offer, and
+// discards the update if offer reports that anti-entropy will deliver the data.
+func (e *Encoder) NewLane(out *Outbox, offer func() bool) *Lane {
+	return &Lane{encoder: e, out: out, offer: offer}
+}
 
 // Backlog returns the number of lanes that are waiting for the Encoder.
 func (e *Encoder) Backlog() int {
@@ -178,18 +185,21 @@ func (e *Encoder) serve(l *Lane) {
 		if it == nil {
 			break
 		}
-		it.once.Do(func() { it.messages = e.encode(src, it.Data) })
+		it.once.Do(func() { it.messages, it.size = e.encode(src, it.Data) })
+		if it.Update && it.size > MaxUpdate && l.offer() {
+			continue
+		}
 		for _, msg := range it.messages {
 			e.counters.CountSent(len(msg))
-			messages, size = append(messages, msg), size+len(msg)
 		}
+		messages, size = append(messages, it.messages...), size+it.size
 	}
 	if len(messages) > 0 {
 		l.out.pushData(messages, l.enqueue)
 	}
 }
 
-func (e *Encoder) encode(src peer.Name, data gossip.Data) (messages [][]byte) {
+func (e *Encoder) encode(src peer.Name, data gossip.Data) (messages [][]byte, size int) {
 	var pieces [][]byte
 	err := Guard(func() error {
 		pieces = data.Encode()
@@ -207,7 +217,8 @@ func (e *Encoder) encode(src peer.Name, data gossip.Data) (messages [][]byte) {
 			e.fault("encode", fmt.Errorf("%w: %d bytes, limit %d", reason.ErrTooLong, len(p), gossip.MaxMessage))
 			continue
 		}
-		messages = append(messages, wire.EncodeMessage(tag, e.channel, src, 0, p))
+		msg := wire.EncodeMessage(tag, e.channel, src, 0, p)
+		messages, size = append(messages, msg), size+len(msg)
 	}
-	return messages
+	return messages, size
 }
