@@ -3,7 +3,6 @@ package bridged
 import (
 	"encoding/binary"
 	"errors"
-	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -16,27 +15,49 @@ import (
 
 const (
 	// maxMuted keeps two filters, the old and the new, within the 20 KiB that net.core.optmem_max allows a
-	// socket before Linux 6.9. With more busy addresses, only the sweeps notice new traffic.
+	// socket before Linux 6.9.
 	maxMuted = 900
 	// mutedPerGroup is the square root of maxMuted, which minimizes the comparisons for a frame.
 	mutedPerGroup = 30
+	// Adjacent shards are merged once they mute at most maxMerged addresses together. The distance from
+	// maxMuted keeps them from being split again at once.
+	maxMerged = 600
+	// maxShards limits the cost for a frame that passes the sender, which grows by up to 0.4 µs with each shard.
+	maxShards = 8
+	// maxStale is the number of reports after which a filter is replaced. Compiling a large filter takes
+	// 0.5 ms, which is far longer than reading a report.
+	maxStale = 64
+	// Filters compare only the last 31 bits of an address, because the kernel needs two instructions for
+	// a larger constant.
+	maxUseKey = 1<<31 - 1
 )
 
-// A useWatcher reports the first frame that a sender transmits to each MAC address. It is a packet socket
-// whose filter mutes the addresses that have been reported, so neither idle nor busy tunnels wake the daemon.
+func useKey(mac overlay.MAC) uint32 { return binary.BigEndian.Uint32(mac[2:]) & maxUseKey }
+
+// A useWatcher reports the first frame that a sender transmits to each MAC address. It reads packet sockets
+// whose filters mute the addresses that have been reported, so neither idle nor busy tunnels wake the daemon.
 // The eBPF shortcut leaves the first frame after a pause to the sender, so that frame is seen too.
 type useWatcher struct {
-	socket *os.File
+	kernel *linux
+	sender int // device index
 
-	mu    sync.Mutex
-	muted map[overlay.MAC]bool
+	mu     sync.Mutex
+	shards []*useShard // in order, covering all keys; nil after close
+}
+
+// A useShard is the socket for a range of keys. Most hosts need only one shard.
+type useShard struct {
+	socket      *os.File
+	first, last uint32
+	muted       []uint32 // sorted
+	stale       int      // reports since the filter was replaced
 }
 
 // watchUses opens and closes watchers, so that exactly the senders with the given indexes have one.
 func (k *linux) watchUses(senders []int) error {
 	for index, w := range k.uses {
 		if !slices.Contains(senders, index) {
-			_ = w.socket.Close()
+			w.close()
 			delete(k.uses, index)
 		}
 	}
@@ -44,73 +65,139 @@ func (k *linux) watchUses(senders []int) error {
 		if k.uses[index] != nil {
 			continue
 		}
-		fd, err := k.host.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK, 0)
-		if err != nil {
+		w := &useWatcher{kernel: k, sender: index, shards: []*useShard{{last: maxUseKey}}}
+		if err := w.open(w.shards[0]); err != nil {
 			return err
 		}
-		err = errors.Join(attachFilter(fd, useFilter(nil)), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ALL), Ifindex: index}))
-		if err != nil {
-			return errors.Join(os.NewSyscallError("packet socket", err), unix.Close(fd))
-		}
-		w := &useWatcher{socket: os.NewFile(uintptr(fd), "packet socket"), muted: map[overlay.MAC]bool{}}
 		k.uses[index] = w
-		k.watcher.Go(func() { w.run(k.handler.used) })
 	}
 	return nil
 }
 
-// run reports destination addresses until the socket is closed.
-func (w *useWatcher) run(used func(overlay.MAC)) {
+// open creates the socket of a shard, and reads it in the background.
+func (w *useWatcher) open(s *useShard) error {
+	fd, err := w.kernel.host.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	err = errors.Join(attachFilter(fd, s.filter()), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ALL), Ifindex: w.sender}))
+	if err != nil {
+		return errors.Join(os.NewSyscallError("packet socket", err), unix.Close(fd))
+	}
+	s.socket = os.NewFile(uintptr(fd), "packet socket")
+	w.kernel.watcher.Go(func() { w.read(s.socket) })
+	return nil
+}
+
+// release closes a shard's socket in the background, because that waits for an RCU grace period.
+func (w *useWatcher) release(s *useShard) { w.kernel.watcher.Go(func() { _ = s.socket.Close() }) }
+
+func (w *useWatcher) close() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, s := range w.shards {
+		w.release(s)
+	}
+	w.shards = nil
+}
+
+// read reports destination addresses until the socket is closed.
+func (w *useWatcher) read(socket *os.File) {
 	for {
 		var mac overlay.MAC
-		_, err := w.socket.Read(mac[:])
+		_, err := socket.Read(mac[:])
 		if err != nil && !errors.As(err, new(syscall.Errno)) { // an errno means that the device went down
 			return
 		}
 		if err == nil {
-			used(mac)
-			w.update(func() { w.muted[mac] = true })
+			w.kernel.handler.used(mac)
+			w.mute(useKey(mac))
 		}
 	}
 }
 
-// unmuteIdle resumes the reports for the addresses to which no frames were sent since the last sweep.
-func (w *useWatcher) unmuteIdle(recent map[overlay.MAC]traffic) {
-	w.update(func() {
-		maps.DeleteFunc(w.muted, func(mac overlay.MAC, _ bool) bool { return recent[mac].sent.Frames == 0 })
-	})
-}
-
-// update calls change, and replaces the filter if that has added or removed muted addresses.
-func (w *useWatcher) update(change func()) {
+// mute stops the reports for a key, at the latest with the next sweep. It splits the key's shard if that is full.
+func (w *useWatcher) mute(key uint32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	before := len(w.muted)
-	if change(); len(w.muted) == before {
+	i := slices.IndexFunc(w.shards, func(s *useShard) bool { return key <= s.last })
+	if i < 0 { // closed
 		return
 	}
-	conn, _ := w.socket.SyscallConn()
+	s := w.shards[i]
+	if at, found := slices.BinarySearch(s.muted, key); !found {
+		s.muted = slices.Insert(s.muted, at, key)
+	}
+	if s.stale++; s.stale < maxStale && len(s.muted) <= maxMuted {
+		return
+	}
+	if len(s.muted) > maxMuted && len(w.shards) < maxShards {
+		half := len(s.muted) / 2
+		upper := &useShard{first: s.muted[half], last: s.last, muted: slices.Clone(s.muted[half:])}
+		if w.open(upper) == nil {
+			s.last, s.muted = upper.first-1, s.muted[:half]
+			w.shards = slices.Insert(w.shards, i+1, upper)
+		}
+	}
+	s.replaceFilter()
+}
+
+// unmuteIdle resumes the reports for the addresses to which no frames were sent since the last sweep.
+func (w *useWatcher) unmuteIdle(recent map[overlay.MAC]traffic) {
+	busy := map[uint32]bool{}
+	for mac, t := range recent {
+		if t.sent.Frames > 0 {
+			busy[useKey(mac)] = true
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var kept []*useShard
+	for i, s := range w.shards {
+		before := len(s.muted)
+		s.muted = slices.DeleteFunc(s.muted, func(key uint32) bool { return !busy[key] })
+		if i > 0 && kept[len(kept)-1].absorb(s) {
+			w.release(s)
+			continue
+		}
+		if kept = append(kept, s); len(s.muted) < before || s.stale > 0 {
+			s.replaceFilter()
+		}
+	}
+	w.shards = kept
+}
+
+// absorb takes over the range of the next shard, and reports whether there was room for it.
+func (s *useShard) absorb(next *useShard) bool {
+	if len(s.muted)+len(next.muted) > maxMerged {
+		return false
+	}
+	s.last, s.muted = next.last, append(s.muted, next.muted...)
+	s.replaceFilter()
+	return true
+}
+
+// replaceFilter applies a change of the shard. If the filter does not fit, it mutes the whole range, in
+// which only the sweeps then notice new traffic.
+func (s *useShard) replaceFilter() {
+	s.stale = 0
+	conn, _ := s.socket.SyscallConn()
 	_ = conn.Control(func(fd uintptr) { // fails only after Close
-		if len(w.muted) > maxMuted || attachFilter(int(fd), useFilter(w.muted)) != nil {
+		if len(s.muted) > maxMuted || attachFilter(int(fd), s.filter()) != nil {
 			_ = attachFilter(int(fd), []unix.SockFilter{ret(0)})
 		}
 	})
 }
 
-// useFilter accepts the headers of outgoing frames, unless their destination is muted. It compares only
-// the last 31 bits of an address, because the kernel needs two instructions for a larger constant.
-func useFilter(muted map[overlay.MAC]bool) []unix.SockFilter {
-	const mask = 1<<31 - 1
-	var keys []uint32
-	for mac := range muted {
-		keys = append(keys, binary.BigEndian.Uint32(mac[2:])&mask)
-	}
-	slices.Sort(keys)
+// filter accepts the headers of outgoing frames whose destination is in the range and is not muted.
+func (s *useShard) filter() []unix.SockFilter {
 	program := []unix.SockFilter{
 		loadPacketType, jumpIf(unix.PACKET_OUTGOING, 1, 0), ret(0),
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 2}, {Code: unix.BPF_ALU | unix.BPF_AND | unix.BPF_K, K: mask},
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 2}, {Code: unix.BPF_ALU | unix.BPF_AND | unix.BPF_K, K: maxUseKey},
+		{Code: unix.BPF_JMP | unix.BPF_JGT | unix.BPF_K, K: s.last, Jt: 1},
+		{Code: unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K, K: s.first, Jt: 1}, ret(0),
 	}
-	for group := range slices.Chunk(keys, mutedPerGroup) {
+	for group := range slices.Chunk(s.muted, mutedPerGroup) {
 		skipIfAbove := unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JGT | unix.BPF_K, K: group[len(group)-1], Jt: uint8(len(group) + 2)}
 		program = append(program, skipIfAbove)
 		for i, key := range group {

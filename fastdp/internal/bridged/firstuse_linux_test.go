@@ -1,8 +1,11 @@
 package bridged
 
 import (
+	"fmt"
 	"math/rand/v2"
+	"os"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -17,35 +20,84 @@ type useRecorder struct {
 
 func (r useRecorder) used(mac overlay.MAC) { r.macs <- mac }
 
-// TestFirstUse sends frames to nearly as many busy addresses as the filter holds, and to some idle addresses.
-func TestFirstUse(t *testing.T) {
+// watchLoopback returns a watcher that has muted n random addresses, those addresses, and its reports.
+func watchLoopback(t testing.TB, n int) (*useWatcher, []overlay.MAC, <-chan overlay.MAC) {
 	const loopback = 1
 	host, err := labtest.New(t).Host("host")
 	require.NoError(t, err)
-	reports := useRecorder{macs: make(chan overlay.MAC, 2*maxMuted)}
-	var k *linux
-	require.NoError(t, host.Do(func() error {
-		if k, err = openUnwatched(Config{}, reports); err != nil {
-			return err
-		}
-		t.Cleanup(k.close)
-		return k.watchUses([]int{loopback})
-	}))
+	reports := useRecorder{macs: make(chan overlay.MAC, 1<<16)}
+	ns, err := os.Open(host.Path())
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = ns.Close() })
+	k, err := openUnwatched(Config{NetNS: int(ns.Fd())}, reports)
+	require.NoError(t, err)
+	t.Cleanup(k.close)
+	require.NoError(t, k.watchUses([]int{loopback}))
 
 	w, random := k.uses[loopback], rand.NewChaCha8([32]byte{})
-	macs, recent := make([]overlay.MAC, maxMuted), map[overlay.MAC]traffic{}
-	w.update(func() {
-		for i := range macs {
-			_, _ = random.Read(macs[i][:])
-			w.muted[macs[i]] = true
-			recent[macs[i]] = traffic{sent: overlay.Counter{Frames: uint64((i + 1) % 100)}}
-		}
-	})
-	w.unmuteIdle(recent)
-	for _, mac := range macs {
-		require.NoError(t, k.inject(loopback, append(mac[:], make([]byte, 54)...)))
-		if recent[mac].sent.Frames == 0 {
-			require.Equal(t, mac, <-reports.macs, "busy addresses must not be reported")
-		}
+	macs := make([]overlay.MAC, n)
+	for i := range macs {
+		_, _ = random.Read(macs[i][:])
+		w.mute(useKey(macs[i]))
+	}
+	return w, macs, reports.macs
+}
+
+func frameTo(mac overlay.MAC) []byte { return append(mac[:], make([]byte, 54)...) }
+
+func TestFirstUse(t *testing.T) {
+	for name, c := range map[string]struct{ muted, idlePercent, shards int }{
+		"full filter":    {maxMuted, 1, 1},
+		"split filters":  {3 * maxMuted, 10, 4},
+		"merged filters": {3 * maxMuted, 90, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, macs, reports := watchLoopback(t, c.muted)
+			recent := map[overlay.MAC]traffic{}
+			for i, mac := range macs {
+				if i%100 < 100-c.idlePercent {
+					recent[mac] = traffic{sent: overlay.Counter{Frames: 1}}
+				}
+			}
+			w.unmuteIdle(recent)
+			require.Len(t, w.shards, c.shards)
+			reported := map[overlay.MAC]bool{} // twice is possible while a range changes sockets
+			for _, mac := range macs {
+				require.NoError(t, w.kernel.inject(w.sender, frameTo(mac)))
+				for recent[mac].sent.Frames == 0 && !reported[mac] {
+					select {
+					case got := <-reports:
+						require.Zero(t, recent[got], "busy address %s was reported", got)
+						reported[got] = true
+					case <-time.After(time.Minute):
+						t.Fatalf("idle address %s was not reported", mac)
+					}
+				}
+			}
+		})
+	}
+}
+
+// A stream of frames must not wake the daemon until the next sweep.
+func TestBusyAddressIsMuted(t *testing.T) {
+	w, _, reports := watchLoopback(t, 0)
+	busy, other := overlay.MAC{2, 0, 0, 0, 0, 1}, overlay.MAC{2, 0, 0, 0, 0, 2}
+	for range maxStale {
+		w.mute(useKey(busy))
+	}
+	require.NoError(t, w.kernel.inject(w.sender, frameTo(busy)))
+	require.NoError(t, w.kernel.inject(w.sender, frameTo(other)))
+	require.Equal(t, other, <-reports)
+}
+
+// BenchmarkMutedFrame sends frames past the filters. The time includes a system call.
+func BenchmarkMutedFrame(b *testing.B) {
+	for _, n := range []int{1, maxMuted, 3000, MaxOffloads} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			w, macs, _ := watchLoopback(b, n)
+			for i := 0; b.Loop(); i++ {
+				require.NoError(b, w.kernel.inject(w.sender, frameTo(macs[i%n])))
+			}
+		})
 	}
 }
