@@ -18,8 +18,11 @@ const (
 	idleTimeout  = 2 * time.Minute
 	// maxHeader includes the URL, which carries the list of peers in POST /connect.
 	maxHeader = 64 << 10
-	// MaxBody is the size limit of a request body on a [LimitControl] server, in bytes.
-	MaxBody = 256 << 10
+	// MaxBody is the size limit of a request body on a [LimitControl] server, in bytes. The largest request
+	// is a password rotation, which takes 160 bytes for each host if the password has 32 to 63 bytes.
+	MaxBody = 1 << 20
+	// maxTCPBody replaces MaxBody on a TCP port, where any local user can make the daemon buffer requests.
+	maxTCPBody = 256 << 10
 )
 
 // LimitPublic limits a server that any host may reach and whose requests have no body.
@@ -30,12 +33,12 @@ func LimitPublic(s *http.Server) {
 
 // LimitControl limits a server for the commands and plugins on this host, which will serve l.
 func LimitControl(s *http.Server, l net.Listener) {
-	conns := 512
+	conns, body := 512, int64(maxTCPBody)
 	if l.Addr().Network() == "unix" {
-		conns = 4096 // only the owner can connect, and every starting container needs a connection
+		conns, body = 4096, MaxBody // only the owner can connect, and every starting container needs a connection
 	}
 	limit(s, conns, maxHeader)
-	s.Handler = bounded(s.Handler, MaxBody)
+	s.Handler = bounded(s.Handler, body)
 }
 
 func limit(s *http.Server, conns, header int) {

@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -79,6 +80,23 @@ func TestRequests(t *testing.T) {
 			})
 		})
 	}
+}
+
+type unixListener struct{ pipeListener }
+
+func (unixListener) Addr() net.Addr { return &net.UnixAddr{Net: "unix"} }
+
+func TestLargeBodyNeedsUnixSocket(t *testing.T) {
+	status := func(l net.Listener, size int) int {
+		s, w := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}, httptest.NewRecorder()
+		LimitControl(s, l)
+		s.Handler.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", strings.NewReader(strings.Repeat("a", size))))
+		return w.Code
+	}
+	const rotation = 4096 * 160
+	require.Equal(t, http.StatusOK, status(unixListener{}, rotation))
+	require.Equal(t, http.StatusRequestEntityTooLarge, status(unixListener{}, MaxBody+1))
+	require.Equal(t, http.StatusRequestEntityTooLarge, status(pipeListener(nil), rotation))
 }
 
 func TestStreamLastsWhileClientReads(t *testing.T) {
