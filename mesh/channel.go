@@ -87,18 +87,17 @@ func (c *channel) sendPlain(ctx context.Context, to peer.Name, msg []byte) error
 }
 
 // Broadcast implements gossip.Sender.
-func (c *channel) Broadcast(data gossip.Data) { c.broadcast(c.cfg.Name, data, 0) }
+func (c *channel) Broadcast(data gossip.Data) { c.broadcast(c.cfg.Name, 0, data, 0) }
 
 // Gossip implements gossip.Sender.
 func (c *channel) Gossip(data gossip.Data) { c.gossip(c.cfg.Name, data) }
 
-// broadcast sends data, which may be nil, along the broadcast tree of src. sum is the checksum of the
-// received message, or 0 for a local broadcast.
-func (c *channel) broadcast(src peer.Name, data gossip.Data, sum uint32) {
+// broadcast sends data, which may be nil, along the broadcast tree of src. via and sum are the neighbour
+// and the checksum of the received message, or 0 for a local broadcast.
+func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	if v := c.view.Load(); data != nil {
-		hops := v.graph.BroadcastHops(src)
-		c.recent.add(recentBroadcast{time.Now(), src, sum, data, hops})
-		c.push(v, hops, src, data)
+		b := recentBroadcast{at: time.Now(), src: src, via: via, sum: sum, data: data}
+		c.push(v, c.recent.add(b, v.graph.BroadcastHops(src)), src, data)
 	}
 }
 
@@ -122,7 +121,7 @@ func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Dat
 }
 
 // deliver queues a received message for the receiver, or drops it if the inbox is full.
-func (c *channel) deliver(m wire.Message) {
+func (c *channel) deliver(m delivery) {
 	c.counters.CountReceived(len(m.Payload))
 	if !c.inbox.addMessage(m) {
 		c.counters.Dropped.Add(1)
@@ -191,7 +190,7 @@ func (c *channel) process(ctx context.Context, b backlog) {
 	c.repair.process(b)
 }
 
-func (c *channel) handleMessage(m wire.Message) {
+func (c *channel) handleMessage(m delivery) {
 	switch m.Tag {
 	case wire.TagUnicast:
 		c.call("unicast", func() (gossip.Data, error) { return nil, c.receiver.OnUnicast(m.Src, m.Payload) })
@@ -199,7 +198,7 @@ func (c *channel) handleMessage(m wire.Message) {
 		sum := crc32.ChecksumIEEE(m.Payload)
 		data := c.call("broadcast", func() (gossip.Data, error) { return c.receiver.OnBroadcast(m.Src, m.Payload) })
 		if m.Src != c.cfg.Name {
-			c.broadcast(m.Src, data, sum)
+			c.broadcast(m.Src, m.via, data, sum)
 		}
 	case wire.TagGossip:
 		c.repair.onGossip(m.Src)

@@ -99,7 +99,7 @@ func (d *dispatcher) dispatchGossip(n *neighbour, m wire.Message) error {
 	}
 	if c := d.channels.named(m.Channel); c != nil {
 		m.Channel, m.Payload = nil, slices.Clone(m.Payload) // the read buffer will be reused
-		c.deliver(m)
+		c.deliver(delivery{m, n.name()})
 		return nil
 	}
 	d.relayUnjoined(n, m)

@@ -60,7 +60,7 @@ func TestNothingStaysOfLinks(t *testing.T) {
 		release := sync.OnceFunc(func() { close(block) })
 		t.Cleanup(release)
 		c := one.channels.list[0]
-		c.deliver(wire.Message{Tag: wire.TagGossip}) // the receiver blocks in it
+		c.deliver(delivery{Message: wire.Message{Tag: wire.TagGossip}}) // the receiver blocks in it
 		synctest.Wait()
 		for range 5 {
 			two := start(t, inMemory(n, 2, 1))

@@ -245,7 +245,7 @@ func TestReceiverThatNeverReturns(t *testing.T) {
 		_, err = r.Join("fine", &echo{})
 		require.NoError(t, err)
 		for _, c := range r.channels.list {
-			c.deliver(wire.Message{Tag: wire.TagGossip})
+			c.deliver(delivery{Message: wire.Message{Tag: wire.TagGossip}})
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)

@@ -21,9 +21,15 @@ const (
 	maxMemberChanges = 2 * topology.MaxPeers
 )
 
+// A delivery is a message for a channel's receiver.
+type delivery struct {
+	wire.Message
+	via peer.Name // the neighbour that sent it; zero if it arrived on a stream
+}
+
 // backlog is the work that waits for a channel's receiver.
 type backlog struct {
-	messages      []wire.Message
+	messages      []delivery
 	members       []memberChange
 	stateTo       []*neighbour // the neighbours that need the state
 	antiEntropy   bool         // send the state to some random neighbours too
@@ -63,12 +69,12 @@ func (in *inbox) update(f func(*backlog)) {
 
 // addMessage queues a message if there is room. Unicasts have their own quota, because anti-entropy does
 // not repair their loss.
-func (in *inbox) addMessage(m wire.Message) (added bool) {
+func (in *inbox) addMessage(m delivery) (added bool) {
 	in.update(func(b *backlog) {
 		if m.Tag == wire.TagUnicast {
-			added = b.unicasts.charge(m, math.MaxInt, maxInboxBytes)
+			added = b.unicasts.charge(m.Message, math.MaxInt, maxInboxBytes)
 		} else {
-			added = b.gossip.charge(m, maxInbox, maxInboxBytes)
+			added = b.gossip.charge(m.Message, maxInbox, maxInboxBytes)
 		}
 		if added {
 			b.messages = append(b.messages, m)
@@ -83,7 +89,7 @@ func (in *inbox) addStreamed(ctx context.Context, m wire.Message) {
 		var taken <-chan struct{}
 		in.update(func(b *backlog) {
 			if b.streamed.charge(m, maxInbox, maxStreamedBytes) {
-				b.messages = append(b.messages, m)
+				b.messages = append(b.messages, delivery{Message: m})
 			} else {
 				taken = in.taken.Next()
 			}

@@ -201,7 +201,7 @@ func TestVectorCoalescing(t *testing.T) {
 		sender.Gossip(words{big})
 		synctest.Wait()
 		ch := sender.(*channel)
-		ch.broadcast(1, words{"x"}, 0) // a source that is not known has no tree
+		ch.broadcast(1, 0, words{"x"}, 0) // a source that is not known has no tree
 		lane := r.view.Load().neighbours[name(2)].lanes[ch.index]
 		lane.Push(1, &sendq.Item{Data: words{"x"}})
 		sender.Gossip(words{"b"})
