@@ -34,7 +34,7 @@ const (
 
 func useKey(mac overlay.MAC) uint32 { return binary.BigEndian.Uint32(mac[2:]) & maxUseKey }
 
-// A useWatcher reports the first frame that a sender transmits to each MAC address. It reads packet sockets
+// A useWatcher reports the first frames that a sender transmits to each MAC address. It reads packet sockets
 // whose filters mute the addresses that have been reported, so neither idle nor busy tunnels wake the daemon.
 // The eBPF shortcut leaves the first frame after a pause to the sender, so that frame is seen too.
 type useWatcher struct {
@@ -50,7 +50,7 @@ type useShard struct {
 	socket      *os.File
 	first, last uint32
 	muted       []uint32 // sorted
-	stale       int      // reports since the filter was replaced
+	stale       int      // reports and changes since the filter was replaced
 }
 
 // watchUses opens and closes watchers, so that exactly the senders with the given indexes have one.
@@ -116,7 +116,7 @@ func (w *useWatcher) read(socket *os.File) {
 	}
 }
 
-// mute stops the reports for a key, at the latest with the next sweep. It splits the key's shard if that is full.
+// mute stops the reports for a key, at the latest with the next sweep.
 func (w *useWatcher) mute(key uint32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -128,9 +128,14 @@ func (w *useWatcher) mute(key uint32) {
 	if at, found := slices.BinarySearch(s.muted, key); !found {
 		s.muted = slices.Insert(s.muted, at, key)
 	}
-	if s.stale++; s.stale < maxStale && len(s.muted) <= maxMuted {
-		return
+	if s.stale++; s.stale >= maxStale || len(s.muted) > maxMuted {
+		w.refresh(i)
 	}
+}
+
+// refresh applies the changes of the shard with an index, and splits the shard if it is full. The caller holds mu.
+func (w *useWatcher) refresh(i int) {
+	s := w.shards[i]
 	if len(s.muted) > maxMuted && len(w.shards) < maxShards {
 		half := len(s.muted) / 2
 		upper := &useShard{first: s.muted[half], last: s.last, muted: slices.Clone(s.muted[half:])}
@@ -156,15 +161,19 @@ func (w *useWatcher) unmuteIdle(recent map[overlay.MAC]traffic) {
 	for i, s := range w.shards {
 		before := len(s.muted)
 		s.muted = slices.DeleteFunc(s.muted, func(key uint32) bool { return !busy[key] })
+		s.stale += before - len(s.muted)
 		if i > 0 && kept[len(kept)-1].absorb(s) {
 			w.release(s)
-			continue
-		}
-		if kept = append(kept, s); len(s.muted) < before || s.stale > 0 {
-			s.replaceFilter()
+		} else {
+			kept = append(kept, s)
 		}
 	}
 	w.shards = kept
+	for i := len(kept) - 1; i >= 0; i-- { // backwards, because a split moves the later shards
+		if s := w.shards[i]; s.stale > 0 || len(s.muted) > maxMuted {
+			w.refresh(i)
+		}
+	}
 }
 
 // absorb takes over the range of the next shard, and reports whether there was room for it.

@@ -35,11 +35,13 @@ func watchLoopback(t testing.TB, n int) (*useWatcher, []overlay.MAC, <-chan over
 	require.NoError(t, k.watchUses([]int{loopback}))
 
 	w, random := k.uses[loopback], rand.NewChaCha8([32]byte{})
-	macs := make([]overlay.MAC, n)
+	macs, busy := make([]overlay.MAC, n), map[overlay.MAC]traffic{}
 	for i := range macs {
 		_, _ = random.Read(macs[i][:])
 		w.mute(useKey(macs[i]))
+		busy[macs[i]] = traffic{sent: overlay.Counter{Frames: 1}}
 	}
+	w.unmuteIdle(busy) // a sweep brings all filters up to date
 	return w, macs, reports.macs
 }
 
@@ -83,11 +85,34 @@ func TestBusyAddressIsMuted(t *testing.T) {
 	w, _, reports := watchLoopback(t, 0)
 	busy, other := overlay.MAC{2, 0, 0, 0, 0, 1}, overlay.MAC{2, 0, 0, 0, 0, 2}
 	for range maxStale {
-		w.mute(useKey(busy))
+		require.NoError(t, w.kernel.inject(w.sender, frameTo(busy)))
+		require.Equal(t, busy, <-reports)
 	}
+	require.NoError(t, w.kernel.inject(w.sender, frameTo(other)))
+	require.Equal(t, other, <-reports) // the reader has therefore finished with the earlier reports
+
 	require.NoError(t, w.kernel.inject(w.sender, frameTo(busy)))
 	require.NoError(t, w.kernel.inject(w.sender, frameTo(other)))
 	require.Equal(t, other, <-reports)
+}
+
+func TestFullShardRecovers(t *testing.T) {
+	w, _, reports := watchLoopback(t, 0)
+	recent := map[overlay.MAC]traffic{}
+	const total = (maxShards+1)*maxMuted/2 + 1 // ascending keys leave all shards half full, and overfill the last
+	for i := range total {
+		mac := overlay.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)}
+		w.mute(useKey(mac))
+		if i >= total-maxMuted-1 {
+			recent[mac] = traffic{sent: overlay.Counter{Frames: 1}}
+		}
+	}
+	require.Len(t, w.shards, maxShards)
+	w.unmuteIdle(recent)
+	require.Len(t, w.shards, 3)
+	idle := overlay.MAC{2, 0, 0, 1, 0, 0}
+	require.NoError(t, w.kernel.inject(w.sender, frameTo(idle)))
+	require.Equal(t, idle, <-reports)
 }
 
 // BenchmarkMutedFrame sends frames past the filters. The time includes a system call.
