@@ -94,10 +94,14 @@ func (c *channel) Gossip(data gossip.Data) { c.gossip(c.cfg.Name, data) }
 
 // broadcast sends data, which may be nil, along the broadcast tree of src. via and sum are the neighbour
 // and the checksum of the received message, or 0 for a local broadcast.
+//
+// While the topology changes, two neighbours may each take the other for their child. Broadcasts have no hop
+// limit, so they must not go back to via.
 func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	if v := c.view.Load(); data != nil {
-		b := recentBroadcast{at: time.Now(), src: src, via: via, sum: sum, data: data}
-		c.push(v, c.recent.add(b, v.graph.BroadcastHops(src)), src, data)
+		hops := slices.DeleteFunc(slices.Clone(v.graph.BroadcastHops(src)), func(hop peer.Name) bool { return hop == via })
+		c.recent.add(recentBroadcast{time.Now(), src, sum, data, hops})
+		c.push(v, hops, src, data)
 	}
 }
 

@@ -13,8 +13,6 @@ const (
 	// recentAge covers the time until a silent connection has been noticed and announced.
 	recentAge = 2 * defaultFailureTimeout
 	maxRecent = 256 // for each channel; anti-entropy repairs the loss of older broadcasts
-	// maxLoopTime is how long a broadcast may take to come back through a routing loop of busy peers.
-	maxLoopTime = 2 * time.Second
 )
 
 // recentBroadcasts holds the broadcasts that a channel has just sent or forwarded. If a connection turns
@@ -30,44 +28,17 @@ type recentBroadcast struct {
 	src  peer.Name
 	sum  uint32 // of the received message; 0 for a local broadcast
 	data gossip.Data
-	hops []peer.Name // the neighbours that it came from or was queued for
-
-	via   peer.Name // the neighbour that delivered the last copy that was forwarded to all children
-	viaAt time.Time
+	hops []peer.Name // the neighbours that it was queued for
 }
 
-// unserved returns the children that lack the broadcast, and counts them as served.
-func (b *recentBroadcast) unserved(children []peer.Name) []peer.Name {
-	children = without(children, b.hops...)
-	b.hops = append(b.hops, children...)
-	return children
-}
-
-func without(list []peer.Name, names ...peer.Name) []peer.Name {
-	return slices.DeleteFunc(slices.Clone(list), func(name peer.Name) bool { return slices.Contains(names, name) })
-}
-
-// add records a broadcast, and returns the children to which it is to be sent.
-//
-// Broadcasts have neither a hop limit nor a serial number, so they can circle while peers disagree about
-// the topology. The peer where a broadcast has entered the loop receives it again from another neighbour, and
-// stops it. A copy from the same neighbour is forwarded, because the application has probably repeated it.
-func (r *recentBroadcasts) add(b recentBroadcast, children []peer.Name) []peer.Name {
+// add records a broadcast, unless it is a repetition, which would otherwise be repeated in turn.
+func (r *recentBroadcasts) add(b recentBroadcast) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.expire(b.at)
-	i := slices.IndexFunc(r.list, func(old recentBroadcast) bool { return b.sum != 0 && old.sum == b.sum && old.src == b.src })
-	if i < 0 {
-		b.hops = []peer.Name{b.via}
-		i, r.list = len(r.list), append(r.list, b)
+	if b.sum == 0 || !slices.ContainsFunc(r.list, func(old recentBroadcast) bool { return old.sum == b.sum && old.src == b.src }) {
+		r.list = append(r.list, b)
 	}
-	known := &r.list[i]
-	children = without(children, b.via)
-	if unserved := known.unserved(children); known.via != b.via && b.at.Sub(known.viaAt) < maxLoopTime {
-		return unserved
-	}
-	known.via, known.viaAt = b.via, b.at
-	return children
 }
 
 // release frees the memory of a channel that has stopped broadcasting.
@@ -93,6 +64,8 @@ func (c *channel) repeatBroadcasts() {
 	r.expire(time.Now())
 	for i := range r.list {
 		b := &r.list[i]
-		c.push(v, b.unserved(v.graph.BroadcastHops(b.src)), b.src, b.data)
+		missed := slices.DeleteFunc(slices.Clone(v.graph.BroadcastHops(b.src)), func(hop peer.Name) bool { return slices.Contains(b.hops, hop) })
+		c.push(v, missed, b.src, b.data)
+		b.hops = slices.Concat(b.hops, missed)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// The router is the hub of a star, in which peer 2 broadcasts. Peers 3 and 4 act as if they had other routes.
-func TestBroadcastDoesNotCircle(t *testing.T) {
+// The router is the hub of a star, in which peer 2 broadcasts. Peer 3 acts as if it had other routes.
+func TestBroadcastDoesNotBounce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(0)
 		start(t, inMemory(n, 1), func(r *Router) {
@@ -39,11 +39,7 @@ func TestBroadcastDoesNotCircle(t *testing.T) {
 			return list
 		}
 		require.Equal(t, []int{3, 4}, forwardedTo(2, "a"))
-		require.Empty(t, forwardedTo(4, "a"), "it has come back through a loop")
 		require.Equal(t, []int{3, 4}, forwardedTo(2, "a"), "the source has repeated it")
 		require.Equal(t, []int{4}, forwardedTo(3, "b"), "peer 3 has it already")
-
-		time.Sleep(maxLoopTime)
-		require.Equal(t, []int{3}, forwardedTo(4, "a"), "the source has repeated it along a new route")
 	})
 }
