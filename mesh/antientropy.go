@@ -29,7 +29,7 @@ const (
 type reconciler struct {
 	channel *channel
 	offers  byNeighbour // the hashes that have not been compared yet
-	digests atomic.Bool // the state is known to be a gossip.DigestData
+	digests atomic.Bool // the state has a digest, or is about to be fetched from a neighbour that has a digest
 
 	// A new peer gets an offer from each of its neighbours, but needs only one copy of the state. Offers
 	// therefore wait while a complete state is on its way.
@@ -87,12 +87,10 @@ func (r *reconciler) process(b backlog) {
 	}
 	c := r.channel
 	state := c.call("state", func() (gossip.Data, error) { return c.receiver.State(), nil })
-	if _, ok := state.(gossip.DigestData); ok || state == nil && len(r.offers) > 0 { // an empty state may be nil
-		r.digests.Store(true)
-	}
 	var digest []byte
 	if needsDigest {
 		digest = r.digestOf(state)
+		r.digests.Store(len(digest) > 0 || len(r.offers) > 0 || r.awaited != nil)
 	}
 	hash, whole := wire.DigestHash(digest), &sendq.Item{Data: state}
 	for n, theirs := range r.offers {
@@ -170,6 +168,7 @@ func (d *dispatcher) dispatchDigest(n *neighbour, kind byte, body []byte) error 
 		return nil
 	}
 	c.counters.CountReceived(len(value))
+	n.lanes[c.index].SetNeedsUpdates(len(value) == 0)
 	value = bytes.Clone(value) // the read buffer will be reused
 	c.inbox.update(func(b *backlog) {
 		if kind == wire.DeltaOffer {

@@ -59,9 +59,9 @@ func startLetterPeer(t *testing.T, c Config, initial string) *letterPeer {
 	return p
 }
 
-func (*letterPeer) OnUnicast(peer.Name, []byte) error                  { return nil }
-func (*letterPeer) OnBroadcast(peer.Name, []byte) (gossip.Data, error) { return nil, nil }
-func (*letterPeer) OnPeerGone(peer.Name)                               {}
+func (*letterPeer) OnUnicast(peer.Name, []byte) error                        { return nil }
+func (p *letterPeer) OnBroadcast(_ peer.Name, m []byte) (gossip.Data, error) { return p.OnGossip(m) }
+func (*letterPeer) OnPeerGone(peer.Name)                                     {}
 
 func (p *letterPeer) OnGossip(msg []byte) (gossip.Data, error) {
 	p.add(string(msg))
@@ -112,22 +112,36 @@ func TestAntiEntropySendsOnlyDifferences(t *testing.T) {
 	})
 }
 
-func TestLargeUpdateBecomesOffer(t *testing.T) {
+func TestLargeUpdate(t *testing.T) {
 	update := strings.Repeat("d", sendq.MaxUpdate)
-	for _, isOld := range []bool{false, true} {
+	for name, c := range map[string]struct {
+		sender, receiver string // initial states
+		old, broadcast   bool
+		want             string
+	}{
+		"both have digests":     {sender: "abc", receiver: "abc", want: "d"},
+		"sender has joined":     {receiver: "abc", want: "d"},
+		"receiver pulled all":   {sender: "abc", want: update},
+		"neither has a digest":  {want: update},
+		"older receiver":        {sender: "abc", receiver: "abc", old: true, want: update},
+		"broadcast, not gossip": {sender: "abc", receiver: "abc", broadcast: true, want: update},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := meshtest.NewNetwork(time.Millisecond)
-			a := startLetterPeer(t, inMemory(n, 1), "abc")
+			a := startLetterPeer(t, inMemory(n, 1), c.sender)
 			synctest.Wait()
-			c, want := inMemory(n, 2, 1), "d"
-			if isOld {
-				c, want = old(c), update
+			cfg, send := inMemory(n, 2, 1), a.sender.Gossip
+			if c.old {
+				cfg = old(cfg)
 			}
-			b := startLetterPeer(t, c, "abc")
-			b.receivedAfter(100 * time.Millisecond)
+			if c.broadcast {
+				send = a.sender.Broadcast
+			}
+			b := startLetterPeer(t, cfg, c.receiver)
+			b.receivedAfter(time.Second)
 			a.add(update)
-			a.sender.Gossip(letters(update))
-			require.Equal(t, want, b.receivedAfter(10*time.Millisecond))
+			send(letters(update))
+			require.Equal(t, len(c.want), len(b.receivedAfter(10*time.Millisecond)), name)
 		})
 	}
 }

@@ -20,7 +20,7 @@ const shortIDSize = 2
 // taken, the body is a free ID, and the claim is removed from the peer's features.
 func (g *nameGuard) checkShortID(n *neighbour) (body []byte) {
 	f := &n.Session.Remote
-	if !n.Delta || !f.Renumber || instanceOf(n).Outranks(g.self(n)) { // of two new peers, only the later moves
+	if !n.Delta || !f.Renumber || instanceOf(n).Outranks(g.self(n)) { // if both peers are new, the first to start keeps its ID
 		return nil
 	}
 	<-g.loop.Do(func() {

@@ -48,7 +48,8 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 	results := make([]failoverResult, len(chosen))
 	for _, alone := range []bool{false, true} {
 		group, ctx := errgroup.WithContext(ctx)
-		if group.SetLimit(*jobs); alone {
+		group.SetLimit(*jobs)
+		if alone {
 			group.SetLimit(1)
 		}
 		for i, s := range chosen {

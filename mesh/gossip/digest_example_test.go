@@ -29,6 +29,9 @@ func (l logLines) Merge(other gossip.Data) gossip.Data {
 
 // Digest lists the line numbers. They are sorted, so that equal logs have equal digests.
 func (l logLines) Digest() []byte {
+	if len(l) == 0 {
+		return nil // a new peer then fetches the log from only one neighbour
+	}
 	digest, _ := json.Marshal(slices.Sorted(maps.Keys(l))) // cannot fail
 	return digest
 }

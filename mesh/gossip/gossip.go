@@ -92,7 +92,7 @@ type Sender interface {
 	Broadcast(data Data)
 
 	// Gossip sends data to a few random neighbours, each of which forwards the part that it had not
-	// seen before. It never blocks.
+	// seen before. It never blocks. If the channel's state is a [DigestData], it must include data.
 	Gossip(data Data)
 }
 

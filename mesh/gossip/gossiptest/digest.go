@@ -7,11 +7,26 @@ import (
 	"github.com/overweave/overweave/mesh/gossip"
 )
 
-// An offer stands for a whole exchange of digests, which is lost or delayed like a single message.
-type offer struct{}
+// maxUpdate is the size in bytes above which a mesh.Router compares digests instead of sending an update.
+const maxUpdate = 32 << 10
 
-func (offer) Encode() [][]byte              { return [][]byte{nil} }
-func (offer) Merge(gossip.Data) gossip.Data { return offer{} }
+// encodeOffer returns the message that stands for a whole exchange of digests, which is lost or delayed as a unit.
+func encodeOffer() [][]byte { return [][]byte{nil} }
+
+// encodeUpdate returns the messages of an update, or offers the state in place of a large update.
+func (c *channel) encodeUpdate(data gossip.Data) [][]byte {
+	messages, size := data.Encode(), 0
+	for _, m := range messages {
+		size += len(m)
+	}
+	if size <= maxUpdate || !c.digests.Load() {
+		return messages
+	}
+	c.node.bus.mu.Lock()
+	defer c.node.bus.mu.Unlock()
+	c.sendState(c.someNeighbours)
+	return nil
+}
 
 // pull delivers the parts of a neighbour's state that the channel's receiver lacks.
 func (c *channel) pull(from *channel, state gossip.DigestData) (err error) {

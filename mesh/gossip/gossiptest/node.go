@@ -10,6 +10,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
@@ -166,6 +167,7 @@ type channel struct {
 	name     string
 	receiver gossip.Receiver
 	inbox    chan func() error
+	digests  atomic.Bool // the last state had a digest
 
 	// guarded by bus.mu
 	rand    *rand.Rand
@@ -196,39 +198,39 @@ func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) error {
 func (c *channel) Broadcast(data gossip.Data) { c.spread(c.node.self.Name, data) }
 
 // Gossip implements [gossip.Sender].
-func (c *channel) Gossip(data gossip.Data) { c.encode(data, c.someNeighbours, (*channel).onGossip) }
+func (c *channel) Gossip(data gossip.Data) {
+	if data != nil {
+		c.encode(func() [][]byte { return c.encodeUpdate(data) }, c.someNeighbours, (*channel).onGossip)
+	}
+}
 
 // spread sends data to this node's children in the broadcast tree of source.
 func (c *channel) spread(source peer.Name, data gossip.Data) {
-	c.encode(data, func() []peer.Name { return c.node.children(source) }, func(d *channel, m []byte) error {
+	if data == nil {
+		return
+	}
+	c.encode(data.Encode, func() []peer.Name { return c.node.children(source) }, func(d *channel, m []byte) error {
 		result, err := d.receiver.OnBroadcast(source, m)
-		if result != nil {
-			d.spread(source, result)
-		}
+		d.spread(source, result)
 		return err
 	})
 }
 
 func (c *channel) onGossip(m []byte) error {
 	result, err := c.receiver.OnGossip(m)
-	if result != nil {
-		c.Gossip(result)
-	}
+	c.Gossip(result)
 	return err
 }
 
 // encode has data encoded and sent a moment later, since the caller of the sender may hold locks that Encode needs. It calls
 // to with bus.mu held.
-func (c *channel) encode(data gossip.Data, to func() []peer.Name, deliver func(*channel, []byte) error) {
-	if data == nil {
-		return
-	}
+func (c *channel) encode(encode func() [][]byte, to func() []peer.Name, deliver func(*channel, []byte) error) {
 	b := c.node.bus
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.at(time.Now().Add(1), c, func() {
 		var messages [][]byte
-		c.guard(func() error { messages = data.Encode(); return nil })
+		c.guard(func() error { messages = encode(); return nil })
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if c.node.state != up {
@@ -307,9 +309,10 @@ func (c *channel) sendState(to func() []peer.Name) {
 	c.enqueue(func() error {
 		switch state := c.receiver.State().(type) {
 		case gossip.DigestData:
-			c.encode(offer{}, to, func(d *channel, _ []byte) error { return d.pull(c, state) })
-		default:
-			c.encode(state, to, (*channel).onGossip)
+			c.digests.Store(len(c.digestOf(state)) > 0)
+			c.encode(encodeOffer, to, func(d *channel, _ []byte) error { return d.pull(c, state) })
+		case gossip.Data:
+			c.encode(state.Encode, to, (*channel).onGossip)
 		}
 		return nil
 	})

@@ -35,10 +35,11 @@ const (
 //
 // Any goroutine may call Push in any state.
 type Lane struct {
-	encoder *Encoder
-	out     *Outbox
-	offer   func() bool
-	closed  atomic.Bool
+	encoder      *Encoder
+	out          *Outbox
+	offer        func() bool
+	closed       atomic.Bool
+	needsUpdates atomic.Bool
 
 	mu         sync.Mutex // held while merging, but not while encoding or writing
 	gossip     *Item
@@ -46,6 +47,10 @@ type Lane struct {
 	order      []peer.Name // keys of broadcasts, oldest first
 	busy       bool        // the lane is not idle
 }
+
+// SetNeedsUpdates records whether the neighbour lacks a digest. It would then respond to an offer by pulling
+// the complete state, so no offer replaces an update.
+func (l *Lane) SetNeedsUpdates(needs bool) { l.needsUpdates.Store(needs) }
 
 // Push adds a broadcast that originated at src, or gossip if src is zero.
 func (l *Lane) Push(src peer.Name, it *Item) {
@@ -186,7 +191,7 @@ func (e *Encoder) serve(l *Lane) {
 			break
 		}
 		it.once.Do(func() { it.messages, it.size = e.encode(src, it.Data) })
-		if it.Update && it.size > MaxUpdate && l.offer() {
+		if it.Update && it.size > MaxUpdate && !l.needsUpdates.Load() && l.offer() {
 			continue
 		}
 		for _, msg := range it.messages {
