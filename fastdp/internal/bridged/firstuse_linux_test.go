@@ -45,6 +45,12 @@ func watchLoopback(t testing.TB, n int) (*useWatcher, []overlay.MAC, <-chan over
 	return w, macs, reports.macs
 }
 
+func (w *useWatcher) shardCount() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.shards)
+}
+
 func frameTo(mac overlay.MAC) []byte { return append(mac[:], make([]byte, 54)...) }
 
 func TestFirstUse(t *testing.T) {
@@ -62,7 +68,7 @@ func TestFirstUse(t *testing.T) {
 				}
 			}
 			w.unmuteIdle(recent)
-			require.Len(t, w.shards, c.shards)
+			require.Equal(t, c.shards, w.shardCount())
 			reported := map[overlay.MAC]bool{} // twice is possible while a range changes sockets
 			for _, mac := range macs {
 				require.NoError(t, w.kernel.inject(w.sender, frameTo(mac)))
@@ -107,9 +113,9 @@ func TestFullShardRecovers(t *testing.T) {
 			recent[mac] = traffic{sent: overlay.Counter{Frames: 1}}
 		}
 	}
-	require.Len(t, w.shards, maxShards)
+	require.Equal(t, maxShards, w.shardCount())
 	w.unmuteIdle(recent)
-	require.Len(t, w.shards, 3)
+	require.Equal(t, 3, w.shardCount())
 	idle := overlay.MAC{2, 0, 0, 1, 0, 0}
 	require.NoError(t, w.kernel.inject(w.sender, frameTo(idle)))
 	require.Equal(t, idle, <-reports)
