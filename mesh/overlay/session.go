@@ -105,8 +105,13 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 	params := Params{
 		Self: s.self, Remote: p.Peer, Outbound: p.Outbound, ConnUID: p.ID, Key: p.Key, Features: map[string]string{},
 		FastFailover: true, SendControl: p.SendControl, IdleInterval: p.IdleInterval,
-		Report:  func(e Event) { p.Report(e.internal()) },
-		Receive: func(frames []Frame) { p.Received(); s.forward(frames, !p.OnDemand) },
+		Report: func(e Event) { p.Report(e.internal()) },
+		Receive: func(frames []Frame) {
+			p.Received()
+			// The tunnels of a session and of a connection have the same addresses. While both exist, a
+			// datapath may therefore pass the frames of the broadcast tree to the session.
+			s.forward(frames, !p.OnDemand || s.forwarder.tables.Load().Table(p.Peer).Adjacent)
+		},
 	}
 	if p.Overlay == session.TunnelOverlay {
 		params.Local, params.RemoteAddr = p.Local, p.Remote.Tunnel
