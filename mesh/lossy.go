@@ -12,7 +12,8 @@ import (
 // A host whose links are all lossy keeps one of them, and so becomes a leaf of every tree.
 
 // lossJitter is the longest random delay before a link of a small mesh is withdrawn or restored. Without a
-// delay, two peers would keep withdrawing each other's detour at the same moment.
+// delay, two peers would keep withdrawing each other's detour at the same moment. A link whose detour is
+// safe from that is withdrawn immediately.
 const lossJitter = 400 * time.Millisecond
 
 // linkLoss is the state of the link to one neighbour. It belongs to the loop.
@@ -34,7 +35,10 @@ func (h *health) reportLoss(n *neighbour, lossy bool) {
 func (r *routing) avoidLossyLinks(now time.Time) {
 	for name, n := range r.neighbours {
 		l := &n.loss
-		withdraw := l.lossy && r.planner.Sparse() && r.hasDetour(name)
+		var withdraw, safe bool
+		if l.lossy && r.planner.Sparse() {
+			withdraw, safe = r.topo.Graph().FrameDetour(name, r.notWithdrawn)
+		}
 		if withdraw == l.withdrawn {
 			l.changeAt = time.Time{}
 			continue
@@ -42,7 +46,7 @@ func (r *routing) avoidLossyLinks(now time.Time) {
 		if l.changeAt.IsZero() {
 			l.changeAt = now.Add(rand.N(lossJitter + advertiseDelay(r.topo.Size())))
 		}
-		if now.Before(l.changeAt) {
+		if now.Before(l.changeAt) && !safe {
 			r.refreshing.Schedule(l.changeAt)
 			continue
 		}
@@ -56,10 +60,8 @@ func (r *routing) avoidLossyLinks(now time.Time) {
 	}
 }
 
-// hasDetour reports whether frames can reach a neighbour without its link, and without the withdrawn links.
-func (r *routing) hasDetour(to peer.Name) bool {
-	return r.topo.Graph().FramesReach(to, func(hop peer.Name) bool {
-		n := r.neighbours[hop]
-		return hop != to && n != nil && !n.loss.withdrawn
-	})
+// notWithdrawn reports whether a peer is a neighbour whose link is not withdrawn. The graph may lag behind.
+func (r *routing) notWithdrawn(name peer.Name) bool {
+	n := r.neighbours[name]
+	return n != nil && !n.loss.withdrawn
 }

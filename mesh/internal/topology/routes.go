@@ -2,6 +2,7 @@ package topology
 
 import (
 	"iter"
+	"math"
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -46,15 +47,25 @@ func (g *Graph) FrameHop(dst peer.Name) (peer.Name, bool) {
 	return g.next(g.frames().tree(g.self).hop, dst)
 }
 
-// FramesReach reports whether frames could reach dst over established links, if they left this peer only
-// via the neighbours for which allowed returns true.
-func (g *Graph) FramesReach(dst peer.Name, allowed func(hop peer.Name) bool) bool {
+// FrameDetour reports whether frames could reach a neighbour over other established links, if they left
+// this peer only via the neighbours for which allowed returns true.
+//
+// A detour is safe if all its links have a shorter span than the link that it replaces. As with
+// [Graph.Redundant], the mesh stays connected even if all links with a safe detour are withdrawn at once.
+func (g *Graph) FrameDetour(to peer.Name, allowed func(hop peer.Name) bool) (exists, safe bool) {
 	all := g.frames().network
-	restricted := network{self: g.self, edges: all.edges, keep: func(p, q number) bool {
-		return all.keep(p, q) && (p != g.self || allowed(g.names[q]))
-	}}
-	_, ok := g.next(restricted.search(g.self).hop, dst)
-	return ok
+	reachesBelow := func(limit uint64) bool {
+		others := network{self: g.self, edges: all.edges, keep: func(p, q number) bool {
+			if p == g.self && (g.names[q] == to || !allowed(g.names[q])) {
+				return false
+			}
+			return all.keep(p, q) && span(g.names[p], g.names[q]) < limit
+		}}
+		_, ok := g.next(others.search(g.self).hop, to)
+		return ok
+	}
+	safe = reachesBelow(span(g.names[g.self], to))
+	return safe || reachesBelow(math.MaxUint64), safe
 }
 
 // CachedFloods yields the broadcast routes that the data plane has needed so far, by source.

@@ -90,3 +90,27 @@ func TestRoutesListPeers(t *testing.T) {
 		}
 	}
 }
+
+// TestSafeDetours withdraws all links with a safe detour at once, which has to leave a spanning forest.
+func TestSafeDetours(t *testing.T) {
+	for seed := range uint64(200) {
+		before := randomRoutes(t, rand.New(rand.NewPCG(seed, 0)))
+		anyHop := func(peer.Name) bool { return true }
+		var kept []edge
+		for self, r := range before {
+			for _, to := range r.Flood(self) {
+				if _, safe := r.g.FrameDetour(to, anyHop); !safe {
+					kept = append(kept, edge{From: self, To: to, Established: true, Address: "10.0.0.1:6783"})
+				}
+			}
+		}
+		for self, r := range before {
+			after := NewRoutes(newGraph(topologyOf(t, self, r.g.names, kept), nil), nil)
+			require.Equal(t, r.Peers(), after.Peers(), "seed %d", seed)
+			for _, to := range after.Flood(self) {
+				exists, _ := after.g.FrameDetour(to, anyHop)
+				require.False(t, exists, "seed %d", seed)
+			}
+		}
+	}
+}
