@@ -8,8 +8,10 @@ import (
 // routesDelay returns how long to gather topology changes before recomputing routes. Waiting 50 times
 // the cost of the last computation limits it to 2% of a CPU. The term for the mesh size covers the
 // routing tables, which are computed lazily and so are missing from cost. The cap bounds convergence.
+// It is lower in a small mesh, where a high cost means only that the process was preempted.
 func routesDelay(peers int, cost time.Duration) time.Duration {
-	return min(20*time.Millisecond+50*cost+time.Duration(peers)*500*time.Microsecond, 2*time.Second)
+	size := time.Duration(peers)
+	return min(20*time.Millisecond+min(50*cost, size*4*time.Millisecond)+size*500*time.Microsecond, 2*time.Second)
 }
 
 // advertiseDelay returns how long a connection that is only a shortcut may stay out of the local entry.
