@@ -130,6 +130,7 @@ func (h *health) setFailure(n *neighbour, failure error) {
 	switch {
 	case changed && failure != nil:
 		h.cfg.Log.Info("path to peer down", "peer", n.name(), "err", failure)
+		h.tree.PathFailed(n.tree)
 	case changed:
 		h.cfg.Log.Info("path to peer up", "peer", n.name())
 	}

@@ -145,3 +145,35 @@ func TestOnlyLinkIsAdvertisedImmediately(t *testing.T) {
 		other.stop()
 	})
 }
+
+// After an outage, TCP's backoff decides which connection resumes first. A peer with outdated routes sends
+// frames that relays drop, so any connection has to bring it up to date.
+func TestFirstResumedConnectionHasAllUpdates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const peers = 12
+		s := newSimulation(t)
+		defer s.stop()
+		for i := 1; i <= peers; i++ {
+			s.start(i)
+		}
+		time.Sleep(time.Minute)
+		away, others := s.rs[peers-1], s.rs[:peers-1]
+		toAway := func(r *running) *neighbour { return r.view.Load().neighbours[name(peers)] }
+		lazy := slices.IndexFunc(others, func(r *running) bool { return !toAway(r).tree.Eager() })
+		require.NotEqual(t, -1, lazy)
+
+		for i, r := range others {
+			s.net.Cut(host(i+1), host(peers))
+			r.connector.health.report(toAway(r), overlay.Event{Kind: overlay.Down, Err: reason.ErrHostSilent})
+		}
+		time.Sleep(500 * time.Millisecond)
+		for _, r := range others {
+			r.connector.health.report(toAway(r), overlay.Event{Kind: overlay.Up})
+		}
+		s.net.Heal(host(lazy+1), host(peers))
+		time.Sleep(500 * time.Millisecond)
+		for i, r := range others {
+			require.Equal(t, r.topo.Own().Version, away.topo.Entry(name(i+1)).Version, "peer %d", i+1)
+		}
+	})
+}

@@ -118,6 +118,14 @@ func (t *Tree) SetStalled(l *Link, stalled bool) {
 	t.links.replace(l)
 }
 
+// PathFailed grafts the link to a neighbour that may be cut off. Its connections will resume one by one,
+// as TCP's backoff allows, and the first of them then delivers all updates that the neighbour has missed.
+func (t *Tree) PathFailed(l *Link) {
+	if l.delta && !l.Eager() {
+		l.graft()
+	}
+}
+
 // AnnounceNow sends the local entry to all neighbours that support details, ahead of queued entries.
 // Other neighbours get it with the next announcement.
 func (t *Tree) AnnounceNow() { t.rush(t.topo.Own(), func(*Link) bool { return true }) }
