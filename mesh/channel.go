@@ -99,7 +99,10 @@ func (c *channel) Gossip(data gossip.Data) { c.gossip(c.cfg.Name, data) }
 // limit, so they must not go back to via.
 func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	if v := c.view.Load(); data != nil {
-		hops := slices.DeleteFunc(slices.Clone(v.graph.BroadcastHops(src)), func(hop peer.Name) bool { return hop == via })
+		hops := v.graph.BroadcastHops(src)
+		if i := slices.Index(hops, via); i >= 0 {
+			hops = slices.Concat(hops[:i], hops[i+1:])
+		}
 		c.recent.add(recentBroadcast{time.Now(), src, sum, data, hops})
 		c.push(v, hops, src, data)
 	}
