@@ -1,45 +1,97 @@
 package mesh
 
 import (
+	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // The router is the hub of a star, in which peer 2 broadcasts. Peer 3 acts as if it had other routes.
-func TestBroadcastDoesNotBounce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := meshtest.NewNetwork(0)
-		start(t, inMemory(n, 1), func(r *Router) {
-			_, err := r.Join("news", &echo{})
-			require.NoError(t, err)
-		})
-		synctest.Wait()
-		peers := map[int]*client{}
-		for i := 2; i <= 4; i++ {
-			peers[i] = join(t, n, name(i), 1)
-			peers[i].sendTopology(t, map[peer.Name][]peer.Name{name(i): {name(1)}})
-		}
-		time.Sleep(2 * time.Second)
-		forwardedTo := func(via int, payload string) (list []int) {
-			peers[via].send(t, wire.EncodeMessage(wire.TagBroadcast, "news", name(2), 0, []byte(payload)))
+func TestBroadcastDoesNotCircle(t *testing.T) {
+	for _, channel := range []string{"joined", "only relayed"} {
+		synctest.Test(t, func(t *testing.T) {
+			n := meshtest.NewNetwork(0)
+			start(t, inMemory(n, 1), func(r *Router) {
+				_, err := r.Join("joined", &echo{})
+				require.NoError(t, err)
+			})
+			synctest.Wait()
+			peers := map[int]*client{}
 			for i := 2; i <= 4; i++ {
-				for _, msg := range peers[i].received(t) {
-					if msg[0] == wire.TagBroadcast {
-						list = append(list, i)
+				peers[i] = join(t, n, name(i), 1)
+				peers[i].sendTopology(t, map[peer.Name][]peer.Name{name(i): {name(1)}})
+			}
+			time.Sleep(2 * time.Second)
+			// forwarded sends five copies, and returns how many each peer gets.
+			forwarded := func(via int, payload string) map[int]int {
+				copies := map[int]int{}
+				for range 5 {
+					peers[via].send(t, wire.EncodeMessage(wire.TagBroadcast, channel, name(2), 0, []byte(payload)))
+					synctest.Wait()
+				}
+				for i, p := range peers {
+					for _, msg := range p.received(t) {
+						if msg[0] == wire.TagBroadcast {
+							copies[i]++
+						}
 					}
 				}
+				return copies
 			}
-			return list
+			require.Equal(t, map[int]int{3: 5, 4: 5}, forwarded(2, "a"), "%s: the source itself repeats it", channel)
+			require.Equal(t, map[int]int{4: maxCopies}, forwarded(3, "b"), channel)
+			time.Sleep(unsettledTime)
+			require.Equal(t, map[int]int{4: 5}, forwarded(3, "b"), "%s: a settled mesh has no loops", channel)
+		})
+	}
+}
+
+// budgeted forwards broadcasts until a shared budget is spent, so that a storm ends.
+type budgeted struct {
+	gossip.Receiver
+	left *atomic.Int64
+}
+
+func (b budgeted) OnBroadcast(peer.Name, []byte) (gossip.Data, error) {
+	if b.left.Add(-1) < 0 {
+		return nil, nil
+	}
+	return beacon{}, nil
+}
+
+type beacon struct{}
+
+func (beacon) Encode() [][]byte              { return [][]byte{{1}} }
+func (beacon) Merge(gossip.Data) gossip.Data { return beacon{} }
+
+// Each peer knows only the next peer at first, so their trees differ widely while the mesh forms.
+func TestNoBroadcastStormWhileForming(t *testing.T) {
+	labtest.Heavy(t)
+	synctest.Test(t, func(t *testing.T) {
+		const peers, rounds, copies = 150, 4, 5
+		n := meshtest.NewNetwork(time.Millisecond)
+		var left atomic.Int64
+		left.Store(peers * peers * rounds * copies)
+		for i := 1; i <= peers; i++ {
+			start(t, inMemory(n, i, 1+i%peers), func(r *Router) {
+				s, err := r.Join("news", budgeted{&echo{}, &left})
+				require.NoError(t, err)
+				for range rounds {
+					time.AfterFunc(rand.N(8*time.Second), func() { s.Broadcast(beacon{}) })
+				}
+			})
 		}
-		require.Equal(t, []int{3, 4}, forwardedTo(2, "a"))
-		require.Equal(t, []int{3, 4}, forwardedTo(2, "a"), "the source has repeated it")
-		require.Equal(t, []int{4}, forwardedTo(3, "b"), "peer 3 has it already")
+		time.Sleep(12 * time.Second)
+		require.Positive(t, left.Load(), "each peer has received each broadcast more than %d times on average", copies)
 	})
 }

@@ -94,6 +94,9 @@ func (d *dispatcher) dispatchGossip(n *neighbour, m wire.Message) error {
 		}
 		return nil
 	}
+	if m.Tag == wire.TagBroadcast && m.Src != n.name() && !d.broadcastLoops.accept(m, time.Now()) {
+		return nil
+	}
 	if string(m.Channel) == identity.Channel {
 		d.names.receive(n, m.Src, m.Payload) // gossip is also relayed below
 	}

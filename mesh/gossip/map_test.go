@@ -278,3 +278,45 @@ func BenchmarkMapSet(b *testing.B) {
 		})
 	}
 }
+
+// repeater is a bus that delivers each broadcast three times, a second apart, and records what is forwarded.
+type repeater struct {
+	gossip.Bus
+	gossip.Receiver
+	forwarded chan [][]byte
+}
+
+func (r *repeater) Join(channel string, to gossip.Receiver) (gossip.Sender, error) {
+	r.Receiver = to
+	return r.Bus.Join(channel, r)
+}
+
+func (r *repeater) OnBroadcast(from peer.Name, msg []byte) (data gossip.Data, err error) {
+	for range 3 {
+		if data, err = r.Receiver.OnBroadcast(from, msg); err == nil {
+			r.forwarded <- data.Encode()
+		}
+		time.Sleep(time.Second)
+	}
+	return data, err
+}
+
+// A router recognizes a circling broadcast by its bytes, so a running TTL must not change them.
+func TestMapForwardsDuplicatesUnchanged(t *testing.T) {
+	simulate(t, gossiptest.Config{}, func(t *testing.T, c *cluster) {
+		writer, node := c.start(1, 0), c.Node(gossip.Member{Name: 2, UID: peer.NewUID()})
+		bus := &repeater{Bus: node, forwarded: make(chan [][]byte, 3)}
+		relay, err := gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: "kv"})
+		require.NoError(t, err)
+		c.running.Go(func() { _ = relay.Run(t.Context()) })
+		node.Start()
+		time.Sleep(time.Minute)
+
+		c.set(writer, "key", "value", gossip.WithTTL(time.Hour))
+		<-bus.forwarded
+		second, third := <-bus.forwarded, <-bus.forwarded
+		require.NotEmpty(t, second)
+		require.Equal(t, second, third)
+		time.Sleep(2 * time.Second)
+	})
+}
