@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
@@ -16,7 +17,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// The router is the hub of a star, in which peer 2 broadcasts. Peer 3 acts as if it had other routes.
+// The router is the hub of a star, and peer 5 broadcasts from behind peer 2. Peer 3 acts as if it had other routes.
 func TestBroadcastDoesNotCircle(t *testing.T) {
 	for _, channel := range []string{"joined", "only relayed"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -29,14 +30,16 @@ func TestBroadcastDoesNotCircle(t *testing.T) {
 			peers := map[int]*client{}
 			for i := 2; i <= 4; i++ {
 				peers[i] = join(t, n, name(i), 1)
-				peers[i].sendTopology(t, map[peer.Name][]peer.Name{name(i): {name(1)}})
 			}
+			peers[2].sendTopology(t, map[peer.Name][]peer.Name{
+				name(2): {name(1), name(5)}, name(3): {name(1)}, name(4): {name(1)}, name(5): {name(2)},
+			})
 			time.Sleep(2 * time.Second)
 			// forwarded sends five copies, and returns how many each peer gets.
 			forwarded := func(via int, payload string) map[int]int {
 				copies := map[int]int{}
 				for range 5 {
-					peers[via].send(t, wire.EncodeMessage(wire.TagBroadcast, channel, name(2), 0, []byte(payload)))
+					peers[via].send(t, wire.EncodeMessage(wire.TagBroadcast, channel, name(5), 0, []byte(payload)))
 					synctest.Wait()
 				}
 				for i, p := range peers {
@@ -48,10 +51,10 @@ func TestBroadcastDoesNotCircle(t *testing.T) {
 				}
 				return copies
 			}
-			require.Equal(t, map[int]int{3: 5, 4: 5}, forwarded(2, "a"), "%s: the source itself repeats it", channel)
-			require.Equal(t, map[int]int{4: maxCopies}, forwarded(3, "b"), channel)
-			time.Sleep(unsettledTime)
-			require.Equal(t, map[int]int{4: 5}, forwarded(3, "b"), "%s: a settled mesh has no loops", channel)
+			require.Equal(t, map[int]int{3: 5, 4: 5}, forwarded(2, "a"), channel)
+			require.Equal(t, map[int]int{4: maxStrays}, forwarded(3, "b"), channel)
+			time.Sleep(strayPeriod)
+			require.Equal(t, map[int]int{4: maxStrays}, forwarded(3, "c"), channel)
 		})
 	}
 }
@@ -69,16 +72,17 @@ func (b budgeted) OnBroadcast(peer.Name, []byte) (gossip.Data, error) {
 	return beacon{}, nil
 }
 
+// A beacon is encoded differently each time, like the remaining TTL of an entry in a gossip.Map.
 type beacon struct{}
 
-func (beacon) Encode() [][]byte              { return [][]byte{{1}} }
+func (beacon) Encode() [][]byte              { return [][]byte{fmt.Append(nil, rand.Int())} }
 func (beacon) Merge(gossip.Data) gossip.Data { return beacon{} }
 
 // Each peer knows only the next peer at first, so their trees differ widely while the mesh forms.
 func TestNoBroadcastStormWhileForming(t *testing.T) {
 	labtest.Heavy(t)
 	synctest.Test(t, func(t *testing.T) {
-		const peers, rounds, copies = 150, 4, 5
+		const peers, rounds, copies = 150, 4, 10
 		n := meshtest.NewNetwork(time.Millisecond)
 		var left atomic.Int64
 		left.Store(peers * peers * rounds * copies)

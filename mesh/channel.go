@@ -87,22 +87,16 @@ func (c *channel) sendPlain(ctx context.Context, to peer.Name, msg []byte) error
 }
 
 // Broadcast implements gossip.Sender.
-func (c *channel) Broadcast(data gossip.Data) { c.broadcast(c.cfg.Name, 0, data, 0) }
+func (c *channel) Broadcast(data gossip.Data) { c.broadcast(c.cfg.Name, c.cfg.Name, data, 0) }
 
 // Gossip implements gossip.Sender.
 func (c *channel) Gossip(data gossip.Data) { c.gossip(c.cfg.Name, data) }
 
 // broadcast sends data, which may be nil, along the broadcast tree of src. via and sum are the neighbour
-// and the checksum of the received message, or 0 for a local broadcast.
-//
-// While the topology changes, two neighbours may each take the other for their child. Broadcasts have no hop
-// limit, so they must not go back to via.
+// and the checksum of the received message, or src and 0 for a local broadcast.
 func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	if v := c.view.Load(); data != nil {
-		hops := v.graph.BroadcastHops(src)
-		if i := slices.Index(hops, via); i >= 0 {
-			hops = slices.Concat(hops[:i], hops[i+1:])
-		}
+		hops := c.broadcastLoops.hops(v.graph, src, via)
 		c.recent.add(recentBroadcast{time.Now(), src, sum, data, hops})
 		c.push(v, hops, src, data)
 	}

@@ -94,9 +94,6 @@ func (d *dispatcher) dispatchGossip(n *neighbour, m wire.Message) error {
 		}
 		return nil
 	}
-	if m.Tag == wire.TagBroadcast && m.Src != n.name() && !d.broadcastLoops.accept(m, time.Now()) {
-		return nil
-	}
 	if string(m.Channel) == identity.Channel {
 		d.names.receive(n, m.Src, m.Payload) // gossip is also relayed below
 	}
@@ -129,7 +126,7 @@ func (d *dispatcher) relayUnjoined(from *neighbour, m wire.Message) {
 	var hops []peer.Name
 	switch {
 	case m.Tag == wire.TagBroadcast && d.surrogates.admit(m.Channel, now):
-		hops = v.graph.BroadcastHops(m.Src)
+		hops = d.broadcastLoops.hops(v.graph, m.Src, from.name())
 	case m.Tag == wire.TagGossip && d.surrogates.fresh(m.Channel, m.Payload, now):
 		hops, src = v.graph.GossipTargets(m.Src, rand.IntN), d.cfg.Name
 	}

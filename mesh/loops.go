@@ -1,57 +1,53 @@
 package mesh
 
 import (
-	"hash/maphash"
+	"slices"
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
+// A peer forwards maxStrays stray broadcasts of one source in each strayPeriod.
 const (
-	// unsettledTime is how long after a change of the topology peers may still disagree about it.
-	unsettledTime = 10 * time.Second
-	// maxCopies identical broadcasts are accepted in each loopTime, which is how long a lap among busy peers
-	// may take. The second copy lets an application repeat a broadcast.
-	maxCopies = 2
-	loopTime  = 2 * time.Second
-	// maxCounted bounds the memory of a loopGuard to about 2 MiB.
-	maxCounted = 1 << 16
+	maxStrays   = 2
+	strayPeriod = 2 * time.Second
 )
 
-// A loopGuard stops broadcasts that circle while peers disagree about the topology. Broadcasts have neither
-// a hop limit nor a serial number, so it recognizes them by their content. The zero value accepts all
-// broadcasts. It is safe for concurrent use.
+// A loopGuard is the reverse-path check for broadcasts, which have neither a hop limit nor a serial number.
+//
+// A broadcast is a stray if it comes from neither its source nor this peer's parent in the tree of that
+// source. That happens while peers disagree about the topology. The first strays are forwarded, because they
+// may be the only copies. Forwarding all of them would let broadcasts circle and multiply. The peers that
+// miss a broadcast get it from repeatBroadcasts or from anti-entropy.
+//
+// The zero value is ready for use. It is safe for concurrent use.
 type loopGuard struct {
-	mu      sync.Mutex
-	changed time.Time // the topology
-	since   time.Time // copies were counted
-	hash    maphash.Hash
-	copies  map[uint64]int
+	mu     sync.Mutex
+	since  time.Time         // when the current period began
+	strays map[peer.Name]int // by source
 }
 
-func (g *loopGuard) topologyChanged(now time.Time) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.changed = now
+// hops returns the neighbours to which a broadcast is forwarded that came from the neighbour via. For a local
+// broadcast, via is the source. The caller must not modify the result.
+func (g *loopGuard) hops(graph *topology.Graph, src, via peer.Name) []peer.Name {
+	hops := graph.BroadcastHops(src)
+	if len(hops) == 0 || via == src || via == graph.BroadcastParent(src) {
+		return hops
+	}
+	if !g.allowStray(src, time.Now()) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(hops), func(hop peer.Name) bool { return hop == via })
 }
 
-// accept counts a relayed broadcast, and reports whether it is to be delivered and forwarded.
-func (g *loopGuard) accept(m wire.Message, now time.Time) bool {
+func (g *loopGuard) allowStray(src peer.Name, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if now.Sub(g.changed) > unsettledTime {
-		g.copies = nil
-		return true
+	if now.Sub(g.since) >= strayPeriod {
+		g.since, g.strays = now, map[peer.Name]int{}
 	}
-	if g.copies == nil || now.Sub(g.since) >= loopTime || len(g.copies) >= maxCounted {
-		g.since, g.copies = now, map[uint64]int{}
-	}
-	g.hash.Reset()
-	_, _ = g.hash.Write(m.Channel)
-	maphash.WriteComparable(&g.hash, m.Src)
-	_, _ = g.hash.Write(m.Payload)
-	key := g.hash.Sum64()
-	g.copies[key]++
-	return g.copies[key] <= maxCopies
+	g.strays[src]++
+	return g.strays[src] <= maxStrays
 }

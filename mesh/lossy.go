@@ -12,8 +12,8 @@ import (
 // A host whose links are all lossy keeps one of them, and so becomes a leaf of every tree.
 
 // lossJitter is the longest random delay before a link of a small mesh is withdrawn or restored. Without a
-// delay, two peers would keep withdrawing each other's detour at the same moment. A link whose detour is
-// safe from that is withdrawn immediately.
+// delay, two peers would keep withdrawing each other's detour at the same moment. A link with a safe
+// detour, as topology.Graph.FrameDetour defines it, is withdrawn immediately.
 const lossJitter = 400 * time.Millisecond
 
 // linkLoss is the state of the link to one neighbour. It belongs to the loop.

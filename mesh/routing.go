@@ -133,7 +133,6 @@ func (r *routing) refresh() {
 	r.updateDataPlane(rerouted)
 	r.avoidLossyLinks(start)
 	if r.topo.Graph() != prev {
-		r.broadcastLoops.topologyChanged(start)
 		r.planner.Replan()
 	}
 	r.cost = time.Since(start)

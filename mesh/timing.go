@@ -6,12 +6,12 @@ import (
 )
 
 // routesDelay returns how long to gather topology changes before recomputing routes. Waiting 50 times
-// the cost of the last computation limits it to 2% of a CPU. The term for the mesh size covers the
-// routing tables, which are computed lazily and so are missing from cost. The cap bounds convergence.
-// It is lower in a small mesh, where a high cost means only that the process was preempted.
+// the cost of the last computation aims at 2% of a CPU. At most 80 µs per peer count as cost, because
+// more means that the process was preempted. The term for the mesh size covers the routing tables, which
+// are computed lazily and so are missing from cost. The cap bounds convergence.
 func routesDelay(peers int, cost time.Duration) time.Duration {
 	size := time.Duration(peers)
-	return min(20*time.Millisecond+min(50*cost, size*4*time.Millisecond)+size*500*time.Microsecond, 2*time.Second)
+	return min(20*time.Millisecond+50*min(cost, size*80*time.Microsecond)+size*500*time.Microsecond, 2*time.Second)
 }
 
 // advertiseDelay returns how long a connection that is only a shortcut may stay out of the local entry.

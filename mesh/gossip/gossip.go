@@ -88,8 +88,7 @@ type Sender interface {
 	Unicast(ctx context.Context, to peer.Name, msg []byte) error
 
 	// Broadcast sends data to all reachable peers, which forward it along a spanning tree. It never
-	// blocks. While the topology changes, a broadcast can be lost or can circle. A mesh.Router then drops
-	// repeated copies of a relayed message, so the same Data should always encode to the same bytes.
+	// blocks.
 	Broadcast(data Data)
 
 	// Gossip sends data to a few random neighbours, each of which forwards the part that it had not

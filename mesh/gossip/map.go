@@ -167,7 +167,7 @@ func (m *Map) write(op string, r replica.Record, ephemeral bool) error {
 	if r.TTL > 0 {
 		chans.Wake(m.wake)
 	}
-	m.sender.Broadcast(mapUpdate{m: m, spans: []replica.Span{span}})
+	m.sender.Broadcast(mapUpdate{m, []replica.Span{span}})
 	return nil
 }
 

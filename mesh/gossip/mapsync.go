@@ -154,7 +154,7 @@ func (r *repair) enqueue(s source) {
 // release publishes the writes that were made before the first synchronization. The caller holds mu.
 func (m *Map) release() {
 	if spans := m.replica.Release(); len(spans) > 0 {
-		m.sender.Broadcast(mapUpdate{m: m, spans: spans})
+		m.sender.Broadcast(mapUpdate{m, spans})
 		m.sender.Gossip(mapDigest{m}) // peers whose pulls were cut short have to pull again
 	}
 }
@@ -284,16 +284,14 @@ func (r mapReceiver) OnBroadcast(_ peer.Name, b []byte) (forward Data, err error
 		if msg.Type != replica.TypeUpdate {
 			return
 		}
-		update := mapUpdate{m: m}
-		if changed, skipped := m.replica.Merge(msg.Sections, time.Now()); !changed && !skipped {
-			update.duplicate = b
-		}
+		m.replica.Merge(msg.Sections, time.Now())
 		chans.Wake(m.wake)
+		var spans []replica.Span
 		for _, s := range msg.Sections {
-			update.spans = addSpan(update.spans, s.Span())
+			spans = addSpan(spans, s.Span())
 			m.repair.announce = m.repair.announce || !m.replica.Complete(s.Writer)
 		}
-		forward = update
+		forward = mapUpdate{m, spans}
 	})
 	return forward, err
 }
@@ -365,10 +363,6 @@ func (d mapDigest) Encode() [][]byte {
 type mapUpdate struct {
 	m     *Map
 	spans []replica.Span
-
-	// duplicate is the received message if it contained nothing new. It may be circling, and the bus would
-	// not recognize a new encoding, whose TTLs are shorter.
-	duplicate []byte
 }
 
 func (u mapUpdate) Merge(other Data) Data {
@@ -377,7 +371,7 @@ func (u mapUpdate) Merge(other Data) Data {
 	for _, s := range o.spans {
 		spans = addSpan(spans, s)
 	}
-	return mapUpdate{m: u.m, spans: spans}
+	return mapUpdate{u.m, spans}
 }
 
 // maxSpans bounds a pending broadcast. A peer has two writers, or four around a restart.
@@ -395,9 +389,6 @@ func addSpan(spans []replica.Span, s replica.Span) []replica.Span {
 }
 
 func (u mapUpdate) Encode() (messages [][]byte) {
-	if u.duplicate != nil {
-		return [][]byte{u.duplicate}
-	}
 	u.m.mu.Lock()
 	pages, truncated := u.m.replica.Pages(u.spans, broadcastPages, time.Now())
 	u.m.repair.announce = u.m.repair.announce || truncated

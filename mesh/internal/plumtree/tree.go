@@ -118,8 +118,8 @@ func (t *Tree) SetStalled(l *Link, stalled bool) {
 	t.links.replace(l)
 }
 
-// PathFailed grafts the link to a neighbour that may be cut off. Its connections will resume one by one,
-// as TCP's backoff allows, and the first of them then delivers all updates that the neighbour has missed.
+// PathFailed grafts the link to a neighbour that may be cut off. The neighbour's connections will resume
+// one by one, as TCP's backoff allows, and the first of them then delivers all missed updates.
 func (t *Tree) PathFailed(l *Link) {
 	if l.delta && !l.Eager() {
 		l.graft()

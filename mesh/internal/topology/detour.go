@@ -78,7 +78,10 @@ func (g *Graph) broadcastRoutes() *forest {
 func (g *Graph) GossipHop(dst peer.Name) (peer.Name, bool) { return g.next(g.unicasts(), dst) }
 
 // BroadcastHops returns the neighbours to which a gossip broadcast from src is forwarded.
-func (g *Graph) BroadcastHops(src peer.Name) []peer.Name { return g.broadcasts().flood(src) }
+func (g *Graph) BroadcastHops(src peer.Name) []peer.Name { return g.broadcasts().branch(src).children }
+
+// BroadcastParent returns the neighbour from which gossip broadcasts from src are expected, or zero.
+func (g *Graph) BroadcastParent(src peer.Name) peer.Name { return g.broadcasts().branch(src).parent }
 
 // SameDetours reports whether both graphs have the same silent connections. It may also return false
 // because peers have joined or left.

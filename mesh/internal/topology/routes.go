@@ -72,7 +72,7 @@ func (g *Graph) FrameDetour(to peer.Name, allowed func(hop peer.Name) bool) (exi
 func (g *Graph) CachedFloods() iter.Seq2[peer.Name, []peer.Name] {
 	return func(yield func(peer.Name, []peer.Name) bool) {
 		for src, name := range g.names {
-			if set := g.frames().children[src].Load(); set != nil && !yield(name, *set) {
+			if b := g.frames().branches[src].Load(); b != nil && !yield(name, b.children) {
 				return
 			}
 		}
@@ -94,7 +94,7 @@ func NewRoutes(g *Graph, ids *ShortIDs) *Routes { return &Routes{g: g, ids: ids}
 func (r *Routes) NextHop(dst peer.Name) (peer.Name, bool) { return r.g.FrameHop(dst) }
 
 // Flood implements overlay.Routes.
-func (r *Routes) Flood(src peer.Name) []peer.Name { return r.g.frames().flood(src) }
+func (r *Routes) Flood(src peer.Name) []peer.Name { return r.g.frames().branch(src).children }
 
 // FloodHop implements overlay.Routes.
 func (r *Routes) FloodHop(src, dst peer.Name) (peer.Name, bool) {

@@ -26,6 +26,8 @@ type network struct {
 type tree struct {
 	dist []int32  // -1 for unreachable peers
 	hop  []number // the local peer's child that leads to each peer, or nowhere
+
+	parent number // of the local peer, or nowhere
 }
 
 // search returns the tree of a source. It visits peers at the same distance in the order of their
@@ -38,7 +40,7 @@ func (n network) search(src number) *tree { return n.searchUntil(src, nowhere) }
 // search, plus a queue of the peers whose last-resort edges have yet to be followed.
 func (n network) searchUntil(src, last number) *tree {
 	size := len(n.edges.start) - 1
-	t := &tree{dist: slices.Repeat([]int32{-1}, size), hop: slices.Repeat([]number{nowhere}, size)}
+	t := &tree{dist: slices.Repeat([]int32{-1}, size), hop: slices.Repeat([]number{nowhere}, size), parent: nowhere}
 	t.dist[src] = 0
 	unreached := size - 1
 	level, next, postponed := []number{src}, []number(nil), []number(nil)
@@ -49,6 +51,8 @@ func (n network) searchUntil(src, last number) *tree {
 			}
 			if t.dist[q], t.hop[q] = dist, t.hop[p]; p == n.self {
 				t.hop[q] = q
+			} else if q == n.self {
+				t.parent = p
 			}
 			next = append(next, q)
 			unreached--
@@ -106,8 +110,8 @@ func (t *tree) reached() []bool {
 type forest struct {
 	network
 	names    []peer.Name
-	trees    []atomic.Pointer[tree]        // by source
-	children []atomic.Pointer[[]peer.Name] // by source; kept without the tree, which is much larger
+	trees    []atomic.Pointer[tree]   // by source
+	branches []atomic.Pointer[branch] // by source; kept without the tree, which is much larger
 }
 
 // newForest returns the forest over the listed connections for which keep returns true. keep may be nil.
@@ -115,7 +119,7 @@ func (g *Graph) newForest(keep func(p, q number) bool, lastResort adjacency) *fo
 	n := len(g.names)
 	return &forest{
 		network: network{g.self, g.edges().adjacency, lastResort, keep}, names: g.names,
-		trees: make([]atomic.Pointer[tree], n), children: make([]atomic.Pointer[[]peer.Name], n),
+		trees: make([]atomic.Pointer[tree], n), branches: make([]atomic.Pointer[branch], n),
 	}
 }
 
@@ -129,23 +133,32 @@ func (f *forest) tree(src number) *tree {
 	return t
 }
 
-// flood returns the local peer's children in the tree of a source.
-func (f *forest) flood(source peer.Name) (children []peer.Name) {
+// A branch holds the local peer's neighbours in a tree.
+type branch struct {
+	parent   peer.Name // zero if the local peer is the source, or is not in the tree
+	children []peer.Name
+}
+
+// branch returns the local peer's branch in the tree of a source.
+func (f *forest) branch(source peer.Name) branch {
 	src, known := find(f.names, source)
 	if !known {
-		return nil
+		return branch{}
 	}
-	if cached := f.children[src].Load(); cached != nil {
+	if cached := f.branches[src].Load(); cached != nil {
 		return *cached
 	}
-	var list []peer.Name // a separate variable, so that a cached result needs no allocation
-	for q, hop := range f.searchUntil(number(src), f.self).hop {
+	t, b := f.searchUntil(number(src), f.self), &branch{}
+	if t.parent != nowhere {
+		b.parent = f.names[t.parent]
+	}
+	for q, hop := range t.hop {
 		if hop == number(q) {
-			list = append(list, f.names[q])
+			b.children = append(b.children, f.names[q])
 		}
 	}
-	f.children[src].Store(&list)
-	return list
+	f.branches[src].Store(b)
+	return *b
 }
 
 // filter returns the edges for which keep returns true.
