@@ -18,8 +18,8 @@ import (
 )
 
 // The router is the hub of a star, and peer 5 broadcasts from behind peer 2. Peer 3 acts as if it had other routes.
-func TestBroadcastDoesNotCircle(t *testing.T) {
-	for _, channel := range []string{"joined", "only relayed"} {
+func TestStrayBroadcasts(t *testing.T) {
+	for channel, late := range map[string]map[int]int{"joined": {4: 1}, "only relayed": {}} {
 		synctest.Test(t, func(t *testing.T) {
 			n := meshtest.NewNetwork(0)
 			start(t, inMemory(n, 1), func(r *Router) {
@@ -35,26 +35,30 @@ func TestBroadcastDoesNotCircle(t *testing.T) {
 				name(2): {name(1), name(5)}, name(3): {name(1)}, name(4): {name(1)}, name(5): {name(2)},
 			})
 			time.Sleep(2 * time.Second)
-			// forwarded sends five copies, and returns how many each peer gets.
-			forwarded := func(via int, payload string) map[int]int {
-				copies := map[int]int{}
-				for range 5 {
-					peers[via].send(t, wire.EncodeMessage(wire.TagBroadcast, channel, name(5), 0, []byte(payload)))
+			serial := byte(0)
+			// forwarded sends a number of broadcasts, and returns how many each peer has got since the last call.
+			forwarded := func(via, broadcasts int) map[int]int {
+				for range broadcasts {
+					serial++
+					peers[via].send(t, wire.EncodeMessage(wire.TagBroadcast, channel, name(5), 0, []byte{serial}))
 					synctest.Wait()
 				}
+				got := map[int]int{}
 				for i, p := range peers {
 					for _, msg := range p.received(t) {
 						if msg[0] == wire.TagBroadcast {
-							copies[i]++
+							got[i]++
 						}
 					}
 				}
-				return copies
+				return got
 			}
-			require.Equal(t, map[int]int{3: 5, 4: 5}, forwarded(2, "a"), channel)
-			require.Equal(t, map[int]int{4: maxStrays}, forwarded(3, "b"), channel)
-			time.Sleep(strayPeriod)
-			require.Equal(t, map[int]int{4: maxStrays}, forwarded(3, "c"), channel)
+			require.Equal(t, map[int]int{3: 5, 4: 5}, forwarded(2, 5), channel)
+			for range 2 {
+				require.Equal(t, map[int]int{4: maxStrays}, forwarded(3, maxStrays+1), channel)
+				time.Sleep(strayPeriod)
+				require.Equal(t, late, forwarded(3, 0), channel)
+			}
 		})
 	}
 }

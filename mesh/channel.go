@@ -31,6 +31,8 @@ type channel struct {
 	encoder  *sendq.Encoder
 	inbox    inbox
 	recent   recentBroadcasts
+	loops    loopGuard
+	withheld <-chan time.Time // fires when withheld strays are due; belongs to run
 	repair   reconciler
 	ended    chan struct{} // closed when run has returned
 
@@ -96,8 +98,11 @@ func (c *channel) Gossip(data gossip.Data) { c.gossip(c.cfg.Name, data) }
 // and the checksum of the received message, or src and 0 for a local broadcast.
 func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
 	if v := c.view.Load(); data != nil {
-		hops := c.broadcastLoops.hops(v.graph, src, via)
-		c.recent.add(recentBroadcast{time.Now(), src, sum, data, hops})
+		hops, ok := c.loops.hops(v.graph, src, via)
+		if !ok && c.withheld == nil {
+			c.withheld = time.After(strayDelay)
+		}
+		c.recent.add(recentBroadcast{time.Now(), src, sum, data, append(slices.Clip(hops), via)})
 		c.push(v, hops, src, data)
 	}
 }
@@ -155,6 +160,9 @@ func (c *channel) run(ctx context.Context) {
 		case <-c.inbox.wake:
 		case <-c.repair.timeout:
 			c.repair.onTimeout()
+		case <-c.withheld:
+			c.withheld = nil
+			c.repeatBroadcasts()
 		case <-ctx.Done():
 			return
 		}

@@ -41,8 +41,6 @@ type core struct {
 	view    atomic.Pointer[view]
 	changed loop.Signal // notified when the view or the state of a target changes
 
-	broadcastLoops loopGuard
-
 	// These fields belong to the loop.
 	topo       *topology.Topology
 	tree       *plumtree.Tree

@@ -126,7 +126,10 @@ func (d *dispatcher) relayUnjoined(from *neighbour, m wire.Message) {
 	var hops []peer.Name
 	switch {
 	case m.Tag == wire.TagBroadcast && d.surrogates.admit(m.Channel, now):
-		hops = d.broadcastLoops.hops(v.graph, m.Src, from.name())
+		var ok bool
+		if hops, ok = d.surrogates.loops.hops(v.graph, m.Src, from.name()); !ok {
+			d.surrogates.dropped.Add(1)
+		}
 	case m.Tag == wire.TagGossip && d.surrogates.fresh(m.Channel, m.Payload, now):
 		hops, src = v.graph.GossipTargets(m.Src, rand.IntN), d.cfg.Name
 	}
@@ -154,7 +157,8 @@ type surrogates struct {
 	interval time.Duration
 	seed     maphash.Seed
 
-	dropped atomic.Uint64 // messages dropped for want of room
+	loops   loopGuard
+	dropped atomic.Uint64 // messages dropped for want of room, or as strays
 
 	mu       sync.Mutex
 	channels map[string]*surrogate

@@ -9,18 +9,22 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// A peer forwards maxStrays stray broadcasts of one source in each strayPeriod.
 const (
+	// At most maxStrays stray broadcasts of one source are forwarded at once in each strayPeriod. A route
+	// change rarely catches more, and each further stray adds to the copies while a large mesh forms.
 	maxStrays   = 2
 	strayPeriod = 2 * time.Second
+	// strayDelay is how long a joined channel withholds further strays. It is below collectDelay, after
+	// which a source that has left has no tree.
+	strayDelay = 500 * time.Millisecond
 )
 
 // A loopGuard is the reverse-path check for broadcasts, which have neither a hop limit nor a serial number.
 //
 // A broadcast is a stray if it comes from neither its source nor this peer's parent in the tree of that
 // source. That happens while peers disagree about the topology. The first strays are forwarded, because they
-// may be the only copies. Forwarding all of them would let broadcasts circle and multiply. The peers that
-// miss a broadcast get it from repeatBroadcasts or from anti-entropy.
+// may be the only copies. Forwarding all of them would let broadcasts multiply in loops. A broadcast can
+// still circle, but not multiply, while every peer of a loop takes the previous peer for its parent.
 //
 // The zero value is ready for use. It is safe for concurrent use.
 type loopGuard struct {
@@ -29,17 +33,17 @@ type loopGuard struct {
 	strays map[peer.Name]int // by source
 }
 
-// hops returns the neighbours to which a broadcast is forwarded that came from the neighbour via. For a local
-// broadcast, via is the source. The caller must not modify the result.
-func (g *loopGuard) hops(graph *topology.Graph, src, via peer.Name) []peer.Name {
-	hops := graph.BroadcastHops(src)
+// hops returns the next hops of a broadcast from src that arrived from the neighbour via. If ok is false, the
+// broadcast must be withheld. The caller must not modify hops.
+func (g *loopGuard) hops(graph *topology.Graph, src, via peer.Name) (hops []peer.Name, ok bool) {
+	hops = graph.BroadcastHops(src)
 	if len(hops) == 0 || via == src || via == graph.BroadcastParent(src) {
-		return hops
+		return hops, true
 	}
 	if !g.allowStray(src, time.Now()) {
-		return nil
+		return nil, false
 	}
-	return slices.DeleteFunc(slices.Clone(hops), func(hop peer.Name) bool { return hop == via })
+	return without(hops, via), true
 }
 
 func (g *loopGuard) allowStray(src peer.Name, now time.Time) bool {
@@ -50,4 +54,8 @@ func (g *loopGuard) allowStray(src peer.Name, now time.Time) bool {
 	}
 	g.strays[src]++
 	return g.strays[src] <= maxStrays
+}
+
+func without(list []peer.Name, names ...peer.Name) []peer.Name {
+	return slices.DeleteFunc(slices.Clone(list), func(name peer.Name) bool { return slices.Contains(names, name) })
 }

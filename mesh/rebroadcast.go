@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"slices"
 	"sync"
 	"time"
 
@@ -15,7 +14,7 @@ const (
 	maxRecent = 256 // for each channel; anti-entropy repairs the loss of older broadcasts
 )
 
-// recentBroadcasts holds the broadcasts that a channel has just sent or forwarded. If a connection turns
+// recentBroadcasts holds the broadcasts that a channel has just sent or received. If a connection turns
 // out to be silent, they are stuck in it, and the peers behind it would have to wait for anti-entropy.
 // It is safe for concurrent use.
 type recentBroadcasts struct {
@@ -28,7 +27,7 @@ type recentBroadcast struct {
 	src  peer.Name
 	sum  uint32 // of the received message; 0 for a local broadcast
 	data gossip.Data
-	hops []peer.Name // the neighbours that it was queued for
+	hops []peer.Name // the neighbours that it came from or was queued for
 }
 
 // add records a broadcast, unless it is a repetition, which would otherwise be repeated in turn.
@@ -36,9 +35,13 @@ func (r *recentBroadcasts) add(b recentBroadcast) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.expire(b.at)
-	if b.sum == 0 || !slices.ContainsFunc(r.list, func(old recentBroadcast) bool { return old.sum == b.sum && old.src == b.src }) {
-		r.list = append(r.list, b)
+	for i := range r.list {
+		if old := &r.list[i]; b.sum != 0 && old.sum == b.sum && old.src == b.src {
+			old.hops = append(old.hops, without(b.hops, old.hops...)...)
+			return
+		}
 	}
+	r.list = append(r.list, b)
 }
 
 // release frees the memory of a channel that has stopped broadcasting.
@@ -55,8 +58,8 @@ func (r *recentBroadcasts) expire(now time.Time) {
 	}
 }
 
-// repeatBroadcasts sends the recent broadcasts to the neighbours that have since become children of this
-// peer in their broadcast trees.
+// repeatBroadcasts sends the recent broadcasts to this peer's children that lack them, because the trees
+// have changed or because the broadcasts were withheld.
 func (c *channel) repeatBroadcasts() {
 	v, r := c.view.Load(), &c.recent
 	r.mu.Lock()
@@ -64,8 +67,8 @@ func (c *channel) repeatBroadcasts() {
 	r.expire(time.Now())
 	for i := range r.list {
 		b := &r.list[i]
-		missed := slices.DeleteFunc(slices.Clone(v.graph.BroadcastHops(b.src)), func(hop peer.Name) bool { return slices.Contains(b.hops, hop) })
+		missed := without(v.graph.BroadcastHops(b.src), b.hops...)
 		c.push(v, missed, b.src, b.data)
-		b.hops = slices.Concat(b.hops, missed)
+		b.hops = append(b.hops, missed...)
 	}
 }

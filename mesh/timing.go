@@ -6,7 +6,7 @@ import (
 )
 
 // routesDelay returns how long to gather topology changes before recomputing routes. Waiting 50 times
-// the cost of the last computation aims at 2% of a CPU. At most 80 µs per peer count as cost, because
+// the cost of the last computation aims at 2% of a CPU. The cost is capped at 80 µs per peer, because
 // more means that the process was preempted. The term for the mesh size covers the routing tables, which
 // are computed lazily and so are missing from cost. The cap bounds convergence.
 func routesDelay(peers int, cost time.Duration) time.Duration {
