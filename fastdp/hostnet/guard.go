@@ -140,6 +140,10 @@ func chooseMAC(a Attachment, pinned net.HardwareAddr) net.HardwareAddr {
 	case a.MAC != nil:
 		return a.MAC
 	}
+	return randomMAC()
+}
+
+func randomMAC() net.HardwareAddr {
 	mac := make(net.HardwareAddr, 6)
 	_, _ = rand.Read(mac)
 	mac[0] = mac[0]&^1 | 2 // unicast, locally administered

@@ -39,6 +39,7 @@ type Host struct {
 	reused     chan netip.Addr // see ObserveClaim
 	guard      guard
 	isolation  isolation
+	probeMACs  macPool
 
 	run       lifecycle.Run
 	firstRule sync.Once // creates the firewall rules before the first container is attached

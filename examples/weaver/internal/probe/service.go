@@ -8,7 +8,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -51,6 +50,9 @@ type Config struct {
 // Service runs the tests of this host, and opens probes for other hosts.
 type Service struct {
 	cfg Config
+	// standIns holds a random address in standIn for each probe that may still be opened. They are reused
+	// because every peer remembers each address for a day.
+	standIns chan netip.Prefix
 
 	mu      sync.Mutex
 	closers map[string]func() // by ID; nil once Run has returned
@@ -72,7 +74,10 @@ type endpoint struct {
 
 // New returns a Service, and registers its methods with c.RPC.
 func New(c Config) *Service {
-	s := &Service{cfg: c, closers: map[string]func(){}}
+	s := &Service{cfg: c, closers: map[string]func(){}, standIns: make(chan netip.Prefix, maxProbes)}
+	for range maxProbes {
+		s.standIns <- randomStandIn()
+	}
 	rpc.Handle(c.RPC, methodOpen, func(ctx context.Context, _ peer.Name, q openRequest) (any, error) {
 		report, joined := c.Report(), network.Network{}
 		if q.Network != "" {
@@ -135,6 +140,7 @@ func (s *Service) closeProbe(id string) {
 // zero, in the default network. An allocator may be paused, so it gets only half of the caller's patience.
 func (s *Service) openProbe(ctx context.Context, c hostnet.ProbeConfig, in network.Network, patience time.Duration) (p *hostnet.Probe, e endpoint, err error) {
 	id, opened := rand.Text(), make(chan *hostnet.Probe, 1)
+	var borrowed netip.Prefix
 	closer := sync.OnceFunc(func() {
 		defer s.open.Done()
 		if p := <-opened; p != nil {
@@ -146,20 +152,21 @@ func (s *Service) openProbe(ctx context.Context, c hostnet.ProbeConfig, in netwo
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.closers, id)
+		s.standIns <- borrowed
 	})
 	s.mu.Lock()
 	if s.closers == nil || len(s.closers) >= maxProbes {
 		s.mu.Unlock()
 		return nil, e, errors.New("too many checks are running")
 	}
-	s.closers[id] = closer
+	s.closers[id], borrowed = closer, <-s.standIns
 	s.open.Add(1)
 	s.mu.Unlock()
 
 	if c.Addresses == nil {
 		allocating, cancel := stall.WithTimeout(ctx, min(max(patience, minPatience)/2, lifetime/4), nil)
 		if c.Network = in.Subnet; in.ID == "" {
-			c.Addresses = s.allocate(allocating, ownerPrefix+id)
+			c.Addresses = append(s.allocate(allocating, ownerPrefix+id), borrowed)
 		} else {
 			c.Addresses, err = s.allocateIn(allocating, ownerPrefix+id, in)
 		}
@@ -179,8 +186,14 @@ func (s *Service) openProbe(ctx context.Context, c hostnet.ProbeConfig, in netwo
 // probes share a subnet even if their hosts cannot allocate addresses.
 var standIn = netip.MustParsePrefix("198.18.0.0/15")
 
-// allocate returns the addresses for a probe. Firewalls often match on the container range, so real
-// addresses come first. A check must not create the address ring or take a range from another peer,
+func randomStandIn() netip.Prefix {
+	var random [2]byte
+	_, _ = rand.Read(random[:])
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, random[0], max(random[1], 1)}), standIn.Bits())
+}
+
+// allocate returns real addresses for a probe. They are preferred, because firewalls often match on the
+// container range. A check must not create the address ring or take a range from another peer,
 // so an IPv4 address is allocated only if this host has free addresses.
 func (s *Service) allocate(ctx context.Context, owner string) (addrs []netip.Prefix) {
 	add := func(addr netip.Prefix, err error) {
@@ -195,8 +208,5 @@ func (s *Service) allocate(ctx context.Context, owner string) (addrs []netip.Pre
 	if pools.V4 != nil && pools.V4.Status().FreeIPs > maxProbes {
 		add(pools.V4.Allocate(ctx, owner, netip.Prefix{}))
 	}
-	var random [2]byte
-	_, _ = rand.Read(random[:])
-	add(netip.ParsePrefix(fmt.Sprintf("198.18.%d.%d/%d", random[0], max(random[1], 1), standIn.Bits())))
 	return addrs
 }
