@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -59,6 +60,7 @@ const hookPriority = 500
 type rules struct {
 	table   *nft.Table
 	written bool                    // the last write succeeded
+	last    plan                    // of the last write
 	counted map[overlay.MAC]traffic // the counters at the last reading
 }
 
@@ -66,8 +68,12 @@ func newRules(bridge string, netns int) *rules {
 	return &rules{table: nft.NewTable(nftables.TableFamilyINet, "overweave-tunnels-"+bridge, netns)}
 }
 
-// write makes the table match the snapshot and the paths.
+// write makes the table match the snapshot and the paths. The caller must not modify their maps afterwards.
 func (r *rules) write(s Snapshot, paths map[Path]bool) error {
+	if r.written && maps.Equal(s.Remote, r.last.remote) && maps.Equal(s.Local, r.last.local) && maps.Equal(paths, r.last.paths) {
+		return nil // most changes of the routes affect no offload
+	}
+	r.last = plan{remote: s.Remote, local: s.Local, paths: paths}
 	d, err := r.table.Sync(func(b *nft.Batch) {
 		addBase(b)
 		for p := range paths {
