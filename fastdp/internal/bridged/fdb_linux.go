@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 
 	"github.com/mdlayher/netlink"
@@ -42,18 +43,54 @@ func (c rtnl) changeBridge(typ netlink.HeaderType, flags netlink.HeaderFlags, ma
 	return c.change(typ, flags, ndmsg(port, unix.NUD_NOARP, unix.NTF_MASTER|ntfSticky), nlmsg.Attr(unix.NDA_LLADDR, mac[:]))
 }
 
-// readFDB reads the entries of the bridge and its senders.
+// getEntry returns the entry for an address in the FDB of a port or of its bridge, depending on flags. The
+// result is empty if there is no such entry, and before Linux 5.0.
+func (c rtnl) getEntry(port int, flags byte, mac overlay.MAC) []netlink.Message {
+	list, _ := nlmsg.Request(c.Conn, unix.RTM_GETNEIGH, 0, ndmsg(port, 0, flags), nlmsg.Attr(unix.NDA_LLADDR, mac[:]))
+	return list
+}
+
+// readFDB reads the entries of the bridge and its senders, and compares them with what was written.
+//
+// The kernel lists a large FDB in parts, and skips entries if others vanish between two parts. An entry
+// that is missing from the list is therefore looked up.
 func (k *linux) readFDB(r *reading) error {
 	list, err := nlmsg.Request(k.rtnl.Conn, unix.RTM_GETNEIGH, netlink.Dump, nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_BRIDGE, 0), u32(unix.IFLA_MASTER, k.bridge.index))
 	if err != nil {
 		return fmt.Errorf("list FDB of %s: %w", k.cfg.Bridge, err)
 	}
+	sent, steered := k.sent, k.steered
+	k.sent, k.steered = map[senderEntry]Offload{}, map[overlay.MAC]int{}
+	r.local, r.reserved = map[overlay.MAC]int{k.bridge.mac: k.bridge.index}, map[overlay.MAC]bool{}
+	k.addEntries(r, list)
+	var skipped []netlink.Message
+	for e := range sent {
+		if _, listed := k.sent[e]; !listed {
+			skipped = append(skipped, k.rtnl.getEntry(e.index, unix.NTF_SELF, e.mac)...)
+		}
+	}
+	for mac, index := range steered {
+		if _, listed := k.steered[mac]; !listed {
+			skipped = append(skipped, k.rtnl.getEntry(index, unix.NTF_MASTER, mac)...)
+		}
+	}
+	k.addEntries(r, skipped)
+	r.damaged = r.damaged || sent != nil && !(maps.Equal(sent, k.sent) && maps.Equal(steered, k.steered))
+	r.remote = map[overlay.MAC]Offload{}
+	for mac, index := range k.steered {
+		if o, ok := k.sent[senderEntry{index, mac}]; ok {
+			r.remote[mac] = o
+		}
+	}
+	return nil
+}
+
+// addEntries records the entries of tunnels in k, and all other entries in r.
+func (k *linux) addEntries(r *reading, list []netlink.Message) {
 	tunnels := map[int]device{}
 	for _, d := range k.devices {
 		tunnels[d.index] = d
 	}
-	k.sent, k.steered = map[senderEntry]Offload{}, map[overlay.MAC]int{}
-	r.local, r.reserved = map[overlay.MAC]int{k.bridge.mac: k.bridge.index}, map[overlay.MAC]bool{}
 	for _, m := range list {
 		a, index, state := nlmsg.After(unix.SizeofNdMsg, m.Data), nlmsg.Index(m.Data), binary.NativeEndian.Uint16(m.Data[8:])
 		if len(a.Get(unix.NDA_LLADDR)) != len(overlay.MAC{}) {
@@ -73,13 +110,6 @@ func (k *linux) readFDB(r *reading) error {
 			r.local[mac], r.reserved[mac] = index, state == unix.NUD_NOARP
 		}
 	}
-	r.remote = map[overlay.MAC]Offload{}
-	for mac, index := range k.steered {
-		if o, ok := k.sent[senderEntry{index, mac}]; ok {
-			r.remote[mac] = o
-		}
-	}
-	return nil
 }
 
 // writeFDB makes the entries match the snapshot. The bridge steers frames to a sender only while

@@ -122,12 +122,10 @@ func (k *linux) read() (r reading, err error) {
 	for name, d := range k.devices {
 		r.damaged = r.damaged || devices[name].index != d.index || !k.ready(devices[name])
 	}
-	sent, steered := k.sent, k.steered
 	k.devices = devices
 	if err := k.readFDB(&r); err != nil {
 		return r, err
 	}
-	r.damaged = r.damaged || sent != nil && !(maps.Equal(sent, k.sent) && maps.Equal(steered, k.steered))
 	k.rules.read(&r)
 	for _, w := range k.uses {
 		w.unmuteIdle(r.traffic)
