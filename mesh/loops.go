@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// At most maxStrays stray broadcasts of one source are forwarded at once in each strayPeriod. A route
-	// change rarely catches more, and each further stray adds to the copies while a large mesh forms.
+	// At most maxStrays stray broadcasts of one source are forwarded immediately in each strayPeriod. More are
+	// rarely in flight during a route change, and a higher limit adds copies while a large mesh forms.
 	maxStrays   = 2
 	strayPeriod = 2 * time.Second
 	// strayDelay is how long a joined channel withholds further strays. It is below collectDelay, after

@@ -75,8 +75,12 @@ func (h *Host) OpenProbe(ctx context.Context, c ProbeConfig) (*Probe, error) {
 		return nil, fmt.Errorf("open probe: %w", err)
 	}
 	p := &Probe{ns: ns}
-	port, path, mac := PortName(h.cfg.Bridge, rand.Text()), p.NetNS(), h.probeMACs.take()
+	port, path := PortName(h.cfg.Bridge, rand.Text()), p.NetNS()
+	var mac net.HardwareAddr
 	if c.Bridge == "" {
+		if !c.Network.IsValid() { // the MAC address of a member follows from its IP address
+			mac = h.probeMACs.take()
+		}
 		_, err = h.Attach(ctx, Attachment{Port: port, NetNS: path, MAC: mac, Addresses: c.Addresses, Gateway: c.Gateway, Gateway6: c.Gateway6, Network: c.Network})
 	} else {
 		_, err = device.Attach(ctx, device.Attachment{Bridge: c.Bridge, HostName: port, NetNS: path, Addresses: c.Addresses, Gateway: c.Gateway, Gateway6: c.Gateway6})
@@ -86,7 +90,7 @@ func (h *Host) OpenProbe(ctx context.Context, c ProbeConfig) (*Probe, error) {
 	}
 	release := func() error {
 		err := h.Detach(context.WithoutCancel(ctx), port)
-		if err == nil {
+		if err == nil && mac != nil {
 			h.probeMACs.put(mac)
 		}
 		return errors.Join(err, ns.Close())

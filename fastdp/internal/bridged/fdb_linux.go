@@ -44,7 +44,7 @@ func (c rtnl) changeBridge(typ netlink.HeaderType, flags netlink.HeaderFlags, ma
 }
 
 // getEntry returns the entry for an address in the FDB of a port or of its bridge, depending on flags. The
-// result is empty if there is no such entry, and before Linux 5.0.
+// result is empty if there is no such entry, or if the request fails.
 func (c rtnl) getEntry(port int, flags byte, mac overlay.MAC) []netlink.Message {
 	list, _ := nlmsg.Request(c.Conn, unix.RTM_GETNEIGH, 0, ndmsg(port, 0, flags), nlmsg.Attr(unix.NDA_LLADDR, mac[:]))
 	return list
@@ -52,8 +52,8 @@ func (c rtnl) getEntry(port int, flags byte, mac overlay.MAC) []netlink.Message 
 
 // readFDB reads the entries of the bridge and its senders, and compares them with what was written.
 //
-// The kernel lists a large FDB in parts, and skips entries if others vanish between two parts. An entry
-// that is missing from the list is therefore looked up.
+// The kernel lists a large FDB in parts, and skips entries if others vanish between two parts. A written
+// entry that is missing from the list is therefore looked up.
 func (k *linux) readFDB(r *reading) error {
 	list, err := nlmsg.Request(k.rtnl.Conn, unix.RTM_GETNEIGH, netlink.Dump, nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_BRIDGE, 0), u32(unix.IFLA_MASTER, k.bridge.index))
 	if err != nil {

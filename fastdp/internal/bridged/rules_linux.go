@@ -60,7 +60,7 @@ const hookPriority = 500
 type rules struct {
 	table   *nft.Table
 	written bool                    // the last write succeeded
-	last    plan                    // of the last write
+	last    plan                    // the arguments of the last write
 	counted map[overlay.MAC]traffic // the counters at the last reading
 }
 

@@ -50,8 +50,8 @@ type Config struct {
 // Service runs the tests of this host, and opens probes for other hosts.
 type Service struct {
 	cfg Config
-	// standIns holds a random address in standIn for each probe that may still be opened. They are reused
-	// because every peer remembers each address for a day.
+	// standIns holds a random address in standIn for each probe that may still be opened. The addresses are
+	// reused because every peer remembers each address for a day.
 	standIns chan netip.Prefix
 
 	mu      sync.Mutex
@@ -75,8 +75,11 @@ type endpoint struct {
 // New returns a Service, and registers its methods with c.RPC.
 func New(c Config) *Service {
 	s := &Service{cfg: c, closers: map[string]func(){}, standIns: make(chan netip.Prefix, maxProbes)}
-	for range maxProbes {
-		s.standIns <- randomStandIn()
+	for drawn := map[netip.Prefix]bool{}; len(drawn) < maxProbes; {
+		if addr := randomStandIn(); !drawn[addr] {
+			drawn[addr] = true
+			s.standIns <- addr
+		}
 	}
 	rpc.Handle(c.RPC, methodOpen, func(ctx context.Context, _ peer.Name, q openRequest) (any, error) {
 		report, joined := c.Report(), network.Network{}
