@@ -6,30 +6,40 @@ import (
 )
 
 const (
-	// A path is lossy once lossyRounds of the last 32 rounds have lost their first probe, and until 32 rounds in
-	// a row have not. With 30 % loss in each direction that takes 12 rounds. With 1 %, about one window
-	// in 30,000 reaches the limit.
-	lossyRounds = 6
-	// After a loss, followUpRounds rounds follow each other quickly, so that a lossy path is recognized in
-	// about a second. With 30 % loss in each direction, all of them succeed only once in 300 times.
-	followUpRounds = 8
+	// A path is lossy once lossyProbes of the last 32 probes were lost, and until 32 probes in a row are not.
+	// With 30 % loss in each direction that takes 14 probes. With 1 %, about one window in 30,000 reaches
+	// the limit.
+	lossyProbes = 6
+	// At most maxLostInRow consecutive losses count, so that an outage does not make a path lossy.
+	maxLostInRow = 2
+	// The losses must go on for minLossTime, because a shorter burst ends before the routes could change.
+	minLossTime = 400 * time.Millisecond
+	// After a loss, followUpProbes probes follow each other quickly, so that a lossy path is recognized
+	// within a second. With 30 % loss in each direction, all of them succeed only once in 300 times.
+	followUpProbes = 8
 	// lossyInterval is the longest probe interval of a lossy path, so that its recovery is seen within 16 s.
 	lossyInterval = 500 * time.Millisecond
 )
 
-// lossHistory records which rounds have lost a probe. A round lasts from a probe until the next answer, so an
-// outage counts only once, however long it is.
+// lossHistory records which probes were lost.
 type lossHistory struct {
-	began  time.Time // of the current round
-	rounds uint32    // one bit for each round
+	began  time.Time // when the first probe after the last answer was sent
+	clean  time.Time // the last value of began at which no probe had been lost
+	probes uint32    // one bit for each probe, set if it was lost
 	lossy  bool
 }
 
-func (h *lossHistory) add(lost bool) {
-	if h.rounds <<= 1; lost {
-		h.rounds |= 1
+// add records an answer, and the number of probes that were lost before it.
+func (h *lossHistory) add(lost int) {
+	if h.probes == 0 {
+		h.clean = h.began
 	}
-	h.lossy = bits.OnesCount32(h.rounds) >= lossyRounds || h.lossy && h.rounds != 0
+	for range min(lost, maxLostInRow) {
+		h.probes = h.probes<<1 | 1
+	}
+	h.probes <<= 1
+	lasting := lost > 0 && h.began.Sub(h.clean) > minLossTime
+	h.lossy = lasting && bits.OnesCount32(h.probes) >= lossyProbes || h.lossy && h.probes != 0
 }
 
 // Lossy reports whether the path keeps losing probes. Late answers from a busy peer do not count.
@@ -40,7 +50,7 @@ func (m *Monitor) idleInterval() time.Duration {
 	if m.loss.lossy {
 		return max(m.Busy, lossyInterval)
 	}
-	if bits.TrailingZeros32(m.loss.rounds) < followUpRounds && m.FollowUp > 0 {
+	if bits.TrailingZeros32(m.loss.probes) <= followUpProbes && m.FollowUp > 0 {
 		return m.FollowUp
 	}
 	return max(m.Idle, m.rest)

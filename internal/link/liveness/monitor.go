@@ -270,8 +270,8 @@ func (m *Monitor) fail(now time.Time) bool {
 // reports whether the path has recovered, or has given the proof that Verify asked for.
 func (m *Monitor) Answered(now time.Time, rtt time.Duration, alternative bool) (recovered bool) {
 	if m.unanswered > 0 {
-		answersRetry := m.unanswered > 1 && now.Add(-rtt).Sub(m.loss.began) > m.Retry/2
-		m.loss.add(answersRetry)
+		earlier := now.Add(-rtt).Sub(m.loss.began).Round(m.Retry) / m.Retry // probes before the answered probe
+		m.loss.add(min(int(earlier), m.unanswered-1))
 	}
 	m.sample(now, rtt)
 	m.endBurst()

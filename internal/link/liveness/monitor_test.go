@@ -267,8 +267,8 @@ func TestLossIsRecognizedQuickly(t *testing.T) {
 		took = append(took, p.now.Sub(start))
 	}
 	slices.Sort(took)
-	require.Less(t, took[len(took)/2], time.Second, "median")
-	require.Less(t, took[len(took)*95/100], 2*time.Second, "95th percentile")
+	require.Less(t, took[len(took)/2], 750*time.Millisecond, "median")
+	require.Less(t, took[len(took)*95/100], 1500*time.Millisecond, "95th percentile")
 }
 
 // Each verdict makes all peers recompute their trees, so slight or brief loss must rarely cause a verdict.
