@@ -35,12 +35,10 @@ func TestStrayBroadcasts(t *testing.T) {
 				name(2): {name(1), name(5)}, name(3): {name(1)}, name(4): {name(1)}, name(5): {name(2)},
 			})
 			time.Sleep(2 * time.Second)
-			serial := byte(0)
-			// forwarded sends a number of broadcasts, and returns how many each peer has got since the last call.
-			forwarded := func(via, broadcasts int) map[int]int {
-				for range broadcasts {
-					serial++
-					peers[via].send(t, wire.EncodeMessage(wire.TagBroadcast, channel, name(5), 0, []byte{serial}))
+			// forwarded sends a broadcast for each payload, and returns how many each peer has got since the last call.
+			forwarded := func(via int, payloads ...string) map[int]int {
+				for _, payload := range payloads {
+					peers[via].send(t, wire.EncodeMessage(wire.TagBroadcast, channel, name(5), 0, []byte(payload)))
 					synctest.Wait()
 				}
 				got := map[int]int{}
@@ -53,11 +51,12 @@ func TestStrayBroadcasts(t *testing.T) {
 				}
 				return got
 			}
-			require.Equal(t, map[int]int{3: 5, 4: 5}, forwarded(2, 5), channel)
-			for range 2 {
-				require.Equal(t, map[int]int{4: maxStrays}, forwarded(3, maxStrays+1), channel)
+			require.Equal(t, map[int]int{3: 5, 4: 5}, forwarded(2, "a", "b", "c", "d", "e"), channel)
+			require.Equal(t, map[int]int{3: 3, 4: 3}, forwarded(2, "a", "a", "a"), "%s: the source has repeated it", channel)
+			for _, strays := range [][]string{{"f", "g", "h"}, {"i", "j", "k"}} {
+				require.Equal(t, map[int]int{4: maxStrays}, forwarded(3, strays...), channel)
 				time.Sleep(strayPeriod)
-				require.Equal(t, late, forwarded(3, 0), channel)
+				require.Equal(t, late, forwarded(3), channel)
 			}
 		})
 	}

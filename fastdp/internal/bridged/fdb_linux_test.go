@@ -17,16 +17,23 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
-// bridgeWithOffloads returns a kernel with a bridge, and the plan with n offloads that it has written.
-func bridgeWithOffloads(t testing.TB, n int) (*linux, plan) {
+// openInNewHost returns a kernel in a new network namespace.
+func openInNewHost(t testing.TB, c Config, h handler) *linux {
 	host, err := labtest.New(t).Host("host")
 	require.NoError(t, err)
 	ns, err := os.Open(host.Path())
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = ns.Close() })
-	k, err := openUnwatched(Config{Bridge: "br", UserPort: "none", Port: 6784, MTU: 1376, NetNS: int(ns.Fd())}, ignore{})
+	c.NetNS = int(ns.Fd())
+	k, err := openUnwatched(c, h)
 	require.NoError(t, err)
 	t.Cleanup(k.close)
+	return k
+}
+
+// bridgeWithOffloads returns a kernel with a bridge, and the plan with n offloads that it has written.
+func bridgeWithOffloads(t testing.TB, n int) (*linux, plan) {
+	k := openInNewHost(t, Config{Bridge: "br", UserPort: "none", Port: 6784, MTU: 1376}, ignore{})
 	require.NoError(t, k.rtnl.change(unix.RTM_NEWLINK, netlink.Create, ifinfo(0), text(unix.IFLA_IFNAME, "br"),
 		nest(unix.IFLA_LINKINFO, text(unix.IFLA_INFO_KIND, "bridge"))))
 	path := Path{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), 6784}
@@ -34,7 +41,7 @@ func bridgeWithOffloads(t testing.TB, n int) (*linux, plan) {
 	for i := range n {
 		want.remote[overlay.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)}] = Offload{Path: path, VNI: 1}
 	}
-	_, err = k.read()
+	_, err := k.read()
 	require.NoError(t, err)
 	_, err = k.write(want)
 	require.NoError(t, err)

@@ -3,13 +3,11 @@ package bridged
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -23,15 +21,8 @@ func (r useRecorder) used(mac overlay.MAC) { r.macs <- mac }
 // watchLoopback returns a watcher that has muted n random addresses, those addresses, and its reports.
 func watchLoopback(t testing.TB, n int) (*useWatcher, []overlay.MAC, <-chan overlay.MAC) {
 	const loopback = 1
-	host, err := labtest.New(t).Host("host")
-	require.NoError(t, err)
 	reports := useRecorder{macs: make(chan overlay.MAC, 1<<16)}
-	ns, err := os.Open(host.Path())
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = ns.Close() })
-	k, err := openUnwatched(Config{NetNS: int(ns.Fd())}, reports)
-	require.NoError(t, err)
-	t.Cleanup(k.close)
+	k := openInNewHost(t, Config{}, reports)
 	require.NoError(t, k.watchUses([]int{loopback}))
 
 	w, random := k.uses[loopback], rand.NewChaCha8([32]byte{})
