@@ -26,7 +26,7 @@ const (
 	daemon = sdk + "/examples/weaver"
 
 	// released is the commit of the last release. Its API includes the API of all earlier releases.
-	released = "8551eccbb7a7"
+	released = "33b41f349e45"
 )
 
 func main() {
