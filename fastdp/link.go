@@ -37,6 +37,7 @@ type vxlanLink struct {
 	sentBefore, receivedBefore overlay.Counter // what the shortcut had counted for the peer when the link was created
 
 	open          atomic.Bool   // frames may be sent: what the state of the protocol says, for Send
+	encrypted     atomic.Bool   // the present protection has been verified
 	unaddressable atomic.Uint64 // frames from or to peers without a short ID
 	notOpen       atomic.Uint64 // frames that came while the link was not open
 	refused       atomic.Uint64 // frames that the kernel did not take
@@ -49,6 +50,7 @@ type vxlanLink struct {
 	retried    bool          // offloads have been turned off because of this link
 	protecting time.Time     // when the present protection was requested; zero while there is none
 	wait       backoff.Delay // before a failed protection is replaced
+	logged     string        // the last failure of a protection, until a protection works
 
 	runner.Runner
 	// guarded by Mu, which is not held during calls to other packages
@@ -76,6 +78,7 @@ func newLink(d *Datapath, name string, p overlay.Params, outer translate.Outer, 
 		l.protocol = v1.New(p.ConnUID, d.cfg.MTU)
 	}
 	l.protocol.Link().Remote = netip.AddrPortFrom(outer.Dst, udp)
+	l.protocol.Link().ESP = p.Key != nil
 	return l
 }
 
@@ -194,7 +197,7 @@ func (l *vxlanLink) Status() overlay.LinkStatus {
 	l.Mu.Lock()
 	s, protection := l.protocol.Link(), l.protection
 	st := overlay.LinkStatus{
-		Overlay: l.name, Encrypted: l.params.Key != nil, Established: s.Answered, MTU: s.MTU, RTT: s.RTT,
+		Overlay: l.name, Encrypted: l.encrypted.Load(), Established: s.Answered, MTU: s.MTU, RTT: s.RTT,
 		Remote: s.Remote, Sent: l.tunnel.Sent.Load(), Received: l.tunnel.Received.Load(), Drops: map[string]uint64{},
 	}
 	if s.Err != nil {
@@ -213,7 +216,9 @@ func (l *vxlanLink) Status() overlay.LinkStatus {
 	addIncrease(&st.Received, l.receivedBefore, received)
 	if protection != nil {
 		p := protection.Status()
-		st.Cipher = p.Cipher
+		if st.Encrypted {
+			st.Cipher = p.Cipher
+		}
 		if st.Reason == "" {
 			st.Reason = p.Reason
 		}

@@ -118,8 +118,24 @@ func (l *vxlanLink) protect(again bool) {
 	}
 }
 
+// verify checks that the probes were encrypted, and otherwise suspends the link.
+func (l *vxlanLink) verify() {
+	var err error
+	if p, ok := l.protection.(interface{ Verify() error }); ok {
+		err = p.Verify()
+	}
+	if l.encrypted.Store(err == nil); err == nil {
+		l.logged = ""
+		return
+	}
+	l.protected(err)
+	// The report that the link is established may be next in line, and must not put the link to use.
+	l.params.Report(overlay.Event{Kind: overlay.OnHold, Err: err})
+}
+
 // unprotect ends the protection, if there is one.
 func (l *vxlanLink) unprotect() {
+	l.encrypted.Store(false)
 	l.Mu.Lock()
 	protection := l.protection
 	l.protection = nil
@@ -165,6 +181,9 @@ func (l *vxlanLink) carryOut(e link.Effect) {
 			l.Mu.Unlock()
 		}
 	case link.Report:
+		if e.Event.Kind == overlay.Healthy && !l.open.Load() {
+			return // the protection has failed since
+		}
 		first := e.Event.Kind == overlay.Established && !l.tunnel.Established.Swap(true)
 		l.params.Report(e.Event)
 		if first && l.UnicastOnly() {
@@ -184,8 +203,13 @@ func (l *vxlanLink) carryOut(e link.Effect) {
 		if l.protection != nil { // it may have failed for good
 			l.protection.Control(e.Payload)
 		}
+	case link.VerifyProtection:
+		l.verify()
 	case link.Unprotect:
-		l.log.Warn("fastdp: tunnel not protected", "err", e.Err, "retry", time.Until(l.retry).Round(time.Second))
+		if text := e.Err.Error(); text != l.logged {
+			l.logged = text
+			l.log.Warn("fastdp: tunnel not protected", "err", e.Err, "retry", time.Until(l.retry).Round(time.Second))
+		}
 		l.unprotect()
 	}
 }

@@ -67,6 +67,10 @@ type Protector interface {
 // Protection is the protection of one tunnel. It is safe for concurrent use.
 //
 // If a Protection also has a method Rekey(), it is called as described for overlay.RekeyedLink.
+//
+// If it also has a method Verify() error, that method is called when probes have passed the tunnel in both
+// directions since the previous call. It should fail if the kernel has not encrypted and decrypted any
+// packet in that time. The link then goes on hold, as after a reported error.
 type Protection interface {
 	// Control handles a payload from the other end. The payload is untrusted, and must not be
 	// retained.

@@ -97,6 +97,7 @@ func (h *Host) open() error {
 	if h.firewall, err = wiring.NewFirewall(&h.bridge, h.wantedFirewall); err != nil {
 		return errors.Join(err, h.bridge.Close())
 	}
+	h.adoptTunnelGuard()
 	if err := h.guard.open(c, h.bridge.Mode, h.ports.names()); err != nil {
 		return errors.Join(err, h.bridge.Close())
 	}
@@ -132,7 +133,8 @@ func (h *Host) Port() overlay.Port { return h.bridge.Port }
 //
 // c.Forwarder is required. NewDatapath overwrites the fields Self, Name, Bridge, Port, MTU,
 // UserPort and HostPort. If c.Protector is nil, it removes the tunnels and the IPsec state of an earlier encrypted
-// run, because that state would drop unencrypted frames.
+// run, because that state would drop unencrypted frames. With an ipsec.Protector, the Host's firewall rules
+// also drop unencrypted tunnel packets, even if the IPsec policies are flushed while no program runs.
 func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	b := &h.bridge
 	if b.Datapath == "" {
@@ -147,12 +149,7 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.Protector == nil && c.Bridge != "" {
-		err = wiring.EndVXLANEncryption(c.Bridge, c.Port)
-	} else if c.Protector == nil {
-		err = wiring.EndEncryption(c.Name, c.Port)
-	}
-	switch {
+	switch err = h.setEncryption(c); {
 	case err != nil:
 	case b.Mode == wiring.ModeDirect:
 		err = h.ports.useDatapath(d)
@@ -217,6 +214,7 @@ type Status struct {
 
 	Unguarded  string `json:"unguarded,omitempty"`  // why Config.RAGuard has no effect
 	Unisolated string `json:"unisolated,omitempty"` // why Config.Networks has no effect
+	Unfiltered string `json:"unfiltered,omitempty"` // why the firewall cannot fully guard encrypted tunnels
 
 	// Problems describe likely mistakes of the program, such as a missing [Attachment.Network].
 	Problems []string `json:"problems,omitempty"`
@@ -241,7 +239,7 @@ func (h *Host) Status() Status {
 		Bridge: b.Name, Datapath: b.Datapath, Mode: Mode(b.Mode), MTU: b.MTU, Adopted: b.Adopted, Port: b.Kind, Fallback: b.Note,
 		Firewall: FirewallStatus{Exposed: slices.Clone(f.Exposed), Repairs: f.Repairs, Warnings: slices.Clone(f.Trouble)},
 	}
-	st.Unguarded, st.Problems = h.guard.warning, h.isolation.problems()
+	st.Unguarded, st.Unfiltered, st.Problems = h.guard.warning, f.Unfiltered, h.isolation.problems()
 	if h.cfg.Networks.IsValid() && h.isolation.off != nil {
 		st.Unisolated = h.isolation.off.Error()
 	}

@@ -18,6 +18,9 @@ func (g *Protector) adopt(port uint16, now time.Time) error {
 		pair := g.adoptPolicy(p, end)
 		if p.Direction == Out {
 			spis[pair] = p.SPI
+		} else {
+			pair.owner = p.owner
+			g.reserve(pair, now)
 		}
 	}
 	for _, a := range associations {

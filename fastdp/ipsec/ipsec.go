@@ -76,9 +76,10 @@ func (c Config) withDefaults() Config {
 // links to receive reports, and for held state to expire, keys to be rotated and damage to be
 // repaired.
 type Protector struct {
-	cfg  Config
-	run  lifecycle.Run
-	wake chan struct{} // wakes Run; capacity 1
+	cfg    Config
+	native native // cfg.Kernel if it is native, or nil
+	run    lifecycle.Run
+	wake   chan struct{} // wakes Run; capacity 1
 
 	mu           sync.Mutex // never held while send or report runs
 	ports        map[uint16]bool
@@ -90,6 +91,7 @@ type Protector struct {
 	swept        time.Time // when the last sweep was
 	sweepAt      time.Time // when the next one is due
 	counters     counters
+	observer     func([]uint16, []Selector) // may be nil
 }
 
 var _ fastdp.Protector = (*Protector)(nil)
@@ -102,8 +104,9 @@ func New(cfg Config) (*Protector, error) {
 	if cfg.Grace < 0 || cfg.RekeyAfter < 0 || cfg.Sweep < 0 {
 		return nil, errors.New("ipsec: negative duration")
 	}
+	kernel, _ := cfg.Kernel.(native)
 	return &Protector{
-		cfg: cfg.withDefaults(), wake: make(chan struct{}, 1),
+		cfg: cfg.withDefaults(), native: kernel, wake: make(chan struct{}, 1),
 		ports: map[uint16]bool{}, policies: map[policyID]Policy{}, associations: map[associationID]*association{}, pairs: map[tuple]*pair{},
 		lastReqID: rand.Uint32N(reqIDs), // two programs in one namespace seldom choose the same
 	}, nil
@@ -139,6 +142,7 @@ func (g *Protector) guard(port uint16) error {
 		return fmt.Errorf("ipsec: guard port %d: %w", port, err)
 	}
 	g.ports[port] = true
+	g.notify()
 	return nil
 }
 
@@ -230,19 +234,27 @@ func (g *Protector) deliver() {
 
 // put sets a policy unless the kernel has it.
 func (g *Protector) put(p Policy) error {
-	if have, ok := g.policies[p.id()]; ok && have == p {
+	have, ok := g.policies[p.id()]
+	if ok && have == p {
 		return nil
 	}
 	if err := g.cfg.Kernel.PutPolicy(p); err != nil {
 		return fmt.Errorf("%s %s %s: %w", p.Action, p.Direction, p.Dst, err)
 	}
 	g.policies[p.id()] = p
+	if p.isPlain() != have.isPlain() {
+		g.notify()
+	}
 	return nil
 }
 
 // drop deletes a policy. If that fails, a later sweep repeats it.
 func (g *Protector) drop(p Policy) error {
+	had := g.policies[p.id()]
 	delete(g.policies, p.id())
+	if had.isPlain() {
+		g.notify()
+	}
 	return ignoreMissing(g.cfg.Kernel.DeletePolicy(p))
 }
 

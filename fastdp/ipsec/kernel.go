@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+
+	"github.com/overweave/overweave/internal/host/tunnelguard"
 )
 
 // Kernel gives access to a network namespace's security policy database (SPD) and security
@@ -29,6 +31,14 @@ type Kernel interface {
 	// package, and returns nil when ctx is done. An error means that changes were missed; Watch can
 	// then be called again.
 	Watch(ctx context.Context, changed func(Event)) error
+}
+
+// native is what [XFRM] offers beyond [Kernel]. It also stores the owner of a Policy.
+type native interface {
+	// packets returns the packet counter of one association, which is much cheaper than List.
+	packets(Association) (uint64, error)
+	// errorCounts returns the counters for [Status.Errors].
+	errorCounts() map[string]uint64
 }
 
 // Direction is the direction of traffic relative to the local host.
@@ -87,6 +97,8 @@ type Policy struct {
 	// ReqID is the request ID of the associations that satisfy an ESP policy. If SPI is non-zero,
 	// only the association with that SPI satisfies the policy.
 	ReqID, SPI uint32
+
+	owner owner // of an inbound ESP policy in a native kernel
 }
 
 // Association is a security association, which holds the key for one direction of a tunnel.
@@ -97,6 +109,8 @@ type Association struct {
 	Key      Key // List omits it
 
 	Packets, Bytes uint64 // carried so far; set by List
+
+	dropped uint64 // see [TunnelStatus.Dropped]; set by List
 }
 
 // Event is a change of the databases.
@@ -125,10 +139,9 @@ type associationID struct {
 
 func (a Association) id() associationID { return associationID{a.Dst.Addr(), a.SPI} }
 
-// Our request IDs are in this range, which makes our associations recognizable.
 const (
-	firstReqID = 0x4f57_0000
-	reqIDs     = 0x1_0000
+	firstReqID = tunnelguard.FirstReqID
+	reqIDs     = tunnelguard.LastReqID - firstReqID + 1
 )
 
 func ownReqID(id uint32) bool { return id-firstReqID < reqIDs }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	mdnetlink "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -18,16 +19,21 @@ import (
 
 const (
 	requestTimeout = 30 * time.Second // a request may take several on a busy host
-	replayWindow   = 256              // packets
 	algorithm      = "rfc4106(gcm(aes))"
 	icvBits        = 128
+
+	// replayWindow is the kernel's maximum, in packets. A fair queue such as fq_codel lets a probe overtake
+	// the backlog of a bulk flow after ESP has numbered the packets, so the window must cover that backlog.
+	replayWindow = 4096
 )
 
 // XFRM implements [Kernel] with the Linux IPsec subsystem, in the network namespace of the thread
 // that opened it. It is safe for concurrent use.
 type XFRM struct {
-	requests *netlink.Handle
-	events   *nlwatch.Watcher
+	requests   *netlink.Handle
+	raw        *mdnetlink.Conn // for the requests that the Handle cannot encode
+	events     *nlwatch.Watcher
+	statistics *os.File // nil without CONFIG_XFRM_STATISTICS
 }
 
 // OpenKernel opens the IPsec subsystem in the calling thread's network namespace, which requires
@@ -45,7 +51,13 @@ func OpenKernel() (*XFRM, error) {
 		requests.Close()
 		return nil, fmt.Errorf("ipsec: %w", err)
 	}
-	k := &XFRM{requests: requests, events: events}
+	raw, err := mdnetlink.Dial(unix.NETLINK_XFRM, nil)
+	if err != nil {
+		requests.Close()
+		return nil, errors.Join(fmt.Errorf("ipsec: open: %w", err), events.Close())
+	}
+	k := &XFRM{requests: requests, raw: raw, events: events}
+	k.statistics, _ = os.Open("/proc/thread-self/net/xfrm_stat")
 	if err := requests.SetSocketTimeout(requestTimeout); err != nil {
 		return nil, errors.Join(fmt.Errorf("ipsec: open: %w", err), k.Close())
 	}
@@ -56,17 +68,24 @@ func OpenKernel() (*XFRM, error) {
 // completed.
 func (k *XFRM) Close() error {
 	k.requests.Close()
-	return k.events.Close()
+	_ = k.statistics.Close() // fails if it is nil
+	return errors.Join(k.raw.Close(), k.events.Close())
 }
 
 // PutPolicy implements [Kernel].
 func (k *XFRM) PutPolicy(p Policy) error {
-	x := xfrmPolicy(p)
-	return opError("put policy", k.requests.XfrmPolicyUpdate(x))
+	if err := k.setICMPBlock(p); err != nil {
+		return err
+	}
+	return opError("put policy", k.requests.XfrmPolicyUpdate(xfrmPolicy(p)))
 }
 
 // DeletePolicy implements [Kernel].
 func (k *XFRM) DeletePolicy(p Policy) error {
+	p.owner = 0
+	if err := k.setICMPBlock(p); err != nil {
+		return err
+	}
 	return opError("delete policy", k.requests.XfrmPolicyDel(xfrmPolicy(p)))
 }
 
@@ -91,11 +110,13 @@ func (k *XFRM) List() (policies []Policy, associations []Association, err error)
 		if err != nil {
 			return nil, nil, opError("list policies", err)
 		}
+		var ours []Policy
 		for _, x := range xp {
 			if p, ok := ourPolicy(x); ok {
-				policies = append(policies, p)
+				ours = append(ours, p)
 			}
 		}
+		policies = append(policies, addICMPBlocks(ours, xp)...)
 		xa, err := k.requests.XfrmStateList(family)
 		if err != nil {
 			return nil, nil, opError("list associations", err)
@@ -193,6 +214,8 @@ func ourAssociation(x netlink.XfrmState) (a Association, ok bool) {
 		return a, false
 	}
 	a.SPI, a.ReqID, a.Packets, a.Bytes = uint32(x.Spi), uint32(x.Reqid), x.Statistics.Packets, x.Statistics.Bytes
+	// With extended sequence numbers, most packets from behind the window fail the integrity check instead.
+	a.dropped = uint64(x.Statistics.ReplayWindow) + uint64(x.Statistics.Failed)
 	return a, true
 }
 

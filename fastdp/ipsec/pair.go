@@ -43,6 +43,9 @@ type pair struct {
 	held  Action        // Block: none
 	until time.Time     // end of the hold, while no tunnel is open
 	out   *association  // named by the outbound policy; may belong to a closed tunnel
+
+	owner    owner
+	reserved time.Time // until when no other peer may claim the pair, even if no tunnel is open
 }
 
 // association is an association in the kernel.
@@ -98,37 +101,39 @@ func (p *pair) outbound() *association {
 
 // apply sets the policies of a pair.
 func (g *Protector) apply(p *pair) error {
-	policy := Policy{Action: p.action()}
-	if policy.Action == ESP {
-		policy.ReqID = p.reqID
-	}
 	var errs []error
 	for _, d := range []Direction{In, Out} {
-		policy.Direction, policy.Selector = d, p.selector(d)
+		policy := Policy{Selector: p.selector(d), Direction: d, Action: p.action()}
 		if policy.Action == Block {
 			errs = append(errs, g.drop(policy))
 			continue
 		}
 		p.out = p.outbound()
-		if d == Out && policy.Action == ESP && p.out != nil {
-			policy.SPI = p.out.SPI
+		if policy.Action == ESP {
+			policy.ReqID = p.reqID
+			if d == Out && p.out != nil {
+				policy.SPI = p.out.SPI
+			}
+			if d == In && g.native != nil {
+				policy.owner = p.owner
+			}
 		}
 		errs = append(errs, g.put(policy))
 	}
 	return errors.Join(errs...)
 }
 
-// forget removes a pair without open tunnels. Its policies go first.
-func (g *Protector) forget(p *pair) error {
+// forget removes a pair without open tunnels. Its associations go first, because nothing may be
+// decrypted once the policies have stopped blocking ICMP errors.
+func (g *Protector) forget(p *pair) (err error) {
 	p.held, p.out = Block, nil
-	err := g.apply(p)
 	for _, a := range g.associations {
 		if a.ReqID == p.reqID && g.pairOf(a) == p {
 			err = cmp.Or(err, g.remove(a))
 		}
 	}
 	delete(g.pairs, p.tuple)
-	return err
+	return cmp.Or(err, g.apply(p))
 }
 
 // pairOf returns the pair of an association.

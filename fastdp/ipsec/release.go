@@ -34,6 +34,7 @@ func (g *Protector) Release(port uint16) error {
 		errs = append(errs, g.drop(p))
 	}
 	delete(g.ports, port)
+	g.notify()
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("ipsec: release port %d: %w", port, err)
 	}
@@ -90,13 +91,13 @@ func Reset(kernel Kernel, port uint16) error {
 			errs = append(errs, ignoreMissing(request()))
 		}
 	}
+	for _, a := range associations {
+		remove(a.Port, func() error { return kernel.DeleteAssociation(a) })
+	}
 	for _, p := range policies {
 		if p.Action != Block {
 			remove(p.Port, func() error { return kernel.DeletePolicy(p) })
 		}
-	}
-	for _, a := range associations {
-		remove(a.Port, func() error { return kernel.DeleteAssociation(a) })
 	}
 	for _, p := range policies {
 		if p.Action == Block {

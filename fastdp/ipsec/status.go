@@ -20,6 +20,9 @@ type Status struct {
 	Repaired uint64 `json:"repaired"`
 	Removed  uint64 `json:"removed"`
 	Error    string `json:"error,omitempty"` // error from the last sweep
+	// Errors holds the kernel's current IPsec error counters by their names in /proc/net/xfrm_stat. They
+	// include the errors of other programs in the network namespace. It is nil without CONFIG_XFRM_STATISTICS.
+	Errors map[string]uint64 `json:"errors,omitempty"`
 }
 
 // TunnelStatus describes the state between two addresses.
@@ -32,7 +35,10 @@ type TunnelStatus struct {
 	SPI           uint32    `json:"spi,omitempty"` // SPI of outbound packets
 	Sent          uint64    `json:"sent"`          // packets sent with the current associations
 	Received      uint64    `json:"received"`
-	Error         string    `json:"error,omitempty"`
+	// Dropped counts the packets for the current associations that arrived corrupted, or too late for the
+	// replay window.
+	Dropped uint64 `json:"dropped,omitempty"`
+	Error   string `json:"error,omitempty"`
 }
 
 // Status returns a snapshot of the Protector's state.
@@ -42,6 +48,9 @@ func (g *Protector) Status() Status {
 	s := Status{
 		Ports:   slices.Sorted(maps.Keys(g.ports)),
 		Adopted: g.counters.adopted, Repaired: g.counters.repaired, Removed: g.counters.removed,
+	}
+	if g.native != nil {
+		s.Errors = g.native.errorCounts()
 	}
 	if g.counters.sweepErr != nil {
 		s.Error = g.counters.sweepErr.Error()
@@ -69,6 +78,7 @@ func (g *Protector) tunnelStatus(p *pair) TunnelStatus {
 			s.Sent += a.Packets
 		case p.selector(In):
 			s.Received += a.Packets
+			s.Dropped += a.dropped
 		}
 	}
 	return s
@@ -88,7 +98,7 @@ func (p *Protection) Status() fastdp.ProtectionStatus {
 	case p.t.Key == nil && p.pair.action() == ESP:
 		s.Reason = "an encrypted tunnel between the same addresses takes precedence"
 	case p.t.Key != nil && !g.has(p.out):
-		s.Reason = "no key received from the peer yet"
+		s.Reason = "no key received from the peer yet; of several hosts behind one NAT, only the first gets an ESP tunnel"
 	case p.t.Key != nil && !g.has(p.in):
 		s.Reason = "the peer has no key yet"
 	case p.t.Key != nil:

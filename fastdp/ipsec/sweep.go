@@ -38,7 +38,7 @@ func (g *Protector) sweep(now time.Time) error {
 		return err
 	}
 	err = g.sweepPolicies(policies)
-	g.sweepAssociations(associations)
+	g.sweepAssociations(associations, now)
 	for _, p := range g.pairs {
 		for _, t := range p.open {
 			t.repair(now)
@@ -74,7 +74,7 @@ func (g *Protector) sweepPolicies(list []Policy) error {
 }
 
 // sweepAssociations reads the counters, forgets deleted associations, and removes unused ones.
-func (g *Protector) sweepAssociations(list []Association) {
+func (g *Protector) sweepAssociations(list []Association, now time.Time) {
 	have := map[associationID]Association{}
 	for _, a := range list {
 		if have[a.id()] = a; !g.ports[a.Port] {
@@ -86,11 +86,15 @@ func (g *Protector) sweepAssociations(list []Association) {
 		}
 	}
 	for id, a := range g.associations {
-		if k, ok := have[id]; ok {
-			a.Packets, a.Bytes = k.Packets, k.Bytes
-		} else {
+		k, ok := have[id]
+		if !ok {
 			delete(g.associations, id)
+			continue
 		}
+		if p := g.pairOf(a); p != nil && a.Selector == p.selector(In) && k.Packets > a.Packets {
+			g.reserve(p, now)
+		}
+		a.Packets, a.Bytes, a.dropped = k.Packets, k.Bytes, k.dropped
 	}
 }
 

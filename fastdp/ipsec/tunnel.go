@@ -43,6 +43,7 @@ type Protection struct {
 	made   time.Time    // when in was announced
 	asked  time.Time    // when the remote was last asked for a new key
 	rekeys uint64
+	used   usage                    // at the last call of Verify
 	stale  bool                     // Rekey was called after in was announced
 	nonces map[[nonceSize]byte]bool // of the remote: a repeated nonce would repeat a key
 	heard  bool                     // the remote has announced a key
@@ -93,7 +94,7 @@ func (p *Protection) start() error {
 }
 
 // open sets up the kernel for the tunnel.
-func (p *Protection) open() error {
+func (p *Protection) open() (err error) {
 	local, remote := p.t.Local.Unmap(), p.t.RemoteAddr.Unmap()
 	if !local.IsValid() || !remote.IsValid() || local.Is4() != remote.Is4() || local.Zone() != "" || remote.Zone() != "" || local == remote {
 		return fmt.Errorf("no tunnel possible between addresses %s and %s", local, remote)
@@ -107,6 +108,12 @@ func (p *Protection) open() error {
 	}
 	p.pair = g.pair(tuple{local, remote, p.t.Port})
 	if p.t.Key != nil {
+		if err := p.pair.claim(p.t.Remote, time.Now()); err != nil {
+			return err
+		}
+		if p.used, err = g.readUsage(p.pair); err != nil {
+			return err
+		}
 		if err := p.announce(p.firstFlags(), time.Now()); err != nil {
 			return err
 		}
@@ -324,6 +331,7 @@ func (p *Protection) leave(hold time.Duration, now time.Time) {
 	}
 	if len(pair.open) == 0 {
 		pair.held = was
+		g.reserve(pair, now)
 		if end.After(pair.until) { // the hold of an earlier tunnel may last longer
 			pair.until = end
 		}

@@ -110,9 +110,12 @@ func (n *Node) inspectHost(st *Status) {
 	}
 	unlessRouting(device.ForwardingDisabled, func(att store.Attachment) bool { return att.Gateway.IsValid() })
 	unlessRouting(device.ForwardingDisabled6, func(att store.Attachment) bool { return att.Gateway6.IsValid() })
-	if st.Host.Unguarded != "" {
-		st.Warnings = append(st.Warnings, st.Host.Unguarded)
+	for _, warning := range []string{st.Host.Unguarded, st.Host.Unfiltered} {
+		if warning != "" {
+			st.Warnings = append(st.Warnings, warning)
+		}
 	}
+	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.plane.Fallback)
 	st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
 	bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge
 	st.BridgeMTU = bridge.MTU

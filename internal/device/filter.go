@@ -4,7 +4,15 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/overweave/overweave/internal/host/tunnelguard"
 )
+
+// tablePrefix and the name of the bridge form the name of our own tables.
+const tablePrefix = "overweave-"
+
+// FirewallTable returns the name of the nftables tables that hold the rules of a [Firewall].
+func FirewallTable(bridge string) string { return tablePrefix + bridge }
 
 // Firewall describes the firewall rules for an overlay: they accept the traffic of its bridge and, if the host has addresses on
 // the overlay, masquerade traffic between the overlay and other networks.
@@ -37,6 +45,8 @@ type Firewall struct {
 	// IPv6 adds the rules for routed IPv6 traffic. An exposed IPv6 subnet implies it. IPv6 traffic
 	// within the bridge is always accepted, because containers may have addresses of their own.
 	IPv6 bool
+	// Tunnels is the guard of encrypted tunnels. Equal ignores it.
+	Tunnels tunnelguard.Rules
 
 	only6 bool // set by family
 }

@@ -2,6 +2,7 @@ package device
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -13,12 +14,8 @@ import (
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
-const (
-	// filterAttempts is the number of attempts if another program changes the same rules concurrently.
-	filterAttempts = 5
-	// tablePrefix and the name of the bridge form the name of our own tables.
-	tablePrefix = "overweave-"
-)
+// filterAttempts is the number of attempts if another program changes the same rules concurrently.
+const filterAttempts = 5
 
 // EnsureFirewall creates the missing rules of f, and removes the rules of earlier calls that are no
 // longer needed. Rules that are still needed stay in effect all the time, and the rules of other
@@ -48,6 +45,11 @@ func EnsureFirewall(f Firewall) (done Firewalled, err error) {
 		err = done.apply(f, true, true)
 	}
 	return done, failed(err, "the packet filter")
+}
+
+// EnsureTunnelGuard is a cheaper [EnsureFirewall] for the case that only f.Tunnels has changed.
+func EnsureTunnelGuard(f Firewall) error {
+	return failed(new(Firewalled).isolate(f), "the packet filter")
 }
 
 // RemoveFirewall removes the rules for a bridge. It is no error if there are none.
@@ -104,7 +106,11 @@ func (done *Firewalled) apply(f Firewall, v6, accept bool) (err error) {
 
 // masquerade maintains the table for address translation.
 func (done *Firewalled) masquerade(f Firewall, ip *nft.IP) error {
-	return done.sync(ip.Family, f.Bridge, map[string][]string{"postrouting": append(f.routeTranslation(), f.translation()...)}, func(b *nft.Batch) {
+	rules := append(f.routeTranslation(), f.translation()...)
+	if len(rules) == 0 {
+		return done.remove(ip.Family, f.Bridge)
+	}
+	return done.sync(ip.Family, f.Bridge, map[string][]string{"postrouting": rules}, func(b *nft.Batch) {
 		b.BaseChain("postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource)
 		b.Set(nftables.Set{Name: localSetName, KeyType: ip.Addr})
 		for _, addr := range f.Local {
@@ -115,11 +121,24 @@ func (done *Firewalled) masquerade(f Firewall, ip *nft.IP) error {
 	})
 }
 
-// isolate maintains the table for [Firewall.Isolated] and for a gateway. It covers both IP versions, because the peer
+// isolate maintains the table for [Firewall.Isolated], a gateway and the tunnels. It covers both IP versions, because the peer
 // ports are also reachable via the link-local IPv6 address of the isolated device.
 func (done *Firewalled) isolate(f Firewall) error {
 	rules := f.isolation()
+	isolates := f.Isolated != "" || len(rules["subnet-routes"]) > 0
+	if !isolates && f.Tunnels.Empty() {
+		return done.remove(nftables.TableFamilyINet, f.Bridge)
+	}
 	return done.sync(nftables.TableFamilyINet, f.Bridge, rules, func(b *nft.Batch) {
+		if !f.Tunnels.Empty() {
+			f.Tunnels.Add(b)
+			if isolates || f.Masquerade && len(f.Exposed) > 0 { // connection tracking is on anyway
+				f.Tunnels.AddNAT(b, f.Bridge)
+			}
+		}
+		if !isolates {
+			return
+		}
 		b.BaseChain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, *nftables.ChainPriorityFilter)
 		b.BaseChain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, *nftables.ChainPriorityFilter)
 		if len(rules["subnet-routes"]) == 0 {
@@ -138,28 +157,28 @@ func (done *Firewalled) isolate(f Firewall) error {
 	})
 }
 
-// sync gives one of our tables the chains and sets that declare adds, and rules by chain. It removes
-// the table if there are no rules.
+func (done *Firewalled) remove(family nftables.TableFamily, bridge string) error {
+	removed, err := nft.NewTable(family, FirewallTable(bridge), 0).Remove()
+	done.Removed += removed
+	return err
+}
+
+// sync gives one of our tables the chains and sets that declare adds, and rules by chain.
 func (done *Firewalled) sync(family nftables.TableFamily, bridge string, rules map[string][]string, declare func(*nft.Batch)) error {
-	table := nft.NewTable(family, tablePrefix+bridge, 0)
-	chains := slices.DeleteFunc([]string{"forward", "subnet-routes", "input", "postrouting"}, func(chain string) bool { return len(rules[chain]) == 0 })
-	if len(chains) == 0 {
-		removed, err := table.Remove()
-		done.Removed += removed
-		return err
-	}
+	table := nft.NewTable(family, FirewallTable(bridge), 0)
 	text := map[nft.RuleID]string{}
 	d, err := table.Sync(func(b *nft.Batch) {
 		declare(b)
-		for _, chain := range chains {
+		for _, chain := range []string{"forward", "subnet-routes", "input", "postrouting"} {
 			for _, rule := range rules[chain] {
 				text[b.Rule(chain, compile(rule))] = rule
 			}
 		}
 	})
 	for _, id := range d.Added {
-		done.Added = append(done.Added, text[id])
+		done.Added = append(done.Added, cmp.Or(text[id], "the guard of the tunnels"))
 	}
+	done.Added = slices.Compact(done.Added)
 	done.Removed += d.Removed
 	return err
 }
@@ -167,7 +186,7 @@ func (done *Firewalled) sync(family nftables.TableFamily, bridge string, rules m
 // WatchFirewall is like [Watch] for the changes after which [EnsureFirewall] may have work to do. The
 // kernel does not report changes by iptables-legacy.
 func WatchFirewall(ctx context.Context, bridge string, f func()) error {
-	own := nft.Identifier(tablePrefix + bridge)
+	own := nft.Identifier(FirewallTable(bridge))
 	matters := func(c nft.Change) bool {
 		ourRule := c.Kind == unix.NFT_MSG_NEWRULE && bytes.Contains(c.Data, []byte(markPrefix))
 		return c.Table == own || c.Table == "filter" && bytes.Contains(c.Data, []byte("FORWARD\x00")) && !ourRule

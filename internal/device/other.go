@@ -84,6 +84,8 @@ func Exists(string) (bool, error) { return false, errors.ErrUnsupported }
 
 func EnsureFirewall(Firewall) (Firewalled, error) { return Firewalled{}, errors.ErrUnsupported }
 
+func EnsureTunnelGuard(Firewall) error { return errors.ErrUnsupported }
+
 func RemoveFirewall(string) error { return errors.ErrUnsupported }
 
 func EnsureNeighbours(int) ([]string, error) { return nil, errors.ErrUnsupported }

@@ -88,16 +88,20 @@ func (d *Driver) runInstance(ctx context.Context) (up bool, err error) {
 	return true, err
 }
 
-// setUp creates or adopts the datapath, its ports and its flows. It guards the tunnel ports first, since a previous run may
-// have left flows that lead to them.
+// setUp creates or adopts the datapath, its ports and its flows. It guards all tunnel ports first, because a previous run
+// may have left flows that lead to them, and may have used other ports.
 func (s *instance) setUp(ctx context.Context) error {
-	for _, udp := range s.ports.wantedTunnels() {
+	if err := s.openDatapath(ctx); err != nil {
+		return err
+	}
+	existing, err := TunnelPorts(ctx, s.datapath.conn, s.datapath.index)
+	if err != nil {
+		return err
+	}
+	for _, udp := range append(existing, s.ports.wantedTunnels()...) {
 		if err := s.ports.guard(udp); err != nil {
 			return err
 		}
-	}
-	if err := s.openDatapath(ctx); err != nil {
-		return err
 	}
 	if err := s.handlers.open(ctx); err != nil {
 		return err

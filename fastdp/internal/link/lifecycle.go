@@ -12,6 +12,7 @@ import (
 // for concurrent use.
 type Lifecycle struct {
 	Remote   netip.AddrPort // other end of the tunnel, for errors
+	ESP      bool           // the tunnel is encrypted
 	Answered bool           // the remote has answered once
 	Err      error          // why the link is not used; nil: it is, or nothing is known yet
 	MTU      int            // largest inner IP packet that is known to pass; 0: unknown
@@ -93,6 +94,9 @@ func (l *Lifecycle) IsOnHold() bool { return l.state.isOnHold() }
 
 // Silence returns an error that says what has not come from the remote, and for how long.
 func (l *Lifecycle) Silence(what error, d time.Duration) error {
+	if l.ESP {
+		return fmt.Errorf("%w from %s (ESP) for %s", what, l.Remote.Addr(), d)
+	}
 	return fmt.Errorf("%w from %s (UDP) for %s", what, l.Remote, d)
 }
 

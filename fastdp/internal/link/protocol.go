@@ -55,6 +55,7 @@ const (
 	Protect                                 // set up the protection of the tunnel
 	ControlProtection                       // pass a control message to the protection
 	Unprotect                               // close a protection that has failed
+	VerifyProtection                        // probes have passed in both directions since the last effect of this kind
 )
 
 // Do adds an effect.

@@ -29,6 +29,7 @@ type Machine struct {
 	heartbeat time.Time // when the next one is due
 	deadline  time.Time // for the remote's next one; zero after it has passed
 	acked     bool      // the remote was told that a heartbeat has arrived
+	verified  bool
 }
 
 var _ link.Protocol = (*Machine)(nil)
@@ -87,6 +88,7 @@ func (m *Machine) Frame(now time.Time, frame []byte) {
 	if !m.acked {
 		m.acked = true
 		m.Do(link.Effect{Kind: link.SendControl, Tag: tagHeartbeatAck, Unsent: func() { m.acked = false }})
+		m.verify()
 	}
 }
 
@@ -98,4 +100,14 @@ func (m *Machine) Control(now time.Time, tag byte, _ []byte) {
 	m.MTU = m.length - overlay.HeaderLen
 	m.interval, m.heartbeat = slowInterval, now.Add(slowInterval)
 	m.Establish()
+	m.verify()
+}
+
+// verify has the encryption verified once heartbeats have passed in both directions. The protocol
+// acknowledges only the first heartbeat, so there is no later occasion.
+func (m *Machine) verify() {
+	if m.ESP && m.acked && m.Answered && !m.verified {
+		m.verified = true
+		m.Do(link.Effect{Kind: link.VerifyProtection})
+	}
 }

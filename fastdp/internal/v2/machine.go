@@ -23,6 +23,9 @@ const (
 	// shortWindow is how long the answer to a short probe shows that only the length is the problem.
 	shortWindow = 2500 * time.Millisecond
 
+	// verifyInterval is the minimum time between two readings of the ESP counters.
+	verifyInterval = 2 * time.Second
+
 	// tagSuspect is the control message that asks the peer to probe the tunnel. It follows suspectAfter
 	// unanswered probes, which ordinary packet loss rarely causes.
 	tagSuspect   = 2
@@ -70,6 +73,8 @@ type Machine struct {
 	number    uint32           // of the last probe
 	answered  uint32           // the highest number of a full probe that was answered
 	doubted   uint32           // the number of the last probe before the call of Doubt
+	verified  uint32           // the number of the last probe before the protection was verified
+	verifyAt  time.Time        // when it is verified again
 	lastShort time.Time        // when a shorter probe was last answered
 	silence   time.Duration    // after which the link was put on hold
 	search    pathmtu.Search
@@ -98,6 +103,7 @@ func (m *Machine) Link() *link.Lifecycle { return &m.Lifecycle }
 // Start implements [link.Protocol].
 func (m *Machine) Start(now time.Time) {
 	m.started, m.live.Timers = now, slowTimers
+	m.verified, m.verifyAt = m.number, now
 	m.live.Start(now)
 	m.test.stop()
 	m.Tick(now)
@@ -259,6 +265,10 @@ func (m *Machine) handleAnswer(now time.Time, p Probe) {
 		m.live.Timers = fastTimers()
 	}
 	m.MTU, m.answered = m.full-overlay.HeaderLen, max(m.answered, p.Number)
+	if m.ESP && p.Number > m.verified && !now.Before(m.verifyAt) {
+		m.verified, m.verifyAt = m.number, now.Add(verifyInterval)
+		m.Do(link.Effect{Kind: link.VerifyProtection})
+	}
 	if !m.Answered {
 		m.test.begin(now)
 	}

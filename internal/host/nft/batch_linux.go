@@ -22,6 +22,7 @@ type Batch struct {
 	socket         *netlink.Conn // of conn; nil for a plan, which is never sent
 	table          *nftables.Table
 	rules          []*nftables.Rule
+	late           map[string][]netlink.Message     // by chain: the rules for a second transaction
 	contents       *contents                        // of the table after the changes so far
 	added, deleted map[string][]nftables.SetElement // by set, not yet queued
 	sets           uint32
@@ -30,7 +31,10 @@ type Batch struct {
 }
 
 func newBatch(c *nftables.Conn, socket *netlink.Conn, table *nftables.Table, base *contents) *Batch {
-	return &Batch{conn: c, socket: socket, table: table, contents: base, added: map[string][]nftables.SetElement{}, deleted: map[string][]nftables.SetElement{}}
+	return &Batch{
+		conn: c, socket: socket, table: table, contents: base, late: map[string][]netlink.Message{},
+		added: map[string][]nftables.SetElement{}, deleted: map[string][]nftables.SetElement{},
+	}
 }
 
 func (b *Batch) chain(name string) *nftables.Chain {
@@ -63,11 +67,20 @@ func (b *Batch) DeleteChain(name string) {
 }
 
 // Rule appends a rule to a chain, and returns the ID by which a [Difference] refers to the rule.
+//
+// A rule that tests an IPsec request ID or [OriginalPort], and the rest of its chain, follow in a second
+// transaction. The chain must be usable without those rules for a moment.
 func (b *Batch) Rule(chain string, parts ...Expr) RuleID {
 	rule := &nftables.Rule{Table: b.table, Chain: b.chain(chain), Exprs: slices.Concat(parts...)}
 	id, err := identify(rule)
 	b.err = errors.Join(b.err, err)
-	if b.rules = append(b.rules, b.conn.AddRule(rule)); len(b.rules)%rulesPerPiece == 0 {
+	if len(b.late[chain]) > 0 || slices.ContainsFunc(rule.Exprs, isRaw) {
+		request, err := newRule(rule)
+		b.late[chain], b.err = append(b.late[chain], request), errors.Join(b.err, err)
+	} else {
+		b.conn.AddRule(rule)
+	}
+	if b.rules = append(b.rules, rule); len(b.rules)%rulesPerPiece == 0 {
 		b.commitPiece()
 	}
 	c := b.contents.chains[chain]

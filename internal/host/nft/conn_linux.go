@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -129,23 +128,6 @@ func (c *conn) close() {
 		_ = c.socket.Close()
 	}
 	c.nft, c.socket = nil, nil
-}
-
-// transact creates an object that the library cannot encode, in a transaction of its own.
-func transact(socket *netlink.Conn, kind netlink.HeaderType, family nftables.TableFamily, attrs ...[]byte) error {
-	subsystem := []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES}
-	_, err := socket.SendMessages([]netlink.Message{
-		{Header: netlink.Header{Type: unix.NFNL_MSG_BATCH_BEGIN, Flags: netlink.Request}, Data: subsystem},
-		{
-			Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: netlink.Request | netlink.Create | netlink.Acknowledge},
-			Data:   append([]byte{byte(family), unix.NFNETLINK_V0, 0, 0}, slices.Concat(attrs...)...),
-		},
-		{Header: netlink.Header{Type: unix.NFNL_MSG_BATCH_END, Flags: netlink.Request}, Data: subsystem},
-	})
-	if err == nil {
-		_, err = socket.Receive()
-	}
-	return err
 }
 
 func text(kind uint16, s string) []byte { return nlmsg.Attr(kind, []byte(s), []byte{0}) }

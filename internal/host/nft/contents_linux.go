@@ -9,8 +9,11 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
 // A RuleID is a hash of a rule's chain and expressions, which is stored in the rule's user data.
@@ -28,7 +31,7 @@ func identify(r *nftables.Rule) (RuleID, error) {
 	hash := fnv.New64a()
 	hash.Write([]byte(r.Chain.Name))
 	for _, e := range r.Exprs {
-		data, err := expr.Marshal(byte(r.Table.Family), e)
+		data, err := marshal(r.Table.Family, e)
 		if err != nil {
 			return "", err
 		}
@@ -98,13 +101,13 @@ func sameValue(a, b *nftables.SetElement) bool {
 }
 
 // read reads a table from the kernel. It reads the sets that want has, unless the chains conflict with want.
-func read(c *nftables.Conn, table *nftables.Table, want *contents) (*contents, error) {
-	have := newContents()
+func (t *Table) read(c *nftables.Conn, want *contents) (*contents, error) {
+	have, table := newContents(), t.id
 	tables, err := c.ListTablesOfFamily(table.Family)
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(tables, func(t *nftables.Table) bool { return t.Name == table.Name })
+	i := slices.IndexFunc(tables, func(found *nftables.Table) bool { return found.Name == table.Name })
 	if i < 0 {
 		have.exists, have.fault = false, errors.New("the table is missing")
 		return have, nil
@@ -116,16 +119,12 @@ func read(c *nftables.Conn, table *nftables.Table, want *contents) (*contents, e
 	if err != nil {
 		return nil, err
 	}
+	rules, err := t.ruleIDs()
+	if err != nil {
+		return nil, err
+	}
 	for _, ch := range chains {
-		rules, err := c.GetRules(table, ch)
-		if err != nil { // for example, a foreign rule that the library cannot decode
-			have.fault = fmt.Errorf("read chain %s: %w", ch.Name, err)
-		}
-		found := chain{hook: hookOf(ch)}
-		for _, r := range rules {
-			found.rules = append(found.rules, RuleID(r.UserData))
-		}
-		have.chains[ch.Name] = found
+		have.chains[ch.Name] = chain{hook: hookOf(ch), rules: rules[ch.Name]}
 	}
 	if have.conflict(want) != nil {
 		return have, nil
@@ -136,6 +135,20 @@ func read(c *nftables.Conn, table *nftables.Table, want *contents) (*contents, e
 		}
 	}
 	return have, nil
+}
+
+// ruleIDs returns the IDs of the kernel's rules by chain. The library would need a request for each chain,
+// and cannot decode every rule.
+func (t *Table) ruleIDs() (map[string][]RuleID, error) {
+	header := []byte{byte(t.id.Family), unix.NFNETLINK_V0, 0, 0}
+	list, err := nlmsg.Request(t.conn.socket, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETRULE, netlink.Dump, header, text(unix.NFTA_RULE_TABLE, t.id.Name))
+	ids := map[string][]RuleID{}
+	for _, m := range list {
+		attrs := nlmsg.After(headerSize, m.Data)
+		chain := attrs.Get(unix.NFTA_RULE_CHAIN).Text()
+		ids[chain] = append(ids[chain], RuleID(attrs.Get(unix.NFTA_RULE_USERDATA)))
+	}
+	return ids, err
 }
 
 // readSet adds a set of the kernel to c.

@@ -34,6 +34,13 @@ var (
 	Priority   = Meta(expr.MetaKeyPRIORITY, 4)
 )
 
+// Decrypted is 1 if IPsec has decrypted a received packet, and WillEncrypt is 1 if the route of a sent
+// packet includes IPsec. Otherwise they are 0.
+var (
+	Decrypted   = Meta(25, 1)                                                                  // NFT_META_SECPATH
+	WillEncrypt = Field{1, func(r uint32) Expr { return Expr{&expr.Rt{Key: 4, Register: r}} }} // NFT_RT_XFRM
+)
+
 // DestinationPort is the port of a TCP, UDP or SCTP packet.
 var DestinationPort = Transport(2, 2)
 

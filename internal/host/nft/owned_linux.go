@@ -14,7 +14,8 @@ func Own(family nftables.TableFamily, name string, netns int, fill func(*Batch))
 	t := NewTable(family, name, netns)
 	err = t.conn.do(func(c *nftables.Conn) error {
 		const owned = 2 // NFT_TABLE_F_OWNER, which the library cannot set
-		if err := transact(t.conn.socket, unix.NFT_MSG_NEWTABLE, family, text(unix.NFTA_TABLE_NAME, t.id.Name), number(unix.NFTA_TABLE_FLAGS, owned)); err != nil {
+		table := create(unix.NFT_MSG_NEWTABLE, family, text(unix.NFTA_TABLE_NAME, t.id.Name), number(unix.NFTA_TABLE_FLAGS, owned))
+		if err := transact(t.conn.socket, table); err != nil {
 			return err
 		}
 		return t.commit(c, newContents(), fill)

@@ -33,7 +33,7 @@ func (t *Table) replace(plan *Batch, fill func(*Batch)) error {
 		return t.do(recreate)
 	}
 	err := t.do(func(c *nftables.Conn) error {
-		have, err := read(c, t.id, newContents())
+		have, err := t.read(c, newContents())
 		if err != nil {
 			return err
 		}

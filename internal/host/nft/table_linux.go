@@ -86,6 +86,11 @@ func (t *Table) commit(c *nftables.Conn, base *contents, fill func(*Batch)) erro
 	if err := c.Flush(); err != nil {
 		return err
 	}
+	for _, rules := range b.late {
+		if err := transact(t.conn.socket, rules...); err != nil {
+			return err
+		}
+	}
 	t.written = base
 	return nil
 }
@@ -102,7 +107,7 @@ func (t *Table) Sync(fill func(*Batch)) (d Difference, err error) {
 	err = t.do(func(c *nftables.Conn) (err error) {
 		have := t.written
 		if have == nil {
-			if have, err = read(c, t.id, plan.contents); err != nil {
+			if have, err = t.read(c, plan.contents); err != nil {
 				return err
 			}
 		}
@@ -129,7 +134,7 @@ func (t *Table) Check() error {
 		if !t.touched.Swap(false) && t.watching {
 			return nil
 		}
-		have, err := read(c, t.id, want)
+		have, err := t.read(c, want)
 		if err == nil {
 			err = have.compare(want)
 		}
@@ -145,7 +150,7 @@ func (t *Table) Check() error {
 func (t *Table) Remove() (rules int, err error) {
 	err = t.do(func(c *nftables.Conn) error {
 		t.written = nil
-		have, err := read(c, t.id, newContents())
+		have, err := t.read(c, newContents())
 		if err == nil && have.exists {
 			rules = have.difference(newContents()).Removed
 			c.DelTable(c.AddTable(t.id))

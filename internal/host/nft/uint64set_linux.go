@@ -52,5 +52,5 @@ func (b *Batch) send(s Uint64Set) error {
 	if s.Counter {
 		attrs = append(attrs, nlmsg.Attr(unix.NLA_F_NESTED|nftaSetExpr, text(unix.NFTA_EXPR_NAME, "counter")))
 	}
-	return transact(b.socket, unix.NFT_MSG_NEWSET, b.table.Family, append(attrs, nlmsg.Attr(unix.NFTA_SET_USERDATA, declaration))...)
+	return transact(b.socket, create(unix.NFT_MSG_NEWSET, b.table.Family, append(attrs, nlmsg.Attr(unix.NFTA_SET_USERDATA, declaration))...))
 }

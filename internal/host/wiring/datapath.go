@@ -13,10 +13,11 @@ import (
 )
 
 // EndEncryption removes the encryption of a previous run with a password, which drops unencrypted frames. To not send the traffic
-// of that run unencrypted, it first removes the tunnels and their flows.
-func EndEncryption(datapath string, tunnelPort uint16) error {
+// of that run unencrypted, it first removes the tunnels and their flows. guarded lists ports that were encrypted
+// according to the firewall, in case another program has flushed their IPsec state.
+func EndEncryption(datapath string, tunnelPort uint16, guarded ...uint16) error {
 	left, err := encryptedPorts()
-	if err != nil || len(left) == 0 {
+	if left = append(left, guarded...); err != nil || len(left) == 0 {
 		return err
 	}
 	ports := []uint16{tunnelPort}
@@ -48,15 +49,26 @@ func EndEncryption(datapath string, tunnelPort uint16) error {
 }
 
 // EndVXLANEncryption is like EndEncryption for ModeVXLAN.
-func EndVXLANEncryption(bridge string, tunnelPort uint16) error {
+func EndVXLANEncryption(bridge string, tunnelPort uint16, guarded ...uint16) error {
 	left, err := encryptedPorts()
-	if err != nil || !slices.Contains(left, tunnelPort) {
+	if err != nil || !slices.Contains(left, tunnelPort) && len(guarded) == 0 {
 		return err
 	}
 	if err := removeVXLAN(bridge); err != nil {
 		return err
 	}
 	return ResetEncryption(tunnelPort)
+}
+
+// RemoveTunnels removes the tunnels and flows of an Open vSwitch datapath.
+func RemoveTunnels(datapath string) error {
+	return withDatapaths(func(ctx context.Context, conn *odp.Conn) error {
+		dp, err := conn.Datapath(ctx, datapath)
+		if err != nil {
+			return err
+		}
+		return fastdp.RemoveTunnels(ctx, conn, dp.Index)
+	})
 }
 
 // encryptedPorts returns the UDP ports of tunnels for which the kernel has encryption state.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/tunnelguard"
 )
 
 // firewallPause is the minimum interval between checks of unchanged rules, because reading the rules is expensive on some hosts.
@@ -28,12 +29,15 @@ type Firewall struct {
 	bridge  string
 	wanted  func() device.Firewall
 	log     *slog.Logger
+	probe   func() (tunnelguard.Level, error) // cached
+	wake    func()
 	changed atomic.Bool // the kernel has reported a change since the last check
 
 	checking  sync.Mutex // held during a check; guards the fields below
 	checked   time.Time
 	attempted device.Firewall // in the last check
 	applied   device.Firewall // in the last check that succeeded
+	tunnels   tunnelguard.Rules
 
 	mu     sync.Mutex // guards status
 	status FirewallStatus
@@ -41,9 +45,10 @@ type Firewall struct {
 
 // FirewallStatus describes the state of the rules.
 type FirewallStatus struct {
-	Exposed []netip.Prefix // subnets for which the rules were last applied
-	Repairs int            // how often missing rules were restored
-	Trouble []string       // rules and settings that may block the overlay's traffic
+	Exposed    []netip.Prefix // subnets for which the rules were last applied
+	Repairs    int            // how often missing rules were restored
+	Trouble    []string       // rules and settings that may block the overlay's traffic
+	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete
 }
 
 // NewFirewall adds a task that maintains the rules that wanted describes, apart from the name of the
@@ -53,7 +58,7 @@ func NewFirewall(b *Bridge, wanted func() device.Firewall) (*Firewall, error) {
 	if err := b.record(Part{partFirewall, b.Name}); err != nil {
 		return nil, err
 	}
-	f := &Firewall{bridge: b.Name, wanted: wanted, log: b.host.log}
+	f := &Firewall{bridge: b.Name, wanted: wanted, log: b.host.log, probe: sync.OnceValues(tunnelguard.Probe), wake: b.host.Poke}
 	b.firewall = wanted
 	b.host.Watch(func(ctx context.Context, poke func()) error {
 		return device.WatchFirewall(ctx, b.Name, func() {
@@ -74,6 +79,7 @@ func (f *Firewall) Check() {
 	f.checking.Lock()
 	defer f.checking.Unlock()
 	want := f.wanted()
+	want.Tunnels = f.tunnels
 	if want.Bridge = f.bridge; !f.needsIsolation(want.Isolated) {
 		want.Isolated = ""
 	}
@@ -81,6 +87,36 @@ func (f *Firewall) Check() {
 		f.checked, f.attempted = time.Now(), want
 		f.apply(want)
 	}
+}
+
+// GuardTunnels sets the guard of encrypted tunnels. The rules change at once, but not before the first
+// Check, because they share a table with rules that are not known until then. Failures are retried.
+func (f *Firewall) GuardTunnels(ports []uint16, plain []tunnelguard.Tunnel) {
+	f.checking.Lock()
+	defer f.checking.Unlock()
+	f.tunnels = tunnelguard.Rules{Ports: ports, Plain: plain}
+	var unfiltered string
+	if len(ports) > 0 {
+		var lack error
+		if f.tunnels.Level, lack = f.probe(); lack != nil {
+			unfiltered = lack.Error()
+		}
+	}
+	f.attempted.Tunnels = f.tunnels
+	if !f.checked.IsZero() && device.EnsureTunnelGuard(f.attempted) != nil {
+		f.changed.Store(true) // the next check reports the error
+		f.wake()
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.Unfiltered = unfiltered
+}
+
+// GuardedPorts returns the ports of the last call of GuardTunnels.
+func (f *Firewall) GuardedPorts() []uint16 {
+	f.checking.Lock()
+	defer f.checking.Unlock()
+	return slices.Clone(f.tunnels.Ports)
 }
 
 // needsIsolation reports whether the isolation rules are needed. They turn on connection tracking,

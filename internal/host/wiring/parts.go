@@ -68,7 +68,20 @@ func leftovers(made, wanted []Part) (out []Part) {
 			out = append(out, p)
 		}
 	}
-	return out
+	return firewallsLast(out)
+}
+
+// firewallsLast moves the firewalls to the end of a list of parts to remove, because they guard the tunnels.
+func firewallsLast(parts []Part) (sorted []Part) {
+	var firewalls []Part
+	for _, p := range parts {
+		if p.Kind == partFirewall {
+			firewalls = append(firewalls, p)
+		} else {
+			sorted = append(sorted, p)
+		}
+	}
+	return append(sorted, firewalls...)
 }
 
 // errPorts means that a bridge cannot be removed because other programs use it.

@@ -21,6 +21,7 @@ func TestLeftovers(t *testing.T) {
 		{[]Part{bridge, pair, datapath}, ModeDirect, []Part{datapath, pair, bridge}},
 		{[]Part{bridge, packet}, ModeBridge, nil},
 		{[]Part{bridge, packet}, ModeBridged, []Part{packet}},
+		{[]Part{datapath, {partFirewall, "old"}}, ModeBridge, []Part{datapath, {partFirewall, "old"}}},
 		{[]Part{direct}, ModeBridge, []Part{direct}},
 	} {
 		require.Equal(t, tt.want, leftovers(tt.made, tt.to.wanted("weave")))

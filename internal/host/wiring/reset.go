@@ -41,5 +41,5 @@ func (b *Bridge) leftBy(links Links) []Part {
 			parts = append(parts, p)
 		}
 	}
-	return parts
+	return firewallsLast(parts)
 }

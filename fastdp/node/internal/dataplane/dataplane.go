@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -37,6 +38,7 @@ type Plane struct {
 	Datapath  *fastdp.Datapath   // nil if the kernel does not forward frames
 	Protector *ipsec.Protector   // nil if the kernel does not encrypt
 	Shortcut  *shortcut.Shortcut // nil if it is off, or the mode has no use for it
+	Fallback  string             // why encrypted links cannot use Datapath
 
 	cfg  Config
 	xfrm *ipsec.XFRM // used by Protector
@@ -56,7 +58,7 @@ func (p *Plane) build() (err error) {
 	if mode == hostnet.ModeBridge {
 		return nil
 	}
-	if err := p.buildProtector(); err != nil {
+	if err := p.buildProtector(mode); err != nil {
 		return err
 	}
 	c := p.cfg.Datapath
@@ -112,18 +114,23 @@ func CheckTunnels(encrypt bool, overlays []string) error {
 
 // buildProtector creates the part that encrypts tunnels with ESP. If the kernel has no ESP, encrypted
 // links use overlays in user space.
-func (p *Plane) buildProtector() error {
+func (p *Plane) buildProtector(mode hostnet.Mode) error {
 	if !p.cfg.Encrypt {
 		return nil
 	}
 	kernel, err := ipsec.OpenKernel()
-	if err == nil {
-		p.xfrm = kernel
+	p.xfrm = kernel
+	if err == nil && mode != hostnet.ModeBridgedVXLAN { // that mode has passed CheckTunnels
 		err = ipsec.Probe()
+	}
+	if err != nil && mode == hostnet.ModeBridgedVXLAN {
+		return err // without a Protector, the VXLAN device would accept plaintext
 	}
 	if err != nil {
 		p.cfg.Log.Warn("kernel cannot encrypt tunnels, falling back to sleeve", "err", err)
-		return nil
+		p.Fallback = "kernel cannot encrypt tunnels: " + err.Error()
+		// The flows of a previous run without a password would otherwise be adopted.
+		return wiring.RemoveTunnels(p.cfg.Host.Status().Datapath)
 	}
 	p.Protector, err = ipsec.New(ipsec.Config{Kernel: kernel, Log: p.cfg.Log})
 	return err
