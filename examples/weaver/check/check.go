@@ -116,6 +116,7 @@ func Run(ctx context.Context, c Config) []Result {
 				return checkTraffic(ctx, c, report)
 			},
 			func(_ context.Context, c *Config) []Result { return checkPeerPorts(c, settled()) },
+			func(_ context.Context, c *Config) []Result { return checkESP(c, report, settled) },
 			now(checkOverrides), later(checkNAT), now(checkNeighbours),
 		}
 	}

@@ -155,6 +155,12 @@ func checkLink(c *Config, r api.Report, conn mesh.ConnStatus) Result {
 	name, l := hostOf(conn), conn.Link
 	result := Result{Check: "links", State: OK}
 	ports := fmt.Sprintf("UDP ports %d and %d", c.Port, c.Port+1)
+	fellBack := len(conn.Links) > 0 && conn.Links[0].Overlay != l.Overlay
+	mtu := l.MTU // the largest MTU that every overlay of the connection can carry
+	if usesESP(r, conn) {
+		ports += " and ESP (IP protocol 50)"
+		mtu = espMTU(mtu)
+	}
 	switch {
 	case conn.State == "tcp":
 		result.State = Warning
@@ -173,9 +179,12 @@ func checkLink(c *Config, r api.Report, conn mesh.ConnStatus) Result {
 	case l.MTU > 0 && l.MTU < r.Bridge.MTU:
 		result.State = Warning
 		result.Text = fmt.Sprintf("the path to %s has an MTU of %d, but containers use %d; larger packets are fragmented or lost", name, l.MTU, r.Bridge.MTU)
-		result.Text += fmt.Sprintf("; on all hosts, use weaver launch --mtu %d", l.MTU)
-	case len(conn.Links) > 0 && conn.Links[0].Overlay != l.Overlay:
+		result.Text += fmt.Sprintf("; on all hosts, use weaver launch --mtu %d", mtu)
+	case fellBack:
 		result.State, result.Text = Warning, fmt.Sprintf("the link to %s fell back to %s because %s", name, l.Overlay, status.WhyNotBetter(conn))
+		if mtu > 0 && mtu < r.Bridge.MTU {
+			result.Text += fmt.Sprintf("; on all hosts, use weaver launch --mtu %d", mtu)
+		}
 	}
 	return result
 }

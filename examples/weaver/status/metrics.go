@@ -43,6 +43,7 @@ var (
 	descFlows        = describe("weaver_datapath_flows", "Flows in the kernel's datapath, by purpose.", "kind")
 	descDatapath     = describe("weaver_datapath_events_total", "Events in the kernel's datapath, such as flow misses.", "event")
 	descLost         = describe("weaver_datapath_lost_total", "Frames without a flow that the kernel dropped because the daemon did not read them in time.")
+	descXFRMErrors   = describe("weaver_xfrm_errors_total", "IPsec errors of the host's kernel, by their name in /proc/net/xfrm_stat.", "kind")
 	descNames        = describe("weaver_dns_names", "DNS records in the whole cluster, by state.", "state")
 	descNameFaults   = describe("weaver_dns_faults_total", "Invalid or refused DNS gossip, by kind.", "kind")
 	descQuestions    = describe("weaver_dns_questions_total", "DNS queries, by outcome.", "kind")
@@ -110,6 +111,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if r.Datapath != nil {
 		collectDatapath(out, r.Datapath)
+	}
+	if r.Encryption != nil {
+		for kind, n := range r.Encryption.Errors {
+			counter(out, descXFRMErrors, float64(n), kind)
+		}
 	}
 	if r.IPAM != nil {
 		collectIPAM(out, r.IPAM)
