@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,11 +18,12 @@ import (
 
 // fakeProtector is a Protector that protects nothing. It can fail.
 type fakeProtector struct {
-	mu      sync.Mutex
-	fail    error // of what is asked of it
-	tunnels []Tunnel
-	open    int
-	report  func(error) // of the last protection
+	mu       sync.Mutex
+	fail     error       // of what is asked of it
+	bypassed atomic.Bool // Verify fails
+	tunnels  []Tunnel
+	open     int
+	report   func(error) // of the last protection
 }
 
 func (p *fakeProtector) Guard(uint16) error { return nil }
@@ -56,6 +58,13 @@ type fakeProtection struct {
 
 func (f *fakeProtection) Control([]byte)           {}
 func (f *fakeProtection) Status() ProtectionStatus { return ProtectionStatus{} }
+
+func (f *fakeProtection) Verify() error {
+	if f.p.bypassed.Load() {
+		return errors.New("bypassed")
+	}
+	return nil
+}
 
 func (f *fakeProtection) Close() {
 	f.once.Do(func() {
@@ -116,6 +125,26 @@ func TestProtectionFails(t *testing.T) {
 			p.mu.Unlock()
 		})
 	}
+}
+
+// A link whose probes pass without ESP is neither used nor called encrypted.
+func TestProbesBypassProtection(t *testing.T) {
+	p := new(fakeProtector)
+	p.bypassed.Store(true)
+	protected(t, p, nameV2, func(t *testing.T, _ *bench, b *overlay.Bundle, heard func()) {
+		for range 2 {
+			heard()
+			require.Equal(t, "sleeve", b.Status().Overlay)
+			require.Equal(t, "bypassed", b.Statuses()[0].Reason)
+			require.False(t, b.Statuses()[0].Encrypted)
+
+			p.bypassed.Store(false)
+			time.Sleep(maxProtectWait)
+			require.Equal(t, nameV2, b.Status().Overlay)
+			require.True(t, b.Status().Encrypted)
+			p.bypassed.Store(true)
+		}
+	})
 }
 
 // protected runs a test with a link of one overlay to B that has a key. heard lets the link receive heartbeats or answers.

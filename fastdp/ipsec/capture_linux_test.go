@@ -19,6 +19,7 @@ type capture struct {
 	fd         int
 	from       netip.Addr
 	clear, esp atomic.Uint64
+	quotes     atomic.Uint64 // ICMP errors "destination unreachable"
 	read       atomic.Uint64
 	queued     uint64 // for the socket, so far
 	stop       func()
@@ -118,6 +119,8 @@ func (c *capture) see(b []byte) {
 		at, protocol, src = 40, b[6], netip.AddrFrom16([16]byte(b[8:]))
 	}
 	switch {
+	case protocol == unix.IPPROTO_ICMP && b[at] == 3, protocol == unix.IPPROTO_ICMPV6 && b[at] == 1:
+		c.quotes.Add(1)
 	case protocol == unix.IPPROTO_ESP:
 		c.esp.Add(1)
 		if src == c.from {

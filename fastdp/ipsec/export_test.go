@@ -14,3 +14,18 @@ func OpenESP(session [32]byte, payload []byte, receiver peer.Name, esp []byte) (
 	}
 	return openESP(key, esp)
 }
+
+// Native gives a fake kernel the abilities of [XFRM].
+type Native struct{ Kernel }
+
+func (Native) errorCounts() map[string]uint64 { return nil }
+
+func (k Native) packets(want Association) (uint64, error) {
+	_, list, err := k.List()
+	for _, a := range list {
+		if a.id() == want.id() {
+			return a.Packets, nil
+		}
+	}
+	return 0, err
+}

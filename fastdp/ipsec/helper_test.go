@@ -36,7 +36,7 @@ type host struct {
 
 // start runs a protector. After stop a new one finds the kernel as the previous one left it.
 func (h *host) start() {
-	h.cfg.Kernel = h.kernel
+	h.cfg.Kernel = ipsec.Native{Kernel: h.kernel}
 	p, err := ipsec.New(h.cfg)
 	require.NoError(h.t, err)
 	require.NoError(h.t, p.Guard(tunnelPort))
