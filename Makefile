@@ -15,7 +15,7 @@ SLOW     := ./examples/weaver/internal/e2e ./fastdp ./examples/weaver/policy/nft
 SERVICES := $(if $(OVERWEAVE_EXTRA_GUEST),,|TestKernelServices)
 QEMU     ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationConntrackZones|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANMixed|TestKernelVXLANEncrypted|TestKernelOutside|TestKernelRepair|TestLoadBridgeNetfilter$(SERVICES)
 # The SDK's packages that call third-party modules. "make test-minimum" runs their tests.
-MINIMUM  := ./crypto/... ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./internal/format/boltfile ./internal/device ./fastdp/shortcut/... ./sleeve/portmap ./mesh/keyring
+MINIMUM  := ./crypto/... ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./internal/format/boltfile ./internal/host/device ./internal/host/firewall ./internal/host/namespace ./fastdp/shortcut/... ./sleeve/portmap ./mesh/keyring
 # The control plane, which also builds on macOS and Windows.
 PORTABLE := ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/station ./examples/station ./examples/weaver/weaver-station ./fastdp/node/nodetest
 # Nothing runs the results of "make cross", so it saves the time for inlining and for symbol tables.
@@ -73,7 +73,7 @@ test-package: ## the Debian package: installed, run by systemd and removed in a 
 # -cpu=1 avoids a crash of the race detector when two threads run timers of one synctest bubble (golang/go#78156).
 test-race: ## the quick tier with the race detector, which needs a C compiler
 	OVERWEAVE_REQUIRE_LAB= CGO_ENABLED=1 go test -race -count=1 -timeout=2h -p=3 -cpu=1 -skip '^TestDemo|^TestWeave|^TestStationExample' \
-	  ./examples/weaver/internal/e2e ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./internal/device ./examples/weaver/...
+	  ./examples/weaver/internal/e2e ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./internal/host/device ./internal/host/firewall ./internal/host/namespace ./examples/weaver/...
 
 # Go's fuzzer sometimes fails only because its time is over (golang/go#75804). A real failure leaves its input in testdata, so it fails again.
 soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every fuzz target for FUZZTIME

@@ -104,14 +104,14 @@ fastdp/ipsec/ipsectest   | fastdp/ipsec                                   | -   
 fastdp/shortcut          | internal/host/portguard internal/host/nlmsg internal/link/netmac fastdp/internal/netdev fastdp/internal/ruleset internal/host/nft internal/host/nlwatch fastdp fastdp/shortcut/internal/... mesh/overlay mesh/peer internal/host/ethtool internal/engine/lifecycle internal/engine/chans | github.com/cilium/ebpf github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | eBPF behind a seam of fastdp, which does not link it; portguard in tests only
 fastdp/shortcut/internal/program | fastdp/internal/translate mesh/overlay mesh/peer internal/link/netmac           | github.com/cilium/ebpf golang.org/x/sys | the programs and their maps
 fastdp/internal/ruleset | internal/host/nlmsg internal/host/conntrack internal/link/netmac                   | github.com/mdlayher/netlink github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | judges netfilter rules, whoever wrote them; nftables in tests only
-fastdp/balancer          | internal/device internal/engine/backoff internal/host/conntrack internal/host/nft internal/host/nlwatch | github.com/google/nftables github.com/vishvananda/netlink golang.org/x/sync golang.org/x/sys | rules in the clients' namespaces, so it works with every overlay
+fastdp/balancer          | internal/host/namespace internal/host/device internal/engine/backoff internal/host/conntrack internal/host/nft internal/host/nlwatch | github.com/google/nftables github.com/vishvananda/netlink golang.org/x/sync golang.org/x/sys | rules in the clients' namespaces, so it works with every overlay
 fastdp/flowlog           | internal/host/conntrack fastdp/internal/ruleset internal/host/nft internal/engine/lifecycle internal/link/mmsg               | github.com/vishvananda/netlink github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | reads conntrack, so it works with every overlay
 fastdp/flowlog/ipfix     | fastdp/flowlog internal/engine/lifecycle              | -                                   | an encoder for any writer
-fastdp/hostnet           | fastdp/ipsec internal/host/tunnelguard internal/host/conntrack internal/link/netmac fastdp mesh/overlay mesh/peer internal/device internal/engine/lifecycle internal/host/wiring internal/host/portguard internal/engine/backoff | github.com/google/nftables github.com/vishvananda/netlink golang.org/x/sync golang.org/x/sys | wiring of containers, for any mesh; the modules in tests only
-fastdp/hostnet/hostnettest | fastdp/hostnet internal/device internal/link/netmac | -                                   | the fake of hostnet.Attacher and its suite of tests
-fastdp/node              | fastdp/node/internal/... fastdp fastdp/hostnet fastdp/ipsec fastdp/shortcut mesh mesh/overlay ipam ipam/network dns dns/dnsserver sleeve sleeve/portmap internal/compose/... internal/device internal/host/wiring internal/engine/chans internal/engine/group internal/format/... | - | composes what a host needs; neither station nor the TCP/IP stack
-fastdp/node/internal/... | fastdp/node/internal/... fastdp fastdp/balancer fastdp/hostnet fastdp/ipsec fastdp/shortcut mesh mesh/overlay mesh/peer ipam ipam/network dns dns/dnsserver internal/compose/... internal/device internal/host/wiring internal/engine/... internal/format/... | github.com/vishvananda/netlink go.etcd.io/bbolt | the parts of a node, which the compiler keeps from the daemon
-fastdp/node/nodetest     | fastdp/node fastdp/node/internal/machine fastdp fastdp/balancer fastdp/hostnet fastdp/hostnet/hostnettest dns/dnsserver mesh mesh/overlay ipam ipam/network internal/device internal/host/wiring internal/engine/chans internal/rig/underlay | - | nodes on simulated hosts; mesh and ipam in tests only
+fastdp/hostnet           | internal/host/firewall internal/host/namespace fastdp/ipsec internal/host/tunnelguard internal/host/conntrack internal/link/netmac fastdp mesh/overlay mesh/peer internal/host/device internal/engine/lifecycle internal/host/wiring internal/host/portguard internal/engine/backoff | github.com/google/nftables github.com/vishvananda/netlink golang.org/x/sync golang.org/x/sys | wiring of containers, for any mesh; the modules in tests only
+fastdp/hostnet/hostnettest | fastdp/hostnet internal/host/device internal/link/netmac | -                                   | the fake of hostnet.Attacher and its suite of tests
+fastdp/node              | internal/host/firewall fastdp/node/internal/... fastdp fastdp/hostnet fastdp/ipsec fastdp/shortcut mesh mesh/overlay ipam ipam/network dns dns/dnsserver sleeve sleeve/portmap internal/compose/... internal/host/device internal/host/wiring internal/engine/chans internal/engine/group internal/format/... | - | composes what a host needs; neither station nor the TCP/IP stack
+fastdp/node/internal/... | internal/host/namespace fastdp/node/internal/... fastdp fastdp/balancer fastdp/hostnet fastdp/ipsec fastdp/shortcut mesh mesh/overlay mesh/peer ipam ipam/network dns dns/dnsserver internal/compose/... internal/host/device internal/host/wiring internal/engine/... internal/format/... | github.com/vishvananda/netlink go.etcd.io/bbolt | the parts of a node, which the compiler keeps from the daemon
+fastdp/node/nodetest     | internal/host/namespace fastdp/node fastdp/node/internal/machine fastdp fastdp/balancer fastdp/hostnet fastdp/hostnet/hostnettest dns/dnsserver mesh mesh/overlay ipam ipam/network internal/host/device internal/host/wiring internal/engine/chans internal/rig/underlay | - | nodes on simulated hosts; mesh and ipam in tests only
 fastdp/fastdptest        | fastdp fastdp/ipsec mesh/overlay mesh/peer odp | -                                   | fakes of fastdp's seams
 
 internal/compose           | internal/compose/simulated internal/engine/backoff internal/engine/chans mesh mesh/gossip mesh/overlay mesh/overlay/tcp mesh/peer ipam ipam/network dns sleeve sleeve/portmap | - | the engines of station and node: no netlink for station, and no TCP/IP stack for node
@@ -141,7 +141,7 @@ internal/link/liveness        | -                                              |
 internal/host/conntrack       | internal/host/nlmsg                                              | github.com/mdlayher/netlink github.com/vishvananda/netlink github.com/vishvananda/netns golang.org/x/sys | one reader and editor of the conntrack table
 internal/host/nlmsg           | -                                              | github.com/mdlayher/netlink         | one encoder and decoder for raw netlink requests
 internal/host/nlwatch         | -                                              | github.com/mdlayher/netlink github.com/vishvananda/netlink golang.org/x/sys | one subscriber to netlink notifications, with one policy for lost events
-internal/host/nft             | internal/host/nlmsg internal/host/nlwatch internal/engine/backoff | github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | one writer of nftables rules
+internal/host/nft             | internal/host/repair internal/host/nlmsg internal/host/nlwatch internal/engine/backoff | github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | one writer of nftables rules
 internal/host/nft/nfttest     | internal/lab internal/lab/labtest              | -                                   | saves and loads rulesets with the real nft
 internal/host/portguard       | internal/host/nft internal/link/netmac | github.com/google/nftables github.com/mdlayher/netlink github.com/vishvananda/netlink golang.org/x/sys | one filter of bridge ports for hostnet and for network policies
 internal/link/runner          | internal/engine/chans | -                                   | one goroutine and one shutdown for the links of all overlays
@@ -155,11 +155,15 @@ internal/rig/failovertest    | all                                            | 
 internal/rig/udpsim          | sleeve                                         | -                                   | one simulated UDP network for all tests
 internal/rig/nattest         | all                                            | -                                   | NAT traversal involves the mesh, the switch and an overlay together
 internal/rig/apitest         | all                                            | -                                   | every public constructor is held to one rule
-internal/device          | internal/host/tunnelguard internal/link/checksum internal/host/nlmsg internal/host/conntrack internal/host/nft internal/host/nlwatch internal/host/ethtool                               | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | wiring of the host; mdlayher/netlink for deadlines of nftables
-internal/host/wiring          | internal/host/tunnelguard internal/engine/backoff fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/device internal/host/portlimit internal/host/portguard internal/engine/chans | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
-internal/lab             | internal/device                                | github.com/google/nftables github.com/mdlayher/genetlink github.com/vishvananda/netlink github.com/vishvananda/netns golang.org/x/sys | hosts made of namespaces
+internal/host/device          | internal/host/namespace internal/host/privilege internal/link/checksum internal/host/nlmsg internal/host/conntrack internal/host/nlwatch internal/host/ethtool | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/mdlayher/netlink golang.org/x/sys | links, addresses and routes
+internal/host/firewall        | internal/host/nlmsg internal/host/device internal/host/privilege internal/host/nft internal/host/tunnelguard | github.com/vishvananda/netlink github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | our rules in the host's firewall, and the obstacles in it
+internal/host/namespace       | internal/host/privilege | github.com/vishvananda/netlink golang.org/x/sys | network namespaces
+internal/host/privilege       | - | - | one hint for missing capabilities
+internal/host/repair          | internal/engine/backoff internal/engine/chans | - | the loop that every engine uses to keep its part of the host
+internal/host/wiring          | internal/host/repair internal/host/firewall internal/host/tunnelguard internal/engine/backoff fastdp fastdp/ipsec mesh/overlay odp sleeve/port internal/host/device internal/host/portlimit internal/host/portguard internal/engine/chans | golang.org/x/sync | the bridge and its repair, for hostnet and the daemon's older API
+internal/lab             | internal/host/namespace internal/host/device                                | github.com/google/nftables github.com/mdlayher/genetlink github.com/vishvananda/netlink github.com/vishvananda/netns golang.org/x/sys | hosts made of namespaces
 internal/lab/browser     | internal/lab                                   | github.com/chromedp/chromedp        | pages are tested in a real browser
-internal/lab/...         | internal/lab internal/lab/conda internal/lab/debian internal/lab/docker internal/lab/kube internal/device | golang.org/x/sys golang.org/x/sync | parts of the lab
+internal/lab/...         | internal/host/namespace internal/lab internal/lab/conda internal/lab/debian internal/lab/docker internal/lab/kube internal/host/device | golang.org/x/sys golang.org/x/sync | parts of the lab
 internal/rig/weavetest       | -                                              | go.etcd.io/bbolt github.com/vishvananda/netlink golang.org/x/sys | checks what we leave for Weave Net, hence without our code
 internal/bench           | all                                            | all                                 | a command that measures everything
 internal/bench/stats     | -                                              | -                                   | every measurement reports in the same way
@@ -178,7 +182,7 @@ var assemblers = []string{"examples/weaver/internal/launch", "examples/weaver/in
 // daemonAccess lists the only packages of the daemon that may bypass the SDK's public API, by what they import. The
 // core is a user of package node, so it must never reach the kernel by itself.
 var daemonAccess = map[string][]string{
-	"internal/device": kernelUsers, "internal/host/...": kernelUsers,
+	"internal/host/...":        kernelUsers,
 	"internal/compose/nodeext": {"internal/core", "internal/feature/docker", "internal/feature/weavenet"},
 }
 
@@ -321,7 +325,7 @@ func judgeOurs(r rule, pkg, imported string, test bool) error {
 func forTestsOf(pkg, imported string) bool {
 	root := strings.Split(pkg, "/")[0]
 	relative := strings.HasPrefix(imported, root+"/") && root != "internal" || imported == root
-	return relative || strings.HasSuffix(imported, "test") || covers([]string{"mesh/peer", "mesh/gossip", "mesh/overlay", "internal/lab/...", "internal/rig/udpsim", "internal/device"}, imported)
+	return relative || strings.HasSuffix(imported, "test") || covers([]string{"mesh/peer", "mesh/gossip", "mesh/overlay", "internal/lab/...", "internal/rig/udpsim", "internal/host/device", "internal/host/firewall", "internal/host/namespace"}, imported)
 }
 
 func judgeOthers(r rule, pkg, imported string, test bool) error {
@@ -428,10 +432,10 @@ func TestPolicyRefuses(t *testing.T) {
 		{"sleeve", "github.com/google/gopacket/layers", false, "reserved"},
 		{"sleeve", "github.com/google/gopacket/layers", true, ""},
 		{"sleeve", "github.com/spf13/cobra", true, "reserved"},
-		{"sleeve/port", module + "/internal/device", false, "may import of ours"},
+		{"sleeve/port", module + "/internal/host/device", false, "may import of ours"},
 		{"examples/weaver/daemon", module + "/mesh", false, ""},
 		{"examples/weaver/internal/core", module + "/examples/weaver/internal/feature/docker", false, "through hooks"},
-		{"examples/weaver/internal/core", module + "/internal/device", false, "not in daemonAccess"},
+		{"examples/weaver/internal/core", module + "/internal/host/device", false, "not in daemonAccess"},
 		{"examples/weaver/internal/core", module + "/internal/host/wiring", false, "not in daemonAccess"},
 		{"examples/weaver/cni", module + "/internal/compose/nodeext", false, "not in daemonAccess"},
 		{"examples/weaver/internal/conflicts", module + "/examples/weaver/internal/feature/kubernetes", false, "through hooks"},

@@ -32,8 +32,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 const (
@@ -181,7 +181,7 @@ func (b *Balancer) updateAll(doubtful func(*client) bool) error {
 	for _, c := range b.clients {
 		if verify := doubtful(c); !c.forgotten && (verify || c.hasServices && !c.upToDate() || !c.routes.upToDate()) {
 			g.Go(func() error {
-				c.err = c.enter(func(ns *device.NetNS) error { return b.update(c, ns, verify) })
+				c.err = c.enter(func(ns *namespace.Handle) error { return b.update(c, ns, verify) })
 				return c.err
 			})
 		}
@@ -208,7 +208,7 @@ func (c *client) upToDate() bool {
 	return c.applied != nil && maps.EqualFunc(c.want, c.applied, slices.Equal)
 }
 
-func (b *Balancer) update(c *client, ns *device.NetNS, verify bool) (err error) {
+func (b *Balancer) update(c *client, ns *namespace.Handle, verify bool) (err error) {
 	if verify || c.routes.applied == nil {
 		c.checked, c.id = time.Now(), ns.ID()
 	}
@@ -223,7 +223,7 @@ func (b *Balancer) update(c *client, ns *device.NetNS, verify bool) (err error) 
 	return err
 }
 
-func (b *Balancer) updateServices(c *client, ns *device.NetNS) error {
+func (b *Balancer) updateServices(c *client, ns *namespace.Handle) error {
 	old, before := c.applied, generation(ns)
 	if before == 0 || before != c.generation {
 		old = nil // the container has changed some table, perhaps ours
@@ -247,22 +247,22 @@ func (b *Balancer) updateServices(c *client, ns *device.NetNS) error {
 	time.AfterFunc(settleTime, func() {
 		b.moving.Lock()
 		defer b.moving.Unlock()
-		_ = snapshot.enter(func(ns *device.NetNS) error { return moveFlows(ns, old, snapshot.want) }) // idle entries also expire
+		_ = snapshot.enter(func(ns *namespace.Handle) error { return moveFlows(ns, old, snapshot.want) }) // idle entries also expire
 	})
 	return nil
 }
 
 // enter calls f with the client's namespace, unless that no longer exists. A path such as /proc/PID/ns/net
 // may by now lead to another namespace, or even to the host's namespace.
-func (c *client) enter(f func(*device.NetNS) error) error {
-	ns, err := device.OpenNetNS(c.path)
+func (c *client) enter(f func(*namespace.Handle) error) error {
+	ns, err := namespace.Open(c.path)
 	if err == nil {
 		defer ns.Close()
-		if inode(c.path) == c.inode && !device.IsOwnNetNS(c.path) {
+		if inode(c.path) == c.inode && !namespace.IsOwn(c.path) {
 			err = f(ns)
 		}
 	}
-	if err != nil && !errors.Is(err, device.ErrNoNetNS) && inode(c.path) == c.inode {
+	if err != nil && !errors.Is(err, namespace.ErrNotFound) && inode(c.path) == c.inode {
 		return fmt.Errorf("balancer: namespace %s: %w", c.path, err)
 	}
 	return nil

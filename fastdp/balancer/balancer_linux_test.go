@@ -8,14 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 func TestMain(m *testing.M) { labtest.Main(m) }
 
-func hasTable(ns *device.NetNS) bool {
+func hasTable(ns *namespace.Handle) bool {
 	chains, _ := tableIn(ns).Chains()
 	return len(chains) > 0
 }
@@ -23,10 +23,10 @@ func hasTable(ns *device.NetNS) bool {
 // TestRemoval checks that the table of a client that has left is removed in the end. The subtests must
 // not run in parallel, because the limit of open files applies to the whole process.
 func TestRemoval(t *testing.T) {
-	setUp := func(t *testing.T) (b *Balancer, path string, ns *device.NetNS) {
+	setUp := func(t *testing.T) (b *Balancer, path string, ns *namespace.Handle) {
 		host, err := labtest.New(t).Host("client")
 		require.NoError(t, err)
-		ns, err = device.OpenNetNS(host.Path())
+		ns, err = namespace.Open(host.Path())
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = ns.Close() })
 		b = new(Balancer)
@@ -35,7 +35,7 @@ func TestRemoval(t *testing.T) {
 		require.True(t, hasTable(ns))
 		return b, host.Path(), ns
 	}
-	requireRemoved := func(t *testing.T, b *Balancer, ns *device.NetNS) {
+	requireRemoved := func(t *testing.T, b *Balancer, ns *namespace.Handle) {
 		require.NoError(t, b.Apply(nil))
 		require.False(t, hasTable(ns))
 		require.Empty(t, b.clients)

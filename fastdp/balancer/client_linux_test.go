@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -220,7 +220,7 @@ func TestUntranslatableConnectionsAreRefused(t *testing.T) {
 
 func TestRepair(t *testing.T) {
 	forEachVersion(t, func(r *rig, _ string) {
-		ns, err := device.OpenNetNS(r.client.Path())
+		ns, err := namespace.Open(r.client.Path())
 		require.NoError(r, err)
 		defer ns.Close()
 		list := func() string { return nfttest.Run(r, r.client.Namespace, "list ruleset") }

@@ -9,7 +9,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
@@ -28,7 +28,7 @@ var (
 
 // redirectDNS sends the DNS queries of a client with an exit gateway to that gateway. Routes alone would not do:
 // a DNS server on the client's own host is reachable without a gateway, and forwards via the host's uplink.
-func (s *routeState) redirectDNS(ns *device.NetNS) (err error) {
+func (s *routeState) redirectDNS(ns *namespace.Handle) (err error) {
 	table := nft.NewTable(nftables.TableFamilyINet, exitTableName, ns.Fd())
 	if s.want.usesExit() {
 		_, err = table.Sync(s.exitRules)

@@ -11,7 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nlwatch"
 )
 
@@ -40,7 +41,7 @@ type rule struct {
 }
 
 // update brings the routes of a namespace up to date. Unless verify is set, it relies on the previous update.
-func (s *routeState) update(ns *device.NetNS, verify bool) error {
+func (s *routeState) update(ns *namespace.Handle, verify bool) error {
 	if s.upToDate() && (!verify || len(s.want.routes) == 0) {
 		return nil
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlwatch"
 )
@@ -28,13 +28,13 @@ func inode(path string) uint64 {
 
 const tableName = "overweave-services"
 
-func tableIn(ns *device.NetNS) *nft.Table {
+func tableIn(ns *namespace.Handle) *nft.Table {
 	return nft.NewTable(nftables.TableFamilyINet, tableName, ns.Fd())
 }
 
 // generation returns the number of a namespace's ruleset, which each transaction increments, or 0 if the
 // number is unknown.
-func generation(ns *device.NetNS) uint32 {
+func generation(ns *namespace.Handle) uint32 {
 	n, _ := nft.Generation(ns.Fd()) // write then reports the error
 	return n
 }
@@ -74,7 +74,7 @@ func watchClients(ctx context.Context, c nlwatch.Config, changed func(ids map[in
 
 // write turns the table for old into the table for want, in at most one transaction, and reports whether
 // it made one. If old is nil, it compares the kernel's table with want.
-func write(ns *device.NetNS, old, want services) (wrote bool, err error) {
+func write(ns *namespace.Handle, old, want services) (wrote bool, err error) {
 	table := tableIn(ns)
 	if len(want) == 0 {
 		_, err := table.Remove()
@@ -194,7 +194,7 @@ func changeRules(b *nft.Batch, old, want services) {
 // moveFlows deletes the conntrack entries that lead to a backend which old has and want lacks, or to no
 // backend at all. The next packet of such a flow gets a new backend. TCP connections that the backend has
 // answered are kept, and so are flows that the container has redirected. old is nil if it is unknown.
-func moveFlows(ns *device.NetNS, old, want services) error {
+func moveFlows(ns *namespace.Handle, old, want services) error {
 	return ns.Do(func() error {
 		_, err := conntrack.Edit(0, func(e *conntrack.Entry) conntrack.Action {
 			dialed, reached := e.Original.Destination, e.Reply.Source

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 // ContainerAddresses returns the IPv4 addresses that the containers' interfaces have now, by port

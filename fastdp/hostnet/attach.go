@@ -10,7 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/link/netmac"
 )
@@ -18,7 +19,7 @@ import (
 var (
 	// ErrNoNetNS is wrapped by the error of Attach if the network namespace does not exist or is not
 	// visible to this process.
-	ErrNoNetNS = device.ErrNoNetNS
+	ErrNoNetNS = namespace.ErrNotFound
 	// ErrAttached is wrapped by the error of Attach if the container's interface is connected to a
 	// different port, or the port to a different interface.
 	ErrAttached = device.ErrAttached
@@ -100,7 +101,7 @@ func (h *Host) Attach(ctx context.Context, a Attachment) (mac net.HardwareAddr, 
 			mac, err = device.AttachTAP(to)
 			return err
 		}
-		if to.NetNS, err = device.ResolveNetNS(a.NetNS); err != nil {
+		if to.NetNS, err = namespace.Resolve(a.NetNS); err != nil {
 			return err
 		}
 		done, err := device.Attach(ctx, to)

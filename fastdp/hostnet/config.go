@@ -9,7 +9,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/peer"
 )

@@ -6,7 +6,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
@@ -16,7 +17,7 @@ func (h *Host) adoptTunnelGuard() {
 	if h.bridge.Datapath == "" {
 		return // the tunnels have been removed
 	}
-	previous, err := tunnelguard.Read(device.FirewallTable(h.cfg.Bridge))
+	previous, err := tunnelguard.Read(firewall.Table(h.cfg.Bridge))
 	if err != nil {
 		h.cfg.Log.Warn("firewall rules of the previous run are damaged", "err", err)
 	}

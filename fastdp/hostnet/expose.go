@@ -10,7 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // Exposure describes how the host itself takes part in the overlay.
@@ -83,9 +84,9 @@ func (e Exposure) subnets() (list []netip.Prefix) {
 }
 
 // wantedFirewall returns the rules that the Host needs now.
-func (h *Host) wantedFirewall() device.Firewall {
+func (h *Host) wantedFirewall() firewall.Rules {
 	e := h.exposure.current()
-	return device.Firewall{
+	return firewall.Rules{
 		Exposed: e.subnets(), Masquerade: e.Masquerade, Routed: e.Routed, Local: e.Local, Networks: h.isolation.hostInterfaces(),
 		IPv6: h.exposure.ipv6, Isolated: h.cfg.isolated(), PeerPort: h.cfg.PeerPort,
 		Routes: firewallRoutes(h.cfg.Bridge, e.Routes), Workloads: e.Workloads,

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/portguard"
 	"github.com/overweave/overweave/internal/host/wiring"
 )

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
 )

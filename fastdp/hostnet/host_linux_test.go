@@ -18,7 +18,8 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -70,7 +71,7 @@ func subject(t *testing.T, h *hostnet.Host) hostnettest.Subject {
 			}
 		},
 		Addresses: func(netns, iface string) (addrs []netip.Prefix, exists bool) {
-			ns, err := device.OpenNetNS(netns)
+			ns, err := namespace.Open(netns)
 			require.NoError(t, err)
 			defer ns.Close()
 			err = ns.Do(func() (err error) { addrs, err = device.Addresses(iface); return err })

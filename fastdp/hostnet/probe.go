@@ -12,7 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 const (
@@ -40,7 +41,7 @@ type ProbeConfig struct {
 // packets, through the same firewall rules, so it shows whether containers would work. A Probe
 // responds to [Probe.Echo] until it is closed. It is safe for concurrent use.
 type Probe struct {
-	ns    *device.NetNS
+	ns    *namespace.Handle
 	close func() error
 }
 
@@ -70,7 +71,7 @@ func (p *macPool) put(mac net.HardwareAddr) {
 // OpenProbe creates a network namespace and attaches it like a container. The caller must close the
 // Probe before the Host. If the process dies, the kernel removes the Probe.
 func (h *Host) OpenProbe(ctx context.Context, c ProbeConfig) (*Probe, error) {
-	ns, err := device.NewNetNS()
+	ns, err := namespace.New()
 	if err != nil {
 		return nil, fmt.Errorf("open probe: %w", err)
 	}

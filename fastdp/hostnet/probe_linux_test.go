@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 func TestProbesReuseMACAddresses(t *testing.T) {
@@ -18,7 +18,7 @@ func TestProbesReuseMACAddresses(t *testing.T) {
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, p.Close()) })
 		var iface *net.Interface
-		require.NoError(t, device.InNetNS(p.NetNS(), func() (err error) { iface, err = net.InterfaceByName("ethwe"); return err }))
+		require.NoError(t, namespace.Do(p.NetNS(), func() (err error) { iface, err = net.InterfaceByName("ethwe"); return err }))
 		return p, iface.HardwareAddr.String()
 	}
 	closed, first := open("10.32.0.1/12")

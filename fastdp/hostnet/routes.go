@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/portguard"
 )
 
@@ -32,13 +32,13 @@ func checkRoutes(routes []Route) error {
 }
 
 // firewallRoutes converts routes for the host's firewall.
-func firewallRoutes(bridge string, routes []Route) (list []device.SubnetRoute) {
+func firewallRoutes(bridge string, routes []Route) (list []firewall.SubnetRoute) {
 	for _, r := range routes {
 		iface := bridge
 		if r.Network.IsValid() {
 			_, iface = portguard.HostNames(r.Network)
 		}
-		list = append(list, device.SubnetRoute{
+		list = append(list, firewall.SubnetRoute{
 			Device: iface, Members: r.Members.Masked(), Prefix: r.Prefix.Masked(), Gateway: r.Gateway, NoMasquerade: r.NoMasquerade, Inbound: r.Inbound,
 		})
 	}

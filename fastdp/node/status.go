@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/shortcut"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -108,8 +108,8 @@ func (n *Node) inspectHost(st *Status) {
 			f.Warnings, st.Warnings = slices.Delete(f.Warnings, i, i+1), append(st.Warnings, obstacle)
 		}
 	}
-	unlessRouting(device.ForwardingDisabled, func(att store.Attachment) bool { return att.Gateway.IsValid() })
-	unlessRouting(device.ForwardingDisabled6, func(att store.Attachment) bool { return att.Gateway6.IsValid() })
+	unlessRouting(firewall.ForwardingDisabled, func(att store.Attachment) bool { return att.Gateway.IsValid() })
+	unlessRouting(firewall.ForwardingDisabled6, func(att store.Attachment) bool { return att.Gateway6.IsValid() })
 	for _, warning := range []string{st.Host.Unguarded, st.Host.Unfiltered} {
 		if warning != "" {
 			st.Warnings = append(st.Warnings, warning)

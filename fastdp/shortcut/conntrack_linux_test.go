@@ -14,7 +14,7 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/device"
+	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -27,7 +27,7 @@ func TestConnectionSurvivesFirewallRestart(t *testing.T) {
 	}
 	// Masquerading, as for Docker, keeps conntrack running while the firewall is stopped.
 	a.do(t, func() error {
-		_, err := device.EnsureFirewall(device.Firewall{Bridge: bridge, Exposed: []netip.Prefix{subnet}, Masquerade: true})
+		_, err := hostfirewall.Ensure(hostfirewall.Rules{Bridge: bridge, Exposed: []netip.Prefix{subnet}, Masquerade: true})
 		return err
 	})
 	startFirewall := func() (stop func()) {

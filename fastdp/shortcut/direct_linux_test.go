@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/ethtool"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )

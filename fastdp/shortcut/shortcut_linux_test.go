@@ -21,8 +21,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/ethtool"
+	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -167,7 +168,7 @@ func TestRepliesToDNAT(t *testing.T) {
 	c, table := new(nftables.Conn), &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "test"}
 	c.FlushTable(table)
 	a.do(t, func() error {
-		_, err := device.EnsureFirewall(device.Firewall{Bridge: bridge, Exposed: []netip.Prefix{subnet}, Masquerade: true})
+		_, err := hostfirewall.Ensure(hostfirewall.Rules{Bridge: bridge, Exposed: []netip.Prefix{subnet}, Masquerade: true})
 		return err
 	})
 	a.do(t, c.Flush)

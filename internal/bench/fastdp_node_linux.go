@@ -7,7 +7,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
@@ -29,7 +29,7 @@ type node struct {
 
 // openNode starts fastdp on a host and waits until it runs. It runs until the pair is closed.
 func (p *pair) openNode(ctx context.Context, host int, encrypt bool) (*node, error) {
-	ns, err := device.OpenNetNS(p.hosts[host].Path())
+	ns, err := namespace.Open(p.hosts[host].Path())
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func (p *pair) openNode(ctx context.Context, host int, encrypt bool) (*node, err
 }
 
 // protector starts the IPsec of a host.
-func (g *group) protector(ctx context.Context, ns *device.NetNS) (*ipsec.Protector, error) {
+func (g *group) protector(ctx context.Context, ns *namespace.Handle) (*ipsec.Protector, error) {
 	var kernel *ipsec.XFRM
 	err := ns.Do(func() (err error) {
 		kernel, err = ipsec.OpenKernel()

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/examples/weaver/policy/podlab"
 	"github.com/overweave/overweave/examples/weaver/policy/policytest"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // runPolicy measures what network policies cost between two pods that are isolated in both directions and
@@ -54,7 +54,7 @@ func setupPods(enforce bool, clusterPolicies int) func(context.Context, *pair) e
 			ports = append(ports, policy.Endpoint{Port: pod.Port, MAC: pod.MAC, Addrs: pod.Addrs})
 		}
 		err = node.Do(func() error {
-			_, err := device.EnsureFirewall(device.Firewall{
+			_, err := firewall.Ensure(firewall.Rules{
 				Bridge: podlab.Bridge, Exposed: []netip.Prefix{netip.MustParsePrefix("10.32.0.0/12")}, Masquerade: true,
 			})
 			return errors.Join(err, nft.BridgeNetfilter(), forgetClosed())

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // ErrNotPermitted means that this process can create network namespaces neither directly nor in a user namespace.
@@ -94,8 +94,8 @@ func (l *Lab) namespace(name string) (*Namespace, error) {
 }
 
 // newNetNS creates a network namespace whose loopback device is up.
-func newNetNS() (*device.NetNS, error) {
-	ns, err := device.NewNetNS()
+func newNetNS() (*namespace.Handle, error) {
+	ns, err := namespace.New()
 	if err != nil {
 		return nil, err
 	}

@@ -7,14 +7,14 @@ import (
 	"os"
 	"sync/atomic"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Namespace is the network namespace of a host or container. It is safe for concurrent use.
 type Namespace struct {
 	name  string
 	lab   *Lab
-	netns *device.NetNS
+	netns *namespace.Handle
 }
 
 // Host is a virtual host. It has a network namespace of its own, but shares files and processes with the machine.

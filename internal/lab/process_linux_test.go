@@ -21,7 +21,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -68,7 +68,7 @@ func childDevices(args []string) int {
 		must(print())
 		return 0
 	}
-	ns, err := device.OpenNetNS(args[0])
+	ns, err := namespace.Open(args[0])
 	must(err)
 	must(ns.Do(print))
 	return 0
@@ -112,7 +112,7 @@ func childHold(args []string) int {
 	must(err)
 	_, err = h.Container("a1")
 	must(err)
-	observer, err := device.OpenNetNS(args[0])
+	observer, err := namespace.Open(args[0])
 	must(err)
 	must(h.Do(func() error {
 		attrs := netlink.NewLinkAttrs()

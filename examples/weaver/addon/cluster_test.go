@@ -21,7 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab/kube"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -293,14 +293,14 @@ func TestCluster(t *testing.T) {
 // inPod runs a function in the network namespace of a pod with a web server.
 func (c *cluster) inPod(name string, f func() error) {
 	c.t.Helper()
-	var ns *device.NetNS
+	var ns *namespace.Handle
 	c.until("the pod "+name+" has written its page", func() (err error) { ns, err = c.podNetNS(name); return err })
 	defer ns.Close()
 	require.NoError(c.t, ns.Do(f))
 }
 
 // podNetNS finds a process of the pod by the page of its web server, and opens its network namespace.
-func (c *cluster) podNetNS(name string) (*device.NetNS, error) {
+func (c *cluster) podNetNS(name string) (*namespace.Handle, error) {
 	pages, err := filepath.Glob("/proc/[0-9]*/root/www/index.html")
 	require.NoError(c.t, err)
 	for _, page := range pages {
@@ -310,7 +310,7 @@ func (c *cluster) podNetNS(name string) (*device.NetNS, error) {
 		}
 		mounts, _ := os.ReadFile(filepath.Join(page, "../../../mountinfo"))
 		if testDir := filepath.Base(filepath.Dir(filepath.Dir(c.weaver))); bytes.Contains(mounts, []byte(testDir)) {
-			return device.OpenNetNS(filepath.Join(page, "../../../ns/net"))
+			return namespace.Open(filepath.Join(page, "../../../ns/net"))
 		}
 	}
 	return nil, fmt.Errorf("no process of the pod %s in this cluster", name)

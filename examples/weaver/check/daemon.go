@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/diagnosis"
 	"github.com/overweave/overweave/examples/weaver/status"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // maxSkew is the largest harmless difference of clocks. DNS names are removed by time.
@@ -20,8 +20,8 @@ const maxSkew = 10 * time.Second
 // queryReport returns the daemon's report, without the firewall problems that have been solved since.
 func queryReport(ctx context.Context, c *Config) (api.Report, error) {
 	r, err := c.Client.Report(ctx)
-	firewall := &r.Bridge.Firewall
-	firewall.Trouble, firewall.Warnings = slices.DeleteFunc(firewall.Trouble, outdated), slices.DeleteFunc(firewall.Warnings, outdated)
+	f := &r.Bridge.Firewall
+	f.Trouble, f.Warnings = slices.DeleteFunc(f.Trouble, outdated), slices.DeleteFunc(f.Warnings, outdated)
 	return r, err
 }
 
@@ -33,7 +33,7 @@ func queryNeighbours(ctx context.Context, c *Config) (list []diagnosis.Neighbour
 // checkReport returns the problems that the daemon reports itself.
 func checkReport(_ context.Context, _ *Config, r api.Report) (list []Result) {
 	for _, text := range status.Problems(r) {
-		if strings.HasPrefix(text, device.Suspected) { // checkTraffic tests what the daemon only suspects
+		if strings.HasPrefix(text, firewall.Suspected) { // checkTraffic tests what the daemon only suspects
 			continue
 		}
 		result := Result{Check: "daemon", State: Failed, Text: text}

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
 	"github.com/overweave/overweave/mesh"
 )
@@ -32,7 +32,7 @@ func checkESP(c *Config, first api.Report, settled func() observation) []Result 
 	if first.Encryption == nil {
 		return nil
 	}
-	table := device.FirewallTable(c.Bridge)
+	table := firewall.Table(c.Bridge)
 	blocked := tunnelguard.Blocked(table)
 	o := settled()
 	if o.Encryption == nil { // the daemon was restarted meanwhile

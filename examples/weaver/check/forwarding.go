@@ -8,13 +8,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // outdated reports whether a message says that forwarding is disabled although it is enabled now. The
 // daemon reads the setting only every few seconds.
 func outdated(text string) bool {
-	setting := map[string]string{device.ForwardingDisabled: "ipv4/ip_forward", device.ForwardingDisabled6: "ipv6/conf/all/forwarding"}[text]
+	setting := map[string]string{firewall.ForwardingDisabled: "ipv4/ip_forward", firewall.ForwardingDisabled6: "ipv6/conf/all/forwarding"}[text]
 	value, _ := os.ReadFile("/proc/sys/net/" + setting) // fails for other messages
 	return string(value) == "1\n"
 }
@@ -25,7 +26,7 @@ func outdated(text string) bool {
 // route away from most hosts. The command therefore first sets accept_ra=2 where that matters.
 func firewallProblem(check string, state State, text string) Result {
 	r := problem(check, state, text)
-	if text != device.ForwardingDisabled6 {
+	if text != firewall.ForwardingDisabled6 {
 		return r
 	}
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V6, &netlink.Route{Protocol: unix.RTPROT_RA}, netlink.RT_FILTER_PROTOCOL)

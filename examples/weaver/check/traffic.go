@@ -12,7 +12,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -20,8 +20,8 @@ import (
 // sent, so it only warns.
 func checkFirewall(_ context.Context, c *Config) []Result {
 	list := slices.Concat(
-		suspect(device.Traffic{Kind: device.Bridged, Bridge: c.Bridge}),
-		suspect(device.Traffic{Kind: device.FromPeers, Bridge: c.Bridge, IPv6: c.Host.Is6(), Port: c.Port, ESP: c.Protection != nil && c.Protection.Password}))
+		suspect(firewall.Traffic{Kind: firewall.Bridged, Bridge: c.Bridge}),
+		suspect(firewall.Traffic{Kind: firewall.FromPeers, Bridge: c.Bridge, IPv6: c.Host.Is6(), Port: c.Port, ESP: c.Protection != nil && c.Protection.Password}))
 	if len(list) == 0 {
 		return []Result{{Check: "firewall", State: OK, Text: "no rule is known to block the overlay; check again while the daemon runs to send test packets"}}
 	}
@@ -40,7 +40,7 @@ func checkTraffic(ctx context.Context, c *Config, r api.Report) (list []Result) 
 	}
 	list = judgeTests(c, r, tests)
 	for _, subnet := range r.Bridge.Firewall.Exposed {
-		routed := device.Traffic{Kind: device.Routed, Bridge: c.Bridge, IPv6: subnet.Addr().Is6(), Subnet: subnet.Masked()}
+		routed := firewall.Traffic{Kind: firewall.Routed, Bridge: c.Bridge, IPv6: subnet.Addr().Is6(), Subnet: subnet.Masked()}
 		if !slices.ContainsFunc(tests, func(t probe.Result) bool { return t.Traffic == routed }) {
 			list = append(list, suspect(routed)...)
 		}
@@ -54,9 +54,9 @@ func checkTraffic(ctx context.Context, c *Config, r api.Report) (list []Result) 
 // suspectIPv6 warns about firewalls that seem to drop IPv6, and only IPv6, between containers. It is for
 // hosts that allocate no IPv6 addresses: containers still have link-local addresses, and may add others.
 func suspectIPv6(bridge string) []Result {
-	both, _ := device.Obstacles(device.Traffic{Kind: device.Bridged, Bridge: bridge}) // checkPeerPorts reports unreadable rules
-	list := slices.DeleteFunc(suspect(device.Traffic{Kind: device.Bridged, Bridge: bridge, IPv6: true}), func(r Result) bool {
-		return r.Fix == "" || slices.ContainsFunc(both, func(o device.Obstacle) bool { return o.Fix == r.Fix })
+	both, _ := firewall.Obstacles(firewall.Traffic{Kind: firewall.Bridged, Bridge: bridge}) // checkPeerPorts reports unreadable rules
+	list := slices.DeleteFunc(suspect(firewall.Traffic{Kind: firewall.Bridged, Bridge: bridge, IPv6: true}), func(r Result) bool {
+		return r.Fix == "" || slices.ContainsFunc(both, func(o firewall.Obstacle) bool { return o.Fix == r.Fix })
 	})
 	for i := range list {
 		list[i].Text += " that use IPv6"
@@ -67,7 +67,7 @@ func suspectIPv6(bridge string) []Result {
 // checkOverrides names the administrator's denials that the daemon's rules keep from taking effect.
 func checkOverrides(_ context.Context, c *Config, r api.Report) (list []Result) {
 	for _, overlay := range c.ranges() {
-		chains, _ := device.Overridden(c.Bridge, overlay, len(r.Bridge.Firewall.Exposed) > 0) // checkPeerPorts reports unreadable rules
+		chains, _ := firewall.Overridden(c.Bridge, overlay, len(r.Bridge.Firewall.Exposed) > 0) // checkPeerPorts reports unreadable rules
 		for _, chain := range chains {
 			list = append(list, Result{Check: "firewall", State: Warning, Text: fmt.Sprintf(
 				"the daemon's ACCEPT rules override a denial for %s in the chain %s; use a network policy, or deny the traffic in an nftables table of your own", overlay, chain)})
@@ -92,7 +92,7 @@ func judgeTests(c *Config, r api.Report, tests []probe.Result) (list []Result) {
 			t.Late = true
 		}
 		here := scope{t.Network, t.Traffic.IPv6}
-		if t.Traffic.Kind == device.Bridged && t.Outcome == probe.Lost && (blocked[here] || blocked[scope{"", here.ipv6}]) {
+		if t.Traffic.Kind == firewall.Bridged && t.Outcome == probe.Lost && (blocked[here] || blocked[scope{"", here.ipv6}]) {
 			continue
 		}
 		if t.Target == "" && t.Outcome == probe.Lost {
@@ -108,9 +108,9 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 	version := map[bool]string{false: "IPv4", true: "IPv6"}[t.Traffic.IPv6]
 	what := fmt.Sprintf("%s packets to a container on %s", version, cmp.Or(t.Target, "this host"))
 	switch t.Traffic.Kind {
-	case device.ToDNS:
+	case firewall.ToDNS:
 		what = fmt.Sprintf("DNS queries from a container on %s to %s", t.Traffic.Bridge, t.Target)
-	case device.Routed:
+	case firewall.Routed:
 		what = "connections from a container via this host to " + t.Target
 	}
 	if t.Service != "" {
@@ -128,7 +128,7 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 		result.Text = what + " cannot be translated: " + t.Reason
 	case t.Service != "": // unlike a probe, a backend may drop packets for unknown ports
 		result.State, result.Text = Warning, what+" get no response; a backend is unreachable, or has a firewall of its own"
-	case t.Outcome == probe.Passed && t.Traffic.Kind == device.Bridged:
+	case t.Outcome == probe.Passed && t.Traffic.Kind == firewall.Bridged:
 		result.State, result.Text = OK, fmt.Sprintf("%s arrive, up to %d bytes", what, r.Bridge.MTU)
 	case t.Outcome == probe.Passed:
 		result.State, result.Text = OK, what+" succeed"
@@ -140,12 +140,12 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 		result.Text += fmt.Sprintf(" at full size: the MTU is %d here and %d there; launch all hosts with the same --mtu", r.Bridge.MTU, t.PeerMTU)
 	case t.Outcome == probe.LargeLost:
 		result.Text += fmt.Sprintf(" at the MTU of %d bytes, but small packets arrive; launch all hosts with a lower --mtu", r.Bridge.MTU)
-	case t.Traffic.Kind == device.Bridged && t.Target != "":
+	case t.Traffic.Kind == firewall.Bridged && t.Target != "":
 		if result.Text += "; run this check there too"; t.StandIn {
 			result.State = Warning
 			result.Text += " (the test used addresses in 198.18.0.0/15, because the hosts have no free addresses in a common subnet)"
 		}
-	case t.Traffic.Kind == device.Routed:
+	case t.Traffic.Kind == firewall.Routed:
 		return judgeRoute(r, t, result)
 	default:
 		if found := explain(t.Traffic, result); len(found) > 0 {
@@ -163,7 +163,7 @@ func judgeRoute(r api.Report, t probe.Result, result Result) []Result {
 		result.State = Warning
 	}
 	found := explain(t.Traffic, result)
-	disabled := map[bool]string{false: device.ForwardingDisabled, true: device.ForwardingDisabled6}[t.Traffic.IPv6]
+	disabled := map[bool]string{false: firewall.ForwardingDisabled, true: firewall.ForwardingDisabled6}[t.Traffic.IPv6]
 	if len(found) > 0 || slices.Contains(slices.Concat(r.Bridge.Firewall.Trouble, r.Bridge.Firewall.Warnings), disabled) {
 		return found // checkReport reports that forwarding is disabled
 	}
@@ -176,7 +176,7 @@ func judgeRoute(r api.Report, t probe.Result, result Result) []Result {
 // dials all its peers works without them, so the verdict is left to checkLinks.
 func checkPeerPorts(c *Config, o observation) []Result {
 	r := o.Report
-	t := device.Traffic{Kind: device.FromPeers, Bridge: c.Bridge, Port: c.Port, ESP: r.Encryption != nil}
+	t := firewall.Traffic{Kind: firewall.FromPeers, Bridge: c.Bridge, Port: c.Port, ESP: r.Encryption != nil}
 	t.IPv6 = r.Router.Listen.Addr().Is6() && r.Router.Listen.Addr() != netip.IPv6Unspecified()
 	var list []Result
 	for _, conn := range r.Router.Connections {
@@ -199,10 +199,10 @@ func degraded(conn mesh.ConnStatus) bool {
 }
 
 // explain returns a copy of a finding for each part of the firewall that can have caused it.
-func explain(t device.Traffic, finding Result) (list []Result) {
-	obstacles, err := device.Obstacles(t)
+func explain(t firewall.Traffic, finding Result) (list []Result) {
+	obstacles, err := firewall.Obstacles(t)
 	if err != nil {
-		obstacles = []device.Obstacle{{Cause: "cannot read the firewall rules: " + err.Error()}}
+		obstacles = []firewall.Obstacle{{Cause: "cannot read the firewall rules: " + err.Error()}}
 	}
 	for _, o := range obstacles {
 		list = append(list, Result{Check: "firewall", State: finding.State, Text: finding.Text + ": " + o.Cause, Fix: o.Fix})
@@ -211,8 +211,8 @@ func explain(t device.Traffic, finding Result) (list []Result) {
 }
 
 // suspect warns about rules that seem to drop traffic which could not be tested.
-func suspect(t device.Traffic) (list []Result) {
-	obstacles, err := device.Obstacles(t)
+func suspect(t firewall.Traffic) (list []Result) {
+	obstacles, err := firewall.Obstacles(t)
 	if err != nil {
 		return []Result{{Check: "firewall", State: Warning, Text: "cannot read the rules: " + strings.ReplaceAll(err.Error(), "\n", "; ")}}
 	}
@@ -220,7 +220,7 @@ func suspect(t device.Traffic) (list []Result) {
 		if o.Deliberate {
 			list = append(list, Result{Check: "firewall", State: OK, Text: o.Cause + "; review that rule if other hosts cannot connect to this host"})
 		} else if !o.Excepted {
-			list = append(list, Result{Check: "firewall", State: Warning, Text: device.Suspected + o.Cause, Fix: o.Fix})
+			list = append(list, Result{Check: "firewall", State: Warning, Text: firewall.Suspected + o.Cause, Fix: o.Fix})
 		}
 	}
 	return list

@@ -15,7 +15,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/cninode"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // state describes an interface in a container, either as expected or as found.
@@ -93,11 +94,11 @@ func expected(told *types100.Result, att api.Attachment, iface, netns string) (w
 
 // look returns the state of the interface in the container.
 func look(name, netns string) (got state, err error) {
-	path, err := device.ResolveNetNS(netns)
+	path, err := namespace.Resolve(netns)
 	if err != nil {
 		return got, err
 	}
-	err = device.InNetNS(path, func() error {
+	err = namespace.Do(path, func() error {
 		iface, err := net.InterfaceByName(name)
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)

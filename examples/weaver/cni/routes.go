@@ -9,7 +9,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // hasOwnRoutes reports whether ipam.routes replaces the default route via the host. A default route
@@ -23,7 +23,7 @@ func (c *config) hasOwnRoutes() bool {
 
 // addRoutes installs ipam.routes on a container's interface.
 func (c *config) addRoutes(netns, iface string) error {
-	return device.InNetNS(netns, func() error {
+	return namespace.Do(netns, func() error {
 		link, err := netlink.LinkByName(iface)
 		if err != nil {
 			return err

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Container describes a container as its runtime reports it.
@@ -42,7 +42,7 @@ type Finder interface {
 
 // ID returns the ID of the container in which a process runs, as found in the process's cgroup
 // path. It returns "" if the process is not in a container.
-func ID(pid int) string { return device.ContainerID(pid) }
+func ID(pid int) string { return namespace.ContainerID(pid) }
 
 // IsElsewhere reports whether the container's process ID belongs to a different container on this
 // host, which means that the runtime runs on another host.

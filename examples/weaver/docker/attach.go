@@ -22,9 +22,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/container"
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/format/textfile"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Attachments attaches and detaches containers by their ID.
@@ -140,7 +140,7 @@ func (w *Watcher) attach(ctx context.Context, c dockercontainer.InspectResponse,
 			switch {
 			case ended && w.ctx.Err() == nil && syscall.Kill(c.State.Pid, 0) == nil:
 				continue // an earlier process of the container has ended
-			case errors.Is(result.Err, device.ErrNoNetNS):
+			case errors.Is(result.Err, namespace.ErrNotFound):
 				return fmt.Errorf("container %s: %w", c.ID, w.whyGone(ctx, c))
 			case result.Err != nil && !ended && isNew:
 				return w.kill(c, result.Err)
@@ -175,7 +175,7 @@ func (w *Watcher) whyGone(ctx context.Context, c dockercontainer.InspectResponse
 // elsewhere reports whether the process of a container is another one on this host: in another container, or in the host's own network.
 func elsewhere(c dockercontainer.InspectResponse) bool {
 	found := describe(c)
-	return found.IsElsewhere() || device.IsOwnNetNS(found.NetNS)
+	return found.IsElsewhere() || namespace.IsOwn(found.NetNS)
 }
 
 // errEnded is the error for a client that has started a container which ended before it was attached.

@@ -26,7 +26,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // engine answers the requests of a [client.Client].
@@ -176,7 +176,7 @@ func (refused) Attach(context.Context, api.AttachRequest) (api.Attachment, error
 type ended struct{ endpoints }
 
 func (ended) Attach(_ context.Context, r api.AttachRequest) (api.Attachment, error) {
-	return api.Attachment{}, fmt.Errorf("%q: %w", r.NetNS, device.ErrNoNetNS)
+	return api.Attachment{}, fmt.Errorf("%q: %w", r.NetNS, namespace.ErrNotFound)
 }
 
 // TestContainerWithoutProcess checks the result of starting a container whose process this host does

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
@@ -62,9 +63,9 @@ type Exposed struct {
 //
 // Deprecated: hostnet.Host maintains the rules itself.
 func OpenFirewall(b *Bridge, masquerade bool, exposed func() Exposed) (*Firewall, error) {
-	f, err := wiring.NewFirewall(&b.bridge, func() device.Firewall {
+	f, err := wiring.NewFirewall(&b.bridge, func() firewall.Rules {
 		e := exposed()
-		return device.Firewall{Exposed: e.Subnets, Routed: e.Routed, Local: e.Local, Masquerade: masquerade}
+		return firewall.Rules{Exposed: e.Subnets, Routed: e.Routed, Local: e.Local, Masquerade: masquerade}
 	})
 	if err != nil {
 		return nil, err

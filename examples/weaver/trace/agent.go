@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/rpc"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -172,7 +172,7 @@ func within(att api.Attachment, f func() error) error {
 	if att.NetNS == "" { // the host itself
 		return f()
 	}
-	return device.InNetNS(att.NetNS, f)
+	return namespace.Do(att.NetNS, f)
 }
 
 // source returns the attachment from which a probe is sent. It refuses destinations outside of its subnets and routes: other

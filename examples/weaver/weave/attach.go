@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/container"
 	"github.com/overweave/overweave/examples/weaver/input"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 // Attachment describes how to attach a container.

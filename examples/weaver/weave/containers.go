@@ -8,7 +8,8 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/examples/weaver/container"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 func (c *Command) attach(ctx context.Context, args []string) error {
@@ -40,7 +41,7 @@ func inspected(ref string, err error) error {
 	switch {
 	case errors.Is(err, container.ErrUnknown):
 		return failure{exitFailure, fmt.Sprintf("unable to inspect container %s: No such container: %[1]s", ref)}
-	case errors.Is(err, device.ErrOwnNetNS):
+	case errors.Is(err, namespace.ErrOwn):
 		return failure{exitFailure, "Container is running in the host network namespace, and therefore cannot be\n" +
 			"connected to weave - perhaps the container was started with --net=host"}
 	}

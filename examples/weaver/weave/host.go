@@ -15,7 +15,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/container"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Host operates on the local host, its daemon and its containers.
@@ -38,7 +38,7 @@ func (h Host) Find(ctx context.Context, ref string) (container.Container, error)
 	if err == nil {
 		return c, nil
 	}
-	path, notThere := device.ResolveNetNS(ref)
+	path, notThere := namespace.Resolve(ref)
 	if notThere != nil {
 		if errors.Is(err, container.ErrUnknown) {
 			return c, err
@@ -70,8 +70,8 @@ func (h Host) findRunning(ctx context.Context, ref string) (container.Container,
 	if c.NetNS == "" {
 		return c, fmt.Errorf("container %s %w", c.ID, ErrNotRunning)
 	}
-	if device.IsOwnNetNS(c.NetNS) {
-		return c, fmt.Errorf("container %s: %w", ref, device.ErrOwnNetNS)
+	if namespace.IsOwn(c.NetNS) {
+		return c, fmt.Errorf("container %s: %w", ref, namespace.ErrOwn)
 	}
 	return c, nil
 }

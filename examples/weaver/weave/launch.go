@@ -17,8 +17,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/background"
 	"github.com/overweave/overweave/examples/weaver/daemon"
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 const (

@@ -13,7 +13,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/container"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // shortID is the length of names in the list of containers.
@@ -42,7 +43,7 @@ func (h Host) List(ctx context.Context, refs []string) (string, error) {
 			continue
 		}
 		c, err := h.findRunning(ctx, ref)
-		if errors.Is(err, container.ErrUnknown) || errors.Is(err, ErrNotRunning) || errors.Is(err, device.ErrOwnNetNS) {
+		if errors.Is(err, container.ErrUnknown) || errors.Is(err, ErrNotRunning) || errors.Is(err, namespace.ErrOwn) {
 			continue
 		}
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 var statusParts = []string{"targets", "connections", "peers", "dns", "ipam"}

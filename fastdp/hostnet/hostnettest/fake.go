@@ -15,7 +15,7 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/link/netmac"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -125,7 +125,7 @@ func TestOwnFirewall(t *testing.T) {
 	require.NoError(t, err)
 	var rules *Ruleset
 	require.NoError(t, h.Do(func() error {
-		_, err := device.EnsureFirewall(device.Firewall{
+		_, err := firewall.Ensure(firewall.Rules{
 			Bridge: "weave", Exposed: []netip.Prefix{traffic.Subnet}, Masquerade: true, Local: []netip.Addr{netip.MustParseAddr("10.32.0.2")},
 			Isolated: "docker0", PeerPort: 6783,
 		})

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -51,7 +52,7 @@ func (k *kernel) netNS(name string) (string, func()) {
 }
 
 func (k *kernel) addresses(w node.Workload) (list []netip.Prefix) {
-	_ = device.InNetNS(w.NetNS, func() error { // the interface may be gone
+	_ = namespace.Do(w.NetNS, func() error { // the interface may be gone
 		v4, _ := device.Addresses(w.Interface)
 		v6, _ := device.Addresses6(w.Interface)
 		list = slices.DeleteFunc(append(v4, v6...), func(p netip.Prefix) bool { return p.Addr().IsLinkLocalUnicast() })
@@ -61,7 +62,7 @@ func (k *kernel) addresses(w node.Workload) (list []netip.Prefix) {
 }
 
 func dialFrom(w node.Workload, network string, to netip.AddrPort) (conn net.Conn, err error) {
-	err = device.InNetNS(w.NetNS, func() (err error) {
+	err = namespace.Do(w.NetNS, func() (err error) {
 		conn, err = net.DialTimeout(network, to.String(), 5*time.Second)
 		return err
 	})
@@ -82,7 +83,7 @@ func (k *kernel) Resolve(w node.Workload, name string) []netip.Addr {
 
 func (k *kernel) reaches(client node.Workload, virtual netip.Addr, backend node.Workload) bool {
 	var l net.Listener
-	require.NoError(k.t, device.InNetNS(backend.NetNS, func() (err error) {
+	require.NoError(k.t, namespace.Do(backend.NetNS, func() (err error) {
 		l, err = net.Listen("tcp4", ":80")
 		return err
 	}))

@@ -8,7 +8,8 @@ import (
 	"os"
 	"runtime"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/sleeve/port"
@@ -82,10 +83,10 @@ type Bridge struct {
 	Note     string // why the preferred type is not used
 	Datapath string // name of the datapath, or of the anchor in ModeVXLAN; "" if none
 
-	ports      func() []string        // of attached containers
-	firewall   func() device.Firewall // set by NewFirewall
-	own        bool                   // created by a daemon; the settings of other bridges are not changed
-	mac        net.HardwareAddr       // of the bridge, or of the datapath's local port
+	ports      func() []string       // of attached containers
+	firewall   func() firewall.Rules // set by NewFirewall
+	own        bool                  // created by a daemon; the settings of other bridges are not changed
+	mac        net.HardwareAddr      // of the bridge, or of the datapath's local port
 	noSnooping bool
 	devices    deviceNames
 	host       *Reconciler
@@ -99,7 +100,7 @@ type Bridge struct {
 func (b *Bridge) Open(c Config, r *Reconciler) error {
 	*b = Bridge{
 		Name: c.Name, mac: c.MAC, Mode: c.Mode, devices: namesFor(c.Name), host: r, Port: newLivePort(r.Poke),
-		wiring: c.Wiring, save: c.Save, ports: c.Ports, noSnooping: c.NoSnooping, firewall: func() (none device.Firewall) { return none },
+		wiring: c.Wiring, save: c.Save, ports: c.Ports, noSnooping: c.NoSnooping, firewall: func() (none firewall.Rules) { return none },
 	}
 	if b.Mode == "" && c.InUse && !(c.NoTAP && b.wiring.Mode == ModeBridged) { // that mode needs a TAP device
 		b.Mode = b.wiring.Mode

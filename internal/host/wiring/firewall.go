@@ -10,14 +10,16 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
 )
 
 // firewallPause is the minimum interval between checks of unchanged rules, because reading the rules is expensive on some hosts.
 // It is a little shorter than the interval of the passes, so that no pass skips the check.
-const firewallPause = reconcileInterval * 9 / 10
+const firewallPause = repair.Interval * 9 / 10
 
 // restorePause is the minimum interval between checks after notifications. It bounds the work if another
 // program keeps undoing the repairs.
@@ -27,7 +29,7 @@ const restorePause = 250 * time.Millisecond
 // retried, and do not affect other parts.
 type Firewall struct {
 	bridge  string
-	wanted  func() device.Firewall
+	wanted  func() firewall.Rules
 	log     *slog.Logger
 	probe   func() (tunnelguard.Level, error) // cached
 	wake    func()
@@ -35,8 +37,8 @@ type Firewall struct {
 
 	checking  sync.Mutex // held during a check; guards the fields below
 	checked   time.Time
-	attempted device.Firewall // in the last check
-	applied   device.Firewall // in the last check that succeeded
+	attempted firewall.Rules // in the last check
+	applied   firewall.Rules // in the last check that succeeded
 	tunnels   tunnelguard.Rules
 
 	mu     sync.Mutex // guards status
@@ -54,14 +56,14 @@ type FirewallStatus struct {
 // NewFirewall adds a task that maintains the rules that wanted describes, apart from the name of the
 // bridge. The rules are first created by [Firewall.Check] or by the next pass, and are removed with the
 // bridge.
-func NewFirewall(b *Bridge, wanted func() device.Firewall) (*Firewall, error) {
+func NewFirewall(b *Bridge, wanted func() firewall.Rules) (*Firewall, error) {
 	if err := b.record(Part{partFirewall, b.Name}); err != nil {
 		return nil, err
 	}
 	f := &Firewall{bridge: b.Name, wanted: wanted, log: b.host.log, probe: sync.OnceValues(tunnelguard.Probe), wake: b.host.Poke}
 	b.firewall = wanted
 	b.host.Watch(func(ctx context.Context, poke func()) error {
-		return device.WatchFirewall(ctx, b.Name, func() {
+		return firewall.Watch(ctx, b.Name, func() {
 			f.changed.Store(true)
 			poke()
 			backoff.Sleep(ctx, restorePause)
@@ -103,7 +105,7 @@ func (f *Firewall) GuardTunnels(ports []uint16, plain []tunnelguard.Tunnel) {
 		}
 	}
 	f.attempted.Tunnels = f.tunnels
-	if !f.checked.IsZero() && device.EnsureTunnelGuard(f.attempted) != nil {
+	if !f.checked.IsZero() && firewall.EnsureTunnelGuard(f.attempted) != nil {
 		f.changed.Store(true) // the next check reports the error
 		f.wake()
 	}
@@ -130,8 +132,8 @@ func (f *Firewall) needsIsolation(name string) bool {
 }
 
 // apply creates missing rules and removes wrong rules.
-func (f *Firewall) apply(want device.Firewall) {
-	done, err := device.EnsureFirewall(want)
+func (f *Firewall) apply(want firewall.Rules) {
+	done, err := firewall.Ensure(want)
 	trouble := done.Obstacles
 	if err != nil {
 		trouble = append(trouble, err.Error())
@@ -168,7 +170,7 @@ func (f *Firewall) apply(want device.Firewall) {
 
 // replaceWeaveNet removes the rules of Weave Net, which ours replace. It returns descriptions of problems with rules that stay.
 func (f *Firewall) replaceWeaveNet() (trouble []string) {
-	found, err := device.RemoveWeaveNetRules(f.bridge)
+	found, err := firewall.RemoveWeaveNetRules(f.bridge)
 	if err != nil {
 		trouble = append(trouble, err.Error())
 	}

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 // maxCacheAge bounds the life of a snapshot. The kernel sends no notification for a few changes, such

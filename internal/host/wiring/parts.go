@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/portguard"
 )
 
@@ -33,7 +34,7 @@ func (p Part) remove() error {
 	case partDatapath:
 		return removeDatapath(p.Name)
 	case partFirewall:
-		return errors.Join(device.RemoveFirewall(p.Name), portguard.RemoveFor(p.Name))
+		return errors.Join(firewall.Remove(p.Name), portguard.RemoveFor(p.Name))
 	}
 	return fmt.Errorf("remove %s: unknown kind of device %q", p.Name, p.Kind)
 }

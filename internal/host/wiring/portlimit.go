@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/portlimit"
+	"github.com/overweave/overweave/internal/host/repair"
 )
 
 // defaultMaxPortMACs is enough for a container that bridges a large LAN, and a quarter of what other
@@ -25,7 +26,7 @@ func (b *Bridge) limitPorts(limit int) {
 		for ctx.Err() == nil {
 			if err := portlimit.Run(ctx, c); err != nil {
 				c.Log.Warn("MAC address limit is not enforced", "err", err)
-				backoff.Sleep(ctx, reconcileInterval)
+				backoff.Sleep(ctx, repair.Interval)
 			}
 		}
 		return nil

@@ -3,7 +3,8 @@ package wiring
 import (
 	"errors"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // Reset removes the parts of stopped daemons for a bridge, and the firewall rules of Weave Net for the default bridge. w are the
@@ -21,7 +22,7 @@ func Reset(bridge string, links Links, w Wiring, save func(Wiring) error) error 
 		errs = append(errs, err)
 	}
 	if bridge == DefaultBridge {
-		_, err := device.RemoveWeaveNetRules(bridge)
+		_, err := firewall.RemoveWeaveNetRules(bridge)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)

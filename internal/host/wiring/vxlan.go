@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 // ModeVXLAN and rollbacks.

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 // Docker repeats each call to a plugin that does not answer for 15 seconds. To stop one container it makes three calls, so it

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/file"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 const (

@@ -16,15 +16,15 @@ import (
 	"github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/weave"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // lookUpContainer finds a running Docker container. It returns the zero Container, and no error,
 // if ref is a network namespace.
 func lookUpContainer(ctx context.Context, ref string) (c container.Container, err error) {
 	ref = input.Trim(ref)
-	_, none := device.ResolveNetNS(ref)
-	if !errors.Is(none, device.ErrNoNetNS) {
+	_, none := namespace.Resolve(ref)
+	if !errors.Is(none, namespace.ErrNotFound) {
 		return c, nil
 	}
 	if c, err = (docker.Engine{}).Find(ctx, ref); err != nil { // the container may run on another host

@@ -10,7 +10,7 @@ import (
 	"github.com/containernetworking/cni/pkg/version"
 	"github.com/vishvananda/netlink"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // LoopbackName is the plugin's type and the name of its executable.
@@ -36,7 +36,7 @@ func add(args *skel.CmdArgs) error {
 		return err
 	}
 	const name = "lo"
-	if err := device.InNetNS(args.Netns, func() error {
+	if err := namespace.Do(args.Netns, func() error {
 		return netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}})
 	}); err != nil {
 		return err

@@ -20,7 +20,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -201,7 +202,7 @@ func TestContainerComesBack(t *testing.T) {
 	require.Equal(t, []netip.Prefix{want}, moved.Addresses)
 	require.EqualValues(t, 1, h.report().IPAM.ActiveIPs)
 
-	shared, err := device.OpenNetNS("/proc/" + pid + "/ns/net") // as docker run --network container:web
+	shared, err := namespace.Open("/proc/" + pid + "/ns/net") // as docker run --network container:web
 	require.NoError(t, err)
 	defer shared.Close()
 	kill()

@@ -19,7 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -131,7 +131,7 @@ var oracleNames = strings.Fields(`db DB dbhost dbhost.example.org db.example.com
 
 // denyNames runs the upstream DNS server of a container, which answers every query with NXDOMAIN. Without
 // an upstream, older engines would let the queries for unknown names time out.
-func denyNames(t *testing.T, ns *device.NetNS) (conn net.PacketConn) {
+func denyNames(t *testing.T, ns *namespace.Handle) (conn net.PacketConn) {
 	require.NoError(t, ns.Do(func() (err error) { conn, err = net.ListenPacket("udp", "127.0.0.1:53"); return err }))
 	go func() {
 		for msg := make([]byte, 1500); ; {
@@ -150,7 +150,7 @@ func denyNames(t *testing.T, ns *device.NetNS) (conn net.PacketConn) {
 // container and network, a virtual address with the backends that get its connections, and a name from a
 // reverse lookup with its first label. The results of two projects are therefore comparable.
 func (p project) observe(h *host, observer string, containers map[string]inspected) map[string]string {
-	ns, err := device.OpenNetNS(h.docker.Resolve(strings.TrimPrefix(containers[observer].NetworkSettings.SandboxKey, "/var")))
+	ns, err := namespace.Open(h.docker.Resolve(strings.TrimPrefix(containers[observer].NetworkSettings.SandboxKey, "/var")))
 	require.NoError(h.t, err)
 	defer ns.Close()
 	defer denyNames(h.t, ns).Close()

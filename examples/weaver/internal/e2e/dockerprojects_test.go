@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -50,7 +50,7 @@ func (h *host) dockerTenant(container string) *tenant {
 		}
 		return i >= 0
 	})
-	ns, err := device.OpenNetNS(h.docker.Resolve(strings.TrimPrefix(netns, "/var")))
+	ns, err := namespace.Open(h.docker.Resolve(strings.TrimPrefix(netns, "/var")))
 	require.NoError(h.t, err)
 	defer ns.Close()
 	c.rawSocket = openRawOn(h.t, ns.Do, "ethwe0")

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/docker"
 )
@@ -107,7 +107,7 @@ func testRollingUpdate(t *testing.T, a, b *host) {
 	compose(a, "proxy")
 
 	netns := a.run("docker", "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", "rolling-proxy-1")
-	ns, err := device.OpenNetNS(a.docker.Resolve(strings.TrimPrefix(netns, "/var")))
+	ns, err := namespace.Open(a.docker.Resolve(strings.TrimPrefix(netns, "/var")))
 	require.NoError(t, err)
 	defer ns.Close()
 	client := http.Client{Timeout: waitAtMost, Transport: &http.Transport{DialContext: func(_ context.Context, network, address string) (conn net.Conn, err error) {

@@ -18,7 +18,8 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/status"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	hostfirewall "github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -303,7 +304,7 @@ func TestIPv6Gateway(t *testing.T) {
 		return response != nil && response.Rcode == dns.RcodeNameError
 	})
 
-	require.Contains(t, status.Problems(h.report()), device.ForwardingDisabled6)
+	require.Contains(t, status.Problems(h.report()), hostfirewall.ForwardingDisabled6)
 	h.sysctl("ipv6/conf/all/forwarding", "1")
 	requireTransfer(t, pod, server.Namespace, far.Addr())
 	requireCaller(t, uplink.Addr(), pod, server.Namespace, far.Addr())

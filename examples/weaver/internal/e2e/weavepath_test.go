@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -48,7 +48,7 @@ func (h *cliHost) inContainer(name string, f func() error) error {
 	h.mu.Lock()
 	path := fmt.Sprintf("/proc/%d/ns/net", h.containers[name].State.Pid)
 	h.mu.Unlock()
-	ns, err := device.OpenNetNS(path)
+	ns, err := namespace.Open(path)
 	if err != nil {
 		return err
 	}

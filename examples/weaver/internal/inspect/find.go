@@ -12,7 +12,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // minPrefix is the length of the shortest abbreviated ID. Nomad prints 8 characters, and Docker 12.
@@ -25,7 +25,7 @@ func find(report api.Report, text string) ([]api.Attachment, error) {
 	}
 	records := lookUp(report, text)
 	addr, _ := netip.ParseAddr(text) // text need not be an address or a namespace
-	path, _ := device.ResolveNetNS(text)
+	path, _ := namespace.Resolve(text)
 	for _, matches := range []func(api.Attachment) bool{
 		func(att api.Attachment) bool { return hasID(att, text) || overlayip.Has(att.Addresses, addr) },
 		func(att api.Attachment) bool {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -33,7 +33,7 @@ func (r *Result) readKernel(ctx context.Context, report api.Report) {
 		}
 		i.readPort(port.Attrs())
 		if i.NetNS != "" {
-			note("the container's namespace", device.InNetNS(i.NetNS, func() error {
+			note("the container's namespace", namespace.Do(i.NetNS, func() error {
 				inside, err := netlink.LinkByIndex(port.Attrs().ParentIndex)
 				if err != nil {
 					return err

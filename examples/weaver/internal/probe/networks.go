@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/balancer"
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 )
@@ -60,7 +60,7 @@ func (r run) testNetwork(ctx context.Context, n network.Network, peers []mesh.Co
 	r.network = n
 	p, e, err := r.openProbe(ctx, hostnet.ProbeConfig{}, n, r.patience)
 	if err != nil {
-		r.add(Result{Traffic: device.Traffic{Kind: device.Bridged}, Outcome: verdict(ctx, Skipped), Reason: err.Error()})
+		r.add(Result{Traffic: firewall.Traffic{Kind: firewall.Bridged}, Outcome: verdict(ctx, Skipped), Reason: err.Error()})
 		return
 	}
 	defer r.closeProbe(e.ID)
@@ -84,7 +84,7 @@ func (r *run) testServices(ctx context.Context) {
 	for _, s := range services {
 		wg.Go(func() {
 			result := Result{Service: s.Name, Target: s.Addrs[0].String(), Outcome: Lost}
-			result.Traffic = device.Traffic{Kind: device.Bridged, Bridge: r.report.Bridge.Name, IPv6: s.Addrs[0].Is6(), Subnet: s.Subnet}
+			result.Traffic = firewall.Traffic{Kind: firewall.Bridged, Bridge: r.report.Bridge.Name, IPv6: s.Addrs[0].Is6(), Subnet: s.Subnet}
 			if err != nil {
 				result.Reason = err.Error()
 			} else {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 )
@@ -37,7 +37,7 @@ func (r *run) testRoute(ctx context.Context, conn mesh.ConnStatus) {
 	ctx, cancel := stall.WithTimeout(ctx, testTime, nil)
 	defer cancel()
 	result := Result{Target: to.String()}
-	result.Traffic = device.Traffic{Kind: device.Routed, Bridge: r.report.Bridge.Name, IPv6: to.Addr().Is6(), Subnet: r.report.Bridge.Firewall.Exposed[i].Masked()}
+	result.Traffic = firewall.Traffic{Kind: firewall.Routed, Bridge: r.report.Bridge.Name, IPv6: to.Addr().Is6(), Subnet: r.report.Bridge.Firewall.Exposed[i].Masked()}
 	if routed, err := r.probe.Dial(ctx, "tcp", to); err == nil {
 		_ = routed.Close()
 		result.Outcome = Passed

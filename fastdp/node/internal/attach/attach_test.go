@@ -31,7 +31,7 @@ func TestIdentify(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, id)
 	}
-	id, err := a.identify(namespace{ref: "7", path: "/proc/7/ns/net", iface: "eth1"}, "")
+	id, err := a.identify(target{ref: "7", path: "/proc/7/ns/net", iface: "eth1"}, "")
 	require.NoError(t, err)
 	require.Regexp(t, "^netns-", id)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Detach removes an attachment. With reserve, its addresses stay allocated for the grace period, as if the
@@ -72,7 +72,7 @@ func (m *Manager) Vacate(ctx context.Context, addr netip.Addr) error {
 		if !overlayip.Has(att.Addresses, addr) || att.TAP && m.machine.Present(att) {
 			continue
 		}
-		if ports, err := m.machine.Ports(att.NetNS); err == nil && slices.Contains(ports, att.Port) || errors.Is(err, device.ErrOwnNetNS) {
+		if ports, err := m.machine.Ports(att.NetNS); err == nil && slices.Contains(ports, att.Port) || errors.Is(err, namespace.ErrOwn) {
 			continue
 		}
 		if m.awaitEnd(ctx, att, vacateTime) != nil {

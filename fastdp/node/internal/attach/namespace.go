@@ -9,11 +9,11 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
-// namespace is the network namespace of a request, and an interface in it.
-type namespace struct {
+// target is the network namespace of a request, and an interface in it.
+type target struct {
 	ref   string // as in the request
 	path  string
 	iface string
@@ -22,11 +22,11 @@ type namespace struct {
 
 // lockNamespace finds the namespace of a request, and waits until no other request uses it under any name. It fails if
 // the interface exists but was not created by this node. A request for a TAP device has no namespace.
-func (m *Manager) lockNamespace(ctx context.Context, r Request) (ns namespace, unlock func(), err error) {
+func (m *Manager) lockNamespace(ctx context.Context, r Request) (ns target, unlock func(), err error) {
 	if r.TAP {
 		return ns, func() {}, nil
 	}
-	ns = namespace{ref: cmp.Or(r.Entry, r.NetNS), iface: cmp.Or(r.Interface, device.DefaultInterface)}
+	ns = target{ref: cmp.Or(r.Entry, r.NetNS), iface: cmp.Or(r.Interface, device.DefaultInterface)}
 	if ns.path, err = m.machine.ResolveNetNS(ns.ref); err != nil {
 		return ns, nil, err
 	}
@@ -48,7 +48,7 @@ func (m *Manager) lockNamespace(ctx context.Context, r Request) (ns namespace, u
 // identify returns the ID for a request. In order of preference, that is the ID of the existing attachment, the
 // requested ID, the name of the namespace, or a random ID. The namespace's inode number would not do, because the
 // kernel reuses it.
-func (t *Table) identify(ns namespace, asked string) (string, error) {
+func (t *Table) identify(ns target, asked string) (string, error) {
 	id, known := t.OfPort(ns.port)
 	switch {
 	case known && asked != "" && asked != id:

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 // retryInterval is the delay before the reconciler looks again at attachments that a request had

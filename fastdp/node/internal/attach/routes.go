@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/balancer"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/ipam/network"
 )
 

@@ -12,7 +12,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -53,7 +54,7 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 		return inv, err
 	}
 	for _, c := range found {
-		runtime := device.ContainerID(c.PID)
+		runtime := namespace.ContainerID(c.PID)
 		att := store.Attachment{
 			ID: adoptedID(c, runtime, cfg.Holdings, inv.Known), NetNS: c.NetNS, Interface: c.Interface, Port: c.Port,
 			MAC: c.MAC, MTU: c.MTU, Addresses: c.Addresses, Adopted: true,

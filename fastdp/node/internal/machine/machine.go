@@ -18,7 +18,8 @@ import (
 	"github.com/overweave/overweave/fastdp/balancer"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/compose/simulated"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -105,7 +106,7 @@ func Real() *Machine {
 		ReadHostRouting: device.ReadHostRouting, WatchHostRouting: device.WatchHostRouting,
 		RemovePair: device.RemovePair, ResetBridge: wiring.Reset, ResetEncryption: wiring.ResetEncryption,
 
-		Containers: device.Containers, ResolveNetNS: device.ResolveNetNS, NetNSID: device.NetNSID, NetNSGone: device.NetNSGone,
+		Containers: device.Containers, ResolveNetNS: namespace.Resolve, NetNSID: namespace.ID, NetNSGone: namespace.Gone,
 		Ports: device.Ports, PortOf: device.PortOf, ContainerAddresses6: device.ContainerAddresses6,
 		RemoveContainerAddress: device.RemoveContainerAddress, ReplaceGateway: device.ReplaceGateway, SetContainerMTU: device.SetContainerMTU,
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 // The kernel removes the interfaces of a namespace some time after its last process has exited.

@@ -26,8 +26,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/trace"
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Config configures the feature. Everything is also available on the control socket.
@@ -170,7 +170,7 @@ func withoutEnded(listPorts func() ([]string, error), report func() api.Report) 
 			return r
 		}
 		r.Attachments = slices.DeleteFunc(r.Attachments, func(att api.Attachment) bool {
-			return !slices.Contains(ports, att.Port) && device.NetNSGone(att.NetNS)
+			return !slices.Contains(ports, att.Port) && namespace.Gone(att.NetNS)
 		})
 		return r
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	named "github.com/overweave/overweave/ipam/network"
 )
 
@@ -27,7 +27,7 @@ var (
 // settings, and no route to the host. If the daemon exits, Docker's server gets the queries again.
 //
 // The server is in place when serveContainer returns. The caller must call run, which serves until ctx is canceled.
-func serveContainer(n *core.Services, ns *device.NetNS, c client) (run func(context.Context) error, err error) {
+func serveContainer(n *core.Services, ns *namespace.Handle, c client) (run func(context.Context) error, err error) {
 	var sockets *dnsserver.Sockets
 	err = ns.Do(func() (err error) {
 		// The port is not 53, which the container may use itself. Its loopback device may still be down.
@@ -63,7 +63,7 @@ func serveContainer(n *core.Services, ns *device.NetNS, c client) (run func(cont
 
 const dockerTimeout = 15 * time.Second
 
-func dialIn(ns *device.NetNS) func(ctx context.Context, network, address string) (net.Conn, error) {
+func dialIn(ns *namespace.Handle) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
 		dialer := net.Dialer{LocalAddr: &net.UDPAddr{IP: forwardSource.AsSlice()}}
 		if network == "tcp" {

@@ -8,14 +8,14 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
 // divert sends a container's queries for Docker's DNS server to another address, until release is
 // called or the process exits. Docker translates the same queries to its own port, and package balancer drops
 // them in a container with an exit gateway, so this chain runs before both.
-func divert(ns *device.NetNS, to netip.AddrPort) (release func(), err error) {
+func divert(ns *namespace.Handle, to netip.AddrPort) (release func(), err error) {
 	const chain = "output"
 	return nft.Own(nftables.TableFamilyIPv4, "overweave-dns", ns.Fd(), func(b *nft.Batch) {
 		b.BaseChain(chain, nftables.ChainTypeNAT, nftables.ChainHookOutput, *nftables.ChainPriorityNATDest-2)

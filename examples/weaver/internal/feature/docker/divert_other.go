@@ -6,7 +6,7 @@ import (
 	"errors"
 	"net/netip"
 
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
-func divert(*device.NetNS, netip.AddrPort) (func(), error) { return nil, errors.ErrUnsupported }
+func divert(*namespace.Handle, netip.AddrPort) (func(), error) { return nil, errors.ErrUnsupported }

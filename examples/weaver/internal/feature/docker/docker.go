@@ -19,8 +19,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // engineTime limits how long grace periods wait for Docker. After a restart, Docker answers requests
@@ -125,7 +125,7 @@ func graceDelay(o overlayip.Owner, lost, available time.Time) time.Duration {
 // Run follows Docker's events and serves the proxy.
 func (f *Feature) Run(ctx context.Context) error {
 	for _, att := range f.core.Attachments.List() { // Docker may be slow to list the containers, or down
-		if f.resolvers != nil && overlayip.ParseOwner(att.ID).Kind == overlayip.DockerEndpoint && !device.NetNSGone(att.NetNS) {
+		if f.resolvers != nil && overlayip.ParseOwner(att.ID).Kind == overlayip.DockerEndpoint && !namespace.Gone(att.NetNS) {
 			f.resolvers.add(att.NetNS)
 		}
 	}

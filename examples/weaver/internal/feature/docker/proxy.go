@@ -15,7 +15,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // ProxyAddresses returns the addresses on which the proxy listens.
@@ -78,7 +79,7 @@ func (f *Feature) openProxy(waitDir string) error {
 
 // macOf returns the MAC address of a container's interface, "" if the container has just ended.
 func macOf(att api.Attachment) (mac string) {
-	_ = device.InNetNS(att.NetNS, func() error {
+	_ = namespace.Do(att.NetNS, func() error {
 		link, err := net.InterfaceByName(att.Interface)
 		if err == nil {
 			mac = link.HardwareAddr.String()

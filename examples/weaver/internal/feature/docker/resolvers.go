@@ -10,8 +10,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/internal/device"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 const (
@@ -77,11 +77,11 @@ func (r *resolvers) add(netns string) {
 
 // serve runs the server of a container. It calls attempted as soon as the caller need not wait any longer.
 func (r *resolvers) serve(ctx context.Context, netns string, stop, attempted func()) error {
-	ns, err := device.OpenNetNS(netns)
-	for end := time.Now().Add(namespaceTimeout); errors.Is(err, device.ErrNoNetNS) && ctx.Err() == nil && time.Now().Before(end); {
+	ns, err := namespace.Open(netns)
+	for end := time.Now().Add(namespaceTimeout); errors.Is(err, namespace.ErrNotFound) && ctx.Err() == nil && time.Now().Before(end); {
 		attempted()
 		time.Sleep(namespacePoll)
-		ns, err = device.OpenNetNS(netns)
+		ns, err = namespace.Open(netns)
 	}
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (r *resolvers) serve(ctx context.Context, netns string, stop, attempted fun
 	}
 	attempted()
 	r.running.Go(func() { // the server's sockets would keep the namespace and its interfaces alive
-		for backoff.Sleep(ctx, goneInterval) == nil && !device.NetNSGone(netns) {
+		for backoff.Sleep(ctx, goneInterval) == nil && !namespace.Gone(netns) {
 		}
 		stop()
 	})

@@ -18,7 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // policiesFile is the name of the file with the objects of the cluster.
@@ -68,7 +68,7 @@ func (f *Feature) buildPolicies(s *core.Services) (err error) {
 // replacePolicyController removes the rules of Weave Net's policy controller, which drop connections to pods that it does not know.
 func (f *Feature) replacePolicyController() error {
 	f.core.Host.Wake() // to isolate the pods that it has isolated
-	removed, err := device.RemoveWeaveNetPolicy(f.core.Config.Bridge)
+	removed, err := firewall.RemoveWeaveNetPolicy(f.core.Config.Bridge)
 	if len(removed) > 0 {
 		f.core.Log.Info("rules of Weave Net's policy controller removed", "removed", removed)
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/device"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/portguard"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -55,7 +56,7 @@ func downgrade(c core.Config, st nodeext.State, file string) (d Downgraded, err 
 	if d.Mode, err = host.PrepareDatapaths(c.Bridge); err != nil {
 		return d, err
 	}
-	return d, errors.Join(host.PrepareBridge(c.Bridge, d.Mode), device.RemoveFirewall(c.Bridge), portguard.RemoveFor(c.Bridge),
+	return d, errors.Join(host.PrepareBridge(c.Bridge, d.Mode), firewall.Remove(c.Bridge), portguard.RemoveFor(c.Bridge),
 		st.ForgetDevices())
 }
 

@@ -1,0 +1,127 @@
+package device
+
+import (
+	"errors"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/overweave/overweave/internal/host/namespace"
+)
+
+// PortOf returns the name of the host's end of the veth pair whose other end is the interface iface of a container, "" if the
+// container has no such interface. The error wraps [ErrWrongKind] if the interface is not connected to the bridge; the name is
+// returned as well if its other end is on this host. Other errors are those of [Attach].
+func PortOf(netns, iface, bridge string) (string, error) {
+	if err := CheckNames(iface); err != nil {
+		return "", err
+	}
+	ns, err := namespace.OpenContainer(netns)
+	if err != nil {
+		return "", err
+	}
+	defer ns.Close()
+	host, err := hostEnd(ns, iface)
+	if errors.Is(err, ErrNoDevice) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	br, err := linkByName(bridge)
+	if err != nil {
+		return host.Attrs().Name, failed(err, "bridge %s", bridge)
+	}
+	return host.Attrs().Name, joined(iface, host, br)
+}
+
+// hostEnd returns the host's end of the veth pair whose other end is the interface iface in a namespace. The error wraps
+// ErrNoDevice if that does not exist.
+func hostEnd(n *namespace.Handle, iface string) (netlink.Link, error) {
+	var containerEnd netlink.Link
+	err := n.Do(func() (err error) {
+		containerEnd, err = linkOfType(iface, "veth")
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	host, err := netlink.LinkByIndex(containerEnd.Attrs().ParentIndex)
+	if err != nil || !paired(containerEnd, host) {
+		return nil, failed(ErrWrongKind, "%s does not lead to this host", iface)
+	}
+	return host, nil
+}
+
+// joined returns an error if the host's end of a container's interface is not a port of the bridge.
+func joined(iface string, host, bridge netlink.Link) error {
+	if host.Attrs().MasterIndex != bridge.Attrs().Index {
+		return failed(ErrWrongKind, "%s does not lead to %s", iface, bridge.Attrs().Name)
+	}
+	return nil
+}
+
+// SetContainerMTU sets the MTU in bytes of the container's end of a veth pair, even if that was renamed. port is the name of the
+// host's end. The error wraps [ErrNoDevice] if the other end is not in the namespace.
+func SetContainerMTU(netns, port string, mtu int) error {
+	return failed(atContainerEnd(netns, port, func(end netlink.Link) error { return netlink.LinkSetMTU(end, mtu) }),
+		"setting the MTU of the container behind %s to %d", port, mtu)
+}
+
+// RemoveContainerAddress removes an address from the container's end of a veth pair. The errors are those of [SetContainerMTU]. It
+// is no error if the interface does not have the address.
+func RemoveContainerAddress(netns, port string, addr netip.Prefix) error {
+	if err := CheckAddresses(addr); err != nil {
+		return err
+	}
+	return failed(atContainerEnd(netns, port, func(end netlink.Link) error { return removeAddress(end, addr) }),
+		"removing %s from the container behind %s", addr, port)
+}
+
+// atContainerEnd calls f in the namespace with the other end of a port.
+func atContainerEnd(netns, port string, f func(netlink.Link) error) error {
+	host, err := linkByName(port)
+	if err != nil {
+		return err
+	}
+	ns, err := namespace.OpenContainer(netns)
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+	return ns.Do(func() error {
+		containerEnd, err := netlink.LinkByIndex(host.Attrs().ParentIndex)
+		if err != nil || !paired(containerEnd, host) {
+			return ErrNoDevice
+		}
+		return f(containerEnd)
+	})
+}
+
+// Ports returns the names of the host's ends of all veth pairs to a container. The errors are those of [namespace.Open], and
+// [namespace.ErrOwn].
+func Ports(netns string) ([]string, error) {
+	ns, err := namespace.OpenContainer(netns)
+	if err != nil {
+		return nil, err
+	}
+	defer ns.Close()
+	var containerEnds []netlink.Link
+	err = ns.Do(func() (err error) {
+		containerEnds, err = complete(netlink.LinkList)
+		return err
+	})
+	if err != nil {
+		return nil, failed(err, "listing the network devices of %s", netns)
+	}
+	var names []string
+	for _, containerEnd := range containerEnds {
+		if containerEnd.Type() != "veth" {
+			continue
+		}
+		if host, err := netlink.LinkByIndex(containerEnd.Attrs().ParentIndex); err == nil && paired(containerEnd, host) {
+			names = append(names, host.Attrs().Name)
+		}
+	}
+	return names, nil
+}

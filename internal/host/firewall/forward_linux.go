@@ -1,0 +1,195 @@
+package firewall
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
+
+// Our rules have two places in the FORWARD chain of iptables-nft:
+//
+//	jumps to DOCKER-USER and KUBE-*
+//	ours, for traffic within the bridge
+//	rules that may deny some traffic, such as the jump to ufw's user rules
+//	ours, for routed traffic
+//	the default: a rule that denies all traffic, or the chain's policy
+//
+// Traffic within the bridge comes first because it passes the chain only if br_netfilter happens to be
+// enabled, and rules that were written for routed traffic should not cut off the containers then.
+//
+// Our rules only ever move down. A DROP that was inserted above them is probably intended, and two
+// programs that both move their rules up would never finish.
+
+// ruleset is the present state of the FORWARD chain of one IP version.
+type ruleset struct {
+	bridge   string
+	chain    *nftables.Chain  // FORWARD of iptables-nft, or nil
+	rules    []*nftables.Rule // of that chain
+	fallback int              // the index of the rule with which its default begins, or len(rules)
+}
+
+// readRules reads the chain, if the host has it.
+func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) (*ruleset, error) {
+	r := &ruleset{bridge: bridge}
+	chains, err := conn.ListChainsOfTableFamily(family)
+	i := slices.IndexFunc(chains, func(c *nftables.Chain) bool {
+		return ofIptables(c) && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward
+	})
+	if i < 0 {
+		return r, err
+	}
+	r.chain = chains[i]
+	r.rules, err = conn.GetRules(r.chain.Table, r.chain)
+	for r.fallback < len(r.rules) && !beginsDefault(conn, r.rules[r.fallback]) {
+		r.fallback++
+	}
+	return r, err
+}
+
+// change adds the changes of the FORWARD chain to the transaction. The first wanted rule is for traffic
+// within the bridge.
+func (r *ruleset) change(conn *nftables.Conn, wanted []string) (done Result) {
+	if r.chain == nil {
+		return done
+	}
+	top, bottom := r.places()
+	place := func(i int) int { // of wanted[i]
+		if i == 0 {
+			return top
+		}
+		return bottom
+	}
+	compiled, ids := make([][]expr.Any, len(wanted)), make([]string, len(wanted))
+	iptables := usesIptables(r.chain, r.rules)
+	for i, rule := range wanted {
+		if compiled[i] = compile(rule); !iptables {
+			compiled[i] = withoutXtables(compiled[i])
+		}
+		ids[i] = identity(compiled[i])
+	}
+	seen, kept := make([]bool, len(wanted)), make([]bool, len(wanted))
+	for at, rule := range slices.Backward(r.rules) {
+		if !marked(rule, r.bridge) {
+			continue
+		}
+		switch i := slices.Index(ids, identity(rule.Exprs)); {
+		case i < 0 || seen[i]:
+			done.Removed++
+		case at >= place(i):
+			seen[i], kept[i] = true, true
+			continue
+		default:
+			seen[i] = true
+			done.Moved++
+		}
+		_ = conn.DelRule(&nftables.Rule{Table: r.chain.Table, Chain: r.chain, Handle: rule.Handle}) // it fails only for rules without a handle
+	}
+	_, comment := mark(r.bridge)
+	for i, rule := range slices.Backward(wanted) { // each rule goes above the previous one
+		next := &nftables.Rule{Table: r.chain.Table, Chain: r.chain, Exprs: compiled[i], UserData: comment}
+		switch at := place(i); {
+		case kept[i]:
+		case at == 0:
+			conn.InsertRule(next)
+		default:
+			next.Position = r.rules[at-1].Handle
+			conn.AddRule(next)
+		}
+		if !seen[i] {
+			done.Added = slices.Insert(done.Added, 0, rule)
+		}
+	}
+	return done
+}
+
+// places returns the lowest indexes at which our rules for bridged and for routed traffic may be.
+func (r *ruleset) places() (top, bottom int) {
+	leading := true
+	for i, rule := range r.rules[:r.fallback] {
+		if leading = leading && (leadingJump(rule) || markedForAny(rule)); leading && leadingJump(rule) {
+			top = i + 1
+		}
+		if mayDeny(rule) && !markedForAny(rule) {
+			bottom = i + 1
+		}
+	}
+	return top, bottom
+}
+
+func has[E expr.Any](r *nftables.Rule) bool {
+	return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool { _, ok := e.(E); return ok })
+}
+
+// leadingJump reports whether a rule jumps to a chain in which Kubernetes or a user of Docker may drop.
+func leadingJump(r *nftables.Rule) bool {
+	a := actionOf(r)
+	return a.chain == "DOCKER-USER" || strings.HasPrefix(a.chain, "KUBE-")
+}
+
+func mayDeny(r *nftables.Rule) bool {
+	a := actionOf(r)
+	return a.denies || a.delegates
+}
+
+// beginsDefault reports whether a rule and the rules below it handle the traffic that nobody has
+// decided about. ufw logs such traffic as blocked before it applies the policy. Weave Net's policy
+// controller drops the traffic of all pods that it does not know.
+func beginsDefault(conn *nftables.Conn, r *nftables.Rule) bool {
+	a := actionOf(r)
+	if strings.HasSuffix(a.chain, "-after-logging-forward") || strings.HasPrefix(a.chain, policyChain) {
+		return true
+	}
+	return !leadingJump(r) && deniesAll(conn, r.Table, a, 0)
+}
+
+// deniesAll reports whether an action is unconditional, and denies or leads to a chain that denies by
+// default.
+func deniesAll(conn *nftables.Conn, table *nftables.Table, a action, depth int) bool {
+	const maxDepth = 16 // of the kernel's jump stack
+	if a.conditional || a.chain == "" || depth == maxDepth {
+		return a.denies && !a.conditional
+	}
+	rules, _ := conn.GetRules(table, &nftables.Chain{Name: a.chain}) // an unreadable chain counts as an explicit denial
+	for _, r := range rules {
+		if a := actionOf(r); a.ends && !a.conditional {
+			return false
+		} else if deniesAll(conn, table, a, depth+1) {
+			return true
+		}
+	}
+	return false
+}
+
+// action is what a rule does.
+type action struct {
+	conditional bool   // it applies only to some packets
+	denies      bool   // it drops or rejects
+	ends        bool   // it accepts or returns
+	delegates   bool   // a chain, a verdict map or a program in user space decides
+	chain       string // the target of a jump
+}
+
+func actionOf(r *nftables.Rule) (a action) {
+	for _, e := range r.Exprs {
+		switch e := e.(type) {
+		case *expr.Counter, *expr.Log:
+		case *expr.Verdict:
+			a.denies, a.ends = e.Kind == expr.VerdictDrop, e.Kind == expr.VerdictAccept || e.Kind == expr.VerdictReturn
+			a.chain, a.delegates = e.Chain, e.Chain != ""
+		case *expr.Reject:
+			a.denies = true
+		case *expr.Queue:
+			a.delegates = true
+		case *expr.Target:
+			a.denies, a.delegates = e.Name == "REJECT", e.Name == "NFQUEUE"
+		case *expr.Lookup:
+			a.conditional, a.delegates = true, e.IsDestRegSet && e.DestRegister == unix.NFT_REG_VERDICT
+		default:
+			a.conditional = a.conditional || comment(e) == ""
+		}
+	}
+	return a
+}

@@ -1,0 +1,142 @@
+package firewall
+
+import (
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strings"
+)
+
+// Traffic describes packets that a host's firewall has to accept.
+type Traffic struct {
+	Kind   TrafficKind
+	Bridge string
+	IPv6   bool
+	Subnet netip.Prefix // of the containers; zero if it is not known
+	Port   uint16       // for ToDNS and FromPeers
+	ESP    bool         // for FromPeers: tunnels are encrypted in the kernel
+}
+
+// A TrafficKind says where packets come from and where they go.
+type TrafficKind string
+
+// The kinds of traffic. Their values are used in messages.
+const (
+	Bridged   TrafficKind = "traffic between containers"
+	Routed    TrafficKind = "traffic from containers to other networks"
+	ToDNS     TrafficKind = "DNS queries from containers"
+	FromPeers TrafficKind = "traffic from peers"
+)
+
+// An Obstacle is a part of the host's firewall that can drop some Traffic.
+type Obstacle struct {
+	Cause string
+	// Fix is a shell command that accepts the traffic. It is empty if there is no safe command.
+	Fix string
+	// Excepted is set if the firewall has a rule that seems to accept the traffic.
+	Excepted bool
+	// Deliberate is set for a rule that names the traffic, as on a host that is meant only to dial out.
+	Deliberate bool
+}
+
+// Suspected starts each of [Result.Obstacles] that was inferred from rules, and may be wrong.
+const Suspected = "unless a rule accepts it, "
+
+// String returns the cause, and the command in backquotes.
+func (o Obstacle) String() string {
+	if o.Fix == "" {
+		return o.Cause
+	}
+	return o.Cause + ": `" + o.Fix + "` accepts it"
+}
+
+// plainName matches the names that need no quoting in a shell or in nft.
+var plainName = regexp.MustCompile(`^[A-Za-z_][\w.-]*$`)
+
+// commands joins one command for each of the arguments.
+func commands(format string, args ...string) string {
+	list := make([]string, len(args))
+	for i, arg := range args {
+		list[i] = fmt.Sprintf(format, arg)
+	}
+	return strings.Join(list, " && ")
+}
+
+// forPeers fills in a format with each protocol and port range that peers use. Firewalls differ in
+// the character between the ends of a range.
+func (t Traffic) forPeers(format, through, esp string) []string {
+	list := []string{fmt.Sprintf(format, "tcp", fmt.Sprint(t.Port)), fmt.Sprintf(format, "udp", fmt.Sprint(t.Port, through, t.Port+1))}
+	if t.ESP {
+		list = append(list, esp)
+	}
+	return list
+}
+
+// forDNS fills in a format with each protocol and port of the DNS server.
+func (t Traffic) forDNS(format string) []string {
+	return []string{fmt.Sprintf(format, "udp", t.Port), fmt.Sprintf(format, "tcp", t.Port)}
+}
+
+// firewalldFix changes both the running and the permanent configuration. Reloading instead would
+// discard the runtime settings of the administrator and of other programs.
+func (t Traffic) firewalldFix() string {
+	change := "--zone=trusted --change-interface=" + t.Bridge
+	switch {
+	case t.Kind == FromPeers:
+		change = strings.Join(t.forPeers("--add-port=%[2]s/%[1]s", "-", ""), " ")
+	case t.Kind == ToDNS: // Docker fails to start if its bridge was moved to another zone
+		family := map[bool]string{false: "ipv4", true: "ipv6"}[t.IPv6]
+		change = strings.Join(t.forDNS("--add-rich-rule='rule family="+family+" source address="+t.Subnet.Masked().String()+" port protocol=%s port=%d accept'"), " ")
+	}
+	changes := []string{strings.TrimSpace(change)}
+	if t.Kind == FromPeers && t.ESP {
+		changes = append(changes, "--add-protocol=esp")
+	}
+	return commands("firewall-cmd %[1]s && firewall-cmd --permanent %[1]s", changes...)
+}
+
+// ufwFix is only needed for input, because Ensure accepts forwarded traffic in ufw's table.
+func (t Traffic) ufwFix() string {
+	if t.Kind == ToDNS {
+		return fmt.Sprintf("ufw allow in on %s to any port %d", t.Bridge, t.Port)
+	}
+	return commands("ufw allow %s", t.forPeers("%[2]s/%[1]s", ":", "proto esp from any to any")...)
+}
+
+// iptablesFix returns commands for one of the iptables programs. Their tables must not be changed with
+// nft, because iptables refuses to list rules that it cannot parse.
+func (t Traffic) iptablesFix(program string) string {
+	in := "-i " + t.Bridge
+	switch t.Kind {
+	case Bridged:
+		return commands(program+" -I FORWARD %s -j ACCEPT", in+" -o "+t.Bridge)
+	case Routed:
+		return commands(program+" -I FORWARD %s -j ACCEPT", in, "-o "+t.Bridge+" -m conntrack --ctstate RELATED,ESTABLISHED")
+	case ToDNS:
+		matches := t.forDNS(in + " -p %s --dport %d")
+		if t.IPv6 {
+			matches = append(matches, in+" -p icmpv6 --icmpv6-type 135", in+" -p icmpv6 --icmpv6-type 136")
+		}
+		return commands(program+" -I INPUT %s -j ACCEPT", matches...)
+	}
+	return commands(program+" -I INPUT %s -j ACCEPT", t.forPeers("-p %s --dport %s", ":", "-p esp")...)
+}
+
+// nftFix returns commands for a chain, which is given as "family table chain".
+func (t Traffic) nftFix(chain string) string {
+	in, out := `iifname "`+t.Bridge+`"`, `oifname "`+t.Bridge+`"`
+	var matches []string
+	switch t.Kind {
+	case Bridged:
+		matches = []string{in + " " + out}
+	case Routed:
+		matches = []string{in, out + " ct state established,related"}
+	case ToDNS:
+		if matches = t.forDNS(in + " %s dport %d"); t.IPv6 {
+			matches = append(matches, in+" icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }")
+		}
+	case FromPeers:
+		matches = t.forPeers("%s dport %s", "-", "meta l4proto 50") // the name "esp" needs /etc/protocols
+	}
+	return commands("nft 'insert rule "+chain+" %s accept'", matches...)
+}

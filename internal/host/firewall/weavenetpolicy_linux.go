@@ -1,0 +1,98 @@
+package firewall
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/privilege"
+)
+
+const (
+	policySets     = "weave-" // prefix of the sets of the policy controller
+	policyLogGroup = 86
+)
+
+// RemoveWeaveNetPolicy removes the rules of Weave Net 2.8 and of its policy controller for a bridge, with the address sets of the
+// controller. They drop what these sets do not know. Call it when other rules enforce the network policies. It is no error if there
+// are none.
+func RemoveWeaveNetPolicy(bridge string) (removed []string, err error) {
+	if err := device.CheckNames(bridge); err != nil {
+		return nil, err
+	}
+	found := WeaveNetRules{controller: true}
+	if err := found.remove(bridge); err != nil {
+		return found.Removed, privilege.Wrap(err, "removing the policy rules of Weave Net")
+	}
+	sets, err := addressSets()
+	for pass := 0; pass < 2 && err == nil; pass++ { // sets that are members of others go in the second pass
+		sets = slices.DeleteFunc(sets, func(name string) bool {
+			if !strings.HasPrefix(name, policySets) {
+				return true
+			}
+			e := netlink.IpsetDestroy(name)
+			switch {
+			case e == nil:
+				found.Removed = append(found.Removed, "set "+name)
+			case pass > 0:
+				err = errors.Join(err, fmt.Errorf("%s: %w", name, e))
+			}
+			return e == nil
+		})
+	}
+	return found.Removed, privilege.Wrap(err, "removing the address sets of Weave Net")
+}
+
+// addressSets returns the names of the sets for iptables, none if the kernel does not support them.
+func addressSets() (names []string, err error) {
+	const onlyNames = 1 << 1 // IPSET_FLAG_LIST_SETNAME
+	r := nl.NewNetlinkRequest(nl.IPSET_CMD_LIST|unix.NFNL_SUBSYS_IPSET<<8, unix.NLM_F_DUMP)
+	r.AddData(&nl.Nfgenmsg{NfgenFamily: unix.AF_INET, Version: nl.NFNETLINK_V0})
+	r.AddData(nl.NewRtAttr(nl.IPSET_ATTR_PROTOCOL, nl.Uint8Attr(nl.IPSET_PROTOCOL)))
+	r.AddData(nl.NewRtAttr(nl.IPSET_ATTR_FLAGS|unix.NLA_F_NET_BYTEORDER, binary.BigEndian.AppendUint32(nil, onlyNames)))
+	answers, err := r.Execute(unix.NETLINK_NETFILTER, 0)
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.ENOENT) {
+		return nil, nil
+	}
+	for _, a := range answers {
+		if name := nlmsg.After(nl.SizeofNfgenmsg, a).Get(nl.IPSET_ATTR_SETNAME); name != nil {
+			names = append(names, name.Text())
+		}
+	}
+	return names, err
+}
+
+// denies reports whether a rule of iptables-nft is one with which the policy controller ends: it logs or drops all that leaves by
+// the bridge.
+func denies(r *nftables.Rule, bridge string) bool {
+	if identity(r.Exprs) == identityOf(fmt.Sprintf("-o %s -j DROP", bridge)) {
+		return true
+	}
+	return mentions(r, bridge) && slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
+		l, ok := e.(*expr.Log)
+		return ok && l.Group == policyLogGroup
+	})
+}
+
+// denies is the same for a rule of iptables-legacy.
+func (e xtEntry) denies(bridge string) bool {
+	const in, out = 16, 32
+	if e[in] != 0 || !bytes.HasPrefix(e[out:], append([]byte(bridge), 0)) {
+		return false
+	}
+	if v, ok := e.verdict(); ok {
+		return v == xtDrop && binary.NativeEndian.Uint16(e[xtTargetAt:]) == xtHeader && bytes.Equal(e[:in], make([]byte, in))
+	}
+	return e.targetName() == "NFLOG" && binary.NativeEndian.Uint16(e.target()[xtTargetHeader+4:]) == policyLogGroup
+}

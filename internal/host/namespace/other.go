@@ -1,0 +1,21 @@
+//go:build !linux
+
+package namespace
+
+import "errors"
+
+// The files for Linux document these functions.
+
+func Open(string) (*Handle, error) { return nil, errors.ErrUnsupported }
+
+func ID(string) (string, error) { return "", errors.ErrUnsupported }
+
+func Resolve(string) (string, error) { return "", errors.ErrUnsupported }
+
+func IsOwn(string) bool { return false }
+
+func (*Handle) Do(func() error) error { return errors.ErrUnsupported }
+
+func (*Handle) ID() int { return -1 }
+
+func New() (*Handle, error) { return nil, errors.ErrUnsupported }
