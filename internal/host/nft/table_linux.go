@@ -103,6 +103,10 @@ func (t *Table) Sync(fill func(*Batch)) (d Difference, err error) {
 	if err != nil {
 		return d, err
 	}
+	return t.sync(plan, fill)
+}
+
+func (t *Table) sync(plan *Batch, fill func(*Batch)) (d Difference, err error) {
 	compared := false
 	err = t.do(func(c *nftables.Conn) (err error) {
 		have := t.written
