@@ -22,7 +22,7 @@ import (
 // TestIdentify checks the default IDs of attachments.
 func TestIdentify(t *testing.T) {
 	a := &Table{attached: map[string]store.Attachment{"known": {ID: "known", Port: "p"}}}
-	for ns, want := range map[namespace]string{
+	for ns, want := range map[target]string{
 		{ref: "c1", path: "/run/netns/c1", iface: "ethwe"}:           "c1",
 		{ref: "c1", path: "/run/netns/c1", iface: "eth1"}:            "c1/eth1",
 		{ref: "c1", path: "/run/netns/c1", iface: "eth1", port: "p"}: "known",
