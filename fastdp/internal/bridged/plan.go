@@ -73,6 +73,13 @@ type entry struct {
 	bypassed bool      // the routes led around its link although the link still worked
 	lost     time.Time // since when the Forwarder has not chosen it; zero if it does
 	rerouted time.Time // since when the Forwarder has chosen another link or a relay; zero if it does not
+	replaced time.Time // when another overlay or a relay last took its frames although the peer had a link
+}
+
+// justLeft reports whether frames took the tunnel until a moment ago. It then returns to the kernel if a
+// daemon stops, because all alternatives need both daemons.
+func (e *entry) justLeft(now time.Time) bool {
+	return now.Sub(e.lost) < translate.SettleTime || now.Sub(e.replaced) < translate.SettleTime
 }
 
 func newPlanner(t *translate.Translator, hold time.Duration, limit int) *planner {
@@ -221,7 +228,7 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 	hop := f.Outbound(mac).Hop
 	if hop == 0 {
 		// Nothing else leads to the peer. If a relay seemed to a moment ago, it was mistaken.
-		e.active, e.rerouted = e.active || now.Sub(e.lost) < translate.SettleTime, time.Time{}
+		e.active, e.rerouted = e.active || e.justLeft(now), time.Time{}
 		return true
 	}
 	alt := translate.ViaRelay
@@ -237,7 +244,9 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 	// still open shows that the path has failed, not the daemon, and the alternative takes over at once.
 	sends := p.hold.Sends(held, alt, e.rerouted, now)
 	if link := f.Link(e.Peer, f.Self(), e.Peer); link != nil {
-		e.active = e.active && p.reconnecting(e, link) && (sends || hop == e.Peer)
+		if keep := p.reconnecting(e, link) && (sends || hop == e.Peer); e.active && !keep {
+			e.active, e.replaced = false, now
+		}
 		e.bypassed = hop != e.Peer && f.Path(e.Peer).Reason == string(paths.Pending)
 	} else if f.Path(e.Peer).Reason == string(paths.Unanswered) {
 		e.active = false // the open link belongs to a session
@@ -257,7 +266,7 @@ func (p *planner) final(now time.Time) plan {
 	}
 	want := plan{remote: maps.Clone(p.last.remote), local: p.last.local, targets: p.last.targets, paths: maps.Clone(p.last.paths)}
 	for mac, e := range p.entries {
-		if now.Sub(e.lost) < translate.SettleTime && !p.reserved[mac] {
+		if e.justLeft(now) && !p.reserved[mac] {
 			want.remote[mac], want.paths[e.Path] = e.Offload, true
 		}
 	}

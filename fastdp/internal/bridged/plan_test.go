@@ -270,6 +270,22 @@ func TestRoutesChangeBeforeLinkCloses(t *testing.T) {
 	})
 }
 
+// After a slow restart, sleeve takes over for a moment. A second restart must find the tunnel in the kernel.
+func TestTwoRestarts(t *testing.T) {
+	b, bundle := established(t)
+	bundle.Close()
+	b.route(0)
+	require.True(t, b.offloaded(0))
+	bundle = b.connect(testbed.AddrB, "fastdp2 sleeve2")
+	b.sleeve.report(overlay.Established)
+	b.tunnel.report(overlay.OnHold)
+	require.False(t, b.offloaded(2*translate.SettleTime))
+	require.Contains(t, b.planner.final(b.now).remote, testbed.AtB, "this daemon stops")
+	bundle.Close()
+	b.route(0)
+	require.True(t, b.offloaded(time.Second), "the other daemon stops")
+}
+
 func TestAdoption(t *testing.T) {
 	b := newBench(t)
 	b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}}, b.now)

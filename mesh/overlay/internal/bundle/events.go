@@ -139,6 +139,12 @@ func (b *Bundle) choose() {
 	c.Current = paths.Best(c.Paths, c.Current, func(p *table.Path) bool { return p.Kind != paths.TCP })
 	c.Best = paths.Choose(c.Paths, c.Current).Best
 	c.Lossy = c.Current != paths.None && b.links[c.Current].lossy
+	// A busy host may need longer for a tunnel than for the fallback link. The tunnel of the previous
+	// connection keeps forwarding meanwhile, so only the link's own report ends the set-up.
+	c.SetsUpKernel = false
+	for i, l := range b.links[:max(c.Best, 0)] {
+		c.SetsUpKernel = c.SetsUpKernel || !l.established && l.err == nil && c.Paths[i].Handle.InKernel()
+	}
 }
 
 // updateFallback keeps the fallback link active exactly while no other link works, but one may recover.

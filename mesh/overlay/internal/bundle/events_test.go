@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 type silentLink struct{}
@@ -21,6 +22,10 @@ func (silentLink) Close()               {}
 type udpLink struct{ silentLink }
 
 func (udpLink) Probe() {}
+
+type kernelLink struct{ udpLink }
+
+func (kernelLink) Carries(_, _ peer.Name) bool { return true }
 
 type tcpLink struct {
 	silentLink
@@ -39,7 +44,7 @@ const (
 func startBundle(t *testing.T) (*Bundle, *tcpLink) {
 	b := New(Config{Tables: table.NewSet(1, func() {}), Remote: 2, FastFailover: true, HasFallback: true, Report: func(Event) {}})
 	tcp := &tcpLink{}
-	for _, m := range []table.Methods{udpLink{}, udpLink{}, tcp} {
+	for _, m := range []table.Methods{kernelLink{}, udpLink{}, tcp} {
 		b.Add("test", table.NewLink(m, func() (netip.AddrPort, time.Duration) { return netip.AddrPort{}, 0 }), nil)
 	}
 	require.NoError(t, b.Start())
@@ -74,6 +79,20 @@ func TestUntestedLinksYieldToTCPUntilOneWorks(t *testing.T) {
 
 		b.Handle(kernel, Event{Kind: Established})
 		requireStates(t, b, kernel, paths.Up, paths.Up, paths.Held)
+	})
+}
+
+func TestSlowTunnelIsStillBeingSetUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, _ := startBundle(t)
+		time.Sleep(fallbackDelay)
+		synctest.Wait()
+		for _, faster := range []int{overTCP, sleeve} {
+			b.Handle(faster, Event{Kind: Established})
+			require.True(t, b.Entries().SetsUpKernel)
+		}
+		b.Handle(kernel, Event{Kind: OnHold})
+		require.False(t, b.Entries().SetsUpKernel)
 	})
 }
 

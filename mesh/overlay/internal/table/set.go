@@ -75,6 +75,7 @@ type Connection struct {
 	Current, Best int
 	Established   bool // a link other than TCP has worked at some time
 	Lossy         bool // the current link loses many probes
+	SetsUpKernel  bool // a kernel link that is preferred to Best has reported neither success nor failure yet
 	BPDUs         bool // the peer forwards spanning tree frames
 }
 
@@ -93,10 +94,6 @@ func (c *Connection) Down() bool {
 
 // OverTCP reports whether the connection itself carries the frames.
 func (c *Connection) OverTCP() bool { return c.Best != c.Current }
-
-func (c *Connection) setsUpDatapath() bool {
-	return slices.ContainsFunc(c.Paths[:c.Current], func(p Path) bool { return p.State == paths.Untested && p.Handle.InKernel() })
-}
 
 func (c *Connection) best() *Path { return &c.Paths[c.Best] }
 
@@ -220,7 +217,7 @@ func (s *Set) SetConnection(remote peer.Name, c *Connection, isNew bool) {
 			delete(in.connections, remote)
 		}
 		return isNew || c.Best != old.Best || c.Current != old.Current || *c.best() != *old.best() || c.Down() != old.Down() ||
-			c.setsUpDatapath() != old.setsUpDatapath() || c.Lossy != old.Lossy
+			c.SetsUpKernel != old.SetsUpKernel || c.Lossy != old.Lossy
 	})
 }
 

@@ -141,7 +141,7 @@ func (s *Snapshot) RoutedLink(dst peer.Name) *Link {
 // SetsUpDatapath reports whether a kernel link to a neighbour is untested, and preferred to the link in use.
 func (s *Snapshot) SetsUpDatapath(hop peer.Name) bool {
 	c := s.connections[hop]
-	return c != nil && c.setsUpDatapath()
+	return c != nil && c.SetsUpKernel
 }
 
 // Flood returns the next hops in the broadcast tree of src. The caller must not modify the result.
