@@ -22,6 +22,10 @@ type PathStatus struct {
 	//   - "unanswered": a better path has failed or is held down.
 	//   - "nothing_works": no path is known to work, and Best is only a guess.
 	Reason string `json:"reason"`
+	// RelayCanRead is true if Best is a relay, and no session currently encrypts the frames from end
+	// to end. Sessions cannot do that without a password, or while either peer reaches the relay
+	// through a kernel tunnel.
+	RelayCanRead bool `json:"relay_can_read"`
 }
 
 // A Path is one way to reach a peer.
@@ -43,7 +47,10 @@ func (f *Forwarder) Path(name peer.Name) PathStatus {
 		return Path{Kind: p.Kind.String(), Overlay: p.Overlay, Via: p.Via, Works: p.State.Works()}
 	}
 	t := f.tables.Load().Table(name)
-	return PathStatus{Peer: name, Best: describe(t.Best), Alternate: describe(t.Alternate), Reason: string(t.Reason)}
+	return PathStatus{
+		Peer: name, Best: describe(t.Best), Alternate: describe(t.Alternate), Reason: string(t.Reason),
+		RelayCanRead: t.Relayed() && !t.Sealed,
+	}
 }
 
 // Reachable reports whether a working path to a peer is known, directly or through relays. It is true

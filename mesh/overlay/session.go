@@ -133,12 +133,13 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 	}))
 }
 
-// NoteSent records that frames of this host were sent to an address. In a sparse mesh, that opens a direct
-// path to the peer behind a unicast address, or to the members of a busy multicast group. A kernel datapath
-// calls NoteSent for the frames that bypass the switch. It does not block.
+// NoteSent records that frames of this host were sent to an address. If they are relayed, that starts
+// the search for a direct path to the peer behind a unicast address or, in a sparse mesh, to the
+// members of a busy multicast group. A kernel datapath calls NoteSent for the frames that bypass the
+// switch. It does not block.
 func (f *Forwarder) NoteSent(dst MAC, frames uint64) {
 	m := f.sessions.Load()
-	if m == nil || !f.tables.Load().Sparse() {
+	if m == nil || dst.IsGroup() && !f.tables.Load().Sparse() {
 		return
 	}
 	if at, known := f.Station(dst); known {

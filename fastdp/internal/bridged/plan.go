@@ -229,7 +229,7 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 		alt = translate.OtherLink
 	}
 	if e.rerouted.IsZero() {
-		if e.rerouted = now; e.used {
+		if e.rerouted = now; e.used && p.t.Sparse() {
 			f.NoteSent(mac, 1) // in a sparse mesh, a session replaces the tunnel of a connection that has closed
 		}
 	}

@@ -35,6 +35,7 @@ const (
 	flagDirect
 	flagKernel
 	flagSparse
+	flagBothKernels
 )
 
 const (
@@ -56,6 +57,9 @@ type Hello struct {
 	AllowDirect bool
 	Kernel      bool // the sender reaches the first relay through a kernel tunnel
 	Sparse      bool // the sender's mesh is sparse
+	// BothKernels is true if the sender keeps a session in a full mesh although both ends have set
+	// Kernel. Releases up to 0.5 end such a session.
+	BothKernels bool
 
 	// Tunnel is the sender's address for a kernel tunnel, with the port of its mesh. It may be zero.
 	Tunnel netip.AddrPort
@@ -63,7 +67,10 @@ type Hello struct {
 
 func (h Hello) encode(public []byte) []byte {
 	var flags byte
-	for flag, set := range map[byte]bool{flagEncrypted: h.Encrypted, flagDirect: h.AllowDirect, flagKernel: h.Kernel, flagSparse: h.Sparse} {
+	for flag, set := range map[byte]bool{
+		flagEncrypted: h.Encrypted, flagDirect: h.AllowDirect, flagKernel: h.Kernel, flagSparse: h.Sparse,
+		flagBothKernels: h.BothKernels,
+	} {
 		if set {
 			flags |= flag
 		}
@@ -87,7 +94,7 @@ func parseHello(b []byte) (h Hello, public []byte, err error) {
 		return h, nil, errMalformed
 	}
 	h = Hello{
-		Sparse: b[0]&flagSparse != 0, Overlays: strings.Fields(string(b[fixed:end])),
+		Sparse: b[0]&flagSparse != 0, BothKernels: b[0]&flagBothKernels != 0, Overlays: strings.Fields(string(b[fixed:end])),
 		Encrypted: b[0]&flagEncrypted != 0, AllowDirect: b[0]&flagDirect != 0, Kernel: b[0]&flagKernel != 0,
 	}
 	if rest := b[end:]; len(rest) >= addrLen {

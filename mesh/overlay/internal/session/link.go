@@ -27,14 +27,15 @@ const (
 // A link is a session's link together with the stream that controls it.
 type link[F any] struct {
 	*table.Link
-	session    *session[F]
-	stream     *handshake.Stream
-	overlay    string
-	encrypted  bool
-	failedLink bool // see session.hasFailedLink
-	onDemand   bool // both ends know that the mesh is sparse
-	tunnel     tunnel
-	interval   atomic.Int64 // the result of idleInterval
+	session     *session[F]
+	stream      *handshake.Stream
+	overlay     string
+	encrypted   bool
+	failedLink  bool // see session.hasFailedLink
+	onDemand    bool // both ends know that the mesh is sparse
+	bothKernels bool // the peer keeps the session if both ends announce a kernel tunnel
+	tunnel      tunnel
+	interval    atomic.Int64 // the result of idleInterval
 
 	// A kernel datapath does not pass envelopes to the switch, so they are sent only while both peers
 	// reach the relay in user space.
@@ -48,6 +49,7 @@ type link[F any] struct {
 	doubted       *bundle.Event // the link is not used until it reports again after this event
 	relay         peer.Name     // the last relay that worked
 	streamErr     error         // the error of the closed stream, if the link has outlived it
+	announced     bool          // the kernel flag that the peer has last been sent
 	idle, silence time.Duration
 }
 
@@ -66,7 +68,9 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 	tables := s.cfg.Tables.Load()
 	own := handshake.Hello{
 		Overlays: s.cfg.Overlays, Encrypted: l.encrypted, AllowDirect: s.cfg.AllowDirect && !l.failedLink,
-		Kernel: tables.RoutedLink(s.remote).InKernel(), Sparse: tables.Sparse(), Tunnel: s.tunnelAddr(tables),
+		Sparse: tables.Sparse(), Tunnel: s.tunnelAddr(tables), BothKernels: true,
+		// In a full mesh, announceKernel sends this flag once the peer's version is known.
+		Kernel: tables.OnDemand(s.remote) && tables.RoutedLink(s.remote).InKernel(),
 	}
 	r, err := l.stream.Exchange(own, tables.Self, s.remote, outbound)
 	direct := own.AllowDirect && r.Remote.AllowDirect
@@ -80,9 +84,9 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 	default:
 		return nil, errNothingToGain
 	}
-	l.overlay = r.Overlay
-	l.localKernel.Store(own.Kernel)
+	l.overlay, l.announced, l.bothKernels = r.Overlay, own.Kernel, l.onDemand || r.Remote.BothKernels
 	l.remoteKernel.Store(r.Remote.Kernel)
+	l.announceKernel(tables) // precedes the link's hello, after which the peer may send envelopes
 	l.lastEvent.Store(&bundle.Event{})
 	p := Params{
 		Result: r, Peer: s.remote, Outbound: outbound, AllowDirect: direct, OnDemand: l.onDemand, IdleInterval: l.idleInterval,
@@ -108,6 +112,19 @@ func (l *link[F]) Close() {
 }
 
 func (l *link[F]) canRelay() bool { return !l.localKernel.Load() && !l.remoteKernel.Load() }
+
+// announceKernel tells the peer whether this host reaches the relay through a kernel tunnel.
+//
+// An older peer stops searching for a direct path if both ends announce a tunnel. It sends no
+// envelopes anyway while it has a tunnel itself, so the flag is withheld during that time.
+func (l *link[F]) announceKernel(tables *table.Snapshot) {
+	kernel := tables.RoutedLink(l.session.remote).InKernel()
+	l.localKernel.Store(kernel)
+	if flag := kernel && (l.bothKernels || !l.remoteKernel.Load()); flag != l.announced {
+		l.announced = flag
+		_ = l.stream.SendKernel(flag) // an error ends the stream
+	}
+}
 
 func (l *link[F]) report(e bundle.Event) {
 	l.established.CompareAndSwap(false, e.Kind == bundle.Established)
@@ -191,9 +208,7 @@ func (l *link[F]) tick() {
 // feed enters the link into the peer's table, or removes it while it can carry no frames.
 func (l *link[F]) feed(tables *table.Snapshot) {
 	s := l.session
-	if kernel := tables.RoutedLink(s.remote).InKernel(); l.localKernel.Swap(kernel) != kernel {
-		_ = l.stream.SendKernel(kernel) // an error ends the stream
-	}
+	l.announceKernel(tables)
 	if t := tables.Table(s.remote); hasRelay(t) {
 		l.relay = t.Routed.Via
 	}
@@ -221,8 +236,6 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 		return cmp.Or(last.Err, errors.New("failed"))
 	case t.Adjacent:
 		return errIdle
-	case l.localKernel.Load() && l.remoteKernel.Load() && !l.onDemand:
-		return errKernelRelay // which is faster than any path in user space
 	case s.renew.Load() || s.cfg.Encrypted() != l.encrypted || l.failedLink && !s.hasFailedLink() || l.tunnelIsOutdated(tables):
 		return errReplaced
 	case l.streamErr == nil && l.idle >= maxIdle:

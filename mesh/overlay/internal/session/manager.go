@@ -143,17 +143,15 @@ func (m *Manager[F]) remove(s *session[F]) bool {
 	return true
 }
 
-// Use records that a frame is about to be sent to a peer. If the frame needs a relay, it opens a session,
-// unless the kernel forwards such frames in a full mesh. If frames have to wait for the session's key, it
-// returns their queue.
+// Use records that a frame is about to be sent to a peer. If the frame needs a relay, it opens a session.
+// If frames have to wait for the session's key, it returns their queue.
 func (m *Manager[F]) Use(remote peer.Name) *Queue[F] {
-	tables := m.cfg.Tables.Load()
-	t := tables.Table(remote)
+	t := m.cfg.Tables.Load().Table(remote)
 	if t.Adjacent || t.Best == nil || t.Best.Kind != paths.Relay && t.Best.Kind != paths.Session {
 		return nil
 	}
 	s := m.sessions.Get(remote)
-	if s == nil && len(m.cfg.Overlays) > 0 && (tables.OnDemand(remote) || !tables.RoutedLink(remote).InKernel()) {
+	if s == nil && len(m.cfg.Overlays) > 0 {
 		s = m.open(remote, nil)
 	}
 	if s == nil {

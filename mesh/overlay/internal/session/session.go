@@ -25,8 +25,7 @@ var (
 	errFailedLink       = errors.New("the link of the connection to the peer has failed")
 	errIdle             = errors.New("idle")
 
-	errKernelRelay   = unsupportedError("both peers reach the relay through kernel tunnels")
-	errNothingToGain = unsupportedError("discovery is disabled on one of the peers, and there is no password")
+	errNothingToGain = unsupportedError("discovery is disabled on one of the peers")
 )
 
 // unsupportedError explains why two peers have no session, and why an early retry is pointless.
