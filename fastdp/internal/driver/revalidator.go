@@ -58,7 +58,7 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 		if e.Adopted && now.Before(r.adopting) {
 			adopted = e.Actions
 		}
-		e.Actions = r.translator.NameFloodHops(k, e.Actions)
+		e.Actions = r.translator.NameHops(k, e.Actions)
 	})
 	if adopted != nil && !r.translator.LearnAdopted(k, adopted, now) {
 		r.writer.dropEvicted(k)

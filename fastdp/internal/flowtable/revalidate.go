@@ -30,6 +30,12 @@ type Revision struct {
 func (t *Table) Revise(k translate.FlowKey, r translate.Result, now time.Time, hold translate.Hold) (rev Revision) {
 	t.Update(k, func(e *Entry) {
 		rev.Outcome, r = revalidate(e, k.Outer.Src, r, now, hold)
+		// Holding a flow into user space would lose its frames: the switch does not know their
+		// destination either, and relies on the kernel to flood them over the tunnels.
+		intoTunnel := func(a translate.Action) bool { return a.Kind == translate.OutputTunnel }
+		if k.Kind == translate.KindToPeer && e.Keeps && !slices.ContainsFunc(r.Actions, intoTunnel) {
+			rev.Outcome = Remove
+		}
 		e.Adopted = false
 		if rev.UFID = e.UFID; rev.Outcome == Replace {
 			rev.Actions = r.Actions

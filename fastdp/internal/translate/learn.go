@@ -38,7 +38,7 @@ func (t *Translator) LearnAdopted(k FlowKey, actions []Action, now time.Time) bo
 		return ok
 	case KindToPeer:
 		if actions[0].Kind != OutputTunnel {
-			return t.isKnown(k.MAC) // another overlay has to learn it
+			return true // the flow names no peer, so the address has to be learned from a frame
 		}
 		dst, ok := routes.Named(actions[0].VNI.Dst())
 		if ok && actions[0].VNI.Src() == own && !t.isKnown(k.MAC) {
@@ -49,16 +49,23 @@ func (t *Translator) LearnAdopted(k FlowKey, actions []Action, now time.Time) bo
 	return true
 }
 
-// NameFloodHops returns the actions of a flow with the names that the kernel does not store. An adopted
-// flood action without a name would be held although its neighbour gets the frames by another route.
-func (t *Translator) NameFloodHops(k FlowKey, actions []Action) []Action {
-	if k.Kind != KindFromPort && k.Kind != KindFlood || !slices.ContainsFunc(actions, Action.unnamed) {
+// NameHops returns the actions of a flow with the names that the kernel does not store. An adopted
+// action without a name is held although its peer gets the frames by another route. That would
+// duplicate floods, and keep sending copies to a relay after a direct path has been found.
+func (t *Translator) NameHops(k FlowKey, actions []Action) []Action {
+	if k.Kind != KindFromPort && k.Kind != KindFlood && k.Kind != KindToPeer || !slices.ContainsFunc(actions, Action.unnamed) {
 		return actions
 	}
 	actions = slices.Clone(actions)
 	for i, a := range actions {
-		if name, ok := t.Forwarder.Routes().Named(a.VNI.Dst()); ok && a.unnamed() {
+		name, ok := t.Forwarder.Routes().Named(a.VNI.Dst())
+		if !ok || !a.unnamed() {
+			continue
+		}
+		if k.floods() {
 			actions[i].Hop, actions[i].Dst = name, name
+		} else if relay := t.tunnelTo(a); relay != nil && relay.Remote != name {
+			actions[i].Hop, actions[i].Dst = relay.Remote, name
 		}
 	}
 	return actions
