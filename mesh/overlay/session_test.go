@@ -3,6 +3,7 @@ package overlay_test
 import (
 	"context"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -33,6 +34,13 @@ func (sparseRoutes) Alive(peer.Name) bool    { return true }
 
 // acceptSession opens a session from a peer of a sparse mesh to a switch, and returns the switch's link.
 func acceptSession(t *testing.T, s *overlay.Switch, o *sessionStub, from peer.Name) *stubLink {
+	dialSession(t, s, from, handshake.Hello{Overlays: []string{o.name}, AllowDirect: true, Sparse: true})
+	synctest.Wait()
+	return o.last()
+}
+
+// dialSession performs the handshake with a switch, and returns the stream and the switch's hello.
+func dialSession(t *testing.T, s *overlay.Switch, from peer.Name, hello handshake.Hello) (*handshake.Stream, handshake.Hello) {
 	incoming := make(chan net.Conn)
 	go s.RunSessions(t.Context(), overlay.SessionConfig{
 		Dial: func(context.Context, peer.Name) (net.Conn, error) { return nil, errTest },
@@ -48,10 +56,10 @@ func acceptSession(t *testing.T, s *overlay.Switch, o *sessionStub, from peer.Na
 	})
 	near, far := net.Pipe()
 	incoming <- near
-	_, err := handshake.NewStream(far).Exchange(handshake.Hello{Overlays: []string{o.name}, AllowDirect: true, Sparse: true}, from, peerA, true)
+	stream := handshake.NewStream(far)
+	r, err := stream.Exchange(hello, from, peerA, true)
 	require.NoError(t, err)
-	synctest.Wait()
-	return o.last()
+	return stream, r.Remote
 }
 
 // When a link returns to the routes, the tunnel of the session that replaced it keeps receiving for a moment.
@@ -81,4 +89,29 @@ func TestSessionFloodsOnlyForNeighbours(t *testing.T) {
 		session.Receive(broadcast)
 		require.Len(t, toC.take(), 1)
 	})
+}
+
+// Release 0.5 ends a session in a full mesh if both ends announce a kernel tunnel.
+func TestKernelFlagIsWithheldFromOlderPeers(t *testing.T) {
+	for _, current := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			o, kernel := &sessionStub{stub{name: "test"}}, &stub{name: "kernel", carries: func(_, _ peer.Name) bool { return true }}
+			s := newSwitch(t, nil, kernel, o)
+			defer link(t, s, peerC, kernel.name).Close()
+			kernel.last().Report(overlay.Event{Kind: overlay.Established})
+			s.Forwarder().SetRoutes(overlaytest.Routes{Hops: map[peer.Name]peer.Name{peerB: peerC, peerC: peerC}})
+
+			stream, reply := dialSession(t, s, peerB, handshake.Hello{Overlays: []string{o.name}, AllowDirect: true, Kernel: true, BothKernels: current})
+			require.True(t, reply.BothKernels)
+			require.False(t, reply.Kernel)
+			var announced atomic.Bool
+			go func() { _ = stream.Serve(nil, nil, announced.Store) }()
+			synctest.Wait()
+			require.Equal(t, current, announced.Load())
+
+			require.NoError(t, stream.SendKernel(false))
+			synctest.Wait()
+			require.True(t, announced.Load(), "the peer would now send envelopes")
+		})
+	}
 }

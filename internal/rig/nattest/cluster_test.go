@@ -40,6 +40,8 @@ type cluster struct {
 	hub      *member
 	size     int
 	vpn      netip.Prefix // the addresses that all hosts route through a VPN device
+	kernel   bool         // new peers prefer a kernelOverlay
+	bypass   bool         // its links claim to bypass the switch, as with Open vSwitch
 
 	relayed   atomic.Int64 // bytes of unicast frames that the hub has forwarded
 	plaintext atomic.Int64 // relayed unicast frames in which it has seen the secret
@@ -120,7 +122,11 @@ func (c *cluster) start(h *Host, port overlay.Port, options ...func(*mesh.Config
 	require.NoError(c.t, err)
 	m.sleeve, err = sleeve.New(sleeve.Config{Self: m.name, Socket: socket, Uplinks: uplinks{h, c.vpn}})
 	require.NoError(c.t, err)
-	m.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: m.name, Overlays: append(m.sleeve.Overlays(), tcp.New()), Port: port})
+	overlays := append(m.sleeve.Overlays(), tcp.New())
+	if c.kernel {
+		overlays = append([]overlay.Overlay{kernelOverlay{overlays[0], c}}, overlays...)
+	}
+	m.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: m.name, Overlays: overlays, Port: port})
 	require.NoError(c.t, err)
 	cfg := mesh.Config{
 		Name: m.name, Listen: netip.AddrPortFrom(netip.IPv6Unspecified(), mesh.DefaultPort), Network: m.tcp, Switch: m.sw,

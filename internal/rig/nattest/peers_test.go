@@ -49,6 +49,7 @@ func TestNoDiscoveryKeepsTheRelay(t *testing.T) {
 		p := c.ping(a, b, 100*time.Millisecond)
 		time.Sleep(5 * time.Second)
 		require.Contains(t, a.session(b).Reason, "discovery is disabled")
+		require.False(t, a.path(b).RelayCanRead)
 		p.requireNoLoss()
 		require.Zero(t, c.plaintext.Load())
 	})

@@ -76,6 +76,14 @@ func (o *Overlay) needsTracer(addr netip.Addr) bool {
 	return vpn != "" && !slices.ContainsFunc(o.observations(), func(n observation) bool { return o.local.VPN(n.by) == vpn })
 }
 
+// SetBypassed records whether the kernel sends the relayed frames of a session without the switch.
+// A tracer could then cross the overlay unnoticed, so its answer does not count.
+func (l *Link) SetBypassed(bypassed bool) {
+	l.Mu.Lock()
+	defer l.Mu.Unlock()
+	l.machine.bypassed = bypassed
+}
+
 // noteTracer records the time if a UDP payload that crosses the switch could contain a tracer.
 func (o *Overlay) noteTracer(payload []byte) {
 	if len(payload) > tracerSize && len(payload) <= tracerSize+maxVPNOverhead && o.tracing.Load() {

@@ -53,6 +53,7 @@ type machine struct {
 	served      demand    // handled since the caller last looked
 	alternative bool      // set by the caller: frames have another way to the peer
 	tracerSeen  time.Time // set by the caller; see tracerSize
+	bypassed    bool      // set by the caller; see Link.SetBypassed
 	maintained  time.Time // when maintain last did its work
 	takingOver  bool      // a better overlay has failed, and this link has not answered since
 	askedHome   time.Time

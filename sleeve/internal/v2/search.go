@@ -287,7 +287,7 @@ func (m *machine) whyRelayed(now time.Time) string {
 	case paths.Choose(entries, paths.None).Reason == paths.Costlier:
 		return "the relay is faster than the direct path"
 	case slices.ContainsFunc(entries, func(e paths.Path[*measurement]) bool { return e.Handle.loops }):
-		return "the peer answers only through a VPN that seems to run over the overlay"
+		return "the peer answers only through a VPN that may run over the overlay"
 	case s.own.nat == natSymmetric && s.remote.nat == natSymmetric:
 		return "both peers are behind symmetric NATs"
 	case s.failures == 0:

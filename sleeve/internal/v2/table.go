@@ -202,7 +202,7 @@ func (m *machine) probeAnswered(now time.Time, seq uint64, size int) {
 	}
 	// After so many further probes, sent holds the time of a later probe.
 	outdated := int(p.probes-uint8(seq)) >= len(p.sent)
-	if size == tracerSize && (outdated || !m.tracerSeen.Before(*sent)) {
+	if size == tracerSize && (outdated || m.bypassed && m.paths.current == relayed || !m.tracerSeen.Before(*sent)) {
 		p.loops = true
 		return
 	}

@@ -209,6 +209,10 @@ func (l *link[F]) tick() {
 func (l *link[F]) feed(tables *table.Snapshot) {
 	s := l.session
 	l.announceKernel(tables)
+	if b, ok := l.Methods.(interface{ SetBypassed(bool) }); ok {
+		// A datapath that floods by itself also sends frames to a relay without the switch.
+		b.SetBypassed(tables.RoutedLink(s.remote).KernelFloods())
+	}
 	if t := tables.Table(s.remote); hasRelay(t) {
 		l.relay = t.Routed.Via
 	}
