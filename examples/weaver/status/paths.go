@@ -19,11 +19,21 @@ func pathsText(r api.Report) string {
 		details := cmp.Or(p.Reason, "-")
 		if p.Kind == paths.Direct {
 			details = fmt.Sprintf("%s to %s", p.Link.Overlay, p.Link.Remote)
+		} else if p.Kind == paths.Relayed && !p.EndToEnd {
+			details = strings.TrimSuffix(exposure(r, p)+"; "+p.Reason, "; ")
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", OneLine(p.Host()), OneLine(p.String()), pathEncryption(r, p), OneLine(details))
 	}
 	_ = table.Flush() // a Builder does not fail
 	return b.String()
+}
+
+// exposure describes a relayed path that is not encrypted from end to end.
+func exposure(r api.Report, p paths.Path) string {
+	if r.Router.Encryption && !p.Session {
+		return p.Via + " may be able to read the traffic" // unless the next frame opens a session that encrypts it
+	}
+	return p.Via + " can read the traffic"
 }
 
 func pathEncryption(r api.Report, p paths.Path) string {

@@ -113,7 +113,7 @@ func (a *Agent) explainOverlay(e *explanation, report api.Report, r watchRequest
 		case path.Relay != 0 && !path.Connected:
 			why += "; relayed: " + path.Reason
 		}
-		// Without a session, the packet itself opens one, unless the kernel forwards it.
+		// Without a session, the packet itself opens a session, which cannot encrypt it in a kernel tunnel.
 		opens := !path.Session && report.Router.Encryption && !strings.HasPrefix(a.describeLink(report, hop).Overlay, "fastdp")
 		e.sealed = path.Relay != 0 && (path.EndToEnd || opens)
 	}
