@@ -3,6 +3,7 @@
 // IP address for the device, and answers DNS queries for the names of all hosts at that address.
 //
 //	export PASSWORD=$(head -c 24 /dev/urandom | base64) # once; use the same value on all hosts
+//	export MIN_SECURITY=pake                            # prevents offline guessing of the password
 //	ethernet anna             # on the first host, as root
 //	ethernet ben 10.0.0.5     # with the address of any other host
 //
@@ -88,6 +89,7 @@ func run(ctx context.Context, host string, peers []string) error {
 	}
 	router, err := mesh.New(mesh.Config{
 		Name: name, Nickname: host, Listen: listen, Targets: peers, Password: []byte(os.Getenv("PASSWORD")), Switch: sw, Log: log,
+		MinSecurity: mesh.Security(os.Getenv("MIN_SECURITY")),
 	})
 	if err != nil {
 		return err

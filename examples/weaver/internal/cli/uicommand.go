@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/examples/weaver/ui/observer"
 	"github.com/overweave/overweave/internal/format/passwordfile"
+	"github.com/overweave/overweave/mesh"
 )
 
 func newUI() *cobra.Command {
@@ -32,13 +33,15 @@ requires the token in the printed URL.
 
 Without arguments, the data comes from this host's daemon. With a PEER (host or host:port), the
 command joins the cluster itself, so it works on a machine without a daemon. It then takes the
-password from --password-file or $WEAVE_PASSWORD.`,
+password from --password-file or $WEAVE_PASSWORD. Pass --min-security pake unless PEER runs an older
+version, because the legacy handshake lets an impostor guess the password offline.`,
 		Example: `  weaver ui
-  weaver ui --password-file ~/.weaver-password host1`,
+  weaver ui --password-file ~/.weaver-password --min-security pake host1`,
 	}
 	listen := cmd.Flags().String("listen", "127.0.0.1:0", "host:port to serve the page on; a non-loopback address gives other hosts unencrypted access")
 	noBrowser := cmd.Flags().Bool("no-browser", false, "only print the URL")
 	passwordFile := cmd.Flags().String("password-file", "", "with PEER, read the cluster's password from this file")
+	minSecurity := cmd.Flags().String("min-security", string(mesh.SecurityLegacy), "with PEER, weakest handshake to accept if there is a password: none, legacy (admits older peers) or pake")
 	return withClient(cmd, func(ctx context.Context, client *api.Client, peers []string) error {
 		address, err := input.HostPort(*listen)
 		if err != nil {
@@ -60,8 +63,13 @@ password from --password-file or $WEAVE_PASSWORD.`,
 				}
 				password = c.Listed[0]
 			}
+			security, err := core.ParseMinSecurity(*minSecurity, []byte(password))
+			if err != nil {
+				return fmt.Errorf("--min-security: %w", err)
+			}
 			o, err := observer.New(observer.Config{
-				Peers: input.List(peers...), Password: []byte(password), Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
+				Peers: input.List(peers...), Password: []byte(password), MinSecurity: security,
+				Log: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
 			})
 			if err != nil {
 				return err

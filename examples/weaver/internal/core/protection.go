@@ -66,12 +66,18 @@ func EncryptionGaps(c Config, flagGiven bool, environ []string) (gaps []api.Prot
 	return gaps
 }
 
-// parseMinSecurity parses --min-security after c.Password has been set. The default is returned as the zero value.
+// parseMinSecurity parses --min-security after c.Password has been set.
 func (c *Config) parseMinSecurity(text string) (mesh.Security, error) {
+	return ParseMinSecurity(text, c.Password)
+}
+
+// ParseMinSecurity parses --min-security for a peer with the given password, which may be empty.
+// The default is returned as the zero value.
+func ParseMinSecurity(text string, password []byte) (mesh.Security, error) {
 	switch s := mesh.Security(strings.ToLower(input.Trim(text))); {
 	case s == mesh.SecurityLegacy:
 		return "", nil
-	case s == mesh.SecurityPAKE && len(c.Password) == 0:
+	case s == mesh.SecurityPAKE && len(password) == 0:
 		return "", errors.New("pake requires a password")
 	case s == mesh.SecurityNone || s == mesh.SecurityPAKE:
 		return s, nil

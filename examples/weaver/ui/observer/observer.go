@@ -24,6 +24,9 @@ type Config struct {
 	Peers    []string // peers to connect to, each host or host:port
 	Password []byte   // the cluster's password; empty if it is unencrypted
 	Log      *slog.Logger
+
+	// MinSecurity is the weakest handshake to accept. The default is [mesh.SecurityLegacy].
+	MinSecurity mesh.Security
 }
 
 // Observer is a peer that only queries other peers. It implements ui.Source.
@@ -52,7 +55,8 @@ func New(c Config) (*Observer, error) {
 	}
 	host, _ := os.Hostname()
 	o.router, err = mesh.New(mesh.Config{
-		Name: name, Nickname: "ui on " + cmp.Or(host, "a machine without a name"), Password: c.Password, Targets: c.Peers, NoDiscovery: true, Switch: o.sw, Log: c.Log,
+		Name: name, Nickname: "ui on " + cmp.Or(host, "a machine without a name"), Password: c.Password, MinSecurity: c.MinSecurity,
+		Targets: c.Peers, NoDiscovery: true, Switch: o.sw, Log: c.Log,
 	})
 	if err != nil {
 		return nil, err
