@@ -144,9 +144,8 @@ func (orders bootOrders) run(end func()) (code int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	runtime.LockOSThread() // the command inherits the slack of this thread
-	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0); err != nil {
-		return 0, fmt.Errorf("setting the timer slack: %w", err)
+	if err := RelaxTimers(); err != nil {
+		return 0, err
 	}
 	cmd := exec.Command(orders.Args[0], orders.Args[1:]...)
 	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = append(orders.Env, "TMPDIR="+guestTemp), orders.Dir, out, out
@@ -158,6 +157,16 @@ func (orders bootOrders) run(end func()) (code int, err error) {
 		code = failed
 	}
 	return code, nil
+}
+
+// RelaxTimers raises the timer slack of the processes that the calling goroutine starts, which saves much
+// CPU time in a guest. They inherit the slack from the thread, so the goroutine stays locked to its thread.
+func RelaxTimers() error {
+	runtime.LockOSThread()
+	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0); err != nil {
+		return fmt.Errorf("setting the timer slack: %w", err)
+	}
+	return nil
 }
 
 // guestModules are the modules loaded at the start. Loading them one by one when they are needed is slow on an emulated

@@ -22,6 +22,10 @@ const (
 	NFLog Feature = "nflog"
 	// BridgeNetfilter is the module br_netfilter, which passes bridged packets through the firewall.
 	BridgeNetfilter Feature = "br_netfilter"
+	// IPv6Rules is policy routing for IPv6.
+	IPv6Rules Feature = "IPv6 policy routing"
+	// GuestKernel is present only in a guest. A test requires it to avoid running on the host's kernel.
+	GuestKernel Feature = "guest kernel"
 	// SMP is more than one processor.
 	SMP Feature = "two processors"
 )

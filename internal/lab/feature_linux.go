@@ -23,7 +23,7 @@ var lacking = []error{
 func probe(f Feature) error {
 	try, known := map[Feature]func() error{
 		OpenVSwitch: tryOpenVSwitch, ESP: tryESP, Netem: tryNetem, Geneve: tryGeneve, ConntrackZones: tryConntrackZones, SMP: trySMP, NFTables: tryNFTables,
-		BridgeNetfilter: tryBridgeNetfilter, NFLog: tryNFLog,
+		BridgeNetfilter: tryBridgeNetfilter, NFLog: tryNFLog, IPv6Rules: tryIPv6Rules, GuestKernel: tryGuestKernel,
 	}[f]
 	if !known {
 		return fmt.Errorf("lab: nothing is known of a kernel feature %q", f)
@@ -97,6 +97,19 @@ func tryConntrackZones() error {
 func tryBridgeNetfilter() error {
 	_, err := os.Stat("/proc/sys/net/bridge")
 	return err
+}
+
+func tryIPv6Rules() error {
+	rule := netlink.NewRule()
+	rule.Family, rule.Table = unix.AF_INET6, 1
+	return netlink.RuleAdd(rule)
+}
+
+func tryGuestKernel() error {
+	if !InGuest() {
+		return unix.ENODEV
+	}
+	return nil
 }
 
 func trySMP() error {

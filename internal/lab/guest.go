@@ -57,26 +57,34 @@ func InGuest() bool { return slices.Contains(os.Environ(), GuestMark) }
 
 // Guests returns the available guests, the preferred ones first:
 //
-//   - the executable in the environment variable OVERWEAVE_GUEST, or qemu if its value is "qemu". If it is set, there are no
-//     others.
+//   - the executable in the environment variable OVERWEAVE_GUEST, or qemu if its value is "qemu" or the name of
+//     a [StockKernel]. If the variable is set, there are no other guests.
 //   - User Mode Linux
-//   - the executable in the environment variable OVERWEAVE_EXTRA_GUEST
+//   - the executable in the environment variable OVERWEAVE_EXTRA_GUEST, which is meant for another build of User Mode
+//     Linux, and is therefore also pinned to one CPU
 //   - qemu with the kernel from a package of the distribution
 //
 // A guest executable gets a command as its arguments. It runs the command as root on another kernel, with the files of this
 // machine and the working directory and environment of this process, and returns its output and exit code. The error wraps
 // [ErrNoGuest] if no guest is available.
 func Guests() ([]Guest, error) {
+	if kernel, ok := SelectedKernel(); ok {
+		guest, err := kernel.guest()
+		if err != nil {
+			return nil, fmt.Errorf("%w (%w)", ErrNoGuest, err)
+		}
+		return []Guest{guest}, nil
+	}
 	named := os.Getenv(guestVariable)
 	if named != "" && named != qemuGuest {
-		return []Guest{executable(named)}, nil
+		return []Guest{executable(named, (*exec.Cmd).Start)}, nil
 	}
 	var found []Guest
 	if uml, err := UMLGuest(); err == nil && named == "" {
 		found = append(found, uml)
 	}
 	if extra := os.Getenv(extraGuestVariable); extra != "" && named == "" {
-		found = append(found, executable(extra))
+		found = append(found, executable(extra, startPinned))
 	}
 	qemu, err := QemuGuest()
 	switch {
@@ -89,12 +97,12 @@ func Guests() ([]Guest, error) {
 }
 
 // executable returns the guest for a guest executable.
-func executable(path string) Guest {
+func executable(path string, start func(*exec.Cmd) error) Guest {
 	launch := func(c GuestCommand) (*GuestProcess, error) {
 		cmd := exec.Command(path, c.Args...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = c.Env, c.Stdout, c.Stdout
 		p := &GuestProcess{cmd: cmd, status: func(code int) (int, error) { return code, nil }}
-		return p, cmd.Start()
+		return p, start(cmd)
 	}
 	return Guest{name: path, launch: launch}
 }

@@ -17,6 +17,10 @@ type Switch struct {
 	ports atomic.Int32
 }
 
+// Do calls fn in the namespace of the switch, like [Namespace.Do]. A packet socket that fn opens sees the
+// traffic of all ports.
+func (s *Switch) Do(fn func() error) error { return s.ns.Do(fn) }
+
 // Join connects a host to the switch. addr is the address of the host, or the zero value for none.
 func (s *Switch) Join(h *Host, addr netip.Prefix) (*Link, error) {
 	port := end{s.ns, fmt.Sprintf("port%d", s.ports.Add(1)-1)}

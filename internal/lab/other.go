@@ -29,8 +29,14 @@ func removeBlackhole(end) error          { return errors.ErrUnsupported }
 func lockFile(string, bool) (*os.File, error) { return nil, errors.ErrUnsupported }
 func probe(f Feature) error                   { return fmt.Errorf("%s: %w (%w)", f, ErrNoFeature, errors.ErrUnsupported) }
 func QemuGuest() (Guest, error)               { return Guest{}, errors.ErrUnsupported }
+func qemuWithKernel(...string) (Guest, error) { return Guest{}, errors.ErrUnsupported }
 func UMLGuest() (Guest, error)                { return Guest{}, errors.ErrUnsupported }
 func PrepareUML(string) error                 { return errors.ErrUnsupported }
+
+func startPinned(cmd *exec.Cmd) error { return cmd.Start() }
+
+// RelaxTimers does nothing: only Linux has guests.
+func RelaxTimers() error { return nil }
 
 // Boot does nothing: only Linux guests are made.
 func Boot() {}

@@ -47,6 +47,15 @@ var kernelArgs = [...]string{
 
 // QemuGuest returns a guest with qemu and the kernel from a package of the distribution, either in the toolbox or installed.
 func QemuGuest() (Guest, error) {
+	toolbox, err := Toolbox()
+	if err != nil {
+		return Guest{}, err
+	}
+	return qemuWithKernel(filepath.Join(toolbox, "root"), "/")
+}
+
+// qemuWithKernel returns a guest with qemu and the first kernel that it finds below the root directories.
+func qemuWithKernel(roots ...string) (Guest, error) {
 	if runtime.GOARCH != "amd64" {
 		return Guest{}, fmt.Errorf("qemu guests are made on amd64 only: %w", errors.ErrUnsupported)
 	}
@@ -54,17 +63,13 @@ func QemuGuest() (Guest, error) {
 	if err != nil {
 		return Guest{}, err
 	}
-	toolbox, err := Toolbox()
-	if err != nil {
-		return Guest{}, err
-	}
-	for _, root := range []string{filepath.Join(toolbox, "root"), "/"} {
+	for _, root := range roots {
 		if v, ok := findKernel(root); ok {
 			v.qemu = qemu
 			return Guest{name: "qemu with " + v.kernel, launch: v.launch, emulated: true}, nil
 		}
 	}
-	return Guest{}, errors.New("no readable kernel with its modules in the toolbox, nor in /boot and /lib/modules")
+	return Guest{}, fmt.Errorf("no readable kernel with its modules below %s", strings.Join(roots, " or "))
 }
 
 // findKernel finds a kernel and its modules below a root directory.

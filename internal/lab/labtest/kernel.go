@@ -143,7 +143,8 @@ var passedOn = [...]string{"test.short", "test.parallel", "test.cpu", "test.shuf
 // arguments returns the arguments with which this program runs only this test, with a timeout that ends before that of this
 // process.
 func arguments(t *testing.T) []string {
-	args := []string{"-test.v", "-test.count=1", "-test.run=" + pattern(t.Name())}
+	subtests := subtestPattern(flag.Lookup("test.run").Value.String(), t.Name())
+	args := []string{"-test.v", "-test.count=1", "-test.run=" + pattern(t.Name()) + subtests}
 	if deadline, ok := t.Deadline(); ok {
 		left := time.Until(deadline)
 		args = append(args, fmt.Sprintf("-test.timeout=%v", max(left-left/10, time.Second)))
@@ -163,6 +164,30 @@ func pattern(name string) string {
 		parts[i] = "^" + regexp.QuoteMeta(part) + "$"
 	}
 	return strings.Join(parts, "/")
+}
+
+// subtestPattern returns the end of a -test.run pattern that selects among the subtests of the named test,
+// including the leading slash. It returns "", which selects all subtests, if the pattern has alternatives
+// outside of parentheses, because each alternative may apply to a different test.
+func subtestPattern(run, name string) (rest string) {
+	levels, nesting := strings.Count(name, "/")+1, 0
+	for i := 0; i < len(run); i++ {
+		switch c := run[i]; {
+		case c == '\\':
+			i++
+		case c == '(' || c == '[':
+			nesting++
+		case c == ')' || c == ']':
+			nesting--
+		case c == '|' && nesting == 0:
+			return ""
+		case c == '/' && nesting == 0:
+			if levels--; levels == 0 {
+				rest = run[i:]
+			}
+		}
+	}
+	return rest
 }
 
 func folder(t *testing.T) string {

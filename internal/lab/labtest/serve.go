@@ -68,6 +68,9 @@ func serve(dir string) error {
 
 // perform runs a test with its output written to a file, and returns the exit code.
 func perform(r request, output string) (code int, err error) {
+	if err := lab.RelaxTimers(); err != nil { // a guest executable has its own init process, which does not do this
+		return 0, err
+	}
 	out, err := os.Create(output)
 	if err != nil {
 		return 0, err

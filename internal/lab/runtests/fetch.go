@@ -37,6 +37,7 @@ func fetch(ctx context.Context) error {
 	}
 	return errors.Join(
 		fetchUML(ctx),
+		fetchStockKernel(ctx),
 		lab.Fetch(ctx, "lab/tshark", func() bool { return !lacks("tshark") }, tshark.Download),
 		lab.Fetch(ctx, "lab/curl", func() bool { return !lacks("curl") }, curl.Download),
 		lab.Fetch(ctx, "lab/oldnft", nil, oldNFT.Download),
