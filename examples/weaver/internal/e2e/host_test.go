@@ -25,6 +25,7 @@ import (
 type host struct {
 	*lab.Host
 	t       *testing.T
+	owner   *testing.T // the test at whose end daemons are killed; nil means t
 	dir     string
 	args    []string
 	program string        // of another version; empty: of this one
@@ -57,8 +58,9 @@ func (h *host) command(args ...string) *lab.Cmd {
 // start starts a daemon and waits until its control socket is open, or until it has ended.
 func (h *host) start(args ...string) *lab.Cmd {
 	h.t.Helper()
+	owner := cmp.Or(h.owner, h.t)
 	// go test would attribute output on our own stderr to any test, and drop it if that test passes.
-	stderr, err := os.Create(filepath.Join(labtest.TempDir(h.t), "stderr"))
+	stderr, err := os.Create(filepath.Join(labtest.TempDir(owner), "stderr"))
 	require.NoError(h.t, err)
 	defer stderr.Close()
 	cmd, ended := h.command(args...), make(chan struct{})
@@ -68,8 +70,8 @@ func (h *host) start(args ...string) *lab.Cmd {
 		_ = cmd.Wait()
 		close(ended)
 	}()
-	h.t.Cleanup(func() { // before its files are removed
-		if h.t.Failed() && !chans.IsClosed(ended) {
+	owner.Cleanup(func() { // before its files are removed
+		if owner.Failed() && !chans.IsClosed(ended) {
 			h.logStatus()
 		}
 		if h.docker != nil && !chans.IsClosed(ended) {
@@ -78,11 +80,11 @@ func (h *host) start(args ...string) *lab.Cmd {
 		_ = cmd.Process.Kill()
 		<-ended
 		said, err := os.ReadFile(stderr.Name())
-		require.NoError(h.t, err)
+		require.NoError(owner, err)
 		if len(said) > 0 {
-			h.t.Logf("daemon of %s (%v):\n%s", h.Name(), cmd.ProcessState, said)
+			owner.Logf("daemon of %s (%v):\n%s", h.Name(), cmd.ProcessState, said)
 		}
-		require.NotContains(h.t, string(said), "WARNING: DATA RACE")
+		require.NotContains(owner, string(said), "WARNING: DATA RACE")
 	})
 	waitFor(h.t, func() bool {
 		conn, err := net.Dial("unix", h.socket())

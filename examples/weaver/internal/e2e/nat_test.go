@@ -134,12 +134,15 @@ func (r *natRouter) reboot(masquerade []expr.Any) {
 }
 
 // launch starts a daemon on a new host behind the router.
-func (r *natRouter) launch(nickname string) *host {
+func (r *natRouter) launch(nickname string) *host { return r.internet.launch(r.newHost(), nickname) }
+
+// newHost returns a new host behind the router, without a daemon.
+func (r *natRouter) newHost() *host {
 	r.hosts++
 	h := addHost(r.t, r.internet.lab, r.inside(10+r.hosts).String())
 	join(r.t, r.lan, h)
 	require.NoError(r.t, h.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: r.inside(1).AsSlice()}) }))
-	return r.internet.launch(h, nickname)
+	return h
 }
 
 // streamBetween starts a TCP stream from a container named "from" on a to a container named "to" on b.

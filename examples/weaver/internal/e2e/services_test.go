@@ -118,8 +118,9 @@ func requireSpread(t *testing.T, a, b *member, client *tenant, connections int) 
 	for name, m := range map[string]*member{"web1": a, "web2": b, "web3": b} {
 		m.backend(name, api.AttachRequest{Network: client.att.Network, Service: "web"})
 	}
-	waitFor(t, func() bool { return len(a.service("web.shop.weave.local", 3)) == 2 })
-	for _, s := range a.service("web.shop.weave.local", 3) {
+	web := "web." + client.att.Network + ".weave.local"
+	waitFor(t, func() bool { return len(a.service(web, 3)) == 2 })
+	for _, s := range a.service(web, 3) {
 		// If b stalls, a suspects it and sends all connections to web1. Waiting for all backends before
 		// each small batch keeps the resulting skew well below the tolerance.
 		counts, batch := map[string]int{}, 8*max(connections/1000, 1)

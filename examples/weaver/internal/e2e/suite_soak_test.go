@@ -1,0 +1,39 @@
+//go:build soak
+
+package e2e
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// TestStockKernel runs the scenarios without --mode, on the Debian kernel that OVERWEAVE_GUEST names.
+// All of Debian's kernels have Open vSwitch and ESP, so the daemons must choose them.
+func TestStockKernel(t *testing.T) {
+	kernel, ok := lab.SelectedKernel()
+	if !ok {
+		t.Skip("`make soak-kernels` runs it")
+	}
+	for _, path := range dataPaths {
+		if path.mode != "bridged_fastdp" {
+			continue
+		}
+		t.Run(path.name, func(t *testing.T) {
+			if !labtest.RequireQuietKernel(t, lab.GuestKernel) {
+				return
+			}
+			release, err := os.ReadFile("/proc/sys/kernel/osrelease")
+			require.NoError(t, err)
+			t.Logf("Linux %s", release)
+			require.True(t, strings.HasPrefix(string(release), kernel.Version+"."), "want Linux %s", kernel.Version)
+			path.defaultMode = true
+			runScenarios(t, path)
+		})
+	}
+}

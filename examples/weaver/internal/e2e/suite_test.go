@@ -1,0 +1,109 @@
+package e2e
+
+import (
+	"testing"
+
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// A scenario checks one promise of the README, without knowing which data path the cluster uses. It must
+// send markedPayload between hosts. The harness removes the containers, networks and hosts that the
+// scenario has added; the scenario undoes any other change.
+type scenario struct {
+	name     string
+	run      func(*testing.T, *pathCluster)
+	quick    bool // also runs in the quick tier
+	password bool // runs only in clusters that have a password
+}
+
+// A link that fails repeatedly is held down for longer each time, until its daemon restarts. Scenarios
+// that break links therefore alternate with scenarios that restart daemons.
+var scenarios = []scenario{
+	{name: "names", run: scenarioNames, quick: true},
+	{name: "IPv6", run: scenarioIPv6, quick: true},
+	{name: "multicast", run: scenarioMulticast, quick: true},
+	{name: "full-size", run: scenarioFullSize, quick: true},
+	{name: "relaying", run: scenarioRelaying}, // precedes the address conflicts that "networks" provokes
+	{name: "networks", run: scenarioNetworks, quick: true},
+	{name: "services", run: scenarioServices, quick: true},
+	{name: "routes", run: scenarioRoutes},
+	{name: "moved-MAC", run: scenarioMovedMAC},
+	{name: "NAT", run: scenarioNAT},
+	{name: "rotation", run: scenarioRotation, password: true},
+	{name: "failover", run: scenarioFailover},
+	{name: "restart", run: scenarioRestart},
+	{name: "rejecting-firewall", run: scenarioRejectingFirewall, password: true},
+	{name: "flushed-policies", run: scenarioFlushedPolicies, password: true},
+	{name: "disabled-xfrm", run: scenarioDisabledXfrm, password: true},
+}
+
+// A dataPath is one way in which frames travel between hosts.
+type dataPath struct {
+	name        string
+	mode        string       // the value of --mode, which the daemons must also report
+	defaultMode bool         // the daemons must choose the mode without the flag
+	wire        wireProtocol // what carries frames on the underlay
+	password    bool
+	needs       []lab.Feature // if the host's kernel lacks a feature, the cluster runs in a guest
+}
+
+var dataPaths = []dataPath{
+	{name: "sleeve2", mode: "bridge", wire: wireSleeve, password: true},
+	{name: "vxlan-plain", mode: "bridged_vxlan", wire: wireVXLAN},
+	{name: "vxlan-esp", mode: "bridged_vxlan", wire: wireESP, password: true, needs: []lab.Feature{lab.NFTables, lab.ESP}},
+	{name: "ovs-plain", mode: "bridged_fastdp", wire: wireVXLAN, needs: []lab.Feature{lab.NFTables, lab.OpenVSwitch}},
+	{name: "ovs-esp", mode: "bridged_fastdp", wire: wireESP, password: true, needs: []lab.Feature{lab.NFTables, lab.OpenVSwitch, lab.ESP}},
+}
+
+func (p dataPath) inKernel() bool { return p.wire != wireSleeve }
+
+func (p dataPath) overlay() string {
+	if p.inKernel() {
+		return "fastdp2"
+	}
+	return "sleeve2"
+}
+
+// TestDataPaths runs every scenario on every data path.
+func TestDataPaths(t *testing.T) {
+	t.Parallel()
+	for _, path := range dataPaths {
+		t.Run(path.name, func(t *testing.T) {
+			if path.needs == nil {
+				t.Parallel()
+			} else if !labtest.RequireQuietKernel(t, path.needs...) {
+				return
+			}
+			runScenarios(t, path)
+		})
+	}
+}
+
+// runScenarios runs the scenarios one after another in a shared cluster.
+func runScenarios(t *testing.T, path dataPath) {
+	c := newPathCluster(t, path)
+	// Each check after a scenario is also the check before the next scenario.
+	c.requirePathInUse()
+	for _, s := range scenarios {
+		if s.password && !path.password {
+			continue
+		}
+		intact := true
+		t.Run(s.name, func(t *testing.T) {
+			if !s.quick {
+				labtest.Heavy(t)
+			}
+			intact = false
+			c.enter(t)
+			defer c.checkSecrecy()
+			s.run(t, c)
+			c.removeAdditions()
+			c.requirePathInUse()
+			intact = true
+		})
+		if !intact {
+			t.Fatalf("scenario %s may have left the cluster broken, so the remaining scenarios did not run", s.name)
+		}
+	}
+}

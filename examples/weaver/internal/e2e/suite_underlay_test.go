@@ -1,0 +1,165 @@
+package e2e
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/lab"
+)
+
+// A wireProtocol is the outermost protocol of a packet on the underlay.
+type wireProtocol string
+
+const (
+	wireSleeve wireProtocol = "sleeve"
+	wireVXLAN  wireProtocol = "VXLAN"
+	wireESP    wireProtocol = "ESP"
+	wireICMP   wireProtocol = "ICMP"
+	wireOther  wireProtocol = "other"
+	wireAny    wireProtocol = "any"
+)
+
+// An underlayHop is one direction of the traffic between two hosts.
+type underlayHop struct {
+	from, to netip.Addr
+	wire     wireProtocol
+}
+
+func (h underlayHop) String() string { return fmt.Sprintf("%s from %s to %s", h.wire, h.from, h.to) }
+
+// hopOf classifies a packet that starts with its network header.
+func hopOf(p []byte) underlayHop {
+	const plainIPv4 = 0x45 // the version, and a header without options
+	if len(p) < 24 || p[0] != plainIPv4 {
+		return underlayHop{wire: wireOther}
+	}
+	h := underlayHop{netip.AddrFrom4([4]byte(p[12:])), netip.AddrFrom4([4]byte(p[16:])), wireOther}
+	hasUDPHeader := p[9] == unix.IPPROTO_UDP && binary.BigEndian.Uint16(p[6:])&0x1fff == 0 // the fragment offset
+	switch port := binary.BigEndian.Uint16(p[22:]); {
+	case p[9] == unix.IPPROTO_ESP:
+		h.wire = wireESP
+	case p[9] == unix.IPPROTO_ICMP:
+		h.wire = wireICMP
+	case hasUDPHeader && port == 6783:
+		h.wire = wireSleeve
+	case hasUDPHeader && port == 6784:
+		h.wire = wireVXLAN
+	}
+	return h
+}
+
+// countHops counts the packets that have the right size to carry a UDP payload of the given size. Each
+// packet counts for its own protocol and for wireAny.
+func countHops(packets [][]byte, payload int) map[underlayHop]int {
+	const maxHeaders = 200 // inner and outer
+	counts := map[underlayHop]int{}
+	for _, p := range packets {
+		if len(p) > payload && len(p) <= payload+maxHeaders {
+			h := hopOf(p)
+			counts[h]++
+			counts[underlayHop{h.from, h.to, wireAny}]++
+		}
+	}
+	return counts
+}
+
+// An underlayWatcher records every packet that enters a switch. It captures there, and not on the hosts,
+// because a host's packet sockets also see packets after decryption.
+type underlayWatcher struct {
+	fd          int
+	smallBuffer bool // only root may exceed net.core.rmem_max
+	secrets     []net.HardwareAddr
+
+	mu       sync.Mutex // guards the fields below
+	buf      [1 << 17]byte
+	recorded [][]byte
+	err      error
+}
+
+func newUnderlayWatcher(t *testing.T, sw *lab.Switch) *underlayWatcher {
+	const (
+		allProtocols = unix.ETH_P_ALL << 8 // network byte order
+		bufferSize   = 128 << 20           // holds the packets of the busiest scenario even if the reader stalls
+	)
+	w := new(underlayWatcher)
+	require.NoError(t, sw.Do(func() (err error) {
+		w.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, allProtocols)
+		return err
+	}))
+	var reader sync.WaitGroup
+	t.Cleanup(func() {
+		reader.Wait()
+		_ = unix.Close(w.fd)
+	})
+	require.NoError(t, unix.SetsockoptInt(w.fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1))
+	require.NoError(t, unix.SetsockoptInt(w.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, bufferSize))
+	w.smallBuffer = unix.SetsockoptInt(w.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferSize) != nil
+	reader.Go(func() { // reads in batches, because a wake-up for each packet is expensive in a guest
+		for tick := time.Tick(100 * time.Millisecond); t.Context().Err() == nil; <-tick {
+			w.packets()
+		}
+	})
+	return w
+}
+
+// addSecret adds the MAC address of a container, which reveals its frames whatever their payload is.
+func (w *underlayWatcher) addSecret(mac net.HardwareAddr) { w.secrets = append(w.secrets, mac) }
+
+// packets returns all packets since the last call of takeReadable.
+func (w *underlayWatcher) packets() [][]byte {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for {
+		n, err := unix.Read(w.fd, w.buf[:])
+		if err != nil {
+			if !errors.Is(err, unix.EAGAIN) {
+				w.err = err
+			}
+			return w.recorded
+		}
+		w.recorded = append(w.recorded, bytes.Clone(w.buf[:n]))
+	}
+}
+
+// takeReadable discards the recorded packets. It counts by hop the packets that are unencrypted VXLAN, or
+// contain the marker or a secret MAC address. payloads is the number of packets with the marker.
+func (w *underlayWatcher) takeReadable(t *testing.T) (leaks map[underlayHop]int, payloads int) {
+	t.Helper()
+	packets := w.packets()
+	w.mu.Lock()
+	w.recorded = slices.Clone(w.recorded[len(packets):])
+	assert.NoError(t, w.err)
+	w.mu.Unlock()
+
+	stats, err := unix.GetsockoptTpacketStats(w.fd, unix.SOL_PACKET, unix.PACKET_STATISTICS)
+	require.NoError(t, err)
+	if !w.smallBuffer {
+		assert.Zero(t, stats.Drops, "the watcher missed packets")
+	} else if stats.Drops > 0 {
+		t.Logf("the watcher missed %d of %d packets; run as root to check all packets", stats.Drops, stats.Packets)
+	}
+
+	leaks = map[underlayHop]int{}
+	for _, p := range packets {
+		hop, marked := hopOf(p), bytes.Contains(p, []byte(payloadMarker))
+		if marked {
+			payloads++
+		}
+		if marked || hop.wire == wireVXLAN || slices.ContainsFunc(w.secrets, func(mac net.HardwareAddr) bool { return bytes.Contains(p, mac) }) {
+			leaks[hop]++
+		}
+	}
+	return leaks, payloads
+}
