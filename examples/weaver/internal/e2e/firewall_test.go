@@ -87,6 +87,9 @@ func (h *host) rules() map[string]int {
 		chains, err := conn.ListChains()
 		require.NoError(h.t, err)
 		for _, c := range chains {
+			if c.Name == "tunnel-translated" { // package nftables cannot decode its "ct original" expressions
+				continue
+			}
 			rules, err := conn.GetRules(c.Table, c)
 			require.NoError(h.t, err)
 			counts[c.Table.Name+" "+c.Name] = len(rules)

@@ -181,35 +181,36 @@ func testFamilies(t *testing.T, underlay, overlay, want string, flags ...string)
 	}
 }
 
+// TestIPFamilies covers the combinations that TestDataPaths lacks, which sends both families over IPv4.
 func TestIPFamilies(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
-	for name, underlay := range map[string]string{"over IPv4": underlay4, "over IPv6": underlay6} {
-		for want, flag := range map[string]string{"4": "--ipv6=false", "46": "--ipv6", "6": "--ipalloc-range=" + range6} {
-			t.Run("IPv"+want+" "+name, func(t *testing.T) {
-				t.Parallel()
-				testFamilies(t, underlay, "sleeve2", want, "--mode=bridge", "--password=secret", flag)
-			})
-		}
+	flags := map[string]string{"4": "--ipv6=false", "46": "--ipv6", "6": "--ipalloc-range=" + range6}
+	for name, tt := range map[string]struct{ families, underlay string }{
+		"IPv4 over IPv4": {"4", underlay4},
+		"IPv6 over IPv4": {"6", underlay4},
+		"IPv4 over IPv6": {"4", underlay6},
+		"IPv6 over IPv6": {"6", underlay6},
+		"both over IPv6": {"46", underlay6},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testFamilies(t, tt.underlay, "sleeve2", tt.families, "--mode=bridge", "--password=secret", flags[tt.families])
+		})
 	}
 }
 
-// TestIPFamiliesInVXLAN sends both families through the VXLAN ports of a Linux bridge.
+// TestIPFamiliesInVXLAN sends both families through the VXLAN ports of a Linux bridge, over IPv6.
 func TestIPFamiliesInVXLAN(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
-	for name, underlay := range map[string]string{"over IPv4": underlay4, "over IPv6": underlay6} {
-		t.Run(name, func(t *testing.T) { testFamilies(t, underlay, "fastdp2", "46", "--mode=bridged_vxlan", "--ipv6") })
-	}
+	testFamilies(t, underlay6, "fastdp2", "46", "--mode=bridged_vxlan", "--ipv6")
 }
 
-// TestKernelIPFamilies sends both families through the tunnels of Open vSwitch.
+// TestKernelIPFamilies sends both families through the tunnels of Open vSwitch, over IPv6.
 func TestKernelIPFamilies(t *testing.T) {
-	if !labtest.RequireKernel(t, lab.OpenVSwitch) {
-		return
-	}
-	for mode, underlay := range map[string]string{"bridged_fastdp": underlay4, "fastdp": underlay6} {
-		t.Run(mode, func(t *testing.T) { testFamilies(t, underlay, "fastdp2", "46", "--mode", mode, "--ipv6") })
+	if labtest.RequireKernel(t, lab.OpenVSwitch) {
+		testFamilies(t, underlay6, "fastdp2", "46", "--mode=fastdp", "--ipv6")
 	}
 }
 

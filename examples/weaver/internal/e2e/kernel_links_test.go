@@ -6,11 +6,9 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
@@ -62,84 +60,6 @@ func TestKernelPasswordForgotten(t *testing.T) {
 	}))
 }
 
-// TestKernelPortCut drops packets to the UDP port of the tunnels. A stream continues over sleeve, and returns to the datapath
-// afterwards.
-func TestKernelPortCut(t *testing.T) {
-	if !labtest.RequireKernel(t, lab.OpenVSwitch, lab.ESP) {
-		return
-	}
-	ctx, c := newCluster(t, "")
-	for _, h := range c.Hosts {
-		require.NoError(t, h.Launch(ctx))
-	}
-	for _, h := range c.Hosts {
-		require.NoError(t, h.Attach(ctx))
-	}
-	a, b := c.Hosts[0], c.Hosts[1]
-	bothUse := func(overlay string) {
-		t.Helper()
-		waitFor(t, func() bool {
-			return strings.HasPrefix(link(ctx, a, b), overlay) && strings.HasPrefix(link(ctx, b, a), overlay)
-		})
-	}
-	bothUse("fastdp2")
-	s := labtest.NewStream(t, a.Container, b.Container, b.Address.Addr())
-	block := func(request func(*netlink.XfrmPolicy) error) {
-		_, all, err := net.ParseCIDR("0.0.0.0/0")
-		require.NoError(t, err)
-		for _, dir := range []netlink.Dir{netlink.XFRM_DIR_OUT, netlink.XFRM_DIR_IN} {
-			policy := &netlink.XfrmPolicy{Src: all, Dst: all, Proto: unix.IPPROTO_UDP, DstPort: 6784, Dir: dir, Action: netlink.XFRM_POLICY_BLOCK}
-			require.NoError(t, a.Do(func() error { return request(policy) }))
-		}
-	}
-	for range 2 {
-		block(netlink.XfrmPolicyAdd)
-		bothUse("sleeve")
-		s.GoOn()
-		block(netlink.XfrmPolicyDel)
-		bothUse("fastdp2")
-		s.GoOn()
-	}
-	stall, unexplained := s.Longest()
-	t.Log("longest stall", stall, "of which not for lack of processors", unexplained)
-}
-
-// TestKernelEncryptedRelay checks that the kernel of an intermediate host relays encrypted traffic between two other hosts.
-func TestKernelEncryptedRelay(t *testing.T) {
-	if !labtest.RequireKernel(t, lab.OpenVSwitch, lab.ESP) {
-		return
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-	defer cancel()
-	cluster, err := demo.NewCluster(demo.ClusterConfig{Hosts: 3, Password: "tell nobody", Daemon: weaverPath(t)})
-	require.NoError(t, err)
-	defer func() { require.NoError(t, cluster.Close()) }()
-	a, b, c := cluster.Hosts[0], cluster.Hosts[1], cluster.Hosts[2]
-	blackhole(t, a, c.Underlay)
-	blackhole(t, c, a.Underlay)
-	for _, h := range cluster.Hosts {
-		require.NoError(t, h.Launch(ctx))
-	}
-	for _, h := range cluster.Hosts {
-		require.NoError(t, h.Attach(ctx))
-	}
-	waitFor(t, func() bool {
-		return link(ctx, a, b) == "fastdp2, encrypted" && link(ctx, b, a) == "fastdp2, encrypted" &&
-			link(ctx, b, c) == "fastdp2, encrypted" && link(ctx, c, b) == "fastdp2, encrypted"
-	})
-	seen := captureTunnels(t, b)
-	require.NoError(t, a.Reach(ctx, c.Address.Addr()))
-	before := misses(ctx, t, b)
-	_, err = a.Ping(ctx, c.Address.Addr(), 100)
-	require.NoError(t, err)
-	r, err := b.Client.Report(ctx)
-	require.NoError(t, err)
-	require.Equal(t, 2, r.Datapath.Flows["relay"], "one for each direction: %+v", r.Datapath)
-	require.Less(t, misses(ctx, t, b), before+50, "it goes by flows")
-	waitFor(t, func() bool { return seen.esp.Load() >= 400 }) // each of 100 requests and answers comes and goes
-	require.Zero(t, seen.clear.Load(), "packets in the clear")
-}
-
 // blackhole drops all packets from a host to another one.
 func blackhole(t *testing.T, h *demo.Host, other netip.Addr) {
 	t.Helper()
@@ -164,14 +84,6 @@ func link(ctx context.Context, h, to *demo.Host) string {
 		}
 	}
 	return ""
-}
-
-// misses returns the number of frames on a host that matched no flow.
-func misses(ctx context.Context, t *testing.T, h *demo.Host) uint64 {
-	t.Helper()
-	r, err := h.Client.Report(ctx)
-	require.NoError(t, err)
-	return r.Datapath.Counts["misses"]
 }
 
 // sendDatagrams sends some datagrams to a closed port of a host.

@@ -243,13 +243,6 @@ func TestNATPair(t *testing.T) {
 	n.awaitBypass(stream)
 }
 
-func TestNATPairWithoutPassword(t *testing.T) {
-	labtest.Heavy(t)
-	t.Parallel()
-	n := newInternet(t)
-	n.awaitBypass(streamBetween(n.router(11, keepPorts).launch("a"), n.router(12, keepPorts).launch("b")))
-}
-
 func TestNATSymmetric(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()

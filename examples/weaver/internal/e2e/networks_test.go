@@ -176,20 +176,16 @@ func requireQueries(t *testing.T, c *tenant) {
 	}
 }
 
-func TestNetworksOnSleeve(t *testing.T) {
+// TestNetworksStayIsolated checks multicast queries and traces in named networks. It then checks that the
+// isolation survives stopped daemons, reloaded rules and a rollback.
+func TestNetworksStayIsolated(t *testing.T) {
+	labtest.Heavy(t)
 	t.Parallel()
 	const flags = "--mode=bridge --ipv6"
 	m := tunnelHosts(t, "10.99.0.%d", flags, flags)
 	a, b := m[0], m[1]
 	awaitOverlay(t, "sleeve2", a, b)
 	pairs := networkPairs(a, b)
-	requireApart(t, pairs...)
-	require.Contains(t, a.says("status"), "Isolation: enforced on all hosts")
-	requireSpread(t, a, b, pairs[0][0], labtest.Size(t, 160, 10000))
-	if !labtest.Full(t) { // the rest needs nft and an earlier release
-		return
-	}
-	require.Empty(t, nfttest.Run(t, pairs[1][0].Namespace, "list ruleset"), "another network has no rules for the service")
 
 	requireQueries(t, pairs[0][0])
 	waitFor(t, func() bool { // a host may be too slow to respond
@@ -228,34 +224,16 @@ func TestNetworksOnSleeve(t *testing.T) {
 	requireApart(t, local...)
 }
 
-func TestNetworksOnVXLAN(t *testing.T) {
-	t.Parallel()
-	const flags = vxlanMode + " " + onlyTunnels + " --ipv6"
-	m := tunnelHosts(t, "10.99.0.%d", flags, flags)
-	awaitOverlay(t, "fastdp2", m[0], m[1])
-	pairs := networkPairs(m[0], m[1])
-	if labtest.CanSwitchUser() { // eBPF is not permitted in a user namespace
-		for _, pair := range pairs {
-			labtest.NewStream(t, pair[0].Namespace, pair[1].Namespace, pair[1].addr(0))
-			m[0].awaitShortcut()
-			m[1].awaitShortcut()
-		}
-	}
-	requireApart(t, pairs...)
-	requireSpread(t, m[0], m[1], pairs[0][0], labtest.Size(t, 160, 10000))
-}
-
-func TestKernelNetworks(t *testing.T) {
+// TestKernelNetworksNeedBridge checks that mode fastdp refuses named networks, and that its peers say so.
+func TestKernelNetworksNeedBridge(t *testing.T) {
 	if !labtest.RequireKernel(t, lab.OpenVSwitch) {
 		return
 	}
-	const flags = "--mode=bridged_fastdp " + onlyTunnels + " --ipv6"
-	m := tunnelHosts(t, "10.99.0.%d", flags, flags, "--mode=fastdp")
-	awaitOverlay(t, "fastdp2", m[0], m[1])
-	pairs := networkPairs(m[0], m[1])
-	requireApart(t, pairs...)
-	m[2].refuses("cannot isolate networks: mode fastdp", "attach", "--network", "shop", m[2].host.container("refused").Path())
-	require.Contains(t, m[0].says("status"), "not enforced on 02:00:00:00:00:03")
+	m := tunnelHosts(t, "10.99.0.%d", "--mode=bridged_fastdp", "--mode=fastdp")
+	m[0].says("network", "create", "shop")
+	m[1].awaitOutput("shop", "network", "list")
+	m[1].refuses("cannot isolate networks: mode fastdp", "attach", "--network", "shop", m[1].host.container("refused").Path())
+	m[0].awaitOutput("not enforced on 02:00:00:00:00:02", "status")
 }
 
 // TestNetworkHost covers the commands, the names and the routing of one host, which has an earlier

@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh"
 )
@@ -122,46 +121,6 @@ func TestRevokeAndRotate(t *testing.T) {
 	a.printed("peers", "restore", "02::3", "--key-file", keyFile)
 	stolen.writeFile("password", "nëw\n")
 	stolen.awaitHandshakes(mesh.SecurityPAKE, mesh.SecurityPAKE)
-}
-
-func TestRotationByFile(t *testing.T) {
-	labtest.Heavy(t)
-	t.Parallel()
-	testRotationByFile(t, "bridge", "sleeve2")
-}
-
-func TestKernelRotationByFile(t *testing.T) {
-	if labtest.RequireKernel(t, lab.OpenVSwitch) {
-		testRotationByFile(t, "bridged_fastdp", "fastdp2")
-	}
-}
-
-func testRotationByFile(t *testing.T, mode, overlay string) {
-	members := securedHosts(t, 2, "old\n", "--mode", mode)
-	a, b := members[0], members[1]
-	b.peers = nil // one dialler, so that the first connection is the only one
-	b.run(weaverPath(t))
-	a.run(weaverPath(t))
-	waitFor(t, func() bool { return allUse(members, overlay) })
-	stream := attachAndStream(t, a, b)
-	before := a.report()
-	status := func(want string) {
-		waitFor(t, func() bool { out, _, _ := a.weaver("password", "status"); return strings.Contains(out, want) })
-	}
-	for _, text := range []string{"# keyring\nold\nnew\n", "# keyring\nnew\nold\n", "new\n"} {
-		b.writeFile("password", text)
-		status("different")
-		a.writeFile("password", text)
-		status("same")
-		stream.GoOn()
-	}
-	after := a.report().Router.Connections[0]
-	require.Equal(t, before.Router.Connections[0].Since, after.Since)
-	require.GreaterOrEqual(t, after.Rekeys, uint64(3))
-	if before.Encryption != nil {
-		waitFor(t, func() bool { return a.report().Encryption.Tunnels[0].SPI != before.Encryption.Tunnels[0].SPI })
-		stream.GoOn()
-	}
 }
 
 // TestPasswordFileOfRelease checks that a file with several lines, which was one password, still

@@ -25,7 +25,7 @@ func scenarioRelaying(t *testing.T, c *pathCluster) {
 	far.filterInput(fmt.Sprintf("iifname eth0 ip saddr != %s drop", c.hub.public))
 	c.launch(far)
 	c.awaitLink(far, c.hub)
-	c.awaitRoute(c.a, c.hub, far)
+	c.awaitRelaying(c.a, c.hub, far)
 	c.a.awaitPath("far", "relayed via hub")
 	relayed := far.tenant("relayed", api.AttachRequest{Names: []string{"relayed"}})
 	awaitRecords(t, c, "relayed.weave.local.", relayed)

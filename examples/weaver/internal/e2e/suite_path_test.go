@@ -166,3 +166,24 @@ func (c *pathCluster) awaitLinkThroughNAT(h *pathHost) {
 		awaitOverlay(c.t, want, h.member, public.member)
 	}
 }
+
+// awaitRelaying waits until the data path carries datagrams on both sides of a relay. Open vSwitch must
+// relay in the kernel, with one flow for each direction.
+func (c *pathCluster) awaitRelaying(from, relay, to *pathHost) {
+	c.t.Helper()
+	echo, payload := c.echoBetween(from, to), markedPayload(distinctSize)
+	c.awaitHops(echo, payload, c.path.wire, from, relay, to)
+	if c.path.mode != "bridged_fastdp" {
+		return
+	}
+	waitFor(c.t, func() bool { // flows are replaced while the routes to a new host settle
+		before := relay.report().Datapath
+		for range 100 {
+			if !echo.roundTrip(payload) {
+				return false
+			}
+		}
+		after := relay.report().Datapath
+		return after.Flows["relay"] == 2 && after.Counts["misses"] < before.Counts["misses"]+50
+	})
+}

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -18,7 +19,7 @@ import (
 func TestStockKernel(t *testing.T) {
 	kernel, ok := lab.SelectedKernel()
 	if !ok {
-		t.Skip("`make soak-kernels` runs it")
+		labtest.Unavailable(t, errors.New("OVERWEAVE_GUEST names no stock kernel; run `make soak-kernels`"))
 	}
 	for _, path := range dataPaths {
 		if path.mode != "bridged_fastdp" {

@@ -72,7 +72,7 @@ func TestDataPaths(t *testing.T) {
 		t.Run(path.name, func(t *testing.T) {
 			if path.needs == nil {
 				t.Parallel()
-			} else if !labtest.RequireQuietKernel(t, path.needs...) {
+			} else if !labtest.RequireQuietKernel(t, path.needs...) { // several clusters would overload the guest's CPU
 				return
 			}
 			runScenarios(t, path)

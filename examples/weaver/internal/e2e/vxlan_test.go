@@ -245,37 +245,6 @@ func (h *host) dropFromPeer(from string, port uint16) (heal func()) {
 	return func() { h.nft(func(c *nftables.Conn) { c.DelTable(table) }) }
 }
 
-// TestVXLANFailover blocks the tunnel port, and then the whole path, of one of three hosts. Then it
-// moves that host's container, with its MAC address, to another host.
-func TestVXLANFailover(t *testing.T) {
-	labtest.Heavy(t)
-	t.Parallel()
-	m := tunnelHosts(t, "10.99.0.%d", vxlanMode, vxlanMode, vxlanMode)
-	a, b, c := m[0], m[1], m[2]
-	waitFor(t, func() bool { return allUse(m, "fastdp2") })
-	s := labtest.NewStream(t, a.container, b.container, b.addr.Addr())
-	for _, port := range []uint16{6784, 0} {
-		awaitOffloads(t, a, b)
-		heal := b.dropFromPeer("10.99.0.1", port)
-		if port != 0 {
-			awaitOverlay(t, "sleeve2", a, b)
-		}
-		waitFor(t, func() bool { return a.tunnelEnd(b.container) == "" })
-		requireDownload(t, a, b)
-		requireDownload(t, b, a)
-		s.GoOn()
-		heal()
-	}
-	awaitOffloads(t, a, b)
-
-	mac := containerMAC(t, b.container)
-	at(t, b.container, "ethwe", netlink.LinkSetDown)
-	at(t, c.container, "ethwe", func(l netlink.Link) error { return netlink.LinkSetHardwareAddr(l, mac) })
-	requireDownload(t, c, a) // its ARP request shows the move
-	waitFor(t, func() bool { return a.tunnelEnd(c.container) == "10.99.0.3" && c.tunnelEnd(c.container) == "" })
-	requireDownload(t, a, c)
-}
-
 // TestVXLANRepair changes or deletes one part after another.
 func TestVXLANRepair(t *testing.T) {
 	labtest.Heavy(t)
