@@ -5,15 +5,16 @@ export CGO_ENABLED = 0
 SEEDS    ?= 1000
 IPSEEDS  ?= 10000
 FUZZTIME ?= 30s
+KERNELS  ?= 5.10 6.1 6.12
 BENCH    ?= .
 MEASURE  ?= sleeve kernel failover scale streams memberlist
 # "./..." stops at module boundaries, so each module with tests for "make test" is listed.
 PACKAGES := ./... ./examples/weaver/... ./internal/bench/... ./internal/tools/...
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
 SLOW     := ./examples/weaver/internal/e2e ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec ./internal/bench ./internal/lab/... ./mesh ./ipam
-# This test needs NAT, which Debian's User Mode Linux lacks. It takes minutes in qemu, so "make test-all" runs it in the extra guest if there is one.
-SERVICES := $(if $(OVERWEAVE_EXTRA_GUEST),,|TestKernelServices)
-QEMU     ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationConntrackZones|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANMixed|TestKernelVXLANEncrypted|TestKernelOutside|TestKernelRepair|TestLoadBridgeNetfilter$(SERVICES)
+# The suite needs NAT, which Debian's User Mode Linux lacks. It is slow in qemu, so "make test-all" runs it in the extra guest if there is one.
+SUITE    := $(if $(OVERWEAVE_EXTRA_GUEST),,|TestDataPaths)
+QEMU     ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationConntrackZones|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANMixed|TestKernelVXLANEncrypted|TestKernelOutside|TestKernelRepair|TestLoadBridgeNetfilter$(SUITE)
 # The SDK's packages that call third-party modules. "make test-minimum" runs their tests.
 MINIMUM  := ./crypto/... ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./internal/format/boltfile ./internal/host/device ./internal/host/firewall ./internal/host/namespace ./fastdp/shortcut/... ./sleeve/portmap ./mesh/keyring
 # The control plane, which also builds on macOS and Windows.
@@ -27,10 +28,10 @@ RUNTESTS := go run ./internal/lab/runtests -count=1
 # and leaving out the debug information saves a quarter of the compiler's time. "make lint" runs vet.
 CHECKFLAGS := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off
 test%: export GOFLAGS = $(CHECKFLAGS)
-test tools soak cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
+test tools soak soak-kernels cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
 
 .PHONY: demo test test-all tools test-docker test-qemu test-kubernetes test-minimum test-importers test-package test-race
-.PHONY: soak bench cross lint docs tidy pin apidiff release
+.PHONY: soak soak-kernels bench cross lint docs tidy pin apidiff release
 
 demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
 	go run ./examples/weaver demo
@@ -82,6 +83,7 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	OVERWEAVE_SEEDS=2000 go test -count=1 -timeout=24h -run TestSameDelivery ./fastdp/shortcut
 	go test -count=1 -timeout=24h -run 'TestCrash' ./ipam -args -crashes=200
 	$(MAKE) tools
+	$(MAKE) soak-kernels
 	OVERWEAVE_TIER=all $(MAKE) test-race
 	$(RUNTESTS) -tags=soak -timeout=24h -run=SparseUpgrade ./examples/weaver/internal/e2e -args -idle=12m
 	OVERWEAVE_GUEST=qemu $(RUNTESTS) -tags=soak -timeout=24h -run=TestKernelRoutes ./examples/weaver/internal/e2e
@@ -96,6 +98,13 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	    $$fuzz || $$fuzz; \
 	  done; \
 	done
+
+soak-kernels: ## the data path suite without --mode, on each of Debian's stock KERNELS in qemu
+	@failed=; for version in $(KERNELS); do \
+	  echo "== Linux $$version"; \
+	  env -u OVERWEAVE_TIER OVERWEAVE_REQUIRE_LAB=1 OVERWEAVE_GUEST=linux-$$version \
+	    $(RUNTESTS) -tags=soak -timeout=2h -run=TestStockKernel ./examples/weaver/internal/e2e || failed="$$failed $$version"; \
+	done; test -z "$$failed" || { echo "FAILED on Linux$$failed"; exit 1; }
 
 bench: ## Go benchmarks, then the measurements of whole packages that MEASURE names; it takes long, and the machine for itself
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PACKAGES)
