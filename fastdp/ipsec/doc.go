@@ -18,9 +18,8 @@
 //   - A guarded tunnel port never sends or accepts unencrypted packets, except for connections that
 //     the mesh has deliberately left unencrypted. If a policy or security association is missing,
 //     or the program is not running, packets are dropped. [Protector.Guard] installs this block
-//     before anything else, and only [Protector.Release] and [Reset] remove it. However, if another
-//     program flushes the policy database, packets can pass for the few milliseconds until
-//     [Protector.Run] restores the policies.
+//     before anything else, and only [Protector.Release] and [Reset] remove it.
+//   - No ICMP error quotes a decrypted packet.
 //   - A decrypted packet is dropped unless its outer addresses and port match its security
 //     association.
 //   - Traffic keeps flowing while a connection is replaced or either end restarts. State left by a
@@ -45,10 +44,14 @@
 //
 // # Limitations
 //
+//   - Another program can flush or outrank the policies, or disable them with a sysctl. [Protector.Run]
+//     restores flushed policies, and [Protection.Verify] detects the other cases, but packets are
+//     exposed until then. Package fastdp/hostnet prevents that with firewall rules; without that
+//     package, use [Protector.ObserveGuard].
 //   - Relays see decrypted frames, and any member of the mesh can forge a frame's source. Packet
 //     sizes and timing are visible on the wire.
-//   - There is no UDP encapsulation for NAT traversal. All packets in one direction share a single
-//     security association.
+//   - There is no UDP encapsulation for NAT traversal, so only the first peer behind an address gets
+//     a tunnel. All packets in one direction share a single security association.
 //   - A guarded UDP port is blocked for every program in the network namespace. Policies with a
 //     priority value below 783100 take precedence over this package's policies.
 //   - On old kernels, policies cannot see the ports of VXLAN packets. [Probe] detects this; links
