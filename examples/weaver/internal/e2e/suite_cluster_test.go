@@ -36,6 +36,15 @@ type pathHost struct {
 }
 
 func newPathCluster(t *testing.T, path dataPath) *pathCluster {
+	c := newEmptyCluster(t, path)
+	c.hub = c.launch(c.newPublicHost("hub"))
+	c.a = c.launch(c.newPublicHost("a"), "--expose")
+	c.b = c.launch(c.newPublicHost("b"))
+	c.added = nil
+	return c
+}
+
+func newEmptyCluster(t *testing.T, path dataPath) *pathCluster {
 	if path.inKernel() {
 		labtest.RequireTAP(t)
 	}
@@ -46,10 +55,6 @@ func newPathCluster(t *testing.T, path dataPath) *pathCluster {
 	if path.password {
 		c.password = randomPassword
 	}
-	c.hub = c.launch(c.newPublicHost("hub"))
-	c.a = c.launch(c.newPublicHost("a"), "--expose")
-	c.b = c.launch(c.newPublicHost("b"))
-	c.added = nil
 	return c
 }
 
