@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/mesh"
 )
 
 func main() {
