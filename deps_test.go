@@ -155,7 +155,8 @@ internal/rig/failovertest    | all                                            | 
 internal/rig/udpsim          | sleeve                                         | -                                   | one simulated UDP network for all tests
 internal/rig/nattest         | all                                            | -                                   | NAT traversal involves the mesh, the switch and an overlay together
 internal/rig/apitest         | all                                            | -                                   | every public constructor is held to one rule
-internal/host/device          | internal/host/namespace internal/host/privilege internal/link/checksum internal/host/nlmsg internal/host/conntrack internal/host/nlwatch internal/host/ethtool | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/mdlayher/netlink golang.org/x/sys | links, addresses and routes
+internal/device               | - | - | types whose import path is part of a released API
+internal/host/device          | internal/device internal/host/namespace internal/host/privilege internal/link/checksum internal/host/nlmsg internal/host/conntrack internal/host/nlwatch internal/host/ethtool | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/mdlayher/netlink golang.org/x/sys | links, addresses and routes
 internal/host/firewall        | internal/host/nlmsg internal/host/device internal/host/privilege internal/host/nft internal/host/tunnelguard | github.com/vishvananda/netlink github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | our rules in the host's firewall, and the obstacles in it
 internal/host/namespace       | internal/host/privilege | github.com/vishvananda/netlink golang.org/x/sys | network namespaces
 internal/host/privilege       | - | - | one hint for missing capabilities

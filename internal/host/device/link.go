@@ -3,34 +3,20 @@ package device
 import (
 	"fmt"
 	"net"
-	"strings"
+
+	released "github.com/overweave/overweave/internal/device"
 )
 
 // Link describes the present state of a network device of this host.
-type Link struct {
-	Name  string
-	Kind  string // bridge, veth, tuntap, openvswitch, ...
-	Alias string
-	MAC   net.HardwareAddr
-	MTU   int // in bytes
-	Up    bool
+type Link = released.Link
 
-	Index  int
-	Master int // index of the bridge or datapath whose port it is, or 0
-	Peer   int // index of the other end of a veth pair, in the network namespace of that end
-	// PeerNetNS is the ID under which this host knows the namespace of that end, or -1 if both ends
-	// are on this host.
-	PeerNetNS int
-}
+// Changes describes the changes that a call has made on the host, for the log.
+type Changes = released.Changes
 
-// Changes describes the changes that a call has made on the host, for the log. It is empty if no change was necessary.
-type Changes []string
-
-// created is the first change if the device was created.
-const created = "created"
-
-// Created reports whether the device was created.
-func (c Changes) Created() bool { return len(c) > 0 && c[0] == created }
+const (
+	created     = released.Created
+	aliasPrefix = released.AliasPrefix
+)
 
 // Settings are the settings of an existing device, which is also brought up. Zero values leave a setting unchanged.
 type Settings struct {
@@ -53,9 +39,6 @@ type Settings struct {
 	Guest net.HardwareAddr
 }
 
-// aliasPrefix is the prefix of the aliases of our devices.
-const aliasPrefix = "overweave"
-
 // aliasOf returns the alias for a device of a bridge's overlay, which `ip link` shows. It identifies the device even after it was
 // renamed. Without an owner it is empty.
 func aliasOf(owner, name string) string {
@@ -72,25 +55,4 @@ func guestAlias(owner, name string, guest net.HardwareAddr) string {
 		return aliasOf(owner, name)
 	}
 	return aliasOf(owner, name) + " " + guest.String()
-}
-
-// Guest returns the MAC address of the virtual machine if [AttachTAP] created the device, and otherwise nil.
-func (l Link) Guest() net.HardwareAddr {
-	if l.Kind != "tuntap" {
-		return nil
-	}
-	f := strings.Fields(l.Alias)
-	if len(f) != 4 || f[0] != aliasPrefix {
-		return nil
-	}
-	mac, _ := net.ParseMAC(f[3])
-	return mac
-}
-
-// Made returns the owner of a device and its original name. Both are empty if another program created the device.
-func (l Link) Made() (owner, name string) {
-	if f := strings.Fields(l.Alias); (len(f) == 3 || l.Guest() != nil) && f[0] == aliasPrefix {
-		return f[1], f[2]
-	}
-	return "", ""
 }

@@ -64,8 +64,8 @@ func describe(l netlink.Link) Link {
 	return link
 }
 
-// handle returns the representation of the device in package netlink.
-func (l Link) handle() netlink.Link {
+// handleOf returns the representation of the device in package netlink.
+func handleOf(l Link) netlink.Link {
 	return &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: l.Name, Index: l.Index}}
 }
 
@@ -77,7 +77,7 @@ type repair struct {
 
 // repairs returns the differences between a device and its settings. master is the index of the bridge in the settings.
 func (s Settings) repairs(l Link, master int) (list []repair) {
-	link := l.handle()
+	link := handleOf(l)
 	add := func(text string, apply func() error) { list = append(list, repair{text, apply}) }
 	if s.Guest == nil {
 		s.Guest = l.Guest()
