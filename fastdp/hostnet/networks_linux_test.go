@@ -72,7 +72,6 @@ func TestMissingNetworkIsReported(t *testing.T) {
 	h, _ := start(t, hostnet.Config{Networks: allNetworks})
 	attach(t, h, "ordinary", "10.32.0.1/12")
 	attach(t, h, "forgotten", "10.33.0.1/24")
-	shop := netip.MustParsePrefix("10.33.0.0/24")
 	_, err := h.Attach(t.Context(), hostnet.Attachment{Port: "member", NetNS: newNetNS(t).Path(), Network: shop, Addresses: prefixes("10.33.0.2/24")})
 	require.NoError(t, err)
 	require.Len(t, h.Status().Problems, 1)

@@ -4,6 +4,7 @@ package nfttest
 import (
 	"bytes"
 	"errors"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -14,7 +15,8 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// Run runs nft with a script in a namespace, and returns its output.
+// Run runs nft with a script in a namespace, and returns its output. A nil namespace stands for the
+// namespace of the process.
 func Run(t testing.TB, ns *lab.Namespace, script string) string {
 	t.Helper()
 	return run(t, ns, script, labtest.RequireTool(t, "nft", "nftables"))
@@ -22,14 +24,19 @@ func Run(t testing.TB, ns *lab.Namespace, script string) string {
 
 func run(t testing.TB, ns *lab.Namespace, script string, nft ...string) string {
 	t.Helper()
-	cmd := ns.Command(t.Context(), nft[0], slices.Concat(nft[1:], []string{"-f", "/dev/stdin"})...)
-	var stderr bytes.Buffer
-	cmd.Stdin, cmd.Stderr = strings.NewReader(script+"\n"), &stderr
-	out, err := cmd.Output()
+	cmd := exec.CommandContext(t.Context(), nft[0], slices.Concat(nft[1:], []string{"-f", "/dev/stdin"})...)
+	var stdout, stderr bytes.Buffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(script+"\n"), &stdout, &stderr
+	var err error
+	if ns == nil {
+		err = cmd.Run()
+	} else {
+		err = ns.Do(cmd.Run)
+	}
 	if err != nil || strings.Contains(stderr.String(), "Error") { // nft skips rules that it cannot list
 		t.Fatalf("nft: %v\n%s\nscript:\n%s", err, &stderr, script)
 	}
-	return string(out)
+	return stdout.String()
 }
 
 // Reload saves the ruleset of a namespace and replaces it with the saved text, as a reboot would. It
@@ -55,6 +62,14 @@ func Reload(t *testing.T, ns *lab.Namespace) string {
 	return saved
 }
 
+// List returns the ruleset of a namespace in a form that depends neither on the installed nft nor on the
+// order in which the objects were created.
+func List(t *testing.T, ns *lab.Namespace) string {
+	t.Helper()
+	labtest.Heavy(t)
+	return strings.TrimSpace(strings.Join(normalize(run(t, ns, "list ruleset", oldest(t)...)), "\n")) + "\n"
+}
+
 // oldest returns the command that runs Debian 11's nft with the matching extensions of iptables.
 func oldest(t *testing.T) []string {
 	dir, err := lab.Cache("lab", "oldnft")
@@ -75,18 +90,18 @@ var (
 func normalize(ruleset string) []string {
 	ruleset = strings.ReplaceAll(ruleset, "related,established", "established,related") // iptables' match has its own order
 	ruleset = elements.ReplaceAllStringFunc(counters.ReplaceAllString(ruleset, ""), func(set string) string {
-		list := strings.FieldsFunc(set, func(r rune) bool { return strings.ContainsRune("{},", r) })
+		list := strings.FieldsFunc(strings.TrimPrefix(set, "elements = "), func(r rune) bool { return strings.ContainsRune("{},", r) })
 		for i := range list {
 			list[i] = strings.TrimSpace(list[i])
 		}
 		slices.Sort(list)
-		return strings.Join(list, ", ")
+		return "elements = " + strings.Join(list, ", ")
 	})
 	var objects []string
 	for table := range strings.SplitSeq(ruleset, "\n}\n") {
 		header, body, _ := strings.Cut(table, "\n")
 		for object := range strings.SplitSeq(body, "\n\n") {
-			objects = append(objects, header+object)
+			objects = append(objects, header+"\n"+object)
 		}
 	}
 	slices.Sort(objects)
