@@ -1,17 +1,18 @@
 // Package nft writes nftables rules, and notices when another program changes them.
 //
-// A [Table] is a table that this project owns. Describe its contents in a [Batch], with rules that
-// are built from [Field] values:
+// An [Owner] keeps one table in the kernel: it writes the table, restores it after foreign changes, reports
+// that, and removes the table when it is no longer wanted. Describe the contents in a [Batch], with rules
+// that are built from [Field] values:
 //
-//	t := nft.NewTable(nftables.TableFamilyINet, "example", 0)
-//	err := t.Replace(func(b *nft.Batch) {
+//	owner := nft.Keep(loop, nft.Spec{Family: nftables.TableFamilyINet, Name: "example", Lock: &mu, Describe: func(b *nft.Batch) {
 //		b.Set(nftables.Set{Name: "banned", KeyType: nftables.TypeIPAddr})
 //		b.BaseChain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, 0)
 //		b.Rule("input", nft.IPv4.Only(), nft.In("banned", nft.IPv4.Source), nft.Drop())
-//	})
+//	}})
+//	err := owner.Apply() // with mu held
 //
-// [Table.Watch] reports changes by other programs, and [Table.Check] compares the kernel's table
-// with the batches so far. [Do] gives access to tables that other programs own.
+// A [Table] makes single requests, for example to read or remove the table of a previous run. [Do] gives
+// access to tables that other programs own.
 //
 // # Saved rulesets
 //

@@ -2,6 +2,7 @@ package nft
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/google/nftables"
@@ -19,9 +20,9 @@ type Spec struct {
 	Lock sync.Locker
 	// Describe adds the wanted contents to a batch. If it adds no chain, the table is removed.
 	Describe func(*Batch)
-	// Written, if not nil, is called after rules were added, removed or restored, for example to end the
-	// connections that contradict the rules. It is called again until it succeeds.
-	Written func() error
+	// Changed, if not nil, is called with Lock held after rules were added, removed or restored, for example
+	// to schedule a review of the open connections. restored says that another program had changed the table.
+	Changed func(d Difference, restored bool)
 }
 
 // An Owner keeps a table in the state that its Spec describes. The caller of its methods must hold
@@ -32,8 +33,8 @@ type Owner struct {
 	poke  func()
 
 	state    ownerState
-	restored bool // a foreign change was undone, and has not been reported to the loop
-	pending  bool // Spec.Written is due
+	restored bool  // a foreign change was undone, and has not been reported to the loop
+	err      error // of the last write
 }
 
 type ownerState uint8
@@ -45,6 +46,10 @@ const (
 	absent
 )
 
+var familyNames = map[nftables.TableFamily]string{
+	nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyBridge: "bridge",
+}
+
 // Keep returns an Owner, and adds a task to a loop that is not running yet. The loop restores the table as
 // soon as another program changes it, retries failed changes, and reports both.
 //
@@ -52,7 +57,7 @@ const (
 func Keep(loop *repair.Loop, s Spec) *Owner {
 	o := &Owner{spec: s, table: NewTable(s.Family, s.Name, s.NetNS), poke: loop.Poke}
 	loop.Watch(o.table.Watch)
-	loop.Add("nftables table "+s.Name, o.repair)
+	loop.Add("nftables table "+familyNames[s.Family]+" "+s.Name, o.repair)
 	return o
 }
 
@@ -60,11 +65,11 @@ func Keep(loop *repair.Loop, s Spec) *Owner {
 // kernel has no nftables.
 func (o *Owner) Apply() error {
 	o.verify()
-	return o.finish(o.write())
+	return o.apply()
 }
 
 // Change is a cheaper Apply for a small change of the description. edit turns the old contents into the new
-// contents, and must leave the table with a chain. It does not cause a call of Spec.Written.
+// contents, and must leave the table with a chain. Spec.Changed is not called for the edit.
 func (o *Owner) Change(edit func(*Batch)) error {
 	if o.verify(); o.state == present {
 		if o.table.Update(edit) == nil {
@@ -72,7 +77,18 @@ func (o *Owner) Change(edit func(*Batch)) error {
 		}
 		o.state = stale // another program has changed the table, and the notification is on its way
 	}
-	return o.finish(o.write())
+	return o.apply()
+}
+
+// Err returns the error of the last attempt to write the table.
+func (o *Owner) Err() error { return o.err }
+
+// apply writes the table, and leaves retries and reports to the loop.
+func (o *Owner) apply() error {
+	if o.write(); o.err != nil || o.restored {
+		o.poke()
+	}
+	return o.err
 }
 
 // verify notices foreign changes. While the loop runs, it makes requests only after a notification.
@@ -85,7 +101,7 @@ func (o *Owner) verify() {
 	}
 }
 
-func (o *Owner) write() error {
+func (o *Owner) write() {
 	plan, err := o.table.plan(o.spec.Describe)
 	var d Difference
 	next := absent
@@ -97,41 +113,32 @@ func (o *Owner) write() error {
 	case o.state != absent:
 		d.Removed, err = o.table.Remove()
 	}
-	if err != nil {
+	if o.err = err; err != nil {
 		o.state = stale
-		return err
+		return
 	}
-	uncertain := next == present && o.state != present // a previous run may have ended before it called Written
-	o.state, o.pending = next, o.pending || uncertain || d.Replaced || len(d.Added)+d.Removed > 0
-	return nil
+	// A table that was found intact counts as changed too. The previous run may have ended right after
+	// writing it, or only its set elements were damaged.
+	changed := next == present && o.state != present || d.Replaced || len(d.Added)+d.Removed > 0
+	if o.state = next; changed && o.spec.Changed != nil {
+		o.spec.Changed(d, o.restored)
+	}
 }
 
-// finish completes a write, and leaves failures and reports to the loop.
-func (o *Owner) finish(err error) error {
-	if err != nil || o.notify() != nil || o.restored {
-		o.poke()
-	}
-	return err
-}
-
-func (o *Owner) notify() (err error) {
-	if o.pending && o.spec.Written != nil {
-		err = o.spec.Written()
-	}
-	o.pending = err != nil
-	return err
-}
-
+// repair is the task of the loop. A kernel that cannot have the table is no fault, because the caller
+// of Apply has received that error and has decided to go on.
 func (o *Owner) repair(context.Context) (repairs []string, err error) {
 	o.spec.Lock.Lock()
 	defer o.spec.Lock.Unlock()
 	if o.verify(); o.state == stale {
-		if err := o.write(); err != nil {
-			return nil, err
-		}
+		o.write()
 	}
-	if o.restored {
-		o.restored, repairs = false, []string{"rules restored"}
+	switch {
+	case errors.Is(o.err, errors.ErrUnsupported):
+		return nil, nil
+	case o.err == nil && o.restored:
+		o.restored = false
+		return []string{"rules restored"}, nil
 	}
-	return repairs, o.notify()
+	return nil, o.err
 }

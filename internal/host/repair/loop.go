@@ -3,7 +3,10 @@ package repair
 
 import (
 	"context"
+	"iter"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -27,27 +30,32 @@ const (
 )
 
 // A Loop runs tasks that compare a part of the host with its desired state, and repair the differences. It runs
-// them after each notification, and every Interval. Each task has its own fault and retry time.
+// them after each notification, and every Interval. Each object has its own fault and retry time.
 type Loop struct {
 	log  *slog.Logger
 	wake chan struct{}
 
 	running sync.Mutex // held while tasks run
-	tasks   []*task
+	groups  []*group
 	watches []func(context.Context, func()) error
 
-	mu      sync.Mutex // guards the fields below, and err of the tasks
+	mu      sync.Mutex // guards the fields below, and the objects of the groups
 	repairs int
 }
 
 // A Task brings a part of the host into its desired state, and describes the changes that it has made.
 type Task func(context.Context) ([]string, error)
 
-// task maintains one part of the host's configuration.
-type task struct {
-	name   string
-	ensure Task
-	err    error
+// group is a changing set of objects of one kind.
+type group struct {
+	name    string
+	tasks   iter.Seq2[string, Task]
+	objects map[string]object // only those that have failed or were repaired recently
+}
+
+// object is what the Loop remembers about one object.
+type object struct {
+	err error
 	pacer
 }
 
@@ -63,9 +71,15 @@ func NewLoop(log *slog.Logger) *Loop {
 	return &Loop{log: log, wake: make(chan struct{}, 1)}
 }
 
-// Add adds a task. Tasks run in this order. It must not be called after Run.
+// Add adds a task for a single object. Tasks run in the order of their addition. Add must not be called after Run.
 func (l *Loop) Add(name string, ensure Task) {
-	l.tasks = append(l.tasks, &task{name: name, ensure: ensure, pacer: pacer{pause: backoff.Delay{Min: firstPause, Max: lastPause}}})
+	l.AddEach(name, func(yield func(string, Task) bool) { yield("", ensure) })
+}
+
+// AddEach is like Add for a changing set of objects. In each pass, tasks yields the name and the task of every
+// object. An object that keeps failing delays only its own retries, and its fault ends when it is no longer yielded.
+func (l *Loop) AddEach(name string, tasks iter.Seq2[string, Task]) {
+	l.groups = append(l.groups, &group{name: name, tasks: tasks})
 }
 
 // Watch adds a source of notifications, which calls poke until ctx is canceled. It must not be called
@@ -116,34 +130,51 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (next time.Time) {
 	l.running.Lock()
 	defer l.running.Unlock()
 	next = now.Add(Interval)
-	for _, t := range l.tasks {
-		if ctx.Err() != nil {
-			break
+	for _, g := range l.groups {
+		objects := map[string]object{}
+		for name, ensure := range g.tasks {
+			if ctx.Err() != nil {
+				return next
+			}
+			o, known := g.objects[name]
+			if !known {
+				o.pause = backoff.Delay{Min: firstPause, Max: lastPause}
+			}
+			if !now.Before(o.next) {
+				changes, err := ensure(ctx)
+				l.report(g.name, name, changes, o.err, err)
+				o.settled(now, len(changes) > 0, err)
+				o.err = err
+			}
+			if o.next.After(now) && o.next.Before(next) {
+				next = o.next
+			}
+			if o.err != nil || o.earned.After(now) {
+				objects[name] = o
+			}
 		}
-		if !now.Before(t.next) {
-			l.run(ctx, t, now)
-		}
-		if t.next.After(now) && t.next.Before(next) {
-			next = t.next
-		}
+		l.mu.Lock()
+		g.objects = objects
+		l.mu.Unlock()
 	}
 	return next
 }
 
-// run runs a task. It logs repairs and new errors.
-func (l *Loop) run(ctx context.Context, t *task, now time.Time) {
-	changes, err := t.ensure(ctx)
-	t.settled(now, len(changes) > 0, err)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err != nil && (t.err == nil || t.err.Error() != err.Error()) {
-		l.log.Warn("host state not as configured, retrying", "what", t.name, "err", err)
+// report logs and counts a repair, and logs an error unless the object's previous run had the same error.
+func (l *Loop) report(kind, name string, changes []string, previous, err error) {
+	if err == nil && len(changes) == 0 {
+		return
+	}
+	what := strings.TrimSpace(kind + " " + name)
+	if err != nil && (previous == nil || previous.Error() != err.Error()) {
+		l.log.Warn("host state not as configured, retrying", "what", what, "err", err)
 	}
 	if len(changes) > 0 {
+		l.log.Warn("host state repaired", "what", what, "changes", strings.Join(changes, ", "))
+		l.mu.Lock()
+		defer l.mu.Unlock()
 		l.repairs++
-		l.log.Warn("host state repaired", "what", t.name, "changes", strings.Join(changes, ", "))
 	}
-	t.err = err
 }
 
 // settled updates the pacer after a run.
@@ -166,9 +197,11 @@ func (p *pacer) settled(now time.Time, repaired bool, err error) {
 func (l *Loop) Status() (repairs int, faults []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, t := range l.tasks {
-		if t.err != nil {
-			faults = append(faults, t.err.Error())
+	for _, g := range l.groups {
+		for _, name := range slices.Sorted(maps.Keys(g.objects)) {
+			if err := g.objects[name].err; err != nil {
+				faults = append(faults, err.Error())
+			}
 		}
 	}
 	return l.repairs, faults

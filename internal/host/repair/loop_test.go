@@ -44,3 +44,26 @@ func TestPace(t *testing.T) {
 		require.Empty(t, faults)
 	})
 }
+
+func TestFaultBelongsToOneObject(t *testing.T) {
+	l := NewLoop(slog.New(slog.DiscardHandler))
+	results := map[string]error{"broken": errors.New("no"), "healthy": nil}
+	runs := map[string]int{}
+	l.AddEach("port", func(yield func(string, Task) bool) {
+		for name, err := range results {
+			yield(name, func(context.Context) ([]string, error) { runs[name]++; return nil, err })
+		}
+	})
+	now := time.Now()
+	for range 10 {
+		l.Pass(t.Context(), now)
+	}
+	require.Equal(t, map[string]int{"broken": 1, "healthy": 10}, runs)
+	_, faults := l.Status()
+	require.Equal(t, []string{"no"}, faults)
+
+	delete(results, "broken")
+	require.Equal(t, now.Add(Interval), l.Pass(t.Context(), now), "no retry is due")
+	_, faults = l.Status()
+	require.Empty(t, faults)
+}
