@@ -10,6 +10,10 @@ func Open(string) (*Handle, error) { return nil, errors.ErrUnsupported }
 
 func ID(string) (string, error) { return "", errors.ErrUnsupported }
 
+func (*Handle) Identity() (Identity, error) { return Identity{}, errors.ErrUnsupported }
+
+func OpenContainer(string) (*Handle, error) { return nil, errors.ErrUnsupported }
+
 func Resolve(string) (string, error) { return "", errors.ErrUnsupported }
 
 func IsOwn(string) bool { return false }
