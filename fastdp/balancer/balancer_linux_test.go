@@ -15,6 +15,19 @@ import (
 
 func TestMain(m *testing.M) { labtest.Main(m) }
 
+const tableName = "overweave-services"
+
+type services = map[netip.Addr][]netip.Addr
+
+func tableIn(ns *namespace.Handle) *nft.Table {
+	return nft.NewTable(nftables.TableFamilyINet, tableName, ns.Fd())
+}
+
+func generation(ns *namespace.Handle) uint32 {
+	n, _ := nft.Generation(ns.Fd())
+	return n
+}
+
 func hasTable(ns *namespace.Handle) bool {
 	chains, _ := tableIn(ns).Chains()
 	return len(chains) > 0
@@ -38,7 +51,7 @@ func TestRemoval(t *testing.T) {
 	requireRemoved := func(t *testing.T, b *Balancer, ns *namespace.Handle) {
 		require.NoError(t, b.Apply(nil))
 		require.False(t, hasTable(ns))
-		require.Empty(t, b.clients)
+		require.Empty(t, b.engine.Status())
 	}
 
 	t.Run("after the namespace could not be opened", func(t *testing.T) {

@@ -76,7 +76,7 @@ func (r *rig) own(kind, hook string, priority int, rule string) {
 }
 
 // serve responds to TCP connections and UDP datagrams with a name.
-func (r *rig) serve(h *lab.Host, addr, name string) {
+func (r *rig) serve(h *lab.Host, addr, name string) net.PacketConn {
 	version := "4"
 	if r.virtual.Is6() {
 		version = "6"
@@ -98,6 +98,7 @@ func (r *rig) serve(h *lab.Host, addr, name string) {
 			_, _ = p.WriteTo([]byte(name), from)
 		}
 	}()
+	return p
 }
 
 func (r *rig) dial(from *lab.Host, network string) (net.Conn, error) {
@@ -237,7 +238,7 @@ func TestRepair(t *testing.T) {
 		go func() { done <- r.b.Run(ctx) }()
 		defer func() { cancel(); require.NoError(r, <-done) }()
 		// Notifications reach this process only from a namespace for which its own namespace has an ID.
-		require.NoError(r, netlink.SetNetNsIdByFd(ns.Fd(), int(inode(r.client.Path())%(1<<30))))
+		require.NoError(r, netlink.SetNetNsIdByFd(ns.Fd(), int(namespace.Inode(r.client.Path())%(1<<30))))
 		r.b.Forget(r.client.Path())
 		r.apply(r.backendAddr)
 		for _, damage := range []string{

@@ -272,6 +272,7 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 // exist before a new workload is attached.
 func (b *builder) buildAttachments() (err error) {
 	s := &b.settings
+	b.onClose(b.machine.Rules.Close)
 	b.attachments, err = attach.New(attach.Config{
 		Machine: b.machine, Store: b.store, Known: b.found.Known, Host: b.host, Bridge: s.Host.Bridge, MTU: b.host.Status().MTU,
 		Pools: b.pools, Networks: b.engines.Networks, Names: b.dns.Table, Domain: s.Resolver.Domain,
@@ -280,7 +281,7 @@ func (b *builder) buildAttachments() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := b.dns.Restore(b.attachments.List); err != nil {
+	if err := b.dns.Restore(b.attachments); err != nil {
 		return err
 	}
 	b.attachments.Extras = attach.NewExtras(attach.ExtraConfig{

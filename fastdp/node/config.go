@@ -16,7 +16,9 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/shortcut"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
@@ -48,7 +50,15 @@ type Config struct {
 	Setup func(*Node) error
 	// Log receives messages for the operator. If it is nil, they are discarded.
 	Log *slog.Logger
+
+	optionsField // set only by weaver
+	machineField // set only by package nodetest
 }
+
+type (
+	optionsField = nodeext.Carrier
+	machineField = machine.Carrier
+)
 
 // Settings are the details of a node's configuration; see [Config.Tune]. They reuse the configurations of the
 // engines. The node sets the fields that connect the engines to each other or come from [Config], such as Bus,

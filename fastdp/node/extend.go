@@ -46,16 +46,23 @@ func (n *Node) Parts() Parts {
 // Hooks let a program take part in the life of workloads, for example to enforce policies. Every field is
 // optional. Hooks for different workloads run concurrently.
 type Hooks struct {
-	// Admit is called when a workload's interface exists but Attach has not returned yet, and again when
-	// Update removes an address. An error fails the request, and removes a new interface, as does a kill of the
-	// process. The workload's names already resolve, but it is not a backend yet. Admit must not make another
+	// Admit decides about a request to attach a workload. An error fails the request. Admit must not make another
 	// request for the same workload.
+	//
+	// For a new interface, Admit is called when the interface exists and the workload's names resolve, but the
+	// workload is not a backend yet. An error removes the interface, as does a kill of the process. For an existing
+	// interface, Admit is called before anything changes, with the workload as it is going to be. Update calls
+	// Admit after it has removed an address from the interface, and before it frees the address.
+	//
+	// If a change to an existing interface fails after Admit was called, Admit is called once more with the previous
+	// state of the workload. It cannot refuse that state.
 	Admit func(context.Context, Workload) error
 	// Gone is called when a workload is refused, detached, unplugged or released after its grace period, before
 	// its addresses are freed. It may be called more than once, and must not make a request for that workload.
 	Gone func(id string)
 	// Check is called for each workload that has its interface, whenever the node verifies the host: after a
-	// device has changed, and every 10 seconds. Its errors appear in Status. It delays other repairs.
+	// device has changed, and every 10 seconds. Its errors appear in Status. A call that is slow or fails
+	// delays only the further checks and repairs of the same workload.
 	Check func(context.Context, Workload) error
 	// Linger returns how long to postpone the grace period of a workload that was unplugged at the given time,
 	// for example while its runtime is restarting.
@@ -81,10 +88,12 @@ func (n *Node) Hook(h Hooks) {
 // attachHooks combines the hooks that Setup is going to add.
 func (n *Node) attachHooks() attach.Hooks {
 	return attach.Hooks{
-		Admit: func(ctx context.Context, att store.Attachment) (err error) {
+		Readdressed: func() {
 			if len(n.engines.Networks.Routes()) > 0 {
 				_ = n.hostAddrs.Refresh() // a gateway has to know its own workloads; Status reports the error
 			}
+		},
+		Admit: func(ctx context.Context, att store.Attachment) (err error) {
 			for _, h := range n.hooks {
 				if h.Admit != nil && err == nil {
 					err = h.Admit(ctx, n.describe(att, true))

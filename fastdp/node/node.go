@@ -64,11 +64,11 @@ type Node struct {
 // Join starts a node. It returns as soon as the host is wired, without waiting for peers. The context applies
 // only to Join itself; call [Node.Close] to stop the node. If Join fails, it reverts its changes to the host.
 func Join(ctx context.Context, c Config) (*Node, error) {
-	m, err := machine.FromContext(ctx)
+	m, err := machine.Of(&c)
 	if err != nil {
 		return nil, err
 	}
-	options, err := optionsOf(ctx, c, m)
+	options, err := optionsOf(c, m)
 	if err = cmp.Or(err, c.checkAccess(), ctx.Err()); err != nil {
 		return nil, err
 	}
@@ -84,13 +84,12 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 }
 
 // optionsOf returns weaver's options, or the options for any other caller.
-func optionsOf(ctx context.Context, c Config, m *machine.Machine) (nodeext.Options, error) {
-	options, given := nodeext.FromContext(ctx)
-	if given {
-		return options, nil
+func optionsOf(c Config, m *machine.Machine) (nodeext.Options, error) {
+	if options := nodeext.OptionsOf(&c); options != nil {
+		return *options, nil
 	}
 	if c.Dir == "" {
-		return options, errors.New("missing Config.Dir: a node must store its identity and its addresses")
+		return nodeext.Options{}, errors.New("missing Config.Dir: a node must store its identity and its addresses")
 	}
 	// A new node gets a random name, because clones of a virtual machine may have the same hardware IDs.
 	return nodeext.Options{Prefix: nodeext.Prefix(c.Dir + "/"), Identity: m.Entropy}, nil
@@ -121,7 +120,7 @@ func (n *Node) start() {
 	n.mu.Unlock()
 	front.Service("host state", n.host.Run)
 	front.Service("underlay routes", n.hostAddrs.Run)
-	front.Service("service rules", n.attachments.Services.Run)
+	front.Service("workloads", n.attachments.Run)
 	if n.routes != nil {
 		front.Service("subnet routes", n.routes.Run)
 	}

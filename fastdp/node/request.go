@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/format/input"
 )
 
@@ -84,32 +85,29 @@ const (
 	maxLabels  = 64 << 10 // bytes
 )
 
-// check returns the request with canonical values, or the error of its first invalid field.
-func (r Request) check() (out attach.Request, err error) {
-	out = attach.Request{
-		NetNS: input.Trim(r.NetNS), TAP: r.TAP, Network: input.Trim(r.Network), Subnet: r.Subnet, Addresses: slices.Clone(r.Addresses),
+// check returns the record that the request asks for, with canonical values, or the error of its first invalid field.
+func (r Request) check() (out store.Attachment, options attach.Options, err error) {
+	out = store.Attachment{
+		NetNS: input.Trim(r.NetNS), TAP: r.TAP, Network: input.Trim(r.Network), Addresses: slices.Clone(r.Addresses),
 		Service: input.Trim(r.Service), Health: string(r.Health), Labels: maps.Clone(r.Labels), Routes: string(r.Routes),
-		DefaultRoute: r.DefaultRoute, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin, Router: r.Router,
+		FallbackRoute: r.FallbackRoute, Hairpin: r.Hairpin, Router: r.Router,
 	}
-	out.MAC = slices.Clone(r.MAC)
-	if r.FallbackRoute {
-		out.DefaultRoute, out.FallbackRoute = true, true
-	}
+	options = attach.Options{Subnet: r.Subnet, MAC: slices.Clone(r.MAC), DefaultRoute: r.DefaultRoute || r.FallbackRoute, NoMulticastRoute: r.NoMulticastRoute}
 	if r.NetNSFile != nil {
 		out.Entry = fmt.Sprintf("/proc/self/fd/%d", r.NetNSFile.Fd())
 	}
 	if out.Names, err = checkNames(r.Names, len(r.Addresses)); err != nil {
-		return out, err
+		return out, options, err
 	}
 	if out.ID, err = input.Text(r.ID); err != nil {
-		return out, fmt.Errorf("id: %w", err)
+		return out, options, fmt.Errorf("id: %w", err)
 	}
 	if r.TAP && (out.ID == "" || out.NetNS+out.Entry+r.Interface != "") {
-		return out, errors.New("a request for a TAP device needs an ID, and has no namespace or interface")
+		return out, options, errors.New("a request for a TAP device needs an ID, and has no namespace or interface")
 	}
 	if r.Interface != "" {
 		if out.Interface, err = input.DeviceName(r.Interface); err != nil {
-			return out, fmt.Errorf("interface: %w", err)
+			return out, options, fmt.Errorf("interface: %w", err)
 		}
 	}
 	for _, addr := range r.Addresses {
@@ -117,10 +115,10 @@ func (r Request) check() (out attach.Request, err error) {
 			addr = netip.PrefixFrom(addr.Addr(), addr.Addr().BitLen()) // it must still be a unicast address
 		}
 		if err := input.CheckAddress(addr); err != nil {
-			return out, fmt.Errorf("address: %w", err)
+			return out, options, fmt.Errorf("address: %w", err)
 		}
 	}
-	return out, cmp.Or(r.Health.check(), r.Routes.check(r.TAP), checkLabels(r.Labels))
+	return out, options, cmp.Or(r.Health.check(), r.Routes.check(r.TAP), checkLabels(r.Labels))
 }
 
 // checkNames returns the names for a number of addresses in canonical form. It skips blank names.

@@ -21,11 +21,11 @@ import (
 // Reset uses c.Dir, and the bridge and the port that c.Tune sets. It keeps the files, because they hold the host's
 // share of the address range. To retire a host, call [Node.Leave] first, and delete c.Dir afterwards.
 func Reset(ctx context.Context, c Config) (err error) {
-	m, err := machine.FromContext(ctx)
+	m, err := machine.Of(&c)
 	if err != nil {
 		return err
 	}
-	options, err := optionsOf(ctx, c, m)
+	options, err := optionsOf(c, m)
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ const (
 // interfaces is several workloads. The caller owns the slices and the map.
 type Workload struct {
 	ID        string
-	NetNS     string // the path of the namespace; empty for a virtual machine
+	NetNS     string // a path of the namespace; empty for a virtual machine, or if the path now leads elsewhere
 	Interface string // the name of the interface in that namespace
 	TAP       bool   // Port is a TAP device for a hypervisor to open
 	Port      string // the name of the device on the host
@@ -77,7 +77,7 @@ type Workload struct {
 // describe converts an attachment whose interface is known to exist, or not.
 func (n *Node) describe(att store.Attachment, present bool) Workload {
 	w := Workload{
-		ID: att.ID, NetNS: att.NetNS, Interface: att.Interface, TAP: att.TAP, Port: att.Port, Network: att.Network, NetworkID: att.NetworkID,
+		ID: att.ID, NetNS: att.Path(), Interface: att.Interface, TAP: att.TAP, Port: att.Port, Network: att.Network, NetworkID: att.NetworkID,
 		MTU: att.MTU, Addresses: slices.Clone(att.Addresses), Gateway: att.Gateway, Gateway6: att.Gateway6,
 		Names: slices.Clone(att.Names), Service: att.Service, Health: Health(att.Health), Labels: maps.Clone(att.Labels), Routes: RouteMode(att.Routes),
 		Hairpin: att.Hairpin, Router: att.Router, Adopted: att.Adopted, Unplugged: !present, Changed: n.attachments.Changed(att.ID),
@@ -124,13 +124,13 @@ func (n *Node) Find(netns string) (id string, err error) { return n.attachments.
 // removes the new interface. The error wraps hostnet.ErrNoNetNS if the namespace
 // does not exist, network.ErrNotFound if the network does not, and ipam.ErrConflict if an address is in use.
 func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
-	request, err := r.check()
+	want, options, err := r.check()
 	if err != nil {
 		return w, err
 	}
-	request.Resolver = !r.NoResolver && !n.settings.NoDNS
+	options.Resolver = !r.NoResolver && !n.settings.NoDNS
 	err = n.do(ctx, func(ctx context.Context) error {
-		att, err := n.attachments.Attach(ctx, request)
+		att, err := n.attachments.Attach(ctx, want, options)
 		if err == nil {
 			w = n.describe(att, true)
 			n.dns.Rebind()
@@ -141,8 +141,8 @@ func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
 }
 
 // Update changes a workload without recreating its interface. The edit function may change Names, Service, Health,
-// Routes and Labels, and remove some of the Addresses. If it returns an error, nothing changes. Other requests for the
-// workload wait until it has returned. [Hooks.Admit] is called only if an address is removed.
+// Routes and Labels, and remove some of the Addresses. If edit or Update fails, nothing changes. Other requests for the
+// workload wait until edit has returned. [Hooks.Admit] is called only if an address is removed.
 func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error) error {
 	return n.do(ctx, func(ctx context.Context) error {
 		return n.attachments.Edit(ctx, id, func(att *store.Attachment) (err error) {

@@ -42,7 +42,7 @@ type task struct {
 	run  func(context.Context) ([]string, error)
 }
 
-func (k *kernel) openBridge(c hostnet.Config) (machine.Host, error) {
+func (k *kernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	adopted, mac := k.bridge.Name != "", c.Self.Bytes()
@@ -76,7 +76,7 @@ func (b *bridge) Prepare(context.Context, hostnet.Attachment) (net.HardwareAddr,
 }
 
 func (b *bridge) ContainerAddresses() (map[string][]netip.Prefix, error) {
-	list, err := b.kernel.containers("")
+	list, err := b.kernel.Containers("")
 	byPort := map[string][]netip.Prefix{}
 	for _, c := range list {
 		byPort[c.Port] = c.Addresses

@@ -3,6 +3,7 @@ package nodetest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -26,6 +27,14 @@ type subject interface {
 	Reset(context.Context, node.Config) error
 	// netNS creates a namespace. remove destroys it.
 	netNS(name string) (path string, remove func())
+	// rename takes the path from a namespace that continues to exist, so that netNS can use the name again.
+	rename(name string)
+	// state describes everything that the kernel has for a workload's interface, on the host and in the namespace.
+	state(w node.Workload) string
+	// rules describes the firewall rules and routing rules in a workload's namespace.
+	rules(w node.Workload) string
+	// closed reports whether a namespace refuses to use its own default routes.
+	closed(w node.Workload) bool
 	// addresses returns the addresses that a workload's interface really has.
 	addresses(w node.Workload) []netip.Prefix
 	// Resolve returns the sorted IPv4 and IPv6 addresses that a workload gets for a name.
@@ -45,6 +54,10 @@ var conformance = map[string]func(*suite){
 	"attach": (*suite).attachAndDetach, "refusals": (*suite).refusals, "update": (*suite).update, "networks": (*suite).networks,
 	"services": (*suite).services, "restart": (*suite).restart, "exit": (*suite).exit, "hooks": (*suite).hooks, "TAP": (*suite).tap,
 	"killed": (*suite).killedWhileAdmitting,
+
+	"reused name": (*suite).reusedName, "reused name while stopped": (*suite).reusedWhileStopped, "name of a live namespace": (*suite).reusedWhileAlive,
+	"two networks": (*suite).twoNetworks, "refused again": (*suite).refusedAgain, "killed again": (*suite).killedWhileAdmittingAgain,
+	"failed after Admit": (*suite).failedAfterAdmit, "refused update": (*suite).refusedUpdate, "refused exit": (*suite).refusedExit,
 }
 
 func runConformance(t *testing.T, host subject, test func(*suite)) {
@@ -69,6 +82,20 @@ func (h fake) netNS(name string) (string, func()) {
 	return name, func() { h.RemoveNetNS(name) }
 }
 
+func (h fake) rename(name string) { h.RenameNetNS(name, name+"-renamed") }
+
+func (h fake) state(w node.Workload) string {
+	list := h.Interfaces(w.NetNS)
+	for i := range list {
+		list[i].NoMulticastRoute = false // the fake keeps the value of the last call
+		slices.SortFunc(list[i].Addresses, netip.Prefix.Compare)
+	}
+	return fmt.Sprintf("%+v %v", list, h.Services(w.NetNS))
+}
+
+func (h fake) rules(w node.Workload) string { return fmt.Sprint(h.Services(w.NetNS)) }
+func (h fake) closed(node.Workload) bool    { return false } // it has no routes
+
 func (h fake) addresses(w node.Workload) []netip.Prefix {
 	for _, a := range h.Interfaces(w.NetNS) {
 		if a.Interface == w.Interface {
@@ -86,6 +113,13 @@ func TestConformanceOfFake(t *testing.T) {
 	for name, test := range conformance {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runConformance(t, fake{nodetest.NewNetwork(t, 0).Host("a")}, test) })
+		})
+		t.Run(name+" without cookies", func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				host := nodetest.NewNetwork(t, 0).Host("a")
+				host.HideCookies()
+				runConformance(t, fake{host}, test)
+			})
 		})
 	}
 }

@@ -53,7 +53,8 @@ func (h *Host) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 	var zoneOf func(netip.Addr) dnsserver.Zone
 	m := h.machine()
 	m.ServeDNS = func(f func(netip.Addr) dnsserver.Zone) { zoneOf = f }
-	n, err := node.Join(machine.NewContext(ctx, m), c)
+	machine.Use(&c, m)
+	n, err := node.Join(ctx, c)
 	if err == nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -65,15 +66,14 @@ func (h *Host) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 // Reset is like [node.Reset], but acts on this host.
 func (h *Host) Reset(ctx context.Context, c node.Config) error {
 	c.Dir = h.dir(c)
-	return node.Reset(machine.NewContext(ctx, h.machine()), c)
+	machine.Use(&c, h.machine())
+	return node.Reset(ctx, c)
 }
 
 func (h *Host) dir(c node.Config) string { return cmp.Or(c.Dir, filepath.Join(h.root, "node")) }
 
 func (h *Host) machine() *machine.Machine {
-	m := h.kernel.machine()
-	m.Underlay, m.Root = h.network.underlay.Host(h.name), h.root
-	return m
+	return &machine.Machine{Kernel: h.kernel, Rules: rules{h.kernel}, Underlay: h.network.underlay.Host(h.name), Root: h.root}
 }
 
 func (h *Host) stop() {
@@ -97,7 +97,8 @@ func (h *Host) Reboot() {
 }
 
 // AddNetNS creates a network namespace, as a runtime does when it starts a container. Use the name as
-// node.Request.NetNS.
+// node.Request.NetNS. It does nothing if the name exists. After RemoveNetNS, the same name yields a new namespace
+// that has nothing in common with its predecessor, except that it may get the same inode number.
 func (h *Host) AddNetNS(name string) { h.kernel.addNetNS(netNSPath(name)) }
 
 // RemoveNetNS destroys a namespace and its interfaces, as the kernel does when a container exits.
@@ -113,7 +114,10 @@ func (h *Host) Interfaces(netns string) []hostnet.Attachment {
 func (h *Host) Services(netns string) map[netip.Addr][]netip.Addr {
 	h.kernel.mu.Lock()
 	defer h.kernel.mu.Unlock()
-	rules := maps.Clone(h.kernel.services[netNSPath(netns)])
+	var rules map[netip.Addr][]netip.Addr
+	if ns := h.kernel.namespaces[netNSPath(netns)]; ns != nil {
+		rules = maps.Clone(ns.services)
+	}
 	for virtual, backends := range rules {
 		rules[virtual] = slices.Clone(backends)
 	}

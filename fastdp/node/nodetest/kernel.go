@@ -6,16 +6,12 @@ import (
 	"io"
 	"log/slog"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/fastdp/balancer"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
-	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
@@ -23,17 +19,19 @@ import (
 // hostNetNS is where the fake keeps the host's own interfaces in named networks.
 const hostNetNS = "host"
 
-// kernel is the state of a simulated host that outlives its node.
+// kernel is the state of a simulated host that outlives its node. It implements machine.Kernel.
 type kernel struct {
 	changed chan struct{} // wakes the repairs of the running node
 
 	mu         sync.Mutex
 	fake       *hostnettest.Fake
-	namespaces map[string]bool                        // by path
-	services   map[string]map[netip.Addr][]netip.Addr // by the path of the namespace
-	bridge     device.Link                            // zero before the first run
-	exposed    []netip.Prefix                         // the bridge's addresses
-	running    bool                                   // a node has opened the bridge
+	namespaces map[string]*netNS // by path
+	boots      int
+	created    uint64         // the number of namespaces since the last boot
+	noCookies  bool           // like Linux before 5.14
+	bridge     device.Link    // zero before the first run
+	exposed    []netip.Prefix // the bridge's addresses
+	running    bool           // a node has opened the bridge
 }
 
 func newKernel() *kernel {
@@ -46,24 +44,8 @@ func (k *kernel) reboot() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.fake, k.bridge, k.exposed = new(hostnettest.Fake), device.Link{}, nil
-	k.namespaces, k.services = map[string]bool{}, map[string]map[netip.Addr][]netip.Addr{}
+	k.namespaces, k.boots, k.created = map[string]*netNS{}, k.boots+1, 0
 	k.fake.AddNetNS(hostNetNS)
-}
-
-func (k *kernel) addNetNS(path string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.namespaces[path] = true
-	k.fake.AddNetNS(path)
-}
-
-func (k *kernel) removeNetNS(path string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	delete(k.namespaces, path)
-	delete(k.services, path)
-	k.fake.RemoveNetNS(path)
-	chans.Wake(k.changed)
 }
 
 func (k *kernel) attachments(netns string) []hostnet.Attachment {
@@ -112,42 +94,6 @@ func (k *kernel) serves(addr netip.Addr) bool {
 	return k.running && slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == addr })
 }
 
-// machine returns the view of the kernel for one run of a node.
-func (k *kernel) machine() *machine.Machine {
-	return &machine.Machine{
-		OpenHost: k.openBridge, Balancer: k,
-
-		Lock: k.lock, Lookup: k.lookup, ReadLinks: k.readLinks, RemoveAddress: k.removeAddress,
-		BridgeAddr:           func(name string) net.HardwareAddr { link, _ := k.lookup(name); return link.MAC },
-		Addresses:            func(name string) ([]netip.Prefix, error) { return k.addresses(name, false), nil },
-		Addresses6:           func(name string) ([]netip.Prefix, error) { return k.addresses(name, true), nil },
-		LocalSubnets:         func() ([]netip.Prefix, error) { return nil, nil },
-		Overlap:              func(netip.Prefix, ...string) (string, error) { return "", nil },
-		ReadHostRouting:      hostRouting,
-		WatchHostRouting:     func(context.Context, func()) error { return nil },
-		IPv6Enabled:          func() bool { return true },
-		RaiseNeighbourLimits: func(netip.Prefix, *slog.Logger) {},
-		RemovePair:           k.removePair, ResetBridge: k.resetBridge, ResetEncryption: func(...uint16) error { return nil },
-
-		Containers: k.containers, ResolveNetNS: k.resolveNetNS, NetNSID: k.resolveNetNS, Ports: k.portsIn, PortOf: k.portOf,
-		NetNSGone:           func(path string) bool { _, err := k.resolveNetNS(path); return err != nil },
-		ContainerAddresses6: func(_, port string) ([]netip.Prefix, error) { return ofFamily(k.ports()[port].Addresses, true), nil },
-		SetContainerMTU:     func(string, string, int) error { return nil },
-		RemoveContainerAddress: func(_, port string, addr netip.Prefix) error {
-			return k.edit(port, func(a *hostnet.Attachment) { a.Addresses = without(a.Addresses, addr) })
-		},
-		ReplaceGateway: func(_, port string, _, next netip.Addr) error {
-			return k.edit(port, func(a *hostnet.Attachment) {
-				if next.Is4() {
-					a.Gateway = next
-				} else {
-					a.Gateway6 = next
-				}
-			})
-		},
-	}
-}
-
 func without(list []netip.Prefix, addr netip.Prefix) []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(list), func(p netip.Prefix) bool { return p == addr })
 }
@@ -156,7 +102,7 @@ func ofFamily(list []netip.Prefix, v6 bool) []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(list), func(p netip.Prefix) bool { return p.Addr().Is6() != v6 })
 }
 
-func (k *kernel) lock(bridge string) (io.Closer, error) {
+func (k *kernel) Lock(bridge string) (io.Closer, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.running {
@@ -165,7 +111,7 @@ func (k *kernel) lock(bridge string) (io.Closer, error) {
 	return io.NopCloser(nil), nil
 }
 
-func (k *kernel) readLinks() (wiring.Links, error) {
+func (k *kernel) ReadLinks() (wiring.Links, error) {
 	ports := k.ports()
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -182,8 +128,8 @@ func (k *kernel) readLinks() (wiring.Links, error) {
 	return links, nil
 }
 
-func (k *kernel) lookup(name string) (device.Link, error) {
-	links, _ := k.readLinks()
+func (k *kernel) Lookup(name string) (device.Link, error) {
+	links, _ := k.ReadLinks()
 	if link, exists := links.ByName[name]; exists && name != "" {
 		return link, nil
 	}
@@ -204,104 +150,40 @@ func (k *kernel) addresses(name string, v6 bool) []netip.Prefix {
 	return nil
 }
 
-func (k *kernel) removeAddress(_ string, addr netip.Prefix) error {
+func (k *kernel) RemoveAddress(_ string, addr netip.Prefix) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.exposed = without(k.exposed, addr)
 	return nil
 }
 
-func (k *kernel) removePair(port string) error {
+func (k *kernel) RemovePair(port string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	_ = k.fake.Detach(context.Background(), port) // it fails only for a name that no port can have
 	return nil
 }
 
-func (k *kernel) resetBridge(string, wiring.Links, wiring.Wiring, func(wiring.Wiring) error) error {
+func (k *kernel) ResetBridge(string, wiring.Links, wiring.Wiring, func(wiring.Wiring) error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.bridge, k.exposed = device.Link{}, nil
 	return nil
 }
 
-func (k *kernel) containers(string) (list []device.Container, err error) {
-	links, _ := k.readLinks()
-	ports := k.ports()
-	for _, port := range slices.Sorted(maps.Keys(ports)) {
-		if a := ports[port]; !a.TAP && a.NetNS != hostNetNS {
-			list = append(list, device.Container{
-				NetNS: a.NetNS, Interface: a.Interface, Port: port, MAC: a.MAC.String(), MTU: links.ByName[port].MTU,
-				Addresses: ofFamily(a.Addresses, false), Addresses6: ofFamily(a.Addresses, true),
-			})
-		}
-	}
-	return list, nil
-}
+func (k *kernel) Addresses(name string) ([]netip.Prefix, error)  { return k.addresses(name, false), nil }
+func (k *kernel) Addresses6(name string) ([]netip.Prefix, error) { return k.addresses(name, true), nil }
 
-func (k *kernel) resolveNetNS(ref string) (string, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if path := netNSPath(ref); k.namespaces[path] {
-		return path, nil
-	}
-	return "", fmt.Errorf("%q: %w", ref, hostnet.ErrNoNetNS)
-}
+func (*kernel) ResetEncryption(...uint16) error                 { return nil }
+func (*kernel) LocalSubnets() ([]netip.Prefix, error)           { return nil, nil }
+func (*kernel) Overlap(netip.Prefix, ...string) (string, error) { return "", nil }
+func (*kernel) WatchHostRouting(context.Context, func()) error  { return nil }
+func (*kernel) IPv6Enabled() bool                               { return true }
+func (*kernel) RaiseNeighbourLimits(netip.Prefix, *slog.Logger) {}
 
-func (k *kernel) portsIn(netns string) (ports []string, err error) {
-	if _, err := k.resolveNetNS(netns); err != nil {
-		return nil, err
-	}
-	for _, a := range k.attachments(netns) {
-		ports = append(ports, a.Port)
-	}
-	return ports, nil
-}
-
-func (k *kernel) portOf(netns, iface, _ string) (string, error) {
-	for _, a := range k.attachments(netns) {
-		if a.Interface == iface {
-			return a.Port, nil
-		}
-	}
-	return "", nil
-}
-
-// Apply implements machine.Balancer.
-func (k *kernel) Apply(clients []balancer.Client) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	clear(k.services)
-	for _, c := range clients {
-		if !k.namespaces[c.NetNS] || len(c.Services) == 0 {
-			continue
-		}
-		if k.services[c.NetNS] == nil {
-			k.services[c.NetNS] = map[netip.Addr][]netip.Addr{}
-		}
-		maps.Copy(k.services[c.NetNS], c.Services)
-	}
-	return nil
-}
-
-// hostRouting describes a simulated host, which forwards packets and has default routes.
-func hostRouting(...string) (device.HostRouting, error) {
+// ReadHostRouting describes a simulated host, which forwards packets and has default routes.
+func (*kernel) ReadHostRouting(...string) (device.HostRouting, error) {
 	return device.HostRouting{Forwarding: true, Forwarding6: true, Routes: []device.HostRoute{
 		{Prefix: netip.MustParsePrefix("0.0.0.0/0"), Usable: true}, {Prefix: netip.MustParsePrefix("::/0"), Usable: true},
 	}}, nil
-}
-
-// Err implements machine.Balancer.
-func (*kernel) Err(string) error { return nil }
-
-// Conflicts implements machine.Balancer. A simulated workload has no routes of its own.
-func (*kernel) Conflicts() map[string][]string { return nil }
-
-// Forget implements machine.Balancer.
-func (*kernel) Forget(string) {}
-
-// Run implements machine.Balancer. A simulated workload cannot change its rules, so there is nothing to restore.
-func (*kernel) Run(ctx context.Context) error {
-	<-ctx.Done()
-	return nil
 }

@@ -2,8 +2,11 @@ package nodetest_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -29,7 +33,7 @@ func TestConformanceOfKernel(t *testing.T) {
 			if name == "TAP" {
 				labtest.RequireTAP(t)
 			}
-			runConformance(t, &kernel{t}, test)
+			runConformance(t, newKernel(t), test)
 			exists, err := device.Exists("weave")
 			require.True(t, err == nil && !exists, "Reset removes the bridge")
 		})
@@ -37,7 +41,13 @@ func TestConformanceOfKernel(t *testing.T) {
 }
 
 // kernel is the network namespace of the test process.
-type kernel struct{ t *testing.T }
+type kernel struct {
+	t      *testing.T
+	names  string               // a directory like /run/netns, with symbolic links
+	spaces map[string]*lab.Host // by name
+}
+
+func newKernel(t *testing.T) *kernel { return &kernel{t, t.TempDir(), map[string]*lab.Host{}} }
 
 func (k *kernel) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 	return node.Join(ctx, c)
@@ -48,7 +58,26 @@ func (k *kernel) netNS(name string) (string, func()) {
 	l := labtest.New(k.t)
 	ns, err := l.Host(name)
 	require.NoError(k.t, err)
-	return ns.Path(), func() { require.NoError(k.t, l.Close()) }
+	path := filepath.Join(k.names, name)
+	require.NoError(k.t, os.Symlink(ns.Path(), path))
+	k.spaces[name] = ns
+	return path, func() { require.NoError(k.t, errors.Join(os.Remove(path), l.Close())) }
+}
+
+func (k *kernel) rename(name string) {
+	process := k.spaces[name].Command(k.t.Context(), "sleep", "600") // its path in /proc leads to the namespace
+	require.NoError(k.t, process.Start())
+	require.NoError(k.t, os.Remove(filepath.Join(k.names, name)))
+}
+
+func (k *kernel) state(w node.Workload) string { return hostState(k.t) + namespaceState(k.t, w.NetNS) }
+
+func (k *kernel) rules(w node.Workload) string {
+	return ruleset(k.t, w.NetNS) + routingRules(k.t, w.NetNS)
+}
+
+func (k *kernel) closed(w node.Workload) bool {
+	return strings.Contains(routingRules(k.t, w.NetNS), "unreachable")
 }
 
 func (k *kernel) addresses(w node.Workload) (list []netip.Prefix) {

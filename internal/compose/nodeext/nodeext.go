@@ -1,6 +1,7 @@
 // Package nodeext gives weaver the access to a node that only Weave Net compatibility and Docker's
 // network driver need. These peculiarities must not become permanent API, so weaver passes its [Options]
-// in the context of node.Join. Anything that other daemons could use belongs in package node instead.
+// in a hidden field of node.Config; see [Carrier]. Anything that other daemons could use belongs in package
+// node instead.
 //
 // deps_test.go lists the packages that may import this package.
 package nodeext
@@ -11,6 +12,7 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -34,18 +36,19 @@ type Options struct {
 	Built func(Node)
 }
 
-type key struct{}
+// A Carrier holds Options. node.Config embeds a Carrier under an unexported name. The Carrier's only method is
+// unexported too, so this package can reach the Options although package node exports nothing for them.
+type Carrier struct{ options *Options }
 
-// NewContext returns a context that passes o to node.Join and node.Reset.
-func NewContext(ctx context.Context, o Options) context.Context {
-	return context.WithValue(ctx, key{}, o)
-}
+func (c *Carrier) optionsCarrier() *Carrier { return c }
 
-// FromContext returns the options in ctx, if there are any.
-func FromContext(ctx context.Context) (Options, bool) {
-	o, ok := ctx.Value(key{}).(Options)
-	return o, ok
-}
+type carrying interface{ optionsCarrier() *Carrier }
+
+// Extend passes o to node.Join and node.Reset. config is a *node.Config.
+func Extend(config carrying, o Options) { config.optionsCarrier().options = &o }
+
+// OptionsOf returns the options of a *node.Config, or nil if [Extend] was not called.
+func OptionsOf(config carrying) *Options { return config.optionsCarrier().options }
 
 // RenamedError is the failure of a node that has given up its name because a running peer has that name too.
 // A node without files needs the new name in its configuration.
@@ -111,11 +114,13 @@ type Endpoints interface {
 	Remove(ctx context.Context, id string) error
 	// Locate records the namespace of an endpoint, and gives that namespace its rules for services.
 	Locate(port, netns string) (known bool)
+	// Appeared completes Locate for a namespace that did not exist at the time.
+	Appeared(namespace.Ref)
 	// Describe records the container, namespace and names of an endpoint. It reports false if the ID now
 	// belongs to another port.
 	Describe(ctx context.Context, id, port, container, netns string, names []string) (bool, error)
 	// InNamespace lists the endpoints in a namespace. It is cheap enough for every DNS query.
-	InNamespace(netns string) []Endpoint
+	InNamespace(namespace.Identity) []Endpoint
 }
 
 // Exited is the health of a container that has stopped while its interface still exists. It has no DNS
@@ -140,6 +145,4 @@ type Containers interface {
 	// Share makes a container a backend at the addresses of the workloads in a namespace. It reports whether
 	// the namespace has workloads.
 	Share(ctx context.Context, netns string, sharer Sharer) (found bool, err error)
-	// Refresh gives namespaces that have only just appeared their rules for services.
-	Refresh()
 }

@@ -8,11 +8,13 @@ import "errors"
 
 func Open(string) (*Handle, error) { return nil, errors.ErrUnsupported }
 
-func ID(string) (string, error) { return "", errors.ErrUnsupported }
-
 func (*Handle) Identity() (Identity, error) { return Identity{}, errors.ErrUnsupported }
 
 func OpenContainer(string) (*Handle, error) { return nil, errors.ErrUnsupported }
+
+func Inode(string) uint64 { return 0 }
+
+func Search(Identity) string { return "" }
 
 func Resolve(string) (string, error) { return "", errors.ErrUnsupported }
 

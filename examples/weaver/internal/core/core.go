@@ -76,7 +76,8 @@ func Open(ctx context.Context, c Config, join func(context.Context, node.Config)
 	}
 	config := c.node(func(addr netip.Addr) bool { return s.Hooks.HostExists != nil && s.Hooks.HostExists(addr) })
 	config.Setup = func(n *node.Node) error { return s.init(n, features) }
-	if _, err := join(nodeext.NewContext(ctx, options), config); err != nil {
+	nodeext.Extend(&config, options)
+	if _, err := join(ctx, config); err != nil {
 		return nil, errors.Join(Reword(err), s.close())
 	}
 	return s, nil

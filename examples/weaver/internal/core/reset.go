@@ -21,8 +21,9 @@ func Handover(c Config, f func(nodeext.State) error) error {
 	options := c.options()
 	options.Handover = f
 	options.Prepare = func(nodeext.State) (*nodeext.Import, error) { return nil, checkControlSocket(c.HTTPAddr) }
-	err := node.Reset(nodeext.NewContext(context.Background(), options), c.node(nil))
-	return Reword(err)
+	config := c.node(nil)
+	nodeext.Extend(&config, options)
+	return Reword(node.Reset(context.Background(), config))
 }
 
 // checkControlSocket returns an error if a daemon, which may have other files, listens at the address.

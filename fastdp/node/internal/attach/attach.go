@@ -15,182 +15,211 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/ipam"
 )
 
-// Request is a node.Request with canonical values.
-type Request struct {
-	ID, NetNS, Interface string
-	Entry                string // a path at which this process can open NetNS, or ""
-	TAP                  bool
-	MAC                  net.HardwareAddr
-	FallbackRoute        bool
+// Options are the parts of a node.Request that are not stored in the record.
+type Options struct {
+	Subnet netip.Prefix
+	MAC    net.HardwareAddr
 
-	Network   string
-	Subnet    netip.Prefix
-	Addresses []netip.Prefix
-
-	Names           []string
-	Service, Health string
-	Routes          string
-	Labels          map[string]string
-
-	DefaultRoute, Resolver, NoMulticastRoute, Hairpin, Router bool
+	DefaultRoute, Resolver, NoMulticastRoute bool
 }
 
-// Attach attaches a workload. It allocates the addresses first, because that may take a
-// long time, then registers the DNS names, and finally creates the interface. If a step fails,
-// Attach undoes this request and leaves the effects of earlier requests in place.
-func (m *Manager) Attach(ctx context.Context, r Request) (att store.Attachment, err error) {
-	ns, unlock, err := m.lockNamespace(ctx, r)
+// Attach merges want into the record of an attachment, and applies the result. If a step fails, Attach undoes this
+// request and leaves the effects of earlier requests in place.
+//
+// The fields of want are those of a node.Request. want.Entry may be a path that is valid only during the call.
+func (m *Manager) Attach(ctx context.Context, want store.Attachment, o Options) (att store.Attachment, err error) {
+	ns, unlock, err := m.lockNamespace(ctx, want)
 	if err != nil {
 		return att, err
 	}
 	defer unlock()
-	id, err := m.identify(ns, r.ID)
-	if err != nil {
+	if want.ID, err = m.identify(ns, want.ID); err != nil {
 		return att, err
 	}
-	unlockID, err := m.Lock(ctx, id)
+	unlockID, err := m.Lock(ctx, want.ID)
 	if err != nil {
 		return att, err
 	}
 	defer unlockID()
-	joined, err := m.Networks.choose(ctx, r)
+	joined, err := m.Networks.choose(ctx, want.Network, o.Subnet)
 	if err != nil {
 		return att, err
 	}
-	before, known := m.Get(id)
-	if r.TAP && before.TAP && m.machine.Present(before) {
+	want.Network, want.NetworkID = joined.Name, joined.ID
+	before, known, err := m.previous(ctx, &ns, want)
+	if err != nil {
+		return att, err
+	}
+	next := m.merge(before, want, ns)
+	if other, taken := m.OfPort(next.Port); taken && other != want.ID {
+		return att, fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with %s", want.ID, other, nodeext.TermID)
+	}
+	m.machine.Rules.Forget(ns.Identity)
+	defer m.dropEntry(want)
+	att, err = m.change(ctx, before, known, func(c *change) error {
+		if next.Pending {
+			return c.attachNew(ctx, next, want, o)
+		}
+		return c.attachAgain(ctx, next, want, o)
+	})
+	if err == nil {
+		att.Entry = ""
+		m.cfg.Log.Info("attached", "attachment", att.ID, "addresses", att.Addresses, "names", att.Names)
+	}
+	return att, err
+}
+
+// previous returns the record that a request builds on, and which an undo restores. For a TAP device that exists,
+// it sets ns.port.
+func (m *Manager) previous(ctx context.Context, ns *target, want store.Attachment) (before store.Attachment, known bool, err error) {
+	before, known = m.Get(want.ID)
+	if want.TAP && before.TAP && m.machine.Present(before) {
 		ns.port = before.Port
 	}
 	if known && before.Port != ns.port {
-		if before, known, err = m.inherit(ctx, before, r); err != nil {
-			return att, err
+		if before, known, err = m.inherit(ctx, before, len(want.Addresses) > 0); err != nil {
+			return before, known, err
 		}
 	}
-	if known && before.NetworkID != joined.ID {
+	if known && before.NetworkID != want.NetworkID {
 		if ns.port != "" {
-			return att, fmt.Errorf("interface %s of %s %w; name that network, or choose another interface", cmp.Or(ns.iface, ns.port), id, ErrOtherNetwork)
+			return before, known, fmt.Errorf("interface %s of %s %w; name that network, or choose another interface", cmp.Or(ns.iface, ns.port), want.ID, ErrOtherNetwork)
 		}
 		if err := m.End(ctx, before); err != nil { // the container was restarted, and cannot keep its addresses
-			return att, err
+			return before, known, err
 		}
 		before, known = store.Attachment{}, false
 	}
+	before.ID = want.ID
 	if ns.port == "" {
-		if before.Addresses, err = m.reusable(ctx, id, before.Addresses); err != nil {
+		before.Addresses, err = m.reusable(ctx, want.ID, before.Addresses)
+	} else if !want.TAP && (before.Namespace != ns.Identity || m.machine.Gone(before.Ref())) { // an undo must reach the namespace
+		before.Namespace, before.Entry = ns.Identity, ns.Path
+	}
+	return before, known, err
+}
+
+// merge returns the record for a request, except for the fields that complete sets.
+func (m *Manager) merge(before, want store.Attachment, ns target) store.Attachment {
+	att := before
+	att.NetNS, att.Entry, att.Namespace, att.Interface, att.TAP = ns.Path, want.Entry, ns.Identity, ns.iface, want.TAP
+	if want.Entry != "" {
+		att.NetNS = want.NetNS // this path may serve a later run
+	}
+	att.Port, att.MTU = cmp.Or(ns.port, hostnet.PortName(m.cfg.Bridge, want.ID)), cmp.Or(before.MTU, m.cfg.MTU)
+	att.Network, att.NetworkID, att.Routes = want.Network, want.NetworkID, cmp.Or(want.Routes, before.Routes)
+	att.Labels, att.Hairpin, att.Router = mergeLabels(before.Labels, want.Labels), want.Hairpin || before.Hairpin, want.Router || before.Router
+	if att.Adopted, att.Pending = false, ns.port == ""; att.Pending {
+		att.MAC, att.Health = "", want.Health
+	}
+	return att
+}
+
+// dropEntry removes the path that was valid only during a request from the record.
+func (m *Manager) dropEntry(want store.Attachment) {
+	if att, _ := m.Get(want.ID); want.Entry != "" && att.Entry == want.Entry {
+		att.Entry = ""
+		m.set(att)
+		m.Services.Refresh()
+	}
+}
+
+// attachNew creates an interface, and then asks the hooks, which may need the interface.
+func (c *change) attachNew(ctx context.Context, att, want store.Attachment, o Options) (err error) {
+	// The record comes first, because it owns the addresses and keeps the network from being removed.
+	if err := c.save(att); err != nil {
+		return err
+	}
+	c.current = att
+	if att, err = c.m.complete(ctx, att, want, o); err != nil {
+		return err
+	}
+	if err := c.apply(ctx, att, &o); err != nil {
+		return err
+	}
+	if err := c.admit(ctx, c.current); err != nil {
+		return err
+	}
+	att = c.current
+	att.Pending = false
+	if err = c.apply(ctx, att, nil); err != nil {
+		c.current.Pending = true // the interface is still the request's own
+	}
+	return err
+}
+
+// attachAgain asks the hooks before it changes an existing interface. The workload is running, so it could use
+// anything that it got while they decide, such as an exemption from the spoof guard.
+func (c *change) attachAgain(ctx context.Context, att, want store.Attachment, o Options) (err error) {
+	if att, err = c.m.complete(ctx, att, want, o); err != nil {
+		return err
+	}
+	if added := without(c.m.cfg.Pools.Addresses(att.ID), c.held); len(added) > 0 {
+		waiting := c.original
+		waiting.Surplus = slices.Concat(waiting.Surplus, added)
+		if err := c.save(waiting); err != nil {
+			return err
+		}
+	}
+	if err := c.admit(ctx, att); err != nil {
+		return err
+	}
+	return c.apply(ctx, att, &o)
+}
+
+// complete adds the requested addresses, gateways, service and names to a record. It allocates the addresses,
+// which may take a long time, but does not touch the interface.
+func (m *Manager) complete(ctx context.Context, att, want store.Attachment, o Options) (store.Attachment, error) {
+	addrs, err := m.Networks.addresses(ctx, att, want.Addresses, o.Subnet)
+	if err != nil {
+		return att, err
+	}
+	if o.Resolver {
+		if err := m.Networks.provideResolver(ctx, att); err != nil {
 			return att, err
 		}
 	}
-	att = store.Attachment{
-		ID: id, Container: before.Container, NetNS: ns.path, Interface: ns.iface, TAP: r.TAP, Port: cmp.Or(ns.port, hostnet.PortName(m.cfg.Bridge, id)),
-		Addresses: before.Addresses, Names: before.Names, Gateway: before.Gateway, Gateway6: before.Gateway6,
-		MTU: cmp.Or(before.MTU, m.cfg.MTU), Labels: mergeLabels(before.Labels, r.Labels), Hairpin: r.Hairpin || before.Hairpin,
-		Router: r.Router || before.Router, Network: joined.Name, NetworkID: joined.ID, Service: before.Service, Health: before.Health,
-		Sharers: before.Sharers, MAC: before.MAC, Routes: cmp.Or(r.Routes, before.Routes),
-	}
-	if ns.port == "" {
-		att.Pending, att.MAC, att.Health = true, "", r.Health
-	}
-	if other, taken := m.OfPort(att.Port); taken && other != id {
-		return att, fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with %s", id, other, nodeext.TermID)
-	}
-	if err := m.Put(att); err != nil {
-		return att, err
-	}
-	held := m.cfg.Pools.Addresses(id)
-	if err := m.attach(ctx, &att, r); err != nil {
-		undone := m.freeBut(context.WithoutCancel(ctx), id, held)
-		if undone == nil {
-			undone = m.restore(id, before, known)
-		}
-		return att, errors.Join(err, undone)
-	}
-	att.Pending = false
-	m.set(att)
-	m.Services.balancer.Forget(att.NetNS)
-	m.Services.Refresh()
-	m.cfg.Log.Info("attached", "attachment", id, "addresses", att.Addresses, "names", att.Names)
-	if r.Entry != "" {
-		att.NetNS = r.NetNS // Entry is only valid during the request, but this path may serve a later run
-	}
-	return att, m.Put(att)
-}
-
-// attach runs the steps of Attach for a stored attachment. If it fails, it withdraws the names that it
-// has registered, and leaves the addresses to the caller.
-func (m *Manager) attach(ctx context.Context, att *store.Attachment, r Request) (err error) {
-	before := *att
-	addrs, err := m.Networks.addresses(ctx, *att, r)
-	if err != nil {
-		return err
-	}
-	if r.Resolver {
-		if err := m.Networks.provideResolver(ctx, *att); err != nil {
-			return err
-		}
-	}
-	if r.DefaultRoute {
-		v4, v6, err := m.Networks.gateways(ctx, *att, addrs)
+	if o.DefaultRoute {
+		v4, v6, err := m.Networks.gateways(ctx, att, addrs)
 		if err != nil {
-			return err
+			return att, err
 		}
-		att.Gateway, att.Gateway6 = cmp.Or(v4, att.Gateway), cmp.Or(v6, att.Gateway6)
+		att.Gateway, att.Gateway6, att.FallbackRoute = cmp.Or(v4, att.Gateway), cmp.Or(v6, att.Gateway6), want.FallbackRoute
 	}
-	att.Addresses = slices.Clone(before.Addresses) // in the order of their addition
+	att.Addresses = slices.Clone(att.Addresses) // in the order of their addition
 	for _, addr := range addrs {
 		if !slices.Contains(att.Addresses, addr) {
 			att.Addresses = append(att.Addresses, addr)
 		}
 	}
-	if r.Service != "" {
-		if att.Service, err = m.Services.prepare(ctx, *att, r.Service); err != nil {
-			return err
+	if want.Service != "" {
+		if att.Service, err = m.Services.prepare(ctx, att, want.Service); err != nil {
+			return att, err
 		}
 	}
-	att.Names = mergeNames(before.Names, m.Names.Scoped(*att, r.Names))
-	if isSandbox(*att) && len(r.Names) > 0 {
-		att.Names = withFirst(att.Names, m.Names.Scoped(*att, r.Names)[0])
+	names := m.Names.Scoped(att, want.Names)
+	if att.Names = mergeNames(att.Names, names); isSandbox(att) && len(names) > 0 {
+		att.Names = withFirst(att.Names, names[0])
 	}
-	added := m.Names.unregistered(*att)
-	defer func() {
-		if err != nil {
-			m.Names.withdraw(added...)
-		}
-	}()
-	if err := m.Names.Register(*att); err != nil {
-		return err
-	}
-	if err := m.Put(*att); err != nil {
-		return err
-	}
-	if att.MAC, err = m.wire(ctx, *att, r); err != nil {
-		return err
-	}
-	m.set(*att)
-	if err = m.Services.confine(*att); err == nil {
-		err = m.cfg.Hooks.Admit(ctx, *att)
-	}
-	if err != nil && att.Pending {
-		m.cfg.Hooks.Gone(*att) // an earlier hook may have admitted it
-		err = errors.Join(err, m.unwire(context.WithoutCancel(ctx), att.Port))
-	}
-	return err
+	return att, nil
 }
 
 // inherit handles a container that was restarted with the same ID in a new namespace. The container keeps its
 // addresses unless the request names addresses, and loses its names. inherit waits for the kernel to remove the old
 // namespace. If another container still shares that namespace, it loses the interface, as it loses Docker's interfaces.
-func (m *Manager) inherit(ctx context.Context, old store.Attachment, r Request) (store.Attachment, bool, error) {
+func (m *Manager) inherit(ctx context.Context, old store.Attachment, ownAddresses bool) (store.Attachment, bool, error) {
 	err := m.awaitEnd(ctx, old, machine.TeardownTime)
-	if err != nil && ctx.Err() == nil && !old.TAP && m.machine.NetNSGone(old.NetNS) {
+	if err != nil && ctx.Err() == nil && !old.TAP && m.machine.Gone(namespace.Ref{Path: old.NetNS, Identity: old.Namespace}) {
 		err = m.unwire(ctx, old.Port)
 	}
 	if err != nil {
 		return old, true, err
 	}
-	if len(r.Addresses) > 0 {
+	if ownAddresses {
 		return store.Attachment{}, false, m.End(ctx, old)
 	}
 	m.Names.Unregister(old.ID)
@@ -198,20 +227,20 @@ func (m *Manager) inherit(ctx context.Context, old store.Attachment, r Request) 
 	return old, true, nil
 }
 
-// addresses claims the addresses in a request, or allocates addresses if the request has none.
-func (m *Manager) addresses(ctx context.Context, id string, r Request) ([]netip.Prefix, error) {
+// addresses claims the wanted addresses. If there are none, it allocates addresses in a subnet, which may be zero.
+func (m *Manager) addresses(ctx context.Context, id string, wanted []netip.Prefix, subnet netip.Prefix) ([]netip.Prefix, error) {
 	m.Extras.Reserve(ctx)
-	if len(r.Addresses) == 0 {
+	if len(wanted) == 0 {
 		if !m.cfg.Pools.Enabled() {
 			return nil, fmt.Errorf("%w: address allocation is disabled; request a specific address, or set %s", ErrUnsupported, nodeext.TermRange)
 		}
-		addrs, err := m.cfg.Pools.Allocate(ctx, id, r.Subnet)
+		addrs, err := m.cfg.Pools.Allocate(ctx, id, subnet)
 		if errors.Is(err, ipam.ErrReleased) {
 			err = fmt.Errorf("%w by %s; restart the daemon to rejoin the cluster", err, nodeext.TermLeave)
 		}
 		return addrs, err
 	}
-	for _, addr := range r.Addresses {
+	for _, addr := range wanted {
 		if !m.cfg.Pools.Handles(addr.Addr()) {
 			// A running container keeps the IPv6 addresses that it got before IPv6 was turned off.
 			if att, _ := m.Get(id); addr.Addr().Is6() && !slices.Contains(att.Addresses, addr) {
@@ -231,7 +260,7 @@ func (m *Manager) addresses(ctx context.Context, id string, r Request) ([]netip.
 			return nil, err
 		}
 	}
-	return r.Addresses, nil
+	return wanted, nil
 }
 
 // reusable returns the recorded addresses that a new interface of the attachment may use again. Another host may
@@ -247,17 +276,6 @@ func (m *Manager) reusable(ctx context.Context, id string, recorded []netip.Pref
 		unmanaged := addr.Addr().Is4() && !m.cfg.Pools.Handles(addr.Addr())
 		return !unmanaged && !overlayip.Has(held, addr.Addr())
 	}), err
-}
-
-// freeBut frees all addresses of an attachment that are not in keep.
-func (m *Manager) freeBut(ctx context.Context, id string, keep []netip.Prefix) error {
-	var errs []error
-	for _, addr := range m.cfg.Pools.Addresses(id) {
-		if !overlayip.Has(keep, addr.Addr()) {
-			errs = append(errs, m.cfg.Pools.Free(ctx, id, addr.Addr()))
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // mergeLabels returns the labels of both maps. The values in added take precedence.

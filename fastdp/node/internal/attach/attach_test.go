@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -21,17 +22,18 @@ import (
 
 // TestIdentify checks the default IDs of attachments.
 func TestIdentify(t *testing.T) {
-	a := &Table{attached: map[string]store.Attachment{"known": {ID: "known", Port: "p"}}}
+	a := newTable(nil)
+	a.set(store.Attachment{ID: "known", Port: "p"})
 	for ns, want := range map[target]string{
-		{ref: "c1", path: "/run/netns/c1", iface: "ethwe"}:           "c1",
-		{ref: "c1", path: "/run/netns/c1", iface: "eth1"}:            "c1/eth1",
-		{ref: "c1", path: "/run/netns/c1", iface: "eth1", port: "p"}: "known",
+		{ref: "c1", Ref: namespace.Ref{Path: "/run/netns/c1"}, iface: "ethwe"}:           "c1",
+		{ref: "c1", Ref: namespace.Ref{Path: "/run/netns/c1"}, iface: "eth1"}:            "c1/eth1",
+		{ref: "c1", Ref: namespace.Ref{Path: "/run/netns/c1"}, iface: "eth1", port: "p"}: "known",
 	} {
 		id, err := a.identify(ns, "")
 		require.NoError(t, err)
 		require.Equal(t, want, id)
 	}
-	id, err := a.identify(target{ref: "7", path: "/proc/7/ns/net", iface: "eth1"}, "")
+	id, err := a.identify(target{ref: "7", Ref: namespace.Ref{Path: "/proc/7/ns/net"}, iface: "eth1"}, "")
 	require.NoError(t, err)
 	require.Regexp(t, "^netns-", id)
 }
@@ -92,9 +94,14 @@ func TestNamesAfterFailedAttach(t *testing.T) {
 	require.NoError(t, a.Names.Register(before))
 	require.NoError(t, names.Register("added."+names.Domain(), "c1", first.Addr()))
 
-	att, invalid := before, strings.Repeat("x", 64)
-	r := Request{Addresses: []netip.Prefix{second}, Names: []string{"api", invalid}}
-	require.ErrorIs(t, a.attach(t.Context(), &att, r), dns.ErrInvalidName)
+	att := store.Attachment{ID: "c1", Addresses: []netip.Prefix{first, second}, Names: []string{"added", "api", "web", strings.Repeat("x", 64)}, Pending: true}
+	stub := before
+	stub.Names, stub.Pending = nil, true
+	_, err = a.change(t.Context(), before, true, func(c *change) error {
+		c.current = stub
+		return c.apply(t.Context(), att, nil)
+	})
+	require.ErrorIs(t, err, dns.ErrInvalidName)
 	entries := func(live bool) (list []string) {
 		for _, e := range names.Entries() {
 			if e.Live() == live {
@@ -103,7 +110,7 @@ func TestNamesAfterFailedAttach(t *testing.T) {
 		}
 		return list
 	}
-	require.Equal(t, []string{"api 10.32.0.1", "api 10.32.0.2", "web 10.32.0.2"}, entries(false), "registered and withdrawn")
+	require.Equal(t, []string{"added 10.32.0.2", "api 10.32.0.1", "api 10.32.0.2", "web 10.32.0.2"}, entries(false), "registered and withdrawn")
 	require.Equal(t, []string{"added 10.32.0.1", "web 10.32.0.1"}, entries(true))
 }
 

@@ -3,7 +3,6 @@ package attach
 import (
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"strings"
 
@@ -47,14 +46,12 @@ func (s *Services) setStatus(ctx context.Context, before store.Attachment, servi
 // another container. It reports whether the namespace has attachments. SetStatus updates the
 // container's health afterwards, and removes the container when it has exited.
 func (s *Services) Share(ctx context.Context, netns string, sharer nodeext.Sharer) (found bool, err error) {
-	shared, err := os.Stat(netns)
+	shared, err := s.m.machine.Identify(netns)
 	if err != nil {
 		return false, err
 	}
-	for _, att := range s.m.List() {
-		if ns, failed := os.Stat(att.NetNS); failed == nil && os.SameFile(ns, shared) {
-			found, err = true, errors.Join(err, s.setSharer(ctx, att, sharer))
-		}
+	for _, att := range s.m.InNamespace(shared.Identity) {
+		found, err = true, errors.Join(err, s.setSharer(ctx, att, sharer))
 	}
 	return found, err
 }

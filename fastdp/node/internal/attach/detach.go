@@ -2,16 +2,13 @@ package attach
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Detach removes an attachment. With reserve, its addresses stay allocated for the grace period, as if the
@@ -41,6 +38,7 @@ func (m *Manager) Detach(ctx context.Context, id string, reserve bool) error {
 		att.Health = nodeext.Exited
 		m.set(att)
 	}
+	_ = m.machine.Rules.Wait(ctx, att.Namespace) // the engine retries, and Status reports the error
 	m.cfg.Log.Info("detached", "attachment", id)
 	return nil
 }
@@ -68,11 +66,8 @@ func (m *Manager) disconnect(ctx context.Context, att store.Attachment) error {
 // Vacate releases the attachment that has an address, without waiting for the end of the grace period, if its
 // container no longer exists.
 func (m *Manager) Vacate(ctx context.Context, addr netip.Addr) error {
-	for _, att := range m.List() {
-		if !overlayip.Has(att.Addresses, addr) || att.TAP && m.machine.Present(att) {
-			continue
-		}
-		if ports, err := m.machine.Ports(att.NetNS); err == nil && slices.Contains(ports, att.Port) || errors.Is(err, namespace.ErrOwn) {
+	for _, att := range m.WithAddress(addr) {
+		if m.machine.Present(att) && (att.TAP || !m.machine.Gone(att.Ref())) {
 			continue
 		}
 		if m.awaitEnd(ctx, att, vacateTime) != nil {

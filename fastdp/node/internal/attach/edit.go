@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 )
@@ -27,41 +26,34 @@ func (m *Manager) Edit(ctx context.Context, id string, edit func(*store.Attachme
 	if err := edit(&att); err != nil {
 		return err
 	}
-	left := att.Addresses
-	if err := checkRemoval(before, left); err != nil {
+	if err := checkRemoval(before, att.Addresses); err != nil {
 		return err
 	}
+	removed := without(before.Addresses, att.Addresses)
+	if len(removed) > 0 && !m.machine.Present(before) {
+		return fmt.Errorf("cannot remove an address of %s, which has no interface; detach it", id)
+	}
+	att.Addresses, att.Surplus = without(before.Addresses, removed), slices.Concat(before.Surplus, removed)
 	if att.Service != before.Service && att.Service != "" {
-		if att.Service, err = m.Services.prepare(ctx, store.Attachment{Network: att.Network, Addresses: left}, att.Service); err != nil {
+		if att.Service, err = m.Services.prepare(ctx, store.Attachment{Network: att.Network, Addresses: att.Addresses}, att.Service); err != nil {
 			return err
 		}
 	}
 	if !slices.Equal(att.Names, before.Names) {
 		att.Names = mergeNames(nil, m.Names.Scoped(att, att.Names))
 	}
-	att.Addresses = before.Addresses
-	defer m.Services.Refresh()
-	if err := m.replace(before, att); err != nil || before.Routes == att.Routes && len(left) == len(before.Addresses) {
+	att, err = m.change(ctx, before, true, func(c *change) error {
+		if err := c.apply(ctx, att, nil); err != nil || len(removed) == 0 {
+			return err
+		}
+		return c.admit(ctx, c.current) // a hook must cover an address for as long as the interface has it
+	})
+	if err != nil || len(removed) == 0 {
 		return err
 	}
-	if err := m.Services.confine(att); err != nil || len(left) == len(before.Addresses) {
-		return err
-	}
-	return m.reduce(ctx, att, left)
-}
-
-// replace changes the DNS records and the stored record of an attachment together.
-func (m *Manager) replace(before, after store.Attachment) (err error) {
-	if !m.machine.Present(before) { // it has no DNS records
-		return m.Put(after)
-	}
-	if err = m.Names.Replace(before, after); err == nil {
-		err = m.Put(after)
-	}
-	if err != nil {
-		_ = m.Names.Replace(after, before) // these records were registered before
-	}
-	return err
+	// No other workload may get an address while a hook still attributes the address to this workload.
+	m.cfg.Log.Info("addresses removed", "attachment", id, "left", att.Addresses)
+	return m.releaseSurplus(context.WithoutCancel(ctx), att)
 }
 
 // checkRemoval returns an error unless an attachment can keep working with only the addresses in left.
@@ -76,38 +68,4 @@ func checkRemoval(att store.Attachment, left []netip.Prefix) error {
 		return fmt.Errorf("%w: the MAC address of %s is derived from %s; detach it completely", ErrUnsupported, att.ID, v4[0])
 	}
 	return nil
-}
-
-// reduce removes the addresses of an attachment that are not in left, together with their DNS records. It frees them
-// last, because no other workload may get them while a hook still attributes them to this workload. After an error,
-// the call can be repeated.
-func (m *Manager) reduce(ctx context.Context, att store.Attachment, left []netip.Prefix) error {
-	for _, addr := range att.Addresses {
-		if slices.Contains(left, addr) {
-			continue
-		}
-		m.Names.withdraw(dns.Match{Owner: att.ID, Addr: addr.Addr()})
-		for _, sharer := range att.Sharers {
-			m.Names.withdraw(dns.Match{Owner: sharer.Container, Addr: addr.Addr()})
-		}
-		if att.TAP { // the guest configures its own interface
-			continue
-		}
-		if err := m.machine.RemoveContainerAddress(att.NetNS, att.Port, addr); err != nil {
-			return err
-		}
-	}
-	m.cfg.Log.Info("addresses removed", "attachment", att.ID, "left", left)
-	att.Addresses = left
-	err := m.Put(att)
-	if err == nil && m.cfg.SpoofGuard {
-		_, err = m.wire(ctx, att, Request{NoMulticastRoute: true}) // tells the guard which addresses are left
-	}
-	if err == nil {
-		err = m.cfg.Hooks.Admit(ctx, att) // a hook may wait until ctx is canceled
-	}
-	if err != nil {
-		return err
-	}
-	return m.freeBut(context.WithoutCancel(ctx), att.ID, left)
 }

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Endpoints implements [nodeext.Endpoints], which documents the methods.
@@ -33,7 +35,7 @@ func (m Endpoints) Create(ctx context.Context, e nodeext.Endpoint) (net.Hardware
 
 func (m Endpoints) Remove(ctx context.Context, id string) error {
 	att, _ := m.Get(id)
-	defer m.Services.Refresh() // before another container can get the address, or the namespace's inode number
+	defer m.Services.Refresh() // before another container can get the address
 	m.Names.Unregister(id)
 	if err := m.unwire(ctx, att.Port); err != nil {
 		return err
@@ -41,17 +43,39 @@ func (m Endpoints) Remove(ctx context.Context, id string) error {
 	return m.Delete(id)
 }
 
+// locateTimeout limits how long Docker waits for an endpoint's lock and rules before it starts the container.
+const locateTimeout = 5 * time.Second
+
 func (m Endpoints) Locate(port, netns string) bool {
-	id, _ := m.OfPort(port)
-	att, known := m.Get(id)
-	if known {
-		m.WithLock(att, func(att store.Attachment) {
-			att.NetNS = netns
-			_ = m.Put(att) // Describe tries again when the container has started
-		})
-		m.Services.Refresh()
-	}
+	id, known := m.OfPort(port)
+	ctx, cancel := context.WithTimeout(context.Background(), locateTimeout)
+	defer cancel()
+	_ = m.Update(ctx, id, func(att store.Attachment) error { // Describe tries again when the container has started
+		att = m.inSandbox(att, netns)
+		m.machine.Rules.Forget(att.Namespace)
+		return errors.Join(m.Put(att), m.Services.await(ctx, att))
+	})
 	return known
+}
+
+func (m Endpoints) Appeared(ns namespace.Ref) {
+	for _, att := range m.List() {
+		if att.Namespace.IsZero() && att.NetNS == ns.Path { // Locate verifies the path
+			m.Locate(att.Port, ns.Path)
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), locateTimeout)
+	defer cancel()
+	_ = m.Services.await(ctx, store.Attachment{Namespace: ns.Identity}) // the reconciler may have found the namespace first
+}
+
+// inSandbox returns the record of an endpoint with the path that Docker has reported for its namespace.
+func (m Endpoints) inSandbox(att store.Attachment, netns string) store.Attachment {
+	att.NetNS, att.Entry = netns, att.Path() // this process may not see Docker's path
+	if att.Namespace.IsZero() {
+		att.Entry = ""
+	}
+	return m.locate(att, false)
 }
 
 func (m Endpoints) Describe(ctx context.Context, id, port, container, netns string, names []string) (found bool, err error) {
@@ -59,8 +83,8 @@ func (m Endpoints) Describe(ctx context.Context, id, port, container, netns stri
 		if found = before.Port == port; !found {
 			return nil
 		}
-		att := before
-		att.Container, att.NetNS, att.Names = container, netns, nil
+		att := m.inSandbox(before, netns)
+		att.Container, att.Names = container, nil
 		for _, name := range m.Names.Scoped(att, names) { // the order matters for reverse lookups
 			if !slices.Contains(att.Names, name) {
 				att.Names = append(att.Names, name)
@@ -69,13 +93,16 @@ func (m Endpoints) Describe(ctx context.Context, id, port, container, netns stri
 		if err := m.Put(att); err != nil {
 			return err
 		}
+		if att.Ref() != before.Ref() {
+			m.Services.Refresh()
+		}
 		return m.Names.Replace(before, att)
 	})
 	return found, err
 }
 
-func (m Endpoints) InNamespace(netns string) (list []nodeext.Endpoint) {
-	for _, att := range m.Table.InNamespace(netns) {
+func (m Endpoints) InNamespace(id namespace.Identity) (list []nodeext.Endpoint) {
+	for _, att := range m.Manager.InNamespace(id) {
 		list = append(list, nodeext.Endpoint{
 			ID: att.ID, Port: att.Port, Addresses: att.Addresses, Network: att.Network, NetworkID: att.NetworkID, Exit: att.Routes == ExitRoutes,
 		})

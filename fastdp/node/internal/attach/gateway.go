@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/host/device"
 )
 
 // Gateways provides the host's addresses on the overlay, which containers use as default gateways.
@@ -53,7 +52,7 @@ func awaitHost(ctx context.Context, g Gateways) ([]netip.Prefix, error) {
 
 // ensureGateway gives a container another gateway if the host no longer has the previous address. It skips an
 // attachment that a request has locked.
-func (r *reconciler) ensureGateway(att store.Attachment) (done device.Changes, busy bool, err error) {
+func (r *reconciler) ensureGateway(att store.Attachment) (done []string, err error) {
 	host := r.m.Networks.HostAddresses(att)
 	host4, host6 := overlayip.Split(host)
 	replacement := func(gateway netip.Addr, candidates []netip.Prefix) (next netip.Addr) {
@@ -64,24 +63,25 @@ func (r *reconciler) ensureGateway(att store.Attachment) (done device.Changes, b
 	}
 	next4, next6 := replacement(att.Gateway, host4), replacement(att.Gateway6, host6)
 	if !next4.IsValid() && !next6.IsValid() {
-		return nil, false, nil
+		return nil, nil
 	}
-	locked := r.m.WithLock(att, func(att store.Attachment) {
+	err = r.m.locked(att, func(att store.Attachment) error {
 		replace := func(gateway *netip.Addr, next netip.Addr) error {
 			if !next.IsValid() {
 				return nil
 			}
 			if !att.TAP { // for a guest, only the record changes
-				if err := r.m.machine.ReplaceGateway(att.NetNS, att.Port, *gateway, next); err != nil {
+				err := r.m.inside(att, func(path string) error { return r.m.machine.ReplaceGateway(path, att.Port, *gateway, next) })
+				if err != nil {
 					return err
 				}
 			}
 			done, *gateway = append(done, fmt.Sprintf("%s: default route via %s", att.ID, next)), next
 			return r.m.Put(att)
 		}
-		err = errors.Join(replace(&att.Gateway, next4), replace(&att.Gateway6, next6))
+		return errors.Join(replace(&att.Gateway, next4), replace(&att.Gateway6, next6))
 	})
-	return done, !locked, err
+	return done, err
 }
 
 // chooseGateways returns a gateway for each IP family in which both the host and the container have

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"time"
 
 	"github.com/overweave/overweave/dns"
@@ -51,10 +52,11 @@ type Config struct {
 
 // Hooks are the combined node.Hooks. All fields are required.
 type Hooks struct {
-	Admit  func(context.Context, store.Attachment) error
-	Gone   func(store.Attachment)
-	Check  func(context.Context, store.Attachment) error
-	Linger func(att store.Attachment, lost time.Time) time.Duration
+	Readdressed func() // called when an interface may have other addresses than before
+	Admit       func(context.Context, store.Attachment) error
+	Gone        func(store.Attachment)
+	Check       func(context.Context, store.Attachment) error
+	Linger      func(att store.Attachment, lost time.Time) time.Duration
 }
 
 // Manager attaches workloads to the overlay and detaches them. It handles one request at a
@@ -72,18 +74,18 @@ type Manager struct {
 
 	cfg     Config
 	machine *machine.Machine
+	jobs    *jobs // of the reconciler
 }
 
 // New returns a Manager with the known attachments. Call it before the mesh runs: it registers the
 // DNS records of running containers, and the DNS table withdraws any record of the previous run that
 // is not registered by the time other peers report it.
 func New(c Config) (*Manager, error) {
-	table := &Table{
-		store: c.Store, attached: map[string]store.Attachment{}, changed: map[string]time.Time{}, busy: map[string]chan struct{}{},
-	}
+	table := newTable(c.Store)
 	m := &Manager{Table: table, Names: &Names{dns: c.Names, domain: c.Domain, table: table, log: c.Log}, cfg: c, machine: c.Machine}
 	m.Networks = &Networks{m: m, registry: c.Networks, host: c.Host}
-	m.Services = &Services{m: m, registry: c.Networks, balancer: c.Machine.Balancer}
+	m.Services = &Services{m: m, registry: c.Networks, rules: c.Machine.Rules}
+	m.jobs = &jobs{byID: map[string]*jobState{}}
 	links, err := c.Machine.ReadLinks()
 	for _, att := range c.Known {
 		m.Networks.recover(&att)
@@ -91,16 +93,33 @@ func New(c Config) (*Manager, error) {
 			att.MTU = links.ByName[att.Port].MTU
 			err = errors.Join(err, c.Store.PutAttachments(att))
 		}
-		m.attached[att.ID] = att
+		m.insert(att)
 		if att.Pending { // the previous run was killed before it had admitted the workload
 			err = errors.Join(err, m.unwire(context.Background(), att.Port))
 		} else if links.Port(att.Port) {
 			m.reconnect(att)
-			m.Services.balancer.Forget(att.NetNS) // the previous run may have left routes that are no longer wanted
 		}
 	}
 	m.Services.Refresh()
 	return m, err
+}
+
+// Run restores the rules of namespaces that flush their firewall, until ctx is canceled. It then waits for the
+// jobs of the reconciler.
+func (m *Manager) Run(ctx context.Context) error {
+	defer m.jobs.stop()
+	return m.machine.Rules.Run(ctx)
+}
+
+// OfAddress returns the attachment that uses an address.
+func (m *Manager) OfAddress(addr netip.Addr) (att store.Attachment, known bool) {
+	list := m.WithAddress(addr)
+	for i, att := range list {
+		if i == len(list)-1 || m.machine.Present(att) { // the address may have outlived an earlier container
+			return att, true
+		}
+	}
+	return att, false
 }
 
 // reconnect registers the names of an attachment after a restart of the node, or when its interface is back.

@@ -69,15 +69,17 @@ func (n *Names) annotate(att store.Attachment) {
 	}
 }
 
-// unregistered returns the records that Register would add. A failed request must withdraw only these records,
-// because a client may have added some of the same names by hand.
-func (n *Names) unregistered(att store.Attachment) []dns.Match {
-	if n.dns == nil || len(att.Names) == 0 && att.Service == "" {
+// registeredByHand returns the DNS records that after has and before lacks, but that exist already because a client
+// has added them. The undo of a request must not withdraw these records.
+func (n *Names) registeredByHand(before, after store.Attachment) []dns.Match {
+	old := n.entries(before)
+	added := slices.DeleteFunc(n.entries(after), func(e dns.Match) bool { return slices.Contains(old, e) })
+	if n.dns == nil || len(added) == 0 {
 		return nil
 	}
-	existing := slices.DeleteFunc(n.dns.Entries(), func(e dns.Entry) bool { return !e.Live() || e.Owner != cmp.Or(att.Container, att.ID) })
-	return slices.DeleteFunc(n.entries(att), func(record dns.Match) bool {
-		return slices.ContainsFunc(existing, func(e dns.Entry) bool {
+	existing := slices.DeleteFunc(n.dns.Entries(), func(e dns.Entry) bool { return !e.Live() || e.Owner != cmp.Or(after.Container, after.ID) })
+	return slices.DeleteFunc(added, func(record dns.Match) bool {
+		return !slices.ContainsFunc(existing, func(e dns.Entry) bool {
 			return e.Addr == record.Addr && strings.EqualFold(e.Hostname, strings.TrimSuffix(record.Name, ".")+".")
 		})
 	})
@@ -107,9 +109,9 @@ func (n *Names) Register(att store.Attachment) error {
 }
 
 // Replace withdraws the DNS records that before has and after lacks, and registers the records of
-// after. Records that clients have added for the container are kept.
-func (n *Names) Replace(before, after store.Attachment) error {
-	keep := n.entries(after)
+// after. Records that clients have added for the container are kept, and so are the records in keep.
+func (n *Names) Replace(before, after store.Attachment, keep ...dns.Match) error {
+	keep = slices.Concat(keep, n.entries(after))
 	n.withdraw(slices.DeleteFunc(n.entries(before), func(e dns.Match) bool { return slices.Contains(keep, e) })...)
 	for _, old := range before.Sharers {
 		if !slices.ContainsFunc(after.Sharers, func(s nodeext.Sharer) bool { return s.Container == old.Container }) {

@@ -8,36 +8,34 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // target is the network namespace of a request, and an interface in it.
 type target struct {
+	namespace.Ref
 	ref   string // as in the request
-	path  string
 	iface string
 	port  string // the host's end of the interface, or "" if the interface does not exist yet
 }
 
 // lockNamespace finds the namespace of a request, and waits until no other request uses it under any name. It fails if
 // the interface exists but was not created by this node. A request for a TAP device has no namespace.
-func (m *Manager) lockNamespace(ctx context.Context, r Request) (ns target, unlock func(), err error) {
+func (m *Manager) lockNamespace(ctx context.Context, r store.Attachment) (ns target, unlock func(), err error) {
 	if r.TAP {
 		return ns, func() {}, nil
 	}
-	ns = target{ref: cmp.Or(r.Entry, r.NetNS), iface: cmp.Or(r.Interface, device.DefaultInterface)}
-	if ns.path, err = m.machine.ResolveNetNS(ns.ref); err != nil {
+	ns = target{ref: r.Path(), iface: cmp.Or(r.Interface, device.DefaultInterface)}
+	if ns.Ref, err = m.machine.Identify(ns.ref); err != nil {
 		return ns, nil, err
 	}
-	id, err := m.machine.NetNSID(ns.path)
-	if err != nil {
+	if unlock, err = m.lock(ctx, fmt.Sprint("namespace ", ns.Identity)); err != nil {
 		return ns, nil, err
 	}
-	if unlock, err = m.lock(ctx, "namespace "+id); err != nil {
-		return ns, nil, err
-	}
-	ns.port, err = m.machine.PortOf(ns.path, ns.iface, m.cfg.Bridge)
+	ns.port, err = m.machine.PortOf(ns.Ref, ns.iface, m.cfg.Bridge)
 	if _, known := m.OfPort(ns.port); err != nil && !known { // our port may have been removed from the bridge
 		unlock()
 		return ns, nil, err
@@ -57,9 +55,9 @@ func (t *Table) identify(ns target, asked string) (string, error) {
 		return id, nil
 	case asked != "":
 		id = asked
-	case filepath.Base(ns.path) == ns.ref && ns.iface == device.DefaultInterface:
+	case filepath.Base(ns.Path) == ns.ref && ns.iface == device.DefaultInterface:
 		id = ns.ref
-	case filepath.Base(ns.path) == ns.ref:
+	case filepath.Base(ns.Path) == ns.ref:
 		id = ns.ref + "/" + ns.iface
 	default:
 		id = "netns-" + strings.ToLower(rand.Text())
@@ -69,14 +67,14 @@ func (t *Table) identify(ns target, asked string) (string, error) {
 
 // Find returns the ID of the attachment in a namespace. A namespace that no longer exists is found by its former name.
 func (m *Manager) Find(ref string) (string, error) {
-	path, err := m.machine.ResolveNetNS(ref)
+	ns, err := m.machine.Identify(ref)
 	if err != nil {
 		if _, known := m.Get(ref); known {
 			return ref, nil
 		}
 		return "", err
 	}
-	ports, err := m.machine.Ports(path)
+	ports, err := m.machine.Ports(ns)
 	if err != nil {
 		return "", err
 	}
@@ -86,12 +84,12 @@ func (m *Manager) Find(ref string) (string, error) {
 			ids = append(ids, id)
 		}
 	}
-	switch _, known := m.Get(ref); {
+	switch att, known := m.Get(ref); {
 	case len(ids) == 1:
 		return ids[0], nil
 	case len(ids) > 1:
 		return "", fmt.Errorf("%s has %d attachments (%s); specify one by its ID", ref, len(ids), strings.Join(ids, ", "))
-	case known && filepath.Base(path) == ref:
+	case known && filepath.Base(ns.Path) == ref && (att.Namespace == ns.Identity || !m.machine.Present(att)):
 		return ref, nil
 	}
 	return "", fmt.Errorf("%s is %w", ref, ErrNotAttached)

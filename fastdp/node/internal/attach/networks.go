@@ -61,21 +61,21 @@ func (n *Networks) Supported() error {
 }
 
 // choose returns the network that a request asks for, or zero for the default network.
-func (n *Networks) choose(ctx context.Context, r Request) (network.Network, error) {
+func (n *Networks) choose(ctx context.Context, name string, subnet netip.Prefix) (network.Network, error) {
 	switch {
-	case r.Network == "":
+	case name == "":
 		return network.Network{}, nil
-	case r.Subnet.IsValid():
+	case subnet.IsValid():
 		return network.Network{}, errors.New("a named network has its own subnets; request either a network or a subnet")
 	}
-	return n.Lookup(ctx, r.Network)
+	return n.Lookup(ctx, name)
 }
 
 // addresses is like Manager.addresses, but keeps the addresses within the attachment's network. The
 // attachment must have been stored, so that the network cannot be removed any more.
-func (n *Networks) addresses(ctx context.Context, att store.Attachment, r Request) ([]netip.Prefix, error) {
+func (n *Networks) addresses(ctx context.Context, att store.Attachment, wanted []netip.Prefix, subnet netip.Prefix) ([]netip.Prefix, error) {
 	if att.Network == "" {
-		addrs, err := n.m.addresses(ctx, att.ID, r)
+		addrs, err := n.m.addresses(ctx, att.ID, wanted, subnet)
 		for _, addr := range addrs {
 			if other, named := n.registry.Containing(addr.Addr()); named && !slices.Contains(att.Addresses, addr) {
 				return nil, fmt.Errorf("%w: address %s is in network %s; join that network, or choose another subnet", ErrUnsupported, addr.Addr(), other)
@@ -87,7 +87,7 @@ func (n *Networks) addresses(ctx context.Context, att store.Attachment, r Reques
 	if err != nil {
 		return nil, err
 	}
-	return n.allocate(ctx, att.ID, joined, r.Addresses)
+	return n.allocate(ctx, att.ID, joined, wanted)
 }
 
 // allocate claims the wanted addresses for a member, and allocates an address of each other IP family.
@@ -99,11 +99,12 @@ func (n *Networks) allocate(ctx context.Context, id string, joined network.Netwo
 	}
 	var addrs []netip.Prefix
 	v4, v6 := overlayip.Split(wanted)
-	for _, family := range []Request{{Subnet: joined.Subnet, Addresses: v4}, {Subnet: joined.Subnet6, Addresses: v6}} {
-		if len(family.Addresses) == 0 && (!family.Subnet.IsValid() || !n.m.cfg.Pools.Handles(family.Subnet.Addr())) {
+	for i, subnet := range []netip.Prefix{joined.Subnet, joined.Subnet6} {
+		claims := [][]netip.Prefix{v4, v6}[i]
+		if len(claims) == 0 && (!subnet.IsValid() || !n.m.cfg.Pools.Handles(subnet.Addr())) {
 			continue
 		}
-		more, err := n.m.addresses(ctx, id, family)
+		more, err := n.m.addresses(ctx, id, claims, subnet)
 		if err != nil {
 			return nil, err
 		}
@@ -225,30 +226,29 @@ func (n *Networks) InUse(joined network.Network) string {
 	return ""
 }
 
-// repair is the reconciler task for the host's own interfaces. It restores them, for example after a
-// reboot. It also releases the host's interface and the exited containers of a removed network.
-func (n *Networks) repair(ctx context.Context) (done []string, err error) {
-	for _, att := range n.m.List() {
-		if att.Network == "" {
-			continue
-		}
-		networks := n.registry.List()
-		i := slices.IndexFunc(networks, func(x network.Network) bool { return x.ID == att.NetworkID })
-		n.m.WithLock(att, func(att store.Attachment) {
-			switch {
-			case i < 0 && (att.IsHost() || !n.m.machine.Present(att)):
-				err = errors.Join(err, n.m.End(ctx, att))
-			case att.IsHost() && !n.intact(att):
-				ctx, cancel := context.WithTimeout(ctx, claimTimeout) // other repairs must not wait for the allocator's peers
-				defer cancel()
-				if failed := n.wireHost(ctx, &att, networks[i]); failed != nil {
-					err = errors.Join(err, fmt.Errorf("network %s: %w", att.Network, failed))
-				} else {
-					done = append(done, "interface in network "+att.Network)
-				}
-			}
-		})
+// repair restores the host's own interface in a network, for example after a reboot. If the network was removed,
+// it releases that interface, or a container that has exited.
+func (n *Networks) repair(ctx context.Context, att store.Attachment) (done []string, err error) {
+	networks := n.registry.List()
+	i := slices.IndexFunc(networks, func(x network.Network) bool { return x.ID == att.NetworkID })
+	if i >= 0 && (!att.IsHost() || n.intact(att)) {
+		return nil, nil
 	}
+	err = n.m.locked(att, func(att store.Attachment) error {
+		switch {
+		case i < 0 && (att.IsHost() || !n.m.machine.Present(att)):
+			return n.m.End(ctx, att)
+		case i < 0 || n.intact(att):
+			return nil
+		}
+		ctx, cancel := context.WithTimeout(ctx, claimTimeout) // requests must not wait for the allocator's peers
+		defer cancel()
+		if err := n.wireHost(ctx, &att, networks[i]); err != nil {
+			return fmt.Errorf("network %s: %w", att.Network, err)
+		}
+		done = []string{"interface in network " + att.Network}
+		return nil
+	})
 	return done, err
 }
 

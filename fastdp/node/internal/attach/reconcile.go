@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // retryInterval is the delay before the reconciler looks again at attachments that a request had
@@ -16,12 +18,21 @@ import (
 const retryInterval = time.Second
 
 // reconciler repairs the interfaces of attachments, and releases the attachments of containers that
-// have exited. Its methods run as tasks of the host's reconciler, one at a time.
+// have exited. Its task runs in the host's repair loop, and leaves everything that enters a
+// namespace or calls Hooks.Check to the job of the attachment.
 type reconciler struct {
 	m          *Manager
 	last       review
 	unreleased error       // why the last pass could not release some attachments
 	timer      *time.Timer // triggers the next pass
+
+	searches sync.Map // a search for each attachment whose path is gone, by ID
+}
+
+// A search looks for another path to the namespace of an attachment.
+type search struct {
+	of  namespace.Identity
+	due time.Time // zero when it is done
 }
 
 // Tasks runs the repairs of the host; [hostnet.Host] implements it.
@@ -34,12 +45,15 @@ type Tasks interface {
 // container stay reserved for the grace period after its interface has disappeared.
 func Maintain(m *Manager, tasks Tasks, grace time.Duration) {
 	r := &reconciler{m: m, last: review{grace: grace, delay: m.cfg.Hooks.Linger}, timer: time.AfterFunc(0, tasks.Wake)}
-	if m.Networks.registry != nil {
-		tasks.Maintain("host interfaces in named networks", m.Networks.repair)
-	}
+	m.jobs.wake = tasks.Wake
 	tasks.Maintain("containers", r.ensure)
-	tasks.Maintain("ended containers", r.reportUnreleased)
-	tasks.Maintain("services", m.Services.report)
+	// A task backs off after an error. The errors of single attachments therefore have tasks that only report them.
+	report := func(name string, faults func() error) {
+		tasks.Maintain(name, func(context.Context) ([]string, error) { return nil, faults() })
+	}
+	report("ended containers", func() error { return r.unreleased })
+	report("interfaces", m.jobs.faults)
+	report("services", m.Services.faults)
 }
 
 // review classifies attachments by the state of their interfaces. An attachment that lost its interface before
@@ -85,67 +99,136 @@ func reconcile(known []store.Attachment, ports Ports, last review, now time.Time
 	return v
 }
 
-// ensure is the repair task for attachments. It updates the MTU and the gateway of containers, and releases the
-// attachments of containers that have exited.
+// ensure is the repair task for attachments. It releases the attachments of containers that have exited, and starts
+// the jobs of the remaining attachments.
 func (r *reconciler) ensure(ctx context.Context) (done []string, err error) {
-	known, now := r.m.List(), time.Now()                      // read before the devices, so that new attachments do not seem lost
-	known = slices.DeleteFunc(known, store.Attachment.IsHost) // they have a task of their own, and never expire
+	all, now := r.m.List(), time.Now() // read before the devices, so that new attachments do not seem lost
 	ports, err := r.m.cfg.Host.Ports()
 	if err != nil {
 		return nil, err
 	}
 	r.m.Services.Refresh()
-	r.last = reconcile(known, ports, r.last, now)
+	r.last = reconcile(slices.DeleteFunc(slices.Clone(all), store.Attachment.IsHost), ports, r.last, now) // the host never exits
 	for _, att := range r.last.back {
 		r.m.WithLock(att, r.m.reconnect)
 	}
-	var errs []error
-	again := false
-	for _, att := range r.last.present {
-		changes, busy, err := r.ensureMTU(att)
-		routed, late, errRoute := r.ensureGateway(att)
-		done, errs = append(append(done, changes...), routed...), append(errs, err, errRoute)
-		errs = append(errs, r.m.cfg.Hooks.Check(ctx, att))
-		again = again || busy || late
-	}
-	left, err := r.release(ctx, r.last)
-	r.unreleased = err
-	if left || again {
+	again, err := r.release(ctx, r.last)
+	if r.unreleased = err; again {
 		r.last.next = now.Add(retryInterval)
 	}
 	if !r.last.next.IsZero() {
 		r.timer.Reset(time.Until(r.last.next))
 	}
-	return done, errors.Join(errs...)
+	jobs := make(map[string]job, len(all))
+	for _, att := range all {
+		id, present := att.ID, Ports(ports).Has(att.Port)
+		jobs[id] = func(ctx context.Context) ([]string, error) { return r.repair(ctx, id, present) }
+	}
+	for id := range r.searches.Range {
+		if jobs[id.(string)] == nil {
+			r.searches.Delete(id)
+		}
+	}
+	return r.m.jobs.start(ctx, jobs), nil
 }
 
-// reportUnreleased is a repair task that only reports the errors of release, such as a full disk. A task backs off
-// after an error, and ensure must not, because other containers may need repairs.
-func (r *reconciler) reportUnreleased(context.Context) ([]string, error) {
-	return nil, r.unreleased
+// repair is the job of an attachment. present says whether its interface existed when the pass began.
+func (r *reconciler) repair(ctx context.Context, id string, present bool) (done []string, err error) {
+	later := false
+	note := func(repairs []string, failed error) {
+		if done = append(done, repairs...); failed == errLater {
+			later = true
+		} else {
+			err = errors.Join(err, failed)
+		}
+	}
+	att, known := r.m.Get(id)
+	if known && !att.IsHost() && !att.TAP {
+		note(nil, r.ensurePath(att, present))
+		att, known = r.m.Get(id)
+	}
+	if !known {
+		return nil, nil
+	}
+	if len(att.Surplus) > 0 {
+		note(nil, r.m.locked(att, func(att store.Attachment) error { return r.m.releaseSurplus(ctx, att) }))
+	}
+	if att.Network != "" && r.m.Networks.registry != nil && (att.IsHost() || !present) {
+		note(r.m.Networks.repair(ctx, att))
+	}
+	if present && !att.IsHost() {
+		note(r.ensureMTU(att))
+		note(r.ensureGateway(att))
+		note(nil, r.m.cfg.Hooks.Check(ctx, att))
+	}
+	if err == nil && later {
+		err = errLater
+	}
+	return done, err
+}
+
+// locked is like WithLock for a job. It returns errLater if a request has locked the attachment.
+func (t *Table) locked(att store.Attachment, f func(store.Attachment) error) (err error) {
+	if !t.WithLock(att, func(att store.Attachment) { err = f(att) }) {
+		return errLater
+	}
+	return err
+}
+
+// ensurePath keeps the path in a record from leading to another namespace, and finds another path to a namespace
+// that has lost its path. It searches only once, and only if the interface outlasts the usual time that the kernel
+// needs to remove the namespace of a container that has exited.
+func (r *reconciler) ensurePath(att store.Attachment, present bool) error {
+	if present && r.m.pathIntact(att) || !present && (att.Namespace.IsZero() || att.Path() == "") {
+		r.searches.Delete(att.ID)
+		return nil
+	}
+	s := search{of: att.Namespace, due: time.Now().Add(machine.TeardownTime)}
+	if last, ok := r.searches.Load(att.ID); ok && last.(search).of == att.Namespace {
+		s = last.(search)
+	}
+	waiting := present && !att.Namespace.IsZero() && !s.due.IsZero()
+	due := waiting && !time.Now().Before(s.due)
+	var err error
+	if due || r.m.locate(att, false).Ref() != att.Ref() { // a needless lock could make a request wait
+		err = r.m.locked(att, func(att store.Attachment) error { return r.m.relocate(att, due) })
+	}
+	if due && err != errLater {
+		s.due, waiting = time.Time{}, false
+	}
+	r.searches.Store(att.ID, s)
+	if now, _ := r.m.Get(att.ID); due && r.m.pathIntact(now) { // the new path may vanish too
+		r.searches.Delete(att.ID)
+	}
+	if err == nil && waiting {
+		return errLater
+	}
+	return err
 }
 
 // ensureMTU gives the container's end of an interface the configured MTU if that has changed since the
-// container was attached. It skips attachments locked by a request.
-func (r *reconciler) ensureMTU(att store.Attachment) (done []string, busy bool, err error) {
+// container was attached.
+func (r *reconciler) ensureMTU(att store.Attachment) (done []string, err error) {
 	if att.MTU == r.m.cfg.MTU {
-		return nil, false, nil
+		return nil, nil
 	}
-	locked := r.m.WithLock(att, func(att store.Attachment) {
+	err = r.m.locked(att, func(att store.Attachment) (err error) {
 		if err = r.resize(att); err == nil {
 			done = []string{fmt.Sprintf("%s: MTU %d in the container", att.ID, r.m.cfg.MTU)}
 		}
+		return err
 	})
-	if errors.Is(err, device.ErrNoDevice) && !r.m.machine.Present(att) { // removed in the meantime
-		return nil, true, nil
+	if err != nil && !r.m.machine.Present(att) { // removed in the meantime
+		return nil, nil
 	}
-	return done, !locked, err
+	return done, err
 }
 
 // resize sets the container's end of an interface to the configured MTU, and stores it.
 func (r *reconciler) resize(att store.Attachment) error {
 	if !att.TAP { // for a guest, only the record changes
-		if err := r.m.machine.SetContainerMTU(att.NetNS, att.Port, r.m.cfg.MTU); err != nil {
+		err := r.m.inside(att, func(path string) error { return r.m.machine.SetContainerMTU(path, att.Port, r.m.cfg.MTU) })
+		if err != nil {
 			return err
 		}
 	}

@@ -31,7 +31,7 @@ func (h *fakeHost) Ports() ([]string, error) {
 
 func newManager(t *testing.T, c Config) *Manager {
 	c.Host, c.Machine, c.Log = new(fakeHost), machine.Real(), slog.New(slog.DiscardHandler)
-	c.Hooks = Hooks{Gone: func(store.Attachment) {}, Linger: func(store.Attachment, time.Time) time.Duration { return 0 }}
+	c.Hooks = Hooks{Readdressed: func() {}, Gone: func(store.Attachment) {}, Linger: func(store.Attachment, time.Time) time.Duration { return 0 }}
 	m, err := New(c)
 	require.NoError(t, err)
 	return m

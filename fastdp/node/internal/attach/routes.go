@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/balancer"
+	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/ipam/network"
@@ -28,7 +28,7 @@ func (m *Manager) routeMode(att store.Attachment) string {
 }
 
 // routesOf selects the routes for an attachment.
-func (s *Services) routesOf(att store.Attachment, routes []network.Route) (list []balancer.Route) {
+func (s *Services) routesOf(att store.Attachment, routes []network.Route) (list []nsrules.Route) {
 	mode := s.m.routeMode(att)
 	for _, r := range routes {
 		if mode == NoRoutes || r.NetworkID != att.NetworkID || r.Prefix.Bits() == 0 && mode != ExitRoutes {
@@ -37,11 +37,11 @@ func (s *Services) routesOf(att store.Attachment, routes []network.Route) (list 
 		// A gateway has a route back only to the subnet of its own address.
 		served := cmp.Or(r.Gateways[0].Via, netip.PrefixFrom(r.Prefix.Addr(), 0))
 		if i := slices.IndexFunc(att.Addresses, func(p netip.Prefix) bool { return served.Contains(p.Addr()) }); i >= 0 {
-			list = append(list, balancer.Route{Prefix: r.Prefix, Via: r.Via.Addr(), Source: att.Addresses[i].Addr()})
+			list = append(list, nsrules.Route{Prefix: r.Prefix, Via: r.Via.Addr(), Source: att.Addresses[i].Addr()})
 		}
 	}
 	if mode == ExitRoutes { // this closes the container's own default routes even if there is no exit gateway
-		list = append(list, balancer.Route{Prefix: netip.PrefixFrom(netip.IPv4Unspecified(), 0)})
+		list = append(list, nsrules.Route{Prefix: netip.PrefixFrom(netip.IPv4Unspecified(), 0)})
 	}
 	return list
 }
@@ -73,29 +73,16 @@ func (s *Services) readLAN() []netip.Prefix {
 	return s.lan
 }
 
-// confine makes sure that an attachment which has asked for an exit gateway cannot use its host's uplink.
-func (s *Services) confine(att store.Attachment) error {
-	if att.Routes != ExitRoutes {
-		return nil
-	}
-	if s.registry == nil {
-		return ErrNoRoutes
-	}
-	s.balancer.Forget(att.NetNS)
-	if err := s.refresh(); err != nil {
-		return err
-	}
-	return s.balancer.Err(att.NetNS)
-}
-
 // RouteConflicts describes the routes that workloads do not use because of their other interfaces.
 func (s *Services) RouteConflicts() (list []string) {
-	conflicts := s.balancer.Conflicts()
-	for _, att := range s.m.List() {
-		for _, text := range conflicts[att.NetNS] {
-			list = append(list, fmt.Sprintf("%s: %s", att.ID, text))
+	for _, st := range s.rules.Status() {
+		users := s.m.InNamespace(st.Namespace.Identity)
+		for _, text := range st.Conflicts {
+			if len(users) > 0 {
+				list = append(list, fmt.Sprintf("%s: %s", users[0].ID, text))
+			}
 		}
-		delete(conflicts, att.NetNS)
 	}
+	slices.Sort(list)
 	return list
 }

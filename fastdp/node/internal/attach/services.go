@@ -2,12 +2,14 @@ package attach
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"strings"
 	"sync"
 
-	"github.com/overweave/overweave/fastdp/balancer"
+	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
@@ -19,20 +21,21 @@ import (
 type Services struct {
 	m        *Manager
 	registry *network.Registry // nil if there are no IPv4 addresses
-	balancer machine.Balancer
+	rules    machine.Rules
 
 	mu       sync.Mutex
-	bySubnet map[netip.Prefix]map[netip.Addr][]netip.Addr // see balancer.Client.Services
-	lan      []netip.Prefix                               // the last result of readLAN
-	fault    error                                        // of the last Refresh
+	bySubnet map[netip.Prefix]nsrules.Services // nil until the registry has reported the services
+	lan      []netip.Prefix                    // the last result of readLAN
+	fault    error                             // of the last Refresh
 }
 
-// Set implements network.Config.OnServices.
+// Set implements network.Config.OnServices. It waits for the clients, because DNS may return a new virtual address
+// as soon as Set has returned.
 func (s *Services) Set(list []network.Service) {
-	bySubnet := map[netip.Prefix]map[netip.Addr][]netip.Addr{}
+	bySubnet := map[netip.Prefix]nsrules.Services{}
 	for _, service := range list {
 		if bySubnet[service.Subnet] == nil {
-			bySubnet[service.Subnet] = map[netip.Addr][]netip.Addr{}
+			bySubnet[service.Subnet] = nsrules.Services{}
 		}
 		for _, addr := range service.Addrs {
 			bySubnet[service.Subnet][addr] = service.Backends
@@ -42,14 +45,16 @@ func (s *Services) Set(list []network.Service) {
 	s.bySubnet = bySubnet
 	s.mu.Unlock()
 	s.Refresh()
+	s.rules.Settle()
 }
 
-// Refresh brings the backends and the clients' rules up to date with the attachments.
+// Refresh brings the backends and the clients' rules up to date with the attachments. It does not wait for the
+// namespaces.
 func (s *Services) Refresh() {
 	_ = s.refresh() // the reconciler reports the error
 }
 
-// refresh returns an error if it could not update any client. The errors of single clients go to s.fault.
+// refresh returns an error if it could not list the clients.
 func (s *Services) refresh() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,42 +64,82 @@ func (s *Services) refresh() error {
 	listPorts := sync.OnceValues(s.m.cfg.Host.Ports) // not called while there are no services or routes
 	routes, lan := s.registry.Routes(), sync.OnceValue(s.readLAN)
 	var backends []network.Backend
-	var clients []balancer.Client
+	var clients []nsrules.Client
 	for _, att := range s.m.List() {
-		if att.Service == "" && len(att.Sharers)+len(s.bySubnet)+len(routes) == 0 && att.Routes == "" {
-			clients = append(clients, balancer.Client{NetNS: att.NetNS}) // it may have the routes of an earlier attachment
+		if !isClient(att) {
 			continue
 		}
-		if ports, err := listPorts(); err != nil {
-			return err
-		} else if !Ports(ports).Has(att.Port) && !s.m.machine.Present(att) { // ports may lack a new port
-			continue
-		}
-		if own := s.routesOf(att, routes); len(own) > 0 {
-			clients = append(clients, balancer.Client{NetNS: att.NetNS, Routes: own, LAN: lan()})
-		}
-		for _, addr := range att.Addresses {
-			clients = append(clients, balancer.Client{NetNS: att.NetNS, Services: s.bySubnet[addr.Masked()]})
-			for _, user := range users(att) {
-				if user.Service != "" && !att.Pending {
-					backends = append(backends, network.Backend{Service: user.Service, Addr: addr, NotReady: user.Health != ""})
-				}
+		// A client without routes loses the routes of an earlier attachment.
+		client := nsrules.Client{Namespace: att.Ref(), KeepServices: s.bySubnet == nil}
+		if att.Service != "" || len(att.Sharers)+len(s.bySubnet)+len(routes) > 0 || att.Routes != "" {
+			ports, err := listPorts()
+			if s.fault = err; err != nil {
+				return err
+			}
+			// The list may lack a new port, or still have the port of a namespace whose inode number was reused.
+			ambiguous := !att.Namespace.Unique() && len(s.m.withIdentity(att.Namespace)) > 1
+			if (ambiguous || !Ports(ports).Has(att.Port)) && !s.m.machine.Present(att) {
+				continue
+			}
+			backends = append(backends, backendsOf(att)...)
+			if client.Routes = s.routesOf(att, routes); len(client.Routes) > 0 {
+				client.LAN = lan()
+			}
+			client.Services = nsrules.Services{}
+			for _, addr := range att.Addresses {
+				maps.Copy(client.Services, s.bySubnet[addr.Masked()])
 			}
 		}
+		if !att.Namespace.IsZero() {
+			clients = append(clients, client)
+		}
 	}
+	s.fault = nil
 	s.registry.SetBackends(backends)
-	s.fault = s.balancer.Apply(clients)
+	s.rules.Set(clients)
 	return nil
 }
 
-// Run restores the rules of clients that flush their firewall, until ctx is canceled.
-func (s *Services) Run(ctx context.Context) error { return s.balancer.Run(ctx) }
+// isClient reports whether the namespace of an attachment gets rules. While the hooks decide, it gets rules only to
+// confine it to an exit gateway, so that a refusal leaves the namespace as it was.
+func isClient(att store.Attachment) bool { return !att.Pending || att.Routes == ExitRoutes }
 
-// report is a reconciler task. A task pauses after an error, so another task has to call Refresh.
-func (s *Services) report(context.Context) ([]string, error) {
+func backendsOf(att store.Attachment) (list []network.Backend) {
+	for _, addr := range att.Addresses {
+		for _, user := range users(att) {
+			if user.Service != "" && !att.Pending {
+				list = append(list, network.Backend{Service: user.Service, Addr: addr, NotReady: user.Health != ""})
+			}
+		}
+	}
+	return list
+}
+
+// await is like Refresh, but waits for the rules in the namespace of an attachment. It fails only if the attachment
+// has asked for an exit gateway, because that workload could otherwise use its host's uplink.
+func (s *Services) await(ctx context.Context, att store.Attachment) error {
+	err := s.refresh()
+	if err == nil {
+		err = s.rules.Wait(ctx, att.Namespace)
+	}
+	switch {
+	case att.Routes != ExitRoutes:
+		return nil // the engine retries, and the reconciler reports the error
+	case s.registry == nil:
+		return ErrNoRoutes
+	}
+	return err
+}
+
+// faults returns why some namespaces lack their rules.
+func (s *Services) faults() error {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	return nil, s.fault
+	errs := []error{s.fault}
+	s.mu.Unlock()
+	for _, st := range s.rules.Status() {
+		errs = append(errs, st.Err)
+	}
+	return errors.Join(errs...)
 }
 
 // prepare returns the full name of an attachment's service, and allocates the virtual addresses.

@@ -33,7 +33,7 @@ func TestExitFailsWithoutItsRules(t *testing.T) {
 	m.cfg.Host = unlistableHost{m.cfg.Host.(*fakeHost)}
 	att := store.Attachment{ID: "a", Routes: ExitRoutes}
 	require.NoError(t, m.Put(att))
-	require.ErrorIs(t, m.Services.confine(att), syscall.EMFILE)
+	require.ErrorIs(t, m.Services.await(t.Context(), att), syscall.EMFILE)
 }
 
 func TestUnusedServicesCostNothing(t *testing.T) {

@@ -42,13 +42,6 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 	if inv.Known, err = cfg.Store.Attachments(); err != nil {
 		return inv, err
 	}
-	for i := range inv.Known {
-		if cfg.recover6(&inv.Known[i]) {
-			if err := cfg.Store.PutAttachments(inv.Known[i]); err != nil {
-				return inv, err
-			}
-		}
-	}
 	found, err := inv.findContainers(cfg)
 	if err != nil || len(found) == 0 {
 		return inv, err
@@ -59,6 +52,7 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 			ID: adoptedID(c, runtime, cfg.Holdings, inv.Known), NetNS: c.NetNS, Interface: c.Interface, Port: c.Port,
 			MAC: c.MAC, MTU: c.MTU, Addresses: c.Addresses, Adopted: true,
 		}
+		cfg.identify(&att, c)
 		inv.Known, inv.Adopted = append(inv.Known, att), append(inv.Adopted, nodeext.Adopted{ID: att.ID, Port: att.Port, RuntimeID: runtime})
 		cfg.Log.Info("container adopted", "attachment", att.ID, "netns", att.NetNS, "addresses", att.Addresses)
 	}
@@ -70,6 +64,7 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container, err error) {
 	found, err := cfg.Machine.Containers(cfg.Bridge)
 	known := inv.Known
+	var changed []store.Attachment
 	for _, c := range found {
 		if cfg.IPv6 {
 			c.Addresses = append(c.Addresses, c.Addresses6...)
@@ -78,7 +73,7 @@ func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container,
 		switch {
 		case i >= 0:
 			if cfg.refresh(&known[i], c) {
-				err = errors.Join(err, cfg.Store.PutAttachments(known[i]))
+				changed = append(changed, known[i])
 			}
 		case strings.HasPrefix(c.Port, device.HostName("")), strings.HasPrefix(c.Port, pluginPort):
 			list = append(list, c)
@@ -86,28 +81,42 @@ func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container,
 			inv.Foreign = append(inv.Foreign, c.Addresses...)
 		}
 	}
+	if len(changed) > 0 {
+		err = errors.Join(err, cfg.Store.PutAttachments(changed...))
+	}
 	return list, err
 }
 
 // refresh updates an attachment from the current state of its container, and reports whether anything changed.
 func (cfg SurveyConfig) refresh(att *store.Attachment, c device.Container) (changed bool) {
-	if cfg.Machine.NetNSGone(att.NetNS) { // the process in the path has exited, but the namespace has other processes
-		att.NetNS, changed = c.NetNS, true
-	}
+	changed = cfg.identify(att, c)
+	changed = cfg.recover6(att, c.Addresses6) || changed
 	if cfg.Imported && !slices.Equal(att.Addresses, c.Addresses) { // Weave Net has changed them
 		att.Addresses, changed = c.Addresses, true
 	}
 	return changed
 }
 
+// identify records the namespace into which the port of an attachment leads, and reports whether anything changed.
+// The recorded path may be gone or lead elsewhere, for example if its process has exited while other processes of
+// the namespace are still running.
+func (cfg SurveyConfig) identify(att *store.Attachment, c device.Container) (changed bool) {
+	before := att.Ref()
+	if actual, err := cfg.Machine.Identify(c.NetNS); err == nil { // the container may have just exited
+		if att.Namespace = actual.Identity; cfg.Machine.Gone(att.Ref()) {
+			att.NetNS = actual.Path
+		}
+	}
+	return att.Ref() != before
+}
+
 // recover6 gives an attachment back the IPv6 addresses that are allocated to it and still on its
 // interface. A release without IPv6 drops them when it rewrites the record.
-func (cfg SurveyConfig) recover6(att *store.Attachment) (changed bool) {
+func (cfg SurveyConfig) recover6(att *store.Attachment, actual []netip.Prefix) (changed bool) {
 	held := cfg.Holdings6
 	if _, v6 := overlayip.Split(att.Addresses); len(v6) > 0 || len(held) == 0 {
 		return false
 	}
-	actual, _ := cfg.Machine.ContainerAddresses6(att.NetNS, att.Port) // the container may have exited
 	for _, h := range held {
 		if slices.Contains(actual, h.Addr) && (h.Owner == att.ID || h.Owner == h.Addr.Addr().String()) {
 			att.Addresses, changed = append(att.Addresses, h.Addr), true

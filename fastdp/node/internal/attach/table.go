@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Table holds the records of the attachments, in memory and in the state file, and the locks that
@@ -21,6 +23,17 @@ type Table struct {
 	attached map[string]store.Attachment
 	changed  map[string]time.Time     // when the addresses of each attachment last changed
 	busy     map[string]chan struct{} // by namespace and by ID; closed when the request in progress ends
+
+	byAddr      index[netip.Addr]
+	byPort      index[string]
+	byNamespace index[namespace.Identity]
+}
+
+func newTable(s *store.Store) *Table {
+	return &Table{
+		store: s, attached: map[string]store.Attachment{}, changed: map[string]time.Time{}, busy: map[string]chan struct{}{},
+		byAddr: index[netip.Addr]{}, byPort: index[string]{}, byNamespace: index[namespace.Identity]{},
+	}
 }
 
 // List returns all attachments in order of their IDs.
@@ -30,14 +43,25 @@ func (t *Table) List() []store.Attachment {
 	return slices.SortedFunc(maps.Values(t.attached), func(x, y store.Attachment) int { return strings.Compare(x.ID, y.ID) })
 }
 
-// InNamespace returns the attachments with a NetNS path, in no particular order. It is much cheaper than List.
-func (t *Table) InNamespace(netns string) (list []store.Attachment) {
+// WithAddress returns the attachments that have an address. An address outside the allocator's range may belong to
+// several attachments.
+func (t *Table) WithAddress(addr netip.Addr) []store.Attachment {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, att := range t.attached {
-		if att.NetNS == netns {
-			list = append(list, att)
-		}
+	return t.records(t.byAddr[addr])
+}
+
+// withIdentity returns the attachments that have recorded the identity of a namespace. Use [Manager.InNamespace].
+func (t *Table) withIdentity(id namespace.Identity) []store.Attachment {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.records(t.byNamespace[id])
+}
+
+// records returns the attachments with the given IDs. The caller must hold t.mu.
+func (t *Table) records(ids []string) (list []store.Attachment) {
+	for _, id := range ids {
+		list = append(list, t.attached[id])
 	}
 	return list
 }
@@ -61,10 +85,8 @@ func (t *Table) Changed(id string) time.Time {
 func (t *Table) OfPort(port string) (id string, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, att := range t.attached {
-		if port != "" && att.Port == port {
-			return att.ID, true
-		}
+	if ids := t.byPort[port]; len(ids) > 0 {
+		return ids[0], true
 	}
 	return "", false
 }
@@ -85,15 +107,26 @@ func (t *Table) set(att store.Attachment) {
 	if !slices.Equal(att.Addresses, t.attached[att.ID].Addresses) {
 		t.changed[att.ID] = time.Now()
 	}
-	t.attached[att.ID] = att
+	t.insert(att)
 }
 
-// restore stores the previous state of an attachment, or deletes it if there was none.
-func (t *Table) restore(id string, before store.Attachment, known bool) error {
-	if known {
-		return t.Put(before)
+// insert adds or replaces a record. The caller must hold t.mu.
+func (t *Table) insert(att store.Attachment) {
+	t.unindex(t.attached[att.ID])
+	t.attached[att.ID] = att
+	t.byPort.add(att.Port, att.ID)
+	t.byNamespace.add(att.Namespace, att.ID)
+	for _, addr := range att.Addresses {
+		t.byAddr.add(addr.Addr(), att.ID)
 	}
-	return t.Delete(id)
+}
+
+func (t *Table) unindex(att store.Attachment) {
+	t.byPort.remove(att.Port, att.ID)
+	t.byNamespace.remove(att.Namespace, att.ID)
+	for _, addr := range att.Addresses {
+		t.byAddr.remove(addr.Addr(), att.ID)
+	}
 }
 
 // Delete deletes the record of an attachment.
@@ -103,6 +136,7 @@ func (t *Table) Delete(id string) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.unindex(t.attached[id])
 	delete(t.attached, id)
 	delete(t.changed, id)
 	return nil

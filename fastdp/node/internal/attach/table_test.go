@@ -17,7 +17,7 @@ func TestChangedFollowsOnlyTheAddresses(t *testing.T) {
 		s, err := store.Open(nodeext.Prefix(t.TempDir() + "/"))
 		require.NoError(t, err)
 		defer s.Close()
-		table := &Table{store: s, attached: map[string]store.Attachment{}, changed: map[string]time.Time{}}
+		table := newTable(s)
 		att, assigned := store.Attachment{ID: "web", Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.1/12")}}, time.Now()
 		require.NoError(t, table.Put(att))
 

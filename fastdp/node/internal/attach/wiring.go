@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
@@ -21,17 +20,6 @@ type Ports []string
 func (p Ports) Has(port string) bool {
 	_, found := slices.BinarySearch(p, port)
 	return found
-}
-
-// wire creates the interface or completes an existing one, and returns its MAC address. It undoes
-// its changes if it fails. The request supplies the settings that are not stored.
-func (m *Manager) wire(ctx context.Context, att store.Attachment, r Request) (string, error) {
-	mac, err := m.cfg.Host.Attach(ctx, hostnet.Attachment{
-		Port: att.Port, TAP: att.TAP, NetNS: att.NetNS, Interface: att.Interface, Addresses: att.Addresses, Gateway: att.Gateway,
-		Gateway6: att.Gateway6, NoMulticastRoute: r.NoMulticastRoute, Hairpin: att.Hairpin, Router: att.Router, Network: att.NetworkSubnet(),
-		MAC: r.MAC, FallbackRoute: r.FallbackRoute,
-	})
-	return mac.String(), err
 }
 
 // unwire removes a veth pair or a TAP device, if it exists.
@@ -50,7 +38,11 @@ const vacateTime = 10 * time.Second
 func (m *Manager) awaitEnd(ctx context.Context, old store.Attachment, timeout time.Duration) error {
 	for end := time.Now().Add(timeout); m.machine.Present(old); {
 		if !time.Now().Before(end) {
-			return fmt.Errorf("%s is already attached as %s in %s; detach it first", old.ID, cmp.Or(old.Interface, old.Port), cmp.Or(old.NetNS, "a virtual machine"))
+			place := cmp.Or(old.Path(), "another namespace")
+			if old.TAP {
+				place = "a virtual machine"
+			}
+			return fmt.Errorf("%s is already attached as %s in %s; detach it first", old.ID, cmp.Or(old.Interface, old.Port), place)
 		}
 		if err := backoff.Sleep(ctx, machine.TeardownPoll); err != nil {
 			return err
@@ -66,7 +58,14 @@ func (m *Manager) Missing(list []store.Attachment) (ids []string, err error) {
 		return nil, err
 	}
 	for _, att := range list {
-		if !Ports(ports).Has(att.Port) && att.Health != nodeext.Exited && !m.machine.NetNSGone(att.NetNS) && !m.Working(att.ID) {
+		if Ports(ports).Has(att.Port) || att.Health == nodeext.Exited || m.machine.Gone(att.Ref()) || m.Working(att.ID) {
+			continue
+		}
+		// Without cookies, a successor may have both the path and the identity of the namespace.
+		successor := func(other store.Attachment) bool {
+			return other.Interface == att.Interface && Ports(ports).Has(other.Port)
+		}
+		if att.Namespace.Unique() || !slices.ContainsFunc(m.withIdentity(att.Namespace), successor) {
 			ids = append(ids, att.ID)
 		}
 	}

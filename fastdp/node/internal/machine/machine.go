@@ -1,10 +1,9 @@
 // Package machine is the seam between a node and the kernel. Package nodetest replaces the kernel by passing its
-// own Machine in the context of node.Join.
+// own Machine in node.Config; see [Carrier].
 package machine
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -15,8 +14,8 @@ import (
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/balancer"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -45,91 +44,101 @@ type Host interface {
 	Close() error
 }
 
-// Balancer is the part of [balancer.Balancer] that a node uses.
-type Balancer interface {
-	Apply([]balancer.Client) error
-	Forget(netns string)
-	Err(netns string) error
-	Conflicts() map[string][]string
+// Rules is the part of [nsrules.Engine] that a node uses.
+type Rules interface {
+	Set([]nsrules.Client)
+	Forget(namespace.Identity)
+	Revert(namespace.Identity)
+	Wait(context.Context, namespace.Identity) error
+	Settle()
+	Status() []nsrules.Status
 	Run(context.Context) error
+	Close() error
 }
 
-// A Machine is what one run of a node knows about its host. Unless they say otherwise, the functions behave like
-// their namesakes in packages device and wiring.
+// A Machine is what one run of a node knows about its host.
 type Machine struct {
+	Kernel
+	Rules    Rules
 	Underlay *simulated.Host // nil on the real machine
 	Root     string          // the root of the file system that holds the machine's IDs
 	Entropy  string          // random text for the name of a new node; empty if tests need the same name in every run
-	OpenHost func(hostnet.Config) (Host, error)
-	Balancer Balancer
 	// ServeDNS, if not nil, replaces the DNS server and its sockets. It receives the zone of each client.
 	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone)
-
-	// The host's own namespace.
-	Lock                  func(bridge string) (io.Closer, error)
-	Lookup                func(name string) (device.Link, error)
-	ReadLinks             func() (wiring.Links, error)
-	BridgeAddr            func(bridge string) net.HardwareAddr
-	Addresses, Addresses6 func(device string) ([]netip.Prefix, error)
-	RemoveAddress         func(device string, addr netip.Prefix) error
-	LocalSubnets          func() ([]netip.Prefix, error) // see localSubnets
-	Overlap               func(r netip.Prefix, except ...string) (route string, err error)
-	ReadHostRouting       func(except ...string) (device.HostRouting, error)
-	WatchHostRouting      func(context.Context, func()) error
-	IPv6Enabled           func() bool
-	RaiseNeighbourLimits  func(netip.Prefix, *slog.Logger)
-	RemovePair            func(port string) error
-	ResetBridge           func(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error // wiring.Reset
-	ResetEncryption       func(tunnelPorts ...uint16) error
-
-	// The namespaces of containers.
-	Containers             func(bridge string) ([]device.Container, error)
-	ResolveNetNS           func(ref string) (path string, err error)
-	NetNSID                func(path string) (string, error)
-	NetNSGone              func(path string) bool
-	Ports                  func(netns string) ([]string, error)
-	PortOf                 func(netns, iface, bridge string) (string, error)
-	ContainerAddresses6    func(netns, port string) ([]netip.Prefix, error)
-	RemoveContainerAddress func(netns, port string, addr netip.Prefix) error
-	ReplaceGateway         func(netns, port string, old, next netip.Addr) error
-	SetContainerMTU        func(netns, port string, mtu int) error
 }
 
-// Real returns the machine on which the process runs.
-func Real() *Machine {
-	return &Machine{
-		Root: "/", Entropy: rand.Text(), OpenHost: openHost, Balancer: new(balancer.Balancer),
-
-		Lock: wiring.Lock, Lookup: device.Lookup, ReadLinks: wiring.ReadLinks, BridgeAddr: device.BridgeAddr,
-		Addresses: device.Addresses, Addresses6: device.Addresses6, RemoveAddress: device.RemoveAddress, LocalSubnets: localSubnets,
-		Overlap: device.Overlap, IPv6Enabled: device.IPv6Enabled, RaiseNeighbourLimits: wiring.RaiseNeighbourLimits,
-		ReadHostRouting: device.ReadHostRouting, WatchHostRouting: device.WatchHostRouting,
-		RemovePair: device.RemovePair, ResetBridge: wiring.Reset, ResetEncryption: wiring.ResetEncryption,
-
-		Containers: device.Containers, ResolveNetNS: namespace.Resolve, NetNSID: namespace.ID, NetNSGone: namespace.Gone,
-		Ports: device.Ports, PortOf: device.PortOf, ContainerAddresses6: device.ContainerAddresses6,
-		RemoveContainerAddress: device.RemoveContainerAddress, ReplaceGateway: device.ReplaceGateway, SetContainerMTU: device.SetContainerMTU,
-	}
+// Kernel is the real kernel or a simulated kernel. Unless they say otherwise, the methods behave like their
+// namesakes in packages device, namespace and wiring. They are safe for concurrent use.
+type Kernel interface {
+	Bridges
+	Devices
+	Routing
+	Namespaces
+	Interfaces
 }
 
-func openHost(c hostnet.Config) (Host, error) {
-	h, err := hostnet.Open(c)
-	if err != nil {
-		return nil, err
-	}
-	return h, nil
+// Bridges opens and removes the wiring of a bridge.
+type Bridges interface {
+	Lock(bridge string) (io.Closer, error)
+	OpenHost(hostnet.Config) (Host, error)
+	ResetBridge(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error // wiring.Reset
+	ResetEncryption(tunnelPorts ...uint16) error
 }
 
-type key struct{}
-
-// NewContext returns a context that makes node.Join use m.
-func NewContext(ctx context.Context, m *Machine) context.Context {
-	return context.WithValue(ctx, key{}, m)
+// Devices are the network devices in the host's own namespace.
+type Devices interface {
+	Lookup(name string) (device.Link, error)
+	ReadLinks() (wiring.Links, error)
+	Addresses(device string) ([]netip.Prefix, error)
+	Addresses6(device string) ([]netip.Prefix, error)
+	RemoveAddress(device string, addr netip.Prefix) error
+	RemovePair(port string) error
 }
 
-// FromContext returns the machine in ctx, or else the real machine.
-func FromContext(ctx context.Context) (*Machine, error) {
-	if m, ok := ctx.Value(key{}).(*Machine); ok {
+// Routing is the host's IP stack.
+type Routing interface {
+	// LocalSubnets returns the host's addresses and the subnets of its container bridges.
+	LocalSubnets() ([]netip.Prefix, error)
+	Overlap(r netip.Prefix, except ...string) (route string, err error)
+	ReadHostRouting(except ...string) (device.HostRouting, error)
+	WatchHostRouting(ctx context.Context, changed func()) error
+	IPv6Enabled() bool
+	RaiseNeighbourLimits(netip.Prefix, *slog.Logger)
+}
+
+// Namespaces finds the namespaces of containers, and the ports that lead into them.
+type Namespaces interface {
+	// Identify accepts a path, a name or a process ID, like [namespace.Resolve].
+	Identify(ref string) (namespace.Ref, error)
+	Inode(path string) uint64
+	Search(namespace.Identity) (path string)
+	Containers(bridge string) ([]device.Container, error)
+	Ports(namespace.Ref) ([]string, error)
+	PortOf(ns namespace.Ref, iface, bridge string) (string, error)
+}
+
+// Interfaces changes the container's end of a veth pair.
+type Interfaces interface {
+	RemoveContainerAddress(netns, port string, addr netip.Prefix) error
+	// ReplaceGateway removes the default route if next is zero.
+	ReplaceGateway(netns, port string, old, next netip.Addr) error
+	SetContainerMTU(netns, port string, mtu int) error
+}
+
+// A Carrier holds a Machine. node.Config embeds a Carrier under an unexported name, so that package nodetest can
+// replace the machine without an exported field.
+type Carrier struct{ machine *Machine }
+
+func (c *Carrier) machineCarrier() *Carrier { return c }
+
+type carrying interface{ machineCarrier() *Carrier }
+
+// Use makes node.Join and node.Reset use m. config is a *node.Config.
+func Use(config carrying, m *Machine) { config.machineCarrier().machine = m }
+
+// Of returns the machine of a *node.Config, which is the real machine unless [Use] was called.
+func Of(config carrying) (*Machine, error) {
+	if m := config.machineCarrier().machine; m != nil {
 		return m, nil
 	}
 	if runtime.GOOS != "linux" {

@@ -8,10 +8,10 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 )
 
-// localSubnets returns the host's addresses and the subnets of its container bridges.
+// LocalSubnets returns the host's addresses and the subnets of its container bridges.
 // Hypervisors put their uplink into a bridge, whose subnet is shared with other machines. Such a
 // bridge is recognized by its ports or by its default route, and left out.
-func localSubnets() (list []netip.Prefix, err error) {
+func (linux) LocalSubnets() (list []netip.Prefix, err error) {
 	own, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil, err

@@ -2,11 +2,13 @@ package machine
 
 import (
 	"errors"
+	"net"
 	"slices"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // The kernel removes the interfaces of a namespace some time after its last process has exited.
@@ -25,6 +27,34 @@ func (m *Machine) Present(att store.Attachment) bool {
 	return link.Kind == "veth" || link.Kind == "tuntap" && att.TAP || err != nil && !errors.Is(err, device.ErrNoDevice)
 }
 
+// Gone reports whether a path no longer leads to a namespace. If the identity is unknown, any namespace counts.
+func (m *Machine) Gone(ns namespace.Ref) bool {
+	now, err := m.Identify(ns.Path)
+	return errors.Is(err, namespace.ErrNotFound) || err == nil && !ns.Identity.IsZero() && now.Identity != ns.Identity
+}
+
+// Holder identifies the namespace at a path if a port leads into that namespace. It also accepts a port whose other
+// end is still on the host, because Docker names the namespace before it moves the interface there.
+func (m *Machine) Holder(path, port string) (ns namespace.Ref, ok bool) {
+	link, err := m.Lookup(port)
+	if err == nil {
+		ns, err = m.Identify(path)
+	}
+	if err != nil {
+		return ns, false
+	}
+	ports, err := m.Ports(ns)
+	return ns, err == nil && (link.PeerNetNS < 0 || slices.Contains(ports, port))
+}
+
+// BridgeAddr returns the MAC address of a Linux bridge, or nil if there is no such bridge.
+func (m *Machine) BridgeAddr(name string) net.HardwareAddr {
+	if link, err := m.Lookup(name); err == nil && link.Kind == "bridge" {
+		return link.MAC
+	}
+	return nil
+}
+
 // Connected returns the attachments whose interface exists.
 func (m *Machine) Connected(list []store.Attachment) ([]store.Attachment, error) {
 	if len(list) == 0 {
@@ -36,7 +66,7 @@ func (m *Machine) Connected(list []store.Attachment) ([]store.Attachment, error)
 
 // Running is like Connected, but first waits for the kernel to remove the interfaces of containers that have exited.
 func (m *Machine) Running(list []store.Attachment) ([]store.Attachment, error) {
-	exited := func(att store.Attachment) bool { return !att.TAP && !att.IsHost() && m.NetNSGone(att.NetNS) }
+	exited := func(att store.Attachment) bool { return !att.TAP && !att.IsHost() && m.Gone(att.Ref()) }
 	for end := time.Now().Add(TeardownTime); ; time.Sleep(TeardownPoll) {
 		running, err := m.Connected(list)
 		if err != nil || !slices.ContainsFunc(running, exited) || time.Now().After(end) {

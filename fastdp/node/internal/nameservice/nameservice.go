@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
@@ -51,13 +52,20 @@ type Service struct {
 	pools       overlayip.Pools    // for the IPv6 range, which may not be known yet
 	networks    *network.Registry  // may be nil
 	sockets     *dnsserver.Sockets // nil if the server opens its own sockets
-	attachments func() []store.Attachment
+	attachments *attach.Manager    // nil until Restore
 	local       localSubnets
 }
 
 // New returns a Service. Build the engines with its TableConfig, and then call Open and Restore before they run.
 func New(c Config) *Service {
-	return &Service{cfg: c, local: localSubnets{read: c.Machine.LocalSubnets}, attachments: func() []store.Attachment { return nil }}
+	return &Service{cfg: c, local: localSubnets{read: c.Machine.LocalSubnets}}
+}
+
+func (n *Service) listAttachments() []store.Attachment {
+	if n.attachments == nil {
+		return nil
+	}
+	return n.attachments.List()
 }
 
 // TableConfig returns the configuration of the DNS table.
@@ -135,8 +143,8 @@ func (n *Service) isNamed(e dns.Entry) bool {
 	case overlayip.Host:
 		return overlayip.Has(n.cfg.HostAddrs.Addresses(), e.Addr)
 	}
-	return slices.ContainsFunc(n.attachments(), func(att store.Attachment) bool {
-		if e.Owner != att.ID && e.Owner != att.Container || !overlayip.Has(att.Addresses, e.Addr) || att.Health == nodeext.Exited {
+	return n.attachments != nil && slices.ContainsFunc(n.attachments.WithAddress(e.Addr), func(att store.Attachment) bool {
+		if e.Owner != att.ID && e.Owner != att.Container || att.Health == nodeext.Exited {
 			return false
 		}
 		return n.cfg.Machine.Present(att) // an attachment outlives its container by the grace period

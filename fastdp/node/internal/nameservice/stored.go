@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 )
@@ -20,7 +21,7 @@ func (n *Service) Add(name, id string, addr netip.Addr) error {
 	if err := n.Table.Register(name, id, addr); err != nil {
 		return err
 	}
-	attached := slices.ContainsFunc(n.attachments(), func(att store.Attachment) bool { return id == att.ID || id == att.Container })
+	attached := slices.ContainsFunc(n.listAttachments(), func(att store.Attachment) bool { return id == att.ID || id == att.Container })
 	if err := n.cfg.Store.PutName(store.Name{Name: name, Owner: id, Addr: addr.Unmap(), Attached: attached}); err != nil {
 		return fmt.Errorf("store name %s: %w", name, err)
 	}
@@ -48,13 +49,13 @@ func (n *Service) syncStoredNames(changed []dns.Entry) {
 
 // Restore registers the stored names again, and deletes the names whose owner disappeared while the
 // node was not running. From then on, the Service finds containers through attachments.
-func (n *Service) Restore(attachments func() []store.Attachment) error {
+func (n *Service) Restore(attachments *attach.Manager) error {
 	n.attachments = attachments
 	names, err := n.cfg.Store.Names()
 	if err != nil || n.Table == nil || len(names) == 0 {
 		return err
 	}
-	connected, err := n.cfg.Machine.Connected(attachments())
+	connected, err := n.cfg.Machine.Connected(attachments.List())
 	if err != nil {
 		return err
 	}

@@ -3,10 +3,10 @@ package nameservice
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -18,35 +18,34 @@ func (n *Service) view(client netip.Addr) dnsserver.Zone {
 	if len(n.networks.List())+len(n.networks.Services()) == 0 || n.local.isHost(client) {
 		return nil
 	}
-	list := n.attachments()
-	i := slices.IndexFunc(list, func(att store.Attachment) bool { return overlayip.Has(att.Addresses, client) })
-	if joined, named := n.networks.Containing(client); i < 0 && named && n.isExitGateway(joined.ID, list) {
+	att, known := n.attachments.OfAddress(client)
+	if joined, named := n.networks.Containing(client); !known && named && n.isExitGateway(joined.ID) {
 		return n.networks.View(n.networks.WithServices(n.Table, joined.Subnet, joined.Subnet6), joined.Subnet)
 	}
 	// A member reaches the server only through the host's interface in its network. Without that
 	// interface, the query comes from another container that has forged the source address.
-	reachable := func(att store.Attachment) bool { return att.IsHost() && att.NetworkID == list[i].NetworkID }
-	if i < 0 || list[i].Network != "" && !slices.ContainsFunc(list, reachable) {
+	if _, reachable := n.attachments.Get(overlayip.HostNetworkPrefix + att.NetworkID); !known || att.Network != "" && !reachable {
 		return n.networks.View(n.Table, netip.Prefix{})
 	}
-	if list[i].TAP { // a guest has no rules that translate virtual addresses
-		return n.networks.View(n.Table, list[i].NetworkSubnet())
+	if att.TAP { // a guest has no rules that translate virtual addresses
+		return n.networks.View(n.Table, att.NetworkSubnet())
 	}
+	// The order of the networks must not depend on the interface through which the query arrived.
+	list := append(n.attachments.Siblings(att), att)
+	slices.SortFunc(list, func(a, b store.Attachment) int { return strings.Compare(a.ID, b.ID) })
 	var memberships, addrs []netip.Prefix
 	for _, att := range list {
-		if att.ID == list[i].ID || att.NetNS == list[i].NetNS && att.NetNS != "" && att.Health != nodeext.Exited {
-			memberships, addrs = append(memberships, att.NetworkSubnet()), append(addrs, att.Addresses...)
-		}
+		memberships, addrs = append(memberships, att.NetworkSubnet()), append(addrs, att.Addresses...)
 	}
 	return n.networks.View(n.networks.WithServices(n.Table, addrs...), memberships...)
 }
 
 // isExitGateway reports whether this host is an exit gateway of a named network. Its interface in that network
 // then keeps other containers from forging the members' addresses.
-func (n *Service) isExitGateway(networkID string, attachments []store.Attachment) bool {
-	i := slices.IndexFunc(attachments, func(att store.Attachment) bool { return att.IsHost() && att.NetworkID == networkID })
-	own := func(g network.Gateway) bool { return slices.Contains(attachments[i].Addresses, g.Via) }
-	return i >= 0 && slices.ContainsFunc(n.networks.Routes(), func(r network.Route) bool {
+func (n *Service) isExitGateway(networkID string) bool {
+	host, member := n.attachments.Get(overlayip.HostNetworkPrefix + networkID)
+	own := func(g network.Gateway) bool { return slices.Contains(host.Addresses, g.Via) }
+	return member && slices.ContainsFunc(n.networks.Routes(), func(r network.Route) bool {
 		return r.Prefix.Bits() == 0 && slices.ContainsFunc(r.Gateways, own)
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/boltfile"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // Attachment is the record of an interface on the overlay. It belongs to a workload, or to the host itself in a
@@ -40,7 +41,24 @@ type Attachment struct {
 	Pending   bool              `json:"pending,omitempty"` // the interface is new, and the hooks have not admitted it yet
 	MAC       string            `json:"-"`                 // see attachmentRecord
 	Adopted   bool              `json:"-"`
+
+	// Namespace identifies the namespace that NetNS led to. Compare only this field, because paths are reused. It is
+	// zero for a TAP device, and until the namespace has been found.
+	Namespace namespace.Identity `json:"netnsIdentity,omitzero"`
+	// Entry is a path by which this process reaches the namespace if NetNS does not lead there.
+	Entry string `json:"-"`
+	// FallbackRoute gives the default routes a high metric.
+	FallbackRoute bool `json:"fallbackRoute,omitempty"`
+	// Surplus lists addresses that are allocated to the attachment but are not on its interface, while the hooks
+	// decide about them. If the process is killed meanwhile, the next run frees them.
+	Surplus []netip.Prefix `json:"surplus,omitempty"`
 }
+
+// Path returns the path by which this process last reached the attachment's namespace.
+func (a Attachment) Path() string { return cmp.Or(a.Entry, a.NetNS) }
+
+// Ref returns a reference to the attachment's namespace.
+func (a Attachment) Ref() namespace.Ref { return namespace.Ref{Path: a.Path(), Identity: a.Namespace} }
 
 // IsHost reports whether the attachment is the host's own membership in a named network.
 func (a Attachment) IsHost() bool { return strings.HasPrefix(a.ID, overlayip.HostNetworkPrefix) }

@@ -9,12 +9,13 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	engine "github.com/overweave/overweave/examples/weaver/docker"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // client is a container as the client of its DNS server. It reads names as Docker's own server does.
 type client struct {
 	resolvers *resolvers
-	netns     string
+	netns     namespace.Identity
 }
 
 // membership is an endpoint of a client.

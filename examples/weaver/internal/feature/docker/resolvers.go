@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
@@ -35,11 +37,20 @@ type resolvers struct {
 	running sync.WaitGroup
 
 	mu         sync.Mutex
-	containers map[string]*context.CancelFunc // stops the server; by the path of the namespace
+	containers map[string]*resolver // by the path that Docker has given to the namespace
 }
 
+// resolver is the DNS server of one container.
+type resolver struct {
+	stop context.CancelFunc
+	ns   namespace.Ref // guarded by resolvers.mu; the identity is zero until the namespace exists
+}
+
+// replaced reports whether the path no longer leads to the namespace in which the server runs.
+func (s *resolver) replaced() bool { return !s.ns.Identity.IsZero() && s.ns.Gone() }
+
 func newResolvers(s *core.Services, known *knownNetworks) *resolvers {
-	r := &resolvers{core: s, known: known, domain: s.Names.Domain(), log: s.Log, containers: map[string]*context.CancelFunc{}}
+	r := &resolvers{core: s, known: known, domain: s.Names.Domain(), log: s.Log, containers: map[string]*resolver{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
@@ -51,21 +62,25 @@ func (r *resolvers) add(netns string) {
 		return
 	}
 	r.mu.Lock()
-	if r.containers[netns] != nil || r.ctx.Err() != nil {
+	old := r.containers[netns]
+	if old != nil && !old.replaced() || r.ctx.Err() != nil {
 		r.mu.Unlock()
 		return
+	} else if old != nil {
+		old.stop()
 	}
 	ctx, stop := context.WithCancel(r.ctx)
-	r.containers[netns] = &stop
+	server := &resolver{stop: stop, ns: namespace.Ref{Path: netns}}
+	r.containers[netns] = server
 	attempted := make(chan struct{})
 	r.running.Go(func() {
 		done := sync.OnceFunc(func() { close(attempted) })
-		if err := r.serve(ctx, netns, stop, done); err != nil && ctx.Err() == nil {
+		if err := r.serve(ctx, netns, server, done); err != nil && ctx.Err() == nil {
 			r.log.Warn("container needs --dns to resolve names on other hosts", "netns", netns, "err", err)
 		}
 		stop()
 		r.mu.Lock()
-		if r.containers[netns] == &stop {
+		if r.containers[netns] == server {
 			delete(r.containers, netns)
 		}
 		r.mu.Unlock()
@@ -76,7 +91,7 @@ func (r *resolvers) add(netns string) {
 }
 
 // serve runs the server of a container. It calls attempted as soon as the caller need not wait any longer.
-func (r *resolvers) serve(ctx context.Context, netns string, stop, attempted func()) error {
+func (r *resolvers) serve(ctx context.Context, netns string, server *resolver, attempted func()) error {
 	ns, err := namespace.Open(netns)
 	for end := time.Now().Add(namespaceTimeout); errors.Is(err, namespace.ErrNotFound) && ctx.Err() == nil && time.Now().Before(end); {
 		attempted()
@@ -87,16 +102,23 @@ func (r *resolvers) serve(ctx context.Context, netns string, stop, attempted fun
 		return err
 	}
 	defer ns.Close()
-	r.core.Ext.Containers.Refresh() // the namespace may not have existed until now
-	run, err := serveContainer(r.core, ns, client{r, netns})
+	id, err := ns.Identity()
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	server.ns.Identity = id
+	r.mu.Unlock()
+	r.core.Ext.Endpoints.Appeared(server.ns)
+	run, err := serveContainer(r.core, ns, client{r, id})
 	if err != nil {
 		return err
 	}
 	attempted()
 	r.running.Go(func() { // the server's sockets would keep the namespace and its interfaces alive
-		for backoff.Sleep(ctx, goneInterval) == nil && !namespace.Gone(netns) {
+		for backoff.Sleep(ctx, goneInterval) == nil && !server.replaced() {
 		}
-		stop()
+		server.stop()
 	})
 	return run(ctx)
 }
@@ -118,10 +140,18 @@ func (r *resolvers) prune(removed api.Attachment) {
 	r.endpoints.Delete(removed.Port)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if stop := r.containers[netns]; stop != nil && len(r.core.Ext.Endpoints.InNamespace(netns)) == 0 {
-		(*stop)()
+	if server := r.containers[netns]; server != nil && !r.hasEndpoints(server.ns) {
+		server.stop()
 		delete(r.containers, netns)
 	}
+}
+
+func (r *resolvers) hasEndpoints(ns namespace.Ref) bool {
+	if !ns.Identity.IsZero() {
+		return len(r.core.Ext.Endpoints.InNamespace(ns.Identity)) > 0
+	}
+	// Docker has not created the namespace yet, so there is only the path.
+	return slices.ContainsFunc(r.core.Node.Workloads(), func(w node.Workload) bool { return w.NetNS == ns.Path })
 }
 
 func (r *resolvers) close() error {

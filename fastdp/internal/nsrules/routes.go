@@ -1,4 +1,4 @@
-package balancer
+package nsrules
 
 import (
 	"fmt"
@@ -6,16 +6,10 @@ import (
 	"slices"
 )
 
-// A Route sends a client's packets for a subnet to a gateway on the overlay. The client's own routes take
-// precedence, except for its default route.
+// Route has the fields of balancer.Route, which documents them.
 type Route struct {
-	// Prefix is the subnet. A prefix of length 0 leads to an exit gateway, and closes the client's own default
-	// routes for both IP versions. The client's DNS queries for private addresses then go to that gateway.
-	Prefix netip.Prefix
-	// Via is the gateway. If it is zero, the packets are refused.
-	Via netip.Addr
-	// Source is the client's address on the interface that leads to the gateway.
-	Source netip.Addr
+	Prefix      netip.Prefix
+	Via, Source netip.Addr
 }
 
 var defaultPrefixes = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
@@ -64,7 +58,7 @@ func (r routing) equal(other routing) bool {
 	return slices.Equal(r.routes, other.routes) && slices.Equal(r.lan, other.lan)
 }
 
-// routeState is what a Balancer knows about the routes in a namespace.
+// routeState is what the Engine knows about the routes in a namespace.
 type routeState struct {
 	want    routing
 	applied *routing           // nil if the kernel's routes are unknown
@@ -74,16 +68,3 @@ type routeState struct {
 }
 
 func (s *routeState) upToDate() bool { return s.applied != nil && s.applied.equal(s.want) }
-
-// Conflicts describes the routes that clients do not use, or use only in part, by [Client.NetNS].
-func (b *Balancer) Conflicts() map[string][]string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	all := map[string][]string{}
-	for _, c := range b.clients {
-		if list := slices.Concat(c.routes.want.conflicts, c.routes.shadows); len(list) > 0 {
-			all[c.path] = list
-		}
-	}
-	return all
-}

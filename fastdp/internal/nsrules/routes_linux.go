@@ -1,4 +1,4 @@
-package balancer
+package nsrules
 
 import (
 	"context"
@@ -41,14 +41,14 @@ type rule struct {
 }
 
 // update brings the routes of a namespace up to date. Unless verify is set, it relies on the previous update.
-func (s *routeState) update(ns *namespace.Handle, verify bool) error {
-	if s.upToDate() && (!verify || len(s.want.routes) == 0) {
-		return nil
+// If it reads the rules, it reports whether the namespace was using an exit gateway.
+func (s *routeState) update(ns *namespace.Handle, want routing, verify bool) (hadExit bool, err error) {
+	if s.want = want; s.upToDate() && (!verify || len(want.routes) == 0) {
+		return false, nil
 	}
 	old := s.applied
 	s.applied = nil
-	hadExit := false
-	err := ns.Do(func() error {
+	err = ns.Do(func() error {
 		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return err
@@ -60,13 +60,10 @@ func (s *routeState) update(ns *namespace.Handle, verify bool) error {
 		hadExit, err = s.sync(h)
 		return err
 	})
-	if hadExit || s.want.usesExit() {
-		err = errors.Join(err, s.redirectDNS(ns))
-	}
 	if err == nil {
 		s.applied = new(s.want)
 	}
-	return err
+	return hadExit, err
 }
 
 // changeGateways is the fast path for a failover, which has to update every container of the host.
@@ -272,7 +269,7 @@ func (r rule) kernelRule() *netlink.Rule {
 	return k
 }
 
-// watchRoutes is like watch for the routes and rules. The kernel does not report the IPv4 routes that it deletes
+// watchRoutes is like watchTables for the routes and rules. The kernel does not report the IPv4 routes that it deletes
 // with an interface, but it does report the routes of the interface's addresses when they return.
 func watchRoutes(ctx context.Context, changed func(ids map[int]bool)) error {
 	groups := []uint32{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE}

@@ -1,101 +1,18 @@
-package balancer
+package nsrules
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft"
-	"github.com/overweave/overweave/internal/host/nlwatch"
 )
-
-// inode returns the number that identifies a namespace while it exists, or 0 if path does not exist.
-func inode(path string) uint64 {
-	var st unix.Stat_t
-	_ = unix.Stat(path, &st)
-	return st.Ino
-}
-
-const tableName = "overweave-services"
-
-func tableIn(ns *namespace.Handle) *nft.Table {
-	return nft.NewTable(nftables.TableFamilyINet, tableName, ns.Fd())
-}
-
-// generation returns the number of a namespace's ruleset, which each transaction increments, or 0 if the
-// number is unknown.
-func generation(ns *namespace.Handle) uint32 {
-	n, _ := nft.Generation(ns.Fd()) // write then reports the error
-	return n
-}
-
-// watch calls changed with the IDs of the namespaces in which the table has changed, or with nil if it may
-// have changed anywhere. It subscribes on the host, because a socket in a client's namespace would keep
-// that namespace alive. It returns nil when ctx is canceled.
-func watch(ctx context.Context, changed func(ids map[int]bool)) error {
-	subscription := nlwatch.Config{Protocol: unix.NETLINK_NETFILTER, Groups: []uint32{unix.NFNLGRP_NFTABLES}}
-	return watchClients(ctx, subscription, changed, func(m nlwatch.Message) bool {
-		c, _ := nft.ParseChange(m)
-		return c.Table == tableName || c.Table == exitTableName
-	})
-}
-
-func watchClients(ctx context.Context, c nlwatch.Config, changed func(ids map[int]bool), matters func(nlwatch.Message) bool) error {
-	c.AllNamespaces = true
-	w, err := nlwatch.Open(c)
-	if err != nil {
-		return err
-	}
-	changed(nil)
-	return w.Run(ctx, func(b nlwatch.Batch) {
-		ids := map[int]bool{}
-		for _, m := range b.Messages {
-			if matters(m) {
-				ids[m.NetNSID] = true
-			}
-		}
-		if b.Lost {
-			changed(nil)
-		} else if len(ids) > 0 {
-			changed(ids)
-		}
-	})
-}
-
-// write turns the table for old into the table for want, in at most one transaction, and reports whether
-// it made one. If old is nil, it compares the kernel's table with want.
-func write(ns *namespace.Handle, old, want services) (wrote bool, err error) {
-	table := tableIn(ns)
-	if len(want) == 0 {
-		_, err := table.Remove()
-		return true, err
-	}
-	if old != nil && table.Update(func(b *nft.Batch) { changeRules(b, old, want) }) == nil {
-		return true, nil
-	}
-	d, err := table.Sync(func(b *nft.Batch) {
-		baseRules(b)
-		changeRules(b, nil, want)
-	})
-	if d.Replaced {
-		// Conntrack does not translate a segment that it considers out of window. The client would then
-		// answer that segment with a reset, which ends the connection at the backend.
-		_ = ns.Do(func() error {
-			return os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", []byte("1"), 0)
-		})
-	}
-	return d.Replaced || len(d.Added)+d.Removed > 0, err
-}
 
 // priority puts our chains after the container's own chains. The first NAT chain that translates a connection
 // wins, and chains of equal priority run in reverse order of their creation, so a usual priority would let a
@@ -117,7 +34,7 @@ func baseRules(b *nft.Batch) {
 	// and UDP go out unchanged, and find the address unreachable, as if it belonged to a stopped container.
 	b.Chain(refuse)
 	b.Rule(refuse, conntrackBit(expr.CtKeySTATE, expr.CtStateBitINVALID), nft.Return()) // a stray segment of a live connection
-	b.Rule(refuse, conntrackBit(expr.CtKeySTATUS, confirmed), nft.Return())             // older than the rules; see moveFlows
+	b.Rule(refuse, conntrackBit(expr.CtKeySTATUS, confirmed), nft.Return())             // older than the rules; see staleFlows
 	b.Rule(refuse, nft.Protocol.Is(unix.IPPROTO_TCP), nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
 	b.Rule(refuse, nft.Protocol.Is(unix.IPPROTO_UDP), nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}})
 
@@ -155,7 +72,7 @@ func chainName(virtual netip.Addr, backends []netip.Addr) string {
 	return fmt.Sprintf("service-%x", hash[:8])
 }
 
-func changeRules(b *nft.Batch, old, want services) {
+func changeRules(b *nft.Batch, old, want Services) {
 	for virtual, before := range old {
 		backends, stays := want[virtual]
 		if !stays {
@@ -189,28 +106,4 @@ func changeRules(b *nft.Batch, old, want services) {
 			})
 		}
 	}
-}
-
-// moveFlows deletes the conntrack entries that lead to a backend which old has and want lacks, or to no
-// backend at all. The next packet of such a flow gets a new backend. TCP connections that the backend has
-// answered are kept, and so are flows that the container has redirected. old is nil if it is unknown.
-func moveFlows(ns *namespace.Handle, old, want services) error {
-	return ns.Do(func() error {
-		_, err := conntrack.Edit(0, func(e *conntrack.Entry) conntrack.Action {
-			dialed, reached := e.Original.Destination, e.Reply.Source
-			backends, is := want[dialed.Addr()]
-			before, was := old[dialed.Addr()]
-			if !is && !was || slices.Contains(backends, reached.Addr()) && reached.Port() == dialed.Port() ||
-				e.Original.Protocol == unix.IPPROTO_TCP && e.Replied {
-				return conntrack.Keep
-			}
-			refused := e.Original.Protocol == unix.IPPROTO_UDP && reached.Port() == 0
-			redirected := reached.Port() != dialed.Port() || reached.Addr().IsLoopback()
-			if refused || reached == dialed || !redirected && (old == nil || slices.Contains(before, reached.Addr())) {
-				return conntrack.Delete
-			}
-			return conntrack.Keep
-		})
-		return err
-	})
 }

@@ -1,0 +1,227 @@
+// Package nsrules keeps the rules and routes inside the network namespaces of workloads: the translation of
+// virtual addresses, the routes to gateways, and the redirection of DNS queries to an exit gateway. It is the
+// engine behind package balancer, which describes those rules, and behind package node.
+//
+// Each namespace is updated by its own goroutine, and has its own fault and retry time. A namespace that is
+// slow, broken or hostile therefore delays only the callers that wait for that namespace.
+package nsrules
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/namespace"
+)
+
+const (
+	// maxUpdates limits the threads that are inside namespaces. It is high, to hide the RCU grace period for
+	// which the kernel makes each transaction wait.
+	maxUpdates = 64
+	// maxReviews limits the concurrent dumps of conntrack tables, each of which takes milliseconds of CPU time.
+	maxReviews = 4
+	// verifyInterval is how often Set compares a namespace with its wanted state.
+	verifyInterval = 5 * time.Second
+	// firstRetry is the delay after a failed update. It doubles with each failure, up to verifyInterval.
+	firstRetry = 100 * time.Millisecond
+	// slowUpdate is the duration beyond which Settle ignores a namespace. An update usually takes a few milliseconds.
+	slowUpdate = 500 * time.Millisecond
+)
+
+// Services maps each virtual address to its backends.
+type Services map[netip.Addr][]netip.Addr
+
+// A Client is what one interface needs in its namespace. balancer.Client documents the fields.
+type Client struct {
+	Namespace namespace.Ref
+	Services  Services
+	Routes    []Route
+	LAN       []netip.Prefix
+	// KeepServices leaves the table of a previous run alone, because the services are not known yet.
+	KeepServices bool
+}
+
+// An Engine keeps the rules of namespaces up to date. It holds no file descriptor or socket of a namespace between
+// updates, because that would keep the namespace alive. The zero value is ready to use, and is safe for
+// concurrent use.
+type Engine struct {
+	open func(namespace.Ref) (*namespace.Handle, error)
+
+	mu               sync.Mutex
+	spaces           map[namespace.Identity]*space
+	watching, closed bool
+	stop             chan struct{} // closed by Close
+	updates, reviews chan struct{} // semaphores
+	goroutines       sync.WaitGroup
+}
+
+// lock locks e.mu, and initializes a zero Engine.
+func (e *Engine) lock() {
+	e.mu.Lock()
+	if e.spaces != nil {
+		return
+	}
+	e.spaces, e.stop = map[namespace.Identity]*space{}, make(chan struct{})
+	e.updates, e.reviews = make(chan struct{}, maxUpdates), make(chan struct{}, maxReviews)
+	if e.open == nil {
+		e.open = namespace.Ref.Open
+	}
+}
+
+// Set replaces the list of clients, and starts to update the namespaces that have changed. It does not wait for
+// the updates. Clients with the same namespace are combined.
+//
+// A namespace that is no longer listed loses its rules, but keeps its routes if it had an exit gateway. Call Set
+// every few seconds too, to find the damage for which no notification has arrived.
+func (e *Engine) Set(clients []Client) {
+	wanted := combine(clients)
+	e.lock()
+	defer e.mu.Unlock()
+	for id := range wanted {
+		if e.spaces[id] == nil {
+			e.spaces[id] = &space{id: id, nsid: -1, forgotten: true, slow: make(chan struct{}), pause: backoff.Delay{Min: firstRetry, Max: verifyInterval}}
+		}
+	}
+	now := time.Now()
+	for id, s := range e.spaces {
+		want, listed := wanted[id]
+		if !listed {
+			want = desired{paths: s.want.paths, keepExit: s.want.keepExit || s.want.routing.usesExit()}
+		}
+		changed := s.forgotten || !want.equal(s.want)
+		s.want, s.reset, s.forgotten = want, s.reset || s.forgotten, false
+		switch {
+		case changed, s.err != nil && !now.Before(s.retry):
+			e.schedule(s)
+		case s.err == nil && !want.empty() && now.Sub(s.verified) > verifyInterval:
+			s.verify = true
+			e.schedule(s)
+		}
+	}
+}
+
+func combine(clients []Client) map[namespace.Identity]desired {
+	all := map[namespace.Identity]desired{}
+	for _, c := range clients {
+		d := all[c.Namespace.Identity]
+		if !d.listed {
+			d = desired{listed: true, services: Services{}}
+		}
+		if !slices.Contains(d.paths, c.Namespace.Path) {
+			d.paths = append(d.paths, c.Namespace.Path)
+		}
+		d.keepServices = d.keepServices || c.KeepServices
+		maps.Copy(d.services, c.Services)
+		d.routing.add(c)
+		all[c.Namespace.Identity] = d
+	}
+	return all
+}
+
+// Forget makes the next Set compare a namespace with the kernel's state, and suspends the updates of the namespace
+// until then. Call it when a workload is attached, because the identity may not be unique.
+func (e *Engine) Forget(id namespace.Identity) {
+	e.lock()
+	defer e.mu.Unlock()
+	if s := e.spaces[id]; s != nil {
+		s.forgotten, s.reverted = true, false
+	}
+}
+
+// Revert says that the client of a namespace was refused. When the namespace is no longer listed, it then loses the
+// routes to an exit gateway too, unless it had such routes before it was listed.
+func (e *Engine) Revert(id namespace.Identity) {
+	e.lock()
+	defer e.mu.Unlock()
+	if s := e.spaces[id]; s != nil {
+		s.reverted = true
+	}
+}
+
+// Wait waits until the earlier calls of Set have taken effect in a namespace, and returns the error of the
+// update. If the last update has failed, Wait tries again at once. A namespace that has vanished is no error.
+func (e *Engine) Wait(ctx context.Context, id namespace.Identity) error {
+	e.lock()
+	u := e.pending(e.spaces[id])
+	e.mu.Unlock()
+	return u.wait(ctx)
+}
+
+// WaitAll is like Wait for all namespaces, and returns one of the errors.
+func (e *Engine) WaitAll(ctx context.Context) (err error) {
+	e.lock()
+	var list []*update
+	for _, s := range e.spaces {
+		list = append(list, e.pending(s))
+	}
+	e.mu.Unlock()
+	for _, u := range list {
+		if failed := u.wait(ctx); err == nil {
+			err = failed
+		}
+	}
+	return err
+}
+
+// Settle waits until the earlier calls of Set have taken effect in all namespaces that are working well. It does not
+// wait for a namespace whose last update has failed, or whose last or current update has been slow.
+func (e *Engine) Settle() {
+	type awaited struct{ done, slow <-chan struct{} }
+	var list []awaited
+	e.lock()
+	for _, s := range e.spaces {
+		if u := cmp.Or(s.next, s.running); u != nil && s.err == nil {
+			list = append(list, awaited{u.done, s.slow})
+		}
+	}
+	e.mu.Unlock()
+	for _, a := range list {
+		select {
+		case <-a.done:
+		case <-a.slow:
+		}
+	}
+}
+
+// Status describes a namespace that has a fault or a conflict.
+type Status struct {
+	Namespace namespace.Ref
+	Err       error    // of the last update, or of the last review of the conntrack table
+	Conflicts []string // the routes that the namespace does not use, or uses only in part
+}
+
+// Status returns the namespaces that have a fault or a conflict, in the order of their paths.
+func (e *Engine) Status() (list []Status) {
+	e.lock()
+	defer e.mu.Unlock()
+	for id, s := range e.spaces {
+		st := Status{namespace.Ref{Path: s.want.paths[0], Identity: id}, s.err, slices.Concat(s.want.routing.conflicts, s.shadows)}
+		if st.Err == nil {
+			st.Err = s.reviewErr
+		}
+		if st.Err != nil || len(st.Conflicts) > 0 {
+			list = append(list, st)
+		}
+	}
+	slices.SortFunc(list, func(a, b Status) int { return strings.Compare(a.Namespace.Path, b.Namespace.Path) })
+	return list
+}
+
+// Close waits for the updates that Set has started, and starts no more. The rules stay in the kernel. Close drops
+// the pending reviews of conntrack tables, because the next Engine reviews every namespace.
+func (e *Engine) Close() error {
+	e.lock()
+	if !e.closed {
+		e.closed = true
+		close(e.stop)
+	}
+	e.mu.Unlock()
+	e.goroutines.Wait()
+	return nil
+}

@@ -1,0 +1,21 @@
+//go:build !linux
+
+package nsrules
+
+import (
+	"context"
+	"errors"
+
+	"github.com/overweave/overweave/internal/host/namespace"
+)
+
+func watchTables(context.Context, func(map[int]bool)) error { return errors.ErrUnsupported }
+func watchRoutes(context.Context, func(map[int]bool)) error { return errors.ErrUnsupported }
+
+func (*routeState) update(*namespace.Handle, routing, bool) (bool, error) {
+	return false, errors.ErrUnsupported
+}
+
+func (*kernelState) writeTables(*namespace.Handle, translation, desired) (staleFlows, error) {
+	return staleFlows{}, errors.ErrUnsupported
+}

@@ -1,0 +1,150 @@
+package nsrules
+
+import (
+	"errors"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/host/namespace"
+)
+
+const (
+	// settleTime lets handshakes with a removed backend complete. Flows are reviewed only afterwards, so that
+	// a TCP connection cannot become established between the dump of its conntrack entry and the deletion.
+	settleTime = 200 * time.Millisecond
+	// maxFormer limits the virtual addresses, and the backends of each, that wait for a review in one namespace.
+	// Beyond that, the review treats the former backends as unknown.
+	maxFormer = 4096
+)
+
+// staleFlows says which flows of a namespace may contradict its rules. The kernel applies NAT rules only to the
+// first packet of a flow, so a flow keeps its translation, or its lack of one, until its conntrack entry is deleted.
+type staleFlows struct {
+	services, exit bool     // that table was changed or restored
+	former         Services // the backends that were removed, including all backends of removed services
+	unknown        bool     // the table for services may have had any backends
+}
+
+func (f staleFlows) empty() bool { return !f.services && !f.exit }
+
+// add merges other into f.
+func (f *staleFlows) add(other staleFlows) {
+	f.services, f.exit, f.unknown = f.services || other.services, f.exit || other.exit, f.unknown || other.unknown
+	for virtual, backends := range other.former {
+		if len(f.former) >= maxFormer || len(f.former[virtual]) >= maxFormer {
+			f.unknown = true
+			continue
+		}
+		if f.former == nil {
+			f.former = Services{}
+		}
+		f.former[virtual] = append(f.former[virtual], backends...)
+	}
+}
+
+// without returns the services and the backends that s has and next lacks.
+func (s Services) without(next Services) Services {
+	removed := Services{}
+	for virtual, backends := range s {
+		current, stays := next[virtual]
+		if !stays {
+			removed[virtual] = nil
+		}
+		for _, backend := range backends {
+			if !slices.Contains(current, backend) {
+				removed[virtual] = append(removed[virtual], backend)
+			}
+		}
+	}
+	return removed
+}
+
+// contradicts reports whether a flow must get a new translation under the given rules.
+func (f staleFlows) contradicts(rules translation, e *conntrack.Entry) bool {
+	dialed, reached := e.Original.Destination, e.Reply.Source
+	tcp, udp := e.Original.Protocol == syscall.IPPROTO_TCP, e.Original.Protocol == syscall.IPPROTO_UDP
+	isQuery := (tcp || udp) && dialed.Port() == dnsPort
+	if r := rules.exit.match(dialed.Addr()); isQuery && r.verdict != pass { // these rules run first
+		// A DNS server inside the namespace takes over the queries for Docker's server with an earlier rule.
+		diverted := reached.Addr().IsLoopback() && reached != dialed
+		return !diverted && (r.verdict == drop || reached.Addr() != r.gateway)
+	}
+	if server := e.Original.Source; (tcp || udp) && !isQuery && server.Port() == dnsPort && rules.exit.match(server.Addr()).verdict != pass {
+		return true // conntrack first saw a response, so the queries count as replies
+	}
+	if tcp && e.Replied { // it continues, even if its backend is on standby by now
+		return false
+	}
+	byClient := reached.Port() != dialed.Port() || reached.Addr().IsLoopback() // our rules do neither
+	backends, is := rules.services[dialed.Addr()]
+	former, was := f.former[dialed.Addr()]
+	switch {
+	case !is && !was:
+		return f.exit && isQuery && !byClient && reached != dialed // it leads to a former exit gateway
+	case reached == dialed, udp && reached.Port() == 0: // it is older than the rules, or was refused
+		return true
+	}
+	return !byClient && !slices.Contains(backends, reached.Addr()) && (f.unknown || slices.Contains(former, reached.Addr()))
+}
+
+// scheduleReview starts the review of a namespace's flows if one is needed. The caller must hold e.mu.
+func (e *Engine) scheduleReview(s *space) {
+	if !s.stale.empty() && !s.reviewing && !e.closed {
+		s.reviewing = true
+		e.goroutines.Go(func() { e.review(s) })
+	}
+}
+
+// review deletes the conntrack entries that contradict the rules of a namespace. The changes that are made
+// meanwhile share the next round. After an error, the next update of the namespace starts another review.
+func (e *Engine) review(s *space) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for failed := false; !s.stale.empty() && !e.closed && !failed; {
+		stale, settled := s.stale, s.rules
+		s.stale = staleFlows{}
+		e.mu.Unlock()
+		err := e.reviewOnce(s, stale, settled)
+		e.mu.Lock()
+		if s.reviewErr, failed = err, err != nil; failed {
+			s.stale.add(stale)
+		}
+	}
+	s.reviewing = false
+	e.prune(s)
+}
+
+func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) error {
+	select {
+	case <-time.After(settleTime):
+	case <-e.stop:
+		return nil
+	}
+	select {
+	case e.reviews <- struct{}{}:
+		defer func() { <-e.reviews }()
+	case <-e.stop:
+		return nil
+	}
+	e.mu.Lock()
+	paths, latest := s.want.paths, s.rules
+	e.mu.Unlock()
+	err := e.enter(s.id, paths, func(ns *namespace.Handle) error {
+		return ns.Do(func() error {
+			_, err := conntrack.Edit(0, func(entry *conntrack.Entry) conntrack.Action {
+				// A flow may follow rules that are newer than settleTime.
+				if stale.contradicts(settled, entry) && stale.contradicts(latest, entry) {
+					return conntrack.Delete
+				}
+				return conntrack.Keep
+			})
+			return err
+		})
+	})
+	if errors.Is(err, errors.ErrUnsupported) { // the entries expire when they are idle
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,208 @@
+package nsrules
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/namespace"
+)
+
+// desired is the wanted state of a namespace. It is not modified after Set has built it.
+type desired struct {
+	paths        []string // at least one; some may lead elsewhere by now
+	listed       bool
+	keepExit     bool // the namespace is not listed, and had an exit gateway when it last was
+	keepServices bool // see Client.KeepServices
+	services     Services
+	routing      routing
+}
+
+func (d desired) empty() bool { return len(d.services)+len(d.routing.routes) == 0 }
+
+func (d desired) equal(other desired) bool {
+	return d.listed == other.listed && d.keepServices == other.keepServices && slices.Equal(d.paths, other.paths) &&
+		d.services.equal(other.services) && d.routing.equal(other.routing)
+}
+
+// space is the state of one namespace. Engine.mu guards all fields except kernel.
+type space struct {
+	id        namespace.Identity
+	want      desired
+	forgotten bool // want may describe an earlier namespace with this identity
+	reverted  bool // see Engine.Revert
+
+	// At most one update runs and one waits, so changes are coalesced.
+	running, next *update
+	verify        bool // the next update compares the namespace with the kernel's state
+	reset         bool // the next update discards kernel first
+	kernel        kernelState
+	slow          chan struct{} // closed when an update takes longer than slowUpdate; replaced after a quick update
+
+	// The results of the last update.
+	err      error
+	retry    time.Time
+	pause    backoff.Delay
+	verified time.Time
+	nsid     int // by which notifications refer to the namespace, or -1
+	shadows  []string
+	rules    translation
+
+	pacers    [causes]pacer
+	stale     staleFlows // waits for the next review
+	reviewing bool
+	reviewErr error
+}
+
+// An update is one attempt to bring a namespace into its wanted state.
+type update struct {
+	done chan struct{}
+	err  error // valid when done is closed
+}
+
+// wait waits for an update, which may be nil.
+func (u *update) wait(ctx context.Context) error {
+	if u == nil {
+		return nil
+	}
+	select {
+	case <-u.done:
+		return u.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// pending returns the update that applies the current state of s, or nil. The caller must hold e.mu.
+func (e *Engine) pending(s *space) *update {
+	if s == nil {
+		return nil
+	}
+	if s.err != nil && s.running == nil {
+		e.schedule(s)
+	}
+	if s.next != nil {
+		return s.next
+	}
+	return s.running
+}
+
+// schedule makes sure that an update of s starts after this call. The caller must hold e.mu.
+func (e *Engine) schedule(s *space) {
+	if e.closed || s.next != nil || e.spaces[s.id] != s {
+		return
+	}
+	s.next = &update{done: make(chan struct{})}
+	if s.running == nil {
+		e.goroutines.Go(func() { e.work(s) })
+	}
+}
+
+// work runs the updates of a namespace until no update is waiting.
+func (e *Engine) work(s *space) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for s.next != nil {
+		s.running, s.next = s.next, nil
+		if !s.forgotten {
+			s.running.err = e.update(s)
+		}
+		close(s.running.done)
+	}
+	s.running = nil
+	e.prune(s)
+}
+
+// prune deletes a namespace for which nothing is left to do. The caller must hold e.mu.
+func (e *Engine) prune(s *space) {
+	if !s.want.listed && s.err == nil && s.running == nil && s.next == nil && !s.reviewing {
+		delete(e.spaces, s.id)
+	}
+}
+
+// errReplaced means that a new namespace has the identity of its predecessor.
+var errReplaced = errors.New("the namespace was replaced")
+
+// update updates a namespace and records the results. The caller must hold e.mu, which update releases meanwhile.
+func (e *Engine) update(s *space) error {
+	if s.reset {
+		s.kernel = newKernelState()
+	}
+	want, verify, k := s.want, s.verify || s.reset || s.err != nil, &s.kernel
+	want.keepExit = want.keepExit && !(s.reverted && k.examined && !k.foundExit)
+	if s.verify, s.reset = false, false; verify {
+		s.verified = time.Now()
+	}
+	e.mu.Unlock()
+	var stale staleFlows
+	e.updates <- struct{}{}
+	stopwatch := time.AfterFunc(slowUpdate, func() { e.markSlow(s) })
+	err := e.enter(s.id, want.paths, func(ns *namespace.Handle) (err error) {
+		if err = k.recognize(ns, s.id, verify); err == nil {
+			stale, err = k.update(ns, want, verify)
+		}
+		return err
+	})
+	<-e.updates
+	quick := stopwatch.Stop()
+	e.mu.Lock()
+
+	if quick && s.isSlow() {
+		s.slow = make(chan struct{})
+	}
+	if errors.Is(err, errReplaced) { // only the next Set can tell whether the new namespace is a client
+		s.forgotten, err = s.forgotten || !s.reset, nil
+	}
+	s.err, s.nsid, s.shadows, s.rules = err, k.nsid, k.routes.shadows, k.rules
+	s.stale.add(stale)
+	e.scheduleReview(s)
+	if err == nil {
+		s.pause.Reset()
+		return nil
+	}
+	delay := s.pause.Next()
+	s.retry = time.Now().Add(delay)
+	if e.watching { // otherwise nothing would end the retries of an Engine that its user has dropped
+		e.after(delay, &s.pacers[failure], func() { e.schedule(s) })
+	}
+	return err
+}
+
+func (s *space) isSlow() bool {
+	select {
+	case <-s.slow:
+		return true
+	default:
+		return false
+	}
+}
+
+func (e *Engine) markSlow(s *space) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !s.isSlow() {
+		close(s.slow)
+	}
+}
+
+// enter calls f with a namespace, unless none of its paths leads to it any more.
+func (e *Engine) enter(id namespace.Identity, paths []string, f func(*namespace.Handle) error) error {
+	for _, path := range paths {
+		ns, err := e.open(namespace.Ref{Path: path, Identity: id})
+		if errors.Is(err, namespace.ErrNotFound) {
+			continue
+		}
+		if err == nil {
+			err = f(ns)
+			_ = ns.Close()
+		}
+		if err != nil && namespace.Inode(path) == id.Inode { // a container that is exiting causes errors
+			return fmt.Errorf("balancer: namespace %s: %w", path, err)
+		}
+		break
+	}
+	return nil
+}

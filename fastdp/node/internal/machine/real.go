@@ -1,0 +1,130 @@
+package machine
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/internal/nsrules"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/wiring"
+)
+
+// Real returns the machine on which the process runs.
+func Real() *Machine {
+	return &Machine{Root: "/", Entropy: rand.Text(), Kernel: linux{}, Rules: new(nsrules.Engine)}
+}
+
+// linux is the running kernel.
+type linux struct{}
+
+func (linux) Lock(bridge string) (io.Closer, error) { return wiring.Lock(bridge) }
+func (linux) ResetEncryption(tunnelPorts ...uint16) error {
+	return wiring.ResetEncryption(tunnelPorts...)
+}
+
+func (linux) OpenHost(c hostnet.Config) (Host, error) {
+	h, err := hostnet.Open(c)
+	if err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+func (linux) ResetBridge(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error {
+	return wiring.Reset(bridge, links, w, save)
+}
+
+func (linux) Lookup(name string) (device.Link, error)        { return device.Lookup(name) }
+func (linux) ReadLinks() (wiring.Links, error)               { return wiring.ReadLinks() }
+func (linux) Addresses(name string) ([]netip.Prefix, error)  { return device.Addresses(name) }
+func (linux) Addresses6(name string) ([]netip.Prefix, error) { return device.Addresses6(name) }
+func (linux) RemoveAddress(name string, addr netip.Prefix) error {
+	return device.RemoveAddress(name, addr)
+}
+func (linux) RemovePair(port string) error { return device.RemovePair(port) }
+
+func (linux) IPv6Enabled() bool { return device.IPv6Enabled() }
+
+func (linux) Overlap(r netip.Prefix, except ...string) (string, error) {
+	return device.Overlap(r, except...)
+}
+
+func (linux) ReadHostRouting(except ...string) (device.HostRouting, error) {
+	return device.ReadHostRouting(except...)
+}
+
+func (linux) WatchHostRouting(ctx context.Context, changed func()) error {
+	return device.WatchHostRouting(ctx, changed)
+}
+
+func (linux) RaiseNeighbourLimits(r netip.Prefix, log *slog.Logger) {
+	wiring.RaiseNeighbourLimits(r, log)
+}
+
+func (linux) Containers(bridge string) ([]device.Container, error) { return device.Containers(bridge) }
+func (linux) Inode(path string) uint64                             { return namespace.Inode(path) }
+func (linux) Search(id namespace.Identity) string                  { return namespace.Search(id) }
+
+func (linux) Identify(ref string) (namespace.Ref, error) {
+	path, err := namespace.Resolve(ref)
+	if err != nil {
+		return namespace.Ref{}, err
+	}
+	return namespace.Identify(path)
+}
+
+func (linux) Ports(ns namespace.Ref) ([]string, error) {
+	ports, err := device.Ports(ns.Path)
+	if err != nil {
+		return nil, err
+	}
+	return leadingInto(ns, ports)
+}
+
+func (linux) PortOf(ns namespace.Ref, iface, bridge string) (string, error) {
+	port, err := device.PortOf(ns.Path, iface, bridge)
+	if port == "" {
+		return "", err
+	}
+	if ports, failed := leadingInto(ns, []string{port}); len(ports) == 0 {
+		return "", errors.Join(fmt.Errorf("%s does not lead to this host: %w", iface, device.ErrWrongKind), failed)
+	}
+	return port, err
+}
+
+// leadingInto returns those ports whose other end is in a namespace. Package device matches the two ends by their
+// interface indexes, which a container can choose freely for its own veth pairs.
+func leadingInto(ref namespace.Ref, ports []string) ([]string, error) {
+	ns, err := ref.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer ns.Close()
+	return slices.DeleteFunc(ports, func(port string) bool {
+		link, err := device.Lookup(port) // the kernel gives the namespace its ID when it first reports the link
+		return err != nil || link.PeerNetNS < 0 || link.PeerNetNS != ns.ID()
+	}), nil
+}
+
+func (linux) SetContainerMTU(netns, port string, mtu int) error {
+	return device.SetContainerMTU(netns, port, mtu)
+}
+
+func (linux) RemoveContainerAddress(netns, port string, addr netip.Prefix) error {
+	return device.RemoveContainerAddress(netns, port, addr)
+}
+
+func (linux) ReplaceGateway(netns, port string, old, next netip.Addr) error {
+	if !next.IsValid() {
+		return device.RemoveGateway(netns, port, old)
+	}
+	return device.ReplaceGateway(netns, port, old, next)
+}
