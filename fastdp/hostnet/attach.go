@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
-	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 var (
@@ -132,7 +132,8 @@ const (
 	bridgeRetryInterval = 100 * time.Millisecond
 )
 
-// connect calls create with the settings for a veth pair, and has the port repaired from then on.
+// connect replaces the record of a port, applies the port's rules, and only then calls create with the settings
+// for the link. If any of that fails, it restores the previous record.
 func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Attachment) error) (err error) {
 	b := &h.bridge
 	to := device.Attachment{
@@ -149,39 +150,43 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	if b.Mode == wiring.ModeDirect {
 		to.Join = func(port string) error { return h.ports.join(ctx, port) }
 	}
-	h.firstRule.Do(h.firewall.Check)
-	finish := h.ports.begin(a)
+	h.firstRule.Do(func() { _ = h.firewall.Check() }) // Status reports the errors
+	filter := h.defaultFilter()
 	defer h.Wake() // a repair may have skipped the port in the meantime
-	leave, err := h.isolation.admit(&a)
+	p := h.ports.lock(a.Port)
+	defer h.ports.unlock(p)
+	before := p.record
+	next, err := h.nextRecord(a, before)
 	if err != nil {
-		return errors.Join(err, finish(ctx, false))
+		return err
 	}
-	if a.TAP && a.MAC == nil {
-		a.MAC = netmac.Guest(h.cfg.Self.String(), a.Port)
+	to.MAC, to.Protect = next.MAC, func(index int) error {
+		_, err := h.backstop.SetFilter(a.Port, index, h.filterFor(next, filter))
+		return err
 	}
-	to.MAC = a.MAC
-	undo, err := h.guard.admit(a, &to)
-	if err != nil {
-		leave()
-		return errors.Join(err, finish(ctx, false))
+	if err = h.setRecord(p, next); err == nil {
+		err = h.onceBridgeExists(ctx, func() error { return create(to) })
 	}
-	err = create(to)
+	if err == nil {
+		return nil
+	}
+	_ = h.setRecord(p, before) // Run retries
+	if before.Port == "" {
+		err = errors.Join(err, h.ports.leave(context.WithoutCancel(ctx), p))
+	}
+	return err
+}
+
+// onceBridgeExists calls f, and repeats the call while the bridge is missing.
+func (h *Host) onceBridgeExists(ctx context.Context, f func() error) error {
+	err := f()
 	for try := 0; try < bridgeRetries && errors.Is(err, device.ErrNoDevice); try++ {
 		h.Wake()
-		select {
-		case <-time.After(bridgeRetryInterval):
-			err = create(to)
-		case <-ctx.Done():
-			err = ctx.Err()
+		if err = backoff.Sleep(ctx, bridgeRetryInterval); err == nil {
+			err = f()
 		}
 	}
-	if err != nil {
-		undo()
-		leave()
-	} else {
-		h.isolation.noteAttached(a)
-	}
-	return errors.Join(err, finish(ctx, err == nil))
+	return err
 }
 
 // Detach removes a TAP device, or a container's veth pair with its addresses and routes. It does
@@ -191,11 +196,12 @@ func (h *Host) Detach(ctx context.Context, port string) error {
 	if err := cmp.Or(h.checkOpen(), device.CheckNames(port)); err != nil {
 		return err
 	}
-	if err := h.ports.remove(ctx, port); err != nil {
+	p := h.ports.lock(port)
+	defer h.ports.unlock(p)
+	if err := errors.Join(h.ports.leave(ctx, p), device.RemovePair(port)); err != nil {
 		return err
 	}
-	h.guard.release(port)
-	h.isolation.release(port)
+	_ = h.setRecord(p, record{}) // the rules of a missing port do no harm, and Run retries
 	return nil
 }
 

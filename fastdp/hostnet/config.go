@@ -85,9 +85,14 @@ type Config struct {
 	// host, including hosts without members. It needs a Linux bridge and nftables support for bridges;
 	// without them, [Status.Unisolated] says so, and Attach refuses members.
 	Networks netip.Prefix
-	// NetworksExist is called by Close. The rules for Networks stay in the kernel after Close, unless the
-	// host has no members and NetworksExist returns false. It may be nil.
+	// NetworksExist reports whether the cluster has named networks. While it returns false and the host has no
+	// members, the ports get no backstop, and Close removes the rules for Networks. Nil counts as true. It is
+	// called concurrently by Run, Attach and Close, so it must be quick. Call [Host.Wake] when its result changes.
 	NetworksExist func() bool
+	// NoBackstop turns off the tc filters and routing rules that keep networks apart while the nftables rules are
+	// missing, as after "nft flush ruleset". Set it if another program adds an ingress qdisc to the ports, as the
+	// CNI plugin "bandwidth" does, because a device cannot have both. See also [Status.Unbacked].
+	NoBackstop bool
 
 	// DockerBridge is the name of Docker's bridge; the default is "docker0". While that device exists,
 	// the firewall drops connections from it to the overlay and to this host's peer ports, so that a

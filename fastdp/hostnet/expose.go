@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // Exposure describes how the host itself takes part in the overlay.
@@ -52,15 +51,14 @@ func (h *Host) Expose(e Exposure) error {
 		return err
 	}
 	err := h.exposure.set(e)
-	h.isolation.setRoutes(e.Routes)
-	h.firewall.Check()
+	_, _ = h.applyRouting() // Run retries
+	_ = h.firewall.Check()
 	return err
 }
 
 // exposure maintains the host's addresses and the routes that keep underlay addresses off the bridge.
 type exposure struct {
 	bridge string
-	ipv6   bool
 	log    *slog.Logger
 	want   atomic.Pointer[Exposure]
 
@@ -81,16 +79,6 @@ func (e Exposure) subnets() (list []netip.Prefix) {
 		list = append(list, addr.Masked())
 	}
 	return list
-}
-
-// wantedFirewall returns the rules that the Host needs now.
-func (h *Host) wantedFirewall() firewall.Rules {
-	e := h.exposure.current()
-	return firewall.Rules{
-		Exposed: e.subnets(), Masquerade: e.Masquerade, Routed: e.Routed, Local: e.Local, Networks: h.isolation.hostInterfaces(),
-		IPv6: h.exposure.ipv6, Isolated: h.cfg.isolated(), PeerPort: h.cfg.PeerPort,
-		Routes: firewallRoutes(h.cfg.Bridge, e.Routes), Workloads: e.Workloads,
-	}
 }
 
 func (x *exposure) set(e Exposure) error {

@@ -14,7 +14,9 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -32,14 +34,18 @@ type Host struct {
 	lock       io.Closer
 	reconciler *wiring.Reconciler
 	bridge     wiring.Bridge
-	firewall   *wiring.Firewall
+	firewall   *firewall.Keeper
+	backstop   *backstop.Keeper
+	routingMu  sync.Mutex // held by applyRouting
 	ports      portTable
 	exposure   exposure
 	addresses  addressCache
 	reused     chan netip.Addr // see ObserveClaim
-	guard      guard
-	isolation  isolation
 	probeMACs  macPool
+
+	// constant after Open
+	unguarded  string // why the RA guard is off although it was requested
+	unisolated error  // why named networks are not isolated
 
 	run       lifecycle.Run
 	firstRule sync.Once // creates the firewall rules before the first container is attached
@@ -77,9 +83,7 @@ func (h *Host) open() error {
 	if err != nil {
 		return err
 	}
-	found := links.Attached(c.Bridge)
-	c.Attached = append(exposedNetworks(links, found), c.Attached...)
-	h.ports.adopt(&h.bridge, links, found, c.Attached)
+	h.ports.load(c.adoptRecords(links))
 	mac := c.Self.Bytes()
 	err = h.bridge.Open(wiring.Config{
 		Name: c.Bridge, MAC: mac[:], Mode: wiring.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP, CheckVXLAN: c.CheckVXLAN,
@@ -89,37 +93,34 @@ func (h *Host) open() error {
 	if err != nil {
 		return err
 	}
-	if c.IPv6 && h.bridge.MTU < minMTU6 {
-		return errors.Join(fmt.Errorf("hostnet: MTU %d is too small for IPv6, which needs %d", h.bridge.MTU, minMTU6), h.bridge.Close())
-	}
-	h.exposure.bridge, h.exposure.ipv6, h.exposure.log = c.Bridge, c.IPv6, c.Log
-	h.reconciler.Add("addresses of the host", h.exposure.repair)
-	if h.firewall, err = wiring.NewFirewall(&h.bridge, h.wantedFirewall); err != nil {
+	if err := h.keep(links); err != nil {
 		return errors.Join(err, h.bridge.Close())
 	}
-	h.adoptTunnelGuard()
-	if err := h.guard.open(c, h.bridge.Mode, h.ports.names()); err != nil {
-		return errors.Join(err, h.bridge.Close())
-	}
-	if h.guard.kernel != nil {
-		h.reconciler.Add("port guards", h.guard.repair)
-		h.reconciler.Watch(h.guard.kernel.Watch)
-	}
-	if err := h.isolation.open(c, h.bridge.Mode, h.ports.names()); err != nil {
-		return errors.Join(err, h.bridge.Close())
-	}
-	if h.isolation.kernel != nil {
-		h.reconciler.Add("network isolation", h.isolation.repair)
-		h.reconciler.Watch(h.isolation.kernel.Watch)
-	}
-	h.reconciler.Add("container ports", func(ctx context.Context) (device.Changes, error) {
-		links, err := h.reconciler.Links()
-		if err != nil {
-			return nil, err
-		}
-		return h.ports.repair(ctx, links)
-	})
 	return nil
+}
+
+// keep adds the repair tasks for everything that is derived from the records and the Exposure. Protection
+// comes first, so that a pass never reconnects a port without it.
+func (h *Host) keep(links wiring.Links) (err error) {
+	c := h.cfg
+	if c.IPv6 && h.bridge.MTU < minMTU6 {
+		return fmt.Errorf("hostnet: MTU %d is too small for IPv6, which needs %d", h.bridge.MTU, minMTU6)
+	}
+	h.exposure.bridge, h.exposure.log = c.Bridge, c.Log
+	h.ports.keepFilters(h.reconciler.Loop, c.Bridge)
+	h.backstop = backstop.NewKeeper(c.Bridge)
+	h.reconciler.Watch(h.backstop.Watch)
+	h.reconciler.Loop.Add("routing between networks", h.repairRouting)
+	if h.firewall, err = h.bridge.KeepFirewall(h.wantedFirewall); err != nil {
+		return err
+	}
+	h.reconciler.Add("addresses of the host", h.exposure.repair)
+	h.reconciler.AddEach("port", h.portTasks)
+	h.adoptTunnelGuard()
+	if err := h.openGuards(links); err != nil {
+		return err
+	}
+	return h.openIsolation(links)
 }
 
 // Port returns the port for [overlay.SwitchConfig]. If its device is deleted, reads block until Run
@@ -198,7 +199,7 @@ func (h *Host) Close() error {
 		return nil
 	}
 	h.addresses.close()
-	return errors.Join(h.isolation.close(h.cfg.NetworksExist), h.bridge.Close(), h.lock.Close())
+	return errors.Join(h.closeIsolation(), h.bridge.Close(), h.lock.Close())
 }
 
 // Status describes a [Host].
@@ -215,6 +216,7 @@ type Status struct {
 	Unguarded  string `json:"unguarded,omitempty"`  // why Config.RAGuard has no effect
 	Unisolated string `json:"unisolated,omitempty"` // why Config.Networks has no effect
 	Unfiltered string `json:"unfiltered,omitempty"` // why the firewall cannot fully guard encrypted tunnels
+	Unbacked   string `json:"unbacked,omitempty"`   // why the isolation would not survive a flush of nftables
 
 	// Problems describe likely mistakes of the program, such as a missing [Attachment.Network].
 	Problems []string `json:"problems,omitempty"`
@@ -239,9 +241,12 @@ func (h *Host) Status() Status {
 		Bridge: b.Name, Datapath: b.Datapath, Mode: Mode(b.Mode), MTU: b.MTU, Adopted: b.Adopted, Port: b.Kind, Fallback: b.Note,
 		Firewall: FirewallStatus{Exposed: slices.Clone(f.Exposed), Repairs: f.Repairs, Warnings: slices.Clone(f.Trouble)},
 	}
-	st.Unguarded, st.Unfiltered, st.Problems = h.guard.warning, f.Unfiltered, h.isolation.problems()
-	if h.cfg.Networks.IsValid() && h.isolation.off != nil {
-		st.Unisolated = h.isolation.off.Error()
+	st.Unguarded, st.Unfiltered, st.Problems = h.unguarded, f.Unfiltered, h.ports.problems()
+	if h.cfg.Networks.IsValid() && h.unisolated != nil {
+		st.Unisolated = h.unisolated.Error()
+	}
+	if err := h.backstop.Gaps(); err != nil {
+		st.Unbacked = err.Error()
 	}
 	st.Repairs, st.Faults = h.reconciler.Status()
 	return st

@@ -2,136 +2,127 @@ package hostnet
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
-	"os"
+	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/portguard"
+	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
 // datapathTimeout is the deadline for adding a port to the datapath or removing it.
 const datapathTimeout = 5 * time.Second
 
-// portTable keeps the host's ends of the containers' veth pairs connected to the bridge.
+// portTable holds the records of the ports, and the nftables tables that filter at the ports.
 type portTable struct {
-	bridge   *wiring.Bridge
 	datapath atomic.Pointer[fastdp.Datapath] // set only in ModeFastdp
 
-	mu   sync.Mutex
-	list []*port // sorted by name
+	mu      sync.Mutex // guards the fields below
+	byName  map[string]*port
+	hosts   map[string]record // index of the records with a hostInterface, by port name
+	filters *portguard.Tables
 }
 
 // port is the host's end of a veth pair, or the TAP device of a virtual machine.
 type port struct {
 	name string
 
-	mu      sync.Mutex // held while the device is changed; guards the fields below
-	hairpin bool
-	guest   net.HardwareAddr // of the virtual machine, if the port is a TAP device
-	joined  bool             // added to the datapath, which restores the port by itself from then on
-	removed bool
+	mu      sync.Mutex // held while the port is changed; guards the fields below
+	record  record     // writers hold the table's mutex too, so readers may hold either
+	joined  bool       // added to the datapath, which restores the port by itself from then on
+	removed bool       // from the table
 }
 
-// adopt adds the ports of previous runs.
-func (t *portTable) adopt(b *wiring.Bridge, links wiring.Links, found []string, attached []Attachment) {
-	t.bridge = b
-	for _, name := range found {
-		t.get(name)
+// load fills the table with the records of previous runs.
+func (t *portTable) load(records map[string]record) {
+	t.byName, t.hosts = map[string]*port{}, map[string]record{}
+	for name, r := range records {
+		t.byName[name] = &port{name: name, record: r}
+		t.index(name, r)
 	}
-	for _, a := range attached {
-		if a.Port != "" {
-			p, _ := t.get(a.Port)
-			p.hairpin = a.Hairpin
+}
+
+// keepFilters creates the owners of the nftables tables.
+func (t *portTable) keepFilters(loop *repair.Loop, bridge string) {
+	t.filters = portguard.Keep(loop, portguard.TablesConfig{Bridge: bridge, Lock: &t.mu, Ports: func(yield func(portguard.Port) bool) {
+		for _, p := range t.byName {
+			if p.record.Port != "" && !yield(p.record.filtered()) {
+				return
+			}
 		}
-	}
-	for _, p := range t.list {
-		p.guest = links.ByName[p.name].Guest()
+	}})
+}
+
+func (t *portTable) index(name string, r record) {
+	delete(t.hosts, name)
+	if _, isHost := r.hostInterface(); isHost {
+		t.hosts[name] = r
 	}
 }
 
-// get returns the entry for a port. It adds one if necessary.
-func (t *portTable) get(name string) (p *port, known bool) {
+// set replaces the record of a locked port, and updates the nftables tables. It returns the previous record.
+func (t *portTable) set(p *port, r record) (before record, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	i, known := slices.BinarySearchFunc(t.list, name, func(p *port, name string) int { return strings.Compare(p.name, name) })
-	if !known {
-		t.list = slices.Insert(t.list, i, &port{name: name})
-	}
-	return t.list[i], known
+	before, p.record = p.record, r
+	t.index(p.name, r)
+	return before, t.filters.Change(before.filtered(), r.filtered())
 }
 
-// lock is like get, but returns the entry with its mutex held.
-func (t *portTable) lock(name string) (p *port, known bool) {
+// find returns the entry for a port, or nil.
+func (t *portTable) find(name string) *port {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.byName[name]
+}
+
+// record returns the record of a port, which is zero if there is no such port.
+func (t *portTable) record(name string) record {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if p := t.byName[name]; p != nil {
+		return p.record
+	}
+	return record{}
+}
+
+// lock returns the locked entry for a port. It adds an entry without a record if necessary.
+func (t *portTable) lock(name string) *port {
 	for {
-		p, known = t.get(name)
+		t.mu.Lock()
+		p := t.byName[name]
+		if p == nil {
+			p = &port{name: name}
+			t.byName[name] = p
+		}
+		t.mu.Unlock()
 		if p.mu.Lock(); !p.removed {
-			return p, known
+			return p
 		}
 		p.mu.Unlock()
 	}
 }
 
-// forget deletes an entry. The caller must hold p.mu.
-func (t *portTable) forget(p *port) {
-	p.removed = true
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.list = slices.DeleteFunc(t.list, func(q *port) bool { return q == p })
+// unlock unlocks an entry, and removes the entry if it has no record.
+func (t *portTable) unlock(p *port) {
+	defer p.mu.Unlock()
+	if p.removed = p.record.Port == ""; p.removed {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.byName, p.name)
+	}
 }
 
-func (t *portTable) all() []*port {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Clone(t.list)
-}
-
+// names returns the sorted names of the ports.
 func (t *portTable) names() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	names := make([]string, len(t.list))
-	for i, p := range t.list {
-		names[i] = p.name
-	}
-	return names
-}
-
-// begin suspends the repair of a port while it is being attached. The caller must call finish.
-func (t *portTable) begin(a Attachment) (finish func(ctx context.Context, attached bool) error) {
-	p, known := t.lock(a.Port)
-	return func(ctx context.Context, attached bool) error {
-		defer p.mu.Unlock()
-		if attached {
-			p.hairpin, p.guest = a.Hairpin, nil
-			if a.TAP {
-				p.guest, _ = device.PeerMAC(p.name) // another program may have deleted the device already
-			}
-		}
-		if attached || known {
-			return nil
-		}
-		t.forget(p)
-		return t.leave(context.WithoutCancel(ctx), p.name)
-	}
-}
-
-// remove deletes a port's veth pair.
-func (t *portTable) remove(ctx context.Context, name string) error {
-	p, known := t.lock(name)
-	defer p.mu.Unlock()
-	p.joined = false
-	err := errors.Join(t.leave(ctx, name), device.RemovePair(name))
-	if err == nil || !known {
-		t.forget(p)
-	}
-	return err
+	return slices.Sorted(maps.Keys(t.byName))
 }
 
 // useDatapath makes d the datapath of the ports, and adds the existing ports to it. They must be
@@ -139,11 +130,11 @@ func (t *portTable) remove(ctx context.Context, name string) error {
 func (t *portTable) useDatapath(d *fastdp.Datapath) error {
 	t.datapath.Store(d)
 	links, err := wiring.ReadLinks()
-	for _, p := range t.all() {
-		if links.Port(p.name) {
-			p.mu.Lock()
-			p.joined = t.join(context.Background(), p.name) == nil // repair retries and reports the error
-			p.mu.Unlock()
+	for _, name := range t.names() {
+		if links.Port(name) {
+			p := t.lock(name)
+			p.joined = t.join(context.Background(), name) == nil // repair retries and reports the error
+			t.unlock(p)
 		}
 	}
 	return err
@@ -160,56 +151,14 @@ func (t *portTable) join(ctx context.Context, name string) error {
 	return d.AddPort(ctx, name)
 }
 
-// leave removes a port from the datapath, if there is one.
-func (t *portTable) leave(ctx context.Context, name string) error {
+// leave removes a locked port from the datapath, if there is one.
+func (t *portTable) leave(ctx context.Context, p *port) error {
 	d := t.datapath.Load()
 	if d == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, datapathTimeout)
 	defer cancel()
-	return d.RemovePort(ctx, name)
-}
-
-// repair reconnects the ports that another program has changed. It skips ports that are being
-// attached or detached.
-func (t *portTable) repair(ctx context.Context, links wiring.Links) (done device.Changes, err error) {
-	var errs []error
-	mtu := t.bridge.PortMTU(links)
-	for _, p := range t.all() {
-		if !links.Port(p.name) || !p.mu.TryLock() {
-			continue
-		}
-		changes, err := t.repairPort(ctx, p, links, mtu)
-		p.mu.Unlock()
-		if len(changes) > 0 {
-			done = append(done, fmt.Sprintf("%s: %v", p.name, changes))
-		}
-		if errors.Is(err, device.ErrNoDevice) || errors.Is(err, os.ErrNotExist) {
-			if exists, _ := device.Exists(p.name); !exists { // the container has just exited
-				continue
-			}
-		}
-		errs = append(errs, err)
-	}
-	return done, errors.Join(errs...)
-}
-
-func (t *portTable) repairPort(ctx context.Context, p *port, links wiring.Links, mtu int) (done device.Changes, err error) {
-	if p.removed {
-		return nil, nil
-	}
-	b := t.bridge
-	want := device.Settings{Name: p.name, Bridge: b.Name, Hairpin: p.hairpin, MTU: mtu, Owner: b.Name, Guest: p.guest}
-	if b.Mode == wiring.ModeDirect {
-		want.Bridge, want.Free = "", links.OnBridge(p.name) // a run in another mode connected it to a bridge
-	}
-	if !want.Fits(links.ByName[p.name], links.ByName[b.Name].Index) {
-		done, err = device.Configure(want)
-	}
-	if err == nil && !p.joined && t.datapath.Load() != nil {
-		err = t.join(ctx, p.name)
-		p.joined = err == nil
-	}
-	return done, err
+	p.joined = false
+	return d.RemovePort(ctx, p.name)
 }

@@ -3,10 +3,9 @@ package hostnet
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/portguard"
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // A Route leads from one of the overlay's networks to a subnet behind a gateway. It affects only the host's
@@ -36,27 +35,11 @@ func firewallRoutes(bridge string, routes []Route) (list []firewall.SubnetRoute)
 	for _, r := range routes {
 		iface := bridge
 		if r.Network.IsValid() {
-			_, iface = portguard.HostNames(r.Network)
+			_, iface = netmac.HostNames(r.Network)
 		}
 		list = append(list, firewall.SubnetRoute{
 			Device: iface, Members: r.Members.Masked(), Prefix: r.Prefix.Masked(), Gateway: r.Gateway, NoMasquerade: r.NoMasquerade, Inbound: r.Inbound,
 		})
 	}
 	return list
-}
-
-// setRoutes exempts routes from the masquerading and the filter that apply to the host's named networks.
-func (i *isolation) setRoutes(routes []Route) {
-	var list []portguard.Route
-	for _, r := range routes {
-		if r.Gateway && r.NoMasquerade && r.Network.IsValid() {
-			list = append(list, portguard.Route{Members: r.Members, Prefix: r.Prefix, Inbound: r.Inbound})
-		}
-	}
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if i.kernel != nil && !slices.Equal(list, i.want.Routes) {
-		i.want.Routes = list
-		_ = i.apply() // repair retries
-	}
 }

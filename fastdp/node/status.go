@@ -110,7 +110,7 @@ func (n *Node) inspectHost(st *Status) {
 	}
 	unlessRouting(firewall.ForwardingDisabled, func(att store.Attachment) bool { return att.Gateway.IsValid() })
 	unlessRouting(firewall.ForwardingDisabled6, func(att store.Attachment) bool { return att.Gateway6.IsValid() })
-	for _, warning := range []string{st.Host.Unguarded, st.Host.Unfiltered} {
+	for _, warning := range []string{st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked} {
 		if warning != "" {
 			st.Warnings = append(st.Warnings, warning)
 		}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
@@ -21,6 +22,8 @@ type devices struct {
 	index, mtu int
 	all        map[int]port
 	ports      map[int]port // all without the ports that have the eBPF programs of other agents
+	// filtered says for each device with a clsact qdisc whether another program has a tc filter there.
+	filtered map[int]bool
 }
 
 type port struct {
@@ -33,19 +36,26 @@ type port struct {
 	egressErr       error // why sent frames must pass the device
 }
 
-func readDevices(bridge string) (devices, error) {
+// readDevices reads the state of a bridge. filtered holds the entries of devices.filtered that are still valid.
+func readDevices(bridge string, filtered map[int]bool) (devices, error) {
 	master, err := netlink.LinkByName(bridge)
 	if err != nil {
 		return devices{}, err
 	}
-	d := devices{name: bridge, index: master.Attrs().Index, mtu: master.Attrs().MTU, all: map[int]port{}}
+	d := devices{name: bridge, index: master.Attrs().Index, mtu: master.Attrs().MTU, all: map[int]port{}, filtered: map[int]bool{}}
 	qdiscs, err := netlink.QdiscList(nil)
 	if err != nil {
 		return d, err
 	}
 	shaped, queued := map[int]bool{}, map[int]bool{}
 	for _, q := range qdiscs {
-		if a := q.Attrs(); q.Type() != "noqueue" {
+		switch a := q.Attrs(); q.Type() {
+		case "noqueue":
+		case "clsact":
+			// The backstop of package hostnet does not count, because the programs keep networks apart themselves.
+			foreign, known := filtered[a.LinkIndex]
+			d.filtered[a.LinkIndex] = foreign || !known && backstop.SharesHooks(a.LinkIndex)
+		default:
 			shaped[a.LinkIndex] = true
 			queued[a.LinkIndex] = queued[a.LinkIndex] || a.Parent == netlink.HANDLE_ROOT
 		}
@@ -69,7 +79,7 @@ func readDevices(bridge string) (devices, error) {
 		p := port{
 			name: attrs.Get(unix.IFLA_IFNAME).Text(),
 			container: info.Get(unix.IFLA_INFO_KIND).Text() == "veth" && attrs.Get(unix.IFLA_LINK_NETNSID) != nil &&
-				!shaped[index] && string(settings.Get(unix.IFLA_BRPORT_ISOLATED)) == "\x00" &&
+				!shaped[index] && !d.filtered[index] && string(settings.Get(unix.IFLA_BRPORT_ISOLATED)) == "\x00" &&
 				attrs.Get(unix.IFLA_MTU).Int() == d.mtu,
 		}
 		if info.Get(unix.IFLA_INFO_KIND).Text() == "vxlan" {

@@ -14,7 +14,8 @@
 //
 // The shortcut carries unfragmented IPv4 packets without options, and TCP and UDP over IPv6, between
 // a container and another host, if both addresses are in one of [Config.Subnets]. It leaves out ports
-// that are not veth devices, are isolated, or have a queueing discipline or another agent's tcx program.
+// that are not veth devices, are isolated, or have a queueing discipline or another agent's tc filter or
+// tcx program.
 //
 // These frames bypass netfilter. The shortcut therefore reads the host's nftables rules, and is
 // active only while it can prove that they accept all such packets without translating, marking or

@@ -43,20 +43,21 @@ type engine struct {
 	lookupTime time.Duration  // how long the last findRoutes took
 
 	// These fields are guarded by Shortcut.mu.
-	stale    stale
-	devices  devices
-	fdb      map[overlay.MAC]int // the ports of the addresses that the bridge has learned
-	routes   map[path]route
-	links    map[peer.Name]route
-	networks []netip.Prefix                    // the last result of Config.Networks
-	locals   map[overlay.MAC]program.Container // as in the kernel's maps
-	remotes  map[overlay.MAC]program.Tunnel
-	ports    int   // with the program
-	tableErr error // why the kernel's maps may have wrong entries
+	stale      stale
+	devices    devices
+	refiltered map[int]bool        // the entries of devices.filtered that are outdated
+	fdb        map[overlay.MAC]int // the ports of the addresses that the bridge has learned
+	routes     map[path]route
+	links      map[peer.Name]route
+	networks   []netip.Prefix                    // the last result of Config.Networks
+	locals     map[overlay.MAC]program.Container // as in the kernel's maps
+	remotes    map[overlay.MAC]program.Tunnel
+	ports      int   // with the program
+	tableErr   error // why the kernel's maps may have wrong entries
 }
 
 // stale says what must be read from the kernel again.
-type stale struct{ rules, devices, fdb, routes bool }
+type stale struct{ rules, devices, filters, fdb, routes bool }
 
 // serve runs the programs until ctx is cancelled or they cannot be used any more.
 func (s *Shortcut) serve(ctx context.Context) error {
@@ -66,7 +67,7 @@ func (s *Shortcut) serve(ctx context.Context) error {
 	}
 	defer programs.Close()
 	e := &engine{
-		Shortcut: s, programs: programs, stale: stale{true, true, true, true},
+		Shortcut: s, programs: programs, stale: stale{true, true, true, true, true}, refiltered: map[int]bool{},
 		attached: map[int]link.Link{}, fdb: map[overlay.MAC]int{},
 		locals: map[overlay.MAC]program.Container{}, remotes: map[overlay.MAC]program.Tunnel{},
 	}
@@ -93,7 +94,7 @@ func (s *Shortcut) serve(ctx context.Context) error {
 		case <-tick.C:
 			e.check()
 		case done := <-s.refresh:
-			e.invalidate(stale{rules: true, devices: true, routes: true}) // notifications may still be on their way
+			e.invalidate(stale{rules: true, devices: true, filters: true, routes: true}) // notifications may still be on their way
 			e.check()
 			close(done)
 		case <-s.wake:
@@ -127,7 +128,7 @@ func (e *engine) invalidate(s stale) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	old := e.stale
-	e.stale = stale{old.rules || s.rules, old.devices || s.devices, old.fdb || s.fdb, old.routes || s.routes}
+	e.stale = stale{old.rules || s.rules, old.devices || s.devices, old.filters || s.filters, old.fdb || s.fdb, old.routes || s.routes}
 	if s.rules {
 		_ = e.programs.Disable() // writing to an array does not fail
 	}

@@ -20,8 +20,10 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
+	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/host/portguard"
+	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/link/netmac"
@@ -43,8 +45,8 @@ type isolatedPort struct {
 
 func memberMAC(addr string) overlay.MAC { return overlay.MAC(netmac.For(netip.MustParseAddr(addr))) }
 
-// TestIsolationAgrees gives the same random frames to the three implementations of network isolation: the
-// nftables rules on a real bridge, the eBPF programs in the kernel, and the function that stations call.
+// TestIsolationAgrees gives the same random frames to the four implementations of network isolation: the
+// nftables rules and the tc backstop on a real bridge, the eBPF programs in the kernel, and the function that stations call.
 //
 // A station must accept exactly the frames that the bridge delivers to a container in the same network. The
 // programs cannot drop a frame, only redirect it or leave it to the bridge. So they must never redirect a
@@ -66,9 +68,14 @@ func TestIsolationAgrees(t *testing.T) {
 	}
 	newFloodingBridge(t, h.Namespace, ports)
 	programs := newVerdicts(t, ports)
-	for seed, name := range []string{"as installed", "saved and reloaded"} {
-		if seed == 1 {
+	for seed, name := range []string{"as installed", "saved and reloaded", "with the backstop", "only the backstop"} {
+		switch seed {
+		case 1:
 			nfttest.Reload(t, h.Namespace)
+		case 2:
+			addBackstop(t, h.Namespace, ports[1:])
+		case 3:
+			nfttest.Run(t, h.Namespace, "flush ruleset")
 		}
 		r, seen := rand.New(rand.NewPCG(uint64(seed), 0)), map[string]int{}
 		// The kernel keeps frames in order only on one CPU.
@@ -204,7 +211,7 @@ func address(s string) []byte { return netip.MustParseAddr(s).AsSlice() }
 // newFloodingBridge creates a bridge with the isolation rules. The bridge learns no addresses, so it offers
 // every frame to every port, and only the rules decide where the frame arrives.
 func newFloodingBridge(t *testing.T, host *lab.Namespace, ports []*isolatedPort) {
-	rules := portguard.Networks{Range: isolationRange, Members: map[string]netip.Prefix{}}
+	var filtered []portguard.Port
 	require.NoError(t, host.Do(func() error {
 		for _, family := range []string{"iptables", "ip6tables", "arptables"} { // br_netfilter would drop malformed packets
 			if err := os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+family, []byte("0"), 0); !errors.Is(err, os.ErrNotExist) {
@@ -224,13 +231,25 @@ func newFloodingBridge(t *testing.T, host *lab.Namespace, ports []*isolatedPort)
 			all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})
 			require.NoError(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: end.Attrs().Index}))
 			require.NoError(t, unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, new(unix.NsecToTimeval(int64(poll)))))
-			if p.index, p.socket = veth.Index, fd; p.network.IsValid() {
-				rules.Members[p.name] = p.network
-			}
+			p.index, p.socket = veth.Index, fd
+			filtered = append(filtered, portguard.Port{Name: p.name, Network: p.network})
 		}
-		require.NoError(t, portguard.NewIsolator(bridge, 0).Apply(rules))
+		tables := portguard.Keep(repair.NewLoop(nil), portguard.TablesConfig{Bridge: bridge, Ports: slices.Values(filtered)})
+		require.NoError(t, tables.SetRange(isolationRange))
 		_, err := flood(ports, ports[0], slices.Concat(ports[1].mac[:], ports[0].mac[:], payloads[0], []byte(trailer+"wait"))) // until all ports forward
 		return err
+	}))
+}
+
+func addBackstop(t *testing.T, host *lab.Namespace, ports []*isolatedPort) {
+	k := backstop.NewKeeper(bridge)
+	require.NoError(t, host.Do(func() error {
+		for _, p := range ports {
+			if _, err := k.SetFilter(p.name, p.index, backstop.Filter{Range: isolationRange, Network: p.network}); err != nil {
+				return err
+			}
+		}
+		return k.Gaps()
 	}))
 }
 

@@ -28,8 +28,8 @@ func (e *engine) follow(state fastdp.BridgeState) error {
 	d := e.devices
 	if e.take(&e.stale.devices) || d.name != state.Bridge {
 		var err error
-		if d, err = readDevices(state.Bridge); err != nil {
-			e.invalidate(stale{devices: true})
+		if d, err = readDevices(state.Bridge, e.unchangedFilters()); err != nil {
+			e.invalidate(stale{devices: true, filters: true})
 			return fmt.Errorf("list the ports of %s: %w", state.Bridge, err)
 		}
 		e.lookedUp = nil // the decisions depend on the devices
@@ -62,6 +62,17 @@ func (e *engine) follow(state fastdp.BridgeState) error {
 		return err
 	}
 	return e.attach(state)
+}
+
+// unchangedFilters returns the entries of devices.filtered about which the kernel has sent no notification.
+func (e *engine) unchangedFilters() map[int]bool {
+	all := e.take(&e.stale.filters)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	unchanged := maps.Clone(e.devices.filtered)
+	maps.DeleteFunc(unchanged, func(index int, _ bool) bool { return all || e.refiltered[index] })
+	clear(e.refiltered)
+	return unchanged
 }
 
 // attach puts the programs on the tunnel devices, the uplinks and the containers' ports, and removes

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/ruleset"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -48,7 +49,7 @@ func (e *engine) watch(ctx context.Context, cancel context.CancelCauseFunc, wg *
 	}
 	return errors.Join(
 		subscribe(unix.NETLINK_NETFILTER, []uint32{unix.NFNLGRP_NFTABLES}, stale{rules: true}, e.rulesChanged),
-		subscribe(unix.NETLINK_ROUTE, groups, stale{devices: true, fdb: true, routes: true}, e.networkChanged))
+		subscribe(unix.NETLINK_ROUTE, groups, stale{devices: true, filters: true, fdb: true, routes: true}, e.networkChanged))
 }
 
 // rulesChanged ignores two frequent kinds of change. The check of the rules holds for any contents of
@@ -62,6 +63,9 @@ func (e *engine) rulesChanged(list []nlwatch.Message) {
 		}
 	}
 }
+
+// maxRefiltered is the number of ports that a bridge can have.
+const maxRefiltered = 1023
 
 func (e *engine) networkChanged(list []nlwatch.Message) {
 	for _, m := range list {
@@ -77,6 +81,15 @@ func (e *engine) networkChanged(list []nlwatch.Message) {
 		case unix.RTM_NEWROUTE, unix.RTM_DELROUTE, unix.RTM_NEWRULE, unix.RTM_DELRULE,
 			unix.RTM_NEWNETCONF, unix.RTM_DELNETCONF, unix.RTM_NEWNEXTHOP, unix.RTM_DELNEXTHOP:
 			e.invalidate(stale{routes: true})
+		case unix.RTM_NEWTFILTER, unix.RTM_DELTFILTER, unix.RTM_NEWQDISC, unix.RTM_DELQDISC:
+			e.mu.Lock()
+			// While the shortcut is off, nothing empties this map, so it must not grow with every container.
+			if e.refiltered[nlmsg.Index(m.Data)] = true; len(e.refiltered) > maxRefiltered {
+				clear(e.refiltered)
+				e.stale.filters = true
+			}
+			e.mu.Unlock()
+			e.invalidate(stale{devices: true, routes: true})
 		default:
 			e.invalidate(stale{devices: true, routes: true})
 		}

@@ -47,7 +47,7 @@ func (r *Reconciler) Status() (repairs int, faults []string) { return r.r.Status
 
 // Firewall maintains the rules that let container traffic pass the host's firewall.
 type Firewall struct {
-	f          *wiring.Firewall
+	f          *firewall.Keeper
 	masquerade bool
 }
 
@@ -63,14 +63,14 @@ type Exposed struct {
 //
 // Deprecated: hostnet.Host maintains the rules itself.
 func OpenFirewall(b *Bridge, masquerade bool, exposed func() Exposed) (*Firewall, error) {
-	f, err := wiring.NewFirewall(&b.bridge, func() firewall.Rules {
+	f, err := b.bridge.KeepFirewall(func() firewall.Rules {
 		e := exposed()
 		return firewall.Rules{Exposed: e.Subnets, Routed: e.Routed, Local: e.Local, Masquerade: masquerade}
 	})
 	if err != nil {
 		return nil, err
 	}
-	f.Check()
+	_ = f.Check() // Status reports the errors
 	return &Firewall{f, masquerade}, nil
 }
 

@@ -26,14 +26,20 @@ type Action int
 const (
 	Keep Action = iota
 	Delete
-	Loosen    // turn off the TCP window check, as for a connection that conntrack picks up in midstream
-	MarkEnded // set the mark to EndedMark
+	Loosen     // turn off the TCP window check, as for a connection that conntrack picks up in midstream
+	MarkEnded  // set the mark to EndedMark
+	MarkDenied // set the mark to DeniedMark
+	Unmark     // set the mark to 0
 )
 
 // EndedMark is the mark of connections whose packets the rules of network policies drop. Only these
 // connections get a mark, and rules compare all of its bits, so other programs can use every bit. A
 // program that changes the mark of an ended connection reopens the connection.
 const EndedMark = 0x0e0d0e0d
+
+// DeniedMark is like EndedMark for the connections that the host's own firewall rules deny. It differs from
+// EndedMark, so that a network policy which allows such a connection does not reopen it.
+const DeniedMark = EndedMark + 1
 
 // Forget deletes the entries that involve any of the addresses, which have a new owner. Firewalls
 // accept the packets of known connections without further checks, and a UDP entry lasts as long as

@@ -33,6 +33,12 @@ const (
 	headerLen = 4 // struct nfgenmsg
 )
 
+// Bits in the status of an entry.
+const (
+	StatusExpected       = 1 << 0 // a helper, for example for FTP, has announced the connection
+	StatusDestinationNAT = 1 << 5
+)
+
 // A Tuple identifies the packets of one direction. The ports are 0 for protocols without ports.
 type Tuple struct {
 	Source, Destination netip.AddrPort
@@ -63,8 +69,9 @@ type Entry struct {
 	Mark           uint32
 	Counted        bool // false if the kernel created the entry before accounting was enabled
 	Replied        bool
-	Dying          bool  // the kernel is deleting the entry
-	TCPState       uint8 // TCP_CONNTRACK_*; 0 for other protocols
+	Status         uint32 // IPS_*
+	Dying          bool   // the kernel is deleting the entry
+	TCPState       uint8  // TCP_CONNTRACK_*; 0 for other protocols
 
 	message []byte
 }
@@ -90,7 +97,7 @@ func Parse(b []byte) (e Entry, ok bool) {
 			e.Reply = parseTuple(value, true)
 		case attrStatus:
 			status := value.Number()
-			e.Replied, e.Dying = status&statusSeenReply != 0, status&statusDying != 0
+			e.Status, e.Replied, e.Dying = uint32(status), status&statusSeenReply != 0, status&statusDying != 0
 		case attrProtoInfo:
 			e.TCPState = uint8(value.Get(protoInfoTCP).Get(tcpState).Number())
 		case attrCountersOriginal:

@@ -92,8 +92,11 @@ func Edit(netNS int, decide func(*Entry) Action) (changed int, err error) {
 			case Loosen: // without the flag Create, this message changes the entry
 				changes = append(changes, request(messageNew, netlink.Acknowledge, loosened(e.message)))
 			case MarkEnded:
-				mark := nlmsg.Attr(attrMark, binary.BigEndian.AppendUint32(nil, EndedMark))
-				changes = append(changes, request(messageNew, netlink.Acknowledge, change(e.message, mark)))
+				changes = append(changes, setMark(e, EndedMark))
+			case MarkDenied:
+				changes = append(changes, setMark(e, DeniedMark))
+			case Unmark:
+				changes = append(changes, setMark(e, 0))
 			}
 		}
 	})
@@ -112,6 +115,10 @@ func Edit(netNS int, decide func(*Entry) Action) (changed int, err error) {
 		}
 	}
 	return len(changes), nil
+}
+
+func setMark(e *Entry, mark uint32) netlink.Message {
+	return request(messageNew, netlink.Acknowledge, change(e.message, nlmsg.Attr(attrMark, binary.BigEndian.AppendUint32(nil, mark))))
 }
 
 // loosened returns the payload that turns off the window check of a dumped entry.

@@ -151,6 +151,11 @@ func (at *attacher) create() error {
 
 // join adds the host's end to the bridge or datapath, unless it is already a port.
 func (at *attacher) join() error {
+	if at.Protect != nil {
+		if err := at.Protect(at.host.Attrs().Index); err != nil {
+			return err
+		}
+	}
 	master := at.bridge.Attrs().Index
 	if _, err := at.port().configure(describe(at.host), master); err != nil {
 		return err

@@ -64,6 +64,8 @@ type Attachment struct {
 	Bridge string
 	// Join adds the host's end to a datapath, after it was set up. Nil: Bridge is a Linux bridge.
 	Join func(device string) error
+	// Protect, if not nil, is called with the index of the host's end before that end joins the bridge.
+	Protect func(index int) error
 	// NetNS is the path of the container's network namespace, as [namespace.Resolve] returns it.
 	NetNS string
 	// TAP marks an attachment for [AttachTAP], which has no namespace.

@@ -1,12 +1,15 @@
 package firewall
 
 import (
+	"context"
 	"encoding/binary"
 	"slices"
 	"testing"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/nft"
 )
 
 // AddLegacy adds the rules of Weave Net, and one of another program, to the table filter of iptables-legacy: the chain
@@ -106,6 +109,9 @@ func SetLegacyForward(policy string, rules ...[3]string) error {
 	t.Underflow[unix.NF_INET_LOCAL_OUT] += added
 	return replaceXT(socket, t, slices.Concat(entries[:1], chain, entries[2:]), func(int) bool { return true })
 }
+
+// WatchForward calls f after the changes to which a Keeper reacts without delay.
+func WatchForward(ctx context.Context, f func()) error { return nft.Watch(ctx, 0, changesForward, f) }
 
 // HideExtensions makes this package and the nft program behave as on a host without iptables.
 func HideExtensions(t *testing.T) {

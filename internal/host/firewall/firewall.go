@@ -3,7 +3,6 @@
 package firewall
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -32,9 +31,12 @@ type Rules struct {
 	// Local are addresses of containers of this host that see the source address of connections from other networks. Answers come
 	// back to this host, which has the default route of its containers.
 	Local []netip.Addr
-	// Networks are the host's interfaces in named networks. The host accepts the connections that it
-	// routes from there.
-	Networks []string
+	// Networks are the named networks in which the host has an interface. The host routes from there to the
+	// outside, but never from one network to another.
+	Networks []Network
+	// Docker is Docker's default bridge if this host has members of named networks, and otherwise empty. Those
+	// members are kept away from the containers on Docker's bridges.
+	Docker string
 	// Routes are the subnet routes of all gateways.
 	Routes []SubnetRoute
 	// Workloads are the addresses of this host's containers. They matter only on a gateway.
@@ -69,27 +71,29 @@ func (f Rules) HasIPv6() bool { return f.IPv6 || slices.ContainsFunc(f.Exposed, 
 // Equal reports whether f and g have the same fields.
 func (f Rules) Equal(g Rules) bool {
 	return f.Bridge == g.Bridge && f.Masquerade == g.Masquerade && f.IPv6 == g.IPv6 && f.Isolated == g.Isolated && f.PeerPort == g.PeerPort &&
-		slices.Equal(f.Exposed, g.Exposed) && slices.Equal(f.Routed, g.Routed) && slices.Equal(f.Local, g.Local) && slices.Equal(f.Networks, g.Networks) &&
-		slices.Equal(f.Routes, g.Routes) && slices.Equal(f.Workloads, g.Workloads)
+		slices.Equal(f.Exposed, g.Exposed) && slices.Equal(f.Routed, g.Routed) && slices.Equal(f.Local, g.Local) && f.Docker == g.Docker &&
+		slices.EqualFunc(f.Networks, g.Networks, Network.equal) && slices.Equal(f.Routes, g.Routes) && slices.Equal(f.Workloads, g.Workloads)
 }
 
-// isolation returns the rules that isolate a device and restrict a gateway, by the name of their chain. Replies pass, so
-// that the overlay can still connect to ports that Docker has published.
-func (f Rules) isolation() map[string][]string {
+// filterTable returns the table for [Rules.Isolated] and for a gateway. It covers both IP versions, because
+// the peer ports are also reachable via the link-local IPv6 address of the isolated device.
+func (f Rules) filterTable() table {
+	t := f.gatewayTable()
 	if f.Isolated == "" {
-		return map[string][]string{"subnet-routes": f.gatewayFilter()}
+		return t
 	}
-	port := func(protocol string, port uint16) string {
-		return fmt.Sprintf("-i %s -p %s --dport %d -j DROP", f.Isolated, protocol, port)
-	}
-	return map[string][]string{
-		"forward": {
-			fmt.Sprintf("-i %s -o %s --ctdir REPLY -j RETURN", f.Isolated, f.Bridge),
-			fmt.Sprintf("-i %s -o %s -j DROP", f.Isolated, f.Bridge),
-		},
-		"subnet-routes": f.gatewayFilter(),
-		"input":         {port("tcp", f.PeerPort), port("udp", f.PeerPort), port("udp", f.PeerPort+1)},
-	}
+	in, out := named(f.Isolated), named(f.Bridge)
+	t.chains = append(t.chains,
+		chain{"forward", forwardHook, []rule{
+			{in: in, out: out, state: reply, verdict: goBack}, // the overlay may connect to the ports that Docker has published
+			{in: in, out: out, verdict: drop},
+		}},
+		chain{"input", inputHook, []rule{
+			{in: in, protocol: tcp, port: f.PeerPort, verdict: drop},
+			{in: in, protocol: udp, port: f.PeerPort, verdict: drop},
+			{in: in, protocol: udp, port: f.PeerPort + 1, verdict: drop},
+		}})
+	return t
 }
 
 // Result is the result of [Ensure].
@@ -121,9 +125,6 @@ type WeaveNetRules struct {
 	controller bool // remove these, too
 }
 
-// localSetName is the name of the nftables set that holds [Rules.Local].
-const localSetName = "local"
-
 var (
 	multicast  = netip.MustParsePrefix("224.0.0.0/4")
 	multicast6 = netip.MustParsePrefix("ff00::/8")
@@ -139,54 +140,62 @@ func (f Rules) subnets() (list []netip.Prefix) {
 	return slices.Compact(list)
 }
 
-// forwarding returns the rules for forwarded traffic, in the syntax of iptables. The first rule is for
-// traffic within the bridge, which passes the firewall if br_netfilter is enabled.
-func (f Rules) forwarding() []string {
-	rules := []string{fmt.Sprintf("-i %s -o %s -j ACCEPT", f.Bridge, f.Bridge)}
+// forwarding returns the rules for the FORWARD chain of iptables. The first rule is for traffic within the
+// bridge, which passes the firewall if br_netfilter is enabled.
+func (f Rules) forwarding() []rule {
+	bridge := named(f.Bridge)
+	rules := []rule{{in: bridge, out: bridge}}
 	if f.only6 && !f.IPv6 {
 		return rules
 	}
 	for _, p := range f.subnets() {
-		rules = append(rules, fmt.Sprintf("-o %s -d %s -j ACCEPT", f.Bridge, p))
+		rules = append(rules, rule{out: bridge, to: inside(p)})
 	}
-	for _, iface := range f.Networks {
-		rules = append(rules,
-			fmt.Sprintf("-i %s -j ACCEPT", iface),
-			fmt.Sprintf("-o %s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT", iface))
+	for _, n := range f.Networks {
+		rules = append(rules, rule{in: named(n.Interface)}, rule{out: named(n.Interface), state: established})
 	}
 	rules = append(rules, f.routeForwarding()...)
-	return append(rules,
-		fmt.Sprintf("-i %s ! -o %s -j ACCEPT", f.Bridge, f.Bridge),
-		fmt.Sprintf("-o %s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT", f.Bridge))
+	return append(rules, rule{in: bridge, out: notNamed(f.Bridge)}, rule{out: bridge, state: established})
+}
+
+// natTable returns the table that masquerades the packets of one IP version.
+func (f Rules) natTable(v6 bool) table {
+	f = f.family(v6)
+	local := newAddrSet("local", v6, f.Local)
+	rules := append(f.routeTranslation(), f.translation(local)...)
+	if len(rules) == 0 {
+		return table{}
+	}
+	return table{chains: []chain{{"postrouting", natHook, rules}}, sets: []*addrSet{local}}
 }
 
 // translation returns the ordered rules for masquerading. They exclude multicast and link-local
 // traffic, which does not leave the overlay but passes these rules if br_netfilter is loaded.
-func (f Rules) translation() (rules []string) {
+func (f Rules) translation(local *addrSet) (rules []rule) {
 	if !f.Masquerade {
 		return nil
-	}
-	lookup := "--dset "
-	if f.only6 {
-		lookup = "--dset6 "
 	}
 	for _, p := range f.subnets() {
 		if slices.ContainsFunc(f.Routed, func(r netip.Prefix) bool { return r.Masked() == p }) {
 			continue
 		}
 		if !is6(p) {
-			rules = append(rules, fmt.Sprintf("-s %s -d %s -j RETURN", p, multicast))
+			rules = append(rules, rule{from: inside(p), to: inside(multicast), verdict: goBack})
 		} else if len(rules) == 0 {
-			rules = []string{fmt.Sprintf("-d %s -j RETURN", multicast6), fmt.Sprintf("-d %s -j RETURN", linkLocal6), fmt.Sprintf("-s %s -j RETURN", linkLocal6)}
+			rules = []rule{{to: inside(multicast6), verdict: goBack}, {to: inside(linkLocal6), verdict: goBack}, {from: inside(linkLocal6), verdict: goBack}}
 		}
-		if rule := lookup + localSetName + " -j RETURN"; len(f.Local) > 0 && !slices.Contains(rules, rule) {
-			rules = append(rules, rule)
+		if r := (rule{toSet: local, verdict: goBack}); len(f.Local) > 0 && !slices.Contains(rules, r) {
+			rules = append(rules, r)
 		}
-		rules = append(rules,
-			fmt.Sprintf("! -s %s -d %s -j MASQUERADE", p, p),
-			fmt.Sprintf("-s %s ! -d %s -j MASQUERADE", p, p))
+		rules = append(rules, rule{from: outside(p), to: inside(p), verdict: masquerade}, rule{from: inside(p), to: outside(p), verdict: masquerade})
 	}
 	return rules
 }
 
-func is6(p netip.Prefix) bool { return p.Addr().Is6() }
+// Status describes the state of the rules.
+type Status struct {
+	Exposed    []netip.Prefix // subnets for which the rules were last applied
+	Repairs    int            // how often missing rules were restored
+	Trouble    []string       // rules and settings that may block the overlay's traffic
+	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete
+}

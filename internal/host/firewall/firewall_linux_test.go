@@ -272,14 +272,14 @@ func TestNothingIsMissingMeanwhile(t *testing.T) {
 	}
 }
 
-// The host is notified when another program removes the rules, or creates the chain for them, and not of changes to others.
-func TestRemovedRulesAreSeen(t *testing.T) {
+// The Keeper notices at once when another program creates the FORWARD chain, or removes the rules there.
+func TestForwardChainIsWatched(t *testing.T) {
 	h, _ := newHost(t, labtest.New(t), "a", 0)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	seen, ended := make(chan struct{}, 100), make(chan error, 1)
 	go func() {
-		ended <- h.Do(func() error { return firewall.Watch(ctx, "weave", func() { seen <- struct{}{} }) })
+		ended <- h.Do(func() error { return firewall.WatchForward(ctx, func() { seen <- struct{}{} }) })
 	}()
 	notified := func() {
 		t.Helper()

@@ -1,14 +1,21 @@
 package firewall
 
 import (
+	"errors"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/nft"
 )
 
+// A table cannot override a drop in another table, so forwarded traffic must be accepted in the chain that
+// would drop it. Our rules there have a comment. They override the chain's default, but not its explicit denials.
+//
 // Our rules have two places in the FORWARD chain of iptables-nft:
 //
 //	jumps to DOCKER-USER and KUBE-*
@@ -31,6 +38,30 @@ type ruleset struct {
 	fallback int              // the index of the rule with which its default begins, or len(rules)
 }
 
+// forwardAttempts is the number of attempts if another program changes the same rules concurrently.
+const forwardAttempts = 5
+
+// openForward makes wanted our only rules in the FORWARD chain of one IP version, if the host has that chain.
+// Rules that are still needed stay in effect, and the rules of other programs are neither changed nor moved.
+func openForward(bridge string, family nftables.TableFamily, wanted []rule) (done Result, err error) {
+	for range forwardAttempts {
+		err = nft.Do(0, func(conn *nftables.Conn) error {
+			there, err := readRules(conn, bridge, family)
+			if err == nil {
+				done = there.change(conn, wanted)
+			}
+			return err
+		})
+		if !errors.Is(err, os.ErrNotExist) { // otherwise a rule was deleted after it was read
+			break
+		}
+	}
+	if err != nil {
+		return Result{}, err
+	}
+	return done, nil
+}
+
 // readRules reads the chain, if the host has it.
 func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) (*ruleset, error) {
 	r := &ruleset{bridge: bridge}
@@ -51,7 +82,7 @@ func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) 
 
 // change adds the changes of the FORWARD chain to the transaction. The first wanted rule is for traffic
 // within the bridge.
-func (r *ruleset) change(conn *nftables.Conn, wanted []string) (done Result) {
+func (r *ruleset) change(conn *nftables.Conn, wanted []rule) (done Result) {
 	if r.chain == nil {
 		return done
 	}
@@ -65,7 +96,7 @@ func (r *ruleset) change(conn *nftables.Conn, wanted []string) (done Result) {
 	compiled, ids := make([][]expr.Any, len(wanted)), make([]string, len(wanted))
 	iptables := usesIptables(r.chain, r.rules)
 	for i, rule := range wanted {
-		if compiled[i] = compile(rule); !iptables {
+		if compiled[i] = rule.compile(false); !iptables {
 			compiled[i] = withoutXtables(compiled[i])
 		}
 		ids[i] = identity(compiled[i])
@@ -99,7 +130,7 @@ func (r *ruleset) change(conn *nftables.Conn, wanted []string) (done Result) {
 			conn.AddRule(next)
 		}
 		if !seen[i] {
-			done.Added = slices.Insert(done.Added, 0, rule)
+			done.Added = slices.Insert(done.Added, 0, rule.String())
 		}
 	}
 	return done

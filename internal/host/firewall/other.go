@@ -3,18 +3,23 @@
 package firewall
 
 import (
-	"context"
 	"errors"
+	"log/slog"
 	"net/netip"
+
+	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/host/tunnelguard"
 )
 
 // The files for Linux document these functions.
 
-func Watch(context.Context, string, func()) error { return errors.ErrUnsupported }
+type Keeper struct{}
 
-func Ensure(Rules) (Result, error) { return Result{}, errors.ErrUnsupported }
-
-func EnsureTunnelGuard(Rules) error { return errors.ErrUnsupported }
+func Keep(*repair.Loop, string, func() Rules, *slog.Logger) *Keeper { return nil }
+func (*Keeper) Check() error                                        { return errors.ErrUnsupported }
+func (*Keeper) GuardTunnels([]uint16, []tunnelguard.Tunnel)         {}
+func (*Keeper) GuardedPorts() []uint16                              { return nil }
+func (*Keeper) Status() Status                                      { return Status{} }
 
 func Remove(string) error { return errors.ErrUnsupported }
 

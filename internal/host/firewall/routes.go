@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 )
@@ -15,9 +14,6 @@ type SubnetRoute struct {
 	// Gateway says that this host forwards for the route.
 	Gateway, NoMasquerade, Inbound bool
 }
-
-// The names of the nftables sets that hold [Rules.Workloads].
-const workloadSet, workloadSet6 = "workloads", "workloads6"
 
 // metadataServices are the addresses at which clouds give a host its credentials: IPv4's link-local range, and
 // the IPv6 addresses of Amazon EC2 and Google Compute Engine.
@@ -41,91 +37,107 @@ func (f Rules) sortedRoutes() []SubnetRoute {
 	})
 }
 
-// outbound matches the packets from the members to the subnet.
-func (r SubnetRoute) outbound() string {
+// outbound returns a rule for the packets from the members to the subnet.
+func (r SubnetRoute) outbound(in, out link, v verdict) rule {
+	to := inside(r.Prefix)
 	if r.Prefix.Bits() == 0 {
-		return fmt.Sprintf("-s %s ! -d %s", r.Members, r.Members)
+		to = outside(r.Members)
 	}
-	return fmt.Sprintf("-s %s -d %s", r.Members, r.Prefix)
+	return rule{in: in, out: out, from: inside(r.Members), to: to, verdict: v}
 }
 
 // routeTranslation returns the rules that precede the host's own masquerading. With br_netfilter, that masquerading
 // would also apply to the packets that the host only bridges between a container and a gateway.
-func (f Rules) routeTranslation() (rules []string) {
+func (f Rules) routeTranslation() (rules []rule) {
 	masquerades := f.Masquerade && len(f.Exposed) > 0
 	for _, r := range f.sortedRoutes() {
 		if masquerades || r.Gateway {
-			rules = append(rules, fmt.Sprintf("-o %s %s -j RETURN", f.Bridge, r.outbound()))
+			rules = append(rules, r.outbound(link{}, named(f.Bridge), goBack))
 		}
 		if masquerades && r.Inbound {
-			rules = append(rules, fmt.Sprintf("-s %s -d %s -j RETURN", r.Prefix, r.Members))
+			rules = append(rules, rule{from: inside(r.Prefix), to: inside(r.Members), verdict: goBack})
 		}
 		if r.Gateway && r.NoMasquerade {
-			rules = append(rules, r.outbound()+" -j RETURN")
+			rules = append(rules, r.outbound(link{}, link{}, goBack))
 		} else if r.Gateway {
-			rules = append(rules, fmt.Sprintf("! -o %s %s -j MASQUERADE", r.Device, r.outbound()))
+			rules = append(rules, r.outbound(link{}, notNamed(r.Device), masquerade))
 		}
 	}
 	return rules
 }
 
 // routeForwarding returns the rules that accept inbound connections to named networks in the FORWARD chain.
-func (f Rules) routeForwarding() (rules []string) {
+func (f Rules) routeForwarding() (rules []rule) {
 	for _, r := range f.Routes {
 		if r.Gateway && r.Inbound && r.Device != f.Bridge {
-			rules = append(rules, fmt.Sprintf("-o %s -s %s -j ACCEPT", r.Device, r.Prefix))
+			rules = append(rules, rule{out: named(r.Device), from: inside(r.Prefix)})
 		}
 	}
 	return rules
 }
 
-// gatewayFilter returns the rules, for both IP versions, with which a gateway forwards only what its routes permit.
+// gatewayTable returns the rules, for both IP versions, with which a gateway forwards only what its routes permit.
 // It is empty on other hosts. The host's own workloads may use the host as their default gateway, and are exempt.
-func (f Rules) gatewayFilter() (rules []string) {
+func (f Rules) gatewayTable() table {
 	routes := f.sortedRoutes()
 	if !slices.ContainsFunc(routes, func(r SubnetRoute) bool { return r.Gateway }) {
-		return nil
+		return table{}
 	}
-	add := func(format string, args ...any) { rules = append(rules, fmt.Sprintf(format, args...)) }
-	version := func(p netip.Prefix) string { return map[bool]string{false: "--ip 4", true: "--ip 6"}[is6(p)] }
-	verdict := map[bool]string{false: "REJECT", true: "RETURN"}
-	add("-i %s -o %s -j RETURN", f.Bridge, f.Bridge)
-	add("--ctdir REPLY -j RETURN")
-	add("--ctstatus DNAT -j RETURN") // published ports
-	for _, device := range append([]string{f.Bridge}, f.Networks...) {
-		add("-i %s --ip 4 --sset %s -j RETURN", device, workloadSet)
-		add("-i %s --ip 6 --sset6 %s -j RETURN", device, workloadSet6)
-		// After masquerading, other hosts would take such a packet for a tunnel packet from this host.
-		add("-i %s -p udp --dport %d -j REJECT", device, f.PeerPort)
-		add("-i %s -p udp --dport %d -j REJECT", device, f.PeerPort+1)
-		var exits []SubnetRoute
-		for _, r := range routes {
-			if r.Device == device && r.Prefix.Bits() > 0 {
-				add("-i %s %s %s -j %s", device, version(r.Prefix), r.outbound(), verdict[r.Gateway])
-			} else if r.Device == device && r.Gateway {
-				exits = append(exits, r)
-			}
+	workloads := []*addrSet{newAddrSet("workloads", false, f.Workloads), newAddrSet("workloads6", true, f.Workloads)}
+	bridge := named(f.Bridge)
+	rules := []rule{{in: bridge, out: bridge, verdict: goBack}, {state: reply, verdict: goBack}, {state: published, verdict: goBack}}
+	for _, r := range routes {
+		// If the subnet has opened a connection while the rules were missing, the container must not revive it.
+		if r.Gateway && r.NoMasquerade && !r.Inbound {
+			resumed := r.outbound(named(r.Device), link{}, drop)
+			resumed.protocol, resumed.state = tcp, resumedByServer
+			rules = append(rules, resumed)
 		}
-		// An exit gateway leads neither to the subnets of other networks' routes, nor to a cloud's metadata service.
-		for _, exit := range exits {
-			for _, r := range slices.Concat(routes, metadataServices) {
-				if r.Device != device && r.Prefix.Bits() > 0 && r.Prefix.Overlaps(exit.Prefix) {
-					add("-i %s %s -d %s -j REJECT", device, version(r.Prefix), r.Prefix)
-				}
-			}
-			add("-i %s %s %s -j RETURN", device, version(exit.Prefix), exit.outbound())
-		}
-		add("-i %s -j REJECT", device)
+	}
+	rules = append(rules, f.leaving(f.Bridge, routes, workloads)...)
+	for _, n := range f.Networks {
+		rules = append(rules, f.leaving(n.Interface, routes, workloads)...)
 	}
 	// Named networks admit no connections anyway, but an exposed host routes into the default network.
 	for _, r := range routes {
 		if r.Gateway && r.Device == f.Bridge && r.Inbound {
-			add("-o %s %s -s %s -j RETURN", f.Bridge, version(r.Prefix), r.Prefix)
+			rules = append(rules, rule{out: bridge, from: inside(r.Prefix), verdict: goBack})
 		}
 	}
 	if slices.ContainsFunc(routes, func(r SubnetRoute) bool { return r.Gateway && r.Device == f.Bridge }) {
-		add("-o %s --ct ESTABLISHED -j RETURN", f.Bridge)
-		add("-o %s -j DROP", f.Bridge)
+		rules = append(rules, rule{out: bridge, state: related, verdict: goBack}, rule{out: bridge, verdict: drop})
 	}
-	return rules
+	return table{chains: []chain{{"subnet-routes", forwardHook, rules}}, sets: workloads}
+}
+
+// leaving returns a gateway's rules for the connections that come from the network behind a device.
+func (f Rules) leaving(device string, routes []SubnetRoute, workloads []*addrSet) (rules []rule) {
+	in := named(device)
+	for _, set := range workloads {
+		rules = append(rules, rule{in: in, fromSet: set, verdict: goBack})
+	}
+	// After masquerading, other hosts would take such a packet for a tunnel packet from this host.
+	rules = append(rules, rule{in: in, protocol: udp, port: f.PeerPort, verdict: reject}, rule{in: in, protocol: udp, port: f.PeerPort + 1, verdict: reject})
+	var exits []SubnetRoute
+	for _, r := range routes {
+		switch {
+		case r.Device != device:
+		case r.Prefix.Bits() > 0 && r.Gateway:
+			rules = append(rules, r.outbound(in, link{}, goBack))
+		case r.Prefix.Bits() > 0:
+			rules = append(rules, r.outbound(in, link{}, reject))
+		case r.Gateway:
+			exits = append(exits, r)
+		}
+	}
+	// An exit gateway leads neither to the subnets of other networks' routes, nor to a cloud's metadata service.
+	for _, exit := range exits {
+		for _, r := range slices.Concat(routes, metadataServices) {
+			if r.Device != device && r.Prefix.Bits() > 0 && r.Prefix.Overlaps(exit.Prefix) {
+				rules = append(rules, rule{in: in, to: inside(r.Prefix), verdict: reject})
+			}
+		}
+		rules = append(rules, exit.outbound(in, link{}, goBack))
+	}
+	return append(rules, rule{in: in, verdict: reject})
 }

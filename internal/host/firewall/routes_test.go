@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"net/netip"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -12,26 +11,28 @@ func gatewayRoute(device, members, prefix string) SubnetRoute {
 	return SubnetRoute{Device: device, Members: netip.MustParsePrefix(members), Prefix: netip.MustParsePrefix(prefix), Gateway: true}
 }
 
-func requireRuleOrder(t *testing.T, rules []string, first, second string) {
-	t.Helper()
-	require.Subset(t, rules, []string{first, second})
-	require.Less(t, slices.Index(rules, first), slices.Index(rules, second))
+func flowOf(in, from, out, to string) flow {
+	return flow{in: in, out: out, from: netip.MustParseAddr(from), to: netip.AddrPortFrom(netip.MustParseAddr(to), 80), protocol: tcp}
 }
 
 func TestRouteDoesNotMasqueradeOtherNetworks(t *testing.T) {
 	shop := gatewayRoute("shop", "10.39.255.0/24", "192.168.7.0/24")
 	shop.NoMasquerade = true
-	f := Rules{Bridge: "weave", Routes: []SubnetRoute{gatewayRoute("weave", "10.32.0.0/12", "192.168.7.5/32"), shop}}
-	requireRuleOrder(t, f.routeTranslation(),
-		"-s 10.39.255.0/24 -d 192.168.7.0/24 -j RETURN", "! -o weave -s 10.32.0.0/12 -d 192.168.7.5/32 -j MASQUERADE")
+	nat := Rules{Bridge: "weave", Routes: []SubnetRoute{gatewayRoute("weave", "10.32.0.0/12", "192.168.7.5/32"), shop}}.natTable(false)
+	require.Equal(t, accept, nat.judge(natHook, flowOf("shop", "10.39.255.1", "eth0", "192.168.7.5")))
+	require.Equal(t, masquerade, nat.judge(natHook, flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5")))
 }
 
 func TestExitRulesExcludeMetadata(t *testing.T) {
-	f := Rules{Bridge: "weave", Routes: []SubnetRoute{
+	filter := Rules{Bridge: "weave", PeerPort: 6783, Routes: []SubnetRoute{
 		gatewayRoute("weave", "10.32.0.0/12", "0.0.0.0/0"), gatewayRoute("weave", "fd01::/64", "::/0"),
-	}}
-	requireRuleOrder(t, f.gatewayFilter(),
-		"-i weave --ip 4 -d 169.254.0.0/16 -j REJECT", "-i weave --ip 4 -s 10.32.0.0/12 ! -d 10.32.0.0/12 -j RETURN")
-	requireRuleOrder(t, f.gatewayFilter(),
-		"-i weave --ip 6 -d fd00:ec2::254/128 -j REJECT", "-i weave --ip 6 -s fd01::/64 ! -d fd01::/64 -j RETURN")
+	}}.filterTable()
+	for f, want := range map[flow]verdict{
+		flowOf("weave", "10.32.0.1", "eth0", "169.254.169.254"): reject,
+		flowOf("weave", "10.32.0.1", "eth0", "192.0.2.1"):       accept,
+		flowOf("weave", "fd01::1", "eth0", "fd00:ec2::254"):     reject,
+		flowOf("weave", "fd01::1", "eth0", "2001:db8::1"):       accept,
+	} {
+		require.Equal(t, want, filter.judge(forwardHook, f), f.to)
+	}
 }

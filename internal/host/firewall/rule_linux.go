@@ -3,9 +3,7 @@ package firewall
 import (
 	"bytes"
 	"encoding/binary"
-	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/google/nftables"
@@ -14,6 +12,7 @@ import (
 	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
@@ -24,63 +23,92 @@ import (
 // filterFamily is the address family of the tables of iptables, and of Weave Net's rules.
 const filterFamily = nftables.TableFamilyIPv4
 
-// compile converts a rule in the syntax of iptables to expressions of nftables.
-func compile(rule string) (list nft.Expr) {
-	for words := strings.Split(rule, " "); len(words) > 0; words = words[2:] {
-		op := expr.CmpOpEq
-		if words[0] == "!" {
-			op, words = expr.CmpOpNeq, words[1:]
-		}
-		list = append(list, option(words[0], op, words[1])...)
+// compile converts a rule to nftables expressions. In a table of the inet family, bothVersions must be set.
+func (r rule) compile(bothVersions bool) nft.Expr {
+	list := slices.Concat(r.in.compile(nft.InputName), r.out.compile(nft.OutputName))
+	ip := nft.IPv4
+	if r.version() == 6 {
+		ip = nft.IPv6
 	}
-	return list
+	if bothVersions && r.version() != 0 {
+		list = append(list, ip.Only()...)
+	}
+	if r.from.prefix.Bits() > 0 {
+		list = append(list, nft.From(operator(r.from.negated), r.from.prefix)...)
+	}
+	if r.to.prefix.Bits() > 0 {
+		list = append(list, nft.To(operator(r.to.negated), r.to.prefix)...)
+	}
+	if r.fromSet != nil {
+		list = append(list, nft.In(r.fromSet.name, ip.Source)...)
+	}
+	if r.toSet != nil {
+		list = append(list, nft.In(r.toSet.name, ip.Destination)...)
+	}
+	if r.protocol != 0 {
+		list = append(list, nft.Protocol.Is(byte(r.protocol))...)
+	}
+	if r.port != 0 {
+		list = append(list, nft.DestinationPort.Is16(r.port)...)
+	}
+	return slices.Concat(list, r.state.compile(), nft.Count(), r.verdict.compile(r.chain))
 }
 
-// option compiles one option of a rule. The values were formatted by this package, so they are valid.
-func option(name string, op expr.CmpOp, value string) nft.Expr {
-	switch name {
-	case "-i":
-		return nft.InputName.Compare(op, append([]byte(value), 0)...)
-	case "-o":
-		return nft.OutputName.Compare(op, append([]byte(value), 0)...)
-	case "-s":
-		return nft.From(op, netip.MustParsePrefix(value))
-	case "-d":
-		return nft.To(op, netip.MustParsePrefix(value))
-	case "--ctstate":
-		info := &xt.ConntrackMtinfo3{}
-		info.MatchFlags, info.StateMask = uint16(xt.ConntrackState), 1<<1|1<<2 // ESTABLISHED, RELATED
-		return nft.Expr{&expr.Match{Name: "conntrack", Rev: 3, Info: info}}
-	case "-j":
-		targets := map[string]nft.Expr{"ACCEPT": nft.Accept(), "RETURN": nft.Return(), "MASQUERADE": {&expr.Masq{}}, "DROP": {&expr.Verdict{Kind: expr.VerdictDrop}}}
-		targets["REJECT"] = nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED}} // not for iptables
-		return append(nft.Count(), targets[value]...)
+func operator(negated bool) expr.CmpOp {
+	if negated {
+		return expr.CmpOpNeq
+	}
+	return expr.CmpOpEq
+}
 
-	// The remaining options are for our own tables, which iptables does not read.
-	case "-p":
-		return nft.Protocol.Is(map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[value])
-	case "--dport":
-		port, _ := strconv.ParseUint(value, 10, 16)
-		return nft.DestinationPort.Is16(uint16(port))
-	case "--dset": // the destination address is in a set
-		return nft.In(value, nft.IPv4.Destination)
-	case "--dset6":
-		return nft.In(value, nft.IPv6.Destination)
-	case "--sset": // likewise for the source address
-		return nft.In(value, nft.IPv4.Source)
-	case "--sset6":
-		return nft.In(value, nft.IPv6.Source)
-	case "--ip":
-		return map[string]*nft.IP{"4": nft.IPv4, "6": nft.IPv6}[value].Only()
-	case "--ct":
-		return nft.Established()
-	case "--ctstatus":
-		const destinationNAT = 0x20 // IPS_DST_NAT, the only value that the rules use
-		return nft.Conntrack(expr.CtKeySTATUS, 4).Masked(binary.NativeEndian.AppendUint32(nil, destinationNAT)...).Compare(expr.CmpOpNeq, 0, 0, 0, 0)
-	case "--ctdir":
-		return nft.Conntrack(expr.CtKeyDIRECTION, 1).Is(1) // IP_CT_DIR_REPLY, the only value that the rules use
+func (l link) compile(name nft.Field) nft.Expr {
+	switch {
+	case l.name == "":
+		return nil
+	case l.isPrefix:
+		return name.Compare(operator(l.negated), []byte(l.name)...)
+	}
+	return name.Compare(operator(l.negated), append([]byte(l.name), 0)...)
+}
+
+func (s state) compile() nft.Expr {
+	switch s {
+	case established: // only for the chain of iptables; see withoutXtables
+		info := &xt.ConntrackMtinfo3{}
+		info.MatchFlags, info.StateMask = uint16(xt.ConntrackState), uint16(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
+		return nft.Expr{&expr.Match{Name: "conntrack", Rev: 3, Info: info}}
+	case reply:
+		return nft.Reply()
+	case related:
+		return nft.InState(expr.CtStateBitRELATED)
+	case published:
+		return nft.HasStatus(conntrack.StatusDestinationNAT | conntrack.StatusExpected)
+	case resumedByServer:
+		// Only the ports tell the ends apart. Linux takes the ports of clients from this number upwards.
+		const flagsAt, syn = 13, 0x02
+		firstEphemeral := binary.BigEndian.AppendUint16(nil, 32768)
+		return slices.Concat(nft.Transport(flagsAt, 1).Masked(syn).Is(0), nft.Transport(0, 2).Compare(expr.CmpOpLt, firstEphemeral...),
+			nft.DestinationPort.Compare(expr.CmpOpGte, firstEphemeral...), nft.InState(expr.CtStateBitNEW))
 	}
 	return nil
+}
+
+func (v verdict) compile(chain string) nft.Expr {
+	switch v {
+	case goBack:
+		return nft.Return()
+	case drop:
+		return nft.Expr{&expr.Verdict{Kind: expr.VerdictDrop}} // nft.Drop would add a second counter
+	case reject: // iptables cannot list this expression
+		return nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED}}
+	case masquerade:
+		return nft.Expr{&expr.Masq{}}
+	case jump:
+		return nft.Jump(chain)
+	case goTo:
+		return nft.Goto(chain)
+	}
+	return nft.Accept()
 }
 
 // identity returns a string that is equal for equal rules: the encoded expressions, without counters and comments.
@@ -98,9 +126,6 @@ func identity(list []expr.Any) string {
 	}
 	return string(all)
 }
-
-// identityOf returns the identity of a rule in the syntax of iptables.
-func identityOf(rule string) string { return identity(compile(rule)) }
 
 // comment returns the text of a comment expression of iptables, "" for other expressions.
 func comment(e expr.Any) string {

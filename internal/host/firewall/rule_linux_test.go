@@ -34,7 +34,7 @@ func TestRulesAreThoseOfIptables(t *testing.T) {
 	}
 	require.Len(t, recorded, len(f.forwarding()))
 	for _, r := range f.forwarding() {
-		require.Equal(t, recorded[r], hex.EncodeToString([]byte(identityOf(r))), r)
+		require.Equal(t, recorded[r.String()], hex.EncodeToString([]byte(identity(r.compile(false)))), r)
 	}
 }
 

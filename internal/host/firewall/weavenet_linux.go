@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -28,10 +27,10 @@ const policyChain = "WEAVE-NPC"
 // iptables are the tables with chains of Weave Net.
 var iptables = []string{"filter", "nat", "mangle"}
 
-// weaveForwarding returns the rules of Weave Net in the chain FORWARD, in the syntax of iptables. With its policy controller,
-// Weave Net has different rules.
-func weaveForwarding(bridge string) []string {
-	return append(Rules{Bridge: bridge}.forwarding(), fmt.Sprintf("-i docker0 -o %s -j DROP", bridge))
+// weaveForwarding returns the rules of Weave Net in the chain FORWARD. With its policy controller, Weave Net
+// has different rules.
+func weaveForwarding(bridge string) []rule {
+	return append(Rules{Bridge: bridge}.forwarding(), rule{in: named("docker0"), out: named(bridge), verdict: drop})
 }
 
 // RemoveWeaveNetRules removes the rules of Weave Net 2.8 for a bridge from iptables-nft and iptables-legacy. Weave Net creates
@@ -99,7 +98,7 @@ func (w *WeaveNetRules) removeNFT(conn *nftables.Conn, bridge string) error {
 func (w *WeaveNetRules) planNFT(conn *nftables.Conn, chains []*nftables.Chain, remove []string, bridge string) error {
 	var forwarding []string
 	for _, rule := range weaveForwarding(bridge) {
-		forwarding = append(forwarding, identityOf(rule))
+		forwarding = append(forwarding, identity(rule.compile(false)))
 	}
 	for _, c := range chains {
 		if slices.Contains(remove, c.Name) {

@@ -76,7 +76,7 @@ func addressSets() (names []string, err error) {
 // denies reports whether a rule of iptables-nft is one with which the policy controller ends: it logs or drops all that leaves by
 // the bridge.
 func denies(r *nftables.Rule, bridge string) bool {
-	if identity(r.Exprs) == identityOf(fmt.Sprintf("-o %s -j DROP", bridge)) {
+	if identity(r.Exprs) == identity(rule{out: named(bridge), verdict: drop}.compile(false)) {
 		return true
 	}
 	return mentions(r, bridge) && slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {

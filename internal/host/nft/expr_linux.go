@@ -171,9 +171,27 @@ func SetMeta(key expr.MetaKey, value Field) Expr {
 }
 
 // Established matches the packets of known connections, and ICMP errors about them.
-func Established() Expr {
-	mask := binary.NativeEndian.AppendUint32(nil, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
-	return Conntrack(expr.CtKeySTATE, 4).Masked(mask...).Compare(expr.CmpOpNeq, 0, 0, 0, 0)
+func Established() Expr { return InState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED) }
+
+// InState matches the packets that have any of the given conntrack states.
+func InState(bits uint32) Expr { return anyBit(expr.CtKeySTATE, bits) }
+
+// HasStatus matches the packets whose connection has any of the given IPS_* bits.
+func HasStatus(bits uint32) Expr { return anyBit(expr.CtKeySTATUS, bits) }
+
+func anyBit(key expr.CtKey, bits uint32) Expr {
+	return Conntrack(key, 4).Masked(binary.NativeEndian.AppendUint32(nil, bits)...).Compare(expr.CmpOpNeq, 0, 0, 0, 0)
+}
+
+// Reply matches the packets from the server of a connection.
+func Reply() Expr { return Conntrack(expr.CtKeyDIRECTION, 1).Is(1) } // IP_CT_DIR_REPLY
+
+// ConnectionMark is the mark of the packet's connection.
+var ConnectionMark = Conntrack(expr.CtKeyMARK, 4)
+
+// ClearConnectionMark sets ConnectionMark to 0.
+func ClearConnectionMark() Expr {
+	return append(Value(0, 0, 0, 0).load(register), &expr.Ct{Key: expr.CtKeyMARK, Register: register, SourceRegister: true})
 }
 
 // Count counts the packets that reach this part of the rule.

@@ -122,14 +122,11 @@ func (g *Guard) Check() error { return g.table.Check() }
 // Watch calls changed whenever Check may have a new result, until ctx is canceled.
 func (g *Guard) Watch(ctx context.Context, changed func()) error { return g.table.Watch(ctx, changed) }
 
-// Read returns the ports in the kernel's table, which an earlier process may have created.
-func (g *Guard) Read() (map[string]Port, error) {
+// readGuarded returns the ports in the kernel's table, which an earlier process may have created.
+func readGuarded(table *nft.Table) map[string]Port {
 	ports := map[string]Port{}
 	for _, set := range []string{setHosts, setMACs, setAddresses4, setAddresses6} {
-		list, err := g.table.Elements(set)
-		if err != nil {
-			return ports, err
-		}
+		list, _ := table.Elements(set) // there may be no table
 		for _, e := range list {
 			name, _, _ := bytes.Cut(e.Key, []byte{0})
 			p := ports[string(name)]
@@ -143,7 +140,7 @@ func (g *Guard) Read() (map[string]Port, error) {
 			ports[p.Name] = p
 		}
 	}
-	return ports, nil
+	return ports
 }
 
 func addPort(b *nft.Batch, p Port) {

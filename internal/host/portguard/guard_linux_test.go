@@ -155,9 +155,7 @@ func TestFilters(t *testing.T) {
 			}
 			nfttest.Reload(t, host)
 		}
-		read, err := New(c).Read()
-		require.NoError(t, err)
-		require.Equal(t, map[string]Port{port.Name: port}, read)
+		require.Equal(t, map[string]Port{port.Name: port}, readGuarded(New(c).table))
 		require.NoError(t, g.Delete(port.Name))
 		require.True(t, passes(plain), "a port that is not guarded")
 		require.NoError(t, errors.Join(New(c).Remove(), New(c).Remove()))

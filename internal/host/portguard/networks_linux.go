@@ -2,11 +2,8 @@ package portguard
 
 import (
 	"bytes"
-	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"maps"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,77 +15,6 @@ import (
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/link/netmac"
 )
-
-// An Isolator keeps the named networks on a bridge apart. A table of the bridge family filters frames
-// at the ports, and a table of the inet family keeps the host from routing between networks. Its errors
-// wrap [errors.ErrUnsupported] if the kernel has no nftables support for bridges. Only Watch may be
-// called concurrently with other methods.
-type Isolator struct {
-	bridge         string
-	ports, routing *nft.Table
-	routes         bool // the routing table may exist
-}
-
-// NewIsolator returns an Isolator without touching the kernel. netns is as in [Config].
-func NewIsolator(bridge string, netns int) *Isolator {
-	name := netmac.Table(bridge)
-	return &Isolator{
-		bridge: bridge, routes: true,
-		ports: nft.NewTable(nftables.TableFamilyBridge, name, netns), routing: nft.NewTable(nftables.TableFamilyINet, name, netns),
-	}
-}
-
-// Apply makes the kernel's tables match n. Each table changes atomically.
-func (i *Isolator) Apply(n Networks) error {
-	if _, err := i.ports.Sync(func(b *nft.Batch) { portRules(b, n) }); err != nil {
-		return unsupported(err)
-	}
-	// These rules turn on connection tracking, which slows down every packet. Docker has done that anyway.
-	if len(n.Hosts) > 0 || len(n.Members) > 0 && n.DockerBridge != "" {
-		i.routes = true
-		_, err := i.routing.Sync(func(b *nft.Batch) { routingRules(b, i.bridge, n) })
-		return err
-	}
-	if !i.routes {
-		return nil
-	}
-	_, err := i.routing.Remove()
-	i.routes = err != nil
-	return err
-}
-
-// Check returns an error if another program has changed the tables since Apply.
-func (i *Isolator) Check() error {
-	if i.routes {
-		return errors.Join(i.ports.Check(), i.routing.Check())
-	}
-	return i.ports.Check()
-}
-
-// Watch calls changed whenever Check may have a new result for the ports, until ctx is canceled.
-func (i *Isolator) Watch(ctx context.Context, changed func()) error {
-	return i.ports.Watch(ctx, changed)
-}
-
-// Remove removes the tables. It succeeds if there are none.
-func (i *Isolator) Remove() error {
-	_, errPorts := i.ports.Remove()
-	_, errRouting := i.routing.Remove()
-	return errors.Join(errPorts, errRouting)
-}
-
-// Members returns the members in the kernel's table, which an earlier process may have created.
-func (i *Isolator) Members() (map[string]netip.Prefix, error) {
-	list, err := i.ports.Elements(mapNetworks)
-	members := map[string]netip.Prefix{}
-	for _, e := range list {
-		_, chain, _ := bytes.Cut(e.Val, []byte(networkChainPrefix)) // the library does not decode verdicts
-		if subnet, err := netip.ParsePrefix(strings.Replace(unix.ByteSliceToString(chain), "-", "/", 1)); err == nil {
-			members[unix.ByteSliceToString(e.Key)] = subnet
-		}
-	}
-	return members, err
-}
 
 const (
 	setMembers         = "members"  // ports that are in a network
@@ -104,10 +30,6 @@ var (
 	sourceMAC, destinationMAC = nft.Link(6, 6), nft.Link(0, 6)
 	groupBit                  = []byte{1, 0, 0, 0, 0, 0}
 	multicastFrame            = destinationMAC.Masked(groupBit...).Is(groupBit...)
-
-	// uplinkPrefixes start the names of the ports that lead to the overlay. Other hosts are trusted to
-	// have checked the frames that arrive there.
-	uplinkPrefixes = []string{"vethwe-", "vxlan-"}
 )
 
 // inBlock matches the MAC addresses that belong to an IPv4 subnet.
@@ -118,10 +40,12 @@ func inBlock(mac nft.Field, subnet netip.Prefix) nft.Expr {
 
 func deviceName(name string) []byte { return append([]byte(name), make([]byte, nameSize-len(name))...) }
 
-// portRules adds the rules of the bridge table. A member may send and receive only frames whose MAC
+// isolationRules adds the rules that keep named networks apart. all is the range of all networks.
+//
+// A member may send and receive only frames whose MAC
 // addresses are in its network. Any other container may neither send nor receive frames whose source is
 // in the range. The source is checked before the bridge learns it.
-func portRules(b *nft.Batch, n Networks) {
+func isolationRules(b *nft.Batch, all netip.Prefix, ports iter.Seq[Port]) {
 	const prerouting, input, postrouting = "prerouting", "input", "postrouting"
 	const fromUplink, toUplink, fromQuerier, foreign = "from-uplink", "to-uplink", "from-querier", "foreign"
 	b.Set(nftables.Set{Name: setMembers, KeyType: nftables.TypeIFName})
@@ -159,42 +83,72 @@ func portRules(b *nft.Batch, n Networks) {
 	b.Rule(fromQuerier, mld, nft.Goto(fromUplink))
 	b.Rule(foreign, nft.Drop())
 
-	for _, subnet := range slices.Compact(slices.SortedFunc(maps.Values(n.Members), netip.Prefix.Compare)) {
-		chain := networkChain(subnet)
-		b.Chain(chain)
-		b.Rule(chain, inBlock(sourceMAC, subnet), inBlock(destinationMAC, subnet), nft.Accept())
-		b.Rule(chain, inBlock(sourceMAC, subnet), multicastFrame, nft.Accept())
-		b.Rule(chain, nft.Goto(foreign))
-	}
-	for port, subnet := range n.Members {
-		b.Add(setMembers, nftables.SetElement{Key: deviceName(port)})
-		b.Add(mapNetworks, nftables.SetElement{Key: deviceName(port), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: networkChain(subnet)}})
+	var hosts []Port
+	networks := map[netip.Prefix]bool{}
+	for p := range ports {
+		if !p.Network.IsValid() {
+			continue
+		}
+		if !networks[p.Network] {
+			networks[p.Network] = true
+			chain := networkChain(p.Network)
+			b.Chain(chain)
+			b.Rule(chain, inBlock(sourceMAC, p.Network), inBlock(destinationMAC, p.Network), nft.Accept())
+			b.Rule(chain, inBlock(sourceMAC, p.Network), multicastFrame, nft.Accept())
+			b.Rule(chain, nft.Goto(foreign))
+		}
+		if forMembership(p, b.Add); p.isHost() {
+			hosts = append(hosts, p)
+		}
 	}
 
 	b.BaseChain(prerouting, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, filterPriority-2)
-	for _, port := range slices.Sorted(maps.Keys(n.Hosts)) {
+	slices.SortFunc(hosts, func(p, q Port) int { return strings.Compare(p.Name, q.Name) })
+	for _, p := range hosts {
 		// With br_netfilter, conntrack would see a routed packet first on the bridge, and would then not
 		// masquerade it any more.
-		b.Rule(prerouting, nft.InputName.Is(deviceName(port)...), nft.Expr{&expr.Notrack{}})
-		b.Rule(prerouting, destinationMAC.Is(netmac.For(n.Hosts[port][0].Addr())...), nft.Expr{&expr.Notrack{}})
+		b.Rule(prerouting, nft.InputName.Is(deviceName(p.Name)...), nft.Expr{&expr.Notrack{}})
+		b.Rule(prerouting, destinationMAC.Is(p.MAC...), nft.Expr{&expr.Notrack{}})
 	}
 	b.Rule(prerouting, multicastFrame, nft.Jump(fromQuerier))
-	if len(n.Members) > 0 { // every frame pays for a lookup, even in an empty map
+	if len(networks) > 0 { // every frame pays for a lookup, even in an empty map
 		b.Rule(prerouting, nft.Dispatch(mapNetworks, nft.InputName))
 	}
-	b.Rule(prerouting, inBlock(sourceMAC, n.Range), nft.Goto(fromUplink))
+	b.Rule(prerouting, inBlock(sourceMAC, all), nft.Goto(fromUplink))
 
 	// The bridge's own interface is in the default network. Frames to link-local groups such as LLDP's
 	// skip prerouting, and the bridge would learn their source if they passed this chain.
 	b.BaseChain(input, nftables.ChainTypeFilter, nftables.ChainHookInput, filterPriority)
-	b.Rule(input, inBlock(sourceMAC, n.Range), nft.Drop())
+	b.Rule(input, inBlock(sourceMAC, all), nft.Drop())
 	b.Rule(input, nft.In(setMembers, nft.InputName), nft.Drop())
 
 	b.BaseChain(postrouting, nftables.ChainTypeFilter, nftables.ChainHookPostrouting, filterPriority)
-	if len(n.Members) > 0 {
+	if len(networks) > 0 {
 		b.Rule(postrouting, nft.Dispatch(mapNetworks, nft.OutputName))
 	}
-	b.Rule(postrouting, inBlock(sourceMAC, n.Range), nft.Goto(toUplink))
+	b.Rule(postrouting, inBlock(sourceMAC, all), nft.Goto(toUplink))
+}
+
+// forMembership calls f for each set element that puts a port into its network.
+func forMembership(p Port, f func(set string, e nftables.SetElement)) {
+	if p.Network.IsValid() {
+		f(setMembers, nftables.SetElement{Key: deviceName(p.Name)})
+		f(mapNetworks, nftables.SetElement{Key: deviceName(p.Name), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: networkChain(p.Network)}})
+	}
+}
+
+// readMembers returns the networks of the ports in the kernel's table. Earlier releases read the same map
+// after a rollback.
+func readMembers(table *nft.Table) map[string]netip.Prefix {
+	list, _ := table.Elements(mapNetworks) // there may be no table
+	members := map[string]netip.Prefix{}
+	for _, e := range list {
+		_, chain, _ := bytes.Cut(e.Val, []byte(networkChainPrefix)) // the library does not decode verdicts
+		if subnet, err := netip.ParsePrefix(strings.Replace(unix.ByteSliceToString(chain), "-", "/", 1)); err == nil {
+			members[unix.ByteSliceToString(e.Key)] = subnet
+		}
+	}
+	return members
 }
 
 func hasFields(fields []netmac.Field) (match nft.Expr) {
@@ -217,73 +171,4 @@ func queries() (igmp, mld nft.Expr) {
 	mld = slices.Concat(frames.Is16(unix.ETH_P_IPV6), nft.From(expr.CmpOpEq, netmac.Queriers),
 		nft.Protocol.Is(unix.IPPROTO_ICMPV6), kind.Is(mldQuery))
 	return igmp, mld
-}
-
-// between matches the packets from one subnet to another subnet, which may have the length 0.
-func between(from, to netip.Prefix) nft.Expr {
-	match := slices.Concat(nft.IPOf(from.Addr()).Only(), nft.From(expr.CmpOpEq, from))
-	if to.Bits() > 0 {
-		match = append(match, nft.To(expr.CmpOpEq, to)...)
-	}
-	return match
-}
-
-// gatewayBridge is where Docker connects the containers of our networks for their default route.
-const gatewayBridge = "docker_gwbridge"
-
-// routingRules adds the rules of the inet table. The host routes from a network to the outside, and
-// back only for replies and published ports. It never routes between networks.
-func routingRules(b *nft.Batch, bridge string, n Networks) {
-	const forward, input, postrouting, invited, sources = "forward", "input", "postrouting", "invited", "sources"
-	const destinationNAT = 0x20 // IPS_DST_NAT
-	from := func(name string) nft.Expr { return nft.InputName.Is(deviceName(name)...) }
-	to := func(name string) nft.Expr { return nft.OutputName.Is(deviceName(name)...) }
-	fromNetwork, toNetwork := nft.InputName.Is([]byte(HostPrefix)...), nft.OutputName.Is([]byte(HostPrefix)...)
-	translated := binary.NativeEndian.AppendUint32(nil, destinationNAT)
-
-	b.Chain(invited)
-	b.Rule(invited, nft.Established(), nft.Accept())
-	b.Rule(invited, nft.Conntrack(expr.CtKeySTATUS, 4).Masked(translated...).Compare(expr.CmpOpNeq, 0, 0, 0, 0), nft.Accept())
-	b.Rule(invited, nft.Drop())
-
-	// The host would send its response to a forged source address into another network.
-	b.Chain(sources)
-	b.BaseChain(postrouting, nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource)
-	for _, r := range n.Routes {
-		b.Rule(postrouting, between(r.Members, r.Prefix), nft.Return())
-	}
-	b.Rule(sources, from("lo"), nft.Return())
-	for _, port := range slices.Sorted(maps.Keys(n.Hosts)) {
-		_, iface := HostNames(n.Hosts[port][0])
-		for _, addr := range n.Hosts[port] {
-			subnet := addr.Masked()
-			inside := slices.Concat(nft.IPOf(addr.Addr()).Only(), nft.From(expr.CmpOpEq, subnet))
-			b.Rule(sources, inside, from(iface), nft.Return())
-			b.Rule(sources, inside, nft.Drop())
-			b.Rule(postrouting, nft.OutputName.Compare(expr.CmpOpNeq, deviceName(bridge)...),
-				nft.OutputName.Compare(expr.CmpOpNeq, deviceName(iface)...), inside, nft.To(expr.CmpOpNeq, subnet), nft.Expr{&expr.Masq{}})
-		}
-	}
-	b.Rule(sources, fromNetwork, nft.IPv6.Only(), nft.From(expr.CmpOpEq, netip.MustParsePrefix("fe80::/10")), nft.Return())
-	b.Rule(sources, fromNetwork, nft.Drop())
-	b.BaseChain(input, nftables.ChainTypeFilter, nftables.ChainHookInput, 0)
-	b.Rule(input, nft.Jump(sources))
-
-	b.BaseChain(forward, nftables.ChainTypeFilter, nftables.ChainHookForward, 0)
-	b.Rule(forward, fromNetwork, nft.Jump(sources))
-	b.Rule(forward, fromNetwork, toNetwork, nft.Drop())
-	b.Rule(forward, fromNetwork, to(bridge), nft.Drop())
-	b.Rule(forward, from(bridge), toNetwork, nft.Drop())
-	for _, r := range n.Routes {
-		if r.Inbound {
-			b.Rule(forward, toNetwork, between(r.Prefix, r.Members), nft.Accept())
-		}
-	}
-	b.Rule(forward, toNetwork, nft.Goto(invited))
-	if n.DockerBridge != "" {
-		b.Rule(forward, fromNetwork, to(n.DockerBridge), nft.Goto(invited))
-		b.Rule(forward, fromNetwork, to(gatewayBridge), nft.Goto(invited))
-		b.Rule(forward, from(bridge), to(gatewayBridge), nft.Goto(invited))
-		b.Rule(forward, from(gatewayBridge), to(bridge), nft.Goto(invited))
-	}
 }

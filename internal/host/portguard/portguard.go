@@ -11,16 +11,19 @@
 // The broadcast guard keeps the bridge from forwarding to a container what a packet filter could not
 // recognize as traffic for that container, such as broadcast. See [Port.DropBroadcast].
 //
-// An [Isolator] has tables of its own, which keep named networks apart.
+// A second table keeps named networks apart. [Tables] keeps both tables for the ports of a host.
 package portguard
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
+	"iter"
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
+	"sync"
+
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // Config configures a [Guard].
@@ -42,9 +45,15 @@ type Port struct {
 	Addrs []netip.Addr
 	// DropBroadcast makes the broadcast guard forward to the port only unicast for MAC and Addrs,
 	// ARP, neighbour discovery, IGMP, MLD, and multicast groups that a program must join to
-	// receive. It does not affect the host's own frames. It requires [Config.Broadcast], and
-	// [Guard.Read] does not report it.
+	// receive. It does not affect the host's own frames. It requires [Config.Broadcast].
 	DropBroadcast bool
+
+	// The remaining fields apply only to [Tables].
+
+	// Router exempts the port from the guards.
+	Router bool
+	// Network is the IPv4 subnet of the port's named network, or zero for the default network.
+	Network netip.Prefix
 }
 
 const nameSize = 16 // IFNAMSIZ
@@ -62,15 +71,28 @@ func (p Port) Check() error {
 	return nil
 }
 
-// Equal reports whether two ports have the same name and addresses.
-func (p Port) Equal(q Port) bool {
-	return p.Name == q.Name && bytes.Equal(p.MAC, q.MAC) && slices.Equal(p.Addrs, q.Addrs)
+// isHost reports whether the other end of the port is the host's own interface in a named network.
+func (p Port) isHost() bool {
+	name, _ := netmac.HostNames(p.Network)
+	return p.Network.IsValid() && p.Name == name && p.MAC != nil
 }
 
-// TableFor returns the name of the table that package hostnet uses for a bridge.
-func TableFor(bridge string) string { return "overweave-guard-" + bridge }
+// uplinkPrefixes start the names of the ports that lead to the overlay. Other hosts are trusted to have checked
+// the frames that arrive there.
+var uplinkPrefixes = []string{"vethwe-", "vxlan-"}
 
-// RemoveFor removes the table named by [TableFor] and the tables of the bridge's [Isolator], if they exist.
-func RemoveFor(bridge string) error {
-	return errors.Join(New(Config{Table: TableFor(bridge)}).Remove(), NewIsolator(bridge, 0).Remove())
+// IsUplink reports whether a bridge port leads to the overlay, and is therefore not filtered.
+func IsUplink(name string) bool {
+	return slices.ContainsFunc(uplinkPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
+
+// TablesConfig configures [Keep].
+type TablesConfig struct {
+	Bridge string
+	// Ports yields the ports of all workloads, and Lock guards them and the Tables.
+	Ports iter.Seq[Port]
+	Lock  sync.Locker
+}
+
+// guardTable returns the name of the table with the guards for a bridge.
+func guardTable(bridge string) string { return "overweave-guard-" + bridge }

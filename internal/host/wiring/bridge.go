@@ -84,7 +84,7 @@ type Bridge struct {
 	Datapath string // name of the datapath, or of the anchor in ModeVXLAN; "" if none
 
 	ports      func() []string       // of attached containers
-	firewall   func() firewall.Rules // set by NewFirewall
+	firewall   func() firewall.Rules // set by KeepFirewall
 	own        bool                  // created by a daemon; the settings of other bridges are not changed
 	mac        net.HardwareAddr      // of the bridge, or of the datapath's local port
 	noSnooping bool
@@ -131,6 +131,16 @@ func (b *Bridge) Open(c Config, r *Reconciler) error {
 	}
 	b.limitPorts(c.MaxPortMACs)
 	return nil
+}
+
+// KeepFirewall makes the reconciler maintain the firewall rules that wanted describes; see [firewall.Keep].
+// The rules are removed with the bridge.
+func (b *Bridge) KeepFirewall(wanted func() firewall.Rules) (*firewall.Keeper, error) {
+	if err := b.record(Part{partFirewall, b.Name}); err != nil {
+		return nil, err
+	}
+	b.firewall = wanted
+	return firewall.Keep(b.host.Loop, b.Name, wanted, b.host.log), nil
 }
 
 // TAP returns the name of the TAP device, which is a port of the bridge or of the datapath.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/portguard"
@@ -34,9 +35,14 @@ func (p Part) remove() error {
 	case partDatapath:
 		return removeDatapath(p.Name)
 	case partFirewall:
-		return errors.Join(firewall.Remove(p.Name), portguard.RemoveFor(p.Name))
+		return RemoveRules(p.Name)
 	}
 	return fmt.Errorf("remove %s: unknown kind of device %q", p.Name, p.Kind)
+}
+
+// RemoveRules removes all filters for a bridge. It is no error if there are none.
+func RemoveRules(bridge string) error {
+	return errors.Join(firewall.Remove(bridge), portguard.RemoveFor(bridge), backstop.Remove(bridge))
 }
 
 // Wiring lists the parts that daemons have created on this host and not removed. It is in the state file, so that a daemon can

@@ -10,6 +10,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
@@ -70,6 +71,16 @@ func Block(subnet netip.Prefix) (first, mask []byte) {
 
 // Table returns the name of the nftables tables that filter by these addresses on a bridge.
 func Table(bridge string) string { return "overweave-networks-" + bridge }
+
+// HostPrefix starts the names of the host's own interfaces in named networks.
+const HostPrefix = "ow-"
+
+// HostNames returns the names of the veth pair that connects the host to the network with an IPv4
+// subnet: the bridge port, and the interface that has the host's addresses.
+func HostNames(subnet netip.Prefix) (port, iface string) {
+	id := hex.EncodeToString(subnet.Masked().Addr().AsSlice())
+	return "vethwh" + id, HostPrefix + id
+}
 
 // Admits reports whether a frame may be delivered to a member of the network with an IPv4 subnet. If
 // subnet is zero, the receiver is in the default network. all is the range of all networks. This is the

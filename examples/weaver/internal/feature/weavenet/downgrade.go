@@ -12,8 +12,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/portguard"
+	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -56,8 +55,7 @@ func downgrade(c core.Config, st nodeext.State, file string) (d Downgraded, err 
 	if d.Mode, err = host.PrepareDatapaths(c.Bridge); err != nil {
 		return d, err
 	}
-	return d, errors.Join(host.PrepareBridge(c.Bridge, d.Mode), firewall.Remove(c.Bridge), portguard.RemoveFor(c.Bridge),
-		st.ForgetDevices())
+	return d, errors.Join(host.PrepareBridge(c.Bridge, d.Mode), wiring.RemoveRules(c.Bridge), st.ForgetDevices())
 }
 
 // exportWeaveNet converts the allocator's file to the data file of Weave Net, and then removes it. If this daemon is started

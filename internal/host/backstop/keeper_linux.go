@@ -1,0 +1,182 @@
+package backstop
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/nlwatch"
+)
+
+// A Keeper applies the backstop of one bridge. It remembers what the kernel has, so a call makes no request
+// unless the argument is new or Watch has seen a change. It is safe for concurrent use.
+type Keeper struct {
+	bridge string
+
+	mu      sync.Mutex
+	devices map[int]applied[Filter] // by index
+	routing applied[Routing]
+}
+
+// applied is the last attempt to apply a value.
+type applied[T any] struct {
+	value   T
+	current bool  // the attempt has finished, and the kernel has reported no change since
+	lack    error // wraps ErrUnavailable, or is nil
+}
+
+// NewKeeper returns a Keeper without touching the kernel.
+func NewKeeper(bridge string) *Keeper {
+	return &Keeper{bridge: bridge, devices: map[int]applied[Filter]{}}
+}
+
+// SetFilter gives a device its filters. It reports whether it had to undo a change by another program. If the
+// device cannot have the filters, SetFilter succeeds, and Gaps says why.
+func (k *Keeper) SetFilter(name string, index int, f Filter) (repaired bool, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	last, known := k.devices[index]
+	if last.current && last.value == f {
+		return false, nil
+	}
+	c, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		return false, err
+	}
+	defer c.Close()
+	changed, err := setFilter(c, index, f)
+	if errors.Is(err, unix.ENODEV) { // the workload has just exited
+		delete(k.devices, index)
+		return false, nil
+	}
+	if err != nil {
+		err = fmt.Errorf("port %s: %w", name, err)
+	}
+	k.devices[index], err = outcome(f, err)
+	return changed && known && last.value == f, err
+}
+
+// SetRouting is like SetFilter for the routing rules.
+func (k *Keeper) SetRouting(r Routing) (repaired bool, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	last := k.routing.value
+	same := slices.Equal(last.Interfaces, r.Interfaces) && slices.Equal(last.Named, r.Named) && slices.Equal(last.Default, r.Default)
+	if k.routing.current && same {
+		return false, nil
+	}
+	changed, err := setRouting(k.bridge, r)
+	k.routing, err = outcome(r, err)
+	return changed && same && len(r.Interfaces) > 0, err
+}
+
+// outcome separates the errors that are worth a retry from those that are only reported.
+func outcome[T any](value T, err error) (applied[T], error) {
+	if errors.Is(err, ErrUnavailable) {
+		return applied[T]{value: value, current: true, lack: err}, nil
+	}
+	return applied[T]{value: value, current: err == nil}, err
+}
+
+// Filtered reports whether the last call of SetFilter has given a device filters.
+func (k *Keeper) Filtered(index int) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.devices[index].value != Filter{}
+}
+
+// Gaps says where the backstop is missing and why, or returns nil.
+func (k *Keeper) Gaps() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	var lacks []error
+	for _, index := range slices.Sorted(maps.Keys(k.devices)) {
+		if lack := k.devices[index].lack; lack != nil {
+			lacks = append(lacks, lack)
+		}
+	}
+	if k.routing.lack != nil {
+		lacks = append(lacks, k.routing.lack)
+	}
+	switch len(lacks) {
+	case 0:
+		return nil
+	case 1:
+		return lacks[0]
+	}
+	return fmt.Errorf("%w (and %d more)", lacks[0], len(lacks)-1)
+}
+
+// Watch calls changed whenever SetFilter or SetRouting may have work to do, until ctx is canceled.
+func (k *Keeper) Watch(ctx context.Context, changed func()) error {
+	w, err := nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{
+		unix.RTNLGRP_LINK, unix.RTNLGRP_TC, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE,
+	}})
+	k.notice(nlwatch.Batch{Lost: true}) // without notifications, the caller's periodic calls verify everything
+	if err != nil {
+		return err
+	}
+	changed()
+	return w.Run(ctx, func(b nlwatch.Batch) {
+		if k.notice(b) {
+			changed()
+		}
+	})
+}
+
+// notice forgets what the notifications call into question, and reports whether there was any such thing.
+func (k *Keeper) notice(b nlwatch.Batch) (doubt bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	doubtDevice := func(index int) {
+		if last, known := k.devices[index]; known && last.value != (Filter{}) {
+			last.current, doubt = false, true
+			k.devices[index] = last
+		}
+	}
+	if b.Lost {
+		for index := range k.devices {
+			doubtDevice(index)
+		}
+		k.routing.current, doubt = false, true
+	}
+	fromDefault, fromNamed := tablesOf(k.bridge)
+	for _, m := range b.Messages {
+		switch m.Type {
+		case unix.RTM_DELLINK:
+			if len(m.Data) > 0 && m.Data[0] != unix.AF_BRIDGE { // otherwise the device has only left its bridge
+				delete(k.devices, nlmsg.Index(m.Data))
+			}
+		case unix.RTM_DELQDISC, unix.RTM_DELTFILTER, unix.RTM_NEWTFILTER:
+			doubtDevice(nlmsg.Index(m.Data))
+		case unix.RTM_DELRULE, unix.RTM_DELROUTE, unix.RTM_NEWROUTE: // rules and routes have the same header, and the same attribute for the table
+			if table := nlmsg.After(unix.SizeofRtMsg, m.Data).Get(unix.RTA_TABLE).Int(); table == fromDefault || table == fromNamed {
+				k.routing.current, doubt = false, true
+			}
+		}
+	}
+	return doubt
+}
+
+// Remove removes the backstop of a bridge: the routing rules, and the filters of the bridge and its ports.
+func Remove(bridge string) error {
+	k := NewKeeper(bridge)
+	_, errRouting := k.SetRouting(Routing{})
+	links, err := device.Links()
+	master := slices.IndexFunc(links, func(l device.Link) bool { return l.Name == bridge })
+	for _, l := range links {
+		if owner, _ := l.Made(); owner == bridge || master >= 0 && (l.Name == bridge || l.Master == links[master].Index) {
+			_, failed := k.SetFilter(l.Name, l.Index, Filter{})
+			err = errors.Join(err, failed)
+		}
+	}
+	return errors.Join(errRouting, err)
+}

@@ -1,0 +1,296 @@
+package firewall
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/privilege"
+	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/host/tunnelguard"
+)
+
+const (
+	// inspectInterval is how often the rules of other programs are read without a notification, because
+	// iptables-legacy sends none. It is a little shorter than the interval of the passes, so that no pass skips it.
+	inspectInterval = repair.Interval * 9 / 10
+	// forwardPause bounds the work if another program keeps removing our rules from its FORWARD chain.
+	forwardPause = 250 * time.Millisecond
+	// Programs such as kube-proxy change their rules all the time. After other changes, the Keeper therefore
+	// pauses for at least otherPause, and for otherPauseFactor times as long as the last reading took.
+	otherPause, otherPauseFactor = time.Second, 50
+)
+
+// weaveNetBridge is the only bridge for which Weave Net has rules.
+const weaveNetBridge = "weave"
+
+// A Keeper keeps the firewall rules for a bridge in the kernel, and ends the connections that contradict them.
+// It is safe for concurrent use.
+type Keeper struct {
+	wanted func() Rules
+	log    *slog.Logger
+	probe  func() (tunnelguard.Level, error) // cached
+	wake   func()
+
+	foreignChange atomic.Bool  // another program has changed its rules since the last inspection
+	readingTime   atomic.Int64 // of the last inspection, in nanoseconds
+
+	mu        sync.Mutex // held while rules are read or written; guards the fields below
+	rules     Rules      // zero before the first Check, except for Tunnels
+	tables    [len(tableKinds)]*nft.Owner
+	inspected time.Time
+	done      Result // the changes since the last inspection
+	restored  bool   // those changes include a repair
+	reviewDue bool
+	reviewed  Rules // at the last review of the open connections
+
+	statusMu sync.Mutex
+	status   Status
+}
+
+// Keep adds the tasks that maintain the rules for a bridge to a loop. wanted returns the rules, apart from
+// Bridge and Tunnels. The rules of a previous run stay untouched until [Keeper.Check] or the next pass.
+func Keep(loop *repair.Loop, bridge string, wanted func() Rules, log *slog.Logger) *Keeper {
+	k := &Keeper{log: log, probe: sync.OnceValues(tunnelguard.Probe), wake: loop.Poke}
+	k.wanted = func() Rules { return wanted().forHost(bridge) }
+	for i, kind := range tableKinds {
+		var written map[nft.RuleID]rule
+		k.tables[i] = nft.Keep(loop, nft.Spec{
+			Family: kind.family, Name: kind.name(bridge), Lock: &k.mu,
+			Describe: func(b *nft.Batch) { written = addTable(b, i, k.rules) },
+			Changed:  func(d nft.Difference, restored bool) { k.noteChange(d, written, restored) },
+		})
+	}
+	k.watch(loop, changesForward, func() time.Duration { return forwardPause })
+	k.watch(loop, changesOthers, func() time.Duration { return max(otherPause, otherPauseFactor*time.Duration(k.readingTime.Load())) })
+	loop.Add("firewall", func(context.Context) ([]string, error) {
+		_ = k.Check() // the tables' tasks report their errors, and Status has the other results
+		return nil, nil
+	})
+	loop.Add("open connections", k.reviewConnections)
+	return k
+}
+
+// forHost completes the rules for this host. The rules about Docker's bridge turn on connection tracking,
+// which slows down every packet, so they are left out on hosts without that device.
+func (f Rules) forHost(bridge string) Rules {
+	f.Bridge = bridge
+	for _, name := range []*string{&f.Isolated, &f.Docker} {
+		if *name == "" || *name == bridge {
+			*name = ""
+		} else if exists, err := device.Exists(*name); !exists && err == nil {
+			*name = ""
+		}
+	}
+	return f
+}
+
+// changesForward reports whether another program has changed the FORWARD chain of iptables.
+func changesForward(c nft.Change) bool {
+	ourRule := c.Kind == unix.NFT_MSG_NEWRULE && bytes.Contains(c.Data, []byte(markPrefix))
+	return c.Table == "filter" && bytes.Contains(c.Data, []byte("FORWARD\x00")) && !ourRule
+}
+
+// changesOthers reports whether a change elsewhere may have added or removed an obstacle.
+func changesOthers(c nft.Change) bool {
+	return !strings.HasPrefix(c.Table, tablePrefix) && !bytes.Contains(c.Data, []byte(markPrefix))
+}
+
+func (k *Keeper) watch(loop *repair.Loop, match func(nft.Change) bool, pause func() time.Duration) {
+	loop.Watch(func(ctx context.Context, poke func()) error {
+		return privilege.Wrap(nft.Watch(ctx, 0, match, func() {
+			k.foreignChange.Store(true)
+			poke()
+			_ = backoff.Sleep(ctx, pause()) // Watch returns when ctx is done
+		}), "watching the packet filter")
+	})
+}
+
+// noteChange records a change of one of our tables. The caller holds mu.
+func (k *Keeper) noteChange(d nft.Difference, written map[nft.RuleID]rule, restored bool) {
+	for _, id := range d.Added {
+		if r, ok := written[id]; ok {
+			k.done.Added = append(k.done.Added, r.String())
+		}
+	}
+	k.done.Removed += d.Removed
+	k.restored, k.reviewDue = k.restored || restored, true
+	k.wake()
+}
+
+// Check applies the rules if they have changed or are due to be verified. It returns an error only if the
+// host might route between named networks. All errors appear in Status, and the loop retries.
+func (k *Keeper) Check() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	want := k.wanted()
+	want.Tunnels = k.rules.Tunnels
+	changed := !want.Equal(k.rules)
+	if k.foreignChange.Swap(false) || changed || k.restored || time.Since(k.inspected) >= inspectInterval {
+		done, err := k.apply(want)
+		k.report(done, err, k.restored || !changed && len(done.Added)+done.Removed > 0)
+		k.restored = false
+	}
+	return k.tables[networksKind].Err()
+}
+
+// apply writes our tables if the rules are new, and then inspects the rules of other programs. It accepts
+// forwarded traffic last, so that no connection starts without its masquerading. The caller holds mu.
+func (k *Keeper) apply(want Rules) (done Result, err error) {
+	if err := want.check(); err != nil {
+		return done, err
+	}
+	changed := !want.Equal(k.rules)
+	k.rules = want
+	for _, table := range k.tables {
+		if changed {
+			_ = table.Apply() // Err has the result
+		}
+		err = errors.Join(err, table.Err())
+	}
+	done, k.done, k.inspected = k.done, Result{}, time.Now()
+	for _, family := range forwardFamilies {
+		if err == nil {
+			var forward Result
+			forward, err = openForward(want.Bridge, family, want.family(family == nftables.TableFamilyIPv6).forwarding())
+			done.Added, done.Removed, done.Moved = append(done.Added, forward.Added...), done.Removed+forward.Removed, done.Moved+forward.Moved
+		}
+	}
+	done.Obstacles = hostObstacles(want)
+	k.readingTime.Store(int64(time.Since(k.inspected)))
+	return done, privilege.Wrap(err, "the packet filter")
+}
+
+func (f Rules) check() error {
+	err := errors.Join(device.CheckNames(f.Bridge), device.CheckAddresses(f.Exposed...))
+	if err == nil && f.Isolated != "" {
+		err = device.CheckNames(f.Isolated)
+	}
+	return err
+}
+
+// report logs the result of apply, and updates the status. The caller holds mu.
+func (k *Keeper) report(done Result, err error, repaired bool) {
+	trouble := done.Obstacles
+	if err != nil {
+		trouble = append(trouble, err.Error())
+	} else if k.rules.Bridge == weaveNetBridge {
+		trouble = append(trouble, k.replaceWeaveNet()...)
+	}
+	k.statusMu.Lock()
+	defer k.statusMu.Unlock()
+	for _, t := range trouble {
+		if !slices.Contains(k.status.Trouble, t) {
+			k.log.Warn("firewall may block traffic", "trouble", t)
+		}
+	}
+	if k.status.Trouble = trouble; err != nil {
+		return
+	}
+	k.status.Exposed = k.rules.Exposed
+	switch added := strings.Join(done.Added, ", "); {
+	case repaired:
+		k.status.Repairs++
+		k.log.Warn("firewall rules restored", "added", added, "removed", done.Removed)
+	case done.Removed > 0:
+		k.log.Info("firewall rules updated", "added", added, "removed", done.Removed)
+	case len(done.Added) > 0: // routine at the start and after "expose"
+		k.log.Debug("firewall rules added", "added", added)
+	case done.Moved > 0:
+		k.log.Info("firewall rules moved below the rules of another program", "moved", done.Moved)
+	}
+}
+
+// replaceWeaveNet removes the rules of Weave Net, which ours replace. It describes problems with rules that stay.
+func (k *Keeper) replaceWeaveNet() (trouble []string) {
+	found, err := RemoveWeaveNetRules(weaveNetBridge)
+	if err != nil {
+		trouble = append(trouble, err.Error())
+	}
+	if len(found.Removed) > 0 {
+		k.log.Info("firewall rules of Weave Net removed", "chains", found.Removed)
+	}
+	if found.Policy {
+		trouble = append(trouble, "leftover rules of Weave Net's policy controller (chains WEAVE-NPC*) drop connections to new pods")
+	}
+	return trouble
+}
+
+// reviewConnections is the task that ends contradicting connections after the rules have changed. It does not
+// hold mu meanwhile, because reading a large conntrack table takes seconds.
+func (k *Keeper) reviewConnections(context.Context) ([]string, error) {
+	k.mu.Lock()
+	due, before, now := k.reviewDue, k.reviewed, k.rules
+	k.reviewDue = false
+	k.mu.Unlock()
+	if !due {
+		return nil, nil
+	}
+	n, err := review(policyOf(before), policyOf(now))
+	if n > 0 {
+		k.log.Info("open connections adjusted to the firewall rules", "connections", n)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.reviewDue = k.reviewDue || err != nil; err == nil {
+		k.reviewed = now
+	}
+	return nil, err
+}
+
+// GuardTunnels sets the guard of encrypted tunnels. The rules change at once, but not before the first
+// Check, because they share a table with rules that are not known until then. Failures are retried.
+func (k *Keeper) GuardTunnels(ports []uint16, plain []tunnelguard.Tunnel) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.rules.Tunnels = tunnelguard.Rules{Ports: ports, Plain: plain}
+	var unfiltered string
+	if len(ports) > 0 {
+		var lack error
+		if k.rules.Tunnels.Level, lack = k.probe(); lack != nil {
+			unfiltered = lack.Error()
+		}
+	}
+	if !k.inspected.IsZero() {
+		_ = k.tables[filterKind].Apply() // the table's task retries, and reports the error
+	}
+	k.statusMu.Lock()
+	defer k.statusMu.Unlock()
+	k.status.Unfiltered = unfiltered
+}
+
+// GuardedPorts returns the ports of the last call of GuardTunnels.
+func (k *Keeper) GuardedPorts() []uint16 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Clone(k.rules.Tunnels.Ports)
+}
+
+// Status returns the status of the rules.
+func (k *Keeper) Status() Status {
+	k.statusMu.Lock()
+	defer k.statusMu.Unlock()
+	return k.status
+}
+
+// Ensure applies the rules once, as a new Keeper would, and leaves them in the kernel. Obstacles are also returned
+// with an error. The error wraps [errors.ErrUnsupported] if the kernel has no nftables.
+func Ensure(f Rules) (Result, error) {
+	log := slog.New(slog.DiscardHandler)
+	k := Keep(repair.NewLoop(log), f.Bridge, nil, log)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.apply(f)
+}

@@ -1,0 +1,83 @@
+package firewall
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/internal/link/netmac"
+)
+
+// A Network is a named network in which the host has an interface.
+type Network struct {
+	Interface string
+	Subnets   []netip.Prefix
+}
+
+func (n Network) equal(other Network) bool {
+	return n.Interface == other.Interface && slices.Equal(n.Subnets, other.Subnets)
+}
+
+// gatewayBridge is where Docker connects the containers of our networks for their default route.
+const gatewayBridge = "docker_gwbridge"
+
+// networksTable returns the rules with which the host routes from a named network to the outside, and back only
+// for replies and published ports. It never routes between networks. The rules turn on connection tracking,
+// which slows down every packet, so they are left out if nothing needs them.
+func (f Rules) networksTable() table {
+	if len(f.Networks) == 0 && f.Docker == "" {
+		return table{}
+	}
+	const invited, sources = "invited", "sources"
+	network, bridge := startingWith(netmac.HostPrefix), named(f.Bridge)
+	forward := []rule{
+		{in: network, verdict: jump, chain: sources},
+		{in: network, out: network, verdict: drop},
+		{in: network, out: bridge, verdict: drop},
+		{in: bridge, out: network, verdict: drop},
+	}
+	var nat []rule
+	for _, r := range f.Routes {
+		if !r.Gateway || !r.NoMasquerade || r.Device == f.Bridge {
+			continue
+		}
+		nat = append(nat, rule{from: inside(r.Members), to: inside(r.Prefix), verdict: goBack})
+		if r.Inbound {
+			forward = append(forward, rule{out: network, from: inside(r.Prefix), to: inside(r.Members)})
+		}
+	}
+	forward = append(forward, rule{out: network, verdict: goTo, chain: invited})
+	if f.Docker != "" {
+		gateway := named(gatewayBridge)
+		for _, ends := range [][2]link{{network, named(f.Docker)}, {network, gateway}, {bridge, gateway}, {gateway, bridge}} {
+			forward = append(forward, rule{in: ends[0], out: ends[1], verdict: goTo, chain: invited})
+		}
+	}
+	if len(f.Networks) > 0 {
+		nat = append(nat, rule{out: bridge, verdict: goBack}) // with br_netfilter, bridged packets pass this chain too
+	}
+	for _, n := range f.Networks {
+		for _, p := range n.Subnets {
+			nat = append(nat, rule{out: notNamed(n.Interface), from: inside(p), to: outside(p), verdict: masquerade})
+		}
+	}
+	return table{chains: []chain{
+		{invited, noHook, []rule{{state: reply}, {state: related}, {state: published}, {verdict: drop}}},
+		{sources, noHook, f.sourceChecks()},
+		{"input", inputHook, []rule{{verdict: jump, chain: sources}}},
+		{"forward", forwardHook, forward},
+		{"postrouting", natHook, nat},
+	}}
+}
+
+// sourceChecks returns rules that drop packets with a forged source address, because the host would send its
+// response into another network.
+func (f Rules) sourceChecks() []rule {
+	rules := []rule{{in: named("lo"), verdict: goBack}}
+	for _, n := range f.Networks {
+		for _, p := range n.Subnets {
+			rules = append(rules, rule{in: named(n.Interface), from: inside(p), verdict: goBack}, rule{from: inside(p), verdict: drop})
+		}
+	}
+	network := startingWith(netmac.HostPrefix)
+	return append(rules, rule{in: network, from: inside(linkLocal6), verdict: goBack}, rule{in: network, verdict: drop})
+}

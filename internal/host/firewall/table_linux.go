@@ -1,0 +1,94 @@
+package firewall
+
+import (
+	"errors"
+
+	"github.com/google/nftables"
+
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/privilege"
+	"github.com/overweave/overweave/internal/link/netmac"
+)
+
+// A tableKind says how one of our tables follows from the Rules.
+type tableKind struct {
+	family   nftables.TableFamily
+	name     func(bridge string) string
+	describe func(Rules) table
+}
+
+// The indexes of tableKinds. The tables are written in this order, so filters come first.
+const filterKind, networksKind = 0, 1
+
+var tableKinds = [...]tableKind{
+	filterKind:   {nftables.TableFamilyINet, Table, Rules.filterTable},
+	networksKind: {nftables.TableFamilyINet, netmac.Table, Rules.networksTable},
+	{nftables.TableFamilyIPv4, Table, func(f Rules) table { return f.natTable(false) }},
+	{nftables.TableFamilyIPv6, Table, func(f Rules) table { return f.natTable(true) }},
+}
+
+// forwardFamilies are the families in which iptables has a FORWARD chain.
+var forwardFamilies = []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}
+
+// addTable adds the contents of tableKinds[kind] to a batch, and returns the rules by their IDs.
+func addTable(b *nft.Batch, kind int, f Rules) map[nft.RuleID]rule {
+	t, rules := tableKinds[kind].describe(f), map[nft.RuleID]rule{}
+	if kind == filterKind && !f.Tunnels.Empty() {
+		f.Tunnels.Add(b)
+		if len(t.chains) > 0 || f.Masquerade && len(f.Exposed) > 0 { // connection tracking is on anyway
+			f.Tunnels.AddNAT(b, f.Bridge)
+		}
+	}
+	for _, set := range t.sets {
+		ip := nft.IPv4
+		if set.v6 {
+			ip = nft.IPv6
+		}
+		b.Set(nftables.Set{Name: set.name, KeyType: ip.Addr})
+		for _, addr := range set.addrs {
+			b.Add(set.name, nftables.SetElement{Key: addr.AsSlice()})
+		}
+	}
+	for _, c := range t.chains {
+		c.declare(b)
+		for _, r := range c.rules {
+			rules[b.Rule(c.name, r.compile(tableKinds[kind].family == nftables.TableFamilyINet))] = r
+		}
+	}
+	if t.has(forwardHook) {
+		addDeniedChain(b, f.Bridge)
+	}
+	return rules
+}
+
+func (c chain) declare(b *nft.Batch) {
+	switch c.hook {
+	case noHook:
+		b.Chain(c.name)
+	case inputHook:
+		b.BaseChain(c.name, nftables.ChainTypeFilter, nftables.ChainHookInput, *nftables.ChainPriorityFilter)
+	case forwardHook:
+		b.BaseChain(c.name, nftables.ChainTypeFilter, nftables.ChainHookForward, *nftables.ChainPriorityFilter)
+	case natHook:
+		b.BaseChain(c.name, nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource)
+	}
+}
+
+// Remove removes the rules for a bridge. It is no error if there are none.
+func Remove(bridge string) error {
+	if err := device.CheckNames(bridge); err != nil {
+		return err
+	}
+	var errs []error
+	for _, family := range forwardFamilies {
+		if _, err := openForward(bridge, family, nil); !errors.Is(err, errors.ErrUnsupported) {
+			errs = append(errs, err)
+		}
+	}
+	for _, kind := range tableKinds {
+		_, err := nft.NewTable(kind.family, kind.name(bridge), 0).Remove()
+		errs = append(errs, err)
+	}
+	return privilege.Wrap(errors.Join(errs...), "the packet filter")
+}
