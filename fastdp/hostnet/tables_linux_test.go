@@ -49,6 +49,7 @@ func startBusyHost(t *testing.T) *hostnet.Host {
 		Routes: []hostnet.Route{
 			{Prefix: p("192.0.2.0/24"), Members: allNetworks, Gateway: true},
 			{Prefix: p("198.51.100.0/24"), Members: allNetworks},
+			{Prefix: p("192.168.7.0/24"), Members: allNetworks, Gateway: true, NoMasquerade: true},
 			{Prefix: p("::/0"), Members: p("fd32::/64"), Gateway: true},
 			{Prefix: p("203.0.113.0/24"), Network: shop, Members: shop, Gateway: true, NoMasquerade: true, Inbound: true},
 		},
@@ -74,8 +75,8 @@ func TestRuleset(t *testing.T) {
 	nfttest.Reload(t, nil)
 }
 
-// TestEveryTableIsRepaired damages each table in several ways. The Host must notice that without its
-// periodic pass, restore the table and report the repair.
+// TestEveryTableIsRepaired damages each table in several ways. The Host must restore the table, and
+// report the repair.
 func TestEveryTableIsRepaired(t *testing.T) {
 	if !labtest.RequireQuietKernel(t, lab.NFTables) {
 		return

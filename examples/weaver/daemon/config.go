@@ -102,8 +102,8 @@ type Config struct {
 	// MaxPortMACs limits the MAC addresses behind one bridge port. The default is 1024. A negative value
 	// removes the limit.
 	MaxPortMACs int
-	// RAGuard, NoRAGuard and SpoofGuard are as in hostnet.Config.
-	RAGuard, NoRAGuard, SpoofGuard bool
+	// RAGuard, NoRAGuard, SpoofGuard and NoBackstop are as in hostnet.Config.
+	RAGuard, NoRAGuard, SpoofGuard, NoBackstop bool
 	// Expose gives the host an address on the overlay. It requires Range.
 	Expose bool
 	// NoMasquerade disables masquerading of traffic that an exposed host routes between the overlay and other networks. Both
@@ -266,7 +266,7 @@ func (c Config) split() launch.Config {
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, PortMapping: c.PortMapping, MinProtocol: c.MinProtocol,
 			Mode: c.Mode, Bridge: c.Bridge, MTU: c.MTU, Overlays: c.Overlays, NoTAP: c.NoTAP, Shortcut: c.Shortcut,
 			NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
-			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard,
+			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard, NoBackstop: c.NoBackstop,
 			Expose: c.Expose, NoMasquerade: c.NoMasquerade, NoMasqueradeLocal: c.NoMasqueradeLocal, NoRoutes: c.NoRoutes,
 			Range: c.Range, AllowOverlap: c.AllowOverlap, DefaultSubnet: c.DefaultSubnet,
 			IPv6: c.IPv6, Range6: c.Range6, DefaultSubnet6: c.DefaultSubnet6, IPv6First: c.IPv6First,

@@ -55,6 +55,7 @@ type Config struct {
 	NoMulticastSnooping            bool
 	MaxPortMACs                    int
 	RAGuard, NoRAGuard, SpoofGuard bool
+	NoBackstop                     bool
 	Expose                         bool
 	NoMasquerade                   bool
 	NoRoutes                       bool

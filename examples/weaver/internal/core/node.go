@@ -27,7 +27,7 @@ func (c Config) node(hostExists func(netip.Addr) bool) node.Config {
 			Bridge: c.Bridge, Mode: hostnet.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP,
 			DockerBridge: c.DockerBridge, AllowDockerBridge: c.AllowDockerBridge,
 			NoMulticastSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
-			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard,
+			RAGuard: c.RAGuard, NoRAGuard: c.NoRAGuard, SpoofGuard: c.SpoofGuard, NoBackstop: c.NoBackstop,
 		}
 		s.Datapath.HostExists, s.Overlays, s.PortMapping = hostExists, c.Overlays, c.PortMapping
 		s.Shortcut = shortcut.Config{

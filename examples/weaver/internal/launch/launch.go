@@ -36,6 +36,7 @@ func (c Config) withDefaults() (_ Config, err error) {
 		return c, err
 	}
 	c.DockerBridge, c.AllowDockerBridge = c.Docker.Bridge, c.Docker.AllowBridge
+	c.NoBackstop = c.NoBackstop || c.Kubernetes.Addon != nil // pods with bandwidth annotations would not start
 	return c, c.Docker.Validate(c.Config)
 }
 

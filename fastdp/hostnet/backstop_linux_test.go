@@ -1,0 +1,233 @@
+package hostnet_test
+
+import (
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/host/nft/nfttest"
+	"github.com/overweave/overweave/internal/host/wiring"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// tc runs a command of tc on the host.
+func tc(t *testing.T, command string) string {
+	t.Helper()
+	out, err := exec.Command(labtest.RequireTool(t, "tc", "iproute2"), strings.Fields(command)...).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return string(out)
+}
+
+// backstopState lists the tc filters of some devices, and the routing rules with their tables.
+func backstopState(t *testing.T, devices ...string) (state string) {
+	for _, device := range devices {
+		state += tc(t, "filter show dev "+device+" ingress") + tc(t, "filter show dev "+device+" egress")
+	}
+	return state + ip(t, nil, "rule show priority 6783", "route show table all type blackhole")
+}
+
+func enableForwarding(t *testing.T) {
+	for _, setting := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding"} {
+		require.NoError(t, os.WriteFile("/proc/sys/net/"+setting, []byte("1"), 0))
+	}
+}
+
+// A tenant is a container that listens on a UDP port.
+type tenant struct {
+	*lab.Namespace
+	conn      net.PacketConn
+	addr, all string // its address, and the broadcast address of its subnet
+	addr6     string
+}
+
+// newTenant attaches the container 10.N.0.HOST, whose gateway is 10.N.0.1. N is 32 for the default network.
+func newTenant(t *testing.T, h *hostnet.Host, port, n, host string) tenant {
+	x := tenant{Namespace: newNetNS(t), addr: "10." + n + ".0." + host, all: "255.255.255.255", addr6: "fd00:" + n + "::" + host}
+	a := hostnet.Attachment{
+		Port: port, NetNS: x.Path(), Addresses: prefixes(x.addr+"/24", x.addr6+"/64"),
+		Gateway: netip.MustParseAddr("10." + n + ".0.1"), Gateway6: netip.MustParseAddr("fd00:" + n + "::1"),
+	}
+	var err error
+	if own := prefixes("10."+n+".0.1/24", "fd00:"+n+"::1/64"); n == "32" {
+		err = h.Expose(hostnet.Exposure{Addresses: own})
+	} else {
+		a.Network = a.Addresses[0].Masked()
+		_, _, err = h.ExposeNetwork(t.Context(), a.Network, own)
+	}
+	require.NoError(t, err)
+	_, err = h.Attach(t.Context(), a)
+	require.NoError(t, err)
+	x.conn, err = x.ListenPacket("udp", ":7000")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = x.conn.Close() })
+	return x
+}
+
+// heardBy sends a broadcast, and a datagram to both addresses of each tenant. It returns for each other
+// tenant how many of them it has received.
+func (x tenant) heardBy(t *testing.T, tenants ...tenant) (counts []int) {
+	send := func(to string) {
+		_, err := x.conn.WriteTo([]byte(x.addr), &net.UDPAddr{IP: net.ParseIP(to), Port: 7000})
+		require.NoError(t, err)
+	}
+	send(x.all)
+	for _, other := range tenants {
+		send(other.addr)
+		send(other.addr6)
+	}
+	for _, other := range tenants {
+		n, buf := 0, make([]byte, 100)
+		for require.NoError(t, other.conn.SetReadDeadline(time.Now().Add(300*time.Millisecond))); n < 3; {
+			size, _, err := other.conn.ReadFrom(buf)
+			if err != nil {
+				break
+			}
+			if string(buf[:size]) == x.addr {
+				n++
+			}
+		}
+		counts = append(counts, n)
+	}
+	return counts
+}
+
+func TestIsolationSurvivesAFlush(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables, lab.IPv6Rules) {
+		return
+	}
+	for name, tt := range map[string]struct {
+		noBackstop bool
+		crossing   int
+	}{"backstop": {}, "no backstop": {true, 3}} {
+		t.Run(name, func(t *testing.T) {
+			c := hostnet.Config{Networks: allNetworks, IPv6: true, NoBackstop: tt.noBackstop}
+			h, stop := start(t, c)
+			enableForwarding(t)
+			plain, web, db := newTenant(t, h, "plain", "32", "2"), newTenant(t, h, "web", "33", "2"), newTenant(t, h, "db", "34", "2")
+			peer := newTenant(t, h, "peer", "33", "3")
+			stop()
+			defer start(t, c) // which cleans up
+			nfttest.Run(t, nil, "flush ruleset")
+			// Without rules, some packets wait for neighbour discovery.
+			eventually(t, "a member reaches its network", func() bool { return web.heardBy(t, peer)[0] == 3 })
+			for _, from := range [][]tenant{{web, plain, db}, {plain, web, db}} {
+				if tt.noBackstop { // this shows that the test can see the packets
+					eventually(t, "the networks are open", func() bool { return from[0].heardBy(t, from[1])[0] == tt.crossing })
+				} else {
+					require.Equal(t, []int{0, 0}, from[0].heardBy(t, from[1:]...))
+				}
+			}
+			listen(t, nil, ":53")
+			require.True(t, connects(web.Namespace, "10.32.0.1:53"), "the host's own addresses stay reachable")
+		})
+	}
+}
+
+func TestBackstopIsRepaired(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables, lab.IPv6Rules) {
+		return
+	}
+	h, _ := start(t, hostnet.Config{Networks: allNetworks, IPv6: true})
+	newTenant(t, h, "plain", "32", "2")
+	newTenant(t, h, "web", "33", "2")
+	ip(t, nil, "link add foreign master weave type veth peer name foreign-end")
+	t.Cleanup(func() { ip(t, nil, "link del foreign") })
+	state := func() string { return backstopState(t, "plain", "web", "weave", "foreign") }
+	eventually(t, "every port has filters", func() bool { return strings.Count(state(), "direct-action") == 7 })
+	want := state()
+	fields := strings.Fields(ip(t, nil, "rule show priority 6783 iif weave"))
+	table := fields[len(fields)-1]
+	for _, damage := range []string{
+		"tc qdisc del dev web clsact",
+		"tc filter del dev plain egress",
+		"tc filter del dev weave ingress",
+		"tc qdisc del dev foreign clsact",
+		"ip rule del priority 6783 iif ow-0a210000",
+		"ip route flush table " + table,
+		"ip route del 10.33.0.0/24 table " + table,
+	} {
+		before := h.Status().Repairs
+		if command, ok := strings.CutPrefix(damage, "tc "); ok {
+			tc(t, command)
+		} else {
+			ip(t, nil, strings.TrimPrefix(damage, "ip "))
+		}
+		eventually(t, damage, func() bool { return h.Status().Repairs > before })
+		require.Equal(t, want, state(), damage)
+	}
+	require.Empty(t, h.Status().Unbacked)
+
+	ip(t, nil, "link set foreign nomaster")
+	eventually(t, "a device that has left the bridge loses its filters", func() bool { return !strings.Contains(tc(t, "qdisc show dev foreign"), "clsact") })
+}
+
+func TestBackstopOnlyWithNetworks(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables) {
+		return
+	}
+	var exist atomic.Bool
+	h, _ := start(t, hostnet.Config{Networks: allNetworks, NetworksExist: exist.Load})
+	attach(t, h, "plain", "10.32.0.2/12")
+	attach(t, h, "shaped", "10.32.0.3/12")
+	tc(t, "qdisc add dev shaped ingress")
+	filters := func() int { return strings.Count(backstopState(t, "plain", "weave"), "direct-action") }
+	require.Zero(t, filters())
+
+	exist.Store(true)
+	h.Wake()
+	eventually(t, "the filters appear", func() bool { return filters() == 3 && h.Status().Unbacked != "" })
+	require.Contains(t, h.Status().Unbacked, "port shaped: ")
+	require.Contains(t, h.Status().Unbacked, "ingress qdisc")
+	require.Empty(t, h.Status().Faults)
+
+	exist.Store(false)
+	h.Wake()
+	eventually(t, "the filters disappear", func() bool { return filters() == 0 && h.Status().Unbacked == "" })
+	eventually(t, "our qdisc disappears", func() bool { return !strings.Contains(tc(t, "qdisc show"), "clsact") })
+	require.Contains(t, tc(t, "qdisc show dev shaped"), "qdisc ingress")
+	require.Empty(t, tc(t, "filter show dev shaped ingress"))
+}
+
+func TestRemovingTheRulesLeavesNothing(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables) {
+		return
+	}
+	c := hostnet.Config{Networks: allNetworks, IPv6: true}
+	h, stop := start(t, c)
+	newTenant(t, h, "web", "33", "2")
+	require.NotEmpty(t, backstopState(t))
+	stop()
+	defer start(t, c) // which cleans up
+	require.NoError(t, wiring.RemoveRules(hostnet.DefaultBridge))
+	require.Empty(t, backstopState(t, "web", "weave"))
+	require.NotContains(t, nfttest.Run(t, nil, "list tables"), "overweave")
+}
+
+// A failed call for an existing port must not leave the port with the rules that the call has asked for.
+func TestFailedAttachRestoresTheRules(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables) {
+		return
+	}
+	h, _ := start(t, hostnet.Config{Networks: allNetworks, SpoofGuard: true})
+	web := newTenant(t, h, "web", "33", "2")
+	want := nfttest.List(t, nil)
+	for _, a := range []hostnet.Attachment{
+		{Port: "web", NetNS: web.Path(), Network: shop, Addresses: prefixes("10.33.0.2/24"), Router: true, Gateway: netip.MustParseAddr("10.33.0.9")},
+		{Port: "web", NetNS: newNetNS(t).Path(), Network: shop, Addresses: prefixes("10.33.0.7/24")},
+		{Port: "web", NetNS: web.Path(), Network: bank, Addresses: prefixes("10.34.0.2/24")},
+		{Port: "new", NetNS: "/nonexistent", Network: bank, Addresses: prefixes("10.34.0.2/24")},
+	} {
+		_, err := h.Attach(t.Context(), a)
+		require.Error(t, err, "%+v", a)
+		require.Equal(t, want, nfttest.List(t, nil), "%+v", a)
+	}
+}
