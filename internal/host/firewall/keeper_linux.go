@@ -53,6 +53,7 @@ type Keeper struct {
 	inspected time.Time
 	done      Result // the changes since the last inspection
 	restored  bool   // those changes include a repair
+	opened    bool   // the FORWARD chains have had the current rules, so further changes there are repairs
 	reviewDue bool
 	reviewed  Rules // at the last review of the open connections
 
@@ -137,11 +138,9 @@ func (k *Keeper) Check() error {
 	defer k.mu.Unlock()
 	want := k.wanted()
 	want.Tunnels = k.rules.Tunnels
-	changed := !want.Equal(k.rules)
-	if k.foreignChange.Swap(false) || changed || k.restored || time.Since(k.inspected) >= inspectInterval {
-		done, err := k.apply(want)
-		k.report(done, err, k.restored || !changed && len(done.Added)+done.Removed > 0)
-		k.restored = false
+	written := k.restored || len(k.done.Added) > 0 // by the tables' own tasks
+	if k.foreignChange.Swap(false) || written || !want.Equal(k.rules) || time.Since(k.inspected) >= inspectInterval {
+		k.report(k.apply(want))
 	}
 	return k.tables[networksKind].Err()
 }
@@ -153,7 +152,7 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 		return done, err
 	}
 	changed := !want.Equal(k.rules)
-	k.rules = want
+	k.rules, k.opened = want, k.opened && !changed
 	for _, table := range k.tables {
 		if changed {
 			_ = table.Apply() // Err has the result
@@ -165,10 +164,11 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 		if err == nil {
 			var forward Result
 			forward, err = openForward(want.Bridge, family, want.family(family == nftables.TableFamilyIPv6).forwarding())
+			k.restored = k.restored || k.opened && len(forward.Added)+forward.Removed > 0
 			done.Added, done.Removed, done.Moved = append(done.Added, forward.Added...), done.Removed+forward.Removed, done.Moved+forward.Moved
 		}
 	}
-	done.Obstacles = hostObstacles(want)
+	k.opened, done.Obstacles = k.opened || err == nil, hostObstacles(want)
 	k.readingTime.Store(int64(time.Since(k.inspected)))
 	return done, privilege.Wrap(err, "the packet filter")
 }
@@ -182,7 +182,9 @@ func (f Rules) check() error {
 }
 
 // report logs the result of apply, and updates the status. The caller holds mu.
-func (k *Keeper) report(done Result, err error, repaired bool) {
+func (k *Keeper) report(done Result, err error) {
+	repaired := k.restored
+	k.restored = false
 	trouble := done.Obstacles
 	if err != nil {
 		trouble = append(trouble, err.Error())
