@@ -167,6 +167,9 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	if err = h.setRecord(p, next); err == nil {
 		err = h.onceBridgeExists(ctx, func() error { return create(to) })
 	}
+	if err == nil && before.Port != "" && before.Hairpin != next.Hairpin && b.Mode != wiring.ModeDirect {
+		err = device.SetHairpin(a.Port, next.Hairpin) // create sets it only when the device joins the bridge
+	}
 	if err == nil {
 		return nil
 	}
