@@ -123,4 +123,7 @@ func (s *suite) twoNetworks() {
 	require.Equal(s, addrsOf(t.bank), s.Resolve(one, "ledger"))
 	require.NoError(s, s.node.Unplug(s.Context(), "two"))
 	require.Empty(s, s.Resolve(one, "ledger"))
+	s.join()
+	require.Empty(s, s.Resolve(one, "ledger"))
+	require.Empty(s, s.node.Status().Missing)
 }

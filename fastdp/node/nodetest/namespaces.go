@@ -105,6 +105,10 @@ func (k *kernel) PortOf(ns namespace.Ref, iface, _ string) (string, error) {
 	return "", nil
 }
 
+func (k *kernel) ContainerAddresses6(_, port string) ([]netip.Prefix, error) {
+	return ofFamily(k.ports()[port].Addresses, true), nil
+}
+
 func (*kernel) SetContainerMTU(string, string, int) error { return nil }
 
 func (k *kernel) RemoveContainerAddress(_, port string, addr netip.Prefix) error {

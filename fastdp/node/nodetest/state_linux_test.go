@@ -79,7 +79,7 @@ func ruleset(t *testing.T, netns string) string {
 }
 
 // variable matches the parts of the output of ip and tc that depend on the order of events or on time.
-var variable = regexp.MustCompile(`(?m)^\d+: |\\.*$| (linkdown|tentative|secondary)| (id|refcnt) \d+|^.*( fe80::|^fe80::).*$`)
+var variable = regexp.MustCompile(`(?m)^.*fe80::.*$|^\d+: |\\.*$| (linkdown|tentative|secondary)| (id|refcnt) \d+`)
 
 func listing(t *testing.T, netns string, commands ...string) string {
 	var lines []string
@@ -116,19 +116,25 @@ func links(t *testing.T) (list []link) {
 	return list
 }
 
+// filters describes the tc filters of a device, except for the eBPF shortcut, which comes and goes.
+func filters(t *testing.T, dev string) string {
+	var lines []string
+	for _, hook := range []string{"ingress", "egress"} {
+		out, _ := tool(t, "", "tc", "filter", "show", "dev", dev, hook) // the device may have vanished
+		for line := range strings.Lines(out) {
+			if strings.Contains(line, "handle") && !strings.Contains(line, " tag ") {
+				lines = append(lines, dev+" "+hook+": "+strings.TrimSpace(line))
+			}
+		}
+	}
+	return sortedLines(lines)
+}
+
 // hostState is like namespaceState for the host, and also describes its devices and their tc filters.
 func hostState(t *testing.T) string {
 	var lines []string
 	for _, l := range links(t) {
-		lines = append(lines, fmt.Sprintf("%+v", l))
-		for _, hook := range []string{"ingress", "egress"} {
-			filters, _ := tool(t, "", "tc", "filter", "show", "dev", l.Name, hook) // a device may vanish meanwhile
-			for line := range strings.Lines(filters) {
-				if !strings.Contains(line, "direct-action") || strings.Contains(line, "bytecode") { // the shortcut comes and goes
-					lines = append(lines, l.Name+" "+hook+": "+strings.TrimSpace(line))
-				}
-			}
-		}
+		lines = append(lines, fmt.Sprintf("%+v\n%s", l, filters(t, l.Name)))
 	}
 	return namespaceState(t, "") + sortedLines(lines)
 }

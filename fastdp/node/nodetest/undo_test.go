@@ -90,6 +90,7 @@ func (s *suite) refusedAgain() {
 	g.decide = func(node.Workload) error { return nil }
 	require.True(s, s.attach(g.everything()).Router)
 	require.NotEqual(s, g.kernel, s.state(g.web), "the state shows an admitted request")
+	require.Contains(s, s.state(g.web), "Hairpin:true")
 }
 
 // killedWhileAdmittingAgain restarts the node from a copy of the files that was made while a hook was running. It

@@ -141,6 +141,7 @@ func (c *change) attachNew(ctx context.Context, att, want store.Attachment, o Op
 	if err := c.apply(ctx, att, &o); err != nil {
 		return err
 	}
+	c.m.cfg.Hooks.Readdressed()
 	if err := c.admit(ctx, c.current); err != nil {
 		return err
 	}

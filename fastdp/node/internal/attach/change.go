@@ -37,6 +37,7 @@ type change struct {
 // change calls request, and undoes the request's effects if it fails.
 func (m *Manager) change(ctx context.Context, original store.Attachment, known bool, request func(*change) error) (store.Attachment, error) {
 	c := &change{m: m, original: original, known: known, current: original, held: m.cfg.Pools.Addresses(original.ID)}
+	defer m.cfg.Hooks.Readdressed()
 	if err := request(c); err != nil {
 		return original, errors.Join(err, c.undo(context.WithoutCancel(ctx)))
 	}
@@ -70,14 +71,10 @@ func (c *change) apply(ctx context.Context, next store.Attachment, options *Opti
 			return err
 		},
 		func() error {
-			readdressed := rewire || len(lost) > 0
-			if readdressed {
-				m.cfg.Hooks.Readdressed()
-			}
 			if !isClient(next) {
 				return nil
 			}
-			if readdressed || prev.Routes != next.Routes || prev.Pending != next.Pending {
+			if rewire || len(lost) > 0 || prev.Routes != next.Routes || prev.Pending != next.Pending {
 				return m.Services.await(ctx, next)
 			}
 			m.Services.Refresh() // the attachment may be a backend
@@ -242,6 +239,7 @@ func (m *Manager) releaseSurplus(ctx context.Context, att store.Attachment) erro
 	if err := m.free(ctx, att.ID, surplus); err != nil {
 		return err
 	}
+	defer m.cfg.Hooks.Readdressed()
 	att.Surplus = nil
 	return m.Put(att)
 }

@@ -36,7 +36,9 @@ func (m *Manager) Detach(ctx context.Context, id string, reserve bool) error {
 	}
 	if reserve && known { // the namespace may live on, and must not count as having lost its interface
 		att.Health = nodeext.Exited
-		m.set(att)
+		if m.Put(att) != nil { // a full disk must not keep a container from stopping
+			m.set(att)
+		}
 	}
 	_ = m.machine.Rules.Wait(ctx, att.Namespace) // the engine retries, and Status reports the error
 	m.cfg.Log.Info("detached", "attachment", id)
@@ -52,6 +54,7 @@ func (m *Manager) End(ctx context.Context, att store.Attachment) error {
 	if err := m.cfg.Pools.FreeAll(ctx, att.ID); err != nil {
 		return err
 	}
+	defer m.cfg.Hooks.Readdressed()
 	return m.Delete(att.ID)
 }
 

@@ -3,6 +3,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,7 +53,7 @@ type Config struct {
 
 // Hooks are the combined node.Hooks. All fields are required.
 type Hooks struct {
-	Readdressed func() // called when an interface may have other addresses than before
+	Readdressed func() // called when the addresses of this host's workloads may have changed
 	Admit       func(context.Context, store.Attachment) error
 	Gone        func(store.Attachment)
 	Check       func(context.Context, store.Attachment) error
@@ -89,8 +90,12 @@ func New(c Config) (*Manager, error) {
 	links, err := c.Machine.ReadLinks()
 	for _, att := range c.Known {
 		m.Networks.recover(&att)
-		if att.MTU == 0 { // recorded by a release that set the same MTU on both ends
-			att.MTU = links.ByName[att.Port].MTU
+		stored := att
+		att.MTU = cmp.Or(att.MTU, links.ByName[att.Port].MTU) // early releases set the same MTU on both ends
+		if att.Namespace.IsZero() {                           // Survey finds only namespaces with a name or a process
+			att = m.locate(att, false)
+		}
+		if att.MTU != stored.MTU || att.Namespace != stored.Namespace {
 			err = errors.Join(err, c.Store.PutAttachments(att))
 		}
 		m.insert(att)

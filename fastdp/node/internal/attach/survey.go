@@ -42,6 +42,13 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 	if inv.Known, err = cfg.Store.Attachments(); err != nil {
 		return inv, err
 	}
+	for i := range inv.Known {
+		if cfg.recover6(&inv.Known[i]) {
+			if err := cfg.Store.PutAttachments(inv.Known[i]); err != nil {
+				return inv, err
+			}
+		}
+	}
 	found, err := inv.findContainers(cfg)
 	if err != nil || len(found) == 0 {
 		return inv, err
@@ -90,7 +97,6 @@ func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container,
 // refresh updates an attachment from the current state of its container, and reports whether anything changed.
 func (cfg SurveyConfig) refresh(att *store.Attachment, c device.Container) (changed bool) {
 	changed = cfg.identify(att, c)
-	changed = cfg.recover6(att, c.Addresses6) || changed
 	if cfg.Imported && !slices.Equal(att.Addresses, c.Addresses) { // Weave Net has changed them
 		att.Addresses, changed = c.Addresses, true
 	}
@@ -112,11 +118,12 @@ func (cfg SurveyConfig) identify(att *store.Attachment, c device.Container) (cha
 
 // recover6 gives an attachment back the IPv6 addresses that are allocated to it and still on its
 // interface. A release without IPv6 drops them when it rewrites the record.
-func (cfg SurveyConfig) recover6(att *store.Attachment, actual []netip.Prefix) (changed bool) {
+func (cfg SurveyConfig) recover6(att *store.Attachment) (changed bool) {
 	held := cfg.Holdings6
 	if _, v6 := overlayip.Split(att.Addresses); len(v6) > 0 || len(held) == 0 {
 		return false
 	}
+	actual, _ := cfg.Machine.ContainerAddresses6(att.NetNS, att.Port) // the container may have exited
 	for _, h := range held {
 		if slices.Contains(actual, h.Addr) && (h.Owner == att.ID || h.Owner == h.Addr.Addr().String()) {
 			att.Addresses, changed = append(att.Addresses, h.Addr), true

@@ -117,8 +117,9 @@ type Namespaces interface {
 	PortOf(ns namespace.Ref, iface, bridge string) (string, error)
 }
 
-// Interfaces changes the container's end of a veth pair.
+// Interfaces reads and changes the container's end of a veth pair.
 type Interfaces interface {
+	ContainerAddresses6(netns, port string) ([]netip.Prefix, error)
 	RemoveContainerAddress(netns, port string, addr netip.Prefix) error
 	// ReplaceGateway removes the default route if next is zero.
 	ReplaceGateway(netns, port string, old, next netip.Addr) error

@@ -114,6 +114,10 @@ func leadingInto(ref namespace.Ref, ports []string) ([]string, error) {
 	}), nil
 }
 
+func (linux) ContainerAddresses6(netns, port string) ([]netip.Prefix, error) {
+	return device.ContainerAddresses6(netns, port)
+}
+
 func (linux) SetContainerMTU(netns, port string, mtu int) error {
 	return device.SetContainerMTU(netns, port, mtu)
 }
