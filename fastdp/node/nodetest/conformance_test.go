@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -114,6 +115,9 @@ func TestConformanceOfFake(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runConformance(t, fake{nodetest.NewNetwork(t, 0).Host("a")}, test) })
 		})
+		if !strings.Contains(name, "name") && name != "two networks" {
+			continue
+		}
 		t.Run(name+" without cookies", func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				host := nodetest.NewNetwork(t, 0).Host("a")

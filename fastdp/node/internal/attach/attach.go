@@ -3,7 +3,6 @@ package attach
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -14,9 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/namespace"
-	"github.com/overweave/overweave/ipam"
 )
 
 // Options are the parts of a node.Request that are not stored in the record.
@@ -226,57 +223,6 @@ func (m *Manager) inherit(ctx context.Context, old store.Attachment, ownAddresse
 	m.Names.Unregister(old.ID)
 	old.Names, old.Sharers, old.Service, old.Health, old.Gateway, old.Gateway6 = nil, nil, "", "", netip.Addr{}, netip.Addr{}
 	return old, true, nil
-}
-
-// addresses claims the wanted addresses. If there are none, it allocates addresses in a subnet, which may be zero.
-func (m *Manager) addresses(ctx context.Context, id string, wanted []netip.Prefix, subnet netip.Prefix) ([]netip.Prefix, error) {
-	m.Extras.Reserve(ctx)
-	if len(wanted) == 0 {
-		if !m.cfg.Pools.Enabled() {
-			return nil, fmt.Errorf("%w: address allocation is disabled; request a specific address, or set %s", ErrUnsupported, nodeext.TermRange)
-		}
-		addrs, err := m.cfg.Pools.Allocate(ctx, id, subnet)
-		if errors.Is(err, ipam.ErrReleased) {
-			err = fmt.Errorf("%w by %s; restart the daemon to rejoin the cluster", err, nodeext.TermLeave)
-		}
-		return addrs, err
-	}
-	for _, addr := range wanted {
-		if !m.cfg.Pools.Handles(addr.Addr()) {
-			// A running container keeps the IPv6 addresses that it got before IPv6 was turned off.
-			if att, _ := m.Get(id); addr.Addr().Is6() && !slices.Contains(att.Addresses, addr) {
-				return nil, fmt.Errorf("claim %s: %w", addr, overlayip.Disabled(addr.Addr()))
-			}
-			continue
-		}
-		if err := m.Vacate(ctx, addr.Addr()); err != nil {
-			return nil, err
-		}
-		if extra := overlayip.ExtraPrefix + id; overlayip.Has(m.cfg.Pools.Addresses(extra), addr.Addr()) {
-			if err := m.cfg.Pools.Free(ctx, extra, addr.Addr()); err != nil { // the container now asks for an address that it added
-				return nil, err
-			}
-		}
-		if err := m.cfg.Pools.Claim(ctx, id, addr); err != nil {
-			return nil, err
-		}
-	}
-	return wanted, nil
-}
-
-// reusable returns the recorded addresses that a new interface of the attachment may use again. Another host may
-// have allocated an address while this host was down. Another container may have an address if the process was
-// killed after it freed the address but before it deleted the attachment.
-func (m *Manager) reusable(ctx context.Context, id string, recorded []netip.Prefix) ([]netip.Prefix, error) {
-	lost, err := m.cfg.Pools.Verify(ctx, id)
-	if len(lost) > 0 {
-		m.cfg.Log.Warn("container addresses given up: another host is using them", "attachment", id, "addresses", lost)
-	}
-	held := m.cfg.Pools.Addresses(id)
-	return slices.DeleteFunc(slices.Clone(recorded), func(addr netip.Prefix) bool {
-		unmanaged := addr.Addr().Is4() && !m.cfg.Pools.Handles(addr.Addr())
-		return !unmanaged && !overlayip.Has(held, addr.Addr())
-	}), err
 }
 
 // mergeLabels returns the labels of both maps. The values in added take precedence.
