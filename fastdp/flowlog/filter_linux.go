@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"os"
 
-	"github.com/overweave/overweave/fastdp/internal/ruleset"
+	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
 // filtering says for which IP versions a bridge passes its frames through netfilter.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/internal/ruleset"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
+	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
 // lease is how long the programs work without a check. A frozen process cannot notice new rules.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/cilium/ebpf/link"
 
-	"github.com/overweave/overweave/fastdp/internal/ruleset"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
+	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )

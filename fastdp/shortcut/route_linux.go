@@ -12,8 +12,8 @@ import (
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
-	"github.com/overweave/overweave/fastdp/internal/ruleset"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
+	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
 // routeLifetime is how long routes are cached. The kernel sends no notification when an ICMP message

@@ -10,8 +10,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/fastdp/internal/ruleset"
 	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
 // stack finds out what the host's IP stack, apart from netfilter, would do with tunnel packets. It

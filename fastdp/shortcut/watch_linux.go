@@ -10,9 +10,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/fastdp/internal/ruleset"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
