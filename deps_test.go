@@ -156,7 +156,7 @@ internal/rig/udpsim          | sleeve                                         | 
 internal/rig/nattest         | all                                            | -                                   | NAT traversal involves the mesh, the switch and an overlay together
 internal/rig/apitest         | all                                            | -                                   | every public constructor is held to one rule
 internal/host/device          | internal/host/namespace internal/host/privilege internal/link/checksum internal/host/nlmsg internal/host/conntrack internal/host/nlwatch internal/host/ethtool | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/mdlayher/netlink golang.org/x/sys | links, addresses and routes
-internal/host/firewall        | internal/host/nlmsg internal/host/device internal/host/privilege internal/host/nft internal/host/tunnelguard | github.com/vishvananda/netlink github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | our rules in the host's firewall, and the obstacles in it
+internal/host/firewall        | internal/host/ruleset internal/host/nlmsg internal/host/device internal/host/privilege internal/host/nft internal/host/tunnelguard | github.com/vishvananda/netlink github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | our rules in the host's firewall, and the obstacles in it
 internal/host/namespace       | internal/host/privilege | github.com/vishvananda/netlink golang.org/x/sys | network namespaces
 internal/host/privilege       | - | - | one hint for missing capabilities
 internal/host/repair          | internal/engine/backoff internal/engine/chans | - | the loop that every engine uses to keep its part of the host

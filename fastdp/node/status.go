@@ -101,15 +101,11 @@ func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
 func (n *Node) inspectHost(st *Status) {
 	attachments := n.attachments.List()
 	st.Host = n.host.Status()
-	// A host may be exposed only to serve DNS or to reach the workloads itself, and neither needs forwarding.
-	unlessRouting := func(obstacle string, routes func(store.Attachment) bool) {
-		f := &st.Host.Firewall
-		if i := slices.Index(f.Warnings, obstacle); i >= 0 && !slices.ContainsFunc(attachments, routes) {
-			f.Warnings, st.Warnings = slices.Delete(f.Warnings, i, i+1), append(st.Warnings, obstacle)
-		}
-	}
-	unlessRouting(firewall.ForwardingDisabled, func(att store.Attachment) bool { return att.Gateway.IsValid() })
-	unlessRouting(firewall.ForwardingDisabled6, func(att store.Attachment) bool { return att.Gateway6.IsValid() })
+	st.Host.Firewall.Warnings, st.Warnings = firewall.Triage(st.Host.Firewall.Warnings, firewall.Needs{
+		Routing4: slices.ContainsFunc(attachments, func(att store.Attachment) bool { return att.Gateway.IsValid() }),
+		Routing6: slices.ContainsFunc(attachments, func(att store.Attachment) bool { return att.Gateway6.IsValid() }),
+		DNS:      n.dns.Server != nil,
+	})
 	for _, warning := range []string{st.Host.Unguarded, st.Host.Unfiltered} {
 		if warning != "" {
 			st.Warnings = append(st.Warnings, warning)

@@ -33,7 +33,7 @@ func queryNeighbours(ctx context.Context, c *Config) (list []diagnosis.Neighbour
 // checkReport returns the problems that the daemon reports itself.
 func checkReport(_ context.Context, _ *Config, r api.Report) (list []Result) {
 	for _, text := range status.Problems(r) {
-		if strings.HasPrefix(text, firewall.Suspected) { // checkTraffic tests what the daemon only suspects
+		if firewall.KindOf(text) != "" { // checkTraffic sends packets, and evaluates the present rules itself
 			continue
 		}
 		result := Result{Check: "daemon", State: Failed, Text: text}
@@ -44,7 +44,9 @@ func checkReport(_ context.Context, _ *Config, r api.Report) (list []Result) {
 		list = append(list, result)
 	}
 	for _, text := range r.Bridge.Firewall.Warnings {
-		list = append(list, firewallProblem("firewall", Warning, text))
+		if firewall.KindOf(text) == "" || strings.HasPrefix(text, firewall.Undecided) {
+			list = append(list, firewallProblem("firewall", Warning, text))
+		}
 	}
 	if r.Cluster != nil {
 		for _, text := range r.Cluster.Warnings {

@@ -151,7 +151,7 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 		if found := explain(t.Traffic, result); len(found) > 0 {
 			return found
 		}
-		result.Text += "; no firewall chain drops them by default, so look for a rule that drops them explicitly"
+		result.Text += "; no firewall rule is known to drop them, so look for a rule with a condition such as a packet mark or an ipset"
 	}
 	return []Result{result}
 }
@@ -205,21 +205,28 @@ func explain(t firewall.Traffic, finding Result) (list []Result) {
 		obstacles = []firewall.Obstacle{{Cause: "cannot read the firewall rules: " + err.Error()}}
 	}
 	for _, o := range obstacles {
-		list = append(list, Result{Check: "firewall", State: finding.State, Text: finding.Text + ": " + o.Cause, Fix: o.Fix})
+		r := Result{Check: "firewall", State: finding.State, Text: finding.Text + ": " + o.Cause, Fix: o.Fix}
+		if o.Deliberate && t.Kind == firewall.Routed { // a host need not route everything for its containers
+			r.State = Warning
+		}
+		list = append(list, r)
 	}
 	return list
 }
 
-// suspect warns about rules that seem to drop traffic which could not be tested.
+// suspect warns about rules that drop traffic which could not be tested.
 func suspect(t firewall.Traffic) (list []Result) {
 	obstacles, err := firewall.Obstacles(t)
 	if err != nil {
 		return []Result{{Check: "firewall", State: Warning, Text: "cannot read the rules: " + strings.ReplaceAll(err.Error(), "\n", "; ")}}
 	}
 	for _, o := range obstacles {
-		if o.Deliberate {
+		switch {
+		case o.Deliberate && t.Kind == firewall.FromPeers:
 			list = append(list, Result{Check: "firewall", State: OK, Text: o.Cause + "; review that rule if other hosts cannot connect to this host"})
-		} else if !o.Excepted {
+		case o.Extent == firewall.All:
+			list = append(list, Result{Check: "firewall", State: Warning, Text: o.Cause, Fix: o.Fix})
+		case o.Extent == firewall.Likely:
 			list = append(list, Result{Check: "firewall", State: Warning, Text: firewall.Suspected + o.Cause, Fix: o.Fix})
 		}
 	}

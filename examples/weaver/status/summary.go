@@ -3,10 +3,12 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -119,7 +121,7 @@ func firewallSummary(f api.FirewallStatus) (text string) {
 	if len(f.Exposed) > 0 {
 		text = field("Exposed", listOrNone(f.Exposed)) + field("Masquerade", enabled(f.Masquerade))
 	}
-	if len(f.Trouble) == 0 {
+	if len(f.Trouble) == 0 && !slices.ContainsFunc(f.Warnings, func(text string) bool { return firewall.KindOf(text) != "" }) {
 		text += field("Firewall", "open for the overlay")
 	}
 	for _, t := range f.Trouble {

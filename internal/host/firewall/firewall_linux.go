@@ -41,11 +41,11 @@ func Ensure(f Rules) (done Result, err error) {
 	if err != nil {
 		return done, err
 	}
-	done.Obstacles = hostObstacles(f)
 	err = done.apply(f, false, true)
 	if err == nil {
 		err = done.apply(f, true, true)
 	}
+	done.Obstacles = hostObstacles(f)
 	return done, privilege.Wrap(err, "the packet filter")
 }
 

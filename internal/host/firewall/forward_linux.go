@@ -23,8 +23,8 @@ import (
 // Our rules only ever move down. A DROP that was inserted above them is probably intended, and two
 // programs that both move their rules up would never finish.
 
-// ruleset is the present state of the FORWARD chain of one IP version.
-type ruleset struct {
+// forwardChain is the present state of the FORWARD chain of one IP version.
+type forwardChain struct {
 	bridge   string
 	chain    *nftables.Chain  // FORWARD of iptables-nft, or nil
 	rules    []*nftables.Rule // of that chain
@@ -32,8 +32,8 @@ type ruleset struct {
 }
 
 // readRules reads the chain, if the host has it.
-func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) (*ruleset, error) {
-	r := &ruleset{bridge: bridge}
+func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) (*forwardChain, error) {
+	r := &forwardChain{bridge: bridge}
 	chains, err := conn.ListChainsOfTableFamily(family)
 	i := slices.IndexFunc(chains, func(c *nftables.Chain) bool {
 		return ofIptables(c) && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward
@@ -51,7 +51,7 @@ func readRules(conn *nftables.Conn, bridge string, family nftables.TableFamily) 
 
 // change adds the changes of the FORWARD chain to the transaction. The first wanted rule is for traffic
 // within the bridge.
-func (r *ruleset) change(conn *nftables.Conn, wanted []string) (done Result) {
+func (r *forwardChain) change(conn *nftables.Conn, wanted []string) (done Result) {
 	if r.chain == nil {
 		return done
 	}
@@ -106,7 +106,7 @@ func (r *ruleset) change(conn *nftables.Conn, wanted []string) (done Result) {
 }
 
 // places returns the lowest indexes at which our rules for bridged and for routed traffic may be.
-func (r *ruleset) places() (top, bottom int) {
+func (r *forwardChain) places() (top, bottom int) {
 	leading := true
 	for i, rule := range r.rules[:r.fallback] {
 		if leading = leading && (leadingJump(rule) || markedForAny(rule)); leading && leadingJump(rule) {

@@ -32,15 +32,66 @@ const (
 type Obstacle struct {
 	Cause string
 	// Fix is a shell command that accepts the traffic. It is empty if there is no safe command.
-	Fix string
-	// Excepted is set if the firewall has a rule that seems to accept the traffic.
-	Excepted bool
-	// Deliberate is set for a rule that names the traffic, as on a host that is meant only to dial out.
+	Fix    string
+	Extent Extent
+	// Deliberate is set for a rule that singles the traffic out, as on a host that is meant only to dial out.
 	Deliberate bool
 }
 
-// Suspected starts each of [Result.Obstacles] that was inferred from rules, and may be wrong.
-const Suspected = "unless a rule accepts it, "
+// An Extent says how much of some Traffic an Obstacle drops.
+type Extent uint8
+
+const (
+	// Some means that a rule drops only a part of the traffic, such as the packets of one container.
+	Some Extent = iota
+	// Excepted means that the traffic is dropped by default, but that a rule for just this traffic may accept it.
+	Excepted
+	// Likely means that the traffic is dropped by default, and that only unrelated rules may accept it.
+	Likely
+	// All means that no packet passes.
+	All
+)
+
+const (
+	// Suspected starts the description of an Obstacle that is [Likely].
+	Suspected = "unless a rule accepts it, "
+	// Undecided starts each of [Result.Obstacles] that says why the rules could not be evaluated.
+	Undecided = "cannot tell whether the firewall accepts "
+)
+
+// KindOf returns the traffic that one of [Result.Obstacles] is about. It returns "" for a text that is not
+// the result of evaluating rules. The released status reports carry obstacles as plain text.
+func KindOf(obstacle string) TrafficKind {
+	for _, kind := range []TrafficKind{Bridged, Routed, ToDNS} {
+		if strings.Contains(obstacle, string(kind)) {
+			return kind
+		}
+	}
+	return ""
+}
+
+// Needs says which services of an exposed host its containers use.
+type Needs struct {
+	Routing4, Routing6 bool // a container has its default route via the host
+	DNS                bool // the host has a DNS server
+}
+
+// Triage sorts [Result.Obstacles] into problems, which affect containers, and warnings. A host may be exposed
+// only to serve DNS or to reach its containers, and then need not route. An obstacle to DNS is only a warning,
+// because the containers may query the server at another address.
+func Triage(obstacles []string, needs Needs) (problems, warnings []string) {
+	for _, text := range obstacles {
+		switch kind := KindOf(text); {
+		case kind == ToDNS && !needs.DNS:
+		case kind == ToDNS, strings.HasPrefix(text, Undecided), kind == Routed && !needs.Routing4 && !needs.Routing6,
+			text == ForwardingDisabled && !needs.Routing4, text == ForwardingDisabled6 && !needs.Routing6:
+			warnings = append(warnings, text)
+		default:
+			problems = append(problems, text)
+		}
+	}
+	return problems, warnings
+}
 
 // String returns the cause, and the command in backquotes.
 func (o Obstacle) String() string {

@@ -1,159 +1,117 @@
 package firewall
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
-	"reflect"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
-	"github.com/google/nftables/xt"
-	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/privilege"
+	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
-// Obstacles returns the parts of the host's firewall that drop traffic unless a rule accepts it. It
-// does not evaluate the rules, so use it to explain why packets were lost. It changes nothing.
+// Obstacles evaluates the host's firewall, and returns the rules and policies that drop the traffic by
+// default or that single out a part of it. It disregards our own tables, and assumes that [Ensure] has run.
+// It changes nothing.
 func Obstacles(t Traffic) (list []Obstacle, err error) {
-	hook, family, bridgeFilter := *nftables.ChainHookForward, filterFamily, "bridge/bridge-nf-call-iptables"
-	if t.Kind == ToDNS || t.Kind == FromPeers {
-		hook = *nftables.ChainHookInput
-	}
-	if t.IPv6 {
-		family, bridgeFilter = nftables.TableFamilyIPv6, "bridge/bridge-nf-call-ip6tables"
-	}
-	if t.Kind == Bridged && device.Sysctl(bridgeFilter) != "1" { // br_netfilter does not show the packets to the firewall
-		return nil, nil
-	}
 	list = legacyObstacles(t)
-	err = reading(func(conn *nftables.Conn) error {
-		chains, err := conn.ListChains()
-		for _, c := range chains {
-			if c.Hooknum == nil || c.Table.Family != family && c.Table.Family != nftables.TableFamilyINet {
-				continue
-			}
-			prerouting := *c.Hooknum == *nftables.ChainHookPrerouting && t.Kind == Bridged && t.Subnet.IsValid()
-			if !prerouting && (*c.Hooknum != hook || ofIptables(c) && c.Name == "FORWARD") { // Ensure opens FORWARD
-				continue
-			}
-			rules, err := conn.GetRules(c.Table, c)
-			if err != nil {
-				return err
-			}
-			if prerouting {
-				list = append(list, reversePathFilter(c, rules, t)...)
-			} else {
-				list = slices.Concat(list, deniedPorts(conn, c, rules, t), closedChain(conn, chains, c, rules, t))
+	err = inspect(func(in *inspection) { list = append(list, in.obstacles(t)...) })
+	return list, err
+}
+
+// hostObstacles describes the rules of other programs that drop the traffic of containers, and the kernel
+// settings that keep an exposed host from routing.
+func hostObstacles(f Rules) (list []string) {
+	traffic := f.traffic()
+	add := func(t Traffic, found []Obstacle) {
+		for _, o := range found {
+			if text := o.summary(t.Kind); text != "" && !slices.Contains(list, text) {
+				list = append(list, text)
 			}
 		}
-		return err
+	}
+	for _, t := range traffic {
+		add(t, legacyObstacles(t))
+	}
+	err := inspect(func(in *inspection) {
+		for _, t := range traffic {
+			add(t, in.obstacles(t))
+		}
 	})
-	return list, privilege.Wrap(err, "the packet filter")
+	if err != nil {
+		list = append(list, fmt.Sprintf("%s%s: %v", Undecided, Bridged, err))
+	}
+	if slices.ContainsFunc(f.Exposed, func(p netip.Prefix) bool { return !is6(p) }) && device.Sysctl("ipv4/ip_forward") == "0" {
+		list = append(list, ForwardingDisabled)
+	}
+	if slices.ContainsFunc(f.Exposed, is6) && device.Sysctl("ipv6/conf/all/forwarding") == "0" {
+		list = append(list, ForwardingDisabled6)
+	}
+	return list
 }
 
-// closedChain describes a chain if it drops or rejects by default.
-func closedChain(conn *nftables.Conn, all []*nftables.Chain, c *nftables.Chain, rules []*nftables.Rule, t Traffic) []Obstacle {
-	does := drops(c, rules)
-	if does == "" {
-		return nil
-	}
-	var o Obstacle
-	switch {
-	case ofIptables(c) && ofUfw(rules):
-		o.Fix = t.ufwFix()
-	case ofIptables(c) && !native(rules):
-		o.Fix = t.iptablesFix(map[bool]string{false: "iptables", true: "ip6tables"}[t.IPv6])
-	case c.Table.Name == "firewalld":
-		o.Fix = t.firewalldFix()
-	case plainName.MatchString(c.Table.Name) && plainName.MatchString(c.Name):
-		o.Fix = t.nftFix(fmt.Sprintf("%s %s %s", familyName(c.Table), c.Table.Name, c.Name))
-	}
-	if !plainName.MatchString(t.Bridge) {
-		o.Fix = ""
-	}
-	o.Cause = fmt.Sprintf("%s %s %s", describeChain(c, rules), does, t.Kind)
-	excepts := func(r *nftables.Rule) bool {
-		return t.Kind == FromPeers && hasPort(conn, r, t.Port) || t.Kind != FromPeers && mentions(r, t.Bridge)
-	}
-	o.Excepted = slices.ContainsFunc(all, func(other *nftables.Chain) bool { // ufw and firewalld use further chains
-		if other.Table.Name != c.Table.Name || other.Table.Family != c.Table.Family {
-			return false
+// traffic returns the traffic that a host with these rules has to accept from its containers.
+func (f Rules) traffic() (list []Traffic) {
+	const dnsPort = 53
+	add := func(kind TrafficKind, subnet netip.Prefix, port uint16) {
+		if t := (Traffic{Kind: kind, Bridge: f.Bridge, IPv6: is6(subnet), Subnet: subnet.Masked(), Port: port}); !slices.Contains(list, t) {
+			list = append(list, t)
 		}
-		rules, _ := conn.GetRules(other.Table, other) // an unreadable chain makes no exception
-		return slices.ContainsFunc(rules, excepts)
+	}
+	for _, subnet := range slices.Concat(f.Exposed, f.Subnets) {
+		add(Bridged, subnet, 0)
+	}
+	for _, v6 := range []bool{false, f.IPv6} {
+		if !slices.ContainsFunc(list, func(t Traffic) bool { return t.IPv6 == v6 }) {
+			list = append(list, Traffic{Kind: Bridged, Bridge: f.Bridge, IPv6: v6})
+		}
+	}
+	for _, subnet := range f.Exposed {
+		add(Routed, subnet, 0)
+		add(ToDNS, subnet, dnsPort)
+	}
+	return list
+}
+
+// summary describes an obstacle for the status. It returns "" if the obstacle can only explain a loss.
+func (o Obstacle) summary(kind TrafficKind) string {
+	switch {
+	case o.Extent == All:
+		return o.String()
+	case o.Extent == Likely:
+		return Suspected + o.String()
+	case o.Extent == Excepted && kind == Bridged: // other traffic is commonly limited to some networks
+		return fmt.Sprintf("%sall %s: %s, with exceptions", Undecided, kind, o.Cause)
+	}
+	return ""
+}
+
+// An inspection evaluates the rules of other programs.
+type inspection struct {
+	*ruleset.Inspector
+	conn   *nftables.Conn
+	chains map[ruleset.Chain][]*nftables.Rule // see rules
+	err    error
+}
+
+// inspect calls f unless the kernel has no nftables.
+func inspect(f func(*inspection)) error {
+	err := reading(func(conn *nftables.Conn) error {
+		inspector, err := ruleset.Inspect()
+		if err != nil {
+			return err
+		}
+		defer inspector.Close()
+		in := &inspection{Inspector: inspector, conn: conn, chains: map[ruleset.Chain][]*nftables.Rule{}}
+		f(in)
+		return errors.Join(in.Err(), in.err)
 	})
-	return []Obstacle{o}
-}
-
-// reversePathFilter describes a prerouting chain that looks up the route to a packet's source, as
-// firewalld does for IPv6. Such a filter drops bridged packets if the host has no route to their subnet.
-func reversePathFilter(c *nftables.Chain, rules []*nftables.Rule, t Traffic) []Obstacle {
-	looksUpSource := func(e expr.Any) bool {
-		fib, isFib := e.(*expr.Fib)
-		match, isMatch := e.(*expr.Match)
-		return isFib && fib.FlagSADDR || isMatch && match.Name == "rpfilter"
-	}
-	otherVersion := nft.IPv6.Only()
-	if t.IPv6 {
-		otherVersion = nft.IPv4.Only()
-	}
-	filters := func(r *nftables.Rule) bool {
-		return slices.ContainsFunc(r.Exprs, looksUpSource) && !hasCondition(r.Exprs, otherVersion)
-	}
-	if !slices.ContainsFunc(rules, filters) {
-		return nil
-	}
-	bridge, _ := device.Lookup(t.Bridge)                            // a missing bridge has no routes
-	routes, _ := netlink.RouteGet(t.Subnet.Addr().Next().AsSlice()) // fails if there is no route
-	if len(routes) > 0 && routes[0].LinkIndex == bridge.Index {
-		return nil
-	}
-	o := Obstacle{Cause: fmt.Sprintf("%s has a reverse path filter (rpfilter), and this host has no route to %s; an exposed host keeps such a route across reboots",
-		describeChain(c, rules), t.Subnet)}
-	if plainName.MatchString(t.Bridge) {
-		o.Fix = fmt.Sprintf("ip route add %s dev %s", t.Subnet, t.Bridge)
-	}
-	return []Obstacle{o}
-}
-
-// hasCondition reports whether a rule's expressions contain the expressions of a condition.
-func hasCondition(rule, condition []expr.Any) bool {
-	for i := len(condition); i <= len(rule); i++ {
-		if reflect.DeepEqual(rule[i-len(condition):i], condition) {
-			return true
-		}
-	}
-	return false
-}
-
-// describeChain names the program that manages a base chain, or else the chain.
-func describeChain(c *nftables.Chain, rules []*nftables.Rule) string {
-	switch {
-	case c.Table.Name == "firewalld":
-		return "firewalld"
-	case ofUfw(rules):
-		return "ufw"
-	case ofIptables(c) && !native(rules):
-		return "the iptables chain " + c.Name
-	}
-	return strings.ReplaceAll(fmt.Sprintf("the chain %s of the nftables table %s", c.Name, c.Table.Name), "`", "'") // backquotes mark commands
-}
-
-func ofIptables(c *nftables.Chain) bool {
-	return c.Table.Family != nftables.TableFamilyINet && c.Table.Name == "filter" && (c.Name == "INPUT" || c.Name == "FORWARD")
-}
-
-// ofUfw reports whether the rules of a base chain jump to ufw's chains.
-func ofUfw(rules []*nftables.Rule) bool {
-	return slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return strings.HasPrefix(actionOf(r).chain, "ufw") })
+	return privilege.Wrap(err, "the packet filter")
 }
 
 // reading calls f with a connection to nftables that has a timeout. A kernel without nftables has no rules.
@@ -165,84 +123,141 @@ func reading(f func(*nftables.Conn) error) error {
 	return err
 }
 
-// hasPort reports whether a rule compares something with a port, or looks it up in a set that contains it.
-func hasPort(conn *nftables.Conn, r *nftables.Rule, port uint16) bool {
-	data := binary.BigEndian.AppendUint16(nil, port)
-	between := func(ports [2]uint16) bool {
-		return ports[0] <= port && port <= ports[1] && ports != [2]uint16{0, math.MaxUint16}
-	}
-	return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
-		switch e := e.(type) {
-		case *expr.Cmp:
-			return bytes.Equal(e.Data, data)
-		case *expr.Range:
-			return len(e.FromData) == 2 && bytes.Compare(e.FromData, data) <= 0 && bytes.Compare(data, e.ToData) <= 0
-		case *expr.Lookup:
-			elements, err := conn.GetSetElements(&nftables.Set{Table: r.Table, Name: e.SetName})
-			return err == nil && slices.ContainsFunc(elements, func(e nftables.SetElement) bool { return bytes.Equal(e.Key, data) })
-		case *expr.Match: // of iptables
-			switch m := e.Info.(type) {
-			case *xt.Tcp:
-				return between(m.DstPorts)
-			case *xt.Udp:
-				return between(m.DstPorts)
-			}
+// rules returns the rules of a base chain in the form that shows who wrote them.
+func (in *inspection) rules(b ruleset.Base) []*nftables.Rule {
+	rules, known := in.chains[b.Chain]
+	if !known {
+		c := chainOf(b)
+		var err error
+		if rules, err = in.conn.GetRules(c.Table, c); isForward(b) { // elsewhere, the rules only improve a message
+			in.err = errors.Join(in.err, err)
 		}
-		return false
-	})
+		in.chains[b.Chain] = rules
+	}
+	return rules
 }
 
-// drops returns "drops" or "rejects" if a chain does so by default.
-func drops(c *nftables.Chain, rules []*nftables.Rule) (does string) {
-	if c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop {
-		return "drops"
-	}
-	if len(rules) == 0 {
-		return ""
-	}
-	switch last := rules[len(rules)-1]; {
-	case !actionOf(last).denies || actionOf(last).conditional:
-		return ""
-	case has[*expr.Verdict](last):
-		return "drops"
-	}
-	return "rejects"
+func chainOf(b ruleset.Base) *nftables.Chain {
+	return &nftables.Chain{Name: b.Name, Table: &nftables.Table{Name: b.Table, Family: nftables.TableFamily(b.Family)}}
 }
 
-func familyName(t *nftables.Table) string {
-	switch t.Family {
-	case nftables.TableFamilyINet:
-		return "inet"
-	case nftables.TableFamilyIPv6:
-		return "ip6"
-	}
-	return "ip"
+func ofIptables(c *nftables.Chain) bool {
+	ip := c.Table.Family == nftables.TableFamilyIPv4 || c.Table.Family == nftables.TableFamilyIPv6
+	return ip && c.Table.Name == "filter" && (c.Name == "INPUT" || c.Name == "FORWARD")
 }
 
-// mentions reports whether a rule contains a comparison with the name of a device.
-func mentions(r *nftables.Rule, device string) bool {
-	return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
-		c, ok := e.(*expr.Cmp)
-		return ok && string(bytes.TrimRight(c.Data, "\x00")) == device
-	})
+// isForward reports whether [Ensure] adds rules to a chain.
+func isForward(b ruleset.Base) bool { return b.Name == "FORWARD" && ofIptables(chainOf(b)) }
+
+// A finding is a rule or a policy that drops a class of packets.
+type finding struct {
+	base   ruleset.Base
+	rule   ruleset.Rule
+	class  ruleset.Class
+	extent Extent
+
+	rejects     bool
+	deliberate  bool
+	reversePath bool // a route to the packets' source would avoid the rule
 }
 
-// hostObstacles describes the rules of other programs that seem to drop the traffic between containers,
-// and the kernel settings that keep an exposed host from routing.
-func hostObstacles(f Rules) (list []string) {
-	for _, v6 := range slices.Compact([]bool{false, f.HasIPv6()}) {
-		found, _ := Obstacles(Traffic{Kind: Bridged, Bridge: f.Bridge, IPv6: v6}) // unreadable rules raise no suspicion
-		for _, o := range found {
-			if text := Suspected + o.String(); !o.Excepted && !slices.Contains(list, text) {
-				list = append(list, text)
+func (in *inspection) obstacles(t Traffic) (list []Obstacle) {
+	var rules []ruleset.Rule
+	byRule := map[ruleset.Rule][]finding{}
+	for _, c := range t.classes() {
+		for _, b := range in.Bases(c) {
+			for _, f := range in.judge(t, b, c) {
+				if byRule[f.rule] == nil {
+					rules = append(rules, f.rule)
+				}
+				byRule[f.rule] = append(byRule[f.rule], f)
 			}
 		}
 	}
-	if len(f.family(false).Exposed) > 0 && device.Sysctl("ipv4/ip_forward") == "0" {
-		list = append(list, ForwardingDisabled)
+	if in.Err() != nil {
+		return nil // a rule that was not read may accept the traffic
 	}
-	if len(f.family(true).Exposed) > 0 && device.Sysctl("ipv6/conf/all/forwarding") == "0" {
-		list = append(list, ForwardingDisabled6)
+	for _, rule := range rules {
+		// firewalld has several rules that reject by default, and they need the same command.
+		if o := t.describe(byRule[rule], in.rules(byRule[rule][0].base)); !slices.Contains(list, o) {
+			list = append(list, o)
+		}
 	}
 	return list
+}
+
+// judge evaluates a base chain for one of the traffic's classes.
+func (in *inspection) judge(t Traffic, b ruleset.Base, c ruleset.Class) (list []finding) {
+	if strings.HasPrefix(b.Table, tablePrefix) {
+		return nil
+	}
+	fate := in.Fate(b, c, nil)
+	if len(fate.Drops) == 0 || in.Err() != nil {
+		return nil
+	}
+	skip := in.belowOurs(b, t.Bridge)
+	if skip != nil {
+		fate = in.Fate(b, c, skip)
+	}
+	control := in.Fate(b, t.control(c), skip)
+	for _, rule := range only(fate.Drops, control.Drops) {
+		if fate.Default == nil || rule != *fate.Default {
+			list = append(list, finding{base: b, rule: rule, class: c, extent: Some, deliberate: true})
+		}
+	}
+	if fate.Default == nil {
+		return list
+	}
+	f := finding{base: b, rule: *fate.Default, class: c, extent: Likely, rejects: fate.Rejects}
+	f.deliberate = f.rule.Number > 0 && (control.Default == nil || *control.Default != f.rule)
+	switch {
+	case len(fate.Accepts) == 0:
+		f.extent = All
+	case len(only(fate.Accepts, control.Accepts)) > 0, c.State == 0: // without a state, too little is known to raise an alarm
+		f.extent = Excepted
+	}
+	if c.Return != ruleset.ViaInput {
+		c.Return = ruleset.ViaInput
+		routed := in.Fate(b, c, skip).Default
+		f.reversePath = routed == nil || *routed != f.rule
+	}
+	return append(list, f)
+}
+
+// only returns the rules of a list that are missing in another list.
+func only(list, other []ruleset.Rule) []ruleset.Rule {
+	known := make(map[ruleset.Rule]bool, len(other))
+	for _, r := range other {
+		known[r] = true
+	}
+	return slices.DeleteFunc(slices.Clone(list), func(r ruleset.Rule) bool { return known[r] })
+}
+
+// belowOurs returns a function that selects the policy of FORWARD, and the rules that come after ours. If our
+// rules are missing, [Ensure] is about to add them. Only the jumps for Docker's users and for Kubernetes
+// are then certain to stay above them. belowOurs returns nil for other chains.
+func (in *inspection) belowOurs(b ruleset.Base, bridge string) func(ruleset.Rule) bool {
+	if !isForward(b) {
+		return nil
+	}
+	rules := in.rules(b)
+	_, above := ourRules(rules, bridge)
+	if above == 0 {
+		for above < len(rules) && leadingJump(rules[above]) {
+			above++
+		}
+	}
+	return func(r ruleset.Rule) bool { return r.Chain == b.Chain && (r.Number == 0 || r.Number > above) }
+}
+
+// ourRules returns the numbers of the first and the last rule that [Ensure] has added for a bridge, or zeros.
+func ourRules(rules []*nftables.Rule, bridge string) (first, last int) {
+	for i, r := range rules {
+		if marked(r, bridge) {
+			if last = i + 1; first == 0 {
+				first = last
+			}
+		}
+	}
+	return first, last
 }

@@ -96,3 +96,11 @@ func (e xtEntry) denies(bridge string) bool {
 	}
 	return e.targetName() == "NFLOG" && binary.NativeEndian.Uint16(e.target()[xtTargetHeader+4:]) == policyLogGroup
 }
+
+// mentions reports whether a rule contains a comparison with the name of a device.
+func mentions(r *nftables.Rule, device string) bool {
+	return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
+		c, ok := e.(*expr.Cmp)
+		return ok && unix.ByteSliceToString(c.Data) == device
+	})
+}

@@ -14,6 +14,9 @@ import (
 // legacyObstacles describes the filter table of iptables-legacy, if it may drop the traffic. The table
 // exists as soon as somebody has listed it, so its presence alone means nothing.
 func legacyObstacles(t Traffic) []Obstacle {
+	if t.Kind == Bridged && !t.class().BridgeNetfilter {
+		return nil
+	}
 	file, program := "ip_tables_names", "iptables-legacy"
 	if t.IPv6 {
 		file, program = "ip6_tables_names", "ip6tables-legacy"
@@ -29,7 +32,10 @@ func legacyObstacles(t Traffic) []Obstacle {
 	if !drops {
 		return nil
 	}
-	o := Obstacle{Cause: fmt.Sprintf("%s has rules that may drop %s", program, t.Kind), Excepted: excepted}
+	o := Obstacle{Cause: fmt.Sprintf("%s has rules that may drop %s", program, t.Kind), Extent: Likely}
+	if excepted {
+		o.Extent = Some
+	}
 	if plainName.MatchString(t.Bridge) {
 		o.Fix = t.iptablesFix(program)
 	}

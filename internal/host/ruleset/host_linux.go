@@ -3,7 +3,6 @@ package ruleset
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"net/netip"
 	"os"
 
@@ -13,15 +12,11 @@ import (
 	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
-// Larger rulesets fail the proof without being decoded. Programs such as kube-proxy change them all
-// the time, and decoding 20,000 rules after each change took 0.4 s of CPU time and 300 MB.
-const maxChains, maxRules = 1000, 4000
-
 // CheckHost returns nil if no packet filter affects the IP packets that the bridge forwards within
 // any of the subnets. Besides r, it considers the older filters of the calling thread's network
 // namespace, which send no notifications.
 func (r *Ruleset) CheckHost(bridge string, subnets []netip.Prefix) error {
-	bridged := callsIPHooks(bridge)
+	bridged := CallsIPHooks(bridge, false) || CallsIPHooks(bridge, true)
 	for _, subnet := range subnets {
 		if err := r.Check(Traffic{Bridge: bridge, Subnet: subnet, BridgeNetfilter: bridged}); err != nil {
 			return err
@@ -39,16 +34,15 @@ func (r *Ruleset) CheckHost(bridge string, subnets []netip.Prefix) error {
 	return nil
 }
 
-// callsIPHooks reports whether br_netfilter may pass a bridge's packets to the IP hooks. Either a sysctl
-// or the bridge's own option turns that on.
-func callsIPHooks(bridge string) bool {
-	if !exists("/proc/sys/net/bridge/bridge-nf-call-iptables") {
-		return false
+// CallsIPHooks reports whether br_netfilter may pass a bridge's IPv4 or IPv6 packets to the IP hooks.
+// Either a sysctl or the bridge's own option turns that on.
+func CallsIPHooks(bridge string, ipv6 bool) bool {
+	sysctl, option := "/proc/sys/net/bridge/bridge-nf-call-iptables", uint16(unix.IFLA_BR_NF_CALL_IPTABLES)
+	if ipv6 {
+		sysctl, option = "/proc/sys/net/bridge/bridge-nf-call-ip6tables", unix.IFLA_BR_NF_CALL_IP6TABLES
 	}
-	for _, name := range []string{"iptables", "ip6tables"} {
-		if value, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-" + name); string(value) != "0\n" {
-			return true
-		}
+	if value, err := os.ReadFile(sysctl); string(value) != "0\n" {
+		return !errors.Is(err, os.ErrNotExist)
 	}
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
 	if err != nil {
@@ -57,10 +51,10 @@ func callsIPHooks(bridge string) bool {
 	defer conn.Close()
 	list, err := nlmsg.Request(conn, unix.RTM_GETLINK, 0, make([]byte, unix.SizeofIfInfomsg), nlmsg.Attr(unix.IFLA_IFNAME, []byte(bridge+"\x00")))
 	if err != nil || len(list) != 1 {
-		return true
+		return !errors.Is(err, unix.ENODEV)
 	}
 	options := nlmsg.After(unix.SizeofIfInfomsg, list[0].Data).Get(unix.IFLA_LINKINFO).Get(unix.IFLA_INFO_DATA)
-	return options.Get(unix.IFLA_BR_NF_CALL_IPTABLES).Number() != 0 || options.Get(unix.IFLA_BR_NF_CALL_IP6TABLES).Number() != 0
+	return options.Get(option).Number() != 0
 }
 
 // CheckLegacy returns an error if a filter outside nftables may affect the host's own IPv4 packets.
@@ -105,33 +99,4 @@ func exists(path string) bool {
 func lines(path string) int {
 	data, _ := os.ReadFile(path) // the file is missing if the module is not loaded
 	return bytes.Count(data, []byte("\n"))
-}
-
-// Read returns the nftables rules of the calling thread's network namespace. The result may be
-// inconsistent if the rules change meanwhile, so the caller must watch for changes.
-func Read() (*Ruleset, error) {
-	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	var dumps [2][]netlink.Message
-	for i, d := range []struct {
-		kind  netlink.HeaderType
-		name  string
-		limit int
-	}{{unix.NFT_MSG_GETCHAIN, "chains", maxChains}, {unix.NFT_MSG_GETRULE, "rules", maxRules}} {
-		if dumps[i], err = nlmsg.Request(conn, unix.NFNL_SUBSYS_NFTABLES<<8|d.kind, netlink.Dump, make([]byte, headerLen)); err != nil {
-			return nil, err
-		}
-		if len(dumps[i]) > d.limit {
-			return &Ruleset{unread: fmt.Errorf("more than %d nftables %s are too many to check", d.limit, d.name)}, nil
-		}
-	}
-	r, err := parse(dumps[0], dumps[1])
-	if err != nil {
-		return nil, err
-	}
-	r.sets = readSets(conn)
-	return r, nil
 }

@@ -18,7 +18,8 @@ type packet struct {
 	meta    map[uint32][]bits // by NFT_META_* key
 	headers map[uint32][]bits // by NFT_PAYLOAD_* base
 	state   uint32            // stateEstablished or stateNew
-	udpPort uint16            // the destination port
+	status  []bits            // of the connection
+	back    ReturnRoute
 	// destinationTypes has the bit 1<<RTN_* for each type that the destination address may have.
 	destinationTypes uint16
 	// mustBeCounted is true if a rule that only counts the packet fails the proof.
@@ -32,6 +33,71 @@ func (p *packet) payload(base, offset, size uint32) []bits {
 		return nil
 	}
 	return header[offset : offset+size]
+}
+
+// setTransport sets the protocol and the ports. Port 0 stands for any port.
+func (p *packet) setTransport(ipv6 bool, protocol byte, from, to uint16) {
+	protocolAt, size := 9, 8
+	if ipv6 {
+		protocolAt = 6
+	}
+	if protocol == unix.IPPROTO_TCP {
+		size = 20
+	}
+	header := make([]bits, size)
+	for i, port := range []uint16{from, to} {
+		if port != 0 {
+			copy(header[2*i:], exactly(binary.BigEndian.AppendUint16(nil, port)))
+		}
+	}
+	p.headers[unix.NFT_PAYLOAD_NETWORK_HEADER][protocolAt] = bits{protocol, 0xff}
+	p.headers[unix.NFT_PAYLOAD_TRANSPORT_HEADER] = header
+	p.meta[unix.NFT_META_L4PROTO] = register8(protocol)
+}
+
+// address returns the source (0) or destination (1) address, which are the last fields of the IP header.
+func (p *packet) address(i int) []bits {
+	header, size := p.headers[unix.NFT_PAYLOAD_NETWORK_HEADER], 4
+	if len(header) == 40 {
+		size = 16
+	}
+	return header[len(header)-(2-i)*size:][:size]
+}
+
+// conntrack returns the value for an NFT_CT_* key, or nil.
+func (p *packet) conntrack(key uint32) []bits {
+	switch {
+	case p.state == 0:
+	case key == unix.NFT_CT_STATE:
+		return register32(p.state)
+	case key == unix.NFT_CT_STATUS:
+		return p.status
+	}
+	return nil
+}
+
+// fib returns the result of a route lookup, or nil.
+func (p *packet) fib(result, flags uint32) []bits {
+	routed := p.routedBack(flags&unix.NFTA_FIB_F_IIF != 0)
+	switch {
+	case result == unix.NFT_FIB_RESULT_ADDRTYPE && flags == unix.NFTA_FIB_F_DADDR && p.destinationTypes == 1<<unix.RTN_LOCAL:
+		return register32(unix.RTN_LOCAL)
+	case result != unix.NFT_FIB_RESULT_OIF, flags&unix.NFTA_FIB_F_SADDR == 0, routed == possibly:
+		return nil
+	case routed == never:
+		return register32(0)
+	case flags&unix.NFTA_FIB_F_PRESENT != 0:
+		return register8(1)
+	}
+	return register32(anyIndex) // rules compare the index only with 0
+}
+
+// routedBack reports whether a strict or a loose reverse path filter finds a route.
+func (p *packet) routedBack(strict bool) match {
+	if p.back == 0 {
+		return possibly
+	}
+	return certainly(p.back == ViaInput || p.back == ViaOther && !strict)
 }
 
 // ipPacket returns an IP packet without options whose addresses are in two prefixes.

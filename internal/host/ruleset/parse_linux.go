@@ -30,35 +30,52 @@ type expression struct {
 	attributes
 }
 
+// target returns the name of a target of iptables, or "" for other expressions.
+func (e expression) target() string {
+	if e.name != "target" {
+		return ""
+	}
+	return e.string(unix.NFTA_TARGET_NAME)
+}
+
 // parse decodes the dumps of all chains and all rules.
 func parse(chains, rules []netlink.Message) (*Ruleset, error) {
-	r := &Ruleset{byName: map[chainName]*chain{}}
+	r := &Ruleset{byName: map[Chain]*chain{}}
 	for _, m := range chains {
 		if len(m.Data) < headerLen {
 			return nil, errMalformed
 		}
-		a := attributes{m.Data[headerLen:]}
-		c := &chain{
-			chainName: chainName{m.Data[0], a.string(unix.NFTA_CHAIN_TABLE), a.string(unix.NFTA_CHAIN_NAME)},
-			base:      a.has(unix.NFTA_CHAIN_HOOK), hook: a.nested(unix.NFTA_CHAIN_HOOK).uint32(unix.NFTA_HOOK_HOOKNUM), drops: a.uint32(unix.NFTA_CHAIN_POLICY) != verdictAccept,
-			priority: int32(a.nested(unix.NFTA_CHAIN_HOOK).uint32(unix.NFTA_HOOK_PRIORITY)),
-		}
-		r.chains, r.byName[c.chainName] = append(r.chains, c), c
+		c := parseChain(m.Data)
+		r.chains, r.byName[c.Chain] = append(r.chains, c), c
 	}
 	for _, m := range rules {
 		if len(m.Data) < headerLen {
 			return nil, errMalformed
 		}
 		a := attributes{m.Data[headerLen:]}
-		c := r.byName[chainName{m.Data[0], a.string(unix.NFTA_RULE_TABLE), a.string(unix.NFTA_RULE_CHAIN)}]
+		c := r.byName[Chain{m.Data[0], a.string(unix.NFTA_RULE_TABLE), a.string(unix.NFTA_RULE_CHAIN)}]
 		if c == nil {
 			return nil, errMalformed
 		}
-		var rule []expression
-		for _, e := range a.Get(unix.NFTA_RULE_EXPRESSIONS).All() {
-			rule = append(rule, expression{e.Get(unix.NFTA_EXPR_NAME).Text(), attributes{e.Get(unix.NFTA_EXPR_DATA)}})
-		}
-		c.rules = append(c.rules, rule)
+		c.rules = append(c.rules, parseRule(a))
 	}
 	return r, nil
+}
+
+// parseChain decodes a message that is at least headerLen long.
+func parseChain(data []byte) *chain {
+	a := attributes{data[headerLen:]}
+	hook := a.nested(unix.NFTA_CHAIN_HOOK)
+	return &chain{
+		Chain: Chain{data[0], a.string(unix.NFTA_CHAIN_TABLE), a.string(unix.NFTA_CHAIN_NAME)},
+		base:  a.has(unix.NFTA_CHAIN_HOOK), hook: hook.uint32(unix.NFTA_HOOK_HOOKNUM), priority: int32(hook.uint32(unix.NFTA_HOOK_PRIORITY)),
+		nat: a.string(unix.NFTA_CHAIN_TYPE) == "nat", drops: a.uint32(unix.NFTA_CHAIN_POLICY) != verdictAccept,
+	}
+}
+
+func parseRule(a attributes) (rule []expression) {
+	for _, e := range a.Get(unix.NFTA_RULE_EXPRESSIONS).All() {
+		rule = append(rule, expression{e.Get(unix.NFTA_EXPR_NAME).Text(), attributes{e.Get(unix.NFTA_EXPR_DATA)}})
+	}
+	return rule
 }

@@ -39,7 +39,9 @@ func (r *registers) load(number uint32, value []bits) match {
 		return possibly
 	}
 	n := copy(rest, value)
-	clear(rest[n:min((n+3)&^3, len(rest))]) // the kernel pads a value to 4 bytes
+	for ; n%4 != 0 && n < len(rest); n++ { // the kernel pads a value to 4 bytes
+		rest[n] = bits{known: 0xff}
+	}
 	return always
 }
 
@@ -55,18 +57,17 @@ func masked(value []bits, mask, xor []byte) []bits {
 	return out
 }
 
-// knownBytes returns the first bytes of a value, or nil if any of their bits is unknown.
-func knownBytes(value []bits, size int) (data []byte) {
-	if size > len(value) {
-		return nil
+// bounds returns the least and the greatest number that the first bytes of a value can be, or nil if
+// the value is shorter.
+func bounds(value []bits, size int) (low, high []byte) {
+	if size == 0 || size > len(value) {
+		return nil, nil
 	}
-	for _, b := range value[:size] {
-		if b.known != 0xff {
-			return nil
-		}
-		data = append(data, b.value)
+	low, high = make([]byte, size), make([]byte, size)
+	for i, b := range value[:size] {
+		low[i], high[i] = b.value&b.known, b.value|^b.known
 	}
-	return data
+	return low, high
 }
 
 // compare evaluates an NFT_CMP_* operation.
@@ -74,15 +75,24 @@ func compare(value []bits, op uint32, data []byte) match {
 	if op == unix.NFT_CMP_EQ || op == unix.NFT_CMP_NEQ {
 		return equals(value, data).invertedIf(op == unix.NFT_CMP_NEQ)
 	}
-	known := knownBytes(value, len(data))
-	switch {
-	case known == nil:
-	case op == unix.NFT_CMP_LT, op == unix.NFT_CMP_GTE:
-		return certainly(bytes.Compare(known, data) < 0).invertedIf(op == unix.NFT_CMP_GTE)
-	case op == unix.NFT_CMP_GT, op == unix.NFT_CMP_LTE:
-		return certainly(bytes.Compare(known, data) > 0).invertedIf(op == unix.NFT_CMP_LTE)
+	holds := func(n []byte) match {
+		switch op {
+		case unix.NFT_CMP_LT, unix.NFT_CMP_GTE:
+			return certainly(bytes.Compare(n, data) < 0).invertedIf(op == unix.NFT_CMP_GTE)
+		case unix.NFT_CMP_GT, unix.NFT_CMP_LTE:
+			return certainly(bytes.Compare(n, data) > 0).invertedIf(op == unix.NFT_CMP_LTE)
+		}
+		return possibly
+	}
+	if low, high := bounds(value, len(data)); low != nil && holds(low) == holds(high) {
+		return holds(low)
 	}
 	return possibly
+}
+
+// between reports whether a value is in a range that includes both ends.
+func between(value []bits, from, to []byte) match {
+	return max(compare(value, unix.NFT_CMP_GTE, from), compare(value, unix.NFT_CMP_LTE, to))
 }
 
 func equals(value []bits, data []byte) match {

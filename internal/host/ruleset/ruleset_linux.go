@@ -1,9 +1,12 @@
-// Package ruleset proves that a host's netfilter rules have no effect on certain bridged packets, or on
-// the packets of a tunnel.
+// Package ruleset evaluates a host's nftables rules, whoever wrote them.
 //
-// It evaluates the nftables rules for a packet of which only some bits are known, so a rule matches
-// always, never or possibly. The proof fails if the packet may reach anything but "accept". That
-// includes every expression that this package does not know.
+// It evaluates the rules for a class of packets of which only some bits are known, so a rule matches
+// always, never or possibly. That answers two questions:
+//
+//   - A [Ruleset] proves that the rules have no effect on certain bridged packets, or on the packets of a
+//     tunnel. The proof fails if a packet may reach anything but "accept", which includes every
+//     expression that this package does not know.
+//   - An [Inspector] finds the rules and policies that drop a class of packets.
 package ruleset
 
 import (
@@ -40,34 +43,52 @@ const hookIngress = 5
 // Ruleset is a snapshot of the nftables rules of a network namespace.
 type Ruleset struct {
 	chains []*chain
-	byName map[chainName]*chain
-	sets   map[chainName]*set // sets are named like chains
-	unread error              // why the snapshot is empty
+	byName map[Chain]*chain
+	sets   map[Chain]*set // sets are named like chains
+	unread error          // why the snapshot is empty
 }
 
-type chainName struct {
-	family      byte
-	table, name string
+// A Chain identifies a chain.
+type Chain struct {
+	Family      byte // such as unix.NFPROTO_INET
+	Table, Name string
 }
 
-func (n chainName) String() string {
-	family := map[byte]string{
+// FamilyName returns the keyword of nft for the chain's family.
+func (n Chain) FamilyName() string {
+	return map[byte]string{
 		unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_NETDEV: "netdev", unix.NFPROTO_BRIDGE: "bridge",
-	}[n.family]
-	return fmt.Sprintf("chain %q of table %s %q", n.name, family, n.table)
+	}[n.Family]
 }
 
-func (n chainName) seesIP(t Traffic) bool {
-	return n.family == t.family() || n.family == unix.NFPROTO_INET
+func (n Chain) String() string {
+	return fmt.Sprintf("chain %q of table %s %q", n.Name, n.FamilyName(), n.Table)
+}
+
+func (n Chain) seesIP(t Traffic) bool {
+	return n.Family == t.family() || n.Family == unix.NFPROTO_INET
+}
+
+// A Rule identifies a rule, or the policy of a base chain.
+type Rule struct {
+	Chain
+	Number int // the position in the chain, from 1; 0 for the policy
 }
 
 type chain struct {
-	chainName
+	Chain
 	base     bool
 	hook     uint32 // of a base chain
 	priority int32  // of a base chain
+	nat      bool   // the type of a base chain is "nat"
 	drops    bool   // the policy of a base chain is not "accept"
 	rules    [][]expression
+}
+
+// followsConntrack reports whether a base chain sees the state of connections. A chain that runs before
+// conntrack sees every packet as invalid.
+func (c *chain) followsConntrack() bool {
+	return c.hook != unix.NF_INET_PRE_ROUTING && c.hook != unix.NF_INET_LOCAL_OUT || c.priority > priorityConntrack
 }
 
 // sees reports whether the kernel passes the traffic to the chain.
@@ -76,10 +97,10 @@ func (c *chain) sees(t Traffic) bool {
 	switch {
 	case !c.base, t.onlyIP && (!c.seesIP(t) || !forwarding):
 		return false
-	case c.family == unix.NFPROTO_NETDEV, c.family == unix.NFPROTO_INET && c.hook == hookIngress:
+	case c.Family == unix.NFPROTO_NETDEV, c.Family == unix.NFPROTO_INET && c.hook == hookIngress:
 		return true // assume that the chain's device is a port of the bridge
-	case c.family == unix.NFPROTO_BRIDGE:
-		return forwarding && c.table != netmac.Table(t.Bridge) // the shortcut makes that table's decision itself
+	case c.Family == unix.NFPROTO_BRIDGE:
+		return forwarding && c.Table != netmac.Table(t.Bridge) // the shortcut makes that table's decision itself
 	default:
 		return c.seesIP(t) && forwarding && t.BridgeNetfilter
 	}
@@ -110,53 +131,22 @@ func (r *Ruleset) Check(t Traffic) error {
 
 // accepts returns nil if a base chain accepts all packets of a class without any other effect.
 func (r *Ruleset) accepts(base *chain, p *packet) error {
-	w := walk{rules: r, packet: p, base: base, returns: map[*chain]bool{}}
-	returns, err := w.chain(base)
-	if returns && base.drops {
-		return fmt.Errorf("the policy of %s may drop %s", base, p.name)
+	w := newWalk(r, base, p, nil)
+	if w.run(); w.firstEffect == nil {
+		return nil
 	}
-	return err
+	if at := w.firstEffect; at.Number > 0 {
+		return fmt.Errorf("rule %d in %s may apply to %s", at.Number, at.Chain, p.name)
+	}
+	return fmt.Errorf("the policy of %s may drop %s", base, p.name)
 }
 
-// walk evaluates one base chain and the chains that it jumps to.
-type walk struct {
-	rules   *Ruleset
-	packet  *packet
-	base    *chain
-	returns map[*chain]bool // results so far, so that each chain is evaluated once
+func (r *Ruleset) rulesOf(name Chain) (rules [][]expression, ok bool) {
+	c := r.byName[name]
+	if c == nil {
+		return nil, false
+	}
+	return c.rules, true
 }
 
-// chain reports whether a packet may return from the chain without a verdict.
-func (w *walk) chain(c *chain) (returns bool, err error) {
-	if returns, done := w.returns[c]; done {
-		return returns, nil
-	}
-	w.returns[c] = true // ends the recursion if an inconsistent dump contains a loop
-	defer func() { w.returns[c] = returns }()
-	for i, rule := range c.rules {
-		o := w.rule(rule)
-		if o.match == never || o.verdict == unix.NFT_CONTINUE {
-			continue
-		}
-		continues := o.match == possibly
-		next := w.rules.byName[chainName{c.family, c.table, o.chain}]
-		switch {
-		case o.verdict == verdictAccept:
-		case o.verdict == unix.NFT_RETURN:
-			returns = true
-		case (o.verdict == unix.NFT_JUMP || o.verdict == unix.NFT_GOTO) && next != nil:
-			back, err := w.chain(next)
-			if err != nil {
-				return false, err
-			}
-			continues = continues || back && o.verdict == unix.NFT_JUMP
-			returns = returns || back && o.verdict == unix.NFT_GOTO
-		default:
-			return false, fmt.Errorf("rule %d in %s may apply to %s", i+1, c, w.packet.name)
-		}
-		if !continues {
-			return returns, nil
-		}
-	}
-	return true, nil
-}
+func (r *Ruleset) lookup(set Chain, key []bits) found { return r.sets[set].lookup(key) }

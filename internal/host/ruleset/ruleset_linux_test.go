@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -120,25 +119,6 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestOwnFirewall(t *testing.T) {
-	h, err := labtest.New(t).Host("host")
-	require.NoError(t, err)
-	var rules *Ruleset
-	require.NoError(t, h.Do(func() error {
-		_, err := firewall.Ensure(firewall.Rules{
-			Bridge: "weave", Exposed: []netip.Prefix{traffic.Subnet}, Masquerade: true, Local: []netip.Addr{netip.MustParseAddr("10.32.0.2")},
-			Isolated: "docker0", PeerPort: 6783,
-		})
-		if err == nil {
-			rules, err = Read()
-		}
-		return err
-	}))
-	require.NoError(t, rules.Check(traffic))
-	wider := Traffic{Bridge: "weave", Subnet: netip.MustParsePrefix("10.32.0.0/11"), BridgeNetfilter: true}
-	require.Error(t, rules.Check(wider), "packets that leave the exposed subnet are masqueraded")
-}
-
 func TestLargeRulesetFailsTheProof(t *testing.T) {
 	h, err := labtest.New(t).Host("host")
 	require.NoError(t, err)
@@ -177,12 +157,15 @@ func FuzzParse(f *testing.F) {
 			for _, c := range r.chains {
 				addr := traffic.Subnet.Addr()
 				_ = r.accepts(c, Tunnel{Flow: Flow{addr, netip.AddrPortFrom(addr, 6784)}}.packetAt(c, stateNew))
+				newWalk(r, c, Class{IPv6: true, Protocol: unix.IPPROTO_TCP, State: New, Return: NoRoute}.packetAt(c), nil).run()
 			}
 		}
 		if elements := parseElements([]netlink.Message{{Data: rule}}); len(elements) > 0 {
 			(&set{elements: elements}).lookup(exactly(chain))
 		}
 		info := matchInfo(rule)
-		_, _, _, _ = info.addrtype(1), info.conntrack(stateNew), info.udp(6784), info.multiport(6784)
+		port, addr := exactly([]byte{0x1a, 0x80}), make([]bits, 16)
+		_, _, _ = info.addrtype(1), info.conntrack(stateNew), info.iprange(addr, addr)
+		_, _, _ = info.udp(nil, port), info.tcp(nil, port), info.multiport(port)
 	})
 }

@@ -14,7 +14,7 @@ import (
 const maxElements = 256
 
 // A set is a literal such as { established, related } in a rule. Such an anonymous set cannot change
-// unless its rule changes. Named sets are never read, so a proof holds for any of their contents.
+// unless its rule changes. A Ruleset never reads named sets, so a proof holds for any of their contents.
 type set struct {
 	intervals bool
 	elements  []element // at least one
@@ -26,26 +26,39 @@ type element struct {
 	data attributes // the value in a map
 }
 
+// found is the result of a lookup in a set.
+type found struct {
+	match    match
+	verdicts []verdict // of the elements of a verdict map that the key may select
+}
+
 // readSets returns the anonymous sets. It omits the sets that it cannot read or evaluate.
-func readSets(conn *netlink.Conn) map[chainName]*set {
-	const literal = unix.NFT_SET_ANONYMOUS | unix.NFT_SET_CONSTANT
-	sets := map[chainName]*set{}
-	list, _ := nlmsg.Request(conn, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETSET, netlink.Dump, make([]byte, headerLen))
+func readSets(conn *netlink.Conn) map[Chain]*set {
+	sets := map[Chain]*set{}
+	list, _ := request(conn, unix.NFT_MSG_GETSET, netlink.Dump, unix.NFPROTO_UNSPEC)
 	for _, m := range list {
-		a := attributes{nlmsg.After(headerLen, m.Data)}
-		flags, size := a.uint32(unix.NFTA_SET_FLAGS), a.nested(unix.NFTA_SET_DESC).uint32(unix.NFTA_SET_DESC_SIZE)
-		if flags&^(unix.NFT_SET_INTERVAL|unix.NFT_SET_MAP) != literal || size > maxElements {
-			continue
-		}
-		dump, err := nlmsg.Request(conn, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETSETELEM, netlink.Dump, m.Data[:headerLen],
-			nlmsg.Attr(unix.NFTA_SET_ELEM_LIST_TABLE, a.Get(unix.NFTA_SET_TABLE)),
-			nlmsg.Attr(unix.NFTA_SET_ELEM_LIST_SET, a.Get(unix.NFTA_SET_NAME)))
-		if elements := parseElements(dump); err == nil && len(elements) > 0 {
-			name := chainName{m.Data[0], a.string(unix.NFTA_SET_TABLE), a.string(unix.NFTA_SET_NAME)}
-			sets[name] = &set{intervals: flags&unix.NFT_SET_INTERVAL != 0, elements: elements}
+		if len(m.Data) >= headerLen {
+			a := attributes{m.Data[headerLen:]}
+			name := Chain{m.Data[0], a.string(unix.NFTA_SET_TABLE), a.string(unix.NFTA_SET_NAME)}
+			sets[name] = readLiteral(conn, name, a)
 		}
 	}
 	return sets
+}
+
+// readLiteral reads the set with a description. It returns nil unless the set is anonymous, small and plain.
+func readLiteral(conn *netlink.Conn, name Chain, description attributes) *set {
+	const literal = unix.NFT_SET_ANONYMOUS | unix.NFT_SET_CONSTANT
+	flags, size := description.uint32(unix.NFTA_SET_FLAGS), description.nested(unix.NFTA_SET_DESC).uint32(unix.NFTA_SET_DESC_SIZE)
+	if flags&^(unix.NFT_SET_INTERVAL|unix.NFT_SET_MAP) != literal || size > maxElements {
+		return nil
+	}
+	list, err := request(conn, unix.NFT_MSG_GETSETELEM, netlink.Dump, name.Family,
+		text(unix.NFTA_SET_ELEM_LIST_TABLE, name.Table), text(unix.NFTA_SET_ELEM_LIST_SET, name.Name))
+	if elements := parseElements(list); err == nil && len(elements) > 0 {
+		return &set{intervals: flags&unix.NFT_SET_INTERVAL != 0, elements: elements}
+	}
+	return nil
 }
 
 // parseElements returns nil if any element is a wildcard, or has more than a key, a value and a comment.
@@ -68,22 +81,42 @@ func parseElements(dump []netlink.Message) (elements []element) {
 	return elements
 }
 
-// lookup reports whether a set contains the value of a register. If it certainly does, lookup also
-// returns the element's data. The contents of a nil set are unknown.
-func (s *set) lookup(value []bits) (match, attributes) {
+// lookup looks for the value of a register. The contents of a nil set are unknown.
+func (s *set) lookup(value []bits) found {
 	if s == nil {
-		return possibly, attributes{}
+		return found{match: possibly}
 	}
-	key := knownBytes(value, len(s.elements[0].key))
-	if key == nil {
-		return possibly, attributes{}
+	low, high := bounds(value, len(s.elements[0].key))
+	if low == nil {
+		return found{match: possibly}
 	}
-	// Find the greatest element up to the key. An interval may start where another interval ends.
+	f := found{match: never}
+	add := func(m match, e element) {
+		if f.match = min(f.match, m); m != never && !e.end {
+			f.verdicts = append(f.verdicts, verdictIn(e.data))
+		}
+	}
+	if !s.intervals {
+		for _, e := range s.elements {
+			add(equals(value, e.key), e)
+		}
+		return f
+	}
+	// Find the greatest element up to the least key. An interval may start where another interval ends.
 	floor := element{end: true}
 	for _, e := range s.elements {
-		if order := bytes.Compare(e.key, floor.key); bytes.Compare(e.key, key) <= 0 && (order > 0 || order == 0 && !e.end) {
+		switch order := bytes.Compare(e.key, floor.key); {
+		case bytes.Compare(e.key, high) > 0:
+		case bytes.Compare(e.key, low) > 0: // an interval starts or ends among the possible keys
+			add(possibly, e)
+		case order > 0 || order == 0 && !e.end:
 			floor = e
 		}
 	}
-	return certainly(!floor.end && (s.intervals || bytes.Equal(floor.key, key))), floor.data
+	if f.match == never {
+		add(certainly(!floor.end), floor)
+	} else {
+		add(possibly, floor)
+	}
+	return f
 }

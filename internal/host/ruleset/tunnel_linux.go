@@ -1,7 +1,6 @@
 package ruleset
 
 import (
-	"encoding/binary"
 	"net/netip"
 	"strings"
 
@@ -75,11 +74,11 @@ func (r *Ruleset) CheckTunnel(t Tunnel) error {
 // family do not matter: if the uplink is a bridge, they see the packets with the shortcut too.
 func (t Tunnel) passes(c *chain) bool {
 	switch {
-	case !c.base, strings.HasPrefix(c.table, TunnelTables):
+	case !c.base, strings.HasPrefix(c.Table, TunnelTables):
 		return false
-	case c.family == unix.NFPROTO_NETDEV:
+	case c.Family == unix.NFPROTO_NETDEV:
 		return t.Inbound == (c.hook == unix.NF_NETDEV_INGRESS) // assume that the chain's device is the uplink
-	case c.family != unix.NFPROTO_IPV4 && c.family != unix.NFPROTO_INET:
+	case c.Family != unix.NFPROTO_IPV4 && c.Family != unix.NFPROTO_INET:
 		return false
 	case t.Inbound:
 		return c.hook == hookIngress || c.hook == unix.NF_INET_PRE_ROUTING || c.hook == unix.NF_INET_LOCAL_IN
@@ -89,17 +88,12 @@ func (t Tunnel) passes(c *chain) bool {
 
 // packetAt returns the tunnel's packets in a conntrack state, as a base chain sees them.
 func (t Tunnel) packetAt(c *chain, state uint32) *packet {
-	const fragmentAt, protocolAt, portAt, udpHeaderLen = 6, 9, 2, 8
+	const fragmentAt = 6
 	from, to := t.prefixes()
 	p := ipPacket("tunnel packets", from, to)
-	p.udpPort = t.Destination.Port()
-	ip, udp := p.headers[unix.NFT_PAYLOAD_NETWORK_HEADER], make([]bits, udpHeaderLen)
-	copy(ip[fragmentAt:], []bits{{known: 0x3f}, {known: 0xff}})
-	ip[protocolAt] = bits{unix.IPPROTO_UDP, 0xff}
-	copy(udp[portAt:], exactly(binary.BigEndian.AppendUint16(nil, p.udpPort)))
-	p.headers[unix.NFT_PAYLOAD_TRANSPORT_HEADER] = udp
-	p.meta[unix.NFT_META_L4PROTO] = register8(unix.IPPROTO_UDP)
-	if c.family == unix.NFPROTO_NETDEV || c.hook == hookIngress {
+	p.setTransport(false, unix.IPPROTO_UDP, 0, t.Destination.Port())
+	copy(p.headers[unix.NFT_PAYLOAD_NETWORK_HEADER][fragmentAt:], []bits{{known: 0x3f}, {known: 0xff}})
+	if c.Family == unix.NFPROTO_NETDEV || c.hook == hookIngress {
 		return p
 	}
 
@@ -118,8 +112,7 @@ func (t Tunnel) packetAt(c *chain, state uint32) *packet {
 	if c.hook != unix.NF_INET_LOCAL_IN || c.priority < priorityMarking {
 		p.meta[unix.NFT_META_MARK] = register32(0)
 	}
-	// A chain that runs before conntrack sees every packet as invalid.
-	if c.hook == unix.NF_INET_LOCAL_IN || c.hook == unix.NF_INET_POST_ROUTING || c.priority > priorityConntrack {
+	if c.followsConntrack() {
 		p.state = state
 	}
 	return p

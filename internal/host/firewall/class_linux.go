@@ -1,0 +1,132 @@
+package firewall
+
+import (
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/ruleset"
+)
+
+// These subnets are reserved for documentation, so no host has a specific route or rule for them.
+var (
+	elsewhere  = netip.MustParsePrefix("203.0.113.0/24")
+	elsewhere6 = netip.MustParsePrefix("2001:db8:ffff::/48")
+)
+
+func (t Traffic) elsewhere() netip.Prefix {
+	if t.IPv6 {
+		return elsewhere6
+	}
+	return elsewhere
+}
+
+// classes returns the packets of which the traffic consists.
+func (t Traffic) classes() (list []ruleset.Class) {
+	c := t.class()
+	with := func(protocol byte, port uint16) ruleset.Class {
+		c := c
+		c.Protocol, c.DestinationPort = protocol, port
+		return c
+	}
+	tcp, udp := with(unix.IPPROTO_TCP, t.Port), with(unix.IPPROTO_UDP, t.Port)
+	if t.Kind == FromPeers {
+		if list = []ruleset.Class{tcp, udp, with(unix.IPPROTO_UDP, t.Port+1)}; t.ESP {
+			list = append(list, with(unix.IPPROTO_ESP, 0))
+		}
+		return list
+	}
+	list = []ruleset.Class{tcp, udp, tcp.Reply(), udp.Reply()}
+	if t.Kind == ToDNS && t.IPv6 { // neighbour discovery
+		list = append(list, ruleset.Class{Path: c.Path, In: c.In, IPv6: true, Protocol: unix.IPPROTO_ICMPV6, Return: c.Return})
+	}
+	return list
+}
+
+// class returns what the first packets of the traffic's connections have in common.
+func (t Traffic) class() ruleset.Class {
+	link, err := device.Lookup(t.Bridge)
+	bridge := ruleset.Device{Name: t.Bridge, Index: link.Index}
+	// A bridge that does not exist yet is judged in advance. The ports of a datapath bypass netfilter.
+	isBridge := err != nil || link.Kind == "bridge"
+	if isBridge {
+		bridge.Ports = "vethwe"
+	}
+	c := ruleset.Class{Path: ruleset.ToHost, In: bridge, IPv6: t.IPv6, Source: t.Subnet, State: ruleset.New, Return: ruleset.ViaInput}
+	switch t.Kind {
+	case Bridged:
+		c.Path, c.Out, c.Destination = ruleset.Bridged, bridge, t.Subnet
+		c.BridgeNetfilter = isBridge && ruleset.CallsIPHooks(t.Bridge, t.IPv6)
+		if via := routeTo(t.Subnet); t.Subnet.IsValid() && via == 0 {
+			c.Return = ruleset.NoRoute
+		} else if t.Subnet.IsValid() && via != link.Index {
+			c.Return = ruleset.ViaOther
+		}
+	case Routed:
+		uplink, _ := device.LookupIndex(t.uplink(link.Index)) // without an uplink, the device stays unknown
+		c.Path, c.Out = ruleset.Routed, ruleset.Device{Name: uplink.Name, Index: uplink.Index}
+	case ToDNS:
+		c.Destination = t.Subnet
+	case FromPeers:
+		c.In, c.Source = ruleset.Device{}, netip.Prefix{}
+	}
+	return c
+}
+
+// uplink returns the index of the device that has the default route, or else of the oldest device with an
+// address, or 0. It never returns the bridge.
+func (t Traffic) uplink(bridge int) (index int) {
+	if via := routeTo(t.elsewhere()); via != 0 && via != bridge {
+		return via
+	}
+	addrs, _ := netlink.AddrList(nil, map[bool]int{false: netlink.FAMILY_V4, true: netlink.FAMILY_V6}[t.IPv6])
+	for _, a := range addrs {
+		if a.IP.IsGlobalUnicast() && a.LinkIndex != bridge && (index == 0 || a.LinkIndex < index) {
+			index = a.LinkIndex
+		}
+	}
+	return index
+}
+
+// routeTo returns the index of the device via which the host reaches a subnet, or 0.
+func routeTo(subnet netip.Prefix) int {
+	if !subnet.IsValid() {
+		return 0
+	}
+	// The host may have the first or the second address itself, but not both.
+	addr := subnet.Masked().Addr().Next()
+	for _, addr := range []netip.Addr{addr, addr.Next()} {
+		if routes, _ := netlink.RouteGet(addr.AsSlice()); len(routes) > 0 && routes[0].Type != unix.RTN_LOCAL { // fails if there is no route
+			return routes[0].LinkIndex
+		}
+	}
+	return 0
+}
+
+// control returns packets that differ from c in just what identifies the traffic: the port or protocol of a
+// service, or else the bridge and its subnet. A rule that applies to c but not to the control is meant for the traffic.
+func (t Traffic) control(c ruleset.Class) ruleset.Class {
+	const otherPort, otherProtocol = 47, 253 // reserved, and for experiments
+	switch {
+	case c.DestinationPort != 0:
+		c.DestinationPort = otherPort
+	case c.SourcePort != 0:
+		c.SourcePort = otherPort
+	case t.Kind == ToDNS, t.Kind == FromPeers:
+		c.Protocol = otherProtocol
+	default:
+		for _, d := range []*ruleset.Device{&c.In, &c.Out} {
+			if d.Name == t.Bridge {
+				*d = ruleset.Device{Name: "/", Ports: "/"} // no device has this name
+			}
+		}
+		for _, subnet := range []*netip.Prefix{&c.Source, &c.Destination} {
+			if subnet.IsValid() {
+				*subnet = t.elsewhere()
+			}
+		}
+	}
+	return c
+}
