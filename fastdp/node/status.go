@@ -106,7 +106,7 @@ func (n *Node) inspectHost(st *Status) {
 		Routing6: slices.ContainsFunc(attachments, func(att store.Attachment) bool { return att.Gateway6.IsValid() }),
 		DNS:      n.dns.Server != nil,
 	})
-	for _, warning := range []string{st.Host.Unguarded, st.Host.Unfiltered} {
+	for _, warning := range []string{st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked} {
 		if warning != "" {
 			st.Warnings = append(st.Warnings, warning)
 		}
