@@ -23,6 +23,9 @@ type Spec struct {
 	// Changed, if not nil, is called with Lock held after rules were added, removed or restored, for example
 	// to schedule a review of the open connections. restored says that another program had changed the table.
 	Changed func(d Difference, restored bool)
+	// Damaged, if not nil, is called with Lock held once for each foreign change, before the table is restored.
+	// That is the last chance to read the table's counters.
+	Damaged func()
 }
 
 // An Owner keeps a table in the state that its Spec describes. The caller of its methods must hold
@@ -83,6 +86,9 @@ func (o *Owner) Change(edit func(*Batch)) error {
 // Err returns the error of the last attempt to write the table.
 func (o *Owner) Err() error { return o.err }
 
+// Elements returns the elements of a set in the kernel, with their counters.
+func (o *Owner) Elements(set string) ([]nftables.SetElement, error) { return o.table.Elements(set) }
+
 // apply writes the table, and leaves retries and reports to the loop.
 func (o *Owner) apply() error {
 	if o.write(); o.err != nil || o.restored {
@@ -95,7 +101,9 @@ func (o *Owner) apply() error {
 func (o *Owner) verify() {
 	switch {
 	case o.state == present && o.table.Check() != nil:
-		o.state, o.restored = stale, true
+		if o.state, o.restored = stale, true; o.spec.Damaged != nil {
+			o.spec.Damaged()
+		}
 	case o.state == absent && o.table.touched.Swap(false): // a saved ruleset may have brought the table back
 		o.state = stale
 	}
