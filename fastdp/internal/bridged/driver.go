@@ -108,6 +108,8 @@ func (d *Driver) devicesChanged() {
 	d.Changed(overlay.Change{})
 }
 
+func (d *Driver) tableDamaged() { d.count.repairs.Add(1) }
+
 // suspect reads the kernel soon, because a frame took the slow path that should not have.
 func (d *Driver) suspect() {
 	now, last := time.Now().UnixNano(), d.suspected.Load()

@@ -52,8 +52,10 @@ type handler interface {
 	probe(frame []byte, partial bool, segment int)
 	// used reports the first frame to an offloaded address after a pause, if the plan asks for that.
 	used(overlay.MAC)
-	// devicesChanged signals that a device or the nftables table may need repair.
+	// devicesChanged signals that a device may need repair.
 	devicesChanged()
+	// tableDamaged reports that another program has changed the nftables table, which is about to be restored.
+	tableDamaged()
 }
 
 // reading is the state of the kernel.
@@ -63,7 +65,7 @@ type reading struct {
 	local    map[overlay.MAC]int     // the ports of the addresses that the bridge has learned, and its own address
 	reserved map[overlay.MAC]bool    // permanent and static entries of the bridge, which must not be replaced
 	traffic  map[overlay.MAC]traffic // since the previous reading
-	damaged  bool                    // another program has changed something since the last write
+	damaged  bool                    // another program has changed a device or an FDB since the last write
 }
 
 // traffic counts the offloaded frames to and from a remote address.

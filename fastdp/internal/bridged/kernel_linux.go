@@ -11,13 +11,16 @@ import (
 	"sync"
 
 	"github.com/cilium/ebpf"
+	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -27,6 +30,7 @@ type linux struct {
 	cfg      Config
 	unmark   *ebpf.Program      // see clearMark; nil if the kernel refuses eBPF
 	resolver *resolver          // likewise nil; its methods need mu
+	loop     *repair.Loop       // maintains the table
 	stop     context.CancelFunc // ends the watchers
 	watcher  sync.WaitGroup
 
@@ -56,9 +60,10 @@ func openKernel(c Config, h handler) (kernel, error) {
 
 func openUnwatched(c Config, h handler) (_ *linux, err error) {
 	k := &linux{
-		cfg: c, rules: newRules(c.Bridge, c.NetNS), guarded: map[uint16]bool{}, uses: map[int]*useWatcher{}, stop: func() {},
+		cfg: c, loop: repair.NewLoop(c.Log), guarded: map[uint16]bool{}, uses: map[int]*useWatcher{}, stop: func() {},
 		sockets: &sockets{host: netdev.Devices{NetNS: c.NetNS}, handler: h},
 	}
+	k.rules = keepRules(k.loop, c, &k.mu, h.tableDamaged)
 	if k.rtnl, err = dial(c.NetNS); err != nil {
 		return nil, err
 	}
@@ -82,8 +87,8 @@ func (k *linux) close() {
 	_ = k.unmark.Close() // the filters keep the program loaded
 }
 
-// watch reports changes of the relevant devices and of the table in the background. If a subscription
-// fails, the sweeps still find the changes.
+// watch maintains the table and reports changes of the relevant devices in the background. If the
+// subscription fails, the sweeps still find the changes.
 func (k *linux) watch() {
 	relevant := func(m nlwatch.Message) bool {
 		if len(m.Data) < unix.SizeofIfInfomsg {
@@ -96,14 +101,12 @@ func (k *linux) watch() {
 	links := nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{unix.RTNLGRP_LINK}, NetNS: k.cfg.NetNS}
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop = stop
-	k.watcher.Go(func() { k.watchEnded(nlwatch.Notify(ctx, links, relevant, k.handler.devicesChanged)) })
-	k.watcher.Go(func() { k.watchEnded(k.rules.table.Watch(ctx, k.handler.devicesChanged)) })
-}
-
-func (k *linux) watchEnded(err error) {
-	if err != nil {
-		k.cfg.Log.Warn("fastdp: kernel notifications unavailable, polling", "err", err)
-	}
+	k.watcher.Go(func() { _ = k.loop.Run(ctx) }) // it logs its errors
+	k.watcher.Go(func() {
+		if err := nlwatch.Notify(ctx, links, relevant, k.handler.devicesChanged); err != nil {
+			k.cfg.Log.Warn("fastdp: kernel notifications unavailable, polling", "err", err)
+		}
+	})
 }
 
 func (k *linux) read() (r reading, err error) {
@@ -214,7 +217,7 @@ func Remove(bridge string) (udp []uint16, err error) {
 			udp = append(udp, d.udp)
 		}
 	}
-	_, tableErr := newRules(bridge, 0).table.Remove()
+	_, tableErr := nft.NewTable(nftables.TableFamilyINet, tableName(bridge), 0).Remove()
 	return udp, errors.Join(err, tableErr)
 }
 
@@ -249,3 +252,4 @@ func (ignore) packet(translate.Outer, []byte, *[1]overlay.Frame) {}
 func (ignore) probe([]byte, bool, int)                           {}
 func (ignore) used(overlay.MAC)                                  {}
 func (ignore) devicesChanged()                                   {}
+func (ignore) tableDamaged()                                     {}

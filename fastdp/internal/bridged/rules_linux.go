@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -56,57 +58,72 @@ const (
 // hookPriority follows the host's firewall, which therefore never sees the mark on outer packets.
 const hookPriority = 500
 
-// rules maintains the table.
+// rules describes the table, and reads its counters.
 type rules struct {
-	table   *nft.Table
-	written bool                    // the last write succeeded
-	last    plan                    // the arguments of the last write
+	table   *nft.Owner
+	want    *plan                   // the addresses and paths of the last write; nil before the first
 	counted map[overlay.MAC]traffic // the counters at the last reading
+	unread  map[overlay.MAC]traffic // their increase since the last call of read
 }
 
-func newRules(bridge string, netns int) *rules {
-	return &rules{table: nft.NewTable(nftables.TableFamilyINet, "overweave-tunnels-"+bridge, netns)}
+func tableName(bridge string) string { return "overweave-tunnels-" + bridge }
+
+// keepRules has a loop maintain the table, and calls damaged after each foreign change. The caller of the
+// result's methods must hold lock.
+func keepRules(loop *repair.Loop, c Config, lock sync.Locker, damaged func()) *rules {
+	r := &rules{unread: map[overlay.MAC]traffic{}}
+	r.table = nft.Keep(loop, nft.Spec{
+		Family: nftables.TableFamilyINet, Name: tableName(c.Bridge), NetNS: c.NetNS, Lock: lock, Describe: r.describe,
+		Damaged: func() {
+			r.count()
+			damaged()
+		},
+		Changed: func(d nft.Difference, _ bool) {
+			if d.Replaced {
+				clear(r.counted)
+			}
+		},
+	})
+	return r
 }
 
 // write makes the table match the snapshot and the paths. The caller must not modify their maps afterwards.
 func (r *rules) write(s Snapshot, paths map[Path]bool) error {
-	if r.written && maps.Equal(s.Remote, r.last.remote) && maps.Equal(s.Local, r.last.local) && maps.Equal(paths, r.last.paths) {
+	if w := r.want; w != nil && r.table.Err() == nil && maps.Equal(s.Remote, w.remote) && maps.Equal(s.Local, w.local) && maps.Equal(paths, w.paths) {
 		return nil // most changes of the routes affect no offload
 	}
-	r.last = plan{remote: s.Remote, local: s.Local, paths: paths}
-	d, err := r.table.Sync(func(b *nft.Batch) {
-		addBase(b)
-		for p := range paths {
-			key := nft.Key(p.Remote.AsSlice(), p.Local.AsSlice(), binary.BigEndian.AppendUint16(nil, p.Port))
-			b.Add(pathSets[nft.IPOf(p.Local)], nftables.SetElement{Key: key})
-		}
-		for mac := range s.Local {
-			b.Add(setLocal, nftables.SetElement{Key: macKey(mac)})
-		}
-		byEnd := map[[4]byte][]overlay.MAC{}
-		for mac, o := range s.Remote {
-			end := [4]byte(mac[2:])
-			byEnd[end] = append(byEnd[end], mac)
-			b.Add(setRemote, nftables.SetElement{Key: macKey(mac)})
-			b.Add(setSent, nftables.SetElement{Key: append([]byte{byte(o.VNI), 0}, mac[:]...)})
-		}
-		chains := map[translate.VNI]*expr.Verdict{}
-		for end, macs := range byEnd {
-			vni := s.Remote[macs[0]].VNI
-			verdict := chains[vni]
-			if len(macs) > 1 {
-				verdict = addMACsChain(b, s, macs)
-			} else if verdict == nil {
-				verdict = addVNIChain(b, vni.Reversed())
-				chains[vni] = verdict
-			}
-			b.Add(mapSenders, nftables.SetElement{Key: end[:], VerdictData: verdict})
-		}
-	})
-	if r.written = err == nil; d.Replaced {
-		clear(r.counted)
+	r.want = &plan{remote: s.Remote, local: s.Local, paths: paths}
+	return r.table.Apply()
+}
+
+func (r *rules) describe(b *nft.Batch) {
+	addBase(b)
+	for p := range r.want.paths {
+		key := nft.Key(p.Remote.AsSlice(), p.Local.AsSlice(), binary.BigEndian.AppendUint16(nil, p.Port))
+		b.Add(pathSets[nft.IPOf(p.Local)], nftables.SetElement{Key: key})
 	}
-	return err
+	for mac := range r.want.local {
+		b.Add(setLocal, nftables.SetElement{Key: macKey(mac)})
+	}
+	byEnd := map[[4]byte][]overlay.MAC{}
+	for mac, o := range r.want.remote {
+		end := [4]byte(mac[2:])
+		byEnd[end] = append(byEnd[end], mac)
+		b.Add(setRemote, nftables.SetElement{Key: macKey(mac)})
+		b.Add(setSent, nftables.SetElement{Key: append([]byte{byte(o.VNI), 0}, mac[:]...)})
+	}
+	chains := map[translate.VNI]*expr.Verdict{}
+	for end, macs := range byEnd {
+		vni := r.want.remote[macs[0]].VNI
+		verdict := chains[vni]
+		if len(macs) > 1 {
+			verdict = addMACsChain(b, r.want.remote, macs)
+		} else if verdict == nil {
+			verdict = addVNIChain(b, vni.Reversed())
+			chains[vni] = verdict
+		}
+		b.Add(mapSenders, nftables.SetElement{Key: end[:], VerdictData: verdict})
+	}
 }
 
 // addBase adds the sets, and the rules that do not depend on peers.
@@ -150,18 +167,18 @@ func addVNIChain(b *nft.Batch, vni translate.VNI) *expr.Verdict {
 }
 
 // addMACsChain is like addVNIChain for several addresses, each with its own VNI. The chain is named
-// after its rules, because [nft.Table.Sync] would replace the whole table to change a chain.
-func addMACsChain(b *nft.Batch, s Snapshot, macs []overlay.MAC) *expr.Verdict {
+// after its rules, because changing the rules of a chain would replace the whole table.
+func addMACsChain(b *nft.Batch, remote map[overlay.MAC]Offload, macs []overlay.MAC) *expr.Verdict {
 	slices.SortFunc(macs, func(a, b overlay.MAC) int { return bytes.Compare(a[:], b[:]) })
 	hash := sha256.New()
 	for _, mac := range macs {
-		fmt.Fprintln(hash, mac, uint32(s.Remote[mac].VNI))
+		fmt.Fprintln(hash, mac, uint32(remote[mac].VNI))
 	}
 	chain := fmt.Sprintf("macs-%x", hash.Sum(nil)[:12])
 	b.Chain(chain)
 	b.Rule(chain, setMark(0))
 	for _, mac := range macs {
-		b.Rule(chain, hasVNI(s.Remote[mac].VNI.Reversed()), nft.Transport(srcMACAt, 6).Is(mac[:]...), setMark(Mark))
+		b.Rule(chain, hasVNI(remote[mac].VNI.Reversed()), nft.Transport(srcMACAt, 6).Is(mac[:]...), setMark(Mark))
 	}
 	return &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}
 }
@@ -181,11 +198,8 @@ func macAt(offset uint32) nft.Field {
 
 func macKey(mac overlay.MAC) []byte { return append(mac[:], 0, 0) }
 
-// read reads the paths and the counters. If the table is missing or damaged, the next write repairs it.
+// read reads the paths and the counters.
 func (r *rules) read(out *reading) {
-	if r.written && r.table.Check() != nil {
-		r.written, out.damaged = false, true
-	}
 	for ip, set := range pathSets {
 		n := ip.Addr.Bytes
 		for _, e := range r.elements(set, 2*n+4) {
@@ -194,6 +208,12 @@ func (r *rules) read(out *reading) {
 			out.paths = append(out.paths, Path{Local: local, Remote: remote, Port: binary.BigEndian.Uint16(e.Key[2*n:])})
 		}
 	}
+	r.count()
+	out.traffic, r.unread = r.unread, map[overlay.MAC]traffic{}
+}
+
+// count adds the increase of the kernel's counters to r.unread.
+func (r *rules) count() {
 	now := map[overlay.MAC]traffic{}
 	for _, e := range r.elements(setRemote, 8) {
 		now[overlay.MAC(e.Key[:6])] = traffic{received: counterOf(e)}
@@ -202,9 +222,11 @@ func (r *rules) read(out *reading) {
 		mac := overlay.MAC(e.Key[2:])
 		now[mac] = traffic{sent: counterOf(e), received: now[mac].received}
 	}
-	out.traffic = map[overlay.MAC]traffic{}
 	for mac, t := range now {
-		out.traffic[mac] = traffic{since(r.counted[mac].sent, t.sent), since(r.counted[mac].received, t.received)}
+		sum := r.unread[mac]
+		addIncrease(&sum.sent, r.counted[mac].sent, t.sent)
+		addIncrease(&sum.received, r.counted[mac].received, t.received)
+		r.unread[mac] = sum
 	}
 	r.counted = now
 }
@@ -225,10 +247,11 @@ func counterOf(e nftables.SetElement) (n overlay.Counter) {
 	return n
 }
 
-// since returns the increase of a counter. A counter that has decreased belongs to a new element.
-func since(before, now overlay.Counter) overlay.Counter {
+// addIncrease adds the increase of a counter to a sum. A counter that has decreased belongs to a new element.
+func addIncrease(sum *overlay.Counter, before, now overlay.Counter) {
 	if now.Frames < before.Frames || now.Bytes < before.Bytes {
-		return now
+		before = overlay.Counter{}
 	}
-	return overlay.Counter{Frames: now.Frames - before.Frames, Bytes: now.Bytes - before.Bytes}
+	sum.Frames += now.Frames - before.Frames
+	sum.Bytes += now.Bytes - before.Bytes
 }
