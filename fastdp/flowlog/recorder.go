@@ -33,7 +33,7 @@ type Config struct {
 	// MaxConnections limits the connections that the Recorder follows at a time, at about 250 bytes
 	// each. Further connections are reported once, when the kernel forgets them. The default is 65536.
 	MaxConnections int
-	// Log receives a message for each new fault. Nil discards the messages.
+	// Log receives a message for each new fault and each repair. Nil discards the messages.
 	Log *slog.Logger
 }
 

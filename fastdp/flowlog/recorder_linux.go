@@ -4,18 +4,20 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
 	"runtime"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/repair"
 )
 
 const (
 	// eventInterval is how long events accumulate. Waking up for each event would cost more than
 	// handling it.
 	eventInterval = 100 * time.Millisecond
-	// repairInterval is how often the host's settings are verified.
-	repairInterval = 10 * time.Second
 	// The pause after a scan is idleFactor times the CPU time of the scan, up to maxPause.
 	idleFactor = 50
 	maxPause   = 30 * time.Second
@@ -34,18 +36,29 @@ func (r *Recorder) record(ctx context.Context) (err error) {
 	if err := kernel.scan(); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, revert(r.cfg.Bridge)) }()
+	netns, err := os.Open("/proc/thread-self/ns/net") // the loop runs on other threads
+	if err != nil {
+		return err
+	}
+	defer netns.Close()
+	loop := repair.NewLoop(r.cfg.Log)
+	tracking := keepTracking(loop, r.cfg.Bridge, int(netns.Fd()))
+	defer func() { err = errors.Join(err, undo(r.cfg.Bridge, tracking.turnedOn)) }()
+	var repairing sync.WaitGroup
+	defer repairing.Wait()
+	repairing.Go(func() { _ = loop.Run(ctx) }) // it logs its errors
 	var (
 		applied  filtering
 		verified time.Time
 	)
-	// The firewall is examined before every scan, because a new rule can cut the containers off.
+	// The firewall is examined before every scan, because a new rule can cut the containers off. The
+	// sysctls and the bridge's options are polled, because the kernel does not announce all changes to them.
 	setUp := func() error {
 		wanted, refusal := safeFiltering(r.cfg)
-		if wanted == applied && time.Since(verified) < repairInterval {
-			return refusal
+		if wanted == applied && time.Since(verified) < repair.Interval {
+			return cmp.Or(refusal, tracking.err())
 		}
-		err := errors.Join(prepare(r.cfg.Bridge), filterBridge(r.cfg.Bridge, wanted))
+		err := errors.Join(tracking.prepare(), filterBridge(r.cfg.Bridge, wanted))
 		if err == nil {
 			applied, verified = wanted, time.Now()
 		}

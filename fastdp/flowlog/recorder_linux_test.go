@@ -1,13 +1,16 @@
 package flowlog_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/flowlog"
+	"github.com/overweave/overweave/internal/host/nft/nfttest"
+	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -151,6 +156,53 @@ func TestRecorder(t *testing.T) {
 		return false
 	}, patience, 10*time.Millisecond)
 
+	cancel()
+	require.NoError(t, <-stopped)
+	accounting, tables := settings(t, h)
+	require.Equal(t, "0\n", accounting)
+	require.Zero(t, tables)
+}
+
+// repairLog counts the messages about repairs.
+type repairLog struct{ n atomic.Int32 }
+
+func (l *repairLog) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte("host state repaired")) {
+		l.n.Add(1)
+	}
+	return len(line), nil
+}
+
+// TestTableIsRepaired damages the table in several ways. Each time it must be restored and reported before the
+// next poll, including the chains that say which sysctls to revert.
+func TestTableIsRepaired(t *testing.T) {
+	if !labtest.RequireKernel(t, lab.NFTables, lab.BridgeNetfilter) {
+		return
+	}
+	h, err := labtest.New(t).Host("h")
+	require.NoError(t, err)
+	require.NoError(t, h.Do(func() error {
+		return errors.Join(
+			netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}),
+			os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_acct", []byte("0"), 0))
+	}))
+	var repairs repairLog
+	recorder, err := flowlog.New(flowlog.Config{Bridge: "br0", Report: func(flowlog.Update) {}, Log: slog.New(slog.NewTextHandler(&repairs, nil))})
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	stopped := make(chan error, 1)
+	go func() { stopped <- h.Do(func() error { return recorder.Run(ctx) }) }()
+	require.Eventually(t, func() bool { return recorder.Status().Recording }, patience, 10*time.Millisecond)
+
+	want := nfttest.List(t, h.Namespace)
+	require.Contains(t, want, "nf_conntrack_acct")
+	const table = "inet overweave-flows-br0"
+	for i, damage := range []string{"delete table " + table, "flush table " + table, "insert rule " + table + " track accept", "delete chain " + table + " nf_conntrack_acct"} {
+		nfttest.Run(t, h.Namespace, damage)
+		require.Eventually(t, func() bool { return int(repairs.n.Load()) == i+1 }, repair.Interval/2, time.Millisecond, damage)
+		require.Equal(t, want, nfttest.List(t, h.Namespace), damage)
+	}
 	cancel()
 	require.NoError(t, <-stopped)
 	accounting, tables := settings(t, h)
