@@ -130,13 +130,30 @@ func (t *portTable) hostNetworks() (list []firewall.Network) {
 	return list
 }
 
+// defaultSubnets returns the subnets of the ports in the default network. It returns only the first few, because
+// the host's firewall is evaluated for each of them.
+func (t *portTable) defaultSubnets() []netip.Prefix {
+	const maxSubnets = 8
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	subnets := map[netip.Prefix]bool{}
+	for _, p := range t.byName {
+		for _, addr := range p.record.Addresses {
+			if !p.record.Network.IsValid() && !addr.IsSingleIP() {
+				subnets[addr.Masked()] = true
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Keys(subnets), netip.Prefix.Compare)[:min(len(subnets), maxSubnets)]
+}
+
 // wantedFirewall returns the rules that the Host needs now.
 func (h *Host) wantedFirewall() firewall.Rules {
 	e := h.exposure.current()
 	rules := firewall.Rules{
 		Exposed: e.subnets(), Masquerade: e.Masquerade, Routed: e.Routed, Local: e.Local, Networks: h.ports.hostNetworks(),
 		IPv6: h.cfg.IPv6, Isolated: h.cfg.isolated(), PeerPort: h.cfg.PeerPort,
-		Routes: firewallRoutes(h.cfg.Bridge, e.Routes), Workloads: e.Workloads,
+		Routes: firewallRoutes(h.cfg.Bridge, e.Routes), Workloads: e.Workloads, Subnets: h.ports.defaultSubnets,
 	}
 	if len(h.ports.networks()) > 0 {
 		rules.Docker = h.cfg.DockerBridge

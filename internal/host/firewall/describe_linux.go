@@ -12,11 +12,10 @@ import (
 	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
-// describe turns the findings for one rule into an Obstacle. rules are the rules of their base chain.
-func (t Traffic) describe(findings []finding, rules []*nftables.Rule) Obstacle {
+// describe turns the findings for one rule into an Obstacle. m manages their base chain.
+func (t Traffic) describe(findings []finding, m manager) Obstacle {
 	f := slices.MaxFunc(findings, func(a, b finding) int { return cmp.Compare(a.extent, b.extent) })
 	o := Obstacle{Extent: f.extent, Deliberate: f.deliberate}
-	m := managerOf(f.base, rules)
 	who := m.describe(f.base.Chain)
 	if f.rule.Number > 0 && (f.deliberate || m == byNft && f.rule.Chain != f.base.Chain || isForward(f.base)) {
 		who = fmt.Sprintf("rule %d of %s", f.rule.Number, m.describeChain(f.rule.Chain))
@@ -106,16 +105,16 @@ const (
 	byFirewalld
 )
 
-func managerOf(b ruleset.Base, rules []*nftables.Rule) manager {
+func (in *inspection) managerOf(b ruleset.Base) manager {
 	ip := b.Family == unix.NFPROTO_IPV4 || b.Family == unix.NFPROTO_IPV6
 	switch {
 	case b.Table == "firewalld":
 		return byFirewalld
 	case !ip || !slices.Contains([]string{"filter", "mangle", "raw", "security"}, b.Table) || b.Name != strings.ToUpper(b.Name):
 		return byNft
-	case slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return strings.HasPrefix(actionOf(r).chain, "ufw") }):
+	case slices.ContainsFunc(in.rules(b), func(r *nftables.Rule) bool { return strings.HasPrefix(actionOf(r).chain, "ufw") }):
 		return byUfw
-	case native(rules):
+	case native(in.rules(b)):
 		return byNft
 	}
 	return byIptables

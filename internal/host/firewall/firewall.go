@@ -23,9 +23,9 @@ type Rules struct {
 	// Exposed are the subnets in which the host has an address on the bridge. Traffic from other networks is accepted for
 	// these subnets only.
 	Exposed []netip.Prefix
-	// Subnets are further subnets of containers. They cause no rules, but let [Ensure] evaluate the rules of
-	// other programs that depend on addresses.
-	Subnets []netip.Prefix
+	// Subnets, if not nil, returns the subnets of this host's containers. They cause no rules, but are needed
+	// to evaluate the rules of other programs that depend on addresses. Equal ignores it.
+	Subnets func() []netip.Prefix
 	// Masquerade enables masquerading between the exposed subnets and other networks, so that neither side needs a route to the
 	// other.
 	Masquerade bool
@@ -74,7 +74,7 @@ func (f Rules) HasIPv6() bool { return f.IPv6 || slices.ContainsFunc(f.Exposed, 
 // Equal reports whether f and g have the same fields.
 func (f Rules) Equal(g Rules) bool {
 	return f.Bridge == g.Bridge && f.Masquerade == g.Masquerade && f.IPv6 == g.IPv6 && f.Isolated == g.Isolated && f.PeerPort == g.PeerPort &&
-		slices.Equal(f.Exposed, g.Exposed) && slices.Equal(f.Subnets, g.Subnets) && slices.Equal(f.Routed, g.Routed) && slices.Equal(f.Local, g.Local) && f.Docker == g.Docker &&
+		slices.Equal(f.Exposed, g.Exposed) && slices.Equal(f.Routed, g.Routed) && slices.Equal(f.Local, g.Local) && f.Docker == g.Docker &&
 		slices.EqualFunc(f.Networks, g.Networks, Network.equal) && slices.Equal(f.Routes, g.Routes) && slices.Equal(f.Workloads, g.Workloads)
 }
 

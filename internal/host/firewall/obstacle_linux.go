@@ -63,7 +63,11 @@ func (f Rules) traffic() (list []Traffic) {
 			list = append(list, t)
 		}
 	}
-	for _, subnet := range slices.Concat(f.Exposed, f.Subnets) {
+	subnets := f.Exposed
+	if f.Subnets != nil {
+		subnets = slices.Concat(subnets, f.Subnets())
+	}
+	for _, subnet := range subnets {
 		add(Bridged, subnet, 0)
 	}
 	for _, v6 := range []bool{false, f.IPv6} {
@@ -179,7 +183,7 @@ func (in *inspection) obstacles(t Traffic) (list []Obstacle) {
 	}
 	for _, rule := range rules {
 		// firewalld has several rules that reject by default, and they need the same command.
-		if o := t.describe(byRule[rule], in.rules(byRule[rule][0].base)); !slices.Contains(list, o) {
+		if o := t.describe(byRule[rule], in.managerOf(byRule[rule][0].base)); !slices.Contains(list, o) {
 			list = append(list, o)
 		}
 	}

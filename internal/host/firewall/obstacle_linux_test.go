@@ -23,6 +23,8 @@ func forward(rules string, declarations ...string) string {
 	return table("inet", "forward", rules, declarations...)
 }
 
+func containerSubnets() []netip.Prefix { return []netip.Prefix{prefix(0)} }
+
 // addresses returns n addresses for the elements of a set.
 func addresses(n int) string {
 	list := make([]string, n)
@@ -111,7 +113,7 @@ func TestBridgedObstacles(t *testing.T) {
 		{table("bridge", "forward", `iifname "eth*" drop; ether type ip6 drop`), ""},
 	} {
 		nfttest.Run(t, h.Namespace, "flush ruleset\n"+tt.rules)
-		requireReport(t, tt.want, reported(t, h, firewall.Rules{Bridge: "weave", Subnets: []netip.Prefix{prefix(0)}}, firewall.Bridged), tt.rules)
+		requireReport(t, tt.want, reported(t, h, firewall.Rules{Bridge: "weave", Subnets: containerSubnets}, firewall.Bridged), tt.rules)
 		if tt.want == "" || tt.want == firewall.Undecided {
 			requireCaller(t, "10.32.0.1", c[0], c[1], "10.32.0.2")
 		} else if !strings.Contains(tt.want, "rejects") {
@@ -255,7 +257,7 @@ func TestReversePathFilter(t *testing.T) {
 	h, _ := newHost(t, labtest.New(t), "a", 0)
 	within(t, h, func() { filterBridges(t) })
 	nfttest.Run(t, h.Namespace, table("inet", "prerouting", "fib saddr . iif oif missing drop"))
-	f := firewall.Rules{Bridge: "weave", Subnets: []netip.Prefix{prefix(0)}}
+	f := firewall.Rules{Bridge: "weave", Subnets: containerSubnets}
 	require.Regexp(t, "reverse path filter.*`ip route add 10.32.0.0/12 dev weave`", reported(t, h, f, firewall.Bridged))
 	require.NoError(t, h.Command(t.Context(), labtest.RequireTool(t, "ip", "iproute2"), "route", "add", "10.32.0.0/12", "dev", "weave").Run())
 	require.Empty(t, reported(t, h, f, firewall.Bridged))
@@ -298,10 +300,35 @@ func TestHugeRulesets(t *testing.T) {
 	labtest.Heavy(t)
 	h, _ := newHost(t, labtest.New(t), "a", 0)
 	within(t, h, func() { filterBridges(t) })
-	f := firewall.Rules{Bridge: "weave", Subnets: []netip.Prefix{prefix(0)}}
+	f := firewall.Rules{Bridge: "weave", Subnets: containerSubnets}
 	nfttest.Run(t, h.Namespace, "table ip nat { chain c { type nat hook prerouting priority -100; }; }\n"+forward("iifname weave drop"))
 	nfttest.Run(t, h.Namespace, manyRules("ip nat", 4100))
 	requireReport(t, "rule 1 of the chain c", reported(t, h, f, firewall.Bridged), "services")
 	nfttest.Run(t, h.Namespace, "flush chain inet t c\n"+manyRules("inet t", 4100))
 	requireReport(t, firewall.Undecided, reported(t, h, f, firewall.Bridged), "a long chain")
+}
+
+// BenchmarkObstacles measures one evaluation beside 20,000 chains of services, and beside a chain at the limit.
+func BenchmarkObstacles(b *testing.B) {
+	var long strings.Builder
+	for i := range 3900 {
+		fmt.Fprintf(&long, "ip saddr 100.64.%d.%d counter drop\n", i>>8, i&0xff)
+	}
+	for name, rules := range map[string]string{
+		"small":    forward("policy drop"),
+		"services": "table ip nat { chain c { type nat hook prerouting priority -100; }; }\n" + manyRules("ip nat", 20000),
+		"long":     forward(long.String() + "drop"),
+	} {
+		b.Run(name, func(b *testing.B) {
+			h, err := labtest.New(b).Host("a")
+			require.NoError(b, err)
+			nfttest.Run(b, h.Namespace, rules)
+			require.NoError(b, h.Do(func() (err error) {
+				for err == nil && b.Loop() {
+					_, err = firewall.Obstacles(firewall.Traffic{Kind: firewall.Bridged, Bridge: "weave", Subnet: prefix(0)})
+				}
+				return err
+			}))
+		})
+	}
 }

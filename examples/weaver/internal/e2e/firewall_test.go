@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -198,6 +199,32 @@ func TestFilteredOverlay(t *testing.T) {
 		require.NoError(t, h.Attach(ctx))
 	}
 	require.NoError(t, c.Hosts[0].Reach(ctx, c.Hosts[1].Address.Addr()))
+}
+
+// TestFirewallInStatus checks that the status follows the rules of other programs, and that it calls the
+// firewall open only if no rule is in the way.
+func TestFirewallInStatus(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	g := newGateway(t)
+	if err := g.Do(func() error { return os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-iptables", []byte("1"), 0) }); err != nil {
+		labtest.Unavailable(t, fmt.Errorf("the kernel does not filter what is bridged: %w", err))
+	}
+	g.start("--mode", "bridge", "--expose=false")
+	g.attach(api.AttachRequest{NetNS: g.container.Path(), ID: "c1"})
+	const open, chain = "Firewall: open for the overlay", "the chain c of the nftables table mine drops traffic between containers"
+	for _, tt := range []struct{ rules, says string }{
+		{`iifname "weave" drop`, "Firewall: rule 1 of " + chain},
+		{`iifname "weave" tcp dport 25 drop`, open},
+		{`counter; ip saddr 10.0.0.0/8 drop`, "Firewall: rule 2 of " + chain},
+		{`iifname "weave" meta mark 1 accept; drop`, "Warning: cannot tell whether the firewall accepts"},
+		{`ip saddr 10.32.0.0/12 accept; drop`, open},
+	} {
+		nfttest.Run(t, g.Namespace, "table inet mine {}; flush table inet mine; table inet mine { chain c { type filter hook forward priority 0; "+tt.rules+"; }; }")
+		var status string
+		waitFor(t, func() bool { status = get(t, g.socket(), "/status"); return strings.Contains(status, tt.says) })
+		require.Equal(t, tt.says == open, strings.Contains(status, open), status)
+	}
 }
 
 // TestFirewallOfKilledDaemon checks that the rules of a killed daemon are removed by `weaver reset`, or by the next daemon with a
