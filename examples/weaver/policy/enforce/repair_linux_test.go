@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"sync"
 	"testing"
 	"time"
@@ -103,6 +104,33 @@ func TestKernelEndsConnectionsOfALapse(t *testing.T) {
 			nfttest.Run(t, node.Namespace, "flush set bridge overweave-policy ports")
 			require.Eventually(t, func() bool { return e.Status().Repairs > repairs }, patience, time.Millisecond, "the guard is checked too")
 		})
+	}
+}
+
+// TestKernelTablesAreRepaired damages the tables of the filter and of the guard in several ways.
+func TestKernelTablesAreRepaired(t *testing.T) {
+	node, err := podlab.New(labtest.New(t), "node", netip.MustParsePrefix("10.32.0.254/12"))
+	require.NoError(t, err)
+	a, err := node.Pod("x/a", netip.PrefixFrom(addrA, 12))
+	require.NoError(t, err)
+	ns, err := os.Open(node.Path())
+	require.NoError(t, err)
+	defer ns.Close()
+	settings := nft.Config{NetNS: int(ns.Fd())}
+	e, stop := start(t, enforce.Config{Filter: nft.NewFilter(settings), Guard: nft.NewGuard(settings)})
+	defer stop()
+	e.Sync(policy.Objects{Policies: []policy.Policy{denyAll}}, nil)
+	require.NoError(t, e.Attach(t.Context(), policy.Endpoint{ID: "1", Pod: podA, Addrs: a.Addrs, Port: a.Port, MAC: a.MAC}))
+	want := nfttest.List(t, node.Namespace)
+	for _, table := range []string{"inet overweave-policy", "bridge overweave-policy"} {
+		chain := regexp.MustCompile(`chain (\S+) \{\s+type `).FindStringSubmatch(nfttest.Run(t, node.Namespace, "list table "+table))[1]
+		for _, damage := range []string{"delete table " + table, "flush table " + table, "insert rule " + table + " " + chain + " accept"} {
+			before := e.Status().Repairs
+			nfttest.Run(t, node.Namespace, damage)
+			require.Eventually(t, func() bool { return e.Status().Repairs > before }, patience, time.Millisecond, damage)
+			require.NoError(t, e.Attach(t.Context(), policy.Endpoint{ID: "1", Pod: podA, Addrs: a.Addrs, Port: a.Port, MAC: a.MAC})) // waits for the rules
+			require.Equal(t, want, nfttest.List(t, node.Namespace), damage)
+		}
 	}
 }
 
