@@ -45,7 +45,7 @@ func (t Traffic) classes() (list []ruleset.Class) {
 	return list
 }
 
-// class returns what the first packets of the traffic's connections have in common.
+// class returns the first packets of the traffic's connections, without a protocol and a port.
 func (t Traffic) class() ruleset.Class {
 	link, err := device.Lookup(t.Bridge)
 	bridge := ruleset.Device{Name: t.Bridge, Index: link.Index}
@@ -105,7 +105,7 @@ func routeTo(subnet netip.Prefix) int {
 	return 0
 }
 
-// control returns packets that differ from c in just what identifies the traffic: the port or protocol of a
+// control returns packets that differ from c only in the fields that identify the traffic: the port or protocol of a
 // service, or else the bridge and its subnet. A rule that applies to c but not to the control is meant for the traffic.
 func (t Traffic) control(c ruleset.Class) ruleset.Class {
 	const otherPort, otherProtocol = 47, 253 // reserved, and for experiments

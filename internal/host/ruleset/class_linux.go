@@ -63,7 +63,7 @@ const (
 	NoRoute
 )
 
-// Reply returns the packets that answer those of c.
+// Reply returns the class of the replies to c.
 func (c Class) Reply() Class {
 	c.In, c.Out, c.Source, c.Destination = c.Out, c.In, c.Destination, c.Source
 	c.SourcePort, c.DestinationPort, c.State = c.DestinationPort, c.SourcePort, Established
@@ -133,7 +133,7 @@ func (c Class) packetAt(base *chain) *packet {
 	return p
 }
 
-// describe sets the meta keys for a device. In the bridge family, the name and the index are those of a port.
+// describe sets the meta keys for a device. The bridge family sees a port instead of the bridge.
 func (d Device) describe(p *packet, base *chain, name, index, bridge uint32) {
 	switch {
 	case d.Name == "":

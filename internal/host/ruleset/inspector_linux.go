@@ -79,7 +79,7 @@ func (in *Inspector) Bases(c Class) (list []Base) {
 	return list
 }
 
-// A Fate is what a base chain does to a class of packets. The packets are never dropped if Drops is empty, and
+// A Fate describes how a base chain treats a class of packets. They are never dropped if Drops is empty, and
 // certainly dropped if Accepts is empty.
 type Fate struct {
 	// Accepts and Drops are the rules and the policy that may accept, and that may drop or reject, a packet.
