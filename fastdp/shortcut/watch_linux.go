@@ -10,10 +10,10 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/fastdp/internal/ruleset"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 

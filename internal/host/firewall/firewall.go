@@ -23,6 +23,9 @@ type Rules struct {
 	// Exposed are the subnets in which the host has an address on the bridge. Traffic from other networks is accepted for
 	// these subnets only.
 	Exposed []netip.Prefix
+	// Subnets, if not nil, returns the subnets of this host's containers. They cause no rules, but are needed
+	// to evaluate the rules of other programs that depend on addresses. Equal ignores it.
+	Subnets func() []netip.Prefix
 	// Masquerade enables masquerading between the exposed subnets and other networks, so that neither side needs a route to the
 	// other.
 	Masquerade bool
