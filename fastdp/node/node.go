@@ -64,7 +64,7 @@ type Node struct {
 // Join starts a node. It returns as soon as the host is wired, without waiting for peers. The context applies
 // only to Join itself; call [Node.Close] to stop the node. If Join fails, it reverts its changes to the host.
 func Join(ctx context.Context, c Config) (*Node, error) {
-	m, err := machine.Of(&c)
+	m, err := machine.Of(&c.machineField)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 
 // optionsOf returns weaver's options, or the options for any other caller.
 func optionsOf(c Config, m *machine.Machine) (nodeext.Options, error) {
-	if options := nodeext.OptionsOf(&c); options != nil {
+	if options := nodeext.OptionsOf(&c.optionsField); options != nil {
 		return *options, nil
 	}
 	if c.Dir == "" {

@@ -21,7 +21,7 @@ import (
 // Reset uses c.Dir, and the bridge and the port that c.Tune sets. It keeps the files, because they hold the host's
 // share of the address range. To retire a host, call [Node.Leave] first, and delete c.Dir afterwards.
 func Reset(ctx context.Context, c Config) (err error) {
-	m, err := machine.Of(&c)
+	m, err := machine.Of(&c.machineField)
 	if err != nil {
 		return err
 	}

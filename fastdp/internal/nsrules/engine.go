@@ -37,7 +37,7 @@ const (
 // Services maps each virtual address to its backends.
 type Services map[netip.Addr][]netip.Addr
 
-// A Client is what one interface needs in its namespace. balancer.Client documents the fields.
+// A Client lists the services and routes of one interface. balancer.Client documents the fields.
 type Client struct {
 	Namespace namespace.Ref
 	Services  Services
@@ -145,7 +145,7 @@ func (e *Engine) Revert(id namespace.Identity) {
 }
 
 // Wait waits until the earlier calls of Set have taken effect in a namespace, and returns the error of the
-// update. If the last update has failed, Wait tries again at once. A namespace that has vanished is no error.
+// update. If the last update has failed, Wait tries again at once. It returns nil if the namespace is gone.
 func (e *Engine) Wait(ctx context.Context, id namespace.Identity) error {
 	e.lock()
 	u := e.pending(e.spaces[id])

@@ -26,7 +26,7 @@ const (
 	toGateway
 )
 
-// A redirect says what happens to the DNS queries for the servers in a subnet.
+// A redirect is the rule for the DNS queries for the servers in a subnet.
 type redirect struct {
 	servers netip.Prefix
 	verdict verdict

@@ -20,7 +20,7 @@ func (t translation) equal(other translation) bool {
 
 func (s Services) equal(other Services) bool { return maps.EqualFunc(s, other, slices.Equal) }
 
-// kernelState is what the Engine knows about the kernel's state in a namespace. Only the running update uses it.
+// kernelState caches the kernel's state in a namespace. Only the running update uses it.
 type kernelState struct {
 	nsid      int
 	routes    routeState

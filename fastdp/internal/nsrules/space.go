@@ -188,7 +188,7 @@ func (e *Engine) markSlow(s *space) {
 	}
 }
 
-// enter calls f with a namespace, unless none of its paths leads to it any more.
+// enter opens a namespace by its first valid path, and calls f. It does nothing if all paths are outdated.
 func (e *Engine) enter(id namespace.Identity, paths []string, f func(*namespace.Handle) error) error {
 	for _, path := range paths {
 		ns, err := e.open(namespace.Ref{Path: path, Identity: id})

@@ -24,7 +24,7 @@ type table struct {
 	name     string
 	keep     bool             // the table must not be touched
 	empty    bool             // the table is not wanted
-	same     bool             // the contents are those of the previous update
+	same     bool             // the contents have not changed since the previous update
 	describe func(*nft.Batch) // adds the whole contents
 	change   func(*nft.Batch) // turns the previous contents into the new contents; may be nil
 	stale    *bool            // set if flows may contradict the table

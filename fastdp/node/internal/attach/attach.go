@@ -27,7 +27,7 @@ type Options struct {
 // Attach merges want into the record of an attachment, and applies the result. If a step fails, Attach undoes this
 // request and leaves the effects of earlier requests in place.
 //
-// The fields of want are those of a node.Request. want.Entry may be a path that is valid only during the call.
+// want holds the fields of a node.Request. want.Entry may be a path that is valid only during the call.
 func (m *Manager) Attach(ctx context.Context, want store.Attachment, o Options) (att store.Attachment, err error) {
 	ns, unlock, err := m.lockNamespace(ctx, want)
 	if err != nil {

@@ -45,7 +45,7 @@ func (m *Manager) change(ctx context.Context, original store.Attachment, known b
 }
 
 // apply turns the current record into next, and changes everything that is derived from the record. It first
-// removes from the interface what next lacks, because an address must be on disk for as long as it is in use.
+// removes surplus addresses and gateways from the interface, because an address must be on disk while it is in use.
 //
 // options is not nil for a request to attach, which also creates or completes the interface.
 func (c *change) apply(ctx context.Context, next store.Attachment, options *Options) error {
@@ -244,7 +244,7 @@ func (m *Manager) releaseSurplus(ctx context.Context, att store.Attachment) erro
 	return m.Put(att)
 }
 
-// free frees those of the addresses that are allocated to an ID.
+// free frees the given addresses of an ID. It skips addresses that are not allocated to the ID.
 func (m *Manager) free(ctx context.Context, id string, addrs []netip.Prefix) (err error) {
 	for _, addr := range m.cfg.Pools.Addresses(id) {
 		if overlayip.Has(addrs, addr.Addr()) {
