@@ -2,6 +2,7 @@ package ipsec_test
 
 import (
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -79,31 +80,33 @@ func TestSharedAddress(t *testing.T) {
 func TestObserveGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := twoHosts(t, ipsec.Config{})
-		var ports []uint16
-		var plain []ipsec.Selector
-		observe := func(p []uint16, s []ipsec.Selector) { ports, plain = p, s }
+		type guard struct {
+			ports []uint16
+			plain []ipsec.Selector
+		}
+		var last atomic.Pointer[guard] // Run also calls the observer
+		observe := func(ports []uint16, plain []ipsec.Selector) { last.Store(&guard{ports, plain}) }
 		a.p.ObserveGuard(observe)
-		require.Equal(t, []uint16{tunnelPort}, ports)
+		require.Equal(t, []uint16{tunnelPort}, last.Load().ports)
 
 		_, err := a.p.Allow(fastdp.Tunnel{Self: a.name, Remote: b.name, Local: a.addr, RemoteAddr: b.addr, Port: tunnelPort})
 		require.NoError(t, err)
 		want := []ipsec.Selector{{Src: netip.PrefixFrom(a.addr, 32), Dst: netip.PrefixFrom(b.addr, 32), Port: tunnelPort}}
-		require.Equal(t, want, plain)
+		require.Equal(t, want, last.Load().plain)
 
 		c := connect(t, a, b, link{key: 1})
 		c.requireReady()
-		require.Empty(t, plain, "encryption takes precedence")
+		require.Empty(t, last.Load().plain, "encryption takes precedence")
 		c.close()
 		a.stop()
 		a.start()
 		a.p.ObserveGuard(observe)
-		require.Equal(t, want, plain, "the tunnel was adopted")
-		synctest.Wait()
+		require.Equal(t, want, last.Load().plain, "the tunnel was adopted")
 		after(ipsec.DefaultHold)
-		require.Empty(t, plain)
+		require.Empty(t, last.Load().plain)
 
 		require.NoError(t, a.p.Guard(7001))
 		require.NoError(t, a.p.Release(tunnelPort))
-		require.Equal(t, []uint16{7001}, ports)
+		require.Equal(t, []uint16{7001}, last.Load().ports)
 	})
 }
