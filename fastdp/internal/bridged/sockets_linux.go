@@ -290,12 +290,21 @@ func (s *sockets) connect(p Path) error {
 	}
 	// Probes must not be fragmented, because offloaded frames are not.
 	err = errors.Join(err, unix.SetsockoptInt(fd, level, option, unix.IP_PMTUDISC_DO), attachFilter(fd, []unix.SockFilter{ret(0)}),
-		unix.Connect(fd, remote))
+		omitChecksums(fd, family), unix.Connect(fd, remote))
 	if err != nil {
 		return errors.Join(os.NewSyscallError("connect", err), unix.Close(fd))
 	}
 	s.senders[p] = fd
 	return nil
+}
+
+// omitChecksums makes a UDP socket send without checksums, as the tunnel devices do. A NAT router cannot
+// update a checksum inside ESP, so the peer would drop the datagrams of a translated address.
+func omitChecksums(fd, family int) error {
+	if family == unix.AF_INET6 {
+		return unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_TX, 1)
+	}
+	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_NO_CHECK, 1)
 }
 
 func (s *sockets) close() {

@@ -49,6 +49,9 @@ func scenarioNAT(t *testing.T, c *pathCluster) {
 	office.awaitPath("home", "direct")
 	requireDownload(t, home.member, office.member)
 	stream.GoOn()
+	// A link sends its first probes differently from the later probes, so it could have failed since.
+	c.awaitLinkThroughNAT(home)
+	c.awaitLinkThroughNAT(office)
 }
 
 // scenarioFailover blocks first the tunnel port, and then all packets from host a to host b. One TCP
