@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"html"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"sync"
 
 	"github.com/chromedp/chromedp"
 
@@ -22,8 +24,16 @@ const (
 )
 
 // Open starts a browser that shows a page, and returns its context for package chromedp. The caller must call close.
-func Open(ctx context.Context, url string, width, height int) (page context.Context, close func(), err error) {
+// Until then, logf receives the page's console, which includes uncaught exceptions and failed requests.
+//
+// The browser runs in a network namespace, whose addresses must not change. Chromium aborts all requests with
+// ERR_NETWORK_CHANGED when any interface gains or loses an address, even requests to the loopback address.
+func Open(ctx context.Context, netns *lab.Namespace, url string, width, height int, logf func(string, ...any)) (page context.Context, close func(), err error) {
 	program, err := lab.FindTool(lab.Browser)
+	if err != nil {
+		return nil, nil, err
+	}
+	nsenter, err := exec.LookPath("nsenter")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -38,14 +48,29 @@ func Open(ctx context.Context, url string, width, height int) (page context.Cont
 	options := append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(program), chromedp.WindowSize(width, height), chromedp.UserDataDir(profile), chromedp.Env("FONTCONFIG_FILE="+fonts),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), // it connects to the page only
+		// chromedp starts the process in its own goroutine, which would not inherit the namespace from ours.
+		chromedp.ModifyCmdFunc(func(cmd *exec.Cmd) {
+			cmd.Path, cmd.Args = nsenter, append([]string{nsenter, "--net=" + netns.Path(), "--"}, cmd.Args...)
+		}),
 	)
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // it does not start as root with one
 	}
 	ctx, stop := chromedp.NewExecAllocator(ctx, options...)
 	page, cancel := chromedp.NewContext(ctx)
+	var logging sync.WaitGroup
+	console := chromedp.Console(page)
+	logging.Go(func() {
+		for message, err := range console {
+			if err != nil {
+				return
+			}
+			logf("browser: %v", message)
+		}
+	})
 	close = func() {
 		cancel()
+		logging.Wait()
 		stop()
 		_ = os.RemoveAll(profile)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
@@ -27,14 +26,22 @@ import (
 // openBrowserFor starts a browser that shows the page of a source, and returns its context.
 func openBrowserFor(t *testing.T, source ui.Source, width, height int) context.Context {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
 	page := ui.New(source)
+	return openBrowser(t, page, page.URL, width, height)
+}
+
+// openBrowser serves a page in a new network namespace, and starts a browser there.
+func openBrowser(t *testing.T, page http.Handler, urlAt func(address string) string, width, height int) context.Context {
+	t.Helper()
+	labtest.RequireTool(t, lab.Browser, lab.Browser)
+	desktop, err := labtest.New(t).Host("desktop")
+	require.NoError(t, err)
+	l, err := desktop.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
 	server := &http.Server{Handler: page}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
-	labtest.RequireTool(t, lab.Browser, lab.Browser)
-	ctx, stop, err := browser.Open(t.Context(), page.URL(l.Addr().String()), width, height)
+	ctx, stop, err := browser.Open(t.Context(), desktop.Namespace, urlAt(l.Addr().String()), width, height, t.Logf)
 	require.NoError(t, err)
 	t.Cleanup(stop)
 	return ctx

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -26,8 +25,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/topology"
 	"github.com/overweave/overweave/examples/weaver/ui"
 	"github.com/overweave/overweave/fastdp/flowlog"
-	"github.com/overweave/overweave/internal/lab"
-	"github.com/overweave/overweave/internal/lab/browser"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -301,13 +298,8 @@ func (p heldPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // TestPageWhileConnecting checks that the page reports no loss before it has had a connection.
 func TestPageWhileConnecting(t *testing.T) {
 	t.Parallel()
-	labtest.RequireTool(t, lab.Browser, lab.Browser)
 	handler := ui.New(inventedCluster{})
-	server := httptest.NewServer(heldPage{handler})
-	defer server.Close()
-	page, stop, err := browser.Open(t.Context(), handler.URL(server.Listener.Addr().String()), 1280, 760)
-	require.NoError(t, err)
-	defer stop()
+	page := openBrowser(t, heldPage{handler}, handler.URL, 1280, 760)
 	requireTrue(t, page, `globalThis.overweave?.durations.length > 0`)
 	require.Equal(t, "connecting", evaluate[string](t, page, `document.querySelector("#summary").textContent`))
 }
