@@ -1,6 +1,7 @@
 package fastdp
 
 import (
+	"errors"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -201,7 +202,7 @@ func (l *vxlanLink) Status() overlay.LinkStatus {
 		Remote: s.Remote, Sent: l.tunnel.Sent.Load(), Received: l.tunnel.Received.Load(), Drops: map[string]uint64{},
 	}
 	if s.Err != nil {
-		st.Reason = s.Err.Error()
+		st.Reason, st.HeldDown = s.Err.Error(), errors.Is(s.Err, v2.ErrHeldDown)
 	}
 	st.Next = l.retry
 	if s.IsOnHold() && st.Next.IsZero() {

@@ -147,6 +147,25 @@ func TestProbesBypassProtection(t *testing.T) {
 	})
 }
 
+// A link is reported as held down only between the first answer after a failure and its return to use.
+func TestHeldDownStatus(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		r.SetRoutes()
+		b := r.Connect(testbed.NameB, testbed.AddrB, nameV2+" sleeve")
+		status := func() overlay.LinkStatus { return b.Statuses()[0] }
+		time.Sleep(5 * time.Second)
+		require.Contains(t, status().Reason, "no answer")
+		require.False(t, status().HeldDown)
+
+		stop, done := make(chan struct{}), make(chan struct{})
+		go r.answerProbes(stop, done)
+		defer func() { close(stop); <-done }()
+		require.Eventually(t, func() bool { return status().HeldDown }, 5*time.Second, 50*time.Millisecond)
+		require.Eventually(t, func() bool { return b.Status().Overlay == nameV2 }, 5*time.Second, 50*time.Millisecond)
+		require.False(t, status().HeldDown)
+	})
+}
+
 // protected runs a test with a link of one overlay to B that has a key. heard lets the link receive heartbeats or answers.
 func protected(t *testing.T, p *fakeProtector, offer string, test func(t *testing.T, r *bench, b *overlay.Bundle, heard func())) {
 	bubble(t, func(t *testing.T, r *bench) {

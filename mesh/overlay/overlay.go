@@ -204,6 +204,8 @@ type LinkStatus struct {
 	RTT         time.Duration  `json:"rtt,omitzero"`     // of the last probe, in nanoseconds; zero if not known
 	Sent        Counter        `json:"sent"`
 	Received    Counter        `json:"received"`
+	// HeldDown is true while a link that has failed answers probes again, but stays on hold to prevent flapping.
+	HeldDown bool `json:"held_down,omitempty"`
 	// Fallback is true for a [FallbackLink].
 	Fallback bool `json:"fallback,omitempty"`
 	// Observed is the address from which the remote peer receives this peer's datagrams. It differs from

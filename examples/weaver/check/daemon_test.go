@@ -76,6 +76,10 @@ func TestVerdicts(t *testing.T) {
 		{"slower overlay", func(r *api.Report) { r.Router.Connections[0].Links[0].Overlay = "fastdp2" }, Warning, "ok links 1 of 1 up", ""},
 		{"path is held down", func(r *api.Report) {
 			conn := &r.Router.Connections[0]
+			conn.State, conn.Reason, conn.Links[0].HeldDown = "relayed", "sleeve2: no answer", true
+		}, Warning, "is recovering", "6783"},
+		{"path is held down in release 0.5", func(r *api.Report) {
+			conn := &r.Router.Connections[0]
 			conn.State, conn.Reason, conn.Links[0].Reason = "relayed", "sleeve2: no answer", "held down after repeated failures"
 		}, Warning, "is recovering", "6783"},
 		{"frames over TCP", func(r *api.Report) {

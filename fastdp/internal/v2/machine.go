@@ -49,10 +49,10 @@ func fastTimers() liveness.Timers {
 	return t
 }
 
-var (
-	errNoAnswer = errors.New("no answer")
-	errHeldDown = errors.New("held down after a recent failure")
-)
+var errNoAnswer = errors.New("no answer")
+
+// ErrHeldDown is the reason for the hold of a link that answers probes again, but has not done so for long enough.
+var ErrHeldDown = errors.New("held down after a recent failure")
 
 // Machine implements [link.Protocol]. A full probe is as long as the longest frames of the overlay, so that answers to full
 // probes show that the path takes them.
@@ -280,7 +280,7 @@ func (m *Machine) handleAnswer(now time.Time, p Probe) {
 	}
 	switch {
 	case !m.live.Up():
-		m.Err = errHeldDown
+		m.Err = ErrHeldDown
 	case m.IsOnHold():
 		m.tryRecovery(now)
 	case proven:

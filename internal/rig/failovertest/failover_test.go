@@ -135,11 +135,13 @@ func TestFlappingPathIsHeldDown(t *testing.T) {
 		for range 20 {
 			c.dropUDP(between)
 			gap = p.gap(1500 * time.Millisecond)
+			require.False(t, c.conn(1, 2).Links[0].HeldDown, "the path does not answer")
 			c.change(func() { c.drop = nil })
 			time.Sleep(1500 * time.Millisecond)
 		}
 		require.LessOrEqual(t, gap, 25*time.Millisecond)
 		require.LessOrEqual(t, c.downs.Load(), int64(6), "three times at each end")
+		require.True(t, c.conn(1, 2).Links[0].HeldDown)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -361,7 +362,7 @@ func (l *Link) Status() overlay.LinkStatus {
 		st.Cipher = l.epochs.keys.cipher()
 	}
 	if m.err != nil {
-		st.Reason = m.err.Error()
+		st.Reason, st.HeldDown = m.err.Error(), errors.Is(m.err, errHeldDown)
 	}
 	if m.paths.current == relayed {
 		st.Reason, st.Next = m.whyRelayed(time.Now()), m.search.offerAt

@@ -54,9 +54,12 @@ func (m *machine) tickLiveness(now time.Time) {
 		m.fallBack(now)
 		return
 	}
+	// The monitor does not report a failure during a hold-down, because the path is already down.
+	if failedAgain := m.err == errHeldDown && !m.live.Up() && !m.live.HeldDown(); failed || failedAgain {
+		m.err = link.Silence(errNoAnswer, m.paths.current.remote, m.live.Silence(now).Round(100*time.Millisecond))
+	}
 	if failed {
 		m.state.Apply(link.Silent)
-		m.err = link.Silence(errNoAnswer, m.paths.current.remote, m.live.Silence(now).Round(100*time.Millisecond))
 		m.do(action{kind: reportEvent, event: overlay.Event{Kind: overlay.OnHold, Err: m.err}})
 	}
 	if !probe {
