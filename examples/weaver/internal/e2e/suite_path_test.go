@@ -176,14 +176,22 @@ func (c *pathCluster) awaitRelaying(from, relay, to *pathHost) {
 	if c.path.mode != "bridged_fastdp" {
 		return
 	}
+	var flows int
+	var misses uint64
+	defer func() {
+		if c.t.Failed() {
+			c.t.Logf("the relay has %d flows for relaying, and had %d misses during the last series", flows, misses)
+		}
+	}()
 	waitFor(c.t, func() bool { // flows are replaced while the routes to a new host settle
 		before := relay.report().Datapath
 		for range 100 {
-			if !echo.roundTrip(payload) {
-				return false
-			}
+			// awaitHops has checked for loss. A host that is short of CPU delays some echoes, which says
+			// nothing about the flows.
+			waitFor(c.t, func() bool { return echo.roundTrip(payload) })
 		}
 		after := relay.report().Datapath
-		return after.Flows["relay"] == 2 && after.Counts["misses"] < before.Counts["misses"]+50
+		flows, misses = after.Flows["relay"], after.Counts["misses"]-before.Counts["misses"]
+		return flows == 2 && misses < 50
 	})
 }
