@@ -1,0 +1,45 @@
+package labtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/overweave/overweave/internal/lab"
+)
+
+// isolatedVariable is set in the environment of the process that MainIsolated starts.
+const isolatedVariable = "OVERWEAVE_TEST_ISOLATED"
+
+// MainIsolated is like [Main], but runs the tests in a new network namespace. Use it if tests change the
+// namespace of their own process, which for root is otherwise the namespace of the machine.
+func MainIsolated(m *testing.M) {
+	Enter()
+	if os.Getenv(isolatedVariable) != "" || lab.InGuest() || lab.Check() != nil {
+		os.Exit(m.Run())
+	}
+	if err := runIsolated(); err != nil {
+		if !errors.As(err, new(*exec.ExitError)) { // failed tests have reported themselves
+			fmt.Fprintln(os.Stderr, "run tests in a network namespace:", err)
+		}
+		os.Exit(1)
+	}
+}
+
+func runIsolated() error {
+	l, err := lab.New()
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	host, err := l.Host("tests")
+	if err != nil {
+		return err
+	}
+	cmd := host.Command(context.Background(), os.Args[0], os.Args[1:]...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), isolatedVariable+"=1"), os.Stdout, os.Stderr
+	return cmd.Run()
+}
