@@ -17,7 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-func TestMain(m *testing.M) { labtest.Main(m) }
+func TestMain(m *testing.M) { labtest.MainIsolated(m) }
 
 func TestConformanceOfKernel(t *testing.T) {
 	labtest.Require(t)
