@@ -1,10 +1,12 @@
 package hostnet_test
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,10 +21,14 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// tc runs a command of tc on the host.
+// tc runs a command of tc on the host. An underscore stands for a space within an argument.
 func tc(t *testing.T, command string) string {
 	t.Helper()
-	out, err := exec.Command(labtest.RequireTool(t, "tc", "iproute2"), strings.Fields(command)...).CombinedOutput()
+	args := strings.Fields(command)
+	for i := range args {
+		args[i] = strings.ReplaceAll(args[i], "_", " ")
+	}
+	out, err := exec.Command(labtest.RequireTool(t, "tc", "iproute2"), args...).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return string(out)
 }
@@ -32,7 +38,12 @@ func backstopState(t *testing.T, devices ...string) (state string) {
 	for _, device := range devices {
 		state += tc(t, "filter show dev "+device+" ingress") + tc(t, "filter show dev "+device+" egress")
 	}
-	return state + ip(t, nil, "rule show priority 6783", "route show table all type blackhole")
+	for line := range strings.Lines(ip(t, nil, "rule show", "route show table all")) {
+		if strings.Contains(line, " 6783") { // the numbers of our tables start like that
+			state += line
+		}
+	}
+	return state
 }
 
 func enableForwarding(t *testing.T) {
@@ -114,6 +125,10 @@ func TestIsolationSurvivesAFlush(t *testing.T) {
 			enableForwarding(t)
 			plain, web, db := newTenant(t, h, "plain", "32", "2"), newTenant(t, h, "web", "33", "2"), newTenant(t, h, "db", "34", "2")
 			peer := newTenant(t, h, "peer", "33", "3")
+			// wg-quick adds the first rule. Hosts with VRFs move the local table to the end.
+			ip(t, nil, "rule add priority 100 table main suppress_prefixlength 0", "rule add priority 99 table local", "rule add priority 98 table 7", "rule del priority 0")
+			defer ip(t, nil, "rule add priority 0 table local", "rule del priority 98", "rule del priority 99", "rule del priority 100")
+			eventually(t, "our rules come first", func() bool { return tt.noBackstop || ip(t, nil, "rule show priority 97 iif ow-0a220000") != "" })
 			stop()
 			defer start(t, c) // which cleans up
 			nfttest.Run(t, nil, "flush ruleset")
@@ -126,10 +141,32 @@ func TestIsolationSurvivesAFlush(t *testing.T) {
 					require.Equal(t, []int{0, 0}, from[0].heardBy(t, from[1:]...))
 				}
 			}
+			if !tt.noBackstop {
+				requireNoReflection(t, web, db)
+			}
 			listen(t, nil, ":53")
 			require.True(t, connects(web.Namespace, "10.32.0.1:53"), "the host's own addresses stay reachable")
 		})
 	}
+}
+
+// requireNoReflection makes a member send a datagram to its gateway with the address of another network's member.
+func requireNoReflection(t *testing.T, from, victim tenant) {
+	host, err := net.ListenPacket("udp", ":7001")
+	require.NoError(t, err)
+	defer host.Close()
+	ip(t, from.Namespace, "addr add "+victim.addr+"/32 dev ethwe", "addr add "+victim.addr6+"/128 dev ethwe nodad")
+	for _, source := range []string{victim.addr, victim.addr6, from.addr} {
+		conn, err := from.ListenPacket("udp", net.JoinHostPort(source, "0"))
+		require.NoError(t, err)
+		gateway := map[bool]string{false: "10.33.0.1", true: "fd00:33::1"}[strings.Contains(source, ":")]
+		_, err = conn.WriteTo(nil, &net.UDPAddr{IP: net.ParseIP(gateway), Port: 7001})
+		require.NoError(t, errors.Join(err, conn.Close()))
+	}
+	require.NoError(t, host.SetReadDeadline(time.Now().Add(30*time.Second)))
+	_, source, err := host.ReadFrom(nil)
+	require.NoError(t, err)
+	require.Equal(t, from.addr, source.(*net.UDPAddr).IP.String(), "the host would respond to a forged address")
 }
 
 func TestBackstopIsRepaired(t *testing.T) {
@@ -145,7 +182,7 @@ func TestBackstopIsRepaired(t *testing.T) {
 	eventually(t, "every port has filters", func() bool { return strings.Count(state(), "direct-action") == 7 })
 	want := state()
 	fields := strings.Fields(ip(t, nil, "rule show priority 6783 iif weave"))
-	table := fields[len(fields)-1]
+	table := fields[slices.Index(fields, "lookup")+1]
 	for _, damage := range []string{
 		"tc qdisc del dev web clsact",
 		"tc filter del dev plain egress",
@@ -153,7 +190,7 @@ func TestBackstopIsRepaired(t *testing.T) {
 		"tc qdisc del dev foreign clsact",
 		"ip rule del priority 6783 iif ow-0a210000",
 		"ip route flush table " + table,
-		"ip route del 10.33.0.0/24 table " + table,
+		"ip route del blackhole 10.33.0.0/24 table " + table,
 	} {
 		before := h.Status().Repairs
 		if command, ok := strings.CutPrefix(damage, "tc "); ok {
@@ -165,6 +202,9 @@ func TestBackstopIsRepaired(t *testing.T) {
 		require.Equal(t, want, state(), damage)
 	}
 	require.Empty(t, h.Status().Unbacked)
+
+	tc(t, "filter add dev web ingress priority 1 bpf direct-action bytecode 1,6_0_0_0")
+	eventually(t, "an earlier filter is reported", func() bool { return strings.Contains(h.Status().Unbacked, "port web: ") })
 
 	ip(t, nil, "link set foreign nomaster")
 	eventually(t, "a device that has left the bridge loses its filters", func() bool { return !strings.Contains(tc(t, "qdisc show dev foreign"), "clsact") })

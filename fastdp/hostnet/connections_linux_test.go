@@ -4,10 +4,12 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
@@ -86,6 +88,10 @@ func (s *site) reload(t *testing.T, firewall string, during func()) {
 	s.stop()
 	nfttest.Run(t, nil, "flush ruleset\n"+firewall)
 	during()
+	s.restart(t)
+}
+
+func (s *site) restart(t *testing.T) {
 	c := gatewayConfig
 	c.Attached = []hostnet.Attachment{{Port: "web", Network: s.route.Network}}
 	s.Host, s.stop = start(t, c, func(h *hostnet.Host) { s.Host = h; s.setRoute(t, routed) })
@@ -133,11 +139,41 @@ func TestServerCannotReviveAnUntrackedConnection(t *testing.T) {
 		defer server.Close()
 		_, err = server.Write([]byte("secret"))
 		require.NoError(t, err)
-		require.NoError(t, client.SetReadDeadline(time.Now().Add(500*time.Millisecond)))
-		n, _ := client.Read(make([]byte, 10))
-		require.Zero(t, n)
+		require.NoError(t, server.SetReadDeadline(time.Now().Add(30*time.Second)))
+		_, err = server.Read(make([]byte, 10))
+		require.ErrorIs(t, err, syscall.ECONNRESET)
 		listen(t, s.lan, ":80")
 		require.True(t, connects(s.container.Namespace, "198.51.100.5:80"), "the route itself works")
+	})
+}
+
+// A gateway whose rules were never missing takes over any connection from another gateway, whatever its ports.
+func TestGatewayTakesOverConnections(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables) {
+		return
+	}
+	forEachSite(t, func(t *testing.T, s *site) {
+		s.setRoute(t, routed)
+		s.stop()
+		s.restart(t)
+		ln, err := s.lan.Listen("tcp", ":50051")
+		require.NoError(t, err)
+		defer ln.Close()
+		var client net.Conn
+		require.NoError(t, s.container.Do(func() (err error) {
+			client, err = (&net.Dialer{LocalAddr: &net.TCPAddr{Port: 20000}}).DialContext(t.Context(), "tcp", "198.51.100.5:50051")
+			return err
+		}))
+		defer client.Close()
+		server, err := ln.Accept()
+		require.NoError(t, err)
+		defer server.Close()
+		require.NoError(t, netlink.ConntrackTableFlush(netlink.ConntrackTable))
+		_, err = client.Write([]byte("x"))
+		require.NoError(t, err)
+		require.NoError(t, server.SetReadDeadline(time.Now().Add(30*time.Second)))
+		_, err = server.Read(make([]byte, 1))
+		require.NoError(t, err)
 	})
 }
 

@@ -108,10 +108,16 @@ func (h *Host) defaultFilter() backstop.Filter {
 
 // filterFor returns the backstop for a port. otherwise is the result of defaultFilter.
 func (h *Host) filterFor(r record, otherwise backstop.Filter) backstop.Filter {
-	if r.Network.IsValid() && !h.cfg.NoBackstop {
-		return backstop.Filter{Range: h.cfg.Networks, Network: r.Network}
+	if !r.Network.IsValid() || h.cfg.NoBackstop {
+		return otherwise
 	}
-	return otherwise
+	f := backstop.Filter{Range: h.cfg.Networks, Network: r.Network}
+	if _, f.IsHost = r.hostInterface(); f.IsHost {
+		if i := slices.IndexFunc(r.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() }); i >= 0 {
+			f.Network6 = r.Addresses[i].Masked()
+		}
+	}
+	return f
 }
 
 // hostNetworks returns the named networks in which the host has an interface, in a fixed order.
@@ -120,12 +126,7 @@ func (t *portTable) hostNetworks() (list []firewall.Network) {
 	defer t.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(t.hosts)) {
 		iface, _ := t.hosts[name].hostInterface()
-		n := firewall.Network{Interface: iface}
-		for _, addr := range t.hosts[name].Addresses {
-			n.Subnets = append(n.Subnets, addr.Masked())
-		}
-		slices.SortFunc(n.Subnets, netip.Prefix.Compare)
-		list = append(list, n)
+		list = append(list, firewall.Network{Interface: iface, Addresses: slices.SortedFunc(slices.Values(t.hosts[name].Addresses), netip.Prefix.Compare)})
 	}
 	return list
 }
@@ -167,9 +168,9 @@ func (h *Host) applyRouting() (repaired bool, err error) {
 	defer h.routingMu.Unlock()
 	var want backstop.Routing
 	if networks := h.ports.hostNetworks(); len(networks) > 0 && !h.cfg.NoBackstop {
-		want.Default = h.exposure.current().subnets()
+		want.Default = h.exposure.current().Addresses
 		for _, n := range networks {
-			want.Interfaces, want.Named = append(want.Interfaces, n.Interface), append(want.Named, n.Subnets...)
+			want.Interfaces, want.Named = append(want.Interfaces, n.Interface), append(want.Named, n.Addresses...)
 		}
 	}
 	return h.backstop.SetRouting(want)

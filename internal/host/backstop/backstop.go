@@ -16,7 +16,7 @@ import (
 // program occupies a device's tc hooks.
 var ErrUnavailable = errors.New("named networks are isolated only by nftables rules")
 
-// A Filter describes the filters of a bridge port. The zero Filter stands for none.
+// A Filter describes the filters of a bridge port. The zero value means that the port has no filters.
 type Filter struct {
 	// Range is the IPv4 range that contains all networks.
 	Range netip.Prefix
@@ -24,12 +24,17 @@ type Filter struct {
 	Network netip.Prefix
 	// IsBridge is set for the bridge's own interface, through which the host is in the default network.
 	IsBridge bool
+	// IsHost is set if the port leads to the host's own interface in Network. The host then receives only
+	// packets from Network and Network6, because it would send its response to a forged address into another network.
+	IsHost   bool
+	Network6 netip.Prefix
 }
 
 // Routing describes the host's interfaces on the overlay. Without Interfaces, it needs no rules.
 type Routing struct {
 	// Interfaces are the names of the host's interfaces in named networks, which need not exist yet.
 	Interfaces []string
-	// Named are the subnets of those interfaces, and Default the subnets of the host's addresses on the bridge.
+	// Named are the host's addresses on those interfaces, and Default its addresses on the bridge, each with the
+	// prefix length of its subnet.
 	Named, Default []netip.Prefix
 }

@@ -30,7 +30,7 @@ type Keeper struct {
 type applied[T any] struct {
 	value   T
 	current bool  // the attempt has finished, and the kernel has reported no change since
-	lack    error // wraps ErrUnavailable, or is nil
+	gap     error // wraps ErrUnavailable, or is nil
 }
 
 // NewKeeper returns a Keeper without touching the kernel.
@@ -81,7 +81,7 @@ func (k *Keeper) SetRouting(r Routing) (repaired bool, err error) {
 // outcome separates the errors that are worth a retry from those that are only reported.
 func outcome[T any](value T, err error) (applied[T], error) {
 	if errors.Is(err, ErrUnavailable) {
-		return applied[T]{value: value, current: true, lack: err}, nil
+		return applied[T]{value: value, current: true, gap: err}, nil
 	}
 	return applied[T]{value: value, current: err == nil}, err
 }
@@ -97,22 +97,22 @@ func (k *Keeper) Filtered(index int) bool {
 func (k *Keeper) Gaps() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	var lacks []error
+	var gaps []error
 	for _, index := range slices.Sorted(maps.Keys(k.devices)) {
-		if lack := k.devices[index].lack; lack != nil {
-			lacks = append(lacks, lack)
+		if gap := k.devices[index].gap; gap != nil {
+			gaps = append(gaps, gap)
 		}
 	}
-	if k.routing.lack != nil {
-		lacks = append(lacks, k.routing.lack)
+	if k.routing.gap != nil {
+		gaps = append(gaps, k.routing.gap)
 	}
-	switch len(lacks) {
+	switch len(gaps) {
 	case 0:
 		return nil
 	case 1:
-		return lacks[0]
+		return gaps[0]
 	}
-	return fmt.Errorf("%w (and %d more)", lacks[0], len(lacks)-1)
+	return fmt.Errorf("%w (and %d more)", gaps[0], len(gaps)-1)
 }
 
 // Watch calls changed whenever SetFilter or SetRouting may have work to do, until ctx is canceled.
@@ -120,33 +120,33 @@ func (k *Keeper) Watch(ctx context.Context, changed func()) error {
 	w, err := nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{
 		unix.RTNLGRP_LINK, unix.RTNLGRP_TC, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE,
 	}})
-	k.notice(nlwatch.Batch{Lost: true}) // without notifications, the caller's periodic calls verify everything
+	k.invalidate(nlwatch.Batch{Lost: true}) // without notifications, the caller's periodic calls verify everything
 	if err != nil {
 		return err
 	}
 	changed()
 	return w.Run(ctx, func(b nlwatch.Batch) {
-		if k.notice(b) {
+		if k.invalidate(b) {
 			changed()
 		}
 	})
 }
 
-// notice forgets what the notifications call into question, and reports whether there was any such thing.
-func (k *Keeper) notice(b nlwatch.Batch) (doubt bool) {
+// invalidate marks the objects that the notifications are about as outdated, and reports whether it has marked any.
+func (k *Keeper) invalidate(b nlwatch.Batch) (marked bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	doubtDevice := func(index int) {
+	invalidateDevice := func(index int) {
 		if last, known := k.devices[index]; known && last.value != (Filter{}) {
-			last.current, doubt = false, true
+			last.current, marked = false, true
 			k.devices[index] = last
 		}
 	}
 	if b.Lost {
 		for index := range k.devices {
-			doubtDevice(index)
+			invalidateDevice(index)
 		}
-		k.routing.current, doubt = false, true
+		k.routing.current, marked = false, true
 	}
 	fromDefault, fromNamed := tablesOf(k.bridge)
 	for _, m := range b.Messages {
@@ -156,14 +156,18 @@ func (k *Keeper) notice(b nlwatch.Batch) (doubt bool) {
 				delete(k.devices, nlmsg.Index(m.Data))
 			}
 		case unix.RTM_DELQDISC, unix.RTM_DELTFILTER, unix.RTM_NEWTFILTER:
-			doubtDevice(nlmsg.Index(m.Data))
-		case unix.RTM_DELRULE, unix.RTM_DELROUTE, unix.RTM_NEWROUTE: // rules and routes have the same header, and the same attribute for the table
+			invalidateDevice(nlmsg.Index(m.Data))
+		case unix.RTM_NEWRULE, unix.RTM_DELRULE:
+			if len(k.routing.value.Interfaces) > 0 { // the rules of other programs determine our priority
+				k.routing.current, marked = false, true
+			}
+		case unix.RTM_DELROUTE, unix.RTM_NEWROUTE:
 			if table := nlmsg.After(unix.SizeofRtMsg, m.Data).Get(unix.RTA_TABLE).Int(); table == fromDefault || table == fromNamed {
-				k.routing.current, doubt = false, true
+				k.routing.current, marked = false, true
 			}
 		}
 	}
-	return doubt
+	return marked
 }
 
 // Remove removes the backstop of a bridge: the routing rules, and the filters of the bridge and its ports.

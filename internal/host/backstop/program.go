@@ -2,6 +2,7 @@ package backstop
 
 import (
 	"encoding/binary"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -21,6 +22,9 @@ var signature = bpf.LoadConstant{Dst: bpf.RegX, Val: 0x6f776e74} // "ownt"
 
 // Offsets in an Ethernet frame.
 const destinationAt, sourceAt, typeAt, packetAt = 0, 6, 12, 14
+
+// EtherTypes.
+const typeIPv4, typeIPv6, typeVLAN, typeQinQ = 0x0800, 0x86dd, 0x8100, 0x88a8
 
 // A test compares some bits of a value.
 type test struct {
@@ -70,7 +74,7 @@ func (f Filter) program(sent bool) []bpf.Instruction {
 	// Members receive the switch's multicast queries, so no workload may send such a frame.
 	queries := func(result uint32) (list []clause) {
 		for _, q := range netmac.Queries {
-			tests := slices.Concat(multicast, equals(typeAt, binary.BigEndian.AppendUint16(nil, q.EtherType), nil))
+			tests := slices.Concat(multicast, hasType(q.EtherType))
 			for _, field := range q.Fields {
 				tests = append(tests, equals(packetAt+field.Offset, field.Value, field.Mask)...)
 			}
@@ -89,13 +93,44 @@ func (f Filter) program(sent bool) []bpf.Instruction {
 		return compile(clauses, pass)
 	}
 	fromMember := inBlock(sourceAt, f.Network)
-	clauses := []clause{{slices.Concat(fromMember, inBlock(destinationAt, f.Network)), pass}}
-	if sent {
-		clauses = append(clauses, queries(drop)...)
-	} else {
-		clauses = append(clauses, queries(pass)...)
+	unicast, flooded := slices.Concat(fromMember, inBlock(destinationAt, f.Network)), slices.Concat(fromMember, multicast)
+	switch {
+	case sent:
+		return compile(slices.Concat([]clause{{unicast, pass}}, queries(drop), []clause{{flooded, pass}}), drop)
+	case f.IsHost:
+		return compile(slices.Concat(f.sourceChecks(unicast, flooded), queries(pass), dropIP(), []clause{{unicast, pass}, {flooded, pass}}), drop)
 	}
-	return compile(append(clauses, clause{slices.Concat(fromMember, multicast), pass}), drop)
+	return compile(slices.Concat([]clause{{unicast, pass}}, queries(pass), []clause{{flooded, pass}}), drop)
+}
+
+func hasType(etherType uint16) []test {
+	return equals(typeAt, binary.BigEndian.AppendUint16(nil, etherType), nil)
+}
+
+// sourceChecks returns clauses that pass the IP packets with a source address that a member may use, if
+// the frame passes one of the lists of tests.
+func (f Filter) sourceChecks(frames ...[]test) (list []clause) {
+	const source4At, source6At = packetAt + 12, packetAt + 8
+	sources := []netip.Prefix{f.Network, f.Network6, netip.MustParsePrefix("fe80::/10"), netip.MustParsePrefix("0.0.0.0/32"), netip.MustParsePrefix("::/128")}
+	for _, subnet := range slices.DeleteFunc(sources, func(p netip.Prefix) bool { return !p.IsValid() }) {
+		etherType, offset := uint16(typeIPv4), source4At
+		if subnet.Addr().Is6() {
+			etherType, offset = typeIPv6, source6At
+		}
+		source := equals(offset, subnet.Masked().Addr().AsSlice(), net.CIDRMask(subnet.Bits(), subnet.Addr().BitLen()))
+		for _, frame := range frames {
+			list = append(list, clause{slices.Concat(hasType(etherType), source, frame), pass})
+		}
+	}
+	return list
+}
+
+// dropIP returns clauses that drop IP packets, including those behind a second VLAN tag.
+func dropIP() (list []clause) {
+	for _, etherType := range []uint16{typeIPv4, typeIPv6, typeVLAN, typeQinQ} {
+		list = append(list, clause{hasType(etherType), drop})
+	}
+	return list
 }
 
 // compile returns a program that gives the result of the first matching clause.

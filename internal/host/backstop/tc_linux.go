@@ -56,6 +56,7 @@ func encode(program ...bpf.Instruction) (ops []byte) {
 type hook struct {
 	ours    []byte // the program of our filter, or nil
 	foreign bool   // there are other filters
+	earlier bool   // one of those filters runs before ours
 }
 
 func readHook(c *netlink.Conn, index int, parent uint32) (h hook, err error) {
@@ -71,7 +72,7 @@ func readHook(c *netlink.Conn, index int, parent uint32) (h hook, err error) {
 		case info == filterInfo && handle == 1 && bytes.HasPrefix(ops, encode(signature)) && options.Get(attrFlags).Int() == directAction:
 			h.ours = ops
 		default:
-			h.foreign = true
+			h.foreign, h.earlier = true, h.earlier || info>>16 < priority
 		}
 	}
 	if errors.Is(err, unix.EOPNOTSUPP) { // a kernel without tc has no filters
@@ -98,6 +99,7 @@ func setFilter(c *netlink.Conn, index int, f Filter) (changed bool, err error) {
 	if f == (Filter{}) {
 		return removeFilter(c, index)
 	}
+	var bypassed error
 	for _, parent := range []uint32{ingress, egress} {
 		if parent == egress && f.IsBridge {
 			break // the host's own frames never have the address of a member
@@ -108,6 +110,9 @@ func setFilter(c *netlink.Conn, index int, f Filter) (changed bool, err error) {
 		if err != nil {
 			return changed, fmt.Errorf("list tc filters: %w", err)
 		}
+		if have.earlier {
+			bypassed = fmt.Errorf("%w: a tc filter of another program runs before priority %d, and may accept a frame first", ErrUnavailable, priority)
+		}
 		if bytes.Equal(have.ours, want) {
 			continue
 		}
@@ -116,7 +121,7 @@ func setFilter(c *netlink.Conn, index int, f Filter) (changed bool, err error) {
 		}
 		changed = true
 	}
-	return changed, nil
+	return changed, bypassed
 }
 
 func writeFilter(c *netlink.Conn, index int, parent uint32, ops []byte) error {

@@ -20,7 +20,7 @@ import (
 //
 // Our filters judge every packet from a client, and accept every packet from a server. A denied connection
 // therefore stops in one direction at once, and a mark in its conntrack entry stops the other direction.
-// Deleting the entry would not do: the server's next packet would create a new entry with the ends swapped.
+// If the entry were deleted instead, the server's next packet would create a new entry with the ends swapped.
 
 // deniedPriority follows the usual filters, so that only packets which all of them accept reach the chain.
 const deniedPriority = 1000
@@ -50,7 +50,7 @@ func policyOf(f Rules) policy {
 		p.tables = append(p.tables, kind.describe(f))
 	}
 	for _, n := range f.Networks {
-		p.overlay = append(p.overlay, n.Subnets...)
+		p.overlay = append(p.overlay, n.subnets()...)
 	}
 	return p
 }

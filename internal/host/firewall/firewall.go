@@ -55,7 +55,8 @@ type Rules struct {
 	// Tunnels is the guard of encrypted tunnels. Equal ignores it.
 	Tunnels tunnelguard.Rules
 
-	only6 bool // set by family
+	only6  bool // set by family
+	lapsed bool // the filters were missing recently; see lapseTime
 }
 
 // family returns the part of f that concerns IPv4, or IPv6. The kernel has separate tables for them.
@@ -73,7 +74,7 @@ func (f Rules) HasIPv6() bool { return f.IPv6 || slices.ContainsFunc(f.Exposed, 
 
 // Equal reports whether f and g have the same fields.
 func (f Rules) Equal(g Rules) bool {
-	return f.Bridge == g.Bridge && f.Masquerade == g.Masquerade && f.IPv6 == g.IPv6 && f.Isolated == g.Isolated && f.PeerPort == g.PeerPort &&
+	return f.Bridge == g.Bridge && f.lapsed == g.lapsed && f.Masquerade == g.Masquerade && f.IPv6 == g.IPv6 && f.Isolated == g.Isolated && f.PeerPort == g.PeerPort &&
 		slices.Equal(f.Exposed, g.Exposed) && slices.Equal(f.Routed, g.Routed) && slices.Equal(f.Local, g.Local) && f.Docker == g.Docker &&
 		slices.EqualFunc(f.Networks, g.Networks, Network.equal) && slices.Equal(f.Routes, g.Routes) && slices.Equal(f.Workloads, g.Workloads)
 }

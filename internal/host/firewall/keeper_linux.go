@@ -31,6 +31,10 @@ const (
 	// Programs such as kube-proxy change their rules all the time. After other changes, the Keeper therefore
 	// pauses for at least otherPause, and for otherPauseFactor times as long as the last reading took.
 	otherPause, otherPauseFactor = time.Second, 50
+	// lapseTime is how long a gateway resets the connections that may have got in while its filters were missing.
+	// It cannot do so for ever, because it has to guess their direction from the ports. A wrong guess would end a
+	// legitimate connection that it takes over from another gateway.
+	lapseTime = 10 * time.Minute
 )
 
 // weaveNetBridge is the only bridge for which Weave Net has rules.
@@ -51,9 +55,10 @@ type Keeper struct {
 	rules     Rules      // zero before the first Check, except for Tunnels
 	tables    [len(tableKinds)]*nft.Owner
 	inspected time.Time
-	done      Result // the changes since the last inspection
-	restored  bool   // those changes include a repair
-	opened    bool   // the FORWARD chains have had the current rules, so further changes there are repairs
+	lapsed    time.Time // when the filters were last found missing or damaged
+	done      Result    // the changes since the last inspection
+	restored  bool      // those changes include a repair
+	opened    bool      // the FORWARD chains have had the current rules, so further changes there are repairs
 	reviewDue bool
 	reviewed  Rules // at the last review of the open connections
 
@@ -72,7 +77,15 @@ func Keep(loop *repair.Loop, bridge string, wanted func() Rules, log *slog.Logge
 			Family: kind.family, Name: kind.name(bridge), Lock: &k.mu,
 			Describe: func(b *nft.Batch) { written = addTable(b, i, k.rules) },
 			Changed:  func(d nft.Difference, restored bool) { k.noteChange(d, written, restored) },
+			Damaged: func() {
+				if i == filterKind {
+					k.lapsed, k.rules.lapsed = time.Now(), true
+				}
+			},
 		})
+	}
+	if chains, _ := nft.NewTable(nftables.TableFamilyINet, Table(bridge), 0).Chains(); len(chains) == 0 {
+		k.lapsed = time.Now()
 	}
 	k.watch(loop, changesForward, func() time.Duration { return forwardPause })
 	k.watch(loop, changesOthers, func() time.Duration { return max(otherPause, otherPauseFactor*time.Duration(k.readingTime.Load())) })
@@ -137,7 +150,7 @@ func (k *Keeper) Check() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	want := k.wanted()
-	want.Tunnels = k.rules.Tunnels
+	want.Tunnels, want.lapsed = k.rules.Tunnels, time.Since(k.lapsed) < lapseTime
 	written := k.restored || len(k.done.Added) > 0 // by the tables' own tasks
 	if k.foreignChange.Swap(false) || written || !want.Equal(k.rules) || time.Since(k.inspected) >= inspectInterval {
 		k.report(k.apply(want))

@@ -10,11 +10,18 @@ import (
 // A Network is a named network in which the host has an interface.
 type Network struct {
 	Interface string
-	Subnets   []netip.Prefix
+	Addresses []netip.Prefix // of the host, each with the prefix length of its subnet
 }
 
 func (n Network) equal(other Network) bool {
-	return n.Interface == other.Interface && slices.Equal(n.Subnets, other.Subnets)
+	return n.Interface == other.Interface && slices.Equal(n.Addresses, other.Addresses)
+}
+
+func (n Network) subnets() (list []netip.Prefix) {
+	for _, addr := range n.Addresses {
+		list = append(list, addr.Masked())
+	}
+	return list
 }
 
 // gatewayBridge is where Docker connects the containers of our networks for their default route.
@@ -56,7 +63,7 @@ func (f Rules) networksTable() table {
 		nat = append(nat, rule{out: bridge, verdict: goBack}) // with br_netfilter, bridged packets pass this chain too
 	}
 	for _, n := range f.Networks {
-		for _, p := range n.Subnets {
+		for _, p := range n.subnets() {
 			nat = append(nat, rule{out: notNamed(n.Interface), from: inside(p), to: outside(p), verdict: masquerade})
 		}
 	}
@@ -74,7 +81,7 @@ func (f Rules) networksTable() table {
 func (f Rules) sourceChecks() []rule {
 	rules := []rule{{in: named("lo"), verdict: goBack}}
 	for _, n := range f.Networks {
-		for _, p := range n.Subnets {
+		for _, p := range n.subnets() {
 			rules = append(rules, rule{in: named(n.Interface), from: inside(p), verdict: goBack}, rule{from: inside(p), verdict: drop})
 		}
 	}

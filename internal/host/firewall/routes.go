@@ -88,8 +88,8 @@ func (f Rules) gatewayTable() table {
 	rules := []rule{{in: bridge, out: bridge, verdict: goBack}, {state: reply, verdict: goBack}, {state: published, verdict: goBack}}
 	for _, r := range routes {
 		// If the subnet has opened a connection while the rules were missing, the container must not revive it.
-		if r.Gateway && r.NoMasquerade && !r.Inbound {
-			resumed := r.outbound(named(r.Device), link{}, drop)
+		if f.lapsed && r.Gateway && r.NoMasquerade && !r.Inbound {
+			resumed := r.outbound(named(r.Device), link{}, reset)
 			resumed.protocol, resumed.state = tcp, resumedByServer
 			rules = append(rules, resumed)
 		}

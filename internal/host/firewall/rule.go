@@ -58,7 +58,7 @@ type addrSet struct {
 	addrs []netip.Addr // sorted
 }
 
-// newAddrSet returns a set with those of the addresses that have one IP version.
+// newAddrSet returns a set with the IPv4 or the IPv6 addresses in a list.
 func newAddrSet(name string, v6 bool, addrs []netip.Addr) *addrSet {
 	addrs = slices.DeleteFunc(slices.Clone(addrs), func(addr netip.Addr) bool { return !addr.IsValid() || addr.Is6() != v6 })
 	slices.SortFunc(addrs, netip.Addr.Compare)
@@ -109,13 +109,15 @@ const (
 	goBack
 	drop
 	reject
+	reset // rejects a TCP segment, which also ends an established connection
 	masquerade
 	jump
 	goTo
 )
 
 var verdictOptions = [...]string{
-	accept: "-j ACCEPT", goBack: "-j RETURN", drop: "-j DROP", reject: "-j REJECT", masquerade: "-j MASQUERADE", jump: "-j ", goTo: "-g ",
+	accept: "-j ACCEPT", goBack: "-j RETURN", drop: "-j DROP", reject: "-j REJECT", reset: "-j REJECT --reject-with tcp-reset",
+	masquerade: "-j MASQUERADE", jump: "-j ", goTo: "-g ",
 }
 
 // String returns the rule in a syntax like that of iptables.

@@ -101,6 +101,8 @@ func (v verdict) compile(chain string) nft.Expr {
 		return nft.Expr{&expr.Verdict{Kind: expr.VerdictDrop}} // nft.Drop would add a second counter
 	case reject: // iptables cannot list this expression
 		return nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED}}
+	case reset:
+		return nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}
 	case masquerade:
 		return nft.Expr{&expr.Masq{}}
 	case jump:
@@ -120,7 +122,7 @@ func identity(list []expr.Any) string {
 		}
 		b, err := expr.Marshal(byte(filterFamily), e)
 		if err != nil {
-			return err.Error() // our rules can be encoded, so this one belongs to another program and equals none
+			return err.Error() // all of our rules can be encoded, so the rule belongs to another program
 		}
 		all = append(all, b...)
 	}
