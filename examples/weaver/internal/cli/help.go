@@ -18,7 +18,7 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"General", "config log-level db-prefix name nickname"},
 	{"Peer", "host port no-discovery port-mapping conn-limit full-mesh resume min-protocol-version"},
 	{"Encryption", "password* min-security operator-key trusted-subnets"},
-	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard network-policies"},
+	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard no-backstop network-policies"},
 	{"Address allocation", "ipalloc-* ipv6"},
 	{"DNS", "no-dns dns-* resolv-conf"},
 	{"API and monitoring", "*-addr flow-records ipfix-collector"},
