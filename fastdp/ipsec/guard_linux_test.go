@@ -23,9 +23,10 @@ func TestKernelQuotesNothing(t *testing.T) {
 		t.Run(addr.String(), func(t *testing.T) {
 			a, b := startMachinesAt(t, long, addr, addr.Next())
 			connect(t, a.host, b.host, link{key: 1}).waitReady()
-			seen := startCapture(t, a)
+			a.stop() // its heartbeats would count as ESP packets too
 			b.stop()
 			b.untunnel()
+			seen := startCapture(t, a)
 			conn, err := a.at.ListenPacket("udp", ":0")
 			require.NoError(t, err)
 			defer conn.Close()

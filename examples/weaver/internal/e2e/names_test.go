@@ -30,12 +30,15 @@ func askDNS(ctx context.Context, from *lab.Namespace, server, name string, qtype
 
 func TestDNSBesideSystemResolver(t *testing.T) {
 	t.Parallel()
-	h := newHost(t)
-	h.args = slices.DeleteFunc(h.args, func(arg string) bool { return arg == "--no-dns" })
-	everywhere, err := h.ListenPacket("udp4", ":53")
+	// Each case has its own host. A closed socket keeps its port while a parallel test is starting a process.
+	h, occupied := newHost(t), newHost(t)
+	for _, h := range []*host{h, occupied} {
+		h.args = slices.DeleteFunc(h.args, func(arg string) bool { return arg == "--no-dns" })
+	}
+	everywhere, err := occupied.ListenPacket("udp4", ":53")
 	require.NoError(t, err)
-	h.fails("--dns-listen-address")
-	require.NoError(t, everywhere.Close())
+	defer everywhere.Close()
+	occupied.fails("--dns-listen-address")
 	stub, err := h.ListenPacket("udp4", "127.0.0.53:53")
 	require.NoError(t, err)
 	defer stub.Close()
