@@ -180,15 +180,15 @@ func (c *pathCluster) awaitRelaying(from, relay, to *pathHost) {
 	var misses uint64
 	defer func() {
 		if c.t.Failed() {
-			c.t.Logf("the relay has %d flows for relaying, and had %d misses during the last series", flows, misses)
+			c.t.Logf("the relay has %d flows for relaying, and had %d misses during the last complete series", flows, misses)
 		}
 	}()
 	waitFor(c.t, func() bool { // flows are replaced while the routes to a new host settle
 		before := relay.report().Datapath
 		for range 100 {
-			// awaitHops has checked for loss. A host that is short of CPU delays some echoes, which says
-			// nothing about the flows.
-			waitFor(c.t, func() bool { return echo.roundTrip(payload) })
+			if !echo.roundTrip(payload) {
+				return false
+			}
 		}
 		after := relay.report().Datapath
 		flows, misses = after.Flows["relay"], after.Counts["misses"]-before.Counts["misses"]

@@ -21,6 +21,8 @@ const (
 	// distinctSize is a payload size that sets datagrams apart from probes and from labtest.Stream's segments,
 	// even when they are encrypted.
 	distinctSize = 1000
+	// receiveTimeout is short, so that a test notices soon when a broken path has recovered.
+	receiveTimeout = 250 * time.Millisecond
 )
 
 func markedPayload(size int) []byte {
@@ -31,7 +33,9 @@ func markedPayload(size int) []byte {
 type udpEcho struct {
 	client   net.Conn
 	server   net.PacketConn
-	sequence uint32
+	sequence uint32        // of the last datagram
+	missed   uint32        // the last sequence number that timed out; 0 after the timeout has doubled
+	timeout  time.Duration // after which a datagram counts as lost
 }
 
 func newUDPEcho(t *testing.T, from, to *lab.Namespace, addr netip.Addr) *udpEcho {
@@ -48,7 +52,7 @@ func newUDPEcho(t *testing.T, from, to *lab.Namespace, addr netip.Addr) *udpEcho
 	client, err := from.DialContext(t.Context(), "udp", server.LocalAddr().String())
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
-	return &udpEcho{client: client, server: server}
+	return &udpEcho{client: client, server: server, timeout: receiveTimeout}
 }
 
 // echoBetween connects the containers of two hosts over IPv4.
@@ -57,20 +61,37 @@ func (c *pathCluster) echoBetween(from, to *pathHost) *udpEcho {
 	return newUDPEcho(c.t, from.container, to.container, to.addr.Addr())
 }
 
-// roundTrip sends one datagram, and reports whether it is echoed promptly. It overwrites the end of the
-// payload with a sequence number, so that late and duplicate echoes do not count.
+// roundTrip sends one datagram, and reports whether it is echoed. It overwrites the end of the payload
+// with a sequence number, so that late and duplicate echoes do not count.
+//
+// An echo that arrives after its timeout shows that the path is slow rather than lossy, as in an emulated
+// kernel on a busy machine. The timeout then doubles, like TCP's retransmission timeout.
 func (e *udpEcho) roundTrip(payload []byte) bool {
 	e.sequence++
-	binary.BigEndian.PutUint32(payload[len(payload)-4:], e.sequence)
+	sequenceAt := len(payload) - 4
+	binary.BigEndian.PutUint32(payload[sequenceAt:], e.sequence)
 	if _, err := e.client.Write(payload); err != nil {
 		return false
 	}
-	return receives(e.client, payload)
+	sent := time.Now()
+	for buf := make([]byte, len(payload)+1); ; {
+		_ = e.client.SetReadDeadline(sent.Add(e.timeout))
+		n, err := e.client.Read(buf)
+		switch {
+		case err != nil:
+			e.missed = e.sequence
+			return false
+		case bytes.Equal(buf[:n], payload):
+			return true
+		case n == len(payload) && binary.BigEndian.Uint32(buf[sequenceAt:]) <= e.missed:
+			e.timeout, e.missed = 2*e.timeout, 0
+		}
+	}
 }
 
 // receives reads datagrams for a short time, and reports whether the wanted datagram is among them.
 func receives(conn net.Conn, want []byte) bool {
-	_ = conn.SetReadDeadline(time.Now().Add(250 * time.Millisecond))
+	_ = conn.SetReadDeadline(time.Now().Add(receiveTimeout))
 	for buf := make([]byte, len(want)+1); ; {
 		n, err := conn.Read(buf)
 		if err != nil || bytes.Equal(buf[:n], want) {
