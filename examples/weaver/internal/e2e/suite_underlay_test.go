@@ -66,8 +66,8 @@ func countHops(packets [][]byte, payload int) map[underlayHop]int {
 	const maxHeaders = 200 // inner and outer
 	counts := map[underlayHop]int{}
 	for _, p := range packets {
-		if len(p) > payload && len(p) <= payload+maxHeaders {
-			h := hopOf(p)
+		// A busy sleeve2 link puts several frames into one datagram, so its packets have no upper size.
+		if h := hopOf(p); len(p) > payload && (len(p) <= payload+maxHeaders || h.wire == wireSleeve) {
 			counts[h]++
 			counts[underlayHop{h.from, h.to, wireAny}]++
 		}
