@@ -28,7 +28,7 @@ func (b *builder) checkIPv6() error {
 	}
 	const cause = "IPv6 is disabled on this host (sysctl net.ipv6.conf.default.disable_ipv6, or the kernel option ipv6.disable)"
 	if !s.IPAM.Universe.IsValid() {
-		return fmt.Errorf("%s has only an IPv6 range, but %s", nodeext.TermRange, cause)
+		return fmt.Errorf("%s has only an IPv6 range, but %s", b.options.Terms.Of(nodeext.TermRange), cause)
 	}
 	b.ipv6, s.IPAM6, b.ipv6Off = false, ipam.BlockConfig{}, cause
 	b.log.Warn("containers get IPv4 addresses only", "reason", cause)
@@ -78,7 +78,7 @@ func (b *builder) checkRange(r netip.Prefix, usedBefore bool) error {
 	}
 	connected, err := b.machine.Connected(b.found.Known)
 	if err == nil && len(connected) == 0 && !b.settings.AllowOverlap && !usedBefore {
-		return fmt.Errorf("address range %s overlaps with a route of this host to %s; choose another range with %s", r, route, nodeext.TermRange)
+		return fmt.Errorf("address range %s overlaps with a route of this host to %s; choose another range with %s", r, route, b.options.Terms.Of(nodeext.TermRange))
 	}
 	b.log.Warn("address range overlaps with a route of this host", "range", r, "route", route)
 	return err

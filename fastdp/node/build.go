@@ -86,9 +86,9 @@ func (b *builder) openSockets() (err error) {
 	listen := b.settings.Mesh.Listen
 	b.sockets, err = compose.Listen(b.machine.Underlay, listen.String())
 	if failed, ok := errors.AsType[*net.OpError](err); ok && strings.HasPrefix(failed.Net, "udp") {
-		return fmt.Errorf("listen on UDP port %d for overlay traffic (%s): %w", listen.Port(), nodeext.TermListen, failed)
+		return fmt.Errorf("listen on UDP port %d for overlay traffic (%s): %w", listen.Port(), b.options.Terms.Of(nodeext.TermListen), failed)
 	} else if ok {
-		return fmt.Errorf("listen on TCP port %d for peers (%s): %w", listen.Port(), nodeext.TermListen, failed)
+		return fmt.Errorf("listen on TCP port %d for peers (%s): %w", listen.Port(), b.options.Terms.Of(nodeext.TermListen), failed)
 	}
 	if err == nil {
 		b.onClose(b.sockets.Close)
@@ -105,7 +105,7 @@ func (b *builder) identify() (err error) {
 	}
 	b.identity = identity.Identity{
 		Configured: b.settings.Mesh.Name, Salt: b.options.Identity, Bridge: b.settings.Host.Bridge,
-		Machine: b.machine, Store: b.store, Log: b.log,
+		Machine: b.machine, Store: b.store, Terms: b.options.Terms, Log: b.log,
 	}
 	if err := b.identity.RenewIfCopied(); err != nil {
 		return err
@@ -152,7 +152,7 @@ func (b *builder) openHost() (err error) {
 	c.NetworksExist = func() bool {
 		return b.engines == nil || b.engines.Networks == nil || len(b.engines.Networks.List()) > 0
 	}
-	c.CheckVXLAN = func() error { return dataplane.CheckTunnels(encrypt, s.Overlays) }
+	c.CheckVXLAN = func() error { return dataplane.CheckTunnels(encrypt, s.Overlays, b.options.Terms) }
 	c.SaveState = b.store.SetWiringJSON
 	if c.State, err = json.Marshal(b.store.Wiring()); err != nil {
 		return err
@@ -180,7 +180,7 @@ func (b *builder) openHost() (err error) {
 	b.onClose(b.plane.Close)
 	b.hostAddrs, err = hostaddr.Open(hostaddr.Config{
 		Machine: b.machine, Bridge: c.Bridge, Adopted: b.host.Status().Adopted, Store: b.store,
-		Range: s.IPAM.Universe, IPv6: b.ipv6, Expose: s.Expose, Fresh: b.fresh, Imported: b.imported != nil,
+		Range: s.IPAM.Universe, IPv6: b.ipv6, Expose: s.Expose, Fresh: b.fresh, Imported: b.imported != nil, Terms: b.options.Terms,
 	})
 	return err
 }
@@ -211,7 +211,7 @@ func (b *builder) buildEngines() (err error) {
 	b.dns = nameservice.New(nameservice.Config{
 		Disabled: s.NoDNS, Server: s.Resolver, Listen: s.ResolverAddr, Range: s.IPAM.Universe,
 		Bridges: []string{cmp.Or(s.Host.DockerBridge, "docker0"), s.Host.Bridge},
-		Targets: b.targets.Current, Machine: b.machine, Host: b.host, HostAddrs: b.hostAddrs, Store: b.store, Log: b.log,
+		Targets: b.targets.Current, Machine: b.machine, Host: b.host, HostAddrs: b.hostAddrs, Store: b.store, Terms: b.options.Terms, Log: b.log,
 	})
 	c := compose.Config{
 		Self: b.identity.Name, Sockets: b.sockets, Uplinks: &dataplane.Uplinks{Bridge: s.Host.Bridge},
@@ -234,7 +234,7 @@ func (b *builder) buildEngines() (err error) {
 		return err
 	}
 	b.targets.Router = b.engines.Router
-	b.pools = overlayip.Pools{V4: b.engines.IPAM, V6: b.engines.IPAM6, V6First: s.IPv6First}
+	b.pools = overlayip.Pools{V4: b.engines.IPAM, V6: b.engines.IPAM6, V6First: s.IPv6First, Terms: b.options.Terms}
 	b.plane.Forwarder.ObserveClaims(b.observeClaim)
 	if err := b.freeOrphans6(); err != nil {
 		return err
@@ -276,7 +276,7 @@ func (b *builder) buildAttachments() (err error) {
 	b.attachments, err = attach.New(attach.Config{
 		Machine: b.machine, Store: b.store, Known: b.found.Known, Host: b.host, Bridge: s.Host.Bridge, MTU: b.host.Status().MTU,
 		Pools: b.pools, Networks: b.engines.Networks, Names: b.dns.Table, Domain: s.Resolver.Domain,
-		Gateways: b.hostAddrs, Expose: s.Expose, SpoofGuard: s.Host.SpoofGuard, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Log: b.log,
+		Gateways: b.hostAddrs, Expose: s.Expose, SpoofGuard: s.Host.SpoofGuard, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Terms: b.options.Terms, Log: b.log,
 	})
 	if err != nil {
 		return err
@@ -310,12 +310,14 @@ func (b *builder) setup() error {
 }
 
 // explain adds the remedy to the errors of starting or resetting a node.
-func explain(err error) error {
+func explain(err error, terms nodeext.Terms) error {
 	switch {
+	case errors.Is(err, store.ErrInUse):
+		return fmt.Errorf("%w: another daemon is running with the same %s", err, terms.Of(nodeext.TermDir))
 	case errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0:
 		return fmt.Errorf("%w; run it as root", err)
 	case errors.Is(err, wiring.ErrLeftover):
-		return fmt.Errorf("%w, which %s removes", err, nodeext.TermReset)
+		return fmt.Errorf("%w, which %s removes", err, terms.Of(nodeext.TermReset))
 	case errors.Is(err, boltfile.ErrDamaged), errors.Is(err, ipam.ErrCorrupt):
 		return fmt.Errorf("%w; restore the file from a backup, or move it away to start without it", err)
 	}

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/node/internal/attach"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 )
@@ -61,7 +61,7 @@ func (n *Node) HideNetwork(ctx context.Context, network string) error {
 func (n *Node) Leave(ctx context.Context) error {
 	return n.do(ctx, func(ctx context.Context) error {
 		if !n.pools.Enabled() {
-			return attach.ErrNoRange
+			return fmt.Errorf("%w: address allocation is disabled because %s is empty", ErrUnsupported, n.pools.Terms.Of(nodeext.TermRange))
 		}
 		running := slices.DeleteFunc(n.Workloads(), func(w Workload) bool { return w.Unplugged })
 		foreign := slices.DeleteFunc(slices.Clone(n.found.Foreign), func(p netip.Prefix) bool { return !n.settings.IPAM.Universe.Contains(p.Addr()) })

@@ -77,7 +77,7 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 		return nil, err
 	}
 	if err := (&builder{Node: n, config: c, options: options}).build(); err != nil {
-		return nil, errors.Join(explain(err), n.release())
+		return nil, errors.Join(explain(err, options.Terms), n.release())
 	}
 	n.start()
 	return n, nil

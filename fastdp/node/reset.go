@@ -35,7 +35,7 @@ func Reset(ctx context.Context, c Config) (err error) {
 	}
 	state, err := store.Open(options.Prefix)
 	if err != nil {
-		return explain(err)
+		return explain(err, options.Terms)
 	}
 	defer func() { err = errors.Join(err, state.Close()) }()
 	port := s.Mesh.Listen.Port()

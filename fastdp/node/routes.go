@@ -82,7 +82,7 @@ func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 func (n *Node) offerFor(ctx context.Context, r Route) (network.Offer, error) {
 	offer := network.Offer{Prefix: r.Prefix, NoMasquerade: r.NoMasquerade, Inbound: r.Inbound}
 	if n.routes == nil {
-		return offer, attach.ErrNoRoutes
+		return offer, n.attachments.NeedsRange("routes")
 	}
 	name := input.Trim(r.Network)
 	if name == "" {

@@ -26,6 +26,8 @@ type Options struct {
 	Resume bool
 	// A new LaunchID discards the changes that Node.Connect and Node.Forget made in previous runs.
 	LaunchID string
+	// Terms are the phrases with which errors and the status refer to settings.
+	Terms Terms
 
 	// Prepare is called when the state file is open, before the peer name is chosen or the host is changed.
 	// It may return allocator state for a new peer to start from.

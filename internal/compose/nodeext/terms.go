@@ -1,20 +1,30 @@
 package nodeext
 
-// The errors of a node use these terms for its settings and methods. weaver replaces each term with the
-// corresponding flag or command.
+import "cmp"
+
+// A Term is the phrase with which the errors of a node refer to one of its settings or methods.
+type Term string
+
+// The terms, as the users of package node see them.
 const (
-	TermDir           = "Config.Dir"
-	TermRange         = "Config.Range"
-	TermEnableIPv6    = "set Config.IPv6"
-	TermID            = "Request.ID"
-	TermListen        = "Settings.Mesh.Listen"
-	TermSetName       = "set Settings.Mesh.Name to"
-	TermOverlays      = "Settings.Overlays"
-	TermResolverAddr  = "Settings.ResolverAddr, or set Settings.NoDNS"
-	TermExpose        = "set Settings.Expose, or request no default route"
-	TermDefaultSubnet = "Settings.IPAM.DefaultSubnet, or request no default route"
-	TermCreateNetwork = "Parts.Networks.Create"
-	TermLeave         = "Node.Leave"
-	TermCallReset     = "call node.Reset"
-	TermReset         = "node.Reset"
+	TermDir           Term = "Config.Dir"
+	TermRange         Term = "Config.Range"
+	TermEnableIPv6    Term = "set Config.IPv6"
+	TermID            Term = "Request.ID"
+	TermListen        Term = "Settings.Mesh.Listen"
+	TermSetName       Term = "set Settings.Mesh.Name to"
+	TermOverlays      Term = "Settings.Overlays"
+	TermResolverAddr  Term = "Settings.ResolverAddr, or set Settings.NoDNS"
+	TermExpose        Term = "set Settings.Expose, or request no default route"
+	TermDefaultSubnet Term = "Settings.IPAM.DefaultSubnet, or request no default route"
+	TermCreateNetwork Term = "Parts.Networks.Create"
+	TermLeave         Term = "Node.Leave"
+	TermCallReset     Term = "call node.Reset"
+	TermReset         Term = "node.Reset"
 )
+
+// Terms maps terms to the phrases of a program, such as weaver's flags and commands. It may be nil.
+type Terms map[Term]string
+
+// Of returns the program's phrase for a term, or else the term itself.
+func (t Terms) Of(term Term) string { return cmp.Or(t[term], string(term)) }

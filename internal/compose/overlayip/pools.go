@@ -19,6 +19,7 @@ type Pools struct {
 	V6 *ipam.BlockAllocator // nil if IPv6 addresses are not allocated
 	// V6First puts the IPv6 address first in the result of Allocate.
 	V6First bool
+	Terms   nodeext.Terms // for errors
 }
 
 // allocator has the methods that both allocators share.
@@ -62,11 +63,11 @@ func (p Pools) Enabled() bool { return p.V4 != nil || p.V6 != nil }
 func (p Pools) Handles(addr netip.Addr) bool { return p.of(addr) != nil }
 
 // Disabled returns the error for a request that needs the missing allocator for the family of addr.
-func Disabled(addr netip.Addr) error {
+func Disabled(addr netip.Addr, terms nodeext.Terms) error {
 	if addr.Is6() {
-		return fmt.Errorf("%w: IPv6 is not enabled; %s", ipam.ErrInvalidSubnet, nodeext.TermEnableIPv6)
+		return fmt.Errorf("%w: IPv6 is not enabled; %s", ipam.ErrInvalidSubnet, terms.Of(nodeext.TermEnableIPv6))
 	}
-	return fmt.Errorf("%w: %s has no IPv4 range", ipam.ErrInvalidSubnet, nodeext.TermRange)
+	return fmt.Errorf("%w: %s has no IPv4 range", ipam.ErrInvalidSubnet, terms.Of(nodeext.TermRange))
 }
 
 // Allocate returns the owner's address in subnet or, if subnet is zero, its address in the default
@@ -75,7 +76,7 @@ func (p Pools) Allocate(ctx context.Context, owner string, subnet netip.Prefix) 
 	from := p.all()
 	if subnet.IsValid() {
 		if !p.Handles(subnet.Addr()) {
-			return nil, fmt.Errorf("allocate in %s: %w", subnet, Disabled(subnet.Addr()))
+			return nil, fmt.Errorf("allocate in %s: %w", subnet, Disabled(subnet.Addr(), p.Terms))
 		}
 		from = []allocator{p.of(subnet.Addr())}
 	}

@@ -50,5 +50,5 @@ func (c Config) validateIPv6() error {
 
 // Pools returns the allocators of both IP families.
 func (s *Services) Pools() overlayip.Pools {
-	return overlayip.Pools{V4: s.IPAM, V6: s.IPAM6, V6First: s.Config.IPv6First}
+	return overlayip.Pools{V4: s.IPAM, V6: s.IPAM6, V6First: s.Config.IPv6First, Terms: terms}
 }

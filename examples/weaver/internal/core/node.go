@@ -48,9 +48,9 @@ func (c Config) node(hostExists func(netip.Addr) bool) node.Config {
 	return node.Config{Peers: c.Peers, Password: string(c.Password), Plaintext: len(c.Password) == 0, IPv6: c.IPv6, Tune: tune, Log: c.Log}
 }
 
-// options returns the settings that weaver has only for compatibility with Weave Net.
+// options returns the settings of the node that are not public API.
 func (c Config) options() nodeext.Options {
-	return nodeext.Options{Prefix: c.Files(), Identity: c.Identity, Resume: c.Resume, LaunchID: c.LaunchID}
+	return nodeext.Options{Prefix: c.Files(), Identity: c.Identity, Resume: c.Resume, LaunchID: c.LaunchID, Terms: terms}
 }
 
 // The values of --shortcut. The empty string means shortcutAuto.
@@ -79,25 +79,25 @@ func parseNoRoutes(text string) (bool, error) {
 	return mode == node.NoRoutes, nil
 }
 
-// flagNames replaces the node's terms for its settings with the daemon's flags and commands.
-var flagNames = strings.NewReplacer(
-	nodeext.TermDir, "--db-prefix",
-	nodeext.TermRange, "--ipalloc-range",
-	nodeext.TermEnableIPv6, "launch the daemon with --ipv6",
-	nodeext.TermID, "--id",
-	nodeext.TermListen, "--host, --port",
-	nodeext.TermSetName, "launch it with --name",
-	nodeext.TermOverlays, "--overlays",
-	nodeext.TermResolverAddr, "--dns-listen-address, or use --no-dns",
-	nodeext.TermExpose, `run "weaver expose", launch it with --expose, or set "defaultRoute" to false`,
-	nodeext.TermDefaultSubnet, `--ipalloc-default-subnet, or set "defaultRoute" to false`,
-	nodeext.TermCreateNetwork, "`weaver network create`",
-	nodeext.TermLeave, "`weaver leave`",
-	nodeext.TermCallReset, "run 'weaver reset'",
-	nodeext.TermReset, "`weaver reset`",
-)
+// terms makes the node's errors name the daemon's flags and commands.
+var terms = nodeext.Terms{
+	nodeext.TermDir:           "--db-prefix",
+	nodeext.TermRange:         "--ipalloc-range",
+	nodeext.TermEnableIPv6:    "launch the daemon with --ipv6",
+	nodeext.TermID:            "--id",
+	nodeext.TermListen:        "--host, --port",
+	nodeext.TermSetName:       "launch it with --name",
+	nodeext.TermOverlays:      "--overlays",
+	nodeext.TermResolverAddr:  "--dns-listen-address, or use --no-dns",
+	nodeext.TermExpose:        `run "weaver expose", launch it with --expose, or set "defaultRoute" to false`,
+	nodeext.TermDefaultSubnet: `--ipalloc-default-subnet, or set "defaultRoute" to false`,
+	nodeext.TermCreateNetwork: "`weaver network create`",
+	nodeext.TermLeave:         "`weaver leave`",
+	nodeext.TermCallReset:     "run 'weaver reset'",
+	nodeext.TermReset:         "`weaver reset`",
+}
 
-// Reword returns an error of the node in the daemon's terms. The result matches the errors of package api too.
+// Reword adds the daemon's remedy to an error of the node, and makes the error match those of package api too.
 func Reword(err error) error {
 	if err == nil {
 		return nil
@@ -110,7 +110,7 @@ func Reword(err error) error {
 
 type reworded struct{ cause error }
 
-func (e reworded) Error() string { return flagNames.Replace(e.cause.Error()) }
+func (e reworded) Error() string { return e.cause.Error() }
 func (e reworded) Unwrap() error { return e.cause }
 
 func (e reworded) Is(target error) bool {

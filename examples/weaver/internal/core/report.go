@@ -67,8 +67,8 @@ func replaced(pid string) bool {
 func bridgeStatus(st node.Status, masquerade bool) api.BridgeStatus {
 	h := st.Host
 	return api.BridgeStatus{
-		Name: h.Bridge, Mode: string(h.Mode), Port: h.Port, PortNote: flagNames.Replace(h.Fallback), MTU: st.BridgeMTU,
-		Addresses: st.Addresses, Trouble: flagNames.Replace(st.AddressTrouble), Repairs: h.Repairs, Faults: h.Faults, Missing: st.Missing,
+		Name: h.Bridge, Mode: string(h.Mode), Port: h.Port, PortNote: h.Fallback, MTU: st.BridgeMTU,
+		Addresses: st.Addresses, Trouble: st.AddressTrouble, Repairs: h.Repairs, Faults: h.Faults, Missing: st.Missing,
 		Firewall: api.FirewallStatus{
 			Exposed: h.Firewall.Exposed, Masquerade: masquerade, Repairs: h.Firewall.Repairs, Trouble: h.Firewall.Warnings, Warnings: st.Warnings,
 		},

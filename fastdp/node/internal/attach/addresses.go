@@ -17,11 +17,11 @@ func (m *Manager) addresses(ctx context.Context, id string, wanted []netip.Prefi
 	m.Extras.Reserve(ctx)
 	if len(wanted) == 0 {
 		if !m.cfg.Pools.Enabled() {
-			return nil, fmt.Errorf("%w: address allocation is disabled; request a specific address, or set %s", ErrUnsupported, nodeext.TermRange)
+			return nil, fmt.Errorf("%w: address allocation is disabled; request a specific address, or set %s", ErrUnsupported, m.cfg.Terms.Of(nodeext.TermRange))
 		}
 		addrs, err := m.cfg.Pools.Allocate(ctx, id, subnet)
 		if errors.Is(err, ipam.ErrReleased) {
-			err = fmt.Errorf("%w by %s; restart the daemon to rejoin the cluster", err, nodeext.TermLeave)
+			err = fmt.Errorf("%w by %s; restart the daemon to rejoin the cluster", err, m.cfg.Terms.Of(nodeext.TermLeave))
 		}
 		return addrs, err
 	}
@@ -29,7 +29,7 @@ func (m *Manager) addresses(ctx context.Context, id string, wanted []netip.Prefi
 		if !m.cfg.Pools.Handles(addr.Addr()) {
 			// A running container keeps the IPv6 addresses that it got before IPv6 was turned off.
 			if att, _ := m.Get(id); addr.Addr().Is6() && !slices.Contains(att.Addresses, addr) {
-				return nil, fmt.Errorf("claim %s: %w", addr, overlayip.Disabled(addr.Addr()))
+				return nil, fmt.Errorf("claim %s: %w", addr, overlayip.Disabled(addr.Addr(), m.cfg.Terms))
 			}
 			continue
 		}

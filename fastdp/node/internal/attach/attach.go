@@ -53,7 +53,7 @@ func (m *Manager) Attach(ctx context.Context, want store.Attachment, o Options) 
 	}
 	next := m.merge(before, want, ns)
 	if other, taken := m.OfPort(next.Port); taken && other != want.ID {
-		return att, fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with %s", want.ID, other, nodeext.TermID)
+		return att, fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with %s", want.ID, other, m.cfg.Terms.Of(nodeext.TermID))
 	}
 	m.machine.Rules.Forget(ns.Identity)
 	defer m.dropEntry(want)

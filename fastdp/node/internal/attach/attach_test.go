@@ -56,7 +56,7 @@ func TestChooseGateway(t *testing.T) {
 		{list("10.32.2.1/24"), list("10.32.1.7/24", "10.32.2.7/24"), "10.32.2.1"},
 		{list("10.32.2.1/24"), list("10.32.1.7/12"), ""},
 	} {
-		got, err := chooseGateway(tt.host, tt.container)
+		got, err := Config{}.chooseGateway(tt.host, tt.container)
 		if tt.want == "" {
 			require.ErrorIs(t, err, ErrUnsupported)
 			continue
@@ -122,10 +122,10 @@ func TestGatewayWaits(t *testing.T) {
 		container := []netip.Prefix{netip.MustParsePrefix("127.0.0.2/8")}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, _, err = awaitGateways(ctx, e, true, container)
+		_, _, err = Config{Gateways: e, Expose: true}.awaitGateways(ctx, container)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		go (&hostaddr.Keeper{Set: e}).Run(t.Context(), nil)
-		gateway, _, err := awaitGateways(t.Context(), e, true, container)
+		gateway, _, err := Config{Gateways: e, Expose: true}.awaitGateways(t.Context(), container)
 		require.NoError(t, err)
 		require.Equal(t, "127.0.0.1", gateway.String())
 	})

@@ -25,15 +25,15 @@ type Gateways interface {
 const gatewayPoll = 20 * time.Millisecond
 
 // awaitGateways returns the host's addresses for the default routes of a workload with the addresses addrs.
-func awaitGateways(ctx context.Context, g Gateways, expose bool, addrs []netip.Prefix) (v4, v6 netip.Addr, err error) {
-	if !expose && len(g.Addresses()) == 0 {
-		return v4, v6, fmt.Errorf("%w: a default route needs the host's overlay address as its gateway; %s", ErrUnsupported, nodeext.TermExpose)
+func (c Config) awaitGateways(ctx context.Context, addrs []netip.Prefix) (v4, v6 netip.Addr, err error) {
+	if !c.Expose && len(c.Gateways.Addresses()) == 0 {
+		return v4, v6, fmt.Errorf("%w: a default route needs the host's overlay address as its gateway; %s", ErrUnsupported, c.Terms.Of(nodeext.TermExpose))
 	}
-	host, err := awaitHost(ctx, g)
+	host, err := awaitHost(ctx, c.Gateways)
 	if err != nil {
 		return v4, v6, err
 	}
-	return chooseGateways(host, addrs)
+	return c.chooseGateways(host, addrs)
 }
 
 // awaitHost waits until the host has verified addresses. Like the workload, it may be waiting for the bootstrap
@@ -57,7 +57,7 @@ func (r *reconciler) ensureGateway(att store.Attachment) (done []string, err err
 	host4, host6 := overlayip.Split(host)
 	replacement := func(gateway netip.Addr, candidates []netip.Prefix) (next netip.Addr) {
 		if gateway.IsValid() && !overlayip.Has(host, gateway) {
-			next, _ = chooseGateway(candidates, att.Addresses) // zero until the host gets an address
+			next, _ = r.m.cfg.chooseGateway(candidates, att.Addresses) // zero until the host gets an address
 		}
 		return next
 	}
@@ -86,17 +86,17 @@ func (r *reconciler) ensureGateway(att store.Attachment) (done []string, err err
 
 // chooseGateways returns a gateway for each IP family in which both the host and the container have
 // an address. There must be at least one such family.
-func chooseGateways(host, addrs []netip.Prefix) (v4, v6 netip.Addr, err error) {
+func (c Config) chooseGateways(host, addrs []netip.Prefix) (v4, v6 netip.Addr, err error) {
 	host4, host6 := overlayip.Split(host)
 	addrs4, addrs6 := overlayip.Split(addrs)
 	use6 := len(host6) > 0 && len(addrs6) > 0
 	if use6 {
-		v6, err = chooseGateway(host6, addrs6)
+		v6, err = c.chooseGateway(host6, addrs6)
 	}
 	if err == nil && !use6 {
-		v4, err = chooseGateway(host, addrs)
+		v4, err = c.chooseGateway(host, addrs)
 	} else if err == nil && len(host4) > 0 && len(addrs4) > 0 {
-		v4, err = chooseGateway(host4, addrs4)
+		v4, err = c.chooseGateway(host4, addrs4)
 	}
 	return v4, v6, err
 }
@@ -105,7 +105,7 @@ func chooseGateways(host, addrs []netip.Prefix) (v4, v6 netip.Addr, err error) {
 // because only then does the host have a route to the container. If the container's subnet is smaller, the gateway
 // may lie outside it. Weave Net gives the host another address in each such subnet instead; see section 4.7 of
 // docs/protocol/weavenet-ipam.md.
-func chooseGateway(host, addrs []netip.Prefix) (netip.Addr, error) {
+func (c Config) chooseGateway(host, addrs []netip.Prefix) (netip.Addr, error) {
 	for _, h := range host {
 		for _, addr := range addrs {
 			if h.Contains(addr.Addr()) {
@@ -114,5 +114,5 @@ func chooseGateway(host, addrs []netip.Prefix) (netip.Addr, error) {
 		}
 	}
 	return netip.Addr{}, fmt.Errorf("%w: the host's overlay address %v does not share a subnet with %v; "+
-		"choose a subnet of %s", ErrUnsupported, host, addrs, nodeext.TermDefaultSubnet)
+		"choose a subnet of %s", ErrUnsupported, host, addrs, c.Terms.Of(nodeext.TermDefaultSubnet))
 }

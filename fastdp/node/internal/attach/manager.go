@@ -24,12 +24,12 @@ var (
 	ErrNotAttached  = errors.New("not attached")
 	ErrOtherNetwork = errors.New("belongs to another network")
 	ErrUnsupported  = errors.New("not supported by the daemon's configuration")
-
-	// ErrNoRange is the error for requests that need an allocator when there is no allocator.
-	ErrNoRange = fmt.Errorf("%w: address allocation is disabled because %s is empty", ErrUnsupported, nodeext.TermRange)
-	// ErrNoRoutes is the error for requests about routes if the node has no IPv4 allocator.
-	ErrNoRoutes = fmt.Errorf("%w: routes need an IPv4 range in %s", ErrUnsupported, nodeext.TermRange)
 )
+
+// NeedsRange returns the error for a request about a feature, such as "routes", if the node has no IPv4 allocator.
+func (m *Manager) NeedsRange(feature string) error {
+	return fmt.Errorf("%w: %s need an IPv4 range in %s", ErrUnsupported, feature, m.cfg.Terms.Of(nodeext.TermRange))
+}
 
 // Config configures a Manager.
 type Config struct {
@@ -48,6 +48,7 @@ type Config struct {
 	SpoofGuard bool // the host restricts containers to their addresses
 	NoRoutes   bool // see node.Settings
 	Hooks      Hooks
+	Terms      nodeext.Terms
 	Log        *slog.Logger
 }
 

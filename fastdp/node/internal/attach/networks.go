@@ -23,9 +23,6 @@ type Networks struct {
 	host     machine.Host
 }
 
-// ErrNoNetworks is the error for requests about named networks if the node has no IPv4 allocator.
-var ErrNoNetworks = fmt.Errorf("%w: named networks need an IPv4 range in %s", ErrUnsupported, nodeext.TermRange)
-
 // recover restores the network of an attachment whose record an earlier release has rewritten. The
 // kernel's rules still know it.
 func (n *Networks) recover(att *store.Attachment) {
@@ -44,7 +41,7 @@ func (n *Networks) Lookup(ctx context.Context, name string) (network.Network, er
 	}
 	joined, err := n.registry.Lookup(ctx, name)
 	if errors.Is(err, network.ErrNotFound) {
-		err = fmt.Errorf("%w; %s creates one", err, nodeext.TermCreateNetwork)
+		err = fmt.Errorf("%w; %s creates one", err, n.m.cfg.Terms.Of(nodeext.TermCreateNetwork))
 	}
 	return joined, err
 }
@@ -52,7 +49,7 @@ func (n *Networks) Lookup(ctx context.Context, name string) (network.Network, er
 // Supported returns an error if this host cannot have members of named networks.
 func (n *Networks) Supported() error {
 	if n.registry == nil {
-		return ErrNoNetworks
+		return n.m.NeedsRange("named networks")
 	}
 	if reason := n.host.Status().Unisolated; reason != "" {
 		return fmt.Errorf("%w: this host cannot isolate networks: %s", ErrUnsupported, reason)
@@ -117,13 +114,13 @@ func (n *Networks) allocate(ctx context.Context, id string, joined network.Netwo
 // attachment's named network if necessary.
 func (n *Networks) gateways(ctx context.Context, att store.Attachment, addrs []netip.Prefix) (v4, v6 netip.Addr, err error) {
 	if att.Network == "" {
-		return awaitGateways(ctx, n.m.cfg.Gateways, n.m.cfg.Expose, addrs)
+		return n.m.cfg.awaitGateways(ctx, addrs)
 	}
 	host, err := n.Expose(ctx, att.NetworkID)
 	if err != nil {
 		return v4, v6, err
 	}
-	return chooseGateways(host, addrs)
+	return n.m.cfg.chooseGateways(host, addrs)
 }
 
 // provideResolver waits until the host has an address in an attachment's network, where it answers DNS queries.

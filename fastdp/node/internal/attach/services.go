@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -126,7 +125,7 @@ func (s *Services) await(ctx context.Context, att store.Attachment) error {
 	case att.Routes != ExitRoutes:
 		return nil // the engine retries, and the reconciler reports the error
 	case s.registry == nil:
-		return ErrNoRoutes
+		return s.m.NeedsRange("routes")
 	}
 	return err
 }
@@ -145,7 +144,7 @@ func (s *Services) faults() error {
 // prepare returns the full name of an attachment's service, and allocates the virtual addresses.
 func (s *Services) prepare(ctx context.Context, att store.Attachment, name string) (string, error) {
 	if s.registry == nil {
-		return "", fmt.Errorf("%w: services need an IPv4 range in %s", ErrUnsupported, nodeext.TermRange)
+		return "", s.m.NeedsRange("services")
 	}
 	names := s.m.Names
 	full := strings.ToLower(strings.TrimSuffix(names.qualify(names.Scoped(att, []string{name})[0]), "."))

@@ -100,9 +100,9 @@ func (p *Plane) Start(service func(name string, run func(context.Context) error)
 }
 
 // CheckTunnels returns why kernel tunnels would carry no frames with these settings, or nil.
-func CheckTunnels(encrypt bool, overlays []string) error {
+func CheckTunnels(encrypt bool, overlays []string, terms nodeext.Terms) error {
 	if len(overlays) > 0 && !slices.ContainsFunc(overlays, func(name string) bool { return strings.HasPrefix(name, fastdp.Name) }) {
-		return errors.New(nodeext.TermOverlays + " lists no kernel overlay")
+		return errors.New(terms.Of(nodeext.TermOverlays) + " lists no kernel overlay")
 	}
 	if encrypt {
 		if err := ipsec.Probe(); err != nil {

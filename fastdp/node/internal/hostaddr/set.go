@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 )
@@ -32,6 +33,7 @@ type Config struct {
 	Expose   bool // node.Settings.Expose
 	Fresh    bool // there was no state file
 	Imported bool // another program has managed the bridge since the last run
+	Terms    nodeext.Terms
 }
 
 // exposure is an address of this host on the overlay.
@@ -52,6 +54,7 @@ type Set struct {
 	device  string       // the bridge
 	within  netip.Prefix // the range
 	ipv6    bool
+	terms   nodeext.Terms
 	save    func([]exposure) error
 	routing Routing // set by Start
 
@@ -83,7 +86,7 @@ func Open(c Config) (*Set, error) {
 		}
 		list = append(found, ofFamily(list, true)...)
 	}
-	e := &Set{machine: c.Machine, device: c.Bridge, within: c.Range, ipv6: c.IPv6, save: func(list []exposure) error { return save(c.Store, list) }}
+	e := &Set{machine: c.Machine, device: c.Bridge, within: c.Range, ipv6: c.IPv6, terms: c.Terms, save: func(list []exposure) error { return save(c.Store, list) }}
 	for _, x := range list {
 		stays := !x.Flag || c.Expose && c.Range.Contains(x.Address.Addr())
 		if x.Address.Addr().Is6() { // the Keeper replaces it if the range has changed
@@ -199,7 +202,7 @@ func (e *Set) Add(addr netip.Prefix, masquerade bool) error {
 		return err
 	}
 	if addr.Addr().Is6() && !e.ipv6 {
-		return fmt.Errorf("expose %s: %w", addr, overlayip.Disabled(addr.Addr()))
+		return fmt.Errorf("expose %s: %w", addr, overlayip.Disabled(addr.Addr(), e.terms))
 	}
 	return e.change(func(list []exposure) []exposure {
 		i := slices.IndexFunc(list, func(x exposure) bool { return x.Address == addr })

@@ -22,6 +22,7 @@ type Identity struct {
 	Bridge     string
 	Machine    *machine.Machine
 	Store      *store.Store
+	Terms      nodeext.Terms
 	Log        *slog.Logger
 }
 
@@ -64,7 +65,7 @@ func (id *Identity) RenewIfCopied() error {
 func (id *Identity) Yield(refusal error, inUse bool, hide func() error) error {
 	name := peer.Random()
 	if id.Configured != 0 {
-		return fmt.Errorf("%w; if this host is a copy of the other, %s %s", refusal, nodeext.TermSetName, name)
+		return fmt.Errorf("%w; if this host is a copy of the other, %s %s", refusal, id.Terms.Of(nodeext.TermSetName), name)
 	}
 	attached, err := id.connected()
 	if err != nil {
@@ -72,7 +73,7 @@ func (id *Identity) Yield(refusal error, inUse bool, hide func() error) error {
 	}
 	if inUse || len(attached) > 0 {
 		return fmt.Errorf("%w; the containers on this host may have duplicate addresses: "+
-			"stop them, or %s, and start the daemon again to make this host a new peer", refusal, nodeext.TermCallReset)
+			"stop them, or %s, and start the daemon again to make this host a new peer", refusal, id.Terms.Of(nodeext.TermCallReset))
 	}
 	id.Log.Warn("peer name is in use; starting again as a new peer", "original", id.Name, "peer", name, "err", refusal)
 	if err := errors.Join(hide(), id.renew(id.Name, name)); err != nil {

@@ -28,7 +28,7 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 		sockets, err = dnsserver.ListenAhead(addr)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("listen for DNS queries on %s: %w; choose another address with %s", addr, err, nodeext.TermResolverAddr)
+		return nil, fmt.Errorf("listen for DNS queries on %s: %w; choose another address with %s", addr, err, n.cfg.Terms.Of(nodeext.TermResolverAddr))
 	}
 	return sockets, nil
 }

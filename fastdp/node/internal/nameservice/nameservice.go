@@ -32,6 +32,7 @@ type Config struct {
 	Disabled bool // only withdraw the records of the previous run
 	Server   dnsserver.Config
 	Listen   string
+	Terms    nodeext.Terms
 	Bridges  []string // where to listen if the default address is taken, in order of preference
 	Range    netip.Prefix
 

@@ -103,7 +103,7 @@ func (m *Manager) Add(ctx context.Context, o network.Offer) (network.Offer, erro
 // join gives the host an address in the network of an offer.
 func (m *Manager) join(ctx context.Context, o network.Offer) error {
 	if !m.cfg.Pools.Handles(o.Prefix.Addr()) {
-		return overlayip.Disabled(o.Prefix.Addr())
+		return overlayip.Disabled(o.Prefix.Addr(), m.cfg.Pools.Terms)
 	}
 	if err := m.cfg.Registry.WaitSync(ctx); err != nil || m.address(o).IsValid() {
 		return err

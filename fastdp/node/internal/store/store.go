@@ -54,6 +54,9 @@ type Store struct {
 	db   *boltfile.File
 }
 
+// ErrInUse is wrapped by the error of Open if another process has opened the state file.
+var ErrInUse = errors.New("in use")
+
 // Open opens or creates the state file. It returns nil if the prefix is empty.
 func Open(p nodeext.Prefix) (*Store, error) {
 	if p == "" {
@@ -65,7 +68,7 @@ func Open(p nodeext.Prefix) (*Store, error) {
 	}
 	db, err := boltfile.Open(path)
 	if errors.Is(err, boltfile.ErrInUse) {
-		return nil, fmt.Errorf("%s is in use: another daemon is running with the same %s", path, nodeext.TermDir)
+		return nil, fmt.Errorf("%s is %w", path, ErrInUse)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open state file %s: %w", path, err)

@@ -81,7 +81,7 @@ func (n *network) Claim(ctx context.Context, addr netip.Prefix) error {
 		return core.ErrNoRange
 	}
 	if !n.core.Pools().Handles(addr.Addr()) {
-		return core.Reword(overlayip.Disabled(addr.Addr()))
+		return overlayip.Disabled(addr.Addr(), n.core.Pools().Terms)
 	}
 	id := addr.Addr().String()
 	if n.hasEndpoint(addr.Addr()) || overlayip.Has(n.core.Ext.Foreign, addr.Addr()) || !n.reserve(addr.Addr()) {
