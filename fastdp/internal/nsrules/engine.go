@@ -30,8 +30,9 @@ const (
 	verifyInterval = 5 * time.Second
 	// firstRetry is the delay after a failed update. It doubles with each failure, up to verifyInterval.
 	firstRetry = 100 * time.Millisecond
-	// slowUpdate is the duration beyond which Settle ignores a namespace. An update usually takes a few milliseconds.
-	slowUpdate = 500 * time.Millisecond
+	// slowUpdate is the duration beyond which Settle ignores a namespace. An update usually takes a few milliseconds,
+	// but the first one loads kernel modules, which can take seconds on a busy host.
+	slowUpdate = 5 * time.Second
 )
 
 // Services maps each virtual address to its backends.
@@ -51,7 +52,8 @@ type Client struct {
 // updates, because that would keep the namespace alive. The zero value is ready to use, and is safe for
 // concurrent use.
 type Engine struct {
-	open func(namespace.Ref) (*namespace.Handle, error)
+	open     func(namespace.Ref) (*namespace.Handle, error)
+	patience time.Duration // zero means slowUpdate
 
 	mu               sync.Mutex
 	spaces           map[namespace.Identity]*space

@@ -73,6 +73,7 @@ func TestSlowNamespace(t *testing.T) {
 	proceed, entered := make(chan struct{}), new(atomic.Int32)
 	release := sync.OnceFunc(func() { close(proceed) })
 	defer release()
+	e.patience = time.Millisecond
 	e.open = func(ref namespace.Ref) (*namespace.Handle, error) {
 		if ref == slow.Ref {
 			entered.Add(1)

@@ -1,6 +1,7 @@
 package nsrules
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,7 +140,7 @@ func (e *Engine) update(s *space) error {
 	e.mu.Unlock()
 	var stale staleFlows
 	e.updates <- struct{}{}
-	stopwatch := time.AfterFunc(slowUpdate, func() { e.markSlow(s) })
+	stopwatch := time.AfterFunc(cmp.Or(e.patience, slowUpdate), func() { e.markSlow(s) })
 	err := e.enter(s.id, want.paths, func(ns *namespace.Handle) (err error) {
 		if err = k.recognize(ns, s.id, verify); err == nil {
 			stale, err = k.update(ns, want, verify)
