@@ -15,6 +15,12 @@ func (g *Protector) adopt(port uint16, now time.Time) error {
 		if p.Port != port || p.Action == Block || !p.Src.IsSingleIP() || !p.Dst.IsSingleIP() {
 			continue
 		}
+		if p.Action == Clear && g.cfg.Trusted != nil && !g.cfg.Trusted.Contains(p.tuple().remote) {
+			if err := g.drop(p); err != nil {
+				return err
+			}
+			continue
+		}
 		pair := g.adoptPolicy(p, end)
 		if p.Direction == Out {
 			spis[pair] = p.SPI
@@ -44,13 +50,17 @@ func (g *Protector) adopt(port uint16, now time.Time) error {
 	return nil
 }
 
+// tuple returns the tuple of a policy between two addresses.
+func (p Policy) tuple() tuple {
+	if p.Direction == In {
+		return tuple{p.Dst.Addr(), p.Src.Addr(), p.Port}
+	}
+	return tuple{p.Src.Addr(), p.Dst.Addr(), p.Port}
+}
+
 // adoptPolicy takes over a policy, and returns its pair.
 func (g *Protector) adoptPolicy(p Policy, end time.Time) *pair {
-	id := tuple{p.Src.Addr(), p.Dst.Addr(), p.Port}
-	if p.Direction == In {
-		id.local, id.remote = id.remote, id.local
-	}
-	pair := g.pair(id)
+	pair := g.pair(p.tuple())
 	pair.until = end
 	if p.Action == ESP {
 		pair.reqID = p.ReqID

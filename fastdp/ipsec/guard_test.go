@@ -110,3 +110,26 @@ func TestObserveGuard(t *testing.T) {
 		require.Equal(t, []uint16{7001}, last.Load().ports)
 	})
 }
+
+func TestRestartWithLessTrust(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := twoHosts(t, ipsec.Config{})
+		for _, h := range [][2]*host{{a, b}, {b, a}} {
+			_, err := h[0].p.Allow(fastdp.Tunnel{Self: h[0].name, Remote: h[1].name, Local: h[0].addr, RemoteAddr: h[1].addr, Port: tunnelPort})
+			require.NoError(t, err)
+		}
+		restart := func(trusted netip.Addr) (plain []ipsec.Selector) {
+			a.stop()
+			a.cfg.Trusted = netip.PrefixFrom(trusted, 32)
+			a.start()
+			a.p.ObserveGuard(func(_ []uint16, list []ipsec.Selector) { plain = list })
+			a.p.ObserveGuard(nil)
+			return plain
+		}
+		require.Len(t, restart(b.addr), 1)
+		requireBoth(t, a, b, ipsectest.Plain)
+		require.Empty(t, restart(a.addr))
+		require.Equal(t, ipsectest.Unsent, packet(a, b).Outcome)
+		require.Equal(t, ipsectest.Refused, packet(b, a).Outcome)
+	})
+}

@@ -57,6 +57,10 @@ type Config struct {
 	// Sweep is the interval between full comparisons of the kernel's state with the desired state.
 	// Kernel events trigger additional comparisons. Zero means DefaultSweep.
 	Sweep time.Duration
+	// Trusted, if not nil, contains the remote addresses whose tunnels may be unencrypted. Guard removes a
+	// previous run's unencrypted tunnels to other addresses, instead of keeping them for the hold time.
+	// A [netip.Prefix] is one possible value.
+	Trusted interface{ Contains(netip.Addr) bool }
 	// Log receives repairs, and failures that are not returned to a caller. Nil discards them.
 	Log *slog.Logger
 }

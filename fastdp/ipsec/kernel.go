@@ -33,7 +33,7 @@ type Kernel interface {
 	Watch(ctx context.Context, changed func(Event)) error
 }
 
-// native is what [XFRM] offers beyond [Kernel]. It also stores the owner of a Policy.
+// native lists the methods that [XFRM] has in addition to [Kernel]. Such a kernel also stores the owner of a Policy.
 type native interface {
 	// packets returns the packet counter of one association, which is much cheaper than List.
 	packets(Association) (uint64, error)

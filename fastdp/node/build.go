@@ -168,7 +168,7 @@ func (b *builder) openHost() (err error) {
 	if b.host, err = b.machine.OpenHost(c); err != nil {
 		return err
 	}
-	plane := dataplane.Config{Self: c.Self, Host: b.host, Encrypt: encrypt, Datapath: s.Datapath, Log: b.log}
+	plane := dataplane.Config{Self: c.Self, Host: b.host, Encrypt: encrypt, Trusted: s.Mesh.TrustedSubnets, Datapath: s.Datapath, Log: b.log}
 	if !s.NoShortcut {
 		config := s.Shortcut
 		config.Subnets, config.Networks, config.Veto = b.workloadSubnets, b.networkSubnets, b.needsNetfilter

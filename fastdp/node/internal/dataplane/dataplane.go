@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -27,9 +28,18 @@ type Config struct {
 	Self     peer.Name
 	Host     machine.Host // closed by the Plane
 	Encrypt  bool         // the mesh has a password
+	Trusted  Subnets      // the mesh's trusted subnets
 	Datapath fastdp.Config
 	Shortcut *shortcut.Config // nil turns the shortcut off
 	Log      *slog.Logger
+}
+
+// Subnets is a set of addresses.
+type Subnets []netip.Prefix
+
+// Contains reports whether one of the subnets contains an address.
+func (s Subnets) Contains(addr netip.Addr) bool {
+	return slices.ContainsFunc(s, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
 // Plane forwards frames in the kernel, as far as the host's mode allows.
@@ -132,7 +142,7 @@ func (p *Plane) buildProtector(mode hostnet.Mode) error {
 		// The flows of a previous run without a password would otherwise be adopted.
 		return wiring.RemoveTunnels(p.cfg.Host.Status().Datapath)
 	}
-	p.Protector, err = ipsec.New(ipsec.Config{Kernel: kernel, Log: p.cfg.Log})
+	p.Protector, err = ipsec.New(ipsec.Config{Kernel: kernel, Trusted: p.cfg.Trusted, Log: p.cfg.Log})
 	return err
 }
 
