@@ -121,7 +121,10 @@ func (l *vxlanLink) protect(again bool) {
 // verify checks that the probes were encrypted, and otherwise suspends the link.
 func (l *vxlanLink) verify() {
 	var err error
-	if p, ok := l.protection.(interface{ Verify() error }); ok {
+	switch p := l.protection.(type) {
+	case nil:
+		err = errors.New("the tunnel is not protected")
+	case interface{ Verify() error }:
 		err = p.Verify()
 	}
 	if l.encrypted.Store(err == nil); err == nil {

@@ -35,10 +35,7 @@ var forwardFamilies = []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.
 func addTable(b *nft.Batch, kind int, f Rules) map[nft.RuleID]rule {
 	t, rules := tableKinds[kind].describe(f), map[nft.RuleID]rule{}
 	if kind == filterKind && !f.Tunnels.Empty() {
-		f.Tunnels.Add(b)
-		if len(t.chains) > 0 || f.Masquerade && len(f.Exposed) > 0 { // connection tracking is on anyway
-			f.Tunnels.AddNAT(b, f.Bridge)
-		}
+		f.Tunnels.Add(b, f.Bridge)
 	}
 	for _, set := range t.sets {
 		ip := nft.IPv4

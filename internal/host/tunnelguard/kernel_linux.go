@@ -21,13 +21,13 @@ func Probe() (Level, error) {
 		err := nft.Try(parts...)
 		return errors.Is(err, os.ErrNotExist) || errors.Is(err, errors.ErrUnsupported)
 	}
-	switch basic := slices.Concat(nft.Decrypted.Is(0), nft.WillEncrypt.Is(0)); {
+	switch basic := slices.Concat(nft.Decrypted.Is(0), nft.WillEncrypt.Is(0), nft.Conntrack(expr.CtKeyDIRECTION, 1).Is(0)); {
 	case !lacks(basic, isOurs(nft.OutboundReqID())):
 		return Complete, nil
 	case !lacks(basic):
 		return AnyIPsec, errors.New("this kernel lacks the module nft_xfrm, so the IPsec policy of another VPN could divert frames into that VPN")
 	}
-	return Unsupported, errors.New("this kernel lacks nftables with IPsec matches, so frames are sent unencrypted if another program flushes or disables the IPsec policies")
+	return Unsupported, errors.New("this kernel lacks nftables with IPsec and conntrack matches, so frames are sent unencrypted if another program flushes or disables the IPsec policies")
 }
 
 // Read returns the ports and tunnels that a previous run has left in a table, and no Level.

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -20,7 +21,6 @@ const (
 	chainOutput     = "tunnel-output"
 	chainReceived   = "tunnel-received"
 	chainSent       = "tunnel-sent"
-	chainTranslated = "tunnel-translated"
 )
 
 var families = []*nft.IP{nft.IPv4, nft.IPv6}
@@ -34,9 +34,9 @@ func isOurs(reqID nft.Field) nft.Expr {
 	return reqID.Between(binary.BigEndian.AppendUint32(nil, FirstReqID), binary.BigEndian.AppendUint32(nil, LastReqID))
 }
 
-// Add adds the rules to a table of the inet family. They use the input and output hooks, so they affect
-// neither bridged nor routed packets.
-func (r Rules) Add(b *nft.Batch) {
+// Add adds the rules to a table of the inet family. They turn connection tracking on. They do not affect the
+// frames on the bridge, or the packets that the host routes without translation.
+func (r Rules) Add(b *nft.Batch, bridge string) {
 	r.addSets(b)
 	b.Chain(chainReceived)
 	b.Chain(chainSent)
@@ -61,6 +61,7 @@ func (r Rules) Add(b *nft.Batch) {
 	b.BaseChain(chainOutput, nftables.ChainTypeFilter, nftables.ChainHookOutput, math.MaxInt32-1)
 	b.Rule(chainOutput, isUDP(), nft.In(setPorts, nft.DestinationPort), nft.Goto(chainSent))
 	r.addICMP(b)
+	r.addNAT(b, bridge)
 }
 
 func (r Rules) addSets(b *nft.Batch) {
@@ -100,15 +101,13 @@ func (r Rules) addICMP(b *nft.Batch) {
 	}
 }
 
-// AddNAT extends the rules of Add. It drops the tunnel packets that a DNAT rule has moved to an unguarded
-// port before their encryption or after their decryption. These rules turn connection tracking on.
-func (r Rules) AddNAT(b *nft.Batch, bridge string) {
-	b.Chain(chainTranslated)
-	b.Rule(chainTranslated, isUDP(), nft.In(setPorts, nft.DestinationPort), nft.Accept())
-	b.Rule(chainTranslated, isUDP(), nft.Conntrack(expr.CtKeyDIRECTION, 1).Is(0), nft.In(setPorts, nft.OriginalPort), nft.Drop())
-	b.Rule(chainOutput, isUDP(), nft.Goto(chainTranslated))
+// addNAT drops the tunnel packets that a DNAT rule has diverted before their encryption or after their decryption.
+func (r Rules) addNAT(b *nft.Batch, bridge string) {
+	const destinationNAT = 0x20 // IPS_DST_NAT
+	wasTunnel := slices.Concat(isUDP(), nft.Conntrack(expr.CtKeyDIRECTION, 1).Is(0), nft.In(setPorts, nft.OriginalPort))
+	b.Rule(chainOutput, wasTunnel, nft.Drop()) // an earlier rule has handled the packets that kept their port
 	b.BaseChain(chainPrerouting, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+1)
 	// Without the first condition, the eBPF shortcut could not prove that bridged packets are unaffected.
 	notBridged := nft.InputName.Compare(expr.CmpOpNeq, append([]byte(bridge), 0)...)
-	b.Rule(chainPrerouting, notBridged, isUDP(), nft.Decrypted.Is(1), nft.Goto(chainTranslated))
+	b.Rule(chainPrerouting, notBridged, nft.Decrypted.Is(1), wasTunnel, nft.HasStatus(destinationNAT), nft.Drop())
 }

@@ -57,10 +57,7 @@ func forFamilies(t *testing.T, test func(t *testing.T, guarded, peer host, r tun
 
 func (h host) write(r tunnelguard.Rules) (d nft.Difference) {
 	require.NoError(h.t, h.Do(func() (err error) {
-		d, err = nft.NewTable(nftables.TableFamilyINet, table, 0).Sync(func(b *nft.Batch) {
-			r.Add(b)
-			r.AddNAT(b, "weave")
-		})
+		d, err = nft.NewTable(nftables.TableFamilyINet, table, 0).Sync(func(b *nft.Batch) { r.Add(b, "weave") })
 		return err
 	}))
 	return d

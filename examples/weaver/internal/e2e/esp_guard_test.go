@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -40,6 +42,7 @@ func TestKernelGuard(t *testing.T) {
 			}
 			g.outrankPolicies()
 			g.reloadFirewall()
+			g.divertTunnel()
 			g.checkSecrecy()
 			g.rollBackWithoutPassword(released)
 		})
@@ -111,6 +114,35 @@ func (g guardTest) reloadFirewall() {
 	g.awaitSent()
 	require.NotContains(g.t, nfttest.Run(g.t, g.b.Namespace, "list ruleset"), "packets 0 ")
 	repair()
+	g.b.run(weaverPath(g.t))
+	g.await(wireESP)
+}
+
+// divertTunnel adds DNAT rules that would send frames to the underlay before their encryption, and after their
+// decryption. One of the rules keeps the port, so the IPsec policies are flushed too.
+func (g guardTest) divertTunnel() {
+	if g.path.mode == "bridged_vxlan" {
+		awaitOffloads(g.t, g.a.member, g.b.member)
+	}
+	end(g.t, g.b.daemon, syscall.SIGTERM)
+	g.b.daemon = nil
+	setForwarding(g.t, g.b.Namespace, "1")
+	for _, rule := range []string{
+		"hook output priority -100; udp dport 6784 counter dnat to %s:7000",
+		"hook prerouting priority -100; udp dport 6784 counter dnat to %s",
+	} {
+		nfttest.Run(g.t, g.b.Namespace, "table ip other { chain nat { type nat "+fmt.Sprintf(rule, g.a.public)+"; }; }")
+		require.NoError(g.t, g.b.Do(func() error {
+			if strings.Contains(rule, "prerouting") {
+				require.NoError(g.t, netlink.XfrmPolicyFlush())
+			}
+			return netlink.ConntrackTableFlush(netlink.ConntrackTable) // NAT rules see only new flows
+		}))
+		g.awaitSent()
+		require.NotContains(g.t, nfttest.Run(g.t, g.b.Namespace, "list table ip other"), "packets 0 ")
+		nfttest.Run(g.t, g.b.Namespace, "delete table ip other")
+	}
+	require.NoError(g.t, g.b.Do(func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) }))
 	g.b.run(weaverPath(g.t))
 	g.await(wireESP)
 }

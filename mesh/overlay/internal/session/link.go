@@ -82,7 +82,7 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 	case l.failedLink:
 		return nil, errFailedLink
 	default:
-		return nil, errNothingToGain
+		return nil, errNoDiscovery
 	}
 	l.overlay, l.announced, l.bothKernels = r.Overlay, own.Kernel, l.onDemand || r.Remote.BothKernels
 	l.remoteKernel.Store(r.Remote.Kernel)

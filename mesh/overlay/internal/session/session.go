@@ -25,7 +25,7 @@ var (
 	errFailedLink       = errors.New("the link of the connection to the peer has failed")
 	errIdle             = errors.New("idle")
 
-	errNothingToGain = unsupportedError("discovery is disabled on one of the peers")
+	errNoDiscovery = unsupportedError("discovery is disabled on one of the peers")
 )
 
 // unsupportedError explains why two peers have no session, and why an early retry is pointless.
@@ -157,7 +157,7 @@ func (s *session[F]) connect() (*link[F], error) {
 	switch {
 	case s.cfg.Encrypted():
 	case !s.cfg.AllowDirect:
-		return nil, errNothingToGain
+		return nil, errNoDiscovery
 	case s.hasFailedLink():
 		return nil, errFailedLink
 	}
