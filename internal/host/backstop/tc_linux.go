@@ -25,7 +25,7 @@ const (
 	tcmsgSize = 20
 )
 
-// priority is that of our filters. It precedes the priorities that tc chooses by itself, and leaves the
+// priority orders our filters. It precedes the priorities that tc chooses by itself, and leaves the
 // small numbers to programs that insist on them.
 const priority = 67
 

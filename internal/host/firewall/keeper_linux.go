@@ -24,7 +24,7 @@ import (
 
 const (
 	// inspectInterval is how often the rules of other programs are read without a notification, because
-	// iptables-legacy sends none. It is a little shorter than the interval of the passes, so that no pass skips it.
+	// iptables-legacy does not send any. It is a little shorter than the interval of the passes, so that no pass skips it.
 	inspectInterval = repair.Interval * 9 / 10
 	// forwardPause bounds the work if another program keeps removing our rules from its FORWARD chain.
 	forwardPause = 250 * time.Millisecond

@@ -120,7 +120,7 @@ var verdictOptions = [...]string{
 	masquerade: "-j MASQUERADE", jump: "-j ", goTo: "-g ",
 }
 
-// String returns the rule in a syntax like that of iptables.
+// String returns the rule in a syntax that resembles iptables.
 func (r rule) String() string {
 	var words []string
 	add := func(present, negated bool, text string) {
