@@ -63,7 +63,8 @@ func (p policy) masquerades(f flow) bool {
 	return slices.ContainsFunc(p.tables, func(t table) bool { return t.judge(natHook, f) == masquerade })
 }
 
-// decide returns what to do with the conntrack entry of a flow. before is the policy of the last review.
+// decide returns what to do with the conntrack entry of a flow. before has the tables of all rules that were
+// replaced since the last review.
 func decide(before, now policy, e *conntrack.Entry, f flow) conntrack.Action {
 	switch denied := now.denies(f); {
 	case denied && e.Mark != conntrack.DeniedMark && e.Mark != conntrack.EndedMark:

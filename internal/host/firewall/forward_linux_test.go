@@ -123,8 +123,8 @@ func TestRulesSuitTheHostsTool(t *testing.T) {
 	})
 }
 
-// TestIptablesListsBareChain uses a chain in which iptables has only set the policy.
-func TestIptablesListsBareChain(t *testing.T) {
+// withIptables returns a command that runs in a host, with Debian's iptables in its PATH.
+func withIptables(t *testing.T, h *lab.Host, args ...string) *lab.Cmd {
 	toolbox, err := lab.Toolbox()
 	require.NoError(t, err)
 	labtest.Heavy(t)
@@ -132,11 +132,17 @@ func TestIptablesListsBareChain(t *testing.T) {
 	if _, err := os.Stat(root); err != nil {
 		labtest.Unavailable(t, fmt.Errorf("iptables, which make test-all downloads: %w", err))
 	}
+	return h.Command(t.Context(), "unshare", append([]string{"--root", root, "/usr/bin/env", "-i", "PATH=/usr/sbin"}, args...)...)
+}
+
+// TestIptablesListsBareChain uses a chain in which iptables has only set the policy.
+func TestIptablesListsBareChain(t *testing.T) {
+	labtest.Heavy(t)
 	firewall.HideExtensions(t)
 	h, err := labtest.New(t).Host("a")
 	require.NoError(t, err)
 	run := func(args ...string) string {
-		out, err := h.Command(t.Context(), "unshare", append([]string{"--root", root, "/usr/bin/env", "-i", "PATH=/usr/sbin"}, args...)...).CombinedOutput()
+		out, err := withIptables(t, h, args...).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		return string(out)
 	}

@@ -60,7 +60,7 @@ type Keeper struct {
 	restored  bool      // those changes include a repair
 	opened    bool      // the FORWARD chains have had the current rules, so further changes there are repairs
 	reviewDue bool
-	reviewed  Rules // at the last review of the open connections
+	former    []Rules // replaced since the last review of the open connections
 
 	statusMu sync.Mutex
 	status   Status
@@ -165,6 +165,9 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 		return done, err
 	}
 	changed := !want.Equal(k.rules)
+	if changed {
+		k.remember(k.rules)
+	}
 	k.rules, k.opened = want, k.opened && !changed
 	for _, table := range k.tables {
 		if changed {
@@ -247,22 +250,35 @@ func (k *Keeper) replaceWeaveNet() (trouble []string) {
 // hold mu meanwhile, because reading a large conntrack table takes seconds.
 func (k *Keeper) reviewConnections(context.Context) ([]string, error) {
 	k.mu.Lock()
-	due, before, now := k.reviewDue, k.reviewed, k.rules
-	k.reviewDue = false
+	due, former, now := k.reviewDue, k.former, k.rules
+	k.reviewDue, k.former = false, nil
 	k.mu.Unlock()
 	if !due {
 		return nil, nil
 	}
-	n, err := review(policyOf(before), policyOf(now))
+	var before policy
+	for _, f := range former {
+		before.tables = append(before.tables, policyOf(f).tables...)
+	}
+	n, err := review(before, policyOf(now))
 	if n > 0 {
 		k.log.Info("open connections adjusted to the firewall rules", "connections", n)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.reviewDue = k.reviewDue || err != nil; err == nil {
-		k.reviewed = now
+	if err != nil {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.reviewDue = true
+		k.remember(former...)
 	}
 	return nil, err
+}
+
+// remember keeps replaced rules for the next review, because their translations outlive them. The limit
+// matters only if the reviews keep failing. The caller holds mu.
+func (k *Keeper) remember(rules ...Rules) {
+	const limit = 64
+	k.former = append(k.former, rules...)
+	k.former = k.former[max(0, len(k.former)-limit):]
 }
 
 // GuardTunnels sets the guard of encrypted tunnels. The rules change at once, but not before the first

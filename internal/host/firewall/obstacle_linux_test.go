@@ -169,12 +169,12 @@ func TestObstaclesOfExposedHost(t *testing.T) {
 
 // TestIptablesObstacles adds rules to those of Docker and kube-proxy.
 func TestIptablesObstacles(t *testing.T) {
+	labtest.Heavy(t)
 	h, _, _ := outside(t)
 	within(t, h, func() { filterBridges(t) })
-	iptables := labtest.RequireTool(t, "iptables-nft", "iptables")
 	run := func(rules string) {
 		script := `set -e; while read -r rule; do [ -z "$rule" ] || "$0" $rule; done`
-		cmd := h.Command(t.Context(), "sh", "-c", script, iptables)
+		cmd := withIptables(t, h, "/bin/sh", "-c", script, "iptables-nft")
 		cmd.Stdin = strings.NewReader(rules + "\n")
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", out)
