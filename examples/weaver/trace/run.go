@@ -221,7 +221,7 @@ func (t *run) observe(ctx context.Context, live bool, wait time.Duration) (o out
 		if o.Flow, err = t.await(ctx, wait); err != nil {
 			return o, err
 		}
-	} else if err := t.agent.RPC.Call(ctx, t.result.From.Peer, methodProbe, t.request, &o); err != nil {
+	} else if o, err = t.probe(ctx); err != nil {
 		return o, err
 	}
 	if err := backoff.Sleep(ctx, settle+2*o.Answer); err != nil { // a busy host or a slow link needs more
@@ -235,6 +235,23 @@ func (t *run) observe(ctx context.Context, live bool, wait time.Duration) (o out
 	}
 	t.note(o.Flow, seen)
 	return o, nil
+}
+
+// probe has the first host send a probe, and a second one if nothing left the container. That happens if the
+// kernel has just sent its last ARP request for an earlier packet, and drops the probe along with that packet.
+func (t *run) probe(ctx context.Context) (o outcome, err error) {
+	_ = t.forget(ctx) // a host that fails here fails again when it is asked for its packets
+	send := func() (o outcome, err error) {
+		err = t.agent.RPC.Call(ctx, t.result.From.Peer, methodProbe, t.request, &o)
+		return o, err
+	}
+	if o, err = send(); err != nil || o.Answer > 0 || o.Error != "" {
+		return o, err
+	}
+	if _, left, err := t.poll(ctx, settle, func(s sighting) bool { return s.Flow.From == t.result.From.Addr }); left || err != nil {
+		return o, nil
+	}
+	return send()
 }
 
 // end ends the watches of all hosts, which have room for few.
