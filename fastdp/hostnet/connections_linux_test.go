@@ -212,3 +212,22 @@ func TestFlowsFollowTheRoute(t *testing.T) {
 		eventually(t, "the replies stop with the route", func() bool { return !replies() })
 	})
 }
+
+// The first review of the connections comes only after both changes, because the Host is not running yet.
+func TestBriefMasqueradingEnds(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables) {
+		return
+	}
+	forEachSite(t, func(t *testing.T, s *site) {
+		s.stop()
+		c := gatewayConfig
+		c.Attached = []hostnet.Attachment{{Port: "web", Network: s.route.Network}}
+		start(t, c, func(h *hostnet.Host) {
+			s.Host = h
+			s.setRoute(t, func(*hostnet.Route) {})
+			eventually(t, "masqueraded", func() bool { return s.outbound(t) == "198.51.100.1" })
+			s.setRoute(t, routed)
+		})
+		eventually(t, "the stale translation ends", func() bool { return s.outbound(t) == s.container.addr })
+	})
+}
