@@ -7,6 +7,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
@@ -14,7 +15,6 @@ import (
 func (list redirects) describe(b *nft.Batch) {
 	const output, prerouting, postrouting, queries = "output", "prerouting", "postrouting", "queries"
 	const filter, responses = "untracked", "responses"
-	const destinationNAT = 0x20 // IPS_DST_NAT
 	sourcePort := nft.Transport(0, 2)
 
 	// Docker translates the queries for its server at the usual priority.
@@ -29,11 +29,11 @@ func (list redirects) describe(b *nft.Batch) {
 		b.Rule(output, isQuery, nft.Jump(queries))
 		b.Rule(prerouting, isQuery, nft.Jump(queries))
 		// The source address was chosen for the original destination, which may be on another interface.
-		b.Rule(postrouting, isQuery, conntrackBit(expr.CtKeySTATUS, destinationNAT), nft.OutputName.Compare(expr.CmpOpNeq, 'l', 'o', 0), nft.Expr{&expr.Masq{}})
+		b.Rule(postrouting, isQuery, nft.HasStatus(conntrack.StatusDestinationNAT), nft.OutputName.Compare(expr.CmpOpNeq, 'l', 'o', 0), nft.Expr{&expr.Masq{}})
 		// When a review has deleted the entry of a flow that bypassed the gateway, a late response would create a
 		// new entry. The client's further queries would count as its replies, which NAT rules do not see.
 		b.Rule(filter, nft.Protocol.Is(protocol), sourcePort.Is16(dnsPort), nft.DestinationPort.Compare(expr.CmpOpNeq, 0, dnsPort),
-			conntrackBit(expr.CtKeySTATE, expr.CtStateBitNEW), nft.Jump(responses))
+			nft.InState(expr.CtStateBitNEW), nft.Jump(responses))
 	}
 	for _, r := range list {
 		action, unsolicited := nft.Return(), nft.Drop()

@@ -2,7 +2,6 @@ package nsrules
 
 import (
 	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -33,8 +32,8 @@ func baseRules(b *nft.Batch) {
 	// prevent the translation. The client then gets an error instead of a timeout. Other protocols than TCP
 	// and UDP go out unchanged, and find the address unreachable, as if it belonged to a stopped container.
 	b.Chain(refuse)
-	b.Rule(refuse, conntrackBit(expr.CtKeySTATE, expr.CtStateBitINVALID), nft.Return()) // a stray segment of a live connection
-	b.Rule(refuse, conntrackBit(expr.CtKeySTATUS, confirmed), nft.Return())             // older than the rules; see staleFlows
+	b.Rule(refuse, nft.InState(expr.CtStateBitINVALID), nft.Return()) // a stray segment of a live connection
+	b.Rule(refuse, nft.HasStatus(confirmed), nft.Return())            // older than the rules; see staleFlows
 	b.Rule(refuse, nft.Protocol.Is(unix.IPPROTO_TCP), nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
 	b.Rule(refuse, nft.Protocol.Is(unix.IPPROTO_UDP), nft.Expr{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}})
 
@@ -53,11 +52,6 @@ func baseRules(b *nft.Batch) {
 			b.Rule(filter, isVirtual, nft.Goto(refuse))
 		}
 	}
-}
-
-// conntrackBit matches if a bit is set in the state or the status of the packet's connection.
-func conntrackBit(key expr.CtKey, bit uint32) nft.Expr {
-	return nft.Conntrack(key, 4).Masked(binary.NativeEndian.AppendUint32(nil, bit)...).Compare(expr.CmpOpNeq, 0, 0, 0, 0)
 }
 
 // mapName names the map from the virtual addresses that have backends to their chains.
