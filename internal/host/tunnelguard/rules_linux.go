@@ -10,7 +10,6 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
@@ -104,10 +103,11 @@ func (r Rules) addICMP(b *nft.Batch) {
 
 // addNAT drops the tunnel packets that a DNAT rule has diverted before their encryption or after their decryption.
 func (r Rules) addNAT(b *nft.Batch, bridge string) {
+	const destinationNAT = 0x20 // IPS_DST_NAT
 	wasTunnel := slices.Concat(isUDP(), nft.Conntrack(expr.CtKeyDIRECTION, 1).Is(0), nft.In(setPorts, nft.OriginalPort))
 	b.Rule(chainOutput, wasTunnel, nft.Drop()) // an earlier rule has handled the packets that kept their port
 	b.BaseChain(chainPrerouting, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+1)
 	// Without the first condition, the eBPF shortcut could not prove that bridged packets are unaffected.
 	notBridged := nft.InputName.Compare(expr.CmpOpNeq, append([]byte(bridge), 0)...)
-	b.Rule(chainPrerouting, notBridged, nft.Decrypted.Is(1), wasTunnel, nft.HasStatus(conntrack.StatusDestinationNAT), nft.Drop())
+	b.Rule(chainPrerouting, notBridged, nft.Decrypted.Is(1), wasTunnel, nft.HasStatus(destinationNAT), nft.Drop())
 }
