@@ -37,6 +37,7 @@ type reconciler struct {
 	pulled   time.Time
 	received uint64           // bytes from awaited when the timeout began
 	timeout  <-chan time.Time // nil if no state is awaited
+	lost     <-chan struct{}  // closed when the connection to awaited ends
 }
 
 // byNeighbour holds the latest message of one kind from each neighbour. The zero value is empty.
@@ -61,12 +62,15 @@ func (r *reconciler) offer(n *neighbour) bool {
 
 func (r *reconciler) await(n *neighbour) {
 	_, r.received, _ = n.Stats()
-	r.awaited, r.pulled, r.timeout = n, time.Now(), time.After(pullTimeout)
+	r.awaited, r.pulled, r.timeout, r.lost = n, time.Now(), time.After(pullTimeout), n.Context().Done()
 }
+
+// stopWaiting lets the next offer cause a pull.
+func (r *reconciler) stopWaiting() { r.awaited, r.timeout, r.lost = nil, nil, nil }
 
 func (r *reconciler) onGossip(from peer.Name) {
 	if r.awaited != nil && r.awaited.name() == from {
-		r.awaited, r.timeout = nil, nil
+		r.stopWaiting()
 	}
 }
 
@@ -74,7 +78,7 @@ func (r *reconciler) onTimeout() {
 	if _, received, _ := r.awaited.Stats(); received-r.received >= minPullProgress && time.Since(r.pulled) < maxPullTime {
 		r.received, r.timeout = received, time.After(pullTimeout) // a second copy would only slow this copy down
 	} else {
-		r.awaited, r.timeout = nil, nil
+		r.stopWaiting()
 	}
 }
 

@@ -180,6 +180,22 @@ func TestUnansweredPullTimesOut(t *testing.T) {
 	})
 }
 
+// When two peers dial each other, the connection that carried the pull may be the one that is closed.
+func TestPullMovesOnWhenConnectionEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := meshtest.NewNetwork(time.Millisecond)
+		p := startLetterPeer(t, inMemory(n, 1), "")
+		synctest.Wait()
+		asked := joinDelta(t, n, name(9))
+		asked.send(t, wire.ChannelMessage(wire.DeltaOffer, "letters", wire.DigestHash([]byte("xyz"))))
+		time.Sleep(100 * time.Millisecond)
+		startLetterPeer(t, inMemory(n, 2, 1), "abc")
+		require.Empty(t, p.receivedAfter(pullTimeout/10))
+		require.NoError(t, asked.Close())
+		require.Equal(t, "abc", p.receivedAfter(pullTimeout/10))
+	})
+}
+
 func TestPullWaitsWhileBytesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(time.Millisecond)

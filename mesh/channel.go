@@ -160,6 +160,8 @@ func (c *channel) run(ctx context.Context) {
 		case <-c.inbox.wake:
 		case <-c.repair.timeout:
 			c.repair.onTimeout()
+		case <-c.repair.lost:
+			c.repair.stopWaiting()
 		case <-c.withheld:
 			c.withheld = nil
 			c.repeatBroadcasts()

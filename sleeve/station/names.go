@@ -30,6 +30,17 @@ const (
 	nameProbeInterval = 100 * time.Millisecond
 )
 
+// waitNames waits until the names of the other hosts have arrived. Until then, the station could
+// neither resolve them nor notice that its own name is taken.
+func (n *Node) waitNames(ctx context.Context) error {
+	for !n.names.Ready() {
+		if err := backoff.Sleep(ctx, nameProbeInterval); err != nil {
+			return fmt.Errorf("wait for the names of other hosts: %w", err)
+		}
+	}
+	return nil
+}
+
 // register registers the configured host name. Without one, it tries the name of the machine and
 // falls back to a name that includes the peer name.
 func (n *Node) register(ctx context.Context) error {

@@ -249,8 +249,11 @@ func (n *Node) enter(ctx context.Context) (err error) {
 		if err := n.waitLink(ctx); err != nil {
 			return err
 		}
+		if err := n.waitNames(ctx); err != nil {
+			return err
+		}
 	}
-	if err := n.register(ctx); err != nil { // after the link is up, since the names of the other hosts have arrived by then
+	if err := n.register(ctx); err != nil {
 		return err
 	}
 	if n.addr6.IsValid() && n.addr6 != n.addr {
