@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -224,7 +225,8 @@ func TestRepair(t *testing.T) {
 		ns, err := namespace.Open(r.client.Path())
 		require.NoError(r, err)
 		defer ns.Close()
-		list := func() string { return nfttest.Run(r, r.client.Namespace, "list ruleset") }
+		flows := regexp.MustCompile(`\s*elements = \{[^}]*expires[^}]*\}`)
+		list := func() string { return flows.ReplaceAllString(nfttest.Run(r, r.client.Namespace, "list ruleset"), "") }
 		r.apply(r.virtual.Next())
 		outdated := list()
 		r.apply(r.backendAddr)

@@ -152,7 +152,7 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	}
 	h.firstRule.Do(func() { _ = h.firewall.Check() }) // Status reports the errors
 	filter := h.defaultFilter()
-	defer h.Wake() // a repair may have skipped the port in the meantime
+	defer h.portChanged(a.Port)
 	p := h.ports.lock(a.Port)
 	defer h.ports.unlock(p)
 	before := p.record
@@ -184,7 +184,7 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 func (h *Host) onceBridgeExists(ctx context.Context, f func() error) error {
 	err := f()
 	for try := 0; try < bridgeRetries && errors.Is(err, device.ErrNoDevice); try++ {
-		h.Wake()
+		h.reconciler.Poke()
 		if err = backoff.Sleep(ctx, bridgeRetryInterval); err == nil {
 			err = f()
 		}
@@ -199,6 +199,7 @@ func (h *Host) Detach(ctx context.Context, port string) error {
 	if err := cmp.Or(h.checkOpen(), device.CheckNames(port)); err != nil {
 		return err
 	}
+	defer h.portChanged(port)
 	p := h.ports.lock(port)
 	defer h.ports.unlock(p)
 	if err := errors.Join(h.ports.leave(ctx, p), device.RemovePair(port)); err != nil {

@@ -50,7 +50,11 @@ func (h *Host) Expose(e Exposure) error {
 	if err := errors.Join(h.checkOpen(), checkRoutes(e.Routes), device.Attachment{HostName: h.cfg.Bridge, Addresses: e.Addresses}.Check()); err != nil {
 		return err
 	}
+	before := h.exposure.current().Addresses
 	err := h.exposure.set(e)
+	if !slices.Equal(before, e.Addresses) {
+		h.observers.notify("")
+	}
 	_, _ = h.applyRouting() // Run retries
 	_ = h.firewall.Check()
 	return err

@@ -84,17 +84,17 @@ func (h *Host) closeIsolation() error {
 	return errors.Join(h.ports.filters.SetRange(netip.Prefix{}), backstop.Remove(h.cfg.Bridge))
 }
 
-// networks returns the subnets of the named networks that have a member on this host.
-func (t *portTable) networks() []netip.Prefix {
+// hasMembers reports whether any port is in a named network.
+func (t *portTable) hasMembers() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.filters.Networks()
+	return t.filters.HasMembers()
 }
 
 // networksExist reports whether the cluster may have named networks. The caller must hold no lock of the
 // port table, because the callback may wait for a request.
 func (h *Host) networksExist() bool {
-	return h.cfg.NetworksExist == nil || len(h.ports.networks()) > 0 || h.cfg.NetworksExist()
+	return h.cfg.NetworksExist == nil || h.ports.hasMembers() || h.cfg.NetworksExist()
 }
 
 // defaultFilter returns the backstop for a port in the default network. It is zero while there are no named
@@ -156,7 +156,7 @@ func (h *Host) wantedFirewall() firewall.Rules {
 		IPv6: h.cfg.IPv6, Isolated: h.cfg.isolated(), PeerPort: h.cfg.PeerPort,
 		Routes: firewallRoutes(h.cfg.Bridge, e.Routes), Workloads: e.Workloads, Subnets: h.ports.defaultSubnets,
 	}
-	if len(h.ports.networks()) > 0 {
+	if h.ports.hasMembers() {
 		rules.Docker = h.cfg.DockerBridge
 	}
 	return rules
@@ -181,9 +181,13 @@ func (h *Host) applyRouting() (repaired bool, err error) {
 func (t *portTable) problems() (list []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, subnet := range t.filters.Networks() {
-		for name, p := range t.byName {
-			if !p.record.Network.IsValid() && slices.ContainsFunc(p.record.Addresses, func(a netip.Prefix) bool { return subnet.Contains(a.Addr()) }) {
+	networks := t.filters.Networks()
+	for name, p := range t.byName {
+		if p.record.Network.IsValid() {
+			continue
+		}
+		for _, subnet := range networks {
+			if slices.ContainsFunc(p.record.Addresses, func(a netip.Prefix) bool { return subnet.Contains(a.Addr()) }) {
 				list = append(list, fmt.Sprintf("port %s has an address in network %s, but is not isolated in that network; set Attachment.Network", name, subnet))
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -39,8 +40,11 @@ type Host struct {
 	routingMu  sync.Mutex // held by applyRouting
 	ports      portTable
 	exposure   exposure
-	addresses  addressCache
-	reused     chan netip.Addr // see ObserveClaim
+	devices    *repair.Group // the repair tasks of the ports, by device name
+	shared     portSettings  // belongs to the running pass
+	observers  observers
+	addresses  func() *addressTracker // for ContainerAddresses; created on first use
+	reused     chan netip.Addr        // see ObserveClaim
 	probeMACs  macPool
 
 	// constant after Open
@@ -63,7 +67,7 @@ func Open(c Config) (*Host, error) {
 		return nil, fmt.Errorf("hostnet: %w on %s", errors.ErrUnsupported, runtime.GOOS)
 	}
 	h := &Host{cfg: c, reconciler: wiring.NewReconciler(c.Log)}
-	h.reused = make(chan netip.Addr, maxReused)
+	h.reused, h.addresses = make(chan netip.Addr, maxReused), sync.OnceValue(h.newTracker)
 	if h.lock, err = wiring.Lock(c.Bridge); err != nil {
 		return nil, err
 	}
@@ -115,7 +119,9 @@ func (h *Host) keep(links wiring.Links) (err error) {
 		return err
 	}
 	h.reconciler.Add("addresses of the host", h.exposure.repair)
-	h.reconciler.AddEach("port", h.portTasks)
+	h.reconciler.Loop.Add("bridge ports", h.markPorts)
+	h.devices = h.reconciler.AddGroup("port", h.deviceNames, h.portTask)
+	h.reconciler.ObserveLinks(h.deviceChanged)
 	h.adoptTunnelGuard()
 	if err := h.openGuards(links); err != nil {
 		return err
@@ -164,8 +170,8 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 }
 
 // Maintain adds a task that Run calls after its own repairs: whenever a network device or an address
-// of the host changes, after [Host.Wake], and every 10 seconds. Use it to release the addresses of
-// containers that have exited, for example.
+// of the host changes, after [Host.Wake], and every 10 seconds. For work that concerns single
+// containers, use [Host.ObserveDevices] instead.
 //
 // The task returns a description of each repair that it made. Run logs repairs and errors, reports
 // them in [Status], and backs off if the task keeps failing or repairing. Tasks run one at a time, so a
@@ -174,8 +180,12 @@ func (h *Host) Maintain(name string, task func(context.Context) (repairs []strin
 	h.reconciler.Add(name, func(ctx context.Context) (device.Changes, error) { return task(ctx) })
 }
 
-// Wake makes Run verify the host and call the tasks soon. It does not block.
-func (h *Host) Wake() { h.reconciler.Poke() }
+// Wake makes Run verify the whole host and call the tasks soon. It does not block.
+func (h *Host) Wake() {
+	h.devices.MarkAll()
+	h.observers.notify("")
+	h.reconciler.Poke()
+}
 
 // Run repairs the wiring until ctx is cancelled, and then returns nil. A repair that fails is
 // retried and reported in [Status]. Run may be called once.
@@ -198,7 +208,7 @@ func (h *Host) Close() error {
 	if h.closed.Swap(true) {
 		return nil
 	}
-	h.addresses.close()
+	h.observers.close()
 	return errors.Join(h.closeIsolation(), h.bridge.Close(), h.lock.Close())
 }
 

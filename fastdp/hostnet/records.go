@@ -90,9 +90,10 @@ func randomMAC() net.HardwareAddr {
 // setRecord replaces the record of a locked port, and applies the rules that depend on it. After an error the
 // record is replaced all the same, and Run keeps trying to apply it.
 func (h *Host) setRecord(p *port, r record) error {
+	hadMembers := h.ports.hasMembers()
 	before, err := h.ports.set(p, r)
 	_, wasHost := before.hostInterface()
-	if _, isHost := r.hostInterface(); isHost || wasHost || before.Network != r.Network {
+	if _, isHost := r.hostInterface(); isHost || wasHost || r.Network.IsValid() && !hadMembers || before.Network.IsValid() && !h.ports.hasMembers() {
 		_, errRouting := h.applyRouting()
 		err = errors.Join(err, h.firewall.Check(), errRouting)
 	}

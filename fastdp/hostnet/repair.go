@@ -3,7 +3,9 @@ package hostnet
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
+	"slices"
 
 	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/device"
@@ -12,41 +14,59 @@ import (
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
-// portPass is one comparison of the host's devices with the records of the ports.
-type portPass struct {
-	*Host
-	links wiring.Links
-	// filter is the backstop for a port in the default network.
-	filter backstop.Filter
+// portSettings are the settings that all ports of the bridge depend on.
+type portSettings struct {
+	bridge int // the index of the bridge, or 0 if it is missing
+	mtu    int
+	filter backstop.Filter // for a port in the default network
 }
 
-// portTasks yields a repair task for each port of the bridge, and for the bridge's own interface.
-func (h *Host) portTasks(yield func(string, repair.Task) bool) {
-	links, err := h.reconciler.Links()
+// markPorts is the task that precedes the tasks of the ports. It marks the ports that need a repair for another
+// reason than a change of their device.
+func (h *Host) markPorts(context.Context) ([]string, error) {
+	links, err := h.reconciler.Select(h.bridge.Name)
+	mtu, errMTU := h.bridge.ReadPortMTU()
+	if err := errors.Join(err, errMTU); err != nil {
+		return nil, err
+	}
+	if now := (portSettings{links.ByName[h.bridge.Name].Index, mtu, h.defaultFilter()}); now != h.shared {
+		h.shared = now
+		h.devices.MarkAll()
+	}
+	for _, name := range h.backstop.Outdated() {
+		h.devices.Mark(name)
+	}
+	return nil, nil
+}
+
+// deviceNames returns the names of all network devices of the host.
+func (h *Host) deviceNames() []string {
+	links, _ := h.reconciler.Links() // markPorts reports the error
+	return slices.Collect(maps.Keys(links.ByName))
+}
+
+// portTask returns the repair task for a port of the bridge or for the bridge's own interface, and otherwise nil.
+func (h *Host) portTask(name string) repair.Task {
+	links, err := h.reconciler.Select(name)
 	if err != nil {
-		yield("", func(context.Context) ([]string, error) { return nil, err })
-		return
+		return func(context.Context) ([]string, error) { return nil, err }
 	}
-	pass, bridge := portPass{h, links, h.defaultFilter()}, links.ByName[h.bridge.Name].Index
-	for _, l := range links.ByIndex {
-		var task repair.Task
-		switch p := h.ports.find(l.Name); {
-		case p != nil && links.Port(l.Name):
-			task = func(ctx context.Context) ([]string, error) { return pass.repairPort(ctx, p, l) }
-		case l.Index == bridge, l.Master == bridge && bridge != 0 && !portguard.IsUplink(l.Name):
-			// The host and the ports of other programs are in the default network.
-			f := pass.filter
-			f.IsBridge = l.Index == bridge && f.Range.IsValid()
-			task = func(context.Context) ([]string, error) { return h.repairFilter(l, f) }
-		case h.backstop.Filtered(l.Index): // it has left the bridge
-			task = func(context.Context) ([]string, error) { return h.repairFilter(l, backstop.Filter{}) }
-		default:
-			continue
-		}
-		if !yield(l.Name, task) {
-			return
-		}
+	l, exists := links.ByName[name]
+	f, bridge := h.shared.filter, h.shared.bridge
+	switch p := h.ports.find(name); {
+	case !exists:
+		return nil
+	case p != nil && links.Port(name):
+		return func(ctx context.Context) ([]string, error) { return h.repairPort(ctx, p, links) }
+	case l.Index == bridge, l.Master == bridge && bridge != 0 && !portguard.IsUplink(name):
+		// The host and the ports of other programs are in the default network.
+		f.IsBridge = l.Index == bridge && f.Range.IsValid()
+	case h.backstop.Filtered(l.Index): // it has left the bridge
+		f = backstop.Filter{}
+	default:
+		return nil
 	}
+	return func(context.Context) ([]string, error) { return h.repairFilter(l, f) }
 }
 
 func (h *Host) repairFilter(l device.Link, f backstop.Filter) (done []string, err error) {
@@ -58,7 +78,7 @@ func (h *Host) repairFilter(l device.Link, f backstop.Filter) (done []string, er
 }
 
 // repairPort reconnects a port that another program has changed. It skips a port that is being attached or detached.
-func (pass portPass) repairPort(ctx context.Context, p *port, l device.Link) (done []string, err error) {
+func (h *Host) repairPort(ctx context.Context, p *port, links wiring.Links) (done []string, err error) {
 	if !p.mu.TryLock() {
 		return nil, nil
 	}
@@ -66,24 +86,25 @@ func (pass portPass) repairPort(ctx context.Context, p *port, l device.Link) (do
 	if p.record.Port == "" {
 		return nil, nil
 	}
-	if done, err = pass.repairFilter(l, pass.filterFor(p.record, pass.filter)); err != nil {
+	l := links.ByName[p.name]
+	if done, err = h.repairFilter(l, h.filterFor(p.record, h.shared.filter)); err != nil {
 		return done, err
 	}
-	b := &pass.bridge
-	want := device.Settings{Name: p.name, Bridge: b.Name, Hairpin: p.record.Hairpin, MTU: b.PortMTU(pass.links), Owner: b.Name}
+	b := &h.bridge
+	want := device.Settings{Name: p.name, Bridge: b.Name, Hairpin: p.record.Hairpin, MTU: h.shared.mtu, Owner: b.Name}
 	if p.record.TAP {
 		want.Guest = p.record.MAC
 	}
 	if b.Mode == wiring.ModeDirect {
-		want.Bridge, want.Free = "", pass.links.OnBridge(p.name) // a run in another mode connected it to a bridge
+		want.Bridge, want.Free = "", links.OnBridge(p.name) // a run in another mode connected it to a bridge
 	}
-	if !want.Fits(l, pass.links.ByName[b.Name].Index) {
+	if !want.Fits(l, h.shared.bridge) {
 		var changes device.Changes
 		changes, err = device.Configure(want)
 		done = append(done, changes...)
 	}
-	if err == nil && !p.joined && pass.ports.datapath.Load() != nil {
-		err = pass.ports.join(ctx, p.name)
+	if err == nil && !p.joined && h.ports.datapath.Load() != nil {
+		err = h.ports.join(ctx, p.name)
 		p.joined = err == nil
 	}
 	if errors.Is(err, device.ErrNoDevice) || errors.Is(err, os.ErrNotExist) {

@@ -179,14 +179,15 @@ func (b *builder) startRouting() {
 // localAddresses returns the addresses of the workloads on this host. It includes allocated addresses without an
 // attachment, because a daemon in a container does not see the pods that Weave Net has attached.
 func localAddresses(attached []store.Attachment, pools overlayip.Pools) (list []netip.Addr) {
+	listed := map[netip.Addr]bool{}
 	for _, att := range attached {
 		for _, addr := range att.Addresses {
-			list = append(list, addr.Addr())
+			list, listed[addr.Addr()] = append(list, addr.Addr()), true
 		}
 	}
 	for _, o := range pools.Owners() {
 		for _, addr := range o.Addrs {
-			if overlayip.ParseOwner(o.Owner).Kind != overlayip.Host && !slices.Contains(list, addr.Addr()) {
+			if overlayip.ParseOwner(o.Owner).Kind != overlayip.Host && !listed[addr.Addr()] {
 				list = append(list, addr.Addr())
 			}
 		}

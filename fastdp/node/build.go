@@ -262,7 +262,9 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 		OnServices: func(list []network.Service) { b.attachments.Services.Set(list) },
 		State:      state,
 		SaveState: func(data []byte) error {
-			b.host.Wake() // the host leaves a removed network
+			if b.attachments != nil {
+				defer b.attachments.RegistryChanged()
+			}
 			return b.store.Set(store.KeyNetworks, json.RawMessage(data))
 		},
 	}, nil
@@ -275,7 +277,7 @@ func (b *builder) buildAttachments() (err error) {
 	b.onClose(b.machine.Rules.Close)
 	b.attachments, err = attach.New(attach.Config{
 		Machine: b.machine, Store: b.store, Known: b.found.Known, Host: b.host, Bridge: s.Host.Bridge, MTU: b.host.Status().MTU,
-		Pools: b.pools, Networks: b.engines.Networks, Names: b.dns.Table, Domain: s.Resolver.Domain,
+		Pools: b.pools, Networks: b.engines.Networks, Names: b.dns.Table, Domain: s.Resolver.Domain, Grace: s.Grace,
 		Gateways: b.hostAddrs, Expose: s.Expose, SpoofGuard: s.Host.SpoofGuard, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Terms: b.options.Terms, Log: b.log,
 	})
 	if err != nil {
@@ -285,14 +287,14 @@ func (b *builder) buildAttachments() (err error) {
 		return err
 	}
 	b.attachments.Extras = attach.NewExtras(attach.ExtraConfig{
-		Table: b.attachments.Table, Actual: b.host.ContainerAddresses, Gateways: b.hostAddrs,
+		Table: b.attachments.Table, Changes: b.host.TrackAddresses(), Gateways: b.hostAddrs,
 		IPAM: b.engines.IPAM, Range: s.IPAM.Universe, Nickname: s.Mesh.Nickname, Log: b.log,
 	})
 	if err := b.openRoutes(); err != nil {
 		return err
 	}
 	b.startRouting()
-	attach.Maintain(b.attachments, b.host, s.Grace)
+	b.attachments.Maintain()
 	return nil
 }
 

@@ -60,8 +60,8 @@ type Hooks struct {
 	// Gone is called when a workload is refused, detached, unplugged or released after its grace period, before
 	// its addresses are freed. It may be called more than once, and must not make a request for that workload.
 	Gone func(id string)
-	// Check is called for each workload that has its interface, whenever the node verifies the host: after a
-	// device has changed, and every 10 seconds. Its errors appear in Status. A call that is slow or fails
+	// Check is called for each workload that has its interface: after its port has changed, and every
+	// 10 seconds. Its errors appear in Status. A call that is slow or fails
 	// delays only the further checks and repairs of the same workload.
 	Check func(context.Context, Workload) error
 	// Linger returns how long to postpone the grace period of a workload that was unplugged at the given time,
@@ -89,7 +89,7 @@ func (n *Node) Hook(h Hooks) {
 func (n *Node) attachHooks() attach.Hooks {
 	return attach.Hooks{
 		Readdressed: func() {
-			if len(n.engines.Networks.Routes()) > 0 {
+			if n.routes != nil && n.routes.IsGateway() {
 				_ = n.hostAddrs.Refresh() // a gateway has to know its own workloads; Status reports the error
 			}
 		},

@@ -35,7 +35,10 @@ func (n *Node) HostInterfaces() (list []Workload) {
 		h := n.host.Status()
 		list = append(list, Workload{ID: overlayip.HostID, Interface: h.Bridge, MTU: h.MTU, Addresses: addrs})
 	}
-	return append(list, n.list(true)...)
+	for _, att := range n.attachments.HostInterfaces() {
+		list = append(list, n.describe(att, n.machine.Present(att)))
+	}
+	return list
 }
 
 // ExposeNetwork makes the host a member of a named network, and returns its addresses there. The host and the
@@ -73,7 +76,7 @@ func (n *Node) Leave(ctx context.Context) error {
 				return err
 			}
 		}
-		for _, own := range n.list(true) {
+		for _, own := range n.attachments.HostInterfaces() {
 			if err := n.attachments.Networks.Hide(ctx, own.NetworkID); err != nil {
 				return err
 			}

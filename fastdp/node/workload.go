@@ -90,19 +90,16 @@ func (n *Node) describe(att store.Attachment, present bool) Workload {
 	return w
 }
 
-// list returns either the workloads or the host's own interfaces in named networks.
-func (n *Node) list(ofHost bool) (list []Workload) {
+// Workloads returns the workloads of this host in the order of their IDs, including those of previous runs.
+func (n *Node) Workloads() (list []Workload) {
 	ports, _ := n.host.Ports() // the list is only a shortcut: it may lack a port that is new
 	for _, att := range n.attachments.List() {
-		if att.IsHost() == ofHost {
+		if !att.IsHost() {
 			list = append(list, n.describe(att, attach.Ports(ports).Has(att.Port) || n.machine.Present(att)))
 		}
 	}
 	return list
 }
-
-// Workloads returns the workloads of this host in the order of their IDs, including those of previous runs.
-func (n *Node) Workloads() []Workload { return n.list(false) }
 
 // Workload returns the workload with an ID.
 func (n *Node) Workload(id string) (w Workload, ok bool) {

@@ -24,10 +24,13 @@ const (
 	// maxUpdates limits the threads that are inside namespaces. It is high, to hide the RCU grace period for
 	// which the kernel makes each transaction wait.
 	maxUpdates = 64
-	// maxReviews limits the concurrent dumps of conntrack tables, each of which takes milliseconds of CPU time.
-	maxReviews = 4
-	// verifyInterval is how often Set compares a namespace with its wanted state.
+	// maxDumps limits the concurrent dumps of conntrack tables, each of which takes milliseconds of CPU time.
+	maxDumps = 4
+	// verifyInterval is how often Set and Update compare a namespace with its wanted state, if Run gets no
+	// notifications from that namespace.
 	verifyInterval = 5 * time.Second
+	// sweepInterval limits the cost of idle namespaces, however many there are. A verification takes about 1 ms.
+	sweepInterval = 2 * time.Second
 	// firstRetry is the delay after a failed update. It doubles with each failure, up to verifyInterval.
 	firstRetry = 100 * time.Millisecond
 	// slowUpdate is the duration beyond which Settle ignores a namespace. An update usually takes a few milliseconds,
@@ -57,9 +60,10 @@ type Engine struct {
 
 	mu               sync.Mutex
 	spaces           map[namespace.Identity]*space
+	byNSID           map[int]map[*space]bool // the kernel reuses an ID as soon as its namespace is gone
 	watching, closed bool
 	stop             chan struct{} // closed by Close
-	updates, reviews chan struct{} // semaphores
+	updates, dumps   chan struct{} // semaphores
 	goroutines       sync.WaitGroup
 }
 
@@ -69,8 +73,8 @@ func (e *Engine) lock() {
 	if e.spaces != nil {
 		return
 	}
-	e.spaces, e.stop = map[namespace.Identity]*space{}, make(chan struct{})
-	e.updates, e.reviews = make(chan struct{}, maxUpdates), make(chan struct{}, maxReviews)
+	e.spaces, e.byNSID, e.stop = map[namespace.Identity]*space{}, map[int]map[*space]bool{}, make(chan struct{})
+	e.updates, e.dumps = make(chan struct{}, maxUpdates), make(chan struct{}, maxDumps)
 	if e.open == nil {
 		e.open = namespace.Ref.Open
 	}
@@ -79,32 +83,51 @@ func (e *Engine) lock() {
 // Set replaces the list of clients, and starts to update the namespaces that have changed. It does not wait for
 // the updates. Clients with the same namespace are combined.
 //
-// A namespace that is no longer listed loses its rules, but keeps its routes if it had an exit gateway. Call Set
-// every few seconds too, to find the damage for which no notification has arrived.
+// A namespace that is no longer listed loses its rules, but keeps its routes if it had an exit gateway. Without Run,
+// call Set every few seconds too, to find damage.
 func (e *Engine) Set(clients []Client) {
 	wanted := combine(clients)
 	e.lock()
 	defer e.mu.Unlock()
-	for id := range wanted {
-		if e.spaces[id] == nil {
-			e.spaces[id] = &space{id: id, nsid: -1, forgotten: true, slow: make(chan struct{}), pause: backoff.Delay{Min: firstRetry, Max: verifyInterval}}
+	for id := range e.spaces {
+		if !wanted[id].listed {
+			e.set(id, desired{})
 		}
 	}
-	now := time.Now()
-	for id, s := range e.spaces {
-		want, listed := wanted[id]
-		if !listed {
-			want = desired{paths: s.want.paths, keepExit: s.want.keepExit || s.want.routing.usesExit()}
-		}
-		changed := s.forgotten || !want.equal(s.want)
-		s.want, s.reset, s.forgotten = want, s.reset || s.forgotten, false
-		switch {
-		case changed, s.err != nil && !now.Before(s.retry):
-			e.schedule(s)
-		case s.err == nil && !want.empty() && now.Sub(s.verified) > verifyInterval:
-			s.verify = true
-			e.schedule(s)
-		}
+	for id, want := range wanted {
+		e.set(id, want)
+	}
+}
+
+// Update is like Set for the clients in one namespace, and leaves the other namespaces alone.
+func (e *Engine) Update(id namespace.Identity, clients []Client) {
+	want := combine(clients)[id]
+	e.lock()
+	defer e.mu.Unlock()
+	e.set(id, want)
+}
+
+// set replaces the wanted state of a namespace. The caller must hold e.mu.
+func (e *Engine) set(id namespace.Identity, want desired) {
+	s := e.spaces[id]
+	switch {
+	case s == nil && !want.listed:
+		return
+	case s == nil:
+		s = &space{id: id, forgotten: true, slow: make(chan struct{}), pause: backoff.Delay{Min: firstRetry, Max: verifyInterval}}
+		e.spaces[id] = s
+		e.setNSID(s, -1)
+	case !want.listed:
+		want = desired{paths: s.want.paths, keepExit: s.want.keepExit || s.want.routing.usesExit()}
+	}
+	changed := s.forgotten || !want.equal(s.want)
+	s.want, s.changed, s.reset, s.forgotten = want, s.changed || changed, s.reset || s.forgotten, false
+	switch {
+	case changed, s.err != nil && !time.Now().Before(s.retry):
+		e.schedule(s)
+	case s.isDue() && (!e.watching || s.nsid < 0):
+		s.verify = true
+		e.schedule(s)
 	}
 }
 
@@ -126,7 +149,7 @@ func combine(clients []Client) map[namespace.Identity]desired {
 	return all
 }
 
-// Forget makes the next Set compare a namespace with the kernel's state, and suspends the updates of the namespace
+// Forget makes the next Set or Update compare a namespace with the kernel's state, and suspends the updates of the namespace
 // until then. Call it when a workload is attached, because the identity may not be unique.
 func (e *Engine) Forget(id namespace.Identity) {
 	e.lock()
@@ -171,15 +194,15 @@ func (e *Engine) WaitAll(ctx context.Context) (err error) {
 	return err
 }
 
-// Settle waits until the earlier calls of Set have taken effect in all namespaces that are working well. It does not
-// wait for a namespace whose last update has failed, or whose last or current update has been slow.
-func (e *Engine) Settle() {
+// Settle is like Wait for several namespaces, but waits only for those that are working well. It does not wait for a
+// namespace whose last update has failed, or whose last or current update has been slow.
+func (e *Engine) Settle(ids ...namespace.Identity) {
 	type awaited struct{ done, slow <-chan struct{} }
 	var list []awaited
 	e.lock()
-	for _, s := range e.spaces {
-		if u := cmp.Or(s.next, s.running); u != nil && s.err == nil {
-			list = append(list, awaited{u.done, s.slow})
+	for _, id := range ids {
+		if s := e.spaces[id]; s != nil && cmp.Or(s.next, s.running) != nil && s.err == nil {
+			list = append(list, awaited{cmp.Or(s.next, s.running).done, s.slow})
 		}
 	}
 	e.mu.Unlock()

@@ -83,7 +83,7 @@ func TestSlowNamespace(t *testing.T) {
 	}
 	for n := range byte(5) {
 		e.Set([]Client{slow.client(n), quick.client(n)})
-		e.Settle()
+		e.Settle(slow.Identity, quick.Identity)
 		require.NoError(t, e.Wait(t.Context(), quick.Identity))
 		quick.requireBackend(n)
 	}

@@ -15,7 +15,6 @@ import (
 func (list redirects) describe(b *nft.Batch) {
 	const output, prerouting, postrouting, queries = "output", "prerouting", "postrouting", "queries"
 	const filter, responses = "untracked", "responses"
-	sourcePort := nft.Transport(0, 2)
 
 	// Docker translates the queries for its server at the usual priority.
 	b.BaseChain(output, nftables.ChainTypeNAT, nftables.ChainHookOutput, *nftables.ChainPriorityNATDest-1)
@@ -32,7 +31,7 @@ func (list redirects) describe(b *nft.Batch) {
 		b.Rule(postrouting, isQuery, nft.HasStatus(conntrack.StatusDestinationNAT), nft.OutputName.Compare(expr.CmpOpNeq, 'l', 'o', 0), nft.Expr{&expr.Masq{}})
 		// When a review has deleted the entry of a flow that bypassed the gateway, a late response would create a
 		// new entry. The client's further queries would count as its replies, which NAT rules do not see.
-		b.Rule(filter, nft.Protocol.Is(protocol), sourcePort.Is16(dnsPort), nft.DestinationPort.Compare(expr.CmpOpNeq, 0, dnsPort),
+		b.Rule(filter, nft.Protocol.Is(protocol), nft.SourcePort.Is16(dnsPort), nft.DestinationPort.Compare(expr.CmpOpNeq, 0, dnsPort),
 			nft.InState(expr.CtStateBitNEW), nft.Jump(responses))
 	}
 	for _, r := range list {

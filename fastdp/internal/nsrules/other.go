@@ -6,11 +6,12 @@ import (
 	"context"
 	"errors"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
 
-func watchTables(context.Context, func(map[int]bool)) error { return errors.ErrUnsupported }
-func watchRoutes(context.Context, func(map[int]bool)) error { return errors.ErrUnsupported }
+func watchTables(context.Context, func(notices)) error { return errors.ErrUnsupported }
+func watchRoutes(context.Context, func(notices)) error { return errors.ErrUnsupported }
 
 func (*routeState) update(*namespace.Handle, routing, bool) (bool, error) {
 	return false, errors.ErrUnsupported
@@ -18,4 +19,12 @@ func (*routeState) update(*namespace.Handle, routing, bool) (bool, error) {
 
 func (*kernelState) writeTables(*namespace.Handle, translation, desired) (staleFlows, error) {
 	return staleFlows{}, errors.ErrUnsupported
+}
+
+func readList(*namespace.Handle, Services) ([]listedFlow, uint64, error) {
+	return nil, 0, errors.ErrUnsupported
+}
+
+func deleteListed([]listedFlow, func(*conntrack.Entry) bool) (bool, error) {
+	return false, errors.ErrUnsupported
 }

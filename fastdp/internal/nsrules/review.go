@@ -2,6 +2,7 @@ package nsrules
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"syscall"
 	"time"
@@ -17,6 +18,9 @@ const (
 	// maxFormer limits the virtual addresses, and the backends of each, that wait for a review in one namespace.
 	// Beyond that, the review treats the former backends as unknown.
 	maxFormer = 4096
+	// flowLifetime is how long a flow stays in the namespace's list after its last packet. Conntrack keeps a UDP flow
+	// or an unanswered TCP connection for two minutes at most.
+	flowLifetime = 3 * time.Minute
 )
 
 // staleFlows says which flows of a namespace may contradict its rules. The kernel applies NAT rules only to the
@@ -25,6 +29,7 @@ type staleFlows struct {
 	services, exit bool     // that table was changed or restored
 	former         Services // the backends that were removed, including all backends of removed services
 	unknown        bool     // the table for services may have had any backends
+	unlisted       bool     // the namespace has flows that are older than its list of flows
 }
 
 func (f staleFlows) empty() bool { return !f.services && !f.exit }
@@ -32,6 +37,7 @@ func (f staleFlows) empty() bool { return !f.services && !f.exit }
 // add merges other into f.
 func (f *staleFlows) add(other staleFlows) {
 	f.services, f.exit, f.unknown = f.services || other.services, f.exit || other.exit, f.unknown || other.unknown
+	f.unlisted = f.unlisted || other.unlisted
 	for virtual, backends := range other.former {
 		if len(f.former) >= maxFormer || len(f.former[virtual]) >= maxFormer {
 			f.unknown = true
@@ -59,6 +65,44 @@ func (s Services) without(next Services) Services {
 		}
 	}
 	return removed
+}
+
+// gains reports whether next translates a virtual address that s does not translate.
+func (s Services) gains(next Services) bool {
+	for virtual, backends := range next {
+		if before, known := s[virtual]; !known || len(before) == 0 && len(backends) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// A listedFlow is an element of a namespace's list of flows.
+type listedFlow struct {
+	reply conntrack.Tuple
+	idle  time.Duration
+}
+
+// suspects returns the listed flows for which contradicts may be true.
+func (f staleFlows) suspects(rules translation, flows []listedFlow) []listedFlow {
+	removed := map[netip.Addr]bool{}
+	for virtual, backends := range f.former {
+		removed[virtual] = true
+		for _, backend := range backends {
+			removed[backend] = true
+		}
+	}
+	return slices.DeleteFunc(flows, func(flow listedFlow) bool {
+		reached := flow.reply.Source
+		_, untranslated := rules.services[reached.Addr()]
+		return !f.unknown && !removed[reached.Addr()] && !untranslated && reached.Port() != 0
+	})
+}
+
+// listGap describes the flows that are missing in a namespace's list.
+type listGap struct {
+	packets uint64    // the counter of their packets, when it was last read
+	until   time.Time // when they will have expired, unless they are counted or listed by then
 }
 
 // contradicts reports whether a flow must get a new translation under the given rules.
@@ -122,29 +166,63 @@ func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) err
 	case <-e.stop:
 		return nil
 	}
-	select {
-	case e.reviews <- struct{}{}:
-		defer func() { <-e.reviews }()
-	case <-e.stop:
-		return nil
+	if stale.unlisted {
+		s.gap.until = time.Now().Add(flowLifetime)
 	}
-	e.mu.Lock()
-	paths, latest := s.want.paths, s.rules
-	e.mu.Unlock()
-	err := e.enter(s.id, paths, func(ns *namespace.Handle) error {
-		return ns.Do(func() error {
-			_, err := conntrack.Edit(0, func(entry *conntrack.Entry) conntrack.Action {
-				// A flow may follow rules that are newer than settleTime.
-				if stale.contradicts(settled, entry) && stale.contradicts(latest, entry) {
-					return conntrack.Delete
-				}
-				return conntrack.Keep
-			})
-			return err
-		})
+	// inside calls f in the namespace with a test for the entries to delete. It waits for a place in a semaphore first.
+	inside := func(places chan struct{}, f func(*namespace.Handle, func(*conntrack.Entry) bool) error) error {
+		select {
+		case places <- struct{}{}:
+			defer func() { <-places }()
+		case <-e.stop:
+			return nil
+		}
+		e.mu.Lock()
+		paths, latest := s.want.paths, s.rules
+		e.mu.Unlock()
+		unwanted := func(entry *conntrack.Entry) bool { // a flow may follow rules that are newer than settleTime
+			return stale.contradicts(settled, entry) && stale.contradicts(latest, entry)
+		}
+		return e.enter(s.id, paths, func(ns *namespace.Handle) error { return ns.Do(func() error { return f(ns, unwanted) }) })
+	}
+	done := true
+	err := inside(e.updates, func(ns *namespace.Handle, unwanted func(*conntrack.Entry) bool) (err error) {
+		done, err = stale.reviewListed(ns, settled, &s.gap, unwanted)
+		return err
 	})
+	if !done {
+		err = inside(e.dumps, reviewAll)
+	}
 	if errors.Is(err, errors.ErrUnsupported) { // the entries expire when they are idle
 		return nil
 	}
+	return err
+}
+
+// reviewListed deletes the unwanted entries of the listed flows, and reports whether there can be no others. The
+// calling thread must be in the namespace.
+func (f staleFlows) reviewListed(ns *namespace.Handle, rules translation, gap *listGap, unwanted func(*conntrack.Entry) bool) (done bool, err error) {
+	if entries, _ := conntrack.Usage(); entries == 0 {
+		return true, nil
+	}
+	flows, packets, err := readList(ns, rules.services)
+	if err != nil { // the table is gone, or is about to be restored
+		return false, nil
+	}
+	if packets != gap.packets {
+		*gap = listGap{packets, time.Now().Add(flowLifetime)}
+	}
+	found, err := deleteListed(f.suspects(rules, flows), unwanted)
+	return found && !f.exit && time.Now().After(gap.until), err
+}
+
+// reviewAll deletes the unwanted entries of the calling thread's namespace.
+func reviewAll(_ *namespace.Handle, unwanted func(*conntrack.Entry) bool) error {
+	_, err := conntrack.Edit(0, func(entry *conntrack.Entry) conntrack.Action {
+		if unwanted(entry) {
+			return conntrack.Delete
+		}
+		return conntrack.Keep
+	})
 	return err
 }

@@ -271,12 +271,12 @@ func (r rule) kernelRule() *netlink.Rule {
 
 // watchRoutes is like watchTables for the routes and rules. The kernel does not report the IPv4 routes that it deletes
 // with an interface, but it does report the routes of the interface's addresses when they return.
-func watchRoutes(ctx context.Context, changed func(ids map[int]bool)) error {
+func watchRoutes(ctx context.Context, changed func(notices)) error {
 	groups := []uint32{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE}
-	return watchClients(ctx, nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: groups}, changed, func(m nlwatch.Message) bool {
+	return watchClients(ctx, nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: groups}, changed, func(m nlwatch.Message) (uint32, bool) {
 		const protocolAt = 5 // in struct rtmsg
 		ours := m.Type == unix.RTM_NEWROUTE && len(m.Data) > protocolAt && m.Data[protocolAt] == routeProtocol
-		return m.NetNSID >= 0 && !ours && m.Type != unix.RTM_NEWRULE
+		return 0, m.NetNSID >= 0 && !ours && m.Type != unix.RTM_NEWRULE
 	})
 }
 

@@ -29,7 +29,8 @@ func (d desired) equal(other desired) bool {
 		d.services.equal(other.services) && d.routing.equal(other.routing)
 }
 
-// space is the state of one namespace. Engine.mu guards all fields except kernel.
+// space is the state of one namespace. Engine.mu guards all fields except kernel and gap, which belong to the running
+// update and the running review.
 type space struct {
 	id        namespace.Identity
 	want      desired
@@ -38,8 +39,10 @@ type space struct {
 
 	// At most one update runs and one waits, so changes are coalesced.
 	running, next *update
-	verify        bool // the next update compares the namespace with the kernel's state
-	reset         bool // the next update discards kernel first
+	changed       bool   // want has changed since the last update began
+	verify        bool   // the next update compares the namespace with the kernel's state
+	reset         bool   // the next update discards kernel first
+	announced     uint32 // the latest generation in which one of our tables has changed, since the last update began
 	kernel        kernelState
 	slow          chan struct{} // closed when an update takes longer than slowUpdate; replaced after a quick update
 
@@ -56,6 +59,12 @@ type space struct {
 	stale     staleFlows // waits for the next review
 	reviewing bool
 	reviewErr error
+	gap       listGap
+}
+
+// isDue reports whether the namespace has rules that have not been compared with the kernel's state for a while.
+func (s *space) isDue() bool {
+	return s.err == nil && !s.want.empty() && time.Since(s.verified) > verifyInterval
 }
 
 // An update is one attempt to bring a namespace into its wanted state.
@@ -119,8 +128,9 @@ func (e *Engine) work(s *space) {
 
 // prune deletes a namespace for which nothing is left to do. The caller must hold e.mu.
 func (e *Engine) prune(s *space) {
-	if !s.want.listed && s.err == nil && s.running == nil && s.next == nil && !s.reviewing {
+	if e.spaces[s.id] == s && !s.want.listed && s.err == nil && s.running == nil && s.next == nil && !s.reviewing {
 		delete(e.spaces, s.id)
+		e.unindex(s)
 	}
 }
 
@@ -132,7 +142,12 @@ func (e *Engine) update(s *space) error {
 	if s.reset {
 		s.kernel = newKernelState()
 	}
-	want, verify, k := s.want, s.verify || s.reset || s.err != nil, &s.kernel
+	want, k := s.want, &s.kernel
+	verify := s.verify || s.reset || s.err != nil || s.announced > k.generation // our own transactions are announced too
+	changed := s.changed
+	if s.announced, s.changed = 0, false; !verify && !changed {
+		return nil
+	}
 	want.keepExit = want.keepExit && !(s.reverted && k.examined && !k.foundExit)
 	if s.verify, s.reset = false, false; verify {
 		s.verified = time.Now()
@@ -157,7 +172,8 @@ func (e *Engine) update(s *space) error {
 	if errors.Is(err, errReplaced) { // only the next Set can tell whether the new namespace is a client
 		s.forgotten, err = s.forgotten || !s.reset, nil
 	}
-	s.err, s.nsid, s.shadows, s.rules = err, k.nsid, k.routes.shadows, k.rules
+	s.err, s.shadows, s.rules = err, k.routes.shadows, k.rules
+	e.setNSID(s, k.nsid)
 	s.stale.add(stale)
 	e.scheduleReview(s)
 	if err == nil {

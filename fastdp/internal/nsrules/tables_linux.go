@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlwatch"
@@ -27,7 +28,6 @@ type table struct {
 	same     bool             // the contents have not changed since the previous update
 	describe func(*nft.Batch) // adds the whole contents
 	change   func(*nft.Batch) // turns the previous contents into the new contents; may be nil
-	stale    *bool            // set if flows may contradict the table
 }
 
 // writeTables makes the tables of a namespace match want, except for the tables that d keeps.
@@ -37,30 +37,41 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	// If the generation differs, another program has changed some table, perhaps ours.
 	trusted := generation != 0 && generation == k.generation
 	tables := []table{{
-		name: servicesTable, keep: d.keepServices, empty: len(want.services) == 0, same: want.services.equal(old.services), stale: &stale.services,
-		describe: func(b *nft.Batch) { baseRules(b); changeRules(b, nil, want.services) },
+		name: servicesTable, keep: d.keepServices, empty: len(want.services) == 0, same: want.services.equal(old.services),
+		describe: func(b *nft.Batch) {
+			baseRules(b)
+			listRules(b, want.services.versions())
+			changeRules(b, nil, want.services)
+		},
 	}, {
-		name: exitTable, keep: d.keepExit, empty: len(want.exit) == 0, same: slices.Equal(want.exit, old.exit), stale: &stale.exit,
+		name: exitTable, keep: d.keepExit, empty: len(want.exit) == 0, same: slices.Equal(want.exit, old.exit),
 		describe: want.exit.describe,
 	}}
-	if trusted && len(old.services) > 0 {
+	if trusted && len(old.services) > 0 && slices.Equal(old.services.versions(), want.services.versions()) {
 		tables[0].change = func(b *nft.Batch) { changeRules(b, old.services, want.services) }
 	}
 	known := true
-	for _, t := range tables {
+	var results [2]outcome
+	for i, t := range tables {
 		if t.keep || trusted && t.same {
 			known = known && trusted
 			continue
 		}
-		wrote, failed := t.write(ns)
-		if wrote {
+		var failed error
+		if results[i], failed = t.write(ns); results[i] != unchanged {
 			generation++ // predicting the number, instead of reading it, exposes a concurrent transaction
+		} else if !t.same { // a previous run may have written the table, and ended before its review
+			results[i] = edited
 		}
-		*t.stale = wrote || !t.same // a previous run may have written the table, and ended before its review
 		err = errors.Join(err, failed)
 	}
-	if stale.services {
-		stale.former, stale.unknown = old.services.without(want.services), !trusted
+	if services, exit := results[0], results[1]; services != unchanged || exit != unchanged {
+		stale = staleFlows{exit: exit != unchanged, former: old.services.without(want.services), unknown: !trusted, unlisted: services == replaced}
+		// A further backend does not affect any flow.
+		stale.services = services != unchanged && (stale.unknown || stale.unlisted || len(stale.former) > 0 || old.services.gains(want.services))
+	}
+	if slices.Contains(results[:], replaced) && !prepareConntrack(ns) {
+		stale = staleFlows{}
 	}
 	if k.rules, k.generation = want, generation; err != nil || !known {
 		k.generation = 0
@@ -68,39 +79,70 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	return stale, err
 }
 
-// write updates the kernel's table, and reports whether that took a transaction.
-func (t table) write(ns *namespace.Handle) (wrote bool, err error) {
+// An outcome says what a write has done to a table. Any change takes one transaction.
+type outcome int
+
+const (
+	unchanged outcome = iota
+	edited            // or removed
+	replaced          // or created
+)
+
+// write updates the kernel's table.
+func (t table) write(ns *namespace.Handle) (outcome, error) {
 	kernel := nft.NewTable(nftables.TableFamilyINet, t.name, ns.Fd())
 	if t.empty {
 		rules, err := kernel.Remove()
-		return rules > 0, err
+		if rules == 0 {
+			return unchanged, err
+		}
+		return edited, err
 	}
 	if t.change != nil && kernel.Update(t.change) == nil {
-		return true, nil
+		return edited, nil
 	}
-	d, err := kernel.Sync(t.describe)
-	if d.Replaced {
-		// Conntrack does not translate a segment that it considers out of window. The client would then
-		// answer that segment with a reset, which ends the connection at the backend.
-		_ = ns.Do(func() error {
-			return os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", []byte("1"), 0)
-		})
+	switch d, err := kernel.Sync(t.describe); {
+	case d.Replaced:
+		return replaced, err
+	case len(d.Added)+d.Removed > 0:
+		return edited, err
+	default:
+		return unchanged, err
 	}
-	return d.Replaced || len(d.Added)+d.Removed > 0, err
 }
 
-// watchTables calls changed with the IDs of the namespaces in which one of our tables has changed, or with nil if
+// prepareConntrack configures conntrack for a new table, and reports whether the namespace has any flows yet.
+func prepareConntrack(ns *namespace.Handle) (hasFlows bool) {
+	hasFlows = true
+	_ = ns.Do(func() error {
+		entries, _ := conntrack.Usage()
+		hasFlows = entries > 0
+		// Conntrack does not translate a segment that it considers out of window. The client would then
+		// answer that segment with a reset, which ends the connection at the backend.
+		return os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", []byte("1"), 0)
+	})
+	return hasFlows
+}
+
+// watchTables calls changed for the transactions that change one of our tables in any namespace, or with nil if
 // a table may have changed anywhere. It subscribes on the host, because a socket in a client's namespace would keep
 // that namespace alive. It returns nil when ctx is canceled.
-func watchTables(ctx context.Context, changed func(nsids map[int]bool)) error {
+func watchTables(ctx context.Context, changed func(notices)) error {
 	subscription := nlwatch.Config{Protocol: unix.NETLINK_NETFILTER, Groups: []uint32{unix.NFNLGRP_NFTABLES}}
-	return watchClients(ctx, subscription, changed, func(m nlwatch.Message) bool {
-		c, _ := nft.ParseChange(m)
-		return c.Table == servicesTable || c.Table == exitTable
+	touched := map[int]bool{} // the namespaces whose commit has not been announced yet
+	return watchClients(ctx, subscription, changed, func(m nlwatch.Message) (generation uint32, matters bool) {
+		if generation, ok := nft.ParseCommit(m); ok {
+			defer delete(touched, m.NetNSID)
+			return generation, touched[m.NetNSID]
+		}
+		if c, _ := nft.ParseChange(m); c.Table == servicesTable || c.Table == exitTable {
+			touched[m.NetNSID] = true
+		}
+		return 0, false
 	})
 }
 
-func watchClients(ctx context.Context, c nlwatch.Config, changed func(ids map[int]bool), matters func(nlwatch.Message) bool) error {
+func watchClients(ctx context.Context, c nlwatch.Config, changed func(notices), parse func(nlwatch.Message) (generation uint32, matters bool)) error {
 	c.AllNamespaces = true
 	w, err := nlwatch.Open(c)
 	if err != nil {
@@ -108,10 +150,10 @@ func watchClients(ctx context.Context, c nlwatch.Config, changed func(ids map[in
 	}
 	changed(nil)
 	return w.Run(ctx, func(b nlwatch.Batch) {
-		ids := map[int]bool{}
+		ids := notices{}
 		for _, m := range b.Messages {
-			if matters(m) {
-				ids[m.NetNSID] = true
+			if generation, matters := parse(m); matters {
+				ids[m.NetNSID] = generation
 			}
 		}
 		if b.Lost {

@@ -15,7 +15,6 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -57,17 +56,17 @@ func (k *kernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 func (b *bridge) Close() error {
 	b.kernel.mu.Lock()
 	defer b.kernel.mu.Unlock()
-	b.kernel.running = false
+	b.kernel.running, b.kernel.observer = false, nil
 	return b.port.Close()
 }
 
 func (b *bridge) Attach(ctx context.Context, a hostnet.Attachment) (net.HardwareAddr, error) {
-	defer b.Wake()
+	defer b.kernel.deviceChanged(a.Port)
 	return b.Fake.Attach(ctx, a)
 }
 
 func (b *bridge) Detach(ctx context.Context, port string) error {
-	defer b.Wake()
+	defer b.kernel.deviceChanged(port)
 	return b.Fake.Detach(ctx, port)
 }
 
@@ -75,19 +74,40 @@ func (b *bridge) Prepare(context.Context, hostnet.Attachment) (net.HardwareAddr,
 	return nil, fmt.Errorf("prepare an interface on a simulated host: %w", errors.ErrUnsupported)
 }
 
-func (b *bridge) ContainerAddresses() (map[string][]netip.Prefix, error) {
-	list, err := b.kernel.Containers("")
-	byPort := map[string][]netip.Prefix{}
-	for _, c := range list {
-		byPort[c.Port] = c.Addresses
+func (b *bridge) ObserveDevices(changed func(name string)) {
+	b.kernel.mu.Lock()
+	defer b.kernel.mu.Unlock()
+	b.kernel.observer = changed
+}
+
+func (b *bridge) TrackAddresses() func() (map[string][]netip.Prefix, error) {
+	known := map[string][]netip.Prefix{}
+	return func() (map[string][]netip.Prefix, error) {
+		list, err := b.kernel.Containers("")
+		now, changes := map[string][]netip.Prefix{}, map[string][]netip.Prefix{}
+		for _, c := range list {
+			now[c.Port] = c.Addresses
+		}
+		for _, ports := range []map[string][]netip.Prefix{known, now} {
+			for port := range ports {
+				if !slices.Equal(known[port], now[port]) {
+					changes[port] = now[port]
+				}
+			}
+		}
+		known = now
+		return changes, err
 	}
-	return byPort, err
 }
 
 func (b *bridge) Expose(e hostnet.Exposure) error {
 	b.kernel.mu.Lock()
-	defer b.kernel.mu.Unlock()
+	changed := !slices.Equal(b.kernel.exposed, e.Addresses)
 	b.kernel.exposed = slices.Clone(e.Addresses)
+	b.kernel.mu.Unlock()
+	if changed {
+		b.Wake()
+	}
 	return nil
 }
 
@@ -100,7 +120,7 @@ func (b *bridge) ExposeNetwork(ctx context.Context, network netip.Prefix, addrs 
 func (b *bridge) Network(port string) netip.Prefix { return b.kernel.ports()[port].Network }
 func (b *bridge) Port() overlay.Port               { return b.port }
 func (b *bridge) ObserveClaim(overlay.Claim)       {}
-func (b *bridge) Wake()                            { chans.Wake(b.kernel.changed) }
+func (b *bridge) Wake()                            { b.kernel.deviceChanged("") }
 
 func (b *bridge) NewDatapath(fastdp.Config) (*fastdp.Datapath, error) {
 	return nil, errors.ErrUnsupported

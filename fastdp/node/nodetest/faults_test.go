@@ -52,6 +52,12 @@ func TestChecksAreIndependent(t *testing.T) {
 		remove()
 		synctest.Wait()
 		require.Empty(t, s.Resolve(client, "db"))
+		for _, w := range s.node.Workloads() { // this counts as a change of each port
+			if !w.Unplugged {
+				s.attach(node.Request{ID: w.ID, NetNS: w.NetNS})
+			}
+		}
+		synctest.Wait()
 		require.Greater(t, healthy.Load(), checks)
 		require.Equal(t, failures, failed.Load(), "only the failing check backs off")
 

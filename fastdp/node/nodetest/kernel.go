@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
@@ -27,11 +28,12 @@ type kernel struct {
 	fake       *hostnettest.Fake
 	namespaces map[string]*netNS // by path
 	boots      int
-	created    uint64         // the number of namespaces since the last boot
-	noCookies  bool           // like Linux before 5.14
-	bridge     device.Link    // zero before the first run
-	exposed    []netip.Prefix // the bridge's addresses
-	running    bool           // a node has opened the bridge
+	created    uint64              // the number of namespaces since the last boot
+	noCookies  bool                // like Linux before 5.14
+	bridge     device.Link         // zero before the first run
+	exposed    []netip.Prefix      // the bridge's addresses
+	running    bool                // a node has opened the bridge
+	observer   func(device string) // of that node; may be nil
 }
 
 func newKernel() *kernel {
@@ -46,6 +48,17 @@ func (k *kernel) reboot() {
 	k.fake, k.bridge, k.exposed = new(hostnettest.Fake), device.Link{}, nil
 	k.namespaces, k.boots, k.created = map[string]*netNS{}, k.boots+1, 0
 	k.fake.AddNetNS(hostNetNS)
+}
+
+// deviceChanged notifies the running node of a change of a device, or of all devices if the name is empty.
+func (k *kernel) deviceChanged(name string) {
+	k.mu.Lock()
+	observer := k.observer
+	k.mu.Unlock()
+	if observer != nil {
+		observer(name)
+	}
+	chans.Wake(k.changed)
 }
 
 func (k *kernel) attachments(netns string) []hostnet.Attachment {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
@@ -43,11 +42,13 @@ func (k *kernel) addNetNS(path string) {
 }
 
 func (k *kernel) removeNetNS(path string) {
+	for _, a := range k.attachments(path) {
+		defer k.deviceChanged(a.Port)
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.namespaces, path)
 	k.fake.RemoveNetNS(path)
-	chans.Wake(k.changed)
 }
 
 func (k *kernel) Identify(ref string) (namespace.Ref, error) {
@@ -130,25 +131,25 @@ func (k *kernel) ReplaceGateway(_, port string, old, next netip.Addr) error {
 // conflicts, and there is nothing to restore.
 type rules struct{ kernel *kernel }
 
-func (r rules) Set(clients []nsrules.Client) {
+func (r rules) Update(id namespace.Identity, clients []nsrules.Client) {
 	r.kernel.mu.Lock()
 	defer r.kernel.mu.Unlock()
-	wanted := map[*netNS]nsrules.Services{}
-	for _, c := range clients {
-		ns := r.kernel.namespaces[c.Namespace.Path]
-		if ns == nil || ns.id != c.Namespace.Identity {
+	for path, ns := range r.kernel.namespaces {
+		if ns.id != id {
 			continue
 		}
-		if c.KeepServices {
-			c.Services = ns.services
+		wanted := nsrules.Services{}
+		for _, c := range clients {
+			if c.KeepServices {
+				c.Services = ns.services
+			}
+			if c.Namespace.Path == path {
+				maps.Copy(wanted, c.Services)
+			}
 		}
-		if wanted[ns] == nil && len(c.Services) > 0 {
-			wanted[ns] = nsrules.Services{}
+		if ns.services = wanted; len(wanted) == 0 {
+			ns.services = nil
 		}
-		maps.Copy(wanted[ns], c.Services)
-	}
-	for _, ns := range r.kernel.namespaces {
-		ns.services = wanted[ns]
 	}
 }
 
@@ -156,7 +157,7 @@ func (rules) Forget(namespace.Identity)                      {}
 func (rules) Revert(namespace.Identity)                      {}
 func (rules) Wait(context.Context, namespace.Identity) error { return nil }
 func (rules) Status() []nsrules.Status                       { return nil }
-func (rules) Settle()                                        {}
+func (rules) Settle(...namespace.Identity)                   {}
 func (rules) Close() error                                   { return nil }
 
 func (rules) Run(ctx context.Context) error {

@@ -21,21 +21,23 @@ import (
 type Keeper struct {
 	bridge string
 
-	mu      sync.Mutex
-	devices map[int]applied[Filter] // by index
-	routing applied[Routing]
+	mu       sync.Mutex
+	devices  map[int]applied[Filter] // by index
+	outdated map[string]bool         // for the next call of Outdated
+	routing  applied[Routing]
 }
 
 // applied is the last attempt to apply a value.
 type applied[T any] struct {
 	value   T
-	current bool  // the attempt has finished, and the kernel has reported no change since
-	gap     error // wraps ErrUnavailable, or is nil
+	device  string // the name of the device with a Filter
+	current bool   // the attempt has finished, and the kernel has reported no change since
+	gap     error  // wraps ErrUnavailable, or is nil
 }
 
 // NewKeeper returns a Keeper without touching the kernel.
 func NewKeeper(bridge string) *Keeper {
-	return &Keeper{bridge: bridge, devices: map[int]applied[Filter]{}}
+	return &Keeper{bridge: bridge, devices: map[int]applied[Filter]{}, outdated: map[string]bool{}}
 }
 
 // SetFilter gives a device its filters. It reports whether it had to undo a change by another program. If the
@@ -44,7 +46,7 @@ func (k *Keeper) SetFilter(name string, index int, f Filter) (repaired bool, err
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	last, known := k.devices[index]
-	if last.current && last.value == f {
+	if last.current && last.value == f && last.device == name {
 		return false, nil
 	}
 	c, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
@@ -60,7 +62,7 @@ func (k *Keeper) SetFilter(name string, index int, f Filter) (repaired bool, err
 	if err != nil {
 		err = fmt.Errorf("port %s: %w", name, err)
 	}
-	k.devices[index], err = outcome(f, err)
+	k.devices[index], err = outcome(f, name, err)
 	return changed && known && last.value == f, err
 }
 
@@ -74,16 +76,16 @@ func (k *Keeper) SetRouting(r Routing) (repaired bool, err error) {
 		return false, nil
 	}
 	changed, err := setRouting(k.bridge, r)
-	k.routing, err = outcome(r, err)
+	k.routing, err = outcome(r, "", err)
 	return changed && same && len(r.Interfaces) > 0, err
 }
 
 // outcome separates the errors that are worth a retry from those that are only reported.
-func outcome[T any](value T, err error) (applied[T], error) {
+func outcome[T any](value T, device string, err error) (applied[T], error) {
 	if errors.Is(err, ErrUnavailable) {
-		return applied[T]{value: value, current: true, gap: err}, nil
+		return applied[T]{value: value, device: device, current: true, gap: err}, nil
 	}
-	return applied[T]{value: value, current: err == nil}, err
+	return applied[T]{value: value, device: device, current: err == nil}, err
 }
 
 // Filtered reports whether the last call of SetFilter has given a device filters.
@@ -91,6 +93,14 @@ func (k *Keeper) Filtered(index int) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.devices[index].value != Filter{}
+}
+
+// Outdated returns the names of the devices whose filters Watch has seen change since the last call.
+func (k *Keeper) Outdated() []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	defer clear(k.outdated)
+	return slices.Collect(maps.Keys(k.outdated))
 }
 
 // Gaps says where the backstop is missing and why, or returns nil.
@@ -139,7 +149,7 @@ func (k *Keeper) invalidate(b nlwatch.Batch) (marked bool) {
 	invalidateDevice := func(index int) {
 		if last, known := k.devices[index]; known && last.value != (Filter{}) {
 			last.current, marked = false, true
-			k.devices[index] = last
+			k.devices[index], k.outdated[last.device] = last, true
 		}
 	}
 	if b.Lost {

@@ -49,6 +49,11 @@ func Forget(addrs map[netip.Addr]bool, keepNAT bool) error {
 	if len(addrs) == 0 {
 		return nil
 	}
+	for addr := range addrs {
+		if len(addrs) == 1 && !keepNAT && flushAddr(addr) {
+			return nil
+		}
+	}
 	involved := func(t Tuple) bool { return addrs[t.Source.Addr()] || addrs[t.Destination.Addr()] }
 	_, err := Edit(0, func(e *Entry) Action {
 		if keepNAT && e.Translated() || !involved(e.Original) && !involved(e.Reply) {

@@ -26,9 +26,9 @@ const (
 	protoInfoTCP, tcpState                                   = 1, 1
 	timestampStart                                           = 1
 
-	statusSeenReply, statusDying = 1 << 1, 1 << 9
-	tcpSynSent, tcpSynReceived   = 1, 2
-	tcpTimeWait, tcpClose        = 7, 8
+	statusDying                = 1 << 9
+	tcpSynSent, tcpSynReceived = 1, 2
+	tcpTimeWait, tcpClose      = 7, 8
 
 	headerLen = 4 // struct nfgenmsg
 )
@@ -36,6 +36,7 @@ const (
 // Bits in the status of an entry.
 const (
 	StatusExpected       = 1 << 0 // a helper, for example for FTP, has announced the connection
+	StatusSeenReply      = 1 << 1
 	StatusDestinationNAT = 1 << 5
 )
 
@@ -97,7 +98,7 @@ func Parse(b []byte) (e Entry, ok bool) {
 			e.Reply = parseTuple(value, true)
 		case attrStatus:
 			status := value.Number()
-			e.Status, e.Replied, e.Dying = uint32(status), status&statusSeenReply != 0, status&statusDying != 0
+			e.Status, e.Replied, e.Dying = uint32(status), status&StatusSeenReply != 0, status&statusDying != 0
 		case attrProtoInfo:
 			e.TCPState = uint8(value.Get(protoInfoTCP).Get(tcpState).Number())
 		case attrCountersOriginal:

@@ -2,7 +2,12 @@
 
 package conntrack
 
-import "errors"
+import (
+	"errors"
+	"net/netip"
+)
 
 // Edit works only on Linux.
 func Edit(int, func(*Entry) Action) (int, error) { return 0, errors.ErrUnsupported }
+
+func flushAddr(netip.Addr) bool { return false }

@@ -38,7 +38,8 @@ func Dump(netNS int, f func(page []Entry)) error {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: netNS})
 	if err == nil {
 		defer conn.Close()
-		err = dump(conn, f)
+		query := request(messageGet, netlink.Dump, make([]byte, headerLen))
+		err = read(conn, query, make([]byte, pageSize), func(page []Entry) error { f(page); return nil })
 	}
 	if errors.Is(err, unix.EINVAL) {
 		err = errors.ErrUnsupported
@@ -49,12 +50,14 @@ func Dump(netNS int, f func(page []Entry)) error {
 	return nil
 }
 
-func dump(conn *netlink.Conn, f func(page []Entry)) error {
-	raw, err := conn.SyscallConn() // Receive would collect all pages first
+// read sends a query, and passes each page of the response to f. The library would collect all pages of a dump first,
+// and would wait for the end of a dump after a single entry too.
+func read(conn *netlink.Conn, query netlink.Message, buf []byte, f func(page []Entry) error) error {
+	raw, err := conn.SyscallConn()
 	if err == nil {
-		_, err = conn.Send(request(messageGet, netlink.Dump, make([]byte, headerLen)))
+		_, err = conn.Send(query)
 	}
-	buf, page := make([]byte, pageSize), []Entry(nil)
+	var page []Entry
 	for done := false; !done && err == nil; page = page[:0] {
 		var n int
 		read := func(fd uintptr) bool { n, err = unix.Read(int(fd), buf); return err != unix.EAGAIN }
@@ -72,7 +75,10 @@ func dump(conn *netlink.Conn, f func(page []Entry)) error {
 				err = unix.Errno(-int32(binary.NativeEndian.Uint32(m.Data)))
 			}
 		}
-		f(page)
+		if err == nil {
+			err = f(page)
+		}
+		done = done || query.Header.Flags&netlink.Dump == 0
 	}
 	return err
 }

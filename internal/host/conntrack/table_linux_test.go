@@ -1,6 +1,7 @@
 package conntrack_test
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 
@@ -51,6 +52,35 @@ func TestEditSpansPages(t *testing.T) {
 		require.Greater(t, pages, 2)
 		return err
 	}))
+}
+
+func TestForgetDeletesOnlyTheAddress(t *testing.T) {
+	for family, format := range map[uint8]string{netlink.FAMILY_V4: "10.0.0.%d", netlink.FAMILY_V6: "fd00::%d"} {
+		addr := func(n int) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(format, n)) }
+		require.NoError(t, fill(t, 0).Do(func() error {
+			handle, err := netlink.NewHandle()
+			require.NoError(t, err)
+			defer handle.Close()
+			for place := range 6 { // the address is in each of the four fields of an entry, then in no field
+				ends := []int{2, 3, 4, 5, 0, 0}
+				ends[place] = 1
+				require.NoError(t, handle.ConntrackCreate(netlink.ConntrackTable, netlink.InetFamily(family), &netlink.ConntrackFlow{
+					FamilyType: family, TimeOut: 600, Zone: uint16(place % 2),
+					Forward: netlink.IPTuple{Protocol: 17, SrcIP: addr(ends[0]).AsSlice(), DstIP: addr(ends[1]).AsSlice(), SrcPort: uint16(place), DstPort: 53},
+					Reverse: netlink.IPTuple{Protocol: 17, SrcIP: addr(ends[2]).AsSlice(), DstIP: addr(ends[3]).AsSlice(), SrcPort: 53, DstPort: uint16(place)},
+				}))
+			}
+			require.NoError(t, conntrack.Forget(map[netip.Addr]bool{addr(1): true}, false))
+			var left []uint16
+			err = conntrack.Dump(0, func(page []conntrack.Entry) {
+				for _, e := range page {
+					left = append(left, e.Original.Source.Port())
+				}
+			})
+			require.ElementsMatch(t, []uint16{4, 5}, left, format)
+			return err
+		}))
+	}
 }
 
 // BenchmarkForget measures what a table with 100,000 entries adds to the start of a container.

@@ -144,6 +144,8 @@ func (at *attacher) create() error {
 	}
 	at.undo.add(func() error { return remove(at.HostName, "veth") })
 	at.done.Created = true
+	// Otherwise each port would add IPv6 routes to the host, and make every listing of its routes slower.
+	stayOut(at.HostName)
 	host, err := linkByName(at.HostName)
 	at.host = host
 	return err

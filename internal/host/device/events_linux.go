@@ -1,7 +1,6 @@
 package device
 
 import (
-	"encoding/binary"
 	"errors"
 	"net/netip"
 
@@ -15,32 +14,36 @@ import (
 
 // Events tells a cache whether it is stale. A cache that calls Drain before each use never misses a
 // completed change. Events is not safe for concurrent use.
-type Events struct{ *nlwatch.Watcher }
+type Events struct {
+	*nlwatch.Watcher
+	allNamespaces bool
+}
 
-// LinkEvents subscribes to changes of the network devices in this namespace.
-func LinkEvents() (*Events, error) { return subscribe(unix.RTNLGRP_LINK, false) }
+// LinkEvents subscribes to changes of the network devices in this namespace, and of their addresses.
+func LinkEvents() (*Events, error) {
+	return subscribe(false, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR)
+}
 
 // ContainerAddressEvents subscribes to changes of IPv4 addresses in all namespaces to which a veth
 // pair leads. It requires CAP_NET_BROADCAST.
-func ContainerAddressEvents() (*Events, error) { return subscribe(unix.RTNLGRP_IPV4_IFADDR, true) }
+func ContainerAddressEvents() (*Events, error) { return subscribe(true, unix.RTNLGRP_IPV4_IFADDR) }
 
-func subscribe(group uint32, allNamespaces bool) (*Events, error) {
-	w, err := nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{group}, AllNamespaces: allNamespaces})
+func subscribe(allNamespaces bool, groups ...uint32) (*Events, error) {
+	w, err := nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: groups, AllNamespaces: allNamespaces})
 	if err != nil {
 		return nil, err
 	}
-	return &Events{w}, nil
+	return &Events{w, allNamespaces}, nil
 }
 
 // Drain discards the queued notifications and returns what they were about: device indexes for
 // [LinkEvents], and namespace IDs for [ContainerAddressEvents]. If lost is true, anything may have
 // changed.
 func (e *Events) Drain() (changed map[int]bool, lost bool) {
-	const indexAt = 4 // of ifi_index in struct ifinfomsg
 	batch, changed := e.Watcher.Drain(), map[int]bool{}
 	for _, m := range batch.Messages {
-		if isLink := m.Type == unix.RTM_NEWLINK || m.Type == unix.RTM_DELLINK; isLink && len(m.Data) >= unix.SizeofIfInfomsg {
-			changed[int(binary.NativeEndian.Uint32(m.Data[indexAt:]))] = true
+		if !e.allNamespaces {
+			changed[nlmsg.Index(m.Data)] = true
 		} else if m.NetNSID >= 0 {
 			changed[m.NetNSID] = true
 		}

@@ -4,10 +4,12 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
 )
 
@@ -46,6 +48,17 @@ func WatchHostRouting(ctx context.Context, f func()) error {
 	groups := []uint32{
 		unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,
 	}
-	all := func(nlwatch.Message) bool { return true }
-	return failed(nlwatch.Notify(ctx, nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: groups}, all, f), "watching routes")
+	return failed(nlwatch.Notify(ctx, nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: groups}, affectsRouting, f), "watching routes")
+}
+
+// affectsRouting filters out the notifications that every new container causes.
+func affectsRouting(m nlwatch.Message) bool {
+	const netconfSize, attrIndex = 4, 1 // struct netconfmsg with its padding, and NETCONFA_IFINDEX
+	switch m.Type {
+	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
+		return !strings.HasPrefix(nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_IFNAME).Text(), HostName(""))
+	case unix.RTM_NEWNETCONF, unix.RTM_DELNETCONF:
+		return nlmsg.After(netconfSize, m.Data).Get(attrIndex).Int() < 0 // the settings for all devices
+	}
+	return true
 }

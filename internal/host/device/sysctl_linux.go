@@ -34,7 +34,7 @@ func hasten(group, device string) Changes {
 // address is tentative.
 func skipDAD(device string) { sysctl("ipv6/conf", device, "accept_dad", "0") }
 
-// stayOut disables IPv6 on a device that only passes frames to and from the switch.
+// stayOut disables IPv6 on a device that only passes frames to and from a bridge.
 func stayOut(device string) Changes { return sysctl("ipv6/conf", device, "disable_ipv6", "1") }
 
 // sysctl changes a setting of a device if it differs.

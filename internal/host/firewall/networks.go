@@ -67,24 +67,10 @@ func (f Rules) networksTable() table {
 			nat = append(nat, rule{out: notNamed(n.Interface), from: inside(p), to: outside(p), verdict: masquerade})
 		}
 	}
-	return table{chains: []chain{
-		{invited, noHook, []rule{{state: reply}, {state: related}, {state: published}, {verdict: drop}}},
-		{sources, noHook, f.sourceChecks()},
-		{"input", inputHook, []rule{{verdict: jump, chain: sources}}},
-		{"forward", forwardHook, forward},
-		{"postrouting", natHook, nat},
-	}}
-}
-
-// sourceChecks returns rules that drop packets with a forged source address, because the host would send its
-// response into another network.
-func (f Rules) sourceChecks() []rule {
-	rules := []rule{{in: named("lo"), verdict: goBack}}
-	for _, n := range f.Networks {
-		for _, p := range n.subnets() {
-			rules = append(rules, rule{in: named(n.Interface), from: inside(p), verdict: goBack}, rule{from: inside(p), verdict: drop})
-		}
-	}
-	network := startingWith(netmac.HostPrefix)
-	return append(rules, rule{in: network, from: inside(linkLocal6), verdict: goBack}, rule{in: network, verdict: drop})
+	return table{chains: append(f.sourceChecks(sources),
+		chain{invited, noHook, []rule{{state: reply}, {state: related}, {state: published}, {verdict: drop}}},
+		chain{"input", inputHook, []rule{{verdict: jump, chain: sources}}},
+		chain{"forward", forwardHook, forward},
+		chain{"postrouting", natHook, nat},
+	)}
 }

@@ -87,7 +87,7 @@ func (s state) compile() nft.Expr {
 		// Only the ports tell the ends apart. Linux takes the ports of clients from this number upwards.
 		const flagsAt, syn = 13, 0x02
 		firstEphemeral := binary.BigEndian.AppendUint16(nil, 32768)
-		return slices.Concat(nft.Transport(flagsAt, 1).Masked(syn).Is(0), nft.Transport(0, 2).Compare(expr.CmpOpLt, firstEphemeral...),
+		return slices.Concat(nft.Transport(flagsAt, 1).Masked(syn).Is(0), nft.SourcePort.Compare(expr.CmpOpLt, firstEphemeral...),
 			nft.DestinationPort.Compare(expr.CmpOpGte, firstEphemeral...), nft.InState(expr.CtStateBitNEW))
 	}
 	return nil

@@ -89,7 +89,8 @@ func (b *Batch) Rule(chain string, parts ...Expr) RuleID {
 	return id
 }
 
-// Set adds an empty set or map. It fills in the fields Table and ID.
+// Set adds an empty set or map. It fills in the fields Table and ID. The elements of a dynamic set belong to
+// the rules that add them, so they are neither compared nor deleted.
 func (b *Batch) Set(s nftables.Set) {
 	b.sets++
 	s.Table, s.ID = b.table, b.sets // the library would take the ID from an unguarded global counter
@@ -97,7 +98,7 @@ func (b *Batch) Set(s nftables.Set) {
 		s.KeyByteOrder = binaryutil.NativeEndian // otherwise nft lists every name as ""
 	}
 	b.err = errors.Join(b.err, b.conn.AddSet(&s, nil))
-	b.contents.sets[s.Name] = elements{}
+	b.contents.sets[s.Name], b.contents.dynamic[s.Name] = elements{}, s.Dynamic
 }
 
 // DeleteSet deletes a set with its elements.

@@ -43,14 +43,15 @@ func identify(r *nftables.Rule) (RuleID, error) {
 
 // contents describes a table in enough detail to notice changes.
 type contents struct {
-	exists bool // false for a missing table in the kernel
-	chains map[string]chain
-	sets   map[string]elements
-	fault  error // why the kernel's table cannot be right, whatever its chains and sets are
+	exists  bool // false for a missing table in the kernel
+	chains  map[string]chain
+	sets    map[string]elements
+	dynamic map[string]bool // the sets whose elements are left out
+	fault   error           // why the kernel's table cannot be right, whatever its chains and sets are
 }
 
 func newContents() *contents {
-	return &contents{exists: true, chains: map[string]chain{}, sets: map[string]elements{}}
+	return &contents{exists: true, chains: map[string]chain{}, sets: map[string]elements{}, dynamic: map[string]bool{}}
 }
 
 type chain struct {
@@ -130,7 +131,9 @@ func (t *Table) read(c *nftables.Conn, want *contents) (*contents, error) {
 		return have, nil
 	}
 	for set := range want.sets {
-		if have.fault = have.readSet(c, table, set); have.fault != nil {
+		if want.dynamic[set] { // it exists, because the rules refer to it
+			have.sets[set], have.dynamic[set] = elements{}, true
+		} else if have.fault = have.readSet(c, table, set); have.fault != nil {
 			break
 		}
 	}

@@ -41,8 +41,8 @@ var (
 	WillEncrypt = Field{1, func(r uint32) Expr { return Expr{&expr.Rt{Key: 4, Register: r}} }} // NFT_RT_XFRM
 )
 
-// DestinationPort is the port of a TCP, UDP or SCTP packet.
-var DestinationPort = Transport(2, 2)
+// The ports of a TCP, UDP or SCTP packet.
+var SourcePort, DestinationPort = Transport(0, 2), Transport(2, 2)
 
 // Meta returns a field of the packet's metadata. Sizes and offsets are in bytes.
 func Meta(key expr.MetaKey, size uint32) Field {
@@ -162,6 +162,17 @@ func NotIn(set string, key ...Field) Expr {
 	return append(concat(key), &expr.Lookup{SourceRegister: register, SetName: set, Invert: true})
 }
 
+// Remember adds the key to a dynamic set, or restarts the element's timeout. The rule ends if the set is full.
+func Remember(set string, key ...Field) Expr {
+	return append(concat(key), &expr.Dynset{SrcRegKey: register, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE})
+}
+
+// Forget deletes the key from a dynamic set. It needs Linux 5.4.
+func Forget(set string, key ...Field) Expr {
+	const opDelete = 2 // NFT_DYNSET_OP_DELETE
+	return append(concat(key), &expr.Dynset{SrcRegKey: register, SetName: set, Operation: opDelete})
+}
+
 // Dispatch applies the verdict that a map has for the key, if any.
 func Dispatch(name string, key ...Field) Expr { return Mapped(name, key...).load(unix.NFT_REG_VERDICT) }
 
@@ -185,6 +196,9 @@ func anyBit(key expr.CtKey, bits uint32) Expr {
 
 // Reply matches the packets from the server of a connection.
 func Reply() Expr { return Conntrack(expr.CtKeyDIRECTION, 1).Is(1) } // IP_CT_DIR_REPLY
+
+// Original matches the packets from the client of a connection.
+func Original() Expr { return Conntrack(expr.CtKeyDIRECTION, 1).Is(0) } // IP_CT_DIR_ORIGINAL
 
 // ConnectionMark is the mark of the packet's connection.
 var ConnectionMark = Conntrack(expr.CtKeyMARK, 4)

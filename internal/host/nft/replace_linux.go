@@ -86,7 +86,9 @@ func (c *contents) readAllSets(conn *nftables.Conn, table *nftables.Table) error
 		return err
 	}
 	for _, set := range sets {
-		if err := c.readSet(conn, table, set.Name); err != nil {
+		if set.Dynamic {
+			c.sets[set.Name] = elements{}
+		} else if err := c.readSet(conn, table, set.Name); err != nil {
 			return err
 		}
 	}

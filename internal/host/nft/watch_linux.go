@@ -2,7 +2,6 @@ package nft
 
 import (
 	"context"
-	"encoding/binary"
 
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
@@ -19,13 +18,23 @@ func Generation(netns int) (generation uint32, err error) {
 	err = c.do(func(*nftables.Conn) error {
 		replies, err := nlmsg.Request(c.socket, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETGEN, 0, make([]byte, headerSize))
 		for _, m := range replies {
-			if id := nlmsg.After(headerSize, m.Data).Get(unix.NFTA_GEN_ID); len(id) == 4 {
-				generation = binary.BigEndian.Uint32(id)
-			}
+			generation = generationIn(m.Data)
 		}
 		return err
 	})
 	return generation, err
+}
+
+func generationIn(payload []byte) uint32 {
+	return uint32(nlmsg.After(headerSize, payload).Get(unix.NFTA_GEN_ID).Number())
+}
+
+// ParseCommit decodes the notification that follows the changes of a transaction, and returns the new [Generation].
+func ParseCommit(m nlwatch.Message) (generation uint32, ok bool) {
+	if m.Type&0xff != unix.NFT_MSG_NEWGEN {
+		return 0, false
+	}
+	return generationIn(m.Data), true
 }
 
 const headerSize = 4 // struct nfgenmsg

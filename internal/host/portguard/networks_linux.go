@@ -17,9 +17,12 @@ import (
 )
 
 const (
-	setMembers         = "members"  // ports that are in a network
-	mapNetworks        = "networks" // port : chain of its network
+	setMembers         = "members"    // ports that are in a network
+	mapNetworks        = "networks"   // port : chain of its network
+	setHostPorts       = "host-ports" // ports that lead to the host's own interfaces
+	setHostMACs        = "host-macs"  // the MAC addresses of those interfaces
 	networkChainPrefix = "network-"
+	foreign            = "foreign" // the chain for frames from outside a member's network
 )
 
 func networkChain(subnet netip.Prefix) string {
@@ -47,7 +50,7 @@ func deviceName(name string) []byte { return append([]byte(name), make([]byte, n
 // in the range. The source is checked before the bridge learns it.
 func isolationRules(b *nft.Batch, all netip.Prefix, ports iter.Seq[Port]) {
 	const prerouting, input, postrouting = "prerouting", "input", "postrouting"
-	const fromUplink, toUplink, fromQuerier, foreign = "from-uplink", "to-uplink", "from-querier", "foreign"
+	const fromUplink, toUplink, fromQuerier = "from-uplink", "to-uplink", "from-querier"
 	b.Set(nftables.Set{Name: setMembers, KeyType: nftables.TypeIFName})
 	b.Set(nftables.Set{Name: mapNetworks, KeyType: nftables.TypeIFName, IsMap: true, DataType: nftables.TypeVerdict})
 	for _, c := range []struct {
@@ -83,32 +86,24 @@ func isolationRules(b *nft.Batch, all netip.Prefix, ports iter.Seq[Port]) {
 	b.Rule(fromQuerier, mld, nft.Goto(fromUplink))
 	b.Rule(foreign, nft.Drop())
 
-	var hosts []Port
-	networks := map[netip.Prefix]bool{}
+	networks, hasHosts := map[netip.Prefix]bool{}, false
 	for p := range ports {
-		if !p.Network.IsValid() {
-			continue
-		}
-		if !networks[p.Network] {
+		if p.Network.IsValid() && !networks[p.Network] {
 			networks[p.Network] = true
-			chain := networkChain(p.Network)
-			b.Chain(chain)
-			b.Rule(chain, inBlock(sourceMAC, p.Network), inBlock(destinationMAC, p.Network), nft.Accept())
-			b.Rule(chain, inBlock(sourceMAC, p.Network), multicastFrame, nft.Accept())
-			b.Rule(chain, nft.Goto(foreign))
+			addNetwork(b, p.Network)
 		}
-		if forMembership(p, b.Add); p.isHost() {
-			hosts = append(hosts, p)
-		}
+		forMembership(p, b.Add)
+		hasHosts = hasHosts || p.isHost()
 	}
 
 	b.BaseChain(prerouting, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, filterPriority-2)
-	slices.SortFunc(hosts, func(p, q Port) int { return strings.Compare(p.Name, q.Name) })
-	for _, p := range hosts {
+	if hasHosts {
+		b.Set(nftables.Set{Name: setHostPorts, KeyType: nftables.TypeIFName})
+		b.Set(nftables.Set{Name: setHostMACs, KeyType: nftables.TypeEtherAddr})
 		// With br_netfilter, conntrack would see a routed packet first on the bridge, and would then not
 		// masquerade it any more.
-		b.Rule(prerouting, nft.InputName.Is(deviceName(p.Name)...), nft.Expr{&expr.Notrack{}})
-		b.Rule(prerouting, destinationMAC.Is(p.MAC...), nft.Expr{&expr.Notrack{}})
+		b.Rule(prerouting, nft.In(setHostPorts, nft.InputName), nft.Expr{&expr.Notrack{}})
+		b.Rule(prerouting, nft.In(setHostMACs, destinationMAC), nft.Expr{&expr.Notrack{}})
 	}
 	b.Rule(prerouting, multicastFrame, nft.Jump(fromQuerier))
 	if len(networks) > 0 { // every frame pays for a lookup, even in an empty map
@@ -129,11 +124,24 @@ func isolationRules(b *nft.Batch, all netip.Prefix, ports iter.Seq[Port]) {
 	b.Rule(postrouting, inBlock(sourceMAC, all), nft.Goto(toUplink))
 }
 
+// addNetwork adds the chain for the members of a network.
+func addNetwork(b *nft.Batch, subnet netip.Prefix) {
+	chain := networkChain(subnet)
+	b.Chain(chain)
+	b.Rule(chain, inBlock(sourceMAC, subnet), inBlock(destinationMAC, subnet), nft.Accept())
+	b.Rule(chain, inBlock(sourceMAC, subnet), multicastFrame, nft.Accept())
+	b.Rule(chain, nft.Goto(foreign))
+}
+
 // forMembership calls f for each set element that puts a port into its network.
 func forMembership(p Port, f func(set string, e nftables.SetElement)) {
 	if p.Network.IsValid() {
 		f(setMembers, nftables.SetElement{Key: deviceName(p.Name)})
 		f(mapNetworks, nftables.SetElement{Key: deviceName(p.Name), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: networkChain(p.Network)}})
+	}
+	if p.isHost() {
+		f(setHostPorts, nftables.SetElement{Key: deviceName(p.Name)})
+		f(setHostMACs, nftables.SetElement{Key: p.MAC})
 	}
 }
 

@@ -29,5 +29,6 @@ func (*Tables) SetGuards(ra, spoof bool) error  { return errors.ErrUnsupported }
 func (*Tables) SetRange(netip.Prefix) error     { return errors.ErrUnsupported }
 func (*Tables) Change(before, after Port) error { return errors.ErrUnsupported }
 func (*Tables) Networks() []netip.Prefix        { return nil }
+func (*Tables) HasMembers() bool                { return false }
 func Previous(string) map[string]Port           { return nil }
 func RemoveFor(string) error                    { return nil }

@@ -73,8 +73,11 @@ func (p Port) Check() error {
 
 // isHost reports whether the other end of the port is the host's own interface in a named network.
 func (p Port) isHost() bool {
+	if !p.Network.IsValid() || p.MAC == nil {
+		return false
+	}
 	name, _ := netmac.HostNames(p.Network)
-	return p.Network.IsValid() && p.Name == name && p.MAC != nil
+	return p.Name == name
 }
 
 // uplinkPrefixes start the names of the ports that lead to the overlay. Other hosts are trusted to have checked

@@ -23,6 +23,7 @@ type Tables struct {
 	guards  Config
 	all     netip.Prefix
 	members map[netip.Prefix]int // the number of ports in each network
+	hosts   int                  // the number of those ports that lead to the host itself
 }
 
 // Keep returns the Tables for a bridge, and adds their tasks to a loop. The tables of a previous run stay
@@ -65,7 +66,8 @@ func (t *Tables) SetRange(all netip.Prefix) error {
 }
 
 // Change updates the rules after one of the ports has changed. The zero Port stands for a missing port. The
-// cost does not depend on the other ports, unless a network gains its first port or loses its last port here.
+// cost does not depend on the other ports, except for the first and the last member of any network, and the
+// first and the last interface of the host.
 // After an error, the loop retries.
 func (t *Tables) Change(before, after Port) error {
 	errGuard := t.guard.Change(func(b *nft.Batch) {
@@ -81,16 +83,24 @@ func (t *Tables) Change(before, after Port) error {
 			addPort(b, next)
 		}
 	})
-	first := t.count(after, 1) == 1 && after.Network != before.Network
+	hadMembers, hadHosts := t.HasMembers(), t.hosts > 0
+	first := t.count(after, 1) == 1
 	last := t.count(before, -1) == 0
-	if first || last || before.isHost() || after.isHost() {
+	if hadMembers != t.HasMembers() || hadHosts != (t.hosts > 0) { // the lookups in those sets come or go
 		return errors.Join(errGuard, t.isolation.Apply())
 	}
 	return errors.Join(errGuard, t.isolation.Change(func(b *nft.Batch) {
-		if before.Network != after.Network {
-			forMembership(before, func(set string, e nftables.SetElement) { b.Delete(set, nftables.SetElement{Key: e.Key}) })
-			forMembership(after, b.Add)
+		if before.Network == after.Network && before.isHost() == after.isHost() && (!after.isHost() || bytes.Equal(before.MAC, after.MAC)) {
+			return
 		}
+		forMembership(before, func(set string, e nftables.SetElement) { b.Delete(set, nftables.SetElement{Key: e.Key}) })
+		if last {
+			b.DeleteChain(networkChain(before.Network))
+		}
+		if first {
+			addNetwork(b, after.Network)
+		}
+		forMembership(after, b.Add)
 	}))
 }
 
@@ -99,6 +109,9 @@ func (t *Tables) Change(before, after Port) error {
 func (t *Tables) count(p Port, delta int) int {
 	if !p.Network.IsValid() {
 		return -1
+	}
+	if p.isHost() {
+		t.hosts += delta
 	}
 	n := t.members[p.Network] + delta
 	if t.members[p.Network] = n; n == 0 {
@@ -114,6 +127,9 @@ func (t *Tables) guarded(p Port) (Port, bool) {
 	}
 	return p, p.Name != "" && !p.Router
 }
+
+// HasMembers reports whether any port is in a named network.
+func (t *Tables) HasMembers() bool { return len(t.members) > 0 }
 
 // Networks returns the sorted subnets of the networks that have a port here.
 func (t *Tables) Networks() []netip.Prefix {

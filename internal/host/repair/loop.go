@@ -3,7 +3,6 @@ package repair
 
 import (
 	"context"
-	"iter"
 	"log/slog"
 	"maps"
 	"slices"
@@ -16,7 +15,7 @@ import (
 )
 
 const (
-	// Interval is the interval of the passes that find the changes for which the kernel sends no notification.
+	// Interval is the interval of the sweeps, which find the changes for which the kernel sends no notification.
 	Interval = 10 * time.Second
 	// settleTime is the time to wait for further notifications after the first one.
 	settleTime = 50 * time.Millisecond
@@ -29,33 +28,47 @@ const (
 	repairBurst = 20
 )
 
-// A Loop runs tasks that compare a part of the host with its desired state, and repair the differences. It runs
-// them after each notification, and every Interval. Each object has its own fault and retry time.
+// A Loop runs tasks that compare a part of the host with its desired state, and repair the differences. Each object
+// has its own fault and retry time.
+//
+// After a notification, a pass runs the tasks for single objects, and the tasks for the marked objects of each
+// [Group]. Its cost therefore does not depend on the size of the groups. Every Interval, a sweep runs all tasks.
 type Loop struct {
+	// Prompt starts a pass without waiting for further notifications, because they arrive in batches already.
+	// It must be set before Run.
+	Prompt bool
+
 	log  *slog.Logger
 	wake chan struct{}
 
 	running sync.Mutex // held while tasks run
-	groups  []*group
+	groups  []*Group
+	swept   time.Time
 	watches []func(context.Context, func()) error
 
-	mu      sync.Mutex // guards the fields below, and the objects of the groups
+	mu      sync.Mutex // guards the fields below, and the marks and objects of the groups
 	repairs int
 }
 
 // A Task brings a part of the host into its desired state, and describes the changes that it has made.
 type Task func(context.Context) ([]string, error)
 
-// group is a changing set of objects of one kind.
-type group struct {
-	name    string
-	tasks   iter.Seq2[string, Task]
+// A Group is a changing set of objects of one kind. Its methods are safe for concurrent use.
+type Group struct {
+	loop  *Loop
+	name  string
+	names func() []string
+	task  func(name string) Task
+
+	marked  map[string]bool
+	all     bool              // all objects are marked
 	objects map[string]object // only those that have failed or were repaired recently
 }
 
 // object is what the Loop remembers about one object.
 type object struct {
-	err error
+	err      error
+	deferred bool // it was marked during its pause
 	pacer
 }
 
@@ -73,13 +86,51 @@ func NewLoop(log *slog.Logger) *Loop {
 
 // Add adds a task for a single object. Tasks run in the order of their addition. Add must not be called after Run.
 func (l *Loop) Add(name string, ensure Task) {
-	l.AddEach(name, func(yield func(string, Task) bool) { yield("", ensure) })
+	l.AddGroup(name, nil, func(string) Task { return ensure })
 }
 
-// AddEach is like Add for a changing set of objects. In each pass, tasks yields the name and the task of every
-// object. An object that keeps failing delays only its own retries, and its fault ends when it is no longer yielded.
-func (l *Loop) AddEach(name string, tasks iter.Seq2[string, Task]) {
-	l.groups = append(l.groups, &group{name: name, tasks: tasks})
+// AddGroup is like Add for a changing set of objects. names lists the objects for a sweep. task returns the task for
+// an object, or nil if there is no such object, which also ends its fault. Only the running pass calls these functions.
+func (l *Loop) AddGroup(name string, names func() []string, task func(name string) Task) *Group {
+	g := &Group{loop: l, name: name, names: names, task: task, marked: map[string]bool{}, objects: map[string]object{}}
+	l.groups = append(l.groups, g)
+	return g
+}
+
+// Mark makes the next pass run the task for an object. It does not trigger that pass; see [Loop.Poke].
+func (g *Group) Mark(name string) {
+	g.loop.mu.Lock()
+	defer g.loop.mu.Unlock()
+	g.marked[name] = true
+}
+
+// MarkAll is like Mark for all objects.
+func (g *Group) MarkAll() {
+	g.loop.mu.Lock()
+	defer g.loop.mu.Unlock()
+	g.all = true
+}
+
+// due returns the names of the objects for a pass, and clears the marks.
+func (g *Group) due(sweep bool) []string {
+	if g.names == nil {
+		return []string{""}
+	}
+	g.loop.mu.Lock()
+	due, all := g.marked, g.all || sweep
+	g.marked, g.all = map[string]bool{}, false
+	for name, o := range g.objects {
+		if o.err != nil || o.deferred || all {
+			due[name] = true
+		}
+	}
+	g.loop.mu.Unlock()
+	if all {
+		for _, name := range g.names() {
+			due[name] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(due))
 }
 
 // Watch adds a source of notifications, which calls poke until ctx is canceled. It must not be called
@@ -116,7 +167,9 @@ func (l *Loop) repeat(ctx context.Context) {
 		case <-ctx.Done():
 		case <-time.After(time.Until(next)):
 		case <-l.wake:
-			backoff.Sleep(ctx, settleTime)
+			if !l.Prompt {
+				backoff.Sleep(ctx, settleTime)
+			}
 			select {
 			case <-l.wake:
 			default:
@@ -125,39 +178,51 @@ func (l *Loop) repeat(ctx context.Context) {
 	}
 }
 
-// Pass runs all tasks that are not paused, and returns the time of the next pass without a notification.
+// Pass runs the tasks that are due and not paused, and returns the time of the next pass without a notification.
 func (l *Loop) Pass(ctx context.Context, now time.Time) (next time.Time) {
 	l.running.Lock()
 	defer l.running.Unlock()
-	next = now.Add(Interval)
+	sweep := now.Sub(l.swept) >= Interval
+	if sweep {
+		l.swept = now
+	}
+	next = l.swept.Add(Interval)
 	for _, g := range l.groups {
-		objects := map[string]object{}
-		for name, ensure := range g.tasks {
+		for _, name := range g.due(sweep) {
 			if ctx.Err() != nil {
 				return next
 			}
-			o, known := g.objects[name]
-			if !known {
-				o.pause = backoff.Delay{Min: firstPause, Max: lastPause}
-			}
-			if !now.Before(o.next) {
-				changes, err := ensure(ctx)
-				l.report(g.name, name, changes, o.err, err)
-				o.settled(now, len(changes) > 0, err)
-				o.err = err
-			}
+			o := g.visit(ctx, name, now)
 			if o.next.After(now) && o.next.Before(next) {
 				next = o.next
 			}
-			if o.err != nil || o.earned.After(now) {
-				objects[name] = o
+			l.mu.Lock()
+			if delete(g.objects, name); o.err != nil || o.earned.After(now) {
+				g.objects[name] = o
 			}
+			l.mu.Unlock()
 		}
-		l.mu.Lock()
-		g.objects = objects
-		l.mu.Unlock()
 	}
 	return next
+}
+
+// visit runs the task for an object unless the object is paused, and returns the object's new state.
+func (g *Group) visit(ctx context.Context, name string, now time.Time) object {
+	ensure := g.task(name)
+	if ensure == nil {
+		return object{}
+	}
+	o, known := g.objects[name] // only the running pass writes the map
+	if !known {
+		o.pause = backoff.Delay{Min: firstPause, Max: lastPause}
+	}
+	if o.deferred = now.Before(o.next); !o.deferred {
+		changes, err := ensure(ctx)
+		g.loop.report(g.name, name, changes, o.err, err)
+		o.settled(now, len(changes) > 0, err)
+		o.err = err
+	}
+	return o
 }
 
 // report logs and counts a repair, and logs an error unless the object's previous run had the same error.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,17 +47,45 @@ func TestPace(t *testing.T) {
 	})
 }
 
+// addPorts adds a group whose tasks return the given results, and count their runs.
+func addPorts(l *Loop, results map[string]error, runs map[string]int) *Group {
+	return l.AddGroup("port", func() []string { return slices.Collect(maps.Keys(results)) }, func(name string) Task {
+		if _, exists := results[name]; !exists {
+			return nil
+		}
+		return func(context.Context) ([]string, error) { runs[name]++; return nil, results[name] }
+	})
+}
+
+func TestPassRunsOnlyMarkedObjects(t *testing.T) {
+	l := NewLoop(slog.New(slog.DiscardHandler))
+	results, runs := map[string]error{"a": nil, "b": nil, "c": nil}, map[string]int{}
+	g, start := addPorts(l, results, runs), time.Now()
+	pass := func(after time.Duration) []string {
+		clear(runs)
+		l.Pass(t.Context(), start.Add(after))
+		return slices.Sorted(maps.Keys(runs))
+	}
+	require.Equal(t, []string{"a", "b", "c"}, pass(0), "the first pass is a sweep")
+	require.Empty(t, pass(time.Second))
+	results["b"] = errors.New("no")
+	g.Mark("b")
+	g.Mark("unknown")
+	require.Equal(t, []string{"b"}, pass(2*time.Second))
+	results["b"] = nil
+	require.Equal(t, []string{"b"}, pass(3*time.Second), "a retry needs no mark")
+	require.Empty(t, pass(4*time.Second))
+	require.Equal(t, []string{"a", "b", "c"}, pass(Interval), "other passes do not postpone the sweep")
+}
+
 func TestFaultBelongsToOneObject(t *testing.T) {
 	l := NewLoop(slog.New(slog.DiscardHandler))
 	results := map[string]error{"broken": errors.New("no"), "healthy": nil}
 	runs := map[string]int{}
-	l.AddEach("port", func(yield func(string, Task) bool) {
-		for name, err := range results {
-			yield(name, func(context.Context) ([]string, error) { runs[name]++; return nil, err })
-		}
-	})
+	g := addPorts(l, results, runs)
 	now := time.Now()
 	for range 10 {
+		g.MarkAll()
 		l.Pass(t.Context(), now)
 	}
 	require.Equal(t, map[string]int{"broken": 1, "healthy": 10}, runs)

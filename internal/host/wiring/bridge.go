@@ -236,7 +236,7 @@ func (b *Bridge) ensureBridge(context.Context) (device.Changes, error) {
 	if b.own {
 		return device.EnsureBridge(device.Bridge{Name: b.Name, MAC: b.mac, MTU: b.MTU, NoSnooping: b.noSnooping, Owner: b.Name})
 	}
-	links, err := b.host.Links()
+	links, err := b.host.Select(b.Name)
 	switch l, exists := links.ByName[b.Name]; {
 	case err != nil:
 		return nil, err
@@ -254,13 +254,11 @@ func (b *Bridge) ensureBridge(context.Context) (device.Changes, error) {
 // belongs to another mode.
 func (b *Bridge) keepPair(outer string, offload bool) error {
 	return b.keep(Part{partPair, outer}, func(context.Context) (device.Changes, error) {
-		links, err := b.host.Links()
+		mtu, err := b.ReadPortMTU()
 		if err != nil {
 			return nil, err
 		}
-		pair := device.Pair{
-			Bridge: b.Name, Inner: b.devices.inner, Outer: outer, MTU: b.PortMTU(links), Offload: offload, Owner: b.Name,
-		}
+		pair := device.Pair{Bridge: b.Name, Inner: b.devices.inner, Outer: outer, MTU: mtu, Offload: offload, Owner: b.Name}
 		done, err := device.EnsurePair(pair)
 		if errors.Is(err, device.ErrWrongKind) {
 			if err := device.RemovePair(b.devices.inner); err != nil {
@@ -274,7 +272,7 @@ func (b *Bridge) keepPair(outer string, offload bool) error {
 
 // ensureDatapath creates the datapath unless it exists, and sets its local port up.
 func (b *Bridge) ensureDatapath(context.Context) (device.Changes, error) {
-	links, err := b.host.Links()
+	links, err := b.host.Select(b.Datapath)
 	if err != nil {
 		return nil, err
 	}
@@ -315,7 +313,7 @@ func (b *Bridge) join(noTAP bool) error {
 func (b *Bridge) keepTAP(bridge string) error {
 	name := b.devices.tap
 	return b.host.Start("TAP "+name, func(context.Context) (done device.Changes, err error) {
-		links, err := b.host.Links()
+		links, err := b.host.Select(name)
 		if err != nil {
 			return nil, err
 		}
@@ -327,7 +325,9 @@ func (b *Bridge) keepTAP(bridge string) error {
 		}
 		settings := device.Settings{Name: name, Bridge: bridge, Uplink: true, MTU: b.MTU, Owner: b.Name}
 		if bridge != "" {
-			settings.MTU = b.PortMTU(links)
+			if settings.MTU, err = b.ReadPortMTU(); err != nil {
+				return done, err
+			}
 		}
 		changed, err := device.Configure(settings)
 		return append(done, changed...), err

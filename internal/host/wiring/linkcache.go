@@ -10,17 +10,20 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 )
 
-// maxCacheAge bounds the life of a snapshot. The kernel sends no notification for a few changes, such
+// maxCacheAge bounds the life of a complete listing. The kernel sends no notification for a few changes, such
 // as a new alias of a device that is down.
 const maxCacheAge = time.Minute
 
 // linkCache rereads only the devices that have changed. With 1,000 containers a
 // listing takes tens of milliseconds of CPU time. The zero value lists them on every call.
 type linkCache struct {
-	mu     sync.Mutex
-	events *device.Events // nil while the cache is off
-	links  Links
-	read   time.Time // zero if links is stale
+	changed func(name string) // called with mu held for each device that may have changed; may be nil
+
+	mu      sync.Mutex
+	events  *device.Events // nil while the cache is off
+	links   Links
+	renamed map[int]bool // the devices that a daemon has created under another name
+	read    time.Time    // zero if links is stale
 }
 
 // start turns the cache on until stop is called.
@@ -41,50 +44,108 @@ func (c *linkCache) start(log *slog.Logger) (stop func()) {
 	}
 }
 
-func (c *linkCache) get() (Links, error) {
+// all returns a copy of all devices.
+func (c *linkCache) all() (Links, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if time.Since(c.read) >= maxCacheAge {
+		c.read = time.Time{}
+	}
+	if err := c.refresh(); err != nil {
+		return Links{}, err
+	}
+	return Links{maps.Clone(c.links.ByName), maps.Clone(c.links.ByIndex)}, nil
+}
+
+// some returns the named devices, their masters, and the devices that have been renamed.
+func (c *linkCache) some(names ...string) (Links, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err := c.refresh(); err != nil {
+		return Links{}, err
+	}
+	found := newLinks()
+	for _, name := range names {
+		l := c.links.ByName[name]
+		found.add(l)
+		found.add(c.links.ByIndex[l.Master])
+	}
+	for index := range c.renamed {
+		l := c.links.ByIndex[index]
+		_, original := l.Made()
+		found.add(l)
+		found.add(c.links.ByName[original])
+	}
+	return found, nil
+}
+
+// refresh applies all changes that the kernel has completed. The caller must hold c.mu.
+func (c *linkCache) refresh() error {
 	if c.events != nil {
-		if changed, lost := c.events.Drain(); !lost && time.Since(c.read) < maxCacheAge && c.update(changed) == nil {
-			return c.links, nil
+		if changed, lost := c.events.Drain(); !lost && !c.read.IsZero() && c.update(changed) == nil {
+			return nil
 		}
 	}
 	c.read = time.Time{}
-	links, err := ReadLinks()
-	if err == nil {
-		c.links, c.read = links, time.Now()
+	list, err := device.Links()
+	if err != nil {
+		return err
 	}
-	return links, err
+	for index := range c.links.ByIndex {
+		c.remove(index)
+	}
+	c.links, c.renamed, c.read = newLinks(), map[int]bool{}, time.Now()
+	for _, l := range list {
+		c.add(l)
+	}
+	return nil
 }
 
-// update replaces the snapshot by a copy in which the given devices are current.
+// update rereads the given devices.
 func (c *linkCache) update(changed map[int]bool) error {
-	if len(changed) == 0 {
-		return nil
-	}
 	for index := range maps.Clone(changed) {
 		// When one end of a veth pair moves to another namespace, only that end is reported.
 		if l := c.links.ByIndex[index]; l.Kind == "veth" && l.PeerNetNS < 0 {
 			changed[l.Peer] = true
 		}
 	}
-	next := Links{maps.Clone(c.links.ByName), maps.Clone(c.links.ByIndex)}
 	for index := range changed {
-		if name := next.ByIndex[index].Name; next.ByName[name].Index == index { // another device may have the name by now
-			delete(next.ByName, name)
-		}
-		delete(next.ByIndex, index)
+		c.remove(index)
 	}
 	for index := range changed {
 		l, err := device.LookupIndex(index)
-		if errors.Is(err, device.ErrNoDevice) {
-			continue
-		}
-		if err != nil {
+		if err == nil {
+			c.add(l)
+		} else if !errors.Is(err, device.ErrNoDevice) {
 			return err
 		}
-		next.ByName[l.Name], next.ByIndex[index] = l, l
 	}
-	c.links = next
 	return nil
+}
+
+func (c *linkCache) add(l device.Link) {
+	c.links.add(l)
+	if owner, name := l.Made(); owner != "" && name != l.Name {
+		c.renamed[l.Index] = true
+	}
+	c.report(l.Name)
+}
+
+func (c *linkCache) remove(index int) {
+	l, known := c.links.ByIndex[index]
+	if !known {
+		return
+	}
+	if c.links.ByName[l.Name].Index == index { // another device may have the name by now
+		delete(c.links.ByName, l.Name)
+	}
+	delete(c.links.ByIndex, index)
+	delete(c.renamed, index)
+	c.report(l.Name)
+}
+
+func (c *linkCache) report(name string) {
+	if c.changed != nil {
+		c.changed(name)
+	}
 }

@@ -10,13 +10,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 func TestMain(m *testing.M) { labtest.Main(m) }
 
 // TestLinkCache checks that the cache equals a fresh listing immediately after each kind of change,
-// and that it is reused while nothing changes.
+// and that it reports the devices that have changed.
 func TestLinkCache(t *testing.T) {
 	ip := labtest.RequireTool(t, "ip", "iproute2")
 	host, err := labtest.New(t).Host("host")
@@ -28,8 +29,10 @@ func TestLinkCache(t *testing.T) {
 		flood = append(flood, fmt.Sprint("link set br0 mtu ", 1000+i))
 	}
 	require.NoError(t, host.Do(func() error {
-		var cache linkCache
+		changed := map[string]bool{}
+		cache := linkCache{changed: func(name string) { changed[name] = true }}
 		defer cache.start(slog.New(slog.DiscardHandler))()
+		var before Links
 		for _, commands := range []string{
 			"link add br0 type bridge",
 			"link add v1 type veth peer name v2",
@@ -46,13 +49,21 @@ func TestLinkCache(t *testing.T) {
 			require.NoError(t, err, "%s", out)
 			want, err := ReadLinks()
 			require.NoError(t, err)
-			got, err := cache.get()
+			clear(changed)
+			got, err := cache.all()
 			require.NoError(t, err)
 			require.Equal(t, want, got, "after %.40s", commands)
+			for _, links := range []Links{before, want} {
+				for name := range links.ByName {
+					require.True(t, changed[name] || reflect.DeepEqual(before.ByName[name], want.ByName[name]), "%s after %.40s", name, commands)
+				}
+			}
+			before = want
 		}
-		first, _ := cache.get()
-		second, _ := cache.get()
-		require.Equal(t, reflect.ValueOf(first.ByName).Pointer(), reflect.ValueOf(second.ByName).Pointer())
+		require.False(t, changed["br1"], "an unchanged device is not read again")
+		some, err := cache.some("br1", "missing")
+		require.NoError(t, err)
+		require.Equal(t, map[string]device.Link{"br1": before.ByName["br1"]}, some.ByName)
 		return nil
 	}))
 }

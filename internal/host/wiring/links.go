@@ -50,12 +50,21 @@ type Links struct {
 	ByIndex map[int]device.Link
 }
 
+func newLinks() Links { return Links{map[string]device.Link{}, map[int]device.Link{}} }
+
+// add adds a device unless it is zero.
+func (h Links) add(l device.Link) {
+	if l.Index != 0 {
+		h.ByName[l.Name], h.ByIndex[l.Index] = l, l
+	}
+}
+
 // ReadLinks lists the host's network devices.
 func ReadLinks() (Links, error) {
 	list, err := device.Links()
-	h := Links{map[string]device.Link{}, map[int]device.Link{}}
+	h := newLinks()
 	for _, l := range list {
-		h.ByName[l.Name], h.ByIndex[l.Index] = l, l
+		h.add(l)
 	}
 	return h, err
 }

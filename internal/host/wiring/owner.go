@@ -70,7 +70,7 @@ func (b *Bridge) checkOwners(links Links) error {
 // restoreNames restores the names of renamed devices. It removes a renamed bridge if there is another one already, made by a task that
 // missed the first. Its ports return to the other one.
 func (b *Bridge) restoreNames(context.Context) (done device.Changes, err error) {
-	links, err := b.host.Links()
+	links, err := b.host.Select()
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func (b *Bridge) ReadPortMTU() (int, error) {
 	if b.own {
 		return b.MTU, nil
 	}
-	links, err := ReadLinks()
+	links, err := b.host.Links()
 	return b.PortMTU(links), err
 }
 

@@ -37,8 +37,17 @@ func (r *Reconciler) Add(name string, ensure Ensurer) {
 	r.Loop.Add(name, func(ctx context.Context) ([]string, error) { return ensure(ctx) })
 }
 
-// Links returns the current network devices of the host. The caller must not modify the snapshot.
-func (r *Reconciler) Links() (Links, error) { return r.cache.get() }
+// Links returns the current network devices of the host.
+func (r *Reconciler) Links() (Links, error) { return r.cache.all() }
+
+// Select is like Links, but its cost does not depend on the number of devices. The result contains the named devices
+// and their masters. It also contains the devices of daemons that have been renamed, and any device that has taken
+// such a name.
+func (r *Reconciler) Select(names ...string) (Links, error) { return r.cache.some(names...) }
+
+// ObserveLinks makes Links and Select call changed for each device that may have appeared, changed or disappeared
+// since their last call. The function must not call the Reconciler. ObserveLinks must be called before Run.
+func (r *Reconciler) ObserveLinks(changed func(name string)) { r.cache.changed = changed }
 
 // Start runs a task for the first time, and adds it if it succeeds. If a device is missing, because it was removed in the
 // meantime, start first repairs the devices of earlier tasks.

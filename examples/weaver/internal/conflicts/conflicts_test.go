@@ -20,14 +20,14 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// node is a peer with an allocator and a monitor.
-type node struct {
+// host is a peer with an allocator and a monitor.
+type host struct {
 	*Monitor
 	name peer.Name
 }
 
 // start runs two peers, host1 and host2, in a synctest bubble. The container "exited" is not running.
-func start(t *testing.T, bootstrap func(self peer.Name) ipam.Bootstrap) (bus *gossiptest.Bus, nodes [2]node) {
+func start(t *testing.T, bootstrap func(self peer.Name) ipam.Bootstrap) (bus *gossiptest.Bus, nodes [2]host) {
 	bus = gossiptest.New(gossiptest.Config{})
 	var running errgroup.Group
 	t.Cleanup(func() { require.NoError(t, running.Wait()) })
@@ -50,14 +50,14 @@ func start(t *testing.T, bootstrap func(self peer.Name) ipam.Bootstrap) (bus *go
 		running.Go(func() error { return allocator.Run(t.Context()) })
 		running.Go(func() error { return m.Run(t.Context()) })
 		member.Start()
-		nodes[i] = node{m, name}
+		nodes[i] = host{m, name}
 	}
 	return bus, nodes
 }
 
 var names = []peer.Name{1 << 41, 1<<41 + 1}
 
-func (n node) conflicts() []api.Conflict {
+func (n host) conflicts() []api.Conflict {
 	st := n.cfg.IPAM.Status()
 	r := api.Report{IPAM: &st, Router: mesh.Status{Name: n.name, Peers: []mesh.PeerStatus{{Name: names[0], Nickname: "host1"}, {Name: names[1], Nickname: "host2"}}}}
 	n.Report(&r)

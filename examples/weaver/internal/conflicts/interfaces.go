@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -26,17 +26,11 @@ type Interface struct {
 	Changed time.Time
 }
 
-// Attachments is the daemon's table of attachments.
-type Attachments interface {
-	List() []api.Attachment
-	Changed(id string) time.Time
-}
-
 // Interfaces returns the function for [Config.Interfaces]. host returns the addresses of the bridge,
-// and actual returns the containers' current IPv4 addresses by port. A container is assumed to have the
+// workloads returns all other interfaces, and actual returns the containers' current IPv4 addresses by port. A container is assumed to have the
 // IPv6 addresses that it was given.
 func Interfaces(
-	bridge string, host func() []netip.Prefix, attachments Attachments, actual func() (map[string][]netip.Prefix, error),
+	bridge string, host func() []netip.Prefix, workloads func() []node.Workload, actual func() (map[string][]netip.Prefix, error),
 ) func() []Interface {
 	lazy := func(read func() net.HardwareAddr) func() overlay.MAC {
 		return sync.OnceValue(func() (m overlay.MAC) {
@@ -48,7 +42,7 @@ func Interfaces(
 		own := host()
 		list := []Interface{{ID: overlayip.HostID, Addrs: own, Assigned: own, MAC: lazy(func() net.HardwareAddr { return device.BridgeAddr(bridge) })}}
 		current, err := actual()
-		for _, att := range attachments.List() {
+		for _, att := range workloads() {
 			addrs, exists := current[att.Port]
 			if err == nil && !exists {
 				continue
@@ -62,7 +56,7 @@ func Interfaces(
 				mac, _ := device.PeerMAC(att.Port) // the container may have exited
 				return mac
 			})
-			list = append(list, Interface{att.ID, att.NetNS, addrs, att.Addresses, mac, attachments.Changed(att.ID)})
+			list = append(list, Interface{att.ID, att.NetNS, addrs, att.Addresses, mac, att.Changed})
 		}
 		return list
 	}
@@ -92,6 +86,17 @@ func (s snapshot) holder(addr netip.Addr, except overlay.MAC) *Interface {
 		}
 	}
 	return nil
+}
+
+// sender returns the interface that has sent a claim, or nil. Usually that interface has the address, which saves
+// asking the kernel about all other interfaces.
+func (s snapshot) sender(c overlay.Claim) *Interface {
+	for _, i := range s.byAddr[c.Addr] {
+		if i.MAC() == c.MAC {
+			return i
+		}
+	}
+	return s.find(func(i Interface) bool { return i.MAC() == c.MAC })
 }
 
 // find returns the first interface that matches, or nil.

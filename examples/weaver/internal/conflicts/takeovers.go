@@ -199,7 +199,7 @@ func (m *Monitor) classify(local snapshot, s sighting, latest bool) (mv move, ok
 	if s.Peer != m.cfg.Self {
 		return mv, true
 	}
-	if i := local.find(func(i Interface) bool { return i.MAC() == s.MAC }); i != nil {
+	if i := local.sender(s.Claim); i != nil {
 		if holder != nil && i.NetNS != "" && i.NetNS == holder.NetNS {
 			return mv, false // Linux responds to ARP for any of its addresses on any interface
 		}

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/control"
@@ -62,9 +61,14 @@ func (s *Services) memberships() []node.Workload {
 	return slices.DeleteFunc(s.Node.HostInterfaces(), func(w node.Workload) bool { return w.Network == "" })
 }
 
+// interfaces returns the workloads and the memberships.
+func (s *Services) interfaces() []node.Workload {
+	return append(s.Node.Workloads(), s.memberships()...)
+}
+
 // List returns all attachments in the order of their IDs.
 func (a Attachments) List() (list []api.Attachment) {
-	for _, w := range append(a.s.Node.Workloads(), a.s.memberships()...) {
+	for _, w := range a.s.interfaces() {
 		list = append(list, a.Describe(w))
 	}
 	slices.SortFunc(list, func(x, y api.Attachment) int { return strings.Compare(x.ID, y.ID) })
@@ -93,12 +97,6 @@ func (a Attachments) Get(id string) (api.Attachment, bool) {
 func (a Attachments) Running(att api.Attachment) bool {
 	w, known := a.workload(att.ID)
 	return known && !w.Unplugged
-}
-
-// Changed returns when the addresses of an attachment last changed, or zero if that was in a previous run.
-func (a Attachments) Changed(id string) time.Time {
-	w, _ := a.workload(id)
-	return w.Changed
 }
 
 // Attach attaches a container. If the request came with an open namespace, ctx carries that file.

@@ -14,7 +14,7 @@ func (f *conflictMonitor) Init(s *Services) (err error) {
 	f.Monitor, err = conflicts.New(conflicts.Config{
 		Bus: s.Router, IPAM: s.IPAM, Range: s.Config.Range, Self: s.Router.Self().Name, Log: s.Log,
 		Attachment: s.Attachments.Get, Running: s.Attachments.Running,
-		Interfaces: conflicts.Interfaces(s.Config.Bridge, s.HostAddresses, s.Attachments, s.Host.ContainerAddresses),
+		Interfaces: conflicts.Interfaces(s.Config.Bridge, s.HostAddresses, s.interfaces, s.Host.ContainerAddresses),
 	})
 	s.Node.Hook(node.Hooks{Claim: f.Observe})
 	s.Hooks.Report = append(s.Hooks.Report, f.Report)

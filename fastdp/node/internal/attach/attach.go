@@ -56,6 +56,7 @@ func (m *Manager) Attach(ctx context.Context, want store.Attachment, o Options) 
 		return att, fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with %s", want.ID, other, m.cfg.Terms.Of(nodeext.TermID))
 	}
 	m.machine.Rules.Forget(ns.Identity)
+	defer m.Services.resume(ns.Identity)
 	defer m.dropEntry(want)
 	att, err = m.change(ctx, before, known, func(c *change) error {
 		if next.Pending {
@@ -121,7 +122,7 @@ func (m *Manager) dropEntry(want store.Attachment) {
 	if att, _ := m.Get(want.ID); want.Entry != "" && att.Entry == want.Entry {
 		att.Entry = ""
 		m.set(att)
-		m.Services.Refresh()
+		m.Services.Refresh(att.ID)
 	}
 }
 

@@ -61,7 +61,14 @@ func (c *change) apply(ctx context.Context, next store.Attachment, options *Opti
 	rewire := options != nil || len(gained) > 0 || len(lost) > 0 && m.cfg.SpoofGuard || prev.Router != next.Router || prev.Hairpin != next.Hairpin
 	return c.run(
 		func() error { return m.strip(prev, next) },
-		func() error { return c.save(next) },
+		func() error {
+			// The stored record is pending too, so a later run removes the interface and frees the addresses anyway.
+			if prev.Pending && next.Pending {
+				m.set(next)
+				return nil
+			}
+			return c.save(next)
+		},
 		func() error { return c.register(prev, next) },
 		func() (err error) {
 			if rewire {
@@ -77,7 +84,7 @@ func (c *change) apply(ctx context.Context, next store.Attachment, options *Opti
 			if rewire || len(lost) > 0 || prev.Routes != next.Routes || prev.Pending != next.Pending {
 				return m.Services.await(ctx, next)
 			}
-			m.Services.Refresh() // the attachment may be a backend
+			m.Services.Refresh(next.ID) // the attachment may be a backend
 			return nil
 		},
 	)
@@ -168,9 +175,9 @@ func (c *change) removeInterface(ctx context.Context) error {
 	if err := m.unwire(ctx, att.Port); err != nil {
 		return err
 	}
-	att.Routes = "" // so that it is no longer a client, even if the list of ports is outdated
-	m.set(att)
-	return m.Services.await(ctx, att)
+	m.Services.Refresh(att.ID)
+	_ = m.machine.Rules.Wait(ctx, att.Namespace) // the engine retries, and Status reports the error
+	return nil
 }
 
 // strip removes the addresses and gateways from an interface that prev has and next lacks.

@@ -19,7 +19,7 @@ func (s *Services) Users(id string) (container string, sharers []nodeext.Sharer)
 // SetStatus records the health of a Docker container in all of its attachments, including those that it
 // shares. If service is not empty, it also makes the container's own attachments backends.
 func (s *Services) SetStatus(ctx context.Context, container, service, health string) (err error) {
-	for _, att := range s.m.List() {
+	for _, att := range s.m.OfContainer(container) {
 		id, _, _ := strings.Cut(att.ID, "/") // a further interface
 		if (id == container || att.Container == container) && (att.Health != health || att.Service == "" && service != "") {
 			err = errors.Join(err, s.m.Update(ctx, att.ID, func(att store.Attachment) error { return s.setStatus(ctx, att, service, health) }))
@@ -38,7 +38,7 @@ func (s *Services) setStatus(ctx context.Context, before store.Attachment, servi
 	if att.Health = health; att.Service == "" && service != "" {
 		att.Service, err = s.prepare(ctx, att, service)
 	}
-	defer s.Refresh()
+	defer s.Refresh(att.ID)
 	return errors.Join(err, s.m.Put(att), s.m.Names.Replace(before, att))
 }
 
@@ -78,7 +78,7 @@ func (s *Services) setSharer(ctx context.Context, of store.Attachment, sharer no
 		default:
 			att.Sharers[i].Health = sharer.Health
 		}
-		defer s.Refresh()
+		defer s.Refresh(att.ID)
 		return errors.Join(s.m.Put(att), s.m.Names.Replace(before, att))
 	})
 }

@@ -62,7 +62,7 @@ func (m *Manager) End(ctx context.Context, att store.Attachment) error {
 func (m *Manager) disconnect(ctx context.Context, att store.Attachment) error {
 	m.Names.Unregister(att.ID)
 	m.cfg.Hooks.Gone(att)
-	defer m.Services.Refresh()
+	defer m.Services.Refresh(att.ID)
 	return m.unwire(ctx, att.Port)
 }
 

@@ -35,7 +35,7 @@ func (m Endpoints) Create(ctx context.Context, e nodeext.Endpoint) (net.Hardware
 
 func (m Endpoints) Remove(ctx context.Context, id string) error {
 	att, _ := m.Get(id)
-	defer m.Services.Refresh() // before another container can get the address
+	defer m.Services.Refresh(id) // before another container can get the address
 	m.Names.Unregister(id)
 	if err := m.unwire(ctx, att.Port); err != nil {
 		return err
@@ -53,20 +53,21 @@ func (m Endpoints) Locate(port, netns string) bool {
 	_ = m.Update(ctx, id, func(att store.Attachment) error { // Describe tries again when the container has started
 		att = m.inSandbox(att, netns)
 		m.machine.Rules.Forget(att.Namespace)
+		defer m.Services.resume(att.Namespace)
 		return errors.Join(m.Put(att), m.Services.await(ctx, att))
 	})
 	return known
 }
 
 func (m Endpoints) Appeared(ns namespace.Ref) {
-	for _, att := range m.List() {
-		if att.Namespace.IsZero() && att.NetNS == ns.Path { // Locate verifies the path
-			m.Locate(att.Port, ns.Path)
-		}
+	for _, att := range lookup(m.Table, m.unlocated, ns.Path) { // Locate verifies the path
+		m.Locate(att.Port, ns.Path)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), locateTimeout)
 	defer cancel()
-	_ = m.Services.await(ctx, store.Attachment{Namespace: ns.Identity}) // the reconciler may have found the namespace first
+	for _, att := range m.withIdentity(ns.Identity) { // the reconciler may have found the namespace first
+		_ = m.Services.await(ctx, att)
+	}
 }
 
 // inSandbox returns the record of an endpoint with the path that Docker has reported for its namespace.
@@ -93,9 +94,7 @@ func (m Endpoints) Describe(ctx context.Context, id, port, container, netns stri
 		if err := m.Put(att); err != nil {
 			return err
 		}
-		if att.Ref() != before.Ref() {
-			m.Services.Refresh()
-		}
+		m.Services.Refresh(id)
 		return m.Names.Replace(before, att)
 	})
 	return found, err

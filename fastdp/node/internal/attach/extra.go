@@ -32,7 +32,7 @@ const (
 // ExtraConfig configures Extras.
 type ExtraConfig struct {
 	Table    *Table
-	Actual   func() (map[string][]netip.Prefix, error) // the addresses of the containers' interfaces, by port
+	Changes  func() (map[string][]netip.Prefix, error) // see hostnet.Host.TrackAddresses
 	Gateways Gateways
 	IPAM     *ipam.Allocator
 	Range    netip.Prefix
@@ -46,9 +46,12 @@ type ExtraConfig struct {
 type Extras struct {
 	cfg ExtraConfig
 
-	mu         sync.Mutex
-	failed     map[extra]error // the last claim's error
-	duplicates []Conflict      // between interfaces on this host
+	mu              sync.Mutex
+	actual          map[string][]netip.Prefix // the addresses of the containers' interfaces, by port
+	unusual         map[string]bool           // the ports that have extra addresses
+	changes, synced int                       // synced is the number of changes of those ports when all reservations were last correct
+	failed          map[extra]error           // the last claim's error
+	duplicates      []Conflict                // between interfaces on this host
 }
 
 // extra is an address that the node did not give to the attachment that has it.
@@ -62,7 +65,7 @@ func NewExtras(c ExtraConfig) *Extras {
 	if c.IPAM == nil {
 		return nil
 	}
-	return &Extras{cfg: c, failed: map[extra]error{}}
+	return &Extras{cfg: c, failed: map[extra]error{}, actual: map[string][]netip.Prefix{}, unusual: map[string]bool{}, changes: 1}
 }
 
 // Reserve reserves the addresses that have appeared since the last call. Call it before allocating.
@@ -93,16 +96,49 @@ func (x *Extras) Run(ctx context.Context) error {
 	}
 }
 
+// follow applies the changes of the containers' addresses. If the reservations may need an update, it returns all
+// addresses and the number of changes so far. Most hosts have no extra addresses, and never get further than this.
+func (x *Extras) follow(retry bool) (actual map[string][]netip.Prefix, changes int, err error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	changed, err := x.cfg.Changes() // before the table, in which an address is recorded before it is configured
+	if err != nil {
+		return nil, 0, err
+	}
+	for port, addrs := range changed {
+		id, _ := x.cfg.Table.OfPort(port)
+		att, _ := x.cfg.Table.Get(id)
+		unusual := slices.ContainsFunc(addrs, func(addr netip.Prefix) bool { return x.isExtra(att, addr) })
+		if unusual || x.unusual[port] {
+			x.changes++
+		}
+		if delete(x.unusual, port); unusual {
+			x.unusual[port] = true
+		}
+		if delete(x.actual, port); len(addrs) > 0 {
+			x.actual[port] = addrs
+		}
+	}
+	if x.synced == x.changes && !(retry && len(x.unusual) > 0) {
+		return nil, 0, nil
+	}
+	return maps.Clone(x.actual), x.changes, nil
+}
+
+func (x *Extras) isExtra(att store.Attachment, addr netip.Prefix) bool {
+	return x.cfg.Range.Contains(addr.Addr()) && !overlayip.Has(att.Addresses, addr.Addr())
+}
+
 // sync frees the reservations that are no longer needed and claims the missing ones. Claims that
 // have failed before are repeated only if retry is set, because they may be slow.
 func (x *Extras) sync(ctx context.Context, retry bool) error {
-	actual, err := x.cfg.Actual() // before the table, in which an address is recorded before it is configured
-	if err != nil {
+	actual, changes, err := x.follow(retry)
+	if actual == nil {
 		return err
 	}
 	attachments := x.cfg.Table.List()
 	extras, err := x.find(attachments, actual)
-	errs, held := []error{err}, map[netip.Addr]bool{}
+	errs, held, reservations := []error{err}, map[netip.Addr]bool{}, 0
 	for _, o := range x.cfg.IPAM.Owners() {
 		id, reserved := strings.CutPrefix(o.Owner, overlayip.ExtraPrefix)
 		for _, addr := range o.Addrs {
@@ -111,7 +147,9 @@ func (x *Extras) sync(ctx context.Context, retry bool) error {
 					errs = append(errs, err)
 				}
 			} else if len(extras) > 0 {
-				held[addr.Addr()] = true
+				if held[addr.Addr()] = true; reserved {
+					reservations++
+				}
 			}
 		}
 	}
@@ -119,7 +157,10 @@ func (x *Extras) sync(ctx context.Context, retry bool) error {
 	duplicates := x.findDuplicates(extras, attachments, actual)
 
 	x.mu.Lock()
-	x.duplicates = duplicates
+	x.duplicates, x.synced = duplicates, 0
+	if reservations == len(extras) && errors.Join(errs...) == nil { // any other owner may free an address at any time
+		x.synced = changes
+	}
 	maps.DeleteFunc(x.failed, func(e extra, _ error) bool { return !slices.Contains(unheld, e) })
 	unheld = slices.DeleteFunc(unheld, func(e extra) bool { return !retry && x.failed[e] != nil })
 	x.mu.Unlock()
@@ -137,7 +178,7 @@ func (x *Extras) find(attachments []store.Attachment, actual map[string][]netip.
 	for _, att := range attachments {
 		count := 0
 		for _, addr := range actual[att.Port] {
-			if !x.cfg.Range.Contains(addr.Addr()) || overlayip.Has(att.Addresses, addr.Addr()) {
+			if !x.isExtra(att, addr) {
 				continue
 			}
 			if count++; count > maxExtra {

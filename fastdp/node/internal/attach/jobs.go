@@ -31,43 +31,49 @@ type jobs struct {
 
 	mu      sync.Mutex
 	byID    map[string]*jobState
-	repairs []string // not collected yet
+	failed  map[string]error // the faults by ID
+	repairs []string         // not collected yet
 	stopped bool
 	running sync.WaitGroup
 }
 
 type jobState struct {
+	id    string
 	run   job
 	busy  bool        // a goroutine is running the job
 	again bool        // the job was started while it was busy
 	retry *time.Timer // not nil while the job waits after a failure
 	pause backoff.Delay
-	fault error
 }
 
-// start starts the given jobs, except those that are waiting for their retry, and drops all other jobs. It returns
-// the repairs that jobs have made since the last call.
-func (j *jobs) start(ctx context.Context, byID map[string]job) (repairs []string) {
+// start runs the job of an attachment, unless the previous job is waiting for its retry.
+func (j *jobs) start(ctx context.Context, id string, run job) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for id, s := range j.byID {
-		if byID[id] != nil {
-			continue
-		}
-		if s.run, s.fault = nil, nil; !s.busy { // a busy job keeps its entry, so that it never runs twice at once
-			delete(j.byID, id)
-		}
+	s := j.byID[id]
+	if s == nil {
+		s = &jobState{id: id, pause: backoff.Delay{Min: firstRetry, Max: lastRetry}}
+		j.byID[id] = s
 	}
-	for id, run := range byID {
-		s := j.byID[id]
-		if s == nil {
-			s = &jobState{pause: backoff.Delay{Min: firstRetry, Max: lastRetry}}
-			j.byID[id] = s
-		}
-		if s.run = run; s.retry == nil {
-			j.launch(ctx, s)
-		}
+	if s.run = run; s.retry == nil {
+		j.launch(ctx, s)
 	}
+}
+
+// drop ends the retries and the fault of a job.
+func (j *jobs) drop(id string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if s := j.byID[id]; s != nil {
+		s.run = nil
+		j.record(s, nil, nil)
+	}
+}
+
+// takeRepairs returns the repairs that jobs have made since the last call.
+func (j *jobs) takeRepairs() (repairs []string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	repairs, j.repairs = j.repairs, nil
 	return repairs
 }
@@ -104,10 +110,16 @@ func (j *jobs) record(s *jobState, repairs []string, err error) {
 		err = nil
 	}
 	// A fault whose text changes in every run must not keep the repair loop busy.
-	if len(repairs) > 0 || (err == nil) != (s.fault == nil) {
+	if len(repairs) > 0 || (err == nil) != (j.failed[s.id] == nil) {
 		j.wake()
 	}
-	j.repairs, s.fault = append(j.repairs, repairs...), err
+	j.repairs = append(j.repairs, repairs...)
+	if delete(j.failed, s.id); err != nil {
+		j.failed[s.id] = err
+	}
+	if s.run == nil && !s.busy { // a busy job keeps its entry, so that it never runs twice at once
+		delete(j.byID, s.id)
+	}
 }
 
 // faults returns the errors of the jobs that are failing, in the order of their IDs.
@@ -115,8 +127,8 @@ func (j *jobs) faults() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var errs []error
-	for _, id := range slices.Sorted(maps.Keys(j.byID)) {
-		errs = append(errs, j.byID[id].fault)
+	for _, id := range slices.Sorted(maps.Keys(j.failed)) {
+		errs = append(errs, j.failed[id])
 	}
 	return errors.Join(errs...)
 }

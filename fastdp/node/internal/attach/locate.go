@@ -79,6 +79,6 @@ func (m *Manager) relocate(att store.Attachment, search bool) (err error) {
 	if err = m.Put(next); err != nil {
 		m.set(next) // the next run locates the namespace again
 	}
-	m.Services.Refresh()
+	m.Services.Refresh(att.ID)
 	return err
 }

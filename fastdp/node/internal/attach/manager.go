@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"sync"
 	"time"
 
 	"github.com/overweave/overweave/dns"
@@ -38,7 +39,8 @@ type Config struct {
 	Known      []store.Attachment // attachments of previous runs and of adopted containers
 	Host       machine.Host
 	Bridge     string
-	MTU        int // of the containers' interfaces
+	Grace      time.Duration // for which addresses stay reserved after their interface has disappeared
+	MTU        int           // of the containers' interfaces
 	Pools      overlayip.Pools
 	Networks   *network.Registry // nil if there are no IPv4 addresses
 	Names      *dns.Table        // nil if DNS is disabled
@@ -74,9 +76,9 @@ type Manager struct {
 	Services *Services
 	Extras   *Extras // may be nil; set it before the node runs
 
-	cfg     Config
-	machine *machine.Machine
-	jobs    *jobs // of the reconciler
+	cfg        Config
+	machine    *machine.Machine
+	reconciler *reconciler
 }
 
 // New returns a Manager with the known attachments. Call it before the mesh runs: it registers the
@@ -86,8 +88,9 @@ func New(c Config) (*Manager, error) {
 	table := newTable(c.Store)
 	m := &Manager{Table: table, Names: &Names{dns: c.Names, domain: c.Domain, table: table, log: c.Log}, cfg: c, machine: c.Machine}
 	m.Networks = &Networks{m: m, registry: c.Networks, host: c.Host}
-	m.Services = &Services{m: m, registry: c.Networks, rules: c.Machine.Rules}
-	m.jobs = &jobs{byID: map[string]*jobState{}}
+	m.Services = newServices(m)
+	m.reconciler = newReconciler(m)
+	var present []store.Attachment
 	links, err := c.Machine.ReadLinks()
 	for _, att := range c.Known {
 		m.Networks.recover(&att)
@@ -104,17 +107,25 @@ func New(c Config) (*Manager, error) {
 			err = errors.Join(err, m.unwire(context.Background(), att.Port))
 		} else if links.Port(att.Port) {
 			m.reconnect(att)
+			present = append(present, att)
 		}
 	}
-	m.Services.Refresh()
+	m.Services.load(present)
 	return m, err
 }
 
-// Run restores the rules of namespaces that flush their firewall, until ctx is canceled. It then waits for the
-// jobs of the reconciler.
+// Run repairs the attachments and releases those of containers that have exited, until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) error {
-	defer m.jobs.stop()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { m.reconciler.run(ctx) })
 	return m.machine.Rules.Run(ctx)
+}
+
+// Delete deletes the record of an attachment, and everything that the reconciler remembers about it.
+func (m *Manager) Delete(id string) error {
+	defer m.reconciler.mark(id)
+	return m.Table.Delete(id)
 }
 
 // OfAddress returns the attachment that uses an address.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -74,7 +75,11 @@ func (n *Names) annotate(att store.Attachment) {
 func (n *Names) registeredByHand(before, after store.Attachment) []dns.Match {
 	old := n.entries(before)
 	added := slices.DeleteFunc(n.entries(after), func(e dns.Match) bool { return slices.Contains(old, e) })
-	if n.dns == nil || len(added) == 0 {
+	resolves := func(e dns.Match) bool {
+		addrs, _ := n.dns.LookupFunc(e.Name, func(addr netip.Addr) bool { return addr == e.Addr })
+		return len(addrs) > 0
+	}
+	if n.dns == nil || !slices.ContainsFunc(added, resolves) { // the usual case, which must not copy the whole table
 		return nil
 	}
 	existing := slices.DeleteFunc(n.dns.Entries(), func(e dns.Entry) bool { return !e.Live() || e.Owner != cmp.Or(after.Container, after.ID) })

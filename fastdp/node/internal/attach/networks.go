@@ -206,17 +206,13 @@ func (n *Networks) Hide(ctx context.Context, name string) error {
 
 // InUse returns a container of this host in a network, or "". It implements network.Config.InUse.
 func (n *Networks) InUse(joined network.Network) string {
-	recorded := map[netip.Addr]bool{}
-	for _, att := range n.m.List() {
-		if att.NetworkID == joined.ID && !att.IsHost() && (n.m.machine.Present(att) || n.m.Working(att.ID)) {
+	for _, att := range lookup(n.m.Table, n.m.byNetwork, joined.ID) {
+		if !att.IsHost() && (n.m.machine.Present(att) || n.m.Working(att.ID)) {
 			return att.ID
-		}
-		for _, addr := range att.Addresses {
-			recorded[addr.Addr()] = true
 		}
 	}
 	for _, o := range n.m.cfg.Pools.Owners() { // Docker gets an address before it creates the endpoint
-		if holder := overlayip.ParseOwner(o.Owner); holder.Kind == overlayip.DockerEndpoint && joined.Subnet.Contains(holder.Addr) && !recorded[holder.Addr] {
+		if holder := overlayip.ParseOwner(o.Owner); holder.Kind == overlayip.DockerEndpoint && joined.Subnet.Contains(holder.Addr) && len(n.m.WithAddress(holder.Addr)) == 0 {
 			return o.Owner
 		}
 	}

@@ -3,38 +3,126 @@ package attach
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"net/netip"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
+	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
-// fakeHost has only the methods that these tests need.
+// fakeHost is a host whose ports exist if a test says so. It has only the methods that these tests need.
 type fakeHost struct {
 	machine.Host
-	fake     hostnettest.Fake
-	listings int
+
+	mu       sync.Mutex
+	ports    map[string]bool
+	lookups  int
+	observer func(string)
+	tasks    map[string]func(context.Context) ([]string, error)
 }
 
-func (h *fakeHost) Detach(ctx context.Context, port string) error { return h.fake.Detach(ctx, port) }
+func (h *fakeHost) Detach(context.Context, string) error { return nil }
+func (h *fakeHost) ObserveDevices(f func(string))        { h.observer = f }
+func (h *fakeHost) Wake()                                {}
+
+func (h *fakeHost) Maintain(name string, task func(context.Context) ([]string, error)) {
+	h.tasks[name] = task
+}
 
 func (h *fakeHost) Ports() ([]string, error) {
-	h.listings++
-	return h.fake.Ports()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Sorted(maps.Keys(h.ports)), nil
 }
 
+func (h *fakeHost) setPort(name string, exists bool) {
+	h.mu.Lock()
+	if delete(h.ports, name); exists {
+		h.ports[name] = true
+	}
+	h.mu.Unlock()
+	h.observer(name)
+}
+
+// fakeKernel has the ports of a fakeHost, and otherwise is the real kernel.
+type fakeKernel struct {
+	machine.Kernel
+	host *fakeHost
+}
+
+func (k fakeKernel) Lookup(name string) (device.Link, error) {
+	k.host.mu.Lock()
+	defer k.host.mu.Unlock()
+	if k.host.lookups++; !k.host.ports[name] {
+		return device.Link{}, device.ErrNoDevice
+	}
+	return device.Link{Name: name, Kind: "veth"}, nil
+}
+
+// fakeRules records the namespaces that are updated.
+type fakeRules struct {
+	machine.Rules
+	updated []uint64 // inode numbers
+	err     error
+}
+
+func (r *fakeRules) Update(id namespace.Identity, _ []nsrules.Client) {
+	r.updated = append(r.updated, id.Inode)
+}
+func (r *fakeRules) Wait(context.Context, namespace.Identity) error { return r.err }
+func (r *fakeRules) Settle(...namespace.Identity)                   {}
+func (r *fakeRules) Revert(namespace.Identity)                      {}
+func (r *fakeRules) Run(ctx context.Context) error                  { <-ctx.Done(); return nil }
+
 func newManager(t *testing.T, c Config) *Manager {
-	c.Host, c.Machine, c.Log = new(fakeHost), machine.Real(), slog.New(slog.DiscardHandler)
-	c.Hooks = Hooks{Readdressed: func() {}, Gone: func(store.Attachment) {}, Linger: func(store.Attachment, time.Time) time.Duration { return 0 }}
+	host := &fakeHost{ports: map[string]bool{}, tasks: map[string]func(context.Context) ([]string, error){}}
+	c.Host, c.Machine, c.Log = host, machine.Real(), slog.New(slog.DiscardHandler)
+	c.Machine.Kernel, c.Machine.Rules = fakeKernel{c.Machine.Kernel, host}, new(fakeRules)
+	c.Gateways = noGateways{}
+	c.Hooks.Readdressed, c.Hooks.Gone = func() {}, func(store.Attachment) {}
+	if c.Hooks.Linger == nil {
+		c.Hooks.Linger = func(store.Attachment, time.Time) time.Duration { return 0 }
+	}
+	if c.Hooks.Check == nil {
+		c.Hooks.Check = func(context.Context, store.Attachment) error { return nil }
+	}
 	m, err := New(c)
 	require.NoError(t, err)
+	m.Maintain()
 	return m
+}
+
+type noGateways struct{ Gateways }
+
+func (noGateways) Addresses() []netip.Prefix { return nil }
+
+// runWith runs a Manager in a synctest bubble. It has an attachment with an interface for each ID.
+func runWith(t *testing.T, c Config, ids ...string) (*Manager, *fakeHost) {
+	for _, id := range ids {
+		c.Known = append(c.Known, store.Attachment{ID: id, Port: "port-" + id})
+	}
+	m := newManager(t, c)
+	host := m.cfg.Host.(*fakeHost)
+	for _, att := range c.Known {
+		host.ports[att.Port] = true
+	}
+	var running sync.WaitGroup
+	running.Go(func() { _ = m.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	time.Sleep(time.Second)
+	return m, host
 }
 
 // TestMissing checks that the exit of a container is not a fault, but the loss of its interface is.
@@ -45,87 +133,84 @@ func TestMissing(t *testing.T) {
 	require.Equal(t, []string{"runs"}, missing)
 }
 
-// TestReconcile checks the classification of attachments by the state of their interfaces.
-func TestReconcile(t *testing.T) {
-	const grace = 10 * time.Second
-	start := time.Unix(1000, 0)
-	at := func(id string) store.Attachment { return store.Attachment{ID: id, Port: "port-" + id} }
-	ids := func(list []store.Attachment) (out []string) {
-		for _, att := range list {
-			out = append(out, att.ID)
+func TestGracePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const grace, moment = 13 * time.Second, 200 * time.Millisecond
+		linger := func(att store.Attachment, _ time.Time) time.Duration {
+			return map[string]time.Duration{"lingers": time.Minute}[att.ID]
 		}
-		return out
-	}
-	for name, tt := range map[string]struct {
-		known                  []store.Attachment
-		links                  []string
-		since                  map[string]time.Time
-		delay                  time.Duration
-		present, lost, expired []string
-		back                   []string
-		next                   time.Time
-	}{
-		"nothing":              {},
-		"all is well":          {known: []store.Attachment{at("a"), at("b")}, links: []string{"port-b", "port-a"}, present: []string{"a", "b"}},
-		"another daemon's":     {links: []string{"port-x"}},
-		"gone":                 {known: []store.Attachment{at("a"), at("b")}, links: []string{"port-b"}, present: []string{"b"}, lost: []string{"a"}, next: start.Add(grace)},
-		"gone for a while":     {known: []store.Attachment{at("a")}, since: map[string]time.Time{"a": start.Add(-3 * time.Second)}, next: start.Add(grace - 3*time.Second)},
-		"gone for too long":    {known: []store.Attachment{at("a")}, since: map[string]time.Time{"a": start.Add(-grace)}, expired: []string{"a"}},
-		"postponed":            {known: []store.Attachment{at("a")}, since: map[string]time.Time{"a": start.Add(-time.Minute)}, delay: time.Minute, next: start.Add(grace)},
-		"postponed too little": {known: []store.Attachment{at("a")}, since: map[string]time.Time{"a": start.Add(-time.Minute - grace)}, delay: time.Minute, expired: []string{"a"}},
-		"back":                 {known: []store.Attachment{at("a")}, links: []string{"port-a"}, since: map[string]time.Time{"a": start.Add(-grace)}, present: []string{"a"}, back: []string{"a"}},
-		"forgotten":            {since: map[string]time.Time{"a": start.Add(-grace)}},
-		"nothing of it made":   {known: []store.Attachment{{ID: "a"}}, lost: []string{"a"}, next: start.Add(grace)},
-		"the first of two": {
-			known: []store.Attachment{at("a"), at("b")}, since: map[string]time.Time{"b": start.Add(-time.Second)},
-			lost: []string{"a"}, next: start.Add(grace - time.Second),
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			delay := func(store.Attachment, time.Time) time.Duration { return tt.delay }
-			v := reconcile(tt.known, slices.Sorted(slices.Values(tt.links)), review{since: tt.since, grace: grace, delay: delay}, start)
-			require.Equal(t, tt.present, ids(v.present))
-			require.Equal(t, tt.back, ids(v.back))
-			require.Equal(t, tt.lost, ids(v.lost))
-			require.Equal(t, tt.expired, ids(v.expired))
-			require.Equal(t, tt.next, v.next)
-			require.Len(t, v.since, len(tt.known)-len(tt.present), "no memory of others is kept")
-		})
-	}
+		m, host := runWith(t, Config{Grace: grace, Hooks: Hooks{Linger: linger}}, "exits", "later", "lingers", "returns", "runs")
+		after := func(d time.Duration) []string {
+			time.Sleep(d)
+			return slices.Sorted(slices.Values(m.ids()))
+		}
+		for _, port := range []string{"port-exits", "port-lingers", "port-returns", "port-of-another-daemon"} {
+			host.setPort(port, false)
+		}
+		time.Sleep(time.Second)
+		host.setPort("port-later", false)
+		host.setPort("port-returns", true)
+		require.Len(t, after(grace-time.Second-moment), 5)
+		host.setPort("port-returns", false)
+		require.Equal(t, []string{"later", "lingers", "returns", "runs"}, after(2*moment))
+		require.Equal(t, []string{"lingers", "returns", "runs"}, after(time.Second))
+		require.Equal(t, []string{"lingers", "runs"}, after(grace), "its second grace period has ended")
+		require.Equal(t, []string{"runs"}, after(time.Minute-grace))
+
+		synctest.Wait()
+		r := m.reconciler
+		require.Zero(t, len(r.lost)+len(r.timers), "nothing is remembered")
+		require.Len(t, r.jobs.byID, 1)
+	})
 }
 
-// TestReleaseReportsError checks that the reconciler gets the error for a container that cannot be
-// released, as on a full disk, so that it logs a persistent error only once.
-func TestReleaseReportsError(t *testing.T) {
-	s, err := store.Open(nodeext.Prefix(t.TempDir()))
-	require.NoError(t, err)
-	att := store.Attachment{ID: "web", Port: "none"}
-	r := &reconciler{m: newManager(t, Config{Store: s, Known: []store.Attachment{att}})}
-	require.NoError(t, s.Close())
-	again, err := r.release(t.Context(), review{expired: []store.Attachment{att}})
-	require.True(t, again)
-	require.ErrorContains(t, err, "release container web")
+func TestChangeOfOnePortVisitsOneAttachment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		checked := make(chan string, 100)
+		check := func(_ context.Context, att store.Attachment) error { checked <- att.ID; return nil }
+		_, host := runWith(t, Config{Hooks: Hooks{Check: check}}, "a", "b", "c")
+		during := func(d time.Duration) (ids []string, lookups int) {
+			for len(checked) > 0 {
+				<-checked
+			}
+			host.mu.Lock()
+			host.lookups = 0
+			host.mu.Unlock()
+			time.Sleep(d)
+			synctest.Wait()
+			for len(checked) > 0 {
+				ids = append(ids, <-checked)
+			}
+			return ids, host.lookups
+		}
+		host.setPort("port-b", true)
+		ids, _ := during(time.Second)
+		require.Equal(t, []string{"b"}, ids)
+		ids, lookups := during(10 * time.Second)
+		require.ElementsMatch(t, []string{"a", "b", "c"}, ids, "a sweep")
+		require.Zero(t, lookups, "a sweep makes no request for each port")
+	})
 }
 
-// TestFullDisk checks that a container that cannot be released does not delay the repairs of others.
+// TestFullDisk checks that a container that cannot be released is reported, and does not delay the other containers.
 func TestFullDisk(t *testing.T) {
-	s, err := store.Open(nodeext.Prefix(t.TempDir()))
-	require.NoError(t, err)
-	tasks := new(taskList)
-	m := newManager(t, Config{Store: s, Known: []store.Attachment{{ID: "ended", Port: "none"}}})
-	Maintain(m, tasks, 0)
-	require.NoError(t, s.Close()) // no write succeeds
-	_, err = (*tasks)[0](t.Context())
-	require.NoError(t, err, "an error would make the task back off")
-	_, err = (*tasks)[1](t.Context())
-	require.ErrorContains(t, err, "release container ended")
-	_, known := m.Get("ended")
-	require.True(t, known, "the next pass tries again")
-}
+	synctest.Test(t, func(t *testing.T) {
+		s, err := store.Open(nodeext.Prefix(t.TempDir()))
+		require.NoError(t, err)
+		var checks atomic.Int32
+		check := func(context.Context, store.Attachment) error { checks.Add(1); return nil }
+		m, host := runWith(t, Config{Store: s, Hooks: Hooks{Check: check}}, "ended", "runs")
+		require.NoError(t, s.Close()) // no write succeeds
+		host.setPort("port-ended", false)
+		time.Sleep(time.Minute + 5*time.Second)
+		_, err = host.tasks["ended containers"](t.Context())
+		require.ErrorContains(t, err, "release container ended")
+		_, known := m.Get("ended")
+		require.True(t, known, "the next pass tries again")
 
-type taskList []func(context.Context) ([]string, error)
-
-func (l *taskList) Maintain(_ string, task func(context.Context) ([]string, error)) {
-	*l = append(*l, task)
+		checks.Store(0)
+		host.setPort("port-runs", true)
+		time.Sleep(100 * time.Millisecond)
+		require.EqualValues(t, 1, checks.Load())
+	})
 }
-func (l *taskList) Wake() {}

@@ -3,6 +3,7 @@ package attach
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -27,11 +28,11 @@ func (m *Manager) routeMode(att store.Attachment) string {
 	return cmp.Or(att.Routes, SubnetRoutes)
 }
 
-// routesOf selects the routes for an attachment.
+// routesOf selects the routes for an attachment from the routes of its network.
 func (s *Services) routesOf(att store.Attachment, routes []network.Route) (list []nsrules.Route) {
 	mode := s.m.routeMode(att)
 	for _, r := range routes {
-		if mode == NoRoutes || r.NetworkID != att.NetworkID || r.Prefix.Bits() == 0 && mode != ExitRoutes {
+		if mode == NoRoutes || r.Prefix.Bits() == 0 && mode != ExitRoutes {
 			continue
 		}
 		// A gateway has a route back only to the subnet of its own address.
@@ -49,28 +50,68 @@ func (s *Services) routesOf(att store.Attachment, routes []network.Route) (list 
 // HostRouting returns the host's routes outside the overlay.
 func (n *Networks) HostRouting() (device.HostRouting, error) {
 	overlay := []string{n.m.cfg.Bridge}
-	for _, att := range n.m.List() {
-		if att.IsHost() && att.Interface != "" {
+	for _, att := range n.m.HostInterfaces() {
+		if att.Interface != "" {
 			overlay = append(overlay, att.Interface)
 		}
 	}
 	return n.m.machine.ReadHostRouting(overlay...)
 }
 
-// readLAN returns the subnets to which the host forwards without a gateway. The caller holds mu.
-func (s *Services) readLAN() []netip.Prefix {
-	host, err := s.m.Networks.HostRouting()
-	if err != nil {
-		return s.lan // the next Refresh tries again
+// RefreshRoutes brings the clients up to date with the routes of the cluster and of the host. It does not wait for
+// the namespaces.
+func (s *Services) RefreshRoutes() { s.refreshRoutes(true) }
+
+// refreshRoutes is like RefreshRoutes, but ignores changes of the host's routes unless checkHost is set.
+func (s *Services) refreshRoutes(checkHost bool) {
+	if s.registry == nil {
+		return
 	}
-	s.lan = nil
-	for _, r := range host.Routes {
-		forwards := host.Forwarding && r.Prefix.Addr().Is4() || host.Forwarding6 && r.Prefix.Addr().Is6()
-		if r.OnLink && r.Usable && forwards && !slices.Contains(s.lan, r.Prefix) {
-			s.lan = append(s.lan, r.Prefix)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	routes, lan := s.routes, s.lan
+	if s.readRoutes(checkHost); slices.Equal(lan, s.lan) && maps.EqualFunc(routes, s.routes, sameRoutes) {
+		return
+	}
+	for _, att := range s.clients {
+		if !slices.Equal(lan, s.lan) || !sameRoutes(routes[att.NetworkID], s.routes[att.NetworkID]) {
+			s.apply(att.Namespace)
 		}
 	}
-	return s.lan
+}
+
+// sameRoutes compares the fields that routesOf uses.
+func sameRoutes(x, y []network.Route) bool {
+	return slices.EqualFunc(x, y, func(a, b network.Route) bool {
+		return a.Prefix == b.Prefix && a.Via == b.Via && a.Gateways[0].Via == b.Gateways[0].Via
+	})
+}
+
+// readRoutes sets s.routes, and s.lan if that may be outdated. The caller must hold s.mu.
+func (s *Services) readRoutes(checkHost bool) {
+	unwatched := len(s.routes) == 0 // nothing watches the host's routes while the cluster has no routes
+	s.routes = map[string][]network.Route{}
+	for _, r := range s.registry.Routes() {
+		s.routes[r.NetworkID] = append(s.routes[r.NetworkID], r)
+	}
+	if checkHost || unwatched && len(s.routes) > 0 {
+		s.lan = s.readLAN()
+	}
+}
+
+// readLAN returns the subnets to which the host forwards without a gateway. The caller must hold s.mu.
+func (s *Services) readLAN() (lan []netip.Prefix) {
+	host, err := s.m.Networks.HostRouting()
+	if err != nil {
+		return s.lan // the next RefreshRoutes tries again
+	}
+	for _, r := range host.Routes {
+		forwards := host.Forwarding && r.Prefix.Addr().Is4() || host.Forwarding6 && r.Prefix.Addr().Is6()
+		if r.OnLink && r.Usable && forwards && !slices.Contains(lan, r.Prefix) {
+			lan = append(lan, r.Prefix)
+		}
+	}
+	return lan
 }
 
 // RouteConflicts describes the routes that workloads do not use because of their other interfaces.

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -23,80 +25,161 @@ type Services struct {
 	rules    machine.Rules
 
 	mu       sync.Mutex
-	bySubnet map[netip.Prefix]nsrules.Services // nil until the registry has reported the services
+	services map[netip.Prefix]nsrules.Services // by subnet; nil until the registry has reported the services
+	routes   map[string][]network.Route        // by network ID
 	lan      []netip.Prefix                    // the last result of readLAN
-	fault    error                             // of the last Refresh
+
+	clients     map[string]store.Attachment // the records for which isClient is true and the interface exists, by ID
+	backends    map[string][]network.Backend
+	bySubnet    index[netip.Prefix]
+	byNamespace index[namespace.Identity]
+}
+
+func newServices(m *Manager) *Services {
+	return &Services{
+		m: m, registry: m.cfg.Networks, rules: m.machine.Rules, clients: map[string]store.Attachment{},
+		backends: map[string][]network.Backend{}, bySubnet: index[netip.Prefix]{}, byNamespace: index[namespace.Identity]{},
+	}
+}
+
+// load adds the attachments of previous runs whose interfaces exist.
+func (s *Services) load(present []store.Attachment) {
+	if s.registry == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.readRoutes(true)
+	for _, att := range present {
+		if isClient(att) {
+			s.replace(att.ID, att)
+		}
+	}
+	s.announce()
+	for id := range s.byNamespace {
+		s.apply(id)
+	}
 }
 
 // Set implements network.Config.OnServices. It waits for the clients, because DNS may return a new virtual address
 // as soon as Set has returned.
 func (s *Services) Set(list []network.Service) {
-	bySubnet := map[netip.Prefix]nsrules.Services{}
+	services := map[netip.Prefix]nsrules.Services{}
 	for _, service := range list {
-		if bySubnet[service.Subnet] == nil {
-			bySubnet[service.Subnet] = nsrules.Services{}
+		if services[service.Subnet] == nil {
+			services[service.Subnet] = nsrules.Services{}
 		}
 		for _, addr := range service.Addrs {
-			bySubnet[service.Subnet][addr] = service.Backends
+			services[service.Subnet][addr] = service.Backends
 		}
 	}
 	s.mu.Lock()
-	s.bySubnet = bySubnet
+	before := s.services
+	s.services = services
+	var changed []namespace.Identity
+	for subnet, ids := range s.bySubnet {
+		if before == nil || !maps.EqualFunc(before[subnet], services[subnet], slices.Equal) {
+			for _, id := range ids {
+				changed = append(changed, s.clients[id].Namespace)
+				s.apply(s.clients[id].Namespace)
+			}
+		}
+	}
 	s.mu.Unlock()
-	s.Refresh()
-	s.rules.Settle()
+	s.rules.Settle(changed...)
 }
 
-// Refresh brings the backends and the clients' rules up to date with the attachments. It does not wait for the
-// namespaces.
-func (s *Services) Refresh() {
-	_ = s.refresh() // the reconciler reports the error
-}
-
-// refresh returns an error if it could not list the clients.
-func (s *Services) refresh() error {
+// Refresh brings the backends and the rules of one attachment up to date with its record and its interface. It does
+// not wait for the namespace.
+func (s *Services) Refresh(id string) {
+	if s.registry == nil {
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.registry == nil {
-		return nil
+	att, known := s.m.Get(id)
+	before, backends := s.clients[id], s.backends[id]
+	if known && isClient(att) && s.m.machine.Present(att) {
+		s.replace(id, att)
+	} else {
+		s.replace(id, store.Attachment{})
 	}
-	listPorts := sync.OnceValues(s.m.cfg.Host.Ports) // not called while there are no services or routes
-	routes, lan := s.registry.Routes(), sync.OnceValue(s.readLAN)
-	var backends []network.Backend
+	if !slices.Equal(backends, s.backends[id]) {
+		s.announce()
+	}
+	if s.apply(att.Namespace); before.Namespace != att.Namespace {
+		s.apply(before.Namespace)
+	}
+}
+
+// resume ends the suspension of a namespace's updates that Rules.Forget has started.
+func (s *Services) resume(id namespace.Identity) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.apply(id)
+}
+
+// lacks reports whether an attachment whose interface exists still has to become a client.
+func (s *Services) lacks(att store.Attachment) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, known := s.clients[att.ID]
+	return s.registry != nil && isClient(att) && !known
+}
+
+// replace replaces the record of a client, or removes the client if att is zero. The caller must hold s.mu.
+func (s *Services) replace(id string, att store.Attachment) {
+	old := s.clients[id]
+	s.byNamespace.remove(old.Namespace, id)
+	for _, addr := range old.Addresses {
+		s.bySubnet.remove(addr.Masked(), id)
+	}
+	delete(s.clients, id)
+	delete(s.backends, id)
+	if att.ID == "" {
+		return
+	}
+	s.clients[id] = att
+	s.byNamespace.add(att.Namespace, id)
+	for _, addr := range att.Addresses {
+		s.bySubnet.add(addr.Masked(), id)
+	}
+	if backends := backendsOf(att); len(backends) > 0 {
+		s.backends[id] = backends
+	}
+}
+
+// announce passes all backends to the registry, because a peer has one record for them. The caller must hold s.mu.
+func (s *Services) announce() {
+	var all []network.Backend
+	for _, id := range slices.Sorted(maps.Keys(s.backends)) {
+		all = append(all, s.backends[id]...)
+	}
+	s.registry.SetBackends(all)
+}
+
+// apply passes the clients in a namespace to the engine. The caller must hold s.mu.
+func (s *Services) apply(ns namespace.Identity) {
+	if ns.IsZero() {
+		return
+	}
 	var clients []nsrules.Client
-	for _, att := range s.m.List() {
-		if !isClient(att) {
+	for _, id := range s.byNamespace[ns] {
+		att := s.clients[id]
+		if !s.m.resides(att) { // the reconciler has not noticed yet that the namespace is gone
 			continue
 		}
 		// A client without routes loses the routes of an earlier attachment.
-		client := nsrules.Client{Namespace: att.Ref(), KeepServices: s.bySubnet == nil}
-		if att.Service != "" || len(att.Sharers)+len(s.bySubnet)+len(routes) > 0 || att.Routes != "" {
-			ports, err := listPorts()
-			if s.fault = err; err != nil {
-				return err
-			}
-			// The list may lack a new port, or still have the port of a namespace whose inode number was reused.
-			ambiguous := !att.Namespace.Unique() && len(s.m.withIdentity(att.Namespace)) > 1
-			if (ambiguous || !Ports(ports).Has(att.Port)) && !s.m.machine.Present(att) {
-				continue
-			}
-			backends = append(backends, backendsOf(att)...)
-			if client.Routes = s.routesOf(att, routes); len(client.Routes) > 0 {
-				client.LAN = lan()
-			}
-			client.Services = nsrules.Services{}
-			for _, addr := range att.Addresses {
-				maps.Copy(client.Services, s.bySubnet[addr.Masked()])
-			}
+		client := nsrules.Client{Namespace: att.Ref(), KeepServices: s.services == nil, Services: nsrules.Services{}}
+		if client.Routes = s.routesOf(att, s.routes[att.NetworkID]); len(client.Routes) > 0 {
+			client.LAN = s.lan
 		}
-		if !att.Namespace.IsZero() {
-			clients = append(clients, client)
+		for _, addr := range att.Addresses {
+			maps.Copy(client.Services, s.services[addr.Masked()])
 		}
+		clients = append(clients, client)
 	}
-	s.fault = nil
-	s.registry.SetBackends(backends)
-	s.rules.Set(clients)
-	return nil
+	s.rules.Update(ns, clients)
 }
 
 // isClient reports whether the namespace of an attachment gets rules. While the hooks decide, it gets rules only to
@@ -117,28 +200,24 @@ func backendsOf(att store.Attachment) (list []network.Backend) {
 // await is like Refresh, but waits for the rules in the namespace of an attachment. It fails only if the attachment
 // has asked for an exit gateway, because that workload could otherwise use its host's uplink.
 func (s *Services) await(ctx context.Context, att store.Attachment) error {
-	err := s.refresh()
-	if err == nil {
-		err = s.rules.Wait(ctx, att.Namespace)
-	}
-	switch {
+	s.refreshRoutes(att.Routes == ExitRoutes) // the registry may have a route that RefreshRoutes is about to pass on
+	s.Refresh(att.ID)
+	switch err := s.rules.Wait(ctx, att.Namespace); {
 	case att.Routes != ExitRoutes:
 		return nil // the engine retries, and the reconciler reports the error
 	case s.registry == nil:
 		return s.m.NeedsRange("routes")
+	default:
+		return err
 	}
-	return err
 }
 
 // faults returns why some namespaces lack their rules.
-func (s *Services) faults() error {
-	s.mu.Lock()
-	errs := []error{s.fault}
-	s.mu.Unlock()
+func (s *Services) faults() (err error) {
 	for _, st := range s.rules.Status() {
-		errs = append(errs, st.Err)
+		err = errors.Join(err, st.Err)
 	}
-	return errors.Join(errs...)
+	return err
 }
 
 // prepare returns the full name of an attachment's service, and allocates the virtual addresses.

@@ -120,7 +120,7 @@ func (cfg SurveyConfig) identify(att *store.Attachment, c device.Container) (cha
 // interface. A release without IPv6 drops them when it rewrites the record.
 func (cfg SurveyConfig) recover6(att *store.Attachment) (changed bool) {
 	held := cfg.Holdings6
-	if _, v6 := overlayip.Split(att.Addresses); len(v6) > 0 || len(held) == 0 {
+	if _, v6 := overlayip.Split(att.Addresses); len(v6) > 0 || len(held) == 0 || att.Pending {
 		return false
 	}
 	actual, _ := cfg.Machine.ContainerAddresses6(att.NetNS, att.Port) // the container may have exited

@@ -27,12 +27,17 @@ type Table struct {
 	byAddr      index[netip.Addr]
 	byPort      index[string]
 	byNamespace index[namespace.Identity]
+	byNetwork   index[string] // by network ID
+	byContainer index[string] // see OfContainer
+	unlocated   index[string] // by the path of a namespace whose identity is not known yet
+	hosts       index[bool]   // the key true lists the host's own interfaces
 }
 
 func newTable(s *store.Store) *Table {
 	return &Table{
 		store: s, attached: map[string]store.Attachment{}, changed: map[string]time.Time{}, busy: map[string]chan struct{}{},
 		byAddr: index[netip.Addr]{}, byPort: index[string]{}, byNamespace: index[namespace.Identity]{},
+		byNetwork: index[string]{}, byContainer: index[string]{}, unlocated: index[string]{}, hosts: index[bool]{},
 	}
 }
 
@@ -40,26 +45,45 @@ func newTable(s *store.Store) *Table {
 func (t *Table) List() []store.Attachment {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.SortedFunc(maps.Values(t.attached), func(x, y store.Attachment) int { return strings.Compare(x.ID, y.ID) })
+	return t.records(slices.Sorted(maps.Keys(t.attached)))
+}
+
+// ids returns the IDs of all attachments.
+func (t *Table) ids() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.attached))
+}
+
+// lookup returns the attachments that have a key in one of the table's indexes, in order of their IDs.
+func lookup[K comparable](t *Table, x index[K], key K) []store.Attachment {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.records(x[key])
+}
+
+// HostInterfaces returns the host's own attachments to named networks.
+func (t *Table) HostInterfaces() []store.Attachment { return lookup(t, t.hosts, true) }
+
+// OfContainer returns the attachments that a container owns or shares.
+func (t *Table) OfContainer(container string) []store.Attachment {
+	return lookup(t, t.byContainer, container)
 }
 
 // WithAddress returns the attachments that have an address. An address outside the allocator's range may belong to
 // several attachments.
 func (t *Table) WithAddress(addr netip.Addr) []store.Attachment {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.records(t.byAddr[addr])
+	return lookup(t, t.byAddr, addr)
 }
 
 // withIdentity returns the attachments that have recorded the identity of a namespace. Use [Manager.InNamespace].
 func (t *Table) withIdentity(id namespace.Identity) []store.Attachment {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.records(t.byNamespace[id])
+	return lookup(t, t.byNamespace, id)
 }
 
 // records returns the attachments with the given IDs. The caller must hold t.mu.
 func (t *Table) records(ids []string) (list []store.Attachment) {
+	list = slices.Grow(list, len(ids))
 	for _, id := range ids {
 		list = append(list, t.attached[id])
 	}
@@ -112,20 +136,28 @@ func (t *Table) set(att store.Attachment) {
 
 // insert adds or replaces a record. The caller must hold t.mu.
 func (t *Table) insert(att store.Attachment) {
-	t.unindex(t.attached[att.ID])
+	t.reindex(t.attached[att.ID], false)
 	t.attached[att.ID] = att
-	t.byPort.add(att.Port, att.ID)
-	t.byNamespace.add(att.Namespace, att.ID)
-	for _, addr := range att.Addresses {
-		t.byAddr.add(addr.Addr(), att.ID)
-	}
+	t.reindex(att, true)
 }
 
-func (t *Table) unindex(att store.Attachment) {
-	t.byPort.remove(att.Port, att.ID)
-	t.byNamespace.remove(att.Namespace, att.ID)
+// reindex adds a record to the indexes, or removes it. The caller must hold t.mu.
+func (t *Table) reindex(att store.Attachment, member bool) {
+	t.byPort.set(att.Port, att.ID, member)
+	t.byNamespace.set(att.Namespace, att.ID, member)
+	t.byNetwork.set(att.NetworkID, att.ID, member)
+	t.hosts.set(att.IsHost(), att.ID, member)
+	if att.Namespace.IsZero() {
+		t.unlocated.set(att.NetNS, att.ID, member)
+	}
 	for _, addr := range att.Addresses {
-		t.byAddr.remove(addr.Addr(), att.ID)
+		t.byAddr.set(addr.Addr(), att.ID, member)
+	}
+	owner, _, _ := strings.Cut(att.ID, "/") // a further interface
+	t.byContainer.set(owner, att.ID, member)
+	t.byContainer.set(att.Container, att.ID, member)
+	for _, sharer := range att.Sharers {
+		t.byContainer.set(sharer.Container, att.ID, member)
 	}
 }
 
@@ -136,7 +168,7 @@ func (t *Table) Delete(id string) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.unindex(t.attached[id])
+	t.reindex(t.attached[id], false)
 	delete(t.attached, id)
 	delete(t.changed, id)
 	return nil

@@ -27,7 +27,8 @@ import (
 type Host interface {
 	hostnet.Attacher
 	Prepare(context.Context, hostnet.Attachment) (net.HardwareAddr, error)
-	ContainerAddresses() (map[string][]netip.Prefix, error)
+	TrackAddresses() (changes func() (map[string][]netip.Prefix, error))
+	ObserveDevices(changed func(name string))
 
 	Expose(hostnet.Exposure) error
 	ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error)
@@ -46,11 +47,11 @@ type Host interface {
 
 // Rules is the part of [nsrules.Engine] that a node uses.
 type Rules interface {
-	Set([]nsrules.Client)
+	Update(namespace.Identity, []nsrules.Client)
 	Forget(namespace.Identity)
 	Revert(namespace.Identity)
 	Wait(context.Context, namespace.Identity) error
-	Settle()
+	Settle(...namespace.Identity)
 	Status() []nsrules.Status
 	Run(context.Context) error
 	Close() error

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
@@ -56,7 +57,8 @@ type record struct {
 
 // A Manager maintains the routes of a node. It is safe for concurrent use.
 type Manager struct {
-	cfg Config
+	cfg     Config
+	gateway atomic.Bool // records is not empty
 
 	mu      sync.Mutex // held while the host is checked
 	records []record
@@ -69,6 +71,7 @@ func Open(c Config) (*Manager, error) {
 	if _, err := c.Store.Lookup(store.KeyRoutes, &m.records); err != nil {
 		return nil, fmt.Errorf("read the routes in the state file: %w", err)
 	}
+	m.gateway.Store(len(m.records) > 0)
 	m.checkAndLog()
 	return m, nil
 }
@@ -132,6 +135,9 @@ func (m *Manager) Remove(o network.Offer) (found bool, err error) {
 	return true, m.replace(records)
 }
 
+// IsGateway reports whether the host has any routes to offer. It does not block.
+func (m *Manager) IsGateway() bool { return m.gateway.Load() }
+
 // RemoveAll withdraws all routes.
 func (m *Manager) RemoveAll() error {
 	m.mu.Lock()
@@ -162,6 +168,7 @@ func (m *Manager) save(records []record) error {
 		return err
 	}
 	m.records = records
+	m.gateway.Store(len(records) > 0)
 	return nil
 }
 
@@ -223,7 +230,7 @@ func (m *Manager) watch(ctx context.Context) {
 // apply updates the host's firewall and the workloads. Both report their errors in the host's status.
 func (m *Manager) apply() {
 	_ = m.cfg.HostAddrs.Refresh()
-	m.cfg.Attachments.Services.Refresh()
+	m.cfg.Attachments.Services.RefreshRoutes()
 }
 
 func (m *Manager) checkAndLog() {

@@ -81,12 +81,12 @@ func oldest(t *testing.T) []string {
 }
 
 var (
-	counters = regexp.MustCompile(` packets \d+ bytes \d+`)
+	counters = regexp.MustCompile(` packets \d+ bytes \d+|\s*elements = \{[^}]*expires[^}]*\}`)
 	elements = regexp.MustCompile(`elements = \{[^}]*\}`)
 )
 
-// normalize returns the chains and sets of all tables in a fixed order, without counter values and with sorted
-// elements. nft lists them in the order of their creation, which changes when a running daemon restores its table.
+// normalize returns the chains and sets of all tables in a fixed order, without counter values or expiring elements, and
+// with sorted elements. nft lists them in the order of their creation, which changes when a running daemon restores its table.
 func normalize(ruleset string) []string {
 	ruleset = strings.ReplaceAll(ruleset, "related,established", "established,related") // iptables' match has its own order
 	ruleset = elements.ReplaceAllStringFunc(counters.ReplaceAllString(ruleset, ""), func(set string) string {

@@ -1,0 +1,54 @@
+package hostnet
+
+import "sync"
+
+// ObserveDevices makes Run call changed with the name of each network device of the host that may have appeared,
+// changed or disappeared. Compare the name with [Attachment.Port] to notice that a container has exited, without
+// listing all ports. After [Host.Wake], and when the host's own addresses on the overlay change, the name is empty.
+//
+// Calls may be repeated or concurrent. The function must not block or call the Host.
+func (h *Host) ObserveDevices(changed func(name string)) {
+	h.observers.mu.Lock()
+	defer h.observers.mu.Unlock()
+	h.observers.funcs = append(h.observers.funcs, changed)
+}
+
+// deviceChanged marks everything that depends on a device. It does not start a pass.
+func (h *Host) deviceChanged(name string) {
+	h.devices.Mark(name)
+	h.observers.notify(name)
+}
+
+// portChanged is like deviceChanged for the record of a port. It also covers a repair that has skipped the
+// port while it was locked.
+func (h *Host) portChanged(name string) {
+	h.deviceChanged(name)
+	h.reconciler.Poke()
+}
+
+// observers holds everything that follows the changes of devices.
+type observers struct {
+	mu       sync.Mutex
+	funcs    []func(name string)
+	trackers []*addressTracker
+}
+
+func (o *observers) notify(name string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, changed := range o.funcs {
+		changed(name)
+	}
+	for _, t := range o.trackers {
+		t.mark(name)
+	}
+}
+
+func (o *observers) close() {
+	o.mu.Lock()
+	trackers := o.trackers
+	o.mu.Unlock()
+	for _, t := range trackers {
+		t.close()
+	}
+}

@@ -1,0 +1,103 @@
+package conntrack
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/nlmsg"
+)
+
+// This file has the requests that avoid a dump. A dump locks every bucket of a hash table that all namespaces share,
+// which takes about 10 ms with the usual 262,144 buckets, however few entries there are.
+
+// DeleteByReply looks up TCP and UDP entries in the calling thread's namespace by their reply tuples, and deletes
+// those for which unwanted returns true. It returns the tuples that have no entry in the default zone. The error wraps
+// [errors.ErrUnsupported] if the kernel lacks nf_conntrack_netlink.
+func DeleteByReply(replies []Tuple, unwanted func(*Entry) bool) (missing []Tuple, err error) {
+	if len(replies) == 0 {
+		return nil, nil
+	}
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return nil, fmt.Errorf("look up conntrack entries: %w", err)
+	}
+	defer conn.Close()
+	buf := make([]byte, pageSize)
+	for _, t := range replies {
+		query := request(messageGet, 0, slices.Concat(header(t.Source.Addr()), t.encode(attrReply)))
+		err := read(conn, query, buf, func(found []Entry) (err error) {
+			if len(found) > 0 && unwanted(&found[0]) {
+				_, err = conn.Execute(request(messageDelete, netlink.Acknowledge, found[0].message))
+			}
+			return err
+		})
+		switch {
+		case errors.Is(err, unix.ENOENT):
+			missing = append(missing, t)
+		case errors.Is(err, unix.EINVAL):
+			return nil, fmt.Errorf("look up conntrack entries: %w", errors.ErrUnsupported)
+		case err != nil:
+			return nil, fmt.Errorf("look up conntrack entries: %w", err)
+		}
+	}
+	return missing, nil
+}
+
+// flushAddr makes the kernel delete the entries that involve an address, and reports whether that has worked. A flush
+// skips empty buckets, and copies nothing. Kernels before 6.12 cannot filter it by address, and reject the incomplete tuple.
+func flushAddr(addr netip.Addr) bool {
+	const attrFilter = 25
+	// Many kernels invert the comparison of IPv6 addresses, and would delete the entries of all other addresses.
+	if entries, _ := Usage(); !addr.Is4() || entries == 0 {
+		return false
+	}
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	// CTA_FILTER_ORIG_FLAGS and CTA_FILTER_REPLY_FLAGS have the numbers of their tuples. The flags for the source
+	// and the destination have the numbers of the IPv4 attributes.
+	for _, direction := range []uint16{attrOriginal, attrReply} {
+		for _, end := range []uint16{ipv4Source, ipv4Destination} {
+			tuple := nlmsg.Attr(netlink.Nested|direction, nlmsg.Attr(netlink.Nested|tupleIP, addrAttr(end, addr)))
+			filter := nlmsg.Attr(netlink.Nested|attrFilter, nlmsg.Attr(direction, binary.NativeEndian.AppendUint32(nil, uint32(end))))
+			if _, err := conn.Execute(request(messageDelete, netlink.Acknowledge, slices.Concat(header(addr), tuple, filter))); err != nil {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// header returns a struct nfgenmsg for the family of an address.
+func header(addr netip.Addr) []byte {
+	if addr.Is4() {
+		return []byte{unix.AF_INET, unix.NFNETLINK_V0, 0, 0}
+	}
+	return []byte{unix.AF_INET6, unix.NFNETLINK_V0, 0, 0}
+}
+
+// addrAttr encodes an address. end is ipv4Source or ipv4Destination, whatever the address's family.
+func addrAttr(end uint16, addr netip.Addr) []byte {
+	if addr.Is6() {
+		end += ipv6Source - ipv4Source
+	}
+	return nlmsg.Attr(end, addr.AsSlice())
+}
+
+// encode returns a TCP or UDP tuple as an attribute.
+func (t Tuple) encode(kind uint16) []byte {
+	port := func(kind uint16, end netip.AddrPort) []byte {
+		return nlmsg.Attr(kind, binary.BigEndian.AppendUint16(nil, end.Port()))
+	}
+	return nlmsg.Attr(netlink.Nested|kind,
+		nlmsg.Attr(netlink.Nested|tupleIP, addrAttr(ipv4Source, t.Source.Addr()), addrAttr(ipv4Destination, t.Destination.Addr())),
+		nlmsg.Attr(netlink.Nested|tupleProto, nlmsg.Attr(protoNumber, []byte{t.Protocol}), port(protoSourcePort, t.Source), port(protoDestinationPort, t.Destination)))
+}
