@@ -156,6 +156,7 @@ internal/engine/lifecycle       | -                                             
 internal/rig/failovertest    | all                                            | -                                   | failover involves the mesh, the switch and an overlay together
 internal/rig/udpsim          | sleeve                                         | -                                   | one simulated UDP network for all tests
 internal/rig/nattest         | all                                            | -                                   | NAT traversal involves the mesh, the switch and an overlay together
+internal/rig/densetest       | all                                            | -                                   | it counts the system calls of its whole process
 internal/rig/apitest         | all                                            | -                                   | every public constructor is held to one rule
 internal/device               | - | - | types whose import path is part of a released API
 internal/host/device          | internal/device internal/host/namespace internal/host/privilege internal/link/checksum internal/host/nlmsg internal/host/conntrack internal/host/nlwatch internal/host/ethtool | github.com/vishvananda/netlink github.com/vishvananda/netns github.com/mdlayher/netlink golang.org/x/sys | links, addresses and routes
@@ -174,7 +175,7 @@ examples/...             | all                                            | all 
 `
 
 // programs may import mesh, and so may station and node, which compose one. No other library may, since components meet it at the contracts.
-var programs = []string{"mesh", "mesh/keyring", "mesh/meshtest", "mesh/internal/simcluster", "sleeve/station", "sleeve/station/...", "fastdp/node/...", "internal/compose/...", "internal/format/input", "internal/rig/apitest", "internal/rig/failovertest", "internal/rig/nattest", "internal/bench", "examples/..."}
+var programs = []string{"mesh", "mesh/keyring", "mesh/meshtest", "mesh/internal/simcluster", "sleeve/station", "sleeve/station/...", "fastdp/node/...", "internal/compose/...", "internal/format/input", "internal/rig/apitest", "internal/rig/densetest", "internal/rig/failovertest", "internal/rig/nattest", "internal/bench", "examples/..."}
 
 // features are the optional parts of the daemon. Only the packages in assemblers may import them, so that the daemon's core and its parts
 // do not depend on a feature, and no feature depends on another.

@@ -15,7 +15,6 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/internal/host/backstop"
-	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
@@ -40,8 +39,9 @@ type Host struct {
 	routingMu  sync.Mutex // held by applyRouting
 	ports      portTable
 	exposure   exposure
-	devices    *repair.Group // the repair tasks of the ports, by device name
-	shared     portSettings  // belongs to the running pass
+	devices    *repair.Group   // the repair tasks of the ports, by device name
+	maintained []*repair.Group // the tasks of Maintain
+	shared     portSettings    // belongs to the running pass
 	observers  observers
 	addresses  func() *addressTracker // for ContainerAddresses; created on first use
 	reused     chan netip.Addr        // see ObserveClaim
@@ -113,7 +113,7 @@ func (h *Host) keep(links wiring.Links) (err error) {
 	h.exposure.bridge, h.exposure.log = c.Bridge, c.Log
 	h.ports.keepFilters(h.reconciler.Loop, c.Bridge)
 	h.backstop = backstop.NewKeeper(c.Bridge)
-	h.reconciler.Watch(h.backstop.Watch)
+	h.reconciler.Watch(h.watchBackstop)
 	h.reconciler.Loop.Add("routing between networks", h.repairRouting)
 	if h.firewall, err = h.bridge.KeepFirewall(h.wantedFirewall); err != nil {
 		return err
@@ -177,7 +177,7 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 // them in [Status], and backs off if the task keeps failing or repairing. Tasks run one at a time, so a
 // task that blocks delays all repairs. Maintain must be called before Run.
 func (h *Host) Maintain(name string, task func(context.Context) (repairs []string, err error)) {
-	h.reconciler.Add(name, func(ctx context.Context) (device.Changes, error) { return task(ctx) })
+	h.maintained = append(h.maintained, h.reconciler.Loop.Add(name, task))
 }
 
 // Wake makes Run verify the whole host and call the tasks soon. It does not block.

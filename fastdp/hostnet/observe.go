@@ -1,6 +1,9 @@
 package hostnet
 
-import "sync"
+import (
+	"context"
+	"sync"
+)
 
 // ObserveDevices makes Run call changed with the name of each network device of the host that may have appeared,
 // changed or disappeared. Compare the name with [Attachment.Port] to notice that a container has exited, without
@@ -13,17 +16,34 @@ func (h *Host) ObserveDevices(changed func(name string)) {
 	h.observers.funcs = append(h.observers.funcs, changed)
 }
 
-// deviceChanged marks everything that depends on a device. It does not start a pass.
-func (h *Host) deviceChanged(name string) {
+// deviceChanged marks everything that depends on a device, and reports whether the device is a port. It does not
+// start a pass.
+func (h *Host) deviceChanged(name string) (isPort bool) {
 	h.devices.Mark(name)
 	h.observers.notify(name)
+	for _, task := range h.maintained {
+		task.MarkAll()
+	}
+	return h.ports.find(name) != nil
 }
 
-// portChanged is like deviceChanged for the record of a port. It also covers a repair that has skipped the
-// port while it was locked.
+// portChanged is like deviceChanged for the record of a port, and starts a pass. It also covers a repair that has
+// skipped the port while it was locked.
 func (h *Host) portChanged(name string) {
 	h.deviceChanged(name)
-	h.reconciler.Poke()
+	h.reconciler.Wake()
+}
+
+// watchBackstop starts the repair of the filters and routing rules that may have changed.
+func (h *Host) watchBackstop(ctx context.Context, poke func()) error {
+	return h.backstop.Watch(ctx, func(device string) {
+		if device == "" {
+			poke()
+			return
+		}
+		h.devices.Mark(device)
+		h.reconciler.Wake()
+	})
 }
 
 // observers holds everything that follows the changes of devices.

@@ -21,8 +21,7 @@ type portSettings struct {
 	filter backstop.Filter // for a port in the default network
 }
 
-// markPorts is the task that precedes the tasks of the ports. It marks the ports that need a repair for another
-// reason than a change of their device.
+// markPorts is the task that precedes the tasks of the ports. It marks all ports if their shared settings have changed.
 func (h *Host) markPorts(context.Context) ([]string, error) {
 	links, err := h.reconciler.Select(h.bridge.Name)
 	mtu, errMTU := h.bridge.ReadPortMTU()
@@ -32,9 +31,6 @@ func (h *Host) markPorts(context.Context) ([]string, error) {
 	if now := (portSettings{links.ByName[h.bridge.Name].Index, mtu, h.defaultFilter()}); now != h.shared {
 		h.shared = now
 		h.devices.MarkAll()
-	}
-	for _, name := range h.backstop.Outdated() {
-		h.devices.Mark(name)
 	}
 	return nil, nil
 }

@@ -80,10 +80,11 @@ func listRules(b *nft.Batch, versions []*nft.IP) {
 	b.Rule(prerouting, nft.Reply(), tracked, nft.Goto(received))
 }
 
-// readList returns the listed flows of the given services' IP versions, and the value of the counter.
-func readList(ns *namespace.Handle, services Services) (flows []listedFlow, unlisted uint64, err error) {
+// readList reads the lists for the IP versions of the given services.
+func readList(ns *namespace.Handle, services Services) (*flowList, error) {
+	var list flowList
 	table := &nftables.Table{Family: nftables.TableFamilyINet, Name: servicesTable}
-	err = nft.Do(ns.Fd(), func(c *nftables.Conn) error {
+	err := nft.Do(ns.Fd(), func(c *nftables.Conn) error {
 		for _, ip := range services.versions() {
 			elements, err := c.GetSetElements(&nftables.Set{Table: table, Name: listName(ip)})
 			if err != nil {
@@ -94,19 +95,22 @@ func readList(ns *namespace.Handle, services Services) (flows []listedFlow, unli
 				if !ok {
 					return errForeignList
 				}
-				flows = append(flows, listedFlow{reply, flowLifetime - e.Expires})
+				list.flows = append(list.flows, listedFlow{reply, flowLifetime - e.Expires})
 			}
 		}
 		rules, err := c.GetRules(table, &nftables.Chain{Name: chainUnlisted})
 		if err == nil && len(rules) == 1 && len(rules[0].Exprs) == 1 {
 			if counter, ok := rules[0].Exprs[0].(*expr.Counter); ok {
-				unlisted = counter.Packets
+				list.unlisted = counter.Packets
 				return nil
 			}
 		}
 		return errors.Join(err, errForeignList)
 	})
-	return flows, unlisted, err
+	if err != nil {
+		return nil, err
+	}
+	return &list, nil
 }
 
 var errForeignList = errors.New("another program has changed the list of flows")

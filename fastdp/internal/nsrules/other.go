@@ -21,8 +21,8 @@ func (*kernelState) writeTables(*namespace.Handle, translation, desired) (staleF
 	return staleFlows{}, errors.ErrUnsupported
 }
 
-func readList(*namespace.Handle, Services) ([]listedFlow, uint64, error) {
-	return nil, 0, errors.ErrUnsupported
+func readList(*namespace.Handle, Services) (*flowList, error) {
+	return nil, errors.ErrUnsupported
 }
 
 func deleteListed([]listedFlow, func(*conntrack.Entry) bool) (bool, error) {

@@ -1,6 +1,7 @@
 package nsrules
 
 import (
+	"cmp"
 	"errors"
 	"net/netip"
 	"slices"
@@ -26,10 +27,11 @@ const (
 // staleFlows says which flows of a namespace may contradict its rules. The kernel applies NAT rules only to the
 // first packet of a flow, so a flow keeps its translation, or its lack of one, until its conntrack entry is deleted.
 type staleFlows struct {
-	services, exit bool     // that table was changed or restored
-	former         Services // the backends that were removed, including all backends of removed services
-	unknown        bool     // the table for services may have had any backends
-	unlisted       bool     // the namespace has flows that are older than its list of flows
+	services, exit bool      // that table was changed or restored
+	former         Services  // the backends that were removed, including all backends of removed services
+	unknown        bool      // the table for services may have had any backends
+	unlisted       bool      // the namespace has flows that are older than its list of flows
+	last           *flowList // the list of a table that has been removed, or nil
 }
 
 func (f staleFlows) empty() bool { return !f.services && !f.exit }
@@ -37,7 +39,7 @@ func (f staleFlows) empty() bool { return !f.services && !f.exit }
 // add merges other into f.
 func (f *staleFlows) add(other staleFlows) {
 	f.services, f.exit, f.unknown = f.services || other.services, f.exit || other.exit, f.unknown || other.unknown
-	f.unlisted = f.unlisted || other.unlisted
+	f.unlisted, f.last = f.unlisted || other.unlisted, cmp.Or(other.last, f.last)
 	for virtual, backends := range other.former {
 		if len(f.former) >= maxFormer || len(f.former[virtual]) >= maxFormer {
 			f.unknown = true
@@ -77,7 +79,12 @@ func (s Services) gains(next Services) bool {
 	return false
 }
 
-// A listedFlow is an element of a namespace's list of flows.
+// A flowList is the list of flows in a namespace's table for services.
+type flowList struct {
+	flows    []listedFlow
+	unlisted uint64 // counts the packets of the flows that are missing
+}
+
 type listedFlow struct {
 	reply conntrack.Tuple
 	idle  time.Duration
@@ -92,7 +99,7 @@ func (f staleFlows) suspects(rules translation, flows []listedFlow) []listedFlow
 			removed[backend] = true
 		}
 	}
-	return slices.DeleteFunc(flows, func(flow listedFlow) bool {
+	return slices.DeleteFunc(slices.Clone(flows), func(flow listedFlow) bool {
 		reached := flow.reply.Source
 		_, untranslated := rules.services[reached.Addr()]
 		return !f.unknown && !removed[reached.Addr()] && !untranslated && reached.Port() != 0
@@ -202,17 +209,20 @@ func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) err
 // reviewListed deletes the unwanted entries of the listed flows, and reports whether there can be no others. The
 // calling thread must be in the namespace.
 func (f staleFlows) reviewListed(ns *namespace.Handle, rules translation, gap *listGap, unwanted func(*conntrack.Entry) bool) (done bool, err error) {
-	if entries, _ := conntrack.Usage(); entries == 0 {
+	if conntrack.Empty() {
 		return true, nil
 	}
-	flows, packets, err := readList(ns, rules.services)
-	if err != nil { // the table is gone, or is about to be restored
+	list := f.last
+	if len(rules.services) > 0 {
+		list, _ = readList(ns, rules.services) // the table may be gone, or about to be restored
+	}
+	if list == nil {
 		return false, nil
 	}
-	if packets != gap.packets {
-		*gap = listGap{packets, time.Now().Add(flowLifetime)}
+	if list.unlisted != gap.packets {
+		*gap = listGap{list.unlisted, time.Now().Add(flowLifetime)}
 	}
-	found, err := deleteListed(f.suspects(rules, flows), unwanted)
+	found, err := deleteListed(f.suspects(rules, list.flows), unwanted)
 	return found && !f.exit && time.Now().After(gap.until), err
 }
 

@@ -50,6 +50,10 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	if trusted && len(old.services) > 0 && slices.Equal(old.services.versions(), want.services.versions()) {
 		tables[0].change = func(b *nft.Batch) { changeRules(b, old.services, want.services) }
 	}
+	var last *flowList
+	if trusted && len(old.services) > 0 && len(want.services) == 0 { // the list is about to be removed with its table
+		last, _ = readList(ns, old.services)
+	}
 	known := true
 	var results [2]outcome
 	for i, t := range tables {
@@ -66,7 +70,7 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 		err = errors.Join(err, failed)
 	}
 	if services, exit := results[0], results[1]; services != unchanged || exit != unchanged {
-		stale = staleFlows{exit: exit != unchanged, former: old.services.without(want.services), unknown: !trusted, unlisted: services == replaced}
+		stale = staleFlows{exit: exit != unchanged, former: old.services.without(want.services), unknown: !trusted, unlisted: services == replaced, last: last}
 		// A further backend does not affect any flow.
 		stale.services = services != unchanged && (stale.unknown || stale.unlisted || len(stale.former) > 0 || old.services.gains(want.services))
 	}
@@ -115,8 +119,7 @@ func (t table) write(ns *namespace.Handle) (outcome, error) {
 func prepareConntrack(ns *namespace.Handle) (hasFlows bool) {
 	hasFlows = true
 	_ = ns.Do(func() error {
-		entries, _ := conntrack.Usage()
-		hasFlows = entries > 0
+		hasFlows = !conntrack.Empty()
 		// Conntrack does not translate a segment that it considers out of window. The client would then
 		// answer that segment with a reset, which ends the connection at the backend.
 		return os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", []byte("1"), 0)

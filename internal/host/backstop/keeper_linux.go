@@ -21,10 +21,9 @@ import (
 type Keeper struct {
 	bridge string
 
-	mu       sync.Mutex
-	devices  map[int]applied[Filter] // by index
-	outdated map[string]bool         // for the next call of Outdated
-	routing  applied[Routing]
+	mu      sync.Mutex
+	devices map[int]applied[Filter] // by index
+	routing applied[Routing]
 }
 
 // applied is the last attempt to apply a value.
@@ -37,7 +36,7 @@ type applied[T any] struct {
 
 // NewKeeper returns a Keeper without touching the kernel.
 func NewKeeper(bridge string) *Keeper {
-	return &Keeper{bridge: bridge, devices: map[int]applied[Filter]{}, outdated: map[string]bool{}}
+	return &Keeper{bridge: bridge, devices: map[int]applied[Filter]{}}
 }
 
 // SetFilter gives a device its filters. It reports whether it had to undo a change by another program. If the
@@ -95,14 +94,6 @@ func (k *Keeper) Filtered(index int) bool {
 	return k.devices[index].value != Filter{}
 }
 
-// Outdated returns the names of the devices whose filters Watch has seen change since the last call.
-func (k *Keeper) Outdated() []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	defer clear(k.outdated)
-	return slices.Collect(maps.Keys(k.outdated))
-}
-
 // Gaps says where the backstop is missing and why, or returns nil.
 func (k *Keeper) Gaps() error {
 	k.mu.Lock()
@@ -125,38 +116,40 @@ func (k *Keeper) Gaps() error {
 	return fmt.Errorf("%w (and %d more)", gaps[0], len(gaps)-1)
 }
 
-// Watch calls changed whenever SetFilter or SetRouting may have work to do, until ctx is canceled.
-func (k *Keeper) Watch(ctx context.Context, changed func()) error {
+// Watch calls changed with the name of a device whenever SetFilter may have work to do for it, and with an empty
+// name for SetRouting. It returns when ctx is canceled.
+func (k *Keeper) Watch(ctx context.Context, changed func(device string)) error {
 	w, err := nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{
 		unix.RTNLGRP_LINK, unix.RTNLGRP_TC, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE,
 	}})
-	k.invalidate(nlwatch.Batch{Lost: true}) // without notifications, the caller's periodic calls verify everything
+	handle := func(b nlwatch.Batch) {
+		for name := range k.invalidate(b) {
+			changed(name)
+		}
+	}
+	handle(nlwatch.Batch{Lost: true}) // without notifications, the caller's periodic calls verify everything
 	if err != nil {
 		return err
 	}
-	changed()
-	return w.Run(ctx, func(b nlwatch.Batch) {
-		if k.invalidate(b) {
-			changed()
-		}
-	})
+	return w.Run(ctx, handle)
 }
 
-// invalidate marks the objects that the notifications are about as outdated, and reports whether it has marked any.
-func (k *Keeper) invalidate(b nlwatch.Batch) (marked bool) {
+// invalidate marks the objects that the notifications are about as outdated, and returns their names.
+func (k *Keeper) invalidate(b nlwatch.Batch) (marked map[string]bool) {
+	marked = map[string]bool{}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	invalidateDevice := func(index int) {
 		if last, known := k.devices[index]; known && last.value != (Filter{}) {
-			last.current, marked = false, true
-			k.devices[index], k.outdated[last.device] = last, true
+			last.current, marked[last.device] = false, true
+			k.devices[index] = last
 		}
 	}
 	if b.Lost {
 		for index := range k.devices {
 			invalidateDevice(index)
 		}
-		k.routing.current, marked = false, true
+		k.routing.current, marked[""] = false, true
 	}
 	fromDefault, fromNamed := tablesOf(k.bridge)
 	for _, m := range b.Messages {
@@ -169,11 +162,11 @@ func (k *Keeper) invalidate(b nlwatch.Batch) (marked bool) {
 			invalidateDevice(nlmsg.Index(m.Data))
 		case unix.RTM_NEWRULE, unix.RTM_DELRULE:
 			if len(k.routing.value.Interfaces) > 0 { // the rules of other programs determine our priority
-				k.routing.current, marked = false, true
+				k.routing.current, marked[""] = false, true
 			}
 		case unix.RTM_DELROUTE, unix.RTM_NEWROUTE:
 			if table := nlmsg.After(unix.SizeofRtMsg, m.Data).Get(unix.RTA_TABLE).Int(); table == fromDefault || table == fromNamed {
-				k.routing.current, marked = false, true
+				k.routing.current, marked[""] = false, true
 			}
 		}
 	}

@@ -14,7 +14,6 @@ func NewKeeper(string) *Keeper                              { return nil }
 func (*Keeper) SetFilter(string, int, Filter) (bool, error) { return false, errors.ErrUnsupported }
 func (*Keeper) SetRouting(Routing) (bool, error)            { return false, errors.ErrUnsupported }
 func (*Keeper) Filtered(int) bool                           { return false }
-func (*Keeper) Outdated() []string                          { return nil }
 func (*Keeper) Gaps() error                                 { return nil }
-func (*Keeper) Watch(context.Context, func()) error         { return errors.ErrUnsupported }
+func (*Keeper) Watch(context.Context, func(string)) error   { return errors.ErrUnsupported }
 func Remove(string) error                                   { return nil }

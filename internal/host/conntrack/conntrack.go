@@ -14,10 +14,16 @@ import (
 // Usage returns the number of entries in the calling thread's network namespace, and the number at
 // which the kernel starts to drop new connections. Both are 0 if conntrack is not loaded.
 func Usage() (entries, limit int) {
-	count, _ := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
-	most, _ := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_max")
-	_, _ = fmt.Sscan(string(count)+string(most), &entries, &limit)
-	return entries, limit
+	return sysctl("nf_conntrack_count"), sysctl("nf_conntrack_max")
+}
+
+// Empty reports whether the calling thread's network namespace has no entries.
+func Empty() bool { return sysctl("nf_conntrack_count") == 0 }
+
+func sysctl(name string) (value int) {
+	text, _ := os.ReadFile("/proc/sys/net/netfilter/" + name)
+	_, _ = fmt.Sscan(string(text), &value)
+	return value
 }
 
 // An Action is what [Edit] does to an entry.

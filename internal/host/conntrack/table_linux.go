@@ -86,7 +86,7 @@ func read(conn *netlink.Conn, query netlink.Message, buf []byte, f func(page []E
 // Edit applies the actions that decide returns to the entries, and returns the number of changes.
 // Otherwise it is like [Dump].
 func Edit(netNS int, decide func(*Entry) Action) (changed int, err error) {
-	if entries, _ := Usage(); netNS == 0 && entries == 0 {
+	if netNS == 0 && Empty() {
 		return 0, nil // a dump walks the hash table of all namespaces, even if this namespace has no entries
 	}
 	var changes []netlink.Message

@@ -54,7 +54,7 @@ func DeleteByReply(replies []Tuple, unwanted func(*Entry) bool) (missing []Tuple
 func flushAddr(addr netip.Addr) bool {
 	const attrFilter = 25
 	// Many kernels invert the comparison of IPv6 addresses, and would delete the entries of all other addresses.
-	if entries, _ := Usage(); !addr.Is4() || entries == 0 {
+	if !addr.Is4() || Empty() {
 		return false
 	}
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -23,10 +22,7 @@ func ignoreRouterAdvertisements(device string) Changes {
 func hastenNeighbours(device string) Changes { return hasten("ipv4/neigh", device) }
 
 func hasten(group, device string) Changes {
-	return slices.Concat(
-		sysctl(group, device, "base_reachable_time", "5"),
-		sysctl(group, device, "delay_first_probe_time", "2"),
-		sysctl(group, device, "ucast_solicit", "1"))
+	return sysctls(group, device, setting{"base_reachable_time", "5"}, setting{"delay_first_probe_time", "2"}, setting{"ucast_solicit", "1"})
 }
 
 // skipDAD turns duplicate address detection off, because the link-local address is derived from a unique
@@ -39,12 +35,26 @@ func stayOut(device string) Changes { return sysctl("ipv6/conf", device, "disabl
 
 // sysctl changes a setting of a device if it differs.
 func sysctl(group, device, key, value string) Changes {
-	path := filepath.Join("/proc/sys/net", group, device, key)
-	is, err := os.ReadFile(path)
-	if err != nil || string(bytes.TrimSpace(is)) == value || os.WriteFile(path, []byte(value), 0) != nil {
+	return sysctls(group, device, setting{key, value})
+}
+
+type setting struct{ key, value string }
+
+// sysctls is like sysctl for several settings. It looks up their directory only once, because the kernel compares
+// the path with the directories of all namespaces. With 500 containers, that takes 0.3 ms.
+func sysctls(group, device string, settings ...setting) (done Changes) {
+	dir, err := os.OpenRoot(filepath.Join("/proc/sys/net", group, device))
+	if err != nil {
 		return nil
 	}
-	return Changes{key + " " + value}
+	defer dir.Close()
+	for _, s := range settings {
+		is, err := dir.ReadFile(s.key)
+		if err == nil && string(bytes.TrimSpace(is)) != s.value && dir.WriteFile(s.key, []byte(s.value), 0) == nil {
+			done = append(done, s.key+" "+s.value)
+		}
+	}
+	return done
 }
 
 // noChecksumOffload disables checksum offload of a device, and with it segmentation offload. The kernel then computes checksums

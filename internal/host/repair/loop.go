@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
@@ -31,15 +32,16 @@ const (
 // A Loop runs tasks that compare a part of the host with its desired state, and repair the differences. Each object
 // has its own fault and retry time.
 //
-// After a notification, a pass runs the tasks for single objects, and the tasks for the marked objects of each
-// [Group]. Its cost therefore does not depend on the size of the groups. Every Interval, a sweep runs all tasks.
+// A pass runs the tasks for the marked objects, so its cost does not depend on the size of a [Group]. Poke marks all
+// objects that are not in a group. Every Interval, a sweep runs all tasks.
 type Loop struct {
 	// Prompt starts a pass without waiting for further notifications, because they arrive in batches already.
 	// It must be set before Run.
 	Prompt bool
 
-	log  *slog.Logger
-	wake chan struct{}
+	log   *slog.Logger
+	wake  chan struct{}
+	poked atomic.Bool
 
 	running sync.Mutex // held while tasks run
 	groups  []*Group
@@ -85,8 +87,10 @@ func NewLoop(log *slog.Logger) *Loop {
 }
 
 // Add adds a task for a single object. Tasks run in the order of their addition. Add must not be called after Run.
-func (l *Loop) Add(name string, ensure Task) {
-	l.AddGroup(name, nil, func(string) Task { return ensure })
+//
+// The result is a Group whose only object has an empty name.
+func (l *Loop) Add(name string, ensure Task) *Group {
+	return l.AddGroup(name, nil, func(string) Task { return ensure })
 }
 
 // AddGroup is like Add for a changing set of objects. names lists the objects for a sweep. task returns the task for
@@ -97,7 +101,7 @@ func (l *Loop) AddGroup(name string, names func() []string, task func(name strin
 	return g
 }
 
-// Mark makes the next pass run the task for an object. It does not trigger that pass; see [Loop.Poke].
+// Mark makes the next pass run the task for an object. It does not trigger that pass; see [Loop.Wake].
 func (g *Group) Mark(name string) {
 	g.loop.mu.Lock()
 	defer g.loop.mu.Unlock()
@@ -112,12 +116,9 @@ func (g *Group) MarkAll() {
 }
 
 // due returns the names of the objects for a pass, and clears the marks.
-func (g *Group) due(sweep bool) []string {
-	if g.names == nil {
-		return []string{""}
-	}
+func (g *Group) due(sweep, poked bool) []string {
 	g.loop.mu.Lock()
-	due, all := g.marked, g.all || sweep
+	due, all := g.marked, g.all || sweep || poked && g.names == nil
 	g.marked, g.all = map[string]bool{}, false
 	for name, o := range g.objects {
 		if o.err != nil || o.deferred || all {
@@ -125,7 +126,9 @@ func (g *Group) due(sweep bool) []string {
 		}
 	}
 	g.loop.mu.Unlock()
-	if all {
+	if all && g.names == nil {
+		due[""] = true
+	} else if all {
 		for _, name := range g.names() {
 			due[name] = true
 		}
@@ -139,8 +142,14 @@ func (l *Loop) Watch(watch func(ctx context.Context, poke func()) error) {
 	l.watches = append(l.watches, watch)
 }
 
-// Poke triggers a pass soon.
-func (l *Loop) Poke() { chans.Wake(l.wake) }
+// Wake triggers a pass for the marked objects soon.
+func (l *Loop) Wake() { chans.Wake(l.wake) }
+
+// Poke is like Wake, but the pass also runs all tasks for single objects.
+func (l *Loop) Poke() {
+	l.poked.Store(true)
+	l.Wake()
+}
 
 // Run reconciles until ctx ends.
 func (l *Loop) Run(ctx context.Context) error {
@@ -162,7 +171,7 @@ func (l *Loop) Run(ctx context.Context) error {
 
 func (l *Loop) repeat(ctx context.Context) {
 	for ctx.Err() == nil {
-		next := l.Pass(ctx, time.Now())
+		next := l.pass(ctx, time.Now(), l.poked.Swap(false))
 		select {
 		case <-ctx.Done():
 		case <-time.After(time.Until(next)):
@@ -178,8 +187,12 @@ func (l *Loop) repeat(ctx context.Context) {
 	}
 }
 
-// Pass runs the tasks that are due and not paused, and returns the time of the next pass without a notification.
+// Pass runs the pass that follows a Poke, and returns the time of the next pass without a notification.
 func (l *Loop) Pass(ctx context.Context, now time.Time) (next time.Time) {
+	return l.pass(ctx, now, true)
+}
+
+func (l *Loop) pass(ctx context.Context, now time.Time, poked bool) (next time.Time) {
 	l.running.Lock()
 	defer l.running.Unlock()
 	sweep := now.Sub(l.swept) >= Interval
@@ -188,7 +201,7 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (next time.Time) {
 	}
 	next = l.swept.Add(Interval)
 	for _, g := range l.groups {
-		for _, name := range g.due(sweep) {
+		for _, name := range g.due(sweep, poked) {
 			if ctx.Err() != nil {
 				return next
 			}

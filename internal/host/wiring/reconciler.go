@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,6 +21,8 @@ type Reconciler struct {
 	*repair.Loop
 	log   *slog.Logger
 	cache linkCache // active while Run runs
+
+	hostChanged atomic.Bool // a device that is not a port has changed
 }
 
 // Ensurer is a [repair.Task] for the functions of package device.
@@ -28,8 +31,16 @@ type Ensurer func(context.Context) (device.Changes, error)
 // NewReconciler returns a Reconciler without tasks.
 func NewReconciler(log *slog.Logger) *Reconciler {
 	r := &Reconciler{Loop: repair.NewLoop(log), log: log}
-	r.Watch(device.Watch)
+	r.Watch(func(ctx context.Context, _ func()) error { return device.Watch(ctx, r.devicesChanged) })
 	return r
+}
+
+// devicesChanged triggers a pass. The pass skips the tasks for the host as a whole if only ports have changed.
+func (r *Reconciler) devicesChanged() {
+	if _, err := r.Select(); err != nil || r.cache.changed == nil || r.hostChanged.Swap(false) {
+		r.Poke()
+	}
+	r.Wake()
 }
 
 // Add is like [repair.Loop.Add].
@@ -45,9 +56,16 @@ func (r *Reconciler) Links() (Links, error) { return r.cache.all() }
 // such a name.
 func (r *Reconciler) Select(names ...string) (Links, error) { return r.cache.some(names...) }
 
-// ObserveLinks makes Links and Select call changed for each device that may have appeared, changed or disappeared
-// since their last call. The function must not call the Reconciler. ObserveLinks must be called before Run.
-func (r *Reconciler) ObserveLinks(changed func(name string)) { r.cache.changed = changed }
+// ObserveLinks makes the Reconciler call changed for each device that may have appeared, changed or disappeared,
+// before Links or Select return the new state. The function reports whether the device is a port, on which only the
+// tasks that it has marked depend. It must not call Links or Select. ObserveLinks must be called before Run.
+func (r *Reconciler) ObserveLinks(changed func(name string) (isPort bool)) {
+	r.cache.changed = func(name string) {
+		if !changed(name) {
+			r.hostChanged.Store(true)
+		}
+	}
+}
 
 // Start runs a task for the first time, and adds it if it succeeds. If a device is missing, because it was removed in the
 // meantime, start first repairs the devices of earlier tasks.

@@ -29,7 +29,7 @@ func CountRequests(t testing.TB, ns *lab.Namespace, f func()) int {
 	go func() {
 		runtime.LockOSThread() // a filter cannot be removed, so the thread exits with this goroutine
 		done <- ns.Do(func() error {
-			listener, err := interceptRequests()
+			listener, err := interceptRequests(0)
 			if err == nil {
 				go countNotifications(listener, &count)
 				f()
@@ -45,8 +45,21 @@ func CountRequests(t testing.TB, ns *lab.Namespace, f func()) int {
 	return int(count.Load())
 }
 
+// CountAllRequests is like CountRequests for all goroutines. It returns a counter that runs until the process
+// exits. That slows down all later tests, and works only once, so use it in a package of its own.
+func CountAllRequests(t testing.TB) *atomic.Int64 {
+	t.Helper()
+	listener, err := interceptRequests(unix.SECCOMP_FILTER_FLAG_TSYNC | unix.SECCOMP_FILTER_FLAG_TSYNC_ESRCH)
+	if err != nil {
+		Unavailable(t, err)
+	}
+	count := new(atomic.Int64)
+	go countNotifications(listener, count)
+	return count
+}
+
 // interceptRequests makes each of the calling thread's requestCalls wait for the returned seccomp listener.
-func interceptRequests() (listener int, err error) {
+func interceptRequests(flags uintptr) (listener int, err error) {
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // loads the number of the call
 	for _, call := range requestCalls {
 		filter = append(filter,
@@ -55,7 +68,7 @@ func interceptRequests() (listener int, err error) {
 	filter = append(filter, unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW})
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	// Without the second flag, a signal would restart a call that has already been counted.
-	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
+	flags |= unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
 	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)))
 	if errno != 0 {
 		return 0, fmt.Errorf("count system calls with seccomp: %w: %w", errors.ErrUnsupported, errno)

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
@@ -35,8 +34,7 @@ type reconciler struct {
 	timers   map[string]*time.Timer
 	networks map[string]bool // the IDs of the named networks
 
-	registryChanged atomic.Bool
-	searches        sync.Map // a search for each attachment whose path is gone, by ID
+	searches sync.Map // a search for each attachment whose path is gone, by ID
 }
 
 func newReconciler(m *Manager) *reconciler {
@@ -61,7 +59,7 @@ func (m *Manager) Maintain() {
 			r.mark(id)
 		} else if name == "" {
 			r.group.MarkAll()
-			r.loop.Poke()
+			r.loop.Wake()
 		}
 	})
 	host.Maintain("containers", func(context.Context) ([]string, error) { return r.jobs.takeRepairs(), nil })
@@ -85,7 +83,7 @@ func (r *reconciler) run(ctx context.Context) {
 // mark makes the loop visit an attachment soon.
 func (r *reconciler) mark(id string) {
 	r.group.Mark(id)
-	r.loop.Poke()
+	r.loop.Wake()
 }
 
 // markAfter is like mark after a delay. It replaces an earlier delay.
@@ -106,14 +104,11 @@ func (r *reconciler) faults() error {
 }
 
 // RegistryChanged tells m that networks may have been created or removed. It does not block.
-func (m *Manager) RegistryChanged() {
-	m.reconciler.registryChanged.Store(true)
-	m.reconciler.loop.Poke()
-}
+func (m *Manager) RegistryChanged() { m.reconciler.loop.Poke() }
 
 // followNetworks marks the members of the networks that have been removed.
 func (r *reconciler) followNetworks(context.Context) ([]string, error) {
-	if r.m.cfg.Networks == nil || !r.registryChanged.Swap(false) && r.networks != nil {
+	if r.m.cfg.Networks == nil {
 		return nil, nil
 	}
 	before := r.networks
