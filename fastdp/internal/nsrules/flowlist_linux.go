@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -129,14 +130,24 @@ func parseFlow(key []byte, addrSize int) (t conntrack.Tuple, ok bool) {
 }
 
 // deleteListed deletes the unwanted conntrack entries among the given flows. It reports false if a flow is missing
-// although it cannot have expired, which happens if the client uses conntrack zones.
-func deleteListed(flows []listedFlow, unwanted func(*conntrack.Entry) bool) (found bool, err error) {
+// although it can neither have expired nor have been deleted by a review, which happens if the client uses conntrack zones.
+func (h *listHistory) deleteListed(flows []listedFlow, unwanted func(*conntrack.Entry) bool) (found bool, err error) {
 	const shortestTimeout = 10 * time.Second
+	maps.DeleteFunc(h.deleted, func(_ conntrack.Tuple, at time.Time) bool { return time.Since(at) > shortestTimeout })
 	var replies []conntrack.Tuple
-	recent := map[conntrack.Tuple]bool{}
+	expected := map[conntrack.Tuple]bool{}
 	for _, f := range flows {
-		replies, recent[f.reply] = append(replies, f.reply), f.idle < shortestTimeout
+		replies, expected[f.reply] = append(replies, f.reply), f.idle < shortestTimeout && h.deleted[f.reply].IsZero()
 	}
-	missing, err := conntrack.DeleteByReply(replies, unwanted)
-	return !slices.ContainsFunc(missing, func(t conntrack.Tuple) bool { return recent[t] }), err
+	missing, err := conntrack.DeleteByReply(replies, func(e *conntrack.Entry) bool {
+		if !unwanted(e) {
+			return false
+		}
+		if h.deleted == nil {
+			h.deleted = map[conntrack.Tuple]time.Time{}
+		}
+		h.deleted[e.Reply] = time.Now()
+		return true
+	})
+	return !slices.ContainsFunc(missing, func(t conntrack.Tuple) bool { return expected[t] }), err
 }

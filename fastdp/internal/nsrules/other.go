@@ -25,6 +25,6 @@ func readList(*namespace.Handle, Services) (*flowList, error) {
 	return nil, errors.ErrUnsupported
 }
 
-func deleteListed([]listedFlow, func(*conntrack.Entry) bool) (bool, error) {
+func (*listHistory) deleteListed([]listedFlow, func(*conntrack.Entry) bool) (bool, error) {
 	return false, errors.ErrUnsupported
 }

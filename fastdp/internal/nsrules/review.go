@@ -106,10 +106,11 @@ func (f staleFlows) suspects(rules translation, flows []listedFlow) []listedFlow
 	})
 }
 
-// listGap describes the flows that are missing in a namespace's list.
-type listGap struct {
-	packets uint64    // the counter of their packets, when it was last read
-	until   time.Time // when they will have expired, unless they are counted or listed by then
+// listHistory says how a namespace's list of flows differs from its conntrack table.
+type listHistory struct {
+	unlisted uint64                        // the last value of flowList.unlisted
+	complete time.Time                     // when the missing flows will have expired, unless they are counted or listed by then
+	deleted  map[conntrack.Tuple]time.Time // by recent reviews; these flows stay listed for a while
 }
 
 // contradicts reports whether a flow must get a new translation under the given rules.
@@ -174,7 +175,7 @@ func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) err
 		return nil
 	}
 	if stale.unlisted {
-		s.gap.until = time.Now().Add(flowLifetime)
+		s.history.complete = time.Now().Add(flowLifetime)
 	}
 	// inside calls f in the namespace with a test for the entries to delete. It waits for a place in a semaphore first.
 	inside := func(places chan struct{}, f func(*namespace.Handle, func(*conntrack.Entry) bool) error) error {
@@ -194,7 +195,7 @@ func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) err
 	}
 	done := true
 	err := inside(e.updates, func(ns *namespace.Handle, unwanted func(*conntrack.Entry) bool) (err error) {
-		done, err = stale.reviewListed(ns, settled, &s.gap, unwanted)
+		done, err = stale.reviewListed(ns, settled, &s.history, unwanted)
 		return err
 	})
 	if !done {
@@ -208,7 +209,7 @@ func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) err
 
 // reviewListed deletes the unwanted entries of the listed flows, and reports whether there can be no others. The
 // calling thread must be in the namespace.
-func (f staleFlows) reviewListed(ns *namespace.Handle, rules translation, gap *listGap, unwanted func(*conntrack.Entry) bool) (done bool, err error) {
+func (f staleFlows) reviewListed(ns *namespace.Handle, rules translation, h *listHistory, unwanted func(*conntrack.Entry) bool) (done bool, err error) {
 	if conntrack.Empty() {
 		return true, nil
 	}
@@ -219,11 +220,11 @@ func (f staleFlows) reviewListed(ns *namespace.Handle, rules translation, gap *l
 	if list == nil {
 		return false, nil
 	}
-	if list.unlisted != gap.packets {
-		*gap = listGap{list.unlisted, time.Now().Add(flowLifetime)}
+	if list.unlisted != h.unlisted {
+		h.unlisted, h.complete = list.unlisted, time.Now().Add(flowLifetime)
 	}
-	found, err := deleteListed(f.suspects(rules, list.flows), unwanted)
-	return found && !f.exit && time.Now().After(gap.until), err
+	found, err := h.deleteListed(f.suspects(rules, list.flows), unwanted)
+	return found && !f.exit && time.Now().After(h.complete), err
 }
 
 // reviewAll deletes the unwanted entries of the calling thread's namespace.

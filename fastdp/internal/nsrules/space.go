@@ -29,7 +29,7 @@ func (d desired) equal(other desired) bool {
 		d.services.equal(other.services) && d.routing.equal(other.routing)
 }
 
-// space is the state of one namespace. Engine.mu guards all fields except kernel and gap, which belong to the running
+// space is the state of one namespace. Engine.mu guards all fields except kernel and history, which belong to the running
 // update and the running review.
 type space struct {
 	id        namespace.Identity
@@ -59,7 +59,7 @@ type space struct {
 	stale     staleFlows // waits for the next review
 	reviewing bool
 	reviewErr error
-	gap       listGap
+	history   listHistory
 }
 
 // isDue reports whether the namespace has rules that have not been compared with the kernel's state for a while.
