@@ -8,7 +8,7 @@
 // The translation happens in each client's own network namespace, in the nftables table
 // "inet overweave-services". The host and the backend see an ordinary connection from the client to the
 // backend, so it works on every data path, and the host's firewall and the isolation of networks apply as
-// usual. The rules outlive the process. They need Linux 5.2 with nftables NAT.
+// usual. The rules outlive the process. They need Linux 5.4 with nftables NAT.
 //
 // The namespace belongs to the client, so its own NAT rules take precedence, and the translation also covers
 // the packets that it forwards. If the client removes or changes the table, the Balancer restores the table.

@@ -110,6 +110,12 @@ type Endpoint struct {
 type Endpoints interface {
 	// Lock excludes other changes to the workload with an ID, which need not exist.
 	Lock(ctx context.Context, id string) (unlock func(), err error)
+	// OfPort returns the ID of the workload with a port.
+	OfPort(port string) (id string, known bool)
+	// InUse reports whether a workload has an address and its interface.
+	InUse(netip.Addr) bool
+	// Awaits reports whether Locate has recorded a path at which there was no namespace yet.
+	Awaits(netns string) bool
 	// Create stores an endpoint and creates its veth pair. The caller must hold its lock.
 	Create(ctx context.Context, e Endpoint) (net.HardwareAddr, error)
 	// Remove reverses Create, and leaves the addresses allocated. The caller must hold the lock.

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"unsafe"
 
-	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/lab"
@@ -41,7 +40,9 @@ func CountRequests(t testing.TB, ns *lab.Namespace, f func()) int {
 	if errors.Is(err, errors.ErrUnsupported) {
 		Unavailable(t, err)
 	}
-	require.NoError(t, err)
+	if err != nil {
+		t.Fatal(err)
+	}
 	return int(count.Load())
 }
 

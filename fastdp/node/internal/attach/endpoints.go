@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -16,6 +17,12 @@ import (
 
 // Endpoints implements [nodeext.Endpoints], which documents the methods.
 type Endpoints struct{ *Manager }
+
+func (m Endpoints) InUse(addr netip.Addr) bool {
+	return slices.ContainsFunc(m.WithAddress(addr), m.machine.Present)
+}
+
+func (m Endpoints) Awaits(netns string) bool { return len(lookup(m.Table, m.unlocated, netns)) > 0 }
 
 func (m Endpoints) Create(ctx context.Context, e nodeext.Endpoint) (net.HardwareAddr, error) {
 	att := store.Attachment{

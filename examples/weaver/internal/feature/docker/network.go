@@ -14,7 +14,6 @@ import (
 	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
@@ -60,7 +59,7 @@ func (n *network) hasEndpoint(addr netip.Addr) bool {
 	if w, known := n.core.Node.Workload(addr.String()); known || addr.Is4() {
 		return known && !w.Unplugged
 	}
-	return slices.ContainsFunc(n.core.Node.Workloads(), func(w node.Workload) bool { return overlayip.Has(w.Addresses, addr) && !w.Unplugged })
+	return n.core.Ext.Endpoints.InUse(addr)
 }
 
 func (n *network) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error) {
@@ -181,12 +180,11 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 }
 
 func (n *network) Disconnect(ctx context.Context, endpoint string) error {
-	port, list := plugin.HostPort(endpoint), n.core.Attachments.List()
-	i := slices.IndexFunc(list, func(att api.Attachment) bool { return att.Port == port })
-	if i < 0 {
+	port := plugin.HostPort(endpoint)
+	id, known := n.core.Ext.Endpoints.OfPort(port)
+	if !known {
 		return n.core.Host.Detach(ctx, port)
 	}
-	id := list[i].ID
 	unlock, err := n.core.Ext.Endpoints.Lock(ctx, id)
 	if err != nil {
 		return err

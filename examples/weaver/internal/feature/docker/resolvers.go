@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
@@ -151,7 +149,7 @@ func (r *resolvers) hasEndpoints(ns namespace.Ref) bool {
 		return len(r.core.Ext.Endpoints.InNamespace(ns.Identity)) > 0
 	}
 	// Docker has not created the namespace yet, so there is only the path.
-	return slices.ContainsFunc(r.core.Node.Workloads(), func(w node.Workload) bool { return w.NetNS == ns.Path })
+	return r.core.Ext.Endpoints.Awaits(ns.Path)
 }
 
 func (r *resolvers) close() error {

@@ -25,16 +25,16 @@ const (
 // Joining is the optional method of [plugin.JoinObserver]. It chooses the routes of an endpoint before the
 // container's first process starts, so that not even its first packet bypasses an exit gateway.
 func (n *network) Joining(ctx context.Context, endpoint string) error {
-	list := n.core.Attachments.List()
-	i := slices.IndexFunc(list, func(att api.Attachment) bool { return att.Port == plugin.HostPort(endpoint) })
-	if i < 0 || n.watcher == nil {
+	id, _ := n.core.Ext.Endpoints.OfPort(plugin.HostPort(endpoint))
+	att, known := n.core.Attachments.Get(id)
+	if !known || n.watcher == nil {
 		return nil
 	}
 	label, err := n.routeLabel(ctx, endpoint)
 	if err != nil {
 		return err
 	}
-	return n.setRoutes(ctx, list[i], label, false)
+	return n.setRoutes(ctx, att, label, false)
 }
 
 // routeLabel returns the label of the container that is starting with an endpoint.
