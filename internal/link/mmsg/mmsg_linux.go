@@ -16,19 +16,37 @@ type Header struct {
 
 // Receive calls recvmmsg with MSG_DONTWAIT and returns the number of messages. The error is EAGAIN if there are none.
 func Receive(fd uintptr, headers []Header) (int, syscall.Errno) {
-	return call(unix.SYS_RECVMMSG, fd, headers)
+	return call(false, unix.SYS_RECVMMSG, fd, headers)
 }
 
 // Send calls sendmmsg with MSG_DONTWAIT and returns the number of messages that were sent. An error is about the first message.
 // It is EAGAIN if there is no room in the socket's buffer.
 func Send(fd uintptr, headers []Header) (int, syscall.Errno) {
-	return call(unix.SYS_SENDMMSG, fd, headers)
+	return call(false, unix.SYS_SENDMMSG, fd, headers)
 }
 
-func call(trap, fd uintptr, headers []Header) (int, syscall.Errno) {
+// ReceiveRaw is like [Receive], but does not tell Go's scheduler about the system call. In an idle process,
+// an ordinary system call wakes the runtime's monitor thread, which costs more CPU time than a short
+// datagram does. That thread also preempts goroutines, so a busy loop must make ordinary calls.
+func ReceiveRaw(fd uintptr, headers []Header) (int, syscall.Errno) {
+	return call(true, unix.SYS_RECVMMSG, fd, headers)
+}
+
+// SendRaw is the counterpart of [ReceiveRaw] for [Send].
+func SendRaw(fd uintptr, headers []Header) (int, syscall.Errno) {
+	return call(true, unix.SYS_SENDMMSG, fd, headers)
+}
+
+func call(raw bool, trap, fd uintptr, headers []Header) (int, syscall.Errno) {
+	first, count := unsafe.Pointer(unsafe.SliceData(headers)), uintptr(len(headers))
 	for {
-		n, _, errno := unix.Syscall6(
-			trap, fd, uintptr(unsafe.Pointer(unsafe.SliceData(headers))), uintptr(len(headers)), unix.MSG_DONTWAIT, 0, 0)
+		var n uintptr
+		var errno syscall.Errno
+		if raw {
+			n, _, errno = unix.RawSyscall6(trap, fd, uintptr(first), count, unix.MSG_DONTWAIT, 0, 0)
+		} else {
+			n, _, errno = unix.Syscall6(trap, fd, uintptr(first), count, unix.MSG_DONTWAIT, 0, 0)
+		}
 		switch errno {
 		case 0:
 			return int(n), 0
