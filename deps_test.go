@@ -72,7 +72,7 @@ ipam/internal/wire       | ipam/internal/... mesh/gossip mesh/peer internal/form
 ipam/network             | ipam dns mesh/gossip mesh/peer mesh/rpc internal/engine/backoff internal/engine/chans | -                                   | named networks over any bus; it knows no frames, and dns in tests only
 ipam/ipamtest            | ipam mesh/gossip mesh/peer                     | -                                   | fakes of ipam's seams
 dns                      | mesh/gossip mesh/peer internal/engine/lifecycle internal/format/cursor internal/engine/chans | golang.org/x/sync                   | runs over any bus of gossip, so not mesh; knows nothing of DNS messages
-dns/dnsserver            | internal/format/textfile internal/engine/backoff      | github.com/miekg/dns golang.org/x/net golang.org/x/sync | serves any look-up, so not dns; alone knows DNS messages
+dns/dnsserver            | internal/format/textfile internal/engine/backoff internal/link/mmsg | github.com/miekg/dns golang.org/x/net golang.org/x/sync golang.org/x/sys | serves any look-up, so not dns; alone knows DNS messages
 
 sleeve                   | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/udp sleeve/internal/v1 sleeve/internal/v2 internal/engine/backoff | - | the mesh uses it through the contract mesh/overlay
 sleeve/internal/v1       | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/packet internal/link/pathmtu sleeve/internal/udp internal/engine/cowmap internal/engine/ratelimit | - | the protocol of Weave Net 2.8, which does not need sleeve2

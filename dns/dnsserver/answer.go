@@ -62,6 +62,9 @@ func escape(name string) string { return strings.ReplaceAll(name, `\`, `\\`) }
 // plain converts a name from the form of messages into that of a Zone: without escapes, in lower case. It returns "" if a
 // label contains a dot, since no name of a Zone does.
 func plain(name string) string {
+	if _, valid := dns.IsDomainName(name); valid && len(name) < maxName && name != "." && !strings.Contains(name, `\`) {
+		return strings.ToLower(name) // without escapes, a name has only ASCII characters
+	}
 	var wire [maxName]byte
 	if _, err := dns.PackDomainName(name, wire[:], 0, nil, false); err != nil {
 		return ""
@@ -78,12 +81,21 @@ func plain(name string) string {
 	return string(out)
 }
 
+// isWithin reports whether a name is the domain or lies below it. Both are in the form of messages.
+// Unlike dns.IsSubDomain, it does not allocate.
+func isWithin(domain, name string) bool {
+	for start, end := 0, false; !end; start, end = dns.NextLabel(name, start) {
+		if len(name)-start <= len(domain) {
+			return strings.EqualFold(name[start:], domain)
+		}
+	}
+	return false
+}
+
 // lower converts the ASCII letters of a name in wire form to lower case (RFC 4343). Lengths of labels are never letters.
 func lower(wire []byte) {
 	for i, c := range wire {
-		if 'A' <= c && c <= 'Z' {
-			wire[i] = c + 'a' - 'A'
-		}
+		wire[i] = toLower(c)
 	}
 }
 
@@ -100,9 +112,9 @@ func (a *answerer) answer(query *dns.Msg, limit int) *dns.Msg {
 		reply = newReply(query, dns.RcodeNotImplemented)
 	case len(query.Question) > 1: // RFC 9619
 		reply = newReply(query, dns.RcodeFormatError)
-	case !isDS && dns.IsSubDomain(a.domain, name):
+	case !isDS && isWithin(a.domain, name):
 		reply = a.local(query, name)
-	case !isDS && (dns.IsSubDomain(reverseTree, name) || dns.IsSubDomain(reverseTree6, name)):
+	case !isDS && (isWithin(reverseTree, name) || isWithin(reverseTree6, name)):
 		reply = a.reverse(query)
 	case !isDS && (dns.CountLabel(name) == 1 || a.partial && a.hasRelative(name)):
 		reply = a.local(query, name+a.domain)
@@ -233,7 +245,7 @@ func (a *answerer) addresses(q dns.Question, addrs []netip.Addr) []dns.RR {
 // negative adds the SOA record that allows a negative answer to be cached (RFC 2308). The record must be of the zone of the
 // name, so a single label gets none.
 func (a *answerer) negative(reply *dns.Msg) *dns.Msg {
-	if dns.IsSubDomain(a.domain, reply.Question[0].Name) {
+	if isWithin(a.domain, reply.Question[0].Name) {
 		reply.Ns = []dns.RR{a.soa(a.domain)}
 	}
 	return reply
@@ -289,7 +301,7 @@ func (a *answerer) inRange(addr netip.Addr) bool {
 // ip6.arpa the labels are 32 hexadecimal digits (RFC 3596, section 2.5).
 func addrOf(name string) (netip.Addr, bool) {
 	labels := dns.SplitDomainName(name)
-	if dns.IsSubDomain(reverseTree6, name) {
+	if isWithin(reverseTree6, name) {
 		digits := labels[:len(labels)-2]
 		slices.Reverse(digits)
 		b, err := hex.DecodeString(strings.Join(digits, ""))

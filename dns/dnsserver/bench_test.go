@@ -48,3 +48,18 @@ func BenchmarkQuery(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkCachedReply answers a query from the cache, without the network.
+func BenchmarkCachedReply(b *testing.B) {
+	r := newCacheRig(b, Config{})
+	query := question("www.example.com.", dns.TypeA)
+	r.ask(query)
+	raw, err := query.Pack()
+	require.NoError(b, err)
+	b.ReportAllocs()
+	for b.Loop() {
+		if msg, forward := r.reply(raw, r.network, r.client); msg == nil { // the entry has expired
+			r.pass(b.Context(), forward)
+		}
+	}
+}

@@ -31,10 +31,22 @@
 //   - An upstream that misses three queries in a row moves to the end of the list for a minute.
 //   - Upstreams that do not respond over UDP are tried over TCP as a last resort.
 //
+// # Cache
+//
+// The server caches the responses of the first upstream until their lowest TTL expires, and for at most
+// a minute. A negative response is cached only if it has an SOA record (RFC 2308), and for at most 15
+// seconds. Failures and truncated responses are never cached. A cached response has the remaining TTLs,
+// its addresses in random order, and no AA flag.
+//
+// Two queries share a response only if they have the same upstream, view, transport, flags and EDNS
+// size; see [Config.View]. A query bypasses the cache if it is signed, does not ask for recursion, or has
+// an EDNS option such as the client's subnet. A query with a cookie bypasses the cache only if the
+// upstream supports cookies. [Config.CacheSize] limits or disables the cache.
+//
 // # Limits
 //
-// Local answers are computed by the goroutine that read the query. There is one such goroutine per CPU
-// (at least two) for each UDP socket, and one for each TCP connection. At most [Config.MaxForwards]
+// The goroutine that reads a query also answers it from the zone or from the cache. There is one such
+// goroutine for each UDP socket, and one for each TCP connection. At most [Config.MaxForwards]
 // queries wait for upstreams; further queries are dropped over UDP and get SERVFAIL over TCP.
 // Connections beyond [Config.MaxConns] are closed. A single client may use a quarter of each limit.
 //

@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -31,17 +32,24 @@ type forwarder struct {
 	timeout   time.Duration
 	headStart time.Duration
 	health    health
+	buffers   sync.Pool // of *[maxDatagram]byte, for responses
 
 	mu    sync.Mutex
-	calls map[string]*call // by network and query, without its ID
+	calls map[callKey]*call
+}
+
+// A callKey identifies equal queries.
+type callKey struct {
+	network  string
+	query    string         // without its ID
+	upstream netip.AddrPort // the first, so that a change of the upstreams takes effect at once
 }
 
 // call is a query to the upstreams, shared by all equal queries of that time (singleflight).
 type call struct {
 	waiting int           // how many queries wait for the answer; guarded by mu of the forwarder
-	done    chan struct{} // closed when the fields below are valid
-	answer  []byte        // valid for all of them, except for the ID
-	err     error
+	done    chan struct{} // closed when result is valid
+	result  result
 }
 
 // servers returns the upstreams in the order in which they are asked: that of the file, with those that are down at the end.
@@ -72,10 +80,14 @@ func (f *forwarder) listensEverywhere(port uint16) bool {
 	return slices.ContainsFunc(f.self(), func(a netip.AddrPort) bool { return a.Addr().IsUnspecified() && a.Port() == port })
 }
 
-// do returns the answer to a query for its client, within the timeout. If an equal query is being forwarded, it waits for
-// that answer. This also ends loops, where an upstream forwards the query back to us.
-func (f *forwarder) do(ctx context.Context, e *exchange) ([]byte, error) {
-	key := e.network + string(e.raw[2:])
+// do returns the response to a query within the timeout. The caller may modify the result's bytes, which
+// lack the client's ID, but not its parsed message. If an equal query is being forwarded, do waits for
+// that response. This also ends loops, where an upstream forwards the query back to us.
+func (f *forwarder) do(ctx context.Context, e *exchange) result {
+	if len(e.servers) == 0 {
+		return result{err: errNoUpstream}
+	}
+	key := callKey{e.network, string(e.raw[2:]), e.servers[0]}
 	f.mu.Lock()
 	l, joined := f.calls[key]
 	if !joined {
@@ -85,7 +97,7 @@ func (f *forwarder) do(ctx context.Context, e *exchange) ([]byte, error) {
 	l.waiting++
 	f.mu.Unlock()
 	if !joined {
-		l.answer, l.err = f.askAll(ctx, e)
+		l.result = f.askAll(ctx, e)
 		f.mu.Lock()
 		delete(f.calls, key)
 		f.mu.Unlock()
@@ -94,19 +106,21 @@ func (f *forwarder) do(ctx context.Context, e *exchange) ([]byte, error) {
 	select {
 	case <-l.done:
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return result{err: ctx.Err()}
 	}
-	if l.err != nil {
-		return nil, l.err
-	}
-	return slices.Concat(e.raw[:2], l.answer[2:]), nil
+	r := l.result
+	r.raw = bytes.Clone(r.raw)
+	return r
 }
 
 // askAll asks the upstreams.
-func (f *forwarder) askAll(ctx context.Context, e *exchange) ([]byte, error) {
-	r := &race{f: f, e: e, servers: f.servers(), err: errNoUpstream}
+func (f *forwarder) askAll(ctx context.Context, e *exchange) result {
+	r := &race{f: f, e: e, err: errNoUpstream}
 	if r.run(ctx); r.best.rank == failed {
-		return nil, r.err
+		return result{err: r.err}
 	}
-	return e.relay(r.best)
+	if r.best.raw, r.err = e.relay(r.best); r.err != nil {
+		return result{err: r.err}
+	}
+	return r.best
 }

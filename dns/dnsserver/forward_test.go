@@ -189,7 +189,7 @@ func TestForwardNotToItself(t *testing.T) {
 		query := question("www.example.com.", dns.TypeA)
 		raw, err := query.Pack()
 		require.NoError(t, err)
-		_, _, err = s.forward.ask(t.Context(), &exchange{network, raw, query}, loop)
+		_, _, err = s.forward.ask(t.Context(), &exchange{network: network, raw: raw, query: query}, loop)
 		require.ErrorIs(t, err, errSelf)
 	}
 }

@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -54,7 +55,9 @@ func start(t testing.TB, c Config) *Server {
 	return s
 }
 
+// newServer returns a server without a cache unless c sets a size, so that every query reaches the upstreams.
 func newServer(t testing.TB, c Config) *Server {
+	c.CacheSize = cmp.Or(c.CacheSize, -1)
 	if c.Sockets == nil {
 		c.Sockets = listenLoopback(t)
 	}

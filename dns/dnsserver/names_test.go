@@ -152,3 +152,15 @@ func FuzzPlain(f *testing.F) {
 		}
 	})
 }
+
+// FuzzIsWithin compares isWithin with the slower function of the DNS library.
+func FuzzIsWithin(f *testing.F) {
+	for _, seed := range []string{"\x01a\x05WEAVE\x05local\x00", "\x06aweave\x05local\x00", "\x07a.weave\x05local\x00", "\x02a\\\x05weave\x05local\x00", "\x05local\x00", "\x00"} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, wire []byte) {
+		if name, _, err := dns.UnpackDomainName(wire, 0); err == nil {
+			require.Equal(t, dns.IsSubDomain("weave.local.", name), isWithin("weave.local.", name))
+		}
+	})
+}

@@ -3,7 +3,6 @@ package dnsserver
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -13,11 +12,10 @@ import (
 
 // race asks several upstreams one query, staggered in time.
 type race struct {
-	f       *forwarder
-	e       *exchange
-	servers []netip.AddrPort
+	f *forwarder
+	e *exchange
 
-	asked    []time.Time        // when each was asked, in the order of servers
+	asked    []time.Time        // when each was asked, in the order of e.servers
 	heard    [maxUpstreams]bool // whether each has answered or failed
 	answered [maxUpstreams]bool
 	best     result // so far
@@ -52,7 +50,7 @@ func (r *race) run(parent context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	turns := len(r.servers)
+	turns := len(r.e.servers)
 	if r.e.network == "udp" {
 		turns *= 2 // the second time over TCP
 	}
@@ -68,7 +66,7 @@ func (r *race) run(parent context.Context) {
 			if next == turns {
 				continue
 			}
-			place, again := next%len(r.servers), next >= len(r.servers)
+			place, again := next%len(r.e.servers), next >= len(r.e.servers)
 			next++
 			if again && r.answered[place] {
 				left--
@@ -104,15 +102,15 @@ func (r *race) run(parent context.Context) {
 func (r *race) ask(ctx context.Context, place int, again bool, to chan<- result) func() {
 	e := r.e
 	if again {
-		e = &exchange{"tcp", e.raw, e.query}
+		e = &exchange{network: "tcp", raw: e.raw, query: e.query}
 	} else {
 		now := time.Now()
 		r.asked = append(r.asked, now)
-		r.f.health.asked(r.servers[place], now)
+		r.f.health.asked(r.e.servers[place], now)
 	}
 	return func() {
 		res := result{place: place, again: again}
-		if res.raw, res.msg, res.err = r.f.ask(ctx, e, r.servers[place]); res.err == nil {
+		if res.raw, res.msg, res.err = r.f.ask(ctx, e, r.e.servers[place]); res.err == nil {
 			res.rank = rankOf(res.msg)
 		}
 		to <- res
@@ -133,7 +131,7 @@ func (r *race) settled() bool {
 // note records a result. late says that it is only the end of the timeout.
 func (r *race) note(res result, late bool) {
 	r.heard[res.place] = !late || res.rank != failed
-	server := r.servers[res.place]
+	server := r.e.servers[res.place]
 	switch {
 	case res.rank != failed:
 		r.answered[res.place] = true
@@ -155,7 +153,7 @@ func (r *race) countMissed() {
 	now := time.Now()
 	for i, asked := range r.asked {
 		if !r.heard[i] && now.Sub(asked) >= r.f.headStart {
-			r.f.health.missed(r.servers[i], now)
+			r.f.health.missed(r.e.servers[i], now)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -9,7 +10,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -58,6 +58,10 @@ type Config struct {
 	Zone Zone
 	// View, if not nil, returns the records that a client may see, or nil for all of Zone. It is called
 	// concurrently for every query. Zone still decides about readiness and authority.
+	//
+	// The TTL of a cached response reveals when its name was looked up, so a client with a view does not
+	// share cached responses with other clients. To let a group of clients share them, give their views a
+	// method CacheGroup() string that returns the same value.
 	View func(client netip.Addr) Zone
 	// Partial forwards every query for a name or an address that has no records, even inside the domain.
 	// Use it in front of another server for the same domain. Clients may then also leave the domain out
@@ -79,7 +83,7 @@ type Config struct {
 	// A negative value disables caching.
 	TTL time.Duration
 	// Upstreams returns the resolvers for names outside the zone, in order of preference. It is called
-	// for every forwarded query and must not block. It takes precedence over ResolvConf.
+	// for every query for such a name and must not block. It takes precedence over ResolvConf.
 	Upstreams func() []netip.AddrPort
 	// ResolvConf is the path of a resolv.conf file that lists the upstreams. The server checks it for
 	// changes at most every 5 seconds. It takes precedence over HostResolvers.
@@ -90,6 +94,10 @@ type Config struct {
 	HostResolvers bool
 	// ForwardTimeout limits the total time spent on upstreams for one query. The default is 5 seconds.
 	ForwardTimeout time.Duration
+	// CacheSize limits the number of cached responses of upstreams, and limits their total size to 512
+	// bytes times that number. The default is 10000. A negative value disables the cache. Partial and Yield
+	// disable it too, because the names of the server behind this one may change before their TTLs expire.
+	CacheSize int
 	// Allow lists the clients whose queries may be forwarded; other clients get REFUSED. A nil slice
 	// allows all clients, which is only safe on a private address. An empty slice allows no client.
 	Allow []netip.Prefix
@@ -117,6 +125,7 @@ type Server struct {
 	answerer  answerer
 	view      func(netip.Addr) Zone // may be nil
 	forward   *forwarder
+	cache     *cache // nil if disabled
 	log       *slog.Logger
 	allow     []netip.Prefix        // nil: all
 	allowZone func(netip.Addr) bool // nil: all
@@ -157,6 +166,9 @@ func New(c Config) (*Server, error) {
 	if s.answerer.shuffle == nil {
 		s.answerer.shuffle = rand.Shuffle
 	}
+	if c.CacheSize >= 0 && !c.Partial && c.Yield == nil {
+		s.cache = newCache(cmp.Or(c.CacheSize, defaultCacheSize))
+	}
 	s.listeners.init(c.Sockets, c.Addresses, s.log)
 	s.forward = &forwarder{
 		upstreams: c.Upstreams,
@@ -164,7 +176,8 @@ func New(c Config) (*Server, error) {
 		self:      s.listeners.addresses,
 		timeout:   cmp.Or(c.ForwardTimeout, defaultForwardTimeout),
 		headStart: headStart,
-		calls:     map[string]*call{},
+		buffers:   sync.Pool{New: func() any { return new([maxDatagram]byte) }},
+		calls:     map[callKey]*call{},
 	}
 	switch {
 	case c.Upstreams != nil:
@@ -198,9 +211,7 @@ func (s *Server) Run(parent context.Context) error {
 				cancel(err)
 			}
 		}
-		for range max(2, runtime.GOMAXPROCS(0)) {
-			wg.Go(func() { stopped(s.serveUDP(ctx, &wg, sockets.udp)) })
-		}
+		wg.Go(func() { stopped(s.serveUDP(ctx, &wg, sockets.udp)) })
 		wg.Go(func() { stopped(s.serveTCP(ctx, &wg, sockets.tcp)) })
 	})
 	if err := s.Rebind(); err != nil {
@@ -222,8 +233,8 @@ func (s *Server) Run(parent context.Context) error {
 func (s *Server) Rebind() error { return s.listeners.rebind() }
 
 // reply decides about a query that was received over a network, "udp" or "tcp". It returns the answer, or a query to forward,
-// or neither if the message gets no reply.
-func (s *Server) reply(raw []byte, network string, client netip.Addr) (msg []byte, forward *dns.Msg) {
+// or neither if the message gets no reply. It does not block, and does not retain raw.
+func (s *Server) reply(raw []byte, network string, client netip.Addr) (msg []byte, forward *exchange) {
 	s.counts.queries.Add(1)
 	if len(raw) < headerSize || raw[2]&0x80 != 0 {
 		s.counts.ignored.Add(1)
@@ -235,16 +246,22 @@ func (s *Server) reply(raw []byte, network string, client netip.Addr) (msg []byt
 		return malformed(raw), nil
 	}
 	var answer *dns.Msg
+	var view Zone
 	if s.allowZone == nil || s.allows(client) || s.allowZone(client) {
 		a := s.answererFor(client)
-		answer = a.answer(query, sizeLimit(query, network))
+		answer, view = a.answer(query, sizeLimit(query, network)), a.view
 	}
 	if answer == nil {
 		if !s.allows(client) {
 			s.counts.denied.Add(1)
 			return failure(query, dns.RcodeRefused), nil
 		}
-		return nil, query
+		e := exchange{network: network, raw: raw, query: query, client: client, servers: s.forward.servers()}
+		if msg := s.fromCache(&e, view, time.Now()); msg != nil {
+			return msg, nil
+		}
+		e.raw = bytes.Clone(raw)
+		return nil, new(e)
 	}
 	msg, err := answer.Pack()
 	if err != nil { // a name of the zone that is invalid in DNS
@@ -268,46 +285,3 @@ func (s *Server) allows(client netip.Addr) bool {
 
 // clientOf returns the address of a client, which is the same for all sockets.
 func clientOf(remote netip.AddrPort) netip.Addr { return remote.Addr().Unmap().WithZone("") }
-
-// pass forwards a query to the upstreams, and returns the answer for the client.
-func (s *Server) pass(ctx context.Context, f *exchange, client netip.Addr) []byte {
-	s.counts.forwarded.Add(1)
-	if s.answerer.yield != nil {
-		if answer := s.passOrAnswer(ctx, f, client); answer != nil {
-			return answer
-		}
-	}
-	answer, err := s.forward.do(ctx, f)
-	if err != nil {
-		s.counts.failed.Add(1)
-		s.log.Debug("no upstream answered the query", "name", f.query.Question[0].Name, "err", err)
-		return failure(f.query, dns.RcodeServerFailure)
-	}
-	return answer
-}
-
-// yieldTimeout is how long the upstreams have for a name that the zone has too. A resolver on the same
-// host needs less than a millisecond for its own names, and clients wait at least 2.5 seconds.
-const yieldTimeout = time.Second
-
-// passOrAnswer forwards a query for a name that the zone has yielded, and answers it from the zone if
-// the upstreams do not know the name. It returns nil for other queries.
-func (s *Server) passOrAnswer(ctx context.Context, f *exchange, client netip.Addr) []byte {
-	a := s.answererFor(client)
-	a.yield = nil
-	own := a.answer(f.query, sizeLimit(f.query, f.network))
-	if own == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, yieldTimeout)
-	defer cancel()
-	// Some resolvers report every single-label name as existing without records, so an empty response
-	// counts only for the types that a known name commonly lacks.
-	var theirs dns.Msg
-	if raw, err := s.forward.do(ctx, f); err == nil && theirs.Unpack(raw) == nil && theirs.Rcode == dns.RcodeSuccess &&
-		(len(theirs.Answer) > 0 || f.query.Question[0].Qtype != dns.TypeA) {
-		return raw
-	}
-	raw, _ := own.Pack() // nil if the name is invalid in DNS
-	return raw
-}

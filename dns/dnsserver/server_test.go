@@ -349,9 +349,9 @@ func FuzzReply(f *testing.F) {
 		msg, forward := s.reply(raw, network, netip.Addr{})
 		if forward != nil {
 			require.Nil(t, msg)
-			require.Equal(t, dns.OpcodeQuery, forward.Opcode)
-			require.Len(t, forward.Question, 1)
-			msg = failure(forward, dns.RcodeServerFailure)
+			require.Equal(t, dns.OpcodeQuery, forward.query.Opcode)
+			require.Len(t, forward.query.Question, 1)
+			msg = failure(forward.query, dns.RcodeServerFailure)
 			require.NotEmpty(t, msg)
 		}
 		if msg == nil {

@@ -24,6 +24,11 @@ type Status struct {
 	Denied    uint64 // queries refused because of Config.Allow or Config.AllowZone
 	Dropped   uint64 // queries not forwarded because of Config.MaxForwards
 	Refused   uint64 // TCP connections closed because of Config.MaxConns
+
+	CacheHits      uint64 // queries answered from the cache, which do not count as Forwarded
+	CacheEvictions uint64 // responses removed before they expired, because of Config.CacheSize
+	CacheEntries   int    // responses in the cache, including expired responses that are not removed yet
+	CacheBytes     int    // the size of those responses and their keys
 }
 
 type counts struct {
@@ -33,7 +38,7 @@ type counts struct {
 // Status returns a snapshot of the server's state.
 func (s *Server) Status() Status {
 	addrs := slices.Clone(s.listeners.addresses())
-	return Status{
+	status := Status{
 		Address:   cmp.Or(addrs...),
 		Addresses: addrs,
 		Domain:    s.answerer.domain,
@@ -48,4 +53,8 @@ func (s *Server) Status() Status {
 		Dropped:   s.counts.dropped.Load(),
 		Refused:   s.counts.refused.Load(),
 	}
+	if s.cache != nil {
+		s.cache.report(&status)
+	}
+	return status
 }

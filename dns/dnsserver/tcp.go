@@ -71,8 +71,8 @@ func (s *Server) replyTCP(ctx context.Context, raw []byte, client netip.Addr) []
 	}
 	if !s.waiting.take(client) {
 		s.counts.dropped.Add(1)
-		return failure(forward, dns.RcodeServerFailure)
+		return failure(forward.query, dns.RcodeServerFailure)
 	}
 	defer s.waiting.release(client)
-	return s.pass(ctx, &exchange{"tcp", raw, forward}, client)
+	return s.pass(ctx, forward)
 }

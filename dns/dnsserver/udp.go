@@ -1,14 +1,11 @@
 package dnsserver
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net"
 	"sync"
 	"time"
-
-	"github.com/miekg/dns"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 )
@@ -16,35 +13,49 @@ import (
 // readPause is the time until a socket is tried again after a failure.
 const readPause = 50 * time.Millisecond
 
-// serveUDP reads queries until the socket is closed. It runs in several goroutines. Each forwarded query gets a goroutine in
-// wg.
+// A datagram is a query or a response, with the addresses of its client and server.
+type datagram struct {
+	data []byte
+	path udpPath
+}
+
+// serveUDP reads queries until the socket is closed. Each forwarded query gets a goroutine in wg.
+//
+// A socket has only one reader. With several readers, every query wakes a second thread, which costs
+// more CPU time than the answer does.
 func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, conn *net.UDPConn) error {
-	buf := make([]byte, maxDatagram)
+	socket, err := newUDPSocket(conn)
+	if err != nil {
+		return err
+	}
+	var responses []datagram
 	for {
-		n, session, err := dns.ReadFromSessionUDP(conn, buf)
+		queries, err := socket.read()
 		if err != nil {
 			if err := s.pause(ctx, err); err != nil {
 				return err
 			}
 			continue
 		}
-		client := clientOf(session.RemoteAddr().(*net.UDPAddr).AddrPort())
-		msg, forward := s.reply(buf[:n], "udp", client)
-		if msg != nil {
-			_, _ = dns.WriteToSessionUDP(conn, msg, session) // a lost answer is repeated by the client
+		for _, query := range queries {
+			response, forward := s.reply(query.data, "udp", query.path.client())
+			switch {
+			case response != nil:
+				responses = append(responses, datagram{response, query.path})
+			case forward == nil:
+			case s.waiting.take(forward.client):
+				path := query.path
+				wg.Go(func() {
+					defer s.waiting.release(forward.client)
+					socket.write(datagram{s.pass(ctx, forward), path})
+				})
+			default:
+				s.counts.dropped.Add(1)
+			}
 		}
-		if forward == nil {
-			continue
-		}
-		if !s.waiting.take(client) {
-			s.counts.dropped.Add(1)
-			continue
-		}
-		e := &exchange{"udp", bytes.Clone(buf[:n]), forward}
-		wg.Go(func() {
-			defer s.waiting.release(client)
-			_, _ = dns.WriteToSessionUDP(conn, s.pass(ctx, e, client), session)
-		})
+		socket.write(responses...)
+		clear(responses)
+		responses = responses[:0]
 	}
 }
 

@@ -21,6 +21,10 @@ type exchange struct {
 	network string // "udp" or "tcp", that of the client
 	raw     []byte // as the client sent it
 	query   *dns.Msg
+	client  netip.Addr
+	servers []netip.AddrPort // the upstreams, in the order in which they are asked
+	key     cacheKey
+	hasKey  bool // false if the query bypasses the cache
 }
 
 // result is the result of one upstream.
@@ -35,11 +39,7 @@ type result struct {
 
 // ask sends the query to one upstream, under a random ID, and waits for the answer until ctx ends.
 func (f *forwarder) ask(ctx context.Context, e *exchange, server netip.AddrPort) ([]byte, *dns.Msg, error) {
-	dial := f.dial
-	if dial == nil {
-		dial = new(net.Dialer).DialContext
-	}
-	conn, err := dial(ctx, e.network, server.String())
+	conn, err := f.connect(ctx, e.network, server)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -53,14 +53,27 @@ func (f *forwarder) ask(ctx context.Context, e *exchange, server netip.AddrPort)
 	if e.network == "tcp" {
 		return e.overStream(conn, query)
 	}
-	return e.overDatagrams(ctx, conn, query, f.headStart)
+	return f.overDatagrams(ctx, e, conn, query)
+}
+
+// connect opens a socket to an upstream. Every query gets a new socket, because a forged response must then
+// guess a random port as well as the ID (RFC 5452, section 9.2).
+func (f *forwarder) connect(ctx context.Context, network string, server netip.AddrPort) (net.Conn, error) {
+	switch {
+	case f.dial != nil:
+		return f.dial(ctx, network, server.String())
+	case network == "udp": // it cannot block, so it needs no context
+		return net.DialUDP(network, nil, net.UDPAddrFromAddrPort(server))
+	}
+	return new(net.Dialer).DialContext(ctx, network, server.String())
 }
 
 // sameHost reports whether both ends of a connection have the same address, as connections to the own host do.
 func sameHost(conn net.Conn) bool {
-	local, err1 := netip.ParseAddrPort(conn.LocalAddr().String())
-	remote, err2 := netip.ParseAddrPort(conn.RemoteAddr().String())
-	return err1 == nil && err2 == nil && local.Addr() == remote.Addr()
+	type ipAddr interface{ AddrPort() netip.AddrPort }
+	local, ok1 := conn.LocalAddr().(ipAddr)
+	remote, ok2 := conn.RemoteAddr().(ipAddr)
+	return ok1 && ok2 && local.AddrPort().Addr() == remote.AddrPort().Addr()
 }
 
 // overStream asks over TCP.
@@ -76,20 +89,21 @@ func (e *exchange) overStream(conn net.Conn, query []byte) ([]byte, *dns.Msg, er
 	return raw, msg, err
 }
 
-// overDatagrams asks over UDP, and repeats the query after each interval, since datagrams get lost. Datagrams that do not
+// overDatagrams asks over UDP, and repeats the query after each head start, since datagrams get lost. Datagrams that do not
 // answer it are ignored.
-func (e *exchange) overDatagrams(ctx context.Context, conn net.Conn, query []byte, interval time.Duration) ([]byte, *dns.Msg, error) {
-	size := maxDatagram
-	if opt := e.query.IsEdns0(); opt != nil {
-		size = max(size, int(opt.UDPSize()))
+func (f *forwarder) overDatagrams(ctx context.Context, e *exchange, conn net.Conn, query []byte) ([]byte, *dns.Msg, error) {
+	pooled := f.buffers.Get().(*[maxDatagram]byte)
+	defer f.buffers.Put(pooled)
+	buf := pooled[:]
+	if opt := e.query.IsEdns0(); opt != nil && opt.UDPSize() > maxDatagram {
+		buf = make([]byte, opt.UDPSize())
 	}
-	buf := make([]byte, size)
 	for {
 		if _, err := conn.Write(query); err != nil {
 			return nil, nil, err
 		}
-		_ = conn.SetReadDeadline(time.Now().Add(interval)) // fails only if closed, and then so does the read
-		if ctx.Err() != nil {                              // else its end sets the deadline after us
+		_ = conn.SetReadDeadline(time.Now().Add(f.headStart)) // fails only if closed, and then so does the read
+		if ctx.Err() != nil {                                 // else its end sets the deadline after us
 			return nil, nil, ctx.Err()
 		}
 		raw, msg, err := e.readDatagrams(conn, query, buf)
@@ -105,9 +119,10 @@ func (e *exchange) readDatagrams(conn net.Conn, query, buf []byte) ([]byte, *dns
 		if err != nil {
 			return nil, nil, err
 		}
-		msg, err := e.parse(buf[:n], query)
+		raw := slices.Clone(buf[:n])
+		msg, err := e.parse(raw, query)
 		if !errors.Is(err, errMismatch) {
-			return buf[:n], msg, err
+			return raw, msg, err
 		}
 	}
 }

@@ -1,0 +1,78 @@
+package dnsserver
+
+import (
+	"context"
+	"time"
+
+	"github.com/miekg/dns"
+)
+
+// yieldTimeout is how long the upstreams have for a name that the zone has too. A resolver on the same
+// host needs less than a millisecond for its own names, and clients wait at least 2.5 seconds.
+const yieldTimeout = time.Second
+
+// fromCache returns the cached response to a query for the upstreams, or nil. It does not block.
+func (s *Server) fromCache(e *exchange, view Zone, now time.Time) []byte {
+	if s.cache == nil {
+		return nil
+	}
+	if e.key, e.hasKey = keyOf(e, view); !e.hasKey {
+		return nil
+	}
+	entry := s.cache.get(e.key, now)
+	if entry == nil {
+		return nil
+	}
+	return s.deliver(e, entry.replay(e.raw, now, s.answerer.shuffle))
+}
+
+// pass forwards a query to the upstreams, and returns the response for the client.
+func (s *Server) pass(ctx context.Context, e *exchange) []byte {
+	s.counts.forwarded.Add(1)
+	if s.answerer.yield != nil {
+		if response := s.passOrAnswer(ctx, e); response != nil {
+			return response
+		}
+	}
+	claimed := e.hasKey && s.cache.claim(e.key)
+	r := s.forward.do(ctx, e)
+	if claimed {
+		response, lifetime := cacheable(r, e.key.qtype)
+		s.cache.fill(e.key, response, lifetime, time.Now())
+	}
+	if r.err != nil {
+		s.counts.failed.Add(1)
+		s.log.Debug("no upstream answered the query", "name", e.query.Question[0].Name, "err", r.err)
+		return failure(e.query, dns.RcodeServerFailure)
+	}
+	return s.deliver(e, r.raw)
+}
+
+// passOrAnswer forwards a query for a name that the zone has yielded, and answers it from the zone if
+// the upstreams do not know the name. It returns nil for other queries.
+func (s *Server) passOrAnswer(ctx context.Context, e *exchange) []byte {
+	a := s.answererFor(e.client)
+	a.yield = nil
+	own := a.answer(e.query, sizeLimit(e.query, e.network))
+	if own == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, yieldTimeout)
+	defer cancel()
+	// Some resolvers report every single-label name as existing without records, so an empty response
+	// counts only for the types that a known name commonly lacks.
+	if r := s.forward.do(ctx, e); r.err == nil && r.msg.Rcode == dns.RcodeSuccess &&
+		(len(r.msg.Answer) > 0 || e.query.Question[0].Qtype != dns.TypeA) {
+		return s.deliver(e, r.raw)
+	}
+	raw, _ := own.Pack() // nil if the name is invalid in DNS
+	return raw
+}
+
+// deliver addresses an upstream's response to the client, and may modify it. Every such response leaves
+// through deliver, whether it is fresh or cached. For a cached response, deliver runs in the goroutine
+// that reads the socket.
+func (s *Server) deliver(e *exchange, response []byte) []byte {
+	copy(response, e.raw[:2]) // the ID
+	return response
+}
