@@ -85,7 +85,7 @@ func (t *Table) annotate(owner string, addr netip.Addr, name string, sameKind fu
 			return fmt.Errorf("dns: annotate %v: %w", addr, err)
 		}
 	}
-	t.remove(func(k key) bool { return k.owner == owner && k.addr == addr && sameKind(k.name) && k.name != name })
+	t.remove(Match{Addr: addr}, func(k key) bool { return k.owner == owner && k.addr == addr && sameKind(k.name) && k.name != name })
 	return nil
 }
 

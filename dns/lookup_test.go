@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 
@@ -83,4 +84,20 @@ func TestSuspectOwners(t *testing.T) {
 	suspect[peer1] = true
 	require.NoError(t, table.Register("web.weave.local", "c", addrOf(1)))
 	require.Equal(t, []netip.Addr{addrOf(1)}, lookup(), "the local peer is never suspect")
+}
+
+// TestUnregisterUsesIndexes counts the records that a removal examines.
+func TestUnregisterUsesIndexes(t *testing.T) {
+	table, _ := newTestTable(t, peer1, peer2)
+	for i := range 100 {
+		require.NoError(t, table.Register(fmt.Sprintf("n%d.weave.local", i), fmt.Sprint("c", i), addrOf(i)))
+	}
+	table.put(Entry{"n1.weave.local.", peer2, "c2", addrOf(3), 0, 0}) // matches, but belongs to another peer
+	for _, m := range []Match{{Name: "N1.weave.local"}, {Owner: "c2"}, {Addr: addrOf(3)}, {Owner: "c4", Addr: addrOf(4)}} {
+		require.LessOrEqual(t, len(table.recs.candidates(m.normal())), 2, m)
+		require.Equal(t, 1, table.Unregister(m), m)
+	}
+	require.Equal(t, 96, table.UnregisterAll())
+	require.Empty(t, table.recs.owners)
+	require.Equal(t, 1, table.Status().Live)
 }

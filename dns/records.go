@@ -16,6 +16,8 @@ type records struct {
 	origins map[peer.Name]map[*record]struct{}
 	names   map[string]*node // by lower-case name, including the names above
 	addrs   map[netip.Addr][]*record
+	self    peer.Name
+	owners  map[string][]*record // the live records of self
 	live    int                  // live records, without annotations
 	hidden  int                  // annotations, live or removed
 	left    map[peer.Name]bool   // origins that have left the mesh, and whose entries are held
@@ -34,13 +36,15 @@ type node struct {
 	below int       // live records of longer names
 }
 
-func newRecords(domain string) *records {
+func newRecords(domain string, self peer.Name) *records {
 	return &records{
 		domain:  domain,
+		self:    self,
 		all:     map[key]*record{},
 		origins: map[peer.Name]map[*record]struct{}{},
 		names:   map[string]*node{},
 		addrs:   map[netip.Addr][]*record{},
+		owners:  map[string][]*record{},
 		left:    map[peer.Name]bool{},
 		suspect: func(peer.Name) bool { return false },
 	}
@@ -137,6 +141,9 @@ func (r *records) setSpelling(e Entry) bool {
 // index adds a live record to the indexes.
 func (r *records) index(rec *record) {
 	r.addrs[rec.Addr] = insert(r.addrs[rec.Addr], rec)
+	if rec.Origin == r.self {
+		r.owners[rec.Owner] = insert(r.owners[rec.Owner], rec)
+	}
 	if isAnnotation(rec.key.name) {
 		return
 	}
@@ -151,10 +158,9 @@ func (r *records) index(rec *record) {
 
 // unindex removes a record from the indexes.
 func (r *records) unindex(rec *record) {
-	if rest := remove(r.addrs[rec.Addr], rec); len(rest) > 0 {
-		r.addrs[rec.Addr] = rest
-	} else {
-		delete(r.addrs, rec.Addr)
+	removeFrom(r.addrs, rec.Addr, rec)
+	if rec.Origin == r.self {
+		removeFrom(r.owners, rec.Owner, rec)
 	}
 	if isAnnotation(rec.key.name) {
 		return
@@ -215,6 +221,31 @@ func remove(s []*record, rec *record) []*record {
 		return s
 	}
 	return slices.Delete(s, i, i+1)
+}
+
+// removeFrom removes a record from an index, and removes its key if no records remain.
+func removeFrom[K comparable](index map[K][]*record, k K, rec *record) {
+	if rest := remove(index[k], rec); len(rest) > 0 {
+		index[k] = rest
+	} else {
+		delete(index, k)
+	}
+}
+
+// candidates returns a new slice of records that includes all live records of self that match m. For the zero
+// Match, it returns all records of self.
+func (r *records) candidates(m Match) []*record {
+	switch {
+	case m.Addr.IsValid():
+		return slices.Clone(r.addrs[m.Addr])
+	case m.Owner != "":
+		return slices.Clone(r.owners[m.Owner])
+	case m.Name == "":
+		return slices.Collect(maps.Keys(r.origins[r.self]))
+	case r.names[m.Name] != nil:
+		return slices.Clone(r.names[m.Name].live)
+	}
+	return nil
 }
 
 func compareRecord(rec *record, k key) int { return rec.key.compare(k) }

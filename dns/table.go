@@ -118,7 +118,7 @@ func New(c Config) (*Table, error) {
 		c.Now = time.Now
 	}
 	t := &Table{
-		cfg: c, self: c.Bus.Self().Name, made: c.Now(), recs: newRecords(c.Domain),
+		cfg: c, self: c.Bus.Self().Name, made: c.Now(), recs: newRecords(c.Domain, c.Bus.Self().Name),
 		left: map[peer.Name]time.Time{}, peerLeft: make(chan struct{}, 1), pending: pending{limit: c.MaxEntries},
 	}
 	t.state, t.state6 = &state{t: t}, &state{t: t, v6: true}
@@ -275,25 +275,28 @@ func (t *Table) Unregister(m Match) int {
 	if m == (Match{}) {
 		return 0
 	}
-	return t.remove(m.normal().matches)
+	return t.remove(m.normal(), anyKey)
 }
 
 // UnregisterAll is like [Table.Unregister], but removes all of this peer's entries.
-func (t *Table) UnregisterAll() int { return t.remove(func(key) bool { return true }) }
+func (t *Table) UnregisterAll() int { return t.remove(Match{}, anyKey) }
 
-func (t *Table) remove(which func(key) bool) int {
-	removed := t.markRemoved(which, t.cfg.Now().Unix())
+func anyKey(key) bool { return true }
+
+// remove removes this peer's entries that match m and pass a filter.
+func (t *Table) remove(m Match, which func(key) bool) int {
+	removed := t.markRemoved(m, which, t.cfg.Now().Unix())
 	t.notify(removed)
 	t.broadcast(removed)
 	return len(withoutAnnotations(slices.Clone(removed)))
 }
 
 // markRemoved turns entries of ours into tombstones, and returns them.
-func (t *Table) markRemoved(which func(key) bool, now int64) (removed []Entry) {
+func (t *Table) markRemoved(m Match, which func(key) bool, now int64) (removed []Entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for rec := range t.recs.origins[t.self] {
-		if e := rec.Entry; e.Live() && which(rec.key) {
+	for _, rec := range t.recs.candidates(m) {
+		if e := rec.Entry; e.Origin == t.self && e.Live() && m.matches(rec.key) && which(rec.key) {
 			e.Tombstone, e.Version = now, e.Version+1
 			removed = append(removed, t.recs.put(e))
 		}

@@ -208,7 +208,7 @@ func TestMaxEntries(t *testing.T) {
 func TestRecordsAgainstModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		r := newRecords("d.")
+		r := newRecords("d.", 1)
 		pick := func(of ...string) string { return of[rng.IntN(len(of))] }
 		for range 300 {
 			switch rng.IntN(20) {
