@@ -137,3 +137,21 @@ func TestInvalidOffers(t *testing.T) {
 		require.Empty(t, c.hosts[0].Routes())
 	})
 }
+
+func TestExitRoutes(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		h := c.hosts[0]
+		shop, err := h.Create(t.Context(), network.Network{Name: "shop"})
+		require.NoError(t, err)
+		via, all := netip.PrefixFrom(shop.Subnet.Addr().Next(), shop.Subnet.Bits()), prefix("0.0.0.0/0")
+		require.NoError(t, h.SetOffers([]network.Offer{
+			{Prefix: office, Via: h.via()}, {Prefix: office, Via: via, NetworkID: shop.ID}, {Prefix: all, Via: via, NetworkID: shop.ID},
+		}))
+		time.Sleep(time.Second)
+		require.Len(t, h.Routes(), 3)
+		require.Empty(t, h.ExitRoutes("", ""))
+		exits := h.ExitRoutes(shop.Name, shop.ID)
+		require.Len(t, exits, 1)
+		require.Equal(t, []netip.Prefix{all, via}, []netip.Prefix{exits[0].Prefix, exits[0].Via})
+	})
+}

@@ -38,6 +38,22 @@ func Resolve(table Names, networks []Network, services []Service, name string, c
 	return addrs
 }
 
+// ExitRoutes returns the routes of a network to 0.0.0.0/0 and ::/0, in that order. The name and the ID are empty
+// for the default network. Unlike [Registry.Routes], it is cheap enough to be called for every DNS query.
+func (r *Registry) ExitRoutes(name, networkID string) (exits []Route) {
+	if r == nil {
+		return nil
+	}
+	routes := *r.routes.Load()
+	for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		want := Route{Prefix: netip.PrefixFrom(all, 0), Network: name, NetworkID: networkID}
+		if i, found := slices.BinarySearchFunc(routes, want, compareRoutes); found {
+			exits = append(exits, routes[i])
+		}
+	}
+	return exits
+}
+
 type view struct {
 	Names
 	registry    *Registry
