@@ -109,4 +109,5 @@ func ContainerAddresses6(netns, port string) ([]netip.Prefix, error) {
 func PeerMAC(string) (net.HardwareAddr, error) { return nil, errors.ErrUnsupported }
 
 func ReadHostRouting(...string) (HostRouting, error) { return HostRouting{}, errors.ErrUnsupported }
+func WatchSubnets(context.Context, func()) error     { return errors.ErrUnsupported }
 func WatchHostRouting(context.Context, func()) error { return errors.ErrUnsupported }

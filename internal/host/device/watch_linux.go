@@ -3,10 +3,12 @@ package device
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
 )
 
@@ -32,12 +34,39 @@ func Exists(name string) (bool, error) {
 // Watch calls f once it has subscribed, after each change of the network devices and IP addresses in this
 // namespace, and after notifications were lost. It returns nil when ctx is canceled.
 func Watch(ctx context.Context, f func()) error {
-	// Every new device gets a link-local IPv6 address, which needs no repair.
-	matters := func(m nlwatch.Message) bool {
-		const scopeAt = 3 // in struct ifaddrmsg
-		isAddress := m.Type == unix.RTM_NEWADDR || m.Type == unix.RTM_DELADDR
-		return !isAddress || len(m.Data) <= scopeAt || m.Data[0] != unix.AF_INET6 || m.Data[scopeAt] == unix.RT_SCOPE_UNIVERSE
-	}
 	groups := []uint32{unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR}
+	matters := func(m nlwatch.Message) bool { return !isLinkLocal(m) }
 	return failed(nlwatch.Notify(ctx, nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: groups}, matters, f), "watching network devices")
+}
+
+// isLinkLocal reports whether a notification is about an IPv6 link-local address, which every new device gets.
+func isLinkLocal(m nlwatch.Message) bool {
+	const scopeAt = 3 // in struct ifaddrmsg
+	isAddress := m.Type == unix.RTM_NEWADDR || m.Type == unix.RTM_DELADDR
+	return isAddress && len(m.Data) > scopeAt && m.Data[0] == unix.AF_INET6 && m.Data[scopeAt] != unix.RT_SCOPE_UNIVERSE
+}
+
+// WatchSubnets is like [Watch] for the host's addresses, its default routes, and the devices that can connect
+// a bridge to another host. It ignores the ports of workloads.
+func WatchSubnets(ctx context.Context, f func()) error {
+	return failed(nlwatch.Notify(ctx, subnetEvents(), affectsSubnets, f), "watching addresses")
+}
+
+func subnetEvents() nlwatch.Config {
+	return nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{
+		unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE,
+	}}
+}
+
+func affectsSubnets(m nlwatch.Message) bool {
+	switch m.Type {
+	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
+		const prefixLengthAt = 1 // in struct rtmsg
+		return len(m.Data) > prefixLengthAt && m.Data[prefixLengthAt] == 0
+	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
+		// A bridge reports its ports a second time, in the family AF_BRIDGE and without their kind.
+		kind := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_LINKINFO).Get(unix.IFLA_INFO_KIND).Text()
+		return len(m.Data) > 0 && m.Data[0] == unix.AF_UNSPEC && slices.Contains([]string{"", "bond", "team", "vlan"}, kind)
+	}
+	return !isLinkLocal(m)
 }

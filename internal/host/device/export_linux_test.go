@@ -1,0 +1,6 @@
+package device
+
+var (
+	SubnetEvents   = subnetEvents
+	AffectsSubnets = affectsSubnets
+)
