@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -38,10 +39,18 @@ func (s *Store) Names() (names []Name, err error) {
 	return names, err
 }
 
-// PutName stores a DNS record.
+// PutName stores a DNS record. It does not write to the disk if the record is stored already.
 func (s *Store) PutName(n Name) error {
 	value, err := json.Marshal(n)
 	if err != nil {
+		return err
+	}
+	stored := false
+	err = s.view(func(tx *bolt.Tx) error {
+		stored = bytes.Equal(tx.Bucket(bucketNames).Get(n.key()), value)
+		return nil
+	})
+	if err != nil || stored {
 		return err
 	}
 	return s.update(func(tx *bolt.Tx) error { return tx.Bucket(bucketNames).Put(n.key(), value) })

@@ -65,3 +65,23 @@ func TestRecordsSurviveRollback(t *testing.T) {
 		require.Equal(t, tt.returned, returned.attachment())
 	}
 }
+
+// TestUnchangedNamesAreNotWritten counts write transactions, each of which costs two calls of fdatasync.
+func TestUnchangedNamesAreNotWritten(t *testing.T) {
+	s, err := Open(nodeext.Prefix(t.TempDir()))
+	require.NoError(t, err)
+	defer s.Close()
+	transactions := func() (n int) {
+		require.NoError(t, s.db.View(func(tx *bolt.Tx) error { n = tx.ID(); return nil }))
+		return n
+	}
+	name := Name{Name: "web.weave.local.", Owner: "c1", Addr: netip.MustParseAddr("10.32.0.1")}
+	require.NoError(t, s.PutName(name))
+	before := transactions()
+	require.NoError(t, s.PutName(name))
+	require.NoError(t, s.DeleteNames([]Name{{Name: "other.weave.local.", Owner: "c1", Addr: name.Addr}}))
+	require.Equal(t, before, transactions())
+	name.Attached = true
+	require.NoError(t, s.PutName(name))
+	require.Equal(t, before+1, transactions())
+}
