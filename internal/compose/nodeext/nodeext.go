@@ -129,6 +129,8 @@ type Endpoints interface {
 	Describe(ctx context.Context, id, port, container, netns string, names []string) (bool, error)
 	// InNamespace lists the endpoints in a namespace. It is cheap enough for every DNS query.
 	InNamespace(namespace.Identity) []Endpoint
+	// NetworkOf returns the named network of the endpoint with an ID, or "" for the default network. It is as cheap.
+	NetworkOf(id string) (network string, known bool)
 }
 
 // Exited is the health of a container that has stopped while its interface still exists. It has no DNS

@@ -107,6 +107,11 @@ func (m Endpoints) Describe(ctx context.Context, id, port, container, netns stri
 	return found, err
 }
 
+func (m Endpoints) NetworkOf(id string) (network string, known bool) {
+	att, known := m.Get(id)
+	return att.Network, known
+}
+
 func (m Endpoints) InNamespace(id namespace.Identity) (list []nodeext.Endpoint) {
 	for _, att := range m.Manager.InNamespace(id) {
 		list = append(list, nodeext.Endpoint{
