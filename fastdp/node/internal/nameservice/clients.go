@@ -1,50 +1,100 @@
 package nameservice
 
 import (
+	"context"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/host/device"
 )
 
-// subnetsAge is how long the local subnets are cached. Anyone can send queries, so a query must not
-// cost a netlink dump.
-const subnetsAge = 2 * time.Second
+const (
+	// pauseFactor relates the pause after a reading of the local subnets to the duration of the reading,
+	// which lists all of the host's devices. Readings therefore take at most 5% of a CPU.
+	pauseFactor = 19
+	// subnetsPoll is the time until the next reading if a reading fails, or if there are no notifications.
+	subnetsPoll = 2 * time.Second
+)
 
 // isLocal reports whether a client is this host, a container on the overlay, or a container on
 // another bridge of this host.
 func (n *Service) isLocal(client netip.Addr) bool {
-	return client.IsLoopback() || n.cfg.Range.Contains(client) || n.pools.Range6().Contains(client) || n.local.contains(client)
+	return client.IsLoopback() || n.cfg.Range.Contains(client) || n.pools.Range6().Contains(client) || n.local.Load().contains(client)
 }
 
-// localSubnets caches the result of read. It is safe for concurrent use.
-type localSubnets struct {
-	read func() ([]netip.Prefix, error)
+// readSubnets replaces the snapshot of the local subnets. It keeps the previous snapshot if it fails.
+func (n *Service) readSubnets() (ok bool) {
+	list, err := n.cfg.Machine.LocalSubnets()
+	if err != nil {
+		n.cfg.Log.Debug("cannot read the host's subnets", "err", err)
+		return false
+	}
+	n.local.Store(newLocalSubnets(list))
+	return true
+}
 
-	mu      sync.Mutex
-	list    []netip.Prefix
-	expires time.Time
+// followSubnets reads the local subnets whenever they may have changed, so that queries need no
+// netlink requests. It returns nil when ctx is canceled.
+func (n *Service) followSubnets(ctx context.Context) error {
+	changed := make(chan struct{}, 1)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() {
+		if err := device.WatchSubnets(ctx, func() { chans.Wake(changed) }); err != nil {
+			n.cfg.Log.Warn("address notifications unavailable, polling", "err", err, "interval", subnetsPoll)
+		}
+		for backoff.Sleep(ctx, subnetsPoll) == nil {
+			chans.Wake(changed)
+		}
+	})
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+		began := time.Now()
+		ok := n.readSubnets()
+		pause := pauseFactor * time.Since(began)
+		if !ok {
+			pause = subnetsPoll
+			chans.Wake(changed)
+		}
+		_ = backoff.Sleep(ctx, pause) // the select notices that ctx is canceled
+	}
+}
+
+// localSubnets is a snapshot of the host's addresses and of the subnets of its container bridges. It
+// is never modified.
+type localSubnets struct {
+	prefixes map[netip.Prefix]bool // masked
+	lengths  []int                 // the distinct lengths of the prefixes
+}
+
+func newLocalSubnets(list []netip.Prefix) *localSubnets {
+	s := &localSubnets{prefixes: map[netip.Prefix]bool{}}
+	for _, p := range list {
+		s.prefixes[p.Masked()] = true
+		if !slices.Contains(s.lengths, p.Bits()) {
+			s.lengths = append(s.lengths, p.Bits())
+		}
+	}
+	return s
 }
 
 func (s *localSubnets) contains(addr netip.Addr) bool {
-	return slices.ContainsFunc(s.get(), func(p netip.Prefix) bool { return p.Contains(addr) })
+	return slices.ContainsFunc(s.lengths, func(bits int) bool {
+		p, err := addr.Prefix(bits)
+		return err == nil && s.prefixes[p]
+	})
 }
 
-// isHost reports whether addr is an address of this host.
+// isHost reports whether addr is an address of this host. IPv6 link-local addresses do not count,
+// because a container may use the same address on another link.
 func (s *localSubnets) isHost(addr netip.Addr) bool {
-	return addr.IsLoopback() || slices.Contains(s.get(), netip.PrefixFrom(addr, addr.BitLen()))
-}
-
-func (s *localSubnets) get() []netip.Prefix {
-	s.mu.Lock()
-	if time.Now().After(s.expires) {
-		s.expires = time.Now().Add(subnetsAge)
-		s.mu.Unlock() // other queries use the previous list in the meantime
-		list, err := s.read()
-		if s.mu.Lock(); err == nil {
-			s.list = list
-		}
-	}
-	defer s.mu.Unlock()
-	return s.list
+	return addr.IsLoopback() || s.prefixes[netip.PrefixFrom(addr, addr.BitLen())] && !(addr.Is6() && addr.IsLinkLocalUnicast())
 }

@@ -38,13 +38,14 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 // sockets on 0.0.0.0, the result holds only the host's IPv6 addresses on the overlay.
 func (n *Service) bridgeDNSAddresses() (addrs []netip.AddrPort, err error) {
 	bridges, port := slices.Clone(n.cfg.Bridges), uint16(overlayip.ResolverPort)
-	for _, att := range n.listAttachments() {
-		if att.IsHost() && att.Interface != "" {
-			bridges = append(bridges, att.Interface)
-		}
-	}
 	if n.sockets != nil {
 		bridges, port = nil, n.sockets.Addr().Port()
+	} else if n.attachments != nil {
+		for _, att := range n.attachments.HostInterfaces() {
+			if att.Interface != "" {
+				bridges = append(bridges, att.Interface)
+			}
+		}
 	}
 	for _, bridge := range bridges {
 		prefixes, err := n.cfg.Machine.Addresses(bridge)

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/dns"
@@ -54,19 +55,15 @@ type Service struct {
 	networks    *network.Registry  // may be nil
 	sockets     *dnsserver.Sockets // nil if the server opens its own sockets
 	attachments *attach.Manager    // nil until Restore
-	local       localSubnets
+	defaultView dnsserver.Zone     // for clients outside the named networks
+	local       atomic.Pointer[localSubnets]
 }
 
 // New returns a Service. Build the engines with its TableConfig, and then call Open and Restore before they run.
 func New(c Config) *Service {
-	return &Service{cfg: c, local: localSubnets{read: c.Machine.LocalSubnets}}
-}
-
-func (n *Service) listAttachments() []store.Attachment {
-	if n.attachments == nil {
-		return nil
-	}
-	return n.attachments.List()
+	n := &Service{cfg: c}
+	n.local.Store(&localSubnets{})
+	return n
 }
 
 // TableConfig returns the configuration of the DNS table.
@@ -83,6 +80,7 @@ func (n *Service) Open(e *compose.Engines, pools overlayip.Pools) (err error) {
 		return nil
 	}
 	n.Table, n.networks, n.pools = e.Names, e.Networks, pools
+	n.defaultView = clientView{Names: n.networks.View(n.Table, netip.Prefix{})}
 	all := zone{n.Table, n.cfg.Targets, e.Router, pools}
 	if serve := n.cfg.Machine.ServeDNS; serve != nil {
 		serve(func(client netip.Addr) dnsserver.Zone {
@@ -93,6 +91,7 @@ func (n *Service) Open(e *compose.Engines, pools overlayip.Pools) (err error) {
 		})
 		return nil
 	}
+	n.readSubnets() // followSubnets repeats a reading that fails
 	if n.sockets, err = n.listenDNS(); err != nil {
 		return err
 	}
@@ -128,10 +127,11 @@ func (n *Service) newServer(all zone) (*dnsserver.Server, error) {
 	return server, err
 }
 
-// Start passes the server's Run method to service.
+// Start passes the functions that run the server to service.
 func (n *Service) Start(service func(name string, run func(context.Context) error)) {
 	if n.Server != nil {
 		service("DNS server", n.Server.Run)
+		service("DNS clients", n.followSubnets)
 	}
 }
 

@@ -21,11 +21,17 @@ func (n *Service) Add(name, id string, addr netip.Addr) error {
 	if err := n.Table.Register(name, id, addr); err != nil {
 		return err
 	}
-	attached := slices.ContainsFunc(n.listAttachments(), func(att store.Attachment) bool { return id == att.ID || id == att.Container })
+	attached := n.attachments != nil && n.isAttached(id)
 	if err := n.cfg.Store.PutName(store.Name{Name: name, Owner: id, Addr: addr.Unmap(), Attached: attached}); err != nil {
 		return fmt.Errorf("store name %s: %w", name, err)
 	}
 	return nil
+}
+
+// isAttached reports whether id is the ID or the container of an attachment.
+func (n *Service) isAttached(id string) bool {
+	_, known := n.attachments.Get(id)
+	return known || slices.ContainsFunc(n.attachments.OfContainer(id), func(att store.Attachment) bool { return att.Container == id })
 }
 
 // syncStoredNames applies changes of the DNS table to the stored names. Detaching a container removes

@@ -11,41 +11,67 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
+// clientView holds the records that a client may see.
+type clientView struct {
+	network.Names
+	networkIDs string // of the client's networks; the ID of the default network is empty
+}
+
+// CacheGroup lets the members of the same networks share the responses of upstreams, and keeps them from
+// seeing in the TTLs which names other networks have looked up. See [dnsserver.Config.View].
+func (v clientView) CacheGroup() string { return v.networkIDs }
+
 // view returns the records that a client of the host's server may see, or nil for all records. The host sees all
 // records. A workload of this host sees the records and services of its networks, and an exit gateway
 // does the same for the workloads that it serves. Any other client sees the records of the default network.
+//
+// view runs for every query, so it must not list all workloads, networks, services or routes, or ask the kernel.
 func (n *Service) view(client netip.Addr) dnsserver.Zone {
-	if len(n.networks.List())+len(n.networks.Services()) == 0 || n.local.isHost(client) {
+	if n.local.Load().isHost(client) {
 		return nil
 	}
 	att, known := n.attachments.OfAddress(client)
-	if joined, named := n.networks.Containing(client); !known && named && n.isExitGateway(joined.ID) {
-		return n.networks.View(n.networks.WithServices(n.Table, joined.Subnet, joined.Subnet6), joined.Subnet)
+	if !known {
+		if joined, named := n.networks.Containing(client); named && n.isExitGateway(joined) {
+			return clientView{n.networks.View(n.networks.WithServices(n.Table, joined.Subnet, joined.Subnet6), joined.Subnet), joined.ID}
+		}
+		return n.defaultView
 	}
-	// A member reaches the server only through the host's interface in its network. Without that
-	// interface, the query comes from another container that has forged the source address.
-	if _, reachable := n.attachments.Get(overlayip.HostNetworkPrefix + att.NetworkID); !known || att.Network != "" && !reachable {
-		return n.networks.View(n.Table, netip.Prefix{})
+	if att.Network != "" {
+		// A member reaches the server only through the host's interface in its network. Without that
+		// interface, the query comes from another container that has forged the source address.
+		if _, reachable := n.attachments.Get(overlayip.HostNetworkPrefix + att.NetworkID); !reachable {
+			return n.defaultView
+		}
 	}
 	if att.TAP { // a guest has no rules that translate virtual addresses
-		return n.networks.View(n.Table, att.NetworkSubnet())
+		return clientView{n.networks.View(n.Table, att.NetworkSubnet()), att.NetworkID}
 	}
-	// The order of the networks must not depend on the interface through which the query arrived.
-	list := append(n.attachments.Siblings(att), att)
+	memberships, addrs, ids := []netip.Prefix{att.NetworkSubnet()}, att.Addresses, att.NetworkID
+	if siblings := n.attachments.Siblings(att); len(siblings) > 0 {
+		memberships, addrs, ids = combine(append(siblings, att))
+	}
+	return clientView{n.networks.View(n.networks.WithServices(n.Table, addrs...), memberships...), ids}
+}
+
+// combine returns the networks and the addresses of a workload with several interfaces. Their order
+// does not depend on the interface through which the query arrived.
+func combine(list []store.Attachment) (memberships, addrs []netip.Prefix, networkIDs string) {
 	slices.SortFunc(list, func(a, b store.Attachment) int { return strings.Compare(a.ID, b.ID) })
-	var memberships, addrs []netip.Prefix
+	var ids []string
 	for _, att := range list {
-		memberships, addrs = append(memberships, att.NetworkSubnet()), append(addrs, att.Addresses...)
+		memberships, addrs, ids = append(memberships, att.NetworkSubnet()), append(addrs, att.Addresses...), append(ids, att.NetworkID)
 	}
-	return n.networks.View(n.networks.WithServices(n.Table, addrs...), memberships...)
+	slices.Sort(ids)
+	return memberships, addrs, strings.Join(slices.Compact(ids), " ")
 }
 
 // isExitGateway reports whether this host is an exit gateway of a named network. Its interface in that network
 // then keeps other containers from forging the members' addresses.
-func (n *Service) isExitGateway(networkID string) bool {
-	host, member := n.attachments.Get(overlayip.HostNetworkPrefix + networkID)
+func (n *Service) isExitGateway(joined network.Network) bool {
+	host, member := n.attachments.Get(overlayip.HostNetworkPrefix + joined.ID)
 	own := func(g network.Gateway) bool { return slices.Contains(host.Addresses, g.Via) }
-	return member && slices.ContainsFunc(n.networks.Routes(), func(r network.Route) bool {
-		return r.Prefix.Bits() == 0 && slices.ContainsFunc(r.Gateways, own)
+	return member && slices.ContainsFunc(n.networks.ExitRoutes(joined.Name, joined.ID), func(r network.Route) bool {
+		return slices.ContainsFunc(r.Gateways, own)
 	})
 }
