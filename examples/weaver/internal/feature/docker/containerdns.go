@@ -137,6 +137,6 @@ func (z containerZone) Reverse(addr netip.Addr) (string, bool) {
 	if !ok {
 		return "", false
 	}
-	local, known := z.service.Node.Workload(addr.String())
-	return name, !known || local.Network != ""
+	isolated, local := z.service.Ext.Endpoints.NetworkOf(addr.String())
+	return name, !local || isolated != ""
 }

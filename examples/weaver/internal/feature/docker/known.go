@@ -39,13 +39,24 @@ type dockerNetwork struct {
 	pools    []dockernetwork.IPAMConfig
 }
 
-// has reports whether an attachment is an endpoint of the network. Docker may show a placeholder as the
-// subnet of an isolated network.
-func (n dockerNetwork) has(att api.Attachment) bool {
-	if n.isolated != "" || att.Network != "" {
-		return n.isolated == att.Network
+// A networkKey is what an attachment reveals about its Docker network: the isolated network, or else the subnet.
+type networkKey struct {
+	isolated string
+	subnet   netip.Prefix
+}
+
+// keys returns the keys of the network's endpoints. Docker may show a placeholder as the subnet of an
+// isolated network.
+func (n dockerNetwork) keys() (keys []networkKey) {
+	if n.isolated != "" {
+		return []networkKey{{isolated: n.isolated}}
 	}
-	return len(att.Addresses) > 0 && slices.ContainsFunc(n.pools, func(p dockernetwork.IPAMConfig) bool { return p.Subnet == att.Addresses[0].Masked() })
+	for _, p := range n.pools {
+		if key := (networkKey{subnet: p.Subnet}); p.Subnet.IsValid() && !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
 }
 
 // ipRange returns the network's IPv4 --ip-range, or zero.
@@ -82,8 +93,9 @@ type knownNetworks struct {
 	fetch   func(context.Context) ([]dockernetwork.Summary, error)
 
 	mu       sync.Mutex
-	list     []dockerNetwork     // sorted by name; never modified
-	creating map[string]creation // by the ID of the Docker network
+	list     []dockerNetwork                // sorted by name; never modified
+	byKey    map[networkKey][]dockerNetwork // likewise
+	creating map[string]creation            // by the ID of the Docker network
 }
 
 // creation is a Docker network that the driver has accepted, and that Docker may not list yet.
@@ -101,9 +113,12 @@ func newKnownNetworks(bus gossip.Bus) (*knownNetworks, error) {
 func (k *knownNetworks) set(summaries []dockernetwork.Summary) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.list = parseNetworks(summaries)
+	k.list, k.byKey = parseNetworks(summaries), map[networkKey][]dockerNetwork{}
 	names := map[string][]string{}
 	for _, n := range k.list {
+		for _, key := range n.keys() {
+			k.byKey[key] = append(k.byKey[key], n)
+		}
 		if n.isolated != "" {
 			names[n.isolated] = append(names[n.isolated], n.name)
 		}
@@ -116,15 +131,14 @@ func (k *knownNetworks) set(summaries []dockernetwork.Summary) {
 }
 
 // of returns the Docker networks of which an attachment may be an endpoint. There are several only if they share an isolated network.
-func (k *knownNetworks) of(att api.Attachment) (list []dockerNetwork) {
+func (k *knownNetworks) of(att api.Attachment) []dockerNetwork {
+	key := networkKey{isolated: att.Network}
+	if att.Network == "" && len(att.Addresses) > 0 {
+		key.subnet = att.Addresses[0].Masked()
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, n := range k.list {
-		if n.has(att) {
-			list = append(list, n)
-		}
-	}
-	return list
+	return slices.Clone(k.byKey[key])
 }
 
 // remedyShared says how to give each Docker network its own isolated network.

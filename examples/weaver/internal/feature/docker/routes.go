@@ -10,7 +10,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/fastdp/node"
-	named "github.com/overweave/overweave/ipam/network"
 )
 
 const (
@@ -96,8 +95,8 @@ func (c client) upstreams() (servers []netip.AddrPort) {
 			continue
 		}
 		usesExit = true
-		for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-			if exit, _ := named.RouteTo(s.Networks.Routes(), e.NetworkID, all); exit.Via.IsValid() {
+		for _, exit := range s.Networks.ExitRoutes(e.Network, e.NetworkID) {
+			if exit.Via.IsValid() {
 				servers = append(servers, netip.AddrPortFrom(exit.Via.Addr(), dockerResolver.Port()))
 			}
 		}
