@@ -155,6 +155,9 @@ type Config struct {
 	// DNSForwardTimeout is the timeout for queries to upstream servers. The default is five
 	// seconds.
 	DNSForwardTimeout time.Duration
+	// DNSCacheSize is the number of upstream responses that the DNS server caches. The default is 10000. A
+	// negative value disables the cache.
+	DNSCacheSize int
 	// ResolvConf is the file that lists the upstream servers for other domains. The default is the
 	// host's resolvers.
 	ResolvConf string
@@ -272,7 +275,7 @@ func (c Config) split() launch.Config {
 			IPv6: c.IPv6, Range6: c.Range6, DefaultSubnet6: c.DefaultSubnet6, IPv6First: c.IPv6First,
 			Bootstrap: c.Bootstrap, ReclaimAfter: c.ReclaimAfter, Grace: c.Grace,
 			NoDNS: c.NoDNS, DNSDomain: c.DNSDomain, DNSListen: c.DNSListen, DNSTTL: c.DNSTTL,
-			DNSForwardTimeout: c.DNSForwardTimeout, ResolvConf: c.ResolvConf, DNSAllow: c.DNSAllow,
+			DNSForwardTimeout: c.DNSForwardTimeout, DNSCacheSize: c.DNSCacheSize, ResolvConf: c.ResolvConf, DNSAllow: c.DNSAllow,
 			HTTPAddr: c.HTTPAddr, DBPrefix: c.DBPrefix, Log: c.Log,
 		},
 		Docker:      docker.Config(c.Docker),

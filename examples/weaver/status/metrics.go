@@ -46,6 +46,9 @@ var (
 	descXFRMErrors   = describe("weaver_xfrm_errors_total", "IPsec errors of the host's kernel, by their name in /proc/net/xfrm_stat.", "kind")
 	descNames        = describe("weaver_dns_names", "DNS records in the whole cluster, by state.", "state")
 	descNameFaults   = describe("weaver_dns_faults_total", "Invalid or refused DNS gossip, by kind.", "kind")
+	descCacheEntries = describe("weaver_dns_cache_entries", "Upstream responses in the DNS cache.")
+	descCacheBytes   = describe("weaver_dns_cache_bytes", "Size of the responses in the DNS cache.")
+	descCacheEvicted = describe("weaver_dns_cache_evictions_total", "Responses removed from the full DNS cache before they expired.")
 	descQuestions    = describe("weaver_dns_questions_total", "DNS queries, by outcome.", "kind")
 	descBlocked      = describe("weavenpc_blocked_connections_total", "Connection attempts blocked by policy controller.", "protocol", "dport")
 	descPolicyErrors = describe("weavenpc_policy_enforcement_errors", "Policy enforcement errors.")
@@ -263,10 +266,13 @@ func collectDNS(out chan<- prometheus.Metric, s *api.DNSStatus) {
 	}
 	for kind, n := range map[string]uint64{
 		"asked": s.Server.Queries, "ignored": s.Server.Ignored, "malformed": s.Server.Malformed, "forwarded": s.Server.Forwarded,
-		"failed": s.Server.Failed, "dropped": s.Server.Dropped, "refused": s.Server.Refused,
+		"failed": s.Server.Failed, "dropped": s.Server.Dropped, "refused": s.Server.Refused, "cached": s.Server.CacheHits,
 	} {
 		counter(out, descQuestions, float64(n), kind)
 	}
+	gauge(out, descCacheEntries, float64(s.Server.CacheEntries))
+	gauge(out, descCacheBytes, float64(s.Server.CacheBytes))
+	counter(out, descCacheEvicted, float64(s.Server.CacheEvictions))
 }
 
 func gauge(out chan<- prometheus.Metric, d *prometheus.Desc, v float64, labels ...string) {

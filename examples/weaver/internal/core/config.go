@@ -76,6 +76,7 @@ type Config struct {
 	DNSListen         string
 	DNSTTL            time.Duration
 	DNSForwardTimeout time.Duration
+	DNSCacheSize      int
 	ResolvConf        string
 	DNSAllow          []netip.Prefix
 

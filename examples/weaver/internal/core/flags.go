@@ -93,6 +93,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.DNSDomain, "dns-domain", "weave.local.", "DNS domain of containers", input.Domain)
 	userinput.Var(s, &c.DNSListen, "dns-listen-address", overlayip.DefaultResolverAddr, "listen address of the DNS server; if a system resolver occupies the default, the addresses of docker0 and the overlay are used", parseDNSListen)
 	dnsTTL := s.Int("dns-ttl", 1, "TTL of DNS answers in seconds")
+	dnsCache := s.Int("dns-cache-size", 10000, "number of upstream responses that the DNS server caches; 0 disables the cache")
 	s.DurationVar(&c.DNSForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to upstream name servers")
 	userinput.Var(s, &c.ResolvConf, "resolv-conf", "", "resolv.conf file with the upstream name servers (default: the host's resolvers)", input.Text)
 	userinput.ListVar(s, &c.DNSAllow, "dns-allow", "subnets that may use the DNS server; containers and this host can always look up container names (default: this host, the address range and private addresses)", input.Network)
@@ -100,7 +101,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	s.OnRead(func() error {
 		// Config reserves zero for its defaults, and takes a negative value for a flag's zero.
 		c.ConnLimit, c.FullMesh, c.MaxPortMACs = cmp.Or(*connLimit, -1), cmp.Or(*fullMesh, -1), cmp.Or(*maxPortMACs, -1)
-		c.DNSTTL = cmp.Or(time.Duration(*dnsTTL)*time.Second, -1)
+		c.DNSTTL, c.DNSCacheSize = cmp.Or(time.Duration(*dnsTTL)*time.Second, -1), cmp.Or(*dnsCache, -1)
 		c.Gaps = EncryptionGaps(*c, s.Changed("password"), os.Environ())
 		if c.Log == nil {
 			c.Log, _ = newLogger("info")
@@ -113,6 +114,9 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 		}
 		if *maxPortMACs < 0 {
 			errs = append(errs, errors.New("--max-port-macs must not be negative"))
+		}
+		if *dnsCache < 0 {
+			errs = append(errs, errors.New("--dns-cache-size must not be negative"))
 		}
 		if *fullMesh < 0 {
 			errs = append(errs, errors.New("--full-mesh must not be negative"))

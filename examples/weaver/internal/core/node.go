@@ -41,7 +41,7 @@ func (c Config) node(hostExists func(netip.Addr) bool) node.Config {
 
 		r := &s.Resolver
 		r.Domain, r.TTL, r.ForwardTimeout, r.ResolvConf, r.Allow = c.DNSDomain, c.DNSTTL, c.DNSForwardTimeout, c.ResolvConf, c.DNSAllow
-		s.ResolverAddr, s.NoDNS = c.DNSListen, c.NoDNS
+		r.CacheSize, s.ResolverAddr, s.NoDNS = c.DNSCacheSize, c.DNSListen, c.NoDNS
 		s.NoRoutes = c.NoRoutes
 		s.Expose, s.NoMasquerade, s.NoMasqueradeLocal = c.Expose, c.NoMasquerade, c.NoMasqueradeLocal
 	}

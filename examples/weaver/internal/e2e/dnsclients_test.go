@@ -1,8 +1,13 @@
 package e2e
 
 import (
+	"fmt"
+	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/miekg/dns"
@@ -12,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/ipam/network"
 )
 
 // TestDNSClients checks who can look up a container's name. All clients have public addresses.
@@ -38,6 +44,12 @@ func TestDNSClients(t *testing.T) {
 	local, uplink := onBridge("br-local", "198.51.100.1", "198.51.100.2"), onBridge("vmbr0", "203.0.113.1", "203.0.113.2")
 	require.NoError(t, g.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: []byte{203, 0, 113, 254}}) }))
 
+	// The daemon learns of changes from notifications. Wait for the last address, and then for the route.
+	waitFor(t, func() bool {
+		return lookUpFrom(t, g.Namespace, "203.0.113.1:53", "db.weave.local.").Rcode == dns.RcodeSuccess &&
+			lookUpFrom(t, uplink, "203.0.113.1:53", "db.weave.local.").Rcode == dns.RcodeRefused
+	})
+
 	reverse, err := dns.ReverseAddr(addr.Next().String())
 	require.NoError(t, err)
 	for _, c := range []struct {
@@ -59,5 +71,62 @@ func TestDNSClients(t *testing.T) {
 			}
 			require.NoError(t, conn.Close())
 		}
+	}
+}
+
+// lookUpFrom sends a query for a name's IPv4 addresses from a namespace.
+func lookUpFrom(t *testing.T, from *lab.Namespace, server, name string) *dns.Msg {
+	conn, err := from.DialContext(t.Context(), "udp", server)
+	require.NoError(t, err)
+	defer conn.Close()
+	msg, _, err := (&dns.Client{Timeout: waitAtMost}).ExchangeWithConn(new(dns.Msg).SetQuestion(name, dns.TypeA), &dns.Conn{Conn: conn})
+	require.NoError(t, err)
+	return msg
+}
+
+// TestDNSCache checks that the members of a network share cached responses with each other, but not
+// with other networks or with the host.
+func TestDNSCache(t *testing.T) {
+	t.Parallel()
+	for size, want := range map[string][]byte{"10000": {1, 1, 2, 3, 3, 4}, "0": {1, 2, 3, 4, 5, 6}} {
+		t.Run(size, func(t *testing.T) {
+			t.Parallel()
+			h := newServer(t)
+			var conn net.PacketConn
+			require.NoError(t, h.Do(func() (err error) {
+				conn, err = net.ListenPacket("udp", "127.0.0.1:5300")
+				return err
+			}))
+			defer conn.Close()
+			var asked atomic.Int32 // the upstream numbers its responses in the address
+			go dns.ActivateAndServe(nil, conn, dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
+				response, hdr := new(dns.Msg).SetReply(query), dns.RR_Header{Name: "example.com.", Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 300}
+				response.Answer = []dns.RR{&dns.A{Hdr: hdr, A: net.IP{192, 0, 2, byte(asked.Add(1))}}}
+				_ = w.WriteMsg(response)
+			}))
+			resolvConf := filepath.Join(h.dir, "resolv.conf")
+			require.NoError(t, os.WriteFile(resolvConf, []byte("nameserver 127.0.0.1:5300\n"), 0o600))
+			h.start("--mode", "bridge", "--expose", "--dns-listen-address", "0.0.0.0:53", "--resolv-conf", resolvConf, "--dns-cache-size", size)
+			for _, name := range []string{"shop", "bank"} {
+				_, err := h.client().CreateNetwork(t.Context(), network.Network{Name: name})
+				require.NoError(t, err)
+			}
+			clients, servers := []*lab.Namespace{}, []string{}
+			for i, joined := range []string{"shop", "shop", "bank", "", ""} {
+				ns := h.container(fmt.Sprint("c", i))
+				att := h.attach(api.AttachRequest{NetNS: ns.Path(), Network: joined, Resolver: true})
+				require.True(t, att.Resolver.IsValid())
+				clients, servers = append(clients, ns), append(servers, att.Resolver.String()+":53")
+			}
+			clients, servers = append(clients, h.Namespace), append(servers, "127.0.0.1:53")
+			var got []byte
+			for i, client := range clients {
+				answer := lookUpFrom(t, client, servers[i], "example.com.").Answer
+				require.Len(t, answer, 1)
+				got = append(got, answer[0].(*dns.A).A.To4()[3])
+			}
+			require.Equal(t, want, got)
+			require.EqualValues(t, len(want)-int(asked.Load()), h.report().DNS.Server.CacheHits)
+		})
 	}
 }
