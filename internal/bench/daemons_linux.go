@@ -25,6 +25,8 @@ type weaverConfig struct {
 	Password       string
 	Overlay        string // the only one to offer; empty offers all
 	DNSListen      string // empty turns DNS off
+	ResolvConf     string
+	Expose         bool
 	Mode, Shortcut string
 	MTU, FullMesh  int
 	Range          netip.Prefix // zero turns off address allocation, and with it the rules for named networks
@@ -51,7 +53,7 @@ func runWeaver(ctx context.Context, c weaverConfig) error {
 	return daemon.Run(ctx, daemon.Config{
 		Name: c.Name, Host: c.Host, Peers: c.Peers, Password: []byte(c.Password), Overlays: strings.Fields(c.Overlay),
 		Mode: daemon.Mode(c.Mode), Shortcut: c.Shortcut, MTU: c.MTU, FullMesh: c.FullMesh, Range: c.Range, FlowRecords: c.FlowRecords,
-		NoDNS: c.DNSListen == "", DNSListen: c.DNSListen, HTTPAddr: c.Socket, DBPrefix: c.Socket + "-",
+		NoDNS: c.DNSListen == "", DNSListen: c.DNSListen, ResolvConf: c.ResolvConf, Expose: c.Expose, HTTPAddr: c.Socket, DBPrefix: c.Socket + "-",
 		Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 }
