@@ -18,8 +18,8 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// running returns an allocator of a cluster of one that runs until the benchmark ends.
-func running(b *testing.B, store ipam.Store) *ipam.Allocator {
+// running returns an allocator of a cluster of one that runs until the test or benchmark ends.
+func running(b testing.TB, store ipam.Store) *ipam.Allocator {
 	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: name(1), UID: 1})
 	a, err := ipam.New(ipam.Config{Bus: bus, Universe: netip.MustParsePrefix("10.32.0.0/12"), Store: store})
 	require.NoError(b, err)

@@ -11,7 +11,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/block"
+	"github.com/overweave/overweave/ipam/internal/space"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -51,9 +53,11 @@ type BlockAllocator struct {
 	cfg     BlockConfig
 	self    peer.Name
 	notices *gossip.Map // see blocknotice.go
+	heard   announcements
 
 	mu        sync.Mutex // guards the fields below; held while the store commits
 	allocated allocations
+	taken     space.Set // the allocated addresses, for finding the lowest free address
 }
 
 // NewBlockAllocator validates c, joins the bus and loads the store. It starts no goroutines; call
@@ -126,10 +130,11 @@ func (a *BlockAllocator) commit(c Change) error {
 			return fmt.Errorf("ipam: %w: %w", ErrStore, err)
 		}
 	}
-	for _, addr := range c.Delete {
-		owner, _ := a.allocated.owner(addr)
-		a.allocated.remove(owner, addr)
-		a.announce(addr, false)
+	for _, ip := range c.Delete {
+		owner, _ := a.allocated.owner(ip)
+		a.allocated.remove(owner, ip)
+		a.taken.Remove(addr.Single(addr.FromNetip(ip)))
+		a.announce(ip, false)
 	}
 	for _, h := range c.Put {
 		a.put(h)
@@ -139,6 +144,7 @@ func (a *BlockAllocator) commit(c Change) error {
 
 func (a *BlockAllocator) put(h Holding) {
 	a.allocated.put(h.Owner, h.Addr)
+	a.taken.Add(addr.Single(addr.FromNetip(h.Addr.Addr())))
 	a.announce(h.Addr.Addr(), true)
 }
 
@@ -198,18 +204,33 @@ func (a *BlockAllocator) Allocate(ctx context.Context, owner string, subnet neti
 			return netip.PrefixFrom(p.Addr(), subnet.Bits()), nil
 		}
 	}
-	elsewhere := a.heard().users
-	for addr := range block.Addresses(subnet, a.self) {
-		if _, taken := a.allocated.owner(addr); taken || elsewhere[addr] != 0 {
-			continue
-		}
-		p := netip.PrefixFrom(addr, subnet.Bits())
-		if err := a.commit(Change{Put: []Holding{holding(owner, p)}}); err != nil {
-			return netip.Prefix{}, err
-		}
-		return p, nil
+	ip, ok := a.lowestFree(subnet)
+	if !ok {
+		return netip.Prefix{}, fmt.Errorf("ipam: allocate in %v for %s: %w", subnet, owner, ErrExhausted)
 	}
-	return netip.Prefix{}, fmt.Errorf("ipam: allocate in %v for %s: %w", subnet, owner, ErrExhausted)
+	p := netip.PrefixFrom(ip, subnet.Bits())
+	if err := a.commit(Change{Put: []Holding{holding(owner, p)}}); err != nil {
+		return netip.Prefix{}, err
+	}
+	return p, nil
+}
+
+// lowestFree returns the lowest address in this peer's block that no peer uses. The caller must hold a.mu.
+func (a *BlockAllocator) lowestFree(subnet netip.Prefix) (netip.Addr, bool) {
+	rest := addr.FromPrefix(block.Of(subnet, a.self))
+	// Number 0 is skipped, because its address reads like a prefix.
+	for rest.Start = rest.Start.Next(); !rest.Empty(); rest.Start = rest.Start.Next() {
+		for taken := range a.taken.Within(rest) {
+			if taken.Start == rest.Start {
+				rest.Start = taken.End
+			}
+			break
+		}
+		if ip := rest.Start.Netip(false); !rest.Empty() && a.otherUser(ip) == 0 {
+			return ip, true
+		}
+	}
+	return netip.Addr{}, false
 }
 
 // Claim records that owner uses a specific address, which may lie outside the range. It succeeds if
@@ -233,7 +254,7 @@ func (a *BlockAllocator) Claim(_ context.Context, owner string, p netip.Prefix) 
 	} else if taken {
 		return nil
 	}
-	if other := a.otherUser(addr, a.heard()); other != 0 {
+	if other := a.otherUser(addr); other != 0 {
 		return conflictWithPeer(p, other.String())
 	}
 	return a.commit(Change{Put: []Holding{holding(owner, p)}})
@@ -253,8 +274,7 @@ func (a *BlockAllocator) Verify(ctx context.Context, owner string) (lost []netip
 		return nil, err
 	}
 	all, _ := a.Prefixes()
-	heard := a.heard()
-	return a.free(owner, func(addr netip.Addr) bool { return a.outdated(addr, all) || a.otherUser(addr, heard) != 0 })
+	return a.free(owner, func(addr netip.Addr) bool { return a.outdated(addr, all) || a.otherUser(addr) != 0 })
 }
 
 // outdated reports whether an address was allocated from another range than the current one.
@@ -297,6 +317,16 @@ func (a *BlockAllocator) free(owner string, match func(netip.Addr) bool) (freed 
 		return nil, err
 	}
 	return freed, nil
+}
+
+// Lookup returns the owner's addresses in subnet, oldest first. A zero subnet selects the default subnet.
+func (a *BlockAllocator) Lookup(owner string, subnet netip.Prefix) []netip.Prefix {
+	if !subnet.IsValid() {
+		_, subnet = a.Prefixes()
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(a.allocated.of(owner)), func(p netip.Prefix) bool { return !subnet.Contains(p.Addr()) })
 }
 
 // Owners returns all owners and their addresses, sorted by owner name.

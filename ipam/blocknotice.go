@@ -3,8 +3,10 @@ package ipam
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/block"
@@ -22,6 +24,15 @@ const (
 // Run exchanges announcements with the other peers until ctx is done, and then returns nil. It may
 // be called only once.
 func (a *BlockAllocator) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		for e := range a.notices.Watch(ctx) {
+			if n, ok := block.ParseNotice(e.Key); ok && n.Peer != a.self {
+				a.heard.update(n, !e.Deleted)
+			}
+		}
+	})
 	done := make(chan error, 1)
 	go func() { done <- a.notices.Run(ctx) }()
 	tick := time.NewTicker(rangeInterval)
@@ -61,32 +72,43 @@ func (a *BlockAllocator) notify(n block.Notice, on bool) {
 	}
 }
 
-// announcements are the notices of the other peers.
+// announcements is an index of the notices of the other peers. The zero value is empty.
 type announcements struct {
+	mu     sync.Mutex
 	ranges map[peer.Name]netip.Prefix
-	users  map[netip.Addr]peer.Name
+	users  map[netip.Addr][]peer.Name
 }
 
-func (a *BlockAllocator) heard() announcements {
-	h := announcements{map[peer.Name]netip.Prefix{}, map[netip.Addr]peer.Name{}}
-	for key := range a.notices.All() {
-		switch n, ok := block.ParseNotice(key); {
-		case !ok || n.Peer == a.self:
-		case n.Prefix.IsSingleIP():
-			h.users[n.Prefix.Addr()] = n.Peer
-		default:
-			h.ranges[n.Peer] = n.Prefix
-		}
+// update adds or removes a notice.
+func (h *announcements) update(n block.Notice, exists bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ranges == nil {
+		h.ranges, h.users = map[peer.Name]netip.Prefix{}, map[netip.Addr][]peer.Name{}
 	}
-	return h
+	switch ip := n.Prefix.Addr(); {
+	case n.Prefix.IsSingleIP():
+		if h.users[ip] = slices.DeleteFunc(h.users[ip], func(p peer.Name) bool { return p == n.Peer }); exists {
+			h.users[ip] = append(h.users[ip], n.Peer)
+		} else if len(h.users[ip]) == 0 {
+			delete(h.users, ip)
+		}
+	case exists:
+		h.ranges[n.Peer] = n.Prefix
+	case h.ranges[n.Peer] == n.Prefix: // the peer's new range may have arrived first
+		delete(h.ranges, n.Peer)
+	}
 }
 
 // otherUser returns another peer that uses an address or may allocate it, or zero.
-func (a *BlockAllocator) otherUser(addr netip.Addr, h announcements) peer.Name {
-	if name := block.Owner(addr); name != a.self && h.ranges[name].Contains(addr) {
+func (a *BlockAllocator) otherUser(addr netip.Addr) peer.Name {
+	h := &a.heard
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if name := block.Owner(addr); h.ranges[name].Contains(addr) {
 		return name
 	}
-	return h.users[addr]
+	return cmp.Or(h.users[addr]...)
 }
 
 // BlockStatus is a snapshot of a [BlockAllocator].
@@ -115,8 +137,10 @@ type BlockDuplicate struct {
 
 // Status returns a snapshot of the allocator.
 func (a *BlockAllocator) Status() BlockStatus {
-	heard := a.heard()
-	s := BlockStatus{Peers: heard.ranges}
+	s := BlockStatus{Peers: map[peer.Name]netip.Prefix{}}
+	a.heard.mu.Lock()
+	maps.Copy(s.Peers, a.heard.ranges)
+	a.heard.mu.Unlock()
 	if s.Range, s.DefaultSubnet = a.Prefixes(); s.Range.IsValid() {
 		s.Block = block.Of(s.DefaultSubnet, a.self)
 	}
@@ -126,7 +150,7 @@ func (a *BlockAllocator) Status() BlockStatus {
 	slices.SortFunc(all, func(x, y Holding) int { return cmp.Or(cmp.Compare(x.Owner, y.Owner), x.Addr.Compare(y.Addr)) })
 	s.Active = len(all)
 	for _, h := range all {
-		if other := a.otherUser(h.Addr.Addr(), heard); other != 0 {
+		if other := a.otherUser(h.Addr.Addr()); other != 0 {
 			s.Duplicates = append(s.Duplicates, BlockDuplicate{h, other})
 		}
 		if a.outdated(h.Addr.Addr(), s.Range) {

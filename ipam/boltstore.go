@@ -141,8 +141,11 @@ func (s *BoltStore) Commit(c Change) error {
 		if err != nil {
 			return err
 		}
-		if err := state.Put([]byte(keyVersion), []byte{layoutVersion}); err != nil {
-			return err
+		// bbolt rewrites the whole page of a key, and the version shares its page with the ring.
+		if version := []byte{layoutVersion}; !bytes.Equal(state.Get([]byte(keyVersion)), version) {
+			if err := state.Put([]byte(keyVersion), version); err != nil {
+				return err
+			}
 		}
 		if c.State != nil {
 			if err := state.Put([]byte(keyState), c.State); err != nil {

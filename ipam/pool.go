@@ -34,7 +34,7 @@ type pool struct {
 	unverified allocations       // made before a long absence; see recovery
 	lost       []Holding         // unverified allocations that another peer turned out to be using
 	disputes   conflict.Disputes // ranges of ours that other peers claim
-	excluded   []netip.Prefix    // sorted by address; see Allocator.Exclude
+	excluded   exclusions
 
 	dirty        dirty
 	hasAllocated bool // this run has picked an address, as opposed to restoring or claiming one

@@ -176,7 +176,7 @@ func (rq *requests) tryAllocate(w *waiter, now time.Time) {
 		w.answer(p, nil)
 		return
 	}
-	for _, want := range rq.withoutExcluded(addr.FromPrefix(w.subnet), w.subnet) {
+	for _, want := range rq.requestable(w.subnet) {
 		if to := rq.donors(want, now); len(to) > 0 {
 			rq.out.request(request{want: want, to: to})
 			rq.history.ask(to[0], now)
@@ -210,7 +210,7 @@ func (rq *requests) exhausted(subnet netip.Prefix, now time.Time) error {
 // shortage implements [Allocator.Shortage].
 func (rq *requests) shortage(subnet netip.Prefix, now time.Time) string {
 	free, ranges := make(map[peer.Name]uint64), rq.ring.Ranges()
-	for _, part := range rq.withoutExcluded(addr.FromPrefix(subnet), subnet) {
+	for _, part := range rq.requestable(subnet) {
 		hosts := part.Intersect(addr.FromPrefix(subnet).Hosts())
 		for _, r := range overlapping(ranges, hosts) {
 			// A reachable peer denies a request if its free addresses lie outside the subnet. Nobody can ask

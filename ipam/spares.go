@@ -205,10 +205,8 @@ type stock struct {
 // stocks lists the peers that have free addresses in a subnet, starting with the peer that has the most.
 // ranges are the ranges of a ring.
 func (p *pool) stocks(ranges []ring.OwnedRange, subnet netip.Prefix) []stock {
-	// Excluded single addresses are allocated too, so the reports already leave them out.
-	holes := slices.DeleteFunc(p.excludedIn(subnet), func(r addr.Range) bool { return r == addr.Single(r.Start) })
 	whole, byPeer := addr.FromPrefix(subnet), make(map[peer.Name]stock)
-	for _, part := range addr.Subtract([]addr.Range{whole}, holes) {
+	for _, part := range p.requestable(subnet) {
 		hosts := part.Intersect(whole.Hosts())
 		for _, r := range overlapping(ranges, hosts) {
 			// The addresses in use may be anywhere in the range, so assume that they are in this part.

@@ -40,6 +40,9 @@ func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
 	if hosts := want.Hosts(); !single && !grant.Overlaps(hosts) { // nobody can allocate it, so it would circulate for ever
 		grant, ok = tr.donation(from, hosts.Intersect(tr.universe))
 	}
+	if !single && tr.isExcludedAddr(grant) { // likewise
+		ok = false
+	}
 	grant, ok = tr.grantable(from, grant), ok && !tr.untraceable(from)
 	if !ok && single && tr.concedes(from, want) {
 		grant, ok = want, true

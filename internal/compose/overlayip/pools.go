@@ -29,6 +29,7 @@ type allocator interface {
 	Verify(ctx context.Context, owner string) ([]netip.Prefix, error)
 	Free(ctx context.Context, owner string, addr netip.Addr) error
 	FreeAll(ctx context.Context, owner string) error
+	Lookup(owner string, subnet netip.Prefix) []netip.Prefix
 	Owners() []ipam.Owned
 }
 
@@ -152,11 +153,11 @@ func (p Pools) Owners() (merged []ipam.Owned) {
 // Addresses returns the addresses that are allocated to an owner.
 func (p Pools) Addresses(owner string) (addrs []netip.Prefix) {
 	for _, a := range p.all() {
-		for _, o := range a.Owners() {
-			if o.Owner == owner {
-				addrs = append(addrs, o.Addrs...)
-			}
+		everything := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+		if a == allocator(p.V4) {
+			everything = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		}
+		addrs = append(addrs, a.Lookup(owner, everything)...)
 	}
 	return addrs
 }

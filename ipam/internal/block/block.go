@@ -5,7 +5,6 @@ package block
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"iter"
 	"net/netip"
 	"strings"
 
@@ -27,17 +26,6 @@ func Of(subnet netip.Prefix, name peer.Name) netip.Prefix {
 	b := subnet.Masked().Addr().As16()
 	binary.BigEndian.PutUint64(b[8:], uint64(name)<<16)
 	return netip.PrefixFrom(netip.AddrFrom16(b), Bits)
-}
-
-// Addresses yields the addresses in the block of a peer, in ascending order. It skips number 0,
-// whose address reads like a prefix.
-func Addresses(subnet netip.Prefix, name peer.Name) iter.Seq[netip.Addr] {
-	return func(yield func(netip.Addr) bool) {
-		block := Of(subnet, name)
-		for addr := block.Addr().Next(); block.Contains(addr) && yield(addr); {
-			addr = addr.Next()
-		}
-	}
 }
 
 // Owner returns the peer name in an address, or zero for an IPv4 address.

@@ -2,7 +2,6 @@ package block
 
 import (
 	"net/netip"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,12 +15,11 @@ func TestUniqueLocal(t *testing.T) {
 	require.Equal(t, netip.MustParsePrefix("fd2c:c387:8dac::/48"), got)
 }
 
-func TestAddresses(t *testing.T) {
+func TestOf(t *testing.T) {
 	const name = 0xfe_ff_ff_ff_ff_ff
-	all := slices.Collect(Addresses(netip.MustParsePrefix("fd00::/48"), name))
-	require.Len(t, all, 65535)
-	require.Equal(t, "fd00::feff:ffff:ffff:ffff", all[65534].String())
-	require.Equal(t, peer.Name(name), Owner(all[0]))
+	block := Of(netip.MustParsePrefix("fd00::/48"), name)
+	require.Equal(t, "fd00::feff:ffff:ffff:0/112", block.String())
+	require.Equal(t, peer.Name(name), Owner(block.Addr()))
 }
 
 func FuzzParseNotice(f *testing.F) {
