@@ -115,7 +115,7 @@ func (m membership) Names() []peer.Name {
 // Allocate returns that address; see [Allocator.Verify].
 //
 // Allocate blocks while the ring is being bootstrapped or while it waits for space from another
-// peer. If ctx is done first, the error wraps [ErrNoRing] or [ErrExhausted].
+// peer or from [Allocator.OnFull]. If ctx is done first, the error wraps [ErrNoRing] or [ErrExhausted].
 //
 // The first and last addresses of a subnet are never allocated. In IPv4 they are the network and
 // broadcast addresses; in IPv6 the first is the Subnet-Router anycast address (RFC 4291, section

@@ -38,6 +38,7 @@ func newCore(cfg Config, members liveness.Members) (*core, error) {
 	c.recovery = &recovery{state: st, boot: c.boot, takeRanges: (*ring.Ring).Reclaim}
 	c.merging = &merging{state: st, boot: c.boot, ownership: c.ownership, transfers: c.transfers, faults: make(map[peer.Name]fault)}
 	c.requests = &requests{state: st, boot: c.boot, ownership: c.ownership, recovery: c.recovery}
+	c.requests.eviction = eviction{wake: make(chan struct{}, 1), expected: make(map[addr.Addr]time.Time)}
 	c.spares = &spares{state: st, history: &c.requests.history, disabled: cfg.NoSpares || cfg.Bootstrap.mode == byObserving && cfg.Store == nil}
 	st.wake = c.requests.retry
 	if cfg.Store == nil {
@@ -146,6 +147,7 @@ func (c *core) denied(from peer.Name, want addr.Range, now time.Time) {
 		c.requests.history.deny(denial{from, want}, now)
 		return
 	}
+	delete(c.requests.eviction.expected, want.Start)
 	if c.taken.Contains(want.Start) && c.disputes.WouldGoTo(from, want) {
 		c.conceded.Add(want) // both peers use the address, so refusing the ring no longer protects it
 		c.out.queryAll([]peer.Name{from})

@@ -125,6 +125,12 @@ func (q *donorHistory) silent(p peer.Name, now time.Time) bool {
 	return asked && now.Sub(at) >= tick
 }
 
+// awaits reports whether p has not yet responded to a recent request.
+func (q *donorHistory) awaits(p peer.Name, now time.Time) bool {
+	_, asked := q.asked[p]
+	return asked && !q.silent(p, now)
+}
+
 // refused reports whether a denial is still valid.
 func (q *donorHistory) refused(d denial, now time.Time) bool { return now.Before(q.denied[d].until) }
 

@@ -26,6 +26,7 @@ type requests struct {
 
 	waiting     waiting
 	history     donorHistory
+	eviction    eviction
 	awaitOwners int // the ticks for which Verify still waits for the unreachable owners of ranges
 }
 
@@ -54,7 +55,7 @@ func (rq *requests) retry(now time.Time) {
 	q.claims = unanswered(q.claims)
 	hopeless := make(map[netip.Prefix]bool) // subnets in which an earlier waiter found no address
 	for _, w := range q.allocs {
-		if !hopeless[w.subnet] && !rq.isUnverified(w.owner, w.subnet) {
+		if w.full = false; !hopeless[w.subnet] && !rq.isUnverified(w.owner, w.subnet) {
 			rq.tryAllocate(w, now)
 			hopeless[w.subnet] = !w.answered
 		}
@@ -178,10 +179,22 @@ func (rq *requests) tryAllocate(w *waiter, now time.Time) {
 	}
 	for _, want := range rq.requestable(w.subnet) {
 		if to := rq.donors(want, now); len(to) > 0 {
-			rq.out.request(request{want: want, to: to})
-			rq.history.ask(to[0], now)
+			if rq.history.silent(to[0], now) { // so are all other donors
+				rq.checkFull(w, now)
+			}
+			rq.ask(w, want, to, now)
 			return
 		}
+	}
+	rq.checkFull(w, now)
+}
+
+// ask requests a range for a call from the first peer in a list that can be reached.
+func (rq *requests) ask(w *waiter, want addr.Range, to []peer.Name, now time.Time) {
+	rq.out.request(request{want: want, to: to})
+	rq.history.ask(to[0], now)
+	if d := (denial{to[0], want}); len(w.asked) < maxAsked && !slices.Contains(w.asked, d) {
+		w.asked = append(w.asked, d)
 	}
 }
 

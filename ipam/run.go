@@ -75,10 +75,11 @@ func (a *Allocator) Run(ctx context.Context) error {
 	a.receiveEarly()
 	a.unlock()
 
-	var sending sync.WaitGroup
-	sending.Go(func() { a.sendLoop(ctx) })
+	var wg sync.WaitGroup
+	wg.Go(func() { a.sendLoop(ctx) })
+	wg.Go(func() { a.evictLoop(ctx) })
 	a.commitLoop(ctx)
-	sending.Wait()
+	wg.Wait()
 
 	a.mu.Lock()
 	a.running, a.ended = false, true

@@ -23,6 +23,8 @@ type waiter struct {
 	until    func(string) bool // for a watcher; it is called with the owner
 	unsent   int               // how often the request for a claim could not be sent
 	adopted  bool              // the address was found in use at startup, so no call is blocked
+	asked    []denial          // the first requests for ranges that were sent for an allocation
+	full     bool              // the last attempt has found the subnet full
 	answered bool
 	result   netip.Prefix
 	err      error

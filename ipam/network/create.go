@@ -96,7 +96,7 @@ func (r *Registry) create(ctx context.Context, want Network) (Network, error) {
 	if err := n.check(); err != nil {
 		return Network{}, err
 	}
-	return n, r.learn(state{Networks: map[string]Network{n.ID: n}})
+	return n, r.learn(news{created: []Network{n}})
 }
 
 func (r *Registry) coordinator() peer.Name {
@@ -130,7 +130,7 @@ func (r *Registry) coordinate(ctx context.Context, from peer.Name, request creat
 func (r *Registry) carve(ctx context.Context, from peer.Name, request createRequest) (n Network, err error) {
 	var avoid []netip.Prefix
 	for range maxAttempts {
-		if n, err := r.usable(request.Want.Name); !errors.Is(err, ErrNotFound) {
+		if n, err := r.list.Load().usable(request.Want.Name); !errors.Is(err, ErrNotFound) {
 			return n, err
 		}
 		if n, err = r.propose(from, request, avoid); err != nil {
@@ -142,7 +142,7 @@ func (r *Registry) carve(ctx context.Context, from peer.Name, request createRequ
 		switch err = r.holdEverywhere(ctx, hold{Network: n}); {
 		case err == nil:
 			r.cfg.Log.Info("network created", "network", n.Name, "id", n.ID, "subnet", n.Subnet)
-			return n, r.learn(state{Networks: map[string]Network{n.ID: n}})
+			return n, r.learn(news{created: []Network{n}})
 		case errors.Is(err, errLearned):
 		case errors.Is(err, errBusy):
 			if err := backoff.Sleep(ctx, mathrand.N(busyPause)); err != nil {
@@ -165,13 +165,13 @@ func (r *Registry) Remove(ctx context.Context, name string) error {
 	if err := r.WaitSync(ctx); err != nil {
 		return fmt.Errorf("remove network %s: %w", name, err)
 	}
-	n, err := r.find(normalize(name))
+	n, err := r.list.Load().find(normalize(name))
 	if err != nil {
 		return err
 	}
 	if err = r.holdEverywhere(ctx, hold{Network: n, Remove: true}); err == nil {
 		r.cfg.Log.Info("network removed", "network", n.Name, "id", n.ID)
-		err = r.learn(state{Removed: map[string]bool{n.ID: true}})
+		err = r.learn(news{removed: []string{n.ID}})
 		_ = r.records.Delete(networkKey + n.ID) // only saves space
 	}
 	if err != nil {

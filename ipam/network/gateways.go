@@ -98,7 +98,7 @@ func (r *Registry) noteGateway(e gossip.MapEvent) {
 		return
 	}
 	r.state.Peers[name], r.unsaved = peerRecord{Routes: validOffers(p.Routes), Nickname: p.Nickname}, true
-	chans.Wake(r.peersChanged)
+	r.invalidate()
 }
 
 // candidates returns the gateways of each route, in the order of their terms. The caller holds mu.
@@ -157,6 +157,9 @@ func (r *Registry) buildRoutes() (routes []Route) {
 func (r *Registry) holdsGateway() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if len(r.state.Suspects) == 0 {
+		return false
+	}
 	for _, route := range *r.routes.Load() {
 		for i, g := range route.Gateways {
 			if r.state.Suspects[g.Peer] && (g.Problem == "" || i == 0 && route.Via.IsValid()) {

@@ -47,7 +47,7 @@ var (
 // settled reports whether the change for which a hold was granted has arrived. The caller holds mu.
 func (r *Registry) settled(h hold) bool {
 	_, exists := r.state.Networks[h.Network.ID]
-	return r.state.Removed[h.Network.ID] || exists && !h.Remove
+	return r.state.Removed.all[h.Network.ID] || exists && !h.Remove
 }
 
 func (r *Registry) handleHold(_ context.Context, _ peer.Name, h hold) (holdResponse, error) {
@@ -90,7 +90,9 @@ func (r *Registry) addHold(h hold) holdResponse {
 	if !r.settled(h) {
 		h.expiry = time.AfterFunc(holdLife, func() { r.dropHold(h.Network.ID) })
 		r.holds[h.Network.ID] = h
-		r.apply()
+		if !h.Remove { // an existing network is excluded already
+			r.exclude()
+		}
 	}
 	return holdResponse{}
 }
@@ -106,7 +108,8 @@ func (r *Registry) dropHold(id string) {
 	if h, ok := r.holds[id]; ok {
 		h.expiry.Stop()
 		delete(r.holds, id)
-		r.apply()
+		r.exclude()
+		r.notify()
 	}
 }
 
@@ -140,7 +143,7 @@ func (r *Registry) holdEverywhere(ctx context.Context, h hold) error {
 			required[m.Name] = false
 		}
 	}
-	owners := r.owners(h.Network.Subnet)
+	owners := ownersOf(r.cfg.IPAM.Status().Entries, h.Network.Subnet)
 	for name, o := range owners {
 		_, reachable := r.cfg.Bus.Member(name)
 		_, known := required[name]
@@ -207,7 +210,7 @@ func (r *Registry) refusal(from peer.Name, h hold, response holdResponse) error 
 		m, _ := r.cfg.Bus.Member(from)
 		return fmt.Errorf("subnet %s is %w by %s on %s", h.Network.Subnet, ErrInUse, response.InUse, describe(from, m.Nickname))
 	case n != nil && n.check() == nil:
-		_ = r.learn(state{Networks: map[string]Network{n.ID: *n}}) // Run retries and logs a failure to store it
+		_ = r.learn(news{created: []Network{*n}}) // Run retries and logs a failure to store it
 		return errLearned
 	}
 	return errBusy

@@ -58,10 +58,19 @@ func (n Network) clashes(other Network) bool {
 	return n.ID != other.ID && (n.Name == other.Name || n.Subnet.Overlaps(other.Subnet) || n.Subnet6.Overlaps(other.Subnet6))
 }
 
-var (
-	namePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?$`)
-	idPattern   = regexp.MustCompile(`^[0-9a-f]{12}$`)
-)
+var idPattern = regexp.MustCompile(`^[0-9a-f]{12}$`)
+
+// isLabel reports whether s is a DNS label in lower case, in which underscores count as hyphens. It is no
+// regular expression because it runs for each backend whenever the record of a peer changes.
+func isLabel(s string) bool {
+	for i, c := range []byte(s) {
+		inner := i > 0 && i < len(s)-1
+		if !('a' <= c && c <= 'z' || '0' <= c && c <= '9' || inner && (c == '-' || c == '_')) {
+			return false
+		}
+	}
+	return len(s) > 0 && len(s) <= 63
+}
 
 // normalize returns a name or an ID in the form in which it is stored.
 func normalize(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
@@ -70,7 +79,7 @@ func normalize(name string) string { return strings.ToLower(strings.TrimSpace(na
 func (n Network) checkRequest() error {
 	v4, v6 := n.Subnet, n.Subnet6
 	switch {
-	case !namePattern.MatchString(n.Name):
+	case !isLabel(n.Name):
 		return fmt.Errorf("invalid name %q; use up to 63 letters, digits, hyphens and underscores, with a letter or digit at each end", n.Name)
 	case v4.IsValid() && (!v4.Addr().Is4() || v4 != v4.Masked() || v4.Bits() > 30):
 		return fmt.Errorf("invalid subnet %s; use an IPv4 prefix of at most 30 bits, without host bits", v4)

@@ -42,6 +42,8 @@ type host struct {
 	state             []byte
 	store             ipam.Store // may be nil
 	notified          atomic.Pointer[[]network.Service]
+	onServices        atomic.Pointer[func()] // is called before notified changes
+	saves             atomic.Int64
 	stop              func()
 }
 
@@ -77,10 +79,15 @@ func (c *cluster) start(h *host, registry bool) {
 	parts := []func(context.Context) error{h.addrs.Run, addrs6.Run}
 	if registry {
 		h.Registry, err = network.New(network.Config{
-			Bus: node, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: func(data []byte) error { h.state = data; return nil },
-			Suspect:    func(p peer.Name) bool { _, silent := c.silent.Load(p); return silent },
-			Probe:      func(p peer.Name) bool { _, relayed := c.relayed.Load(p); return !relayed },
-			OnServices: func(list []network.Service) { h.notified.Store(&list) },
+			Bus: node, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: func(data []byte) error { h.state = data; h.saves.Add(1); return nil },
+			Suspect: func(p peer.Name) bool { _, silent := c.silent.Load(p); return silent },
+			Probe:   func(p peer.Name) bool { _, relayed := c.relayed.Load(p); return !relayed },
+			OnServices: func(list []network.Service) {
+				if f := h.onServices.Load(); f != nil {
+					(*f)()
+				}
+				h.notified.Store(&list)
+			},
 		})
 		require.NoError(c.t, err)
 		parts = append(parts, h.Registry.Run)

@@ -31,7 +31,7 @@ const (
 type Config struct {
 	// Bus carries the records. It must not be running yet.
 	Bus gossip.Bus
-	// IPAM is the IPv4 allocator. The Registry calls its Exclude and Spread methods.
+	// IPAM is the IPv4 allocator. The Registry calls its Exclude, OnFull and Spread methods.
 	IPAM *ipam.Allocator
 	// IPAM6, if not nil, gives the networks that this peer creates an IPv6 subnet too.
 	IPAM6 *ipam.BlockAllocator
@@ -74,28 +74,34 @@ type Registry struct {
 	created  time.Time
 	records  *gossip.Map
 	calls    *rpc.Service
-	synced   chan struct{}             // closed after the first synchronization, or syncTimeout
-	list     atomic.Pointer[[]Network] // sorted by name; never modified
-	creating chan struct{}             // has an element while this peer coordinates a creation
+	synced   chan struct{} // closed after the first synchronization, or syncTimeout
+	list     atomic.Pointer[networkTable]
+	creating chan struct{} // has an element while this peer coordinates a creation
 
 	services     atomic.Pointer[serviceTable]
-	updating     sync.Mutex    // held while services is rebuilt; taken before mu
+	updating     chan struct{} // has an element while services is rebuilt; taken before mu
 	peersChanged chan struct{} // wakes followBackends
+	maintain     chan struct{} // wakes maintainServices
 
 	routes        atomic.Pointer[[]Route] // never modified
 	offersChanged chan struct{}           // wakes followGateways
 
 	mu         sync.Mutex
 	own        peerRecord         // its slices are never modified
+	backends   []Backend          // the last argument of SetBackends
+	stale      bool               // services must be rebuilt
 	announcing map[peer.Name]bool // the peers in state.Peers whose record is still in the map
 	reserved   []netip.Prefix     // the virtual addresses
 	state      state
 	unsaved    bool            // state has changes that SaveState has not stored
 	holds      map[string]hold // by network ID
-	changed    chan struct{}   // closed and replaced when state or holds change
+	changed    chan struct{}   // closed and replaced when the networks, holds or services change
 
 	serviceRanges map[netip.Prefix]netip.Prefix // by subnet; see SetServiceRange
 	suspectSince  map[peer.Name]time.Time       // when each peer in state.Suspects became suspect
+	wanted        map[serviceKey]time.Time      // the last call of ServiceAddr for each service that still lacks its backend
+	retiring      map[serviceKey]bool           // the services whose address this peer is about to free
+	leases        map[serviceKey]lease          // granted by this peer
 }
 
 // New validates c, loads the state and joins the bus. Call it before the allocator is used, and then
@@ -107,9 +113,10 @@ func New(c Config) (*Registry, error) {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	r := &Registry{
 		cfg: c, synced: make(chan struct{}), creating: make(chan struct{}, 1), holds: map[string]hold{}, changed: make(chan struct{}),
-		peersChanged: make(chan struct{}, 1), announcing: map[peer.Name]bool{}, own: peerRecord{Unenforced: c.Unenforced, Held: heldBy(c.IPAM)},
+		peersChanged: make(chan struct{}, 1), announcing: map[peer.Name]bool{}, own: peerRecord{Unenforced: c.Unenforced},
 		serviceRanges: map[netip.Prefix]netip.Prefix{}, suspectSince: map[peer.Name]time.Time{},
-		offersChanged: make(chan struct{}, 1), created: time.Now(),
+		offersChanged: make(chan struct{}, 1), maintain: make(chan struct{}, 1), updating: make(chan struct{}, 1), created: time.Now(),
+		wanted: map[serviceKey]time.Time{}, retiring: map[serviceKey]bool{}, leases: map[serviceKey]lease{},
 	}
 	r.universe, _ = netip.ParsePrefix(c.IPAM.Status().Range) // the allocator has formatted it
 	var err error
@@ -127,10 +134,14 @@ func New(c Config) (*Registry, error) {
 	rpc.Handle(r.calls, "hold", r.handleHold)
 	rpc.Handle(r.calls, "release", r.handleRelease)
 	rpc.Handle(r.calls, "ping", handlePing)
-	r.own.Routes = r.state.Offers
+	rpc.Handle(r.calls, "lease", r.handleLease)
+	rpc.Handle(r.calls, "evict", r.handleEvict)
+	rpc.Handle(r.calls, "forget", r.handleForget)
+	r.own.Routes, r.own.Held = r.state.Offers, heldBy(c.IPAM, r.state.Expiring)
 	r.apply()
 	r.announce()
 	r.routes.Store(new(r.buildRoutes()))
+	c.IPAM.OnFull(r.evict)
 	return r, nil
 }
 
@@ -169,17 +180,15 @@ func (r *Registry) networks() []Network {
 	if r == nil {
 		return nil
 	}
-	return *r.list.Load()
+	return r.list.Load().list
 }
 
 // Containing returns the network with an address in its subnets. It does not block.
 func (r *Registry) Containing(addr netip.Addr) (Network, bool) {
-	for _, n := range r.networks() {
-		if n.Contains(addr) {
-			return n, true
-		}
+	if r == nil {
+		return Network{}, false
 	}
-	return Network{}, false
+	return r.list.Load().containing(addr)
 }
 
 // Lookup returns the network with a name or an ID, if it may get new members. The error wraps
@@ -200,7 +209,7 @@ func (r *Registry) Lookup(ctx context.Context, name string) (Network, error) {
 		}
 		r.mu.Unlock()
 		if !pending {
-			return r.usable(name)
+			return r.list.Load().usable(name)
 		}
 		select {
 		case <-changed:
@@ -208,39 +217,6 @@ func (r *Registry) Lookup(ctx context.Context, name string) (Network, error) {
 			return Network{}, fmt.Errorf("network %s is being created or removed: %w", name, ctx.Err())
 		}
 	}
-}
-
-// usable is like Lookup, but does not wait.
-func (r *Registry) usable(name string) (Network, error) {
-	n, err := r.find(name)
-	if err != nil {
-		return Network{}, err
-	}
-	list := *r.list.Load()
-	if i := slices.IndexFunc(list, n.clashes); i >= 0 {
-		return Network{}, conflictError(n, list[i])
-	}
-	return n, nil
-}
-
-// find returns the network with an ID, or the only network with a name.
-func (r *Registry) find(name string) (Network, error) {
-	list := *r.list.Load()
-	if i := slices.IndexFunc(list, func(n Network) bool { return n.ID == name }); i >= 0 {
-		return list[i], nil
-	}
-	i := slices.IndexFunc(list, func(n Network) bool { return n.Name == name })
-	switch {
-	case i < 0:
-		return Network{}, fmt.Errorf("network %q: %w", name, ErrNotFound)
-	case i+1 < len(list) && list[i+1].Name == name:
-		return Network{}, conflictError(list[i], list[i+1])
-	}
-	return list[i], nil
-}
-
-func conflictError(a, b Network) error {
-	return fmt.Errorf("%w %s and %s were created in a partition; remove one of them by its ID", ErrConflict, a, b)
 }
 
 // Status is a snapshot of a [Registry].
@@ -260,12 +236,13 @@ type UnenforcedPeer struct {
 
 // Status returns the networks and their problems.
 func (r *Registry) Status() Status {
-	st := Status{Networks: r.List()}
+	table := r.list.Load()
+	st := Status{Networks: slices.Clone(table.list)}
 	if len(st.Networks) == 0 {
 		return st
 	}
-	for i, n := range st.Networks {
-		for _, other := range st.Networks[i+1:] {
+	for i, n := range table.clashing {
+		for _, other := range table.clashing[i+1:] {
 			if n.clashes(other) {
 				st.Conflicts = append(st.Conflicts, [2]Network{n, other})
 			}

@@ -49,8 +49,12 @@ func keyOf(name string, addr netip.Prefix) serviceKey {
 // check returns an error unless a service can have the name and the subnet.
 func (k serviceKey) check() error {
 	const maxName = 253 // RFC 1035
-	switch invalid := func(label string) bool { return !namePattern.MatchString(label) }; {
-	case len(k.name) > maxName || slices.ContainsFunc(strings.Split(k.name, "."), invalid):
+	valid := len(k.name) <= maxName
+	for label := range strings.SplitSeq(k.name, ".") {
+		valid = valid && isLabel(label)
+	}
+	switch {
+	case !valid:
 		return fmt.Errorf("invalid service name %q; use letters, digits, hyphens and underscores", k.name)
 	case !k.subnet.IsValid() || k.subnet.Bits() > 30 && k.subnet.Addr().Is4() || k.subnet.Bits() > subnetBits6:
 		return fmt.Errorf("service %s: subnet %s is too small; it needs a /30 or, for IPv6, a /64", k.name, k.subnet)
@@ -58,19 +62,32 @@ func (k serviceKey) check() error {
 	return nil
 }
 
+func (s Service) equal(t Service) bool {
+	return s.Name == t.Name && s.Network == t.Network && s.Subnet == t.Subnet &&
+		slices.Equal(s.Addrs, t.Addrs) && slices.Equal(s.Backends, t.Backends) && slices.Equal(s.Standby, t.Standby)
+}
+
 // serviceTable is an immutable snapshot of the services.
 type serviceTable struct {
 	list   []Service // sorted by name and subnet
-	byName map[string][]Service
-	byAddr map[netip.Addr]Service // by virtual address and by backend
+	byName map[string][]*Service
+	byAddr map[netip.Addr]*Service // by virtual address and by backend
+	// held has the services whose IPv4 address some peer holds. The value is false if that peer has left the mesh.
+	held map[serviceKey]bool
 }
 
 func newServiceTable(list []Service) *serviceTable {
-	t := &serviceTable{list: list, byName: map[string][]Service{}, byAddr: map[netip.Addr]Service{}}
-	for _, s := range list {
+	t := &serviceTable{list: list, byName: make(map[string][]*Service, len(list)), byAddr: make(map[netip.Addr]*Service, 2*len(list))}
+	for i := range list {
+		s := &list[i]
 		t.byName[s.Name] = append(t.byName[s.Name], s)
-		for _, addr := range slices.Concat(s.Addrs, s.Backends, s.Standby) {
+		for _, addr := range slices.Concat(s.Backends, s.Standby) {
 			t.byAddr[addr] = s
+		}
+	}
+	for i := range list { // a virtual address takes precedence over an outdated backend
+		for _, addr := range list[i].Addrs {
+			t.byAddr[addr] = &list[i]
 		}
 	}
 	return t
@@ -84,14 +101,32 @@ func (r *Registry) table() serviceTable {
 	return *r.services.Load()
 }
 
-// addrs returns the virtual addresses of a service.
-func (t serviceTable) addrs(k serviceKey) []netip.Addr {
+// service returns a service, or the zero Service.
+func (t serviceTable) service(k serviceKey) Service {
 	for _, s := range t.byName[k.name] {
 		if s.Subnet == k.subnet {
-			return s.Addrs
+			return *s
 		}
 	}
-	return nil
+	return Service{}
+}
+
+// isHeld reports whether some peer holds an IPv4 address for a service.
+func (t serviceTable) isHeld(k serviceKey) bool {
+	_, held := t.held[k]
+	return held
+}
+
+// virtual returns the virtual IPv4 addresses of all services.
+func (t serviceTable) virtual() (list []netip.Prefix) {
+	for _, s := range t.list {
+		for _, addr := range s.Addrs {
+			if addr.Is4() {
+				list = append(list, netip.PrefixFrom(addr, addr.BitLen()))
+			}
+		}
+	}
+	return list
 }
 
 // Services returns the services of all peers, sorted by name and subnet.
@@ -99,24 +134,32 @@ func (r *Registry) Services() []Service { return slices.Clone(r.table().list) }
 
 // ServiceOf returns the service that has addr as a virtual address or as a backend. It does not block.
 func (r *Registry) ServiceOf(addr netip.Addr) (Service, bool) {
-	s, ok := r.table().byAddr[addr]
-	return s, ok
+	if s := r.table().byAddr[addr]; s != nil {
+		return *s, true
+	}
+	return Service{}, false
 }
 
 // SetBackends replaces this peer's backends, and announces them to all peers. It ignores backends for
 // which [Registry.ServiceAddr] would reject the name or the subnet. After a restart, call it before the
-// bus runs, so that other peers see no gap.
+// bus runs, so that other peers see no gap. It does not wait for the disk or for other peers.
 func (r *Registry) SetBackends(backends []Backend) {
-	backends = slices.DeleteFunc(slices.Clone(backends), Backend.invalid)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !slices.Equal(backends, r.own.Backends) {
-		r.own.Backends = backends
-		r.announce()
+	if slices.Equal(backends, r.backends) {
+		return
 	}
+	r.backends = slices.Clone(backends)
+	r.own.Backends = slices.DeleteFunc(slices.Clone(backends), Backend.invalid)
+	for _, b := range r.own.Backends {
+		delete(r.wanted, b.key())
+	}
+	r.noteBackends(r.own.Backends)
+	r.announce()
 }
 
-func (b Backend) invalid() bool { return keyOf(b.Service, b.Addr).check() != nil }
+func (b Backend) key() serviceKey { return keyOf(b.Service, b.Addr) }
+func (b Backend) invalid() bool   { return b.key().check() != nil }
 
 // WithServices returns a table in which the name of a service has the virtual address instead of the
 // backends' addresses. That applies to the services in the subnets of the client's addresses. Use it only
@@ -135,7 +178,7 @@ func (v serviceNames) Lookup(name string) ([]netip.Addr, bool) {
 	addrs, ok := v.Names.Lookup(name)
 	recorded := len(addrs) > 0
 	for _, s := range v.registry.table().byName[keyOf(name, netip.Prefix{}).name] {
-		if !v.uses(s) {
+		if !v.uses(*s) {
 			continue
 		}
 		// A service keeps its address after its last backend has gone, but must not hide ordinary records.

@@ -6,10 +6,11 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"maps"
+	"iter"
 	"net"
 	"net/netip"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -26,10 +27,12 @@ const (
 	maxCandidates = 64
 	// claimPause is the time for the record of a peer that has just claimed the same address to arrive.
 	claimPause = 250 * time.Millisecond
-	// keepUnused is how long a service without backends keeps its address, which clients may have cached.
-	keepUnused = 24 * time.Hour
-	// maintainInterval also limits how often the backends of other peers are written to the store.
-	maintainInterval = 10 * time.Second
+	// maxDenials is how many candidates other peers may deny before a peer allocates any address instead.
+	maxDenials = 8
+	// windowSize is the number of addresses at the start of a peer's range among which it places virtual addresses.
+	// Workloads get the lowest addresses too, so the rest of the range stays available for networks. The window is
+	// not smaller, because a virtual address should seldom take an address that a user is about to assign by hand.
+	windowSize = 256
 )
 
 // heldAddr is the virtual IPv4 address of a service, which one peer holds in its allocator.
@@ -37,26 +40,39 @@ type heldAddr struct {
 	Service string       `json:"service"`
 	Addr    netip.Prefix `json:"addr"`
 	Network string       `json:"network,omitempty"` // ID; empty in the default network
+	// Expires is when the holder frees the address, in Unix milliseconds. It is zero while the service has
+	// backends, and in the records of release 0.5.
+	Expires int64 `json:"expires,omitempty"`
 }
 
 func (h heldAddr) key() serviceKey { return keyOf(h.Service, h.Addr) }
 func (h heldAddr) owner() string   { return serviceOwner + h.Service + "@" + h.Network }
 
-// heldBy returns the virtual addresses that an allocator has stored.
-func heldBy(a *ipam.Allocator) (held []heldAddr) {
+// same reports whether two records differ at most in their expiry.
+func (h heldAddr) same(other heldAddr) bool { return h.permanent() == other.permanent() }
+
+func (h heldAddr) permanent() heldAddr { return heldAddr{h.Service, h.Addr, h.Network, 0} }
+
+// heldBy returns the virtual addresses that an allocator has stored, with the expiry times from a stored list.
+func heldBy(a *ipam.Allocator, expiring []heldAddr) (held []heldAddr) {
+	expires := map[heldAddr]int64{}
+	for _, h := range expiring {
+		expires[h.permanent()] = h.Expires
+	}
 	for _, o := range a.Owners() {
 		if rest, ok := strings.CutPrefix(o.Owner, serviceOwner); ok {
 			name, id, _ := strings.Cut(rest, "@")
 			for _, addr := range o.Addrs {
-				held = append(held, heldAddr{name, addr, id})
+				h := heldAddr{Service: name, Addr: addr, Network: id}
+				h.Expires = expires[h]
+				held = append(held, h)
 			}
 		}
 	}
 	return held
 }
 
-// candidate returns one of a sequence of addresses that follows from the name. Peers that want an
-// address at the same moment therefore claim the same address, and the allocator lets only one succeed.
+// candidate returns one of a sequence of addresses in the subnet that follows from the name.
 func (k serviceKey) candidate(i int) netip.Addr {
 	hash, addr := sha256.Sum256(fmt.Appendf(nil, "%s %d", k.name, i)), k.subnet.Addr().AsSlice()
 	for j, mask := range net.CIDRMask(k.subnet.Bits(), 8*len(addr)) {
@@ -68,7 +84,8 @@ func (k serviceKey) candidate(i int) netip.Addr {
 
 // ServiceAddr returns the virtual address of the service with a full DNS name in a subnet, and allocates
 // the address if no peer has done so. Run allocates missing addresses too, but only every few seconds, so
-// call ServiceAddr before you add a backend or register its name.
+// call ServiceAddr before you add a backend or register its name. A new address is freed again after a
+// minute if the service has not got a backend by then.
 //
 // An IPv4 subnet must lie in the allocator's range. An IPv6 subnet must be a /64 or larger, in which the
 // address is a hash of the name and needs no allocation.
@@ -80,11 +97,11 @@ func (r *Registry) ServiceAddr(ctx context.Context, name string, subnet netip.Pr
 	if k.subnet.Addr().Is6() {
 		return k.candidate(0), nil
 	}
-	if err := r.claimFor(ctx, k); err != nil {
+	addr, err := r.obtain(ctx, k)
+	if err != nil {
 		return netip.Addr{}, fmt.Errorf("allocate an address for service %s in %s: %w", k.name, k.subnet, err)
 	}
-	r.updateServices()
-	return cmp.Or(r.table().addrs(k)...), nil
+	return addr, nil
 }
 
 // SetServiceRange makes this peer allocate the virtual IPv4 addresses of a subnet from a part of that
@@ -98,35 +115,66 @@ func (r *Registry) SetServiceRange(subnet, within netip.Prefix) {
 	}
 }
 
-// claimFor claims an address for a service, unless a peer holds an address already.
-func (r *Registry) claimFor(ctx context.Context, k serviceKey) error {
-	if r.isHeld(k) {
-		return nil
+// obtain returns the IPv4 address of a service. It allocates an address unless a peer holds one already.
+func (r *Registry) obtain(ctx context.Context, k serviceKey) (netip.Addr, error) {
+	for patience := time.Now().Add(leaseLife); ; {
+		r.mu.Lock()
+		r.wanted[k] = time.Now()
+		table, retiring, changed := r.table(), r.retiring[k], r.changed
+		r.mu.Unlock()
+		if table.isHeld(k) && !retiring {
+			return table.service(k).Addrs[0], nil
+		}
+		if !covers(r.universe, k.subnet) {
+			return netip.Addr{}, fmt.Errorf("%w: the address range is %s", ipam.ErrOutOfRange, r.universe)
+		}
+		if err := cmp.Or(r.WaitSync(ctx), r.cfg.IPAM.Prime(ctx)); err != nil {
+			return netip.Addr{}, err
+		}
+		if !retiring {
+			if r.isHeld(k) {
+				continue
+			}
+			// A second address for the service is better than none, so the wait for the lease is limited.
+			if release, granted := r.acquireLease(ctx, k); granted || time.Now().After(patience) {
+				if err := r.allocate(ctx, k); err != nil {
+					release()
+					return netip.Addr{}, err
+				}
+				r.updateServices()
+				continue
+			}
+		}
+		select {
+		case <-changed:
+		case <-time.After(claimPause):
+		case <-ctx.Done():
+			return netip.Addr{}, ctx.Err()
+		}
 	}
-	if err := cmp.Or(r.WaitSync(ctx), r.cfg.IPAM.Prime(ctx)); err != nil {
-		return err
-	}
-	if all, _ := netip.ParsePrefix(r.cfg.IPAM.Status().Range); !covers(all, k.subnet) {
-		return fmt.Errorf("%w: the address range is %s", ipam.ErrOutOfRange, all)
-	}
+}
+
+// isHeld reports whether any record that has arrived so far holds an address for a service.
+func (r *Registry) isHeld(k serviceKey) bool {
+	r.updateServices()
+	return r.table().isHeld(k)
+}
+
+// allocate gets an address for a service, unless another peer announces an address first.
+func (r *Registry) allocate(ctx context.Context, k serviceKey) error {
 	h := heldAddr{Service: k.name}
 	if n, _ := r.Containing(k.subnet.Addr()); n.Subnet == k.subnet {
 		h.Network = n.ID
 	}
-	candidates := slices.Clone(r.table().addrs(k)) // clients may know the address of a holder that has left
 	r.mu.Lock()
 	within := cmp.Or(r.serviceRanges[k.subnet], k.subnet)
 	r.mu.Unlock()
-	for i := range maxCandidates {
-		if addr := (serviceKey{k.name, within}).candidate(i); !slices.Contains(candidates, addr) {
-			candidates = append(candidates, addr)
-		}
-	}
-	for _, addr := range candidates {
+	ring, denials := r.cfg.IPAM.Status().Entries, 0
+	for addr := range r.addrsToClaim(k, within, ring) {
 		if r.isHeld(k) {
 			return nil
 		}
-		if h.Addr = netip.PrefixFrom(addr, k.subnet.Bits()); !r.mayClaim(h) {
+		if h.Addr = netip.PrefixFrom(addr, k.subnet.Bits()); !r.mayClaim(h, ring) {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, holdTimeout)
@@ -136,21 +184,80 @@ func (r *Registry) claimFor(ctx context.Context, k serviceKey) error {
 			r.noteAllocated(h)
 			return nil
 		}
+		if conflict, ok := errors.AsType[*ipam.ConflictError](err); ok && conflict.Owner != "" {
+			continue // a local owner has the address
+		}
 		if !errors.Is(err, ipam.ErrConflict) && !errors.Is(err, context.DeadlineExceeded) || backoff.Sleep(ctx, claimPause) != nil {
 			return err
 		}
+		if denials++; denials == maxDenials {
+			break
+		}
+	}
+	if r.isHeld(k) {
+		return nil
 	}
 	return r.allocateAny(ctx, h, within)
 }
 
-// allocateAny gets an address in a part of h's subnet, in which the reachable peers have too few free
-// addresses for a candidate to hit one. Peers that do this at the same moment get different addresses, and
-// the service then keeps them all, as after a partition.
+// addrsToClaim yields the addresses to try for a service, best first. An address from another peer's range
+// adds two permanent tokens to the ring. It is a candidate only if this peer has no range in the subnet, as
+// a station has not, or if the user has limited the choice.
+func (r *Registry) addrsToClaim(k serviceKey, within netip.Prefix, ring []ipam.Entry) iter.Seq[netip.Addr] {
+	list := slices.Clone(r.table().service(k).Addrs) // clients may know the address of a holder that has left
+	start, size := largestRange(ring, r.cfg.Bus.Self().Name, within)
+	hashed := serviceKey{k.name, within}.candidate
+	return func(yield func(netip.Addr) bool) {
+		tried := map[netip.Addr]bool{}
+		try := func(addr netip.Addr) bool {
+			again := tried[addr]
+			tried[addr] = true
+			return again || yield(addr)
+		}
+		for _, addr := range list {
+			if !try(addr) {
+				return
+			}
+		}
+		for i := 0; i < maxCandidates && size > 1; i++ {
+			if !try(fromNumber(start + number(hashed(i))%min(size, windowSize))) {
+				return
+			}
+		}
+		for i := 0; i < maxCandidates && (size <= 1 || within != k.subnet); i++ {
+			if !try(hashed(i)) {
+				return
+			}
+		}
+	}
+}
+
+// largestRange returns the largest part of a subnet that lies in one range of a peer.
+func largestRange(ring []ipam.Entry, name peer.Name, subnet netip.Prefix) (start, size uint64) {
+	first := number(subnet.Addr())
+	for _, e := range ring {
+		if e.Peer != name {
+			continue
+		}
+		from, to := span(e)
+		if from, to = max(from, first), min(to, first+1<<(32-subnet.Bits())); from < to && to-from > size {
+			start, size = from, to-from
+		}
+	}
+	return start, size
+}
+
+// allocateAny gets an address in a part of h's subnet after the candidates have failed. The allocator then asks
+// other peers for a range, or has the address of an ended service released.
 func (r *Registry) allocateAny(ctx context.Context, h heldAddr, within netip.Prefix) error {
 	if within.Bits() > 30 { // the candidates have covered it
 		return ipam.ErrExhausted
 	}
-	limited, cancel := context.WithTimeout(ctx, holdTimeout)
+	timeout := holdTimeout
+	if len(r.evictable(within)) > 0 {
+		timeout += forgetTimeout
+	}
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	got, err := r.cfg.IPAM.Allocate(limited, h.owner(), within)
 	if err != nil {
@@ -167,103 +274,29 @@ func (r *Registry) allocateAny(ctx context.Context, h heldAddr, within netip.Pre
 
 func (r *Registry) noteAllocated(h heldAddr) {
 	r.cfg.Log.Info("service address allocated", "service", h.Service, "addr", h.Addr.Addr())
-	r.setHeld(h, true)
-}
-
-func (r *Registry) isHeld(k serviceKey) bool {
+	h.Expires = time.Now().Add(keepUnserved).UnixMilli()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.ContainsFunc(append(slices.Collect(maps.Values(r.state.Peers)), r.own), func(p peerRecord) bool {
-		return slices.ContainsFunc(p.Held, func(h heldAddr) bool { return h.key() == k })
-	})
+	if !slices.ContainsFunc(r.own.Held, h.same) { // a concurrent call may have got the same address
+		r.own.Held = append(slices.Clip(r.own.Held), h)
+		r.announce()
+	}
 }
 
 // mayClaim reports whether an address suits its service, and whether the peer that must grant it can.
-func (r *Registry) mayClaim(h heldAddr) bool {
+func (r *Registry) mayClaim(h heldAddr, ring []ipam.Entry) bool {
 	addr := h.Addr.Addr()
-	for name := range r.owners(netip.PrefixFrom(addr, addr.BitLen())) {
-		if _, member := r.cfg.Bus.Member(name); !member || name != r.cfg.Bus.Self().Name && r.suspect(name) {
-			return false
-		}
-	}
 	n, _ := r.Containing(addr)
 	other, taken := r.ServiceOf(addr)
 	isHost := h.Addr.Contains(addr.Prev()) && h.Addr.Contains(addr.Next()) // neither the first address nor the last
-	return isHost && n.ID == h.Network && (!taken || keyOf(other.Name, other.Subnet) == h.key())
+	if !isHost || n.ID != h.Network || taken && keyOf(other.Name, other.Subnet) != h.key() {
+		return false
+	}
+	i := sort.Search(len(ring), func(i int) bool { _, end := span(ring[i]); return number(addr) < end })
+	return i < len(ring) && r.responds(ring[i].Peer)
 }
 
-func (r *Registry) setHeld(h heldAddr, held bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.own.Held = slices.DeleteFunc(slices.Clone(r.own.Held), func(other heldAddr) bool { return other == h }); held {
-		r.own.Held = append(r.own.Held, h)
-	}
-	r.announce()
-}
-
-// maintainServices frees, takes over and stores virtual addresses until ctx is done.
-func (r *Registry) maintainServices(ctx context.Context) {
-	used := map[heldAddr]time.Time{} // when each of this peer's addresses last had a backend
-	for r.WaitSync(ctx) == nil && ctx.Err() == nil {
-		r.forgetDeparted()
-		if err := r.learn(state{}); err != nil {
-			r.cfg.Log.Warn("services not stored", "err", err)
-		}
-		r.mu.Lock()
-		own, changed := r.own, r.changed
-		r.mu.Unlock()
-		limited, cancel := context.WithTimeout(ctx, maintainInterval)
-		for _, h := range own.Held {
-			if s, _ := r.ServiceOf(h.Addr.Addr()); len(s.Backends) > 0 || used[h].IsZero() {
-				used[h] = time.Now()
-			}
-			if r.freeIfObsolete(limited, h, time.Since(used[h]) > keepUnused) {
-				delete(used, h)
-			}
-		}
-		for _, b := range own.Backends {
-			if k := keyOf(b.Service, b.Addr); k.subnet.Addr().Is4() {
-				_ = r.claimFor(limited, k) // the Service shows that it has no address, and the next pass retries
-			}
-		}
-		cancel()
-		select {
-		case <-changed: // a network may have been removed
-		case <-time.After(maintainInterval):
-		case <-ctx.Done():
-		}
-	}
-	_ = r.learn(state{}) // the next run then starts from the previous state
-}
-
-// freeIfObsolete gives up an address that is unused, whose network was removed, or that another peer has
-// allocated during a long absence of this peer.
-func (r *Registry) freeIfObsolete(ctx context.Context, h heldAddr, unused bool) (freed bool) {
-	if _, gone := r.find(h.Network); unused || h.Network != "" && gone != nil {
-		_ = r.cfg.IPAM.Free(ctx, h.owner(), h.Addr.Addr()) // the lookup below shows the result
-	} else {
-		_, _ = r.cfg.IPAM.Verify(ctx, h.owner()) // likewise
-	}
-	if freed = !slices.Contains(r.cfg.IPAM.Lookup(h.owner(), h.Addr.Masked()), h.Addr); freed {
-		r.setHeld(h, false)
-	}
-	return freed
-}
-
-// forgetDeparted drops the records of peers that have left and own no addresses any more. That turns a
-// suspicion into a fact, because other peers may now allocate the addresses of their backends.
-func (r *Registry) forgetDeparted() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.state.Suspects) == 0 {
-		return
-	}
-	ring := r.cfg.IPAM.Status().Entries
-	maps.DeleteFunc(r.state.Peers, func(name peer.Name, p peerRecord) bool {
-		departed := !r.announcing[name] && len(ring) > 0 && !slices.ContainsFunc(ring, func(e ipam.Entry) bool { return e.Peer == name })
-		if departed && len(p.Routes) > 0 {
-			_ = r.records.Delete(gatewayKey + name.String()) // it fails only when Run has returned
-		}
-		return departed
-	})
+// responds reports whether a call to a peer is likely to get a response.
+func (r *Registry) responds(name peer.Name) bool {
+	return name == r.cfg.Bus.Self().Name || r.isMember(name) && !r.suspect(name)
 }

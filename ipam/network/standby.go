@@ -83,7 +83,7 @@ func (r *Registry) claimRoutes(failed peer.Name) (active map[peer.Name]bool) {
 	r.mu.Unlock()
 	if changed {
 		r.updateRoutes()
-		_ = r.learn(state{}) // a crash must not lower the term; maintainServices retries, and logs the error
+		_ = r.learn(news{}) // a crash must not lower the term; maintainServices retries, and logs the error
 	}
 	return active
 }

@@ -1,14 +1,11 @@
 package network
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
-	"sync"
 
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/peer"
@@ -40,16 +37,17 @@ func (r *Registry) peerRecord(name peer.Name) (p peerRecord, known bool) {
 // state holds the records that a peer stores. No network ID is in both Networks and Removed.
 type state struct {
 	Networks map[string]Network `json:"networks,omitempty"`
-	Removed  map[string]bool    `json:"removed,omitempty"`
+	Removed  removals           `json:"removed,omitzero"`
 	// Peers holds the last record of each other peer that takes part in services or routes. It lets this peer
 	// keep their backends and gateways if it restarts while their daemons are down.
 	Peers    map[peer.Name]peerRecord `json:"peers,omitempty"`
 	Suspects map[peer.Name]bool       `json:"suspects,omitempty"`
-	Offers   []offerRecord            `json:"offers,omitempty"` // of this peer
+	Offers   []offerRecord            `json:"offers,omitempty"`   // of this peer
+	Expiring []heldAddr               `json:"expiring,omitempty"` // this peer's virtual addresses without backends
 }
 
 func newState() state {
-	return state{Networks: map[string]Network{}, Removed: map[string]bool{}, Peers: map[peer.Name]peerRecord{}}
+	return state{Networks: map[string]Network{}, Peers: map[peer.Name]peerRecord{}}
 }
 
 func decodeState(data []byte) (state, error) {
@@ -60,119 +58,75 @@ func decodeState(data []byte) (state, error) {
 	if err := json.Unmarshal(data, &stored); err != nil {
 		return s, err
 	}
+	s.Removed = stored.Removed
 	for _, n := range stored.Networks {
 		if err := n.check(); err != nil {
 			return s, err
 		}
+		s.merge(news{created: []Network{n}})
 	}
 	for name, p := range stored.Peers {
 		s.Peers[name] = p.valid()
 	}
-	s.Suspects, s.Offers = stored.Suspects, validOffers(stored.Offers)
-	s.merge(stored)
+	s.Suspects, s.Offers, s.Expiring = stored.Suspects, validOffers(stored.Offers), append(s.Expiring, stored.Expiring...)
 	return s, nil
 }
 
-// merge adds the networks and removals of other to s, and reports whether s has changed.
-func (s state) merge(other state) (changed bool) {
-	for id := range other.Removed {
-		changed = changed || !s.Removed[id]
-		s.Removed[id] = true
+// news are creations and removals of networks, which the state may know already.
+type news struct {
+	created []Network
+	removed []string // IDs
+}
+
+// merge adds news to s, and reports whether s has changed.
+func (s *state) merge(n news) (changed bool) {
+	for _, id := range n.removed {
+		changed = s.Removed.add(id) || changed
 		delete(s.Networks, id)
 	}
-	for _, n := range other.Networks {
-		if _, known := s.Networks[n.ID]; !known && !s.Removed[n.ID] {
-			s.Networks[n.ID], changed = n, true
+	for _, created := range n.created {
+		if _, known := s.Networks[created.ID]; !known && !s.Removed.all[created.ID] {
+			s.Networks[created.ID], changed = created, true
 		}
 	}
 	return changed
 }
 
-// replicate keeps the state and the replicated map equal until ctx is done.
-func (r *Registry) replicate(ctx context.Context) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	dirty := make(chan struct{}, 1) // lets one pass, and one write to the disk, cover many events
-	wg.Go(func() {
-		for e := range r.records.Watch(ctx) {
-			if strings.HasPrefix(e.Key, peerKey) {
-				r.notePeer(e)
-			} else if strings.HasPrefix(e.Key, gatewayKey) {
-				r.noteGateway(e)
-			} else {
-				chans.Wake(dirty)
-			}
-		}
-	})
-	limited, cancel := context.WithTimeout(ctx, syncTimeout)
-	_ = r.records.WaitSync(limited) // the stored state has to do if no other peer has a Registry
-	cancel()
-	for first := true; ; first = false {
-		if err := r.learn(r.received()); err != nil {
-			r.cfg.Log.Warn("networks not stored", "err", err)
-		}
-		if first {
-			close(r.synced)
-		}
-		select {
-		case <-dirty:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// received returns the valid records of the replicated map.
-func (r *Registry) received() state {
-	s := newState()
-	for key, value := range r.records.All() {
-		var n Network
-		if id, ok := strings.CutPrefix(key, removedKey); ok && idPattern.MatchString(id) {
-			s.Removed[id] = true
-		} else if strings.HasPrefix(key, networkKey) && json.Unmarshal(value, &n) == nil && key == networkKey+n.ID && n.check() == nil {
-			s.Networks[n.ID] = n
-		}
-	}
-	return s
-}
-
-// learn merges records into the state, stores the state, and publishes the records that the map lacks.
-// If the state cannot be stored, it still takes effect, and the next call tries again.
-func (r *Registry) learn(records state) (err error) {
+// learn merges news into the state, stores the state if it has changed, and publishes the news that the map
+// lacks. If the state cannot be stored, it still takes effect, and the next call tries again.
+func (r *Registry) learn(n news) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.state.merge(records) || r.unsaved {
-		if r.cfg.SaveState != nil {
-			data, _ := json.Marshal(r.state) // maps of plain values
-			if err = r.cfg.SaveState(data); err != nil {
-				err = fmt.Errorf("store the networks: %w", err)
-			}
-		}
-		r.unsaved = err != nil
+	changed := r.state.merge(n)
+	r.unsaved = r.unsaved || changed
+	err := r.save()
+	if changed {
 		maps.DeleteFunc(r.holds, func(_ string, h hold) bool { return r.settled(h) })
 		r.apply()
 	}
-	r.publish()
+	for _, created := range n.created {
+		r.publish(created.ID)
+	}
+	for _, id := range n.removed {
+		r.publish(id)
+	}
 	return err
 }
 
-// publish writes the records that the replicated map lacks. The map is not stored, so it is empty after
-// all peers have restarted. Writes fail only when Run has returned. The caller holds mu.
-func (r *Registry) publish() {
-	for id, n := range r.state.Networks {
-		if _, ok := r.records.Get(networkKey + id); !ok {
-			value, _ := json.Marshal(n) // plain values
-			_ = r.records.Set(networkKey+id, value)
-		}
+// save stores the state if it has unsaved changes. The caller holds mu.
+func (r *Registry) save() error {
+	if !r.unsaved || r.cfg.SaveState == nil {
+		return nil
 	}
-	for id := range r.state.Removed {
-		if _, ok := r.records.Get(removedKey + id); !ok {
-			_ = r.records.Set(removedKey+id, nil)
-		}
+	data, _ := json.Marshal(r.state) // plain values
+	if err := r.cfg.SaveState(data); err != nil {
+		return fmt.Errorf("store the networks: %w", err)
 	}
+	r.unsaved = false
+	return nil
 }
 
-// apply makes a change of the state or the holds take effect. The caller holds mu.
+// apply makes a change of the networks take effect. The caller holds mu.
 func (r *Registry) apply() {
 	list := slices.SortedFunc(maps.Values(r.state.Networks), byName)
 	r.exclude()
@@ -181,8 +135,16 @@ func (r *Registry) apply() {
 		subnets[i] = n.Subnet
 	}
 	r.cfg.IPAM.Spread(subnets)
-	r.list.Store(&list)
-	chans.Wake(r.peersChanged) // services name their network
+	r.list.Store(newNetworkTable(list))
+	r.invalidate() // services name their network
+	if slices.ContainsFunc(r.own.Held, r.isOrphan) {
+		chans.Wake(r.maintain)
+	}
+	r.notify()
+}
+
+// notify wakes the callers that wait for r.changed. The caller holds mu.
+func (r *Registry) notify() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }

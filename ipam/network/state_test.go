@@ -19,7 +19,7 @@ func FuzzState(f *testing.F) {
 		}
 		for id, n := range s.Networks {
 			require.NoError(t, n.check())
-			require.False(t, s.Removed[id])
+			require.False(t, s.Removed.all[id])
 		}
 		encoded, err := json.Marshal(s)
 		require.NoError(t, err)

@@ -24,7 +24,7 @@ const (
 // propose returns the requested network with its subnets, which overlap no known network. from is
 // the requesting peer.
 func (r *Registry) propose(from peer.Name, request createRequest, avoid []netip.Prefix) (n Network, err error) {
-	n, existing, ring := request.Want, *r.list.Load(), r.cfg.IPAM.Status()
+	n, existing, ring := request.Want, r.networks(), r.cfg.IPAM.Status()
 	all, _ := netip.ParsePrefix(ring.Range) // the allocator has formatted it
 	standard, firstAttempt := r.cfg.IPAM.DefaultSubnet(), len(avoid) == 0
 	if len(existing) >= maxNetworks {
@@ -90,6 +90,10 @@ func span(e ipam.Entry) (start, end uint64) {
 
 func number(a netip.Addr) uint64 { return uint64(binary.BigEndian.Uint32(a.AsSlice())) }
 
+func fromNumber(n uint64) netip.Addr {
+	return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(n))))
+}
+
 // chooseSubnet returns the highest subnet of standard in the ranges of an eligible peer, or zero. Peers
 // allocate the lowest addresses of a range first, so the highest addresses are rarely in use.
 //
@@ -111,6 +115,10 @@ func chooseSubnet(ring []ipam.Entry, eligible func(peer.Name) bool, unused func(
 			origin[i] = origin[i-1]
 		}
 	}
+	exact := make(map[netip.Prefix]bool, len(avoid)) // saves a search of avoid for each subnet of the usual size
+	for _, p := range avoid {
+		exact[p] = true
+	}
 	rangeAt := func(a uint64) int { return sort.Search(len(starts), func(i int) bool { return starts[i] > a }) - 1 }
 	end = min(end, first+1<<(32-standard.Bits()))
 	for end -= end % size; end >= max(first, starts[0])+size; end -= size {
@@ -119,8 +127,7 @@ func chooseSubnet(ring []ipam.Entry, eligible func(peer.Name) bool, unused func(
 		if !inOneRange && (!eligible(origin[low]) || slices.ContainsFunc(ring[low:high+1], func(e ipam.Entry) bool { return !unused(e) })) {
 			continue
 		}
-		p := netip.PrefixFrom(netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(end-size)))), bits)
-		if !slices.ContainsFunc(avoid, p.Overlaps) {
+		if p := netip.PrefixFrom(fromNumber(end-size), bits); !exact[p] && !slices.ContainsFunc(avoid, p.Overlaps) {
 			return p
 		}
 	}
@@ -150,10 +157,10 @@ type owner struct {
 	inUse       uint64 // the addresses that it has allocated in its ranges there, by its last report
 }
 
-// owners returns the peers that own a part of an IPv4 subnet.
-func (r *Registry) owners(subnet netip.Prefix) map[peer.Name]owner {
+// ownersOf returns the peers that own a part of an IPv4 subnet.
+func ownersOf(ring []ipam.Entry, subnet netip.Prefix) map[peer.Name]owner {
 	owners, first := map[peer.Name]owner{}, number(subnet.Addr())
-	for _, e := range r.cfg.IPAM.Status().Entries {
+	for _, e := range ring {
 		if start, end := span(e); start < first+1<<(32-subnet.Bits()) && first < end {
 			owners[e.Peer] = owner{describe(e.Peer, e.Nickname), owners[e.Peer].inUse + e.Size - min(e.Free, e.Size)}
 		}

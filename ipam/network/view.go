@@ -32,7 +32,7 @@ func (r *Registry) View(table Names, memberships ...netip.Prefix) Names {
 // instead of a Registry. client lists the client's addresses with their prefix lengths.
 func Resolve(table Names, networks []Network, services []Service, name string, client ...netip.Prefix) []netip.Addr {
 	var r Registry
-	r.list.Store(&networks)
+	r.list.Store(newNetworkTable(networks))
 	r.services.Store(newServiceTable(services))
 	addrs, _ := r.View(r.WithServices(table, client...), client...).Lookup(name)
 	return addrs

@@ -1,0 +1,160 @@
+package network_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+)
+
+// A busyHost is a cluster of one host with many networks, each of which has a service with a backend.
+type busyHost struct {
+	*network.Registry
+	names    *dns.Table
+	backends []network.Backend
+	stored   atomic.Int64 // bytes
+}
+
+func startBusyHost(tb testing.TB, networks, removed int) *busyHost {
+	h, state := new(busyHost), map[string]map[string]any{"networks": {}, "removed": {}}
+	for i := range networks {
+		n := network.Network{ID: fmt.Sprintf("a%011x", i), Name: fmt.Sprint("net", i), Subnet: prefix(fmt.Sprintf("10.%d.%d.0/24", 47-i/256, 255-i%256))}
+		state["networks"][n.ID] = n
+		h.backends = append(h.backends, network.Backend{Service: "web." + n.Name + ".weave.local", Addr: netip.PrefixFrom(n.Subnet.Addr().Next(), 24)})
+	}
+	for i := range removed {
+		state["removed"][fmt.Sprintf("b%011x", i)] = true
+	}
+	data, err := json.Marshal(state)
+	require.NoError(tb, err)
+	bus := gossiptest.New(gossiptest.Config{})
+	node := bus.Node(gossip.Member{Name: 1, UID: 1})
+	addrs, err := ipam.New(ipam.Config{Bus: node, Universe: prefix("10.32.0.0/12")})
+	require.NoError(tb, err)
+	h.names, err = dns.New(dns.Config{Bus: node})
+	require.NoError(tb, err)
+	save := func(data []byte) error { h.stored.Add(int64(len(data))); return nil }
+	h.Registry, err = network.New(network.Config{Bus: node, IPAM: addrs, State: data, SaveState: save})
+	require.NoError(tb, err)
+	var wg sync.WaitGroup
+	tb.Cleanup(wg.Wait)
+	for _, run := range []func(context.Context) error{bus.Run, addrs.Run, h.Run} {
+		wg.Go(func() { _ = run(tb.Context()) })
+	}
+	for _, b := range h.backends {
+		require.NoError(tb, addrs.Claim(tb.Context(), b.Service, b.Addr))
+		_, err := h.ServiceAddr(tb.Context(), b.Service, b.Addr)
+		require.NoError(tb, err)
+	}
+	h.SetBackends(h.backends)
+	return h
+}
+
+// query makes the calls of a DNS query and of an attach that changes no service.
+func (h *busyHost) query(tb testing.TB) {
+	b := h.backends[len(h.backends)-1]
+	n, _ := h.Containing(b.Addr.Addr())
+	_, errLookup := h.Lookup(context.Background(), n.Name)
+	virtual, err := h.ServiceAddr(context.Background(), b.Service, b.Addr)
+	_, isService := h.ServiceOf(virtual)
+	addrs, _ := h.WithServices(h.names, b.Addr).Lookup(b.Service)
+	if errLookup != nil || err != nil || !isService || len(addrs) != 1 {
+		tb.Fatal(errLookup, err, isService, addrs)
+	}
+}
+
+func (h *busyHost) createAndRemove(tb testing.TB) {
+	_, err := h.Create(context.Background(), network.Network{Name: "job"})
+	require.NoError(tb, err)
+	require.NoError(tb, h.Remove(context.Background(), "job"))
+}
+
+// memoryOf returns the bytes that all goroutines allocate because of f. A scan that copies or decodes its
+// elements shows in that figure, which does not depend on the load of the machine.
+func memoryOf(f func()) uint64 {
+	var before, after runtime.MemStats
+	time.Sleep(time.Minute)
+	runtime.ReadMemStats(&before)
+	f()
+	synctest.Wait()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
+}
+
+func TestCostOfQueries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var memory []uint64
+		for _, networks := range []int{2, 100} {
+			h := startBusyHost(t, networks, 0)
+			memory = append(memory, memoryOf(func() {
+				for range 1000 {
+					h.query(t)
+					h.SetBackends(h.backends)
+				}
+			}))
+			h.stored.Store(0)
+			h.SetBackends(append(h.backends, network.Backend{Service: h.backends[0].Service, Addr: prefix("10.47.255.2/24")}))
+			time.Sleep(time.Minute)
+			require.Zero(t, h.stored.Load(), "neither a new backend nor idle time may write to the disk")
+		}
+		require.Less(t, memory[1], 2*memory[0])
+	})
+}
+
+func BenchmarkQuery(b *testing.B) {
+	for _, networks := range []int{10, 1000} {
+		b.Run(fmt.Sprintf("networks=%d", networks), func(b *testing.B) {
+			h := startBusyHost(b, networks, 0)
+			b.ReportAllocs()
+			for b.Loop() {
+				h.query(b)
+			}
+		})
+	}
+}
+
+// BenchmarkBackendChange includes the rebuilding of the services, for which the benchmark waits.
+func BenchmarkBackendChange(b *testing.B) {
+	for _, networks := range []int{10, 100, 1000} {
+		b.Run(fmt.Sprintf("services=%d", networks), func(b *testing.B) {
+			h := startBusyHost(b, networks, 0)
+			extra := network.Backend{Service: h.backends[0].Service, Addr: prefix("10.47.255.2/24")}
+			for present := true; b.Loop(); present = !present {
+				if present {
+					h.SetBackends(append(h.backends, extra))
+				} else {
+					h.SetBackends(h.backends)
+				}
+				for s, _ := h.ServiceOf(h.backends[0].Addr.Addr()); (len(s.Backends) == 2) != present; s, _ = h.ServiceOf(h.backends[0].Addr.Addr()) {
+					runtime.Gosched()
+				}
+			}
+		})
+	}
+}
+
+func BenchmarkCreateAndRemove(b *testing.B) {
+	for _, size := range [][2]int{{1, 0}, {1, 10000}, {100, 0}} {
+		b.Run(fmt.Sprintf("networks=%d/removed=%d", size[0], size[1]), func(b *testing.B) {
+			h := startBusyHost(b, size[0], size[1])
+			h.createAndRemove(b)
+			for b.Loop() {
+				h.createAndRemove(b)
+			}
+		})
+	}
+}
