@@ -48,7 +48,7 @@ func startBusyHost(tb testing.TB, networks, removed int) *busyHost {
 	h.names, err = dns.New(dns.Config{Bus: node})
 	require.NoError(tb, err)
 	save := func(data []byte) error { h.stored.Add(int64(len(data))); return nil }
-	h.Registry, err = network.New(network.Config{Bus: node, IPAM: addrs, State: data, SaveState: save})
+	h.Registry, err = network.New(network.Config{Bus: node, IPAM: addrs, State: data, SaveState: save, SaveArchive: save})
 	require.NoError(tb, err)
 	var wg sync.WaitGroup
 	tb.Cleanup(wg.Wait)
@@ -112,6 +112,27 @@ func TestCostOfQueries(t *testing.T) {
 			require.Zero(t, h.stored.Load(), "neither a new backend nor idle time may write to the disk")
 		}
 		require.Less(t, memory[1], 2*memory[0])
+	})
+}
+
+func TestCostOfRemovedNetworks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var memory []uint64
+		var stored []int64
+		for _, removed := range []int{128, 5000} {
+			h := startBusyHost(t, 1, removed)
+			h.createAndRemove(t)
+			h.stored.Store(0)
+			memory = append(memory, memoryOf(func() {
+				for range 20 {
+					h.createAndRemove(t)
+					time.Sleep(5 * time.Second)
+				}
+			}))
+			stored = append(stored, h.stored.Load())
+		}
+		require.Less(t, memory[1], 2*memory[0])
+		require.Less(t, stored[1], 2*stored[0])
 	})
 }
 

@@ -2,6 +2,7 @@ package network_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -40,10 +41,10 @@ type host struct {
 	addrs             *ipam.Allocator
 	names             *dns.Table
 	state             []byte
+	archive           [][]byte
 	store             ipam.Store // may be nil
 	notified          atomic.Pointer[[]network.Service]
 	onServices        atomic.Pointer[func()] // is called before notified changes
-	saves             atomic.Int64
 	stop              func()
 }
 
@@ -79,7 +80,8 @@ func (c *cluster) start(h *host, registry bool) {
 	parts := []func(context.Context) error{h.addrs.Run, addrs6.Run}
 	if registry {
 		h.Registry, err = network.New(network.Config{
-			Bus: node, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: func(data []byte) error { h.state = data; h.saves.Add(1); return nil },
+			Bus: node, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: func(data []byte) error { h.state = data; return nil },
+			Archive: h.archive, SaveArchive: func(data []byte) error { h.archive = append(h.archive, data); return nil },
 			Suspect: func(p peer.Name) bool { _, silent := c.silent.Load(p); return silent },
 			Probe:   func(p peer.Name) bool { _, relayed := c.relayed.Load(p); return !relayed },
 			OnServices: func(list []network.Service) {
@@ -275,6 +277,32 @@ func TestRemovalOutlivesRestarts(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.start(a, true)
 		c.requireNetworks(again, blog)
+	})
+}
+
+func TestArchivedRemovalOutlivesRestarts(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[0], c.hosts[1]
+		shop := a.create(t, "shop")
+		c.requireNetworks(shop)
+		b.stop()
+		time.Sleep(time.Minute)
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+		var last network.Network
+		for range 255 {
+			last = a.create(t, "job")
+			require.NoError(t, a.Remove(t.Context(), "job"))
+		}
+		a.stop()
+		var released struct{ Removed map[string]bool } // the type in release 0.5
+		require.NoError(t, json.Unmarshal(a.state, &released))
+		require.True(t, released.Removed[last.ID] && !released.Removed[shop.ID])
+		c.start(b, true)
+		time.Sleep(time.Minute)
+		c.start(a, true)
+		c.requireNetworks()
+		a.create(t, "blog")
+		require.Len(t, a.archive, 1, "removals were archived twice")
 	})
 }
 

@@ -40,6 +40,11 @@ type Config struct {
 	// SaveState durably stores the networks, their removals and the backends of other peers. If it is nil,
 	// they last only as long as another peer has them. It is called with locks held, and must not call the Registry.
 	SaveState func([]byte) error
+	// Archive has the data of all calls of SaveArchive in previous runs, in any order.
+	Archive [][]byte
+	// SaveArchive durably stores old removals of networks, in addition to the data of all earlier calls. It is called
+	// like SaveState. If it is nil, the removals stay in the state, which then grows by 20 bytes with each removal.
+	SaveArchive func([]byte) error
 	// InUse returns the name of a local member of a network, or "" if it has no such member. A network with
 	// members cannot be removed. By default, every allocated address in its subnets counts as a member.
 	InUse func(Network) string
@@ -122,6 +127,9 @@ func New(c Config) (*Registry, error) {
 	var err error
 	if r.state, err = decodeState(c.State); err != nil {
 		return nil, fmt.Errorf("network: invalid Config.State: %w", err)
+	}
+	if err := r.state.restoreArchive(c.Archive); err != nil {
+		return nil, fmt.Errorf("network: invalid Config.Archive: %w", err)
 	}
 	if r.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel}); err != nil {
 		return nil, fmt.Errorf("network: %w", err)

@@ -118,6 +118,11 @@ func (r *Registry) save() error {
 	if !r.unsaved || r.cfg.SaveState == nil {
 		return nil
 	}
+	if r.cfg.SaveArchive != nil {
+		if err := r.state.Removed.archive(r.cfg.SaveArchive); err != nil { // the state keeps them until the next attempt
+			r.cfg.Log.Warn("removed networks not archived", "err", err)
+		}
+	}
 	data, _ := json.Marshal(r.state) // plain values
 	if err := r.cfg.SaveState(data); err != nil {
 		return fmt.Errorf("store the networks: %w", err)

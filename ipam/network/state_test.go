@@ -13,6 +13,7 @@ func FuzzState(f *testing.F) {
 	f.Add([]byte(`{"networks":{"x":{"id":"x","name":"-","subnet":"::/0"}}}`))
 	f.Add([]byte(`{"offers":[{"prefix":"192.168.7.0/24","via":"10.32.0.1/12","term":2},{"prefix":"192.168.7.1/24"}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		_ = new(state).restoreArchive([][]byte{data}) // it must not panic
 		s, err := decodeState(data)
 		if err != nil {
 			return
