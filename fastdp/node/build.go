@@ -254,8 +254,13 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 	if _, err := b.store.Lookup(store.KeyNetworks, &state); err != nil {
 		return c, fmt.Errorf("read the networks in the state file: %w: %w", boltfile.ErrDamaged, err)
 	}
+	archive, err := b.store.OpenArchive()
+	if err != nil {
+		return c, fmt.Errorf("read the removed networks in the state file: %w: %w", boltfile.ErrDamaged, err)
+	}
 	b.routesChanged = make(chan struct{}, 1)
 	return network.Config{
+		Archive: archive.Restored, SaveArchive: archive.Add,
 		OnRoutes:   func() { chans.Wake(b.routesChanged) },
 		Unenforced: b.host.Status().Unisolated,
 		InUse:      func(n network.Network) string { return b.attachments.Networks.InUse(n) },
