@@ -105,7 +105,7 @@ func (rq *requests) missing(now time.Time) map[netip.Prefix]int {
 		}
 	}
 	for a, requested := range rq.eviction.expected {
-		if rq.authority(a) == rq.self || now.Sub(requested).Abs() >= tick {
+		if now.Sub(requested).Abs() >= tick {
 			delete(rq.eviction.expected, a)
 			continue
 		}
@@ -117,6 +117,11 @@ func (rq *requests) missing(now time.Time) map[netip.Prefix]int {
 	}
 	maps.DeleteFunc(count, func(_ netip.Prefix, n int) bool { return n <= 0 })
 	return count
+}
+
+// noteEvicted stops expecting the evicted addresses that have arrived.
+func (rq *requests) noteEvicted() {
+	maps.DeleteFunc(rq.eviction.expected, func(a addr.Addr, _ time.Time) bool { return rq.isUsable(a) })
 }
 
 // requestEvicted asks for the evicted addresses in other peers' ranges. Their owners report them as free only later.

@@ -35,6 +35,7 @@ type requests struct {
 func (rq *requests) retry(now time.Time) {
 	defer rq.answerWatchers()
 	rq.restoreVerified()
+	rq.noteEvicted()
 	q := &rq.waiting
 	if q.len() == 0 {
 		return

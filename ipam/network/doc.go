@@ -46,7 +46,7 @@
 //   - Two sides of a partition can create the same name. Neither network wins when they meet:
 //     [Registry.Lookup] fails with [ErrConflict] until one is removed, and existing members keep working.
 //   - A virtual address is allocated like any other address. It does not change while the service has
-//     backends, or for a day afterwards.
+//     backends. It stays for a day afterwards, unless its subnet is full and the address is needed.
 //
 // The protocol is described in docs/protocol/networks.md.
 package network

@@ -147,6 +147,20 @@ func TestReturningServiceKeepsItsAddress(t *testing.T) {
 	})
 }
 
+// A station owns only single addresses.
+func TestPeerWithoutRangesInFullSubnet(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		subnet, virtual := fullNetwork(t, c.hosts...)
+		station := &host{name: 9}
+		c.start(station, true)
+		require.Equal(t, virtual[1], station.startJob(t, "web", subnet))
+		require.Equal(t, []netip.Prefix{netip.PrefixFrom(virtual[0], 28)}, station.addrs.Lookup("job", subnet))
+		_, err := station.ServiceAddr(t.Context(), "web", c.universe)
+		require.NoError(t, err)
+		require.Zero(t, station.addrs.Status().FreeIPs, "the station has taken a range")
+	})
+}
+
 func TestStuckPeerDoesNotKeepSubnetFull(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
 		subnet, virtual := fullNetwork(t, c.hosts[0])

@@ -15,7 +15,7 @@ const (
 	// keepUnserved is how long a service keeps its address if it has never had a backend, usually because
 	// the request for its first backend has failed.
 	keepUnserved = time.Minute
-	// expiryGrace is how long after the start no address expires. Its service may have got backends on other
+	// expiryGrace is how long after the start no address expires. Its service may have gained backends on other
 	// peers while this peer was down.
 	expiryGrace = time.Minute
 	// maintainInterval also limits how often expiry times and the backends of other peers are written to the store.

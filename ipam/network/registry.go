@@ -37,8 +37,9 @@ type Config struct {
 	IPAM6 *ipam.BlockAllocator
 	// State is the data that a previous run passed to SaveState, or nil.
 	State []byte
-	// SaveState durably stores the networks, their removals and the backends of other peers. If it is nil,
-	// they last only as long as another peer has them. It is called with locks held, and must not call the Registry.
+	// SaveState durably stores the networks, their removals, the backends of other peers, and when the addresses
+	// of ended services expire. If it is nil, the records last only as long as another peer has them, and a restart
+	// renews the addresses. It is called with locks held, and must not call the Registry.
 	SaveState func([]byte) error
 	// Archive has the data of all calls of SaveArchive in previous runs, in any order.
 	Archive [][]byte
@@ -56,7 +57,8 @@ type Config struct {
 	// If it is nil, only peers that have left the mesh are suspect.
 	Suspect func(peer.Name) bool
 	// OnServices, if not nil, is called with all services whenever they change, one call at a time. The
-	// methods of the Registry show the change when it has returned. It must not call [Registry.ServiceAddr].
+	// methods of the Registry show the change when it has returned. An address that has left the list may be
+	// reused from then on, so the clients must have stopped translating it. It must not call [Registry.ServiceAddr].
 	OnServices func([]Service)
 	// Probe, if not nil, has the direct path to a peer probed quickly, and reports whether that path works, as
 	// overlay.Forwarder.KeepBusy does. A standby gateway calls it for the active gateway 40 times a second, and can

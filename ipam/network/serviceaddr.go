@@ -85,7 +85,7 @@ func (k serviceKey) candidate(i int) netip.Addr {
 // ServiceAddr returns the virtual address of the service with a full DNS name in a subnet, and allocates
 // the address if no peer has done so. Run allocates missing addresses too, but only every few seconds, so
 // call ServiceAddr before you add a backend or register its name. A new address is freed again after a
-// minute if the service has not got a backend by then.
+// minute if the service still has no backend then.
 //
 // An IPv4 subnet must lie in the allocator's range. An IPv6 subnet must be a /64 or larger, in which the
 // address is a hash of the name and needs no allocation.
@@ -135,7 +135,7 @@ func (r *Registry) obtain(ctx context.Context, k serviceKey) (netip.Addr, error)
 			if r.isHeld(k) {
 				continue
 			}
-			// A second address for the service is better than none, so the wait for the lease is limited.
+			// The wait for the lease is limited, because a second address does less harm than a failed call.
 			if release, granted := r.acquireLease(ctx, k); granted || time.Now().After(patience) {
 				if err := r.allocate(ctx, k); err != nil {
 					release()
@@ -162,7 +162,7 @@ func (r *Registry) isHeld(k serviceKey) bool {
 
 // allocate gets an address for a service, unless another peer announces an address first.
 func (r *Registry) allocate(ctx context.Context, k serviceKey) error {
-	h := heldAddr{Service: k.name}
+	h := heldAddr{Service: k.name, Addr: k.subnet}
 	if n, _ := r.Containing(k.subnet.Addr()); n.Subnet == k.subnet {
 		h.Network = n.ID
 	}
@@ -201,11 +201,12 @@ func (r *Registry) allocate(ctx context.Context, k serviceKey) error {
 }
 
 // addrsToClaim yields the addresses to try for a service, best first. An address from another peer's range
-// adds two permanent tokens to the ring. It is a candidate only if this peer has no range in the subnet, as
-// a station has not, or if the user has limited the choice.
+// adds two permanent tokens to the ring. It is a candidate only if the user has limited the choice, or if this
+// peer owns only single addresses, as a station does, and so must not take a range away from the hosts.
 func (r *Registry) addrsToClaim(k serviceKey, within netip.Prefix, ring []ipam.Entry) iter.Seq[netip.Addr] {
 	list := slices.Clone(r.table().service(k).Addrs) // clients may know the address of a holder that has left
 	start, size := largestRange(ring, r.cfg.Bus.Self().Name, within)
+	_, largest := largestRange(ring, r.cfg.Bus.Self().Name, r.universe)
 	hashed := serviceKey{k.name, within}.candidate
 	return func(yield func(netip.Addr) bool) {
 		tried := map[netip.Addr]bool{}
@@ -224,7 +225,7 @@ func (r *Registry) addrsToClaim(k serviceKey, within netip.Prefix, ring []ipam.E
 				return
 			}
 		}
-		for i := 0; i < maxCandidates && (size <= 1 || within != k.subnet); i++ {
+		for i := 0; i < maxCandidates && (largest <= 1 || within != k.subnet); i++ {
 			if !try(hashed(i)) {
 				return
 			}
@@ -277,7 +278,7 @@ func (r *Registry) noteAllocated(h heldAddr) {
 	h.Expires = time.Now().Add(keepUnserved).UnixMilli()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !slices.ContainsFunc(r.own.Held, h.same) { // a concurrent call may have got the same address
+	if !slices.ContainsFunc(r.own.Held, h.same) { // a concurrent call may have allocated the same address
 		r.own.Held = append(slices.Clip(r.own.Held), h)
 		r.announce()
 	}
