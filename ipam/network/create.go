@@ -101,7 +101,7 @@ func (r *Registry) create(ctx context.Context, want Network) (Network, error) {
 
 func (r *Registry) coordinator() peer.Name {
 	for _, m := range r.cfg.Bus.Members() {
-		if _, known := r.peerRecord(m.Name); known {
+		if r.hasRecord(m.Name) {
 			return m.Name
 		}
 	}

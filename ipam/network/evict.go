@@ -174,7 +174,7 @@ func (r *Registry) forgetEverywhere(ctx context.Context, list []heldAddr) map[ne
 	var wg sync.WaitGroup
 	needed := map[netip.Addr]bool{}
 	for _, m := range r.cfg.Bus.Members() {
-		if _, known := r.records.Get(peerKey + m.Name.String()); !known || m.Name == r.cfg.Bus.Self().Name || !r.responds(m.Name) {
+		if !r.hasRecord(m.Name) || m.Name == r.cfg.Bus.Self().Name || !r.responds(m.Name) {
 			continue
 		}
 		wg.Go(func() {

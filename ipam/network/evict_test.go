@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -221,6 +222,7 @@ func TestRestartKeepsExpiry(t *testing.T) {
 		ended := time.Now()
 		second := h.runJob(t, "second", c.universe)
 		time.Sleep(15 * time.Second)
+		synctest.Wait()
 		stored := h.state // as after a crash
 		h.stop()
 		h.state = stored

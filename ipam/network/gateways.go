@@ -94,7 +94,7 @@ func (r *Registry) noteGateway(e gossip.MapEvent) {
 	}
 	var p peerRecord
 	_, known := r.state.Peers[name]
-	if _, announces := r.peerRecord(name); err != nil || known || announces || e.Deleted || json.Unmarshal(e.Value, &p) != nil {
+	if err != nil || known || r.hasRecord(name) || e.Deleted || json.Unmarshal(e.Value, &p) != nil {
 		return
 	}
 	r.state.Peers[name], r.unsaved = peerRecord{Routes: validOffers(p.Routes), Nickname: p.Nickname}, true

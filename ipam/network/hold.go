@@ -139,7 +139,7 @@ func (r *Registry) allocatedIn(n Network) string {
 func (r *Registry) holdEverywhere(ctx context.Context, h hold) error {
 	required := map[peer.Name]bool{}
 	for _, m := range r.cfg.Bus.Members() {
-		if _, known := r.peerRecord(m.Name); known {
+		if r.hasRecord(m.Name) {
 			required[m.Name] = false
 		}
 	}

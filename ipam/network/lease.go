@@ -37,7 +37,7 @@ type leaseRequest struct {
 // acquireLease asks for the lease of a service. The caller calls release if it then fails to allocate an address.
 func (r *Registry) acquireLease(ctx context.Context, k serviceKey) (release func(), granted bool) {
 	for _, name := range r.arbiters(k) {
-		if _, known := r.records.Get(peerKey + name.String()); !known || !r.responds(name) {
+		if !r.hasRecord(name) || !r.responds(name) {
 			continue
 		}
 		if r.call(ctx, name, "lease", leaseRequest{k.name, k.subnet, false}, &granted) == nil { // release 0.5 lacks the method

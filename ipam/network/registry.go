@@ -3,6 +3,7 @@ package network
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -259,8 +260,8 @@ func (r *Registry) Status() Status {
 		}
 	}
 	for _, m := range r.cfg.Bus.Members() {
-		p, known := r.peerRecord(m.Name)
-		if !known {
+		var p struct{ Unenforced string } // the part of a peerRecord that is needed
+		if value, known := r.records.Get(peerKey + m.Name.String()); !known || json.Unmarshal(value, &p) != nil {
 			p.Unenforced = "an earlier release, Weave Net, or no IPv4 address range"
 		}
 		if p.Unenforced != "" {

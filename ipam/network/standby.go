@@ -136,7 +136,7 @@ func (r *Registry) witnesses(gateway peer.Name) (list []peer.Name) {
 		if name == gateway || name == r.cfg.Bus.Self().Name || len(list) == maxWitnesses {
 			continue
 		}
-		if _, ok := r.records.Get(peerKey + name.String()); ok {
+		if r.hasRecord(name) {
 			list = append(list, name)
 		}
 	}

@@ -29,9 +29,10 @@ type peerRecord struct {
 	Nickname   string        `json:"nickname,omitempty"` // only with Routes, to name a gateway that has left
 }
 
-func (r *Registry) peerRecord(name peer.Name) (p peerRecord, known bool) {
-	value, known := r.records.Get(peerKey + name.String())
-	return p, known && json.Unmarshal(value, &p) == nil
+// hasRecord reports whether a peer is a member with a Registry. It does not decode the record, which may be large.
+func (r *Registry) hasRecord(name peer.Name) bool {
+	_, known := r.records.Get(peerKey + name.String())
+	return known
 }
 
 // state holds the records that a peer stores. No network ID is in both Networks and Removed.

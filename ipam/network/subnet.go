@@ -42,7 +42,7 @@ func (r *Registry) propose(from peer.Name, request createRequest, avoid []netip.
 	if !n.Subnet.IsValid() {
 		capable := map[peer.Name]bool{}
 		for _, p := range ring.Peers {
-			_, capable[p.Peer] = r.peerRecord(p.Peer)
+			capable[p.Peer] = r.hasRecord(p.Peer)
 		}
 		unused := func(e ipam.Entry) bool { return capable[e.Peer] && e.Free == e.Size }
 		// The requester is about to allocate from the subnet, so its own ranges come first. After a failed
