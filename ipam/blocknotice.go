@@ -26,6 +26,8 @@ const (
 func (a *BlockAllocator) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	wg.Go(func() {
 		for e := range a.notices.Watch(ctx) {
 			if n, ok := block.ParseNotice(e.Key); ok && n.Peer != a.self {
