@@ -7,7 +7,7 @@ IPSEEDS  ?= 10000
 FUZZTIME ?= 30s
 KERNELS  ?= 5.10 6.1 6.12
 BENCH    ?= .
-MEASURE  ?= sleeve kernel failover scale streams memberlist
+MEASURE  ?= sleeve kernel failover scale dense streams memberlist
 # "./..." stops at module boundaries, so each module with tests for "make test" is listed.
 PACKAGES := ./... ./examples/weaver/... ./internal/bench/... ./internal/tools/...
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.

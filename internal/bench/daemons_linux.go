@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/daemon"
+	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -30,6 +31,7 @@ type weaverConfig struct {
 	Mode, Shortcut string
 	MTU, FullMesh  int
 	Range          netip.Prefix // zero turns off address allocation, and with it the rules for named networks
+	Seed           peer.Name    // owns the whole range at first; zero makes the peers vote
 	Network        string       // the containers' named network
 	FlowRecords    bool
 	Socket         string
@@ -50,11 +52,16 @@ func runWeaver(ctx context.Context, c weaverConfig) error {
 		}
 		return true, say(struct{}{})
 	})
+	var bootstrap ipam.Bootstrap
+	if c.Seed != 0 {
+		bootstrap = ipam.Seed(c.Seed)
+	}
 	return daemon.Run(ctx, daemon.Config{
 		Name: c.Name, Host: c.Host, Peers: c.Peers, Password: []byte(c.Password), Overlays: strings.Fields(c.Overlay),
 		Mode: daemon.Mode(c.Mode), Shortcut: c.Shortcut, MTU: c.MTU, FullMesh: c.FullMesh, Range: c.Range, FlowRecords: c.FlowRecords,
 		NoDNS: c.DNSListen == "", DNSListen: c.DNSListen, ResolvConf: c.ResolvConf, Expose: c.Expose, HTTPAddr: c.Socket, DBPrefix: c.Socket + "-",
-		Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Bootstrap: bootstrap,
+		Log:       slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 }
 

@@ -29,6 +29,7 @@ type measurement struct {
 
 func measurements() []measurement {
 	return []measurement{
+		{"dense", "one real daemon with 50 and 500 workloads, next to the CNI plugins: attach, idle, DNS, backend changes and restart", runDense},
 		{"dns", "the daemon's DNS server next to dnsmasq: queries per CPU-second for local and outside names", runDNS},
 		{"failover", "how long traffic stops when a path, a relay or a daemon fails", runFailover},
 		{"fastdp", "two containers on two hosts in the kernel: fastdp next to VXLAN, in the clear and in ESP; many MACs", runFastDP},

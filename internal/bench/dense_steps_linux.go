@@ -1,0 +1,227 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/net/dns/dnsmessage"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/ipam/network"
+)
+
+const (
+	// The daemon is quiet when it uses less than 2 % of a core for quietWindow.
+	quietWindow = 300 * time.Millisecond
+	quietCPU    = quietWindow / 50
+
+	denseQueries = 2000
+	flowPort     = 7
+	flowTimeout  = 10 * time.Millisecond // the resolution with which flows are timed
+)
+
+func millis(d time.Duration) float64 { return d.Seconds() * 1000 }
+
+func (s *denseSite) cpu() time.Duration { return processCPU(s.measured.Pid) }
+
+// awaitQuiet waits until the daemon has finished the work that follows a request.
+func (s *denseSite) awaitQuiet(ctx context.Context) error {
+	for {
+		before := s.cpu()
+		if err := pause(ctx, quietWindow); err != nil {
+			return fmt.Errorf("wait for the daemon to become quiet: %w", err)
+		}
+		if s.cpu()-before < quietCPU {
+			return nil
+		}
+	}
+}
+
+// measure returns the cost of an operation. The daemon must be quiet.
+func (s *denseSite) measure(ctx context.Context, operation func() error) (opCost, error) {
+	began, before := time.Now(), s.cpu()
+	if err := operation(); err != nil {
+		return opCost{}, err
+	}
+	took := time.Since(began)
+	err := s.awaitQuiet(ctx)
+	return opCost{millis(took), millis(s.cpu() - before)}, err
+}
+
+// compare returns the mean costs of a request and of the equivalent CNI command, for ten workloads. The
+// two alternate, so that other load on the machine affects both alike.
+func (s *denseSite) compare(ctx context.Context, first int, request func(context.Context, int) error, command string) (mean comparedCost, err error) {
+	add := func(mean *opCost, c opCost) {
+		mean.Millis += c.Millis / groupSize
+		mean.CPUMillis += c.CPUMillis / groupSize
+	}
+	err = s.awaitQuiet(ctx)
+	for n := first; n < first+groupSize && err == nil; n++ {
+		weaver, errWeaver := s.measure(ctx, func() error { return request(ctx, n) })
+		plugins, errPlugins := s.runPlugins(ctx, command, n)
+		add(&mean.Weaver, weaver)
+		add(&mean.CNI, plugins)
+		err = errors.Join(errWeaver, errPlugins)
+	}
+	return mean, err
+}
+
+// measureIdle returns the daemon's share of a core in percent.
+func (s *denseSite) measureIdle(ctx context.Context) (float64, error) {
+	if err := errors.Join(s.reach(ctx), pause(ctx, s.idle)); err != nil { // new workloads send multicast reports for a while
+		return 0, err
+	}
+	before := s.cpu()
+	err := pause(ctx, s.idle)
+	return 100 * (s.cpu() - before).Seconds() / s.idle.Seconds(), err
+}
+
+// measureQueries returns the daemon's CPU time in microseconds when one workload looks up another.
+func (s *denseSite) measureQueries(ctx context.Context) (float64, error) {
+	report, err := s.clients[0].Report(ctx)
+	server := report.Bridge.Addresses
+	if err == nil && s.layout != layoutPlain {
+		server, err = s.clients[0].ExposeNetwork(ctx, s.network(0))
+	}
+	if err := errors.Join(err, s.awaitQuiet(ctx)); err != nil {
+		return 0, err
+	}
+	conn, err := s.workloads[0].DialContext(ctx, "udp4", netip.AddrPortFrom(server[0].Addr(), 53).String())
+	if err != nil {
+		return 0, err
+	}
+	defer conn.Close()
+	name := dnsmessage.MustNewName(s.workloads[5].Name() + ".weave.local.")
+	m := dnsmessage.Message{Questions: []dnsmessage.Question{{Name: name, Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}}}
+	query, err := m.Pack()
+	if err != nil {
+		return 0, err
+	}
+	before := s.cpu()
+	for range denseQueries {
+		response, err := askUDP(conn, query, figureGrace)
+		if err != nil {
+			return 0, err
+		}
+		if m.Unpack(response) != nil || len(m.Answers) != 1 {
+			return 0, fmt.Errorf("%s does not resolve", name)
+		}
+	}
+	return 1000 * millis(s.cpu()-before) / denseQueries, nil
+}
+
+// askUDP sends a datagram, and returns the next datagram that arrives.
+func askUDP(conn net.Conn, request []byte, timeout time.Duration) ([]byte, error) {
+	if _, err := conn.Write(request); err != nil {
+		return nil, err
+	}
+	response := make([]byte, 512)
+	errDeadline := conn.SetReadDeadline(time.Now().Add(timeout))
+	n, err := conn.Read(response)
+	return response[:n], errors.Join(errDeadline, err)
+}
+
+// measureBackend adds a backend on the second host to the first service. It gives each client a UDP
+// flow to that backend, and then removes the backend.
+func (s *denseSite) measureBackend(ctx context.Context) (add, remove opCost, err error) {
+	backend, err := s.hosts[1].Container("backend")
+	if err != nil {
+		return add, remove, err
+	}
+	if err := errors.Join(s.serveName(backend), s.serveName(s.workloads[0]), s.serveName(s.workloads[1]), s.awaitQuiet(ctx)); err != nil {
+		return add, remove, err
+	}
+	add, err = s.measure(ctx, func() error {
+		_, err := s.clients[1].Attach(ctx, api.AttachRequest{NetNS: backend.Path(), ID: backend.Name(), Network: s.network(0), Service: s.service(0)})
+		return err
+	})
+	if err != nil {
+		return add, remove, err
+	}
+	flows, err := s.openFlows(ctx, backend.Name())
+	if err := errors.Join(err, s.awaitQuiet(ctx)); err != nil {
+		return add, remove, err
+	}
+	remove, err = s.measure(ctx, func() error {
+		err := s.clients[1].Detach(ctx, api.DetachRequest{ID: backend.Name()})
+		for err == nil && len(flows) > 0 {
+			if name, failed := askUDP(flows[0], []byte{0}, flowTimeout); failed == nil && string(name) != backend.Name() {
+				flows = flows[1:]
+			}
+			err = context.Cause(ctx)
+		}
+		return err
+	})
+	return add, remove, err
+}
+
+// serveName answers each datagram to flowPort with the name of the namespace, until the site is closed.
+func (s *denseSite) serveName(ns *lab.Namespace) error {
+	conn, err := ns.ListenPacket("udp4", fmt.Sprint(":", flowPort))
+	if err != nil {
+		return err
+	}
+	s.add(conn.Close)
+	go func() {
+		for {
+			_, from, err := conn.ReadFrom(make([]byte, 1))
+			if err != nil {
+				return
+			}
+			_, _ = conn.WriteTo([]byte(ns.Name()), from) // the client asks again
+		}
+	}()
+	return nil
+}
+
+// openFlows returns a UDP flow to the first service for each client in its network. All flows lead to the named backend.
+func (s *denseSite) openFlows(ctx context.Context, backend string) (flows []net.Conn, err error) {
+	report, err := s.clients[0].Report(ctx)
+	i := slices.IndexFunc(report.Services, func(service network.Service) bool {
+		return strings.HasPrefix(service.Name, s.service(0)+".") && len(service.Addrs) > 0
+	})
+	if i < 0 {
+		return nil, errors.Join(err, errors.New("the service has no virtual address"))
+	}
+	virtual := netip.AddrPortFrom(report.Services[i].Addrs[0], flowPort).String()
+	for n, client := range s.workloads {
+		// Each new flow gets a random backend, so the client tries until it gets the right backend.
+		for found := s.network(n) != s.network(0) || s.service(n) != ""; !found; {
+			conn, err := client.DialContext(ctx, "udp4", virtual)
+			if err != nil {
+				return nil, err
+			}
+			name, _ := askUDP(conn, []byte{0}, 10*flowTimeout)
+			if found = string(name) == backend; found {
+				flows = append(flows, conn)
+				s.add(conn.Close)
+			} else {
+				_ = conn.Close()
+			}
+		}
+	}
+	return flows, nil
+}
+
+// measureRestart returns the cost of starting the daemon again.
+func (s *denseSite) measureRestart(ctx context.Context) (c opCost, err error) {
+	if err := s.measured.stop(); err != nil {
+		return c, err
+	}
+	began := time.Now()
+	if s.measured, err = s.launch(ctx, 0); err != nil {
+		return c, err
+	}
+	err = s.reach(ctx)
+	c.Millis = millis(time.Since(began))
+	err = errors.Join(err, s.awaitQuiet(ctx))
+	c.CPUMillis = millis(s.cpu())
+	return c, err
+}
