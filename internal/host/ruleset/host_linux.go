@@ -14,14 +14,18 @@ import (
 
 // CheckHost returns nil if no packet filter affects the IP packets that the bridge forwards within
 // any of the subnets. Besides r, it considers the older filters of the calling thread's network
-// namespace, which send no notifications.
+// namespace, which send no notifications. It remembers its results for r, so it is cheap to repeat, but
+// not safe for concurrent use.
 func (r *Ruleset) CheckHost(bridge string, subnets []netip.Prefix) error {
 	bridged := CallsIPHooks(bridge, false) || CallsIPHooks(bridge, true)
-	for _, subnet := range subnets {
-		if err := r.Check(Traffic{Bridge: bridge, Subnet: subnet, BridgeNetfilter: bridged}); err != nil {
+	if len(r.checked) > 2*len(subnets) {
+		r.checked = nil // most of these subnets are gone
+	}
+	for i, subnet := range subnets {
+		if err := r.checkOnce(Traffic{Bridge: bridge, Subnet: subnet, BridgeNetfilter: bridged}); err != nil {
 			return err
 		}
-		if bridged && legacyTables(subnet) {
+		if newFamily := i == 0 || subnet.Addr().Is6() != subnets[i-1].Addr().Is6(); bridged && newFamily && legacyTables(subnet) {
 			return errLegacy
 		}
 	}
@@ -32,6 +36,19 @@ func (r *Ruleset) CheckHost(bridge string, subnets []netip.Prefix) error {
 		return errIPVS
 	}
 	return nil
+}
+
+// checkOnce is like Check, but does not repeat a successful proof.
+func (r *Ruleset) checkOnce(t Traffic) error {
+	if r.checked[t] {
+		return nil
+	}
+	if r.checked == nil {
+		r.checked = map[Traffic]bool{}
+	}
+	err := r.Check(t)
+	r.checked[t] = err == nil
+	return err
 }
 
 // CallsIPHooks reports whether br_netfilter may pass a bridge's IPv4 or IPv6 packets to the IP hooks.

@@ -42,10 +42,11 @@ const hookIngress = 5
 
 // Ruleset is a snapshot of the nftables rules of a network namespace.
 type Ruleset struct {
-	chains []*chain
-	byName map[Chain]*chain
-	sets   map[Chain]*set // sets are named like chains
-	unread error          // why the snapshot is empty
+	chains  []*chain
+	byName  map[Chain]*chain
+	sets    map[Chain]*set   // sets are named like chains
+	checked map[Traffic]bool // the proofs of CheckHost
+	unread  error            // why the snapshot is empty
 }
 
 // A Chain identifies a chain.
