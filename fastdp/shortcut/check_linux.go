@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
 	"github.com/overweave/overweave/internal/host/ruleset"
 )
 
@@ -28,7 +27,7 @@ func (e *engine) check() {
 		if state.Bridge == "" {
 			return errors.New("the datapath has not started")
 		}
-		subnets := usable(e.cfg.Subnets())
+		subnets := outermost(e.cfg.Subnets())
 		if len(subnets) == 0 {
 			return errors.New("no container has an IP address")
 		}
@@ -36,11 +35,11 @@ func (e *engine) check() {
 		if err != nil {
 			return err
 		}
-		e.resumeTracking(subnets)
-		if err := e.follow(state); err != nil {
+		if err := e.setSubnets(subnets); err != nil {
 			return err
 		}
-		if err := e.devices.checkCaptures(); err != nil { // only this goroutine writes e.devices
+		e.resumeTracking(subnets)
+		if err := e.checkPorts(state); err != nil {
 			return err
 		}
 		e.mu.Lock()
@@ -48,12 +47,37 @@ func (e *engine) check() {
 		if e.stale.rules {
 			return errRulesChanged
 		}
-		if err = e.programs.Enable(lease, state.Mark, subnets); err == nil {
+		if err = e.programs.Enable(lease, state.Mark); err == nil {
 			e.carried = subnets
 			e.setReason(nil)
 		}
 		return err
 	})
+}
+
+// checkPorts opens the shortcut for the containers that have become active, and closes it for idle
+// containers. It also polls the ports for the changes that send no notifications.
+func (e *engine) checkPorts(state fastdp.BridgeState) (err error) {
+	e.active.update(e.programs.TakeUsage(), time.Now())
+	if len(e.active) > 0 && e.cfg.Networks != nil {
+		networks := distinct(e.cfg.Networks())
+		e.mu.Lock()
+		e.networks = networks
+		e.mu.Unlock()
+	}
+	if e.captures, err = readCaptures(); err != nil {
+		return err
+	}
+	e.applyChanges()
+	e.poll(e.known.ports)
+	if err := e.follow(state); err != nil {
+		return err
+	}
+	if err := e.devices.checkCaptures(e.captures); err != nil {
+		return err
+	}
+	e.senders = chooseSenders(e.portLoads(), e.senders)
+	return e.attach(state)
 }
 
 // checkWith stops the shortcut if f fails.
@@ -87,8 +111,8 @@ func (e *engine) checkRules(bridge string, subnets []netip.Prefix) (_ []netip.Pr
 		subnets = subnets[:v4]
 		err = e.rules.CheckHost(bridge, subnets)
 	}
-	if err == nil && !slices.Equal(subnets, e.cleared) {
-		err = errors.Join(e.programs.Disable(), ruleset.CheckConnections(subnets))
+	if added := without(subnets, e.cleared); err == nil && len(added) > 0 {
+		err = ruleset.CheckConnections(added)
 	}
 	if e.cleared = subnets; err != nil {
 		e.cleared = nil
@@ -98,7 +122,7 @@ func (e *engine) checkRules(bridge string, subnets []netip.Prefix) (_ []netip.Pr
 
 // resumeTracking hands the carried subnets back to conntrack, except for the given subnets.
 func (e *engine) resumeTracking(except []netip.Prefix) {
-	ended := slices.DeleteFunc(slices.Clone(e.carried), func(p netip.Prefix) bool { return slices.Contains(except, p) })
+	ended := without(e.carried, except)
 	if len(ended) == 0 {
 		return
 	}
@@ -106,16 +130,4 @@ func (e *engine) resumeTracking(except []netip.Prefix) {
 	if err := ruleset.ResumeTracking(ended); err != nil {
 		e.cfg.Log.Warn("conntrack entries not updated, so a stateful firewall may drop existing connections", "err", err)
 	}
-}
-
-// usable returns the subnets for the programs, sorted and without duplicates.
-func usable(all []netip.Prefix) (subnets []netip.Prefix) {
-	for _, p := range all {
-		if p.IsValid() {
-			subnets = append(subnets, p.Masked())
-		}
-	}
-	slices.SortFunc(subnets, netip.Prefix.Compare)
-	subnets = slices.Compact(subnets)
-	return subnets[:min(len(subnets), program.MaxSubnets)]
 }

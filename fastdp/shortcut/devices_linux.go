@@ -1,14 +1,16 @@
 package shortcut
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
@@ -16,84 +18,124 @@ import (
 	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
-// devices describes the bridge and the ports on which it forwards frames.
+// In case a notification is missing, each check reads up to sweepBudget devices again that were last read
+// more than sweepAge ago.
+const (
+	sweepBudget = 2
+	sweepAge    = 30 * time.Second
+)
+
+// devices describes the bridge, and the devices that matter to the shortcut: the tunnels, the ports of
+// active containers, and the devices on which a program captures. Other ports are never read.
 type devices struct {
-	name       string
-	index, mtu int
-	all        map[int]port
-	ports      map[int]port // all without the ports that have the eBPF programs of other agents
-	// filtered says for each device with a clsact qdisc whether another program has a tc filter there.
-	filtered map[int]bool
+	bridge netDevice
+	ports  map[int]netDevice // by index
 }
 
-type port struct {
-	name string
+// A netDevice is the state of a network device. The zero value describes a device that is gone.
+type netDevice struct {
+	name               string
+	index, master, mtu int
+	read               time.Time
+	// forwards is true for a port in the forwarding state, and for a bridge that is up and ignores VLANs.
+	forwards bool
 	// container is true for a veth device whose other end is in another network namespace, and on
 	// which nothing but the bridge acts on frames.
 	container bool
+	hooked    bool // another agent has a tcx program on the device
 	// These fields describe the administrator's tc settings on a VXLAN device.
 	ingressFiltered bool
 	egressErr       error // why sent frames must pass the device
 }
 
-// readDevices reads the state of a bridge. filtered holds the entries of devices.filtered that are still valid.
-func readDevices(bridge string, filtered map[int]bool) (devices, error) {
-	master, err := netlink.LinkByName(bridge)
+// usable reports whether the programs may bypass the bridge for the frames of a port.
+func (d devices) usable(index int) bool {
+	p := d.ports[index]
+	return d.bridge.forwards && p.master == d.bridge.index && p.forwards && !p.hooked
+}
+
+// isContainer reports whether a port leads to a container that may use the shortcut.
+func (d devices) isContainer(index int) bool {
+	return d.usable(index) && d.ports[index].container && d.ports[index].mtu == d.bridge.mtu
+}
+
+// readDevice reads a device by its index, or by its name if the index is 0. The request is raw because
+// package netlink does not decode the bridge's settings for a port.
+func (e *engine) readDevice(index int, name string) (netDevice, error) {
+	request := nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_UNSPEC, index)
+	if index == 0 {
+		request = append(request, nlmsg.Attr(unix.IFLA_IFNAME, []byte(name+"\x00"))...)
+	}
+	list, err := nlmsg.Request(e.rtnl, unix.RTM_GETLINK, 0, request)
 	if err != nil {
-		return devices{}, err
+		return netDevice{}, err
 	}
-	d := devices{name: bridge, index: master.Attrs().Index, mtu: master.Attrs().MTU, all: map[int]port{}, filtered: map[int]bool{}}
-	qdiscs, err := netlink.QdiscList(nil)
-	if err != nil {
-		return d, err
+	if len(list) != 1 || len(list[0].Data) < unix.SizeofIfInfomsg {
+		return netDevice{}, unix.EBADMSG
 	}
-	shaped, queued := map[int]bool{}, map[int]bool{}
-	for _, q := range qdiscs {
-		switch a := q.Attrs(); q.Type() {
-		case "noqueue":
-		case "clsact":
-			// The backstop of package hostnet does not count, because the programs keep networks apart themselves.
-			foreign, known := filtered[a.LinkIndex]
-			d.filtered[a.LinkIndex] = foreign || !known && backstop.SharesHooks(a.LinkIndex)
-		default:
-			shaped[a.LinkIndex] = true
-			queued[a.LinkIndex] = queued[a.LinkIndex] || a.Parent == netlink.HANDLE_ROOT
+	const forwarding = "\x03" // BR_STATE_FORWARDING, which also means that the port is up
+	m := list[0].Data
+	attrs := nlmsg.After(unix.SizeofIfInfomsg, m)
+	info := attrs.Get(unix.IFLA_LINKINFO)
+	settings := info.Get(unix.IFLA_INFO_SLAVE_DATA)
+	d := netDevice{
+		name: attrs.Get(unix.IFLA_IFNAME).Text(), index: nlmsg.Index(m), master: attrs.Get(unix.IFLA_MASTER).Int(),
+		mtu: attrs.Get(unix.IFLA_MTU).Int(), read: time.Now(), forwards: string(settings.Get(unix.IFLA_BRPORT_STATE)) == forwarding,
+	}
+	queued := attrs.Get(unix.IFLA_QDISC).Text() != "noqueue"
+	switch info.Get(unix.IFLA_INFO_KIND).Text() {
+	case "bridge":
+		d.forwards = hasFlags(m, unix.IFF_UP) && info.Get(unix.IFLA_INFO_DATA).Get(unix.IFLA_BR_VLAN_FILTERING).Number() == 0
+	case "veth":
+		// The backstop of package hostnet does not count, because the programs keep networks apart themselves.
+		d.container = attrs.Get(unix.IFLA_LINK_NETNSID) != nil && !queued &&
+			string(settings.Get(unix.IFLA_BRPORT_ISOLATED)) == "\x00" && !backstop.SharesHooks(d.index)
+	case "vxlan":
+		d.ingressFiltered = hasForeignFilter(d.index, netlink.HANDLE_MIN_INGRESS)
+		if queued || hasForeignFilter(d.index, netlink.HANDLE_MIN_EGRESS) {
+			d.egressErr = fmt.Errorf("%s has a queueing discipline or a tc filter", d.name)
 		}
-	}
-	// Package netlink does not decode the bridge's settings for a port, so this is a raw request.
-	request := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
-	request.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
-	request.AddData(nl.NewRtAttr(unix.IFLA_MASTER, nl.Uint32Attr(uint32(d.index))))
-	list, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
-	if err != nil {
-		return d, err
-	}
-	for _, m := range list {
-		const forwarding = "\x03" // BR_STATE_FORWARDING, which also means that the port is up
-		index, attrs := nlmsg.Index(m), nlmsg.After(unix.SizeofIfInfomsg, m)
-		info := attrs.Get(unix.IFLA_LINKINFO)
-		settings := info.Get(unix.IFLA_INFO_SLAVE_DATA)
-		if string(settings.Get(unix.IFLA_BRPORT_STATE)) != forwarding {
-			continue
-		}
-		p := port{
-			name: attrs.Get(unix.IFLA_IFNAME).Text(),
-			container: info.Get(unix.IFLA_INFO_KIND).Text() == "veth" && attrs.Get(unix.IFLA_LINK_NETNSID) != nil &&
-				!shaped[index] && !d.filtered[index] && string(settings.Get(unix.IFLA_BRPORT_ISOLATED)) == "\x00" &&
-				attrs.Get(unix.IFLA_MTU).Int() == d.mtu,
-		}
-		if info.Get(unix.IFLA_INFO_KIND).Text() == "vxlan" {
-			p.ingressFiltered = hasForeignFilter(index, netlink.HANDLE_MIN_INGRESS)
-			if queued[index] || hasForeignFilter(index, netlink.HANDLE_MIN_EGRESS) {
-				p.egressErr = fmt.Errorf("%s has a queueing discipline or a tc filter", p.name)
-			}
-		}
-		d.all[index] = p
-	}
-	if b, ok := master.(*netlink.Bridge); !ok || b.VlanFiltering != nil && *b.VlanFiltering || master.Attrs().RawFlags&unix.IFF_UP == 0 {
-		clear(d.all)
 	}
 	return d, nil
+}
+
+// hasFlags reports whether the device in a link message has all of the flags.
+func hasFlags(m []byte, flags uint32) bool {
+	return len(m) >= unix.SizeofIfInfomsg && binary.NativeEndian.Uint32(m[8:])&flags == flags
+}
+
+// readPorts returns the wanted devices. It reads only the devices that are not in known.
+func (e *engine) readPorts(wanted map[int]bool, known map[int]netDevice) (map[int]netDevice, error) {
+	ports := make(map[int]netDevice, len(wanted))
+	for index := range wanted {
+		p, ok := known[index]
+		if !ok && index > 0 {
+			var err error
+			if p, err = e.readDevice(index, ""); err != nil && !errors.Is(err, unix.ENODEV) {
+				return nil, fmt.Errorf("read device %d: %w", index, err)
+			}
+			p.hooked = e.hasForeignProgram(p)
+		}
+		ports[index] = p
+	}
+	return ports, nil
+}
+
+// poll updates the state for which the kernel sends no notifications, and forgets a few old devices so that
+// they are read again.
+func (e *engine) poll(known map[int]netDevice) {
+	budget := sweepBudget
+	maps.DeleteFunc(known, func(_ int, p netDevice) bool {
+		due := budget > 0 && p.index != 0 && time.Since(p.read) > sweepAge
+		if due {
+			budget--
+		}
+		return due
+	})
+	for index, p := range known {
+		p.hooked = e.hasForeignProgram(p)
+		known[index] = p
+	}
 }
 
 // checkReceivers returns an error if received frames must pass the VXLAN devices.
@@ -107,27 +149,30 @@ func (d devices) checkReceivers(state fastdp.BridgeState) error {
 }
 
 // receives reports whether frames may bypass the ingress hook of a VXLAN device.
-func (d devices) receives(index int) bool {
-	p, ok := d.ports[index]
-	return ok && !p.ingressFiltered
-}
+func (d devices) receives(index int) bool { return d.usable(index) && !d.ports[index].ingressFiltered }
 
-// checkCaptures returns an error if a packet socket captures on the bridge or on a container's
-// port. The socket would miss the frames that take the shortcut.
-func (d devices) checkCaptures() error {
+// readCaptures returns the indexes of the devices on which a packet socket captures.
+func readCaptures() (indexes []int, err error) {
 	table, err := os.ReadFile("/proc/thread-self/net/packet")
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
+		return nil, err
 	}
 	for line := range strings.Lines(string(table)) {
 		const protocol, device, all = 3, 4, "0003" // columns, and ETH_P_ALL
 		if f := strings.Fields(line); len(f) > device && f[protocol] == all {
-			switch index, _ := strconv.Atoi(f[device]); {
-			case index == d.index:
-				return fmt.Errorf("a program is capturing on %s", d.name)
-			case d.ports[index].container:
-				return fmt.Errorf("a program is capturing on %s", d.ports[index].name)
-			}
+			index, _ := strconv.Atoi(f[device])
+			indexes = append(indexes, index)
+		}
+	}
+	return indexes, nil
+}
+
+// checkCaptures returns an error if a packet socket captures on the bridge or on a container's
+// port. The socket would miss the frames that take the shortcut.
+func (d devices) checkCaptures(indexes []int) error {
+	for _, index := range indexes {
+		if index == d.bridge.index || d.isContainer(index) {
+			return fmt.Errorf("a program is capturing on %s", d.ports[index].name)
 		}
 	}
 	return nil

@@ -25,6 +25,13 @@
 //
 // The programs enforce the isolation of named networks themselves; see [Config.Networks].
 //
+// # Which containers use the shortcut
+//
+// A container gets the shortcut within a second or two of its first frame to or from another host, and
+// keeps it until it has been idle for a minute. Idle containers cause no kernel requests. All active
+// containers receive through the shortcut, and the 64 busiest also send through it, because the kernel
+// is slow to attach and detach the program for that direction.
+//
 // # Tunnel packets
 //
 // For each unencrypted IPv4 tunnel and each direction, the shortcut also checks what the host's IP stack
@@ -47,6 +54,6 @@
 //     need to be sure.
 //   - Conntrack misses the packets that take the shortcut. Rules that are added later see those
 //     connections as new or invalid. Use [Config.Veto] if you read flows from conntrack.
-//   - Only the 64 oldest containers send through the shortcut. All containers receive through it.
+//   - The shortcut serves up to 2,048 active MAC addresses, and 4,096 subnets of each IP version.
 //   - Other eBPF programs on netfilter or cgroup hooks are not detected.
 package shortcut

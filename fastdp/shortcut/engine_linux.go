@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf/link"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
 	"github.com/overweave/overweave/internal/host/ruleset"
@@ -32,46 +34,75 @@ type engine struct {
 	decapsulatesGSO atomic.Bool // see program.DecapsulatesGSO
 
 	// These fields belong to the goroutine of Run.
-	attached map[int]link.Link // by device index
+	rtnl     *netlink.Conn
+	known    known
+	active   activeSet
+	senders  map[int]bool // the containers' ports that should have the program
+	captures []int        // the devices on which packet sockets captured at the last check
+	attached map[hook]link.Link
 	rules    *ruleset.Ruleset
 	cleared  []netip.Prefix // subnets that these rules leave alone, and that have no NAT state
+	subnets  []netip.Prefix // as in the kernel's maps
 	carried  []netip.Prefix // subnets whose packets have bypassed conntrack; nil while inactive
 
-	firewall   *firewall      // judges tunnel packets by the same rules
-	lookedUp   map[path]route // cached results of lookUp
-	routesRead time.Time      // when that cache last expired
-	lookupTime time.Duration  // how long the last findRoutes took
+	firewall     *firewall      // judges tunnel packets by the same rules
+	lookedUp     map[path]route // cached results of lookUp
+	routeDevices map[int]bool   // the devices on which those results depend
+	routesRead   time.Time      // when that cache last expired
+	lookupTime   time.Duration  // how long the last findRoutes took
 
-	// These fields are guarded by Shortcut.mu.
-	stale      stale
-	devices    devices
-	refiltered map[int]bool        // the entries of devices.filtered that are outdated
-	fdb        map[overlay.MAC]int // the ports of the addresses that the bridge has learned
-	routes     map[path]route
-	links      map[peer.Name]route
-	networks   []netip.Prefix                    // the last result of Config.Networks
-	locals     map[overlay.MAC]program.Container // as in the kernel's maps
-	remotes    map[overlay.MAC]program.Tunnel
-	ports      int   // with the program
-	tableErr   error // why the kernel's maps may have wrong entries
+	// These fields are guarded by Shortcut.mu. Only the goroutine of Run writes devices, fdb and routes,
+	// so it reads them without the lock.
+	stale    stale
+	changes  changes
+	devices  devices
+	fdb      map[overlay.MAC]int // the ports of the active addresses
+	routes   map[path]route
+	links    map[peer.Name]route
+	networks networks                          // the last result of Config.Networks
+	locals   map[overlay.MAC]program.Container // as in the kernel's maps
+	remotes  map[overlay.MAC]program.Tunnel
+	ports    int   // with the program
+	tableErr error // why the kernel's maps may have wrong entries
 }
 
 // stale says what must be read from the kernel again.
-type stale struct{ rules, devices, filters, fdb, routes bool }
+type stale struct{ rules, routes bool }
 
-// serve runs the programs until ctx is cancelled or they cannot be used any more.
-func (s *Shortcut) serve(ctx context.Context) error {
+// known holds the devices and FDB entries that have not changed since they were read. Each pass reads
+// whatever it needs and does not find here.
+type known struct {
+	bridge netDevice
+	ports  map[int]netDevice
+	fdb    map[overlay.MAC]int
+}
+
+// newEngine loads the programs. The caller must close the engine.
+func newEngine(s *Shortcut) (*engine, error) {
 	programs, err := program.Load()
 	if err != nil {
-		return fmt.Errorf("load programs: %w", err)
+		return nil, fmt.Errorf("load programs: %w", err)
 	}
-	defer programs.Close()
+	rtnl, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		programs.Close()
+		return nil, err
+	}
 	e := &engine{
-		Shortcut: s, programs: programs, stale: stale{true, true, true, true, true}, refiltered: map[int]bool{},
-		attached: map[int]link.Link{}, fdb: map[overlay.MAC]int{},
+		Shortcut: s, programs: programs, rtnl: rtnl, active: activeSet{}, attached: map[hook]link.Link{}, changes: newChanges(),
 		locals: map[overlay.MAC]program.Container{}, remotes: map[overlay.MAC]program.Tunnel{},
 	}
 	e.decapsulatesGSO.Store(program.DecapsulatesGSO())
+	return e, nil
+}
+
+// serve runs the programs until ctx is cancelled or they cannot be used any more.
+func (s *Shortcut) serve(ctx context.Context) error {
+	e, err := newEngine(s)
+	if err != nil {
+		return err
+	}
+	defer e.close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watchers sync.WaitGroup
 	defer watchers.Wait()
@@ -82,7 +113,6 @@ func (s *Shortcut) serve(ctx context.Context) error {
 	s.mu.Lock()
 	s.kernel = e
 	s.mu.Unlock()
-	defer e.close()
 
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
@@ -94,13 +124,12 @@ func (s *Shortcut) serve(ctx context.Context) error {
 		case <-tick.C:
 			e.check()
 		case done := <-s.refresh:
-			e.invalidate(stale{rules: true, devices: true, filters: true, routes: true}) // notifications may still be on their way
+			e.invalidate(stale{rules: true, routes: true}) // notifications may still be on their way
+			e.known = known{}
 			e.check()
 			close(done)
 		case <-s.wake:
-			if e.active() {
-				e.checkWith(e.follow)
-			}
+			e.update()
 			// A routing daemon may change routes all the time, which must not keep a CPU busy.
 			time.Sleep(min(settle+10*e.lookupTime, checkInterval/2))
 		}
@@ -115,9 +144,11 @@ func (e *engine) close() {
 	for _, l := range e.attached {
 		_ = l.Close()
 	}
+	_ = e.rtnl.Close()
+	e.programs.Close()
 }
 
-func (e *engine) active() bool {
+func (e *engine) inUse() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.reason == nil
@@ -127,14 +158,13 @@ func (e *engine) active() bool {
 func (e *engine) invalidate(s stale) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	old := e.stale
-	e.stale = stale{old.rules || s.rules, old.devices || s.devices, old.filters || s.filters, old.fdb || s.fdb, old.routes || s.routes}
+	e.stale = stale{e.stale.rules || s.rules, e.stale.routes || s.routes}
 	if s.rules {
 		_ = e.programs.Disable() // writing to an array does not fail
 	}
 	// Routes and IPsec policies may change all the time. They do not matter to a host without
 	// unencrypted tunnels, so such a host leaves them to the next periodic check.
-	if s != (stale{routes: true}) || len(e.routes) > 0 {
+	if s.rules || len(e.routes) > 0 {
 		e.poke()
 	}
 }
@@ -145,6 +175,11 @@ func (e *engine) take(field *bool) (was bool) {
 	defer e.mu.Unlock()
 	was, *field = *field, false
 	return was
+}
+
+func (e *engine) stateChanged() {
+	e.changes.state = true
+	e.syncTables()
 }
 
 func (e *engine) status() Status {

@@ -317,18 +317,20 @@ func newVerdicts(t *testing.T, ports []*isolatedPort) *verdicts {
 	require.NoError(t, err)
 	t.Cleanup(programs.Close)
 	e := &engine{
-		Shortcut: new(Shortcut), programs: programs, fdb: map[overlay.MAC]int{}, devices: devices{ports: map[int]port{loopback: {}}},
-		locals: map[overlay.MAC]program.Container{}, remotes: map[overlay.MAC]program.Tunnel{},
+		Shortcut: new(Shortcut), programs: programs, fdb: map[overlay.MAC]int{},
+		devices: devices{bridge: netDevice{forwards: true}, ports: map[int]netDevice{loopback: {forwards: true}}},
+		locals:  map[overlay.MAC]program.Container{}, remotes: map[overlay.MAC]program.Tunnel{},
 		routes: map[path]route{pathOf(remoteTunnel): {uplink: loopback, nextHop: remoteTunnel.Remote.Addr()}},
 	}
 	for _, p := range ports[1:] {
-		e.fdb[p.mac], e.devices.ports[p.index] = p.index, port{container: true}
+		e.fdb[p.mac], e.devices.ports[p.index] = p.index, netDevice{forwards: true, container: true}
 		if p.network.IsValid() {
-			e.networks = append(e.networks, p.network)
+			e.networks = distinct(append(e.networks, p.network))
 		}
 	}
 	e.syncTables()
-	require.NoError(t, programs.Enable(time.Hour, tunnelMark, []netip.Prefix{subnet, subnet6}))
+	require.NoError(t, e.setSubnets([]netip.Prefix{subnet, subnet6}))
+	require.NoError(t, programs.Enable(time.Hour, tunnelMark))
 	return &verdicts{engine: e}
 }
 

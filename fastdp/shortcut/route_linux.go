@@ -69,7 +69,10 @@ func (e *engine) findRoutes(state fastdp.BridgeState) {
 	if e.take(&e.stale.routes) || began.Sub(e.routesRead) > routeLifetime {
 		e.lookedUp, e.routesRead = nil, began
 	}
-	host := newStack()
+	if e.lookedUp == nil {
+		e.routeDevices = map[int]bool{}
+	}
+	host := newStack(e.routeDevices)
 	defer host.close()
 	lookedUp, routes := map[path]route{}, map[path]route{}
 	// Legacy filters and tcx programs send no notifications, so they are checked in every pass.
@@ -99,7 +102,8 @@ func (e *engine) findRoutes(state fastdp.BridgeState) {
 
 // lookUp finds the route of a path, and decides for each direction whether it may bypass the IP stack.
 func (e *engine) lookUp(host *stack, p path) route {
-	sender := e.devices.all[p.device]
+	sender := e.devices.ports[p.device]
+	e.routeDevices[p.device] = true
 	switch {
 	case e.cfg.UseIPStack:
 		return viaStack(errConfigured)
@@ -108,7 +112,7 @@ func (e *engine) lookUp(host *stack, p path) route {
 	case !host.offloads(sender.name): // the datapath turns them off if the uplink fails the self-test
 		return viaStack(fmt.Errorf("offloads are off on %s", sender.name))
 	}
-	uplink, nextHop, err := host.route(p, e.devices.mtu+program.Overhead)
+	uplink, nextHop, err := host.route(p, e.devices.bridge.mtu+program.Overhead)
 	if err != nil {
 		return viaStack(err)
 	}

@@ -17,11 +17,12 @@ import (
 
 // Config configures a [Shortcut].
 type Config struct {
-	// Subnets returns the subnets of the containers on this host. It is called every second. Only
-	// the first 16 subnets, in the order of their addresses, use the shortcut. Required.
+	// Subnets returns the subnets of the containers on this host. It is called every second, and
+	// may return duplicates. Required.
 	Subnets func() []netip.Prefix
 	// Networks, if not nil, returns the IPv4 subnets of the named networks that have members on this host;
-	// see hostnet.Config.Networks. It is called every second. The frames of other members take the bridge.
+	// see hostnet.Config.Networks. It is called every second while a container uses the shortcut. The
+	// frames of other members take the bridge.
 	Networks func() []netip.Prefix
 	// By default, tunnel packets bypass the host's IP stack whenever that cannot change what happens to
 	// them. UseIPStack makes them always pass it. It cannot be combined with the next two fields.
@@ -44,7 +45,8 @@ type Config struct {
 type Status struct {
 	Active bool   `json:"active"`
 	Reason string `json:"reason,omitempty"` // why it is not active
-	// Ports is the number of containers' ports that have the program.
+	// Ports is the number of containers' ports that have the program. A port gets the program when its
+	// container exchanges frames with another host.
 	Ports int `json:"ports"`
 	// Sent and Received count the frames that have bypassed the bridge.
 	Sent     overlay.Counter `json:"sent"`
@@ -67,7 +69,7 @@ type Shortcut struct {
 
 // kernel is the part of a Shortcut that exists only on Linux. The caller holds Shortcut.mu.
 type kernel interface {
-	syncTables()
+	stateChanged()
 	status() Status
 	linkPath(peer.Name) (path, reason string)
 	linkCounts(peer.Name) (sent, received overlay.Counter)
@@ -150,7 +152,7 @@ func (s *Shortcut) Update(state fastdp.BridgeState) {
 	defer s.mu.Unlock()
 	s.state = state
 	if s.kernel != nil {
-		s.kernel.syncTables()
+		s.kernel.stateChanged()
 	}
 	s.poke()
 }

@@ -3,6 +3,7 @@ package shortcut
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -195,14 +196,68 @@ func TestCaptureSeesAllFrames(t *testing.T) {
 	awaitShortcut(t, a, b)
 }
 
-func TestPortWithQdiscIsLeftOut(t *testing.T) {
+// Only the kernel's notification can take a port out, because the test does not call Refresh.
+func TestPortWithTCIsLeftOut(t *testing.T) {
+	for name, change := range map[string]func(port int) error{
+		"qdisc": func(port int) error {
+			return netlink.QdiscAdd(&netlink.GenericQdisc{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: port, Parent: netlink.HANDLE_ROOT}, QdiscType: "pfifo"})
+		},
+		"filter": func(port int) error {
+			pass, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()}})
+			if err != nil {
+				return err
+			}
+			defer pass.Close()
+			attrs := netlink.FilterAttrs{LinkIndex: port, Parent: netlink.MakeHandle(0xffff, 0), Protocol: unix.ETH_P_ALL}
+			return errors.Join(
+				netlink.QdiscAdd(&netlink.Ingress{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: port, Parent: netlink.HANDLE_INGRESS}}),
+				netlink.FilterAdd(&netlink.BpfFilter{FilterAttrs: attrs, Fd: pass.FD(), DirectAction: true}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, b := newHosts(t, Config{})
+			a.do(t, func() error { return change(mustLink("port").Attrs().Index) })
+			require.Eventually(t, func() bool { return a.Status().Ports == 0 }, sweepAge/2, poll)
+			requireBridge(t, a, dial(t, a.container, echo(t, b.container, b.addr)), 1)
+		})
+	}
+}
+
+// The kernel sends no notification about a tcx program.
+func TestPortsArePolled(t *testing.T) {
 	a, b := newHosts(t, Config{})
-	a.do(t, func() error {
-		attrs := netlink.QdiscAttrs{LinkIndex: mustLink("port").Attrs().Index, Parent: netlink.HANDLE_INGRESS}
-		return netlink.QdiscAdd(&netlink.Ingress{QdiscAttrs: attrs})
+	e, _ := steppedEngine(t, a)
+	check := func() error { e.check(); return nil }
+	conn := dial(t, a.container, echo(t, b.container, b.addr))
+	for range 2 {
+		require.True(t, answers(conn, 1, patience))
+		a.do(t, check)
+	}
+	require.Equal(t, 1, a.Status().Ports)
+	next, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, -1), asm.Return()}})
+	require.NoError(t, err)
+	defer next.Close()
+	var other link.Link
+	a.do(t, func() (err error) {
+		other, err = link.AttachTCX(link.TCXOptions{Interface: mustLink("port").Attrs().Index, Program: next, Attach: ebpf.AttachTCXEgress})
+		return err
 	})
-	require.Eventually(t, func() bool { return a.Status().Ports == 0 }, patience, poll)
-	requireBridge(t, a, dial(t, a.container, echo(t, b.container, b.addr)), 1)
+	a.do(t, check)
+	requireBridge(t, a, conn, 1)
+	require.NoError(t, other.Close())
+	a.do(t, check)
+	require.Equal(t, 1, a.Status().Ports)
+
+	// This engine gets no notifications at all, so only the sweep can find the new MTU.
+	a.do(t, func() error { return netlink.LinkSetMTU(mustLink("port"), mtu-1) })
+	a.do(t, check)
+	require.Equal(t, 1, a.Status().Ports)
+	for index, p := range e.known.ports {
+		p.read = p.read.Add(-sweepAge)
+		e.known.ports[index] = p
+	}
+	a.do(t, check)
+	require.Zero(t, a.Status().Ports)
 }
 
 // The bridge's rules isolate and guard a virtual machine, so its frames must never bypass the bridge.
@@ -290,7 +345,7 @@ func TestLeaseExpires(t *testing.T) {
 	a.mu.Lock() // freezes the engine
 	defer a.mu.Unlock()
 	programs := a.kernel.(*engine).programs
-	require.NoError(t, programs.Enable(-time.Second, 0, []netip.Prefix{subnet}))
+	require.NoError(t, programs.Enable(-time.Second, 0))
 	sent, received := programs.Counts()
 	require.True(t, answers(conn, 1, patience))
 	sentAfter, receivedAfter := programs.Counts()

@@ -26,9 +26,11 @@ type stack struct {
 	policies     func() ([]netlink.XfrmPolicy, error)
 }
 
-func newStack() *stack {
+// newStack returns a stack that adds the index of each device that it reads to used.
+func newStack(used map[int]bool) *stack {
 	return &stack{
 		device: memoize(func(index int) *netlink.LinkAttrs {
+			used[index] = true
 			if l, err := netlink.LinkByIndex(index); err == nil {
 				return l.Attrs()
 			}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 
 	"github.com/cilium/ebpf"
@@ -18,105 +17,99 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// maxPorts limits the containers' ports that get the program. Attaching and detaching wait for an RCU
-// grace period each, which we measured as 14 ms, and the process cannot exit before all ports are detached.
-const maxPorts = 64
+// update is the pass that follows a notification or a call of Update.
+func (e *engine) update() {
+	if e.inUse() && e.applyChanges() {
+		e.checkWith(func(state fastdp.BridgeState) error {
+			if err := e.follow(state); err != nil {
+				return err
+			}
+			return e.attach(state)
+		})
+	}
+}
 
-// follow reads the devices, the bridge's FDB and the routes if they have changed, and then updates
-// the maps and attaches the programs.
-func (e *engine) follow(state fastdp.BridgeState) error {
-	d := e.devices
-	if e.take(&e.stale.devices) || d.name != state.Bridge {
-		var err error
-		if d, err = readDevices(state.Bridge, e.unchangedFilters()); err != nil {
-			e.invalidate(stale{devices: true, filters: true})
-			return fmt.Errorf("list the ports of %s: %w", state.Bridge, err)
+// follow reads the devices, FDB entries and routes that are new or have changed, and updates the maps.
+func (e *engine) follow(state fastdp.BridgeState) (err error) {
+	bridge := e.known.bridge
+	if bridge.name != state.Bridge {
+		if bridge, err = e.readDevice(0, state.Bridge); err != nil {
+			return fmt.Errorf("read bridge %s: %w", state.Bridge, err)
 		}
-		e.lookedUp = nil // the decisions depend on the devices
-	}
-	d.ports = maps.Clone(d.all)
-	maps.DeleteFunc(d.ports, func(index int, _ port) bool {
-		return e.hooked(index, ebpf.AttachTCXIngress) || e.hooked(index, ebpf.AttachTCXEgress)
-	})
-	e.mu.Lock()
-	e.stale.fdb = e.stale.fdb || d.index != e.devices.index
-	e.devices = d
-	e.mu.Unlock()
-	if e.take(&e.stale.fdb) {
-		if err := e.readFDB(); err != nil {
-			e.invalidate(stale{fdb: true})
-			return fmt.Errorf("list the FDB of %s: %w", state.Bridge, err)
+		if bridge.index != e.devices.bridge.index {
+			clear(e.known.fdb)
 		}
 	}
-	e.findRoutes(state)
-	var networks []netip.Prefix
-	if e.cfg.Networks != nil {
-		networks = e.cfg.Networks()
-	}
-	e.mu.Lock()
-	e.networks = networks
-	e.syncTables()
-	err := e.tableErr
-	e.mu.Unlock()
+	fdb, err := e.readFDB(bridge.index, e.known.fdb)
 	if err != nil {
 		return err
 	}
-	return e.attach(state)
-}
-
-// unchangedFilters returns the entries of devices.filtered about which the kernel has sent no notification.
-func (e *engine) unchangedFilters() map[int]bool {
-	all := e.take(&e.stale.filters)
+	wanted := map[int]bool{}
+	for _, index := range slices.Concat(state.Receivers, e.captures, slices.Collect(maps.Values(fdb))) {
+		wanted[index] = true
+	}
+	for _, r := range state.Remote {
+		wanted[r.Device] = true
+	}
+	ports, err := e.readPorts(wanted, e.known.ports)
+	if err != nil {
+		return err
+	}
+	e.known = known{bridge, maps.Clone(ports), maps.Clone(fdb)}
+	e.mu.Lock()
+	e.devices, e.fdb = devices{bridge, ports}, fdb
+	e.mu.Unlock()
+	e.findRoutes(state)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	unchanged := maps.Clone(e.devices.filtered)
-	maps.DeleteFunc(unchanged, func(index int, _ bool) bool { return all || e.refiltered[index] })
-	clear(e.refiltered)
-	return unchanged
+	e.syncTables()
+	return e.tableErr
 }
 
-// attach puts the programs on the tunnel devices, the uplinks and the containers' ports, and removes
-// them from other devices.
+// attach puts the programs on the tunnel devices, the uplinks and the chosen containers' ports, and
+// removes them from other devices.
 func (e *engine) attach(state fastdp.BridgeState) error {
-	wanted := map[int]*ebpf.Program{}
+	wanted := map[hook]*ebpf.Program{}
 	for _, index := range state.Receivers {
 		if e.devices.receives(index) {
-			wanted[index] = e.programs.Receive
+			wanted[ingress(index)] = e.programs.Receive
 		}
 	}
 	for _, r := range e.routes {
 		if r.receives() {
-			wanted[r.uplink] = e.programs.Decapsulate
+			wanted[ingress(r.uplink)] = e.programs.Decapsulate
 		}
 	}
-	ports := 0
-	for _, index := range slices.Sorted(maps.Keys(e.devices.ports)) { // the oldest ports keep their program
-		if e.devices.ports[index].container && ports < maxPorts {
-			wanted[index] = e.programs.Send
-			ports++
+	for _, r := range state.Remote {
+		if e.devices.usable(r.Device) {
+			wanted[egress(r.Device)] = e.programs.Observe
 		}
 	}
-	for index, l := range e.attached {
-		if wanted[index] == nil {
+	maps.DeleteFunc(e.senders, func(index int, _ bool) bool { return !e.devices.isContainer(index) })
+	for index := range e.senders {
+		wanted[ingress(index)] = e.programs.Send
+	}
+	for h, l := range e.attached {
+		if wanted[h] == nil {
 			_ = l.Close() // the device may be gone
-			delete(e.attached, index)
+			delete(e.attached, h)
 		}
 	}
-	for index, p := range wanted {
-		if e.attached[index] != nil {
+	for h, p := range wanted {
+		if e.attached[h] != nil {
 			continue
 		}
-		l, err := link.AttachTCX(link.TCXOptions{Interface: index, Program: p, Attach: ebpf.AttachTCXIngress})
+		l, err := link.AttachTCX(link.TCXOptions{Interface: h.index, Program: p, Attach: h.kind})
 		if errors.Is(err, unix.ENODEV) {
 			continue // a notification follows
 		} else if err != nil {
 			return fmt.Errorf("attach program: %w", err)
 		}
-		e.attached[index] = l
+		e.attached[h] = l
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.ports = ports
+	e.ports = len(e.senders)
 	return nil
 }
 
@@ -124,20 +117,14 @@ func (e *engine) attach(state fastdp.BridgeState) error {
 func (e *engine) syncTables() {
 	locals := map[overlay.MAC]program.Container{}
 	for mac, port := range e.fdb {
-		if _, moved := e.state.Remote[mac]; !moved && e.devices.ports[port].container {
-			c := program.Container{Port: port}
-			for _, subnet := range e.networks {
-				if subnet.Contains(netmac.Addr(mac[:])) {
-					c.NetworkBits = max(c.NetworkBits, subnet.Bits())
-				}
-			}
-			locals[mac] = c
+		if _, moved := e.state.Remote[mac]; !moved && e.devices.isContainer(port) {
+			locals[mac] = program.Container{Port: port, NetworkBits: e.networks.bitsOf(netmac.Addr(mac[:]))}
 		}
 	}
 	remotes := map[overlay.MAC]program.Tunnel{}
 	e.links = map[peer.Name]route{}
 	for mac, r := range e.state.Remote {
-		if _, ok := e.devices.ports[r.Device]; !ok {
+		if !e.devices.usable(r.Device) {
 			continue // a redirect to a device that is down or gone would drop the frame
 		}
 		t := program.Tunnel{Device: r.Device, Peer: r.Peer}

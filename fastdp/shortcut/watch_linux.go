@@ -4,125 +4,162 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
 	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // watch subscribes to changes of the host, and handles them in the background until ctx is
 // cancelled. If a subscription breaks, it cancels ctx, because the shortcut is then unsafe.
 func (e *engine) watch(ctx context.Context, cancel context.CancelCauseFunc, wg *sync.WaitGroup) error {
-	subscribe := func(protocol int, groups []uint32, lost stale, handle func([]nlwatch.Message)) error {
+	subscribe := func(protocol int, groups []uint32, handle func(nlwatch.Batch)) error {
 		w, err := nlwatch.Open(nlwatch.Config{Protocol: protocol, Groups: groups})
 		if err != nil {
 			return err
 		}
 		wg.Go(func() {
-			err := w.Run(ctx, func(b nlwatch.Batch) {
-				if handle(b.Messages); b.Lost {
-					e.invalidate(lost)
-				}
-			})
-			if err != nil {
+			if err := w.Run(ctx, handle); err != nil {
 				cancel(fmt.Errorf("watch the host: %w", err))
 			}
 		})
 		return nil
 	}
-	groups := []uint32{unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH, unix.RTNLGRP_TC}
 	if !e.cfg.UseIPStack {
-		groups = append(groups, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_NEXTHOP)
 		const policies = 4 // XFRMNLGRP_POLICY
-		changed := stale{routes: true}
-		err := subscribe(unix.NETLINK_XFRM, []uint32{policies}, changed, func([]nlwatch.Message) { e.invalidate(changed) })
+		err := subscribe(unix.NETLINK_XFRM, []uint32{policies}, func(nlwatch.Batch) { e.invalidate(stale{routes: true}) })
 		if err != nil && !errors.Is(err, unix.EPROTONOSUPPORT) { // a kernel without IPsec
 			return err
 		}
 	}
 	return errors.Join(
-		subscribe(unix.NETLINK_NETFILTER, []uint32{unix.NFNLGRP_NFTABLES}, stale{rules: true}, e.rulesChanged),
-		subscribe(unix.NETLINK_ROUTE, groups, stale{devices: true, filters: true, fdb: true, routes: true}, e.networkChanged))
+		subscribe(unix.NETLINK_NETFILTER, []uint32{unix.NFNLGRP_NFTABLES}, e.rulesChanged),
+		subscribe(unix.NETLINK_ROUTE, e.routeGroups(), e.networkChanged))
 }
 
-// rulesChanged ignores two frequent kinds of change. The check of the rules holds for any contents of
-// named sets. The datapath adds and deletes a chain for each peer, but the check skips its table.
-func (e *engine) rulesChanged(list []nlwatch.Message) {
-	for _, m := range list {
+// routeGroups returns the rtnetlink groups for networkChanged.
+func (s *Shortcut) routeGroups() []uint32 {
+	groups := []uint32{unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH, unix.RTNLGRP_TC}
+	if s.cfg.UseIPStack {
+		return groups
+	}
+	return append(groups, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_NEXTHOP)
+}
+
+// rulesChanged ignores the frequent changes that cannot affect the check of the rules. That check holds for
+// any contents of named sets. It skips the datapath's table, which has a chain for each peer, and the
+// bridge's table for named networks, which has chains for each network.
+func (e *engine) rulesChanged(b nlwatch.Batch) {
+	e.mu.Lock()
+	networks := netmac.Table(e.state.Bridge)
+	e.mu.Unlock()
+	matters := func(m nlwatch.Message) bool {
 		c, ok := nft.ParseChange(m)
-		if ok && c.Kind != unix.NFT_MSG_NEWSETELEM && c.Kind != unix.NFT_MSG_DELSETELEM && !strings.HasPrefix(c.Table, ruleset.TunnelTables) {
-			e.invalidate(stale{rules: true})
-			return
+		skipped := strings.HasPrefix(c.Table, ruleset.TunnelTables) || c.Family == unix.NFPROTO_BRIDGE && c.Table == networks
+		return ok && !skipped && c.Kind != unix.NFT_MSG_NEWSETELEM && c.Kind != unix.NFT_MSG_DELSETELEM
+	}
+	if b.Lost || slices.ContainsFunc(b.Messages, matters) {
+		e.invalidate(stale{rules: true})
+	}
+}
+
+// maxChanges bounds the changes that wait for a pass. With more changes, everything is read again.
+const maxChanges = 4096
+
+// changes collects the subjects of notifications. The goroutine of Run decides later which of them matter,
+// so that it cannot miss the change of a device that it is just reading for the first time.
+type changes struct {
+	devices map[int]bool
+	macs    map[overlay.MAC]bool // in the FDB
+	all     bool
+	state   bool // Update was called
+}
+
+func newChanges() changes { return changes{devices: map[int]bool{}, macs: map[overlay.MAC]bool{}} }
+
+// networkChanged records rtnetlink notifications.
+func (e *engine) networkChanged(b nlwatch.Batch) {
+	e.mu.Lock()
+	c, routes := &e.changes, false
+	for _, m := range b.Messages {
+		routes = c.add(m, e.devices.bridge.index) || routes
+	}
+	if b.Lost || len(c.devices)+len(c.macs) > maxChanges {
+		c.all = true
+		clear(c.devices)
+		clear(c.macs)
+	}
+	if c.all || len(c.devices)+len(c.macs) > 0 {
+		e.poke()
+	}
+	e.mu.Unlock()
+	if routes {
+		e.invalidate(stale{routes: true})
+	}
+}
+
+// add records a notification. It reports whether the change may affect any route, and not only the
+// routes through one device.
+func (c *changes) add(m nlwatch.Message, bridge int) (routes bool) {
+	index := nlmsg.Index(m.Data)
+	switch m.Type {
+	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
+		if mac := nlmsg.After(unix.SizeofNdMsg, m.Data).Get(unix.NDA_LLADDR); len(mac) == len(overlay.MAC{}) && m.Data[0] == unix.AF_BRIDGE {
+			c.macs[overlay.MAC(mac)] = true
 		}
-	}
-}
-
-// maxRefiltered is the number of ports that a bridge can have.
-const maxRefiltered = 1023
-
-func (e *engine) networkChanged(list []nlwatch.Message) {
-	for _, m := range list {
-		switch m.Type {
-		case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
-			if n, err := netlink.NeighDeserialize(m.Data); err == nil && n.Family == unix.AF_BRIDGE {
-				e.mu.Lock()
-				if e.learn(n, m.Type == unix.RTM_NEWNEIGH) {
-					e.poke()
-				}
-				e.mu.Unlock()
-			}
-		case unix.RTM_NEWROUTE, unix.RTM_DELROUTE, unix.RTM_NEWRULE, unix.RTM_DELRULE,
-			unix.RTM_NEWNETCONF, unix.RTM_DELNETCONF, unix.RTM_NEWNEXTHOP, unix.RTM_DELNEXTHOP:
-			e.invalidate(stale{routes: true})
-		case unix.RTM_NEWTFILTER, unix.RTM_DELTFILTER, unix.RTM_NEWQDISC, unix.RTM_DELQDISC:
-			e.mu.Lock()
-			// While the shortcut is off, nothing empties this map, so it must not grow with every container.
-			if e.refiltered[nlmsg.Index(m.Data)] = true; len(e.refiltered) > maxRefiltered {
-				clear(e.refiltered)
-				e.stale.filters = true
-			}
-			e.mu.Unlock()
-			e.invalidate(stale{devices: true, routes: true})
-		default:
-			e.invalidate(stale{devices: true, routes: true})
+	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
+		if index == bridge && netdev.OnlyFeaturesChanged(m.Data) {
+			break
 		}
+		// A device that gets a carrier can take routes away from another device. The bridge's ports have no routes.
+		c.devices[index] = true
+		return hasFlags(m.Data, unix.IFF_UP|unix.IFF_LOWER_UP) && nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_MASTER).Int() != bridge
+	case unix.RTM_NEWTFILTER, unix.RTM_DELTFILTER, unix.RTM_NEWQDISC, unix.RTM_DELQDISC:
+		const sharedBlock = -1 // TCM_IFINDEX_MAGIC_BLOCK: the filter applies to several devices
+		c.devices[index], c.all = true, c.all || index == sharedBlock
+	case unix.RTM_NEWNETCONF:
+		// The kernel lists all settings when it creates a device, and only one setting when that changes.
+		const sizeofNetconfMsg, forwarding, rpFilter = 4, 2, 3 // NETCONFA_*
+		attrs := nlmsg.After(sizeofNetconfMsg, m.Data)
+		return attrs.Get(forwarding) == nil || attrs.Get(rpFilter) == nil
+	case unix.RTM_DELNETCONF: // the device is being deleted, which has its own notification
+	default:
+		return true
 	}
+	return false
 }
 
-// learn applies a change of the bridge's FDB, and reports whether that changed e.fdb. The caller
-// holds mu.
-func (e *engine) learn(n *netlink.Neigh, exists bool) bool {
-	if n.MasterIndex == 0 || n.MasterIndex != e.devices.index || n.Vlan != 0 || len(n.HardwareAddr) != len(overlay.MAC{}) {
-		return false
-	}
-	mac := overlay.MAC(n.HardwareAddr)
-	old := e.fdb[mac]
-	delete(e.fdb, mac)
-	// Permanent entries are addresses of the host, and the datapath's entries for tunnels are static.
-	if exists && n.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) == 0 {
-		e.fdb[mac] = n.LinkIndex
-	}
-	return e.fdb[mac] != old
-}
-
-// readFDB replaces e.fdb. It holds mu meanwhile, so that notifications are applied after the dump.
-func (e *engine) readFDB() error {
+// applyChanges removes the devices and FDB entries that have changed from e.known. It reports whether a
+// pass has anything to do, which is not the case after an idle container was attached or detached.
+func (e *engine) applyChanges() (due bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	list, err := netlink.NeighList(0, unix.AF_BRIDGE)
-	if err != nil {
-		return err
+	c := e.changes
+	e.changes = newChanges()
+	if c.all {
+		e.known, e.stale.routes = known{}, true
 	}
-	clear(e.fdb)
-	for i := range list {
-		e.learn(&list[i], true)
+	for index := range c.devices {
+		if index == e.known.bridge.index {
+			e.known.bridge, e.stale.routes = netDevice{}, true
+		}
+		_, used := e.known.ports[index]
+		delete(e.known.ports, index)
+		due, e.stale.routes = due || used, e.stale.routes || e.routeDevices[index]
 	}
-	return nil
+	for mac := range c.macs {
+		_, used := e.known.fdb[mac]
+		delete(e.known.fdb, mac)
+		due = due || used
+	}
+	return due || c.state || e.stale.routes
 }

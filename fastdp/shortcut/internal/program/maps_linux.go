@@ -21,8 +21,6 @@ import (
 )
 
 const (
-	// MaxSubnets is the number of subnets of each IP version that the programs compare, one after the other.
-	MaxSubnets = 16
 	// Overhead is the length of the outer IPv4, UDP and VXLAN headers and the inner Ethernet header.
 	Overhead = outerLen + overlay.HeaderLen
 
@@ -35,11 +33,7 @@ type settings struct {
 	Deadline uint64 // CLOCK_MONOTONIC in nanoseconds, after which all frames take the bridge
 	Mark     uint32
 	_        uint32
-	Subnets  [2][MaxSubnets]subnet // IPv4 and IPv6
 }
-
-// subnet holds an IPv4 subnet in the first four bytes of its fields.
-type subnet struct{ Addr, Mask [16]byte }
 
 // local is the value for the MAC address of a container on this host.
 type local struct {
@@ -69,30 +63,35 @@ const keySent, keyReceived = 1 << 48, 2 << 48
 
 // Programs are the loaded programs and their maps.
 type Programs struct {
-	// The programs belong on ingress hooks: Send on a container's port, Receive on a tunnel device,
+	// These programs belong on ingress hooks: Send on a container's port, Receive on a tunnel device,
 	// and Decapsulate on an uplink.
 	Send, Receive, Decapsulate *ebpf.Program
+	// Observe belongs on the egress hook of a tunnel device.
+	Observe *ebpf.Program
 
-	settings, locals, remotes, counters *ebpf.Map
+	settings, subnets4, subnets6, locals, remotes, counters, usage *ebpf.Map
 }
 
 // Load loads the programs. They leave all frames to the bridge until Enable is called.
 func Load() (_ *Programs, err error) {
 	p := new(Programs)
-	newMap := func(name string, kind ebpf.MapType, key uint32, value any) (m *ebpf.Map) {
-		spec := &ebpf.MapSpec{Name: name, Type: kind, KeySize: key, ValueSize: uint32(binary.Size(value)), MaxEntries: 1}
-		if kind != ebpf.Array {
-			spec.MaxEntries, spec.Flags = maxEntries, unix.BPF_F_NO_PREALLOC
-		}
+	newMap := func(spec *ebpf.MapSpec) (m *ebpf.Map) {
 		if err == nil {
 			m, err = ebpf.NewMap(spec)
 		}
 		return m
 	}
-	p.settings = newMap("ow_settings", ebpf.Array, 4, settings{})
-	p.locals = newMap("ow_locals", ebpf.Hash, 6, local{})
-	p.remotes = newMap("ow_remotes", ebpf.Hash, 6, remote{})
-	p.counters = newMap("ow_counters", ebpf.PerCPUHash, 8, overlay.Counter{})
+	newHash := func(name string, kind ebpf.MapType, key uint32, value any, entries uint32) *ebpf.Map {
+		return newMap(&ebpf.MapSpec{
+			Name: name, Type: kind, KeySize: key, ValueSize: uint32(binary.Size(value)), MaxEntries: entries, Flags: unix.BPF_F_NO_PREALLOC,
+		})
+	}
+	p.settings = newMap(&ebpf.MapSpec{Name: "ow_settings", Type: ebpf.Array, KeySize: 4, ValueSize: uint32(binary.Size(settings{})), MaxEntries: 1})
+	p.subnets4, p.subnets6 = newMap(subnetsSpec("ow_subnets4", 4)), newMap(subnetsSpec("ow_subnets6", 16))
+	p.locals = newHash("ow_locals", ebpf.Hash, 6, local{}, MaxUsage)
+	p.remotes = newHash("ow_remotes", ebpf.Hash, 6, remote{}, maxEntries)
+	p.counters = newHash("ow_counters", ebpf.PerCPUHash, 8, overlay.Counter{}, maxEntries)
+	p.usage = newHash("ow_usage", ebpf.PerCPUHash, 6, uint64(0), MaxUsage)
 	load := func(name string, assemble func() code) (program *ebpf.Program) {
 		if err == nil {
 			program, err = ebpf.NewProgram(&ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: assemble()})
@@ -100,6 +99,7 @@ func Load() (_ *Programs, err error) {
 		return program
 	}
 	p.Send, p.Receive, p.Decapsulate = load("ow_send", p.send), load("ow_receive", p.receive), load("ow_decapsulate", p.decapsulate)
+	p.Observe = load("ow_observe", p.observe)
 	if err == nil {
 		err = p.addCounters(0)
 	}
@@ -116,7 +116,9 @@ func Load() (_ *Programs, err error) {
 
 // Close releases the programs and maps.
 func (p *Programs) Close() {
-	for _, c := range []interface{ Close() error }{p.Send, p.Receive, p.Decapsulate, p.settings, p.locals, p.remotes, p.counters} {
+	for _, c := range []interface{ Close() error }{
+		p.Send, p.Receive, p.Decapsulate, p.Observe, p.settings, p.subnets4, p.subnets6, p.locals, p.remotes, p.counters, p.usage,
+	} {
 		_ = c.Close() // closing a descriptor of these kinds does not fail, and nil is allowed
 	}
 }
@@ -127,31 +129,13 @@ func monotonic(after time.Duration) uint64 {
 	return uint64(now.Nano() + after.Nanoseconds())
 }
 
-// Enable lets the programs carry packets within up to MaxSubnets subnets, until the lease
-// expires. Frames from tunnels must have the mark. The update is not atomic, so call Disable before
-// changing the subnets.
-func (p *Programs) Enable(lease time.Duration, mark uint32, subnets []netip.Prefix) error {
-	return p.settings.Put(uint32(0), newSettings(monotonic(lease), mark, subnets))
+// Enable lets the programs carry packets until the lease expires. Frames from tunnels must have the mark.
+func (p *Programs) Enable(lease time.Duration, mark uint32) error {
+	return p.settings.Put(uint32(0), &settings{Deadline: monotonic(lease), Mark: mark})
 }
 
 // Disable leaves all frames to the bridge.
-func (p *Programs) Disable() error { return p.settings.Put(uint32(0), newSettings(0, 0, nil)) }
-
-func newSettings(deadline uint64, mark uint32, subnets []netip.Prefix) *settings {
-	s := &settings{Deadline: deadline, Mark: mark}
-	for i := range MaxSubnets { // an unused slot matches only the unspecified address
-		s.Subnets[0][i].Mask, s.Subnets[1][i].Mask = [16]byte(net.CIDRMask(128, 128)), [16]byte(net.CIDRMask(128, 128))
-	}
-	var used [2]int
-	for _, p := range subnets {
-		version := p.Addr().BitLen() / 128
-		slot := &s.Subnets[version][used[version]]
-		copy(slot.Addr[:], p.Masked().Addr().AsSlice())
-		slot.Mask = [16]byte(net.CIDRMask(p.Bits(), 128))
-		used[version]++
-	}
-	return s
-}
+func (p *Programs) Disable() error { return p.settings.Put(uint32(0), &settings{}) }
 
 // Container describes where a local MAC address is.
 type Container struct {

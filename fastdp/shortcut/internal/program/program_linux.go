@@ -2,7 +2,6 @@ package program
 
 import (
 	"encoding/binary"
-	"fmt"
 	"slices"
 	"time"
 	"unsafe"
@@ -38,7 +37,7 @@ const (
 )
 
 // Offsets on the stack.
-const stackHeaders, stackKey = -56, -64
+const stackHeaders, stackKey, stackUsage, stackSubnet = -56, -64, -72, -96
 
 // toBridge labels the exit that passes the frame on to other tc programs and the bridge.
 const toBridge = "bridge"
@@ -82,6 +81,7 @@ func (p *Programs) receive() code {
 			asm.JNE.Reg(asm.R2, asm.R3, toBridge),
 		},
 		p.eligible(0),
+		p.use(dstMAC),
 		lookup(p.locals, dstMAC),
 		sameNetwork(),
 		// A veth pair would classify the frame anew, but it is bypassed.
@@ -146,36 +146,17 @@ func (p *Programs) eligible(offset int32) code {
 		expect(frame, ipVersion, asm.Byte, 0x45), // without options
 		// Conntrack may reassemble fragments.
 		code{asm.LoadMem(asm.R1, frame, ipFragment, asm.Half), asm.JSet.Imm(asm.R1, bigEndian(0x3fff), toBridge)},
-		inSubnet(0, ipSrc, 4),
+		inSubnet(p.subnets4, ipSrc),
+		code{asm.Ja.Label("eligible")},
 
 		code{asm.JNE.Imm(asm.R1, bigEndian(unix.ETH_P_IPV6), toBridge).WithSymbol("not IPv4")},
 		headers(offset, ip6End, toBridge),
 		// Neighbour discovery and extension headers, which include fragments, take the bridge.
 		code{asm.LoadMem(asm.R1, frame, ip6Next, asm.Byte), asm.JEq.Imm(asm.R1, unix.IPPROTO_TCP, "IPv6")},
 		code{asm.JNE.Imm(asm.R1, unix.IPPROTO_UDP, toBridge), label("IPv6")},
-		inSubnet(1, ip6Src, 16),
+		inSubnet(p.subnets6, ip6Src),
 		code{label("eligible")},
 	)
-}
-
-// inSubnet jumps to "eligible" if the source address and the destination address, which follows it, are
-// in one subnet of a table in the settings in R5. Otherwise it leaves the frame to the bridge.
-func inSubnet(table, source, size int16) (c code) {
-	for i := range int16(MaxSubnets) {
-		slot := int16(unsafe.Offsetof(settings{}.Subnets)) + (table*MaxSubnets+i)*int16(unsafe.Sizeof(subnet{}))
-		next := fmt.Sprint("not in subnet ", table, i)
-		for at := int16(0); at < 2*size; at += 4 {
-			c = append(c,
-				asm.LoadMem(asm.R1, frame, source+at, asm.Word),
-				asm.LoadMem(asm.R2, asm.R5, slot+int16(unsafe.Offsetof(subnet{}.Mask))+at%size, asm.Word),
-				asm.And.Reg(asm.R1, asm.R2),
-				asm.LoadMem(asm.R2, asm.R5, slot+at%size, asm.Word),
-				asm.JNE.Reg(asm.R1, asm.R2, next),
-			)
-		}
-		c = append(c, asm.Ja.Label("eligible"), label(next))
-	}
-	return append(c, asm.Ja.Label(toBridge))
 }
 
 // sameNetwork leaves a frame to the bridge's rules for named networks, unless both of its MAC addresses

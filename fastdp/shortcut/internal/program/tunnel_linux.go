@@ -32,7 +32,7 @@ func (p *Programs) encapsulate(otherwise string) code {
 	c := slices.Concat(code{
 		asm.LoadMem(asm.R1, entry, int16(unsafe.Offsetof(remote{}.Egress)), asm.Word),
 		asm.JEq.Imm(asm.R1, 0, otherwise),
-	}, sample(0, remoteSample, "remote", otherwise), saveEthernet())
+	}, sample(0, remoteSample, "remote", otherwise), p.use(srcMAC), saveEthernet())
 	for i := int16(0); i < outerLen; i += 4 {
 		c = append(c, asm.LoadMem(asm.R1, entry, outer+i, asm.Word), asm.StoreMem(asm.RFP, stackHeaders+i, asm.R1, asm.Word))
 	}
@@ -162,6 +162,7 @@ func (p *Programs) decapsulate() code {
 		counterKey(keyReceived, addPeer...),
 		lookup(p.locals, dstMAC),
 		sameNetwork(),
+		p.use(dstMAC),
 		stripOuter(),
 		p.deliver(),
 	)
