@@ -86,6 +86,7 @@ type Config struct {
 	// daemon is down. The function must not block. Hold must be several times longer than Sweep.
 	HostExists func(netip.Addr) bool
 	// Sweep is the interval at which flows and ports are compared with the kernel. 0 means 5 s.
+	// The FDB entries of a bridge with hundreds of containers are read in only some of the sweeps.
 	Sweep time.Duration
 	// Idle is the time after which an unused flow is removed. 0 means 5 min.
 	Idle time.Duration

@@ -24,7 +24,7 @@ func TestDeviceBroughtUpBeforeItsLabel(t *testing.T) {
 		require.NoError(t, err)
 		defer k.close()
 		update := func() error {
-			_, err := k.read()
+			_, err := k.read(true)
 			require.NoError(t, err)
 			_, err = k.write(plan{})
 			return err
@@ -63,7 +63,7 @@ func TestSenderOfEarlierRelease(t *testing.T) {
 		require.NoError(t, err)
 		defer k.close()
 		update := func() int {
-			_, err := k.read()
+			_, err := k.read(true)
 			require.NoError(t, err)
 			s, err := k.write(plan{paths: map[Path]bool{p: true}})
 			require.NoError(t, err)

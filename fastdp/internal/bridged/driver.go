@@ -40,7 +40,7 @@ var (
 
 // Shortcut is a faster path for some of the offloaded frames.
 type Shortcut interface {
-	// Sync is called after every update of the kernel, from one goroutine.
+	// Sync is called after every update of the kernel that may affect a remote address, from one goroutine.
 	Sync(Snapshot)
 }
 
@@ -72,6 +72,7 @@ type Config struct {
 type Driver struct {
 	cfg        Config
 	translator *translate.Translator
+	changes    changes
 	wake       chan struct{}
 	active     chan struct{} // a link that is not resting has sent a probe or a frame
 	verify     atomic.Bool   // the next update reads the kernel first
@@ -100,6 +101,7 @@ func (d *Driver) Changed(c overlay.Change) {
 	if c.Station.IsGroup() {
 		return // multicast is not offloaded
 	}
+	d.changes.add(c)
 	chans.Wake(d.wake)
 }
 
@@ -150,7 +152,7 @@ func (d *Driver) Run(ctx context.Context) error {
 	}
 	defer k.close()
 	defer d.cfg.Forwarder.Watch(d.Changed)()
-	r, err := k.read()
+	r, err := k.read(true)
 	if err != nil {
 		return fmt.Errorf("fastdp: %w", err)
 	}
@@ -183,32 +185,57 @@ func (d *Driver) setKernel(k kernel) {
 func (d *Driver) maintain(ctx context.Context, k kernel, p *planner) {
 	sweep := time.NewTicker(d.cfg.Sweep)
 	defer sweep.Stop()
+	var again <-chan time.Time
+	var swept bool
+	d.changes.add(overlay.Change{})
 	for ctx.Err() == nil {
 		began := time.Now()
-		settling, err := d.update(k, p)
-		d.setProblem(err)
-		var again <-chan time.Time
-		if err != nil {
-			d.verify.Store(true)
-			again = time.After(retryInterval)
-		} else if settling {
-			again = time.After(settleInterval)
+		if macs, all := d.changes.take(); all || swept || !d.updateLocal(k, p, macs) {
+			settling, err := d.update(k, p, swept)
+			d.setProblem(err)
+			if again = nil; err != nil {
+				d.verify.Store(true)
+				again = time.After(retryInterval)
+			} else if settling {
+				again = time.After(settleInterval)
+			}
 		}
 		time.Sleep(min(max(pauseFactor*time.Since(began), minPause), maxPause))
+		swept = false
 		select {
 		case <-ctx.Done():
 		case <-d.wake:
 		case <-again:
+			d.changes.add(overlay.Change{})
 		case <-sweep.C:
-			d.verify.Store(true)
+			swept = true
 		}
 	}
 }
 
-func (d *Driver) update(k kernel, p *planner) (settling bool, err error) {
-	verify := d.verify.Swap(false)
+// updateLocal handles changes of local addresses without looking at other addresses. It returns false if a
+// complete update is needed.
+func (d *Driver) updateLocal(k kernel, p *planner, macs []overlay.MAC) bool {
+	if d.verify.Load() {
+		return false
+	}
+	changed, ok := p.planLocal(macs)
+	if !ok || len(changed) > 0 && k.writeLocal(p.last.local, changed) != nil {
+		return false
+	}
+	s := *d.snapshot.Load()
+	s.Local = p.last.local
+	d.snapshot.Store(&s)
+	return true
+}
+
+// update makes the kernel match a new plan. In a sweep, or if d.verify is set, it reads the kernel first.
+func (d *Driver) update(k kernel, p *planner, sweep bool) (settling bool, err error) {
+	suspect := d.verify.Swap(false)
+	verify := suspect || sweep
 	if verify {
-		r, err := k.read()
+		withPorts := suspect || p.portsDue(time.Now())
+		r, err := k.read(withPorts)
 		if err != nil {
 			return false, err
 		}
@@ -216,7 +243,9 @@ func (d *Driver) update(k kernel, p *planner) (settling bool, err error) {
 			d.count.repairs.Add(1)
 			d.cfg.Log.Warn("fastdp: tunnels were changed by another program, restoring them")
 		}
-		p.learnLocal(r, time.Now())
+		if withPorts {
+			p.learnLocal(r, time.Now())
+		}
 		d.account(r, p)
 	}
 	want, settling := p.plan(time.Now())

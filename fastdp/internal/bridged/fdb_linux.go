@@ -50,14 +50,35 @@ func (c rtnl) getEntry(port int, flags byte, mac overlay.MAC) []netlink.Message 
 	return list
 }
 
+// listFDB returns the entries of the bridge and its ports, or only those of the tunnel devices. For each port
+// that it lists, the kernel walks the bridge's whole FDB.
+func (k *linux) listFDB(withPorts bool) (list []netlink.Message, err error) {
+	indexes := []int{0} // selects all ports
+	if !withPorts {
+		indexes = nil
+		for _, d := range k.devices {
+			indexes = append(indexes, d.index)
+		}
+	}
+	for _, index := range indexes {
+		part, err := nlmsg.Request(k.rtnl.Conn, unix.RTM_GETNEIGH, netlink.Dump,
+			nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_BRIDGE, index), u32(unix.IFLA_MASTER, k.bridge.index))
+		if err != nil {
+			return nil, fmt.Errorf("list FDB of %s: %w", k.cfg.Bridge, err)
+		}
+		list = append(list, part...)
+	}
+	return list, nil
+}
+
 // readFDB reads the entries of the bridge and its senders, and compares them with what was written.
 //
 // The kernel lists a large FDB in parts, and skips entries if others vanish between two parts. A written
 // entry that is missing from the list is therefore looked up.
-func (k *linux) readFDB(r *reading) error {
-	list, err := nlmsg.Request(k.rtnl.Conn, unix.RTM_GETNEIGH, netlink.Dump, nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_BRIDGE, 0), u32(unix.IFLA_MASTER, k.bridge.index))
+func (k *linux) readFDB(r *reading, withPorts bool) error {
+	list, err := k.listFDB(withPorts)
 	if err != nil {
-		return fmt.Errorf("list FDB of %s: %w", k.cfg.Bridge, err)
+		return err
 	}
 	sent, steered := k.sent, k.steered
 	k.sent, k.steered = map[senderEntry]Offload{}, map[overlay.MAC]int{}
@@ -75,6 +96,9 @@ func (k *linux) readFDB(r *reading) error {
 		}
 	}
 	k.addEntries(r, skipped)
+	if !withPorts {
+		r.local, r.reserved = nil, nil
+	}
 	r.damaged = r.damaged || sent != nil && !(maps.Equal(sent, k.sent) && maps.Equal(steered, k.steered))
 	r.remote = map[overlay.MAC]Offload{}
 	for mac, index := range k.steered {

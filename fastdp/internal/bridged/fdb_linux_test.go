@@ -41,7 +41,7 @@ func bridgeWithOffloads(t testing.TB, n int) (*linux, plan) {
 	for i := range n {
 		want.remote[overlay.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)}] = Offload{Path: path, VNI: 1}
 	}
-	_, err := k.read()
+	_, err := k.read(true)
 	require.NoError(t, err)
 	_, err = k.write(want)
 	require.NoError(t, err)
@@ -68,15 +68,15 @@ func TestChangingFDBIsNotDamaged(t *testing.T) {
 			assert.NoError(t, other.change(unix.RTM_DELNEIGH, 0, header, mac))
 		}
 	})
-	for range 10 {
-		r, err := k.read()
+	for i := range 10 {
+		r, err := k.read(i%2 == 0)
 		require.NoError(t, err)
 		require.False(t, r.damaged)
 		require.Equal(t, want.remote, r.remote)
 	}
 
 	require.NoError(t, k.rtnl.changeBridge(unix.RTM_DELNEIGH, 0, offloaded, port))
-	r, err := k.read()
+	r, err := k.read(false)
 	require.NoError(t, err)
 	require.True(t, r.damaged)
 }

@@ -24,12 +24,15 @@ func senderName(bridge string, local netip.Addr) string {
 
 // kernel is the Linux part of a Driver. All methods except close are safe for concurrent use.
 type kernel interface {
-	// read returns the present state, and makes it the basis of the next write.
-	read() (reading, error)
+	// read returns the present state, and makes it the basis of the next write. Unless withPorts is true,
+	// it omits the FDB entries of the containers' ports, and the result has no local and reserved addresses.
+	read(withPorts bool) (reading, error)
 	// previousTargets returns the IP addresses that the previous run knew. Call it between the first read and write.
 	previousTargets() map[netip.Addr]overlay.MAC
 	// write changes what differs from the plan, and continues after an error. It returns the result.
 	write(plan) (Snapshot, error)
+	// writeLocal is a cheaper write for a plan that differs from the last plan only in some local addresses.
+	writeLocal(local map[overlay.MAC]int, changed []overlay.MAC) error
 	// send sends a VXLAN packet from user space.
 	send(p Path, packet []byte) error
 	// sendFromHost directs frames without addresses into a tunnel while f sends one through the

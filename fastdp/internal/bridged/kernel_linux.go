@@ -90,26 +90,28 @@ func (k *linux) close() {
 // watch maintains the table and reports changes of the relevant devices in the background. If the
 // subscription fails, the sweeps still find the changes.
 func (k *linux) watch() {
-	relevant := func(m nlwatch.Message) bool {
-		if len(m.Data) < unix.SizeofIfInfomsg {
-			return false
-		}
-		name := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_IFNAME).Text()
-		return name == k.cfg.Bridge || name == k.cfg.UserPort || name == k.cfg.Anchor ||
-			strings.HasPrefix(name, senderPrefix) || strings.HasPrefix(name, "vxlan-")
-	}
 	links := nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{unix.RTNLGRP_LINK}, NetNS: k.cfg.NetNS}
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop = stop
 	k.watcher.Go(func() { _ = k.loop.Run(ctx) }) // it logs its errors
 	k.watcher.Go(func() {
-		if err := nlwatch.Notify(ctx, links, relevant, k.handler.devicesChanged); err != nil {
+		if err := nlwatch.Notify(ctx, links, k.concerns, k.handler.devicesChanged); err != nil {
 			k.cfg.Log.Warn("fastdp: kernel notifications unavailable, polling", "err", err)
 		}
 	})
 }
 
-func (k *linux) read() (r reading, err error) {
+// concerns reports whether a link notification may be about a device that needs repair.
+func (k *linux) concerns(m nlwatch.Message) bool {
+	if len(m.Data) < unix.SizeofIfInfomsg {
+		return false
+	}
+	name := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_IFNAME).Text()
+	return name == k.cfg.Bridge && !netdev.OnlyFeaturesChanged(m.Data) || name == k.cfg.UserPort || name == k.cfg.Anchor ||
+		strings.HasPrefix(name, senderPrefix) || strings.HasPrefix(name, "vxlan-")
+}
+
+func (k *linux) read(withPorts bool) (r reading, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.bridge, err = k.rtnl.device(k.cfg.Bridge); err != nil {
@@ -126,7 +128,7 @@ func (k *linux) read() (r reading, err error) {
 		r.damaged = r.damaged || devices[name].index != d.index || !k.ready(devices[name])
 	}
 	k.devices = devices
-	if err := k.readFDB(&r); err != nil {
+	if err := k.readFDB(&r, withPorts); err != nil {
 		return r, err
 	}
 	k.rules.read(&r)
@@ -194,6 +196,12 @@ func (k *linux) write(want plan) (Snapshot, error) {
 	return s, errors.Join(append(errs, k.sockets.update(s.Receivers, want.paths), k.writeFDB(s), k.rules.write(s, want.paths))...)
 }
 
+func (k *linux) writeLocal(local map[overlay.MAC]int, changed []overlay.MAC) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.rules.writeLocal(local, changed)
+}
+
 func (k *linux) guard(udp uint16) error {
 	if udp == 0 || k.cfg.Guard == nil || k.guarded[udp] {
 		return nil
@@ -237,7 +245,7 @@ func probe() error {
 	if err != nil {
 		return fmt.Errorf("create bridge: %w", err)
 	}
-	if _, err := k.read(); err != nil {
+	if _, err := k.read(true); err != nil {
 		return err
 	}
 	p := Path{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), c.Port}

@@ -62,6 +62,7 @@ type planner struct {
 	paths    map[Path]time.Time  // when each path was last in use
 	ports    map[overlay.MAC]int // the local addresses in the bridge's FDB
 	reserved map[overlay.MAC]bool
+	learned  time.Time                  // when ports and reserved were read
 	claims   map[netip.Addr]overlay.MAC // the IP addresses of the entries
 }
 
@@ -103,13 +104,21 @@ func (p *planner) adopt(r reading, now time.Time) {
 // sees a container that talks only to offloaded addresses. Moves are left to the switch, which
 // checks for loops.
 func (p *planner) learnLocal(r reading, now time.Time) {
-	p.ports, p.reserved = r.local, r.reserved
+	p.ports, p.reserved, p.learned = r.local, r.reserved, now
 	f := p.t.Forwarder
 	for mac := range r.local {
 		if at, known := f.Station(mac); !known || at == f.Self() {
 			f.LearnLocal(now, mac)
 		}
 	}
+}
+
+// portsDue reports whether a sweep should read the FDB entries of the containers' ports. The kernel lists them in
+// quadratic time, which we measured as 4 ms for 500 ports and 15 ms for 1,000, so a large bridge is read less
+// often. A frame for an address that only the bridge knows still causes a reading at once.
+func (p *planner) portsDue(now time.Time) bool {
+	const perEntry, always, longest = 20 * time.Millisecond, 256, time.Minute // far less than overlay.MACAge
+	return len(p.reserved) <= always || now.Sub(p.learned) >= min(time.Duration(len(p.reserved))*perEntry, longest)
 }
 
 // refresh keeps the FDB entry of an offloaded address from expiring while the kernel receives its
@@ -163,6 +172,32 @@ func (p *planner) plan(now time.Time) (want plan, settling bool) {
 	want.targets = p.targets()
 	p.last = want
 	return want, settling
+}
+
+// planLocal is a cheaper plan for the case that only the decisions for some addresses have changed. It
+// updates p.last.local, and returns the addresses that it has added or removed. If one of the addresses is
+// or was remote, it changes nothing and returns false.
+func (p *planner) planLocal(macs []overlay.MAC) (changed []overlay.MAC, ok bool) {
+	f, present := p.t.Forwarder, map[overlay.MAC]bool{}
+	for _, mac := range macs {
+		at, known := f.Station(mac)
+		if known && at != f.Self() || p.entries[mac] != nil {
+			return nil, false
+		}
+		present[mac] = known
+	}
+	p.last.local = maps.Clone(p.last.local) // snapshots share the map
+	for mac, is := range present {
+		if _, was := p.last.local[mac]; was == is {
+			continue
+		}
+		if changed = append(changed, mac); is {
+			p.last.local[mac] = p.ports[mac]
+		} else {
+			delete(p.last.local, mac)
+		}
+	}
+	return changed, true
 }
 
 // targets returns the IP addresses of the entries. The Forwarder forgets the addresses of a peer that has

@@ -89,11 +89,28 @@ func keepRules(loop *repair.Loop, c Config, lock sync.Locker, damaged func()) *r
 
 // write makes the table match the snapshot and the paths. The caller must not modify their maps afterwards.
 func (r *rules) write(s Snapshot, paths map[Path]bool) error {
-	if w := r.want; w != nil && r.table.Err() == nil && maps.Equal(s.Remote, w.remote) && maps.Equal(s.Local, w.local) && maps.Equal(paths, w.paths) {
+	anyPort := func(_, _ int) bool { return true }
+	if w := r.want; w != nil && r.table.Err() == nil &&
+		maps.Equal(s.Remote, w.remote) && maps.EqualFunc(s.Local, w.local, anyPort) && maps.Equal(paths, w.paths) {
 		return nil // most changes of the routes affect no offload
 	}
 	r.want = &plan{remote: s.Remote, local: s.Local, paths: paths}
 	return r.table.Apply()
+}
+
+// writeLocal is like write if only some local addresses have changed since the last write. Each of the changed
+// addresses must have been either added or removed.
+func (r *rules) writeLocal(local map[overlay.MAC]int, changed []overlay.MAC) error {
+	r.want.local = local
+	return r.table.Change(func(b *nft.Batch) {
+		for _, mac := range changed {
+			if _, added := local[mac]; added {
+				b.Add(setLocal, nftables.SetElement{Key: macKey(mac)})
+			} else {
+				b.Delete(setLocal, nftables.SetElement{Key: macKey(mac)})
+			}
+		}
+	})
 }
 
 func (r *rules) describe(b *nft.Batch) {
