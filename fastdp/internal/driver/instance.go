@@ -147,6 +147,7 @@ func (s *instance) watch(ctx context.Context, events *odp.EventReader) error {
 		case e.Index != s.datapath.index:
 		case e.Datapath != nil && e.Change == odp.Deleted:
 			return errGone
+		case e.Vport != nil && s.ports.explains(s.datapath, e.Change, *e.Vport):
 		default:
 			s.touchPorts()
 		}

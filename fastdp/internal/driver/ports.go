@@ -55,9 +55,15 @@ func (p *ports) AddPort(ctx context.Context, device string) error {
 	defer p.changing.Unlock()
 	v, err := k.conn.Vport(ctx, device)
 	if errors.Is(err, os.ErrNotExist) {
-		err = p.createDevice(ctx, k, device)
+		if v, err = p.createDevice(ctx, k, device); err == nil {
+			p.added(k, v)
+			return nil
+		}
 	} else if err == nil && v.Datapath != k.index {
 		err = fmt.Errorf("add port %s: it belongs to another datapath", device)
+	}
+	if err == nil && p.isCurrent(k, v) {
+		return nil
 	}
 	if err != nil && !errors.Is(err, os.ErrExist) {
 		p.want(device, false)
@@ -87,7 +93,8 @@ func (p *ports) RemovePort(ctx context.Context, device string) error {
 	if err := k.conn.DeleteVport(ctx, k.index, v.Number); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return p.read(ctx, k)
+	p.removed(k, v)
+	return nil
 }
 
 func (p *ports) want(device string, yes bool) {
@@ -157,7 +164,8 @@ func (p *ports) reconcile(ctx context.Context, k *kernel) error {
 	}
 	for _, name := range p.wantedDevices() {
 		if !have[name] {
-			errs = append(errs, p.createDevice(ctx, k, name))
+			_, err := p.createDevice(ctx, k, name)
+			errs = append(errs, err)
 		}
 	}
 	for _, err := range errs {
@@ -207,13 +215,51 @@ func (p *ports) guard(udp uint16) error {
 	return nil
 }
 
-func (p *ports) createDevice(ctx context.Context, k *kernel, name string) error {
+func (p *ports) createDevice(ctx context.Context, k *kernel, name string) (odp.Vport, error) {
 	spec := odp.VportSpec{Name: name, Type: odp.Netdev, UpcallPIDs: k.sockets.Load().of(translate.RoleLocal)}
 	if name == p.cfg.UserPort {
 		spec.Number = userNumber
 	}
-	_, err := k.conn.CreateVport(ctx, k.index, spec)
-	return err
+	return k.conn.CreateVport(ctx, k.index, spec)
+}
+
+func (p *ports) describe(v odp.Vport) translate.Port {
+	role, udp := translate.RoleOf(v, p.cfg.UserPort, p.cfg.HostPort)
+	return translate.Port{Number: v.Number, Name: v.Name, Role: role, UDP: udp, Ifindex: v.Ifindex}
+}
+
+// isCurrent reports whether a vport is known and has the right upcall sockets.
+func (p *ports) isCurrent(k *kernel, v odp.Vport) bool {
+	port := p.describe(v)
+	return p.translator.Ports.Load().ByNumber[v.Number] == port && slices.Equal(v.UpcallPIDs, k.sockets.Load().of(port.Role))
+}
+
+// explains reports whether an event about a vport agrees with the recorded ports. The events that AddPort and
+// RemovePort cause do, so attaching a container does not list all ports.
+func (p *ports) explains(k *kernel, change odp.Change, v odp.Vport) bool {
+	p.changing.Lock()
+	defer p.changing.Unlock()
+	if change != odp.Deleted {
+		return p.isCurrent(k, v)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, known := p.translator.Ports.Load().ByNumber[v.Number]
+	return !known && !p.devices[v.Name] && p.describe(v).Role == translate.RoleLocal
+}
+
+// added records a new vport. The caller holds changing.
+func (p *ports) added(k *kernel, v odp.Vport) {
+	byNumber := maps.Clone(p.translator.Ports.Load().ByNumber)
+	byNumber[v.Number] = p.describe(v)
+	p.store(k, slices.Collect(maps.Values(byNumber)))
+}
+
+// removed records that a vport is gone. The caller holds changing.
+func (p *ports) removed(k *kernel, v odp.Vport) {
+	byNumber := maps.Clone(p.translator.Ports.Load().ByNumber)
+	delete(byNumber, v.Number)
+	p.store(k, slices.Collect(maps.Values(byNumber)))
 }
 
 // read reads the ports of the datapath and corrects their upcall sockets. The caller holds changing.
@@ -223,22 +269,25 @@ func (p *ports) read(ctx context.Context, k *kernel) error {
 		if err != nil {
 			return err
 		}
-		role, udp := translate.RoleOf(v, p.cfg.UserPort, p.cfg.HostPort)
-		list = append(list, translate.Port{Number: v.Number, Name: v.Name, Role: role, UDP: udp, Ifindex: v.Ifindex})
-		if pids := k.sockets.Load().of(role); !slices.Equal(v.UpcallPIDs, pids) {
+		port := p.describe(v)
+		list = append(list, port)
+		if pids := k.sockets.Load().of(port.Role); !slices.Equal(v.UpcallPIDs, pids) {
 			if _, err := k.conn.SetUpcallPIDs(ctx, k.index, v.Number, pids...); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return err
 			}
 		}
 	}
-	now := translate.NewPorts(list)
-	before := p.translator.Ports.Load()
-	if now.Equal(before) {
-		return nil
-	}
-	p.translator.Ports.Store(now)
-	p.forget(k, before.Changed(now))
+	p.store(k, list)
 	return nil
+}
+
+// store publishes the ports if they have changed. The caller holds changing.
+func (p *ports) store(k *kernel, list []translate.Port) {
+	now, before := translate.NewPorts(list), p.translator.Ports.Load()
+	if !now.Equal(before) {
+		p.translator.Ports.Store(now)
+		p.forget(k, before.Changed(now))
+	}
 }
 
 // forget removes the stations and flows of ports that are gone, or whose numbers other ports have now.
