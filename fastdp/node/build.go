@@ -185,23 +185,9 @@ func (b *builder) openHost() (err error) {
 	return err
 }
 
-// workloadSubnets returns the addresses of all attachments, with their prefix lengths.
-func (n *Node) workloadSubnets() (subnets []netip.Prefix) {
-	for _, att := range n.attachments.List() {
-		subnets = append(subnets, att.Addresses...)
-	}
-	return subnets
-}
-
-// networkSubnets returns the IPv4 subnets of the named networks that have members on this host.
-func (n *Node) networkSubnets() (subnets []netip.Prefix) {
-	for _, att := range n.attachments.List() {
-		if subnet := att.NetworkSubnet(); subnet.IsValid() {
-			subnets = append(subnets, subnet)
-		}
-	}
-	return subnets
-}
+// workloadSubnets and networkSubnets are for the shortcut, which is built before n.attachments exists.
+func (n *Node) workloadSubnets() []netip.Prefix { return n.attachments.Subnets() }
+func (n *Node) networkSubnets() []netip.Prefix  { return n.attachments.NetworkSubnets() }
 
 func (b *builder) buildEngines() (err error) {
 	s := &b.settings

@@ -31,6 +31,8 @@ type Table struct {
 	byContainer index[string] // see OfContainer
 	unlocated   index[string] // by the path of a namespace whose identity is not known yet
 	hosts       index[bool]   // the key true lists the host's own interfaces
+
+	bySubnet, byNetworkSubnet index[netip.Prefix]
 }
 
 func newTable(s *store.Store) *Table {
@@ -38,6 +40,7 @@ func newTable(s *store.Store) *Table {
 		store: s, attached: map[string]store.Attachment{}, changed: map[string]time.Time{}, busy: map[string]chan struct{}{},
 		byAddr: index[netip.Addr]{}, byPort: index[string]{}, byNamespace: index[namespace.Identity]{},
 		byNetwork: index[string]{}, byContainer: index[string]{}, unlocated: index[string]{}, hosts: index[bool]{},
+		bySubnet: index[netip.Prefix]{}, byNetworkSubnet: index[netip.Prefix]{},
 	}
 }
 
@@ -53,6 +56,20 @@ func (t *Table) ids() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Collect(maps.Keys(t.attached))
+}
+
+// Subnets returns the subnets in which attachments have addresses, in any order.
+func (t *Table) Subnets() []netip.Prefix {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.bySubnet))
+}
+
+// NetworkSubnets returns the IPv4 subnets of the named networks that have attachments, in any order.
+func (t *Table) NetworkSubnets() []netip.Prefix {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.byNetworkSubnet))
 }
 
 // lookup returns the attachments that have a key in one of the table's indexes, in order of their IDs.
@@ -152,7 +169,9 @@ func (t *Table) reindex(att store.Attachment, member bool) {
 	}
 	for _, addr := range att.Addresses {
 		t.byAddr.set(addr.Addr(), att.ID, member)
+		t.bySubnet.set(addr.Masked(), att.ID, member)
 	}
+	t.byNetworkSubnet.set(att.NetworkSubnet(), att.ID, member)
 	owner, _, _ := strings.Cut(att.ID, "/") // a further interface
 	t.byContainer.set(owner, att.ID, member)
 	t.byContainer.set(att.Container, att.ID, member)
