@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
+	bpflink "github.com/cilium/ebpf/link"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -39,6 +41,23 @@ func (m *member) awaitShortcut() {
 	waitFor(m.t, func() bool {
 		now := m.report().Shortcut
 		return now.Active && now.Sent.Frames > old.Sent.Frames && now.Received.Frames > old.Received.Frames
+	})
+}
+
+// awaitProgram waits until a port has the shortcut's program, which only the ports of active containers get.
+func (m *member) awaitProgram(port string) {
+	m.t.Helper()
+	waitFor(m.t, func() (attached bool) {
+		require.NoError(m.t, m.Do(func() error {
+			device, err := net.InterfaceByName(port)
+			if err != nil {
+				return err
+			}
+			found, err := bpflink.QueryPrograms(bpflink.QueryOptions{Target: device.Index, Attach: ebpf.AttachTCXIngress})
+			attached = err == nil && len(found.Programs) > 0
+			return err
+		}))
+		return attached
 	})
 }
 

@@ -96,6 +96,8 @@ func (c *pathCluster) awaitFastestPath(onA, onB *tenant) {
 	c.awaitDataPath(newUDPEcho(c.t, onA.Namespace, onB.Namespace, onB.addr(0)), distinctSize)
 	if c.path.mode == "bridged_vxlan" && !c.path.password && labtest.CanSwitchUser() { // a user namespace forbids eBPF
 		labtest.NewStream(c.t, onA.Namespace, onB.Namespace, onB.addr(0))
+		c.a.awaitProgram(onA.att.Port)
+		c.b.awaitProgram(onB.att.Port)
 		c.a.awaitShortcut()
 		c.b.awaitShortcut()
 	}
