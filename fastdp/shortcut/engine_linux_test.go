@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
@@ -118,6 +119,10 @@ func TestRequestsAtTwoSizes(t *testing.T) {
 		attached++
 		port = fmt.Sprint("idle", attached)
 		a.attach(t, port, overlay.MAC{2, 1, attached}, netip.AddrFrom4([4]byte{10, 32, 1, attached}))
+		a.do(t, func() error {
+			_, err := backstop.NewKeeper(bridge).SetFilter(port, mustLink(port).Attrs().Index, backstop.Filter{Range: subnet})
+			return err
+		})
 		return port
 	}
 	count := func(pass func()) int {

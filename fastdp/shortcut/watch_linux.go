@@ -123,7 +123,7 @@ func (c *changes) add(m nlwatch.Message, bridge int) (routes bool) {
 		// A device that gets a carrier can take routes away from another device. The bridge's ports have no routes.
 		c.devices[index] = true
 		return hasFlags(m.Data, unix.IFF_UP|unix.IFF_LOWER_UP) && nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_MASTER).Int() != bridge
-	case unix.RTM_NEWTFILTER, unix.RTM_DELTFILTER, unix.RTM_NEWQDISC, unix.RTM_DELQDISC:
+	case unix.RTM_NEWTFILTER, unix.RTM_DELTFILTER, unix.RTM_NEWQDISC, unix.RTM_DELQDISC, unix.RTM_NEWCHAIN, unix.RTM_DELCHAIN:
 		const sharedBlock = -1 // TCM_IFINDEX_MAGIC_BLOCK: the filter applies to several devices
 		c.devices[index], c.all = true, c.all || index == sharedBlock
 	case unix.RTM_NEWNETCONF:
