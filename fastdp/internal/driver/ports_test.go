@@ -3,7 +3,7 @@ package driver
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -12,10 +12,10 @@ import (
 func TestPortRequestsAtTwoSizes(t *testing.T) {
 	bubble(t, func(t *testing.T, r *bench) {
 		count := func(change func() error) int {
-			synctest.Wait()
+			time.Sleep(time.Second) // of the simulated clock
 			before := r.Kernel.Requests()
 			require.NoError(t, change())
-			synctest.Wait()
+			time.Sleep(time.Second)
 			return r.Kernel.Requests() - before
 		}
 		added := 0
