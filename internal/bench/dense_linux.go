@@ -141,7 +141,7 @@ func denseRows(results []denseCosts) (rows [][]string) {
 	add("New backend: CPU time, ms", func(r denseCosts) float64 { return r.Backend.Add.CPUMillis })
 	add("Removed backend: CPU time, ms", func(r denseCosts) float64 { return r.Backend.Remove.CPUMillis })
 	add("Removed backend: until all UDP flows have moved, ms", func(r denseCosts) float64 { return r.Backend.Remove.Millis })
-	add("Restart: until a ping is answered, ms", func(r denseCosts) float64 { return r.Restart.Millis })
+	add("Restart: until the other host answers, ms", func(r denseCosts) float64 { return r.Restart.Millis })
 	add("Restart: CPU time until quiet, ms", func(r denseCosts) float64 { return r.Restart.CPUMillis })
 	return rows
 }
@@ -154,7 +154,7 @@ func measureDense(ctx context.Context, o denseOptions, count int) (r denseCosts,
 	if err := s.build(ctx, count); err != nil {
 		return r, err
 	}
-	r.Workloads, r.Overlay = count, s.overlay
+	r.Workloads = count
 	last := count - groupSize
 	if r.AttachFirst, err = s.compare(ctx, 0, s.attach, "ADD"); err != nil {
 		return r, err
@@ -172,6 +172,9 @@ func measureDense(ctx context.Context, o denseOptions, count int) (r denseCosts,
 		return r, err
 	}
 	if r.ResidentMiB, err = stats.MemoryMiB(s.measured.Pid, "VmRSS"); err != nil {
+		return r, err
+	}
+	if r.Overlay, err = s.awaitOverlay(ctx); err != nil { // by now the best overlay
 		return r, err
 	}
 	if r.QueryMicros, err = s.measureQueries(ctx); err != nil {

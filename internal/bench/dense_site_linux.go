@@ -21,7 +21,6 @@ type denseSite struct {
 	pair
 	denseOptions
 	measured  *child // the first host's daemon
-	overlay   string
 	workloads []*lab.Namespace
 
 	cniHost      *lab.Host
@@ -54,15 +53,7 @@ func (s *denseSite) build(ctx context.Context, count int) (err error) {
 	if _, err = s.launch(ctx, 1); err != nil {
 		return err
 	}
-	err = poll(ctx, func() (bool, error) {
-		r, err := s.clients[0].Report(ctx)
-		for _, c := range r.Router.Connections {
-			if c.Link.Established {
-				s.overlay = c.Link.Overlay
-			}
-		}
-		return err != nil || s.overlay != "", err
-	})
+	_, err = s.awaitOverlay(ctx)
 	if err == nil && s.layout != layoutPlain {
 		err = s.addNetworks(ctx)
 	}
@@ -77,6 +68,20 @@ func (s *denseSite) build(ctx context.Context, count int) (err error) {
 		s.addrs[1] = far.Addresses[0].Addr()
 	}
 	return err
+}
+
+// awaitOverlay waits until the hosts have a link, and returns the name of its overlay.
+func (s *denseSite) awaitOverlay(ctx context.Context) (name string, err error) {
+	err = poll(ctx, func() (bool, error) {
+		r, err := s.clients[0].Report(ctx)
+		for _, c := range r.Router.Connections {
+			if c.Link.Established {
+				name = c.Link.Overlay
+			}
+		}
+		return err != nil || name != "", err
+	})
+	return name, err
 }
 
 func addContainers(host *lab.Host, prefix string, count int) (list []*lab.Namespace, err error) {

@@ -212,16 +212,25 @@ func (s *denseSite) openFlows(ctx context.Context, backend string) (flows []net.
 
 // measureRestart returns the cost of starting the daemon again.
 func (s *denseSite) measureRestart(ctx context.Context) (c opCost, err error) {
-	if err := s.measured.stop(); err != nil {
+	conn, err := s.workloads[0].DialContext(ctx, "udp4", netip.AddrPortFrom(s.addrs[1], flowPort).String())
+	if err != nil {
+		return c, err
+	}
+	defer conn.Close()
+	if err := errors.Join(s.serveName(s.containers[1]), s.measured.stop()); err != nil {
 		return c, err
 	}
 	began := time.Now()
 	if s.measured, err = s.launch(ctx, 0); err != nil {
 		return c, err
 	}
-	err = s.reach(ctx)
+	for ctx.Err() == nil { // awaitQuiet reports the timeout
+		if _, err := askUDP(conn, []byte{0}, flowTimeout); err == nil {
+			break
+		}
+	}
 	c.Millis = millis(time.Since(began))
-	err = errors.Join(err, s.awaitQuiet(ctx))
+	err = s.awaitQuiet(ctx)
 	c.CPUMillis = millis(s.cpu())
 	return c, err
 }
