@@ -35,6 +35,7 @@ func (r *Registry) publishOwn() {
 		r.own.Nickname = r.cfg.Bus.Self().Nickname
 	}
 	value, _ := json.Marshal(r.own) // plain values
+	r.ownSize = len(value)
 	_ = r.records.Set(peerKey+r.cfg.Bus.Self().Name.String(), value, gossip.WhileMember())
 }
 

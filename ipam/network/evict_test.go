@@ -212,6 +212,31 @@ func TestAddressWithoutBackendIsFreedSoon(t *testing.T) {
 	})
 }
 
+func TestEndedServicesDoNotOverflowTheRecord(t *testing.T) {
+	const older, newer = 500, 3900
+	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
+		h := c.hosts[0]
+		restart := func() { h.stop(); c.start(h, true); time.Sleep(30 * time.Second) }
+		// A restart finds these addresses in the allocator, which is much quicker than running the jobs.
+		addEnded := func(group string, count int) {
+			for i := range count {
+				_, err := h.allocate(t, fmt.Sprintf("weave:service:%s%058d@", group, i), c.universe)
+				require.NoError(t, err)
+			}
+			restart()
+		}
+		h.store = new(ipam.MemStore)
+		restart()
+		addEnded("older", older)
+		addEnded("newer", newer)
+		require.Len(t, h.Services(), older+newer)
+		time.Sleep(time.Minute)
+		left := h.Services()
+		require.Len(t, left, newer)
+		require.Contains(t, left[newer-1].Name, "newer")
+	})
+}
+
 func TestRestartKeepsExpiry(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
 		h := c.hosts[0]

@@ -20,6 +20,9 @@ const (
 	expiryGrace = time.Minute
 	// maintainInterval also limits how often expiry times and the backends of other peers are written to the store.
 	maintainInterval = 10 * time.Second
+	// crowdedSize is half the size limit of a value in a gossip map. A peer whose record is larger frees the
+	// addresses of ended services early, because it could not announce new backends beyond the limit.
+	crowdedSize = 512 << 10
 )
 
 // noteBackends cancels the expiry of this peer's addresses for the services of some backends, and reports whether
@@ -80,12 +83,16 @@ func (r *Registry) maintainServices(ctx context.Context) {
 		r.updateServices()
 		r.mu.Lock()
 		own, now := r.own, time.Now()
+		due := now.UnixMilli()
+		if r.ownSize > crowdedSize {
+			due = max(due, earlyExpiry(own.Held))
+		}
 		maps.DeleteFunc(r.wanted, func(k serviceKey, _ time.Time) bool { return !r.isWanted(k) })
 		maps.DeleteFunc(r.leases, func(_ serviceKey, l lease) bool { return now.After(l.expires) })
 		r.mu.Unlock()
 		var expired []heldAddr
 		for _, h := range own.Held {
-			if !r.freeIfObsolete(limited, h) && h.Expires != 0 && h.Expires <= now.UnixMilli() && now.Sub(started) >= expiryGrace {
+			if !r.freeIfObsolete(limited, h) && h.Expires != 0 && h.Expires <= due && now.Sub(started) >= expiryGrace {
 				expired = append(expired, h)
 			}
 		}
@@ -108,6 +115,21 @@ func (r *Registry) maintainServices(ctx context.Context) {
 		}
 	}
 	_ = r.saveServices() // the next run then starts from the previous state
+}
+
+// earlyExpiry returns the time by which a tenth of the ended services will have expired, or 0 if none has ended.
+func earlyExpiry(held []heldAddr) int64 {
+	var times []int64
+	for _, h := range held {
+		if h.Expires != 0 {
+			times = append(times, h.Expires)
+		}
+	}
+	if len(times) == 0 {
+		return 0
+	}
+	slices.Sort(times)
+	return times[len(times)/10]
 }
 
 // saveServices stores the state if an expiry time or the record of another peer has changed.

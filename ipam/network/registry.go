@@ -96,6 +96,7 @@ type Registry struct {
 
 	mu         sync.Mutex
 	own        peerRecord         // its slices are never modified
+	ownSize    int                // the length of its encoding
 	backends   []Backend          // the last argument of SetBackends
 	stale      bool               // services must be rebuilt
 	announcing map[peer.Name]bool // the peers in state.Peers whose record is still in the map
