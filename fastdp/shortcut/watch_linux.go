@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
@@ -117,7 +116,7 @@ func (c *changes) add(m nlwatch.Message, bridge int) (routes bool) {
 			c.macs[overlay.MAC(mac)] = true
 		}
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
-		if index == bridge && netdev.OnlyFeaturesChanged(m.Data) {
+		if nlmsg.IsBridgeFeatures(m.Data) {
 			break
 		}
 		// A device that gets a carrier can take routes away from another device. The bridge's ports have no routes.

@@ -107,7 +107,7 @@ func (k *linux) concerns(m nlwatch.Message) bool {
 		return false
 	}
 	name := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_IFNAME).Text()
-	return name == k.cfg.Bridge && !netdev.OnlyFeaturesChanged(m.Data) || name == k.cfg.UserPort || name == k.cfg.Anchor ||
+	return name == k.cfg.Bridge && !nlmsg.IsBridgeFeatures(m.Data) || name == k.cfg.UserPort || name == k.cfg.Anchor ||
 		strings.HasPrefix(name, senderPrefix) || strings.HasPrefix(name, "vxlan-")
 }
 

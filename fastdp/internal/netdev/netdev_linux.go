@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/ethtool"
-	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
 // A frame of a packet socket can have a struct virtio_net_hdr before it, which describes the offloads. It is in native byte
@@ -123,10 +122,4 @@ func InNewNamespace(f func() error) error {
 		}
 	}()
 	return <-done
-}
-
-// OnlyFeaturesChanged reports whether a link notification is only about the device's offload features. Some
-// kernels send such a notification for a bridge whenever it gains or loses a port.
-func OnlyFeaturesChanged(payload []byte) bool {
-	return nlmsg.After(unix.SizeofIfInfomsg, payload).Get(unix.IFLA_EVENT).Int() == unix.IFLA_EVENT_FEATURES
 }

@@ -5,6 +5,7 @@ import (
 	"net"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
@@ -41,12 +42,30 @@ func createBridge(b Bridge) (netlink.Link, error) {
 	}
 	skipDAD(b.Name)
 	bridge, err := linkOfType(b.Name, "bridge")
+	if err == nil {
+		err = clearForwardDelay(bridge)
+	}
 	if err != nil || bridge.Attrs().MTU != b.MTU {
 		return bridge, err
 	}
 	// The kernel keeps an MTU that was changed explicitly, and otherwise uses that of the smallest port.
 	bridge.Attrs().MTU--
 	return bridge, netlink.LinkSetMTU(bridge, b.MTU-1)
+}
+
+// clearForwardDelay turns off a timer of the spanning tree protocol. Even without that protocol, the timer
+// expires 15 seconds after a port was added, and wakes every program that watches the devices.
+func clearForwardDelay(bridge netlink.Link) error {
+	header := nl.NewIfInfomsg(unix.AF_UNSPEC)
+	header.Index = int32(bridge.Attrs().Index)
+	info := nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
+	info.AddRtAttr(unix.IFLA_INFO_KIND, []byte("bridge"))
+	info.AddRtAttr(unix.IFLA_INFO_DATA, nil).AddRtAttr(unix.IFLA_BR_FORWARD_DELAY, nl.Uint32Attr(0))
+	request := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_ACK)
+	request.AddData(header)
+	request.AddData(info)
+	_, err := request.Execute(unix.NETLINK_ROUTE, 0)
+	return err
 }
 
 // setUpBridge configures a bridge. It sets the MAC address in a separate step, because old kernels otherwise do not add it to the

@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -118,6 +119,23 @@ func TestBridgeKeepsAddressAndMTUWhenPortsComeAndGo(t *testing.T) {
 		require.NoError(t, device.RemovePair("in"))
 		require.Equal(t, peerMAC("a"), attrs(t, "weave").HardwareAddr)
 		require.Equal(t, []string{"lo", "weave"}, devices(t))
+	})
+}
+
+func TestNewPortCausesNoOtherEvents(t *testing.T) {
+	ip := labtest.RequireTool(t, "ip", "iproute2")
+	h, _ := newHost(t, labtest.New(t), "a", 0)
+	within(t, h, func() {
+		events := must(device.LinkEvents())
+		defer events.Close()
+		must(device.EnsurePair(device.Pair{Bridge: "weave", Inner: "in", Outer: "out"}))
+		require.NoError(t, netlink.LinkSetDown(must(netlink.LinkByName("weave")))) // so that its carrier stays as it is
+		events.Drain()
+		must(device.EnsurePair(device.Pair{Bridge: "weave", Inner: "in2", Outer: "out2"}))
+		changed, _ := events.Drain()
+		require.Contains(t, changed, attrs(t, "in2").Index)
+		require.NotContains(t, changed, attrs(t, "weave").Index)
+		require.Contains(t, string(must(exec.Command(ip, "-d", "link", "show", "weave").Output())), "forward_delay 0 ")
 	})
 }
 

@@ -42,6 +42,9 @@ func subscribe(allNamespaces bool, groups ...uint32) (*Events, error) {
 func (e *Events) Drain() (changed map[int]bool, lost bool) {
 	batch, changed := e.Watcher.Drain(), map[int]bool{}
 	for _, m := range batch.Messages {
+		if isBridgeFeatures(m) {
+			continue
+		}
 		if !e.allNamespaces {
 			changed[nlmsg.Index(m.Data)] = true
 		} else if m.NetNSID >= 0 {

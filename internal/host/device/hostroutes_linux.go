@@ -56,7 +56,8 @@ func affectsRouting(m nlwatch.Message) bool {
 	const netconfSize, attrIndex = 4, 1 // struct netconfmsg with its padding, and NETCONFA_IFINDEX
 	switch m.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
-		return !strings.HasPrefix(nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_IFNAME).Text(), HostName(""))
+		name := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_IFNAME).Text()
+		return !strings.HasPrefix(name, HostName("")) && !isBridgeFeatures(m)
 	case unix.RTM_NEWNETCONF, unix.RTM_DELNETCONF:
 		return nlmsg.After(netconfSize, m.Data).Get(attrIndex).Int() < 0 // the settings for all devices
 	}

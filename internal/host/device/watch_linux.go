@@ -35,7 +35,7 @@ func Exists(name string) (bool, error) {
 // namespace, and after notifications were lost. It returns nil when ctx is canceled.
 func Watch(ctx context.Context, f func()) error {
 	groups := []uint32{unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR}
-	matters := func(m nlwatch.Message) bool { return !isLinkLocal(m) }
+	matters := func(m nlwatch.Message) bool { return !isLinkLocal(m) && !isBridgeFeatures(m) }
 	return failed(nlwatch.Notify(ctx, nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: groups}, matters, f), "watching network devices")
 }
 
@@ -44,6 +44,10 @@ func isLinkLocal(m nlwatch.Message) bool {
 	const scopeAt = 3 // in struct ifaddrmsg
 	isAddress := m.Type == unix.RTM_NEWADDR || m.Type == unix.RTM_DELADDR
 	return isAddress && len(m.Data) > scopeAt && m.Data[0] == unix.AF_INET6 && m.Data[scopeAt] != unix.RT_SCOPE_UNIVERSE
+}
+
+func isBridgeFeatures(m nlwatch.Message) bool {
+	return m.Type == unix.RTM_NEWLINK && nlmsg.IsBridgeFeatures(m.Data)
 }
 
 // WatchSubnets is like [Watch] for the host's addresses, its default routes, and the devices that can connect
