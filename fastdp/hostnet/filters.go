@@ -68,7 +68,7 @@ func (h *Host) openIsolation(links wiring.Links) error {
 	for _, p := range t.byName {
 		if r := p.record; r.Network.IsValid() {
 			r.Network = netip.Prefix{}
-			_, _ = t.set(p, r) // there are no rules to change
+			_, _, _ = t.set(p, r) // there are no rules to change
 		}
 	}
 	return nil

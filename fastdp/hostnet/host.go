@@ -187,6 +187,12 @@ func (h *Host) Wake() {
 	h.reconciler.Poke()
 }
 
+// WakeTasks is like Wake, but only calls the tasks of [Host.Maintain].
+func (h *Host) WakeTasks() {
+	h.markTasks()
+	h.reconciler.Wake()
+}
+
 // Run repairs the wiring until ctx is cancelled, and then returns nil. A repair that fails is
 // retried and reported in [Status]. Run may be called once.
 func (h *Host) Run(ctx context.Context) error {

@@ -21,10 +21,14 @@ func (h *Host) ObserveDevices(changed func(name string)) {
 func (h *Host) deviceChanged(name string) (isPort bool) {
 	h.devices.Mark(name)
 	h.observers.notify(name)
+	h.markTasks()
+	return h.ports.find(name) != nil
+}
+
+func (h *Host) markTasks() {
 	for _, task := range h.maintained {
 		task.MarkAll()
 	}
-	return h.ports.find(name) != nil
 }
 
 // portChanged is like deviceChanged for the record of a port, and starts a pass. It also covers a repair that has

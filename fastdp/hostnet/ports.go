@@ -65,13 +65,16 @@ func (t *portTable) index(name string, r record) {
 	}
 }
 
-// set replaces the record of a locked port, and updates the nftables tables. It returns the previous record.
-func (t *portTable) set(p *port, r record) (before record, err error) {
+// set replaces the record of a locked port, and updates the nftables tables. It returns the previous record,
+// and whether the host has gained its first member of a named network or lost its last.
+func (t *portTable) set(p *port, r record) (before record, firstOrLast bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	before, p.record = p.record, r
 	t.index(p.name, r)
-	return before, t.filters.Change(before.filtered(), r.filtered())
+	hadMembers := t.filters.HasMembers()
+	err = t.filters.Change(before.filtered(), r.filtered())
+	return before, hadMembers != t.filters.HasMembers(), err
 }
 
 // find returns the entry for a port, or nil.

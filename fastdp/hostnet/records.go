@@ -90,10 +90,12 @@ func randomMAC() net.HardwareAddr {
 // setRecord replaces the record of a locked port, and applies the rules that depend on it. After an error the
 // record is replaced all the same, and Run keeps trying to apply it.
 func (h *Host) setRecord(p *port, r record) error {
-	hadMembers := h.ports.hasMembers()
-	before, err := h.ports.set(p, r)
+	before, firstOrLast, err := h.ports.set(p, r)
+	if firstOrLast {
+		h.reconciler.Poke() // the ports of the default network may gain or lose their filters
+	}
 	_, wasHost := before.hostInterface()
-	if _, isHost := r.hostInterface(); isHost || wasHost || r.Network.IsValid() && !hadMembers || before.Network.IsValid() && !h.ports.hasMembers() {
+	if _, isHost := r.hostInterface(); isHost || wasHost || firstOrLast {
 		_, errRouting := h.applyRouting()
 		err = errors.Join(err, h.firewall.Check(), errRouting)
 	}

@@ -16,7 +16,8 @@ import (
 
 // portSettings are the settings that all ports of the bridge depend on.
 type portSettings struct {
-	bridge int // the index of the bridge, or 0 if it is missing
+	known  bool // markPorts has succeeded at least once
+	bridge int  // the index of the bridge, or 0 if it is missing
 	mtu    int
 	filter backstop.Filter // for a port in the default network
 }
@@ -28,7 +29,7 @@ func (h *Host) markPorts(context.Context) ([]string, error) {
 	if err := errors.Join(err, errMTU); err != nil {
 		return nil, err
 	}
-	if now := (portSettings{links.ByName[h.bridge.Name].Index, mtu, h.defaultFilter()}); now != h.shared {
+	if now := (portSettings{true, links.ByName[h.bridge.Name].Index, mtu, h.defaultFilter()}); now != h.shared {
 		h.shared = now
 		h.devices.MarkAll()
 	}
@@ -50,7 +51,7 @@ func (h *Host) portTask(name string) repair.Task {
 	l, exists := links.ByName[name]
 	f, bridge := h.shared.filter, h.shared.bridge
 	switch p := h.ports.find(name); {
-	case !exists:
+	case !exists, !h.shared.known:
 		return nil
 	case p != nil && links.Port(name):
 		return func(ctx context.Context) ([]string, error) { return h.repairPort(ctx, p, links) }

@@ -250,14 +250,10 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 		OnRoutes:   func() { chans.Wake(b.routesChanged) },
 		Unenforced: b.host.Status().Unisolated,
 		InUse:      func(n network.Network) string { return b.attachments.Networks.InUse(n) },
+		OnNetworks: func() { b.attachments.RegistryChanged() },
 		OnServices: func(list []network.Service) { b.attachments.Services.Set(list) },
 		State:      state,
-		SaveState: func(data []byte) error {
-			if b.attachments != nil {
-				defer b.attachments.RegistryChanged()
-			}
-			return b.store.Set(store.KeyNetworks, json.RawMessage(data))
-		},
+		SaveState:  func(data []byte) error { return b.store.Set(store.KeyNetworks, json.RawMessage(data)) },
 	}, nil
 }
 

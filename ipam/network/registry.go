@@ -57,6 +57,8 @@ type Config struct {
 	// connections, unless their service has no other ready backend. It must not block or call the Registry.
 	// If it is nil, only peers that have left the mesh are suspect.
 	Suspect func(peer.Name) bool
+	// OnNetworks, if not nil, is called after the result of [Registry.List] has changed. It is called like SaveState.
+	OnNetworks func()
 	// OnServices, if not nil, is called with all services whenever they change, one call at a time. The
 	// methods of the Registry show the change when it has returned. An address that has left the list may be
 	// reused from then on, so the clients must have stopped translating it. It must not call [Registry.ServiceAddr].

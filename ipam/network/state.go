@@ -104,6 +104,9 @@ func (r *Registry) learn(n news) error {
 	if changed {
 		maps.DeleteFunc(r.holds, func(_ string, h hold) bool { return r.settled(h) })
 		r.apply()
+		if r.cfg.OnNetworks != nil {
+			r.cfg.OnNetworks()
+		}
 	}
 	for _, created := range n.created {
 		r.publish(created.ID)

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -121,6 +122,7 @@ func (b *bridge) Network(port string) netip.Prefix { return b.kernel.ports()[por
 func (b *bridge) Port() overlay.Port               { return b.port }
 func (b *bridge) ObserveClaim(overlay.Claim)       {}
 func (b *bridge) Wake()                            { b.kernel.deviceChanged("") }
+func (b *bridge) WakeTasks()                       { chans.Wake(b.kernel.changed) }
 
 func (b *bridge) NewDatapath(fastdp.Config) (*fastdp.Datapath, error) {
 	return nil, errors.ErrUnsupported

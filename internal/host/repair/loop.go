@@ -38,6 +38,8 @@ type Loop struct {
 	// Prompt starts a pass without waiting for further notifications, because they arrive in batches already.
 	// It must be set before Run.
 	Prompt bool
+	// Collect, if not nil, is called before each pass of Run, and may mark objects. It must be set before Run.
+	Collect func()
 
 	log   *slog.Logger
 	wake  chan struct{}
@@ -145,9 +147,12 @@ func (l *Loop) Watch(watch func(ctx context.Context, poke func()) error) {
 // Wake triggers a pass for the marked objects soon.
 func (l *Loop) Wake() { chans.Wake(l.wake) }
 
-// Poke is like Wake, but the pass also runs all tasks for single objects.
+// MarkSingles makes the next pass run all tasks for single objects.
+func (l *Loop) MarkSingles() { l.poked.Store(true) }
+
+// Poke calls MarkSingles and Wake.
 func (l *Loop) Poke() {
-	l.poked.Store(true)
+	l.MarkSingles()
 	l.Wake()
 }
 
@@ -171,6 +176,9 @@ func (l *Loop) Run(ctx context.Context) error {
 
 func (l *Loop) repeat(ctx context.Context) {
 	for ctx.Err() == nil {
+		if l.Collect != nil {
+			l.Collect()
+		}
 		next := l.pass(ctx, time.Now(), l.poked.Swap(false))
 		select {
 		case <-ctx.Done():

@@ -31,16 +31,25 @@ type Ensurer func(context.Context) (device.Changes, error)
 // NewReconciler returns a Reconciler without tasks.
 func NewReconciler(log *slog.Logger) *Reconciler {
 	r := &Reconciler{Loop: repair.NewLoop(log), log: log}
+	r.Collect = r.collect // the watch may hear of a change before the cache's socket has received it
 	r.Watch(func(ctx context.Context, _ func()) error { return device.Watch(ctx, r.devicesChanged) })
 	return r
 }
 
 // devicesChanged triggers a pass. The pass skips the tasks for the host as a whole if only ports have changed.
 func (r *Reconciler) devicesChanged() {
-	if _, err := r.Select(); err != nil || r.cache.changed == nil || r.hostChanged.Swap(false) {
+	if _, err := r.Select(); err != nil || r.cache.changed == nil {
 		r.Poke()
 	}
 	r.Wake()
+}
+
+// collect marks the tasks that depend on the changed devices.
+func (r *Reconciler) collect() {
+	_, _ = r.Select() // the tasks report the error
+	if r.hostChanged.Swap(false) {
+		r.MarkSingles()
+	}
 }
 
 // Add is like [repair.Loop.Add].

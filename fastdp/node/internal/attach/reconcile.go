@@ -40,7 +40,7 @@ type reconciler struct {
 func newReconciler(m *Manager) *reconciler {
 	r := &reconciler{
 		m: m, loop: repair.NewLoop(slog.New(slog.DiscardHandler)), // the host's loop logs the faults
-		jobs: &jobs{byID: map[string]*jobState{}, failed: map[string]error{}, wake: m.cfg.Host.Wake},
+		jobs: &jobs{byID: map[string]*jobState{}, failed: map[string]error{}, wake: m.cfg.Host.WakeTasks},
 		lost: map[string]time.Time{}, timers: map[string]*time.Timer{},
 	}
 	r.loop.Prompt = true

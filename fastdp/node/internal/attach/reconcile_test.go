@@ -35,7 +35,8 @@ type fakeHost struct {
 
 func (h *fakeHost) Detach(context.Context, string) error { return nil }
 func (h *fakeHost) ObserveDevices(f func(string))        { h.observer = f }
-func (h *fakeHost) Wake()                                {}
+func (h *fakeHost) Wake()                                { h.observer("") }
+func (h *fakeHost) WakeTasks()                           {}
 
 func (h *fakeHost) Maintain(name string, task func(context.Context) ([]string, error)) {
 	h.tasks[name] = task
@@ -203,6 +204,7 @@ func TestFullDisk(t *testing.T) {
 		require.NoError(t, s.Close()) // no write succeeds
 		host.setPort("port-ended", false)
 		time.Sleep(time.Minute + 5*time.Second)
+		require.LessOrEqual(t, checks.Load(), int32(8), "the retries do not check the other container")
 		_, err = host.tasks["ended containers"](t.Context())
 		require.ErrorContains(t, err, "release container ended")
 		_, known := m.Get("ended")

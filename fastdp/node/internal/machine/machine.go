@@ -40,6 +40,7 @@ type Host interface {
 
 	Maintain(name string, task func(context.Context) (repairs []string, err error))
 	Wake()
+	WakeTasks()
 	Run(context.Context) error
 	Status() hostnet.Status
 	Close() error
