@@ -35,10 +35,10 @@
 //
 // While [Host.Run] runs, the Host restores any of its devices, addresses and firewall rules that
 // another program deletes or changes, and reconnects the containers' ports. It reacts to netlink
-// notifications within about 50 ms and verifies everything every 10 seconds. It does not change
-// anything inside a container after [Host.Attach] has returned, and it does not recreate a veth pair
-// that was deleted. Use [Host.Maintain] to add repairs of your own, and [Host.ObserveDevices] to
-// learn that a container has exited.
+// notifications within about 50 ms and verifies its own state and the next 128 ports every 10 seconds.
+// It does not change anything inside a container after [Host.Attach] has returned, and it does not
+// recreate a veth pair that was deleted. Use [Host.Maintain] to add repairs of your own, and
+// [Host.ObserveDevices] to learn that a container has exited.
 //
 // # Requirements
 //

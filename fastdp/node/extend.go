@@ -61,7 +61,7 @@ type Hooks struct {
 	// its addresses are freed. It may be called more than once, and must not make a request for that workload.
 	Gone func(id string)
 	// Check is called for each workload that has its interface: after its port has changed, and every
-	// 10 seconds. Its errors appear in Status. A call that is slow or fails
+	// 10 seconds for 128 workloads in turn. Its errors appear in Status. A call that is slow or fails
 	// delays only the further checks and repairs of the same workload.
 	Check func(context.Context, Workload) error
 	// Linger returns how long to postpone the grace period of a workload that was unplugged at the given time,

@@ -14,11 +14,12 @@ const (
 	// Kept is the number of events that a [Recorder] keeps.
 	Kept = 1000
 
-	idleInterval    = 10 * time.Second
-	watchedInterval = time.Second
-	settleTime      = 100 * time.Millisecond // after Poke, if something watches; otherwise watchedInterval
-	hostsPerStep    = 33                     // a look costs more in a larger cluster, so it becomes rarer while nothing watches
-	maxPerChange    = 100                    // events, so that a large change does not push out all others
+	idleInterval      = 10 * time.Second
+	watchedInterval   = time.Second
+	settleTime        = 100 * time.Millisecond // after Poke, if something watches; otherwise watchedInterval
+	hostsPerStep      = 33                     // a look costs more in a larger cluster, so it becomes rarer while nothing watches
+	containersPerStep = 200                    // likewise on a fuller host
+	maxPerChange      = 100                    // events, so that a large change does not push out all others
 )
 
 // Recorder keeps the most recent events. It checks for changes every ten seconds, every second
@@ -83,7 +84,7 @@ func (r *Recorder) intervals() (interval, settle time.Duration) {
 	r.looking.Lock()
 	defer r.looking.Unlock()
 	scale := time.Duration(1 + len(r.before.Hosts)/hostsPerStep)
-	return scale * idleInterval, scale * watchedInterval
+	return (scale + time.Duration(len(r.before.Containers)/containersPerStep)) * idleInterval, scale * watchedInterval
 }
 
 // Add adds events, and sets their IDs and times.

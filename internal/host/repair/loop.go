@@ -18,6 +18,8 @@ import (
 const (
 	// Interval is the interval of the sweeps, which find the changes for which the kernel sends no notification.
 	Interval = 10 * time.Second
+	// sweepBudget is the number of objects of a group that one sweep covers. Larger groups take several sweeps.
+	sweepBudget = 128
 	// settleTime is the time to wait for further notifications after the first one.
 	settleTime = 50 * time.Millisecond
 
@@ -33,7 +35,8 @@ const (
 // has its own fault and retry time.
 //
 // A pass runs the tasks for the marked objects, so its cost does not depend on the size of a [Group]. Poke marks all
-// objects that are not in a group. Every Interval, a sweep runs all tasks.
+// objects that are not in a group. The first pass runs all tasks. After that, a sweep runs every Interval. It covers
+// the single objects, and a limited number of the objects in each group, in turn.
 type Loop struct {
 	// Prompt starts a pass without waiting for further notifications, because they arrive in batches already.
 	// It must be set before Run.
@@ -63,6 +66,8 @@ type Group struct {
 	name  string
 	names func() []string
 	task  func(name string) Task
+
+	sweptTo string // the last name that a sweep has covered; only the running pass uses it
 
 	marked  map[string]bool
 	all     bool              // all objects are marked
@@ -98,7 +103,7 @@ func (l *Loop) Add(name string, ensure Task) *Group {
 // AddGroup is like Add for a changing set of objects. names lists the objects for a sweep. task returns the task for
 // an object, or nil if there is no such object, which also ends its fault. Only the running pass calls these functions.
 func (l *Loop) AddGroup(name string, names func() []string, task func(name string) Task) *Group {
-	g := &Group{loop: l, name: name, names: names, task: task, marked: map[string]bool{}, objects: map[string]object{}}
+	g := &Group{loop: l, name: name, names: names, task: task, all: true, marked: map[string]bool{}, objects: map[string]object{}}
 	l.groups = append(l.groups, g)
 	return g
 }
@@ -120,10 +125,10 @@ func (g *Group) MarkAll() {
 // due returns the names of the objects for a pass, and clears the marks.
 func (g *Group) due(sweep, poked bool) []string {
 	g.loop.mu.Lock()
-	due, all := g.marked, g.all || sweep || poked && g.names == nil
+	due, all := g.marked, g.all || (sweep || poked) && g.names == nil
 	g.marked, g.all = map[string]bool{}, false
 	for name, o := range g.objects {
-		if o.err != nil || o.deferred || all {
+		if o.err != nil || o.deferred || all || sweep {
 			due[name] = true
 		}
 	}
@@ -134,8 +139,27 @@ func (g *Group) due(sweep, poked bool) []string {
 		for _, name := range g.names() {
 			due[name] = true
 		}
+	} else if sweep {
+		for _, name := range g.nextInTurn() {
+			due[name] = true
+		}
 	}
 	return slices.Sorted(maps.Keys(due))
+}
+
+// nextInTurn returns the names for a sweep.
+func (g *Group) nextInTurn() []string {
+	names := slices.Sorted(slices.Values(g.names()))
+	if len(names) <= sweepBudget {
+		return names
+	}
+	next, found := slices.BinarySearch(names, g.sweptTo)
+	if found {
+		next++
+	}
+	names = slices.Concat(names[next:], names[:next])[:sweepBudget]
+	g.sweptTo = names[sweepBudget-1]
+	return names
 }
 
 // Watch adds a source of notifications, which calls poke until ctx is canceled. It must not be called

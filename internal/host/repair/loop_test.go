@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -76,6 +77,24 @@ func TestPassRunsOnlyMarkedObjects(t *testing.T) {
 	require.Equal(t, []string{"b"}, pass(3*time.Second), "a retry needs no mark")
 	require.Empty(t, pass(4*time.Second))
 	require.Equal(t, []string{"a", "b", "c"}, pass(Interval), "other passes do not postpone the sweep")
+}
+
+func TestSweepsTakeTurns(t *testing.T) {
+	l := NewLoop(slog.New(slog.DiscardHandler))
+	results, runs := map[string]error{}, map[string]int{}
+	for i := range 2*sweepBudget + 1 {
+		results[strconv.Itoa(i)] = nil
+	}
+	addPorts(l, results, runs)
+	now := time.Now()
+	l.Pass(t.Context(), now)
+	require.Len(t, runs, len(results), "the first pass covers everything")
+	clear(runs)
+	for _, covered := range []int{sweepBudget, 2 * sweepBudget, len(results)} {
+		now = now.Add(Interval)
+		l.Pass(t.Context(), now)
+		require.Len(t, runs, covered)
+	}
 }
 
 func TestFaultBelongsToOneObject(t *testing.T) {

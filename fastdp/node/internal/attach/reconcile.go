@@ -29,7 +29,7 @@ type reconciler struct {
 	jobs  *jobs
 
 	// These fields belong to the loop.
-	listed   map[string]bool      // the ports that existed when the current sweep began, until they are visited
+	listed   map[string]bool      // the ports that existed when the current pass began, if it is a sweep
 	lost     map[string]time.Time // when the loss of each interface was detected, by ID
 	timers   map[string]*time.Timer
 	networks map[string]bool // the IDs of the named networks
@@ -44,6 +44,7 @@ func newReconciler(m *Manager) *reconciler {
 		lost: map[string]time.Time{}, timers: map[string]*time.Timer{},
 	}
 	r.loop.Prompt = true
+	r.loop.Collect = func() { r.listed = nil }
 	r.loop.Add("networks", r.followNetworks)
 	r.group = r.loop.AddGroup("container", r.beginSweep, func(id string) repair.Task {
 		return func(ctx context.Context) ([]string, error) { return nil, r.visit(ctx, id) }
@@ -148,7 +149,6 @@ func (r *reconciler) visit(ctx context.Context, id string) (err error) {
 		return nil
 	}
 	present := r.listed[att.Port] || r.m.machine.Present(att)
-	delete(r.listed, att.Port)
 	_, wasLost := r.lost[id]
 	switch {
 	case att.IsHost(): // the host never exits

@@ -26,6 +26,7 @@ type localGroups struct {
 	disabled bool // snooping is off, so the peer always requests all groups
 	hasPort  bool // to send queries
 	members  map[netip.Addr]*localGroup
+	macs     []MAC     // of members, sorted and never modified; nil after a change
 	router   time.Time // until when a router counts as present
 	overflow time.Time // until when there may be groups that are not in members
 	settled  time.Time // when containers have had time to report after the start
@@ -48,7 +49,7 @@ type localGroup struct {
 // start begins to query for members if there is a port. This peer requests all groups until the members
 // have had time to respond.
 func (g *localGroups) start(q querier, now time.Time, port bool) {
-	g.querier, g.hasPort, g.members = q, port, map[netip.Addr]*localGroup{}
+	g.querier, g.hasPort, g.members, g.macs = q, port, map[netip.Addr]*localGroup{}, nil
 	g.nextGeneral, g.startup, g.settled = now, robustness, now
 	if port {
 		g.settled = now.Add(settleTime)
@@ -82,6 +83,7 @@ func (g *localGroups) join(now time.Time, group netip.Addr) (due bool) {
 		return due
 	}
 	g.members[group] = &localGroup{mac: mac, expires: now.Add(membershipAge)}
+	g.macs = nil
 	return true
 }
 
@@ -119,6 +121,7 @@ func (g *localGroups) tend(now time.Time) (queries [][]byte) {
 			}
 		case !now.Before(m.expires):
 			delete(g.members, group)
+			g.macs = nil
 		}
 	}
 	return queries
@@ -137,11 +140,14 @@ func (g *localGroups) announce(now time.Time) (a Announcement, due bool) {
 }
 
 func (g *localGroups) current(now time.Time) (a Announcement) {
-	for _, m := range g.members {
-		a.Groups = append(a.Groups, m.mac)
+	if g.macs == nil {
+		for _, m := range g.members {
+			g.macs = append(g.macs, m.mac)
+		}
+		slices.SortFunc(g.macs, compareMACs)
+		g.macs = slices.Compact(g.macs)
 	}
-	slices.SortFunc(a.Groups, compareMACs)
-	a.Groups = slices.Compact(a.Groups)
+	a.Groups = g.macs
 	a.All = g.disabled || g.routed(now) || now.Before(g.overflow) || now.Before(g.settled)
 	return a
 }
