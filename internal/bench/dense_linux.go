@@ -61,7 +61,7 @@ type comparedCost struct {
 func runDense(ctx context.Context, args []string, out io.Writer) error {
 	var o denseOptions
 	fs := newFlags("dense")
-	sizes := fs.String("workloads", "50,500", "numbers of workloads, separated by commas")
+	sizes := fs.String("workloads", "50,500", fmt.Sprintf("numbers of workloads from %d to %d, separated by commas", 2*groupSize, maxWorkloads))
 	fs.StringVar(&o.layout, "layout", layoutMany, "many (a network for each ten workloads), one (one network), or plain (no networks, services or routes)")
 	fs.BoolVar(&o.gateway, "gateway", false, "give the workloads a default route, so that the host joins each network")
 	fs.BoolVar(&o.password, "password", true, "encrypt the overlay")

@@ -192,14 +192,22 @@ func (s *denseSite) openFlows(ctx context.Context, backend string) (flows []net.
 	}
 	virtual := netip.AddrPortFrom(report.Services[i].Addrs[0], flowPort).String()
 	for n, client := range s.workloads {
-		// Each new flow gets a random backend, so the client tries until it gets the right backend.
-		for found := s.network(n) != s.network(0) || s.service(n) != ""; !found; {
+		if s.network(n) != s.network(0) || s.service(n) != "" {
+			continue
+		}
+		// Each new flow gets a random backend. The client tries until all three have answered, so that
+		// the measurement does not include its ARP requests.
+		for answered := map[string]bool{}; len(answered) < 3; {
 			conn, err := client.DialContext(ctx, "udp4", virtual)
 			if err != nil {
 				return nil, err
 			}
-			name, _ := askUDP(conn, []byte{0}, 10*flowTimeout)
-			if found = string(name) == backend; found {
+			name, err := askUDP(conn, []byte{0}, 10*flowTimeout)
+			keep := string(name) == backend && !answered[backend]
+			if err == nil {
+				answered[string(name)] = true
+			}
+			if keep {
 				flows = append(flows, conn)
 				s.add(conn.Close)
 			} else {

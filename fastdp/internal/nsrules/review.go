@@ -196,6 +196,7 @@ func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) err
 	done := true
 	err := inside(e.updates, func(ns *namespace.Handle, unwanted func(*conntrack.Entry) bool) (err error) {
 		done, err = stale.reviewListed(ns, settled, &s.history, unwanted)
+		done = done || conntrack.Empty() // last, because a sysctl is slower than the list on a host with many namespaces
 		return err
 	})
 	if !done {
@@ -210,9 +211,6 @@ func (e *Engine) reviewOnce(s *space, stale staleFlows, settled translation) err
 // reviewListed deletes the unwanted entries of the listed flows, and reports whether there can be no others. The
 // calling thread must be in the namespace.
 func (f staleFlows) reviewListed(ns *namespace.Handle, rules translation, h *listHistory, unwanted func(*conntrack.Entry) bool) (done bool, err error) {
-	if conntrack.Empty() {
-		return true, nil
-	}
 	list := f.last
 	if len(rules.services) > 0 {
 		list, _ = readList(ns, rules.services) // the table may be gone, or about to be restored
