@@ -97,7 +97,7 @@ fastdp/internal/quota    | internal/engine/ratelimit                            
 fastdp/internal/link     | mesh/overlay                                   | -                                   | what both link protocols share
 fastdp/internal/v1       | fastdp/internal/link mesh/overlay              | -                                   | a link protocol without sockets or clock; it does not know the other one
 fastdp/internal/v2       | fastdp/internal/link internal/link/checksum internal/link/liveness internal/link/pathmtu internal/engine/ratelimit mesh/overlay odp | - | a link protocol without sockets or clock; it does not know the other one
-fastdp/internal/netdev   | internal/host/ethtool internal/host/nlmsg           | golang.org/x/sys                    | devices of the host, for the self-test of offloads
+fastdp/internal/netdev   | internal/host/ethtool                               | golang.org/x/sys                    | devices of the host, for the self-test of offloads
 fastdp/internal/testbed  | mesh/overlay mesh/overlay/overlaytest mesh/peer odp odp/odptest fastdp/internal/link fastdp/internal/translate internal/link/checksum | - | peers, vectors and simulations for the tests of fastdp
 fastdp/ipsec             | internal/host/nlmsg internal/host/tunnelguard internal/engine/backoff internal/host/nlwatch fastdp fastdp/internal/netdev mesh/overlay mesh/peer crypto internal/engine/lifecycle internal/engine/chans | github.com/mdlayher/netlink github.com/vishvananda/netlink github.com/google/nftables golang.org/x/sys | ESP behind a seam of fastdp, which does not need it
 fastdp/ipsec/ipsectest   | fastdp/ipsec                                   | -                                   | the databases of the kernel in memory
@@ -139,7 +139,7 @@ internal/link/netmac          | -                                              |
 internal/link/mmsg            | -                                              | golang.org/x/sys                    | one wrapper of recvmmsg and sendmmsg for all packages
 internal/link/liveness        | -                                              | -                                   | one failure detector for all link protocols, without a clock
 internal/host/conntrack       | internal/host/nlmsg                                              | github.com/mdlayher/netlink github.com/vishvananda/netlink github.com/vishvananda/netns golang.org/x/sys | one reader and editor of the conntrack table
-internal/host/nlmsg           | -                                              | github.com/mdlayher/netlink         | one encoder and decoder for raw netlink requests
+internal/host/nlmsg           | -                                              | github.com/mdlayher/netlink golang.org/x/sys         | one encoder and decoder for raw netlink requests
 internal/host/nlwatch         | -                                              | github.com/mdlayher/netlink github.com/vishvananda/netlink golang.org/x/sys | one subscriber to netlink notifications, with one policy for lost events
 internal/host/nft             | internal/host/repair internal/host/nlmsg internal/host/nlwatch internal/engine/backoff | github.com/google/nftables github.com/mdlayher/netlink golang.org/x/sys | one writer of nftables rules
 internal/host/nft/nfttest     | internal/lab internal/lab/labtest              | -                                   | saves and loads rulesets with the real nft
