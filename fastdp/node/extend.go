@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
@@ -70,6 +71,9 @@ type Hooks struct {
 	// Claim is called for the addresses that ARP and neighbour discovery announce; see
 	// [overlay.Forwarder.ObserveClaims]. It must not block.
 	Claim func(overlay.Claim)
+	// Problems returns the program's own problems, which Status lists after the problems of the node. It must not
+	// call Status.
+	Problems func() []problem.Problem
 	// NeedsNetfilter, if not empty, keeps all frames on the bridge, where netfilter sees them. It is the reason
 	// that Status gives for not using the eBPF shortcut.
 	NeedsNetfilter string

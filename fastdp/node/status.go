@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/ipam"
@@ -29,6 +30,8 @@ type Status struct {
 	// Warnings describes settings of the host that could block traffic or weaken a guard, but that are not
 	// known to affect a workload.
 	Warnings []string `json:",omitempty"`
+	// ProblemDetails lists the problems and the warnings, each with a stable code, a subject and a remedy.
+	ProblemDetails []problem.Problem `json:",omitempty"`
 
 	Peers          []string       `json:",omitempty"` // the hosts to connect to
 	Addresses      []netip.Prefix `json:",omitempty"` // of the host in the default network, as found on the bridge
@@ -87,6 +90,14 @@ func (n *Node) Status() Status {
 	}
 	n.inspectHost(&st)
 	st.Problems = st.problems()
+	st.ProblemDetails = n.problems(&st)
+	for _, p := range st.ProblemDetails {
+		if p.Warning {
+			st.Warnings = append(st.Warnings, p.Text)
+		} else {
+			st.Problems = append(st.Problems, p.Text)
+		}
+	}
 	return st
 }
 
@@ -139,11 +150,6 @@ func (st *Status) problems() []string {
 	}
 	if st.IPv6Off != "" {
 		add("%s", st.IPv6Off)
-	}
-	for _, r := range st.Routes {
-		if !r.Via.IsValid() {
-			add("route %s has no working gateway", r)
-		}
 	}
 	for _, id := range st.Missing {
 		add("%s has lost its interface", id)

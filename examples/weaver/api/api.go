@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
@@ -187,6 +188,7 @@ type Report struct {
 	DNS             *DNSStatus        `json:",omitempty"` // nil if DNS is disabled
 	Policies        *enforce.Status   `json:",omitempty"` // nil if no network policies are enforced
 	Cluster         *ClusterStatus    `json:",omitempty"` // nil unless the daemon runs as a Kubernetes add-on
+	Problems        []problem.Problem // including warnings; nil only if the daemon is too old to list them
 	Gaps            []ProtectionGap   `json:",omitempty"`
 	Attachments     []Attachment
 	Conflicts       []Conflict // nil only if the daemon is too old to report conflicts

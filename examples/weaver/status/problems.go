@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -70,6 +71,11 @@ func Problems(r api.Report) (list []string) {
 		}
 		for _, h := range r.IPAM.Lost {
 			add(fmt.Sprintf("%s must be restarted: its address %v belongs to another host now", h.Owner, h.Addr))
+		}
+	}
+	for _, p := range r.Problems {
+		if !p.Warning && p.Code != problem.RouteDown {
+			add(p.Text)
 		}
 	}
 	add(outdatedAddresses(r.IPv6)...)

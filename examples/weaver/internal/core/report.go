@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
 )
 
 // Report returns the complete state of the daemon.
@@ -28,6 +29,7 @@ func (s *Services) Overview() api.Report {
 		Bridge: bridgeStatus(st, !c.NoMasquerade), Datapath: st.Datapath, Shortcut: st.Shortcut, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPv6: st.IPAM6, IPv6Off: st.IPv6Off, Attachments: s.Attachments.List(), Targets: st.Peers, Gaps: slices.Clone(c.Gaps),
 	}
+	r.Problems = append([]problem.Problem{}, st.ProblemDetails...) // never nil
 	if s.Networks != nil {
 		r.Routes, r.RouteConflicts = st.Routes, st.RouteConflicts
 		if r.Services = s.Networks.Services(); len(st.Networks.Networks) > 0 {

@@ -1,0 +1,67 @@
+// Package problem describes what needs the operator's attention on a host. A node lists its problems in
+// Status.ProblemDetails, and a program adds its own problems to that list with Hooks.Problems.
+//
+//	for _, p := range n.Status().ProblemDetails {
+//		if p.Code == problem.AddressConflict {
+//			alert(p.Subject, p.Text, p.Remedy)
+//		}
+//	}
+//
+// Codes are stable, so alerts and scripts can rely on them. Texts and remedies may change in any release.
+package problem
+
+import (
+	"fmt"
+	"slices"
+)
+
+// A Code identifies a kind of problem. It consists of lower-case words that are joined by hyphens.
+type Code string
+
+// A Problem is something that is broken, or that was asked for and is not in effect. Its texts may contain
+// names that come from other hosts, so escape them before you show them.
+type Problem struct {
+	Code Code `json:"code"`
+	// Subject is what is affected, such as an address, a network, a peer or a workload. It is empty if the
+	// problem concerns the whole host.
+	Subject string `json:"subject,omitempty"`
+	// Text says what is wrong. It names the subject.
+	Text string `json:"text"`
+	// Remedy says what the operator can do about it.
+	Remedy string `json:"remedy"`
+	// Warning is true if the state may be deliberate, or is not known to affect a workload.
+	Warning bool `json:"warning,omitempty"`
+}
+
+// String returns the text, followed by the remedy.
+func (p Problem) String() string { return p.Text + "; " + p.Remedy }
+
+// A Kind describes all problems that have the same code.
+type Kind struct {
+	Code    Code
+	Meaning string
+	Remedy  string
+	Warning bool
+}
+
+// New returns a problem of kind k. The text is formatted as by [fmt.Sprintf].
+func (k Kind) New(subject, format string, args ...any) Problem {
+	return Problem{Code: k.Code, Subject: subject, Text: fmt.Sprintf(format, args...), Remedy: k.Remedy, Warning: k.Warning}
+}
+
+// Kinds returns the kinds of problems that a node reports.
+func Kinds() []Kind {
+	return slices.Concat(peerKinds, hostKinds, addressKinds, networkKinds, routeKinds, nameKinds)
+}
+
+// New returns a problem with the remedy and the severity that [Kinds] lists for c. For a code of your own,
+// use [Kind.New].
+func (c Code) New(subject, format string, args ...any) Problem {
+	kind := Kind{Code: c}
+	for _, k := range Kinds() {
+		if k.Code == c {
+			kind = k
+		}
+	}
+	return kind.New(subject, format, args...)
+}
