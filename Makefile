@@ -123,8 +123,8 @@ lint: ## format, vet, staticcheck, and whether the go.mod files are tidy
 	go tool staticcheck -tags $(TAGS) work
 	@$(WORKSPACE) check
 
-docs: ## regenerate docs/reference/flags.md and docs/reference/metrics.md from the code
-	go test ./examples/weaver/internal/cli ./examples/weaver/status -run TestReference -args -update
+docs: ## regenerate flags.md, metrics.md and problems.md in docs/reference from the code
+	go test ./examples/weaver/internal/cli ./examples/weaver/status ./examples/weaver/internal/problems -run TestReference -args -update
 
 tidy: ## tidy all go.mod files; use this instead of "go mod tidy"
 	@$(WORKSPACE) tidy

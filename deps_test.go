@@ -111,11 +111,12 @@ fastdp/hostnet           | internal/host/backstop internal/host/repair internal/
 fastdp/hostnet/hostnettest | fastdp/hostnet internal/host/device internal/link/netmac | -                                   | the fake of hostnet.Attacher and its suite of tests
 fastdp/node/problem      | -                                            | -                                   | plain data, for clients on every system
 fastdp/node              | fastdp/node/problem internal/host/firewall fastdp/node/internal/... fastdp fastdp/hostnet fastdp/ipsec fastdp/shortcut mesh mesh/overlay ipam ipam/network dns dns/dnsserver sleeve sleeve/portmap internal/compose/... internal/host/device internal/host/wiring internal/engine/chans internal/engine/group internal/format/... | - | composes what a host needs; neither station nor the TCP/IP stack
-fastdp/node/internal/... | fastdp/node/problem internal/host/namespace fastdp/node/internal/... fastdp fastdp/internal/nsrules fastdp/hostnet fastdp/ipsec fastdp/shortcut mesh mesh/overlay mesh/peer ipam ipam/network dns dns/dnsserver internal/compose/... internal/host/device internal/host/repair internal/host/wiring internal/engine/... internal/format/... | github.com/vishvananda/netlink go.etcd.io/bbolt | the parts of a node, which the compiler keeps from the daemon
+fastdp/node/internal/... | fastdp/node/problem mesh/gossip internal/host/namespace fastdp/node/internal/... fastdp fastdp/internal/nsrules fastdp/hostnet fastdp/ipsec fastdp/shortcut mesh mesh/overlay mesh/peer ipam ipam/network dns dns/dnsserver internal/compose/... internal/host/device internal/host/repair internal/host/wiring internal/engine/... internal/format/... | github.com/vishvananda/netlink go.etcd.io/bbolt | the parts of a node, which the compiler keeps from the daemon
 fastdp/node/nodetest     | internal/host/namespace fastdp/node fastdp/node/internal/machine fastdp fastdp/internal/nsrules fastdp/hostnet fastdp/hostnet/hostnettest dns/dnsserver mesh mesh/overlay ipam ipam/network internal/host/device internal/host/wiring internal/engine/chans internal/rig/underlay | - | nodes on simulated hosts; mesh and ipam in tests only
 fastdp/fastdptest        | fastdp fastdp/ipsec mesh/overlay mesh/peer odp | -                                   | fakes of fastdp's seams
 
 internal/compose           | internal/compose/simulated internal/engine/backoff internal/engine/chans mesh mesh/gossip mesh/overlay mesh/overlay/tcp mesh/peer ipam ipam/network dns sleeve sleeve/portmap | - | the engines of station and node: no netlink for station, and no TCP/IP stack for node
+internal/compose/diagnose  | fastdp fastdp/ipsec fastdp/node/problem ipam ipam/network mesh sleeve/portmap | - | problems from status, for node and for the reports of older daemons
 internal/compose/simulated | mesh sleeve                                  | -                                   | the seam between a composition and its simulation
 internal/compose/nodeext   | ipam mesh/peer internal/host/namespace       | -                                   | what only Weave Net and Docker's driver need of a node
 internal/compose/overlayip | ipam dns/dnsserver internal/compose/nodeext internal/format/textfile | -           | helpers for addresses, without access to a node
@@ -188,12 +189,12 @@ var assemblers = []string{"examples/weaver/internal/launch", "examples/weaver/in
 // core is a user of package node, so it must never reach the kernel by itself.
 var daemonAccess = map[string][]string{
 	"internal/host/...":        kernelUsers,
-	"internal/compose/nodeext": {"internal/core", "internal/feature/docker", "internal/feature/weavenet"},
+	"internal/compose/nodeext": {"internal/core", "internal/feature/docker", "internal/feature/weavenet", "internal/problems"},
 }
 
 var kernelUsers = []string{
 	"check", "cni", "container", "docker", "docker/plugin", "docker/wait", "host",
-	"internal/cli", "internal/cninode", "internal/conflicts", "internal/feature/diagnostics", "internal/feature/docker", "internal/feature/kubernetes", "internal/feature/weavenet",
+	"internal/cli", "internal/cninode", "internal/feature/diagnostics", "internal/feature/docker", "internal/feature/kubernetes", "internal/feature/weavenet",
 	"internal/inspect", "internal/probe", "policy/nft", "status", "trace", "weave",
 }
 

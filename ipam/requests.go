@@ -27,6 +27,7 @@ type requests struct {
 	waiting     waiting
 	history     donorHistory
 	eviction    eviction
+	exhaustions exhaustions
 	awaitOwners int // the ticks for which Verify still waits for the unreachable owners of ranges
 }
 
@@ -135,6 +136,7 @@ func (rq *requests) allocateLowest(owner string, subnet netip.Prefix, now time.T
 	p := netip.PrefixFrom(a.Netip(rq.is4()), subnet.Bits())
 	rq.allocateTo(holding(owner, p).Owner, p)
 	rq.hasAllocated = true
+	delete(rq.exhaustions, subnet)
 	return p, true
 }
 

@@ -2,6 +2,7 @@ package ipam
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"runtime"
@@ -289,6 +290,9 @@ func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 		return fmt.Errorf("%w: %v: %w", ErrNotGiving, why, ctx.Err())
 	case a.core.isUnverified(w.owner, w.subnet):
 		return fmt.Errorf("%w: the owner's previous address has not been verified yet: %w", ErrNotGiving, ctx.Err())
+	}
+	if len(w.asked) == 0 || w.full || errors.Is(ctx.Err(), context.DeadlineExceeded) { // not if the caller left while a peer was responding
+		a.core.requests.noteExhausted(w.subnet, a.now())
 	}
 	return fmt.Errorf("%w: %w", a.core.requests.exhausted(w.subnet, a.now()), ctx.Err())
 }

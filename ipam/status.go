@@ -58,6 +58,8 @@ type Status struct {
 
 	Bootstrap     string `json:"bootstrap"`      // how the initial ring is created; see [Bootstrap.String]
 	DuplicateName bool   `json:"duplicate_name"` // another running peer has the same name, or the store is stale; pauses allocation
+	// Exhausted lists the subnets in which Allocate has found no free address, until an address may be free again.
+	Exhausted []Exhaustion `json:"exhausted,omitempty"`
 }
 
 // Vote is the state of the vote on the initial ring.
@@ -153,6 +155,7 @@ func (a *Allocator) Status() Status {
 		ReclaimOff:    c.recovery.reclaimBlocked(a.now().Round(0)),
 		Released:      c.released,
 		Commits:       a.commits,
+		Exhausted:     c.requests.listExhausted(a.now()),
 	}
 	for _, p := range c.reclaimer.Announcement().Peers {
 		for _, r := range c.ring.Owned(p) {

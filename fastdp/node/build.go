@@ -55,7 +55,7 @@ type builder struct {
 func (b *builder) build() error {
 	for _, step := range []func() error{
 		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.survey, b.openHost,
-		b.buildEngines, b.buildAttachments, b.setup,
+		b.buildEngines, b.buildAttachments, b.buildConflicts, b.setup,
 	} {
 		if err := step(); err != nil {
 			return err

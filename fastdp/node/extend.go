@@ -137,6 +137,7 @@ func (n *Node) observeClaim(c overlay.Claim) {
 			h.Claim(c)
 		}
 	}
+	n.conflicts.Observe(c)
 	n.host.ObserveClaim(c)
 }
 

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
+	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
 	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/identity"
@@ -45,6 +46,8 @@ type Node struct {
 	dns         *nameservice.Service
 	attachments *attach.Manager
 	routes      *routing.Manager // nil without IPv4
+	conflicts   *conflicts.Monitor
+	terms       nodeext.Terms
 	found       attach.Inventory
 	hooks       []Hooks
 	ipv6Off     string         // why IPv6 is not used although it is configured
@@ -72,7 +75,7 @@ func Join(ctx context.Context, c Config) (*Node, error) {
 	if err = cmp.Or(err, c.checkAccess(), ctx.Err()); err != nil {
 		return nil, err
 	}
-	n := &Node{machine: m, log: cmp.Or(c.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{})}
+	n := &Node{machine: m, terms: options.Terms, log: cmp.Or(c.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{})}
 	if n.settings, err = c.settings(); err != nil {
 		return nil, err
 	}
@@ -124,6 +127,7 @@ func (n *Node) start() {
 	if n.routes != nil {
 		front.Service("subnet routes", n.routes.Run)
 	}
+	front.Service("conflicts", n.conflicts.Run)
 	front.Task("extra addresses", n.attachments.Extras.Run)
 	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
 	front.Service("former peers", func(ctx context.Context) error { return n.targets.KeepFormerPeers(ctx, n.log) })

@@ -1,22 +1,70 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
-// problems returns the problems of all parts of the node, and the problems that hooks add.
-func (n *Node) problems(st *Status) []problem.Problem {
+// problems returns the problems of all parts of the node, and the problems that hooks add. firewallWarnings
+// are the obstacles that are not known to affect a workload.
+func (n *Node) problems(st *Status, attachments []store.Attachment, firewallWarnings []string) []problem.Problem {
+	s := &diagnose.Snapshot{
+		Mesh: st.Mesh, PortMapping: st.PortMapping, Datapath: st.Datapath, Encryption: st.Encryption,
+		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: st.AddressTrouble, IPv6Off: st.IPv6Off,
+		Faults: slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: st.Host.Firewall.Warnings, FirewallWarnings: firewallWarnings,
+	}
+	for _, att := range attachments {
+		s.Workloads = append(s.Workloads, diagnose.Workload{
+			Name: cmp.Or(podName(att), att.ID), Network: att.Network, Addresses: att.Addresses, Missing: slices.Contains(st.Missing, att.ID),
+		})
+	}
 	list := slices.Concat(
+		n.conflicts.Problems(s, n.extraAddressProblems(st)),
+		s.Problems(),
+		diagnose.Each(problem.GuardInactive.New, st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked),
+		n.shortcutProblems(st),
 		routeProblems(st),
 	)
+	for i := range list {
+		list[i].Remedy = n.terms.Reword(list[i].Remedy)
+	}
 	for _, h := range n.hooks {
 		if h.Problems != nil {
 			list = append(list, h.Problems()...)
 		}
 	}
 	return list
+}
+
+// extraAddressProblems describes st.Conflicts.
+func (n *Node) extraAddressProblems(st *Status) (list []problem.Problem) {
+	for _, c := range st.Conflicts {
+		p := diagnose.Conflict(problem.AddressConflict, c.Addr.String(), c.Workload+" on "+n.settings.Mesh.Nickname, c.Owner)
+		p.Remedy = c.Workload + " added the address to its interface by itself; remove it there"
+		list = append(list, p)
+	}
+	return list
+}
+
+// shortcutProblems reports a shortcut that is not in use, but only if a mode was chosen. By default, the node
+// uses the shortcut where it can.
+func (n *Node) shortcutProblems(st *Status) []problem.Problem {
+	c := n.settings.Shortcut
+	switch chosen := c.UseIPStack || c.Encapsulate || c.Decapsulate; {
+	case !chosen || n.settings.NoShortcut || st.Shortcut != nil && st.Shortcut.Active:
+		return nil
+	case st.Shortcut == nil:
+		return []problem.Problem{problem.ShortcutInactive.New("", "the shortcut is not in use: it needs mode %s, not %s", hostnet.ModeBridgedVXLAN, st.Host.Mode)}
+	}
+	return []problem.Problem{problem.ShortcutInactive.New("", "the shortcut is not in use: %s", st.Shortcut.Reason)}
 }
 
 func routeProblems(st *Status) (list []problem.Problem) {
@@ -29,4 +77,45 @@ func routeProblems(st *Status) (list []problem.Problem) {
 		list = append(list, problem.RouteUnused.New("", "%s", text))
 	}
 	return list
+}
+
+// buildConflicts builds the monitor that finds addresses with two owners.
+func (b *builder) buildConflicts() (err error) {
+	n := b.Node
+	c := conflicts.Config{
+		Bus: n.engines.Router, IPAM: n.engines.IPAM, Range: n.settings.IPAM.Universe, Self: n.identity.Name,
+		Describe: n.describeOwner, Log: n.log,
+		Exited: func(id string) bool {
+			att, known := n.attachments.Get(id)
+			return known && !n.machine.Present(att)
+		},
+	}
+	if host := n.Parts().Host; host != nil { // a simulated host sends no frames
+		c.Interfaces = conflicts.Interfaces(n.settings.Host.Bridge, n.hostAddrs.Addresses, n.attachments.Table, host.ContainerAddresses)
+	}
+	n.conflicts, err = conflicts.New(c)
+	return err
+}
+
+// describeOwner returns the name by which an operator knows the owner of an address.
+func (n *Node) describeOwner(id string) string {
+	att, _ := n.attachments.Get(id)
+	switch o := overlayip.ParseOwner(id); {
+	case id == "":
+		return ""
+	case o.Kind == overlayip.Host:
+		return "the daemon"
+	case podName(att) != "":
+		return "pod " + podName(att)
+	default:
+		return cmp.Or(att.Container, o.Container)
+	}
+}
+
+// podName returns "namespace/name" if the attachment belongs to a pod, and otherwise "".
+func podName(att store.Attachment) string {
+	if name, ok := att.Labels[nodeext.LabelPodName]; ok {
+		return att.Labels[nodeext.LabelPodNamespace] + "/" + name
+	}
+	return ""
 }

@@ -27,8 +27,8 @@ import (
 type Status struct {
 	// Problems describes everything that needs the operator's attention. It is empty on a healthy host.
 	Problems []string `json:",omitempty"`
-	// Warnings describes settings of the host that could block traffic or weaken a guard, but that are not
-	// known to affect a workload.
+	// Warnings describes what may be deliberate or is not known to affect a workload, such as a setting of the
+	// host that could block traffic or weaken a guard.
 	Warnings []string `json:",omitempty"`
 	// ProblemDetails lists the problems and the warnings, each with a stable code, a subject and a remedy.
 	ProblemDetails []problem.Problem `json:",omitempty"`
@@ -88,9 +88,9 @@ func (n *Node) Status() Status {
 	if st.Routes = e.Networks.Routes(); len(st.Routes) > 0 {
 		st.RouteConflicts = n.attachments.Services.RouteConflicts()
 	}
-	n.inspectHost(&st)
-	st.Problems = st.problems()
-	st.ProblemDetails = n.problems(&st)
+	attachments := n.attachments.List()
+	firewallWarnings := n.inspectHost(&st, attachments)
+	st.ProblemDetails = n.problems(&st, attachments, firewallWarnings)
 	for _, p := range st.ProblemDetails {
 		if p.Warning {
 			st.Warnings = append(st.Warnings, p.Text)
@@ -108,20 +108,15 @@ func statusOf[Engine, S any](engine *Engine, status func(*Engine) S) *S {
 	return new(status(engine))
 }
 
-// inspectHost adds the actual state of the host's devices to st.
-func (n *Node) inspectHost(st *Status) {
-	attachments := n.attachments.List()
+// inspectHost adds the actual state of the host's devices to st. It returns the obstacles in the firewall that
+// are not known to affect a workload.
+func (n *Node) inspectHost(st *Status, attachments []store.Attachment) (firewallWarnings []string) {
 	st.Host = n.host.Status()
-	st.Host.Firewall.Warnings, st.Warnings = firewall.Triage(st.Host.Firewall.Warnings, firewall.Needs{
+	st.Host.Firewall.Warnings, firewallWarnings = firewall.Triage(st.Host.Firewall.Warnings, firewall.Needs{
 		Routing4: slices.ContainsFunc(attachments, func(att store.Attachment) bool { return att.Gateway.IsValid() }),
 		Routing6: slices.ContainsFunc(attachments, func(att store.Attachment) bool { return att.Gateway6.IsValid() }),
 		DNS:      n.dns.Server != nil,
 	})
-	for _, warning := range []string{st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked} {
-		if warning != "" {
-			st.Warnings = append(st.Warnings, warning)
-		}
-	}
 	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.plane.Fallback)
 	st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
 	bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge
@@ -130,34 +125,7 @@ func (n *Node) inspectHost(st *Status) {
 	if st.Missing, err = n.attachments.Missing(attachments); err != nil {
 		st.Host.Faults = append(st.Host.Faults, err.Error())
 	}
-}
-
-func (st *Status) problems() []string {
-	list := slices.Concat(st.Mesh.Problems, st.Host.Problems, st.Host.Faults, st.Host.Firewall.Warnings)
-	add := func(format string, args ...any) { list = append(list, fmt.Sprintf(format, args...)) }
-	if len(st.Mesh.Connections) == 0 {
-		for _, t := range st.Mesh.Targets {
-			if t.Err != nil && t.State != "never" { // a host may list itself
-				add("cannot connect to %s: %v", t.Address, t.Err)
-			}
-		}
-	}
-	if st.AddressTrouble != "" {
-		add("the host has no address on the overlay: %s", st.AddressTrouble)
-	}
-	if a := st.IPAM; a != nil && a.NotGiving != "" && len(a.PendingAllocates)+len(a.PendingClaims) > 0 {
-		add("addresses cannot be allocated: %s", a.NotGiving)
-	}
-	if st.IPv6Off != "" {
-		add("%s", st.IPv6Off)
-	}
-	for _, id := range st.Missing {
-		add("%s has lost its interface", id)
-	}
-	for _, c := range st.Conflicts {
-		add("%s has added the address %s, which belongs to %s", c.Workload, c.Addr, c.Owner)
-	}
-	return list
+	return firewallWarnings
 }
 
 // Ready returns nil if a new workload would get its resolver and gateway without waiting, and otherwise the reason

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -16,7 +15,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/fastdp/node/problem"
 )
 
 // Config describes the daemon to check for. Its fields correspond to the flags of `weaver launch`.
@@ -44,6 +43,7 @@ type Config struct {
 	// Checks that it cuts short are [Result.Inconclusive].
 	Timeout time.Duration
 
+	running bool     // the settings are those of a running daemon
 	targets []string // peers of the running daemon
 }
 
@@ -57,6 +57,13 @@ type Result struct {
 	// Inconclusive is set if the check got no response in time, and cannot tell whether anything is
 	// broken. Such a result is a warning, unless this host's daemon did not respond at all.
 	Inconclusive bool `json:"inconclusive,omitempty"`
+	// Note is set if the state is OK only because there was nothing to verify, or no way to verify it.
+	Note bool `json:"note,omitempty"`
+	// Detail is background that is too long for Text.
+	Detail string `json:"detail,omitempty"`
+	// Code and Remedy are set for the problems that the daemon lists; see [problem.Problem].
+	Code   problem.Code `json:"code,omitempty"`
+	Remedy string       `json:"remedy,omitempty"`
 }
 
 // State is the severity of a [Result].
@@ -84,7 +91,7 @@ func Run(ctx context.Context, c Config) []Result {
 	defer cancel()
 	checks := []func(context.Context, *Config) []Result{checkKernel, checkFiles, checkPorts, checkBridge, checkRange, checkUnderlay, checkFirewall, checkResolver, checkPeers, checkProtection}
 	report, err := queryReport(ctx, &c)
-	running := Result{Check: "daemon", State: OK, Text: "not running"}
+	running := note("daemon", "not running")
 	if err != nil && !errors.Is(err, api.ErrNoDaemon) {
 		running = Result{Check: "daemon", State: Failed, Text: "cannot query the daemon: " + err.Error()}
 		if ctx.Err() != nil { // still a failure, because nothing was checked and the daemon may hang
@@ -95,7 +102,7 @@ func Run(ctx context.Context, c Config) []Result {
 		return append([]Result{running}, checkKernel(ctx, &c)...)
 	}
 	if err == nil {
-		running.Text = fmt.Sprintf("version %s, running since %s", report.Version, report.Started.Format(time.DateTime))
+		running.Note, running.Text = false, fmt.Sprintf("version %s, running since %s", report.Version, report.Started.Format(time.DateTime))
 		c.adopt(report)
 		// A stall can cause several kinds of problems in a report, so most checks wait for the links
 		// to settle. The checks that send packets start at once, because they need the time.
@@ -108,8 +115,8 @@ func Run(ctx context.Context, c Config) []Result {
 			return func(ctx context.Context, c *Config) []Result { return check(ctx, c, settled().Report) }
 		}
 		checks = []func(context.Context, *Config) []Result{
-			now(checkKernelUse), checkUnderlay, checkManagers, checkResolver, checkPeers, checkProtection,
-			later(checkReport), now(checkUpstreams), later(checkRing), later(checkNetworks), later(checkRoutes),
+			now(checkKernelUse), checkUnderlay, checkManagers, checkResolver, checkPeers, later(checkProtectionUse),
+			later(checkReport), now(checkUpstreams), later(checkRing), later(checkRoutes),
 			func(ctx context.Context, c *Config) []Result { return checkLinks(ctx, c, settled()) },
 			func(ctx context.Context, c *Config) []Result {
 				defer close(tested)
@@ -140,7 +147,7 @@ func Run(ctx context.Context, c Config) []Result {
 // adopt takes the configuration of the running daemon.
 func (c *Config) adopt(r api.Report) {
 	c.Protection = &Protection{Password: r.Router.Encryption, Gaps: r.Gaps}
-	c.Port, c.Bridge = r.Router.Listen.Port(), r.Bridge.Name
+	c.running, c.Port, c.Bridge = true, r.Router.Listen.Port(), r.Bridge.Name
 	c.DNSListen, c.ResolvConf = "", "" // the servers are in the report
 	c.Range, c.Range6, c.targets = netip.Prefix{}, netip.Prefix{}, r.Targets
 	if r.IPv6 != nil {
@@ -162,18 +169,19 @@ func (c *Config) inconclusive(check, question string) Result {
 		"could not tell within %v %s; a host may be overloaded, so check again with a longer --timeout", c.Timeout, question)}
 }
 
+// note returns the result of a check that had nothing to verify.
+func note(check, text string) Result { return Result{Check: check, State: OK, Note: true, Text: text} }
+
 // command matches a command in the text of a problem.
 var command = regexp.MustCompile("`([^`]+)`")
 
-// problem returns a result for a text that may contain commands.
-func problem(check string, state State, text string) Result {
-	r := Result{Check: check, State: state, Text: text}
+// commandsIn joins the commands in the text of a problem.
+func commandsIn(text string) string {
 	var commands []string
 	for _, match := range command.FindAllStringSubmatch(text, -1) {
 		commands = append(commands, match[1])
 	}
-	r.Fix = strings.Join(commands, " && ")
-	return r
+	return strings.Join(commands, " && ")
 }
 
 // Worst returns the most serious state of the results.
@@ -185,19 +193,4 @@ func Worst(list []Result) State {
 		}
 	}
 	return worst
-}
-
-// Write writes the results as text.
-func Write(out io.Writer, list []Result) error {
-	for _, r := range escape.Strings(list) {
-		if _, err := fmt.Fprintf(out, "%-8s %-10s %s\n", r.State, r.Check, r.Text); err != nil {
-			return err
-		}
-		if r.Fix != "" && r.State != OK {
-			if _, err := fmt.Fprintf(out, "%19s -> %s\n", "", r.Fix); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }

@@ -10,7 +10,9 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/diagnosis"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/host/firewall"
 )
 
@@ -22,6 +24,7 @@ func queryReport(ctx context.Context, c *Config) (api.Report, error) {
 	r, err := c.Client.Report(ctx)
 	f := &r.Bridge.Firewall
 	f.Trouble, f.Warnings = slices.DeleteFunc(f.Trouble, outdated), slices.DeleteFunc(f.Warnings, outdated)
+	r.Problems = slices.DeleteFunc(r.Problems, func(p problem.Problem) bool { return outdated(p.Text) })
 	return r, err
 }
 
@@ -32,28 +35,41 @@ func queryNeighbours(ctx context.Context, c *Config) (list []diagnosis.Neighbour
 
 // checkReport returns the problems that the daemon reports itself.
 func checkReport(_ context.Context, _ *Config, r api.Report) (list []Result) {
-	for _, text := range status.Problems(r) {
-		if firewall.KindOf(text) != "" { // checkTraffic sends packets, and evaluates the present rules itself
-			continue
-		}
-		result := Result{Check: "daemon", State: Failed, Text: text}
-		// Other problems can quote names from remote hosts, which must never be offered as commands.
-		if slices.Contains(r.Bridge.Firewall.Trouble, text) {
-			result = firewallProblem("daemon", Failed, text)
+	for _, p := range problems.Abridge(problems.Of(r)) {
+		result := resultOf(p)
+		if p.Code == problem.FirewallBlocks || p.Code == problem.FirewallMayBlock {
+			if firewall.KindOf(p.Text) != "" && !strings.HasPrefix(p.Text, firewall.Undecided) {
+				continue // checkTraffic sends packets, and evaluates the present rules itself
+			}
+			// Other problems can quote names from remote hosts, which must never be offered as commands.
+			result.Fix = firewallFix(p.Text)
 		}
 		list = append(list, result)
 	}
-	for _, text := range r.Bridge.Firewall.Warnings {
-		if firewall.KindOf(text) == "" || strings.HasPrefix(text, firewall.Undecided) {
-			list = append(list, firewallProblem("firewall", Warning, text))
-		}
-	}
-	if r.Cluster != nil {
-		for _, text := range r.Cluster.Warnings {
-			list = append(list, Result{Check: "kubernetes", State: Warning, Text: text})
-		}
-	}
 	return list
+}
+
+// resultOf converts a problem of the daemon.
+func resultOf(p problem.Problem) Result {
+	r := Result{Check: "daemon", State: Failed, Text: status.OneLine(p.Text), Code: p.Code, Remedy: status.OneLine(p.Remedy)}
+	if p.Warning {
+		r.State = Warning
+	}
+	switch p.Code {
+	case problems.ProtectionMissing.Code, problems.ProtectionWeak.Code:
+		r.Check = "security"
+	case problem.FirewallMayBlock, problem.GuardInactive:
+		r.Check = "firewall"
+	case problem.SubnetShared, problems.DockerMisconfigured.Code:
+		r.Check = "networks"
+	case problem.RouteUnused:
+		r.Check = "routes"
+	case problem.PortNotMapped:
+		r.Check = "nat"
+	case problems.KubernetesIncomplete.Code:
+		r.Check = "kubernetes"
+	}
+	return r
 }
 
 // checkUpstreams queries the name servers to which the daemon forwards.
@@ -75,7 +91,7 @@ func checkRing(_ context.Context, _ *Config, r api.Report) []Result {
 		return []Result{{Check: "addresses", State: Warning, Text: fmt.Sprintf(
 			"creating the address ring takes %d of %d peers, but the cluster has %d; containers will wait for their addresses", size/2+1, size, len(r.Router.Peers))}}
 	}
-	return []Result{{Check: "addresses", State: OK, Text: "the address ring will be created when the first container needs an address"}}
+	return []Result{note("addresses", "the address ring will be created when the first container needs an address")}
 }
 
 // checkNeighbours compares clocks, versions and MTUs with those of the neighbours.

@@ -90,7 +90,9 @@ func TestVerdicts(t *testing.T) {
 		{"container waits for the ring", noRing(ipam.Status{PendingAllocates: []string{"c1"}}), Failed, "no ring", "will be created"},
 		{"vote without a quorum", noRing(ipam.Status{Paxos: &ipam.Vote{Elector: true, KnownNodes: 1, Quorum: 2}}), Failed, "no ring", ""},
 		{"link is down", func(r *api.Report) { r.Router.Connections[0].Link.Established = false }, Failed, "not over UDP", "ok links"},
-		{"command in a name", func(r *api.Report) { r.Bridge.Missing = []string{"`reboot`\x1b"} }, Failed, `\x1b`, "->"},
+		{"command in a name", func(r *api.Report) {
+			r.Bridge.Missing, r.Attachments = []string{"`reboot`\x1b"}, []api.Attachment{{ID: "`reboot`\x1b"}}
+		}, Failed, `\x1b`, "->"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			state, text := judge(t, tt.change)

@@ -20,17 +20,19 @@ func outdated(text string) bool {
 	return string(value) == "1\n"
 }
 
-// firewallProblem returns a result for a message from the daemon's firewall.
+// firewallFix returns the command that resolves a message from the daemon's firewall, or "" if none is known.
 //
 // Enabling IPv6 forwarding makes the kernel ignore router advertisements, which would take the default
 // route away from most hosts. The command therefore first sets accept_ra=2 where that matters.
-func firewallProblem(check string, state State, text string) Result {
-	r := problem(check, state, text)
+func firewallFix(text string) string {
 	if text != firewall.ForwardingDisabled6 {
-		return r
+		return commandsIn(text)
 	}
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V6, &netlink.Route{Protocol: unix.RTPROT_RA}, netlink.RT_FILTER_PROTOCOL)
-	commands := []string{r.Fix}
+	if err != nil {
+		return ""
+	}
+	commands := []string{commandsIn(text)}
 	for _, route := range routes {
 		link, _ := device.LookupIndex(route.LinkIndex) // a device that was just removed has no setting
 		setting := "net/ipv6/conf/" + link.Name + "/accept_ra"
@@ -38,12 +40,9 @@ func firewallProblem(check string, state State, text string) Result {
 			continue
 		}
 		if !plainName.MatchString(link.Name) {
-			return Result{Check: check, State: state, Text: text}
+			return ""
 		}
 		commands = slices.Insert(commands, 0, "sysctl -w "+setting+"=2")
 	}
-	if r.Fix = strings.Join(slices.Compact(commands), " && "); err != nil {
-		r.Fix = ""
-	}
-	return r
+	return strings.Join(slices.Compact(commands), " && ")
 }

@@ -93,7 +93,7 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 			advice = "if that is Weave Net, stop it with `weave stop`"
 		}
 		text := fmt.Sprintf("%s port %s %s: %v; %s", strings.ToUpper(p.network[:3]), p.address[strings.LastIndexByte(p.address, ':')+1:], p.purpose, err, advice)
-		list = append(list, problem("ports", p.state, text))
+		list = append(list, Result{Check: "ports", State: p.state, Text: text, Fix: commandsIn(text)})
 	}
 	if len(list) == 0 {
 		list = append(list, Result{Check: "ports", State: OK, Text: "all required ports are free"})

@@ -34,7 +34,7 @@ func checkKernelUse(_ context.Context, _ *Config, report api.Report) []Result {
 	case b.Mode == "":
 		r.Text += outlook
 	case b.PortNote != "":
-		r.Text += "; frames are forwarded in user space, which works but is slower. Cause: " + b.PortNote
+		r.Text, r.Detail = r.Text+"; frames take the slower path in user space", "Cause: "+b.PortNote
 	case report.Datapath != nil:
 		r.Text += "; kernel forwarding is on (mode " + b.Mode + ")"
 	default:

@@ -126,7 +126,7 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 		}
 		switch {
 		case starting(conn):
-			result = Result{Check: "links", State: OK, Text: "the link to " + hostOf(conn) + " is being established"}
+			result = note("links", "the link to "+hostOf(conn)+" is being established")
 		case result.State == OK:
 			continue
 		case recovering(conn):
@@ -141,7 +141,7 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 	}
 	switch all := len(r.Router.Connections); {
 	case all == 0:
-		list = append(list, Result{Check: "links", State: OK, Text: "no peers are connected"})
+		list = append(list, note("links", "no peers are connected"))
 	case up == all:
 		list = append(list, Result{Check: "links", State: OK, Text: fmt.Sprintf("%d of %d up", up, all)})
 	}
@@ -153,7 +153,7 @@ func checkLinks(_ context.Context, c *Config, o observation) (list []Result) {
 		}
 	}
 	if indirect > 0 {
-		list = append(list, Result{Check: "links", State: OK, Text: fmt.Sprintf("peers without a direct connection, reached via other peers: %d", indirect)})
+		list = append(list, note("links", fmt.Sprintf("peers without a direct connection, reached via other peers: %d", indirect)))
 	}
 	return list
 }

@@ -17,9 +17,7 @@ func checkNAT(_ context.Context, c *Config, r api.Report) (list []Result) {
 		list = append(list, natType(c, *r.NAT, mapped))
 	}
 	switch m := r.PortMapping; {
-	case m == nil:
-	case !mapped:
-		list = append(list, Result{Check: "nat", State: Warning, Text: "the port is not mapped: " + m.Reason + "; enable PCP, NAT-PMP or UPnP on the router"})
+	case !mapped: // checkReport reports a mapping that has failed
 	case !r.Router.Encryption:
 		list = append(list, Result{Check: "nat", State: Warning, Text: fmt.Sprintf("%s is mapped to this host, but the network has no password", m.External)})
 	default:

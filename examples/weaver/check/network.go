@@ -117,8 +117,8 @@ func checkPeer(ctx context.Context, c *Config, p string) Result {
 	var noName *net.DNSError
 	switch {
 	case err == nil:
-		_ = conn.Close()
 		r.State, r.Text = OK, fmt.Sprintf("%s accepts TCP connections (%.1f ms)", address, time.Since(began).Seconds()*1000)
+		r = checkPassword(ctx, c, conn, r)
 	case dialing.Err() != nil && !stall.Expired(dialing):
 		r = c.inconclusive("peer", "whether "+address+" accepts TCP connections")
 	case errors.As(err, &noName) && dialing.Err() != nil:

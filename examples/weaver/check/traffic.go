@@ -135,7 +135,7 @@ func judgeTest(c *Config, r api.Report, t probe.Result) []Result {
 	case t.Outcome == probe.Skipped && t.Target == "":
 		result.State, result.Text = Warning, what+" were not tested: "+t.Reason
 	case t.Outcome == probe.Skipped:
-		result.State, result.Text = OK, fmt.Sprintf("%s was not tested: %s", t.Target, strings.TrimPrefix(t.Reason, "cannot report: "))
+		result = note("traffic", fmt.Sprintf("%s was not tested: %s", t.Target, strings.TrimPrefix(t.Reason, "cannot report: ")))
 	case t.Outcome == probe.LargeLost && t.PeerMTU > 0 && t.PeerMTU < r.Bridge.MTU:
 		result.Text += fmt.Sprintf(" at full size: the MTU is %d here and %d there; launch all hosts with the same --mtu", r.Bridge.MTU, t.PeerMTU)
 	case t.Outcome == probe.LargeLost:
@@ -223,7 +223,7 @@ func suspect(t firewall.Traffic) (list []Result) {
 	for _, o := range obstacles {
 		switch {
 		case o.Deliberate && t.Kind == firewall.FromPeers:
-			list = append(list, Result{Check: "firewall", State: OK, Text: o.Cause + "; review that rule if other hosts cannot connect to this host"})
+			list = append(list, note("firewall", o.Cause+"; review that rule if other hosts cannot connect to this host"))
 		case o.Extent == firewall.All:
 			list = append(list, Result{Check: "firewall", State: Warning, Text: o.Cause, Fix: o.Fix})
 		case o.Extent == firewall.Likely:

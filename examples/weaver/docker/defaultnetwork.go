@@ -19,17 +19,11 @@ func (w *Watcher) keepNetwork(ctx context.Context) {
 	if !w.Subnet.IsValid() && w.IPv6 == nil {
 		return
 	}
-	logged := "" // the last error, so that a lasting failure is logged only once
 	for {
 		var retry <-chan time.Time
-		if err := w.ensureNetwork(ctx); err == nil {
-			logged = ""
-		} else if ctx.Err() == nil {
+		if err := w.ensureNetwork(ctx); err != nil && ctx.Err() == nil {
 			retry = time.After(maxRetry)
-			if err.Error() != logged {
-				logged = err.Error()
-				w.Log.Warn("Docker network not created, retrying", "err", err)
-			}
+			w.setNetworkTrouble(err.Error())
 		}
 		select {
 		case <-w.networkRemoved:
@@ -53,12 +47,13 @@ func (w *Watcher) ensureNetwork(ctx context.Context) error {
 	}
 	existing = slices.DeleteFunc(existing, func(n network.Summary) bool { return n.Name != DefaultNetwork })
 	if len(existing) > 0 {
-		w.checkNetwork(existing)
+		w.setNetworkTrouble(w.unsuitable(existing))
 		return nil
 	}
 	if _, err := w.API().NetworkCreate(ctx, DefaultNetwork, options); err != nil {
 		return fmt.Errorf("create the Docker network %s: %w", DefaultNetwork, err)
 	}
+	w.setNetworkTrouble("")
 	w.Log.Info("Docker network created", "network", DefaultNetwork, "subnet", options.IPAM.Config[0].Subnet)
 	return nil
 }
@@ -83,17 +78,28 @@ func (w *Watcher) networkOptions(ctx context.Context) (client.NetworkCreateOptio
 	return options, nil
 }
 
-// checkNetwork warns if the existing networks with the default name do not suit the overlay.
-func (w *Watcher) checkNetwork(existing []network.Summary) {
+// unsuitable returns why the existing networks with the default name do not suit the overlay, or "".
+func (w *Watcher) unsuitable(existing []network.Summary) string {
+	const remedy = "remove it so that it is recreated"
 	switch n := existing[0]; {
 	case len(existing) > 1:
-		w.Log.Warn("several Docker networks have the same name; remove all but one by ID", "network", n.Name, "count", len(existing))
+		return fmt.Sprintf("%d Docker networks have the name %s; remove all but one by ID", len(existing), n.Name)
 	case n.Driver != plugin.Name:
-		w.Log.Warn("Docker network uses another driver; remove it so that it is recreated", "network", n.Name, "driver", n.Driver)
+		return fmt.Sprintf("Docker network %s uses the driver %s instead of %s; %s", n.Name, n.Driver, plugin.Name, remedy)
 	case n.EnableIPv6 != (w.IPv6 != nil):
-		w.Log.Warn("Docker network's IP families differ from the overlay's; remove it so that it is recreated", "network", n.Name, "ipv6", n.EnableIPv6)
+		return fmt.Sprintf("IPv6 is on for only one of Docker network %s and the overlay; %s", n.Name, remedy)
 	case len(n.IPAM.Config) == 1 && w.Subnet.IsValid() && n.IPAM.Config[0].Subnet != w.Subnet:
-		w.Log.Warn("Docker network's subnet differs from the overlay's; remove it so that it is recreated",
-			"network", n.Name, "subnet", n.IPAM.Config[0].Subnet, "want", w.Subnet)
+		return fmt.Sprintf("Docker network %s has the subnet %s, but the overlay has %s; %s", n.Name, n.IPAM.Config[0].Subnet, w.Subnet, remedy)
 	}
+	return ""
+}
+
+// setNetworkTrouble records what is wrong with the default network, or "", and logs each new trouble.
+func (w *Watcher) setNetworkTrouble(text string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if text != "" && text != w.networkTrouble {
+		w.Log.Warn("default Docker network is not usable", "reason", text)
+	}
+	w.networkTrouble = text
 }

@@ -141,7 +141,7 @@ func TestDefaultNetworkOfOtherClients(t *testing.T) {
 		e.set("weavemesh", "weavemesh")
 		drivers, log := e.settle()
 		require.Len(t, drivers, 2)
-		require.Contains(t, log, "several Docker networks have the same name")
+		require.Contains(t, log, "2 Docker networks have the name weave")
 	})
 }
 
@@ -161,7 +161,7 @@ func TestDefaultNetworkIsReplaced(t *testing.T) {
 		e.watch(t, false)
 		drivers, log := e.settle()
 		require.Equal(t, []string{"bridge"}, drivers)
-		require.Contains(t, log, "uses another driver")
+		require.Contains(t, log, "uses the driver bridge")
 
 		e.set()
 		e.reportRemoval("other")

@@ -109,15 +109,16 @@ type Watcher struct {
 
 	refreshing sync.Mutex // held by refreshNetworks
 
-	mu        sync.Mutex
-	networks  []network.Summary             // of our driver; never modified
-	refreshed chan struct{}                 // closed when the last refresh of networks has ended; may be nil
-	connected time.Time                     // when the engine has listed its containers; zero while it does not run
-	attached  map[string]int                // process of the attached container, by ID
-	attaching map[string]context.CancelFunc // ends the attachment in progress, by ID
-	failures  map[string]failure            // why new containers were killed, by ID
-	followers map[string]*follower          // containers whose events are being handled, by ID
-	statuses  map[string]status             // running containers whose status is not zero, by ID
+	mu             sync.Mutex
+	networks       []network.Summary             // of our driver; never modified
+	refreshed      chan struct{}                 // closed when the last refresh of networks has ended; may be nil
+	connected      time.Time                     // when the engine has listed its containers; zero while it does not run
+	attached       map[string]int                // process of the attached container, by ID
+	attaching      map[string]context.CancelFunc // ends the attachment in progress, by ID
+	failures       map[string]failure            // why new containers were killed, by ID
+	followers      map[string]*follower          // containers whose events are being handled, by ID
+	networkTrouble string                        // why the default network is missing or unsuitable
+	statuses       map[string]status             // running containers whose status is not zero, by ID
 }
 
 // New returns a watcher. It does not connect yet.

@@ -10,10 +10,14 @@ import (
 )
 
 // Warnings describes the Docker networks of our driver that are not isolated, or that allocate
-// conflicting addresses, and the containers whose service label has no effect.
+// conflicting addresses, a default network that does not suit the overlay, and the containers whose service
+// label has no effect.
 func (w *Watcher) Warnings() (list []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.networkTrouble != "" {
+		list = append(list, w.networkTrouble)
+	}
 	for _, s := range w.statuses {
 		if s.warning != "" {
 			list = append(list, s.warning)

@@ -20,11 +20,11 @@ groups:
         annotations:
           summary: "more than 1 % of the datagrams from {{ $labels.host }} to {{ $labels.instance }} are lost"
       - alert: OverweaveFaults
-        expr: weaver_host_faults > 0 or weaver_ipam_troubles > 0 or weaver_policy_faults > 0
+        expr: weaver_problems{severity="error"} > 0 or weaver_host_faults > 0 or weaver_ipam_troubles > 0 or weaver_policy_faults > 0
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} is not as configured"
-          description: "`weaver status` names the faults, and `weaver check` what helps."
+          description: "`weaver status` names the problems and their remedies."
       - alert: OverweaveFramesDropped
         expr: sum by (instance, reason) (rate(weaver_frame_drops_total{reason=~"no_route|no_link|own_source"}[5m])) > 1
         for: 5m

@@ -18,17 +18,6 @@ var (
 	descConflict  = describe("weaver_conflict_info", "A conflict and its two owners; at most 32 are listed.", "kind", "subject", "owner", "other_owner")
 )
 
-// conflictLines returns a line for each of the first conflicts.
-func conflictLines(r api.Report) (lines []string) {
-	for i, c := range r.Conflicts {
-		if i == maxConflicts {
-			return append(lines, "there are more conflicts; 'weaver report' lists them all")
-		}
-		lines = append(lines, c.String())
-	}
-	return lines
-}
-
 func collectConflicts(out chan<- prometheus.Metric, conflicts []api.Conflict) {
 	counts := map[string]int{api.ConflictAddress: 0, api.ConflictRing: 0, api.ConflictPeerName: 0, api.ConflictTakeover: 0}
 	var listed [][4]string

@@ -26,7 +26,7 @@ func TestConflicts(t *testing.T) {
 	require.Contains(t, w.Body.String(), `weaver_conflicts{kind="ring"} 0`)
 
 	for i := range 1000 {
-		r.Conflicts = append(r.Conflicts, api.Conflict{Subject: fmt.Sprint(i)})
+		r.Conflicts = append(r.Conflicts, api.Conflict{Kind: api.ConflictRing, Subject: fmt.Sprint(i)})
 	}
-	require.Len(t, conflictLines(r), maxConflicts+1)
+	require.Len(t, Problems(r), 2+maxConflicts+1)
 }

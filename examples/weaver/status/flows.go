@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 )
 
 var (
@@ -49,15 +50,5 @@ func flowSummary(s *api.FlowStatus) string {
 	if s.Export != nil {
 		text += field("Exported", fmt.Sprintf("%d (%d records dropped)", s.Export.Exported, s.Export.Dropped))
 	}
-	return text + trouble(flowProblems(s)...)
-}
-
-func flowProblems(s *api.FlowStatus) (list []string) {
-	if s.Recorder.Fault != "" {
-		list = append(list, "connections are not recorded: "+s.Recorder.Fault)
-	}
-	if s.Export != nil && s.Export.Fault != "" {
-		list = append(list, "flow records do not reach the IPFIX collector: "+s.Export.Fault)
-	}
-	return list
+	return text + trouble(problems.Texts(problems.OfFlows(*s))...)
 }

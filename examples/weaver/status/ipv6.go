@@ -4,7 +4,8 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
 func ipv6Summary(r api.Report) string {
@@ -16,7 +17,7 @@ func ipv6Summary(r api.Report) string {
 		return text + field("Status", "waiting for the IPv4 address ring, from which the range is derived")
 	}
 	return text + field("Status", "ready") + field("Range", s.Range) + field("DefaultSubnet", s.DefaultSubnet) + field("Block", s.Block) +
-		field("Peers", len(s.Peers)+1) + trouble(outdatedAddresses(s)...)
+		field("Peers", len(s.Peers)+1) + trouble(problems.Texts(diagnose.OutdatedAddresses(s))...)
 }
 
 // blockLine describes this host's IPv6 block. It returns "" if the host has none.
@@ -25,14 +26,4 @@ func blockLine(r api.Report) string {
 		return ""
 	}
 	return fmt.Sprintf("%-37s %s (%d active)\n", named(r.Router.Name, r.Router.Nickname), r.IPv6.Block, r.IPv6.Active)
-}
-
-func outdatedAddresses(s *ipam.BlockStatus) (list []string) {
-	if s == nil {
-		return nil
-	}
-	for _, h := range s.Outdated {
-		list = append(list, fmt.Sprintf("%s must be restarted: its address %v is not in the IPv6 range %v", h.Owner, h.Addr, s.Range))
-	}
-	return list
 }

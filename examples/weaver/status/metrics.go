@@ -95,6 +95,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge(out, descPeers, float64(r.Router.LivePeers), "live")
 	gauge(out, descPeers, float64(r.Router.FailedPeers), "failed")
 	collectStreams(out, r.Router.Streams)
+	collectProblems(out, r)
 	collectConflicts(out, r.Conflicts)
 	for _, conn := range r.Router.Connections {
 		collectLinks(out, conn)

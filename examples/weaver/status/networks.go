@@ -7,6 +7,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -65,22 +67,10 @@ func serviceSummary(r api.Report) string {
 
 // networkProblems describes conflicts between named networks, and the hosts that do not isolate them.
 func networkProblems(r api.Report) (list []string) {
-	if r.Networks == nil {
-		return nil
-	}
-	for _, pair := range r.Networks.Conflicts {
-		list = append(list, fmt.Sprintf("networks %s and %s conflict, and accept no new containers; remove one with `weaver network remove ID`", pair[0], pair[1]))
-	}
-	var reasons []string
-	hosts := map[string][]string{}
-	for _, p := range r.Networks.Unenforced {
-		if hosts[p.Reason] == nil {
-			reasons = append(reasons, p.Reason)
+	for _, p := range problems.Of(r) {
+		if p.Code == problem.NetworkConflict || p.Code == problem.NetworkUnenforced {
+			list = append(list, p.String())
 		}
-		hosts[p.Reason] = append(hosts[p.Reason], fmt.Sprintf("%s(%s)", p.Name, p.Nickname))
-	}
-	for _, reason := range reasons {
-		list = append(list, fmt.Sprintf("network isolation is not enforced on %s: %s", strings.Join(hosts[reason], ", "), reason))
 	}
 	return list
 }

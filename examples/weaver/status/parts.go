@@ -9,8 +9,8 @@ import (
 )
 
 // Parts maps each argument of `weave status` to the function that formats that part. The layouts
-// are specified in section 8.2 of docs/protocol/weavenet-http-api.md, except for "paths", which
-// Weave Net does not have.
+// are specified in section 8.2 of docs/protocol/weavenet-http-api.md, except for "paths" and
+// "problems", which Weave Net does not have.
 var Parts = map[string]func(api.Report) string{
 	"targets":     targetsText,
 	"connections": connectionsText,
@@ -18,6 +18,7 @@ var Parts = map[string]func(api.Report) string{
 	"peers":       peersText,
 	"dns":         dnsText,
 	"ipam":        ipamText,
+	"problems":    problemsText,
 }
 
 func peersText(r api.Report) string {

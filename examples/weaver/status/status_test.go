@@ -39,7 +39,7 @@ func TestOwnTarget(t *testing.T) {
 	out := httptest.NewRecorder()
 	MetricsHandler(func() api.Report { return r }).ServeHTTP(out, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	require.Contains(t, out.Body.String(), `weave_connections{encryption="",state="failed",type="unknown"} 1`)
-	require.Equal(t, []string{"peer 10.0.0.2:6783: connection refused"}, Problems(r))
+	require.Equal(t, []string{"cannot connect to peer 10.0.0.2:6783: connection refused"}, Problems(r))
 }
 
 // TestFieldIsALine checks that joined errors are written in one line.
@@ -54,6 +54,6 @@ func TestClusterProblems(t *testing.T) {
 		Attachments: []api.Attachment{{ID: "cni:weave/1f/eth0", Pod: &api.Pod{Namespace: "shop", Name: "web"}}},
 		Bridge:      api.BridgeStatus{Missing: []string{"cni:weave/1f/eth0"}},
 	}
-	require.Equal(t, []string{"container interfaces are missing: shop/web", "API server unreachable"}, Problems(r))
+	require.Equal(t, []string{"the interface of shop/web is missing", "API server unreachable"}, Problems(r))
 	require.Contains(t, Summary(r), "no portmap")
 }

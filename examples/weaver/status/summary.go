@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/mesh"
 )
 
 // Summary returns the status summary, in the format of Weave Net: section 8.1 of docs/protocol/weavenet-http-api.md.
 func Summary(r api.Report) string {
-	blocks := []string{field("Version", r.Version) + trouble(outdated(r)) + trouble(conflictLines(r)...) + gapSummary(r.Gaps), routerSummary(r)}
+	blocks := []string{field("Version", r.Version), routerSummary(r)}
 	if r.IPAM != nil {
 		blocks = append(blocks, field("Service", "ipam")+field("Status", r.IPAM.State)+
 			field("Range", r.IPAM.Range)+field("DefaultSubnet", r.IPAM.DefaultSubnet)+ipamTroubles(r.IPAM))
@@ -59,6 +60,8 @@ func Summary(r api.Report) string {
 			state = "not enforced completely"
 		case p.Rejected > 0:
 			state = "not in effect as written"
+		case hasProblem(r, problems.PolicyUnused.Code):
+			state = "loaded, but no container is covered"
 		}
 		blocks = append(blocks, field("Service", "network policies")+field("Status", state)+field("IsolatedPods", p.Isolated)+
 			trouble(p.Faults...)+trouble(p.Problems...))
@@ -66,14 +69,8 @@ func Summary(r api.Report) string {
 	if r.Flows != nil {
 		blocks = append(blocks, flowSummary(r.Flows))
 	}
+	blocks[0] += otherProblems(r, strings.Join(blocks, ""))
 	return strings.Join(blocks, "\n")
-}
-
-func gapSummary(gaps []api.ProtectionGap) (text string) {
-	for _, gap := range gaps {
-		text += trouble(gap.Text)
-	}
-	return text
 }
 
 func routerSummary(r api.Report) string {

@@ -28,3 +28,6 @@ func (h *Host) RenameNetNS(old, next string) {
 	delete(k.namespaces, old)
 	chans.Wake(k.changed)
 }
+
+// RemovePort deletes the interface of a workload, and leaves its namespace.
+func (h *Host) RemovePort(port string) error { return h.kernel.RemovePair(port) }

@@ -2,11 +2,51 @@ package problem
 
 // Problems with addresses.
 const (
-	AddressConflict Code = "address-conflict"
+	AddressConflict    Code = "address-conflict"
+	AddressTakeover    Code = "address-takeover"
+	AddressOutdated    Code = "address-outdated"
+	RingConflict       Code = "ring-conflict"
+	AllocationPaused   Code = "allocation-paused"
+	SubnetFull         Code = "subnet-full"
+	StoreFailed        Code = "store-failed"
+	HostAddressMissing Code = "host-address-missing"
+	IPv6Disabled       Code = "ipv6-disabled"
 )
 
 var addressKinds = []Kind{{
 	Code:    AddressConflict,
 	Meaning: "Two workloads have the same address",
-	Remedy:  "restart the workload that the text names first, which gives it a new address",
+	Remedy:  "restart the first owner to give it a new address",
+}, {
+	Code:    AddressTakeover,
+	Meaning: "A workload claims the address of another workload with ARP or neighbour discovery",
+	Remedy:  "stop the container that should not have the address; Settings.Host.SpoofGuard on its host blocks such claims",
+}, {
+	Code:    AddressOutdated,
+	Meaning: "A workload has an address from a previous IPv6 range",
+	Remedy:  "restart the workload to give it a new address",
+}, {
+	Code:    RingConflict,
+	Meaning: "Two hosts have different address ranges, or claim the same part of the range",
+	Remedy:  "use the same Config.Range everywhere, and reset the hosts of one ring",
+}, {
+	Code:    AllocationPaused,
+	Meaning: "The host allocates no addresses, usually because it is waiting for other peers",
+	Remedy:  "start or connect the other peers, and remove the peers that are gone for good with Allocator.TakeOver",
+}, {
+	Code:    SubnetFull,
+	Meaning: "A request on this host found no free address in a subnet, and no address has been freed since",
+	Remedy:  "remove workloads, remove the hosts that are gone for good with Allocator.TakeOver, or use a larger subnet",
+}, {
+	Code:    StoreFailed,
+	Meaning: "Allocations cannot be written to disk",
+	Remedy:  "make room in the file system of Config.Dir, and check that it is writable",
+}, {
+	Code:    HostAddressMissing,
+	Meaning: "The host should have an address on the overlay, but has none",
+	Remedy:  "remove the cause; until then, workloads have no name server and no gateway on this host",
+}, {
+	Code:    IPv6Disabled,
+	Meaning: "IPv6 is configured, but the host's kernel does not permit it",
+	Remedy:  "enable IPv6 on the host, and restart the daemon",
 }}

@@ -2,11 +2,49 @@ package problem
 
 // Problems with the devices and the firewall of the host.
 const (
-	RepairFailed Code = "repair-failed"
+	RepairFailed     Code = "repair-failed"
+	InterfaceMissing Code = "interface-missing"
+	DatapathFailed   Code = "datapath-failed"
+	EncryptionFailed Code = "encryption-failed"
+	FirewallBlocks   Code = "firewall-blocks"
+	FirewallMayBlock Code = "firewall-may-block"
+	GuardInactive    Code = "guard-inactive"
+	ShortcutInactive Code = "shortcut-inactive"
 )
 
 var hostKinds = []Kind{{
 	Code:    RepairFailed,
 	Meaning: "A device, an address or a rule differs from the configuration, and cannot be restored",
-	Remedy:  "remove the cause that the text names; the repair is retried",
+	Remedy:  "remove the cause; the repair is retried automatically",
+}, {
+	Code:    InterfaceMissing,
+	Meaning: "A workload is running, but its interface was deleted",
+	Remedy:  "restart the workload or attach it again, before its addresses are released",
+}, {
+	Code:    DatapathFailed,
+	Meaning: "Forwarding in the kernel has stopped",
+	Remedy:  "look for another program that changes the bridge or the Open vSwitch datapath, and restart the daemon",
+}, {
+	Code:    EncryptionFailed,
+	Meaning: "The IPsec state of the kernel tunnels cannot be maintained",
+	Remedy:  "look for another program that changes IPsec policies, with 'ip xfrm monitor'",
+}, {
+	Code:    FirewallBlocks,
+	Meaning: "A firewall rule or a sysctl blocks traffic that workloads need",
+	Remedy:  "change the rule or the setting so that the overlay's traffic passes",
+}, {
+	Code:    FirewallMayBlock,
+	Meaning: "A firewall rule or a sysctl blocks traffic that no workload is known to need",
+	Remedy:  "change the rule or the setting if workloads need that traffic",
+	Warning: true,
+}, {
+	Code:    GuardInactive,
+	Meaning: "A guard against forged or unencrypted packets is incomplete on this host",
+	Remedy:  "use a kernel with the missing feature, or load its module, and restart the daemon",
+	Warning: true,
+}, {
+	Code:    ShortcutInactive,
+	Meaning: "A mode of the eBPF shortcut was chosen, but the shortcut is not in use",
+	Remedy:  "remove the cause, or use the default of Settings.Shortcut",
+	Warning: true,
 }}

@@ -5,18 +5,24 @@ const (
 	MeshFailed       Code = "mesh-failed"
 	PeerUnreachable  Code = "peer-unreachable"
 	PeerNameConflict Code = "peer-name-conflict"
+	PortNotMapped    Code = "port-not-mapped"
 )
 
 var peerKinds = []Kind{{
 	Code:    MeshFailed,
-	Meaning: "The host cannot take part in the mesh",
-	Remedy:  "correct the cause that the text names, and restart the daemon",
+	Meaning: "The host cannot take part in the mesh, or cannot pass frames to it",
+	Remedy:  "remove the cause, and restart the daemon",
 }, {
 	Code:    PeerUnreachable,
 	Meaning: "A configured peer is not part of this host's cluster",
-	Remedy:  "start the peer, open its TCP port and compare the passwords; if the peer is gone for good, remove it from the list of peers",
+	Remedy:  "start the peer, open its TCP port and compare the passwords; if it is gone for good, remove it with Node.Forget",
 }, {
 	Code:    PeerNameConflict,
 	Meaning: "Two hosts have the same peer name",
-	Remedy:  "restart the copy with another name",
+	Remedy:  "restart the copy with another Settings.Mesh.Name",
+}, {
+	Code:    PortNotMapped,
+	Meaning: "Port mapping is on, but the NAT gateway does not forward the port",
+	Remedy:  "enable PCP, NAT-PMP or UPnP on the router",
+	Warning: true,
 }}

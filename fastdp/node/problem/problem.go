@@ -29,6 +29,8 @@ type Problem struct {
 	Text string `json:"text"`
 	// Remedy says what the operator can do about it.
 	Remedy string `json:"remedy"`
+	// Owners describes the two parties of a conflict, such as "web on host1". Other problems have no owners.
+	Owners [2]string `json:"owners,omitzero"`
 	// Warning is true if the state may be deliberate, or is not known to affect a workload.
 	Warning bool `json:"warning,omitempty"`
 }

@@ -1,6 +1,11 @@
 package nodeext
 
-import "cmp"
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+)
 
 // A Term is the phrase with which the errors of a node refer to one of its settings or methods.
 type Term string
@@ -21,6 +26,12 @@ const (
 	TermLeave         Term = "Node.Leave"
 	TermCallReset     Term = "call node.Reset"
 	TermReset         Term = "node.Reset"
+	TermName          Term = "Settings.Mesh.Name"
+	TermForget        Term = "Node.Forget"
+	TermTakeOver      Term = "Allocator.TakeOver"
+	TermRemoveNetwork Term = "Parts.Networks.Remove"
+	TermSpoofGuard    Term = "Settings.Host.SpoofGuard"
+	TermShortcut      Term = "Settings.Shortcut"
 )
 
 // Terms maps terms to the phrases of a program, such as weaver's flags and commands. It may be nil.
@@ -28,3 +39,15 @@ type Terms map[Term]string
 
 // Of returns the program's phrase for a term, or else the term itself.
 func (t Terms) Of(term Term) string { return cmp.Or(t[term], string(term)) }
+
+// Reword replaces the terms in a text with the program's phrases.
+func (t Terms) Reword(text string) string {
+	var pairs []string
+	// Some terms contain others, and the replacer prefers the pairs that come first.
+	for _, term := range slices.SortedFunc(maps.Keys(t), func(a, b Term) int { return cmp.Compare(len(b), len(a)) }) {
+		if strings.Contains(text, string(term)) {
+			pairs = append(pairs, string(term), t[term])
+		}
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
+}

@@ -27,6 +27,7 @@ const (
 	keyTrusted   = "Trusted"
 	keyPublicKey = "PublicKey" // version 1 with a password
 	flavour      = "mac"
+	checkFlavour = "password check" // see Features.CheckOnly
 
 	// keyDelta is an extension: its value is the version of topology deltas that the sender supports.
 	keyDelta     = "OverweaveDelta"
@@ -71,17 +72,20 @@ type Features struct {
 	Trusted    bool   // the sender trusts the receiver's address
 	Overlays   string // the overlays that the sender offers, if any
 	BPDUs      bool   // the sender forwards spanning tree frames; set only for sending
-	Delta      bool
-	Patches    bool
-	Digests    bool
-	Renumber   bool
-	Streams    bool
-	GCM        bool
-	Port       uint16
-	Failover   bool
-	Replaces   uint64            // 0 if the connection replaces no other
-	Details    topology.Details  // empty if the sender does not support membership
-	Raw        map[string]string // the map as received; nil when sending
+	// CheckOnly makes the receiver refuse the connection after the handshake, because the sender announces
+	// an unknown kind of peer name. It is set only for sending.
+	CheckOnly bool
+	Delta     bool
+	Patches   bool
+	Digests   bool
+	Renumber  bool
+	Streams   bool
+	GCM       bool
+	Port      uint16
+	Failover  bool
+	Replaces  uint64            // 0 if the connection replaces no other
+	Details   topology.Details  // empty if the sender does not support membership
+	Raw       map[string]string // the map as received; nil when sending
 
 	// Started and Joined are as in identity.Instance. Started is 0 if they are not announced.
 	Started, Joined int64
@@ -92,6 +96,9 @@ func (f *Features) encode(version int) map[string]string {
 	m := map[string]string{
 		keyFlavour: flavour, keyName: f.Name.String(), keyNickname: f.Nickname,
 		keyUID: f.UID.String(), keyConnID: strconv.FormatUint(f.ConnID, 10),
+	}
+	if f.CheckOnly {
+		m[keyFlavour] = checkFlavour
 	}
 	if version == 1 {
 		return m

@@ -25,7 +25,7 @@ leaves the host as it was, and ends within --timeout. The exit status is 1 if an
 If the check warns that it "could not tell" in time, a host may be overloaded; raise --timeout.
 
 Before the daemon runs, pass the same flags and peers as to "weaver launch"; all of its flags are
-accepted. While the daemon runs, its own settings are checked instead.`,
+accepted, and the password is tried on the peers. While the daemon runs, its own settings are checked instead.`,
 		Example: `  weaver check
   weaver check --ipalloc-range 10.48.0.0/16 host2 host3`,
 	}
@@ -53,6 +53,9 @@ accepted. While the daemon runs, its own settings are checked instead.`,
 			Client: api.NewClient(cmp.Or(d.HTTPAddr, api.DefaultSocket)), Host: d.Host, Port: d.Port, Bridge: d.Bridge,
 			Range: d.Range, Range6: d.Range6, AllowOverlap: allow, DBPrefix: d.DBPrefix, ResolvConf: d.ResolvConf, Peers: d.Peers, DockerBridge: d.Docker.Bridge,
 			Protection: &check.Protection{Password: len(d.Password) > 0, Gaps: d.Gaps}, Timeout: *timeout,
+		}
+		if len(d.Password) > 0 {
+			c.Protection.Passwords, c.Protection.MinSecurity = append([][]byte{d.Password}, d.MorePasswords...), d.MinSecurity
 		}
 		if !d.NoDNS {
 			c.DNSListen = d.DNSListen

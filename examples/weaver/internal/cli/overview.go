@@ -12,7 +12,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/paths"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -26,8 +28,8 @@ type peerRow struct {
 // overview formats the status for a person at a terminal: one line of health, the problems if there
 // are any, and a table of peers.
 func overview(r api.Report, p painter) string {
-	problems := status.Problems(r)
 	r = escape.Strings(r)
+	list := problems.Abridge(problems.Of(r))
 	rows := peerRows(r)
 	reachable, unreachable := 0, 0
 	for _, row := range rows {
@@ -37,17 +39,11 @@ func overview(r api.Report, p painter) string {
 			reachable++
 		}
 	}
-	var warnings []string
-	for _, gap := range r.Gaps {
-		if !gap.Mistake { // mistakes are among the problems
-			warnings = append(warnings, gap.Text)
-		}
-	}
 	failedOver := slices.ContainsFunc(r.Router.Connections, func(c mesh.ConnStatus) bool { return c.State == "relayed" || c.State == "tcp" })
 	degraded := unreachable > 0 || failedOver
 	health := p.paint(green, "Healthy")
 	switch {
-	case len(problems) > 0:
+	case slices.ContainsFunc(list, func(p problem.Problem) bool { return !p.Warning }):
 		health = p.paint(red, "Unhealthy")
 	case degraded:
 		health = p.paint(yellow, "Degraded")
@@ -62,22 +58,27 @@ func overview(r api.Report, p painter) string {
 
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: %s, %s, %s, %s\n", health, displayName(r.Router.Name, r.Router.Nickname), peers, count(len(r.Attachments), "container"), encryption)
-	for _, text := range problems {
-		fmt.Fprintf(&b, "  %s %s\n", p.paint(red, "!"), text)
-	}
-	for _, text := range warnings {
-		fmt.Fprintf(&b, "  %s %s\n", p.paint(yellow, "!"), text)
-	}
+	b.WriteString(problemLines(list, false, p.paint(red, "!")) + problemLines(list, true, p.paint(yellow, "!")))
 	if len(rows) > 0 {
 		b.WriteString("\n" + peerTable(rows, p))
 	}
 	if why := detours(r); why != "" {
 		b.WriteString("\n" + why)
 	}
-	if len(problems) > 0 || degraded {
-		b.WriteString("\nRun \"weaver check\" for advice, or \"weaver status --details\" for the full status.\n")
+	if degraded {
+		b.WriteString("\nRun \"weaver check\" to test the links, or \"weaver status --details\" for the full status.\n")
 	}
 	return b.String()
+}
+
+// problemLines formats either the warnings or the other problems, each with its code and its remedy.
+func problemLines(list []problem.Problem, warnings bool, mark string) (text string) {
+	for _, p := range list {
+		if p.Warning == warnings {
+			text += fmt.Sprintf("  %s %s\n    %s: %s\n", mark, status.OneLine(p.Text), p.Code, status.OneLine(p.Remedy))
+		}
+	}
+	return text
 }
 
 // detours returns a line for each peer whose traffic takes TCP or has found no direct path.

@@ -18,7 +18,7 @@ import (
 
 func newStatus() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "status [connections|paths|peers|dns|ipam|targets]",
+		Use:   "status [problems|connections|paths|peers|dns|ipam|targets]",
 		Short: "Show the health of this host and its peers",
 		Long: `Show the health of this host and its peers.
 
@@ -26,6 +26,7 @@ On a terminal, status prints one line of health and a table of peers, in colour 
 set. With --details, or when the output is not a terminal, it prints the full status in a layout
 that scripts can rely on. An argument selects one part of the status.`,
 		Example: `  weaver status
+  weaver status problems
   weaver status connections
   weaver status paths
   weaver status --json`,

@@ -61,14 +61,9 @@ func (s *Services) memberships() []node.Workload {
 	return slices.DeleteFunc(s.Node.HostInterfaces(), func(w node.Workload) bool { return w.Network == "" })
 }
 
-// interfaces returns the workloads and the memberships.
-func (s *Services) interfaces() []node.Workload {
-	return append(s.Node.Workloads(), s.memberships()...)
-}
-
 // List returns all attachments in the order of their IDs.
 func (a Attachments) List() (list []api.Attachment) {
-	for _, w := range a.s.interfaces() {
+	for _, w := range append(a.s.Node.Workloads(), a.s.memberships()...) {
 		list = append(list, a.Describe(w))
 	}
 	slices.SortFunc(list, func(x, y api.Attachment) int { return strings.Compare(x.ID, y.ID) })

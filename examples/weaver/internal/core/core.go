@@ -29,7 +29,7 @@ type RenamedError = nodeext.RenamedError
 // and the interfaces of containers outlive it, so that containers stay attached across a restart. A
 // bridge without containers is removed, unless the host has an address on it.
 func Run(ctx context.Context, c Config, features ...Feature) error {
-	features = append([]Feature{new(controlSocket), new(conflictMonitor)}, features...)
+	features = append([]Feature{new(controlSocket)}, features...)
 	s, err := Open(context.WithoutCancel(ctx), c, node.Join, features...)
 	if err != nil {
 		return err
@@ -87,6 +87,7 @@ func (s *Services) init(n *node.Node, features []Feature) error {
 	s.Node, s.Parts, s.Attachments = n, n.Parts(), Attachments{s}
 	s.Mode, s.Owners = n.Status().Host.Mode, newOwnerRegistry(n, s.Ext.Foreign)
 	s.Mux = controlAPI{s}.routes()
+	n.Hook(node.Hooks{Problems: s.problems})
 	for _, f := range features {
 		if err := f.Init(s); err != nil {
 			return err

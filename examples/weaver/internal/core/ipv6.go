@@ -7,6 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 )
@@ -50,5 +51,5 @@ func (c Config) validateIPv6() error {
 
 // Pools returns the allocators of both IP families.
 func (s *Services) Pools() overlayip.Pools {
-	return overlayip.Pools{V4: s.IPAM, V6: s.IPAM6, V6First: s.Config.IPv6First, Terms: terms}
+	return overlayip.Pools{V4: s.IPAM, V6: s.IPAM6, V6First: s.Config.IPv6First, Terms: problems.Terms}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/shortcut"
@@ -50,7 +51,7 @@ func (c Config) node(hostExists func(netip.Addr) bool) node.Config {
 
 // options returns the settings of the node that are not public API.
 func (c Config) options() nodeext.Options {
-	return nodeext.Options{Prefix: c.Files(), Identity: c.Identity, Resume: c.Resume, LaunchID: c.LaunchID, Terms: terms}
+	return nodeext.Options{Prefix: c.Files(), Identity: c.Identity, Resume: c.Resume, LaunchID: c.LaunchID, Terms: problems.Terms}
 }
 
 // The values of --shortcut. The empty string means shortcutAuto.
@@ -77,24 +78,6 @@ func parseNoRoutes(text string) (bool, error) {
 		return false, fmt.Errorf("unknown choice %q (valid: %s, %s)", text, node.SubnetRoutes, node.NoRoutes)
 	}
 	return mode == node.NoRoutes, nil
-}
-
-// terms makes the node's errors name the daemon's flags and commands.
-var terms = nodeext.Terms{
-	nodeext.TermDir:           "--db-prefix",
-	nodeext.TermRange:         "--ipalloc-range",
-	nodeext.TermEnableIPv6:    "launch the daemon with --ipv6",
-	nodeext.TermID:            "--id",
-	nodeext.TermListen:        "--host, --port",
-	nodeext.TermSetName:       "launch it with --name",
-	nodeext.TermOverlays:      "--overlays",
-	nodeext.TermResolverAddr:  "--dns-listen-address, or use --no-dns",
-	nodeext.TermExpose:        `run "weaver expose", launch it with --expose, or set "defaultRoute" to false`,
-	nodeext.TermDefaultSubnet: `--ipalloc-default-subnet, or set "defaultRoute" to false`,
-	nodeext.TermCreateNetwork: "`weaver network create`",
-	nodeext.TermLeave:         "`weaver leave`",
-	nodeext.TermCallReset:     "run 'weaver reset'",
-	nodeext.TermReset:         "`weaver reset`",
 }
 
 // Reword adds the daemon's remedy to an error of the node, and makes the error match those of package api too.

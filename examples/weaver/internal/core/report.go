@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
 )
@@ -29,7 +30,7 @@ func (s *Services) Overview() api.Report {
 		Bridge: bridgeStatus(st, !c.NoMasquerade), Datapath: st.Datapath, Shortcut: st.Shortcut, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPv6: st.IPAM6, IPv6Off: st.IPv6Off, Attachments: s.Attachments.List(), Targets: st.Peers, Gaps: slices.Clone(c.Gaps),
 	}
-	r.Problems = append([]problem.Problem{}, st.ProblemDetails...) // never nil
+	r.Problems, r.Conflicts = append([]problem.Problem{}, st.ProblemDetails...), problems.Conflicts(st.ProblemDetails) // never nil
 	if s.Networks != nil {
 		r.Routes, r.RouteConflicts = st.Routes, st.RouteConflicts
 		if r.Services = s.Networks.Services(); len(st.Networks.Networks) > 0 {
@@ -42,16 +43,15 @@ func (s *Services) Overview() api.Report {
 			r.DNS.Address = server.Address.String()
 		}
 	}
-	for _, conflict := range st.Conflicts {
-		r.Conflicts = append(r.Conflicts, api.Conflict{
-			Kind: api.ConflictAddress, Subject: conflict.Addr.String(), Owners: [2]string{conflict.Workload + " on " + c.Nickname, conflict.Owner},
-			Remedy: conflict.Workload + " added the address to its interface by itself; remove it there",
-		})
-	}
 	for _, hook := range s.Hooks.Report {
 		hook(&r)
 	}
 	return r
+}
+
+// problems returns the problems of the core.
+func (s *Services) problems() []problem.Problem {
+	return slices.Concat(problems.OfProgram(replaced("self")), problems.OfGaps(s.Config.Gaps))
 }
 
 // reportProcess returns the hook that describes the daemon's process.
@@ -68,11 +68,17 @@ func replaced(pid string) bool {
 // bridgeStatus describes the actual state of the host.
 func bridgeStatus(st node.Status, masquerade bool) api.BridgeStatus {
 	h := st.Host
+	var warnings []string
+	for _, p := range st.ProblemDetails {
+		if p.Code == problem.FirewallMayBlock || p.Code == problem.GuardInactive {
+			warnings = append(warnings, p.Text)
+		}
+	}
 	return api.BridgeStatus{
 		Name: h.Bridge, Mode: string(h.Mode), Port: h.Port, PortNote: h.Fallback, MTU: st.BridgeMTU,
 		Addresses: st.Addresses, Trouble: st.AddressTrouble, Repairs: h.Repairs, Faults: h.Faults, Missing: st.Missing,
 		Firewall: api.FirewallStatus{
-			Exposed: h.Firewall.Exposed, Masquerade: masquerade, Repairs: h.Firewall.Repairs, Trouble: h.Firewall.Warnings, Warnings: st.Warnings,
+			Exposed: h.Firewall.Exposed, Masquerade: masquerade, Repairs: h.Firewall.Repairs, Trouble: h.Firewall.Warnings, Warnings: warnings,
 		},
 	}
 }

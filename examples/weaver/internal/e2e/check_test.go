@@ -225,6 +225,11 @@ func TestCheckDaemon(t *testing.T) {
 	first := start(nil)
 	first.report()
 	require.Contains(t, first.checked(), "address ring") // one host of two: it waits for the other
+	newcomer := addHost(t, l, "10.99.0.99")
+	join(t, sw, newcomer)
+	require.Regexp(t, `failed +peer .*password does not match`, newcomer.checked("--password", randomPassword+"x", "10.99.0.1"))
+	require.Regexp(t, `failed +peer .*the other end has one`, newcomer.checked("10.99.0.1"))
+	require.NotContains(t, newcomer.checked("--password", randomPassword, "10.99.0.1"), "password")
 	second := start(nil)
 	c := first.container("c1")
 	first.attach(api.AttachRequest{NetNS: c.Path(), ID: "c1"})
@@ -240,7 +245,7 @@ func TestCheckDaemon(t *testing.T) {
 		require.NoError(t, err)
 		return netlink.LinkDel(link)
 	}))
-	require.Contains(t, first.checked(), "container interfaces are missing: c1")
+	require.Contains(t, first.checked(), "the interface of c1 is missing")
 	want := []string{
 		"host3 is reachable over TCP but not over UDP", "the path to host4 has an MTU of", "weaver launch --mtu", "host5 cannot report: it runs Weave Net or an earlier version",
 	}

@@ -72,7 +72,7 @@ func TestAttachWhileWaiting(t *testing.T) {
 	text := h.checked()
 	cancel()
 	<-done
-	require.NotContains(t, text, "container interfaces are missing")
+	require.NotContains(t, text, "is missing")
 }
 
 // TestAttachStopped: the container has ended, or its name is mistyped.

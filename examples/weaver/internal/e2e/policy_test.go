@@ -6,12 +6,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -32,6 +35,11 @@ func TestNetworkPolicies(t *testing.T) {
 	require.NoError(t, os.WriteFile(state, []byte(policyState), 0o600))
 	h, weaver := newNode(t, "--mode", "bridge", "--network-policies", state)
 	r := h.runtime("pods", "1.0.0", nil)
+	unused := func() bool {
+		return slices.ContainsFunc(h.report().Problems, func(p problem.Problem) bool { return p.Code == "policy-unused" })
+	}
+	h.attach(api.AttachRequest{NetNS: h.container("plain").Path(), ID: "plain"})
+	waitFor(t, unused) // it is not a pod
 	pods := map[string]*lab.Namespace{}
 	addrs := map[string]string{}
 	for _, name := range []string{"db", "web", "late"} {
@@ -63,6 +71,7 @@ func TestNetworkPolicies(t *testing.T) {
 	check()
 	out, _, _ := run(t, exec.Command(weaverPath(t), "status", "--http-addr", h.socket()))
 	require.Contains(t, out, "IsolatedPods: 2")
+	require.False(t, unused())
 
 	require.NoError(t, weaver.Process.Signal(os.Interrupt))
 	_ = weaver.Wait()

@@ -1,15 +1,81 @@
-// Package problems defines the kinds of problems that the daemon and its features add to the node's list.
-// A feature reports them with node.Hooks.Problems.
+// Package problems defines the kinds of problems that the daemon and its features add to the node's list,
+// and reads that list from a report. A feature adds its problems with node.Hooks.Problems.
 package problems
 
 import "github.com/overweave/overweave/fastdp/node/problem"
 
-// Outdated and the other variables are the daemon's kinds. Add each new kind to [Kinds].
+// These are the daemon's kinds. Add each new kind to [Kinds].
 var (
 	Outdated = problem.Kind{
 		Code:    "daemon-outdated",
 		Meaning: "The program was upgraded or replaced, but the old version is still running",
 		Remedy:  "restart the daemon (systemctl restart weaver, or weave daemon restart)",
+	}
+	ProtectionMissing = problem.Kind{
+		Code:    "protection-missing",
+		Meaning: "The configuration asks for encryption or authentication, but a mistake keeps it from taking effect",
+		Remedy:  "correct the setting, and restart the daemon",
+	}
+	ProtectionWeak = problem.Kind{
+		Code:    "protection-weak",
+		Meaning: "Encryption or authentication is weaker than it could be, perhaps on purpose",
+		Remedy:  "change the setting, unless it is deliberate",
+		Warning: true,
+	}
+	PolicyFailed = problem.Kind{
+		Code:    "policy-failed",
+		Meaning: "Network policies are not enforced, or not for all pods",
+		Remedy:  "remove the cause, and do not rely on the policies until then",
+	}
+	PolicyDegraded = problem.Kind{
+		Code:    "policy-degraded",
+		Meaning: "A network policy is stricter than it was written, or denials or policies cannot be stored",
+		Remedy:  "remove the unsupported part from the policy, or remove the cause",
+	}
+	PolicyUnused = problem.Kind{
+		Code:    "policy-unused",
+		Meaning: "The file of --network-policies restricts none of the containers on this host",
+		Remedy:  "list the pods in the file, and check the selectors; to separate other containers, use `weaver network create`",
+		Warning: true,
+	}
+	MetricsUnserved = problem.Kind{
+		Code:    "metrics-unserved",
+		Meaning: "The additional address for the metrics of network policies cannot be opened",
+		Remedy:  "free the port and restart the daemon, or scrape the daemon's own metrics port",
+		Warning: true,
+	}
+	KubernetesFailed = problem.Kind{
+		Code:    "kubernetes-failed",
+		Meaning: "The add-on cannot reach the API server, or cannot set up the node",
+		Remedy:  "remove the cause; the add-on keeps retrying",
+	}
+	KubernetesIncomplete = problem.Kind{
+		Code:    "kubernetes-incomplete",
+		Meaning: "An optional part of the add-on is not working, such as host ports",
+		Remedy:  "add the missing part if pods need it",
+		Warning: true,
+	}
+	DockerUnreachable = problem.Kind{
+		Code:    "docker-unreachable",
+		Meaning: "--plugin or --proxy is set, but the daemon is not connected to Docker",
+		Remedy:  "start Docker, or correct --docker-api",
+		Warning: true,
+	}
+	DockerMisconfigured = problem.Kind{
+		Code:    "docker-misconfigured",
+		Meaning: "A Docker network or a container's label does not have the effect that it suggests",
+		Remedy:  "create the network or the container again with the right options",
+		Warning: true,
+	}
+	FlowsUnrecorded = problem.Kind{
+		Code:    "flows-unrecorded",
+		Meaning: "--flow-records is set, but connections are not recorded",
+		Remedy:  "load the kernel modules nf_conntrack_netlink and br_netfilter, and restart the daemon",
+	}
+	FlowsUnexported = problem.Kind{
+		Code:    "flows-unexported",
+		Meaning: "Flow records do not reach the IPFIX collector",
+		Remedy:  "start the collector, or correct its address",
 	}
 )
 
@@ -17,5 +83,7 @@ var (
 func Kinds() []problem.Kind {
 	return append(problem.Kinds(),
 		Outdated,
+		ProtectionMissing, ProtectionWeak, PolicyFailed, PolicyDegraded, PolicyUnused, MetricsUnserved,
+		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, FlowsUnrecorded, FlowsUnexported,
 	)
 }

@@ -17,7 +17,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -100,8 +102,8 @@ func (f *Feature) Init(s *core.Services) error {
 	}
 	networks.watcher = f.watcher
 	f.known.fetch = f.watcher.ListNetworks
-	s.Hooks.Report = append(s.Hooks.Report, func(r *api.Report) { r.NetworkWarnings = append(f.watcher.Warnings(), f.known.warnings()...) })
-	s.Node.Hook(node.Hooks{Linger: func(w node.Workload, lost time.Time) time.Duration {
+	s.Hooks.Report = append(s.Hooks.Report, func(r *api.Report) { r.NetworkWarnings = f.warnings() })
+	s.Node.Hook(node.Hooks{Problems: f.problems, Linger: func(w node.Workload, lost time.Time) time.Duration {
 		return graceDelay(overlayip.ParseOwner(w.ID), lost, cmp.Or(f.watcher.Connected(), time.Now()))
 	}})
 	if !c.Proxy {
@@ -111,6 +113,17 @@ func (f *Feature) Init(s *core.Services) error {
 		return err
 	}
 	return f.openProxy(waitDir)
+}
+
+func (f *Feature) warnings() []string { return append(f.watcher.Warnings(), f.known.warnings()...) }
+
+func (f *Feature) problems() []problem.Problem {
+	list := problems.OfDocker(f.warnings())
+	if f.watcher.Connected().IsZero() {
+		host := f.watcher.API().DaemonHost()
+		list = append(list, problems.DockerUnreachable.New(host, "not connected to Docker at %s, so its containers get no names", host))
+	}
+	return list
 }
 
 // graceDelay postpones the grace period of a container until Docker is available, because Docker may

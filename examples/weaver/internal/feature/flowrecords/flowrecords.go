@@ -13,11 +13,13 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/flows"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/fastdp/flowlog"
 	"github.com/overweave/overweave/fastdp/flowlog/ipfix"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
@@ -74,7 +76,6 @@ func (f *Feature) Init(s *core.Services) (err error) {
 	if s.Mode == hostnet.ModeFastdp {
 		return fmt.Errorf("--flow-records: in mode %s, frames between containers bypass connection tracking; use --mode %s", s.Mode, hostnet.ModeBridgedFastdp)
 	}
-	s.Node.Hook(node.Hooks{NeedsNetfilter: "flow records are on"})
 	f.enforcer, f.services, f.store = f.sources.Policies(), newServices(f.cfg.Services, s.Log), flows.NewStore(f.describe)
 	if f.directory, err = newDirectory(s.Router); err != nil {
 		return err
@@ -97,6 +98,10 @@ func (f *Feature) Init(s *core.Services) (err error) {
 	}
 	f.recorder, err = flowlog.New(flowlog.Config{Bridge: s.Config.Bridge, Subnets: f.subnets, Select: f.directory.involvesThisHost, Report: f.record, Log: s.Log})
 	s.Hooks.Report = append(s.Hooks.Report, f.report)
+	s.Node.Hook(node.Hooks{
+		NeedsNetfilter: "flow records are on",
+		Problems:       func() []problem.Problem { return problems.OfFlows(f.health()) },
+	})
 	return err
 }
 
@@ -134,11 +139,18 @@ func (f *Feature) status() flowlog.Status {
 	return s
 }
 
-func (f *Feature) report(r *api.Report) {
-	r.Flows = &api.FlowStatus{Recorder: f.status(), Rules: f.store.Rules()}
+// health returns the status of the recorder and the exporter.
+func (f *Feature) health() api.FlowStatus {
+	s := api.FlowStatus{Recorder: f.status()}
 	if f.exporter != nil {
-		r.Flows.Export = new(f.exporter.Status())
+		s.Export = new(f.exporter.Status())
 	}
+	return s
+}
+
+func (f *Feature) report(r *api.Report) {
+	r.Flows = new(f.health())
+	r.Flows.Rules = f.store.Rules()
 }
 
 // Run records connections and answers the requests of other hosts.

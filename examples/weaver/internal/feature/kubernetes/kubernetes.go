@@ -56,10 +56,11 @@ func followFile(text string) (func(context.Context, *enforce.Enforcer) error, er
 
 // Feature implements [core.Feature].
 type Feature struct {
-	cfg       Config
-	core      *core.Services
-	enforcer  *enforce.Enforcer     // nil if no policies are enforced
-	bridgeErr atomic.Pointer[error] // result of the last check of br_netfilter
+	cfg        Config
+	core       *core.Services
+	enforcer   *enforce.Enforcer     // nil if no policies are enforced
+	bridgeErr  atomic.Pointer[error] // result of the last check of br_netfilter
+	metricsErr atomic.Pointer[error] // why PolicyMetricsAddr is not served
 }
 
 // New returns the feature.
@@ -88,7 +89,9 @@ func (f *Feature) addHooks() {
 	if f.enforcer == nil {
 		return
 	}
-	f.core.Node.Hook(node.Hooks{Admit: f.isolate, Gone: f.enforcer.Detach, Check: f.isolateAdopted, NeedsNetfilter: "network policies are on"})
+	f.core.Node.Hook(node.Hooks{
+		Admit: f.isolate, Gone: f.enforcer.Detach, Check: f.isolateAdopted, Problems: f.policyProblems, NeedsNetfilter: "network policies are on",
+	})
 	daemon := &f.core.Hooks
 	daemon.Report = append(daemon.Report, func(r *api.Report) {
 		r.Policies = new(f.enforcer.Status())

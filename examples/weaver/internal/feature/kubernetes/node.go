@@ -8,9 +8,12 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -18,13 +21,16 @@ import (
 func (f *Feature) addNodeHooks() {
 	hooks := &f.core.Hooks
 	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, func() error { return cutOff(f.core.Router.Status()) })
-	hooks.Report = append(hooks.Report, func(r *api.Report) {
-		st := f.cfg.Addon()
-		if err := f.bridgeErr.Load(); err != nil && *err != nil {
-			st.Problems = append(st.Problems, (*err).Error())
-		}
-		r.Cluster = &st
-	})
+	hooks.Report = append(hooks.Report, func(r *api.Report) { r.Cluster = new(f.clusterStatus()) })
+	f.core.Node.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfCluster(f.clusterStatus()) }})
+}
+
+func (f *Feature) clusterStatus() api.ClusterStatus {
+	st := f.cfg.Addon()
+	if err := f.bridgeErr.Load(); err != nil && *err != nil {
+		st.Problems = append(st.Problems, (*err).Error())
+	}
+	return st
 }
 
 // bridgeNetfilter loads and enables br_netfilter. Services need it even without network policies.
@@ -64,11 +70,12 @@ func cutOff(st mesh.Status) error {
 }
 
 // servePolicyMetrics serves the metrics of Weave Net's policy controller at that controller's
-// address. A failure is only logged, because the daemon's own metrics port has them too.
+// address. A failure is only a warning, because the daemon's own metrics port has them too.
 func (f *Feature) servePolicyMetrics(ctx context.Context) error {
 	l, err := net.Listen("tcp", f.cfg.PolicyMetricsAddr)
 	if err != nil {
 		f.core.Log.Warn("policy metrics not served", "addr", f.cfg.PolicyMetricsAddr, "err", err)
+		f.metricsErr.Store(&err)
 		return nil
 	}
 	mux := http.NewServeMux()

@@ -12,7 +12,10 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/internal/format/passwordfile"
 	"github.com/overweave/overweave/mesh/keyring"
@@ -74,6 +77,7 @@ func (f *Feature) Init(s *core.Services) (err error) {
 		return err
 	}
 	s.Hooks.Report = append(s.Hooks.Report, func(r *api.Report) { r.Gaps = slices.Concat(r.Gaps, f.passwords.gaps()) })
+	s.Node.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfGaps(f.passwords.gaps()) }})
 	s.Mux.HandleFunc("GET "+surveyPath, func(w http.ResponseWriter, r *http.Request) {
 		if survey, err := f.manager.Survey(r.Context()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -1,5 +1,5 @@
 // Package conflicts finds the addresses, address ranges and peer names that have two owners, and
-// names both owners in the daemon's report.
+// names both owners in the node's list of problems.
 //
 // Allocations are not replicated, so only the host with the duplicate of an address knows about the
 // conflict, and it does not know who has the address on the other host. The two hosts therefore
@@ -20,7 +20,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -61,10 +60,10 @@ type Config struct {
 	Bus   gossip.Bus      // not running yet
 	IPAM  *ipam.Allocator // nil if addresses are not allocated
 	Range netip.Prefix    // of IPAM
-	// Attachment returns the attachment with an ID.
-	Attachment func(id string) (api.Attachment, bool)
-	// Running reports whether the container of an attachment is running.
-	Running func(api.Attachment) bool
+	// Describe returns the name by which an operator knows the owner of an address.
+	Describe func(id string) string
+	// Exited reports whether an owner is a workload that has lost its interface.
+	Exited func(id string) bool
 	// Self is the name of this peer, and Interfaces lists its interfaces. If Interfaces is nil, takeovers
 	// are not reported.
 	Self       peer.Name

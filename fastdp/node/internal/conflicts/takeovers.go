@@ -10,7 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
@@ -251,7 +252,7 @@ func (m *Monitor) addClaims(out map[peer.Name]notice) {
 		if n.Claims == nil {
 			n.Claims = map[netip.Addr]claim{}
 		}
-		n.Claims[addr] = claim{mv.MAC, mv.PreviousMAC, m.describe(mv.claimant)}
+		n.Claims[addr] = claim{mv.MAC, mv.PreviousMAC, m.cfg.Describe(mv.claimant)}
 		out[mv.PreviousPeer] = n
 	}
 }
@@ -261,7 +262,7 @@ func (m *Monitor) logChanges(logged map[netip.Addr]move) map[netip.Addr]move {
 	current, _ := m.takeovers.list()
 	for addr, mv := range current {
 		if _, known := logged[addr]; !known {
-			m.cfg.Log.Warn("address taken over", "addr", addr, "owner", m.describe(mv.holder), "by", m.claimant(mv), "peer", mv.Peer)
+			m.cfg.Log.Warn("address taken over", "addr", addr, "owner", m.cfg.Describe(mv.holder), "by", m.claimant(mv), "peer", mv.Peer)
 		}
 	}
 	for addr := range logged {
@@ -274,7 +275,7 @@ func (m *Monitor) logChanges(logged map[netip.Addr]move) map[netip.Addr]move {
 
 // claimant describes the sender of a claim.
 func (m *Monitor) claimant(mv move) string {
-	name := m.describe(mv.claimant)
+	name := m.cfg.Describe(mv.claimant)
 	if c := m.current()[mv.Peer].Claims[mv.Addr]; c.MAC == mv.MAC {
 		name = c.Owner
 	}
@@ -282,7 +283,7 @@ func (m *Monitor) claimant(mv move) string {
 }
 
 // unexplained returns the takeovers that are not part of a current or a past address conflict.
-func (t *takeovers) unexplained(now time.Time, known []api.Conflict) map[netip.Addr]move {
+func (t *takeovers) unexplained(now time.Time, known []problem.Problem) map[netip.Addr]move {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.explained, func(_ netip.Addr, at time.Time) bool { return now.Sub(at) > 2*claimLifetime })
@@ -307,18 +308,15 @@ func (m *Monitor) isExtra(mv move) bool {
 }
 
 // takeoverConflicts returns the takeovers of addresses that have no conflict in known yet.
-func (m *Monitor) takeoverConflicts(r *api.Report, known []api.Conflict) (list []api.Conflict) {
+func (m *Monitor) takeoverConflicts(s *diagnose.Snapshot, known []problem.Problem) (list []problem.Problem) {
 	suffered := m.takeovers.unexplained(time.Now(), known)
 	for _, addr := range slices.SortedFunc(maps.Keys(suffered), netip.Addr.Compare) {
 		mv := suffered[addr]
 		if m.isExtra(mv) {
 			continue
 		}
-		list = append(list, api.Conflict{
-			Kind: api.ConflictTakeover, Subject: addr.String(),
-			Owners: [2]string{m.describe(mv.holder) + " on " + hostName(r, r.Router.Name), m.claimant(mv) + " on " + hostName(r, mv.Peer)},
-			Remedy: "stop the container that should not have the address; 'weaver launch --spoof-guard' on its host blocks such claims",
-		})
+		holder, claimant := m.cfg.Describe(mv.holder)+" on "+hostName(s, s.Mesh.Name), m.claimant(mv)+" on "+hostName(s, mv.Peer)
+		list = append(list, diagnose.Conflict(problem.AddressTakeover, addr.String(), holder, claimant))
 	}
 	return list
 }

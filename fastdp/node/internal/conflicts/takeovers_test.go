@@ -13,8 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -60,7 +59,7 @@ func newEthernet(t *testing.T) *ethernet {
 		member := bus.Node(gossip.Member{Name: name, UID: 1})
 		m, err := New(Config{
 			Bus: member, Self: name, Log: slog.New(slog.NewTextHandler(&e.logs[i], nil)),
-			Attachment: func(id string) (api.Attachment, bool) { return api.Attachment{ID: id}, true },
+			Describe: func(id string) string { return id },
 			Interfaces: func() []Interface {
 				e.mu.Lock()
 				defer e.mu.Unlock()
@@ -110,9 +109,7 @@ func (e *ethernet) after(d time.Duration) (owners [][2]string) {
 	time.Sleep(d)
 	synctest.Wait()
 	for i, m := range e.monitors {
-		r := api.Report{Router: mesh.Status{Name: names[i], Peers: []mesh.PeerStatus{{Name: names[0], Nickname: "host1"}, {Name: names[1], Nickname: "host2"}}}}
-		m.Report(&r)
-		for _, c := range r.Conflicts {
+		for _, c := range m.Problems(snapshotOf(names[i], nil), nil) {
 			owners = append(owners, c.Owners)
 		}
 	}
@@ -158,7 +155,7 @@ func TestTakeovers(t *testing.T) {
 			victim(e, "assigned")
 			e.set(0, "evil", "without")
 			e.claim(0, "evil", 0, 1)
-			e.monitors[0].Report(&api.Report{Conflicts: []api.Conflict{{Kind: api.ConflictAddress, Subject: "10.32.0.7"}}})
+			e.monitors[0].Problems(snapshotOf(names[0], nil), []problem.Problem{{Code: problem.AddressConflict, Subject: "10.32.0.7"}})
 			require.Empty(t, e.after(soon))
 		},
 		"two masters of a floating address": func(t *testing.T, e *ethernet) {

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -38,13 +39,8 @@ func start(t *testing.T, bootstrap func(self peer.Name) ipam.Bootstrap) (bus *go
 		allocator, err := ipam.New(ipam.Config{Bus: member, Universe: netip.MustParsePrefix("10.32.0.0/24"), Bootstrap: bootstrap(name), Store: new(ipam.MemStore)})
 		require.NoError(t, err)
 		m, err := New(Config{
-			Bus: member, IPAM: allocator, Running: func(att api.Attachment) bool { return att.ID != "exited" },
-			Attachment: func(id string) (api.Attachment, bool) {
-				if id == "cni:weave/0123/eth0" {
-					return api.Attachment{ID: id, Pod: &api.Pod{Namespace: "shop", Name: "db"}}, true
-				}
-				return api.Attachment{ID: id}, true
-			},
+			Bus: member, IPAM: allocator, Exited: func(id string) bool { return id == "exited" },
+			Describe: func(id string) string { return strings.Replace(id, "cni:weave/0123/eth0", "pod shop/db", 1) },
 		})
 		require.NoError(t, err)
 		running.Go(func() error { return allocator.Run(t.Context()) })
@@ -57,11 +53,13 @@ func start(t *testing.T, bootstrap func(self peer.Name) ipam.Bootstrap) (bus *go
 
 var names = []peer.Name{1 << 41, 1<<41 + 1}
 
-func (n host) conflicts() []api.Conflict {
-	st := n.cfg.IPAM.Status()
-	r := api.Report{IPAM: &st, Router: mesh.Status{Name: n.name, Peers: []mesh.PeerStatus{{Name: names[0], Nickname: "host1"}, {Name: names[1], Nickname: "host2"}}}}
-	n.Report(&r)
-	return r.Conflicts
+// snapshotOf returns the state of a peer that knows host1 and host2.
+func snapshotOf(self peer.Name, st *ipam.Status) *diagnose.Snapshot {
+	return &diagnose.Snapshot{IPAM: st, Mesh: mesh.Status{Name: self, Peers: []mesh.PeerStatus{{Name: names[0], Nickname: "host1"}, {Name: names[1], Nickname: "host2"}}}}
+}
+
+func (n host) conflicts() []problem.Problem {
+	return n.Problems(snapshotOf(n.name, new(n.cfg.IPAM.Status())), nil)
 }
 
 // TestAddressConflict checks that both hosts name both owners after a partition, until one owner lets go.
@@ -79,15 +77,16 @@ func TestAddressConflict(t *testing.T) {
 		bus.Heal()
 		time.Sleep(time.Minute)
 		for _, n := range nodes {
-			require.Equal(t, []api.Conflict{{
-				Kind: api.ConflictAddress, Subject: "10.32.0.200", Owners: [2]string{"web on host2", "pod shop/db on host1"},
+			require.Equal(t, []problem.Problem{{
+				Text: "address conflict: 10.32.0.200 is claimed by both web on host2 and pod shop/db on host1",
+				Code: problem.AddressConflict, Subject: "10.32.0.200", Owners: [2]string{"web on host2", "pod shop/db on host1"},
 				Remedy: "restart web on host2 to give it a new address",
 			}}, n.conflicts())
 		}
 		require.NoError(t, two.FreeAll(ctx, "web"))
 		time.Sleep(interval + time.Second)
 		for _, n := range nodes {
-			require.Equal(t, []api.Conflict{}, n.conflicts())
+			require.Empty(t, n.conflicts())
 		}
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -27,10 +27,10 @@ type Interface struct {
 }
 
 // Interfaces returns the function for [Config.Interfaces]. host returns the addresses of the bridge,
-// workloads returns all other interfaces, and actual returns the containers' current IPv4 addresses by port. A container is assumed to have the
-// IPv6 addresses that it was given.
+// table has all other interfaces, and actual returns the containers' current IPv4 addresses by port. A container is
+// assumed to have the IPv6 addresses that it was given.
 func Interfaces(
-	bridge string, host func() []netip.Prefix, workloads func() []node.Workload, actual func() (map[string][]netip.Prefix, error),
+	bridge string, host func() []netip.Prefix, table *attach.Table, actual func() (map[string][]netip.Prefix, error),
 ) func() []Interface {
 	lazy := func(read func() net.HardwareAddr) func() overlay.MAC {
 		return sync.OnceValue(func() (m overlay.MAC) {
@@ -42,7 +42,7 @@ func Interfaces(
 		own := host()
 		list := []Interface{{ID: overlayip.HostID, Addrs: own, Assigned: own, MAC: lazy(func() net.HardwareAddr { return device.BridgeAddr(bridge) })}}
 		current, err := actual()
-		for _, att := range workloads() {
+		for _, att := range table.List() {
 			addrs, exists := current[att.Port]
 			if err == nil && !exists {
 				continue
@@ -56,7 +56,7 @@ func Interfaces(
 				mac, _ := device.PeerMAC(att.Port) // the container may have exited
 				return mac
 			})
-			list = append(list, Interface{att.ID, att.NetNS, addrs, att.Addresses, mac, att.Changed})
+			list = append(list, Interface{att.ID, att.Path(), addrs, att.Addresses, mac, table.Changed(att.ID)})
 		}
 		return list
 	}

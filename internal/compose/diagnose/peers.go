@@ -1,10 +1,29 @@
-package status
+package diagnose
 
 import (
 	"net/netip"
 
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/mesh"
 )
+
+func (s *Snapshot) peers() []problem.Problem {
+	list := Each(problem.MeshFailed.New, s.Mesh.Problems...)
+	for _, c := range s.Mesh.Clones {
+		if c.Reason != "" {
+			list = append(list, problem.PeerNameConflict.New(s.Mesh.Name.String(), "%s", c.Reason))
+		}
+	}
+	for _, t := range s.Mesh.Targets {
+		if isMissing(s.Mesh, t) {
+			list = append(list, problem.PeerUnreachable.New(t.Address, "cannot connect to peer %s: %s", t.Address, t.Reason))
+		}
+	}
+	if m := s.PortMapping; m != nil && !m.External.IsValid() {
+		list = append(list, problem.PortNotMapped.New("", "the port is not mapped: %s", m.Reason))
+	}
+	return list
+}
 
 // isMissing reports whether a target stands for a host that the operator asked for and that is not
 // part of the cluster.
@@ -13,8 +32,8 @@ import (
 // cannot be dialed, but it dials out, and other peers relay to it. A discovered address always
 // belongs to such a host, because discovery only learns the addresses of current members.
 func isMissing(m mesh.Status, t mesh.TargetStatus) bool {
-	state, _ := targetState(t)
-	return (state == "failed" || state == "retrying") && t.Direct && !t.Self && !isMember(m, t.Address)
+	failed := t.Reason != "" && t.State != "connected" && t.State != "suspended"
+	return failed && t.Direct && !t.Self && !isMember(m, t.Address)
 }
 
 // isMember reports whether some peer has a connection to the host at address.

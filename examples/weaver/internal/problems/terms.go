@@ -1,0 +1,27 @@
+package problems
+
+import "github.com/overweave/overweave/internal/compose/nodeext"
+
+// Terms makes the node's errors and remedies name the daemon's flags and commands.
+var Terms = nodeext.Terms{
+	nodeext.TermDir:           "--db-prefix",
+	nodeext.TermRange:         "--ipalloc-range",
+	nodeext.TermEnableIPv6:    "launch the daemon with --ipv6",
+	nodeext.TermID:            "--id",
+	nodeext.TermListen:        "--host, --port",
+	nodeext.TermSetName:       "launch it with --name",
+	nodeext.TermOverlays:      "--overlays",
+	nodeext.TermResolverAddr:  "--dns-listen-address, or use --no-dns",
+	nodeext.TermExpose:        `run "weaver expose", launch it with --expose, or set "defaultRoute" to false`,
+	nodeext.TermDefaultSubnet: `--ipalloc-default-subnet, or set "defaultRoute" to false`,
+	nodeext.TermCreateNetwork: "`weaver network create`",
+	nodeext.TermLeave:         "`weaver leave`",
+	nodeext.TermCallReset:     "run 'weaver reset'",
+	nodeext.TermReset:         "`weaver reset`",
+	nodeext.TermName:          "--name",
+	nodeext.TermForget:        "`weaver forget`",
+	nodeext.TermTakeOver:      "`weaver rmpeer`",
+	nodeext.TermRemoveNetwork: "`weaver network remove`",
+	nodeext.TermSpoofGuard:    "--spoof-guard",
+	nodeext.TermShortcut:      "--shortcut",
+}

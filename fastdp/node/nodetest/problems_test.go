@@ -1,0 +1,199 @@
+package nodetest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodetest"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A provocation causes a problem on host a, and returns the subject that the problem must have. It may also
+// return a function that removes the cause.
+type provocation func(t *testing.T, c *cluster) (subject string, repair func())
+
+// start starts a node with a password.
+func (c *cluster) start(host string, config node.Config) *node.Node {
+	config.Password = "secret"
+	n, err := c.Host(host).Join(c.t.Context(), config)
+	require.NoError(c.t, err)
+	c.nodes[host] = n
+	return n
+}
+
+// pair starts the hosts a and b as one cluster.
+func (c *cluster) pair(tuneB func(*node.Settings)) (a, b *node.Node) {
+	c.Host("b")
+	a, b = c.start("a", node.Config{Peers: []string{"b"}}), c.start("b", node.Config{Peers: []string{"a"}, Tune: tuneB})
+	time.Sleep(10 * time.Second)
+	return a, b
+}
+
+func (c *cluster) create(host string, n network.Network) network.Network {
+	created, err := c.nodes[host].Parts().Networks.Create(c.t.Context(), n)
+	require.NoError(c.t, err)
+	return created
+}
+
+var provocations = map[problem.Code]provocation{
+	problem.PeerUnreachable: func(t *testing.T, c *cluster) (string, func()) {
+		c.Host("b")
+		a := c.start("a", node.Config{Peers: []string{"b"}})
+		time.Sleep(time.Minute)
+		return a.Status().Mesh.Targets[0].Address, func() { require.NoError(t, a.Forget("b")) }
+	},
+	problem.PeerNameConflict: func(t *testing.T, c *cluster) (string, func()) {
+		name := peer.MustParse("02:00:00:00:00:01")
+		named := func(s *node.Settings) { s.Mesh.Name = name }
+		c.start("a", node.Config{Tune: named})
+		c.start("b", node.Config{Tune: named})
+		c.attach("b", node.Request{ID: "web"}) // without a workload, the copy would stop
+		require.NoError(t, c.nodes["b"].Connect(false, "a"))
+		return name.String(), nil
+	},
+	problem.RepairFailed: func(t *testing.T, c *cluster) (string, func()) {
+		check := func(context.Context, node.Workload) error { return errors.New("check failed") }
+		a := c.start("a", node.Config{Setup: func(n *node.Node) error { n.Hook(node.Hooks{Check: check}); return nil }})
+		c.attach("a", node.Request{ID: "web"})
+		return "", func() { require.NoError(t, a.Detach(t.Context(), "web")) }
+	},
+	problem.InterfaceMissing: func(t *testing.T, c *cluster) (string, func()) {
+		c.start("a", node.Config{Tune: func(s *node.Settings) { s.Grace = time.Hour }})
+		require.NoError(t, c.Host("a").RemovePort(c.attach("a", node.Request{ID: "web"}).Port))
+		return "web", func() { c.attach("a", node.Request{ID: "web"}) }
+	},
+	problem.ShortcutInactive: func(t *testing.T, c *cluster) (string, func()) {
+		c.start("a", node.Config{Tune: func(s *node.Settings) { s.Shortcut.Encapsulate = true }})
+		return "", nil
+	},
+	problem.AddressConflict: func(t *testing.T, c *cluster) (string, func()) {
+		a, b := c.start("a", node.Config{}), c.start("b", node.Config{})
+		addr := []netip.Prefix{netip.MustParsePrefix("10.32.0.9/12")}
+		c.attach("a", node.Request{ID: "web", Addresses: addr})
+		c.attach("b", node.Request{ID: "db", Addresses: addr})
+		require.NoError(t, a.Connect(false, "b"))
+		return "10.32.0.9", func() {
+			require.NoError(t, errors.Join(a.Detach(t.Context(), "web"), b.Detach(t.Context(), "db")))
+		}
+	},
+	problem.AddressOutdated: func(t *testing.T, c *cluster) (string, func()) {
+		in := func(prefix string) node.Config {
+			return node.Config{Tune: func(s *node.Settings) { s.IPAM6.Range = netip.MustParsePrefix(prefix) }}
+		}
+		c.start("a", in("fd00:1::/48"))
+		c.attach("a", node.Request{ID: "web"})
+		c.Host("a").Crash()
+		a := c.start("a", in("fd00:2::/48"))
+		return "web", func() { require.NoError(t, a.Detach(t.Context(), "web")) }
+	},
+	problem.RingConflict: func(t *testing.T, c *cluster) (string, func()) {
+		a := c.start("a", node.Config{})
+		c.start("b", node.Config{Range: netip.MustParsePrefix("10.64.0.0/12")})
+		c.attach("a", node.Request{ID: "web"})
+		c.attach("b", node.Request{ID: "db"})
+		require.NoError(t, a.Connect(false, "b"))
+		return "10.32.0.0/12", nil
+	},
+	problem.AllocationPaused: func(t *testing.T, c *cluster) (string, func()) {
+		c.Host("b")
+		c.start("a", node.Config{Peers: []string{"b"}})
+		return "10.32.0.0/12", func() { c.start("b", node.Config{Peers: []string{"a"}}) }
+	},
+	problem.SubnetFull: func(t *testing.T, c *cluster) (string, func()) {
+		a, b := c.pair(nil)
+		shop := c.create("a", network.Network{Name: "shop", Subnet: netip.MustParsePrefix("10.33.0.0/29")})
+		time.Sleep(time.Second)
+		for i := range 6 {
+			c.attach("b", node.Request{ID: fmt.Sprint("web", i), Network: "shop", NoResolver: true})
+		}
+		c.Host("a").AddNetNS("late")
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		_, err := a.Attach(ctx, node.Request{NetNS: "late", Network: "shop", NoResolver: true})
+		require.ErrorIs(t, err, ipam.ErrExhausted)
+		return shop.Subnet.String(), func() { require.NoError(t, b.Detach(t.Context(), "web0")) }
+	},
+	problem.NetworkConflict: func(t *testing.T, c *cluster) (string, func()) {
+		a, _ := c.pair(nil)
+		c.Cut("a", "b")
+		shop := c.create("a", network.Network{Name: "shop"})
+		c.create("b", network.Network{Name: "shop"})
+		c.Heal("a", "b")
+		return "shop", func() { require.NoError(t, a.Parts().Networks.Remove(t.Context(), shop.ID)) }
+	},
+	problem.NetworkUnenforced: func(t *testing.T, c *cluster) (string, func()) {
+		a := c.start("a", node.Config{})
+		c.create("a", network.Network{Name: "shop"})
+		b := c.start("b", node.Config{Tune: func(s *node.Settings) { s.IPAM.Universe, s.Expose = netip.Prefix{}, false }})
+		require.NoError(t, a.Connect(false, "b"))
+		return b.Status().Mesh.Name.String() + "(b)", nil
+	},
+	problem.SubnetShared: func(t *testing.T, c *cluster) (string, func()) {
+		a := c.start("a", node.Config{})
+		c.attach("a", node.Request{ID: "web", Subnet: netip.MustParsePrefix("10.33.0.0/24")})
+		return "10.33.0.0/24", func() { require.NoError(t, a.Detach(t.Context(), "web")) }
+	},
+}
+
+// TestProblems provokes each kind of problem, and checks that it is listed for as long as its cause lasts.
+func TestProblems(t *testing.T) {
+	for code, provoke := range provocations {
+		t.Run(string(code), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := &cluster{nodetest.NewNetwork(t, time.Millisecond), t, map[string]*node.Node{}}
+				subject, repair := provoke(t, c)
+				time.Sleep(2 * time.Minute)
+				st := c.nodes["a"].Status()
+				i := slices.IndexFunc(st.ProblemDetails, func(p problem.Problem) bool { return p.Code == code && p.Subject == subject })
+				require.GreaterOrEqual(t, i, 0, "want the subject %q in %#v", subject, st.ProblemDetails)
+				p := st.ProblemDetails[i]
+				require.NotEmpty(t, p.Remedy)
+				require.Equal(t, p.Warning, slices.Contains(st.Warnings, p.Text))
+				require.Equal(t, !p.Warning, slices.Contains(st.Problems, p.Text))
+				if repair != nil {
+					repair()
+					time.Sleep(2 * time.Minute)
+					require.Empty(t, c.nodes["a"].Status().ProblemDetails)
+				}
+			})
+		})
+	}
+}
+
+// TestEveryProblemIsProvoked makes the author of a new code add a provocation, or say why there is none.
+func TestEveryProblemIsProvoked(t *testing.T) {
+	needsKernel := []problem.Code{
+		problem.MeshFailed, problem.DatapathFailed, problem.EncryptionFailed, problem.FirewallBlocks, problem.FirewallMayBlock,
+		problem.GuardInactive, problem.AddressTakeover, problem.StoreFailed, problem.IPv6Disabled, problem.HostAddressMissing,
+		problem.PortNotMapped, problem.RouteDown, problem.RouteUnused, problem.NameIgnored,
+	}
+	for _, k := range problem.Kinds() {
+		require.NotEqual(t, provocations[k.Code] != nil, slices.Contains(needsKernel, k.Code), k.Code)
+	}
+}
+
+func TestProblemsOfHooks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{nodetest.NewNetwork(t, 0), t, map[string]*node.Node{}}
+		own := problem.Kind{Code: "backup-overdue", Remedy: "make a backup"}.New("db", "no backup of %s", "db")
+		a := c.start("a", node.Config{Setup: func(n *node.Node) error {
+			n.Hook(node.Hooks{Problems: func() []problem.Problem { return []problem.Problem{own} }})
+			return nil
+		}})
+		time.Sleep(time.Minute)
+		require.Equal(t, []problem.Problem{own}, a.Status().ProblemDetails)
+		require.Equal(t, []string{"no backup of db"}, a.Status().Problems)
+	})
+}

@@ -1,0 +1,53 @@
+package diagnose
+
+import (
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/ipam"
+)
+
+func (s *Snapshot) addresses() []problem.Problem {
+	list := Each(problem.IPv6Disabled.New, s.IPv6Off)
+	if s.AddressTrouble != "" {
+		list = append(list, problem.HostAddressMissing.New("", "the host has no address on the overlay: %s", s.AddressTrouble))
+	}
+	if a := s.IPAM; a != nil {
+		if why := paused(a); why != "" {
+			list = append(list, problem.AllocationPaused.New(a.Range, "addresses cannot be allocated: %s", why))
+		}
+		list = append(list, Each(problem.StoreFailed.New, a.StoreError)...)
+		for _, e := range a.Exhausted {
+			p := problem.SubnetFull.New(e.Subnet.String(), "%s has no free address", s.describeSubnet(e.Subnet))
+			if e.Shortage != "" {
+				p.Text += " here: " + e.Shortage
+			}
+			list = append(list, p)
+		}
+	}
+	return append(list, OutdatedAddresses(s.IPAM6)...)
+}
+
+// paused returns the reason why addresses cannot be allocated, unless the reason is a normal phase that no
+// request is waiting on. The address ring is created on demand by the first allocation, and the hold-down
+// after a start ends by itself.
+func paused(s *ipam.Status) string {
+	waiting := len(s.PendingAllocates)+len(s.PendingClaims) > 0 || s.Paxos != nil && s.Paxos.KnownNodes < s.Paxos.Quorum
+	noRing := len(s.Entries) == 0 && !s.Released && !s.DuplicateName
+	switch {
+	case !waiting && (noRing || s.HoldDown):
+		return ""
+	case noRing && s.Paxos != nil:
+		return s.NotGiving + ": " + s.State
+	}
+	return s.NotGiving
+}
+
+// OutdatedAddresses returns a problem for each address from a previous IPv6 range. s may be nil.
+func OutdatedAddresses(s *ipam.BlockStatus) (list []problem.Problem) {
+	if s == nil {
+		return nil
+	}
+	for _, h := range s.Outdated {
+		list = append(list, problem.AddressOutdated.New(h.Owner, "%s must be restarted: its address %v is not in the IPv6 range %v", h.Owner, h.Addr, s.Range))
+	}
+	return list
+}

@@ -1,0 +1,78 @@
+// Package diagnose derives problems from the status of a host's engines. A node applies it to its own status.
+// The daemon's clients apply it to the reports of release 0.5 and older, which have no list of problems.
+package diagnose
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/sleeve/portmap"
+)
+
+// A Snapshot is the state of a host. The status of an engine is nil if the host does not use that engine.
+type Snapshot struct {
+	Mesh        mesh.Status
+	PortMapping *portmap.Status
+	Datapath    *fastdp.Status
+	Encryption  *ipsec.Status
+	IPAM        *ipam.Status
+	IPAM6       *ipam.BlockStatus
+	Networks    *network.Status
+	Workloads   []Workload
+
+	Faults           []string // repairs that are failing
+	Firewall         []string // obstacles that affect workloads
+	FirewallWarnings []string // obstacles that may affect workloads
+	AddressTrouble   string   // why the host has no address on the overlay
+	IPv6Off          string   // why IPv6 is not used although it is configured
+}
+
+// A Workload is an interface on the overlay.
+type Workload struct {
+	Name      string // by which the operator knows it
+	Network   string // empty in the default network
+	Addresses []netip.Prefix
+	Missing   bool // its namespace exists, but the interface does not
+}
+
+// Problems returns the problems of a host, except for conflicts between two owners and problems with routes.
+func (s *Snapshot) Problems() []problem.Problem {
+	return slices.Concat(s.peers(), s.host(), s.addresses(), NetworkProblems(s.Networks), s.sharedSubnets())
+}
+
+// Each returns a problem without a subject for each text that is not empty.
+func Each(newProblem func(subject, format string, args ...any) problem.Problem, texts ...string) (list []problem.Problem) {
+	for _, text := range texts {
+		if text != "" {
+			list = append(list, newProblem("", "%s", text))
+		}
+	}
+	return list
+}
+
+func (s *Snapshot) host() []problem.Problem {
+	list := slices.Concat(
+		Each(problem.RepairFailed.New, s.Faults...),
+		Each(problem.FirewallBlocks.New, s.Firewall...),
+		Each(problem.FirewallMayBlock.New, s.FirewallWarnings...),
+	)
+	for _, w := range s.Workloads {
+		if w.Missing {
+			list = append(list, problem.InterfaceMissing.New(w.Name, "the interface of %s is missing", w.Name))
+		}
+	}
+	if d := s.Datapath; d != nil && (!d.Running || d.Problem != "") {
+		list = append(list, problem.DatapathFailed.New("", "datapath: %s", cmp.Or(d.Problem, "not running")))
+	}
+	if s.Encryption != nil {
+		list = append(list, Each(problem.EncryptionFailed.New, s.Encryption.Error)...)
+	}
+	return list
+}
