@@ -43,7 +43,8 @@ type Client struct {
 	// Routes are the routes to subnets behind gateways. If a prefix occurs twice in a namespace, the first route wins.
 	Routes []Route
 	// LAN lists the subnets of the client's host. A client that has a default route of its own, and no exit
-	// gateway, keeps using that route for them. The Balancer retains the slice.
+	// gateway, keeps using that route for them, except where one of Routes is more specific. The Balancer
+	// retains the slice.
 	LAN []netip.Prefix
 }
 
@@ -145,8 +146,8 @@ func (b *Balancer) Err(netns string) error {
 func (b *Balancer) Conflicts() map[string][]string {
 	all := map[string][]string{}
 	for _, st := range b.engine.Status() {
-		if len(st.Conflicts) > 0 {
-			all[st.Namespace.Path] = st.Conflicts
+		for _, c := range st.Conflicts {
+			all[st.Namespace.Path] = append(all[st.Namespace.Path], c.Text)
 		}
 	}
 	return all

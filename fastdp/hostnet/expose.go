@@ -36,7 +36,9 @@ type Exposure struct {
 	// another gateway. If this host is a gateway itself, it routes between the overlay and other networks only for
 	// its own routes, for published ports and for Workloads.
 	Routes []Route
-	// Workloads lists the addresses of this host's containers. Only a gateway needs them.
+	// Restrictions keeps the restrictions of a gateway in place after routes have been removed.
+	Restrictions Restrictions
+	// Workloads lists the addresses of this host's containers. Only a gateway, or a host with Restrictions, needs them.
 	Workloads []netip.Addr
 }
 
@@ -47,7 +49,8 @@ type Exposure struct {
 // The Host does not store e. After a restart, call Expose before Run and Attach, or the firewall
 // rules of the previous run are removed until you do.
 func (h *Host) Expose(e Exposure) error {
-	if err := errors.Join(h.checkOpen(), checkRoutes(e.Routes), device.Attachment{HostName: h.cfg.Bridge, Addresses: e.Addresses}.Check()); err != nil {
+	if err := errors.Join(h.checkOpen(), checkRoutes(e.Routes), e.Restrictions.check(),
+		device.Attachment{HostName: h.cfg.Bridge, Addresses: e.Addresses}.Check()); err != nil {
 		return err
 	}
 	before := h.exposure.current().Addresses
@@ -88,6 +91,7 @@ func (e Exposure) subnets() (list []netip.Prefix) {
 func (x *exposure) set(e Exposure) error {
 	e.Addresses, e.Routed = slices.Clone(e.Addresses), slices.Clone(e.Routed)
 	e.Routes, e.Workloads = slices.Clone(e.Routes), slices.Clone(e.Workloads)
+	e.Restrictions.NoExit = slices.Clone(e.Restrictions.NoExit)
 	e.Local, e.Underlay = slices.Clone(e.Local), slices.Clone(e.Underlay)
 	x.mu.Lock()
 	defer x.mu.Unlock()

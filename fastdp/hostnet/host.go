@@ -246,6 +246,8 @@ type Status struct {
 type FirewallStatus struct {
 	Exposed []netip.Prefix `json:"exposed,omitempty"` // subnets for which the rules are in place
 	Repairs int            `json:"repairs"`           // how often the rules were restored since Open
+	// Restricted says that the host forwards only what its routes permit, because it is or was a gateway.
+	Restricted bool `json:"restricted,omitempty"`
 	// Warnings describe errors, and rules or settings of other programs that may block traffic.
 	Warnings []string `json:"warnings,omitempty"`
 }
@@ -255,7 +257,7 @@ func (h *Host) Status() Status {
 	b, f := &h.bridge, h.firewall.Status()
 	st := Status{
 		Bridge: b.Name, Datapath: b.Datapath, Mode: Mode(b.Mode), MTU: b.MTU, Adopted: b.Adopted, Port: b.Kind, Fallback: b.Note,
-		Firewall: FirewallStatus{Exposed: slices.Clone(f.Exposed), Repairs: f.Repairs, Warnings: slices.Clone(f.Trouble)},
+		Firewall: FirewallStatus{Exposed: slices.Clone(f.Exposed), Restricted: f.Restricted, Repairs: f.Repairs, Warnings: slices.Clone(f.Trouble)},
 	}
 	st.Unguarded, st.Unfiltered, st.Problems = h.unguarded, f.Unfiltered, h.ports.problems()
 	if h.cfg.Networks.IsValid() && h.unisolated != nil {

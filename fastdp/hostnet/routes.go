@@ -21,6 +21,27 @@ type Route struct {
 	NoMasquerade, Inbound bool
 }
 
+// Restrictions limit what a host forwards. They apply in addition to the limits that follow from [Exposure.Routes],
+// which end when the routes are removed.
+type Restrictions struct {
+	// Outbound lets connections leave the overlay via this host only for its routes and for [Exposure.Workloads].
+	Outbound bool
+	// Inbound lets connections enter the default network only for inbound routes and published ports. It implies
+	// Outbound.
+	Inbound bool
+	// NoExit lists subnets to which the host does not forward as an exit gateway.
+	NoExit []netip.Prefix
+}
+
+func (r Restrictions) check() error {
+	for _, p := range r.NoExit {
+		if !p.IsValid() || p != p.Masked() {
+			return fmt.Errorf("hostnet: invalid subnet %s in Restrictions.NoExit", p)
+		}
+	}
+	return nil
+}
+
 func checkRoutes(routes []Route) error {
 	for _, r := range routes {
 		if !r.Prefix.IsValid() || !r.Members.IsValid() || r.Prefix.Addr().Is4() != r.Members.Addr().Is4() {

@@ -167,7 +167,7 @@ func (b *builder) startRouting() {
 		b.host.Maintain("local addresses", func(context.Context) ([]string, error) { return nil, b.hostAddrs.Refresh() })
 	}
 	if b.routes != nil {
-		routing.Routes = b.routes.FirewallRoutes
+		routing.Routes = b.routes.Firewall
 		routing.Workloads = func() []netip.Addr {
 			// The result is sorted, because a different order would count as a change of the firewall.
 			return slices.SortedFunc(slices.Values(localAddresses(b.attachments.List(), b.pools)), netip.Addr.Compare)

@@ -93,7 +93,7 @@ func (n *Node) Hook(h Hooks) {
 func (n *Node) attachHooks() attach.Hooks {
 	return attach.Hooks{
 		Readdressed: func() {
-			if n.routes != nil && n.routes.IsGateway() {
+			if n.routes != nil && n.routes.Restricted() {
 				_ = n.hostAddrs.Refresh() // a gateway has to know its own workloads; Status reports the error
 			}
 		},
@@ -175,7 +175,7 @@ func (n *Node) Load(key string, v any) (found bool, err error) {
 type weaveNet struct{ n *Node }
 
 func (w weaveNet) Expose(addr netip.Prefix, masquerade bool) error {
-	return w.n.hostAddrs.Add(addr, masquerade)
+	return w.n.expose(addr, masquerade)
 }
 func (w weaveNet) Hide(addr netip.Prefix) error     { return w.n.hostAddrs.Remove(addr) }
 func (w weaveNet) ReserveInUse(ctx context.Context) { w.n.attachments.Extras.Reserve(ctx) }

@@ -31,7 +31,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, firewallWarn
 		s.Problems(),
 		diagnose.Each(problem.GuardInactive.New, st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked),
 		n.shortcutProblems(st),
-		routeProblems(st),
+		n.routeProblems(st),
 	)
 	for i := range list {
 		list[i].Remedy = n.terms.Reword(list[i].Remedy)
@@ -65,18 +65,6 @@ func (n *Node) shortcutProblems(st *Status) []problem.Problem {
 		return []problem.Problem{problem.ShortcutInactive.New("", "the shortcut is not in use: it needs mode %s, not %s", hostnet.ModeBridgedVXLAN, st.Host.Mode)}
 	}
 	return []problem.Problem{problem.ShortcutInactive.New("", "the shortcut is not in use: %s", st.Shortcut.Reason)}
-}
-
-func routeProblems(st *Status) (list []problem.Problem) {
-	for _, r := range st.Routes {
-		if !r.Via.IsValid() {
-			list = append(list, problem.RouteDown.New(r.Prefix.String(), "route %s has no working gateway", r))
-		}
-	}
-	for _, text := range st.RouteConflicts {
-		list = append(list, problem.RouteUnused.New("", "%s", text))
-	}
-	return list
 }
 
 // buildConflicts builds the monitor that finds addresses with two owners.

@@ -85,7 +85,7 @@ func removeDevices(m *machine.Machine, bridge string, state *store.Store) error 
 		}
 		errs = append(errs, err)
 	}
-	errs = append(errs, hostaddr.Reset(state, m.RemoveAddress), state.Set(store.KeyRoutes, nil))
+	errs = append(errs, hostaddr.Reset(state, m.RemoveAddress), state.Set(store.KeyRoutes, nil), state.Set(store.KeyRestrictions, nil))
 	links, err := m.ReadLinks()
 	if err != nil {
 		return errors.Join(append(errs, err)...)

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/routing"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh"
 )
 
 // A RouteMode says which routes of its network a workload gets.
@@ -66,6 +69,10 @@ func (n *Node) AddRoute(ctx context.Context, r Route) (offer network.Offer, err 
 
 // RemoveRoute reverses [Node.AddRoute] for r.Prefix and r.Network. When the last gateway has removed a route,
 // the workloads lose the route.
+//
+// Removing a route opens nothing: the host keeps its address, and keeps forwarding only for its remaining routes, its
+// own workloads and published ports. That lasts across restarts, until [Reset], or until the node starts without any
+// address on the overlay.
 func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 	return n.do(ctx, func(ctx context.Context) error {
 		offer, err := n.offerFor(ctx, r)
@@ -77,6 +84,17 @@ func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 		}
 		return fmt.Errorf("remove route %s: this host is not a gateway for it in that network", r.Prefix)
 	})
+}
+
+// expose gives the host an address in the default network. If the host has that address already, expose lifts the
+// restrictions that remain from removed routes. A new address does not lift them, because plugins add an address
+// without the operator's knowledge.
+func (n *Node) expose(addr netip.Prefix, masquerade bool) error {
+	again := slices.Contains(n.hostAddrs.Addresses(), addr)
+	if err := n.hostAddrs.Add(addr, masquerade); err != nil || !again || n.routes == nil {
+		return err
+	}
+	return n.routes.LiftRestrictions()
 }
 
 func (n *Node) offerFor(ctx context.Context, r Route) (network.Offer, error) {
@@ -101,8 +119,79 @@ func (b *builder) openRoutes() (err error) {
 		return nil
 	}
 	b.routes, err = routing.Open(routing.Config{
-		Self: b.identity.Name, Machine: b.machine, Store: b.store, Registry: b.engines.Networks, Forwarder: b.plane.Forwarder,
-		Pools: b.pools, HostAddrs: b.hostAddrs, Attachments: b.attachments, Changed: b.routesChanged, Log: b.log,
+		Self: b.identity.Name, Bridge: b.settings.Host.Bridge, Machine: b.machine, Store: b.store, Registry: b.engines.Networks,
+		Forwarder: b.plane.Forwarder, Pools: b.pools, HostAddrs: b.hostAddrs, Attachments: b.attachments,
+		Changed: b.routesChanged, Log: b.log,
 	})
 	return err
+}
+
+// routeConflicts returns the routes that workloads do not use. st needs its Mesh and Routes.
+func (n *Node) routeConflicts(st *Status) []attach.RouteConflict {
+	if len(st.Routes) == 0 {
+		return nil
+	}
+	return harmfulConflicts(st, n.attachments.Services.RouteConflicts())
+}
+
+// harmfulConflicts deletes the conflicts with a subnet that the host shares with a gateway of the route.
+func harmfulConflicts(st *Status, all []attach.RouteConflict) []attach.RouteConflict {
+	return slices.DeleteFunc(all, func(c attach.RouteConflict) bool {
+		return slices.ContainsFunc(st.Routes, func(r network.Route) bool {
+			return r.Prefix == c.Route.Prefix && slices.ContainsFunc(r.Gateways, func(g network.Gateway) bool { return sharesLAN(st.Mesh, g, c.LAN) })
+		})
+	})
+}
+
+// sharesLAN reports whether a subnet of this host is known to be the gateway's subnet too. The workloads then reach
+// the right machines without the route.
+func sharesLAN(m mesh.Status, g network.Gateway, lan netip.Prefix) bool {
+	return lan.IsValid() && g.Peer == m.Name || slices.ContainsFunc(m.Connections, func(c mesh.ConnStatus) bool {
+		return c.Name == g.Peer && lan.Contains(c.Address.Addr().Unmap())
+	})
+}
+
+// describeRouteConflicts returns the value of [Status.RouteConflicts].
+func (n *Node) describeRouteConflicts(st *Status) (list []string) {
+	for _, c := range n.routeConflicts(st) {
+		list = append(list, c.Workload+": "+c.Text)
+	}
+	return list
+}
+
+func (n *Node) routeProblems(st *Status) (list []problem.Problem) {
+	for _, r := range st.Routes {
+		if !r.Via.IsValid() {
+			list = append(list, problem.RouteDown.New(r.Prefix.String(), "route %s has no working gateway", r))
+		}
+		for _, g := range r.Gateways {
+			if g.Peer == st.Mesh.Name && g.Doubt != "" {
+				list = append(list, problem.RouteInDoubt.New(r.Prefix.String(), "this gateway may have lost the subnet of route %s: %s", r, g.Doubt))
+			}
+		}
+	}
+	if n.routes != nil {
+		for _, p := range n.routes.ClosedSubnets() {
+			list = append(list, problem.RouteStillClosed.New(p.String(), "this exit gateway still refuses %s, whose route was removed", p))
+		}
+	}
+	return append(list, unusedRoutes(n.routeConflicts(st))...)
+}
+
+// unusedRoutes returns one problem for each cause, because a subnet of the host affects all workloads alike.
+func unusedRoutes(conflicts []attach.RouteConflict) (list []problem.Problem) {
+	affected := map[string]int{}
+	for _, c := range conflicts {
+		affected[c.Text]++
+	}
+	for _, c := range conflicts {
+		who, count := c.Workload, affected[c.Text]
+		if count > 1 {
+			who = fmt.Sprintf("%s (and %d more)", who, count-1)
+		}
+		if delete(affected, c.Text); count > 0 {
+			list = append(list, problem.RouteUnused.New(c.Route.Prefix.String(), "%s: %s", who, c.Text))
+		}
+	}
+	return list
 }

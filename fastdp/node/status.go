@@ -42,7 +42,7 @@ type Status struct {
 	Conflicts      []Conflict     `json:",omitempty"`
 
 	Routes         []network.Route `json:",omitempty"` // of all networks and gateways
-	RouteConflicts []string        `json:",omitempty"` // routes that workloads do not use because of their other interfaces
+	RouteConflicts []string        `json:",omitempty"` // routes that workloads do not use because of their own or the host's subnets
 
 	Mesh        mesh.Status
 	Switch      overlay.SwitchStatus
@@ -86,7 +86,7 @@ func (n *Node) Status() Status {
 		st.Conflicts = append(st.Conflicts, Conflict(c))
 	}
 	if st.Routes = e.Networks.Routes(); len(st.Routes) > 0 {
-		st.RouteConflicts = n.attachments.Services.RouteConflicts()
+		st.RouteConflicts = n.describeRouteConflicts(&st)
 	}
 	attachments := n.attachments.List()
 	firewallWarnings := n.inspectHost(&st, attachments)

@@ -27,6 +27,12 @@ type Offer struct {
 	Inbound bool `json:"inbound,omitempty"`
 	// Problem says why the peer cannot forward at the moment. It is empty if the peer can.
 	Problem string `json:"problem,omitempty"`
+	// Doubt says why the peer suspects that its packets do not reach the subnet. It does not affect the choice of
+	// the active gateway. To let a standby take over, the peer sets Problem too.
+	Doubt string `json:"doubt,omitempty"`
+	// LANAddr is the peer's own address on the link to the subnet, if it reaches the subnet without a router. The
+	// other gateways probe that address to test their own links.
+	LANAddr netip.Addr `json:"lanAddr,omitzero"`
 }
 
 // A Gateway is a peer that offers a route.

@@ -217,8 +217,8 @@ func (e *Engine) Settle(ids ...namespace.Identity) {
 // Status describes a namespace that has a fault or a conflict.
 type Status struct {
 	Namespace namespace.Ref
-	Err       error    // of the last update, or of the last review of the conntrack table
-	Conflicts []string // the routes that the namespace does not use, or uses only in part
+	Err       error // of the last update, or of the last review of the conntrack table
+	Conflicts []Conflict
 }
 
 // Status returns the namespaces that have a fault or a conflict, in the order of their paths.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 // Route has the fields of balancer.Route, which documents them.
@@ -12,13 +14,20 @@ type Route struct {
 	Via, Source netip.Addr
 }
 
+// A Conflict is a route that a namespace does not use, or uses only in part.
+type Conflict struct {
+	Route Route
+	LAN   netip.Prefix // the subnet of the host that takes precedence; zero if the cause is inside the namespace
+	Text  string       // a sentence whose subject is the client, such as "its own route to ..."
+}
+
 var defaultPrefixes = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
 
 // routing is the wanted routing of one namespace.
 type routing struct {
 	routes    []Route // sorted, with one route for each prefix
 	lan       []netip.Prefix
-	conflicts []string // between the clients that share the namespace
+	conflicts []Conflict // between the clients that share the namespace
 }
 
 // add adds the routes of a client.
@@ -46,8 +55,33 @@ func (r *routing) addRoute(route Route) {
 	case route.Prefix.Bits() == 0 && !r.routes[i].Via.IsValid():
 		r.routes[i] = route
 	case route.Prefix.Bits() > 0 && route.Via != r.routes[i].Via:
-		r.conflicts = append(r.conflicts, fmt.Sprintf("two of its networks have a route to %s; it uses the network of %s", route.Prefix, r.routes[i].Source))
+		text := fmt.Sprintf("two of its networks have a route to %s; it uses the network of %s", route.Prefix, r.routes[i].Source)
+		r.conflicts = append(r.conflicts, Conflict{Route: route, Text: text})
 	}
+}
+
+// outranked returns the routes over which a subnet of the host takes precedence, at least in part, and the parts of
+// that subnet for which it does. The more specific prefix wins, and the host's subnet wins a tie.
+func (r routing) outranked(lan netip.Prefix) (routes []Route, parts []netip.Prefix) {
+	var specific []netip.Prefix
+	for _, route := range r.routes {
+		switch {
+		case !route.Prefix.Overlaps(lan):
+		case route.Prefix.Bits() > lan.Bits():
+			specific = append(specific, route.Prefix)
+		default:
+			routes = append(routes, route)
+		}
+	}
+	if len(routes) == 0 {
+		return nil, nil
+	}
+	for piece, owner := range device.Pieces(lan, specific) {
+		if owner == lan.Masked() {
+			parts = append(parts, piece)
+		}
+	}
+	return routes, parts
 }
 
 func (r routing) usesExit() bool {
@@ -64,7 +98,7 @@ type routeState struct {
 	applied *routing           // nil if the kernel's routes are unknown
 	links   map[netip.Addr]int // the index of the interface with each address, if that interface is up
 	subnets []netip.Prefix     // of those addresses
-	shadows []string           // the client's own routes that take precedence over wanted routes
+	shadows []Conflict         // the routes of the client and of its host that take precedence over wanted routes
 }
 
 func (s *routeState) upToDate() bool { return s.applied != nil && s.applied.equal(s.want) }

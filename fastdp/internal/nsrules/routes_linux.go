@@ -28,7 +28,7 @@ const (
 const (
 	ruleOwnRoutes = 32700 + iota // the main table without its default routes
 	ruleSource                   // replies leave through the interface that has their source address
-	ruleLAN                      // the subnets of the host keep using the default route
+	ruleLAN                      // the subnets of the host use the default route, unless a route is more specific
 	ruleGateways                 // routeTable
 	ruleRefuse                   // the kernel deletes routes with their interface, and packets must not leak then
 	ruleRefuseAll                // the kernel would take a rule without a prefix for any other rule of its priority
@@ -140,10 +140,35 @@ func (s *routeState) findShadows(main []netlink.Route) {
 		for _, route := range s.want.routes {
 			// An exit gateway is not meant to replace the subnets of the container's interfaces.
 			if dst.Bits() > 0 && dst.Overlaps(route.Prefix) && (route.Prefix.Bits() > 0 || own.Gw != nil) {
-				s.shadows = append(s.shadows, fmt.Sprintf("its own route to %s takes precedence over the route to %s", dst, route.Prefix))
+				text := fmt.Sprintf("its own route to %s takes precedence over the route to %s", dst, route.Prefix)
+				s.shadows = append(s.shadows, Conflict{Route: route, Text: text})
 			}
 		}
 	}
+	for _, lan := range s.want.lan {
+		routes, parts := s.want.outranked(lan)
+		if _, has := s.uplink(main, lan.Addr()); !has || len(parts) == 0 {
+			continue
+		}
+		for _, route := range routes {
+			// A container on one of the host's bridges has its own route to that subnet, which is reported already.
+			if !slices.ContainsFunc(main, func(r netlink.Route) bool { return prefixOf(r.Dst, r.Family) == lan }) {
+				text := fmt.Sprintf("its host's subnet %s takes precedence over the route to %s", lan, route.Prefix)
+				s.shadows = append(s.shadows, Conflict{Route: route, LAN: lan, Text: text})
+			}
+		}
+	}
+}
+
+// uplink returns the interface of the client's own default route for the IP version of addr. A client with an exit
+// gateway has no uplink.
+func (s *routeState) uplink(main []netlink.Route, addr netip.Addr) (link int, found bool) {
+	all := netip.PrefixFrom(addr, 0).Masked()
+	i := slices.IndexFunc(main, func(r netlink.Route) bool { return prefixOf(r.Dst, r.Family) == all })
+	if i < 0 || s.want.usesExit() {
+		return 0, false
+	}
+	return main[i].LinkIndex, true
 }
 
 func (s *routeState) syncRoutes(h *netlink.Handle, have []netlink.Route) (err error) {
@@ -190,22 +215,28 @@ func (s *routeState) rules(main []netlink.Route) (list []rule) {
 		} else {
 			add(ruleRefuse, 0, all, route.Prefix)
 		}
-		i := slices.IndexFunc(main, func(r netlink.Route) bool { return prefixOf(r.Dst, r.Family) == all })
-		if i < 0 || s.want.usesExit() {
+		uplink, has := s.uplink(main, all.Addr())
+		if !has {
 			continue
 		}
 		// The remaining rules preserve what works through the container's default route, such as published ports.
-		uplink := main[i].LinkIndex
 		for addr, link := range s.links {
 			if link == uplink && !overlay[link] && all.Contains(addr) {
 				add(ruleSource, unix.RT_TABLE_MAIN, netip.PrefixFrom(addr, addr.BitLen()), all)
 			}
 		}
-		for _, lan := range s.want.lan {
-			if !lan.Overlaps(route.Prefix) {
-				continue
-			}
-			add(ruleLAN, unix.RT_TABLE_MAIN, all, narrower(lan, route.Prefix))
+	}
+	for _, lan := range s.want.lan {
+		uplink, has := s.uplink(main, lan.Addr())
+		if !has {
+			continue
+		}
+		all := netip.PrefixFrom(lan.Addr(), 0).Masked()
+		routes, parts := s.want.outranked(lan)
+		for _, part := range parts {
+			add(ruleLAN, unix.RT_TABLE_MAIN, all, part)
+		}
+		for _, route := range routes {
 			if route.Source.IsValid() && s.links[route.Source] != uplink {
 				add(ruleSource, routeTable, netip.PrefixFrom(route.Source, route.Source.BitLen()), all)
 			}
@@ -301,12 +332,4 @@ func prefixOf(n *net.IPNet, family int) netip.Prefix {
 func (r routing) sameButGateways(other routing) bool {
 	return slices.Equal(r.lan, other.lan) &&
 		slices.EqualFunc(r.routes, other.routes, func(a, b Route) bool { return a.Prefix == b.Prefix && a.Source == b.Source })
-}
-
-// narrower returns the intersection of two prefixes that overlap.
-func narrower(a, b netip.Prefix) netip.Prefix {
-	if a.Bits() > b.Bits() {
-		return a
-	}
-	return b
 }

@@ -52,7 +52,7 @@ type space struct {
 	pause    backoff.Delay
 	verified time.Time
 	nsid     int // by which notifications refer to the namespace, or -1
-	shadows  []string
+	shadows  []Conflict
 	rules    translation
 
 	pacers    [causes]pacer

@@ -104,7 +104,7 @@ func (b *bridge) TrackAddresses() func() (map[string][]netip.Prefix, error) {
 func (b *bridge) Expose(e hostnet.Exposure) error {
 	b.kernel.mu.Lock()
 	changed := !slices.Equal(b.kernel.exposed, e.Addresses)
-	b.kernel.exposed = slices.Clone(e.Addresses)
+	b.kernel.exposed, b.kernel.restricted = slices.Clone(e.Addresses), e.Restrictions
 	b.kernel.mu.Unlock()
 	if changed {
 		b.Wake()

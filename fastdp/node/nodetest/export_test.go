@@ -2,7 +2,10 @@ package nodetest
 
 import (
 	"context"
+	"net/netip"
+	"time"
 
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/engine/chans"
 )
 
@@ -31,3 +34,28 @@ func (h *Host) RenameNetNS(old, next string) {
 
 // RemovePort deletes the interface of a workload, and leaves its namespace.
 func (h *Host) RemovePort(port string) error { return h.kernel.RemovePair(port) }
+
+// Restrictions returns the restrictions in the host's firewall.
+func (h *Host) Restrictions() hostnet.Restrictions {
+	h.kernel.mu.Lock()
+	defer h.kernel.mu.Unlock()
+	return h.kernel.restricted
+}
+
+// JoinLAN gives the host an address on a LAN. responds says whether an address responds to the host's ARP requests.
+func (h *Host) JoinLAN(own netip.Prefix, responds func(netip.Addr) bool) {
+	h.kernel.mu.Lock()
+	defer h.kernel.mu.Unlock()
+	h.kernel.lan = lan{own, responds, map[netip.Addr]neighbour{}}
+}
+
+// SendToLAN updates the ARP table as a packet to each address does. Linux trusts an entry for up to 45 seconds.
+func (h *Host) SendToLAN(to ...netip.Addr) {
+	h.kernel.mu.Lock()
+	defer h.kernel.mu.Unlock()
+	for _, addr := range to {
+		if l := h.kernel.lan; !l.neighbours[addr].resolved || time.Since(l.neighbours[addr].updated) > 45*time.Second {
+			l.neighbours[addr] = neighbour{l.responds(addr), time.Now()}
+		}
+	}
+}

@@ -28,10 +28,12 @@ type kernel struct {
 	fake       *hostnettest.Fake
 	namespaces map[string]*netNS // by path
 	boots      int
-	created    uint64              // the number of namespaces since the last boot
-	noCookies  bool                // like Linux before 5.14
-	bridge     device.Link         // zero before the first run
-	exposed    []netip.Prefix      // the bridge's addresses
+	created    uint64               // the number of namespaces since the last boot
+	noCookies  bool                 // like Linux before 5.14
+	bridge     device.Link          // zero before the first run
+	exposed    []netip.Prefix       // the bridge's addresses
+	restricted hostnet.Restrictions // of the firewall
+	lan        lan
 	running    bool                // a node has opened the bridge
 	observer   func(device string) // of that node; may be nil
 }
@@ -45,7 +47,7 @@ func newKernel() *kernel {
 func (k *kernel) reboot() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.fake, k.bridge, k.exposed = new(hostnettest.Fake), device.Link{}, nil
+	k.fake, k.bridge, k.exposed, k.restricted = new(hostnettest.Fake), device.Link{}, nil, hostnet.Restrictions{}
 	k.namespaces, k.boots, k.created = map[string]*netNS{}, k.boots+1, 0
 	k.fake.AddNetNS(hostNetNS)
 }
@@ -190,13 +192,5 @@ func (k *kernel) Addresses6(name string) ([]netip.Prefix, error) { return k.addr
 func (*kernel) ResetEncryption(...uint16) error                 { return nil }
 func (*kernel) LocalSubnets() ([]netip.Prefix, error)           { return nil, nil }
 func (*kernel) Overlap(netip.Prefix, ...string) (string, error) { return "", nil }
-func (*kernel) WatchHostRouting(context.Context, func()) error  { return nil }
 func (*kernel) IPv6Enabled() bool                               { return true }
 func (*kernel) RaiseNeighbourLimits(netip.Prefix, *slog.Logger) {}
-
-// ReadHostRouting describes a simulated host, which forwards packets and has default routes.
-func (*kernel) ReadHostRouting(...string) (device.HostRouting, error) {
-	return device.HostRouting{Forwarding: true, Forwarding6: true, Routes: []device.HostRoute{
-		{Prefix: netip.MustParsePrefix("0.0.0.0/0"), Usable: true}, {Prefix: netip.MustParsePrefix("::/0"), Usable: true},
-	}}, nil
-}

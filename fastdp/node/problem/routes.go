@@ -2,8 +2,10 @@ package problem
 
 // Problems with subnet routes.
 const (
-	RouteDown   Code = "route-down"
-	RouteUnused Code = "route-unused"
+	RouteDown        Code = "route-down"
+	RouteUnused      Code = "route-unused"
+	RouteInDoubt     Code = "route-in-doubt"
+	RouteStillClosed Code = "route-still-closed"
 )
 
 var routeKinds = []Kind{{
@@ -13,6 +15,16 @@ var routeKinds = []Kind{{
 }, {
 	Code:    RouteUnused,
 	Meaning: "A workload on this host does not use a subnet route, because another route takes precedence",
-	Remedy:  "renumber one of the subnets, or add a more specific route",
+	Remedy:  "renumber one of the subnets, or add a route that is more specific than the host's subnet; ignore this if both are the same LAN",
+	Warning: true,
+}, {
+	Code:    RouteInDoubt,
+	Meaning: "This gateway may have lost its subnet, and serves the route only if no other gateway can",
+	Remedy:  "check the host's link, VLAN and routes to the subnet; if a route was deleted on purpose, add the subnet route again",
+	Warning: true,
+}, {
+	Code:    RouteStillClosed,
+	Meaning: "This exit gateway keeps refusing a subnet after another network's route to that subnet was removed",
+	Remedy:  "add the exit route again to open the subnet",
 	Warning: true,
 }}

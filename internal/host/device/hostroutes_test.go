@@ -9,22 +9,16 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 )
 
-func TestHostReaches(t *testing.T) {
-	host := device.HostRouting{Routes: []device.HostRoute{
-		{Prefix: netip.MustParsePrefix("0.0.0.0/0"), Usable: true},
-		{Prefix: netip.MustParsePrefix("192.168.7.0/24"), Usable: true},
-		{Prefix: netip.MustParsePrefix("192.168.8.0/24")},
-		{Prefix: netip.MustParsePrefix("fd07::/64"), Usable: true},
-	}}
-	for subnet, want := range map[string][2]bool{
-		"192.168.7.5/32": {true, true},
-		"192.168.0.0/16": {true, true},
-		"192.168.8.0/24": {false, false},
-		"172.16.0.0/12":  {true, false},
-		"0.0.0.0/0":      {true, false},
-		"::/0":           {false, false},
-	} {
-		reaches, specific := host.Reaches(netip.MustParsePrefix(subnet))
-		require.Equal(t, want, [2]bool{reaches, specific}, subnet)
+func TestPieces(t *testing.T) {
+	var cuts []netip.Prefix
+	for _, text := range []string{"0.0.0.0/0", "10.0.0.64/26", "10.0.0.96/27", "10.0.1.0/25", "::/0"} {
+		cuts = append(cuts, netip.MustParsePrefix(text))
 	}
+	var got []string
+	for piece, owner := range device.Pieces(netip.MustParsePrefix("10.0.0.0/24"), cuts) {
+		got = append(got, piece.String()+" in "+owner.String())
+	}
+	require.Equal(t, []string{
+		"10.0.0.0/26 in 10.0.0.0/24", "10.0.0.64/27 in 10.0.0.64/26", "10.0.0.96/27 in 10.0.0.96/27", "10.0.0.128/25 in 10.0.0.0/24",
+	}, got)
 }

@@ -111,3 +111,6 @@ func PeerMAC(string) (net.HardwareAddr, error) { return nil, errors.ErrUnsupport
 func ReadHostRouting(...string) (HostRouting, error) { return HostRouting{}, errors.ErrUnsupported }
 func WatchSubnets(context.Context, func()) error     { return errors.ErrUnsupported }
 func WatchHostRouting(context.Context, func()) error { return errors.ErrUnsupported }
+
+func Neighbours(NextHop) ([]Neighbour, error)     { return nil, errors.ErrUnsupported }
+func ProbeNeighbours(NextHop, []netip.Addr) error { return errors.ErrUnsupported }

@@ -42,7 +42,9 @@ type Rules struct {
 	Docker string
 	// Routes are the subnet routes of all gateways.
 	Routes []SubnetRoute
-	// Workloads are the addresses of this host's containers. They matter only on a gateway.
+	// Restrictions apply in addition to the restrictions that follow from Routes.
+	Restrictions Restrictions
+	// Workloads are the addresses of this host's containers. They matter only if forwarding is restricted.
 	Workloads []netip.Addr
 	// Isolated is a device, usually Docker's bridge, whose containers may neither open connections to
 	// the overlay nor reach the ports on which this host talks to its peers. It may be empty.
@@ -76,7 +78,8 @@ func (f Rules) HasIPv6() bool { return f.IPv6 || slices.ContainsFunc(f.Exposed, 
 func (f Rules) Equal(g Rules) bool {
 	return f.Bridge == g.Bridge && f.lapsed == g.lapsed && f.Masquerade == g.Masquerade && f.IPv6 == g.IPv6 && f.Isolated == g.Isolated && f.PeerPort == g.PeerPort &&
 		slices.Equal(f.Exposed, g.Exposed) && slices.Equal(f.Routed, g.Routed) && slices.Equal(f.Local, g.Local) && f.Docker == g.Docker &&
-		slices.EqualFunc(f.Networks, g.Networks, Network.equal) && slices.Equal(f.Routes, g.Routes) && slices.Equal(f.Workloads, g.Workloads)
+		slices.EqualFunc(f.Networks, g.Networks, Network.equal) && slices.Equal(f.Routes, g.Routes) && slices.Equal(f.Workloads, g.Workloads) &&
+		f.Restrictions.equal(g.Restrictions)
 }
 
 // filterTable returns the table for [Rules.Isolated] and for a gateway. It covers both IP versions, because
@@ -199,6 +202,7 @@ func (f Rules) translation(local *addrSet) (rules []rule) {
 // Status describes the state of the rules.
 type Status struct {
 	Exposed    []netip.Prefix // subnets for which the rules were last applied
+	Restricted bool           // those rules include the filter of a gateway
 	Repairs    int            // how often missing rules were restored
 	Trouble    []string       // rules and settings that may block the overlay's traffic
 	Unfiltered string         // why the guard of encrypted tunnels is missing or incomplete

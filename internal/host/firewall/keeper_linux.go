@@ -217,7 +217,7 @@ func (k *Keeper) report(done Result, err error) {
 	if k.status.Trouble = trouble; err != nil {
 		return
 	}
-	k.status.Exposed = k.rules.Exposed
+	k.status.Exposed, k.status.Restricted = k.rules.Exposed, k.rules.restricted()
 	switch added := strings.Join(done.Added, ", "); {
 	case repaired:
 		k.status.Repairs++

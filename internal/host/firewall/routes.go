@@ -15,6 +15,23 @@ type SubnetRoute struct {
 	Gateway, NoMasquerade, Inbound bool
 }
 
+// Restrictions has the fields of hostnet.Restrictions, which documents them.
+type Restrictions struct {
+	Outbound, Inbound bool
+	NoExit            []netip.Prefix
+}
+
+func (r Restrictions) equal(other Restrictions) bool {
+	return r.Outbound == other.Outbound && r.Inbound == other.Inbound && slices.Equal(r.NoExit, other.NoExit)
+}
+
+// restricted reports whether the host needs the filter of a gateway. The filter turns on connection tracking, so a
+// former gateway does without it while it has no address on the overlay.
+func (f Rules) restricted() bool {
+	return slices.ContainsFunc(f.Routes, func(r SubnetRoute) bool { return r.Gateway }) ||
+		(f.Restrictions.Outbound || f.Restrictions.Inbound) && len(f.Exposed)+len(f.Networks) > 0
+}
+
 // metadataServices are the addresses at which clouds give a host its credentials: IPv4's link-local range, and
 // the IPv6 addresses of Amazon EC2 and Google Compute Engine.
 var metadataServices = []SubnetRoute{
@@ -77,12 +94,12 @@ func (f Rules) routeForwarding() (rules []rule) {
 }
 
 // gatewayTable returns the rules, for both IP versions, with which a gateway forwards only what its routes permit.
-// It is empty on other hosts. The host's own workloads may use the host as their default gateway, and are exempt.
+// It is empty on unrestricted hosts. The host's own workloads may use the host as their default gateway, and are exempt.
 func (f Rules) gatewayTable() table {
-	routes := f.sortedRoutes()
-	if !slices.ContainsFunc(routes, func(r SubnetRoute) bool { return r.Gateway }) {
+	if !f.restricted() {
 		return table{}
 	}
+	routes := f.sortedRoutes()
 	workloads := []*addrSet{newAddrSet("workloads", false, f.Workloads), newAddrSet("workloads6", true, f.Workloads)}
 	bridge := named(f.Bridge)
 	rules := []rule{{in: bridge, out: bridge, verdict: goBack}, {state: reply, verdict: goBack}, {state: published, verdict: goBack}}
@@ -104,7 +121,7 @@ func (f Rules) gatewayTable() table {
 			rules = append(rules, rule{out: bridge, from: inside(r.Prefix), verdict: goBack})
 		}
 	}
-	if slices.ContainsFunc(routes, func(r SubnetRoute) bool { return r.Gateway && r.Device == f.Bridge }) {
+	if f.Restrictions.Inbound || slices.ContainsFunc(routes, func(r SubnetRoute) bool { return r.Gateway && r.Device == f.Bridge }) {
 		rules = append(rules, rule{out: bridge, state: related, verdict: goBack}, rule{out: bridge, verdict: drop})
 	}
 	return table{chains: []chain{{"subnet-routes", forwardHook, rules}}, sets: workloads}
@@ -135,6 +152,11 @@ func (f Rules) leaving(device string, routes []SubnetRoute, workloads []*addrSet
 		for _, r := range slices.Concat(routes, metadataServices) {
 			if r.Device != device && r.Prefix.Bits() > 0 && r.Prefix.Overlaps(exit.Prefix) {
 				rules = append(rules, rule{in: in, to: inside(r.Prefix), verdict: reject})
+			}
+		}
+		for _, p := range f.Restrictions.NoExit {
+			if r := (rule{in: in, to: inside(p), verdict: reject}); p.Overlaps(exit.Prefix) && !slices.Contains(rules, r) {
+				rules = append(rules, r)
 			}
 		}
 		rules = append(rules, exit.outbound(in, link{}, goBack))

@@ -36,3 +36,29 @@ func TestExitRulesExcludeMetadata(t *testing.T) {
 		require.Equal(t, want, filter.judge(forwardHook, f), f.to)
 	}
 }
+
+func TestRestrictionsOutlastRoutes(t *testing.T) {
+	lan := netip.MustParsePrefix("192.168.7.0/24")
+	former := Rules{
+		Bridge: "weave", PeerPort: 6783, Exposed: []netip.Prefix{netip.MustParsePrefix("10.32.0.0/12")}, Networks: []Network{{Interface: "shop"}},
+		Workloads: []netip.Addr{netip.MustParseAddr("10.32.0.7")}, Restrictions: Restrictions{Outbound: true, Inbound: true},
+	}
+	for f, want := range map[flow]verdict{
+		flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5"):  reject,
+		flowOf("weave", "fd01::1", "eth0", "fd07::5"):        reject,
+		flowOf("shop", "10.39.255.1", "eth0", "192.168.7.5"): reject,
+		flowOf("eth0", "192.168.7.5", "weave", "10.32.0.1"):  drop,
+		flowOf("weave", "10.32.0.7", "eth0", "192.168.7.5"):  accept,
+	} {
+		require.Equal(t, want, former.filterTable().judge(forwardHook, f), f)
+	}
+
+	exit := former
+	exit.Routes, exit.Restrictions.NoExit = []SubnetRoute{gatewayRoute("weave", "10.32.0.0/12", "0.0.0.0/0")}, []netip.Prefix{lan}
+	require.Equal(t, reject, exit.filterTable().judge(forwardHook, flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5")))
+	exit.Routes = append(exit.Routes, gatewayRoute("weave", "10.32.0.0/12", "192.168.7.5/32"))
+	require.Equal(t, accept, exit.filterTable().judge(forwardHook, flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5")))
+
+	former.Exposed, former.Networks = nil, nil
+	require.Empty(t, former.filterTable().chains, "a host without addresses does not track connections")
+}

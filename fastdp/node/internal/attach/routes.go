@@ -2,7 +2,6 @@ package attach
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -107,23 +106,38 @@ func (s *Services) readLAN() (lan []netip.Prefix) {
 	}
 	for _, r := range host.Routes {
 		forwards := host.Forwarding && r.Prefix.Addr().Is4() || host.Forwarding6 && r.Prefix.Addr().Is6()
-		if r.OnLink && r.Usable && forwards && !slices.Contains(lan, r.Prefix) {
+		if !r.OnLink || !r.Usable || !forwards || slices.Contains(lan, r.Prefix) {
+			continue
+		}
+		// The route may be in a table that the kernel does not consult, or a VPN's route may override it.
+		selected, err := host.RoutesTo(device.Ingress{}, r.Prefix)
+		if err != nil {
+			return s.lan
+		}
+		if slices.ContainsFunc(selected, func(other device.HostRoute) bool { return other.OnLink && other.Prefix == r.Prefix }) {
 			lan = append(lan, r.Prefix)
 		}
 	}
 	return lan
 }
 
-// RouteConflicts describes the routes that workloads do not use because of their other interfaces.
-func (s *Services) RouteConflicts() (list []string) {
+// A RouteConflict is a route that a workload does not use, or uses only in part.
+type RouteConflict struct {
+	nsrules.Conflict
+	Workload string // the ID
+}
+
+// RouteConflicts returns the conflicts of all workloads, sorted by workload.
+func (s *Services) RouteConflicts() (list []RouteConflict) {
 	for _, st := range s.rules.Status() {
-		users := s.m.InNamespace(st.Namespace.Identity)
-		for _, text := range st.Conflicts {
-			if len(users) > 0 {
-				list = append(list, fmt.Sprintf("%s: %s", users[0].ID, text))
+		if users := s.m.InNamespace(st.Namespace.Identity); len(users) > 0 {
+			for _, c := range st.Conflicts {
+				list = append(list, RouteConflict{c, users[0].ID})
 			}
 		}
 	}
-	slices.Sort(list)
+	slices.SortFunc(list, func(a, b RouteConflict) int {
+		return cmp.Or(cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Text, b.Text))
+	})
 	return list
 }

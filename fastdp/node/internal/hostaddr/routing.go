@@ -17,9 +17,9 @@ const underlayInterval = 5 * time.Second
 type Routing struct {
 	Expose     func(hostnet.Exposure) error // applies the addresses
 	Masquerade bool
-	Local      func() []netip.Addr    // see hostnet.Exposure; may be nil
-	Routes     func() []hostnet.Route // likewise
-	Workloads  func() []netip.Addr    // required with Routes
+	Local      func() []netip.Addr                            // see hostnet.Exposure; may be nil
+	Routes     func() ([]hostnet.Route, hostnet.Restrictions) // likewise
+	Workloads  func() []netip.Addr                            // required with Routes
 	// Underlay is [Underlay.Find]. The Set makes one call at a time. It may be nil.
 	Underlay func(context.Context, []netip.Prefix) []netip.Addr
 }
@@ -93,9 +93,9 @@ func (e *Set) expose() error {
 		want.Local = r.Local()
 	}
 	if r.Routes != nil {
-		want.Routes = r.Routes()
+		want.Routes, want.Restrictions = r.Routes()
 	}
-	if slices.ContainsFunc(want.Routes, func(r hostnet.Route) bool { return r.Gateway }) {
+	if want.Restrictions.Outbound || slices.ContainsFunc(want.Routes, func(r hostnet.Route) bool { return r.Gateway }) {
 		want.Workloads = r.Workloads()
 	}
 	return r.Expose(want)

@@ -75,6 +75,7 @@ type Kernel interface {
 	Bridges
 	Devices
 	Routing
+	NeighbourTable
 	Namespaces
 	Interfaces
 }
@@ -106,6 +107,12 @@ type Routing interface {
 	WatchHostRouting(ctx context.Context, changed func()) error
 	IPv6Enabled() bool
 	RaiseNeighbourLimits(netip.Prefix, *slog.Logger)
+}
+
+// NeighbourTable is the host's ARP table and IPv6 neighbour table.
+type NeighbourTable interface {
+	Neighbours(device.NextHop) ([]device.Neighbour, error)
+	ProbeNeighbours(device.NextHop, []netip.Addr) error
 }
 
 // Namespaces finds the namespaces of containers, and the ports that lead into them.

@@ -65,6 +65,14 @@ func (linux) WatchHostRouting(ctx context.Context, changed func()) error {
 	return device.WatchHostRouting(ctx, changed)
 }
 
+func (linux) Neighbours(hop device.NextHop) ([]device.Neighbour, error) {
+	return device.Neighbours(hop)
+}
+
+func (linux) ProbeNeighbours(hop device.NextHop, addrs []netip.Addr) error {
+	return device.ProbeNeighbours(hop, addrs)
+}
+
 func (linux) RaiseNeighbourLimits(r netip.Prefix, log *slog.Logger) {
 	wiring.RaiseNeighbourLimits(r, log)
 }

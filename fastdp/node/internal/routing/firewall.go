@@ -7,9 +7,9 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
-// FirewallRoutes returns the routes for the host's firewall. The result does not depend on which gateway is
-// active, so a standby is ready at all times, and a failover changes no rules.
-func (m *Manager) FirewallRoutes() (list []hostnet.Route) {
+// Firewall returns the routes and restrictions for the host's firewall. The result does not depend on which gateway
+// is active, so a standby is ready at all times, and a failover changes no rules.
+func (m *Manager) Firewall() (list []hostnet.Route, _ hostnet.Restrictions) {
 	for _, route := range m.cfg.Registry.Routes() {
 		n, exists := m.network(route.NetworkID)
 		gateways := slices.DeleteFunc(slices.Clone(route.Gateways), func(g network.Gateway) bool { return !g.Via.IsValid() })
@@ -25,5 +25,5 @@ func (m *Manager) FirewallRoutes() (list []hostnet.Route) {
 		}
 		list = append(list, r)
 	}
-	return list
+	return list, hostnet.Restrictions(*m.restrictions.Load())
 }

@@ -36,6 +36,7 @@ const (
 // Config configures a Manager. All fields are required.
 type Config struct {
 	Self        peer.Name
+	Bridge      string
 	Machine     *machine.Machine
 	Store       *store.Store
 	Registry    *network.Registry
@@ -49,20 +50,22 @@ type Config struct {
 
 // record is a stored route of this gateway. The registry stores offers too, but an earlier release drops those.
 type record struct {
-	network.Offer // without Via and Problem
-	// Specific is true once the host has had a route to the subnet other than a default route. From then on the
-	// default route does not count, because it is what remains when the host has lost the subnet.
+	network.Offer // only the prefix, the network and the options
+	// Best is the best way in which the host has reached the subnet since the route was added.
+	Best reach `json:"best,omitempty"`
+	// Specific is what release 0.5 stores instead of Best; see [record.advance].
 	Specific bool `json:"specific,omitempty"`
 }
 
 // A Manager maintains the routes of a node. It is safe for concurrent use.
 type Manager struct {
-	cfg     Config
-	gateway atomic.Bool // records is not empty
+	cfg          Config
+	restrictions atomic.Pointer[restrictions] // never nil; replaced while mu is held
 
 	mu      sync.Mutex // held while the host is checked
 	records []record
 	offers  []network.Offer // the result of the last check
+	links   map[device.NextHop]*linkMonitor
 }
 
 // Open loads the stored routes, and offers those that work. Call it before the mesh runs.
@@ -71,7 +74,9 @@ func Open(c Config) (*Manager, error) {
 	if _, err := c.Store.Lookup(store.KeyRoutes, &m.records); err != nil {
 		return nil, fmt.Errorf("read the routes in the state file: %w", err)
 	}
-	m.gateway.Store(len(m.records) > 0)
+	if err := m.loadRestrictions(); err != nil {
+		return nil, fmt.Errorf("read the gateway's restrictions in the state file: %w", err)
+	}
 	m.checkAndLog()
 	return m, nil
 }
@@ -94,6 +99,11 @@ func (m *Manager) Add(ctx context.Context, o network.Offer) (network.Offer, erro
 	if err := m.cfg.Registry.CheckOffers(offers); err != nil {
 		return o, err
 	}
+	if o.Prefix.Bits() == 0 {
+		if err := m.reopenExit(); err != nil {
+			return o, err
+		}
+	}
 	if err := m.replace(records); err != nil {
 		return o, err
 	}
@@ -108,8 +118,11 @@ func (m *Manager) join(ctx context.Context, o network.Offer) error {
 	if !m.cfg.Pools.Handles(o.Prefix.Addr()) {
 		return overlayip.Disabled(o.Prefix.Addr(), m.cfg.Pools.Terms)
 	}
-	if err := m.cfg.Registry.WaitSync(ctx); err != nil || m.address(o).IsValid() {
+	if err := m.cfg.Registry.WaitSync(ctx); err != nil {
 		return err
+	}
+	if addr, _ := m.address(o); addr.IsValid() {
+		return nil
 	}
 	if o.NetworkID != "" {
 		_, err := m.cfg.Attachments.Networks.Expose(ctx, o.NetworkID)
@@ -135,9 +148,6 @@ func (m *Manager) Remove(o network.Offer) (found bool, err error) {
 	return true, m.replace(records)
 }
 
-// IsGateway reports whether the host has any routes to offer. It does not block.
-func (m *Manager) IsGateway() bool { return m.gateway.Load() }
-
 // RemoveAll withdraws all routes.
 func (m *Manager) RemoveAll() error {
 	m.mu.Lock()
@@ -153,6 +163,9 @@ func (m *Manager) without(o network.Offer) []record {
 
 // replace stores records and puts them into effect. The caller holds mu.
 func (m *Manager) replace(records []record) error {
+	if err := m.restrict(); err != nil { // before a route is forgotten
+		return err
+	}
 	if err := m.save(records); err != nil {
 		return err
 	}
@@ -168,7 +181,6 @@ func (m *Manager) save(records []record) error {
 		return err
 	}
 	m.records = records
-	m.gateway.Store(len(records) > 0)
 	return nil
 }
 
@@ -178,15 +190,17 @@ func (m *Manager) Run(ctx context.Context) error {
 	defer wg.Wait()
 	var routes []network.Route
 	for watching := false; ; {
-		before := routes
+		before, interval := routes, checkInterval
 		if routes = m.cfg.Registry.Routes(); len(before)+len(routes) > 0 {
 			m.logChanges(before, routes)
-			m.checkAndLog()
+			if m.checkAndLog(); m.probing() {
+				interval = probeInterval
+			}
 			m.apply()
 		}
 		var tick <-chan time.Time
 		if len(routes) > 0 {
-			tick = time.After(checkInterval)
+			tick = time.After(interval)
 		}
 		if len(routes) > 0 && !watching { // a cluster without routes does not pay for notifications
 			watching = true
@@ -241,46 +255,6 @@ func (m *Manager) checkAndLog() {
 	}
 }
 
-// check finds out which routes the host can serve, and announces the result. The caller holds mu.
-func (m *Manager) check() (err error) {
-	var host device.HostRouting
-	if len(m.records) > 0 {
-		if host, err = m.cfg.Attachments.Networks.HostRouting(); err != nil {
-			return err
-		}
-	}
-	var records []record
-	var offers []network.Offer
-	for _, r := range m.records {
-		if _, exists := m.network(r.NetworkID); !exists {
-			continue
-		}
-		if err := m.cfg.Registry.CheckOffers([]network.Offer{r.Offer}); err != nil { // the overlay's range has changed
-			m.cfg.Log.Warn("route removed", "err", err)
-			continue
-		}
-		o := r.Offer
-		reaches, specific := host.Reaches(o.Prefix)
-		r.Specific = r.Specific || specific
-		switch o.Via = m.address(o); {
-		case !o.Via.IsValid():
-			o.Problem = "no address in the network"
-		case o.Prefix.Addr().Is4() && !host.Forwarding:
-			o.Problem = "IP forwarding is off (net.ipv4.ip_forward=0)"
-		case o.Prefix.Addr().Is6() && !host.Forwarding6:
-			o.Problem = "IP forwarding is off (net.ipv6.conf.all.forwarding=0)"
-		case !reaches || r.Specific && !specific:
-			o.Problem = "no route to the subnet"
-		}
-		if o.Problem != "" && !slices.Contains(m.offers, o) {
-			m.cfg.Log.Warn("this host cannot serve a route", "route", o.Prefix, "reason", o.Problem)
-		}
-		records, offers = append(records, r), append(offers, o)
-	}
-	m.offers = offers
-	return errors.Join(m.cfg.Registry.SetOffers(offers), m.save(records))
-}
-
 // network returns the named network with an ID. The default network has an empty ID, and is zero.
 func (m *Manager) network(id string) (n network.Network, exists bool) {
 	for _, n := range m.cfg.Registry.List() {
@@ -291,18 +265,20 @@ func (m *Manager) network(id string) (n network.Network, exists bool) {
 	return n, id == ""
 }
 
-// address returns the host's address for an offer, or zero. It prefers the address that serves the largest subnet.
-func (m *Manager) address(o network.Offer) (best netip.Prefix) {
+// address returns the host's address for an offer, or zero, and the interface with that address. It prefers the
+// address that serves the largest subnet.
+func (m *Manager) address(o network.Offer) (best netip.Prefix, iface string) {
 	var addrs []netip.Prefix
 	if o.NetworkID == "" {
 		addrs, _ = m.cfg.HostAddrs.Actual()
+		iface = m.cfg.Bridge
 	} else if own, _ := m.cfg.Attachments.Get(overlayip.HostNetworkPrefix + o.NetworkID); m.cfg.Machine.Present(own) {
-		addrs = own.Addresses
+		addrs, iface = own.Addresses, own.Interface
 	}
 	for _, addr := range addrs {
 		if addr.Addr().Is4() == o.Prefix.Addr().Is4() && (!best.IsValid() || addr.Bits() < best.Bits()) {
 			best = addr
 		}
 	}
-	return best
+	return best, iface
 }

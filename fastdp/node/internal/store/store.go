@@ -26,15 +26,16 @@ var (
 // The keys of the node's own JSON records. Programs store their records under other keys of the same bucket,
 // so a further key must start with reservedPrefix.
 const (
-	KeyExposures   = "exposures"
-	KeyExposures6  = "exposures6" // separate, because releases without IPv6 fail to start with such addresses
-	KeyFormerPeers = "peers"
-	KeyMachine     = "machine"
-	KeyNetworks    = "networks"
-	KeyRoutes      = "gatewayRoutes"
-	KeyTargets     = "targets"
-	keyIdentity    = "identity-key"
-	keyWiring      = "wiring"
+	KeyExposures    = "exposures"
+	KeyExposures6   = "exposures6" // separate, because releases without IPv6 fail to start with such addresses
+	KeyFormerPeers  = "peers"
+	KeyMachine      = "machine"
+	KeyNetworks     = "networks"
+	KeyRoutes       = "gatewayRoutes"
+	KeyTargets      = "targets"
+	KeyRestrictions = reservedPrefix + "restrictions"
+	keyIdentity     = "identity-key"
+	keyWiring       = "wiring"
 
 	reservedPrefix = "node."
 )

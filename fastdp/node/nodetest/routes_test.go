@@ -1,0 +1,178 @@
+package nodetest_test
+
+import (
+	"net/netip"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/ipam/network"
+)
+
+var (
+	officeLAN       = netip.MustParsePrefix("192.168.7.0/24")
+	printer, server = netip.MustParseAddr("192.168.7.5"), netip.MustParseAddr("192.168.7.6")
+	gatewayAddrs    = map[string]netip.Addr{"a": netip.MustParseAddr("192.168.7.1"), "b": netip.MustParseAddr("192.168.7.2")}
+)
+
+// office is a cluster whose hosts a and b are on one LAN with a printer and a server.
+type office struct {
+	*cluster
+	unplugged sync.Map // of addresses
+}
+
+// inOffice adds the route on the named hosts. The first of them becomes the active gateway.
+func inOffice(t *testing.T, gateways []string, test func(*office)) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		o := &office{cluster: c}
+		for _, name := range gateways {
+			c.Host(name).JoinLAN(netip.PrefixFrom(gatewayAddrs[name], 24), func(addr netip.Addr) bool {
+				_, ownDown := o.unplugged.Load(gatewayAddrs[name])
+				_, down := o.unplugged.Load(addr)
+				return !ownDown && !down
+			})
+			c.addRoute(name, node.Route{Prefix: officeLAN})
+		}
+		test(o)
+	})
+}
+
+func (c *cluster) addRoute(host string, r node.Route) {
+	_, err := c.nodes[host].AddRoute(c.t.Context(), r)
+	require.NoError(c.t, err)
+	time.Sleep(time.Second) // for gossip
+}
+
+func (c *cluster) removeRoute(host string, r node.Route) {
+	require.NoError(c.t, c.nodes[host].RemoveRoute(c.t.Context(), r))
+	time.Sleep(time.Second)
+}
+
+// subjects returns the subjects of a host's problems with one code.
+func (c *cluster) subjects(host string, code problem.Code) (list []string) {
+	for _, p := range c.nodes[host].Status().ProblemDetails {
+		if p.Code == code {
+			list = append(list, p.Subject)
+		}
+	}
+	return list
+}
+
+func (o *office) route() network.Route { return o.nodes["c"].Parts().Networks.Routes()[0] }
+
+// pass lets time pass, while the active gateway forwards a packet to each address every second.
+func (o *office) pass(d time.Duration, to ...netip.Addr) {
+	for range d / time.Second {
+		require.True(o.t, o.route().Via.IsValid(), "the route always has a gateway")
+		o.Host(o.route().Gateways[0].Nickname).SendToLAN(to...)
+		time.Sleep(time.Second)
+	}
+}
+
+func (o *office) requireActive(name string, inDoubt ...string) {
+	o.t.Helper()
+	require.Equal(o.t, name, o.route().Gateways[0].Nickname)
+	var doubting []string
+	for _, host := range []string{"a", "b"} {
+		if len(o.subjects(host, problem.RouteInDoubt)) > 0 {
+			doubting = append(doubting, host)
+		}
+	}
+	require.Equal(o.t, inDoubt, doubting)
+}
+
+func TestGatewayLosesItsLAN(t *testing.T) {
+	inOffice(t, []string{"a", "b"}, func(o *office) {
+		o.pass(20*time.Second, printer)
+		o.unplugged.Store(gatewayAddrs["a"], true) // its kernel still considers the printer reachable
+		o.pass(18*time.Second, printer)
+		o.requireActive("b", "a")
+		o.pass(2*time.Minute, printer)
+		o.requireActive("b", "a")
+
+		o.unplugged.Store(gatewayAddrs["b"], true)
+		o.pass(time.Minute, printer)
+		o.requireActive("b", "a", "b")
+		o.unplugged.Delete(gatewayAddrs["a"])
+		o.pass(12 * time.Second)
+		o.requireActive("a", "b")
+		o.unplugged.Clear()
+		o.pass(12 * time.Second)
+		o.requireActive("a")
+	})
+}
+
+func TestHealthyLANKeepsItsGateway(t *testing.T) {
+	inOffice(t, []string{"a", "b"}, func(o *office) {
+		o.pass(time.Minute)
+		o.requireActive("a")
+		o.pass(10*time.Second, printer)
+		o.unplugged.Store(printer, true) // the only machine that the gateway knows
+		o.pass(2*time.Minute, printer)
+		o.requireActive("a")
+
+		o.pass(10*time.Second, server)
+		o.unplugged.Store(gatewayAddrs["b"], true)
+		o.pass(2*time.Minute, printer)
+		o.requireActive("a")
+	})
+}
+
+func TestOnlyGatewayStaysInDoubt(t *testing.T) {
+	inOffice(t, []string{"a"}, func(o *office) {
+		o.unplugged.Store(server, true)
+		o.pass(time.Minute, server) // this address has never responded
+		o.requireActive("a")
+		o.pass(10*time.Second, printer)
+		o.unplugged.Store(printer, true)
+		o.pass(2 * time.Minute) // an idle LAN is not probed
+		o.requireActive("a")
+		o.pass(time.Minute, printer)
+		o.requireActive("a", "a")
+		o.unplugged.Clear()
+		o.pass(12 * time.Second)
+		o.requireActive("a")
+	})
+}
+
+func TestRemovedRouteOpensNothing(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		_, err := c.nodes["a"].Parts().Networks.Create(t.Context(), network.Network{Name: "shop"})
+		require.NoError(t, err)
+		requireRestrictions := func(want hostnet.Restrictions) {
+			t.Helper()
+			require.Equal(t, want, c.Host("a").Restrictions())
+			c.Host("a").Reboot()
+			c.join("a")
+			require.Equal(t, want, c.Host("a").Restrictions(), "after a reboot")
+			time.Sleep(10 * time.Second)
+		}
+		requireRestrictions(hostnet.Restrictions{})
+		inShop, exit := node.Route{Prefix: officeLAN, Network: "shop"}, node.Route{Prefix: netip.MustParsePrefix("0.0.0.0/0")}
+		c.addRoute("a", inShop)
+		c.removeRoute("a", inShop)
+		requireRestrictions(hostnet.Restrictions{Outbound: true})
+
+		// The exit gateway of the default network refuses the subnet of another host's route.
+		c.addRoute("a", exit)
+		c.addRoute("b", inShop)
+		require.Empty(t, c.subjects("a", problem.RouteStillClosed))
+		c.removeRoute("b", inShop)
+		requireRestrictions(hostnet.Restrictions{Outbound: true, Inbound: true, NoExit: []netip.Prefix{officeLAN}})
+		require.Equal(t, []string{officeLAN.String()}, c.subjects("a", problem.RouteStillClosed))
+		c.addRoute("a", exit)
+		require.Empty(t, c.subjects("a", problem.RouteStillClosed))
+
+		c.removeRoute("a", exit)
+		requireRestrictions(hostnet.Restrictions{Outbound: true, Inbound: true})
+		require.NoError(t, c.nodes["a"].Close())
+		require.NoError(t, c.Host("a").Reset(t.Context(), node.Config{}))
+		c.join("a")
+		require.Zero(t, c.Host("a").Restrictions())
+	})
+}
