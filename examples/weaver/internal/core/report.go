@@ -79,6 +79,7 @@ func bridgeStatus(st node.Status, masquerade bool) api.BridgeStatus {
 		Addresses: st.Addresses, Trouble: st.AddressTrouble, Repairs: h.Repairs, Faults: h.Faults, Missing: st.Missing,
 		Firewall: api.FirewallStatus{
 			Exposed: h.Firewall.Exposed, Masquerade: masquerade, Repairs: h.Firewall.Repairs, Trouble: h.Firewall.Warnings, Warnings: warnings,
+			Restricted: h.Firewall.Restricted,
 		},
 	}
 }

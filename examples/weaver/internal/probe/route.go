@@ -6,10 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -26,7 +24,7 @@ func (r *run) testRoute(ctx context.Context, conn mesh.ConnStatus) {
 	if i < 0 || !r.report.Bridge.Firewall.Masquerade || !to.Addr().IsGlobalUnicast() {
 		return
 	}
-	if isGateway(r.report) { // it forwards only for its routes and its attachments, and a probe is neither
+	if r.report.Bridge.Firewall.Restricted { // it forwards only for its routes and its attachments, and a probe is neither
 		return
 	}
 	direct, err := (&net.Dialer{Timeout: r.patience}).DialContext(ctx, "tcp", to.String())
@@ -45,11 +43,4 @@ func (r *run) testRoute(ctx context.Context, conn mesh.ConnStatus) {
 		result.Outcome = verdict(ctx, Lost)
 	}
 	r.add(result)
-}
-
-// isGateway reports whether this host offers a subnet route.
-func isGateway(r api.Report) bool {
-	return slices.ContainsFunc(r.Routes, func(route network.Route) bool {
-		return slices.ContainsFunc(route.Gateways, func(g network.Gateway) bool { return g.Peer == r.Router.Name })
-	})
 }
