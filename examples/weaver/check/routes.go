@@ -23,10 +23,14 @@ func checkRoutes(_ context.Context, _ *Config, r api.Report) (list []Result) {
 			continue
 		}
 		active := route.Gateways[0]
-		add(OK, "%s has the gateway %s", route, name(active))
+		if active.Doubt == "" {
+			add(OK, "%s has the gateway %s", route, name(active))
+		} else {
+			add(Warning, "%s may not be able to serve the route %s: %s", name(active), route, active.Doubt)
+		}
 		for _, g := range route.Gateways[1:] {
-			if g.Problem != "" {
-				add(Warning, "%s cannot take over the route %s: %s", name(g), route, g.Problem)
+			if reason := cmp.Or(g.Problem, g.Doubt); reason != "" {
+				add(Warning, "%s cannot take over the route %s: %s", name(g), route, reason)
 			}
 			if g.NoMasquerade != active.NoMasquerade || g.Inbound != active.Inbound {
 				add(Warning, "%s and %s have different options for the route %s", name(active), name(g), route)

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -31,22 +32,47 @@ func Routes(r api.Report) string {
 		}
 	}
 	_ = w.Flush() // a strings.Builder does not fail
-	for _, text := range r.RouteConflicts {
+	for _, text := range routeConflicts(r) {
 		fmt.Fprintln(&b, "WARNING:", OneLine(text))
 	}
+	if r.Bridge.Firewall.Restricted && !slices.ContainsFunc(r.Routes, func(route network.Route) bool {
+		return slices.ContainsFunc(route.Gateways, func(g network.Gateway) bool { return g.Peer == r.Router.Name })
+	}) {
+		fmt.Fprintln(&b, "NOTE: this host was a gateway, and still forwards only for its own containers; `weaver expose` lifts that restriction")
+	}
 	return b.String()
+}
+
+// routeConflicts returns one line for each cause of a conflict, because a subnet of the host affects all containers.
+func routeConflicts(r api.Report) (list []string) {
+	affected := map[string]int{}
+	for _, text := range r.RouteConflicts {
+		_, cause, _ := strings.Cut(text, ": ")
+		affected[cause]++
+	}
+	for _, text := range r.RouteConflicts {
+		id, cause, _ := strings.Cut(text, ": ")
+		if count := affected[cause]; count == 1 {
+			list = append(list, text)
+		} else if count > 1 {
+			list = append(list, fmt.Sprintf("%s (and %d more): %s", id, count-1, cause))
+		}
+		delete(affected, cause)
+	}
+	return list
 }
 
 func gatewayName(g network.Gateway) string { return OneLine(cmp.Or(g.Nickname, g.Peer.String())) }
 
 func gatewayState(route network.Route, i int) string {
-	switch problem := route.Gateways[i].Problem; {
-	case problem != "":
-		return OneLine(problem)
-	case i == 0:
-		return "active"
+	g, state := route.Gateways[i], "standby"
+	if i == 0 {
+		state = "active"
 	}
-	return "standby"
+	if g.Doubt != "" {
+		state += ", but " + g.Doubt
+	}
+	return OneLine(cmp.Or(g.Problem, state))
 }
 
 func describeGateways(route network.Route) string {
@@ -62,7 +88,7 @@ func routeSummary(r api.Report) string {
 	for _, route := range r.Routes {
 		text += field("Route", fmt.Sprintf("%s via %s", route, describeGateways(route)))
 	}
-	return text + trouble(append(routeProblems(r), r.RouteConflicts...)...)
+	return text + trouble(append(routeProblems(r), routeConflicts(r)...)...)
 }
 
 // routeProblems describes the routes whose packets are refused.

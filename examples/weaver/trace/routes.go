@@ -62,7 +62,7 @@ func (a *Agent) explainGateway(e *explanation, report api.Report, r watchRequest
 			continue
 		}
 		own, _ := a.attachment(report, g.Via.Addr())
-		p := Point{Kind: Gateway, Name: route.Prefix.String(), Text: "forwarded and masqueraded", Fault: g.Problem, Hint: firewallHint(report)}
+		p := Point{Kind: Gateway, Name: route.Prefix.String(), Text: "forwarded and masqueraded", Fault: g.Problem, Hint: cmp.Or(g.Doubt, firewallHint(report))}
 		if g.NoMasquerade {
 			p.Text = fmt.Sprintf("forwarded; the subnet needs a route to %s via this host", g.Via.Masked())
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
+	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/ipam/network"
 )
 
 func TestRoutes(t *testing.T) {
@@ -51,6 +54,66 @@ func TestRoutesForPods(t *testing.T) {
 	s.cloud.peers = append(s.cloud.peers, "--routes=none")
 	s.cloud.run(weaverPath(t))
 	awaitCall(t, web, printer, "refused")
+}
+
+// TestRoutesOnSharedHosts covers hosts whose own subnets overlap a route, a lost LAN, and the end of a route.
+func TestRoutesOnSharedHosts(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	s := newTwoSites(t, "--mode=bridge")
+	first, second := s.gateways[0], s.gateways[1]
+	web := s.cloud.tenant("web", api.AttachRequest{})
+	addEth0(s.cloud.host, web.Namespace, 1)
+
+	// The cloud has a LAN with the office's numbers.
+	twin, err := s.lab.Host("twin")
+	require.NoError(t, err)
+	_, err = s.lab.Link(s.cloud.Host, twin, lab.LinkConfig{A: netip.MustParsePrefix("192.168.7.9/24"), B: netip.MustParsePrefix(printer + "/24")})
+	require.NoError(t, err)
+	routeVia(t, twin.Namespace, "0.0.0.0/0", "192.168.7.9")
+	serveSite(t, twin.Namespace, "twin", "")
+	first.says("route", "add", officeLAN)
+	first.says("route", "add", officeLAN6)
+	s.cloud.awaitRoutes("WARNING: web", "its host's subnet "+officeLAN)
+	awaitCall(t, web, printer, "twin 172.17.1.2")
+	first.says("route", "add", printer)
+	awaitCall(t, web, printer, "office 192.168.7.1")
+	awaitCall(t, web, printer6, "office fd07::1")
+
+	second.says("route", "add", printer)
+	second.says("route", "add", officeLAN6)
+	s.cloud.awaitRoutes(officeLAN6, "office2", "standby")
+	waitFor(t, func() bool { // until the gateways have found each other on the LAN, a failover takes up to a minute
+		var table []netlink.Neigh
+		_ = first.Do(func() (err error) { table, err = netlink.NeighList(0, netlink.FAMILY_V6); return err })
+		return slices.ContainsFunc(table, func(n netlink.Neigh) bool { return n.IP.String() == "fd07::2" && n.HardwareAddr != nil })
+	})
+	require.NoError(t, s.lanPorts[0].Cut())
+	awaitCall(t, web, printer, "office 192.168.7.2")
+	awaitCall(t, web, printer6, "office fd07::2")
+	s.cloud.awaitRoutes(officeLAN, "office1", "active, but no neighbour responds")
+	require.NoError(t, s.lanPorts[0].Heal())
+	s.cloud.awaitRoutes(printer+"/32", "office1", "standby")
+	s.cloud.awaitRoutes(officeLAN6, "office1", "standby")
+
+	// A container of another host tries to use the former gateway as its router.
+	other := s.cloud.tenant("other", api.AttachRequest{Routes: "none"})
+	for _, route := range first.report().Routes {
+		if i := slices.IndexFunc(route.Gateways, func(g network.Gateway) bool { return g.Nickname == "office1" }); i >= 0 {
+			routeVia(t, other.Namespace, netip.PrefixFrom(route.Prefix.Addr(), 0).String(), route.Gateways[i].Via.Addr().String())
+			first.says("route", "remove", route.Prefix.String())
+		}
+	}
+	for range 2 {
+		require.Contains(t, first.says("route", "list"), "this host was a gateway")
+		awaitCall(t, other, printer, "refused")
+		awaitCall(t, other, printer6, "refused")
+		first.run(weaverPath(t))
+	}
+	awaitCall(t, first.tenant("own", api.AttachRequest{DefaultRoute: true}), partner, "office 192.168.7.1")
+	first.says("expose")
+	awaitCall(t, other, printer, "office 192.168.7.1")
+	awaitCall(t, other, printer6, "office fd07::1")
 }
 
 const releaseWithoutRoutes = "8551eccb"
@@ -113,6 +176,7 @@ func (s *twoSites) checkSubnet(web *tenant) {
 	addEth0(s.gateways[1].host, local.Namespace, 2)
 	routeVia(t, s.machine.Namespace, "172.17.2.0/24", "192.168.7.2")
 	awaitCall(t, local, printer, "office 172.17.2.2")
+	s.gateways[1].awaitRoutes("WARNING: local", "its host's subnet "+officeLAN)
 	configureLink(t, local.Namespace, "eth0", "192.168.7.130/25")
 	s.gateways[1].awaitRoutes("WARNING: local", "192.168.7.128/25")
 }

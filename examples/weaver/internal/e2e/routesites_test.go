@@ -40,6 +40,7 @@ type twoSites struct {
 	cloud    *member
 	gateways []*member
 	uplinks  []*lab.Link // of the gateways
+	lanPorts []*lab.Link // of the gateways
 	machine  *lab.Host
 }
 
@@ -71,8 +72,9 @@ func newTwoSites(t *testing.T, flags string) *twoSites {
 			serveSite(t, m.Namespace, "cloud", "")
 		} else {
 			s.gateways, s.uplinks = append(s.gateways, m), append(s.uplinks, uplink)
-			_, err = lan.Join(m.Host, netip.MustParsePrefix(fmt.Sprintf("192.168.7.%d/24", i+1)))
+			port, err := lan.Join(m.Host, netip.MustParsePrefix(fmt.Sprintf("192.168.7.%d/24", i+1)))
 			require.NoError(t, err)
+			s.lanPorts = append(s.lanPorts, port)
 			configureLink(t, m.Namespace, "eth1", fmt.Sprintf("fd07::%d/64", i+1))
 			routeVia(t, m.Namespace, "0.0.0.0/0", printer)
 			routeVia(t, m.Namespace, "::/0", printer6)
