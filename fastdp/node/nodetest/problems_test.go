@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -139,6 +140,26 @@ var provocations = map[problem.Code]provocation{
 		b := c.start("b", node.Config{Tune: func(s *node.Settings) { s.IPAM.Universe, s.Expose = netip.Prefix{}, false }})
 		require.NoError(t, a.Connect(false, "b"))
 		return b.Status().Mesh.Name.String() + "(b)", nil
+	},
+	problem.RouteInDoubt: func(t *testing.T, c *cluster) (string, func()) {
+		c.start("a", node.Config{})
+		var lost atomic.Bool
+		c.Host("a").JoinLAN(netip.PrefixFrom(gatewayAddrs["a"], 24), func(netip.Addr) bool { return !lost.Load() })
+		c.Host("a").SendToLAN(printer)
+		c.addRoute("a", node.Route{Prefix: officeLAN})
+		time.Sleep(time.Minute)
+		lost.Store(true)
+		c.Host("a").SendToLAN(printer)
+		return officeLAN.String(), func() { lost.Store(false) }
+	},
+	problem.RouteStillClosed: func(t *testing.T, c *cluster) (string, func()) {
+		_, err := c.start("a", node.Config{}).Parts().Networks.Create(t.Context(), network.Network{Name: "shop"})
+		require.NoError(t, err)
+		inShop, exit := node.Route{Prefix: officeLAN, Network: "shop"}, node.Route{Prefix: netip.MustParsePrefix("0.0.0.0/0")}
+		c.addRoute("a", exit)
+		c.addRoute("a", inShop)
+		c.removeRoute("a", inShop)
+		return officeLAN.String(), func() { c.addRoute("a", exit) }
 	},
 	problem.SubnetShared: func(t *testing.T, c *cluster) (string, func()) {
 		a := c.start("a", node.Config{})
