@@ -1,11 +1,9 @@
 package trace
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -14,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/rpc"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -50,7 +49,6 @@ const (
 const (
 	maxWatches = 8
 	maxWait    = 5 * time.Minute
-	minID      = 12 // least length of the beginning of a container's ID
 )
 
 // Agent runs the traces that are requested on this host, and takes part in traces that other hosts
@@ -69,7 +67,9 @@ func NewAgent(c Config) *Agent {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	a := &Agent{Config: c, watches: map[uint64]*watch{}}
-	rpc.Handle(c.RPC, methodFind, func(_ context.Context, _ peer.Name, text string) (any, error) { return a.find(text), nil })
+	rpc.Handle(c.RPC, methodFind, func(_ context.Context, _ peer.Name, text string) (any, error) {
+		return a.find(text, match.ForPeer), nil
+	})
 	rpc.Handle(c.RPC, methodWatch, func(ctx context.Context, _ peer.Name, r watchRequest) (any, error) {
 		reply, err := a.watch(r)
 		if err == nil && c.AwaitCaptures != nil {
@@ -94,69 +94,6 @@ func (a *Agent) attachment(r api.Report, addr netip.Addr) (att api.Attachment, f
 		return api.Attachment{ID: r.Router.Nickname, Port: r.Bridge.Name, Addresses: r.Bridge.Addresses}, true
 	}
 	return att, false
-}
-
-// find returns the endpoints on this host that a text names.
-func (a *Agent) find(text string) (list []Endpoint) {
-	r := a.Report()
-	add := func(att api.Attachment, addrs ...netip.Prefix) {
-		v4, v6 := overlayip.Split(addrs)
-		e := Endpoint{Addr: cmp.Or(cmp.Or(v4...), cmp.Or(v6...)).Addr(), Name: att.ID, Peer: r.Router.Name, Host: r.Router.Nickname}
-		if e.Addr.Is4() {
-			e.Addr6 = cmp.Or(v6...).Addr()
-		}
-		if e.Network = att.Network; isHost(att) {
-			e.Name = r.Router.Nickname
-		} else if len(att.Names) > 0 {
-			e.Name = att.Names[0]
-		} else if att.Pod != nil {
-			e.Name = att.Pod.String()
-		}
-		if err := within(att, func() error {
-			link, err := net.InterfaceByName(interfaceOf(att))
-			if err == nil && len(link.HardwareAddr) == len(e.MAC) {
-				e.MAC = overlay.MAC(link.HardwareAddr)
-			}
-			return err
-		}); err != nil {
-			a.Log.Debug("trace: MAC address unknown", "attachment", att.ID, "err", err)
-		}
-		list = append(list, e)
-	}
-	if addr, err := netip.ParseAddr(text); err == nil {
-		if att, found := a.attachment(r, addr); found {
-			add(att, netip.PrefixFrom(addr, addr.BitLen()))
-		}
-		return list
-	}
-	label, network := splitNetwork(r, text)
-	for _, att := range r.Attachments {
-		match := named(att, text)
-		if network != "" {
-			match = att.Network == network && (named(att, label) || isHost(att) && strings.EqualFold(label, r.Router.Nickname))
-		}
-		if match && len(att.Addresses) > 0 {
-			add(att, att.Addresses...)
-		}
-	}
-	if len(r.Bridge.Addresses) > 0 && strings.EqualFold(text, r.Router.Nickname) {
-		add(api.Attachment{ID: r.Router.Nickname, Port: r.Bridge.Name}, r.Bridge.Addresses...)
-	}
-	return list
-}
-
-// named reports whether a text names an attachment: by its ID or the beginning of it, a DNS name with or without the domain, or as
-// NAMESPACE/POD.
-func named(att api.Attachment, text string) bool {
-	text = strings.TrimSuffix(text, ".")
-	label, _, _ := strings.Cut(text, ".")
-	return text == att.ID || text == att.Container || len(text) >= minID && strings.HasPrefix(att.ID, text) ||
-		att.Pod != nil && text == att.Pod.String() ||
-		slices.ContainsFunc(att.Names, func(name string) bool {
-			name = strings.TrimSuffix(name, ".")
-			short, _, _ := strings.Cut(name, ".")
-			return strings.EqualFold(name, text) || strings.EqualFold(name, label) || strings.EqualFold(short, text)
-		})
 }
 
 // interfaceOf returns the name of an attachment's interface within its namespace.

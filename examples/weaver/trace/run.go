@@ -14,6 +14,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/capture"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/rpc"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh/peer"
@@ -94,7 +95,7 @@ func (a *Agent) locate(ctx context.Context, text string) (Endpoint, error) {
 	}
 	var silent []string
 	var registered []netip.Addr
-	found := a.find(text)
+	found := a.find(text, match.Attachments)
 	if len(found) == 0 && notAddress != nil && a.Resolve != nil {
 		registered = a.Resolve(text)
 	}
@@ -155,6 +156,7 @@ func (a *Agent) ask(ctx context.Context, text string) (found []Endpoint, silent 
 		calls.Go(func() {
 			var list []Endpoint
 			err := a.RPC.Call(ctx, m.Name, methodFind, text, &list)
+			list = a.dropLooseMatches(text, list)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {

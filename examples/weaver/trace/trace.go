@@ -24,8 +24,8 @@ import (
 
 // Request describes the packet to trace.
 type Request struct {
-	// From and To identify containers by attachment ID, DNS name or overlay address. To may be an
-	// address that no host claims.
+	// From and To identify containers by ID, DNS name, pod or overlay address, or by a network
+	// namespace of this host. To may be an address that no host claims.
 	From string `json:"from"`
 	To   string `json:"to"`
 	Protocol

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"path/filepath"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -92,45 +90,4 @@ func withContainerID(r api.AttachRequest, container string) api.AttachRequest {
 	}
 	r.ID = cmp.Or(r.ID, container)
 	return r
-}
-
-// absolute returns the path of a network namespace as the daemon needs it, which has another working directory, and names as they are.
-func absolute(netns string) string {
-	if netns = input.Trim(netns); !strings.Contains(netns, "/") {
-		return netns
-	}
-	path, err := filepath.Abs(netns)
-	if err != nil {
-		return netns
-	}
-	return path
-}
-
-func newDetach() *cobra.Command {
-	var r api.DetachRequest
-	cmd := &cobra.Command{
-		Use:   "detach [CONTAINER]",
-		Short: "Disconnect a container from the network",
-		Long: `Remove a container's interface and release its addresses and DNS names.
-
-CONTAINER is the name or ID of a Docker container, or a network namespace given by its name, its
-path or the ID of a process in it.`,
-		Example: `  weaver detach web
-  weaver detach --id web/eth1`,
-		Args: cobra.MaximumNArgs(1),
-	}
-	cmd.Flags().StringVar(&r.ID, "id", "", "select the attachment by its ID; required if the container has several")
-	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) error {
-		r.NetNS = absolute(strings.Join(args, ""))
-		if (r.NetNS == "") == (r.ID == "") {
-			return errors.New("specify either a container or --id, but not both")
-		}
-		err := client.Detach(ctx, r)
-		if err != nil && r.ID == "" {
-			if c, _ := lookUpContainer(ctx, r.NetNS); c.NetNS != "" {
-				return client.Detach(ctx, api.DetachRequest{NetNS: c.NetNS})
-			}
-		}
-		return err
-	})
 }

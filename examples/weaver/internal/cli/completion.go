@@ -44,7 +44,7 @@ func addCompletions(cmd *cobra.Command) {
 		cmd.ValidArgsFunction = fromReport(func(r api.Report) []string { return r.Targets })
 	case "rmpeer":
 		cmd.ValidArgsFunction = fromReport(unreachablePeers)
-	case "trace", "inspect":
+	case "trace", "inspect", "flows", "ps":
 		cmd.ValidArgsFunction = fromReport(containerNames)
 	case "attach", "detach", "check-env": // the argument can be a path
 	default:

@@ -12,44 +12,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/container"
-	"github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/weave"
-	"github.com/overweave/overweave/internal/host/namespace"
 )
-
-// lookUpContainer finds a running Docker container. It returns the zero Container, and no error,
-// if ref is a network namespace.
-func lookUpContainer(ctx context.Context, ref string) (c container.Container, err error) {
-	ref = input.Trim(ref)
-	_, none := namespace.Resolve(ref)
-	if !errors.Is(none, namespace.ErrNotFound) {
-		return c, nil
-	}
-	if c, err = (docker.Engine{}).Find(ctx, ref); err != nil { // the container may run on another host
-		return container.Container{}, fmt.Errorf("%w; %w", none, err)
-	}
-	if c.NetNS == "" {
-		return c, fmt.Errorf("container %s is not running (state: %s)", ref, c.State)
-	}
-	return c, nil
-}
-
-// containerID returns the ID of a running Docker container, and any other text as it is.
-func containerID(ctx context.Context, ref string) string {
-	if c, _ := lookUpContainer(ctx, ref); c.NetNS != "" {
-		return c.ID
-	}
-	return ref
-}
 
 // withHost is like withClient for a command that works on this host and its containers.
 func withHost(cmd *cobra.Command, run func(ctx context.Context, h weave.Host, args []string) error) *cobra.Command {
 	bridge := cmd.Flags().String("weave-bridge", "weave", "name of the host's bridge")
 	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) error {
 		client.Strict = true
-		return run(ctx, weave.Host{Client: client, Bridge: *bridge, Containers: docker.Engine{}, Warnings: cmd.ErrOrStderr()}, args)
+		return run(ctx, weave.Host{Client: client, Bridge: *bridge, Containers: finder{client}, Warnings: cmd.ErrOrStderr()}, args)
 	})
 }
 
@@ -137,13 +109,13 @@ func newNameCommand(remove bool) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dns-add [ADDRESS...] [CONTAINER]",
 		Short: "Register a DNS name",
-		Long:  "Register a DNS name for a container, or for addresses that belong to no container.",
+		Long:  "Register a DNS name for a container, or for addresses that belong to no container.\n\n" + containerHelp,
 		Example: `  weaver dns-add web --name shop
   weaver dns-add 192.0.2.7 --name printer`,
 	}
 	if remove {
 		cmd.Use, cmd.Short = "dns-remove [ADDRESS...] [CONTAINER]", "Remove DNS names"
-		cmd.Long = "Remove DNS names from a container, or from addresses that belong to no container."
+		cmd.Long = "Remove DNS names from a container, or from addresses that belong to no container.\n\n" + containerHelp
 		cmd.Example = "  weaver dns-remove web --name shop"
 	}
 	name := cmd.Flags().String("name", "", "DNS name (default: the container's host name for dns-add, all names for dns-remove)")

@@ -24,7 +24,9 @@ func newFlows() *cobra.Command {
 		Short: "Show the connections between containers",
 		Long: `Show the open and recent connections of all hosts that run with --flow-records. NAME selects the
 connections from or to a container, pod, workload, Compose service, Service, address or CIDR. A name
-may start with its namespace or Compose project and a slash.`,
+may start with its namespace or Compose project and a slash.
+
+` + containerHelp,
 		Example: `  weaver flows
   weaver flows --from shop/web --port 5432
   weaver flows --denied --follow
@@ -47,6 +49,11 @@ may start with its namespace or Compose project and a slash.`,
 		query, err := flowQuery(cmd, "with", args, "from", "to", "namespace", "host", "port", "protocol", "denied", "since", "limit")
 		if err != nil {
 			return err
+		}
+		for _, end := range []string{"from", "to", "with"} {
+			if query.Has(end) {
+				query.Set(end, absoluteIfFile(query.Get(end)))
+			}
 		}
 		var table flows.Table
 		show := func(r flows.Result) error {

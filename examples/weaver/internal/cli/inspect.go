@@ -21,15 +21,14 @@ func newInspect() *cobra.Command {
 		Long: `Show a container's interfaces, addresses, names, services, routes, network policies, entries in
 the kernel's data path, and counters. The container must be on this host.
 
-CONTAINER is a container's name or ID, [NAMESPACE/]POD, a DNS name, an address on the overlay
-network, or a network namespace.`,
+` + containerHelp,
 		Example: `  weaver inspect db
   weaver inspect --json shop/db-0`,
 		Args: cobra.ExactArgs(1),
 	}
 	asJSON := cmd.Flags().Bool("json", false, "print the result as JSON")
 	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) error {
-		request := inspect.Request{Container: containerID(ctx, args[0])}
+		request := inspect.Request{Container: containerRef(ctx, args[0])}
 		var result inspect.Result
 		err := client.Call(ctx, http.MethodPost, "/inspect", request, &result)
 		switch {

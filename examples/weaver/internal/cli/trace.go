@@ -1,29 +1,33 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/trace"
 )
 
 func newTrace() *cobra.Command {
 	var r trace.Request
 	cmd := &cobra.Command{
-		Use:   "trace FROM TO [icmp|tcp/PORT|udp/PORT]",
+		Use:   "trace FROM TO[:PORT] [icmp|tcp/PORT|udp/PORT]",
 		Short: "Follow a packet between two containers",
 		Long: `Send a probe from one container to another, on any hosts, and show where it goes. If it is dropped,
 trace says where and why. The exit status is 1 unless the packet is known to have arrived.
 
-FROM and TO are DNS names, container IDs, NAMESPACE/POD, or addresses on the overlay network.`,
-		Example: `  weaver trace web db tcp/5432
-  weaver trace --live web db tcp/5432
+` + containerHelp,
+		Example: `  weaver trace web db:5432
+  weaver trace --live web db udp/53
   weaver trace --size 1376 web db`,
 		Args: cobra.RangeArgs(2, 3),
 	}
@@ -33,11 +37,10 @@ FROM and TO are DNS names, container IDs, NAMESPACE/POD, or addresses on the ove
 	cmd.Flags().BoolVarP(&r.IPv6, "ipv6", "6", false, "use the containers' IPv6 addresses")
 	asJSON := cmd.Flags().Bool("json", false, "print the result as JSON")
 	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) (err error) {
-		r.From, r.To = containerID(ctx, args[0]), containerID(ctx, args[1])
-		r.Protocol, err = trace.ParseProtocol(strings.Join(args[2:], ""))
-		if err != nil {
+		if r.To, r.Protocol, err = parseDestination(args[1], strings.Join(args[2:], "")); err != nil {
 			return err
 		}
+		r.From, r.To = containerRef(ctx, args[0]), containerRef(ctx, r.To)
 		client.Waiting = nil // a trace takes seconds
 		var result trace.Result
 		if err := client.Call(ctx, http.MethodPost, "/trace", r, &result); err != nil {
@@ -53,4 +56,19 @@ FROM and TO are DNS names, container IDs, NAMESPACE/POD, or addresses on the ove
 		}
 		return err
 	})
+}
+
+// withPort matches HOST:PORT[/PROTOCOL]. An IPv6 address needs brackets, so "fd00::80" has no port.
+var withPort = regexp.MustCompile(`^(?:\[(.+)\]|([^:]+)):(\d+)(?:/(\w+))?$`)
+
+// parseDestination parses the arguments that follow the source of a trace. The protocol may be empty.
+func parseDestination(to, protocol string) (string, trace.Protocol, error) {
+	if m := withPort.FindStringSubmatch(input.Trim(to)); m != nil {
+		if strings.ContainsAny(protocol, "0123456789") || protocol != "" && m[4] != "" {
+			return "", trace.Protocol{}, fmt.Errorf("%q already has a port; omit %q", to, protocol)
+		}
+		to, protocol = m[1]+m[2], cmp.Or(m[4], protocol, "tcp")+"/"+m[3]
+	}
+	p, err := trace.ParseProtocol(protocol)
+	return to, p, err
 }

@@ -27,6 +27,10 @@ const (
 type Filter struct {
 	// From, To and With match the source, the destination or either end; see matchEnd.
 	From, To, With string
+	// Containers maps the values of From, To and With to the containers that they name in other ways, such
+	// as by an ID. Each container is an address and the name of its owner, because an earlier owner of the
+	// address must not match. Hosts that run release 0.5 ignore this field.
+	Containers map[string][]flowlog.Endpoint `json:",omitempty"`
 	// Namespace and Host match either end.
 	Namespace, Host string
 	// Port matches the port of the destination or of its Service.
@@ -118,7 +122,7 @@ func parsePrefix(text string) netip.Prefix {
 
 // matcher returns a function that applies the filter to the names and addresses of an edge.
 func (f Filter) matcher() func(*Edge) bool {
-	from, to, with := matchEnd(f.From), matchEnd(f.To), matchEnd(f.With)
+	from, to, with := f.matchEnd(f.From), f.matchEnd(f.To), f.matchEnd(f.With)
 	either := func(want, a, b string) bool {
 		return want == "" || strings.EqualFold(want, a) || strings.EqualFold(want, b)
 	}
@@ -135,7 +139,7 @@ func (f Filter) matcher() func(*Edge) bool {
 // container, pod, Kubernetes workload, Compose service or Service, with or without the namespace or
 // Compose project and a slash in front.
 // A service of the overlay matches by its DNS name, with or without the domain and the network.
-func matchEnd(text string) func(*flowlog.Endpoint, flowlog.Service) bool {
+func (f Filter) matchEnd(text string) func(*flowlog.Endpoint, flowlog.Service) bool {
 	prefix := parsePrefix(text)
 	scope, name, scoped := strings.Cut(text, "/")
 	is := func(hasScope, hasName string) bool {
@@ -148,6 +152,9 @@ func matchEnd(text string) func(*flowlog.Endpoint, flowlog.Service) bool {
 	return func(e *flowlog.Endpoint, s flowlog.Service) bool {
 		if text == "" || prefix.IsValid() {
 			return text == "" || prefix.Contains(e.Addr) || prefix.Contains(s.Addr.Addr())
+		}
+		if slices.ContainsFunc(f.Containers[text], func(c flowlog.Endpoint) bool { return c.Addr == e.Addr && c.Name == e.Name }) {
+			return true
 		}
 		_, workload, _ := strings.Cut(e.Workload, "/")
 		return is(e.Namespace, e.Name) || is(e.Namespace, workload) || isPath(e.Workload) || isPath(e.Compose) || isPath(s.Name) ||

@@ -320,6 +320,11 @@ func TestFilter(t *testing.T) {
 				require.Len(t, r.Records(t.Context(), f).Records, want, query)
 			}
 		}
+		source := r.Records(t.Context(), Filter{}).Records[0].Source
+		byID := Filter{From: "0123abcd", Containers: map[string][]flowlog.Endpoint{"0123abcd": {source}}}
+		require.Len(t, r.Records(t.Context(), byID).Records, 1)
+		byID.Containers["0123abcd"][0].Name = "the next owner of the address"
+		require.Empty(t, r.Records(t.Context(), byID).Records)
 	})
 	for query := range strings.FieldsSeq("port=0 port=65536 limit=4001 limit=-1 protocol=http since=5 since=-1s denied=maybe from= to=10.0.0.0/33 colour=red") {
 		values, _ := url.ParseQuery(query)

@@ -2,7 +2,6 @@
 package inspect
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -72,16 +72,17 @@ type Policies struct {
 // Container describes the container that a request names. It must run in the daemon's network namespace.
 // The enforcer may be nil.
 func Container(ctx context.Context, r Request, report api.Report, enforcer *enforce.Enforcer) (Result, error) {
-	attachments, err := find(report, input.Trim(r.Container))
+	found, err := match.Container(report, input.Trim(r.Container))
 	if err != nil {
 		return Result{}, err
 	}
+	attachments := match.Interfaces(report, found[0])
 	// A network that the container has left keeps its attachment for the grace period.
-	if current := filter(attachments, func(att api.Attachment) bool { return att.Health != api.Exited }); len(current) > 0 {
+	if current := slices.DeleteFunc(slices.Clone(attachments), func(att api.Attachment) bool { return att.Health == api.Exited }); len(current) > 0 {
 		attachments = current
 	}
 	first := attachments[0]
-	result := Result{Container: containerID(first), Host: report.Router.Nickname}
+	result := Result{Container: match.ContainerID(first), Host: report.Router.Nickname}
 	if first.Pod != nil {
 		result.Container, result.Policies = first.Pod.String(), policiesOf(*first.Pod, enforcer)
 	}
@@ -115,10 +116,6 @@ func (r *Result) explainRoutes(report api.Report) {
 			}
 		}
 	}
-}
-
-func containerID(att api.Attachment) string {
-	return cmp.Or(att.Container, overlayip.ParseOwner(att.ID).Container)
 }
 
 // namesOf returns the DNS names of an attachment's addresses, including names that were added later.

@@ -3,9 +3,13 @@ package flowrecords
 import (
 	"context"
 	"net/http"
+	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/internal/flows"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
+	"github.com/overweave/overweave/fastdp/flowlog"
 )
 
 func (f *Feature) addRoutes(mux *http.ServeMux) {
@@ -18,6 +22,7 @@ func (f *Feature) addRoutes(mux *http.ServeMux) {
 			case !f.cfg.Enabled():
 				http.Error(w, "flow records are off on this host; start the daemon with --flow-records", http.StatusUnprocessableEntity)
 			default:
+				filter.Containers = f.containers(filter.From, filter.To, filter.With)
 				serve(w, r, filter)
 			}
 		})
@@ -40,4 +45,26 @@ func (f *Feature) addRoutes(mux *http.ServeMux) {
 			return cluster.Follow(r.Context(), filter, func(result flows.Result) error { return send(result) })
 		})
 	})
+}
+
+// containers returns the value of [flows.Filter.Containers] for the names in a filter.
+func (f *Feature) containers(names ...string) map[string][]flowlog.Endpoint {
+	if names = slices.DeleteFunc(names, func(name string) bool { return name == "" }); len(names) == 0 {
+		return nil
+	}
+	report, found := f.core.Report(), map[string][]flowlog.Endpoint{}
+	for _, name := range names {
+		add := func(addr netip.Addr) {
+			found[name] = append(found[name], flowlog.Endpoint{Addr: addr, Identity: f.directory.lookup(addr).Identity})
+		}
+		for _, att := range match.Attachments(report, name) {
+			for _, prefix := range att.Addresses {
+				add(prefix.Addr())
+			}
+		}
+		for _, record := range match.Records(report, name) { // of the containers on other hosts too
+			add(record.Addr)
+		}
+	}
+	return found
 }

@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/match"
+	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/host/namespace"
+)
+
+func newDetach() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "detach [CONTAINER]",
+		Short: "Disconnect a container from the network",
+		Long:  "Remove a container's interface and release its addresses and DNS names.\n\n" + containerHelp,
+		Example: `  weaver detach web
+  weaver detach --id web/eth1`,
+		Args: cobra.MaximumNArgs(1),
+	}
+	flag := cmd.Flags().String("id", "", "select the attachment by its ID; required if the container has several")
+	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) (err error) {
+		ref, id := absoluteIfFile(strings.Join(args, "")), input.Trim(*flag)
+		if (ref == "") == (id == "") {
+			return errors.New("specify either a container or --id, but not both")
+		}
+		if id == "" {
+			return detachContainer(ctx, client, ref)
+		}
+		return client.Detach(ctx, api.DetachRequest{ID: id})
+	})
+}
+
+// detachContainer removes the attachment that ref names. If ref is a network namespace or a Docker container,
+// no other container is considered. Otherwise a repeated command would detach a replica with that DNS name.
+func detachContainer(ctx context.Context, client *api.Client, ref string) error {
+	err := client.Detach(ctx, api.DetachRequest{NetNS: ref})
+	if err == nil || !errors.Is(err, api.ErrNotAttached) && !strings.Contains(err.Error(), namespace.ErrNotFound.Error()) {
+		return err
+	}
+	switch c, unknown := lookUpContainer(ctx, ref); {
+	case c.NetNS != "":
+		return client.Detach(ctx, api.DetachRequest{NetNS: c.NetNS})
+	case c.ID != "":
+		ref = c.ID // the container has stopped, but its addresses may still be reserved
+	case unknown == nil:
+		return err
+	}
+	report, err := client.Report(ctx)
+	if err != nil {
+		return err
+	}
+	report.Attachments = slices.DeleteFunc(report.Attachments, func(att api.Attachment) bool {
+		return strings.HasPrefix(att.ID, overlayip.HostNetworkPrefix) // "network hide" removes the host's interfaces
+	})
+	found, err := match.Container(report, ref)
+	if err != nil {
+		return err
+	}
+	if len(found) > 1 {
+		var ids []string
+		for _, att := range found {
+			ids = append(ids, att.ID)
+		}
+		return fmt.Errorf("%s has %d attachments (%s); specify one with --id", ref, len(ids), strings.Join(ids, ", "))
+	}
+	return client.Detach(ctx, api.DetachRequest{ID: found[0].ID})
+}
