@@ -20,26 +20,43 @@ import (
 // shortID is the length of names in the list of containers.
 const shortID = 12
 
-// List returns one line for each interface connected to the bridge, with its name, MAC address and
-// IP addresses. If refs is empty, it lists the bridge and all containers. Otherwise it lists the
-// given containers under the given names. It inspects the network namespaces directly, so it works
-// without a daemon.
+// Interface is an interface that is connected to the bridge.
+type Interface struct {
+	// Container is the ID of the container, the name by which the caller asked for it, or "weave:expose" for the host.
+	Container string         `json:"container"`
+	Pod       *api.Pod       `json:"pod,omitempty"`
+	MAC       string         `json:"mac"`
+	Addresses []netip.Prefix `json:"addresses,omitempty"`
+}
+
+// List returns one line for each of [Host.Interfaces], with its name, MAC address and IP addresses.
 func (h Host) List(ctx context.Context, refs []string) (string, error) {
-	bridge, err := h.bridgeLine()
+	list, err := h.Interfaces(ctx, refs)
+	var b strings.Builder
+	for _, iface := range list {
+		b.WriteString(iface.line())
+	}
+	return b.String(), err
+}
+
+// Interfaces returns the interfaces that are connected to the bridge. If refs is empty, it lists the bridge
+// and all containers. Otherwise it lists the given containers under the given names. It inspects the
+// network namespaces directly, so it works without a daemon.
+func (h Host) Interfaces(ctx context.Context, refs []string) (list []Interface, err error) {
+	bridge, err := h.bridgeInterface()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	all, err := device.Containers(h.Bridge) // it looks into all network namespaces
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if len(refs) == 0 {
-		return bridge + h.listAll(ctx, all), nil
+		return append([]Interface{bridge}, h.describeAll(ctx, all)...), nil
 	}
-	var b strings.Builder
 	for _, ref := range refs {
 		if ref == exposeOwner {
-			b.WriteString(bridge)
+			list = append(list, bridge)
 			continue
 		}
 		c, err := h.findRunning(ctx, ref)
@@ -47,43 +64,42 @@ func (h Host) List(ctx context.Context, refs []string) (string, error) {
 			continue
 		}
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		found, err := within(all, c)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		for _, iface := range found {
-			b.WriteString(listLine(ref, iface.MAC, h.shown(iface.Addresses, iface.Addresses6)))
+			list = append(list, Interface{Container: ref, MAC: iface.MAC, Addresses: h.shown(iface.Addresses, iface.Addresses6)})
 		}
 	}
-	return b.String(), nil
+	return list, nil
 }
 
-// listAll returns a line for each interface, sorted by name.
-func (h Host) listAll(ctx context.Context, found []device.Container) string {
+// describeAll names the interfaces, and sorts them by name.
+func (h Host) describeAll(ctx context.Context, found []device.Container) []Interface {
 	report, _ := h.Client.Report(ctx) // empty without a daemon
 	known := map[string]api.Attachment{}
 	for _, att := range report.Attachments {
 		known[att.Port] = att
 	}
-	lines := make([]string, len(found))
+	list := make([]Interface, len(found))
 	for i, c := range found {
 		att := known[c.Port]
-		c.Addresses = h.shown(c.Addresses, c.Addresses6)
-		lines[i] = listLine(cmp.Or(container.ID(c.PID), att.ID, c.Port), c.MAC, c.Addresses)
-		if att.Pod != nil && h.Client.Strict { // scripts expect container IDs from the weave command
-			lines[i] = escape.Line(att.Pod.String()) + interfaceText(c.MAC, c.Addresses)
+		list[i] = Interface{Container: cmp.Or(container.ID(c.PID), att.ID, c.Port), MAC: c.MAC, Addresses: h.shown(c.Addresses, c.Addresses6)}
+		if h.Client.Strict { // scripts expect container IDs from the weave command
+			list[i].Pod = att.Pod
 		}
 	}
-	slices.Sort(lines)
-	return strings.Join(lines, "")
+	slices.SortFunc(list, func(a, b Interface) int { return strings.Compare(a.line(), b.line()) })
+	return list
 }
 
-func (h Host) bridgeLine() (string, error) {
+func (h Host) bridgeInterface() (Interface, error) {
 	addrs, err := device.Addresses(h.Bridge)
 	addrs6, err6 := device.Addresses6(h.Bridge)
-	return listLine(exposeOwner, device.BridgeAddr(h.Bridge).String(), h.shown(addrs, addrs6)), cmp.Or(err, err6)
+	return Interface{Container: exposeOwner, MAC: device.BridgeAddr(h.Bridge).String(), Addresses: h.shown(addrs, addrs6)}, cmp.Or(err, err6)
 }
 
 // shown returns the addresses to list. Scripts expect only IPv4 addresses from the weave command.
@@ -94,15 +110,14 @@ func (h Host) shown(v4, v6 []netip.Prefix) []netip.Prefix {
 	return slices.Concat(v4, v6)
 }
 
-// listLine returns a line of the list.
-func listLine(name, mac string, addrs []netip.Prefix) string {
-	return fmt.Sprintf("%.*s", shortID, escape.Line(name)) + interfaceText(mac, addrs)
-}
-
-// interfaceText returns the part of a line that follows the name.
-func interfaceText(mac string, addrs []netip.Prefix) string {
-	line := " " + mac
-	for _, addr := range addrs {
+// line returns a line of the list.
+func (i Interface) line() string {
+	line := fmt.Sprintf("%.*s", shortID, escape.Line(i.Container))
+	if i.Pod != nil {
+		line = escape.Line(i.Pod.String())
+	}
+	line += " " + i.MAC
+	for _, addr := range i.Addresses {
 		line += " " + addr.String()
 	}
 	return line + "\n"

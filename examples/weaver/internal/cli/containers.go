@@ -145,10 +145,20 @@ func newList() *cobra.Command {
 		Use:   "ps [CONTAINER...]",
 		Short: "List the containers on the network",
 		Long: `List this host's interfaces on the overlay network, each with its container, MAC address and IP
-addresses. This command works without a daemon.`,
+addresses. This command works without a daemon.
+
+` + containerHelp,
 		Example: "  weaver ps",
 	}
+	asJSON := addJSONFlag(cmd)
 	return withHost(cmd, func(ctx context.Context, h weave.Host, args []string) error {
+		if *asJSON {
+			list, err := h.Interfaces(ctx, args)
+			if err != nil {
+				return err
+			}
+			return printJSON(cmd, list)
+		}
 		text, err := h.List(ctx, args)
 		fmt.Fprint(cmd.OutOrStdout(), text)
 		return err

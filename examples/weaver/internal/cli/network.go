@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -29,13 +30,7 @@ Its containers exchange no traffic with the containers of other networks.`,
 	}
 	cmd.AddCommand(
 		newNetworkCreate(),
-		networkCommand("list", "List the named networks", cobra.NoArgs, func(cmd *cobra.Command, client *api.Client, _ []string) error {
-			report, err := client.Report(cmd.Context())
-			if err == nil {
-				_, err = io.WriteString(cmd.OutOrStdout(), status.Networks(report))
-			}
-			return err
-		}, "ls"),
+		newNetworkList(),
 		networkCommand("remove NETWORK", "Remove a network without containers, by name or ID", cobra.ExactArgs(1),
 			func(cmd *cobra.Command, client *api.Client, args []string) error {
 				return client.RemoveNetwork(cmd.Context(), args[0])
@@ -58,6 +53,45 @@ Its containers exchange no traffic with the containers of other networks.`,
 func networkCommand(use, short string, args cobra.PositionalArgs, run func(*cobra.Command, *api.Client, []string) error, aliases ...string) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short, Args: args, Aliases: aliases}
 	return withClient(cmd, func(_ context.Context, client *api.Client, args []string) error { return run(cmd, client, args) })
+}
+
+// listedNetwork is an element of the output of "network list --json".
+type listedNetwork struct {
+	network.Network
+	Attached int  `json:"attached"` // interfaces on this host
+	Conflict bool `json:"conflict"` // another network has the same name or an overlapping subnet
+}
+
+func newNetworkList() *cobra.Command {
+	var asJSON *bool
+	cmd := networkCommand("list", "List the named networks", cobra.NoArgs, func(cmd *cobra.Command, client *api.Client, _ []string) error {
+		report, err := client.Report(cmd.Context())
+		if err != nil {
+			return err
+		}
+		if *asJSON {
+			return printJSON(cmd, listNetworks(report))
+		}
+		_, err = io.WriteString(cmd.OutOrStdout(), status.Networks(report))
+		return err
+	}, "ls")
+	asJSON = addJSONFlag(cmd)
+	return cmd
+}
+
+func listNetworks(report api.Report) (list []listedNetwork) {
+	all := cmp.Or(report.Networks, new(network.Status))
+	for _, n := range all.Networks {
+		listed := listedNetwork{Network: n}
+		listed.Conflict = slices.ContainsFunc(all.Conflicts, func(pair [2]network.Network) bool { return slices.Contains(pair[:], n) })
+		for _, att := range report.Attachments {
+			if att.NetworkID == n.ID {
+				listed.Attached++
+			}
+		}
+		list = append(list, listed)
+	}
+	return list
 }
 
 func newNetworkCreate() *cobra.Command {

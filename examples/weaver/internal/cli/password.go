@@ -41,6 +41,7 @@ The exit status is 1 if some host has other passwords than this host, or does no
 		Example: "  weaver password status",
 		Args:    cobra.NoArgs,
 	}
+	asJSON := addJSONFlag(cmd)
 	return withClient(cmd, func(ctx context.Context, client *api.Client, _ []string) error {
 		s, err := security.Client{API: client}.Survey(ctx)
 		if err != nil {
@@ -54,6 +55,7 @@ The exit status is 1 if some host has other passwords than this host, or does no
 		}
 		w, different := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0), 0
 		fmt.Fprintln(w, "PEER\tNICKNAME\tSTATE\tPASSWORDS")
+		var list []listedPasswords
 		for _, p := range s.Peers {
 			state := "same"
 			switch {
@@ -65,12 +67,28 @@ The exit status is 1 if some host has other passwords than this host, or does no
 				state, different = "different", different+1
 			}
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Identity.Name, escape.Line(p.Nickname), state, passwordsText(p))
+			list = append(list, listedPasswords{p.Identity.Name, p.Nickname, state, p.Passwords, p.ReadOnly, p.Problem})
 		}
-		if err := w.Flush(); err != nil || different == 0 {
+		if *asJSON {
+			err = printJSON(cmd, list)
+		} else {
+			err = w.Flush()
+		}
+		if err != nil || different == 0 {
 			return err
 		}
 		return fmt.Errorf("%d of %d peers have other passwords or did not respond", different, len(s.Peers))
 	})
+}
+
+// listedPasswords is an element of the output of "password status --json".
+type listedPasswords struct {
+	Name      peer.Name `json:"name"`
+	Nickname  string    `json:"nickname,omitempty"`
+	State     string    `json:"state"`
+	Passwords []string  `json:"passwords,omitempty"` // fingerprints
+	ReadOnly  string    `json:"readOnly,omitempty"`
+	Problem   string    `json:"problem,omitempty"`
 }
 
 func newPasswordRotate() *cobra.Command {

@@ -37,31 +37,48 @@ hosts, compare it with the output of --self on that host.`,
 		Args:    cobra.NoArgs,
 	}
 	self := cmd.Flags().Bool("self", false, "print only this host")
+	asJSON := addJSONFlag(cmd)
 	return withClient(cmd, func(ctx context.Context, client *api.Client, _ []string) error {
 		s, err := security.Client{API: client}.Survey(ctx)
 		if err != nil {
 			return err
 		}
-		var lines []string
+		var list []listedPeer
 		for _, p := range s.Peers {
-			switch {
-			case *self && p.Identity.Name == s.Self:
-				lines = []string{identityLine(p)}
-			case *self, hasName(s.Revoked, p.Identity.Name):
-			case p.Identity.Key == peer.Key{}:
-				lines = append(lines, "# "+peerLabel(p.Identity.Name, p.Nickname)+": "+escape.Line(p.Problem))
-			default:
-				lines = append(lines, identityLine(p))
+			if *self && p.Identity.Name == s.Self || !*self && !hasName(s.Revoked, p.Identity.Name) {
+				list = append(list, listedPeer{Name: p.Identity.Name, Key: p.Identity.Key, Nickname: p.Nickname, Problem: p.Problem})
 			}
 		}
 		for _, id := range s.Revoked {
 			if !*self {
-				lines = append(lines, "# "+id.Name.String()+": revoked")
+				list = append(list, listedPeer{Name: id.Name, Key: id.Key, Revoked: true})
 			}
 		}
-		_, err = fmt.Fprintln(cmd.OutOrStdout(), strings.Join(lines, "\n"))
-		return err
+		if *asJSON {
+			return printJSON(cmd, list)
+		}
+		printLines(cmd, list...)
+		return nil
 	})
+}
+
+// listedPeer is a line of "peers list".
+type listedPeer struct {
+	Name     peer.Name `json:"name"`
+	Key      peer.Key  `json:"key,omitzero"` // zero if the host did not respond
+	Nickname string    `json:"nickname,omitempty"`
+	Problem  string    `json:"problem,omitempty"`
+	Revoked  bool      `json:"revoked,omitempty"`
+}
+
+func (p listedPeer) String() string {
+	switch {
+	case p.Revoked:
+		return "# " + p.Name.String() + ": revoked"
+	case p.Key == peer.Key{}:
+		return "# " + peerLabel(p.Name, p.Nickname) + ": " + escape.Line(p.Problem)
+	}
+	return identityLine(keyring.Peer{Identity: peer.Identity{Name: p.Name, Key: p.Key}, Nickname: p.Nickname})
 }
 
 func identityLine(p keyring.Peer) string {

@@ -3,8 +3,10 @@ package cli
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"time"
 
@@ -90,6 +92,17 @@ func readCluster(cmd *cobra.Command, file string) (*kube.Cluster, error) {
 	return cluster, nil
 }
 
+// listedDenial is a line of "policy watch --json".
+type listedDenial struct {
+	Time        time.Time  `json:"time"`
+	Source      netip.Addr `json:"source"`
+	Destination netip.Addr `json:"destination"`
+	Protocol    uint8      `json:"protocol"`
+	Port        uint16     `json:"port,omitempty"`
+	Direction   string     `json:"direction"`
+	Text        string     `json:"text"`
+}
+
 func newPolicyWatch() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "watch",
@@ -98,6 +111,7 @@ func newPolicyWatch() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}
 	file := cmd.Flags().String("state", "", "file with the output of '"+getState+"'; adds the reason to each line")
+	asJSON := cmd.Flags().Bool("json", false, "print one JSON object per line")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var state *policy.State
 		if *file != "" {
@@ -126,7 +140,14 @@ func newPolicyWatch() *cobra.Command {
 			if state != nil {
 				text = enforce.Denied{Denial: d, Decision: policy.Decide(state, d.Connection)}.String()
 			}
-			if _, err := fmt.Fprintln(cmd.OutOrStdout(), time.Now().Format(time.RFC3339), escape.Line(text)); err != nil {
+			if *asJSON {
+				err = json.NewEncoder(cmd.OutOrStdout()).Encode(listedDenial{
+					time.Now(), d.Source, d.Destination, uint8(d.Protocol), d.Port, d.Direction.String(), text,
+				})
+			} else {
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), time.Now().Format(time.RFC3339), escape.Line(text))
+			}
+			if err != nil {
 				return err
 			}
 		}

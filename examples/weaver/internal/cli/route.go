@@ -24,14 +24,24 @@ if it is attached with --routes exit.`,
   weaver route add --network shop 0.0.0.0/0
   weaver route list`,
 	}
-	list := networkCommand("list", "List the routes of all hosts", cobra.NoArgs, func(cmd *cobra.Command, client *api.Client, _ []string) error {
+	cmd.AddCommand(newRouteAdd(), newRouteList(), newRouteRemove())
+	return cmd
+}
+
+func newRouteList() *cobra.Command {
+	var asJSON *bool
+	cmd := networkCommand("list", "List the routes of all hosts", cobra.NoArgs, func(cmd *cobra.Command, client *api.Client, _ []string) error {
 		report, err := client.Report(cmd.Context())
-		if err == nil {
-			_, err = io.WriteString(cmd.OutOrStdout(), status.Routes(report))
+		if err != nil {
+			return err
 		}
+		if *asJSON {
+			return printJSON(cmd, report.Routes)
+		}
+		_, err = io.WriteString(cmd.OutOrStdout(), status.Routes(report))
 		return err
 	}, "ls")
-	cmd.AddCommand(newRouteAdd(), list, newRouteRemove())
+	asJSON = addJSONFlag(cmd)
 	return cmd
 }
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -26,16 +27,22 @@ continuously; otherwise one measurement is printed.`,
 		Args:    cobra.NoArgs,
 	}
 	interval := cmd.Flags().Duration("interval", 2*time.Second, "time between measurements, at least 1s")
+	asJSON := cmd.Flags().Bool("json", false, "print one measurement as JSON")
 	return withClient(cmd, func(ctx context.Context, client *api.Client, _ []string) error {
 		if *interval < time.Second {
 			return fmt.Errorf("--interval %v: must be at least 1s", *interval)
 		}
-		return top(ctx, client, cmd.OutOrStdout(), *interval, isTerminal(os.Stdout))
+		if *asJSON {
+			return top(ctx, client, cmd.OutOrStdout(), *interval, false, func(h topology.Host, out io.Writer) error {
+				return json.NewEncoder(out).Encode(h)
+			})
+		}
+		return top(ctx, client, cmd.OutOrStdout(), *interval, isTerminal(os.Stdout), topology.Host.WriteRates)
 	})
 }
 
 // top prints the rates after each interval, on a terminal until ctx ends.
-func top(ctx context.Context, client *api.Client, out io.Writer, interval time.Duration, terminal bool) error {
+func top(ctx context.Context, client *api.Client, out io.Writer, interval time.Duration, terminal bool, write func(topology.Host, io.Writer) error) error {
 	const clear = "\x1b[H\x1b[2J" // moves the cursor to the top and clears the screen
 	for first := true; ; first = false {
 		var h topology.Host
@@ -46,7 +53,7 @@ func top(ctx context.Context, client *api.Client, out io.Writer, interval time.D
 			if terminal {
 				fmt.Fprint(escape.Raw(out), clear)
 			}
-			if err := h.WriteRates(out); err != nil || !terminal {
+			if err := write(h, out); err != nil || !terminal {
 				return err
 			}
 		}

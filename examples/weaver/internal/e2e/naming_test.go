@@ -1,0 +1,51 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+)
+
+// TestCommandsAcceptTheSameNames gives each command that takes a container every kind of name.
+func TestCommandsAcceptTheSameNames(t *testing.T) {
+	t.Parallel()
+	h := newServer(t)
+	h.start("--mode", "bridge", "--flow-records")
+	client, web := h.container("client"), h.container("web")
+	h.attach(api.AttachRequest{ID: "client", NetNS: client.Path()})
+	request := api.AttachRequest{ID: "0123456789abcdef", NetNS: web.Path(), Names: []string{"web", "www"}}
+	att := h.attach(request)
+	addr := att.Addresses[0].Addr()
+	servePage(t, web, "web")
+	waitFor(t, func() bool {
+		requireReach(t, client, web, addr)
+		return strings.Contains(h.says("flows", "--to", "web"), "client")
+	})
+
+	names := []string{addr.String(), "01234567", web.Path(), "www", "WWW.weave.local."}
+	for _, name := range names {
+		require.Contains(t, h.says("inspect", name), request.ID)
+		require.Contains(t, h.says("trace", "client", name+":80"), "web ("+addr.String(), name)
+		require.Contains(t, h.says("flows", "--to", name), "client", name)
+		require.Contains(t, h.inside("ps", "--json", name), att.MAC, name)
+	}
+	h.inside("dns-add", "01234567", "--name", "added")
+	require.Contains(t, h.names(), "added.weave.local. "+request.ID)
+
+	h.refuses("no host has a container", "trace", "web.nonsense", "client")
+	h.refuses("is not attached", "inspect", "web.nonsense")
+	h.refuses("is not attached", "detach", "web.nonsense")
+	require.Empty(t, h.says("flows", "--json", "web.nonsense"))
+
+	request.Addresses = att.Addresses
+	for _, name := range names {
+		h.says("detach", name)
+		require.Len(t, h.report().Attachments, 1, name)
+		h.attach(request)
+	}
+	h.attach(api.AttachRequest{ID: "replica", NetNS: h.container("replica").Path(), Names: []string{"www"}})
+	h.refuses("matches several containers", "detach", "www")
+}
