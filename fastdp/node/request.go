@@ -49,9 +49,9 @@ type Request struct {
 	// AllowNetworkAddress accepts an address such as 10.2.1.0/24, which is otherwise refused as a likely typo.
 	AllowNetworkAddress bool
 
-	// Names are DNS names for the addresses, with or without the domain. Workloads may share a name, and
-	// names in other domains are not registered. A request
-	// may have up to 1,024 combinations of names and addresses.
+	// Names are DNS names for the addresses, with or without the domain. Workloads may share a name. A name
+	// with a dot must end with the domain. Otherwise it is not registered, and is reported as problem.NameIgnored
+	// until a later request sets names. A request may have up to 1,024 combinations of names and addresses.
 	Names []string
 	// Service makes the workload a backend of the service with this DNS name. The name gets one virtual address
 	// for all backends, and "tasks." followed by the name lists their own addresses.

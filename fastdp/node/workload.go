@@ -58,7 +58,7 @@ type Workload struct {
 	Resolver netip.Addr
 	Domain   string
 
-	Names           []string // in a named network, including its name and the domain
+	Names           []string // except for names in other domains; in a named network, including its name and the domain
 	Service         string   // the full name of the service of which the workload is a backend
 	Health          Health
 	Routes          RouteMode // empty unless the workload has made a choice
@@ -79,7 +79,7 @@ func (n *Node) describe(att store.Attachment, present bool) Workload {
 	w := Workload{
 		ID: att.ID, NetNS: att.Path(), Interface: att.Interface, TAP: att.TAP, Port: att.Port, Network: att.Network, NetworkID: att.NetworkID,
 		MTU: att.MTU, Addresses: slices.Clone(att.Addresses), Gateway: att.Gateway, Gateway6: att.Gateway6,
-		Names: slices.Clone(att.Names), Service: att.Service, Health: Health(att.Health), Labels: maps.Clone(att.Labels), Routes: RouteMode(att.Routes),
+		Names: n.attachments.Names.Listed(att), Service: att.Service, Health: Health(att.Health), Labels: maps.Clone(att.Labels), Routes: RouteMode(att.Routes),
 		Hairpin: att.Hairpin, Router: att.Router, Adopted: att.Adopted, Unplugged: !present, Changed: n.attachments.Changed(att.ID),
 	}
 	w.MAC, _ = net.ParseMAC(att.MAC) // it may be empty
@@ -156,7 +156,7 @@ func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error
 			if string(w.Health) != att.Health {
 				err = w.Health.check()
 			}
-			if !slices.Equal(w.Names, att.Names) && err == nil {
+			if !slices.Equal(w.Names, n.attachments.Names.Listed(*att)) && err == nil {
 				att.Names, err = checkNames(w.Names, len(w.Addresses))
 			}
 			att.Service, att.Health, att.Labels, att.Addresses = w.Service, string(w.Health), maps.Clone(w.Labels), slices.Clone(w.Addresses)

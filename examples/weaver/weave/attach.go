@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/container"
@@ -48,7 +49,7 @@ func (h Host) Attach(ctx context.Context, a Attachment) ([]netip.Prefix, error) 
 		request.AllowNetworkAddress = !h.Client.Strict && slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
 			return p == p.Masked() && input.CheckAddress(p) != nil
 		})
-		if name := c.FQDN(); name != "" && !a.WithoutDNS {
+		if name := c.FQDN(); !a.WithoutDNS && h.inDomain(ctx, name) {
 			request.Names = []string{name}
 		}
 		_, err = h.Client.Attach(ctx, request)
@@ -111,4 +112,14 @@ func (h Host) Detach(ctx context.Context, ref string, args []string) ([]netip.Pr
 		err = nil
 	}
 	return addrs, err
+}
+
+// inDomain reports whether a container's host name is meant for the overlay's DNS. A host name in another
+// domain has other purposes, and the daemon would warn about it.
+func (h Host) inDomain(ctx context.Context, name string) bool {
+	if name == "" {
+		return false
+	}
+	domain, err := h.Client.WeaveNet(ctx, http.MethodGet, "/domain")
+	return err != nil || strings.HasSuffix(strings.ToLower(name)+".", "."+domain) // without DNS, the name is only a label
 }

@@ -8,6 +8,6 @@ const (
 var nameKinds = []Kind{{
 	Code:    NameIgnored,
 	Meaning: "A workload asked for a name outside the overlay's domain, which does not resolve",
-	Remedy:  "use a name without dots, or append the overlay's domain",
+	Remedy:  "attach it again with a name that has no dots, or that ends with the overlay's domain",
 	Warning: true,
 }}

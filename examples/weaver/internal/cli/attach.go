@@ -49,7 +49,10 @@ path or the ID of a process in it.`,
 		if r.NetNS = absolute(args[0]); c.NetNS != "" {
 			r.NetNS = c.NetNS
 			if name := c.FQDN(); len(r.Names) == 0 && name != "" {
-				r.Names = []string{name}
+				// A host name in another domain has other purposes, and the daemon would warn about it.
+				if _, err := fullName(ctx, weave.Host{Client: client}, name); !errors.Is(err, errOtherDomain) {
+					r.Names = []string{name}
+				}
 			}
 		}
 		if err := flags.Read(); err != nil {

@@ -76,6 +76,8 @@ func printsAddresses(cmd *cobra.Command, run func(context.Context, weave.Host, [
 	})
 }
 
+var errOtherDomain = errors.New("not in the domain")
+
 // fullName adds the domain of containers to a name without a domain. It fails for names that the daemon would ignore.
 func fullName(ctx context.Context, h weave.Host, name string) (string, error) {
 	if name == "" {
@@ -96,7 +98,7 @@ func fullName(ctx context.Context, h weave.Host, name string) (string, error) {
 		name += "." + strings.TrimSuffix(domain, ".")
 	}
 	if !strings.HasSuffix(strings.ToLower(name)+".", "."+domain) {
-		return "", fmt.Errorf("--name: %s is not in the domain %s", name, domain)
+		return "", fmt.Errorf("--name: %s is %w %s; use a name without dots, or %s.%s", name, errOtherDomain, domain, name, strings.TrimSuffix(domain, "."))
 	}
 	return name, nil
 }

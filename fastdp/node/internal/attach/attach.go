@@ -201,6 +201,9 @@ func (m *Manager) complete(ctx context.Context, att, want store.Attachment, o Op
 		}
 	}
 	names := m.Names.Scoped(att, want.Names)
+	if len(names) > 0 { // the request may correct a name that was ignored
+		att.Names = m.Names.Listed(att)
+	}
 	if att.Names = mergeNames(att.Names, names); isSandbox(att) && len(names) > 0 {
 		att.Names = withFirst(att.Names, names[0])
 	}

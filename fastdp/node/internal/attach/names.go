@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
@@ -23,6 +24,38 @@ type Names struct {
 	log    *slog.Logger
 }
 
+// ignores reports whether a name cannot be registered because it is outside the domain. Such a name stays in
+// the attachment's record, so that it is still reported after a restart.
+func (n *Names) ignores(name string) bool {
+	if n.dns == nil {
+		return false
+	}
+	return !strings.HasSuffix("."+strings.ToLower(strings.TrimSuffix(n.qualify(name), "."))+".", "."+n.dns.Domain())
+}
+
+// Listed returns a copy of an attachment's names, without the names that are ignored.
+func (n *Names) Listed(att store.Attachment) (names []string) {
+	for _, name := range att.Names {
+		if !n.ignores(name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// Problems returns a warning for each name that is ignored.
+func (n *Names) Problems() (list []problem.Problem) {
+	for _, att := range n.table.List() {
+		for _, name := range att.Names {
+			if att.Health != nodeext.Exited && n.ignores(name) {
+				list = append(list, problem.NameIgnored.New(att.ID, "the name %s of %s does not resolve, because it is outside the domain %s",
+					name, att.ID, strings.Trim(n.domain, ".")))
+			}
+		}
+	}
+	return list
+}
+
 // users returns the containers that use an attachment and have not exited: its owner and its sharers.
 func users(att store.Attachment) []nodeext.Sharer {
 	if att.Health == nodeext.Exited {
@@ -34,7 +67,7 @@ func users(att store.Attachment) []nodeext.Sharer {
 // entries returns the DNS entries for the names of an attachment, in the order of the names. A backend
 // has ordinary records too, for the clients that cannot use the virtual address.
 func (n *Names) entries(att store.Attachment) (list []dns.Match) {
-	names := att.Names // only the first user has them
+	names := n.Listed(att) // only the first user has them
 	for _, user := range users(att) {
 		if user.Service != "" {
 			names = append(slices.Clip(names), user.Service, "tasks."+user.Service)
@@ -56,15 +89,16 @@ var dnsHealth = map[string]dns.Health{"not ready": dns.NotReady, "unhealthy": dn
 // first name the result of reverse lookups, because the further names are usually shared with replicas.
 // It ignores errors, which the registration of the names reports too.
 func (n *Names) annotate(att store.Attachment) {
+	names := n.Listed(att)
 	for i, user := range users(att) {
 		health := dnsHealth[user.Health]
-		if len(att.Names) == 0 && user.Service == "" {
+		if len(names) == 0 && user.Service == "" {
 			health = dns.Healthy // earlier releases would answer reverse lookups with the annotation
 		}
 		for _, addr := range att.Addresses {
 			_ = n.dns.SetHealth(user.Container, addr.Addr(), health)
-			if i == 0 && att.Network != "" && (att.Container != "" || isSandbox(att)) && len(att.Names) > 0 {
-				_ = n.dns.SetReverse(user.Container, addr.Addr(), n.qualify(att.Names[0]))
+			if i == 0 && att.Network != "" && (att.Container != "" || isSandbox(att)) && len(names) > 0 {
+				_ = n.dns.SetReverse(user.Container, addr.Addr(), n.qualify(names[0]))
 			}
 		}
 	}
@@ -91,13 +125,17 @@ func (n *Names) registeredByHand(before, after store.Attachment) []dns.Match {
 }
 
 // Register registers the DNS names of an attachment, and continues after an error with one name.
-// Like Weave Net, it ignores names outside the domain, because a container may have a host name for
-// other purposes.
+// Like Weave Net, it ignores names outside the domain.
 func (n *Names) Register(att store.Attachment) error {
 	if n.dns == nil {
 		return nil
 	}
 	n.annotate(att)
+	for _, name := range att.Names {
+		if n.ignores(name) {
+			n.log.Warn("DNS name not registered, because it is outside the domain", "attachment", att.ID, "name", name, "domain", n.domain)
+		}
+	}
 	var errs []error
 	for _, e := range n.entries(att) {
 		err := n.dns.Register(e.Name, e.Owner, e.Addr)
