@@ -30,6 +30,9 @@ var tshark = debian.Packages{Whole: []string{"tshark"}, Programs: []string{"usr/
 // curl is the SOCKS5 client of the tests.
 var curl = debian.Packages{Whole: []string{"curl"}, Programs: []string{"usr/bin/curl"}}
 
+// ping is used by the tutorial, whose commands a test runs.
+var ping = debian.Packages{Whole: []string{"iputils-ping"}, Programs: []string{"usr/bin/ping"}}
+
 // fetch downloads the missing programs to the toolbox.
 func fetch(ctx context.Context) error {
 	if err := lab.Fetch(ctx, "lab", complete, downloadToolbox); err != nil {
@@ -40,6 +43,7 @@ func fetch(ctx context.Context) error {
 		fetchStockKernel(ctx),
 		lab.Fetch(ctx, "lab/tshark", func() bool { return !lacks("tshark") }, tshark.Download),
 		lab.Fetch(ctx, "lab/curl", func() bool { return !lacks("curl") }, curl.Download),
+		lab.Fetch(ctx, "lab/ping", func() bool { return !lacks("ping") }, ping.Download),
 		lab.Fetch(ctx, "lab/oldnft", nil, oldNFT.Download),
 		lab.Fetch(ctx, "lab/firewalls", nil, downloadFirewalls))
 }
