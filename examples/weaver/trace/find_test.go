@@ -42,6 +42,7 @@ func TestLocateOnOlderPeer(t *testing.T) {
 		agent := NewAgent(Config{Bus: bus, RPC: calls, Report: func() api.Report { return api.Report{} }, Resolve: func(name string) []netip.Addr {
 			return map[string][]netip.Addr{"alias": {web.Addr}}[name]
 		}})
+		go func() { _ = network.Run(t.Context()) }()
 		synctest.Wait()
 		for text, want := range right {
 			got, err := agent.locate(t.Context(), text)

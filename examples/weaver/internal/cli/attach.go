@@ -12,9 +12,11 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/netnsdns"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/weave"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 func newAttach() *cobra.Command {
@@ -27,7 +29,7 @@ func newAttach() *cobra.Command {
 CONTAINER is the name or ID of a Docker container, or a network namespace given by its name, its
 path or the ID of a process in it.`,
 		Example: `  weaver attach --name web web
-  weaver attach --network shop --name db db
+  weaver attach --network shop --name db --dns db
   weaver attach --address 10.32.5.1/12 /run/netns/test`,
 		Args: cobra.ExactArgs(1),
 	}
@@ -36,6 +38,7 @@ path or the ID of a process in it.`,
 	userinput.ListVar(flags, &r.Addresses, "address", "use this address, in CIDR notation (default: allocate one for each IP family)",
 		func(s string) (netip.Prefix, error) { return input.AnyAddress(s, r.Subnet) })
 	flags.StringSliceVar(&r.Names, "name", nil, "DNS name to register for the addresses")
+	flags.BoolVar(&r.Resolver, "dns", false, "resolve container names under 'ip netns exec', by writing /etc/netns/NAME/resolv.conf; requires launch --expose or --network")
 	flags.StringVar(&r.ID, "id", "", "ID of the attachment (default: derived from the namespace)")
 	flags.StringVar(&r.Interface, "interface", device.DefaultInterface, "name of the interface in the namespace")
 	flags.StringVar(&r.Network, "network", "", "join this named network instead of the default network; see weaver network")
@@ -58,6 +61,15 @@ path or the ID of a process in it.`,
 		if err := flags.Read(); err != nil {
 			return err
 		}
+		netns := netnsName(r.NetNS)
+		if r.Resolver && netns == "" {
+			return cmp.Or(missing, fmt.Errorf("--dns: %s is not a namespace of 'ip netns'; give a Docker container its name server with 'docker run --dns'", args[0]))
+		}
+		if r.Resolver {
+			if err := etc.Check(netns); err != nil {
+				return fmt.Errorf("--dns: %w", err)
+			}
+		}
 		a, err := client.Attach(ctx, withContainerID(r, c.ID))
 		// An interface belongs to one network, so each further network gets the next interface. A forgotten
 		// --network must not connect an isolated container to the default network.
@@ -79,8 +91,30 @@ path or the ID of a process in it.`,
 			}
 		}
 		printLines(cmd, a.Addresses...)
+		if r.Resolver {
+			return configureDNS(netns, a)
+		}
 		return nil
 	})
+}
+
+const etc netnsdns.Etc = "/etc"
+
+// netnsName returns the name that "ip netns" has for a namespace, or "".
+func netnsName(ref string) string {
+	path, _ := namespace.Resolve(ref) // empty if ref is no namespace
+	return netnsdns.Name(path)
+}
+
+// configureDNS carries out --dns for a namespace that has been attached.
+func configureDNS(netns string, a api.Attachment) error {
+	if !a.Resolver.IsValid() {
+		return errors.New("--dns: the container is attached, but cannot reach a name server on port 53 of this host; run 'weaver expose' and attach it again")
+	}
+	if err := etc.Write(netns, a); err != nil {
+		return fmt.Errorf("--dns: the container is attached, but its name server is not set: %w", err)
+	}
+	return nil
 }
 
 // maxInterfaces limits the interfaces that attach tries.

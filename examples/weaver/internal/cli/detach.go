@@ -34,15 +34,26 @@ func newDetach() *cobra.Command {
 		if id == "" {
 			return detachContainer(ctx, client, ref)
 		}
-		return client.Detach(ctx, api.DetachRequest{ID: id})
+		return detachID(ctx, client, id)
 	})
+}
+
+// detachID removes an attachment, and the files of "attach --dns".
+func detachID(ctx context.Context, client *api.Client, id string) error {
+	if err := client.Detach(ctx, api.DetachRequest{ID: id}); err != nil {
+		return err
+	}
+	return etc.Remove("", id)
 }
 
 // detachContainer removes the attachment that ref names. If ref is a network namespace or a Docker container,
 // no other container is considered. Otherwise a repeated command would detach a replica with that DNS name.
 func detachContainer(ctx context.Context, client *api.Client, ref string) error {
 	err := client.Detach(ctx, api.DetachRequest{NetNS: ref})
-	if err == nil || !errors.Is(err, api.ErrNotAttached) && !strings.Contains(err.Error(), namespace.ErrNotFound.Error()) {
+	if err == nil {
+		return etc.Remove(netnsName(ref), ref) // ref is a namespace or an ID
+	}
+	if !errors.Is(err, api.ErrNotAttached) && !strings.Contains(err.Error(), namespace.ErrNotFound.Error()) {
 		return err
 	}
 	switch c, unknown := lookUpContainer(ctx, ref); {
@@ -71,5 +82,5 @@ func detachContainer(ctx context.Context, client *api.Client, ref string) error 
 		}
 		return fmt.Errorf("%s has %d attachments (%s); specify one with --id", ref, len(ids), strings.Join(ids, ", "))
 	}
-	return client.Detach(ctx, api.DetachRequest{ID: found[0].ID})
+	return detachID(ctx, client, found[0].ID)
 }

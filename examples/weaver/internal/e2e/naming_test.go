@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -13,13 +14,16 @@ import (
 func TestCommandsAcceptTheSameNames(t *testing.T) {
 	t.Parallel()
 	h := newServer(t)
-	h.start("--mode", "bridge", "--flow-records")
+	h.start("--mode", "bridge", "--flow-records", "--resolv-conf", os.DevNull)
 	client, web := h.container("client"), h.container("web")
 	h.attach(api.AttachRequest{ID: "client", NetNS: client.Path()})
 	request := api.AttachRequest{ID: "0123456789abcdef", NetNS: web.Path(), Names: []string{"web", "www"}}
 	att := h.attach(request)
 	addr := att.Addresses[0].Addr()
 	servePage(t, web, "web")
+	process := web.Command(t.Context(), "sleep", "1000") // ps finds only the namespaces that have a process or a name
+	require.NoError(t, process.Start())
+	t.Cleanup(func() { _ = process.Wait() })
 	waitFor(t, func() bool {
 		requireReach(t, client, web, addr)
 		return strings.Contains(h.says("flows", "--to", "web"), "client")
