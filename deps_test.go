@@ -43,8 +43,8 @@ mesh/overlay             | mesh/peer mesh/overlay/internal/... internal/link/che
 mesh/overlay/tcp         | mesh/overlay mesh/peer internal/link/runner | -                                   | an overlay: the mesh knows only the contract
 mesh/overlay/overlaytest | mesh/overlay mesh/peer internal/engine/chans | github.com/stretchr/testify         | the contract's fakes and its suite of tests
 
-mesh                     | mesh/gossip mesh/overlay mesh/peer mesh/internal/... internal/engine/aeshw internal/engine/lifecycle internal/engine/ratelimit internal/engine/chans | -                                   | runs on any system; system calls only where it can do without
-mesh/internal/reason     | -                                              | -                                   | errors that all parts of the mesh share
+mesh                     | mesh/gossip mesh/overlay mesh/peer mesh/internal/... internal/engine/aeshw internal/engine/lifecycle internal/engine/ratelimit internal/engine/chans internal/engine/sockerr | -                                   | runs on any system; system calls only where it can do without
+mesh/internal/reason     | internal/engine/sockerr | -                                   | errors that all parts of the mesh share
 mesh/internal/loop       | internal/engine/chans | -                                   | an event loop that knows nothing of peers
 mesh/internal/block      | -                                              | -                                   | recycled buffers
 mesh/internal/testvec    | -                                              | -                                   | recorded test vectors
@@ -55,7 +55,7 @@ mesh/internal/sendq      | mesh/gossip mesh/peer mesh/internal/reason mesh/inter
 mesh/internal/transport  | crypto mesh/internal/block mesh/internal/loop mesh/internal/reason mesh/internal/sendq mesh/internal/wire | -                                   | one connection, whatever it carries
 mesh/internal/identity   | mesh/peer mesh/internal/reason                 | -                                   | pure: which of two peers with one name stays
 mesh/internal/admit      | mesh/internal/loop mesh/internal/transport     | mesh/internal/loop -                                   | limits on inbound connections
-mesh/internal/dial       | mesh/peer mesh/internal/loop mesh/internal/reason mesh/internal/topology | -                                   | what to dial and when
+mesh/internal/dial       | mesh/peer mesh/internal/loop mesh/internal/reason mesh/internal/topology internal/engine/sockerr | -                                   | what to dial and when
 mesh/internal/detector   | mesh/peer mesh/internal/loop mesh/internal/topology | -                                   | failure detection, without sockets
 mesh/internal/stream     | mesh/gossip mesh/peer mesh/internal/block      | -                                   | reliable streams over any lossy carrier
 mesh/internal/unicast    | mesh/gossip mesh/peer mesh/internal/reason mesh/internal/stream internal/engine/chans | -                                   | flow control for unicasts, without the router
@@ -72,21 +72,21 @@ ipam/internal/wire       | ipam/internal/... mesh/gossip mesh/peer internal/form
 ipam/network             | ipam dns mesh/gossip mesh/peer mesh/rpc internal/engine/backoff internal/engine/chans | -                                   | named networks over any bus; it knows no frames, and dns in tests only
 ipam/ipamtest            | ipam mesh/gossip mesh/peer                     | -                                   | fakes of ipam's seams
 dns                      | mesh/gossip mesh/peer internal/engine/lifecycle internal/format/cursor internal/engine/chans | golang.org/x/sync                   | runs over any bus of gossip, so not mesh; knows nothing of DNS messages
-dns/dnsserver            | internal/format/textfile internal/engine/backoff internal/link/mmsg | github.com/miekg/dns golang.org/x/net golang.org/x/sync golang.org/x/sys | serves any look-up, so not dns; alone knows DNS messages
+dns/dnsserver            | internal/format/textfile internal/engine/backoff internal/link/mmsg internal/engine/sockerr | github.com/miekg/dns golang.org/x/net golang.org/x/sync golang.org/x/sys | serves any look-up, so not dns; alone knows DNS messages
 
 sleeve                   | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/udp sleeve/internal/v1 sleeve/internal/v2 internal/engine/backoff | - | the mesh uses it through the contract mesh/overlay
 sleeve/internal/v1       | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/packet internal/link/pathmtu sleeve/internal/udp internal/engine/cowmap internal/engine/ratelimit | - | the protocol of Weave Net 2.8, which does not need sleeve2
 sleeve/internal/v2       | mesh/overlay mesh/peer crypto sleeve/internal/link sleeve/internal/packet internal/link/liveness internal/link/paths internal/link/pathmtu sleeve/internal/udp internal/link/checksum internal/engine/aeshw internal/engine/cowmap internal/engine/ratelimit internal/link/ether internal/engine/backoff | golang.org/x/sys | the protocol sleeve2, which does not need that of Weave Net 2.8
 sleeve/internal/link     | mesh/overlay mesh/peer sleeve/internal/packet sleeve/internal/udp internal/engine/lifecycle internal/engine/ratelimit internal/link/runner | - | what the links of both protocols share
 sleeve/internal/packet   | mesh/overlay internal/link/checksum internal/link/ether | -                                   | pure functions on frames, without a link or a socket
-sleeve/internal/udp      | internal/engine/cowmap internal/link/mmsg                  | golang.org/x/sys                    | sockets and offloads, which know nothing of frames
+sleeve/internal/udp      | internal/engine/cowmap internal/link/mmsg internal/engine/sockerr | golang.org/x/sys                    | sockets and offloads, which know nothing of frames
 sleeve/internal/linktest | mesh/overlay mesh/peer sleeve/internal/udp     | github.com/google/gopacket github.com/stretchr/testify | frames and fakes for the tests of several packages
 sleeve/portmap           | internal/engine/lifecycle internal/engine/backoff     | github.com/huin/goupnp github.com/jackpal/go-nat-pmp | talks to the gateway; apart from sleeve, which does not need these modules
 sleeve/sleevetest        | sleeve internal/rig/udpsim                     | -                                   | a network in memory for sleeve
 sleeve/port              | mesh/overlay internal/link/checksum internal/link/mmsg internal/link/ether sleeve/port/internal/plain | github.com/vishvananda/netlink golang.org/x/sys | devices of the host, for any overlay
 sleeve/port/internal/plain | mesh/overlay                                 | -                                   | one Read for all ports that have ReadFrames
 sleeve/port/netstack     | mesh/overlay internal/link/checksum sleeve/port/internal/plain internal/engine/chans internal/engine/backoff | gvisor.dev/gvisor                   | a TCP/IP stack for any overlay; apart from sleeve/port, which does not need that module
-sleeve/station           | mesh mesh/gossip mesh/keyring mesh/overlay mesh/peer ipam ipam/network internal/link/netmac dns sleeve sleeve/port/netstack sleeve/portmap internal/compose internal/compose/simulated internal/format/textfile internal/format/password internal/engine/backoff internal/engine/chans | golang.org/x/sync | composes what a program needs to join a network by itself
+sleeve/station           | mesh mesh/gossip mesh/keyring mesh/overlay mesh/peer ipam ipam/network internal/link/netmac dns sleeve sleeve/port/netstack sleeve/portmap internal/compose internal/compose/simulated internal/format/textfile internal/format/password internal/engine/backoff internal/engine/chans | golang.org/x/net golang.org/x/sync | composes what a program needs to join a network by itself
 sleeve/station/stationtest | mesh sleeve/station internal/compose/simulated internal/rig/underlay | - | stations on a network in memory; mesh in tests only
 fastdp                   | mesh/overlay mesh/peer odp fastdp/internal/... internal/engine/cowmap internal/link/runner internal/engine/backoff internal/engine/chans | -                   | an overlay: the mesh knows only the contract
 fastdp/internal/driver   | internal/engine/backoff mesh/overlay mesh/peer odp fastdp/internal/flowtable fastdp/internal/link fastdp/internal/quota fastdp/internal/translate internal/engine/chans | - | runs a datapath; it does not know the protocols of links
@@ -132,6 +132,7 @@ internal/utf             | -                                              | -   
 internal/link/ether      | -                                              | -                                   | one parser of VLAN tags for all packages
 internal/engine/backoff  | -                                              | -                                   | one exponential backoff for all packages
 internal/engine/chans    | -                                              | -                                   | non-blocking signals, which all engines need
+internal/engine/sockerr  | -                                              | -                                   | one translation of the error numbers of Windows
 internal/link/checksum        | -                                              | -                                   | one Internet checksum for all packages
 internal/format/gobwire         | internal/format/cursor                         | -                                   | one reader of the framing of gob for mesh and ipam
 internal/format/cursor          | -                                              | -                                   | one bounded reader for binary messages

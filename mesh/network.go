@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"syscall"
 
+	"github.com/overweave/overweave/internal/engine/sockerr"
 	"github.com/overweave/overweave/mesh/internal/transport"
 )
 
@@ -29,7 +30,8 @@ type tcpNetwork struct{}
 func (tcpNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
 	lc := net.ListenConfig{KeepAlive: -1} // heartbeats make TCP keep-alives redundant
 	lc.SetMultipathTCP(false)             // most kernels cannot limit the segment size of an MPTCP socket
-	return lc.Listen(ctx, "tcp", addr.String())
+	l, err := lc.Listen(ctx, "tcp", addr.String())
+	return l, sockerr.Portable(err)
 }
 
 func (tcpNetwork) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {

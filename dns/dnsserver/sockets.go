@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
+
+	"github.com/overweave/overweave/internal/engine/sockerr"
 )
 
 // Sockets is a pair of UDP and TCP sockets bound to the same address. It is safe for concurrent
@@ -46,7 +48,7 @@ func listenWith(c *net.ListenConfig, addr string) (*Sockets, error) {
 		if err == nil {
 			return s, nil
 		}
-		if ap.Port() != 0 || try == listenTries || !errors.Is(err, syscall.EADDRINUSE) {
+		if ap.Port() != 0 || try == listenTries || !errors.Is(sockerr.Portable(err), syscall.EADDRINUSE) {
 			return nil, fmt.Errorf("dnsserver: %w", err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/sockerr"
 	"github.com/overweave/overweave/mesh/internal/reason"
 )
 
@@ -51,7 +52,7 @@ func noResponse(err error) bool {
 	for _, silent := range []error{
 		reason.ErrSilence, context.DeadlineExceeded, os.ErrDeadlineExceeded, syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.ENETUNREACH,
 	} {
-		if errors.Is(err, silent) {
+		if errors.Is(sockerr.Portable(err), silent) {
 			return true
 		}
 	}

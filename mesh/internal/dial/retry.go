@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/sockerr"
 	"github.com/overweave/overweave/mesh/internal/reason"
 )
 
@@ -35,7 +36,7 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	case errors.Is(err, reason.ErrNameTaken): // only an operator can fix this
 		t.interval = RetryMax
 		d.later(t, now)
-	case first && errors.Is(err, syscall.ECONNREFUSED):
+	case first && errors.Is(sockerr.Portable(err), syscall.ECONNREFUSED):
 		t.next = now.Add(retryStarting)
 	case lived && !errors.Is(err, reason.ErrLimit):
 		t.next, t.interval = now, retryFirst

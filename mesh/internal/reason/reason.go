@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"syscall"
+
+	"github.com/overweave/overweave/internal/engine/sockerr"
 )
 
 // Reasons that package mesh exports and documents.
@@ -83,6 +85,7 @@ func Refused(err error) bool {
 
 // ClosedByRemote reports whether err means that the other end closed the connection.
 func ClosedByRemote(err error) bool {
+	err = sockerr.Portable(err)
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

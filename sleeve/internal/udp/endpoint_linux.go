@@ -11,8 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const socketBuffer = 4 << 20 // bytes in each direction; without privileges the kernel may grant less
-
 // endpoint is one of the kernel sockets of a Socket.
 type endpoint struct {
 	conn   *net.UDPConn

@@ -6,6 +6,14 @@ import (
 	"net/netip"
 	"strconv"
 	"syscall"
+
+	"github.com/overweave/overweave/internal/engine/sockerr"
+)
+
+// Sizes of a socket's buffers, in bytes in each direction. Without privileges, the kernel may grant less.
+const (
+	socketBuffer    = 4 << 20
+	minSocketBuffer = 128 << 10 // a smaller size may be below the system's default
 )
 
 // assumedMTU is the path MTU in bytes where the system is not asked.
@@ -20,9 +28,21 @@ type Portable struct{ conn *net.UDPConn }
 func ListenPortable(addr netip.AddrPort) (*Portable, error) {
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: addr.Addr().Unmap().AsSlice(), Port: int(addr.Port()), Zone: addr.Addr().Zone()})
 	if err != nil {
-		return nil, fmt.Errorf("sleeve: %w", err)
+		return nil, fmt.Errorf("sleeve: %w", sockerr.Portable(err))
 	}
+	growBuffer(conn.SetReadBuffer)
+	growBuffer(conn.SetWriteBuffer)
 	return &Portable{conn}, nil
+}
+
+// growBuffer sets the largest buffer size up to socketBuffer that the system accepts. Unlike Linux, macOS and
+// the BSDs refuse a size above their limit instead of reducing it.
+func growBuffer(set func(bytes int) error) {
+	for size := socketBuffer; size >= minSocketBuffer; size /= 2 {
+		if set(size) == nil {
+			return
+		}
+	}
 }
 
 // Queues returns 1.
@@ -61,7 +81,7 @@ func (p *Portable) WriteBatch(msgs []Message) (int, error) {
 			_, err = p.conn.WriteToUDPAddrPort(m.Data, m.Remote)
 		}
 		if err != nil {
-			return i, fmt.Errorf("sleeve: write: %w", err)
+			return i, fmt.Errorf("sleeve: write: %w", sockerr.Portable(err))
 		}
 	}
 	return len(msgs), nil
