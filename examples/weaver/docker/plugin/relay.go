@@ -147,7 +147,9 @@ func (r Relay) pass(w http.ResponseWriter, req *http.Request) {
 	defer answer.Body.Close()
 	w.Header().Set("Content-Type", answer.Header.Get("Content-Type"))
 	w.WriteHeader(answer.StatusCode)
-	_, _ = io.Copy(w, answer.Body) // an error means that one side has closed the connection
+	if _, err := io.Copy(w, answer.Body); err != nil {
+		panic(http.ErrAbortHandler) // otherwise the server would end a truncated body like a complete body
+	}
 }
 
 // ask passes a call to the daemon. Without a daemon it tries again for some time, unless the call succeeds anyway.

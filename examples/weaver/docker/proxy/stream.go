@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -12,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -57,7 +60,9 @@ func (p *Proxy) tunnel(w http.ResponseWriter, r *http.Request) {
 		defer answer.Body.Close()
 		maps.Copy(w.Header(), answer.Header)
 		w.WriteHeader(answer.StatusCode)
-		_, _ = io.Copy(flusher{w}, answer.Body) // an error means that one side has closed the connection
+		if _, err := io.Copy(flusher{w}, answer.Body); err != nil {
+			panic(http.ErrAbortHandler) // otherwise the server would end a truncated body like a complete body
+		}
 		return
 	}
 	user, buffered, err := http.NewResponseController(w).Hijack()
@@ -90,13 +95,43 @@ func (f flusher) Write(b []byte) (int, error) {
 func join(user net.Conn, fromUser io.Reader, docker net.Conn, fromDocker io.Reader) {
 	var input sync.WaitGroup
 	defer input.Wait()
-	input.Go(func() {
-		_, _ = io.Copy(docker, fromUser)
-		closeWrite(docker)
-	})
-	_, _ = io.Copy(user, fromDocker)
-	closeWrite(user)
+	input.Go(func() { pass(docker, user, fromUser) })
+	pass(user, docker, fromDocker)
 	_ = user.SetReadDeadline(time.Now().Add(lingerTime))
+}
+
+// pass copies one direction, and passes on how it has ended. The reader has the data of the connection from.
+// Only TCP has resets. A Unix socket reports the same error if the other end exits with unread input.
+func pass(to, from net.Conn, data io.Reader) {
+	source := &recordingReader{Reader: data}
+	_, _ = io.Copy(to, source) // after a failed write, the other direction may still have data
+	if _, isTCP := transport(from).(*net.TCPConn); !isTCP || !errors.Is(source.err, syscall.ECONNRESET) {
+		closeWrite(to)
+		return
+	}
+	if tcp, ok := transport(to).(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0)
+	}
+	_ = transport(to).Close()
+}
+
+// transport returns the connection below TLS, which can be closed without announcing an orderly end.
+func transport(c net.Conn) net.Conn {
+	if secure, ok := c.(*tls.Conn); ok {
+		return secure.NetConn()
+	}
+	return c
+}
+
+// recordingReader remembers the error of the last read.
+type recordingReader struct {
+	io.Reader
+	err error
+}
+
+func (r *recordingReader) Read(b []byte) (n int, err error) {
+	n, r.err = r.Reader.Read(b)
+	return n, r.err
 }
 
 func closeWrite(c net.Conn) {
