@@ -121,16 +121,22 @@ func (n *Node) full(label string) string {
 
 // Resolve returns the addresses of a host in the overlay network. The domain is optional. For a
 // service, it returns the backends that get new connections, in random order.
-func (n *Node) Resolve(_ context.Context, host string) ([]netip.Addr, error) {
-	name := strings.ToLower(strings.TrimSuffix(host, "."))
+//
+// For any other name with a dot, Resolve asks the DNS servers of the gateways of [Node.Routes], and returns
+// the addresses that are within those routes. It never uses the resolver of this machine.
+func (n *Node) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	given := strings.ToLower(strings.TrimSuffix(host, "."))
+	name := given
 	if name != n.cfg.Domain && !strings.HasSuffix(name, "."+n.cfg.Domain) {
 		name += "." + n.cfg.Domain
 	}
-	addrs := n.lookup(name)
-	if len(addrs) == 0 {
-		return nil, &net.DNSError{Err: "no such host in the network", Name: host, IsNotFound: true}
+	if addrs := n.lookup(name); len(addrs) > 0 {
+		return addrs, nil
 	}
-	return addrs, nil
+	if gateways := n.routeGateways(given); len(gateways) > 0 {
+		return n.resolveRouted(ctx, given, gateways)
+	}
+	return nil, &net.DNSError{Err: "no such host in the network", Name: host, IsNotFound: true}
 }
 
 // resolve replaces the host of "host:port" with those of its IP addresses that suit the network.
