@@ -100,13 +100,17 @@ func (f *joinFlags) setPasswords(c *station.Config) error {
 	return nil
 }
 
+func (f *joinFlags) logger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(f.cmd.ErrOrStderr(), nil))
+}
+
 // join joins the cluster. The caller must close the result.
 func (f *joinFlags) join(ctx context.Context) (*cluster, error) {
 	config, err := f.config()
 	if err = errors.Join(err, f.setPasswords(&config)); err != nil {
 		return nil, err
 	}
-	log := slog.New(slog.NewTextHandler(f.cmd.ErrOrStderr(), nil))
+	log := f.logger()
 	if f.verbose {
 		config.Log = log
 	}

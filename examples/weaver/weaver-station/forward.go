@@ -18,10 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/input"
 )
 
-const (
-	loopback      = "127.0.0.1"
-	forwardSyntax = "[[LOCAL-ADDRESS:]LOCAL-PORT:]HOST:PORT"
-)
+const forwardSyntax = "[[LOCAL-ADDRESS:]LOCAL-PORT:]HOST:PORT"
 
 func newForward() *cobra.Command {
 	cmd := &cobra.Command{
@@ -41,15 +38,15 @@ func runForward(ctx context.Context, flags *joinFlags, args []string, out io.Wri
 	if len(args) == 0 {
 		return errors.New("name a port to forward, such as 5432:db.shop:5432")
 	}
-	forwards, listeners := make([]forward, len(args)), make([]net.Listener, len(args))
+	forwards, sockets := make([]forward, len(args)), make([]listeners, len(args))
 	for i, arg := range args {
 		if forwards[i], err = parseForward(arg); err != nil {
 			return err
 		}
-		if listeners[i], err = net.Listen("tcp", forwards[i].local); err != nil {
+		if sockets[i], err = listenLocally(forwards[i].local, flags.logger()); err != nil {
 			return fmt.Errorf("forward %s: %w; choose another local port or address", arg, err)
 		}
-		defer listeners[i].Close()
+		defer sockets[i].close()
 	}
 	c, err := flags.join(ctx)
 	if err != nil {
@@ -63,10 +60,12 @@ func runForward(ctx context.Context, flags *joinFlags, args []string, out io.Wri
 	}
 	var servers sync.WaitGroup
 	for i, f := range forwards {
-		fmt.Fprintf(out, "Forwarding %s to %s\n", listeners[i].Addr(), net.JoinHostPort(f.host, f.port))
-		servers.Go(func() {
-			serve(ctx, listeners[i], c.log, func(net.Conn) (net.Conn, error) { return c.dial(ctx, f.host, f.port) })
-		})
+		fmt.Fprintf(out, "Forwarding %s to %s\n", sockets[i][0].Addr(), net.JoinHostPort(f.host, f.port))
+		for _, l := range sockets[i] {
+			servers.Go(func() {
+				serve(ctx, l, c.log, func(net.Conn) (net.Conn, error) { return c.dial(ctx, f.host, f.port) })
+			})
+		}
 	}
 	servers.Wait()
 	return nil
@@ -83,7 +82,7 @@ func (f forward) prepare(ctx context.Context, c *cluster) error {
 		return err
 	}
 	if _, err := n.Resolve(ctx, f.host); err != nil {
-		c.log.Warn("no container has this name yet", "name", f.host)
+		c.log.Warn("name does not resolve yet", "name", f.host, "err", err)
 	}
 	return nil
 }
@@ -101,6 +100,6 @@ func parseForward(text string) (forward, error) {
 	if errLocal != nil || err != nil || port == 0 {
 		return forward{}, fmt.Errorf("invalid forward %q: ports range from 1 to 65535", text)
 	}
-	local := net.JoinHostPort(cmp.Or(strings.Trim(m[1], "[]"), loopback), fmt.Sprint(localPort))
+	local := net.JoinHostPort(cmp.Or(strings.Trim(m[1], "[]"), localhost), fmt.Sprint(localPort))
 	return forward{local: local, host: strings.Trim(m[3], "[]"), port: fmt.Sprint(port)}, nil
 }

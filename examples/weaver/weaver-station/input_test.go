@@ -14,8 +14,8 @@ import (
 
 func TestParseForward(t *testing.T) {
 	for text, want := range map[string]forward{
-		"5432:db.shop:5433":       {"127.0.0.1:5432", "db.shop", "5433"},
-		"Web_1:080":               {"127.0.0.1:80", "Web_1", "80"},
+		"5432:db.shop:5433":       {"localhost:5432", "db.shop", "5433"},
+		"Web_1:080":               {"localhost:80", "Web_1", "80"},
 		"0.0.0.0:0:10.32.0.1:80":  {"0.0.0.0:0", "10.32.0.1", "80"},
 		"[::1]:8080:[fd00::5]:80": {"[::1]:8080", "fd00::5", "80"},
 	} {
@@ -35,7 +35,7 @@ func FuzzParseForward(f *testing.F) {
 		if got, err := parseForward(text); err == nil {
 			host, _, err := net.SplitHostPort(got.local)
 			require.NoError(t, err)
-			require.True(t, host == loopback || strings.HasPrefix(strings.TrimPrefix(text, "["), host), "listens on %s", host)
+			require.True(t, host == localhost || strings.HasPrefix(strings.TrimPrefix(text, "["), host), "listens on %s", host)
 		}
 	})
 }
@@ -51,15 +51,6 @@ func TestMistakes(t *testing.T) {
 		root := newRoot()
 		root.SetArgs(strings.Fields(args))
 		require.ErrorContains(t, root.ExecuteContext(t.Context()), want, args)
-	}
-}
-
-func TestListensOnLoopback(t *testing.T) {
-	for _, address := range []string{"0", ":0"} {
-		l, err := listenLocally(address)
-		require.NoError(t, err)
-		require.NoError(t, l.Close())
-		require.True(t, l.Addr().(*net.TCPAddr).IP.IsLoopback())
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,7 +15,7 @@ import (
 const acceptPause = 100 * time.Millisecond
 
 // serve relays each client of l to the connection that open returns for that client. When ctx is canceled,
-// it closes l and all connections, and returns.
+// it closes l, resets all connections, and returns.
 func serve(ctx context.Context, l net.Listener, log *slog.Logger, open func(client net.Conn) (net.Conn, error)) {
 	if addr, ok := l.Addr().(*net.TCPAddr); ok && !addr.IP.IsLoopback() {
 		log.Warn("other machines can use this port to enter the network, without a password", "addr", addr)
@@ -56,25 +57,83 @@ func closeOnCancel(ctx context.Context, c io.Closer) (closeNow func()) {
 	}
 }
 
-// relay copies data until both directions have ended. A client that has finished sending still gets its
-// response.
+// relay copies data until both directions have ended, and closes the connections. A client that has finished
+// sending still gets its response. If either connection fails, the other connection is reset, so that no
+// program mistakes a truncated stream for a complete stream.
 func relay(client, server net.Conn) {
+	a, b := newEnd(client), newEnd(server)
 	var upload sync.WaitGroup
-	defer upload.Wait()
-	upload.Go(func() {
-		_, _ = io.Copy(server, client) // the other direction notices a broken connection too
-		closeWrite(server)
-	})
-	if _, err := io.Copy(client, server); err == nil {
-		closeWrite(client)
-		return
+	upload.Go(func() { a.copyTo(b) })
+	b.copyTo(a)
+	upload.Wait()
+	for _, c := range []net.Conn{client, server} {
+		resetOnClose(c, a.failed.Load() || b.failed.Load())
+		_ = c.Close()
 	}
-	// A reset keeps the client from mistaking a truncated response for a complete response.
-	if tcp, ok := client.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0)
+}
+
+// writeGrace limits how long the end of a stream is delayed for a write that is in progress.
+const writeGrace = time.Second
+
+// An end is one of the two connections of a relay.
+type end struct {
+	conn    net.Conn
+	writing chan struct{} // a mutex with a timeout, held until the result of a write has been stored
+	failed  atomic.Bool
+}
+
+func newEnd(c net.Conn) *end {
+	resetOnClose(c, true) // this also covers an interrupt or a crash of this program
+	return &end{conn: c, writing: make(chan struct{}, 1)}
+}
+
+// copyTo copies one direction, and passes on how it has ended.
+func (e *end) copyTo(to *end) {
+	_, err := io.Copy(to, e.conn)
+	switch {
+	case err == nil && e.intact():
+		closeWrite(to.conn)
+	case err != nil && to.failed.Load():
+		// The other direction may still have data, such as a server's reason for refusing an upload.
+		// It resets the connections when it has passed the data on, or when the receiver is too slow.
+		_ = e.conn.SetWriteDeadline(time.Now().Add(writeGrace))
+	default:
+		e.failed.Store(true)
+		_ = e.conn.Close()
+		_ = to.conn.Close()
 	}
-	_ = client.Close()
-	_ = server.Close()
+}
+
+func (e *end) Write(b []byte) (int, error) {
+	e.writing <- struct{}{}
+	defer func() { <-e.writing }()
+	n, err := e.conn.Write(b)
+	if err != nil {
+		e.failed.Store(true)
+	}
+	return n, err
+}
+
+// intact reports whether an EOF is an orderly end. A socket reports a reset to only one call. If that call
+// is a write, the next read returns EOF, so intact waits for the result of a concurrent write.
+func (e *end) intact() bool {
+	select {
+	case e.writing <- struct{}{}:
+		<-e.writing
+	case <-time.After(writeGrace): // a write that still blocks has not seen a reset
+	}
+	return !e.failed.Load()
+}
+
+// resetOnClose selects whether Close aborts a connection with a TCP reset, or ends it in an orderly way.
+func resetOnClose(c net.Conn, reset bool) {
+	seconds := -1
+	if reset {
+		seconds = 0
+	}
+	if tcp, ok := c.(interface{ SetLinger(int) error }); ok {
+		_ = tcp.SetLinger(seconds) // it fails if the connection is closed
+	}
 }
 
 func closeWrite(c net.Conn) {

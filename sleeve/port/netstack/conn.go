@@ -70,6 +70,13 @@ func (c *conn) CloseRead() error { return c.shutdown(tcpip.ShutdownRead) }
 // CloseWrite shuts down the writing side: the other end reads io.EOF.
 func (c *conn) CloseWrite() error { return c.shutdown(tcpip.ShutdownWrite) }
 
+// SetLinger is like [net.TCPConn.SetLinger]. After SetLinger(0), Close discards unsent data and resets the
+// connection. Close never blocks, so all other values select the default.
+func (c *conn) SetLinger(sec int) error {
+	c.ep.SocketOptions().SetLinger(tcpip.LingerOption{Enabled: sec == 0})
+	return c.checkOpen()
+}
+
 func (c *conn) shutdown(how tcpip.ShutdownFlags) error {
 	if c.isClosed() {
 		return c.fail("close", net.ErrClosed)

@@ -15,7 +15,7 @@ const drainInterval = 5 * time.Millisecond
 // Drain waits until the remote ends have received all data written to connections that are now
 // closed, or until ctx is done. [Port.Close] does not wait for this data.
 func (p *Port) Drain(ctx context.Context) error {
-	for p.undelivered() {
+	for p.undelivered() || p.link.pending() { // a reset is not acknowledged, but it must leave the queue
 		if err := backoff.Sleep(ctx, drainInterval); err != nil {
 			return err
 		}

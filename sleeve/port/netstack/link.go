@@ -91,6 +91,13 @@ func (l *link) take(dst []*stack.PacketBuffer) (n int, ok bool) {
 	return n, n > 0 || !l.closed
 }
 
+// pending reports whether packets wait for the reader.
+func (l *link) pending() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.count > 0
+}
+
 // close ends the reader, after it has taken what waits.
 func (l *link) close() {
 	l.mu.Lock()

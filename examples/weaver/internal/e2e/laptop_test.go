@@ -11,9 +11,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	miekg "github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
@@ -39,18 +42,25 @@ func TestLaptop(t *testing.T) {
 
 	lan, err := l.Switch("underlay")
 	require.NoError(t, err)
+	resolvConf := filepath.Join(t.TempDir(), "resolv.conf")
+	require.NoError(t, os.WriteFile(resolvConf, []byte("nameserver 192.168.7.5\n"), 0o644))
 	h := &member{host: addHost(t, l, "10.99.0.1")}
 	h.args = append(slices.DeleteFunc(h.args, func(arg string) bool { return arg == "--no-dns" }),
-		"--mode=bridge", "--password", stationPassword, "--resolv-conf", os.DevNull)
+		"--mode=bridge", "--password", stationPassword, "--resolv-conf", resolvConf)
 	_, err = lan.Join(h.Host, netip.MustParsePrefix("10.99.0.1/24"))
 	require.NoError(t, err)
 	laptop, err := l.Host("laptop")
 	require.NoError(t, err)
 	_, err = lan.Join(laptop, netip.MustParsePrefix("10.99.0.2/24"))
 	require.NoError(t, err)
+	addOffice(t, l, h.host)
 	h.run(weaverPath(t))
 	h.says("network", "create", "shop")
-	servePage(t, h.tenant("shop-web", api.AttachRequest{Network: "shop", Names: []string{"web"}}).Namespace, "shop")
+	shop := h.tenant("shop-web", api.AttachRequest{Network: "shop", Names: []string{"web"}}).Namespace
+	servePage(t, shop, "shop")
+	uploads, err := shop.Listen("tcp", ":81")
+	require.NoError(t, err)
+	defer uploads.Close()
 	servePage(t, h.tenant("web", api.AttachRequest{Names: []string{"web"}}).Namespace, "default")
 	servePage(t, h.Namespace, "underlay")
 	servePage(t, laptop.Namespace, "laptop")
@@ -77,7 +87,7 @@ func TestLaptop(t *testing.T) {
 	end(t, brief, syscall.SIGTERM)
 	waitFor(t, func() bool { return !holdsAddresses() })
 
-	forward := start("Forwarding 127.0.0.1:8080 to web.shop:80", "forward", "8080:web.shop:80")
+	forward := start("Forwarding 127.0.0.1:8080 to web.shop:80", "forward", "8080:web.shop:80", "8081:web.shop:81")
 	proxy := start("SOCKS5 proxy on 127.0.0.1:1080", "proxy")
 
 	fetch := func(args ...string) string {
@@ -91,6 +101,11 @@ func TestLaptop(t *testing.T) {
 		return fetch("http://127.0.0.1:8080") == "shop" && viaProxy("web") == "default" && viaProxy("web.shop.weave.local") == "shop"
 	}
 	waitFor(t, works)
+	require.Equal(t, "shop", fetch("http://[::1]:8080"))
+	h.says("expose")
+	h.says("route", "add", "192.168.7.0/24")
+	waitFor(t, func() bool { return viaProxy("nas.office.example") == "nas" })
+	require.Empty(t, viaProxy("unrouted.office.example"))
 	for _, outside := range []string{"10.99.0.1", "127.0.0.1", "localhost"} {
 		require.NotEmpty(t, fetch("http://"+outside))
 		require.Empty(t, viaProxy(outside))
@@ -112,8 +127,47 @@ func TestLaptop(t *testing.T) {
 		list := h.report().Router.Connections
 		return len(list) == 4 && !slices.ContainsFunc(list, func(c mesh.ConnStatus) bool { return c.Address.Addr().String() != "10.99.0.3" })
 	})
+	var client net.Conn
+	require.NoError(t, laptop.Do(func() (err error) { client, err = net.Dial("tcp", "127.0.0.1:8081"); return err }))
+	defer client.Close()
+	upload, err := uploads.Accept()
+	require.NoError(t, err)
+	defer upload.Close()
+	_, err = io.WriteString(client, "x")
+	require.NoError(t, err)
+	require.NoError(t, upload.SetDeadline(time.Now().Add(waitAtMost)))
+	_, err = upload.Read(make([]byte, 1))
+	require.NoError(t, err)
 	end(t, forward, syscall.SIGTERM)
+	_, err = io.ReadAll(upload)
+	require.ErrorIs(t, err, syscall.ECONNRESET, "the end of the forward aborts an upload")
 	end(t, proxy, syscall.SIGTERM)
+}
+
+// addOffice connects a host to a LAN with the machine nas.office.example, which is also the LAN's DNS server.
+func addOffice(t *testing.T, l *lab.Lab, gateway *host) {
+	lan, err := l.Switch("office")
+	require.NoError(t, err)
+	nas, err := l.Host("nas")
+	require.NoError(t, err)
+	_, err = lan.Join(nas, netip.MustParsePrefix("192.168.7.5/24"))
+	require.NoError(t, err)
+	_, err = lan.Join(gateway.Host, netip.MustParsePrefix("192.168.7.1/24"))
+	require.NoError(t, err)
+	require.NoError(t, gateway.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }))
+	servePage(t, nas.Namespace, "nas")
+	conn, err := nas.ListenPacket("udp", ":53")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	addrs := map[string]net.IP{"nas.office.example.": net.IPv4(192, 168, 7, 5), "unrouted.office.example.": net.IPv4(10, 99, 0, 1)}
+	server := &miekg.Server{PacketConn: conn, Handler: miekg.HandlerFunc(func(w miekg.ResponseWriter, query *miekg.Msg) {
+		response, q := new(miekg.Msg).SetReply(query), query.Question[0]
+		if addr := addrs[strings.ToLower(q.Name)]; addr != nil && q.Qtype == miekg.TypeA {
+			response.Answer = []miekg.RR{&miekg.A{Hdr: miekg.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: q.Qclass}, A: addr}}
+		}
+		_ = w.WriteMsg(response)
+	})}
+	go func() { _ = server.ActivateAndServe() }()
 }
 
 // servePage serves a text on port 80.
