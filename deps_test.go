@@ -196,7 +196,7 @@ var daemonAccess = map[string][]string{
 var kernelUsers = []string{
 	"check", "cni", "container", "docker", "docker/plugin", "docker/wait", "host",
 	"internal/cli", "internal/cninode", "internal/feature/diagnostics", "internal/feature/docker", "internal/feature/kubernetes", "internal/feature/weavenet",
-	"internal/inspect", "internal/probe", "policy/nft", "status", "trace", "weave",
+	"internal/inspect", "internal/match", "internal/probe", "policy/nft", "status", "trace", "weave",
 }
 
 // reserved modules are for some packages only, tests included, whatever the policy says of a package.
