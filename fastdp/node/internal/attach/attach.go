@@ -66,7 +66,8 @@ func (m *Manager) Attach(ctx context.Context, want store.Attachment, o Options) 
 	})
 	if err == nil {
 		att.Entry = ""
-		m.cfg.Log.Info("attached", "attachment", att.ID, "addresses", att.Addresses, "names", att.Names)
+		m.cfg.Log.Info("attached", "attachment", att.ID, "addresses", att.Addresses, "names", m.Names.Listed(att))
+		m.Names.warnIgnored(att.ID, want.Names)
 	}
 	return att, err
 }

@@ -41,6 +41,7 @@ func (m *Manager) Edit(ctx context.Context, id string, edit func(*store.Attachme
 	}
 	if !slices.Equal(att.Names, before.Names) {
 		att.Names = mergeNames(nil, m.Names.Scoped(att, att.Names))
+		m.Names.warnIgnored(id, att.Names)
 	}
 	att, err = m.change(ctx, before, true, func(c *change) error {
 		if err := c.apply(ctx, att, nil); err != nil || len(removed) == 0 {

@@ -43,6 +43,15 @@ func (n *Names) Listed(att store.Attachment) (names []string) {
 	return names
 }
 
+// warnIgnored logs the names of a request that are ignored.
+func (n *Names) warnIgnored(id string, names []string) {
+	for _, name := range names {
+		if n.ignores(name) {
+			n.log.Warn("DNS name not registered, because it is outside the domain", "attachment", id, "name", name, "domain", n.domain)
+		}
+	}
+}
+
 // Problems returns a warning for each name that is ignored.
 func (n *Names) Problems() (list []problem.Problem) {
 	for _, att := range n.table.List() {
@@ -131,11 +140,6 @@ func (n *Names) Register(att store.Attachment) error {
 		return nil
 	}
 	n.annotate(att)
-	for _, name := range att.Names {
-		if n.ignores(name) {
-			n.log.Warn("DNS name not registered, because it is outside the domain", "attachment", att.ID, "name", name, "domain", n.domain)
-		}
-	}
 	var errs []error
 	for _, e := range n.entries(att) {
 		err := n.dns.Register(e.Name, e.Owner, e.Addr)
