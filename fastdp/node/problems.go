@@ -32,6 +32,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, firewallWarn
 		diagnose.Each(problem.GuardInactive.New, st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked),
 		n.shortcutProblems(st),
 		n.routeProblems(st),
+		missingExits(st.Routes, attachments),
 		n.attachments.Names.Problems(),
 	)
 	for i := range list {

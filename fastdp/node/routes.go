@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/routing"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
@@ -176,6 +177,17 @@ func (n *Node) routeProblems(st *Status) (list []problem.Problem) {
 		}
 	}
 	return append(list, unusedRoutes(n.routeConflicts(st))...)
+}
+
+// missingExits returns a problem for each workload that asks for an exit gateway in a network without one.
+func missingExits(routes []network.Route, attachments []store.Attachment) (list []problem.Problem) {
+	for _, att := range attachments {
+		isExit := func(r network.Route) bool { return r.Prefix.Bits() == 0 && r.NetworkID == att.NetworkID }
+		if RouteMode(att.Routes) == ExitRoutes && !slices.ContainsFunc(routes, isExit) {
+			list = append(list, problem.ExitMissing.New(att.ID, "%s asks for an exit gateway, but its network has none", att.ID))
+		}
+	}
+	return list
 }
 
 // unusedRoutes returns one problem for each cause, because a subnet of the host affects all workloads alike.

@@ -62,7 +62,7 @@ func resultOf(p problem.Problem) Result {
 		r.Check = "firewall"
 	case problem.SubnetShared, problems.DockerMisconfigured.Code:
 		r.Check = "networks"
-	case problem.RouteUnused:
+	case problem.RouteUnused, problem.RouteInDoubt, problem.RouteStillClosed, problem.ExitMissing:
 		r.Check = "routes"
 	case problem.PortNotMapped:
 		r.Check = "nat"

@@ -4,15 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/ipam/network"
 )
 
-// checkRoutes warns about subnet routes that would not survive a failover, and about containers that do not get
-// their routes. checkReport covers the routes that have no gateway at all.
+// checkRoutes warns about subnet routes that would not survive a failover. checkReport covers the routes
+// that have no gateway at all, and the containers that do not get their routes.
 func checkRoutes(_ context.Context, _ *Config, r api.Report) (list []Result) {
 	add := func(state State, format string, args ...any) {
 		list = append(list, Result{Check: "routes", State: state, Text: status.OneLine(fmt.Sprintf(format, args...))})
@@ -25,7 +24,7 @@ func checkRoutes(_ context.Context, _ *Config, r api.Report) (list []Result) {
 		active := route.Gateways[0]
 		if active.Doubt == "" {
 			add(OK, "%s has the gateway %s", route, name(active))
-		} else {
+		} else if active.Peer != r.Router.Name { // checkReport covers this host's own doubts
 			add(Warning, "%s may not be able to serve the route %s: %s", name(active), route, active.Doubt)
 		}
 		for _, g := range route.Gateways[1:] {
@@ -35,15 +34,6 @@ func checkRoutes(_ context.Context, _ *Config, r api.Report) (list []Result) {
 			if g.NoMasquerade != active.NoMasquerade || g.Inbound != active.Inbound {
 				add(Warning, "%s and %s have different options for the route %s", name(active), name(g), route)
 			}
-		}
-	}
-	for _, text := range r.RouteConflicts {
-		add(Warning, "%s", text)
-	}
-	for _, att := range r.Attachments {
-		isExit := func(route network.Route) bool { return route.Prefix.Bits() == 0 && route.NetworkID == att.NetworkID }
-		if att.Routes == "exit" && !slices.ContainsFunc(r.Routes, isExit) {
-			add(Warning, "%s asks for an exit gateway, but its network has none; add one with `weaver route add 0.0.0.0/0`", att.ID)
 		}
 	}
 	return list

@@ -8,6 +8,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -43,21 +45,12 @@ func Routes(r api.Report) string {
 	return b.String()
 }
 
-// routeConflicts returns one line for each cause of a conflict, because a subnet of the host affects all containers.
+// routeConflicts describes the routes that containers do not use.
 func routeConflicts(r api.Report) (list []string) {
-	affected := map[string]int{}
-	for _, text := range r.RouteConflicts {
-		_, cause, _ := strings.Cut(text, ": ")
-		affected[cause]++
-	}
-	for _, text := range r.RouteConflicts {
-		id, cause, _ := strings.Cut(text, ": ")
-		if count := affected[cause]; count == 1 {
-			list = append(list, text)
-		} else if count > 1 {
-			list = append(list, fmt.Sprintf("%s (and %d more): %s", id, count-1, cause))
+	for _, p := range problems.Abridge(problems.Of(r)) {
+		if p.Code == problem.RouteUnused {
+			list = append(list, p.Text)
 		}
-		delete(affected, cause)
 	}
 	return list
 }

@@ -161,6 +161,22 @@ var provocations = map[problem.Code]provocation{
 		c.removeRoute("a", inShop)
 		return officeLAN.String(), func() { c.addRoute("a", exit) }
 	},
+	problem.RouteDown: func(t *testing.T, c *cluster) (string, func()) {
+		c.pair(nil)
+		c.addRoute("b", node.Route{Prefix: officeLAN})
+		c.Cut("a", "b")
+		return officeLAN.String(), func() { c.Heal("a", "b") }
+	},
+	problem.ExitMissing: func(t *testing.T, c *cluster) (string, func()) {
+		c.start("a", node.Config{})
+		c.attach("a", node.Request{ID: "web", Routes: node.ExitRoutes})
+		return "web", func() { c.addRoute("a", node.Route{Prefix: netip.MustParsePrefix("0.0.0.0/0")}) }
+	},
+	problem.NameIgnored: func(t *testing.T, c *cluster) (string, func()) {
+		c.start("a", node.Config{})
+		c.attach("a", node.Request{ID: "web", Names: []string{"api.v2"}})
+		return "web", func() { c.attach("a", node.Request{ID: "web", Names: []string{"api"}}) }
+	},
 	problem.SubnetShared: func(t *testing.T, c *cluster) (string, func()) {
 		a := c.start("a", node.Config{})
 		c.attach("a", node.Request{ID: "web", Subnet: netip.MustParsePrefix("10.33.0.0/24")})
@@ -198,7 +214,7 @@ func TestEveryProblemIsProvoked(t *testing.T) {
 	needsKernel := []problem.Code{
 		problem.MeshFailed, problem.DatapathFailed, problem.EncryptionFailed, problem.FirewallBlocks, problem.FirewallMayBlock,
 		problem.GuardInactive, problem.AddressTakeover, problem.StoreFailed, problem.IPv6Disabled, problem.HostAddressMissing,
-		problem.PortNotMapped, problem.RouteDown, problem.RouteUnused, problem.NameIgnored,
+		problem.PortNotMapped, problem.RouteUnused,
 	}
 	for _, k := range problem.Kinds() {
 		require.NotEqual(t, provocations[k.Code] != nil, slices.Contains(needsKernel, k.Code), k.Code)

@@ -6,6 +6,7 @@ const (
 	RouteUnused      Code = "route-unused"
 	RouteInDoubt     Code = "route-in-doubt"
 	RouteStillClosed Code = "route-still-closed"
+	ExitMissing      Code = "exit-missing"
 )
 
 var routeKinds = []Kind{{
@@ -26,5 +27,10 @@ var routeKinds = []Kind{{
 	Code:    RouteStillClosed,
 	Meaning: "This exit gateway keeps refusing a subnet after another network's route to that subnet was removed",
 	Remedy:  "add the exit route again to open the subnet",
+	Warning: true,
+}, {
+	Code:    ExitMissing,
+	Meaning: "A workload asks for an exit gateway, but its network has none",
+	Remedy:  "add the route 0.0.0.0/0 to that network on some host, with Node.AddRoute",
 	Warning: true,
 }}

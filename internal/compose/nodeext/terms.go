@@ -31,6 +31,7 @@ const (
 	TermTakeOver      Term = "Allocator.TakeOver"
 	TermRemoveNetwork Term = "Parts.Networks.Remove"
 	TermSpoofGuard    Term = "Settings.Host.SpoofGuard"
+	TermAddRoute      Term = "Node.AddRoute"
 	TermShortcut      Term = "Settings.Shortcut"
 )
 

@@ -23,5 +23,6 @@ var Terms = nodeext.Terms{
 	nodeext.TermTakeOver:      "`weaver rmpeer`",
 	nodeext.TermRemoveNetwork: "`weaver network remove`",
 	nodeext.TermSpoofGuard:    "--spoof-guard",
+	nodeext.TermAddRoute:      "`weaver route add`",
 	nodeext.TermShortcut:      "--shortcut",
 }
