@@ -13,6 +13,11 @@ fi
 # installation starts nothing, because the daemon needs its options first.
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
+	# NetworkManager reads its configuration files only when it starts or is told to. "systemctl reload"
+	# would also restart its DNS plugin, which interrupts name resolution.
+	if systemctl --quiet is-active NetworkManager.service; then
+		nmcli general reload conf || echo "weaver: NetworkManager has not read its new configuration; run: systemctl reload NetworkManager" >&2
+	fi
 	if /usr/bin/weaver check-env /etc/default/weaver; then
 		systemctl try-restart weaver.service || echo "weaver: the daemon did not start; see journalctl -u weaver" >&2
 	else

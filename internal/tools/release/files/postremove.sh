@@ -6,6 +6,10 @@ remove | purge | 0)
 	if [ "$(readlink /usr/bin/weave)" = weaver ]; then
 		rm /usr/bin/weave
 	fi
+	# Our configuration file is gone, so NetworkManager may manage devices with these names again.
+	if [ -d /run/systemd/system ] && systemctl --quiet is-active NetworkManager.service; then
+		nmcli general reload conf || true
+	fi
 	;;
 esac
 if [ "$1" = purge ]; then

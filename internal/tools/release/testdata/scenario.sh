@@ -9,6 +9,17 @@ fails() { if "$@"; then return 1; fi; }
 mkdir /etc/systemd/system/weaver.service.d
 printf '[Service]\nStandardOutput=append:/run/results/log\nWatchdogSec=10\n' >/etc/systemd/system/weaver.service.d/test.conf
 
+# This nmcli records its arguments, and whether NetworkManager would find our file. Then it fails.
+mkdir /run/bin
+cat >/run/bin/nmcli <<'SCRIPT'
+#!/bin/sh
+echo "$*:" $(ls /usr/lib/NetworkManager/conf.d/90-weaver.conf 2>/dev/null) >>/run/nmcli.log
+exit 1
+SCRIPT
+chmod +x /run/bin/nmcli
+PATH=/run/bin:$PATH
+printf '[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=yes\n' >/etc/systemd/system/NetworkManager.service
+
 # Another package's weave command survives installation and removal.
 rm -f /usr/bin/weave
 mkdir -p /run/tex/DEBIAN /run/tex/usr/bin
@@ -22,7 +33,11 @@ dpkg --purge weaver
 grep -qx tex /usr/bin/weave
 dpkg --purge tex
 
+# Only a running NetworkManager is told to reload, and a failure does not stop the installation.
+test ! -e /run/nmcli.log
+systemctl start NetworkManager
 dpkg -i /run/weaver.deb
+test "$(cat /run/nmcli.log)" = 'general reload conf: /usr/lib/NetworkManager/conf.d/90-weaver.conf'
 test "$(readlink /opt/cni/bin/weaver)" = /usr/bin/weaver
 /usr/libexec/netavark/weave info | grep -q api_version
 grep -qx Unmanaged=yes /usr/lib/systemd/network/00-weaver.network
@@ -72,6 +87,7 @@ test "$(property MainPID)" = "$pid"
 
 dpkg --purge weaver
 fails systemctl is-active launched
+test "$(tail -n 1 /run/nmcli.log)" = 'general reload conf:'
 {
 	ip -o link | grep -v 'lo:' | sed 's/^/interface /'
 	cd /run/changes && find . -type f -o -type l | grep -vxFf /run/before || true
