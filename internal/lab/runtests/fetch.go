@@ -45,6 +45,7 @@ func fetch(ctx context.Context) error {
 		lab.Fetch(ctx, "lab/curl", func() bool { return !lacks("curl") }, curl.Download),
 		lab.Fetch(ctx, "lab/ping", func() bool { return !lacks("ping") }, ping.Download),
 		lab.Fetch(ctx, "lab/oldnft", nil, oldNFT.Download),
+		lab.Fetch(ctx, "lab/resolved", nil, debian.DownloadResolved),
 		lab.Fetch(ctx, "lab/firewalls", nil, downloadFirewalls))
 }
 
