@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/flowrecords"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/hostdns"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
@@ -164,6 +165,9 @@ type Config struct {
 	// DNSAllow lists the subnets whose queries for other domains are forwarded. The default is the
 	// host's addresses, Range and all private addresses.
 	DNSAllow []netip.Prefix
+	// HostDNS registers DNSDomain with systemd-resolved, so that the host resolves container names. It
+	// cannot be combined with NoDNS, and takes effect while the host has an address on the overlay.
+	HostDNS bool
 
 	// Cluster follows a Kubernetes cluster until its context is canceled, and reports changes to
 	// the enforcer. The daemon then enforces the cluster's network policies on the attachments that
@@ -282,6 +286,7 @@ func (c Config) split() launch.Config {
 		Kubernetes:  kubernetes.Config{Cluster: c.Cluster, PolicyMetricsAddr: c.PolicyMetricsAddr},
 		Security:    security.Config{File: passwordfile.File{Path: c.PasswordFile}, Operator: c.OperatorKey},
 		Flows:       flowrecords.Config{Records: c.FlowRecords, Collector: c.IPFIXCollector},
+		HostDNS:     hostdns.Config{Enabled: c.HostDNS},
 		WeaveNet:    weavenet.Config{Addr: c.WeaveNetAddr, StatusAddr: c.StatusAddr, Import: c.Import},
 		Diagnostics: diagnostics.Config{MetricsAddr: c.MetricsAddr, UIAddr: c.UIAddr},
 	}

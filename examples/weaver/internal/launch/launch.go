@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/feature/diagnostics"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/flowrecords"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/hostdns"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
@@ -27,6 +28,7 @@ type Config struct {
 	WeaveNet    weavenet.Config
 	Diagnostics diagnostics.Config
 	Flows       flowrecords.Config
+	HostDNS     hostdns.Config
 	Security    security.Config
 	Systemd     systemd.Config
 }
@@ -37,7 +39,7 @@ func (c Config) withDefaults() (_ Config, err error) {
 	}
 	c.DockerBridge, c.AllowDockerBridge = c.Docker.Bridge, c.Docker.AllowBridge
 	c.NoBackstop = c.NoBackstop || c.Kubernetes.Addon != nil // pods with bandwidth annotations would not start
-	return c, c.Docker.Validate(c.Config)
+	return c, errors.Join(c.Docker.Validate(c.Config), c.HostDNS.Validate(c.Config))
 }
 
 // Run runs the daemon with all features; see [core.Run].
@@ -68,6 +70,7 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 		flowrecords.New(c.Flows, flowrecords.Sources{Policies: cluster.Enforcer, Container: containers.Identify}),
 		weavenet.New(c.WeaveNet, proxyAddresses),
 		security.New(c.Security),
+		hostdns.New(c.HostDNS),
 		systemd.New(c.Systemd),
 		containers, // last, because it starts a process that outlives a failed start
 	)
@@ -105,4 +108,5 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	c.Diagnostics.AddFlags(s)
 	c.Security.AddFlags(s)
 	c.Flows.AddFlags(s)
+	c.HostDNS.AddFlags(s)
 }

@@ -85,5 +85,6 @@ func Kinds() []problem.Kind {
 		Outdated,
 		ProtectionMissing, ProtectionWeak, PolicyFailed, PolicyDegraded, PolicyUnused, MetricsUnserved,
 		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, FlowsUnrecorded, FlowsUnexported,
+		HostDNSNoAddress, HostDNSNoResolved, HostDNSFailed, HostDNSFallback, HostDNSBypassed,
 	)
 }
