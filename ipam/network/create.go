@@ -129,11 +129,12 @@ func (r *Registry) coordinate(ctx context.Context, from peer.Name, request creat
 // carve tries subnets until all peers grant the hold for one, and then records the network.
 func (r *Registry) carve(ctx context.Context, from peer.Name, request createRequest) (n Network, err error) {
 	var avoid []netip.Prefix
+	timedOut := false
 	for range maxAttempts {
 		if n, err := r.list.Load().usable(request.Want.Name); !errors.Is(err, ErrNotFound) {
 			return n, err
 		}
-		if n, err = r.propose(from, request, avoid); err != nil {
+		if n, err = r.propose(from, request, avoid, timedOut); err != nil {
 			return n, err
 		}
 		var id [6]byte
@@ -151,7 +152,7 @@ func (r *Registry) carve(ctx context.Context, from peer.Name, request createRequ
 		case request.Want.Subnet.IsValid() || ctx.Err() != nil:
 			return n, err
 		default:
-			avoid = append(avoid, n.Subnet)
+			avoid, timedOut = append(avoid, n.Subnet), timedOut || !errors.Is(err, ErrInUse)
 		}
 	}
 	return n, err

@@ -58,6 +58,6 @@ func Example() {
 	fmt.Println(same.Qualify("db", "weave.local"), shop.Contains(addr.Addr()))
 
 	// Output:
-	// shop 10.39.255.0/24
+	// shop 10.32.233.0/24
 	// db.shop.weave.local. true
 }

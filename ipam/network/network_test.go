@@ -167,12 +167,12 @@ func TestCreationWithoutCoordinator(t *testing.T) {
 func TestCarving(t *testing.T) {
 	simulate(t, "10.32.0.0/24", 2, 0, func(t *testing.T, c *cluster) {
 		a, b := c.hosts[0], c.hosts[1]
-		require.NoError(t, b.addrs.Claim(t.Context(), "live", prefix("10.32.0.250/24")))
-		_, err := a.Create(t.Context(), network.Network{Name: "shop", Subnet: prefix("10.32.0.240/28")})
+		require.NoError(t, b.addrs.Claim(t.Context(), "live", prefix("10.32.0.150/24")))
+		_, err := a.Create(t.Context(), network.Network{Name: "shop", Subnet: prefix("10.32.0.144/28")})
 		require.ErrorIs(t, err, network.ErrInUse)
-		require.ErrorContains(t, err, "10.32.0.250 on host2")
+		require.ErrorContains(t, err, "10.32.0.150 on host2")
 		shop := b.create(t, "shop")
-		require.Equal(t, prefix("10.32.0.224/28"), shop.Subnet, "the highest subnet has a live address")
+		require.Equal(t, prefix("10.32.0.128/28"), shop.Subnet, "the subnet at the starting point has a live address")
 
 		// The default network gets everything else, including the subnet that was refused.
 		count := 0

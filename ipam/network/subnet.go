@@ -1,6 +1,7 @@
 package network
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,11 +23,11 @@ const (
 )
 
 // propose returns the requested network with its subnets, which overlap no known network. from is
-// the requesting peer.
-func (r *Registry) propose(from peer.Name, request createRequest, avoid []netip.Prefix) (n Network, err error) {
+// the requesting peer. timedOut reports that a peer has not responded to an earlier proposal.
+func (r *Registry) propose(from peer.Name, request createRequest, avoid []netip.Prefix, timedOut bool) (n Network, err error) {
 	n, existing, ring := request.Want, r.networks(), r.cfg.IPAM.Status()
 	all, _ := netip.ParsePrefix(ring.Range) // the allocator has formatted it
-	standard, firstAttempt := r.cfg.IPAM.DefaultSubnet(), len(avoid) == 0
+	standard := r.cfg.IPAM.DefaultSubnet()
 	if len(existing) >= maxNetworks {
 		return n, fmt.Errorf("the cluster has %d networks, which is the limit", maxNetworks)
 	}
@@ -45,11 +46,11 @@ func (r *Registry) propose(from peer.Name, request createRequest, avoid []netip.
 			capable[p.Peer] = r.hasRecord(p.Peer)
 		}
 		unused := func(e ipam.Entry) bool { return capable[e.Peer] && e.Free == e.Size }
-		// The requester is about to allocate from the subnet, so its own ranges come first. After a failed
-		// attempt it avoids subnets with several owners, because one of those owners may not be responding.
+		// The requester is about to allocate from the subnet, so its own ranges come first. After a
+		// timeout it avoids subnets with several owners, because one of those owners may not be responding.
 		own := func(p peer.Name) bool { return p == from }
-		if n.Subnet = chooseSubnet(ring.Entries, own, func(e ipam.Entry) bool { return firstAttempt && unused(e) }, standard, avoid); !n.Subnet.IsValid() {
-			n.Subnet = chooseSubnet(ring.Entries, func(p peer.Name) bool { return capable[p] }, unused, standard, avoid)
+		if n.Subnet = chooseSubnet(ring.Entries, ring.Seeds, own, func(e ipam.Entry) bool { return !timedOut && unused(e) }, standard, avoid); !n.Subnet.IsValid() {
+			n.Subnet = chooseSubnet(ring.Entries, ring.Seeds, func(p peer.Name) bool { return capable[p] }, unused, standard, avoid)
 		}
 	}
 	if !n.Subnet.IsValid() {
@@ -94,13 +95,14 @@ func fromNumber(n uint64) netip.Addr {
 	return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(n))))
 }
 
-// chooseSubnet returns the highest subnet of standard in the ranges of an eligible peer, or zero. Peers
-// allocate the lowest addresses of a range first, so the highest addresses are rarely in use.
+// chooseSubnet returns a subnet of standard in the ranges of an eligible peer, or zero. It searches
+// downwards from the position that [startingPoint] derives from the ring's seeds, and wraps around.
+// The networks of one peer are therefore adjacent, and separate clusters rarely choose the same subnet.
 //
 // The subnet of a removed network stays divided among several peers, and ranges are never joined again.
 // To keep the ring from growing with every new network, such a subnet is chosen too if all of its ranges
 // are unused. It counts as a part of the large range below it, from which it was once carved.
-func chooseSubnet(ring []ipam.Entry, eligible func(peer.Name) bool, unused func(ipam.Entry) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
+func chooseSubnet(ring []ipam.Entry, seeds []peer.Name, eligible func(peer.Name) bool, unused func(ipam.Entry) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
 	bits := max(subnetBits, standard.Bits()+shareBits)
 	if bits = min(bits, maxSubnetBits); bits <= standard.Bits() || len(ring) == 0 {
 		return netip.Prefix{}
@@ -121,21 +123,53 @@ func chooseSubnet(ring []ipam.Entry, eligible func(peer.Name) bool, unused func(
 	}
 	rangeAt := func(a uint64) int { return sort.Search(len(starts), func(i int) bool { return starts[i] > a }) - 1 }
 	end = min(end, first+1<<(32-standard.Bits()))
-	for end -= end % size; end >= max(first, starts[0])+size; end -= size {
-		low, high := rangeAt(end-size), rangeAt(end-1)
+	lowest := (max(first, starts[0]) + size - 1) / size // subnets are numbered by their address divided by size
+	if end/size <= lowest {
+		return netip.Prefix{}
+	}
+	count := end/size - lowest
+	start := startingPoint(seeds, count, func(i uint64) bool { return eligible(origin[rangeAt((lowest+i)*size)]) })
+	for i := range count {
+		at := (lowest + (start+count-i)%count) * size
+		low, high := rangeAt(at), rangeAt(at+size-1)
 		inOneRange := low == high && eligible(ring[low].Peer)
 		if !inOneRange && (!eligible(origin[low]) || slices.ContainsFunc(ring[low:high+1], func(e ipam.Entry) bool { return !unused(e) })) {
 			continue
 		}
-		if p := netip.PrefixFrom(fromNumber(end-size), bits); !exact[p] && !slices.ContainsFunc(avoid, p.Overlaps) {
+		if p := netip.PrefixFrom(fromNumber(at), bits); !exact[p] && !slices.ContainsFunc(avoid, p.Overlaps) {
 			return p
 		}
 	}
 	return netip.Prefix{}
 }
 
+// startingPoint returns the number below count at which the search for a subnet begins.
+//
+// A cluster's seeds never change, and differ from the seeds of any other cluster, so the result is the
+// eligible number that shares the most low bits with a hash of the seeds. A fixed number would not do: if
+// it belonged to another peer, the search would end at the top of the peer's range in every cluster. An
+// offset into the peer's range would change whenever a new network divides that range.
+func startingPoint(seeds []peer.Name, count uint64, eligible func(uint64) bool) uint64 {
+	var names []byte
+	for _, p := range seeds {
+		names = p.AppendBytes(names)
+	}
+	sum := sha256.Sum256(names)
+	// Peers allocate the lowest addresses of a range first, and people choose low subnets such as
+	// 10.32.1.0/24. So we start in the upper half of each 256 subnets, or of all if there are fewer.
+	hash := binary.BigEndian.Uint64(sum[:]) | min(count, 256)/2
+	for step := count; step > 0; step /= 2 {
+		for i := hash % step; i < count; i += step {
+			if eligible(i) {
+				return i
+			}
+		}
+	}
+	return count - 1
+}
+
 // chooseSubnet6 returns an unused /64 of the range, or zero. It starts at a number that is taken from
-// the IPv4 subnet, so that the two sides of a partition choose different subnets.
+// the IPv4 subnet, so that separate clusters and the two sides of a partition choose different subnets.
 func chooseSubnet6(all, subnet netip.Prefix, avoid []netip.Prefix) netip.Prefix {
 	if all.Bits() >= subnetBits6 {
 		return netip.Prefix{}

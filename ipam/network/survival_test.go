@@ -367,6 +367,6 @@ func TestRingDoesNotGrowWithChurn(t *testing.T) {
 			_, err := c.hosts[2].allocate(t, fmt.Sprint(i), netip.Prefix{})
 			require.NoError(t, err)
 		}
-		require.Len(t, a.addrs.Status().Entries, 3+3)
+		require.Len(t, a.addrs.Status().Entries, 3+4, "the network's three ranges, and the rest of the range that it divides")
 	})
 }

@@ -250,8 +250,9 @@ func TestNetworkHost(t *testing.T) {
 	a.nft(dropForwarded)
 	waitFor(t, func() bool { r := a.report(); return len(r.Router.Peers) == 2 && len(r.Bridge.Addresses) > 0 })
 
-	require.Equal(t, "10.39.255.0/24\n", a.says("network", "create", "Shop"))
 	require.Equal(t, "10.33.0.0/16\n", a.says("network", "create", "blog", "--subnet", "10.33.0.0/16"))
+	chosen := netip.MustParsePrefix(strings.TrimSpace(a.says("network", "create", "Shop")))
+	require.Equal(t, 24, chosen.Bits())
 	a.refuses("in use by 10.32.0.1", "network", "create", "low", "--subnet", "10.32.0.0/24")
 	require.Contains(t, a.says("network", "list"), "isolation is not enforced on 02:00:00:00:00:02")
 	tenants := map[string]*tenant{}
@@ -311,7 +312,7 @@ func TestNetworkHost(t *testing.T) {
 	requireReach(t, pod, blog.Namespace, blog.addr(0))
 
 	// The host's interface returns after a reboot, and goes with its network.
-	const iface = "ow-0a27ff00"
+	iface := fmt.Sprintf("ow-%x", chosen.Addr().AsSlice())
 	end(t, daemon, syscall.SIGKILL)
 	at(t, a, iface, netlink.LinkDel)
 	a.start(append(common, "--name", "02::1", "--expose", "--resolv-conf", os.DevNull)...)
