@@ -58,8 +58,8 @@ func newBatch() *batch { return &batch{done: make(chan struct{})} }
 // New validates c, joins the bus and loads the store. It starts no goroutines; call [Allocator.Run]
 // next.
 //
-// If the store was written for a different peer name or universe, New logs its contents and
-// discards them.
+// If the store was written for a different peer name, New logs that and discards its contents. For a
+// store that was written for a different universe, see [Config.Universe].
 func New(c Config) (*Allocator, error) {
 	c, err := c.withDefaults()
 	if err != nil {

@@ -49,7 +49,7 @@ func (b *bootstrapper) stopVoting() {
 // startVote begins a vote, unless there is a ring or a vote already. It is called when a call needs the
 // ring.
 func (b *bootstrapper) startVote(now time.Time) {
-	if b.hasRing() || b.voting || b.released {
+	if b.hasRing() || b.voting || b.blocked(released|overlap) != 0 {
 		return
 	}
 	b.voting = true
@@ -89,7 +89,7 @@ func (b *bootstrapper) openQuorum() int {
 
 // tick continues an undecided vote.
 func (b *bootstrapper) tick(now time.Time) {
-	if !b.voting {
+	if !b.voting || b.blocked(overlap) != 0 {
 		return
 	}
 	b.voteTicks++
@@ -119,11 +119,11 @@ func (b *bootstrapper) propose(now time.Time) {
 
 // receive handles a state without a ring (section 2.6). from is 0 if the sender is unknown.
 func (b *bootstrapper) receive(from peer.Name, s wire.State, now time.Time) {
+	if (b.hasRing() || s.IsQuery()) && from != 0 && from != b.self {
+		b.out.update(from)
+	}
 	switch {
-	case b.hasRing():
-		if from != 0 && from != b.self {
-			b.out.update(from)
-		}
+	case b.hasRing(), b.blocked(overlap) != 0:
 	case s.Claims != nil:
 		b.learn(s.Claims, now)
 	case from != 0 && b.elector != nil:
@@ -175,15 +175,19 @@ func (b *bootstrapper) votedFor(r *ring.Ring) bool {
 	}
 	// A quorum can decide without us, so the ring may arrive before we have accepted it. In that case
 	// another peer was voting too, and nobody has changed our tokens yet.
-	used := slices.ContainsFunc(r.Tokens, func(t ring.Token) bool { return t.Peer == b.self && t.Version > 0 })
-	return b.elector.TakesPart() && b.elector.Known() > 1 && !used
+	return b.elector.TakesPart() && b.elector.Known() > 1 && !b.changedOurs(r)
+}
+
+// changedOurs reports whether any of our tokens in a ring has changed since it was created.
+func (b *bootstrapper) changedOurs(r *ring.Ring) bool {
+	return slices.ContainsFunc(r.Tokens, func(t ring.Token) bool { return t.Peer == b.self && t.Version > 0 })
 }
 
 // useSeeds creates the ring from the configured seeds, unless there is a ring already. A previous run
 // may have released our ranges or lost its store, so if we have targets, one of them must confirm the
 // ring.
 func (b *bootstrapper) useSeeds(now time.Time) {
-	if b.bootstrap.mode == bySeed && !b.hasRing() {
+	if b.bootstrap.mode == bySeed && !b.hasRing() && b.blocked(released|overlap) == 0 {
 		b.install(ring.Divide(b.universe, b.bootstrap.seeds), true, now)
 		b.unconfirmed = b.targets() > 0
 		b.out.broadcast = true
@@ -192,9 +196,14 @@ func (b *bootstrapper) useSeeds(now time.Time) {
 
 // install makes r our first ring. fresh reports that the ring has only just been created.
 func (b *bootstrapper) install(r *ring.Ring, fresh bool, now time.Time) {
+	fresh = fresh || b.former != nil && !b.changedOurs(r) // the store is intact, and has an older ring
+	if b.overlaps.HasRing() {
+		b.holdDown.BeginLong(b.members.Names(), now)
+	}
 	b.changeRing(r)
 	if b.hasRing() {
 		b.stopVoting()
+		b.dropFormer()
 	}
 	b.ringChanged()
 	b.log.Info("address ring initialized", "range", b.prefix, "seeds", b.names(r.Seeds), "tokens", len(r.Tokens))

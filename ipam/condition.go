@@ -6,6 +6,7 @@ type condition uint8
 
 const (
 	released      condition = 1 << iota // all ranges were given to other peers
+	overlap                             // a peer uses another universe that overlaps ours, and our ring is not in use
 	noRing                              // there is no address ring yet
 	duplicateName                       // another running peer has our name, or our store is an old copy
 	fenced                              // after a long absence, a majority must confirm the ring
@@ -16,10 +17,10 @@ const (
 
 // The conditions that block each action.
 const (
-	blocksUse        = noRing | fenced | unconfirmed                   // relying on the ring
-	blocksAllocation = blocksUse | released | duplicateName | holdDown // allocating new addresses
-	blocksDonation   = blocksUse | released | duplicateName | cutOff   // giving ranges to other peers
-	blocksReclaim    = blocksUse | released | cutOff                   // proposing or supporting a reclaim
+	blocksUse        = noRing | fenced | unconfirmed                             // relying on the ring
+	blocksAllocation = blocksUse | released | overlap | duplicateName | holdDown // allocating new addresses
+	blocksDonation   = blocksUse | released | overlap | duplicateName | cutOff   // giving ranges to other peers
+	blocksReclaim    = blocksUse | released | cutOff                             // proposing or supporting a reclaim
 )
 
 // String describes the first condition in the set. It returns "" for the empty set.
@@ -27,6 +28,8 @@ func (x condition) String() string {
 	switch first := x & -x; first {
 	case released:
 		return "the address space was released"
+	case overlap:
+		return "the address range overlaps the different range of a peer"
 	case noRing:
 		return "there is no address ring yet"
 	case duplicateName:
@@ -48,7 +51,18 @@ func (st *state) blocked(list condition) (now condition) {
 	now = when(st.released, released) | when(!st.hasRing(), noRing) | when(st.duplicate.Detected(), duplicateName) |
 		when(st.liveness.Fenced(), fenced) | when(st.unconfirmed, unconfirmed) | when(st.holdDown.Active(), holdDown) |
 		when(st.liveness.CutOff(), cutOff)
+	if list&overlap != 0 && len(st.overlapping()) > 0 {
+		now |= overlap
+	}
 	return now & list
+}
+
+// reason is like [condition.String], but names the peers and the ranges of an overlap.
+func (st *state) reason(x condition) string {
+	if users := st.overlapping(); x&-x == overlap && len(users) > 0 {
+		return st.describeOverlap(users)
+	}
+	return x.String()
 }
 
 // when returns x if holds is true, and otherwise the empty set.

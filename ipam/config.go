@@ -59,6 +59,10 @@ type Config struct {
 	// Universe is the prefix that the peers divide among themselves. It is required and must be the
 	// same on every peer. It must contain at least 4 addresses, have no host bits set, and exclude
 	// the highest address of its family.
+	//
+	// While a known peer uses a different universe that overlaps this one, the allocator creates no
+	// ring, and [Status.NotGiving] names both. To change the universe, restart all peers with the new
+	// prefix. Their allocations inside it are kept.
 	Universe netip.Prefix
 	// DefaultSubnet is the subnet used by calls that do not specify a subnet. It must overlap the
 	// universe. Zero means the whole universe.
@@ -81,6 +85,12 @@ type Config struct {
 	// Adopt lists addresses that are already in use on this host. They are claimed before the first
 	// allocation. Addresses of the other IP family are ignored.
 	Adopt []Holding
+	// Replaceable reports whether an owner's addresses matter only to the workloads of this peer, like
+	// the host's own address. A peer that has created a ring alone, and has no other addresses, gives
+	// that ring up when it meets a cluster. The owner then learns from [Allocator.WaitLost] whether it
+	// needs another address. Replaceable is called with locks held, so it must return quickly and must
+	// not call the allocator. Nil means that no address is replaceable.
+	Replaceable func(owner string) bool
 	// ReclaimAfter is how long a peer must be unreachable before other peers reclaim its ranges.
 	// The minimum is one minute. Zero means [DefaultReclaimAfter]. A negative value disables
 	// reclaiming on every peer that knows the local peer.

@@ -65,6 +65,7 @@ func (c *core) start(now time.Time) {
 		c.announce()
 	}
 	c.liveness.Start(now)
+	c.checkOverlap(now)
 	c.requests.retry(now)
 }
 
@@ -78,6 +79,8 @@ func (c *core) tick(now time.Time) {
 	if !c.confirmBy.IsZero() && !now.Before(c.confirmBy) {
 		c.unconfirmed = false
 	}
+	c.checkOverlap(now)
+	c.askOverlapping()
 	c.boot.tick(now)
 	c.recovery.observe(now)
 	c.merging.switchRing(now)
@@ -116,6 +119,8 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 			defer c.takeover.collected(from, now)
 		}
 	}
+	c.hearUniverse(from, s, now)
+	defer c.checkOverlap(now)
 	ringBefore, usableBefore, blockedBefore := c.ring, c.usable, c.blocked(blocksUse) != 0
 	var err error
 	if s.Ring != nil {
@@ -195,7 +200,10 @@ func (c *core) gossiped() wire.State {
 	}
 	if c.hasRing() {
 		s.Ring = c.ring
-	} else if c.boot.elector != nil {
+		return s
+	}
+	s.Joining = wire.Joining{Peer: c.self, Universe: c.universe}
+	if c.boot.elector != nil {
 		s.Claims = c.boot.elector.Claims()
 	}
 	return s

@@ -52,6 +52,9 @@ func (m *merging) merge(from peer.Name, offer conflict.Offer, now time.Time) err
 		return nil
 	}
 	res, err := m.ring.Merge(offer.Ring, m.self, m.used)
+	if errors.Is(err, ring.ErrSeeds) && offer.Ring.Range != m.universe {
+		err = ring.ErrRange // the operator must correct the range, whatever the seeds are
+	}
 	if errors.Is(err, ring.ErrSeeds) {
 		change, ask := m.merger.Consider(m.input(now), offer)
 		m.out.queryAll(ask)
@@ -137,7 +140,7 @@ func (m *merging) missedOwnGrants(conflicts []ring.Conflict, theirs *ring.Ring) 
 func (m *merging) input(now time.Time) conflict.Input {
 	unused := conflict.Unused(m.ring)
 	if m.alone() {
-		unused = m.taken.Empty() // the tokens may lag behind
+		unused = m.idle() // the tokens may lag behind
 	}
 	return conflict.Input{View: m.view(), Liveness: m.liveness, Unused: unused, Fixed: m.bootstrap.mode == bySeed, Now: now}
 }

@@ -54,7 +54,7 @@ func (st *state) find(text string) (name peer.Name, ok bool, err error) {
 		return found[0], true, nil
 	}
 	if n, err := peer.Parse(text); err == nil {
-		return n, slices.Contains(st.ring.Owners(), n) || st.disputes.HasRival(n), nil
+		return n, slices.Contains(st.ring.Owners(), n) || st.disputes.HasRival(n) || st.overlaps.Owns(n), nil
 	}
 	return 0, false, nil
 }

@@ -36,6 +36,8 @@ type pool struct {
 	disputes   conflict.Disputes // ranges of ours that other peers claim
 	excluded   exclusions
 
+	replaceable func(owner string) bool // Config.Replaceable; may be nil
+
 	dirty        dirty
 	hasAllocated bool // this run has picked an address, as opposed to restoring or claiming one
 	volatile     bool // there is no store, so changes of addresses are not tracked
@@ -48,6 +50,20 @@ func (p *pool) hasRing() bool { return !p.ring.Empty() }
 func (p *pool) alone() bool {
 	owner, sole := p.ring.SoleOwner()
 	return sole && owner == p.self
+}
+
+// idle reports whether this peer could give up its ring without harm, because it has no address in the
+// universe, or because all owners can replace their addresses.
+func (p *pool) idle() bool {
+	if p.taken.Empty() || p.replaceable == nil {
+		return p.taken.Empty()
+	}
+	for owner := range p.allocated.addrs {
+		if !p.replaceable(owner) {
+			return false
+		}
+	}
+	return true
 }
 
 // changeRing makes next the ring, and updates the sets.

@@ -77,6 +77,7 @@ func (r receiver) OnPeerGone(name peer.Name) {
 	_ = r.a.change(func(c *core) { // without Run there is nothing to drop
 		c.forgetPeer(name)
 		delete(c.merging.faults, name)
+		c.overlaps.Gone(name)
 		c.spares.checkAt(r.a.now())
 		c.takeover.noAnswer(name, r.a.now())
 	})

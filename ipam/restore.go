@@ -66,6 +66,13 @@ func (c *core) change() (ch Change, held dirty) {
 
 // saved returns the state to store.
 func (c *core) saved() wire.SavedState {
+	if c.former != nil {
+		s := c.former.SavedState
+		if c.boot.hasVoted() {
+			s.Voter, s.Claims = c.boot.elector.Self(), c.boot.elector.Claims()
+		}
+		return s
+	}
 	reclaims := c.reclaimer.Announcement()
 	s := wire.SavedState{
 		Peer: c.self, Universe: c.prefix,
@@ -87,7 +94,8 @@ func (c *core) saved() wire.SavedState {
 	return s
 }
 
-// restore loads the stored state, if it belongs to this peer and this universe.
+// restore loads the stored state, unless it belongs to another peer name, or to an unrelated universe that
+// no other peer shared.
 func (c *core) restore(saved Saved, now time.Time) error {
 	s := wire.SavedState{Peer: c.self, Universe: c.prefix} // the store is new, or has only claims outside the universe
 	if saved.State != nil {
@@ -96,17 +104,21 @@ func (c *core) restore(saved Saved, now time.Time) error {
 			return fmt.Errorf("ipam: %w: %w", ErrCorrupt, err)
 		}
 	}
-	if s.Peer != c.self || s.Universe != c.prefix {
+	if s.Peer != c.self || !s.Universe.Overlaps(c.prefix) && !c.sharedWithOthers(s.Ring) {
 		c.log.Warn("stored addresses dropped: they belong to another peer name or range",
 			"stored_peer", s.Peer, "peer", c.self, "stored_range", s.Universe, "range", c.prefix,
 			"addresses", len(saved.Holdings))
 		c.dirty.reset = true
 		return nil
 	}
-	if s.Ring != nil {
-		c.restoreRing(s, now)
-	} else if c.boot.elector != nil && s.Claims != nil {
+	if c.boot.elector != nil && s.Claims != nil {
 		c.boot.elector, c.boot.resumed = paxos.Resume(s.Voter, s.Claims), true
+	}
+	if s.Universe != c.prefix {
+		c.restoreFormer(s, saved.Holdings)
+		saved.Holdings = nil
+	} else if s.Ring != nil {
+		c.restoreRing(s, now)
 	}
 	for _, h := range saved.Holdings {
 		if _, twice := c.allocated.owner(h.Addr.Addr()); twice {
@@ -124,6 +136,11 @@ func (c *core) restore(saved Saved, now time.Time) error {
 		c.dirty = dirty{}
 	}
 	c.dirty.state = saved.State == nil || saved.Rewrite // the first commit must write a state
+	if c.alone() && c.idle() {
+		// The stored tokens may show addresses that were freed since, or that an earlier release did not
+		// treat as replaceable. They must be correct before the first peer receives them.
+		c.reportFree(false)
+	}
 	return nil
 }
 

@@ -280,6 +280,9 @@ func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 	if a.run.Check() != nil {
 		return a.notRun(ctx)
 	}
+	if !a.core.hasRing() && a.core.blocked(overlap) != 0 {
+		return fmt.Errorf("%w: %s: %w", ErrNoRing, a.core.reason(overlap), ctx.Err())
+	}
 	if !a.core.hasRing() {
 		return fmt.Errorf("%w: %w", ErrNoRing, ctx.Err())
 	}
@@ -287,7 +290,7 @@ func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 	case !w.subnet.IsValid() || w.answered:
 		return ctx.Err()
 	case why != 0:
-		return fmt.Errorf("%w: %v: %w", ErrNotGiving, why, ctx.Err())
+		return fmt.Errorf("%w: %v: %w", ErrNotGiving, a.core.reason(why), ctx.Err())
 	case a.core.isUnverified(w.owner, w.subnet):
 		return fmt.Errorf("%w: the owner's previous address has not been verified yet: %w", ErrNotGiving, ctx.Err())
 	}

@@ -35,6 +35,10 @@ type state struct {
 	liveness    *liveness.Tracker
 	holdDown    conflict.HoldDown
 	duplicate   conflict.DuplicateName
+	overlaps    conflict.Overlaps
+
+	former          *formerState // nil unless the universe has changed and there is no ring over it yet
+	waitsForOverlap bool         // as last logged
 
 	// These fields hold what other peers have announced, and what we announce to them.
 	reclaimer reclaim.Reclaimer
@@ -52,7 +56,7 @@ type state struct {
 func newState(c Config, members liveness.Members) *state {
 	self, universe := c.Bus.Self(), addr.FromPrefix(c.Universe)
 	st := &state{
-		pool:      pool{self: self.Name, prefix: c.Universe, universe: universe, ring: ring.New(universe), volatile: c.Store == nil},
+		pool:      pool{self: self.Name, prefix: c.Universe, universe: universe, ring: ring.New(universe), volatile: c.Store == nil, replaceable: c.Replaceable},
 		subnet:    c.DefaultSubnet,
 		subnets:   subnets{used: make(map[netip.Prefix]time.Time)},
 		bootstrap: c.Bootstrap,
@@ -112,7 +116,13 @@ func (st *state) reportFree(exact bool) {
 		st.out.broadcast = st.out.broadcast || listed && free == size // the network can now be removed without us
 		return exact || listed || significantChange(t, size, free)
 	}
+	// Peers of every release keep their own ring when they meet an unused ring. A lone peer whose addresses
+	// are all replaceable therefore reports its ring as unused, so that it cannot displace a cluster's ring.
+	unused := st.alone() && st.idle()
 	count := func(r addr.Range) uint64 {
+		if unused {
+			return r.Size().Uint64()
+		}
 		if t, ok := st.ring.Token(r.Start); ok && st.disputes.Overlaps(r) {
 			return t.Free // the token may belong to the other claimant
 		}
@@ -127,10 +137,10 @@ func (st *state) reportFree(exact bool) {
 
 // allocateTo gives an address to owner. The address must not have another owner.
 func (st *state) allocateTo(owner string, p netip.Prefix) {
-	unused := st.taken.Empty()
+	unused, idle := st.taken.Empty(), st.idle()
 	st.put(owner, p)
 	st.forgetLost(owner, func(lost netip.Prefix) bool { return lost.Addr() == p.Addr() })
-	if unused && !st.taken.Empty() {
+	if unused && !st.taken.Empty() || idle && !st.idle() {
 		st.reportFree(false) // other peers treat a ring with addresses in use differently
 	}
 	if !st.subnets.isListed(p.Addr()) {

@@ -143,7 +143,7 @@ func (a *Allocator) Status() Status {
 		Disputes:      c.listDisputes(),
 		Faults:        c.merging.listFaults(),
 		Strays:        c.ownership.listStrays(),
-		NotGiving:     c.blocked(blocksAllocation).String(),
+		NotGiving:     c.reason(c.blocked(blocksAllocation)),
 		HoldDown:      c.blocked(blocksAllocation) == holdDown,
 		Suspect:       c.unconfirmed,
 		Fenced:        c.liveness.Fenced(),
@@ -258,6 +258,8 @@ func (st *state) listDisputes() []Dispute {
 // docs/protocol/weavenet-ipam.md.
 func (st *state) stateLine(s Status) string {
 	switch {
+	case st.blocked(overlap|released) == overlap:
+		return st.reason(overlap)
 	case s.DuplicateName:
 		return duplicateName.String()
 	case s.Fenced:

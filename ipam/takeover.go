@@ -86,6 +86,12 @@ func (tk *takeover) checkCollection(now time.Time) {
 
 // take moves all ranges of a dead peer to this peer, and returns the number of free addresses gained.
 func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (uint64, error) {
+	if gone != tk.self && tk.overlaps.Owns(gone) {
+		if tk.members.Reachable(gone) {
+			return 0, fmt.Errorf("ipam: take over %s: %w", tk.name(gone), ErrReachable)
+		}
+		tk.overlaps.Remove(gone) // the next tick resumes the work that has waited for it
+	}
 	if gone == tk.self || !tk.hasRing() {
 		return 0, nil
 	}

@@ -87,7 +87,8 @@ func (rq *requests) isVerified(owner string) bool {
 		if !rq.universe.Contains(a) || rq.ownership.isDuplicate(a) {
 			return false
 		}
-		return rq.unconfirmed || rq.hasRing() && !rq.isUsable(a) && (rq.awaitOwners > 0 || rq.members.Reachable(rq.authority(a)))
+		return rq.unconfirmed || rq.disownedByFormerRing(a) ||
+			rq.hasRing() && !rq.isUsable(a) && (rq.awaitOwners > 0 || rq.members.Reachable(rq.authority(a)))
 	}
 	return len(rq.unverified.of(owner)) == 0 && !slices.ContainsFunc(rq.allocated.of(owner), undecided) &&
 		!slices.ContainsFunc(rq.waiting.claims, func(w *waiter) bool { return w.adopted && w.owner == owner })

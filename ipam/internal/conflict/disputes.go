@@ -1,6 +1,6 @@
 // Package conflict resolves contradictions between what peers say about the address space: ranges that two peers claim
-// ([Disputes]), rings that were bootstrapped independently ([Merger], [HoldDown]), and two running peers with one name
-// ([DuplicateName]).
+// ([Disputes]), rings that were bootstrapped independently ([Merger], [HoldDown]), rings over overlapping universes
+// ([Overlaps]), and two running peers with one name ([DuplicateName]).
 //
 // The package does no I/O and has no clock.
 package conflict

@@ -15,6 +15,10 @@ const (
 	quiet = 5 * time.Second
 	// brief is how long it lasts after a takeover, unless a peer asks.
 	brief = 700 * time.Millisecond
+	// long is how long it lasts after the universe has changed. All peers get the new ring at about the same
+	// time, so a request may arrive before the ring and be dropped. It is repeated within ten seconds, and this
+	// leaves time for a third attempt.
+	long = 25 * time.Second
 	// period is the time in which hold-downs together last no longer than MaxHoldDown.
 	period = 10 * time.Minute
 	// MaxHoldDown bounds hold-downs, so that addresses are allocated whatever other peers send.
@@ -70,6 +74,9 @@ func (h *HoldDown) Begin(peers []peer.Name, now time.Time) { h.begin(peers, quie
 // BeginBrief is Begin for ranges whose owner is gone. The reachable peers learn of the change at once. If none of them uses an
 // address there, nobody asks, and the hold-down is short.
 func (h *HoldDown) BeginBrief(reachable []peer.Name, now time.Time) { h.begin(reachable, brief, now) }
+
+// BeginLong is Begin for the first ring over a changed universe, in which any peer may be using any address.
+func (h *HoldDown) BeginLong(reachable []peer.Name, now time.Time) { h.begin(reachable, long, now) }
 
 func (h *HoldDown) begin(peers []peer.Name, d time.Duration, now time.Time) {
 	if !h.active {

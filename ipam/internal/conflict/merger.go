@@ -71,7 +71,7 @@ func better(a, b []peer.Name) bool {
 // Unused reports whether a ring belongs to its only seed, and no address of it is in use, as far as its tokens tell.
 func Unused(r *ring.Ring) bool {
 	_, sole := r.SoleOwner()
-	return sole && !slices.ContainsFunc(r.Ranges(), func(p ring.OwnedRange) bool { return p.Free < p.Size().Uint64() })
+	return sole && !r.InUse()
 }
 
 // prefers reports whether our ring gives way to another one.

@@ -266,6 +266,11 @@ func (r *Ring) SoleOwner() (p peer.Name, ok bool) {
 	return r.Seeds[0], true
 }
 
+// InUse reports whether any owner has reported that an address is in use.
+func (r *Ring) InUse() bool {
+	return slices.ContainsFunc(r.Ranges(), func(p OwnedRange) bool { return p.Free < p.Size().Uint64() })
+}
+
 // Donor is a peer that may have free addresses.
 type Donor struct {
 	Peer peer.Name

@@ -56,6 +56,7 @@ type wireState struct {
 	Locks     []wireLock
 	Contact   uint64 // seconds ago, plus 1; 0: not told
 	Subnets   []wireSubnet
+	Joining   *wireRing // without entries: the universe and the name of a sender that has no ring
 }
 
 type wireSubnet struct {
@@ -93,6 +94,9 @@ func (*Gob) EncodeState(s State) []byte {
 		w.Ring, w.Joins = toWireRing(s.Ring, s.CopyOf), s.Merges
 	} else {
 		w.Paxos = toWireClaims(s.Claims)
+		if s.Joining.Peer != 0 {
+			w.Joining = toWireRing(ring.New(s.Joining.Universe), s.Joining.Peer)
+		}
 	}
 	return EncodeGob(w)
 }
@@ -128,6 +132,9 @@ func (g *Gob) DecodeState(b []byte) (State, error) {
 	}
 	if err != nil {
 		return State{}, fmt.Errorf("ipam: decode state: %w", err)
+	}
+	if j := w.Joining; j != nil && s.Ring == nil && j.Peer.IsValid() && j.Start < j.End && j.End <= math.MaxUint32 {
+		s.Joining = Joining{j.Peer, addr.Range{Start: addr.From64(j.Start), End: addr.From64(j.End)}}
 	}
 	return s, nil
 }

@@ -44,6 +44,19 @@ type State struct {
 	Contact   time.Time // when the sender last reached a majority; zero: not told; only of a state to be sent
 	Age       uint64    // seconds since Contact, plus 1; 0: not told; only of a received state
 	Subnets   []Subnet  // only in [Gob]; earlier releases reject any addition to [Compact]
+	Joining   Joining   // only in [Gob], and only without a ring; zero if the sender does not say
+}
+
+// IsQuery reports whether s only asks for the receiver's state. A peer's real state has at least its own
+// nickname.
+func (s State) IsQuery() bool {
+	return s.Ring == nil && s.Claims == nil && len(s.Nicknames) == 0 && s.Joining.Peer == 0
+}
+
+// Joining identifies the sender of a state without a ring, and the universe that it is configured with.
+type Joining struct {
+	Peer     peer.Name
+	Universe addr.Range
 }
 
 // Subnet is a subnet in which some peer allocates addresses.

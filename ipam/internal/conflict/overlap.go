@@ -1,0 +1,110 @@
+package conflict
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/liveness"
+	"github.com/overweave/overweave/ipam/internal/ring"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// maxOtherRings bounds the overlapping rings that are remembered. A change of the range involves one.
+	maxOtherRings = 8
+	// maxHeard bounds the peers whose universe is remembered.
+	maxHeard = 1 << 16
+)
+
+// Overlaps tracks the peers that use a different universe which overlaps ours. Rings over different
+// universes can be neither merged nor replaced by each other, so both would allocate the shared addresses.
+// The zero value knows no such peer.
+type Overlaps struct {
+	rings   []*ring.Ring             // the overlapping rings, from the store or from other peers
+	heard   map[peer.Name]addr.Range // the universe that each peer has last announced
+	removed map[peer.Name]bool       // owners that the operator has declared dead
+}
+
+// A User is a peer that may be using addresses of our universe under another universe.
+type User struct {
+	Peer     peer.Name
+	Universe addr.Range
+}
+
+// AddRing records a ring over an overlapping universe. It merges the copies of one ring, so that a peer
+// stops counting as an owner once it has released its ranges or has been removed.
+func (o *Overlaps) AddRing(r *ring.Ring) {
+	for i, known := range o.rings {
+		if m, err := known.Merge(r, 0, nil); err == nil { // no token belongs to peer 0
+			o.rings[i] = m.Ring
+			return
+		}
+	}
+	if len(o.rings) < maxOtherRings && r.Check() == nil {
+		o.rings = append(o.rings, r)
+	}
+}
+
+// HasRing reports whether an overlapping ring is known.
+func (o *Overlaps) HasRing() bool { return len(o.rings) > 0 }
+
+// Hear records the universe that a peer has announced.
+func (o *Overlaps) Hear(p peer.Name, universe addr.Range) {
+	if o.heard == nil {
+		o.heard = make(map[peer.Name]addr.Range)
+	}
+	if p != 0 && len(o.heard) < maxHeard {
+		o.heard[p] = universe
+	}
+}
+
+// Heard reports whether a peer has announced its universe since it was last gone.
+func (o *Overlaps) Heard(p peer.Name) bool { _, ok := o.heard[p]; return ok }
+
+// Gone forgets the announcement of a peer that has left the mesh. It may return with any universe.
+func (o *Overlaps) Gone(p peer.Name) { delete(o.heard, p) }
+
+// Owns reports whether p owns a range in an overlapping ring, and has not been removed.
+func (o *Overlaps) Owns(p peer.Name) bool {
+	return !o.removed[p] && slices.ContainsFunc(o.rings, func(r *ring.Ring) bool { return slices.Contains(r.Owners(), p) })
+}
+
+// Remove records that an owner is dead, and that nothing uses its addresses any more.
+func (o *Overlaps) Remove(p peer.Name) {
+	if o.removed == nil {
+		o.removed = make(map[peer.Name]bool)
+	}
+	o.removed[p] = true
+}
+
+// OwnedByOther reports whether an overlapping ring gives an address to a peer other than self.
+func (o *Overlaps) OwnedByOther(a addr.Addr, self peer.Name) bool {
+	return slices.ContainsFunc(o.rings, func(r *ring.Ring) bool { return r.Range.Contains(a) && r.Owner(a) != self })
+}
+
+// Users returns the peers that a new ring must wait for, in the order of their names.
+//
+// An owner of an overlapping ring counts until it has announced our universe, and also while it is
+// unreachable, because it must be able to claim its addresses when the new ring appears. Until we have a
+// ring, any reachable peer with an overlapping universe counts too: votes carry no universe, so a common
+// vote would create two overlapping rings at once.
+func (o *Overlaps) Users(v liveness.View) (list []User) {
+	ours := v.Ring.Range
+	for _, r := range o.rings {
+		for _, p := range r.Owners() {
+			if moved := o.heard[p] == ours && v.Reachable(p); !moved && p != v.Self && !o.removed[p] {
+				list = append(list, User{p, r.Range})
+			}
+		}
+	}
+	if v.Ring.Empty() {
+		for p, theirs := range o.heard {
+			if theirs != ours && theirs.Overlaps(ours) && p != v.Self && v.Reachable(p) {
+				list = append(list, User{p, theirs})
+			}
+		}
+	}
+	slices.SortStableFunc(list, func(a, b User) int { return cmp.Compare(a.Peer, b.Peer) })
+	return slices.CompactFunc(list, func(a, b User) bool { return a.Peer == b.Peer })
+}
