@@ -323,5 +323,15 @@ func TestOverlap(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, tt.want, route)
 		}
+
+		// A port that was made for a bridge outlasts that bridge.
+		port := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "port"}}
+		require.NoError(t, netlink.LinkSetAlias(port, "overweave weave port"))
+		require.NoError(t, netlink.LinkDel(weave))
+		for except, want := range map[string]string{"weave": "", "other": "10.60.0.0/24 by exposed"} {
+			route, err := device.Overlap(netip.MustParsePrefix("10.60.0.0/16"), except)
+			require.NoError(t, err)
+			require.Equal(t, want, route)
+		}
 	})
 }

@@ -35,6 +35,7 @@ func Overlap(r netip.Prefix, except ...string) (string, error) {
 }
 
 // leadsToBridge reports whether link is a veth device whose other end is a port of one of the bridges.
+// A port that was created for a bridge still counts after that bridge has been deleted.
 func leadsToBridge(link netlink.Link, bridges []string) bool {
 	if link.Type() != "veth" || link.Attrs().NetNsID >= 0 {
 		return false
@@ -42,6 +43,9 @@ func leadsToBridge(link netlink.Link, bridges []string) bool {
 	port, err := netlink.LinkByIndex(link.Attrs().ParentIndex)
 	if err != nil {
 		return false
+	}
+	if owner, _ := describe(port).Made(); owner != "" && slices.Contains(bridges, owner) {
+		return true
 	}
 	bridge, err := netlink.LinkByIndex(port.Attrs().MasterIndex)
 	return err == nil && slices.Contains(bridges, bridge.Attrs().Name)
