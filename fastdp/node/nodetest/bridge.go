@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -113,7 +114,7 @@ func (b *bridge) Expose(e hostnet.Exposure) error {
 }
 
 func (b *bridge) ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
-	port, iface = fmt.Sprintf("port%x", network.Addr().AsSlice()), fmt.Sprintf("net%x", network.Addr().AsSlice())
+	port, iface = netmac.HostNames(network)
 	_, err = b.Attach(ctx, hostnet.Attachment{Port: port, NetNS: hostNetNS, Interface: iface, Addresses: addrs, Network: network, Router: true})
 	return port, iface, err
 }

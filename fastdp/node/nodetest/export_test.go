@@ -12,6 +12,9 @@ import (
 // HideCookies makes the kernel behave like Linux before 5.14, where a namespace has only its inode number.
 func (h *Host) HideCookies() { h.kernel.noCookies = true }
 
+// HostPorts returns the host's own interfaces in named networks, as the kernel has them.
+func (h *Host) HostPorts() []hostnet.Attachment { return h.kernel.attachments(hostNetNS) }
+
 // RenameNetNS gives a namespace another path.
 func (h *Host) RenameNetNS(old, next string) {
 	k := h.kernel
