@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
@@ -53,7 +54,29 @@ func (b *builder) openAllocations6() error {
 func (b *builder) checkRanges() error {
 	v4, v6 := b.settings.IPAM.Universe, b.settings.IPAM6.Range
 	used6 := slices.ContainsFunc(b.saved6.Holdings, func(h ipam.Holding) bool { return v6.Contains(h.Addr.Addr()) })
-	return cmp.Or(b.checkRange(v4, b.saved.Range == v4), b.checkRange(v6, used6))
+	return cmp.Or(b.checkMembers(v4), b.checkRange(v4, b.saved.Range == v4), b.checkRange(v6, used6))
+}
+
+// checkMembers returns an error if a running workload belongs to a named network outside the range. The
+// isolation covers only the range, so the default network could exchange frames with that workload.
+func (b *builder) checkMembers(r netip.Prefix) error {
+	outside := slices.DeleteFunc(slices.Clone(b.found.Known), func(att store.Attachment) bool {
+		subnet := att.NetworkSubnet()
+		return att.IsHost() || !subnet.IsValid() || r.Contains(subnet.Addr()) && r.Bits() <= subnet.Bits()
+	})
+	running, err := b.machine.Running(outside)
+	if err != nil || len(running) == 0 {
+		return err
+	}
+	att, given, previous := running[0], "an empty IPv4 range", "the previous range"
+	if r.IsValid() {
+		given = "address range " + r.String()
+	}
+	if b.saved.Range.Contains(att.NetworkSubnet().Addr()) {
+		previous += " " + b.saved.Range.String()
+	}
+	return fmt.Errorf("%s does not contain network %s (%s), so its member %s would lose its isolation; set %s to %s, or stop the network's members first",
+		given, att.Network, att.NetworkSubnet(), att.ID, b.options.Terms.Of(nodeext.TermRange), previous)
 }
 
 // checkRange returns an error if a range overlaps with a route of the host, because the workloads and the
@@ -91,7 +114,7 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 		return v4, nil, err
 	}
 	v4 = b.settings.IPAM
-	v4.Adopt = b.inUse(running, v4.Universe)
+	v4.Adopt, v4.Replaceable = b.inUse(running, v4.Universe), isHostOwner
 	if v4.Universe.IsValid() && b.options.Prefix != "" {
 		if b.allocations, err = store.OpenAllocations(b.options.Prefix, b.imported); err != nil {
 			return v4, nil, err
@@ -112,6 +135,11 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 	return v4, v6, nil
 }
 
+// isHostOwner reports whether an owner is the host itself, in the default network or in a named network.
+func isHostOwner(owner string) bool {
+	return owner == overlayip.HostID || strings.HasPrefix(owner, overlayip.HostNetworkPrefix)
+}
+
 // inUse returns the addresses of the running workloads and of the host, so that they are not allocated again if
 // the allocator's file is lost. Workloads that have exited must be left out, because a claim for their addresses
 // would make this peer bootstrap an address ring.
@@ -123,6 +151,11 @@ func (b *builder) inUse(running []store.Attachment, within netip.Prefix) (list [
 	}
 	for _, addr := range b.found.Foreign {
 		if within.Contains(addr.Addr()) {
+			list = append(list, ipam.Holding{Owner: ipam.Anonymous, Addr: addr})
+		}
+	}
+	for _, l := range b.leftovers {
+		for _, addr := range l.Addresses {
 			list = append(list, ipam.Holding{Owner: ipam.Anonymous, Addr: addr})
 		}
 	}

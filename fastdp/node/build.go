@@ -140,6 +140,9 @@ func (b *builder) survey() (err error) {
 	if err != nil {
 		return err
 	}
+	if b.leftovers, err = hostaddr.FindLeftovers(b.machine, b.settings.Host.Bridge, b.found.Known); err != nil {
+		return err
+	}
 	return b.checkRanges()
 }
 

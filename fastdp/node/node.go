@@ -49,6 +49,7 @@ type Node struct {
 	conflicts   *conflicts.Monitor
 	terms       nodeext.Terms
 	found       attach.Inventory
+	leftovers   []hostaddr.Leftover
 	hooks       []Hooks
 	ipv6Off     string         // why IPv6 is not used although it is configured
 	closers     []func() error // called in reverse order
@@ -129,6 +130,7 @@ func (n *Node) start() {
 	}
 	front.Service("conflicts", n.conflicts.Run)
 	front.Task("extra addresses", n.attachments.Extras.Run)
+	front.Task("leftover interfaces", n.settleLeftovers)
 	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
 	front.Service("former peers", func(ctx context.Context) error { return n.targets.KeepFormerPeers(ctx, n.log) })
 	go func() {

@@ -93,6 +93,10 @@ func removeDevices(m *machine.Machine, bridge string, state *store.Store) error 
 	for _, port := range links.Containers(bridge) { // their records are lost, or in another state file
 		errs = append(errs, m.RemovePair(port))
 	}
-	errs = append(errs, m.ResetBridge(bridge, links, state.Wiring(), state.SetWiring))
+	leftovers, err := hostaddr.FindLeftovers(m, bridge, nil)
+	for _, l := range leftovers {
+		errs = append(errs, m.RemovePair(l.Port))
+	}
+	errs = append(errs, err, m.ResetBridge(bridge, links, state.Wiring(), state.SetWiring))
 	return errors.Join(append(errs, state.ForgetDevices())...)
 }
