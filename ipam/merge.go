@@ -42,6 +42,7 @@ type fault struct {
 	err   error
 	since time.Time
 	times uint64
+	named peer.Name // the sender according to the message, which may have arrived before the topology
 }
 
 // merge merges another peer's ring into ours, or replaces our ring with it. It returns an error if
@@ -69,10 +70,10 @@ func (m *merging) merge(from peer.Name, offer conflict.Offer, now time.Time) err
 			m.holdDown.RingReceived(m.ring, offer, now)
 		}
 		err = m.explain(err, offer.Ring)
-		m.noteFault(sender, err, now)
+		m.noteFault(sender, offer.From, err, now)
 		return err
 	}
-	delete(m.faults, sender)
+	m.clearFault(sender)
 	m.unconfirmed = false
 	first := !m.hasRing()
 	if m.fromPreviousRun(res.Ahead, now) {
@@ -197,7 +198,7 @@ func (m *merging) explain(err error, in *ring.Ring) error {
 }
 
 // noteFault records a rejected ring for Status.
-func (m *merging) noteFault(from peer.Name, err error, now time.Time) {
+func (m *merging) noteFault(from, named peer.Name, err error, now time.Time) {
 	f, known := m.faults[from]
 	if !known {
 		if len(m.faults) >= maxFaults {
@@ -209,8 +210,16 @@ func (m *merging) noteFault(from peer.Name, err error, now time.Time) {
 		f.since = now
 		m.log.Warn("peer's address ring rejected", "peer", m.name(from), "err", err)
 	}
-	f.err, f.times = err, f.times+1
+	f.err, f.times, f.named = err, f.times+1, named
 	m.faults[from] = f
+}
+
+// clearFault forgets the rejected ring of a peer, even if that peer was unknown when the ring arrived.
+func (m *merging) clearFault(p peer.Name) {
+	delete(m.faults, p)
+	if m.faults[0].named == p {
+		delete(m.faults, 0)
+	}
 }
 
 // noteConflicts records the ranges that a merge has refused as disputes.

@@ -53,6 +53,19 @@ func TestWeaveNetPeerBlocksMerge(t *testing.T) {
 	require.Len(t, x.ownership.listStrays(), 2)
 }
 
+// TestFaultOfUnknownPeerEnds checks that a ring which arrives before the topology is not reported for ever.
+func TestFaultOfUnknownPeerEnds(t *testing.T) {
+	x := actor(t, 2, "10.32.0.0/24", Seed(p(2), p(3)))
+	x.members = without{gone: map[peer.Name]bool{p(3): true}}
+	x.start(testTime)
+	other := actor(t, 3, "10.32.0.0/25", Seed(p(3))).ring
+	require.ErrorIs(t, x.receive(0, wire.State{Ring: other, CopyOf: p(3)}, testTime), ring.ErrRange)
+	require.Len(t, x.merging.faults, 1)
+	x.members = without{}
+	require.NoError(t, x.receive(0, wire.State{Ring: x.ring, CopyOf: p(3)}, testTime))
+	require.Empty(t, x.merging.faults)
+}
+
 // TestBetterRingExpires: a better ring that was not received for long is not changed over to.
 func TestBetterRingExpires(t *testing.T) {
 	x := actor(t, 2, "10.32.0.0/24", Seed(p(2), p(3)))

@@ -104,11 +104,11 @@ func (c *core) hearUniverse(from peer.Name, s wire.State, now time.Time) {
 		// would have the former ring.
 		sender, theirs = from, c.universe
 	case theirs == c.universe:
-		delete(c.merging.faults, sender)
+		c.merging.clearFault(sender)
 	case s.Claims == nil:
 		theirs = addr.Range{} // an observer creates no ring, so a misconfigured station must not delay the vote
 	default:
-		c.merging.noteFault(sender, c.merging.explain(ring.ErrRange, ring.New(theirs)), now)
+		c.merging.noteFault(sender, sender, c.merging.explain(ring.ErrRange, ring.New(theirs)), now)
 	}
 	if c.ringInUse() {
 		return

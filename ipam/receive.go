@@ -76,7 +76,7 @@ func (r receiver) OnGossip(msg []byte) (gossip.Data, error) {
 func (r receiver) OnPeerGone(name peer.Name) {
 	_ = r.a.change(func(c *core) { // without Run there is nothing to drop
 		c.forgetPeer(name)
-		delete(c.merging.faults, name)
+		c.merging.clearFault(name)
 		c.overlaps.Gone(name)
 		c.spares.checkAt(r.a.now())
 		c.takeover.noAnswer(name, r.a.now())
