@@ -82,6 +82,7 @@ func TestEnlargeRange(t *testing.T) {
 		config.Range, config.Tune = netip.MustParsePrefix("10.32.0.0/24"), func(s *node.Settings) { s.IPAM6.Range = range6 }
 		for _, host := range []string{"c", "b"} {
 			n := c.mustLaunch(host, config)
+			require.Contains(t, fmt.Sprint(n.Status().Problems), "10.32.0.0/24 overlaps the range 10.32.0.0/25")
 			c.Host(host).AddNetNS("early")
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			_, err := n.Attach(ctx, node.Request{NetNS: "early"})

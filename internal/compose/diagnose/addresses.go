@@ -33,6 +33,8 @@ func paused(s *ipam.Status) string {
 	waiting := len(s.PendingAllocates)+len(s.PendingClaims) > 0 || s.Paxos != nil && s.Paxos.KnownNodes < s.Paxos.Quorum
 	noRing := len(s.Entries) == 0 && !s.Released && !s.DuplicateName
 	switch {
+	case s.NotGiving == s.State: // such as overlapping ranges, which need attention even if no call waits
+		return s.NotGiving
 	case !waiting && (noRing || s.HoldDown):
 		return ""
 	case noRing && s.Paxos != nil:
