@@ -170,10 +170,11 @@ func TestChangeOfOnePortVisitsOneAttachment(t *testing.T) {
 		checked := make(chan string, 100)
 		check := func(_ context.Context, att store.Attachment) error { checked <- att.ID; return nil }
 		_, host := runWith(t, Config{Hooks: Hooks{Check: check}}, "a", "b", "c")
+		synctest.Wait()
+		for len(checked) > 0 { // before the port changes, or this could swallow the resulting check
+			<-checked
+		}
 		during := func(d time.Duration) (ids []string, lookups int) {
-			for len(checked) > 0 {
-				<-checked
-			}
 			host.mu.Lock()
 			host.lookups = 0
 			host.mu.Unlock()
