@@ -28,7 +28,7 @@ var addressKinds = []Kind{{
 }, {
 	Code:    RingConflict,
 	Meaning: "Two hosts have different address ranges, or claim the same part of the range",
-	Remedy:  "use the same Config.Range everywhere, and reset the hosts of one ring",
+	Remedy:  "give all hosts the same Config.Range; if they have it already and the conflict lasts, reset the hosts of one ring",
 }, {
 	Code:    AllocationPaused,
 	Meaning: "The host allocates no addresses, usually because it is waiting for other peers",
