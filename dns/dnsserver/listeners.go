@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -21,23 +19,20 @@ type listeners struct {
 	mu    sync.Mutex
 	serve func(*Sockets) // nil unless the server is running
 	bound map[netip.AddrPort]*Sockets
-	order []netip.AddrPort // the last result of wanted
 }
 
 func (l *listeners) init(fixed *Sockets, wanted func() ([]netip.AddrPort, error), log *slog.Logger) {
 	l.fixed, l.wanted, l.log, l.bound = fixed, wanted, log, map[netip.AddrPort]*Sockets{}
-	l.publish()
+	l.publish(nil)
 }
 
 // addresses returns the listen addresses. The caller must not modify the slice.
 func (l *listeners) addresses() []netip.AddrPort { return *l.addrs.Load() }
 
-func (l *listeners) publish() {
-	addrs := slices.SortedFunc(maps.Keys(l.bound), func(a, b netip.AddrPort) int {
-		return slices.Index(l.order, a) - slices.Index(l.order, b)
-	})
+// publish sets the result of addresses, given the addresses of the bound sockets.
+func (l *listeners) publish(addrs []netip.AddrPort) {
 	if l.fixed != nil {
-		addrs = slices.Insert(addrs, 0, l.fixed.Addr())
+		addrs = append([]netip.AddrPort{l.fixed.Addr()}, addrs...)
 	}
 	l.addrs.Store(&addrs)
 }
@@ -64,7 +59,7 @@ func (l *listeners) stop() {
 		_ = sockets.Close()
 	}
 	clear(l.bound)
-	l.publish()
+	l.publish(nil)
 }
 
 func (l *listeners) rebind() error {
@@ -77,29 +72,47 @@ func (l *listeners) rebind() error {
 	if err != nil {
 		return fmt.Errorf("dnsserver: list addresses: %w", err)
 	}
-	l.order = wanted
+	isWanted := make(map[netip.AddrPort]bool, len(wanted))
+	for _, addr := range wanted {
+		isWanted[addr] = true
+	}
+	var listening, closed, opened []netip.AddrPort
 	for addr, sockets := range l.bound {
-		if !slices.Contains(wanted, addr) {
+		if !isWanted[addr] {
 			_ = sockets.Close()
 			delete(l.bound, addr)
-			l.publish()
-			l.log.Info("DNS server stopped listening", "addr", addr)
+			closed = append(closed, addr)
 		}
 	}
 	var errs []error
 	for _, addr := range wanted {
-		if l.bound[addr] != nil {
+		if !isWanted[addr] {
 			continue
 		}
-		sockets, err := Listen(addr.String())
-		if err != nil {
-			errs = append(errs, err)
-			continue
+		delete(isWanted, addr) // the address may be listed again
+		if l.bound[addr] == nil {
+			sockets, err := Listen(addr.String())
+			if err != nil {
+				errs = append(errs, err)
+				continue
+			}
+			l.bound[addr], opened = sockets, append(opened, addr)
 		}
-		l.bound[addr] = sockets
-		l.publish() // before serving, so that no query is forwarded to the new address
-		l.serve(sockets)
-		l.log.Info("DNS server listening", "addr", addr)
+		listening = append(listening, addr)
 	}
+	l.publish(listening) // before serving, so that no query is forwarded to a new address
+	for _, addr := range opened {
+		l.serve(l.bound[addr])
+	}
+	l.logChange("DNS server stopped listening", closed)
+	l.logChange("DNS server listening", opened)
 	return errors.Join(errs...)
+}
+
+// logChange writes one message for all addresses, because a host may have hundreds.
+func (l *listeners) logChange(message string, addrs []netip.AddrPort) {
+	const maxLogged = 8
+	if len(addrs) > 0 {
+		l.log.Info(message, "addr", addrs[:min(len(addrs), maxLogged)], "count", len(addrs))
+	}
 }

@@ -199,8 +199,8 @@ func (b *builder) buildEngines() (err error) {
 	}
 	b.dns = nameservice.New(nameservice.Config{
 		Disabled: s.NoDNS, Server: s.Resolver, Listen: s.ResolverAddr, Range: s.IPAM.Universe,
-		Bridges: []string{cmp.Or(s.Host.DockerBridge, "docker0"), s.Host.Bridge},
-		Targets: b.targets.Current, Machine: b.machine, Host: b.host, HostAddrs: b.hostAddrs, Store: b.store, Terms: b.options.Terms, Log: b.log,
+		Bridge: s.Host.Bridge, DockerBridge: cmp.Or(s.Host.DockerBridge, "docker0"), Restarted: b.host.Status().Adopted,
+		Targets: b.targets.Current, Machine: b.machine, HostAddrs: b.hostAddrs, Store: b.store, Terms: b.options.Terms, Log: b.log,
 	})
 	c := compose.Config{
 		Self: b.identity.Name, Sockets: b.sockets, Uplinks: &dataplane.Uplinks{Bridge: s.Host.Bridge},

@@ -19,7 +19,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
@@ -93,8 +92,9 @@ type Settings struct {
 
 	// Resolver configures the DNS server, including the domain of workloads, which is "weave.local." by default.
 	Resolver dnsserver.Config
-	// ResolverAddr is the listen address of the DNS server. The default is 0.0.0.0:53. If a system resolver
-	// occupies port 53 on some addresses, the default falls back to the host's addresses on the overlay.
+	// ResolverAddr is the listen address of the DNS server, such as "0.0.0.0:53". If it is empty, the server binds
+	// port 53 of each IPv4 address of the host and of each address on the overlay, except where another name
+	// server runs. The value "bridges" limits the server to the overlay and to Docker's default bridge.
 	ResolverAddr string
 	// NoDNS disables names and the DNS server.
 	NoDNS bool
@@ -127,12 +127,11 @@ var wiredFields = [][2]string{
 // settings returns the defaults as edited by c.Tune.
 func (c Config) settings() (Settings, error) {
 	s := Settings{
-		Host:         hostnet.Config{Bridge: hostnet.DefaultBridge},
-		IPAM:         ipam.Config{Universe: cmp.Or(c.Range, netip.MustParsePrefix("10.32.0.0/12"))},
-		Grace:        defaultGrace,
-		Resolver:     dnsserver.Config{Domain: dns.DefaultDomain, TTL: time.Second, HostResolvers: true},
-		ResolverAddr: overlayip.DefaultResolverAddr,
-		Expose:       true,
+		Host:     hostnet.Config{Bridge: hostnet.DefaultBridge},
+		IPAM:     ipam.Config{Universe: cmp.Or(c.Range, netip.MustParsePrefix("10.32.0.0/12"))},
+		Grace:    defaultGrace,
+		Resolver: dnsserver.Config{Domain: dns.DefaultDomain, TTL: time.Second, HostResolvers: true},
+		Expose:   true,
 	}
 	s.Mesh.Listen = netip.AddrPortFrom(netip.IPv4Unspecified(), mesh.DefaultPort)
 	s.Mesh.Nickname, _ = os.Hostname() // the nickname may be empty
@@ -144,7 +143,6 @@ func (c Config) settings() (Settings, error) {
 	s.Mesh.Listen = netip.AddrPortFrom(cmp.Or(s.Mesh.Listen.Addr(), netip.IPv4Unspecified()), cmp.Or(s.Mesh.Listen.Port(), mesh.DefaultPort))
 	s.Host.Bridge = cmp.Or(s.Host.Bridge, defaults.Host.Bridge)
 	s.Resolver.Domain = cmp.Or(s.Resolver.Domain, defaults.Resolver.Domain)
-	s.ResolverAddr = cmp.Or(s.ResolverAddr, defaults.ResolverAddr)
 	return s, s.check()
 }
 

@@ -175,6 +175,7 @@ func (n *Node) Load(key string, v any) (found bool, err error) {
 type weaveNet struct{ n *Node }
 
 func (w weaveNet) Expose(addr netip.Prefix, masquerade bool) error {
+	defer w.n.dns.Rebind()
 	return w.n.expose(addr, masquerade)
 }
 func (w weaveNet) Hide(addr netip.Prefix) error     { return w.n.hostAddrs.Remove(addr) }

@@ -47,6 +47,7 @@ func (n *Node) HostInterfaces() (list []Workload) {
 func (n *Node) ExposeNetwork(ctx context.Context, network string) (addrs []netip.Prefix, err error) {
 	err = n.do(ctx, func(ctx context.Context) (err error) {
 		addrs, err = n.attachments.Networks.Expose(ctx, input.Trim(network))
+		n.dns.Rebind()
 		return err
 	})
 	return slices.Clone(addrs), err

@@ -34,6 +34,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, firewallWarn
 		n.routeProblems(st),
 		missingExits(st.Routes, attachments),
 		n.attachments.Names.Problems(),
+		n.dns.Problems(),
 	)
 	for i := range list {
 		list[i].Remedy = n.terms.Reword(list[i].Remedy)

@@ -28,7 +28,7 @@ type Config struct {
 	Range6       netip.Prefix // IPv6 address range; zero if there is none, or if it is not known yet
 	AllowOverlap bool         // the ranges may overlap with a route of the host
 	DBPrefix     string       // prefix of the daemon's files; empty if it stores nothing
-	DNSListen    string       // address of the DNS server; empty if it is disabled
+	DNSListen    string       // address of the DNS server, "bridges", or ":53" for the default; empty if it is disabled
 	ResolvConf   string       // file that lists the upstream name servers; may be empty
 	Peers        []string     // peers to connect to, each host or host:port
 

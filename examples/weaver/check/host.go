@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
 )
@@ -55,8 +56,14 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 	if c.Host.IsValid() {
 		peers = netip.AddrPortFrom(c.Host, c.Port).String()
 	}
-	if strings.HasPrefix(c.DNSListen, "[") {
+	resolver := c.DNSListen
+	if strings.HasPrefix(resolver, "[") {
 		dns = ""
+	}
+	if resolver == eachAddress || resolver == overlayip.ResolverOnBridges {
+		if resolver = eachAddress; canBindNewAddress() {
+			resolver = "" // the daemon leaves the addresses that are in use to their servers
+		}
 	}
 	if _, err := net.InterfaceByName(fmt.Sprintf("vxlan-%d", c.Port+1)); err == nil {
 		tunnels = "" // that of a stopped daemon, which the next one uses
@@ -68,8 +75,8 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 		{"tcp", peers, "--port", "for peers", Failed},
 		{"udp", peers, "--port", "for overlay traffic", Failed},
 		{"udp4", tunnels, "--port", "for kernel tunnels", Warning},
-		{"udp" + dns, c.DNSListen, "--dns-listen-address", "for DNS", Failed},
-		{"tcp" + dns, c.DNSListen, "--dns-listen-address", "for DNS", Failed},
+		{"udp" + dns, resolver, "--dns-listen-address", "for DNS", Failed},
+		{"tcp" + dns, resolver, "--dns-listen-address", "for DNS", Failed},
 	} {
 		if p.address == "" {
 			continue
@@ -78,14 +85,14 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 		if err == nil {
 			continue
 		}
-		if p.purpose == "for DNS" && !errors.Is(err, fs.ErrPermission) && overlayip.CanFallBack(p.address) {
-			continue // the daemon will listen on the bridges instead
-		}
 		if errors.Is(err, unix.EADDRNOTAVAIL) && p.purpose == "for DNS" {
 			list = append(list, Result{Check: "ports", State: Warning, Text: "the DNS server will wait until this host has the address in " + p.address})
 			continue
 		}
 		advice := "choose another with " + p.flag
+		if p.purpose == "for DNS" && p.address == eachAddress {
+			advice = "bind that server to specific addresses, or use --no-dns"
+		}
 		if errors.Is(err, fs.ErrPermission) {
 			advice = "run this command as root"
 		}
@@ -99,6 +106,16 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 		list = append(list, Result{Check: "ports", State: OK, Text: "all required ports are free"})
 	}
 	return list
+}
+
+// eachAddress is the value of Config.DNSListen for a daemon that binds the host's addresses one by one.
+const eachAddress = ":53"
+
+// canBindNewAddress reports whether port 53 will be free on the host's future address on the overlay. A server
+// on the wildcard address blocks every address, including the documentation address that is bound here.
+func canBindNewAddress() bool {
+	probe, err := dnsserver.ListenAhead("192.0.2.53:53")
+	return err == nil && probe.Close() == nil
 }
 
 // tryPort listens for a moment.

@@ -65,6 +65,9 @@ func checkServers(ctx context.Context, c *Config, servers []netip.AddrPort, own 
 
 // isOwn reports whether packets to s reach a socket on this host that listens at the given address.
 func isOwn(s netip.AddrPort, listen string) bool {
+	if listen == eachAddress { // the daemon takes the address if this host has it and no other server does
+		return s.Addr().Is4() && s.Port() == 53 && isOwn(s, "0.0.0.0:53") && tryPort("udp4", s.String()) == nil
+	}
 	own, err := netip.ParseAddrPort(listen)
 	if err != nil || own.Port() != s.Port() {
 		return false

@@ -148,7 +148,7 @@ type Config struct {
 	NoDNS bool
 	// DNSDomain is the DNS domain of containers. The default is "weave.local.".
 	DNSDomain string
-	// DNSListen is the listen address of the DNS server. The default is "0.0.0.0:53".
+	// DNSListen is the listen address of the DNS server. See node.Settings.ResolverAddr for the default.
 	DNSListen string
 	// DNSTTL is the TTL of DNS responses. The default is one second. A negative value sets a TTL of
 	// 0.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/hostnet/hostnettest"
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/wiring"
@@ -190,7 +191,8 @@ func (k *kernel) Addresses(name string) ([]netip.Prefix, error)  { return k.addr
 func (k *kernel) Addresses6(name string) ([]netip.Prefix, error) { return k.addresses(name, true), nil }
 
 func (*kernel) ResetEncryption(...uint16) error                 { return nil }
-func (*kernel) LocalSubnets() ([]netip.Prefix, error)           { return nil, nil }
 func (*kernel) Overlap(netip.Prefix, ...string) (string, error) { return "", nil }
 func (*kernel) IPv6Enabled() bool                               { return true }
 func (*kernel) RaiseNeighbourLimits(netip.Prefix, *slog.Logger) {}
+
+func (*kernel) AddressedDevices() ([]machine.AddressedDevice, error) { return nil, nil }

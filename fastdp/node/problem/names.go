@@ -2,7 +2,8 @@ package problem
 
 // Problems with DNS.
 const (
-	NameIgnored Code = "name-ignored"
+	NameIgnored     Code = "name-ignored"
+	DNSNotListening Code = "dns-not-listening"
 )
 
 var nameKinds = []Kind{{
@@ -10,4 +11,8 @@ var nameKinds = []Kind{{
 	Meaning: "A workload asked for a name outside the overlay's domain, which does not resolve",
 	Remedy:  "attach it again with a name that has no dots, or that ends with the overlay's domain",
 	Warning: true,
+}, {
+	Code:    DNSNotListening,
+	Meaning: "The DNS server cannot listen on one of the host's addresses, so workloads that use that address resolve no overlay names",
+	Remedy:  "find the program that holds the port with `ss -lntup sport = :53`, and bind it to specific addresses",
 }}

@@ -7,30 +7,18 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
 const (
 	// ResolverPort is the standard DNS port.
 	ResolverPort = 53
-	// DefaultResolverAddr is the default listen address of a node's DNS server.
-	DefaultResolverAddr = "0.0.0.0:53"
+	// ResolverOnBridges is the value of node.Settings.ResolverAddr that limits the DNS server to the
+	// overlay and to Docker's default bridge.
+	ResolverOnBridges = "bridges"
 
 	maxResolvConf = 1 << 20
 )
-
-// CanFallBack reports whether a node can listen on the addresses of the bridges when listen is in
-// use. That requires the default address, and a resolver that is bound to specific addresses, as
-// systemd-resolved is. A resolver on the wildcard address blocks every address, including the
-// documentation address that is used as a probe here.
-func CanFallBack(listen string) bool {
-	if listen != DefaultResolverAddr {
-		return false
-	}
-	probe, err := dnsserver.ListenAhead("192.0.2.53:53")
-	return err == nil && probe.Close() == nil
-}
 
 // localRanges are the address ranges that are not routed on the internet: RFC 1122, 1918, 3927 and 6598
 // for IPv4, and RFC 4193 and 4291 for IPv6.
@@ -76,8 +64,13 @@ func LookupTarget(ctx context.Context, target string, ipv6 bool) []netip.Addr {
 }
 
 // Resolvers returns the name servers of the host and of systemd-resolved, and those in the file other.
-func Resolvers(other string) (list []netip.Addr) {
-	for _, path := range []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", other} {
+func Resolvers(other string) []netip.Addr {
+	return ResolversIn("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", other)
+}
+
+// ResolversIn returns the name servers in files that have the format of resolv.conf.
+func ResolversIn(paths ...string) (list []netip.Addr) {
+	for _, path := range paths {
 		text, _ := textfile.ReadRegular(path, maxResolvConf) // any of the files may be missing
 		for line := range strings.Lines(string(text)) {
 			if words := strings.Fields(line); len(words) >= 2 && words[0] == "nameserver" {

@@ -106,6 +106,8 @@ func ContainerAddresses6(netns, port string) ([]netip.Prefix, error) {
 	return nil, errors.ErrUnsupported
 }
 
+func AllAddresses() (map[int][]netip.Prefix, error) { return nil, errors.ErrUnsupported }
+
 func PeerMAC(string) (net.HardwareAddr, error) { return nil, errors.ErrUnsupported }
 
 func ReadHostRouting(...string) (HostRouting, error) { return HostRouting{}, errors.ErrUnsupported }

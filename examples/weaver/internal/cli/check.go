@@ -58,7 +58,7 @@ accepted, and the password is tried on the peers. While the daemon runs, its own
 			c.Protection.Passwords, c.Protection.MinSecurity = append([][]byte{d.Password}, d.MorePasswords...), d.MinSecurity
 		}
 		if !d.NoDNS {
-			c.DNSListen = d.DNSListen
+			c.DNSListen = cmp.Or(d.DNSListen, ":53")
 		}
 		results := check.Run(cmd.Context(), c)
 		if *asJSON {

@@ -40,6 +40,7 @@ func TestLaunchFlags(t *testing.T) {
 		"--ipalloc-init=Seed= 0a::1, 0a::1":            func(c *launch.Config) { c.Bootstrap = ipam.Seed(one, one) },
 		"--ipalloc-init=consensus = 3":                 func(c *launch.Config) { c.Bootstrap = ipam.Consensus(3) },
 		"--ipalloc-init=Observer":                      func(c *launch.Config) { c.Bootstrap = ipam.Observer() },
+		"--dns-listen-address=Bridges":                 func(c *launch.Config) { c.DNSListen = "bridges" },
 		"--dns-listen-address=[::1]":                   func(c *launch.Config) { c.DNSListen = "[::1]:53" },
 		"--dns-domain=.example.org":                    func(c *launch.Config) { c.DNSDomain = "example.org" },
 		"--http-addr=unix:///run/w.sock":               func(c *launch.Config) { c.HTTPAddr = "/run/w.sock" },

@@ -16,7 +16,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/host"
 	"github.com/overweave/overweave/examples/weaver/input"
 	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
@@ -114,7 +113,6 @@ func (c Config) WithDefaults() (Config, error) {
 	c.Bridge = cmp.Or(c.Bridge, host.DefaultBridge)
 	c.DefaultSubnet = cmp.Or(c.DefaultSubnet, c.Range)
 	c.DNSDomain = cmp.Or(c.DNSDomain, "weave.local.")
-	c.DNSListen = cmp.Or(c.DNSListen, overlayip.DefaultResolverAddr)
 	c.DNSTTL = cmp.Or(c.DNSTTL, time.Second)
 	c.Grace = cmp.Or(c.Grace, defaultGrace)
 	c.IPv6 = c.IPv6 || c.Range6.IsValid()

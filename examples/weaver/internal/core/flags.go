@@ -91,7 +91,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 
 	s.BoolVar(&c.NoDNS, "no-dns", false, "disable the DNS server")
 	userinput.Var(s, &c.DNSDomain, "dns-domain", "weave.local.", "DNS domain of containers", input.Domain)
-	userinput.Var(s, &c.DNSListen, "dns-listen-address", overlayip.DefaultResolverAddr, "listen address of the DNS server; if a system resolver occupies the default, the addresses of docker0 and the overlay are used", parseDNSListen)
+	userinput.Var(s, &c.DNSListen, "dns-listen-address", "", "listen address of the DNS server, or 'bridges' for only the overlay and docker0; by default, port 53 of each address of the host that no other name server uses", parseDNSListen)
 	dnsTTL := s.Int("dns-ttl", 1, "TTL of DNS answers in seconds")
 	dnsCache := s.Int("dns-cache-size", 10000, "number of upstream responses that the DNS server caches; 0 disables the cache")
 	s.DurationVar(&c.DNSForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to upstream name servers")
@@ -139,6 +139,9 @@ func parseOverlay(s string) (string, error) { return input.Choice(s, OverlayName
 
 // parseDNSListen parses the listen address of the DNS server.
 func parseDNSListen(s string) (string, error) {
+	if strings.EqualFold(input.Trim(s), overlayip.ResolverOnBridges) {
+		return overlayip.ResolverOnBridges, nil
+	}
 	addr, err := input.AddrPort(s, overlayip.ResolverPort)
 	return addr.String(), err
 }

@@ -100,8 +100,8 @@ type Devices interface {
 
 // Routing is the host's IP stack.
 type Routing interface {
-	// LocalSubnets returns the host's addresses and the subnets of its container bridges.
-	LocalSubnets() ([]netip.Prefix, error)
+	// AddressedDevices returns the devices that have IP addresses.
+	AddressedDevices() ([]AddressedDevice, error)
 	Overlap(r netip.Prefix, except ...string) (route string, err error)
 	ReadHostRouting(except ...string) (device.HostRouting, error)
 	WatchHostRouting(ctx context.Context, changed func()) error

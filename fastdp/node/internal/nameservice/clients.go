@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
@@ -28,19 +29,21 @@ func (n *Service) isLocal(client netip.Addr) bool {
 
 // readSubnets replaces the snapshot of the local subnets. It keeps the previous snapshot if it fails.
 func (n *Service) readSubnets() (ok bool) {
-	list, err := n.cfg.Machine.LocalSubnets()
+	devices, err := n.cfg.Machine.AddressedDevices()
 	if err != nil {
 		n.cfg.Log.Debug("cannot read the host's subnets", "err", err)
 		return false
 	}
-	n.local.Store(newLocalSubnets(list))
+	n.local.Store(newLocalSubnets(machine.SubnetsOf(devices)))
+	n.noteDevices(devices)
 	return true
 }
 
 // followSubnets reads the local subnets whenever they may have changed, so that queries need no
-// netlink requests. It returns nil when ctx is canceled.
+// netlink requests, and makes the server follow the host's addresses. It returns nil when ctx is canceled.
 func (n *Service) followSubnets(ctx context.Context) error {
-	changed := make(chan struct{}, 1)
+	defer n.listening.retry.Stop()
+	changed := n.changed
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() {
@@ -60,6 +63,7 @@ func (n *Service) followSubnets(ctx context.Context) error {
 		began := time.Now()
 		ok := n.readSubnets()
 		pause := pauseFactor * time.Since(began)
+		n.Rebind()
 		if !ok {
 			pause = subnetsPoll
 			chans.Wake(changed)

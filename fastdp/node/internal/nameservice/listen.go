@@ -3,27 +3,54 @@ package nameservice
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"net"
 	"net/netip"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/engine/chans"
 )
 
-// listenDNS opens the sockets of the DNS server. It returns nil if a system resolver occupies the
-// default address, in which case the server listens on bridgeDNSAddresses.
+// bindRetry is the time until an address that could not be bound is tried again. Each attempt reads all devices.
+const bindRetry = 10 * time.Second
+
+// listening is the state of the sockets that follow the host's addresses.
+type listening struct {
+	wanted  atomic.Pointer[[]netip.AddrPort] // the result of dnsserver.Config.Addresses
+	running chan struct{}                    // closed when the server runs, and can therefore bind addresses
+	retry   *time.Timer                      // fires when Rebind is due although nothing has changed
+
+	mu        sync.Mutex
+	resolvers []netip.Addr // the host's own name servers, which may be this server
+	docker    []netip.Addr // of Docker's bridge
+	host      hostAddrs
+	failed    map[netip.AddrPort]error
+	omitted   int // addresses beyond maxHostAddrs
+}
+
+// followsAddresses reports whether the server binds addresses one by one, instead of a configured address.
+func (n *Service) followsAddresses() bool {
+	return n.cfg.Listen == "" || n.cfg.Listen == overlayip.ResolverOnBridges
+}
+
+// listenDNS opens the sockets for the configured address, if there is one.
 func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
+	if n.followsAddresses() {
+		return nil, nil
+	}
 	addr := n.cfg.Listen
 	sockets, err := dnsserver.Listen(addr)
-	switch {
-	case errors.Is(err, syscall.EADDRINUSE) && overlayip.CanFallBack(addr):
-		n.cfg.Log.Info("another DNS server uses port 53; listening only on Docker's bridge and the overlay")
-		return nil, nil
-	case errors.Is(err, syscall.EADDRNOTAVAIL): // for example the address of docker0 at boot
+	if errors.Is(err, syscall.EADDRNOTAVAIL) { // for example the address of docker0 at boot
 		n.cfg.Log.Warn("DNS server is waiting for its listen address to appear on this host", "addr", addr)
 		sockets, err = dnsserver.ListenAhead(addr)
 	}
@@ -33,37 +60,132 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 	return sockets, nil
 }
 
-// bridgeDNSAddresses returns the addresses at which containers can reach this host. The order
-// matters, because clients use the first address for "docker run --dns". If the server has its
-// sockets on 0.0.0.0, the result holds only the host's IPv6 addresses on the overlay.
-func (n *Service) bridgeDNSAddresses() (addrs []netip.AddrPort, err error) {
-	bridges, port := slices.Clone(n.cfg.Bridges), uint16(overlayip.ResolverPort)
-	if n.sockets != nil {
-		bridges, port = nil, n.sockets.Addr().Port()
-	} else if n.attachments != nil {
-		for _, att := range n.attachments.HostInterfaces() {
-			if att.Interface != "" {
-				bridges = append(bridges, att.Interface)
+// initListening returns the function for [dnsserver.Config.Addresses].
+func (n *Service) initListening() func() ([]netip.AddrPort, error) {
+	l := &n.listening
+	l.wanted.Store(new([]netip.AddrPort))
+	l.running = make(chan struct{})
+	l.retry = time.AfterFunc(bindRetry, func() { chans.Wake(n.changed) })
+	l.retry.Stop()
+	l.resolvers = overlayip.ResolversIn("/etc/resolv.conf")
+	l.host = hostAddrs{bridge: n.cfg.Bridge, restarted: n.cfg.Restarted}
+	started := sync.OnceFunc(func() { close(l.running) })
+	return func() ([]netip.AddrPort, error) {
+		started()
+		return *l.wanted.Load(), nil
+	}
+}
+
+// noteDevices records the host's addresses for the next call of Rebind.
+func (n *Service) noteDevices(devices []machine.AddressedDevice) {
+	l := &n.listening
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.docker = nil
+	for _, d := range devices {
+		for _, p := range d.Addresses {
+			if d.Name == n.cfg.DockerBridge && p.Addr().Is4() && n.followsAddresses() {
+				l.docker = append(l.docker, p.Addr())
 			}
 		}
 	}
-	for _, bridge := range bridges {
-		prefixes, err := n.cfg.Machine.Addresses(bridge)
-		if err != nil && !errors.Is(err, device.ErrNoDevice) {
-			return nil, err
-		}
-		for _, p := range prefixes {
-			addrs = append(addrs, netip.AddrPortFrom(p.Addr(), port))
+	if n.cfg.Listen == "" {
+		l.host.update(withLoopback(devices, l.resolvers), time.Now())
+	}
+}
+
+// overlayAddrs returns the host's addresses on the overlay that the configured address does not cover.
+func (n *Service) overlayAddrs() (addrs []netip.Addr) {
+	if n.sockets != nil && n.sockets.Addr().Addr() != netip.IPv4Unspecified() {
+		return nil
+	}
+	prefixes := n.cfg.HostAddrs.Addresses()
+	for _, att := range n.attachments.HostInterfaces() {
+		prefixes = append(prefixes, att.Addresses...)
+	}
+	v4, v6 := overlayip.Split(prefixes)
+	if n.sockets != nil {
+		v4 = nil
+	}
+	for _, p := range append(v4, v6...) {
+		addrs = append(addrs, p.Addr())
+	}
+	return addrs
+}
+
+// Rebind makes the server listen on the current addresses. It takes the host's addresses on the overlay from
+// the node's records and does not ask the kernel, so a request that may have added such an address can call it.
+func (n *Service) Rebind() {
+	if n.Server == nil {
+		return
+	}
+	l, port := &n.listening, uint16(overlayip.ResolverPort)
+	if n.sockets != nil {
+		port = n.sockets.Addr().Port()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	// The order matters, because clients use the first address for "docker run --dns".
+	required := slices.Concat(l.docker, n.overlayAddrs())
+	optional, next := l.host.due(time.Now())
+	l.omitted = max(0, len(optional)-maxHostAddrs)
+	var wanted []netip.AddrPort
+	for _, addr := range slices.Concat(required, optional[:len(optional)-l.omitted]) {
+		wanted = append(wanted, netip.AddrPortFrom(addr, port))
+	}
+	l.wanted.Store(&wanted)
+
+	failed := bindErrors(n.Server.Rebind())
+	if len(failed) > 0 && next.IsZero() {
+		next = time.Now().Add(bindRetry)
+	}
+	for addr, err := range failed {
+		switch {
+		case errors.Is(err, syscall.EADDRNOTAVAIL): // the address is about to be added, or was just removed
+			delete(failed, addr)
+		case errors.Is(err, syscall.EADDRINUSE) && !slices.Contains(required, addr.Addr()):
+			n.cfg.Log.Info("address left to another DNS server", "addr", addr)
+			l.host.yield(addr.Addr())
+			delete(failed, addr)
+		case l.failed[addr] == nil:
+			n.cfg.Log.Warn("cannot listen for DNS queries", "addr", addr, "err", err)
 		}
 	}
-	if n.pools.V6 != nil {
-		actual, _ := n.cfg.HostAddrs.Actual()
-		_, v6 := overlayip.Split(actual)
-		for _, p := range v6 {
-			addrs = append(addrs, netip.AddrPortFrom(p.Addr(), port))
+	if l.failed = failed; !next.IsZero() {
+		l.retry.Reset(time.Until(next))
+	}
+}
+
+// bindErrors splits the error of [dnsserver.Server.Rebind] by address.
+func bindErrors(err error) map[netip.AddrPort]error {
+	failed := map[netip.AddrPort]error{}
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return failed
+	}
+	for _, err := range joined.Unwrap() {
+		if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil {
+			addr, _ := netip.ParseAddrPort(op.Addr.String()) // it was formatted from an AddrPort
+			failed[addr] = op.Err
 		}
 	}
-	return addrs, nil
+	return failed
+}
+
+// Problems returns the addresses on which the server should listen, but does not.
+func (n *Service) Problems() (list []problem.Problem) {
+	l := &n.listening
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, addr := range slices.SortedFunc(maps.Keys(l.failed), netip.AddrPort.Compare) {
+		list = append(list, problem.DNSNotListening.New(addr.String(), "the DNS server cannot listen on %s: %v", addr, l.failed[addr]))
+	}
+	if l.omitted > 0 {
+		p := problem.DNSNotListening.New("", "the DNS server listens on %d addresses outside the overlay, and omits the other %d", maxHostAddrs, l.omitted)
+		p.Remedy, p.Warning = "listen on 0.0.0.0:53 with "+n.cfg.Terms.Of(nodeext.TermResolverAddr), true
+		list = append(list, p)
+	}
+	return list
 }
 
 // ResolverFor returns the first of the host's addresses at which a workload can query the server, or zero.
@@ -75,18 +197,11 @@ func (n *Service) ResolverFor(att store.Attachment, host []netip.Prefix) netip.A
 	v4, v6 := overlayip.Split(host)
 	for _, p := range append(v4, v6...) {
 		addr := p.Addr()
-		listens := listen.Port() == overlayip.ResolverPort && (listen.Addr().IsUnspecified() || listen.Addr() == addr)
+		listens := n.followsAddresses() || listen.Port() == overlayip.ResolverPort && (listen.Addr().IsUnspecified() || listen.Addr() == addr)
 		onLink := slices.ContainsFunc(att.Addresses, func(own netip.Prefix) bool { return own.Contains(addr) })
 		if listens && (onLink || addr == att.Gateway || addr == att.Gateway6) {
 			return addr
 		}
 	}
 	return netip.Addr{}
-}
-
-// Rebind makes the server listen on an address that the host has just got, without waiting for the next repair.
-func (n *Service) Rebind() {
-	if n.Server != nil && n.sockets == nil {
-		_ = n.Server.Rebind() // the repair task reports the error
-	}
 }

@@ -32,14 +32,15 @@ const nameHold = 30 * time.Second
 type Config struct {
 	Disabled bool // only withdraw the records of the previous run
 	Server   dnsserver.Config
-	Listen   string
+	Listen   string // node.Settings.ResolverAddr
 	Terms    nodeext.Terms
-	Bridges  []string // where to listen if the default address is taken, in order of preference
 	Range    netip.Prefix
+
+	Bridge, DockerBridge string
+	Restarted            bool // a previous run created the bridge
 
 	Targets   func() []string // the peers to connect to
 	Machine   *machine.Machine
-	Host      machine.Host
 	HostAddrs *hostaddr.Set
 	Store     *store.Store
 	Log       *slog.Logger
@@ -57,11 +58,13 @@ type Service struct {
 	attachments *attach.Manager    // nil until Restore
 	defaultView dnsserver.Zone     // for clients outside the named networks
 	local       atomic.Pointer[localSubnets]
+	listening   listening
+	changed     chan struct{} // wakes followSubnets
 }
 
 // New returns a Service. Build the engines with its TableConfig, and then call Open and Restore before they run.
 func New(c Config) *Service {
-	n := &Service{cfg: c}
+	n := &Service{cfg: c, changed: make(chan struct{}, 1)}
 	n.local.Store(&localSubnets{})
 	return n
 }
@@ -91,13 +94,13 @@ func (n *Service) Open(e *compose.Engines, pools overlayip.Pools) (err error) {
 		})
 		return nil
 	}
-	n.readSubnets() // followSubnets repeats a reading that fails
 	if n.sockets, err = n.listenDNS(); err != nil {
 		return err
 	}
 	if n.Server, err = n.newServer(all); err != nil {
 		return errors.Join(err, n.Close())
 	}
+	n.readSubnets() // followSubnets repeats a reading that fails
 	return nil
 }
 
@@ -118,19 +121,17 @@ func (n *Service) newServer(all zone) (*dnsserver.Server, error) {
 			c.Allow = append(c.Allow, range6)
 		}
 	}
-	if n.sockets != nil && (n.pools.V6 == nil || n.sockets.Addr().Addr() != netip.IPv4Unspecified()) {
-		return dnsserver.New(c)
-	}
-	c.Addresses = n.bridgeDNSAddresses
-	server, err := dnsserver.New(c)
-	n.cfg.Host.Maintain("DNS listen addresses", func(context.Context) ([]string, error) { return nil, server.Rebind() })
-	return server, err
+	c.Addresses = n.initListening()
+	return dnsserver.New(c)
 }
 
-// Start passes the functions that run the server to service.
+// Start passes the functions that run the server to service, which must start them. The server is listening
+// when Start returns.
 func (n *Service) Start(service func(name string, run func(context.Context) error)) {
 	if n.Server != nil {
 		service("DNS server", n.Server.Run)
+		<-n.listening.running
+		n.Rebind()
 		service("DNS clients", n.followSubnets)
 	}
 }
