@@ -119,7 +119,7 @@ internal/compose           | internal/compose/simulated internal/engine/backoff 
 internal/compose/diagnose  | fastdp fastdp/ipsec fastdp/node/problem ipam ipam/network mesh sleeve/portmap | - | problems from status, for node and for the reports of older daemons
 internal/compose/simulated | mesh sleeve                                  | -                                   | the seam between a composition and its simulation
 internal/compose/nodeext   | ipam mesh/peer internal/host/namespace       | -                                   | what only Weave Net and Docker's driver need of a node
-internal/compose/overlayip | ipam dns/dnsserver internal/compose/nodeext internal/format/textfile | -           | helpers for addresses, without access to a node
+internal/compose/overlayip | ipam internal/compose/nodeext internal/format/textfile | -           | helpers for addresses, without access to a node
 internal/rig/underlay      | mesh/meshtest sleeve internal/compose/simulated internal/rig/udpsim | -            | one simulated underlay for stationtest and nodetest
 internal/engine/group      | internal/engine/backoff                      | golang.org/x/sync                   | one way to run named goroutines, for node and the daemon
 internal/format/input      | mesh mesh/peer                               | -                                   | typed values are checked alike by node and the daemon
@@ -196,7 +196,7 @@ var daemonAccess = map[string][]string{
 var kernelUsers = []string{
 	"check", "cni", "container", "docker", "docker/plugin", "docker/wait", "host",
 	"internal/cli", "internal/cninode", "internal/feature/diagnostics", "internal/feature/docker", "internal/feature/hostdns", "internal/feature/kubernetes", "internal/feature/weavenet",
-	"internal/inspect", "internal/match", "internal/probe", "policy/nft", "status", "trace", "weave",
+	"internal/feature/podmandns", "internal/inspect", "internal/match", "internal/probe", "policy/nft", "status", "trace", "weave",
 }
 
 // reserved modules are for some packages only, tests included, whatever the policy says of a package.

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/feature/flowrecords"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/hostdns"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/kubernetes"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/podmandns"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/feature/weavenet"
@@ -69,6 +70,7 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 		diagnostics.New(c.Diagnostics, history, cluster.Enforcer, cluster.TraceServices),
 		flowrecords.New(c.Flows, flowrecords.Sources{Policies: cluster.Enforcer, Container: containers.Identify}),
 		weavenet.New(c.WeaveNet, proxyAddresses),
+		podmandns.New(),
 		security.New(c.Security),
 		hostdns.New(c.HostDNS),
 		systemd.New(c.Systemd),

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"net/netip"
 	"os"
 	"slices"
@@ -23,6 +24,10 @@ import (
 
 // detachTimeout limits how long an unresponsive daemon delays a container that is stopping.
 const detachTimeout = 3 * time.Second
+
+// relayPath is the route of the control socket that starts the DNS relay for an attachment. Package podmandns
+// explains why the plugin prefers the relay to a name server in resolv.conf.
+const relayPath = "/podman/dns-relay"
 
 // container is the request of the commands setup and teardown. For a pod, it has the pod's name.
 type container struct {
@@ -80,16 +85,15 @@ func (c container) request(path string) (r api.AttachRequest, err error) {
 		Network: c.Network.overlayName(), Names: c.dnsNames(),
 		Resolver: true, FallbackRoute: !c.Network.Internal, Wait: peerTimeout,
 	}
-	if err := checkOptions(c.Endpoint.Options, "service", "ignore_ports", "routes"); err != nil {
+	if err := checkOptions(c.Endpoint.Options, "service", "ignore_ports", "dns_relay", "routes"); err != nil {
 		return r, err
 	}
 	r.Service = c.Endpoint.Options["service"]
 	if r.Routes = c.Endpoint.Options["routes"]; r.Routes == "" && c.Network.Internal {
 		r.Routes = "none"
 	}
-	ignorePorts, _ := strconv.ParseBool(cmp.Or(c.Endpoint.Options["ignore_ports"], c.Network.Options["ignore_ports"])) // false if unset
 	// Podman passes the ports to every network, and does not say whether the container has other networks.
-	if len(c.Ports) > 0 && !ignorePorts {
+	if len(c.Ports) > 0 && !c.option("ignore_ports", false) {
 		return r, fmt.Errorf("the weave driver does not publish ports; let a bridge network publish them, "+
 			"with --network podman --network %s:ignore_ports=true", c.Network.Name)
 	}
@@ -137,7 +141,25 @@ func (c container) setup(ctx context.Context, path string) (*status, error) {
 	if err != nil {
 		return nil, err
 	}
-	return describe(att), nil
+	s := describe(att)
+	if len(s.Servers) > 0 && c.option("dns_relay", true) {
+		if err := client.Call(ctx, http.MethodPost, relayPath, att.ID, new(struct{})); err == nil {
+			s.Servers = nil
+		} else { // netavark and Podman pass the standard error on to the user
+			fmt.Fprintf(os.Stderr, "weave: warning: no DNS relay in %s, so --dns has no effect, and names may fail if the container "+
+				"is in a bridge network too; the option dns_relay=false hides this warning: %v\n", c.Name, err)
+		}
+	}
+	return s, nil
+}
+
+// option returns a boolean option of the container, or else of its network.
+func (c container) option(name string, unset bool) bool {
+	value, err := strconv.ParseBool(cmp.Or(c.Endpoint.Options[name], c.Network.Options[name]))
+	if err != nil {
+		return unset
+	}
+	return value
 }
 
 // enableForwarding lets the host route IPv4 for its containers. The daemon leaves that to the container runtime,

@@ -61,13 +61,13 @@ func (n network) request() (want named.Network, err error) {
 	case len(n.Routes) > 0:
 		return want, errors.New("--route is not supported, because weaver manages the containers' routes")
 	case len(n.DNSServers) > 0:
-		return want, errors.New("--dns is not supported, because weaver forwards queries to the host's name servers")
+		return want, errors.New("--dns is not supported for a network; pass it to podman run")
 	case cmp.Or(n.IPAM["driver"], "none") != "none":
 		return want, errors.New("--ipam-driver is not supported, because weaver allocates the addresses")
 	case n.overlayName() == "" && len(n.Subnets) > 0:
 		return want, errors.New("--subnet is not supported for the default network; choose a name other than weave")
 	}
-	if err := checkOptions(n.Options, "socket", "ignore_ports"); err != nil {
+	if err := checkOptions(n.Options, "socket", "ignore_ports", "dns_relay"); err != nil {
 		return want, err
 	}
 	want.Name = n.overlayName()
@@ -93,7 +93,7 @@ func checkOptions(options map[string]string, valid ...string) error {
 		if !slices.Contains(valid, key) {
 			return fmt.Errorf("unknown option %q (valid: %s)", key, strings.Join(valid, ", "))
 		}
-		if _, err := strconv.ParseBool(value); key == "ignore_ports" && err != nil {
+		if _, err := strconv.ParseBool(value); (key == "ignore_ports" || key == "dns_relay") && err != nil {
 			return fmt.Errorf("option %s: invalid value %q (valid: true, false)", key, value)
 		}
 	}

@@ -1,5 +1,5 @@
 // Package podman implements the network plugin for Podman, following version 1.0.0 of netavark's
-// plugin API. The plugin is stateless, and uses only the public client of the daemon's control socket.
+// plugin API. The plugin is stateless, and uses only the daemon's control socket.
 //
 // Addresses are allocated to the attachment ID "podman:NETWORK/CONTAINER/INTERFACE", so a container
 // that restarts within the grace period keeps its addresses.

@@ -77,6 +77,11 @@ var (
 		Meaning: "Flow records do not reach the IPFIX collector",
 		Remedy:  "start the collector, or correct its address",
 	}
+	NoDNSRelay = problem.Kind{
+		Code:    "dns-relay-failed",
+		Meaning: "The DNS relay of a Podman container could not be started again after a restart of the daemon",
+		Remedy:  "let the DNS server listen on port 53 of the overlay, or restart the container",
+	}
 )
 
 // Kinds returns the kinds of the node, followed by the kinds of the daemon.
@@ -86,5 +91,6 @@ func Kinds() []problem.Kind {
 		ProtectionMissing, ProtectionWeak, PolicyFailed, PolicyDegraded, PolicyUnused, MetricsUnserved,
 		KubernetesFailed, KubernetesIncomplete, DockerUnreachable, DockerMisconfigured, FlowsUnrecorded, FlowsUnexported,
 		HostDNSNoAddress, HostDNSNoResolved, HostDNSFailed, HostDNSFallback, HostDNSBypassed,
+		NoDNSRelay,
 	)
 }

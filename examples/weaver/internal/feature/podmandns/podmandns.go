@@ -1,0 +1,204 @@
+// Package podmandns is the daemon feature that adds the overlay's names to the DNS of Podman containers.
+//
+// Podman tells a network plugin neither about --dns nor about the container's other networks. If the plugin
+// returns a name server, Podman drops --dns, and lists that server and its own aardvark-dns in random order,
+// although each server denies the other's names. The plugin therefore returns no server, and Podman writes
+// the resolv.conf that the container would have without the overlay. A relay in the container's namespace
+// intercepts the queries, sends those for the overlay's names to the daemon's DNS server, and passes the
+// other queries to their original destination.
+package podmandns
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/problems"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/namespace"
+)
+
+const (
+	// label marks the workloads that depend on a relay, so that the next run starts their relays again.
+	label = "overweave.dns-relay"
+	// sweepInterval is how often relays that have failed to start are retried, and abandoned relays are closed.
+	sweepInterval = 10 * time.Second
+)
+
+// Feature implements [core.Feature].
+type Feature struct {
+	core *core.Services
+
+	mu         sync.Mutex
+	containers map[namespace.Identity]*container // nil after Run has returned
+	workloads  map[string]*container
+	failed     map[string]error // by the ID of a workload of the previous run
+}
+
+// container is a network namespace with a relay. It may be in several of the overlay's networks.
+type container struct {
+	ns        namespace.Ref
+	relay     *relay
+	resolvers map[string]netip.Addr // the daemon's DNS server, by the ID of the workload
+}
+
+// New returns the feature.
+func New() *Feature {
+	return &Feature{containers: map[namespace.Identity]*container{}, workloads: map[string]*container{}, failed: map[string]error{}}
+}
+
+// Name implements [core.Feature].
+func (*Feature) Name() string { return "Podman's DNS" }
+
+// Init implements [core.Feature].
+func (f *Feature) Init(s *core.Services) error {
+	f.core = s
+	s.Node.Hook(node.Hooks{Gone: f.remove, Problems: f.problems})
+	s.Mux.HandleFunc("POST /podman/dns-relay", core.Handle(f.enable, func(string) string { return "the DNS relay" }))
+	return nil
+}
+
+// enable starts the relay for a workload. The plugin calls it after it has attached the workload.
+func (f *Feature) enable(ctx context.Context, id string) (struct{}, error) {
+	err := f.core.Node.Update(ctx, id, func(w *node.Workload) error {
+		w.Labels[label] = "true"
+		return f.add(*w)
+	})
+	if err != nil {
+		f.remove(id)
+	}
+	return struct{}{}, err
+}
+
+// Run implements [core.Feature].
+func (f *Feature) Run(ctx context.Context) error {
+	for _, w := range f.core.Node.Workloads() {
+		f.restore(w)
+	}
+	for backoff.Sleep(ctx, sweepInterval) == nil {
+		f.sweep()
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, c := range f.containers {
+		c.relay.close()
+	}
+	f.containers, f.workloads = nil, nil
+	return nil
+}
+
+// restore starts the relay for a workload of the previous run, if the workload had a relay.
+func (f *Feature) restore(w node.Workload) {
+	if w.Labels[label] == "" || w.Unplugged || w.NetNS == "" {
+		f.remove(w.ID)
+		return
+	}
+	err := f.add(w)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.failed[w.ID] = err; err == nil {
+		delete(f.failed, w.ID)
+	}
+}
+
+func (f *Feature) sweep() {
+	f.mu.Lock()
+	failed, workloads := slices.Collect(maps.Keys(f.failed)), maps.Clone(f.workloads)
+	f.mu.Unlock()
+	for _, id := range failed {
+		w, _ := f.core.Node.Workload(id) // restore forgets an unknown workload
+		w.ID = id
+		f.restore(w)
+	}
+	for id, c := range workloads {
+		if c.ns.Gone() { // the relay's sockets would keep the namespace and its interfaces alive
+			f.removeFrom(c, id)
+		}
+	}
+}
+
+// add starts the relay in the namespace of a workload, unless it is running.
+func (f *Feature) add(w node.Workload) error {
+	if !w.Resolver.IsValid() {
+		return errors.New("the DNS server does not listen on port 53 in the container's network")
+	}
+	ns, err := namespace.Identify(w.NetNS)
+	if err != nil {
+		return err
+	}
+	if !w.Gateway.IsValid() {
+		if err := routeQueries(ns, w.Interface); err != nil {
+			return err
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.containers == nil {
+		return errors.New("the daemon is stopping")
+	}
+	c := f.containers[ns.Identity]
+	if old := f.workloads[w.ID]; old != nil && old != c { // the container has restarted without being detached
+		f.leave(old, w.ID)
+	}
+	if c == nil {
+		c = &container{ns: ns, resolvers: map[string]netip.Addr{}}
+		rules := rules{domain: f.core.Names.Domain(), inRange: f.inRange, hostServers: hostServers()}
+		if c.relay, err = openRelay(ns, rules, w.Resolver); err != nil {
+			return err
+		}
+		f.containers[ns.Identity] = c
+	}
+	c.resolvers[w.ID], f.workloads[w.ID] = w.Resolver, c
+	c.relay.resolver.Store(&w.Resolver)
+	return nil
+}
+
+func (f *Feature) inRange(addr netip.Addr) bool {
+	return f.core.Config.Range.Contains(addr) || f.core.Pools().Range6().Contains(addr)
+}
+
+func (f *Feature) remove(id string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.failed, id)
+	if c := f.workloads[id]; c != nil {
+		f.leave(c, id)
+	}
+}
+
+// removeFrom is like remove, unless the workload has moved to another namespace.
+func (f *Feature) removeFrom(c *container, id string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.workloads[id] == c {
+		f.leave(c, id)
+	}
+}
+
+// leave removes a workload from a container, and closes the relay after the last workload. The caller must hold f.mu.
+func (f *Feature) leave(c *container, id string) {
+	delete(f.workloads, id)
+	delete(c.resolvers, id)
+	for _, remaining := range c.resolvers { // the server answers for all of the container's networks at each address
+		c.relay.resolver.Store(&remaining)
+		return
+	}
+	c.relay.close()
+	delete(f.containers, c.ns.Identity)
+}
+
+func (f *Feature) problems() (list []problem.Problem) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(f.failed)) {
+		list = append(list, problems.NoDNSRelay.New(id, "%s cannot resolve the overlay's names: %v", id, f.failed[id]))
+	}
+	return list
+}
