@@ -14,7 +14,7 @@ import (
 // FetchPodman puts Podman into the user's cache, unless it is there already, and returns its directory.
 // Podman comes from conda-forge, because the version in Debian 12 has no network plugins.
 func FetchPodman(ctx context.Context) (string, error) {
-	return conda.Fetch(ctx, "podman", "podman=5.8", "netavark=1.17")
+	return conda.Fetch(ctx, "podman-dns", "podman=5.8", "netavark=1.17", "aardvark-dns=1.16")
 }
 
 // podmanConfig is containers.conf. Its arguments are the directories of Podman's programs and of its state.

@@ -86,7 +86,14 @@ func TestPodman(t *testing.T) {
 	require.NoError(t, a.docker.InstallPodman(t.Context(), "weave", weaverPath(t)))
 	require.NoError(t, b.docker.StartEngine(t.Context()))
 	flags := []string{"10.0.0.2", "--ipv6", "--plugin=false"}
+	serveOffice(t, a)
 	daemon := a.start(append(flags, "--ipalloc-grace=1h")...)
+	restart := func(whileDown func(), more ...string) {
+		require.NoError(t, a.docker.Signal(daemon, syscall.SIGKILL))
+		<-a.ended
+		whileDown()
+		daemon = a.start(slices.Concat(flags, []string{"--ipalloc-grace=1h"}, more)...)
+	}
 	b.start("10.0.0.1", "--ipv6")
 	t.Cleanup(b.clean)
 	t.Cleanup(func() { a.try("podman pod rm -af -t0; podman rm -af -t0") })
@@ -97,6 +104,8 @@ func TestPodman(t *testing.T) {
 	testPodmanPod(t, a, b)
 	testPodmanRoutes(t, a, b)
 	testPodmanRefusals(t, a)
+	testPodmanOracle(t, a, restart)
+	testPodmanBesideBridge(t, a, restart)
 
 	t.Log("the daemon hangs, and then is down")
 	require.NoError(t, a.docker.Signal(daemon, syscall.SIGSTOP))
