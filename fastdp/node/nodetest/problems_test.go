@@ -214,7 +214,7 @@ func TestEveryProblemIsProvoked(t *testing.T) {
 	needsKernel := []problem.Code{
 		problem.MeshFailed, problem.DatapathFailed, problem.EncryptionFailed, problem.FirewallBlocks, problem.FirewallMayBlock,
 		problem.GuardInactive, problem.AddressTakeover, problem.StoreFailed, problem.IPv6Disabled, problem.HostAddressMissing,
-		problem.PortNotMapped, problem.RouteUnused,
+		problem.PortNotMapped, problem.RouteUnused, problem.DNSNotListening,
 	}
 	for _, k := range problem.Kinds() {
 		require.NotEqual(t, provocations[k.Code] != nil, slices.Contains(needsKernel, k.Code), k.Code)

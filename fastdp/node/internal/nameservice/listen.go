@@ -33,6 +33,7 @@ type listening struct {
 	mu        sync.Mutex
 	resolvers []netip.Addr // the host's own name servers, which may be this server
 	docker    []netip.Addr // of Docker's bridge
+	bridge    []netip.Addr // of our bridge, including addresses that were added by hand
 	host      hostAddrs
 	failed    map[netip.AddrPort]error
 	omitted   int // addresses beyond maxHostAddrs
@@ -81,11 +82,15 @@ func (n *Service) noteDevices(devices []machine.AddressedDevice) {
 	l := &n.listening
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.docker = nil
+	l.docker, l.bridge = nil, nil
 	for _, d := range devices {
 		for _, p := range d.Addresses {
-			if d.Name == n.cfg.DockerBridge && p.Addr().Is4() && n.followsAddresses() {
+			switch {
+			case !p.Addr().Is4() || !n.followsAddresses():
+			case d.Name == n.cfg.DockerBridge:
 				l.docker = append(l.docker, p.Addr())
+			case d.Name == n.cfg.Bridge:
+				l.bridge = append(l.bridge, p.Addr())
 			}
 		}
 	}
@@ -126,7 +131,7 @@ func (n *Service) Rebind() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// The order matters, because clients use the first address for "docker run --dns".
-	required := slices.Concat(l.docker, n.overlayAddrs())
+	required := slices.Concat(l.docker, n.overlayAddrs(), l.bridge)
 	optional, next := l.host.due(time.Now())
 	l.omitted = max(0, len(optional)-maxHostAddrs)
 	var wanted []netip.AddrPort
