@@ -22,6 +22,7 @@ func main() {
 	if !signal.Ignored(syscall.SIGHUP) { // closing the terminal returns the address too, except under nohup
 		signals = append(signals, syscall.SIGHUP)
 	}
+	signal.Ignore(syscall.SIGPIPE) // a closed log must not kill the program before it has returned its addresses
 	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	defer stop()
 	if err := newRoot().ExecuteContext(ctx); err != nil && ctx.Err() == nil {

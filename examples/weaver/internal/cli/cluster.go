@@ -161,6 +161,7 @@ func runInCluster(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	surviveHangups(ctx, c.Log)
 	c.Identity = env.Node
 	config := addon.Config{Node: env.Node, Control: env.Control, KeepPeers: len(env.Peers) > 0, Host: env.Host, NoHairpin: !env.Hairpin, Expose: env.Expose, Log: c.Log}
 	if env.Init {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
@@ -35,6 +36,7 @@ command itself. Run it from a service manager to make the driver available befor
 				return runInBackground("--plugin-mesh-socket", r.Socket, "--http-addr", r.Control)
 			}
 			r.Version = version
+			surviveHangups(cmd.Context(), slog.Default())
 			return r.Run(cmd.Context())
 		},
 	}

@@ -30,6 +30,7 @@ of peers. Unknown keys are errors, and the command line overrides the file.`,
 		if err != nil {
 			return err
 		}
+		surviveHangups(cmd.Context(), c.Log)
 		return launch.Run(cmd.Context(), c)
 	}
 	addConfigFlag(cmd, "read flags and peers from this YAML file")

@@ -7,9 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
 	"runtime/debug"
-	"syscall"
 
 	"github.com/overweave/overweave/examples/weaver/cni"
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
@@ -47,7 +45,7 @@ func Main(customVersion string) int {
 	if podman.Called() {
 		return podman.Main(version)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := interruptContext()
 	defer stop()
 	stdout, stderr := escape.NewWriter(os.Stdout), escape.NewWriter(os.Stderr)
 	defer stdout.Flush()

@@ -47,6 +47,7 @@ version, because the legacy handshake lets an impostor guess the password offlin
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)
 		}
+		surviveClosedOutput()
 		show := func(url string) {
 			if *noBrowser {
 				fmt.Fprintln(cmd.OutOrStdout(), url)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -103,6 +104,7 @@ func newSupervise() *cobra.Command {
 	cmd := &cobra.Command{Use: background.Command + " FOLDER", Hidden: true, Args: cobra.ExactArgs(1)}
 	once := cmd.Flags().Bool("once", false, "do not restart the daemon")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		surviveHangups(cmd.Context(), slog.Default())
 		if *once {
 			return background.RunJob(cmd.Context(), args[0])
 		}
