@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -44,6 +45,10 @@ func addConfigFlag(cmd *cobra.Command, usage string) {
 		text, err := textfile.Read(*path, maxConfigFile)
 		if err != nil {
 			return fmt.Errorf("--config: %w", err)
+		}
+		if len(bytes.TrimSpace(text)) == 0 && *path != os.DevNull {
+			// A full disk or a failed deployment leaves such a file, and the defaults have no password.
+			return fmt.Errorf("--config %s: the file is empty; restore it, or write a comment into it to use the defaults", *path)
 		}
 		peers, err := applyConfig(cmd.Flags(), text)
 		if err != nil {

@@ -64,6 +64,13 @@ func TestConfigFile(t *testing.T) {
 }
 
 var badConfigs = map[string]string{
+	"":                                     "the file is empty",
+	"\ufeff":                               "the file is empty",
+	"\xff\xfe":                             "the file is empty",
+	" \r\n":                                "the file is empty",
+	"---\n":                                "must be YAML",
+	"\x00\x00\x00\x00":                     "--config",
+	"mtu: 1300\npassword-fi":               "invalid YAML",
 	"mtu: 1300\npasword: x":                `line 2: unknown key "pasword"; did you mean "password"?`,
 	"frobnicate: 1":                        `unknown key "frobnicate"`,
 	"config: other.yaml":                   `unknown key "config"`,

@@ -36,8 +36,8 @@ var (
 
 // CheckEnvironmentFile returns an error for every setting in the file that would have no effect.
 // systemd skips lines that it does not understand and starts the service anyway, so a mistake in the
-// password's line would otherwise start an unencrypted daemon. A missing file is valid. The errors
-// never contain a value.
+// password's line would otherwise start an unencrypted daemon. A missing file is valid, but an empty
+// file is not, because a full disk or a failed deployment leaves such a file. The errors never contain a value.
 func CheckEnvironmentFile(path string) error {
 	// textfile reports special and oversized files, but it also converts encodings, which systemd does not.
 	if _, err := textfile.ReadRegular(path, maxEnvironmentFile); errors.Is(err, fs.ErrNotExist) {
@@ -48,6 +48,9 @@ func CheckEnvironmentFile(path string) error {
 	raw, err := os.ReadFile(path)
 	if err != nil {
 		return err
+	}
+	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && len(bytes.Trim(raw, byteOrderMark+" \t\r\n")) == 0 {
+		return fmt.Errorf("%s: the file is empty; restore it, or write a comment into it to use the defaults", path)
 	}
 	var errs []error
 	for _, p := range checkEnvironment(raw) {

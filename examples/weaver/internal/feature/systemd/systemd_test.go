@@ -17,13 +17,15 @@ import (
 
 // environments maps the content of an environment file to the expected error, or to "" if it is valid.
 var environments = map[string]string{
-	"": "",
+	"#PEERS=a\n": "",
 	"# comment\n; comment\n\nWEAVE_PASSWORD=hunter2\nPEERS=\"a b\"\nGOMAXPROCS=4": "",
 	"\ufeff# comment\r\n  WEAVE_PASSWORD = 'hunter2'\r\n":                         "",
 	"WEAVER_FLAGS=\"--expose\n  --mtu=1300\"\nWEAVE_PASSWORD=hunter2's\n":         "",
 	"WEAVER_FLAGS=--expose \\\n  --no-dns\nPEERS=a\\":                             "",
 	"#WEAVER_FLAGS=--expose \\\n#  --mtu=1300\n# caf\xe9\n":                       "",
 
+	"":           "the file is empty",
+	"\ufeff\r\n": "the file is empty",
 	"# comment\nexport WEAVE_PASSWORD=hunter2\n":                   `:2: systemd ignores lines that start with "export"`,
 	"\ufeffWEAVE_PASSWORD=hunter2\n":                               ":1: systemd ignores a setting that follows a byte-order mark",
 	"\xff\xfeP\x00=\x00":                                           "UTF-16",
@@ -47,6 +49,7 @@ func TestCheckEnvironmentFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "weaver")
 	require.NoError(t, CheckEnvironmentFile(path), "the file is optional")
+	require.NoError(t, CheckEnvironmentFile(os.DevNull))
 	require.ErrorContains(t, CheckEnvironmentFile(dir), "is a directory")
 	for text, want := range environments {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
