@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -25,7 +26,7 @@ const (
 	legacyOverlay = "sleeve" // the only overlay of a peer that sends no FeatureKey
 )
 
-// ErrNoCommonOverlay is returned by [Switch.Prepare] if the peers have no overlay in common. A
+// ErrNoCommonOverlay is wrapped by the error of [Switch.Prepare] if the peers have no overlay in common. A
 // common overlay that cannot be used causes a different error.
 var ErrNoCommonOverlay = errors.New("no overlays in common with peer")
 
@@ -61,7 +62,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 	}
 	common := bundle.Common(s.names, strings.Fields(theirs), p.Outbound)
 	if len(common) == 0 {
-		return nil, ErrNoCommonOverlay
+		return nil, fmt.Errorf("%w: this peer offers %q, and the other peer %.200q", ErrNoCommonOverlay, strings.Join(s.names, " "), theirs)
 	}
 	p.HasFallback = p.FastFailover && p.SendBulk != nil && slices.ContainsFunc(common, func(name string) bool {
 		_, ok := s.overlays[name].(FallbackOverlay)
