@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -124,7 +125,7 @@ func (n *Node) waitRing(ctx context.Context) error {
 			return err
 		}
 		members := n.router.Members()
-		others := slices.ContainsFunc(members, func(m gossip.Member) bool { return !isProgram(m.Name) || m.Name < n.peer })
+		others := slices.ContainsFunc(members, func(m gossip.Member) bool { return !compose.IsStation(m.Name) || m.Name < n.peer })
 		if !others && len(members) > 1 {
 			return errNoRing
 		}

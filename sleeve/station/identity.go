@@ -82,7 +82,7 @@ func (m machine) name(c *Config, port uint16) peer.Name {
 	case m.id == "" && c.Hostname != "":
 		own = " " + c.Hostname
 	}
-	return mark(peer.FromHardware(fmt.Appendf(nil, "%s\nstation %s %s %d%s", m.id, m.hostname, m.addr, port, own), nil))
+	return compose.StationName(peer.FromHardware(fmt.Appendf(nil, "%s\nstation %s %s %d%s", m.id, m.hostname, m.addr, port, own), nil))
 }
 
 // macOf returns the MAC address of the interface that has an address; nil if there is none.
@@ -98,13 +98,6 @@ func macOf(addr netip.Addr) net.HardwareAddr {
 	}
 	return nil
 }
-
-// marked are the first 16 bits of the peer names of programs, by which they recognize each other. As those of all random names they
-// are a locally administered address.
-const marked = 0x5e57
-
-func mark(n peer.Name) peer.Name { return marked<<32 | n&(1<<32-1) }
-func isProgram(n peer.Name) bool { return n>>32 == marked }
 
 // underlayAddr returns the address of this machine on the way to the first peer, whose name may have to be resolved. No packet is sent
 // to the peer.
@@ -141,7 +134,7 @@ func storedName(dir string) (peer.Name, error) {
 	if !errors.Is(err, os.ErrNotExist) {
 		return 0, err
 	}
-	name := mark(peer.Random())
+	name := compose.StationName(peer.Random())
 	return name, replaceFile(path, []byte(name.String()+"\n"))
 }
 

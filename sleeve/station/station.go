@@ -129,7 +129,7 @@ func (n *Node) open(ctx context.Context, a attempt) (err error) {
 		}
 	}()
 	if n.peer = n.cfg.derivedName(ctx, n.listens.Port()); a.random {
-		n.peer = mark(peer.Random())
+		n.peer = compose.StationName(peer.Random())
 	}
 	if n.cfg.Dir != "" {
 		if err := n.openStore(); err != nil {
