@@ -153,7 +153,7 @@ func (r *Registry) holdEverywhere(ctx context.Context, h hold) error {
 		}
 	}
 	var mu sync.Mutex
-	var granted []peer.Name
+	var granted, silent []peer.Name
 	var failure error
 	var wg sync.WaitGroup
 	for name, must := range required {
@@ -166,12 +166,15 @@ func (r *Registry) holdEverywhere(ctx context.Context, h hold) error {
 				granted = append(granted, name)
 			} else if err == nil {
 				failure = r.refusal(name, h, response)
-			} else if must && failure == nil {
-				failure = fmt.Errorf("%s owns addresses in %s and did not confirm that the addresses are unused; it is down, or runs an earlier release", owners[name].description, h.Network.Subnet)
+			} else if must {
+				silent = append(silent, name)
 			}
 		})
 	}
 	wg.Wait()
+	if failure == nil && len(silent) > 0 {
+		failure = r.unconfirmed(silent, owners, h.Network.Subnet)
+	}
 	if failure == nil {
 		return nil
 	}
@@ -180,6 +183,26 @@ func (r *Registry) holdEverywhere(ctx context.Context, h hold) error {
 	}
 	wg.Wait()
 	return failure
+}
+
+// An unconfirmedError means that owners of a subnet did not respond to a request for a hold.
+type unconfirmedError struct {
+	error
+	absent []peer.Name
+}
+
+// AbsentPeers returns the owners that are not in the mesh, so that a program can say how to remove them.
+func (e *unconfirmedError) AbsentPeers() []peer.Name { return e.absent }
+
+// unconfirmed returns the error for silent owners. It includes the peer name, because several peers may have
+// the same nickname, such as the stations of one program.
+func (r *Registry) unconfirmed(silent []peer.Name, owners map[peer.Name]owner, subnet netip.Prefix) error {
+	slices.Sort(silent)
+	first := silent[0]
+	return &unconfirmedError{
+		fmt.Errorf("%s owns addresses in %s and did not confirm that the addresses are unused; peer %s is down, or runs an earlier release", owners[first].description, subnet, first),
+		slices.DeleteFunc(silent, func(name peer.Name) bool { _, reachable := r.cfg.Bus.Member(name); return reachable }),
+	}
 }
 
 // mayHaveMembers reports whether an owner has allocated more than virtual addresses in a network. Its

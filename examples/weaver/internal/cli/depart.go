@@ -16,6 +16,7 @@ func newRemovePeer() *cobra.Command {
 		Use:   "rmpeer PEER...",
 		Short: "Take over the addresses of a dead host",
 		Long: `Take over the address ranges of hosts that are permanently gone. Each PEER is a name or a nickname.
+The nickname of a laptop stands for all of its peers.
 
 Run this command on one host only, and never for a host that may come back.`,
 		Example: "  weaver rmpeer host3",

@@ -214,27 +214,5 @@ func (s controlAPI) takeOver(w http.ResponseWriter, r *http.Request) error {
 	return err
 }
 
-// ErrUnknownPeer means that a peer has no address space.
-var ErrUnknownPeer = errors.New("`weaver status ipam` shows who has addresses")
-
-// TakeOver takes over the address space of a peer, given by name or nickname, and returns the number of addresses.
-func (s *Services) TakeOver(ctx context.Context, text string) (uint64, error) {
-	if name, err := input.PeerName(text); err == nil {
-		text = name.String()
-	}
-	gone, known, err := s.IPAM.Find(text)
-	if err == nil && !known {
-		err = fmt.Errorf("no peer %s has or had addresses: %w", text, ErrUnknownPeer)
-	}
-	if err != nil {
-		return 0, err
-	}
-	n, err := s.IPAM.TakeOver(ctx, gone)
-	if err == nil {
-		s.Log.Info("address space taken over", "peer", gone, "addresses", n)
-	}
-	return n, err
-}
-
 // ErrNoRange is the error for requests that need the allocator when there is no allocator.
 var ErrNoRange = fmt.Errorf("%w: address allocation is disabled because --ipalloc-range is empty", node.ErrUnsupported)

@@ -28,13 +28,14 @@ func (s controlAPI) networkRoutes(mux *http.ServeMux) {
 			return n, ErrNoNetworks
 		}
 		n.Name = input.Trim(n.Name)
-		return s.Networks.Create(ctx, n)
+		n, err := s.Networks.Create(ctx, n)
+		return n, suggestRemoval(err)
 	}, func(network.Network) string { return waitsFor(api.NetworkRequest{}) }))
 	mux.HandleFunc("POST /networks/remove", Handle(func(ctx context.Context, r api.NetworkRequest) (struct{}, error) {
 		if s.Networks == nil {
 			return struct{}{}, ErrNoNetworks
 		}
-		return struct{}{}, s.Networks.Remove(ctx, input.Trim(r.Network))
+		return struct{}{}, suggestRemoval(s.Networks.Remove(ctx, input.Trim(r.Network)))
 	}, waitsFor))
 	mux.HandleFunc("POST /networks/expose", Handle(func(ctx context.Context, r api.NetworkRequest) ([]netip.Prefix, error) {
 		return s.Node.ExposeNetwork(ctx, r.Network)

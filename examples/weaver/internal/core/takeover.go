@@ -1,0 +1,79 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/internal/compose"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// ErrUnknownPeer means that a peer has no address space.
+var ErrUnknownPeer = errors.New("`weaver status ipam` shows who has addresses")
+
+// TakeOver takes over the address space of a peer, given by name or nickname, and returns the number of addresses.
+func (s *Services) TakeOver(ctx context.Context, text string) (total uint64, err error) {
+	gone, err := s.findOwners(text)
+	if err != nil {
+		return 0, err
+	}
+	for _, name := range gone {
+		n, err := s.IPAM.TakeOver(ctx, name)
+		if total += n; err != nil {
+			return total, err
+		}
+		s.Log.Info("address space taken over", "peer", name, "addresses", n)
+	}
+	return total, nil
+}
+
+// findOwners returns the peer with a name or a nickname. It also accepts the form "name(nickname)", in which the
+// allocator prints peers. A nickname may stand for several stations, because a laptop runs one for each network.
+func (s *Services) findOwners(text string) ([]peer.Name, error) {
+	nameText, _, _ := strings.Cut(text, "(")
+	if name, err := input.PeerName(nameText); err == nil {
+		text = name.String()
+	}
+	name, known, err := s.IPAM.Find(text)
+	if errors.Is(err, ipam.ErrAmbiguous) {
+		if stations := absentStations(s.IPAM.Status().Entries, text); len(stations) > 0 {
+			return stations, nil
+		}
+	} else if err == nil && !known {
+		err = fmt.Errorf("no peer %s has or had addresses: %w", text, ErrUnknownPeer)
+	}
+	return []peer.Name{name}, err
+}
+
+// absentStations returns the unreachable stations that have a nickname. It returns nil if an unreachable host has the
+// nickname too, because that host may return with running containers.
+func absentStations(ring []ipam.Entry, nickname string) (list []peer.Name) {
+	for _, e := range ring {
+		switch {
+		case e.Nickname != nickname || e.IsKnownPeer || slices.Contains(list, e.Peer):
+		case !compose.IsStation(e.Peer):
+			return nil
+		default:
+			list = append(list, e.Peer)
+		}
+	}
+	return list
+}
+
+// suggestRemoval adds the command that removes the absent peers which have made a request fail.
+func suggestRemoval(err error) error {
+	var blocked interface{ AbsentPeers() []peer.Name }
+	if !errors.As(err, &blocked) || len(blocked.AbsentPeers()) == 0 {
+		return err
+	}
+	command := "weaver rmpeer"
+	for _, name := range blocked.AbsentPeers() {
+		command += " " + name.String()
+	}
+	return fmt.Errorf("%w; to remove the peers that are gone for good, run '%s'", err, command)
+}
