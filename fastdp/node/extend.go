@@ -188,3 +188,7 @@ func (w weaveNet) AddName(name, owner string, addr netip.Addr) error {
 func (w weaveNet) Vacate(ctx context.Context, addr netip.Addr) error {
 	return w.n.attachments.Vacate(ctx, addr)
 }
+
+func (w weaveNet) Claim(ctx context.Context, owner string, addr netip.Prefix) error {
+	return w.n.attachments.Claim(ctx, owner, addr)
+}

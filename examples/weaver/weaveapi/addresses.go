@@ -130,6 +130,12 @@ func (s server) record(id string, addr netip.Addr) error {
 	return s.Anonymous(addr)
 }
 
+// A claimer allocates a specific address. The daemon's Host is a claimer that can also take the address from a
+// container that has exited on another host.
+type claimer interface {
+	Claim(ctx context.Context, owner string, addr netip.Prefix) error
+}
+
 func (s server) claim(w http.ResponseWriter, r *http.Request) {
 	addr, err := parseCIDR(r)
 	if err != nil {
@@ -137,6 +143,10 @@ func (s server) claim(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	id := r.PathValue("id")
+	allocator, ok := s.Host.(claimer)
+	if !ok {
+		allocator = s.IPAM
+	}
 	claim := func(ctx context.Context) error {
 		if err := s.Host.Vacate(ctx, addr.Addr()); err != nil {
 			return err
@@ -144,7 +154,7 @@ func (s server) claim(w http.ResponseWriter, r *http.Request) {
 		if _, err := s.IPAM.Verify(ctx, id); err != nil {
 			return err
 		}
-		if err := s.IPAM.Claim(ctx, id, addr); err != nil {
+		if err := allocator.Claim(ctx, id, addr); err != nil {
 			return err
 		}
 		return s.record(id, addr.Addr())

@@ -91,6 +91,8 @@ type WeaveNet interface {
 	AddName(name, owner string, addr netip.Addr) error
 	// Vacate frees an address whose container has exited, without waiting for the grace period.
 	Vacate(ctx context.Context, addr netip.Addr) error
+	// Claim allocates a specific address. It takes the address from a container that has exited, on any host.
+	Claim(ctx context.Context, owner string, addr netip.Prefix) error
 	// ReserveInUse reserves the addresses that containers have added by themselves. Call it before allocating.
 	ReserveInUse(ctx context.Context)
 }

@@ -33,15 +33,12 @@ func (m *Manager) addresses(ctx context.Context, id string, wanted []netip.Prefi
 			}
 			continue
 		}
-		if err := m.Vacate(ctx, addr.Addr()); err != nil {
-			return nil, err
-		}
 		if extra := overlayip.ExtraPrefix + id; overlayip.Has(m.cfg.Pools.Addresses(extra), addr.Addr()) {
 			if err := m.cfg.Pools.Free(ctx, extra, addr.Addr()); err != nil { // the container now asks for an address that it added
 				return nil, err
 			}
 		}
-		if err := m.cfg.Pools.Claim(ctx, id, addr); err != nil {
+		if err := m.Claim(ctx, id, addr); err != nil {
 			return nil, err
 		}
 	}

@@ -130,3 +130,20 @@ func TestGatewayWaits(t *testing.T) {
 		require.Equal(t, "127.0.0.1", gateway.String())
 	})
 }
+
+// TestVacateSparesStarted claims the address of a container whose interface another request is about to create.
+func TestVacateSparesStarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		addr := netip.MustParsePrefix("10.2.1.7/24")
+		m := newManager(t, Config{Known: []store.Attachment{{ID: "starting", Port: "port", Addresses: []netip.Prefix{addr}}}})
+		unlock, err := m.Lock(t.Context(), "starting")
+		require.NoError(t, err)
+		vacated := make(chan error, 1)
+		go func() { vacated <- m.Vacate(t.Context(), addr.Addr()) }()
+		synctest.Wait()
+		m.cfg.Host.(*fakeHost).setPort("port", true)
+		unlock()
+		require.NoError(t, <-vacated)
+		require.Len(t, m.List(), 1)
+	})
+}

@@ -3,9 +3,7 @@ package attach
 import (
 	"context"
 	"fmt"
-	"net/netip"
 
-	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -64,31 +62,4 @@ func (m *Manager) disconnect(ctx context.Context, att store.Attachment) error {
 	m.cfg.Hooks.Gone(att)
 	defer m.Services.Refresh(att.ID)
 	return m.unwire(ctx, att.Port)
-}
-
-// Vacate releases the attachment that has an address, without waiting for the end of the grace period, if its
-// container no longer exists.
-func (m *Manager) Vacate(ctx context.Context, addr netip.Addr) error {
-	for _, att := range m.WithAddress(addr) {
-		if m.machine.Present(att) && (att.TAP || !m.machine.Gone(att.Ref())) {
-			continue
-		}
-		if m.awaitEnd(ctx, att, vacateTime) != nil {
-			continue // the namespace has another name, and is still in use
-		}
-		limited, cancel := context.WithTimeout(ctx, machine.TeardownTime) // the request that holds the lock may be waiting for this request
-		unlock, err := m.Lock(limited, att.ID)
-		cancel()
-		if err != nil {
-			continue
-		}
-		if now, known := m.Get(att.ID); known && now.Port == att.Port {
-			err = m.End(ctx, now)
-		}
-		unlock()
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -18,6 +18,8 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // Package node documents the first three errors.
@@ -42,6 +44,7 @@ type Config struct {
 	Grace      time.Duration // for which addresses stay reserved after their interface has disappeared
 	MTU        int           // of the containers' interfaces
 	Pools      overlayip.Pools
+	Bus        gossip.Bus        // to the other hosts; it must not be running yet
 	Networks   *network.Registry // nil if there are no IPv4 addresses
 	Names      *dns.Table        // nil if DNS is disabled
 	Domain     string
@@ -79,6 +82,7 @@ type Manager struct {
 	cfg        Config
 	machine    *machine.Machine
 	reconciler *reconciler
+	calls      *rpc.Service // see Claim
 }
 
 // New returns a Manager with the known attachments. Call it before the mesh runs: it registers the
@@ -90,6 +94,9 @@ func New(c Config) (*Manager, error) {
 	m.Networks = &Networks{m: m, registry: c.Networks, host: c.Host}
 	m.Services = newServices(m)
 	m.reconciler = newReconciler(m)
+	if err := m.joinCalls(); err != nil {
+		return nil, err
+	}
 	var present []store.Attachment
 	links, err := c.Machine.ReadLinks()
 	for _, att := range c.Known {
@@ -119,6 +126,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { m.reconciler.run(ctx) })
+	wg.Go(func() { _ = m.calls.Run(ctx) }) // it fails only if it is called twice
 	return m.machine.Rules.Run(ctx)
 }
 

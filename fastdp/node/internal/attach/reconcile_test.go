@@ -20,6 +20,8 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 )
 
 // fakeHost is a host whose ports exist if a test says so. It has only the methods that these tests need.
@@ -91,7 +93,7 @@ func newManager(t *testing.T, c Config) *Manager {
 	host := &fakeHost{ports: map[string]bool{}, tasks: map[string]func(context.Context) ([]string, error){}}
 	c.Host, c.Machine, c.Log = host, machine.Real(), slog.New(slog.DiscardHandler)
 	c.Machine.Kernel, c.Machine.Rules = fakeKernel{c.Machine.Kernel, host}, new(fakeRules)
-	c.Gateways = noGateways{}
+	c.Gateways, c.Bus = noGateways{}, gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
 	c.Hooks.Readdressed, c.Hooks.Gone = func() {}, func(store.Attachment) {}
 	if c.Hooks.Linger == nil {
 		c.Hooks.Linger = func(store.Attachment, time.Time) time.Duration { return 0 }

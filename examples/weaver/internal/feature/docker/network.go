@@ -88,7 +88,7 @@ func (n *network) Claim(ctx context.Context, addr netip.Prefix) error {
 	}
 	_, err := n.core.Pools().Verify(ctx, id) // the address may still be recorded from before a reboot
 	if err == nil {
-		err = n.core.Pools().Claim(ctx, id, addr)
+		err = n.core.Ext.WeaveNet.Claim(ctx, id, addr)
 	}
 	if err != nil {
 		n.release(addr.Addr())
