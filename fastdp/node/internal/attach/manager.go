@@ -117,6 +117,7 @@ func New(c Config) (*Manager, error) {
 			present = append(present, att)
 		}
 	}
+	m.reconciler.findUnrecorded(present)
 	m.Services.load(present)
 	return m, err
 }

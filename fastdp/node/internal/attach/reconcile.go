@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"strings"
 	"sync"
 	"time"
@@ -29,10 +30,11 @@ type reconciler struct {
 	jobs  *jobs
 
 	// These fields belong to the loop.
-	listed   map[string]bool      // the ports that existed when the current pass began, if it is a sweep
-	lost     map[string]time.Time // when the loss of each interface was detected, by ID
-	timers   map[string]*time.Timer
-	networks map[string]bool // the IDs of the named networks
+	listed     map[string]bool      // the ports that existed when the current pass began, if it is a sweep
+	lost       map[string]time.Time // when the loss of each interface was detected, by ID
+	timers     map[string]*time.Timer
+	networks   map[string]bool         // the IDs of the named networks
+	unrecorded map[string]netip.Prefix // by ID; see findUnrecorded
 
 	searches sync.Map // a search for each attachment whose path is gone, by ID
 }
@@ -107,7 +109,8 @@ func (r *reconciler) faults() error {
 // RegistryChanged tells m that networks may have been created or removed. It does not block.
 func (m *Manager) RegistryChanged() { m.reconciler.loop.Poke() }
 
-// followNetworks marks the members of the networks that have been removed.
+// followNetworks marks the members of the networks that have been removed, and records the members of the
+// networks that have become known.
 func (r *reconciler) followNetworks(context.Context) ([]string, error) {
 	if r.m.cfg.Networks == nil {
 		return nil, nil
@@ -127,7 +130,7 @@ func (r *reconciler) followNetworks(context.Context) ([]string, error) {
 	if (len(before) == 0) != (len(r.networks) == 0) {
 		r.m.cfg.Host.Wake() // the ports of the default network gain or lose their filters
 	}
-	return nil, nil
+	return nil, r.recordMembers()
 }
 
 // beginSweep returns the IDs of all attachments. It lists the ports, to save a request for each of them. If a port
