@@ -54,8 +54,8 @@ type builder struct {
 // most likely to fail come first, before anything on the host is changed.
 func (b *builder) build() error {
 	for _, step := range []func() error{
-		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.survey, b.openHost,
-		b.buildEngines, b.buildAttachments, b.buildConflicts, b.setup,
+		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.survey, b.checkSettings, b.openHost,
+		b.buildEngines, b.buildAttachments, b.buildConflicts, b.announceSettings, b.setup, b.storeSettings,
 	} {
 		if err := step(); err != nil {
 			return err

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
 	"github.com/overweave/overweave/fastdp/node/internal/routing"
+	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/targets"
 	"github.com/overweave/overweave/internal/compose"
@@ -47,6 +48,8 @@ type Node struct {
 	attachments *attach.Manager
 	routes      *routing.Manager // nil without IPv4
 	conflicts   *conflicts.Monitor
+	changes     settings.Changes
+	announced   *settings.Peers
 	terms       nodeext.Terms
 	found       attach.Inventory
 	leftovers   []hostaddr.Leftover
@@ -153,6 +156,7 @@ func (n *Node) startEngines(ctx context.Context) *group.Group {
 	g.Service("switch", e.Switch.Run)
 	e.Start(g.Task) // the mesh ends early after Leave
 	n.dns.Start(g.Service)
+	g.Task("settings", n.announced.Run)
 	g.Task("join the mesh", func(ctx context.Context) error {
 		if err := e.Router.WaitDuplicate(ctx); !errors.Is(err, mesh.ErrClosed) {
 			return err

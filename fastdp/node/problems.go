@@ -30,6 +30,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, firewallWarn
 		n.conflicts.Problems(s, n.extraAddressProblems(st)),
 		s.Problems(),
 		diagnose.Each(problem.GuardInactive.New, st.Host.Unguarded, st.Host.Unfiltered, st.Host.Unbacked),
+		n.changes.Problems(st.Mesh, st.IPAM), n.announced.Problems(),
 		n.shortcutProblems(st),
 		n.routeProblems(st),
 		missingExits(st.Routes, attachments),

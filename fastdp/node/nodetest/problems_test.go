@@ -177,6 +177,29 @@ var provocations = map[problem.Code]provocation{
 		c.attach("a", node.Request{ID: "web", Names: []string{"api.v2"}})
 		return "web", func() { c.attach("a", node.Request{ID: "web", Names: []string{"api"}}) }
 	},
+	problem.ProtectionReduced: func(t *testing.T, c *cluster) (string, func()) {
+		restart := func() {
+			c.Host("a").Crash()
+			c.start("a", node.Config{})
+		}
+		c.start("a", node.Config{Tune: func(s *node.Settings) { s.Host.SpoofGuard = true }})
+		restart()
+		return "spoof guard", restart
+	},
+	problem.SettingChanged: func(t *testing.T, c *cluster) (string, func()) {
+		c.start("a", node.Config{})
+		c.attach("a", node.Request{ID: "web"})
+		c.Host("a").Crash()
+		c.start("a", node.Config{Tune: func(s *node.Settings) { s.NoDNS = true }})
+		return "DNS domain", func() { c.Host("a").RemoveNetNS("web") }
+	},
+	problem.SettingMismatch: func(t *testing.T, c *cluster) (string, func()) {
+		c.pair(func(s *node.Settings) { s.Host.MTU = 1300 })
+		return "MTU", func() {
+			c.Host("b").Reboot()
+			c.start("b", node.Config{Peers: []string{"a"}})
+		}
+	},
 	problem.SubnetShared: func(t *testing.T, c *cluster) (string, func()) {
 		a := c.start("a", node.Config{})
 		c.attach("a", node.Request{ID: "web", Subnet: netip.MustParsePrefix("10.33.0.0/24")})

@@ -1,0 +1,97 @@
+package settings
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"strconv"
+
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// channel is specified in docs/protocol/node.md.
+	channel = "overweave-settings"
+	// maxAnnouncement limits the work and the text that a peer can cause. Today's longest announcement has 500 bytes.
+	maxAnnouncement = 4096
+)
+
+// Peers announces the shared settings of a node, and compares them with the announcements of the other nodes. It is
+// safe for concurrent use.
+type Peers struct {
+	bus           gossip.Bus
+	announcements *gossip.Map // by peer name
+	own           Shared
+	encoded       []byte
+}
+
+// NewPeers joins a bus that is not running yet.
+func NewPeers(bus gossip.Bus, own Shared) (p *Peers, err error) {
+	p = &Peers{bus: bus, own: own}
+	if p.encoded, err = json.Marshal(own); err != nil {
+		return nil, err
+	}
+	if p.announcements, err = gossip.NewMap(gossip.MapConfig{Bus: bus, Channel: channel}); err != nil {
+		return nil, err
+	}
+	return p, p.announcements.Set(bus.Self().Name.String(), p.encoded, gossip.WhileMember())
+}
+
+// Run exchanges announcements until ctx is canceled.
+func (p *Peers) Run(ctx context.Context) error { return p.announcements.Run(ctx) }
+
+// Problems returns one problem for each value of a setting that differs from the value on this host.
+func (p *Peers) Problems() (list []problem.Problem) {
+	var found []difference
+	hosts := map[difference][]string{}
+	for key, value := range p.announcements.All() {
+		if bytes.Equal(value, p.encoded) {
+			continue
+		}
+		name, err := peer.Parse(key)
+		member, reachable := p.bus.Member(name)
+		if err != nil || !reachable || name == p.bus.Self().Name {
+			continue
+		}
+		for _, d := range p.own.differences(value) {
+			if hosts[d] == nil {
+				found = append(found, d)
+			}
+			hosts[d] = append(hosts[d], cmp.Or(member.Nickname, key))
+		}
+	}
+	for _, d := range found {
+		list = append(list, problem.SettingMismatch.New(d.setting, "%s is %s here and %s on %s: %s",
+			d.setting, d.here, d.there, andMore(hosts[d][0], len(hosts[d])), d.effect))
+	}
+	return list
+}
+
+type difference struct{ setting, here, there, effect string }
+
+// differences compares s with a peer's announcement. A host may run without addresses or without DNS, for example
+// as a relay. Different ranges are left to the allocators, which also detect them on earlier releases.
+func (s Shared) differences(announcement []byte) (list []difference) {
+	var other Shared
+	if len(announcement) > maxAnnouncement || json.Unmarshal(announcement, &other) != nil {
+		return nil
+	}
+	check := func(applies bool, setting, here, there, effect string) {
+		if applies && here != there {
+			list = append(list, difference{setting, here, there, effect})
+		}
+	}
+	allocating := (s.Range.IsValid() || s.IPv6) && (other.Range.IsValid() || other.IPv6)
+	const apart = "the workloads of these hosts may not reach each other"
+	check(s.Range.IsValid() && s.Range == other.Range, "default subnet", s.DefaultSubnet.String(), other.DefaultSubnet.String(), apart)
+	check(s.Range.IsValid() && other.Range.IsValid(), "reclaim delay", delayText(s.ReclaimAfter), delayText(other.ReclaimAfter),
+		"the longer delay applies, and the shorter delay can pause allocation")
+	check(allocating, "IPv6", onOff(s.IPv6), onOff(other.IPv6), "only some workloads get IPv6 addresses")
+	check(s.Range6.IsValid() && s.Range6 == other.Range6, "IPv6 default subnet", s.Subnet6.String(), other.Subnet6.String(), apart+" via IPv6")
+	check(s.Domain != "" && other.Domain != "", "DNS domain", s.Domain, other.Domain, "workloads cannot resolve the names of the other domain")
+	check(allocating && other.MTU > 0, "MTU", strconv.Itoa(s.MTU), strconv.Itoa(other.MTU), "large packets can be lost")
+	return list
+}

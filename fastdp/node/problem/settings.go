@@ -1,0 +1,25 @@
+package problem
+
+// Problems with settings that differ between runs or between hosts.
+const (
+	ProtectionReduced Code = "protection-reduced"
+	SettingChanged    Code = "setting-changed"
+	SettingMismatch   Code = "setting-mismatch"
+)
+
+var settingKinds = []Kind{{
+	Code:    ProtectionReduced,
+	Meaning: "The previous run had a protection that this run lacks",
+	Remedy:  "restore the setting; if the change is deliberate, the next restart clears this warning",
+	Warning: true,
+}, {
+	Code:    SettingChanged,
+	Meaning: "A setting has changed since the previous run, and running workloads depend on the old value",
+	Remedy:  "restore the setting, or restart the workloads on this host",
+	Warning: true,
+}, {
+	Code:    SettingMismatch,
+	Meaning: "A setting that should be the same on all hosts has another value on a peer",
+	Remedy:  "restart the hosts with the same value",
+	Warning: true,
+}}

@@ -1,0 +1,72 @@
+package node
+
+import (
+	"cmp"
+	"net/netip"
+	"strings"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/internal/settings"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh"
+)
+
+// record returns the settings of this run that are compared with other runs and hosts.
+func (b *builder) record() settings.Record {
+	s, h, host := &b.settings, &b.settings.Host, b.host.Status()
+	r := settings.Record{
+		Name: b.identity.Name, Port: s.Mesh.Listen.Port(), Mode: host.Mode, Expose: s.Expose, Trusted: s.Mesh.TrustedSubnets,
+		SpoofGuard: h.SpoofGuard, RAGuard: h.RAGuard || b.ipv6 && !h.NoRAGuard, Backstop: !h.NoBackstop, DockerGuard: !h.AllowDockerBridge,
+	}
+	r.Range, r.DefaultSubnet, r.MTU = s.IPAM.Universe, cmp.Or(s.IPAM.DefaultSubnet, s.IPAM.Universe), host.MTU
+	r.ReclaimAfter = max(0, cmp.Or(s.IPAM.ReclaimAfter, ipam.DefaultReclaimAfter))
+	r.IPv6 = b.ipv6 || b.ipv6Off != "" // a kernel without IPv6 is a problem of its own
+	if r.Range6 = s.IPAM6.Range; r.Range6.IsValid() {
+		r.Subnet6 = cmp.Or(s.IPAM6.DefaultSubnet, netip.PrefixFrom(r.Range6.Addr(), 64))
+	}
+	if !s.NoDNS {
+		r.Domain, r.Resolver = strings.ToLower(strings.Trim(s.Resolver.Domain, ".")), s.ResolverAddr
+	}
+	if b.config.Password != "" {
+		r.Security = cmp.Or(s.Mesh.MinSecurity, mesh.SecurityLegacy)
+	}
+	return r
+}
+
+// checkSettings loads the settings of the previous run, and refuses a mode that running workloads cannot use.
+func (b *builder) checkSettings() (err error) {
+	c := &b.changes
+	if c.Inherited, err = b.machine.Connected(b.found.Known); err != nil {
+		return err
+	}
+	b.store.Get(store.KeySettings, &c.Previous)
+	if b.identity.IsOriginal(c.Previous.Name) { // the files were copied from another host
+		c.Previous = settings.Record{}
+	}
+	previous := cmp.Or(c.Previous.Mode, hostnet.Mode(b.store.Wiring().Mode)) // earlier releases store no record
+	return settings.CheckMode(previous, b.settings.Host.Mode, c.Inherited)
+}
+
+// announceSettings records the settings of this run, and shares them with the peers.
+func (b *builder) announceSettings() (err error) {
+	c, n := &b.changes, b.Node
+	c.Now = b.record()
+	c.Running = func(att store.Attachment) bool {
+		now, known := n.attachments.Get(att.ID)
+		return known && (att.Namespace.IsZero() || now.Namespace == att.Namespace) && n.machine.Present(now)
+	}
+	b.announced, err = settings.NewPeers(b.engines.Router, c.Now.Shared)
+	return err
+}
+
+// storeSettings is the last step of a start, so that a start that fails does not replace the record.
+func (b *builder) storeSettings() error {
+	for _, p := range b.changes.Reductions() {
+		b.log.Warn("protection reduced", "setting", p.Subject, "change", p.Text)
+	}
+	if err := b.store.Set(store.KeySettings, b.changes.Now); err != nil { // a host with a full disk must still start
+		b.log.Warn("settings not stored", "err", err)
+	}
+	return nil
+}
