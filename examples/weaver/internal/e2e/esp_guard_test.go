@@ -154,6 +154,7 @@ func (g guardTest) rollBackWithoutPassword(released string) {
 		i := slices.Index(h.peers, "--password-file")
 		h.daemon, h.peers = nil, slices.Delete(h.peers, i, i+2)
 	}
+	g.a.peers = append(g.a.peers, "--min-security=none")
 	g.a.run(weaverPath(g.t))
 	g.b.run(released)
 	g.await(wireVXLAN)

@@ -25,7 +25,7 @@ func TestKernelPasswordForgotten(t *testing.T) {
 	if !labtest.RequireKernel(t, lab.OpenVSwitch, lab.ESP) {
 		return
 	}
-	flags := []string{"--password=tell nobody"}
+	flags := []string{"--password=tell nobody", "--min-security=legacy"}
 	ctx, c := newCluster(t, "", flags...)
 	for _, h := range c.Hosts {
 		require.NoError(t, h.Launch(ctx))
@@ -43,7 +43,7 @@ func TestKernelPasswordForgotten(t *testing.T) {
 	s.GoOn()
 	require.Zero(t, seen.clear.Load())
 	require.NotZero(t, seen.esp.Load())
-	flags[0] = "--password="
+	flags[0], flags[1] = "--password=", "--min-security=none"
 	require.NoError(t, a.Launch(ctx))
 	waitFor(t, func() bool {
 		r, err := a.Client.Report(ctx)

@@ -24,7 +24,7 @@ func TestKernelVXLANEncrypted(t *testing.T) {
 	requireNoTraces(t, a, b)
 	end(t, a.daemon, syscall.SIGKILL)
 	end(t, b.daemon, syscall.SIGKILL)
-	a.daemon, a.peers = nil, []string{vxlanMode}
+	a.daemon, a.peers = nil, []string{vxlanMode, "--min-security=none"}
 	a.run(a.program)
 	require.Equal(t, "bridged_vxlan", a.report().Bridge.Mode) // waits until the daemon has started
 	require.Empty(t, a.tunnelEnd(b.container))

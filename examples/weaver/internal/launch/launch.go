@@ -71,7 +71,7 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 		flowrecords.New(c.Flows, flowrecords.Sources{Policies: cluster.Enforcer, Container: containers.Identify}),
 		weavenet.New(c.WeaveNet, proxyAddresses),
 		podmandns.New(),
-		security.New(c.Security),
+		security.New(c.Security, c.Kubernetes.Cluster != nil),
 		hostdns.New(c.HostDNS),
 		systemd.New(c.Systemd),
 		containers, // last, because it starts a process that outlives a failed start

@@ -1,5 +1,5 @@
 // Package security is the feature that follows the password file, and that carries out the operator's
-// orders to rotate the password or to revoke peers.
+// orders to rotate the password or to revoke peers. It also keeps a restart from losing the password.
 package security
 
 import (
@@ -51,12 +51,14 @@ func parseKey(text string) (k peer.Key, err error) {
 // Feature implements [core.Feature].
 type Feature struct {
 	cfg       Config
+	policies  bool
+	previous  protection // set by Prepare
 	passwords *passwords
 	manager   *keyring.Manager
 }
 
-// New returns the feature.
-func New(c Config) *Feature { return &Feature{cfg: c} }
+// New returns the feature. policies reports whether the daemon enforces network policies.
+func New(c Config, policies bool) *Feature { return &Feature{cfg: c, policies: policies} }
 
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "security" }
@@ -88,7 +90,7 @@ func (f *Feature) Init(s *core.Services) (err error) {
 	s.Mux.HandleFunc("POST "+ordersPath, core.Handle(func(ctx context.Context, order []byte) (struct{}, error) {
 		return struct{}{}, f.manager.Submit(ctx, order)
 	}, func([]byte) string { return "the order to be stored" }))
-	return nil
+	return f.recordProtection(s)
 }
 
 // Run implements [core.Feature].

@@ -1,0 +1,77 @@
+package security
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const protectionKey = "security/protection"
+
+// protection records the settings of a run that protect the host and are not settings of the node. A truncated
+// file or a lost variable looks like a deliberate change, so the next run compares its settings with this record.
+type protection struct {
+	PasswordRequired bool     `json:"passwordRequired,omitempty"` // hosts without the password could not connect
+	Operator         peer.Key `json:"operator,omitzero"`
+	Policies         bool     `json:"policies,omitempty"`
+}
+
+// errPasswordLost is the error of a daemon that would have come back unencrypted.
+var errPasswordLost = errors.New("the previous run had a password, and this run has none; " +
+	"restore --password-file or $" + core.PasswordVariable + ", or pass --min-security none once to turn encryption off")
+
+// Prepare implements [core.Preparer]. It refuses to start without the password that the previous run required.
+func (f *Feature) Prepare(s *core.Startup) error {
+	s.State.Get(protectionKey, &f.previous)
+	if f.previous.PasswordRequired && len(s.Config.Password) == 0 && s.Config.MinSecurity != mesh.SecurityNone {
+		return errPasswordLost
+	}
+	return nil
+}
+
+// recordProtection stores the protection of this run, and reports the protection that it lacks.
+func (f *Feature) recordProtection(s *core.Services) error {
+	now := protection{
+		PasswordRequired: len(s.Config.Password) > 0 && s.Config.MinSecurity != mesh.SecurityNone,
+		Operator:         f.cfg.Operator, Policies: f.policies,
+	}
+	if now == f.previous {
+		return nil
+	}
+	lost := now.lostSince(f.previous)
+	for _, p := range lost {
+		s.Log.Warn("protection reduced", "setting", p.Subject, "change", p.Text)
+	}
+	s.Node.Hook(node.Hooks{Problems: func() []problem.Problem { return lost }})
+	s.OnClose(func() error {
+		if errors.Is(s.Node.Ready(), mesh.ErrPassword) { // all peers refused a new password, so the operator may remove it again
+			return s.State.Set(protectionKey, f.previous)
+		}
+		return nil
+	})
+	if err := s.State.Set(protectionKey, now); err != nil {
+		return fmt.Errorf("store the security settings: %w", err)
+	}
+	return nil
+}
+
+func (p protection) lostSince(previous protection) (list []problem.Problem) {
+	if previous.Operator != (peer.Key{}) && p.Operator != previous.Operator {
+		key := "none"
+		if p.Operator != (peer.Key{}) {
+			key = p.Operator.String()
+		}
+		list = append(list, problem.ProtectionReduced.New("operator key",
+			"operator key changed from %s to %s: this host no longer refuses the peers that the old key revoked", previous.Operator, key))
+	}
+	if previous.Policies && !p.Policies {
+		list = append(list, problem.ProtectionReduced.New("network policies",
+			"network policies changed from on to off: the containers on this host are no longer isolated by policies"))
+	}
+	return list
+}
