@@ -60,7 +60,7 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 	if strings.HasPrefix(resolver, "[") {
 		dns = ""
 	}
-	if resolver == eachAddress || resolver == overlayip.ResolverOnBridges {
+	if resolver == eachAddress || resolver == overlayip.ResolverOnBridges || resolver == overlayip.ResolverWildcard {
 		if resolver = eachAddress; canBindNewAddress() {
 			resolver = "" // the daemon leaves the addresses that are in use to their servers
 		}

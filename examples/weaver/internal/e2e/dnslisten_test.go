@@ -88,13 +88,25 @@ func TestDNSFollowsAddresses(t *testing.T) {
 	require.False(t, hasProblem(h, problem.DNSNotListening))
 }
 
+// TestWildcardBesideSystemResolver checks that Weave Net's default value still works beside systemd-resolved.
+func TestWildcardBesideSystemResolver(t *testing.T) {
+	t.Parallel()
+	h := newDNSHost(t)
+	stub, err := h.ListenPacket("udp4", "127.0.0.53:53")
+	require.NoError(t, err)
+	defer stub.Close()
+	h.start("--expose", "--dns-listen-address", "0.0.0.0:53")
+	att := h.attach(api.AttachRequest{NetNS: h.container("c1").Path(), Resolver: true})
+	require.Equal(t, netip.AddrPortFrom(att.Resolver, 53).String(), h.report().DNS.Address)
+}
+
 func TestDNSBesideWildcardServer(t *testing.T) {
 	t.Parallel()
 	h := newDNSHost(t)
 	everywhere, err := h.ListenPacket("udp4", ":53")
 	require.NoError(t, err)
 	defer everywhere.Close()
-	h.fails("--dns-listen-address", "--dns-listen-address", "0.0.0.0:53")
+	h.fails("--dns-listen-address", "--dns-listen-address", "127.0.0.1:53")
 	h.start("--expose")
 	request := api.AttachRequest{NetNS: h.container("c1").Path(), DefaultRoute: true}
 	h.attach(request)

@@ -51,7 +51,13 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 	}
 	addr := n.cfg.Listen
 	sockets, err := dnsserver.Listen(addr)
-	if errors.Is(err, syscall.EADDRNOTAVAIL) { // for example the address of docker0 at boot
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE) && addr == overlayip.ResolverWildcard:
+		// Scripts often repeat this value, which is Weave Net's default, on hosts with systemd-resolved too.
+		n.cfg.Log.Warn("another DNS server uses port 53; listening only on Docker's bridge and the overlay")
+		n.cfg.Listen = overlayip.ResolverOnBridges
+		return nil, nil
+	case errors.Is(err, syscall.EADDRNOTAVAIL): // for example the address of docker0 at boot
 		n.cfg.Log.Warn("DNS server is waiting for its listen address to appear on this host", "addr", addr)
 		sockets, err = dnsserver.ListenAhead(addr)
 	}
