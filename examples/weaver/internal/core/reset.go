@@ -16,6 +16,9 @@ import (
 // HTTPAddr and DBPrefix of the configuration, which must come from [Config.WithDefaults].
 func Reset(c Config) error { return Handover(c, nil) }
 
+// State is the state file of a daemon that is not running.
+type State = nodeext.State
+
 // Handover is like Reset, but calls f with the state file instead of removing anything, unless f is nil.
 func Handover(c Config, f func(nodeext.State) error) error {
 	options := c.options()

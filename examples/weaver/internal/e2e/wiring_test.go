@@ -156,6 +156,15 @@ func TestResetWhileRunning(t *testing.T) {
 	require.False(t, slices.Contains(h.devices(), "weave"))
 }
 
+func TestResetForgetsPassword(t *testing.T) {
+	t.Parallel()
+	h := newServer(t)
+	end(t, h.start("--mode", "bridge", "--password", randomPassword), syscall.SIGTERM)
+	h.fails("the previous run had a password", "--mode", "bridge")
+	h.reset()
+	h.start("--mode", "bridge")
+}
+
 // TestResetWithoutFiles: an operator who starts over deletes the files first, and then resets. The container can be attached again.
 func TestResetWithoutFiles(t *testing.T) {
 	t.Parallel()

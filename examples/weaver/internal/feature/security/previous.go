@@ -34,6 +34,11 @@ func (f *Feature) Prepare(s *core.Startup) error {
 	return nil
 }
 
+// Reset forgets the protection of the previous run, so that the next run may have other settings.
+func Reset(c core.Config) error {
+	return core.Handover(c, func(s core.State) error { return s.Set(protectionKey, protection{}) })
+}
+
 // recordProtection stores the protection of this run, and reports the protection that it lacks.
 func (f *Feature) recordProtection(s *core.Services) error {
 	now := protection{
