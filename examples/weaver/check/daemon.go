@@ -102,8 +102,11 @@ func checkNeighbours(ctx context.Context, c *Config, r api.Report) (list []Resul
 	} else if err != nil {
 		return []Result{{Check: "neighbours", State: Warning, Text: err.Error()}}
 	}
+	// The daemon compares the MTU too, but not with peers of release 0.5.
+	knowsMTU := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Code == problem.SettingMismatch && p.Subject == "MTU" })
 	for _, n := range neighbours {
 		switch {
+		case n.MTU > 0 && n.MTU != r.Bridge.MTU && knowsMTU:
 		case n.Silent != "":
 			list = append(list, Result{Check: "neighbours", State: Warning, Text: fmt.Sprintf("%s %s", n.Host, n.Silent), Inconclusive: true})
 		case n.MTU > 0 && n.MTU != r.Bridge.MTU:

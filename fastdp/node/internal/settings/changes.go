@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -107,7 +108,7 @@ func (c Changes) workloadProblems() (list []problem.Problem) {
 		all := func(store.Attachment) bool { return true }
 		check("DNS domain", was.Domain, orOff(now.Domain), "can no longer resolve names in the old domain", all)
 		if listen, err := netip.ParseAddrPort(now.Resolver); err == nil && !(listen.Addr().IsUnspecified() && listen.Port() == 53) {
-			check("DNS listen address", was.Resolver, now.Resolver, "may have lost the name server", all)
+			check("DNS listen address", cmp.Or(was.Resolver, "the default"), now.Resolver, "may have lost the name server", all)
 		}
 	}
 	if was.Expose {
