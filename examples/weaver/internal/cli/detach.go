@@ -20,7 +20,8 @@ func newDetach() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "detach [CONTAINER]",
 		Short: "Disconnect a container from the network",
-		Long:  "Remove a container's interface and release its addresses and DNS names.\n\n" + containerHelp,
+		Long: "Remove a container's interface and release its addresses and DNS names.\n\n" + containerHelp +
+			"\nThis command does not accept a DNS name, because replicas share their names.",
 		Example: `  weaver detach web
   weaver detach --id web/eth1`,
 		Args: cobra.MaximumNArgs(1),
@@ -47,7 +48,7 @@ func detachID(ctx context.Context, client *api.Client, id string) error {
 }
 
 // detachContainer removes the attachment that ref names. If ref is a network namespace or a Docker container,
-// no other container is considered. Otherwise a repeated command would detach a replica with that DNS name.
+// no other container is considered.
 func detachContainer(ctx context.Context, client *api.Client, ref string) error {
 	err := client.Detach(ctx, api.DetachRequest{NetNS: ref})
 	if err == nil {
@@ -75,6 +76,10 @@ func detachContainer(ctx context.Context, client *api.Client, ref string) error 
 	if err != nil {
 		return err
 	}
+	// A script that cleans up after the container "web" must not disconnect a replica with that DNS name.
+	if len(match.Attachments(withoutNames(report), ref)) == 0 {
+		return fmt.Errorf("%s is only a DNS name of %s; to detach that container, use its ID", ref, match.ContainerID(found[0]))
+	}
 	if len(found) > 1 {
 		var ids []string
 		for _, att := range found {
@@ -83,4 +88,13 @@ func detachContainer(ctx context.Context, client *api.Client, ref string) error 
 		return fmt.Errorf("%s has %d attachments (%s); specify one with --id", ref, len(ids), strings.Join(ids, ", "))
 	}
 	return detachID(ctx, client, found[0].ID)
+}
+
+// withoutNames returns a copy of a report in which no container has a DNS name.
+func withoutNames(r api.Report) api.Report {
+	r.DNS, r.Attachments = nil, slices.Clone(r.Attachments)
+	for i := range r.Attachments {
+		r.Attachments[i].Names = nil
+	}
+	return r
 }

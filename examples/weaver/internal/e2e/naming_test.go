@@ -45,7 +45,8 @@ func TestCommandsAcceptTheSameNames(t *testing.T) {
 	require.Empty(t, h.says("flows", "--json", "web.nonsense"))
 
 	request.Addresses = att.Addresses
-	for _, name := range names {
+	h.refuses("www is only a DNS name of "+request.ID, "detach", "www")
+	for _, name := range names[:3] {
 		h.says("detach", name)
 		require.Len(t, h.report().Attachments, 1, name)
 		h.attach(request)
