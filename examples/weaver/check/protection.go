@@ -47,6 +47,7 @@ func checkProtectionUse(_ context.Context, c *Config, r api.Report) (list []Resu
 	switch {
 	case !p.Password:
 		result.State, result.Text = Warning, "no password is set, so traffic is unencrypted and any host can join"
+		result.Remedy = "launch all hosts with the same --password-file, unless their network is trusted"
 	case all == 0 && len(c.Peers) > 0 && len(p.Passwords) > 0:
 		return nil
 	case all == 0:

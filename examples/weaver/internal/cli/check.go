@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/check"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/security"
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
 )
 
@@ -46,6 +47,9 @@ accepted, and the password is tried on the peers. While the daemon runs, its own
 			if _, _, err := kube.ReadFile(file); err != nil {
 				d.Gaps = append(d.Gaps, api.ProtectionGap{Text: "network policies would not be loaded: " + err.Error(), Mistake: true})
 			}
+		}
+		if err := security.CheckPrevious(d.Config); err != nil {
+			d.Gaps = append(d.Gaps, api.ProtectionGap{Text: err.Error(), Mistake: true})
 		}
 		d.Gaps = append(d.Gaps, d.GuessablePasswords()...)
 		allow := d.AllowOverlap || d.HasStore() // a host that has used the range starts in spite of a new route

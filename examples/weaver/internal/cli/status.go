@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
+	"github.com/overweave/overweave/examples/weaver/status"
 )
 
 func newStatus() *cobra.Command {
@@ -48,6 +49,13 @@ that scripts can rely on. An argument selects one part of the status.`,
 			encoder := json.NewEncoder(out)
 			encoder.SetIndent("", "  ")
 			return encoder.Encode(report)
+		}
+		if part == "problems" { // formatted here, because a daemon of release 0.5 does not have this part
+			report, err := client.Report(ctx)
+			if err == nil {
+				_, err = io.WriteString(out, status.Parts[part](report))
+			}
+			return err
 		}
 		text, err := client.StatusText(ctx, part)
 		if match := userinput.Closest(part, statusParts); errors.As(err, new(*api.Error)) && match != "" && match != part {

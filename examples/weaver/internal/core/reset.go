@@ -29,6 +29,9 @@ func Handover(c Config, f func(nodeext.State) error) error {
 	return Reword(node.Reset(context.Background(), config))
 }
 
+// IsRunning reports whether a daemon listens on the control socket.
+func (c Config) IsRunning() bool { return checkControlSocket(c.HTTPAddr) != nil }
+
 // checkControlSocket returns an error if a daemon, which may have other files, listens at the address.
 func checkControlSocket(address string) error {
 	if address == "" {

@@ -173,7 +173,7 @@ func TestCheckOtherMTU(t *testing.T) {
 	a.awaitLink()
 	b.awaitLink()
 	require.Regexp(t, "failed +traffic", a.requireFinding("the MTU is 1376 here and 1200 there"))
-	b.requireFinding("warning  neighbours containers have an MTU of 1376 on a and 1200 here")
+	b.requireFinding("warning  daemon     MTU is 1200 here and 1376 on a")
 }
 
 // TestCheckEarlierRelease tests a neighbour that cannot open a probe, but may have a container.

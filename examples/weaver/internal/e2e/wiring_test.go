@@ -161,6 +161,7 @@ func TestResetForgetsPassword(t *testing.T) {
 	h := newServer(t)
 	end(t, h.start("--mode", "bridge", "--password", randomPassword), syscall.SIGTERM)
 	h.fails("the previous run had a password", "--mode", "bridge")
+	require.Regexp(t, "failed +security +the previous run had a password", h.checked())
 	h.reset()
 	h.start("--mode", "bridge")
 }

@@ -28,10 +28,25 @@ var errPasswordLost = errors.New("the previous run had a password, and this run 
 // Prepare implements [core.Preparer]. It refuses to start without the password that the previous run required.
 func (f *Feature) Prepare(s *core.Startup) error {
 	s.State.Get(protectionKey, &f.previous)
-	if f.previous.PasswordRequired && len(s.Config.Password) == 0 && s.Config.MinSecurity != mesh.SecurityNone {
+	return f.previous.admit(s.Config)
+}
+
+// admit returns an error if a run with the configuration c must not follow a run with the protection p.
+func (p protection) admit(c core.Config) error {
+	if p.PasswordRequired && len(c.Password) == 0 && c.MinSecurity != mesh.SecurityNone {
 		return errPasswordLost
 	}
 	return nil
+}
+
+// CheckPrevious returns the error with which [Feature.Prepare] would refuse a start. It returns nil if the state
+// file cannot be read, for example because the daemon is running.
+func CheckPrevious(c core.Config) error {
+	var previous protection
+	if len(c.Password) == 0 && c.HasStore() && !c.IsRunning() { // the lock of a running daemon would cause a wait
+		_ = core.Handover(c, func(s core.State) error { s.Get(protectionKey, &previous); return nil })
+	}
+	return previous.admit(c)
 }
 
 // Reset forgets the protection of the previous run, so that the next run may have other settings.
