@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // lan is a simulated Ethernet segment, as one host sees it. Only this package's own tests connect a host to a LAN.
@@ -41,7 +42,7 @@ func (k *kernel) Neighbours(device.NextHop) (list []device.Neighbour, err error)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for addr, n := range k.lan.neighbours {
-		list = append(list, device.Neighbour{Addr: addr, Resolved: n.resolved, Age: time.Since(n.updated)})
+		list = append(list, device.Neighbour{Addr: addr, Resolved: n.resolved, MAC: netmac.For(addr).String(), Age: time.Since(n.updated)})
 	}
 	return list, nil
 }

@@ -41,6 +41,7 @@ type NextHop struct {
 	Link   int // the index of the interface
 	Prefix netip.Prefix
 	Own    netip.Addr // the host's own address in Prefix, or zero
+	Router bool       // Prefix is the address of a router
 }
 
 // A Neighbour is an entry of the ARP table or of the IPv6 neighbour table.
@@ -48,6 +49,8 @@ type Neighbour struct {
 	Addr netip.Addr
 	// Resolved says that the MAC address is known. Otherwise the kernel is asking for it, or has given up.
 	Resolved bool
+	// MAC is the MAC address of a resolved neighbour, as text.
+	MAC string
 	// Age is the time since a resolved neighbour was last confirmed, or since the last attempt to resolve it.
 	Age time.Duration
 }

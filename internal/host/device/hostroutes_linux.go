@@ -118,7 +118,7 @@ func (k *routeLookup) nextHops(r netlink.Route, route HostRoute) (list []NextHop
 	}
 	for _, hop := range append(r.MultiPath, &netlink.NexthopInfo{LinkIndex: r.LinkIndex, Gw: r.Gw}) {
 		if router := addrOf(hop.Gw); router.IsValid() && hop.Flags&linkDown == 0 {
-			list = append(list, NextHop{Link: hop.LinkIndex, Prefix: netip.PrefixFrom(router, router.BitLen())})
+			list = append(list, NextHop{Link: hop.LinkIndex, Prefix: netip.PrefixFrom(router, router.BitLen()), Router: true})
 		}
 	}
 	return list

@@ -79,6 +79,9 @@ func TestRoutesTo(t *testing.T) {
 			var got []string
 			for _, r := range must(host.RoutesTo(from, subnet)) {
 				got = append(got, r.Prefix.String())
+				for _, hop := range r.NextHops {
+					require.Equal(t, !r.OnLink, hop.Router, text)
+				}
 			}
 			require.Equal(t, want, got, text)
 		}
@@ -94,7 +97,7 @@ func TestProbeNeighbours(t *testing.T) {
 			require.Eventually(t, func() (found bool) {
 				within(t, gateway, func() {
 					found = slices.ContainsFunc(must(device.Neighbours(hop)), func(n device.Neighbour) bool {
-						return n.Addr == addr && n.Resolved == resolved && n.Age < 10*time.Second
+						return n.Addr == addr && n.Resolved == resolved && (n.MAC != "") == resolved && n.Age < 10*time.Second
 					})
 					if !found {
 						require.NoError(t, device.ProbeNeighbours(hop, []netip.Addr{addr}))

@@ -33,7 +33,7 @@ func Neighbours(hop NextHop) (list []Neighbour, err error) {
 		switch {
 		case isStatic(n):
 		case n.State&resolved != 0:
-			list = append(list, Neighbour{Addr: addrOf(n.IP), Resolved: true, Age: time.Duration(n.Confirmed) * clockTick})
+			list = append(list, Neighbour{Addr: addrOf(n.IP), Resolved: true, MAC: n.HardwareAddr.String(), Age: time.Duration(n.Confirmed) * clockTick})
 		default:
 			list = append(list, Neighbour{Addr: addrOf(n.IP), Age: time.Duration(n.Updated) * clockTick})
 		}
