@@ -56,8 +56,12 @@ func (h *Host) JoinLAN(own netip.Prefix, responds func(netip.Addr) bool) {
 func (h *Host) SendToLAN(to ...netip.Addr) {
 	h.kernel.mu.Lock()
 	defer h.kernel.mu.Unlock()
+	l := h.kernel.lan
 	for _, addr := range to {
-		if l := h.kernel.lan; !l.neighbours[addr].resolved || time.Since(l.neighbours[addr].updated) > 45*time.Second {
+		if !l.own.Contains(addr) {
+			continue // the packet takes the default route
+		}
+		if !l.neighbours[addr].resolved || time.Since(l.neighbours[addr].updated) > 45*time.Second {
 			l.neighbours[addr] = neighbour{l.responds(addr), time.Now()}
 		}
 	}

@@ -123,6 +123,33 @@ func TestHealthyLANKeepsItsGateway(t *testing.T) {
 	})
 }
 
+func TestOneSilentWitnessCausesNoFailover(t *testing.T) {
+	for name, addStandby := range map[string]func(*office){
+		"standby behind a router": func(o *office) { o.addRoute("b", node.Route{Prefix: officeLAN}) },
+		"standby on an isolated port": func(o *office) {
+			o.unplugged.Store(gatewayAddrs["b"], true)
+			o.Host("b").JoinLAN(netip.PrefixFrom(gatewayAddrs["b"], 24), func(netip.Addr) bool { return true })
+			o.addRoute("b", node.Route{Prefix: officeLAN})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inOffice(t, []string{"a"}, func(o *office) {
+				addStandby(o)
+				o.pass(10*time.Second, printer)
+				o.unplugged.Store(printer, true)
+				o.pass(2*time.Minute, printer)
+				o.requireActive("a", "a")
+
+				o.pass(10*time.Second, server) // a second witness
+				o.requireActive("a")
+				o.unplugged.Store(gatewayAddrs["a"], true)
+				o.pass(time.Minute, server)
+				o.requireActive("b", "a")
+			})
+		})
+	}
+}
+
 func TestOnlyGatewayStaysInDoubt(t *testing.T) {
 	inOffice(t, []string{"a"}, func(o *office) {
 		o.unplugged.Store(server, true)

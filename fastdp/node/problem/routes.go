@@ -20,7 +20,7 @@ var routeKinds = []Kind{{
 	Warning: true,
 }, {
 	Code:    RouteInDoubt,
-	Meaning: "This gateway may have lost its subnet, and serves the route only if no other gateway can",
+	Meaning: "This gateway may have lost its subnet; a standby takes over unless one dead machine could be the cause",
 	Remedy:  "check the host's link, VLAN and routes to the subnet; if a route was deleted on purpose, add the subnet route again",
 	Warning: true,
 }, {

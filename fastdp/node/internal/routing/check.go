@@ -120,11 +120,14 @@ func (c checker) gateways(o network.Offer) (others []network.Gateway, active boo
 // last gateway, and all peers agree on the active gateway without having to know about doubts.
 func (c checker) conclude(a assessment) network.Offer {
 	o := a.offer
-	if len(a.hops) > 0 && !slices.ContainsFunc(a.hops, func(hop device.NextHop) bool { return !c.links[hop].silent() }) {
-		o.Doubt = "no neighbour responds on the link to the subnet"
+	yield := o.Doubt != ""
+	if silent, conclusive := c.silence(a.hops); conclusive {
+		o.Doubt, yield = "no neighbour responds on the link to the subnet", true
+	} else if silent && !yield {
+		o.Doubt = "no neighbour responds on the link to the subnet (one dead machine could explain that)"
 	}
 	others, _ := c.gateways(o)
-	if o.Problem == "" && slices.ContainsFunc(others, func(g network.Gateway) bool { return g.Problem == "" && g.Doubt == "" }) {
+	if yield && slices.ContainsFunc(others, func(g network.Gateway) bool { return g.Problem == "" && g.Doubt == "" }) {
 		o.Problem = o.Doubt
 	}
 	switch {

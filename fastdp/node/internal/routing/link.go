@@ -13,6 +13,8 @@ import (
 const (
 	// probeInterval is the time between rounds of probes. The kernel repeats an ARP request at the same rate.
 	probeInterval = time.Second
+	// responseTime is long enough for a neighbour on a LAN to respond to a probe.
+	responseTime = 20 * time.Millisecond
 	// silentRounds is the number of rounds without a response after which a link is silent. The kernel sends three
 	// unicast requests before it falls back to a broadcast, which also finds a neighbour with a new MAC address.
 	silentRounds = 6
@@ -27,14 +29,21 @@ const (
 //
 // An address that does not respond may just be unused, and a link without traffic may just be idle. The monitor
 // therefore probes witnesses, which are expected to respond: the other gateways, and the neighbours that have
-// responded before. The link is silent if no witness responds, and stays silent until any neighbour responds.
+// responded before. It has three states:
+//
+//   - Watching: the monitor reads the neighbour table, and probes only the other gateways.
+//   - Testing: the link looks broken, so the monitor probes the witnesses in rounds.
+//   - Silent: nothing has responded for silentRounds. The rounds continue, so that the monitor notices a repair.
+//
+// A response from any neighbour returns the monitor to watching.
 type linkMonitor struct {
-	known  []netip.Addr // neighbours that have responded, the latest first; the kernel forgets them
-	wanted []netip.Addr // the addresses that were unresolved when the probing began
-	paired bool         // another gateway has responded
+	// The neighbours that have responded, the latest first. The kernel forgets them when they stop responding.
+	gateways, machines []device.Neighbour
 
-	rounds      int // without a response; 0 while the monitor is not probing
-	began, last time.Time
+	lastProbe time.Time
+	rounds    int          // rounds of the present test; 0 while the monitor is watching
+	began     time.Time    // when the test began
+	wanted    []netip.Addr // the addresses that were unresolved when the test began
 }
 
 // linkUse says how the routes use a link.
@@ -43,67 +52,104 @@ type linkUse struct {
 	gateways []netip.Addr // the addresses of the other gateways on the link
 }
 
-func (l *linkMonitor) silent() bool  { return l.rounds > silentRounds }
-func (l *linkMonitor) probing() bool { return l.rounds > 0 && !l.silent() }
+func (l *linkMonitor) watching() bool { return l.rounds == 0 }
+func (l *linkMonitor) silent() bool   { return l.rounds > silentRounds }
+
+// paired reports whether another gateway has responded on the link. Until then, a gateway's silence means nothing,
+// because the switch may isolate the gateways from each other.
+func (l *linkMonitor) paired() bool { return len(l.gateways) > 0 }
 
 // observe takes the link's part of the neighbour table, and returns the addresses to probe now.
-func (l *linkMonitor) observe(now time.Time, table []device.Neighbour, use linkUse) []netip.Addr {
-	fresh := freshTime
-	if l.rounds > 0 {
-		fresh = now.Sub(l.began) + probeInterval // the kernel rounds the age
-	}
-	responded, unresolved := l.learn(table, use.gateways, fresh)
-	if responded {
+func (l *linkMonitor) observe(now time.Time, table []device.Neighbour, use linkUse) (probes []netip.Addr) {
+	l.learn(table, use.gateways)
+	works := l.hasResponse(now, table)
+	if works {
 		l.rounds = 0
 	}
+	if now.Sub(l.lastProbe) < probeInterval {
+		return nil // other events cause checks too, and must not speed up the rounds
+	}
 	switch {
-	case responded && l.paired:
-		return nil
-	case now.Sub(l.last) < probeInterval:
-		return nil
-	case l.rounds == 0 && !use.active: // a standby carries no traffic, so it could not tell a dead link from a dead gateway
-		return nil
+	case !l.watching():
+		probes = l.nextRound(use)
+	case use.active && !works:
+		// Only the active gateway begins a test. A standby carries no traffic, so it could not tell a dead link
+		// from a dead gateway.
+		probes = l.investigate(now, unresolved(table, use.gateways), use)
+	case !l.paired():
+		probes = use.gateways // find out whether the gateways see each other
 	}
-	if l.last = now; responded {
-		return use.gateways // the link works, so this is the time to find out whether the gateways see each other
+	if len(probes) > 0 {
+		l.lastProbe = now
 	}
-	witnesses := slices.Concat(use.gateways, l.known)
-	if l.rounds > 0 {
-		l.rounds = min(l.rounds+1, silentRounds+1)
-		return slices.Concat(witnesses, l.wanted)
-	}
-	// The kernel needs up to a minute to notice that a neighbour in use is gone. If there are two kinds of
-	// witnesses that have responded before, the monitor does not wait for that.
-	if len(unresolved) > 0 && len(witnesses) > 0 || l.paired && len(use.gateways) > 0 && len(l.known) > 0 {
-		l.rounds, l.began, l.wanted = 1, now, unresolved
-		return witnesses[:1] // one response is enough, and this leaves sleeping machines alone
-	}
-	return use.gateways
+	return probes
 }
 
-// learn remembers the neighbours that have responded. It reports whether a neighbour has responded within the
-// duration fresh, and returns the addresses that the kernel has recently failed to resolve.
-func (l *linkMonitor) learn(table []device.Neighbour, gateways []netip.Addr, fresh time.Duration) (responded bool, unresolved []netip.Addr) {
+// investigate handles a link on which nothing has responded lately, and which is therefore either idle or broken. It
+// begins a test if the link looks broken, and returns the addresses to probe. wanted lists the addresses that
+// traffic is waiting for.
+func (l *linkMonitor) investigate(now time.Time, wanted []netip.Addr, use linkUse) []netip.Addr {
+	// Stuck traffic suggests a broken link, but the kernel needs up to a minute to notice that a neighbour in use
+	// is gone. A paired gateway is a quicker signal, provided that a machine can confirm its silence.
+	witnesses := l.witnesses(use)
+	trafficStuck := len(wanted) > 0 && len(witnesses) > 0
+	canConfirm := l.paired() && len(l.machines) > 0
+	if !trafficStuck && !canConfirm {
+		return use.gateways
+	}
+	l.rounds, l.began, l.wanted = 1, now, wanted
+	return witnesses[:1] // one response ends the test, and this leaves sleeping machines alone
+}
+
+// nextRound counts a round without a response, and returns all addresses that could prove that the link works.
+func (l *linkMonitor) nextRound(use linkUse) []netip.Addr {
+	l.rounds = min(l.rounds+1, silentRounds+1)
+	return append(l.witnesses(use), l.wanted...)
+}
+
+// witnesses returns the addresses that are expected to respond, starting with the other gateways.
+func (l *linkMonitor) witnesses(use linkUse) []netip.Addr {
+	list := slices.Clone(use.gateways)
+	for _, n := range l.machines {
+		list = append(list, n.Addr)
+	}
+	return list
+}
+
+// hasResponse reports whether a neighbour has responded since the test began, or else within freshTime.
+func (l *linkMonitor) hasResponse(now time.Time, table []device.Neighbour) bool {
+	maxAge := freshTime
+	if !l.watching() {
+		maxAge = now.Sub(l.began) + probeInterval // the kernel rounds the age
+	}
+	return slices.ContainsFunc(table, func(n device.Neighbour) bool { return n.Resolved && n.Age < maxAge })
+}
+
+// learn sorts the table by age, and remembers the neighbours that have responded.
+func (l *linkMonitor) learn(table []device.Neighbour, gateways []netip.Addr) {
 	slices.SortStableFunc(table, func(a, b device.Neighbour) int { return cmp.Compare(a.Age, b.Age) })
-	var known []netip.Addr
+	all := slices.Concat(table, l.gateways, l.machines)
+	l.gateways, l.machines = nil, nil
+	for _, n := range all {
+		list := &l.machines
+		if slices.Contains(gateways, n.Addr) {
+			list = &l.gateways
+		}
+		listed := slices.ContainsFunc(*list, func(other device.Neighbour) bool { return other.Addr == n.Addr })
+		if n.Resolved && !listed && len(*list) < maxWitnesses {
+			*list = append(*list, n)
+		}
+	}
+}
+
+// unresolved returns the addresses that the kernel has recently failed to resolve, except for the other gateways.
+func unresolved(table []device.Neighbour, gateways []netip.Addr) (list []netip.Addr) {
 	for _, n := range table {
-		responded = responded || n.Resolved && n.Age < fresh
-		switch {
-		case slices.Contains(gateways, n.Addr):
-			l.paired = l.paired || n.Resolved
-		case n.Resolved:
-			known = addWitness(known, n.Addr)
-		case n.Age <= checkInterval:
-			unresolved = addWitness(unresolved, n.Addr)
+		if !n.Resolved && n.Age <= checkInterval && !slices.Contains(gateways, n.Addr) {
+			list = addWitness(list, n.Addr)
 		}
 	}
-	for _, addr := range l.known {
-		if !slices.Contains(gateways, addr) {
-			known = addWitness(known, addr)
-		}
-	}
-	l.known = known
-	return responded, unresolved
+	return list
 }
 
 func addWitness(list []netip.Addr, addr netip.Addr) []netip.Addr {
@@ -144,14 +190,38 @@ func (c checker) monitorLinks(list []assessment) (err error) {
 	return err
 }
 
-// probing reports whether the next check should follow after probeInterval.
-func (m *Manager) probing() bool {
+// silence reports whether the links to all next hops of a route are silent, and whether that justifies a failover.
+//
+// One silent witness may just be a dead machine on a healthy LAN, so a failover needs two witnesses that have
+// responded before. They are counted by MAC address, because a machine can have several IP addresses. A silent
+// router is enough by itself, because the route depends on it.
+func (m *Manager) silence(hops []device.NextHop) (silent, conclusive bool) {
+	macs := map[string]bool{}
+	for _, hop := range hops {
+		l := m.links[hop]
+		if !l.silent() {
+			return false, false
+		}
+		for _, n := range slices.Concat(l.gateways, l.machines) {
+			macs[n.MAC] = true
+		}
+		conclusive = conclusive || hop.Router || len(macs) >= 2
+	}
+	return len(hops) > 0, conclusive
+}
+
+// nextCheck returns the time until the monitors need the next check.
+func (m *Manager) nextCheck() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	wait := checkInterval
 	for _, l := range m.links {
-		if l.probing() {
-			return true
+		if l.watching() && !l.paired() && time.Since(l.lastProbe) < responseTime {
+			return responseTime // record a new gateway's response before the kernel can forget it
+		}
+		if !l.watching() && !l.silent() {
+			wait = probeInterval
 		}
 	}
-	return false
+	return wait
 }

@@ -193,9 +193,8 @@ func (m *Manager) Run(ctx context.Context) error {
 		before, interval := routes, checkInterval
 		if routes = m.cfg.Registry.Routes(); len(before)+len(routes) > 0 {
 			m.logChanges(before, routes)
-			if m.checkAndLog(); m.probing() {
-				interval = probeInterval
-			}
+			m.checkAndLog()
+			interval = m.nextCheck()
 			m.apply()
 		}
 		var tick <-chan time.Time
