@@ -32,6 +32,7 @@ const (
 	TermRemoveNetwork Term = "Parts.Networks.Remove"
 	TermSpoofGuard    Term = "Settings.Host.SpoofGuard"
 	TermAddRoute      Term = "Node.AddRoute"
+	TermUnrestrict    Term = "Node.Unrestrict"
 	TermShortcut      Term = "Settings.Shortcut"
 )
 

@@ -24,5 +24,6 @@ var Terms = nodeext.Terms{
 	nodeext.TermRemoveNetwork: "`weaver network remove`",
 	nodeext.TermSpoofGuard:    "--spoof-guard",
 	nodeext.TermAddRoute:      "`weaver route add`",
+	nodeext.TermUnrestrict:    "`weaver route unrestrict`",
 	nodeext.TermShortcut:      "--shortcut",
 }
