@@ -91,7 +91,7 @@ func (e Exposure) subnets() (list []netip.Prefix) {
 func (x *exposure) set(e Exposure) error {
 	e.Addresses, e.Routed = slices.Clone(e.Addresses), slices.Clone(e.Routed)
 	e.Routes, e.Workloads = slices.Clone(e.Routes), slices.Clone(e.Workloads)
-	e.Restrictions.NoExit = slices.Clone(e.Restrictions.NoExit)
+	e.Restrictions = e.Restrictions.clone()
 	e.Local, e.Underlay = slices.Clone(e.Local), slices.Clone(e.Underlay)
 	x.mu.Lock()
 	defer x.mu.Unlock()

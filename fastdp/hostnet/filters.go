@@ -155,7 +155,7 @@ func (h *Host) wantedFirewall() firewall.Rules {
 		Exposed: e.subnets(), Masquerade: e.Masquerade, Routed: e.Routed, Local: e.Local, Networks: h.ports.hostNetworks(),
 		IPv6: h.cfg.IPv6, Isolated: h.cfg.isolated(), PeerPort: h.cfg.PeerPort,
 		Routes: firewallRoutes(h.cfg.Bridge, e.Routes), Workloads: e.Workloads, Subnets: h.ports.defaultSubnets,
-		Restrictions: firewall.Restrictions(e.Restrictions),
+		Restrictions: firewallRestrictions(h.cfg.Bridge, e.Restrictions),
 	}
 	if h.ports.hasMembers() {
 		rules.Docker = h.cfg.DockerBridge

@@ -2,7 +2,9 @@ package hostnet
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/link/netmac"
@@ -29,17 +31,46 @@ type Restrictions struct {
 	// Inbound lets connections enter the default network only for inbound routes and published ports. It implies
 	// Outbound.
 	Inbound bool
-	// NoExit lists subnets to which the host does not forward as an exit gateway.
-	NoExit []netip.Prefix
+	// NoExit lists, for each network, the subnets to which the host does not forward as that network's exit gateway.
+	// The key is [Route.Network].
+	NoExit map[netip.Prefix][]netip.Prefix
 }
 
 func (r Restrictions) check() error {
-	for _, p := range r.NoExit {
-		if !p.IsValid() || p != p.Masked() {
-			return fmt.Errorf("hostnet: invalid subnet %s in Restrictions.NoExit", p)
+	for _, subnets := range r.NoExit {
+		for _, p := range subnets {
+			if !p.IsValid() || p != p.Masked() {
+				return fmt.Errorf("hostnet: invalid subnet %s in Restrictions.NoExit", p)
+			}
 		}
 	}
 	return nil
+}
+
+func (r Restrictions) clone() Restrictions {
+	r.NoExit = maps.Clone(r.NoExit)
+	for network, subnets := range r.NoExit {
+		r.NoExit[network] = slices.Clone(subnets)
+	}
+	return r
+}
+
+// firewallRestrictions converts restrictions for the host's firewall.
+func firewallRestrictions(bridge string, r Restrictions) firewall.Restrictions {
+	noExit := map[string][]netip.Prefix{}
+	for network, subnets := range r.NoExit {
+		noExit[hostInterface(bridge, network)] = subnets
+	}
+	return firewall.Restrictions{Outbound: r.Outbound, Inbound: r.Inbound, NoExit: noExit}
+}
+
+// hostInterface returns the name of the host's interface in a network. The default network is zero.
+func hostInterface(bridge string, network netip.Prefix) string {
+	if !network.IsValid() {
+		return bridge
+	}
+	_, iface := netmac.HostNames(network)
+	return iface
 }
 
 func checkRoutes(routes []Route) error {
@@ -54,12 +85,9 @@ func checkRoutes(routes []Route) error {
 // firewallRoutes converts routes for the host's firewall.
 func firewallRoutes(bridge string, routes []Route) (list []firewall.SubnetRoute) {
 	for _, r := range routes {
-		iface := bridge
-		if r.Network.IsValid() {
-			_, iface = netmac.HostNames(r.Network)
-		}
 		list = append(list, firewall.SubnetRoute{
-			Device: iface, Members: r.Members.Masked(), Prefix: r.Prefix.Masked(), Gateway: r.Gateway, NoMasquerade: r.NoMasquerade, Inbound: r.Inbound,
+			Device: hostInterface(bridge, r.Network), Members: r.Members.Masked(), Prefix: r.Prefix.Masked(),
+			Gateway: r.Gateway, NoMasquerade: r.NoMasquerade, Inbound: r.Inbound,
 		})
 	}
 	return list

@@ -176,7 +176,7 @@ type weaveNet struct{ n *Node }
 
 func (w weaveNet) Expose(addr netip.Prefix, masquerade bool) error {
 	defer w.n.dns.Rebind()
-	return w.n.expose(addr, masquerade)
+	return w.n.hostAddrs.Add(addr, masquerade)
 }
 func (w weaveNet) Hide(addr netip.Prefix) error     { return w.n.hostAddrs.Remove(addr) }
 func (w weaveNet) ReserveInUse(ctx context.Context) { w.n.attachments.Extras.Reserve(ctx) }

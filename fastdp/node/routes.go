@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -72,8 +73,8 @@ func (n *Node) AddRoute(ctx context.Context, r Route) (offer network.Offer, err 
 // the workloads lose the route.
 //
 // Removing a route opens nothing: the host keeps its address, and keeps forwarding only for its remaining routes, its
-// own workloads and published ports. That lasts across restarts, until [Reset], or until the node starts without any
-// address on the overlay.
+// own workloads and published ports. That lasts across restarts, until [Node.Unrestrict] or [Reset], or until the node
+// starts without any address on the overlay.
 func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 	return n.do(ctx, func(ctx context.Context) error {
 		offer, err := n.offerFor(ctx, r)
@@ -87,15 +88,28 @@ func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 	})
 }
 
-// expose gives the host an address in the default network. If the host has that address already, expose lifts the
-// restrictions that remain from removed routes. A new address does not lift them, because plugins add an address
-// without the operator's knowledge.
-func (n *Node) expose(addr netip.Prefix, masquerade bool) error {
-	again := slices.Contains(n.hostAddrs.Addresses(), addr)
-	if err := n.hostAddrs.Add(addr, masquerade); err != nil || !again || n.routes == nil {
-		return err
-	}
-	return n.routes.LiftRestrictions()
+// Unrestrict lifts restrictions that remain from removed routes; see [Node.RemoveRoute]. The restrictions of existing
+// routes stay in force. Call Unrestrict on an operator's request, and not at every start.
+//
+// If exit is zero, a former gateway forwards like any other host with an address on the overlay again. Otherwise
+// exit.Prefix and exit.Network name one of the host's exit routes. That route then leads to the subnets that it has
+// refused because they had routes in other networks, and the node logs those subnets.
+func (n *Node) Unrestrict(ctx context.Context, exit Route) error {
+	return n.do(ctx, func(ctx context.Context) error {
+		offer, err := n.offerFor(ctx, exit)
+		switch {
+		case err != nil:
+			return err
+		case exit == Route{}:
+			return n.routes.UnrestrictHost()
+		case exit.Prefix.Bits() != 0:
+			return errors.New("unrestrict route: not an exit route; name 0.0.0.0/0 or ::/0")
+		}
+		if found, err := n.routes.UnrestrictExit(offer); found {
+			return err
+		}
+		return fmt.Errorf("unrestrict route %s: this host is not a gateway for it in that network", exit.Prefix)
+	})
 }
 
 func (n *Node) offerFor(ctx context.Context, r Route) (network.Offer, error) {
@@ -166,14 +180,15 @@ func (n *Node) routeProblems(st *Status) (list []problem.Problem) {
 			list = append(list, problem.RouteDown.New(r.Prefix.String(), "route %s has no working gateway", r))
 		}
 		for _, g := range r.Gateways {
-			if g.Peer == st.Mesh.Name && g.Doubt != "" {
+			if g.Peer != st.Mesh.Name {
+				continue
+			}
+			if g.Doubt != "" {
 				list = append(list, problem.RouteInDoubt.New(r.Prefix.String(), "this gateway may have lost the subnet of route %s: %s", r, g.Doubt))
 			}
-		}
-	}
-	if n.routes != nil {
-		for _, p := range n.routes.ClosedSubnets() {
-			list = append(list, problem.RouteStillClosed.New(p.String(), "this exit gateway still refuses %s, whose route was removed", p))
+			for _, p := range n.routes.ClosedSubnets(r) {
+				list = append(list, problem.RouteStillClosed.New(p.String(), "the exit route %s still refuses %s, whose route was removed", r, p))
+			}
 		}
 	}
 	return append(list, unusedRoutes(n.routeConflicts(st))...)

@@ -26,3 +26,9 @@ func (c *Client) AddRoute(ctx context.Context, r RouteRequest) (offer network.Of
 func (c *Client) RemoveRoute(ctx context.Context, r RouteRequest) error {
 	return c.Call(ctx, http.MethodPost, "/routes/remove", r, nil)
 }
+
+// Unrestrict lifts restrictions that remain from removed routes. If exit is zero, a former gateway forwards like any
+// exposed host again. Otherwise the exit route with exit.Prefix and exit.Network leads to the subnets of removed routes.
+func (c *Client) Unrestrict(ctx context.Context, exit RouteRequest) error {
+	return c.Call(ctx, http.MethodPost, "/routes/unrestrict", exit, nil)
+}

@@ -40,7 +40,7 @@ func Routes(r api.Report) string {
 	if r.Bridge.Firewall.Restricted && !slices.ContainsFunc(r.Routes, func(route network.Route) bool {
 		return slices.ContainsFunc(route.Gateways, func(g network.Gateway) bool { return g.Peer == r.Router.Name })
 	}) {
-		fmt.Fprintln(&b, "NOTE: this host was a gateway, and still forwards only for its own containers; `weaver expose` lifts that restriction")
+		fmt.Fprintln(&b, "NOTE: this host was a gateway, and still forwards only for its own containers; `weaver route unrestrict` lifts that restriction")
 	}
 	return b.String()
 }

@@ -159,7 +159,7 @@ var provocations = map[problem.Code]provocation{
 		c.addRoute("a", exit)
 		c.addRoute("a", inShop)
 		c.removeRoute("a", inShop)
-		return officeLAN.String(), func() { c.addRoute("a", exit) }
+		return officeLAN.String(), func() { require.NoError(t, c.nodes["a"].Unrestrict(t.Context(), exit)) }
 	},
 	problem.RouteDown: func(t *testing.T, c *cluster) (string, func()) {
 		c.pair(nil)

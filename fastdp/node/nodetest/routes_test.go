@@ -4,12 +4,14 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -184,15 +186,17 @@ func TestRemovedRouteOpensNothing(t *testing.T) {
 		c.addRoute("a", inShop)
 		c.removeRoute("a", inShop)
 		requireRestrictions(hostnet.Restrictions{Outbound: true})
+		require.NoError(t, c.nodes["a"].Unrestrict(t.Context(), node.Route{}))
+		requireRestrictions(hostnet.Restrictions{})
 
 		// The exit gateway of the default network refuses the subnet of another host's route.
 		c.addRoute("a", exit)
 		c.addRoute("b", inShop)
 		require.Empty(t, c.subjects("a", problem.RouteStillClosed))
 		c.removeRoute("b", inShop)
-		requireRestrictions(hostnet.Restrictions{Outbound: true, Inbound: true, NoExit: []netip.Prefix{officeLAN}})
+		requireRestrictions(hostnet.Restrictions{Outbound: true, Inbound: true, NoExit: map[netip.Prefix][]netip.Prefix{{}: {officeLAN}}})
 		require.Equal(t, []string{officeLAN.String()}, c.subjects("a", problem.RouteStillClosed))
-		c.addRoute("a", exit)
+		require.NoError(t, c.nodes["a"].Unrestrict(t.Context(), exit))
 		require.Empty(t, c.subjects("a", problem.RouteStillClosed))
 
 		c.removeRoute("a", exit)
@@ -201,5 +205,52 @@ func TestRemovedRouteOpensNothing(t *testing.T) {
 		require.NoError(t, c.Host("a").Reset(t.Context(), node.Config{}))
 		c.join("a")
 		require.Zero(t, c.Host("a").Restrictions())
+	})
+}
+
+func TestClosedSubnetsBelongToOneExitRoute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{nodetest.NewNetwork(t, time.Millisecond), t, map[string]*node.Node{}}
+		a := c.start("a", node.Config{IPv6: true})
+		subnets := map[string]netip.Prefix{}
+		for _, name := range []string{"hr", "guest", "blog"} {
+			n, err := a.Parts().Networks.Create(t.Context(), network.Network{Name: name})
+			require.NoError(t, err)
+			subnets[name] = n.Subnet
+		}
+		route := func(network, prefix string) node.Route {
+			return node.Route{Network: network, Prefix: netip.MustParsePrefix(prefix)}
+		}
+		requireClosed := func(network string, want ...netip.Prefix) {
+			t.Helper()
+			require.ElementsMatch(t, want, c.Host("a").Restrictions().NoExit[subnets[network]])
+		}
+		guest, guest6, blog := route("guest", "0.0.0.0/0"), route("guest", "::/0"), route("blog", "0.0.0.0/0")
+		hr, hr6 := route("hr", "192.168.7.0/24"), route("hr", "fd07::/64")
+		for _, r := range []node.Route{hr, hr6, guest, guest6} {
+			c.addRoute("a", r)
+		}
+		require.NoError(t, a.Unrestrict(t.Context(), guest), "the subnet of an existing route stays closed")
+		c.removeRoute("a", hr)
+		c.removeRoute("a", hr6)
+		requireClosed("guest", hr.Prefix, hr6.Prefix)
+
+		c.removeRoute("a", guest)
+		require.ErrorContains(t, a.Unrestrict(t.Context(), guest), "not a gateway")
+		require.Equal(t, []string{hr6.Prefix.String()}, c.subjects("a", problem.RouteStillClosed))
+		for _, r := range []node.Route{blog, guest6, guest, guest} { // a boot script may repeat any of them
+			c.addRoute("a", r)
+			requireClosed("guest", hr.Prefix, hr6.Prefix)
+		}
+		require.NoError(t, a.Unrestrict(t.Context(), blog))
+		require.NoError(t, a.Unrestrict(t.Context(), node.Route{}))
+		require.ErrorContains(t, a.Unrestrict(t.Context(), node.Route{Network: "guest"}), "not an exit route")
+		requireClosed("guest", hr.Prefix, hr6.Prefix)
+		requireClosed("blog")
+
+		require.NoError(t, a.Unrestrict(t.Context(), guest6))
+		requireClosed("guest", hr.Prefix)
+		require.NoError(t, a.Unrestrict(t.Context(), guest))
+		requireClosed("guest")
 	})
 }

@@ -26,7 +26,7 @@ var routeKinds = []Kind{{
 }, {
 	Code:    RouteStillClosed,
 	Meaning: "This exit gateway keeps refusing a subnet after another network's route to that subnet was removed",
-	Remedy:  "add the exit route again to open the subnet",
+	Remedy:  "if the exit route's network may reach the subnet, pass the exit route to Node.Unrestrict",
 	Warning: true,
 }, {
 	Code:    ExitMissing,

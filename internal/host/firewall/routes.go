@@ -2,6 +2,7 @@ package firewall
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 )
@@ -18,11 +19,11 @@ type SubnetRoute struct {
 // Restrictions has the fields of hostnet.Restrictions, which documents them.
 type Restrictions struct {
 	Outbound, Inbound bool
-	NoExit            []netip.Prefix
+	NoExit            map[string][]netip.Prefix // by SubnetRoute.Device
 }
 
 func (r Restrictions) equal(other Restrictions) bool {
-	return r.Outbound == other.Outbound && r.Inbound == other.Inbound && slices.Equal(r.NoExit, other.NoExit)
+	return r.Outbound == other.Outbound && r.Inbound == other.Inbound && maps.EqualFunc(r.NoExit, other.NoExit, slices.Equal)
 }
 
 // restricted reports whether the host needs the filter of a gateway. The filter turns on connection tracking, so a
@@ -154,7 +155,7 @@ func (f Rules) leaving(device string, routes []SubnetRoute, workloads []*addrSet
 				rules = append(rules, rule{in: in, to: inside(r.Prefix), verdict: reject})
 			}
 		}
-		for _, p := range f.Restrictions.NoExit {
+		for _, p := range f.Restrictions.NoExit[device] {
 			if r := (rule{in: in, to: inside(p), verdict: reject}); p.Overlaps(exit.Prefix) && !slices.Contains(rules, r) {
 				rules = append(rules, r)
 			}

@@ -54,7 +54,9 @@ func TestRestrictionsOutlastRoutes(t *testing.T) {
 	}
 
 	exit := former
-	exit.Routes, exit.Restrictions.NoExit = []SubnetRoute{gatewayRoute("weave", "10.32.0.0/12", "0.0.0.0/0")}, []netip.Prefix{lan}
+	exit.Routes, exit.Restrictions.NoExit = []SubnetRoute{gatewayRoute("weave", "10.32.0.0/12", "0.0.0.0/0")}, map[string][]netip.Prefix{"weave": {lan}}
+	exit.Routes = append(exit.Routes, gatewayRoute("shop", "10.39.255.0/24", "0.0.0.0/0"))
+	require.Equal(t, accept, exit.filterTable().judge(forwardHook, flowOf("shop", "10.39.255.1", "eth0", "192.168.7.5")))
 	require.Equal(t, reject, exit.filterTable().judge(forwardHook, flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5")))
 	exit.Routes = append(exit.Routes, gatewayRoute("weave", "10.32.0.0/12", "192.168.7.5/32"))
 	require.Equal(t, accept, exit.filterTable().judge(forwardHook, flowOf("weave", "10.32.0.1", "eth0", "192.168.7.5")))

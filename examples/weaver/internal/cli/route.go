@@ -24,7 +24,7 @@ if it is attached with --routes exit.`,
   weaver route add --network shop 0.0.0.0/0
   weaver route list`,
 	}
-	cmd.AddCommand(newRouteAdd(), newRouteList(), newRouteRemove())
+	cmd.AddCommand(newRouteAdd(), newRouteList(), newRouteRemove(), newRouteUnrestrict())
 	return cmd
 }
 
@@ -74,6 +74,26 @@ func newRouteRemove() *cobra.Command {
 			return client.RemoveRoute(cmd.Context(), r)
 		}, "rm", "del")
 	cmd.Flags().StringVar(&r.Network, "network", "", "the named network that has the route")
+	return cmd
+}
+
+func newRouteUnrestrict() *cobra.Command {
+	var r api.RouteRequest
+	cmd := networkCommand("unrestrict [EXIT-ROUTE]", "Lift the restrictions that remain from removed routes", cobra.MaximumNArgs(1),
+		func(cmd *cobra.Command, client *api.Client, args []string) (err error) {
+			if len(args) > 0 {
+				if r.Prefix, err = parseRoute(args[0]); err != nil {
+					return err
+				}
+			}
+			return client.Unrestrict(cmd.Context(), r)
+		})
+	cmd.Long = `Let a former gateway forward like any exposed host again. With 0.0.0.0/0 or ::/0, let that exit route
+lead to the subnets of other networks' removed routes instead. The restrictions of existing routes
+stay in force.`
+	cmd.Example = `  weaver route unrestrict
+  weaver route unrestrict --network shop 0.0.0.0/0`
+	cmd.Flags().StringVar(&r.Network, "network", "", "the named network that has the exit route")
 	return cmd
 }
 

@@ -111,7 +111,11 @@ func TestRoutesOnSharedHosts(t *testing.T) {
 		first.run(weaverPath(t))
 	}
 	awaitCall(t, first.tenant("own", api.AttachRequest{DefaultRoute: true}), partner, "office 192.168.7.1")
-	first.says("expose")
+	first.says("expose") // as a boot script does
+	first.refuses("not an exit route", "route", "unrestrict", officeLAN)
+	require.Contains(t, first.says("route", "list"), "`weaver route unrestrict` lifts")
+	requireRefused(t, other, printer)
+	first.says("route", "unrestrict")
 	awaitCall(t, other, printer, "office 192.168.7.1")
 	awaitCall(t, other, printer6, "office fd07::1")
 }

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"net/netip"
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
@@ -25,5 +26,19 @@ func (m *Manager) Firewall() (list []hostnet.Route, _ hostnet.Restrictions) {
 		}
 		list = append(list, r)
 	}
-	return list, hostnet.Restrictions(*m.restrictions.Load())
+	return list, m.firewallRestrictions()
+}
+
+func (m *Manager) firewallRestrictions() hostnet.Restrictions {
+	stored := m.restrictions.Load()
+	r := hostnet.Restrictions{Outbound: stored.Outbound, Inbound: stored.Inbound}
+	for id, subnets := range stored.Closed {
+		if n, exists := m.network(id); exists {
+			if r.NoExit == nil {
+				r.NoExit = map[netip.Prefix][]netip.Prefix{}
+			}
+			r.NoExit[n.Subnet] = subnets
+		}
+	}
+	return r
 }

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -8,16 +9,19 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
-// maxNoExit bounds restrictions.NoExit, which other peers can extend. The firewall excludes the subnets of
-// existing routes in any case.
-const maxNoExit = 1024
+// maxClosed bounds the closed subnets of one network, which other peers can extend. The firewall excludes the
+// subnets of existing routes in any case.
+const maxClosed = 1024
 
 // restrictions is the stored form of hostnet.Restrictions. It accumulates the restrictions of all routes that the
 // host has had, so that the end of a route opens nothing, whatever the cause. It is not modified in place.
 type restrictions struct {
-	Outbound bool           `json:"outbound,omitempty"`
-	Inbound  bool           `json:"inbound,omitempty"`
-	NoExit   []netip.Prefix `json:"noExit,omitempty"`
+	Outbound bool `json:"outbound,omitempty"`
+	Inbound  bool `json:"inbound,omitempty"`
+	// Closed lists, by network ID, the subnets that the network's exit routes must not lead to. A subnet belongs
+	// to the exit route of its own IP version. It outlasts that route, so removing the route and adding it again
+	// opens nothing.
+	Closed map[string][]netip.Prefix `json:"closed,omitempty"`
 }
 
 // loadRestrictions loads the restrictions. A host that has left the overlay's networks starts afresh.
@@ -38,26 +42,27 @@ func (m *Manager) restrict() error { return m.restrictFrom(*m.restrictions.Load(
 
 // restrictFrom replaces the restrictions with next and the restrictions of the present routes. The caller holds mu.
 func (m *Manager) restrictFrom(next restrictions) error {
-	var exits []record
+	next.Closed = maps.Collect(maps.All(next.Closed)) // a copy that is never nil
+	maps.DeleteFunc(next.Closed, func(id string, subnets []netip.Prefix) bool {
+		_, exists := m.network(id)
+		return !exists || len(subnets) == 0
+	})
+	routes := m.cfg.Registry.Routes()
 	for _, r := range m.records {
 		next.Outbound, next.Inbound = true, next.Inbound || r.NetworkID == ""
-		if r.Prefix.Bits() == 0 {
-			exits = append(exits, r)
+		if r.Prefix.Bits() > 0 {
+			continue
 		}
-	}
-	if next.NoExit = slices.Clip(next.NoExit); len(exits) == 0 {
-		next.NoExit = nil
-	}
-	for _, route := range m.cfg.Registry.Routes() {
-		excluded := route.Prefix.Bits() > 0 && slices.ContainsFunc(exits, func(exit record) bool {
-			return exit.NetworkID != route.NetworkID && exit.Prefix.Overlaps(route.Prefix)
-		})
-		if excluded && len(next.NoExit) < maxNoExit && !slices.Contains(next.NoExit, route.Prefix) {
-			next.NoExit = append(next.NoExit, route.Prefix)
+		for _, route := range routes {
+			closed := next.Closed[r.NetworkID]
+			excluded := route.Prefix.Bits() > 0 && route.NetworkID != r.NetworkID && r.Prefix.Overlaps(route.Prefix)
+			if excluded && len(closed) < maxClosed && !slices.Contains(closed, route.Prefix) {
+				next.Closed[r.NetworkID] = append(slices.Clip(closed), route.Prefix)
+			}
 		}
 	}
 	old := m.restrictions.Load()
-	if old.Outbound == next.Outbound && old.Inbound == next.Inbound && slices.Equal(old.NoExit, next.NoExit) {
+	if old.Outbound == next.Outbound && old.Inbound == next.Inbound && maps.EqualFunc(old.Closed, next.Closed, slices.Equal) {
 		return nil
 	}
 	if err := m.cfg.Store.Set(store.KeyRestrictions, next); err != nil {
@@ -67,32 +72,56 @@ func (m *Manager) restrictFrom(next restrictions) error {
 	return nil
 }
 
-// reopenExit lets the exit routes lead to the subnets of removed routes. The caller holds mu.
-func (m *Manager) reopenExit() error {
-	next := *m.restrictions.Load()
-	next.NoExit = nil
-	return m.restrictFrom(next)
-}
-
-// LiftRestrictions ends the restrictions that remain from removed routes, except for [Manager.ClosedSubnets].
-func (m *Manager) LiftRestrictions() error {
+// UnrestrictHost lifts the restrictions that remain from the host's removed routes, except for the subnets that are
+// closed to exit routes.
+func (m *Manager) UnrestrictHost() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.restrictFrom(restrictions{NoExit: m.restrictions.Load().NoExit}); err != nil {
+	old := m.restrictions.Load()
+	if err := m.restrictFrom(restrictions{Closed: old.Closed}); err != nil {
 		return err
 	}
+	if now := m.restrictions.Load(); now != old {
+		m.cfg.Log.Info("gateway restrictions lifted", "outbound", old.Outbound && !now.Outbound, "inbound", old.Inbound && !now.Inbound)
+	}
 	return m.cfg.HostAddrs.Refresh()
+}
+
+// UnrestrictExit lets one exit route lead to the subnets of removed routes. It reports whether the host is a gateway
+// for that exit route.
+func (m *Manager) UnrestrictExit(exit network.Offer) (found bool, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !slices.ContainsFunc(m.records, func(r record) bool { return sameRoute(r.Offer, exit) }) {
+		return false, nil
+	}
+	next := *m.restrictions.Load()
+	before := next.Closed[exit.NetworkID]
+	next.Closed = maps.Collect(maps.All(next.Closed))
+	next.Closed[exit.NetworkID] = slices.DeleteFunc(slices.Clone(before), exit.Prefix.Overlaps)
+	if err := m.restrictFrom(next); err != nil { // closes the subnets of existing routes again
+		return true, err
+	}
+	after := m.restrictions.Load().Closed[exit.NetworkID]
+	if opened := slices.DeleteFunc(slices.Clone(before), func(p netip.Prefix) bool { return slices.Contains(after, p) }); len(opened) > 0 {
+		n, _ := m.network(exit.NetworkID)
+		m.cfg.Log.Info("subnets opened to an exit route", "route", network.Route{Prefix: exit.Prefix, Network: n.Name}.String(), "subnets", opened)
+	}
+	return true, m.cfg.HostAddrs.Refresh()
 }
 
 // Restricted reports whether the host is or was a gateway, so that its firewall has to know its workloads. It does
 // not block.
 func (m *Manager) Restricted() bool { return m.restrictions.Load().Outbound }
 
-// ClosedSubnets returns the subnets that this exit gateway refuses although their routes have been removed. It does
-// not block.
-func (m *Manager) ClosedSubnets() []netip.Prefix {
+// ClosedSubnets returns the subnets that this host refuses as a gateway of an exit route, although their routes have
+// been removed. It does not block.
+func (m *Manager) ClosedSubnets(exit network.Route) []netip.Prefix {
+	if exit.Prefix.Bits() > 0 {
+		return nil
+	}
 	routes := m.cfg.Registry.Routes()
-	return slices.DeleteFunc(slices.Clone(m.restrictions.Load().NoExit), func(p netip.Prefix) bool {
-		return slices.ContainsFunc(routes, func(r network.Route) bool { return r.Prefix == p })
+	return slices.DeleteFunc(slices.Clone(m.restrictions.Load().Closed[exit.NetworkID]), func(p netip.Prefix) bool {
+		return !exit.Prefix.Overlaps(p) || slices.ContainsFunc(routes, func(r network.Route) bool { return r.Prefix == p })
 	})
 }

@@ -99,11 +99,6 @@ func (m *Manager) Add(ctx context.Context, o network.Offer) (network.Offer, erro
 	if err := m.cfg.Registry.CheckOffers(offers); err != nil {
 		return o, err
 	}
-	if o.Prefix.Bits() == 0 {
-		if err := m.reopenExit(); err != nil {
-			return o, err
-		}
-	}
 	if err := m.replace(records); err != nil {
 		return o, err
 	}
