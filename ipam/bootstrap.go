@@ -197,9 +197,6 @@ func (b *bootstrapper) useSeeds(now time.Time) {
 // install makes r our first ring. fresh reports that the ring has only just been created.
 func (b *bootstrapper) install(r *ring.Ring, fresh bool, now time.Time) {
 	fresh = fresh || b.former != nil && !b.changedOurs(r) // the store is intact, and has an older ring
-	if b.overlaps.HasRing() {
-		b.holdDown.BeginLong(b.members.Names(), now)
-	}
 	b.changeRing(r)
 	if b.hasRing() {
 		b.stopVoting()

@@ -12,6 +12,9 @@ import (
 // claimAttempts is how often sending the request for a claim may fail before the claim fails.
 const claimAttempts = 5
 
+// removeIfDead is the remedy for a claim in the range of a peer that cannot be reached.
+const removeIfDead = "use 'rmpeer' if that peer is dead"
+
 // claim records a specific address for owner. It returns a waiter if it cannot decide at once.
 func (rq *requests) claim(owner string, p netip.Prefix, now time.Time) (*waiter, error) {
 	rq.recovery.resume(now)
@@ -80,6 +83,14 @@ func (rq *requests) tryClaim(w *waiter) {
 	w.answer(w.addr, nil)
 }
 
+// explainClaim adds the reason to the error of a claim that was still waiting for an unreachable peer.
+func (rq *requests) explainClaim(w *waiter, err error) error {
+	if a := addr.FromNetip(w.addr.Addr()); rq.universe.Contains(a) && !rq.known(rq.authority(a)) {
+		return fmt.Errorf("%w: the address is in the range of the unreachable peer %s; %s", err, rq.name(rq.authority(a)), removeIfDead)
+	}
+	return err
+}
+
 // claimHeld decides a claim for an address that is already recorded for holder.
 func (rq *requests) claimHeld(w *waiter, holder string, inside bool) error {
 	own := w.addr.Addr().String()
@@ -107,7 +118,7 @@ func (rq *requests) failClaims(from peer.Name, want addr.Range, sendErr error) {
 			if w.unsent++; w.unsent <= claimAttempts {
 				continue
 			}
-			err = fmt.Errorf("%w - %w", err, sendErr)
+			err = fmt.Errorf("%w - %w; %s", err, sendErr, removeIfDead)
 		}
 		w.answer(netip.Prefix{}, err)
 	}

@@ -123,13 +123,14 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	defer c.checkOverlap(now)
 	ringBefore, usableBefore, blockedBefore := c.ring, c.usable, c.blocked(blocksUse) != 0
 	var err error
-	if s.Ring != nil {
+	switch {
+	case s.Ring == nil:
+		c.boot.receive(from, s, now)
+	case c.admitRing(s, now):
 		c.recovery.receiveContact(s, now)
 		if err = c.merging.merge(from, conflict.Offer{Ring: s.Ring, From: s.CopyOf, Merges: s.Merges}, now); err == nil {
 			c.recovery.receiveProposal(s, from == s.CopyOf, now.Round(0))
 		}
-	} else {
-		c.boot.receive(from, s, now)
 	}
 	c.merging.switchRing(now) // the sender may have announced that it will switch too
 	ownChanged := (c.blocked(blocksUse) != 0) != blockedBefore || !slices.Equal(c.usable, usableBefore)
@@ -196,7 +197,7 @@ func (c *core) gossiped() wire.State {
 	s := wire.State{
 		Nicknames: maps.Clone(c.nicknames), CopyOf: c.self, Merges: c.bootstrap.mode != bySeed,
 		Delays: c.liveness.Delays(c.self), Reclaim: c.reclaimer.Announcement(), Contact: c.liveness.ContactToAnnounce(),
-		Subnets: c.subnets.announcement(),
+		Subnets: c.subnets.announcement(), Former: c.overlaps.Rings(),
 	}
 	if c.hasRing() {
 		s.Ring = c.ring

@@ -39,10 +39,11 @@ type merging struct {
 
 // A fault describes a ring that could not be merged.
 type fault struct {
-	err   error
-	since time.Time
-	times uint64
-	named peer.Name // the sender according to the message, which may have arrived before the topology
+	err      error
+	universe addr.Range // of the ring
+	since    time.Time
+	times    uint64
+	named    peer.Name // the sender according to the message, which may have arrived before the topology
 }
 
 // merge merges another peer's ring into ours, or replaces our ring with it. It returns an error if
@@ -70,7 +71,7 @@ func (m *merging) merge(from peer.Name, offer conflict.Offer, now time.Time) err
 			m.holdDown.RingReceived(m.ring, offer, now)
 		}
 		err = m.explain(err, offer.Ring)
-		m.noteFault(sender, offer.From, err, now)
+		m.noteFault(sender, offer.From, offer.Ring.Range, err, now)
 		return err
 	}
 	m.clearFault(sender)
@@ -198,7 +199,7 @@ func (m *merging) explain(err error, in *ring.Ring) error {
 }
 
 // noteFault records a rejected ring for Status.
-func (m *merging) noteFault(from, named peer.Name, err error, now time.Time) {
+func (m *merging) noteFault(from, named peer.Name, universe addr.Range, err error, now time.Time) {
 	f, known := m.faults[from]
 	if !known {
 		if len(m.faults) >= maxFaults {
@@ -210,7 +211,7 @@ func (m *merging) noteFault(from, named peer.Name, err error, now time.Time) {
 		f.since = now
 		m.log.Warn("peer's address ring rejected", "peer", m.name(from), "err", err)
 	}
-	f.err, f.times, f.named = err, f.times+1, named
+	f.err, f.universe, f.times, f.named = err, universe, f.times+1, named
 	m.faults[from] = f
 }
 
@@ -239,7 +240,11 @@ func (m *merging) noteConflicts(conflicts []ring.Conflict, offer conflict.Offer,
 func (m *merging) listFaults() []Fault {
 	var out []Fault
 	for p, f := range m.faults {
-		out = append(out, Fault{Peer: p, Reason: f.err.Error(), Since: f.since, Times: f.times})
+		x := Fault{Peer: p, Reason: f.err.Error(), Since: f.since, Times: f.times}
+		if errors.Is(f.err, ring.ErrRange) {
+			x.Range = prefixString(f.universe)
+		}
+		out = append(out, x)
 	}
 	slices.SortFunc(out, func(a, b Fault) int { return cmp.Compare(a.Peer, b.Peer) })
 	return out

@@ -65,8 +65,27 @@ func (st *state) learnNicknames(nicknames map[peer.Name]string) {
 		if n == st.self || len(st.nicknames) >= paxos.MaxVoters {
 			continue
 		}
+		if st.nicknames[n] != nick && st.ownsRange(n) {
+			st.dirty.state = true
+		}
 		st.nicknames[n] = nick
 	}
+}
+
+// ownsRange reports whether p owns a range in our ring.
+func (st *state) ownsRange(p peer.Name) bool {
+	return slices.ContainsFunc(st.ring.Tokens, func(t ring.Token) bool { return t.Peer == p })
+}
+
+// ownerNicknames returns the nicknames of the other owners of our ring, which are stored with the ring.
+func (st *state) ownerNicknames() map[peer.Name]string {
+	nicknames := make(map[peer.Name]string)
+	for _, t := range st.ring.Tokens {
+		if nick := st.nicknames[t.Peer]; nick != "" && t.Peer != st.self {
+			nicknames[t.Peer] = nick
+		}
+	}
+	return nicknames
 }
 
 // dropDeparted removes from a received state the peers that are new to us, unreachable and without
@@ -78,7 +97,7 @@ func (st *state) dropDeparted(s wire.State) {
 	}
 	var owners []peer.Name
 	gone := func(p peer.Name) bool {
-		if p == s.CopyOf || st.known(p) {
+		if p == s.CopyOf || st.known(p) || st.overlaps.Owns(p) {
 			return false
 		}
 		if owners == nil {
@@ -95,7 +114,7 @@ func (st *state) dropDeparted(s wire.State) {
 // call examines all peers, which is too slow to repeat for each of a thousand peers that leave together.
 func (st *state) forgetPeer(p peer.Name) {
 	_, named := st.nicknames[p]
-	if (named || st.liveness.Supports(p)) && !slices.ContainsFunc(st.ring.Tokens, func(t ring.Token) bool { return t.Peer == p }) {
+	if (named || st.liveness.Supports(p)) && !st.ownsRange(p) {
 		st.forgetNicknames()
 	}
 }
@@ -105,7 +124,7 @@ func (st *state) forgetPeer(p peer.Name) {
 func (st *state) forgetNicknames() {
 	owners := st.ring.Owners()
 	for n := range st.nicknames {
-		if _, owns := slices.BinarySearch(owners, n); !owns && !st.known(n) && !st.disputes.HasRival(n) {
+		if _, owns := slices.BinarySearch(owners, n); !owns && !st.known(n) && !st.disputes.HasRival(n) && !st.overlaps.Owns(n) {
 			delete(st.nicknames, n)
 		}
 	}

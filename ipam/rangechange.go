@@ -17,8 +17,10 @@ import (
 // host by host. It maintains these invariants:
 //
 //  1. A peer neither creates a ring nor allocates a workload the first address of a ring while it knows a
-//     peer that uses an overlapping universe; see [conflict.Overlaps.Users]. A ring that is in use never
-//     waits, so a misconfigured host cannot stop a running cluster.
+//     peer that uses an overlapping universe; see [conflict.Overlaps.Users]. It announces the overlapping
+//     ring, so that new peers wait too, and it ignores rings that were created without waiting; see
+//     [core.admitRing]. A ring that is in use never waits, so a misconfigured host cannot stop a running
+//     cluster.
 //  2. A peer that shares its stored ring with other peers keeps that ring in the store until it has a ring
 //     over the new universe. A restart with the previous universe therefore undoes a mistake.
 //  3. Allocations inside the new universe survive the change. The new ring begins with a hold-down, in
@@ -27,7 +29,8 @@ import (
 // formerState is the stored state of a run with another universe.
 type formerState struct {
 	wire.SavedState
-	outside []netip.Addr // its allocations outside our universe, which exist only in the store
+	outside  []netip.Addr // its allocations outside our universe, which exist only in the store
+	overlaps bool         // other peers share its ring, and that ring overlaps our universe
 }
 
 // sharedWithOthers reports whether a stored ring, which may be nil, has an owner other than this peer.
@@ -47,6 +50,7 @@ func (c *core) restoreFormer(s wire.SavedState, holdings []Holding) {
 		}
 	}
 	if c.sharedWithOthers(s.Ring) && s.Universe.Overlaps(c.prefix) {
+		c.former.overlaps = true
 		c.overlaps.AddRing(s.Ring)
 		c.unconfirmed = true // Verify waits for a newer copy of that ring
 	}
@@ -108,23 +112,92 @@ func (c *core) hearUniverse(from peer.Name, s wire.State, now time.Time) {
 	case s.Claims == nil:
 		theirs = addr.Range{} // an observer creates no ring, so a misconfigured station must not delay the vote
 	default:
-		c.merging.noteFault(sender, sender, c.merging.explain(ring.ErrRange, ring.New(theirs)), now)
+		c.merging.noteFault(sender, sender, theirs, c.merging.explain(ring.ErrRange, ring.New(theirs)), now)
 	}
 	if c.ringInUse() {
 		return
 	}
 	c.overlaps.Hear(sender, theirs)
-	if s.Ring != nil && theirs != c.universe && theirs.Overlaps(c.universe) {
-		c.overlaps.AddRing(s.Ring)
+	known := c.overlaps.Rings()
+	c.addOverlapping(append(slices.Clip(s.Former), s.Ring))
+	if !slices.Equal(known, c.overlaps.Rings()) {
+		c.announce()
 	}
+	// A new peer may not be our neighbour, and must learn of the overlap before its vote ends.
+	if from != 0 && s.Ring == nil && s.Joining.Universe == c.universe && len(s.Former) == 0 && c.overlaps.HasRing() {
+		c.out.update(from)
+	}
+}
+
+// addOverlapping records the rings over another universe that overlaps ours. It skips nil entries.
+func (st *state) addOverlapping(rings []*ring.Ring) {
+	for _, r := range rings {
+		if r != nil && r.Range != st.universe && r.Range.Overlaps(st.universe) {
+			st.overlaps.AddRing(r)
+		}
+	}
+}
+
+// admitRing reports whether the ring in s may be merged. A waiting peer does not take just any ring as its first
+// ring, because a new host that was started alone has created its ring without knowing of the overlap.
+//
+// However, the wait may have ended elsewhere on facts that we lack: the operator has removed an owner there,
+// or an owner has announced our universe and has stopped since. An owner of the overlapping ring gets a ring
+// only in that way, so its ring ends our wait for unreachable peers. We can ask the reachable peers ourselves.
+func (c *core) admitRing(s wire.State, now time.Time) bool {
+	if c.hasRing() || !c.overlaps.HasRing() || s.Ring.Range != c.universe || s.Ring.Check() != nil {
+		return true
+	}
+	users := c.overlapping()
+	moving := c.former != nil && c.former.overlaps && slices.ContainsFunc(c.overlaps.Rings(), (*ring.Ring).InUse)
+	reachable := func(u conflict.User) bool { return c.members.Reachable(u.Peer) }
+	switch {
+	case len(users) == 0:
+		return true
+	case s.Ring.InUse() && !moving:
+		return true // we are joining a running cluster, which a misconfigured host must not prevent
+	case c.overlaps.Owns(s.CopyOf) && len(s.Former) == 0 && !conflict.Unused(s.Ring) && !slices.ContainsFunc(users, reachable):
+		// The test for an unused ring excludes an owner that has lost its store and was started alone.
+		c.endOverlap(now)
+		return true
+	}
+	c.merging.clearFault(s.CopyOf) // the sender has our universe now
+	return false
+}
+
+// holdDownDue reports whether we have a ring, but have not begun the hold-down of invariant 3 yet. The wait
+// can end at any moment, for example when a peer becomes reachable, and checkOverlap notices that later.
+func (st *state) holdDownDue() bool { return st.hasRing() && st.overlaps.HasRing() }
+
+// endOverlap forgets the overlapping rings, and gives their owners time to claim their addresses.
+func (st *state) endOverlap(now time.Time) {
+	if st.overlaps.HasRing() {
+		st.holdDown.BeginLong(st.members.Names(), now)
+		st.ended = st.overlaps
+		st.announce()
+	}
+	st.overlaps = conflict.Overlaps{}
+}
+
+// yields reports whether we give up a replaceable address, because it was the requester's address in the
+// former ring. A new host that was started alone has taken the first address of the universe, which is
+// usually the name server of another host's workloads.
+func (st *state) yields(to peer.Name, a addr.Addr) bool {
+	if !st.holdDown.Active() || st.replaceable == nil || !st.isUsable(a) || !st.ended.OwnedBy(a, to) {
+		return false
+	}
+	owner, ok := st.allocated.owner(a.Netip(st.is4()))
+	return ok && st.replaceable(owner)
 }
 
 // askOverlapping asks the peers that we wait for which universe they have now, because gossip brings only
 // the states of our neighbours. A peer that has answered is asked again only by chance, so that the traffic
 // does not grow with the square of the cluster's size. That peer tells us when it has been restarted.
+// If we wait only for unreachable peers, we ask another owner, whose wait may have ended; see admitRing.
 func (st *state) askOverlapping() {
 	var heard []peer.Name
-	for _, u := range st.overlapping() {
+	users := st.overlapping()
+	for _, u := range users {
 		if !st.members.Reachable(u.Peer) {
 			continue
 		}
@@ -134,6 +207,9 @@ func (st *state) askOverlapping() {
 		}
 		st.out.queryAll([]peer.Name{u.Peer})
 		st.out.update(u.Peer)
+	}
+	if len(users) > 0 && len(heard) == 0 {
+		heard = slices.DeleteFunc(st.members.Names(), func(p peer.Name) bool { return p == st.self || !st.overlaps.Owns(p) })
 	}
 	if len(heard) > 0 {
 		st.out.queryAll([]peer.Name{heard[st.rand.IntN(len(heard))]})
@@ -156,8 +232,11 @@ func (c *core) checkOverlap(now time.Time) {
 		c.requests.retry(now)
 		c.ownership.request(now)
 	}
+	if !c.holdDown.Active() {
+		c.ended = conflict.Overlaps{}
+	}
 	if c.hasRing() && !c.waitsForOverlap {
-		c.overlaps = conflict.Overlaps{}
+		c.endOverlap(now)
 	}
 }
 

@@ -79,12 +79,13 @@ func (c *core) saved() wire.SavedState {
 		Contact: c.liveness.Contact(), Delays: c.liveness.StoredDelays(),
 		Round: reclaims.Round, Promises: reclaims.Promises,
 		CutOff: c.liveness.CutOff() && !c.liveness.Fenced(),
+		Former: c.overlaps.Rings(),
 	}
 	for _, h := range c.lost {
 		s.Lost = append(s.Lost, wire.Holding(h))
 	}
 	if c.hasRing() {
-		s.Ring, s.Disputes = c.ring, c.disputes
+		s.Ring, s.Disputes, s.Nicknames = c.ring, c.disputes, c.ownerNicknames()
 	} else if c.boot.elector != nil {
 		s.Voter, s.Claims = c.boot.elector.Self(), c.boot.elector.Claims()
 	}
@@ -114,6 +115,8 @@ func (c *core) restore(saved Saved, now time.Time) error {
 	if c.boot.elector != nil && s.Claims != nil {
 		c.boot.elector, c.boot.resumed = paxos.Resume(s.Voter, s.Claims), true
 	}
+	c.learnNicknames(s.Nicknames) // so that the operator can remove a dead peer by its nickname
+	c.addOverlapping(s.Former)
 	if s.Universe != c.prefix {
 		c.restoreFormer(s, saved.Holdings)
 		saved.Holdings = nil

@@ -287,6 +287,8 @@ func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 		return fmt.Errorf("%w: %w", ErrNoRing, ctx.Err())
 	}
 	switch why := a.core.blocked(blocksAllocation); {
+	case !w.answered && !w.subnet.IsValid() && w.addr.IsValid():
+		return a.core.requests.explainClaim(w, ctx.Err())
 	case !w.subnet.IsValid() || w.answered:
 		return ctx.Err()
 	case why != 0:

@@ -37,8 +37,9 @@ type state struct {
 	duplicate   conflict.DuplicateName
 	overlaps    conflict.Overlaps
 
-	former          *formerState // nil unless the universe has changed and there is no ring over it yet
-	waitsForOverlap bool         // as last logged
+	former          *formerState      // nil unless the universe has changed and there is no ring over it yet
+	ended           conflict.Overlaps // the overlap that has caused the current hold-down
+	waitsForOverlap bool              // as last logged
 
 	// These fields hold what other peers have announced, and what we announce to them.
 	reclaimer reclaim.Reclaimer

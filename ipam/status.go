@@ -60,6 +60,8 @@ type Status struct {
 	DuplicateName bool   `json:"duplicate_name"` // another running peer has the same name, or the store is stale; pauses allocation
 	// Exhausted lists the subnets in which Allocate has found no free address, until an address may be free again.
 	Exhausted []Exhaustion `json:"exhausted,omitempty"`
+	// Overlap reports that allocation is paused until some peers stop using a different universe that overlaps Range.
+	Overlap bool `json:"overlap,omitempty"`
 }
 
 // Vote is the state of the vote on the initial ring.
@@ -115,6 +117,7 @@ type Fault struct {
 	Reason string
 	Since  time.Time
 	Times  uint64
+	Range  string `json:"range,omitempty"` // the peer's universe, if it differs from the local universe
 }
 
 // Reclaim is a range that is being reclaimed from an unreachable peer.
@@ -155,6 +158,7 @@ func (a *Allocator) Status() Status {
 		ReclaimOff:    c.recovery.reclaimBlocked(a.now().Round(0)),
 		Released:      c.released,
 		Commits:       a.commits,
+		Overlap:       c.blocked(overlap|released) == overlap,
 		Exhausted:     c.requests.listExhausted(a.now()),
 	}
 	for _, p := range c.reclaimer.Announcement().Peers {
@@ -258,7 +262,7 @@ func (st *state) listDisputes() []Dispute {
 // docs/protocol/weavenet-ipam.md.
 func (st *state) stateLine(s Status) string {
 	switch {
-	case st.blocked(overlap|released) == overlap:
+	case s.Overlap:
 		return st.reason(overlap)
 	case s.DuplicateName:
 		return duplicateName.String()

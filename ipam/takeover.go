@@ -90,7 +90,9 @@ func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (
 		if tk.members.Reachable(gone) {
 			return 0, fmt.Errorf("ipam: take over %s: %w", tk.name(gone), ErrReachable)
 		}
-		tk.overlaps.Remove(gone) // the next tick resumes the work that has waited for it
+		tk.overlaps.Remove(gone, tk.self) // the next tick resumes the work that has waited for it
+		tk.announce()
+		tk.out.broadcast = true
 	}
 	if gone == tk.self || !tk.hasRing() {
 		return 0, nil

@@ -29,7 +29,7 @@ func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
 	single := want.Size() == addr.From64(1)
 	if single {
 		tr.holdDown.AddressRequested(from, now)
-	} else if tr.holdDown.Active() {
+	} else if tr.blocked(holdDown) != 0 {
 		return // the peer would allocate addresses that other peers are about to claim
 	}
 	if single && tr.ring.Owner(want.Start) == from {
@@ -44,7 +44,7 @@ func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
 		ok = false
 	}
 	grant, ok = tr.grantable(from, grant), ok && !tr.untraceable(from)
-	if !ok && single && tr.concedes(from, want) {
+	if !ok && single && (tr.concedes(from, want) || tr.yields(from, want.Start)) {
 		grant, ok = want, true
 	}
 	if ok {

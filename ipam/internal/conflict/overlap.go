@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxOtherRings bounds the overlapping rings that are remembered. A change of the range involves one.
-	maxOtherRings = 8
+	// MaxOtherRings bounds the overlapping rings that are remembered. A change of the range involves one.
+	MaxOtherRings = 8
 	// maxHeard bounds the peers whose universe is remembered.
 	maxHeard = 1 << 16
 )
@@ -21,9 +21,8 @@ const (
 // universes can be neither merged nor replaced by each other, so both would allocate the shared addresses.
 // The zero value knows no such peer.
 type Overlaps struct {
-	rings   []*ring.Ring             // the overlapping rings, from the store or from other peers
-	heard   map[peer.Name]addr.Range // the universe that each peer has last announced
-	removed map[peer.Name]bool       // owners that the operator has declared dead
+	rings []*ring.Ring             // the overlapping rings, from the store or from other peers
+	heard map[peer.Name]addr.Range // the universe that each peer has last announced
 }
 
 // A User is a peer that may be using addresses of our universe under another universe.
@@ -41,13 +40,16 @@ func (o *Overlaps) AddRing(r *ring.Ring) {
 			return
 		}
 	}
-	if len(o.rings) < maxOtherRings && r.Check() == nil {
+	if len(o.rings) < MaxOtherRings && r.Check() == nil {
 		o.rings = append(o.rings, r)
 	}
 }
 
 // HasRing reports whether an overlapping ring is known.
 func (o *Overlaps) HasRing() bool { return len(o.rings) > 0 }
+
+// Rings returns the overlapping rings.
+func (o *Overlaps) Rings() []*ring.Ring { return slices.Clone(o.rings) }
 
 // Hear records the universe that a peer has announced.
 func (o *Overlaps) Hear(p peer.Name, universe addr.Range) {
@@ -65,17 +67,24 @@ func (o *Overlaps) Heard(p peer.Name) bool { _, ok := o.heard[p]; return ok }
 // Gone forgets the announcement of a peer that has left the mesh. It may return with any universe.
 func (o *Overlaps) Gone(p peer.Name) { delete(o.heard, p) }
 
-// Owns reports whether p owns a range in an overlapping ring, and has not been removed.
+// Owns reports whether p owns a range in an overlapping ring.
 func (o *Overlaps) Owns(p peer.Name) bool {
-	return !o.removed[p] && slices.ContainsFunc(o.rings, func(r *ring.Ring) bool { return slices.Contains(r.Owners(), p) })
+	return slices.ContainsFunc(o.rings, func(r *ring.Ring) bool {
+		return slices.ContainsFunc(r.Tokens, func(t ring.Token) bool { return t.Peer == p })
+	})
 }
 
-// Remove records that an owner is dead, and that nothing uses its addresses any more.
-func (o *Overlaps) Remove(p peer.Name) {
-	if o.removed == nil {
-		o.removed = make(map[peer.Name]bool)
+// Remove transfers the ranges of a dead owner to self. Other peers learn of the removal when they merge our
+// copies of the rings.
+func (o *Overlaps) Remove(dead, self peer.Name) {
+	for i, r := range o.rings {
+		o.rings[i], _ = r.Transfer(dead, self)
 	}
-	o.removed[p] = true
+}
+
+// OwnedBy reports whether an overlapping ring gives an address to p.
+func (o *Overlaps) OwnedBy(a addr.Addr, p peer.Name) bool {
+	return slices.ContainsFunc(o.rings, func(r *ring.Ring) bool { return r.Range.Contains(a) && r.Owner(a) == p })
 }
 
 // OwnedByOther reports whether an overlapping ring gives an address to a peer other than self.
@@ -93,7 +102,7 @@ func (o *Overlaps) Users(v liveness.View) (list []User) {
 	ours := v.Ring.Range
 	for _, r := range o.rings {
 		for _, p := range r.Owners() {
-			if moved := o.heard[p] == ours && v.Reachable(p); !moved && p != v.Self && !o.removed[p] {
+			if moved := o.heard[p] == ours && v.Reachable(p); !moved && p != v.Self {
 				list = append(list, User{p, r.Range})
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/paxos"
 	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
@@ -57,6 +58,7 @@ type wireState struct {
 	Contact   uint64 // seconds ago, plus 1; 0: not told
 	Subnets   []wireSubnet
 	Joining   *wireRing // without entries: the universe and the name of a sender that has no ring
+	Former    []*wireRing
 }
 
 type wireSubnet struct {
@@ -90,6 +92,7 @@ func (*Gob) EncodeState(s State) []byte {
 	for _, x := range s.Subnets {
 		w.Subnets = append(w.Subnets, wireSubnet{addr.FromNetip(x.Prefix.Addr()).Uint64(), uint64(x.Prefix.Bits()), x.Expires})
 	}
+	w.Former = toWireFormer(s.Former)
 	if s.Ring != nil {
 		w.Ring, w.Joins = toWireRing(s.Ring, s.CopyOf), s.Merges
 	} else {
@@ -133,6 +136,7 @@ func (g *Gob) DecodeState(b []byte) (State, error) {
 	if err != nil {
 		return State{}, fmt.Errorf("ipam: decode state: %w", err)
 	}
+	s.Former = fromWireFormer(w.Former)
 	if j := w.Joining; j != nil && s.Ring == nil && j.Peer.IsValid() && j.Start < j.End && j.End <= math.MaxUint32 {
 		s.Joining = Joining{j.Peer, addr.Range{Start: addr.From64(j.Start), End: addr.From64(j.End)}}
 	}
@@ -194,6 +198,23 @@ func fromWireRing(w *wireRing) (*ring.Ring, error) {
 	}
 	r.Seeds = w.Seeds
 	return r, checkNames(r.Seeds...)
+}
+
+func toWireFormer(rings []*ring.Ring) (w []*wireRing) {
+	for _, r := range rings {
+		w = append(w, toWireRing(r, 0))
+	}
+	return w
+}
+
+// fromWireFormer skips invalid rings, because the rest of the state is usable without them.
+func fromWireFormer(w []*wireRing) (rings []*ring.Ring) {
+	for _, x := range w[:min(len(w), conflict.MaxOtherRings)] {
+		if r, err := fromWireRing(x); err == nil && !r.Empty() && r.Check() == nil {
+			rings = append(rings, r)
+		}
+	}
+	return rings
 }
 
 // checkNames returns an error for the first invalid name.

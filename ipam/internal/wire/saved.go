@@ -20,20 +20,22 @@ import (
 // wireSaved is a SavedState as gob stores it. The field names of these types are part of the file
 // format, so some differ from the names in SavedState.
 type wireSaved struct {
-	Peer     peer.Name
-	Universe string
-	Ring     *wireRing
-	Voter    paxos.Voter
-	Paxos    map[paxos.Voter]wireClaim
-	Ring6    []byte               // of IPv6, as in compact.go
-	Contact  int64                // Unix seconds
-	Reclaim  map[peer.Name]uint64 // Delays
-	Round    uint64
-	Locks    []wireLock // Promises
-	Doubts   []string   // Unverified
-	Lapsed   bool       // CutOff
-	Lost     []wireHolding
-	Disputes []wireDispute
+	Peer      peer.Name
+	Universe  string
+	Ring      *wireRing
+	Voter     paxos.Voter
+	Paxos     map[paxos.Voter]wireClaim
+	Ring6     []byte               // of IPv6, as in compact.go
+	Contact   int64                // Unix seconds
+	Reclaim   map[peer.Name]uint64 // Delays
+	Round     uint64
+	Locks     []wireLock // Promises
+	Doubts    []string   // Unverified
+	Lapsed    bool       // CutOff
+	Lost      []wireHolding
+	Disputes  []wireDispute
+	Nicknames map[peer.Name]string
+	Former    []*wireRing
 }
 
 type wireHolding struct{ Owner, Addr string }
@@ -76,6 +78,8 @@ type SavedState struct {
 	CutOff     bool
 	Lost       []Holding // addresses that were not ours any more after an absence
 	Disputes   conflict.Disputes
+	Nicknames  map[peer.Name]string // of the other owners in Ring; nil if there are none
+	Former     []*ring.Ring         // as in [State]; only for IPv4
 }
 
 // Holding is an address that is allocated to an owner.
@@ -110,13 +114,16 @@ func EncodeSaved(s SavedState) []byte {
 	for _, h := range s.Lost {
 		w.Lost = append(w.Lost, wireHolding{h.Owner, h.Addr.String()})
 	}
-	w.Disputes = toWireDisputes(s.Disputes)
+	w.Disputes, w.Nicknames = toWireDisputes(s.Disputes), s.Nicknames
+	if s.Universe.Addr().Is4() {
+		w.Former = toWireFormer(s.Former)
+	}
 	return EncodeGob(w)
 }
 
 // DecodeSaved reads what [EncodeSaved] has written. Every error means that the store is damaged.
 func DecodeSaved(b []byte) (SavedState, error) {
-	w := wireSaved{Paxos: map[paxos.Voter]wireClaim{}, Reclaim: map[peer.Name]uint64{}}
+	w := wireSaved{Paxos: map[paxos.Voter]wireClaim{}, Reclaim: map[peer.Name]uint64{}, Nicknames: map[peer.Name]string{}}
 	if err := DecodeGob(b, &w); err != nil {
 		return SavedState{}, fmt.Errorf("state: %w", err)
 	}
@@ -152,7 +159,10 @@ func DecodeSaved(b []byte) (SavedState, error) {
 		}
 		s.Unverified = append(s.Unverified, a)
 	}
-	s.CutOff = w.Lapsed
+	s.CutOff, s.Former = w.Lapsed, fromWireFormer(w.Former)
+	if len(w.Nicknames) > 0 {
+		s.Nicknames = w.Nicknames
+	}
 	for _, h := range w.Lost {
 		p, err := netip.ParsePrefix(h.Addr)
 		if err != nil {

@@ -45,6 +45,9 @@ type State struct {
 	Age       uint64    // seconds since Contact, plus 1; 0: not told; only of a received state
 	Subnets   []Subnet  // only in [Gob]; earlier releases reject any addition to [Compact]
 	Joining   Joining   // only in [Gob], and only without a ring; zero if the sender does not say
+
+	// Former lists the rings over other universes whose owners the sender waits for. It is only in [Gob].
+	Former []*ring.Ring
 }
 
 // IsQuery reports whether s only asks for the receiver's state. A peer's real state has at least its own
