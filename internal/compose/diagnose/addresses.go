@@ -5,6 +5,10 @@ import (
 	"github.com/overweave/overweave/ipam"
 )
 
+// overlapRemedy uses the terms that a node rewords, like the remedies in package problem.
+const overlapRemedy = "restart those peers with this host's Config.Range, or this host with their range; " +
+	"remove the peers that are gone for good with Allocator.TakeOver"
+
 func (s *Snapshot) addresses() []problem.Problem {
 	list := Each(problem.IPv6Disabled.New, s.IPv6Off)
 	if s.AddressTrouble != "" {
@@ -12,7 +16,11 @@ func (s *Snapshot) addresses() []problem.Problem {
 	}
 	if a := s.IPAM; a != nil {
 		if why := paused(a); why != "" {
-			list = append(list, problem.AllocationPaused.New(a.Range, "addresses cannot be allocated: %s", why))
+			p := problem.AllocationPaused.New(a.Range, "addresses cannot be allocated: %s", why)
+			if a.Overlap {
+				p.Remedy = overlapRemedy
+			}
+			list = append(list, p)
 		}
 		list = append(list, Each(problem.StoreFailed.New, a.StoreError)...)
 		for _, e := range a.Exhausted {
@@ -33,7 +41,7 @@ func paused(s *ipam.Status) string {
 	waiting := len(s.PendingAllocates)+len(s.PendingClaims) > 0 || s.Paxos != nil && s.Paxos.KnownNodes < s.Paxos.Quorum
 	noRing := len(s.Entries) == 0 && !s.Released && !s.DuplicateName
 	switch {
-	case s.NotGiving == s.State: // such as overlapping ranges, which need attention even if no call waits
+	case s.Overlap: // it needs attention even if no call waits
 		return s.NotGiving
 	case !waiting && (noRing || s.HoldDown):
 		return ""

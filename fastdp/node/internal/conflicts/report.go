@@ -58,10 +58,28 @@ func nameConflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 
 func ringConflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 	self := hostName(s, s.Mesh.Name)
+	byRange := map[string][]peer.Name{}
 	for _, f := range s.IPAM.Faults {
+		if f.Range != "" {
+			byRange[f.Range] = append(byRange[f.Range], f.Peer)
+			continue
+		}
 		p := diagnose.Conflict(problem.RingConflict, s.IPAM.Range, self, hostName(s, f.Peer))
 		p.Text += ", whose address rings cannot be merged: " + f.Reason
 		list = append(list, p)
+	}
+	for _, other := range slices.Sorted(maps.Keys(byRange)) {
+		hosts := byRange[other]
+		if len(hosts) > 1 && hosts[0] == 0 { // the unknown sender is probably one of the known senders
+			hosts = hosts[1:]
+		}
+		first := hostName(s, hosts[0])
+		p := diagnose.Conflict(problem.RingConflict, s.IPAM.Range, self, first)
+		p.Text = fmt.Sprintf("the address range is %s here and %s on %s", s.IPAM.Range, other, first)
+		if len(hosts) > 1 {
+			p.Text += fmt.Sprintf(" and %d more", len(hosts)-1)
+		}
+		list = append(list, withRemedy(p, "restart the hosts with the same %s", nodeext.TermRange))
 	}
 	for _, d := range s.IPAM.Disputes {
 		if other := hostName(s, d.Peer); time.Since(d.Since) >= disputeTime {
