@@ -24,6 +24,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, firewallWarn
 	for _, att := range attachments {
 		s.Workloads = append(s.Workloads, diagnose.Workload{
 			Name: cmp.Or(podName(att), att.ID), Network: att.Network, Addresses: att.Addresses, Missing: slices.Contains(st.Missing, att.ID),
+			DefaultSubnet: n.changes.FormerSubnet(att),
 		})
 	}
 	list := slices.Concat(

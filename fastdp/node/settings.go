@@ -35,27 +35,27 @@ func (b *builder) record() settings.Record {
 }
 
 // checkSettings loads the settings of the previous run, and refuses a mode that running workloads cannot use.
-func (b *builder) checkSettings() (err error) {
-	c := &b.changes
-	if c.Inherited, err = b.machine.Connected(b.found.Known); err != nil {
+func (b *builder) checkSettings() error {
+	running, err := b.machine.Connected(b.found.Known)
+	if err != nil {
 		return err
 	}
-	b.store.Get(store.KeySettings, &c.Previous)
-	if b.identity.IsOriginal(c.Previous.Name) { // the files were copied from another host
-		c.Previous = settings.Record{}
+	var stored settings.Stored
+	b.store.Get(store.KeySettings, &stored)
+	if b.identity.IsOriginal(stored.Name) { // the files were copied from another host
+		stored = settings.Stored{}
 	}
-	previous := cmp.Or(c.Previous.Mode, hostnet.Mode(b.store.Wiring().Mode)) // earlier releases store no record
-	return settings.CheckMode(previous, b.settings.Host.Mode, c.Inherited)
+	b.changes.Previous, b.changes.Origins = stored.Record, stored.Inherit(running)
+	previous := cmp.Or(stored.Mode, hostnet.Mode(b.store.Wiring().Mode)) // earlier releases store no record
+	return settings.CheckMode(previous, b.settings.Host.Mode, running)
 }
 
 // announceSettings records the settings of this run, and shares them with the peers.
 func (b *builder) announceSettings() (err error) {
 	c, n := &b.changes, b.Node
-	c.Now = b.record()
-	c.Running = func(att store.Attachment) bool {
-		now, known := n.attachments.Get(att.ID)
-		return known && (att.Namespace.IsZero() || now.Namespace == att.Namespace) && n.machine.Present(now)
-	}
+	c.Start(b.record())
+	c.Lookup = func(id string) (store.Attachment, bool) { return n.attachments.Get(id) }
+	c.Running = func(att store.Attachment) bool { return n.machine.Present(att) }
 	b.announced, err = settings.NewPeers(b.engines.Router, c.Now.Shared)
 	return err
 }
@@ -65,7 +65,7 @@ func (b *builder) storeSettings() error {
 	for _, p := range b.changes.Reductions() {
 		b.log.Warn("protection reduced", "setting", p.Subject, "change", p.Text)
 	}
-	if err := b.store.Set(store.KeySettings, b.changes.Now); err != nil { // a host with a full disk must still start
+	if err := b.store.Set(store.KeySettings, settings.Stored{Record: b.changes.Now, Origins: b.changes.Origins}); err != nil { // a host with a full disk must still start
 		b.log.Warn("settings not stored", "err", err)
 	}
 	return nil

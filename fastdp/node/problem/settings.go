@@ -14,7 +14,7 @@ var settingKinds = []Kind{{
 	Warning: true,
 }, {
 	Code:    SettingChanged,
-	Meaning: "A setting has changed since the previous run, and running workloads depend on the old value",
+	Meaning: "A setting has changed while workloads were running, and they depend on the old value",
 	Remedy:  "restore the setting, or restart the workloads on this host",
 	Warning: true,
 }, {

@@ -40,6 +40,8 @@ type Workload struct {
 	Network   string // empty in the default network
 	Addresses []netip.Prefix
 	Missing   bool // its namespace exists, but the interface does not
+	// DefaultSubnet is the default subnet under which it was attached, or zero if that is the current default subnet.
+	DefaultSubnet netip.Prefix
 }
 
 // Problems returns the problems of a host, except for conflicts between two owners and problems with routes.

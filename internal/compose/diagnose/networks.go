@@ -64,7 +64,9 @@ func (s *Snapshot) sharedSubnets() (list []problem.Problem) {
 			continue
 		}
 		for _, addr := range w.Addresses {
-			if subnet := addr.Masked(); standard.Contains(addr.Addr()) && addr.Bits() > standard.Bits() && !reported[subnet] {
+			subnet := addr.Masked()
+			chosen := subnet != w.DefaultSubnet // a change of the default subnet is a problem of its own
+			if chosen && standard.Contains(addr.Addr()) && addr.Bits() > standard.Bits() && !reported[subnet] {
 				reported[subnet] = true
 				list = append(list, problem.SubnetShared.New(subnet.String(),
 					"subnet %s is not isolated: containers in the default subnet %s get addresses in it too", subnet, standard))

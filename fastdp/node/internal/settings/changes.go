@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -13,13 +12,15 @@ import (
 	"github.com/overweave/overweave/mesh"
 )
 
-// Changes reports how a run differs from the previous run. The zero value reports nothing. Its methods are safe for
+// Changes reports how a run differs from earlier runs. The zero value reports nothing. Its methods are safe for
 // concurrent use.
 type Changes struct {
 	Previous, Now Record
-	// Inherited lists the workloads that were running when this run started.
-	Inherited []store.Attachment
-	// Running reports whether an inherited workload still runs.
+	// Origins lists the running workloads that were attached under other settings, by ID; see [Stored.Inherit].
+	Origins map[string]Origin
+	// Lookup returns the current record of a workload.
+	Lookup func(id string) (att store.Attachment, known bool)
+	// Running reports whether a workload still runs. It may make system calls.
 	Running func(store.Attachment) bool
 }
 
@@ -61,59 +62,6 @@ func (c Changes) Reductions() (list []problem.Problem) {
 		if guard.lost {
 			add(guard.setting, "on", "off", guard.effect)
 		}
-	}
-	return list
-}
-
-// workloadProblems returns the changes that affect an inherited workload, until that workload exits.
-func (c Changes) workloadProblems() (list []problem.Problem) {
-	was, now := c.Previous, c.Now
-	check := func(setting, from, to, effect string, affected func(store.Attachment) bool) {
-		if from == to {
-			return
-		}
-		var ids []string
-		for _, att := range c.Inherited {
-			if !att.IsHost() && affected(att) && c.Running(att) {
-				ids = append(ids, att.ID)
-			}
-		}
-		if len(ids) > 0 {
-			list = append(list, problem.SettingChanged.New(setting, "%s changed from %s to %s: %s %s", setting, from, to, andMore(ids[0], len(ids)), effect))
-		}
-	}
-	has := func(match func(netip.Prefix) bool) func(store.Attachment) bool {
-		return func(att store.Attachment) bool { return slices.ContainsFunc(att.Addresses, match) }
-	}
-	const apart = "may not reach new workloads"
-	if was.Range != now.Range {
-		check("address range", prefixText(was.Range, "none"), prefixText(now.Range, "none"), "may have an address that is allocated again",
-			has(func(p netip.Prefix) bool { return was.Range.Contains(p.Addr()) && !now.Range.Contains(p.Addr()) }))
-	} else {
-		check("default subnet", was.DefaultSubnet.String(), now.DefaultSubnet.String(), apart,
-			has(func(p netip.Prefix) bool { return p.Masked() == was.DefaultSubnet }))
-	}
-	switch {
-	case !was.IPv6:
-	case !now.IPv6:
-		check("IPv6", "on", "off", apart+" or the host via IPv6", has(func(p netip.Prefix) bool { return p.Addr().Is6() }))
-	case was.Range6 != now.Range6:
-		check("IPv6 range", prefixText(was.Range6, "automatic"), prefixText(now.Range6, "automatic"), apart+" via IPv6",
-			has(func(p netip.Prefix) bool { return p.Addr().Is6() && !now.Range6.Contains(p.Addr()) }))
-	default:
-		check("IPv6 default subnet", was.Subnet6.String(), now.Subnet6.String(), apart+" via IPv6",
-			has(func(p netip.Prefix) bool { return p.Masked() == was.Subnet6 }))
-	}
-	if was.Domain != "" {
-		all := func(store.Attachment) bool { return true }
-		check("DNS domain", was.Domain, orOff(now.Domain), "can no longer resolve names in the old domain", all)
-		if listen, err := netip.ParseAddrPort(now.Resolver); err == nil && !(listen.Addr().IsUnspecified() && listen.Port() == 53) {
-			check("DNS listen address", cmp.Or(was.Resolver, "the default"), now.Resolver, "may have lost the name server", all)
-		}
-	}
-	if was.Expose {
-		check("exposure of the host", "on", onOff(now.Expose), "may have lost the gateway and the name server",
-			func(att store.Attachment) bool { return att.Network == "" })
 	}
 	return list
 }
