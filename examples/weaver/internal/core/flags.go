@@ -53,7 +53,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 		c.Password = []byte(cmp.Or(*password, os.Getenv(PasswordVariable)))
 		return nil
 	})
-	userinput.Var(s, &c.MinSecurity, "min-security", string(mesh.SecurityLegacy), "weakest handshake to accept if there is a password: none, legacy (admits older peers) or pake; none also lets a host that had a password start without it", c.parseMinSecurity)
+	userinput.Var(s, &c.MinSecurity, "min-security", string(mesh.SecurityLegacy), "weakest handshake to accept if there is a password: none, legacy (admits older peers) or pake; none also lets a host with containers that had a password start without it", c.parseMinSecurity)
 	userinput.ListVar(s, &c.TrustedSubnets, "trusted-subnets", "underlay subnets in which container traffic is sent unencrypted", input.Network)
 	s.BoolVar(&c.Resume, "resume", false, "connect to the peers of the previous run, including changes made by connect and forget")
 	s.StringVar(&c.LaunchID, "launch-id", "", "a new value discards the changes made by connect and forget")

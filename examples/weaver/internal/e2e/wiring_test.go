@@ -156,14 +156,18 @@ func TestResetWhileRunning(t *testing.T) {
 	require.False(t, slices.Contains(h.devices(), "weave"))
 }
 
-func TestResetForgetsPassword(t *testing.T) {
+// TestLostPassword checks that only a host with containers refuses to start without its password.
+func TestLostPassword(t *testing.T) {
 	t.Parallel()
 	h := newServer(t)
-	end(t, h.start("--mode", "bridge", "--password", randomPassword), syscall.SIGTERM)
+	encrypted := h.start("--mode", "bridge", "--password", randomPassword)
+	h.attach(api.AttachRequest{NetNS: h.container("c1").Path(), ID: "c1"})
+	end(t, encrypted, syscall.SIGTERM)
 	h.fails("the previous run had a password", "--mode", "bridge")
 	require.Regexp(t, "failed +security +the previous run had a password", h.checked())
 	h.reset()
 	h.start("--mode", "bridge")
+	require.True(t, hasProblem(h, "protection-reduced"))
 }
 
 // TestResetWithoutFiles: an operator who starts over deletes the files first, and then resets. The container can be attached again.

@@ -87,7 +87,7 @@ func Reset(c Config) error {
 	if err := core.Reset(c.Config); err != nil {
 		return err
 	}
-	return errors.Join(kubernetes.RemovePolicies(c.Bridge), flowlog.Reset(c.Bridge), security.Reset(c.Config), docker.Reset(c.Docker, c.Config))
+	return errors.Join(kubernetes.RemovePolicies(c.Bridge), flowlog.Reset(c.Bridge), docker.Reset(c.Docker, c.Config))
 }
 
 // Downgrade prepares this host for Weave Net and removes the network policies; see [weavenet.Downgrade].

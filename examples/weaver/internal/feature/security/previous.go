@@ -28,30 +28,33 @@ var errPasswordLost = errors.New("the previous run had a password, and this run 
 // Prepare implements [core.Preparer]. It refuses to start without the password that the previous run required.
 func (f *Feature) Prepare(s *core.Startup) error {
 	s.State.Get(protectionKey, &f.previous)
-	return f.previous.admit(s.Config)
+	return checkPassword(s.Config, s.State)
 }
 
-// admit returns an error if a run with the configuration c must not follow a run with the protection p.
-func (p protection) admit(c core.Config) error {
-	if p.PasswordRequired && len(c.Password) == 0 && c.MinSecurity != mesh.SecurityNone {
-		return errPasswordLost
+// checkPassword returns errPasswordLost if workloads would lose their encryption. The stored workloads count even
+// if they have exited, because they usually return after a reboot. A host without workloads starts, and the node
+// reports the change.
+func checkPassword(c core.Config, state core.State) error {
+	var previous protection
+	if state.Get(protectionKey, &previous); !previous.PasswordRequired || len(c.Password) > 0 || c.MinSecurity == mesh.SecurityNone {
+		return nil
+	}
+	if workloads, err := state.Addresses(); err != nil || len(workloads) == 0 {
+		return err
+	}
+	return errPasswordLost
+}
+
+// CheckPrevious returns the error with which [Feature.Prepare] would refuse a start. It returns nil if the daemon
+// is running, or if the state file cannot be read.
+func CheckPrevious(c core.Config) error {
+	if len(c.Password) > 0 || !c.HasStore() || c.IsRunning() {
+		return nil
+	}
+	if err := core.Handover(c, func(s core.State) error { return checkPassword(c, s) }); errors.Is(err, errPasswordLost) {
+		return err
 	}
 	return nil
-}
-
-// CheckPrevious returns the error with which [Feature.Prepare] would refuse a start. It returns nil if the state
-// file cannot be read, for example because the daemon is running.
-func CheckPrevious(c core.Config) error {
-	var previous protection
-	if len(c.Password) == 0 && c.HasStore() && !c.IsRunning() { // the lock of a running daemon would cause a wait
-		_ = core.Handover(c, func(s core.State) error { s.Get(protectionKey, &previous); return nil })
-	}
-	return previous.admit(c)
-}
-
-// Reset forgets the protection of the previous run, so that the next run may have other settings.
-func Reset(c core.Config) error {
-	return core.Handover(c, func(s core.State) error { return s.Set(protectionKey, protection{}) })
 }
 
 // recordProtection stores the protection of this run, and reports the protection that it lacks.
