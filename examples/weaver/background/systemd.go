@@ -45,7 +45,7 @@ func (u unit) text(program string, restart bool) string {
 [Unit]
 Description=Overweave container network
 Documentation=https://github.com/overweave/overweave
-After=network.target
+After=network.target nss-lookup.target
 Before=docker.service podman-restart.service nomad.service
 StartLimitIntervalSec=0
 

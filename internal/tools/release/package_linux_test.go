@@ -106,3 +106,16 @@ func TestUnitKeepsDevicesAndHomes(t *testing.T) {
 		}
 	}
 }
+
+func TestUnitStartsAfterResolver(t *testing.T) {
+	unit, err := installed.ReadFile("files/weaver.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(unit)) {
+		if strings.HasPrefix(line, "After=") && strings.Contains(line, "nss-lookup.target") {
+			return
+		}
+	}
+	t.Error("the unit is not ordered after nss-lookup.target, so the daemon may take the address of the host's resolver")
+}
