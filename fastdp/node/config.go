@@ -94,7 +94,8 @@ type Settings struct {
 	Resolver dnsserver.Config
 	// ResolverAddr is the listen address of the DNS server, such as "0.0.0.0:53". If it is empty, the server binds
 	// port 53 of each IPv4 address of the host and of each address on the overlay, except where another name
-	// server runs. The value "bridges" limits the server to the overlay and to Docker's default bridge.
+	// server runs. The value "bridges" limits the server to the overlay and to Docker's default bridge. That is
+	// also the default on a host with its own resolver on a loopback address, such as systemd-resolved.
 	ResolverAddr string
 	// NoDNS disables names and the DNS server.
 	NoDNS bool

@@ -108,7 +108,8 @@ func checkPorts(_ context.Context, c *Config) (list []Result) {
 	return list
 }
 
-// eachAddress is the value of Config.DNSListen for a daemon that binds the host's addresses one by one.
+// eachAddress is the value of Config.DNSListen for the default. The daemon then binds the host's addresses one by
+// one, or only the bridges' addresses if the host has its own resolver. Either way it needs port 53 only on the overlay.
 const eachAddress = ":53"
 
 // canBindNewAddress reports whether port 53 will be free on the host's future address on the overlay. A server

@@ -18,6 +18,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/probe"
 	"github.com/overweave/overweave/examples/weaver/internal/stall"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 const (
@@ -40,7 +41,11 @@ func checkResolver(ctx context.Context, c *Config) []Result {
 			servers = append(servers, netip.AddrPortFrom(addr, 53))
 		}
 	}
-	return checkServers(ctx, c, servers, c.DNSListen)
+	own := c.DNSListen
+	if own == eachAddress && overlayip.HasSystemResolver() {
+		own = overlayip.ResolverOnBridges
+	}
+	return checkServers(ctx, c, servers, own)
 }
 
 func checkServers(ctx context.Context, c *Config, servers []netip.AddrPort, own string) []Result {
@@ -66,7 +71,7 @@ func checkServers(ctx context.Context, c *Config, servers []netip.AddrPort, own 
 // isOwn reports whether packets to s reach a socket on this host that listens at the given address.
 func isOwn(s netip.AddrPort, listen string) bool {
 	if listen == eachAddress { // the daemon takes the address if this host has it and no other server does
-		return s.Addr().Is4() && s.Port() == 53 && isOwn(s, "0.0.0.0:53") && tryPort("udp4", s.String()) == nil
+		return s.Addr().Is4() && s.Port() == 53 && !overlayip.IsResolvedStub(s.Addr()) && isOwn(s, "0.0.0.0:53") && tryPort("udp4", s.String()) == nil
 	}
 	own, err := netip.ParseAddrPort(listen)
 	if err != nil || own.Port() != s.Port() {

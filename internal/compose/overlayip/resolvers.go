@@ -2,8 +2,11 @@ package overlayip
 
 import (
 	"context"
+	"encoding/binary"
+	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 
@@ -68,6 +71,31 @@ func LookupTarget(ctx context.Context, target string, ipv6 bool) []netip.Addr {
 // Resolvers returns the name servers of the host and of systemd-resolved, and those in the file other.
 func Resolvers(other string) []netip.Addr {
 	return ResolversIn("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", other)
+}
+
+// IsResolvedStub reports whether an address belongs to systemd-resolved, which turns its stub resolver off if
+// another program holds the address.
+func IsResolvedStub(addr netip.Addr) bool {
+	return addr == netip.AddrFrom4([4]byte{127, 0, 0, 53}) || addr == netip.AddrFrom4([4]byte{127, 0, 0, 54})
+}
+
+// HasSystemResolver reports whether another program listens on port 53 of an IPv4 loopback address, or
+// /etc/resolv.conf says that systemd-resolved will. The DNS server's default is then ResolverOnBridges.
+func HasSystemResolver() bool {
+	sockets, _ := os.ReadFile("/proc/thread-self/net/udp") // only Linux has the file
+	return slices.ContainsFunc(ResolversIn("/etc/resolv.conf"), IsResolvedStub) || listsLoopbackResolver(string(sockets))
+}
+
+// listsLoopbackResolver reports whether a table in the format of /proc/net/udp has a socket on port 53 of a loopback address.
+func listsLoopbackResolver(table string) bool {
+	for line := range strings.Lines(table) {
+		var slot, addr, port uint32
+		if _, err := fmt.Sscanf(line, "%d: %X:%X", &slot, &addr, &port); err == nil && port == ResolverPort &&
+			net.IP(binary.NativeEndian.AppendUint32(nil, addr)).IsLoopback() {
+			return true
+		}
+	}
+	return false
 }
 
 // ResolversIn returns the name servers in files that have the format of resolv.conf.

@@ -91,7 +91,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 
 	s.BoolVar(&c.NoDNS, "no-dns", false, "disable the DNS server")
 	userinput.Var(s, &c.DNSDomain, "dns-domain", "weave.local.", "DNS domain of containers", input.Domain)
-	userinput.Var(s, &c.DNSListen, "dns-listen-address", "", "listen address of the DNS server, or 'bridges' for only the overlay and docker0; by default, port 53 of each address of the host that no other name server uses", parseDNSListen)
+	userinput.Var(s, &c.DNSListen, "dns-listen-address", "", "listen address of the DNS server, or 'bridges' for only the overlay and docker0; by default, port 53 of each address of the host that no other name server uses, or 'bridges' if the host has its own resolver", parseDNSListen)
 	dnsTTL := s.Int("dns-ttl", 1, "TTL of DNS answers in seconds")
 	dnsCache := s.Int("dns-cache-size", 10000, "number of upstream responses that the DNS server caches; 0 disables the cache")
 	s.DurationVar(&c.DNSForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to upstream name servers")

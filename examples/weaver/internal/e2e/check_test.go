@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -29,7 +30,7 @@ import (
 func (h *host) runCheck(flags ...string) (list []check.Result) {
 	h.t.Helper()
 	var stdout, stderr strings.Builder
-	cmd := h.Command(h.t.Context(), weaverPath(h.t), append([]string{"check", "--json", "--timeout=40s", "--http-addr", h.socket()}, flags...)...)
+	cmd := h.Command(h.t.Context(), cmp.Or(h.program, weaverPath(h.t)), append([]string{"check", "--json", "--timeout=40s", "--http-addr", h.socket()}, flags...)...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	_ = cmd.Run() // the exit code is checked below
 	errs, code := stderr.String(), cmd.ProcessState.ExitCode()
@@ -94,7 +95,10 @@ func TestCheckBeforeLaunch(t *testing.T) {
 		}
 	}
 	resolver := func(address string) func(h, _ *host) error {
-		return func(*host, *host) error { return os.WriteFile(file, []byte("nameserver "+address+"\n"), 0o600) }
+		return func(h, _ *host) error {
+			h.setResolvConf("nameserver " + address + "\n")
+			return os.WriteFile(file, []byte("nameserver "+address+"\n"), 0o600)
+		}
 	}
 	for _, tt := range []struct {
 		name   string
@@ -164,6 +168,7 @@ func TestCheckBeforeLaunch(t *testing.T) {
 		{"peer behind a firewall", func(_, peer *host) error { peer.dropInput(false); return nil }, []string{"10.99.0.2"}, "10.99.0.2:6783 does not respond: the host is down, or a firewall"},
 		{"peer without a name", nil, []string{"nowhere.invalid"}, "cannot resolve nowhere.invalid:6783"},
 		{"name server is weaver itself", resolver("10.99.0.1"), []string{"--resolv-conf", file}, "10.99.0.1:53 is weaver's own DNS server"}, // two causes: the file, and the listen address
+		{"systemd-resolved is not running yet", resolver("127.0.0.53"), []string{"--resolv-conf", file}, "127.0.0.53:53 does not respond"},
 		{"name server is silent", resolver("10.99.0.9"), []string{"--resolv-conf", file}, "10.99.0.9:53 does not respond"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -1,8 +1,11 @@
 package e2e
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -24,6 +27,17 @@ func newDNSHost(t *testing.T) *host {
 	return h
 }
 
+// setResolvConf sets the contents of /etc/resolv.conf for the host's daemons and checks. The machine's own file
+// would otherwise decide on which addresses the DNS server listens.
+func (h *host) setResolvConf(text string) {
+	file := filepath.Join(h.dir, "etc-resolv.conf")
+	require.NoError(h.t, os.WriteFile(file, []byte(text), 0o644))
+	h.program = filepath.Join(h.dir, "weaver")
+	script := fmt.Sprintf(`#!/bin/sh
+		exec unshare --mount sh -ec '[ ! -e /etc/resolv.conf ] || mount -n --bind %s /etc/resolv.conf; exec "$@"' sh %q "$@"`, file, weaverPath(h.t))
+	require.NoError(h.t, os.WriteFile(h.program, []byte(script), 0o755))
+}
+
 func hasProblem(h *host, code problem.Code) bool {
 	return slices.ContainsFunc(h.report().Problems, func(p problem.Problem) bool { return p.Code == code })
 }
@@ -41,11 +55,10 @@ func TestDNSFollowsAddresses(t *testing.T) {
 		addAddress(t, h.Namespace, "lo", netip.MustParseAddr(addr), 32)
 	}
 	addBridge("virbr0", "192.168.122.1")
-	for _, addr := range []string{"127.0.0.53:53", "192.0.2.2:53"} {
-		other, err := h.ListenPacket("udp4", addr)
-		require.NoError(t, err)
-		defer other.Close()
-	}
+	h.setResolvConf("")
+	other, err := h.ListenPacket("udp4", "192.0.2.2:53")
+	require.NoError(t, err)
+	defer other.Close()
 	h.start("--expose", "--ipv6")
 	resolves := func(from *lab.Namespace, server netip.Addr, name string) bool {
 		r := askDNS(t.Context(), from, netip.AddrPortFrom(server, 53).String(), name, dns.TypeA)
@@ -62,7 +75,7 @@ func TestDNSFollowsAddresses(t *testing.T) {
 	waitFor(t, func() bool { return resolves(h.Namespace, att.Gateway6, "web.weave.local.") })
 	unnamed, _ := dns.ReverseAddr(att.Resolver.String())
 	require.Equal(t, dns.RcodeNameError, askDNS(t.Context(), c, att.Resolver.String()+":53", unnamed, dns.TypePTR).Rcode)
-	_, err := h.client().CreateNetwork(t.Context(), network.Network{Name: "shop"})
+	_, err = h.client().CreateNetwork(t.Context(), network.Network{Name: "shop"})
 	require.NoError(t, err)
 	named := h.attach(api.AttachRequest{NetNS: member.Path(), Network: "shop", Names: []string{"db"}, Resolver: true})
 	require.True(t, resolves(member, named.Resolver, "db.weave.local."))
@@ -86,6 +99,37 @@ func TestDNSFollowsAddresses(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, late.Close())
 	require.False(t, hasProblem(h, problem.DNSNotListening))
+}
+
+// TestDNSBesideSystemResolver checks that the daemon leaves port 53 of the host's addresses to other programs.
+func TestDNSBesideSystemResolver(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ resolvConf, running string }{
+		"running":        {running: "127.0.2.1:53"},
+		"starting later": {resolvConf: "nameserver 127.0.0.53\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newDNSHost(t)
+			h.setResolvConf(c.resolvConf)
+			listen := func(addr string) {
+				conn, err := h.ListenPacket("udp4", addr)
+				require.NoError(t, err)
+				t.Cleanup(func() { conn.Close() })
+			}
+			addAddress(t, h.Namespace, "lo", netip.MustParseAddr("192.0.2.1"), 32)
+			if c.running != "" {
+				listen(c.running)
+			} else if _, err := os.Stat("/etc/resolv.conf"); err != nil {
+				t.Skip("no mount point:", err)
+			}
+			h.start("--expose")
+			att := h.attach(api.AttachRequest{NetNS: h.container("c1").Path(), Resolver: true})
+			for _, addr := range []string{"127.0.0.53:53", "127.0.0.1:53", "192.0.2.1:53"} {
+				listen(addr)
+			}
+			require.Equal(t, netip.AddrPortFrom(att.Resolver, 53).String(), h.report().DNS.Address)
+		})
+	}
 }
 
 // TestWildcardBesideSystemResolver checks that Weave Net's default value still works beside systemd-resolved.

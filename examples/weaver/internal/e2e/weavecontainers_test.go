@@ -155,7 +155,7 @@ func TestWeaveAddressOfTwoSubnets(t *testing.T) {
 func TestWeaveNames(t *testing.T) {
 	t.Parallel()
 	h := newCLIHost(t)
-	h.alone()
+	h.alone("--dns-listen-address=127.0.0.1:53") // the default depends on this machine's resolv.conf
 	h.run("c1", "SeeThree.weave.local")
 	h.run("c2", "outside.example.com")
 	h.output("attach", "10.2.1.1/24", "c1")

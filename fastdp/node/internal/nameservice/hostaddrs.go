@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 const (
@@ -32,8 +33,9 @@ var (
 // that another server holds by then is left to that server permanently, so that the server can restart.
 // hostAddrs does no I/O, and is not safe for concurrent use.
 type hostAddrs struct {
-	bridge    string // of the overlay
-	restarted bool   // the bridges that exist at the first update were there during the previous run
+	bridge    string       // of the overlay
+	restarted bool         // the bridges that exist at the first update were there during the previous run
+	resolvers []netip.Addr // the host's own name servers, which may be this server
 	list      []hostAddr
 	updated   bool
 }
@@ -58,7 +60,7 @@ func (h *hostAddrs) update(devices []machine.AddressedDevice, now time.Time) {
 		configured[a.device] = configured[a.device] || !now.Before(a.notBefore)
 	}
 	h.list = nil
-	for _, d := range devices {
+	for _, d := range withLoopback(devices, h.resolvers) {
 		if reservedDevices.MatchString(d.Name) || d.Owner != "" && d.Owner != h.bridge {
 			continue
 		}
@@ -67,12 +69,16 @@ func (h *hostAddrs) update(devices []machine.AddressedDevice, now time.Time) {
 			notBefore = now.Add(ownerHeadStart)
 		}
 		for _, p := range d.Addresses {
-			if !p.Addr().Is4() {
+			if !p.Addr().Is4() || overlayip.IsResolvedStub(p.Addr()) {
 				continue
 			}
 			a, known := previous[deviceAddr{d.Index, p.Addr()}]
 			if !known {
 				a = hostAddr{deviceAddr: deviceAddr{d.Index, p.Addr()}, notBefore: notBefore}
+				// At boot, the local resolver that resolv.conf names may still be starting.
+				if !h.updated && !h.restarted && a.addr.IsLoopback() && slices.Contains(h.resolvers, a.addr) {
+					a.notBefore = now.Add(ownerHeadStart)
+				}
 			}
 			h.list = append(h.list, a)
 		}

@@ -89,8 +89,19 @@ func TestAddressOfAnotherServer(t *testing.T) {
 }
 
 func TestLoopbackResolvers(t *testing.T) {
-	h, now := new(hostAddrs), time.Now()
-	resolvers := []netip.Addr{netip.MustParseAddr("127.0.0.53"), netip.MustParseAddr("192.0.2.53"), netip.IPv6Loopback()}
-	h.update(withLoopback([]machine.AddressedDevice{card("lo", 1, "127.0.0.1"), card("eth0", 2, "192.0.2.1")}, resolvers), now)
-	require.Equal(t, []string{"127.0.0.1", "127.0.0.53", "192.0.2.1"}, dueAt(h, now))
+	var resolvers []netip.Addr
+	for _, text := range []string{"127.0.0.53", "127.0.1.1", "192.0.2.1", "192.0.2.53", "::1"} {
+		resolvers = append(resolvers, netip.MustParseAddr(text))
+	}
+	devices, now := []machine.AddressedDevice{card("lo", 1, "127.0.0.1", "127.0.0.54"), card("eth0", 2, "192.0.2.1")}, time.Now()
+	all := []string{"127.0.0.1", "127.0.1.1", "192.0.2.1"}
+
+	booted := &hostAddrs{resolvers: resolvers}
+	booted.update(devices, now)
+	require.Equal(t, []string{"127.0.0.1", "192.0.2.1"}, dueAt(booted, now), "the host's resolver may still be starting")
+	require.Equal(t, all, dueAt(booted, now.Add(ownerHeadStart)))
+
+	restarted := &hostAddrs{resolvers: resolvers, restarted: true}
+	restarted.update(devices, now)
+	require.Equal(t, all, dueAt(restarted, now))
 }

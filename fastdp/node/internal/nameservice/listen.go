@@ -30,13 +30,12 @@ type listening struct {
 	running chan struct{}                    // closed when the server runs, and can therefore bind addresses
 	retry   *time.Timer                      // fires when Rebind is due although nothing has changed
 
-	mu        sync.Mutex
-	resolvers []netip.Addr // the host's own name servers, which may be this server
-	docker    []netip.Addr // of Docker's bridge
-	bridge    []netip.Addr // of our bridge, including addresses that were added by hand
-	host      hostAddrs
-	failed    map[netip.AddrPort]error
-	omitted   int // addresses beyond maxHostAddrs
+	mu      sync.Mutex
+	docker  []netip.Addr // of Docker's bridge
+	bridge  []netip.Addr // of our bridge, including addresses that were added by hand
+	host    hostAddrs
+	failed  map[netip.AddrPort]error
+	omitted int // addresses beyond maxHostAddrs
 }
 
 // followsAddresses reports whether the server binds addresses one by one, instead of a configured address.
@@ -46,6 +45,11 @@ func (n *Service) followsAddresses() bool {
 
 // listenDNS opens the sockets for the configured address, if there is one.
 func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
+	if n.cfg.Listen == "" && overlayip.HasSystemResolver() {
+		// The host's programs do not need this server then, and containers may publish port 53 on the host's addresses.
+		n.cfg.Log.Info("the host has its own resolver; listening for DNS queries only on Docker's bridge and the overlay")
+		n.cfg.Listen = overlayip.ResolverOnBridges
+	}
 	if n.followsAddresses() {
 		return nil, nil
 	}
@@ -74,8 +78,7 @@ func (n *Service) initListening() func() ([]netip.AddrPort, error) {
 	l.running = make(chan struct{})
 	l.retry = time.AfterFunc(bindRetry, func() { chans.Wake(n.changed) })
 	l.retry.Stop()
-	l.resolvers = overlayip.ResolversIn("/etc/resolv.conf")
-	l.host = hostAddrs{bridge: n.cfg.Bridge, restarted: n.cfg.Restarted}
+	l.host = hostAddrs{bridge: n.cfg.Bridge, restarted: n.cfg.Restarted, resolvers: overlayip.ResolversIn("/etc/resolv.conf")}
 	started := sync.OnceFunc(func() { close(l.running) })
 	return func() ([]netip.AddrPort, error) {
 		started()
@@ -101,7 +104,7 @@ func (n *Service) noteDevices(devices []machine.AddressedDevice) {
 		}
 	}
 	if n.cfg.Listen == "" {
-		l.host.update(withLoopback(devices, l.resolvers), time.Now())
+		l.host.update(devices, time.Now())
 	}
 }
 
