@@ -106,7 +106,9 @@ func testPodmanBesideBridge(t *testing.T, a *host, restart restarter) {
 	const publish = "podman run -d --network podman -p 10.0.0.1:53:53 -p 10.0.0.1:53:53/udp busybox nc -ll -p 53 -e echo published"
 	a.failsWith("already in use", publish)
 	restart(func() {
-		require.Contains(t, a.podman("exec clerk"+office), "192.0.2.80", "while the daemon is down")
+		for _, name := range []string{"clerk", "late"} { // the office's server must not get the overlay's names
+			a.failsWith("refused", "podman exec "+name+office)
+		}
 	}, "--dns-listen-address", "127.0.0.1:5353")
 	waitFor(t, func() bool { return hasProblem(a, "dns-relay-failed") })
 	restart(func() {}, "--dns-listen-address", "bridges")

@@ -4,14 +4,12 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"syscall"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -20,16 +18,12 @@ import (
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
-const (
-	// relayMark exempts the relay's own packets from interception. The kernel clears the mark when a
-	// packet leaves the namespace.
-	relayMark = 0x35
-	// queryTable is the routing table of routeQueries, and queryPriority puts its rule after the default table.
-	queryTable, queryPriority = 6753, 32853
-)
+// relayMark exempts the relay's own packets from interception. The kernel clears the mark when a
+// packet leaves the namespace.
+const relayMark = 0x35
 
 // openRelay starts a relay in a namespace. Its nftables table disappears when the relay is closed or the
-// process exits, so that the container's own servers get the queries while the daemon is down.
+// process exits, and the rules of setFallback then apply.
 func openRelay(ref namespace.Ref, rules rules, resolver netip.Addr) (_ *relay, err error) {
 	r := newRelay(rules, resolver)
 	defer func() {
@@ -106,19 +100,29 @@ func (r *relay) listen() (list []listener, err error) {
 // intercept redirects the queries that would leave the namespace. The chain runs before the chain that sends
 // queries to an exit gateway, which then applies to the relay's own queries.
 func intercept(ns *namespace.Handle, listeners []listener) (release func(), err error) {
-	const chain, loopbackIndex = "output", 1
-	number := func(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
+	const chain = "output"
 	return nft.Own(nftables.TableFamilyINet, "overweave-dns", ns.Fd(), func(b *nft.Batch) {
 		b.BaseChain(chain, nftables.ChainTypeNAT, nftables.ChainHookOutput, *nftables.ChainPriorityNATDest-2)
-		b.Rule(chain, nft.Mark.Is(number(relayMark)...), nft.Return())
-		b.Rule(chain, nft.Meta(expr.MetaKeyOIF, 4).Is(number(loopbackIndex)...), nft.Return())
+		exempt(b, chain)
 		for _, l := range listeners {
-			b.Rule(chain, nft.IPOf(l.addr.Addr()).Only(), nft.Protocol.Is(l.protocol), nft.DestinationPort.Is16(overlayip.ResolverPort), nft.Expr{
-				&expr.Immediate{Register: unix.NFT_REG_1, Data: binary.BigEndian.AppendUint16(nil, l.addr.Port())},
-				&expr.Redir{RegisterProtoMin: unix.NFT_REG_1},
-			})
+			b.Rule(chain, nft.IPOf(l.addr.Addr()).Only(), nft.Protocol.Is(l.protocol), nft.DestinationPort.Is16(overlayip.ResolverPort), redirect(l.addr.Port()))
 		}
 	})
+}
+
+// exempt makes a chain skip the relay's own queries, and the queries that stay within the namespace.
+func exempt(b *nft.Batch, chain string) {
+	const loopbackIndex = 1
+	b.Rule(chain, nft.Mark.Is(binary.NativeEndian.AppendUint32(nil, relayMark)...), nft.Return())
+	b.Rule(chain, leavesVia(loopbackIndex), nft.Return())
+}
+
+// redirect sends a packet to a port of the loopback address.
+func redirect(port uint16) nft.Expr {
+	return nft.Expr{
+		&expr.Immediate{Register: unix.NFT_REG_1, Data: binary.BigEndian.AppendUint16(nil, port)},
+		&expr.Redir{RegisterProtoMin: unix.NFT_REG_1},
+	}
 }
 
 func dialIn(ns *namespace.Handle) func(context.Context, string, netip.AddrPort) (net.Conn, error) {
@@ -133,39 +137,4 @@ func dialIn(ns *namespace.Handle) func(context.Context, string, netip.AddrPort) 
 		})
 		return conn, err
 	}
-}
-
-// routeQueries lets a container without a default route send DNS queries to any address. The kernel would
-// otherwise refuse a query for a server in resolv.conf before the relay can intercept it. The route has no
-// gateway, so it leads nowhere, and it disappears with the interface.
-func routeQueries(ref namespace.Ref, iface string) error {
-	ns, err := ref.Open()
-	if err != nil {
-		return err
-	}
-	defer ns.Close()
-	return ns.Do(func() error {
-		link, err := netlink.LinkByName(iface)
-		if err != nil {
-			return fmt.Errorf("route DNS queries via %s: %w", iface, err)
-		}
-		for _, unspecified := range []net.IP{net.IPv4zero.To4(), net.IPv6zero} {
-			index := link.Attrs().Index
-			route := &netlink.Route{LinkIndex: index, Priority: index, Table: queryTable, Dst: &net.IPNet{IP: unspecified, Mask: make(net.IPMask, len(unspecified))}}
-			rule := netlink.NewRule()
-			rule.Priority, rule.Table, rule.Family = queryPriority, queryTable, netlink.FAMILY_V4
-			rule.Dport = netlink.NewRulePortRange(overlayip.ResolverPort, overlayip.ResolverPort)
-			rule.Mask = new(uint32(relayMark)) // the relay's own queries fail at once
-			if len(unspecified) == net.IPv6len {
-				rule.Family = netlink.FAMILY_V6
-			}
-			if err = netlink.RouteReplace(route); err == nil {
-				err = netlink.RuleAdd(rule)
-			}
-			if err != nil && !errors.Is(err, unix.EEXIST) && rule.Family == netlink.FAMILY_V4 { // IPv6 may be disabled
-				return fmt.Errorf("route DNS queries via %s: %w", iface, err)
-			}
-		}
-		return nil
-	})
 }

@@ -5,11 +5,13 @@
 // although each server denies the other's names. The plugin therefore returns no server, and Podman writes
 // the resolv.conf that the container would have without the overlay. A relay in the container's namespace
 // intercepts the queries, sends those for the overlay's names to the daemon's DNS server, and passes the
-// other queries to their original destination.
+// other queries to their original destination. While there is no relay, persistent rules in the namespace send
+// all queries to the address of the daemon's server.
 package podmandns
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"net/netip"
@@ -27,6 +29,8 @@ import (
 
 const (
 	// label marks the workloads that depend on a relay, so that the next run starts their relays again.
+	// Its value is rules.hostServers in JSON, because a container's resolv.conf keeps listing those servers
+	// after the host has changed its own.
 	label = "overweave.dns-relay"
 	// sweepInterval is how often relays that have failed to start are retried, and abandoned relays are closed.
 	sweepInterval = 10 * time.Second
@@ -40,18 +44,24 @@ type Feature struct {
 	containers map[namespace.Identity]*container // nil after Run has returned
 	workloads  map[string]*container
 	failed     map[string]error // by the ID of a workload of the previous run
+	// former holds rules.hostServers of closed relays until their namespaces are gone. `podman network reload`
+	// replaces a workload and its labels, but not resolv.conf.
+	former map[namespace.Ref][]netip.Addr
 }
 
 // container is a network namespace with a relay. It may be in several of the overlay's networks.
 type container struct {
 	ns        namespace.Ref
 	relay     *relay
-	resolvers map[string]netip.Addr // the daemon's DNS server, by the ID of the workload
+	workloads map[string]node.Workload // by ID
 }
 
 // New returns the feature.
 func New() *Feature {
-	return &Feature{containers: map[namespace.Identity]*container{}, workloads: map[string]*container{}, failed: map[string]error{}}
+	return &Feature{
+		containers: map[namespace.Identity]*container{}, workloads: map[string]*container{},
+		failed: map[string]error{}, former: map[namespace.Ref][]netip.Addr{},
+	}
 }
 
 // Name implements [core.Feature].
@@ -68,8 +78,13 @@ func (f *Feature) Init(s *core.Services) error {
 // enable starts the relay for a workload. The plugin calls it after it has attached the workload.
 func (f *Feature) enable(ctx context.Context, id string) (struct{}, error) {
 	err := f.core.Node.Update(ctx, id, func(w *node.Workload) error {
-		w.Labels[label] = "true"
-		return f.add(*w)
+		r, err := f.add(*w, hostServers())
+		if err != nil {
+			return err
+		}
+		value, err := json.Marshal(r.rules.hostServers)
+		w.Labels[label] = string(value)
+		return err
 	})
 	if err != nil {
 		f.remove(id)
@@ -100,7 +115,11 @@ func (f *Feature) restore(w node.Workload) {
 		f.remove(w.ID)
 		return
 	}
-	err := f.add(w)
+	var servers []netip.Addr
+	if json.Unmarshal([]byte(w.Labels[label]), &servers) != nil {
+		servers = hostServers()
+	}
+	_, err := f.add(w, servers)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.failed[w.ID] = err; err == nil {
@@ -111,6 +130,7 @@ func (f *Feature) restore(w node.Workload) {
 func (f *Feature) sweep() {
 	f.mu.Lock()
 	failed, workloads := slices.Collect(maps.Keys(f.failed)), maps.Clone(f.workloads)
+	maps.DeleteFunc(f.former, func(ns namespace.Ref, _ []netip.Addr) bool { return ns.Gone() })
 	f.mu.Unlock()
 	for _, id := range failed {
 		w, _ := f.core.Node.Workload(id) // restore forgets an unknown workload
@@ -124,40 +144,39 @@ func (f *Feature) sweep() {
 	}
 }
 
-// add starts the relay in the namespace of a workload, unless it is running.
-func (f *Feature) add(w node.Workload) error {
+// add returns the relay in the namespace of a workload, and starts the relay unless it is running. The first
+// relay of a namespace takes servers as its rules.hostServers.
+func (f *Feature) add(w node.Workload, servers []netip.Addr) (*relay, error) {
 	if !w.Resolver.IsValid() {
-		return errors.New("the DNS server does not listen on port 53 in the container's network")
+		return nil, errors.New("the DNS server does not listen on port 53 in the container's network")
 	}
 	ns, err := namespace.Identify(w.NetNS)
 	if err != nil {
-		return err
-	}
-	if !w.Gateway.IsValid() {
-		if err := routeQueries(ns, w.Interface); err != nil {
-			return err
-		}
+		return nil, err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.containers == nil {
-		return errors.New("the daemon is stopping")
+		return nil, errors.New("the daemon is stopping")
 	}
 	c := f.containers[ns.Identity]
 	if old := f.workloads[w.ID]; old != nil && old != c { // the container has restarted without being detached
 		f.leave(old, w.ID)
 	}
 	if c == nil {
-		c = &container{ns: ns, resolvers: map[string]netip.Addr{}}
-		rules := rules{domain: f.core.Names.Domain(), inRange: f.inRange, hostServers: hostServers()}
+		c = &container{ns: ns, workloads: map[string]node.Workload{}}
+		if former, ok := f.former[ns]; ok {
+			servers = former
+		}
+		rules := rules{domain: f.core.Names.Domain(), inRange: f.inRange, hostServers: servers}
 		if c.relay, err = openRelay(ns, rules, w.Resolver); err != nil {
-			return err
+			return nil, err
 		}
 		f.containers[ns.Identity] = c
 	}
-	c.resolvers[w.ID], f.workloads[w.ID] = w.Resolver, c
+	c.workloads[w.ID], f.workloads[w.ID] = w, c
 	c.relay.resolver.Store(&w.Resolver)
-	return nil
+	return c.relay, setFallback(ns, slices.Collect(maps.Values(c.workloads)))
 }
 
 func (f *Feature) inRange(addr netip.Addr) bool {
@@ -185,20 +204,22 @@ func (f *Feature) removeFrom(c *container, id string) {
 // leave removes a workload from a container, and closes the relay after the last workload. The caller must hold f.mu.
 func (f *Feature) leave(c *container, id string) {
 	delete(f.workloads, id)
-	delete(c.resolvers, id)
-	for _, remaining := range c.resolvers { // the server answers for all of the container's networks at each address
-		c.relay.resolver.Store(&remaining)
+	delete(c.workloads, id)
+	for _, remaining := range c.workloads { // the server answers for all of the container's networks at each address
+		c.relay.resolver.Store(&remaining.Resolver)
 		return
 	}
+	_ = removeFallback(c.ns) // the namespace may be gone, and the rules have no effect without our interfaces
 	c.relay.close()
 	delete(f.containers, c.ns.Identity)
+	f.former[c.ns] = c.relay.rules.hostServers
 }
 
 func (f *Feature) problems() (list []problem.Problem) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(f.failed)) {
-		list = append(list, problems.NoDNSRelay.New(id, "%s cannot resolve the overlay's names: %v", id, f.failed[id]))
+		list = append(list, problems.NoDNSRelay.New(id, "%s cannot resolve names: %v", id, f.failed[id]))
 	}
 	return list
 }
