@@ -55,6 +55,9 @@ func Dump(netNS int, f func(page []Entry)) error {
 func read(conn *netlink.Conn, query netlink.Message, buf []byte, f func(page []Entry) error) error {
 	raw, err := conn.SyscallConn()
 	if err == nil {
+		err = conn.SetDeadline(time.Now().Add(timeout)) // the deadline of an earlier request may have passed
+	}
+	if err == nil {
 		_, err = conn.Send(query)
 	}
 	var page []Entry
