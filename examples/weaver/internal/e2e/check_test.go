@@ -262,7 +262,7 @@ func TestCheckDaemon(t *testing.T) {
 	})
 	waitFor(t, func() bool {
 		got = other.checked()
-		return strings.Contains(got, "ring conflict") && strings.Contains(got, "10.32.0.0/12")
+		return strings.Contains(got, "the address range is 10.48.0.0/16 here and 10.32.0.0/12 on host")
 	})
 }
 
