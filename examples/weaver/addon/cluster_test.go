@@ -191,7 +191,7 @@ spec: {selector: {name: a1}, clusterIP: 10.96.0.81, type: NodePort, ports: [{por
 // withoutClusterPolicies removes the permission that earlier manifests lack.
 const withoutClusterPolicies = `[{"op":"test","path":"/rules/2/resources/0","value":"clusternetworkpolicies"},{"op":"remove","path":"/rules/2"}]`
 
-// old is a DaemonSet as Weave Net 2.8 has it, with another image.
+// old is a DaemonSet as Weave Net 2.8 has it, with another image and with the cluster's password.
 const old = `apiVersion: apps/v1
 kind: DaemonSet
 metadata: # as if Helm had installed it, so that "helm uninstall" removes it
@@ -222,6 +222,7 @@ spec:
         env:
         - {name: INIT_CONTAINER, value: "true"}
         - {name: HOSTNAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        - {name: WEAVE_PASSWORD, valueFrom: {secretKeyRef: {name: weave-passwd, key: weave-passwd}}}
         readinessProbe: {httpGet: {host: 127.0.0.1, path: /status, port: 6784}}
         securityContext: {privileged: true}
         volumeMounts: [{name: weavedb, mountPath: /weavedb}, {name: machine-id, mountPath: /host/etc/machine-id, readOnly: true}]
