@@ -102,11 +102,17 @@ func listsLoopbackResolver(table string) bool {
 func ResolversIn(paths ...string) (list []netip.Addr) {
 	for _, path := range paths {
 		text, _ := textfile.ReadRegular(path, maxResolvConf) // any of the files may be missing
-		for line := range strings.Lines(string(text)) {
-			if words := strings.Fields(line); len(words) >= 2 && words[0] == "nameserver" {
-				if addr, err := netip.ParseAddr(words[1]); err == nil {
-					list = append(list, addr.Unmap())
-				}
+		list = append(list, ParseResolvers(text)...)
+	}
+	return list
+}
+
+// ParseResolvers returns the name servers in the text of a resolv.conf file.
+func ParseResolvers(text []byte) (list []netip.Addr) {
+	for line := range strings.Lines(string(text)) {
+		if words := strings.Fields(line); len(words) >= 2 && words[0] == "nameserver" {
+			if addr, err := netip.ParseAddr(words[1]); err == nil {
+				list = append(list, addr.Unmap())
 			}
 		}
 	}

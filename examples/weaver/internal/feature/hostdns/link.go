@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-)
 
-const dnsPort = 53
+	"github.com/overweave/overweave/internal/compose/overlayip"
+)
 
 // A link holds the settings that systemd-resolved should have for one interface.
 type link struct {
@@ -25,7 +25,7 @@ func routingDomain(domain string) string { return strings.ToLower(strings.TrimSu
 func serverAddr(listen string, own []netip.Prefix) netip.AddrPort {
 	addr, err := netip.ParseAddrPort(listen)
 	if err != nil {
-		addr = netip.AddrPortFrom(netip.IPv4Unspecified(), dnsPort)
+		addr = netip.AddrPortFrom(netip.IPv4Unspecified(), overlayip.ResolverPort)
 	}
 	if !addr.Addr().IsUnspecified() {
 		return addr

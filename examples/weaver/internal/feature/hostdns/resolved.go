@@ -9,6 +9,8 @@ import (
 
 	"github.com/godbus/dbus/v5"
 	"github.com/miekg/dns"
+
+	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
 // The names and types in this file are specified in org.freedesktop.resolve1(5).
@@ -55,7 +57,7 @@ func (l link) settings() []setting {
 	if l.server.Addr().Is6() {
 		server.Family = afInet6
 	}
-	if l.server.Port() != dnsPort {
+	if l.server.Port() != overlayip.ResolverPort {
 		server.Port = l.server.Port()
 	}
 	var domains []busDomain
