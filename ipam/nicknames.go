@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/paxos"
-	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -54,7 +53,7 @@ func (st *state) find(text string) (name peer.Name, ok bool, err error) {
 		return found[0], true, nil
 	}
 	if n, err := peer.Parse(text); err == nil {
-		return n, slices.Contains(st.ring.Owners(), n) || st.disputes.HasRival(n) || st.overlaps.Owns(n), nil
+		return n, st.ring.HasOwner(n) || st.disputes.HasRival(n) || st.overlaps.Owns(n), nil
 	}
 	return 0, false, nil
 }
@@ -65,16 +64,11 @@ func (st *state) learnNicknames(nicknames map[peer.Name]string) {
 		if n == st.self || len(st.nicknames) >= paxos.MaxVoters {
 			continue
 		}
-		if st.nicknames[n] != nick && st.ownsRange(n) {
+		if st.nicknames[n] != nick && st.ring.HasOwner(n) {
 			st.dirty.state = true
 		}
 		st.nicknames[n] = nick
 	}
-}
-
-// ownsRange reports whether p owns a range in our ring.
-func (st *state) ownsRange(p peer.Name) bool {
-	return slices.ContainsFunc(st.ring.Tokens, func(t ring.Token) bool { return t.Peer == p })
 }
 
 // ownerNicknames returns the nicknames of the other owners of our ring, which are stored with the ring.
@@ -114,7 +108,7 @@ func (st *state) dropDeparted(s wire.State) {
 // call examines all peers, which is too slow to repeat for each of a thousand peers that leave together.
 func (st *state) forgetPeer(p peer.Name) {
 	_, named := st.nicknames[p]
-	if (named || st.liveness.Supports(p)) && !st.ownsRange(p) {
+	if (named || st.liveness.Supports(p)) && !st.ring.HasOwner(p) {
 		st.forgetNicknames()
 	}
 }

@@ -69,9 +69,7 @@ func (o *Overlaps) Gone(p peer.Name) { delete(o.heard, p) }
 
 // Owns reports whether p owns a range in an overlapping ring.
 func (o *Overlaps) Owns(p peer.Name) bool {
-	return slices.ContainsFunc(o.rings, func(r *ring.Ring) bool {
-		return slices.ContainsFunc(r.Tokens, func(t ring.Token) bool { return t.Peer == p })
-	})
+	return slices.ContainsFunc(o.rings, func(r *ring.Ring) bool { return r.HasOwner(p) })
 }
 
 // Remove transfers the ranges of a dead owner to self. Other peers learn of the removal when they merge our

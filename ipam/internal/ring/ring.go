@@ -266,6 +266,11 @@ func (r *Ring) SoleOwner() (p peer.Name, ok bool) {
 	return r.Seeds[0], true
 }
 
+// HasOwner reports whether p owns a range.
+func (r *Ring) HasOwner(p peer.Name) bool {
+	return slices.ContainsFunc(r.Tokens, func(t Token) bool { return t.Peer == p })
+}
+
 // InUse reports whether any owner has reported that an address is in use.
 func (r *Ring) InUse() bool {
 	return slices.ContainsFunc(r.Ranges(), func(p OwnedRange) bool { return p.Free < p.Size().Uint64() })
