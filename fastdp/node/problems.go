@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/problem"
@@ -15,7 +16,7 @@ import (
 
 // problems returns the problems of all parts of the node, and the problems that hooks add. firewallWarnings
 // are the obstacles that are not known to affect a workload.
-func (n *Node) problems(st *Status, attachments []store.Attachment, firewallWarnings []string) []problem.Problem {
+func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflicts []attach.RouteConflict, firewallWarnings []string) []problem.Problem {
 	s := &diagnose.Snapshot{
 		Mesh: st.Mesh, PortMapping: st.PortMapping, Datapath: st.Datapath, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: st.AddressTrouble, IPv6Off: st.IPv6Off,
@@ -34,6 +35,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, firewallWarn
 		n.changes.Problems(st.Mesh, st.IPAM), n.announced.Problems(),
 		n.shortcutProblems(st),
 		n.routeProblems(st),
+		unusedRoutes(routeConflicts),
 		missingExits(st.Routes, attachments),
 		n.attachments.Names.Problems(),
 		n.dns.Problems(),

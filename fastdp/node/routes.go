@@ -166,14 +166,6 @@ func sharesLAN(m mesh.Status, g network.Gateway, lan netip.Prefix) bool {
 	})
 }
 
-// describeRouteConflicts returns the value of [Status.RouteConflicts].
-func (n *Node) describeRouteConflicts(st *Status) (list []string) {
-	for _, c := range n.routeConflicts(st) {
-		list = append(list, c.Workload+": "+c.Text)
-	}
-	return list
-}
-
 func (n *Node) routeProblems(st *Status) (list []problem.Problem) {
 	for _, r := range st.Routes {
 		if !r.Via.IsValid() {
@@ -191,7 +183,7 @@ func (n *Node) routeProblems(st *Status) (list []problem.Problem) {
 			}
 		}
 	}
-	return append(list, unusedRoutes(n.routeConflicts(st))...)
+	return list
 }
 
 // missingExits returns a problem for each workload that asks for an exit gateway in a network without one.

@@ -85,12 +85,14 @@ func (n *Node) Status() Status {
 	for _, c := range n.attachments.Extras.Conflicts() {
 		st.Conflicts = append(st.Conflicts, Conflict(c))
 	}
-	if st.Routes = e.Networks.Routes(); len(st.Routes) > 0 {
-		st.RouteConflicts = n.describeRouteConflicts(&st)
+	st.Routes = e.Networks.Routes()
+	routeConflicts := n.routeConflicts(&st)
+	for _, c := range routeConflicts {
+		st.RouteConflicts = append(st.RouteConflicts, c.Workload+": "+c.Text)
 	}
 	attachments := n.attachments.List()
 	firewallWarnings := n.inspectHost(&st, attachments)
-	st.ProblemDetails = n.problems(&st, attachments, firewallWarnings)
+	st.ProblemDetails = n.problems(&st, attachments, routeConflicts, firewallWarnings)
 	for _, p := range st.ProblemDetails {
 		if p.Warning {
 			st.Warnings = append(st.Warnings, p.Text)

@@ -4,6 +4,7 @@ package diagnose
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -46,7 +47,7 @@ type Workload struct {
 
 // Problems returns the problems of a host, except for conflicts between two owners and problems with routes.
 func (s *Snapshot) Problems() []problem.Problem {
-	return slices.Concat(s.peers(), s.host(), s.addresses(), NetworkProblems(s.Networks), s.sharedSubnets())
+	return slices.Concat(s.peers(), s.host(), s.addresses(), networkProblems(s.Networks), s.sharedSubnets())
 }
 
 // Each returns a problem without a subject for each text that is not empty.
@@ -57,6 +58,14 @@ func Each(newProblem func(subject, format string, args ...any) problem.Problem, 
 		}
 	}
 	return list
+}
+
+// AndMore names the first of count things.
+func AndMore(first string, count int) string {
+	if count == 1 {
+		return first
+	}
+	return fmt.Sprintf("%s and %d more", first, count-1)
 }
 
 func (s *Snapshot) host() []problem.Problem {

@@ -10,8 +10,8 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
-// NetworkProblems returns the conflicts between named networks, and the hosts that do not isolate them. s may be nil.
-func NetworkProblems(s *network.Status) (list []problem.Problem) {
+// networkProblems returns the conflicts between named networks, and the hosts that do not isolate them. s may be nil.
+func networkProblems(s *network.Status) (list []problem.Problem) {
 	if s == nil {
 		return nil
 	}

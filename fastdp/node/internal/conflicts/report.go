@@ -75,10 +75,7 @@ func ringConflicts(s *diagnose.Snapshot) (list []problem.Problem) {
 		}
 		first := hostName(s, hosts[0])
 		p := diagnose.Conflict(problem.RingConflict, s.IPAM.Range, self, first)
-		p.Text = fmt.Sprintf("the address range is %s here and %s on %s", s.IPAM.Range, other, first)
-		if len(hosts) > 1 {
-			p.Text += fmt.Sprintf(" and %d more", len(hosts)-1)
-		}
+		p.Text = fmt.Sprintf("the address range is %s here and %s on %s", s.IPAM.Range, other, diagnose.AndMore(first, len(hosts)))
 		list = append(list, withRemedy(p, "restart the hosts with the same %s", nodeext.TermRange))
 	}
 	for _, d := range s.IPAM.Disputes {

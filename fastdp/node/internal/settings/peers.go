@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/internal/compose/diagnose"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -65,7 +66,7 @@ func (p *Peers) Problems() (list []problem.Problem) {
 	}
 	for _, d := range found {
 		list = append(list, problem.SettingMismatch.New(d.setting, "%s is %s here and %s on %s: %s",
-			d.setting, d.here, d.there, andMore(hosts[d][0], len(hosts[d])), d.effect))
+			d.setting, d.here, d.there, diagnose.AndMore(hosts[d][0], len(hosts[d])), d.effect))
 	}
 	return list
 }

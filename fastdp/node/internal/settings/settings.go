@@ -82,11 +82,3 @@ func delayText(d time.Duration) string {
 	}
 	return d.String()
 }
-
-// andMore names the first of count things.
-func andMore(first string, count int) string {
-	if count == 1 {
-		return first
-	}
-	return fmt.Sprintf("%s and %d more", first, count-1)
-}
