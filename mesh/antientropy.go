@@ -21,6 +21,10 @@ const (
 	maxPullTime     = 30 * time.Second // because the bytes may belong to streams
 )
 
+// maxFetches is how often a channel that was joined late asks for the state, pullTimeout apart, until gossip
+// arrives. A relay ignores a request that closely follows another peer's request; see pullWindow.
+const maxFetches = 2
+
 // A reconciler runs the anti-entropy of one channel. Apart from offer, it belongs to that channel's goroutine.
 //
 // A state without a digest is sent whole. Otherwise the sender offers a hash of its digest, a neighbour
@@ -38,6 +42,9 @@ type reconciler struct {
 	received uint64           // bytes from awaited when the timeout began
 	timeout  <-chan time.Time // nil if no state is awaited
 	lost     <-chan struct{}  // closed when the connection to awaited ends
+
+	fetchesLeft int
+	refetch     <-chan time.Time // fires when fetch is due again; otherwise nil
 }
 
 // byNeighbour holds the latest message of one kind from each neighbour. The zero value is empty.
@@ -68,7 +75,28 @@ func (r *reconciler) await(n *neighbour) {
 // stopWaiting lets the next offer cause a pull.
 func (r *reconciler) stopWaiting() { r.awaited, r.timeout, r.lost = nil, nil, nil }
 
+// fetch pulls the state of a channel that was joined late. It asks all neighbours at once, because those
+// without the channel do not respond.
+func (r *reconciler) fetch() {
+	digest := r.digestOf(r.state())
+	for _, n := range r.channel.view.Load().neighbours {
+		if n.exchangesDigests() {
+			r.send(n, wire.DeltaPull, digest)
+		}
+	}
+	r.fetchesLeft--
+	r.refetch = nil
+	if r.fetchesLeft > 0 {
+		r.refetch = time.After(pullTimeout)
+	}
+}
+
+func (r *reconciler) state() gossip.Data {
+	return r.channel.call("state", func() (gossip.Data, error) { return r.channel.receiver.State(), nil })
+}
+
 func (r *reconciler) onGossip(from peer.Name) {
+	r.refetch = nil
 	if r.awaited != nil && r.awaited.name() == from {
 		r.stopWaiting()
 	}
@@ -89,8 +117,7 @@ func (r *reconciler) process(b backlog) {
 	if !needsDigest && len(b.pulls) == 0 {
 		return
 	}
-	c := r.channel
-	state := c.call("state", func() (gossip.Data, error) { return c.receiver.State(), nil })
+	c, state := r.channel, r.state()
 	var digest []byte
 	if needsDigest {
 		digest = r.digestOf(state)
@@ -112,14 +139,14 @@ func (r *reconciler) process(b backlog) {
 	leaving := b.processed != nil // a leaving peer cannot wait for the neighbour to pull
 	for _, n := range b.stateTo {
 		if len(digest) == 0 || !n.exchangesDigests() || leaving || !r.send(n, wire.DeltaOffer, hash) {
-			n.lanes[c.index].Push(0, whole)
+			c.send(n, 0, whole)
 		}
 	}
 	for n, theirs := range b.pulls {
 		if diff, ok := r.diff(state, theirs); !ok {
-			n.lanes[c.index].Push(0, whole)
+			c.send(n, 0, whole)
 		} else if diff != nil {
-			n.lanes[c.index].Push(0, &sendq.Item{Data: diff})
+			c.send(n, 0, &sendq.Item{Data: diff})
 		}
 	}
 }
@@ -168,11 +195,15 @@ func (d *dispatcher) dispatchDigest(n *neighbour, kind byte, body []byte) error 
 	if c == nil {
 		if kind == wire.DeltaOffer {
 			d.pullUnjoined(n, name, value)
+		} else {
+			d.relayPull(n, name)
 		}
 		return nil
 	}
 	c.counters.CountReceived(len(value))
-	n.lanes[c.index].SetNeedsUpdates(len(value) == 0)
+	if lane := c.lane(n); lane != nil {
+		lane.SetNeedsUpdates(len(value) == 0)
+	}
 	value = bytes.Clone(value) // the read buffer will be reused
 	c.inbox.update(func(b *backlog) {
 		if kind == wire.DeltaOffer {
@@ -191,5 +222,24 @@ func (d *dispatcher) pullUnjoined(n *neighbour, channel, hash []byte) {
 	round := binary.AppendVarint(nil, now.UnixNano()/int64(d.cfg.GossipInterval))
 	if d.surrogates.fresh(channel, append(round, hash...), now) {
 		_ = n.Out.Send(wire.ChannelMessage(wire.DeltaPull, string(channel), nil)) // Out counts drops
+	}
+}
+
+// relayPull passes on the pull of a neighbour that has joined a channel late, because the peers with that
+// channel may all be behind this peer. It skips the peers that the neighbour has asked itself.
+func (d *dispatcher) relayPull(from *neighbour, channel []byte) {
+	v := d.view.Load()
+	unasked := maps.Clone(v.neighbours)
+	delete(unasked, from.name())
+	for e := range v.graph.Neighbours(from.name()) {
+		delete(unasked, e.Name)
+	}
+	if len(unasked) == 0 || !d.surrogates.beginPull(channel, time.Now()) {
+		return
+	}
+	for _, n := range unasked {
+		if n.exchangesDigests() {
+			_ = n.Out.Send(wire.ChannelMessage(wire.DeltaPull, string(channel), nil)) // Out counts drops
+		}
 	}
 }

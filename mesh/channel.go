@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/sendq"
@@ -25,16 +27,19 @@ import (
 type channel struct {
 	*core
 	name     string
-	index    int // in neighbour.lanes
+	set      *channelSet
 	receiver gossip.Receiver
 	joining  gossip.JoinReceiver // receiver, if it implements the interface
 	encoder  *sendq.Encoder
+	lanes    laneSet
 	inbox    inbox
 	recent   recentBroadcasts
 	loops    loopGuard
 	withheld <-chan time.Time // fires when withheld strays are due; belongs to run
 	repair   reconciler
-	ended    chan struct{} // closed when run has returned
+	cancel   context.CancelFunc // ends run; nil until the channel has started; belongs to the loop
+	closed   chan struct{}      // closed by Close
+	ended    chan struct{}      // closed when run has returned
 
 	unicastOut *unicast.Sender
 	unicastIn  *unicast.Receiver
@@ -44,8 +49,9 @@ type channel struct {
 	lastFault atomic.Pointer[string]
 }
 
-func newChannel(co *core, name string, index int, recv gossip.Receiver) (_ *channel, err error) {
-	c := &channel{core: co, name: name, index: index, receiver: recv, ended: make(chan struct{})}
+func newChannel(co *core, set *channelSet, name string, recv gossip.Receiver) (_ *channel, err error) {
+	c := &channel{core: co, name: name, set: set, receiver: recv, closed: make(chan struct{}), ended: make(chan struct{})}
+	c.lanes.byNeighbour = map[*neighbour]*sendq.Lane{}
 	c.joining, _ = recv.(gossip.JoinReceiver)
 	c.encoder = sendq.NewEncoder(name, co.cfg.Name, &c.counters, c.fault)
 	c.repair = reconciler{channel: c, offers: byNeighbour{}}
@@ -55,9 +61,31 @@ func newChannel(co *core, name string, index int, recv gossip.Receiver) (_ *chan
 	return c, err
 }
 
+// Close leaves the channel, as gossip.Sender describes. It does not wait for the channel's goroutines,
+// because the receiver may be its caller.
+func (c *channel) Close() error {
+	<-c.loop.Do(func() {
+		if c.isClosed() {
+			return
+		}
+		close(c.closed)
+		c.set.remove(c)
+		if c.cancel != nil {
+			c.cancel()
+		}
+		c.unicastIn.Close()
+	})
+	c.lanes.closeAll()
+	return nil
+}
+
+func (c *channel) isClosed() bool { return chans.IsClosed(c.closed) }
+
 // Unicast implements gossip.Sender.
 func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) (err error) {
 	switch {
+	case c.isClosed():
+		err = net.ErrClosed
 	case c.view.Load().nextHop(to) == nil:
 		err = gossip.ErrUnreachable
 	case len(msg) > gossip.MaxMessage:
@@ -97,7 +125,7 @@ func (c *channel) Gossip(data gossip.Data) { c.gossip(c.cfg.Name, data) }
 // broadcast sends data, which may be nil, along the broadcast tree of src. via and sum are the neighbour
 // and the checksum of the received message, or src and 0 for a local broadcast.
 func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
-	if v := c.view.Load(); data != nil {
+	if v := c.view.Load(); data != nil && !c.isClosed() {
 		hops, ok := c.loops.hops(v.graph, src, via)
 		if !ok && c.withheld == nil {
 			c.withheld = time.After(strayDelay)
@@ -118,7 +146,7 @@ func (c *channel) push(v *view, hops []peer.Name, src peer.Name, data gossip.Dat
 	it := &sendq.Item{Data: data, Update: src == 0}
 	for _, hop := range hops {
 		if n := v.neighbours[hop]; n != nil {
-			n.lanes[c.index].Push(src, it)
+			c.send(n, src, it)
 			if src != 0 && len(v.graph.Entries()) < topology.LargeMesh { // in a large mesh, the pings would outnumber the broadcasts
 				c.markBusy(n)
 			}
@@ -145,6 +173,7 @@ func (c *channel) fault(op string, err error) {
 // run calls the application until ctx is done.
 func (c *channel) run(ctx context.Context) {
 	defer close(c.ended)
+	defer c.inbox.take() // the application may keep the sender, which must not keep the messages
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	helpers.Go(func() { c.encoder.Run(ctx) })
@@ -162,6 +191,8 @@ func (c *channel) run(ctx context.Context) {
 			c.repair.onTimeout()
 		case <-c.repair.lost:
 			c.repair.stopWaiting()
+		case <-c.repair.refetch:
+			c.repair.fetch()
 		case <-c.withheld:
 			c.withheld = nil
 			c.repeatBroadcasts()
@@ -191,6 +222,13 @@ func (c *channel) process(ctx context.Context, b backlog) {
 		} else {
 			c.call("peer gone", func() (gossip.Data, error) { c.receiver.OnPeerGone(m.name); return nil, nil })
 		}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if b.late {
+		c.repair.fetchesLeft = maxFetches
+		c.repair.fetch()
 	}
 	if b.antiEntropy {
 		v := c.view.Load()
@@ -228,68 +266,4 @@ func (c *channel) call(op string, f func() (gossip.Data, error)) (data gossip.Da
 		return nil
 	}
 	return data
-}
-
-// channelSet holds the joined channels. It does not change once the router runs.
-type channelSet struct{ list []*channel }
-
-func (s *channelSet) named(name []byte) *channel {
-	for _, c := range s.list {
-		if c.name == string(name) {
-			return c
-		}
-	}
-	return nil
-}
-
-// attach gives a new neighbour a lane on every channel.
-func (s *channelSet) attach(n *neighbour) {
-	for _, c := range s.list {
-		n.lanes = append(n.lanes, c.encoder.NewLane(&n.Out, func() bool { return c.repair.offer(n) }))
-	}
-}
-
-// detach drops all references to a former neighbour, which a blocked receiver would otherwise keep.
-func (s *channelSet) detach(n *neighbour) {
-	for i, lane := range n.lanes {
-		s.list[i].inbox.update(func(b *backlog) {
-			b.stateTo = slices.DeleteFunc(b.stateTo, func(to *neighbour) bool { return to == n })
-			delete(b.offers, n)
-			delete(b.pulls, n)
-		})
-		lane.Close()
-	}
-}
-
-// sendState sends the state of every channel to a new neighbour.
-func (s *channelSet) sendState(n *neighbour) {
-	for _, c := range s.list {
-		c.inbox.update(func(b *backlog) { b.sendState(n) })
-	}
-}
-
-// antiEntropy sends the state of every channel to some random neighbours.
-func (s *channelSet) antiEntropy() {
-	for _, c := range s.list {
-		c.inbox.update(func(b *backlog) { b.antiEntropy = true })
-		c.recent.release()
-	}
-}
-
-// notifyMembers tells the receivers that peers have joined or left. The view must show this already.
-func (s *channelSet) notifyMembers(names []peer.Name, joined bool) {
-	for _, c := range s.list {
-		if len(names) == 0 || joined && c.joining == nil {
-			continue
-		}
-		c.inbox.update(func(b *backlog) {
-			for _, name := range names {
-				b.members = append(b.members, memberChange{name, joined})
-			}
-			if over := len(b.members) - maxMemberChanges; over > 0 {
-				b.members = slices.Delete(b.members, 0, over)
-				c.counters.Dropped.Add(uint64(over))
-			}
-		})
-	}
 }

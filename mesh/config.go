@@ -65,6 +65,11 @@ type Config struct {
 	// the router may be unable to limit the segment size, and connections from older versions can stall
 	// on paths that drop large packets silently.
 	Listener net.Listener
+	// Advertise is the address at which other peers should dial this peer, for example the published port
+	// of a container. It is also the only address in [Peer.Addrs]. Port 0 means the listening port. By
+	// default, peers dial the address from which this peer's connections come. Older peers always do, but
+	// use the advertised port.
+	Advertise netip.AddrPort
 	// Password is the shared secret of the mesh. Without any password, connections are neither
 	// encrypted nor authenticated.
 	Password []byte
@@ -79,8 +84,19 @@ type Config struct {
 	// peer by the public key; see [Router.SetRevoked]. If it is nil, the router generates a key
 	// that lasts until it stops.
 	IdentityKey ed25519.PrivateKey
-	// Targets lists the peers to dial, each as "host" or "host:port". See also [Router.Connect] and
-	// [CheckTarget].
+	// Admit decides whether a peer may connect to this peer, in either direction. It is called for each
+	// connection after the password has been checked, and before any gossip is exchanged. addr is the remote
+	// address of the connection, whereas p is the peer's own description. An error closes the connection,
+	// and is wrapped by the errors in [Status]. The other end does not learn the reason. If Admit is nil,
+	// all peers are admitted. It is called concurrently, and must return quickly.
+	//
+	// Admit does not filter the membership. A peer that any other member has admitted is a member: it
+	// appears in [Router.Peers], and its messages and streams arrive via other peers. To keep a peer out of
+	// the mesh, give all members the same function. Open connections are not checked again; to close them,
+	// call [Router.SetRevoked].
+	Admit func(p Peer, addr netip.AddrPort) error
+	// Targets lists the peers to dial, each as "host" or "host:port". A host name may list many peers, and
+	// all of them are brought into the mesh. See also [Router.Connect], [Router.JoinPeers] and [CheckTarget].
 	Targets []string
 	// DefaultPort is used for targets without a port, and for discovered peers whose port is unknown.
 	// Zero means 6783.
@@ -199,6 +215,9 @@ func (c *Config) validate() error {
 	if t := c.FailureTimeout; t > 0 && t < topology.MinTimeout || t > topology.MaxTimeout {
 		errs = append(errs, fmt.Errorf("Config.FailureTimeout is %s, want %s to %s", t, topology.MinTimeout, topology.MaxTimeout))
 	}
+	if err := c.checkAdvertise(); err != nil {
+		errs = append(errs, err)
+	}
 	if c.GossipInterval < 0 {
 		errs = append(errs, fmt.Errorf("Config.GossipInterval must not be negative: %s", c.GossipInterval))
 	}
@@ -226,9 +245,24 @@ func (c *Config) checkName() error {
 	return fmt.Errorf("Config.Name: %w: %#x has more than 48 bits", peer.ErrInvalidName, uint64(c.Name))
 }
 
+// checkAdvertise returns an error if other peers could not dial the advertised address.
+func (c *Config) checkAdvertise() error {
+	switch addr := c.Advertise.Addr().Unmap(); {
+	case c.Advertise == netip.AddrPort{}:
+		return nil
+	case !addr.IsValid(), addr.IsUnspecified(), addr.IsMulticast(), addr.Zone() != "":
+		return fmt.Errorf("Config.Advertise is %s, want an address that other peers can dial", addr)
+	case !c.Listen.IsValid():
+		return errors.New("Config.Advertise is set, but Config.Listen is not")
+	}
+	return nil
+}
+
 // profile returns the details that the local peer publishes at first.
 func (c *Config) profile() topology.Profile {
-	return topology.Profile{Meta: c.Meta, Timeout: max(0, c.FailureTimeout), Detours: true, Sparse: c.FullMesh > 0}
+	return topology.Profile{
+		Meta: c.Meta, Timeout: max(0, c.FailureTimeout), Detours: true, Sparse: c.FullMesh > 0, Advertised: c.Advertise.IsValid(),
+	}
 }
 
 // trusts reports whether an address lies in a trusted subnet.

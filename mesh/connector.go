@@ -48,12 +48,16 @@ func (c *connector) accept(ctx context.Context, nc net.Conn, handshakeDone func(
 }
 
 // dial makes one attempt to connect to a target, and runs the connection if the attempt succeeds.
-// replaces is the UID of the connection that it supersedes, or 0.
+// replaces is the UID of the connection that it supersedes, or 0. A host name is only looked up.
 func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint64) {
 	dialer := dial.Dialer{Network: c.cfg.Network, From: c.cfg.Listen.Addr(), Port: c.cfg.DefaultPort}
-	dialer.Resolved = func(key string, addrs []netip.Addr) []netip.Addr {
-		<-c.loop.Do(func() { addrs = c.planner.Resolved(key, addrs) })
-		return addrs
+	if target.IsName() {
+		addrs, err := dialer.Resolve(ctx, target)
+		<-c.loop.Do(func() {
+			c.planner.Resolved(target.Key, addrs, err)
+			c.changed.Notify()
+		})
+		return
 	}
 	var n *neighbour
 	var err error
@@ -76,15 +80,26 @@ func (c *connector) dial(ctx context.Context, target dial.Target, replaces uint6
 	}
 	<-c.loop.Do(func() {
 		c.planner.ResumeAt(target.Key, resume)
-		if n == nil {
-			c.planner.Ended(target.Key, netip.AddrPort{}, err)
-			c.history.terminations++
-		} else {
-			c.planner.Ended(target.Key, n.Remote, err)
-			c.history.record(n, err)
-		}
+		c.reportAttempt(target, n, err)
+		c.planner.Restored(target, err)
 		c.changed.Notify()
 	})
+}
+
+// reportAttempt tells the planner how an attempt has ended. n is nil if no TCP connection was established.
+func (c *connector) reportAttempt(target dial.Target, n *neighbour, err error) {
+	switch {
+	case n == nil:
+		c.planner.Ended(target.Key, netip.AddrPort{}, err)
+		c.history.terminations++
+	case errors.Is(err, reason.ErrProbe):
+		c.planner.Probed(n.dialInfo())
+	case errors.Is(err, reason.ErrSelf):
+		c.planner.ReachedSelf(target.Key, n.Local.Addr())
+	default:
+		c.planner.Ended(target.Key, n.Remote, err)
+		c.history.record(n, err)
+	}
 }
 
 // replace dials a neighbour at the address where its path works, to supersede its stalled connection.
@@ -103,10 +118,19 @@ func (c *connector) setUp(n *neighbour, attempt int) error {
 	if err != nil {
 		return err
 	}
+	if n.target.Probe && n.Session.Remote.UID == c.cfg.UID && n.name() == c.cfg.Name {
+		return reason.ErrSelf
+	}
+	if n.target.Probe {
+		return reason.ErrProbe
+	}
 	if s := n.Session; s.Proof != nil {
 		n.auth, s.Proof = auth.NewSession(n.Conn, n.Outbound, *s.Proof, *s.Key), nil
 	}
 	if err := c.keys.admit(n); err != nil {
+		return err
+	}
+	if err := c.askApplication(n); err != nil {
 		return err
 	}
 	if err := c.names.check(n); err != nil {
@@ -142,6 +166,11 @@ func (c *connector) serve(n *neighbour, err error) error {
 		err = n.Serve(c.tree.Encoder(n.tree), func(tag byte, body []byte) error {
 			return c.dispatcher.dispatch(n, tag, body)
 		})
+		// The links close before the routes change. A kernel datapath would otherwise conclude from an open
+		// link without a route that the path has failed, and give up a tunnel that still works.
+		if n.bundle != nil {
+			n.bundle.Close()
+		}
 		<-c.loop.Do(func() { c.table.remove(n, n.Cause(err)) })
 	}
 	if err = n.Cause(err); errors.Is(err, ErrRevoked) {
@@ -161,6 +190,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 	f := wire.Features{
 		Name: own.Name, Nickname: own.Nickname, UID: own.UID, ConnID: uint64(peer.NewUID()),
 		ShortID: own.ShortID, HasShortID: true, Port: own.Port, Trusted: n.trusted, Delta: !c.cfg.NoDeltas,
+		CheckOnly: n.target.Probe,
 	}
 	if f.Delta {
 		f.Streams, f.Patches, f.Digests, f.Replaces = true, true, true, n.replaces
@@ -171,7 +201,7 @@ func (c *connector) features(n *neighbour) wire.Features {
 	}
 	if c.cfg.Switch != nil {
 		f.Overlays, f.Failover = c.cfg.Switch.Offer(), !c.cfg.NoDeltas
-		f.BPDUs = true
+		f.BPDUs, f.Restarts = true, !c.cfg.NoDeltas
 	}
 	return f
 }
@@ -186,14 +216,13 @@ func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Det
 	return p.Encode()
 }
 
-// prepare creates the neighbour's topology link, its lanes and, if both ends have a data plane, its
+// prepare creates the neighbour's topology link and, if both ends have a data plane, its
 // overlay links. Old Weave Net peers have a data plane although they list no overlays.
 func (c *connector) prepare(n *neighbour) (err error) {
 	if n.membership = n.Delta && n.Session.Remote.Details != ""; n.membership {
 		n.timeout = n.Session.Remote.Details.Profile().Timeout
 	}
 	n.tree = plumtree.NewLink(&n.Session.Remote, &n.Out, n.Delta)
-	c.channels.attach(n)
 	sw, remote := c.cfg.Switch, &n.Session.Remote
 	if sw == nil || remote.Delta && remote.Overlays == "" {
 		remote.Raw = nil // only overlays need the map, which takes a kilobyte
@@ -229,9 +258,9 @@ type history struct {
 	refusals     admit.Refusals
 }
 
-// record adds a closed connection, unless it led to this router itself.
+// record adds a closed connection, unless it was only a probe or led to this router itself.
 func (h *history) record(n *neighbour, err error) {
-	if errors.Is(err, reason.ErrSelf) {
+	if errors.Is(err, reason.ErrSelf) || errors.Is(err, reason.ErrProbe) {
 		return
 	}
 	h.terminations++

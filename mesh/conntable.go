@@ -22,7 +22,7 @@ type connTable struct {
 // add accepts or refuses a connection whose handshake has finished (step 9 in section 2.1 of
 // docs/protocol/weavenet-mesh.md).
 func (t *connTable) add(n *neighbour, now time.Time) error {
-	if n.Context().Err() != nil {
+	if n.Context().Err() != nil || t.routing.restarts.announced() {
 		return reason.ErrStopped
 	}
 	if err := t.planner.Answered(n.dialInfo()); err != nil {
@@ -50,6 +50,7 @@ func (t *connTable) add(n *neighbour, now time.Time) error {
 	n.established = t.cfg.Switch == nil
 	t.routing.neighbourAdded(now, fresh || replaces)
 	t.planner.Connected(n.dialInfo())
+	t.routing.restarts.greet(n)
 	if n.bundle != nil {
 		n.bundle.Confirm() // on the loop, so that the survivor of two connections is confirmed last
 	}
@@ -162,6 +163,7 @@ func (t *connTable) remove(n *neighbour, cause error) {
 	t.topo.Release(name)
 	t.tree.Remove(n.tree)
 	t.detector.Remove(name)
+	t.routing.restarts.connectionEnded(n, cause, time.Now())
 	t.routing.neighboursChanged()
 	t.routing.collecting.Schedule(time.Now())
 	t.cfg.Log.Info("connection ended", "peer", name, "addr", n.Remote, "reason", cause)

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"net/netip"
@@ -25,6 +26,7 @@ import (
 //	keyGuard                applies passwords and revocations
 //	health                  routes around dead hosts
 //	routing                 publishes routes and the local entry
+//	restarts                passes on the notices of peers that stop
 //	membership              detects failed peers and reports events
 //	channel                 connects an application to the mesh
 //
@@ -49,6 +51,8 @@ type core struct {
 	neighbours map[peer.Name]*neighbour
 	refused    map[peer.Name]netip.Addr // where revoked peers were last seen
 	stop       context.CancelFunc       // makes Run return; nil before Run
+	closing    func() bool              // reports whether all connections are being closed; nil until Run has set up the router
+	left       bool                     // Leave has been called
 }
 
 func newCore(cfg Config) *core {
@@ -63,6 +67,7 @@ func newCore(cfg Config) *core {
 	c.planner = dial.NewPlanner(dial.Config{
 		Port: cfg.DefaultPort, ConnLimit: cfg.ConnLimit, Discovery: !cfg.NoDiscovery, Log: cfg.Log,
 		FullMesh: cfg.FullMesh, Lag: func() time.Duration { return c.tree.Lag() }, // the failure detector sets tree.Lag later
+		Changed: c.changed.Notify,
 	}, c.topo)
 	c.view.Store(&view{graph: c.topo.Graph()})
 	c.streams = newStreamMux(c)
@@ -77,7 +82,25 @@ func (c *core) listenAddr() netip.AddrPort {
 	return netip.AddrPort{}
 }
 
+// publicAddr returns the address at which other peers can dial the listener. Its IP address may be a
+// wildcard.
+func (c *core) publicAddr() netip.AddrPort {
+	listen, advertised := c.listenAddr(), c.cfg.Advertise
+	if !advertised.IsValid() {
+		return listen
+	}
+	return netip.AddrPortFrom(advertised.Addr().Unmap(), cmp.Or(advertised.Port(), listen.Port()))
+}
+
 func (c *core) hasStopped() bool { return chans.IsClosed(c.stopped) }
+
+// started reports whether Run has set up the router. It must be called on the loop.
+func (c *core) started() bool { return c.closing != nil }
+
+// departing reports whether this peer is leaving the mesh or has left it, for any reason. From then on, a
+// lost connection says nothing about the other peer, so the application is not told about changes of
+// membership. It must be called on the loop.
+func (c *core) departing() bool { return c.left || c.started() && c.closing() }
 
 // connected reports whether a peer is a neighbour. It must be called on the loop.
 func (c *core) connected(name peer.Name) bool { return c.neighbours[name] != nil }

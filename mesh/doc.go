@@ -26,12 +26,16 @@
 // Most programs need only these calls:
 //
 //   - [New] and [Router.Run] start a peer, and [Router.WaitSync] waits until it has joined the mesh.
+//     [Router.JoinPeers] adds targets later, and returns a result for each target.
 //   - [Router.Peers] and [Router.WatchPeers] tell which peers are alive.
-//   - [gossip.NewMap] shares data, and [Router.Listen] and [Router.Dial] connect to one peer.
+//   - [gossip.NewMap] shares data, and [gossip.OpenTopic] sends messages to all peers.
+//   - [Router.Listen] and [Router.Dial] connect to one peer.
 //   - [Router.Leave] delivers pending writes to other peers, and then stops the peer.
 //   - [Router.Status] reports connections, routes and problems.
 //
 // [Router.Join], [Router.Members] and [Router.WatchMembers] are for authors of gossip protocols.
+//
+// If you know hashicorp/memberlist, read [the table of equivalent calls].
 //
 // # Terms
 //
@@ -46,6 +50,7 @@
 // Peers with a password authenticate each other with a handshake that resists offline guessing, unless
 // one of them is an older version; see Config.MinSecurity. [Router.SetPasswords] changes the passwords
 // while the mesh is running. Package mesh/keyring does so for all peers at once, and revokes peers.
+// Config.Admit lets the program refuse a peer that knows the password.
 //
 // # Membership
 //
@@ -61,8 +66,9 @@
 //
 // # Sharing data
 //
-// Components exchange messages on named channels, which they must join before Run is called. A
-// [gossip.Map] replicates keys and values to all peers, and a [gossip.State] replicates one value:
+// Components exchange messages on named channels, which they can join and leave at any time. A
+// [gossip.Map] replicates keys and values to all peers, a [gossip.Topic] delivers messages to them, and a
+// [gossip.State] replicates one value:
 //
 //	tags, err := gossip.NewState(r, "tags", gossip.Set{}, gossip.DecodeSet, nil)
 //
@@ -104,5 +110,6 @@
 // The wire protocol, its extensions and the differences from Weave Net are documented in
 // [the mesh protocol].
 //
+// [the table of equivalent calls]: https://github.com/overweave/overweave/blob/main/docs/guides/memberlist.md
 // [the mesh protocol]: https://github.com/overweave/overweave/blob/main/docs/protocol/weavenet-mesh.md
 package mesh

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -59,7 +60,7 @@ func TestNothingStaysOfLinks(t *testing.T) {
 		})
 		release := sync.OnceFunc(func() { close(block) })
 		t.Cleanup(release)
-		c := one.channels.list[0]
+		c := one.channels.all()[0]
 		c.deliver(delivery{Message: wire.Message{Tag: wire.TagGossip}}) // the receiver blocks in it
 		synctest.Wait()
 		for range 5 {
@@ -91,7 +92,7 @@ func TestCounters(t *testing.T) {
 		require.NotZero(t, two.Status().Terminations)
 		c := join(t, n, name(9), 1)
 		for i := range maxSurrogates + 3 {
-			c.send(t, wire.EncodeMessage(wire.TagBroadcast, "ch"+strings.Repeat("x", i), name(9), 0, nil))
+			c.send(t, wire.EncodeMessage(wire.TagBroadcast, fmt.Sprint("ch", i), name(9), 0, nil))
 		}
 		synctest.Wait()
 		st := one.Status()
@@ -142,7 +143,7 @@ func TestStatusBesideJoin(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for i := range 100 {
-			_, err := r.Join("ch"+strings.Repeat("x", i), &echo{})
+			_, err := r.Join(fmt.Sprint("ch", i), &echo{})
 			require.NoError(t, err)
 		}
 	})

@@ -244,7 +244,7 @@ func TestReceiverThatNeverReturns(t *testing.T) {
 		require.NoError(t, err)
 		_, err = r.Join("fine", &echo{})
 		require.NoError(t, err)
-		for _, c := range r.channels.list {
+		for _, c := range r.channels.all() {
 			c.deliver(delivery{Message: wire.Message{Tag: wire.TagGossip}})
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -259,7 +259,7 @@ func TestReceiverThatNeverReturns(t *testing.T) {
 		require.NotContains(t, err.Error(), "fine")
 		require.Equal(t, receiverTimeout, time.Since(begin))
 		close(block)
-		<-r.channels.list[0].ended
+		<-r.channels.all()[0].ended
 	})
 }
 

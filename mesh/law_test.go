@@ -150,8 +150,6 @@ func TestGossipTravels(t *testing.T) {
 			}))
 		}
 		time.Sleep(10 * time.Second)
-		_, err := rs[0].Join("late", &echo{})
-		require.ErrorIs(t, err, gossip.ErrRunning)
 		require.NoError(t, senders[0].Unicast(t.Context(), name(4), []byte("p2")))
 		require.ErrorIs(t, senders[0].Unicast(t.Context(), name(1), nil), gossip.ErrUnreachable)
 		require.ErrorIs(t, senders[0].Unicast(t.Context(), 77, nil), gossip.ErrUnreachable)

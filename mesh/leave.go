@@ -33,16 +33,13 @@ import (
 //
 // If all other members have called Leave too, the replicated state ends with the mesh, which is not an
 // error. A peer that vanished without calling Leave, and has not returned, counts as a remaining peer,
-// because it may be running behind a partition. If the router is not running, or is leaving already,
-// Leave returns [ErrClosed].
+// because it may be running behind a partition.
+//
+// Leave returns [ErrClosed] if the router is leaving already, has stopped, or has not started yet. In the
+// last case the router never starts, so it is safe to call Leave right after "go r.Run(ctx)".
 func (r *Router) Leave(ctx context.Context) error {
 	var stop context.CancelFunc
-	<-r.loop.Do(func() {
-		if profile := &r.routing.members.profile; r.stop != nil && !profile.Left && !r.hasStopped() {
-			stop, profile.Left = r.stop, true
-			r.routing.announceNow()
-		}
-	})
+	<-r.loop.Do(func() { stop = r.beginLeaving() })
 	if stop == nil {
 		return ErrClosed
 	}
@@ -55,6 +52,25 @@ func (r *Router) Leave(ctx context.Context) error {
 		return fmt.Errorf("mesh: leave: %w", err)
 	}
 	return nil
+}
+
+// beginLeaving announces that this peer leaves, and returns the function that stops the router. It returns
+// nil if there is nothing to hand over. It must be called on the loop.
+func (r *Router) beginLeaving() (stop context.CancelFunc) {
+	switch {
+	case r.left || r.hasStopped():
+	case r.stop == nil:
+		r.stopUnused()
+	case !r.started(): // Run is opening the listener
+		r.stop()
+	default:
+		r.routing.members.profile.Left = true
+		r.routing.announceNow()
+		r.routing.refresh() // a large mesh would otherwise publish the local PeerLeft event too late
+		stop = r.stop
+	}
+	r.left = true
+	return stop
 }
 
 // handOver passes the data of all channels and streams to other peers.
@@ -76,7 +92,7 @@ func (r *Router) handOver(ctx context.Context) error {
 	})
 
 	var state, channels errorGroup
-	for _, c := range r.channels.list {
+	for _, c := range r.channels.all() {
 		if recv, ok := c.receiver.(gossip.LeaveReceiver); ok {
 			state.Go(func() error {
 				defer c.unicastOut.Discard() // the receiver has reported whether anything important is missing
@@ -103,7 +119,7 @@ func (r *Router) meshEnds() (ends bool) {
 	<-r.loop.Do(func() {
 		entries := r.topo.Entries()
 		ends = !slices.ContainsFunc(entries, func(e *topology.Entry) bool { return !e.Details.Left() })
-		if len(r.channels.list) == 0 {
+		if len(r.channels.all()) == 0 {
 			return
 		}
 		if len(entries) == 1 {
@@ -125,7 +141,7 @@ func (r *Router) confirmNeighbours(ctx context.Context) error {
 	var waiting sync.WaitGroup
 	for _, n := range neighbours {
 		waiting.Go(func() {
-			if n.flush(ctx) {
+			if n.flush(ctx, r.channels.all()) {
 				if e := r.topo.Entry(n.name()); e != nil && !e.Details.Left() {
 					confirmed.Store(true)
 				}
@@ -149,6 +165,8 @@ func (c *channel) flush(ctx context.Context) error {
 	c.inbox.update(func(b *backlog) { b.antiEntropy, b.processed = true, done })
 	select {
 	case <-done:
+	case <-c.closed:
+		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("channel %s: the receiver is busy: %w", c.name, ctx.Err())
 	}
@@ -160,15 +178,16 @@ func (c *channel) flush(ctx context.Context) error {
 
 // flush reports whether the neighbour has received the queued data of all channels before ctx is done.
 // Weave Net does not respond to pings, so for such a neighbour it is enough that the data was written.
-func (n *neighbour) flush(ctx context.Context) bool {
+func (n *neighbour) flush(ctx context.Context, channels []*channel) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.Context(), cancel)()
-	for _, lane := range n.lanes {
+	for _, c := range channels {
 		written := make(laneMarker)
-		lane.Push(markerSource, &sendq.Item{Data: written})
+		c.send(n, markerSource, &sendq.Item{Data: written})
 		select {
 		case <-written:
+		case <-c.closed:
 		case <-ctx.Done():
 			return false
 		}

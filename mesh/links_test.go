@@ -57,10 +57,10 @@ func TestStateAfterView(t *testing.T) {
 	require.NoError(t, err)
 	l := idleNeighbour(t, r, 0, wire.Features{Name: name(2), UID: 7})
 	require.NoError(t, r.connector.table.add(l, time.Now()))
-	require.Empty(t, r.channels.list[0].inbox.stateTo)
+	require.Empty(t, r.channels.all()[0].inbox.stateTo)
 	r.routing.advertise(time.Now())
 	require.Equal(t, l, r.view.Load().neighbours[name(2)])
-	require.Equal(t, []*neighbour{l}, r.channels.list[0].inbox.stateTo)
+	require.Equal(t, []*neighbour{l}, r.channels.all()[0].inbox.stateTo)
 }
 
 // TestPeerWithoutDataPlane: a program that only gossips stays connected to a host. No frames are routed through it.

@@ -139,3 +139,52 @@ func TestFounderMoves(t *testing.T) {
 		})
 	}
 }
+
+// Peers that have left are soon not dialled at all. Peers that vanished are dialled rarely, but one that
+// returns after days is still found.
+func TestDepartedPeersAreHardlyDialled(t *testing.T) {
+	const jobs = 20
+	for _, leave := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t)
+			server := start(t, s.config(1))
+			for i := range jobs {
+				job := start(t, s.config(2+i, host(1).String()))
+				require.NoError(t, job.WaitSync(t.Context()))
+				if leave {
+					require.NoError(t, job.Leave(t.Context()))
+				}
+				job.stop()
+			}
+			time.Sleep(time.Hour)
+			dials, _ := s.work(time.Hour, server)
+			if leave {
+				require.Zero(t, dials)
+				return
+			}
+			require.Less(t, dials, 2*200+jobs*12, "two every 20 seconds, and the others every six minutes")
+			time.Sleep(longTime())
+			back := start(t, s.config(5))
+			time.Sleep(10 * time.Minute)
+			require.True(t, knows(2, server, back)())
+		})
+	}
+}
+
+// The first peer of a mesh has no targets. If it leaves and restarts, a peer that knew it by discovery
+// fetches it back.
+func TestPeerThatLeftRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		one := start(t, s.config(1))
+		two := start(t, s.config(2, host(1).String()))
+		three := start(t, s.config(3, host(2).String()))
+		time.Sleep(time.Minute)
+		two.stop()
+		require.NoError(t, one.Leave(t.Context()))
+		time.Sleep(30 * time.Second)
+		one = start(t, s.config(1))
+		time.Sleep(time.Minute)
+		require.True(t, knows(2, one, three)())
+	})
+}

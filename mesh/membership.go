@@ -46,7 +46,8 @@ type membership struct {
 	*core
 	profile       topology.Profile
 	subscriptions []*subscription
-	synced        bool // see checkSynced
+	published     roster // the state that the application sees; it stops changing when this peer departs
+	synced        bool   // see checkSynced
 
 	lost map[peer.Name]bool // peers that had not called Leave when they were last removed
 }
@@ -64,6 +65,7 @@ func newMembership(c *core, announce, refresh func(), stalled func(peer.Name, bo
 		Repeat:    c.tree.Repeat,
 	}, c.topo)
 	c.tree.Urgent, c.tree.Lag = m.detector.Observe, m.detector.Lag
+	m.published = m.roster()
 	return m
 }
 
@@ -95,9 +97,10 @@ func (m *membership) neighboursWith(property func(*neighbour) bool, limit int) (
 	return names[:min(len(names), limit)]
 }
 
-// addrs returns the listening address or, if it is a wildcard, the addresses that connections use.
+// addrs returns the advertised or listening address or, if that is a wildcard, the addresses that
+// connections use.
 func (m *membership) addrs() (list []netip.AddrPort) {
-	listen := m.listenAddr()
+	listen := m.publicAddr()
 	if listen.IsValid() && !listen.Addr().IsUnspecified() {
 		return []netip.AddrPort{listen}
 	}
@@ -139,17 +142,22 @@ func (m *membership) roster() roster {
 	return r
 }
 
-// checkSynced reports whether the graph has been complete at some point. Each entry names the peer's
-// neighbours, so the graph is complete when it has an entry and a route for every peer that is named.
+// checkSynced reports whether the graph has been complete at some point.
 func (m *membership) checkSynced() bool {
 	switch {
-	case m.synced || m.stop == nil || m.topo.Stale():
+	case m.synced || !m.started() || m.topo.Stale():
 	case m.topo.Size() == 1:
 		m.synced = m.planner.Live() == 0
-	case !m.topo.Incomplete():
-		m.synced = m.topo.Graph().Reachable() == m.topo.Size()-1
+	default:
+		m.synced = m.complete()
 	}
 	return m.synced
+}
+
+// complete reports whether the graph is complete now. Each entry names the peer's neighbours, so that is
+// the case when the graph has an entry and a route for every peer that is named.
+func (m *membership) complete() bool {
+	return !m.topo.Stale() && !m.topo.Incomplete() && m.topo.Graph().Reachable() == m.topo.Size()-1
 }
 
 // maxLost bounds the memory for peers that crash and restart under new names. A single lost peer is
@@ -168,12 +176,12 @@ func (m *membership) noteRemoved(e *topology.Entry) {
 // publish queues the events that follow from the current graph.
 func (m *membership) publish() {
 	m.checkSynced()
-	if len(m.subscriptions) == 0 {
+	if m.departing() {
 		return
 	}
-	r := m.roster()
+	m.published = m.roster()
 	for _, s := range m.subscriptions {
-		s.update(r)
+		s.update(m.published)
 	}
 }
 

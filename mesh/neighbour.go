@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/plumtree"
 	"github.com/overweave/overweave/mesh/internal/reason"
-	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/internal/transport"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -34,7 +33,6 @@ type neighbour struct {
 	timeout      time.Duration   // the neighbour's failure timeout; zero if it does not want to be watched
 	fastFailover bool            // both data planes support it
 	tree         *plumtree.Link  // carries topology updates
-	lanes        []*sendq.Lane   // carry channel data; indexed by channel.index
 	bundle       *overlay.Bundle // carries frames; nil if either end has no data plane
 
 	watched    bool         // the neighbour sends us heartbeats; belongs to the reader
@@ -56,6 +54,9 @@ func (n *neighbour) name() peer.Name { return n.Session.Remote.Name }
 
 // exchangesDigests reports whether both ends support offers and pulls.
 func (n *neighbour) exchangesDigests() bool { return n.Delta && n.Session.Remote.Digests }
+
+// announcesStops reports whether both ends support stop notices.
+func (n *neighbour) announcesStops() bool { return n.fastFailover && n.Session.Remote.Restarts }
 
 // supersedes reports whether either end opened the connection in order to replace old.
 func (n *neighbour) supersedes(old *neighbour) bool {
@@ -88,8 +89,8 @@ func (n *neighbour) listedAsFallback() bool {
 // dialInfo describes the connection to the dial planner.
 func (n *neighbour) dialInfo() dial.Conn {
 	return dial.Conn{
-		Name: n.name(), Addr: n.Remote, Outbound: n.Outbound, Port: n.Session.Remote.Port,
-		Target: n.target.Key, Direct: n.target.Direct,
+		Name: n.name(), UID: n.Session.Remote.UID, Addr: n.Remote, Outbound: n.Outbound, Port: n.Session.Remote.Port,
+		Target: n.target.Key, Direct: n.target.Direct, Advertised: n.Session.Remote.Details.Advertised(),
 	}
 }
 

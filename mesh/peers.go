@@ -47,6 +47,9 @@ type PeerEvent struct {
 	//   - "disconnected": the last connection that led to the peer was closed.
 	//   - "restarted": a new process has taken over the name. A PeerJoined event follows.
 	Reason string
+	// Current is set if no further event was waiting, so that the events up to and including this event
+	// add up to a result of [Router.Peers]. The first such event completes the initial list of peers.
+	Current bool
 }
 
 const (
@@ -60,10 +63,10 @@ const (
 
 // Peers returns the live peers, including this peer, sorted by name. Use it to decide which peers to
 // talk to. Unlike [Router.Members], it includes addresses and metadata, and drops a frozen peer within
-// seconds instead of after a minute.
+// seconds instead of after a minute. Once this peer begins to stop, the list no longer changes.
 func (r *Router) Peers() (list []Peer) {
 	var now roster
-	<-r.loop.Do(func() { now = r.routing.members.roster() })
+	<-r.loop.Do(func() { now = r.routing.members.published })
 	for i, e := range now.graph.Entries() {
 		if alive, _ := now.state(i); alive && now.connected(e) {
 			list = append(list, now.peer(e))
@@ -77,7 +80,11 @@ func (r *Router) Peers() (list []Peer) {
 // [Router.WatchMembers] differs in that it yields whole lists, and keeps a frozen peer for a minute.
 //
 // The events of each peer are in order: a join, any number of updates, and a leave or a failure,
-// after which the peer may join again. Applying them to a map reproduces [Router.Peers].
+// after which the peer may join again. Applying them to a map reproduces [Router.Peers], and
+// [PeerEvent.Current] tells when that map is up to date.
+//
+// A peer that stops, or turns out to be a duplicate, does not report the other peers as failed when it
+// closes its connections. After [Router.Leave], the last event is PeerLeft for this peer.
 //
 // A slow caller never delays the router. Once 4,096 events are waiting, further changes are combined
 // until the caller catches up. It may then miss a peer that came and went, or see a leave as a failure.
@@ -89,21 +96,20 @@ func (r *Router) WatchPeers(ctx context.Context) iter.Seq[PeerEvent] {
 			m.subscriptions = slices.DeleteFunc(m.subscriptions, func(other *subscription) bool { return other == s })
 		})
 		for {
+			stopped := r.hasStopped() // read first, so that the caller still gets the last events
 			var events []PeerEvent
-			<-r.loop.Do(func() {
-				if events, s.queue = s.queue, nil; s.behind {
-					s.update(m.roster())
-				}
-			})
+			<-r.loop.Do(func() { events = s.take(m.published) })
 			for _, e := range events {
 				if ctx.Err() != nil || !yield(e) {
 					return
 				}
 			}
+			if stopped {
+				return
+			}
 			select {
 			case <-s.wake:
 			case <-r.stopped:
-				return
 			case <-ctx.Done():
 				return
 			}
@@ -127,6 +133,20 @@ type reported struct {
 	Peer
 	entry *topology.Entry // from which Peer was decoded; nil while Peer still lacks its addresses
 	alive bool
+}
+
+// take returns the events that bring the subscriber up to date with r, which is the latest roster.
+func (s *subscription) take(r roster) []PeerEvent {
+	events := s.queue
+	s.queue = nil
+	if s.behind {
+		s.update(r)
+		events, s.queue = append(events, s.queue...), nil
+	}
+	if len(events) > 0 {
+		events[len(events)-1].Current = true
+	}
+	return events
 }
 
 // update queues the differences between the reported state and r.

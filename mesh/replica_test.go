@@ -127,7 +127,7 @@ func TestLeaveHandsOverBroadcasts(t *testing.T) {
 		s.Broadcast(zeros{pieces: 8, size: 64 << 10})
 		require.NoError(t, leaving.Leave(t.Context()))
 		time.Sleep(time.Second)
-		require.EqualValues(t, 8, staying.channels.list[0].counters.Received.Load())
+		require.EqualValues(t, 8, staying.channels.all()[0].counters.Received.Load())
 	})
 }
 
@@ -330,6 +330,6 @@ func TestMapWithoutRun(t *testing.T) {
 		require.Equal(t, 4, m.Status().Keys)
 		require.Equal(t, "x", p[0].get("own"))
 		time.Sleep(time.Minute)
-		require.Contains(t, *r.channels.list[0].lastFault.Load(), "map kv: Run was not called")
+		require.Contains(t, *r.channels.all()[0].lastFault.Load(), "map kv: Run was not called")
 	})
 }

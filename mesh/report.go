@@ -27,10 +27,7 @@ func (r *Router) Status() Status {
 	}
 	st.Streams = StreamStatus(r.streams.Stats())
 	st.UnicastRoutes, st.BroadcastRoutes = r.routeTables(v.graph)
-	r.mu.Lock()
-	channels := r.channels.list
-	r.mu.Unlock()
-	for _, c := range channels {
+	for _, c := range r.channels.all() {
 		st.Channels = append(st.Channels, channelStatus(c))
 	}
 	st.Channels = append(st.Channels, trafficStatus(wire.TopologyChannel, &r.tree.Counters))
@@ -46,7 +43,7 @@ func (r *Router) Status() Status {
 		st.Ended, st.Terminations = newestFirst(r.connector.history.ended), r.connector.history.terminations
 		st.Sparse = r.planner.Sparse()
 		st.Clones = newestFirst(r.clones.list)
-		st.LivePeers, st.FailedPeers = r.routing.members.roster().count()
+		st.LivePeers, st.FailedPeers = r.routing.members.published.count()
 	})
 	for _, name := range slices.Sorted(maps.Keys(v.neighbours)) {
 		n := v.neighbours[name]

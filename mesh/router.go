@@ -28,7 +28,7 @@ type Router struct {
 	connector *connector
 	gate      *admit.Gate
 
-	mu      sync.Mutex  // guards runErr, and channels until running is set
+	mu      sync.Mutex  // guards runErr
 	running atomic.Bool // Run has been called
 	runErr  error
 }
@@ -44,7 +44,7 @@ func New(c Config) (*Router, error) {
 		return nil, fmt.Errorf("mesh: %w", err)
 	}
 	c.Password, c.Passwords = nil, nil // the policy has the current passwords
-	co, channels := newCore(c), &channelSet{}
+	co, channels := newCore(c), newChannelSet()
 	co.keys = newKeyGuard(co, policy)
 	routing := newRouting(co, channels)
 	table := &connTable{core: co, routing: routing}
@@ -53,7 +53,7 @@ func New(c Config) (*Router, error) {
 	r := &Router{core: co, names: names, channels: channels, routing: routing, clones: &cloneLog{core: co, names: names}, gate: admit.NewGate()}
 	r.connector = &connector{
 		core: co, transport: transport.New(), channels: channels, table: table, names: names, gate: r.gate,
-		dispatcher: &dispatcher{core: co, table: table, members: routing.members, channels: channels, names: names, surrogates: newSurrogates(c.GossipInterval)},
+		dispatcher: &dispatcher{core: co, table: table, members: routing.members, channels: channels, names: names, restarts: routing.restarts, surrogates: newSurrogates(c.GossipInterval)},
 		health:     &health{core: co, routing: routing},
 		shedder:    newShedder(co, table),
 		history:    &history{log: c.Log, refusals: admit.Refusals{}},
@@ -74,35 +74,51 @@ func New(c Config) (*Router, error) {
 }
 
 // Join subscribes recv to the named channel and returns the channel's sender. It implements
-// [gossip.Bus], and must be called before [Router.Run]. The names "topology",
-// "overweave-identity" and "overweave-stream" are reserved.
+// [gossip.Bus]. The names "topology", "overweave-identity" and "overweave-stream" are reserved.
 //
-// Join is not the opposite of [Router.Leave], and a channel cannot be left. A peer joins the mesh when
-// Run connects to its targets.
+// Join may be called before or during [Router.Run]. A channel that is joined during Run fetches the state
+// of the other peers immediately, so recv may be called before Join returns. The sender implements
+// [io.Closer], and closing it leaves the channel. Once the router is stopping, Join returns [ErrClosed].
+//
+// Join is not the opposite of [Router.Leave]. A peer joins the mesh when Run connects to its targets.
 func (r *Router) Join(name string, recv gossip.Receiver) (gossip.Sender, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	switch {
-	case r.running.Load():
-		return nil, fmt.Errorf("mesh: join %q: %w", name, gossip.ErrRunning)
-	case name == wire.TopologyChannel || name == identity.Channel || name == stream.Channel || r.channels.named([]byte(name)) != nil:
-		return nil, fmt.Errorf("mesh: join %q: %w", name, gossip.ErrChannelTaken)
 	case name == "" || len(name) > wire.MaxChannelName:
 		return nil, fmt.Errorf("mesh: join: channel name of %d bytes, want 1 to %d", len(name), wire.MaxChannelName)
 	case recv == nil:
 		return nil, fmt.Errorf("mesh: join %q: no receiver", name)
 	}
-	c, err := newChannel(r.core, name, len(r.channels.list), recv)
+	var c *channel
+	var err error
+	<-r.loop.Do(func() { c, err = r.addChannel(name, recv) })
 	if err != nil {
 		return nil, fmt.Errorf("mesh: join %q: %w", name, err)
 	}
-	r.channels.list = append(r.channels.list, c)
+	return c, nil
+}
+
+// addChannel must be called on the loop.
+func (r *Router) addChannel(name string, recv gossip.Receiver) (*channel, error) {
+	switch {
+	case r.departing() || r.hasStopped():
+		return nil, ErrClosed
+	case name == wire.TopologyChannel || name == identity.Channel || name == stream.Channel || r.channels.named([]byte(name)) != nil:
+		return nil, gossip.ErrChannelTaken
+	}
+	c, err := newChannel(r.core, r.channels, name, recv)
+	if err != nil {
+		return nil, err
+	}
+	r.channels.add(c)
 	return c, nil
 }
 
 // Connect adds targets to dial, each in the form "host" or "host:port". If replace is set, it first
-// removes all earlier targets, but it never closes a connection. Host names are resolved again for
-// every attempt. The error lists the invalid targets; the valid targets are added regardless.
+// removes all earlier targets, but it never closes a connection. The error lists the invalid targets;
+// the valid targets are added regardless. To wait for the result, use [Router.JoinPeers].
+//
+// A host name is looked up about every 15 seconds. The router keeps a connection to one of its peers, and
+// dials every address that no member of the mesh is known to have.
 func (r *Router) Connect(replace bool, targets ...string) (err error) {
 	if r.hasStopped() {
 		return ErrClosed
@@ -134,9 +150,18 @@ func (r *Router) Targets() (given, live int) {
 	return given, live
 }
 
-// ExpectedPeers returns the number of live targets plus one for this peer. It implements
-// [gossip.SizedBus].
-func (r *Router) ExpectedPeers() int { return r.planner.Live() + 1 }
+// ExpectedPeers returns the number of hosts that the live targets stand for, plus one for this peer. It
+// implements [gossip.SizedBus].
+//
+// A host name counts as many hosts as it has addresses of one IP family. Addresses that are known to lead
+// to the same peer count once. If a peer connects before each name has been looked up once, the number is
+// unknown, and the result is the largest possible size of a mesh until the lookups have ended.
+func (r *Router) ExpectedPeers() int {
+	if r.planner.SizeUnknown() {
+		return topology.MaxPeers
+	}
+	return r.planner.Live() + 1
+}
 
 // Addr returns the address on which the router listens. The address is invalid until [Router.Run] has
 // opened the listener, and stays invalid if the router does not listen.

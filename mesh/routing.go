@@ -26,6 +26,8 @@ type routing struct {
 	standing standing           // likewise
 	cost     time.Duration      // of the last refresh
 
+	restarts *restarts
+
 	dial    func(dial.Target)  // runs a connection; nil before Run
 	dialing map[peer.Name]bool // the peers that dialDirectPaths is connecting to
 
@@ -35,10 +37,11 @@ type routing struct {
 func newRouting(c *core, channels *channelSet) *routing {
 	r := &routing{core: c, channels: channels, dialing: map[peer.Name]bool{}}
 	r.members = newMembership(c, r.announceNow, r.refresh, r.setStalled)
+	r.restarts = newRestarts(c, func() { r.updateDataPlane(false) })
 	r.advertising.Run, r.collecting.Run = r.advertise, r.collect
 	r.refreshing.Run = func(time.Time) { r.refresh() }
 	r.repeating.Run = func(time.Time) {
-		for _, c := range channels.list {
+		for _, c := range channels.all() {
 			c.repeatBroadcasts()
 		}
 	}
@@ -145,6 +148,7 @@ func (r *routing) updateDataPlane(rerouted bool) {
 		return
 	}
 	ids, now := r.topo.ShortIDs(), r.members.standing()
+	now.stopping, now.returned = r.restarts.stopping()
 	if rerouted || ids != r.shortIDs || !now.equal(r.standing) {
 		r.shortIDs, r.standing = ids, now
 		r.cfg.Switch.Forwarder().SetRoutes(&frameRoutes{topology.NewRoutes(r.topo.Graph(), ids), now})
@@ -153,6 +157,9 @@ func (r *routing) updateDataPlane(rerouted bool) {
 
 // collect removes the peers that have become unreachable.
 func (r *routing) collect(now time.Time) {
+	if r.departing() {
+		return
+	}
 	// Removing a peer whose neighbour's entry is still on the way would only make anti-entropy fetch it
 	// again. A peer that joins a settled mesh must not wait, or it would return departed peers to the
 	// neighbours that removed them. A peer without neighbours cannot expect any entries.
@@ -172,6 +179,7 @@ func (r *routing) collect(now time.Time) {
 	for i, e := range gone {
 		names[i] = e.Name
 		r.members.noteRemoved(e)
+		r.planner.PeerRemoved(e)
 		if sw := r.cfg.Switch; sw != nil {
 			sw.Forwarder().ForgetPeer(e.Name)
 		}

@@ -17,20 +17,25 @@ import (
 )
 
 // Run takes part in the mesh until ctx is done or [Router.Leave] is called. It may be called only
-// once. It opens the listener first; if the port is in use, the error wraps [syscall.EADDRINUSE].
+// once, and returns nil immediately if Leave was called first. It opens the listener before it dials
+// any peer; if the port is in use, the error wraps [syscall.EADDRINUSE].
 //
 // When Run returns, all connections are closed and all of the router's goroutines have exited. It
 // waits up to ten seconds for receivers that are still in a call. If a receiver stays blocked, the
 // error wraps [ErrReceiver] and names the channel, whose goroutine exits when the call returns.
 func (r *Router) Run(ctx context.Context) error {
-	r.mu.Lock()
-	again := r.running.Swap(true)
-	r.mu.Unlock()
-	if again {
+	if r.running.Swap(true) {
 		return fmt.Errorf("mesh: %w", lifecycle.ErrRunBefore)
 	}
+	serving, stop := context.WithCancel(ctx)
+	defer stop()
+	var left bool
+	<-r.loop.Do(func() { r.stop, left = stop, r.left })
+	if left {
+		return nil
+	}
 	defer r.changed.Notify()
-	defer r.runStreams(ctx)()
+	defer r.runStreams(serving)()
 	listener, err := r.listen(ctx)
 	if err != nil {
 		r.cfg.Log.Error("mesh not started", "err", err)
@@ -38,12 +43,22 @@ func (r *Router) Run(ctx context.Context) error {
 		close(r.stopped)
 		return err
 	}
-	r.serve(ctx, listener)
+	r.serve(serving, listener, ctx.Err)
 	close(r.stopped)
 	r.changed.Notify()
 	err = r.awaitReceivers()
 	r.setResult(err)
 	return err
+}
+
+// stopUnused stops a router whose Run has not been called. It must be called on the loop.
+func (r *Router) stopUnused() {
+	if r.cfg.Listener != nil {
+		_ = r.cfg.Listener.Close()
+	}
+	r.streams.Close(ErrClosed)
+	close(r.stopped)
+	r.changed.Notify()
 }
 
 // listen opens the listener. It returns nil if the router is not configured to listen.
@@ -85,9 +100,10 @@ func (r *Router) checkPort() error {
 }
 
 // serve runs the loop, the channels and the connections until ctx is done. listener may be nil.
-func (r *Router) serve(ctx context.Context, listener net.Listener) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
+//
+// parentErr is the Err method of the context of Run. That context may also stop the data plane or other
+// routers, which then close connections before the cancellation has propagated to ctx.
+func (r *Router) serve(ctx context.Context, listener net.Listener, parentErr func() error) {
 	connCtx, withdraw := context.WithCancelCause(ctx)
 	defer withdraw(nil)
 	r.names.withdraw = withdraw
@@ -95,19 +111,17 @@ func (r *Router) serve(ctx context.Context, listener net.Listener) {
 		r.topo.SetOwn(func(own *topology.Entry) {
 			own.Version-- // nobody has seen the entry yet
 			if !r.cfg.NoDeltas {
-				own.Port, own.Details = r.Addr().Port(), r.routing.members.details()
+				own.Port, own.Details = r.publicAddr().Port(), r.routing.members.details()
 			}
 		})
 		r.routing.refresh()
-		r.stop = stop
+		r.channels.start(ctx)
+		r.closing = func() bool { return parentErr() != nil || connCtx.Err() != nil }
 		r.planner.Start(connCtx, func(t dial.Target) { r.workers.Go(func() { r.connector.dial(connCtx, t, 0) }) })
 		r.routing.dial = func(t dial.Target) { r.connector.dial(connCtx, t, 0) }
 		r.keys.encrypt = func(n *neighbour) { r.connector.dial(connCtx, dial.Replacement(n.Remote), n.Session.ConnUID) }
 		r.connector.health.replace = func(n *neighbour) { r.connector.replace(connCtx, n) }
 	})
-	for _, c := range r.channels.list {
-		go c.run(ctx)
-	}
 	// The loop outlives ctx, so that it keeps the view up to date while the connections close.
 	loopCtx, stopLoop := context.WithCancel(context.Background())
 	var looping, accepting sync.WaitGroup
@@ -141,7 +155,7 @@ func (r *Router) tasks() []*loop.Task {
 	return slices.Concat(
 		[]*loop.Task{r.routing.members.task(), &r.routing.advertising, &r.routing.collecting, &r.routing.refreshing, &r.routing.repeating, antiEntropy},
 		r.tree.Tasks(),
-		[]*loop.Task{&r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
+		[]*loop.Task{&r.routing.restarts.task, &r.keys.enforcer, &r.connector.shedder.task, &r.planner.Task},
 	)
 }
 
@@ -150,7 +164,7 @@ func (r *Router) awaitReceivers() error {
 	timeout, cancel := context.WithTimeout(context.Background(), receiverTimeout)
 	defer cancel()
 	var errs []error
-	for _, c := range r.channels.list {
+	for _, c := range r.channels.active() {
 		select {
 		case <-c.ended:
 		case <-timeout.Done():

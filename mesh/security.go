@@ -10,9 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/internal/auth"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -175,6 +177,21 @@ func (g *keyGuard) admit(n *neighbour) error {
 		return fmt.Errorf("%w: %s", ErrRevoked, n.name())
 	}
 	return p.Check(proof)
+}
+
+// askApplication passes a new connection to Config.Admit. It must be called before the ends exchange their
+// verdicts on names, so that a refused peer never considers itself connected.
+func (c *core) askApplication(n *neighbour) error {
+	f := &n.Session.Remote
+	if c.cfg.Admit == nil || f.Name == c.cfg.Name { // the name check refuses this peer itself and its copies
+		return nil
+	}
+	profile := f.Details.Profile()
+	p := Peer{Member: gossip.Member{Name: f.Name, UID: f.UID, Nickname: f.Nickname}, Meta: profile.Meta, Addrs: profile.Addrs}
+	if err := sendq.Guard(func() error { return c.cfg.Admit(p, n.Remote) }); err != nil {
+		return fmt.Errorf("%w: %s: %w", reason.ErrNotAdmitted, f.Name, err)
+	}
+	return nil
 }
 
 // update changes the policy, and applies the change to the open connections.

@@ -12,6 +12,7 @@ import (
 var (
 	_ overlay.MeasuredRoutes = (*frameRoutes)(nil)
 	_ optional.SparseRoutes  = (*frameRoutes)(nil)
+	_ optional.RestartRoutes = (*frameRoutes)(nil)
 )
 
 // frameRoutes is the overlay.Routes of a router.
@@ -22,8 +23,9 @@ type frameRoutes struct {
 
 // standing is an immutable snapshot of the membership information that the data plane needs.
 type standing struct {
-	sparse          bool
-	alive, onDemand []peer.Name // sorted
+	sparse             bool
+	alive, onDemand    []peer.Name // sorted
+	stopping, returned []peer.Name // sorted
 }
 
 func (m *membership) standing() standing {
@@ -40,7 +42,17 @@ func (m *membership) standing() standing {
 }
 
 func (s standing) equal(other standing) bool {
-	return s.sparse == other.sparse && slices.Equal(s.alive, other.alive) && slices.Equal(s.onDemand, other.onDemand)
+	return s.sparse == other.sparse && slices.Equal(s.alive, other.alive) && slices.Equal(s.onDemand, other.onDemand) &&
+		slices.Equal(s.stopping, other.stopping) && slices.Equal(s.returned, other.returned)
+}
+
+// Returned reports whether a stopping peer has connected again as a new instance.
+func (s standing) Returned(name peer.Name) bool { return slices.Contains(s.returned, name) }
+
+// Stopping reports whether a peer has announced its stop.
+func (s standing) Stopping(name peer.Name) bool {
+	_, found := slices.BinarySearch(s.stopping, name)
+	return found
 }
 
 // Sparse reports whether the mesh exceeds Config.FullMesh.

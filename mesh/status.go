@@ -102,7 +102,7 @@ type ConnStatus struct {
 	Rekeys   uint64   `json:"rekeys,omitempty"`   // how often the keys were replaced after a password change
 
 	// RTT is the latest round-trip time, measured about every 30 seconds. It is zero if the other end
-	// runs Weave Net, which does not support the measurement.
+	// runs Weave Net, which does not support the measurement. [Router.Ping] measures it on demand.
 	RTT      time.Duration `json:"rtt_ns"`
 	Sent     uint64        `json:"sent_bytes"`
 	Received uint64        `json:"received_bytes"`

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/overweave/overweave/internal/engine/lifecycle"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -129,10 +130,7 @@ func waitError(have, want int, why error) error {
 // cannotGrow returns the reason why no further peers will become reachable, or nil if they still
 // may.
 func (r *Router) cannotGrow(have int) error {
-	if r.hasStopped() {
-		return cmp.Or(r.result(), ErrClosed)
-	}
-	if err := r.names.duplicate.Load(); err != nil {
+	if err := r.gaveUp(); err != nil {
 		return err
 	}
 	if have > 0 {
@@ -142,7 +140,23 @@ func (r *Router) cannotGrow(have int) error {
 	if !all {
 		return nil
 	}
+	var undecided bool
+	<-r.loop.Do(func() { undecided = r.planner.HasUndecidedName() })
+	if undecided {
+		return nil
+	}
 	return reason.Join(errs)
+}
+
+// gaveUp returns the reason why the router has stopped connecting to peers, or nil if it has not.
+func (r *Router) gaveUp() error {
+	if r.hasStopped() {
+		return cmp.Or(r.result(), ErrClosed)
+	}
+	if err := r.names.duplicate.Load(); err != nil {
+		return err
+	}
+	return nil
 }
 
 // whyNotMore adds the reason for the missing peers, if it is known, to a context's error.
@@ -171,16 +185,28 @@ func (r *Router) whyNoPeers() error {
 			last = fmt.Errorf("%s: %w", st.Address, st.Err)
 		}
 	})
-	given, _ := r.Targets()
+	pending := r.targetAddresses()
 	switch {
 	case last != nil:
 		return last
-	case given > 0:
-		return errNoAnswer
+	case len(pending) > 0:
+		return fmt.Errorf("%w (%s)", errNoAnswer, strings.Join(pending, ", "))
 	case r.cfg.Listen.IsValid():
 		return errNoTargets
 	}
 	return errNoneListen
+}
+
+// targetAddresses returns the addresses of the configured targets, except those that lead to this peer.
+func (r *Router) targetAddresses() (list []string) {
+	<-r.loop.Do(func() {
+		for _, st := range r.planner.Status() {
+			if st.Direct && !errors.Is(st.Err, reason.ErrSelf) {
+				list = append(list, st.Address)
+			}
+		}
+	})
+	return list
 }
 
 // targetErrors returns the errors of the configured targets that match want. all reports whether

@@ -20,6 +20,12 @@
 //	...
 //	guests.Change(func(gossip.Set) gossip.Set { return gossip.Set{"alice"} })
 //
+// A [Topic] sends messages to all other peers:
+//
+//	chat, err := gossip.OpenTopic(router, "chat", func(from peer.Name, msg []byte) { ... })
+//	...
+//	err = chat.Publish(ctx, []byte("hello"))
+//
 // A component that needs more control, such as an address allocator, implements [Receiver] and
 // joins a named channel of a [Bus], which returns a [Sender] for that channel.
 //
@@ -29,8 +35,8 @@
 //
 // # Delivery guarantees
 //
-// Messages may be lost, delayed, duplicated and reordered, so merging the same data twice or late
-// must be harmless, as it is for a CRDT. Anti-entropy repairs losses: at every gossip interval, and
+// The messages of a [Bus] may be lost, delayed, duplicated and reordered, so merging the same data twice
+// or late must be harmless, as it is for a CRDT. Anti-entropy repairs losses: at every gossip interval, and
 // whenever a peer becomes reachable, the bus asks each Receiver for its complete state and delivers
 // that state to the OnGossip method of a few neighbours, which are the peers that it is directly
 // connected to. A large state should implement [DigestData].
@@ -54,8 +60,8 @@ var (
 	ErrUnreachable = errors.New("peer unreachable")
 	// ErrChannelTaken is returned by [Bus.Join] if the channel already has a receiver.
 	ErrChannelTaken = errors.New("gossip channel taken")
-	// ErrRunning is returned by [Bus.Join] if the bus has already started. Join all channels before
-	// running the bus.
+	// ErrRunning is returned by [Bus.Join] if the bus has already started and cannot add channels while
+	// it runs. A mesh.Router and the bus of package gossiptest can.
 	ErrRunning = errors.New("bus is running")
 )
 
@@ -85,6 +91,11 @@ type Data interface {
 // Sender sends messages on one channel. It is safe for concurrent use. Its methods never call the
 // Receiver or wait for [Data.Encode], so a component may call them while holding its own locks. The
 // only callback they make is [Data.Merge].
+//
+// A Sender may also implement [io.Closer], as the senders of a mesh.Router and of package gossiptest do.
+// Close leaves the channel, which can then be joined again. It discards the queued messages in both
+// directions, and does not wait for a Receiver method that is running, so such a method may call it.
+// Afterwards Unicast fails with [net.ErrClosed], and the other methods do nothing.
 type Sender interface {
 	// Unicast sends a copy of msg to the OnUnicast method of one peer, via other peers if
 	// necessary. It fails with [ErrUnreachable] if the destination is the local peer, is not a
@@ -146,9 +157,13 @@ type Receiver interface {
 // told from a peer that is alone.
 type Bus interface {
 	// Join registers r as the receiver for a channel and returns the channel's sender. It fails
-	// with [ErrChannelTaken] if the channel already has a receiver, and with [ErrRunning] if the
-	// bus has already started. It also fails if r is nil. The bus does not call r before Join has
-	// returned and the bus has started.
+	// with [ErrChannelTaken] if the channel already has a receiver. It also fails if r is nil. The
+	// bus does not call r before the bus has started.
+	//
+	// A bus that has started either fails with [ErrRunning], or treats the channel as if the local
+	// peer had just connected: it reports the existing members, and exchanges states with the
+	// neighbours. It may then call r from another goroutine before the caller has stored the Sender,
+	// so hold the lock that guards the Sender while you call Join.
 	Join(channel string, r Receiver) (Sender, error)
 
 	// Self returns the local peer.

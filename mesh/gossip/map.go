@@ -63,11 +63,14 @@ type Map struct {
 	repair   repair
 	flushes  map[*flush]struct{}
 	leaving  bool          // OnLeave has been called
-	stopped  chan struct{} // closed when Run returns
+	closed   bool          // Close has been called
+	stopped  chan struct{} // closed when Run returns or Close is called
+	// needsHandover reports whether a leaving peer has to flush the map. It is nil except in a Topic.
+	needsHandover func() bool
 }
 
-// NewMap joins a channel and returns an empty Map. Call it before running the bus, and then call
-// [Map.Run].
+// NewMap joins a channel and returns an empty Map. Call [Map.Run] next. A mesh.Router may be running
+// already; see [Bus.Join] for other buses.
 func NewMap(c MapConfig) (*Map, error) {
 	switch {
 	case c.Bus == nil:
@@ -132,7 +135,7 @@ func WhileMember() SetOption { return func(o *setOptions) { o.ephemeral = true }
 
 // Set stores a copy of value under key and broadcasts the change. It takes O(log n) amortized time
 // and does not wait for other peers. It fails if the key exceeds 4 KiB, if the value exceeds 1 MiB, if
-// Run has returned, or if the local peer is leaving the mesh.
+// the map has stopped, or if the local peer is leaving the mesh.
 func (m *Map) Set(key string, value []byte, options ...SetOption) error {
 	var o setOptions
 	for _, option := range options {
@@ -150,7 +153,7 @@ func (m *Map) Set(key string, value []byte, options ...SetOption) error {
 }
 
 // Delete removes key on all peers. The key does not have to exist. Delete fails if the key exceeds
-// 4 KiB, if Run has returned, or if the local peer is leaving the mesh.
+// 4 KiB, if the map has stopped, or if the local peer is leaving the mesh.
 func (m *Map) Delete(key string) error {
 	return m.write("delete", replica.Record{Kind: replica.Tombstone, Key: key, TTL: m.config.TombstoneTTL}, false)
 }
@@ -204,8 +207,8 @@ func (m *Map) Prefix(prefix string) iter.Seq2[string, []byte] {
 	}
 }
 
-// Run expires entries and synchronizes the map with other peers until ctx is done, and then returns
-// nil. It may be called only once. The map can still be read afterwards.
+// Run expires entries and synchronizes the map with other peers until ctx is done or the map is closed,
+// and then returns nil. It may be called only once. The map can still be read afterwards.
 //
 // Without Run, the map still synchronizes, but it repairs losses and reports expired entries to watchers
 // only at the bus's gossip interval. The bus then logs a fault of the channel.
@@ -213,9 +216,11 @@ func (m *Map) Run(ctx context.Context) error {
 	if err := m.run.Begin(); err != nil {
 		return fmt.Errorf("gossip: map %s: %w", m.config.Channel, err)
 	}
-	defer close(m.stopped)
+	defer m.stop()
 	var sending sync.WaitGroup
 	defer sending.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	sending.Go(func() { m.sendUnicasts(ctx) })
 	ticker, expiry := time.NewTicker(repairInterval), time.NewTimer(math.MaxInt64)
 	defer ticker.Stop()
@@ -223,6 +228,8 @@ func (m *Map) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
+			return nil
+		case <-m.stopped:
 			return nil
 		case <-ticker.C:
 			m.tick()
@@ -236,6 +243,28 @@ func (m *Map) Run(ctx context.Context) error {
 			expiry.Reset(time.Until(next))
 		}
 	}
+}
+
+func (m *Map) stop() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !chans.IsClosed(m.stopped) {
+		close(m.stopped)
+	}
+}
+
+// Close stops the map and leaves its channel, so that the bus releases the map and a new Map can use the
+// channel. Writes that have not been sent yet are lost; call [Map.Flush] first to avoid that. The other peers
+// keep their entries, including the [WhileMember] entries of this peer, which is still a member.
+//
+// Close is idempotent. If the bus cannot leave channels (see [Sender]), the map stops anyway, and the error
+// wraps [errors.ErrUnsupported].
+func (m *Map) Close() error {
+	m.mu.Lock()
+	m.closed = true
+	m.mu.Unlock()
+	m.stop()
+	return leaveChannel(m.sender, m.config.Channel)
 }
 
 // MapStatus is a snapshot of the size and the counters of a [Map].

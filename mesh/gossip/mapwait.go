@@ -46,9 +46,9 @@ type flush struct {
 // that the writes survive a crash of the local peer. It does not wait for every peer. Peers confirm by
 // summarizing their whole map, so flush a batch of writes rather than each write.
 //
-// Flush fails if ctx is done or the bus stops first. It fails immediately with [ErrUnreachable] if
-// the bus has no other members and does not expect any (see [SizedBus]). The writes stay in the map
-// in any case. The Leave method of mesh.Router flushes all maps.
+// Flush fails if ctx is done, the bus stops or the map is closed first.
+// It fails immediately with [ErrUnreachable] if the bus has no other members and does not expect any (see
+// [SizedBus]). The writes stay in the map in any case. The Leave method of mesh.Router flushes all maps.
 func (m *Map) Flush(ctx context.Context) error {
 	m.mu.Lock()
 	f := &flush{m.replica.Handover(), make(chan struct{})}
@@ -71,6 +71,11 @@ func (m *Map) Flush(ctx context.Context) error {
 		}
 	})
 	err := await(ctx, m.config.Bus, f.done, func() error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.closed {
+			return errStopped
+		}
 		m.sender.Gossip(mapDigest{m})
 		return nil
 	})
@@ -98,6 +103,10 @@ func (r mapReceiver) OnLeave(ctx context.Context) error {
 	r.m.mu.Lock()
 	r.m.leaving = true
 	r.m.release()
+	needsHandover := r.m.needsHandover
 	r.m.mu.Unlock()
+	if needsHandover != nil && !needsHandover() {
+		return nil
+	}
 	return r.m.Flush(ctx)
 }

@@ -25,7 +25,7 @@ type watcher struct {
 }
 
 // Watch returns an iterator that yields an event for every existing key, and then an event for every
-// local or remote change. The iteration ends when ctx is done or Run returns.
+// local or remote change. The iteration ends when ctx is done or the map stops.
 //
 // A slow consumer never blocks the map and never misses the final state of a key. Instead, it skips
 // intermediate values. The loop body may call any method of the Map.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -31,6 +32,8 @@ type State[T Mergeable[T]] struct {
 	sender  Sender
 	large   oversize
 	first   *firstSync
+	search  search
+	closed  atomic.Bool
 
 	mu      sync.Mutex
 	value   T
@@ -65,6 +68,19 @@ func NewState[T Mergeable[T]](bus Bus, channel string, initial T, decode func([]
 	defer s.large.mu.Unlock()
 	s.large.sender = sender
 	return s, nil
+}
+
+// Close leaves the channel, so that the bus releases the state and a new State can use the channel. Changes
+// that have not been sent yet are lost; call [State.Flush] first to avoid that. Later changes stay local.
+//
+// Close is idempotent. If the bus cannot leave channels (see [Sender]), the state keeps replicating, and the
+// error wraps [errors.ErrUnsupported].
+func (s *State[T]) Close() error {
+	if err := leaveChannel(s.sender, s.channel); err != nil {
+		return err
+	}
+	s.closed.Store(true)
+	return nil
 }
 
 // Value returns the current value. The value is shared, so the caller must not modify it.
@@ -164,8 +180,11 @@ func (r *stateReceiver[T]) OnPeerJoined(peer.Name) { r.large.notify(false) }
 func (r *stateReceiver[T]) OnPeerGone(name peer.Name) { r.large.forget(name) }
 
 func (r *stateReceiver[T]) State() Data {
-	return stateData[T]{(*State[T])(r).Value(), &r.large}
+	(*State[T])(r).searchIfUnheard()
+	return (*State[T])(r).whole()
 }
+
+func (s *State[T]) whole() Data { return stateData[T]{s.Value(), &s.large} }
 
 // stateData is a value to be sent.
 type stateData[T Mergeable[T]] struct {

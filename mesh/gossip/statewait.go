@@ -2,8 +2,10 @@ package gossip
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"time"
 
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -18,6 +20,8 @@ const (
 
 // maxRequests limits the peers that are asked in one round, each of which responds with its whole value.
 const maxRequests = 16
+
+var errStateClosed = errors.New("the state is closed")
 
 // A stateWaiter is a call of Flush that is waiting for another peer's value to include its own.
 type stateWaiter[T any] struct {
@@ -42,6 +46,9 @@ type stateWaiter[T any] struct {
 func (s *State[T]) WaitSync(ctx context.Context) error {
 	round := 0
 	return s.first.wait(ctx, s.large.bus, s.channel, func() error {
+		if s.closed.Load() {
+			return errStateClosed
+		}
 		if s.first.fresh(s.large.bus.Self().Name, s.large.bus.Members()) {
 			s.request(ctx, round)
 			round++
@@ -70,8 +77,11 @@ func (s *State[T]) Flush(ctx context.Context) error {
 	}()
 	round := 0
 	err := await(ctx, s.large.bus, w.done, func() error {
+		if s.closed.Load() {
+			return errStateClosed
+		}
 		if round > 3 { // the broadcast seems to have been lost
-			s.sender.Gossip((*stateReceiver[T])(s).State())
+			s.sender.Gossip(s.whole())
 		}
 		s.request(ctx, round)
 		round++
@@ -81,6 +91,33 @@ func (s *State[T]) Flush(ctx context.Context) error {
 		return fmt.Errorf("gossip: flush %s: %w", s.channel, err)
 	}
 	return nil
+}
+
+// A State that has heard from no peer for searchDelay begins to ask for the value, at most once in each
+// searchPause. The pause keeps a large value that is on its way from being requested many times.
+const (
+	searchDelay = time.Second
+	searchPause = 20 * time.Second
+)
+
+// search is the progress of searchIfUnheard. Only the receiver's goroutine uses it.
+type search struct {
+	due   time.Time // zero until the bus has other members
+	round int
+}
+
+// searchIfUnheard asks members for their values if no gossip arrives. A peer that only relays the channel
+// drops gossip that it has relayed before, so an unchanged value may never reach a new State behind that peer.
+func (s *State[T]) searchIfUnheard() {
+	switch now := time.Now(); {
+	case s.first.heard() || len(s.large.bus.Members()) < 2:
+	case s.search.due.IsZero():
+		s.search.due = now.Add(searchDelay)
+	case !now.Before(s.search.due):
+		s.search.due = now.Add(searchPause)
+		s.search.round = min(s.search.round+1, maxRequests)
+		s.request(context.Background(), s.search.round+1)
+	}
 }
 
 // request asks random members for their values. Not every member has joined the channel, so each round

@@ -98,6 +98,13 @@ func (f *firstSync) fresh(self peer.Name, members []Member) bool {
 	return !chans.IsClosed(f.done)
 }
 
+// heard reports whether the data of any peer has been merged.
+func (f *firstSync) heard() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return chans.IsClosed(f.done) || len(f.sources) > 0
+}
+
 // wait implements WaitSync. The first peer of a mesh has nothing to wait for.
 func (f *firstSync) wait(ctx context.Context, bus Bus, channel string, probe func() error) error {
 	err := await(ctx, bus, f.done, probe)

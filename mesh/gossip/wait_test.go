@@ -143,3 +143,19 @@ func TestMapPrefix(t *testing.T) {
 		require.Equal(t, []string{"web/1 false", "web/1 true"}, events)
 	})
 }
+
+// The other peer still counts a crashed peer as a member, so the first pull has entries that the new peer must
+// skip. Once those entries are gone, the two digests are equal.
+func TestWaitSyncAfterCrashOfUnknownPeer(t *testing.T) {
+	simulate(t, gossiptest.Config{Interval: time.Hour}, func(t *testing.T, c *cluster) {
+		c.startBoth(1)
+		crashing, _ := c.startBoth(2)
+		require.NoError(t, crashing.Set("k", []byte("v"), gossip.WhileMember()))
+		time.Sleep(time.Second)
+		crashing.crash()
+		m, _ := c.startBoth(3)
+		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+		defer cancel()
+		require.NoError(t, m.WaitSync(ctx))
+	})
+}

@@ -27,6 +27,9 @@ const (
 	// maxKept is how many earlier passwords a step of a rotation keeps. Abandoned rotations would
 	// otherwise fill the keyring.
 	maxKept = 3
+	// diskPatience is how long an order waits for the disk before it is passed on. A stalled disk must not keep
+	// a revocation from the peers behind this peer.
+	diskPatience = 250 * time.Millisecond
 )
 
 var errNoOperator = errors.New("no operator key is configured")
@@ -41,7 +44,7 @@ type Router interface {
 
 // Config configures a [Manager]. Bus, Router and IdentityKey are required.
 type Config struct {
-	// Bus carries orders and surveys. It must not be running yet.
+	// Bus carries orders and surveys.
 	Bus gossip.Bus
 	// Router receives the passwords and revocations.
 	Router Router
@@ -76,6 +79,11 @@ type Manager struct {
 	failure     error  // why the latest step was not carried out
 	unsaved     error  // why the state is not stored
 	comparisons ratelimit.Limiter
+
+	stored  uint64        // the highest serial number of a revocation that has been stored
+	dirty   bool          // the revocations or applied have changed since they were stored
+	pending bool          // an order has arrived since the writer has last looked
+	writer  chan struct{} // closed when the goroutine that uses the disk ends; nil if there is no such goroutine
 }
 
 // state is the stored form of a Manager.
@@ -108,6 +116,8 @@ func New(c Config) (*Manager, error) {
 	if err := m.load(); err != nil {
 		return nil, fmt.Errorf("keyring: Config.State: %w", err)
 	}
+	m.mu.Lock() // a running bus may call the receiver immediately
+	defer m.mu.Unlock()
 	if m.sender, err = c.Bus.Join(ordersChannel, receiver{m}); err != nil {
 		return nil, fmt.Errorf("keyring: %w", err)
 	}
@@ -130,13 +140,23 @@ func (m *Manager) load() error {
 			m.cfg.Log.Warn("stored revocation dropped", "err", err)
 		} else {
 			m.orders[o.subject()] = o
+			m.stored = max(m.stored, o.serial)
 		}
 	}
 	return nil
 }
 
 // Run responds to surveys until ctx is done. It may be called only once.
-func (m *Manager) Run(ctx context.Context) error { return m.calls.Run(ctx) }
+func (m *Manager) Run(ctx context.Context) error {
+	err := m.calls.Run(ctx)
+	m.mu.Lock()
+	writer := m.writer
+	m.mu.Unlock()
+	if writer != nil {
+		<-writer
+	}
+	return err
+}
 
 // Submit carries out an order from an [Operator] and sends it to all peers. Submitting an order again is
 // harmless, and repeats the broadcast.
@@ -154,6 +174,21 @@ func (m *Manager) Submit(_ context.Context, order []byte) error {
 
 // receive verifies an order and carries it out, unless a later order has replaced it.
 func (m *Manager) receive(raw []byte) (o *order, fresh bool, err error) {
+	o, fresh, err = m.accept(raw)
+	if err != nil {
+		return nil, false, err
+	}
+	if done := m.startWriter(); done != nil {
+		select {
+		case <-done:
+		case <-time.After(diskPatience):
+		}
+	}
+	return o, fresh, nil
+}
+
+// accept is the part of receive that needs no disk.
+func (m *Manager) accept(raw []byte) (o *order, fresh bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, known := range m.orders {
@@ -169,48 +204,17 @@ func (m *Manager) receive(raw []byte) (o *order, fresh bool, err error) {
 	if fresh = o.supersedes(m.orders[o.subject()]); fresh {
 		m.orders[o.subject()] = o
 	}
-	changed := false
-	switch {
-	case o.subject() == rotation:
-		changed = m.rotate(m.orders[rotation])
-	case fresh:
-		changed = true
-		m.cfg.Router.SetRevoked(m.revoked())
-		if o.kind == kindRevoke {
-			m.cfg.Log.Warn("peer revoked", "peer", o.target.Name)
-		} else {
-			m.cfg.Log.Info("revocation undone", "peer", o.target.Name)
-		}
+	if !fresh || o.subject() == rotation {
+		return o, fresh, nil
 	}
-	if changed || m.unsaved != nil {
-		m.save()
+	m.dirty = true
+	m.cfg.Router.SetRevoked(m.revoked())
+	if o.kind == kindRevoke {
+		m.cfg.Log.Warn("peer revoked", "peer", o.target.Name)
+	} else {
+		m.cfg.Log.Info("revocation undone", "peer", o.target.Name)
 	}
 	return o, fresh, nil
-}
-
-// rotate carries out a step of a rotation if that is still to be done, and reports whether it did.
-func (m *Manager) rotate(o *order) bool {
-	sealed := o.sealed[m.self.Name]
-	if o.serial <= m.applied || sealed == nil {
-		return false
-	}
-	password, err := unseal(sealed, m.cfg.IdentityKey, m.self.Name, o.serial)
-	switch {
-	case err != nil:
-	case o.expired(time.Now()):
-		err = errors.New("the rotation has expired; check this host's clock")
-	default:
-		err = m.cfg.Router.SetPasswords(rotated(m.cfg.Router.Passwords(), o.kind, password)...)
-	}
-	if err != nil {
-		if m.failure == nil {
-			m.cfg.Log.Error("password not rotated", "err", err)
-		}
-		m.failure = err
-		return false
-	}
-	m.applied, m.failure = o.serial, nil
-	return true
 }
 
 // rotated returns the keyring after a step. No step depends on the earlier steps having arrived.
@@ -228,22 +232,6 @@ func rotated(ring [][]byte, step kind, password []byte) [][]byte {
 		return append([][]byte{password}, kept...)
 	}
 	return [][]byte{password}
-}
-
-func (m *Manager) save() {
-	if m.cfg.SaveState == nil {
-		return
-	}
-	revocations := maps.Clone(m.orders)
-	delete(revocations, rotation)
-	data, err := json.Marshal(state{revocations.Encode(), m.applied})
-	if err == nil {
-		err = m.cfg.SaveState(data)
-	}
-	if err != nil && m.unsaved == nil {
-		m.cfg.Log.Error("revocations not stored", "err", err)
-	}
-	m.unsaved = err
 }
 
 // revoked returns the revoked peers, sorted by name. The caller must hold mu once the bus is running.

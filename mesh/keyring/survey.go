@@ -181,11 +181,9 @@ func (m *Manager) describe() Peer {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	p.Rotation, p.Serial = m.applied, m.applied
-	for subject, o := range m.orders {
-		if p.Serial = max(p.Serial, o.serial); subject != rotation && m.unsaved == nil {
-			p.Revocation = max(p.Revocation, o.serial)
-		}
+	p.Rotation, p.Revocation, p.Serial = m.applied, m.stored, m.applied
+	for _, o := range m.orders {
+		p.Serial = max(p.Serial, o.serial)
 	}
 	if err := cmp.Or(m.unsaved, m.failure); err != nil {
 		p.Problem = err.Error()

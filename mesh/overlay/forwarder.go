@@ -37,7 +37,7 @@ type Decision struct {
 	// Source is the peer at which the frame entered the overlay. It is sent with every copy.
 	Source peer.Name
 	// Hop is the next hop of a unicast frame, and Dst is the peer that delivers it. Both are zero
-	// if the frame is not forwarded to a single peer.
+	// if the frame is not forwarded to a single peer, except that [DropRestarting] has a Dst.
 	Hop, Dst peer.Name
 	// Flood lists the neighbours that each get a copy to deliver and to flood onwards. The caller
 	// must not modify the slice.
@@ -63,13 +63,14 @@ const (
 	DropNoMember                      // no neighbour leads to a group member or, for a membership report, to a router
 	DropOwn                           // a frame from this peer has come back, because of a loop or forgery
 	DropSourceLimit                   // the source address is new, and its peer has introduced too many addresses
+	DropRestarting                    // the destination peer is restarting; a Switch holds the frame if it can
 	dropLoop                          // the frame contains a packet of the overlay itself
 	numDropReasons
 )
 
 var dropNames = [numDropReasons]string{
 	"none", "short", "spanning_tree", "local", "foreign_source", "no_route", "no_neighbour", "no_link", "no_member", "own_source",
-	"source_limit", "through_overlay",
+	"source_limit", "restarting", "through_overlay",
 }
 
 // String returns the name of the reason in status reports and metrics.
@@ -224,11 +225,14 @@ func (f *Forwarder) Inbound(srcPeer, dstPeer peer.Name, dst MAC) Decision {
 
 // relay returns the decision for a unicast frame from the peer src to the peer dst.
 func (f *Forwarder) relay(src, dst peer.Name) Decision {
-	hop, ok := f.tables.Load().NextHop(src, dst)
-	if !ok {
-		return Decision{Drop: DropNoRoute}
+	tables := f.tables.Load()
+	switch hop, ok := tables.NextHop(src, dst); {
+	case ok:
+		return Decision{Source: src, Hop: hop, Dst: dst}
+	case src == f.self && tables.Table(dst).Waiting:
+		return Decision{Dst: dst, Drop: DropRestarting}
 	}
-	return Decision{Source: src, Hop: hop, Dst: dst}
+	return Decision{Drop: DropNoRoute}
 }
 
 // spanningTree is the destination address of BPDUs.
@@ -308,10 +312,13 @@ func (f *Forwarder) Expire(now time.Time) {
 }
 
 // ForgetPeer removes the FDB entries of a peer that has left. If the peer returns, it receives all
-// multicast groups until it announces its memberships again.
+// multicast groups until it announces its memberships again. If the peer is expected to return, its
+// FDB entries are removed only when that time is up; see [Forwarder.Expect].
 func (f *Forwarder) ForgetPeer(name peer.Name) {
 	f.snooper.ForgetPeer(name)
-	f.fdb.ForgetPeer(name)
+	if !f.tables.Load().Expects(name) {
+		f.fdb.ForgetPeer(name)
+	}
 	f.neighbours.ForgetPeer(name)
 }
 

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay/internal/fdb"
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
 	"github.com/overweave/overweave/mesh/overlay/internal/neighbour"
-	"github.com/overweave/overweave/mesh/overlay/internal/table"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -54,7 +54,8 @@ type Switch struct {
 	names     []string
 	overlays  map[string]Overlay
 	loops     []LoopingOverlay
-	port      SegmentedPort // nil if the peer only relays
+	port      SegmentedPort          // nil if the peer only relays
+	requeuer  optional.RequeuingPort // nil unless the port supports it
 	forwarder *Forwarder
 	announce  func(Memberships) // nil if snooping is off
 	log       *slog.Logger
@@ -65,6 +66,8 @@ type Switch struct {
 	portErr atomic.Uint64
 	observe atomic.Pointer[func(*Frame, Decision)] // set by Observe
 
+	limit    portLimit
+	restart  restartState
 	requests neighbour.Recent
 	scratch  sync.Pool // of *batch
 }
@@ -90,7 +93,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	}
 	s := &Switch{
 		self: c.Self, port: asSegmented(c.Port), forwarder: c.Forwarder, announce: c.Announce, log: c.Log,
-		overlays: map[string]Overlay{},
+		overlays: map[string]Overlay{}, restart: restartState{wake: make(chan struct{}, 1)},
 	}
 	for _, o := range c.Overlays {
 		name := o.Name()
@@ -115,6 +118,8 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
+	s.limit.read(s.port)
+	s.requeuer, _ = c.Port.(optional.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }
 	return s, nil
 }
@@ -168,6 +173,8 @@ func (s *Switch) Run(ctx context.Context) error {
 		write = func(frame []byte) { s.write(Frame{Data: frame}) }
 		wg.Go(s.forwarder.fdb.StartMobility(ctx, fdb.Port{Write: write, Replay: s.replayMoved, Looped: s.looped}))
 		wg.Go(func() { s.replayRequests(ctx) })
+		s.restart.holdsFloods.Store(s.forwarder.tables.Load().AnyWaiting())
+		wg.Go(func() { s.releaseWaiting(ctx) })
 	}
 	for _, read := range queues {
 		wg.Go(func() { failed <- s.readPort(read) })
@@ -198,8 +205,11 @@ func (s *Switch) expireUntil(ctx context.Context, failed <-chan error) error {
 		select {
 		case now := <-tick.C:
 			s.forwarder.Expire(now)
+			s.limit.read(s.port)
 		case err := <-failed:
-			return err
+			if !s.restart.draining.Load() {
+				return err
+			}
 		case <-ctx.Done():
 			return nil
 		}
@@ -233,6 +243,8 @@ func (s *Switch) replayRequests(ctx context.Context) {
 
 // readPort forwards frames from a queue of the port until the port fails or is closed.
 func (s *Switch) readPort(read func() ([]Frame, error)) error {
+	s.restart.forwards.RLock()
+	defer s.restart.forwards.RUnlock()
 	b := &batch{captured: true}
 	for {
 		frames, err := read()
@@ -283,6 +295,9 @@ func (s *Switch) apply(b *batch, d Decision, f *Frame) {
 			d = Decision{Drop: dropLoop}
 		}
 	}
+	if d.Hop == 0 && !d.Local && s.hold(d, f) {
+		return
+	}
 	if observe := s.observe.Load(); observe != nil {
 		(*observe)(f, d)
 	}
@@ -290,7 +305,9 @@ func (s *Switch) apply(b *batch, d Decision, f *Frame) {
 		s.drops[d.Drop].Add(1)
 		return
 	}
-	if d.Local {
+	if d.Local && s.limit.exceeded(f) {
+		s.addOversized(b, f)
+	} else if d.Local {
 		b.local = append(b.local, *f)
 	}
 	if d.Hop != 0 {
@@ -309,67 +326,4 @@ func (s *Switch) apply(b *batch, d Decision, f *Frame) {
 			b.links.Add(link, Frame{Data: f.Data, Src: d.Source, Dst: hop, Flooded: true, Hops: f.Hops, Segments: f.Segments})
 		}
 	}
-}
-
-// SwitchStatus is a snapshot of a switch.
-type SwitchStatus struct {
-	Problem    string            `json:"problem,omitempty"` // the error of [Switch.Problem], if any
-	Port       string            `json:"port,omitempty"`
-	PortErrors uint64            `json:"port_errors"`         // batches that could not be written to the port
-	PortQueue  QueueStatus       `json:"port_queue,omitzero"` // for the frames that were read from the port
-	Overlays   []string          `json:"overlays"`
-	MACs       []MACEntry        `json:"macs"`
-	Groups     []GroupEntry      `json:"groups,omitempty"`           // groups with members
-	AllGroups  []peer.Name       `json:"all_groups,omitempty"`       // peers that get the frames of all groups
-	Drops      map[string]uint64 `json:"drops,omitempty"`            // dropped frames, by reason
-	Sessions   []SessionStatus   `json:"sessions,omitempty"`         // see [Switch.Sessions]
-	Paths      []PathStatus      `json:"paths,omitempty" metric:"-"` // for each other peer, sorted by name
-}
-
-// Problem returns an error if the switch is not set up to forward local frames: Run was not called, Run
-// has failed, no mesh provides routes, or a [DatapathOverlay] has a different Forwarder.
-func (s *Switch) Problem() error {
-	if err := s.run.Check(); err != nil {
-		return fmt.Errorf("overlay: switch: %w", err)
-	}
-	if err := s.failure.Load(); err != nil {
-		return *err
-	}
-	if s.forwarder.Routes() == (table.NoRoutes{}) {
-		return errors.New("overlay: switch: no routes; set mesh.Config.Switch to this switch")
-	}
-	for _, name := range s.names {
-		if o, ok := s.overlays[name].(DatapathOverlay); ok && o.Forwarder() != s.forwarder {
-			return fmt.Errorf("overlay: switch: overlay %s has another Forwarder, so the kernel cannot forward frames; "+
-				"set SwitchConfig.Forwarder to the datapath's Forwarder", name)
-		}
-	}
-	return nil
-}
-
-// Status returns a snapshot of the switch.
-func (s *Switch) Status() SwitchStatus {
-	st := SwitchStatus{Overlays: slices.Clone(s.names), MACs: s.forwarder.MACs(), PortErrors: s.portErr.Load(), Drops: map[string]uint64{}}
-	st.Sessions = s.Sessions()
-	for _, name := range s.forwarder.tables.Load().Peers() {
-		st.Paths = append(st.Paths, s.forwarder.Path(name))
-	}
-	if s.port != nil {
-		st.Port = s.port.Name()
-	}
-	if p, ok := s.port.(FairPort); ok {
-		st.PortQueue = p.QueueStatus()
-	}
-	if err := s.Problem(); err != nil {
-		st.Problem = err.Error()
-	}
-	if s.announce != nil {
-		st.Groups, st.AllGroups = s.forwarder.Groups(), s.forwarder.WantAll()
-	}
-	for r := range s.drops {
-		if n := s.drops[r].Load(); n > 0 {
-			st.Drops[DropReason(r).String()] = n
-		}
-	}
-	return st
 }

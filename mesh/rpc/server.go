@@ -49,15 +49,17 @@ func Handle[In, Out any](s *Service, method string, f func(ctx context.Context, 
 	}
 }
 
-// Run handles requests from other peers until ctx is done, and then cancels the handlers and waits
-// for them. It may be called only once.
-// A Service that only makes calls does not need to run.
+// Run handles requests from other peers until ctx is done or the service is closed, and then cancels the
+// handlers and waits for them. It may be called only once. A Service that only makes calls does not need
+// to run.
 func (s *Service) Run(ctx context.Context) error {
 	if s.started.Swap(true) {
 		return fmt.Errorf("rpc: %w", lifecycle.ErrRunBefore)
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	handling, waiting := make(semaphore, s.cfg.MaxHandlers), make(semaphore, maxRefusals)
 	for {
 		select {
@@ -70,6 +72,8 @@ func (s *Service) Run(ctx context.Context) error {
 			default:
 				s.incoming.remove(r)
 			}
+		case <-s.open.Done():
+			return nil
 		case <-ctx.Done():
 			return nil
 		}

@@ -24,7 +24,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,7 +52,7 @@ var (
 
 // Config configures a [Service]. Only Bus is required.
 type Config struct {
-	// Bus carries the calls. It must not be running yet.
+	// Bus carries the calls. A mesh.Router may be running already.
 	Bus gossip.Bus
 	// Channel is the gossip channel, which must be the same on all peers. Empty means "overweave-rpc".
 	Channel string
@@ -68,6 +70,8 @@ type Service struct {
 	requests chan *incoming // waiting for Run
 	incoming incomingSet
 	started  atomic.Bool
+	open     context.Context // cancelled by Close
+	close    context.CancelFunc
 
 	mu       sync.Mutex
 	handlers map[string]handler
@@ -95,11 +99,29 @@ func New(c Config) (*Service, error) {
 		lastID: rand.Uint64(), // a late response to the previous process must not match a new call
 	}
 	s.incoming.requests = map[incomingKey]*incoming{}
+	s.open, s.close = context.WithCancel(context.Background())
 	var err error
 	if s.sender, err = c.Bus.Join(c.Channel, receiver{s}); err != nil {
 		return nil, err
 	}
 	return s, nil
+}
+
+// Close stops the service and leaves its channel, so that a new Service can use the channel. [Service.Run]
+// cancels the handlers and returns. Waiting calls and later calls fail with [net.ErrClosed].
+//
+// Close is idempotent. If the bus cannot leave channels (see [gossip.Sender]), the service stops anyway, and
+// the error wraps [errors.ErrUnsupported].
+func (s *Service) Close() error {
+	s.close()
+	err := errors.ErrUnsupported
+	if closer, ok := s.sender.(io.Closer); ok {
+		err = closer.Close()
+	}
+	if err != nil {
+		return fmt.Errorf("rpc: leave channel %s: %w", s.cfg.Channel, err)
+	}
+	return nil
 }
 
 // Call sends a request to a peer and decodes the response into out, which may be nil. A call to the local
@@ -132,6 +154,8 @@ func (s *Service) exchange(ctx context.Context, to peer.Name, method string, in 
 	switch {
 	case err != nil:
 		return message{}, err
+	case s.open.Err() != nil:
+		return message{}, net.ErrClosed
 	case len(method) > maxMethod:
 		return message{}, fmt.Errorf("method name of %d bytes exceeds the limit of %d", len(method), maxMethod)
 	case len(body) > maxRequest: // the peer would drop it without a response
@@ -163,6 +187,8 @@ func (s *Service) exchange(ctx context.Context, to peer.Name, method string, in 
 	select {
 	case response := <-c.response:
 		return response, nil
+	case <-s.open.Done():
+		return message{}, net.ErrClosed
 	case <-ctx.Done():
 		if ctx.Err() == context.Canceled {
 			brief, cancel := context.WithTimeout(context.Background(), cancelTimeout)

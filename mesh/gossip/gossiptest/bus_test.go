@@ -150,7 +150,7 @@ func TestJoinRules(t *testing.T) {
 		require.ErrorIs(t, err, gossip.ErrChannelTaken)
 		n.Start()
 		_, err = n.Join("other", &words{})
-		require.ErrorIs(t, err, gossip.ErrRunning)
+		require.NoError(t, err)
 		require.Panics(t, func() { w.bus.Node(gossip.Member{Name: name(1)}) })
 	})
 }

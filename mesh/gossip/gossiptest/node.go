@@ -1,19 +1,12 @@
 package gossiptest
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
-	"math/bits"
-	"math/rand/v2"
-	"runtime/debug"
 	"slices"
 	"sync"
-	"sync/atomic"
-	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -39,7 +32,7 @@ type Node struct {
 type nodeState uint8
 
 const (
-	fresh nodeState = iota // channels may be joined
+	fresh nodeState = iota // not started yet
 	up
 	crashed
 )
@@ -52,7 +45,7 @@ type sight struct {
 }
 
 // Node adds a peer to the bus, or restarts a peer that has crashed. It panics if the peer already
-// has a live node. Join the node's channels first, then start it with [Bus.Run] or [Node.Start].
+// has a live node. Start the node with [Bus.Run] or [Node.Start].
 func (b *Bus) Node(m gossip.Member) *Node {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -72,12 +65,13 @@ func (b *Bus) Node(m gossip.Member) *Node {
 	return n
 }
 
-// Join implements [gossip.Bus].
+// Join implements [gossip.Bus]. Like a mesh.Router, a node can join channels while it runs, and leaves a
+// channel when its sender is closed.
 func (n *Node) Join(name string, r gossip.Receiver) (gossip.Sender, error) {
 	n.bus.mu.Lock()
 	defer n.bus.mu.Unlock()
-	if n.state != fresh {
-		return nil, fmt.Errorf("gossiptest: join %q: %w", name, gossip.ErrRunning)
+	if n.state == crashed {
+		return nil, fmt.Errorf("gossiptest: join %q: node %s has stopped", name, n.self.Name)
 	}
 	if r == nil {
 		return nil, fmt.Errorf("gossiptest: join %q: no receiver", name)
@@ -86,7 +80,12 @@ func (n *Node) Join(name string, r gossip.Receiver) (gossip.Sender, error) {
 		return nil, fmt.Errorf("gossiptest: join %q: %w", name, gossip.ErrChannelTaken)
 	}
 	c := &channel{node: n, name: name, receiver: r, rand: n.bus.draws(n, name), inbox: make(chan func() error, n.bus.config.Queue)}
+	c.closed = make(chan struct{})
 	n.channels[name] = c
+	if n.state == up {
+		n.bus.startChannel(c)
+		c.catchUp()
+	}
 	return c, nil
 }
 
@@ -159,201 +158,4 @@ func (n *Node) Crash() {
 	}
 	b.mu.Unlock()
 	n.wg.Wait()
-}
-
-// channel is one channel of one node: its sender, and the queue before its receiver.
-type channel struct {
-	node     *Node
-	name     string
-	receiver gossip.Receiver
-	inbox    chan func() error
-	digests  atomic.Bool // the last state had a digest
-
-	// guarded by bus.mu
-	rand    *rand.Rand
-	entries uint64
-}
-
-var _ gossip.Sender = (*channel)(nil)
-
-// Unicast implements [gossip.Sender].
-func (c *channel) Unicast(ctx context.Context, to peer.Name, msg []byte) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if len(msg) > gossip.MaxMessage {
-		return fmt.Errorf("gossiptest: unicast of %d bytes, at most %d", len(msg), gossip.MaxMessage)
-	}
-	b, from := c.node.bus, c.node.self.Name
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if c.node.state != up || c.node.view[to] == nil {
-		return fmt.Errorf("gossiptest: unicast from %s to %s: %w", from, to, gossip.ErrUnreachable)
-	}
-	c.transmit(to, msg, func(d *channel, m []byte) error { return d.receiver.OnUnicast(from, m) })
-	return nil
-}
-
-// Broadcast implements [gossip.Sender].
-func (c *channel) Broadcast(data gossip.Data) { c.spread(c.node.self.Name, data) }
-
-// Gossip implements [gossip.Sender].
-func (c *channel) Gossip(data gossip.Data) {
-	if data != nil {
-		c.encode(func() [][]byte { return c.encodeUpdate(data) }, c.someNeighbours, (*channel).onGossip)
-	}
-}
-
-// spread sends data to this node's children in the broadcast tree of source.
-func (c *channel) spread(source peer.Name, data gossip.Data) {
-	if data == nil {
-		return
-	}
-	c.encode(data.Encode, func() []peer.Name { return c.node.children(source) }, func(d *channel, m []byte) error {
-		result, err := d.receiver.OnBroadcast(source, m)
-		d.spread(source, result)
-		return err
-	})
-}
-
-func (c *channel) onGossip(m []byte) error {
-	result, err := c.receiver.OnGossip(m)
-	c.Gossip(result)
-	return err
-}
-
-// encode schedules the encoding and sending of data. It cannot encode immediately, because the
-// Sender's caller may hold locks that Encode needs. It calls to with bus.mu held.
-func (c *channel) encode(encode func() [][]byte, to func() []peer.Name, deliver func(*channel, []byte) error) {
-	b := c.node.bus
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.at(time.Now().Add(1), c, func() {
-		var messages [][]byte
-		c.guard(func() error { messages = encode(); return nil })
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if c.node.state != up {
-			return
-		}
-		for _, name := range to() {
-			for _, m := range messages {
-				if len(m) > gossip.MaxMessage {
-					b.stats.Oversized++
-					continue
-				}
-				c.transmit(name, m, deliver)
-			}
-		}
-	})
-}
-
-// transmit sends a copy of a message, which may be lost or duplicated. The caller holds bus.mu.
-func (c *channel) transmit(to peer.Name, msg []byte, deliver func(*channel, []byte) error) {
-	b := c.node.bus
-	b.stats.Sent++
-	copies := 1
-	if c.rand.Float64() < b.config.Duplicate {
-		b.stats.Duplicated++
-		copies = 2
-	}
-	for range copies {
-		if c.rand.Float64() < b.config.Loss {
-			b.stats.Lost++
-			continue
-		}
-		msg, run := bytes.Clone(msg), b.runOf(to)
-		delay := b.config.Delay/2 + time.Duration(c.rand.Int64N(int64(b.config.Delay)+1))
-		b.at(time.Now().Add(max(delay, 1)), c, func() { c.arrive(to, run, func(d *channel) error { return deliver(d, msg) }) })
-	}
-}
-
-// arrive passes a message to a run of a peer, if that is still reachable. The sender may have crashed since.
-func (c *channel) arrive(to peer.Name, run uint64, do func(*channel) error) {
-	b := c.node.bus
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	n := b.nodes[to]
-	if n == nil || n.run != run || n.state != up || b.groups[to] != b.groups[c.node.self.Name] {
-		b.stats.Lost++
-		return
-	}
-	if d := n.channels[c.name]; d != nil {
-		d.enqueue(func() error {
-			b.mu.Lock()
-			b.stats.Delivered++
-			b.mu.Unlock()
-			return do(d)
-		})
-	}
-}
-
-// enqueue queues do for the channel's goroutine. The caller holds bus.mu.
-func (c *channel) enqueue(do func() error) {
-	select {
-	case c.inbox <- do:
-	default:
-		c.node.bus.stats.Overflowed++
-	}
-}
-
-// tellJoined calls OnPeerJoined of a JoinReceiver.
-func (c *channel) tellJoined(name peer.Name) {
-	if r, ok := c.receiver.(gossip.JoinReceiver); ok {
-		c.enqueue(func() error { r.OnPeerJoined(name); return nil })
-	}
-}
-
-// sendState asks the receiver for its complete state, and sends or offers it.
-func (c *channel) sendState(to func() []peer.Name) {
-	c.enqueue(func() error {
-		switch state := c.receiver.State().(type) {
-		case gossip.DigestData:
-			c.digests.Store(len(c.digestOf(state)) > 0)
-			c.encode(encodeOffer, to, func(d *channel, _ []byte) error { return d.pull(c, state) })
-		case gossip.Data:
-			c.encode(state.Encode, to, (*channel).onGossip)
-		}
-		return nil
-	})
-}
-
-// serve calls the receiver until the node crashes.
-func (c *channel) serve() {
-	for !chans.IsClosed(c.node.down) {
-		select {
-		case <-c.node.down:
-			return
-		case do := <-c.inbox:
-			c.guard(do)
-		}
-	}
-}
-
-// guard calls the component, and records errors and panics.
-func (c *channel) guard(do func() error) {
-	b := c.node.bus
-	note := func(count *uint64, format string, args ...any) {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		*count++
-		if len(b.faults) < maxFaults {
-			b.faults = append(b.faults, fmt.Errorf("%s, channel %q: "+format, append([]any{c.node.self.Name, c.name}, args...)...))
-		}
-	}
-	defer func() {
-		if p := recover(); p != nil {
-			note(&b.stats.Panics, "panic: %v\n%s", p, debug.Stack())
-		}
-	}()
-	if err := do(); err != nil {
-		note(&b.stats.Errors, "%w", err)
-	}
-}
-
-// someNeighbours selects about log2 of the number of reachable peers at random. The caller holds bus.mu.
-func (c *channel) someNeighbours() []peer.Name {
-	names := c.node.neighbours()
-	c.rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
-	return names[:min(len(names), bits.Len(uint(len(names))))]
 }

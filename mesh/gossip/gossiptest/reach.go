@@ -46,13 +46,30 @@ func (b *Bus) start(n *Node) {
 	n.state = up
 	close(n.started)
 	for _, name := range slices.Sorted(maps.Keys(n.channels)) {
-		c := n.channels[name]
-		n.wg.Go(c.serve)
-		if b.config.Interval > 0 {
-			b.round(c, time.Duration(c.rand.Int64N(int64(b.config.Interval))))
-		}
+		b.startChannel(n.channels[name])
 	}
 	b.reachChanged()
+}
+
+// startChannel starts a channel's goroutine and its anti-entropy. The caller holds mu.
+func (b *Bus) startChannel(c *channel) {
+	c.node.wg.Go(c.serve)
+	if b.config.Interval > 0 {
+		b.round(c, time.Duration(c.rand.Int64N(int64(b.config.Interval))))
+	}
+}
+
+// catchUp reports the members to a channel that a running node has joined, and exchanges states with
+// them. The caller holds bus.mu.
+func (c *channel) catchUp() {
+	b, n := c.node.bus, c.node
+	for _, name := range slices.Sorted(maps.Keys(n.view)) {
+		c.tellJoined(name)
+		if other := b.nodes[name]; other != nil && b.reach(n, other) && other.channels[c.name] != nil {
+			other.channels[c.name].sendState(func() []peer.Name { return []peer.Name{n.self.Name} })
+		}
+	}
+	c.sendState(c.neighbours)
 }
 
 // round sends the complete state to some neighbours after wait, and then once each interval. The caller holds mu.
@@ -60,7 +77,7 @@ func (b *Bus) round(c *channel, wait time.Duration) {
 	b.at(time.Now().Add(wait), c, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if c.node.state == up {
+		if c.active() {
 			c.sendState(c.someNeighbours)
 			b.round(c, b.config.Interval)
 		}
@@ -125,18 +142,26 @@ func (b *Bus) lose(x *Node, name peer.Name) {
 	})
 }
 
-// neighbours lists the peers that n has not given up yet, in order. The caller holds mu.
-func (n *Node) neighbours() []peer.Name { return slices.Sorted(maps.Keys(n.view)) }
+// neighbours lists the peers that the node has not given up yet, in order. It skips the running peers that
+// lack the channel, because a mesh.Router would only relay the messages. The caller holds bus.mu.
+func (c *channel) neighbours() []peer.Name {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.node.view)), func(name peer.Name) bool {
+		other := c.node.bus.nodes[name]
+		return other != nil && other.state == up && other.channels[c.name] == nil
+	})
+}
 
-// children lists the peers to which n forwards a broadcast of source. The members, sorted and rotated so that source is the first,
+// children lists the peers to which c forwards a broadcast of source. The members, sorted and rotated so that source is the first,
 // form a binary heap. The caller holds mu.
-func (n *Node) children(source peer.Name) []peer.Name {
-	names := append(n.neighbours(), n.self.Name)
-	slices.Sort(names)
-	first, ok := slices.BinarySearch(names, source)
-	if !ok {
+func (c *channel) children(source peer.Name) []peer.Name {
+	n := c.node
+	if source != n.self.Name && n.view[source] == nil {
 		return nil // source has left: its broadcast is not forwarded any more
 	}
+	names := append(c.neighbours(), n.self.Name, source) // source may have closed the channel since
+	slices.Sort(names)
+	names = slices.Compact(names)
+	first, _ := slices.BinarySearch(names, source)
 	own, _ := slices.BinarySearch(names, n.self.Name)
 	place := (own - first + len(names)) % len(names)
 	var out []peer.Name

@@ -2,6 +2,8 @@ package gossiptest
 
 import (
 	"cmp"
+	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,8 +30,11 @@ type Carrier struct {
 // TestBus checks that a bus meets the contracts of [gossip.Bus], [gossip.Sender] and
 // [gossip.Receiver]. Its subtests check that:
 //
-//   - Join fails with [gossip.ErrChannelTaken] for a channel that has a receiver, with
-//     [gossip.ErrRunning] after the start, and with any error for a nil receiver.
+//   - Join fails with [gossip.ErrChannelTaken] for a channel that has a receiver, and with any
+//     error for a nil receiver.
+//   - After the start, Join either fails with [gossip.ErrRunning], or the channel learns the members
+//     and the state, also if some peers lack the channel.
+//   - If the Sender implements [io.Closer], a closed channel gets no messages and can be joined again.
 //   - Receivers are not called before the start, and are called one method at a time.
 //   - OnPeerJoined is called for each other peer once Member finds that peer, and Members is
 //     complete and sorted.
@@ -55,6 +60,8 @@ func TestBus(t *testing.T, c Carrier) {
 		run  func(*trial)
 	}{
 		{"join", (*trial).join},
+		{"late join", (*trial).lateJoin},
+		{"leave channel", (*trial).leaveChannel},
 		{"membership", (*trial).membership},
 		{"unicast", (*trial).unicast},
 		{"broadcast", (*trial).broadcast},
@@ -108,34 +115,62 @@ func (x *trial) probe(end gossip.Bus, channel string) *probe {
 	return p
 }
 
+// probeRunning joins a channel of a running bus. It returns nil if the bus does not support that.
+func (x *trial) probeRunning(end gossip.Bus, channel string, state gossip.Data) *probe {
+	x.Helper()
+	p := &probe{bus: end, calls: make(chan call, 4096), state: state}
+	var err error
+	p.sender, err = end.Join(channel, p)
+	if errors.Is(err, gossip.ErrRunning) {
+		x.Log("the bus cannot join channels while it runs")
+		return nil
+	}
+	if err != nil {
+		x.Fatalf("join %q while the bus runs: %v, want nil or ErrRunning", channel, err)
+	}
+	return p
+}
+
 // up starts the peers, and waits until they all know each other.
 func (x *trial) up(peers int) []*probe {
 	x.Helper()
 	probes, run := x.open(peers)
 	run()
+	x.awaitMembers(probes)
+	return probes
+}
+
+func (x *trial) awaitMembers(probes []*probe) {
+	x.Helper()
 	for _, p := range probes {
-		for range peers - 1 {
+		for range len(probes) - 1 {
 			x.await(p, "joined", "")
 		}
 	}
-	return probes
 }
 
 // await waits for a call of the given kind and message, and returns it. It discards earlier calls.
 func (x *trial) await(p *probe, what, msg string) call {
 	x.Helper()
+	return x.awaitAll(p, call{what: what, msg: msg})
+}
+
+// awaitAll waits for calls with the given kinds and messages, in any order, and returns the last call.
+func (x *trial) awaitAll(p *probe, want ...call) (last call) {
+	x.Helper()
 	deadline := time.After(x.c.Wait)
-	for {
+	for len(want) > 0 {
 		select {
-		case c := <-p.calls:
-			if c.broken != "" {
-				x.Fatalf("%s at %s: %s", c.what, p.bus.Self().Name, c.broken)
+		case last = <-p.calls:
+			if last.broken != "" {
+				x.Fatalf("%s at %s: %s", last.what, p.bus.Self().Name, last.broken)
 			}
-			if c.what == what && c.msg == msg {
-				return c
+			if i := slices.Index(want, call{what: last.what, msg: last.msg}); i >= 0 {
+				want = slices.Delete(want, i, i+1)
 			}
 		case <-deadline:
-			x.Fatalf("%s did not get %s %.40q", p.bus.Self().Name, what, msg)
+			x.Fatalf("%s did not get %s %.40q", p.bus.Self().Name, want[0].what, want[0].msg)
 		}
 	}
+	return last
 }

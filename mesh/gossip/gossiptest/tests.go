@@ -3,6 +3,8 @@ package gossiptest
 import (
 	"cmp"
 	"errors"
+	"io"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -30,8 +32,58 @@ func (x *trial) join() {
 	}
 	run()
 	x.await(p, "joined", "")
-	if _, err := ends[0].Join("late", &probe{}); !errors.Is(err, gossip.ErrRunning) {
-		x.Errorf("join while the bus runs: %v, want ErrRunning", err)
+}
+
+// lateJoin checks a channel that the first peer has from the start, the second peer lacks, and the third
+// peer joins later.
+func (x *trial) lateJoin() {
+	probes, run := x.open(3)
+	early := x.probe(probes[0].bus, "late")
+	early.state = text("complete")
+	run()
+	x.awaitMembers(probes)
+	late := x.probeRunning(probes[2].bus, "late", nil)
+	if late == nil {
+		return
+	}
+	x.awaitAll(late, call{what: "joined"}, call{what: "joined"}, call{what: "gossip", msg: "complete"})
+	early.sender.Broadcast(text("news"))
+	x.await(late, "broadcast", "news")
+}
+
+// leaveChannel checks that a channel can be left and joined again.
+func (x *trial) leaveChannel() {
+	probes := x.up(2)
+	old, other := probes[0], probes[1]
+	closer, ok := old.sender.(io.Closer)
+	if !ok {
+		x.Log("the bus cannot leave channels")
+		return
+	}
+	for range 2 {
+		if err := closer.Close(); err != nil {
+			x.Fatalf("close: %v", err)
+		}
+	}
+	if err := old.sender.Unicast(x.Context(), other.bus.Self().Name, nil); !errors.Is(err, net.ErrClosed) {
+		x.Errorf("unicast after Close: %v, want net.ErrClosed", err)
+	}
+	again := x.probeRunning(old.bus, "test", text("again"))
+	if again == nil {
+		return
+	}
+	x.await(other, "gossip", "again")
+	if err := closer.Close(); err != nil { // must not affect the new receiver
+		x.Fatalf("close: %v", err)
+	}
+	if err := other.sender.Unicast(x.Context(), old.bus.Self().Name, []byte("hello")); err != nil {
+		x.Fatalf("unicast: %v", err)
+	}
+	x.await(again, "unicast", "hello")
+	for len(old.calls) > 0 {
+		if c := <-old.calls; c.msg != "" {
+			x.Errorf("%s %q after Close", c.what, c.msg)
+		}
 	}
 }
 

@@ -71,6 +71,9 @@ type Detector struct {
 	wakeAt   time.Time // when Task should run
 	lag      lag
 
+	polled      *link // see requestHeartbeat; nil while a neighbour sends heartbeats
+	polledSince time.Time
+
 	own      map[peer.Name]accusation       // the local peer's suspects
 	accusers map[peer.Name][]topology.Stamp // the suspects of other peers, by accuser
 	suspects map[topology.Stamp]*suspicion  // all suspicions that have not been refuted
@@ -188,12 +191,33 @@ func (d *Detector) sendHeartbeats(now time.Time) {
 			d.cfg.SendAlive(name, true)
 		}
 		d.watchers, d.beatAt = chosen, now.Add(heartbeatInterval(d.cfg.Timeout))
-		// A peer that watches nobody would not notice that it has been cut off.
-		if !d.watching() {
-			d.links[chosen[0]].ping(now)
-		}
+		d.requestHeartbeat(now)
 	}
 	d.wake(d.beatAt)
+}
+
+// requestHeartbeat lets a peer that watches nobody notice that it has been cut off. It pings a neighbour,
+// and treats the responses as heartbeats. A deadline for each ping would be the shortest deadline in the
+// mesh, and so be the first to raise false alarms under load.
+func (d *Detector) requestHeartbeat(now time.Time) {
+	l := d.links[d.watchers[0]]
+	if d.watching() || l.timeout == 0 {
+		d.polled = nil
+		return
+	}
+	if d.polled != l {
+		d.polled, d.polledSince = l, now
+	}
+	l.SendHeartbeat()
+}
+
+// lastHeartbeat returns the time from which the deadline for a neighbour's next heartbeat counts. ok is
+// false if no heartbeats are expected.
+func (d *Detector) lastHeartbeat(l *link) (at time.Time, ok bool) {
+	if l == d.polled && l.Heard().Before(d.polledSince) {
+		return d.polledSince, true
+	}
+	return l.Heard(), l.watched || l == d.polled
 }
 
 func (d *Detector) watching() bool {
@@ -244,7 +268,8 @@ func (d *Detector) checkHeartbeats(now time.Time) {
 			}
 			l.busy = time.Time{}
 		}
-		if l.watched && l.asked.IsZero() && d.expired(l.Heard(), heartbeatTimeout(l.timeout), now) {
+		last, expected := d.lastHeartbeat(l)
+		if expected && l.asked.IsZero() && d.expired(last, heartbeatTimeout(l.timeout), now) {
 			l.ping(now)
 			d.sweep(now, l.timeout)
 		}

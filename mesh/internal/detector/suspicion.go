@@ -123,7 +123,8 @@ func (d *Detector) judge(now time.Time) {
 	for s, state := range d.suspects {
 		// A verdict outlasts the accusation, whose author may have left. Only the peer can revoke it.
 		if _, stands := standing[s]; !d.current(s) || !stands && !state.failed {
-			if changed = changed || state.failed; state.first && !state.failed && d.topo.Entry(s.Name) != nil {
+			changed = changed || state.failed
+			if state.first && !state.failed && d.topo.Entry(s.Name) != nil {
 				d.lag.falseAlarm(now)
 			}
 			delete(d.suspects, s)

@@ -55,8 +55,9 @@ const (
 	maxLag = 4 * time.Second
 	// lagHalfLife is how quickly the extension decays once timers are punctual again.
 	lagHalfLife = 4 * time.Second
-	// lagHold is how long a late timer counts in full before it decays. A starved process may not get
-	// to measure its lag again for several seconds.
+	// lagHold is how long the highest lag counts in full before it decays. An overload must outlast its
+	// symptoms here: a starved process may not get to measure its lag for seconds, and a peer whose neighbours
+	// are late receives no updates. Without the hold, false alarms resume as soon as their own load has passed.
 	lagHold = 10 * time.Second
 	// falseAlarmLag is added to the lag for every suspicion in the mesh that turns out to be false. Each
 	// suspicion causes work for all peers, so without this feedback an overloaded mesh would produce ever
@@ -73,18 +74,34 @@ const (
 
 // lag tracks how late the local process runs, and how often the mesh raises false alarms. A late
 // process may not have read the responses that are waiting for it, so silence is weaker evidence.
-type lag struct{ timers, alarms, updates decaying }
+type lag struct {
+	timers, alarms, updates decaying
+	highest                 decaying // of all three; it starts to decay after lagHold
+}
 
-func (l *lag) observe(now time.Time, late time.Duration) { l.timers.raise(now, late) }
+func (l *lag) observe(now time.Time, late time.Duration) {
+	l.timers.raise(now, late)
+	l.hold(now, late)
+}
 
-func (l *lag) falseAlarm(now time.Time) { l.alarms.raise(now, l.alarms.value(now)+falseAlarmLag) }
+func (l *lag) falseAlarm(now time.Time) {
+	l.alarms.raise(now, l.alarms.value(now)+falseAlarmLag)
+	l.hold(now, l.alarms.value(now)-freeAlarms*falseAlarmLag)
+}
 
-func (l *lag) update(now time.Time) { l.updates.raise(now, l.updates.value(now)+updateLag) }
+func (l *lag) update(now time.Time) {
+	l.updates.raise(now, l.updates.value(now)+updateLag)
+	l.hold(now, l.updates.value(now)-freeUpdates*updateLag)
+}
+
+func (l *lag) hold(now time.Time, late time.Duration) {
+	if late > l.expected(now) {
+		l.highest = decaying{peak: min(late, maxLag), at: now.Add(lagHold)}
+	}
+}
 
 // expected returns how late a neighbour may be, which is at least the local lag.
-func (l *lag) expected(now time.Time) time.Duration {
-	return max(l.current(now), l.timers.value(now.Add(-lagHold)), l.updates.value(now)-freeUpdates*updateLag)
-}
+func (l *lag) expected(now time.Time) time.Duration { return l.highest.value(now) }
 
 func (l *lag) current(now time.Time) time.Duration {
 	return max(l.timers.value(now), l.alarms.value(now)-freeAlarms*falseAlarmLag)

@@ -1,12 +1,15 @@
 package dial
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
+
+	"github.com/overweave/overweave/mesh/internal/topology"
 )
 
 const (
@@ -14,9 +17,9 @@ const (
 	ResolveTimeout = 10 * time.Second
 	// ConnectTimeout limits the attempt to connect to one address.
 	ConnectTimeout = 10 * time.Second
-	// maxAddresses is how many addresses of a host name are tried.
-	maxAddresses = 16
 )
+
+var errNoAddresses = errors.New("no addresses")
 
 // Network is the part of mesh.Network that a Dialer needs.
 type Network interface {
@@ -29,33 +32,17 @@ type Dialer struct {
 	Network Network
 	From    netip.Addr // the source address, if it matters
 	Port    uint16     // for targets without a port
-	// Resolved receives the addresses of a host name and returns the addresses to try.
-	Resolved func(key string, addrs []netip.Addr) []netip.Addr
 }
 
-// Dial resolves a target and connects to the first of its addresses that responds. Attempts overlap
-// as in RFC 8305 (Happy Eyeballs).
+// Dial connects to a target that is not a host name.
 func (d *Dialer) Dial(ctx context.Context, t Target) (net.Conn, error) {
-	addrs := []netip.Addr{t.endpoint.addr}
-	if !t.endpoint.addr.IsValid() {
-		found, err := d.resolve(ctx, t.endpoint.host)
-		if err != nil {
-			return nil, fmt.Errorf("resolve %s: %w", t.endpoint.host, err)
-		}
-		addrs = d.Resolved(t.Key, found)
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+	defer cancel()
+	to := t.endpoint.addrPort(d.Port)
+	if t.restores != nil {
+		return d.redial(ctx, t)
 	}
-	if len(addrs) == 0 {
-		return nil, fmt.Errorf("no addresses for %s", t.endpoint.host)
-	}
-	return race(ctx, addrs, func(ctx context.Context, a netip.Addr) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
-		defer cancel()
-		return d.connect(ctx, netip.AddrPortFrom(a.Unmap(), cmp.Or(t.endpoint.port, d.Port)), t.eager)
-	})
-}
-
-func (d *Dialer) connect(ctx context.Context, to netip.AddrPort, eager bool) (net.Conn, error) {
-	if eager {
+	if t.eager {
 		return d.dialEagerly(ctx, to)
 	}
 	return d.Network.Dial(ctx, d.From, to)
@@ -67,14 +54,46 @@ func Replacement(addr netip.AddrPort) Target {
 	return Target{endpoint: endpoint{addr: addr.Addr(), port: addr.Port()}}
 }
 
-func (d *Dialer) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+// Resolve looks up a target that is a host name, and returns its addresses in the order in which to
+// dial them.
+func (d *Dialer) Resolve(ctx context.Context, t Target) ([]netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(ctx, ResolveTimeout)
 	defer cancel()
-	addrs, err := d.Network.Resolve(ctx, host)
-	for i, a := range addrs {
-		addrs[i] = a.Unmap() // the resolver maps IPv4 addresses from /etc/hosts to IPv6
+	found, err := d.Network.Resolve(ctx, t.endpoint.host)
+	if err != nil {
+		return nil, fmt.Errorf("resolve %s: %w", t.endpoint.host, err)
 	}
-	return interleave(addrs)[:min(len(addrs), maxAddresses)], err
+	var addrs []netip.Addr
+	seen := map[netip.Addr]bool{}
+	for _, a := range found {
+		a = a.Unmap() // the resolver maps IPv4 addresses from /etc/hosts to IPv6
+		if a.IsValid() && !seen[a] && len(addrs) < topology.MaxPeers {
+			seen[a] = true
+			addrs = append(addrs, a)
+		}
+	}
+	if len(addrs) == 0 {
+		return nil, fmt.Errorf("%w for %s", errNoAddresses, t.endpoint.host)
+	}
+	return interleave(addrs), nil
+}
+
+// interleave alternates between the address families, starting with the family of the first
+// address (RFC 8305, section 4). Within a family it keeps the resolver's order (RFC 6724).
+func interleave(addrs []netip.Addr) []netip.Addr {
+	var first, second, out []netip.Addr
+	for _, a := range addrs {
+		if a.Is4() == addrs[0].Is4() {
+			first = append(first, a)
+		} else {
+			second = append(second, a)
+		}
+	}
+	for len(first) > 0 && len(second) > 0 {
+		out = append(out, first[0], second[0])
+		first, second = first[1:], second[1:]
+	}
+	return slices.Concat(out, first, second)
 }
 
 // CheckTarget returns an error unless text is a valid "host" or "host:port".

@@ -19,11 +19,15 @@ func shuffle[T any](list []T) {
 
 // dialAddr returns the address at which the remote end of a listed connection can be dialled
 // (section 7.2, step 3). If the remote end opened the connection, its source port is useless, so
-// the port that it announced is used, or else the default port.
+// the port that it announced is used, or else the default port. An address that the remote end
+// advertises takes precedence.
 func dialAddr(remote *topology.Entry, c topology.Conn, port uint16) netip.AddrPort {
 	ap := c.Address.AddrPort()
 	if !ap.IsValid() || remote == nil {
 		return netip.AddrPort{}
+	}
+	if advertised := remote.Details.Advertised(); advertised.IsValid() {
+		return advertised
 	}
 	if !c.Outbound {
 		ap = netip.AddrPortFrom(ap.Addr(), cmp.Or(remote.Port, port))
@@ -87,8 +91,8 @@ func locate(g *topology.Graph, name peer.Name, port uint16) (found []candidate) 
 func (d *targetSet) identify(g *topology.Graph) {
 	for _, e := range g.Entries() {
 		for _, addr := range e.Details.Profile().Addrs {
-			if t := d.targets[addr.String()]; t != nil && t.Direct && d.answered[t.Key] == 0 && e != g.Own() {
-				d.answered[t.Key] = e.Name
+			if t := d.targets[addr.String()]; t != nil && t.Direct && t.answered == 0 && e != g.Own() {
+				t.answered = e.Name
 			}
 		}
 	}

@@ -30,9 +30,14 @@ func (p *Planner) forgetNeighbours(text string) {
 	if !known {
 		return
 	}
-	key := p.targets.key(e)
+	var names []peer.Name
+	var addrs []netip.AddrPort
+	for _, t := range p.targets.configured(e).addressTargets() {
+		names = append(names, t.answered)
+		addrs = append(addrs, t.endpoint.addrPort(p.cfg.Port))
+	}
 	forget := func(c candidate) bool {
-		matches := c.name == p.targets.answered[key] || c.addr.String() == key
+		matches := slices.Contains(names, c.name) || slices.Contains(addrs, c.addr)
 		if matches {
 			p.forgotten[c.name] = forgottenPeer{target: text, addr: c.addr.Addr()}
 		}

@@ -2,20 +2,34 @@ package dial
 
 import (
 	"slices"
+	"time"
 
 	"github.com/overweave/overweave/mesh/internal/topology"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// maxLost is how many former neighbours are remembered.
-const maxLost = 256
+const (
+	// maxLost is how many former neighbours are remembered.
+	maxLost = 256
+	// maxLostAttempts is how many former neighbours are dialled at once.
+	maxLostAttempts = 8
+	// leftGrace is how long a peer that has called Leave is still dialled. It may only be restarting, and
+	// the first peer of a mesh has no targets through which it could return.
+	leftGrace = 2 * time.Minute
+	// Former neighbours that have been missing for longAbsence are dialled only every RetryMax, except for
+	// the last recentlyLost of them. If the cause is a partition, any one of them leads back to all others.
+	longAbsence  = 10 * time.Minute
+	recentlyLost = 2
+)
 
 // lostPeers lists former neighbours, most recently lost last. After an outage a host normally finds
 // the mesh through its configured targets, but those may have left long ago. It then falls back to
-// this list.
+// this list. A peer that vanished stays listed however long it is away, because it may be running behind
+// a partition.
 type lostPeers []candidate
 
-func (l *lostPeers) add(c candidate) {
+func (l *lostPeers) add(c candidate, now time.Time) {
+	c.lostAt = now
 	*l = append(slices.DeleteFunc(*l, func(old candidate) bool { return old.name == c.name }), c)
 	if len(*l) > maxLost {
 		*l = (*l)[1:]
@@ -31,9 +45,55 @@ func (l *lostPeers) contains(name peer.Name) bool {
 	return slices.ContainsFunc(*l, func(c candidate) bool { return c.name == name })
 }
 
-// unreachable returns the former neighbours that g has no route to, in random order.
-func (l *lostPeers) unreachable(g *topology.Graph) []candidate {
+// unreachable returns the former neighbours that g has no route to, in random order. It forgets the
+// peers that have left for good.
+func (l *lostPeers) unreachable(g *topology.Graph, now time.Time) []candidate {
+	*l = slices.DeleteFunc(*l, func(c candidate) bool { return c.left && now.Sub(c.lostAt) > leftGrace })
 	list := slices.DeleteFunc(slices.Clone(*l), func(c candidate) bool { return g.Reaches(c.name) })
+	for i := range len(list) - recentlyLost {
+		list[i].rarely = now.Sub(list[i].lostAt) > longAbsence
+	}
 	shuffle(list)
 	return list
+}
+
+// PeerRemoved records that the entry of a peer has been removed from the topology.
+func (p *Planner) PeerRemoved(e *topology.Entry) {
+	for i := range p.lost {
+		if c := &p.lost[i]; c.name == e.Name {
+			c.left = e.Details.Left()
+		}
+	}
+}
+
+// redial starts attempts to some former neighbours and adds all of them to known. Unless urgent is
+// set, retries back off as usual: if the host still has neighbours, the lost peers have probably
+// left the cluster.
+func (d *targetSet) redial(lost []candidate, known map[string]bool, urgent bool, now time.Time) (dial []*Target) {
+	free := maxLostAttempts
+	for _, c := range lost {
+		if t := d.targets[c.addr.String()]; t != nil && t.state == targetAttempting {
+			free--
+		}
+	}
+	for _, c := range lost {
+		key := c.addr.String()
+		if known[key] {
+			continue
+		}
+		known[key] = true
+		t := d.targets[key]
+		if t == nil {
+			t = newTarget(key, c.addr, now)
+			d.targets[key] = t
+		}
+		t.lost = true
+		if urgent && !c.rarely {
+			t.interval = min(t.interval, RetryDirectMax) // there may be no other way back
+		}
+		if len(dial) < free && d.start(t, now) {
+			dial = append(dial, t)
+		}
+	}
+	return dial
 }

@@ -28,7 +28,7 @@ const (
 func (p *Planner) partitioned(now time.Time) bool {
 	cutOff := 0
 	for _, c := range p.lost {
-		if !c.cutOff.IsZero() && now.Sub(c.cutOff) < eagerWindow && !p.topo.Graph().Reaches(c.name) {
+		if c.cutOff && now.Sub(c.lostAt) < eagerWindow && !p.topo.Graph().Reaches(c.name) {
 			cutOff++
 		}
 	}

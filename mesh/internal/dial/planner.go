@@ -7,7 +7,6 @@ package dial
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -31,6 +30,7 @@ type Config struct {
 	Discovery bool   // dial discovered peers and former neighbours
 	Log       *slog.Logger
 	Lag       func() time.Duration // how late the process has been running
+	Changed   func()               // called after each pass, which may have changed the state of targets
 }
 
 // A Planner schedules connection attempts. It does no I/O itself. Its methods must be called on the
@@ -42,12 +42,15 @@ type Planner struct {
 	Retire func(peer.Name)
 
 	cfg       Config
+	self      peer.Name
 	topo      *topology.Topology
 	targets   *targetSet
 	conns     map[peer.Name]Conn
 	lost      lostPeers
 	forgotten map[peer.Name]forgottenPeer
+	members   memberCache
 	live      atomic.Int64
+	unsized   atomic.Bool // see SizeUnknown
 
 	ctx   context.Context
 	start func(Target)
@@ -57,7 +60,10 @@ type Planner struct {
 
 // NewPlanner returns a Planner without targets.
 func NewPlanner(c Config, topo *topology.Topology) *Planner {
-	p := &Planner{cfg: c, topo: topo, targets: newTargetSet(c.Port, rand.Int64N), conns: map[peer.Name]Conn{}, forgotten: map[peer.Name]forgottenPeer{}}
+	p := &Planner{
+		cfg: c, self: topo.Own().Name, topo: topo, targets: newTargetSet(c.Port, rand.Int64N),
+		conns: map[peer.Name]Conn{}, forgotten: map[peer.Name]forgottenPeer{},
+	}
 	p.Task.Run = p.pass
 	return p
 }
@@ -69,6 +75,7 @@ func (p *Planner) SetJitter(random func(n int64) int64) { p.targets.random = ran
 // Planner calls start, which must not block, and expects a call of Ended later.
 func (p *Planner) Start(ctx context.Context, start func(Target)) {
 	p.ctx, p.start = ctx, start
+	p.restore(time.Now())
 	p.Task.Schedule(time.Now())
 }
 
@@ -84,34 +91,20 @@ func (p *Planner) Connect(replace bool, targets []string) error {
 }
 
 func (p *Planner) targetsChanged() {
-	_, live := p.targets.counts()
-	p.live.Store(int64(live))
+	p.recount()
 	p.Replan()
-}
-
-// Counts returns the number of configured targets, and how many of them may lead to another peer.
-func (p *Planner) Counts() (given, live int) { return p.targets.counts() }
-
-// Live returns the second result of Counts. Unlike other methods, it may be called from any goroutine.
-func (p *Planner) Live() int { return int(p.live.Load()) }
-
-// Resolved records the addresses of a target's host name and returns the addresses worth dialling.
-func (p *Planner) Resolved(key string, addrs []netip.Addr) []netip.Addr {
-	p.targets.resolved[key] = addrs
-	if others := p.targets.others(addrs); len(others) > 0 {
-		return others
-	}
-	return addrs
 }
 
 // Answered records which peer completed a handshake. It fails if a discovered address led to a peer
 // that is not part of this mesh, so that discovery never merges two meshes by accident.
 func (p *Planner) Answered(c Conn) error {
 	if c.Outbound {
-		if !c.Direct && p.topo.Entry(c.Name) == nil && !p.lost.contains(c.Name) {
+		if !c.Direct && p.topo.Entry(c.Name) == nil && !p.lost.contains(c.Name) && p.targets.expected[c.Name] == nil {
 			return fmt.Errorf("%w: %s at %s", reason.ErrUnknown, c.Name, c.Addr)
 		}
-		p.targets.answered[c.Target] = c.Name
+		if t := p.targets.targets[c.Target]; t != nil {
+			t.answeredBy(c.Name, c.UID)
+		}
 	}
 	p.lost.displace(p.listener(c))
 	return nil
@@ -124,6 +117,7 @@ func (p *Planner) Connected(c Conn) {
 	if c.Outbound {
 		p.targets.connected(c.Target)
 	}
+	p.unsized.Store(p.targets.awaitsFirstAnswer())
 }
 
 func (p *Planner) connected(name peer.Name) bool {
@@ -131,22 +125,34 @@ func (p *Planner) connected(name peer.Name) bool {
 	return ok
 }
 
+func (p *Planner) connList() []Conn { return slices.Collect(maps.Values(p.conns)) }
+
 // Disconnected records the loss of a neighbour. cutOff tells whether the network to it has failed.
 func (p *Planner) Disconnected(name peer.Name, cutOff bool) {
 	c := p.listener(p.conns[name])
-	if cutOff {
-		c.cutOff = time.Now()
-	}
-	if _, forgotten := p.forgotten[name]; !forgotten {
-		p.lost.add(c)
+	c.cutOff = cutOff
+	if _, forgotten := p.forgotten[name]; !forgotten && p.wasMember(name) {
+		p.lost.add(c, time.Now())
 	}
 	delete(p.conns, name)
+	p.restore(time.Now())
+}
+
+// wasMember reports whether a neighbour has ever taken part in this mesh. A peer of another mesh, which has
+// dialled a reused address, hangs up before it sends its entry. Dialling it back would merge the two meshes.
+func (p *Planner) wasMember(name peer.Name) bool {
+	e := p.topo.Entry(name)
+	onlyHandshake := e != nil && e.Version == 0
+	return !onlyHandshake || p.lost.contains(name)
 }
 
 // listener returns the address at which the remote end of c can be dialled.
 func (p *Planner) listener(c Conn) candidate {
 	if c.Outbound {
 		return candidate{name: c.Name, addr: c.Addr}
+	}
+	if c.Advertised.IsValid() {
+		return candidate{name: c.Name, addr: c.Advertised}
 	}
 	return candidate{name: c.Name, addr: netip.AddrPortFrom(c.Addr.Addr(), cmp.Or(c.Port, p.cfg.Port))}
 }
@@ -155,11 +161,9 @@ func (p *Planner) listener(c Conn) candidate {
 // that was reached, or the zero value if no TCP connection was established.
 func (p *Planner) Ended(key string, remote netip.AddrPort, err error) {
 	set, now := p.targets, time.Now()
-	if t := set.targets[key]; !remote.IsValid() && t != nil && t.Direct && t.err == nil && p.ctx.Err() == nil {
-		p.cfg.Log.Info("peer unreachable", "addr", key, "err", err) // only the first failure in a row
-	}
-	if errors.Is(err, reason.ErrSelf) && len(set.own) < maxAddresses {
-		set.own[remote.Addr()] = true
+	t := set.targets[key]
+	if t != nil && !remote.IsValid() && t.Direct && t.err == nil && p.ctx.Err() == nil {
+		p.cfg.Log.Info("peer unreachable", "addr", t.endpoint.addrPort(p.cfg.Port), "err", err) // only the first failure in a row
 	}
 	set.ended(key, err, now)
 	if len(p.conns) > MinConnLimit {
@@ -174,14 +178,15 @@ func (p *Planner) pass(now time.Time) {
 		return
 	}
 	p.Observe(now)
+	p.restore(now)
 	if at := p.history.shrunkAt.Add(fullDelay); at.After(now) {
 		p.Task.Schedule(at)
 	}
-	s := situation{paused: p.paused(now), reachable: p.topo.Graph().Reaches}
+	s := situation{paused: p.paused(now), reachable: p.topo.Graph().Reaches, members: p.directory()}
 	if p.cfg.Discovery {
 		p.discover(&s)
 	}
-	s.conns = slices.Collect(maps.Values(p.conns))
+	s.conns = p.connList()
 	s.satisfied = s.satisfied || p.cfg.ConnLimit > 0 && len(p.conns) >= p.cfg.ConnLimit
 	if p.targets.eager = 0; p.partitioned(now) {
 		p.targets.eager = p.targets.spareEager()
@@ -192,6 +197,8 @@ func (p *Planner) pass(now time.Time) {
 	if at := p.targets.due(); !at.IsZero() {
 		p.Task.Schedule(now.Add(max(at.Sub(now), passPause)))
 	}
+	p.recount()
+	p.cfg.Changed()
 }
 
 // paused reports whether discovery has to wait because the mesh is growing, and if so schedules
@@ -214,7 +221,7 @@ func (p *Planner) paused(now time.Time) bool {
 
 // discover adds the addresses of the peers to connect to, and closes surplus connections.
 func (p *Planner) discover(s *situation) {
-	s.lost = func() []candidate { return p.lost.unreachable(p.topo.Graph()) }
+	s.lost = func() []candidate { return p.lost.unreachable(p.topo.Graph(), time.Now()) }
 	// A list of all hosts, as Kubernetes provides, must not make a full mesh out of a sparse mesh.
 	s.entryPoints = p.cfg.FullMesh > 0 && p.Live() > p.cfg.FullMesh
 	if s.entryPoints && p.Sparse() {
@@ -244,36 +251,5 @@ func (p *Planner) everybody() []candidate {
 		}
 	}
 	shuffle(list)
-	return list
-}
-
-// Status describes a target. It has the fields of mesh.TargetStatus.
-type Status struct {
-	Address       string
-	Direct        bool
-	State, Reason string
-	Next          time.Time
-	Self          bool
-	Err           error
-}
-
-// Status returns the state of all targets, sorted by address.
-func (p *Planner) Status() (list []Status) {
-	for _, t := range p.targets.targets {
-		st := Status{Address: t.Key, Direct: t.Direct, State: t.state.String(), Err: t.err}
-		if errors.Is(t.err, reason.ErrSurplus) {
-			st.Err = nil
-		} else if t.err != nil {
-			st.Reason = t.err.Error()
-		}
-		if t.state == targetWaiting {
-			st.Next = t.next
-			if t.never {
-				st.State, st.Next, st.Self = "never", time.Time{}, errors.Is(t.err, reason.ErrSelf)
-			}
-		}
-		list = append(list, st)
-	}
-	slices.SortFunc(list, func(a, b Status) int { return cmp.Compare(a.Address, b.Address) })
 	return list
 }

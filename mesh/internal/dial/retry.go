@@ -2,8 +2,6 @@ package dial
 
 import (
 	"errors"
-	"net/netip"
-	"slices"
 	"syscall"
 	"time"
 
@@ -14,7 +12,8 @@ import (
 // connected records that a target is connected.
 func (d *targetSet) connected(key string) {
 	if t := d.targets[key]; t != nil {
-		t.state, t.err, t.never = targetConnected, nil, false
+		t.state, t.err = targetConnected, nil
+		t.never, t.tried = false, true
 	}
 }
 
@@ -27,8 +26,9 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	lived := t.state == targetConnected && now.Sub(t.next) > longLived
 	first := t.Direct && t.err == nil
 	t.state, t.err = targetWaiting, err
+	t.tried = true
 	switch {
-	case errors.Is(err, reason.ErrSelf) && len(d.others(d.resolved[key])) == 0, errors.Is(err, reason.ErrOurName): // a host name may lead to other peers too
+	case errors.Is(err, reason.ErrSelf), errors.Is(err, reason.ErrOurName):
 		t.never, t.interval, t.next = true, RetryMax, time.Time{}
 		if errors.Is(err, reason.ErrSelf) { // the address may pass to another host
 			t.next = now.Add(RetryMax)
@@ -48,11 +48,6 @@ func (d *targetSet) ended(key string, err error, now time.Time) {
 	}
 }
 
-// others filters out the addresses that are known to lead to the local peer.
-func (d *targetSet) others(addrs []netip.Addr) []netip.Addr {
-	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return d.own[a] })
-}
-
 // later schedules a retry with exponential backoff and jitter (section 7.3).
 func (d *targetSet) later(t *Target, now time.Time) {
 	longest := RetryMax
@@ -60,8 +55,13 @@ func (d *targetSet) later(t *Target, now time.Time) {
 		longest = RetryDirectMax
 	}
 	t.interval = min(t.interval, longest)
-	t.next = now.Add(t.interval/2 + time.Duration(d.random(int64(t.interval))))
+	t.next = now.Add(d.jitter(t.interval))
 	t.interval = min(t.interval*3/2, longest)
+}
+
+// jitter returns a random duration from half to one and a half times the given mean.
+func (d *targetSet) jitter(mean time.Duration) time.Duration {
+	return mean/2 + time.Duration(d.random(int64(mean)))
 }
 
 // postponeFull postpones a discovered target that is at its connection limit by retryFull.
@@ -69,6 +69,6 @@ func (d *targetSet) later(t *Target, now time.Time) {
 // then be the only way back into the mesh.
 func (d *targetSet) postponeFull(key string, now time.Time) {
 	if t := d.targets[key]; t != nil && !t.Direct && errors.Is(t.err, reason.ErrLimit) {
-		t.next = now.Add(retryFull/2 + time.Duration(d.random(int64(retryFull))))
+		t.next = now.Add(d.jitter(retryFull))
 	}
 }

@@ -50,7 +50,7 @@ func (p *Planner) Observe(now time.Time) {
 		for _, name := range p.successors(h.large) {
 			if _, forgotten := p.forgotten[name]; !forgotten && !p.connected(name) {
 				for _, c := range locate(h.large, name, p.cfg.Port) {
-					p.lost.add(c)
+					p.lost.add(c, now)
 				}
 			}
 		}

@@ -1,26 +1,65 @@
 package dial
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
 	"strings"
 	"time"
+
+	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Target is an address to dial.
+// Target is an address to dial, or a host name to look up.
 type Target struct {
-	eager    bool   // the current attempt repeats its SYN quickly; see partition.go
-	lost     bool   // the address was last dialled as the address of an unreachable peer
-	Key      string // "ip:port" or "host:port"
+	Key      string // "ip:port" or "host:port"; see renewTarget for the addresses of a host name
+	Direct   bool   // configured rather than discovered
+	Probe    bool   // the current attempt only asks which peer has the address, and then hangs up
+	Password int    // index of the password to try first; see Planner.ResumeAt
+
 	endpoint endpoint
 	state    targetState
 	err      error
+	tried    bool      // an attempt has had a result since the target was last added
+	answered peer.Name // the peer that was found at the address
 	next     time.Time // time of the next attempt
 	never    bool      // leads to a peer with our name; retried at next, unless next is zero
 	interval time.Duration
-	Direct   bool // configured rather than discovered
-	Password int  // index of the password to try first; see Planner.ResumeAt
+	eager    bool // the current attempt repeats its SYN quickly; see partition.go
+	lost     bool // the address was last dialled as the address of an unreachable peer
+
+	restores *expectation // set for an attempt that restores a connection after a restart
+	repeated bool         // that attempt is not the first
+
+	listing *listing // set for a host name
+	address *address // set for an address of a host name
+}
+
+// IsName reports whether the target is a host name. An attempt is then a lookup, whose result must be
+// passed to Planner.Resolved.
+func (t *Target) IsName() bool { return t.listing != nil }
+
+// busy reports whether the target has an attempt or a connection.
+func (t *Target) busy() bool { return t.state == targetAttempting || t.state == targetConnected }
+
+// suspend marks a target that currently needs no dialling, unless it is busy.
+func (t *Target) suspend() {
+	if !t.busy() {
+		t.state = targetSuspended
+	}
+}
+
+// restart makes the target due as if it were new. A busy target keeps its attempt or its connection.
+func (t *Target) restart(now time.Time) {
+	if t.state == targetAttempting {
+		t.tried = false // the next result is on its way
+	}
+	if t.busy() {
+		return
+	}
+	t.next, t.interval = now, retryFirst
+	t.never, t.tried = false, false
 }
 
 // isFinal reports whether the target will never be dialled again.
@@ -53,6 +92,11 @@ type endpoint struct {
 	host string
 	addr netip.Addr // invalid for a host name
 	port uint16     // 0: not given
+}
+
+// addrPort returns the address to dial. The result is invalid for a host name.
+func (e endpoint) addrPort(defaultPort uint16) netip.AddrPort {
+	return netip.AddrPortFrom(e.addr, cmp.Or(e.port, defaultPort))
 }
 
 // parseTarget parses a target.

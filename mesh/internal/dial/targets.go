@@ -3,6 +3,7 @@ package dial
 import (
 	"cmp"
 	"errors"
+	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -15,21 +16,18 @@ import (
 
 // targetSet holds the retry state of every address to dial. It does no I/O and has no clock.
 type targetSet struct {
-	port     uint16              // for addresses without a port
-	direct   map[string]endpoint // configured targets, by the text they were given as
-	targets  map[string]*Target
-	answered map[string]peer.Name    // the peer that was found at a target
-	resolved map[string][]netip.Addr // the addresses of a host name at the last attempt
-	own      map[netip.Addr]bool     // addresses that led back to the local peer
-	random   func(n int64) int64
-	eager    int // how many more targets the current pass may dial eagerly
+	port    uint16              // for addresses without a port
+	direct  map[string]endpoint // configured targets, by the text they were given as
+	targets map[string]*Target
+	random  func(n int64) int64
+	serial  int // makes the keys of the addresses of host names unique
+	eager   int // how many more targets the current pass may dial eagerly
+
+	expected map[peer.Name]*expectation // see restart.go
 }
 
 func newTargetSet(port uint16, random func(n int64) int64) *targetSet {
-	return &targetSet{
-		port: port, random: random, direct: map[string]endpoint{}, targets: map[string]*Target{},
-		answered: map[string]peer.Name{}, resolved: map[string][]netip.Addr{}, own: map[netip.Addr]bool{},
-	}
+	return &targetSet{port: port, random: random, direct: map[string]endpoint{}, targets: map[string]*Target{}, expected: map[peer.Name]*expectation{}}
 }
 
 // key returns the "host:port" under which an endpoint's target is stored.
@@ -55,11 +53,42 @@ func (d *targetSet) connect(replace bool, texts []string, now time.Time) error {
 			continue
 		}
 		d.direct[text] = e
-		if t := d.targets[d.key(e)]; t != nil && t.state != targetAttempting && t.state != targetConnected {
-			t.next, t.interval, t.never = now, retryFirst, false
+		t := d.configured(e)
+		t.restart(now)
+		if t.IsName() {
+			for _, a := range t.listing.answer {
+				a.target.restart(now)
+			}
 		}
 	}
 	return reason.Join(errs)
+}
+
+// configured returns the target of a configured endpoint. A host name is added to the set at once, and
+// an address only by the pass that has to dial it.
+func (d *targetSet) configured(e endpoint) *Target {
+	key := d.key(e)
+	if t := d.targets[key]; t != nil {
+		return t
+	}
+	t := &Target{Key: key, Direct: true, endpoint: e, interval: retryFirst}
+	if !e.addr.IsValid() {
+		t.listing = &listing{recent: map[netip.Addr]*address{}}
+		d.targets[key] = t
+	}
+	return t
+}
+
+// configuredKeys returns the configured endpoints by the keys of their targets.
+func (d *targetSet) configuredKeys() map[string]endpoint {
+	keys := make(map[string]endpoint, len(d.direct))
+	for _, e := range d.direct {
+		key := d.key(e)
+		if keys[key].port == 0 { // an explicit port is the stricter spelling; see neighbourAt
+			keys[key] = e
+		}
+	}
+	return keys
 }
 
 func (d *targetSet) forget(texts []string) {
@@ -70,10 +99,15 @@ func (d *targetSet) forget(texts []string) {
 
 // candidate is an address learned from the topology.
 type candidate struct {
-	name   peer.Name
-	addr   netip.AddrPort
-	wait   time.Duration // before a first attempt
-	cutOff time.Time     // of a former neighbour: when it was lost after its path had gone down
+	name peer.Name
+	addr netip.AddrPort
+	wait time.Duration // before a first attempt
+
+	// These fields describe a former neighbour.
+	lostAt time.Time
+	cutOff bool // its path had gone down
+	left   bool // it has called Leave
+	rarely bool // it is one of many that have been missing for long
 }
 
 // situation is the input of a pass.
@@ -88,35 +122,48 @@ type situation struct {
 	entryPoints bool               // there are too many configured targets to dial all of them at once
 	lost        func() []candidate // returns unreachable former neighbours; nil disables redialling them
 	reachable   func(peer.Name) bool
+	members     directory // needed only for host names
 }
 
 // Conn describes an open connection.
 type Conn struct {
 	Name     peer.Name
+	UID      peer.UID
 	Addr     netip.AddrPort
 	Outbound bool
 	Port     uint16 // the listening port that the peer announced, or 0
 	Target   string // for an outbound connection, the Key of its Target
 	Direct   bool   // for an outbound connection, whether its Target is configured
+
+	Advertised netip.AddrPort // the address at which the peer asks to be dialled, if any
 }
 
 // pass selects the targets to dial now, marks them as being attempted, and returns them (section
 // 7.2).
 func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
-	valid := map[string]endpoint{}
-	for _, e := range d.direct {
-		if key := d.key(e); d.validDirect(e, key, s) {
-			valid[key] = e
+	configured := d.configuredKeys()
+	var valid, names []*Target
+	for _, e := range configured {
+		t := d.configured(e)
+		t.endpoint = e // the address may have been discovered first
+		switch {
+		case t.IsName():
+			names = append(names, t)
+		case d.needsConnection(t, s):
+			if d.targets[t.Key] == nil {
+				t.next = now
+				d.targets[t.Key] = t
+			}
+			t.Direct = true
+			valid = append(valid, t)
+		default:
+			t.suspend()
 		}
-	}
-	directKeys := map[string]bool{}
-	for _, e := range d.direct {
-		directKeys[d.key(e)] = true
 	}
 	learned := map[string]bool{}
 	for _, c := range s.learned {
 		key := c.addr.String()
-		if _, have := valid[key]; have || learned[key] || directKeys[key] || connectedTo(s.conns, c.addr) {
+		if _, direct := configured[key]; direct || learned[key] || connectedTo(s.conns, c.addr) {
 			continue
 		}
 		learned[key] = true
@@ -124,57 +171,59 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 			dial = append(dial, t)
 		}
 	}
-	starts := len(valid)
+	starts := math.MaxInt
 	if s.entryPoints {
 		if starts = maxAttempts; s.paused && len(s.conns) > 0 {
 			starts = 0 // the entries that are on the way will identify most targets
 		}
 	}
-	for key, e := range valid {
-		t := d.targets[key]
-		if t == nil {
-			t = &Target{Key: key, endpoint: e, next: now, interval: retryFirst}
-			d.targets[key] = t
-		}
-		t.Direct = true
+	for _, t := range valid {
 		if starts > 0 && d.start(t, now) {
 			dial, starts = append(dial, t), starts-1
 		}
 	}
-	if s.lost != nil && len(valid) == len(directKeys) { // no configured target is connected
-		dial = append(dial, d.redial(s.lost(), learned, len(valid) > 0 || len(s.conns) == 0, now)...)
+	plan := namePass{targetSet: d, situation: s, now: now, starts: starts, keep: learned}
+	uncovered, balancers := plan.run(names)
+	unconnected := len(valid) + uncovered
+	dial = append(dial, plan.dial...)
+	// A connected target leads back to the mesh after a partition. A load balancer does not, because each
+	// side may reach only its own peers through it.
+	if s.lost != nil && unconnected+balancers == len(configured) {
+		dial = append(dial, d.redial(s.lost(), learned, unconnected > 0 || len(s.conns) == 0, now)...)
 	}
 	for key, t := range d.targets {
-		if _, ok := valid[key]; ok || learned[key] || t.state == targetAttempting || t.state == targetConnected {
+		if _, direct := configured[key]; direct || learned[key] || t.busy() {
 			continue
 		}
-		d.tidy(t, directKeys[key], s.paused)
+		if s.paused {
+			t.suspend()
+		} else {
+			delete(d.targets, key)
+		}
 	}
 	return dial
 }
 
-// validDirect reports whether a configured target needs to be dialled.
-func (d *targetSet) validDirect(e endpoint, key string, s situation) bool {
-	addrs := d.resolved[key]
-	if e.addr.IsValid() {
-		addrs = []netip.Addr{e.addr}
-	}
-	port := cmp.Or(e.port, d.port)
-	answered := d.answered[key]
-	for _, l := range s.conns {
-		if answered != 0 && l.Name == answered {
-			return false
-		}
-		for _, a := range addrs {
-			if l.Addr == netip.AddrPortFrom(a, port) || e.port == 0 && !l.Outbound && l.Addr.Addr() == a {
-				return false
-			}
-		}
+// needsConnection reports whether a configured address has to be dialled.
+func (d *targetSet) needsConnection(t *Target, s situation) bool {
+	if d.neighbourAt(t, s.conns) != 0 {
+		return false
 	}
 	// A target that is full or surplus is unnecessary while other peers lead to it.
-	t := d.targets[key]
-	satisfied := s.satisfied || t != nil && (errors.Is(t.err, reason.ErrLimit) || s.sparse && errors.Is(t.err, reason.ErrSurplus))
-	return !satisfied || answered == 0 || !s.reachable(answered) || slices.Contains(s.wanted, answered)
+	satisfied := s.satisfied || errors.Is(t.err, reason.ErrLimit) || s.sparse && errors.Is(t.err, reason.ErrSurplus)
+	return !satisfied || t.answered == 0 || !s.reachable(t.answered) || slices.Contains(s.wanted, t.answered)
+}
+
+// neighbourAt returns the neighbour that a configured address leads to, or 0.
+func (d *targetSet) neighbourAt(t *Target, conns []Conn) peer.Name {
+	addr := t.endpoint.addrPort(d.port)
+	for _, c := range conns {
+		dialledUs := t.endpoint.port == 0 && !c.Outbound && c.Addr.Addr() == addr.Addr()
+		if c.Name == t.answered || c.Addr == addr || dialledUs {
+			return c.Name
+		}
+	}
+	return 0
 }
 
 // promising reports whether an address has not failed since it was last connected.
@@ -214,10 +263,13 @@ func (d *targetSet) consider(key string, c candidate, s *situation, now time.Tim
 
 // start marks a target as attempted if it is due.
 func (d *targetSet) start(t *Target, now time.Time) bool {
-	if t.state == targetAttempting || t.state == targetConnected {
+	if t.busy() {
 		return false
 	}
 	t.state = targetWaiting
+	if now.Before(d.reservedUntil(t)) {
+		return false
+	}
 	t.eager = d.eager > 0 && (t.err == nil || noResponse(t.err))
 	if t.isFinal() || !t.eager && t.next.After(now) {
 		return false
@@ -227,22 +279,6 @@ func (d *targetSet) start(t *Target, now time.Time) bool {
 	}
 	t.state = targetAttempting
 	return true
-}
-
-// tidy handles a target that currently needs no dialling. It is suspended if direct or keep is set,
-// and removed otherwise.
-func (d *targetSet) tidy(t *Target, direct, keep bool) {
-	if direct || keep {
-		t.state = targetSuspended
-		return
-	}
-	d.remove(t.Key)
-}
-
-func (d *targetSet) remove(key string) {
-	delete(d.targets, key)
-	delete(d.answered, key)
-	delete(d.resolved, key)
 }
 
 // due returns the time of the next attempt, or the zero time if no attempt is planned.
@@ -263,48 +299,4 @@ func (d *targetSet) attempting() (n int) {
 		}
 	}
 	return n
-}
-
-// counts returns the number of configured targets, and how many of them may lead to another peer.
-func (d *targetSet) counts() (given, live int) {
-	for _, e := range d.direct {
-		if t := d.targets[d.key(e)]; t == nil || !t.never {
-			live++
-		}
-	}
-	return len(d.direct), live
-}
-
-// maxLostAttempts is how many former neighbours are dialled at once.
-const maxLostAttempts = 8
-
-// redial starts attempts to some former neighbours and adds all of them to known. Unless urgent is
-// set, retries back off as usual: if the host still has neighbours, the lost peers have probably
-// left the cluster.
-func (d *targetSet) redial(lost []candidate, known map[string]bool, urgent bool, now time.Time) (dial []*Target) {
-	free := maxLostAttempts
-	for _, c := range lost {
-		if t := d.targets[c.addr.String()]; t != nil && t.state == targetAttempting {
-			free--
-		}
-	}
-	for _, c := range lost {
-		key := c.addr.String()
-		if known[key] {
-			continue
-		}
-		known[key] = true
-		t := d.targets[key]
-		if t == nil {
-			t = newTarget(key, c.addr, now)
-			d.targets[key] = t
-		}
-		if t.lost = true; urgent {
-			t.interval = min(t.interval, RetryDirectMax) // there may be no other way back
-		}
-		if len(dial) < free && d.start(t, now) {
-			dial = append(dial, t)
-		}
-	}
-	return dial
 }

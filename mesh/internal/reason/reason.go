@@ -27,10 +27,14 @@ var ErrOurName = fmt.Errorf("our %w", ErrNameTaken)
 // ErrNoPAKE is ErrIncompatible for a peer that does not meet the minimum security.
 var ErrNoPAKE = fmt.Errorf("%w: the minimum security is pake, and the other end runs an older version or has no password", ErrIncompatible)
 
+// ErrNotAdmitted accompanies the error with which the application has refused a peer.
+var ErrNotAdmitted = errors.New("peer not admitted")
+
 // Reasons that programs see only as text.
 var (
 	ErrMalformed  = errors.New("malformed message")
 	ErrSelf       = errors.New("connected to ourselves")
+	ErrProbe      = errors.New("handshake was only a probe")
 	ErrDuplicate  = errors.New("another connection to the same peer was kept")
 	ErrUnknown    = errors.New("discovered address leads to an unknown peer")
 	ErrSilence    = errors.New("no data received for too long")
@@ -80,7 +84,7 @@ func Misconfigured(err error) bool {
 
 // Refused reports whether the two ends reached each other but cannot work together.
 func Refused(err error) bool {
-	return Misconfigured(err) || errors.Is(err, ErrIncompatible) || errors.Is(err, ErrRevoked)
+	return Misconfigured(err) || errors.Is(err, ErrIncompatible) || errors.Is(err, ErrRevoked) || errors.Is(err, ErrNotAdmitted)
 }
 
 // ClosedByRemote reports whether err means that the other end closed the connection.

@@ -81,6 +81,23 @@ func (l *Listener) Close() error {
 	return nil
 }
 
+// Abort closes the listener, and also resets the streams that it has accepted.
+func (l *Listener) Abort() {
+	l.mux.mu.Lock()
+	defer l.mux.mu.Unlock()
+	if l.err != nil {
+		return
+	}
+	l.shut(net.ErrClosed)
+	for _, p := range l.mux.paths {
+		for _, c := range p.conns {
+			if c.inbound && c.service == l.service {
+				c.abort(resetClosed, errFinished)
+			}
+		}
+	}
+}
+
 // shut closes the listener. Accept returns err from now on.
 func (l *Listener) shut(err error) {
 	l.err = err

@@ -37,6 +37,8 @@ type Profile struct {
 	Detours bool
 	// Sparse is true if the peer needs no connection to each peer that it exchanges frames with.
 	Sparse bool
+	// Advertised is true if other peers should dial Addrs[0], wherever they see the peer's connections.
+	Advertised bool
 }
 
 // Details is an encoded Profile. It is empty for peers that do not support membership. Every peer
@@ -44,12 +46,13 @@ type Profile struct {
 type Details string
 
 const (
-	detailsLeft      = 1 << 0
-	detailsSuspects  = 1 << 1
-	detailsFallbacks = 1 << 2
-	detailsSilent    = 1 << 3
-	detailsDetours   = 1 << 4
-	detailsSparse    = 1 << 5
+	detailsLeft       = 1 << 0
+	detailsSuspects   = 1 << 1
+	detailsFallbacks  = 1 << 2
+	detailsSilent     = 1 << 3
+	detailsDetours    = 1 << 4
+	detailsSparse     = 1 << 5
+	detailsAdvertised = 1 << 6
 )
 
 // Encode returns the profile in the format of section 14.3 of docs/protocol/weavenet-mesh.md.
@@ -78,6 +81,9 @@ func (p Profile) Encode() Details {
 	if p.Sparse {
 		b[0] |= detailsSparse
 	}
+	if p.Advertised {
+		b[0] |= detailsAdvertised
+	}
 	b = appendNames(b, detailsFallbacks, p.Fallbacks)
 	return Details(appendNames(b, detailsSilent, p.Silent))
 }
@@ -103,6 +109,18 @@ func (d Details) Left() bool { return d.has(detailsLeft) }
 // Sparse returns Profile.Sparse.
 func (d Details) Sparse() bool { return d.has(detailsSparse) }
 
+// Advertised returns the address at which the peer asks to be dialled, or the zero value.
+func (d Details) Advertised() netip.AddrPort {
+	if !d.has(detailsAdvertised) {
+		return netip.AddrPort{}
+	}
+	addrs := d.Profile().Addrs
+	if len(addrs) == 0 {
+		return netip.AddrPort{}
+	}
+	return addrs[0]
+}
+
 // HasSuspects reports whether the profile lists any suspects.
 func (d Details) HasSuspects() bool { return d.has(detailsSuspects) }
 
@@ -126,6 +144,7 @@ func (d Details) decode(p *Profile) bool {
 	}
 	if p != nil {
 		p.Left, p.Detours, p.Sparse, p.Timeout, p.Meta = d.Left(), flags&detailsDetours != 0, d.Sparse(), timeout, meta
+		p.Advertised = d.has(detailsAdvertised)
 	}
 	for range addrs {
 		text, port := r.text(r.uint(1)), r.uint(2)

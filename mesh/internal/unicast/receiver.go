@@ -27,7 +27,7 @@ func NewReceiver(mux *stream.Mux, channel string) (*Receiver, error) {
 	return &Receiver{listener: l, latest: map[peer.Name]chan struct{}{}}, nil
 }
 
-// Serve passes each message to deliver until the Mux is closed. deliver may retain the message, and
+// Serve passes each message to deliver until the Receiver or the Mux is closed. deliver may retain the message, and
 // slows the sender down by blocking. It is called concurrently for different peers.
 func (r *Receiver) Serve(deliver func(from peer.Name, msg []byte)) {
 	var readers sync.WaitGroup
@@ -51,6 +51,9 @@ func (r *Receiver) Serve(deliver func(from peer.Name, msg []byte)) {
 		})
 	}
 }
+
+// Close stops listening and resets the open streams, so that their senders do not lose further messages in them.
+func (r *Receiver) Close() { r.listener.Abort() }
 
 // takeTurn queues a stream behind the earlier streams of the same peer. That keeps messages in order,
 // and limits each peer to one partly read message.

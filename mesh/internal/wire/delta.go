@@ -33,6 +33,10 @@ const (
 	DeltaPull     = 14 // length (1) and name of a channel, the sender's digest; may be empty
 	DeltaVerdict  = 16 // first message if both ends sent keySince; empty, a free short ID (2), or why the receiver is refused
 	DeltaRekey    = 20 // a step of a rekey (1) and its data; see package auth
+
+	// These kinds are sent only to peers that announced keyRestart. The body is a Stop.
+	DeltaStop          = 21 // the peer is about to stop
+	DeltaStopConfirmed = 22 // the sender and the peers behind it hold their frames for the peer
 )
 
 // MaxPing is the maximum length of a ping that is answered.

@@ -52,6 +52,9 @@ const (
 	// keyFailover is an extension: its value is the version of fast failover that the sender supports.
 	keyFailover     = "OverweaveFailover"
 	failoverVersion = "1"
+	// keyRestart is an extension: its value is the version of stop notices that the sender supports.
+	keyRestart     = "OverweaveRestart"
+	restartVersion = "1"
 	// keyReplaces is an extension: the UID of a stalled connection that this connection supersedes.
 	keyReplaces = "OverweaveReplaces"
 	// keySince is an extension: "started,joined" in Unix nanoseconds, which ranks peers that have the
@@ -72,8 +75,8 @@ type Features struct {
 	Trusted    bool   // the sender trusts the receiver's address
 	Overlays   string // the overlays that the sender offers, if any
 	BPDUs      bool   // the sender forwards spanning tree frames; set only for sending
-	// CheckOnly makes the receiver refuse the connection after the handshake, because the sender announces
-	// an unknown kind of peer name. It is set only for sending.
+	// CheckOnly makes the receiver close the connection after the handshake. The sender announces a special
+	// kind of peer name, which Weave Net and older releases refuse as unknown. It is set only for sending.
 	CheckOnly bool
 	Delta     bool
 	Patches   bool
@@ -83,6 +86,7 @@ type Features struct {
 	GCM       bool
 	Port      uint16
 	Failover  bool
+	Restarts  bool
 	Replaces  uint64            // 0 if the connection replaces no other
 	Details   topology.Details  // empty if the sender does not support membership
 	Raw       map[string]string // the map as received; nil when sending
@@ -134,6 +138,9 @@ func (f *Features) encode(version int) map[string]string {
 	if f.Failover {
 		m[keyFailover] = failoverVersion
 	}
+	if f.Restarts {
+		m[keyRestart] = restartVersion
+	}
 	if f.Replaces != 0 {
 		m[keyReplaces] = strconv.FormatUint(f.Replaces, 10)
 	}
@@ -161,6 +168,9 @@ func parseFeatures(m map[string]string, version int) (f Features, err error) {
 		if _, ok := m[key]; !ok {
 			return f, fmt.Errorf("%w: introduction without %s", reason.ErrIncompatible, key)
 		}
+	}
+	if m[keyFlavour] == checkFlavour {
+		return f, reason.ErrProbe
 	}
 	if got := m[keyFlavour]; got != flavour {
 		return f, fmt.Errorf("%w: peer names of kind %q, want %q", reason.ErrIncompatible, got, flavour)
@@ -201,6 +211,7 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 	f.Digests = m[keyDigest] == digestVersion
 	f.Renumber = m[keyRenumber] == renumberVersion
 	f.Failover = m[keyFailover] == failoverVersion
+	f.Restarts = m[keyRestart] == restartVersion
 	if uid, err := strconv.ParseUint(m[keyReplaces], 10, 64); err == nil {
 		f.Replaces = uid
 	}

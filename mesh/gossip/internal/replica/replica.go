@@ -105,6 +105,15 @@ func (r *Replica) Get(key string) (string, bool) {
 	return "", false
 }
 
+// Expiry returns when the value of a key expires. It returns zero if the key has no value, or if the value
+// does not expire.
+func (r *Replica) Expiry(key string) time.Time {
+	if e := r.entries.get(key); e.visible() {
+		return e.expires
+	}
+	return time.Time{}
+}
+
 // Prefix takes a snapshot in constant time, and returns an iterator over its keys that start with
 // prefix, in order. The iterator may be used concurrently with the Replica.
 func (r *Replica) Prefix(prefix string) iter.Seq2[string, string] { return r.visible.prefix(prefix) }
@@ -234,9 +243,13 @@ func (r *Replica) Merge(sections []Section, now time.Time) (changed, skipped boo
 	return changed, skipped
 }
 
-// present reports whether a remote ephemeral writer is running. An earlier run of the local peer is not.
+// present reports whether a remote ephemeral writer is running. An earlier run of the local peer is not, but
+// an earlier replica of the current run is: the other peers keep its writes.
 func (r *Replica) present(w Writer) bool {
-	return w.Owner != r.config.Self.Owner && r.config.Present(w)
+	if self := r.config.Self; w.Owner == self.Owner {
+		return w.UID != 0 && w.UID == self.UID
+	}
+	return r.config.Present(w)
 }
 
 // insert stores a write that was not seen before, unless the key has a later write.

@@ -62,11 +62,12 @@ type Bundle struct {
 
 	mu        sync.Mutex // also orders the calls of Report
 	entries   table.Connection
-	links     []link      // parallel to entries.Paths
-	tcp       int         // the index of the fallback link, or paths.None
-	waiting   *time.Timer // runs while a new connection gives its other links time to come up
-	verifying *time.Timer // runs while the answer to an urgent probe is awaited
-	closed    atomic.Bool // changed with mu held
+	links     []link        // parallel to entries.Paths
+	tcp       int           // the index of the fallback link, or paths.None
+	waiting   *time.Timer   // runs while a new connection gives its other links time to come up
+	verifying *time.Timer   // runs while the answer to an urgent probe is awaited
+	verified  chan struct{} // closed when verifying becomes nil
+	closed    atomic.Bool   // changed with mu held
 }
 
 // New returns a Bundle without links.
@@ -213,11 +214,10 @@ func (b *Bundle) reasons(all bool) (joined error) {
 func (b *Bundle) Close() {
 	b.mu.Lock()
 	b.closed.Store(true)
-	for _, timer := range []*time.Timer{b.waiting, b.verifying} {
-		if timer != nil {
-			timer.Stop()
-		}
+	if b.waiting != nil {
+		b.waiting.Stop()
 	}
+	b.endVerification()
 	b.entries.Current, b.entries.Best = paths.None, paths.None
 	b.publish(false)
 	b.mu.Unlock()

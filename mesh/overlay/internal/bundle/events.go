@@ -165,13 +165,18 @@ func (b *Bundle) updateFallback() {
 }
 
 // Verify probes the link in use if it is believed to work. If the link does not report in time, it is
-// late until it does.
-func (b *Bundle) Verify() {
+// late until it does. Verify implements [table.Verifier].
+func (b *Bundle) Verify() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	index := b.entries.Current
-	if index == paths.None || b.links[index].prober == nil || !b.entries.Paths[index].State.Works() || b.verifying != nil {
-		return
+	if b.verifying != nil {
+		return b.verified
+	}
+	b.verified = make(chan struct{})
+	if index == paths.None || b.links[index].prober == nil || !b.entries.Paths[index].State.Works() {
+		close(b.verified)
+		return b.verified
 	}
 	_, rtt := b.entries.Paths[index].Handle.Measure()
 	var timer *time.Timer
@@ -185,13 +190,18 @@ func (b *Bundle) Verify() {
 	})
 	b.verifying = timer
 	b.links[index].prober.Probe()
+	return b.verified
 }
 
-// endVerification undoes Verify, because a link has reported.
+// endVerification undoes Verify, because a link has reported or the bundle is closing.
 func (b *Bundle) endVerification() {
 	if b.verifying == nil {
 		return
 	}
 	b.verifying.Stop()
-	b.verifying, b.links[b.entries.Current].late = nil, false
+	close(b.verified)
+	b.verifying = nil
+	if b.entries.Current != paths.None {
+		b.links[b.entries.Current].late = false
+	}
 }

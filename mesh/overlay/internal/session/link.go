@@ -50,6 +50,7 @@ type link[F any] struct {
 	doubted       *bundle.Event // the link is not used until it reports again after this event
 	relay         peer.Name     // the last relay that worked
 	streamErr     error         // the error of the closed stream, if the link has outlived it
+	outdated      bool          // the peer may have restarted, and would then not know the link's key
 	announced     bool          // the kernel flag that the peer has last been sent
 	idle, silence time.Duration
 }
@@ -209,6 +210,14 @@ func (l *link[F]) tick() {
 // feed enters the link into the peer's table, or removes it while it can carry no frames.
 func (l *link[F]) feed(tables *table.Snapshot) {
 	s := l.session
+	if tables.Table(s.remote).Waiting && !l.outdated {
+		l.outdated = true
+		s.startHolding()
+	}
+	if l.outdated {
+		s.cfg.Tables.SetSession(s.remote, table.Session{})
+		return
+	}
 	l.announceKernel(tables)
 	if b, ok := l.Methods.(optional.TunnelCompanion); ok {
 		// A datapath that floods by itself also sends frames to a relay without the switch.
@@ -241,6 +250,10 @@ func (l *link[F]) check(tables *table.Snapshot) error {
 		return cmp.Or(last.Err, errors.New("failed"))
 	case t.Adjacent:
 		return errIdle
+	case l.outdated && t.Waiting: // the peer may still be sending its last frames
+		return nil
+	case l.outdated:
+		return errReplaced
 	case s.renew.Load() || s.cfg.Encrypted() != l.encrypted || l.failedLink && !s.hasFailedLink() || l.tunnelIsOutdated(tables):
 		return errReplaced
 	case l.streamErr == nil && l.idle >= maxIdle:

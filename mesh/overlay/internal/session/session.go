@@ -75,6 +75,13 @@ func (s *session[F]) startHolding() {
 	}
 }
 
+// releaseIfAdjacent sends the waiting frames if a connection has made the session unnecessary.
+func (s *session[F]) releaseIfAdjacent() {
+	if s.cfg.Tables.Load().Table(s.remote).Adjacent {
+		s.queue.release()
+	}
+}
+
 // hasFailedLink reports whether the peer is a neighbour whose link has worked before. That link keeps
 // probing for a direct path. The session leaves the search to it, and so respects its hold-down. A
 // sparse mesh also withdraws connections that work, shortly before it closes them.
@@ -126,6 +133,7 @@ func (s *session[F]) pause(d time.Duration) bool {
 		if _, routed := s.cfg.Tables.Load().Routes.NextHop(s.remote); !routed {
 			return false
 		}
+		s.releaseIfAdjacent()
 		select {
 		case <-s.wake:
 			if s.renew.Load() {
@@ -176,6 +184,8 @@ func (s *session[F]) connect() (*link[F], error) {
 		select {
 		case err := <-done:
 			return l, err
+		case <-s.wake:
+			s.releaseIfAdjacent()
 		case conn := <-s.incoming:
 			if s.cfg.Tables.Load().Self < s.remote {
 				_ = conn.Close()

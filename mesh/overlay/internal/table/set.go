@@ -90,7 +90,8 @@ type Connection struct {
 
 // A Verifier probes its links on request.
 type Verifier interface {
-	Verify()
+	// Verify probes the link in use. The result is closed when the link has reported, or cannot report.
+	Verify() <-chan struct{}
 	// Wake gives the links their normal heartbeat for AwakeTime. It takes no lock.
 	Wake()
 }
@@ -165,6 +166,7 @@ type inputs struct {
 	Routes      Routes
 	connections map[peer.Name]*Connection
 	sessions    map[peer.Name]Session
+	expected    map[peer.Name]time.Time // until when the frames to a restarting peer wait
 }
 
 // A Set holds the tables of all peers. It is safe for concurrent use.

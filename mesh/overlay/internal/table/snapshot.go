@@ -25,8 +25,9 @@ import (
 //     failures and so disagree about these distances.
 type Snapshot struct {
 	inputs
-	measured MeasuredRoutes        // nil if the routes have no distances, which rules out alternates
-	sparse   optional.SparseRoutes // nil if the mesh is always full
+	measured MeasuredRoutes         // nil if the routes have no distances, which rules out alternates
+	sparse   optional.SparseRoutes  // nil if the mesh is always full
+	restarts optional.RestartRoutes // nil if no peer announces its stop
 
 	tables   func() map[peer.Name]*atomic.Pointer[Table] // a slot for each known peer
 	ownFlood func() []peer.Name
@@ -36,6 +37,7 @@ func newSnapshot(in inputs) *Snapshot {
 	s := &Snapshot{inputs: in}
 	s.measured, _ = in.Routes.(MeasuredRoutes)
 	s.sparse, _ = in.Routes.(optional.SparseRoutes)
+	s.restarts, _ = in.Routes.(optional.RestartRoutes)
 	s.tables, s.ownFlood = sync.OnceValue(s.makeSlots), sync.OnceValue(s.floodWithLastResorts)
 	return s
 }
@@ -56,12 +58,18 @@ func (s *Snapshot) Peers() []peer.Name { return slices.Sorted(maps.Keys(s.tables
 // noPaths is the table of an unknown peer.
 var noPaths = &Table{Reason: paths.NothingWorks}
 
+// noPathsYet is the table of an unknown peer that is expected to return.
+var noPathsYet = &Table{Reason: paths.NothingWorks, Waiting: true}
+
 // Table returns the table of a peer. It is never nil.
 func (s *Snapshot) Table(dst peer.Name) *Table {
 	slot := s.tables()[dst]
 	if slot == nil {
 		if _, routed := s.Routes.NextHop(dst); routed {
 			return s.build(dst) // the routes have left it out of their list of peers
+		}
+		if s.Expects(dst) {
+			return noPathsYet
 		}
 		return noPaths
 	}

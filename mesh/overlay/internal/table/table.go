@@ -38,6 +38,8 @@ type Table struct {
 	Multicast bool
 	// Adjacent is true if the route to the peer is a link that is not down, so that it needs no session.
 	Adjacent bool
+	// Waiting is true if frames wait for a restart to end. Best is then nil: guessing would lose them.
+	Waiting bool
 }
 
 // Reachable reports whether the best path is not known to be dead.
@@ -55,6 +57,8 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 	hop, routed := s.Routes.NextHop(dst)
 	announced := routed && hop == dst
 	if c := s.connections[dst].forFrames(s.Self, dst); c != nil {
+		// After a restart, frames are waiting for the link, and its other end has no reason to hold it down.
+		announced = announced || routed && s.Expects(dst) && c.Paths[c.Current].State.Works()
 		// A sparse mesh routes around a lossy link, but this peer's own frames stay on it. They may be
 		// causing the loss by congestion, which must not move to a relay.
 		t.Paths = linkPaths(c, announced || c.Lossy && s.Sparse(), routed)
@@ -81,12 +85,16 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 			t.Paths[i].State = paths.Down
 		}
 	}
+	s.holdStopping(t.Paths, dst)
 	t.Routed = t.at(paths.Best(t.Paths, current, func(p *Path) bool { return p.Kind != paths.Session }))
 	if t.Sealed = session.Link != nil && !session.Direct; t.Sealed {
 		t.Paths = sealRelays(t.Paths, session.Link)
 	}
 	choice := paths.Choose(t.Paths, current)
 	t.Best, t.Alternate, t.Reason = t.at(choice.Best), t.at(choice.Alternate), choice.Reason
+	if s.Expects(dst) && (t.Best == nil || !t.Best.State.Works()) {
+		t.Best, t.Alternate, t.Waiting = nil, nil, true
+	}
 	t.Multicast = session.OnDemand && t.InSession() && t.Best.State.Works()
 	return t
 }
@@ -151,7 +159,7 @@ func (s *Snapshot) appendRelays(list []Path, dst, hop peer.Name) []Path {
 		list = append(list, s.relayPath(hop, dst, length-toHop))
 	}
 	for _, via := range s.Routes.Flood(s.Self) { // all neighbours that the routes know
-		if c := s.connections[via]; via == hop || c == nil || !c.Paths[c.Current].State.Works() {
+		if c := s.connections[via]; via == hop || c == nil || !c.Paths[c.Current].State.Works() || s.stopping(via) {
 			continue
 		}
 		if rest, ok := s.measured.Distance(via, dst); ok && (rest < length || rest == 1) {

@@ -1,0 +1,118 @@
+package dial
+
+import (
+	"context"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Frames wait while a peer restarts, so its connections must return without a backoff. The end that dialled
+// a connection dials it again, every redialInterval. The other end does not dial meanwhile, because
+// closing a duplicate connection would lose the frames that have just been sent over it.
+const redialInterval = 20 * time.Millisecond
+
+// A Former describes the connection to a neighbour before a restart of either end. It is stored as JSON.
+type Former struct {
+	Name  peer.Name      `json:"name"`
+	Addr  netip.AddrPort `json:"addr"`  // of its listener
+	Dials bool           `json:"dials"` // the neighbour restores the connection
+}
+
+// expectation is a connection that is about to be restored.
+type expectation struct {
+	Former
+	until    time.Time
+	dialling bool
+	repeated bool // an attempt has ended
+}
+
+// FormerOf describes an open connection.
+func (p *Planner) FormerOf(c Conn) Former {
+	return Former{Name: c.Name, Addr: p.listener(c).addr, Dials: !c.Outbound}
+}
+
+// Configured returns the configured targets.
+func (p *Planner) Configured() []string { return slices.Sorted(maps.Keys(p.targets.direct)) }
+
+// Expect restores a connection once it has closed, and gives up at the given time.
+func (p *Planner) Expect(f Former, until time.Time) {
+	_, forgotten := p.forgotten[f.Name]
+	_, configured := p.targets.configuredKeys()[f.Addr.String()]
+	if !forgotten && (p.cfg.Discovery || configured || f.Dials) {
+		p.targets.expected[f.Name] = &expectation{Former: f, until: until}
+	}
+}
+
+// Expected returns the connections that are about to be restored.
+func (p *Planner) Expected() (list []Former) {
+	for _, e := range p.targets.expected {
+		if time.Now().Before(e.until) {
+			list = append(list, e.Former)
+		}
+	}
+	return list
+}
+
+// restore starts the attempts for the expected connections that this peer has to dial.
+func (p *Planner) restore(now time.Time) {
+	if p.ctx == nil || p.ctx.Err() != nil {
+		return
+	}
+	for name, e := range p.targets.expected {
+		_, forgotten := p.forgotten[name]
+		switch {
+		case forgotten || !now.Before(e.until):
+			delete(p.targets.expected, name)
+		case !e.Dials && !e.dialling && !p.connected(name):
+			e.dialling = true
+			t := Replacement(e.Addr)
+			_, t.Direct = p.targets.configuredKeys()[e.Addr.String()]
+			t.restores, t.repeated = e, e.repeated
+			p.start(t)
+		}
+	}
+}
+
+// Restored records that an attempt has ended. If it was to restore a connection, it is repeated unless the
+// peer has refused it: the attempt may have reached the instance that was stopping.
+func (p *Planner) Restored(t Target, err error) {
+	e := t.restores
+	if e == nil || p.targets.expected[e.Name] != e {
+		return
+	}
+	e.dialling, e.repeated = false, true
+	if reason.Refused(err) || !reason.ClosedByRemote(err) {
+		delete(p.targets.expected, e.Name)
+	}
+	p.restore(time.Now())
+}
+
+// reservedUntil returns until when a target must not be dialled, because an expected connection uses its address.
+func (d *targetSet) reservedUntil(t *Target) (until time.Time) {
+	for _, e := range d.expected {
+		if e.Addr == t.endpoint.addrPort(d.port) && e.until.After(until) {
+			until = e.until
+		}
+	}
+	return until
+}
+
+// redial dials the target of an expected connection until it answers or the time is up.
+func (d *Dialer) redial(ctx context.Context, t Target) (net.Conn, error) {
+	for pause := t.repeated; ; pause = true {
+		if pause && !loop.Sleep(ctx, redialInterval) {
+			return nil, ctx.Err()
+		}
+		conn, err := d.Network.Dial(ctx, d.From, t.restores.Addr)
+		if err == nil || !time.Now().Before(t.restores.until) {
+			return conn, err
+		}
+	}
+}

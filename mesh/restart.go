@@ -1,0 +1,263 @@
+package mesh
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/loop"
+	"github.com/overweave/overweave/mesh/internal/reason"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// stopTimeout limits each of the two steps of PrepareRestart. Frames wait meanwhile, but only a frozen
+	// neighbour makes a step take that long.
+	stopTimeout = 500 * time.Millisecond
+	// relayedStopTimeout is how long a peer that has passed on a stop notice waits for the confirmations.
+	relayedStopTimeout = 100 * time.Millisecond
+)
+
+// PrepareRestart announces that this peer is about to stop and may return. Call it just before you cancel
+// the context of [Router.Run], and pass the result to [Router.Resume] in the next run. It takes four round
+// trips, and one second at most.
+//
+// The other peers route around this peer, hold their frames for it, and reconnect as soon as it listens
+// again; see [overlay.Forwarder.Expect]. PrepareRestart then closes the switch's port without losing a
+// frame; see [overlay.Switch.Drain]. If this peer does not return, the others treat it like any peer that
+// has stopped. Weave Net and Overweave 0.6 do not receive the announcement.
+//
+// The result holds the addresses of the neighbours and the FDB, but no keys. It is nil if the router is not
+// running or has no switch.
+func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
+	var confirmed chan struct{}
+	var saved resumeState
+	<-r.loop.Do(func() {
+		if r.started() && !r.departing() && r.cfg.Switch != nil {
+			saved, confirmed = r.resumeState(), r.routing.restarts.announce()
+		}
+	})
+	if confirmed == nil {
+		return nil
+	}
+	select {
+	case <-confirmed:
+	case <-ctx.Done():
+	case <-r.stopped:
+	}
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	r.cfg.Switch.Drain(ctx)
+	return saved.encode(r.cfg.Switch.Forwarder().MACs())
+}
+
+// Restarting reports whether the current instance of a peer has announced its stop, or has closed its connection
+// to this peer, within the last [overlay.RestartTimeout]. Unlike a peer that has fallen silent, such a peer
+// has a working host, and may be about to return.
+func (r *Router) Restarting(name peer.Name) (restarting bool) {
+	<-r.loop.Do(func() { restarting = r.routing.restarts.hasEnded(name, time.Now()) })
+	return restarting
+}
+
+// restarts passes on the stop notices of peers, and prepares for their return. Section 6 of
+// docs/protocol/failover.md has the protocol. It belongs to the loop.
+type restarts struct {
+	*core
+	publish func() // passes the result of stopping to the data plane
+	notices map[peer.Name]*stopNotice
+	closed  map[wire.Stop]time.Time // when an instance closed its connection to this peer
+	task    loop.Task
+}
+
+// A stopNotice is the announcement that one instance of a peer is stopping.
+type stopNotice struct {
+	wire.Stop
+	expires time.Time
+
+	unconfirmed []*neighbour // the neighbours to which the notice was passed on
+	deadline    time.Time    // for their confirmations
+	confirm     func()       // reports that all peers behind this peer have the notice; nil afterwards
+}
+
+func newRestarts(c *core, publish func()) *restarts {
+	r := &restarts{core: c, publish: publish, notices: map[peer.Name]*stopNotice{}, closed: map[wire.Stop]time.Time{}}
+	r.task.Run = r.advance
+	return r
+}
+
+// announce sends this peer's notice to all neighbours. The result is closed when they have confirmed it.
+func (r *restarts) announce() chan struct{} {
+	confirmed, now := make(chan struct{}), time.Now()
+	notice := &stopNotice{
+		Stop: wire.Stop{Name: r.cfg.Name, UID: r.cfg.UID}, expires: now.Add(overlay.RestartTimeout),
+		deadline: now.Add(stopTimeout), confirm: func() { close(confirmed) },
+	}
+	if earlier := r.notices[r.cfg.Name]; earlier != nil {
+		earlier.finish()
+	}
+	r.notices[r.cfg.Name] = notice
+	for _, n := range r.neighbours {
+		notice.sendTo(n)
+		notice.await(n)
+	}
+	r.advance(now)
+	return confirmed
+}
+
+// receive handles a notice that a neighbour has sent or passed on.
+func (r *restarts) receive(from *neighbour, stop wire.Stop) {
+	confirm := func() { _ = from.Out.Send(stop.Message(wire.DeltaStopConfirmed)) } // the sender has a timeout
+	if !r.isNew(stop) {
+		confirm()
+		return
+	}
+	now := time.Now()
+	notice := &stopNotice{Stop: stop, expires: now.Add(overlay.RestartTimeout), deadline: now.Add(relayedStopTimeout), confirm: confirm}
+	r.notices[stop.Name] = notice
+	if n := r.neighbours[stop.Name]; n != nil {
+		r.cfg.Log.Info("peer is stopping", "peer", stop.Name)
+		r.planner.Expect(r.planner.FormerOf(n.dialInfo()), notice.expires)
+	}
+	if sw := r.cfg.Switch; sw != nil {
+		sw.Forwarder().Expect(stop.Name)
+		r.publish()
+	}
+	// The broadcast tree may be outdated while several peers restart, so the notice takes all connections.
+	children := r.topo.Graph().BroadcastHops(stop.Name)
+	for name, n := range r.neighbours {
+		if n == from || name == stop.Name {
+			continue
+		}
+		notice.sendTo(n)
+		if slices.Contains(children, name) {
+			notice.await(n)
+		}
+	}
+	r.advance(now)
+}
+
+// isNew reports whether a notice has not been received before, and may concern the current instance of
+// another peer.
+func (r *restarts) isNew(stop wire.Stop) bool {
+	known, n, entry := r.notices[stop.Name], r.neighbours[stop.Name], r.topo.Entry(stop.Name)
+	switch {
+	case stop.Name == r.cfg.Name || len(r.notices) >= topology.MaxPeers || known != nil && known.UID == stop.UID:
+		return false
+	case n != nil:
+		return n.Session.Remote.UID == stop.UID
+	case entry != nil && entry.UID == stop.UID:
+		return true
+	}
+	return known == nil // the peer's entry may be on its way
+}
+
+// sendTo passes the notice to a neighbour that supports it.
+func (s *stopNotice) sendTo(n *neighbour) {
+	if n.announcesStops() {
+		_ = n.Out.Send(s.Message(wire.DeltaStop)) // without the notice, the neighbour only loses frames
+	}
+}
+
+// await waits for the confirmation of a neighbour, unless the neighbour is known to be silent.
+func (s *stopNotice) await(n *neighbour) {
+	if n.announcesStops() && !n.stalled && (n.failure == nil || n.overTCP) {
+		s.unconfirmed = append(s.unconfirmed, n)
+	}
+}
+
+func (s *stopNotice) finish() {
+	if s.confirm != nil {
+		s.confirm()
+	}
+	s.confirm, s.unconfirmed = nil, nil
+}
+
+// confirmed handles a neighbour's confirmation.
+func (r *restarts) confirmed(from *neighbour, stop wire.Stop) {
+	if notice := r.notices[stop.Name]; notice != nil && notice.Stop == stop {
+		notice.unconfirmed = slices.DeleteFunc(notice.unconfirmed, func(n *neighbour) bool { return n == from })
+		r.advance(time.Now())
+	}
+}
+
+// advance confirms the notices that need not wait any longer, and removes the notices that have expired.
+func (r *restarts) advance(now time.Time) {
+	for name, notice := range r.notices {
+		waits := slices.ContainsFunc(notice.unconfirmed, func(n *neighbour) bool { return r.neighbours[n.name()] == n })
+		if waits && now.Before(notice.deadline) {
+			r.task.Schedule(notice.deadline)
+			continue
+		}
+		notice.finish()
+		if now.Before(notice.expires) {
+			r.task.Schedule(notice.expires)
+			continue
+		}
+		delete(r.notices, name)
+		r.publish()
+	}
+}
+
+// connectionEnded is called when a neighbour has been removed.
+func (r *restarts) connectionEnded(n *neighbour, cause error, now time.Time) {
+	maps.DeleteFunc(r.closed, func(_ wire.Stop, at time.Time) bool { return now.Sub(at) >= overlay.RestartTimeout })
+	if reason.ClosedByRemote(cause) {
+		r.closed[wire.Stop{Name: n.name(), UID: n.Session.Remote.UID}] = now
+	}
+	r.advance(now) // the neighbour will not confirm a notice
+}
+
+// hasEnded implements [Router.Restarting].
+func (r *restarts) hasEnded(name peer.Name, now time.Time) bool {
+	entry := r.topo.Entry(name)
+	isCurrent := func(s wire.Stop) bool { return s.Name == name && (entry == nil || entry.UID == s.UID) }
+	if notice := r.notices[name]; notice != nil && isCurrent(notice.Stop) {
+		return true
+	}
+	for instance, at := range r.closed {
+		if isCurrent(instance) && now.Sub(at) < overlay.RestartTimeout {
+			return !r.connected(name)
+		}
+	}
+	return false
+}
+
+// announced reports whether this peer has just announced its own stop.
+func (r *restarts) announced() bool { return r.notices[r.cfg.Name] != nil }
+
+// greet passes the current notices to a new neighbour, which is about to receive routes to those peers.
+func (r *restarts) greet(n *neighbour) {
+	if len(r.notices) == 0 {
+		return
+	}
+	stopping, _ := r.stopping()
+	for _, name := range stopping {
+		if name != n.name() {
+			r.notices[name].sendTo(n)
+		}
+	}
+	r.publish()
+}
+
+// stopping returns the other peers whose instance in the routes or at the other end of a connection has
+// announced its stop. returned lists the peers among them whose next instance has connected. Both are sorted.
+func (r *restarts) stopping() (stopping, returned []peer.Name) {
+	for _, name := range slices.Sorted(maps.Keys(r.notices)) {
+		uid, entry, n := r.notices[name].UID, r.topo.Graph().Entry(name), r.neighbours[name]
+		switch {
+		case name == r.cfg.Name:
+		case n != nil && n.Session.Remote.UID == uid:
+			stopping = append(stopping, name)
+		case entry != nil && entry.UID == uid:
+			stopping = append(stopping, name)
+			if n != nil {
+				returned = append(returned, name)
+			}
+		}
+	}
+	return stopping, returned
+}

@@ -1,0 +1,131 @@
+package mesh
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/internal/dial"
+	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const (
+	// maxResumeAge is how long the state of a stopped peer is worth using.
+	maxResumeAge = time.Minute
+	// maxResumedMACs limits the FDB entries in that state, because saving them prolongs the restart.
+	maxResumedMACs = 4096
+	// versionMargin covers the announcements of a peer's entry that follow PrepareRestart.
+	versionMargin = 1000
+)
+
+// resumeState is what Router.PrepareRestart passes to Router.Resume.
+type resumeState struct {
+	Name       peer.Name          `json:"name"`
+	Version    uint64             `json:"version"` // of its topology entry
+	Stopped    time.Time          `json:"stopped"`
+	Targets    []string           `json:"targets"`
+	Neighbours []dial.Former      `json:"neighbours"`
+	MACs       []overlay.MACEntry `json:"macs"`
+}
+
+// resumeState returns the state without the FDB. It must be called on the loop.
+func (r *Router) resumeState() resumeState {
+	s := resumeState{Name: r.cfg.Name, Version: r.topo.Own().Version, Stopped: time.Now(), Targets: r.planner.Configured()}
+	for _, n := range r.neighbours {
+		former := r.planner.FormerOf(n.dialInfo())
+		former.Dials = former.Dials && n.announcesStops()
+		s.Neighbours = append(s.Neighbours, former)
+	}
+	for _, former := range r.planner.Expected() {
+		if !r.connected(former.Name) {
+			s.Neighbours = append(s.Neighbours, former)
+		}
+	}
+	return s
+}
+
+// encode returns the state together with the most recently used FDB entries.
+func (s resumeState) encode(macs []overlay.MACEntry) []byte {
+	slices.SortFunc(macs, func(a, b overlay.MACEntry) int { return b.LastSeen.Compare(a.LastSeen) })
+	s.MACs = macs[:min(len(macs), maxResumedMACs)]
+	data, _ := json.Marshal(s) // all fields can be encoded
+	return data
+}
+
+func parseResumeState(data []byte) (s resumeState, err error) {
+	if err := json.Unmarshal(data, &s); err != nil {
+		return s, err
+	}
+	if len(s.Neighbours) > topology.MaxPeers || len(s.MACs) > maxResumedMACs {
+		return s, errors.New("too many entries")
+	}
+	if s.Version >= topology.MaxVersion/2 {
+		return s, errors.New("version out of range")
+	}
+	invalidNeighbour := func(f dial.Former) bool { return !f.Name.IsValid() || !f.Addr.IsValid() }
+	invalidMAC := func(e overlay.MACEntry) bool { return !e.Peer.IsValid() }
+	if slices.ContainsFunc(s.Neighbours, invalidNeighbour) || slices.ContainsFunc(s.MACs, invalidMAC) {
+		return s, errors.New("invalid peer name or address")
+	}
+	return s, nil
+}
+
+// Resume continues from the state that [Router.PrepareRestart] returned in the previous run. Call it before
+// [Router.Run] and [overlay.Switch.Run]. The router then reconnects to its former neighbours at once, and the
+// switch holds the frames from its port until their paths work.
+//
+// Resume ignores state that is older than a minute or belongs to another peer. It also ignores the state if
+// all targets have been replaced, because the peer may now belong to another mesh. It fails only if the
+// state is malformed.
+func (r *Router) Resume(state []byte) error {
+	s, err := parseResumeState(state)
+	if err != nil {
+		return fmt.Errorf("mesh: resume: %w", err)
+	}
+	<-r.loop.Do(func() {
+		if age := time.Since(s.Stopped); age >= 0 && age < maxResumeAge && s.Name == r.cfg.Name && sameMesh(s.Targets, r.planner.Configured()) {
+			r.resume(s)
+		}
+	})
+	return nil
+}
+
+// sameMesh reports whether two lists of targets have a target in common, or are both empty.
+func sameMesh(before, now []string) bool {
+	return len(before)+len(now) == 0 || slices.ContainsFunc(before, func(target string) bool { return slices.Contains(now, target) })
+}
+
+// resume must be called on the loop.
+func (r *Router) resume(s resumeState) {
+	// The other peers may still have the previous entry, and would ignore the new entry until its version is higher.
+	r.topo.SetOwn(func(own *topology.Entry) { own.Version = max(own.Version, s.Version+versionMargin) })
+	now, peersGiveUp := time.Now(), s.Stopped.Add(overlay.RestartTimeout)
+	var expected []peer.Name
+	for _, former := range s.Neighbours {
+		until := peersGiveUp
+		former.Dials = former.Dials && now.Before(peersGiveUp)
+		if !former.Dials {
+			until = now.Add(overlay.RestartTimeout)
+		}
+		r.planner.Expect(former, until)
+		expected = append(expected, former.Name)
+	}
+	if r.cfg.Switch == nil {
+		return
+	}
+	f := r.cfg.Switch.Forwarder()
+	for _, e := range s.MACs {
+		if e.Peer == r.cfg.Name {
+			f.LearnLocal(e.LastSeen, e.MAC)
+		} else {
+			f.LearnRemote(e.LastSeen, e.MAC, e.Peer)
+			expected = append(expected, e.Peer)
+		}
+	}
+	slices.Sort(expected)
+	f.Expect(slices.Compact(expected)...)
+}
