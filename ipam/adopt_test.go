@@ -33,7 +33,10 @@ func adopter(t *testing.T) *core {
 // TestAdoptedClaimedFirst: adopted addresses are claimed before any is allocated, also if a call before Run creates the ring.
 func TestAdoptedClaimedFirst(t *testing.T) {
 	for what, first := range map[string]func(*core) error{
-		"allocate": func(c *core) error { _, _, err := c.requests.allocate("new", c.subnet, testTime); return err },
+		"allocate": func(c *core) error {
+			_, _, err := c.requests.allocate("new", c.subnet, Preference{}, testTime)
+			return err
+		},
 		"claim": func(c *core) error {
 			_, err := c.requests.claim("new", netip.MustParsePrefix("10.32.0.9/24"), testTime)
 			return err
@@ -46,7 +49,7 @@ func TestAdoptedClaimedFirst(t *testing.T) {
 		holder, _ := c.allocated.owner(web.Addr.Addr())
 		require.Equal(t, "web", holder, what)
 		require.Empty(t, c.requests.waiting.claims, what)
-		got, _, err := c.requests.allocate("other", c.subnet, testTime)
+		got, _, err := c.requests.allocate("other", c.subnet, Preference{}, testTime)
 		require.NoError(t, err, what)
 		require.NotEqual(t, web.Addr, got, what)
 	}

@@ -29,22 +29,25 @@ type Allocator struct {
 	now    func() time.Time
 	codec  wire.Codec
 
+	support *patchSupport
+
 	published  atomic.Pointer[snapshot] // the state to gossip; it contains only committed changes
 	commitWake chan struct{}            // wakes commitLoop
 	sendWake   chan struct{}            // wakes sendLoop
 	run        lifecycle.Run
 	reportRun  func(error) // logs that Run was not called
 
-	mu         sync.Mutex // guards the fields below
-	core       *core
-	next       *batch // will contain the uncommitted changes
-	committing *batch // the commit in progress, or nil
-	running    bool
-	ended      bool
-	early      []earlyState
-	commits    uint64
-	storeErr   error  // of the last commit
-	sendQueue  outbox // messages whose changes have been committed
+	mu          sync.Mutex // guards the fields below
+	core        *core
+	next        *batch    // will contain the uncommitted changes
+	committing  *batch    // the commit in progress, or nil
+	commitBegan time.Time // of that commit
+	running     bool
+	ended       bool
+	early       []earlyState
+	commits     uint64
+	storeErr    error  // of the last commit
+	sendQueue   outbox // messages whose changes have been committed
 }
 
 // A batch represents one commit to the store. Callers wait on it until their changes are durable.
@@ -72,6 +75,7 @@ func New(c Config) (*Allocator, error) {
 		commitWake: make(chan struct{}, 1),
 		sendWake:   make(chan struct{}, 1),
 		next:       newBatch(),
+		support:    newPatchSupport(c.Bus),
 	}
 	if a.core, err = newCore(c, membership{c.Bus}); err != nil {
 		return nil, err
@@ -127,6 +131,11 @@ func (m membership) Names() []peer.Name {
 // fails. The owner then keeps the address, and can either retry or free it. An address chosen for
 // [Anonymous] is freed automatically.
 func (a *Allocator) Allocate(ctx context.Context, owner string, subnet netip.Prefix) (netip.Prefix, error) {
+	return a.AllocatePreferred(ctx, owner, subnet, Preference{})
+}
+
+// AllocatePreferred is like [Allocator.Allocate], but chooses a new address according to a preference.
+func (a *Allocator) AllocatePreferred(ctx context.Context, owner string, subnet netip.Prefix, preference Preference) (netip.Prefix, error) {
 	if !subnet.IsValid() {
 		subnet = a.core.subnet
 	}
@@ -138,7 +147,7 @@ func (a *Allocator) Allocate(ctx context.Context, owner string, subnet netip.Pre
 		a.mu.Unlock()
 		return netip.Prefix{}, fmt.Errorf("ipam: allocate for %s: %w", owner, ErrClosed)
 	}
-	p, w, err := a.core.requests.allocate(owner, subnet, a.now())
+	p, w, err := a.core.requests.allocate(owner, subnet, preference, a.now())
 	b := a.unlock()
 	if err != nil {
 		return netip.Prefix{}, err

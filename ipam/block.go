@@ -56,7 +56,9 @@ type BlockAllocator struct {
 	notices *gossip.Map // see blocknotice.go
 	heard   announcements
 
-	mu        sync.Mutex // guards the fields below; held while the store commits
+	changing sync.Mutex // held from the check of a change until the store has committed it; locked before mu
+
+	mu        sync.Mutex // guards the fields below; not held while the store commits
 	allocated allocations
 	taken     space.Set // the allocated addresses, for finding the lowest free address
 }
@@ -113,7 +115,18 @@ func (a *BlockAllocator) load() (err error) {
 	if !change.Reset && len(change.Put) == 0 {
 		return nil
 	}
+	defer a.lock()()
 	return a.commit(change)
+}
+
+// lock locks the allocator for a change.
+func (a *BlockAllocator) lock() (unlock func()) {
+	a.changing.Lock()
+	a.mu.Lock()
+	return func() {
+		a.mu.Unlock()
+		a.changing.Unlock()
+	}
 }
 
 // holding returns the record of an allocation, with the owner that [Anonymous] stands for.
@@ -124,10 +137,14 @@ func holding(owner string, p netip.Prefix) Holding {
 	return Holding{owner, p}
 }
 
-// commit stores a change and then applies it. The caller must hold a.mu.
+// commit stores a change and then applies it. The caller must have called lock. Readers go on during the
+// commit, because the requests of other peers depend on them.
 func (a *BlockAllocator) commit(c Change) error {
 	if a.cfg.Store != nil {
-		if err := a.cfg.Store.Commit(c); err != nil {
+		a.mu.Unlock()
+		err := a.cfg.Store.Commit(c)
+		a.mu.Lock()
+		if err != nil {
 			return fmt.Errorf("ipam: %w: %w", ErrStore, err)
 		}
 	}
@@ -190,6 +207,11 @@ func (a *BlockAllocator) Prime(ctx context.Context) error {
 // Allocate returns that address. It waits only for [BlockAllocator.Prime], and fails with
 // [ErrExhausted] if this peer's block is full.
 func (a *BlockAllocator) Allocate(ctx context.Context, owner string, subnet netip.Prefix) (netip.Prefix, error) {
+	return a.AllocatePreferred(ctx, owner, subnet, Preference{})
+}
+
+// AllocatePreferred is like [BlockAllocator.Allocate], but chooses a new address according to a preference.
+func (a *BlockAllocator) AllocatePreferred(ctx context.Context, owner string, subnet netip.Prefix, preference Preference) (netip.Prefix, error) {
 	if err := a.Prime(ctx); err != nil {
 		return netip.Prefix{}, err
 	}
@@ -198,14 +220,13 @@ func (a *BlockAllocator) Allocate(ctx context.Context, owner string, subnet neti
 	if err := cmp.Or(checkOwner(owner), checkBlockSubnet(subnet, all)); err != nil {
 		return netip.Prefix{}, fmt.Errorf("ipam: %w", err)
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	defer a.lock()()
 	for _, p := range a.allocated.of(owner) {
 		if name := block.Owner(p.Addr()); subnet.Contains(p.Addr()) && (name == a.self || name == 0) {
 			return netip.PrefixFrom(p.Addr(), subnet.Bits()), nil
 		}
 	}
-	ip, ok := a.lowestFree(subnet)
+	ip, ok := a.choose(subnet, preference)
 	if !ok {
 		return netip.Prefix{}, fmt.Errorf("ipam: allocate in %v for %s: %w", subnet, owner, ErrExhausted)
 	}
@@ -214,24 +235,6 @@ func (a *BlockAllocator) Allocate(ctx context.Context, owner string, subnet neti
 		return netip.Prefix{}, err
 	}
 	return p, nil
-}
-
-// lowestFree returns the lowest address in this peer's block that no peer uses. The caller must hold a.mu.
-func (a *BlockAllocator) lowestFree(subnet netip.Prefix) (netip.Addr, bool) {
-	rest := addr.FromPrefix(block.Of(subnet, a.self))
-	// Number 0 is skipped, because its address reads like a prefix.
-	for rest.Start = rest.Start.Next(); !rest.Empty(); rest.Start = rest.Start.Next() {
-		for taken := range a.taken.Within(rest) {
-			if taken.Start == rest.Start {
-				rest.Start = taken.End
-			}
-			break
-		}
-		if ip := rest.Start.Netip(false); !rest.Empty() && a.otherUser(ip) == 0 {
-			return ip, true
-		}
-	}
-	return netip.Addr{}, false
 }
 
 // Claim records that owner uses a specific address, which may lie outside the range. It succeeds if
@@ -248,8 +251,7 @@ func (a *BlockAllocator) Claim(_ context.Context, owner string, p netip.Prefix) 
 	if err := checkOwner(owner); err != nil {
 		return fmt.Errorf("ipam: %w", err)
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	defer a.lock()()
 	if holder, taken := a.allocated.owner(addr); taken && holder != owner && owner != Anonymous {
 		return conflictWithOwner(p, "is already owned by", holder)
 	} else if taken {
@@ -304,8 +306,7 @@ func (a *BlockAllocator) FreeAll(_ context.Context, owner string) error {
 }
 
 func (a *BlockAllocator) free(owner string, match func(netip.Addr) bool) (freed []netip.Prefix, err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	defer a.lock()()
 	var change Change
 	for _, p := range a.allocated.of(owner) {
 		if match(p.Addr()) {

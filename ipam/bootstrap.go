@@ -14,6 +14,9 @@ import (
 // first phase requires all reachable peers, and the second phase a majority of them.
 const phaseTicks = 4
 
+// voteTimeout is how long the first phase waits for the last reachable peer.
+const voteTimeout = 3 * time.Second
+
 // bootstrapper creates the first ring, from configured seeds or by a Paxos vote. See section 3.3 of
 // docs/protocol/weavenet-ipam.md.
 type bootstrapper struct {
@@ -25,7 +28,9 @@ type bootstrapper struct {
 	elector   *paxos.Elector // nil if this peer does not vote, or the vote is over
 	resumed   bool           // a previous run began the vote
 	voting    bool
-	voteTicks int // since the vote began
+	voteBegan time.Time
+	voteTicks int  // since the vote began
+	impatient bool // a tick has come after every healthy peer should have voted
 }
 
 func newBootstrapper(st *state, c Config) *bootstrapper {
@@ -52,7 +57,7 @@ func (b *bootstrapper) startVote(now time.Time) {
 	if b.hasRing() || b.voting || b.blocked(released|overlap) != 0 {
 		return
 	}
-	b.voting = true
+	b.voting, b.voteBegan = true, now
 	if b.elector == nil {
 		b.out.broadcast = true // an observer only announces that it has no ring
 		return
@@ -82,8 +87,9 @@ func (b *bootstrapper) targetQuorum() int { return paxos.QuorumOf(b.targetCount(
 
 // openQuorum returns the quorum of a vote whose size is not configured. At first, all reachable peers
 // must agree. Any two such votes have a voter in common even if peers join between them, which is not
-// true of two majorities of a growing cluster. The quorum later shrinks to targetQuorum, in case some
-// peers never vote.
+// true of two majorities of a growing cluster. After a few seconds, one of three or more peers may be
+// missing, so that a host with a sick disk delays nobody. Such a quorum still meets every earlier quorum
+// of two or more. The quorum later shrinks to targetQuorum, in case more peers never vote.
 func (b *bootstrapper) openQuorum() int {
 	least := b.targetQuorum()
 	switch {
@@ -91,6 +97,8 @@ func (b *bootstrapper) openQuorum() int {
 		return least
 	case b.voteTicks >= phaseTicks:
 		return max(least, paxos.QuorumOf(b.members.Count()))
+	case b.impatient:
+		return max(least, paxos.QuorumOf(b.members.Count()), b.members.Count()-1)
 	}
 	return max(least, b.members.Count())
 }
@@ -101,6 +109,7 @@ func (b *bootstrapper) tick(now time.Time) {
 		return
 	}
 	b.voteTicks++
+	b.impatient = now.Sub(b.voteBegan) >= voteTimeout
 	if b.elector != nil {
 		b.elector.SetQuorum(b.quorum())
 		// If many voters proposed at every tick, each proposal would be superseded before it had a quorum.

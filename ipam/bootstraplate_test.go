@@ -35,7 +35,7 @@ func TestFirstRingAfterLongWait(t *testing.T) {
 		tells(b, a)
 		require.NotEmpty(t, a.ring.Owned(a.self))
 		require.Equal(t, fences, a.liveness.Fenced(), "%v", after)
-		_, w, err := a.requests.allocate("x", a.subnet, now)
+		_, w, err := a.requests.allocate("x", a.subnet, Preference{}, now)
 		require.NoError(t, err)
 		require.Equal(t, fences, w != nil)
 	}

@@ -133,7 +133,7 @@ func TestContactAgeInCachedState(t *testing.T) {
 	v := &snapshot{state: wire.State{CopyOf: 1, Ring: badRing(1), Contact: testTime}}
 	for _, form := range []wire.Codec{new(wire.Gob), wire.Compact{}} {
 		for after := range 40 {
-			s, err := form.DecodeState(v.encode(testTime.Add(time.Duration(after)*time.Second), form))
+			s, err := form.DecodeState(v.encode(testTime.Add(time.Duration(after)*time.Second), form, func() map[peer.Name]peer.UID { return nil }))
 			require.NoError(t, err)
 			require.GreaterOrEqual(t, s.Age, uint64(after), "plus 1, less what an encoding is kept for")
 		}
@@ -162,7 +162,7 @@ func (s *slowSender) Unicast(ctx context.Context, to peer.Name, _ []byte) error 
 func TestSlowPeerDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &slowSender{slow: 2}
-		a := &Allocator{sender: s, codec: new(wire.Gob), now: time.Now, core: actor(t, 1, "10.32.0.0/24", Seed(p(1), p(2)))}
+		a := &Allocator{support: new(patchSupport), sender: s, codec: new(wire.Gob), now: time.Now, core: actor(t, 1, "10.32.0.0/24", Seed(p(1), p(2)))}
 		a.published.Store(a.core.snapshot(nil))
 		var out outbox
 		for i := range 5 {

@@ -296,7 +296,7 @@ func TestChangedRangeAndName(t *testing.T) {
 		w.universe = netip.MustParsePrefix("10.50.0.0/16")
 		a = w.start(1, nil)
 		require.Empty(t, a.Owners())
-		require.Equal(t, "10.50.0.1/16", w.allocate(a, "x").String())
+		require.Equal(t, w.universe, w.allocate(a, "x").Masked())
 		w.kill(name(1))
 		w.stores[name(2)] = w.stores[name(1)] // the host was given another name
 		b := w.start(2, nil)

@@ -19,7 +19,7 @@ const (
 const (
 	blocksUse        = noRing | fenced | unconfirmed                             // relying on the ring
 	blocksAllocation = blocksUse | released | overlap | duplicateName | holdDown // allocating new addresses
-	blocksDonation   = blocksUse | released | overlap | duplicateName | cutOff   // giving ranges to other peers
+	blocksDonation   = blocksUse | released | overlap | duplicateName            // giving ranges to other peers
 	blocksReclaim    = blocksUse | released | cutOff                             // proposing or supporting a reclaim
 )
 
@@ -41,7 +41,7 @@ func (x condition) String() string {
 	case holdDown:
 		return "hold-down: waiting for other peers to claim the addresses that they already use"
 	case cutOff:
-		return "no majority of the address space has been reachable for a long time, so other peers may reclaim this host's ranges; use 'rmpeer' for dead peers"
+		return "no majority of the voters has been reachable for a long time, so other peers may reclaim this host's ranges; use 'rmpeer' for dead peers"
 	}
 	return ""
 }

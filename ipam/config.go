@@ -98,7 +98,7 @@ type Config struct {
 	Adopt []Holding
 	// Replaceable reports whether an owner's addresses matter only to the workloads of this peer, like
 	// the host's own address. A peer that has created a ring alone, and has no other addresses, gives
-	// that ring up when it meets a cluster. The owner then learns from [Allocator.WaitLost] whether it
+	// that ring up for any ring that is in use. The owner then learns from [Allocator.WaitLost] whether it
 	// needs another address. Replaceable is called with locks held, so it must return quickly and must
 	// not call the allocator. Nil means that no address is replaceable.
 	Replaceable func(owner string) bool
@@ -152,7 +152,8 @@ const (
 // If n is less than 1, all reachable peers must vote, and at least a majority of the local peer and
 // its [Config.Targets]. Some reachable peers may run no allocator, so after 40 seconds that
 // majority alone is enough. If the number of targets is 0 or unknown, a peer that is alone
-// therefore creates the ring immediately.
+// therefore creates the ring immediately. Until it meets another peer, it then allocates from the inside
+// of a large subnet, because it may yet join a cluster that uses the first addresses.
 func Consensus(n int) Bootstrap { return Bootstrap{mode: byConsensus, size: max(n, 0)} }
 
 // Seed returns a Bootstrap that divides the universe among the named peers without a vote. Every
@@ -166,7 +167,8 @@ func Seed(names ...peer.Name) Bootstrap {
 }
 
 // Observer returns a Bootstrap in which the local peer neither votes nor creates a ring, but waits
-// to receive the ring from other peers.
+// to receive the ring from other peers. It also has no vote on reclaims, unless it fills a vacancy
+// among three voters. Use it for hosts that may disappear in large numbers at once.
 func Observer() Bootstrap { return Bootstrap{mode: byObserving} }
 
 // String returns "consensus", "consensus=3", "seed=..." or "observer".

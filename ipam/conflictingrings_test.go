@@ -22,7 +22,7 @@ func TestConflictingRingsOfTwoHosts(t *testing.T) {
 	for _, n := range [][2]int{{30, 60}, {200, 250}, {500, 600}} {
 		inWorld(t, "10.32.0.0/16", gossiptest.Config{Delay: 10 * time.Millisecond}, func(t *testing.T, w *world) {
 			w.bus.Partition([]peer.Name{name(1)}, []peer.Name{name(2)})
-			a, b := w.start(1, nil), w.start(2, nil)
+			a, b := w.start(1, consensus(1)), w.start(2, consensus(1))
 			for i := range n[0] {
 				w.allocate(a, fmt.Sprint("a", i))
 			}

@@ -36,7 +36,7 @@ type core struct {
 func newCore(cfg Config, members liveness.Members) (*core, error) {
 	st := newState(cfg, members)
 	c := &core{state: st, boot: newBootstrapper(st, cfg), ownership: &ownership{state: st}, transfers: &transfers{state: st}, takeover: &takeover{state: st}}
-	c.recovery = &recovery{state: st, boot: c.boot, takeRanges: (*ring.Ring).Reclaim}
+	c.recovery = &recovery{state: st, boot: c.boot, takeRanges: (*ring.Ring).Reclaim, takeInLaps: (*ring.Ring).ReclaimInLaps}
 	c.merging = &merging{state: st, boot: c.boot, ownership: c.ownership, transfers: c.transfers, faults: make(map[peer.Name]fault)}
 	c.requests = &requests{state: st, boot: c.boot, ownership: c.ownership, recovery: c.recovery}
 	c.requests.eviction = eviction{wake: make(chan struct{}, 1), expected: make(map[addr.Addr]time.Time)}
@@ -63,6 +63,7 @@ func (c *core) start(now time.Time) {
 	}
 	if c.liveness.Enabled() {
 		c.reclaimer.Start(now)
+		c.roster.Declare(c.self, c.currentRole())
 		c.announce()
 	}
 	c.liveness.Start(now)
@@ -87,13 +88,14 @@ func (c *core) tick(now time.Time) {
 	c.merging.switchRing(now)
 	c.requests.retry(now)
 	c.transfers.balance(now, c.spares.endangers)
+	c.transfers.gather(now, c.spares.endangers)
 	c.renewSubnets(now)
 	c.spares.tick(now)
 	c.requests.recoverSpace(now)
 	c.ownership.request(now)
 	before := c.ring
 	if c.reportFree(false); c.ring != before && c.scarce() {
-		c.out.broadcast = true // other peers may be waiting for an address that has become free here
+		c.out.changes = true // other peers may be waiting for an address that has become free here
 	}
 	c.takeover.checkCollection(now)
 }
@@ -108,6 +110,10 @@ func (c *core) endHoldDown(now time.Time) {
 // receive handles the state of another peer. from is 0 if the sender is unknown.
 func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	c.recovery.resume(now)
+	if s.Patches != nil {
+		c.receivePatches(from, s, now)
+		return nil
+	}
 	c.dropDeparted(s)
 	c.learnNicknames(s.Nicknames)
 	c.learnSubnets(s, now)
@@ -120,18 +126,28 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 			defer c.takeover.collected(from, now)
 		}
 	}
+	c.meet(s)
+	c.checkReturning(from, s)
 	c.learnUniverse(from, s, now)
 	defer c.checkOverlap(now)
 	ringBefore, usableBefore, blockedBefore := c.ring, c.usable, c.blocked(blocksUse) != 0
 	var err error
+	merged := false
 	switch {
 	case s.Ring == nil:
 		c.boot.receive(from, s, now)
 	case c.admitRing(s, now):
 		c.recovery.receiveContact(s, now)
-		if err = c.merging.merge(from, conflict.Offer{Ring: s.Ring, From: s.CopyOf, Merges: s.Merges}, now); err == nil {
-			c.recovery.receiveProposal(s, from == s.CopyOf, now.Round(0))
-		}
+		err = c.merging.merge(from, conflict.Offer{Ring: s.Ring, From: s.CopyOf, Merges: s.Merges}, now)
+		merged = err == nil
+	}
+	if !slices.Equal(c.usable, usableBefore) {
+		c.liveness.ForgetConfirmations()
+	}
+	c.recovery.receiveRoster(s, merged, from == s.CopyOf, now.Round(0))
+	if merged {
+		c.outdate(s)
+		c.recovery.receiveProposal(s, from == s.CopyOf, now.Round(0))
 	}
 	c.merging.switchRing(now) // the sender may have announced that it will switch too
 	ownChanged := (c.blocked(blocksUse) != 0) != blockedBefore || !slices.Equal(c.usable, usableBefore)
@@ -148,6 +164,7 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 // denied handles a peer's refusal to give us any address in want.
 func (c *core) denied(from peer.Name, want addr.Range, now time.Time) {
 	delete(c.requests.history.asked, from)
+	c.requests.history.last = sentRequest{}
 	c.requests.failClaims(from, want, nil)
 	c.loseUnverified(from, want)
 	if want.Size() != addr.From64(1) {
@@ -177,6 +194,9 @@ func (c *core) release(reachable []peer.Name) {
 	if to := c.transfers.successor(reachable); to != 0 && c.liveness.MayTransfer(c.view()) {
 		c.transfers.handOver(to)
 	}
+	c.resign(c.self)
+	c.roster.Declare(c.self, c.currentRole())
+	c.announce()
 	c.clear()
 }
 
@@ -190,6 +210,12 @@ func (c *core) end() {
 func (c *core) takeOut() outbox {
 	out := c.out
 	c.out = outbox{}
+	if out.changes || len(out.grantees) > 0 {
+		out.changed = union(out.changed, c.unsent)
+	}
+	if out.changes || out.broadcast {
+		c.unsent = nil
+	}
 	return out
 }
 
@@ -198,10 +224,11 @@ func (c *core) gossiped() wire.State {
 	s := wire.State{
 		Nicknames: maps.Clone(c.nicknames), CopyOf: c.self, Merges: c.bootstrap.mode != bySeed,
 		Delays: c.liveness.Delays(c.self), Reclaim: c.reclaimer.Announcement(), Contact: c.liveness.ContactToAnnounce(),
-		Subnets: c.subnets.announcement(), Former: c.overlaps.Rings(),
+		Subnets: c.subnets.announcement(), Former: c.overlaps.Rings(), Roster: c.rosterState(),
 	}
 	if c.hasRing() {
 		s.Ring = c.ring
+		s.Reclaim.Promises = c.withRosterPromise(s.Reclaim.Promises, c.self)
 		return s
 	}
 	s.Joining = wire.Joining{Peer: c.self, Universe: c.universe}

@@ -250,6 +250,7 @@ func TestReclaimAfterBootstrap(t *testing.T) {
 // TestReclaimOff: Status says what blocks a reclaim.
 func TestReclaimOff(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
+		w.made = (*ipam.Allocator).OmitRoster
 		n := four(w)
 		require.Empty(t, n[0].Status().ReclaimOff)
 		w.kill(name(4))
@@ -265,7 +266,7 @@ func TestReclaimOff(t *testing.T) {
 		w.kill(name(2))
 		w.kill(name(3))
 		w.pass(time.Minute)
-		require.Equal(t, "no majority of the address space is reachable", n[0].Status().ReclaimOff)
+		require.Contains(t, n[0].Status().ReclaimOff, "no majority of the voters is reachable")
 		b := w.start(5, func(c *ipam.Config) { c.ReclaimAfter, c.Bootstrap = -1, ipam.Observer() })
 		require.Equal(t, "disabled in the configuration", b.Status().ReclaimOff)
 	})

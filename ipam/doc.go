@@ -68,19 +68,23 @@
 // at least two hosts. If one host fails, the remaining hosts can still allocate; see [Allocator.Spread].
 //
 // If a peer is unreachable for [Config.ReclaimAfter] (one day by default), the remaining peers
-// reclaim its ranges, provided that they own a majority of the address space. A peer is unreachable
+// reclaim its ranges, provided that they are a majority of [Status.Voters]. A peer is unreachable
 // while [gossip.Bus.Member] does not find it. If the peer returns, it keeps the addresses that have
 // not been reallocated. Call [Allocator.Verify] before reusing a stored address, and
 // [Allocator.WaitLost] to learn about duplicates of an address in use.
 //
-// A peer that cannot reach a majority for half of that time reports that it is cut off. It
-// continues to allocate from its own ranges, although the majority may eventually reclaim them. Set
+// A peer loses its vote seconds after the bus has dropped it, so a cluster keeps its majority while
+// its hosts are replaced one by one. Make peers that may disappear together an [Observer], which
+// normally has no vote.
+//
+// A peer that cannot reach a majority for half of ReclaimAfter reports that it is cut off. It
+// continues to use and donate its own ranges, although the majority may eventually reclaim them. Set
 // ReclaimAfter to more than the longest partition during which both sides keep running.
 //
 // Ranges are not reclaimed automatically without a majority, or while any range owner or reachable
 // peer lacks support for it, as Weave Net 2.8 does. In those cases an operator calls
-// [Allocator.TakeOver] for each dead peer. A peer that leaves the cluster permanently should call
-// [Allocator.Release] first.
+// [Allocator.TakeOver] for each dead peer, or [Allocator.TakeOverUnreachable] once. A peer that leaves
+// the cluster permanently should call [Allocator.Release] first.
 //
 // [The IPAM design] describes the allocator's states and invariants.
 //

@@ -38,7 +38,7 @@ func (rq *requests) donors(want addr.Range, now time.Time) []peer.Name {
 		if rq.history.refused(denial{d.Peer, want}, now) || !rq.members.Reachable(d.Peer) {
 			continue
 		}
-		if rq.history.silent(d.Peer, now) {
+		if rq.history.slow(d.Peer, now) {
 			weight *= silentWeight
 		}
 		list = append(list, candidate{d.Peer, weight})
@@ -48,6 +48,11 @@ func (rq *requests) donors(want addr.Range, now time.Time) []peer.Name {
 	for i, x := range list {
 		out[i] = x.peer
 	}
+	responsive := slices.IndexFunc(out, func(p peer.Name) bool { return rq.history.slow(p, now) })
+	if responsive < 0 {
+		responsive = len(out)
+	}
+	rq.preferWhole(out[:responsive], donors, want)
 	return out
 }
 
@@ -69,6 +74,21 @@ func (rq *requests) recoverSpace(now time.Time) {
 type donorHistory struct {
 	denied map[denial]refusal
 	asked  map[peer.Name]time.Time // when each peer that has not responded yet was first asked
+	last   sentRequest
+}
+
+// A sentRequest is a request for a range on behalf of a waiting call.
+type sentRequest struct {
+	want  addr.Range
+	at    time.Time
+	gains uint64 // pool.gains at that time
+}
+
+// expects reports whether the response to a request for want is about to arrive. Any change of the ring
+// retries the waiting calls, and asking again each time would fetch several ranges for one call.
+func (rq *requests) expects(want addr.Range, now time.Time) bool {
+	last := rq.history.last
+	return last.want == want && last.gains == rq.gains && now.Sub(last.at) < stallTimeout && !now.Before(last.at)
 }
 
 // A refusal records how long a denial is valid.
@@ -123,6 +143,22 @@ func (q *donorHistory) ask(p peer.Name, now time.Time) {
 func (q *donorHistory) silent(p peer.Name, now time.Time) bool {
 	at, asked := q.asked[p]
 	return asked && now.Sub(at) >= tick
+}
+
+// slow reports whether p should have responded to a request by now, so that other donors come first.
+func (q *donorHistory) slow(p peer.Name, now time.Time) bool {
+	at, asked := q.asked[p]
+	return asked && now.Sub(at) >= stallTimeout
+}
+
+// nextSlow returns when the next peer that has not responded becomes slow. ok is false if there is none.
+func (q *donorHistory) nextSlow(now time.Time) (at time.Time, ok bool) {
+	for p, asked := range q.asked {
+		if due := asked.Add(stallTimeout); !q.slow(p, now) && (!ok || due.Before(at)) {
+			at, ok = due, true
+		}
+	}
+	return at, ok
 }
 
 // awaits reports whether p has not yet responded to a recent request.

@@ -21,9 +21,11 @@ var (
 	// ErrNotGiving is returned if the context is done while allocation is paused. [Status.NotGiving]
 	// gives the reason for the pause.
 	ErrNotGiving = errors.New("address allocation is paused")
-	// ErrNoRing is returned if the context is done before the peers have agreed on a ring.
+	// ErrNoRing is returned if the context is done before the peers have agreed on a ring. If the bus
+	// is a mesh.Router, the details name the hosts that it cannot reach.
+	//
 	// [WriteWeaveNet] returns it if the saved state has no ring.
-	ErrNoRing = errors.New("waiting for the peers to agree on a ring")
+	ErrNoRing = errors.New("waiting for other hosts to agree on the first addresses")
 	// ErrConflict is returned when claiming an address that another owner or peer is using.
 	ErrConflict = errors.New("address conflict")
 	// ErrNotOwned is returned when freeing an address that does not belong to the owner.

@@ -83,13 +83,12 @@ func (p *pool) isExcludedAddr(r addr.Range) bool {
 // of a /16 in a /12.
 const smallShare = 1.0 / 32
 
-// firstFree returns the lowest free address that a call for subnet may allocate. It uses small ranges
+// firstFree returns the lowest free address in rest that a call for subnet may allocate. It uses small ranges
 // last, because they usually hold the spare addresses of a smaller subnet or of a removed network, and an
 // address there would keep that subnet from becoming a network. small reports that only such ranges are left.
-func (p *pool) firstFree(subnet netip.Prefix) (lowest addr.Addr, small, found bool) {
+func (p *pool) firstFree(subnet netip.Prefix, rest addr.Range) (lowest addr.Addr, small, found bool) {
 	whole := addr.FromPrefix(subnet)
 	limit, usable := p.fraction(whole.Intersect(p.universe))*smallShare, p.usable
-	rest := whole.Hosts()
 	for a, ok := p.free.First(rest); ok; a, ok = p.free.First(rest) {
 		if hole, excluded := p.excluded.containing(a.Netip(p.is4()), subnet.Bits()); excluded {
 			rest.Start = addr.FromPrefix(hole).End

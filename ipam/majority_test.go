@@ -28,6 +28,7 @@ func joining(c *ipam.Config) { c.Targets = func() int { return 1 } }
 // the majority, so its ranges are reclaimed.
 func TestReplacedWithoutRelease(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
+		w.made = (*ipam.Allocator).OmitRoster
 		a := w.start(1, soon(func(*ipam.Config) {}))
 		p := w.allocate(a, "x")
 		for i := range 8 {
@@ -279,6 +280,7 @@ func TestTakeOverWorksInEveryState(t *testing.T) {
 // addresses are allocated in the end.
 func TestGrantsKeepMajority(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
+		w.made = (*ipam.Allocator).OmitRoster
 		n := four(w)
 		w.kill(name(4))
 		w.pass(time.Minute)
@@ -354,6 +356,7 @@ func TestDisputedRangesDoNotCount(t *testing.T) {
 func TestVoterReturnsAfterBootstrap(t *testing.T) {
 	for _, keepsDisk := range []bool{true, false} {
 		inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: 2 * time.Second}, func(t *testing.T, w *world) {
+			w.made = (*ipam.Allocator).OmitRoster
 			born := soon(consensus(4))
 			w.bus.Partition([]peer.Name{name(1), name(4)}, []peer.Name{name(2), name(3)})
 			for i := range 4 {

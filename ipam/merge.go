@@ -142,7 +142,7 @@ func (m *merging) missedOwnGrants(conflicts []ring.Conflict, theirs *ring.Ring) 
 func (m *merging) input(now time.Time) conflict.Input {
 	unused := conflict.Unused(m.ring)
 	if m.alone() {
-		unused = m.idle() // the tokens may lag behind
+		unused = m.reportsUnused() // the tokens may lag behind
 	}
 	return conflict.Input{View: m.view(), Liveness: m.liveness, Unused: unused, Fixed: m.bootstrap.mode == bySeed, Now: now}
 }
@@ -170,6 +170,7 @@ func (m *merging) leaveRing(offer conflict.Offer) {
 		"seeds", m.names(offer.Ring.Seeds), "our_seeds", m.names(m.ring.Seeds), "addresses_to_move", m.taken.Len().Uint64())
 	m.disputes = nil
 	m.reclaimer.Reset()
+	m.roster.Reset()
 	m.merger.Forget()
 	m.conceded = space.Set{}
 	m.changeRing(ring.New(m.universe))

@@ -28,7 +28,7 @@ func TestWeaveNetPeerBlocksMerge(t *testing.T) {
 	x.start(testTime)
 	ours := x.ring
 	require.NoError(t, x.receive(p(3), wire.State{Ring: ours}, testTime), "2.8 tells neither whose copy this is nor that it joins")
-	_, _, err := x.requests.allocate("x", x.subnet, testTime)
+	_, _, err := x.requests.allocate("x", x.subnet, Preference{}, testTime)
 	require.NoError(t, err)
 	better := ring.Divide(x.universe, []peer.Name{p(1), p(4)})
 	better.Tokens[0].Free--
@@ -38,7 +38,7 @@ func TestWeaveNetPeerBlocksMerge(t *testing.T) {
 	require.ErrorIs(t, meet(0), ring.ErrSeeds)
 	require.Equal(t, ours.Seeds, x.ring.Seeds)
 	require.Len(t, x.merging.faults, 1)
-	_, w, err := x.requests.allocate("y", x.subnet, testTime)
+	_, w, err := x.requests.allocate("y", x.subnet, Preference{}, testTime)
 	require.NoError(t, err)
 	require.Nil(t, w, "what we have is given out all the while")
 

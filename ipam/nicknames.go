@@ -113,13 +113,14 @@ func (st *state) forgetPeer(p peer.Name) {
 	}
 }
 
-// forgetNicknames drops the nicknames and reclaim delays of the peers that are unreachable and neither
+// forgetNicknames drops the nicknames and announcements of the peers that are unreachable and neither
 // own nor claim a range.
 func (st *state) forgetNicknames() {
 	owners := st.ring.Owners()
 	for n := range st.nicknames {
 		if _, owns := slices.BinarySearch(owners, n); !owns && !st.known(n) && !st.disputes.HasClaimant(n) && !st.overlaps.Owns(n) {
 			delete(st.nicknames, n)
+			st.merger.ForgetSupport(n)
 		}
 	}
 	if st.hasRing() { // without a ring, any voter may become an owner

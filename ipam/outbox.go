@@ -21,6 +21,9 @@ const (
 // empty.
 type outbox struct {
 	broadcast bool                   // send our state to all peers
+	changes   bool                   // send the changes of our ranges to all peers
+	changed   []addr.Range           // those changes; see [core.takeOut]
+	grantees  map[peer.Name]struct{} // the peers to send those changes to directly
 	denials   []denial               // each is followed by an update
 	updates   map[peer.Name]struct{} // the peers to send our state to
 	queries   map[peer.Name]struct{} // the peers to ask for their state
@@ -41,10 +44,22 @@ type request struct {
 }
 
 func (o *outbox) empty() bool {
-	return !o.broadcast && len(o.denials) == 0 && len(o.updates) == 0 && len(o.queries) == 0 && len(o.requests) == 0
+	return !o.broadcast && !o.changes && len(o.grantees) == 0 && len(o.denials) == 0 && len(o.updates) == 0 && len(o.queries) == 0 && len(o.requests) == 0
 }
 
 func (o *outbox) update(to peer.Name) { o.updates = include(o.updates, to, maxUpdates) }
+
+// grant tells a peer of the range that it has been given.
+func (o *outbox) grant(to peer.Name) { o.grantees = include(o.grantees, to, maxUpdates) }
+
+// sendWhole replaces the messages that have only the changes with messages that have our whole state.
+func (o *outbox) sendWhole() {
+	o.broadcast = o.broadcast || o.changes
+	for _, p := range named(o.grantees) {
+		o.update(p)
+	}
+	o.changes, o.changed, o.grantees = false, nil, nil
+}
 
 // queryAll asks several peers for their states.
 func (o *outbox) queryAll(list []peer.Name) {
@@ -90,6 +105,11 @@ func (o *outbox) request(r request) {
 // add appends the messages of a later outbox.
 func (o *outbox) add(later outbox) {
 	o.broadcast = o.broadcast || later.broadcast
+	o.changes = o.changes || later.changes
+	o.changed = union(o.changed, later.changed)
+	for _, p := range named(later.grantees) {
+		o.grant(p)
+	}
 	for _, d := range later.denials {
 		o.deny(d.to, d.want)
 	}

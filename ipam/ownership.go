@@ -167,6 +167,9 @@ func (o *ownership) strays() iter.Seq2[addr.Addr, peer.Name] {
 		if !o.hasRing() || o.taken.Empty() {
 			return
 		}
+		if o.taken.Len() == o.takenOfUsable() {
+			return // the usual case, which is checked at every tick
+		}
 		for _, p := range o.ring.Ranges() {
 			for r := range o.taken.Within(p.Range) {
 				for a := r.Start; p.Peer != o.self && a.Less(r.End); a = a.Next() {
@@ -177,6 +180,14 @@ func (o *ownership) strays() iter.Seq2[addr.Addr, peer.Name] {
 			}
 		}
 	}
+}
+
+// takenOfUsable returns the number of local addresses that lie in our own ranges.
+func (o *ownership) takenOfUsable() (n addr.Addr) {
+	for _, r := range o.usable {
+		n = n.Add(o.taken.Count(r))
+	}
+	return n
 }
 
 func (o *ownership) listStrays() []Stray {

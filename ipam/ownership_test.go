@@ -24,7 +24,7 @@ func TestManyDenied(t *testing.T) {
 	x := actor(t, 1, "10.32.0.0/16", Seed(p(1), p(2)))
 	x.start(testTime)
 	for i := range inUse {
-		_, _, _ = x.requests.allocate(fmt.Sprint(i), x.subnet, testTime)
+		_, _, _ = x.requests.allocate(fmt.Sprint(i), x.subnet, Preference{}, testTime)
 	}
 	x.out = outbox{}
 	taken, _ := x.ring.Transfer(p(1), p(2))
@@ -90,7 +90,7 @@ func TestManyGranted(t *testing.T) {
 func TestRivalLosesItsClaim(t *testing.T) {
 	x := actor(t, 1, "10.32.0.0/24", Seed(p(1), p(2)))
 	x.start(testTime)
-	_, _, _ = x.requests.allocate("x", x.subnet, testTime)
+	_, _, _ = x.requests.allocate("x", x.subnet, Preference{}, testTime)
 	taken, _ := x.ring.Transfer(p(1), p(2))
 	require.NoError(t, x.receive(p(2), wire.State{Ring: taken, CopyOf: p(2)}, testTime))
 	require.Len(t, x.disputes, 1)
@@ -131,7 +131,7 @@ func TestSilentDonor(t *testing.T) {
 	r := ring.Divide(x.universe, []peer.Name{p(1), p(2)})
 	r.Tokens[1].Free = 20
 	require.NoError(t, x.receive(p(2), wire.State{Ring: r, CopyOf: p(2)}, testTime))
-	_, w, err := x.requests.allocate("x", x.subnet, testTime)
+	_, w, err := x.requests.allocate("x", x.subnet, Preference{}, testTime)
 	require.NoError(t, err)
 	require.NotNil(t, w)
 	first := x.takeOut().requests[0].to[0]
@@ -146,7 +146,7 @@ func TestLateStateOfRival(t *testing.T) {
 	x := actor(t, 1, "10.32.0.0/24", Seed(p(1), p(2)))
 	x.start(testTime)
 	before := x.ring
-	_, _, _ = x.requests.allocate("x", x.subnet, testTime)
+	_, _, _ = x.requests.allocate("x", x.subnet, Preference{}, testTime)
 	taken, _ := before.Transfer(p(1), p(2))
 	require.NoError(t, x.receive(p(2), wire.State{Ring: taken, CopyOf: p(2)}, testTime))
 	require.Len(t, x.disputes, 1)
@@ -239,7 +239,8 @@ func TestHoldDownIsExtended(t *testing.T) {
 		x.tick(now)
 		require.Equal(t, now.Sub(testTime) >= conflict.MaxHoldDown, x.blocked(blocksAllocation) == 0, "after %d s", s)
 		x.transfers.requested(p(3), x.universe, now)
-		require.Equal(t, now.Sub(testTime) >= conflict.MaxHoldDown, len(x.takeOut().updates) > 0, "nor is space given away")
+		out := x.takeOut()
+		require.Equal(t, now.Sub(testTime) >= conflict.MaxHoldDown, len(out.updates)+len(out.grantees) > 0, "nor is space given away")
 		x.transfers.requested(p(3), addr.Single(x.universe.Start.Add(addr.From64(uint64(s)))), now)
 		x.takeOut()
 	}

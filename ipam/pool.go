@@ -27,6 +27,7 @@ type pool struct {
 	ring     *ring.Ring // empty before the bootstrap
 
 	usable     []addr.Range
+	gains      uint64 // counts the ranges that have become usable
 	free       space.Set
 	taken      space.Set
 	conceded   space.Set // taken addresses that the other claimant of a disputed range uses too
@@ -92,6 +93,7 @@ func (p *pool) updateUsable() {
 		p.free.Remove(r)
 	}
 	for _, r := range gained {
+		p.gains++
 		p.free.Add(r)
 		p.conceded.Remove(r)
 		for t := range p.taken.Within(r) {

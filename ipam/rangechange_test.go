@@ -204,7 +204,8 @@ func TestLonePeerChangesRange(t *testing.T) {
 		n := w.restart(1, over("10.32.0.0/16"))
 		p, err := n.Allocate(w.within(time.Second), "new", netip.Prefix{})
 		require.NoError(t, err)
-		require.Equal(t, "10.32.0.2/16", p.String())
+		require.Equal(t, "10.32.0.0/16", p.Masked().String())
+		require.NotEqual(t, old.Addr(), p.Addr())
 		require.Equal(t, old.Addr(), w.allocate(n, "old").Addr())
 		require.Len(t, w.restart(1, over("10.32.0.0/16")).Owners(), 2)
 	})
@@ -234,24 +235,21 @@ func TestReclaimedAddressAfterRangeChange(t *testing.T) {
 }
 
 // TestLoneRingWithReplaceableAddress checks that a peer with the lowest name does not displace a cluster's
-// ring, unless it has a workload.
+// ring, and learns that its own address is taken.
 func TestLoneRingWithReplaceableAddress(t *testing.T) {
 	replaceable := func(c *ipam.Config) { c.Replaceable = func(owner string) bool { return owner == "host" } }
-	for what, tt := range map[string]struct {
-		prepare func(*world) *node
-		winner  int
-	}{
-		"connected later": {func(w *world) *node { return w.start(1, replaceable) }, 5},
-		"stored by an earlier release": {func(w *world) *node {
+	for what, prepare := range map[string]func(*world) *node{
+		"connected later": func(w *world) *node { return w.start(1, replaceable) },
+		"stored by an earlier release": func(w *world) *node {
 			w.allocate(w.start(1, nil), "host")
 			return w.restart(1, replaceable)
-		}, 5},
-		"with a workload": {func(w *world) *node {
+		},
+		"with a workload": func(w *world) *node {
 			n := w.start(1, replaceable)
 			w.allocate(n, "host")
 			w.allocate(n, "workload")
 			return n
-		}, 1},
+		},
 	} {
 		t.Run(what, func(t *testing.T) {
 			inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
@@ -259,16 +257,16 @@ func TestLoneRingWithReplaceableAddress(t *testing.T) {
 				first := w.start(5, nil) // as in an earlier release, nothing is replaceable
 				w.allocate(first, "host")
 				w.allocate(w.start(6, joining), "workload")
-				lone := tt.prepare(w)
+				lone := prepare(w)
 				w.allocate(lone, "host")
 				w.bus.Heal()
 				w.pass(2 * time.Minute)
 				for _, n := range w.sorted() {
-					require.Equal(t, []peer.Name{name(tt.winner)}, n.Status().Seeds)
+					require.Equal(t, []peer.Name{name(5)}, n.Status().Seeds)
 				}
 				lost, err := lone.Verify(w.within(time.Minute), "host")
 				require.NoError(t, err)
-				require.Equal(t, tt.winner != 1, len(lost) == 1)
+				require.Len(t, lost, 1)
 			})
 		})
 	}

@@ -1,7 +1,7 @@
 package ipam
 
 import (
-	"context"
+	"errors"
 	"fmt"
 
 	"github.com/overweave/overweave/ipam/internal/wire"
@@ -35,7 +35,7 @@ func (r receiver) OnUnicast(from peer.Name, msg []byte) error {
 		}
 		return r.a.change(func(c *core) {
 			if tag == wire.TagRequest {
-				c.transfers.requested(from, want, r.a.now())
+				r.a.requested(from, want)
 				return
 			}
 			c.denied(from, want, r.a.now())
@@ -45,8 +45,9 @@ func (r receiver) OnUnicast(from peer.Name, msg []byte) error {
 	return nil // unknown tags are ignored, for newer peers
 }
 
-// OnBroadcast implements [gossip.Receiver]. It merges the message, waits until the result is
-// stored, and returns our whole state for the bus to forward.
+// OnBroadcast implements [gossip.Receiver]. It merges the message. Patches are forwarded as they are.
+// For any other message, it waits until the result is stored, and returns our whole state to forward. If
+// our store is sick, it forwards the message as it is too.
 func (r receiver) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, error) {
 	s, err := r.a.codec.DecodeState(msg)
 	if err != nil {
@@ -56,10 +57,15 @@ func (r receiver) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.a.committed(context.Background(), b); err != nil { // Run finishes every batch
+	if s.Patches != nil {
+		return update{a: r.a, patches: [][]byte{msg}}, nil
+	}
+	if err := r.a.awaitCommit(b); errors.Is(err, ErrStore) {
+		return update{a: r.a, patches: [][]byte{msg}}, nil
+	} else if err != nil {
 		return nil, err
 	}
-	return publishedState(r), nil
+	return r.State(), nil
 }
 
 // OnGossip implements [gossip.Receiver]. It forwards nothing, since every peer sends its own state at intervals
@@ -75,6 +81,7 @@ func (r receiver) OnGossip(msg []byte) (gossip.Data, error) {
 
 // OnPeerGone implements [gossip.Receiver].
 func (r receiver) OnPeerGone(name peer.Name) {
+	r.a.support.forget(name)
 	_ = r.a.change(func(c *core) { // without Run there is nothing to drop
 		c.forgetPeer(name)
 		c.merging.clearFault(name)
@@ -85,7 +92,7 @@ func (r receiver) OnPeerGone(name peer.Name) {
 }
 
 // State implements [gossip.Receiver].
-func (r receiver) State() gossip.Data { return publishedState(r) }
+func (r receiver) State() gossip.Data { return update{a: r.a, whole: true} }
 
 // change calls f with the core locked. It fails unless Run is running.
 func (a *Allocator) change(f func(*core)) error {
@@ -102,6 +109,7 @@ func (a *Allocator) change(f func(*core)) error {
 // receive merges a state, and returns the batch after which the result is published. from is 0 if
 // the sender is unknown.
 func (a *Allocator) receive(from peer.Name, s wire.State) (*batch, error) {
+	a.support.learn(s.Runs)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.running && !a.ended && len(a.early) < maxEarly {

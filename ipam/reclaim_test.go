@@ -209,6 +209,7 @@ func TestNoReclaimWithUnsupportingPeer(t *testing.T) {
 // TestProposerFails: a proposer that becomes unreachable is reclaimed itself, with the ranges that it was about to reclaim.
 func TestProposerFails(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: 3 * time.Second}, func(t *testing.T, w *world) {
+		w.made = (*ipam.Allocator).OmitRoster
 		n := four(w)
 		w.pass(time.Minute)
 		w.kill(name(4))
@@ -277,6 +278,7 @@ func TestNoGrantToUnsupportingPeer(t *testing.T) {
 // its ring, and so do not agree to reclaim its ranges.
 func TestPeerThatSawTheReturnDoesNotAgree(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{Gone: time.Minute}, func(t *testing.T, w *world) {
+		w.made = (*ipam.Allocator).OmitRoster
 		four(w)
 		w.pass(time.Minute)
 		w.kill(name(4))
@@ -299,6 +301,7 @@ func TestPeerThatSawTheReturnDoesNotAgree(t *testing.T) {
 // proposer reclaims both in a later epoch.
 func TestLaterEpochWins(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: 3 * time.Second}, func(t *testing.T, w *world) {
+		w.made = (*ipam.Allocator).OmitRoster
 		start := func(i int, bootstrap func(*ipam.Config)) *node {
 			return w.start(i, func(c *ipam.Config) { bootstrap(c); c.ReclaimAfter = 10 * time.Minute })
 		}
@@ -348,49 +351,45 @@ func TestNoReclaimedRangesForWeaveNet(t *testing.T) {
 	})
 }
 
-// TestUnannouncedReclaim covers the limit that package reclaim describes. The proposer crashes between its
-// commit and its broadcast, and the absent peer returns before the proposer is reclaimed. When the
-// proposer returns as well, its commit takes effect after all.
+// TestUnannouncedReclaim crashes the proposer between its decision and its broadcast, and the absent peer
+// returns at once. The other voters complete the reclaim before that peer relies on its ranges, so nothing
+// changes when the proposer returns as well.
 func TestUnannouncedReclaim(t *testing.T) {
 	for _, ownerIsDown := range []bool{false, true} {
-		inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: 3 * time.Second}, func(t *testing.T, w *world) {
-			start := func(i int) *node {
-				return w.start(i, func(c *ipam.Config) { seed(1, 2, 3, 4, 5, 6, 7, 8)(c); c.ReclaimAfter = 10 * time.Minute })
-			}
-			for i := range 8 {
+		inWorld(t, "10.32.0.0/24", gossiptest.Config{Delay: time.Second}, func(t *testing.T, w *world) {
+			start := func(i int) *node { return w.start(i, soon(seed(1, 2, 3, 4, 5))) }
+			for i := range 5 {
 				start(i + 1)
 			}
 			w.pass(time.Minute)
-			w.kill(name(8))
-			w.eventually(15*time.Minute, "committed", func() bool { return len(w.nodes[name(1)].Status().Peers) == 7 })
+			w.kill(name(5))
+			w.pass(9 * time.Minute)
+			w.eventually(5*time.Minute, "decided", func() bool { return len(w.nodes[name(1)].Status().Peers) == 4 })
 			w.bus.Partition([]peer.Name{name(1)})
 			w.kill(name(1))
-			owner := start(8)
-			w.pass(5 * time.Minute)
-			require.True(t, owner.Status().Fenced, "the voters keep their promises")
-			w.pass(10 * time.Minute)
-			require.False(t, owner.Status().Fenced, "the proposer has been reclaimed")
+			require.Len(t, w.nodes[name(2)].Status().Peers, 5, "not announced")
+			owner := start(5)
+			w.pass(time.Minute)
+			require.False(t, owner.Status().Fenced, "the peer does not have to wait for the proposer")
+			require.Zero(t, owner.Status().FreeIPs)
+			w.pass(15 * time.Minute)
 			used := w.allocate(owner, "first")
 			w.pass(time.Minute)
 
 			if ownerIsDown {
-				w.kill(name(8))
+				w.kill(name(5))
 			}
 			w.bus.Heal()
 			proposer := start(1)
 			w.pass(3 * time.Minute)
-			err := proposer.Claim(w.within(time.Minute), "second", used)
-			if !ownerIsDown {
-				require.ErrorIs(t, err, ipam.ErrConflict, "the owner has requested its address")
-				w.requireOneRing()
-				return
+			require.ErrorIs(t, proposer.Claim(w.within(time.Minute), "second", used), ipam.ErrConflict)
+			if ownerIsDown {
+				owner = start(5)
 			}
-			require.NoError(t, err)
-			owner = start(8)
-			w.pass(3 * time.Minute)
+			w.pass(time.Minute)
 			lost, err := owner.Verify(w.within(time.Minute), "first")
 			require.NoError(t, err)
-			require.Equal(t, []netip.Prefix{used}, lost, "the duplicate is detected")
+			require.Empty(t, lost)
 			w.requireOneRing()
 		})
 	}

@@ -9,16 +9,17 @@ import (
 	"github.com/overweave/overweave/ipam/internal/liveness"
 	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
+	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// recovery carries out the decisions of the packages liveness and reclaim. Package reclaim explains why
-// no address is allocated twice.
+// recovery carries out the decisions of the packages liveness, roster and reclaim. The last two explain
+// why no address is allocated twice.
 //
 // It reclaims the ranges of peers that have been unreachable for the reclaim delay. It also handles
 // this peer's own return after a long absence. The peer is then fenced: its allocations are
-// unverified until the owners of a majority of the universe have sent their rings. Addresses in
+// unverified until a majority of the voters have sent their rings. Addresses in
 // ranges that are still ours are then restored. The remaining addresses are requested from their
 // new owners, and are lost if those peers are using them.
 //
@@ -26,8 +27,9 @@ import (
 type recovery struct {
 	*state
 	boot *bootstrapper
-	// takeRanges is Ring.Reclaim. A test replaces it, to show that epochs are necessary.
-	takeRanges func(r *ring.Ring, from, to peer.Name, epochs uint64) (*ring.Ring, []addr.Range)
+	// takeRanges is Ring.Reclaim, for the protocol of release 0.6, and takeInLaps is Ring.ReclaimInLaps, for the
+	// roster. A test replaces them, to show that epochs are necessary.
+	takeRanges, takeInLaps func(r *ring.Ring, from, to peer.Name, epochs uint64) (*ring.Ring, []addr.Range)
 }
 
 // observe records which peers are unreachable, and acts on that. It is called at every tick.
@@ -40,8 +42,12 @@ func (rc *recovery) observe(now time.Time) {
 		return
 	}
 	rc.applyLiveness(rc.liveness.Observe(rc.view(), rc.reliable(), now), now)
-	rc.checkFence(now)
 	rc.applyReclaim(rc.reclaimer.Tick(rc.reclaimInput(now)), now)
+	rc.tickRoster(now)
+	for _, p := range rc.checkFence(now) {
+		rc.out.update(p) // a peer that confirms our ring must know our ranges
+		rc.out.queryAll([]peer.Name{p})
+	}
 }
 
 // resume calls observe if the machine has just resumed from suspension, because a call or a message may
@@ -65,7 +71,7 @@ func (rc *recovery) applyLiveness(fx liveness.Effects, now time.Time) {
 		rc.dirty.state = true
 	}
 	if fx.CutOff {
-		rc.log.Warn("majority of the address space unreachable for too long; other peers may reclaim this host's ranges", "last_contact", rc.liveness.Contact())
+		rc.log.Warn("majority of the voters unreachable for too long; other peers may reclaim this host's ranges", "last_contact", rc.liveness.Contact())
 	}
 	if fx.Returned {
 		rc.onReturn(now)
@@ -78,7 +84,13 @@ func (rc *recovery) receiveContact(s wire.State, now time.Time) {
 	if s.Age != 0 && s.Age <= math.MaxInt32 {
 		rc.applyLiveness(rc.liveness.InheritContact(now.Add(-time.Duration(s.Age-1)*time.Second)), now)
 	}
-	if rc.liveness.CutOff() { // raise the fence before relying on the majority
+	rc.checkLease(now)
+}
+
+// checkLease acts on an expired lease without waiting for the next tick. In particular, it raises the
+// fence before this peer relies on a majority that has just become reachable.
+func (rc *recovery) checkLease(now time.Time) {
+	if rc.liveness.CutOff() || rc.liveness.MayHaveExpired(now) && rc.hasRing() {
 		rc.applyLiveness(rc.liveness.UpdateContact(rc.view(), rc.reliable(), now), now)
 	}
 }
@@ -89,15 +101,19 @@ func (rc *recovery) receiveProposal(s wire.State, direct bool, now time.Time) {
 	if !rc.liveness.Enabled() || rc.released || s.CopyOf == 0 || s.CopyOf == rc.self {
 		return
 	}
-	if direct {
-		rc.liveness.Confirm(s.CopyOf, s.Reclaim.Includes(rc.self), now)
+	rc.checkLease(now) // the state may have brought our first ring, with an inherited last contact
+	if direct && rc.liveness.AwaitsConfirmation() {
+		rc.liveness.Confirm(s.CopyOf, s.Reclaim.Includes(rc.self) || !rc.sharesRoster(s), now)
+		rc.checkFence(now)
 	}
 	rc.applyReclaim(rc.reclaimer.Receive(rc.reclaimInput(now), s.CopyOf, s.Reclaim, direct), now)
 }
 
-// reclaimInput returns the input for a decision about a reclaim.
+// reclaimInput returns the input for a decision about a reclaim by the protocol of release 0.6. That
+// protocol rests while the roster is active or may just have become active.
 func (rc *recovery) reclaimInput(now time.Time) reclaim.Input {
-	return reclaim.Input{View: rc.view(), Liveness: rc.liveness, MayReclaim: rc.blocked(blocksReclaim) == 0, Now: now}
+	may := rc.blocked(blocksReclaim) == 0 && !rc.roster.Active() && !rc.roster.Busy()
+	return reclaim.Input{View: rc.view(), Liveness: rc.liveness, MayReclaim: may, Now: now}
 }
 
 // applyReclaim carries out the effects of a reclaimer's decision.
@@ -122,6 +138,9 @@ func (rc *recovery) applyReclaim(fx reclaim.Effects, now time.Time) {
 	if fx.Agreed != nil {
 		rc.reclaim(*fx.Agreed, now)
 	}
+	if fx.Announce && rc.usesRoster() {
+		rc.roster.Declare(rc.self, rc.currentRole())
+	}
 }
 
 // reclaim takes the ranges of unreachable peers, after a majority has agreed.
@@ -134,47 +153,64 @@ func (rc *recovery) reclaim(x reclaim.Proposal, now time.Time) {
 		rc.log.Info("address ranges reclaimed", "peer", rc.name(p), "ranges", len(moved), "disputes", won,
 			"absent", now.Sub(since).String())
 	}
+	rc.reclaimed(now)
+}
+
+// reclaimed is called after this peer has become the owner of reclaimed ranges.
+func (rc *recovery) reclaimed(now time.Time) {
 	rc.forgetNicknames()
 	rc.holdDown.Begin(nil, now) // peers that use addresses in these ranges get time to claim them
 	rc.wake(now)
 }
+
+// noMajority is the most common result of [recovery.reclaimBlocked].
+const noMajority = "no majority of the voters is reachable; use 'rmpeer --unreachable' if the other peers are gone for good"
 
 // reclaimBlocked returns the reason why unreachable peers are not being reclaimed, or "".
 func (rc *recovery) reclaimBlocked(now time.Time) string {
 	if !rc.liveness.Enabled() {
 		return "disabled in the configuration"
 	}
+	if rc.liveness.MajorityLost(rc.view(), now) {
+		return noMajority
+	}
 	if why := rc.blocked(blocksReclaim); why != 0 {
 		return why.String()
 	}
 	switch x := rc.reclaimer.Obstacle(rc.reclaimInput(now)); x.Kind {
 	case reclaim.NoMajority:
-		return "no majority of the address space is reachable"
+		return noMajority
 	case reclaim.Unsupported:
 		return fmt.Sprintf("%s does not support reclaim: it has no allocator, runs Weave Net, or has reclaim disabled", rc.name(x.Peer))
 	case reclaim.NoAnswer:
 		return fmt.Sprintf("%s has not sent its ring", rc.name(x.Peer))
 	case reclaim.NoEpochLeft:
-		return fmt.Sprintf("the ranges of %s were reclaimed too often; use 'rmpeer'", rc.name(x.Peer))
+		if rc.roster.Active() && rc.roster.Role(x.Peer) != roster.Legacy && rc.ring.CanReclaimInLaps(x.Peer) {
+			return ""
+		}
+		return fmt.Sprintf("the ranges of %s were reclaimed too often; upgrade all hosts, or use 'rmpeer'", rc.name(x.Peer))
 	case reclaim.ProposerIdle:
 		return fmt.Sprintf("%s is responsible for reclaiming the ranges of %s but has not done so; check its status", rc.name(x.Proposer), rc.name(x.Peer))
 	}
 	return ""
 }
 
-// checkFence lifts the fence if possible, and otherwise asks for the missing rings.
-func (rc *recovery) checkFence(now time.Time) {
+// checkFence lifts the fence if possible, and otherwise returns the peers whose rings are missing.
+func (rc *recovery) checkFence(now time.Time) []peer.Name {
 	result, ask := rc.liveness.CheckFence(rc.view(), now)
-	rc.out.queryAll(ask)
 	switch result {
 	case liveness.FenceConfirmed:
 		rc.log.Info("address ring confirmed by a majority")
+	case liveness.LeaseRenewed:
+		rc.announce()
+		return nil
 	case liveness.FenceAbandoned:
 		rc.log.Warn("no majority reachable; using this host's address ranges although they may have been reclaimed")
 	default:
-		return
+		return ask
 	}
 	rc.fenceLifted(now)
+	return nil
 }
 
 // fenceLifted makes our ranges usable again.

@@ -49,31 +49,46 @@ func (a *Allocator) Release(ctx context.Context) error {
 // takes over a given peer.
 func (a *Allocator) TakeOver(ctx context.Context, gone peer.Name) (uint64, error) {
 	others := slices.DeleteFunc(membership{a.bus}.Names(), func(p peer.Name) bool { return p == a.core.self || p == gone })
+	return a.takeOver(ctx, gone.String(), others, func() (uint64, error) { return a.core.takeover.take(gone, others, a.now()) })
+}
+
+// TakeOverUnreachable is like [Allocator.TakeOver] for all peers that are unreachable, and also removes
+// their votes. It restores the power to reclaim after most hosts were lost at once; see
+// [Status.MajorityLost]. Do not call it during a partition, because the hosts on the other side would
+// go on using their addresses.
+func (a *Allocator) TakeOverUnreachable(ctx context.Context) (uint64, error) {
+	others := slices.DeleteFunc(membership{a.bus}.Names(), func(p peer.Name) bool { return p == a.core.self })
+	return a.takeOver(ctx, "unreachable peers", others, func() (uint64, error) { return a.core.takeover.takeUnreachable(others, a.now()) })
+}
+
+// takeOver collects the rings of other peers, calls take with the lock held, and waits until the result is
+// stored. what describes the dead peers in errors.
+func (a *Allocator) takeOver(ctx context.Context, what string, others []peer.Name, take func() (uint64, error)) (uint64, error) {
 	a.mu.Lock()
 	if a.ended {
 		a.mu.Unlock()
-		return 0, fmt.Errorf("ipam: take over %v: %w", gone, ErrClosed)
+		return 0, fmt.Errorf("ipam: take over %s: %w", what, ErrClosed)
 	}
 	done := a.core.takeover.collectRings(others, a.now())
 	a.unlock()
 	select {
 	case <-done:
 	case <-ctx.Done():
-		return 0, fmt.Errorf("ipam: take over %v: %w", gone, ctx.Err())
+		return 0, fmt.Errorf("ipam: take over %s: %w", what, ctx.Err())
 	}
 	a.mu.Lock()
 	if a.ended {
 		a.mu.Unlock()
-		return 0, fmt.Errorf("ipam: take over %v: %w", gone, ErrClosed)
+		return 0, fmt.Errorf("ipam: take over %s: %w", what, ErrClosed)
 	}
-	n, err := a.core.takeover.take(gone, others, a.now())
+	n, err := take()
 	b := a.pending()
 	a.unlock()
 	if err != nil {
 		return 0, err
 	}
 	if err := a.committed(ctx, b); err != nil {
-		return 0, fmt.Errorf("ipam: take over %v: %w", gone, err)
+		return 0, fmt.Errorf("ipam: take over %s: %w", what, err)
 	}
 	return n, nil
 }

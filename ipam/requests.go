@@ -87,7 +87,7 @@ func (rq *requests) restoreVerified() {
 }
 
 // allocate returns either an address, or a waiter that will receive one.
-func (rq *requests) allocate(owner string, subnet netip.Prefix, now time.Time) (netip.Prefix, *waiter, error) {
+func (rq *requests) allocate(owner string, subnet netip.Prefix, preference Preference, now time.Time) (netip.Prefix, *waiter, error) {
 	rq.recovery.resume(now)
 	if p, ok := rq.held(owner, subnet); ok {
 		return p, nil, nil
@@ -100,7 +100,7 @@ func (rq *requests) allocate(owner string, subnet netip.Prefix, now time.Time) (
 	}
 	rq.useSubnet(subnet, now)
 	if rq.mayAllocate(owner, subnet) {
-		if p, ok := rq.allocateLowest(owner, subnet, now); ok {
+		if p, ok := rq.allocateFree(owner, subnet, preference, now); ok {
 			return p, nil, nil
 		}
 	}
@@ -108,7 +108,7 @@ func (rq *requests) allocate(owner string, subnet netip.Prefix, now time.Time) (
 		return netip.Prefix{}, nil, fmt.Errorf("ipam: allocate for %s: %w", owner, ErrBusy)
 	}
 	w := newWaiter(owner)
-	w.subnet = subnet
+	w.subnet, w.prefers = subnet, preference
 	rq.boot.startVote(now)
 	rq.tryAllocate(w, now) // our own vote may have created the ring
 	if w.answered {
@@ -124,12 +124,21 @@ func (rq *requests) mayAllocate(owner string, subnet netip.Prefix) bool {
 	return rq.blocked(blocksAllocation) == 0 && !rq.isUnverified(owner, subnet)
 }
 
-// allocateLowest gives the lowest free address of subnet to owner.
-func (rq *requests) allocateLowest(owner string, subnet netip.Prefix, now time.Time) (netip.Prefix, bool) {
-	a, small, ok := rq.firstFree(subnet)
+// lowest returns the free address of subnet that owner gets without a preference.
+func (rq *requests) lowest(owner string, subnet netip.Prefix, now time.Time) (addr.Addr, bool) {
+	a, small, ok := rq.firstFree(subnet, addr.FromPrefix(subnet).Hosts())
 	if small {
 		a, ok = rq.avoidSpares(a, subnet, now)
 	}
+	if scattered, found := rq.loneAddress(owner, subnet); found {
+		return scattered, true
+	}
+	return a, ok
+}
+
+// allocateFree gives a free address of subnet to owner.
+func (rq *requests) allocateFree(owner string, subnet netip.Prefix, preference Preference, now time.Time) (netip.Prefix, bool) {
+	a, ok := rq.choose(owner, subnet, preference, now)
 	if !ok {
 		return netip.Prefix{}, false
 	}
@@ -161,9 +170,13 @@ func (rq *requests) avoidSpares(a addr.Addr, subnet netip.Prefix, now time.Time)
 			return ordinary, true
 		}
 	}
-	return a, !slices.ContainsFunc(rq.stocks(rq.ring.Ranges(), subnet), func(s stock) bool {
-		plenty := s.most > inner[i].Size().Uint64()
-		return plenty && rq.members.Reachable(s.peer) && s.peer != rq.self && !rq.history.silent(s.peer, now) && !rq.history.deniedBy(s.peer, now)
+	return a, !rq.donorHasMore(subnet, inner[i].Size().Uint64(), now)
+}
+
+// donorHasMore reports whether a responsive peer has a range with more than n free addresses in subnet.
+func (rq *requests) donorHasMore(subnet netip.Prefix, n uint64, now time.Time) bool {
+	return slices.ContainsFunc(rq.stocks(rq.ring.Ranges(), subnet), func(s stock) bool {
+		return s.most > n && rq.members.Reachable(s.peer) && s.peer != rq.self && !rq.history.silent(s.peer, now) && !rq.history.deniedBy(s.peer, now)
 	})
 }
 
@@ -176,11 +189,14 @@ func (rq *requests) tryAllocate(w *waiter, now time.Time) {
 	if !rq.mayAllocate(w.owner, w.subnet) {
 		return
 	}
-	if p, ok := rq.allocateLowest(w.owner, w.subnet, now); ok {
+	if p, ok := rq.allocateFree(w.owner, w.subnet, w.prefers, now); ok {
 		w.answer(p, nil)
 		return
 	}
-	for _, want := range rq.requestable(w.subnet) {
+	for _, want := range rq.partsToRequest(w.subnet, now) {
+		if rq.expects(want, now) {
+			return
+		}
 		if to := rq.donors(want, now); len(to) > 0 {
 			if rq.history.silent(to[0], now) { // so are all other donors
 				rq.checkFull(w, now)
@@ -196,6 +212,7 @@ func (rq *requests) tryAllocate(w *waiter, now time.Time) {
 func (rq *requests) ask(w *waiter, want addr.Range, to []peer.Name, now time.Time) {
 	rq.out.request(request{want: want, to: to})
 	rq.history.ask(to[0], now)
+	rq.history.last = sentRequest{want, now, rq.gains}
 	if d := (denial{to[0], want}); len(w.asked) < maxAsked && !slices.Contains(w.asked, d) {
 		w.asked = append(w.asked, d)
 	}

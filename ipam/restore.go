@@ -3,13 +3,16 @@ package ipam
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/paxos"
+	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/wire"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // dirty tracks the changes that the next commit must store.
@@ -81,11 +84,15 @@ func (c *core) saved() wire.SavedState {
 		CutOff: c.liveness.CutOff() && !c.liveness.Fenced(),
 		Former: c.overlaps.Rings(),
 	}
+	if p := c.roster.Proposer(); p != 0 && p != c.self { // after a rollback, the promise lasts until p has sent its ring
+		s.Promises = c.withRosterPromise(s.Promises, p)
+	}
 	for _, h := range c.lost {
 		s.Lost = append(s.Lost, wire.Holding(h))
 	}
 	if c.hasRing() {
 		s.Ring, s.Disputes, s.Nicknames = c.ring, c.disputes, c.ownerNicknames()
+		s.Roster = c.rosterState()
 	} else if c.boot.elector != nil {
 		s.Voter, s.Claims = c.boot.elector.Self(), c.boot.elector.Claims()
 	}
@@ -139,7 +146,8 @@ func (c *core) restore(saved Saved, now time.Time) error {
 		c.dirty = dirty{}
 	}
 	c.dirty.state = saved.State == nil || saved.Rewrite // the first commit must write a state
-	if c.alone() && c.idle() {
+	c.met = len(s.Delays) > 0
+	if c.reportsUnused() {
 		// The stored tokens may show addresses that were freed since, or that an earlier release did not
 		// treat as replaceable. They must be correct before the first peer receives them.
 		c.reportFree(false)
@@ -152,6 +160,10 @@ func (c *core) restoreRing(s wire.SavedState, now time.Time) {
 	c.ring, c.boot.elector = s.Ring, nil
 	c.unconfirmed = true
 	c.liveness.Restore(s.Contact, s.Delays)
+	if s.Roster != nil && c.usesRoster() {
+		c.roster.Restore(s.Roster)
+		maps.DeleteFunc(s.Promises, func(_ peer.Name, x reclaim.Proposal) bool { return x.Round == 0 }) // see withRosterPromise
+	}
 	c.reclaimer.Restore(s.Round, s.Promises)
 	for _, h := range s.Lost {
 		c.lost = append(c.lost, Holding(h))

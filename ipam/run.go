@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam/internal/wire"
-	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -36,7 +35,7 @@ const (
 	contactAge  = time.Second
 )
 
-func (v *snapshot) encode(now time.Time, form wire.Codec) []byte {
+func (v *snapshot) encode(now time.Time, form wire.Codec, runs func() map[peer.Name]peer.UID) []byte {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	keep := encodingAge
@@ -45,22 +44,15 @@ func (v *snapshot) encode(now time.Time, form wire.Codec) []byte {
 	}
 	if v.encoded == nil || now.Sub(v.at) > keep {
 		s := v.state
-		s.Now = now.Unix()
+		s.Now, s.Runs = now.Unix(), runs()
 		v.encoded, v.at = form.EncodeState(s), now
 	}
 	return v.encoded
 }
 
-// publishedState is the [gossip.Data] of an Allocator. It reads the latest snapshot when the bus
-// encodes it, so all values are equivalent and Merge has nothing to do.
-type publishedState struct{ a *Allocator }
-
-var _ gossip.Data = publishedState{}
-
-func (l publishedState) Encode() [][]byte                    { return [][]byte{l.a.encoded()} }
-func (l publishedState) Merge(other gossip.Data) gossip.Data { return l }
-
-func (a *Allocator) encoded() []byte { return a.published.Load().encode(a.now(), a.codec) }
+func (a *Allocator) encoded() []byte {
+	return a.published.Load().encode(a.now(), a.codec, a.support.list)
+}
 
 // Run commits changes, sends messages and handles timeouts until ctx is done. It then commits any
 // remaining changes, fails pending calls with [ErrClosed] and returns nil. Run may be called only
@@ -102,6 +94,8 @@ func (a *Allocator) commitLoop(ctx context.Context) {
 	defer holdDownEnd.Stop()
 	spares := time.NewTimer(0)
 	defer spares.Stop()
+	slowDonor := time.NewTimer(0) // asks another donor without waiting for a tick
+	defer slowDonor.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -118,6 +112,10 @@ func (a *Allocator) commitLoop(ctx context.Context) {
 			a.mu.Lock()
 			a.core.spares.check(a.now())
 			a.mu.Unlock()
+		case <-slowDonor.C:
+			a.mu.Lock()
+			a.core.requests.retryAllocs(a.now())
+			a.mu.Unlock()
 		case <-a.commitWake:
 			a.gather()
 		}
@@ -128,6 +126,9 @@ func (a *Allocator) commitLoop(ctx context.Context) {
 		}
 		if at, ok := a.core.spares.next(); ok {
 			spares.Reset(at.Sub(a.now()))
+		}
+		if at, ok := a.core.requests.history.nextSlow(a.now()); ok {
+			slowDonor.Reset(at.Sub(a.now()))
 		}
 		a.mu.Unlock()
 	}
@@ -165,7 +166,7 @@ func (a *Allocator) flush() {
 	change, held := c.change()
 	out := c.takeOut()
 	v := c.snapshot(a.published.Load())
-	a.next, a.committing = newBatch(), b
+	a.next, a.committing, a.commitBegan = newBatch(), b, time.Now()
 	a.mu.Unlock()
 
 	var err error
@@ -207,10 +208,7 @@ func (a *Allocator) queueMessages(out outbox) {
 	if out.empty() {
 		return
 	}
-	if out.broadcast { // never blocks
-		a.sender.Broadcast(publishedState{a})
-		out.broadcast = false
-	}
+	a.broadcast(&out)
 	a.sendQueue.add(out)
 	chans.Wake(a.sendWake)
 }
@@ -276,6 +274,7 @@ func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 		return w.err
 	case <-ctx.Done():
 	}
+	missing := a.missingPeers(ctx)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if w.answered && w.err != nil {
@@ -289,7 +288,7 @@ func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 		return fmt.Errorf("%w: %s: %w", ErrNoRing, a.core.reason(overlap), ctx.Err())
 	}
 	if !a.core.hasRing() {
-		return fmt.Errorf("%w: %w", ErrNoRing, ctx.Err())
+		return fmt.Errorf("%w: %w", ErrNoRing, missing)
 	}
 	switch why := a.core.blocked(blocksAllocation); {
 	case !w.answered && !w.subnet.IsValid() && w.addr.IsValid():
@@ -297,7 +296,7 @@ func (a *Allocator) wait(ctx context.Context, w *waiter) error {
 	case !w.subnet.IsValid() || w.answered:
 		return ctx.Err()
 	case why != 0:
-		return fmt.Errorf("%w: %v: %w", ErrNotGiving, a.core.reason(why), ctx.Err())
+		return fmt.Errorf("%w: %v: %w", ErrNotGiving, a.core.reason(why), missing)
 	case a.core.isUnverified(w.owner, w.subnet):
 		return fmt.Errorf("%w: the owner's previous address has not been verified yet: %w", ErrNotGiving, ctx.Err())
 	}
@@ -339,6 +338,9 @@ func (a *Allocator) send(ctx context.Context, out outbox) {
 	}
 	for _, d := range out.denials {
 		_ = a.unicast(ctx, d.to, wire.Unicast(wire.TagDenied, a.codec.EncodeRange(d.want)), rd) // the peer repeats its request
+	}
+	for _, p := range named(out.grantees) {
+		_ = a.unicast(ctx, p, wire.Unicast(wire.TagUpdate, a.encodedPatches(out.changed)), rd) // the peer repeats its request
 	}
 	for _, p := range named(out.updates) {
 		_ = a.unicast(ctx, p, wire.Unicast(wire.TagUpdate, a.encoded()), rd) // the state is gossiped as well

@@ -101,11 +101,11 @@ func TestScenarios(t *testing.T) {
 	p1, p2 := actor(t, 1, universe, Seed(space.Seeds...)), actor(t, 2, universe, Seed(space.Seeds...))
 
 	for i := range 7 {
-		_, w, err := p1.requests.allocate(strconv.Itoa(i), space.Universe, testTime)
+		_, w, err := p1.requests.allocate(strconv.Itoa(i), space.Universe, Preference{}, testTime)
 		require.NoError(t, err)
 		require.Nil(t, w)
 	}
-	_, w, err := p1.requests.allocate("x", space.Universe, testTime)
+	_, w, err := p1.requests.allocate("x", space.Universe, Preference{}, testTime)
 	require.NoError(t, err)
 	require.Len(t, space.Messages, 3)
 	requireRequest(t, p1, space.Messages[0])
@@ -161,6 +161,7 @@ func TestScenarios(t *testing.T) {
 func requireGrant(t *testing.T, c *core) {
 	t.Helper()
 	out := c.takeOut()
+	out.sendWhole() // Weave Net accepts no patches
 	require.True(t, out.broadcast)
 	require.Equal(t, []peer.Name{p(1)}, named(out.updates))
 	require.Empty(t, out.denials)
@@ -169,7 +170,7 @@ func requireGrant(t *testing.T, c *core) {
 func TestObserverScenario(t *testing.T) {
 	v := loadVectors(t).Scenarios.ScenarioObserver
 	p1, p3 := actor(t, 1, "10.32.0.0/24", Consensus(1)), actor(t, 3, "10.32.0.0/24", Observer())
-	_, w, err := p3.requests.allocate("x", p3.prefix, testTime)
+	_, w, err := p3.requests.allocate("x", p3.prefix, Preference{}, testTime)
 	require.NoError(t, err)
 	require.True(t, p3.takeOut().broadcast)
 	require.Nil(t, p3.gossiped().Ring)

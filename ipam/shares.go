@@ -1,8 +1,6 @@
 package ipam
 
 import (
-	"math"
-
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -25,13 +23,17 @@ func (p *pool) shares() map[peer.Name]share {
 	return owned
 }
 
+// ownShare returns the fraction of the universe that this peer can use.
+func (p *pool) ownShare() (share float64) {
+	for _, r := range p.usable {
+		share += p.fraction(r)
+	}
+	return share
+}
+
 // fraction returns the size of a range as a fraction of the universe.
 func (p *pool) fraction(r addr.Range) float64 {
-	size := func(r addr.Range) float64 {
-		words := r.Size().Words()
-		return math.Ldexp(float64(words[0]), 64) + float64(words[1])
-	}
-	return size(r) / size(p.universe)
+	return r.Size().Float64() / p.universe.Size().Float64()
 }
 
 // scarce reports whether few addresses are free in the whole universe.

@@ -25,7 +25,7 @@ var (
 )
 
 // TestSimulation: clusters of 3 to 20 peers run with loss, duplication, partitions, crashes, restarts with and without a
-// store, claims, takeovers of peers that return, and reclaims. Answers hold over restarts. No address is used twice, except
+// store, claims, takeovers of peers that return, reclaims, full disks, upgrades and rollbacks. Answers hold over restarts. No address is used twice, except
 // for the reasons in simexceptions_test.go. After all is repaired the peers have one ring, in which every address is in use
 // or can be allocated.
 func TestSimulation(t *testing.T) {
@@ -46,6 +46,8 @@ func TestSimulation(t *testing.T) {
 		require.NotZero(t, events.times["address ranges reclaimed"])
 		require.NotZero(t, events.times["address ring confirmed by a majority"])
 		require.NotZero(t, events.times["a disk is lost"])
+		require.NotZero(t, events.times["a disk is full"])
+		require.NotZero(t, events.times["voters changed"])
 	}
 }
 
@@ -58,6 +60,7 @@ type plan struct {
 	bootstrap string                          // see below
 	delay     time.Duration                   // after which unreachable peers are reclaimed; negative: never
 	hasty     bool                            // the operator takes over peers while others are down that may have newer rings
+	earlier   float64                         // the probability that a peer starts with the protocol of release 0.6
 	weaken    func(*ipam.Allocator)           // removes a safeguard; nil: none
 	store     func(*ipam.MemStore) ipam.Store // wraps the store of a peer; nil: nothing does
 }
@@ -103,6 +106,7 @@ func drawPlan(seed uint64) plan {
 		}
 	}
 	p.hasty = r.IntN(5) == 0
+	p.earlier = []float64{0, 0, 0, 0.2, 1}[r.IntN(5)]
 	return p.vary(rand.New(rand.NewPCG(seed, 4)))
 }
 
@@ -127,11 +131,12 @@ func simulate(t *testing.T, p plan, events *tally) (wrong string) {
 	inWorld(t, p.cidr, p.net, func(t *testing.T, w *world) {
 		s := &sim{
 			plan: p, world: w, begun: time.Now(), r: rand.New(rand.NewPCG(p.seed, 0)), events: events,
+			releases: rand.New(rand.NewPCG(p.seed, 6)), disks: rand.New(rand.NewPCG(p.seed, 7)),
 			cutRand: rand.New(rand.NewPCG(p.seed, 2)), losses: rand.New(rand.NewPCG(p.seed, 5)), lostStore: make(map[peer.Name]bool), takenOver: make(map[int]bool), wronglyTaken: make(map[int]bool),
 			downAt: make(map[int]time.Time), until: make(map[int]time.Time), removed: make(map[int]bool),
 			promised: make(map[netip.Addr]promise), exceptions: newExceptions(),
 		}
-		w.made = p.weaken
+		w.made = s.prepare
 		s.begin()
 		for range 60 + s.r.IntN(60) {
 			if s.wrong != "" {
@@ -147,6 +152,17 @@ func simulate(t *testing.T, p plan, events *tally) (wrong string) {
 		wrong = s.wrong
 	})
 	return wrong
+}
+
+// prepare chooses the release of a peer that is about to run, and removes the plan's safeguard.
+func (s *sim) prepare(a *ipam.Allocator) {
+	if s.releases.Float64() < s.earlier {
+		s.trace("the next peer runs release 0.6")
+		a.OmitRoster()
+	}
+	if s.weaken != nil {
+		s.weaken(a)
+	}
 }
 
 // begin starts the peers.

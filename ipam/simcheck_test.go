@@ -150,10 +150,21 @@ func (s *sim) freeDuplicates() {
 	}
 }
 
+// restoreMajority applies the remedy for a lost majority, if a peer has really gone for good.
+func (s *sim) restoreMajority() {
+	n := s.sorted()[0]
+	if len(s.removed) == 0 || time.Since(s.healedAt) < s.delay || !n.Status().MajorityLost {
+		return
+	}
+	s.events.count("the majority is restored")
+	_, err := n.TakeOverUnreachable(s.within(time.Minute))
+	s.accept(err)
+}
+
 // heal ends all trouble and looks at what is left.
 func (s *sim) heal() {
 	s.mu.Lock()
-	s.healing = true
+	s.healing, s.healedAt = true, time.Now()
 	s.mu.Unlock()
 	s.wait(time.Millisecond)
 	s.trace("the end: all is healed")
@@ -173,6 +184,7 @@ func (s *sim) heal() {
 		s.pass(5 * time.Second)
 		s.check()
 		s.freeDuplicates()
+		s.restoreMajority()
 	}
 	if what := s.unsettled(); what != "" {
 		s.fail("not healed: %s", what)

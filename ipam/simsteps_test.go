@@ -26,16 +26,17 @@ type sim struct {
 	wrong  string // the first thing that is
 	begun  time.Time
 
-	split        bool
-	cutAt        time.Time         // since when there is a partition
-	cutFor       time.Duration     // with reclaim: for how long
-	takenOver    map[int]bool      // by the operator: returns only without its store
-	wronglyTaken map[int]bool      // by the operator, and returns with its store
-	downAt       map[int]time.Time // since when it is, or was cut off before
-	until        map[int]time.Time // when a peer may return, at the earliest
-	removed      map[int]bool      // never returns
-	losses       *rand.Rand
-	lostStore    map[peer.Name]bool // peers that have lost their store, and kept their ranges
+	split           bool
+	cutAt           time.Time         // since when there is a partition
+	cutFor          time.Duration     // with reclaim: for how long
+	takenOver       map[int]bool      // by the operator: returns only without its store
+	wronglyTaken    map[int]bool      // by the operator, and returns with its store
+	downAt          map[int]time.Time // since when it is, or was cut off before
+	until           map[int]time.Time // when a peer may return, at the earliest
+	removed         map[int]bool      // never returns
+	losses          *rand.Rand
+	releases, disks *rand.Rand
+	lostStore       map[peer.Name]bool // peers that have lost their store, and kept their ranges
 
 	promised map[netip.Addr]promise // what was answered, and not given back
 	exceptions
@@ -44,12 +45,16 @@ type sim struct {
 	cutRand     *rand.Rand
 	proposerCut bool // a peer was just cut off, in the middle of a takeover
 	healing     bool // no more of that
+	healedAt    time.Time
 	answers     []answer
 }
 
 func (s *sim) step() {
 	i := 1 + s.r.IntN(s.size)
 	n := s.nodes[name(i)]
+	if n != nil && s.delay > 0 && s.disks.IntN(25) == 0 {
+		s.fillDisk(n)
+	}
 	switch x := s.r.IntN(100); {
 	case n == nil:
 		if x < 50 && time.Now().After(s.until[i]) {
@@ -84,7 +89,19 @@ func (s *sim) step() {
 	}
 }
 
-// fall notes that a peer is about to end.
+// fillDisk makes the store of a peer fail for up to two minutes. No calls are made meanwhile, because the
+// checks cannot tell what a failed call has changed.
+func (s *sim) fillDisk(n *node) {
+	s.wait(21 * time.Second) // the calls in progress end
+	s.events.count("a disk is full")
+	s.trace("the disk of %v is full", n.name)
+	s.stores[n.name].Fail(errors.New("full"))
+	s.pass(time.Duration(s.disks.IntN(120)) * time.Second)
+	s.stores[n.name].Fail(nil)
+	s.wait(6 * time.Second)
+}
+
+// noteDown notes that a peer is about to end.
 func (s *sim) noteDown(i int, n *node) {
 	s.downAt[i] = time.Now()
 	if s.split {
@@ -163,7 +180,8 @@ func (s *sim) wait(d time.Duration) {
 }
 
 // drawDowntime decides how long a peer that is about to be killed stays down: normally, past the reclaim delay, or for ever.
-// In the last case it must not take away the majority.
+// In the last case it must not take away the majority of the address space. If it takes away the majority of the
+// voters, the operator restores that in the end.
 func (s *sim) drawDowntime(i int, n *node) {
 	if s.delay <= 0 {
 		return

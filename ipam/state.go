@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/ipam/internal/liveness"
 	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
+	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/ipam/internal/space"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -27,6 +28,7 @@ type state struct {
 	rand      *rand.Rand
 	log       *slog.Logger
 	out       outbox
+	unsent    []addr.Range // the ranges whose tokens we have changed since the last broadcast
 
 	// These fields determine the conditions under which actions are blocked.
 	released    bool      // all our ranges were given away
@@ -42,10 +44,13 @@ type state struct {
 	waitsForOverlap bool              // as last logged
 
 	// These fields hold the announcements that we exchange with other peers.
+	roster    roster.Elector
+	role      roster.Role // as configured
 	reclaimer reclaim.Reclaimer
 	merger    conflict.Merger
 	announced uint64 // counts the changes to our gossip other than the ring and the nicknames
 
+	met       bool // another peer has taken an interest in our ring; see lone.go
 	nearLimit bool // the warning about token versions has been logged
 
 	// wake retries the waiting calls. A part calls it after a change that may unblock them.
@@ -66,14 +71,19 @@ func newState(c Config, members liveness.Members) *state {
 		rand:      c.Rand,
 		log:       c.Log,
 		liveness:  liveness.New(c.ReclaimAfter),
+		role:      roleOf(c),
 	}
+	st.roster.Declare(st.self, st.role)
 	st.onReturn = st.fence
 	return st
 }
 
 // view returns the current view of the cluster.
 func (st *state) view() liveness.View {
-	return liveness.View{Self: st.self, Members: st.members, Ring: st.ring, Usable: st.usable}
+	return liveness.View{
+		Self: st.self, Members: st.members, Ring: st.ring, Usable: st.usable,
+		Voters: st.roster.Voters(), Generation: st.roster.Generation().Number, Unsettled: st.roster.Unsettled(st.self),
+	}
 }
 
 // ringChanged is called after the ring has been created, or has been changed by other peers.
@@ -95,14 +105,14 @@ func (st *state) announce() {
 // recordGrant makes next the ring. Ring.Grant marks the ranges that it divides as unused, and other peers
 // act on these numbers, so they are corrected at once.
 func (st *state) recordGrant(next *ring.Ring) {
-	st.changeRing(next)
+	st.changeTokens(next)
 	st.reportFree(false)
 }
 
 // publishGrant is like recordGrant, and also tells all peers.
 func (st *state) publishGrant(next *ring.Ring) {
 	st.recordGrant(next)
-	st.out.broadcast = true
+	st.out.changes = true
 }
 
 // reportFree updates the number of free addresses in our tokens. Each update costs a version and a write
@@ -114,12 +124,10 @@ func (st *state) reportFree(exact bool) {
 	}
 	significant := func(t ring.Token, size, free uint64) bool {
 		listed := st.subnets.isListed(t.At.Netip(st.is4()))
-		st.out.broadcast = st.out.broadcast || listed && free == size // the network can now be removed without us
+		st.out.changes = st.out.changes || listed && free == size // the network can now be removed without us
 		return exact || listed || significantChange(t, size, free)
 	}
-	// Peers of every release keep their own ring when they meet an unused ring. A lone peer whose addresses
-	// are all replaceable therefore reports its ring as unused, so that it cannot displace a cluster's ring.
-	unused := st.alone() && st.idle()
+	unused := st.reportsUnused()
 	count := func(r addr.Range) uint64 {
 		if unused {
 			return r.Size().Uint64()
@@ -133,7 +141,8 @@ func (st *state) reportFree(exact bool) {
 		}
 		return n.Uint64()
 	}
-	st.changeRing(st.ring.Report(st.self, count, significant))
+	st.renewLaps()
+	st.changeTokens(st.ring.Report(st.self, count, significant))
 }
 
 // allocateTo gives an address to owner. The address must not have another owner.
@@ -150,7 +159,7 @@ func (st *state) allocateTo(owner string, p netip.Prefix) {
 	// If this peer fails, the other peers may remove a network in which its ranges appear to be unused.
 	if r, ok := st.ring.RangeOf(addr.FromNetip(p.Addr())); ok && r.Peer == st.self && (unused || r.Free == r.Size().Uint64()) {
 		st.reportFree(false)
-		st.out.broadcast = true
+		st.out.changes = true
 	}
 }
 

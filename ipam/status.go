@@ -62,6 +62,14 @@ type Status struct {
 	Exhausted []Exhaustion `json:"exhausted,omitempty"`
 	// Overlap reports that allocation is paused until some peers stop using a different universe that overlaps Range.
 	Overlap bool `json:"overlap,omitempty"`
+	// Majority reports that the reachable peers are a majority. Only one side of a partition can have a majority.
+	Majority bool `json:"majority,omitempty"`
+	// MajorityLost reports that no majority has been reachable for some minutes, so no ranges are reclaimed.
+	// If the other peers are gone for good, call [Allocator.TakeOverUnreachable].
+	MajorityLost bool `json:"majority_lost,omitempty"`
+	// Voters lists the peers that vote on reclaims, by seniority. It is empty while votes are weighed by address
+	// space, because a peer of release 0.6 or earlier owns a range.
+	Voters []peer.Name `json:"voters,omitempty"`
 }
 
 // Vote is the state of the vote on the initial ring.
@@ -161,11 +169,17 @@ func (a *Allocator) Status() Status {
 		Overlap:       c.blocked(overlap|released) == overlap,
 		Exhausted:     c.requests.listExhausted(a.now()),
 	}
-	for _, p := range c.reclaimer.Announcement().Peers {
+	for _, p := range slices.Concat(c.reclaimer.Announcement().Peers, c.roster.Reclaiming(c.self)) {
 		for _, r := range c.ring.Owned(p) {
 			s.Reclaiming = append(s.Reclaiming, Reclaim{prefixString(r), p})
 		}
 	}
+	if c.hasRing() && !s.Fenced {
+		view := c.view()
+		s.Majority = view.Majority(view.Reachable)
+	}
+	s.Voters = c.roster.Voters()
+	s.MajorityLost = !c.released && c.liveness.MajorityLost(c.view(), a.now().Round(0))
 	s.ForeignIPs = len(c.allocated.owners) - s.ActiveIPs
 	if c.boot.voting {
 		s.Paxos = &Vote{}

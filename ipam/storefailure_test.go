@@ -155,6 +155,7 @@ func TestFindUnreachableRival(t *testing.T) {
 // TestSilentPeerIsReported: the proposer reports the peer that does not send its ring; the others report the proposer.
 func TestSilentPeerIsReported(t *testing.T) {
 	inWorld(t, "10.32.0.0/24", gossiptest.Config{}, func(t *testing.T, w *world) {
+		w.made = (*ipam.Allocator).OmitRoster
 		n := four(w)
 		hung := w.start(5, func(c *ipam.Config) { c.Bootstrap, c.ReclaimAfter = ipam.Observer(), 10*time.Minute })
 		w.pass(time.Minute)

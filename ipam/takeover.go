@@ -3,6 +3,7 @@ package ipam
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/ring"
@@ -84,6 +85,26 @@ func (tk *takeover) checkCollection(now time.Time) {
 	tk.endCollection()
 }
 
+// takeUnreachable calls take for each unreachable owner, voter and claimant.
+func (tk *takeover) takeUnreachable(reachable []peer.Name, now time.Time) (total uint64, err error) {
+	gone := slices.Concat(tk.ring.Owners(), tk.roster.Voters())
+	for _, d := range tk.disputes {
+		gone = append(gone, d.Theirs.Peer)
+	}
+	for _, r := range tk.overlaps.Rings() {
+		gone = append(gone, r.Owners()...)
+	}
+	slices.Sort(gone)
+	for _, p := range slices.DeleteFunc(slices.Compact(gone), tk.known) {
+		n, err := tk.take(p, reachable, now)
+		if err != nil {
+			return total, err
+		}
+		total = sumUp(total, n)
+	}
+	return total, nil
+}
+
 // take moves all ranges of a dead peer to this peer, and returns the number of free addresses gained.
 func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (uint64, error) {
 	if gone != tk.self && tk.overlaps.Owns(gone) {
@@ -103,9 +124,13 @@ func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (
 	if tk.members.Reachable(gone) {
 		return 0, fmt.Errorf("ipam: take over %s: %w", tk.name(gone), ErrReachable)
 	}
+	tk.resign(gone)
 	before := tk.free.Len()
 	won := tk.winDisputes(gone, func(v uint32) uint32 { return max(v, v+ring.DisputeStep) }) // the sum may overflow
 	next, moved := tk.ring.Transfer(gone, tk.self)
+	if tk.roster.IsReclaiming(gone) && tk.ring.CanReclaimInLaps(gone) {
+		next, moved = tk.ring.ReclaimInLaps(gone, tk.self, 2) // the open ballot must not undo the takeover
+	}
 	if len(moved) == 0 && !won {
 		return 0, nil
 	}

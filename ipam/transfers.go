@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/ring"
+	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -19,6 +20,7 @@ const maxBroadcastPeers = 512
 type transfers struct {
 	*state
 	successors map[peer.Name]int // how often each peer has been given our ranges since the release
+	gathered   time.Time         // when gather last searched the ring
 }
 
 // requested handles a peer's request for a range or for a single address (section 2.7).
@@ -43,22 +45,40 @@ func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
 	if !single && tr.isExcludedAddr(grant) { // likewise
 		ok = false
 	}
-	grant, ok = tr.grantable(from, grant), ok && !tr.untraceable(from)
+	grant, ok = tr.grantable(from, want.Intersect(tr.universe), grant), ok && !tr.untraceable(from)
 	if !ok && single && (tr.concedes(from, want) || tr.yields(from, want.Start)) {
 		grant, ok = want, true
 	}
 	if ok {
 		next, err := tr.ring.Grant(tr.self, from, grant)
 		if ok = err == nil; ok {
-			tr.recordGrant(next)
-			tr.out.broadcast = tr.out.broadcast || single || tr.members.Count() <= maxBroadcastPeers
-			tr.out.update(from)
+			tr.sendGrant(next, from, single)
 		}
 	}
-	if !ok {
+	if !ok && tr.untraceable(from) && !single {
+		tr.out.queryAll([]peer.Name{from}) // its state may not have reached us yet; it repeats the request
+	} else if !ok {
 		tr.reportFree(true) // the peer should learn where not to ask
 		tr.out.deny(from, want)
 	}
+}
+
+// sendGrant makes next the ring, after a grant to the peer to, and tells that peer and the other peers.
+func (tr *transfers) sendGrant(next *ring.Ring, to peer.Name, single bool) {
+	isNew := !tr.ring.HasOwner(to)
+	toAll := single || tr.members.Count() <= maxBroadcastPeers
+	tr.recordGrant(next)
+	if tr.liveness.Granted().Announce {
+		tr.announce()
+	}
+	if !isNew {
+		tr.out.changes = tr.out.changes || toAll
+		tr.out.grant(to)
+		return
+	}
+	// Only the whole state has the nickname and the reclaim delay of the new owner.
+	tr.out.broadcast = tr.out.broadcast || toAll
+	tr.out.update(to)
 }
 
 // concedes reports whether to grant a disputed address to the other claimant, which we do unless it is
@@ -67,49 +87,15 @@ func (tr *transfers) concedes(claimant peer.Name, want addr.Range) bool {
 	return !tr.taken.Contains(want.Start) && tr.ring.Owner(want.Start) == tr.self && tr.disputes.Covers(claimant, want)
 }
 
-// donation chooses the part of want to give to a peer. Weave Net 2.8 gets no reclaimed ranges. Its
-// tokens have no epoch, so other peers would ignore the grants that it made from such a range.
-func (tr *transfers) donation(to peer.Name, want addr.Range) (grant addr.Range, ok bool) {
-	ranges := tr.ring.Ranges()
-	reclaimed := func(p ring.OwnedRange) bool { return p.Peer == tr.self && p.Reclaimed() }
-	if tr.supportsEpochs(to) || !slices.ContainsFunc(ranges, reclaimed) {
-		return tr.free.Donation(want)
-	}
-	for _, p := range ranges {
-		if p.Peer == tr.self && !p.Reclaimed() && !ok {
-			grant, ok = tr.free.Donation(want.Intersect(p.Range))
-		}
-	}
-	return grant, ok
-}
-
-// grantable shrinks a grant while some owners are unreachable. The reachable peers, apart from the
-// recipient, must keep a majority of the universe, and one grant may use only half of their margin. A
-// host that is replaced repeatedly, with a new name each time, therefore gets less each time, and cannot
-// take away the majority that a reclaim needs.
-func (tr *transfers) grantable(to peer.Name, grant addr.Range) addr.Range {
-	v := tr.view()
-	if tr.liveness.Delay(v) == 0 || !slices.ContainsFunc(tr.ring.Owners(), func(p peer.Name) bool { return !tr.known(p) }) {
-		return grant
-	}
-	have, _ := v.Weigh(func(p peer.Name) bool { return p != to && tr.known(p) })
-	half := tr.universe.Size().Half()
-	if !half.Less(have) {
-		return grant // the majority is lost already
-	}
-	for spare := have.Sub(half).Half(); spare.Less(grant.Size()) && addr.From64(1).Less(grant.Size()); {
-		grant.Start = grant.Start.Add(grant.Size().Half())
-	}
-	return grant
-}
-
 // untraceable reports whether a grant to a peer could be reclaimed without that peer's knowledge. This
-// is so if the peer would be the first owner without support for reclaim, and no majority is reachable
-// to learn about it.
+// is so if no majority is reachable to learn about the grant, and the peer would not let its lease expire
+// with ours, because it does not support reclaim or counts another majority.
 func (tr *transfers) untraceable(to peer.Name) bool {
-	if !tr.liveness.Enabled() || tr.liveness.HasMajority() || tr.alone() || tr.liveness.Supports(to) {
+	follows := tr.liveness.Supports(to) && (!tr.roster.Active() || tr.roster.Role(to) != roster.Legacy)
+	if !tr.liveness.Enabled() || tr.liveness.HasMajority() || tr.alone() || follows {
 		return false
 	}
+	// Nothing is reclaimed at all while an owner does not support it.
 	return len(tr.liveness.StoredDelays()) > 0 &&
 		!slices.ContainsFunc(tr.ring.Owners(), func(p peer.Name) bool { return p != tr.self && !tr.liveness.Supports(p) })
 }

@@ -19,6 +19,7 @@ type waiting struct {
 type waiter struct {
 	owner    string
 	subnet   netip.Prefix      // for an allocation
+	prefers  Preference        // likewise
 	addr     netip.Prefix      // for a claim
 	until    func(string) bool // for a watcher; it is called with the owner
 	unsent   int               // how often the request for a claim could not be sent

@@ -25,12 +25,13 @@ func (r *Registry) Containing(addr netip.Addr) (Network, bool) {
 // Lookup returns the network with the given name or ID, so that the caller can add a member. The
 // error wraps [ErrNotFound] if there is no such network, and [ErrConflict] if the network shares
 // its name or addresses with another network. Lookup first waits for [Registry.WaitSync], and also
-// waits while the network is being created or removed.
+// waits while the network is being created or removed. It does not report [ErrNotFound] while this peer is
+// still fetching the networks from another peer.
 //
 // Another peer may remove the network before the member has been added. To detect that, call Lookup
 // again once [Config.InUse] reports the new member.
 func (r *Registry) Lookup(ctx context.Context, name string) (Network, error) {
-	return r.catalog.lookup(ctx, normalize(name))
+	return r.replicator.lookup(ctx, normalize(name))
 }
 
 // Create returns the network with the name want.Name, and creates it if it does not exist. It ignores
@@ -205,7 +206,7 @@ func (r *Registry) serviceTable() serviceTable {
 	if r == nil {
 		return serviceTable{}
 	}
-	return r.services.table()
+	return r.services.visible()
 }
 
 func (r *Registry) routes() []Route {

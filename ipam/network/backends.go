@@ -47,6 +47,23 @@ func (s *services) table() serviceTable {
 	return serviceTable{}
 }
 
+// visible is like table, but also has the stored services before the first update. Queries that have waited
+// for a restart arrive that early.
+func (s *services) visible() serviceTable {
+	if t := s.current.Load(); t != nil {
+		return *t
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return *s.build(s.catalog.applied(), serviceTable{})
+}
+
+// build combines the records of all peers. The caller holds mu.
+func (s *services) build(networks *networkTable, old serviceTable) *serviceTable {
+	self := peerState{peerRecord: peerRecord{Backends: s.backends, Held: s.held}, announcing: true}
+	return buildServices(append(s.roster.all(), self), networks, old)
+}
+
 // update rebuilds the table if it is stale, passes it to Config.OnServices if it has changed, and returns it.
 func (s *services) update() serviceTable {
 	s.updating <- struct{}{}
@@ -56,8 +73,8 @@ func (s *services) update() serviceTable {
 		return old
 	}
 	s.mu.Lock()
-	networks, self := s.catalog.applied(), peerState{peerRecord: peerRecord{Backends: s.backends, Held: s.held}, announcing: true}
-	table := buildServices(append(s.roster.all(), self), networks, old)
+	networks := s.catalog.applied()
+	table := s.build(networks, old)
 	s.updateExpiry(table)
 	if networks != s.networks && slices.ContainsFunc(s.held, networks.isOrphan) {
 		chans.Wake(s.orphaned)

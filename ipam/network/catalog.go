@@ -2,7 +2,6 @@ package network
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -13,10 +12,11 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
-// catalog is this peer's replica of the named networks. It keeps the stored networks and the replicated
-// map equal, records the holds that this peer has granted, and tells the allocator what to avoid.
+// catalog is this peer's replica of the named networks. It records the holds that this peer has granted,
+// and tells the allocator what to avoid.
 type catalog struct {
 	cluster  *cluster
 	store    *store
@@ -41,7 +41,7 @@ func (c *catalog) applied() *networkTable {
 	return c.table.Load()
 }
 
-// lookup implements [Registry.Lookup] for a normalized name.
+// lookup returns the network with a normalized name or an ID. It waits while the network has a hold.
 func (c *catalog) lookup(ctx context.Context, name string) (Network, error) {
 	if err := c.cluster.waitSync(ctx); err != nil {
 		return Network{}, fmt.Errorf("network %s: %w", name, err)
@@ -64,11 +64,13 @@ func (c *catalog) lookup(ctx context.Context, name string) (Network, error) {
 	}
 }
 
-// learn merges news into the state, stores the state if it has changed, and publishes the news that the map
-// lacks. If the state cannot be stored, it still takes effect, and the next call tries again.
-func (c *catalog) learn(n news) error {
+// learn merges news into the state. They take effect before they are stored.
+func (c *catalog) learn(n news) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	for i, e := range n.created {
+		n.created[i].Pending = !e.Serial.isValid()
+	}
 	var table *networkTable
 	c.store.update(func(s *state) bool {
 		if s.merge(n) {
@@ -76,20 +78,63 @@ func (c *catalog) learn(n news) error {
 		}
 		return table != nil
 	})
-	err := c.store.save()
-	if table != nil {
-		c.apply(table)
-		if c.onChange != nil {
-			c.onChange()
+	if table == nil {
+		return
+	}
+	c.store.saveSoon()
+	old := c.table.Load()
+	c.apply(table)
+	if c.onChange != nil && !slices.Equal(table.list, old.list) {
+		c.onChange()
+	}
+}
+
+// knows reports whether a network exists, or whether this peer has granted a hold for it.
+func (c *catalog) knows(id string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, exists := c.table.Load().withID(id)
+	_, held := c.holds[id]
+	return exists || held || c.store.isMissed(id)
+}
+
+// entryOf returns the entry of a network, which is zero if the network does not exist.
+func (c *catalog) entryOf(id string) (e entry) {
+	c.store.view(func(s *state) { e = s.Networks[id] })
+	return e
+}
+
+// republish writes a network to the map if the network exists, and reports whether it does. The lock keeps
+// the write from following the removal of the network.
+func (c *catalog) republish(id string) (exists bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.entryOf(id)
+	if e.ID != "" {
+		c.cluster.announce(e)
+	}
+	return e.ID != ""
+}
+
+// nextSerial returns the serial for a network that a majority knows.
+func (c *catalog) nextSerial() (next serial) {
+	c.store.view(func(s *state) { next = s.Progress.Latest.next(time.Now()) })
+	return next
+}
+
+// number gives some networks a serial, unless they have one by now.
+func (c *catalog) number(ids map[string]bool) {
+	var numbered news
+	next := c.nextSerial()
+	for id := range ids {
+		if e := c.entryOf(id); e.ID != "" {
+			numbered.created = append(numbered.created, entry{Network: e.Network, Serial: next})
 		}
 	}
-	for _, created := range n.created {
-		c.publish(created.ID)
+	c.learn(numbered)
+	for id := range ids {
+		c.republish(id)
 	}
-	for _, id := range n.removed {
-		c.publish(id)
-	}
-	return err
 }
 
 // apply makes a change of the networks take effect. The caller holds mu.
@@ -139,7 +184,7 @@ func (c *catalog) addHold(h hold) holdResponse {
 	if !h.Remove {
 		for _, n := range table.list {
 			if n.clashes(h.Network) {
-				return holdResponse{Clash: &n}
+				return holdResponse{Clash: new(c.entryOf(n.ID))}
 			}
 		}
 		for _, other := range c.holds {
@@ -152,7 +197,7 @@ func (c *catalog) addHold(h hold) holdResponse {
 		old.expiry.Stop()
 	}
 	if !c.settled(h, table) {
-		h.expiry = time.AfterFunc(holdLife, func() { c.dropHold(h.Network.ID) })
+		h.expiry = time.AfterFunc(holdLife, func() { c.expireHold(h.Network.ID, h.from) })
 		c.holds[h.Network.ID] = h
 		if !h.Remove { // an existing network is excluded already
 			c.exclude(table)
@@ -161,60 +206,25 @@ func (c *catalog) addHold(h hold) holdResponse {
 	return holdResponse{}
 }
 
-func (c *catalog) dropHold(id string) {
+// expireHold ends a hold whose outcome has not arrived. The coordinator may have created the network on the other
+// side of a partition, with a serial that this peer's horizon will pass, so the ID is remembered.
+func (c *catalog) expireHold(id string, from peer.Name) {
+	c.mu.Lock()
+	if h, ok := c.holds[id]; ok && !h.Remove {
+		c.store.update(func(s *state) bool { return s.noteMissed(id) })
+	}
+	c.mu.Unlock()
+	c.dropHold(id, from)
+}
+
+// dropHold ends a hold, unless another peer has taken it over.
+func (c *catalog) dropHold(id string, from peer.Name) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if h, ok := c.holds[id]; ok {
+	if h, ok := c.holds[id]; ok && h.from == from {
 		h.expiry.Stop()
 		delete(c.holds, id)
 		c.exclude(c.table.Load())
 		c.notify()
-	}
-}
-
-// reconcileAll reconciles every network that the state or the map knows. The map is not stored, so it is empty
-// after all peers have restarted.
-func (c *catalog) reconcileAll() {
-	ids := c.store.networkIDs()
-	for key := range c.cluster.records.All() {
-		if id, ok := networkID(key); ok {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	c.reconcile(slices.Compact(ids))
-}
-
-// reconcile learns the valid records of some networks from the map, and writes the records that the map lacks.
-func (c *catalog) reconcile(ids []string) {
-	var received news
-	for _, id := range ids {
-		var n Network
-		if _, removed := c.cluster.records.Get(removedKey + id); removed {
-			received.removed = append(received.removed, id)
-		} else if value, ok := c.cluster.records.Get(networkKey + id); ok && json.Unmarshal(value, &n) == nil && n.ID == id && n.check() == nil {
-			received.created = append(received.created, n)
-		}
-	}
-	if err := c.learn(received); err != nil {
-		c.log.Warn("networks not stored", "err", err)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, id := range ids {
-		c.publish(id)
-	}
-}
-
-// publish writes the state's record of a network if the map lacks it. Writes fail only when Run has returned.
-// The caller holds mu.
-func (c *catalog) publish(id string) {
-	if n, exists := c.table.Load().withID(id); exists {
-		if _, ok := c.cluster.records.Get(networkKey + id); !ok {
-			value, _ := json.Marshal(n) // plain values
-			_ = c.cluster.records.Set(networkKey+id, value)
-		}
-	} else if _, ok := c.cluster.records.Get(removedKey + id); !ok && c.store.isRemoved(id) {
-		_ = c.cluster.records.Set(removedKey+id, nil)
 	}
 }

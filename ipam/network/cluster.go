@@ -1,9 +1,12 @@
 package network
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -12,13 +15,27 @@ import (
 )
 
 // Prefixes of the keys in the replicated map. A creation and a removal have different keys, and all
-// peers write the same value under a key, so the map's last-writer-wins rule never decides anything.
+// peers write the same network under a key, so the map's last-writer-wins rule never decides what exists.
 const (
-	networkKey = "network/" // and an ID; the value is a Network
-	removedKey = "removed/" // and an ID; the value is empty
-	peerKey    = "peer/"    // and a peer name; the value is a peerRecord
-	gatewayKey = "gateway/" // likewise, but with only the routes; it outlasts the peer's membership
+	networkKey  = "network/" // and an ID; the value is an entry
+	removedKey  = "removed/" // and an ID; the value is removalValue, or empty from release 0.6 and earlier
+	progressKey = "progress" // the value is a progress
+	peerKey     = "peer/"    // and a peer name; the value is a peerRecord; see also heldPrefix
+	gatewayKey  = "gateway/" // likewise, but with only the routes; it outlasts the peer's membership
+
+	removalValue = "1"
 )
+
+const (
+	// removalTime is how long a removal stays in the map. A peer that misses it announces the network again, and
+	// gets the removal in response.
+	removalTime = 10 * time.Minute
+	// eraseTime is how long the value that erases a key stays in the map.
+	eraseTime = time.Second
+)
+
+// maxLeaders is the number of peers that act at once, so that a frozen leader causes no delay.
+const maxLeaders = 3
 
 // networkID returns the ID in the key of a creation or a removal.
 func networkID(key string) (id string, ok bool) {
@@ -30,11 +47,13 @@ func networkID(key string) (id string, ok bool) {
 
 // cluster is the access to other peers that all parts of a Registry share.
 type cluster struct {
-	bus     gossip.Bus
-	records *gossip.Map
-	calls   *rpc.Service
-	suspect func(peer.Name) bool // Config.Suspect; never nil
-	synced  chan struct{}        // closed after the first synchronization, or syncTimeout
+	bus      gossip.Bus
+	records  *gossip.Map
+	calls    *rpc.Service
+	suspect  func(peer.Name) bool // Config.Suspect; never nil
+	forwards func(peer.Name) bool // Config.Forwards; never nil
+	synced   chan struct{}        // closed after the first synchronization, or syncTimeout
+	mixed    atomic.Bool          // a member has a Registry of release 0.6 or earlier
 }
 
 func (c *cluster) self() peer.Name { return c.bus.Self().Name }
@@ -53,6 +72,13 @@ func (c *cluster) isMember(name peer.Name) bool {
 	return member
 }
 
+// isRestarting reports whether the bus knows that a peer's program has ended, as mesh.Router does. Such a peer
+// can remain a member for another second.
+func (c *cluster) isRestarting(name peer.Name) bool {
+	bus, ok := c.bus.(interface{ Restarting(peer.Name) bool })
+	return ok && bus.Restarting(name)
+}
+
 // hasRecord reports whether a peer is a member with a Registry. It does not decode the record, which may be large.
 func (c *cluster) hasRecord(name peer.Name) bool {
 	_, known := c.records.Get(peerKey + name.String())
@@ -66,6 +92,95 @@ func (c *cluster) registries(yield func(peer.Name) bool) {
 			return
 		}
 	}
+}
+
+// set writes a value in JSON. Writes fail only when Run has returned.
+//
+// The value lasts while this peer is a member, after which other peers write it again if it is still needed. For
+// a lasting write, and for Map.Delete, the map would have to remember this run of this peer for ever.
+func (c *cluster) set(key string, v any) {
+	value, _ := json.Marshal(v) // plain values
+	_ = c.records.Set(key, value, gossip.WhileMember())
+}
+
+// announce writes a network. Earlier releases cannot confirm that they have it, so while they are members, the
+// record outlasts this peer.
+func (c *cluster) announce(e entry) {
+	value, _ := json.Marshal(e) // plain values
+	_ = c.records.Set(networkKey+e.ID, value, c.lifetime()...)
+}
+
+func (c *cluster) lifetime(options ...gossip.SetOption) []gossip.SetOption {
+	if c.mixed.Load() {
+		return options
+	}
+	return append(options, gossip.WhileMember())
+}
+
+// setBriefly is like set for a value that expires.
+func (c *cluster) setBriefly(key, value string, ttl time.Duration) {
+	_ = c.records.Set(key, []byte(value), gossip.WhileMember(), gossip.WithTTL(ttl))
+}
+
+// erase replaces the value of a key, if there is one, with an empty value that soon expires.
+func (c *cluster) erase(key string) {
+	if value, _ := c.records.Get(key); len(value) > 0 {
+		c.setBriefly(key, "", eraseTime)
+	}
+}
+
+// announceRemoval replaces a network in the map with its removal.
+func (c *cluster) announceRemoval(id string) {
+	_ = c.records.Set(removedKey+id, []byte(removalValue), c.lifetime(gossip.WithTTL(removalTime))...)
+	c.erase(networkKey + id)
+}
+
+func (c *cluster) hasRemoval(id string) bool {
+	_, removed := c.records.Get(removedKey + id)
+	return removed
+}
+
+// isAlone reports whether no other member has a Registry.
+func (c *cluster) isAlone() bool {
+	for name := range c.registries {
+		if name != c.self() {
+			return false
+		}
+	}
+	return true
+}
+
+// leaders returns the first few members that have a Registry of the current format and seem to respond. They
+// do the work that one peer can do for all. The list is never empty, because this peer qualifies.
+func (c *cluster) leaders() (names []peer.Name) {
+	for _, m := range c.bus.Members() {
+		if m.Name == c.self() || c.responds(m.Name) && c.hasRecord(m.Name) && !c.isLegacy(m.Name) {
+			names = append(names, m.Name)
+		}
+		if len(names) == maxLeaders {
+			break
+		}
+	}
+	if len(names) == 0 { // the bus has stopped
+		return []peer.Name{c.self()}
+	}
+	return names
+}
+
+// isLegacy reports whether a member has a Registry of release 0.6 or earlier.
+func (c *cluster) isLegacy(name peer.Name) bool {
+	value, known := c.records.Get(peerKey + name.String())
+	return known && !bytes.HasPrefix(value, []byte(formatPrefix))
+}
+
+// legacyMembers returns the members for which isLegacy is true.
+func (c *cluster) legacyMembers() (names []peer.Name) {
+	for _, m := range c.bus.Members() {
+		if c.isLegacy(m.Name) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // responds reports whether a call to a peer is likely to get a response.

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // A busyHost is a cluster of one host with many networks, each of which has a service with a backend.
@@ -178,4 +179,59 @@ func BenchmarkCreateAndRemove(b *testing.B) {
 			}
 		})
 	}
+}
+
+// tappedBus counts or drops the broadcasts that a peer receives on the channel of the map.
+type tappedBus struct {
+	gossip.Bus
+	cluster *cluster
+}
+
+func (b tappedBus) Join(channel string, r gossip.Receiver) (gossip.Sender, error) {
+	if channel == "overweave-networks" {
+		r = tappedReceiver{r.(gossip.JoinReceiver), b.cluster}
+	}
+	return b.Bus.Join(channel, r)
+}
+
+type tappedReceiver struct {
+	gossip.JoinReceiver
+	cluster *cluster
+}
+
+func (r tappedReceiver) OnBroadcast(from peer.Name, msg []byte) (gossip.Data, error) {
+	if _, muted := r.cluster.mute.Load(from); muted {
+		return nil, nil
+	}
+	r.cluster.broadcast.Add(int64(len(msg)))
+	return r.JoinReceiver.OnBroadcast(from, msg)
+}
+
+// gossipOfJob returns the bytes that the registries broadcast for one job with a service.
+func (c *cluster) gossipOfJob(name string, subnet netip.Prefix) int64 {
+	time.Sleep(time.Minute)
+	before := c.broadcast.Load()
+	c.hosts[0].runJob(c.t, name, subnet)
+	time.Sleep(time.Second)
+	return c.broadcast.Load() - before
+}
+
+func TestGossipOfJobIgnoresEndedServices(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		first := c.gossipOfJob("first", c.universe)
+		for i := range 100 {
+			c.hosts[0].runJob(t, fmt.Sprint("s", i), c.universe)
+		}
+		require.Less(t, c.gossipOfJob("last", c.universe), 2*first)
+		require.Equal(t, c.hosts[0].Services(), c.hosts[1].Services())
+		require.Len(t, c.hosts[1].Services(), 102)
+
+		// An earlier release finds the addresses in the record.
+		old := c.startLegacy(8, nil)
+		time.Sleep(5 * time.Second)
+		record, _ := old.records.Get("peer/" + c.hosts[0].name.String())
+		require.Contains(t, string(record), `"first"`)
+		old.stop()
+		require.Less(t, c.gossipOfJob("again", c.universe), 2*first)
+	})
 }

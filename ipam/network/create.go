@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
 	mathrand "math/rand/v2"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
@@ -22,36 +24,52 @@ const (
 	maxNetworks = 1024
 	// maxAttempts is how many subnets a creation tries.
 	maxAttempts = 16
+	// probedAttempts is how many of those attempts insist on owners with working disks. All owners may be sick
+	// or slow, and then any subnet has to do.
+	probedAttempts = 4
 	// coordinatorTimeout covers a few rounds of holds, each of which may wait for a frozen peer.
 	coordinatorTimeout = 4 * holdTimeout
+	// pingTimeout is how long the coordinator may take to show that it is running.
+	pingTimeout = time.Second
 	// busyPause is the longest pause before a creation is repeated that collided with another.
 	busyPause = 500 * time.Millisecond
 )
 
 // creator creates and removes networks, in agreement with the other peers.
 type creator struct {
-	cluster *cluster
-	catalog *catalog
-	roster  *roster
-	ipam    *ipam.Allocator
-	ipam6   *ipam.BlockAllocator // may be nil
-	inUse   func(Network) string // Config.InUse
-	log     *slog.Logger
+	cluster    *cluster
+	catalog    *catalog
+	replicator *replicator
+	roster     *roster
+	ipam       *ipam.Allocator
+	ipam6      *ipam.BlockAllocator // may be nil
+	inUse      func(Network) string // Config.InUse
+	log        *slog.Logger
 
 	creating chan struct{} // has an element while this peer coordinates a creation
 }
 
 type createRequest struct {
 	Want Network `json:"want"`
+	// Token is random, and stays the same when the request is repeated. Earlier releases send no token.
+	Token string `json:"token,omitempty"`
 	// Range6 and Default6 are the IPv6 prefixes of the requester. The coordinator may not use IPv6.
 	Range6   netip.Prefix `json:"range6,omitzero"`
 	Default6 netip.Prefix `json:"default6,omitzero"`
 }
 
+// identify returns the ID for a proposed network. Two peers that carry out one request and choose the same
+// subnets therefore create one network. The subnets are part of the hash, because all peers must have the
+// same record for an ID.
+func (r createRequest) identify(n Network) string {
+	hash := sha256.Sum256(fmt.Append(nil, r.Token, " ", n.Name, " ", n.Subnet, " ", n.Subnet6))
+	return hex.EncodeToString(hash[:6])
+}
+
 type createResponse struct {
-	Network Network `json:"network,omitzero"`
-	Refusal string  `json:"refusal,omitempty"`
-	InUse   bool    `json:"inUse,omitempty"` // the refusal wraps ErrInUse
+	Network entry  `json:"network,omitzero"`
+	Refusal string `json:"refusal,omitempty"`
+	InUse   bool   `json:"inUse,omitempty"` // the refusal wraps ErrInUse
 }
 
 // remoteError is the coordinator's refusal.
@@ -64,23 +82,22 @@ func (c *creator) create(ctx context.Context, want Network) (Network, error) {
 	if err := want.checkRequest(); err != nil {
 		return Network{}, err
 	}
-	if n, err := c.catalog.lookup(ctx, want.Name); !errors.Is(err, ErrNotFound) {
+	if n, err := c.replicator.lookup(ctx, want.Name); !errors.Is(err, ErrNotFound) {
 		return n, err
 	}
-	if err := c.ipam.Prime(ctx); err != nil {
+	if err := awaitRing(ctx, c.ipam); err != nil {
 		return Network{}, err
 	}
-	request := createRequest{Want: want}
+	request := createRequest{Want: want, Token: rand.Text()}
 	if c.ipam6 != nil {
 		request.Range6, request.Default6 = c.ipam6.Prefixes()
 	}
-	// Holds alone prevent duplicates, but many peers that ask for them at once would keep refusing each
-	// other. So the peer with the lowest name creates the network, unless it does not respond.
-	var response createResponse
-	if err := c.cluster.calls.Call(ctx, c.coordinator(), "create", request, &response); err != nil {
-		if response, err = c.coordinate(ctx, c.cluster.self(), request); err != nil {
-			return Network{}, err
-		}
+	response, err := c.delegate(ctx, request)
+	if err != nil || response.Refusal == "" && !c.replicator.admits(response.Network) { // the coordinator is down or outdated
+		response, err = c.coordinate(ctx, c.cluster.self(), request)
+	}
+	if err != nil {
+		return Network{}, err
 	}
 	if response.Refusal != "" {
 		return Network{}, remoteError(response)
@@ -89,21 +106,39 @@ func (c *creator) create(ctx context.Context, want Network) (Network, error) {
 	if err := n.check(); err != nil {
 		return Network{}, err
 	}
-	return n, c.catalog.learn(news{created: []Network{n}})
+	c.catalog.learn(news{created: []entry{n}})
+	c.replicator.expected.add(networkKey + n.ID) // the coordinator may fail before its record has spread
+	return n.Network, c.secure(ctx, change{Created: n})
 }
 
-func (c *creator) coordinator() peer.Name {
-	for name := range c.cluster.registries {
-		return name
+// awaitRing waits until the allocator has a ring. Prime alone would also wait for the allocator's disk.
+func awaitRing(ctx context.Context, a *ipam.Allocator) error {
+	if s := a.Status(); len(s.Entries) > 0 && !s.Released {
+		return nil
 	}
-	return c.cluster.self()
+	return a.Prime(ctx)
+}
+
+// delegate passes a request to the coordinator. Holds alone prevent duplicates, but many peers that ask for
+// them at once would keep refusing each other.
+func (c *creator) delegate(ctx context.Context, request createRequest) (response createResponse, err error) {
+	coordinator := c.cluster.leaders()[0]
+	// A creation may take seconds, so a ping finds out sooner that the coordinator is down.
+	limited, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	if err := c.cluster.calls.Call(limited, coordinator, "ping", struct{}{}, nil); err != nil {
+		return response, err
+	}
+	err = c.cluster.calls.Call(ctx, coordinator, "create", request, &response)
+	return response, err
 }
 
 // coordinate creates one network at a time on behalf of other peers.
 func (c *creator) coordinate(ctx context.Context, from peer.Name, request createRequest) (createResponse, error) {
-	if err := cmp.Or(request.Want.checkRequest(), c.cluster.waitSync(ctx), c.ipam.Prime(ctx)); err != nil {
+	if err := cmp.Or(request.Want.checkRequest(), c.cluster.waitSync(ctx), awaitRing(ctx, c.ipam)); err != nil {
 		return createResponse{}, err
 	}
+	request.Token = cmp.Or(request.Token, rand.Text())
 	select {
 	case c.creating <- struct{}{}:
 		defer func() { <-c.creating }()
@@ -114,27 +149,37 @@ func (c *creator) coordinate(ctx context.Context, from peer.Name, request create
 	if err != nil {
 		return createResponse{Refusal: err.Error(), InUse: errors.Is(err, ErrInUse)}, ctx.Err()
 	}
-	return createResponse{Network: n}, nil
+	e := c.catalog.entryOf(n.ID)
+	e.Network = n // it may have been removed already
+	return createResponse{Network: e}, nil
 }
 
 // carve tries subnets until all peers grant the hold for one, and then records the network.
 func (c *creator) carve(ctx context.Context, from peer.Name, request createRequest) (n Network, err error) {
 	var avoid []netip.Prefix
-	timedOut := false
-	for range maxAttempts {
-		if n, err := c.catalog.table.Load().usable(request.Want.Name); !errors.Is(err, ErrNotFound) {
+	var silent []peer.Name // the owners that have not confirmed an earlier subnet
+	for attempt := range maxAttempts {
+		existing := func() (Network, error) { return c.catalog.table.Load().usable(request.Want.Name) }
+		if n, err := c.replicator.find(ctx, existing); !errors.Is(err, ErrNotFound) {
 			return n, err
 		}
-		if n, err = c.propose(from, request, avoid, timedOut); err != nil {
+		if n, err = c.propose(from, request, avoid, silent); err != nil {
 			return n, err
 		}
-		var id [6]byte
-		_, _ = rand.Read(id[:]) // never fails
-		n.ID = hex.EncodeToString(id[:])
-		switch err = c.holdEverywhere(ctx, hold{Network: n}); {
+		n.ID = request.identify(n)
+		h := hold{Network: n}
+		if !request.Want.Subnet.IsValid() && attempt < probedAttempts {
+			h.Probe = c.owners(n.Subnet)
+		}
+		began := time.Now()
+		var granted []peer.Name
+		granted, err = c.holdEverywhere(ctx, h)
+		switch {
+		case err == nil && time.Since(began) > holdLife/2:
+			err = errFrozen // the holds may have expired, and the requester may have created the network
 		case err == nil:
-			c.log.Info("network created", "network", n.Name, "id", n.ID, "subnet", n.Subnet)
-			return n, c.catalog.learn(news{created: []Network{n}})
+			c.record(n, granted)
+			return n, nil
 		case errors.Is(err, errLearned):
 		case errors.Is(err, errBusy):
 			if err := backoff.Sleep(ctx, mathrand.N(busyPause)); err != nil {
@@ -143,10 +188,46 @@ func (c *creator) carve(ctx context.Context, from peer.Name, request createReque
 		case request.Want.Subnet.IsValid() || ctx.Err() != nil:
 			return n, err
 		default:
-			avoid, timedOut = append(avoid, n.Subnet), timedOut || !errors.Is(err, ErrInUse)
+			avoid = append(avoid, n.Subnet)
+			if unconfirmed, ok := errors.AsType[*unconfirmedError](err); ok {
+				silent = append(silent, unconfirmed.silent...)
+			}
 		}
 	}
 	return n, err
+}
+
+// record announces a new network. It gets a serial only if a majority knows it. The allocator takes a while to
+// notice a partition, so the peers that have granted the hold must be a majority too.
+func (c *creator) record(n Network, granted []peer.Name) {
+	e := entry{Network: n}
+	if s := c.ipam.Status(); s.Majority && isMajority(s, granted) {
+		e.Serial = c.catalog.nextSerial()
+	}
+	c.log.Info("network created", "network", n.Name, "id", n.ID, "subnet", n.Subnet)
+	c.catalog.learn(news{created: []entry{e}})
+	c.catalog.republish(n.ID)
+}
+
+// isMajority reports whether some peers have more than half of the allocator's votes. Every majority of the
+// allocator then includes one of those peers. Counting hosts would not do, because not all hosts vote.
+func isMajority(s ipam.Status, peers []peer.Name) bool {
+	if len(s.Voters) > 0 {
+		votes := 0
+		for _, name := range s.Voters {
+			if slices.Contains(peers, name) {
+				votes++
+			}
+		}
+		return votes > len(s.Voters)/2
+	}
+	var owned uint64
+	for _, p := range s.Peers {
+		if slices.Contains(peers, p.Peer) {
+			owned += p.IPs
+		}
+	}
+	return owned > s.RangeNumIPs/2
 }
 
 // remove implements [Registry.Remove].
@@ -154,14 +235,16 @@ func (c *creator) remove(ctx context.Context, name string) error {
 	if err := c.cluster.waitSync(ctx); err != nil {
 		return fmt.Errorf("remove network %s: %w", name, err)
 	}
-	n, err := c.catalog.table.Load().find(normalize(name))
+	n, err := c.replicator.find(ctx, func() (Network, error) { return c.catalog.table.Load().find(normalize(name)) })
 	if err != nil {
 		return err
 	}
-	if err = c.holdEverywhere(ctx, hold{Network: n, Remove: true}); err == nil {
+	_, err = c.holdEverywhere(ctx, hold{Network: n, Remove: true})
+	if err == nil {
 		c.log.Info("network removed", "network", n.Name, "id", n.ID)
-		err = c.catalog.learn(news{removed: []string{n.ID}})
-		_ = c.cluster.records.Delete(networkKey + n.ID) // only saves space
+		c.catalog.learn(news{removed: []string{n.ID}})
+		c.cluster.announceRemoval(n.ID)
+		err = c.secure(ctx, change{Removed: n.ID})
 	}
 	if err != nil {
 		return fmt.Errorf("remove network %s: %w", n.Name, err)

@@ -49,8 +49,9 @@
 //     subnet first stops allocating from it for other networks, and then confirms that it is unused.
 //   - Peers that can reach each other get the same network, even if they create it at the same moment.
 //   - A network outlives any one host, because its free addresses are kept on several hosts.
-//   - A network never changes, and its removal is stored permanently. A peer that returns with an old
-//     copy cannot bring it back.
+//   - A network never changes. A peer that returns with an old copy of a removed network cannot bring it
+//     back, although the other peers forget the removal after two weeks at most.
+//   - A peer with a full or stalled disk does not keep other peers from creating or removing networks.
 //   - Two sides of a partition can create networks with the same name. When the partition heals, both
 //     remain and their members keep working, but [Registry.Lookup] fails with [ErrConflict] until one
 //     of the networks is removed.

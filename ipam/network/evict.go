@@ -3,6 +3,7 @@ package network
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -59,7 +60,7 @@ func (v *evictor) expire(ctx context.Context, uptime time.Duration) {
 		}
 	}
 	for batch := range slices.Chunk(expired, maxBatch) {
-		v.retire(ctx, batch)
+		_, _ = v.retire(ctx, batch) // the allocator reports a failure of its store
 	}
 }
 
@@ -148,34 +149,46 @@ func (v *evictor) handleEvict(ctx context.Context, _ peer.Name, list []heldAddr)
 	if err := v.cluster.waitSync(ctx); err != nil {
 		return nil, err
 	}
-	return v.retire(ctx, list[:min(len(list), maxBatch)]), nil
+	return v.retire(ctx, list[:min(len(list), maxBatch)])
 }
 
 // retire frees the listed addresses that this peer holds and that no peer needs, and returns them. It first
-// withdraws them from its record, and keeps them allocated until no client translates them any more.
-func (v *evictor) retire(ctx context.Context, list []heldAddr) (freed []netip.Addr) {
+// withdraws them from its record, and keeps them allocated until no client translates them any more. It fails if
+// the allocator cannot store the change, because other peers then cannot get the addresses.
+func (v *evictor) retire(ctx context.Context, list []heldAddr) (freed []netip.Addr, err error) {
 	if ctx.Err() != nil {
-		return nil
+		return nil, nil
 	}
 	if list = v.services.withdraw(list); len(list) == 0 {
-		return nil
+		return nil, nil
 	}
 	needed := v.forgetEverywhere(ctx, list)
 	v.services.update()
 	var kept []heldAddr
 	for _, h := range list {
-		if ctx.Err() != nil || needed[h.Addr.Addr()] || v.services.isNeeded(h) {
+		if ctx.Err() != nil || err != nil || needed[h.Addr.Addr()] || v.services.isNeeded(h) {
 			h.Expires = max(h.Expires, time.Now().Add(keepUnserved).UnixMilli())
 			kept = append(kept, h)
 			continue
 		}
-		// After any error, the address is free in memory, or the next run finds it in the allocator's store.
-		_ = v.ipam.Free(ctx, h.owner(), h.Addr.Addr())
+		err = v.free(ctx, h)
 		v.log.Info("service address released", "service", h.Service, "addr", h.Addr.Addr())
 		freed = append(freed, h.Addr.Addr())
 	}
 	v.services.endRetirement(list, kept)
-	return freed
+	return freed, err
+}
+
+// free frees an address, and waits up to holdTimeout for the disk. After an error, the address is free in
+// memory, or the next run finds it in the allocator's store.
+func (v *evictor) free(ctx context.Context, h heldAddr) error {
+	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
+	defer cancel()
+	err := v.ipam.Free(ctx, h.owner(), h.Addr.Addr())
+	if errors.Is(err, ipam.ErrNotOwned) {
+		return nil
+	}
+	return err
 }
 
 // forgetEverywhere waits until the clients on all responsive peers have stopped translating some withdrawn

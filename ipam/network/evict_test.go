@@ -1,7 +1,6 @@
 package network_test
 
 import (
-	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -14,8 +13,6 @@ import (
 
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
-	"github.com/overweave/overweave/mesh/gossip"
-	"github.com/overweave/overweave/mesh/rpc"
 )
 
 // startJob starts the only backend of a service on the host.
@@ -175,16 +172,7 @@ func TestStuckPeerDoesNotKeepSubnetFull(t *testing.T) {
 // Release 0.5 has a record, but neither grants leases nor confirms that it has forgotten an address.
 func TestPeerWithoutServiceMethods(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
-		node := c.bus.Node(gossip.Member{Name: 9, UID: 1})
-		records, err := gossip.NewMap(gossip.MapConfig{Bus: node, Channel: "overweave-networks"})
-		require.NoError(t, err)
-		calls, err := rpc.New(rpc.Config{Bus: node, Channel: "overweave-networks-rpc"})
-		require.NoError(t, err)
-		for _, run := range []func(context.Context) error{records.Run, calls.Run} {
-			go run(t.Context())
-		}
-		node.Start()
-		require.NoError(t, records.Set("peer/"+node.Self().Name.String(), []byte("{}"), gossip.WhileMember()))
+		records := c.startLegacy(9, nil).records
 		time.Sleep(5 * time.Second)
 		subnet, virtual := fullNetwork(t, c.hosts...)
 		began := time.Now()

@@ -21,7 +21,7 @@ const (
 	// standby normally takes over first, and that moves all peers together.
 	bypassDelay = restartGrace + time.Second
 	// lastGatewayHold is how long the last gateway stays in use while it is suspect. Its daemon may only be
-	// restarting, while its kernel keeps forwarding.
+	// restarting, on a host for which Config.Forwards has no evidence.
 	lastGatewayHold = 30 * time.Second
 )
 
@@ -122,7 +122,7 @@ func (g *gateways) claimRoutes(failed peer.Name) (active map[peer.Name]bool) {
 	g.mu.Unlock()
 	if changed {
 		g.update()
-		_ = g.store.save() // a crash must not lower the term; Registry.maintain retries, and logs the error
+		g.store.saveSoon() // so that a crash does not lower the term
 	}
 	return active
 }
@@ -132,10 +132,7 @@ func (g *gateways) candidates() map[routeKey][]candidate {
 	all := map[routeKey][]candidate{}
 	own, _ := g.own.current() // has g.offers, and the nickname
 	for _, p := range append(g.roster.all(), peerState{name: g.cluster.self(), peerRecord: own}) {
-		var silence time.Duration
-		if p.suspect {
-			silence = time.Since(p.suspectSince) // very long if the suspicion dates from a previous run
-		}
+		silence := p.silence()
 		for _, o := range p.Routes {
 			c := candidate{Gateway: Gateway{Peer: p.name, Nickname: p.Nickname, Offer: o.Offer}, term: o.Term, offered: o.Problem == "" && o.Via.IsValid()}
 			switch {
@@ -181,7 +178,7 @@ func (g *gateways) buildRoutes() (routes []Route) {
 func (g *gateways) holdsGateway() bool {
 	for _, route := range *g.routes.Load() {
 		for i, gateway := range route.Gateways {
-			if g.roster.get(gateway.Peer).suspect && (gateway.Problem == "" || i == 0 && route.Via.IsValid()) {
+			if g.roster.get(gateway.Peer).isSuspect() && (gateway.Problem == "" || i == 0 && route.Via.IsValid()) {
 				return true
 			}
 		}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/ipam/network"
 )
 
 func TestServicesStayInOwnRanges(t *testing.T) {
@@ -35,5 +37,34 @@ func TestRingDoesNotGrowWithJobs(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		require.Less(t, len(c.hosts[0].addrs.Status().Entries), 30)
+	})
+}
+
+// Each host in turn creates a network. It gets the subnet of the previous network, although that lies in the
+// ranges of another host.
+func TestVacatedSubnetsComeFirst(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 4, 0, func(t *testing.T, c *cluster) {
+		chosen, err := c.hosts[0].Create(t.Context(), network.Network{Name: "own", Subnet: prefix("10.32.1.0/24")})
+		require.NoError(t, err)
+		time.Sleep(10 * time.Second)
+		require.NoError(t, c.hosts[0].Remove(t.Context(), "own"))
+		subnets := map[netip.Prefix]bool{}
+		for _, h := range c.hosts {
+			time.Sleep(10 * time.Second)
+			subnets[h.create(t, "job").Subnet] = true
+			time.Sleep(10 * time.Second)
+			require.NoError(t, h.Remove(t.Context(), "job"))
+		}
+		require.Len(t, subnets, 1)
+		require.NotContains(t, subnets, chosen.Subnet, "the user may want that subnet again")
+	})
+}
+
+// The requester's own ranges are the usual place for a new network.
+func TestNewNetworkAvoidsSickRequester(t *testing.T) {
+	withSickDisk(t, func(t *testing.T, c *cluster, breakDisk func()) {
+		breakDisk()
+		_, err := c.hosts[1].allocate(t, "db", c.hosts[0].create(t, "shop").Subnet)
+		require.NoError(t, err)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,6 +19,11 @@ import (
 const (
 	// holdTimeout is how long a peer may take to answer a request for a hold.
 	holdTimeout = 2 * time.Second
+	// suspectTimeout replaces holdTimeout for a peer that is probably down. Only its data path may have
+	// failed, so it is still asked.
+	suspectTimeout = 250 * time.Millisecond
+	// probeTimeout is how long a write may take on a disk that counts as working.
+	probeTimeout = 500 * time.Millisecond
 	// holdLife ends the hold of a peer that has crashed, or whose release was lost.
 	holdLife = 20 * time.Second
 )
@@ -28,44 +34,95 @@ const (
 type hold struct {
 	Network Network `json:"network"`
 	Remove  bool    `json:"remove,omitempty"`
+	// Probe lists the peers that grant the hold only if their disks work. An owner of the subnet whose disk is
+	// full or stalled could not give the addresses to other peers.
+	Probe []peer.Name `json:"probe,omitempty"`
 
+	from   peer.Name // only this peer can release the hold
 	expiry *time.Timer
 }
 
 // holdResponse grants a hold if it is zero.
 type holdResponse struct {
-	InUse string   `json:"inUse,omitempty"` // an allocated address or a member
-	Clash *Network `json:"clash,omitempty"` // an existing network with the name or the addresses
-	Busy  bool     `json:"busy,omitempty"`  // a clashing network is being created
+	InUse string `json:"inUse,omitempty"` // an allocated address or a member
+	Clash *entry `json:"clash,omitempty"` // an existing network with the name or the addresses
+	Busy  bool   `json:"busy,omitempty"`  // a clashing network is being created
 }
 
 var (
 	errBusy    = errors.New("another peer is creating a network with the same name or addresses")
+	errFrozen  = errors.New("the coordinator was paused")
 	errLearned = errors.New("another peer knows a network with the same name or addresses")
 )
 
-func (c *creator) handleHold(_ context.Context, _ peer.Name, h hold) (holdResponse, error) {
+func (c *creator) handleHold(ctx context.Context, from peer.Name, h hold) (holdResponse, error) {
+	h.from = from
 	if err := h.Network.check(); err != nil {
 		return holdResponse{}, err
+	}
+	if slices.Contains(h.Probe, c.cluster.self()) {
+		if err := c.probeDisk(ctx); err != nil {
+			return holdResponse{}, err
+		}
 	}
 	if refusal := c.catalog.addHold(h); refusal != (holdResponse{}) {
 		return refusal, nil
 	}
 	// The hold is in place, so nothing can start to use the subnet after this check.
 	inUse := c.allocatedIn
-	if h.Remove && c.inUse != nil {
-		inUse = c.inUse
+	if h.Remove {
+		inUse = c.memberOf
 	}
 	user := inUse(h.Network)
 	if user != "" {
-		c.catalog.dropHold(h.Network.ID)
+		c.catalog.dropHold(h.Network.ID, from)
 	}
 	return holdResponse{InUse: user}, nil
 }
 
-func (c *creator) handleRelease(_ context.Context, _ peer.Name, id string) (struct{}, error) {
-	c.catalog.dropHold(id)
+// probeDisk returns an error unless this peer can store its networks and its ranges.
+func (c *creator) probeDisk(ctx context.Context) error {
+	if text := c.ipam.Status().StoreError; text != "" {
+		return errors.New(text)
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	c.catalog.store.update(func(*state) bool { return true })
+	return c.catalog.store.saveSoon().wait(ctx)
+}
+
+// owners returns the owners of a subnet.
+func (c *creator) owners(subnet netip.Prefix) []peer.Name {
+	return slices.Sorted(maps.Keys(ownersOf(c.ipam.Status().Entries, subnet)))
+}
+
+func (c *creator) handleRelease(_ context.Context, from peer.Name, id string) (struct{}, error) {
+	c.catalog.dropHold(id, from)
 	return struct{}{}, nil
+}
+
+// handleVouch responds with the listed networks that must not be rejected as obsolete. A peer that is up to date
+// vouches for all its networks. Any other peer vouches only for the networks that it has stored as release 0.6
+// or earlier and in which it has members, because their age is only a guess. Every peer vouches for the networks
+// whose creation it has missed after granting the hold.
+func (c *creator) handleVouch(_ context.Context, _ peer.Name, ids []string) (vouched []string, err error) {
+	settled := c.replicator.horizon.isSettled()
+	for _, id := range ids[:min(len(ids), maxNetworks)] {
+		e := c.catalog.entryOf(id)
+		current := e.ID != "" && (settled || e.isLegacy() && c.memberOf(e.Network) != "")
+		if current || c.catalog.store.isMissed(id) {
+			vouched = append(vouched, id)
+		}
+	}
+	return vouched, nil
+}
+
+// memberOf describes a member of n on this peer, or returns "".
+func (c *creator) memberOf(n Network) string {
+	if c.inUse != nil {
+		return c.inUse(n)
+	}
+	return c.allocatedIn(n)
 }
 
 // allocatedIn describes an address in n that this peer has allocated, or returns "".
@@ -91,7 +148,8 @@ func (c *creator) allocatedIn(n Network) string {
 // holdEverywhere asks all peers that have a Registry for a hold. The owners of the IPv4 subnet must
 // grant it, because only they can have addresses there. A removal does not wait for owners that have only
 // spare and virtual addresses. Any peer may refuse the hold. After an error, the holds are released again.
-func (c *creator) holdEverywhere(ctx context.Context, h hold) error {
+// After a success, it returns the peers that have granted the hold.
+func (c *creator) holdEverywhere(ctx context.Context, h hold) (granted []peer.Name, err error) {
 	required := map[peer.Name]bool{}
 	for name := range c.cluster.registries {
 		required[name] = false
@@ -105,13 +163,12 @@ func (c *creator) holdEverywhere(ctx context.Context, h hold) error {
 		}
 	}
 	var mu sync.Mutex
-	var granted, silent []peer.Name
+	var silent []peer.Name
 	var failure error
 	var wg sync.WaitGroup
 	for name, must := range required {
 		wg.Go(func() {
-			var response holdResponse
-			err := c.cluster.call(ctx, name, "hold", h, &response)
+			response, err := c.requestHold(ctx, name, h, must)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil && response == (holdResponse{}) {
@@ -128,19 +185,32 @@ func (c *creator) holdEverywhere(ctx context.Context, h hold) error {
 		failure = c.unconfirmed(silent, owners, h.Network.Subnet)
 	}
 	if failure == nil {
-		return nil
+		return granted, nil
 	}
 	for _, name := range granted {
 		wg.Go(func() { _ = c.cluster.call(context.WithoutCancel(ctx), name, "release", h.Network.ID, nil) }) // the hold also expires
 	}
 	wg.Wait()
-	return failure
+	return nil, failure
+}
+
+// requestHold asks one peer for a hold. It waits only briefly for a suspect peer whose grant is not required.
+func (c *creator) requestHold(ctx context.Context, name peer.Name, h hold, required bool) (response holdResponse, err error) {
+	timeout := holdTimeout
+	if !required && !c.cluster.responds(name) {
+		timeout = suspectTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err = c.cluster.calls.Call(ctx, name, "hold", h, &response)
+	return response, err
 }
 
 // An unconfirmedError means that owners of a subnet did not respond to a request for a hold.
 type unconfirmedError struct {
 	error
-	absent []peer.Name
+	silent []peer.Name
+	absent []peer.Name // the silent peers that are not in the mesh
 }
 
 // AbsentPeers returns the owners that are not in the mesh, so that a program can say how to remove them.
@@ -153,7 +223,7 @@ func (c *creator) unconfirmed(silent []peer.Name, owners map[peer.Name]owner, su
 	first := silent[0]
 	return &unconfirmedError{
 		fmt.Errorf("%s owns addresses in %s and did not confirm that the addresses are unused; peer %s is down, or runs an earlier release", owners[first].description, subnet, first),
-		slices.DeleteFunc(silent, c.cluster.isMember),
+		silent, slices.DeleteFunc(slices.Clone(silent), c.cluster.isMember),
 	}
 }
 
@@ -177,7 +247,9 @@ func (c *creator) refusal(from peer.Name, h hold, response holdResponse) error {
 		m, _ := c.cluster.bus.Member(from)
 		return fmt.Errorf("subnet %s is %w by %s on %s", h.Network.Subnet, ErrInUse, response.InUse, describe(from, m.Nickname))
 	case n != nil && n.check() == nil:
-		_ = c.catalog.learn(news{created: []Network{*n}}) // Run retries and logs a failure to store it
+		if c.replicator.admits(*n) { // otherwise the peer is about to learn that the network was removed
+			c.catalog.learn(news{created: []entry{*n}})
+		}
 		return errLearned
 	}
 	return errBusy

@@ -2,63 +2,105 @@ package network
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // This file has the loops of Run that pass changes from one part of a Registry to another.
 
-// maintainInterval also limits how often expiry times and the backends of other peers are written to the store.
-const maintainInterval = 10 * time.Second
+const (
+	// maintainInterval also limits how often expiry times are written to the store.
+	maintainInterval = 10 * time.Second
+	// rosterPause is the minimum time between two writes for the records of other peers. A large state has
+	// a longer pause, which limits those writes to rosterRate bytes per second.
+	rosterPause = 250 * time.Millisecond
+	rosterRate  = 64 << 10
+)
 
-// replicate keeps the state and the replicated map equal until ctx is done. It compares them completely
-// once, and afterwards looks only at the keys that change.
+// replicate passes the changes of the map to the roster and the catalog until ctx is done.
 func (r *Registry) replicate(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	var mu sync.Mutex
-	changed := map[string]bool{}    // the IDs of the networks whose records have changed
-	dirty := make(chan struct{}, 1) // lets one write to the disk cover many events
-	wg.Go(func() {
-		for e := range r.cluster.records.Watch(ctx) {
-			if id, ok := networkID(e.Key); ok {
-				mu.Lock()
-				changed[id] = true
-				mu.Unlock()
-				chans.Wake(dirty)
-			} else if e.Key == gatewayKey+r.cluster.self().String() {
-				r.own.dropOldGateway()
-			} else if strings.HasPrefix(e.Key, gatewayKey) {
-				r.roster.noteGateway(e)
-			} else if strings.HasPrefix(e.Key, peerKey) {
-				r.services.noteBackends(r.roster.notePeer(e))
-			}
-		}
-	})
+	peers := newKeySet()
+	wg.Go(func() { r.watch(ctx, peers) })
+	wg.Go(func() { r.followPeers(ctx, peers) })
 	limited, cancel := context.WithTimeout(ctx, syncTimeout)
 	_ = r.cluster.records.WaitSync(limited) // the stored state has to do if no other peer has a Registry
 	cancel()
 	// The watcher may not have reached the records of the peers yet, and without them a caller could
 	// allocate a second address for an existing service.
-	r.services.noteBackends(r.roster.noteAll())
-	r.catalog.reconcileAll()
+	for name := range r.cluster.registries {
+		r.services.noteBackends(r.roster.refresh(name))
+	}
+	r.replicator.start(ctx)
 	close(r.cluster.synced)
+	wg.Go(func() { r.forget(ctx) })
+	r.replicator.run(ctx)
+}
+
+// watch sorts the changes of the map until ctx is done. It adds the names of peers whose records have
+// changed to peers.
+func (r *Registry) watch(ctx context.Context, peers *keySet) {
+	for e := range r.cluster.records.Watch(ctx) {
+		_, isNetwork := networkID(e.Key)
+		switch {
+		case isNetwork || e.Key == progressKey:
+			r.replicator.changed.add(e.Key)
+		case e.Key == gatewayKey+r.cluster.self().String():
+			r.own.dropOldGateway()
+		case strings.HasPrefix(e.Key, gatewayKey):
+			r.roster.noteGateway(e)
+		case strings.HasPrefix(e.Key, peerKey):
+			name, _, _ := strings.Cut(strings.TrimPrefix(e.Key, peerKey), "/")
+			peers.add(name)
+		}
+	}
+}
+
+// followPeers reads the records of the peers in changed until ctx is done.
+func (r *Registry) followPeers(ctx context.Context, changed *keySet) {
+	legacy := map[peer.Name]bool{}
 	for {
 		select {
-		case <-dirty:
+		case <-changed.wake:
 		case <-ctx.Done():
 			return
 		}
-		mu.Lock()
-		ids := slices.Sorted(maps.Keys(changed))
-		changed = map[string]bool{}
-		mu.Unlock()
-		r.catalog.reconcile(ids)
+		departed := false
+		for _, text := range changed.take() {
+			name, err := peer.Parse(text)
+			if err != nil {
+				continue
+			}
+			r.services.noteBackends(r.roster.refresh(name))
+			departed = departed || !r.cluster.isMember(name)
+			delete(legacy, name)
+			if r.cluster.isLegacy(name) {
+				legacy[name] = true
+			}
+		}
+		mixed := len(legacy) > 0
+		if r.cluster.mixed.Swap(mixed) != mixed {
+			r.own.publish(func(*peerRecord) {})
+		}
+		if departed {
+			r.replicator.horizon.noteDeparture()
+		}
+	}
+}
+
+// forget advances the horizon, and erases old removals from the map, until ctx is done.
+func (r *Registry) forget(ctx context.Context) {
+	for backoff.Sleep(ctx, horizonTick) == nil {
+		if r.replicator.isDownloading() && r.replicator.awaitDownload(ctx) != nil {
+			return
+		}
+		r.replicator.horizon.tick()
+		r.replicator.sweep()
 	}
 }
 
@@ -88,12 +130,29 @@ func (r *Registry) rebuild(ctx context.Context) {
 	}
 }
 
+// saveRoster stores the records of other peers soon after they have changed, until ctx is done. After a crash,
+// the next run would otherwise take the latest services and routes away from their clients.
+func (r *Registry) saveRoster(ctx context.Context) {
+	for {
+		select {
+		case <-r.roster.changed:
+		case <-ctx.Done():
+			return
+		}
+		pause := maintainInterval // for a disk that fails
+		if w := r.store.saveSoon(); w.wait(ctx) == nil {
+			pause = max(rosterPause, time.Duration(w.size)*time.Second/rosterRate)
+		}
+		_ = backoff.Sleep(ctx, pause) // the select notices that ctx is done
+	}
+}
+
 // maintain frees, takes over and stores virtual addresses until ctx is done.
 func (r *Registry) maintain(ctx context.Context) {
-	save := func() error {
+	save := func() {
 		own, _ := r.own.current()
 		r.store.setExpiring(expiring(own.Held))
-		return r.store.save()
+		r.store.saveSoon()
 	}
 	for started := time.Now(); r.WaitSync(ctx) == nil && ctx.Err() == nil; {
 		limited, cancel := context.WithTimeout(ctx, maintainInterval)
@@ -104,14 +163,12 @@ func (r *Registry) maintain(ctx context.Context) {
 		own, _ := r.own.current()
 		r.allocator.obtainMissing(limited, own.Backends)
 		cancel()
-		if err := save(); err != nil {
-			r.log.Warn("services not stored", "err", err)
-		}
+		save()
 		select {
 		case <-r.services.orphaned:
 		case <-time.After(maintainInterval):
 		case <-ctx.Done():
 		}
 	}
-	_ = save() // the next run then starts from the previous state
+	save()
 }

@@ -26,13 +26,16 @@ var prefix = netip.MustParsePrefix
 
 // cluster is a simulated mesh. Its hosts divide the range equally.
 type cluster struct {
-	t        *testing.T
-	bus      *gossiptest.Bus
-	universe netip.Prefix
-	seeds    []peer.Name
-	hosts    []*host
-	silent   sync.Map // the names of suspect peers
-	relayed  sync.Map // the names of peers to which the direct path has failed
+	t          *testing.T
+	bus        *gossiptest.Bus
+	universe   netip.Prefix
+	seeds      []peer.Name
+	hosts      []*host
+	silent     sync.Map     // the names of suspect peers
+	relayed    sync.Map     // the names of peers to which the direct path has failed
+	forwarding sync.Map     // the names of peers whose hosts forward without their programs
+	broadcast  atomic.Int64 // see tappedBus
+	mute       sync.Map     // the names of peers whose broadcasts on the channel of the map are lost
 }
 
 type host struct {
@@ -43,6 +46,7 @@ type host struct {
 	state             []byte
 	archive           [][]byte
 	store             ipam.Store // may be nil
+	disk              disk
 	notified          atomic.Pointer[[]network.Service]
 	onServices        atomic.Pointer[func()] // is called before notified changes
 	stop              func()
@@ -60,6 +64,9 @@ func simulate(t *testing.T, universe string, hosts, old int, test func(t *testin
 			c.start(h, i < hosts-old)
 		}
 		go c.bus.Run(t.Context())
+		// A canceled request still releases its lease or hold, and that call waits for a timer. The clock stops when the
+		// test has ended.
+		t.Cleanup(func() { time.Sleep(10 * time.Second) })
 		time.Sleep(10 * time.Second)
 		test(t, c)
 	})
@@ -80,10 +87,11 @@ func (c *cluster) start(h *host, registry bool) {
 	parts := []func(context.Context) error{h.addrs.Run, addrs6.Run}
 	if registry {
 		h.Registry, err = network.New(network.Config{
-			Bus: node, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: func(data []byte) error { h.state = data; return nil },
-			Archive: h.archive, SaveArchive: func(data []byte) error { h.archive = append(h.archive, data); return nil },
-			Suspect: func(p peer.Name) bool { _, silent := c.silent.Load(p); return silent },
-			Probe:   func(p peer.Name) bool { _, relayed := c.relayed.Load(p); return !relayed },
+			Bus: tappedBus{node, c}, IPAM: h.addrs, IPAM6: addrs6, State: h.state, SaveState: h.saveState,
+			Archive: h.archive, SaveArchive: h.saveArchive, DeleteArchive: h.deleteArchive,
+			Suspect:  func(p peer.Name) bool { _, silent := c.silent.Load(p); return silent },
+			Forwards: func(p peer.Name) bool { _, forwards := c.forwarding.Load(p); return forwards },
+			Probe:    func(p peer.Name) bool { _, relayed := c.relayed.Load(p); return !relayed },
 			OnServices: func(list []network.Service) {
 				if f := h.onServices.Load(); f != nil {
 					(*f)()
@@ -101,6 +109,18 @@ func (c *cluster) start(h *host, registry bool) {
 	}
 	node.Start()
 	h.stop = func() { cancel(); wg.Wait(); node.Crash() }
+}
+
+func (h *host) saveState(data []byte) error {
+	return h.disk.write(func() { h.state = data })
+}
+
+func (h *host) saveArchive(data []byte) error {
+	return h.disk.write(func() { h.archive = append(h.archive, data) })
+}
+
+func (h *host) deleteArchive() error {
+	return h.disk.write(func() { h.archive = nil })
 }
 
 func (h *host) create(t *testing.T, name string) network.Network {

@@ -3,14 +3,24 @@ package network
 import (
 	"bytes"
 	"encoding/json"
+	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
 )
+
+// formatPrefix begins the records of this release, but not the records of release 0.6 and earlier. It tells the
+// releases apart without decoding a record, which may be large.
+const formatPrefix = `{"run":`
 
 // peerRecord announces that a peer has a Registry, and the peer's part in services and routes.
 type peerRecord struct {
+	// Run is random for each run of the peer. It is part of the keys of the peer's virtual addresses, because
+	// on some buses the keys of a previous run stay in the map. It must be the first field.
+	Run        string        `json:"run,omitempty"`
 	Unenforced string        `json:"unenforced,omitempty"`
 	Backends   []Backend     `json:"backends,omitempty"`
 	Held       []heldAddr    `json:"held,omitempty"`
@@ -26,13 +36,40 @@ func (p peerRecord) valid() peerRecord {
 	return p
 }
 
+// heldPrefix returns the prefix of the keys of a peer's virtual addresses. Each address has its own key, so that a
+// change does not send the addresses of a day's ended services again.
+func heldPrefix(name peer.Name, run string) string { return peerKey + name.String() + "/" + run + "/" }
+
+// readRecord returns the record of a peer, together with its virtual addresses, from one snapshot of the map.
+func (c *cluster) readRecord(name peer.Name) (record peerRecord, exists bool, err error) {
+	var prefix string
+	for key, value := range c.records.Prefix(peerKey + name.String()) {
+		var h heldAddr
+		switch {
+		case key == peerKey+name.String(): // it is the first key
+			if err := json.Unmarshal(value, &record); err != nil {
+				return peerRecord{}, true, err
+			}
+			if record.Run == "" {
+				return record, true, nil
+			}
+			exists, prefix, record.Held = true, heldPrefix(name, record.Run), nil
+		case exists && strings.HasPrefix(key, prefix) && json.Unmarshal(value, &h) == nil:
+			record.Held = append(record.Held, h)
+		}
+	}
+	return record, exists, nil
+}
+
 // announcer publishes this peer's record, to which the services and the gateways contribute.
 type announcer struct {
 	cluster *cluster
 
-	mu     sync.Mutex
-	record peerRecord // its slices are never modified
-	size   int        // the length of its encoding
+	mu        sync.Mutex
+	record    peerRecord // its slices are never modified
+	size      int        // the length of its encoding with all addresses
+	written   []byte     // the record in the map
+	heldInMap map[netip.Addr]heldAddr
 }
 
 // current returns the record and the length of its encoding.
@@ -50,10 +87,43 @@ func (a *announcer) publish(edit func(*peerRecord)) {
 	if a.record.Nickname = ""; len(a.record.Routes) > 0 {
 		a.record.Nickname = a.cluster.bus.Self().Nickname
 	}
-	value, _ := json.Marshal(a.record) // plain values
-	a.size = len(value)
-	_ = a.cluster.records.Set(peerKey+a.cluster.self().String(), value, gossip.WhileMember())
+	a.publishHeld()
+	a.publishRecord()
 	a.publishGateway()
+}
+
+// publishHeld writes the virtual addresses that have changed. The caller holds mu.
+func (a *announcer) publishHeld() {
+	prefix, old := heldPrefix(a.cluster.self(), a.record.Run), a.heldInMap
+	a.heldInMap = make(map[netip.Addr]heldAddr, len(a.record.Held))
+	for _, h := range a.record.Held {
+		addr := h.Addr.Addr()
+		if old[addr] != h {
+			a.cluster.set(prefix+addr.String(), h)
+		}
+		a.heldInMap[addr] = h
+		delete(old, addr)
+	}
+	for addr := range old {
+		a.cluster.erase(prefix + addr.String())
+	}
+}
+
+// publishRecord writes the record if it has changed. Earlier releases find the virtual addresses only there. The
+// addresses of running services are always included, so that such a peer has them as soon as it joins. The caller
+// holds mu.
+func (a *announcer) publishRecord() {
+	record := a.record
+	value, _ := json.Marshal(record) // plain values
+	a.size = len(value)
+	if !a.cluster.mixed.Load() {
+		record.Held = slices.DeleteFunc(slices.Clone(record.Held), heldAddr.isExpiring)
+		value, _ = json.Marshal(record)
+	}
+	if !bytes.Equal(value, a.written) {
+		a.written = value
+		_ = a.cluster.records.Set(peerKey+a.cluster.self().String(), value, gossip.WhileMember())
+	}
 }
 
 // dropOldGateway deletes the offers that a previous run has left in the map, if this run has no offers.

@@ -3,6 +3,7 @@ package network
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -39,16 +40,19 @@ type Config struct {
 	// SaveState durably stores data, which replaces the data of earlier calls. The data holds the
 	// networks and their removals, this peer's offers, the backends and offers of other peers, and
 	// the expiry times of unused virtual addresses. If SaveState is nil, the networks last only as
-	// long as some peer is running, and the expiry times begin again after a restart. It is called
-	// with locks held, and must not call the Registry.
+	// long as some peer is running, and the expiry times begin again after a restart. Run calls
+	// SaveState, SaveArchive and DeleteArchive one at a time, and repeats a call that has failed. Changes
+	// take effect without waiting for them. They must not call the Registry.
 	SaveState func([]byte) error
-	// Archive has the data of all calls of SaveArchive in previous runs, in any order.
+	// Archive has the data of all calls of SaveArchive since the last call of DeleteArchive, in any order.
 	Archive [][]byte
-	// SaveArchive durably stores data in addition to the data of all earlier calls. The data lists
-	// networks that were removed long ago. If SaveArchive is nil, that list is part of the data for
-	// SaveState, which then grows by 20 bytes with each removal. It is called with locks held, and
-	// must not call the Registry.
+	// SaveArchive durably stores data in addition to the data of earlier calls. The data lists removed
+	// networks that the Registry cannot forget yet, for example because a peer runs release 0.6. If
+	// SaveArchive is nil, that list is part of the data for SaveState, and takes 20 bytes for each removal.
 	SaveArchive func([]byte) error
+	// DeleteArchive deletes the data of all calls of SaveArchive, which the Registry no longer needs. If
+	// it is nil, each run loads that data and forgets it again.
+	DeleteArchive func() error
 	// InUse returns the name of a member of a network on this peer, or "" if there is no such
 	// member. A network with members cannot be removed. If InUse is nil, every allocated address in
 	// the network's subnets counts as a member, except for the virtual addresses of services.
@@ -62,6 +66,10 @@ type Config struct {
 	// routes move to a standby gateway. Peers that have left the mesh are always suspect. Suspect
 	// may be nil. It must not block or call the Registry.
 	Suspect func(peer.Name) bool
+	// Forwards, if not nil, reports whether a peer's host still forwards packets although the peer's
+	// program is down. Its backends and routes then stay in use, whatever Suspect says, so that its
+	// restart disturbs no connection. Forwards must not block or call the Registry.
+	Forwards func(peer.Name) bool
 	// OnNetworks, if not nil, is called after the result of [Registry.List] has changed. It is
 	// called with locks held, and must not call the Registry. It may run concurrently with SaveState
 	// and SaveArchive.
@@ -91,18 +99,19 @@ type Config struct {
 type Registry struct {
 	// Each part has its own lock, and uses only parts that are listed before it. Locks are therefore
 	// taken from the bottom of this list to the top.
-	cluster   *cluster
-	stale     *staleFlag
-	store     *store
-	own       *announcer
-	roster    *roster
-	catalog   *catalog
-	creator   *creator
-	services  *services
-	evictor   *evictor
-	allocator *serviceAllocator
-	gateways  *gateways
-	failover  *failover
+	cluster    *cluster
+	stale      *staleFlag
+	store      *store
+	own        *announcer
+	roster     *roster
+	catalog    *catalog
+	replicator *replicator
+	creator    *creator
+	services   *services
+	evictor    *evictor
+	allocator  *serviceAllocator
+	gateways   *gateways
+	failover   *failover
 
 	log *slog.Logger
 }
@@ -120,9 +129,12 @@ func New(c Config) (*Registry, error) {
 	if err := stored.restoreArchive(c.Archive); err != nil {
 		return nil, fmt.Errorf("network: invalid Config.Archive: %w", err)
 	}
-	cluster := &cluster{bus: c.Bus, suspect: c.Suspect, synced: make(chan struct{})}
+	cluster := &cluster{bus: c.Bus, suspect: c.Suspect, forwards: c.Forwards, synced: make(chan struct{})}
 	if c.Suspect == nil {
 		cluster.suspect = func(peer.Name) bool { return false }
+	}
+	if c.Forwards == nil {
+		cluster.forwards = func(peer.Name) bool { return false }
 	}
 	if cluster.records, err = gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: mapChannel}); err != nil {
 		return nil, fmt.Errorf("network: %w", err)
@@ -139,15 +151,20 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	log := cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	universe, _ := netip.ParsePrefix(c.IPAM.Status().Range) // the allocator has formatted it
 	stale := &staleFlag{wake: make(chan struct{}, 1)}
-	store := &store{saveState: c.SaveState, saveArchive: c.SaveArchive, log: log, state: stored}
-	own := &announcer{cluster: cluster}
-	roster := &roster{cluster: cluster, store: store, stale: stale, ipam: c.IPAM, peers: map[peer.Name]peerState{}}
+	store := &store{
+		saveState: c.SaveState, saveArchive: c.SaveArchive, deleteArchive: c.DeleteArchive, log: log,
+		wake: make(chan struct{}, 1), state: stored, next: newWrite(),
+	}
+	own := &announcer{cluster: cluster, record: peerRecord{Run: rand.Text()[:8]}}
+	roster := &roster{cluster: cluster, store: store, stale: stale, ipam: c.IPAM, changed: make(chan struct{}, 1), peers: map[peer.Name]peerState{}}
 	catalog := &catalog{
 		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, onChange: c.OnNetworks, log: log,
 		holds: map[string]hold{}, changed: make(chan struct{}),
 	}
+	horizon := &horizon{cluster: cluster, store: store, catalog: catalog, ipam: c.IPAM}
+	replicator := &replicator{cluster: cluster, store: store, catalog: catalog, horizon: horizon, changed: newKeySet(), expected: newKeySet()}
 	creator := &creator{
-		cluster: cluster, catalog: catalog, roster: roster, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, log: log,
+		cluster: cluster, catalog: catalog, replicator: replicator, roster: roster, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, log: log,
 		creating: make(chan struct{}, 1),
 	}
 	leases := &leases{cluster: cluster, granted: map[serviceKey]lease{}}
@@ -168,7 +185,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	failover := &failover{cluster: cluster, gateways: gateways, probe: c.Probe, created: time.Now()}
 
 	for name, p := range stored.Peers {
-		roster.peers[name] = peerState{name: name, peerRecord: p, suspect: stored.Suspects[name]}
+		roster.peers[name] = peerState{name: name, peerRecord: p, unreachable: stored.Suspects[name], lost: stored.Suspects[name]}
 	}
 	catalog.apply(stored.networkTable())
 	own.publish(func(p *peerRecord) { p.Unenforced, p.Held, p.Routes = c.Unenforced, services.held, stored.Offers })
@@ -177,12 +194,14 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	rpc.Handle(cluster.calls, "create", creator.coordinate)
 	rpc.Handle(cluster.calls, "hold", creator.handleHold)
 	rpc.Handle(cluster.calls, "release", creator.handleRelease)
+	rpc.Handle(cluster.calls, "learn", creator.handleLearn)
+	rpc.Handle(cluster.calls, "vouch", creator.handleVouch)
 	rpc.Handle(cluster.calls, "ping", handlePing)
 	rpc.Handle(cluster.calls, "lease", leases.handleLease)
 	rpc.Handle(cluster.calls, "evict", evictor.handleEvict)
 	rpc.Handle(cluster.calls, "forget", services.handleForget)
 	c.IPAM.OnFull(evictor.evict)
-	return &Registry{cluster, stale, store, own, roster, catalog, creator, services, evictor, allocator, gateways, failover, log}
+	return &Registry{cluster, stale, store, own, roster, catalog, replicator, creator, services, evictor, allocator, gateways, failover, log}
 }
 
 // Run replicates the networks, services and routes, and handles the requests of other peers. It
@@ -198,6 +217,9 @@ func (r *Registry) Run(ctx context.Context) error {
 	wg.Go(func() { r.rebuild(ctx) })
 	wg.Go(func() { r.failover.run(ctx) })
 	wg.Go(func() { r.maintain(ctx) })
+	wg.Go(func() { r.saveRoster(ctx) })
+	wg.Go(func() { r.store.run(ctx) })
 	wg.Wait()
+	r.store.close()
 	return cmp.Or(errs[0], errs[1])
 }

@@ -3,11 +3,13 @@ package network
 import (
 	"encoding/json"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -23,11 +25,29 @@ const (
 
 // peerState is what this peer knows about another peer that takes part in services or routes.
 type peerState struct {
-	peerRecord   // the last record; its slices are never modified
-	name         peer.Name
-	announcing   bool // the record is still in the map
-	suspect      bool
-	suspectSince time.Time // zero if the suspicion dates from a previous run
+	peerRecord // the last record; its slices are never modified
+	name       peer.Name
+	announcing bool // the record is still in the map
+
+	unreachable      bool      // the peer's program has left the mesh, or Config.Suspect reports it
+	unreachableSince time.Time // zero if that dates from a previous run
+	forwarding       bool      // the peer is unreachable, but its host forwards packets
+	forwardedAt      time.Time // when Config.Forwards last said so
+	// lost is set when the peer has been suspect for longer than a restart takes. The next run learns only
+	// of such suspicions. It must not avoid a peer that was merely stopped a moment before this peer.
+	lost bool
+}
+
+// isSuspect reports whether the peer's backends and routes are to be avoided.
+func (p peerState) isSuspect() bool { return p.unreachable && !p.forwarding }
+
+// silence returns how long a suspect peer has been unreachable, and zero for any other peer. It is very long
+// if the suspicion dates from a previous run.
+func (p peerState) silence() time.Duration {
+	if !p.isSuspect() {
+		return 0
+	}
+	return time.Since(p.unreachableSince)
 }
 
 // roster keeps the records of the other peers, and decides which of those peers are suspect. It keeps the
@@ -37,6 +57,7 @@ type roster struct {
 	store   *store
 	stale   *staleFlag
 	ipam    *ipam.Allocator
+	changed chan struct{} // signals that the stored state has changed
 
 	mu    sync.Mutex
 	peers map[peer.Name]peerState
@@ -59,7 +80,14 @@ func (r *roster) all() []peerState {
 // put adds or replaces a peer. The caller holds mu.
 func (r *roster) put(p peerState) {
 	r.peers[p.name] = p
-	r.store.update(func(s *state) bool { s.putPeer(p); return true })
+	r.store.update(func(s *state) bool {
+		if s.Suspects[p.name] == p.lost && reflect.DeepEqual(s.Peers[p.name], p.peerRecord) {
+			return false
+		}
+		s.putPeer(p)
+		chans.Wake(r.changed)
+		return true
+	})
 	r.stale.set()
 }
 
@@ -67,31 +95,20 @@ func (r *roster) put(p peerState) {
 func (r *roster) drop(name peer.Name) {
 	delete(r.peers, name)
 	r.store.update(func(s *state) bool { delete(s.Peers, name); delete(s.Suspects, name); return true })
+	chans.Wake(r.changed)
 	r.stale.set()
 }
 
-// notePeer handles a change of another peer's record, and returns the backends in the new record.
-func (r *roster) notePeer(e gossip.MapEvent) []Backend {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.notePeerLocked(e)
-}
-
-// noteAll is like notePeer for all records in the map. It takes the lock before it reads the map, so that
-// it cannot overwrite a newer record from a concurrent call of notePeer.
-func (r *roster) noteAll() (backends []Backend) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for key, value := range r.cluster.records.Prefix(peerKey) {
-		backends = append(backends, r.notePeerLocked(gossip.MapEvent{Key: key, Value: value})...)
+// refresh reads the record of another peer from the map, and returns its backends. It takes the lock before it
+// reads the map, so that it cannot overwrite a newer record from a concurrent call.
+func (r *roster) refresh(name peer.Name) []Backend {
+	if name == r.cluster.self() {
+		return nil
 	}
-	return backends
-}
-
-func (r *roster) notePeerLocked(e gossip.MapEvent) []Backend {
-	var record peerRecord
-	name, err := peer.Parse(strings.TrimPrefix(e.Key, peerKey))
-	if err != nil || name == r.cluster.self() || !e.Deleted && json.Unmarshal(e.Value, &record) != nil {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	record, exists, err := r.cluster.readRecord(name)
+	if err != nil {
 		return nil
 	}
 	switch p, known := r.peers[name]; {
@@ -99,7 +116,7 @@ func (r *roster) notePeerLocked(e gossip.MapEvent) []Backend {
 		p.name, p.peerRecord, p.announcing = name, record.valid(), true
 		r.put(p)
 		return p.Backends
-	case known && e.Deleted:
+	case known && !exists:
 		p.announcing = false
 		r.put(p)
 	case known:
@@ -128,19 +145,38 @@ func (r *roster) findSuspects(starting bool) (poll bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.peers {
-		poll = poll || starting || len(p.Backends)+len(p.Routes) > 0
-		if (p.suspect || !starting) && p.suspect != (!p.announcing || r.cluster.suspect(p.name)) {
-			p.suspect, p.suspectSince = !p.suspect, time.Now()
-			r.put(p)
+		next := r.assess(p, starting)
+		r.peers[p.name] = next
+		if next.unreachable != p.unreachable || next.forwarding != p.forwarding || next.lost != p.lost {
+			r.put(next)
 		}
+		poll = poll || starting || len(p.Backends)+len(p.Routes) > 0
 	}
 	return poll
+}
+
+// assess returns the state of a peer with its current reachability.
+func (r *roster) assess(p peerState, starting bool) peerState {
+	// Forwards turns false when Suspect does, so in the opposite order a returning peer could seem dead.
+	forwards := r.cluster.forwards(p.name)
+	suspect := r.cluster.suspect(p.name)
+	if unreachable := suspect || !p.announcing; unreachable != p.unreachable && (p.unreachable || !starting) {
+		p.unreachable, p.unreachableSince = unreachable, time.Now()
+	}
+	if forwards {
+		p.forwardedAt = time.Now()
+	}
+	// The path to a restarted peer works before its record has arrived.
+	returning := p.forwarding && !suspect && time.Since(p.forwardedAt) < startGrace
+	p.forwarding = p.unreachable && (forwards || returning)
+	p.lost = p.silence() >= bypassDelay
+	return p
 }
 
 // forgetDeparted drops the records of peers that have left and own no addresses any more. That turns a
 // suspicion into a fact, because other peers may now allocate the addresses of their backends.
 func (r *roster) forgetDeparted() {
-	if !slices.ContainsFunc(r.all(), func(p peerState) bool { return p.suspect }) {
+	if !slices.ContainsFunc(r.all(), func(p peerState) bool { return p.unreachable }) {
 		return
 	}
 	r.mu.Lock()

@@ -109,6 +109,21 @@ func TestGatewayRestarts(t *testing.T) {
 	})
 }
 
+// TestGatewayRestartsQuickly has the gateway return just after it has missed the standby's last call.
+func TestGatewayRestartsQuickly(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		for down := 100 * time.Millisecond; down <= 130*time.Millisecond; down += 10 * time.Millisecond {
+			active.stop()
+			c.relayed.Store(active.name, true)
+			time.Sleep(down)
+			c.start(active, true)
+			time.Sleep(50 * time.Millisecond)
+			c.relayed.Clear()
+			requireVia(t, 10*time.Second, active.via(), active, standby, client)
+		}
+	})
+}
+
 func TestRouteOutlivesItsGateways(t *testing.T) {
 	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
 		active.stop()

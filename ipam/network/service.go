@@ -170,7 +170,7 @@ func buildServices(peers []peerState, networks *networkTable, old serviceTable) 
 			s, rank := of(b.key()), rankReady
 			if b.NotReady {
 				rank = rankNotReady
-			} else if p.suspect {
+			} else if p.isSuspect() {
 				rank = rankSuspect
 			}
 			s.backends[rank] = append(s.backends[rank], b.Addr.Addr())

@@ -65,7 +65,7 @@ func (a *serviceAllocator) obtain(ctx context.Context, k serviceKey) (netip.Addr
 		if !covers(a.universe, k.subnet) {
 			return netip.Addr{}, fmt.Errorf("%w: the address range is %s", ipam.ErrOutOfRange, a.universe)
 		}
-		if err := cmp.Or(a.cluster.waitSync(ctx), a.ipam.Prime(ctx)); err != nil {
+		if err := cmp.Or(a.cluster.waitSync(ctx), awaitRing(ctx, a.ipam)); err != nil {
 			return netip.Addr{}, err
 		}
 		if !retiring {
@@ -74,7 +74,7 @@ func (a *serviceAllocator) obtain(ctx context.Context, k serviceKey) (netip.Addr
 			}
 			// The wait for the lease is limited, because a second address does less harm than a failed call.
 			if release, granted := a.leases.acquire(ctx, k); granted || time.Now().After(patience) {
-				if err := a.allocate(ctx, k); err != nil {
+				if err := a.allocate(ctx, k, release); err != nil {
 					release()
 					return netip.Addr{}, err
 				}
@@ -101,8 +101,9 @@ func (a *serviceAllocator) obtainMissing(ctx context.Context, backends []Backend
 	}
 }
 
-// allocate gets an address for a service, unless another peer announces an address first.
-func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey) error {
+// allocate gets an address for a service, unless another peer announces an address first. release ends
+// the lease for the service.
+func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey, release func()) error {
 	h := heldAddr{Service: k.name, Addr: k.subnet}
 	if n, _ := a.catalog.table.Load().containing(k.subnet.Addr()); n.Subnet == k.subnet {
 		h.Network = n.ID
@@ -111,16 +112,17 @@ func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey) error {
 	within := cmp.Or(a.ranges[k.subnet], k.subnet)
 	a.mu.Unlock()
 	ring, denials := a.ipam.Status().Entries, 0
+	silent := map[peer.Name]bool{} // the owners that have not granted a claim in time
 	for addr := range a.addrsToClaim(k, within, ring) {
 		if a.services.update().isHeld(k) {
 			return nil
 		}
-		if h.Addr = netip.PrefixFrom(addr, k.subnet.Bits()); !a.mayClaim(h, ring) {
+		h.Addr = netip.PrefixFrom(addr, k.subnet.Bits())
+		owner := ownerOf(ring, addr)
+		if !a.suits(h) || !a.cluster.responds(owner) || silent[owner] {
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, holdTimeout)
-		err := a.ipam.Claim(limited, h.owner(), h.Addr)
-		cancel()
+		err := a.claim(ctx, h, owner, release)
 		if err == nil {
 			a.noteAllocated(h)
 			return nil
@@ -128,6 +130,7 @@ func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey) error {
 		if conflict, ok := errors.AsType[*ipam.ConflictError](err); ok && conflict.Owner != "" {
 			continue // a local owner has the address
 		}
+		silent[owner] = errors.Is(err, context.DeadlineExceeded)
 		if !errors.Is(err, ipam.ErrConflict) && !errors.Is(err, context.DeadlineExceeded) || backoff.Sleep(ctx, claimPause) != nil {
 			return err
 		}
@@ -139,6 +142,20 @@ func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey) error {
 		return nil
 	}
 	return a.allocateAny(ctx, h, within)
+}
+
+// claim claims an address in the range of a peer. A claim in this peer's own range may have to wait for the
+// local disk. Other peers must not wait that long, so it releases the lease after holdTimeout.
+func (a *serviceAllocator) claim(ctx context.Context, h heldAddr, owner peer.Name, release func()) error {
+	timeout := holdTimeout
+	if owner == a.cluster.self() {
+		timeout = leaseLife
+		timer := time.AfterFunc(holdTimeout, release)
+		defer timer.Stop()
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return a.ipam.Claim(ctx, h.owner(), h.Addr)
 }
 
 // addrsToClaim yields the addresses to try for a service, best first. An address from another peer's range
@@ -220,15 +237,20 @@ func (a *serviceAllocator) noteAllocated(h heldAddr) {
 	a.services.add(h)
 }
 
-// mayClaim reports whether an address suits its service, and whether the peer that must grant it can.
-func (a *serviceAllocator) mayClaim(h heldAddr, ring []ipam.Entry) bool {
+// suits reports whether an address suits its service.
+func (a *serviceAllocator) suits(h heldAddr) bool {
 	addr := h.Addr.Addr()
 	n, _ := a.catalog.table.Load().containing(addr)
 	other := a.services.table().byAddr[addr]
 	isHost := h.Addr.Contains(addr.Prev()) && h.Addr.Contains(addr.Next()) // neither the first address nor the last
-	if !isHost || n.ID != h.Network || other != nil && keyOf(other.Name, other.Subnet) != h.key() {
-		return false
-	}
+	return isHost && n.ID == h.Network && (other == nil || keyOf(other.Name, other.Subnet) == h.key())
+}
+
+// ownerOf returns the peer that owns an address, or zero.
+func ownerOf(ring []ipam.Entry, addr netip.Addr) peer.Name {
 	i := sort.Search(len(ring), func(i int) bool { _, end := span(ring[i]); return number(addr) < end })
-	return i < len(ring) && a.cluster.responds(ring[i].Peer)
+	if i == len(ring) {
+		return 0
+	}
+	return ring[i].Peer
 }

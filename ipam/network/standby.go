@@ -19,8 +19,9 @@ const (
 	// confirmTime is how long the active gateway has to respond via other peers after the direct path to it
 	// has failed. Detecting that failure takes up to 0.65 s, and a failover should take less than a second.
 	confirmTime = 150 * time.Millisecond
-	// restartGrace is how long a standby waits for a gateway whose daemon has closed its connections. A
-	// takeover breaks masqueraded connections, whereas they survive a restart of the daemon.
+	// restartGrace is how long a standby waits for a gateway whose daemon has closed its connections, unless
+	// Config.Forwards extends the wait. A takeover breaks masqueraded connections, whereas they survive a
+	// restart of the daemon.
 	restartGrace = 2 * time.Second
 	// maxWitnesses is the number of other peers that a standby calls to rule out that it is cut off itself.
 	maxWitnesses = 3
@@ -85,12 +86,17 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 		// an isolated peer soon has no other members either.
 		witnesses := f.witnesses(gateway)
 		needsWitness = needsWitness || len(witnesses) > 0
+		before, wasMember := f.cluster.bus.Member(gateway)
 		alive, connected := f.confirm(ctx, gateway, witnesses)
+		// A daemon can restart within confirmTime. It is then a member again, although it has missed the calls.
+		after, isMember := f.cluster.bus.Member(gateway)
+		restarting := !wasMember || !isMember || after.UID != before.UID || f.cluster.isRestarting(gateway)
 		switch {
 		case alive || ctx.Err() != nil:
+		case f.cluster.forwards(gateway) || f.gateways.roster.get(gateway).forwarding: // the roster also covers its return
 		case needsWitness && !connected:
 			notBefore = time.Now().Add(startGrace) // when the network is back, the gateway may be the last to respond
-		case !f.cluster.isMember(gateway) && time.Since(lastSeen) < restartGrace:
+		case restarting && time.Since(lastSeen) < restartGrace:
 			notBefore = lastSeen.Add(restartGrace)
 		case time.Now().After(notBefore):
 			f.gateways.claimRoutes(gateway)

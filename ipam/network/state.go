@@ -2,48 +2,72 @@ package network
 
 import (
 	"encoding/json"
-	"fmt"
-	"log/slog"
-	"maps"
 	"slices"
-	"sync"
+	"time"
 
 	"github.com/overweave/overweave/mesh/peer"
 )
 
+// maxMissed bounds state.Missed. A coordinator creates one network at a time, so each partition or crash adds one ID.
+const maxMissed = 32
+
+// An entry is a network with the data that peers need to forget its removal later.
+type entry struct {
+	Network
+	Serial serial `json:"serial,omitzero"`
+	// Pending means that the network awaits its serial, because it was created without a majority or by an
+	// earlier release. Release 0.6 and earlier drop both fields.
+	Pending bool `json:"pending,omitempty"`
+}
+
+func (e entry) isLegacy() bool { return !e.Serial.isValid() && !e.Pending }
+
 // state holds the records that a peer stores. No network ID is in both Networks and Removed.
 type state struct {
-	Networks map[string]Network `json:"networks,omitempty"`
-	Removed  removals           `json:"removed,omitzero"`
+	Networks map[string]entry `json:"networks,omitempty"`
+	Removed  removals         `json:"removed,omitzero"`
+	Mark     mark             `json:"mark,omitzero"`
+	Horizon  serial           `json:"horizon,omitzero"` // this peer has known all networks up to this serial
+	Progress progress         `json:"progress,omitzero"`
+	// Missed lists the IDs of the creations whose holds have expired here, oldest first. Such a network may exist,
+	// so the horizon does not apply to it. No ID is also in Networks or Removed.
+	Missed []string `json:"missed,omitempty"`
 	// Peers holds the last record of each other peer that takes part in services or routes. It lets this peer
 	// keep their backends and gateways if it restarts while their daemons are down.
 	Peers    map[peer.Name]peerRecord `json:"peers,omitempty"`
-	Suspects map[peer.Name]bool       `json:"suspects,omitempty"`
+	Suspects map[peer.Name]bool       `json:"suspects,omitempty"` // see peerState.lost
 	Offers   []offerRecord            `json:"offers,omitempty"`   // of this peer
 	Expiring []heldAddr               `json:"expiring,omitempty"` // this peer's virtual addresses without backends
+
+	isNew bool // no state was stored, and Progress.Quiet has not been taken from another peer yet
 }
 
 func newState() state {
-	return state{Networks: map[string]Network{}, Peers: map[peer.Name]peerRecord{}, Suspects: map[peer.Name]bool{}}
+	return state{Networks: map[string]entry{}, Peers: map[peer.Name]peerRecord{}, Suspects: map[peer.Name]bool{}}
 }
 
 func decodeState(data []byte) (state, error) {
 	s, stored := newState(), state{}
 	if len(data) == 0 {
+		s.isNew = true
 		return s, nil
 	}
 	if err := json.Unmarshal(data, &stored); err != nil {
 		return s, err
 	}
-	s.Removed = stored.Removed
+	s.Removed, s.Mark = stored.Removed, stored.Mark
+	s.Horizon, s.Progress = serial{}.latest(stored.Horizon), stored.Progress.valid()
 	for _, n := range stored.Networks {
 		if err := n.check(); err != nil {
 			return s, err
 		}
-		s.merge(news{created: []Network{n}})
+		s.merge(news{created: []entry{n}})
+	}
+	for _, id := range stored.Missed {
+		s.noteMissed(id)
 	}
 	for name, p := range stored.Peers {
-		s.putPeer(peerState{name: name, peerRecord: p.valid(), suspect: stored.Suspects[name]})
+		s.putPeer(peerState{name: name, peerRecord: p.valid(), lost: stored.Suspects[name]})
 	}
 	s.Offers, s.Expiring = validOffers(stored.Offers), append(s.Expiring, stored.Expiring...)
 	return s, nil
@@ -51,7 +75,7 @@ func decodeState(data []byte) (state, error) {
 
 // news are creations and removals of networks, which the state may know already.
 type news struct {
-	created []Network
+	created []entry
 	removed []string // IDs
 }
 
@@ -61,80 +85,79 @@ func (s *state) merge(n news) (changed bool) {
 		changed = s.Removed.add(id) || changed
 		delete(s.Networks, id)
 	}
-	for _, created := range n.created {
-		if _, known := s.Networks[created.ID]; !known && !s.Removed.all[created.ID] {
-			s.Networks[created.ID], changed = created, true
+	for _, e := range n.created {
+		if s.Removed.all[e.ID] {
+			continue
 		}
+		s.Progress.Latest = s.Progress.Latest.latest(e.Serial)
+		old, known := s.Networks[e.ID]
+		switch {
+		case !known:
+			s.Networks[e.ID], changed = e, true
+		case !s.isNumbered(old) && s.isNumbered(e):
+			s.Networks[e.ID], changed = entry{Network: old.Network, Serial: e.Serial}, true
+		}
+	}
+	s.Missed = slices.DeleteFunc(s.Missed, s.hasOutcome)
+	return changed
+}
+
+// hasOutcome reports whether a network exists or has been removed.
+func (s *state) hasOutcome(id string) bool {
+	_, exists := s.Networks[id]
+	return exists || s.Removed.all[id]
+}
+
+// noteMissed adds an ID to s.Missed, and reports whether s has changed.
+func (s *state) noteMissed(id string) bool {
+	if !idPattern.MatchString(id) || s.hasOutcome(id) || slices.Contains(s.Missed, id) {
+		return false
+	}
+	s.Missed = append(s.Missed, id)
+	s.Missed = s.Missed[max(len(s.Missed)-maxMissed, 0):]
+	return true
+}
+
+// isNumbered reports whether a network has a serial of the current series.
+func (s *state) isNumbered(e entry) bool { return s.Progress.Latest.covers(e.Serial) }
+
+// unnumbered returns the IDs of the networks that need a serial.
+func (s *state) unnumbered() map[string]bool {
+	ids := map[string]bool{}
+	for id, e := range s.Networks {
+		if !s.isNumbered(e) {
+			ids[id] = true
+		}
+	}
+	return ids
+}
+
+func (s *state) isQuiet() bool { return s.Progress.Quiet >= quietHours }
+
+// advance moves the horizon, and forgets the removals that are no longer needed. It reports whether s has changed.
+func (s *state) advance(to serial, now time.Time) (changed bool) {
+	old := s.Horizon
+	s.Horizon = old.latest(to)
+	changed = s.Horizon != old
+	if s.isQuiet() {
+		changed = s.forgetRemovals(now) || changed
 	}
 	return changed
 }
 
 func (s *state) networkTable() *networkTable {
-	return newNetworkTable(slices.SortedFunc(maps.Values(s.Networks), byName))
+	list := slices.Grow([]Network(nil), len(s.Networks))
+	for _, e := range s.Networks {
+		list = append(list, e.Network)
+	}
+	slices.SortFunc(list, byName)
+	return newNetworkTable(list)
 }
 
 func (s *state) putPeer(p peerState) {
 	s.Peers[p.name] = p.peerRecord
-	if delete(s.Suspects, p.name); p.suspect {
+	delete(s.Suspects, p.name)
+	if p.lost {
 		s.Suspects[p.name] = true
 	}
-}
-
-// store collects the changes that the other parts make to the state, and writes them to the disk on request.
-type store struct {
-	saveState, saveArchive func([]byte) error // from Config
-	log                    *slog.Logger
-
-	mu      sync.Mutex
-	state   state
-	unsaved bool // state has changes that saveState has not stored
-}
-
-// update calls edit, which reports whether it has changed the state. It does not write to the disk.
-func (s *store) update(edit func(*state) (changed bool)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.unsaved = edit(&s.state) || s.unsaved
-}
-
-// setExpiring replaces the list of this peer's virtual addresses without backends.
-func (s *store) setExpiring(list []heldAddr) {
-	s.update(func(st *state) (changed bool) {
-		changed, st.Expiring = !slices.Equal(list, st.Expiring), list
-		return changed
-	})
-}
-
-// isRemoved reports whether the network with an ID has been removed.
-func (s *store) isRemoved(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.state.Removed.all[id]
-}
-
-// networkIDs returns the IDs of all networks, including the removed networks.
-func (s *store) networkIDs() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.AppendSeq(slices.Collect(maps.Keys(s.state.Networks)), maps.Keys(s.state.Removed.all))
-}
-
-// save stores the state if it has unsaved changes.
-func (s *store) save() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.unsaved || s.saveState == nil {
-		return nil
-	}
-	if s.saveArchive != nil {
-		if err := s.state.Removed.archive(s.saveArchive); err != nil { // the state keeps them until the next attempt
-			s.log.Warn("removed networks not archived", "err", err)
-		}
-	}
-	data, _ := json.Marshal(s.state) // plain values
-	if err := s.saveState(data); err != nil {
-		return fmt.Errorf("store the networks: %w", err)
-	}
-	s.unsaved = false
-	return nil
 }

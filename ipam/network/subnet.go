@@ -23,8 +23,9 @@ const (
 )
 
 // propose returns the requested network with its subnets, which overlap no known network. from is
-// the requesting peer. timedOut reports that a peer has not responded to an earlier proposal.
-func (c *creator) propose(from peer.Name, request createRequest, avoid []netip.Prefix, timedOut bool) (n Network, err error) {
+// the requesting peer. avoid lists the subnets of earlier proposals, and silent those of their owners that
+// have not confirmed them.
+func (c *creator) propose(from peer.Name, request createRequest, avoid []netip.Prefix, silent []peer.Name) (n Network, err error) {
 	n, existing, ring := request.Want, c.catalog.table.Load().list, c.ipam.Status()
 	all, _ := netip.ParsePrefix(ring.Range) // the allocator has formatted it
 	standard := c.ipam.DefaultSubnet()
@@ -43,14 +44,11 @@ func (c *creator) propose(from peer.Name, request createRequest, avoid []netip.P
 	if !n.Subnet.IsValid() {
 		capable := map[peer.Name]bool{}
 		for _, p := range ring.Peers {
-			capable[p.Peer] = c.cluster.hasRecord(p.Peer)
+			capable[p.Peer] = p.Peer == from || c.cluster.hasRecord(p.Peer)
 		}
-		unused := func(e ipam.Entry) bool { return capable[e.Peer] && e.Free == e.Size }
-		// The requester is about to allocate from the subnet, so its own ranges come first. After a
-		// timeout it avoids subnets with several owners, because one of those owners may not be responding.
-		own := func(p peer.Name) bool { return p == from }
-		if n.Subnet = chooseSubnet(ring.Entries, ring.Seeds, own, func(e ipam.Entry) bool { return !timedOut && unused(e) }, standard, avoid); !n.Subnet.IsValid() {
-			n.Subnet = chooseSubnet(ring.Entries, ring.Seeds, func(p peer.Name) bool { return capable[p] }, unused, standard, avoid)
+		n.Subnet = placeSubnet(ring, from, func(p peer.Name) bool { return capable[p] && !slices.Contains(silent, p) }, standard, avoid)
+		if !n.Subnet.IsValid() && len(silent) > 0 {
+			n.Subnet = placeSubnet(ring, from, func(p peer.Name) bool { return capable[p] }, standard, avoid)
 		}
 	}
 	if !n.Subnet.IsValid() {
@@ -95,16 +93,91 @@ func fromNumber(n uint64) netip.Addr {
 	return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(n))))
 }
 
+// placeSubnet returns a subnet of standard whose owners are all usable, or zero.
+//
+// A new network adds several tokens to the ring, and they outlive the network. The first choice is therefore
+// the subnet of a removed network, whoever owns it now. The second choice lies in the ranges of the requester,
+// which is about to allocate from the subnet.
+func placeSubnet(ring ipam.Status, requester peer.Name, usable func(peer.Name) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
+	own := func(p peer.Name) bool { return p == requester && usable(p) }
+	unused := func(e ipam.Entry) bool { return usable(e.Peer) && e.Free == e.Size }
+	for _, avoid := range [][]netip.Prefix{append(popularSubnets(standard), avoid...), avoid} {
+		if p := vacatedSubnet(ring.Entries, requester, unused, standard, avoid); p.IsValid() {
+			return p
+		}
+		for _, eligible := range []func(peer.Name) bool{own, usable} {
+			if p := chooseSubnet(ring.Entries, ring.Seeds, eligible, unused, standard, avoid); p.IsValid() {
+				return p
+			}
+		}
+	}
+	return netip.Prefix{}
+}
+
+// popularSubnets returns the lower half of each /16 in standard. People choose subnets there, such as
+// 10.32.1.0/24, and expect to get them again after they have removed their networks.
+func popularSubnets(standard netip.Prefix) (halves []netip.Prefix) {
+	if standard.Bits() > 16 {
+		return nil
+	}
+	for i := range uint64(1) << (16 - standard.Bits()) {
+		halves = append(halves, netip.PrefixFrom(fromNumber(number(standard.Addr())+i<<16), 17))
+	}
+	return halves
+}
+
+// chosenBits returns the prefix length of the subnets that are chosen in standard. ok is false if standard is
+// too small.
+func chosenBits(standard netip.Prefix) (bits int, ok bool) {
+	bits = min(max(subnetBits, standard.Bits()+shareBits), maxSubnetBits)
+	return bits, bits > standard.Bits()
+}
+
+// vacatedSubnet returns an unused subnet of standard that has tokens at both ends already, or zero. It prefers a
+// subnet in which the requester has a range, and then a high subnet.
+func vacatedSubnet(ring []ipam.Entry, requester peer.Name, unused func(ipam.Entry) bool, standard netip.Prefix, avoid []netip.Prefix) (best netip.Prefix) {
+	bits, ok := chosenBits(standard)
+	if !ok {
+		return netip.Prefix{}
+	}
+	size := uint64(1) << (32 - bits)
+	var covered uint64 // the unused addresses from the current range up to the end of its subnet
+	var hasOwn bool
+	for _, e := range slices.Backward(ring) {
+		start, end := span(e)
+		if end%size == 0 {
+			covered, hasOwn = 0, false
+		}
+		if !unused(e) || start/size != (end-1)/size {
+			covered = 0
+			continue
+		}
+		covered += e.Size
+		hasOwn = hasOwn || e.Peer == requester
+		if covered < size || best.IsValid() && !hasOwn {
+			continue
+		}
+		p := netip.PrefixFrom(fromNumber(start), bits)
+		if !covers(standard, p) || slices.ContainsFunc(avoid, p.Overlaps) {
+			continue
+		}
+		if hasOwn {
+			return p
+		}
+		best = p
+	}
+	return best
+}
+
 // chooseSubnet returns a subnet of standard in the ranges of an eligible peer, or zero. It searches
 // downwards from the position that [startingPoint] derives from the ring's seeds, and wraps around.
 // The networks of one peer are therefore adjacent, and separate clusters rarely choose the same subnet.
 //
-// The subnet of a removed network stays divided among several peers, and ranges are never joined again.
-// To keep the ring from growing with every new network, such a subnet is chosen too if all of its ranges
-// are unused. It counts as a part of the large range below it, from which it was once carved.
+// A subnet that is divided into several ranges is chosen too if all of them are unused. It counts as a part
+// of the large range below it, from which it was once carved.
 func chooseSubnet(ring []ipam.Entry, seeds []peer.Name, eligible func(peer.Name) bool, unused func(ipam.Entry) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
-	bits := max(subnetBits, standard.Bits()+shareBits)
-	if bits = min(bits, maxSubnetBits); bits <= standard.Bits() || len(ring) == 0 {
+	bits, ok := chosenBits(standard)
+	if !ok || len(ring) == 0 {
 		return netip.Prefix{}
 	}
 	size, first := uint64(1)<<(32-bits), number(standard.Addr())

@@ -57,6 +57,9 @@ func (a Addr) Uint64() uint64 {
 	return a.lo
 }
 
+// Float64 returns a as a number, rounded.
+func (a Addr) Float64() float64 { return math.Ldexp(float64(a.hi), 64) + float64(a.lo) }
+
 // Less reports whether a is smaller than b.
 func (a Addr) Less(b Addr) bool { return a.hi < b.hi || a.hi == b.hi && a.lo < b.lo }
 

@@ -105,6 +105,9 @@ func (m *Merger) RecordSupport(from peer.Name, hasRing, merges bool) {
 	}
 }
 
+// ForgetSupport drops the announcement of a peer that has left the cluster.
+func (m *Merger) ForgetSupport(p peer.Name) { delete(m.supporting, p) }
+
 // Supports reports whether a peer has announced that it supports switching.
 func (m *Merger) Supports(p peer.Name) bool { _, ok := m.supporting[p]; return ok }
 

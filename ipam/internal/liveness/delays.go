@@ -82,13 +82,13 @@ func (t *Tracker) LearnDelays(self, from peer.Name, received map[peer.Name]time.
 	return fx
 }
 
-// ForgetDelays drops the delays of peers that are neither reachable nor owners.
+// ForgetDelays drops the delays of peers that are unreachable, and neither owners nor voters.
 func (t *Tracker) ForgetDelays(v View) (fx Effects) {
 	owners := v.Ring.Owners()
 	var gone []peer.Name
 	for p := range t.delays {
 		_, owns := slices.BinarySearch(owners, p)
-		if _, absent := t.absent[p]; !owns && !absent && !v.Members.Reachable(p) {
+		if _, absent := t.absent[p]; !owns && !absent && !v.Members.Reachable(p) && !slices.Contains(v.Voters, p) {
 			gone = append(gone, p)
 		}
 	}

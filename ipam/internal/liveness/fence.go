@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/mesh/peer"
@@ -18,6 +19,8 @@ const (
 	// cut off, and uses its ranges again. Otherwise the survivors of a cluster that has lost most
 	// of its peers could never allocate another address.
 	FenceAbandoned
+	// LeaseRenewed means that a majority has confirmed the ring of a peer that was not fenced.
+	LeaseRenewed
 )
 
 // SetCutOff marks the peer as cut off. It is called at startup if the previous run was cut off.
@@ -34,17 +37,25 @@ func (t *Tracker) Unfence(now time.Time) {
 	t.contact, t.stored = now, now
 }
 
+// AwaitsConfirmation reports whether this peer is collecting confirmations of its ring.
+func (t *Tracker) AwaitsConfirmation() bool { return t.confirmed != nil }
+
 // Confirm records that we have merged the current ring of p. The ring does not count as a
 // confirmation if reclaimsUs is set, which means that p has proposed or promised to reclaim our
 // ranges. That reclaim may still be committed, or may have been committed without p's knowledge.
 func (t *Tracker) Confirm(p peer.Name, reclaimsUs bool, now time.Time) {
-	if !t.fenced {
+	if !t.AwaitsConfirmation() {
 		return
 	}
-	if delete(t.confirmed, p); !reclaimsUs {
+	delete(t.confirmed, p)
+	if !reclaimsUs {
 		t.confirmed[p] = now
 	}
 }
+
+// ForgetConfirmations discards the confirmations so far. They apply only to the roster and to the ranges
+// that we had when they arrived.
+func (t *Tracker) ForgetConfirmations() { clear(t.confirmed) }
 
 // CheckFence lifts the fence if a majority, including this peer, has recently confirmed the ring,
 // or if no majority has been reachable for the settle time. While the fence holds, ask lists the
@@ -52,7 +63,7 @@ func (t *Tracker) Confirm(p peer.Name, reclaimsUs bool, now time.Time) {
 func (t *Tracker) CheckFence(v View, now time.Time) (result FenceResult, ask []peer.Name) {
 	switch {
 	case !t.fenced:
-		return FenceHolds, nil
+		return t.renewEarly(v, now)
 	case !t.HasMajority() && now.Sub(t.isolated) >= t.settle:
 		t.fenced, t.cutOff, t.confirmed = false, true, nil
 		return FenceAbandoned, nil
@@ -63,13 +74,33 @@ func (t *Tracker) CheckFence(v View, now time.Time) (result FenceResult, ask []p
 	if !t.MajorityFor(confirmAfter, now) {
 		return FenceHolds, nil
 	}
+	return t.countConfirmations(v, FenceConfirmed, now)
+}
+
+// renewEarly renews a lease that is half over by confirmations, without waiting for the settle time. If hosts
+// join or restart more often than that, they would otherwise pass on one last contact until it has expired.
+func (t *Tracker) renewEarly(v View, now time.Time) (result FenceResult, ask []peer.Name) {
+	if t.steady || t.cutOff || !t.HasMajority() || len(v.Voters) == 0 || now.Sub(t.contact) < t.lease(v)/2 {
+		t.confirmed = nil
+		return FenceHolds, nil
+	}
+	if t.confirmed == nil {
+		t.confirmed = make(map[peer.Name]time.Time)
+	}
+	return t.countConfirmations(v, LeaseRenewed, now)
+}
+
+// countConfirmations renews the lease and returns success if a majority has confirmed the ring. Otherwise
+// it returns the peers to ask.
+func (t *Tracker) countConfirmations(v View, success FenceResult, now time.Time) (result FenceResult, ask []peer.Name) {
 	recent := func(p peer.Name) bool { return v.Reachable(p) && now.Sub(t.confirmed[p]) < t.settle/2 }
-	if v.Majority(func(p peer.Name) bool { return p == v.Self || recent(p) }) {
+	if !v.Unsettled && v.Majority(func(p peer.Name) bool { return p == v.Self || recent(p) }) {
 		t.Unfence(now)
-		return FenceConfirmed, nil
+		t.steady = t.steady || len(v.Voters) > 0 // we know the current roster
+		return success, nil
 	}
 	for _, p := range v.Members.Names() {
-		if p != v.Self && !recent(p) {
+		if p != v.Self && !recent(p) && (len(v.Voters) == 0 || slices.Contains(v.Voters, p)) {
 			ask = append(ask, p)
 		}
 	}

@@ -1,6 +1,6 @@
 // Package liveness tracks how long each owner of address space has been unreachable, and whether
-// the local peer has itself lost contact with a majority. Package reclaim defines the terms, and
-// explains how the two packages prevent duplicate addresses.
+// the local peer has itself lost contact with a majority. Package reclaim defines the terms, and it
+// and package roster explain how they prevent duplicate addresses.
 //
 // The package is a failure detector combined with a lease. Other peers may reclaim the ranges of a
 // peer that they have not reached for the whole reclaim delay. Each peer therefore holds its ranges
@@ -9,7 +9,8 @@
 // states:
 //
 //   - In contact. The lease is valid, so no other peer can have reclaimed the ranges.
-//   - Cut off. The lease has expired. The peer still allocates addresses, but grants no ranges.
+//   - Cut off. The lease has expired. The peer still allocates addresses and grants ranges, and the
+//     recipients become cut off too.
 //   - Fenced. The peer was cut off and has reached a majority again, or its lease expired while it
 //     was stopped or suspended. It does not use its ranges until a majority has sent it their
 //     rings, which would show a reclaim. It is then in contact again. If no majority is reachable
@@ -21,6 +22,7 @@ package liveness
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/mesh/peer"
@@ -29,12 +31,15 @@ import (
 const (
 	// maxSettle is the upper limit of [Tracker.Settle].
 	maxSettle = 10 * time.Minute
-	// maxPause is the longest expected gap between two observations. A longer gap means that the
+	// MaxPause is the longest expected gap between two observations. A longer gap means that the
 	// machine was suspended, so the earlier observations are discarded.
-	maxPause = 20 * time.Second
+	MaxPause = 20 * time.Second
 	// confirmAfter is how long a majority must be reachable before a fenced peer asks it for its rings.
 	// It is just below the allocator's tick of 5 s, so that the jitter of timers does not cost another tick.
 	confirmAfter = 4500 * time.Millisecond
+	// minStall is the lower limit of the time after which a ballot counts as stalled. It leaves time for
+	// several proposers to take their turns.
+	minStall = time.Minute
 )
 
 // A Tracker records which owners are unreachable, and the state of the local peer's lease. A
@@ -48,14 +53,18 @@ type Tracker struct {
 	absent   map[peer.Name]time.Time // when each unreachable owner was first found unreachable
 
 	majority time.Time // since when a majority has been reachable; zero if there is no majority
-	steady   bool      // a majority has been reachable for settle, so we have exchanged rings with it
+	minority time.Time // since when no majority has been reachable; zero if there is a majority
+	steady   bool      // we have exchanged rings with the majority: it has been reachable for settle, or has confirmed our ring
 	contact  time.Time // the last contact, from which the lease runs
 	stored   time.Time // the value of contact in the store
 	assumed  bool      // the real last contact is unknown; see AssumeAway
 
+	unsettled  time.Time // since when a reachable majority has left the roster unsettled, or zero
+	generation uint64    // of that roster
+
 	cutOff    bool
 	fenced    bool
-	confirmed map[peer.Name]time.Time // while fenced: when each peer last confirmed our ring
+	confirmed map[peer.Name]time.Time // when each peer last confirmed our ring; nil unless we collect confirmations
 	isolated  time.Time               // while fenced: since when no majority has been reachable
 }
 
@@ -74,6 +83,9 @@ func New(delay time.Duration) *Tracker {
 
 // Enabled reports whether unreachable peers are reclaimed at all.
 func (t *Tracker) Enabled() bool { return t.delay > 0 }
+
+// OwnDelay returns the reclaim delay of this peer.
+func (t *Tracker) OwnDelay() time.Duration { return t.delay }
 
 // Settle returns the time that is allowed for a ring to spread among peers that can reach each
 // other. It is an eighth of the delay, but at most ten minutes.
@@ -95,6 +107,12 @@ func (t *Tracker) HasMajority() bool { return !t.majority.IsZero() }
 // MajorityFor reports whether a majority has been reachable for at least d.
 func (t *Tracker) MajorityFor(d time.Duration, now time.Time) bool {
 	return t.HasMajority() && now.Sub(t.majority) >= d
+}
+
+// MajorityLost reports whether this peer has been without a majority for longer than a restart or a
+// brief partition would explain.
+func (t *Tracker) MajorityLost(v View, now time.Time) bool {
+	return !t.minority.IsZero() && (t.cutOff || now.Sub(t.minority) >= t.settle) && t.reclaimable(v)
 }
 
 // AbsentSince returns when an owner was first found unreachable. ok is false if the owner was
@@ -127,9 +145,11 @@ func (t *Tracker) ResetContact(now time.Time) { t.contact = now }
 // Observe updates the set of unreachable owners, and then calls [Tracker.UpdateContact]. It must be
 // called every few seconds.
 func (t *Tracker) Observe(v View, reliable bool, now time.Time) Effects {
-	suspended := t.Suspended(now)
+	suspended, wasSteady := t.Suspended(now), false
 	if t.absent == nil || suspended || now.Before(t.observed) {
-		t.absent, t.majority, t.isolated = make(map[peer.Name]time.Time), time.Time{}, now
+		t.absent, t.isolated = make(map[peer.Name]time.Time), now
+		t.majority, t.minority, t.unsettled = time.Time{}, time.Time{}, time.Time{}
+		wasSteady, t.steady = t.steady, false
 	}
 	t.observed = now
 	absent := make(map[peer.Name]time.Time)
@@ -144,13 +164,14 @@ func (t *Tracker) Observe(v View, reliable bool, now time.Time) Effects {
 	}
 	t.absent = absent
 	fx := t.UpdateContact(v, reliable, now)
+	fx.Announce = fx.Announce || wasSteady
 	fx.Returned = fx.Returned || suspended && fx.CutOff && !t.fenced // as after a restart
 	return fx
 }
 
 // Suspended reports whether the machine was suspended since the last observation.
 func (t *Tracker) Suspended(now time.Time) bool {
-	return !t.observed.IsZero() && now.Sub(t.observed) > maxPause
+	return !t.observed.IsZero() && now.Sub(t.observed) > MaxPause
 }
 
 // UpdateContact records whether a majority is reachable, and renews or expires the lease. The lease
@@ -158,17 +179,12 @@ func (t *Tracker) Suspended(now time.Time) bool {
 // contact may not have told us of a reclaim. reliable is false if the caller has its own reason to
 // doubt the ring, which prevents the renewal too.
 func (t *Tracker) UpdateContact(v View, reliable bool, now time.Time) (fx Effects) {
-	switch {
-	case !v.Majority(v.Reachable):
-		t.majority = time.Time{}
-	case t.majority.IsZero():
-		t.majority = now
-	}
-	steady := t.MajorityFor(t.settle, now)
+	t.updateMajority(v, now)
+	steady := t.MajorityFor(t.settle, now) || t.steady && t.HasMajority() && len(v.Voters) > 0
 	switch {
 	case t.contact.After(now): // the clock was set back
 		t.contact = now
-	case steady && reliable && !t.fenced && !t.cutOff:
+	case steady && reliable && !v.Unsettled && !t.fenced && !t.cutOff:
 		t.contact = now
 		if now.Sub(t.stored) >= t.lease(v)/4 || now.Before(t.stored) {
 			t.stored, fx.Store = now, true
@@ -184,9 +200,35 @@ func (t *Tracker) UpdateContact(v View, reliable bool, now time.Time) (fx Effect
 	return fx
 }
 
-// reclaimable reports whether any other peer could reclaim our ranges. That requires a peer that
-// supports reclaim, and a ring that is shared with other peers.
-func (t *Tracker) reclaimable(v View) bool { return len(t.delays) > 0 && v.Shared() }
+// updateMajority records whether a majority is reachable. Voters that cannot settle the roster, for
+// example because their disks are full, count as no majority. Otherwise they would keep this peer fenced.
+func (t *Tracker) updateMajority(v View, now time.Time) {
+	reachable := v.Majority(v.Reachable)
+	switch {
+	case !reachable || !v.Unsettled:
+		t.unsettled = time.Time{}
+	case t.unsettled.IsZero() || t.generation != v.Generation:
+		t.unsettled, t.generation = now, v.Generation
+	}
+	stalled := !t.unsettled.IsZero() && now.Sub(t.unsettled) >= max(t.settle, minStall)
+	switch has := reachable && !stalled; {
+	case has && t.majority.IsZero():
+		t.majority, t.minority = now, time.Time{}
+	case !has && t.minority.IsZero():
+		t.majority, t.minority = time.Time{}, now
+	}
+}
+
+// reclaimable reports whether any other peer could reclaim our ranges. That requires another voter, or
+// a peer that supports reclaim and a ring that is shared with other peers.
+func (t *Tracker) reclaimable(v View) bool {
+	return len(t.delays) > 0 && v.Shared() || slices.ContainsFunc(v.Voters, func(p peer.Name) bool { return p != v.Self })
+}
+
+// MayHaveExpired is a cheap test for whether [Tracker.UpdateContact] would find the lease expired.
+func (t *Tracker) MayHaveExpired(now time.Time) bool {
+	return t.Enabled() && !t.contact.IsZero() && now.Sub(t.contact) >= t.delay/2
+}
 
 // WasAway reports whether the lease expired while this peer was not running, or whether the clock
 // was set back so that we cannot tell. It returns false if no last contact was stored.
@@ -208,6 +250,15 @@ func (t *Tracker) AssumeAway(v View, now time.Time) {
 // requires a reachable majority. Otherwise the recipient would use the ranges under its own, more
 // recent lease, although they may have been reclaimed.
 func (t *Tracker) MayTransfer(v View) bool { return !t.assumed || v.Majority(v.Reachable) }
+
+// Granted is called after this peer has given away a range. The recipient must inherit even an assumed
+// last contact, which is therefore announced from now on.
+func (t *Tracker) Granted() (fx Effects) {
+	if t.assumed && t.cutOff {
+		t.assumed, fx.Announce = false, true
+	}
+	return fx
+}
 
 // ContactToAnnounce returns the last contact if other peers should adopt it with
 // [Tracker.InheritContact], and otherwise the zero time.

@@ -22,6 +22,11 @@ type View struct {
 	Members Members
 	Ring    *ring.Ring
 	Usable  []addr.Range // ranges of Self that no other peer claims
+
+	// These fields come from package roster.
+	Voters     []peer.Name // by seniority; if empty, votes are weighed by address space
+	Generation uint64      // changes with each new roster
+	Unsettled  bool        // a ballot is open, or Self is listed as absent
 }
 
 // Reachable reports whether p is Self or is in the mesh.
@@ -33,10 +38,26 @@ func (v View) Shared() bool {
 	return !sole || owner != v.Self
 }
 
-// Majority reports whether the peers selected by in own more than half of the address space, or
+// Majority reports whether the peers selected by in are more than half of the voters. The last of an even
+// number of voters is not counted. Without voters, the result is [View.OwnsMajority].
+func (v View) Majority(in func(peer.Name) bool) bool {
+	if len(v.Voters) == 0 {
+		return v.OwnsMajority(in)
+	}
+	counted := v.Voters[:(len(v.Voters)-1)/2*2+1]
+	votes := 0
+	for _, p := range counted {
+		if in(p) {
+			votes++
+		}
+	}
+	return 2*votes > len(counted)
+}
+
+// OwnsMajority reports whether the peers selected by in own more than half of the address space, or
 // exactly half including the first address. The tie-break ensures that two disjoint sets of peers
 // are never both a majority.
-func (v View) Majority(in func(peer.Name) bool) bool {
+func (v View) OwnsMajority(in func(peer.Name) bool) bool {
 	sum, first := v.Weigh(in)
 	rest := v.Ring.Range.Size().Sub(sum)
 	return rest.Less(sum) || rest == sum && first

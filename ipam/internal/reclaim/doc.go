@@ -1,6 +1,9 @@
 // Package reclaim decides when a peer may take over the address ranges of peers that have been
 // unreachable for a long time.
 //
+// This is the protocol of release 0.6. It applies while a peer of that release owns a range. Otherwise
+// package roster decides on reclaims, and a majority means a majority of its voters.
+//
 // The package does no I/O and has no clock. The caller passes the current state to a [Reclaimer],
 // and carries out the [Effects] that it returns.
 //
@@ -28,8 +31,8 @@
 //     day. If the peers are configured differently, they wait for the longest delay.
 //   - The lease is how long a peer may rely on its ranges without contact with a majority. It is half of
 //     the shortest delay, because the peer cannot be sure which delays the other peers know of.
-//   - A peer is cut off once its lease has expired. It still allocates from its own ranges, but it
-//     grants no ranges and takes no part in reclaims.
+//   - A peer is cut off once its lease has expired. It still allocates from its own ranges and
+//     grants ranges, but it takes no part in reclaims.
 //   - A peer is fenced when it reaches a majority after having been cut off, or when it restarts or
 //     resumes and finds that its lease has expired. A fenced peer neither allocates addresses nor grants
 //     ranges until a majority has confirmed its ring. Another peer confirms the ring simply by sending
@@ -97,7 +100,7 @@
 //     An old owner with addresses in use postpones that part of the merge until it has requested them
 //     from the new owner; see conflict.Disputes. Apart from that delay, merges remain commutative.
 //  4. Passing a range to another peer does not evade invariant 1. A peer that has lost contact with the
-//     majority may still grant ranges until its lease expires. All peers in such a minority therefore
+//     majority may still grant ranges. All peers in such a minority therefore
 //     adopt the earliest last contact among them, so the recipient is cut off no later than the donor.
 //     Two special cases follow. A peer that does not take part in reclaims, such as Weave Net, would
 //     ignore that time, so it gets no range in a minority. A peer that has lost its store does not know

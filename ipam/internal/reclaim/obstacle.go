@@ -12,7 +12,7 @@ type ObstacleKind uint8
 const (
 	// NoObstacle means that nothing blocks a reclaim.
 	NoObstacle ObstacleKind = iota
-	// NoMajority means that the reachable peers do not own a majority of the address space.
+	// NoMajority means that the reachable peers are no majority.
 	NoMajority
 	// Unsupported means that Peer does not support reclaim.
 	Unsupported
@@ -50,7 +50,7 @@ func (r *Reclaimer) Obstacle(in Input) Obstacle {
 		case !absent || in.Now.Before(due):
 		case !in.Ring.CanReclaim(p):
 			return Obstacle{Kind: NoEpochLeft, Peer: p}
-		case proposer >= 0 && owners[proposer] != in.Self && in.Now.Sub(due) > 2*in.Liveness.Settle():
+		case len(in.Voters) == 0 && proposer >= 0 && owners[proposer] != in.Self && in.Now.Sub(due) > 2*in.Liveness.Settle():
 			return Obstacle{Kind: ProposerIdle, Peer: p, Proposer: owners[proposer]}
 		}
 	}

@@ -56,7 +56,7 @@ func (r *Ring) closeGrant(t []Token, next int, me peer.Name, end addr.Addr) []To
 
 // slot returns the index at which a token for a would be inserted.
 func (r *Ring) slot(a addr.Addr) int {
-	i, _ := slices.BinarySearchFunc(r.Tokens, a, func(t Token, a addr.Addr) int { return t.At.Compare(a) })
+	i, _ := r.find(a)
 	return i
 }
 
@@ -91,6 +91,44 @@ func (r *Ring) TransferUnreclaimed(from, to peer.Name) (*Ring, []addr.Range) {
 // fewer than n epochs left.
 func (r *Ring) Reclaim(from, to peer.Name, n uint64) (*Ring, []addr.Range) {
 	return r.transfer(from, to, func(v uint32) (uint32, bool) { return Later(v, n), Later(v, n) > v })
+}
+
+// ReclaimInLaps is like Reclaim, but advances the tokens as [LaterLap] does, and joins adjacent ranges of from.
+// The first token of such ranges advances beyond all of them, which makes the other tokens stale. This is the
+// only way in which a ring shrinks.
+func (r *Ring) ReclaimInLaps(from, to peer.Name, n uint64) (*Ring, []addr.Range) {
+	tokens := make([]Token, 0, len(r.Tokens))
+	for rest := r.Tokens; len(rest) > 0; {
+		t, count := rest[0], 1
+		if t.Peer == from && LaterLap(t.Version, n) > t.Version {
+			t, count = joinRanges(rest, n)
+			t.Peer = to
+		}
+		tokens, rest = append(tokens, t), rest[count:]
+	}
+	next := r.with(tokens)
+	moved := addr.Subtract(next.Owned(to), r.Owned(to))
+	if from == to || len(moved) == 0 {
+		return r, nil
+	}
+	return next, moved
+}
+
+// joinRanges advances the first token of a list by n, and extends it over the following tokens of the same owner
+// for as long as they are stale afterwards. It returns the result, and the number of tokens that it replaces.
+func joinRanges(tokens []Token, n uint64) (joined Token, count int) {
+	joined = tokens[0]
+	joined.Version = LaterLap(joined.Version, n)
+	for count = 1; count < len(tokens) && tokens[count].Peer == joined.Peer; count++ {
+		t, wider := tokens[count], joined
+		wider.Version = max(joined.Version, LaterLap(t.Version, n))
+		if LaterLap(t.Version, n) == t.Version || !stale(t, wider) {
+			break
+		}
+		wider.Free += min(t.Free, math.MaxUint64-wider.Free)
+		joined = wider
+	}
+	return joined, count
 }
 
 // transfer moves the tokens of from for which raised returns a new version and true.
@@ -129,11 +167,12 @@ func (r *Ring) Assert(me peer.Name, a addr.Addr, version uint32) (*Ring, error) 
 
 // Report returns a ring in which the tokens of me show their current numbers of free addresses
 // (section 1.7). count returns that number for a range. significant decides whether a change is
-// worth a new version; if it is nil, every change is. If nothing changes, Report returns r itself.
+// worth a new version; if it is nil, every change is. Report skips the tokens that are near the end of
+// a lap; see [Ring.Renew]. If nothing changes, it returns r itself.
 func (r *Ring) Report(me peer.Name, count func(addr.Range) uint64, significant func(t Token, size, free uint64) bool) *Ring {
 	var t []Token
 	for i, x := range r.Tokens {
-		if x.Peer != me {
+		if x.Peer != me || usedOfLap(x.Version) >= reportLimit {
 			continue
 		}
 		free := count(addr.Range{Start: x.At, End: r.end(i)})
@@ -175,4 +214,25 @@ func raise(v, by uint32) uint32 {
 		return sum
 	}
 	return ^uint32(0)
+}
+
+// Smaller returns a part of a grant that is too large. If tokens divide the grant, the result is the larger
+// side of the token that is closest to the middle, so that granting it adds no token. Otherwise the result is the
+// upper half, which is empty for a single address.
+func (r *Ring) Smaller(grant addr.Range) addr.Range {
+	inside := r.Tokens[r.slot(grant.Start.Next()):max(r.slot(grant.End), r.slot(grant.Start.Next()))]
+	if len(inside) == 0 {
+		return addr.Range{Start: grant.End.Sub(grant.Size().Half()), End: grant.End}
+	}
+	best := grant
+	for _, t := range inside {
+		side := addr.Range{Start: t.At, End: grant.End}
+		if lower := (addr.Range{Start: grant.Start, End: t.At}); side.Size().Less(lower.Size()) {
+			side = lower
+		}
+		if !best.Size().Less(side.Size()) {
+			best = side
+		}
+	}
+	return best
 }

@@ -76,7 +76,7 @@ func TestLossesAreBounded(t *testing.T) {
 	}, list[0].Lost)
 }
 
-// TestWorn: half of what an epoch has room for, in any epoch.
+// TestWorn: half of what an epoch has room for, in any epoch without laps.
 func TestWorn(t *testing.T) {
 	r := ring.Divide(small(), []peer.Name{1, 2})
 	for epoch := range uint64(ring.MaxEpoch + 1) {
@@ -84,6 +84,7 @@ func TestWorn(t *testing.T) {
 		for version, want := range map[uint32]bool{first: false, first + 1<<25 - 1: false, first + 1<<25: true, first + 1<<26 - 1: true} {
 			r.Tokens[1].Version = version
 			nearLimit, ok := r.NearVersionLimit()
+			want = want && epoch < 32 // laps use the whole of the later epochs
 			require.Equal(t, want, ok, "%x", version)
 			require.Equal(t, want, nearLimit == r.Tokens[1])
 			require.Equal(t, epoch > 0, r.Tokens[1].Reclaimed())

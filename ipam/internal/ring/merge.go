@@ -82,7 +82,7 @@ type Merged struct {
 // local token is kept, and its version is raised above the incoming version if that is higher.
 //
 // If only one ring has a token at an address, the token is kept unless it is stale. A token is
-// stale if the surrounding range has a later epoch in the other ring. That range has been
+// stale if the surrounding range has a later epoch or lap in the other ring. That range has been
 // reclaimed, and the peer that reclaimed it did not know about the token.
 //
 // Merge never takes away addresses that are in use locally. If a change would do that, the affected
@@ -115,7 +115,7 @@ type slot struct {
 	inOurs, inTheirs int   // in each ring, the index of the token whose range contains at; -1 if the ring is empty
 	chosen           Token // the token that wins; valid after choose
 	taken            bool  // chosen came from theirs
-	stale            bool  // the token has an older epoch than the surrounding range in the other ring
+	stale            bool  // the token has an older epoch or lap than the surrounding range in the other ring
 }
 
 // merge is the state of one merge.
@@ -167,9 +167,9 @@ func (m *merge) choose() {
 		s := &m.slots[i]
 		switch {
 		case s.theirs == nil:
-			s.chosen, s.stale = *s.ours, s.inTheirs >= 0 && epoch(m.theirs.Tokens[s.inTheirs].Version) > epoch(s.ours.Version)
+			s.chosen, s.stale = *s.ours, s.inTheirs >= 0 && stale(*s.ours, m.theirs.Tokens[s.inTheirs])
 		case s.ours == nil:
-			s.chosen, s.stale = *s.theirs, s.inOurs >= 0 && epoch(m.ours.Tokens[s.inOurs].Version) > epoch(s.theirs.Version)
+			s.chosen, s.stale = *s.theirs, s.inOurs >= 0 && stale(*s.theirs, m.ours.Tokens[s.inOurs])
 			s.taken = !s.stale
 		default:
 			s.chosen, s.taken = m.pick(*s.ours, *s.theirs)
@@ -191,7 +191,7 @@ func (m *merge) choose() {
 func (m *merge) pick(ours, theirs Token) (t Token, taken bool) {
 	if ours.Peer == m.me && theirs.Peer == m.me {
 		if theirs.Version > ours.Version {
-			if epoch(theirs.Version) == epoch(ours.Version) { // otherwise it was reclaimed and given back
+			if period(theirs.Version) == period(ours.Version) { // otherwise it was reclaimed and given back
 				m.ahead = append(m.ahead, ours.At)
 			}
 			ours.Version = raise(theirs.Version, 1)
@@ -317,7 +317,7 @@ func (m *merge) result(seeds []peer.Name) Merged {
 			}
 		} else if s.ours != nil {
 			t := *s.ours
-			if s.theirs != nil && s.theirs.Peer == m.me && epoch(s.theirs.Version) == epoch(t.Version) {
+			if s.theirs != nil && s.theirs.Peer == m.me && period(s.theirs.Version) == period(t.Version) {
 				t = s.chosen // ours, with a raised version; a new epoch would make other peers drop the refused tokens
 			}
 			tokens = append(tokens, t)

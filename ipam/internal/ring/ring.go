@@ -16,72 +16,12 @@ package ring
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sort"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/mesh/peer"
 )
-
-// TakeoverStep is added to the version of a token that is taken from its owner, so that the
-// takeover wins against the owner's last changes even if we have not received them.
-const TakeoverStep = 100
-
-// DisputeStep is added to the version of a dead peer's token to win a dispute with that peer.
-const DisputeStep = 1 << 16
-
-// epochBits is the number of low bits of a version that count ordinary changes. The remaining high
-// bits are the epoch.
-//
-// Reclaiming a token moves it to a later epoch. Its version then exceeds any version that the old
-// owner may have reached while it was unreachable. The old owner may also have divided the range by
-// inserting tokens. A new token inherits the epoch of the range that it divides, so a token with an
-// older epoch than the surrounding range must be such a leftover. It is called stale, and merges
-// drop it.
-//
-// Weave Net 2.8 has no epochs, and increments a version for every address that it allocates or
-// frees. At two changes a second, it overflows into the next epoch after a little more than a year.
-// See [Ring.NearVersionLimit].
-const epochBits = 26
-
-// MaxEpoch is the last epoch; the first is 0.
-const MaxEpoch = math.MaxUint32 >> epochBits
-
-// epoch returns the epoch of a version.
-func epoch(version uint32) uint32 { return version >> epochBits }
-
-// firstOf returns the initial version for a new token that divides the range of t.
-func firstOf(t Token) uint32 { return epoch(t.Version) << epochBits }
-
-// Later returns the first version of the epoch that is n epochs after the given version. It returns
-// the version unchanged if fewer than n epochs are left.
-func Later(version uint32, n uint64) uint32 {
-	if left := uint64(MaxEpoch - epoch(version)); n > left {
-		return version
-	}
-	return (epoch(version) + uint32(n)) << epochBits
-}
-
-// Reclaimed reports whether the token's range has ever been reclaimed, which means that its epoch
-// is not 0.
-func (t Token) Reclaimed() bool { return epoch(t.Version) > 0 }
-
-// NearVersionLimit returns the first token that has used half of the versions of its epoch. If its
-// owner does not know about epochs and uses up the other half, the token enters the next epoch
-// without a reclaim. Peers that do know about epochs then drop that owner's later grants as stale.
-func (r *Ring) NearVersionLimit() (t Token, ok bool) {
-	i := slices.IndexFunc(r.Tokens, func(t Token) bool { return t.Version<<(32-epochBits)>>31 == 1 })
-	if i < 0 {
-		return Token{}, false
-	}
-	return r.Tokens[i], true
-}
-
-// CanReclaim reports whether p has a token that has not reached the last epoch.
-func (r *Ring) CanReclaim(p peer.Name) bool {
-	return slices.ContainsFunc(r.Tokens, func(t Token) bool { return t.Peer == p && Later(t.Version, 1) > t.Version })
-}
 
 var (
 	// ErrNotSorted is returned for tokens that are not ascending.
@@ -243,10 +183,10 @@ func (r *Ring) RangeOf(a addr.Addr) (x OwnedRange, ok bool) {
 }
 
 // Knows reports whether r is at least as recent as t. That is the case if r has the same token with
-// the same or a higher version, or if the range around t has a later epoch in r.
+// the same or a higher version, or if t is stale in r.
 func (r *Ring) Knows(t Token) bool {
 	x, ok := r.Token(t.At)
-	return ok && (x.At == t.At && x.Version >= t.Version || epoch(x.Version) > epoch(t.Version))
+	return ok && (x.At == t.At && x.Version >= t.Version || stale(t, x))
 }
 
 // Owned returns the ranges of p in ascending order. Adjacent ranges are joined.
@@ -262,15 +202,12 @@ func (r *Ring) Owned(p peer.Name) []addr.Range {
 
 // Owners returns the peers that have a token, in ascending order.
 func (r *Ring) Owners() []peer.Name {
-	seen := make(map[peer.Name]bool, len(r.Seeds))
 	var out []peer.Name
 	for _, t := range r.Tokens {
-		if !seen[t.Peer] {
-			seen[t.Peer] = true
-			out = append(out, t.Peer)
+		if i, seen := slices.BinarySearch(out, t.Peer); !seen {
+			out = slices.Insert(out, i, t.Peer)
 		}
 	}
-	slices.Sort(out)
 	return out
 }
 

@@ -40,6 +40,9 @@ import (
 // distance is measured from the previous token, or from the start for the first token. It is
 // encoded as a length byte followed by that many bytes, big-endian. A range in a request or a
 // denial is its start and its end, 32 bytes in all.
+//
+// The roster (see roster.go) travels as the nickname of the name 0, because earlier releases skip that
+// entry but reject any other addition.
 
 const (
 	compactVersion = 1
@@ -69,7 +72,13 @@ func (Compact) EncodeState(s State) []byte {
 		flags |= flagVotes
 	}
 	b := binary.AppendVarint([]byte{compactVersion, flags}, s.Now)
-	b = binary.AppendUvarint(b, uint64(len(s.Nicknames)))
+	if r := encodeRoster(s.Roster); r != nil {
+		b = binary.AppendUvarint(b, uint64(len(s.Nicknames)+1))
+		b = binary.AppendUvarint(peer.Name(0).AppendBytes(b), uint64(len(r)))
+		b = append(b, r...)
+	} else {
+		b = binary.AppendUvarint(b, uint64(len(s.Nicknames)))
+	}
 	for _, p := range slices.Sorted(maps.Keys(s.Nicknames)) {
 		b = binary.AppendUvarint(p.AppendBytes(b), uint64(len(s.Nicknames[p])))
 		b = append(b, s.Nicknames[p]...)
@@ -112,11 +121,20 @@ func appendAddr(b []byte, a addr.Addr) []byte {
 func appendRing(b []byte, r *ring.Ring, copyOf peer.Name) []byte {
 	b = appendAddr(appendAddr(copyOf.AppendBytes(b), r.Range.Start), r.Range.End)
 	b = appendNames(b, r.Seeds)
-	b = binary.AppendUvarint(b, uint64(len(r.Tokens)))
-	last := r.Range.Start
-	for _, t := range r.Tokens {
-		raw := bytes.TrimLeft(appendAddr(nil, t.At.Sub(last)), "\x00")
-		b = append(append(b, byte(len(raw))), raw...)
+	return appendTokens(b, r.Range.Start, r.Tokens)
+}
+
+// appendDistance appends the length of a number in bytes, and then the number.
+func appendDistance(b []byte, distance addr.Addr) []byte {
+	raw := bytes.TrimLeft(appendAddr(nil, distance), "\x00")
+	return append(append(b, byte(len(raw))), raw...)
+}
+
+// appendTokens appends a list of tokens. The distance of the first token is measured from last.
+func appendTokens(b []byte, last addr.Addr, tokens []ring.Token) []byte {
+	b = binary.AppendUvarint(b, uint64(len(tokens)))
+	for _, t := range tokens {
+		b = appendDistance(b, t.At.Sub(last))
 		b = binary.AppendUvarint(binary.AppendUvarint(t.Peer.AppendBytes(b), uint64(t.Version)), t.Free)
 		last = t.At
 	}
@@ -167,7 +185,12 @@ func (Compact) DecodeState(b []byte) (State, error) {
 	s := State{Now: d.Varint(), Nicknames: make(map[peer.Name]string)}
 	for range d.count(peer.NameSize + 1) {
 		p := d.name()
-		if text := d.Next(d.Uvarint()); len(text) <= math.MaxUint8 && p != 0 {
+		text := d.Next(d.Uvarint())
+		if p == 0 {
+			var err error
+			s.Roster, err = decodeRoster(text)
+			d.Require(err == nil)
+		} else if len(text) <= math.MaxUint8 {
 			s.Nicknames[p] = string(text)
 		}
 	}
@@ -252,18 +275,27 @@ func (d *reader) ring() (*ring.Ring, peer.Name) {
 	r := ring.New(addr.Range{Start: d.addr(addrSize), End: d.addr(addrSize)})
 	r.Seeds = d.names()
 	d.Require(len(r.Seeds) <= maxSeeds)
-	n := d.count(peer.NameSize + 3)
-	r.Tokens = make([]ring.Token, 0, n)
-	at := r.Range.Start
-	for range n {
-		at = at.Add(d.addr(uint64(d.Byte())))
-		t := ring.Token{At: at, Peer: d.nonzeroName()}
-		version := d.Uvarint()
-		t.Version, t.Free = uint32(version), d.Uvarint()
-		d.Require(version <= math.MaxUint32)
-		r.Tokens = append(r.Tokens, t)
-	}
+	r.Tokens = d.tokens(r.Range.Start)
 	return r, copyOf
+}
+
+func (d *reader) distance() addr.Addr { return d.addr(uint64(d.Byte())) }
+
+func (d *reader) version() uint32 {
+	version := d.Uvarint()
+	d.Require(version <= math.MaxUint32)
+	return uint32(version)
+}
+
+// tokens reads a list of tokens. The distance of the first token is measured from at.
+func (d *reader) tokens(at addr.Addr) []ring.Token {
+	n := d.count(peer.NameSize + 3)
+	tokens := make([]ring.Token, 0, n)
+	for range n {
+		at = at.Add(d.distance())
+		tokens = append(tokens, ring.Token{At: at, Peer: d.nonzeroName(), Version: d.version(), Free: d.Uvarint()})
+	}
+	return tokens
 }
 
 func (d *reader) voter() paxos.Voter { return paxos.Voter{Name: d.name(), UID: peer.UID(d.Uvarint())} }

@@ -60,6 +60,9 @@ type wireState struct {
 	Subnets   []wireSubnet
 	Joining   *wireRing // without entries: the universe and the name of a sender that has no ring
 	Former    []*wireRing
+	Runs      map[peer.Name]peer.UID
+	Patches   []byte // see wirePatches
+	Roster    []byte // see roster.go
 }
 
 type wireSubnet struct {
@@ -85,6 +88,9 @@ var _ Codec = (*Gob)(nil)
 
 // EncodeState implements [Codec].
 func (*Gob) EncodeState(s State) []byte {
+	if s.Patches != nil {
+		return EncodeGob(wirePatches{s.Now, toWireAge(s), s.Patches.append(nil)})
+	}
 	w := wireState{
 		Now: s.Now, Nicknames: make(map[peer.Name]string, len(s.Nicknames)),
 		Reclaim: toWireDelays(s.Delays), Contact: toWireAge(s),
@@ -94,7 +100,8 @@ func (*Gob) EncodeState(s State) []byte {
 	for _, x := range s.Subnets {
 		w.Subnets = append(w.Subnets, wireSubnet{addr.FromNetip(x.Prefix.Addr()).Uint64(), uint64(x.Prefix.Bits()), x.Expires})
 	}
-	w.Former = toWireFormer(s.Former)
+	w.Former, w.Runs = toWireFormer(s.Former), s.Runs
+	w.Roster = encodeRoster(s.Roster)
 	if s.Ring != nil {
 		w.Ring, w.Joins = toWireRing(s.Ring, s.CopyOf), s.Merges
 	} else {
@@ -112,8 +119,13 @@ func (g *Gob) DecodeState(b []byte) (State, error) {
 	// have. The maps are therefore created here. As a result, an empty map of votes looks like an
 	// absent map, and hasEmptyVotes has to tell them apart.
 	w := wireState{Nicknames: map[peer.Name]string{}, Paxos: map[paxos.Voter]wireClaim{}, Reclaim: map[peer.Name]uint64{}}
+	w.Runs = map[peer.Name]peer.UID{}
 	if err := g.decoders.decode(b, &w); err != nil {
 		return State{}, fmt.Errorf("ipam: decode state: %w", err)
+	}
+	if len(w.Patches) > 0 {
+		patches, err := decodePatches(w.Patches)
+		return State{Now: w.Now, Age: w.Contact, Patches: patches}, err
 	}
 	s := State{Now: w.Now, Nicknames: w.Nicknames, Delays: fromWireDelays(w.Reclaim), Age: w.Contact}
 	maps.DeleteFunc(s.Nicknames, func(p peer.Name, nick string) bool { return !p.IsValid() || len(nick) > math.MaxUint8 })
@@ -139,7 +151,13 @@ func (g *Gob) DecodeState(b []byte) (State, error) {
 	if err != nil {
 		return State{}, fmt.Errorf("ipam: decode state: %w", err)
 	}
+	if s.Roster, err = decodeRoster(w.Roster); err != nil {
+		return State{}, err
+	}
 	s.Former = fromWireFormer(w.Former)
+	if len(w.Runs) > 0 {
+		s.Runs = w.Runs
+	}
 	if j := w.Joining; j != nil && s.Ring == nil && j.Peer.IsValid() && j.Start < j.End && j.End <= math.MaxUint32 {
 		s.Joining = Joining{j.Peer, addr.Range{Start: addr.From64(j.Start), End: addr.From64(j.End)}}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/ipam/internal/paxos"
 	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
+	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -36,6 +37,7 @@ type wireSaved struct {
 	Disputes  []wireDispute
 	Nicknames map[peer.Name]string
 	Former    []*wireRing
+	Roster    []byte // see roster.go
 }
 
 type wireHolding struct{ Owner, Addr string }
@@ -80,6 +82,7 @@ type SavedState struct {
 	Disputes   conflict.Disputes
 	Nicknames  map[peer.Name]string // of the other owners in Ring; nil if empty
 	Former     []*ring.Ring         // as in [State]; only for IPv4
+	Roster     *roster.State        // nil without a ring, or if an earlier release has written the store
 }
 
 // Holding is an address that is allocated to an owner.
@@ -95,6 +98,7 @@ func EncodeSaved(s SavedState) []byte {
 		Universe: s.Universe.String(),
 		Voter:    s.Voter,
 		Paxos:    toWireClaims(s.Claims),
+		Roster:   encodeRoster(s.Roster),
 	}
 	switch {
 	case s.Ring == nil:
@@ -172,6 +176,9 @@ func DecodeSaved(b []byte) (SavedState, error) {
 	}
 	if s.Disputes, err = fromWireDisputes(w.Disputes, addr.FromPrefix(s.Universe)); err != nil {
 		return SavedState{}, fmt.Errorf("disputes: %w", err)
+	}
+	if s.Roster, err = decodeRoster(w.Roster); err != nil {
+		return SavedState{}, err
 	}
 	if len(w.Paxos) > 0 {
 		if s.Claims, err = fromWireClaims(w.Paxos); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/ipam/internal/paxos"
 	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
+	"github.com/overweave/overweave/ipam/internal/roster"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -47,8 +48,17 @@ type State struct {
 	Subnets   []Subnet  // only in [Gob]; earlier releases reject any addition to [Compact]
 	Joining   Joining   // only in [Gob], and only without a ring; zero if the sender does not say
 
+	// Roster is nil if the sender runs an earlier release, or does not reclaim.
+	Roster *roster.State
+
 	// Former lists the rings over other universes whose owners the sender waits for. It is only in [Gob].
 	Former []*ring.Ring
+
+	// Runs lists the running peers that are known to accept patches, with their UIDs. It is only in [Gob].
+	Runs map[peer.Name]peer.UID
+	// Patches is set in a message that has only some changes of the sender's ring. Such a message has no
+	// other fields than Now and the contact. It is only in [Gob].
+	Patches *Patches
 }
 
 // IsQuery reports whether s only asks for the receiver's state. A peer's real state has at least its own

@@ -1,0 +1,133 @@
+package roster
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A Role says whether a peer can have a vote. The values are part of the protocol.
+type Role uint8
+
+const (
+	// Legacy is a peer that knows no rosters, or about which nothing is known.
+	Legacy Role = iota
+	// Unavailable is a peer that has left, or has not responded to a ballot.
+	Unavailable
+	// Reclaiming is a peer that takes part in a reclaim of package reclaim, which must end before the
+	// first roster is decided.
+	Reclaiming
+	// Substitute is a peer that may disappear at any time. It only fills a vacancy among few voters.
+	Substitute
+	// Candidate is a peer that gets a vote while it is reachable.
+	Candidate
+)
+
+// A Member is what the peers know about each other. Any peer may change a role, and a peer corrects its
+// own role when it sees that. A peer with a sick disk cannot publish the correction, so it stays
+// unavailable until it has recovered.
+type Member struct {
+	Role    Role
+	Version uint64 // increases with each change of Role
+	Since   uint64 // the generation in which the peer first had a vote; 0 if it never had one
+}
+
+// merge returns the later role and the earlier first vote.
+func (m Member) merge(other Member) Member {
+	if cmp.Or(cmp.Compare(other.Version, m.Version), cmp.Compare(m.Role, other.Role)) > 0 {
+		m.Role, m.Version = other.Role, other.Version
+	}
+	if m.Since == 0 || other.Since != 0 && other.Since < m.Since {
+		m.Since = other.Since
+	}
+	return m
+}
+
+// Role returns the role of a peer.
+func (e *Elector) Role(p peer.Name) Role { return e.state.Members[p].Role }
+
+// setRole changes the role of a peer, and reports whether it was different.
+func (e *Elector) setRole(p peer.Name, role Role) bool {
+	m := e.state.Members[p]
+	if m.Role == role {
+		return false
+	}
+	m.Role = role
+	m.Version++
+	e.putMember(p, m)
+	return true
+}
+
+func (e *Elector) putMember(p peer.Name, m Member) {
+	if e.state.Members == nil {
+		e.state.Members = make(map[peer.Name]Member)
+	}
+	e.state.Members[p] = m
+}
+
+// remembers reports whether to keep the entry of p. An entry lasts as long as the peer's reclaim
+// delay is known, so a known delay without an entry identifies release 0.6.
+func (e *Elector) remembers(in *Input, p peer.Name) bool {
+	return p == in.Self || in.Liveness.Supports(p) || e.state.voter(p) != nil
+}
+
+// forgetMembers drops the entries of the peers that are gone.
+func (e *Elector) forgetMembers(in *Input, fx *Effects) {
+	before := len(e.state.Members)
+	maps.DeleteFunc(e.state.Members, func(p peer.Name, _ Member) bool { return !e.remembers(in, p) })
+	fx.Announce = fx.Announce || len(e.state.Members) < before
+}
+
+// Introduce handles a state that did not come with our ring. It only learns of unknown peers, because
+// the roles in another cluster say nothing about who responds to our ballots.
+func (e *Elector) Introduce(in Input, s *State) (fx Effects) {
+	for p, m := range s.Members {
+		if _, known := e.state.Members[p]; !known && p != in.Self {
+			e.mergeMember(&in, p, Member{Role: m.Role}, &fx)
+		}
+	}
+	return fx
+}
+
+func (e *Elector) mergeMember(in *Input, p peer.Name, theirs Member, fx *Effects) {
+	ours, known := e.state.Members[p]
+	if known {
+		theirs = ours.merge(theirs)
+	} else if len(e.state.Members) >= MaxPeers || !e.remembers(in, p) {
+		return
+	}
+	if !known || theirs != ours {
+		e.putMember(p, theirs)
+		fx.Announce = true
+	}
+}
+
+// MarkLegacy records that p has sent a ring without a roster.
+func (e *Elector) MarkLegacy(p peer.Name) (fx Effects) {
+	fx.Announce = e.setRole(p, Legacy)
+	return fx
+}
+
+// isLegacyOwner reports whether an owner reclaims ranges and renews its lease by address space.
+func (e *Elector) isLegacyOwner(in *Input, p peer.Name) bool {
+	return e.Role(p) == Legacy && in.Liveness.Supports(p)
+}
+
+// retireVoters resigns the voters that were rolled back. While release 0.6 owns ranges, it also
+// resigns the unreachable voters without ranges, which that release may have reclaimed or removed.
+func (e *Elector) retireVoters(in *Input, fx *Effects) {
+	for _, p := range e.state.seated() {
+		m, known := e.state.Members[p]
+		rolledBack := known && m.Role == Legacy
+		if rolledBack || !in.Reachable(p) && !in.Ring.HasOwner(p) && e.hasLegacyOwner(in) {
+			e.Resign(p)
+			fx.Announce = true
+		}
+	}
+}
+
+func (e *Elector) hasLegacyOwner(in *Input) bool {
+	return slices.ContainsFunc(in.Ring.Owners(), func(p peer.Name) bool { return e.isLegacyOwner(in, p) })
+}

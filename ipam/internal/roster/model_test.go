@@ -1,0 +1,67 @@
+//go:build soak
+
+package roster
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/debian"
+)
+
+// TestModel checks reclaim.pml with Debian's spin, which it downloads. It also needs a C compiler. One run with
+// all features has too many states, so each run combines some of them.
+func TestModel(t *testing.T) {
+	spin := fetchSpin(t)
+	for what, flags := range map[string]string{
+		"grants and arbitrary gossip": "-DBALLOTS=2 -DGOSSIP=1",
+		"competing reclaims":          "-DBALLOTS=3 -DGRANT=0",
+		"a voter leaves":              "-DBALLOTS=3 -DGRANT=0 -DDELAYS=0 -DLEAVE=1",
+	} {
+		t.Run(what, func(t *testing.T) {
+			report := verify(t, spin, flags)
+			require.Contains(t, report, "errors: 0")
+			require.NotRegexp(t, "not completed|too small|reached -DMEMLIM", report)
+		})
+	}
+	for _, flaw := range []string{"NOQUORUM", "NOFINISH", "NOBUSY", "NOLISTED", "NOINHERIT"} {
+		t.Run(flaw, func(t *testing.T) {
+			require.Contains(t, verify(t, spin, "-DBALLOTS=2 -D"+flaw), "assertion violated")
+		})
+	}
+}
+
+// fetchSpin returns the path of spin.
+func fetchSpin(t *testing.T) string {
+	packages := debian.Packages{Bare: []string{"spin"}}
+	require.NoError(t, lab.Fetch(t.Context(), "lab/spin", nil, packages.Download))
+	path, err := lab.Cache("lab", "spin", "root", "usr", "bin", "spin")
+	require.NoError(t, err)
+	return path
+}
+
+// verify searches all states of the model, and returns the verifier's report.
+func verify(t *testing.T, spin, flags string) string {
+	model, err := os.ReadFile("reclaim.pml")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "reclaim.pml"), model, 0o644))
+	run := func(program, args string) string {
+		cmd := exec.CommandContext(t.Context(), program, strings.Fields(args)...)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		return string(out)
+	}
+	run(spin, "-a "+flags+" reclaim.pml")
+	run("cc", "-O1 -w -DSAFETY -DNOREDUCE -DMEMLIM=1500 -o pan pan.c")
+	report := run("./pan", "-n -m100000 -w22")
+	t.Log(report)
+	return report
+}

@@ -1,0 +1,383 @@
+package network_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/mesh/rpc"
+)
+
+// settle is long enough for two steps of the horizon, and for removals to leave the map.
+const settle = 13 * time.Minute
+
+// editState restarts a host with a changed state.
+func (c *cluster) editState(h *host, edit func(state map[string]any)) {
+	h.stop()
+	state := map[string]any{}
+	if h.state != nil {
+		require.NoError(c.t, json.Unmarshal(h.state, &state))
+	}
+	edit(state)
+	h.state, _ = json.Marshal(state)
+	c.start(h, true)
+}
+
+// skipFirstWeek spares a test the week for which a cluster keeps all removals.
+func (c *cluster) skipFirstWeek() {
+	for _, h := range c.hosts {
+		h.store = new(ipam.MemStore)
+		c.editState(h, func(state map[string]any) { state["progress"] = map[string]int{"quiet": 7 * 24} })
+	}
+	time.Sleep(time.Minute)
+}
+
+// forgetRemoval has the hosts forget that a network was removed, by removing many more networks.
+func (c *cluster) forgetRemoval(n network.Network, hosts ...*host) {
+	for range 130 {
+		hosts[0].create(c.t, "job")
+		require.NoError(c.t, hosts[0].Remove(c.t.Context(), "job"))
+	}
+	time.Sleep(settle)
+	for _, h := range hosts {
+		require.NotContains(c.t, string(h.stored()), n.ID)
+	}
+}
+
+// stored returns everything that a host has stored about networks.
+func (h *host) stored() []byte {
+	h.disk.mu.Lock()
+	defer h.disk.mu.Unlock()
+	data := append([]byte{}, h.state...)
+	for _, record := range h.archive {
+		data = append(data, record...)
+	}
+	return data
+}
+
+// download returns what a new peer fetches from the map.
+func (c *cluster) download() gossip.MapStatus {
+	node := c.bus.Node(gossip.Member{Name: 99, UID: peer.UID(time.Now().UnixNano())})
+	records, err := gossip.NewMap(gossip.MapConfig{Bus: node, Channel: "overweave-networks"})
+	require.NoError(c.t, err)
+	ctx, cancel := context.WithCancel(c.t.Context())
+	defer cancel()
+	go records.Run(ctx)
+	node.Start()
+	defer node.Crash()
+	time.Sleep(2 * time.Second)
+	require.NoError(c.t, records.WaitSync(ctx))
+	return records.Status()
+}
+
+func oldIDs(count int) (ids []string) {
+	for i := range count {
+		ids = append(ids, fmt.Sprintf("b%011x", i))
+	}
+	return ids
+}
+
+func TestStoppedHostsDoNotBringBackForgottenNetwork(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 5, 0, func(t *testing.T, c *cluster) {
+		c.skipFirstWeek()
+		a, away := c.hosts[0], c.hosts[3:]
+		shop, blog := a.create(t, "shop"), a.create(t, "blog")
+		time.Sleep(time.Second)
+		away[0].stop()
+		away[1].stop()
+		time.Sleep(time.Minute)
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+		c.forgetRemoval(shop, c.hosts[:3]...)
+		again := a.create(t, "shop")
+
+		// The two hosts first meet each other.
+		c.bus.Partition([]peer.Name{1, 2, 3}, []peer.Name{4, 5})
+		c.start(away[0], true)
+		c.start(away[1], true)
+		time.Sleep(settle)
+		require.ElementsMatch(t, []network.Network{shop, blog}, away[0].List())
+		c.bus.Heal()
+		c.requireNetworks(again, blog)
+	})
+}
+
+func TestReturningHostFindsNoRemovedNetwork(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+		c.skipFirstWeek()
+		a, b := c.hosts[0], c.hosts[2]
+		shop := a.create(t, "shop")
+		time.Sleep(time.Second)
+		b.stop()
+		time.Sleep(time.Minute)
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+		c.forgetRemoval(shop, a)
+		c.start(b, true)
+		_, err := b.Lookup(t.Context(), "shop")
+		require.ErrorIs(t, err, network.ErrNotFound)
+	})
+}
+
+// Each side must keep what it has created, and must lose what the other side has removed.
+func TestLongPartition(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+		c.skipFirstWeek()
+		a, cutOff := c.hosts[0], c.hosts[2]
+		shop := a.create(t, "shop")
+		a.create(t, "blog")
+		time.Sleep(settle)
+		c.bus.Partition([]peer.Name{1, 2}, []peer.Name{3})
+		early := cutOff.create(t, "early") // the host still seems to have a majority
+		time.Sleep(time.Minute)
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+		require.NoError(t, cutOff.Remove(t.Context(), "blog"))
+		large, small := a.create(t, "large"), cutOff.create(t, "small")
+		c.forgetRemoval(shop, c.hosts[:2]...)
+		c.bus.Heal()
+		c.requireNetworks(early, large, small)
+
+		// The networks of the minority get their serials later.
+		time.Sleep(settle)
+		cutOff.stop()
+		time.Sleep(time.Minute)
+		require.NoError(t, a.Remove(t.Context(), "small"))
+		c.forgetRemoval(small, c.hosts[:2]...)
+		c.start(cutOff, true)
+		c.requireNetworks(early, large)
+	})
+}
+
+func TestReplacedHostsKeepTheHorizon(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		c.skipFirstWeek()
+		a, b := c.hosts[0], c.hosts[1]
+		a.create(t, "shop")
+		time.Sleep(time.Second)
+		b.stop()
+		time.Sleep(time.Minute)
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+		time.Sleep(settle)
+		heir := &host{name: 9}
+		c.start(heir, true)
+		time.Sleep(time.Minute)
+		a.stop()
+		time.Sleep(time.Minute)
+		for _, gone := range c.hosts {
+			_, err := heir.addrs.TakeOver(t.Context(), gone.name)
+			require.NoError(t, err)
+		}
+		time.Sleep(settle)
+		require.Contains(t, string(heir.stored()), `"quiet":168`)
+		c.start(b, true)
+		c.hosts = []*host{b, heir}
+		c.requireNetworks()
+	})
+}
+
+// A horizon says nothing about the networks of another cluster, and a wrong horizon must not remove networks
+// from a working cluster. Both horizons here come from a clock that was far ahead.
+func TestForeignHorizonRemovesNothing(t *testing.T) {
+	for _, sameSeries := range []bool{false, true} {
+		simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+			shop := c.hosts[0].create(t, "shop")
+			time.Sleep(time.Second)
+			if sameSeries {
+				time.Sleep(settle)
+			}
+			c.editState(c.hosts[2], func(state map[string]any) {
+				latest := state["progress"].(map[string]any)["latest"].(map[string]any)
+				latest["number"] = 1 << 40
+				if !sameSeries {
+					latest["series"] = 5
+				}
+				state["horizon"] = latest
+				delete(state, "networks")
+			})
+			c.requireNetworks(shop)
+			blog := c.hosts[1].create(t, "blog")
+			time.Sleep(settle)
+			c.requireNetworks(shop, blog)
+		})
+	}
+}
+
+func TestArchiveIsMigrated(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
+		h, ids := c.hosts[0], oldIDs(2000)
+		h.stop()
+		for _, id := range ids {
+			h.archive = append(h.archive, fmt.Appendf(nil, `{%q:true}`, id))
+		}
+		c.start(h, true)
+		time.Sleep(settle)
+		require.Less(t, c.download().Keys, 5)
+
+		// For a week, the archive rejects the networks of an earlier release.
+		kept := network.Network{ID: "aaaaaaaaaaaa", Name: "kept", Subnet: prefix("10.33.0.0/24")}
+		old := c.startLegacy(8, []network.Network{kept, {ID: ids[7], Name: "shop", Subnet: prefix("10.33.1.0/24")}})
+		c.requireNetworks(kept)
+		require.Equal(t, []network.Network{kept}, old.list())
+		old.stop()
+
+		c.editState(h, func(state map[string]any) { state["progress"] = map[string]int{"quiet": 7*24 - 1} })
+		time.Sleep(50 * time.Minute)
+		require.Contains(t, string(h.stored()), ids[7])
+		time.Sleep(20 * time.Minute)
+		require.Less(t, len(h.stored()), 1000)
+	})
+}
+
+func TestLegacyPeerAfterLongAbsence(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		c.skipFirstWeek()
+		a := c.hosts[0]
+		shop, blog := a.create(t, "shop"), a.create(t, "blog")
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+		c.forgetRemoval(shop, c.hosts...)
+		before := len(a.stored())
+
+		own := network.Network{ID: "aaaaaaaaaaaa", Name: "own", Subnet: prefix("10.33.0.0/24")}
+		old := c.startLegacy(8, []network.Network{shop, blog, own}, oldIDs(1000)...)
+		rpc.Handle(old.calls, "hold", func(_ context.Context, _ peer.Name, h struct{ Network network.Network }) (map[string]string, error) {
+			if h.Network == own {
+				return map[string]string{"inUse": "db"}, nil
+			}
+			return nil, nil
+		})
+		c.requireNetworks(blog, own)
+		require.ElementsMatch(t, []network.Network{blog, own}, old.list())
+		require.Less(t, len(a.stored()), before+500, "the host has stored the peer's archive")
+
+		// From now on, the peer's new networks are believed, although no hold has announced them.
+		time.Sleep(time.Minute)
+		late := network.Network{ID: "cccccccccccc", Name: "late", Subnet: prefix("10.33.2.0/24")}
+		value, _ := json.Marshal(late)
+		require.NoError(t, old.records.Set("network/"+late.ID, value))
+		c.requireNetworks(blog, own, late)
+
+		// The peer's removals leave the map a week after the peer.
+		old.stop()
+		time.Sleep(settle)
+		require.Greater(t, c.download().Keys, 1000)
+		for _, h := range c.hosts {
+			c.editState(h, func(state map[string]any) { state["progress"].(map[string]any)["quiet"] = 7 * 24 })
+			time.Sleep(time.Minute)
+		}
+		require.Less(t, c.download().Keys, 10)
+		c.requireNetworks(blog, own, late)
+	})
+}
+
+func TestHostUpgradedDuringLongAbsence(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+		c.skipFirstWeek()
+		time.Sleep(settle)
+		empty := network.Network{ID: "aaaaaaaaaaaa", Name: "empty", Subnet: prefix("10.47.0.0/24")}
+		used := network.Network{ID: "cccccccccccc", Name: "used", Subnet: prefix("10.47.1.0/24")}
+		_, err := c.hosts[2].allocate(t, "db", used.Subnet)
+		require.NoError(t, err)
+		c.editState(c.hosts[2], func(state map[string]any) {
+			clear(state)
+			state["networks"] = map[string]network.Network{empty.ID: empty, used.ID: used}
+		})
+		c.requireNetworks(used)
+	})
+}
+
+func TestRestartsLeaveNothingInTheMap(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		c.skipFirstWeek()
+		shop := c.hosts[0].create(t, "shop")
+		for i := range 20 {
+			h := c.hosts[i%2]
+			h.stop()
+			c.start(h, true)
+			h.create(t, "job")
+			require.NoError(t, h.Remove(t.Context(), "job"))
+			time.Sleep(15 * time.Second)
+		}
+		c.requireNetworks(shop)
+		time.Sleep(settle)
+		fetched := c.download()
+		require.Equal(t, 4, fetched.Keys, "two peers, a network and the progress")
+		require.Equal(t, 2, fetched.Writers)
+	})
+}
+
+func TestRemovalsExpire(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
+		c.skipFirstWeek()
+		h := c.hosts[0]
+		shop := h.create(t, "shop")
+		require.NoError(t, h.Remove(t.Context(), "shop"))
+		for _, days := range []time.Duration{6, 2} {
+			time.Sleep(settle)
+			require.Contains(t, string(h.stored()), shop.ID)
+			h.stop()
+			time.Sleep(days * 24 * time.Hour)
+			c.start(h, true)
+		}
+		time.Sleep(settle)
+		require.NotContains(t, string(h.stored()), shop.ID)
+	})
+}
+
+// slowBus delays each unicast that a peer receives on the channel of the map.
+type slowBus struct {
+	gossip.Bus
+	delay time.Duration
+}
+
+func (b slowBus) Join(channel string, r gossip.Receiver) (gossip.Sender, error) {
+	if channel == "overweave-networks" {
+		r = slowReceiver{r, b.delay}
+	}
+	return b.Bus.Join(channel, r)
+}
+
+type slowReceiver struct {
+	gossip.Receiver
+	delay time.Duration
+}
+
+func (r slowReceiver) OnUnicast(from peer.Name, msg []byte) error {
+	time.Sleep(r.delay * time.Duration(len(msg)) / (256 << 10))
+	return r.Receiver.OnUnicast(from, msg)
+}
+
+// The map is so large that the newcomer needs many seconds to fetch it.
+func TestNewcomerWaitsForNetworks(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
+		c.hosts[0].stop()
+		old := c.startLegacy(8, nil)
+		for i := range 8 {
+			require.NoError(t, old.records.Set(fmt.Sprint("filler/", i), make([]byte, 256<<10)))
+		}
+		shop := network.Network{ID: "aaaaaaaaaaaa", Name: "shop", Subnet: prefix("10.33.0.0/24")}
+		value, _ := json.Marshal(shop)
+		require.NoError(t, old.records.Set("network/"+shop.ID, value))
+		time.Sleep(time.Minute)
+
+		node := c.bus.Node(gossip.Member{Name: 9, UID: 1})
+		addrs, err := ipam.New(ipam.Config{Bus: node, Universe: c.universe})
+		require.NoError(t, err)
+		newcomer, err := network.New(network.Config{Bus: slowBus{node, 2 * time.Second}, IPAM: addrs})
+		require.NoError(t, err)
+		node.Start()
+		go newcomer.Run(t.Context())
+		requireWithin(t, 4*time.Second, func() { require.NoError(t, newcomer.WaitSync(t.Context())) })
+		got, err := newcomer.Lookup(t.Context(), "shop")
+		require.NoError(t, err)
+		require.Equal(t, shop, got)
+		_, err = newcomer.Lookup(t.Context(), "blog")
+		require.ErrorIs(t, err, network.ErrNotFound)
+		time.Sleep(time.Minute)
+	})
+}

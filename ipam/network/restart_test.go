@@ -1,0 +1,112 @@
+package network_test
+
+import (
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/gossip"
+)
+
+// keepVia checks every 10 ms that the only route of some hosts does not move.
+func keepVia(t *testing.T, d time.Duration, want netip.Prefix, hosts ...*host) {
+	t.Helper()
+	for end := time.Now().Add(d); time.Now().Before(end); {
+		requireVia(t, 10*time.Millisecond, want, hosts...)
+	}
+}
+
+// stopDaemon stops a host's program while its kernel keeps forwarding.
+func (c *cluster) stopDaemon(h *host) {
+	h.stop()
+	c.silent.Store(h.name, true)
+	c.relayed.Store(h.name, true)
+	c.forwarding.Store(h.name, true)
+}
+
+// restorePath reports that the path to a host's program works again.
+func (c *cluster) restorePath(h *host) {
+	c.silent.Delete(h.name)
+	c.relayed.Delete(h.name)
+	c.forwarding.Delete(h.name)
+}
+
+func TestGatewayForwardsWithoutDaemon(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		c.stopDaemon(active)
+		keepVia(t, 35*time.Second, active.via(), standby, client)
+		for _, h := range []*host{standby, client} {
+			h.stop()
+			c.start(h, true)
+		}
+		keepVia(t, 35*time.Second, active.via(), standby, client)
+		c.restorePath(active) // before its record arrives
+		keepVia(t, time.Second, active.via(), standby, client)
+		c.start(active, true)
+		keepVia(t, 10*time.Second, active.via(), active, standby, client)
+
+		c.stopDaemon(active)
+		keepVia(t, 15*time.Second, active.via(), standby, client)
+		c.forwarding.Clear() // the machine has shut down
+		requireVia(t, 500*time.Millisecond, standby.via(), standby, client)
+
+		c.stopDaemon(standby)
+		keepVia(t, time.Minute, standby.via(), client)
+		c.forwarding.Clear() // the limit is reached
+		requireVia(t, 500*time.Millisecond, netip.Prefix{}, client)
+	})
+}
+
+// TestClientRestartsWithGateway stops the client just after it has noticed that the gateway is gone.
+func TestClientRestartsWithGateway(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		standby.stop()
+		active.stop()
+		c.silent.Store(active.name, true)
+		time.Sleep(time.Second)
+		client.stop()
+		c.start(client, true)
+		keepVia(t, time.Second, active.via(), client)
+		c.silent.Clear()
+		c.start(active, true)
+		keepVia(t, 10*time.Second, active.via(), client)
+	})
+}
+
+func TestBackendsForwardWithoutDaemon(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+		one, two, client := c.hosts[0], c.hosts[1], c.hosts[2]
+		one.SetBackends([]network.Backend{{Service: "web.weave.local", Addr: one.via()}})
+		two.SetBackends([]network.Backend{{Service: "web.weave.local", Addr: two.via()}})
+		time.Sleep(time.Second)
+		c.stopDaemon(one)
+		time.Sleep(time.Minute)
+		require.Equal(t, []netip.Addr{one.via().Addr(), two.via().Addr()}, client.Services()[0].Backends)
+		c.forwarding.Clear()
+		time.Sleep(300 * time.Millisecond)
+		require.Equal(t, []netip.Addr{two.via().Addr()}, client.Services()[0].Backends)
+	})
+}
+
+// TestCrashSoonAfterChange checks that a client keeps a new route and a new service, and has them before it runs.
+func TestCrashSoonAfterChange(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		server, client := c.hosts[0], c.hosts[1]
+		time.Sleep(time.Second)
+		server.offer(t, "")
+		server.SetBackends([]network.Backend{{Service: "web.weave.local", Addr: server.via()}})
+		time.Sleep(500 * time.Millisecond)
+		synctest.Wait()
+		var saved []byte
+		require.NoError(t, client.disk.write(func() { saved = client.state }))
+
+		next, err := network.New(network.Config{Bus: c.bus.Node(gossip.Member{Name: 9}), IPAM: client.addrs, State: saved})
+		require.NoError(t, err)
+		require.Len(t, next.Routes(), 1)
+		require.Len(t, next.Services(), 1)
+	})
+}

@@ -1,0 +1,101 @@
+package ipam
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/block"
+)
+
+// A Preference influences which free address an allocator chooses. A program that remembers the
+// previous owners of addresses can use it to give a returning workload its address back, and to keep that
+// address from other workloads, whose clients would otherwise reach the wrong server.
+//
+// A Preference never makes an allocation fail. Addresses that are in use, lie outside the subnet or
+// belong to another peer are ignored. The zero value selects the lowest free address.
+type Preference struct {
+	// Want is allocated if it is free.
+	Want netip.Addr
+	// Avoid lists addresses that are allocated only if this peer has no other free address in the
+	// subnet, and no responsive peer has plenty to give. The first free address in the list is then chosen.
+	Avoid []netip.Addr
+}
+
+// choose returns the free address of subnet that owner should get. If the result is false, the caller
+// should ask another peer for a range.
+func (rq *requests) choose(owner string, subnet netip.Prefix, p Preference, now time.Time) (addr.Addr, bool) {
+	if rq.isAvailable(p.Want, subnet) {
+		return addr.FromNetip(p.Want), true
+	}
+	// The avoided addresses leave the free set during the search, so that its other rules still apply.
+	var avoided []addr.Range
+	for _, ip := range p.Avoid {
+		if rq.isAvailable(ip, subnet) {
+			r := addr.Single(addr.FromNetip(ip))
+			rq.free.Remove(r)
+			avoided = append(avoided, r)
+		}
+	}
+	a, ok := rq.lowest(owner, subnet, now)
+	for _, r := range avoided {
+		rq.free.Add(r)
+	}
+	if ok || len(avoided) == 0 {
+		return a, ok
+	}
+	// A donor gives about half of a range. With this threshold it keeps at least as many free addresses as we
+	// have, so a host that replaces its workloads often cannot collect the whole subnet.
+	return avoided[0].Start, !rq.donorHasMore(subnet, 2*uint64(len(avoided)), now)
+}
+
+// isAvailable reports whether ip is a free address that a call for subnet may allocate.
+func (p *pool) isAvailable(ip netip.Addr, subnet netip.Prefix) bool {
+	if !subnet.Contains(ip) {
+		return false
+	}
+	a := addr.FromNetip(ip)
+	_, excluded := p.excluded.containing(ip, subnet.Bits())
+	return !excluded && addr.FromPrefix(subnet).Hosts().Contains(a) && p.free.Contains(a)
+}
+
+// choose returns the free address of subnet that a call should get. The caller must hold a.mu.
+func (a *BlockAllocator) choose(subnet netip.Prefix, p Preference) (netip.Addr, bool) {
+	own := addr.FromPrefix(block.Of(subnet, a.self))
+	own.Start = own.Start.Next() // number 0 is skipped, because its address reads like a prefix
+	available := func(ip netip.Addr) bool {
+		return subnet.Contains(ip) && own.Contains(addr.FromNetip(ip)) && !a.taken.Contains(addr.FromNetip(ip)) && a.otherUser(ip) == 0
+	}
+	if available(p.Want) {
+		return p.Want, true
+	}
+	avoided := make(map[netip.Addr]bool, len(p.Avoid))
+	for _, ip := range p.Avoid {
+		avoided[ip] = true
+	}
+	if ip, ok := a.lowestFree(own, avoided); ok {
+		return ip, true
+	}
+	for _, ip := range p.Avoid {
+		if available(ip) {
+			return ip, true
+		}
+	}
+	return netip.Addr{}, false
+}
+
+// lowestFree returns the lowest address in rest that is not avoided and that no peer uses. The caller must hold a.mu.
+func (a *BlockAllocator) lowestFree(rest addr.Range, avoided map[netip.Addr]bool) (netip.Addr, bool) {
+	for ; !rest.Empty(); rest.Start = rest.Start.Next() {
+		for taken := range a.taken.Within(rest) {
+			if taken.Start == rest.Start {
+				rest.Start = taken.End
+			}
+			break
+		}
+		if ip := rest.Start.Netip(false); !rest.Empty() && !avoided[ip] && a.otherUser(ip) == 0 {
+			return ip, true
+		}
+	}
+	return netip.Addr{}, false
+}

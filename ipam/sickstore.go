@@ -1,0 +1,51 @@
+package ipam
+
+import (
+	"time"
+
+	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// This file keeps a full or stalled disk from harming other peers.
+
+// stallTimeout is how long a commit may take before nobody else waits for it.
+const stallTimeout = time.Second
+
+// patience returns how much longer to wait for the store. The caller holds mu.
+func (a *Allocator) patience() time.Duration {
+	if a.committing == nil {
+		return stallTimeout
+	}
+	return stallTimeout - time.Since(a.commitBegan)
+}
+
+// awaitCommit waits until b is stored, and fails if the store has stalled. It is for calls by the bus,
+// which cannot deliver other messages from the same connection in the meantime.
+func (a *Allocator) awaitCommit(b *batch) error {
+	if b == nil {
+		return nil
+	}
+	a.mu.Lock()
+	timeout := time.NewTimer(a.patience())
+	a.mu.Unlock()
+	defer timeout.Stop()
+	select {
+	case <-b.done:
+		return b.err
+	case <-timeout.C:
+		return ErrStore
+	}
+}
+
+// requested handles a request for a range, unless the grant could not be stored. The peer asks another
+// donor then, so grants that it receives much later would be wasted. The caller holds mu.
+func (a *Allocator) requested(from peer.Name, want addr.Range) {
+	if a.storeErr != nil || a.patience() <= 0 {
+		return
+	}
+	now := a.now()
+	a.core.recovery.resume(now)
+	a.core.recovery.checkLease(now.Round(0))
+	a.core.transfers.requested(from, want, now)
+}
