@@ -92,3 +92,13 @@ func TestSetReverse(t *testing.T) {
 	require.NoError(t, table.SetReverse("c", addrOf(1), ""))
 	require.Equal(t, "db.weave.local.", reverse())
 }
+
+// Config.OnChange may wait for a disk, and other peers must stop returning the address meanwhile.
+func TestRemovalIsSentBeforeOnChange(t *testing.T) {
+	bus, sent := &recorder{self: peer1}, 0
+	table, err := New(Config{Bus: bus, OnChange: func([]Entry) { sent = len(bus.take()) }})
+	require.NoError(t, err)
+	require.NoError(t, table.Register("db.weave.local", "c", addrOf(1)))
+	table.UnregisterAll()
+	require.Equal(t, 1, sent)
+}

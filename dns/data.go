@@ -83,6 +83,11 @@ type state struct {
 // includes reports whether e is part of the state. now is in Unix seconds.
 func (s *state) includes(e *Entry, now int64) bool { return e.Addr.Is6() == s.v6 && !expired(*e, now) }
 
+// has is like includes for a record of the table.
+func (s *state) has(rec *record, now int64) bool {
+	return !rec.remembered && s.includes(&rec.Entry, now)
+}
+
 // onGossip handles a gossip message, and returns the data to forward.
 func (s *state) onGossip(msg []byte) (gossip.Data, error) {
 	parse := decode
@@ -108,7 +113,7 @@ func (s *state) Encode() [][]byte {
 	s.t.mu.RLock()
 	entries := make([]Entry, 0, len(s.t.recs.all))
 	for _, rec := range s.t.recs.all {
-		if s.includes(&rec.Entry, now.Unix()) {
+		if s.has(rec, now.Unix()) {
 			entries = append(entries, rec.Entry)
 		}
 	}

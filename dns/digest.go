@@ -90,7 +90,7 @@ func (s *state) Digest() []byte {
 // sum adds up the hashes of an origin's entries. The caller holds the table's lock.
 func (s *state) sum(origin peer.Name, now int64) (sum uint64) {
 	for rec := range s.t.recs.origins[origin] {
-		if s.includes(&rec.Entry, now) {
+		if s.has(rec, now) {
 			sum += rec.sum
 		}
 	}
@@ -112,7 +112,7 @@ func (s *state) Diff(digest []byte) (gossip.Data, error) {
 			continue
 		}
 		for rec := range recs {
-			if s.includes(&rec.Entry, now) {
+			if s.has(rec, now) {
 				entries = append(entries, rec.Entry)
 			}
 		}

@@ -29,12 +29,13 @@
 //   - A peer can change only its own entries.
 //   - A removed entry remains as a tombstone for 30 to 60 minutes, so a peer that was unreachable
 //     cannot bring it back.
-//   - A peer's entries are dropped when it leaves the mesh, or [Config.Hold] later. Entries that
-//     arrive before the peer that registered them is known as a member are set aside for at least
-//     30 seconds, and are merged if that peer joins.
-//   - Nothing is stored on disk. A restarted peer receives the other peers' entries within one gossip
-//     interval and must register its own names again. Entries from its previous run are removed
-//     unless [Config.Keep] accepts them.
+//   - A peer's entries are dropped when it leaves the mesh, or [Config.Hold] later, but not while
+//     [Config.Forwards] says that its addresses work. Entries that arrive before the peer that
+//     registered them is known as a member are set aside for at least 30 seconds, and are merged if
+//     that peer joins.
+//   - A restarted peer receives the other peers' entries within one gossip interval. With
+//     [Config.Memory], it answers from the entries that it had before until then. It must register its
+//     own names again. Its entries from the previous run are removed unless [Config.Keep] accepts them.
 //
 // The wire format and the differences from Weave Net are described in [the DNS protocol].
 //

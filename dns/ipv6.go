@@ -44,12 +44,7 @@ func encode6(at int64, entries []Entry) (out [][]byte) {
 		if len(b)+fixed6+len(e.Hostname)+len(e.Owner) > gossip.MaxMessage {
 			out, b = append(out, b), header()
 		}
-		origin, addr := e.Origin.Bytes(), e.Addr.As16()
-		b = append(append(b, origin[:]...), addr[:]...)
-		b = binary.BigEndian.AppendUint64(b, uint64(e.Version))
-		b = binary.BigEndian.AppendUint64(b, uint64(e.Tombstone))
-		b = binary.BigEndian.AppendUint16(append(b, byte(len(e.Hostname))), uint16(len(e.Owner)))
-		b = append(append(b, e.Hostname...), e.Owner...)
+		b = appendEntry(b, e)
 	}
 	return append(out, b)
 }
@@ -61,11 +56,7 @@ func decode6(msg []byte, now int64) (at int64, entries []Entry, bad int, err err
 	}
 	r := cursor.New(msg[1:])
 	for at = int64(r.BigEndian(8)); r.Len() > 0; {
-		e := Entry{Origin: peer.Name(r.BigEndian(peer.NameSize))}
-		e.Addr, _ = netip.AddrFromSlice(r.Next(16))
-		e.Version, e.Tombstone = int64(r.BigEndian(8)), int64(r.BigEndian(8))
-		nameLen, ownerLen := r.BigEndian(1), r.BigEndian(2)
-		e.Hostname, e.Owner = string(r.Next(nameLen)), string(r.Next(ownerLen))
+		e := readEntry(&r)
 		if r.Bad() {
 			return 0, nil, 0, fmt.Errorf("%w: truncated entry", errMalformed)
 		}
@@ -76,6 +67,26 @@ func decode6(msg []byte, now int64) (at int64, entries []Entry, bad int, err err
 		}
 	}
 	return at, entries, bad, nil
+}
+
+// appendEntry appends an entry in the format of encode6. It maps an IPv4 address to IPv6.
+func appendEntry(b []byte, e Entry) []byte {
+	origin, addr := e.Origin.Bytes(), e.Addr.As16()
+	b = append(append(b, origin[:]...), addr[:]...)
+	b = binary.BigEndian.AppendUint64(b, uint64(e.Version))
+	b = binary.BigEndian.AppendUint64(b, uint64(e.Tombstone))
+	b = binary.BigEndian.AppendUint16(append(b, byte(len(e.Hostname))), uint16(len(e.Owner)))
+	return append(append(b, e.Hostname...), e.Owner...)
+}
+
+// readEntry is the inverse of appendEntry, except that it does not unmap the address.
+func readEntry(r *cursor.Reader) Entry {
+	e := Entry{Origin: peer.Name(r.BigEndian(peer.NameSize))}
+	e.Addr, _ = netip.AddrFromSlice(r.Next(16))
+	e.Version, e.Tombstone = int64(r.BigEndian(8)), int64(r.BigEndian(8))
+	nameLen, ownerLen := r.BigEndian(1), r.BigEndian(2)
+	e.Hostname, e.Owner = string(r.Next(nameLen)), string(r.Next(ownerLen))
+	return e
 }
 
 // valid reports whether the name, owner, version and tombstone of a received entry are acceptable.

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -15,8 +14,8 @@ type receiver struct{ t *Table }
 
 var _ gossip.JoinReceiver = receiver{}
 
-// OnUnicast ignores the message, because the protocol does not use unicasts.
-func (r receiver) OnUnicast(peer.Name, []byte) error { return nil }
+// OnUnicast handles the requests for this peer's entries, and the responses to such requests.
+func (r receiver) OnUnicast(from peer.Name, msg []byte) error { return r.t.onUnicast(from, msg) }
 
 // OnBroadcast merges a message, and forwards all accepted entries, even if they were already known.
 func (r receiver) OnBroadcast(_ peer.Name, msg []byte) (gossip.Data, error) {
@@ -44,9 +43,8 @@ func (r receiver) OnPeerGone(name peer.Name) {
 		r.t.dropOrigin(name)
 		return
 	}
-	r.t.left[name] = r.t.cfg.Now().Add(r.t.cfg.Hold)
-	r.t.noteLeft(name, true)
-	chans.Wake(r.t.peerLeft)
+	now := r.t.cfg.Now()
+	r.t.hold(name, absence{since: now, until: now.Add(r.t.cfg.Hold)})
 }
 
 // State returns the whole table, even if it is empty: peers of Weave Net 2.8 expect a message.
@@ -77,6 +75,7 @@ func (t *Table) receive(msg []byte, decode decoder) (received, error) {
 	t.counts.bad.Add(uint64(bad))
 	known, unknown := t.byOrigin(entries)
 	t.counts.unknown.Add(uint64(t.pending.add(unknown, now)))
+	t.reviseRemembered(unknown)
 	got := t.mergeAll(known, now.Unix())
 	got.at = t.checkClock(at, now)
 	t.counts.corrected.Add(uint64(len(got.corrected)))
@@ -193,7 +192,7 @@ func (t *Table) mayAdd(e Entry, now int64) bool {
 	if expired(e, now) {
 		return false
 	}
-	if len(t.recs.all) >= t.cfg.MaxEntries {
+	if len(t.recs.all)-t.recs.allRemembered >= t.cfg.MaxEntries {
 		t.counts.refused.Add(1)
 		return false
 	}

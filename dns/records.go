@@ -12,24 +12,32 @@ import (
 // records stores the entries of a table. All entries are indexed by key and by origin, and live
 // entries also by name and by address. It does no locking and does not read the clock.
 type records struct {
-	domain  string // lower case, with final dot
-	all     map[key]*record
-	origins map[peer.Name]map[*record]struct{}
-	names   map[string]*node // by lower-case name, including the ancestors of registered names
-	addrs   map[netip.Addr][]*record
-	self    peer.Name
-	owners  map[string][]*record // the live records of this peer, by owner
-	live    int                  // number of live records, not counting annotations
-	hidden  int                  // number of annotations, including their tombstones
-	left    map[peer.Name]bool   // origins that have left the mesh and are within Config.Hold
-	suspect func(peer.Name) bool // see Config.Suspect
-	changed func(name string)    // see Config.OnName
+	domain   string // lower case, with final dot
+	all      map[key]*record
+	origins  map[peer.Name]map[*record]struct{}
+	names    map[string]*node // by lower-case name, including the ancestors of registered names
+	addrs    map[netip.Addr][]*record
+	self     peer.Name
+	owners   map[string][]*record // the live records of this peer, by owner
+	live     int                  // number of live records, not counting annotations
+	hidden   int                  // number of annotations, including their tombstones
+	left     map[peer.Name]bool   // origins that have left the mesh and are within Config.Hold
+	suspect  func(peer.Name) bool // see Config.Suspect
+	forwards func(peer.Name) bool // see Config.Forwards
+	changed  func(name string)    // see Config.OnName
+
+	remembered    map[peer.Name]int // the number of remembered records of each origin that has any
+	allRemembered int
+	touched       func(origin peer.Name) // called when an origin gains or loses a live record
 }
 
 type record struct {
 	Entry
 	key key
-	sum uint64 // Entry.hash
+	sum uint64 // Entry.hash; not set while the record is remembered
+	// remembered means that no member of the mesh has vouched for the entry in this run. Lookups use such
+	// a record, but gossip ignores it, and any received version of the entry replaces it.
+	remembered bool
 }
 
 // A node is a name in the DNS tree. It exists as long as the name or a descendant has a live
@@ -41,48 +49,61 @@ type node struct {
 
 func newRecords(domain string, self peer.Name) *records {
 	return &records{
-		domain:  domain,
-		self:    self,
-		all:     map[key]*record{},
-		origins: map[peer.Name]map[*record]struct{}{},
-		names:   map[string]*node{},
-		addrs:   map[netip.Addr][]*record{},
-		owners:  map[string][]*record{},
-		left:    map[peer.Name]bool{},
-		suspect: func(peer.Name) bool { return false },
-		changed: func(string) {},
+		domain:   domain,
+		self:     self,
+		all:      map[key]*record{},
+		origins:  map[peer.Name]map[*record]struct{}{},
+		names:    map[string]*node{},
+		addrs:    map[netip.Addr][]*record{},
+		owners:   map[string][]*record{},
+		left:     map[peer.Name]bool{},
+		suspect:  func(peer.Name) bool { return false },
+		forwards: func(peer.Name) bool { return false },
+		changed:  func(string) {},
+
+		remembered: map[peer.Name]int{},
+		touched:    func(peer.Name) {},
 	}
 }
 
-// get returns the stored entry that has the same key as e.
+// get returns the stored entry that has the same key as e, unless it is only remembered.
 func (r *records) get(e Entry) (Entry, bool) {
-	if old, ok := r.all[e.key()]; ok {
+	if old, ok := r.all[e.key()]; ok && !old.remembered {
 		return old.Entry, true
 	}
 	return Entry{}, false
 }
 
 // put stores e and returns the stored entry. If e replaces an entry with the same key, the name
-// keeps its existing spelling.
+// keeps its existing spelling, unless that entry was only remembered.
 func (r *records) put(e Entry) Entry {
+	if old, ok := r.get(e); ok {
+		e.Hostname = old.Hostname
+	}
+	rec := r.store(e)
+	rec.sum = e.hash()
+	r.setRemembered(rec, false)
+	return e
+}
+
+// store adds or overwrites the record of e, and updates the indexes.
+func (r *records) store(e Entry) *record {
 	k := e.key()
 	rec, ok := r.all[k]
 	wasLive := ok && rec.Live()
 	if ok {
-		e.Hostname = rec.Hostname
 		rec.Entry = e
 	} else {
 		rec = &record{Entry: e, key: k}
 		r.add(rec)
 	}
-	rec.sum = e.hash()
 	switch {
 	case e.Live() && !wasLive:
 		r.index(rec)
 	case !e.Live() && wasLive:
 		r.unindex(rec)
 	}
-	return e
+	return rec
 }
 
 // merge stores e unless the table already has the same or a newer version. It returns the stored
@@ -110,6 +131,7 @@ func (r *records) drop(rec *record) {
 	if rec.Live() {
 		r.unindex(rec)
 	}
+	r.setRemembered(rec, false)
 	delete(r.all, rec.key)
 	if isAnnotation(rec.key.name) {
 		r.hidden--
@@ -147,6 +169,7 @@ func (r *records) setSpelling(e Entry) bool {
 
 // index adds a live record to the indexes.
 func (r *records) index(rec *record) {
+	r.touched(rec.Origin)
 	r.addrs[rec.Addr] = insert(r.addrs[rec.Addr], rec)
 	if rec.Origin == r.self {
 		r.owners[rec.Owner] = insert(r.owners[rec.Owner], rec)
@@ -166,6 +189,7 @@ func (r *records) index(rec *record) {
 
 // unindex removes a record from the indexes.
 func (r *records) unindex(rec *record) {
+	r.touched(rec.Origin)
 	removeFrom(r.addrs, rec.Addr, rec)
 	if rec.Origin == r.self {
 		removeFrom(r.owners, rec.Owner, rec)
@@ -260,96 +284,6 @@ func (r *records) candidates(m Match) []*record {
 }
 
 func compareRecord(rec *record, k key) int { return rec.key.compare(k) }
-
-// lookup implements [Table.LookupFunc].
-func (r *records) lookup(name string, usable func(netip.Addr) bool) (addrs []netip.Addr, ok bool) {
-	n := r.find(lower(fqdn(name)))
-	if n == nil || len(n.live) == 0 {
-		return nil, n != nil
-	}
-	recs := n.live
-	if usable != nil {
-		recs = slices.DeleteFunc(slices.Clone(recs), func(rec *record) bool { return !usable(rec.Addr) })
-	}
-	addrs = r.answering(recs)
-	slices.SortFunc(addrs, netip.Addr.Compare)
-	return slices.Compact(addrs), true
-}
-
-// An originState ranks the origins of a name. Lower is better.
-type originState int
-
-const (
-	originAlive originState = iota
-	originSuspect
-	originLeft
-)
-
-// answering selects the addresses that a lookup returns. Unhealthy addresses and the remaining
-// addresses are ranked separately, and each group keeps only the addresses whose origins are in the
-// best state.
-//
-// The unhealthy group is omitted if a healthy address has an alive origin, or if the origins of the
-// other group are in a better state. The result is empty only if recs is, because an address that
-// may be dead is more useful to a client than no address.
-func (r *records) answering(recs []*record) []netip.Addr {
-	shared := slices.ContainsFunc(recs, func(rec *record) bool { return rec.Origin != recs[0].Origin })
-	var working, failing bestAddrs
-	working.addrs = make([]netip.Addr, 0, len(recs))
-	confirmed := false // a healthy address is known to be reachable
-	for _, rec := range recs {
-		state := originAlive
-		switch {
-		case r.left[rec.Origin]:
-			state = originLeft
-		case shared && r.suspect(rec.Origin):
-			state = originSuspect
-		}
-		if health := r.health(rec); health == Unhealthy {
-			failing.add(rec.Addr, state)
-		} else {
-			working.add(rec.Addr, state)
-			confirmed = confirmed || health == Healthy && state == originAlive
-		}
-	}
-	if confirmed || len(working.addrs) > 0 && working.state < failing.state {
-		return working.addrs
-	}
-	return append(working.addrs, failing.addrs...)
-}
-
-// bestAddrs collects the addresses whose origins are in the best state.
-type bestAddrs struct {
-	addrs []netip.Addr
-	state originState
-}
-
-func (b *bestAddrs) add(addr netip.Addr, state originState) {
-	if len(b.addrs) == 0 || state < b.state {
-		b.addrs, b.state = b.addrs[:0], state
-	}
-	if state == b.state {
-		b.addrs = append(b.addrs, addr)
-	}
-}
-
-// reverse returns the name that SetReverse has selected for addr, or else the first name of addr in
-// table order. It skips wildcards.
-func (r *records) reverse(addr netip.Addr) (first string, ok bool) {
-	for _, rec := range r.addrs[addr] {
-		switch name := rec.key.name; {
-		case isReverseName(name):
-			chosen := rec.key
-			chosen.name = strings.TrimSuffix(strings.TrimPrefix(name, reversePrefix), reverseSuffix)
-			if named := r.all[chosen]; named != nil && named.Live() && !isWildcard(named.Hostname) {
-				return named.Hostname, true
-			}
-		case !ok && !isWildcard(name) && !isAnnotation(name):
-			first, ok = rec.Hostname, true
-		}
-	}
-	return first, ok
-}
 
 // liveOf counts the live entries of an origin, without annotations.
 func (r *records) liveOf(origin peer.Name) int {

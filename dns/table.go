@@ -29,12 +29,9 @@ const (
 	MaxSkew = 900 * time.Second
 
 	defaultMaxEntries = 1 << 18
-	// learnTime is how long a new table waits for a neighbour's table before it reports that it is
-	// ready. The wait is limited because the peer may have no neighbours.
-	learnTime      = 5 * time.Second
-	expireInterval = 30 * time.Minute
-	tombstoneAge   = 1800  // minimum lifetime of a tombstone, in seconds
-	tombstoneAhead = 86400 // seconds; a tombstone further in the future comes from a broken clock
+	expireInterval    = 30 * time.Minute
+	tombstoneAge      = 1800  // minimum lifetime of a tombstone, in seconds
+	tombstoneAhead    = 86400 // seconds; a tombstone further in the future comes from a broken clock
 	// ownTombstoneAge is how long this peer keeps the tombstones of its own entries, in seconds. It
 	// outlasts the copies on all other peers, so an entry that is registered again gets a higher
 	// version than any tombstone that is left in the mesh.
@@ -59,6 +56,12 @@ type Config struct {
 	// name. [Table.Run] drops them when the time is up. If Hold is zero, they are dropped
 	// immediately.
 	Hold time.Duration
+	// Forwards reports whether the addresses of a peer still work although the peer's program is down, for
+	// example because its kernel forwards packets. Such a peer counts as reachable, and [Table.Run] extends
+	// its Hold. Forwards must not block or call the table. It may be nil.
+	Forwards func(peer.Name) bool
+	// Memory keeps the other peers' entries across a restart. By default, nothing is saved.
+	Memory Memory
 	// Keep is called when other peers still have an entry from a previous run of this peer. If it
 	// returns true, the table adopts the entry; otherwise it withdraws the entry. Keep is called
 	// with the table locked, so it must not call the table. If nil, all entries that were not
@@ -93,22 +96,25 @@ type Table struct {
 	state6 *state // gossip state of the IPv6 entries; its sender is nil unless Config.IPv6 is set
 
 	run     lifecycle.Run
+	joining sync.WaitGroup // done once New has stored the senders; a running bus may call the receivers earlier
 	counts  counts
 	changes atomic.Uint64 // incremented under mu whenever recs changes
 	pending pending
+	startup startup
+	file    *file // nil without Config.Memory
 
 	// membership serializes the reactions to peers joining and leaving, so that entries are not
 	// merged or dropped on the basis of an outdated member list. It guards left, and must be locked
 	// before mu.
 	membership sync.Mutex
-	left       map[peer.Name]time.Time // when to drop the entries of each peer that has left
-	peerLeft   chan struct{}           // wakes Run when a peer is added to left; capacity 1
+	left       map[peer.Name]absence // the peers that have left, while their entries are held
+	peerLeft   chan struct{}         // wakes Run when a peer is added to left; capacity 1
 
 	mu   sync.RWMutex // guards recs
 	recs *records
 }
 
-// New returns an empty table and joins its gossip channel on c.Bus. It starts no goroutines.
+// New returns a table and joins its gossip channel on c.Bus. It starts no goroutines.
 func New(c Config) (*Table, error) {
 	if c.Bus == nil {
 		return nil, errors.New("dns: Config.Bus is required")
@@ -116,6 +122,10 @@ func New(c Config) (*Table, error) {
 	if c.MaxEntries < 0 {
 		return nil, fmt.Errorf("dns: Config.MaxEntries must not be negative: %d", c.MaxEntries)
 	}
+	if c.Memory.MaxAge < 0 {
+		return nil, fmt.Errorf("dns: Config.Memory.MaxAge must not be negative: %v", c.Memory.MaxAge)
+	}
+	c.Memory.MaxAge = cmp.Or(c.Memory.MaxAge, defaultMaxAge)
 	c.Domain = lower(fqdn(cmp.Or(c.Domain, DefaultDomain)))
 	if err := checkName(c.Domain); err != nil {
 		return nil, fmt.Errorf("dns: domain: %w", err)
@@ -127,7 +137,7 @@ func New(c Config) (*Table, error) {
 	}
 	t := &Table{
 		cfg: c, self: c.Bus.Self().Name, made: c.Now(), recs: newRecords(c.Domain, c.Bus.Self().Name),
-		left: map[peer.Name]time.Time{}, peerLeft: make(chan struct{}, 1), pending: pending{limit: c.MaxEntries},
+		left: map[peer.Name]absence{}, peerLeft: make(chan struct{}, 1), pending: pending{limit: c.MaxEntries},
 	}
 	t.state, t.state6 = &state{t: t}, &state{t: t, v6: true}
 	if c.OnName != nil {
@@ -136,6 +146,14 @@ func New(c Config) (*Table, error) {
 	if c.Suspect != nil {
 		t.recs.suspect = func(p peer.Name) bool { return p != t.self && c.Suspect(p) }
 	}
+	if c.Forwards != nil {
+		t.recs.forwards = c.Forwards
+	}
+	if c.Memory.File != "" {
+		t.openFile()
+	}
+	t.joining.Add(1)
+	defer t.joining.Done()
 	sender, err := c.Bus.Join(Channel, receiver{t})
 	if err != nil {
 		return nil, fmt.Errorf("dns: %w", err)
@@ -150,11 +168,16 @@ func New(c Config) (*Table, error) {
 }
 
 // Run performs periodic maintenance until ctx is canceled, and then returns nil. It removes expired
-// tombstones every 30 minutes and drops entries when their Config.Hold has elapsed. Lookups and
-// gossip work without Run. It may be called only once.
+// tombstones every 30 minutes, drops entries when their Config.Hold has elapsed, and maintains
+// Config.Memory. Lookups and gossip work without Run. It may be called only once.
 func (t *Table) Run(ctx context.Context) error {
 	if err := t.run.Begin(); err != nil {
 		return fmt.Errorf("dns: %w", err)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	if t.file != nil {
+		wg.Go(func() { t.runFile(ctx) })
 	}
 	expire := time.NewTicker(expireInterval)
 	defer expire.Stop()
@@ -300,8 +323,8 @@ func anyKey(key) bool { return true }
 // remove removes this peer's entries that match m and pass a filter.
 func (t *Table) remove(m Match, which func(key) bool) int {
 	removed := t.markRemoved(m, which, t.cfg.Now().Unix())
-	t.notify(removed)
 	t.broadcast(removed)
+	t.notify(removed) // last, because Config.OnChange may wait for a disk
 	return len(withoutAnnotations(slices.Clone(removed)))
 }
 
@@ -330,6 +353,7 @@ func (t *Table) broadcast(entries []Entry) {
 // byFamily splits entries into IPv4 and IPv6, and calls f with the state and the entries of each
 // family that is present. f may keep and modify its slice.
 func (t *Table) byFamily(entries []Entry, f func(*state, []Entry)) {
+	t.joining.Wait()
 	v4, v6 := make([]Entry, 0, len(entries)), []Entry(nil)
 	for _, e := range entries {
 		if e.Addr.Is6() {
@@ -344,59 +368,4 @@ func (t *Table) byFamily(entries []Entry, f func(*state, []Entry)) {
 	if len(v4) > 0 {
 		f(t.state, v4)
 	}
-}
-
-// Ready reports whether the table has probably received the other peers' entries. It becomes true
-// when a neighbour has sent its table and the origins of all its entries are known, and at the
-// latest five seconds after [New].
-func (t *Table) Ready() bool {
-	if t.cfg.Now().Sub(t.made) >= learnTime {
-		return true
-	}
-	return t.state.heard.Load() && t.pending.size() == 0
-}
-
-// Lookup returns the addresses of name, sorted and without duplicates. The name is
-// case-insensitive, its trailing dot is optional, and wildcards apply. The result ok is false if
-// the name does not exist. A name that only has names below it exists but has no addresses. The
-// caller may modify the slice.
-func (t *Table) Lookup(name string) (addrs []netip.Addr, ok bool) { return t.LookupFunc(name, nil) }
-
-// LookupFunc is like [Table.Lookup], but considers only the addresses for which usable returns
-// true. Unlike filtering the result of Lookup, it falls back to suspect or unhealthy addresses if
-// no better address is usable. The function must not call the table. A nil function accepts all
-// addresses.
-func (t *Table) LookupFunc(name string, usable func(netip.Addr) bool) (addrs []netip.Addr, ok bool) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.recs.lookup(name, usable)
-}
-
-// EntriesOf returns the live entries of a name. Unlike [Table.Lookup], it does not apply wildcards,
-// and it does not omit unhealthy addresses or the entries of suspect peers.
-func (t *Table) EntriesOf(name string) (entries []Entry) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	if n := t.recs.names[lower(fqdn(name))]; n != nil {
-		for _, rec := range n.live {
-			entries = append(entries, rec.public())
-		}
-	}
-	return entries
-}
-
-// Reverse returns the name of addr that was chosen with [Table.SetReverse], or else its first name in
-// the order of [Table.Entries]. It ignores wildcards.
-func (t *Table) Reverse(addr netip.Addr) (name string, ok bool) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.recs.reverse(addr.Unmap())
-}
-
-// Entries returns a copy of all entries, including tombstones. They are sorted by lower-case name,
-// origin, owner and address, with wildcards after ordinary host names.
-func (t *Table) Entries() []Entry {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return withoutAnnotations(t.recs.sorted())
 }

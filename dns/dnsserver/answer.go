@@ -115,7 +115,7 @@ func (a *answerer) answer(query *dns.Msg, limit int) *dns.Msg {
 	switch {
 	case query.Opcode != dns.OpcodeQuery:
 		reply = newReply(query, dns.RcodeNotImplemented)
-	case len(query.Question) > 1: // RFC 9619
+	case len(query.Question) > 1, countOPT(query) > 1: // RFC 9619; RFC 6891, section 6.1.1
 		reply = newReply(query, dns.RcodeFormatError)
 	case !isDS && isWithin(a.domain, name):
 		reply = a.local(query, name)
@@ -157,6 +157,15 @@ func newReply(query *dns.Msg, rcode int) *dns.Msg {
 		reply.Question = query.Question[:1]
 	}
 	return reply
+}
+
+func countOPT(query *dns.Msg) (n int) {
+	for _, rr := range query.Extra {
+		if rr.Header().Rrtype == dns.TypeOPT {
+			n++
+		}
+	}
+	return n
 }
 
 // unknownEDNS reports whether a query has an unknown version of EDNS (RFC 6891, section 6.1.3).
@@ -207,7 +216,8 @@ func (a *answerer) ready() bool {
 }
 
 func (a *answerer) lookup(name string) ([]netip.Addr, bool) {
-	if name = plain(name); name == "" {
+	name = plain(name)
+	if name == "" {
 		return nil, false
 	}
 	return a.records().Lookup(name)

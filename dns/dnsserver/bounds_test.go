@@ -62,7 +62,7 @@ func (f *forwarder) waiting() (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, l := range f.calls {
-		n += l.waiting
+		n += len(l.waiters)
 	}
 	return n
 }
@@ -117,25 +117,6 @@ func TestForwardLimitPerClient(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { return s.Status().Refused == 1 }, patience, time.Millisecond)
 	require.Len(t, resolve(t, "tcp", s.sockets.Addr(), "www.example.com.", dns.TypeA).Answer, 1)
-}
-
-func TestQuota(t *testing.T) {
-	q := newQuota(8)
-	client := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}) }
-	for i := range 4 {
-		require.True(t, q.take(client(i)))
-		require.True(t, q.take(client(i)))
-		require.False(t, q.take(client(i)), "its share")
-	}
-	require.False(t, q.take(client(9)), "all")
-	q.release(client(1))
-	require.True(t, q.take(client(9)))
-	for _, i := range []int{0, 0, 1, 2, 2, 3, 3, 9} {
-		q.release(client(i))
-	}
-	require.Zero(t, q.taken())
-	require.Empty(t, q.by)
-	require.True(t, newQuota(1).take(client(1)), "one at least")
 }
 
 // TestAllow: names of the zone are answered to all clients, and other queries are forwarded for allowed ones only.

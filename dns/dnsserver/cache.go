@@ -14,34 +14,38 @@ const (
 	bytesPerEntry = 512
 )
 
-// cache holds the upstreams' responses, and evicts the least recently used entry when it is full.
-// It is safe for concurrent use.
+// cache holds the upstreams' responses. Each entry is charged to the tenant whose query has filled it, so
+// that a tenant that looks up many names evicts only its own entries. It is safe for concurrent use.
 type cache struct {
 	maxEntries, maxBytes int
 
 	mu        sync.Mutex
-	entries   map[cacheKey]*list.Element
-	recent    list.List // of *cacheEntry, most recently used first
+	entries   map[cacheKey]*cacheEntry
+	shares    fairSet[*cacheEntry]
+	byAge     list.List // of *cacheEntry, oldest first
 	bytes     int
 	claimed   map[cacheKey]bool // bounded by Config.MaxForwards
 	hits      uint64
 	evictions uint64
 }
 
-// A cacheEntry is never modified.
+// A cacheEntry is never modified after fill.
 type cacheEntry struct {
 	key             cacheKey
 	response        []byte
 	stored, expires time.Time
+
+	share *fairItem[*cacheEntry]
+	age   *list.Element
 }
 
 func (e *cacheEntry) size() int { return len(e.key.group) + len(e.key.name) + len(e.response) }
 
 func newCache(size int) *cache {
-	size = min(size, math.MaxInt/bytesPerEntry)
+	size = min(size, math.MaxInt/bytesPerEntry/4) // the weights add up to twice maxBytes at most
 	return &cache{
 		maxEntries: size, maxBytes: max(size*bytesPerEntry, 2*maxDatagram),
-		entries: map[cacheKey]*list.Element{}, claimed: map[cacheKey]bool{},
+		entries: map[cacheKey]*cacheEntry{}, claimed: map[cacheKey]bool{},
 	}
 }
 
@@ -49,17 +53,16 @@ func newCache(size int) *cache {
 func (c *cache) get(key cacheKey, now time.Time) *cacheEntry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	element := c.entries[key]
-	if element == nil {
+	entry := c.entries[key]
+	if entry == nil {
 		return nil
 	}
-	entry := element.Value.(*cacheEntry)
 	if !now.Before(entry.expires) {
-		c.remove(element)
+		c.remove(entry)
 		return nil
 	}
 	c.hits++
-	c.recent.MoveToFront(element)
+	c.shares.touch(entry.share)
 	return entry
 }
 
@@ -79,7 +82,7 @@ func (c *cache) claim(key cacheKey) bool {
 }
 
 // fill ends a claim, and stores the response unless its lifetime is zero. It takes ownership of response.
-func (c *cache) fill(key cacheKey, response []byte, lifetime time.Duration, now time.Time) {
+func (c *cache) fill(key cacheKey, owner tenant, response []byte, lifetime time.Duration, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.claimed, key)
@@ -90,22 +93,26 @@ func (c *cache) fill(key cacheKey, response []byte, lifetime time.Duration, now 
 		c.remove(old)
 	}
 	entry := &cacheEntry{key: key, response: response, stored: now, expires: now.Add(lifetime)}
-	c.entries[key] = c.recent.PushFront(entry)
+	entry.share = c.shares.add(owner, entry, max(entry.size(), bytesPerEntry)) // its part of the tighter limit
+	entry.age = c.byAge.PushBack(entry)
+	c.entries[key] = entry
 	c.bytes += entry.size()
-	for oldest := c.recent.Back(); oldest != nil; oldest = c.recent.Back() {
-		if now.Before(oldest.Value.(*cacheEntry).expires) {
-			if len(c.entries) <= c.maxEntries && c.bytes <= c.maxBytes {
-				return
-			}
+	for oldest := c.byAge.Front(); !now.Before(oldest.Value.(*cacheEntry).expires); oldest = c.byAge.Front() {
+		c.remove(oldest.Value.(*cacheEntry))
+	}
+	for len(c.entries) > c.maxEntries || c.bytes > c.maxBytes {
+		victim := c.shares.victim().value
+		if now.Before(victim.expires) {
 			c.evictions++
 		}
-		c.remove(oldest)
+		c.remove(victim)
 	}
 }
 
 // remove removes an entry. The caller must hold c.mu.
-func (c *cache) remove(element *list.Element) {
-	entry := c.recent.Remove(element).(*cacheEntry)
+func (c *cache) remove(entry *cacheEntry) {
+	c.shares.remove(entry.share)
+	c.byAge.Remove(entry.age)
 	delete(c.entries, entry.key)
 	c.bytes -= entry.size()
 }

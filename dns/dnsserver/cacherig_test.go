@@ -41,6 +41,7 @@ func newCacheRig(t testing.TB, c Config) *cacheRig {
 	var err error
 	r.Server, err = New(c)
 	require.NoError(t, err)
+	t.Cleanup(r.forward.close)
 	return r
 }
 
@@ -76,10 +77,7 @@ func (r *cacheRig) ask(query *dns.Msg) *dns.Msg {
 	query.Id = dns.Id()
 	raw, err := query.Pack()
 	require.NoError(r.t, err)
-	raw, forward := r.reply(raw, r.network, r.client)
-	if forward != nil {
-		raw = r.pass(r.t.Context(), forward)
-	}
+	raw = r.query(r.t.Context(), raw, r.network, r.client)
 	response := new(dns.Msg)
 	require.NoError(r.t, response.Unpack(raw))
 	require.Equal(r.t, query.Id, response.Id)

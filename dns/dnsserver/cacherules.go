@@ -95,7 +95,7 @@ func cacheable(r result, qtype uint16) (response []byte, lifetime time.Duration)
 	switch {
 	case valid && found && r.msg.Rcode == dns.RcodeSuccess:
 		return response, lifetime
-	case valid && hasSOA: // a negative response, possibly after a chain of CNAME records
+	case valid && hasSOA && (r.msg.Rcode == dns.RcodeSuccess || r.msg.Rcode == dns.RcodeNameError): // a negative response, possibly after a chain of CNAME records
 		return response, min(lifetime, maxNegativeLifetime)
 	}
 	return nil, 0

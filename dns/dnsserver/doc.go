@@ -20,15 +20,20 @@
 //
 // # Forwarding
 //
-// Queries and responses are forwarded unchanged, over the transport that the client used. The server
-// tries the upstreams in order, and moves on when an upstream fails or has been silent for a second.
-// It never forwards to its own addresses.
+// Queries and responses are forwarded unchanged, over the transport that the client used, and each
+// query has a random ID and a random source port. The server tries the upstreams in order, and moves on
+// when an upstream fails or has been silent for a second. It never forwards to its own addresses.
 //
-//   - A response with records is returned immediately.
+//   - A response with records is returned immediately, and so is a truncated response.
 //   - A negative response is returned once all earlier upstreams have responded, or after half of
-//     the timeout. An earlier upstream may serve a private zone that the later upstreams lack.
-//   - SERVFAIL, REFUSED and similar errors are returned only if there is no better response.
-//   - An upstream that misses three queries in a row moves to the end of the list for a minute.
+//     the timeout. An earlier upstream may serve a private zone that the later upstreams lack. The same
+//     holds for BADVERS and BADCOOKIE, which ask the client to change its query.
+//   - SERVFAIL, REFUSED, referrals and similar errors are returned only if there is no better response.
+//   - An upstream that rejects EDNS is asked again without EDNS.
+//   - A datagram that is cut short or too long for the client gets the TC flag and keeps its complete
+//     records. An error without a question gets the question back.
+//   - An upstream moves to the end of the list for a minute if it misses three queries in a row, and
+//     also a probe for the name "localhost". A domain that is down therefore does not affect the order.
 //   - Upstreams that do not respond over UDP are tried over TCP as a last resort.
 //
 // # Cache
@@ -46,9 +51,15 @@
 // # Limits
 //
 // The goroutine that reads a query also answers it from the zone or from the cache. There is one such
-// goroutine for each UDP socket, and one for each TCP connection. At most [Config.MaxForwards]
-// queries wait for upstreams; further queries are dropped over UDP and get SERVFAIL over TCP.
-// Connections beyond [Config.MaxConns] are closed. A single client may use a quarter of each limit.
+// goroutine for each UDP socket, and one for each TCP connection. The queries of a connection are
+// answered in any order, and up to 32 of them wait for upstreams at a time.
+//
+// At most [Config.MaxForwards] queries wait for upstreams; further queries are dropped over UDP and
+// get SERVFAIL over TCP. Connections beyond [Config.MaxConns] are closed. A single workload may use a
+// quarter of each limit. When a limit is reached, a client that has less than its fair share displaces
+// the oldest query, connection or cache entry of the largest workload in the largest network.
+// [Config.Tenant] assigns clients to workloads and networks, and [Server.Overloads] names the
+// workloads that have exceeded their shares.
 //
 // Identical concurrent queries share one upstream request. This also breaks forwarding loops between
 // servers that list each other as upstreams.

@@ -2,6 +2,7 @@ package dnsserver
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -9,6 +10,10 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
 const (
@@ -17,13 +22,36 @@ const (
 	headStart = time.Second
 	// maxUpstreams is the maximum number of upstreams that are tried for one query.
 	maxUpstreams = 8
+	// maxFallbacks limits the retries over TCP to upstreams that normally respond over UDP. Most of these
+	// retries are for domains that are down, and must not use up the upstream's connections: dnsmasq
+	// serves 20 at a time, and unbound 10 for each thread.
+	maxFallbacks = 4
 )
 
 var (
 	errNoUpstream = errors.New("no upstream resolver")
-	errMismatch   = errors.New("response does not match the query")
 	errSelf       = errors.New("upstream is this server")
+	errTimeout    = errors.New("upstreams timed out")
+	errBusy       = errors.New("too many TCP connections to upstreams")
 )
+
+// An exchange holds a query that the zone does not answer, and the state needed to forward it.
+type exchange struct {
+	network string // the client's transport, "udp" or "tcp"
+	raw     []byte // the query as the client sent it
+	query   *dns.Msg
+	client  netip.Addr
+	tenant  tenant           // whose share of the limits the query uses
+	servers []netip.AddrPort // the upstreams, in the order in which they are asked
+	key     cacheKey
+	hasKey  bool              // false if the query bypasses the cache
+	claimed bool              // the response may fill the cache's entry for key
+	cached  []byte            // the response from the cache, or nil
+	name    string            // the queried name in the form of dnsscreen.Query.Name; set by permit
+	verdict dnsscreen.Verdict // set by permit
+	early   bool              // the query has to wait for the zone first, and may not need the upstreams
+	probe   bool              // the query tests an upstream's health, and has no client
+}
 
 // forwarder forwards queries to upstreams. It is safe for concurrent use.
 type forwarder struct {
@@ -32,11 +60,33 @@ type forwarder struct {
 	dial      func(ctx context.Context, network, address string) (net.Conn, error) // may be nil
 	timeout   time.Duration
 	headStart time.Duration
+	streams   *quota // limits the TCP connections to upstreams
+	fallbacks *quota // see maxFallbacks
 	health    health
-	buffers   sync.Pool // of *[maxDatagram]byte, for responses
+	schedule  schedule
+	pool      socketPool
+	running   sync.WaitGroup // the probes, and the goroutines of attempts
 
-	mu    sync.Mutex
-	calls map[callKey]*call
+	mu     sync.Mutex
+	calls  map[callKey]*call
+	probes context.Context // canceled by close
+	cancel context.CancelFunc
+}
+
+func newForwarder(c Config, self func() []netip.AddrPort) *forwarder {
+	conns := cmp.Or(c.MaxConns, defaultMaxConns)
+	f := &forwarder{
+		upstreams: c.Upstreams,
+		dial:      c.Dial,
+		self:      self,
+		timeout:   cmp.Or(c.ForwardTimeout, defaultForwardTimeout),
+		headStart: headStart,
+		streams:   &quota{all: conns, each: conns},
+		fallbacks: &quota{all: maxFallbacks, each: maxFallbacks},
+		calls:     map[callKey]*call{},
+	}
+	f.probes, f.cancel = context.WithCancel(context.Background())
+	return f
 }
 
 // A callKey identifies queries that can share one call.
@@ -49,9 +99,15 @@ type callKey struct {
 // A call is a forwarded query in flight. Identical queries that arrive before it completes share
 // its result, as in package singleflight.
 type call struct {
-	waiting int           // number of queries that share the call; guarded by forwarder.mu
-	done    chan struct{} // closed when result is valid
-	result  result
+	key     callKey
+	race    *race
+	waiters []*waiter // guarded by forwarder.mu
+}
+
+// A waiter is a query that waits for the result of a call.
+type waiter struct {
+	done    func(result)
+	unwatch func() bool // stops watching the query's context
 }
 
 // servers returns the upstreams in the order in which to try them. That is the configured order,
@@ -74,7 +130,7 @@ func (f *forwarder) servers() []netip.AddrPort {
 }
 
 // isSelf reports whether an upstream is one of this server's listen addresses, or a loopback
-// address that a wildcard listener covers. The host's other addresses are recognized later, by ask.
+// address that a wildcard listener covers. The host's other addresses are recognized when an attempt connects.
 func (f *forwarder) isSelf(s netip.AddrPort) bool {
 	local := s.Addr().IsLoopback() || s.Addr().IsUnspecified()
 	return slices.Contains(f.self(), s) || local && f.listensEverywhere(s.Port())
@@ -85,50 +141,99 @@ func (f *forwarder) listensEverywhere(port uint16) bool {
 	return slices.ContainsFunc(f.self(), func(a netip.AddrPort) bool { return a.Addr().IsUnspecified() && a.Port() == port })
 }
 
-// do forwards a query and returns the best response that arrives within the timeout. The caller
-// owns result.raw and must set the client's ID in it. result.msg is shared and must not be
-// modified.
+// start forwards a query, and calls done once with the best response that arrives within the timeout, or with
+// an error if ctx is canceled first. start does not block, and done must not block either. done owns
+// result.raw and must set the client's ID in it. result.msg is shared and must not be modified.
 //
-// If an identical query is already in flight, do waits for its response instead. This also breaks
+// If an identical query is already in flight, start uses its response instead. This also breaks
 // forwarding loops, in which an upstream sends the query back to this server.
-func (f *forwarder) do(ctx context.Context, e *exchange) result {
+func (f *forwarder) start(ctx context.Context, e *exchange, done func(result)) {
 	if len(e.servers) == 0 {
-		return result{err: errNoUpstream}
+		done(result{err: errNoUpstream})
+		return
 	}
 	key := callKey{e.network, string(e.raw[2:]), e.servers[0]}
+	w := &waiter{done: done}
 	f.mu.Lock()
-	l, joined := f.calls[key]
+	c, joined := f.calls[key]
 	if !joined {
-		l = &call{done: make(chan struct{})}
-		f.calls[key] = l
+		c = &call{key: key}
+		c.race = f.newRace(e, func(r result) { f.finish(c, r) })
+		f.calls[key] = c
 	}
-	l.waiting++
+	c.waiters = append(c.waiters, w)
+	w.unwatch = context.AfterFunc(ctx, func() { f.leave(c, w, ctx.Err()) })
 	f.mu.Unlock()
 	if !joined {
-		l.result = f.askAll(ctx, e)
-		f.mu.Lock()
-		delete(f.calls, key)
-		f.mu.Unlock()
-		close(l.done)
+		c.race.advance(nil, result{})
 	}
-	select {
-	case <-l.done:
-	case <-ctx.Done():
-		return result{err: ctx.Err()}
-	}
-	r := l.result
-	r.raw = bytes.Clone(r.raw)
-	return r
 }
 
-// askAll races the upstreams, and returns the best response, cut to the client's size limit.
-func (f *forwarder) askAll(ctx context.Context, e *exchange) result {
-	r := &race{f: f, e: e, err: errNoUpstream}
-	if r.run(ctx); r.best.rank == failed {
-		return result{err: r.err}
+// do is like start, but waits for the result.
+func (f *forwarder) do(ctx context.Context, e *exchange) result {
+	results := make(chan result, 1)
+	f.start(ctx, e, func(r result) { results <- r })
+	return <-results
+}
+
+// finish passes the result of a call to its waiters.
+func (f *forwarder) finish(c *call, r result) {
+	f.mu.Lock()
+	waiters := c.waiters
+	c.waiters = nil
+	if len(waiters) > 0 { // otherwise leave has removed the call, and the key may have a new call
+		delete(f.calls, c.key)
 	}
-	if r.best.raw, r.err = e.relay(r.best); r.err != nil {
-		return result{err: r.err}
+	f.mu.Unlock()
+	for _, w := range waiters {
+		w.unwatch()
+		own := r
+		own.raw = bytes.Clone(r.raw)
+		w.done(own)
 	}
-	return r.best
+}
+
+// leave ends the wait of a query whose context is done. The call is aborted when its last waiter leaves,
+// so the quotas for queries also limit the sockets.
+func (f *forwarder) leave(c *call, w *waiter, err error) {
+	f.mu.Lock()
+	i := slices.Index(c.waiters, w)
+	if i < 0 { // finish was faster
+		f.mu.Unlock()
+		return
+	}
+	c.waiters = slices.Delete(c.waiters, i, i+1)
+	last := len(c.waiters) == 0
+	if last {
+		delete(f.calls, c.key)
+	}
+	f.mu.Unlock()
+	if last {
+		c.race.abort()
+	}
+	w.done(result{err: err})
+}
+
+// background is like start for a query that no client waits for. It does nothing after close.
+func (f *forwarder) background(e *exchange, done func(result)) {
+	f.mu.Lock()
+	if f.probes.Err() != nil {
+		f.mu.Unlock()
+		return
+	}
+	f.running.Add(1)
+	f.mu.Unlock()
+	f.start(f.probes, e, func(r result) {
+		done(r)
+		f.running.Done()
+	})
+}
+
+// close stops the forwarder's goroutines and closes its sockets. The queries of all clients must have ended.
+func (f *forwarder) close() {
+	f.mu.Lock()
+	f.cancel()
+	f.mu.Unlock()
+	f.running.Wait()
+	f.pool.close()
 }

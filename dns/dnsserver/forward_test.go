@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"runtime"
 	"testing"
 	"time"
 
@@ -63,7 +64,7 @@ func TestForwardTakesNextUpstream(t *testing.T) {
 					require.Equal(t, []netip.AddrPort{dead, up.addr}, s.Status().Upstreams)
 					require.Len(t, resolve(t, network, s.sockets.Addr(), "www.example.com.", dns.TypeA).Answer, 1)
 				}
-				require.Equal(t, []netip.AddrPort{up.addr, dead}, s.Status().Upstreams)
+				require.Eventually(t, func() bool { return s.Status().Upstreams[1] == dead }, patience, time.Millisecond, "the probe fails")
 				require.Equal(t, uint64(0), s.Status().Failed)
 			})
 		}
@@ -189,16 +190,38 @@ func TestForwardNotToItself(t *testing.T) {
 		query := question("www.example.com.", dns.TypeA)
 		raw, err := query.Pack()
 		require.NoError(t, err)
-		_, _, err = s.forward.ask(t.Context(), &exchange{network: network, raw: raw, query: query}, loop)
-		require.ErrorIs(t, err, errSelf)
+		e := &exchange{network: network, raw: raw, query: query, servers: []netip.AddrPort{loop}}
+		require.ErrorIs(t, s.forward.do(t.Context(), e).err, errSelf)
 	}
 }
 
-// TestForwardFailureWithoutQuestion: an upstream refuses the query, and omits the question, as some do.
-func TestForwardFailureWithoutQuestion(t *testing.T) {
-	up := newUpstream(t, "127.0.0.1:0", func(raw []byte) [][]byte {
-		return [][]byte{append(append([]byte(nil), raw[:2]...), 0x81, 0x80|dns.RcodeRefused, 0, 0, 0, 0, 0, 0, 0, 0)}
-	})
-	s := start(t, Config{Upstreams: upstreams(up.addr)})
-	require.Equal(t, dns.RcodeRefused, resolve(t, "udp", s.sockets.Addr(), "www.example.com.", dns.TypeA).Rcode)
+// TestSourcePortsAreRandom checks that reusing sockets does not reuse or count up their ports.
+func TestSourcePortsAreRandom(t *testing.T) {
+	const queries = 200
+	sockets := listenLoopback(t)
+	s := newServer(t, Config{Upstreams: upstreams(sockets.Addr()), ForwardTimeout: time.Hour})
+	s.forward.headStart = time.Hour
+	run(t, s)
+	require.NoError(t, sockets.udp.SetDeadline(time.Now().Add(patience)))
+	ports, steps, ids := map[uint16]bool{}, map[uint16]bool{}, map[uint16]bool{}
+	var previous uint16
+	buf := make([]byte, maxDatagram)
+	for range queries {
+		client := sendQuery(t, "udp", s.sockets, "www.example.com.")
+		n, from, err := sockets.udp.ReadFromUDPAddrPort(buf)
+		require.NoError(t, err)
+		ports[from.Port()], steps[from.Port()-previous], ids[idOf(buf)] = true, true, true
+		previous = from.Port()
+		for range 2 { // the duplicate must not disturb the socket's next query
+			_, err = sockets.udp.WriteToUDPAddrPort(known(buf[:n])[0], from)
+			require.NoError(t, err)
+		}
+		requireAnswer(t, client)
+		require.NoError(t, client.Close())
+	}
+	require.Greater(t, len(ids), queries*9/10)
+	require.Greater(t, len(ports), queries*9/10)
+	if runtime.GOOS == "linux" { // other kernels may assign ports in sequence
+		require.Greater(t, len(steps), queries*9/10)
+	}
 }

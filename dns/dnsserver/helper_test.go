@@ -138,6 +138,23 @@ func send(t testing.TB, network string, server netip.AddrPort, query *dns.Msg) *
 	return msg
 }
 
+// query handles a query as the server's sockets do, and waits for the response.
+func (s *Server) query(ctx context.Context, raw []byte, network string, client netip.Addr) []byte {
+	response, forward := s.reply(raw, network, client)
+	if forward == nil {
+		return response
+	}
+	responses := make(chan []byte, 1)
+	s.dispatch(ctx, forward, func(response []byte) { responses <- response })
+	return <-responses
+}
+
+func (q *quota) taken() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.slots.root.weight
+}
+
 func question(name string, qtype uint16) *dns.Msg { return new(dns.Msg).SetQuestion(name, qtype) }
 
 // upstream answers over UDP and TCP with what do returns for a query, which may be nothing.

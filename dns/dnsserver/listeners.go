@@ -13,6 +13,7 @@ import (
 type listeners struct {
 	fixed  *Sockets                         // may be nil
 	wanted func() ([]netip.AddrPort, error) // may be nil
+	listen func(addr string) (*Sockets, error)
 	log    *slog.Logger
 	addrs  atomic.Pointer[[]netip.AddrPort] // read for every forwarded query
 
@@ -21,8 +22,11 @@ type listeners struct {
 	bound map[netip.AddrPort]*Sockets
 }
 
-func (l *listeners) init(fixed *Sockets, wanted func() ([]netip.AddrPort, error), log *slog.Logger) {
-	l.fixed, l.wanted, l.log, l.bound = fixed, wanted, log, map[netip.AddrPort]*Sockets{}
+func (l *listeners) init(c Config, log *slog.Logger) {
+	l.fixed, l.wanted, l.listen, l.log, l.bound = c.Sockets, c.Addresses, c.Listen, log, map[netip.AddrPort]*Sockets{}
+	if l.listen == nil {
+		l.listen = Listen
+	}
 	l.publish(nil)
 }
 
@@ -47,11 +51,23 @@ func (l *listeners) start(serve func(*Sockets)) {
 	}
 }
 
-// stop closes all sockets.
-func (l *listeners) stop() {
+// interrupt stops the reading of queries, and makes later calls of rebind do nothing.
+func (l *listeners) interrupt() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.serve = nil
+	if l.fixed != nil {
+		l.fixed.interrupt()
+	}
+	for _, sockets := range l.bound {
+		sockets.interrupt()
+	}
+}
+
+// close closes all sockets. It must follow interrupt.
+func (l *listeners) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.fixed != nil {
 		_ = l.fixed.Close()
 	}
@@ -91,7 +107,7 @@ func (l *listeners) rebind() error {
 		}
 		delete(isWanted, addr) // the address may be listed again
 		if l.bound[addr] == nil {
-			sockets, err := Listen(addr.String())
+			sockets, err := l.listen(addr.String())
 			if err != nil {
 				errs = append(errs, err)
 				continue

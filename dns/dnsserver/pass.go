@@ -17,7 +17,8 @@ func (s *Server) fromCache(e *exchange, view Zone, now time.Time) []byte {
 	if s.cache == nil {
 		return nil
 	}
-	if e.key, e.hasKey = keyOf(e, view); !e.hasKey {
+	e.key, e.hasKey = keyOf(e, view)
+	if !e.hasKey {
 		return nil
 	}
 	entry := s.cache.get(e.key, now)
@@ -27,8 +28,16 @@ func (s *Server) fromCache(e *exchange, view Zone, now time.Time) []byte {
 	return entry.replay(e.raw, now, s.answerer.shuffle)
 }
 
-// pass forwards a query to the upstreams, and returns the response for the client.
+// pass completes an exchange, usually by forwarding the query to the upstreams, and returns the
+// response for the client.
 func (s *Server) pass(ctx context.Context, e *exchange) []byte {
+	if e.early {
+		msg, forward := s.awaitZone(ctx, e)
+		if forward == nil {
+			return msg
+		}
+		e = forward
+	}
 	if e.cached != nil {
 		return s.deliver(e, e.cached)
 	}
@@ -38,18 +47,8 @@ func (s *Server) pass(ctx context.Context, e *exchange) []byte {
 			return response
 		}
 	}
-	claimed := e.hasKey && s.cache.claim(e.key)
-	r := s.forward.do(ctx, e)
-	if claimed {
-		response, lifetime := cacheable(r, e.key.qtype)
-		s.cache.fill(e.key, response, lifetime, time.Now())
-	}
-	if r.err != nil {
-		s.counts.failed.Add(1)
-		s.log.Debug("no upstream answered the query", "name", e.query.Question[0].Name, "err", r.err)
-		return failure(e.query, dns.RcodeServerFailure)
-	}
-	return s.deliver(e, r.raw)
+	s.claim(e)
+	return s.conclude(e, s.forward.do(ctx, e))
 }
 
 // passOrAnswer implements Config.Yield. If the zone could answer the query, it tries the upstreams
@@ -74,17 +73,15 @@ func (s *Server) passOrAnswer(ctx context.Context, e *exchange) []byte {
 	return raw
 }
 
-// deliver prepares an upstream's response for the client: it applies e.admit and restores the
+// deliver prepares an upstream's response for the client: it applies e.verdict and restores the
 // client's ID, possibly modifying response. Both fresh and cached responses pass through deliver.
-// It blocks only if e.admit is set.
+// It blocks only if e.verdict.Restricted is set.
 func (s *Server) deliver(e *exchange, response []byte) []byte {
-	if e.admit != nil {
-		var err error
-		if response, err = admitResponse(e.admit, response); err != nil {
-			s.counts.failed.Add(1)
-			s.log.Debug("response not admitted", "name", e.query.Question[0].Name, "err", err)
-			return failure(e.query, dns.RcodeServerFailure)
-		}
+	response, err := e.verdict.Apply(response, e.name, sizeLimit(e.query, e.network))
+	if err != nil {
+		s.counts.failed.Add(1)
+		s.log.Debug("response not admitted", "name", e.query.Question[0].Name, "err", err)
+		return failure(e.query, dns.RcodeServerFailure)
 	}
 	copy(response, e.raw[:2]) // the ID
 	return response

@@ -1,48 +1,74 @@
 package dnsserver
 
 import (
-	"net/netip"
+	"context"
 	"sync"
+	"time"
 )
 
-// A quota limits the number of concurrent queries or connections. Each occupies one slot, and a
-// single client may hold at most a quarter of the slots. It is safe for concurrent use.
+// A quota limits the number of concurrent queries or connections, each of which occupies one slot. When
+// all slots are taken, a tenant that has less than its fair share takes a slot from the tenant that
+// has the most. A quota is safe for concurrent use.
 type quota struct {
-	all, each int
+	all, each int // the number of slots in total, and for one workload
 
-	mu   sync.Mutex
-	held int
-	by   map[netip.Addr]int // slots held by each client; clients without slots are deleted
+	mu       sync.Mutex
+	slots    fairSet[context.CancelFunc]
+	culprits map[string]culprit // by network
 }
 
-func newQuota(all int) *quota {
-	return &quota{all: all, each: max(1, all/4), by: map[netip.Addr]int{}}
-}
+// A grant is a slot that has been taken. Its value cancels the work that occupies the slot.
+type grant = fairItem[context.CancelFunc]
 
-// take reserves a slot for the client, and reports whether it succeeded.
-func (q *quota) take(client netip.Addr) bool {
+// newQuota returns a quota of which one workload may use a quarter.
+func newQuota(all int) *quota { return &quota{all: all, each: max(1, all/4)} }
+
+// take reserves a slot, or returns nil if the tenant already has its share. If the slot is later given to
+// another tenant, the quota calls cancel.
+func (q *quota) take(t tenant, cancel context.CancelFunc) *grant {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.held >= q.all || q.by[client] >= q.each {
-		return false
+	if _, held := q.slots.weights(t); held >= q.each {
+		q.blame(t, time.Now())
+		return nil
 	}
-	q.held++
-	q.by[client]++
-	return true
-}
-
-// release frees a slot that take has reserved for the client.
-func (q *quota) release(client netip.Addr) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.held--
-	if q.by[client]--; q.by[client] == 0 {
-		delete(q.by, client)
+	if q.slots.root.weight >= q.all && !q.evictFor(t) {
+		return nil
 	}
+	return q.slots.add(t, cancel, 1)
 }
 
-func (q *quota) taken() int {
+// evictFor frees a slot for a tenant, unless that would make the shares less equal. A slot moves only if
+// its owner has at least two more than the tenant, because otherwise the two would take turns at
+// canceling each other's work.
+func (q *quota) evictFor(t tenant) (freed bool) {
+	network, workload := q.slots.weights(t)
+	victim := q.slots.victim()
+	largest, _ := q.slots.weights(victim.owner())
+	fairer := largest > network+1
+	if !fairer && network > 0 { // the tenant's network has its share, so its workloads compete for that share
+		victim = q.slots.victimIn(t.network)
+		_, largest = q.slots.weights(victim.owner())
+		fairer = largest > workload+1
+	}
+	q.blame(victim.owner(), time.Now())
+	if fairer {
+		q.slots.remove(victim)
+		victim.value()
+	}
+	return fairer
+}
+
+// touch records that a slot is in active use. Its owner's other slots are evicted first.
+func (q *quota) touch(g *grant) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.held
+	q.slots.touch(g)
+}
+
+// release frees a slot, unless it has been given to another tenant, which it reports.
+func (q *quota) release(g *grant) (evicted bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return !q.slots.remove(g)
 }

@@ -154,7 +154,9 @@ func TestHealth(t *testing.T) {
 	now := time.Unix(1500000000, 0)
 	miss := func(times int) {
 		for range times {
-			s.missed(a, now)
+			if suspect, probe := s.missed(a, now); probe {
+				s.probed(suspect, false)
+			}
 		}
 	}
 	miss(maxMisses - 1)
@@ -175,8 +177,15 @@ func TestHealth(t *testing.T) {
 	require.True(t, s.isDown(a, now), "one more is enough")
 	s.answered(a)
 	require.False(t, s.isDown(a, now))
+
+	suspect, _ := s.missed(a, now)
+	miss(maxMisses)
+	require.False(t, s.isDown(a, now), "the probe is still running")
+	s.answered(a)
+	s.probed(suspect, false)
+	require.False(t, s.isDown(a, now), "it has answered another query")
 	for i := range 2 * maxServers {
 		s.missed(netip.AddrPortFrom(a.Addr(), uint16(i)), now)
-		require.LessOrEqual(t, len(s.misses), maxServers)
+		require.LessOrEqual(t, len(s.suspects), maxServers)
 	}
 }

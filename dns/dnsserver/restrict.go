@@ -1,95 +1,71 @@
 package dnsserver
 
 import (
-	"math"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
 // admitFunc is the second result of Config.Restrict.
 type admitFunc = func(addrs []netip.Addr, ttl time.Duration) error
 
-// permit reports whether a query may be forwarded, and sets e.admit.
+// screenerOf returns what judges the queries for outside names, or nil. The zone of a node does so itself, because
+// its access rules need more than Config.Restrict tells them.
+func screenerOf(c Config) dnsscreen.Screener {
+	if screener, is := c.Zone.(dnsscreen.Screener); is {
+		return screener
+	}
+	if c.Restrict != nil {
+		return restrictFunc(c.Restrict)
+	}
+	return nil
+}
+
+// restrictFunc turns Config.Restrict into a dnsscreen.Screener.
+type restrictFunc func(client netip.Addr, name string) (forward bool, admit admitFunc)
+
+func (restrict restrictFunc) Screen(q dnsscreen.Query) dnsscreen.Verdict {
+	forward, admit := restrict(q.Client, q.Name)
+	if !forward || admit == nil {
+		return dnsscreen.Verdict{Denied: !forward}
+	}
+	return dnsscreen.Verdict{Restricted: true, Learn: func(records []dnsscreen.Record) error {
+		var addrs []netip.Addr
+		var ttl time.Duration
+		for _, r := range records {
+			if r.Addr.IsValid() {
+				addrs, ttl = append(addrs, r.Addr), max(ttl, r.TTL)
+			}
+		}
+		if len(addrs) == 0 {
+			return nil
+		}
+		return admit(addrs, ttl)
+	}}
+}
+
+// permit reports whether a query may be forwarded, and sets e.name and e.verdict.
 func (s *Server) permit(e *exchange) (forward bool) {
-	if s.restrict == nil {
+	if s.screener == nil {
 		return true
 	}
-	forward, e.admit = s.restrict(e.client, plain(e.query.Question[0].Name))
-	return forward
+	text := e.query.Question[0].Name
+	e.name = plain(text)
+	e.verdict = s.screener.Screen(dnsscreen.Query{Client: e.client, Name: e.name, Text: text, TCP: e.network == "tcp"})
+	return !e.verdict.Denied
 }
 
-// admitResponse passes the addresses in a response to admit, and returns the response for the client.
-//
-// It flattens CNAME chains. Otherwise a caching client would later query the target of an alias
-// directly, and Config.Restrict may not permit that name.
-func admitResponse(admit admitFunc, response []byte) ([]byte, error) {
-	var msg dns.Msg
-	if err := msg.Unpack(response); err != nil {
-		return nil, err
-	}
-	flattened := flatten(&msg)
-	var addrs []netip.Addr
-	var ttl uint32
-	for _, rr := range msg.Answer {
-		if addr := addressOf(rr); addr.IsValid() {
-			addrs, ttl = append(addrs, addr), max(ttl, ttlOf(rr))
-		}
-	}
-	if len(addrs) > 0 {
-		if err := admit(addrs, time.Duration(ttl)*time.Second); err != nil {
-			return nil, err
-		}
-	}
-	if !flattened {
-		return response, nil
-	}
-	msg.Compress = true
-	return msg.Pack()
-}
-
-// flatten replaces a CNAME chain in a response to an A or AAAA query with the addresses at its end.
-// The address records get the queried name and the lowest TTL in the chain. flatten reports whether
-// it has changed msg.
-func flatten(msg *dns.Msg) bool {
-	isAlias := func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeCNAME }
-	if len(msg.Question) != 1 || !slices.ContainsFunc(msg.Answer, isAlias) {
-		return false
-	}
-	q := msg.Question[0]
-	if q.Qtype != dns.TypeA && q.Qtype != dns.TypeAAAA {
-		return false
-	}
-	ttl := uint32(math.MaxInt32)
-	for _, rr := range msg.Answer {
-		ttl = min(ttl, ttlOf(rr))
-	}
-	msg.Answer = slices.DeleteFunc(msg.Answer, func(rr dns.RR) bool { return rr.Header().Rrtype != q.Qtype })
-	for _, rr := range msg.Answer {
-		rr.Header().Name, rr.Header().Ttl = q.Name, ttl
-	}
-	msg.AuthenticatedData, msg.Ns = false, nil // signatures and the authority belong to the alias's target
-	return true
-}
-
-// addressOf returns the address in an A or AAAA record, or the zero Addr for other records.
-func addressOf(rr dns.RR) (addr netip.Addr) {
-	switch rr := rr.(type) {
-	case *dns.A:
-		addr, _ = netip.AddrFromSlice(rr.A.To4())
-	case *dns.AAAA:
-		addr, _ = netip.AddrFromSlice(rr.AAAA)
-	}
-	return addr
-}
-
-// ttlOf returns the TTL of a record. A TTL with the top bit set counts as zero
-// (RFC 2181, section 8).
-func ttlOf(rr dns.RR) uint32 {
-	if ttl := rr.Header().Ttl; ttl <= math.MaxInt32 {
-		return ttl
-	}
-	return 0
+// deny returns the response to a query for a name that its client may not resolve. The error code is NXDOMAIN,
+// because some clients skip their search domains after REFUSED.
+func (s *Server) deny(e *exchange) []byte {
+	s.counts.denied.Add(1)
+	s.counts.restricted.Add(1)
+	reply := newReply(e.query, dns.RcodeNameError)
+	reply.Ns = []dns.RR{dnsscreen.DenialSOA(e.query.Question[0].Name)}
+	finish(e.query, reply, dns.MinMsgSize)
+	b, _ := reply.Pack() // an unpacked name can be packed
+	return b
 }

@@ -55,6 +55,10 @@ func TestRestrict(t *testing.T) {
 		r.client = clientB
 		require.True(t, r.forwards(secret))
 		r.client = clientA
-		require.Equal(t, dns.RcodeNameError, r.ask(secret).Rcode, "not even from the cache")
+		response = r.ask(secret)
+		require.Equal(t, dns.RcodeNameError, response.Rcode, "not even from the cache")
+		require.Len(t, response.Ns, 1)
+		require.Equal(t, "example.com.\t0\tIN\tSOA\t", response.Ns[0].Header().String(), "the client must not cache a denial")
+		require.EqualValues(t, 2, r.Status().Restricted)
 	})
 }

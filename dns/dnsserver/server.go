@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
 const (
@@ -24,6 +26,10 @@ const (
 	defaultForwardTimeout = 5 * time.Second
 	defaultMaxForwards    = 1024
 	defaultMaxConns       = 256
+
+	// drainTimeout is how long a stopping server waits for upstreams. New queries get no response
+	// meanwhile, so it must be well below the timeouts of clients, of which musl's 2.5 seconds is the shortest.
+	drainTimeout = time.Second
 )
 
 // Config configures a [Server].
@@ -34,6 +40,9 @@ type Config struct {
 	// Addresses returns further addresses to listen on. Use it for addresses that come and go, and
 	// call [Server.Rebind] whenever its result may have changed. The ports must not be zero.
 	Addresses func() ([]netip.AddrPort, error)
+	// Listen opens the sockets for one of Addresses. The default is the function [Listen]. Set it to
+	// reuse the sockets of a previous process; see [FileSockets].
+	Listen func(addr string) (*Sockets, error)
 	// Zone holds the DNS records. It is required.
 	Zone Zone
 	// View, if not nil, returns the records that a client may see, or nil for all of Zone. It is called
@@ -94,19 +103,26 @@ type Config struct {
 	// Restrict, if not nil, decides which names outside the zone a client may resolve. It is called
 	// concurrently for every query that would be forwarded or answered from the cache, and must not
 	// block. The name has the form described at [Zone.Lookup], and is empty for the root and for a
-	// name with a dot inside a label. If forward is false, the client gets NXDOMAIN.
+	// name with a dot inside a label. If forward is false, the client gets NXDOMAIN, with a TTL of zero.
 	//
 	// If admit is not nil, the server calls it before sending a response that has addresses, and
-	// passes those addresses and their highest TTL. admit may block, for example to open a
-	// firewall. If it returns an error, the client gets SERVFAIL. In responses to A and AAAA
-	// queries, the server also removes CNAME records and lists the addresses under the queried
-	// name, so that the client does not need permission to resolve the alias's target.
+	// passes those addresses and their highest TTL. The hints of SVCB and HTTPS records count as
+	// addresses. admit may block, for example to open a firewall. If it returns an error, the
+	// client gets SERVFAIL. The server also removes CNAME and DNAME records from every response,
+	// and lists the records of an alias's target under the queried name, so that the client does
+	// not need permission to resolve the target. It empties the additional section, and limits
+	// the TTLs of the answer to 24 hours.
 	Restrict func(client netip.Addr, name string) (forward bool, admit func(addrs []netip.Addr, ttl time.Duration) error)
-	// MaxForwards limits the number of queries that wait for upstreams. A single client may use a
-	// quarter of the limit. The default is 1024.
+	// Tenant returns the names of a client's network and of its workload, which must be the same for all
+	// addresses of the workload. The server shares MaxForwards, MaxConns and CacheSize equally between the
+	// networks that compete for them, and each network's share between its workloads. Tenant is called
+	// concurrently and must not block. By default, each address is a workload, and all are in one network.
+	Tenant func(client netip.Addr) (network, workload string)
+	// MaxForwards limits the number of queries that wait for upstreams, and separately the number that
+	// wait for a [ReadyZone]. A single workload may use a quarter of the limit. The default is 1024.
 	MaxForwards int
-	// MaxConns limits the number of open TCP connections. A single client may use a quarter of the
-	// limit. The default is 256.
+	// MaxConns limits the number of TCP connections from clients, of which a single workload may use a
+	// quarter, and separately the number of TCP connections to upstreams. The default is 256.
 	MaxConns int
 	// Shuffle randomizes the order of the addresses in a response. It must be safe for concurrent
 	// use. The default is [rand.Shuffle].
@@ -124,13 +140,17 @@ type Server struct {
 	forward   *forwarder
 	cache     *cache // nil if disabled
 	log       *slog.Logger
-	allow     []netip.Prefix                             // nil allows all clients
-	allowZone func(netip.Addr) bool                      // nil allows all clients
-	restrict  func(netip.Addr, string) (bool, admitFunc) // may be nil
-	waiting   *quota                                     // limits the queries that wait for upstreams
-	conns     *quota                                     // limits the open TCP connections
+	allow     []netip.Prefix                              // nil allows all clients
+	allowZone func(netip.Addr) bool                       // nil allows all clients
+	screener  dnsscreen.Screener                          // may be nil
+	tenant    func(netip.Addr) (network, workload string) // may be nil
+	waiting   *quota                                      // limits the queries that wait for upstreams
+	early     *quota                                      // limits the queries that wait for the zone
+	conns     *quota                                      // limits the open TCP connections
 	ran       atomic.Bool
 	counts    counts
+
+	drainTimeout time.Duration
 }
 
 // New validates c and returns a server. Call [Server.Run] to start it.
@@ -158,26 +178,21 @@ func New(c Config) (*Server, error) {
 		log:       cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
 		allow:     slices.Clone(c.Allow),
 		allowZone: c.AllowZone,
-		restrict:  c.Restrict,
+		screener:  screenerOf(c),
+		tenant:    c.Tenant,
 		waiting:   newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
+		early:     newQuota(cmp.Or(c.MaxForwards, defaultMaxForwards)),
 		conns:     newQuota(cmp.Or(c.MaxConns, defaultMaxConns)),
 	}
+	s.drainTimeout = drainTimeout
 	if s.answerer.shuffle == nil {
 		s.answerer.shuffle = rand.Shuffle
 	}
 	if c.CacheSize >= 0 && !c.Partial && c.Yield == nil {
 		s.cache = newCache(cmp.Or(c.CacheSize, defaultCacheSize))
 	}
-	s.listeners.init(c.Sockets, c.Addresses, s.log)
-	s.forward = &forwarder{
-		upstreams: c.Upstreams,
-		dial:      c.Dial,
-		self:      s.listeners.addresses,
-		timeout:   cmp.Or(c.ForwardTimeout, defaultForwardTimeout),
-		headStart: headStart,
-		buffers:   sync.Pool{New: func() any { return new([maxDatagram]byte) }},
-		calls:     map[callKey]*call{},
-	}
+	s.listeners.init(c, s.log)
+	s.forward = newForwarder(c, s.listeners.addresses)
 	switch {
 	case c.Upstreams != nil:
 	case c.ResolvConf == "" && c.HostResolvers:
@@ -197,12 +212,16 @@ func seconds(d time.Duration) uint32 {
 
 // Run serves queries until the context is canceled, then closes all sockets and returns nil. It
 // returns an error if Config.Sockets is closed earlier. Run may be called only once.
+//
+// Before it closes the sockets, Run stops reading and answers the queries that it has read. A query
+// that needs more than another second gets no response, so that its client repeats it.
 func (s *Server) Run(parent context.Context) error {
 	if s.ran.Swap(true) {
 		return errors.New("dnsserver: Run was called before")
 	}
 	ctx, cancel := context.WithCancelCause(parent)
 	defer cancel(nil)
+	answering, abort := context.WithCancel(context.WithoutCancel(parent))
 	var wg sync.WaitGroup
 	s.listeners.start(func(sockets *Sockets) {
 		stopped := func(err error) {
@@ -210,16 +229,24 @@ func (s *Server) Run(parent context.Context) error {
 				cancel(err)
 			}
 		}
-		wg.Go(func() { stopped(s.serveUDP(ctx, &wg, sockets.udp)) })
-		wg.Go(func() { stopped(s.serveTCP(ctx, &wg, sockets.tcp)) })
+		wg.Go(func() { stopped(s.serveUDP(answering, &wg, sockets.udp)) })
+		wg.Go(func() { stopped(s.serveTCP(ctx, answering, &wg, sockets.tcp)) })
 	})
 	if err := s.Rebind(); err != nil {
 		s.log.Warn("cannot listen for DNS queries", "err", err)
 	}
 	s.forward.servers() // log errors in the resolver file now, not at the first query
 	<-ctx.Done()
-	s.listeners.stop()
+	s.listeners.interrupt()
+	finish := sync.OnceFunc(func() {
+		s.listeners.close() // first, so that the aborted queries are not answered with SERVFAIL
+		abort()
+	})
+	timeout := time.AfterFunc(s.drainTimeout, finish)
 	wg.Wait()
+	timeout.Stop()
+	finish()
+	s.forward.close()
 	if parent.Err() == nil {
 		return fmt.Errorf("dnsserver: %w", context.Cause(ctx))
 	}
@@ -232,7 +259,7 @@ func (s *Server) Run(parent context.Context) error {
 func (s *Server) Rebind() error { return s.listeners.rebind() }
 
 // reply handles a query that arrived over network, which is "udp" or "tcp". It returns either the
-// response, or an exchange that the caller must complete by calling pass. Both results are nil if
+// response, or an exchange that the caller must complete by calling dispatch. Both results are nil if
 // the message is to be ignored. reply does not block and does not retain raw.
 func (s *Server) reply(raw []byte, network string, client netip.Addr) (msg []byte, forward *exchange) {
 	s.counts.queries.Add(1)
@@ -245,10 +272,19 @@ func (s *Server) reply(raw []byte, network string, client netip.Addr) (msg []byt
 		s.counts.malformed.Add(1)
 		return malformed(raw), nil
 	}
+	return s.respond(raw, query, network, client, true)
+}
+
+// respond is like reply for a query that has been parsed. Unless mayWait is set, it does not wait
+// for a zone that is loading.
+func (s *Server) respond(raw []byte, query *dns.Msg, network string, client netip.Addr, mayWait bool) (msg []byte, forward *exchange) {
 	var answer *dns.Msg
 	var view Zone
 	if s.allowZone == nil || s.allows(client) || s.allowZone(client) {
 		a := s.answererFor(client)
+		if mayWait && a.mustWait(query) {
+			return nil, &exchange{network: network, raw: bytes.Clone(raw), query: query, client: client, tenant: s.tenantOf(client), early: true}
+		}
 		answer, view = a.answer(query, sizeLimit(query, network)), a.view
 	}
 	if answer == nil {
@@ -258,13 +294,13 @@ func (s *Server) reply(raw []byte, network string, client netip.Addr) (msg []byt
 		}
 		e := exchange{network: network, raw: raw, query: query, client: client, servers: s.forward.servers()}
 		if !s.permit(&e) {
-			s.counts.denied.Add(1)
-			return failure(query, dns.RcodeNameError), nil // after REFUSED, some clients skip their search domains
+			return s.deny(&e), nil
 		}
-		if e.cached = s.fromCache(&e, view, time.Now()); e.cached != nil && e.admit == nil {
+		e.cached = s.fromCache(&e, view, time.Now())
+		if e.cached != nil && !e.verdict.Restricted {
 			return s.deliver(&e, e.cached), nil
 		}
-		e.raw = bytes.Clone(raw)
+		e.raw, e.tenant = bytes.Clone(raw), s.tenantOf(client)
 		return nil, new(e)
 	}
 	msg, err := answer.Pack()

@@ -292,6 +292,7 @@ func TestTCPConnections(t *testing.T) {
 	}
 	_, err = readMessage(conn)
 	require.Error(t, err, "that was the last one")
+	require.NoError(t, conn.Close())
 
 	require.Eventually(t, func() bool { return s.conns.taken() == 0 }, patience, time.Millisecond)
 	held, err := net.Dial("tcp", s.sockets.Addr().String())

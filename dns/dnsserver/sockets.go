@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
 
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/engine/sockerr"
 )
 
@@ -77,6 +80,33 @@ func listen(c *net.ListenConfig, ap netip.AddrPort) (*Sockets, error) {
 	return &Sockets{udp: udp, tcp: tcp}, nil
 }
 
+// FileSockets returns the sockets whose files [Sockets.Files] has returned, usually in an earlier
+// process. It duplicates the files, so the caller must still close them.
+func FileSockets(files []*os.File) (*Sockets, error) {
+	if len(files) != 2 {
+		return nil, fmt.Errorf("dnsserver: got %d files, want a UDP and a TCP socket", len(files))
+	}
+	udp, err := fdstore.UDPConn(files[0])
+	if err != nil {
+		return nil, fmt.Errorf("dnsserver: %w", err)
+	}
+	tcp, err := fdstore.TCPListener(files[1])
+	if err != nil {
+		_ = udp.Close()
+		return nil, fmt.Errorf("dnsserver: %w", err)
+	}
+	s := &Sockets{udp: udp, tcp: tcp}
+	if udp.LocalAddr().String() != tcp.Addr().String() {
+		_ = s.Close()
+		return nil, fmt.Errorf("dnsserver: sockets are bound to different addresses, %s and %s", udp.LocalAddr(), tcp.Addr())
+	}
+	return s, nil
+}
+
+// Files returns duplicates of the sockets' descriptors, for [FileSockets]. While the files are open,
+// the kernel queues queries instead of refusing them, even after Close. It works only on Linux.
+func (s *Sockets) Files() ([]*os.File, error) { return fdstore.Dup[syscall.Conn](s.udp, s.tcp) }
+
 // noteDestinations asks the kernel to report the destination address of each datagram, so that a
 // wildcard socket can send the response from that address. Errors are ignored: the option for the
 // other IP family may not apply, and on systems without these options the kernel picks the source
@@ -91,6 +121,15 @@ func (s *Sockets) Addr() netip.AddrPort {
 	ap := s.tcp.Addr().(*net.TCPAddr).AddrPort()
 	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
 }
+
+// interrupt makes pending and later calls to read and accept fail. Responses can still be sent.
+func (s *Sockets) interrupt() {
+	_ = s.udp.SetReadDeadline(longAgo) // both calls fail only if the socket is closed
+	_ = s.tcp.SetDeadline(longAgo)
+}
+
+// longAgo is a deadline that has passed.
+var longAgo = time.Unix(1, 0)
 
 // Close closes both sockets. Blocked calls return an error that wraps [net.ErrClosed]. Close is
 // idempotent.

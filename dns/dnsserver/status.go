@@ -22,8 +22,10 @@ type Status struct {
 	Forwarded uint64 // queries forwarded to upstreams
 	Failed    uint64 // queries that no upstream answered, or for which admit failed; see Config.Restrict
 	Denied    uint64 // queries refused because of Config.Allow, Config.AllowZone or Config.Restrict
-	Dropped   uint64 // queries not forwarded because of Config.MaxForwards
+	Dropped   uint64 // queries dropped or abandoned because of Config.MaxForwards
 	Refused   uint64 // TCP connections closed because of Config.MaxConns
+
+	Restricted uint64 // the part of Denied that is due to Config.Restrict, or to the access rules of a node
 
 	CacheHits      uint64 // queries answered from the cache, which do not count as Forwarded
 	CacheEvictions uint64 // responses removed before they expired, because of Config.CacheSize
@@ -32,26 +34,27 @@ type Status struct {
 }
 
 type counts struct {
-	queries, ignored, malformed, forwarded, failed, denied, dropped, refused atomic.Uint64
+	queries, ignored, malformed, forwarded, failed, denied, restricted, dropped, refused atomic.Uint64
 }
 
 // Status returns a snapshot of the server's state.
 func (s *Server) Status() Status {
 	addrs := slices.Clone(s.listeners.addresses())
 	status := Status{
-		Address:   cmp.Or(addrs...),
-		Addresses: addrs,
-		Domain:    s.answerer.domain,
-		TTL:       time.Duration(s.answerer.ttl) * time.Second,
-		Upstreams: s.forward.servers(),
-		Queries:   s.counts.queries.Load(),
-		Ignored:   s.counts.ignored.Load(),
-		Malformed: s.counts.malformed.Load(),
-		Forwarded: s.counts.forwarded.Load(),
-		Failed:    s.counts.failed.Load(),
-		Denied:    s.counts.denied.Load(),
-		Dropped:   s.counts.dropped.Load(),
-		Refused:   s.counts.refused.Load(),
+		Address:    cmp.Or(addrs...),
+		Addresses:  addrs,
+		Domain:     s.answerer.domain,
+		TTL:        time.Duration(s.answerer.ttl) * time.Second,
+		Upstreams:  s.forward.servers(),
+		Queries:    s.counts.queries.Load(),
+		Ignored:    s.counts.ignored.Load(),
+		Malformed:  s.counts.malformed.Load(),
+		Forwarded:  s.counts.forwarded.Load(),
+		Failed:     s.counts.failed.Load(),
+		Restricted: s.counts.restricted.Load(), // before Denied, which it must not exceed
+		Denied:     s.counts.denied.Load(),
+		Dropped:    s.counts.dropped.Load(),
+		Refused:    s.counts.refused.Load(),
 	}
 	if s.cache != nil {
 		s.cache.report(&status)

@@ -2,77 +2,149 @@ package dnsserver
 
 import (
 	"context"
+	"encoding/binary"
+	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
-
-	"github.com/miekg/dns"
 )
 
 const (
 	firstQueryTimeout = 2 * time.Second // for reading the first query of a connection
-	idleTimeout       = 8 * time.Second // for reading each further query, from the previous response
+	idleTimeout       = 8 * time.Second // for reading each further query, from the last query or response
 	writeTimeout      = 2 * time.Second
 	maxConnQueries    = 128
+	// maxPipelined is the number of queries of one connection that may wait for upstreams or for the zone.
+	// After one more such query, the server stops reading the connection until a response has been sent.
+	maxPipelined = 32
 )
 
-// serveTCP accepts connections until l is closed, and serves each connection in a goroutine of wg.
-func (s *Server) serveTCP(ctx context.Context, wg *sync.WaitGroup, l *net.TCPListener) error {
+// serveTCP accepts connections until l is closed or interrupted, and serves each connection in a goroutine of wg.
+func (s *Server) serveTCP(reading, ctx context.Context, wg *sync.WaitGroup, l *net.TCPListener) error {
 	for {
-		conn, err := l.Accept()
+		conn, err := l.AcceptTCP()
 		if err != nil {
 			if err := s.pause(ctx, err); err != nil {
 				return err
 			}
 			continue
 		}
-		client := clientOf(conn.RemoteAddr().(*net.TCPAddr).AddrPort())
-		if !s.conns.take(client) {
+		c := &clientConn{server: s, conn: conn, client: clientOf(conn.RemoteAddr().(*net.TCPAddr).AddrPort())}
+		ctx, cancel := context.WithCancel(ctx)
+		c.cancel = cancel
+		c.slot = s.conns.take(s.tenantOf(c.client), cancel)
+		if c.slot == nil {
 			s.counts.refused.Add(1)
+			cancel()
 			_ = conn.Close()
 			continue
 		}
 		wg.Go(func() {
-			defer s.conns.release(client)
-			s.serveConn(ctx, conn, client)
+			c.serve(reading, ctx)
+			if s.conns.release(c.slot) {
+				s.counts.refused.Add(1)
+			}
 		})
 	}
 }
 
-// serveConn answers the queries of a connection in order, and closes it.
-func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr) {
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	timeout := firstQueryTimeout
-	for range maxConnQueries {
-		_ = conn.SetReadDeadline(time.Now().Add(timeout)) // fails only if closed, and then so does the read
-		raw, err := readMessage(conn)
+// A clientConn is a client's TCP connection.
+type clientConn struct {
+	server *Server
+	conn   *net.TCPConn
+	client netip.Addr
+	slot   *grant
+	cancel context.CancelFunc // closes the connection, and abandons its queries
+	idle   *time.Timer        // stops the reading of queries
+
+	writing sync.Mutex
+}
+
+// serve answers queries, each as soon as its response is known (RFC 7766, section 6.2.1.1), and then closes the
+// connection. When reading is done, it still answers the queries that it has read. It also waits
+// for the first query of a new connection, because that query is on the way.
+func (c *clientConn) serve(reading, ctx context.Context) {
+	defer c.cancel()
+	defer c.conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = c.conn.Close() })()
+	stopReading := func() { _ = c.conn.SetReadDeadline(longAgo) } // fails only if closed
+	c.idle = time.AfterFunc(firstQueryTimeout, stopReading)
+	defer c.idle.Stop()
+	raw, err := readMessage(c.conn)
+	if err != nil {
+		return
+	}
+	defer context.AfterFunc(reading, stopReading)()
+	var pending sync.WaitGroup
+	defer pending.Wait()
+	pipeline := make(chan struct{}, maxPipelined)
+	for range maxConnQueries - 1 {
+		if !c.handle(ctx, raw, &pending, pipeline) {
+			return
+		}
+		raw, err = readMessage(c.conn)
 		if err != nil {
 			return
 		}
-		msg := s.replyTCP(ctx, raw, client)
-		if msg == nil {
-			return
-		}
-		_ = conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-		if writeMessage(conn, msg) != nil {
-			return
-		}
-		timeout = idleTimeout
 	}
+	c.handle(ctx, raw, &pending, pipeline)
+	pending.Wait()
+	// The client may have sent further queries. Closing a socket with unread data resets the connection,
+	// which would discard the responses that the client has not received yet.
+	c.idle.Reset(writeTimeout)
+	_ = c.conn.CloseWrite()
+	_, _ = io.CopyN(io.Discard, c.conn, 1<<20)
 }
 
-// replyTCP answers a query, or returns nil if the connection is to be closed.
-func (s *Server) replyTCP(ctx context.Context, raw []byte, client netip.Addr) []byte {
-	msg, forward := s.reply(raw, "tcp", client)
+// handle answers a query, or starts a goroutine in pending that answers it. It returns false if the message
+// is not a query.
+func (c *clientConn) handle(ctx context.Context, raw []byte, pending *sync.WaitGroup, pipeline chan struct{}) bool {
+	c.idle.Reset(idleTimeout)
+	c.server.conns.touch(c.slot)
+	response, forward := c.server.reply(raw, "tcp", c.client)
 	if forward == nil {
-		return msg
+		c.send(ctx, response)
+		return response != nil
 	}
-	if !s.waiting.take(client) {
-		s.counts.dropped.Add(1)
-		return failure(forward.query, dns.RcodeServerFailure)
+	pipeline <- struct{}{}
+	pending.Go(func() {
+		responses := make(chan []byte, 1)
+		c.server.dispatch(ctx, forward, func(response []byte) { responses <- response })
+		c.send(ctx, <-responses)
+		<-pipeline
+	})
+	return true
+}
+
+// send writes a response, and closes the connection if that fails.
+func (c *clientConn) send(ctx context.Context, response []byte) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	if response == nil || ctx.Err() != nil {
+		return
 	}
-	defer s.waiting.release(client)
-	return s.pass(ctx, forward)
+	_ = c.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	if writeMessage(c.conn, response) != nil {
+		c.cancel()
+	}
+	c.idle.Reset(idleTimeout)
+}
+
+// readMessage reads a DNS message with the two-byte length prefix that is used over TCP.
+func readMessage(r io.Reader) ([]byte, error) {
+	var length [2]byte
+	if _, err := io.ReadFull(r, length[:]); err != nil {
+		return nil, err
+	}
+	msg := make([]byte, binary.BigEndian.Uint16(length[:]))
+	_, err := io.ReadFull(r, msg)
+	return msg, err
+}
+
+// writeMessage writes a DNS message with the two-byte length prefix that is used over TCP.
+func writeMessage(w io.Writer, msg []byte) error {
+	_, err := w.Write(slices.Concat(binary.BigEndian.AppendUint16(nil, uint16(len(msg))), msg))
+	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"sync"
 	"time"
 
@@ -19,7 +20,7 @@ type datagram struct {
 	path udpPath
 }
 
-// serveUDP reads queries until the socket is closed. Each forwarded query gets a goroutine in wg.
+// serveUDP reads queries until the socket is closed or interrupted. It adds the forwarded queries to wg.
 //
 // A socket has only one reader. With several readers, every query wakes a second thread, which costs
 // more CPU time than the answer does.
@@ -43,14 +44,15 @@ func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, conn *net.UDP
 			case response != nil:
 				responses = append(responses, datagram{response, query.path})
 			case forward == nil:
-			case s.waiting.take(forward.client):
-				path := query.path
-				wg.Go(func() {
-					defer s.waiting.release(forward.client)
-					socket.write(datagram{s.pass(ctx, forward), path})
-				})
 			default:
-				s.counts.dropped.Add(1)
+				path := query.path
+				wg.Add(1)
+				s.dispatch(ctx, forward, func(response []byte) {
+					if response != nil {
+						socket.write(datagram{response, path})
+					}
+					wg.Done()
+				})
 			}
 		}
 		socket.write(responses...)
@@ -59,10 +61,10 @@ func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, conn *net.UDP
 	}
 }
 
-// pause handles an error from a listening socket. If the socket is closed, it returns err.
+// pause handles an error from a listening socket. If the socket is closed or interrupted, it returns err.
 // Otherwise it sleeps for readPause and returns nil, unless ctx is done first.
 func (s *Server) pause(ctx context.Context, err error) error {
-	if errors.Is(err, net.ErrClosed) {
+	if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
 		return err
 	}
 	s.log.Debug("socket failed", "err", err)

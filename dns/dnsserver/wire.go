@@ -12,6 +12,7 @@ const (
 	flagAuthoritative = 0x04 // in the third byte of the header
 	maxLabel          = 63
 	pointerBits       = 0xc0    // mark a compression pointer
+	recordHeaderSize  = 10      // type, class, TTL and length, after the name
 	minSOASize        = 2 + 5*4 // two names and five numbers
 )
 
@@ -69,16 +70,16 @@ func eachRecord(msg []byte, f func(record)) bool {
 	rest := msg[headerSize+len(name)+4:]
 	for s := answerSection; s <= additionalSection; s++ {
 		for range binary.BigEndian.Uint16(msg[6+2*s:]) {
-			const fixedSize = 10 // type, class, TTL and length
 			owner, _ := nameAt(rest)
-			if rest = rest[len(owner):]; owner == nil || len(rest) < fixedSize {
+			rest = rest[len(owner):]
+			if owner == nil || len(rest) < recordHeaderSize {
 				return false
 			}
-			end := fixedSize + int(binary.BigEndian.Uint16(rest[8:]))
+			end := recordHeaderSize + int(binary.BigEndian.Uint16(rest[8:]))
 			if end > len(rest) {
 				return false
 			}
-			f(record{section: s, rtype: binary.BigEndian.Uint16(rest), owner: owner, ttl: rest[4:8], data: rest[fixedSize:end]})
+			f(record{section: s, rtype: binary.BigEndian.Uint16(rest), owner: owner, ttl: rest[4:8], data: rest[recordHeaderSize:end]})
 			rest = rest[end:]
 		}
 	}

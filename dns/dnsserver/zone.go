@@ -18,8 +18,9 @@ type Zone interface {
 	Reverse(addr netip.Addr) (name string, ok bool)
 }
 
-// A ReadyZone is a [Zone] that may still be loading. Until it is ready, queries for unknown names
-// get SERVFAIL instead of NXDOMAIN, so that clients retry.
+// A ReadyZone is a [Zone] that may still be loading. Until it is ready, a query for an unknown name
+// waits for the name to appear. After five seconds the query gets SERVFAIL instead of NXDOMAIN, so
+// that the client retries, or it is forwarded if [Config.Partial] is set.
 type ReadyZone interface {
 	Zone
 	// Ready reports whether the zone has finished loading.

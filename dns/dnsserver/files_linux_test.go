@@ -1,0 +1,36 @@
+package dnsserver
+
+import (
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/engine/fdstore"
+)
+
+func TestFileSockets(t *testing.T) {
+	filesOf := func(s *Sockets) []*os.File {
+		files, err := s.Files()
+		require.NoError(t, err)
+		t.Cleanup(func() { fdstore.Close(files) })
+		return files
+	}
+	first := listenLoopback(t)
+	files, others := filesOf(first), filesOf(listenLoopback(t))
+	stop, done := runUntilStopped(t, newServer(t, Config{Sockets: first}))
+	stop()
+	require.NoError(t, <-done)
+	udp, tcp := sendQuery(t, "udp", first, "one.weave.local."), sendQuery(t, "tcp", first, "one.weave.local.")
+
+	second, err := FileSockets(files)
+	require.NoError(t, err)
+	start(t, Config{Sockets: second})
+	requireAnswer(t, udp)
+	requireAnswer(t, tcp)
+
+	for _, wrong := range [][]*os.File{nil, {files[1], files[0]}, {files[0], files[0]}, {files[0], others[1]}} {
+		_, err := FileSockets(wrong)
+		require.Error(t, err)
+	}
+}

@@ -1,0 +1,13 @@
+package dnsserver
+
+import "net/netip"
+
+// Answer returns the response to a query in wire format, for a program that receives and forwards queries
+// itself. network is "udp" or "tcp", and determines the size limit of the response. Answer returns nil if
+// the server would have to wait for the zone or for an upstream, and for a message that is not a query.
+//
+// Answer does not block, and works whether or not [Server.Run] is running.
+func (s *Server) Answer(query []byte, network string, client netip.Addr) []byte {
+	response, _ := s.reply(query, network, client)
+	return response
+}
