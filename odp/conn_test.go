@@ -162,7 +162,6 @@ func TestRefusal(t *testing.T) {
 	k.Refuse(syscall.EAFNOSUPPORT)
 	_, err = c.CreateVport(t.Context(), dp.Index, odp.VportSpec{Name: "v", Type: odp.VXLAN})
 	require.ErrorIs(t, err, odp.ErrNotSupported)
-	require.ErrorIs(t, c.SetMeter(t.Context(), dp.Index, odp.MeterInfo{ID: 1, Rate: 1}), odp.ErrNotSupported)
 	require.NoError(t, c.DeleteDatapath(t.Context(), dp.Index))
 	require.ErrorIs(t, c.FlushFlows(t.Context(), dp.Index), os.ErrNotExist)
 }

@@ -127,6 +127,8 @@ func TestFamiliesOfOldKernel(t *testing.T) {
 	require.NotZero(t, c.families.packet.id)
 	require.Zero(t, c.families.meter.id)
 	require.Zero(t, c.families.limit.id)
+	require.ErrorIs(t, c.SetMeter(t.Context(), 1, MeterInfo{ID: 1, Rate: 1}), ErrNotSupported)
+	require.ErrorIs(t, c.SetZoneLimits(t.Context()), ErrNotSupported)
 }
 
 // Any answer to the request for all families is decoded or refused without panic.

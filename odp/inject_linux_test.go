@@ -58,7 +58,7 @@ func TestInject(t *testing.T) {
 		}
 		trips = append(trips, trip{name: m.match, flows: flows, in: frames(m.base().build(t, m.miss), hit), want: out(outPort, hit)})
 	}
-	unsupported := regexp.MustCompile(`mpls|nsh|exthdrs|set sctp|pop_eth|meter|psample`)
+	unsupported := regexp.MustCompile(`mpls|nsh|exthdrs|set sctp|pop_eth|psample`)
 	for _, r := range trips {
 		if r.layer3 {
 			continue

@@ -28,7 +28,7 @@ type MeterStats struct {
 // MeterLimits holds the kernel's limits for meters.
 type MeterLimits struct{ Meters, Bands uint32 }
 
-func (c *Conn) needMeters() error { return present(c.families.meter, FeatureMeters) }
+func (c *Conn) needMeters() error { return c.present(c.families.meter, FeatureMeters) }
 
 // SetMeter creates or replaces a meter. The kernel has no request to list meters.
 func (c *Conn) SetMeter(ctx context.Context, dp Index, m MeterInfo) error {
@@ -164,7 +164,7 @@ func zoneLimits(zones []int32) (out []ZoneLimit) {
 }
 
 func (c *Conn) limits(ctx context.Context, op string, cmd uint8, limits []ZoneLimit, out *[]ZoneLimit) error {
-	if err := present(c.families.limit, FeatureCTLimit); err != nil {
+	if err := c.present(c.families.limit, FeatureCTLimit); err != nil {
 		return err
 	}
 	for _, l := range limits {

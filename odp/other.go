@@ -3,6 +3,7 @@
 package odp
 
 import (
+	"errors"
 	"os"
 	"runtime"
 	"time"
@@ -13,7 +14,10 @@ func DialKernel(SocketOptions) (Socket, error) {
 	return nil, &UnsupportedError{Feature: "the Open vSwitch datapath", Hint: "it is part of Linux, this is " + runtime.GOOS}
 }
 
-func kernelRelease() string { return "" }
+func fileSocket([]*os.File) (Socket, error)  { return DialKernel(SocketOptions{}) }
+func socketFiles(Socket) ([]*os.File, error) { return nil, errors.ErrUnsupported }
+
+func kernelRelease(Socket) string { return "" }
 
 // MonotonicTime returns the time of the monotonic clock, which the kernel uses for the times in [FlowStats] and [MeterInfo]. It
 // is 0 on systems other than Linux.

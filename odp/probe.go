@@ -28,7 +28,7 @@ func (c *Conn) Probe(ctx context.Context, dp Index, f Feature) error {
 	if has.(bool) {
 		return nil
 	}
-	return unsupported(f, nil)
+	return c.unsupported(f, nil)
 }
 
 // refused reports whether an error is one that kernels return for unknown attributes.
@@ -36,17 +36,17 @@ func refused(err error) bool {
 	return errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EOPNOTSUPP)
 }
 
-func unsupported(f Feature, cause error) error {
+func (c *Conn) unsupported(f Feature, cause error) error {
 	name, since := f.about()
-	return &UnsupportedError{Feature: name, Since: since, Kernel: kernelRelease(), Err: cause}
+	return &UnsupportedError{Feature: name, Since: since, Kernel: kernelRelease(c.sock), Err: cause}
 }
 
 func (c *Conn) try(ctx context.Context, dp Index, f Feature) error {
 	switch f {
 	case FeatureMeters:
-		return present(c.families.meter, f)
+		return c.present(c.families.meter, f)
 	case FeatureCTLimit:
-		return present(c.families.limit, f)
+		return c.present(c.families.limit, f)
 	case FeatureUFID:
 		return c.tryIdentifier(ctx, dp)
 	case FeatureHashSymL4:
@@ -71,9 +71,9 @@ func (c *Conn) try(ctx context.Context, dp Index, f Feature) error {
 	return fmt.Errorf("odp: %s cannot be probed", f)
 }
 
-func present(f family, feature Feature) error {
+func (c *Conn) present(f family, feature Feature) error {
 	if f.id == 0 {
-		return unsupported(feature, nil)
+		return c.unsupported(feature, nil)
 	}
 	return nil
 }
@@ -168,7 +168,7 @@ func (c *Conn) tryUserFeature(ctx context.Context, f Features) error {
 	case err != nil:
 		return err
 	case d.Features != f:
-		return unsupported(featureUserBits+Feature(f), nil)
+		return c.unsupported(featureUserBits+Feature(f), nil)
 	}
 	return gone
 }
@@ -196,7 +196,7 @@ func (c *Conn) explainFeatures(ctx context.Context, f Features, err error) error
 func (c *Conn) explain(ctx context.Context, dp Index, wanted []Feature, err error) error {
 	for _, feature := range wanted {
 		if probe := c.Probe(ctx, dp, feature); errors.Is(probe, ErrNotSupported) {
-			return unsupported(feature, err)
+			return c.unsupported(feature, err)
 		}
 	}
 	return err

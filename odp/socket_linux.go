@@ -22,10 +22,18 @@ type mmsghdr struct {
 	len uint32
 }
 
+// socketConn is a *netlink.Conn or a fileConn.
+type socketConn interface {
+	syscall.Conn
+	JoinGroup(group uint32) error
+	SetDeadline(time.Time) error
+	Close() error
+}
+
 // kernelSocket is a netlink socket registered with the runtime's network poller. The callbacks for the poller are allocated once,
 // so that Send and Receive do not allocate.
 type kernelSocket struct {
-	conn *netlink.Conn
+	conn socketConn
 	raw  syscall.RawConn
 	port uint32
 
@@ -57,10 +65,6 @@ func DialKernel(o SocketOptions) (Socket, error) {
 }
 
 func newKernelSocket(conn *netlink.Conn, o SocketOptions) (*kernelSocket, error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
 	// Errors are ignored: without these options, acknowledgements are longer and have no text.
 	for _, opt := range []netlink.ConnOption{netlink.CapAcknowledge, netlink.ExtendedAcknowledge} {
 		_ = conn.SetOption(opt, true)
@@ -74,6 +78,14 @@ func newKernelSocket(conn *netlink.Conn, o SocketOptions) (*kernelSocket, error)
 		if err := conn.SetReadBuffer(o.ReceiveBuffer); err != nil {
 			return nil, err
 		}
+	}
+	return wrapSocket(conn)
+}
+
+func wrapSocket(conn socketConn) (*kernelSocket, error) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return nil, err
 	}
 	port, err := boundPort(raw)
 	if err != nil {
@@ -96,7 +108,11 @@ func boundPort(raw syscall.RawConn) (uint32, error) {
 	if err != nil {
 		return 0, os.NewSyscallError("getsockname", err)
 	}
-	return addr.(*unix.SockaddrNetlink).Pid, nil
+	bound, ok := addr.(*unix.SockaddrNetlink)
+	if !ok {
+		return 0, errors.New("not a netlink socket")
+	}
+	return bound.Pid, nil
 }
 
 func (s *kernelSocket) Port() uint32            { return s.port }
@@ -196,8 +212,12 @@ func closedError(err error) error {
 	return err
 }
 
-// kernelRelease returns the release of the running kernel, or "" if unknown.
-func kernelRelease() string {
+// kernelRelease returns the release of the kernel behind a socket, or "" if unknown. A socket from
+// another dialer may lead to a fake, which has nothing to do with the running kernel.
+func kernelRelease(s Socket) string {
+	if _, ok := s.(*kernelSocket); !ok {
+		return ""
+	}
 	var u unix.Utsname
 	if unix.Uname(&u) != nil {
 		return ""

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
@@ -47,6 +48,31 @@ func TestReceiveLate(t *testing.T) {
 	require.Equal(t, 1, n)
 	_, err = s.Receive(c.bufs, c.lens)
 	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+}
+
+// An inherited socket has the port ID and the queue of its predecessor.
+func TestFileSocket(t *testing.T) {
+	c, first := openControl(t, 1<<16)
+	files, err := socketFiles(first)
+	require.NoError(t, err)
+	defer fdstore.Close(files)
+	c.sendControl(t)
+	require.NoError(t, first.Close())
+
+	second, err := fileSocket(files)
+	require.NoError(t, err)
+	defer second.Close()
+	require.Equal(t, first.Port(), second.Port())
+	require.NoError(t, second.SetDeadline(time.Unix(1, 0)))
+	n, err := second.Receive(c.bufs, c.lens)
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+
+	dir, err := os.Open(t.TempDir())
+	require.NoError(t, err)
+	defer dir.Close()
+	_, err = fileSocket([]*os.File{dir})
+	require.Error(t, err)
 }
 
 // interrupted is a socket whose deadline is changed by the end of a context after each call of SetDeadline.

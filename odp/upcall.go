@@ -125,13 +125,24 @@ type ReaderStats struct {
 // OpenUpcalls opens a new socket for upcalls in the Conn's network namespace. The reader receives
 // nothing until its PID is assigned; see [UpcallReader]. The caller must close the reader.
 func (c *Conn) OpenUpcalls(cfg UpcallConfig) (*UpcallReader, error) {
+	return c.newUpcallReader(cfg, c.dial)
+}
+
+// FileUpcalls is like OpenUpcalls, but returns the socket whose file [UpcallReader.Files] has returned,
+// usually in an earlier process. The socket keeps its PID, its queued upcalls, and the options
+// ReceiveBuffer and KeepQueueing. FileUpcalls duplicates the file, so the caller must still close it.
+func (c *Conn) FileUpcalls(cfg UpcallConfig, files []*os.File) (*UpcallReader, error) {
+	return c.newUpcallReader(cfg, func(SocketOptions) (Socket, error) { return fileSocket(files) })
+}
+
+func (c *Conn) newUpcallReader(cfg UpcallConfig, dial func(SocketOptions) (Socket, error)) (*UpcallReader, error) {
 	if cfg.Batch <= 0 || cfg.Batch > 64 {
 		cfg.Batch = 64
 	}
 	if cfg.ReceiveBuffer <= 0 {
 		cfg.ReceiveBuffer = c.cfg.ReceiveBuffer
 	}
-	sock, err := c.dial(SocketOptions{Protocol: ProtocolGeneric, ReceiveBuffer: cfg.ReceiveBuffer, Silent: cfg.KeepQueueing})
+	sock, err := dial(SocketOptions{Protocol: ProtocolGeneric, ReceiveBuffer: cfg.ReceiveBuffer, Silent: cfg.KeepQueueing})
 	if err != nil {
 		return nil, opError("open an upcall socket", err)
 	}
@@ -145,6 +156,11 @@ func (c *Conn) OpenUpcalls(cfg UpcallConfig) (*UpcallReader, error) {
 // PID returns the netlink port ID of the reader's socket. Remove it from vports before Close, since the kernel may assign it to
 // another socket.
 func (r *UpcallReader) PID() uint32 { return r.sock.Port() }
+
+// Files returns a duplicate of the socket's descriptor, for [Conn.FileUpcalls]. While the file is open, the
+// kernel queues upcalls for the PID, even after Close. The error wraps [errors.ErrUnsupported] unless the
+// socket leads to the kernel.
+func (r *UpcallReader) Files() ([]*os.File, error) { return socketFiles(r.sock) }
 
 // Stats returns the counters since the reader was opened. It may be called concurrently with all other methods.
 func (r *UpcallReader) Stats() ReaderStats {

@@ -106,7 +106,7 @@ func (c *Conn) CreateVport(ctx context.Context, dp Index, spec VportSpec) (Vport
 	v, err := c.vport(ctx, op, request{cmd: cmdNew, flags: flagEcho, dp: dp, body: spec.appendTo})
 	if errors.Is(err, syscall.EAFNOSUPPORT) {
 		err = &UnsupportedError{
-			Feature: "vport type " + spec.Type.String(), Kernel: kernelRelease(), Err: err,
+			Feature: "vport type " + spec.Type.String(), Kernel: kernelRelease(c.sock), Err: err,
 			Hint: "attach a device made by CreateTunnelDevice, or get the kernel module vport-" + spec.Type.String(),
 		}
 	}

@@ -56,7 +56,8 @@ type Link struct {
 // Connect creates an encrypted link to the peer at the other end of conn, which must call Connect too.
 // conn may be any reliable stream, and need not be secure. It carries the key exchange of package
 // crypto/pake, and then the link's control messages. Frames travel over the overlay's UDP socket, so
-// [Overlay.Run] must be running.
+// [Overlay.Run] must be running. The link writes to conn at least every 10 seconds, so that a proxy with
+// an idle timeout keeps the stream open.
 //
 // Connect returns when the peer has confirmed that it receives this end's datagrams. It fails if ctx is
 // done before that, if the key exchange takes more than 10 seconds, or if no datagram is answered for

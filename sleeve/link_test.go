@@ -109,7 +109,7 @@ func TestHeartbeats(t *testing.T) {
 		p.A.Confirm() // B does not answer yet: it is silent until it is confirmed
 		time.Sleep(10*time.Second + time.Millisecond)
 		synctest.Wait()
-		require.Equal(t, 21, p.a.Datagrams(), "at once and every 500 ms")
+		require.Equal(t, 24, p.a.Datagrams(), "six times in the first 775 ms, and then every 500 ms")
 		require.Zero(t, p.b.Datagrams())
 		p.B.Confirm()
 		require.Equal(t, overlay.Established, (<-p.A.Events).Kind)

@@ -48,7 +48,7 @@ func newNode(t *testing.T, h *lab.Host, name, last peer.Name, under string, whic
 		if socket, err = sleeve.Listen(netip.AddrPortFrom(netip.Addr{}, 6783)); err != nil {
 			return err
 		}
-		if n.tap, err = port.OpenTAP(port.TAPConfig{Name: "tap0", MTU: 8900, Queues: 2}); err != nil {
+		if n.tap, err = port.OpenTAP(port.TAPConfig{Name: "tap0", MTU: 8900, Queues: 8}); err != nil {
 			return errors.Join(err, socket.Close())
 		}
 		dev, err := netlink.LinkByName("tap0")

@@ -65,8 +65,10 @@ type reader struct {
 func newReader(o *Overlay, queue int) *reader {
 	b := link.NewBacklog(internalSocket(o.conn), queue)
 	r := &reader{overlay: o, backlog: b, messages: make([]Message, readBatch), v1: o.v1.NewReceiver(b), v2: o.v2.NewReceiver(b)}
+	// One large allocation gets fresh pages, which nobody has to clear before the first datagram is read.
+	memory := make([]byte, readBatch*MaxDatagram)
 	for i := range r.messages {
-		r.messages[i].Data = make([]byte, MaxDatagram)
+		r.messages[i].Data, memory = memory[:MaxDatagram:MaxDatagram], memory[MaxDatagram:]
 	}
 	return r
 }

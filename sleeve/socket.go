@@ -2,6 +2,7 @@ package sleeve
 
 import (
 	"net/netip"
+	"os"
 
 	"github.com/overweave/overweave/sleeve/internal/udp"
 )
@@ -36,6 +37,20 @@ func Listen(addr netip.AddrPort) (*Socket, error) {
 	}
 	return &Socket{s}, nil
 }
+
+// FileSocket returns the Socket whose files [Socket.Files] has returned, usually in an earlier
+// process. It duplicates the files, so the caller must still close them. It works only on Linux.
+func FileSocket(files []*os.File) (*Socket, error) {
+	s, err := udp.FileSocket(files)
+	if err != nil {
+		return nil, err
+	}
+	return &Socket{s}, nil
+}
+
+// Files returns duplicates of the socket's descriptors, for [FileSocket]. While the files are open,
+// the port stays bound and the kernel queues its datagrams, even after Close. It works only on Linux.
+func (s *Socket) Files() ([]*os.File, error) { return s.socket.Files() }
 
 // Queues implements [Conn].
 func (s *Socket) Queues() int { return s.socket.Queues() }

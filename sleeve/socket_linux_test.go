@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -72,6 +73,45 @@ func TestListenPortTaken(t *testing.T) {
 		require.NoError(t, err, "the port is free again")
 		require.NoError(t, again.Close())
 	}
+}
+
+func TestFileSocket(t *testing.T) {
+	loopback(t)
+	first, err := sleeve.Listen(netip.MustParseAddrPort("127.0.0.1:0"))
+	require.NoError(t, err)
+	files, err := first.Files()
+	require.NoError(t, err)
+	defer fdstore.Close(files)
+	require.NoError(t, first.Close())
+	sender, err := net.Dial("udp4", first.LocalAddr().String())
+	require.NoError(t, err)
+	defer sender.Close()
+	_, err = sender.Write([]byte("meanwhile"))
+	require.NoError(t, err)
+
+	second, err := sleeve.FileSocket(files)
+	require.NoError(t, err)
+	defer second.Close()
+	require.Equal(t, first.LocalAddr(), second.LocalAddr())
+	require.Equal(t, first.Offloads(), second.Offloads())
+	received := make(chan string, second.Queues())
+	for q := range second.Queues() {
+		go func() {
+			msgs := []sleeve.Message{{Data: make([]byte, sleeve.MaxDatagram)}}
+			if _, err := second.ReadBatch(q, msgs); err == nil {
+				received <- string(msgs[0].Data)
+			}
+		}()
+	}
+	require.Equal(t, "meanwhile", <-received)
+
+	other, err := fdstore.Dup(sender.(*net.UDPConn))
+	require.NoError(t, err)
+	defer fdstore.Close(other)
+	_, err = sleeve.FileSocket(append(other, files[0]))
+	require.ErrorContains(t, err, "different addresses")
+	_, err = sleeve.FileSocket(nil)
+	require.Error(t, err)
 }
 
 func TestSocketClose(t *testing.T) {

@@ -45,7 +45,7 @@ func TestThreeHostsInLine(t *testing.T) {
 	}
 }
 
-// TestManyStreams runs streams in both directions, which use both queues of each TAP device.
+// TestManyStreams runs streams in both directions, which use several queues of each TAP device.
 func TestManyStreams(t *testing.T) {
 	labtest.Heavy(t)
 	h := newHosts(t)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -42,10 +41,10 @@ const (
 
 // exemptions says how TestSameAsLinux allows for each difference.
 var exemptions = map[exemption]string{
-	devices:    "a Netdev vport names a device that exists, and no other vport has such a name",
+	devices:    "a Netdev vport names a device that exists, no other vport has such a name, and DeleteDevice waits for the vport",
 	features:   "a request that the kernel does not support is not sent to the fake, and no vport has more sockets than CPUs",
 	dumps:      "lists are sorted, and matches are reduced to the bits that they examine",
-	counters:   "only the number of flows is compared",
+	counters:   "only the number of flows is compared; TestMeterAsInLinux compares the statistics of a meter",
 	overlaps:   "PutFlow is skipped if the result depends on which of several flows is found",
 	comparison: "a UFID is reused only for plain matches, and conntrack's keys have no wildcarded bits",
 	execution:  "frames are well formed, and actions other than Output and Set are validated but not run",
@@ -63,7 +62,7 @@ func TestExemptionsAreDocumented(t *testing.T) {
 	require.ElementsMatch(t, documented, slices.Collect(maps.Keys(exemptions)))
 }
 
-const requestsPerSeed = 600
+const requestsPerSeed = 750
 
 // TestSameAsLinux sends the same random requests to the fake and to Linux, and compares the errors and
 // the responses. OVERWEAVE_SEEDS sets the number of sequences.
@@ -113,18 +112,24 @@ type step struct {
 	dp   string
 }
 
-func compare(t *testing.T, seed int, outcomes map[string]int) {
+// openSides connects to Linux in a new network namespace, and to a fake.
+func openSides(t *testing.T) (kernel *odptest.Kernel, linux, fake side) {
 	runtime.LockOSThread() // the thread and its namespace end with the test
 	require.NoError(t, unix.Unshare(unix.CLONE_NEWNET))
 	require.NoError(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: deviceNames[0]}, PeerName: deviceNames[1]}))
+	require.NoError(t, netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}))
 	open := func(dial func(odp.SocketOptions) (odp.Socket, error)) side {
 		c, err := odp.Open(t.Context(), odp.Config{Dial: dial, Timeout: time.Minute})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, c.Close()) })
 		return side{c, t.Context(), map[string]odp.Index{}}
 	}
-	kernel := odptest.New()
-	linux, fake := open(odp.DialKernel), open(kernel.Dial)
+	kernel = odptest.New()
+	return kernel, open(odp.DialKernel), open(kernel.Dial)
+}
+
+func compare(t *testing.T, seed int, outcomes map[string]int) {
+	kernel, linux, fake := openSides(t)
 	g := sequence{generator: generator{rand.New(rand.NewPCG(uint64(seed), 0))}}
 	for i := range requestsPerSeed {
 		s := g.next(i)
@@ -188,7 +193,14 @@ func (g *sequence) next(i int) (s step) {
 	case n < 15:
 		dp = pick(g.generator, datapathNames...)
 		s = g.vportStep(dp)
-	case n < 27:
+	case n < 23:
+		dp = pick(g.generator, datapathNames...)
+		s = g.deviceStep(dp)
+	case n < 29:
+		s = g.meterStep(dp)
+	case n < 32:
+		s = g.limitStep()
+	case n < 42:
 		s = g.executeStep(dp)
 	default:
 		s = g.flowStep(dp)
@@ -329,61 +341,4 @@ func (g *sequence) flowStep(dp string) step {
 		return step{text: fmt.Sprintf("Flows %+v", o), send: func(s side) (string, error) { return listFlows(s, dp, o) }}
 	}
 	return plainStep(func(s side) error { return s.FlushFlows(s.ctx, s.index(dp)) }, "FlushFlows")
-}
-
-func listFlows(s side, dp string, o odp.DumpOptions) (string, error) {
-	return describeAll(s.Flows(s.ctx, s.index(dp), o), describeFlow)
-}
-
-func describeAll[T any](list iter.Seq2[T, error], describe func(T) string) (string, error) {
-	var lines []string
-	for object, err := range list {
-		if err != nil {
-			return "", err
-		}
-		lines = append(lines, describe(object))
-	}
-	slices.Sort(lines)
-	return strings.Join(lines, "\n"), nil
-}
-
-func describeDatapath(d odp.Datapath) string {
-	return fmt.Sprintf("%s: features %#x, sockets %v, cache %d, %d flows", d.Name, d.Features, d.UpcallPIDs, d.MasksCache, d.Stats.Flows)
-}
-
-func describeVport(v odp.Vport) string {
-	return fmt.Sprintf("%s: number %d, %v, sockets %v, UDP port %d, GBP %t", v.Name, v.Number, v.Type, v.UpcallPIDs, v.DstPort, v.GBP)
-}
-
-func describeFlow(f odp.Flow) string {
-	return fmt.Sprintf("%v %s, has key %t, omits actions %t, %v", f.UFID, examined(f.Match), len(f.Match) > 0, f.ActionsOmitted, f.Actions)
-}
-
-// examined describes the bits that a match examines.
-func examined(m odp.Match) []string {
-	var parts []string
-	for _, f := range m {
-		if inner, ok := f.Inner(); ok {
-			if list := examined(inner); len(list) > 0 {
-				parts = append(parts, fmt.Sprint("encap", list))
-			}
-			continue
-		}
-		switch mask := f.Mask().(type) {
-		case nil:
-		case odp.Tunnel:
-			t, _ := f.Value().(odp.Tunnel)
-			t.ID, t.TTL, t.Flags = t.ID&mask.ID, t.TTL&mask.TTL, t.Flags&mask.Flags
-			if mask.SrcPort == 0 { // the generator's partial masks have no other fields
-				t = odp.Tunnel{ID: t.ID, TTL: t.TTL, Flags: t.Flags}
-			}
-			parts = append(parts, odp.Match{odp.Masked(t, mask)}.String())
-		case odp.NSH:
-			parts = append(parts, f.Value().String()) // the generator matches it exactly
-		default:
-			parts = append(parts, fmt.Sprint(odp.SetBits(f.Value(), mask).Value(), "/", mask))
-		}
-	}
-	slices.Sort(parts)
-	return parts
 }

@@ -31,6 +31,7 @@ type datapath struct {
 	cpuPIDs    []byte
 	ports      map[uint32]*vport
 	flows      table
+	meters     meterTable
 	hit        uint64
 	missed     uint64
 	lost       uint64
@@ -78,7 +79,7 @@ func (k *Kernel) newDatapath(r request) (*datapath, syscall.Errno) {
 	if local.pids == nil {
 		return nil, syscall.EINVAL
 	}
-	d := &datapath{name: local.name, masksCache: defaultMasksCache, ports: map[uint32]*vport{odp.LocalPort: local}}
+	d := &datapath{name: local.name, masksCache: defaultMasksCache, meters: meterTable{slots: make([]*meter, minMeterSlots)}, ports: map[uint32]*vport{odp.LocalPort: local}}
 	if errno := d.configure(r); errno != 0 {
 		return nil, errno
 	}

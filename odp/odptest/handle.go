@@ -19,7 +19,8 @@ type request struct {
 	seq          uint32
 	cmd          uint8
 	dp           int32
-	raw          []byte // after the controller's or the datapath's header
+	linkFlags    uint32 // of an rtnetlink request
+	raw          []byte // after the header of the controller, the datapath or the link
 	attrs        map[uint16][]byte
 	dump, create bool
 	reason       *string // for the acknowledgement; see refuse
@@ -53,16 +54,17 @@ func (k *Kernel) handle(s *socket, b []byte) error {
 func (k *Kernel) one(s *socket, b []byte) {
 	r := request{
 		sock: s, typ: binary.NativeEndian.Uint16(b[4:]), flags: binary.NativeEndian.Uint16(b[6:]),
-		seq: binary.NativeEndian.Uint32(b[8:]), cmd: b[16], raw: b[20:], attrs: make(map[uint16][]byte),
-		reason: new(string),
+		seq: binary.NativeEndian.Uint32(b[8:]), cmd: b[16], raw: b[20:], reason: new(string),
 	}
-	if r.typ != controller && len(b) >= 24 {
+	forController := !s.route && r.typ == controller
+	switch {
+	case s.route && len(b) >= 32:
+		r.linkFlags, r.raw = number(b[24:28]), b[32:]
+	case !forController && len(b) >= 24:
 		r.dp, r.raw = int32(binary.NativeEndian.Uint32(b[20:])), b[24:]
 	}
-	it := nla.Iterate(r.raw)
-	for it.Next() {
-		r.attrs[it.Type()] = it.Data()
-	}
+	var err error
+	r.attrs, err = parseAttrs(r.raw)
 	r.dump, r.create = r.flags&0x300 == 0x300, r.flags&0x400 != 0
 	k.requests++
 	if k.stale > 0 {
@@ -71,10 +73,10 @@ func (k *Kernel) one(s *socket, b []byte) {
 	}
 	var out [][]byte
 	errno := syscall.Errno(0)
-	if it.Err() != nil {
+	if err != nil {
 		errno = syscall.EINVAL
 	}
-	if r.typ != controller && len(k.refusals) > 0 && errno == 0 {
+	if !forController && len(k.refusals) > 0 && errno == 0 {
 		errno, k.refusals = k.refusals[0], k.refusals[1:]
 	}
 	if errno == 0 {
@@ -139,6 +141,9 @@ func done(pid, seq uint32) []byte {
 }
 
 func (k *Kernel) answer(r request) ([][]byte, syscall.Errno) {
+	if r.sock.route {
+		return k.link(r)
+	}
 	switch r.typ {
 	case controller:
 		return k.controller(r)
@@ -150,6 +155,10 @@ func (k *Kernel) answer(r request) ([][]byte, syscall.Errno) {
 		return k.flow(r)
 	case famPacket:
 		return k.execute(r)
+	case famMeter:
+		return k.meter(r)
+	case famLimit:
+		return k.zoneLimits(r)
 	}
 	return nil, syscall.EOPNOTSUPP
 }
@@ -229,6 +238,22 @@ func (r request) echoed(b []byte) ([][]byte, syscall.Errno) {
 		return [][]byte{b}, 0
 	}
 	return nil, 0
+}
+
+// parseAttrs returns the payloads of attributes by their types.
+func parseAttrs(b []byte) (map[uint16][]byte, error) {
+	attrs := make(map[uint16][]byte)
+	it := nla.Iterate(b)
+	for it.Next() {
+		attrs[it.Type()] = it.Data()
+	}
+	return attrs, it.Err()
+}
+
+// nested is like parseAttrs, but leaves out everything from the first malformed attribute.
+func nested(b []byte) map[uint16][]byte {
+	attrs, _ := parseAttrs(b)
+	return attrs
 }
 
 func text(b []byte) string {

@@ -36,8 +36,8 @@ type Output struct {
 //
 // Flows can match on metadata, Ethernet, VLAN tags, ARP, IPv4, IPv6, TCP, UDP, SCTP, ICMP and neighbour
 // discovery. The supported actions are Output, Userspace, Drop, Recirc, Clone, Trunc, CheckPktLen, DecTTL,
-// PushVLAN, PopVLAN, Sample with a probability of 0 or 100%, and setting tunnels, marks, priorities and
-// the fields of Ethernet, IP, TCP and UDP. Inject returns an error if the frame meets any other match
+// Meter, PushVLAN, PopVLAN, Sample with a probability of 0 or 100%, and setting tunnels, marks, priorities
+// and the fields of Ethernet, IP, TCP and UDP. Inject returns an error if the frame meets any other match
 // or action, if it matches several flows, or if it is recirculated endlessly.
 //
 // The outputs are only returned. They are not recorded for [Kernel.Delivered] or sent to a [Network].
@@ -144,6 +144,10 @@ func (r *pipeline) execute(p *packet, actions []odp.Action) (err error) {
 			r.userspace(p, a)
 		case odp.Drop:
 			return nil
+		case odp.Meter:
+			if m := r.datapath.meters.find(uint32(a)); m != nil && !m.admit(len(p.frame)) {
+				return nil
+			}
 		case odp.Recirc:
 			c := p.clone()
 			c.metadata[keyType(odp.RecircID(0))] = odp.RecircID(a)

@@ -16,6 +16,8 @@ const (
 	famVport    = fakefamily.Vport
 	famFlow     = fakefamily.Flow
 	famPacket   = fakefamily.Packet
+	famMeter    = fakefamily.Meter
+	famLimit    = fakefamily.Limit
 	controller  = 16
 )
 
@@ -38,6 +40,8 @@ type Kernel struct {
 	nextDP   int32
 	sockets  map[uint32]*socket
 	dps      map[int32]*datapath
+	devices  map[string]tunnel // the devices that were created with rtnetlink; all are up
+	limits   map[int32]uint32  // of connections, by zone; always has odp.DefaultZone
 	executed []Packet
 	network  *Network   // nil if tunnels are not connected
 	leaving  []tunneled // packets sent to tunnels, for the network
@@ -60,7 +64,10 @@ type Packet struct {
 
 // New returns a kernel without datapaths.
 func New() *Kernel {
-	return &Kernel{nextPort: 1000, nextDP: 5, sockets: make(map[uint32]*socket), dps: make(map[int32]*datapath)}
+	return &Kernel{
+		nextPort: 1000, nextDP: 5, sockets: make(map[uint32]*socket), dps: make(map[int32]*datapath),
+		devices: make(map[string]tunnel), limits: map[int32]uint32{odp.DefaultZone: 0},
+	}
 }
 
 // Dial opens a netlink socket to the fake kernel. Use it as [odp.Config.Dial].
@@ -68,7 +75,7 @@ func (k *Kernel) Dial(o odp.SocketOptions) (odp.Socket, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.nextPort++
-	s := newSocket(k, k.nextPort, o.ReceiveBuffer, o.Silent)
+	s := newSocket(k, k.nextPort, o)
 	k.sockets[s.port] = s
 	return s, nil
 }

@@ -1,7 +1,6 @@
 package odptest
 
 import (
-	"bytes"
 	"net/netip"
 	"sync"
 
@@ -134,7 +133,7 @@ func (k *Kernel) carry() {
 func (k *Kernel) receive(p tunneled) {
 	for _, d := range k.dps {
 		for _, v := range d.ports {
-			if v.typ == p.port.typ && bytes.Equal(v.opts, p.port.opts) {
+			if v.tunnel == p.port.tunnel {
 				t := odp.Tunnel{ID: p.tunnel.ID, Src: p.tunnel.Src, Dst: p.tunnel.Dst, TTL: p.tunnel.TTL, Flags: odp.TunnelKey}
 				k.arrive(d, v, &t, p.frame)
 			}

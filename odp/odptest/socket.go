@@ -6,6 +6,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/overweave/overweave/odp"
 )
 
 // datagramSize is the largest size of the datagrams of a listing.
@@ -15,6 +17,7 @@ const datagramSize = 4096
 type socket struct {
 	k      *Kernel
 	port   uint32
+	route  bool // the protocol is rtnetlink
 	room   int  // bytes that may be queued
 	silent bool // do not report losses, and keep queueing after them
 
@@ -30,11 +33,15 @@ type socket struct {
 	changed  chan struct{} // closed and replaced at each change
 }
 
-func newSocket(k *Kernel, port uint32, room int, silent bool) *socket {
+func newSocket(k *Kernel, port uint32, o odp.SocketOptions) *socket {
+	room := o.ReceiveBuffer
 	if room <= 0 {
 		room = 212992
 	}
-	return &socket{k: k, port: port, room: room, silent: silent, groups: make(map[uint32]bool), changed: make(chan struct{})}
+	return &socket{
+		k: k, port: port, route: o.Protocol == odp.ProtocolRoute, room: room, silent: o.Silent,
+		groups: make(map[uint32]bool), changed: make(chan struct{}),
+	}
 }
 
 // wake wakes the readers. The caller holds mu.

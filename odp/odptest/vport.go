@@ -1,7 +1,6 @@
 package odptest
 
 import (
-	"bytes"
 	"encoding/binary"
 	"maps"
 	"slices"
@@ -12,7 +11,7 @@ import (
 	"github.com/overweave/overweave/odp/internal/nla"
 )
 
-// Values of enum ovs_vport_attr, and the option that holds the UDP port of a tunnel.
+// Values of enum ovs_vport_attr, and the options of a tunnel.
 const (
 	vportNumber    = 1
 	vportType      = 2
@@ -20,7 +19,9 @@ const (
 	vportOptions   = 4
 	vportUpcallPID = 5
 
-	optionDstPort = 1
+	optionDstPort   = 1
+	optionExtension = 2
+	extensionGBP    = 1
 )
 
 // loopback is the one device that every network namespace has.
@@ -32,18 +33,21 @@ type vport struct {
 	name   string
 	pids   []byte
 	opts   []byte
+	tunnel tunnel // of a tunnel vport or an attached tunnel device; otherwise zero
+	raised bool   // the device of an internal vport has been brought up
 }
 
-func (v *vport) isTunnel() bool { return v.typ != odp.Netdev && v.typ != odp.Internal }
+func (v *vport) isTunnel() bool { return v.tunnel.kind != 0 }
 
-// udpPort returns the UDP port of a tunnel, or 0.
-func (v *vport) udpPort() uint16 {
-	for it := nla.Iterate(v.opts); it.Next(); {
-		if it.Type() == optionDstPort && len(it.Data()) == 2 {
-			return binary.NativeEndian.Uint16(it.Data())
-		}
+// parseOptions returns the tunnel that the options of a vport describe.
+func parseOptions(kind odp.VportType, b []byte) tunnel {
+	t, options := tunnel{kind: kind}, nested(b)
+	if port := options[optionDstPort]; len(port) == 2 {
+		t.udpPort = binary.NativeEndian.Uint16(port)
 	}
-	return 0
+	_, t.gbp = nested(options[optionExtension])[extensionGBP]
+	t.gbp = t.gbp && kind == odp.VXLAN
+	return t
 }
 
 // findPort returns a vport of any datapath that satisfies a condition, or nil.
@@ -118,11 +122,13 @@ func (k *Kernel) newPort(r request, d *datapath) (_ *vport, errno syscall.Errno)
 	case v.typ > odp.Geneve:
 		errno = syscall.EAFNOSUPPORT
 	case v.typ == odp.Netdev:
+		v.tunnel = k.devices[v.name]
 		errno = k.checkAttach(d, v.name)
 	case v.typ == odp.Internal:
 		errno = k.checkNewDevice(v.name)
 	default:
-		errno = k.checkNewTunnel(v)
+		v.tunnel = parseOptions(v.typ, v.opts)
+		errno = k.checkNewTunnel(v.name, v.tunnel)
 	}
 	if errno == 0 {
 		d.ports[v.number] = v
@@ -151,7 +157,7 @@ func (k *Kernel) checkNewDevice(name string) syscall.Errno {
 	if !validName(name) {
 		return syscall.EINVAL
 	}
-	if _, v := k.portNamed(name); v != nil || name == loopback {
+	if k.hasDevice(name) {
 		return syscall.EEXIST
 	}
 	return 0
@@ -159,25 +165,6 @@ func (k *Kernel) checkNewDevice(name string) syscall.Errno {
 
 func validName(name string) bool {
 	return name != "" && name != "." && name != ".." && !strings.ContainsAny(name, "/: \t\n\v\f\r")
-}
-
-// checkNewTunnel returns the error for creating a tunnel vport. Each driver first looks for a device
-// that would receive the same packets, then registers the new device, and then binds the UDP port.
-func (k *Kernel) checkNewTunnel(v *vport) syscall.Errno {
-	_, twin := k.findPort(func(o *vport) bool { return o.typ == v.typ && bytes.Equal(o.opts, v.opts) })
-	switch {
-	case twin != nil && v.typ == odp.Geneve:
-		return syscall.EBUSY
-	case twin != nil:
-		return syscall.EEXIST
-	}
-	if errno := k.checkNewDevice(v.name); errno != 0 || v.typ == odp.GRE {
-		return errno
-	}
-	if _, bound := k.findPort(func(o *vport) bool { return o.udpPort() == v.udpPort() }); bound != nil {
-		return syscall.EADDRINUSE
-	}
-	return 0
 }
 
 func (k *Kernel) encodePort(r request, d *datapath, v *vport) []byte {

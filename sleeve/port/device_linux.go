@@ -46,10 +46,9 @@ func openInet() (*os.File, error) {
 	return os.NewFile(uintptr(fd), "inet"), nil
 }
 
-// open registers a non-blocking file descriptor with the runtime. The device takes ownership of fd
-// and inet.
-func (d *device) open(fd int, inet *os.File) (err error) {
-	d.file, d.inet = os.NewFile(uintptr(fd), d.name), inet
+// open takes ownership of a non-blocking file and of inet.
+func (d *device) open(file, inet *os.File) (err error) {
+	d.file, d.inet = file, inet
 	d.raw, err = d.file.SyscallConn()
 	return err
 }

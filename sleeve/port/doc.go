@@ -10,6 +10,9 @@
 // intact, which preserves the offloads between containers on different hosts. Read returns ordinary
 // frames instead: the port segments them and fills in their checksums.
 //
+// WriteFrames splits a UDP GSO frame into its datagrams, and never joins datagrams. The kernel would
+// hand such a frame to a packet socket as one long datagram, which breaks sandboxes such as gVisor.
+//
 // A packet socket cannot receive SCTP GSO frames, or UDP GSO frames before Linux 6.2. Such frames
 // are dropped and counted as malformed. To avoid this, disable the offloads on the sending end of
 // the veth pair:
@@ -22,11 +25,10 @@
 //
 // # Queues
 //
-// A TAP device can have several queues, each read by its own goroutine; see [TAPConfig]. The kernel
-// assigns each flow to one queue, so frames within a flow stay in order. Batches of frames are
-// written with io_uring where the kernel allows it, and one by one otherwise. In a large batch, the
-// UDP datagrams of a flow are merged into GSO frames, which packet filters count as one packet
-// each.
+// A TAP device can have several queues, each read by its own goroutine; see [TAPConfig]. A small
+// eBPF program assigns each flow to one queue, including its fragments, so frames within a flow stay in
+// order. If the process may not load that program, as in a user namespace, the device gets one queue.
+// Batches of frames are written with io_uring where the kernel allows it, and one by one otherwise.
 //
 // When the reader of a port falls behind, the port moves the kernel's backlog into a fair queue
 // (FQ-CoDel, RFC 8290) of at most 8 MiB. Small flows then overtake bulk flows, and bulk flows get
@@ -37,7 +39,8 @@
 //
 // The package works only on Linux. On other systems, opening a port fails with
 // [errors.ErrUnsupported]. TAP devices require CAP_NET_ADMIN and packet sockets require
-// CAP_NET_RAW, in the user namespace that owns the network namespace.
+// CAP_NET_RAW, in the user namespace that owns the network namespace. Several queues also require
+// CAP_BPF or CAP_SYS_ADMIN on the host.
 //
 // [The queueing design]: https://github.com/overweave/overweave/blob/main/docs/design/queueing.md
 package port

@@ -30,6 +30,11 @@ func TestFlowHash(t *testing.T) {
 		copy(back[l4+2:], there[l4:l4+2])
 		require.Equal(t, want, flowHash(back), "the other direction")
 
+		if b.udp {
+			back[l4+2]++
+			require.Equal(t, want, flowHash(back), "the fragments of this flow would have no ports")
+			continue
+		}
 		queues := map[uint32]int{}
 		for i := range 1000 {
 			back[l4+2], back[l4+3] = byte(i>>8), byte(i)

@@ -1,7 +1,6 @@
 package port_test
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -17,26 +16,27 @@ import (
 	"github.com/overweave/overweave/sleeve/port"
 )
 
-// queues gives a host a TAP device with several queues.
+// queues gives a host a TAP device with eight queues.
 func queues(t *testing.T, h *lab.Host, index int) overlay.Port {
 	t.Helper()
 	labtest.RequireTAP(t)
 	var p *port.TAP
 	err := h.Do(func() (err error) {
-		p, err = port.OpenTAP(port.TAPConfig{Name: "tap0", MTU: mtu, Queues: 4})
+		p, err = port.OpenTAP(port.TAPConfig{Name: "tap0", MTU: mtu, Queues: 8})
 		if err != nil {
 			return err
 		}
 		return address("tap0", index)
 	})
 	require.NoError(t, err)
-	if p.Queues() == 1 {
-		require.Contains(t, p.Status().Offloads["queues"], "the kernel has no more")
-		t.Cleanup(func() { _ = p.Close() })
-		labtest.Unavailable(t, errors.New("TAP devices with several queues"))
+	if lab.Missing(lab.EBPF) != nil {
+		require.Equal(t, 1, p.Queues())
+		require.Contains(t, p.Status().Offloads["queues"], "would reorder flows")
+		require.NoError(t, p.Close())
+		t.Skip("several queues need the privilege to load eBPF programs")
 	}
-	require.Equal(t, 4, p.Queues())
-	require.Equal(t, "4", p.Status().Offloads["queues"])
+	require.Equal(t, "8", p.Status().Offloads["queues"])
+	require.Equal(t, 8, p.Queues())
 	return p
 }
 

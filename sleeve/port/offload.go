@@ -97,7 +97,8 @@ func parseFrame(header, frame []byte) (s overlay.Segments, g overlay.Segmenter, 
 	return s, g, err
 }
 
-// putVnet writes the virtio network header for a frame. It prepares the checksum of a GSO frame as the kernel expects it.
+// putVnet writes the virtio network header for a frame. It prepares the checksum of a TCP GSO frame as
+// the kernel expects it, and refuses UDP GSO frames; see splitDatagrams.
 func putVnet(b *[vnetLen]byte, f *overlay.Frame) error {
 	*b = [vnetLen]byte{}
 	if f.Segments.Protocol == 0 {
@@ -115,10 +116,10 @@ func putVnet(b *[vnetLen]byte, f *overlay.Frame) error {
 	case overlay.TCP6:
 		b[1] = gsoTCPv6
 	default:
-		b[1] = gsoUDPL4
+		return errOffload
 	}
 	const flags, congestionWindowReduced = 13, 0x80
-	if b[1] != gsoUDPL4 && f.Data[int(f.Segments.Transport)+flags]&congestionWindowReduced != 0 {
+	if f.Data[int(f.Segments.Transport)+flags]&congestionWindowReduced != 0 {
 		b[1] |= gsoECN
 	}
 	binary.NativeEndian.PutUint16(b[2:], uint16(s.HeaderLen()))

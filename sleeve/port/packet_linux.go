@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"sync"
 	"time"
 
@@ -41,10 +40,13 @@ type Packet struct {
 
 // OpenPacket opens a packet socket. The error wraps [os.ErrNotExist] if the interface does not
 // exist, and [os.ErrPermission] if the process may not use packet sockets.
-func OpenPacket(c PacketConfig) (*Packet, error) {
+func OpenPacket(c PacketConfig) (*Packet, error) { return newPacket(c, openPacketSocket) }
+
+// newPacket returns a Packet with the non-blocking file that socket returns for the interface's index.
+func newPacket(c PacketConfig, socket func(index int) (*os.File, error)) (*Packet, error) {
 	p := &Packet{describesUDP: describesUDP()}
 	p.name = c.Interface
-	if err := p.open(); err != nil {
+	if err := p.open(socket); err != nil {
 		return nil, fmt.Errorf("port: packet socket on %s: %w", c.Interface, err)
 	}
 	p.direct = newPacketDirect(&p.counters)
@@ -53,7 +55,7 @@ func OpenPacket(c PacketConfig) (*Packet, error) {
 	return p, nil
 }
 
-func (p *Packet) open() (err error) {
+func (p *Packet) open(socket func(index int) (*os.File, error)) (err error) {
 	if err := checkName(p.name); err != nil {
 		return err
 	}
@@ -74,16 +76,28 @@ func (p *Packet) open() (err error) {
 		return err
 	}
 	p.index = int(ifr.Uint32())
-	// Without a protocol the socket receives nothing until it is bound.
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	file, err := socket(p.index)
 	if err != nil {
-		return os.NewSyscallError("socket", err)
+		return err
 	}
-	if err = errors.Join(listen(fd, p.index), p.device.open(fd, inet)); err != nil {
+	if err = p.device.open(file, inet); err != nil {
 		_ = p.file.Close()
 	}
 	_ = p.file.SetReadDeadline(time.Now()) // BorrowFrames renews the deadline
 	return err
+}
+
+func openPacketSocket(index int) (*os.File, error) {
+	// Without a protocol the socket receives nothing until it is bound.
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("socket", err)
+	}
+	if err := listen(fd, index); err != nil {
+		_ = unix.Close(fd)
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), "packet socket"), nil
 }
 
 // listen binds a packet socket to an interface.
@@ -128,15 +142,12 @@ func (p *Packet) Status() Status {
 // describesUDP reports whether the virtio network header can describe UDP GSO frames, which it can
 // since Linux 6.2. The version is checked because the only direct test would be to send such a
 // frame.
-func describesUDP() bool { return kernelIsAtLeast(6, 2, 0) }
-
-// kernelIsAtLeast compares the version of Linux. It returns true if the version is unreadable.
-func kernelIsAtLeast(want ...int) bool {
+func describesUDP() bool {
 	var u unix.Utsname
 	_ = unix.Uname(&u)
-	have := make([]int, 3)
-	n, _ := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d.%d", &have[0], &have[1], &have[2])
-	return n < 2 || slices.Compare(have, want) >= 0
+	var major, minor int
+	_, err := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &major, &minor)
+	return err != nil || major > 6 || major == 6 && minor >= 2
 }
 
 // ReadFrames is like Read, but returns GSO frames intact; see [overlay.SegmentedPort]. Do not mix
@@ -199,7 +210,7 @@ func (p *Packet) Write(frames [][]byte) error {
 // WriteFrames is like Write, but also accepts GSO frames; see [overlay.SegmentedPort].
 func (p *Packet) WriteFrames(frames []overlay.Frame) error {
 	w := p.writers.Get().(*packetWriter)
-	err := w.write(frames)
+	err := w.splitDatagrams(frames, w.write)
 	p.writers.Put(w)
 	return err
 }

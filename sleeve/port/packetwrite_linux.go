@@ -87,31 +87,3 @@ func (w *packetWriter) send(fd uintptr, n int) (done int) {
 	}
 	return sent
 }
-
-// segmentWriter is the common part of both writers. It handles the frames that the kernel refuses.
-type segmentWriter struct {
-	device  *device
-	segment []byte
-}
-
-func (c *segmentWriter) refuse() { c.device.counters.refused.Add(1) }
-
-// writeSegments calls put with each segment of a GSO frame, and counts a segment as refused if put
-// returns false.
-func (c *segmentWriter) writeSegments(f *overlay.Frame, put func(segment []byte) bool) {
-	c.device.cut.Store(true)
-	s, err := overlay.NewSegmenter(f.Data, f.Segments)
-	if err != nil {
-		c.refuse()
-		return
-	}
-	for n := s.NextLen(); n > 0; n = s.NextLen() {
-		if cap(c.segment) < n {
-			c.segment = make([]byte, n)
-		}
-		s.Next(c.segment[:n])
-		if !put(c.segment[:n]) {
-			c.refuse()
-		}
-	}
-}

@@ -5,6 +5,7 @@ package port
 import (
 	"errors"
 	"fmt"
+	"os"
 
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -14,6 +15,9 @@ type TAP struct{ none }
 
 // OpenTAP returns an error that wraps [errors.ErrUnsupported].
 func OpenTAP(TAPConfig) (*TAP, error) { return nil, errUnsupported("TAP device") }
+
+// FileTAP returns an error that wraps [errors.ErrUnsupported].
+func FileTAP(TAPConfig, []*os.File) (*TAP, error) { return nil, errUnsupported("TAP device") }
 
 // Queues returns the number of queues.
 func (*TAP) Queues() int { return 1 }
@@ -26,6 +30,11 @@ type Packet struct{ none }
 
 // OpenPacket returns an error that wraps [errors.ErrUnsupported].
 func OpenPacket(PacketConfig) (*Packet, error) { return nil, errUnsupported("packet socket") }
+
+// FilePacket returns an error that wraps [errors.ErrUnsupported].
+func FilePacket(PacketConfig, []*os.File) (*Packet, error) {
+	return nil, errUnsupported("packet socket")
+}
 
 func errUnsupported(what string) error {
 	return fmt.Errorf("port: %s: %w", what, errors.ErrUnsupported)
@@ -41,6 +50,7 @@ func (*none) MTU() int                          { return 0 }
 
 func (*none) ReadFrames([]overlay.Frame) (int, error) { return 0, errors.ErrUnsupported }
 func (*none) WriteFrames([]overlay.Frame) error       { return errors.ErrUnsupported }
+func (*none) Files() ([]*os.File, error)              { return nil, errors.ErrUnsupported }
 func (*none) Close() error                            { return nil }
 
 func (*none) BorrowFrames(overlay.Port, int) ([]overlay.Frame, error) {

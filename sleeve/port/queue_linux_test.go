@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
@@ -14,7 +13,6 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/linktest"
-	"github.com/overweave/overweave/sleeve/port"
 )
 
 // dialPort opens a UDP socket whose datagrams go to the port of a host, without ARP.
@@ -117,47 +115,5 @@ func TestReadDoesNotAllocate(t *testing.T) {
 			})
 			require.True(t, allocs == 0 || linktest.RaceDetector, "%s: %v allocations", device, allocs)
 		}
-	}
-}
-
-// TestWriteJoinsDatagrams: a large batch of UDP datagrams enters the host as one packet, and reaches
-// the socket unchanged.
-func TestWriteJoinsDatagrams(t *testing.T) {
-	const count, size = 40, 100
-	h, err := labtest.New(t).Host("a")
-	require.NoError(t, err)
-	p := tap(t, h, 1).(overlay.SegmentedPort)
-	defer p.Close()
-	var conn net.PacketConn
-	var link netlink.Link
-	find := func() (err error) {
-		link, err = netlink.LinkByName("tap0")
-		return err
-	}
-	require.NoError(t, h.Do(find))
-	require.NoError(t, h.Do(func() (err error) {
-		conn, err = net.ListenPacket("udp4", "10.9.0.1:2")
-		return err
-	}))
-	defer conn.Close()
-
-	whole := linktest.GSOFrame(t, overlay.UDP4, count*size, size)
-	copy(whole.Data, link.Attrs().HardwareAddr)
-	copy(whole.Data[26:], []byte{10, 9, 0, 2, 10, 9, 0, 1})
-	var frames []overlay.Frame
-	for _, data := range linktest.Cut(t, whole) {
-		frames = append(frames, overlay.Frame{Data: data})
-	}
-	require.NoError(t, p.WriteFrames(frames))
-	require.NoError(t, h.Do(find))
-	if p.(*port.TAP).Status().Offloads["UDP segmentation"] == "in use" {
-		require.EqualValues(t, 1, link.Attrs().Statistics.RxPackets)
-	}
-	buf := make([]byte, 2*size)
-	require.NoError(t, conn.SetReadDeadline(time.Now().Add(time.Minute)))
-	for _, f := range frames {
-		n, _, err := conn.ReadFrom(buf)
-		require.NoError(t, err)
-		require.Equal(t, f.Data[len(f.Data)-size:], buf[:n])
 	}
 }

@@ -12,11 +12,13 @@ import (
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/port/internal/plain"
+	"github.com/overweave/overweave/sleeve/port/internal/steer"
 )
 
 const (
 	tunPath   = "/dev/net/tun"
 	maxQueues = 16
+	tapFlags  = unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR
 
 	// queueLen is the number of frames that the kernel holds for all queues together. When a queue
 	// is full, all its flows lose frames. The kernel's default lasts for only 10 ms of a flood, and
@@ -24,13 +26,8 @@ const (
 	// because each frame may take 64 KiB.
 	queueLen, defaultQueueLen = 4096, 1000
 
-	// Keys in Status.Offloads.
-	batchedWrites   = "batched writes"
-	udpSegmentation = "UDP segmentation"
-
-	// minCoalesce is the minimum batch size for merging UDP datagrams into GSO frames, which cross
-	// the bridge and the firewall as one packet. Smaller batches mean that the CPU keeps up anyway.
-	minCoalesce = 16
+	// batchedWrites is a key in Status.Offloads.
+	batchedWrites = "batched writes"
 
 	// Offloads that the port handles.
 	offloadTCP = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6 | unix.TUN_F_TSO_ECN
@@ -51,7 +48,6 @@ type TAP struct {
 	device
 	queues   []*tapQueue // the first queue shares its file with device
 	offloads map[string]string
-	takesUDP bool      // the kernel supports UDP GSO frames
 	writers  sync.Pool // of *tapWriter
 }
 
@@ -66,13 +62,16 @@ type tapQueue struct {
 // OpenTAP creates a TAP device, sets its MTU and brings it up. The error wraps [os.ErrNotExist] if
 // the system does not support TAP devices, and [os.ErrPermission] if the process may not use them.
 func OpenTAP(c TAPConfig) (*TAP, error) {
+	return newTAP(c, func(t *TAP) error { return t.openQueues(c.Name, max(c.Queues, 1)) })
+}
+
+// newTAP returns a TAP with the queues that addQueues adds.
+func newTAP(c TAPConfig, addQueues func(*TAP) error) (*TAP, error) {
 	t := &TAP{offloads: map[string]string{}}
 	t.name = c.Name
-	if err := t.open(c); err != nil {
+	if err := t.open(c, addQueues); err != nil {
 		return nil, fmt.Errorf("port: TAP device %s: %w", c.Name, err)
 	}
-	// Earlier kernels drop a UDP GSO frame that is addressed to a VXLAN or Geneve device.
-	t.takesUDP = t.offloads[udpSegmentation] == inUse && kernelIsAtLeast(6, 8, 5)
 	t.offloads[batchedWrites] = inUse
 	for _, q := range t.queues {
 		if err := q.ring.open(); err != nil {
@@ -84,7 +83,7 @@ func OpenTAP(c TAPConfig) (*TAP, error) {
 	return t, nil
 }
 
-func (t *TAP) open(c TAPConfig) error {
+func (t *TAP) open(c TAPConfig, addQueues func(*TAP) error) error {
 	if err := checkName(c.Name); err != nil {
 		return err
 	}
@@ -95,8 +94,8 @@ func (t *TAP) open(c TAPConfig) error {
 	if err != nil {
 		return err
 	}
-	if err = t.openQueues(c.Name, max(c.Queues, 1)); err == nil { // otherwise the name may belong to another device
-		err = setUp(inet, c)
+	if err = addQueues(t); err == nil { // otherwise the name may belong to another device
+		err = setUp(inet, c, len(t.queues))
 	}
 	if err != nil {
 		for _, q := range t.queues {
@@ -109,9 +108,10 @@ func (t *TAP) open(c TAPConfig) error {
 	return nil
 }
 
-// openQueues opens the queues of a new device. If the kernel does not support several queues, it opens one.
+// openQueues opens the queues of a new device. It opens one queue if the kernel does not support
+// several queues, or refuses the program that keeps each flow in its queue.
 func (t *TAP) openQueues(name string, n int) error {
-	flags := uint16(unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
+	flags := uint16(tapFlags)
 	if n > 1 {
 		flags |= unix.IFF_MULTI_QUEUE
 	}
@@ -127,17 +127,30 @@ func (t *TAP) openQueues(name string, n int) error {
 		if i == 0 {
 			setOffloads(fd, t.offloads)
 		}
-		q := &tapQueue{file: os.NewFile(uintptr(fd), name)}
-		q.direct.init(&t.counters)
-		t.queues = append(t.queues, q)
-		if q.raw, err = q.file.SyscallConn(); err != nil {
+		if err := t.addQueue(os.NewFile(uintptr(fd), name)); err != nil {
 			return err
+		}
+		if i > 0 || n == 1 {
+			continue
+		}
+		if err := steer.Attach(fd); err != nil {
+			t.offloads["queues"] = "1: several queues would reorder flows: " + err.Error()
+			return nil
 		}
 	}
 	if t.offloads["queues"] == "" {
 		t.offloads["queues"] = fmt.Sprint(n)
 	}
 	return nil
+}
+
+// addQueue takes ownership of a file, even if it fails.
+func (t *TAP) addQueue(file *os.File) (err error) {
+	q := &tapQueue{file: file}
+	q.direct.init(&t.counters)
+	t.queues = append(t.queues, q)
+	q.raw, err = file.SyscallConn()
+	return err
 }
 
 // openTun opens a device, or another queue of it, in non-blocking mode.
@@ -165,7 +178,7 @@ func openTun(name string, flags uint16) (fd int, err error) {
 // setOffloads enables the offloads that the kernel supports, and records their state. If an offload
 // is unavailable, the kernel computes the checksums and segments the frames before they are read.
 func setOffloads(fd int, offloads map[string]string) {
-	const tcp, udp = "TCP segmentation", udpSegmentation
+	const tcp, udp = "TCP segmentation", "UDP segmentation"
 	offloads[tcp], offloads[udp] = inUse, inUse
 	err := unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, offloadTCP|offloadUDP)
 	if err == nil {
@@ -178,14 +191,14 @@ func setOffloads(fd int, offloads map[string]string) {
 	}
 }
 
-func setUp(inet *os.File, c TAPConfig) error {
+func setUp(inet *os.File, c TAPConfig, queues int) error {
 	if c.MTU != 0 {
 		if _, err := request(inet, unix.SIOCSIFMTU, c.Name, func(r *unix.Ifreq) { r.SetUint32(uint32(c.MTU)) }); err != nil {
 			return fmt.Errorf("set MTU to %d: %w", c.MTU, err)
 		}
 	}
 	// Some kernels refuse this in a user namespace. The device then works with its default.
-	_, _ = request(inet, unix.SIOCSIFTXQLEN, c.Name, func(r *unix.Ifreq) { r.SetUint32(uint32(max(defaultQueueLen, queueLen/max(c.Queues, 1)))) })
+	_, _ = request(inet, unix.SIOCSIFTXQLEN, c.Name, func(r *unix.Ifreq) { r.SetUint32(uint32(max(defaultQueueLen, queueLen/queues))) })
 	flags, err := request(inet, unix.SIOCGIFFLAGS, c.Name, func(*unix.Ifreq) {})
 	if err == nil {
 		up := flags.Uint16() | unix.IFF_UP
@@ -230,7 +243,8 @@ func (t *TAP) Status() Status {
 func (t *TAP) ReadFrames(frames []overlay.Frame) (int, error) { return t.ReadQueue(0, frames) }
 
 // Queues returns the number of queues. It is 1, regardless of [TAPConfig.Queues], if the kernel or
-// an existing device does not support several queues.
+// an existing device does not support several queues, or if the process may not load eBPF programs.
+// [Status.Offloads] then gives the reason.
 func (t *TAP) Queues() int { return len(t.queues) }
 
 // ReadQueue is like ReadFrames, but reads the given queue; see [overlay.QueuedPort]. Queues are
@@ -283,17 +297,13 @@ func (t *TAP) Write(frames [][]byte) error {
 // WriteFrames is like Write, but also accepts GSO frames; see [overlay.SegmentedPort].
 func (t *TAP) WriteFrames(frames []overlay.Frame) error {
 	w := t.writers.Get().(*tapWriter)
-	if len(frames) >= minCoalesce && t.takesUDP && !t.cut.Load() {
-		w.coalesced = append(w.coalesced[:0], frames...) // Coalesce would overwrite the caller's slice
-		frames = w.coalescer.Coalesce(w.coalesced)
-	}
-	err := t.writeWith(w, frames)
-	clear(w.coalesced)
+	err := w.splitDatagrams(frames, func(frames []overlay.Frame) error { return t.writeWith(w, frames) })
 	t.writers.Put(w)
 	return err
 }
 
-// writeWith writes all frames of a flow to one queue. The kernel then uses the same queue for the other direction of the flow.
+// writeWith writes all frames of a flow to one queue. If the host forwards the frames to a network
+// card, the kernel derives the card's transmit queue from that queue.
 func (t *TAP) writeWith(w *tapWriter, frames []overlay.Frame) error {
 	for len(frames) > 0 {
 		queue, n := t.queueOf(&frames[0]), 1

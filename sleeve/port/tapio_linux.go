@@ -10,7 +10,6 @@ import (
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/fq"
-	"github.com/overweave/overweave/sleeve/internal/packet"
 )
 
 // cacheLine is the alignment of the frames that are read.
@@ -75,15 +74,12 @@ type tapWriter struct {
 	frames []overlay.Frame
 	ring   *ring
 
-	coalescer *packet.Coalescer
-	coalesced []overlay.Frame
-
 	err error
 	put func(fd uintptr)
 }
 
 func newTAPWriter(d *device) *tapWriter {
-	w := &tapWriter{coalescer: packet.NewUDPCoalescer()}
+	w := new(tapWriter)
 	w.device, w.put = d, w.writeAll
 	w.iovecs[0].Base = &w.header[0]
 	w.iovecs[0].SetLen(vnetLen)

@@ -13,7 +13,8 @@ import (
 	"github.com/overweave/overweave/internal/engine/backoff"
 )
 
-// ErrNameTaken is returned by [Join] if another host has registered Config.Hostname.
+// ErrNameTaken is returned by [Join] if another host has registered Config.Hostname. It is also
+// the cause of failure of a running station that has lost that name to another station.
 var ErrNameTaken = errors.New("host name is taken")
 
 const (
@@ -47,11 +48,15 @@ func (n *Node) register(ctx context.Context) error {
 	if n.cfg.Hostname != "" {
 		return n.claimName(ctx, n.cfg.Hostname, nameDelay)
 	}
-	label := machineLabel()
-	if err := n.claimName(ctx, label, 0); !errors.Is(err, ErrNameTaken) {
+	if err := n.claimName(ctx, machineLabel(), 0); !errors.Is(err, ErrNameTaken) {
 		return err
 	}
-	return n.claimName(ctx, fmt.Sprintf("%s-%06x", label, uint64(n.peer)&0xffffff), nameDelay)
+	return n.claimName(ctx, n.fallbackLabel(), nameDelay)
+}
+
+// fallbackLabel returns the default name of a station whose machine's host name is taken.
+func (n *Node) fallbackLabel() string {
+	return fmt.Sprintf("%s-%06x", machineLabel(), uint64(n.peer)&0xffffff)
 }
 
 // claimName makes label the host name of this station. If another host has the name, it waits up to
@@ -86,8 +91,7 @@ func (n *Node) probe(ctx context.Context, name string) (won bool, err error) {
 		}
 		other, taken := n.conflict(name)
 		if !taken && (time.Since(start) >= nameProbeTime || n.alone()) {
-			n.hostname = name
-			return true, nil
+			return true, n.adoptName(name)
 		}
 		if taken && (other.Addr.Less(n.addr.Addr()) || time.Since(start) >= nameDelay) {
 			break

@@ -2,10 +2,14 @@ package station
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/engine/chans"
 )
 
 // joinTogether starts three stations at the same moment and returns those that joined.
@@ -31,15 +35,24 @@ func joinTogether(t *testing.T, hostname string) (joined []*Node) {
 
 func TestSimultaneousDefaultNames(t *testing.T) {
 	t.Parallel()
+	joined := joinTogether(t, "")
 	names := map[string]bool{}
-	for _, n := range joinTogether(t, "") {
-		names[n.Hostname()] = true
-	}
-	require.Len(t, names, 3)
+	require.Eventually(t, func() bool {
+		clear(names)
+		for _, n := range joined {
+			names[n.Hostname()] = true
+		}
+		return len(names) == 3
+	}, time.Minute, 10*time.Millisecond)
 	require.Contains(t, names, machineLabel()+".weave.local")
 }
 
 func TestSimultaneousConfiguredName(t *testing.T) {
 	t.Parallel()
-	require.Len(t, joinTogether(t, "web"), 1)
+	joined := joinTogether(t, "web")
+	require.Eventually(t, func() bool { // on an overloaded machine, a station may lose the name after Join
+		joined = slices.DeleteFunc(joined, func(n *Node) bool { return chans.IsClosed(n.Done()) })
+		return len(joined) <= 1
+	}, time.Minute, 10*time.Millisecond)
+	require.Len(t, joined, 1)
 }

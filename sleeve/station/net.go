@@ -19,25 +19,39 @@ func (n *Node) Dial(network, address string) (net.Conn, error) {
 }
 
 // DialContext is like [Node.Dial]. The context applies only until the connection is established. If
-// the name has several addresses, they are tried in turn.
+// the name has several addresses, they are tried in turn, and share the time until the context's deadline.
 func (n *Node) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	list, err := n.resolve(ctx, network, address)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
 	var first error
-	for _, a := range list {
+	for i, a := range list {
 		if err := cmp.Or(n.checkBackends(a), n.checkRoute(a)); err != nil {
 			first = cmp.Or[error](first, &net.OpError{Op: "dial", Net: network, Err: err})
 			continue
 		}
-		c, err := n.port.DialContext(ctx, network, a)
+		c, err := n.dialOne(ctx, network, a, len(list)-i)
 		if err == nil || ctx.Err() != nil {
 			return c, err
 		}
 		first = cmp.Or(first, err) // as in package net
 	}
 	return nil, first
+}
+
+// minDialTime is the least time that one of several addresses gets, as in package net.
+const minDialTime = 2 * time.Second
+
+// dialOne dials the first of the remaining addresses of a name. It uses only its share of the time, so
+// that a host that does not respond leaves time for the other hosts.
+func (n *Node) dialOne(ctx context.Context, network, address string, remaining int) (net.Conn, error) {
+	if deadline, ok := ctx.Deadline(); ok && remaining > 1 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, max(time.Until(deadline)/time.Duration(remaining), minDialTime))
+		defer cancel()
+	}
+	return n.port.DialContext(ctx, network, address)
 }
 
 // Listen is like [net.Listen], but accepts TCP connections from the overlay network. The address is

@@ -29,12 +29,11 @@ import (
 // A Node is a running station. It is safe for concurrent use.
 type Node struct {
 	// These fields do not change after Join.
-	cfg      Config
-	peer     peer.Name
-	hostname string       // including the domain
-	addr     netip.Prefix // IPv4, unless the network has only IPv6
-	addr6    netip.Prefix // zero without IPv6
-	listens  netip.AddrPort
+	cfg     Config
+	peer    peer.Name
+	addr    netip.Prefix // IPv4, unless the network has only IPv6
+	addr6   netip.Prefix // zero without IPv6
+	listens netip.AddrPort
 
 	engines *compose.Engines
 	port    *netstack.Port
@@ -49,6 +48,9 @@ type Node struct {
 	networks *network.Registry               // nil without IPv4
 	joined   atomic.Pointer[network.Network] // nil in the default network
 	routing  sync.Mutex                      // held by applyRoutes
+
+	hostname    atomic.Pointer[string] // including the domain; nil until the station has a name
+	nameChanged chan struct{}          // signals that an entry for hostname was added or removed
 
 	parts    *errgroup.Group
 	done     <-chan struct{}    // closed when the engines must stop
@@ -94,11 +96,11 @@ type attempt struct {
 }
 
 func (a attempt) join(ctx context.Context, c Config) (*Node, error) {
-	n := &Node{cfg: c}
+	n := &Node{cfg: c, nameChanged: make(chan struct{}, 1)}
 	if err := n.open(ctx, a); err != nil {
 		return nil, err
 	}
-	n.run()
+	running := n.run()
 	if err := n.enter(ctx); err != nil {
 		closeErr := n.Close()
 		if errors.Is(closeErr, mesh.ErrNameTaken) { // this is the cause of err
@@ -109,6 +111,7 @@ func (a attempt) join(ctx context.Context, c Config) (*Node, error) {
 	if n.ipam != nil {
 		n.parts.Go(n.failIfAddressLost)
 	}
+	n.parts.Go(func() error { return n.defendName(running) })
 	return n, nil
 }
 
@@ -172,7 +175,7 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 			Password: []byte(c.Password), Passwords: toBytes(c.MorePasswords), MinSecurity: c.MinSecurity,
 		},
 		IPAM:     ipam.Config{Bootstrap: ipam.Observer(), NoSpares: true},
-		Names:    dns.Config{Domain: c.Domain},
+		Names:    dns.Config{Domain: c.Domain, OnName: n.onName},
 		Networks: network.Config{OnRoutes: n.applyRoutes},
 	}
 	if found {
@@ -197,8 +200,8 @@ func (n *Node) compose(s *compose.Sockets, found bool) error {
 	return err
 }
 
-// run starts the engines. If any engine fails, all of them stop.
-func (n *Node) run() {
+// run starts the engines. If any engine fails, all of them stop, and the returned context is canceled.
+func (n *Node) run() context.Context {
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	n.parts, ctx = errgroup.WithContext(ctx)
@@ -212,6 +215,7 @@ func (n *Node) run() {
 		defer close(n.noPort)
 		return n.sw.Run(portCtx)
 	})
+	return ctx
 }
 
 // failIfDuplicate makes the node fail if it turns out to be a copy of another running peer.
@@ -257,7 +261,7 @@ func (n *Node) enter(ctx context.Context) (err error) {
 		return err
 	}
 	if n.addr6.IsValid() && n.addr6 != n.addr {
-		if err := errors.Join(n.port.AddAddress(n.addr6), n.names.Register(n.hostname, owner, n.addr6.Addr())); err != nil {
+		if err := n.port.AddAddress(n.addr6); err != nil {
 			return err
 		}
 	}

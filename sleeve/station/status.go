@@ -19,8 +19,14 @@ func (n *Node) Addr() netip.Addr { return n.addr.Addr() }
 // Addr6 returns the station's IPv6 address in the overlay network, or the zero Addr without IPv6.
 func (n *Node) Addr6() netip.Addr { return n.addr6.Addr() }
 
-// Hostname returns the station's DNS name, including the domain.
-func (n *Node) Hostname() string { return n.hostname }
+// Hostname returns the station's DNS name, including the domain. If [Config.Hostname] is empty, the
+// name can change once after a conflict; see "Names" in the package documentation.
+func (n *Node) Hostname() string {
+	if name := n.hostname.Load(); name != nil {
+		return *name
+	}
+	return ""
+}
 
 // ListenAddr returns the underlay address on which the station accepts other peers.
 func (n *Node) ListenAddr() netip.AddrPort { return n.listens }

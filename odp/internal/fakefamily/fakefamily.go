@@ -12,14 +12,17 @@ const (
 	Vport
 	Flow
 	Packet
+	Meter
+	Limit
 
 	GroupOffset = 16
 )
 
-// List returns the families of a fake kernel with Open vSwitch. It lacks meters and connection limits, as old kernels do.
+// List returns the families of a fake kernel with Open vSwitch.
 func List() []genetlink.Family {
 	return []genetlink.Family{
 		newFamily("ovs_datapath", Datapath), newFamily("ovs_vport", Vport), newFamily("ovs_flow", Flow), newFamily("ovs_packet", Packet),
+		newFamily("ovs_meter", Meter), newFamily("ovs_ct_limit", Limit),
 	}
 }
 

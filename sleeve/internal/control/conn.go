@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"time"
 
 	"github.com/overweave/overweave/crypto"
 )
@@ -14,6 +15,11 @@ import (
 // maxQueued is the number of messages that may wait to be written. A link sends only a few, so a full
 // queue means that the peer has stopped reading.
 const maxQueued = 64
+
+// keepAlive is the longest time without a write. A link that works has nothing to say on its stream, but
+// proxies and load balancers close a stream that has carried no data, typically after 30 to 60 seconds.
+// They do not count TCP keep-alive probes as data.
+const keepAlive = 10 * time.Second
 
 // A Conn carries encrypted control messages, each a tag and a payload.
 type Conn struct {
@@ -43,15 +49,18 @@ func (c *Conn) Send(tag byte, payload []byte) error {
 }
 
 // WriteLoop writes queued messages until a write fails or ctx is done. It always returns an error.
+// While the queue is idle, it writes empty messages, which the ReadLoop of every release ignores.
 func (c *Conn) WriteLoop(ctx context.Context) error {
 	for {
+		var message []byte
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case message := <-c.queue:
-			if err := writeRecord(c.rw, c.sealer.Seal(nil, message)); err != nil {
-				return fmt.Errorf("write control message: %w", err)
-			}
+		case message = <-c.queue:
+		case <-time.After(keepAlive):
+		}
+		if err := writeRecord(c.rw, c.sealer.Seal(nil, message)); err != nil {
+			return fmt.Errorf("write control message: %w", err)
 		}
 	}
 }

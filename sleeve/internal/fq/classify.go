@@ -11,10 +11,15 @@ import (
 type classifier struct {
 	// seed is random, so that a tenant cannot choose the bucket of another tenant's flow.
 	seed uint64
-	// datagrams caches the flow hashes of recent first fragments. Later fragments have no ports,
-	// but must stay in order with the flow's other packets.
-	datagrams [64]struct{ id, flow uint32 }
+	// datagrams is a ring of the most recent first fragments. Later fragments have no ports, but must
+	// stay in order with the flow's other packets.
+	datagrams [recentDatagrams]struct{ id, flow uint32 }
+	newest    int // index into datagrams
 }
+
+// recentDatagrams is the number of first fragments that may come between the fragments of a packet. It
+// allows for one turn of each of the eight queues that a sender reads in parallel.
+const recentDatagrams = 8 * TurnFrames
 
 func (c *classifier) init() {
 	if c.seed == 0 { // tests set it
@@ -28,12 +33,15 @@ func (c *classifier) hash(f *overlay.Frame) uint32 {
 	if !h.Fragment {
 		return h.Flow
 	}
-	d := &c.datagrams[h.Datagram%uint32(len(c.datagrams))]
 	if h.First {
-		d.id, d.flow = h.Datagram, h.Flow
+		c.newest = (c.newest + 1) % recentDatagrams
+		c.datagrams[c.newest].id, c.datagrams[c.newest].flow = h.Datagram, h.Flow
+		return h.Flow
 	}
-	if d.id == h.Datagram {
-		return d.flow
+	for age := range recentDatagrams { // the newest entry usually matches
+		if d := c.datagrams[(c.newest+recentDatagrams-age)%recentDatagrams]; d.id == h.Datagram {
+			return d.flow
+		}
 	}
 	return h.Flow
 }

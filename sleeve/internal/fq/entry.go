@@ -3,6 +3,7 @@ package fq
 import (
 	"time"
 
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/packet"
 )
@@ -26,7 +27,7 @@ func (e *entry) cost() int { return frameCost + len(e.frame.Data) }
 // signal tells the frame's sender to slow down, with an ECN mark if the sender supports that and
 // otherwise with a loss. It returns false if the whole frame has to be dropped.
 func (e *entry) signal() (keep bool) {
-	if _, _, isIP := packet.Find(e.frame.Data); isIP && packet.Decapsulate(e.frame.Data, packet.CE) {
+	if _, _, isIP := ippacket.Find(e.frame.Data); isIP && packet.Decapsulate(e.frame.Data, packet.CE) {
 		e.from.Counters.Marked.Add(1)
 		return true
 	}

@@ -63,6 +63,25 @@ func TestFragmentsStayInOrder(t *testing.T) {
 	require.True(t, slices.IsSorted(got), got)
 }
 
+// TestInterleavedFragments: a fragment finds its flow although many other packets began in between.
+func TestInterleavedFragments(t *testing.T) {
+	const moreFragments, laterOffset = 0x2000, 170
+	c := classifier{seed: 1}
+	fragment := func(id, field uint16) uint32 {
+		f := udpFrame(make([]byte, 100), id, 0, 0)
+		binary.BigEndian.PutUint16(f.Data[18:], id)
+		binary.BigEndian.PutUint16(f.Data[20:], field)
+		return c.hash(&f)
+	}
+	var flows [200]uint32
+	for id := range flows {
+		flows[id] = fragment(uint16(id), moreFragments)
+	}
+	for id, flow := range flows {
+		require.Equal(t, flow, fragment(uint16(id), laterOffset), id)
+	}
+}
+
 func TestDropLastSegment(t *testing.T) {
 	for _, protocol := range []overlay.Protocol{overlay.TCP4, overlay.TCP6} {
 		for _, payload := range []int{1301, 2600, 2601, 60000} {

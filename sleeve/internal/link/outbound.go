@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/sleeve/internal/packet"
 	"github.com/overweave/overweave/sleeve/internal/udp"
 )
 
@@ -61,7 +61,7 @@ func (s *Outbound) End() (replies []overlay.Frame) {
 
 // Fragment splits an IPv4 packet into fragments that fit mtu, and calls send for each fragment.
 func (s *Outbound) Fragment(f *overlay.Frame, mtu int, send func(*overlay.Frame)) {
-	fragments, ok := packet.NewFragmenter(f.Data, mtu)
+	fragments, ok := ippacket.NewFragmenter(f.Data, mtu)
 	if !ok {
 		s.base.Drops.Add(DropMalformed, 1)
 		return
@@ -79,7 +79,7 @@ func (s *Outbound) Fragment(f *overlay.Frame, mtu int, send func(*overlay.Frame)
 func (s *Outbound) ReplyTooBig(f *overlay.Frame, mtu int) {
 	reason := DropTooBig
 	if s.base.allowICMP(time.Now()) {
-		if data, ok := packet.AppendTooBig(nil, f.Data, mtu); ok {
+		if data, ok := ippacket.AppendTooBig(nil, f.Data, mtu); ok {
 			s.replies = append(s.replies, overlay.Frame{Data: data, Src: f.Dst, Dst: f.Src})
 			reason = dropTooBigReplied
 		}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/overweave/overweave/internal/link/checksum"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -12,28 +13,24 @@ const (
 	tcpFlags     = 13 // offset of the flags in a TCP header
 	tcpACK       = 0x10
 	tcpPSH       = 0x08
-	udpHeader    = 8
-	maxDatagrams = 64 // maximum in one GSO frame; the limit of Linux before 6.9
-	maxOpenFlows = 8  // maximum number of flows that are coalesced concurrently
+	maxOpenFlows = 8 // maximum number of flows that are coalesced concurrently
 )
 
-// A Coalescer merges either TCP segments or UDP datagrams into GSO frames, like the kernel's
-// generic receive offload (GRO). It merges consecutive segments of a flow if their checksums are
-// valid and their headers differ only in the fields that segmentation changes. The frames of a flow
-// keep their order.
+// A Coalescer merges TCP segments into GSO frames, like the kernel's generic receive offload (GRO). It
+// merges consecutive segments of a flow if their checksums are valid and their headers differ only in
+// the fields that segmentation changes. The frames of a flow keep their order.
 type Coalescer struct {
-	protocol uint8
 	arena    []byte // the joined frames
-	segments []segment
+	segments []tcpSegment
 	open     []int // indexes into segments: the last segment of each flow that may be continued
 }
 
-// segment describes a frame. Segments that are joined form a chain.
-type segment struct {
-	ip, l4, header int // offsets of the IP header, the TCP or UDP header and the payload; header is 0 if the frame must not be joined
-	v6, udp        bool
-	flow           uint32 // hash of addresses and ports; 0 if the frame has another protocol or is a fragment
-	sequence       uint32 // TCP only
+// tcpSegment describes a frame. Segments that are joined form a chain.
+type tcpSegment struct {
+	ip, l4, header int // offsets of the IP header, the TCP header and the payload; header is 0 if the frame must not be joined
+	v6             bool
+	flow           uint32 // hash of addresses and ports; 0 if the frame is not a TCP segment
+	sequence       uint32
 	payload        int
 
 	size   int  // payload length of the chain's first segment
@@ -43,13 +40,10 @@ type segment struct {
 	joined bool // the segment is in a chain, and not its first
 }
 
-// NewCoalescer returns a Coalescer for TCP segments, with memory for batches of the given size.
+// NewCoalescer returns a Coalescer with memory for batches of the given size.
 func NewCoalescer(frames int) *Coalescer {
-	return &Coalescer{protocol: protocolTCP, segments: make([]segment, 0, frames), open: make([]int, 0, maxOpenFlows)}
+	return &Coalescer{segments: make([]tcpSegment, 0, frames), open: make([]int, 0, maxOpenFlows)}
 }
-
-// NewUDPCoalescer makes a Coalescer of UDP datagrams.
-func NewUDPCoalescer() *Coalescer { return &Coalescer{protocol: protocolUDP} }
 
 // Coalesce replaces each chain of segments with one GSO frame, at the position of the chain's first
 // segment. It overwrites the frames slice. The result shares memory with frames and with the
@@ -58,7 +52,7 @@ func (c *Coalescer) Coalesce(frames []overlay.Frame) []overlay.Frame {
 	c.segments, c.open, c.arena = c.segments[:0], c.open[:0], c.arena[:0]
 	joined := false
 	for i := range frames {
-		c.segments = append(c.segments, parseSegment(&frames[i], c.protocol))
+		c.segments = append(c.segments, parseSegment(frames[i].Data))
 		joined = c.add(frames, i) || joined
 	}
 	if !joined {
@@ -83,9 +77,6 @@ func (c *Coalescer) Coalesce(frames []overlay.Frame) []overlay.Frame {
 func (c *Coalescer) add(frames []overlay.Frame, i int) (joined bool) {
 	s := &c.segments[i]
 	if s.flow == 0 {
-		if c.protocol == protocolUDP { // the frame may be a fragment of any open flow
-			c.open = c.open[:0]
-		}
 		return false
 	}
 	for n, at := range c.open {
@@ -96,7 +87,7 @@ func (c *Coalescer) add(frames []overlay.Frame, i int) (joined bool) {
 		if joined = s.continues(last, &frames[i], &frames[at]); joined {
 			last.next, s.joined = i, true
 			s.size, s.total = last.size, last.total+s.payload
-			s.ends = s.ends || s.payload < s.size || s.udp && s.total == maxDatagrams*s.size
+			s.ends = s.ends || s.payload < s.size
 		}
 		c.open = append(c.open[:n], c.open[n+1:]...) // even if not joined: later segments must not overtake this one
 		break
@@ -111,16 +102,15 @@ func (c *Coalescer) add(frames []overlay.Frame, i int) (joined bool) {
 }
 
 // continues reports whether segment s in frame f can be joined to segment last in frame g.
-func (s *segment) continues(last *segment, f, g *overlay.Frame) bool {
+func (s *tcpSegment) continues(last *tcpSegment, f, g *overlay.Frame) bool {
 	return s.header != 0 && s.header == last.header && s.ip == last.ip && s.v6 == last.v6 &&
-		(s.udp || s.sequence == last.sequence+uint32(last.payload)) && s.payload <= last.size &&
-		last.total+s.payload <= MaxIP-s.header &&
+		s.sequence == last.sequence+uint32(last.payload) && s.payload <= last.size && last.total+s.payload <= ippacket.MaxIP-s.header &&
 		f.Src == g.Src && f.Dst == g.Dst && sameHeaders(f.Data[:s.header], g.Data[:s.header], s)
 }
 
 // sameHeaders reports whether the headers of two consecutive segments differ only in the fields
 // that segmentation changes.
-func sameHeaders(a, b []byte, s *segment) bool {
+func sameHeaders(a, b []byte, s *tcpSegment) bool {
 	if string(a[:s.ip]) != string(b[:s.ip]) {
 		return false
 	}
@@ -132,9 +122,6 @@ func sameHeaders(a, b []byte, s *segment) bool {
 	} else if string(ipA[:2]) != string(ipB[:2]) || string(ipA[6:10]) != string(ipB[6:10]) || string(ipA[12:]) != string(ipB[12:]) ||
 		binary.BigEndian.Uint16(ipA[4:]) != binary.BigEndian.Uint16(ipB[4:])+1 { // all but length and checksum
 		return false
-	}
-	if s.udp {
-		return string(a[s.l4:s.l4+4]) == string(b[s.l4:s.l4+4]) // the ports
 	}
 	tcpA, tcpB := a[s.l4:], b[s.l4:] // all but sequence number, PSH and checksum
 	return string(tcpA[:4]) == string(tcpB[:4]) && string(tcpA[8:13]) == string(tcpB[8:13]) &&
@@ -153,70 +140,55 @@ func (c *Coalescer) join(frames []overlay.Frame, i int) overlay.Frame {
 	}
 	f.Data = c.arena[start:len(c.arena):len(c.arena)]
 	ip := f.Data[first.ip:]
-	protocol, protocol6 := overlay.TCP4, overlay.TCP6
-	if first.udp {
-		protocol, protocol6 = overlay.UDP4, overlay.UDP6
-		binary.BigEndian.PutUint16(f.Data[first.l4+4:], uint16(len(f.Data)-first.l4))
-	} else {
-		f.Data[first.l4+tcpFlags] |= frames[last].Data[first.l4+tcpFlags] & tcpPSH
-	}
+	protocol := overlay.TCP4
 	if first.v6 {
-		protocol = protocol6
-		binary.BigEndian.PutUint16(ip[4:], uint16(len(ip)-IPv6Header))
+		protocol = overlay.TCP6
+		binary.BigEndian.PutUint16(ip[4:], uint16(len(ip)-ippacket.IPv6Header))
 	} else {
 		binary.BigEndian.PutUint16(ip[2:], uint16(len(ip)))
-		putHeaderChecksum(ip[:first.l4-first.ip])
+		ippacket.PutHeaderChecksum(ip[:first.l4-first.ip])
 	}
+	f.Data[first.l4+tcpFlags] |= frames[last].Data[first.l4+tcpFlags] & tcpPSH
 	f.Segments = overlay.Segments{Protocol: protocol, Size: uint16(first.size), Transport: uint16(first.l4)}
 	return f
 }
 
-// parseSegment parses the headers of a frame that may contain the given transport protocol.
-func parseSegment(f *overlay.Frame, protocol uint8) (s segment) {
-	frame := f.Data
-	at, v6, ok := Find(frame)
+// parseSegment parses the headers of a frame that may contain a TCP segment.
+func parseSegment(frame []byte) (s tcpSegment) {
+	at, v6, ok := ippacket.Find(frame)
 	if !ok {
 		return s
 	}
-	s.ip, s.v6, s.l4 = at, v6, at+IPv6Header
+	s.ip, s.v6, s.l4 = at, v6, at+ippacket.IPv6Header
 	ip := frame[at:]
 	var pseudo uint32
 	var length int
 	if v6 {
-		if ip[6] != protocol {
+		if ip[6] != ippacket.ProtocolTCP {
 			return s
 		}
-		length, pseudo = IPv6Header+int(binary.BigEndian.Uint16(ip[4:])), checksum.Sum(ip[8:40], uint32(protocol))
+		length, pseudo = ippacket.IPv6Header+int(binary.BigEndian.Uint16(ip[4:])), checksum.Sum(ip[8:40], ippacket.ProtocolTCP)
 	} else {
 		s.l4 = at + int(ip[0]&15)*4
-		if ip[9] != protocol || binary.BigEndian.Uint16(ip[6:])&(flagMF|offsetMask) != 0 || s.l4 < at+IPv4MinHeader {
+		if ip[9] != ippacket.ProtocolTCP || binary.BigEndian.Uint16(ip[6:])&(ippacket.FlagMF|ippacket.OffsetMask) != 0 || s.l4 < at+ippacket.IPv4MinHeader {
 			return s
 		}
-		length, pseudo = int(binary.BigEndian.Uint16(ip[2:])), checksum.Sum(ip[12:20], uint32(protocol))
+		length, pseudo = int(binary.BigEndian.Uint16(ip[2:])), checksum.Sum(ip[12:20], ippacket.ProtocolTCP)
 	}
-	if s.udp = protocol == protocolUDP; len(frame) < s.l4+udpHeader || !s.udp && len(frame) < s.l4+tcpMinHeader {
+	if len(frame) < s.l4+tcpMinHeader {
 		return s
 	}
-	l4 := frame[s.l4:]
-	s.flow = pseudo ^ binary.BigEndian.Uint32(l4)*0x9e3779b1 | 1<<31
-	header, plain := s.parseTransport(l4)
+	tcp := frame[s.l4:]
+	s.flow = pseudo ^ binary.BigEndian.Uint32(tcp)*0x9e3779b1 | 1<<31
+	header := s.l4 + int(tcp[12]>>4)*4
 	switch {
-	case !plain, f.Segments.Protocol != 0, length != len(ip), header >= len(l4),
-		!v6 && checksum.Final(checksum.Sum(ip[:s.l4-at], 0)) != 0, checksum.Final(checksum.Sum(l4, pseudo+uint32(len(l4)))) != 0:
+	case length != len(ip), header < s.l4+tcpMinHeader, header >= len(frame), tcp[tcpFlags]&^tcpPSH != tcpACK,
+		!v6 && checksum.Final(checksum.Sum(ip[:s.l4-at], 0)) != 0, checksum.Final(checksum.Sum(tcp, pseudo+uint32(len(tcp)))) != 0:
 		return s // the frame is not merged, but later segments must not overtake it
 	}
-	s.header, s.payload = s.l4+header, len(l4)-header
+	s.header, s.payload = header, len(frame)-header
 	s.size, s.total = s.payload, s.payload
+	s.sequence = binary.BigEndian.Uint32(tcp[4:])
+	s.ends = tcp[tcpFlags]&tcpPSH != 0
 	return s
-}
-
-// parseTransport returns the length of a TCP or UDP header, and whether segmentation could have produced it.
-func (s *segment) parseTransport(l4 []byte) (header int, plain bool) {
-	if s.udp {
-		hasChecksum := binary.BigEndian.Uint16(l4[6:]) != 0
-		return udpHeader, hasChecksum && int(binary.BigEndian.Uint16(l4[4:])) == len(l4)
-	}
-	header = int(l4[12]>>4) * 4
-	s.sequence, s.ends = binary.BigEndian.Uint32(l4[4:]), l4[tcpFlags]&tcpPSH != 0
-	return header, header >= tcpMinHeader && l4[tcpFlags]&^tcpPSH == tcpACK
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/link/checksum"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/linktest"
 )
@@ -90,9 +91,9 @@ func clone(frames []overlay.Frame) []overlay.Frame {
 // TestCoalesceRefuses changes a segment in one way: it is not joined to the segments before it.
 func TestCoalesceRefuses(t *testing.T) {
 	fix := func(f []byte) {
-		putHeaderChecksum(f[14:34])
+		ippacket.PutHeaderChecksum(f[14:34])
 		binary.BigEndian.PutUint16(f[34+16:], 0)
-		binary.BigEndian.PutUint16(f[34+16:], checksum.Final(checksum.Sum(f[34:], checksum.Sum(f[26:34], protocolTCP)+uint32(len(f)-34))))
+		binary.BigEndian.PutUint16(f[34+16:], checksum.Final(checksum.Sum(f[34:], checksum.Sum(f[26:34], ippacket.ProtocolTCP)+uint32(len(f)-34))))
 	}
 	for name, change := range map[string]func(f *overlay.Frame){
 		"TTL":              func(f *overlay.Frame) { f.Data[22]--; fix(f.Data) },
@@ -183,33 +184,4 @@ func TestCoalesceAllocatesNothing(t *testing.T) {
 	}
 	join()
 	require.Zero(t, testing.AllocsPerRun(100, join))
-}
-
-func datagramsOf(t testing.TB, protocol overlay.Protocol, payload, size int) (frames []overlay.Frame) {
-	for _, data := range linktest.Cut(t, linktest.GSOFrame(t, protocol, payload, size)) {
-		frames = append(frames, overlay.Frame{Data: data})
-	}
-	return frames
-}
-
-func TestCoalesceUDP(t *testing.T) {
-	c := NewUDPCoalescer()
-	for _, protocol := range []overlay.Protocol{overlay.UDP4, overlay.UDP6} {
-		check := func(frames []overlay.Frame, want int, why string) {
-			t.Helper()
-			got := c.Coalesce(clone(frames))
-			require.Len(t, got, want, why)
-			requireSame(t, frames, got)
-		}
-		check(datagramsOf(t, protocol, 20000, 1200), 1, "the last datagram may be shorter")
-		check(datagramsOf(t, protocol, 129*10, 10), 3, "the kernel takes 64 datagrams")
-
-		frames := datagramsOf(t, protocol, 5*100, 100)
-		frames[2].Data[len(frames[2].Data)-1]++
-		check(frames, 3, "a wrong checksum must not be repaired")
-
-		frames = datagramsOf(t, protocol, 4*100, 100)
-		other := streamOf(t, overlay.TCP4, 100, 100, 9)[0]
-		check([]overlay.Frame{frames[0], frames[1], other, frames[2], frames[3]}, 3, "other frames are not overtaken")
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/overweave/overweave/internal/link/checksum"
+	"github.com/overweave/overweave/internal/link/ippacket"
 )
 
 // The values of the ECN field, which is the lowest two bits of the traffic class (RFC 3168).
@@ -16,7 +17,7 @@ const (
 
 // TrafficClass returns DSCP and ECN of the IP packet in a frame.
 func TrafficClass(frame []byte) (class uint8, ok bool) {
-	at, v6, ok := Find(frame)
+	at, v6, ok := ippacket.Find(frame)
 	switch {
 	case !ok:
 		return 0, false
@@ -49,7 +50,7 @@ func Decapsulate(frame []byte, outer uint8) bool {
 	if outer == notECT {
 		return true
 	}
-	at, v6, ok := Find(frame)
+	at, v6, ok := ippacket.Find(frame)
 	if !ok {
 		return true // no ECN field
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/internal/link/checksum"
 	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/sleeve/internal/linktest"
 )
 
@@ -70,7 +71,7 @@ func FuzzDecapsulate(f *testing.F) {
 		before := gopacket.NewPacket(append([]byte(nil), b...), layers.LayerTypeEthernet, gopacket.NoCopy)
 		class, isIP := TrafficClass(b)
 		sumBefore := uint16(0)
-		at, v6, _ := Find(b)
+		at, v6, _ := ippacket.Find(b)
 		if isIP && !v6 {
 			sumBefore = checksum.Final(checksum.Sum(b[at:at+20], 0))
 		}

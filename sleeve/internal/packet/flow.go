@@ -5,6 +5,7 @@ import (
 	"math/bits"
 
 	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -35,11 +36,11 @@ func HashFlow(frame []byte, seed uint64) (h FlowHash) {
 		l4       []byte
 		key      uint64 // distinguishes the flows between two hosts
 	)
-	switch at, v6, ok := Find(frame); {
+	switch at, v6, ok := ippacket.Find(frame); {
 	case ok && v6:
 		ip := frame[at:]
 		hosts = Mix(Mix(seed, be.Uint64(ip[8:])), be.Uint64(ip[16:])) + Mix(Mix(seed, be.Uint64(ip[24:])), be.Uint64(ip[32:]))
-		protocol, l4 = ip[6], ip[IPv6Header:]
+		protocol, l4 = ip[6], ip[ippacket.IPv6Header:]
 		if protocol == protocolFragment && len(l4) >= fragmentHeader {
 			h.Fragment, h.First, id = true, be.Uint16(l4[2:])>>3 == 0, be.Uint32(l4[4:])
 			protocol, l4 = l4[0], l4[fragmentHeader:]
@@ -48,8 +49,8 @@ func HashFlow(frame []byte, seed uint64) (h FlowHash) {
 		ip := frame[at:]
 		hosts = Mix(seed, uint64(be.Uint32(ip[12:]))) + Mix(seed, uint64(be.Uint32(ip[16:])))
 		protocol, l4 = ip[9], ip[min(int(ip[0]&15)*4, len(ip)):]
-		if field := be.Uint16(ip[6:]); field&(flagMF|offsetMask) != 0 {
-			h.Fragment, h.First, id = true, field&offsetMask == 0, uint32(be.Uint16(ip[4:]))
+		if field := be.Uint16(ip[6:]); field&(ippacket.FlagMF|ippacket.OffsetMask) != 0 {
+			h.Fragment, h.First, id = true, field&ippacket.OffsetMask == 0, uint32(be.Uint16(ip[4:]))
 		}
 	case len(frame) >= overlay.HeaderLen:
 		hosts = Mix(seed, be.Uint64(frame)>>16) + Mix(seed, be.Uint64(frame[6:])>>16)
@@ -57,11 +58,11 @@ func HashFlow(frame []byte, seed uint64) (h FlowHash) {
 			key = uint64(p[3])
 		}
 	}
-	hosts, h.TCP = Mix(hosts, uint64(protocol)), protocol == protocolTCP
+	hosts, h.TCP = Mix(hosts, uint64(protocol)), protocol == ippacket.ProtocolTCP
 	if h.Fragment {
 		h.Datagram = uint32(Mix(hosts, uint64(id)))
 	}
-	if (protocol == protocolTCP || protocol == protocolUDP) && len(l4) >= 4 && h.Fragment == h.First {
+	if (protocol == ippacket.ProtocolTCP || protocol == ippacket.ProtocolUDP) && len(l4) >= 4 && h.Fragment == h.First {
 		src, dst := be.Uint16(l4), be.Uint16(l4[2:])
 		key = uint64(min(src, dst))<<16 | uint64(max(src, dst))
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/linktest"
 )
@@ -14,7 +15,7 @@ import (
 func TestHashIPv6Fragments(t *testing.T) {
 	whole := linktest.GSOFrame(t, overlay.UDP6, 100, 100).Data
 	fragment := func(offset, id byte) FlowHash {
-		f := slices.Concat(whole[:54], []byte{protocolUDP, 0, offset, 1, 0, 0, 0, id}, whole[54+int(offset):])
+		f := slices.Concat(whole[:54], []byte{ippacket.ProtocolUDP, 0, offset, 1, 0, 0, 0, id}, whole[54+int(offset):])
 		f[20] = 44
 		return HashFlow(f, 1)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/linktest"
 	"github.com/overweave/overweave/sleeve/internal/udp"
@@ -39,7 +40,7 @@ func loadPacketVectors(t testing.TB) (v packetVectors) {
 
 func TestVectorInnerFragmentation(t *testing.T) {
 	for _, c := range loadPacketVectors(t).Fragmentation {
-		f, ok := NewFragmenter(c.Frame, c.MTU)
+		f, ok := ippacket.NewFragmenter(c.Frame, c.MTU)
 		require.True(t, ok, c.Name)
 		for _, want := range c.Segments {
 			got, more := f.AppendNext(nil)
@@ -64,14 +65,18 @@ func TestFragmentsRefuse(t *testing.T) {
 		"beyond the largest":      spoil(func(b []byte) { binary.BigEndian.PutUint16(b[20:], 0x1fff) }),
 		"not IPv4":                spoil(func(b []byte) { b[14] = 0x65 }),
 	} {
-		_, ok := NewFragmenter(b, 500)
+		_, ok := ippacket.NewFragmenter(b, 500)
 		require.False(t, ok, name)
 	}
-	_, ok := NewFragmenter(good, 27)
+	_, ok := ippacket.NewFragmenter(good, 27)
 	require.False(t, ok, "no room for eight bytes")
-	f, ok := NewFragmenter(spoil(func(b []byte) { binary.BigEndian.PutUint16(b[16:], 0) }), 500)
+	f, ok := ippacket.NewFragmenter(spoil(func(b []byte) { binary.BigEndian.PutUint16(b[16:], 0) }), 500)
 	require.True(t, ok, "length zero stands for all there is")
-	require.Len(t, f.rest, 980)
+	payload := 0
+	for b, more := f.AppendNext(nil); more; b, more = f.AppendNext(nil) {
+		payload += int(binary.BigEndian.Uint16(b[16:])) - ippacket.IPv4MinHeader
+	}
+	require.Equal(t, 980, payload)
 }
 
 func TestVectorFragmentationNeeded(t *testing.T) {
@@ -81,7 +86,7 @@ func TestVectorFragmentationNeeded(t *testing.T) {
 		for i := range frame[n:] {
 			frame[n+i] = frame[n-1] + byte(i+1)
 		}
-		got, ok := AppendTooBig(nil, frame, c.MTU)
+		got, ok := ippacket.AppendTooBig(nil, frame, c.MTU)
 		require.True(t, ok, c.Name)
 		require.EqualValues(t, c.Reply, got, c.Name)
 	}
@@ -89,9 +94,9 @@ func TestVectorFragmentationNeeded(t *testing.T) {
 
 func TestPacketTooBig(t *testing.T) {
 	frame := linktest.IPFrame(t, 3000, true, false)
-	got, ok := AppendTooBig(nil, frame, 1400)
+	got, ok := ippacket.AppendTooBig(nil, frame, 1400)
 	require.True(t, ok)
-	require.Len(t, got, overlay.HeaderLen+MinIPv6MTU)
+	require.Len(t, got, overlay.HeaderLen+ippacket.MinIPv6MTU)
 	packet := gopacket.NewPacket(got, layers.LayerTypeEthernet, gopacket.Default)
 	ip := packet.Layer(layers.LayerTypeIPv6).(*layers.IPv6)
 	icmp := packet.Layer(layers.LayerTypeICMPv6).(*layers.ICMPv6)
@@ -131,14 +136,14 @@ func TestTooBigStaysSilent(t *testing.T) {
 		"ARP":                    change(v4, func(b []byte) { b[13] = 6 }),
 		"no header":              v4[:10],
 	} {
-		_, ok := AppendTooBig(nil, b, 1400)
+		_, ok := ippacket.AppendTooBig(nil, b, 1400)
 		require.False(t, ok, name)
 	}
 	for name, b := range map[string][]byte{
 		"ping":   change(v4, func(b []byte) { b[23], b[34] = 1, 8 }),
 		"ping 6": change(v6, func(b []byte) { b[20], b[54] = 58, 128 }),
 	} {
-		_, ok := AppendTooBig(nil, b, 1400)
+		_, ok := ippacket.AppendTooBig(nil, b, 1400)
 		require.True(t, ok, name)
 	}
 }
@@ -152,31 +157,11 @@ func FuzzTooBig(f *testing.F) {
 		f.Add([]byte(c.Frame), c.MTU)
 	}
 	f.Fuzz(func(t *testing.T, frame []byte, mtu int) {
-		if mtu < 68 || mtu > MaxIP || len(frame) > udp.MaxDatagram {
+		if mtu < 68 || mtu > ippacket.MaxIP || len(frame) > udp.MaxDatagram {
 			return
 		}
-		if reply, ok := AppendTooBig(nil, frame, mtu); ok && len(reply) > overlay.HeaderLen+ether.MaxTags*ether.TagLen+MinIPv6MTU {
+		if reply, ok := ippacket.AppendTooBig(nil, frame, mtu); ok && len(reply) > overlay.HeaderLen+ether.MaxTags*ether.TagLen+ippacket.MinIPv6MTU {
 			t.Fatal("reply too long")
-		}
-		pieces, ok := NewFragmenter(frame, mtu)
-		if !ok {
-			return
-		}
-		want, got := len(pieces.rest), 0
-		for range len(frame) {
-			b, more := pieces.AppendNext(nil)
-			if !more {
-				break
-			}
-			p, ok := parseIPv4At(b, pieces.at)
-			if !ok || len(b) > max(mtu+overlay.HeaderLen, minFrame) {
-				t.Fatal("bad fragment")
-			}
-			payload, _ := p.payload()
-			got += len(payload)
-		}
-		if got != want {
-			t.Fatalf("%d bytes of %d", got, want)
 		}
 	})
 }

@@ -28,23 +28,26 @@ type endpoint struct {
 // a Socket is opened with join set to false. It binds without SO_REUSEPORT, so that it fails if the
 // port is in use, and sets the option afterwards so that the other endpoints can share the port.
 func openEndpoint(addr netip.AddrPort, discover int, join bool) (*endpoint, error) {
-	e := &endpoint{v6: addr.Addr().Is6()}
-	network := "udp4"
-	if e.v6 {
+	v6, network := addr.Addr().Is6(), "udp4"
+	if v6 {
 		network = "udp"
 	}
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
-		return control(raw, func(fd int) error { return setOptions(fd, e.v6, discover, join) })
+		return control(raw, func(fd int) error { return setOptions(fd, v6, discover, join) })
 	}}
 	conn, err := config.ListenPacket(context.Background(), network, addr.String())
 	if err != nil {
 		return nil, err
 	}
-	e.conn = conn.(*net.UDPConn)
-	if e.raw, err = e.conn.SyscallConn(); err == nil && !join {
-		err = control(e.raw, func(fd int) error {
-			return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1)
-		})
+	return newEndpoint(conn.(*net.UDPConn), discover)
+}
+
+// newEndpoint takes ownership of a bound socket. It sets all options, because the socket may come
+// from another release.
+func newEndpoint(conn *net.UDPConn, discover int) (_ *endpoint, err error) {
+	e := &endpoint{conn: conn, v6: boundAddr(conn).Addr().Is6()}
+	if e.raw, err = conn.SyscallConn(); err == nil {
+		err = control(e.raw, func(fd int) error { return setOptions(fd, e.v6, discover, true) })
 	}
 	if err != nil {
 		_ = e.conn.Close()
@@ -57,9 +60,10 @@ func openEndpoint(addr netip.AddrPort, discover int, join bool) (*endpoint, erro
 
 // local returns the requested address with the port to which the endpoint is bound.
 func (e *endpoint) local(requested netip.Addr) netip.AddrPort {
-	bound := e.conn.LocalAddr().(*net.UDPAddr).AddrPort()
-	return netip.AddrPortFrom(requested, bound.Port())
+	return netip.AddrPortFrom(requested, boundAddr(e.conn).Port())
 }
+
+func boundAddr(conn *net.UDPConn) netip.AddrPort { return conn.LocalAddr().(*net.UDPAddr).AddrPort() }
 
 // control calls f with the file descriptor of a socket.
 func control(raw syscall.RawConn, f func(fd int) error) error {

@@ -42,13 +42,18 @@ func Listen(addr netip.AddrPort) (*Socket, error) {
 	return s, nil
 }
 
+func newSocket() *Socket {
+	s := &Socket{}
+	s.writers.New = func() any { return newBatchWriter() }
+	return s
+}
+
 func listen(addr netip.AddrPort) (_ *Socket, err error) {
 	if !addr.Addr().IsValid() {
 		addr = netip.AddrPortFrom(netip.IPv6Unspecified(), addr.Port())
 	}
 	addr = netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port())
-	s := &Socket{}
-	s.writers.New = func() any { return newBatchWriter() }
+	s := newSocket()
 	defer func() {
 		if err != nil {
 			_ = s.Close()

@@ -5,6 +5,7 @@ package udp
 import (
 	"errors"
 	"net/netip"
+	"os"
 )
 
 // Socket is the UDP socket of an overlay.
@@ -38,3 +39,9 @@ func (*Socket) SendSingly(netip.Addr) {}
 
 // Offloads returns nil.
 func (*Socket) Offloads() map[string]string { return nil }
+
+// Files returns [errors.ErrUnsupported].
+func (*Socket) Files() ([]*os.File, error) { return nil, errors.ErrUnsupported }
+
+// FileSocket returns [errors.ErrUnsupported].
+func FileSocket([]*os.File) (*Socket, error) { return nil, errors.ErrUnsupported }

@@ -10,6 +10,7 @@
 // The datagrams are compatible, but links behave differently:
 //
 //   - The frames of one call of Send are packed immediately. There is no queue.
+//   - The first heartbeats are repeated after 25, 50, 100, 200 and 400 ms, and then every 500 ms.
 //   - A socket error drops one datagram, and does not close the link.
 //   - The path MTU is read from the kernel. Weave Net provokes an error with a frame of 60000 bytes
 //     instead.

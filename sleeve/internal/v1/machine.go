@@ -9,14 +9,15 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/ratelimit"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
-	"github.com/overweave/overweave/sleeve/internal/packet"
 	"github.com/overweave/overweave/sleeve/internal/udp"
 )
 
 // The timers of a link (section 9.2).
 const (
+	firstHeartbeat   = 25 * time.Millisecond  // doubles up to fastHeartbeat; Weave Net starts with fastHeartbeat
 	fastHeartbeat    = 500 * time.Millisecond // until the link is established
 	slowHeartbeat    = 10 * time.Second
 	heartbeatTimeout = 60 * time.Second
@@ -69,7 +70,7 @@ const (
 
 func newMachine(p overlay.Params, overhead int) machine {
 	m := machine{
-		uid: p.ConnUID, interval: fastHeartbeat, mtuState: newMTUState(overhead),
+		uid: p.ConnUID, interval: firstHeartbeat, mtuState: newMTUState(overhead),
 		replies: ratelimit.Limiter{Interval: link.AnswerInterval, Burst: link.AnswerBurst},
 	}
 	if p.Outbound {
@@ -107,6 +108,8 @@ func (m *machine) tick(now time.Time) {
 	}
 	if m.remote.IsValid() && !now.Before(m.heartbeat) {
 		m.heartbeat = now.Add(m.interval)
+		// The first heartbeat is lost if it overtakes the remote's end of the handshake.
+		m.interval = max(m.interval, min(2*m.interval, fastHeartbeat))
 		m.do(action{kind: sendHeartbeat})
 		m.requestPathMTU()
 	}
@@ -254,7 +257,7 @@ func (m *machine) requestPathMTU() {
 // systemMTU handles the path MTU that the kernel reports. A smaller MTU is used immediately and
 // then tested. A larger MTU is tested before it is used.
 func (m *machine) systemMTU(now time.Time, pmtu int) {
-	mtu := max(min(pmtu, packet.MaxIP)-m.packetOverhead(), minTestMTU)
+	mtu := max(min(pmtu, ippacket.MaxIP)-m.packetOverhead(), minTestMTU)
 	switch {
 	case !m.state.Established():
 		return

@@ -10,7 +10,8 @@ import (
 type sender struct {
 	base      *link.Base
 	route     *route
-	df, nonDF packer // one for each channel
+	df, nonDF packer  // one for each channel
+	current   *packer // the packer of the previous frame
 	outbound  link.Outbound
 	segment   []byte
 
@@ -19,6 +20,7 @@ type sender struct {
 
 func newSender() *sender {
 	s := new(sender)
+	s.current = &s.df
 	s.packDF = func(f *overlay.Frame) { s.pack(&s.df, f) }
 	return s
 }
@@ -62,7 +64,18 @@ func (s *sender) frame(f *overlay.Frame) {
 	}
 }
 
+// use selects the packer for the next frames. It first writes the frames of the other packer, because
+// a flow can use both channels and must stay in order: whole packets usually have the don't-fragment
+// bit, and fragments do not.
+func (s *sender) use(p *packer) {
+	if p != s.current {
+		s.current.flush()
+		s.current = p
+	}
+}
+
 func (s *sender) pack(p *packer, f *overlay.Frame) {
+	s.use(p)
 	if !p.add(f) {
 		s.base.Drops.Add(link.DropTooBig, 1)
 		return
@@ -87,6 +100,7 @@ func (s *sender) segments(f *overlay.Frame) {
 	}
 	for n := segmenter.NextLen(); n > 0; n = segmenter.NextLen() {
 		if treatment == link.SendDF || treatment == link.SendWithoutDF {
+			s.use(p)
 			if room := p.reserve(f.Src, f.Dst, n); room != nil {
 				segmenter.Next(room)
 				segment.Data = room

@@ -1,9 +1,9 @@
 package v1
 
 import (
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
-	"github.com/overweave/overweave/sleeve/internal/packet"
 )
 
 // treat decides how a frame is sent, following the table in section 10. An IPv6 packet that is too
@@ -11,9 +11,9 @@ import (
 // or the MTU is below IPv6's minimum.
 func treat(f *overlay.Frame, mtu int, fragTrusted bool) link.Treatment {
 	tooLong := len(f.Data) > mtu+overlay.HeaderLen
-	ip, isIPv4 := packet.ParseIPv4(f.Data)
+	ip, isIPv4 := ippacket.ParseIPv4(f.Data)
 	switch {
-	case !isIPv4 && tooLong && !f.Flooded && mtu >= packet.MinIPv6MTU && packet.IsIPv6(f.Data):
+	case !isIPv4 && tooLong && !f.Flooded && mtu >= ippacket.MinIPv6MTU && ippacket.IsIPv6(f.Data):
 		return link.ReplyTooBig
 	case !isIPv4:
 		return link.SendWithoutDF

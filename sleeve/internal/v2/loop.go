@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/sleeve/internal/packet"
+	"github.com/overweave/overweave/internal/link/ippacket"
 )
 
 // Loops reports whether a frame contains a datagram to or from one of this overlay's links. That
@@ -16,7 +16,7 @@ import (
 // Only the link ID identifies a datagram, because NAT and routers may have changed its addresses.
 // Datagrams of unrelated links pass, for example if containers run a second overlay network.
 func (o *Overlay) Loops(frame []byte) bool {
-	b := packet.UDPPayload(frame)
+	b := ippacket.UDPPayload(frame)
 	o.noteTracer(b)
 	if len(b) < headerLen || b[0] != marker {
 		return false

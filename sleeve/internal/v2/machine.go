@@ -66,6 +66,7 @@ type machine struct {
 	seq         uint64 // sequence number of the last ping sent
 	pings       [16]sentPing
 	answeredSeq uint64 // the latest ping that was answered
+	proofAfter  uint64 // only the answer to a later ping gives the proof that takeOver has asked for
 	remoteSeq   uint64 // the highest sequence number of the remote's pings
 	rtt         time.Duration
 

@@ -80,7 +80,7 @@ func (m *machine) tickLiveness(now time.Time) {
 // takeOver tests the link because a better overlay has failed. The cause may be a smaller path MTU, so
 // that is verified too.
 func (m *machine) takeOver(now time.Time) {
-	m.takingOver, m.maintained = true, time.Time{}
+	m.takingOver, m.maintained, m.proofAfter = true, time.Time{}, m.seq
 	m.live.Verify(now)
 }
 
@@ -125,7 +125,7 @@ func (m *machine) sourceRefused(now time.Time, source netip.Addr) {
 // answer records that the current path has answered. rtt is zero if it is unknown.
 func (m *machine) answer(now time.Time, rtt time.Duration) {
 	m.takingOver = false
-	wasLossy := m.live.Lossy()
+	wasUp, wasLossy := m.live.Up(), m.live.Lossy()
 	recovered := m.live.Answered(now, rtt, m.fast && m.alternative)
 	if m.live.Lossy() != wasLossy {
 		m.do(action{kind: reportLoss, lossy: !wasLossy})
@@ -134,6 +134,11 @@ func (m *machine) answer(now time.Time, rtt time.Duration) {
 		if m.live.HeldDown() {
 			m.err = errHeldDown
 		}
+		return
+	}
+	// A switch that stops relies on the answer to show that the frames sent before the request have arrived.
+	if wasUp && m.answeredSeq <= m.proofAfter {
+		m.live.Verify(now)
 		return
 	}
 	if m.state.Apply(link.Answered) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/cowmap"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
 	"github.com/overweave/overweave/sleeve/internal/packet"
@@ -152,7 +153,7 @@ func (r *Receiver) segment(content []byte) {
 		return
 	}
 	payload := len(rest) - s.header
-	if g := &r.gso; g.active && s.follows(&g.last) && r.class == g.class && r.arena.size()-g.start+payload <= packet.MaxIP {
+	if g := &r.gso; g.active && s.follows(&g.last) && r.class == g.class && r.arena.size()-g.start+payload <= ippacket.MaxIP {
 		r.arena.keep(payload)
 		g.last = s
 	} else {

@@ -7,10 +7,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/link/ippacket"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/link"
 	"github.com/overweave/overweave/sleeve/internal/linktest"
-	"github.com/overweave/overweave/sleeve/internal/packet"
 	"github.com/overweave/overweave/sleeve/internal/udp"
 )
 
@@ -61,16 +61,16 @@ func requireTreatment(t *testing.T, f overlay.Frame, way link.Treatment) {
 	short := overlay.Frame{Data: linktest.IPFrame(t, 100, false, true), Src: linktest.A, Dst: linktest.B}
 	sent := e.send(short, f, short)
 	got, _ := e.receive(t, sent...)
-	at, v6, _ := packet.Find(f.Data)
-	room := 1500 - 84 - packet.TagsLen(at)
+	at, v6, _ := ippacket.Find(f.Data)
+	room := 1500 - 84 - ippacket.TagsLen(at)
 	switch way {
 	case link.ReplyTooBig:
 		require.Len(t, got, 2)
 		require.Len(t, answers, 1)
 		require.Equal(t, f.Data[12:at], answers[0].Data[12:at])
 		told, mtu := answers[0].Data[at:], 0
-		if mtu = int(binary.BigEndian.Uint16(told[packet.IPv4MinHeader+6:])); v6 {
-			mtu = int(binary.BigEndian.Uint32(told[packet.IPv6Header+4:]))
+		if mtu = int(binary.BigEndian.Uint16(told[ippacket.IPv4MinHeader+6:])); v6 {
+			mtu = int(binary.BigEndian.Uint32(told[ippacket.IPv6Header+4:]))
 		}
 		require.Equal(t, room, mtu)
 	case link.SendFragments:

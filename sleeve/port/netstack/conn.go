@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net"
+	"net/netip"
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -17,16 +18,19 @@ const keepAlive = 15 * time.Second
 // conn is a TCP connection.
 type conn struct {
 	*socket
-	localAddr, remoteAddr net.Addr // cached, so that they remain available after Close
+	// writing holds a token during a Write. It is a channel because a goroutine that waits for a mutex
+	// stops the clock of a testing/synctest bubble.
+	writing chan struct{}
 }
 
 var _ net.Conn = (*conn)(nil)
 
-func newConn(s *socket) *conn {
+func newConn(s *socket, remote netip.AddrPort) *conn {
 	idle, interval := tcpip.KeepaliveIdleOption(keepAlive), tcpip.KeepaliveIntervalOption(keepAlive)
 	_, _ = s.ep.SetSockOpt(&idle), s.ep.SetSockOpt(&interval) // never fail
 	s.ep.SocketOptions().SetKeepAlive(true)
-	return &conn{socket: s, localAddr: net.TCPAddrFromAddrPort(s.local()), remoteAddr: net.TCPAddrFromAddrPort(s.remote())}
+	s.localAddr, s.remoteAddr = net.TCPAddrFromAddrPort(s.local()), net.TCPAddrFromAddrPort(remote)
+	return &conn{socket: s, writing: make(chan struct{}, 1)}
 }
 
 // Read implements [net.Conn].
@@ -47,11 +51,13 @@ func (c *conn) Read(b []byte) (n int, err error) {
 	if err == io.EOF {
 		return 0, io.EOF
 	}
-	return 0, c.fail("read", err)
+	return 0, c.fail("read", "read", err)
 }
 
-// Write implements [net.Conn].
+// Write implements [net.Conn]. The bytes of concurrent calls are not interleaved.
 func (c *conn) Write(b []byte) (n int, err error) {
+	c.writing <- struct{}{} // a deadline or Close also ends the Write that holds the token
+	defer func() { <-c.writing }()
 	var r bytes.Reader
 	for first := true; err == nil && (n < len(b) || first); first = false {
 		err = c.wait(waiter.WritableEvents, &c.write, func() tcpip.Error {
@@ -61,7 +67,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 			return err
 		})
 	}
-	return n, c.fail("write", err)
+	return n, c.fail("write", "write", err)
 }
 
 // CloseRead shuts down the reading side.
@@ -79,9 +85,9 @@ func (c *conn) SetLinger(sec int) error {
 
 func (c *conn) shutdown(how tcpip.ShutdownFlags) error {
 	if c.isClosed() {
-		return c.fail("close", net.ErrClosed)
+		return c.fail("close", "shutdown", net.ErrClosed)
 	}
-	return c.fail("close", c.failure(c.ep.Shutdown(how)))
+	return c.fail("close", "shutdown", c.failure(c.ep.Shutdown(how)))
 }
 
 // LocalAddr implements [net.Conn].
@@ -90,36 +96,35 @@ func (c *conn) LocalAddr() net.Addr { return c.localAddr }
 // RemoteAddr implements [net.Conn].
 func (c *conn) RemoteAddr() net.Addr { return c.remoteAddr }
 
-func (c *conn) fail(op string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return opError(op, c.network, c.localAddr, c.remoteAddr, err)
-}
-
 // listener accepts TCP connections.
-type listener struct {
-	*socket
-	addr net.Addr
-}
+type listener struct{ *socket }
 
 var _ net.Listener = (*listener)(nil)
 
 // Accept implements [net.Listener].
 func (l *listener) Accept() (net.Conn, error) {
 	var accepted *socket
+	var remote tcpip.FullAddress
 	err := l.wait(waiter.ReadableEvents, &l.read, func() tcpip.Error {
-		ep, queue, err := l.ep.Accept(nil)
+		ep, queue, err := l.ep.Accept(&remote)
 		if err == nil {
 			accepted = newSocket(l.network, ep, queue, l.portClosed)
 		}
 		return err
 	})
 	if err != nil {
-		return nil, opError("accept", l.network, nil, l.addr, err)
+		return nil, opError("accept", l.network, nil, l.localAddr, callError("accept", err))
 	}
-	return newConn(accepted), nil
+	return newConn(accepted, accepted.toAddrPort(remote, nil)), nil
+}
+
+// Close implements [net.Listener].
+func (l *listener) Close() error {
+	if l.socket.Close() != nil {
+		return opError("close", l.network, nil, l.localAddr, net.ErrClosed)
+	}
+	return nil
 }
 
 // Addr implements [net.Listener].
-func (l *listener) Addr() net.Addr { return l.addr }
+func (l *listener) Addr() net.Addr { return l.localAddr }

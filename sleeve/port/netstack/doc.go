@@ -13,7 +13,8 @@
 //
 // The stack is gVisor's. It responds to ARP and ping, and reports multicast memberships with IGMP
 // and MLD. Its sockets implement the interfaces of package net and return the same errors. It
-// accepts only IP addresses, so the caller must resolve host names.
+// accepts only IP addresses, so the caller must resolve host names. A destination without a route fails
+// with an error that matches both ENETUNREACH and EHOSTUNREACH.
 //
 // A Port that is opened inside a [testing/synctest] bubble runs on the bubble's clock.
 //

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"syscall"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -28,7 +29,7 @@ func toError(err tcpip.Error) error {
 		return syscall.ENETUNREACH
 	case *tcpip.ErrPortInUse:
 		return syscall.EADDRINUSE
-	case *tcpip.ErrBadLocalAddress:
+	case *tcpip.ErrBadLocalAddress, *tcpip.ErrNoPortAvailable:
 		return syscall.EADDRNOTAVAIL
 	case *tcpip.ErrMessageTooLong:
 		return syscall.EMSGSIZE
@@ -44,8 +45,36 @@ func toError(err tcpip.Error) error {
 		return syscall.EACCES
 	case *tcpip.ErrNoBufferSpace:
 		return syscall.ENOBUFS
+	case *tcpip.ErrInvalidEndpointState:
+		return syscall.EINVAL
 	}
 	return errors.New(err.String())
+}
+
+// noRouteError is ENETUNREACH, which Linux returns for a destination without a route. It also matches
+// EHOSTUNREACH, which gVisor returns and for which existing programs check.
+type noRouteError struct{}
+
+func (noRouteError) Error() string        { return syscall.ENETUNREACH.Error() }
+func (noRouteError) Unwrap() error        { return syscall.ENETUNREACH }
+func (noRouteError) Is(target error) bool { return target == syscall.EHOSTUNREACH }
+
+// routeError converts the error of a call that looks up a route without waiting for the network.
+func routeError(err error) error {
+	if err == syscall.EHOSTUNREACH {
+		return noRouteError{}
+	}
+	return err
+}
+
+// callError adds the name of the equivalent system call to an errno, as package net does. It returns
+// other errors unchanged.
+func callError(call string, err error) error {
+	switch err.(type) {
+	case syscall.Errno, noRouteError:
+		return os.NewSyscallError(call, err)
+	}
+	return err
 }
 
 // opError adds the operation and the addresses to an error, as package net does.

@@ -19,10 +19,14 @@ import (
 	"golang.org/x/net/nettest"
 	"gvisor.dev/gvisor/pkg/tcpip"
 
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	labtest.Enter()
+	goleak.VerifyTestMain(m)
+}
 
 // patience is for what happens soon, on a busy machine too.
 const patience = 30 * time.Second

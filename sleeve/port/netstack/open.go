@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -24,21 +25,21 @@ func (p *Port) DialContext(ctx context.Context, network, address string) (net.Co
 		return nil, opError("dial", network, nil, nil, invalid(address, err))
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, opError("dial", network, nil, nil, err)
+		return nil, opError("dial", network, nil, toNetAddr(network, to), err)
 	}
 	if isUDP(network) {
 		s, err := p.open(network, to.Addr())
 		if err == nil {
-			err = s.orClose(s.ep.Connect(*fullAddress(to)))
+			err = routeError(s.orClose(s.ep.Connect(*fullAddress(to))))
 		}
 		if err != nil {
-			return nil, opError("dial", network, nil, net.UDPAddrFromAddrPort(to), err)
+			return nil, opError("dial", network, nil, net.UDPAddrFromAddrPort(to), callError("connect", err))
 		}
 		return newPacketConn(s), nil
 	}
 	c, err := p.dialTCP(ctx, network, to)
 	if err != nil {
-		return nil, opError("dial", network, nil, net.TCPAddrFromAddrPort(to), err)
+		return nil, opError("dial", network, nil, net.TCPAddrFromAddrPort(to), callError("connect", err))
 	}
 	return c, nil
 }
@@ -54,14 +55,14 @@ func (p *Port) dialTCP(ctx context.Context, network string, to netip.AddrPort) (
 	switch err := s.ep.Connect(*fullAddress(to)); err.(type) {
 	case *tcpip.ErrConnectStarted:
 	default:
-		return nil, s.orClose(err)
+		return nil, routeError(s.orClose(err))
 	}
 	select {
 	case <-ready:
 		if err := s.orClose(s.ep.LastError()); err != nil {
 			return nil, err
 		}
-		return newConn(s), nil
+		return newConn(s, to), nil
 	case <-ctx.Done():
 		_ = s.Close()
 		return nil, ctx.Err()
@@ -84,9 +85,10 @@ func (p *Port) Listen(network, address string) (net.Listener, error) {
 		err = s.orClose(p.listen(s))
 	}
 	if err != nil {
-		return nil, opError("listen", network, nil, net.TCPAddrFromAddrPort(at), err)
+		return nil, opError("listen", network, nil, net.TCPAddrFromAddrPort(at), callError("bind", err))
 	}
-	return &listener{s, net.TCPAddrFromAddrPort(s.local())}, nil
+	s.localAddr = net.TCPAddrFromAddrPort(s.local())
+	return &listener{s}, nil
 }
 
 // listen makes a bound socket listen. With SO_REUSEADDR, gVisor would let a listener on a specific address
@@ -117,9 +119,9 @@ func (p *Port) ListenPacket(network, address string) (net.PacketConn, error) {
 	if err != nil || !isUDP(network) {
 		return nil, opError("listen", network, nil, nil, invalid(address, err))
 	}
-	s, err := p.bind(network, at, func(s *socket) { s.ep.SocketOptions().SetBroadcast(true) })
+	s, err := p.bind(network, at, func(*socket) {})
 	if err != nil {
-		return nil, opError("listen", network, nil, net.UDPAddrFromAddrPort(at), err)
+		return nil, opError("listen", network, nil, net.UDPAddrFromAddrPort(at), callError("bind", err))
 	}
 	return newPacketConn(s), nil
 }
@@ -163,6 +165,13 @@ func (s *socket) orClose(err tcpip.Error) error {
 	return toError(err)
 }
 
+func toNetAddr(network string, a netip.AddrPort) net.Addr {
+	if isUDP(network) {
+		return net.UDPAddrFromAddrPort(a)
+	}
+	return net.TCPAddrFromAddrPort(a)
+}
+
 func isUDP(network string) bool { return strings.HasPrefix(network, "udp") }
 
 // unspecified returns the wildcard address for a network such as "tcp4". The IPv6 wildcard also
@@ -175,13 +184,13 @@ func unspecified(network string) netip.Addr {
 }
 
 // parse parses a "host:port" address for a network such as "tcp4". An empty host means the wildcard
-// address. The port may be a service name.
+// address. The port may be a service name. An empty address is short for ":0".
 func parse(network, address string) (a netip.AddrPort, err error) {
 	family := strings.TrimPrefix(strings.TrimPrefix(network, "tcp"), "udp")
 	if len(network) != len("tcp")+len(family) || family != "" && family != "4" && family != "6" {
 		return a, net.UnknownNetworkError(network)
 	}
-	host, service, err := net.SplitHostPort(strings.TrimSpace(address))
+	host, service, err := net.SplitHostPort(cmp.Or(strings.TrimSpace(address), ":0"))
 	if err != nil {
 		return a, err
 	}

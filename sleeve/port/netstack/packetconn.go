@@ -16,9 +16,7 @@ var errNotUDP = fmt.Errorf("%w: destination is not a *net.UDPAddr with an IP add
 // packetConn is a UDP socket. If it is connected, Read and Write use the remote address.
 type packetConn struct {
 	*socket
-	localAddr  net.Addr
-	remoteAddr net.Addr // where Write sends to; may be nil
-	connected  bool
+	connected bool
 }
 
 var (
@@ -27,7 +25,9 @@ var (
 )
 
 func newPacketConn(s *socket) *packetConn {
-	c := &packetConn{socket: s, localAddr: net.UDPAddrFromAddrPort(s.local())}
+	s.ep.SocketOptions().SetBroadcast(true) // as in package net
+	s.localAddr = net.UDPAddrFromAddrPort(s.local())
+	c := &packetConn{socket: s}
 	if remote := s.remote(); remote.IsValid() {
 		c.remoteAddr, c.connected = net.UDPAddrFromAddrPort(remote), true
 	}
@@ -35,23 +35,33 @@ func newPacketConn(s *socket) *packetConn {
 }
 
 // ReadFrom implements [net.PacketConn]. A datagram that does not fit into b is truncated.
-func (c *packetConn) ReadFrom(b []byte) (n int, from net.Addr, err error) {
-	w := tcpip.SliceWriter(b)
-	var result tcpip.ReadResult
-	err = c.wait(waiter.ReadableEvents, &c.read, func() (err tcpip.Error) {
-		result, err = c.ep.Read(&w, tcpip.ReadOptions{NeedRemoteAddr: true})
-		return err
-	})
+func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
+	result, err := c.receive(b)
 	if err != nil {
-		return 0, nil, opError("read", c.network, c.localAddr, c.remoteAddr, err)
+		return 0, nil, c.fail("read", "recvfrom", err)
 	}
 	return result.Count, net.UDPAddrFromAddrPort(c.toAddrPort(result.RemoteAddr, nil)), nil
 }
 
-// Read implements [net.Conn].
+// Read implements [net.Conn]. As in package net, it returns at once if b is empty.
 func (c *packetConn) Read(b []byte) (int, error) {
-	n, _, err := c.ReadFrom(b)
-	return n, err
+	if len(b) == 0 && !c.isClosed() {
+		return 0, nil
+	}
+	result, err := c.receive(b)
+	return result.Count, c.fail("read", "read", err)
+}
+
+func (c *packetConn) receive(b []byte) (result tcpip.ReadResult, err error) {
+	w := tcpip.SliceWriter(b)
+	err = c.wait(waiter.ReadableEvents, &c.read, func() (err tcpip.Error) {
+		result, err = c.ep.Read(&w, tcpip.ReadOptions{NeedRemoteAddr: true})
+		if _, truncated := err.(*tcpip.ErrBadBuffer); truncated { // b is empty
+			return nil
+		}
+		return err
+	})
+	return result, err
 }
 
 // WriteTo implements [net.PacketConn]. The destination must be a [*net.UDPAddr].
@@ -63,15 +73,18 @@ func (c *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	if c.connected {
 		return 0, opError("write", c.network, c.localAddr, to, net.ErrWriteToConnected)
 	}
-	return c.send(b, to, tcpip.WriteOptions{To: fullAddress(udp.AddrPort())})
+	if ip := udp.AddrPort().Addr().Unmap(); c.network == "udp4" && !ip.Is4() {
+		return 0, opError("write", c.network, c.localAddr, to, &net.AddrError{Err: "non-IPv4 address", Addr: ip.String()})
+	}
+	return c.send("sendto", b, to, tcpip.WriteOptions{To: fullAddress(udp.AddrPort())})
 }
 
 // Write implements [net.Conn].
 func (c *packetConn) Write(b []byte) (int, error) {
-	return c.send(b, c.remoteAddr, tcpip.WriteOptions{})
+	return c.send("write", b, c.remoteAddr, tcpip.WriteOptions{})
 }
 
-func (c *packetConn) send(b []byte, to net.Addr, o tcpip.WriteOptions) (n int, err error) {
+func (c *packetConn) send(call string, b []byte, to net.Addr, o tcpip.WriteOptions) (n int, err error) {
 	var r bytes.Reader
 	err = c.wait(waiter.WritableEvents, &c.write, func() tcpip.Error {
 		r.Reset(b)
@@ -80,7 +93,7 @@ func (c *packetConn) send(b []byte, to net.Addr, o tcpip.WriteOptions) (n int, e
 		return err
 	})
 	if err != nil {
-		return 0, opError("write", c.network, c.localAddr, to, err)
+		return 0, opError("write", c.network, c.localAddr, to, callError(call, routeError(err)))
 	}
 	return n, nil
 }

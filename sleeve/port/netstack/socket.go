@@ -22,6 +22,10 @@ type socket struct {
 	read    deadline
 	write   deadline
 
+	// The addresses are cached, because the endpoint forgets them when the connection ends. remoteAddr
+	// is nil unless the socket has a fixed destination.
+	localAddr, remoteAddr net.Addr
+
 	closed     chan struct{}
 	closing    sync.Once
 	portClosed <-chan struct{}
@@ -45,7 +49,7 @@ func (s *socket) wait(events waiter.EventMask, d *deadline, try func() tcpip.Err
 	if !wouldBlock(err) {
 		return s.failure(err)
 	}
-	entry, ready := waiter.NewChannelEntry(events)
+	entry, ready := waiter.NewChannelEntry(events | waiter.EventErr) // as with poll(2), an error ends every wait
 	s.queue.EventRegister(&entry)
 	defer s.queue.EventUnregister(&entry)
 	for {
@@ -83,13 +87,22 @@ func wouldBlock(err tcpip.Error) bool {
 // Close closes the socket. Blocked calls, and any further call of Close, return an error that wraps
 // [net.ErrClosed].
 func (s *socket) Close() error {
-	err := opError("close", s.network, nil, nil, net.ErrClosed)
+	err := net.ErrClosed
 	s.closing.Do(func() {
 		err = nil
 		close(s.closed)
 		s.ep.Close()
 	})
-	return err
+	return s.fail("close", "close", err)
+}
+
+// fail describes the error of an operation, such as "read", and of the system call that package net
+// would use for it. It returns nil if err is nil.
+func (s *socket) fail(op, call string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return opError(op, s.network, s.localAddr, s.remoteAddr, callError(call, err))
 }
 
 // SetDeadline implements [net.Conn].
@@ -113,7 +126,7 @@ func (s *socket) SetWriteDeadline(t time.Time) error {
 
 func (s *socket) checkOpen() error {
 	if s.isClosed() {
-		return opError("set", s.network, nil, nil, net.ErrClosed)
+		return opError("set", s.network, nil, s.localAddr, net.ErrClosed)
 	}
 	return nil
 }

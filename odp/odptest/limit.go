@@ -1,0 +1,57 @@
+package odptest
+
+import (
+	"maps"
+	"slices"
+	"syscall"
+
+	"github.com/overweave/overweave/odp"
+)
+
+// Values of enum ovs_ct_limit_cmd and enum ovs_ct_limit_attr, and the size of struct ovs_zone_limit.
+const (
+	cmdLimitSet = 1
+	cmdLimitDel = 2
+	cmdLimitGet = 3
+
+	limitZones   = 1
+	zoneLimitLen = 12
+)
+
+// zoneLimits answers a request for the connection limits of the network namespace.
+func (k *Kernel) zoneLimits(r request) ([][]byte, syscall.Errno) {
+	list, hasList := r.attrs[limitZones]
+	if !hasList && r.cmd != cmdLimitGet || len(list)%zoneLimitLen != 0 {
+		return nil, syscall.EINVAL
+	}
+	var wanted []int32
+	if !hasList {
+		wanted = slices.Sorted(maps.Keys(k.limits))
+	}
+	for entry := range slices.Chunk(list, zoneLimitLen) {
+		switch zone := int32(number(entry[:4])); {
+		case r.cmd == cmdLimitGet:
+			wanted = append(wanted, zone)
+		case r.cmd == cmdLimitSet:
+			k.limits[zone] = number(entry[4:8])
+		case r.cmd == cmdLimitDel && zone == odp.DefaultZone:
+			k.limits[zone] = 0
+		case r.cmd == cmdLimitDel:
+			delete(k.limits, zone)
+		}
+	}
+	var words []uint32
+	for _, zone := range wanted {
+		limit, own := k.limits[zone]
+		if !own {
+			limit = k.limits[odp.DefaultZone]
+		}
+		words = append(words, uint32(zone), limit, 0) // the fake tracks no connections
+	}
+	reply := begin(famLimit, r.seq, r.sock.port, r.cmd, r.dp)
+	reply.U32s(limitZones, words)
+	if reply.Err != nil {
+		return nil, syscall.EMSGSIZE
+	}
+	return [][]byte{finish(reply)}, 0
+}
