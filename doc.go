@@ -2,10 +2,22 @@
 // peers in a mesh that needs no central store, and joins their hosts into one Ethernet network.
 // This package contains no code; import only the packages that you need.
 //
+// # Where to start
+//
+// Most programs need one or two of these five packages:
+//
+//   - mesh forms a cluster of programs, reports its members, and opens streams between them.
+//   - mesh/gossip shares maps and values in that cluster, and sends messages to all members.
+//   - ipam allocates IP addresses from a range that all members share.
+//   - sleeve/station puts an unprivileged Go program on the overlay network.
+//   - fastdp/node puts a Linux host on the overlay network, and attaches its containers or virtual machines.
+//
+// The last two packages compose the parts below, which you can also use on their own.
+//
 // # Control plane
 //
 //   - mesh discovers peers, tracks membership, and carries gossip and streams between peers.
-//   - mesh/gossip replicates values and maps over the mesh or over your own transport.
+//   - mesh/gossip replicates values, maps and messages over the mesh or over your own transport.
 //   - mesh/rpc makes request/response calls between peers.
 //   - mesh/peer defines peer names.
 //   - ipam allocates IP addresses from a range that all peers share.
@@ -13,7 +25,6 @@
 //
 // # Data plane
 //
-//   - sleeve/station lets an unprivileged Go program join the network as a host.
 //   - sleeve forwards Ethernet frames between peers over UDP, in user space.
 //   - sleeve/port provides TAP devices and packet sockets, and sleeve/port/netstack provides a
 //     user-space TCP/IP stack.
@@ -21,6 +32,7 @@
 //     fastdp/ipsec encrypts them with ESP.
 //   - fastdp/hostnet attaches network namespaces to the overlay, and repairs the host's devices.
 //   - fastdp/allow describes whom a workload may call, and who may call it.
+//   - fastdp/resolvconf points the programs in a namespace at a DNS server.
 //   - fastdp/balancer spreads the connections to a virtual address over containers.
 //   - mesh/overlay provides the switch that sleeve and fastdp plug into, and the interfaces for
 //     writing your own overlay.
@@ -35,7 +47,8 @@
 // Packages whose names end in "test", such as mesh/meshtest, provide fakes and simulations for
 // your tests.
 //
-// The guide in docs/guides/sdk.md has an example for each task. The programs examples/ethernet and
-// examples/containers are small but complete daemons, and examples/weaver is the reference daemon.
-// All three speak the wire protocols of Weave Net 2.8.
+// The guide in docs/guides/sdk.md has an example for each task, and docs/guides/memberlist.md is for
+// users of memberlist. The programs examples/ethernet and examples/containers are small but complete
+// daemons, and examples/weaver is the reference daemon. All three speak the wire protocols of Weave
+// Net 2.8.
 package overweave

@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/driver"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )
@@ -41,13 +42,13 @@ func (d *Datapath) newBackend() backend {
 		return bridged.New(bridged.Config{
 			Forwarder: c.Forwarder, Bridge: c.Bridge, Anchor: c.Name, Port: c.Port, UserPort: c.UserPort, MTU: c.MTU, NetNS: c.ODP.NetNS,
 			MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
-			Shortcut: c.shortcutFeed(),
+			Shortcut: c.shortcutFeed(), Files: fdstore.Of(&c.filesField),
 		})
 	}
 	return driver.New(driver.Config{
 		Forwarder: c.Forwarder, Name: c.Name, Port: c.Port, UserPort: c.UserPort, HostPort: c.HostPort, ODP: c.ODP,
 		Handlers: c.Readers, MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Idle: c.Idle, Log: c.Log,
-		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
+		ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel, Files: fdstore.Of(&c.filesField),
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/link"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
@@ -20,12 +21,13 @@ const (
 	DefaultPort = 6784
 	// DefaultMTU leaves room for the tunnel and encryption headers in a packet of 1,460 bytes.
 	DefaultMTU = 1376
+	// DefaultHold is the default of [Config.Hold].
+	DefaultHold = time.Minute
 
 	minMTU = 576
 	maxMTU = link.MaxFrame - overlay.HeaderLen
 
 	// Defaults of durations in a Config.
-	defaultHold  = time.Minute
 	defaultSweep = 5 * time.Second
 	defaultIdle  = 5 * time.Minute
 
@@ -89,8 +91,8 @@ type Config struct {
 	Hold time.Duration
 	// HostExists, if not nil, reports whether an underlay address belongs to a host that is known to
 	// exist, for example from the list of nodes of a cluster. The hold time of such a host does not
-	// run out while its kernel has sent frames within the last five minutes, however long its
-	// daemon is down. The function must not block. Hold must be several times longer than Sweep.
+	// run out while its kernel has sent or reflected frames within the last five minutes, however long
+	// its daemon is down. The function must not block. Hold must be several times longer than Sweep.
 	HostExists func(netip.Addr) bool
 	// Sweep is the interval at which flows and ports are compared with the kernel. 0 means 5 s.
 	// The FDB entries of a bridge with hundreds of containers are read in only some of the sweeps.
@@ -99,7 +101,11 @@ type Config struct {
 	Idle time.Duration
 	// Log receives warnings and details. Nil discards them.
 	Log *slog.Logger
+
+	filesField // set only by package hostnet
 }
+
+type filesField = fdstore.Carrier
 
 // withDefaults returns the configuration with the defaults filled in.
 func (c Config) withDefaults() Config {
@@ -110,7 +116,7 @@ func (c Config) withDefaults() Config {
 	c.MTU = cmp.Or(c.MTU, DefaultMTU)
 	c.Readers = min(cmp.Or(c.Readers, runtime.GOMAXPROCS(0)), maxReaders)
 	c.MaxFlows = cmp.Or(c.MaxFlows, defaultMaxFlows)
-	c.Hold = max(cmp.Or(c.Hold, defaultHold), 0)
+	c.Hold = max(cmp.Or(c.Hold, DefaultHold), 0)
 	c.Sweep = cmp.Or(c.Sweep, defaultSweep)
 	c.Idle = cmp.Or(c.Idle, defaultIdle)
 	if c.Log == nil {

@@ -22,6 +22,7 @@ type Datapath struct {
 	driver     backend
 	translator *translate.Translator
 	devices    netdev.Host
+	absent     *absentPeers
 
 	links     cowmap.Map[uint64, *vxlanLink] // confirmed links, by connection UID
 	preferred cowmap.Map[uint64, bool]       // connections that have a fastdp2 link
@@ -42,6 +43,8 @@ func New(c Config) (*Datapath, error) {
 	d.useDevices(netdev.Devices{NetNS: c.ODP.NetNS})
 	d.driver = d.newBackend()
 	d.translator = d.driver.Translator()
+	d.absent = newAbsentPeers(d)
+	d.translator.Echoed, d.translator.Adopted = d.absent.receive, d.absent.wake
 	return d, nil
 }
 
@@ -60,7 +63,7 @@ func (d *Datapath) Run(ctx context.Context) error {
 	defer watching.Wait()
 	defer cancel()
 	watching.Go(func() { d.watchEvictions(ctx) })
-	watching.Go(func() { d.renewHolds(ctx) })
+	watching.Go(func() { d.absent.run(ctx) })
 	return d.driver.Run(ctx)
 }
 

@@ -110,6 +110,9 @@ func (l *vxlanLink) Confirm() {
 	defer l.Mu.Unlock()
 	if l.protocol.Link().Apply(link.Confirm) {
 		l.d.addLink(l)
+		if l.name == nameV2 {
+			l.protocol.Link().Do(link.Effect{Kind: link.SendControl, Tag: v2.TagEchoes, Unsent: func() {}})
+		}
 		runner.Start(&l.Runner, l.tick, l.carryOut)
 	}
 }
@@ -187,6 +190,9 @@ func (l *vxlanLink) receive(frame []byte) {
 func (l *vxlanLink) Control(tag byte, payload []byte) {
 	l.Update(func(now time.Time) {
 		switch {
+		case tag == v2.TagEchoes && l.name == nameV2:
+			l.tunnel.Echoes.Store(true)
+			l.d.absent.wake()
 		case tag != tagInitSARemote:
 			l.protocol.Control(now, tag, payload)
 		case l.params.Key != nil && len(payload) <= maxControl && len(l.controls) < maxPendingControl:
@@ -259,6 +265,7 @@ func (l *vxlanLink) Close() {
 		}
 		l.d.driver.ReleaseTunnel(l.tunnel.UDP)
 		l.d.removeLink(l)
+		l.d.absent.wake()
 		l.d.driver.Changed(overlay.Change{})
 		l.unprotect()
 		l.endTrial()

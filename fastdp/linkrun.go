@@ -192,6 +192,9 @@ func (l *vxlanLink) carryOut(e link.Effect) {
 		}
 		first := e.Event.Kind == overlay.Established && !l.tunnel.Established.Swap(true)
 		l.params.Report(e.Event)
+		if first {
+			l.d.absent.wake()
+		}
 		if first && l.UnicastOnly() {
 			l.d.driver.Changed(overlay.Change{}) // the bridge offloads only to established tunnels
 		}

@@ -25,8 +25,18 @@ import (
 // maxRules limits a List, so that one workload cannot make the host's rules slow to change.
 const maxRules = 256
 
+// Internet is the [Rule.Name] for the public internet. It matches all addresses except for private and special-purpose
+// ranges, the cluster's hosts, the overlay and its routes. For outbound connections, it also lets the workload resolve
+// all outside names, but a name that resolves to an excluded address stays unreachable.
+const Internet = "@internet"
+
 // A List holds the rules for one direction of a workload. Its text form is described at [Parse].
-type List struct{ Rules []Rule }
+type List struct {
+	Rules []Rule
+	// Refuse makes a denied connection fail at once, with a TCP reset or an ICMP error. By default, its packets are
+	// dropped and the client times out. Refuse is valid only for outbound connections.
+	Refuse bool
+}
 
 // A Rule allows connections with a peer. Exactly one of Name and Prefix must be set.
 type Rule struct {
@@ -34,6 +44,7 @@ type Rule struct {
 	// network and the domain. Any other name with a dot is an outside name, such as "api.example.com", which is
 	// valid only for outbound connections. "*.example.com" stands for all names below example.com, and "*" for all
 	// outside names. A trailing dot marks an outside name that would otherwise look like a workload's name.
+	// Name may also be [Internet].
 	Name string
 	// Prefix is a range of addresses, inside or outside the overlay.
 	Prefix netip.Prefix
@@ -47,15 +58,18 @@ type Rule struct {
 
 // String returns the list in the form that [Parse] accepts.
 func (l *List) String() string {
-	switch {
-	case l == nil:
+	if l == nil {
 		return anyPeer
-	case len(l.Rules) == 0:
-		return noPeer
 	}
-	texts := make([]string, len(l.Rules))
-	for i, r := range l.Rules {
-		texts[i] = r.String()
+	var texts []string
+	for _, r := range l.Rules {
+		texts = append(texts, r.String())
+	}
+	if len(texts) == 0 {
+		texts = append(texts, noPeer)
+	}
+	if l.Refuse {
+		texts = append(texts, refuseOption)
 	}
 	return strings.Join(texts, ",")
 }
@@ -86,6 +100,9 @@ func (l *List) UnmarshalText(text []byte) error {
 	*l = *parsed
 	return nil
 }
+
+// IsInternet reports whether the peer of the rule is [Internet], in any letter case.
+func (r Rule) IsInternet() bool { return strings.EqualFold(r.Name, Internet) }
 
 // String returns the rule in the form that [Parse] accepts.
 func (r Rule) String() string {
@@ -128,7 +145,7 @@ func (r Rule) check() error {
 		return errors.New("ICMP has no ports")
 	case r.LastPort != 0 && (r.Port == 0 || r.Port > r.LastPort):
 		return errors.New("a range of ports starts at 1 or higher, and with its lower end")
-	case r.Name != "":
+	case r.Name != "" && !r.IsInternet():
 		return checkName(r.Name)
 	}
 	return nil
@@ -137,15 +154,24 @@ func (r Rule) check() error {
 func checkName(name string) error {
 	const maxName, maxLabel = 253, 63
 	labels := strings.Split(strings.TrimSuffix(name, "."), ".")
+	last := labels[len(labels)-1]
 	switch {
 	case len(strings.TrimSuffix(name, ".")) > maxName:
 		return fmt.Errorf("a name may have %d characters", maxName)
 	case strings.EqualFold(name, anyPeer), strings.EqualFold(name, noPeer):
 		return fmt.Errorf("%q is a keyword; add the domain to refer to a workload with that name", name)
+	case strings.EqualFold(name, refuseOption):
+		return errors.New(`"@refuse" is an option of the whole list, and has no port or protocol`)
+	case strings.HasPrefix(name, "@"):
+		return fmt.Errorf("unknown keyword (valid: %s, %s)", Internet, refuseOption)
 	case strings.Trim(name, "0123456789-") == "": // a further port for the previous rule
 		return errNoPeer
-	case strings.Trim(labels[len(labels)-1], "0123456789") == "":
+	case len(labels) > 3 && isNumber(labels[0]) && (last == "*" || isNumber(last) && strings.Contains(name, "-")):
+		return errors.New(`write a range of addresses as a prefix, such as "192.0.2.0/24"`)
+	case isNumber(last) && strings.Trim(name, "0123456789.") == "":
 		return errors.New("invalid IP address")
+	case isNumber(last):
+		return errors.New("a name cannot end with a number; a port follows a colon")
 	}
 	for i, label := range labels {
 		switch bad := strings.IndexFunc(label, isInvalidInName); {
@@ -160,6 +186,8 @@ func checkName(name string) error {
 	}
 	return nil
 }
+
+func isNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789") == "" }
 
 func isInvalidInName(c rune) bool {
 	return !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_')

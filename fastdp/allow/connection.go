@@ -54,6 +54,8 @@ func (c Connection) String() string {
 // applies.
 type Decision struct {
 	Denied bool `json:"denied,omitempty"`
+	// Refused reports that a denied connection fails at once, because the client's list has [List.Refuse].
+	Refused bool `json:"refused,omitempty"`
 	// Workload is the ID of the workload whose list denies the connection, and Inbound says whether that workload
 	// is the server. Both are zero if the connection is allowed.
 	Workload string `json:"workload,omitempty"`
@@ -62,10 +64,17 @@ type Decision struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// A Denial describes a packet that would have opened a connection, and that a list has denied.
+// A Denial describes a packet that would have opened a connection, and that a list has denied. If Name
+// is set, it describes a DNS query instead.
 type Denial struct {
 	Connection
 	SourcePort uint16
 	Length     int // of the IP packet in bytes
 	Decision
+	// Name is the outside name that the resolver has refused to look up, in lower case and without the trailing
+	// dot. Connection then leads to port 53 of the resolver, and SourcePort and Length are zero.
+	//
+	// The workload chooses the name. Every byte other than a letter, a digit, "-" or "_" is therefore written as
+	// a backslash and three decimal digits, as in a zone file. The result has at most 1,003 characters.
+	Name string
 }

@@ -35,6 +35,9 @@ type Record struct {
 
 	// Denied reports that a network policy dropped the connection. The Recorder does not set it.
 	Denied bool `json:"denied,omitempty"`
+	// DeniedName is set if the record describes DNS queries for a name that an access rule has denied. Such a
+	// record has no source port and no byte counts. The Recorder does not set it.
+	DeniedName string `json:"deniedName,omitempty"`
 	// Egress and Ingress name the policy rules that decided for Source and for Destination. The
 	// Recorder does not set them.
 	Egress  Rule `json:"egress,omitzero"`

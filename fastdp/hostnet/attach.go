@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
@@ -75,7 +76,8 @@ type Attachment struct {
 	Router bool
 	// Network, if valid, makes the container a member of the named network with this IPv4 subnet; see
 	// [Config.Networks]. Addresses must include an address in the subnet. The first such address determines
-	// the MAC address, so leave MAC nil. The network of an existing interface cannot change.
+	// the MAC address, so leave MAC nil. The MAC address of another member is replaced, and any other MAC address
+	// is refused. The network of an existing interface cannot change.
 	Network netip.Prefix
 	// Protect, if not nil, is called when the port exists, before it joins the bridge and before the interface gets
 	// new addresses. Use it to add filters that must see the first frame. An error fails the call. Protect must not
@@ -129,6 +131,9 @@ func (h *Host) Attach(ctx context.Context, a Attachment) (mac net.HardwareAddr, 
 // for network plugins. It leaves the container's end on the host under the name a.Interface, and
 // ignores the namespace and routes. It uses the addresses for [Config.SpoofGuard], a.Network and conntrack.
 // It fails if either end exists.
+//
+// If the result differs from a.MAC, the port drops the interface's frames while the interface has any other MAC
+// address than the result, unless [Config.NoBackstop] is set.
 func (h *Host) Prepare(ctx context.Context, a Attachment) (mac net.HardwareAddr, err error) {
 	if a.TAP {
 		return nil, fmt.Errorf("prepare %s: use Attach for a TAP device", a.Port)
@@ -166,17 +171,20 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 		to.Join = func(port string) error { return h.ports.join(ctx, port) }
 	}
 	h.firstRule.Do(func() { _ = h.firewall.Check() }) // Status reports the errors
-	filter := h.defaultFilter()
+	h.gate.SetNetworksExist(h.networksExist())
 	defer h.portChanged(a.Port)
 	p := h.ports.lock(a.Port)
 	defer h.ports.unlock(p)
-	before := p.record
+	before := h.record(a.Port)
 	next, err := h.nextRecord(a, before)
 	if err != nil {
 		return err
 	}
-	to.MAC, to.Protect = next.MAC, func(index int) error {
-		_, err := h.backstop.SetFilter(a.Port, index, h.filterFor(next, filter))
+	if next.MAC != nil {
+		to.MAC = next.MAC
+	}
+	to.Protect = func(index int) error {
+		_, err := h.gate.Filter(a.Port, index)
 		if err == nil && a.Protect != nil {
 			err = a.Protect()
 		}
@@ -188,14 +196,14 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	if err = h.setRecord(p, next); err == nil {
 		err = h.onceBridgeExists(ctx, func() error { return create(to) })
 	}
-	if err == nil && before.Port != "" && before.Hairpin != next.Hairpin && b.Mode != wiring.ModeDirect {
-		err = device.SetHairpin(a.Port, next.Hairpin) // create sets it only when the device joins the bridge
+	if err == nil && before.Attached && before.link.hairpin != a.Hairpin && b.Mode != wiring.ModeDirect {
+		err = device.SetHairpin(a.Port, a.Hairpin) // create sets it only when the device joins the bridge
 	}
 	if err == nil {
 		return nil
 	}
 	_ = h.setRecord(p, before) // Run retries
-	if before.Port == "" {
+	if !before.Attached {
 		err = errors.Join(err, h.ports.leave(context.WithoutCancel(ctx), p))
 	}
 	return err
@@ -226,7 +234,7 @@ func (h *Host) Detach(ctx context.Context, port string) error {
 	if err := errors.Join(h.ports.leave(ctx, p), device.RemovePair(port)); err != nil {
 		return err
 	}
-	_ = h.setRecord(p, record{}) // the rules of a missing port do no harm, and Run retries
+	_ = h.setRecord(p, record{Port: gate.Port{Name: port}}) // the rules of a missing port do no harm, and Run retries
 	return nil
 }
 

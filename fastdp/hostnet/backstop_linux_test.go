@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/lab"
@@ -204,7 +205,12 @@ func TestBackstopIsRepaired(t *testing.T) {
 	require.Empty(t, h.Status().Unbacked)
 
 	tc(t, "filter add dev web ingress priority 1 bpf direct-action bytecode 1,6_0_0_0")
-	eventually(t, "an earlier filter is reported", func() bool { return strings.Contains(h.Status().Unbacked, "port web: ") })
+	if lab.TCX.Probe() == nil {
+		eventually(t, "the checks move to tcx", func() bool { return !strings.Contains(tc(t, "filter show dev web ingress"), "pref 67") })
+		require.Empty(t, h.Status().Unbacked)
+	} else {
+		eventually(t, "an earlier filter is reported", func() bool { return strings.Contains(h.Status().Unbacked, "port web: ") })
+	}
 
 	ip(t, nil, "link set foreign nomaster")
 	eventually(t, "a device that has left the bridge loses its filters", func() bool { return !strings.Contains(tc(t, "qdisc show dev foreign"), "clsact") })
@@ -224,9 +230,11 @@ func TestBackstopOnlyWithNetworks(t *testing.T) {
 
 	exist.Store(true)
 	h.Wake()
-	eventually(t, "the filters appear", func() bool { return filters() == 3 && h.Status().Unbacked != "" })
-	require.Contains(t, h.Status().Unbacked, "port shaped: ")
-	require.Contains(t, h.Status().Unbacked, "ingress qdisc")
+	eventually(t, "the filters appear", func() bool { return filters() == 3 })
+	if lab.TCX.Probe() != nil {
+		eventually(t, "the gap is reported", func() bool { return strings.Contains(h.Status().Unbacked, "port shaped: ") })
+		require.Contains(t, h.Status().Unbacked, "ingress qdisc")
+	}
 	require.Empty(t, h.Status().Faults)
 
 	exist.Store(false)
@@ -270,4 +278,31 @@ func TestFailedAttachRestoresTheRules(t *testing.T) {
 		require.Error(t, err, "%+v", a)
 		require.Equal(t, want, nfttest.List(t, nil), "%+v", a)
 	}
+}
+
+// TestCopiedMAC plays a container runtime that gives a new interface the MAC address of another member.
+func TestCopiedMAC(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables, lab.IPv6Rules) {
+		return
+	}
+	h, _ := start(t, hostnet.Config{Networks: allNetworks, IPv6: true})
+	web := newTenant(t, h, "web", "33", "2")
+	copied, addrs := net.HardwareAddr{0x02, 0x77, 10, 33, 0, 9}, prefixes("10.33.0.3/24")
+	own, err := h.Prepare(t.Context(), hostnet.Attachment{Port: "app", Interface: "inner", MAC: copied, Addresses: addrs, Network: addrs[0].Masked()})
+	require.NoError(t, err)
+	require.Equal(t, "02:77:0a:21:00:03", own.String())
+
+	app := tenant{Namespace: newNetNS(t), addr: "10.33.0.3", all: "10.33.0.255"}
+	ip(t, nil, "link set inner netns "+app.Path())
+	ip(t, app.Namespace, "link set inner address "+copied.String(), "addr add 10.33.0.3/24 brd + dev inner", "addr add fd00:33::3/64 dev inner nodad", "link set inner up")
+	app.conn, err = app.ListenPacket("udp", ":7000")
+	require.NoError(t, err)
+	defer app.conn.Close()
+	require.Equal(t, []int{0}, app.heardBy(t, web))
+
+	require.NoError(t, device.ReplaceMAC(app.Path(), "app", own))
+	eventually(t, "the member reaches its network", func() bool { return app.heardBy(t, web)[0] == 3 })
+	linkLocal := ip(t, app.Namespace, "addr show dev inner scope link")
+	require.Contains(t, linkLocal, "fe80::77:aff:fe21:3/64")
+	require.NotContains(t, linkLocal, "fe21:9")
 }

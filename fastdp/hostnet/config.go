@@ -9,6 +9,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/peer"
@@ -122,7 +123,11 @@ type Config struct {
 
 	// Log receives a message for each repair and each new fault. Nil discards the messages.
 	Log *slog.Logger
+
+	filesField // set only by package node
 }
+
+type filesField = fdstore.Carrier
 
 // Validate returns the error with which [Open] would refuse c on any host. It does not touch the
 // kernel, so it needs no privileges and works on every system.

@@ -10,7 +10,7 @@ func (h *Host) serveDHCP(r record, index int) error {
 	if !r.DHCP {
 		return nil
 	}
-	return h.dhcp.Serve(r.Port, index)
+	return h.dhcp.Serve(r.Name, index)
 }
 
 // lease is the [dhcp.Source] of the Host.
@@ -18,18 +18,6 @@ func (h *Host) lease(port string) (dhcp.Lease, bool) {
 	if source := dhcp.SourceOf(&h.dhcpOverride); source != nil {
 		return source(port)
 	}
-	r := h.ports.record(port)
-	return dhcp.Lease{MAC: r.MAC, Addr: dhcp.FirstIPv4(r.Addresses), MTU: h.bridge.MTU, Gateway: r.Gateway}, r.DHCP
-}
-
-// usesDHCP reports whether any port has the DHCP filter, which must stay while no Host runs.
-func (t *portTable) usesDHCP() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, p := range t.byName {
-		if p.record.DHCP {
-			return true
-		}
-	}
-	return false
+	r := h.record(port)
+	return dhcp.Lease{MAC: r.MAC, Addr: dhcp.FirstIPv4(r.Addresses), MTU: h.bridge.MTU, Gateway: r.link.gateway}, r.DHCP
 }

@@ -13,10 +13,12 @@ import (
 	"sync/atomic"
 
 	"github.com/overweave/overweave/fastdp"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/engine/lifecycle"
-	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/internal/host/gate/routing"
 	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -36,7 +38,8 @@ type Host struct {
 	reconciler *wiring.Reconciler
 	bridge     wiring.Bridge
 	firewall   *firewall.Keeper
-	backstop   *backstop.Keeper
+	gate       *gate.Keeper
+	routing    *routing.Keeper
 	routingMu  sync.Mutex // held by applyRouting
 	ports      portTable
 	exposure   exposure
@@ -49,10 +52,7 @@ type Host struct {
 	probeMACs  macPool
 	dhcp       *dhcp.Server
 	dhcpOverride
-
-	// constant after Open
-	unguarded  string // why the RA guard is off although it was requested
-	unisolated error  // why named networks are not isolated
+	gateCarrier
 
 	run       lifecycle.Run
 	firstRule sync.Once // creates the firewall rules before the first container is attached
@@ -75,7 +75,9 @@ func Open(c Config) (*Host, error) {
 	if h.lock, err = wiring.Lock(c.Bridge); err != nil {
 		return nil, err
 	}
+	h.reconciler.CacheLinks()
 	if err := h.open(); err != nil {
+		h.reconciler.StopCaching()
 		return nil, errors.Join(err, h.lock.Close())
 	}
 	return h, nil
@@ -87,21 +89,22 @@ func (h *Host) open() error {
 	if err != nil {
 		return err
 	}
-	links, err := wiring.ReadLinks()
+	links, err := h.reconciler.Links()
 	if err != nil {
 		return err
 	}
-	h.ports.load(c.adoptRecords(links))
+	records := c.adoptRecords(links)
+	h.ports.load(records)
 	mac := c.Self.Bytes()
 	err = h.bridge.Open(wiring.Config{
 		Name: c.Bridge, MAC: mac[:], Mode: wiring.Mode(c.Mode), MTU: c.MTU, NoTAP: c.NoTAP, CheckVXLAN: c.CheckVXLAN,
-		NoSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs,
+		NoSnooping: c.NoMulticastSnooping, MaxPortMACs: c.MaxPortMACs, Files: fdstore.Of(&c.filesField),
 		Wiring: state, Save: c.saveState, Ports: h.ports.names, InUse: slices.ContainsFunc(h.ports.names(), links.Port),
 	}, h.reconciler)
 	if err != nil {
 		return err
 	}
-	if err := h.keep(links); err != nil {
+	if err := h.keep(records, links); err != nil {
 		return errors.Join(err, h.bridge.Close())
 	}
 	return nil
@@ -109,15 +112,17 @@ func (h *Host) open() error {
 
 // keep adds the repair tasks for everything that is derived from the records and the Exposure. Protection
 // comes first, so that a pass never reconnects a port without it.
-func (h *Host) keep(links wiring.Links) (err error) {
+func (h *Host) keep(records []record, links wiring.Links) (err error) {
 	c := h.cfg
 	if err := c.checkMTU6(h.bridge.MTU); err != nil { // the MTU may come from an adopted bridge
 		return err
 	}
 	h.exposure.bridge, h.exposure.log = c.Bridge, c.Log
-	h.ports.keepFilters(h.reconciler.Loop, c.Bridge)
-	h.backstop = backstop.NewKeeper(c.Bridge)
-	h.reconciler.Watch(h.watchBackstop)
+	if err := h.openGate(records, links); err != nil {
+		return err
+	}
+	h.routing = routing.NewKeeper(c.Bridge)
+	h.reconciler.Watch(h.routing.Watch)
 	h.reconciler.Loop.Add("routing between networks", h.repairRouting)
 	if h.firewall, err = h.bridge.KeepFirewall(h.wantedFirewall); err != nil {
 		return err
@@ -127,10 +132,7 @@ func (h *Host) keep(links wiring.Links) (err error) {
 	h.devices = h.reconciler.AddGroup("port", h.deviceNames, h.portTask)
 	h.reconciler.ObserveLinks(h.deviceChanged)
 	h.adoptTunnelGuard()
-	if err := h.openGuards(links); err != nil {
-		return err
-	}
-	return h.openIsolation(links)
+	return nil
 }
 
 // Port returns the port for [overlay.SwitchConfig]. If its device is deleted, reads block until Run
@@ -156,6 +158,7 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	if c.Bridge = ""; b.Mode == wiring.ModeVXLAN {
 		c.Bridge = b.Name
 	}
+	fdstore.Use(&c, fdstore.Of(&h.cfg))
 	d, err := fastdp.New(c)
 	if err != nil {
 		return nil, err
@@ -220,6 +223,7 @@ func (h *Host) Close() error {
 	}
 	h.observers.close()
 	h.dhcp.Close()
+	h.reconciler.StopCaching()
 	return errors.Join(h.closeIsolation(), h.bridge.Close(), h.lock.Close())
 }
 
@@ -237,7 +241,7 @@ type Status struct {
 	Unguarded  string `json:"unguarded,omitempty"`  // why Config.RAGuard has no effect
 	Unisolated string `json:"unisolated,omitempty"` // why Config.Networks has no effect
 	Unfiltered string `json:"unfiltered,omitempty"` // why the firewall cannot fully guard encrypted tunnels
-	Unbacked   string `json:"unbacked,omitempty"`   // why the isolation would not survive a flush of nftables
+	Unbacked   string `json:"unbacked,omitempty"`   // why a protection would not survive a flush of nftables
 
 	// Problems describe likely mistakes of the program, such as a missing [Attachment.Network].
 	Problems []string `json:"problems,omitempty"`
@@ -264,11 +268,14 @@ func (h *Host) Status() Status {
 		Bridge: b.Name, Datapath: b.Datapath, Mode: Mode(b.Mode), MTU: b.MTU, Adopted: b.Adopted, Port: b.Kind, Fallback: b.Note,
 		Firewall: FirewallStatus{Exposed: slices.Clone(f.Exposed), Restricted: f.Restricted, Repairs: f.Repairs, Warnings: slices.Clone(f.Trouble)},
 	}
-	st.Unguarded, st.Unfiltered, st.Problems = h.unguarded, f.Unfiltered, h.ports.problems()
-	if h.cfg.Networks.IsValid() && h.unisolated != nil {
-		st.Unisolated = h.unisolated.Error()
+	st.Unfiltered, st.Problems = f.Unfiltered, h.problems()
+	if h.gate.Unguarded != nil {
+		st.Unguarded = h.gate.Unguarded.Error()
 	}
-	if err := h.backstop.Gaps(); err != nil {
+	if h.cfg.Networks.IsValid() && h.gate.Unisolated != nil {
+		st.Unisolated = h.gate.Unisolated.Error()
+	}
+	if err := cmp.Or(h.gate.Gaps(), h.routing.Gap()); err != nil {
 		st.Unbacked = err.Error()
 	}
 	st.Repairs, st.Faults = h.reconciler.Status()

@@ -11,7 +11,7 @@ import (
 
 // Network returns the [Attachment.Network] of a port, even if a previous run attached the port. It
 // returns the zero Prefix for an unknown port or a port in the default network.
-func (h *Host) Network(port string) netip.Prefix { return h.ports.record(port).Network }
+func (h *Host) Network(port string) netip.Prefix { return h.gate.Port(port).Network }
 
 // ExposeNetwork makes the host itself a member of the named network with an IPv4 subnet. It gives the
 // host an interface with the addresses, which members can use as their gateway. The host masquerades

@@ -1,9 +1,6 @@
 package hostnet
 
-import (
-	"context"
-	"sync"
-)
+import "sync"
 
 // ObserveDevices makes Run call changed with the name of each network device of the host that may have appeared,
 // changed or disappeared. Compare the name with [Attachment.Port] to notice that a container has exited, without
@@ -38,16 +35,14 @@ func (h *Host) portChanged(name string) {
 	h.reconciler.Wake()
 }
 
-// watchBackstop starts the repair of the filters and routing rules that may have changed.
-func (h *Host) watchBackstop(ctx context.Context, poke func()) error {
-	return h.backstop.Watch(ctx, func(device string) {
-		if device == "" {
-			poke()
-			return
-		}
+// recheck starts the repair of a device's filters, or of all devices' filters if the name is empty.
+func (h *Host) recheck(device string) {
+	if device == "" {
+		h.devices.MarkAll()
+	} else {
 		h.devices.Mark(device)
-		h.reconciler.Wake()
-	})
+	}
+	h.reconciler.Wake()
 }
 
 // observers holds everything that follows the changes of devices.

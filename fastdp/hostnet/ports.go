@@ -10,71 +10,43 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/host/portguard"
-	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
 // datapathTimeout is the deadline for adding a port to the datapath or removing it.
 const datapathTimeout = 5 * time.Second
 
-// portTable holds the records of the ports, and the nftables tables that filter at the ports.
+// portTable holds the locks of the ports, and the settings of their links. The gate has their protection.
 type portTable struct {
 	datapath atomic.Pointer[fastdp.Datapath] // set only in ModeFastdp
 
-	mu      sync.Mutex // guards the fields below
-	byName  map[string]*port
-	hosts   map[string]record // index of the records with a hostInterface, by port name
-	filters *portguard.Tables
+	mu     sync.Mutex // guards byName
+	byName map[string]*port
 }
 
 // port is the host's end of a veth pair, or the TAP device of a virtual machine.
 type port struct {
 	name string
 
-	mu      sync.Mutex // held while the port is changed; guards the fields below
-	record  record     // writers hold the table's mutex too, so readers may hold either
-	joined  bool       // added to the datapath, which restores the port by itself from then on
-	removed bool       // from the table
+	mu      sync.Mutex   // held while the port is changed; guards the fields below
+	link    linkSettings // writers hold the table's mutex too, so readers may hold either
+	joined  bool         // added to the datapath, which restores the port by itself from then on
+	removed bool         // from the table
 }
 
-// load fills the table with the records of previous runs.
-func (t *portTable) load(records map[string]record) {
-	t.byName, t.hosts = map[string]*port{}, map[string]record{}
-	for name, r := range records {
-		t.byName[name] = &port{name: name, record: r}
-		t.index(name, r)
+// load fills the table with the ports of previous runs.
+func (t *portTable) load(records []record) {
+	t.byName = map[string]*port{}
+	for _, r := range records {
+		t.byName[r.Name] = &port{name: r.Name, link: r.link}
 	}
 }
 
-// keepFilters creates the owners of the nftables tables.
-func (t *portTable) keepFilters(loop *repair.Loop, bridge string) {
-	t.filters = portguard.Keep(loop, portguard.TablesConfig{Bridge: bridge, Lock: &t.mu, Ports: func(yield func(portguard.Port) bool) {
-		for _, p := range t.byName {
-			if p.record.Port != "" && !yield(p.record.filtered()) {
-				return
-			}
-		}
-	}})
-}
-
-func (t *portTable) index(name string, r record) {
-	delete(t.hosts, name)
-	if _, isHost := r.hostInterface(); isHost {
-		t.hosts[name] = r
-	}
-}
-
-// set replaces the record of a locked port, and updates the nftables tables. It returns the previous record,
-// and whether the host has gained its first member of a named network or lost its last.
-func (t *portTable) set(p *port, r record) (before record, firstOrLast bool, err error) {
+// setLink replaces the settings of a locked port.
+func (t *portTable) setLink(p *port, link linkSettings) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	before, p.record = p.record, r
-	t.index(p.name, r)
-	hadMembers := t.filters.HasMembers()
-	err = t.filters.Change(before.filtered(), r.filtered())
-	return before, hadMembers != t.filters.HasMembers(), err
+	p.link = link
 }
 
 // find returns the entry for a port, or nil.
@@ -84,14 +56,14 @@ func (t *portTable) find(name string) *port {
 	return t.byName[name]
 }
 
-// record returns the record of a port, which is zero if there is no such port.
-func (t *portTable) record(name string) record {
+// link returns the settings of a port, which are zero if there is no such port.
+func (t *portTable) link(name string) linkSettings {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if p := t.byName[name]; p != nil {
-		return p.record
+		return p.link
 	}
-	return record{}
+	return linkSettings{}
 }
 
 // lock returns the locked entry for a port. It adds an entry without a record if necessary.
@@ -104,7 +76,8 @@ func (t *portTable) lock(name string) *port {
 			t.byName[name] = p
 		}
 		t.mu.Unlock()
-		if p.mu.Lock(); !p.removed {
+		p.mu.Lock()
+		if !p.removed {
 			return p
 		}
 		p.mu.Unlock()
@@ -114,7 +87,8 @@ func (t *portTable) lock(name string) *port {
 // unlock unlocks an entry, and removes the entry if it has no record.
 func (t *portTable) unlock(p *port) {
 	defer p.mu.Unlock()
-	if p.removed = p.record.Port == ""; p.removed {
+	p.removed = !p.link.wanted
+	if p.removed {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		delete(t.byName, p.name)

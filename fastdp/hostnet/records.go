@@ -1,60 +1,60 @@
 package hostnet
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/portguard"
+	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/internal/link/netmac"
 )
 
-// A record is the desired state of a port. The port's settings, its guards, its isolation and the host's
-// rules for named networks are all derived from the records. The zero record stands for a missing port.
+// A record is the desired state of a port. The gate holds the port's whole protection, and the portTable the rest.
 type record struct {
-	// Attachment is the argument of the last successful call. MAC is the address that the workload has to use, if
-	// it is a virtual machine, a member of a named network, or under the spoof guard.
-	Attachment
-	// unknown marks a port of a previous run whose addresses are not known. The spoof guard skips it.
-	unknown bool
+	gate.Port
+	link linkSettings
 }
 
-// filtered returns the record in the terms of package portguard.
-func (r record) filtered() portguard.Port {
-	p := portguard.Port{Name: r.Port, Router: r.Router, Network: r.Network}
-	if !r.unknown {
-		p.MAC = r.MAC
-		for _, prefix := range r.Addresses {
-			p.Addrs = append(p.Addrs, prefix.Addr())
-		}
-	}
-	return p
+// linkSettings are the parts of an [Attachment] that the Host needs after Attach, and that are no protection.
+type linkSettings struct {
+	wanted       bool // false for a missing port
+	tap, hairpin bool
+	gateway      netip.Addr
 }
 
-// hostInterface returns the name of the port's other end if [Host.ExposeNetwork] has made the port.
-func (r record) hostInterface() (iface string, ok bool) {
-	port, iface := netmac.HostNames(r.Network)
-	return iface, r.Network.IsValid() && r.Port == port && len(r.Addresses) > 0
-}
+// record returns the record of a port. It is not attached if there is no such port.
+func (h *Host) record(port string) record { return record{h.gate.Port(port), h.ports.link(port)} }
 
-// nextRecord checks a request, and returns the record that replaces before.
+// nextRecord checks a request, and returns the record that replaces before. The MAC address is nil unless a check needs it.
 func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
-	if a.Network.IsValid() && h.unisolated != nil {
-		return record{}, fmt.Errorf("attach %s to network %s: this host cannot isolate networks: %w", a.Port, a.Network, h.unisolated)
+	if a.Network.IsValid() && h.gate.Unisolated != nil {
+		return record{}, fmt.Errorf("attach %s to network %s: this host cannot isolate networks: %w", a.Port, a.Network, h.gate.Unisolated)
 	}
+	requested := a.MAC
 	if a.MAC, err = netmac.Choose(h.cfg.Networks, a.Network, a.Addresses, a.MAC); err != nil {
 		return record{}, fmt.Errorf("attach %s: %w", a.Port, err)
 	}
-	a.Addresses = slices.Clone(a.Addresses)
-	if !a.TAP && !h.cfg.SpoofGuard && !a.Network.IsValid() && !before.Network.IsValid() {
-		return record{Attachment: a}, nil // no rule needs the MAC address
+	next := record{
+		Port: gate.Port{
+			Name: a.Port, Attached: true, Addresses: slices.Clone(a.Addresses), Network: a.Network, Router: a.Router, DHCP: a.DHCP,
+			// A container runtime may still give the interface the requested address, which is another member's.
+			PinMAC: requested != nil && !bytes.Equal(requested, a.MAC),
+		},
+		link: linkSettings{wanted: true, tap: a.TAP, hairpin: a.Hairpin, gateway: a.Gateway},
+	}
+	guarded := h.cfg.SpoofGuard || before.NeedsMAC()
+	if !a.TAP && !guarded && !a.Network.IsValid() && !before.Network.IsValid() {
+		return next, nil
 	}
 	exists, err := device.Exists(a.Port)
 	switch {
@@ -74,10 +74,11 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 	case a.MAC == nil && a.TAP:
 		a.MAC = netmac.Guest(h.cfg.Self.String(), a.Port)
 	}
-	if a.MAC == nil && h.cfg.SpoofGuard {
+	if a.MAC == nil && guarded {
 		a.MAC = randomMAC()
 	}
-	return record{Attachment: a}, nil
+	next.MAC = slices.Clone(a.MAC)
+	return next, nil
 }
 
 func randomMAC() net.HardwareAddr {
@@ -90,15 +91,16 @@ func randomMAC() net.HardwareAddr {
 // setRecord replaces the record of a locked port, and applies the rules that depend on it. After an error the
 // record is replaced all the same, and Run keeps trying to apply it.
 func (h *Host) setRecord(p *port, r record) error {
-	before, firstOrLast, err := h.ports.set(p, r)
+	_, wasHost := h.gate.Port(p.name).HostInterface()
+	h.ports.setLink(p, r.link)
+	firstOrLast, err := h.gate.Set(r.Port)
 	if !r.DHCP {
 		h.dhcp.Stop(p.name)
 	}
 	if firstOrLast {
 		h.reconciler.Poke() // the ports of the default network may gain or lose their filters
 	}
-	_, wasHost := before.hostInterface()
-	if _, isHost := r.hostInterface(); isHost || wasHost || firstOrLast {
+	if _, isHost := r.HostInterface(); isHost || wasHost || firstOrLast {
 		_, errRouting := h.applyRouting()
 		err = errors.Join(err, h.firewall.Check(), errRouting)
 	}
@@ -110,19 +112,22 @@ func (h *Host) setRecord(p *port, r record) error {
 
 // adoptRecords returns the records of the ports that previous runs have left. It combines the devices, the
 // rules in the kernel and Config.Attached.
-func (c Config) adoptRecords(links wiring.Links) map[string]record {
-	records, previous := map[string]record{}, portguard.Previous(c.Bridge)
+func (c Config) adoptRecords(links wiring.Links) []record {
+	records, previous := map[string]record{}, nftchecks.Previous(c.Bridge)
 	adopt := func(port string) record {
 		if r, known := records[port]; known {
 			return r
 		}
 		rules := previous[port]
-		r := record{Attachment: Attachment{Port: port, MAC: rules.MAC, Network: rules.Network}, unknown: rules.MAC == nil}
+		r := record{
+			Port: gate.Port{Name: port, Attached: true, MAC: rules.MAC, Network: rules.Network, Unknown: rules.MAC == nil},
+			link: linkSettings{wanted: true},
+		}
 		for _, addr := range rules.Addrs {
 			r.Addresses = append(r.Addresses, netip.PrefixFrom(addr, addr.BitLen()))
 		}
 		if guest := links.ByName[port].Guest(); guest != nil {
-			r.TAP, r.MAC = true, guest
+			r.link.tap, r.MAC = true, guest
 		}
 		return r
 	}
@@ -135,19 +140,19 @@ func (c Config) adoptRecords(links wiring.Links) map[string]record {
 			continue
 		}
 		r := adopt(a.Port)
-		r.Hairpin, r.Router, r.Network = a.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
-		r.DHCP, r.Gateway = a.DHCP && r.TAP, a.Gateway
+		r.link.hairpin, r.Router, r.Network = a.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
+		r.DHCP, r.link.gateway = a.DHCP && r.link.tap, a.Gateway
 		if len(a.Addresses) > 0 {
-			r.Addresses, r.unknown = slices.Clone(a.Addresses), false
+			r.Addresses, r.Unknown = slices.Clone(a.Addresses), false
 		}
-		if _, isHost := r.hostInterface(); isHost {
+		if _, isHost := r.HostInterface(); isHost {
 			r.MAC, _ = netmac.Choose(c.Networks, r.Network, r.Addresses, nil) // nil if the range has changed
 		} else if r.MAC == nil && c.SpoofGuard {
 			r.MAC, _ = device.PeerMAC(a.Port) // the container may have exited
 		}
 		records[a.Port] = r
 	}
-	return records
+	return slices.Collect(maps.Values(records))
 }
 
 // exposedNetworks reconstructs the attachments that ExposeNetwork made in previous runs from the host's

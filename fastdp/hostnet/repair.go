@@ -7,9 +7,8 @@ import (
 	"os"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/portguard"
+	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
@@ -19,7 +18,6 @@ type portSettings struct {
 	known  bool // markPorts has succeeded at least once
 	bridge int  // the index of the bridge, or 0 if it is missing
 	mtu    int
-	filter backstop.Filter // for a port in the default network
 }
 
 // markPorts is the task that precedes the tasks of the ports. It marks all ports if their shared settings have changed.
@@ -29,7 +27,8 @@ func (h *Host) markPorts(context.Context) ([]string, error) {
 	if err := errors.Join(err, errMTU); err != nil {
 		return nil, err
 	}
-	if now := (portSettings{true, links.ByName[h.bridge.Name].Index, mtu, h.defaultFilter()}); now != h.shared {
+	h.gate.SetNetworksExist(h.networksExist())
+	if now := (portSettings{true, links.ByName[h.bridge.Name].Index, mtu}); now != h.shared {
 		h.shared = now
 		h.devices.MarkAll()
 	}
@@ -49,25 +48,22 @@ func (h *Host) portTask(name string) repair.Task {
 		return func(context.Context) ([]string, error) { return nil, err }
 	}
 	l, exists := links.ByName[name]
-	f, bridge := h.shared.filter, h.shared.bridge
+	bridge := h.shared.bridge
 	switch p := h.ports.find(name); {
 	case !exists, !h.shared.known:
 		return nil
 	case p != nil && links.Port(name):
 		return func(ctx context.Context) ([]string, error) { return h.repairPort(ctx, p, links) }
-	case l.Index == bridge, l.Master == bridge && bridge != 0 && !portguard.IsUplink(name):
-		// The host and the ports of other programs are in the default network.
-		f.IsBridge = l.Index == bridge && f.Range.IsValid()
-	case h.backstop.Filtered(l.Index): // it has left the bridge
-		f = backstop.Filter{}
-	default:
-		return nil
+	case l.Index == bridge, l.Master == bridge && bridge != 0 && !checks.IsUplink(name):
+		return func(context.Context) ([]string, error) { return h.repairFilter(l) }
+	case h.gate.Filtered(l.Index): // it has left the bridge
+		return func(context.Context) ([]string, error) { return nil, h.gate.Unfilter(l.Name, l.Index) }
 	}
-	return func(context.Context) ([]string, error) { return h.repairFilter(l, f) }
+	return nil
 }
 
-func (h *Host) repairFilter(l device.Link, f backstop.Filter) (done []string, err error) {
-	repaired, err := h.backstop.SetFilter(l.Name, l.Index, f)
+func (h *Host) repairFilter(l device.Link) (done []string, err error) {
+	repaired, err := h.gate.Filter(l.Name, l.Index)
 	if repaired {
 		done = []string{"tc filters restored"}
 	}
@@ -80,20 +76,21 @@ func (h *Host) repairPort(ctx context.Context, p *port, links wiring.Links) (don
 		return nil, nil
 	}
 	defer p.mu.Unlock()
-	if p.record.Port == "" {
+	r := h.record(p.name)
+	if !r.Attached {
 		return nil, nil
 	}
 	l := links.ByName[p.name]
-	if done, err = h.repairFilter(l, h.filterFor(p.record, h.shared.filter)); err != nil {
+	if done, err = h.repairFilter(l); err != nil {
 		return done, err
 	}
-	if err = h.serveDHCP(p.record, l.Index); err != nil {
+	if err = h.serveDHCP(r, l.Index); err != nil {
 		return done, err
 	}
 	b := &h.bridge
-	want := device.Settings{Name: p.name, Bridge: b.Name, Hairpin: p.record.Hairpin, MTU: h.shared.mtu, Owner: b.Name}
-	if p.record.TAP {
-		want.Guest = p.record.MAC
+	want := device.Settings{Name: p.name, Bridge: b.Name, Hairpin: r.link.hairpin, MTU: h.shared.mtu, Owner: b.Name}
+	if r.link.tap {
+		want.Guest = r.MAC
 	}
 	if b.Mode == wiring.ModeDirect {
 		want.Bridge, want.Free = "", links.OnBridge(p.name) // a run in another mode connected it to a bridge

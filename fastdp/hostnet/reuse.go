@@ -13,7 +13,7 @@ import (
 const (
 	// maxReused limits the addresses that wait for the next pass. Further addresses are dropped.
 	maxReused = 4096
-	// Each pass reads the whole conntrack table. Pausing for this many times the duration of a pass limits
+	// A pass may read the whole conntrack table. Pausing for this many times the duration of a pass limits
 	// the cost to a tenth of a CPU, however many containers start in the cluster.
 	reusePauseFactor = 9
 )
@@ -37,15 +37,15 @@ func (h *Host) ObserveClaim(c overlay.Claim) {
 // forgetReused deletes the conntrack entries of the addresses from ObserveClaim until ctx is done.
 func (h *Host) forgetReused(ctx context.Context) {
 	for {
-		addrs := map[netip.Addr]bool{}
+		var addrs []netip.Addr
 		select {
 		case <-ctx.Done():
 			return
 		case addr := <-h.reused:
-			addrs[addr] = true
+			addrs = append(addrs, addr)
 		}
 		for range len(h.reused) {
-			addrs[<-h.reused] = true
+			addrs = append(addrs, <-h.reused)
 		}
 		// The new owner may have connections by now. Conntrack picks them up again, but it could not
 		// restore their address translation.

@@ -1,19 +1,19 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/internal/hosts"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
+	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/mesh"
 )
 
 // Decide returns the verdict of the access rules of this host's workloads on a new connection. Each
@@ -44,7 +44,7 @@ func cloneList(list *allow.List) *allow.List {
 	if list == nil {
 		return nil
 	}
-	return &allow.List{Rules: slices.Clone(list.Rules)}
+	return &allow.List{Rules: slices.Clone(list.Rules), Refuse: list.Refuse}
 }
 
 // buildRules loads the access rules of the running workloads.
@@ -54,14 +54,23 @@ func (b *builder) buildRules() error {
 	if err != nil {
 		return err
 	}
-	hosts := &peerAddresses{router: b.engines.Router, announced: func() []netip.Addr { return n.announced.Addresses() }}
+	n.hosts = hosts.New(hosts.Config{
+		Machine: b.machine, Router: b.engines.Router, Store: b.store, Subnets: n.workloadSubnets, Mapped: n.mappedAddress, Log: b.log,
+		Announced: func() *settings.Peers { return n.announced },
+		Changed:   func() { n.rules.ClusterChanged() },
+	})
 	c := rules.Config{
-		Machine: b.machine, Bridge: s.Host.Bridge, PeerPort: s.Mesh.Listen.Port(), Log: b.log, Bypassed: b.host.Status().Mode == hostnet.ModeFastdp,
+		Machine: b.machine, Store: b.store, Host: b.host, Log: b.log, Bypassed: b.host.Status().Mode == hostnet.ModeFastdp,
 		Running: slices.DeleteFunc(running, func(att store.Attachment) bool { return att.Pending }),
 		Bus:     b.engines.Router, Names: b.dns.Table, NamesReady: b.dns.Ready, Domain: strings.ToLower(strings.Trim(s.Resolver.Domain, ".")),
-		Subnets: n.workloadSubnets, Range6: b.pools.Range6,
+		MinAnswerLifetime: cmp.Or(s.MinAnswerLifetime, defaultAnswerLifetime),
+		HasPort: func(port string) bool {
+			_, known := n.attachments.OfPort(port)
+			return known
+		},
+		Subnets: n.workloadSubnets, Range6: b.pools.Range6, Cluster: n.clusterPrefixes,
 		IsInside: func(addr netip.Addr) bool {
-			return n.dns.IsLocal(addr) || slices.ContainsFunc(n.workloadSubnets(), func(p netip.Prefix) bool { return p.Contains(addr) }) || hosts.has(addr)
+			return n.dns.IsLocal(addr) || slices.ContainsFunc(n.workloadSubnets(), func(p netip.Prefix) bool { return p.Contains(addr) }) || n.hosts.Has(addr)
 		},
 		LeaveShortcut: func(ctx context.Context) {
 			if n.plane.Shortcut != nil {
@@ -69,17 +78,28 @@ func (b *builder) buildRules() error {
 			}
 		},
 	}
-	hadAnswers := b.store.Get(store.KeyAnswers, &c.Answers)
 	n.rules = rules.New(c)
-	b.onClose(func() error {
-		if answers := n.rules.Close(); hadAnswers || len(answers) > 0 {
-			if err := n.store.Set(store.KeyAnswers, answers); err != nil { // the workloads recover when they ask again
-				n.log.Warn("addresses of outside names not stored", "err", err)
-			}
-		}
-		return nil
-	})
+	b.onClose(n.rules.Close)
 	return nil
+}
+
+// clusterPrefixes returns the addresses of the cluster's hosts, the overlay and the subnets behind its routes.
+func (n *Node) clusterPrefixes() []netip.Prefix {
+	list := slices.Concat(n.hosts.Prefixes(), n.workloadSubnets(), []netip.Prefix{n.settings.IPAM.Universe, n.pools.Range6()})
+	for _, r := range n.engines.Networks.Routes() {
+		if r.Prefix.Bits() > 0 { // an exit route leads to the internet
+			list = append(list, r.Prefix)
+		}
+	}
+	return list
+}
+
+// mappedAddress returns the address at which a NAT gateway forwards the overlay's port to this host, or zero.
+func (n *Node) mappedAddress() netip.Addr {
+	if n.engines.Mapper == nil {
+		return netip.Addr{}
+	}
+	return n.engines.Mapper.Status().External.Addr()
 }
 
 // isRestricted reports whether the workload at a port has access rules.
@@ -101,52 +121,4 @@ func (n *Node) deniedHook() func(allow.Denial) {
 			h.Denied(d)
 		}
 	}
-}
-
-// announceAddresses announces the addresses at which other machines may reach this host.
-func (n *Node) announceAddresses(ctx context.Context) error {
-	return n.announced.AnnounceAddresses(ctx, func() (addrs []netip.Addr, err error) {
-		devices, err := n.machine.AddressedDevices()
-		subnets := n.workloadSubnets()
-		for _, d := range devices {
-			for _, p := range d.Addresses {
-				if addr := p.Addr(); addr.IsGlobalUnicast() && !slices.ContainsFunc(subnets, func(s netip.Prefix) bool { return s.Contains(addr) }) {
-					addrs = append(addrs, addr)
-				}
-			}
-		}
-		return addrs, err
-	})
-}
-
-// peerAddresses caches the addresses of the cluster's hosts. Earlier releases do not announce their
-// addresses, and a host behind NAT does not know its public address, so the addresses of the hosts'
-// connections count too.
-type peerAddresses struct {
-	router    *mesh.Router
-	announced func() []netip.Addr
-
-	mu    sync.Mutex
-	addrs map[netip.Addr]bool
-	read  time.Time
-}
-
-func (p *peerAddresses) has(addr netip.Addr) bool {
-	const maxAge = time.Second // reading the topology takes milliseconds in a large cluster
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Since(p.read) >= maxAge {
-		p.addrs, p.read = map[netip.Addr]bool{}, time.Now()
-		for _, addr := range p.announced() {
-			p.addrs[addr] = true
-		}
-		for _, peer := range p.router.Status().Peers {
-			for _, c := range peer.Connections {
-				if remote, err := netip.ParseAddrPort(c.Address); err == nil {
-					p.addrs[remote.Addr().Unmap()] = true
-				}
-			}
-		}
-	}
-	return p.addrs[addr]
 }

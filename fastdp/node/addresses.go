@@ -124,13 +124,13 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 			return v4, nil, err
 		}
 		b.onClose(b.allocations.Close)
-		v4.Store = b.allocations.BoltStore
+		v4.Store = b.store.Watch(b.allocations.BoltStore)
 	}
 	if !b.ipv6 {
 		return v4, nil, nil
 	}
 	v6 = new(b.settings.IPAM6)
-	v6.Store, v6.Adopt = b.allocations6, b.inUse(running, allIPv6)
+	v6.Store, v6.Adopt = b.store.Watch(b.allocations6), b.inUse(running, allIPv6)
 	for i, h := range v6.Adopt {
 		if overlayip.ParseOwner(h.Owner).Kind == overlayip.DockerEndpoint { // Docker frees each address separately
 			v6.Adopt[i].Owner = ipam.Anonymous

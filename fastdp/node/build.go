@@ -24,6 +24,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/ipam"
@@ -53,11 +54,13 @@ type builder struct {
 // build builds the parts without running them. Each step depends on the steps before it. The steps that are
 // most likely to fail come first, before anything on the host is changed.
 func (b *builder) build() error {
+	defer b.machine.CacheLinks(b.log)()
 	for _, step := range []func() error{
 		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.survey, b.checkSettings, b.openHost,
 		b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.provideLeases, b.announceSettings, b.setup, b.storeSettings,
 	} {
 		if err := step(); err != nil {
+			b.files.Clear() // nobody would read the sockets
 			return err
 		}
 	}
@@ -83,8 +86,11 @@ func (b *builder) openSockets() (err error) {
 		return err
 	}
 	b.onClose(b.bridgeLock.Close)
+	if err := b.openHandover(); err != nil {
+		return err
+	}
 	listen := b.settings.Mesh.Listen
-	b.sockets, err = compose.Listen(b.machine.Underlay, listen.String())
+	err = b.listen()
 	if failed, ok := errors.AsType[*net.OpError](err); ok && strings.HasPrefix(failed.Net, "udp") {
 		return fmt.Errorf("listen on UDP port %d for overlay traffic (%s): %w", listen.Port(), b.options.Terms.Of(nodeext.TermListen), failed)
 	} else if ok {
@@ -157,6 +163,7 @@ func (b *builder) openHost() (err error) {
 	}
 	c.CheckVXLAN = func() error { return dataplane.CheckTunnels(encrypt, s.Overlays, b.options.Terms) }
 	c.SaveState = b.store.SetWiringJSON
+	fdstore.Use(&c, b.files)
 	if c.State, err = json.Marshal(b.store.Wiring()); err != nil {
 		return err
 	}
@@ -202,7 +209,8 @@ func (b *builder) buildEngines() (err error) {
 	b.dns = nameservice.New(nameservice.Config{
 		Disabled: s.NoDNS, Server: s.Resolver, Listen: s.ResolverAddr, Range: s.IPAM.Universe,
 		Bridge: s.Host.Bridge, DockerBridge: cmp.Or(s.Host.DockerBridge, "docker0"), Restarted: b.host.Status().Adopted,
-		Targets: b.targets.Current, Machine: b.machine, HostAddrs: b.hostAddrs, Store: b.store, Terms: b.options.Terms, Log: b.log,
+		Forwards: b.plane.Forwards, Limit: b.plane.Limit(),
+		Targets: b.targets.Current, Machine: b.machine, HostAddrs: b.hostAddrs, Store: b.store, Files: b.files, Terms: b.options.Terms, Log: b.log,
 	})
 	c := compose.Config{
 		Self: b.identity.Name, Sockets: b.sockets, Uplinks: &dataplane.Uplinks{Bridge: s.Host.Bridge},
@@ -245,14 +253,15 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 	if _, err := b.store.Lookup(store.KeyNetworks, &state); err != nil {
 		return c, fmt.Errorf("read the networks in the state file: %w: %w", boltfile.ErrDamaged, err)
 	}
-	archive, err := b.store.OpenArchive()
+	archive, archived, err := b.store.OpenArchive()
 	if err != nil {
 		return c, fmt.Errorf("read the removed networks in the state file: %w: %w", boltfile.ErrDamaged, err)
 	}
 	b.routesChanged = make(chan struct{}, 1)
 	return network.Config{
-		Archive: archive.Restored, SaveArchive: archive.Add,
-		OnRoutes:   func() { chans.Wake(b.routesChanged) },
+		Archive: archived, SaveArchive: archive.Add, DeleteArchive: archive.Delete,
+		OnRoutes:   b.routesHaveChanged,
+		Forwards:   b.plane.Forwards,
 		Unenforced: b.host.Status().Unisolated,
 		InUse:      func(n network.Network) string { return b.attachments.Networks.InUse(n) },
 		OnNetworks: func() { b.attachments.RegistryChanged(); b.watchers.markNetworks() },
@@ -260,6 +269,13 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 		State:      state,
 		SaveState:  func(data []byte) error { return b.store.Set(store.KeyNetworks, json.RawMessage(data)) },
 	}, nil
+}
+
+func (b *builder) routesHaveChanged() {
+	chans.Wake(b.routesChanged)
+	if b.rules != nil { // the registry reports its stored routes while it is created
+		b.rules.ClusterChanged()
+	}
 }
 
 // buildAttachments restores the workloads, and then the firewall rules, which depend on them. The rules must
@@ -270,7 +286,7 @@ func (b *builder) buildAttachments() (err error) {
 	b.attachments, err = attach.New(attach.Config{
 		Machine: b.machine, Store: b.store, Known: b.found.Known, Host: b.host, Bridge: s.Host.Bridge, MTU: b.host.Status().MTU,
 		Pools: b.pools, Bus: b.engines.Router, Networks: b.engines.Networks, Names: b.dns.Table, Domain: s.Resolver.Domain, Grace: s.Grace,
-		Rules: b.rules, Gateways: b.hostAddrs, Expose: s.Expose, SpoofGuard: s.Host.SpoofGuard, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Terms: b.options.Terms, Log: b.log,
+		Rules: b.rules, Gateways: b.hostAddrs, Expose: s.Expose, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Terms: b.options.Terms, Log: b.log,
 	})
 	if err != nil {
 		return err
@@ -295,7 +311,7 @@ func (b *builder) setup() error {
 	if b.options.Built != nil {
 		b.options.Built(nodeext.Node{
 			WeaveNet: weaveNet{b.Node}, Endpoints: attach.Endpoints{Manager: b.attachments}, Containers: b.attachments.Services,
-			Adopted: b.found.Adopted, Foreign: b.found.Foreign,
+			Adopted: b.found.Adopted, Foreign: b.found.Foreign, Files: b.files,
 		})
 	}
 	if b.config.Setup == nil {

@@ -42,6 +42,10 @@ type Config struct {
 	// IPv6 also gives workloads an IPv6 address, from a unique local prefix that all hosts derive alike.
 	IPv6 bool
 
+	// Handover, if not nil, keeps the node's sockets and its TAP device open between runs, so that the
+	// kernel queues frames and DNS queries during a restart. See [NewHandover]. The node does not close it.
+	Handover *os.File
+
 	// Tune, if not nil, edits the default settings.
 	Tune func(*Settings)
 	// Setup, if not nil, is called when the node is built but not running yet. Use it to call [Node.Hook] and to
@@ -99,6 +103,10 @@ type Settings struct {
 	ResolverAddr string
 	// NoDNS disables names and the DNS server.
 	NoDNS bool
+	// MinAnswerLifetime is the least time for which an address stays open after a workload has resolved an
+	// outside name in its AllowTo list. A longer TTL takes precedence. Raise it for clients that keep an address
+	// beyond its TTL, such as a JVM with networkaddress.cache.ttl. The default is one minute, and the limit is 365 days.
+	MinAnswerLifetime time.Duration
 
 	// Expose gives the host an address in the default network, where it is the workloads' resolver and
 	// gateway. It is true by default. The node does not turn on IP forwarding.
@@ -114,6 +122,11 @@ type Settings struct {
 // defaultGrace is long enough for a restart of Docker, which gives its containers 10 seconds to stop.
 const defaultGrace = 30 * time.Second
 
+const (
+	defaultAnswerLifetime = time.Minute // covers the 30 seconds for which Java caches every answer by default
+	maxAnswerLifetime     = 365 * 24 * time.Hour
+)
+
 // wiredFields lists the fields of the engines' configurations that the node sets itself.
 var wiredFields = [][2]string{
 	{"Mesh", "UID ShortID Listener Password IdentityKey Targets DefaultPort Switch Network Log"},
@@ -122,7 +135,7 @@ var wiredFields = [][2]string{
 	{"Shortcut", "Subnets Networks Veto Skip Log"},
 	{"IPAM", "Bus Store Adopt Log"},
 	{"IPAM6", "Bus IPv4 Store Adopt"},
-	{"Resolver", "Sockets Addresses Zone View Ranges AllowZone Restrict Log"},
+	{"Resolver", "Sockets Addresses Listen Zone View Ranges AllowZone Restrict Log"},
 }
 
 // settings returns the defaults as edited by c.Tune.
@@ -163,6 +176,8 @@ func (s *Settings) check() error {
 		return errors.New("invalid Settings.Mesh.Listen: the port must be below 65535, because kernel tunnels use the next port")
 	case s.Grace < 0:
 		return errors.New("invalid Settings.Grace: it must not be negative")
+	case s.MinAnswerLifetime < 0 || s.MinAnswerLifetime > maxAnswerLifetime:
+		return errors.New("invalid Settings.MinAnswerLifetime: it must be between zero and 365 days")
 	}
 	if err := input.CheckPeerName(s.Mesh.Name); err != nil {
 		return fmt.Errorf("invalid Settings.Mesh.Name: %w", err)

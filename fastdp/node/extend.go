@@ -73,7 +73,8 @@ type Hooks struct {
 	// [overlay.Forwarder.ObserveClaims]. It must not block.
 	Claim func(overlay.Claim)
 	// Denied is called for the packets that a workload's access rules deny and that would have opened a connection,
-	// up to 500 a second in each direction. While it blocks, the kernel drops further reports.
+	// up to 500 a second in each direction. It is also called for up to 500 denied names a second; see
+	// [allow.Denial.Name]. Calls do not overlap. While it blocks, further reports are dropped.
 	Denied func(allow.Denial)
 	// Problems returns the program's own problems, which Status lists after the problems of the node. It must not
 	// call Status.

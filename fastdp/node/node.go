@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
 	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
+	"github.com/overweave/overweave/fastdp/node/internal/hosts"
 	"github.com/overweave/overweave/fastdp/node/internal/identity"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
@@ -26,6 +27,7 @@ import (
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/mesh"
 )
@@ -37,6 +39,7 @@ type Node struct {
 	log         *slog.Logger
 	machine     *machine.Machine
 	store       *store.Store
+	files       *fdstore.Store // nil without Config.Handover
 	identity    identity.Identity
 	key         ed25519.PrivateKey
 	host        machine.Host
@@ -51,6 +54,7 @@ type Node struct {
 	routes      *routing.Manager // nil without IPv4
 	conflicts   *conflicts.Monitor
 	changes     settings.Changes
+	hosts       *hosts.Tracker
 	announced   *settings.Peers
 	terms       nodeext.Terms
 	found       attach.Inventory
@@ -112,6 +116,7 @@ func optionsOf(c Config, m *machine.Machine) (nodeext.Options, error) {
 // because they use the engines.
 func (n *Node) start() {
 	enginesCtx, stopEngines := context.WithCancel(context.Background())
+	n.resume()
 	engines := n.startEngines(enginesCtx)
 	ctx, stop := context.WithCancel(engines.Context())
 	n.stop, n.close = stop, sync.OnceValue(func() error {
@@ -128,6 +133,7 @@ func (n *Node) start() {
 	former := keeper.Former() // before requests can allocate more
 
 	front := group.New(ctx)
+	n.dns.Start(front.Service) // it answers its last queries while the engines still run
 	n.mu.Lock()
 	n.serving = front.Context()
 	n.mu.Unlock()
@@ -141,6 +147,7 @@ func (n *Node) start() {
 	front.Service("conflicts", n.conflicts.Run)
 	front.Service("problems", n.pollProblems)
 	front.Task("extra addresses", n.attachments.Extras.Run)
+	front.Task("handover", n.dropUnclaimed)
 	front.Task("leftover interfaces", n.settleLeftovers)
 	front.Service("host address", func(ctx context.Context) error { return keeper.Run(ctx, former) })
 	front.Service("former peers", func(ctx context.Context) error { return n.targets.KeepFormerPeers(ctx, n.log) })
@@ -151,7 +158,9 @@ func (n *Node) start() {
 		stop()
 		n.mu.Unlock()
 		n.requests.Wait()
+		state := n.announceStop()
 		stopEngines()
+		n.saveForRestart(state)
 		if n.failure = errors.Join(err, engines.Wait()); errors.Is(n.failure, mesh.ErrNameTaken) {
 			n.failure = n.identity.Yield(n.failure, len(n.found.Adopted)+len(n.found.Foreign) > 0, n.hostAddrs.RemoveAll)
 		}
@@ -161,11 +170,11 @@ func (n *Node) start() {
 func (n *Node) startEngines(ctx context.Context) *group.Group {
 	g, e := group.New(ctx), n.engines
 	n.plane.Start(g.Service)
+	g.Service("state file", n.store.Run)
 	g.Service("switch", e.Switch.Run)
 	e.Start(g.Task) // the mesh ends early after Leave
-	n.dns.Start(g.Service)
 	g.Task("settings", n.announced.Run)
-	g.Task("addresses", n.announceAddresses)
+	g.Task("addresses", n.hosts.Run)
 	g.Task("join the mesh", func(ctx context.Context) error {
 		if err := e.Router.WaitDuplicate(ctx); !errors.Is(err, mesh.ErrClosed) {
 			return err

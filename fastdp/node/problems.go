@@ -20,7 +20,8 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflic
 	s := &diagnose.Snapshot{
 		Mesh: st.Mesh, PortMapping: st.PortMapping, Datapath: st.Datapath, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: st.AddressTrouble, IPv6Off: st.IPv6Off,
-		Faults: slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: st.Host.Firewall.Warnings, FirewallWarnings: firewallWarnings,
+		DiskTrouble: n.store.Trouble(),
+		Faults:      slices.Concat(st.Host.Problems, st.Host.Faults), Firewall: st.Host.Firewall.Warnings, FirewallWarnings: firewallWarnings,
 	}
 	for _, att := range attachments {
 		s.Workloads = append(s.Workloads, diagnose.Workload{

@@ -63,7 +63,11 @@ func checkStopped(m *machine.Machine, options nodeext.Options, state *store.Stor
 	if h := m.Underlay; h != nil {
 		listen = func() (io.Closer, error) { return h.ListenUDP(netip.AddrPortFrom(h.Addr, port)) }
 	}
-	socket, err := listen()
+	var socket io.Closer
+	err := awaitRelease(func() (err error) {
+		socket, err = listen()
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("a daemon seems to be running, because its port is in use (%w); stop it first", err)
 	}
@@ -87,6 +91,7 @@ func removeDevices(m *machine.Machine, bridge string, state *store.Store) error 
 		errs = append(errs, err)
 	}
 	errs = append(errs, hostaddr.Reset(state, m.RemoveAddress), state.Set(store.KeyRoutes, nil), state.Set(store.KeyRestrictions, nil))
+	errs = append(errs, state.Set(store.KeyRestart, nil), state.Set(store.KeyAnswers, nil), state.Set(store.KeyOpenAnswers, nil), state.RemoveNamesFile())
 	links, err := m.ReadLinks()
 	if err != nil {
 		return errors.Join(append(errs, err)...)

@@ -122,8 +122,6 @@ func (n *Node) inspectHost(st *Status, attachments []store.Attachment) (firewall
 		Routing6: slices.ContainsFunc(attachments, func(att store.Attachment) bool { return att.Gateway6.IsValid() }),
 		DNS:      n.dns.Server != nil,
 	})
-	repairs, faults := n.rules.Status()
-	st.Host.Repairs, st.Host.Faults = st.Host.Repairs+repairs, append(st.Host.Faults, faults...)
 	st.Host.Fallback = cmp.Or(st.Host.Fallback, n.plane.Fallback)
 	st.Addresses, st.AddressTrouble = n.hostAddrs.Actual()
 	bridge, _ := n.machine.Lookup(st.Host.Bridge) // the host's faults report a missing bridge

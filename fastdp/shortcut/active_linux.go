@@ -81,7 +81,7 @@ func chooseSenders(load map[int]uint64, current map[int]bool) map[int]bool {
 func (e *engine) portLoads() map[int]uint64 {
 	load := map[int]uint64{}
 	for mac, port := range e.fdb {
-		if e.devices.isContainer(port) {
+		if e.devices.maySend(port) {
 			load[port] += e.active[mac].load
 		}
 	}

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vishvananda/netlink"
+	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
-	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/tchook"
 )
 
 // In case a notification is missing, each check reads up to sweepBudget devices again that were last read
@@ -30,6 +30,8 @@ const (
 type devices struct {
 	bridge netDevice
 	ports  map[int]netDevice // by index
+	// guarded has the names of the ports that nftables guards. It may be nil if all ports are guardedInTC.
+	guarded map[string]bool
 }
 
 // A netDevice is the state of a network device. The zero value describes a device that is gone.
@@ -43,6 +45,10 @@ type netDevice struct {
 	// which nothing but the bridge acts on frames.
 	container bool
 	hooked    bool // another agent has a tcx program on the device
+	// guard is the tc filter of a container's port, if it includes the spoof guard. checkedFirst is true if the
+	// port has its checks in a tcx program instead.
+	guard        []bpf.RawInstruction
+	checkedFirst bool
 	// These fields describe the administrator's tc settings on a VXLAN device.
 	ingressFiltered bool
 	egressErr       error // why sent frames must pass the device
@@ -83,23 +89,29 @@ func (e *engine) readDevice(index int, name string) (netDevice, error) {
 		mtu: attrs.Get(unix.IFLA_MTU).Int(), read: time.Now(), forwards: string(settings.Get(unix.IFLA_BRPORT_STATE)) == forwarding,
 	}
 	queued := attrs.Get(unix.IFLA_QDISC).Text() != "noqueue"
+	ingress, egress := tchook.Ingress(d.index), tchook.Egress(d.index)
 	switch info.Get(unix.IFLA_INFO_KIND).Text() {
 	case "bridge":
 		d.forwards = hasFlags(m, unix.IFF_UP) && info.Get(unix.IFLA_INFO_DATA).Get(unix.IFLA_BR_VLAN_FILTERING).Number() == 0
 	case "veth":
-		// The backstop of package hostnet does not count, because the programs keep networks apart themselves.
+		// The checks of package hostnet do not count, because the programs keep networks apart themselves, and
+		// include the spoof guard.
 		d.container = attrs.Get(unix.IFLA_LINK_NETNSID) != nil && !queued &&
-			string(settings.Get(unix.IFLA_BRPORT_ISOLATED)) == "\x00" && !backstop.SharesHooks(d.index) &&
+			string(settings.Get(unix.IFLA_BRPORT_ISOLATED)) == "\x00" &&
+			!hasFilter(e.rtnl, ingress, tchook.Checks) && !hasFilter(e.rtnl, egress, tchook.Checks) &&
 			(e.cfg.Skip == nil || !e.cfg.Skip(d.name))
+		if d.container {
+			d.guard, err = readGuard(e.rtnl, d.index)
+		}
 	case "tun":
 		d.forwards = false // the shortcut never uses a guest's port, so poll need not query its hooks
 	case "vxlan":
-		d.ingressFiltered = hasForeignFilter(d.index, netlink.HANDLE_MIN_INGRESS)
-		if queued || hasForeignFilter(d.index, netlink.HANDLE_MIN_EGRESS) {
+		d.ingressFiltered = hasFilter(e.rtnl, ingress, tchook.Tunnel)
+		if queued || hasFilter(e.rtnl, egress, tchook.Tunnel) {
 			d.egressErr = fmt.Errorf("%s has a queueing discipline or a tc filter", d.name)
 		}
 	}
-	return d, nil
+	return d, err
 }
 
 // hasFlags reports whether the device in a link message has all of the flags.
@@ -117,7 +129,7 @@ func (e *engine) readPorts(wanted map[int]bool, known map[int]netDevice) (map[in
 			if p, err = e.readDevice(index, ""); err != nil && !errors.Is(err, unix.ENODEV) {
 				return nil, fmt.Errorf("read device %d: %w", index, err)
 			}
-			p.hooked = e.hasForeignProgram(p)
+			e.readPrograms(&p)
 		}
 		ports[index] = p
 	}
@@ -136,7 +148,7 @@ func (e *engine) poll(known map[int]netDevice) {
 		return due
 	})
 	for index, p := range known {
-		p.hooked = e.hasForeignProgram(p)
+		e.readPrograms(&p)
 		known[index] = p
 	}
 }

@@ -19,11 +19,13 @@
 //
 // These frames bypass netfilter. The shortcut therefore reads the host's nftables rules, and is
 // active only while it can prove that they accept all such packets without translating, marking or
-// logging them. Docker's rules pass this check. Network policies, spoof guards and kube-proxy's
+// logging them. Docker's rules pass this check. Network policies and kube-proxy's
 // rules do not, and neither do legacy iptables, legacy ebtables or IPVS. The shortcut also pauses
 // while a program such as tcpdump captures on the bridge or on a container's port.
 //
-// The programs enforce the isolation of named networks themselves; see [Config.Networks].
+// The programs enforce the isolation of named networks themselves; see [Config.Networks]. The spoof guard
+// of package hostnet runs before them. A port that has this guard only in nftables, as with NoBackstop, does not
+// send through the shortcut.
 //
 // # Which containers use the shortcut
 //

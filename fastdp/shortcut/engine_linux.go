@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cilium/ebpf/link"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
 	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -39,7 +39,7 @@ type engine struct {
 	active   activeSet
 	senders  map[int]bool // the containers' ports that should have the program
 	captures []int        // the devices on which packet sockets captured at the last check
-	attached map[hook]link.Link
+	attached map[tchook.Hook]hookProgram
 	rules    *ruleset.Ruleset
 	cleared  []netip.Prefix // subnets that these rules leave alone, and that have no NAT state
 	subnets  []netip.Prefix // as in the kernel's maps
@@ -72,9 +72,10 @@ type stale struct{ rules, routes bool }
 // known holds the devices and FDB entries that have not changed since they were read. Each pass reads
 // whatever it needs and does not find here.
 type known struct {
-	bridge netDevice
-	ports  map[int]netDevice
-	fdb    map[overlay.MAC]int
+	bridge  netDevice
+	ports   map[int]netDevice
+	fdb     map[overlay.MAC]int
+	guarded map[string]bool // see devices
 }
 
 // newEngine loads the programs. The caller must close the engine.
@@ -89,7 +90,7 @@ func newEngine(s *Shortcut) (*engine, error) {
 		return nil, err
 	}
 	e := &engine{
-		Shortcut: s, programs: programs, rtnl: rtnl, active: activeSet{}, attached: map[hook]link.Link{}, changes: newChanges(),
+		Shortcut: s, programs: programs, rtnl: rtnl, active: activeSet{}, attached: map[tchook.Hook]hookProgram{}, changes: newChanges(),
 		locals: map[overlay.MAC]program.Container{}, remotes: map[overlay.MAC]program.Tunnel{},
 	}
 	e.decapsulatesGSO.Store(program.DecapsulatesGSO())
@@ -141,8 +142,8 @@ func (e *engine) close() {
 	_ = e.programs.Disable() // the programs are detached next
 	e.kernel = nil
 	e.mu.Unlock()
-	for _, l := range e.attached {
-		_ = l.Close()
+	for _, h := range e.attached {
+		_ = h.link.Close()
 	}
 	_ = e.rtnl.Close()
 	e.programs.Close()

@@ -14,10 +14,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/gate/checks"
+	"github.com/overweave/overweave/internal/host/gate/tcchecks"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -74,7 +76,7 @@ func TestNotificationsThatMatter(t *testing.T) {
 		b := netDevice{index: bridgeIndex}
 		e := &engine{
 			Shortcut: new(Shortcut), changes: newChanges(), devices: devices{bridge: b}, routeDevices: map[int]bool{uplink: true},
-			known: known{b, map[int]netDevice{active: {}}, map[overlay.MAC]int{activeMAC: active}},
+			known: known{bridge: b, ports: map[int]netDevice{active: {}}, fdb: map[overlay.MAC]int{activeMAC: active}},
 		}
 		e.networkChanged(nlwatch.Batch{Messages: []nlwatch.Message{c.m}})
 		require.Equal(t, c.due, e.applyChanges(), name)
@@ -120,7 +122,8 @@ func TestRequestsAtTwoSizes(t *testing.T) {
 		port = fmt.Sprint("idle", attached)
 		a.attach(t, port, overlay.MAC{2, 1, attached}, netip.AddrFrom4([4]byte{10, 32, 1, attached}))
 		a.do(t, func() error {
-			_, err := backstop.NewKeeper(bridge).SetFilter(port, mustLink(port).Attrs().Index, backstop.Filter{Range: subnet})
+			hooked, p := tchook.Port{Name: port, Index: mustLink(port).Attrs().Index}, checks.Port{Range: subnet}
+			_, err := tchook.NewKeeper(bridge).SetChecks(hooked, tcchecks.Sent(p), tcchecks.Received(p))
 			return err
 		})
 		return port

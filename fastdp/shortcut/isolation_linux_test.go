@@ -14,16 +14,19 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
-	"github.com/overweave/overweave/internal/host/backstop"
+	"github.com/overweave/overweave/internal/host/gate/checks"
+	"github.com/overweave/overweave/internal/host/gate/nftchecks"
+	"github.com/overweave/overweave/internal/host/gate/tcchecks"
+	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
-	"github.com/overweave/overweave/internal/host/portguard"
-	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/link/netmac"
@@ -211,7 +214,7 @@ func address(s string) []byte { return netip.MustParseAddr(s).AsSlice() }
 // newFloodingBridge creates a bridge with the isolation rules. The bridge learns no addresses, so it offers
 // every frame to every port, and only the rules decide where the frame arrives.
 func newFloodingBridge(t *testing.T, host *lab.Namespace, ports []*isolatedPort) {
-	var filtered []portguard.Port
+	var filtered []checks.Port
 	require.NoError(t, host.Do(func() error {
 		for _, family := range []string{"iptables", "ip6tables", "arptables"} { // br_netfilter would drop malformed packets
 			if err := os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+family, []byte("0"), 0); !errors.Is(err, os.ErrNotExist) {
@@ -232,20 +235,21 @@ func newFloodingBridge(t *testing.T, host *lab.Namespace, ports []*isolatedPort)
 			require.NoError(t, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: end.Attrs().Index}))
 			require.NoError(t, unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, new(unix.NsecToTimeval(int64(poll)))))
 			p.index, p.socket = veth.Index, fd
-			filtered = append(filtered, portguard.Port{Name: p.name, Network: p.network})
+			filtered = append(filtered, checks.Port{Name: p.name, Network: p.network})
 		}
-		tables := portguard.Keep(repair.NewLoop(nil), portguard.TablesConfig{Bridge: bridge, Ports: slices.Values(filtered)})
-		require.NoError(t, tables.SetRange(isolationRange))
+		table := nft.NewTable(nftables.TableFamilyBridge, netmac.Table(bridge), 0)
+		require.NoError(t, table.Replace(func(b *nft.Batch) { nftchecks.Isolation(b, isolationRange, slices.Values(filtered)) }))
 		_, err := flood(ports, ports[0], slices.Concat(ports[1].mac[:], ports[0].mac[:], payloads[0], []byte(trailer+"wait"))) // until all ports forward
 		return err
 	}))
 }
 
 func addBackstop(t *testing.T, host *lab.Namespace, ports []*isolatedPort) {
-	k := backstop.NewKeeper(bridge)
+	k := tchook.NewKeeper(bridge)
 	require.NoError(t, host.Do(func() error {
 		for _, p := range ports {
-			if _, err := k.SetFilter(p.name, p.index, backstop.Filter{Range: isolationRange, Network: p.network}); err != nil {
+			checked := checks.Port{Range: isolationRange, Network: p.network}
+			if _, err := k.SetChecks(tchook.Port{Name: p.name, Index: p.index}, tcchecks.Sent(checked), tcchecks.Received(checked)); err != nil {
 				return err
 			}
 		}

@@ -72,7 +72,7 @@ func (e *engine) findRoutes(state fastdp.BridgeState) {
 	if e.lookedUp == nil {
 		e.routeDevices = map[int]bool{}
 	}
-	host := newStack(e.routeDevices)
+	host := e.newStack(e.routeDevices)
 	defer host.close()
 	lookedUp, routes := map[path]route{}, map[path]route{}
 	// Legacy filters and tcx programs send no notifications, so they are checked in every pass.

@@ -12,6 +12,8 @@ import (
 
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/ruleset"
+
+	"github.com/overweave/overweave/internal/host/tchook"
 )
 
 // stack finds out what the host's IP stack, apart from netfilter, would do with tunnel packets. It
@@ -27,7 +29,7 @@ type stack struct {
 }
 
 // newStack returns a stack that adds the index of each device that it reads to used.
-func newStack(used map[int]bool) *stack {
+func (e *engine) newStack(used map[int]bool) *stack {
 	return &stack{
 		device: memoize(func(index int) *netlink.LinkAttrs {
 			used[index] = true
@@ -36,11 +38,8 @@ func newStack(used map[int]bool) *stack {
 			}
 			return nil
 		}),
-		offloads: memoize(hasOffloads),
-		filtered: memoize(func(index int) bool {
-			list, err := listFilters(index, netlink.HANDLE_MIN_INGRESS)
-			return err != nil || len(list) > 0
-		}),
+		offloads:     memoize(hasOffloads),
+		filtered:     memoize(func(index int) bool { return hasFilter(e.rtnl, tchook.Ingress(index)) }),
 		routingRules: sync.OnceValue(checkRoutingRules),
 		policies:     sync.OnceValues(readPolicies),
 	}

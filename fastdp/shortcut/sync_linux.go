@@ -8,10 +8,12 @@ import (
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
+	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/shortcut/internal/program"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -55,9 +57,13 @@ func (e *engine) follow(state fastdp.BridgeState) (err error) {
 	if err != nil {
 		return err
 	}
-	e.known = known{bridge, maps.Clone(ports), maps.Clone(fdb)}
+	guarded, err := readGuarded(state.Bridge, ports, e.known.guarded)
+	if err != nil {
+		return err
+	}
+	e.known = known{bridge, maps.Clone(ports), maps.Clone(fdb), guarded}
 	e.mu.Lock()
-	e.devices, e.fdb = devices{bridge, ports}, fdb
+	e.devices, e.fdb = devices{bridge, ports, guarded}, fdb
 	e.mu.Unlock()
 	e.findRoutes(state)
 	e.mu.Lock()
@@ -66,51 +72,77 @@ func (e *engine) follow(state fastdp.BridgeState) (err error) {
 	return e.tableErr
 }
 
+// A hookProgram is the shortcut's program on one hook.
+type hookProgram struct {
+	program *ebpf.Program
+	guard   []bpf.RawInstruction // if not nil, the hook has a variant of program that runs these checks first
+	link    link.Link            // nil until the program is attached
+}
+
 // attach puts the programs on the tunnel devices, the uplinks and the chosen containers' ports, and
 // removes them from other devices.
 func (e *engine) attach(state fastdp.BridgeState) error {
-	wanted := map[hook]*ebpf.Program{}
+	wanted := map[tchook.Hook]hookProgram{}
 	for _, index := range state.Receivers {
 		if e.devices.receives(index) {
-			wanted[ingress(index)] = e.programs.Receive
+			wanted[tchook.Ingress(index)] = hookProgram{program: e.programs.Receive}
 		}
 	}
 	for _, r := range e.routes {
 		if r.receives() {
-			wanted[ingress(r.uplink)] = e.programs.Decapsulate
+			wanted[tchook.Ingress(r.uplink)] = hookProgram{program: e.programs.Decapsulate}
 		}
 	}
 	for _, r := range state.Remote {
 		if e.devices.usable(r.Device) {
-			wanted[egress(r.Device)] = e.programs.Observe
+			wanted[tchook.Egress(r.Device)] = hookProgram{program: e.programs.Observe}
 		}
 	}
-	maps.DeleteFunc(e.senders, func(index int, _ bool) bool { return !e.devices.isContainer(index) })
+	maps.DeleteFunc(e.senders, func(index int, _ bool) bool { return !e.devices.maySend(index) })
 	for index := range e.senders {
-		wanted[ingress(index)] = e.programs.Send
+		wanted[tchook.Ingress(index)] = hookProgram{program: e.programs.Send, guard: e.devices.ports[index].guard}
 	}
-	for h, l := range e.attached {
-		if wanted[h] == nil {
-			_ = l.Close() // the device may be gone
+	for h, have := range e.attached {
+		if wanted[h].program == nil {
+			_ = have.link.Close() // the device may be gone
 			delete(e.attached, h)
 		}
 	}
-	for h, p := range wanted {
-		if e.attached[h] != nil {
-			continue
-		}
-		l, err := link.AttachTCX(link.TCXOptions{Interface: h.index, Program: p, Attach: h.kind})
-		if errors.Is(err, unix.ENODEV) {
-			continue // a notification follows
-		} else if err != nil {
+	for h, want := range wanted {
+		err := e.attachTo(h, want)
+		if err != nil && !errors.Is(err, unix.ENODEV) && !errors.Is(err, unix.ENOLINK) { // otherwise a notification follows
 			return fmt.Errorf("attach program: %w", err)
 		}
-		e.attached[h] = l
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.ports = len(e.senders)
 	return nil
+}
+
+// attachTo gives a hook its program, or replaces the program if the port's guard has changed.
+func (e *engine) attachTo(h tchook.Hook, want hookProgram) (err error) {
+	have := e.attached[h]
+	if have.link != nil && slices.Equal(have.guard, want.guard) {
+		return nil
+	}
+	loaded := want.program
+	if want.guard != nil {
+		loaded, err = e.programs.LoadGuardedSend(want.guard)
+		if err != nil {
+			return err
+		}
+		defer loaded.Close() // the link keeps the program loaded
+	}
+	if have.link != nil {
+		want.link, err = have.link, have.link.Update(loaded)
+	} else {
+		want.link, err = tchook.Attach(h, loaded)
+	}
+	if err == nil {
+		e.attached[h] = want
+	}
+	return err
 }
 
 // syncTables writes the differences between the wanted and the current entries to the kernel.

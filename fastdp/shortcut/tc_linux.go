@@ -4,66 +4,44 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/link"
-	"github.com/vishvananda/netlink/nl"
-	"golang.org/x/sys/unix"
+	"github.com/mdlayher/netlink"
 
-	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/tchook"
 )
 
-// datapathPriorities are the priorities of the filters that the datapath puts on its VXLAN devices.
-var datapathPriorities = []uint32{100, 101}
-
-// listFilters returns the netlink messages for the tc filters on a hook of a device. The request is raw
-// because package netlink omits the kinds of filter that it does not know.
-func listFilters(index int, parent uint32) ([][]byte, error) {
-	request := nl.NewNetlinkRequest(unix.RTM_GETTFILTER, unix.NLM_F_DUMP)
-	request.AddData(&nl.TcMsg{Ifindex: int32(index), Parent: parent})
-	return request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWTFILTER)
+// hasFilter reports whether a hook may have a tc filter whose role is not among the harmless roles.
+func hasFilter(c *netlink.Conn, h tchook.Hook, harmless ...tchook.Role) bool {
+	filters, err := tchook.Filters(c, h)
+	return err != nil || slices.ContainsFunc(filters, func(f tchook.Filter) bool { return !slices.Contains(harmless, f.Role) })
 }
 
-// hasForeignFilter reports whether a hook of a VXLAN device may have a filter that is not the datapath's.
-func hasForeignFilter(index int, parent uint32) bool {
-	list, err := listFilters(index, parent)
-	return err != nil || slices.ContainsFunc(list, func(m []byte) bool {
-		if nlmsg.After(nl.SizeofTcMsg, m).Get(nl.TCA_KIND).Text() != "bpf" {
-			return true
-		}
-		header := nl.DeserializeTcMsg(m)
-		return header.Handle > 1 || !slices.Contains(datapathPriorities, header.Info>>16)
-	})
+// readPrograms updates the fields of a bridge's port that describe its tcx programs.
+func (e *engine) readPrograms(d *netDevice) {
+	if !d.forwards {
+		return
+	}
+	foreignIn, checks := e.programsOn(tchook.Ingress(d.index))
+	foreignOut, _ := e.programsOn(tchook.Egress(d.index))
+	d.hooked, d.checkedFirst = foreignIn || foreignOut, checks
 }
 
-// A hook is a tcx hook of a device.
-type hook struct {
-	index int
-	kind  ebpf.AttachType
-}
-
-func ingress(index int) hook { return hook{index, ebpf.AttachTCXIngress} }
-func egress(index int) hook  { return hook{index, ebpf.AttachTCXEgress} }
-
-// hasForeignProgram reports whether another agent has a tcx program on a port of a bridge.
-func (e *engine) hasForeignProgram(d netDevice) bool {
-	return d.forwards && (e.hooked(ingress(d.index)) || e.hooked(egress(d.index)))
-}
-
-// hooked reports whether another agent has a program on a hook. Redirected frames would bypass the
-// program. The kernel sends no notifications about these hooks.
-func (e *engine) hooked(h hook) bool {
+// programsOn reports whether a hook has a seal or another agent's tcx program, which redirected frames must not
+// bypass. It also reports whether the hook has the checks of package hostnet.
+func (e *engine) programsOn(h tchook.Hook) (foreign, checks bool) {
 	own := 0
-	if e.attached[h] != nil {
+	if e.attached[h].link != nil {
 		own = 1
 	}
-	found, err := link.QueryPrograms(link.QueryOptions{Target: h.index, Attach: h.kind})
-	return err == nil && len(found.Programs) > own // attach reports errors
+	programs, _ := tchook.Programs(h) // attach reports errors
+	all := len(programs)
+	others := slices.DeleteFunc(programs, func(p tchook.Program) bool { return p.Role == tchook.Checks })
+	return len(others) > own, len(others) < all
 }
 
 // checkUplinkPrograms returns an error if decapsulated packets could bypass another agent's program. Sent
 // packets pass the uplink's egress programs, filters and queueing discipline in any case.
 func (e *engine) checkUplinkPrograms(index int) error {
-	if e.hooked(ingress(index)) {
+	if foreign, _ := e.programsOn(tchook.Ingress(index)); foreign {
 		return errors.New("the network interface has another tcx ingress program")
 	}
 	return nil

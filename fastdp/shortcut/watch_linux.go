@@ -4,17 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
 	"github.com/overweave/overweave/internal/host/ruleset"
-	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -56,18 +55,31 @@ func (s *Shortcut) routeGroups() []uint32 {
 
 // rulesChanged ignores the frequent changes that cannot affect the check of the rules. That check holds for
 // any contents of named sets. It skips the datapath's table, which has a chain for each peer, the
-// access rules, and the bridge's table for named networks, which has chains for each network.
+// access rules, and the tables with the stateless checks, of which only the list of guarded ports matters.
 func (e *engine) rulesChanged(b nlwatch.Batch) {
 	e.mu.Lock()
-	networks := netmac.Table(e.state.Bridge)
+	bridge := e.state.Bridge
 	e.mu.Unlock()
-	matters := func(m nlwatch.Message) bool {
+	rules, guarded := b.Lost, b.Lost
+	for _, m := range b.Messages {
 		c, ok := nft.ParseChange(m)
-		skipped := strings.HasPrefix(c.Table, ruleset.TunnelTables) || strings.HasPrefix(c.Table, ruleset.AccessTables) ||
-			c.Family == unix.NFPROTO_BRIDGE && c.Table == networks
-		return ok && !skipped && c.Kind != unix.NFT_MSG_NEWSETELEM && c.Kind != unix.NFT_MSG_DELSETELEM
+		element := c.Kind == unix.NFT_MSG_NEWSETELEM || c.Kind == unix.NFT_MSG_DELSETELEM
+		switch {
+		case !ok, strings.HasPrefix(c.Table, ruleset.TunnelTables), strings.HasPrefix(c.Table, ruleset.AccessTables):
+		case c.Family == unix.NFPROTO_BRIDGE && ruleset.IsCheckTable(c.Table, bridge):
+			inPorts := element && nlmsg.Value(c.Data).Get(unix.NFTA_SET_ELEM_LIST_SET).Text() == nftchecks.SetPorts
+			guarded = guarded || inPorts || c.Kind == unix.NFT_MSG_DELTABLE
+		case !element:
+			rules = true
+		}
 	}
-	if b.Lost || slices.ContainsFunc(b.Messages, matters) {
+	if guarded {
+		e.mu.Lock()
+		e.changes.guarded = true
+		e.poke()
+		e.mu.Unlock()
+	}
+	if rules {
 		e.invalidate(stale{rules: true})
 	}
 }
@@ -82,6 +94,7 @@ type changes struct {
 	macs    map[overlay.MAC]bool // in the FDB
 	all     bool
 	state   bool // Update was called
+	guarded bool // the ports that nftables guards
 }
 
 func newChanges() changes { return changes{devices: map[int]bool{}, macs: map[overlay.MAC]bool{}} }
@@ -147,6 +160,10 @@ func (e *engine) applyChanges() (due bool) {
 	e.changes = newChanges()
 	if c.all {
 		e.known, e.stale.routes = known{}, true
+	}
+	if c.guarded {
+		due = e.known.guarded != nil
+		e.known.guarded = nil
 	}
 	for index := range c.devices {
 		if index == e.known.bridge.index {

@@ -70,8 +70,9 @@ type child struct {
 }
 
 // start starts a child process in a namespace, or beside this process if ns is nil. The child is killed when
-// ctx ends or this process exits, and is asked to exit when the group is closed.
-func (g *group) start(ctx context.Context, ns *lab.Namespace, kind string, config any, profile string) (*child, error) {
+// ctx ends or this process exits, and is asked to exit when the group is closed. It inherits the files as
+// descriptors 3 and up.
+func (g *group) start(ctx context.Context, ns *lab.Namespace, kind string, config any, profile string, files ...*os.File) (*child, error) {
 	c, err := json.Marshal(config)
 	self, errSelf := os.Executable()
 	if err := errors.Join(err, errSelf); err != nil {
@@ -90,6 +91,7 @@ func (g *group) start(ctx context.Context, ns *lab.Namespace, kind string, confi
 	}
 	p := &child{kind: kind, wait: wait, in: in, says: json.NewDecoder(out)}
 	cmd.Stderr, cmd.SysProcAttr = &p.errs, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.ExtraFiles = files
 	if err := start(); err != nil {
 		return nil, fmt.Errorf("%s: %w", kind, err)
 	}

@@ -36,6 +36,7 @@ type weaverConfig struct {
 	FlowRecords    bool
 	SpoofGuard     bool
 	Socket         string
+	Handover       bool // descriptor 3 is the file for daemon.Config.Handover
 
 	kernelPath string // the path on which the kernel must forward; "any" accepts all
 	oneHost    bool   // both containers are on the first host
@@ -53,6 +54,10 @@ func runWeaver(ctx context.Context, c weaverConfig) error {
 		}
 		return true, say(struct{}{})
 	})
+	var handover *os.File
+	if c.Handover {
+		handover = os.NewFile(3, "handover")
+	}
 	var bootstrap ipam.Bootstrap
 	if c.Seed != 0 {
 		bootstrap = ipam.Seed(c.Seed)
@@ -61,7 +66,7 @@ func runWeaver(ctx context.Context, c weaverConfig) error {
 		Name: c.Name, Host: c.Host, Peers: c.Peers, Password: []byte(c.Password), Overlays: strings.Fields(c.Overlay),
 		Mode: daemon.Mode(c.Mode), Shortcut: c.Shortcut, MTU: c.MTU, FullMesh: c.FullMesh, Range: c.Range, FlowRecords: c.FlowRecords,
 		NoDNS: c.DNSListen == "", DNSListen: c.DNSListen, ResolvConf: c.ResolvConf, Expose: c.Expose, HTTPAddr: c.Socket, DBPrefix: c.Socket + "-",
-		Bootstrap: bootstrap, SpoofGuard: c.SpoofGuard,
+		Bootstrap: bootstrap, SpoofGuard: c.SpoofGuard, Handover: handover,
 		Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 }

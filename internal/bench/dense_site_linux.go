@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	sdknode "github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -21,6 +22,8 @@ type denseSite struct {
 	pair
 	denseOptions
 	measured  *child // the first host's daemon
+	handsOver bool   // the first host's daemon keeps its sockets in handover
+	handover  *os.File
 	workloads []*lab.Namespace
 
 	cniHost      *lab.Host
@@ -47,6 +50,12 @@ func (s *denseSite) build(ctx context.Context, count int) (err error) {
 	if err := s.addLAN(); err != nil {
 		return err
 	}
+	if s.handsOver { // a handover is valid only in the namespace in which it was created
+		if err := s.hosts[0].Do(func() (err error) { s.handover, err = sdknode.NewHandover(); return err }); err != nil {
+			return err
+		}
+		s.add(s.handover.Close)
+	}
 	if s.measured, err = s.launch(ctx, 0); err != nil {
 		return err
 	}
@@ -63,7 +72,7 @@ func (s *denseSite) build(ctx context.Context, count int) (err error) {
 	if s.containers[1], err = s.hosts[1].Container("far"); err != nil {
 		return err
 	}
-	far, err := s.clients[1].Attach(ctx, api.AttachRequest{NetNS: s.containers[1].Path(), ID: "far", Network: s.network(0)})
+	far, err := s.clients[1].Attach(ctx, api.AttachRequest{NetNS: s.containers[1].Path(), ID: "far", Names: []string{"far"}, Network: s.network(0)})
 	if err == nil {
 		s.addrs[1] = far.Addresses[0].Addr()
 	}
@@ -113,7 +122,11 @@ func (s *denseSite) launch(ctx context.Context, host int) (*child, error) {
 		c.Password = benchPassword
 	}
 	s.clients[host] = api.NewClient(c.Socket)
-	d, err := s.start(ctx, s.hosts[host].Namespace, "weaver", c, "")
+	var files []*os.File
+	if host == 0 && s.handover != nil {
+		c.Handover, files = true, []*os.File{s.handover}
+	}
+	d, err := s.start(ctx, s.hosts[host].Namespace, "weaver", c, "", files...)
 	if err != nil {
 		return nil, err
 	}

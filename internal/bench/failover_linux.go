@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,13 +22,15 @@ type failoverResult struct {
 	Gap       float64 `json:"gap_seconds"`
 	Target    float64 `json:"target_seconds"`
 	Failovers int     `json:"failovers"` // how often any daemon declared a path down
+
+	Restart *restartResult `json:"restart,omitempty"` // Gap is then the longer of its two delays
 }
 
 // runFailover measures how long traffic between two containers stops when something fails. Each
 // scenario has its own hosts, which run the reference daemon in network namespaces.
 func runFailover(ctx context.Context, args []string, out io.Writer) error {
 	fs := newFlags("failover")
-	all := append(scenarios(), gatewayScenarios()...)
+	all := slices.Concat(scenarios(), gatewayScenarios(), restartScenarios())
 	only := fs.String("only", "", "comma-separated scenarios to run: "+strings.Join(namesOf(all), ", "))
 	watch := fs.Duration("watch", 20*time.Second, "how long to watch the traffic after a fault")
 	jobs := fs.Int("jobs", 1, "scenarios to run at the same time")
@@ -67,11 +71,22 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 			return err
 		}
 	}
+	header := []string{"scenario", "overlay", "longest gap", "target", "paths declared down"}
+	restarts := slices.ContainsFunc(results, func(r failoverResult) bool { return r.Restart != nil })
+	if restarts {
+		header = append(header, "restarts", "frame delay", "lookup delay", "lost, duplicated or failed")
+	}
 	var rows [][]string
 	for _, r := range results {
-		rows = append(rows, []string{r.Scenario, r.Overlay, fmt.Sprintf("%.2f s", r.Gap), fmt.Sprintf("%g s", r.Target), strconv.Itoa(r.Failovers)})
+		row := []string{r.Scenario, r.Overlay, fmt.Sprintf("%.2f s", r.Gap), fmt.Sprintf("%g s", r.Target), strconv.Itoa(r.Failovers)}
+		if s := r.Restart; s != nil {
+			row = append(row, strconv.Itoa(s.Restarts), fmt.Sprintf("%.3f s", s.Frame), fmt.Sprintf("%.3f s", s.Lookup), strconv.Itoa(s.Flaws))
+		} else if restarts {
+			row = append(row, "-", "-", "-", "-")
+		}
+		rows = append(rows, row)
 	}
-	return fs.reportRows(out, map[string]any{"scenarios": results}, []string{"scenario", "overlay", "longest gap", "target", "paths declared down"}, rows)
+	return fs.reportRows(out, map[string]any{"scenarios": results}, header, rows)
 }
 
 func measureFailover(ctx context.Context, s scenario, shortcut string, watch time.Duration, verbose bool) (r failoverResult, err error) {
@@ -100,5 +115,5 @@ func measureFailover(ctx context.Context, s scenario, shortcut string, watch tim
 		c.await("traffic to resume", func() bool { return c.ping.answeredSince(watched) })
 		c.result = c.ping.longestGap(c.since)
 	}
-	return failoverResult{Scenario: s.name, Overlay: c.overlay, Gap: c.result.Seconds(), Target: max(s.target, time.Second).Seconds()}, c.err
+	return failoverResult{Scenario: s.name, Overlay: c.overlay, Gap: c.result.Seconds(), Target: cmp.Or(s.target, time.Second).Seconds(), Restart: c.restart}, c.err
 }

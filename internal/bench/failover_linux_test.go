@@ -25,3 +25,18 @@ func TestFailoverBench(t *testing.T) {
 	require.Len(t, res.Scenarios, 1)
 	require.Positive(t, res.Scenarios[0].Failovers)
 }
+
+// TestRestartBench runs one restart. The benchmark fails unless pings and all kinds of lookups work afterwards.
+func TestRestartBench(t *testing.T) {
+	labtest.Require(t)
+	labtest.Heavy(t)
+	labtest.RequireTAP(t)
+	var out bytes.Buffer
+	require.NoError(t, run(t.Context(), []string{"failover", "--only", "restart-kernel", "--watch", "1ms", "--json"}, &out))
+	var res struct{ Scenarios []failoverResult }
+	require.NoError(t, json.Unmarshal(out.Bytes(), &res), out.String())
+	restart := res.Scenarios[0].Restart
+	require.Equal(t, 1, restart.Restarts)
+	require.Positive(t, restart.Frame)
+	require.Positive(t, restart.Lookup)
+}

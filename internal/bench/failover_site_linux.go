@@ -41,9 +41,10 @@ type site struct {
 
 	shortcut string // the value of the daemons' flag
 	overlay  string
-	watch    time.Duration // how long the measurement lasts
-	since    time.Time     // when the measurement begins
-	result   time.Duration // set by a scenario that measures something other than the ping
+	watch    time.Duration  // how long the measurement lasts
+	since    time.Time      // when the measurement begins
+	result   time.Duration  // set by a scenario that measures something other than the ping
+	restart  *restartResult // set by a scenario that restarts a daemon with a handover
 }
 
 func containerAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 47, 0, byte(n)}) }

@@ -22,6 +22,8 @@ const (
 	NFLog Feature = "nflog"
 	// EBPF is the loading of eBPF programs, which a user namespace forbids.
 	EBPF Feature = "eBPF programs for tc"
+	// TCX is the attachment of eBPF programs to tc hooks without a qdisc, which needs Linux 6.6. It implies EBPF.
+	TCX Feature = "tcx"
 	// BridgeNetfilter is the module br_netfilter, which passes bridged packets through the firewall.
 	BridgeNetfilter Feature = "br_netfilter"
 	// IPv6Rules is policy routing for IPv6.

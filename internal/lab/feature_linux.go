@@ -25,6 +25,7 @@ func probe(f Feature) error {
 	try, known := map[Feature]func() error{
 		OpenVSwitch: tryOpenVSwitch, ESP: tryESP, Netem: tryNetem, Geneve: tryGeneve, ConntrackZones: tryConntrackZones, SMP: trySMP, NFTables: tryNFTables,
 		BridgeNetfilter: tryBridgeNetfilter, NFLog: tryNFLog, IPv6Rules: tryIPv6Rules, GuestKernel: tryGuestKernel, EBPF: tryEBPF,
+		TCX: tryTCX,
 	}[f]
 	if !known {
 		return fmt.Errorf("lab: unknown kernel feature %q", f)
@@ -108,6 +109,17 @@ func tryEBPF() error {
 		return unix.ENOSYS
 	}
 	return unix.Close(int(fd))
+}
+
+// tryTCX lists the tcx programs of the loopback device.
+func tryTCX() error {
+	const loopback = 1
+	request := [16]uint32{loopback, unix.BPF_TCX_INGRESS} // the kernel writes its response to later fields
+	_, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_PROG_QUERY, uintptr(unsafe.Pointer(&request)), unsafe.Sizeof(request))
+	if errno != 0 {
+		return unix.ENOSYS
+	}
+	return tryEBPF()
 }
 
 func tryIPv6Rules() error {

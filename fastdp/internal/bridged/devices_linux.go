@@ -11,11 +11,13 @@ import (
 	"strings"
 
 	"github.com/mdlayher/netlink"
+	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -26,28 +28,12 @@ const (
 	txDroppedAt     = 28 // in struct rtnl_link_stats
 	txErrorsAt      = 20
 
-	sizeofTcMsg   = 20
-	tcaKind       = 1
-	tcaOptions    = 2
-	tcaBPFOpsLen  = 4
-	tcaBPFOps     = 5
-	tcaBPFFD      = 6
-	tcaBPFFlags   = 8
-	tcaBPFID      = 11
-	bpfDirect     = 1 // the program returns the verdict
-	clsactHandle  = 0xffff0000
-	clsactParent  = 0xfffffff1
-	clsactIngress = 0xfffffff2
-	clsactEgress  = 0xfffffff3
-	tcContinue    = 0xffffffff
-	tcDrop        = 2
-	tcStolen      = 4
+	tcContinue = 0xffffffff
+	tcDrop     = 2
+	tcStolen   = 4
 )
 
-const (
-	filterPriority = 100 // leaves room for other programs before and after the filter
-	tunnelTTL      = 64
-)
+const tunnelTTL = 64
 
 var (
 	// isolated keeps the bridge from forwarding between the tunnels and the switch's port. Otherwise
@@ -57,9 +43,12 @@ var (
 	// sourcePorts is a struct ifla_vxlan_port_range.
 	sourcePorts = binary.BigEndian.AppendUint32(nil, translate.FirstSourcePort<<16|translate.LastSourcePort)
 
-	passMarked = []unix.SockFilter{loadMark, jumpIf(Mark, 0, 1), ret(tcContinue), ret(tcDrop)}
+	passMarked = []bpf.Instruction{
+		bpf.LoadExtension{Num: bpf.ExtMark}, bpf.JumpIf{Cond: bpf.JumpEqual, Val: Mark, SkipFalse: 1},
+		bpf.RetConstant{Val: tcContinue}, bpf.RetConstant{Val: tcDrop},
+	}
 	// dropAll is the filter of a sender, which has to listen on a UDP port that nothing guards.
-	dropAll = []unix.SockFilter{ret(tcDrop)}
+	dropAll = []bpf.Instruction{bpf.RetConstant{Val: tcDrop}}
 )
 
 // device is a network device.
@@ -146,14 +135,11 @@ func (c rtnl) setFlags(d device, flags []byte) error {
 	return c.change(unix.RTM_SETLINK, 0, nlmsg.Header(unix.SizeofIfInfomsg, unix.AF_BRIDGE, d.index), nest(unix.IFLA_PROTINFO, flags))
 }
 
-func tcmsg(index int, handle, parent, info uint32) []byte {
-	b := nlmsg.Header(sizeofTcMsg, unix.AF_UNSPEC, index)
-	_, _ = binary.Encode(b[8:], binary.NativeEndian, []uint32{handle, parent, info})
-	return b
-}
-
 // resolves reports whether a device has the program of the resolver.
-func (k *linux) resolves(d device) bool { return d.udp == 0 && k.resolver != nil }
+func (k *linux) resolves(d device) bool { return d.udp == 0 && !d.reflects() && k.resolver != nil }
+
+// reflects reports whether a device is a reflector. In all other respects it counts as a sender.
+func (d device) reflects() bool { return strings.HasPrefix(d.name, reflectorPrefix) }
 
 // portFlags make a tunnel device carry only the frames for which it has static FDB entries. The resolver
 // also needs the flooded frames.
@@ -162,8 +148,12 @@ func (k *linux) portFlags(d device) []byte {
 	if k.resolves(d) {
 		flood = 1
 	}
+	isolation := isolated
+	if d.reflects() {
+		isolation = u8(unix.IFLA_BRPORT_ISOLATED, 0)
+	}
 	return slices.Concat(
-		isolated, u8(unix.IFLA_BRPORT_LEARNING, 0), u8(unix.IFLA_BRPORT_UNICAST_FLOOD, 0), u8(unix.IFLA_BRPORT_MCAST_FLOOD, flood),
+		isolation, u8(unix.IFLA_BRPORT_LEARNING, 0), u8(unix.IFLA_BRPORT_UNICAST_FLOOD, 0), u8(unix.IFLA_BRPORT_MCAST_FLOOD, flood),
 		u8(unix.IFLA_BRPORT_BCAST_FLOOD, flood), u8(unix.IFLA_BRPORT_MULTICAST_ROUTER, 0),
 	)
 }
@@ -171,31 +161,15 @@ func (k *linux) portFlags(d device) []byte {
 // setFilters adds or replaces the filters of a device. They drop the frames that must not enter the
 // bridge, and clear the marks of the frames that enter or leave a tunnel.
 func (k *linux) setFilters(d device) error {
-	filter := func(hook, priority uint32, program ...[]byte) error {
-		return k.rtnl.change(unix.RTM_NEWTFILTER, netlink.Create|netlink.Replace, tcmsg(d.index, 1, hook, priority<<16|uint32(htons(unix.ETH_P_ALL))),
-			text(tcaKind, "bpf"), nest(tcaOptions, append(program, u32(tcaBPFFlags, bpfDirect))...))
-	}
-	err := k.rtnl.change(unix.RTM_NEWQDISC, netlink.Create|netlink.Excl, tcmsg(d.index, clsactHandle, clsactParent, 0), text(tcaKind, "clsact"))
-	if err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("add clsact qdisc: %w", err)
-	}
-	program, direction := passMarked, uint32(clsactIngress)
+	admit, hook := passMarked, tchook.Ingress(d.index)
 	if d.udp == 0 {
-		program, direction = dropAll, clsactEgress
+		admit, hook = dropAll, tchook.Egress(d.index)
 	}
-	ops, _ := binary.Append(nil, binary.NativeEndian, program)
-	err = filter(clsactIngress, filterPriority, nlmsg.Attr(tcaBPFOpsLen, binary.NativeEndian.AppendUint16(nil, uint16(len(program)))), nlmsg.Attr(tcaBPFOps, ops))
 	unmark := k.unmark
 	if k.resolves(d) {
 		unmark = k.resolver.program
 	}
-	if err == nil && unmark != nil {
-		err = filter(direction, filterPriority+1, u32(tcaBPFFD, unmark.FD()))
-	}
-	if err != nil {
-		return fmt.Errorf("add cls_bpf filter: %w", err)
-	}
-	return nil
+	return tchook.SetTunnelFilters(k.rtnl.Conn, hook, admit, unmark)
 }
 
 // create creates the receiver for want.udp or the sender for want.local. The device is down.

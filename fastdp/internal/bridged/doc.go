@@ -14,6 +14,10 @@
 // sender is an ordinary VXLAN device whose FDB has the address, port and VNI for each remote MAC
 // address. An FDB entry cannot set the source address, so there is a sender for each local address.
 //
+// The bridge isolates receivers from senders, so a sender cannot return the echo frames of a neighbour.
+// Each sender therefore has a twin, the reflector, which is not isolated and has FDB entries only for
+// echo addresses.
+//
 // # Who handles a received packet
 //
 // The receiver and a raw socket both see every tunnel packet, after the host's firewall and IPsec

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -55,8 +56,9 @@ type Config struct {
 	MTU       int
 	NetNS     int // file descriptor; 0 selects the namespace of the process
 	MaxFlows  int
-	Hold      time.Duration // how long offloads to an unreachable peer, and unused devices, are kept
-	Sweep     time.Duration // interval
+	Hold      time.Duration  // how long offloads to an unreachable peer, and unused devices, are kept
+	Sweep     time.Duration  // interval
+	Files     *fdstore.Store // keeps the raw sockets between runs; optional
 	Log       *slog.Logger
 
 	// ConnUID returns the connection UID in a link protocol frame.
@@ -169,7 +171,8 @@ func (d *Driver) Run(ctx context.Context) error {
 	watching.Go(func() { d.watchDrops(ctx, k) })
 	d.maintain(ctx, k, p)
 	watching.Wait()
-	if want := p.final(time.Now()); !maps.Equal(want.paths, p.last.paths) || !maps.Equal(want.remote, p.last.remote) {
+	want := p.final(time.Now())
+	if !maps.Equal(want.paths, p.last.paths) || !maps.Equal(want.remote, p.last.remote) || !maps.Equal(want.echoes, p.last.echoes) {
 		s, err := k.write(want)
 		d.publish(s)
 		d.setProblem(err)

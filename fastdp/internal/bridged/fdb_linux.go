@@ -25,6 +25,12 @@ type senderEntry struct {
 	mac   overlay.MAC
 }
 
+// steering is the device and the tunnel to which the FDBs direct the frames for an address.
+type steering struct {
+	index int
+	Offload
+}
+
 func ndmsg(index int, state uint16, flags byte) []byte {
 	b := nlmsg.Header(unix.SizeofNdMsg, unix.AF_BRIDGE, index)
 	binary.NativeEndian.PutUint16(b[8:], state)
@@ -101,9 +107,13 @@ func (k *linux) readFDB(r *reading, withPorts bool) error {
 		r.local, r.reserved = nil, nil
 	}
 	r.damaged = r.damaged || sent != nil && !(maps.Equal(sent, k.sent) && maps.Equal(steered, k.steered))
-	r.remote = map[overlay.MAC]Offload{}
+	r.remote, r.echoes = map[overlay.MAC]Offload{}, map[overlay.MAC]Offload{}
 	for mac, index := range k.steered {
-		if o, ok := k.sent[senderEntry{index, mac}]; ok {
+		switch o, ok := k.sent[senderEntry{index, mac}]; {
+		case !ok:
+		case translate.IsEcho(mac):
+			r.echoes[mac] = o
+		default:
 			r.remote[mac] = o
 		}
 	}
@@ -137,9 +147,9 @@ func (k *linux) addEntries(r *reading, list []netlink.Message) {
 	}
 }
 
-// writeFDB makes the entries match the snapshot. The bridge steers frames to a sender only while
+// writeFDB makes the entries match want. The bridge steers frames to a sender only while
 // that sender has an entry for them. It returns the first error.
-func (k *linux) writeFDB(s Snapshot) (first error) {
+func (k *linux) writeFDB(want map[overlay.MAC]steering) (first error) {
 	succeeded := func(err error, mac overlay.MAC) bool {
 		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) { // the device's notification causes a repair
 			return true
@@ -149,8 +159,8 @@ func (k *linux) writeFDB(s Snapshot) (first error) {
 		}
 		return err == nil
 	}
-	for mac, o := range s.Remote {
-		e := senderEntry{s.Senders[o.Local], mac}
+	for mac, to := range want {
+		e, o := senderEntry{to.index, mac}, to.Offload
 		if o.Peer = 0; k.sent[e] != o {
 			if !succeeded(k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Replace, e, o), mac) {
 				continue
@@ -162,7 +172,7 @@ func (k *linux) writeFDB(s Snapshot) (first error) {
 		}
 	}
 	for mac, index := range k.steered {
-		if _, wanted := s.Remote[mac]; !wanted && succeeded(k.rtnl.changeBridge(unix.RTM_DELNEIGH, 0, mac, index), mac) {
+		if _, wanted := want[mac]; !wanted && succeeded(k.rtnl.changeBridge(unix.RTM_DELNEIGH, 0, mac, index), mac) {
 			delete(k.steered, mac)
 		}
 	}

@@ -13,13 +13,21 @@ import (
 // the marks of kube-proxy, Weave Net, Calico, Cilium and Tailscale.
 const Mark = 0x57
 
-// senderPrefix starts the names of senders.
-const senderPrefix = "vethwe-o"
+// These prefixes start the names of senders and reflectors.
+const (
+	senderPrefix    = "vethwe-o"
+	reflectorPrefix = "vethwe-e"
+)
 
 // senderName returns the name of the sender for a local address.
 func senderName(bridge string, local netip.Addr) string {
 	sum := sha256.Sum256([]byte(bridge + " " + local.String()))
 	return fmt.Sprintf("%s%x", senderPrefix, sum[:4])[:15]
+}
+
+// reflectorName returns the name of the reflector for a local address.
+func reflectorName(bridge string, local netip.Addr) string {
+	return reflectorPrefix + senderName(bridge, local)[len(senderPrefix):]
 }
 
 // kernel is the Linux part of a Driver. All methods except close are safe for concurrent use.
@@ -66,6 +74,7 @@ type handler interface {
 // reading is the state of the kernel.
 type reading struct {
 	remote   map[overlay.MAC]Offload // without the names of the peers
+	echoes   map[overlay.MAC]Offload // the entries for echo addresses
 	paths    []Path
 	local    map[overlay.MAC]int     // the ports of the addresses that the bridge has learned, and its own address
 	reserved map[overlay.MAC]bool    // permanent and static entries of the bridge, which must not be replaced

@@ -61,7 +61,7 @@ func openKernel(c Config, h handler) (kernel, error) {
 func openUnwatched(c Config, h handler) (_ *linux, err error) {
 	k := &linux{
 		cfg: c, loop: repair.NewLoop(c.Log), guarded: map[uint16]bool{}, uses: map[int]*useWatcher{}, stop: func() {},
-		sockets: &sockets{host: netdev.Devices{NetNS: c.NetNS}, handler: h},
+		sockets: &sockets{host: netdev.Devices{NetNS: c.NetNS}, files: c.Files, handler: h},
 	}
 	k.rules = keepRules(k.loop, c, &k.mu, h.tableDamaged)
 	if k.rtnl, err = dial(c.NetNS); err != nil {
@@ -108,7 +108,7 @@ func (k *linux) concerns(m nlwatch.Message) bool {
 	}
 	name := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_IFNAME).Text()
 	return name == k.cfg.Bridge && !nlmsg.IsBridgeFeatures(m.Data) || name == k.cfg.UserPort || name == k.cfg.Anchor ||
-		strings.HasPrefix(name, senderPrefix) || strings.HasPrefix(name, "vxlan-")
+		strings.HasPrefix(name, senderPrefix) || strings.HasPrefix(name, reflectorPrefix) || strings.HasPrefix(name, "vxlan-")
 }
 
 func (k *linux) read(withPorts bool) (r reading, err error) {
@@ -144,7 +144,7 @@ func (k *linux) dropped() bool {
 	expected := k.drops
 	k.drops = 0
 	for name, d := range k.devices {
-		if d.local.IsValid() {
+		if d.local.IsValid() && !d.reflects() {
 			d, _ = k.rtnl.device(name) // a missing device changes the sum, which costs each link one slow probe
 			k.drops += d.drops
 		}
@@ -160,6 +160,10 @@ func (k *linux) write(want plan) (Snapshot, error) {
 	for p := range want.paths {
 		wanted[translate.TunnelName(p.Port)], wanted[senderName(k.cfg.Bridge, p.Local)] = device{udp: p.Port}, device{local: p.Local}
 	}
+	for _, o := range want.echoes {
+		wanted[reflectorName(k.cfg.Bridge, o.Local)] = device{local: o.Local}
+	}
+	reflectors := map[netip.Addr]int{}
 	errs := []error{k.isolateUserPort()}
 	for name, d := range k.devices {
 		if _, ok := wanted[name]; !ok || d.outdated {
@@ -179,6 +183,8 @@ func (k *linux) write(want plan) (Snapshot, error) {
 			errs = append(errs, fmt.Errorf("VXLAN device %s: %w", name, err))
 		case d.udp != 0:
 			s.Receivers[d.udp] = d.index
+		case d.reflects():
+			reflectors[d.local] = d.index
 		default:
 			s.Senders[d.local] = d.index
 		}
@@ -193,7 +199,18 @@ func (k *linux) write(want plan) (Snapshot, error) {
 		watched = slices.Collect(maps.Values(s.Senders))
 	}
 	errs = append(errs, k.watchUses(watched))
-	return s, errors.Join(append(errs, k.sockets.update(s.Receivers, want.paths), k.writeFDB(s), k.rules.write(s, want.paths))...)
+	errs = append(errs, k.sockets.update(s.Receivers, want.paths))
+	entries := make(map[overlay.MAC]steering, len(s.Remote)+len(want.echoes))
+	for mac, o := range s.Remote {
+		entries[mac] = steering{s.Senders[o.Local], o}
+	}
+	for mac, o := range want.echoes {
+		if index := reflectors[o.Local]; index != 0 {
+			entries[mac] = steering{index, o}
+		}
+	}
+	errs = append(errs, k.writeFDB(entries), k.rules.write(s, want.paths, want.echoes))
+	return s, errors.Join(errs...)
 }
 
 func (k *linux) writeLocal(local map[overlay.MAC]int, changed []overlay.MAC) error {

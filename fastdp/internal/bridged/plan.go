@@ -40,6 +40,7 @@ type plan struct {
 	local   map[overlay.MAC]int
 	paths   map[Path]bool // from which the kernel accepts packets
 	targets map[netip.Addr]target
+	echoes  map[overlay.MAC]Offload // the reflectors, by echo address
 	// reportUse asks for calls of handler.used. Only a sparse mesh needs them, because it hardly probes idle tunnels.
 	reportUse bool
 }
@@ -98,6 +99,11 @@ func (p *planner) adopt(r reading, now time.Time) {
 	for _, path := range r.paths {
 		p.paths[path] = now
 	}
+	reflectors := map[overlay.MAC]translate.Reflector{}
+	for mac, o := range r.echoes {
+		reflectors[mac] = translate.Reflector{Outer: translate.Outer{Src: o.Local, Dst: o.Remote}, UDP: o.Port, VNI: o.VNI}
+	}
+	p.t.AdoptReflectors(reflectors)
 }
 
 // learnLocal tells the Forwarder about the addresses that the bridge has learned. The switch never
@@ -169,9 +175,20 @@ func (p *planner) plan(now time.Time) (want plan, settling bool) {
 	for path := range p.paths {
 		want.paths[path] = true
 	}
+	p.addReflectors(&want)
 	want.targets = p.targets()
 	p.last = want
 	return want, settling
+}
+
+// addReflectors adds the entries of the reflectors to a plan, and accepts their paths.
+func (p *planner) addReflectors(want *plan) {
+	want.echoes = map[overlay.MAC]Offload{}
+	for mac, r := range p.t.Reflectors.All() {
+		if path := (Path{r.Outer.Src, r.Outer.Dst, r.UDP}); !p.t.Evicted(0, path.Remote) {
+			want.echoes[mac], want.paths[path] = Offload{Path: path, VNI: r.VNI}, true
+		}
+	}
 }
 
 // planLocal is a cheaper plan for the case that only the decisions for some addresses have changed. It
@@ -257,10 +274,13 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 		e.lost = now
 	}
 	held := translate.Held{Hop: e.Peer, Addr: e.Remote, Lost: e.lost}
-	if at, known := f.Station(mac); known && at != e.Peer || !p.hold.Lasts(held, now) || p.renumbered(e) {
+	at, known := f.Station(mac)
+	d := f.Outbound(mac)
+	unnamed := e.Peer == 0 && d.Drop == overlay.DropRestarting // the FDB was restored, and the peer is not back yet
+	if known && at != e.Peer && !unnamed || !p.hold.Lasts(held, now) || p.renumbered(e) {
 		return false
 	}
-	hop := f.Outbound(mac).Hop
+	hop := d.Hop
 	if hop == 0 {
 		// There is no other route to the peer. A relay that claimed a route a moment ago was out of date.
 		e.active, e.rerouted = e.active || e.justLeft(now), time.Time{}
@@ -307,6 +327,7 @@ func (p *planner) final(now time.Time) plan {
 	}
 	maps.DeleteFunc(want.remote, func(_ overlay.MAC, o Offload) bool { return p.t.Evicted(o.Peer, o.Remote) })
 	maps.DeleteFunc(want.paths, func(path Path, _ bool) bool { return p.t.Evicted(0, path.Remote) })
+	p.addReflectors(&want)
 	return want
 }
 

@@ -7,10 +7,9 @@ import (
 	"net/netip"
 
 	"github.com/cilium/ebpf"
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -107,9 +106,9 @@ func (k *linux) previousTargets() map[netip.Addr]overlay.MAC {
 	defer k.mu.Unlock()
 	found := map[netip.Addr]overlay.MAC{}
 	for _, d := range k.devices {
-		filters, _ := nlmsg.Request(k.rtnl.Conn, unix.RTM_GETTFILTER, netlink.Dump, tcmsg(d.index, 0, clsactEgress, 0))
-		for _, m := range filters {
-			for _, id := range mapsOf(ebpf.ProgramID(nlmsg.After(sizeofTcMsg, m.Data).Get(tcaOptions).Get(tcaBPFID).Int())) {
+		filters, _ := tchook.Filters(k.rtnl.Conn, tchook.Egress(d.index))
+		for _, f := range filters {
+			for _, id := range mapsOf(f.Program) {
 				readTargets(id, found)
 			}
 		}

@@ -26,6 +26,7 @@ import (
 //
 //	input:       path in paths4 or paths6                             goto received
 //	received:    destination in local-macs, source in remote-macs     goto sender
+//	             destination and source in echo-macs                  mark the packet
 //	sender:      the last four bytes of the source MAC                goto the chain in senders
 //	vni-NNNNNN:  the VNI is NNNNNN                                    mark the packet
 //	macs-HASH:   the source MAC and its VNI, for each of some MACs    mark the packet
@@ -41,6 +42,7 @@ const (
 	setLocal   = "local-macs"
 	setRemote  = "remote-macs"
 	mapSenders = "senders"
+	setEcho    = "echo-macs"
 	setSent    = "sent"
 )
 
@@ -87,14 +89,14 @@ func keepRules(loop *repair.Loop, c Config, lock sync.Locker, damaged func()) *r
 	return r
 }
 
-// write makes the table match the snapshot and the paths. The caller must not modify their maps afterwards.
-func (r *rules) write(s Snapshot, paths map[Path]bool) error {
+// write makes the table match the snapshot, the paths and the echo addresses. The caller must not modify their maps afterwards.
+func (r *rules) write(s Snapshot, paths map[Path]bool, echoes map[overlay.MAC]Offload) error {
 	anyPort := func(_, _ int) bool { return true }
-	if w := r.want; w != nil && r.table.Err() == nil &&
+	if w := r.want; w != nil && r.table.Err() == nil && maps.Equal(echoes, w.echoes) &&
 		maps.Equal(s.Remote, w.remote) && maps.EqualFunc(s.Local, w.local, anyPort) && maps.Equal(paths, w.paths) {
 		return nil // most changes of the routes affect no offload
 	}
-	r.want = &plan{remote: s.Remote, local: s.Local, paths: paths}
+	r.want = &plan{remote: s.Remote, local: s.Local, paths: paths, echoes: echoes}
 	return r.table.Apply()
 }
 
@@ -122,6 +124,9 @@ func (r *rules) describe(b *nft.Batch) {
 	for mac := range r.want.local {
 		b.Add(setLocal, nftables.SetElement{Key: macKey(mac)})
 	}
+	for mac := range r.want.echoes {
+		b.Add(setEcho, nftables.SetElement{Key: macKey(mac)})
+	}
 	byEnd := map[[4]byte][]overlay.MAC{}
 	for mac, o := range r.want.remote {
 		end := [4]byte(mac[2:])
@@ -146,6 +151,7 @@ func (r *rules) describe(b *nft.Batch) {
 // addBase adds the sets, and the rules that do not depend on peers.
 func addBase(b *nft.Batch) {
 	b.Uint64Set(nft.Uint64Set{Name: setLocal})
+	b.Uint64Set(nft.Uint64Set{Name: setEcho})
 	b.Uint64Set(nft.Uint64Set{Name: setRemote, Counter: true})
 	b.Uint64Set(nft.Uint64Set{Name: setSent, Counter: true})
 	b.Set(nftables.Set{Name: mapSenders, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeVerdict})
@@ -155,6 +161,7 @@ func addBase(b *nft.Batch) {
 	b.Chain("received")
 	b.Rule("received", nft.In(setLocal, macAt(dstMACAt)), nft.In(setRemote, macAt(srcMACAt)), nft.Goto("sender"))
 	b.Rule("received", nft.Transport(dstMACAt, 12).Is(make([]byte, 12)...), setMark(Mark)) // probes have no addresses
+	b.Rule("received", nft.In(setEcho, macAt(dstMACAt)), nft.In(setEcho, macAt(srcMACAt)), setMark(Mark))
 
 	// Without clearMark, a decapsulated frame keeps the mark. If it holds another tunnel packet for
 	// this host, that packet must not be trusted.

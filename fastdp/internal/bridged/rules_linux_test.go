@@ -43,17 +43,17 @@ func TestLargeTable(t *testing.T) {
 		s.Remote[overlay.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)}], paths[p] = Offload{Path: p, VNI: translate.VNI(1<<12 | n + 2)}, true
 	}
 	require.NoError(t, host.Do(func() error {
-		require.NoError(t, newRules().write(s, paths))
+		require.NoError(t, newRules().write(s, paths, nil))
 		r := keepRules(repair.NewLoop(nil), Config{Bridge: "br"}, new(sync.Mutex), func() { t.Error("the table differs from its description") })
-		require.NoError(t, r.write(s, paths))
+		require.NoError(t, r.write(s, paths, nil))
 		var got reading
 		r.read(&got)
 		require.NoError(t, r.table.Apply())
 		require.Len(t, got.paths, peers)
 		require.Len(t, got.traffic, macs)
-		require.NoError(t, r.write(s, paths))
+		require.NoError(t, r.write(s, paths, nil))
 
-		require.NoError(t, r.write(Snapshot{}, nil))
+		require.NoError(t, r.write(Snapshot{}, nil, nil))
 		chains, err := nft.NewTable(nftables.TableFamilyINet, tableName("br"), 0).Chains()
 		require.ElementsMatch(t, []string{"input", "output", "received", "sender", "sending"}, chains)
 		return err
@@ -81,7 +81,7 @@ func TestTableIsRepaired(t *testing.T) {
 	defer k.close()
 	loopback, remote := netip.MustParseAddr("127.0.0.1"), overlay.MAC{2, 0, 1, 2, 3, 4}
 	path := Path{Local: loopback, Remote: loopback, Port: 6784}
-	require.NoError(t, k.rules.write(Snapshot{Remote: map[overlay.MAC]Offload{remote: {Path: path, VNI: 1}}}, map[Path]bool{path: true}))
+	require.NoError(t, k.rules.write(Snapshot{Remote: map[overlay.MAC]Offload{remote: {Path: path, VNI: 1}}}, map[Path]bool{path: true}, nil))
 	want := nfttest.List(t, host.Namespace)
 	k.watch()
 
@@ -140,7 +140,7 @@ func testMarks(t *testing.T, reload bool) {
 	for mac, vni := range map[overlay.MAC]translate.VNI{single: vniA, twinA: vniA, twinB: vniB, likeMark: vniA} {
 		s.Remote[mac] = Offload{Path: path, VNI: vni}
 	}
-	require.NoError(t, host.Do(func() error { return newRules().write(s, map[Path]bool{path: true}) }))
+	require.NoError(t, host.Do(func() error { return newRules().write(s, map[Path]bool{path: true}, nil) }))
 	if reload {
 		nfttest.Reload(t, host.Namespace)
 	}

@@ -102,6 +102,10 @@ func (d *Driver) packet(from translate.Outer, udp []byte, scratch *[1]overlay.Fr
 		return
 	}
 	tr := d.translator
+	if translate.IsEcho(overlay.MAC(frame)) {
+		tr.Echoed(frame)
+		return
+	}
 	k := translate.FlowKey{Kind: translate.KindRelay, Port: tr.Ports.Load().Tunnels[port], VNI: vni, Outer: from}
 	t := tr.TunnelFrom(k)
 	src, dst, known := tr.Peers(vni)

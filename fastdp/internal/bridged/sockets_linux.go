@@ -3,6 +3,7 @@ package bridged
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
 	"os"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -96,6 +98,7 @@ func sparePort(host netdev.Devices, a netip.Addr) (uint16, error) {
 // sockets are the sockets of the slow path. Only send and inject are safe for concurrent use.
 type sockets struct {
 	host    netdev.Devices
+	files   *fdstore.Store
 	handler handler
 	readers sync.WaitGroup
 	raw     map[int]*os.File // by address family
@@ -111,7 +114,7 @@ type sockets struct {
 	senders map[Path]int
 }
 
-// open opens the raw sockets. They accept nothing until update is called.
+// open opens the raw sockets. New sockets accept nothing until update is called.
 func (s *sockets) open() error {
 	s.raw, s.probes, s.senders = map[int]*os.File{}, map[int]*os.File{}, map[Path]int{}
 	fd, err := s.host.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK, 0)
@@ -120,25 +123,16 @@ func (s *sockets) open() error {
 	}
 	s.injector = os.NewFile(uintptr(fd), "packet socket")
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
-		fd, err := s.host.Socket(family, unix.SOCK_RAW|unix.SOCK_NONBLOCK, unix.IPPROTO_UDP)
+		name := fmt.Sprintf("tunnel packets family=%d", family)
+		raw, err := fdstore.Open(s.files, name, resumeRaw, func() (rawSocket, error) { return s.openRaw(family) })
 		if family == unix.AF_INET6 && errors.Is(err, unix.EAFNOSUPPORT) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		err = attachFilter(fd, packetFilter(family, nil))
-		if family == unix.AF_INET6 {
-			err = errors.Join(err, unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO, 1))
-		}
-		if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBuffer) != nil { // in a user namespace
-			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer)
-		}
-		f := os.NewFile(uintptr(fd), "raw UDP socket")
-		if s.raw[family] = f; err != nil {
-			return os.NewSyscallError("setsockopt", err)
-		}
-		s.readers.Go(func() { s.readPackets(f, family) })
+		s.raw[family] = raw.File
+		s.readers.Go(func() { s.readPackets(raw.File, family) })
 	}
 	return nil
 }

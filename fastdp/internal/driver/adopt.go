@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -16,6 +17,7 @@ func (r *revalidator) adopt(ctx context.Context) error {
 	r.adopting = now.Add(r.cfg.Hold)
 	var orphans []odp.Flow
 	var adopted []translate.FlowKey
+	reflectors := map[overlay.MAC]translate.Reflector{}
 	for f, err := range r.datapath.conn.Flows(ctx, r.datapath.index, odp.DumpOptions{}) {
 		if err != nil && f.UFID == "" {
 			return err
@@ -29,11 +31,15 @@ func (r *revalidator) adopt(ctx context.Context) error {
 		}
 		r.flows.Adopt(k, actions, f.Stats, now)
 		adopted = append(adopted, k)
+		if reflector, ok := r.reflectorOf(k, actions); ok {
+			reflectors[k.MAC] = reflector
+		}
 		// The flows of earlier releases do not clear the packet mark, and a busy flow never expires.
 		if len(f.Actions) != len(translate.Encode(actions)) {
 			r.writer.replace(k, f.UFID, actions)
 		}
 	}
+	r.translator.AdoptReflectors(reflectors)
 	r.count.flowsAdopted.Add(uint64(len(adopted)))
 	for _, k := range adopted {
 		if k.Kind == translate.KindSource {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )
@@ -35,9 +36,10 @@ type Config struct {
 	ODP       odp.Config
 	Handlers  int // number of upcall handlers for local ports
 	MaxFlows  int
-	Hold      time.Duration // how long flows to an unreachable peer, and unused tunnels, are kept
-	Sweep     time.Duration // interval
-	Idle      time.Duration // after which an unused flow is removed
+	Hold      time.Duration  // how long flows to an unreachable peer, and unused tunnels, are kept
+	Sweep     time.Duration  // interval
+	Idle      time.Duration  // after which an unused flow is removed
+	Files     *fdstore.Store // keeps the upcall sockets between runs; optional
 	Log       *slog.Logger
 
 	// ConnUID returns the connection UID in a link protocol frame.

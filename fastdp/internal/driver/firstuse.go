@@ -19,7 +19,7 @@ import (
 // reportSocket returns the upcall socket to which a flow should report its frames, or 0.
 func (s *state) reportSocket(k translate.FlowKey, e *flowtable.Entry) uint32 {
 	intoTunnel := func(a translate.Action) bool { return a.Kind == translate.OutputTunnel }
-	if s.stopping.Load() || e.Recent >= k.BusyFrames() || !s.translator.Sparse() || !slices.ContainsFunc(e.Actions, intoTunnel) {
+	if s.stopping.Load() || e.Recent >= k.BusyFrames() || k.Reflects() || !s.translator.Sparse() || !slices.ContainsFunc(e.Actions, intoTunnel) {
 		return 0
 	}
 	return s.translator.UpcallPID.Load()

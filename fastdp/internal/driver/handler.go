@@ -2,12 +2,14 @@ package driver
 
 import (
 	"context"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/quota"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -27,6 +29,7 @@ type handler struct {
 	writer   *writer
 	slowPath *quota.RateLimiter // shared by all handlers
 	tunnels  bool               // for tunnels, not for the ports of this host
+	entry    string             // the name of the socket in Config.Files
 	renewed  func()             // called after the socket has been replaced
 	upcalls  [upcallBatch]odp.Upcall
 	busy     atomic.Int64 // when the current batch was read, in Unix nanoseconds; 0 while idle
@@ -37,7 +40,9 @@ type handler struct {
 }
 
 func (h *handler) open() (*odp.UpcallReader, error) {
-	return h.conn.OpenUpcalls(odp.UpcallConfig{Batch: upcallBatch, KeepQueueing: true})
+	c := odp.UpcallConfig{Batch: upcallBatch, KeepQueueing: true}
+	resume := func(files []*os.File) (*odp.UpcallReader, error) { return h.conn.FileUpcalls(c, files) }
+	return fdstore.Open(h.cfg.Files, h.entry, resume, func() (*odp.UpcallReader, error) { return h.conn.OpenUpcalls(c) })
 }
 
 func (h *handler) upcallReader() *odp.UpcallReader {

@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"runtime"
 	"slices"
@@ -35,8 +36,12 @@ func newHandlers(s *state, k *kernel) *handlers {
 // host has CPUs.
 func (h *handlers) open(ctx context.Context) error {
 	local := min(h.cfg.Handlers, possibleCPUs())
+	// Queued upcalls are useless to another datapath, and the number of handlers decides which serve tunnels.
+	const kind = "upcalls "
+	prefix := fmt.Sprintf("%sdatapath=%d local=%d ", kind, h.datapath.index, local)
+	h.cfg.Files.DropOutdated(kind, prefix)
 	for i := range local + (local+1)/2 {
-		next, err := h.openOne(ctx, i >= local)
+		next, err := h.openOne(ctx, prefix+strconv.Itoa(i), i >= local)
 		if err != nil {
 			return err
 		}
@@ -57,14 +62,14 @@ func possibleCPUs() int {
 	return runtime.NumCPU()
 }
 
-func (h *handlers) openOne(ctx context.Context, tunnels bool) (*handler, error) {
+func (h *handlers) openOne(ctx context.Context, entry string, tunnels bool) (*handler, error) {
 	conn, err := odp.Open(ctx, h.cfg.ODP)
 	if err != nil {
 		return nil, err
 	}
 	next := &handler{
 		state: h.state, conn: conn, writer: newWriter(h.state, conn, h.datapath.index), slowPath: h.slowPath, tunnels: tunnels,
-		renewed: h.publishSockets,
+		entry: entry, renewed: h.publishSockets,
 	}
 	if next.socket, err = next.open(); err != nil {
 		_ = conn.Close()
@@ -113,7 +118,7 @@ func (h *handlers) replaceStuck(ctx context.Context, now time.Time) error {
 		}
 		h.count.handlersReplaced.Add(1)
 		h.cfg.Log.Warn("fastdp: upcall handler stuck, replacing it")
-		next, err := h.openOne(ctx, stuck.tunnels)
+		next, err := h.openOne(ctx, stuck.entry, stuck.tunnels)
 		if err != nil {
 			return err
 		}

@@ -50,6 +50,9 @@ func (r *revalidator) handleChanges(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if all {
+		r.installReflectors(now)
+	}
 	return r.writer.flush(ctx)
 }
 
@@ -57,7 +60,7 @@ func (r *revalidator) handleChanges(ctx context.Context) (err error) {
 func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 	var adopted []translate.Action
 	r.flows.Update(k, func(e *flowtable.Entry) {
-		if e.Adopted && now.Before(r.adopting) {
+		if e.Adopted && now.Before(r.adopting) && !k.Reflects() {
 			adopted = e.Actions
 		}
 		e.Actions = r.translator.NameHops(k, e.Actions)
@@ -115,6 +118,7 @@ func (r *revalidator) sweep(ctx context.Context) error {
 	}
 	r.sweepTable(number, now)
 	r.sweepFDB(now)
+	r.installReflectors(now)
 	return r.writer.flush(ctx)
 }
 
@@ -143,7 +147,7 @@ func (r *revalidator) sweepOne(k translate.FlowKey, f odp.Flow, number uint64, f
 		r.writer.replace(k, f.UFID, actions)
 	}
 	r.writer.updateReport(k)
-	if packets == 0 {
+	if packets == 0 || k.Reflects() {
 		return
 	}
 	if k.Outer.Src.IsValid() && len(actions) > 0 {

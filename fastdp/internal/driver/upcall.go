@@ -67,6 +67,8 @@ func (h *handler) upcall(up *odp.Upcall, now time.Time) {
 	case f.Tunneled && link.Unaddressed(up.Packet):
 		h.count.heartbeats.Add(1)
 		h.heartbeat(&f, up.Packet)
+	case f.Tunneled && translate.IsEcho(f.Src):
+		h.translator.Echoed(up.Packet)
 	default:
 		h.count.misses.Add(1)
 		h.miss(up, f, now)

@@ -30,10 +30,9 @@ type Revision struct {
 // change that the caller must make in the kernel.
 func (t *Table) Revise(k translate.FlowKey, r translate.Result, now time.Time, hold translate.Hold) (rev Revision) {
 	t.Update(k, func(e *Entry) {
-		rev.Outcome, r = revalidate(e, k.Outer.Src, r, now, hold)
+		rev.Outcome, r = revalidate(e, k, r, now, hold)
 		// Holding a flow into user space would lose its frames: the switch does not know their
 		// destination either, and relies on the kernel to flood them over the tunnels.
-		intoTunnel := func(a translate.Action) bool { return a.Kind == translate.OutputTunnel }
 		if k.Kind == translate.KindToPeer && e.Keeps && !slices.ContainsFunc(r.Actions, intoTunnel) {
 			rev.Outcome = Remove
 		}
@@ -47,41 +46,48 @@ func (t *Table) Revise(k translate.FlowKey, r translate.Result, now time.Time, h
 }
 
 // revalidate compares a flow with its new translation r, and returns the outcome and the result to
-// install. from is the outer source address that the flow matches, if any.
+// install.
 //
 // A host's kernel keeps forwarding while its daemon restarts, so an action that r lacks is not
 // always removed at once:
 //
 //   - If the peer has become unreachable, the action is held for hold.Limit. This cannot duplicate
 //     frames, because no other peer has a route on which to deliver a second copy.
-//   - If a relay replaces a direct tunnel, frames take both paths until the topology has settled,
-//     because the relay may not know yet that the peer is down.
-//   - If the peer is back but its tunnel is not ready, frames also take both paths, because a
-//     daemon that has just started may be slow to handle frames in user space.
+//   - If a relay replaces a direct tunnel, the tunnel is held until the topology has settled, because
+//     the relay may not know yet that the peer is down.
+//   - If the peer is back but its tunnel is not ready, the tunnel is held too, because a daemon that
+//     has just started may be slow to handle frames in user space.
+//   - In these two cases, frames take both paths only if the peer's standing is uncertain.
 //   - An action that leads to a relay is replaced at once, but is remembered in e.Former. It is
 //     restored if the new route disappears soon afterwards, because the peer's kernel accepts
 //     frames only from the relay that it already knows.
-func revalidate(e *Entry, from netip.Addr, r translate.Result, now time.Time, hold translate.Hold) (Outcome, translate.Result) {
+func revalidate(e *Entry, k translate.FlowKey, r translate.Result, now time.Time, hold translate.Hold) (Outcome, translate.Result) {
 	lasts := e.Expires.IsZero()
 	if lasts && r.Reversed {
 		r, hold.Limit = translate.Result{Transient: true, Unreachable: true}, min(hold.Limit, translate.SettleTime)
 	}
+	if lasts && r.Waiting && slices.ContainsFunc(e.Actions, intoTunnel) {
+		r = translate.Result{Transient: true, Unreachable: true}
+	}
 	if r.Stale || r.SlowPath {
 		return Remove, r
 	}
-	e.Keeps = false
 	if lasts {
 		var lost []translate.Action
 		recent := slices.DeleteFunc(e.Former, func(a translate.Action) bool { return now.Sub(a.Lost) >= translate.SettleTime })
-		lost, e.Former = keep(append(slices.Clip(e.Actions), recent...), from, r, now, hold)
+		lost, e.Former = keep(append(slices.Clip(e.Actions), recent...), k.Outer.Src, r, now, hold)
 		if now.Before(e.Settles) { // a young relay flow may be part of a routing loop
 			lost = slices.DeleteFunc(lost, func(a translate.Action) bool { return !a.IsDirect() })
 		}
-		if len(lost) > 0 {
-			e.Keeps = true
-			r = translate.Result{Actions: append(slices.Clone(r.Actions), lost...)}
+		switch {
+		case len(lost) == 0:
+		case k.Floods():
+			r = translate.Result{Actions: combineFlood(e, r.Actions, lost, hold)}
+		default:
+			r = translate.Result{Actions: combineUnicast(e, r.Actions, lost, now, hold)}
 		}
 	}
+	e.Keeps = slices.ContainsFunc(r.Actions, func(a translate.Action) bool { return !a.Lost.IsZero() })
 	switch {
 	case lasts && r.Transient:
 		return Remove, r

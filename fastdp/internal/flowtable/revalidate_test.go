@@ -20,8 +20,10 @@ func (n neighbours) Reachable(peer.Name) bool    { return n.reachable }
 func (n neighbours) LinkEnded(peer.Name) bool    { return n.ended }
 func (n neighbours) SetsUpTunnel(peer.Name) bool { return n.back }
 
-func (neighbours) Renewed(netip.Addr) time.Time       { return time.Time{} }
-func (neighbours) Evicted(peer.Name, netip.Addr) bool { return false }
+func (neighbours) Standing(translate.Action) translate.Standing { return translate.Uncertain }
+func (neighbours) Sparse() bool                                 { return false }
+func (neighbours) Renewed(netip.Addr) time.Time                 { return time.Time{} }
+func (neighbours) Evicted(peer.Name, netip.Addr) bool           { return false }
 
 func (neighbours) Misdirected(a translate.Action) bool {
 	return a.Dst != 0 && a.VNI.Dst() != testbed.ID(a.Dst)
@@ -36,7 +38,7 @@ func TestRevalidate(t *testing.T) {
 	e := func() *Entry { return &Entry{Actions: slices.Clone(old)} }
 	check := func(e *Entry, v translate.Result, n neighbours, want Outcome, steps []translate.Action) {
 		t.Helper()
-		j, got := revalidate(e, netip.Addr{}, v, now, translate.Hold{Neighbours: n, Limit: 10 * time.Second})
+		j, got := revalidate(e, translate.FlowKey{}, v, now, translate.Hold{Neighbours: n, Limit: 10 * time.Second})
 		require.Equal(t, want, j)
 		if want == Replace {
 			require.True(t, translate.SameActions(steps, got.Actions), "%v", got.Actions)

@@ -55,6 +55,11 @@ type Client struct {
 // updates, because that would keep the namespace alive. The zero value is ready to use, and is safe for
 // concurrent use.
 type Engine struct {
+	// TakeTurns makes the namespaces that are listed before Run wait for Run, and then get their first updates one
+	// at a time. A namespace is updated at once if it changes again, or if a caller waits for it. Set TakeTurns before
+	// the first call.
+	TakeTurns bool
+
 	open     func(namespace.Ref) (*namespace.Handle, error)
 	patience time.Duration // zero means slowUpdate
 
@@ -64,6 +69,7 @@ type Engine struct {
 	watching, closed bool
 	stop             chan struct{} // closed by Close
 	updates, dumps   chan struct{} // semaphores
+	turn             chan struct{} // has an element while a first update may begin; see awaitTurn
 	goroutines       sync.WaitGroup
 }
 
@@ -75,6 +81,7 @@ func (e *Engine) lock() {
 	}
 	e.spaces, e.byNSID, e.stop = map[namespace.Identity]*space{}, map[int]map[*space]bool{}, make(chan struct{})
 	e.updates, e.dumps = make(chan struct{}, maxUpdates), make(chan struct{}, maxDumps)
+	e.turn = make(chan struct{}, 1)
 	if e.open == nil {
 		e.open = namespace.Ref.Open
 	}
@@ -109,12 +116,15 @@ func (e *Engine) Update(id namespace.Identity, clients []Client) {
 
 // set replaces the wanted state of a namespace. The caller must hold e.mu.
 func (e *Engine) set(id namespace.Identity, want desired) {
-	s := e.spaces[id]
+	s, known := e.spaces[id]
 	switch {
 	case s == nil && !want.listed:
 		return
 	case s == nil:
 		s = &space{id: id, forgotten: true, slow: make(chan struct{}), pause: backoff.Delay{Min: firstRetry, Max: verifyInterval}}
+		if e.TakeTurns && !e.watching {
+			s.needed = make(chan struct{})
+		}
 		e.spaces[id] = s
 		e.setNSID(s, -1)
 	case !want.listed:
@@ -124,6 +134,9 @@ func (e *Engine) set(id namespace.Identity, want desired) {
 	s.want, s.changed, s.reset, s.forgotten = want, s.changed || changed, s.reset || s.forgotten, false
 	switch {
 	case changed, s.err != nil && !time.Now().Before(s.retry):
+		if known {
+			s.hurry()
+		}
 		e.schedule(s)
 	case s.isDue() && (!e.watching || s.nsid < 0):
 		s.verify = true
@@ -203,6 +216,7 @@ func (e *Engine) Settle(ids ...namespace.Identity) {
 	e.lock()
 	for _, id := range ids {
 		if s := e.spaces[id]; s != nil && cmp.Or(s.next, s.running) != nil && s.err == nil {
+			s.hurry()
 			list = append(list, awaited{cmp.Or(s.next, s.running).done, s.slow})
 		}
 	}

@@ -228,11 +228,11 @@ func (f staleFlows) reviewListed(ns *namespace.Handle, rules translation, h *lis
 
 // reviewAll deletes the unwanted entries of the calling thread's namespace.
 func reviewAll(_ *namespace.Handle, unwanted func(*conntrack.Entry) bool) error {
-	_, err := conntrack.Edit(0, func(entry *conntrack.Entry) conntrack.Action {
+	_, err := conntrack.Review(0, conntrack.Request{Judge: func(entry *conntrack.Entry) conntrack.Action {
 		if unwanted(entry) {
 			return conntrack.Delete
 		}
 		return conntrack.Keep
-	})
+	}})
 	return err
 }

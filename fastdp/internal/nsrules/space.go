@@ -44,6 +44,7 @@ type space struct {
 	reset         bool   // the next update discards kernel first
 	announced     uint32 // the latest generation in which one of our tables has changed, since the last update began
 	kernel        kernelState
+	needed        chan struct{} // not nil while the first update is to wait for its turn; see awaitTurn
 	slow          chan struct{} // closed when an update takes longer than slowUpdate; replaced after a quick update
 
 	// The results of the last update.
@@ -91,6 +92,7 @@ func (e *Engine) pending(s *space) *update {
 	if s == nil {
 		return nil
 	}
+	s.hurry()
 	if s.err != nil && s.running == nil {
 		e.schedule(s)
 	}
@@ -117,9 +119,11 @@ func (e *Engine) work(s *space) {
 	defer e.mu.Unlock()
 	for s.next != nil {
 		s.running, s.next = s.next, nil
+		endTurn := e.awaitTurn(s)
 		if !s.forgotten {
 			s.running.err = e.update(s)
 		}
+		endTurn()
 		close(s.running.done)
 	}
 	s.running = nil

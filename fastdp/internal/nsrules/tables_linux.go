@@ -25,6 +25,7 @@ type table struct {
 	name     string
 	keep     bool             // the table must not be touched
 	empty    bool             // the table is not wanted
+	missing  bool             // the table is known not to exist
 	same     bool             // the contents have not changed since the previous update
 	describe func(*nft.Batch) // adds the whole contents
 	change   func(*nft.Batch) // turns the previous contents into the new contents; may be nil
@@ -38,6 +39,7 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	trusted := generation != 0 && generation == k.generation
 	tables := []table{{
 		name: servicesTable, keep: d.keepServices, empty: len(want.services) == 0, same: want.services.equal(old.services),
+		missing: trusted && len(old.services) == 0,
 		describe: func(b *nft.Batch) {
 			baseRules(b)
 			listRules(b, want.services.versions())
@@ -101,6 +103,9 @@ func (t table) write(ns *namespace.Handle) (outcome, error) {
 			return unchanged, err
 		}
 		return edited, err
+	}
+	if t.missing && kernel.Create(t.describe) == nil {
+		return replaced, nil
 	}
 	if t.change != nil && kernel.Update(t.change) == nil {
 		return edited, nil

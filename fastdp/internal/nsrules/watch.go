@@ -63,6 +63,7 @@ func (e *Engine) after(delay time.Duration, p *pacer, f func()) {
 // As a safety net, it verifies one namespace every sweepInterval. It returns nil when ctx is canceled. If it cannot receive the kernel's notifications, it polls.
 func (e *Engine) Run(ctx context.Context) error {
 	e.setWatching(true)
+	e.passTurn()
 	defer e.setWatching(false)
 	var wg sync.WaitGroup
 	for why, watch := range map[cause]func(context.Context, func(notices)) error{tableChange: watchTables, routeChange: watchRoutes} {

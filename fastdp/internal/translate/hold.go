@@ -24,9 +24,25 @@ type Neighbours interface {
 	Misdirected(a Action) bool
 	// Evicted reports whether the operator has removed the peer with the given name or address.
 	Evicted(name peer.Name, addr netip.Addr) bool
+	// Standing returns the state of the peer at the other end of a held action.
+	Standing(a Action) Standing
+	// Sparse reports whether the mesh is sparse.
+	Sparse() bool
 	// Renewed returns when [Translator.RenewHolds] last restarted the grace period of an address.
 	Renewed(addr netip.Addr) time.Time
 }
+
+// A Standing tells how far the daemon behind a held tunnel has come in its restart.
+type Standing uint8
+
+const (
+	// Uncertain means that either the tunnel or the alternative may lose the frames: the link to the peer has
+	// failed, the tunnel leads to a relay, or the peer is not known to keep its kernel's state.
+	Uncertain Standing = iota
+	Absent             // no path to the peer works
+	Returning          // another path works, but the tunnel is expected back
+	Replaced           // the peer is back with a link of another overlay
+)
 
 // Hold is the rule for how long a tunnel outlives its route, in both back ends. The kernel of a host
 // keeps forwarding while its daemon restarts, so a lost route does not prove that the tunnel is dead.

@@ -65,7 +65,7 @@ func (t *Translator) NameHops(k FlowKey, actions []Action) []Action {
 		if !ok || !a.unnamed() {
 			continue
 		}
-		if k.floods() {
+		if k.Floods() {
 			actions[i].Hop, actions[i].Dst = name, name
 		} else if relay := t.tunnelTo(a); relay != nil && relay.Remote != name {
 			actions[i].Hop, actions[i].Dst = relay.Remote, name
@@ -83,8 +83,9 @@ func (t *Translator) Sparse() bool {
 }
 
 // Retains reports whether the kernel's state for a MAC address stays although it is idle. In a sparse mesh
-// it lasts as long as the MAC address's FDB entry; see [overlay.Forwarder.Expire].
-func (t *Translator) Retains(m overlay.MAC) bool { return t.Sparse() && t.isKnown(m) }
+// it lasts as long as the MAC address's FDB entry; see [overlay.Forwarder.Expire]. A reflector is idle for
+// as long as this daemon runs.
+func (t *Translator) Retains(m overlay.MAC) bool { return t.Sparse() && t.isKnown(m) || IsEcho(m) }
 
 func (t *Translator) isKnown(m overlay.MAC) bool {
 	_, known := t.Forwarder.Station(m)
@@ -111,17 +112,18 @@ func (t *Translator) Account(k FlowKey, actions []Action, packets, bytes uint64)
 // BusyFrames returns the number of frames per sweep at which a flow marks its tunnels as busy. For
 // a flow that floods fewer frames, one probe per frame is cheaper than probing at the busy rate.
 func (k FlowKey) BusyFrames() uint64 {
-	if k.floods() {
+	if k.Floods() {
 		return 16
 	}
 	return 1
 }
 
-func (k FlowKey) floods() bool { return k.Kind != KindToPeer && k.Kind != KindRelay }
+// Floods reports whether a flow may send its frames to several peers.
+func (k FlowKey) Floods() bool { return k.Kind != KindToPeer && k.Kind != KindRelay }
 
 // NoteUse records that a flow has sent a number of frames into its tunnels, which are then probed sooner.
 func (t *Translator) NoteUse(k FlowKey, actions []Action, frames uint64) {
-	if k.floods() && !t.Sparse() {
+	if k.Floods() && !t.Sparse() {
 		return // the heartbeat of a full mesh is fast enough
 	}
 	if k.Kind == KindToPeer {

@@ -30,6 +30,9 @@ func (t *Translator) toPeer(k FlowKey) Result {
 		return resultStale
 	}
 	d := t.Forwarder.Outbound(k.MAC)
+	if user := t.Ports.Load().user; d.Drop == overlay.DropRestarting && user != 0 {
+		return Result{Actions: []Action{{Kind: Output, Port: user}}, Waiting: true}
+	}
 	a, ok := t.toNeighbour(d.Hop, d.Source, d.Dst, fallbackPort)
 	if d.Hop == 0 || !ok {
 		return resultUnreachable

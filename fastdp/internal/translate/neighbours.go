@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -68,6 +69,28 @@ func (t *Translator) LinkEnded(name peer.Name) bool {
 
 // SetsUpTunnel reports whether frames to a neighbour go over another overlay only while the tunnel to it is set up.
 func (t *Translator) SetsUpTunnel(name peer.Name) bool { return t.Forwarder.SetsUpDatapath(name) }
+
+// Standing implements [Neighbours].
+func (t *Translator) Standing(a Action) Standing {
+	if a.Kind != OutputTunnel {
+		return Uncertain
+	}
+	name, known := t.Forwarder.Routes().Named(a.VNI.Dst())
+	if !known && t.Reflectors.LeadsTo(a.Outer.Dst) {
+		return Absent
+	}
+	switch path := t.Forwarder.Path(name); {
+	case !known || t.Reflectors.All()[EchoMAC(name)].Outer != a.Outer:
+		return Uncertain
+	case !path.Best.Works:
+		return Absent
+	case path.Best.Via == 0 && !t.SetsUpTunnel(name):
+		return Replaced
+	case path.Reason == string(paths.Unanswered) && !t.SetsUpTunnel(name): // a busy host can take long for its first answer
+		return Uncertain
+	}
+	return Returning
+}
 
 // Misdirected reports whether the destination peer of an action has changed its short ID. The peer
 // would drop frames with the action's VNI.

@@ -23,12 +23,18 @@ type Translator struct {
 	FDB       FDB
 	UpcallPID atomic.Uint32 // socket of userspace actions
 
+	Reflectors Reflectors
+	// Echoed handles a frame with an echo address that has reached user space, and must not retain it.
+	// Adopted is called by AdoptReflectors. Both are set before the back end runs.
+	Echoed  func(frame []byte)
+	Adopted func()
+
 	traffic traffic
 }
 
 // New returns a Translator for a forwarder. It has no ports yet.
 func New(f *overlay.Forwarder) *Translator {
-	t := &Translator{Forwarder: f}
+	t := &Translator{Forwarder: f, Echoed: func([]byte) {}, Adopted: func() {}}
 	t.Ports.Store(NewPorts(nil))
 	return t
 }
@@ -45,6 +51,9 @@ type Result struct {
 	// Unreachable means that the frames currently have no route. An existing flow may be held for a
 	// while.
 	Unreachable bool
+	// Waiting means that the destination peer is restarting. Actions passes the frames to the switch, which
+	// holds them, but an existing flow into a tunnel is better and may be held instead.
+	Waiting bool
 	// Reversed means that the frames arrive from a direction that contradicts this peer's routes.
 	// When a peer goes down, the remaining peers update their routes at different times, so an
 	// existing flow may be held for a few seconds.
@@ -102,6 +111,9 @@ func (t *Translator) Translate(k FlowKey) Result {
 	case KindFromPort:
 		return t.fromPort(k)
 	case KindTunnelSource:
+		if k.Reflects() {
+			return t.reflect(k)
+		}
 		return t.tunnelSource(k)
 	case KindDeliver:
 		return t.deliver(k)

@@ -21,6 +21,7 @@ type Tunnel struct {
 	Deliver func([]overlay.Frame)
 
 	Established atomic.Bool // the peer has answered through the tunnel
+	Echoes      atomic.Bool // the peer supports echo frames
 	Sent        Counter
 	Received    Counter
 	Uses        atomic.Uint64 // grows whenever unicast frames are seen to enter the tunnel

@@ -3,16 +3,20 @@ package nodetest
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/miekg/dns"
+
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/access"
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
+	"github.com/overweave/overweave/internal/host/gate"
 )
 
 // Decide returns what happens to a new connection in the simulated cluster. It asks the nodes at both ends, which
@@ -76,25 +80,41 @@ type outsideName struct {
 
 func fullName(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) + "." }
 
-// resolveOutside answers a client's query if the name is an outside name.
-func (n *Network) resolveOutside(restrict machine.Restrict, client netip.Addr, name string) (addrs []netip.Addr, known bool) {
+func (n *Network) outsideName(name string) (record outsideName, known bool) {
 	n.mu.Lock()
-	record, known := n.outside[fullName(name)]
-	n.mu.Unlock()
-	if !known {
-		return nil, false
+	defer n.mu.Unlock()
+	record, known = n.outside[name]
+	return record, known
+}
+
+// resolveOutside answers a client's query for a full outside name.
+func resolveOutside(screener dnsscreen.Screener, client netip.Addr, name string, record outsideName) []netip.Addr {
+	var wire [256]byte
+	if _, err := dns.PackDomainName(name, wire[:], 0, nil, false); err != nil {
+		return nil // no client could send this query
 	}
-	if forward, admit := restrict(client, fullName(name)); !forward || admit != nil && admit(slices.Clone(record.addrs), record.ttl) != nil {
-		return nil, true
+	text, _, _ := dns.UnpackDomainName(wire[:], 0) // it escapes the name as a real server does
+	verdict := screener.Screen(dnsscreen.Query{Client: client, Name: name, Text: text})
+	var records []dnsscreen.Record
+	for _, addr := range record.addrs {
+		records = append(records, dnsscreen.Record{Name: name, Addr: addr, TTL: record.ttl})
 	}
-	return slices.SortedFunc(slices.Values(record.addrs), netip.Addr.Compare), true
+	if verdict.Denied || verdict.Learn != nil && verdict.Learn(records) != nil {
+		return nil
+	}
+	return slices.SortedFunc(slices.Values(record.addrs), netip.Addr.Compare)
 }
 
 // accessRules implements machine.Access. Simulated workloads send no packets, so it only remembers the seals.
 type accessRules struct{ kernel *kernel }
 
-func (k *kernel) OpenAccess(access.Config) machine.Access { return accessRules{k} }
-func (*kernel) Exits(string, []string) ([]string, error)  { return nil, nil }
+func (k *kernel) OpenAccess(machine.Host, gate.SourceConfig) machine.Access { return accessRules{k} }
+
+func (k *kernel) Exits(string, []string) ([]string, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Clone(k.exits), nil
+}
 
 func (k *kernel) seal(port string, sealed bool) {
 	k.mu.Lock()
@@ -104,20 +124,29 @@ func (k *kernel) seal(port string, sealed bool) {
 	}
 }
 
-func (a accessRules) Protect(p access.Port) error {
-	a.kernel.seal(p.Name, p.Sent || p.Received)
+func (a accessRules) Stage(c gate.Change) {
+	for name, p := range c.Ports {
+		a.kernel.seal(name, p.Sent || p.Received || p.Lost)
+	}
+}
+
+func (a accessRules) Apply(c gate.Change) error {
+	a.Stage(c)
 	return nil
 }
 
-func (a accessRules) Sealed(port string) bool {
+func (a accessRules) Sealed([]string) map[string]bool {
 	a.kernel.mu.Lock()
 	defer a.kernel.mu.Unlock()
-	return a.kernel.sealed[port]
+	return maps.Clone(a.kernel.sealed)
 }
 
-func (accessRules) Prepare(func() []netip.Prefix) error               { return nil }
-func (accessRules) Apply(access.Change) error                         { return nil }
-func (accessRules) Review(func(access.Flow) access.Fate) (int, error) { return 0, nil }
-func (accessRules) Wake()                                             {}
-func (accessRules) Run(context.Context, func(acl.Denial)) error       { return nil }
-func (accessRules) Status() (int, []string)                           { return 0, nil }
+func (a accessRules) Review(judge func(gate.Flow) gate.Fate) (int, error) {
+	a.kernel.mu.Lock()
+	defer a.kernel.mu.Unlock()
+	a.kernel.lastReview = judge
+	return 0, nil
+}
+
+func (accessRules) Prepare(func() []netip.Prefix) error       { return nil }
+func (accessRules) ReadLog(context.Context, func(acl.Denial)) {}

@@ -124,9 +124,11 @@ func (w *twins) addOutside() {
 		}))
 	}
 	ip("", "link set lo up\nlink add outside up type veth peer name eth0 netns "+path+"\n"+
-		"addr add 198.51.100.1/24 dev outside\naddr add 2001:db8:1::1/64 dev outside nodad\n")
+		"addr add 198.51.100.1/24 dev outside\naddr add 2001:db8:1::1/64 dev outside nodad\n"+
+		"addr add 11.0.0.1/24 dev outside\naddr add 2a00:1::1/64 dev outside nodad\n")
 	ip(path, "link set eth0 up\naddr add 198.51.100.2/24 dev eth0\naddr add 198.51.100.3/24 dev eth0\n"+
-		"addr add 2001:db8:1::2/64 dev eth0 nodad\naddr add 2001:db8:1::3/64 dev eth0 nodad\n")
+		"addr add 2001:db8:1::2/64 dev eth0 nodad\naddr add 2001:db8:1::3/64 dev eth0 nodad\n"+
+		"addr add 11.0.0.2/24 dev eth0\naddr add 2a00:1::2/64 dev eth0 nodad\n")
 	w.Cleanup(func() { ip("", "link del outside\n") })
 	// The rules must not depend on the sysctls of br_netfilter.
 	for name, value := range map[string]string{"ipv4/ip_forward": "1", "ipv6/conf/all/forwarding": "1", "bridge/bridge-nf-call-iptables": "0", "bridge/bridge-nf-call-ip6tables": "0"} {
@@ -134,7 +136,7 @@ func (w *twins) addOutside() {
 		require.NoError(w, errors.Join(err, os.WriteFile("/proc/sys/net/"+name, []byte(value), 0)))
 		w.Cleanup(func() { require.NoError(w, os.WriteFile("/proc/sys/net/"+name, before, 0)) })
 	}
-	for _, addr := range []string{"198.51.100.2", "198.51.100.3", "2001:db8:1::2", "2001:db8:1::3"} {
+	for _, addr := range []string{"198.51.100.2", "198.51.100.3", "2001:db8:1::2", "2001:db8:1::3", "11.0.0.2", "2a00:1::2"} {
 		w.others[netip.MustParseAddr(addr)] = path
 	}
 	w.packets.listen(path)
@@ -193,9 +195,9 @@ func (w *twins) attach(i int, r node.Request) {
 func oneOf[T any](random *rand.Rand, list ...T) T { return list[random.IntN(len(list))] }
 
 func randomList(t *testing.T, random *rand.Rand, outbound bool) *allow.List {
-	peers := []string{"web", "db", "WEB.weave.local", "api", "any", "10.40.0.0/24", "10.40.0.12/31", "10.40.0.1", "[fd00:78:0:1::12/127]", "198.51.100.3", "[2001:db8::/32]"}
+	peers := []string{"web", "db", "WEB.weave.local", "api", "any", "10.40.0.0/24", "10.40.0.12/31", "10.40.0.1", "[fd00:78:0:1::12/127]", "198.51.100.3", "[2001:db8::/32]", allow.Internet}
 	if outbound {
-		peers = append(peers, "api.example.com", "*.example.net", "*.example.com", "*")
+		peers = append(peers, "api.example.com", "*.example.net", "*.example.com", "*", allow.Internet)
 	}
 	var rules []string
 	for range random.IntN(5) {
@@ -204,7 +206,11 @@ func randomList(t *testing.T, random *rand.Rand, outbound bool) *allow.List {
 	if len(rules) == 0 {
 		rules = []string{oneOf(random, "any", "any", "none")}
 	}
-	return mustParse(t, strings.Join(rules, ","))
+	list := mustParse(t, strings.Join(rules, ","))
+	if outbound && list != nil {
+		list.Refuse = random.IntN(3) == 0
+	}
+	return list
 }
 
 // step makes one random request on both nodes.

@@ -3,6 +3,7 @@ package nodetest_test
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -160,6 +161,30 @@ func TestOutboundListNeedsAllInterfaces(t *testing.T) {
 	})
 }
 
+func TestListCanAlwaysBeTightened(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		server := netip.MustParseAddr("192.0.2.1")
+		jail := c.attach("a", node.Request{ID: "jail", AllowFrom: mustParse(t, "web"), AllowTo: mustParse(t, "db, 192.0.2.1")})
+		c.attach("a", node.Request{ID: "open"})
+		setList := func(id, text string) error {
+			_, err := c.nodes["a"].Attach(t.Context(), node.Request{ID: id, NetNS: id, AllowTo: mustParse(t, text)})
+			return err
+		}
+
+		c.Host("a").AddExit("tap0")
+		require.ErrorContains(t, setList("open", "none"), "could bypass", "a first list is still refused")
+		require.NoError(t, setList("jail", "db, 192.0.2.1:443"))
+		require.False(t, c.allows(jail, server, 80))
+		time.Sleep(15 * time.Second)
+		require.Contains(t, strings.Join(c.nodes["a"].Status().Host.Faults, "\n"), "jail could bypass its allow-to list via its interface tap0")
+
+		c.mustLaunch("a", node.Config{Tune: func(s *node.Settings) { s.NoDNS = true }})
+		require.ErrorContains(t, setList("jail", "db, cache"), "names need DNS")
+		require.NoError(t, setList("jail", "db"), "the names that the lists already have are no obstacle")
+		require.False(t, c.allows(jail, server, 443))
+	})
+}
+
 func TestRulesThatCannotHoldAreRefused(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.Host("a").AddNetNS("job")
@@ -167,6 +192,7 @@ func TestRulesThatCannotHoldAreRefused(t *testing.T) {
 			`"api.example.com": an outside name cannot identify a client`: {AllowFrom: mustParse(t, "web, api.example.com")},
 			`"*.weave.local": only an outside name`:                       {AllowTo: mustParse(t, "*.weave.local")},
 			"exit routes":                                                 {AllowTo: mustParse(t, "example.com"), Routes: node.ExitRoutes},
+			"only in allow-to":                                            {AllowFrom: mustParse(t, "none,@refuse")},
 			"a router":                                                    {AllowFrom: &allow.List{}, Router: true},
 			"AllowTo: ":                                                   {AllowTo: &allow.List{Rules: []allow.Rule{{Port: 80}}}},
 		} {

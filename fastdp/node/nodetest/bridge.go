@@ -122,7 +122,7 @@ func (b *bridge) ObserveDevices(changed func(name string)) {
 func (b *bridge) TrackAddresses() func() (map[string][]netip.Prefix, error) {
 	known := map[string][]netip.Prefix{}
 	return func() (map[string][]netip.Prefix, error) {
-		list, err := b.kernel.Containers("")
+		list, err := b.kernel.Containers("", func(string) bool { return false })
 		now, changes := map[string][]netip.Prefix{}, map[string][]netip.Prefix{}
 		for _, c := range list {
 			now[c.Port] = c.Addresses

@@ -8,13 +8,14 @@ import (
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/device"
 )
 
 // JoinCounting is like Join, and counts how often the node asks the kernel about a device. The caller closes the node.
 func (h *Host) JoinCounting(ctx context.Context, c node.Config, lookups *atomic.Int64) (*node.Node, error) {
 	m := h.machine()
-	m.Kernel, m.ServeDNS = countingKernel{m.Kernel, lookups}, func(func(netip.Addr) dnsserver.Zone, machine.Restrict) {}
+	m.Kernel, m.ServeDNS = countingKernel{m.Kernel, lookups}, func(func(netip.Addr) dnsserver.Zone, dnsscreen.Screener) {}
 	c.Dir = h.dir(c)
 	machine.Use(&c, m)
 	return node.Join(ctx, c)

@@ -2,12 +2,25 @@ package nodetest
 
 import (
 	"context"
+	"errors"
 	"net/netip"
+	"os"
+	"testing/synctest"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
+	"github.com/overweave/overweave/internal/host/gate"
 )
+
+// Screener returns what the host's DNS server would ask about a query for an outside name.
+func (h *Host) Screener() dnsscreen.Screener {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.screener
+}
 
 // HideCookies makes the kernel behave like Linux before 5.14, where a namespace has only its inode number.
 func (h *Host) HideCookies() { h.kernel.noCookies = true }
@@ -68,4 +81,31 @@ func (h *Host) SendToLAN(to ...netip.Addr) {
 			l.neighbours[addr] = neighbour{l.responds(addr), time.Now()}
 		}
 	}
+}
+
+// Kill is like Crash, but also discards what the node writes to its files while it stops.
+func (h *Host) Kill() {
+	synctest.Wait()
+	dir := h.dir(node.Config{})
+	before := dir + ".before"
+	err := os.CopyFS(before, os.DirFS(dir))
+	h.Crash()
+	if err := errors.Join(err, os.RemoveAll(dir), os.Rename(before, dir)); err != nil {
+		h.network.t.Fatal(err)
+	}
+}
+
+// LastReviewEnds reports whether the latest review of the open connections would have ended a connection.
+func (h *Host) LastReviewEnds(f gate.Flow) bool {
+	h.kernel.mu.Lock()
+	judge := h.kernel.lastReview
+	h.kernel.mu.Unlock()
+	return judge != nil && judge(f) == gate.End
+}
+
+// AddExit gives every namespace a further interface.
+func (h *Host) AddExit(name string) {
+	h.kernel.mu.Lock()
+	defer h.kernel.mu.Unlock()
+	h.kernel.exits = append(h.kernel.exits, name)
 }

@@ -3,6 +3,7 @@ package nodetest
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -16,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
 // A Host is a simulated Linux machine that runs one node at a time. It is safe for concurrent use.
@@ -27,8 +29,9 @@ type Host struct {
 
 	mu       sync.Mutex
 	node     *node.Node                             // of the latest Join
+	runsOn   *machine.Machine                       // likewise
 	zoneOf   func(client netip.Addr) dnsserver.Zone // nil without DNS
-	restrict machine.Restrict
+	screener dnsscreen.Screener
 }
 
 func newHost(n *Network, name string, number int) *Host {
@@ -38,7 +41,15 @@ func newHost(n *Network, name string, number int) *Host {
 	if err := cmp.Or(os.MkdirAll(etc, 0o700), os.WriteFile(filepath.Join(etc, "machine-id"), []byte(name), 0o600)); err != nil {
 		n.t.Fatalf("create host %s: %v", name, err)
 	}
+	h.renewBootID()
 	return h
+}
+
+func (h *Host) renewBootID() {
+	dir := filepath.Join(h.root, "proc/sys/kernel/random")
+	if err := cmp.Or(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "boot_id"), []byte(rand.Text()), 0o600)); err != nil {
+		h.network.t.Errorf("boot host %s: %v", h.name, err)
+	}
 }
 
 // Join is like [node.Join], but runs the node on this host. Config.Dir defaults to a directory of the host, and the
@@ -57,16 +68,16 @@ func (h *Host) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 		*settings = *s
 	}
 	var zoneOf func(netip.Addr) dnsserver.Zone
-	var restrict machine.Restrict
+	var screener dnsscreen.Screener
 	m := h.machine()
 	m.Kernel = nodeKernel{h.kernel, settings}
-	m.ServeDNS = func(f func(netip.Addr) dnsserver.Zone, r machine.Restrict) { zoneOf, restrict = f, r }
+	m.ServeDNS = func(f func(netip.Addr) dnsserver.Zone, s dnsscreen.Screener) { zoneOf, screener = f, s }
 	machine.Use(&c, m)
 	n, err := node.Join(ctx, c)
 	if err == nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.node, h.zoneOf, h.restrict = n, zoneOf, restrict
+		h.node, h.runsOn, h.zoneOf, h.screener = n, m, zoneOf, screener
 	}
 	return n, err
 }
@@ -84,11 +95,13 @@ func (h *Host) machine() *machine.Machine {
 	return &machine.Machine{Kernel: nodeKernel{h.kernel, new(node.Settings)}, Rules: rules{h.kernel}, Underlay: h.network.underlay.Host(h.name), Root: h.root}
 }
 
+// stop closes the node without an announcement.
 func (h *Host) stop() {
 	h.mu.Lock()
-	n := h.node
+	n, m := h.node, h.runsOn
 	h.mu.Unlock()
 	if n != nil {
+		m.Crashing.Store(true)
 		_ = n.Close() // a test that expects a failure has seen it already
 	}
 }
@@ -102,6 +115,7 @@ func (h *Host) Crash() { h.network.isolated(h.name, h.stop) }
 func (h *Host) Reboot() {
 	h.Crash()
 	h.kernel.reboot()
+	h.renewBootID()
 }
 
 // AddNetNS creates a network namespace, as a runtime does when it starts a container. Use the name as
@@ -134,23 +148,28 @@ func (h *Host) Services(netns string) map[netip.Addr][]netip.Addr {
 
 // Resolve returns the sorted addresses that a workload of this host gets from its resolver for a name. The domain
 // is optional. The result is empty if the name does not exist for that workload, if the workload has no resolver,
-// or if the node is not running. Names outside the overlay come from [Network.SetOutsideName].
+// or if the node is not running. Names outside the overlay come from [Network.SetOutsideName]. If the workload's
+// AllowTo list lacks such a name, the node reports it to [node.Hooks.Denied] soon afterwards.
 func (h *Host) Resolve(w node.Workload, name string) []netip.Addr {
 	h.mu.Lock()
-	zoneOf, restrict := h.zoneOf, h.restrict
+	zoneOf, screener := h.zoneOf, h.screener
 	h.mu.Unlock()
 	i := slices.IndexFunc(w.Addresses, func(p netip.Prefix) bool { return p.Addr().Is4() == w.Resolver.Is4() })
 	if zoneOf == nil || i < 0 || !h.kernel.serves(w.Resolver) {
 		return nil
 	}
-	if addrs, known := h.network.resolveOutside(restrict, w.Addresses[i].Addr(), name); known {
-		return addrs
+	client, name := w.Addresses[i].Addr(), fullName(name)
+	if record, known := h.network.outsideName(name); known {
+		return resolveOutside(screener, client, name, record)
 	}
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	if domain := "." + strings.ToLower(w.Domain); !strings.HasSuffix(name, domain) {
-		name += domain
+	local := name
+	if domain := "." + fullName(w.Domain); !strings.HasSuffix(name, domain) {
+		local = strings.TrimSuffix(name, ".") + domain
 	}
-	addrs, _ := zoneOf(w.Addresses[i].Addr()).Lookup(name + ".")
+	addrs, exists := zoneOf(client).Lookup(local)
+	if !exists && local != name && strings.Count(name, ".") > 1 { // a real client tries it as an outside name
+		return resolveOutside(screener, client, name, outsideName{})
+	}
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	return addrs
 }

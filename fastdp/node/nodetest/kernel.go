@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
@@ -29,12 +30,14 @@ type kernel struct {
 	fake       *hostnettest.Fake
 	namespaces map[string]*netNS // by path
 	boots      int
-	created    uint64               // the number of namespaces since the last boot
-	noCookies  bool                 // like Linux before 5.14
-	bridge     device.Link          // zero before the first run
-	exposed    []netip.Prefix       // the bridge's addresses
-	restricted hostnet.Restrictions // of the firewall
-	sealed     map[string]bool      // the ports that have access rules
+	created    uint64                    // the number of namespaces since the last boot
+	noCookies  bool                      // like Linux before 5.14
+	bridge     device.Link               // zero before the first run
+	exposed    []netip.Prefix            // the bridge's addresses
+	restricted hostnet.Restrictions      // of the firewall
+	sealed     map[string]bool           // the ports that have access rules
+	lastReview func(gate.Flow) gate.Fate // of the open connections; nil before the first review
+	exits      []string                  // the interfaces that other programs have added to every namespace
 	lan        lan
 	running    bool                // a node has opened the bridge
 	observer   func(device string) // of that node; may be nil
@@ -194,6 +197,7 @@ func (k *kernel) Addresses6(name string) ([]netip.Prefix, error) { return k.addr
 
 func (*kernel) ResetEncryption(...uint16) error                 { return nil }
 func (*kernel) Overlap(netip.Prefix, ...string) (string, error) { return "", nil }
+func (*kernel) LocalRanges() ([]netip.Prefix, error)            { return nil, nil }
 func (*kernel) IPv6Enabled() bool                               { return true }
 func (*kernel) RaiseNeighbourLimits(netip.Prefix, *slog.Logger) {}
 

@@ -76,11 +76,11 @@ func (k *kernel) Search(id namespace.Identity) string {
 	return ""
 }
 
-func (k *kernel) Containers(string) (list []device.Container, err error) {
+func (k *kernel) Containers(_ string, skip func(string) bool) (list []device.Container, err error) {
 	links, _ := k.ReadLinks()
 	ports := k.ports()
 	for _, port := range slices.Sorted(maps.Keys(ports)) {
-		if a := ports[port]; !a.TAP && a.NetNS != hostNetNS {
+		if a := ports[port]; !a.TAP && a.NetNS != hostNetNS && !skip(port) {
 			list = append(list, device.Container{
 				NetNS: a.NetNS, Interface: a.Interface, Port: port, MAC: a.MAC.String(), MTU: links.ByName[port].MTU,
 				Addresses: ofFamily(a.Addresses, false), Addresses6: ofFamily(a.Addresses, true),

@@ -75,6 +75,7 @@ var provocations = map[problem.Code]provocation{
 		require.NoError(t, c.Host("a").RemovePort(c.attach("a", node.Request{ID: "web"}).Port))
 		return "web", func() { c.attach("a", node.Request{ID: "web"}) }
 	},
+	problem.StoreFailed: provokeStoreFailed,
 	problem.ShortcutInactive: func(t *testing.T, c *cluster) (string, func()) {
 		c.start("a", node.Config{Tune: func(s *node.Settings) { s.Shortcut.Encapsulate = true }})
 		return "", nil
@@ -111,6 +112,21 @@ var provocations = map[problem.Code]provocation{
 		c.Host("b")
 		c.start("a", node.Config{Peers: []string{"b"}})
 		return "10.32.0.0/12", func() { c.start("b", node.Config{Peers: []string{"a"}}) }
+	},
+	problem.MajorityLost: func(t *testing.T, c *cluster) (string, func()) {
+		soon := func(s *node.Settings) { s.IPAM.ReclaimAfter = 10 * time.Minute }
+		c.start("b", node.Config{Tune: soon})
+		c.attach("b", node.Request{ID: "db"})
+		a := c.start("a", node.Config{Peers: []string{"b"}, Tune: soon})
+		c.attach("a", node.Request{ID: "web"})
+		time.Sleep(time.Minute)
+		c.Host("b").Crash()
+		time.Sleep(time.Minute)
+		return "10.32.0.0/12", func() {
+			require.NoError(t, a.Forget("b"))
+			_, err := a.Parts().IPAM.TakeOverUnreachable(t.Context())
+			require.NoError(t, err)
+		}
 	},
 	problem.SubnetFull: func(t *testing.T, c *cluster) (string, func()) {
 		a, b := c.pair(nil)
@@ -186,6 +202,11 @@ var provocations = map[problem.Code]provocation{
 		restart()
 		return "spoof guard", restart
 	},
+	problem.RulesDoubtful: func(t *testing.T, c *cluster) (string, func()) {
+		c.start("a", node.Config{})
+		c.attach("a", node.Request{ID: "job", AllowTo: mustParse(t, "db:53/tcp,udp")})
+		return "job allow-to", func() { c.update("a", "job", func(w *node.Workload) { w.AllowTo = mustParse(t, "db:53") }) }
+	},
 	problem.RulesSpoofable: func(t *testing.T, c *cluster) (string, func()) {
 		guarded := func(s *node.Settings) { s.Host.SpoofGuard = true }
 		c.Host("b")
@@ -254,7 +275,7 @@ func TestProblems(t *testing.T) {
 func TestEveryProblemIsProvoked(t *testing.T) {
 	needsKernel := []problem.Code{
 		problem.MeshFailed, problem.DatapathFailed, problem.EncryptionFailed, problem.FirewallBlocks, problem.FirewallMayBlock,
-		problem.GuardInactive, problem.AddressTakeover, problem.StoreFailed, problem.IPv6Disabled, problem.HostAddressMissing,
+		problem.GuardInactive, problem.AddressTakeover, problem.IPv6Disabled, problem.HostAddressMissing,
 		problem.PortNotMapped, problem.RouteUnused, problem.DNSNotListening,
 	}
 	for _, k := range problem.Kinds() {

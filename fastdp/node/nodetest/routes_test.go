@@ -109,6 +109,26 @@ func TestGatewayLosesItsLAN(t *testing.T) {
 	})
 }
 
+// TestRestartKeepsItsGateway has a third host, through whose connections the gateway remains a member for a moment.
+func TestRestartKeepsItsGateway(t *testing.T) {
+	inOffice(t, []string{"a", "b"}, func(o *office) {
+		stop := func() { require.NoError(o.t, o.nodes["a"].Close()) }
+		for _, end := range []func(){stop, o.Host("a").Crash} {
+			for _, down := range []time.Duration{200 * time.Millisecond, 600 * time.Millisecond, 1500 * time.Millisecond} {
+				o.pass(10 * time.Second)
+				end()
+				time.Sleep(down)
+				o.join("a")
+				o.pass(5 * time.Second)
+				o.requireActive("a")
+			}
+		}
+		stop()
+		time.Sleep(2500 * time.Millisecond)
+		require.Equal(o.t, "b", o.route().Gateways[0].Nickname, "the standby waits for two seconds")
+	})
+}
+
 func TestHealthyLANKeepsItsGateway(t *testing.T) {
 	inOffice(t, []string{"a", "b"}, func(o *office) {
 		o.pass(time.Minute)

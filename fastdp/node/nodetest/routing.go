@@ -37,6 +37,7 @@ func (k *kernel) ReadHostRouting(...string) (device.HostRouting, error) {
 }
 
 func (*kernel) WatchHostRouting(context.Context, func()) error { return nil }
+func (*kernel) WatchSubnets(context.Context, func()) error     { return nil }
 
 func (k *kernel) Neighbours(device.NextHop) (list []device.Neighbour, err error) {
 	k.mu.Lock()

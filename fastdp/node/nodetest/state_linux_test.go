@@ -63,6 +63,9 @@ func ruleset(t *testing.T, netns string) string {
 	for _, item := range all.Nftables {
 		for kind, object := range item {
 			delete(object, "handle")
+			if object["timeout"] != nil && kind == "set" { // its elements count down
+				delete(object, "elem")
+			}
 			if elements, ok := object["elem"].([]any); ok {
 				slices.SortFunc(elements, func(a, b any) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 			}

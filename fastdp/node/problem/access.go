@@ -2,11 +2,17 @@ package problem
 
 // Problems with access rules.
 const (
+	RulesDoubtful  Code = "rules-doubtful"
 	RulesLost      Code = "rules-lost"
 	RulesSpoofable Code = "rules-spoofable"
 )
 
 var accessKinds = []Kind{{
+	Code:    RulesDoubtful,
+	Meaning: "An access rule is valid, but probably does not mean what its author intended",
+	Remedy:  "rewrite the rule as the message suggests",
+	Warning: true,
+}, {
 	Code:    RulesLost,
 	Meaning: "A workload is cut off, because its access rules were lost with the state file or in a rollback",
 	Remedy:  "attach the workload again with its rules, or detach it",

@@ -7,6 +7,7 @@ const (
 	AddressOutdated    Code = "address-outdated"
 	RingConflict       Code = "ring-conflict"
 	AllocationPaused   Code = "allocation-paused"
+	MajorityLost       Code = "majority-lost"
 	SubnetFull         Code = "subnet-full"
 	StoreFailed        Code = "store-failed"
 	HostAddressMissing Code = "host-address-missing"
@@ -34,12 +35,16 @@ var addressKinds = []Kind{{
 	Meaning: "The host allocates no addresses, usually because it is waiting for other peers",
 	Remedy:  "start or connect the other peers, and remove the peers that are gone for good with Allocator.TakeOver",
 }, {
+	Code:    MajorityLost,
+	Meaning: "Most hosts have become unreachable at once, so no addresses are reclaimed",
+	Remedy:  "reconnect those hosts; if they are gone for good, run Allocator.TakeOverUnreachable on one of the remaining hosts",
+}, {
 	Code:    SubnetFull,
 	Meaning: "A request on this host found no free address in a subnet, and no address has been freed since",
 	Remedy:  "remove workloads, remove the hosts that are gone for good with Allocator.TakeOver, or use a larger subnet",
 }, {
 	Code:    StoreFailed,
-	Meaning: "Allocations cannot be written to disk",
+	Meaning: "The disk is full, failing or stalled, so the host cannot store addresses, workloads or networks",
 	Remedy:  "make room in the file system of Config.Dir, and check that it is writable",
 }, {
 	Code:    HostAddressMissing,

@@ -1,6 +1,8 @@
 package diagnose
 
 import (
+	"cmp"
+
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam"
 )
@@ -14,7 +16,9 @@ func (s *Snapshot) addresses() []problem.Problem {
 	if s.AddressTrouble != "" {
 		list = append(list, problem.HostAddressMissing.New("", "the host has no address on the overlay: %s", s.AddressTrouble))
 	}
+	storeTrouble := s.DiskTrouble
 	if a := s.IPAM; a != nil {
+		storeTrouble = cmp.Or(storeTrouble, a.StoreError)
 		if why := paused(a); why != "" {
 			p := problem.AllocationPaused.New(a.Range, "addresses cannot be allocated: %s", why)
 			if a.Overlap {
@@ -22,7 +26,9 @@ func (s *Snapshot) addresses() []problem.Problem {
 			}
 			list = append(list, p)
 		}
-		list = append(list, Each(problem.StoreFailed.New, a.StoreError)...)
+		if a.MajorityLost {
+			list = append(list, problem.MajorityLost.New(a.Range, "no majority of the hosts is reachable, so the addresses of lost hosts are not reclaimed"))
+		}
 		for _, e := range a.Exhausted {
 			p := problem.SubnetFull.New(e.Subnet.String(), "%s has no free address", s.describeSubnet(e.Subnet))
 			if e.Shortage != "" {
@@ -31,6 +37,7 @@ func (s *Snapshot) addresses() []problem.Problem {
 			list = append(list, p)
 		}
 	}
+	list = append(list, Each(problem.StoreFailed.New, storeTrouble)...)
 	return append(list, OutdatedAddresses(s.IPAM6)...)
 }
 

@@ -32,6 +32,7 @@ type Snapshot struct {
 	Firewall         []string // obstacles that affect workloads
 	FirewallWarnings []string // obstacles that may affect workloads
 	AddressTrouble   string   // why the host has no address on the overlay
+	DiskTrouble      string   // why the host's files cannot be written
 	IPv6Off          string   // why IPv6 is not used although it is configured
 }
 

@@ -17,6 +17,7 @@ const (
 	StateFile        = "weaver.db"
 	AllocationsFile  = "ipam.db"
 	Allocations6File = "ipam6.db"
+	NamesFile        = "names.cache"
 )
 
 // Prefix is the common prefix of the paths of a node's files. If it is empty, the node keeps no files.

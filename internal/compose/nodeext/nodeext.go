@@ -13,6 +13,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -75,6 +76,8 @@ type Node struct {
 	Adopted []Adopted
 	// Foreign lists the addresses of containers that other programs have connected to the bridge.
 	Foreign []netip.Prefix
+	// Files is the content of node.Config.Handover, or nil.
+	Files *fdstore.Store
 }
 
 // Adopted is a container that was found on the bridge without a record.

@@ -29,6 +29,7 @@ const (
 	TermName          Term = "Settings.Mesh.Name"
 	TermForget        Term = "Node.Forget"
 	TermTakeOver      Term = "Allocator.TakeOver"
+	TermTakeOverAll   Term = "Allocator.TakeOverUnreachable"
 	TermRemoveNetwork Term = "Parts.Networks.Remove"
 	TermSpoofGuard    Term = "Settings.Host.SpoofGuard"
 	TermAddRoute      Term = "Node.AddRoute"

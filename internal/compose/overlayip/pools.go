@@ -24,7 +24,7 @@ type Pools struct {
 
 // allocator has the methods that both allocators share.
 type allocator interface {
-	Allocate(ctx context.Context, owner string, subnet netip.Prefix) (netip.Prefix, error)
+	AllocatePreferred(ctx context.Context, owner string, subnet netip.Prefix, p ipam.Preference) (netip.Prefix, error)
 	Claim(ctx context.Context, owner string, addr netip.Prefix) error
 	Verify(ctx context.Context, owner string) ([]netip.Prefix, error)
 	Free(ctx context.Context, owner string, addr netip.Addr) error
@@ -73,7 +73,12 @@ func Disabled(addr netip.Addr, terms nodeext.Terms) error {
 
 // Allocate returns the owner's address in subnet or, if subnet is zero, its address in the default
 // subnet of each family. After an error, the owner keeps any address that it has already got.
-func (p Pools) Allocate(ctx context.Context, owner string, subnet netip.Prefix) (addrs []netip.Prefix, err error) {
+func (p Pools) Allocate(ctx context.Context, owner string, subnet netip.Prefix) ([]netip.Prefix, error) {
+	return p.AllocatePreferred(ctx, owner, subnet, ipam.Preference{})
+}
+
+// AllocatePreferred is like Allocate, but chooses new addresses according to a preference.
+func (p Pools) AllocatePreferred(ctx context.Context, owner string, subnet netip.Prefix, preference ipam.Preference) (addrs []netip.Prefix, err error) {
 	from := p.all()
 	if subnet.IsValid() {
 		if !p.Handles(subnet.Addr()) {
@@ -82,7 +87,7 @@ func (p Pools) Allocate(ctx context.Context, owner string, subnet netip.Prefix) 
 		from = []allocator{p.of(subnet.Addr())}
 	}
 	for _, a := range from {
-		addr, err := a.Allocate(ctx, owner, subnet)
+		addr, err := a.AllocatePreferred(ctx, owner, subnet, preference)
 		if err != nil {
 			return nil, err
 		}

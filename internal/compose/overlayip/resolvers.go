@@ -81,17 +81,22 @@ func IsResolvedStub(addr netip.Addr) bool {
 
 // HasSystemResolver reports whether another program listens on port 53 of an IPv4 loopback address, or
 // /etc/resolv.conf says that systemd-resolved will. The DNS server's default is then ResolverOnBridges.
-func HasSystemResolver() bool {
+// own lists the addresses of the caller's own sockets.
+func HasSystemResolver(own ...netip.AddrPort) bool {
 	sockets, _ := os.ReadFile("/proc/thread-self/net/udp") // only Linux has the file
-	return slices.ContainsFunc(ResolversIn("/etc/resolv.conf"), IsResolvedStub) || listsLoopbackResolver(string(sockets))
+	return slices.ContainsFunc(ResolversIn("/etc/resolv.conf"), IsResolvedStub) || listsLoopbackResolver(string(sockets), own...)
 }
 
-// listsLoopbackResolver reports whether a table in the format of /proc/net/udp has a socket on port 53 of a loopback address.
-func listsLoopbackResolver(table string) bool {
+// listsLoopbackResolver reports whether a table in the format of /proc/net/udp has a socket on port 53 of a
+// loopback address, apart from the caller's own sockets.
+func listsLoopbackResolver(table string, own ...netip.AddrPort) bool {
 	for line := range strings.Lines(table) {
 		var slot, addr, port uint32
-		if _, err := fmt.Sscanf(line, "%d: %X:%X", &slot, &addr, &port); err == nil && port == ResolverPort &&
-			net.IP(binary.NativeEndian.AppendUint32(nil, addr)).IsLoopback() {
+		if _, err := fmt.Sscanf(line, "%d: %X:%X", &slot, &addr, &port); err != nil || port != ResolverPort {
+			continue
+		}
+		ip := netip.AddrFrom4([4]byte(binary.NativeEndian.AppendUint32(nil, addr)))
+		if ip.IsLoopback() && !slices.Contains(own, netip.AddrPortFrom(ip, ResolverPort)) {
 			return true
 		}
 	}

@@ -47,6 +47,7 @@ type Classes[K comparable] struct {
 	last  *uint32
 	byKey map[string]*Class
 	of    map[K]*Class
+	with  map[uint32][]*Class // by the ID of a feature
 
 	added []*Class
 	moved map[K]uint32 // the former class of the peers that have moved, or 0
@@ -54,7 +55,7 @@ type Classes[K comparable] struct {
 
 // NewClasses returns an empty partition. last points to the highest class ID so far, which both groupings share.
 func NewClasses[K comparable](last *uint32) *Classes[K] {
-	return &Classes[K]{last: last, byKey: map[string]*Class{}, of: map[K]*Class{}, moved: map[K]uint32{}}
+	return &Classes[K]{last: last, byKey: map[string]*Class{}, of: map[K]*Class{}, with: map[uint32][]*Class{}, moved: map[K]uint32{}}
 }
 
 func keyOf(features []Feature) string {
@@ -88,6 +89,7 @@ func (t *Classes[K]) Extend(features map[K]Feature) {
 			delete(t.byKey, g.from.key)
 			g.from.key, g.from.Features = keyOf(list), list
 			t.byKey[g.from.key] = g.from
+			t.index(g.from, features[peers[0]])
 			continue
 		}
 		for _, peer := range peers {
@@ -117,11 +119,21 @@ func (t *Classes[K]) Set(peer K, features []Feature) {
 		*t.last++
 		to = &Class{ID: *t.last, key: key, Features: features}
 		t.byKey[key] = to
+		t.index(to, features...)
 		t.added = append(t.added, to)
 	}
 	to.members++
 	t.of[peer] = to
 }
+
+func (t *Classes[K]) index(k *Class, features ...Feature) {
+	for _, f := range features {
+		t.with[f.ID] = append(t.with[f.ID], k)
+	}
+}
+
+// With returns the classes that have a feature. The caller must not modify the result.
+func (t *Classes[K]) With(feature uint32) []*Class { return t.with[feature] }
 
 // Members yields each peer with its class.
 func (t *Classes[K]) Members() iter.Seq2[K, *Class] { return maps.All(t.of) }

@@ -48,6 +48,8 @@ type Subject struct {
 	Chain     uint32
 	// ToNode marks a further egress chain, for connections to this host itself.
 	ToNode bool
+	// Refuse makes the host answer the connections that an egress chain denies, so that they fail at once.
+	Refuse bool
 }
 
 // Chain holds the traffic allowed in one direction for a group of subjects. Its blocks do not

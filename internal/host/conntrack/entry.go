@@ -73,6 +73,7 @@ type Entry struct {
 	Status         uint32 // IPS_*
 	Dying          bool   // the kernel is deleting the entry
 	TCPState       uint8  // TCP_CONNTRACK_*; 0 for other protocols
+	Ended          bool   // the rule set that is being asked has ended the connection; set only by Review
 
 	message []byte
 }

@@ -30,7 +30,7 @@ func (f *Finder) Original(reply Tuple) (original Tuple, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	query := request(messageGet, 0, slices.Concat(header(reply.Source.Addr()), reply.encode(attrReply)))
-	err = read(f.conn, query, f.buf[:], func(found []Entry) error {
+	err = read(f.conn, query, reuse(f.buf[:]), func(found []Entry) error {
 		if len(found) == 0 {
 			return unix.ENOENT
 		}

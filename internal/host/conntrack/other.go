@@ -7,7 +7,10 @@ import (
 	"net/netip"
 )
 
-// Edit works only on Linux.
-func Edit(int, func(*Entry) Action) (int, error) { return 0, errors.ErrUnsupported }
+// Ended works only on Linux.
+type Ended struct{}
+
+// Review works only on Linux.
+func Review(int, Request) (Changes, error) { return Changes{}, errors.ErrUnsupported }
 
 func flushAddr(netip.Addr) bool { return false }

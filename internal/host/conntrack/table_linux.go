@@ -1,7 +1,6 @@
 package conntrack
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -38,9 +37,12 @@ func Dump(netNS int, f func(page []Entry)) error {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: netNS})
 	if err == nil {
 		defer conn.Close()
-		query := request(messageGet, netlink.Dump, make([]byte, headerLen))
-		err = read(conn, query, make([]byte, pageSize), func(page []Entry) error { f(page); return nil })
+		err = read(conn, query{}.request(), reuse(make([]byte, pageSize)), func(page []Entry) error { f(page); return nil })
 	}
+	return dumpError(err)
+}
+
+func dumpError(err error) error {
 	if errors.Is(err, unix.EINVAL) {
 		err = errors.ErrUnsupported
 	}
@@ -50,9 +52,12 @@ func Dump(netNS int, f func(page []Entry)) error {
 	return nil
 }
 
+// reuse returns a source of buffers for read that always returns the same buffer.
+func reuse(buf []byte) func() []byte { return func() []byte { return buf } }
+
 // read sends a query, and passes each page of the response to f. The library would collect all pages of a dump first,
-// and would wait for the end of a dump after a single entry too.
-func read(conn *netlink.Conn, query netlink.Message, buf []byte, f func(page []Entry) error) error {
+// and would wait for the end of a dump after a single entry too. The entries refer to a buffer from nextBuffer.
+func read(conn *netlink.Conn, query netlink.Message, nextBuffer func() []byte, f func(page []Entry) error) error {
 	raw, err := conn.SyscallConn()
 	if err == nil {
 		err = conn.SetDeadline(time.Now().Add(timeout)) // the deadline of an earlier request may have passed
@@ -63,6 +68,7 @@ func read(conn *netlink.Conn, query netlink.Message, buf []byte, f func(page []E
 	var page []Entry
 	for done := false; !done && err == nil; page = page[:0] {
 		var n int
+		buf := nextBuffer()
 		read := func(fd uintptr) bool { n, err = unix.Read(int(fd), buf); return err != unix.EAGAIN }
 		if failure := cmp.Or(conn.SetDeadline(time.Now().Add(timeout)), raw.Read(read)); failure != nil || err != nil {
 			return cmp.Or(failure, err)
@@ -70,7 +76,8 @@ func read(conn *netlink.Conn, query netlink.Message, buf []byte, f func(page []E
 		var messages []syscall.NetlinkMessage
 		messages, err = syscall.ParseNetlinkMessage(buf[:n])
 		for _, m := range messages {
-			if done = m.Header.Type == unix.NLMSG_DONE || m.Header.Type == unix.NLMSG_ERROR; !done {
+			done = m.Header.Type == unix.NLMSG_DONE || m.Header.Type == unix.NLMSG_ERROR
+			if !done {
 				if e, ok := Parse(m.Data); ok {
 					page = append(page, e)
 				}
@@ -86,48 +93,28 @@ func read(conn *netlink.Conn, query netlink.Message, buf []byte, f func(page []E
 	return err
 }
 
-// Edit applies the actions that decide returns to the entries, and returns the number of changes.
-// Otherwise it is like [Dump].
-func Edit(netNS int, decide func(*Entry) Action) (changed int, err error) {
-	if netNS == 0 && Empty() {
-		return 0, nil // a dump walks the hash table of all namespaces, even if this namespace has no entries
-	}
-	var changes []netlink.Message
-	err = Dump(netNS, func(page []Entry) {
-		for i := range page {
-			e := &page[i]
-			switch action := decide(e); action {
-			case Keep:
-			case Delete: // the dumped message has the family, the zone and the ID that identify the entry
-				changes = append(changes, request(messageDelete, netlink.Acknowledge, bytes.Clone(e.message)))
-			case Loosen: // without the flag Create, this message changes the entry
-				changes = append(changes, request(messageNew, netlink.Acknowledge, loosened(e.message)))
-			case Unmark:
-				changes = append(changes, setMark(e, 0))
-			default:
-				changes = append(changes, setMark(e, uint32(action)))
-			}
-		}
-	})
-	if err != nil || len(changes) == 0 {
-		return 0, err
+// execute sends requests that change entries. netNS is as in [Dump].
+func execute(netNS int, requests []netlink.Message) error {
+	if len(requests) == 0 {
+		return nil
 	}
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: netNS})
 	if err != nil {
-		return 0, fmt.Errorf("change the conntrack table: %w", err)
+		return fmt.Errorf("change the conntrack table: %w", err)
 	}
 	defer conn.Close()
-	for _, m := range changes {
-		_ = conn.SetDeadline(time.Now().Add(timeout))                              // conn is open
-		if _, err := conn.Execute(m); err != nil && !errors.Is(err, unix.ENOENT) { // the entry may have expired
-			return 0, fmt.Errorf("change the conntrack table: %w", err)
+	for _, m := range requests {
+		_ = conn.SetDeadline(time.Now().Add(timeout)) // conn is open
+		_, err := conn.Execute(m)
+		if err != nil && !errors.Is(err, unix.ENOENT) { // the entry may have expired
+			return fmt.Errorf("change the conntrack table: %w", err)
 		}
 	}
-	return len(changes), nil
+	return nil
 }
 
-func setMark(e *Entry, mark uint32) netlink.Message {
-	return request(messageNew, netlink.Acknowledge, change(e.message, nlmsg.Attr(attrMark, binary.BigEndian.AppendUint32(nil, mark))))
+func setMark(e *Entry, mark Mark) netlink.Message {
+	return request(messageNew, netlink.Acknowledge, change(e.message, nlmsg.Attr(attrMark, binary.BigEndian.AppendUint32(nil, uint32(mark)))))
 }
 
 // loosened returns the payload that turns off the window check of a dumped entry.

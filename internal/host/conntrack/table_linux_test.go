@@ -36,16 +36,16 @@ func fill(t testing.TB, n int) *lab.Namespace {
 	return host.Namespace
 }
 
-func TestEditSpansPages(t *testing.T) {
+func TestReviewSpansPages(t *testing.T) {
 	require.NoError(t, fill(t, 1024).Do(func() error {
-		deleted, err := conntrack.Edit(0, func(e *conntrack.Entry) conntrack.Action {
+		changes, err := conntrack.Review(0, conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {
 			if e.Original.Source.Addr().As4()[3]%4 == 0 {
 				return conntrack.Delete
 			}
 			return conntrack.Keep
-		})
+		}})
 		require.NoError(t, err)
-		require.Equal(t, 256, deleted)
+		require.Equal(t, 256, changes.Total)
 		pages, left := 0, 0
 		err = conntrack.Dump(0, func(page []conntrack.Entry) { pages, left = pages+1, left+len(page) })
 		require.Equal(t, 768, left)
@@ -70,7 +70,7 @@ func TestForgetDeletesOnlyTheAddress(t *testing.T) {
 					Reverse: netlink.IPTuple{Protocol: 17, SrcIP: addr(ends[2]).AsSlice(), DstIP: addr(ends[3]).AsSlice(), SrcPort: 53, DstPort: uint16(place)},
 				}))
 			}
-			require.NoError(t, conntrack.Forget(map[netip.Addr]bool{addr(1): true}, false))
+			require.NoError(t, conntrack.Forget([]netip.Addr{addr(1)}, false))
 			var left []uint16
 			err = conntrack.Dump(0, func(page []conntrack.Entry) {
 				for _, e := range page {
@@ -88,7 +88,7 @@ func BenchmarkForget(b *testing.B) {
 	b.ReportAllocs()
 	require.NoError(b, fill(b, 100_000).Do(func() (err error) {
 		for err == nil && b.Loop() {
-			err = conntrack.Forget(map[netip.Addr]bool{netip.MustParseAddr("10.32.0.1"): true}, false)
+			err = conntrack.Forget([]netip.Addr{netip.MustParseAddr("10.32.0.1")}, false)
 		}
 		return err
 	}))

@@ -31,7 +31,7 @@ func DeleteByReply(replies []Tuple, unwanted func(*Entry) bool) (missing []Tuple
 	buf := make([]byte, pageSize)
 	for _, t := range replies {
 		query := request(messageGet, 0, slices.Concat(header(t.Source.Addr()), t.encode(attrReply)))
-		err := read(conn, query, buf, func(found []Entry) (err error) {
+		err := read(conn, query, reuse(buf), func(found []Entry) (err error) {
 			if len(found) > 0 && unwanted(&found[0]) {
 				_, err = conn.Execute(request(messageDelete, netlink.Acknowledge, found[0].message))
 			}
@@ -49,11 +49,9 @@ func DeleteByReply(replies []Tuple, unwanted func(*Entry) bool) (missing []Tuple
 	return missing, nil
 }
 
-// flushAddr makes the kernel delete the entries that involve an address, and reports whether that has worked. A flush
+// flushAddr makes the kernel delete the entries that involve an IPv4 address, and reports whether that has worked. A flush
 // skips empty buckets, and copies nothing. Kernels before 6.12 cannot filter it by address, and reject the incomplete tuple.
 func flushAddr(addr netip.Addr) bool {
-	const attrFilter = 25
-	// Many kernels invert the comparison of IPv6 addresses, and would delete the entries of all other addresses.
 	if !addr.Is4() || Empty() {
 		return false
 	}
@@ -62,15 +60,9 @@ func flushAddr(addr netip.Addr) bool {
 		return false
 	}
 	defer conn.Close()
-	// CTA_FILTER_ORIG_FLAGS and CTA_FILTER_REPLY_FLAGS have the numbers of their tuples. The flags for the source
-	// and the destination have the numbers of the IPv4 attributes.
-	for _, direction := range []uint16{attrOriginal, attrReply} {
-		for _, end := range []uint16{ipv4Source, ipv4Destination} {
-			tuple := nlmsg.Attr(netlink.Nested|direction, nlmsg.Attr(netlink.Nested|tupleIP, addrAttr(end, addr)))
-			filter := nlmsg.Attr(netlink.Nested|attrFilter, nlmsg.Attr(direction, binary.NativeEndian.AppendUint32(nil, uint32(end))))
-			if _, err := conn.Execute(request(messageDelete, netlink.Acknowledge, slices.Concat(header(addr), tuple, filter))); err != nil {
-				return false
-			}
+	for _, f := range fields {
+		if _, err := conn.Execute(request(messageDelete, netlink.Acknowledge, f.filter(addr))); err != nil {
+			return false
 		}
 	}
 	return true

@@ -131,7 +131,9 @@ func announce(link netlink.Link, addr netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	defer unix.Close(fd)
+	// The kernel makes the closing thread sleep for an RCU grace period, which takes longer than the rest of an attach.
+	// Sendto has passed the frame on by then, so there is nothing to wait for.
+	defer func() { go unix.Close(fd) }()
 	to := &unix.SockaddrLinklayer{
 		Protocol: htons(unix.ETH_P_ARP),
 		Ifindex:  link.Attrs().Index,

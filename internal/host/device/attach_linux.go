@@ -248,9 +248,9 @@ func (r *rollback) run() error {
 
 // forgetPreviousOwners deletes the conntrack entries of addresses that a container is given.
 func forgetPreviousOwners(list []netip.Prefix) error {
-	addrs := map[netip.Addr]bool{}
+	var addrs []netip.Addr
 	for _, p := range list {
-		addrs[p.Addr()] = true
+		addrs = append(addrs, p.Addr())
 	}
 	return conntrack.Forget(addrs, false)
 }

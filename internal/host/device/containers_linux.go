@@ -1,79 +1,72 @@
 package device
 
 import (
-	"errors"
-	"path/filepath"
-	"strconv"
-	"strings"
+	"slices"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/namespace"
 )
 
-// namespacePatterns match the paths of network namespaces: those with names, those of Docker, and those of processes.
-var namespacePatterns = []string{"/run/netns/*", "/var/run/netns/*", "/run/docker/netns/*", "/proc/[0-9]*/ns/net"}
-
 // Containers lists the interfaces in other network namespaces that are connected to a bridge or datapath, including those
 // connected by other programs. The list is empty if the bridge does not exist. It omits namespaces that are removed meanwhile.
-func Containers(bridge string) (list []Container, err error) {
-	master, err := linkByName(bridge)
-	if errors.Is(err, ErrNoDevice) {
+func Containers(bridge string) ([]Container, error) {
+	links, err := Links()
+	if err != nil {
+		return nil, err
+	}
+	master := slices.IndexFunc(links, func(l Link) bool { return l.Name == bridge })
+	if master < 0 {
 		return nil, nil
 	}
-	if err != nil {
-		return nil, failed(err, "bridge %s", bridge)
-	}
-	links, err := complete(netlink.LinkList)
-	if err != nil {
-		return nil, failed(err, "listing network devices")
-	}
+	index := links[master].Index
+	return ContainersBehind(slices.DeleteFunc(links, func(l Link) bool { return l.Master != index })), nil
+}
+
+// ContainersBehind is like [Containers] for the given ports of the host. If any of them leads to another namespace,
+// it has to look at every process of the host.
+func ContainersBehind(links []Link) (list []Container) {
 	ports := map[int]map[int]string{} // names, by the namespace of the other end and the index there
 	for _, l := range links {
-		a := l.Attrs()
-		if l.Type() != "veth" || a.MasterIndex != master.Attrs().Index || a.NetNsID < 0 { // the other end is in this namespace
+		if l.Kind != "veth" || l.PeerNetNS < 0 {
 			continue
 		}
-		if ports[a.NetNsID] == nil {
-			ports[a.NetNsID] = map[int]string{}
+		if ports[l.PeerNetNS] == nil {
+			ports[l.PeerNetNS] = map[int]string{}
 		}
-		ports[a.NetNsID][a.ParentIndex] = a.Name
+		ports[l.PeerNetNS][l.Peer] = l.Name
 	}
 	if len(ports) == 0 {
-		return nil, nil
+		return nil
 	}
 	for _, found := range namespaces() {
 		ns, err := namespace.OpenContainer(found.NetNS)
 		if err != nil {
 			continue
 		}
-		if id, err := netlink.GetNetNsIdByFd(ns.Fd()); err == nil && ports[id] != nil {
-			list = append(list, containersIn(ns, found, ports[id])...)
+		if wanted := ports[ns.ID()]; wanted != nil {
+			list = append(list, containersIn(ns, found, wanted)...)
 		}
 		_ = ns.Close()
 	}
-	return list, nil
+	return list
 }
 
 // namespaces returns all network namespaces, each with one path and a process in it.
 func namespaces() (list []Container) {
 	seen := map[uint64]int{} // indexes in the list, by inode
-	for _, pattern := range namespacePatterns {
-		paths, _ := filepath.Glob(pattern) // the patterns are valid
-		for _, path := range paths {
-			var st unix.Stat_t
-			if unix.Stat(path, &st) != nil {
-				continue
-			}
-			i, known := seen[st.Ino]
-			if !known {
-				i = len(list)
-				seen[st.Ino], list = i, append(list, Container{NetNS: path})
-			}
-			if process, ok := strings.CutPrefix(path, "/proc/"); ok && list[i].PID == 0 {
-				list[i].PID, _ = strconv.Atoi(process[:strings.IndexByte(process, '/')])
-			}
+	for path, pid := range namespace.Paths() {
+		inode := namespace.Inode(path)
+		if inode == 0 {
+			continue
+		}
+		i, known := seen[inode]
+		if !known {
+			i = len(list)
+			seen[inode], list = i, append(list, Container{NetNS: path})
+		}
+		if list[i].PID == 0 {
+			list[i].PID = pid
 		}
 	}
 	return list

@@ -18,40 +18,6 @@ const maxTAPMTU = 65535 - 14
 // address of its ports, which must remain that of the host's network card.
 var portMAC = net.HardwareAddr{0xfe, 0xff, 0xff}
 
-// Links lists the network devices of this host.
-func Links() ([]Link, error) {
-	list, err := complete(netlink.LinkList)
-	if err != nil {
-		return nil, failed(err, "listing network devices")
-	}
-	links := make([]Link, len(list))
-	for i, l := range list {
-		links[i] = describe(l)
-	}
-	return links, nil
-}
-
-// Lookup describes one network device. The error wraps [ErrNoDevice] if it does not exist.
-func Lookup(name string) (Link, error) {
-	l, err := linkByName(name)
-	if err != nil {
-		return Link{}, failed(err, "device %s", name)
-	}
-	return describe(l), nil
-}
-
-// LookupIndex is like [Lookup] for the index of a device.
-func LookupIndex(index int) (Link, error) {
-	l, err := netlink.LinkByIndex(index)
-	if errors.As(err, new(netlink.LinkNotFoundError)) {
-		err = ErrNoDevice
-	}
-	if err != nil {
-		return Link{}, failed(err, "device number %d", index)
-	}
-	return describe(l), nil
-}
-
 func describe(l netlink.Link) Link {
 	a := l.Attrs()
 	link := Link{

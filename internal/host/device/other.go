@@ -44,6 +44,8 @@ func Ports(netns string) ([]string, error) { return nil, errors.ErrUnsupported }
 
 func Containers(bridge string) ([]Container, error) { return nil, errors.ErrUnsupported }
 
+func ContainersBehind([]Link) []Container { return nil }
+
 func SetContainerMTU(netns, port string, mtu int) error { return errors.ErrUnsupported }
 
 func Prepare(Attachment) (net.HardwareAddr, error) { return nil, errors.ErrUnsupported }
@@ -106,6 +108,7 @@ func ContainerAddresses6(netns, port string) ([]netip.Prefix, error) {
 	return nil, errors.ErrUnsupported
 }
 
+func LocalRanges() ([]netip.Prefix, error)          { return nil, errors.ErrUnsupported }
 func AllAddresses() (map[int][]netip.Prefix, error) { return nil, errors.ErrUnsupported }
 
 func PeerMAC(string) (net.HardwareAddr, error) { return nil, errors.ErrUnsupported }

@@ -50,7 +50,7 @@ func isBridgeFeatures(m nlwatch.Message) bool {
 	return m.Type == unix.RTM_NEWLINK && nlmsg.IsBridgeFeatures(m.Data)
 }
 
-// WatchSubnets is like [Watch] for the host's addresses, its default routes, and the devices that can connect
+// WatchSubnets is like [Watch] for the host's addresses, its default routes, its local ranges, and the devices that can connect
 // a bridge to another host. It ignores the ports of workloads.
 func WatchSubnets(ctx context.Context, f func()) error {
 	return failed(nlwatch.Notify(ctx, subnetEvents(), affectsSubnets, f), "watching addresses")
@@ -65,8 +65,8 @@ func subnetEvents() nlwatch.Config {
 func affectsSubnets(m nlwatch.Message) bool {
 	switch m.Type {
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
-		const prefixLengthAt = 1 // in struct rtmsg
-		return len(m.Data) > prefixLengthAt && m.Data[prefixLengthAt] == 0
+		isDefault := len(m.Data) > routeLengthAt && m.Data[routeLengthAt] == 0
+		return isDefault || isLocalRange(m.Data)
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
 		// A bridge reports its ports a second time, in the family AF_BRIDGE and without their kind.
 		kind := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_LINKINFO).Get(unix.IFLA_INFO_KIND).Text()

@@ -1,11 +1,13 @@
 package device_test
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/nlwatch"
@@ -34,5 +36,14 @@ func TestSubnetEvents(t *testing.T) {
 		require.True(t, reported(), "a default route")
 		require.NoError(t, netlink.LinkSetMTU(must(netlink.LinkByName("lo")), 9000))
 		require.True(t, reported(), "a device without a kind, like a network card")
+
+		ranges := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8:7::/48")}
+		for _, r := range ranges {
+			require.NoError(t, netlink.RouteAdd(&netlink.Route{
+				Dst: must(netlink.ParseIPNet(r.String())), LinkIndex: 1, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
+			}))
+			require.True(t, reported(), "a local range")
+		}
+		require.Equal(t, ranges, must(device.LocalRanges()))
 	})
 }

@@ -1,14 +1,12 @@
 package firewall
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -19,23 +17,19 @@ import (
 // This file ends the connections that contradict the rules, because the rules have changed or were missing.
 //
 // Our filters judge every packet from a client, and accept every packet from a server. A denied connection
-// therefore stops in one direction at once, and a mark in its conntrack entry stops the other direction.
-// If the entry were deleted instead, the server's next packet would create a new entry with the ends swapped.
+// therefore stops in one direction at once, and a review stops the other direction.
 
 // deniedPriority follows the usual filters, so that only packets which all of them accept reach the chain.
 const deniedPriority = 1000
 
-// addDeniedChain adds the chain that drops the replies of marked connections. A packet from the client that
-// gets this far proves that the connection is allowed, and removes the mark.
-func addDeniedChain(b *nft.Batch, bridge string) {
+// addDeniedChain adds the chain that drops the replies of ended connections. A packet from the client that
+// gets this far proves that the connection is allowed, and reopens it.
+func addDeniedChain(b *nft.Batch, bridge string, ended *conntrack.Ended) {
 	const name = "denied"
 	b.BaseChain(name, nftables.ChainTypeFilter, nftables.ChainHookForward, deniedPriority)
 	// Without this rule, the eBPF shortcut could not prove that bridged packets are unaffected.
 	b.Rule(name, named(bridge).compile(nft.InputName), named(bridge).compile(nft.OutputName), nft.Accept())
-	b.Rule(name, nft.ConnectionMark.Compare(expr.CmpOpNeq, binary.NativeEndian.AppendUint32(nil, conntrack.DeniedMark)...), nft.Accept())
-	b.Rule(name, nft.Reply(), nft.Drop())
-	b.Rule(name, nft.InState(expr.CtStateBitRELATED), nft.Drop()) // an ICMP error must not revive the connection
-	b.Rule(name, nft.ClearConnectionMark())
+	ended.Stop(b, name, func(string) {})
 }
 
 // A policy is the tables of one set of Rules, for judging connections.
@@ -66,13 +60,11 @@ func (p policy) masquerades(f flow) bool {
 // decide returns what to do with the conntrack entry of a flow. before has the tables of all rules that were
 // replaced since the last review.
 func decide(before, now policy, e *conntrack.Entry, f flow) conntrack.Action {
-	switch denied := now.denies(f); {
-	case denied && !e.Ended():
-		return conntrack.MarkDenied
-	case denied:
-		return conntrack.Keep
-	case e.Mark == conntrack.DeniedMark:
-		return conntrack.Unmark
+	switch {
+	case now.denies(f):
+		return conntrack.End
+	case e.Ended:
+		return conntrack.Reopen
 	case f.protocol == tcp && e.Replied:
 		return conntrack.Keep // it works, and would not survive another source address
 	}
@@ -86,7 +78,7 @@ func decide(before, now policy, e *conntrack.Entry, f flow) conntrack.Action {
 
 // review applies decide to the connections that the host routes from or to the overlay, and returns the
 // number of changed entries.
-func review(before, now policy) (changed int, err error) {
+func review(before, now policy, ended *conntrack.Ended) (changed int, err error) {
 	if len(now.overlay) == 0 {
 		return 0, nil
 	}
@@ -96,7 +88,7 @@ func review(before, now policy) (changed int, err error) {
 	}
 	defer handle.Close()
 	routes := routeCache{handle, map[netip.Addr]string{}, map[int]string{}}
-	changed, err = conntrack.Edit(0, func(e *conntrack.Entry) conntrack.Action {
+	changes, err := conntrack.Review(0, conntrack.Request{Ended: ended, Judge: func(e *conntrack.Entry) conntrack.Action {
 		f := flow{
 			from: e.Original.Source.Addr(), to: e.Reply.Source, protocol: protocol(e.Original.Protocol),
 			published: e.Status&(conntrack.StatusDestinationNAT|conntrack.StatusExpected) != 0,
@@ -105,15 +97,16 @@ func review(before, now policy) (changed int, err error) {
 			return conntrack.Keep
 		}
 		// Conntrack does not record the devices. If both ends are behind one device, the packets are bridged.
-		if f.in, f.out = routes.device(f.from), routes.device(f.to.Addr()); f.in == "" || f.out == "" || f.in == f.out {
+		f.in, f.out = routes.device(f.from), routes.device(f.to.Addr())
+		if f.in == "" || f.out == "" || f.in == f.out {
 			return conntrack.Keep
 		}
 		return decide(before, now, e, f)
-	})
+	}})
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) { // without the module, only the replies keep passing
 		return 0, fmt.Errorf("review open connections: %w", err)
 	}
-	return changed, nil
+	return changes.Total, nil
 }
 
 // routeCache asks the kernel once for the route to each address.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/privilege"
@@ -47,6 +48,7 @@ type Keeper struct {
 	log    *slog.Logger
 	probe  func() (tunnelguard.Level, error) // cached
 	wake   func()
+	ended  *conntrack.Ended
 
 	foreignChange atomic.Bool  // another program has changed its rules since the last inspection
 	readingTime   atomic.Int64 // of the last inspection, in nanoseconds
@@ -71,11 +73,12 @@ type Keeper struct {
 func Keep(loop *repair.Loop, bridge string, wanted func() Rules, log *slog.Logger) *Keeper {
 	k := &Keeper{log: log, probe: sync.OnceValues(tunnelguard.Probe), wake: loop.Poke}
 	k.wanted = func() Rules { return wanted().forHost(bridge) }
+	k.ended = conntrack.NewEnded(0, conntrack.FirewallMark, tableKinds[filterKind].name(bridge), tableKinds[networksKind].name(bridge))
 	for i, kind := range tableKinds {
 		var written map[nft.RuleID]rule
 		k.tables[i] = nft.Keep(loop, nft.Spec{
 			Family: kind.family, Name: kind.name(bridge), Lock: &k.mu,
-			Describe: func(b *nft.Batch) { written = addTable(b, i, k.rules) },
+			Describe: func(b *nft.Batch) { written = addTable(b, i, k.rules, k.ended) },
 			Changed:  func(d nft.Difference, restored bool) { k.noteChange(d, written, restored) },
 			Damaged: func() {
 				if i == filterKind {
@@ -214,7 +217,8 @@ func (k *Keeper) report(done Result, err error) {
 			k.log.Warn("firewall may block traffic", "trouble", t)
 		}
 	}
-	if k.status.Trouble = trouble; err != nil {
+	k.status.Trouble = trouble
+	if err != nil {
 		return
 	}
 	k.status.Exposed, k.status.Restricted = k.rules.Exposed, k.rules.restricted()
@@ -260,7 +264,7 @@ func (k *Keeper) reviewConnections(context.Context) ([]string, error) {
 	for _, f := range former {
 		before.tables = append(before.tables, policyOf(f).tables...)
 	}
-	n, err := review(before, policyOf(now))
+	n, err := review(before, policyOf(now), k.ended)
 	if n > 0 {
 		k.log.Info("open connections adjusted to the firewall rules", "connections", n)
 	}

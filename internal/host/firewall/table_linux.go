@@ -5,6 +5,7 @@ import (
 
 	"github.com/google/nftables"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/privilege"
@@ -32,7 +33,7 @@ var tableKinds = [...]tableKind{
 var forwardFamilies = []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}
 
 // addTable adds the contents of tableKinds[kind] to a batch, and returns the rules by their IDs.
-func addTable(b *nft.Batch, kind int, f Rules) map[nft.RuleID]rule {
+func addTable(b *nft.Batch, kind int, f Rules, ended *conntrack.Ended) map[nft.RuleID]rule {
 	t, rules := tableKinds[kind].describe(f), map[nft.RuleID]rule{}
 	if kind == filterKind && !f.Tunnels.Empty() {
 		f.Tunnels.Add(b, f.Bridge)
@@ -54,7 +55,7 @@ func addTable(b *nft.Batch, kind int, f Rules) map[nft.RuleID]rule {
 		}
 	}
 	if t.has(forwardHook) {
-		addDeniedChain(b, f.Bridge)
+		addDeniedChain(b, f.Bridge, ended)
 	}
 	return rules
 }

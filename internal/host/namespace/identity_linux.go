@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -52,13 +51,9 @@ func Inode(path string) uint64 {
 // Search looks for a path that leads to a namespace: a name, a sandbox of Docker, or a process. It returns "" if it
 // finds no path. Its cost grows with the number of processes.
 func Search(id Identity) string {
-	own := fmt.Sprintf("/proc/%d/ns/net", os.Getpid()) // our main thread may be visiting the namespace
-	for _, pattern := range []string{"/run/netns/*", "/var/run/netns/*", "/run/docker/netns/*", "/proc/[0-9]*/ns/net"} {
-		paths, _ := filepath.Glob(pattern) // the patterns are valid
-		for _, path := range paths {
-			if path != own && Inode(path) == id.Inode && !(Ref{path, id}).Gone() {
-				return path
-			}
+	for path := range Paths() {
+		if Inode(path) == id.Inode && !(Ref{path, id}).Gone() {
+			return path
 		}
 	}
 	return ""

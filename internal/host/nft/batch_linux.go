@@ -22,7 +22,8 @@ type Batch struct {
 	socket         *netlink.Conn // of conn; nil for a plan, which is never sent
 	table          *nftables.Table
 	rules          []*nftables.Rule
-	late           map[string][]netlink.Message     // by chain: the rules for a second transaction
+	late           secondTransaction
+	kept           map[string]elements              // the sets that the table had before a replacement
 	contents       *contents                        // of the table after the changes so far
 	added, deleted map[string][]nftables.SetElement // by set, not yet queued
 	sets           uint32
@@ -32,7 +33,7 @@ type Batch struct {
 
 func newBatch(c *nftables.Conn, socket *netlink.Conn, table *nftables.Table, base *contents) *Batch {
 	return &Batch{
-		conn: c, socket: socket, table: table, contents: base, late: map[string][]netlink.Message{},
+		conn: c, socket: socket, table: table, contents: base,
 		added: map[string][]nftables.SetElement{}, deleted: map[string][]nftables.SetElement{},
 	}
 }
@@ -68,19 +69,19 @@ func (b *Batch) DeleteChain(name string) {
 
 // Rule appends a rule to a chain, and returns the ID by which a [Difference] refers to the rule.
 //
-// A rule that tests an IPsec request ID or [OriginalPort], and the rest of its chain, follow in a second
-// transaction. The chain must be usable without those rules for a moment.
+// A rule that tests an IPsec request ID or [OriginalPort], or that uses a new [Batch.ConnectionSet], follows in a
+// second transaction, together with the rest of its chain. The chain must be usable without those rules for a moment.
 func (b *Batch) Rule(chain string, parts ...Expr) RuleID {
 	rule := &nftables.Rule{Table: b.table, Chain: b.chain(chain), Exprs: slices.Concat(parts...)}
 	id, err := identify(rule)
 	b.err = errors.Join(b.err, err)
-	if len(b.late[chain]) > 0 || slices.ContainsFunc(rule.Exprs, isRaw) {
-		request, err := newRule(rule)
-		b.late[chain], b.err = append(b.late[chain], request), errors.Join(b.err, err)
+	if b.late.needs(rule) {
+		b.err = errors.Join(b.err, b.late.addRule(rule))
 	} else {
 		b.conn.AddRule(rule)
 	}
-	if b.rules = append(b.rules, rule); len(b.rules)%rulesPerPiece == 0 {
+	b.rules = append(b.rules, rule)
+	if len(b.rules)%rulesPerPiece == 0 {
 		b.commitPiece()
 	}
 	c := b.contents.chains[chain]
@@ -183,6 +184,13 @@ func (b *Batch) queueDeleted() {
 
 // finish queues the remaining elements.
 func (b *Batch) finish() error {
+	b.Queue()
+	return b.err
+}
+
+// Queue makes the elements that were added and deleted so far take effect before any later elements, but still in the
+// same transaction.
+func (b *Batch) Queue() {
 	b.queueDeleted()
 	for set, list := range b.added {
 		if known := b.contents.sets[set]; known != nil {
@@ -196,5 +204,5 @@ func (b *Batch) finish() error {
 			b.commitPiece()
 		}
 	}
-	return b.err
+	clear(b.added)
 }

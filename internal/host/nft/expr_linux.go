@@ -167,6 +167,11 @@ func Remember(set string, key ...Field) Expr {
 	return append(concat(key), &expr.Dynset{SrcRegKey: register, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE})
 }
 
+// Meter is like [Remember], and ends the rule unless a stateful condition holds. Each element has its own state.
+func Meter(set string, key Field, condition Expr) Expr {
+	return append(key.load(register), &expr.Dynset{SrcRegKey: register, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: condition})
+}
+
 // Forget deletes the key from a dynamic set. It needs Linux 5.4.
 func Forget(set string, key ...Field) Expr {
 	const opDelete = 2 // NFT_DYNSET_OP_DELETE

@@ -73,15 +73,7 @@ func (o *Owner) Apply() error {
 
 // Change is a cheaper Apply for a small change of the description. edit turns the old contents into the new
 // contents, and must leave the table with a chain. Spec.Changed is not called for the edit.
-func (o *Owner) Change(edit func(*Batch)) error {
-	if o.verify(); o.state == present {
-		if o.table.Update(edit) == nil {
-			return nil
-		}
-		o.damaged() // another program has changed the table, and the notification is on its way
-	}
-	return o.apply()
-}
+func (o *Owner) Change(edit func(*Batch)) error { return ChangeAll(Edit{o, edit}) }
 
 // Err returns the error of the last attempt to write the table.
 func (o *Owner) Err() error { return o.err }
@@ -91,7 +83,8 @@ func (o *Owner) Elements(set string) ([]nftables.SetElement, error) { return o.t
 
 // apply writes the table, and leaves retries and reports to the loop.
 func (o *Owner) apply() error {
-	if o.write(); o.err != nil || o.restored {
+	o.write()
+	if o.err != nil || o.restored {
 		o.poke()
 	}
 	return o.err
@@ -109,7 +102,8 @@ func (o *Owner) verify() {
 }
 
 func (o *Owner) damaged() {
-	if o.state = stale; o.spec.Damaged != nil {
+	o.state = stale
+	if o.spec.Damaged != nil {
 		o.spec.Damaged()
 	}
 }
@@ -126,14 +120,16 @@ func (o *Owner) write() {
 	case o.state != absent:
 		d.Removed, err = o.table.Remove()
 	}
-	if o.err = err; err != nil {
+	o.err = err
+	if err != nil {
 		o.state = stale
 		return
 	}
 	// A table that was found intact counts as changed too. The previous run may have ended right after
 	// writing it, or only its set elements were damaged.
 	changed := next == present && o.state != present || d.Replaced || len(d.Added)+d.Removed > 0
-	if o.state = next; changed && o.spec.Changed != nil {
+	o.state = next
+	if changed && o.spec.Changed != nil {
 		o.spec.Changed(d, o.restored)
 	}
 }
@@ -143,7 +139,8 @@ func (o *Owner) write() {
 func (o *Owner) repair(context.Context) (repairs []string, err error) {
 	o.spec.Lock.Lock()
 	defer o.spec.Lock.Unlock()
-	if o.verify(); o.state == stale {
+	o.verify()
+	if o.state == stale {
 		o.write()
 	}
 	switch {

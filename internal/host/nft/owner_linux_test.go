@@ -64,3 +64,47 @@ func TestOwner(t *testing.T) {
 	require.Empty(t, faults)
 	require.Empty(t, chains(), "an empty description removes the table")
 }
+
+func TestGroupChangesTablesInOneTransaction(t *testing.T) {
+	h, err := labtest.New(t).Host("host")
+	require.NoError(t, err)
+	file, err := os.Open(h.Path())
+	require.NoError(t, err)
+	defer file.Close()
+	ns := int(file.Fd())
+	generation := func() uint32 {
+		n, err := nft.Generation(ns)
+		require.NoError(t, err)
+		return n
+	}
+	var group nft.Group
+	var edits []nft.Edit
+	var tables []*nft.Table
+	wanted := []string{"first"}
+	for _, family := range []nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4} {
+		owner := group.Keep(repair.NewLoop(nil), nft.Spec{Family: family, Name: "t", NetNS: ns, Describe: func(b *nft.Batch) {
+			for _, name := range wanted {
+				b.Chain(name)
+			}
+		}})
+		require.NoError(t, owner.Apply())
+		edits = append(edits, nft.Edit{Owner: owner, Fill: func(b *nft.Batch) { b.Chain(wanted[len(wanted)-1]) }})
+		tables = append(tables, nft.NewTable(family, "t", ns))
+	}
+	add := func(chain string) {
+		wanted = append(wanted, chain)
+		require.NoError(t, nft.ChangeAll(edits...))
+		for _, table := range tables {
+			names, err := table.Chains()
+			require.NoError(t, err)
+			require.ElementsMatch(t, wanted, names)
+		}
+	}
+
+	before := generation()
+	add("second")
+	require.Equal(t, before+1, generation())
+	_, err = tables[0].Remove()
+	require.NoError(t, err)
+	add("third")
+}

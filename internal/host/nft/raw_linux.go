@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"encoding/binary"
 	"slices"
 
 	"github.com/google/nftables"
@@ -22,11 +23,6 @@ func newRaw(name string, attrs ...[]byte) raw {
 	return raw{encoded: append(text(unix.NFTA_EXPR_NAME, name), nlmsg.Attr(unix.NLA_F_NESTED|unix.NFTA_EXPR_DATA, attrs...)...)}
 }
 
-func isRaw(e expr.Any) bool {
-	_, ok := e.(raw)
-	return ok
-}
-
 func marshal(family nftables.TableFamily, e expr.Any) ([]byte, error) {
 	if r, ok := e.(raw); ok {
 		return r.encoded, nil
@@ -34,11 +30,59 @@ func marshal(family nftables.TableFamily, e expr.Any) ([]byte, error) {
 	return expr.Marshal(byte(family), e)
 }
 
+// A secondTransaction holds the sets and rules of a Batch that the library cannot encode, and the rules that depend on them.
+type secondTransaction struct {
+	requests     []netlink.Message
+	chains, sets []string
+}
+
+// needs reports whether a rule must be part of the second transaction.
+func (t *secondTransaction) needs(r *nftables.Rule) bool {
+	return slices.Contains(t.chains, r.Chain.Name) || slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
+		switch e := e.(type) {
+		case raw:
+			return true
+		case *expr.Lookup:
+			return slices.Contains(t.sets, e.SetName)
+		case *expr.Dynset:
+			return slices.Contains(t.sets, e.SetName)
+		}
+		return false
+	})
+}
+
+func (t *secondTransaction) addRule(r *nftables.Rule) error {
+	request, err := newRule(r)
+	t.requests = append(t.requests, request)
+	if !slices.Contains(t.chains, r.Chain.Name) {
+		t.chains = append(t.chains, r.Chain.Name)
+	}
+	return err
+}
+
 // OriginalPort is the destination port of the connection's first packet before NAT. The library encodes
 // this field with the wrong length, and [Table.Rules] fails for a chain that contains it.
 var OriginalPort = Field{2, func(r uint32) Expr {
 	return Expr{newRaw("ct", number(unix.NFTA_CT_DREG, r), number(unix.NFTA_CT_KEY, unix.NFT_CT_PROTO_DST), nlmsg.Attr(unix.NFTA_CT_DIRECTION, []byte{0}))}
 }}
+
+// OriginalDestination is like [OriginalPort] for the destination address.
+func (ip *IP) OriginalDestination() Field {
+	key := uint32(unix.NFT_CT_DST_IP)
+	if ip == IPv6 {
+		key = unix.NFT_CT_DST_IP6
+	}
+	return Field{ip.Addr.Bytes, func(r uint32) Expr {
+		return Expr{newRaw("ct", number(unix.NFTA_CT_DREG, r), number(unix.NFTA_CT_KEY, key), nlmsg.Attr(unix.NFTA_CT_DIRECTION, []byte{0}))}
+	}}
+}
+
+// SetOriginalZone puts the original direction of the packet's connection into a conntrack zone. Replies
+// need no such rule. It must run before conntrack, and needs CONFIG_NF_CONNTRACK_ZONES.
+func SetOriginalZone(zone uint16) Expr {
+	set := newRaw("ct", number(unix.NFTA_CT_SREG, register), number(unix.NFTA_CT_KEY, unix.NFT_CT_ZONE), nlmsg.Attr(unix.NFTA_CT_DIRECTION, []byte{0}))
+	return append(Value(binary.NativeEndian.AppendUint16(nil, zone)...).load(register), set)
+}
 
 // InboundReqID is the request ID of an IPsec association that has decrypted the packet, in network byte
 // order. Layer 0 is the outermost association. The rule ends if there is no such association.
@@ -76,19 +120,29 @@ func newRule(r *nftables.Rule) (netlink.Message, error) {
 
 // Try reports whether the kernel would accept a rule in a table of the inet family, and changes nothing.
 // The error wraps [os.ErrNotExist] or [errors.ErrUnsupported] if the kernel lacks an expression.
-func Try(parts ...Expr) error {
-	const name, family = "overweave/trial", nftables.TableFamilyINet
-	rule, err := newRule(&nftables.Rule{Table: &nftables.Table{Family: family, Name: name}, Chain: &nftables.Chain{Name: name}, Exprs: slices.Concat(parts...)})
+func Try(parts ...Expr) error { return try(nil, slices.Concat(parts...)) }
+
+// trialTable returns the table in which try adds its rule.
+func trialTable() *nftables.Table {
+	return &nftables.Table{Family: nftables.TableFamilyINet, Name: "overweave/trial"}
+}
+
+// try is like Try for a rule that needs sets.
+func try(sets []netlink.Message, exprs Expr) error {
+	table := trialTable()
+	rule, err := newRule(&nftables.Rule{Table: table, Chain: &nftables.Chain{Name: table.Name}, Exprs: exprs})
 	if err != nil {
 		return err
 	}
 	var c conn
 	defer c.close()
 	return c.do(func(*nftables.Conn) error { // the kernel discards a batch that has no end
-		return exchange(c.socket, delimiter(unix.NFNL_MSG_BATCH_BEGIN),
-			create(unix.NFT_MSG_NEWTABLE, family, text(unix.NFTA_TABLE_NAME, name)),
-			create(unix.NFT_MSG_NEWCHAIN, family, text(unix.NFTA_CHAIN_TABLE, name), text(unix.NFTA_CHAIN_NAME, name)),
-			rule)
+		start := []netlink.Message{
+			delimiter(unix.NFNL_MSG_BATCH_BEGIN),
+			create(unix.NFT_MSG_NEWTABLE, table.Family, text(unix.NFTA_TABLE_NAME, table.Name)),
+			create(unix.NFT_MSG_NEWCHAIN, table.Family, text(unix.NFTA_CHAIN_TABLE, table.Name), text(unix.NFTA_CHAIN_NAME, table.Name)),
+		}
+		return exchange(c.socket, append(slices.Concat(start, sets), rule)...)
 	})
 }
 

@@ -16,6 +16,17 @@ func (t *Table) Replace(fill func(*Batch)) error {
 	return t.replace(plan, fill)
 }
 
+// Create is a cheaper Replace for a table that does not exist. It fails if the table exists, and calls fill once.
+func (t *Table) Create(fill func(*Batch)) error {
+	return t.do(func(c *nftables.Conn) error { return t.create(c, fill) })
+}
+
+// create deletes nothing, because the kernel would then make the closing of the socket wait for an RCU grace period.
+func (t *Table) create(c *nftables.Conn, fill func(*Batch)) error {
+	c.CreateTable(t.id)
+	return t.commit(c, newContents(), fill)
+}
+
 // replace rewrites the rules, and keeps the chains, sets and elements that are still wanted.
 //
 // Deleting and creating the table would be simpler, but is not atomic for a packet that is in flight
@@ -37,6 +48,9 @@ func (t *Table) replace(plan *Batch, fill func(*Batch)) error {
 		if err != nil {
 			return err
 		}
+		if !have.exists {
+			return t.create(c, fill)
+		}
 		if !have.reusableFor(plan.contents) {
 			return recreate(c)
 		}
@@ -47,6 +61,7 @@ func (t *Table) replace(plan *Batch, fill func(*Batch)) error {
 		return t.commit(c, newContents(), func(b *Batch) {
 			b.deleteStaleRangeSets(have, plan.contents)
 			b.deleteSurplus(have, plan.contents)
+			b.kept = have.sets
 			fill(b)
 		})
 	})

@@ -119,3 +119,15 @@ func TestReplaceRenewsSetsOfRanges(t *testing.T) {
 	require.Equal(t, table, sameTable)
 	require.NotEqual(t, set, renewed)
 }
+
+// TestNewTableNeedsNoDeletion relies on the kernel's numbering of tables: a deleted table would have used up a handle.
+func TestNewTableNeedsNoDeletion(t *testing.T) {
+	host, newTable := newHost(t)
+	require.NoError(t, newTable().Replace(func(b *nft.Batch) { b.Chain("first") }))
+	require.Error(t, newTable().Create(func(b *nft.Batch) { b.Chain("second") }), "the table exists")
+	list := host.Command(t.Context(), labtest.RequireTool(t, "nft", "nftables"), "--handle", "list", "ruleset")
+	text, err := list.Output()
+	require.NoError(t, err)
+	require.Contains(t, string(text), "table inet t { # handle 1\n")
+	require.NotContains(t, string(text), "second")
+}

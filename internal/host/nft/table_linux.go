@@ -15,6 +15,7 @@ import (
 // process exits. A Table is safe for concurrent use, and holds a socket only while Watch runs.
 type Table struct {
 	id      *nftables.Table
+	group   *Group      // nil if the table has no group
 	touched atomic.Bool // Watch has seen a foreign change since the last comparison
 
 	mu       sync.Mutex
@@ -83,16 +84,22 @@ func (t *Table) commit(c *nftables.Conn, base *contents, fill func(*Batch)) erro
 	if err := b.finish(); err != nil {
 		return err
 	}
-	if err := c.Flush(); err != nil {
+	if err := b.commit(); err != nil {
 		return err
-	}
-	for _, rules := range b.late {
-		if err := transact(t.conn.socket, rules...); err != nil {
-			return err
-		}
 	}
 	t.written = base
 	return nil
+}
+
+// commit commits the changes that are queued on the batch's connection, and then the batch's late rules.
+func (b *Batch) commit() error {
+	if err := b.conn.Flush(); err != nil {
+		return err
+	}
+	if len(b.late.requests) == 0 {
+		return nil
+	}
+	return transact(b.socket, b.late.requests...)
 }
 
 // Sync has the same result as Replace. If possible, it only adds and deletes regular chains and set

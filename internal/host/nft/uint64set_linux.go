@@ -1,7 +1,12 @@
 package nft
 
 import (
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
+	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/nlmsg"
@@ -27,30 +32,35 @@ type Uint64Set struct {
 func (b *Batch) Uint64Set(s Uint64Set) {
 	b.contents.sets[s.Name] = elements{}
 	b.piecemeal = true
-	if b.commitPiece(); b.socket != nil && b.err == nil {
+	b.commitPiece()
+	if b.socket != nil && b.err == nil {
 		b.err = b.send(s)
 	}
 }
 
 func (b *Batch) send(s Uint64Set) error {
-	const ( // from the sources of nft, libnftnl and the kernel
+	const nftaSetExpr = 17
+	var attrs []byte
+	if s.Counter {
+		attrs = nlmsg.Attr(unix.NLA_F_NESTED|nftaSetExpr, text(unix.NFTA_EXPR_NAME, "counter"))
+	}
+	return transact(b.socket, newIntegerSet(b.table, s.Name, unix.NFT_CT_BYTES, 8, attrs))
+}
+
+// newIntegerSet encodes the request that creates a set which nft lists with "typeof ct KEY". size is in bytes.
+func newIntegerSet(table *nftables.Table, name string, key expr.CtKey, size uint32, attrs ...[]byte) netlink.Message {
+	const ( // from the sources of nft and libnftnl
 		typeInteger    = 4
 		hostByteOrder  = 1
 		exprConntrack  = 12
 		noDirection    = ^uint32(0)
 		udataKeyTypeof = 3
-		nftaSetExpr    = 17
 	)
-	ctBytes := userdata.AppendUint32(userdata.AppendUint32(nil, 0, unix.NFT_CT_BYTES), 1, noDirection)
+	field := userdata.AppendUint32(userdata.AppendUint32(nil, 0, uint32(key)), 1, noDirection)
 	declaration := userdata.AppendUint32(nil, userdata.NFTNL_UDATA_SET_KEYBYTEORDER, hostByteOrder)
-	declaration = userdata.Append(declaration, udataKeyTypeof, userdata.Append(userdata.AppendUint32(nil, 0, exprConntrack), 1, ctBytes))
-
-	attrs := [][]byte{
-		text(unix.NFTA_SET_TABLE, b.table.Name), text(unix.NFTA_SET_NAME, s.Name),
-		number(unix.NFTA_SET_ID, 1), number(unix.NFTA_SET_KEY_TYPE, typeInteger), number(unix.NFTA_SET_KEY_LEN, 8),
-	}
-	if s.Counter {
-		attrs = append(attrs, nlmsg.Attr(unix.NLA_F_NESTED|nftaSetExpr, text(unix.NFTA_EXPR_NAME, "counter")))
-	}
-	return transact(b.socket, create(unix.NFT_MSG_NEWSET, b.table.Family, append(attrs, nlmsg.Attr(unix.NFTA_SET_USERDATA, declaration))...))
+	declaration = userdata.Append(declaration, udataKeyTypeof, userdata.Append(userdata.AppendUint32(nil, 0, exprConntrack), 1, field))
+	return create(unix.NFT_MSG_NEWSET, table.Family,
+		text(unix.NFTA_SET_TABLE, table.Name), text(unix.NFTA_SET_NAME, name),
+		number(unix.NFTA_SET_ID, 1), number(unix.NFTA_SET_KEY_TYPE, typeInteger), number(unix.NFTA_SET_KEY_LEN, size),
+		slices.Concat(attrs...), nlmsg.Attr(unix.NFTA_SET_USERDATA, declaration))
 }

@@ -74,14 +74,16 @@ func (t *Table) Watch(ctx context.Context, changed func()) error {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.touched.Store(true)
-		if t.watching = on; !on {
+		t.watching = on
+		if !on {
 			t.conn.close()
 		}
 	}
 	setWatching(true)
 	defer setWatching(false)
 	foreign := func(c Change) bool {
-		return c.Family == t.id.Family && c.Table == t.id.Name && (c.port == 0 || c.port != t.conn.port.Load())
+		own := c.port != 0 && (c.port == t.conn.port.Load() || t.group.hasPort(c.port))
+		return c.Family == t.id.Family && c.Table == t.id.Name && !own
 	}
 	return Watch(ctx, t.conn.netns, foreign, func() {
 		t.touched.Store(true)

@@ -13,7 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/host/nft"
 )
 
-// The table has, for each IP version and direction, a map from the subjects to their chains. For each IP version and
+// Without [Layout.Lists], the table has, for each IP version and direction, a map from the subjects to their chains. For each IP version and
 // grouping, it has a map from the peers to their classes. A chain has a set for its entries, and a set for the blocks
 // of each IP version:
 //
@@ -82,21 +82,27 @@ func (b Builder) Apply(u acl.Update) {
 	if u.Reset {
 		b.base()
 	}
-	subjects(u.RemovedSubjects, b.Delete) // all references to a chain go before the chain
 	b.members(u.RemovedMembers, b.Delete)
+	b.members(u.AddedMembers, b.Add)
+	if b.Lists != nil {
+		b.Lists.apply(b, u)
+	} else {
+		b.applyChains(u)
+	}
+}
+
+// applyChains adds the changes of an update's chains, entries and subjects.
+func (b Builder) applyChains(u acl.Update) {
+	subjects(u.RemovedSubjects, b.Delete) // all references to a chain go before the chain
 	for _, c := range u.RemovedChains {
 		b.removeChain(c)
 	}
-	b.add(u)
-}
-
-func (b Builder) add(u acl.Update) {
 	for _, c := range u.AddedChains {
-		if b.addChain(c); !c.Shared {
+		b.addChain(c)
+		if !c.Shared {
 			b.Add(chainsMap, nftables.SetElement{Key: classKey(c.ID), VerdictData: jumpTo(c.ID)})
 		}
 	}
-	b.members(u.AddedMembers, b.Add)
 	for _, entry := range u.AddedEntries {
 		class := classKey(entry.Class)
 		b.Add(classesSet(entry.Chain), ranged(class, class, entry.Ports))
@@ -113,7 +119,16 @@ func subjects(list []acl.Subject, f func(set string, e nftables.SetElement)) {
 			continue
 		}
 		f(subjectsMap(s.Direction, ip), nftables.SetElement{Key: addr, Val: classKey(s.Chain)})
-		f(selfSet(s.Direction, ip), nftables.SetElement{Key: nft.Key(addr, addr)})
+		markSubject(s, f)
+	}
+}
+
+// markSubject calls f for the set elements of a subject that do not depend on its chain.
+func markSubject(s acl.Subject, f func(set string, e nftables.SetElement)) {
+	ip, addr := nft.IPOf(s.Addr), s.Addr.AsSlice()
+	f(selfSet(s.Direction, ip), nftables.SetElement{Key: nft.Key(addr, addr)})
+	if s.Refuse {
+		f(refusingSet(ip), nftables.SetElement{Key: addr})
 	}
 }
 
@@ -156,21 +171,22 @@ func (b Builder) addChain(c acl.Chain) {
 		b.addSteps(c)
 		return
 	}
-	if b.addSets(c); c.Shared {
+	b.addSets(c)
+	if c.Shared {
 		return
 	}
 	name := chainName(c.ID)
 	b.Chain(name)
 	for _, ip := range versions {
 		if hasBlocks(c, ip) {
-			b.lookUp(name, ip, nil, blocksSet(c.ID, ip), other(ip, c.Direction), nft.Return())
+			b.lookUp(name, ip, nil, blocksSet(c.ID, ip), []nft.Field{other(ip, c.Direction)}, nft.Return())
 		}
 	}
 	for _, g := range groupings {
 		if c.Groupings[g] {
 			b.Rule(name, nft.Jump(b.classifyChain(c.Direction, g)))
 			for _, ip := range versions {
-				b.lookUp(name, ip, nil, classesSet(c.ID), nft.Priority, unclassified(), nft.Return())
+				b.lookUp(name, ip, nil, classesSet(c.ID), []nft.Field{nft.Priority}, unclassified(), nft.Return())
 			}
 		}
 	}
@@ -216,6 +232,6 @@ func hasBlocks(c acl.Chain, ip *nft.IP) bool {
 
 // withPorts appends a protocol and a destination port to the type of a key. For protocols without
 // ports, the port is two other bytes of the packet, which only a rule for all traffic matches.
-func withPorts(first nftables.SetDatatype) nftables.SetDatatype {
-	return nftables.MustConcatSetType(first, nftables.TypeInetProto, nftables.TypeInetService)
+func withPorts(first ...nftables.SetDatatype) nftables.SetDatatype {
+	return nftables.MustConcatSetType(append(slices.Clip(first), nftables.TypeInetProto, nftables.TypeInetService)...)
 }

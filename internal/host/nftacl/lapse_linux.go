@@ -24,29 +24,11 @@ func ConnectionOf(e *conntrack.Entry) allow.Connection {
 }
 
 // AcceptEstablished adds the rules for the packets of known connections to a base chain. The packets of a connection
-// with the mark [Layout.Ended] take another chain, to which judge adds the rules for new connections. Such a
-// connection carries no packets in either direction until the rules allow a packet from its client.
-//
-// Conntrack entries are marked instead of deleted, because the server's next packet would otherwise create a new
-// entry with the ends swapped, which the rules may well allow.
+// in [Layout.Ended] take another chain, to which judge adds the rules for new connections. Such a connection carries
+// no packets in either direction until the rules allow a packet from its client.
 func (b Builder) AcceptEstablished(base string, judge func(chain string)) {
-	const reply = 1 // IP_CT_DIR_REPLY
-	ended := "ended-" + base
-	b.Chain(ended)
-	b.Rule(ended, nft.Conntrack(expr.CtKeyDIRECTION, 1).Is(reply), nft.Drop())
-	b.Rule(ended, inState(expr.CtStateBitRELATED), nft.Drop()) // an ICMP error must not revive the connection
-	judge(ended)
-	b.Rule(ended, nft.Expr{
-		&expr.Immediate{Register: unix.NFT_REG_1, Data: make([]byte, 4)},
-		&expr.Ct{Key: expr.CtKeyMARK, Register: unix.NFT_REG_1, SourceRegister: true},
-	})
-	b.Rule(base, nft.Conntrack(expr.CtKeyMARK, 4).Is(binary.NativeEndian.AppendUint32(nil, uint32(b.Ended))...), nft.Goto(ended))
+	b.Ended.Stop(b.Batch, base, judge)
 	b.Rule(base, nft.Established(), nft.Accept())
-}
-
-// inState matches the packets that have a conntrack state.
-func inState(bit uint32) nft.Expr {
-	return nft.Conntrack(expr.CtKeySTATE, 4).Masked(binary.NativeEndian.AppendUint32(nil, bit)...).Compare(expr.CmpOpNeq, 0, 0, 0, 0)
 }
 
 // firstEphemeralPort is the start of Linux's default range of client ports.
@@ -67,9 +49,9 @@ func (b Builder) DropReversed(bases ...string) {
 	}
 	for _, base := range bases {
 		midstream := slices.Concat(nft.Protocol.Is(unix.IPPROTO_TCP), nft.Transport(flagsAt, 1).Masked(syn).Is(0))
-		b.Rule(base, midstream, toClient, inState(expr.CtStateBitNEW), nft.Jump(chain))
+		b.Rule(base, midstream, toClient, nft.InState(expr.CtStateBitNEW), nft.Jump(chain))
 		if b.DistrustLowPorts {
-			b.Rule(base, midstream, nft.Transport(0, 2).Compare(expr.CmpOpLt, ephemeral...), inState(expr.CtStateBitNEW), nft.Jump(chain))
+			b.Rule(base, midstream, nft.Transport(0, 2).Compare(expr.CmpOpLt, ephemeral...), nft.InState(expr.CtStateBitNEW), nft.Jump(chain))
 		}
 	}
 }

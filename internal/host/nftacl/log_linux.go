@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"sync/atomic"
 
@@ -17,6 +18,11 @@ import (
 
 // Log receives the denied packets of a table from the kernel.
 type Log struct {
+	// PortOf, if not nil, makes Read refuse the denied packets of the subjects with Refuse. It returns the bridge port
+	// and the MAC address of the workload that has an address, or an empty name.
+	PortOf func(netip.Addr) (name string, mac net.HardwareAddr)
+
+	refuser refuser
 	conn    *netlink.Conn
 	pending []netlink.Message
 	lost    atomic.Uint64
@@ -29,8 +35,9 @@ const (
 	logBind, logCopyPacket                  = 1, 2
 	logPayloadAttribute, logPrefixAttribute = 9, 10
 
-	logHundredths = 10 // time for which the kernel collects packets, in units of 10 ms
-	netlinkFixed  = 4  // length of struct nfgenmsg
+	logHundredths = 10      // time for which the kernel collects packets, in units of 10 ms
+	logBuffer     = 4 << 20 // holds a burst of refusals, each of which occupies a page of memory
+	netlinkFixed  = 4       // length of struct nfgenmsg
 )
 
 // OpenLog opens the log. Only one process can have it open. The error wraps [unix.EPERM] if another
@@ -40,6 +47,7 @@ func OpenLog(group uint16, netns int) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("log of denied packets: %w", err)
 	}
+	_ = conn.SetReadBuffer(logBuffer) // a smaller buffer only loses more of a burst
 	mode := append(binary.BigEndian.AppendUint32(nil, snapshot), logCopyPacket, 0)
 	header := binary.BigEndian.AppendUint16([]byte{unix.AF_UNSPEC, 0}, group)
 	for _, attributes := range [][]byte{
@@ -56,13 +64,14 @@ func OpenLog(group uint16, netns int) (*Log, error) {
 	return &Log{conn: conn}, nil
 }
 
-// Read waits for the next denied packet. After Close it returns an error that wraps [os.ErrClosed].
+// Read waits for the next denied packet. After Close it returns an error that wraps [os.ErrClosed]. With PortOf, call
+// Read until it fails, which releases the socket for refusals.
 func (l *Log) Read() (acl.Denial, error) {
 	for {
 		for len(l.pending) > 0 {
 			m := l.pending[0]
 			l.pending = l.pending[1:]
-			if d, ok := parseLog(m); ok {
+			if d, ok := l.handle(m); ok {
 				return d, nil
 			}
 		}
@@ -72,6 +81,7 @@ func (l *Log) Read() (acl.Denial, error) {
 			continue
 		}
 		if err != nil {
+			l.refuser.close()
 			return acl.Denial{}, err
 		}
 		l.pending = messages
@@ -84,16 +94,32 @@ func (l *Log) Lost() uint64 { return l.lost.Load() }
 // Close closes the log. It may be called while Read waits.
 func (l *Log) Close() error { return l.conn.Close() }
 
-func parseLog(m netlink.Message) (d acl.Denial, ok bool) {
+// handle returns the denial in a message, or refuses the message's packet.
+func (l *Log) handle(m netlink.Message) (d acl.Denial, ok bool) {
 	attrs := nlmsg.After(netlinkFixed, m.Data)
 	packet := attrs.Get(logPayloadAttribute)
-	if d.Connection, d.SourcePort, ok = parsePacket(packet); !ok || m.Header.Type != logPacket {
+	d.Connection, d.SourcePort, ok = parsePacket(packet)
+	if !ok || m.Header.Type != logPacket {
 		return acl.Denial{}, false
 	}
-	if d.Length = packetLength(packet); attrs.Get(logPrefixAttribute).Text() == acl.Egress.String() {
+	switch attrs.Get(logPrefixAttribute).Text() {
+	case refusePrefix:
+		l.refuse(d.Source, packet)
+		return acl.Denial{}, false
+	case acl.Egress.String():
 		d.Direction = acl.Egress
 	}
+	d.Length = packetLength(packet)
 	return d, true
+}
+
+func (l *Log) refuse(sender netip.Addr, packet []byte) {
+	if l.PortOf == nil {
+		return
+	}
+	if port, mac := l.PortOf(sender); port != "" {
+		_ = l.refuser.refuse(port, mac, packet) // the port may be gone, and the packet has been dropped anyway
+	}
 }
 
 // parsePacket returns the connection that a packet begins, and its source port. ok is false for malformed packets, and for TCP packets that belong to a

@@ -20,8 +20,8 @@ var protocols = map[*nft.IP][]nft.Field{
 
 // lookUp adds rules that apply the actions to a packet of one IP version if it meets a condition,
 // which may be nil, and a set has the key first . protocol . destination port.
-func (b Builder) lookUp(chain string, ip *nft.IP, condition nft.Expr, set string, first nft.Field, actions ...nft.Expr) {
+func (b Builder) lookUp(chain string, ip *nft.IP, condition nft.Expr, set string, first []nft.Field, actions ...nft.Expr) {
 	for _, protocol := range protocols[ip] {
-		b.Rule(chain, ip.Only(), condition, nft.In(set, first, protocol, nft.DestinationPort), slices.Concat(actions...))
+		b.Rule(chain, ip.Only(), condition, nft.In(set, append(slices.Clip(first), protocol, nft.DestinationPort)...), slices.Concat(actions...))
 	}
 }

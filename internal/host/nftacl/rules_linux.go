@@ -15,14 +15,17 @@ import (
 // A Layout describes the parts of a table that do not depend on the rules.
 type Layout struct {
 	Groupings [2]Grouping
+	// Lists, if not nil, keeps the chains in shared sets, and supports subjects with Refuse. Otherwise each chain becomes
+	// a chain in the kernel, which tiers and steps need.
+	Lists *Lists
 	// Hooks adds the base chains, usually with [Builder.AcceptEstablished] and [Builder.Judge].
 	Hooks func(Builder)
 	// Exempt adds rules to a chain that accept the packets which must never be denied.
 	Exempt func(b Builder, chain string)
 	// LogGroup is the NFLOG group for denied packets. If it is 0, nothing is logged.
 	LogGroup uint16
-	// Ended is the action that marks a connection as ended. Each table on a host needs its own mark.
-	Ended conntrack.Action
+	// Ended holds the connections that a review has ended.
+	Ended *conntrack.Ended
 	// DistrustLowPorts makes DropReversed assume that a packet from a low port is from a server, whatever its destination.
 	DistrustLowPorts bool
 }
@@ -62,21 +65,47 @@ func (b Builder) base() {
 			b.Set(nftables.Set{Name: b.classesMap(g, ip), KeyType: key, IsMap: true, DataType: nftables.TypeClassID})
 		}
 		for _, dir := range directions {
-			b.Set(nftables.Set{Name: subjectsMap(dir, ip), KeyType: ip.Addr, IsMap: true, DataType: nftables.TypeClassID})
 			b.Set(nftables.Set{Name: selfSet(dir, ip), KeyType: pair})
 		}
 	}
+	if b.Lists != nil {
+		b.listsBase()
+	} else {
+		b.chainsBase()
+	}
+	b.Hooks(b)
+}
+
+// listsBase adds the denials and the other fixed parts of a table with Lists.
+func (b Builder) listsBase() {
+	for _, ip := range versions {
+		b.Set(nftables.Set{Name: refusingSet(ip), KeyType: ip.Addr})
+	}
+	refuse := nft.Drop()
+	if b.LogGroup != 0 {
+		b.refusal()
+		refuse = slices.Concat(nft.Count(), nft.Goto(refuseChain))
+	}
+	b.denial(acl.Ingress, nft.Drop())
+	b.denial(acl.Egress, refuse)
+	b.Lists.declare(b)
+}
+
+// chainsBase is like listsBase for a table without Lists.
+func (b Builder) chainsBase() {
 	for _, dir := range directions {
+		for _, ip := range versions {
+			b.Set(nftables.Set{Name: subjectsMap(dir, ip), KeyType: ip.Addr, IsMap: true, DataType: nftables.TypeClassID})
+		}
 		for _, g := range groupings {
 			b.classification(dir, g)
 		}
-		b.denial(dir)
+		b.denial(dir, nft.Drop())
 	}
 	b.Set(nftables.Set{Name: chainsMap, KeyType: nftables.TypeClassID, IsMap: true, DataType: nftables.TypeVerdict})
 	b.Chain(chainsMap)
 	b.Rule(chainsMap, nft.Dispatch(chainsMap, nft.Priority))
 	b.Rule(chainsMap, unclassified())
-	b.Hooks(b)
 }
 
 // Judge adds the rules that call the chain of a new connection's subject, for each of the directions.
@@ -84,7 +113,11 @@ func (b Builder) Judge(chain string, dirs ...acl.Direction) {
 	for _, ip := range versions {
 		for _, dir := range dirs {
 			subject, _ := ends(ip, dir)
-			b.Rule(chain, ip.Only(), nft.SetMeta(expr.MetaKeyPRIORITY, nft.Mapped(subjectsMap(dir, ip), subject)), nft.Jump(chainsMap))
+			if b.Lists != nil {
+				b.Rule(chain, IsSubject(ip, dir, subject), nft.Jump(listChain(dir)))
+			} else {
+				b.Rule(chain, ip.Only(), nft.SetMeta(expr.MetaKeyPRIORITY, nft.Mapped(subjectsMap(dir, ip), subject)), nft.Jump(chainsMap))
+			}
 		}
 	}
 }
@@ -100,13 +133,18 @@ func (b Builder) classification(dir acl.Direction, g acl.Grouping) {
 	b.Chain(name)
 	b.Rule(name, unclassified())
 	for _, ip := range versions {
-		subject, peer := ends(ip, dir)
-		key := []nft.Field{peer}
-		if b.Groupings[g].PerSubject {
-			key = []nft.Field{subject, peer}
-		}
-		b.Rule(name, ip.Only(), nft.SetMeta(expr.MetaKeyPRIORITY, nft.Mapped(b.classesMap(g, ip), key...)))
+		b.Rule(name, ip.Only(), b.classify(dir, g, ip))
 	}
+}
+
+// classify sets the priority to the class of the peer. The rule ends if the peer has no class.
+func (l *Layout) classify(dir acl.Direction, g acl.Grouping, ip *nft.IP) nft.Expr {
+	subject, peer := ends(ip, dir)
+	key := []nft.Field{peer}
+	if l.Groupings[g].PerSubject {
+		key = []nft.Field{subject, peer}
+	}
+	return nft.SetMeta(expr.MetaKeyPRIORITY, nft.Mapped(l.classesMap(g, ip), key...))
 }
 
 const (
@@ -115,7 +153,7 @@ const (
 )
 
 // denial adds the chain that denies a packet, unless it is exempt or a subject sends it to itself via a translated address.
-func (b Builder) denial(dir acl.Direction) {
+func (b Builder) denial(dir acl.Direction, verdict nft.Expr) {
 	name := DenyChain(dir)
 	b.Chain(name)
 	b.Rule(name, unclassified())
@@ -124,19 +162,21 @@ func (b Builder) denial(dir acl.Direction) {
 	}
 	b.Exempt(b, name)
 	if b.LogGroup != 0 {
-		b.Rule(name, logTo(b.LogGroup, dir), nft.Drop())
+		b.Rule(name, logTo(b.LogGroup, dir), verdict)
 	}
-	b.Rule(name, nft.Drop())
+	b.Rule(name, verdict)
+}
+
+// limit matches at most a number of packets per second.
+func limit(rate uint32) nft.Expr {
+	return nft.Expr{&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(rate), Unit: expr.LimitTimeSecond, Burst: rate}}
 }
 
 func logTo(group uint16, dir acl.Direction) nft.Expr {
-	return nft.Expr{
-		&expr.Limit{Type: expr.LimitTypePkts, Rate: logRate, Unit: expr.LimitTimeSecond, Burst: logRate},
-		&expr.Log{
-			Key:   1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX | 1<<unix.NFTA_LOG_SNAPLEN,
-			Group: group, Snaplen: snapshot, Data: []byte(dir.String()),
-		},
-	}
+	return append(limit(logRate), &expr.Log{
+		Key:   1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX | 1<<unix.NFTA_LOG_SNAPLEN,
+		Group: group, Snaplen: snapshot, Data: []byte(dir.String()),
+	})
 }
 
 // CanLog reports whether the kernel supports [Layout.LogGroup].

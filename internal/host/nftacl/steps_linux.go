@@ -59,7 +59,7 @@ func (b Builder) addSteps(c acl.Chain) {
 		}
 		ports := inPorts(s.Match.FirstPort, s.Match.LastPort)
 		if hasBlocks(s.Match, ip) {
-			b.lookUp(name, ip, ports, blocksSet(s.Match.ID, ip), other(ip, c.Direction), verdict)
+			b.lookUp(name, ip, ports, blocksSet(s.Match.ID, ip), []nft.Field{other(ip, c.Direction)}, verdict)
 		}
 		for _, g := range slices.Clone(order) {
 			if !s.Match.Groupings[g] {
@@ -73,7 +73,7 @@ func (b Builder) addSteps(c acl.Chain) {
 				b.Rule(name, nft.Jump(b.classifyChain(c.Direction, g)))
 				classified = true
 			}
-			b.lookUp(name, ip, ports, classesSet(s.Match.ID), nft.Priority, verdict)
+			b.lookUp(name, ip, ports, classesSet(s.Match.ID), []nft.Field{nft.Priority}, verdict)
 		}
 	}
 	// A packet that is too short to have a port matches no set, not even a rule that denies all
@@ -93,7 +93,7 @@ func inPorts(first, last uint16) nft.Expr {
 // hiddenProtocol matches IPv6 packets whose protocol may be hidden from lookUp: extension headers may
 // follow the header, and conntrack has no entry. Such a packet could evade a Deny rule for its port.
 func hiddenProtocol() nft.Expr {
-	e := slices.Concat(inState(expr.CtStateBitINVALID), nft.IPv6.Only())
+	e := slices.Concat(nft.InState(expr.CtStateBitINVALID), nft.IPv6.Only())
 	for _, p := range []allow.Protocol{allow.TCP, allow.UDP, allow.SCTP} {
 		e = append(e, protocols[nft.IPv6][0].Compare(expr.CmpOpNeq, byte(p))...)
 	}

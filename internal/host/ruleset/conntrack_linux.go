@@ -18,7 +18,7 @@ import (
 // ResumeTracking turns the window check off for these entries, and deletes the entries that still wait
 // for their handshake.
 func ResumeTracking(subnets []netip.Prefix) error {
-	_, err := conntrack.Edit(0, func(e *conntrack.Entry) conntrack.Action {
+	_, err := conntrack.Review(0, conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {
 		switch {
 		case e.TCPState == 0 || !slices.ContainsFunc(subnets, e.Original.Within):
 			return conntrack.Keep
@@ -26,7 +26,7 @@ func ResumeTracking(subnets []netip.Prefix) error {
 			return conntrack.Delete
 		}
 		return conntrack.Loosen
-	})
+	}})
 	return err
 }
 
@@ -38,13 +38,13 @@ func CheckConnections(subnets []netip.Prefix) error {
 		return err
 	}
 	var found error
-	_, err = conntrack.Edit(0, func(e *conntrack.Entry) conntrack.Action {
+	_, err = conntrack.Review(0, conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {
 		i := slices.IndexFunc(subnets, e.Reply.Within)
 		if i >= 0 && e.Translated() && !own[e.Reply.Source.Addr()] && !own[e.Reply.Destination.Addr()] {
 			found = fmt.Errorf("connections within %s still use NAT", subnets[i])
 		}
 		return conntrack.Keep
-	})
+	}})
 	return cmp.Or(err, found)
 }
 
@@ -56,12 +56,12 @@ func TranslatedFlows() (map[Flow]bool, error) {
 		return nil, err
 	}
 	flows := map[Flow]bool{}
-	_, err = conntrack.Edit(0, func(e *conntrack.Entry) conntrack.Action {
+	_, err = conntrack.Review(0, conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {
 		f := Flow{e.Original.Source.Addr(), e.Original.Destination}
 		if e.Original.Protocol == unix.IPPROTO_UDP && e.Translated() && (own[f.Source] || own[f.Destination.Addr()]) {
 			flows[f] = true
 		}
 		return conntrack.Keep
-	})
+	}})
 	return flows, err
 }

@@ -14,8 +14,6 @@ import (
 	"net/netip"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // Traffic describes a class of packets: IP packets without options or VLAN tag that a bridge
@@ -101,7 +99,7 @@ func (c *chain) sees(t Traffic) bool {
 	case c.Family == unix.NFPROTO_NETDEV, c.Family == unix.NFPROTO_INET && c.hook == hookIngress:
 		return true // assume that the chain's device is a port of the bridge
 	case c.Family == unix.NFPROTO_BRIDGE:
-		return forwarding && c.Table != netmac.Table(t.Bridge) // the shortcut makes that table's decision itself
+		return forwarding && !IsCheckTable(c.Table, t.Bridge)
 	default:
 		return c.seesIP(t) && forwarding && t.BridgeNetfilter
 	}

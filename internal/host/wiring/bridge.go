@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"runtime"
 
+	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
-	"github.com/overweave/overweave/sleeve/port"
 )
 
 // Mode determines how containers are connected to the overlays. The names are those of Weave Net.
@@ -69,6 +67,8 @@ type Config struct {
 	// InUse reports that containers of a previous run are still connected, so that the mode of that
 	// run is kept unless Mode is set.
 	InUse bool
+	// Files keeps the port open between runs. It may be nil.
+	Files *fdstore.Store
 }
 
 // Bridge is the host's bridge and the port that connects the switch to it. Its reconciler tasks create the devices at the start
@@ -90,6 +90,8 @@ type Bridge struct {
 	noSnooping bool
 	devices    deviceNames
 	host       *Reconciler
+	files      *fdstore.Store
+	portEntry  string             // the name of the port in files, without its type
 	wiring     Wiring             // what daemons have created on this host
 	save       func(Wiring) error // stores wiring
 	gone       bool               // the datapath was removed, including its tunnels
@@ -100,17 +102,22 @@ type Bridge struct {
 func (b *Bridge) Open(c Config, r *Reconciler) error {
 	*b = Bridge{
 		Name: c.Name, mac: c.MAC, Mode: c.Mode, devices: namesFor(c.Name), host: r, Port: newLivePort(r.Poke),
-		wiring: c.Wiring, save: c.Save, ports: c.Ports, noSnooping: c.NoSnooping, firewall: func() (none firewall.Rules) { return none },
+		wiring: c.Wiring, save: c.Save, ports: c.Ports, files: c.Files, noSnooping: c.NoSnooping, firewall: func() (none firewall.Rules) { return none },
 	}
 	if b.Mode == "" && c.InUse && !(c.NoTAP && b.wiring.Mode == ModeBridged) { // that mode needs a TAP device
 		b.Mode = b.wiring.Mode
 	}
-	links, err := ReadLinks()
+	links, err := r.Links()
 	if err != nil {
 		return err
 	}
 	if err := b.checkOwners(links); err != nil {
 		return err
+	}
+	if _, exists := links.ByName[b.Name]; exists && b.Name == DefaultBridge {
+		if err := endWeaveNetEncryption(b.modeOfWeaveNet(links) != ""); err != nil { // the state is harmless, and the next start retries
+			r.log.Warn("IPsec state of Weave Net not removed", "err", err)
+		}
 	}
 	b.chooseMTU(c, links)
 	if b.Mode == "" {
@@ -123,6 +130,7 @@ func (b *Bridge) Open(c Config, r *Reconciler) error {
 			return err
 		}
 	}
+	b.dropOutdatedPort(c.NoTAP)
 	if err := b.convert(links); err != nil {
 		return err
 	}
@@ -285,81 +293,6 @@ func (b *Bridge) ensureDatapath(context.Context) (device.Changes, error) {
 		}
 	}
 	return device.Configure(device.Settings{Name: b.Datapath, MTU: b.MTU, MAC: b.mac, Owner: b.Name})
-}
-
-// join opens the port of the switch: a TAP device if possible, else a packet socket. It removes the veth pairs of other modes and
-// of Weave Net, which would forward frames twice, or receive flooded frames without a reader.
-func (b *Bridge) join(noTAP bool) error {
-	if err := b.removePart(Part{partPair, b.devices.dpOuter}); err != nil {
-		return err
-	}
-	if noTAP {
-		b.Note = "TAP devices are disabled"
-		return b.keepPacket()
-	}
-	err := b.keepTAP(b.Name)
-	if errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) {
-		b.Note = err.Error()
-		return b.keepPacket()
-	}
-	if err != nil {
-		return err
-	}
-	b.Kind = "tap"
-	return b.removePart(Part{partPair, b.devices.outer})
-}
-
-// keepTAP maintains the TAP device, as a port of the bridge if one is given. The device exists only while it is open.
-func (b *Bridge) keepTAP(bridge string) error {
-	name := b.devices.tap
-	return b.host.Start("TAP "+name, func(context.Context) (done device.Changes, err error) {
-		links, err := b.host.Select(name)
-		if err != nil {
-			return nil, err
-		}
-		if _, exists := links.ByName[name]; !exists || !b.Port.works() {
-			if err := b.Port.replace(b.openTAP); err != nil {
-				return nil, err
-			}
-			done = device.Changes{"created"}
-		}
-		settings := device.Settings{Name: name, Bridge: bridge, Uplink: true, MTU: b.MTU, Owner: b.Name}
-		if bridge != "" {
-			if settings.MTU, err = b.ReadPortMTU(); err != nil {
-				return done, err
-			}
-		}
-		changed, err := device.Configure(settings)
-		return append(done, changed...), err
-	})
-}
-
-// openTAP opens a TAP device with one queue for each processor, so that all processors encrypt frames.
-// The previous port must be closed, because a broken port can still hold a device: if the device is removed
-// while its queues are being opened, the next queue creates it again.
-func (b *Bridge) openTAP() (overlay.SegmentedPort, error) {
-	if exists, err := device.Exists(b.devices.tap); err != nil {
-		return nil, err
-	} else if exists {
-		return nil, fmt.Errorf("TAP device %s: %w: in use by another process", b.devices.tap, os.ErrExist)
-	}
-	return segmented(port.OpenTAP(port.TAPConfig{Name: b.devices.tap, Queues: min(runtime.GOMAXPROCS(0), maxQueues)}))
-}
-
-// keepPacket maintains the packet socket and its veth pair.
-func (b *Bridge) keepPacket() error {
-	b.Kind = "packet socket"
-	if err := b.keepPair(b.devices.outer, false); err != nil {
-		return err
-	}
-	return b.host.Start("packet socket on "+b.devices.outer, func(context.Context) (device.Changes, error) {
-		if b.Port.works() {
-			return nil, nil
-		}
-		return device.Changes{"opened"}, b.Port.replace(func() (overlay.SegmentedPort, error) {
-			return segmented(port.OpenPacket(port.PacketConfig{Interface: b.devices.outer}))
-		})
-	})
 }
 
 // Close disconnects the switch from the bridge. It removes the devices created by this or a previous run, unless containers use

@@ -14,9 +14,9 @@ import (
 // as a new alias of a device that is down.
 const maxCacheAge = time.Minute
 
-// linkCache rereads only the devices that have changed. With 1,000 containers a
+// LinkCache rereads only the devices that have changed. With 1,000 containers a
 // listing takes tens of milliseconds of CPU time. The zero value lists them on every call.
-type linkCache struct {
+type LinkCache struct {
 	changed func(name string) // called with mu held for each device that may have changed; may be nil
 
 	mu      sync.Mutex
@@ -26,26 +26,34 @@ type linkCache struct {
 	read    time.Time    // zero if links is stale
 }
 
-// start turns the cache on until stop is called.
-func (c *linkCache) start(log *slog.Logger) (stop func()) {
+// Start turns the cache on. The next call lists all devices, and reports them as changed.
+func (c *LinkCache) Start(log *slog.Logger) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.read = time.Time{}
+	if c.events != nil {
+		return
+	}
 	events, err := device.LinkEvents()
 	if err != nil {
 		log.Warn("network devices are not cached", "err", err)
-		return func() {}
+		return
 	}
+	c.events = events
+}
+
+// Stop turns the cache off.
+func (c *LinkCache) Stop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.events, c.read = events, time.Time{}
-	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
+	if c.events != nil {
+		_ = c.events.Close() // nothing was written
 		c.events = nil
-		_ = events.Close() // nothing was written
 	}
 }
 
-// all returns a copy of all devices.
-func (c *linkCache) all() (Links, error) {
+// All returns a copy of all devices.
+func (c *LinkCache) All() (Links, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Since(c.read) >= maxCacheAge {
@@ -58,7 +66,7 @@ func (c *linkCache) all() (Links, error) {
 }
 
 // some returns the named devices, their masters, and the devices that have been renamed.
-func (c *linkCache) some(names ...string) (Links, error) {
+func (c *LinkCache) some(names ...string) (Links, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.refresh(); err != nil {
@@ -80,7 +88,7 @@ func (c *linkCache) some(names ...string) (Links, error) {
 }
 
 // refresh applies all changes that the kernel has completed. The caller must hold c.mu.
-func (c *linkCache) refresh() error {
+func (c *LinkCache) refresh() error {
 	if c.events != nil {
 		if changed, lost := c.events.Drain(); !lost && !c.read.IsZero() && c.update(changed) == nil {
 			return nil
@@ -102,7 +110,7 @@ func (c *linkCache) refresh() error {
 }
 
 // update rereads the given devices.
-func (c *linkCache) update(changed map[int]bool) error {
+func (c *LinkCache) update(changed map[int]bool) error {
 	for index := range maps.Clone(changed) {
 		// When one end of a veth pair moves to another namespace, only that end is reported.
 		if l := c.links.ByIndex[index]; l.Kind == "veth" && l.PeerNetNS < 0 {
@@ -123,7 +131,7 @@ func (c *linkCache) update(changed map[int]bool) error {
 	return nil
 }
 
-func (c *linkCache) add(l device.Link) {
+func (c *LinkCache) add(l device.Link) {
 	c.links.add(l)
 	if owner, name := l.Made(); owner != "" && name != l.Name {
 		c.renamed[l.Index] = true
@@ -131,7 +139,7 @@ func (c *linkCache) add(l device.Link) {
 	c.report(l.Name)
 }
 
-func (c *linkCache) remove(index int) {
+func (c *LinkCache) remove(index int) {
 	l, known := c.links.ByIndex[index]
 	if !known {
 		return
@@ -144,7 +152,7 @@ func (c *linkCache) remove(index int) {
 	c.report(l.Name)
 }
 
-func (c *linkCache) report(name string) {
+func (c *LinkCache) report(name string) {
 	if c.changed != nil {
 		c.changed(name)
 	}

@@ -30,8 +30,9 @@ func TestLinkCache(t *testing.T) {
 	}
 	require.NoError(t, host.Do(func() error {
 		changed := map[string]bool{}
-		cache := linkCache{changed: func(name string) { changed[name] = true }}
-		defer cache.start(slog.New(slog.DiscardHandler))()
+		cache := LinkCache{changed: func(name string) { changed[name] = true }}
+		cache.Start(slog.New(slog.DiscardHandler))
+		defer cache.Stop()
 		var before Links
 		for _, commands := range []string{
 			"link add br0 type bridge",
@@ -50,7 +51,7 @@ func TestLinkCache(t *testing.T) {
 			want, err := ReadLinks()
 			require.NoError(t, err)
 			clear(changed)
-			got, err := cache.all()
+			got, err := cache.All()
 			require.NoError(t, err)
 			require.Equal(t, want, got, "after %.40s", commands)
 			for _, links := range []Links{before, want} {

@@ -99,8 +99,8 @@ func (h Links) Attached(bridge string) (names []string) {
 	return names
 }
 
-// ports returns the ports of a bridge.
-func (h Links) ports(bridge string) (list []device.Link) {
+// Ports returns the ports of a bridge.
+func (h Links) Ports(bridge string) (list []device.Link) {
 	index := h.ByName[bridge].Index
 	for _, l := range h.ByIndex {
 		if index != 0 && l.Master == index {

@@ -60,7 +60,7 @@ func (b *Bridge) checkOwners(links Links) error {
 	}
 	l, exists := links.ByName[b.Name]
 	b.Adopted = exists && b.made(links, l)
-	b.own = !exists || b.Adopted || slices.ContainsFunc(links.ports(b.Name), links.ofWeaveNet)
+	b.own = !exists || b.Adopted || slices.ContainsFunc(links.Ports(b.Name), links.ofWeaveNet)
 	if b.Mode == ModeDirect && !b.own && b.Name != DefaultBridge {
 		return fmt.Errorf("datapath %s: %w by another program", b.Name, ErrInUse)
 	}
@@ -105,7 +105,7 @@ func (b *Bridge) modeOfWeaveNet(links Links) Mode {
 		return ""
 	case bridge.Kind == linkKinds[partDatapath]:
 		return ModeDirect
-	case !slices.ContainsFunc(links.ports(b.Name), links.ofWeaveNet):
+	case !slices.ContainsFunc(links.Ports(b.Name), links.ofWeaveNet):
 		return ""
 	case links.ByName[b.devices.datapath].Kind == linkKinds[partDatapath]:
 		return ModeBridged
@@ -140,7 +140,7 @@ func (b *Bridge) PortMTU(links Links) int {
 		return b.MTU
 	}
 	mtu := 0
-	for _, l := range links.ports(b.Name) {
+	for _, l := range links.Ports(b.Name) {
 		if owner, _ := l.Made(); owner != b.Name && (mtu == 0 || l.MTU < mtu) {
 			mtu = l.MTU
 		}
@@ -166,7 +166,7 @@ func (b *Bridge) otherPorts(links Links, bridge string) string {
 	known := []string{d.tap, d.inner, d.outer, d.dpOuter}
 	known = append(known, b.ports()...)
 	var names []string
-	for _, l := range links.ports(bridge) {
+	for _, l := range links.Ports(bridge) {
 		if !slices.Contains(known, l.Name) {
 			names = append(names, l.Name)
 		}

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/overweave/overweave/internal/host/access"
-	"github.com/overweave/overweave/internal/host/backstop"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/internal/host/firewall"
-	"github.com/overweave/overweave/internal/host/portguard"
+	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/internal/host/tchook"
 )
 
 // Part is a device or a set of rules that a daemon creates on the host, except the interfaces of containers.
@@ -43,7 +43,7 @@ func (p Part) remove() error {
 
 // RemoveRules removes all filters for a bridge. It is no error if there are none.
 func RemoveRules(bridge string) error {
-	return errors.Join(firewall.Remove(bridge), portguard.RemoveFor(bridge), backstop.Remove(bridge), access.Remove(bridge))
+	return errors.Join(firewall.Remove(bridge), gate.Remove(bridge), dnshold.Remove(bridge))
 }
 
 // Wiring lists the parts that daemons have created on this host and not removed. It is in the state file, so that a daemon can
@@ -102,24 +102,35 @@ func (b *Bridge) convert(links Links) error {
 	if b.made(links, links.ByName[b.devices.anchor]) && !slices.Contains(made, b.anchor()) { // the state file was lost
 		made = append(slices.Clip(made), b.anchor())
 	}
-	for _, p := range leftovers(made, b.Mode.wanted(b.Name)) {
+	for _, p := range leftovers(made, append(b.Mode.wanted(b.Name), b.sentinel())) {
 		err := b.removePart(p)
 		if err != nil && (p.Name == b.Name || !errors.Is(err, errPorts)) {
 			return fmt.Errorf("remove %s %s of a previous run in mode %s: %w", p.Kind, p.Name, b.wiring.Mode, err)
 		}
 	}
-	if b.wiring.Mode == b.Mode.stored() {
+	recorded := slices.Contains(b.wiring.Made, b.sentinel())
+	if recorded && b.wiring.Mode == b.Mode.stored() {
 		return nil
+	}
+	if !recorded {
+		b.wiring.Made = append(b.wiring.Made, b.sentinel())
 	}
 	b.wiring.Mode = b.Mode.stored()
 	return b.save(b.wiring)
 }
 
+// sentinel returns the device that package tchook creates when it first needs tcx. The part is always in the state file.
+// Release 0.6 removes it as a leftover when it starts, and so turns off the tcx programs, which it cannot manage.
+func (b *Bridge) sentinel() Part { return Part{partPair, tchook.Sentinel(b.Name)} }
+
 // record must be called before a part is created or adopted. It stores new parts, so that they can be removed even after a crash.
 // Existing parts that are neither stored nor marked belong to other programs.
 func (b *Bridge) record(p Part) error {
+	if slices.Contains(b.wiring.Made, p) {
+		return nil
+	}
 	links, err := ReadLinks()
-	if err != nil || slices.Contains(b.wiring.Made, p) {
+	if err != nil {
 		return err
 	}
 	if l, exists := links.ByName[p.Name]; exists && p.Kind != partFirewall && !b.made(links, l) {
@@ -131,6 +142,11 @@ func (b *Bridge) record(p Part) error {
 
 // removePart removes a part, unless it now belongs to another daemon. The error wraps errPorts if a bridge is still in use.
 func (b *Bridge) removePart(p Part) error {
+	if p.Kind == partPair && !p.isAnchor() && !slices.Contains(b.wiring.Made, p) {
+		if _, err := device.Lookup(p.Name); errors.Is(err, device.ErrNoDevice) {
+			return nil // the usual case at a start, which need not list all devices
+		}
+	}
 	links, err := ReadLinks()
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ const startTries = 5
 type Reconciler struct {
 	*repair.Loop
 	log   *slog.Logger
-	cache linkCache // active while Run runs
+	cache LinkCache // active between CacheLinks and StopCaching
 
 	hostChanged atomic.Bool // a device that is not a port has changed
 }
@@ -58,7 +58,7 @@ func (r *Reconciler) Add(name string, ensure Ensurer) {
 }
 
 // Links returns the current network devices of the host.
-func (r *Reconciler) Links() (Links, error) { return r.cache.all() }
+func (r *Reconciler) Links() (Links, error) { return r.cache.All() }
 
 // Select is like Links, but its cost does not depend on the number of devices. The result contains the named devices
 // and their masters. It also contains the devices of daemons that have been renamed, and any device that has taken
@@ -94,8 +94,16 @@ func (r *Reconciler) Start(name string, ensure Ensurer) error {
 	return nil
 }
 
+// CacheLinks makes Links and Select follow the kernel's notifications instead of listing all devices on every call.
+// It lasts until Run returns or StopCaching is called.
+func (r *Reconciler) CacheLinks() { r.cache.Start(r.log) }
+
+// StopCaching releases the socket that CacheLinks has opened, if any.
+func (r *Reconciler) StopCaching() { r.cache.Stop() }
+
 // Run reconciles until ctx ends.
 func (r *Reconciler) Run(ctx context.Context) error {
-	defer r.cache.start(r.log)()
+	r.CacheLinks()
+	defer r.StopCaching()
 	return r.Loop.Run(ctx)
 }

@@ -23,7 +23,7 @@ func Reset(bridge string, links Links, w Wiring, save func(Wiring) error) error 
 	}
 	if bridge == DefaultBridge {
 		_, err := firewall.RemoveWeaveNetRules(bridge)
-		errs = append(errs, err)
+		errs = append(errs, err, endWeaveNetEncryption(false))
 	}
 	return errors.Join(errs...)
 }

@@ -28,6 +28,9 @@ type Generation string
 const (
 	// Old is Debian's Docker 20.10, with API version 1.41.
 	Old Generation = "old"
+	// Previous is Docker 28 from Debian's next release. It configures networks as [Current] does, but does not
+	// name containers to IPAM drivers.
+	Previous Generation = "previous"
 	// Current is a recent Docker, with API version 1.54.
 	Current Generation = "current"
 )
@@ -160,16 +163,24 @@ func (h *Host) StopEngine(signal syscall.Signal) error {
 // Signal sends a signal to a command that is running on the host. Signalling c.Process instead
 // would reach only nsenter, which is the command's parent.
 func (h *Host) Signal(c *lab.Cmd, signal syscall.Signal) error {
-	pid := c.Process.Pid
-	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
+	child, err := childOf(c)
 	if err != nil {
 		return err
 	}
-	var child int
-	if _, err := fmt.Sscan(string(children), &child); err != nil {
-		return fmt.Errorf("process %d has exited", pid)
-	}
 	return syscall.Kill(child, signal)
+}
+
+// childOf returns the ID of the only child of a command.
+func childOf(c *lab.Cmd) (child int, err error) {
+	pid := c.Process.Pid
+	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
+	if err != nil {
+		return 0, err
+	}
+	if _, err := fmt.Sscan(string(children), &child); err != nil {
+		return 0, fmt.Errorf("process %d has exited", pid)
+	}
+	return child, nil
 }
 
 // Close stops the engine, its containers, and all other processes on the host.

@@ -76,7 +76,28 @@ func Fetch(ctx context.Context, g Generation) error {
 	if err := lab.Fetch(ctx, "docker", func() bool { return Old.Missing() == nil }, unpack); err != nil {
 		return err
 	}
+	if g == Previous {
+		return lab.Fetch(ctx, "docker/"+g.dir(), nil, unpackPrevious)
+	}
 	return lab.Fetch(ctx, "docker/"+g.dir(), nil, build) // the old engine's directory exists by now
+}
+
+// unpackPrevious downloads only dockerd, which works with the old engine's containerd and runc.
+func unpackPrevious(ctx context.Context, scratch string) (string, error) {
+	dir, err := debian.Packages{Release: "forky", Bare: []string{"docker.io"}}.Download(ctx, scratch)
+	return filepath.Join(dir, "root/usr/sbin"), err
+}
+
+// FetchNATS puts Debian's NATS server into the user's cache, unless it is there already, and returns the program's path.
+func FetchNATS(ctx context.Context) (string, error) {
+	err := lab.Fetch(ctx, "nats-server", nil, func(ctx context.Context, scratch string) (string, error) {
+		dir, err := debian.Packages{Bare: []string{"nats-server"}}.Download(ctx, scratch)
+		return filepath.Join(dir, "root/usr/sbin/nats-server"), err
+	})
+	if err != nil {
+		return "", err
+	}
+	return lab.Cache("nats-server")
 }
 
 // unpack downloads Debian's engine and the programs that both engines need.

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/overweave/overweave/internal/lab"
 )
 
 // Image is the name of a BusyBox image that is loaded into every engine.
@@ -31,7 +33,9 @@ func (h *Host) load(ctx context.Context) error {
 }
 
 // Busybox returns the files of an image with busybox and links for its programs, as a tar archive.
-func (h *Host) Busybox(ctx context.Context) ([]byte, error) {
+func (h *Host) Busybox(ctx context.Context) ([]byte, error) { return busybox(ctx, h.Command) }
+
+func busybox(ctx context.Context, command func(context.Context, string, ...string) *lab.Cmd) ([]byte, error) {
 	dir, err := toolbox()
 	if err != nil {
 		return nil, err
@@ -41,7 +45,7 @@ func (h *Host) Busybox(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	names, err := h.Command(ctx, path, "--list").Output()
+	names, err := command(ctx, path, "--list").Output()
 	if err != nil {
 		return nil, err
 	}

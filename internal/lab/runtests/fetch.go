@@ -32,6 +32,12 @@ var curl = debian.Packages{Whole: []string{"curl"}, Programs: []string{"usr/bin/
 // ping is used by the tutorial, whose commands a test runs.
 var ping = debian.Packages{Whole: []string{"iputils-ping"}, Programs: []string{"usr/bin/ping"}}
 
+// unbound is a DNS cache that tests run inside workloads.
+var unbound = debian.Packages{Whole: []string{"unbound"}, Programs: []string{"usr/sbin/unbound"}}
+
+// hostLocal is the IPAM plugin to which the CNI plugin delegates in tests.
+var hostLocal = debian.Packages{Bare: []string{"containernetworking-plugins"}, Programs: []string{"usr/lib/cni/host-local"}}
+
 // busybox is the user space of lab.BusyboxVM.
 var busybox = debian.Packages{Bare: []string{"busybox-static", "udhcpc"}}
 
@@ -46,6 +52,8 @@ func fetch(ctx context.Context) error {
 		lab.Fetch(ctx, "lab/tshark", func() bool { return !lacks("tshark") }, tshark.Download),
 		lab.Fetch(ctx, "lab/curl", func() bool { return !lacks("curl") }, curl.Download),
 		lab.Fetch(ctx, "lab/ping", func() bool { return !lacks("ping") }, ping.Download),
+		lab.Fetch(ctx, "lab/unbound", func() bool { return !lacks("unbound") }, unbound.Download),
+		lab.Fetch(ctx, "lab/host-local", func() bool { return !lacks("host-local") }, hostLocal.Download),
 		lab.Fetch(ctx, "lab/busybox", nil, busybox.Download),
 		lab.Fetch(ctx, "lab/oldnft", nil, oldNFT.Download),
 		lab.Fetch(ctx, "lab/resolved", nil, debian.DownloadResolved),

@@ -90,7 +90,7 @@ func fetchTools(ctx context.Context, flags []string) {
 		fmt.Fprintln(os.Stderr, "tests that need another kernel or the tools of Open vSwitch may be skipped:", err)
 	}
 	if slices.Contains(flags, "-tags=docker") {
-		if err := errors.Join(docker.Fetch(ctx, docker.Current), docker.FetchCompose(ctx)); err != nil {
+		if err := errors.Join(docker.Fetch(ctx, docker.Current), docker.Fetch(ctx, docker.Previous), docker.FetchCompose(ctx)); err != nil {
 			fmt.Fprintln(os.Stderr, "tests that need Docker may be skipped:", err)
 		}
 		if _, err := docker.FetchPodman(ctx); err != nil {

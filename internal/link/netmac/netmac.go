@@ -7,7 +7,6 @@
 package netmac
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -38,6 +37,9 @@ func Guest(host, port string) net.HardwareAddr {
 // Choose checks an attachment, and returns the MAC address that its interface must have. all is the range
 // of all networks. subnet is the attachment's network, or zero for the default network, in which case the
 // result is the requested address mac, which may be nil.
+//
+// A member may request any address with Prefix, and gets its own address instead. Programs that recreate a
+// container copy the MAC address, although the IP address may change.
 func Choose(all, subnet netip.Prefix, addrs []netip.Prefix, mac net.HardwareAddr) (net.HardwareAddr, error) {
 	first := slices.IndexFunc(addrs, func(p netip.Prefix) bool { return subnet.Contains(p.Addr()) })
 	switch {
@@ -49,7 +51,7 @@ func Choose(all, subnet netip.Prefix, addrs []netip.Prefix, mac net.HardwareAddr
 		return nil, fmt.Errorf("network %s is not a subnet of %s", subnet, all)
 	case first < 0:
 		return nil, fmt.Errorf("a member of network %s needs an IPv4 address in the subnet", subnet)
-	case mac != nil && !bytes.Equal(mac, For(addrs[first].Addr())):
+	case mac != nil && !Addr(mac).IsValid():
 		return nil, errors.New("the MAC address of a member identifies its network, and cannot be chosen")
 	}
 	return For(addrs[first].Addr()), nil
@@ -85,7 +87,7 @@ func HostNames(subnet netip.Prefix) (port, iface string) {
 
 // Admits reports whether a frame may be delivered to a member of the network with an IPv4 subnet. If
 // subnet is zero, the receiver is in the default network. all is the range of all networks. This is the
-// decision that package portguard's rules make in the kernel.
+// decision that the rules of package checks make in the kernel.
 func Admits(frame []byte, all, subnet netip.Prefix) bool {
 	source := Addr(frame[6:12])
 	if !subnet.IsValid() {

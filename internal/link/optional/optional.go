@@ -22,6 +22,21 @@ type SparseRoutes interface {
 	Alive(peer.Name) bool
 }
 
+// RestartRoutes are the overlay.Routes of a mesh whose peers announce their restarts.
+type RestartRoutes interface {
+	// Stopping reports whether the instance of a peer to which the routes lead has announced its stop.
+	Stopping(peer.Name) bool
+	// Returned reports whether a stopping peer has connected again as a new instance.
+	Returned(peer.Name) bool
+}
+
+// RequeuingPort is an overlay.Port whose queue in the kernel can outlive the process.
+type RequeuingPort interface {
+	// Requeue puts frames that were read from the port back into its queue, for the next process to
+	// read. It is called after Close.
+	Requeue(frames [][]byte) error
+}
+
 // BusyLink is an overlay.Link that probes its path more often while it carries frames.
 type BusyLink interface {
 	// KeepBusy makes the link probe as if it had just sent a frame. It does not block.

@@ -99,7 +99,7 @@ func runTwice(t *testing.T, e engine) {
 	require.ErrorContains(t, e.Run(t.Context()), "Run was called before")
 }
 
-// TestWrongOrder: components come before Run, and calls after it say that it has ended.
+// TestWrongOrder: components may be added during Run, and calls after it say that it has ended.
 func TestWrongOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := router()
@@ -114,12 +114,13 @@ func TestWrongOrder(t *testing.T) {
 			"ipam":   failure(ipam.New(ipam.Config{Bus: r, Universe: netip.MustParsePrefix("fd00::/64")})),
 			"gossip": failure(gossip.NewState(r, "set", gossip.Set{}, gossip.DecodeSet, nil)),
 		} {
-			require.ErrorIs(t, err, gossip.ErrRunning, what)
+			require.NoError(t, err, what)
 		}
 		cancel()
 		require.NoError(t, <-done)
 		require.NoError(t, <-done)
 		require.ErrorIs(t, r.WaitPeers(t.Context(), 1), mesh.ErrClosed)
+		require.ErrorIs(t, failure(gossip.NewMap(gossip.MapConfig{Bus: r, Channel: "map"})), mesh.ErrClosed)
 		require.ErrorIs(t, failure(alloc.Allocate(t.Context(), "x", netip.Prefix{})), ipam.ErrClosed)
 	})
 }

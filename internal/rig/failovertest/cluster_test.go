@@ -33,6 +33,8 @@ type cluster struct {
 	hosts map[int]*clusterHost
 	downs atomic.Int64 // paths that any host has declared down
 
+	password string
+
 	mu            sync.Mutex
 	rand          *rand.Rand
 	delay, jitter time.Duration // of a datagram
@@ -59,14 +61,7 @@ func hostOf(a netip.Addr) int { return int(a.As4()[3]) }
 // newCluster starts hosts 1 to size, with two uplinks each. If relayed is set, hosts 1 and 2 cannot
 // connect to each other. The hosts in legacy do not offer fast failover.
 func newCluster(t *testing.T, size int, relayed bool, legacy ...int) *cluster {
-	c := &cluster{
-		t: t, tcp: meshtest.NewNetwork(time.Millisecond), hosts: map[int]*clusterHost{}, udp: udpsim.New(1, udpsim.Conditions{}),
-		rand: rand.New(rand.NewPCG(1, 2)), delay: time.Millisecond,
-	}
-	c.udp.Shape(c.shape)
-	if relayed {
-		c.tcp.Cut(uplink(0, 1), uplink(0, 2))
-	}
+	c := newEmptyCluster(t, relayed)
 	for n := 1; n <= size; n++ {
 		c.start(n, size, slices.Contains(legacy, n))
 	}
@@ -74,8 +69,39 @@ func newCluster(t *testing.T, size int, relayed bool, legacy ...int) *cluster {
 	return c
 }
 
+const simulationPassword = "a password for the simulation"
+
+func newEmptyCluster(t *testing.T, relayed bool) *cluster {
+	c := &cluster{
+		t: t, tcp: meshtest.NewNetwork(time.Millisecond), hosts: map[int]*clusterHost{}, udp: udpsim.New(1, udpsim.Conditions{}),
+		rand: rand.New(rand.NewPCG(1, 2)), delay: time.Millisecond, password: simulationPassword,
+	}
+	c.udp.Shape(c.shape)
+	if relayed {
+		c.tcp.Cut(uplink(0, 1), uplink(0, 2))
+	}
+	return c
+}
+
+// start starts a host that dials the hosts with higher numbers.
 func (c *cluster) start(n, size int, legacy bool) {
-	h := &clusterHost{Host: c.udp.HostAt(uplink(0, n)), port: overlaytest.NewPort("test")}
+	spec := hostSpec{port: overlaytest.NewPort("test"), legacy: legacy}
+	for other := n + 1; other <= size; other++ {
+		spec.targets = append(spec.targets, other)
+	}
+	c.startWith(n, spec)
+}
+
+type hostSpec struct {
+	port    overlay.Port
+	targets []int
+	legacy  bool
+	resume  []byte // from the previous run, or nil
+}
+
+func (c *cluster) startWith(n int, spec hostSpec) {
+	h := &clusterHost{Host: c.udp.HostAt(uplink(0, n))}
+	h.port, _ = spec.port.(*overlaytest.Port)
 	c.hosts[n] = h
 	c.setAddrs(n, uplink(0, n), uplink(1, n))
 	name := peer.Name(0x020000000000 + n)
@@ -83,15 +109,18 @@ func (c *cluster) start(n, size int, legacy bool) {
 	require.NoError(c.t, err)
 	o, err := sleeve.New(sleeve.Config{Self: name, Socket: socket, Uplinks: h})
 	require.NoError(c.t, err)
-	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: append(o.Overlays(), tcp.New()), Port: h.port})
+	h.sw, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name, Overlays: append(o.Overlays(), tcp.New()), Port: spec.port})
 	require.NoError(c.t, err)
 	h.router, err = mesh.New(mesh.Config{
 		Name: name, Listen: netip.AddrPortFrom(uplink(0, n), 6783), Network: c.tcp.Host(uplink(0, n)), Switch: h.sw,
-		Password: []byte("a password for the simulation"), NoDeltas: legacy, Log: slog.New(slog.NewTextHandler(c, nil)),
+		Password: []byte(c.password), NoDeltas: spec.legacy, Log: slog.New(slog.NewTextHandler(c, nil)),
 	})
 	require.NoError(c.t, err)
-	for other := n + 1; other <= size; other++ {
+	for _, other := range spec.targets {
 		require.NoError(c.t, h.router.Connect(false, uplink(0, other).String()))
+	}
+	if spec.resume != nil {
+		require.NoError(c.t, h.router.Resume(spec.resume))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

@@ -50,7 +50,8 @@ func TestSparsePaths(t *testing.T) {
 		require.False(t, a.sw.Forwarder().Reachable(b.name))
 		require.Zero(t, c.talk(a, b, time.Second), "the kernels have kept flows and keys")
 		b.start()
-		require.LessOrEqual(t, c.talk(a, b, 20*time.Second), 0)
+		// The stop was not announced and the short ID has changed, so each change of the path can cost a frame.
+		require.LessOrEqual(t, c.talk(a, b, 20*time.Second), 2)
 		require.Contains(t, tunnels, a.path(b))
 
 		// A restart restores the idle paths too.

@@ -29,6 +29,7 @@ import (
 
 // release is what all parts of a release share.
 type release struct {
+	root    string // the checkout
 	dir     string // where the files go
 	version string // of the module, such as v1.2.3 or a pseudo-version
 	time    time.Time
@@ -57,7 +58,7 @@ func run(root, out string) error {
 	if err != nil {
 		return err
 	}
-	r := &release{time: time.Unix(unix, 0).UTC()}
+	r := &release{root: root, time: time.Unix(unix, 0).UTC()}
 	if r.dir, err = filepath.Abs(out); err != nil {
 		return err
 	}

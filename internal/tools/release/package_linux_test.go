@@ -10,21 +10,19 @@ import (
 	"time"
 )
 
-// TestPackage installs the Debian package, runs its service under a real systemd, and removes the
-// package. All this happens in a sandbox; see testdata/sandbox.sh and testdata/scenario.sh.
+// TestPackage installs the Debian package, runs its service under a real systemd, upgrades it under
+// traffic, and removes it. All this happens in a sandbox; see the scripts in testdata.
 func TestPackage(t *testing.T) {
-	for _, tool := range []string{"dpkg", "unshare", "ip", "/lib/systemd/systemd"} {
+	for _, tool := range []string{"dpkg", "unshare", "ip", "getent", "/lib/systemd/systemd"} {
 		if _, err := exec.LookPath(tool); err != nil || os.Getuid() != 0 {
 			unavailable(t, "needs root and "+tool)
 		}
 	}
 	cgroup := newCgroup(t)
-	r := &release{dir: t.TempDir(), version: "v0.0.1", time: time.Unix(1, 0)}
-	build := exec.Command("go", "build", "-o", r.binary("amd64"), "./examples/weaver")
-	build.Dir, build.Env = "../../..", append(os.Environ(), "CGO_ENABLED=0", "GOARCH=amd64")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	r := &release{root: "../../..", dir: t.TempDir(), version: "v0.0.1", time: time.Unix(1, 0)}
+	traffic := filepath.Join(t.TempDir(), "traffic")
+	goBuild(t, r.root, "./examples/weaver", r.binary("amd64"))
+	goBuild(t, ".", "./testdata/traffic", traffic)
 	if err := r.pack("deb", "amd64", "files"); err != nil {
 		t.Fatal(err)
 	}
@@ -34,18 +32,30 @@ func TestPackage(t *testing.T) {
 	}
 	results := t.TempDir()
 	cmd := exec.Command("timeout", "--signal=KILL", "300", "unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child",
-		"sh", "testdata/sandbox.sh", packages[0], t.TempDir(), results)
+		"sh", "testdata/sandbox.sh", packages[0], traffic, t.TempDir(), results)
 	cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	out, err := cmd.CombinedOutput()
-	log, _ := os.ReadFile(filepath.Join(results, "log"))
+	logs, _ := filepath.Glob(filepath.Join(results, "log*")) // the pattern is valid
+	for _, name := range logs {
+		log, _ := os.ReadFile(name)
+		t.Logf("%s:\n%s", filepath.Base(name), log)
+	}
 	left, errLeft := os.ReadFile(filepath.Join(results, "left"))
 	if errLeft != nil {
-		t.Fatalf("the scenario did not finish: %v\n%s\n%s", err, out, log)
+		t.Fatalf("the scenario did not finish: %v\n%s", err, out)
 	}
 	for line := range strings.Lines(string(left)) {
 		if !strings.HasPrefix(line, "./var/lib/dpkg/") && !strings.HasPrefix(line, "./var/log/") {
 			t.Errorf("left behind: %s", line)
 		}
+	}
+}
+
+func goBuild(t *testing.T, dir, pkg, program string) {
+	cmd := exec.Command("go", "build", "-o", program, pkg)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0", "GOARCH=amd64")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
 	}
 }
 
@@ -91,31 +101,4 @@ func removeCgroup(t *testing.T, dir string) {
 	if err := syscall.Rmdir(dir); err != nil {
 		t.Errorf("remove %s: %v", dir, err)
 	}
-}
-
-// TestUnitKeepsDevicesAndHomes guards against the hardening options that break the daemon only on
-// other systems than the one on which TestPackage runs.
-func TestUnitKeepsDevicesAndHomes(t *testing.T) {
-	unit, err := installed.ReadFile("files/weaver.service")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, option := range []string{"ProtectClock", "ProtectHome", "DeviceAllow", "DevicePolicy"} {
-		if strings.Contains(string(unit), "\n"+option+"=") {
-			t.Errorf("the unit sets %s", option)
-		}
-	}
-}
-
-func TestUnitStartsAfterResolver(t *testing.T) {
-	unit, err := installed.ReadFile("files/weaver.service")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(unit)) {
-		if strings.HasPrefix(line, "After=") && strings.Contains(line, "nss-lookup.target") {
-			return
-		}
-	}
-	t.Error("the unit is not ordered after nss-lookup.target, so the daemon may take the address of the host's resolver")
 }

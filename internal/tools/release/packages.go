@@ -18,6 +18,9 @@ import (
 //go:embed files
 var installed embed.FS
 
+// unitFile is the systemd unit in the checkout. It belongs to the daemon, which embeds it.
+const unitFile = "examples/weaver/internal/systemdunit/weaver.service"
+
 // packages writes a .deb and an .rpm for each architecture.
 func (r *release) packages() error {
 	dir, err := os.MkdirTemp("", "release-")
@@ -81,7 +84,7 @@ func (r *release) describe(format, arch, dir string) *nfpm.Info {
 		file(r.binary(arch), "/usr/bin/weaver", files.TypeFile, 0o755),
 		file("/usr/bin/weaver", "/opt/cni/bin/weaver", files.TypeSymlink, 0o777),
 		file("/usr/bin/weaver", "/usr/libexec/netavark/weave", files.TypeSymlink, 0o777),
-		file(filepath.Join(dir, "weaver.service"), "/usr/lib/systemd/system/weaver.service", files.TypeFile, 0o644),
+		file(filepath.Join(r.root, unitFile), "/usr/lib/systemd/system/weaver.service", files.TypeFile, 0o644),
 		file(filepath.Join(dir, "weaver.default"), "/etc/default/weaver", files.TypeConfigNoReplace, 0o600),
 		// The first file that matches a device applies, so these names sort before the names of netplan and cloud-init.
 		file(filepath.Join(dir, "weaver.network"), "/usr/lib/systemd/network/00-weaver.network", files.TypeFile, 0o644),

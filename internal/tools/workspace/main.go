@@ -26,7 +26,7 @@ const (
 	daemon = sdk + "/examples/weaver"
 
 	// released is the commit of the last release. Its API includes the API of all earlier releases.
-	released = "33b41f349e45"
+	released = "13f03ddf8383"
 )
 
 func main() {

@@ -2,17 +2,41 @@ package attach
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 )
 
 // checkRules refuses a request whose access rules could not hold, before anything is allocated for it.
-func (m *Manager) checkRules(att store.Attachment, checkExits bool) error {
-	if err := m.cfg.Rules.Check(att); err != nil || !checkExits {
+//
+// For an interface that exists, it checks only what the request adds. Otherwise a workload could prevent the tightening of
+// its list, for example by creating a TAP device. The workload's repair job reports such interfaces instead.
+func (m *Manager) checkRules(before, next store.Attachment) error {
+	if next.Pending {
+		before = store.Attachment{}
+	}
+	added := next
+	added.AllowFrom = addedRules(before.AllowFrom, next.AllowFrom)
+	added.AllowTo = addedRules(before.AllowTo, next.AllowTo)
+	if err := m.cfg.Rules.Check(added); err != nil {
 		return err
 	}
-	return m.checkExits(att)
+	if next.Pending || before.AllowTo == nil && next.AllowTo != nil {
+		return m.checkExits(next)
+	}
+	return nil
+}
+
+// addedRules returns a list without the rules that its predecessor had. Either list may be nil.
+func addedRules(before, next *allow.List) *allow.List {
+	if before == nil || next == nil {
+		return next
+	}
+	added := *next
+	added.Rules = slices.DeleteFunc(slices.Clone(next.Rules), func(r allow.Rule) bool { return slices.Contains(before.Rules, r) })
+	return &added
 }
 
 // checkExits returns an error if an outbound list in a workload's namespace could be bypassed via another interface.
@@ -49,12 +73,4 @@ func (m *Manager) checkExits(att store.Attachment) error {
 func bypassError(id string, interfaces ...string) error {
 	return fmt.Errorf("%w: %s could bypass its allow-to list via its interface %s; give it no other network, or attach each interface with a list",
 		ErrUnsupported, id, strings.Join(interfaces, ", "))
-}
-
-// protector returns the function for hostnet.Attachment.Protect.
-func (m *Manager) protector(att store.Attachment) func() error {
-	if !att.Restricted() {
-		return nil
-	}
-	return func() error { return m.cfg.Rules.Protect(att) }
 }

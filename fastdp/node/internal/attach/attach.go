@@ -55,7 +55,7 @@ func (m *Manager) Attach(ctx context.Context, want store.Attachment, o Options) 
 	if other, taken := m.OfPort(next.Port); taken && other != want.ID {
 		return att, fmt.Errorf("%s and %s would have the same interface name on the host; choose another ID with %s", want.ID, other, m.cfg.Terms.Of(nodeext.TermID))
 	}
-	if err := m.checkRules(next, next.Pending || want.AllowTo != nil); err != nil {
+	if err := m.checkRules(before, next); err != nil {
 		return att, err
 	}
 	m.machine.Rules.Forget(ns.Identity)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -59,7 +60,7 @@ func (c *change) apply(ctx context.Context, next store.Attachment, options *Opti
 		c.existing = append(c.existing, m.Names.registeredByHand(prev, next)...)
 	}
 	lost, gained := without(prev.Addresses, next.Addresses), without(next.Addresses, prev.Addresses)
-	rewire := options != nil || len(gained) > 0 || len(lost) > 0 && m.cfg.SpoofGuard || prev.Router != next.Router || prev.Hairpin != next.Hairpin
+	rewire := options != nil || len(gained) > 0 || len(lost) > 0 || prev.Router != next.Router || prev.Hairpin != next.Hairpin
 	rewire = rewire || prev.DHCP != next.DHCP
 	return c.run(
 		func() error { return m.cfg.Rules.Set(ctx, next) },
@@ -74,7 +75,7 @@ func (c *change) apply(ctx context.Context, next store.Attachment, options *Opti
 		},
 		func() error { return c.register(prev, next) },
 		func() (err error) {
-			if err = m.cfg.Rules.Sync(ctx); err == nil && rewire {
+			if err = m.cfg.Rules.Sync(ctx, rewire); err == nil && rewire {
 				c.current.MAC, err = m.wire(ctx, next, options)
 				m.set(c.current)
 			}
@@ -223,10 +224,10 @@ func (m *Manager) wire(ctx context.Context, att store.Attachment, options *Optio
 			Port: att.Port, TAP: att.TAP, NetNS: path, Interface: att.Interface, Addresses: att.Addresses, Gateway: att.Gateway,
 			Gateway6: att.Gateway6, FallbackRoute: att.FallbackRoute, Hairpin: att.Hairpin, Router: att.Router, Network: att.NetworkSubnet(),
 			DHCP: att.DHCP, Owner: att.Owner, Queues: att.Queues,
-			MAC: options.MAC, NoMulticastRoute: options.NoMulticastRoute, Protect: m.protector(att),
+			MAC: options.MAC, NoMulticastRoute: options.NoMulticastRoute,
 		})
 		if err != nil {
-			return err
+			return rules.Explain(att, err)
 		}
 		mac = actual.String()
 		return m.inside(att, func(string) error { return nil }) // the path may have been reused in the meantime

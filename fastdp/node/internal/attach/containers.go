@@ -39,7 +39,8 @@ func (s *Services) setStatus(ctx context.Context, before store.Attachment, servi
 		att.Service, err = s.prepare(ctx, att, service)
 	}
 	defer s.Refresh(att.ID)
-	return errors.Join(err, s.m.Put(att), s.m.Names.Replace(before, att))
+	s.m.PutSoon(att)
+	return errors.Join(err, s.m.Names.Replace(before, att))
 }
 
 // Share makes a container a backend at the addresses of the attachments in a namespace that belongs to
@@ -79,6 +80,7 @@ func (s *Services) setSharer(ctx context.Context, of store.Attachment, sharer no
 			att.Sharers[i].Health = sharer.Health
 		}
 		defer s.Refresh(att.ID)
-		return errors.Join(s.m.Put(att), s.m.Names.Replace(before, att))
+		s.m.PutSoon(att)
+		return s.m.Names.Replace(before, att)
 	})
 }

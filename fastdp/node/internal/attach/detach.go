@@ -34,9 +34,7 @@ func (m *Manager) Detach(ctx context.Context, id string, reserve bool) error {
 	}
 	if reserve && known { // the namespace may live on, and must not count as having lost its interface
 		att.Health = nodeext.Exited
-		if m.Put(att) != nil { // a full disk must not keep a container from stopping
-			m.set(att)
-		}
+		m.PutSoon(att) // a full disk must not keep a container from stopping
 	}
 	_ = m.machine.Rules.Wait(ctx, att.Namespace) // the engine retries, and Status reports the error
 	m.cfg.Log.Info("detached", "attachment", id)

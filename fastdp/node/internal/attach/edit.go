@@ -43,7 +43,7 @@ func (m *Manager) Edit(ctx context.Context, id string, edit func(*store.Attachme
 		att.Names = mergeNames(nil, m.Names.Scoped(att, att.Names))
 		m.Names.warnIgnored(id, att.Names)
 	}
-	if err := m.checkRules(att, before.AllowTo == nil && att.AllowTo != nil); err != nil {
+	if err := m.checkRules(before, att); err != nil {
 		return err
 	}
 	att, err = m.change(ctx, before, true, func(c *change) error {

@@ -32,7 +32,7 @@ func (m Endpoints) Create(ctx context.Context, e nodeext.Endpoint) (net.Hardware
 		return nil, err
 	}
 	var mac net.HardwareAddr
-	err := m.cfg.Rules.Sync(ctx)
+	err := m.cfg.Rules.Sync(ctx, true)
 	if err == nil {
 		mac, err = m.cfg.Host.Prepare(ctx, hostnet.Attachment{
 			Port: e.Port, Interface: e.Interface, MAC: e.MAC, Addresses: e.Addresses, Network: att.NetworkSubnet(),

@@ -37,7 +37,7 @@ func (m *Manager) pathIntact(att store.Attachment) bool {
 	if att.Namespace.IsZero() {
 		return att.NetNS == ""
 	}
-	return m.machine.Inode(att.Path()) == att.Namespace.Inode
+	return m.machine.PathIntact(att)
 }
 
 // locate returns a record with a path that does not lead to any other namespace than the attachment's own. Names

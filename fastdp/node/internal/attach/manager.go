@@ -37,26 +37,25 @@ func (m *Manager) NeedsRange(feature string) error {
 
 // Config configures a Manager.
 type Config struct {
-	Machine    *machine.Machine
-	Store      *store.Store
-	Known      []store.Attachment // attachments of previous runs and of adopted containers
-	Host       machine.Host
-	Bridge     string
-	Grace      time.Duration // for which addresses stay reserved after their interface has disappeared
-	MTU        int           // of the containers' interfaces
-	Pools      overlayip.Pools
-	Bus        gossip.Bus        // to the other hosts; it must not be running yet
-	Networks   *network.Registry // nil if there are no IPv4 addresses
-	Names      *dns.Table        // nil if DNS is disabled
-	Domain     string
-	Rules      *rules.Manager
-	Gateways   Gateways
-	Expose     bool // the host has, or will get, an address on the overlay
-	SpoofGuard bool // the host restricts containers to their addresses
-	NoRoutes   bool // see node.Settings
-	Hooks      Hooks
-	Terms      nodeext.Terms
-	Log        *slog.Logger
+	Machine  *machine.Machine
+	Store    *store.Store
+	Known    []store.Attachment // attachments of previous runs and of adopted containers
+	Host     machine.Host
+	Bridge   string
+	Grace    time.Duration // for which addresses stay reserved after their interface has disappeared
+	MTU      int           // of the containers' interfaces
+	Pools    overlayip.Pools
+	Bus      gossip.Bus        // to the other hosts; it must not be running yet
+	Networks *network.Registry // nil if there are no IPv4 addresses
+	Names    *dns.Table        // nil if DNS is disabled
+	Domain   string
+	Rules    *rules.Manager
+	Gateways Gateways
+	Expose   bool // the host has, or will get, an address on the overlay
+	NoRoutes bool // see node.Settings
+	Hooks    Hooks
+	Terms    nodeext.Terms
+	Log      *slog.Logger
 }
 
 // Hooks are the combined node.Hooks. All fields are required.

@@ -61,8 +61,6 @@ func (m *Manager) Maintain() {
 		if id, known := m.OfPort(name); known {
 			m.notifyInterface(id)
 			r.mark(id)
-		} else if name == m.cfg.Bridge {
-			m.cfg.Rules.BridgeChanged()
 		} else if name == "" {
 			r.group.MarkAll()
 			r.loop.Wake()

@@ -19,8 +19,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
-	"github.com/overweave/overweave/internal/host/access"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
@@ -110,12 +110,12 @@ func newManager(t *testing.T, c Config) *Manager {
 	return m
 }
 
-func (fakeKernel) OpenAccess(access.Config) machine.Access { return noAccess{} }
+func (fakeKernel) OpenAccess(machine.Host, gate.SourceConfig) machine.Access { return noAccess{} }
 
 // noAccess serves attachments without access rules.
 type noAccess struct{ machine.Access }
 
-func (noAccess) Wake() {}
+func (noAccess) Sealed([]string) map[string]bool { return nil }
 
 type noGateways struct{ Gateways }
 

@@ -56,14 +56,17 @@ func (s *Services) load(present []store.Attachment) {
 		}
 	}
 	s.announce()
+	// Starting with the stored services saves a second visit to each namespace. Without any, the state
+	// file may have been lost, so the namespaces keep their rules until the registry reports a service.
+	if stored := s.registry.Services(); len(stored) > 0 {
+		s.services = groupBySubnet(stored)
+	}
 	for id := range s.byNamespace {
 		s.apply(id)
 	}
 }
 
-// Set implements network.Config.OnServices. It waits for the clients, because DNS may return a new virtual address
-// as soon as Set has returned.
-func (s *Services) Set(list []network.Service) {
+func groupBySubnet(list []network.Service) map[netip.Prefix]nsrules.Services {
 	services := map[netip.Prefix]nsrules.Services{}
 	for _, service := range list {
 		if services[service.Subnet] == nil {
@@ -73,6 +76,13 @@ func (s *Services) Set(list []network.Service) {
 			services[service.Subnet][addr] = service.Backends
 		}
 	}
+	return services
+}
+
+// Set implements network.Config.OnServices. It waits for the clients, because DNS may return a new virtual address
+// as soon as Set has returned.
+func (s *Services) Set(list []network.Service) {
+	services := groupBySubnet(list)
 	s.mu.Lock()
 	before := s.services
 	s.services = services

@@ -69,16 +69,24 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 // findContainers returns the containers to adopt: those that Weave Net connected to the bridge, or a node whose
 // state file is lost. If another program connected a container, it only records the addresses.
 func (inv *Inventory) findContainers(cfg SurveyConfig) (list []device.Container, err error) {
-	found, err := cfg.Machine.Containers(cfg.Bridge)
 	known := inv.Known
+	byPort := make(map[string]int, len(known))
+	for i, att := range slices.Backward(known) { // the first record of a port counts
+		byPort[att.Port] = i
+	}
+	// After an ordinary restart all records are still right, and no namespace has to be entered.
+	found, err := cfg.Machine.Containers(cfg.Bridge, func(port string) bool {
+		i, recorded := byPort[port]
+		return recorded && !cfg.Imported && cfg.Machine.PathIntact(known[i])
+	})
 	var changed []store.Attachment
 	for _, c := range found {
 		if cfg.IPv6 {
 			c.Addresses = append(c.Addresses, c.Addresses6...)
 		}
-		i := slices.IndexFunc(known, func(a store.Attachment) bool { return a.Port == c.Port })
+		i, recorded := byPort[c.Port]
 		switch {
-		case i >= 0:
+		case recorded:
 			if cfg.refresh(&known[i], c) {
 				changed = append(changed, known[i])
 			}

@@ -142,6 +142,13 @@ func (t *Table) Put(att store.Attachment) error {
 	return nil
 }
 
+// PutSoon records an attachment at once, and stores it in the background. Use it for a change that has happened
+// whatever the disk does, such as the health of a container.
+func (t *Table) PutSoon(att store.Attachment) {
+	t.set(att)
+	t.store.PutAttachmentLater(att)
+}
+
 // set records an attachment in memory only, for a request that is going to call Put, or for a change that need not survive a restart.
 func (t *Table) set(att store.Attachment) {
 	t.mu.Lock()

@@ -3,6 +3,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
@@ -95,6 +97,13 @@ func (p *Plane) Overlays() []overlay.Overlay {
 	}
 	return p.Datapath.Overlays()
 }
+
+// Forwards reports whether the kernel of a peer still forwards although its daemon is unreachable. It
+// takes no lock. See [fastdp.Datapath.Forwards].
+func (p *Plane) Forwards(name peer.Name) bool { return p.Datapath != nil && p.Datapath.Forwards(name) }
+
+// Limit returns how long the tunnels of an absent daemon are kept. See [fastdp.Config.Hold].
+func (p *Plane) Limit() time.Duration { return max(cmp.Or(p.cfg.Datapath.Hold, fastdp.DefaultHold), 0) }
 
 // Start passes the Run method of each part to service.
 func (p *Plane) Start(service func(name string, run func(context.Context) error)) {

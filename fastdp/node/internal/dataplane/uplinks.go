@@ -1,7 +1,6 @@
 package dataplane
 
 import (
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/sleeve"
 )
 
@@ -38,7 +38,7 @@ func (u *Uplinks) Addrs() []netip.Addr {
 	defer u.mu.Unlock()
 	if time.Since(u.listed) >= uplinksMaxAge {
 		// After an error the list is incomplete, which only leaves fewer paths to try.
-		links, _ := netlink.LinkList()
+		links, _ := device.Links()
 		addrs, _ := netlink.AddrList(nil, 0)
 		u.cached, u.listed = uplinkAddrs(links, addrs, u.Bridge), time.Now()
 	}
@@ -68,31 +68,31 @@ func (u *Uplinks) deviceTo(addr netip.Addr) netlink.Link {
 	if time.Since(u.routed) >= uplinksMaxAge {
 		u.routes, u.routed = map[netip.Addr]netlink.Link{}, time.Now()
 	}
-	device, cached := u.routes[addr]
+	link, cached := u.routes[addr]
 	if cached {
-		return device
+		return link
 	}
 	if routes, err := netlink.RouteGet(addr.AsSlice()); err == nil && len(routes) > 0 {
-		device, _ = netlink.LinkByIndex(routes[0].LinkIndex) // nil if the device has just been deleted
+		link, _ = netlink.LinkByIndex(routes[0].LinkIndex) // nil if the device has just been deleted
 	}
-	u.routes[addr] = device
-	return device
+	u.routes[addr] = link
+	return link
 }
 
 // uplinkAddrs returns the addresses of the devices that lead to other hosts. Dummy devices do not, nor
 // do bridges without a physical port, such as docker0.
-func uplinkAddrs(links []netlink.Link, addrs []netlink.Addr, bridge string) (list []netip.Addr) {
+func uplinkAddrs(links []device.Link, addrs []netlink.Addr, bridge string) (list []netip.Addr) {
 	physical := map[int]bool{} // by the index of a bridge
 	for _, l := range links {
-		if kind := l.Type(); kind == "device" || kind == "bond" || kind == "vlan" {
-			physical[l.Attrs().MasterIndex] = true
+		if l.Kind == "device" || l.Kind == "bond" || l.Kind == "vlan" {
+			physical[l.Master] = true
 		}
 	}
+	const loopbackIndex = 1 // in every namespace
 	uplink := map[int]bool{}
 	for _, l := range links {
-		a := l.Attrs()
-		local := a.Name == bridge || l.Type() == "dummy" || l.Type() == "bridge" && !physical[a.Index]
-		uplink[a.Index] = !local && a.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp
+		local := l.Name == bridge || l.Index == loopbackIndex || l.Kind == "dummy" || l.Kind == "bridge" && !physical[l.Index]
+		uplink[l.Index] = !local && l.Up
 	}
 	for _, a := range addrs {
 		if addr, _ := netip.AddrFromSlice(a.IP); uplink[a.LinkIndex] && addr.Unmap().IsGlobalUnicast() {

@@ -7,23 +7,22 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
+
+	"github.com/overweave/overweave/internal/host/device"
 )
 
 func TestUplinkAddrs(t *testing.T) {
-	up := func(index int, name string, master int) netlink.LinkAttrs {
-		return netlink.LinkAttrs{Index: index, Name: name, MasterIndex: master, Flags: net.FlagUp}
-	}
-	links := []netlink.Link{
-		&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1, Name: "lo", Flags: net.FlagUp | net.FlagLoopback}},
-		&netlink.Device{LinkAttrs: up(2, "eth0", 0)},
-		&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 3, Name: "down0"}},
-		&netlink.Bridge{LinkAttrs: up(4, "br0", 0)},
-		&netlink.Bridge{LinkAttrs: up(5, "docker0", 0)},
-		&netlink.Bridge{LinkAttrs: up(6, "weave", 0)},
-		&netlink.Dummy{LinkAttrs: up(7, "kube-ipvs0", 0)},
-		&netlink.Device{LinkAttrs: up(8, "eth1", 4)},
-		&netlink.Veth{LinkAttrs: up(9, "veth1", 5)},
-		&netlink.Device{LinkAttrs: up(10, "eth2", 6)},
+	links := []device.Link{
+		{Index: 1, Name: "lo", Kind: "device", Up: true},
+		{Index: 2, Name: "eth0", Kind: "device", Up: true},
+		{Index: 3, Name: "down0", Kind: "device"},
+		{Index: 4, Name: "br0", Kind: "bridge", Up: true},
+		{Index: 5, Name: "docker0", Kind: "bridge", Up: true},
+		{Index: 6, Name: "weave", Kind: "bridge", Up: true},
+		{Index: 7, Name: "kube-ipvs0", Kind: "dummy", Up: true},
+		{Index: 8, Name: "eth1", Kind: "device", Up: true, Master: 4},
+		{Index: 9, Name: "veth1", Kind: "veth", Up: true, Master: 5},
+		{Index: 10, Name: "eth2", Kind: "device", Up: true, Master: 6},
 	}
 	addrs := []netlink.Addr{{LinkIndex: 2, IPNet: &net.IPNet{IP: net.ParseIP("fe80::1")}}}
 	for index := 1; index <= 7; index++ {

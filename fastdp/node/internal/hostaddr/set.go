@@ -60,6 +60,8 @@ type Set struct {
 	changed func()
 	routing Routing // set by Start
 
+	editing sync.Mutex // held while a new list is stored and applied; locked before changing
+
 	changing sync.Mutex     // held while addresses are added to or removed from the bridge; locked before mu
 	withheld []netip.Prefix // stored addresses that stay off the bridge until they are verified; guarded by changing
 	underlay []netip.Addr   // the last result of Routing.Underlay; guarded by changing
@@ -244,8 +246,8 @@ func (e *Set) RemoveAll() error { return e.change(func([]exposure) []exposure { 
 
 // change replaces the list with the result of edit. It stores the new list before it changes the bridge.
 func (e *Set) change(edit func([]exposure) []exposure) error {
-	e.changing.Lock()
-	defer e.changing.Unlock()
+	e.editing.Lock()
+	defer e.editing.Unlock()
 	e.mu.Lock()
 	old := e.list
 	e.mu.Unlock()
@@ -253,6 +255,8 @@ func (e *Set) change(edit func([]exposure) []exposure) error {
 	if err := e.save(list); err != nil {
 		return err
 	}
+	e.changing.Lock() // only now, so that the host's rules do not wait for the disk
+	defer e.changing.Unlock()
 	e.underlay = e.routing.underlay(context.Background(), addressesOf(list))
 	if err := e.apply(list); err != nil {
 		_ = e.apply(old) // the first error is the cause

@@ -11,7 +11,7 @@ import (
 	"net"
 	"net/netip"
 	"runtime"
-	"time"
+	"sync/atomic"
 
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/fastdp"
@@ -19,8 +19,9 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/access"
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -64,17 +65,14 @@ type Rules interface {
 	Close() error
 }
 
-// Access is the part of [access.Keeper] that a node uses.
+// Access is the part of [gate.Source] that a node uses.
 type Access interface {
 	Prepare(subnets func() []netip.Prefix) error
-	Apply(access.Change) error
-	Protect(access.Port) error
-	Sealed(port string) bool
-	Review(func(access.Flow) access.Fate) (ended int, err error)
-
-	Wake()
-	Run(ctx context.Context, denied func(acl.Denial)) error
-	Status() (repairs int, faults []string)
+	Apply(gate.Change) error
+	Stage(gate.Change)
+	Sealed(ports []string) map[string]bool
+	Review(func(gate.Flow) gate.Fate) (ended int, err error)
+	ReadLog(ctx context.Context, denied func(acl.Denial))
 }
 
 // A Machine gives one run of a node access to its host, which is either real or simulated.
@@ -85,12 +83,13 @@ type Machine struct {
 	Root     string          // the root of the file system that holds the machine's IDs
 	Entropy  string          // random text for the name of a new node; empty if tests need the same name in every run
 	// ServeDNS, if not nil, replaces the DNS server and its sockets. It receives the zone of each client, and the
-	// function for dnsserver.Config.Restrict.
-	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone, restrict Restrict)
-}
+	// judge of the queries for outside names.
+	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone, screener dnsscreen.Screener)
+	// Crashing is set while a simulated machine kills its node, which then does not announce its stop.
+	Crashing atomic.Bool
 
-// Restrict is the type of dnsserver.Config.Restrict.
-type Restrict = func(client netip.Addr, name string) (forward bool, admit func([]netip.Addr, time.Duration) error)
+	links *wiring.LinkCache // nil on a simulated machine
+}
 
 // Kernel is the real kernel or a simulated kernel. Unless they say otherwise, the methods behave like their
 // namesakes in packages device, namespace and wiring. They are safe for concurrent use.
@@ -107,7 +106,7 @@ type Kernel interface {
 type Bridges interface {
 	Lock(bridge string) (io.Closer, error)
 	OpenHost(hostnet.Config) (Host, error)
-	OpenAccess(access.Config) Access
+	OpenAccess(Host, gate.SourceConfig) Access
 	ResetBridge(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error // wiring.Reset
 	ResetEncryption(tunnelPorts ...uint16) error
 }
@@ -126,8 +125,10 @@ type Devices interface {
 type Routing interface {
 	// AddressedDevices returns the devices that have IP addresses.
 	AddressedDevices() ([]AddressedDevice, error)
+	LocalRanges() ([]netip.Prefix, error)
 	Overlap(r netip.Prefix, except ...string) (route string, err error)
 	ReadHostRouting(except ...string) (device.HostRouting, error)
+	WatchSubnets(ctx context.Context, changed func()) error
 	WatchHostRouting(ctx context.Context, changed func()) error
 	IPv6Enabled() bool
 	RaiseNeighbourLimits(netip.Prefix, *slog.Logger)
@@ -145,7 +146,8 @@ type Namespaces interface {
 	Identify(ref string) (namespace.Ref, error)
 	Inode(path string) uint64
 	Search(namespace.Identity) (path string)
-	Containers(bridge string) ([]device.Container, error)
+	// Containers omits the ports for which skip reports true.
+	Containers(bridge string, skip func(port string) bool) ([]device.Container, error)
 	Ports(namespace.Ref) ([]string, error)
 	Exits(netns string, ports []string) ([]string, error)
 	PortOf(ns namespace.Ref, iface, bridge string) (string, error)

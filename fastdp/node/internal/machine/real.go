@@ -12,19 +12,30 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
-	"github.com/overweave/overweave/internal/host/access"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
 // Real returns the machine on which the process runs.
 func Real() *Machine {
-	return &Machine{Root: "/", Entropy: rand.Text(), Kernel: linux{}, Rules: new(nsrules.Engine)}
+	links := new(wiring.LinkCache)
+	return &Machine{Root: "/", Entropy: rand.Text(), Kernel: linux{links}, Rules: &nsrules.Engine{TakeTurns: true}, links: links}
 }
 
 // linux is the running kernel.
-type linux struct{}
+type linux struct{ links *wiring.LinkCache }
+
+// CacheLinks makes ReadLinks cheap until stop is called, and keeps its results current. Many steps of a node's
+// start read all devices, which takes the kernel 10 ms on a host with 500 workloads.
+func (m *Machine) CacheLinks(log *slog.Logger) (stop func()) {
+	if m.links == nil {
+		return func() {}
+	}
+	m.links.Start(log)
+	return m.links.Stop
+}
 
 func (linux) Lock(bridge string) (io.Closer, error) { return wiring.Lock(bridge) }
 func (linux) ResetEncryption(tunnelPorts ...uint16) error {
@@ -39,14 +50,16 @@ func (linux) OpenHost(c hostnet.Config) (Host, error) {
 	return h, nil
 }
 
-func (linux) OpenAccess(c access.Config) Access { return access.NewKeeper(c) }
+func (linux) OpenAccess(h Host, c gate.SourceConfig) Access {
+	return gate.Of(h.(*hostnet.Host)).AddSource(c)
+}
 
 func (linux) ResetBridge(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error {
 	return wiring.Reset(bridge, links, w, save)
 }
 
 func (linux) Lookup(name string) (device.Link, error)        { return device.Lookup(name) }
-func (linux) ReadLinks() (wiring.Links, error)               { return wiring.ReadLinks() }
+func (k linux) ReadLinks() (wiring.Links, error)             { return k.links.All() }
 func (linux) Addresses(name string) ([]netip.Prefix, error)  { return device.Addresses(name) }
 func (linux) Addresses6(name string) ([]netip.Prefix, error) { return device.Addresses6(name) }
 func (linux) RemoveAddress(name string, addr netip.Prefix) error {
@@ -62,6 +75,10 @@ func (linux) Overlap(r netip.Prefix, except ...string) (string, error) {
 
 func (linux) ReadHostRouting(except ...string) (device.HostRouting, error) {
 	return device.ReadHostRouting(except...)
+}
+
+func (linux) WatchSubnets(ctx context.Context, changed func()) error {
+	return device.WatchSubnets(ctx, changed)
 }
 
 func (linux) WatchHostRouting(ctx context.Context, changed func()) error {
@@ -80,9 +97,14 @@ func (linux) RaiseNeighbourLimits(r netip.Prefix, log *slog.Logger) {
 	wiring.RaiseNeighbourLimits(r, log)
 }
 
-func (linux) Containers(bridge string) ([]device.Container, error) { return device.Containers(bridge) }
-func (linux) Inode(path string) uint64                             { return namespace.Inode(path) }
-func (linux) Search(id namespace.Identity) string                  { return namespace.Search(id) }
+func (k linux) Containers(bridge string, skip func(string) bool) ([]device.Container, error) {
+	links, err := k.ReadLinks()
+	ports := slices.DeleteFunc(links.Ports(bridge), func(port device.Link) bool { return skip(port.Name) })
+	return device.ContainersBehind(ports), err
+}
+
+func (linux) Inode(path string) uint64            { return namespace.Inode(path) }
+func (linux) Search(id namespace.Identity) string { return namespace.Search(id) }
 
 func (linux) Identify(ref string) (namespace.Ref, error) {
 	path, err := namespace.Resolve(ref)

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -38,12 +40,13 @@ func SubnetsOf(devices []AddressedDevice) (list []netip.Prefix) {
 	return list
 }
 
-func (linux) AddressedDevices() (list []AddressedDevice, err error) {
+func (k linux) AddressedDevices() (list []AddressedDevice, err error) {
 	addrs, err := device.AllAddresses()
 	if err != nil {
 		return nil, err
 	}
-	links, err := device.Links()
+	all, err := k.ReadLinks()
+	links := slices.SortedFunc(maps.Values(all.ByIndex), func(a, b device.Link) int { return cmp.Compare(a.Index, b.Index) })
 	for _, link := range links {
 		if len(addrs[link.Index]) > 0 {
 			owner, _ := link.Made()
@@ -52,6 +55,8 @@ func (linux) AddressedDevices() (list []AddressedDevice, err error) {
 	}
 	return list, err
 }
+
+func (linux) LocalRanges() ([]netip.Prefix, error) { return device.LocalRanges() }
 
 func isLocalBridge(bridge device.Link, links []device.Link) bool {
 	owner, _ := bridge.Made() // in mode fastdp, our bridge is an Open vSwitch port

@@ -33,6 +33,13 @@ func (m *Machine) Gone(ns namespace.Ref) bool {
 	return errors.Is(err, namespace.ErrNotFound) || err == nil && !ns.Identity.IsZero() && now.Identity != ns.Identity
 }
 
+// PathIntact reports whether the path of an attachment still leads to its namespace. It is much cheaper than Gone,
+// but the answer is valid only if the attachment's interface exists: the kernel removes the interfaces of a namespace
+// before it reuses the inode number.
+func (m *Machine) PathIntact(att store.Attachment) bool {
+	return !att.Namespace.IsZero() && m.Inode(att.Path()) == att.Namespace.Inode
+}
+
 // Holder identifies the namespace at a path if a port leads into that namespace. It also accepts a port whose other
 // end is still on the host, because Docker names the namespace before it moves the interface there.
 func (m *Machine) Holder(path, port string) (ns namespace.Ref, ok bool) {
@@ -66,7 +73,9 @@ func (m *Machine) Connected(list []store.Attachment) ([]store.Attachment, error)
 
 // Running is like Connected, but first waits for the kernel to remove the interfaces of containers that have exited.
 func (m *Machine) Running(list []store.Attachment) ([]store.Attachment, error) {
-	exited := func(att store.Attachment) bool { return !att.TAP && !att.IsHost() && m.Gone(att.Ref()) }
+	exited := func(att store.Attachment) bool {
+		return !att.TAP && !att.IsHost() && !m.PathIntact(att) && m.Gone(att.Ref())
+	}
 	for end := time.Now().Add(TeardownTime); ; time.Sleep(TeardownPoll) {
 		running, err := m.Connected(list)
 		if err != nil || !slices.ContainsFunc(running, exited) || time.Now().After(end) {

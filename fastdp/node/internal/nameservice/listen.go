@@ -47,7 +47,7 @@ func (n *Service) followsAddresses() bool {
 
 // listenDNS opens the sockets for the configured address, if there is one.
 func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
-	if n.cfg.Listen == "" && overlayip.HasSystemResolver() {
+	if n.cfg.Listen == "" && overlayip.HasSystemResolver(n.kept.inherited()...) {
 		// The host's programs do not need this server then, and containers may publish port 53 on the host's addresses.
 		n.cfg.Log.Info("the host has its own resolver; listening for DNS queries only on Docker's bridge and the overlay")
 		n.cfg.Listen = overlayip.ResolverOnBridges
@@ -56,7 +56,7 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 		return nil, nil
 	}
 	addr := n.cfg.Listen
-	sockets, err := dnsserver.Listen(addr)
+	sockets, err := n.kept.listenFixed(addr, dnsserver.Listen)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE) && addr == overlayip.ResolverWildcard:
 		// Scripts often repeat this value, which is Weave Net's default, on hosts with systemd-resolved too.
@@ -65,7 +65,7 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 		return nil, nil
 	case errors.Is(err, syscall.EADDRNOTAVAIL): // for example the address of docker0 at boot
 		n.cfg.Log.Warn("DNS server is waiting for its listen address to appear on this host", "addr", addr)
-		sockets, err = dnsserver.ListenAhead(addr)
+		sockets, err = n.kept.listenFixed(addr, dnsserver.ListenAhead)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen for DNS queries on %s: %w; choose another address with %s", addr, err, n.cfg.Terms.Of(nodeext.TermResolverAddr))
@@ -141,8 +141,23 @@ func (n *Service) Rebind() {
 	if n.Table != nil {
 		n.listening.resolversMu.Lock() // otherwise an older list could be set last
 		defer n.listening.resolversMu.Unlock()
-		n.rules.SetResolvers(n.resolvers())
+		resolvers := n.resolvers()
+		n.rules.SetResolvers(resolvers)
+		n.hold.Set(slices.Concat(resolvers, n.boundAddrs()))
 	}
+}
+
+// boundAddrs returns the addresses that have their own sockets on port 53.
+func (n *Service) boundAddrs() (addrs []netip.Addr) {
+	if n.Server == nil {
+		return nil
+	}
+	for _, a := range n.Server.Status().Addresses {
+		if a.Port() == overlayip.ResolverPort && !a.Addr().IsUnspecified() {
+			addrs = append(addrs, a.Addr())
+		}
+	}
+	return addrs
 }
 
 // resolvers returns the host's addresses on the overlay and on Docker's bridge at which port 53 leads to the server.
@@ -179,6 +194,7 @@ func (n *Service) rebind() {
 		wanted = append(wanted, netip.AddrPortFrom(addr, port))
 	}
 	l.wanted.Store(&wanted)
+	n.kept.retain(wanted)
 
 	failed := bindErrors(n.Server.Rebind())
 	if len(failed) > 0 && next.IsZero() {
@@ -217,7 +233,7 @@ func bindErrors(err error) map[netip.AddrPort]error {
 	return failed
 }
 
-// Problems returns the addresses on which the server should listen, but does not.
+// Problems returns the addresses on which the server should listen but does not, and the networks that overload it.
 func (n *Service) Problems() (list []problem.Problem) {
 	l := &n.listening
 	l.mu.Lock()
@@ -230,7 +246,7 @@ func (n *Service) Problems() (list []problem.Problem) {
 		p.Remedy, p.Warning = "listen on 0.0.0.0:53 with "+n.cfg.Terms.Of(nodeext.TermResolverAddr), true
 		list = append(list, p)
 	}
-	return list
+	return append(list, n.overloads()...)
 }
 
 // listensAt reports whether the configuration makes the server listen on port 53 of an address on the overlay.

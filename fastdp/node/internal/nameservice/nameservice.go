@@ -22,12 +22,16 @@ import (
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
+	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
-// nameHold is how long other hosts keep answering for the names of a node that has stopped. It is
-// longer than a restart takes.
+// nameHold is how long other hosts keep answering for the names of a node that has stopped, if Config.Forwards
+// has no evidence that its host still forwards. It is longer than a restart takes.
 const nameHold = 30 * time.Second
 
 // Config configures a Service.
@@ -41,10 +45,14 @@ type Config struct {
 	Bridge, DockerBridge string
 	Restarted            bool // a previous run created the bridge
 
+	Forwards func(peer.Name) bool // see dns.Config.Forwards
+	Limit    time.Duration        // how long the state of an absent host lasts
+
 	Targets   func() []string // the peers to connect to
 	Machine   *machine.Machine
 	HostAddrs *hostaddr.Set
 	Store     *store.Store
+	Files     *fdstore.Store
 	Log       *slog.Logger
 }
 
@@ -63,12 +71,14 @@ type Service struct {
 	defaultView dnsserver.Zone // for clients outside the named networks
 	local       atomic.Pointer[localSubnets]
 	listening   listening
+	kept        *keptSockets
+	hold        *dnshold.Keeper
 	changed     chan struct{} // wakes followSubnets
 }
 
 // New returns a Service. Build the engines with its TableConfig, and then call Open and Restore before they run.
 func New(c Config) *Service {
-	n := &Service{cfg: c, changed: make(chan struct{}, 1)}
+	n := &Service{cfg: c, kept: newKeptSockets(c), hold: dnshold.NewKeeper(c.Bridge, c.Log), changed: make(chan struct{}, 1)}
 	n.local.Store(&localSubnets{})
 	return n
 }
@@ -78,7 +88,10 @@ func (n *Service) TableConfig() dns.Config {
 	if n.cfg.Disabled {
 		return dns.Config{}
 	}
-	return dns.Config{Domain: n.cfg.Server.Domain, Hold: nameHold, Keep: n.isNamed, OnChange: n.syncStoredNames, OnName: n.nameChanged}
+	return dns.Config{
+		Domain: n.cfg.Server.Domain, Hold: nameHold, Forwards: n.cfg.Forwards, Memory: n.memory(),
+		Keep: n.isNamed, OnChange: n.syncStoredNames, OnName: n.nameChanged,
+	}
 }
 
 // nameChanged ignores the names that are registered before Restore, because the rules have yet to read any name.
@@ -88,10 +101,19 @@ func (n *Service) nameChanged(name string) {
 	}
 }
 
-// restrict implements dnsserver.Config.Restrict.
-func (n *Service) restrict(client netip.Addr, name string) (forward bool, admit func([]netip.Addr, time.Duration) error) {
-	att, _ := n.attachments.OfAddress(client)
-	return n.rules.Restrict(att, name)
+// screeningZone is the zone that the DNS server gets.
+type screeningZone struct {
+	zone
+	service *Service
+}
+
+// Screen implements dnsscreen.Screener. It applies the access rules of the client.
+func (z screeningZone) Screen(q dnsscreen.Query) dnsscreen.Verdict {
+	att, known := z.service.attachments.OfAddress(q.Client)
+	if !known || att.IsHost() {
+		return dnsscreen.Verdict{}
+	}
+	return z.service.rules.Screen(att, q)
 }
 
 // Ready reports whether the table has probably received the names of the other hosts. DNS must be enabled.
@@ -104,7 +126,7 @@ func (n *Service) Open(e *compose.Engines, pools overlayip.Pools) (err error) {
 	}
 	n.Table, n.networks, n.pools = e.Names, e.Networks, pools
 	n.defaultView = clientView{Names: n.networks.View(n.Table, netip.Prefix{})}
-	n.all = zone{n.Table, n.cfg.Targets, e.Router, pools}
+	n.all = zone{n.Table, n.cfg.Targets, e.Router, pools, n.hadPeers()}
 	if err := n.validate(); err != nil {
 		return err
 	}
@@ -114,7 +136,7 @@ func (n *Service) Open(e *compose.Engines, pools overlayip.Pools) (err error) {
 				return view
 			}
 			return n.all
-		}, n.restrict)
+		}, screeningZone{n.all, n})
 		return nil
 	}
 	if n.sockets, err = n.listenDNS(); err != nil {
@@ -149,14 +171,17 @@ func (n *Service) Close() error {
 
 func (n *Service) newServer() (*dnsserver.Server, error) {
 	c := n.cfg.Server
-	c.Sockets, c.Zone, c.View, c.AllowZone, c.Ranges, c.Log = n.sockets, n.all, n.view, n.IsLocal, []netip.Prefix{n.cfg.Range}, n.cfg.Log
+	c.Sockets, c.Zone, c.View, c.AllowZone, c.Ranges, c.Log = n.sockets, screeningZone{n.all, n}, n.view, n.IsLocal, []netip.Prefix{n.cfg.Range}, n.cfg.Log
 	if len(c.Allow) == 0 {
 		c.Allow = overlayip.DNSClients(n.cfg.Range)
 		if range6 := n.pools.Range6(); range6.IsValid() { // a derived range is private, and so already allowed
 			c.Allow = append(c.Allow, range6)
 		}
 	}
-	c.Addresses, c.Restrict = n.initListening(), n.restrict
+	c.Addresses, c.Listen = n.initListening(), n.kept.listen
+	if c.Tenant == nil {
+		c.Tenant = n.tenant
+	}
 	return dnsserver.New(c)
 }
 
@@ -165,6 +190,7 @@ func (n *Service) newServer() (*dnsserver.Server, error) {
 func (n *Service) Start(service func(name string, run func(context.Context) error)) {
 	if n.Server != nil {
 		service("DNS server", n.Server.Run)
+		service("DNS hold", n.hold.Run)
 		<-n.listening.running
 		defer service("DNS clients", n.followSubnets)
 	}
@@ -191,9 +217,10 @@ func (n *Service) isNamed(e dns.Entry) bool {
 // zone is the DNS server's view of the table.
 type zone struct {
 	*dns.Table
-	targets func() []string
-	router  *mesh.Router
-	pools   overlayip.Pools
+	targets  func() []string
+	router   *mesh.Router
+	pools    overlayip.Pools
+	hadPeers bool
 }
 
 var (
@@ -206,5 +233,5 @@ func (z zone) Authoritative(addr netip.Addr) bool { return z.pools.Range6().Cont
 
 // Ready implements [dnsserver.ReadyZone]. A host without peers has no records to wait for.
 func (z zone) Ready() bool {
-	return z.Table.Ready() || len(z.targets()) == 0 && len(z.router.Members()) == 1
+	return z.Table.Ready() || !z.hadPeers && len(z.targets()) == 0 && len(z.router.Members()) == 1
 }

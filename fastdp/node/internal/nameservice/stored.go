@@ -58,6 +58,7 @@ func (n *Service) syncStoredNames(changed []dns.Entry) {
 // node was not running. From then on, the Service finds containers through attachments.
 func (n *Service) Restore(attachments *attach.Manager, rules *rules.Manager) error {
 	n.attachments, n.rules = attachments, rules
+	rules.ReadRemembered()
 	names, err := n.cfg.Store.Names()
 	if err != nil || n.Table == nil || len(names) == 0 {
 		return err

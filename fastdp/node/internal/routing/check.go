@@ -27,7 +27,7 @@ type assessment struct {
 
 // check finds out which routes the host can serve, and announces the result. The caller holds mu.
 func (m *Manager) check() error {
-	errRestrict := m.restrict()
+	m.restrict()
 	c := checker{Manager: m, routes: m.cfg.Registry.Routes(), local: sync.OnceValues(m.cfg.Machine.LocalSubnets)}
 	if len(m.records) > 0 {
 		var err error
@@ -57,7 +57,8 @@ func (m *Manager) check() error {
 		offers = append(offers, c.conclude(a))
 	}
 	m.offers = offers
-	return errors.Join(errRestrict, errLinks, m.cfg.Registry.SetOffers(offers), m.save(records))
+	m.setRecords(records)
+	return errors.Join(errLinks, m.cfg.Registry.SetOffers(offers))
 }
 
 // assess asks the kernel how it would forward the packets of a route, and updates the route's record.

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -32,16 +33,16 @@ func (m *Manager) loadRestrictions() error {
 	}
 	m.restrictions.Store(&stored)
 	if len(m.cfg.HostAddrs.Addresses())+len(m.cfg.Attachments.HostInterfaces()) == 0 {
-		return m.restrictFrom(restrictions{})
+		m.restrictFrom(restrictions{})
 	}
 	return nil
 }
 
 // restrict adds the restrictions of the present routes. The caller holds mu.
-func (m *Manager) restrict() error { return m.restrictFrom(*m.restrictions.Load()) }
+func (m *Manager) restrict() { m.restrictFrom(*m.restrictions.Load()) }
 
 // restrictFrom replaces the restrictions with next and the restrictions of the present routes. The caller holds mu.
-func (m *Manager) restrictFrom(next restrictions) error {
+func (m *Manager) restrictFrom(next restrictions) {
 	next.Closed = maps.Collect(maps.All(next.Closed)) // a copy that is never nil
 	maps.DeleteFunc(next.Closed, func(id string, subnets []netip.Prefix) bool {
 		_, exists := m.network(id)
@@ -63,24 +64,21 @@ func (m *Manager) restrictFrom(next restrictions) error {
 	}
 	old := m.restrictions.Load()
 	if old.Outbound == next.Outbound && old.Inbound == next.Inbound && maps.EqualFunc(old.Closed, next.Closed, slices.Equal) {
-		return nil
-	}
-	if err := m.cfg.Store.Set(store.KeyRestrictions, next); err != nil {
-		return err
+		return
 	}
 	m.restrictions.Store(&next)
-	return nil
+	m.cfg.Store.SetLater(store.KeyRestrictions, next)
 }
 
 // UnrestrictHost lifts the restrictions that remain from the host's removed routes, except for the subnets that are
 // closed to exit routes.
-func (m *Manager) UnrestrictHost() error {
+func (m *Manager) UnrestrictHost() error { return errors.Join(m.unrestrictHost(), m.cfg.Store.Flush()) }
+
+func (m *Manager) unrestrictHost() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	old := m.restrictions.Load()
-	if err := m.restrictFrom(restrictions{Closed: old.Closed}); err != nil {
-		return err
-	}
+	m.restrictFrom(restrictions{Closed: old.Closed})
 	if now := m.restrictions.Load(); now != old {
 		m.cfg.Log.Info("gateway restrictions lifted", "outbound", old.Outbound && !now.Outbound, "inbound", old.Inbound && !now.Inbound)
 	}
@@ -90,6 +88,11 @@ func (m *Manager) UnrestrictHost() error {
 // UnrestrictExit lets one exit route lead to the subnets of removed routes. It reports whether the host is a gateway
 // for that exit route.
 func (m *Manager) UnrestrictExit(exit network.Offer) (found bool, err error) {
+	found, err = m.unrestrictExit(exit)
+	return found, errors.Join(err, m.cfg.Store.Flush())
+}
+
+func (m *Manager) unrestrictExit(exit network.Offer) (found bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !slices.ContainsFunc(m.records, func(r record) bool { return sameRoute(r.Offer, exit) }) {
@@ -99,9 +102,7 @@ func (m *Manager) UnrestrictExit(exit network.Offer) (found bool, err error) {
 	before := next.Closed[exit.NetworkID]
 	next.Closed = maps.Collect(maps.All(next.Closed))
 	next.Closed[exit.NetworkID] = slices.DeleteFunc(slices.Clone(before), exit.Prefix.Overlaps)
-	if err := m.restrictFrom(next); err != nil { // closes the subnets of existing routes again
-		return true, err
-	}
+	m.restrictFrom(next) // closes the subnets of existing routes again
 	after := m.restrictions.Load().Closed[exit.NetworkID]
 	if opened := slices.DeleteFunc(slices.Clone(before), func(p netip.Prefix) bool { return slices.Contains(after, p) }); len(opened) > 0 {
 		n, _ := m.network(exit.NetworkID)

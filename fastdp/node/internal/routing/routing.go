@@ -62,7 +62,7 @@ type Manager struct {
 	cfg          Config
 	restrictions atomic.Pointer[restrictions] // never nil; replaced while mu is held
 
-	mu      sync.Mutex // held while the host is checked
+	mu      sync.Mutex // held while the host is checked, but never while the disk is written
 	records []record
 	offers  []network.Offer // the result of the last check
 	links   map[device.NextHop]*linkMonitor
@@ -89,6 +89,30 @@ func (m *Manager) Add(ctx context.Context, o network.Offer) (network.Offer, erro
 	if err := m.join(ctx, o); err != nil {
 		return o, err
 	}
+	undo := m.undoer(o)
+	o, err := m.add(o)
+	if err != nil {
+		return o, err
+	}
+	if err := m.cfg.Store.Flush(); err != nil {
+		return o, errors.Join(err, undo())
+	}
+	return o, nil
+}
+
+// undoer returns a function that restores the present record of a route, or its absence.
+func (m *Manager) undoer(o network.Offer) func() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	old := slices.DeleteFunc(slices.Clone(m.records), func(r record) bool { return !sameRoute(r.Offer, o) })
+	return func() error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return m.replace(append(m.without(o), old...))
+	}
+}
+
+func (m *Manager) add(o network.Offer) (network.Offer, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	records := append(m.without(o), record{Offer: o})
@@ -132,22 +156,25 @@ func (m *Manager) join(ctx context.Context, o network.Offer) error {
 	return err
 }
 
-// Remove withdraws a route, and reports whether the host was a gateway for it.
+// Remove withdraws a route, and reports whether the host was a gateway for it. The route ends even if the change
+// cannot be stored yet.
 func (m *Manager) Remove(o network.Offer) (found bool, err error) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	records := m.without(o)
-	if len(records) == len(m.records) {
-		return false, nil
+	found = len(records) < len(m.records)
+	if found {
+		err = m.replace(records)
 	}
-	return true, m.replace(records)
+	m.mu.Unlock()
+	return found, errors.Join(err, m.cfg.Store.Flush())
 }
 
 // RemoveAll withdraws all routes.
 func (m *Manager) RemoveAll() error {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.replace(nil)
+	err := m.replace(nil)
+	m.mu.Unlock()
+	return errors.Join(err, m.cfg.Store.Flush())
 }
 
 func sameRoute(a, b network.Offer) bool { return a.Prefix == b.Prefix && a.NetworkID == b.NetworkID }
@@ -156,27 +183,20 @@ func (m *Manager) without(o network.Offer) []record {
 	return slices.DeleteFunc(slices.Clone(m.records), func(r record) bool { return sameRoute(r.Offer, o) })
 }
 
-// replace stores records and puts them into effect. The caller holds mu.
+// replace puts records into effect. The caller holds mu.
 func (m *Manager) replace(records []record) error {
-	if err := m.restrict(); err != nil { // before a route is forgotten
-		return err
-	}
-	if err := m.save(records); err != nil {
-		return err
-	}
+	m.restrict() // before a route is forgotten
+	m.setRecords(records)
 	defer m.apply()
 	return m.check()
 }
 
-func (m *Manager) save(records []record) error {
-	if slices.Equal(records, m.records) {
-		return nil
+// setRecords replaces the records, and has them stored. The caller holds mu.
+func (m *Manager) setRecords(records []record) {
+	if !slices.Equal(records, m.records) {
+		m.records = records
+		m.cfg.Store.SetLater(store.KeyRoutes, records)
 	}
-	if err := m.cfg.Store.Set(store.KeyRoutes, records); err != nil {
-		return err
-	}
-	m.records = records
-	return nil
 }
 
 // Run follows the routes of the cluster and of the host until ctx is canceled.

@@ -7,118 +7,145 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
-const (
-	// minLifetime covers the clients that cache an answer beyond its TTL, such as Java with its 30 seconds.
-	minLifetime = time.Minute
-	maxLifetime = 24 * time.Hour
-	// maxAnswers limits the pairs of a name and an address for each workload. A wildcard could otherwise make a
-	// workload fill the host's memory.
-	maxAnswers = 1024
-)
-
-// An Answer says that the resolver has given a workload an address for an outside name.
-type Answer struct {
-	Name    string    `json:"name"`
-	Expires time.Time `json:"expires"`
-}
-
-// answers holds the answers of one workload. An answer that has expired stays until its place is needed, because it
-// explains the connections that are still open.
-type answers struct {
-	byAddr map[netip.Addr][]Answer
-	count  int
-	timer  *time.Timer // nil if no answer is valid
-	due    time.Time   // when the next answer expires
-}
-
-// Restrict implements dnsserver.Config.Restrict for the queries of an attachment. It takes no lock, so that a change
-// of the rules never delays the resolver's other clients.
-func (m *Manager) Restrict(att store.Attachment, query string) (forward bool, admit func([]netip.Addr, time.Duration) error) {
-	if att.AllowTo == nil {
-		return true, nil
+// Screen implements dnsscreen.Screener for the queries of an attachment.
+func (m *Manager) Screen(att store.Attachment, q dnsscreen.Query) dnsscreen.Verdict {
+	h := m.histories.of(att.Port)
+	spare := att.AllowTo != nil && !m.isListed(att, h, q.Name) // the public internet is open without answers
+	if spare && !slices.ContainsFunc(att.AllowTo.Rules, allow.Rule.IsInternet) {
+		m.denyName(att.Port, q)
+		return dnsscreen.Verdict{Denied: true}
 	}
+	port := att.Port
+	return dnsscreen.Verdict{
+		Restricted: att.AllowTo != nil || h.isRestricted(), // a first list takes effect before it is in the record
+		Learn:      func(records []dnsscreen.Record) error { return m.learn(port, h, records, spare) },
+	}
+}
+
+// isListed reports whether the allow-to list of an attachment has a name. It also accepts the target of an alias
+// that the list has, because a cache that holds the alias asks only for the target.
+func (m *Manager) isListed(att store.Attachment, h *history, query string) bool {
 	s := m.scopeOf(att)
-	if !slices.ContainsFunc(att.AllowTo.Rules, func(r allow.Rule) bool { return r.Name != "" && s.key(r.Name).covers(query) }) {
-		return false, nil
+	hasAny := func(names ...string) bool {
+		return len(names) > 0 && slices.ContainsFunc(att.AllowTo.Rules, func(r allow.Rule) bool {
+			return r.Name != "" && !r.IsInternet() && slices.ContainsFunc(names, s.key(r.Name).covers)
+		})
 	}
-	return true, func(addrs []netip.Addr, ttl time.Duration) error {
-		return m.learn(att.Port, slices.DeleteFunc(addrs, m.isProtected), Answer{query, time.Now().Add(min(max(ttl, minLifetime), maxLifetime))})
-	}
+	return hasAny(query) || hasAny(h.aliasesOf(query)...)
 }
 
-// metadataServices6 are the IPv6 addresses at which Amazon EC2 and Google Compute Engine give a host its credentials. Their
-// IPv4 addresses are link-local.
-var metadataServices6 = []netip.Addr{netip.MustParseAddr("fd00:ec2::254"), netip.MustParseAddr("fd20:ce::254")}
-
-// isProtected reports whether no answer may open an address. Whoever controls an allowed name could otherwise point it at
-// the overlay or at a host.
-func (m *Manager) isProtected(addr netip.Addr) bool {
-	return !addr.IsGlobalUnicast() || addr.Is4In6() || slices.Contains(metadataServices6, addr) || m.cfg.IsInside(addr)
-}
-
-// learn allows a workload to reach the addresses of an answer.
-func (m *Manager) learn(port string, addrs []netip.Addr, a Answer) error {
+// learn adds the records of a response to the history of a port. If the workload has an allow-to list, learn returns
+// when the kernel allows the addresses. That list may be newer than the query. See answers.Record for spare.
+func (m *Manager) learn(port string, h *history, records []dnsscreen.Record, spare bool) error {
+	records = records[:min(len(records), answers.Max)]
+	if m.learnUnrestricted(h, records) {
+		return nil
+	}
+	records = slices.DeleteFunc(records, func(r dnsscreen.Record) bool { return r.Addr.IsValid() && m.isProtected(r.Addr) })
 	_ = m.awaitNames(context.Background()) // it fails only if its context ends
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	h.mu.Lock()
+	var changed []netip.Addr // the zero Addr stands for an alias
+	m.remember(h, records, spare, func(key answers.Key) { changed = append(changed, key.Addr) })
+	h.mu.Unlock()
 	w := m.byPort[port]
-	if w == nil { // the rules have just been lifted
+	if w == nil || w.history != h { // the rules have just been lifted
 		return nil
 	}
-	for _, addr := range addrs[:min(len(addrs), maxAnswers)] {
-		m.remember(w, addr, a)
+	if slices.Contains(changed, netip.Addr{}) {
+		m.classifyAll(w)
+	}
+	for _, addr := range changed {
+		if addr.IsValid() {
+			m.classify(w, addr)
+		}
+	}
+	for _, r := range records {
+		m.expireBy(w, m.expiryOf(r, time.Now()))
 	}
 	return m.flush()
 }
 
-func (m *Manager) remember(w *workload, addr netip.Addr, a Answer) {
-	if i := slices.IndexFunc(w.answers.byAddr[addr], func(known Answer) bool { return known.Name == a.Name }); i >= 0 {
-		if known := &w.answers.byAddr[addr][i]; a.Expires.After(known.Expires) {
-			known.Expires = a.Expires
-		}
-	} else {
-		if w.answers.count == maxAnswers {
-			m.classify(w, w.answers.evict())
-		}
-		w.answers.byAddr[addr] = append(w.answers.byAddr[addr], a)
-		w.answers.count++
+// learnUnrestricted is like learn, but does nothing and returns false if the workload has an allow-to list.
+func (m *Manager) learnUnrestricted(h *history, records []dnsscreen.Record) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.restricted {
+		m.remember(h, records, false, func(answers.Key) {})
 	}
-	m.classify(w, addr)
-	m.expireBy(w, a.Expires)
+	return !h.restricted
 }
 
-// evict removes the answer that expires first, and returns its address.
-func (s *answers) evict() (of netip.Addr) {
-	var first Answer
-	for addr, list := range s.byAddr {
-		for _, a := range list {
-			if !of.IsValid() || a.Expires.Before(first.Expires) {
-				of, first = addr, a
-			}
+// remember adds records to a history whose lock the caller holds. It calls changed for each record that has become
+// valid or has been evicted.
+func (m *Manager) remember(h *history, records []dnsscreen.Record, spare bool, changed func(answers.Key)) {
+	now := time.Now()
+	for _, r := range records {
+		key, expires := answers.Key{Name: r.Name, Addr: r.Addr, Target: r.Target, Subtree: r.Subtree}, m.expiryOf(r, now)
+		previous, evicted := h.table.Add(answers.Record{Key: key, Expires: expires, Spare: spare}, now)
+		if evicted != (answers.Key{}) {
+			changed(evicted)
+		}
+		if !previous.After(now) {
+			changed(key)
+		}
+		if expires.After(roundUp(previous)) {
+			m.saverOf(h.restricted).wake()
 		}
 	}
-	if s.byAddr[of] = without(s.byAddr[of], []Answer{first}); len(s.byAddr[of]) == 0 {
-		delete(s.byAddr, of)
+}
+
+func (m *Manager) expiryOf(r dnsscreen.Record, now time.Time) time.Time {
+	return now.Add(max(min(r.TTL, dnsscreen.MaxTTL), m.cfg.MinAnswerLifetime))
+}
+
+// adoptHistory connects a workload, which may be nil, to the history of its port. The caller holds mu.
+func (m *Manager) adoptHistory(port string, w *workload) {
+	h := m.histories.of(port)
+	restricted := w != nil && w.lists[acl.Egress] != nil
+	if h.setRestricted(restricted) {
+		for _, addr := range h.addrs() {
+			if restricted && m.isProtected(addr) {
+				h.removeAddr(addr)
+			}
+		}
+		m.saverOf(true).wake()
+		m.saverOf(false).wake()
 	}
-	s.count--
-	return of
+	if w != nil {
+		w.history = h
+		m.classifyAll(w)
+		m.expireBy(w, h.nextExpiry())
+	}
+}
+
+// closeAnswers closes the addresses that answers have opened for a workload. The history stays with the port.
+func (m *Manager) closeAnswers(w *workload) {
+	w.expiry.stop()
+	if w.lists[acl.Egress] != nil {
+		m.classifyAll(&workload{addrs: w.addrs, history: w.history})
+	}
 }
 
 // answered reports whether a rule's outside name has resolved to an address, with an answer that is valid at the given time.
 func (w *workload) answered(r rule, addr netip.Addr, at time.Time) bool {
-	return r.isOutside() && slices.ContainsFunc(w.answers.byAddr[addr], func(a Answer) bool { return r.name.key.covers(a.Name) && a.Expires.After(at) })
+	return r.isOutside() && slices.ContainsFunc(w.history.namesOf(addr, at), r.name.key.covers)
 }
 
 // classify puts an outside address into the class for the workload's names that resolve to that address now.
 func (m *Manager) classify(w *workload, addr netip.Addr) {
 	var features []acl.Feature
-	if l, now := w.lists[acl.Egress], time.Now(); l != nil {
+	if l := w.lists[acl.Egress]; l != nil {
+		names := w.history.namesOf(addr, time.Now())
 		for _, r := range l.rules {
-			if w.answered(r, addr, now) {
+			if r.isOutside() && slices.ContainsFunc(names, r.name.key.covers) {
 				features = append(features, acl.Feature{ID: r.name.id})
 			}
 		}
@@ -132,61 +159,45 @@ func (m *Manager) classify(w *workload, addr netip.Addr) {
 }
 
 func (m *Manager) classifyAll(w *workload) {
-	for addr := range w.answers.byAddr {
+	for _, addr := range w.history.addrs() {
 		m.classify(w, addr)
 	}
 }
 
-// expireBy makes sure that the workload's answers are checked by the given time. The check is up to a second late, so
-// that a workload causes at most one check a second.
-func (m *Manager) expireBy(w *workload, due time.Time) {
-	if s := &w.answers; s.timer == nil || due.Before(s.due) {
-		s.stop()
-		s.due, s.timer = due, time.AfterFunc(time.Until(due)+time.Second, func() { m.expire(w.port) })
+// An expiry is the timer for the next answer of a workload that expires.
+type expiry struct {
+	timer *time.Timer // nil if no answer is valid
+	due   time.Time
+}
+
+func (e *expiry) stop() {
+	if e.timer != nil {
+		e.timer.Stop()
+		e.timer = nil
 	}
 }
 
-func (s *answers) stop() {
-	if s.timer != nil {
-		s.timer.Stop()
-		s.timer = nil
+// expireBy makes sure that the workload's answers are checked by the given time, unless that time is zero. The check is
+// up to a second late, so that a workload causes at most one check a second.
+func (m *Manager) expireBy(w *workload, due time.Time) {
+	e := &w.expiry
+	if due.IsZero() || w.lists[acl.Egress] == nil || m.stopped || e.timer != nil && !due.Before(e.due) {
+		return
 	}
+	e.stop()
+	e.due, e.timer = due, time.AfterFunc(time.Until(due)+time.Second, func() { m.expire(w.port) })
 }
 
 // expire closes the addresses whose answers have expired. Connections that are open stay open.
 func (m *Manager) expire(port string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	w, now := m.byPort[port], time.Now()
+	w := m.byPort[port]
 	if w == nil || m.stopped {
 		return
 	}
-	w.answers.stop()
-	for addr, list := range w.answers.byAddr {
-		m.classify(w, addr)
-		for _, a := range list {
-			if a.Expires.After(now) {
-				m.expireBy(w, a.Expires)
-			}
-		}
-	}
+	w.expiry.stop()
+	m.expireBy(w, w.history.nextExpiry()) // first, so that no answer can expire between the two steps unnoticed
+	m.classifyAll(w)
 	m.follow()
-}
-
-// Answers are the answers of all workloads, by port and by address.
-type Answers map[string]map[netip.Addr][]Answer
-
-// Close stops the timers, and returns the answers for [Config.Answers] in the next run. Workloads cache answers, and
-// would otherwise be unable to connect until they ask again.
-func (m *Manager) Close() Answers {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.stopped = true
-	all := Answers{}
-	for port, w := range m.byPort {
-		if w.answers.stop(); w.answers.count > 0 {
-			all[port] = w.answers.byAddr
-		}
-	}
-	return all
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/access"
+	"github.com/overweave/overweave/internal/host/gate"
 )
 
 // A workload is an attachment that has at least one list.
@@ -15,23 +15,25 @@ type workload struct {
 	id, port string
 	addrs    []netip.Addr
 	lists    [2]*list // by direction; nil if that direction is open
-	answers  answers
+	history  *history
+	expiry   expiry
 }
 
 // A pair is a workload's own address, and an outside address that the resolver has given to the workload.
 type pair struct{ subject, peer netip.Addr }
 
 // compiler turns lists and names into changes of the kernel's rules. The cost of a change does not depend on the
-// number of workloads that have the same lists. Each name is a feature in the sense of package acl.
+// lists that it leaves alone. Each name is a feature in the sense of package acl.
 type compiler struct {
 	lists     map[listKey]*list
+	mentions  map[uint32]map[*list]bool // by the ID of a name
 	lastChain uint32
 
 	lastClass uint32
 	byName    *acl.Classes[netip.Addr]
 	byAnswer  *acl.Classes[pair]
 
-	pending access.Change
+	pending gate.Change
 	fresh   []*list // the lists that the kernel does not have yet
 }
 
@@ -56,42 +58,69 @@ func (m *Manager) acquire(s scope, dir acl.Direction, text *allow.List) *list {
 	key := listKey{s, dir, text.String()}
 	l := m.lists[key]
 	if l == nil {
-		l = m.compile(key, text.Rules)
-		m.lists[key], m.fresh = l, append(m.fresh, l)
+		l = m.compile(key, text)
+		m.lists[key] = l
+		m.noteMentions(l)
 	}
 	l.users++
 	return l
 }
 
-func (m *Manager) compile(key listKey, rules []allow.Rule) *list {
-	m.lastChain++
-	l := &list{key: key, chain: acl.Chain{ID: m.lastChain, Direction: key.dir}, ports: map[uint32][]acl.PortRange{}}
-	var grants []acl.Grant[acl.PortRange]
-	for _, text := range rules {
+func (m *Manager) compile(key listKey, source *allow.List) *list {
+	l := &list{key: key, refuse: source.Refuse, warnings: source.Warnings(), ports: map[uint32][]acl.PortRange{}}
+	for _, text := range source.Rules {
 		r := rule{Rule: text, ports: portsOf(text)}
-		if r.Name == "" {
-			grants = append(grants, acl.Grant[acl.PortRange]{Span: acl.SpanOf(r.Prefix), Ports: r.ports})
-		} else {
+		if r.IsInternet() {
+			r.internet = &m.internet
+		} else if r.Name != "" {
 			r.name = m.acquireName(key.key(r.Name))
 			l.ports[r.name.id] = append(l.ports[r.name.id], r.ports...)
-			l.chain.Groupings[r.name.grouping()] = true
 		}
 		l.rules = append(l.rules, r)
+	}
+	if l.hasInternet() {
+		m.acquireInternet()
+	}
+	m.buildChain(l)
+	return l
+}
+
+// buildChain gives a list a new chain, which the kernel does not have yet.
+func (c *compiler) buildChain(l *list) {
+	c.lastChain++
+	l.chain = acl.Chain{ID: c.lastChain, Direction: l.key.dir}
+	var grants []acl.Grant[acl.PortRange]
+	for _, r := range l.rules {
+		switch {
+		case r.name != nil:
+			l.chain.Groupings[r.name.grouping()] = true
+		case r.internet != nil:
+			for _, s := range r.internet.addrs {
+				grants = append(grants, acl.Grant[acl.PortRange]{Span: s, Ports: r.ports})
+			}
+		default:
+			grants = append(grants, acl.Grant[acl.PortRange]{Span: acl.SpanOf(r.Prefix), Ports: r.ports})
+		}
 	}
 	acl.MergeGrants(grants, func(s acl.Span, p acl.PortRange) {
 		l.chain.Blocks = append(l.chain.Blocks, acl.Block{First: s.First, Last: s.Last, Ports: p})
 	})
-	return l
+	c.fresh = append(c.fresh, l)
 }
 
 func (m *Manager) release(l *list) {
 	if l == nil {
 		return
 	}
-	if l.users--; l.users > 0 {
+	l.users--
+	if l.users > 0 {
 		return
 	}
+	if l.hasInternet() {
+		m.internet.lists--
+	}
 	delete(m.lists, l.key)
+	m.forgetMentions(l)
 	m.pending.RemovedChains = append(m.pending.RemovedChains, l.chain)
 	for _, r := range l.rules {
 		if r.name != nil {
@@ -108,7 +137,7 @@ func (w *workload) subjects() (subjects []acl.Subject) {
 	for _, l := range w.lists {
 		for _, addr := range w.addrs {
 			if l != nil {
-				subjects = append(subjects, acl.Subject{Addr: addr, Direction: l.key.dir, Chain: l.chain.ID})
+				subjects = append(subjects, acl.Subject{Addr: addr, Direction: l.key.dir, Chain: l.chain.ID, Refuse: l.refuse})
 			}
 		}
 	}
@@ -127,51 +156,86 @@ func without[T comparable](list, other []T) []T {
 }
 
 // take returns the changes since its last call.
-func (c *compiler) take() access.Change {
+func (c *compiler) take() gate.Change {
 	change := c.pending
-	if added := slices.Concat(c.byName.Added(), c.byAnswer.Added()); len(added) > 0 && !change.Reset {
-		for _, l := range c.lists {
-			for _, k := range added {
-				if !slices.Contains(c.fresh, l) {
-					change.AddedEntries = append(change.AddedEntries, l.entries(k)...)
-				}
-			}
-		}
+	if !change.Reset {
+		c.addClasses(&change, slices.Concat(c.byName.Added(), c.byAnswer.Added()))
 	}
 	if len(c.fresh) > 0 && !change.Reset {
 		c.addLists(&change, c.fresh)
 	}
 	c.byName.Settle(appendMember(&change.RemovedMembers), appendMember(&change.AddedMembers))
 	c.byAnswer.Settle(appendAnswer(&change.RemovedAnswers), appendAnswer(&change.AddedAnswers))
-	c.pending, c.fresh = access.Change{}, nil
+	c.pending, c.fresh = gate.Change{}, nil
 	return change
 }
 
-func (c *compiler) addLists(change *access.Change, lists []*list) {
-	classes := slices.AppendSeq(slices.Collect(c.byName.All()), c.byAnswer.All())
+// addClasses adds the entries that the lists in the kernel need for new classes.
+func (c *compiler) addClasses(change *gate.Change, classes []*acl.Class) {
+	for _, k := range classes {
+		lists := map[*list]bool{}
+		for _, f := range k.Features {
+			maps.Copy(lists, c.mentions[f.ID])
+		}
+		for _, l := range c.fresh {
+			delete(lists, l)
+		}
+		for l := range lists {
+			change.AddedEntries = append(change.AddedEntries, l.entries(k)...)
+		}
+	}
+}
+
+// addLists adds the chains of lists, with their entries for all classes.
+func (c *compiler) addLists(change *gate.Change, lists []*list) {
 	for _, l := range lists {
 		change.AddedChains = append(change.AddedChains, l.chain)
-		for _, k := range classes {
+		classes := map[*acl.Class]bool{}
+		for name := range l.ports {
+			for _, k := range slices.Concat(c.byName.With(name), c.byAnswer.With(name)) {
+				classes[k] = true
+			}
+		}
+		for k := range classes {
 			change.AddedEntries = append(change.AddedEntries, l.entries(k)...)
+		}
+	}
+}
+
+// noteMentions records which names a new list mentions.
+func (c *compiler) noteMentions(l *list) {
+	for name := range l.ports {
+		if c.mentions[name] == nil {
+			c.mentions[name] = map[*list]bool{}
+		}
+		c.mentions[name][l] = true
+	}
+}
+
+func (c *compiler) forgetMentions(l *list) {
+	for name := range l.ports {
+		delete(c.mentions[name], l)
+		if len(c.mentions[name]) == 0 {
+			delete(c.mentions, name)
 		}
 	}
 }
 
 func appendMember(list *[]acl.Member) func(netip.Addr, uint32) {
 	return func(addr netip.Addr, class uint32) {
-		*list = append(*list, acl.Member{Addr: addr, Grouping: access.ByName, Class: class})
+		*list = append(*list, acl.Member{Addr: addr, Grouping: gate.ByName, Class: class})
 	}
 }
 
-func appendAnswer(list *[]access.Answer) func(pair, uint32) {
+func appendAnswer(list *[]gate.Answer) func(pair, uint32) {
 	return func(p pair, class uint32) {
-		*list = append(*list, access.Answer{Subject: p.subject, Peer: p.peer, Class: class})
+		*list = append(*list, gate.Answer{Subject: p.subject, Peer: p.peer, Class: class})
 	}
 }
 
-// all implements access.Config.Rules. Whoever changes the state calls flush before unlocking it, so nothing is pending.
-func (m *Manager) all() access.Change {
-	change := access.Change{Update: acl.Update{Reset: true}, AddedResolvers: m.resolvers, Range6: m.range6}
+// all implements gate.SourceConfig.Rules. Whoever changes the state calls flush before unlocking it, so nothing is pending.
+func (m *Manager) all() gate.Change {
+	change := gate.Change{Update: acl.Update{Reset: true}, AddedResolvers: m.resolvers, Range6: m.range6}
 	m.addLists(&change, slices.Collect(maps.Values(m.lists)))
 	for _, w := range m.byPort {
 		change.AddedSubjects = append(change.AddedSubjects, w.subjects()...)

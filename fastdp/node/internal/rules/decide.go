@@ -9,7 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/access"
+	"github.com/overweave/overweave/internal/host/gate"
 )
 
 const dnsPort = 53
@@ -28,8 +28,10 @@ func ends(c allow.Connection, dir acl.Direction) (subject, peer netip.Addr) {
 func (m *Manager) Decide(c allow.Connection) allow.Decision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.follow(); !m.loaded {
+	m.follow()
+	if !m.loaded {
 		m.readNames()
+		m.followCluster()
 	}
 	var reasons []string
 	for _, dir := range []acl.Direction{acl.Egress, acl.Ingress} {
@@ -67,7 +69,7 @@ func (w *workload) match(c allow.Connection, dir acl.Direction) *rule {
 	_, peer := ends(c, dir)
 	now := time.Now()
 	for i, r := range w.lists[dir].rules {
-		if r.hasPort(c) && (r.Prefix.Contains(peer) || r.name != nil && r.name.has(peer) || w.answered(r, peer, now)) {
+		if r.hasPort(c) && (r.contains(peer) || r.name != nil && r.name.has(peer) || w.answered(r, peer, now)) {
 			return &w.lists[dir].rules[i]
 		}
 	}
@@ -79,18 +81,25 @@ func (n *name) has(addr netip.Addr) bool {
 	return ok
 }
 
-func (w *workload) denial(c allow.Connection, dir acl.Direction) allow.Decision {
+// summary returns the text of a list, or only its size if the text is long.
+func (l *list) summary() string {
 	const maxText = 200
-	l := w.lists[dir]
-	text := l.key.text
-	if len(text) > maxText {
-		text = fmt.Sprint(len(l.rules), " rules")
+	if len(l.key.text) > maxText {
+		return fmt.Sprint(len(l.rules), " rules")
 	}
-	reason := fmt.Sprintf("the %s list of %s (%s) has no rule for it", listNames[dir], w.id, text)
+	return l.key.text
+}
+
+func (w *workload) denial(c allow.Connection, dir acl.Direction) allow.Decision {
+	l := w.lists[dir]
+	reason := fmt.Sprintf("the %s list of %s (%s) has no rule for it", listNames[dir], w.id, l.summary())
 	if w.hadAnswer(c, dir) {
 		reason += "; the DNS answer with this address has expired"
 	}
-	return allow.Decision{Denied: true, Workload: w.id, Inbound: dir == acl.Ingress, Reason: reason}
+	if slices.ContainsFunc(l.rules, func(r rule) bool { return r.internet != nil && r.hasPort(c) }) {
+		reason += "; " + allow.Internet + " excludes private ranges, the cluster's hosts, the overlay and its routes"
+	}
+	return allow.Decision{Denied: true, Refused: l.refuse, Workload: w.id, Inbound: dir == acl.Ingress, Reason: reason}
 }
 
 // hadAnswer reports whether an outside name has allowed a connection at any time that the host remembers.
@@ -103,7 +112,8 @@ func (m *Manager) report(d acl.Denial) {
 	m.mu.Lock()
 	var decision allow.Decision
 	if w := m.restricted(d.Connection, d.Direction); w != nil {
-		if decision = w.denial(d.Connection, d.Direction); w.match(d.Connection, d.Direction) != nil {
+		decision = w.denial(d.Connection, d.Direction)
+		if w.match(d.Connection, d.Direction) != nil {
 			decision.Reason = fmt.Sprintf("the %s list of %s denied it, but allows it by now", listNames[d.Direction], w.id)
 		}
 	}
@@ -114,24 +124,24 @@ func (m *Manager) report(d acl.Denial) {
 }
 
 // judge decides about an open connection. withdrawn are the outbound rules that its client has just lost.
-func (m *Manager) judge(f access.Flow, withdrawn []rule) access.Fate {
+func (m *Manager) judge(f gate.Flow, withdrawn []rule) gate.Fate {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := f.Connection
 	if w := m.restricted(c, acl.Ingress); w != nil && w.match(c, acl.Ingress) == nil {
-		return access.End
+		return gate.End
 	}
 	w := m.restricted(c, acl.Egress)
 	if w == nil || w.match(c, acl.Egress) != nil || m.isQuery(c) || w.hadAnswer(c, acl.Egress) {
-		return access.Keep
+		return gate.Keep
 	}
 	// The connection may have outlived the memory of its answer. It is then taken for a connection to an outside
 	// name with the same port, unless a withdrawn rule could have allowed it as well.
-	mayAllow := func(r rule) bool { return r.hasPort(c) && (r.isOutside() || r.Prefix.Contains(c.Destination)) }
+	mayAllow := func(r rule) bool { return r.hasPort(c) && (r.isOutside() || r.contains(c.Destination)) }
 	if f.Replied && slices.ContainsFunc(w.lists[acl.Egress].rules, mayAllow) && !slices.ContainsFunc(withdrawn, mayAllow) && !m.isProtected(c.Destination) {
-		return access.Keep
+		return gate.Keep
 	}
-	return access.End
+	return gate.End
 }
 
 // withdrawnRules returns the rules of an outbound list that its successor lacks. An open direction counts as a

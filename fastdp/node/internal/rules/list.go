@@ -72,6 +72,9 @@ func (m *Manager) Check(att store.Attachment) error {
 	case att.Router:
 		return errors.New("a router cannot have access rules, because the rules recognize a workload by its addresses")
 	}
+	if att.AllowFrom != nil && att.AllowFrom.Refuse {
+		return errors.New(`"@refuse" is valid only in allow-to, because a denied client must not learn that the workload exists`)
+	}
 	for dir, list := range listsOf(att) {
 		for _, r := range rulesOf(list) {
 			if err := m.checkName(att, acl.Direction(dir), r.Name); err != nil {
@@ -92,7 +95,7 @@ func rulesOf(list *allow.List) []allow.Rule {
 func (m *Manager) checkName(att store.Attachment, dir acl.Direction, name string) error {
 	const exitRoutes = "exit"
 	switch key := m.scopeOf(att).key(name); {
-	case name == "":
+	case name == "", name == allow.Internet:
 	case m.cfg.Names == nil:
 		return refusal{errors.New("names need DNS, which is disabled on this host")}
 	case key.outside && dir == acl.Ingress:
@@ -112,6 +115,9 @@ type list struct {
 	users int
 	chain acl.Chain
 	ports map[uint32][]acl.PortRange // by the ID of a name
+
+	refuse   bool
+	warnings []string
 }
 
 type listKey struct {
@@ -122,8 +128,9 @@ type listKey struct {
 
 type rule struct {
 	allow.Rule
-	name  *name // nil for a prefix
-	ports []acl.PortRange
+	name     *name     // nil for a prefix, and for the internet
+	internet *internet // nil unless the peer is allow.Internet
+	ports    []acl.PortRange
 }
 
 // portsOf returns the protocols and ports that a rule allows.

@@ -11,23 +11,23 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/acl"
-	"github.com/overweave/overweave/internal/host/access"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/gossip"
 )
 
 // Config configures a Manager.
 type Config struct {
 	Machine  *machine.Machine
-	Bridge   string
-	PeerPort uint16
+	Host     machine.Host
 	Running  []store.Attachment // the attachments of previous runs whose interfaces exist
-	Answers  Answers            // the result of Close in the previous run
+	Store    *store.Store       // keeps the addresses of outside names across a restart
 	Bypassed bool               // the mode of the host bypasses netfilter
 
 	Bus        gossip.Bus
@@ -35,9 +35,14 @@ type Config struct {
 	NamesReady func() bool
 	Domain     string // in lower case, without dots at the ends
 
+	MinAnswerLifetime time.Duration     // how long an answer is valid if its TTL is shorter
+	HasPort           func(string) bool // whether an attachment has the port
+
 	Subnets  func() []netip.Prefix // of all workloads
 	Range6   func() netip.Prefix
 	IsInside func(netip.Addr) bool // whether an address belongs to the overlay or to one of its hosts
+	// Cluster returns the prefixes that allow.Internet excludes, in any order. It may omit private prefixes.
+	Cluster func() []netip.Prefix
 	// LeaveShortcut returns when the ports that have just been sealed no longer use the eBPF shortcut.
 	LeaveShortcut func(context.Context)
 	Log           *slog.Logger
@@ -46,10 +51,15 @@ type Config struct {
 // A Manager holds the workloads that have access rules. It is safe for concurrent use, but calls for the same
 // attachment must not overlap.
 type Manager struct {
-	cfg    Config
-	kernel machine.Access
-	wake   chan struct{}
-	denied func(allow.Denial) // constant while Run runs
+	cfg           Config
+	kernel        machine.Access
+	wake          chan struct{}
+	insideChanged chan struct{}      // see ClusterChanged
+	denied        func(allow.Denial) // constant while Run runs
+
+	histories   histories
+	savers      [2]saver
+	deniedNames *deniedNames
 
 	mu        sync.Mutex // guards the fields below, and the kernel
 	byPort    map[string]*workload
@@ -59,6 +69,7 @@ type Manager struct {
 	range6    netip.Prefix
 	loaded    bool // the kernel has the rules of this run
 	stopped   bool
+	internet  internet
 	compiler
 	names
 }
@@ -67,8 +78,10 @@ type Manager struct {
 // the DNS table has the other hosts' names.
 func New(c Config) *Manager {
 	m := &Manager{
-		cfg: c, wake: make(chan struct{}, 1), byPort: map[string]*workload{}, byAddr: map[netip.Addr]*workload{}, lost: map[string]string{},
-		compiler: compiler{lists: map[listKey]*list{}},
+		cfg: c, wake: make(chan struct{}, 1), insideChanged: make(chan struct{}, 1),
+		histories: histories{byPort: map[string]*history{}}, savers: newSavers(), deniedNames: newDeniedNames(),
+		byPort: map[string]*workload{}, byAddr: map[netip.Addr]*workload{}, lost: map[string]string{},
+		compiler: compiler{lists: map[listKey]*list{}, mentions: map[uint32]map[*list]bool{}},
 		names: names{
 			byKey: map[nameKey]*name{}, features: map[netip.Addr][]acl.Feature{}, departed: map[netip.Addr]bool{},
 			watched: map[string][]*name{}, changed: map[*name]bool{},
@@ -77,42 +90,51 @@ func New(c Config) *Manager {
 	m.resetClasses()
 	m.mu.Lock() // an answer may expire at once
 	defer m.mu.Unlock()
-	var ports []access.Port
+	m.loadAnswers()
+	ports := map[string]gate.PortChange{}
 	for _, att := range c.Running {
 		if _, w := m.replace(att); w != nil {
-			ports = append(ports, portOf(att))
-			for addr, list := range c.Answers[att.Port] {
-				for _, a := range list {
-					m.remember(w, addr, a)
-				}
-			}
+			ports[att.Port] = restrictionOf(att)
 		}
 	}
-	m.kernel = c.Machine.OpenAccess(access.Config{
-		Bridge: c.Bridge, PeerPort: c.PeerPort, Ports: ports, Lock: &m.mu, Rules: m.all, Log: c.Log,
-		Judge: func(f access.Flow) access.Fate { return m.judge(f, nil) },
+	m.kernel = c.Machine.OpenAccess(c.Host, gate.SourceConfig{
+		Kind: gate.AccessRules, Ports: ports, Lock: &m.mu, Rules: m.all,
+		Judge: func(f gate.Flow) gate.Fate { return m.judge(f, nil) },
 	})
+	var running []string
 	for _, att := range c.Running {
-		if !att.Restricted() && m.kernel.Sealed(att.Port) {
+		running = append(running, att.Port)
+	}
+	sealed := m.kernel.Sealed(running)
+	for _, att := range c.Running {
+		if !att.Restricted() && sealed[att.Port] {
 			m.lost[att.Port] = att.ID
+			m.kernel.Stage(portChange(att.Port, gate.PortChange{Restriction: gate.Restriction{Lost: true}}))
 		}
 	}
 	return m
 }
 
-func portOf(att store.Attachment) access.Port {
-	p := access.Port{Name: att.Port, Sent: att.AllowTo != nil, Received: att.AllowFrom != nil}
-	p.MAC, _ = net.ParseMAC(att.MAC) // it is empty for a new interface
+func restrictionOf(att store.Attachment) gate.PortChange {
+	mac, _ := net.ParseMAC(att.MAC) // it is empty for a new interface
+	return gate.PortChange{Restriction: gate.Restriction{Sent: att.AllowTo != nil, Received: att.AllowFrom != nil}, MAC: mac}
+}
+
+func portChange(port string, c gate.PortChange) gate.Change {
+	return gate.Change{Ports: map[string]gate.PortChange{port: c}}
+}
+
+func addrsOf(att store.Attachment) (addrs []netip.Addr) {
 	for _, addr := range att.Addresses {
-		if !slices.Contains(p.Addrs, addr.Addr()) {
-			p.Addrs = append(p.Addrs, addr.Addr())
+		if !slices.Contains(addrs, addr.Addr()) {
+			addrs = append(addrs, addr.Addr())
 		}
 	}
-	return p
+	return addrs
 }
 
 // Set enforces the lists of an attachment, and ends the open connections that they deny. If the attachment is pending,
-// its port need not exist yet, and the caller must call Protect when it does.
+// its port need not exist yet, and the lists take effect when the host attaches the port.
 func (m *Manager) Set(ctx context.Context, att store.Attachment) error {
 	if err := m.awaitNames(ctx); err != nil {
 		return err
@@ -128,21 +150,21 @@ func (m *Manager) Set(ctx context.Context, att store.Attachment) error {
 		previous = before.lists[acl.Egress]
 	}
 	withdrawn := withdrawnRules(previous, after.lists[acl.Egress])
-	return m.review("a list has changed", func(f access.Flow) access.Fate {
+	return m.review("a list has changed", func(f gate.Flow) gate.Fate {
 		switch {
 		case slices.Contains(after.addrs, f.Source):
 			return resumeIf(before == nil, m.judge(f, withdrawn))
 		case slices.Contains(after.addrs, f.Destination):
 			return resumeIf(before == nil, m.judge(f, nil))
 		}
-		return access.Keep
+		return gate.Keep
 	})
 }
 
 // resumeIf prepares conntrack for a connection that it may not have seen so far.
-func resumeIf(untracked bool, fate access.Fate) access.Fate {
-	if untracked && fate == access.Keep {
-		return access.Resume
+func resumeIf(untracked bool, fate gate.Fate) gate.Fate {
+	if untracked && fate == gate.Keep {
+		return gate.Resume
 	}
 	return fate
 }
@@ -159,16 +181,19 @@ func (m *Manager) set(att store.Attachment) (before, after *workload, err error)
 		}
 	}
 	before, after = m.replace(att)
-	if err = m.flush(); err == nil && (!att.Pending || after == nil) {
-		err = m.protect(att)
+	m.logWarnings(before, after)
+	delete(m.lost, att.Port)
+	change := m.collect()
+	change.Ports = map[string]gate.PortChange{att.Port: restrictionOf(att)}
+	if att.Pending && after != nil && !change.Reset {
+		m.kernel.Stage(change)
+		return before, after, nil
 	}
+	err = m.kernel.Apply(change)
 	return before, after, explain(att, err)
 }
 
 func (m *Manager) prepare(att store.Attachment) error {
-	if err := m.Check(att); err != nil {
-		return err
-	}
 	var own []netip.Prefix
 	for _, addr := range att.Addresses {
 		if other := m.byAddr[addr.Addr()]; other != nil && other.port != att.Port {
@@ -197,65 +222,60 @@ func explain(att store.Attachment, err error) error {
 	return nil
 }
 
-// Protect completes Set for an attachment whose port has just been created, or may have been recreated.
-func (m *Manager) Protect(att store.Attachment) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return explain(att, m.protect(att))
-}
-
-func (m *Manager) protect(att store.Attachment) error {
-	delete(m.lost, att.Port)
-	return m.kernel.Protect(portOf(att))
+// Explain returns the error of an attach. If the host could not protect a port with lists, the error says so.
+func Explain(att store.Attachment, err error) error {
+	if att.Restricted() && errors.Is(err, errors.ErrUnsupported) {
+		return explain(att, err)
+	}
+	return err
 }
 
 // Remove forgets a port that no longer exists.
 func (m *Manager) Remove(port string) {
 	m.mu.Lock()
 	known := m.byPort[port] != nil
+	if _, lost := m.lost[port]; lost {
+		m.kernel.Stage(portChange(port, gate.PortChange{}))
+	}
 	delete(m.lost, port)
 	m.mu.Unlock()
 	if known {
-		_ = m.Set(context.Background(), store.Attachment{Port: port}) // the rules of a missing port do no harm, and the kernel's Run retries
+		_ = m.Set(context.Background(), store.Attachment{Port: port}) // the rules of a missing port do no harm, and the host retries
 	}
+	m.dropAnswers(port)
 }
 
 // replace replaces the workload at a port, and returns its two states. A workload without lists is nil.
 func (m *Manager) replace(att store.Attachment) (before, after *workload) {
 	before, wasEmpty := m.byPort[att.Port], len(m.byPort) == 0
 	if att.Restricted() {
-		after = &workload{id: att.ID, port: att.Port, addrs: portOf(att).Addrs, answers: answers{byAddr: map[netip.Addr][]Answer{}}}
+		after = &workload{id: att.ID, port: att.Port, addrs: addrsOf(att)}
 		for dir, text := range listsOf(att) {
 			after.lists[dir] = m.acquire(m.scopeOf(att), acl.Direction(dir), text)
 		}
 	}
 	m.replaceSubjects(before, after)
 	if before != nil {
-		m.forget(before, after)
+		m.forget(before)
 	}
 	if after != nil {
 		m.byPort[after.port] = after
 		for _, addr := range after.addrs {
 			m.byAddr[addr] = after
 		}
-		m.classifyAll(after)
 	}
+	m.adoptHistory(att.Port, after)
 	m.pending.Reset = m.pending.Reset || wasEmpty != (len(m.byPort) == 0) // the table comes or goes
 	return before, after
 }
 
-// forget removes a workload, and passes its answers to its successor, which may be nil.
-func (m *Manager) forget(w, successor *workload) {
+// forget removes a workload.
+func (m *Manager) forget(w *workload) {
 	delete(m.byPort, w.port)
 	for _, addr := range w.addrs {
 		delete(m.byAddr, addr)
 	}
-	m.classifyAll(&workload{addrs: w.addrs, answers: w.answers})
-	if successor != nil {
-		successor.answers = w.answers
-	} else {
-		w.answers.stop()
-	}
+	m.closeAnswers(w)
 	for _, l := range w.lists {
 		m.release(l)
 	}
@@ -275,7 +295,9 @@ func (m *Manager) SetResolvers(addrs []netip.Addr) {
 
 // Sync returns when the kernel has the names that this host has registered or withdrawn. Call it before an interface gets
 // an address, which must have the names of its new owner and not of its previous owner.
-func (m *Manager) Sync(ctx context.Context) error {
+//
+// If attaching is set, the caller is about to attach a port, and the names are written together with that port.
+func (m *Manager) Sync(ctx context.Context, attaching bool) error {
 	if err := m.awaitNames(ctx); err != nil {
 		return err
 	}
@@ -284,19 +306,28 @@ func (m *Manager) Sync(ctx context.Context) error {
 	if len(m.byPort) == 0 {
 		return nil
 	}
+	m.internet.outdated.Store(true) // the address may be the first in a public subnet
+	if attaching && m.loaded {
+		m.kernel.Stage(m.collect())
+		return nil
+	}
 	return m.flush()
 }
 
 // follow is like flush for a change that no request waits for. It leaves the rules of the previous run alone.
 func (m *Manager) follow() {
 	if m.loaded && !m.stopped {
-		_ = m.flush() // the kernel's Run retries, and reports the error
+		_ = m.flush() // the host retries, and reports the error
 	}
 }
 
 // flush writes the pending changes to the kernel.
-func (m *Manager) flush() error {
+func (m *Manager) flush() error { return m.kernel.Apply(m.collect()) }
+
+// collect returns the pending changes. The caller must pass them to the kernel.
+func (m *Manager) collect() gate.Change {
 	m.readNames()
+	m.followCluster()
 	if m.worn() {
 		m.resetClasses()
 		for addr, features := range m.features {
@@ -310,8 +341,9 @@ func (m *Manager) flush() error {
 		m.range6, m.pending.Reset = range6, true
 	}
 	change := m.take()
-	if m.loaded = true; change.Empty() || len(m.byPort) == 0 && !change.Reset {
-		return nil
+	m.loaded = true
+	if len(m.byPort) == 0 && !change.Reset { // there is no table
+		return gate.Change{}
 	}
-	return m.kernel.Apply(change)
+	return change
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/host/access"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -24,9 +24,9 @@ type name struct {
 
 func (n *name) grouping() acl.Grouping {
 	if n.key.outside {
-		return access.ByAnswer
+		return gate.ByAnswer
 	}
-	return access.ByName
+	return gate.ByName
 }
 
 // names follows the DNS records of the names that the lists mention.

@@ -15,7 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/host/access"
+	"github.com/overweave/overweave/internal/host/gate"
 )
 
 const (
@@ -29,21 +29,27 @@ const (
 )
 
 // Run keeps the kernel's rules in line with the names until ctx is canceled. If denied is not nil, Run passes the
-// denied packets to it.
+// denied packets and names to it, one at a time.
 func (m *Manager) Run(ctx context.Context, denied func(allow.Denial)) error {
 	if m.awaitNames(ctx) != nil {
 		return nil
 	}
 	m.mu.Lock()
-	_ = m.flush() // the kernel's Run retries, and reports the error
+	_ = m.flush() // the host retries, and reports the error
 	m.mu.Unlock()
 	var report func(acl.Denial)
-	if m.denied = denied; denied != nil {
+	m.denied = serialized(denied)
+	if denied != nil {
 		report = m.report
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { _ = m.kernel.Run(ctx, report) }) // it returns nil
+	wg.Go(func() { m.kernel.ReadLog(ctx, report) })
+	wg.Go(func() { m.reportNames(ctx) })
+	for i := range m.savers {
+		wg.Go(func() { m.keepAnswers(ctx, &m.savers[i]) })
+	}
+	wg.Go(func() { m.guardAnswers(ctx) })
 	departures := make(chan struct{}, 1)
 	wg.Go(func() { m.reviewDepartures(ctx, departures) })
 	for {
@@ -53,11 +59,20 @@ func (m *Manager) Run(ctx context.Context, denied func(allow.Denial)) error {
 		case <-m.wake:
 		}
 		m.mu.Lock()
-		if m.follow(); len(m.departed) > 0 {
+		m.follow()
+		if len(m.departed) > 0 || m.internet.changed {
 			chans.Wake(departures)
 		}
 		m.mu.Unlock()
 	}
+}
+
+// ReadRemembered reads the names that the DNS table remembers from the previous run. If such a name turns out to have
+// been removed in the meantime, its connections are reviewed as after any other removal. Call it before the mesh runs.
+func (m *Manager) ReadRemembered() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.readNames()
 }
 
 // awaitNames waits while the rules of the previous run know names that this run has yet to hear about. Replacing those
@@ -66,6 +81,9 @@ func (m *Manager) awaitNames(ctx context.Context) error {
 	for {
 		m.mu.Lock()
 		waiting := !m.loaded && len(m.watched) > 0 && m.cfg.Names != nil && !m.cfg.NamesReady()
+		if waiting {
+			m.readNames() // a large table loads its remembered names only now; see ReadRemembered
+		}
 		m.mu.Unlock()
 		if !waiting {
 			return nil
@@ -76,7 +94,8 @@ func (m *Manager) awaitNames(ctx context.Context) error {
 	}
 }
 
-// reviewDepartures ends the connections that were allowed for a name which one of their ends has lost.
+// reviewDepartures ends the connections that were allowed for a name which one of their ends has lost, or for an
+// address that has ceased to be part of the internet.
 func (m *Manager) reviewDepartures(ctx context.Context, due <-chan struct{}) {
 	for {
 		select {
@@ -88,15 +107,21 @@ func (m *Manager) reviewDepartures(ctx context.Context, due <-chan struct{}) {
 			return
 		}
 		m.mu.Lock()
-		departed := m.departed
-		m.departed = map[netip.Addr]bool{}
+		departed, internetChanged := m.departed, m.internet.changed
+		m.departed, m.internet.changed = map[netip.Addr]bool{}, false
 		m.mu.Unlock()
+		if len(departed) == 0 && !internetChanged { // the previous review has covered the signal
+			continue
+		}
 		began := time.Now()
-		err := m.review("a peer has lost its name", func(f access.Flow) access.Fate {
+		err := m.review("a peer has lost its name or joined the cluster", func(f gate.Flow) gate.Fate {
+			if internetChanged && m.wasInternet(f.Connection) {
+				return m.judge(f, withdrawnRules(nil, nil))
+			}
 			if departed[f.Source] || departed[f.Destination] {
 				return m.judge(f, nil)
 			}
-			return access.Keep
+			return gate.Keep
 		})
 		if err != nil {
 			m.cfg.Log.Warn("connections of withdrawn names may remain open", "err", err)
@@ -105,7 +130,7 @@ func (m *Manager) reviewDepartures(ctx context.Context, due <-chan struct{}) {
 	}
 }
 
-func (m *Manager) review(cause string, judge func(access.Flow) access.Fate) error {
+func (m *Manager) review(cause string, judge func(gate.Flow) gate.Fate) error {
 	ended, err := m.kernel.Review(judge)
 	if ended > 0 {
 		m.cfg.Log.Info("connections ended by access rules", "cause", cause, "connections", ended)
@@ -113,21 +138,16 @@ func (m *Manager) review(cause string, judge func(access.Flow) access.Fate) erro
 	return err
 }
 
-// BridgeChanged tells m that the bridge may have been recreated. It does not block.
-func (m *Manager) BridgeChanged() { m.kernel.Wake() }
-
-// Status returns the number of repairs in the kernel, and the errors of the repairs that are failing.
-func (m *Manager) Status() (repairs int, faults []string) { return m.kernel.Status() }
-
 // Problems returns the problems of the workloads' rules. unguarded lists the hosts without a spoof guard.
 func (m *Manager) Problems(unguarded func() []string) (problems []problem.Problem) {
 	m.mu.Lock()
 	for _, id := range slices.Sorted(maps.Values(m.lost)) {
 		problems = append(problems, problem.RulesLost.New(id, "%s is cut off, because its port was restricted and the record of its access rules is lost", id))
 	}
+	problems = append(problems, m.doubts()...)
 	var trusting []string
 	for _, w := range m.byPort {
-		if l := w.lists[acl.Ingress]; l != nil && l.chain.Groupings[access.ByName] {
+		if l := w.lists[acl.Ingress]; l != nil && l.chain.Groupings[gate.ByName] {
 			trusting = append(trusting, w.id)
 		}
 	}

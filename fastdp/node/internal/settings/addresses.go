@@ -1,14 +1,12 @@
 package settings
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"net/netip"
-	"slices"
 	"strings"
-	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/mesh/gossip"
 )
 
@@ -16,25 +14,24 @@ const (
 	// addressesSuffix follows the peer name in the key of a host's addresses.
 	addressesSuffix = "/addresses"
 	maxAddresses    = 64
-	// addressesPoll can be long, because a host's addresses rarely change.
-	addressesPoll = time.Minute
 )
 
-// AnnounceAddresses tells the peers the addresses of this host until ctx is canceled, so that no DNS answer opens them
-// for a workload with access rules.
-func (p *Peers) AnnounceAddresses(ctx context.Context, read func() ([]netip.Addr, error)) error {
-	var announced []netip.Addr
-	for {
-		addrs, err := read()
-		slices.SortFunc(addrs, netip.Addr.Compare)
-		if addrs = addrs[:min(len(addrs), maxAddresses)]; err == nil && !slices.Equal(addrs, announced) {
-			value, _ := json.Marshal(addrs) // addresses can always be encoded
-			if p.announcements.Set(p.bus.Self().Name.String()+addressesSuffix, value, gossip.WhileMember()) == nil {
-				announced = addrs
-			}
-		}
-		if backoff.Sleep(ctx, addressesPoll) != nil {
-			return nil
+// SetAddresses announces the addresses of this host, so that the peers keep workloads with access rules away from
+// them. Only the first 64 addresses are announced.
+func (p *Peers) SetAddresses(addrs []netip.Addr) error {
+	key := p.bus.Self().Name.String() + addressesSuffix
+	value, _ := json.Marshal(addrs[:min(len(addrs), maxAddresses)]) // addresses can always be encoded
+	if announced, ok := p.announcements.Get(key); bytes.Equal(announced, value) || !ok && len(addrs) == 0 {
+		return nil
+	}
+	return p.announcements.Set(key, value, gossip.WhileMember())
+}
+
+// WatchAddresses calls changed whenever the result of Addresses may have changed, until ctx is canceled.
+func (p *Peers) WatchAddresses(ctx context.Context, changed func()) {
+	for e := range p.announcements.Watch(ctx) {
+		if strings.HasSuffix(e.Key, addressesSuffix) {
+			changed()
 		}
 	}
 }

@@ -3,6 +3,8 @@ package store
 import (
 	"encoding/json"
 	"strconv"
+
+	bolt "go.etcd.io/bbolt"
 )
 
 // archivePrefix and a number from 0 form the key of a record of the archive.
@@ -11,29 +13,44 @@ const archivePrefix = reservedPrefix + "removed-networks."
 // An Archive is the list of JSON records in which the registry keeps old removals of networks. A record is
 // never written again. An Archive is not safe for concurrent use.
 type Archive struct {
-	Restored [][]byte // the records of previous runs
-	store    *Store
-	count    int
+	store *Store
+	count int
 }
 
-// OpenArchive reads the archive.
-func (s *Store) OpenArchive() (*Archive, error) {
-	for a := (&Archive{store: s}); ; a.count++ {
+// OpenArchive returns the archive, and the records of previous runs.
+func (s *Store) OpenArchive() (a *Archive, restored [][]byte, err error) {
+	for a = (&Archive{store: s}); ; a.count++ {
 		var record json.RawMessage
-		if found, err := s.Lookup(a.nextKey(), &record); err != nil || !found {
-			return a, err
+		if found, err := s.Lookup(archiveKey(a.count), &record); err != nil || !found {
+			return a, restored, err
 		}
-		a.Restored = append(a.Restored, record)
+		restored = append(restored, record)
 	}
 }
 
 // Add stores one more record.
 func (a *Archive) Add(record []byte) error {
-	if err := a.store.Set(a.nextKey(), json.RawMessage(record)); err != nil {
+	if err := a.store.Set(archiveKey(a.count), json.RawMessage(record)); err != nil {
 		return err
 	}
 	a.count++
 	return nil
 }
 
-func (a *Archive) nextKey() string { return archivePrefix + strconv.Itoa(a.count) }
+// Delete deletes all records.
+func (a *Archive) Delete() error {
+	err := a.store.update(func(tx *bolt.Tx) error {
+		for i := range a.count {
+			if err := tx.Bucket(bucketMeta).Delete([]byte(archiveKey(i))); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err == nil {
+		a.count = 0
+	}
+	return err
+}
+
+func archiveKey(i int) string { return archivePrefix + strconv.Itoa(i) }

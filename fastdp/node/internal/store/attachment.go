@@ -94,6 +94,10 @@ type attachmentRecord struct {
 	// workload uses OtherMAC.
 	PodMAC   string `json:"mac,omitempty"`
 	OtherMAC string `json:"otherMAC,omitempty"`
+	// FullFrom and FullTo hold the lists that release 0.6 cannot parse. AllowFrom and AllowTo then hold narrower lists. That
+	// release drops the two fields when it rewrites a record, so they never override a list that it has set.
+	FullFrom string `json:"allowFromFull,omitempty"`
+	FullTo   string `json:"allowToFull,omitempty"`
 }
 
 type pod struct {
@@ -104,6 +108,8 @@ type pod struct {
 
 func recordOf(a Attachment) attachmentRecord {
 	r := attachmentRecord{Attachment: a, OtherMAC: a.MAC}
+	r.AllowFrom, r.FullFrom = storedList(a.AllowFrom)
+	r.AllowTo, r.FullTo = storedList(a.AllowTo)
 	if v4, v6 := overlayip.Split(a.Addresses); len(v6) > 0 {
 		r.Addresses, r.DualStack = append([]netip.Prefix{}, v4...), a.Addresses
 	}
@@ -118,6 +124,7 @@ func recordOf(a Attachment) attachmentRecord {
 
 func (r attachmentRecord) attachment() Attachment {
 	a := r.Attachment
+	a.AllowFrom, a.AllowTo = loadedList(r.AllowFrom, r.FullFrom), loadedList(r.AllowTo, r.FullTo)
 	a.MAC, a.Adopted = cmp.Or(r.PodMAC, r.OtherMAC), r.PodMAC != "" && r.Pod == nil
 	if r.DualStack != nil {
 		a.Addresses = r.DualStack
@@ -147,6 +154,7 @@ func (s *Store) Attachments() (out []Attachment, err error) {
 func (s *Store) PutAttachments(list ...Attachment) error {
 	return s.update(func(tx *bolt.Tx) error {
 		for _, a := range list {
+			s.deferred.cancel(bucketAttachments, a.ID)
 			value, err := json.Marshal(recordOf(a))
 			if err != nil {
 				return err
@@ -162,6 +170,7 @@ func (s *Store) PutAttachments(list ...Attachment) error {
 // DeleteAttachment deletes the record of an attachment.
 func (s *Store) DeleteAttachment(id string) error {
 	return s.update(func(tx *bolt.Tx) error {
+		s.deferred.cancel(bucketAttachments, id)
 		return tx.Bucket(bucketAttachments).Delete([]byte(id))
 	})
 }

@@ -1,13 +1,15 @@
 package store
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"os"
 	"strings"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 // bucketNames maps Name.key to a Name as JSON. Versions that do not know the bucket leave it alone.
@@ -26,6 +28,18 @@ func (n Name) key() []byte {
 	return fmt.Appendf(nil, "%s %s %s", n.Addr, strings.ToLower(strings.TrimSuffix(n.Name, ".")), n.Owner)
 }
 
+// NamesFile returns the path of the file in which the DNS table saves the names of other hosts, or "" if the
+// node keeps no files.
+func (s *Store) NamesFile() string {
+	if s == nil {
+		return ""
+	}
+	return strings.TrimSuffix(s.path, nodeext.StateFile) + nodeext.NamesFile
+}
+
+// RemoveNamesFile deletes the file of NamesFile, if it exists.
+func (s *Store) RemoveNamesFile() error { return os.RemoveAll(s.NamesFile()) }
+
 // Names returns the stored DNS records. It skips invalid records.
 func (s *Store) Names() (names []Name, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
@@ -39,38 +53,47 @@ func (s *Store) Names() (names []Name, err error) {
 	return names, err
 }
 
-// PutName stores a DNS record. It does not write to the disk if the record is stored already.
-func (s *Store) PutName(n Name) error {
-	value, err := json.Marshal(n)
-	if err != nil {
-		return err
-	}
-	stored := false
-	err = s.view(func(tx *bolt.Tx) error {
-		stored = bytes.Equal(tx.Bucket(bucketNames).Get(n.key()), value)
-		return nil
+// indexNames fills s.names.
+func (s *Store) indexNames() error {
+	return s.view(func(tx *bolt.Tx) error {
+		return tx.Bucket(bucketNames).ForEach(func(key, value []byte) error {
+			s.names.Store(string(key), string(value))
+			return nil
+		})
 	})
-	if err != nil || stored {
-		return err
-	}
-	return s.update(func(tx *bolt.Tx) error { return tx.Bucket(bucketNames).Put(n.key(), value) })
 }
 
-// DeleteNames deletes DNS records. It does not write to the disk if none of them is stored.
-func (s *Store) DeleteNames(names []Name) error {
-	var stored [][]byte
-	err := s.view(func(tx *bolt.Tx) error {
-		for _, n := range names {
-			if tx.Bucket(bucketNames).Get(n.key()) != nil {
-				stored = append(stored, n.key())
-			}
-		}
-		return nil
-	})
-	if err != nil || len(stored) == 0 {
+// PutName stores a DNS record. It does not touch the disk if the record is stored already.
+func (s *Store) PutName(n Name) error {
+	value, err := json.Marshal(n)
+	if err != nil || s == nil {
 		return err
 	}
-	return s.update(func(tx *bolt.Tx) error {
+	if old, _ := s.names.Load(string(n.key())); old == string(value) {
+		return nil
+	}
+	err = s.update(func(tx *bolt.Tx) error { return tx.Bucket(bucketNames).Put(n.key(), value) })
+	if err == nil {
+		s.names.Store(string(n.key()), string(value))
+	}
+	return err
+}
+
+// DeleteNames deletes DNS records. It does not touch the disk if none of them is stored.
+func (s *Store) DeleteNames(names []Name) error {
+	if s == nil {
+		return nil
+	}
+	var stored [][]byte
+	for _, n := range names {
+		if _, found := s.names.Load(string(n.key())); found {
+			stored = append(stored, n.key())
+		}
+	}
+	if len(stored) == 0 {
+		return nil
+	}
+	err := s.update(func(tx *bolt.Tx) error {
 		for _, key := range stored {
 			if err := tx.Bucket(bucketNames).Delete(key); err != nil {
 				return err
@@ -78,4 +101,11 @@ func (s *Store) DeleteNames(names []Name) error {
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+	for _, key := range stored {
+		s.names.Delete(string(key))
+	}
+	return nil
 }

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
+	"time"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -35,6 +37,9 @@ const (
 	KeyTargets      = "targets"
 	KeyRestrictions = reservedPrefix + "restrictions"
 	KeyAnswers      = reservedPrefix + "answers"
+	KeyOpenAnswers  = reservedPrefix + "open-answers" // like KeyAnswers, for the workloads without allow-to
+	KeyHosts        = reservedPrefix + "hosts"
+	KeyRestart      = reservedPrefix + "restart"
 	KeySettings     = reservedPrefix + "settings"
 	keyIdentity     = "identity-key"
 	keyWiring       = "wiring"
@@ -53,8 +58,12 @@ func IsReserved(key string) bool {
 
 // Store is the state file. A nil *Store stores nothing and finds nothing. It is safe for concurrent use.
 type Store struct {
-	path string
-	db   *boltfile.File
+	path     string
+	db       *boltfile.File
+	disk     disk
+	failed   chan struct{} // tells Run that a write has failed
+	deferred deferred
+	names    sync.Map // the contents of bucketNames, because even a read waits for a stalled write
 }
 
 // ErrInUse is wrapped by the error of Open if another process has opened the state file.
@@ -81,7 +90,15 @@ func Open(p nodeext.Prefix) (*Store, error) {
 		_ = db.Close()
 		return nil, fmt.Errorf("write state file %s: %w", path, err)
 	}
-	return &Store{path, db}, nil
+	s := &Store{
+		path: path, db: db, disk: disk{writes: map[*time.Time]bool{}}, failed: make(chan struct{}, 1),
+		deferred: deferred{wake: make(chan struct{}, 1), records: map[location]*[]byte{}},
+	}
+	if err := s.indexNames(); err != nil {
+		_ = db.Close()
+		return nil, fmt.Errorf("read state file %s: %w", path, err)
+	}
+	return s, nil
 }
 
 func createBuckets(tx *bolt.Tx) error {
@@ -93,11 +110,12 @@ func createBuckets(tx *bolt.Tx) error {
 	return nil
 }
 
-// Close closes the file.
+// Close stores the deferred records if the disk permits it, and closes the file.
 func (s *Store) Close() error {
 	if s == nil {
 		return nil
 	}
+	_ = s.Flush() // Trouble has reported a disk that fails
 	return s.db.Close()
 }
 
@@ -114,7 +132,7 @@ func (s *Store) update(fn func(*bolt.Tx) error) error {
 	if s == nil {
 		return nil
 	}
-	return s.db.Update(fn)
+	return s.write(func() error { return s.db.Update(fn) })
 }
 
 // text returns a value of bucketMeta, or "" if it is missing or cannot be read.
@@ -146,6 +164,13 @@ func (s *Store) SetName(n peer.Name) error { return s.put(keyName, n.String()) }
 // StartOver gives the peer a new name, and deletes the short ID, the attachments and the DNS
 // records of the old peer.
 func (s *Store) StartOver(name peer.Name) error {
+	if s == nil {
+		return nil
+	}
+	s.names.Clear()
+	for at := range s.deferred.snapshot() {
+		s.deferred.cancel(bucketAttachments, at.key)
+	}
 	return s.update(func(tx *bolt.Tx) error {
 		meta := tx.Bucket(bucketMeta)
 		return errors.Join(meta.Put(keyName, []byte(name.String())), meta.Delete(keyShortID),

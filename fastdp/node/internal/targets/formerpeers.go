@@ -24,6 +24,12 @@ type formerPeers struct {
 	Addresses []string
 }
 
+// HasFormerPeers reports whether a previous run has stored the addresses of connected peers.
+func HasFormerPeers(s *store.Store) bool {
+	var last formerPeers
+	return s.Get(store.KeyFormerPeers, &last) && len(last.Addresses) > 0
+}
+
 // KeepFormerPeers periodically stores the addresses of connected peers, and dials the stored
 // addresses if no configured peer responds at startup. Without this, a rebooted host would stay
 // isolated until a configured peer came back, because the rest of the cluster has forgotten the
@@ -49,14 +55,21 @@ func (l *List) KeepFormerPeers(ctx context.Context, log *slog.Logger) error {
 		_ = l.Router.Connect(true, l.Now...) // invalid targets were reported when they were added
 		l.mu.Unlock()
 	}
-	for running := true; running; {
-		running = backoff.Sleep(ctx, storePeers) == nil // the addresses are also stored when the node stops
+	save := func() {
 		if now := l.connectedPeers(last.Addresses); len(now.Addresses) > 0 && !reflect.DeepEqual(now, last) {
 			if err := l.store.Set(store.KeyFormerPeers, now); err != nil {
 				log.Warn("peer addresses not stored", "err", err)
 			}
 			last = now
 		}
+	}
+	// After a crash, a host without targets would otherwise have to wait until the other hosts redial.
+	if len(targets) == 0 && l.Router.WaitPeers(ctx, 1) == nil && len(last.Addresses) == 0 {
+		save()
+	}
+	for running := true; running; {
+		running = backoff.Sleep(ctx, storePeers) == nil // the addresses are also stored when the node stops
+		save()
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ type List struct {
 	store  *store.Store
 	Router *mesh.Router // must be set before the list is changed
 
-	mu sync.Mutex
+	mu sync.Mutex // not held while the disk is written, because the status and the DNS server read the list
 	targetsRecord
 	forgotten map[string]bool // targets removed by Forget
 }
@@ -86,6 +86,10 @@ func (l *List) Connect(replace bool, peers []string) (err error) {
 	if len(valid) == 0 && err != nil {
 		return err
 	}
+	return errors.Join(err, l.connect(replace, valid), l.store.Flush())
+}
+
+func (l *List) connect(replace bool, valid []string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var now []string
@@ -101,12 +105,18 @@ func (l *List) Connect(replace bool, peers []string) (err error) {
 		}
 	}
 	l.Now = now
+	l.store.SetLater(store.KeyTargets, l.targetsRecord)
 	// The router gets all peers in one call, because their number sets the quorum for the first address ring.
-	return errors.Join(err, l.Router.Connect(replace, valid...), l.store.Set(store.KeyTargets, l.targetsRecord))
+	return l.Router.Connect(replace, valid...)
 }
 
 // Forget removes peers from the list.
 func (l *List) Forget(peers []string) error {
+	l.forget(peers)
+	return l.store.Flush()
+}
+
+func (l *List) forget(peers []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	gone := canonical(input.List(peers...))
@@ -117,5 +127,5 @@ func (l *List) Forget(peers []string) error {
 		}
 	}
 	l.Now = slices.DeleteFunc(slices.Clone(l.Now), func(p string) bool { return slices.Contains(gone, p) })
-	return l.store.Set(store.KeyTargets, l.targetsRecord)
+	l.store.SetLater(store.KeyTargets, l.targetsRecord)
 }

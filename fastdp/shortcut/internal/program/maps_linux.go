@@ -13,9 +13,11 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -94,7 +96,7 @@ func Load() (_ *Programs, err error) {
 	p.usage = newHash("ow_usage", ebpf.PerCPUHash, 6, uint64(0), MaxUsage)
 	load := func(name string, assemble func() code) (program *ebpf.Program) {
 		if err == nil {
-			program, err = ebpf.NewProgram(&ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: assemble()})
+			program, err = loadProgram(name, assemble())
 		}
 		return program
 	}
@@ -112,6 +114,20 @@ func Load() (_ *Programs, err error) {
 		return nil, err
 	}
 	return p, nil
+}
+
+func loadProgram(name string, c code) (*ebpf.Program, error) {
+	return ebpf.NewProgram(&ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: c})
+}
+
+// LoadGuardedSend loads a variant of Send for one port. It leaves a frame to the bridge unless the frame
+// passes the checks of the port's tc filter. The caller must close the program.
+func (p *Programs) LoadGuardedSend(checks []bpf.RawInstruction) (*ebpf.Program, error) {
+	c, err := tchook.Inline(checks, p.send())
+	if err != nil {
+		return nil, err
+	}
+	return loadProgram("ow_send_guarded", c)
 }
 
 // Close releases the programs and maps.

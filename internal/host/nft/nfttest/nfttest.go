@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -39,22 +40,38 @@ func run(t testing.TB, ns *lab.Namespace, script string, nft ...string) string {
 	return stdout.String()
 }
 
+// list lists the ruleset. A running daemon needs two transactions to recreate a table with a set of ended connections,
+// so list waits until each chain that tests this set has its rule.
+func list(t testing.TB, ns *lab.Namespace, nft ...string) string {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; {
+		ruleset := run(t, ns, "list ruleset", nft...)
+		if strings.Count(ruleset, "chain known-") == strings.Count(ruleset, "ct id @ended") {
+			return ruleset
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("the rules for ended connections are missing:\n%s", ruleset)
+		}
+	}
+}
+
 // Reload saves the ruleset of a namespace and replaces it with the saved text, as a reboot would. It
 // does so with the oldest supported nft, in a subtest, and with the installed nft. It fails the test
 // if the text does not load, or if the result is listed differently. Equal text does not prove equal
 // behaviour, so repeat the test's packets afterwards. Reload returns the installed nft's text.
 func Reload(t *testing.T, ns *lab.Namespace) string {
 	t.Helper()
-	saved := Run(t, ns, "list ruleset")
+	installed := labtest.RequireTool(t, "nft", "nftables")
+	saved := list(t, ns, installed)
 	requireUnchanged := func(t *testing.T) {
 		t.Helper()
-		if loaded := Run(t, ns, "list ruleset"); !slices.Equal(normalize(saved), normalize(loaded)) {
+		if loaded := list(t, ns, installed); !slices.Equal(normalize(saved), normalize(loaded)) {
 			t.Fatalf("the ruleset changed when it was loaded\nsaved:\n%s\nloaded:\n%s", saved, loaded)
 		}
 	}
 	t.Run("nft 0.9.8", func(t *testing.T) {
 		old := oldest(t)
-		run(t, ns, "flush ruleset\n"+run(t, ns, "list ruleset", old...), old...)
+		run(t, ns, "flush ruleset\n"+list(t, ns, old...), old...)
 		requireUnchanged(t)
 	})
 	Run(t, ns, "flush ruleset\n"+saved)
@@ -67,7 +84,7 @@ func Reload(t *testing.T, ns *lab.Namespace) string {
 func List(t *testing.T, ns *lab.Namespace) string {
 	t.Helper()
 	labtest.Heavy(t)
-	return strings.TrimSpace(strings.Join(normalize(run(t, ns, "list ruleset", oldest(t)...)), "\n")) + "\n"
+	return strings.TrimSpace(strings.Join(normalize(list(t, ns, oldest(t)...)), "\n")) + "\n"
 }
 
 // oldest returns the command that runs Debian 11's nft with the matching extensions of iptables.
@@ -83,12 +100,15 @@ func oldest(t *testing.T) []string {
 var (
 	counters = regexp.MustCompile(` packets \d+ bytes \d+|\s*elements = \{[^}]*expires[^}]*\}`)
 	elements = regexp.MustCompile(`elements = \{[^}]*\}`)
+	// connections matches the elements of a set of connections, which a daemon refills only after it has restored the table.
+	connections = regexp.MustCompile(`(typeof ct id[^{}]*?)\s*elements = \{[^}]*\}`)
 )
 
 // normalize returns the chains and sets of all tables in a fixed order, without counter values or expiring elements, and
 // with sorted elements. nft lists them in the order of their creation, which changes when a running daemon restores its table.
 func normalize(ruleset string) []string {
 	ruleset = strings.ReplaceAll(ruleset, "related,established", "established,related") // iptables' match has its own order
+	ruleset = connections.ReplaceAllString(ruleset, "$1")
 	ruleset = elements.ReplaceAllStringFunc(counters.ReplaceAllString(ruleset, ""), func(set string) string {
 		list := strings.FieldsFunc(strings.TrimPrefix(set, "elements = "), func(r rune) bool { return strings.ContainsRune("{},", r) })
 		for i := range list {

@@ -9,6 +9,10 @@ elif [ "$(readlink /usr/bin/weave)" != weaver ]; then
 	echo "weaver: /usr/bin/weave belongs to another program; to get the weave command, run: ln -s /usr/bin/weaver /usr/local/bin/weave" >&2
 fi
 
+if grep -qs '^# Written by "weaver install"' /etc/systemd/system/weaver.service; then
+	echo "weaver: the service still runs the executable from before the package; to switch, repeat your command as: /usr/bin/weaver install ..." >&2
+fi
+
 # An upgrade restarts the running daemons, including those that "weave launch" started. A first
 # installation starts nothing, because the daemon needs its options first.
 if [ -d /run/systemd/system ]; then

@@ -1,10 +1,10 @@
 #!/bin/sh
-# Usage: sandbox.sh PACKAGE SCRATCH RESULTS, as the first process in new namespaces.
+# Usage: sandbox.sh PACKAGE TRAFFIC SCRATCH RESULTS, as the first process in new namespaces.
 #
 # Boots systemd in a copy-on-write view of this system and lets it run scenario.sh. systemd sees none
 # of the system's units, only its own control group, and the kernel's global settings read-only.
 set -eu
-package=$1 scratch=$2 results=$3 testdata=$PWD/testdata
+package=$1 traffic=$2 scratch=$3 results=$4 testdata=$PWD/testdata
 
 mount --make-rprivate /
 mount -t tmpfs tmpfs "$scratch"
@@ -23,7 +23,7 @@ for device in null zero random urandom net/tun; do cp -a /dev/$device root/dev/$
 mount --bind "$results" root/run/results
 mount --bind changes root/run/changes
 cp "$package" root/run/weaver.deb
-cp "$testdata/scenario.sh" root/run/
+cp "$traffic" "$testdata/scenario.sh" "$testdata/upgrade.sh" root/run/
 
 for target in sysinit basic network-online multi-user; do echo '[Unit]' >root/run/units/$target.target; done
 ln -s /usr/lib/systemd/system/weaver.service root/run/units/weaver.service

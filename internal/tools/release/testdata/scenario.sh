@@ -49,6 +49,8 @@ fails systemctl start weaver
 systemctl stop weaver
 grep -q 'default/weaver:1: systemd ignores' /run/results/log
 
+sh -ex /run/upgrade.sh
+
 # When "systemctl start" returns, the daemon answers. The hardening options leave its features intact.
 printf '%s\n' 'WEAVE_PASSWORD=secret' 'PEERS="127.0.0.2:1 127.0.0.3:1"' \
 	'WEAVER_FLAGS="--mode bridge --expose --ipalloc-init consensus=1"' >/etc/default/weaver

@@ -1,0 +1,170 @@
+package fastdp
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/fastdp/internal/v2"
+	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// maxPendingEchoes limits the received echo frames that wait to be handled. Further frames are dropped.
+const maxPendingEchoes = 256
+
+// Forwards reports whether the kernel of a peer still forwards frames although the peer's daemon is
+// unreachable, because it has stopped, crashed or frozen. It takes no lock.
+//
+// The evidence is an echo frame that the peer's kernel reflects through the tunnel. The result becomes
+// true one round trip after the direct path to the peer has stopped working. It becomes false within
+// 0.7 s after the peer's host has failed, and when the tunnel is removed; see [Config.Hold].
+//
+// The result is always false for a peer without a direct tunnel, for Weave Net, and for Overweave 0.6
+// and earlier.
+func (d *Datapath) Forwards(name peer.Name) bool {
+	forwarding := d.absent.forwarding.Load()
+	if forwarding == nil {
+		return false
+	}
+	owner, answers := (*forwarding)[translate.EchoMAC(name)]
+	return answers && (owner == name || owner == 0)
+}
+
+// absentPeers watches the hosts whose tunnels have outlived their daemon.
+type absentPeers struct {
+	d          *Datapath
+	changed    chan struct{} // a tunnel or a route has changed
+	received   chan [v2.MinProbe]byte
+	forwarding atomic.Pointer[map[overlay.MAC]peer.Name] // by echo address; the name may be unknown
+
+	// These fields belong to run.
+	echoes map[overlay.MAC]*v2.Echo
+	lost   map[overlay.MAC]time.Time // since when no direct path to a peer works
+}
+
+func newAbsentPeers(d *Datapath) *absentPeers {
+	return &absentPeers{
+		d: d, changed: make(chan struct{}, 1), received: make(chan [v2.MinProbe]byte, maxPendingEchoes), echoes: map[overlay.MAC]*v2.Echo{},
+	}
+}
+
+func (a *absentPeers) wake() { chans.Wake(a.changed) }
+
+// receive takes a frame with an echo address that the kernel has not reflected. It does not block.
+func (a *absentPeers) receive(frame []byte) {
+	if _, ok := v2.EchoedBy(frame); !ok {
+		return
+	}
+	select {
+	case a.received <- [v2.MinProbe]byte(frame):
+	default:
+	}
+}
+
+// run maintains the reflectors and sends echo frames until ctx is done.
+func (a *absentPeers) run(ctx context.Context) {
+	defer a.forwarding.Store(nil)
+	defer a.d.cfg.Forwarder.Watch(func(c overlay.Change) {
+		if c == (overlay.Change{}) {
+			a.wake()
+		}
+	})()
+	sweep := time.Tick(a.d.cfg.Sweep)
+	var due <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-sweep:
+			a.renewHolds()
+			a.update(time.Now())
+		case <-a.changed:
+			a.update(time.Now())
+		case frame := <-a.received:
+			a.handle(frame[:], time.Now())
+		case <-due:
+		}
+		due = nil
+		if next := a.tick(time.Now()); !next.IsZero() {
+			due = time.After(time.Until(next))
+		}
+	}
+}
+
+// renewHolds implements [Config.HostExists].
+func (a *absentPeers) renewHolds() {
+	exists := a.d.cfg.HostExists
+	if exists == nil {
+		exists = func(netip.Addr) bool { return false }
+	}
+	for _, addr := range a.d.translator.RenewHolds(exists, time.Now()) {
+		if p, ok := a.d.cfg.Protector.(RenewingProtector); ok {
+			p.RenewHold(addr)
+		}
+	}
+}
+
+// update keeps an Echo for each peer that has a reflector but is unreachable. A relay counts only after
+// the routes have settled, because it may not have noticed yet that the peer's daemon has crashed.
+func (a *absentPeers) update(now time.Time) {
+	t, f := a.d.translator, a.d.cfg.Forwarder
+	if t.UpdateReflectors(a.d.cfg.Hold, now) {
+		a.d.driver.Changed(overlay.Change{})
+	}
+	echoes, lost := map[overlay.MAC]*v2.Echo{}, map[overlay.MAC]time.Time{}
+	for mac, r := range t.Reflectors.All() {
+		var best overlay.Path
+		if name, known := f.Routes().Named(r.VNI.Dst()); known && translate.EchoMAC(name) == mac {
+			best = f.Path(name).Best
+		}
+		if best.Works && best.Via == 0 {
+			continue
+		}
+		lost[mac] = cmp.Or(a.lost[mac], now)
+		switch {
+		case best.Works && now.Sub(lost[mac]) >= translate.SettleTime:
+		case a.echoes[mac] != nil:
+			echoes[mac] = a.echoes[mac]
+		default:
+			echoes[mac] = v2.NewEcho(translate.EchoMAC(f.Self()), mac, now)
+		}
+	}
+	a.echoes, a.lost = echoes, lost
+}
+
+// handle passes a received frame to its Echo.
+func (a *absentPeers) handle(frame []byte, now time.Time) {
+	mac, _ := v2.EchoedBy(frame)
+	if e := a.echoes[mac]; e != nil && e.Frame(now, frame) {
+		a.d.translator.Heard(a.d.translator.Reflectors.All()[mac].Outer.Dst, now)
+	}
+}
+
+// tick sends the echo frames that are due, and publishes the verdicts. It returns when it has to be
+// called again, or the zero time if no peer is absent.
+func (a *absentPeers) tick(now time.Time) (next time.Time) {
+	forwarding := map[overlay.MAC]peer.Name{}
+	for mac, e := range a.echoes {
+		r := a.d.translator.Reflectors.All()[mac]
+		if frame := e.Tick(now); frame != nil {
+			tunnel := &translate.Tunnel{Outer: r.Outer, UDP: r.UDP}
+			_ = a.d.driver.Send(tunnel, []translate.Packet{{VNI: r.VNI, Frame: frame}}) // the echo then counts as lost
+		}
+		if e.Forwards() {
+			forwarding[mac] = r.Peer
+		}
+		if next.IsZero() || e.Next().Before(next) {
+			next = e.Next()
+		}
+	}
+	if old := a.forwarding.Load(); old == nil || !maps.Equal(*old, forwarding) {
+		a.forwarding.Store(&forwarding)
+	}
+	return next
+}

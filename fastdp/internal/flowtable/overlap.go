@@ -1,0 +1,49 @@
+package flowtable
+
+import (
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/internal/translate"
+)
+
+func intoTunnel(a translate.Action) bool { return a.Kind == translate.OutputTunnel }
+
+// combineUnicast returns the actions of a unicast flow, given its new actions and the actions that it may
+// hold. Frames to a peer that restarts take one path at a time, so that they do not arrive twice.
+func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hold translate.Hold) []translate.Action {
+	both := slices.Concat(fresh, held)
+	i := slices.IndexFunc(held, intoTunnel)
+	if i < 0 {
+		return both
+	}
+	tunnel := held[i : i+1]
+	switch hold.Standing(held[i]) {
+	case translate.Absent:
+		return tunnel
+	case translate.Replaced:
+		return fresh
+	case translate.Returning:
+		// Frames that have left the tunnel do not return to it, because its link may have failed. And a sparse
+		// mesh also closes connections to running peers, which then accept no new addresses from the tunnel.
+		stayed := translate.SameActions(e.Actions, tunnel) && (e.Keeps || e.Adopted || !hold.Sparse())
+		if stayed && (held[i].Hop != 0 || now.Sub(held[i].Lost) < translate.SettleTime) {
+			return tunnel
+		}
+	}
+	return both
+}
+
+// combineFlood returns the actions of a flow that floods. It leaves out the held tunnels of peers that the
+// broadcast tree reaches again, but remembers them in case that route is outdated.
+func combineFlood(e *Entry, fresh, held []translate.Action, hold translate.Hold) []translate.Action {
+	actions := slices.Clone(fresh)
+	for _, a := range held {
+		if standing := hold.Standing(a); standing == translate.Returning || standing == translate.Replaced {
+			e.Former = append(e.Former, a)
+		} else {
+			actions = append(actions, a)
+		}
+	}
+	return actions
+}

@@ -1,0 +1,76 @@
+package flowtable
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/internal/testbed"
+	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// standing gives the peer behind every tunnel the same standing.
+type standing struct {
+	neighbours
+	is translate.Standing
+}
+
+func (s standing) Standing(translate.Action) translate.Standing { return s.is }
+
+func TestRestartDuplicatesNoFrame(t *testing.T) {
+	via := func(hop peer.Name) []translate.Action {
+		vni := translate.NewVNI(1, testbed.ID(testbed.NameB))
+		return []translate.Action{{Kind: translate.OutputTunnel, Port: uint32(hop), VNI: vni, Hop: hop, Dst: testbed.NameB}}
+	}
+	tunnel, relay, user := via(testbed.NameB), via(testbed.NameC), []translate.Action{{Kind: translate.Output, Port: 2}}
+	gone := standing{neighbours{ended: true}, translate.Absent}
+	behindRelay := standing{neighbours{reachable: true, ended: true}, translate.Returning}
+	settingUp := standing{neighbours{reachable: true, back: true}, translate.Returning}
+	unreachable, waiting := translate.Result{Transient: true, Unreachable: true}, translate.Result{Actions: user, Waiting: true}
+
+	type step struct {
+		result translate.Result
+		peer   standing
+		want   []translate.Action
+	}
+	for name, c := range map[string]struct {
+		kind  translate.Kind
+		steps []step
+	}{
+		"announced": {translate.KindToPeer, []step{
+			{waiting, gone, tunnel},
+			{translate.Result{Actions: relay}, behindRelay, tunnel},
+			{translate.Result{Actions: user}, settingUp, tunnel},
+		}},
+		"crashed, and a relay has not noticed": {translate.KindToPeer, []step{
+			{translate.Result{Actions: relay}, behindRelay, tunnel},
+			{unreachable, gone, tunnel},
+		}},
+		"back without tunnels": {translate.KindToPeer, []step{
+			{unreachable, gone, tunnel},
+			{translate.Result{Actions: user}, standing{behindRelay.neighbours, translate.Replaced}, user},
+		}},
+		"the path fails, and then the connection": {translate.KindToPeer, []step{
+			{translate.Result{Actions: relay}, standing{behindRelay.neighbours, translate.Uncertain}, slices.Concat(relay, tunnel)},
+			{translate.Result{Actions: relay}, behindRelay, slices.Concat(relay, tunnel)},
+		}},
+		"broadcast": {translate.KindFromPort, []step{
+			{translate.Result{Actions: user}, behindRelay, user},
+			{translate.Result{Actions: user}, gone, slices.Concat(user, tunnel)},
+			{translate.Result{Actions: user}, settingUp, user},
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var table Table
+			k := translate.FlowKey{Kind: c.kind}
+			table.Put(k, translate.Result{Actions: tunnel}, testbed.Epoch, 0)
+			for i, s := range c.steps {
+				table.Revise(k, s.result, testbed.Epoch.Add(time.Duration(i)*time.Second), translate.Hold{Neighbours: s.peer, Limit: time.Minute})
+				table.Update(k, func(e *Entry) { require.True(t, translate.SameActions(s.want, e.Actions), "step %d: %v", i, e.Actions) })
+			}
+		})
+	}
+}

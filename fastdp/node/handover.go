@@ -1,0 +1,77 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/overweave/overweave/internal/compose"
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/fdstore"
+)
+
+const (
+	// unclaimedLifetime is how long the files of the previous run wait for their users, some of which
+	// must first hear from a container runtime.
+	unclaimedLifetime = 30 * time.Second
+
+	// releaseTime limits the wait for a supervisor that is closing a handover, and releasePoll is the
+	// interval of the checks. Removing the TAP device takes some tens of milliseconds on an idle host.
+	releaseTime, releasePoll = 2 * time.Second, 10 * time.Millisecond
+)
+
+// NewHandover creates a file for [Config.Handover]. Create it once, give a duplicate to a process
+// that outlives the daemon, such as systemd's file descriptor store, and pass the same file to each
+// later run. It also works after a crash. It holds only descriptors, and no keys.
+//
+// While the file is open in any process, the node's ports and its TAP device stay in use. Close it
+// when the daemon stops for good, before [Reset], and before you start a release that does not know it.
+//
+// A node reuses only the sockets that match its settings, and closes the rest. If [Join] fails, it
+// closes all of them. NewHandover works only on Linux.
+func NewHandover() (*os.File, error) { return fdstore.New() }
+
+// openHandover must follow the lock on the bridge, because a running node may use the same handover.
+func (b *builder) openHandover() (err error) {
+	if b.files, err = fdstore.Load(b.config.Handover, b.log); err != nil {
+		return fmt.Errorf("invalid Config.Handover: %w", err)
+	}
+	b.onClose(b.files.Close)
+	return nil
+}
+
+// dropUnclaimed closes the files that this run has no use for, such as those of a newer release.
+func (n *Node) dropUnclaimed(ctx context.Context) error {
+	if backoff.Sleep(ctx, unclaimedLifetime) == nil {
+		n.files.Drop(n.files.Unclaimed("")...)
+	}
+	return nil
+}
+
+// awaitRelease calls bind until the mesh's port is free, or for releaseTime. systemd closes the handover of
+// a stopped service in the background, so the port may still be in use when "systemctl stop" returns.
+// The port's sockets are the oldest entry of the handover, so all other files are closed before them.
+func awaitRelease(bind func() error) error {
+	deadline := time.Now().Add(releaseTime)
+	for {
+		if err := bind(); !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(releasePoll)
+	}
+}
+
+// listen opens the sockets of the mesh and of sleeve, or resumes them.
+func (b *builder) listen() error {
+	bind := func() (err error) {
+		b.sockets, err = compose.Resume(b.files, b.machine.Underlay, b.settings.Mesh.Listen.String())
+		return err
+	}
+	if b.files == nil {
+		return bind()
+	}
+	return awaitRelease(bind)
+}

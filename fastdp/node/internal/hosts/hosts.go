@@ -1,0 +1,201 @@
+// Package hosts tracks the addresses of the cluster's hosts, which neither a DNS answer nor the peer @internet may open
+// for a workload with access rules.
+package hosts
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/internal/settings"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/mesh"
+)
+
+const (
+	// poll covers the changes that cause no event, such as a further connection between two other hosts.
+	poll = time.Minute
+	// pauseFactor relates the pause after a reading to its duration, which limits the readings to 5 % of a CPU.
+	pauseFactor = 19
+)
+
+// Config configures a Tracker.
+type Config struct {
+	Machine *machine.Machine
+	Router  *mesh.Router
+	Store   *store.Store
+	// Announced returns the node's announcements. It is first called when the node is built completely.
+	Announced func() *settings.Peers
+	// Subnets returns the subnets of all workloads.
+	Subnets func() []netip.Prefix
+	// Mapped returns the address at which a NAT gateway forwards a port to this host, or zero.
+	Mapped func() netip.Addr
+	// Changed is called when the result of Prefixes or Has may have changed. It must not block.
+	Changed func()
+	Log     *slog.Logger
+}
+
+// A Tracker announces the addresses of this host, and collects the addresses of all hosts. It is safe for concurrent use.
+type Tracker struct {
+	cfg Config
+
+	mu      sync.Mutex
+	local   []netip.Prefix // this host's addresses and local ranges, and the subnets of its container bridges
+	current map[netip.Addr]bool
+	read    time.Time // when current was read
+	memory  memory
+}
+
+// New returns a Tracker that knows this host, and the hosts that previous runs have seen.
+func New(c Config) *Tracker {
+	// If the host's own addresses cannot be read, any address may be one of them.
+	unknown := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+	t := &Tracker{cfg: c, local: unknown, memory: loadMemory(c.Store)}
+	_, _ = t.readDevices() // Run retries
+	return t
+}
+
+// readDevices updates the addresses of this host, and returns the devices that have addresses.
+func (t *Tracker) readDevices() ([]machine.AddressedDevice, error) {
+	devices, errDevices := t.cfg.Machine.AddressedDevices()
+	ranges, errRanges := t.cfg.Machine.LocalRanges()
+	if err := errors.Join(errDevices, errRanges); err != nil {
+		return nil, err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.local = append(machine.SubnetsOf(devices), ranges...)
+	return devices, nil
+}
+
+// Has reports whether an address belongs to a host.
+func (t *Tracker) Has(addr netip.Addr) bool {
+	const maxAge = time.Second // reading the topology takes milliseconds in a large cluster
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Since(t.read) >= maxAge {
+		t.readCluster()
+	}
+	_, remembered := t.memory.lastSeen[addr]
+	return remembered || t.current[addr] || slices.ContainsFunc(t.local, func(p netip.Prefix) bool { return p.Contains(addr) })
+}
+
+// Prefixes returns the public addresses of all hosts, the other addresses of this host, and the subnets of its container bridges.
+func (t *Tracker) Prefixes() []netip.Prefix {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	list := slices.Clone(t.local)
+	for addr := range t.memory.lastSeen {
+		list = append(list, netip.PrefixFrom(addr, addr.BitLen()))
+	}
+	return list
+}
+
+// readCluster reads the addresses of the members. Earlier releases do not announce their addresses, and a host behind NAT
+// may not know its public address, so the addresses of the hosts' connections count too. The caller holds mu.
+func (t *Tracker) readCluster() {
+	previous := t.current
+	t.current, t.read = map[netip.Addr]bool{}, time.Now()
+	for _, addr := range t.cfg.Announced().Addresses() {
+		t.current[addr.Unmap().WithZone("")] = true
+	}
+	for _, peer := range t.cfg.Router.Status().Peers {
+		for _, c := range peer.Connections {
+			if remote, err := netip.ParseAddrPort(c.Address); err == nil {
+				t.current[remote.Addr().Unmap().WithZone("")] = true
+			}
+		}
+	}
+	memoryChanged := t.memory.note(maps.Keys(t.current))
+	if memoryChanged || !maps.Equal(previous, t.current) {
+		t.cfg.Changed()
+	}
+}
+
+// Run follows the addresses until ctx is canceled.
+func (t *Tracker) Run(ctx context.Context) error {
+	local, cluster := make(chan struct{}, 1), make(chan struct{}, 1)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		if err := t.cfg.Machine.WatchSubnets(ctx, func() { chans.Wake(local) }); err != nil {
+			t.cfg.Log.Debug("address notifications unavailable, polling", "err", err, "interval", poll)
+		}
+	})
+	wg.Go(func() {
+		for range t.cfg.Router.WatchPeers(ctx) {
+			chans.Wake(cluster)
+		}
+	})
+	wg.Go(func() { t.cfg.Announced().WatchAddresses(ctx, func() { chans.Wake(cluster) }) })
+	wg.Go(func() { repeat(ctx, local, t.readLocal) })
+	repeat(ctx, cluster, func() error {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.readCluster()
+		return nil
+	})
+	return nil
+}
+
+// repeat calls read at once, after each signal, and periodically, until ctx is canceled.
+func repeat(ctx context.Context, changed <-chan struct{}, read func() error) {
+	const retry = 2 * time.Second
+	for {
+		began, wait := time.Now(), poll
+		if read() != nil {
+			wait = retry
+		}
+		if backoff.Sleep(ctx, pauseFactor*time.Since(began)) != nil {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-time.After(wait):
+		}
+	}
+}
+
+// readLocal reads and announces the addresses of this host.
+func (t *Tracker) readLocal() error {
+	devices, err := t.readDevices()
+	if err != nil {
+		return err
+	}
+	t.cfg.Changed()
+
+	addrs := []netip.Addr{t.cfg.Mapped()}
+	for _, d := range devices {
+		for _, p := range d.Addresses {
+			addrs = append(addrs, p.Addr())
+		}
+	}
+	subnets := t.cfg.Subnets()
+	addrs = slices.DeleteFunc(addrs, func(addr netip.Addr) bool {
+		return !addr.IsGlobalUnicast() || slices.ContainsFunc(subnets, func(s netip.Prefix) bool { return s.Contains(addr) })
+	})
+	slices.SortFunc(addrs, publicFirst)
+	return t.cfg.Announced().SetAddresses(slices.Compact(addrs))
+}
+
+// publicFirst orders the addresses so that the limit of an announcement affects the private addresses first.
+func publicFirst(a, b netip.Addr) int {
+	switch {
+	case acl.IsPublic(a) == acl.IsPublic(b):
+		return a.Compare(b)
+	case acl.IsPublic(a):
+		return -1
+	}
+	return 1
+}

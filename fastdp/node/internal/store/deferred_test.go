@@ -1,0 +1,46 @@
+package store
+
+import (
+	"errors"
+	"net/netip"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/overweave/overweave/internal/compose/nodeext"
+)
+
+func TestDirectWriteReplacesDeferredRecord(t *testing.T) {
+	prefix := nodeext.Prefix(t.TempDir() + "/")
+	s, err := Open(prefix)
+	require.NoError(t, err)
+	for _, id := range []string{"deleted", "kept", "replaced"} {
+		s.PutAttachmentLater(Attachment{ID: id, Health: "old"})
+	}
+	require.NoError(t, s.DeleteAttachment("deleted"))
+	require.NoError(t, s.PutAttachments(Attachment{ID: "replaced", Health: "new"}))
+	require.NoError(t, s.Close())
+
+	s, err = Open(prefix)
+	require.NoError(t, err)
+	defer s.Close()
+	stored, err := s.Attachments()
+	require.NoError(t, err)
+	require.Equal(t, []Attachment{{ID: "kept", Health: "old"}, {ID: "replaced", Health: "new"}}, stored)
+}
+
+// A container's names are withdrawn before its backends, and must not wait for a write that has stalled.
+func TestUnstoredNamesNeedNoDisk(t *testing.T) {
+	s, err := Open(nodeext.Prefix(t.TempDir() + "/"))
+	require.NoError(t, err)
+	defer s.Close()
+	stored := Name{Name: "db.weave.local", Owner: "db", Addr: netip.MustParseAddr("10.32.0.1")}
+	require.NoError(t, s.PutName(stored))
+	require.NoError(t, s.update(func(*bolt.Tx) error {
+		return errors.Join(s.PutName(stored), s.DeleteNames([]Name{{Name: "web.weave.local"}}))
+	}))
+	s.Intercept(func() error { return syscall.ENOSPC })
+	require.ErrorIs(t, s.DeleteNames([]Name{stored}), syscall.ENOSPC)
+}

@@ -1,0 +1,36 @@
+package store
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/allow"
+)
+
+func TestListsSurviveRollback(t *testing.T) {
+	load := func(data []byte) Attachment {
+		var r attachmentRecord
+		require.NoError(t, json.Unmarshal(data, &r))
+		return r.attachment()
+	}
+	for text, narrow := range map[string]string{
+		"db:5432":                       "db:5432",
+		"@internet":                     "0.0.0.0:1/sctp",
+		"none,@refuse":                  "none",
+		"all,@internet":                 "all,0.0.0.0:1/sctp",
+		"db,@internet:443,*:80,@refuse": "db,*:80,0.0.0.0:1/sctp",
+	} {
+		list, err := allow.Parse(text)
+		require.NoError(t, err)
+		data, err := json.Marshal(recordOf(Attachment{AllowFrom: list, AllowTo: list}))
+		require.NoError(t, err)
+		require.Equal(t, Attachment{AllowFrom: list, AllowTo: list}, load(data))
+
+		var released struct{ AllowFrom, AllowTo string }
+		require.NoError(t, json.Unmarshal(data, &released))
+		require.Equal(t, []string{narrow, narrow}, []string{released.AllowFrom, released.AllowTo})
+	}
+	require.Equal(t, "db", load([]byte(`{"allowTo":"db","allowToFull":"db,@later"}`)).AllowTo.String())
+}

@@ -1,0 +1,45 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+)
+
+// restartRecord is what a node stores for its next run when it stops in order.
+type restartRecord struct {
+	Boot string          `json:"boot"`
+	Mesh json.RawMessage `json:"mesh"` // from mesh.Router.PrepareRestart
+}
+
+// announceStop asks the other hosts to hold their frames for this host, and lets the frames in flight
+// arrive. It returns the state for the next run, or nil if the mesh has stopped already.
+func (n *Node) announceStop() []byte {
+	if n.machine.Crashing.Load() {
+		return nil
+	}
+	return n.engines.Router.PrepareRestart(context.Background())
+}
+
+// saveForRestart stores the result of announceStop.
+func (n *Node) saveForRestart(state []byte) {
+	if state == nil {
+		return
+	}
+	if err := n.store.Set(store.KeyRestart, restartRecord{Boot: n.machine.BootID(), Mesh: state}); err != nil {
+		n.log.Warn("neighbours not stored for the next start", "err", err)
+	}
+}
+
+// resume reconnects to the neighbours of the previous run, if that run has just stopped in order, in this boot.
+func (n *Node) resume() {
+	var last restartRecord
+	n.store.Get(store.KeyRestart, &last)
+	if last.Mesh == nil || last.Boot != n.machine.BootID() {
+		return
+	}
+	if err := n.engines.Router.Resume(last.Mesh); err != nil {
+		n.log.Warn("stored neighbours ignored", "err", err)
+	}
+}

@@ -1,0 +1,28 @@
+//go:build !linux
+
+package fdstore
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"syscall"
+)
+
+var errUnsupported = fmt.Errorf("hand over files on %s: %w", runtime.GOOS, errors.ErrUnsupported)
+
+// New returns an error that wraps [errors.ErrUnsupported].
+func New() (*os.File, error) { return nil, errUnsupported }
+
+// Dup returns an error that wraps [errors.ErrUnsupported].
+func Dup[C syscall.Conn](...C) ([]*os.File, error) { return nil, errUnsupported }
+
+type queue struct{}
+
+func openQueue(*os.File) (*queue, error) { return nil, errUnsupported }
+
+func (*queue) isLocal() bool           { return false }
+func (*queue) send(entry) error        { return errUnsupported }
+func (*queue) receive() (entry, error) { return entry{}, errUnsupported }
+func (*queue) receiveAll() []entry     { return nil }

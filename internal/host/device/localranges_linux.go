@@ -1,0 +1,47 @@
+package device
+
+import (
+	"errors"
+	"net/netip"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/nlmsg"
+)
+
+// Offsets in struct rtmsg.
+const routeLengthAt, routeTableAt, routeProtocolAt, routeTypeAt = 1, 4, 5, 7
+
+// LocalRanges returns the prefixes that an administrator has made local with "ip route add local". The host accepts
+// packets for them, although no device has such an address.
+func LocalRanges() (ranges []netip.Prefix, err error) {
+	c, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		return nil, failed(err, "listing local routes")
+	}
+	defer c.Close()
+	_ = c.SetOption(netlink.GetStrictCheck, true) // without it, the kernel sends the other tables too
+	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+		request := make([]byte, unix.SizeofRtMsg)
+		request[0] = family
+		request[routeTableAt] = unix.RT_TABLE_LOCAL
+		routes, err := nlmsg.Request(c, unix.RTM_GETROUTE, netlink.Dump, request)
+		if err != nil && !errors.Is(err, unix.ENOENT) { // a new namespace has no such table
+			return nil, failed(err, "listing local routes")
+		}
+		for _, r := range routes {
+			addr, valid := netip.AddrFromSlice(nlmsg.After(unix.SizeofRtMsg, r.Data).Get(unix.RTA_DST))
+			if valid && isLocalRange(r.Data) {
+				ranges = append(ranges, netip.PrefixFrom(addr, int(r.Data[routeLengthAt])))
+			}
+		}
+	}
+	return ranges, nil
+}
+
+// isLocalRange reports whether a message is about a local route that does not belong to a device's address.
+func isLocalRange(route []byte) bool {
+	return len(route) >= unix.SizeofRtMsg && route[routeTableAt] == unix.RT_TABLE_LOCAL &&
+		route[routeTypeAt] == unix.RTN_LOCAL && route[routeProtocolAt] != unix.RTPROT_KERNEL
+}

@@ -1,0 +1,70 @@
+package checks
+
+// Spoof returns the spoof guard, which drops frames with a MAC or IP address that the workload was not
+// given. It also drops what a packet filter could not attribute to the workload: frames with VLAN tags,
+// frames that are neither IP nor ARP, and unicast from IPv6 link-local addresses, except ICMPv6.
+func Spoof() Chain {
+	return chain("spoof",
+		call(fromIPv4(), untagged(ipv4)),
+		call(fromIPv6(), untagged(ipv6)),
+		call(fromARP(), untagged(arp)),
+		drop(),
+	)
+}
+
+func fromIPv4() Chain {
+	return chain("from-ipv4",
+		pass(Own{sourceMAC, source4, ipv4}),
+	)
+}
+
+// fromARP also checks the sender's addresses inside the packet, because receivers cache those addresses.
+func fromARP() Chain {
+	ownSource := Own{MAC: sourceMAC, Type: arp}
+	return chain("from-arp",
+		pass(Own{arpSenderMAC, arpSender, arp}, ownSource),
+		pass(Own{MAC: arpSenderMAC, Type: arp}, arpSender.in(unspecified4), ownSource), // a probe for duplicates
+	)
+}
+
+func fromIPv6() Chain {
+	return chain("from-ipv6",
+		call(ipv6Source()),
+		call(discovery(), hopLimit.is(255)), // receivers ignore neighbour discovery with any other limit
+		pass(),
+	)
+}
+
+// ipv6Source drops the packets with a foreign source. The host does not know a workload's link-local
+// addresses, so it allows all of them, but only for multicast and ICMPv6. The unspecified address is only for
+// ICMPv6. ICMPv6 may follow one extension header, as it does in MLD and in a fragmented ping.
+func ipv6Source() Chain {
+	ownMAC := Own{MAC: sourceMAC, Type: ipv6}
+	onLink := chain("on-link-source",
+		returnIf(source6.in(linkLocal), ownMAC),
+		returnIf(source6.in(unspecified6), ownMAC),
+		drop(),
+	)
+	return chain("ipv6-source",
+		returnIf(Own{sourceMAC, source6, ipv6}),
+		call(onLink),
+		returnIf(source6.in(linkLocal), destination6.in(multicast6)),
+		returnIf(nextHeader.is(icmpv6)),
+		returnIf(nextHeader.is(hopByHop, routing, fragment, destinationOptions), secondHeader.is(icmpv6)),
+		drop(),
+	)
+}
+
+// discovery drops the messages of neighbour discovery that would divert another workload's traffic.
+// A neighbour advertisement claims its target address, whatever its source address is.
+func discovery() Chain {
+	advertisement := chain("neighbour-advertisement",
+		pass(Target.in(linkLocal)),
+		pass(OwnTarget{}),
+		drop(),
+	)
+	return chain("discovery", append(dropHiddenICMP(0),
+		drop(nextHeader.is(icmpv6), icmpType.is(redirect)),
+		call(advertisement, nextHeader.is(icmpv6), icmpType.is(neighbourAdvertisement)),
+	)...)
+}

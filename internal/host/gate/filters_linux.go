@@ -1,0 +1,142 @@
+package gate
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cilium/ebpf/asm"
+
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/gate/checks"
+	"github.com/overweave/overweave/internal/host/gate/tcchecks"
+	"github.com/overweave/overweave/internal/host/tchook"
+)
+
+// This file keeps the tc filters of the ports. No firewall tool removes them, and they stay when the process exits.
+
+// Filter gives a device its tc filters, and reports whether it had to undo a change by another program. A device
+// without a record is the bridge or a port of another program, and is in the default network.
+//
+// If the device cannot have the filters, Filter fails only for DHCP and for access rules. See [Keeper.Gaps] for the rest.
+func (k *Keeper) Filter(name string, index int) (repaired bool, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	p := k.port(name)
+	repaired, err = k.setChecks(p, index)
+	// Until all sources have loaded their lists, a seal of the previous run may be for a list that the record lacks.
+	loaded := len(k.sources) > 0 && !slices.ContainsFunc(k.sources, func(s *Source) bool { return !s.loaded })
+	if err != nil || p.mayBeSealed && !loaded {
+		return repaired, err
+	}
+	resealed, err := k.setSeal(p, index)
+	return repaired || resealed, err
+}
+
+// Filtered reports whether the Keeper has given a device any filter.
+func (k *Keeper) Filtered(index int) bool { return k.hooks.Has(index) }
+
+// Unfilter removes the filters from a device that has left the bridge.
+func (k *Keeper) Unfilter(name string, index int) error {
+	_, err := k.hooks.SetChecks(tchook.Port{Name: name, Index: index}, nil, nil)
+	return err
+}
+
+// filter applies a record that a source has changed, unless the device has disappeared.
+func (k *Keeper) filter(p Port) error {
+	if !p.Attached {
+		return nil
+	}
+	link, err := device.Lookup(p.Name)
+	if errors.Is(err, device.ErrNoDevice) {
+		return nil
+	}
+	if err == nil {
+		_, err = k.setChecks(p, link.Index)
+	}
+	if err == nil {
+		_, err = k.setSeal(p, link.Index)
+	}
+	return err
+}
+
+// refilter sets the stateless checks of the bridge and all its ports.
+func (k *Keeper) refilter() error {
+	links, err := device.Links()
+	bridge := slices.IndexFunc(links, func(l device.Link) bool { return l.Name == k.cfg.Bridge })
+	for i, l := range links {
+		if bridge >= 0 && (i == bridge || l.Master == links[bridge].Index && !checks.IsUplink(l.Name)) {
+			_, failed := k.setChecks(k.port(l.Name), l.Index)
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// filtered returns the stateless checks that a port has in tc.
+func (k *Keeper) filtered(p Port) checks.Port {
+	c, demands := p.facts(), p.restriction()
+	c.DHCP = p.DHCP
+	c.Spoof = demands.Sent && p.MAC != nil // the seal relies on the guard
+	if k.cfg.NoBackstop {
+		return c
+	}
+	host := k.guarded(p)
+	c.RA = host.RA
+	c.Spoof = host.Spoof || demands.guarded() && p.MAC != nil
+	c.PinMAC = p.PinMAC && p.Network.IsValid()
+	c.IsBridge = p.Name == k.cfg.Bridge
+	if k.networksExist || p.Network.IsValid() {
+		c.Range = k.isolated
+	}
+	return c
+}
+
+// hookPort returns the device of a port with the placement of its filters.
+func hookPort(p Port, index int) tchook.Port {
+	port := tchook.Port{Name: p.Name, Index: index, Placement: p.Placement}
+	// After a rollback, release 0.6 would take a filter with a seal for a lost access list, whereas a tcx program stops working.
+	if p.Lists[Policies].listed() && !p.Lists[AccessRules].listed() {
+		port.Placement = tchook.OnlyTCX
+	}
+	return port
+}
+
+func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
+	c := k.filtered(p)
+	port := tchook.Port{Name: p.Name, Index: index, Placement: p.Placement}
+	repaired, err = k.hooks.SetChecks(port, tcchecks.Sent(c), tcchecks.Received(c))
+	switch {
+	case !tchook.IsGap(err):
+		return repaired, err
+	case p.DHCP:
+		return repaired, fmt.Errorf("DHCP needs tc filters: %w (%w)", err, errors.ErrUnsupported)
+	}
+	return repaired, nil
+}
+
+// setSeal seals the directions of a port that have a list, and unseals the other directions.
+func (k *Keeper) setSeal(p Port, index int) (repaired bool, err error) {
+	demands := p.restriction()
+	if demands.Lost || !demands.listed() && !p.mayBeSealed {
+		return false, nil
+	}
+	var sent, received asm.Instructions
+	if demands.Sent {
+		sent = tcchecks.SealSent()
+	}
+	if demands.Received {
+		received = tcchecks.SealReceived()
+	}
+	repaired, err = k.hooks.SetSeal(hookPort(p, index), sent, received)
+	if current := k.port(p.Name); current.Attached {
+		current.mayBeSealed = demands.listed() || err != nil
+		k.put(current)
+	}
+	// Policies have always worked without a seal. Access rules promise to fail closed.
+	required := p.Lists[AccessRules].listed() && errors.Is(err, errors.ErrUnsupported)
+	if err == nil || tchook.IsGap(err) && !required {
+		return repaired, nil
+	}
+	return repaired, fmt.Errorf("seal %w", err)
+}

@@ -1,0 +1,39 @@
+//go:build !linux
+
+package gate
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+
+	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/internal/host/repair"
+)
+
+// A Keeper protects the ports of one bridge. It works only on Linux.
+type Keeper struct {
+	records
+	Unguarded, Unisolated error
+}
+
+func Open(*repair.Loop, Config) (*Keeper, error) { return nil, errors.ErrUnsupported }
+func (*Keeper) Set(Port) (bool, error)           { return false, errors.ErrUnsupported }
+func (*Keeper) Filter(string, int) (bool, error) { return false, errors.ErrUnsupported }
+func (*Keeper) Filtered(int) bool                { return false }
+func (*Keeper) Unfilter(string, int) error       { return nil }
+func (*Keeper) SetNetworksExist(bool)            {}
+func (*Keeper) RemoveIsolation() error           { return nil }
+func (*Keeper) Gaps() error                      { return nil }
+func (*Keeper) AddSource(SourceConfig) *Source   { return nil }
+func Remove(string) error                        { return nil }
+
+// A Source is one origin of lists. It works only on Linux.
+type Source struct{}
+
+func (*Source) Prepare(func() []netip.Prefix) error       { return errors.ErrUnsupported }
+func (*Source) Stage(Change)                              {}
+func (*Source) Apply(Change) error                        { return errors.ErrUnsupported }
+func (*Source) Sealed([]string) map[string]bool           { return nil }
+func (*Source) Review(func(Flow) Fate) (int, error)       { return 0, errors.ErrUnsupported }
+func (*Source) ReadLog(context.Context, func(acl.Denial)) {}

@@ -1,0 +1,203 @@
+package gate
+
+import (
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/overweave/overweave/internal/host/gate/checks"
+	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/link/netmac"
+)
+
+// Config configures a [Keeper]. The fields that hostnet.Config has too have the same meaning.
+type Config struct {
+	Bridge   string
+	PeerPort uint16 // tells the nodes of one host apart
+
+	RAGuard, SpoofGuard, NoBackstop bool
+	Networks                        netip.Prefix
+	// Bypassed, if not nil, says why frames do not pass the bridge's netfilter hooks.
+	Bypassed error
+
+	// Ports are the records of the ports that previous runs have left.
+	Ports []Port
+	// Exists reports whether the device of one of those ports exists.
+	Exists func(port string) bool
+	// Recheck is called when another program may have changed the tc filters of a device, or of all devices if the
+	// name is empty. The caller should then call [Keeper.Filter] again. Recheck must not block.
+	Recheck func(device string)
+	Log     *slog.Logger
+}
+
+// A Port is the record of a bridge port. Its device need not exist.
+type Port struct {
+	Name string
+	// Attached is false if a source has restricted the port before it was attached, or after it was detached.
+	// Only Name and Lists are set then.
+	Attached bool
+
+	// MAC is the address that the workload must use. It may be nil unless a check needs it.
+	MAC net.HardwareAddr
+	// PinMAC limits a member of a network to MAC, although its network has a whole block of MAC addresses.
+	PinMAC    bool
+	Addresses []netip.Prefix
+	// Unknown marks a port of a previous run whose addresses are not known. Config.SpoofGuard skips it.
+	Unknown bool
+	// Network is the IPv4 subnet of the port's named network, or zero for the default network.
+	Network netip.Prefix
+	// Router exempts the port from Config.RAGuard and Config.SpoofGuard.
+	Router bool
+	// DHCP keeps all DHCP packets from crossing the port, because the host serves the port itself.
+	DHCP      bool
+	Placement tchook.Placement
+
+	// Lists has the demands of each source. Only the sources can change it.
+	Lists [kinds]Restriction
+
+	mayBeSealed bool // the device has had a seal, or is from a previous run
+}
+
+// A Restriction is what one [Source] demands for a port. The zero value demands nothing.
+type Restriction struct {
+	// Sent and Received say that the workload has a list for the connections that it opens, or accepts.
+	// Sent implies Guarded, and Received implies that broadcast is dropped.
+	Sent, Received bool
+	// Guarded turns the spoof guard on, because the lists of other workloads rely on this port's addresses.
+	Guarded bool
+	// Lost marks a sealed port whose lists are unknown. It keeps its seal, and so stays cut off.
+	Lost bool
+}
+
+func (r Restriction) listed() bool  { return r.Sent || r.Received }
+func (r Restriction) guarded() bool { return r.Sent || r.Guarded }
+
+// NeedsMAC reports whether a source's demands depend on the port's MAC address.
+func (p Port) NeedsMAC() bool {
+	all := p.restriction()
+	return all.listed() || all.Guarded
+}
+
+// restriction returns the union of the sources' demands.
+func (p Port) restriction() (all Restriction) {
+	for _, r := range p.Lists {
+		all.Sent = all.Sent || r.Sent
+		all.Received = all.Received || r.Received
+		all.Guarded = all.Guarded || r.Guarded
+		all.Lost = all.Lost || r.Lost
+	}
+	return all
+}
+
+// HostInterface returns the name of the port's other end, if that is the host's own interface in a named network.
+func (p Port) HostInterface() (iface string, ok bool) {
+	if !p.Network.IsValid() || len(p.Addresses) == 0 {
+		return "", false
+	}
+	port, iface := netmac.HostNames(p.Network)
+	return iface, p.Name == port
+}
+
+// facts returns the port in the terms of package checks, without any guard.
+func (p Port) facts() checks.Port {
+	c := checks.Port{Name: p.Name, MAC: p.MAC, Network: p.Network}
+	_, isHost := p.HostInterface()
+	c.IsHost = isHost && p.MAC != nil
+	for _, prefix := range p.Addresses {
+		c.Addrs = append(c.Addrs, prefix.Addr())
+		if isHost && prefix.Addr().Is6() && !c.Network6.IsValid() {
+			c.Network6 = prefix.Masked()
+		}
+	}
+	return c
+}
+
+// records holds the ports and their indexes.
+type records struct {
+	mu      sync.Mutex // guards the Keeper, its Sources and the fields below; see Keeper.lockAll
+	ports   map[string]Port
+	members map[netip.Prefix]int // the number of ports in each named network
+	hosts   map[string]bool      // the ports with a HostInterface
+}
+
+// put replaces a record, and returns its predecessor.
+func (r *records) put(p Port) (before Port) {
+	before = r.ports[p.Name]
+	delete(r.ports, p.Name)
+	delete(r.hosts, p.Name)
+	if before.Network.IsValid() {
+		r.members[before.Network]--
+	}
+	if p.Network.IsValid() {
+		r.members[p.Network]++
+	}
+	if r.members[before.Network] == 0 {
+		delete(r.members, before.Network)
+	}
+	if _, isHost := p.HostInterface(); isHost {
+		r.hosts[p.Name] = true
+	}
+	if p.Attached || p.restriction() != (Restriction{}) {
+		r.ports[p.Name] = p
+	}
+	return before
+}
+
+// Port returns the record of a port. For an unknown port, only the name is set.
+func (r *records) Port(name string) Port {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.port(name)
+}
+
+func (r *records) port(name string) Port {
+	p := r.ports[name]
+	p.Name = name
+	return p
+}
+
+// Ports returns all records in no particular order.
+func (r *records) Ports() []Port {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.ports))
+}
+
+// HostPorts returns the records with a [Port.HostInterface], sorted by name.
+func (r *records) HostPorts() (list []Port) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(r.hosts)) {
+		list = append(list, r.ports[name])
+	}
+	return list
+}
+
+// Networks returns the sorted subnets of the named networks that have a port here.
+func (r *records) Networks() []netip.Prefix {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(r.members), netip.Prefix.Compare)
+}
+
+// HasMembers reports whether any port is in a named network.
+func (r *records) HasMembers() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.members) > 0
+}
+
+// A Carrier holds a Keeper. hostnet.Host embeds a Carrier under an unexported name, so that our own packages can add
+// sources without an exported method.
+type Carrier struct{ keeper *Keeper }
+
+// Carry returns a Carrier for k.
+func Carry(k *Keeper) Carrier { return Carrier{k} }
+
+func (c *Carrier) gateKeeper() *Keeper { return c.keeper }
+
+// Of returns the Keeper of a *hostnet.Host.
+func Of(host interface{ gateKeeper() *Keeper }) *Keeper { return host.gateKeeper() }

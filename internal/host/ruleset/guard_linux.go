@@ -1,0 +1,37 @@
+package ruleset
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/gate/nftchecks"
+	"github.com/overweave/overweave/internal/link/netmac"
+)
+
+// IsCheckTable reports whether a table of the bridge family has the stateless checks of a bridge's ports.
+// A [Ruleset] skips these tables, because the shortcut enforces the checks without them; see [GuardedPorts].
+func IsCheckTable(table, bridge string) bool {
+	return table == netmac.Table(bridge) || table == nftchecks.GuardTable(bridge)
+}
+
+// GuardedPorts returns the names of the ports that nftables has under the spoof guard. The map is not nil.
+func GuardedPorts(bridge string) (map[string]bool, error) {
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	list, err := request(conn, unix.NFT_MSG_GETSETELEM, netlink.Dump, unix.NFPROTO_BRIDGE,
+		text(unix.NFTA_SET_ELEM_LIST_TABLE, nftchecks.GuardTable(bridge)), text(unix.NFTA_SET_ELEM_LIST_SET, nftchecks.SetPorts))
+	if err != nil && !errors.Is(err, unix.ENOENT) {
+		return nil, fmt.Errorf("list the ports with the spoof guard: %w", err)
+	}
+	ports := map[string]bool{}
+	for _, e := range parseElements(list) {
+		ports[unix.ByteSliceToString(e.key)] = true
+	}
+	return ports, nil
+}

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package wiring
+
+func endWeaveNetEncryption(bool) error { return nil }

@@ -1,0 +1,3 @@
+// Package replicatest simulates replicas that find each other through one DNS name, and then allocate
+// addresses. It contains only tests.
+package replicatest
