@@ -79,7 +79,11 @@ test-race: ## the quick tier with the race detector, which needs a C compiler
 # Go's fuzzer sometimes fails only because its time is over (golang/go#75804). A real failure leaves its input in testdata, so it fails again.
 soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every fuzz target for FUZZTIME
 	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run 'Converge|Simulation|Limit$$|ManyKills|Chaos|MeshReconnects' ./dns ./mesh ./sleeve/station ./internal/rig/failovertest
+	OVERWEAVE_SEEDS=100 go test -count=1 -timeout=24h ./internal/rig/replicatest
+	OVERWEAVE_SEEDS=1 go test -count=1 -timeout=24h -run 'TestName|TestDeparted' ./mesh
 	go test -count=1 -timeout=24h -run 'TestSimulation' ./ipam -args -seeds=$(IPSEEDS)
+	go test -tags=soak -count=1 -timeout=24h -run TestModel ./ipam/internal/roster
+	OVERWEAVE_DAYS=365 go test -count=1 -timeout=24h -run TestFleet ./internal/rig/fleettest
 	OVERWEAVE_SEEDS=2000 go test -count=1 -timeout=24h -run TestSameDelivery ./fastdp/shortcut
 	OVERWEAVE_SEEDS=100 $(RUNTESTS) -timeout=24h -run=TestRandomHistory ./fastdp/node/nodetest
 	OVERWEAVE_SEEDS=1000 $(RUNTESTS) -timeout=24h -run=TestSameAsLinux ./odp/odptest
@@ -88,10 +92,12 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	$(MAKE) soak-kernels
 	OVERWEAVE_TIER=all $(MAKE) test-race
 	$(RUNTESTS) -tags=soak -timeout=24h -run=SparseUpgrade ./examples/weaver/internal/e2e -args -idle=12m
+	OVERWEAVE_TIER=all OVERWEAVE_IDLE=1 $(RUNTESTS) -timeout=24h -parallel=1 -run=TestDataPaths/./restart ./examples/weaver/internal/e2e
 	OVERWEAVE_GUEST=qemu $(RUNTESTS) -tags=soak -timeout=24h -run=TestKernelRoutes ./examples/weaver/internal/e2e
 	go test -count=1 -timeout=24h -run TestStress ./examples/weaver/internal/e2e -args -namespaces=500
 	go test -tags=soak -count=1 -timeout=24h -run TestChaos ./examples/weaver/internal/e2e -args -rounds=30
 	go test -tags=docker -count=1 -timeout=24h -run TestDockerManyContainers ./examples/weaver/internal/e2e -args -containers=100
+	OVERWEAVE_TIER=all go test -tags=docker -count=1 -timeout=24h -run TestDockerOutage ./examples/weaver/internal/e2e -args -outage=1m
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags=docker,soak -count=1 -timeout=24h -run TestNomad ./examples/weaver/internal/e2e
 	go test -tags=kubernetes -count=1 -timeout=24h -run TestCluster/outage ./examples/weaver/addon -args -long-outage
 	@set -e; for pkg in $$(go list work); do \

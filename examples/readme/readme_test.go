@@ -67,6 +67,9 @@ var examples = []struct {
 		require.Regexp(t, `^join \[.*:6783\] hello from host2`, out[0])
 		require.Regexp(t, `^join \[.*:6783\] hello from host1`, out[1])
 	}},
+	{"topic", 1, func(t *testing.T, out [2]string) {
+		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
+	}},
 	{"map", 1, func(t *testing.T, out [2]string) {
 		require.Equal(t, [2]string{"hello from host2", "hello from host1"}, out)
 	}},

@@ -32,8 +32,16 @@ const jobs = `[
 	{"name": "db", "tenant": "shop", "allowFrom": "web:5432", "command": ["sleep", "600"]},
 	{"name": "web", "tenant": "shop", "allowTo": "db", "command": ["bash", "-c",
 		"id -u; until (: </dev/tcp/db/5432) 2>&1 | grep refused; do sleep 0.1; done; : </dev/tcp/db/22"]},
-	{"name": "bad", "tenant": "shop", "allowFrom": "example.com", "command": ["echo", "must not run"]}
+	{"name": "bad", "tenant": "shop", "allowFrom": "example.com", "command": ["echo", "must not run"]},
+	{"name": "open", "tenant": "shop", "allowTo": "any", "command": ["sh", "-c", "echo pid $$ sees ${PASSWORD:-no password}"]}
 ]`
+
+func TestUnknownKey(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "jobs.json")
+	require.NoError(t, os.WriteFile(file, []byte(`[{"name": "web", "allow-to": "db"}]`), 0o600))
+	_, err := readJobs(file)
+	require.ErrorContains(t, err, `unknown field "allow-to"`)
+}
 
 func TestSandbox(t *testing.T) {
 	labtest.RequireUsers(t)
@@ -43,7 +51,7 @@ func TestSandbox(t *testing.T) {
 	host, err := labtest.New(t).Host("host")
 	require.NoError(t, err)
 	cmd := host.Command(t.Context(), "/proc/self/exe", "jobs.json")
-	cmd.Dir, cmd.Env = labtest.TempDir(t), append(os.Environ(), actVariable+"=1")
+	cmd.Dir, cmd.Env = labtest.TempDir(t), append(os.Environ(), actVariable+"=1", "PASSWORD=a password that the jobs must not see")
 	require.NoError(t, os.WriteFile(filepath.Join(cmd.Dir, "jobs.json"), []byte(jobs), 0o600))
 	out, in, err := os.Pipe()
 	require.NoError(t, err)
@@ -51,10 +59,16 @@ func TestSandbox(t *testing.T) {
 	cmd.Stdout, cmd.Stderr = in, in
 	require.NoError(t, cmd.Start())
 	require.NoError(t, in.Close())
-	defer func() { _, _ = cmd.Process.Signal(syscall.SIGTERM), cmd.Wait() }()
+	defer func() {
+		require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
+		require.EqualError(t, cmd.Wait(), "exit status 1", "a job has failed")
+	}()
 
 	require.NoError(t, out.SetReadDeadline(time.Now().Add(time.Minute)))
-	missing := []string{"65534", "Connection refused", "TCP port 22: the allow-from list of shop/db (web:5432)", `bad: invalid rule "example.com"`}
+	missing := []string{
+		"65534", "Connection refused", "TCP port 22: the allow-from list of shop/db (web:5432)", `bad: invalid rule "example.com"`,
+		"pid 1 sees no password",
+	}
 	for lines := bufio.NewScanner(out); len(missing) > 0 && lines.Scan(); {
 		t.Log(lines.Text())
 		require.NotContains(t, lines.Text(), "must not run")

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/sleeve/station"
 )
 

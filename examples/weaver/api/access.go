@@ -11,11 +11,20 @@ import (
 // rules. The new text omits the words "unknown field", after which some callers retry with fewer fields.
 func explainOldDaemon(r AttachRequest, err error) error {
 	refusal, ok := errors.AsType[*Error](err)
-	if !ok || r.AllowFrom+r.AllowTo == "" || !strings.Contains(refusal.Text, "json: unknown field") {
+	var feature string
+	switch {
+	case !ok || r.AllowFrom+r.AllowTo == "":
+		return err
+	case strings.Contains(refusal.Text, "json: unknown field"):
+		feature = "access rules"
+	case strings.Contains(refusal.Text, `invalid rule "@`) && strings.Contains(refusal.Text, "invalid character '@'"),
+		strings.Contains(refusal.Text, `"none" must be the whole list`) && r.AllowTo == "none,@refuse":
+		feature = "@internet and @refuse in access rules" // release 0.6 takes them for names
+	default:
 		return err
 	}
 	return &Error{
 		Status: http.StatusUnprocessableEntity,
-		Text:   "the running daemon is too old for access rules, and has changed nothing; upgrade and restart the daemon",
+		Text:   "the running daemon is too old for " + feature + ", and has changed nothing; upgrade and restart the daemon",
 	}
 }

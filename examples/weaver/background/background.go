@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -62,7 +63,7 @@ type runner interface {
 }
 
 func (s Service) runner() runner {
-	if u := (unit{s}); systemdRuns() && !u.isForeign() {
+	if u := (unit{s}); systemdunit.Available() == nil && !u.isForeign() {
 		return u
 	}
 	return supervised{s}
@@ -79,8 +80,8 @@ const (
 
 func (s Service) path(name string) string { return filepath.Join(s.Dir, name) }
 
-// Start starts a job without waiting for it to become ready. It fails if the service is already
-// running.
+// Start starts a job, which may not be ready yet when Start returns. It fails if the service is
+// already running. Use [Service.State] to find out whether the job has exited.
 func (s Service) Start(ctx context.Context, job Job) error {
 	if s.State(ctx).Running {
 		return errRunning
@@ -159,14 +160,4 @@ func ignoreMissing(err error) error {
 		return nil
 	}
 	return err
-}
-
-// systemdRuns reports whether systemd can start the daemon: it runs, and in the network namespace of this process.
-func systemdRuns() bool {
-	if _, err := os.Stat("/run/systemd/system"); err != nil {
-		return false
-	}
-	own, err := os.Readlink("/proc/self/ns/net")
-	init, initErr := os.Readlink("/proc/1/ns/net")
-	return err == nil && initErr == nil && strings.EqualFold(own, init)
 }

@@ -1,24 +1,18 @@
 package background
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 
 	"github.com/overweave/overweave/examples/weaver/file"
+	"github.com/overweave/overweave/examples/weaver/internal/systemdunit"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
-
-// unitDir is the folder for units of the administrator.
-const unitDir = "/etc/systemd/system"
 
 // unit runs a service as a unit of systemd. The unit is enabled if the job is to be restarted, so that the daemon also runs after the
 // host has rebooted.
@@ -27,7 +21,7 @@ type unit struct{ Service }
 // unitMark is the first line of our units.
 const unitMark = `# written by "weave launch"`
 
-func (u unit) file() string { return filepath.Join(unitDir, u.Name+".service") }
+func (u unit) file() string { return filepath.Join(systemdunit.Dir, u.Name+".service") }
 
 // isForeign reports whether the administrator has a unit of the same name, such as one that calls "weave launch".
 func (u unit) isForeign() bool {
@@ -41,30 +35,16 @@ func (u unit) text(program string, restart bool) string {
 	if restart {
 		policy = "always"
 	}
-	return fmt.Sprintf(unitMark+`
-[Unit]
-Description=Overweave container network
-Documentation=https://github.com/overweave/overweave
-After=network.target nss-lookup.target
-Before=docker.service podman-restart.service nomad.service
-StartLimitIntervalSec=0
-
-[Service]
-ExecStart=%s %s --once %s
-Restart=%s
-RestartSec=1
-KillMode=process
-TimeoutStopSec=%d
-LimitNOFILE=65536
-
-[Install]
-WantedBy=multi-user.target
-`, quote(program), Command, quote(u.Dir), policy, int(ShutdownTime.Seconds()))
-}
-
-// quote returns a word for a command line in a unit.
-func quote(word string) string {
-	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `%`, `%%`, `$`, `$$`).Replace(word) + `"`
+	text := systemdunit.Derive(program,
+		fmt.Sprintf("ExecStart=%s %s --once %s", systemdunit.Quote(program), Command, systemdunit.Quote(u.Dir)),
+		"Restart="+policy,
+		fmt.Sprintf("TimeoutStopSec=%.0f", ShutdownTime.Seconds()),
+		// The job has its own settings, and its directory and password file may be anywhere.
+		"EnvironmentFile=", "StateDirectory=", "StateDirectoryMode=", "ProtectSystem=",
+	)
+	// The preparation runs without an environment file to check, so its failure does not matter.
+	text = strings.NewReplacer(systemdunit.EnvironmentFile, os.DevNull, "\nExecStartPre=", "\nExecStartPre=-").Replace(text)
+	return unitMark + "\n" + text
 }
 
 func (u unit) start(ctx context.Context) error {
@@ -79,78 +59,60 @@ func (u unit) start(ctx context.Context) error {
 	if err := file.Write(u.file(), []byte(u.text(self, job.Restart)), 0o644); err != nil {
 		return err
 	}
-	if err := systemctl(ctx, "daemon-reload"); err != nil {
+	if err := systemdunit.Systemctl(ctx, "daemon-reload"); err != nil {
 		return err
 	}
-	if !job.Restart { // nor after the host has rebooted
-		return systemctl(ctx, "start", u.Name)
-	}
-	return systemctl(ctx, "enable", "--quiet", "--now", u.Name)
+	return u.restart(ctx)
 }
 
 func (u unit) stop(ctx context.Context) error {
 	if _, err := os.Stat(u.file()); err != nil {
 		return ignoreMissing(err)
 	}
-	return systemctl(ctx, "disable", "--quiet", "--now", u.Name)
+	return systemdunit.Systemctl(ctx, "disable", "--quiet", "--now", u.Name)
 }
 
 func (u unit) restart(ctx context.Context) error {
 	if job, err := u.Job(); err != nil {
 		return err
-	} else if job.Restart { // stop has disabled it
-		if err := systemctl(ctx, "enable", "--quiet", u.Name); err != nil {
+	} else if job.Restart { // otherwise it does not start at boot either
+		if err := systemdunit.Systemctl(ctx, "enable", "--quiet", u.Name); err != nil {
 			return err
 		}
 	}
-	return systemctl(ctx, "restart", u.Name)
+	err := systemdunit.Systemctl(ctx, "restart", u.Name)
+	if err == nil {
+		return nil
+	}
+	if st, _ := systemdunit.Show(ctx, u.Name); st.Failed || st.Restarts > 0 {
+		return nil // as under the supervisor, the state and the log tell the caller that the daemon exited
+	}
+	return err
 }
 
 func (u unit) remove(ctx context.Context) error {
 	if err := os.Remove(u.file()); err != nil {
 		return ignoreMissing(err)
 	}
-	return systemctl(ctx, "daemon-reload")
+	return systemdunit.Systemctl(ctx, "daemon-reload")
 }
 
-func (u unit) state(ctx context.Context) (st State) {
-	out, err := exec.CommandContext(ctx, "systemctl", "show", "--property=ActiveState,MainPID,NRestarts", u.Name).Output()
-	if err != nil {
-		return st
-	}
-	for line := range strings.Lines(string(out)) {
-		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
-		case "ActiveState":
-			st.Running = value == "active" || value == "activating" || value == "deactivating" || value == "reloading"
-		case "MainPID":
-			st.PID, _ = strconv.Atoi(value)
-		case "NRestarts":
-			st.Restarts, _ = strconv.Atoi(value)
-		}
-	}
-	return st
+func (u unit) state(ctx context.Context) State {
+	st, _ := systemdunit.Show(ctx, u.Name) // without an answer, the unit counts as stopped
+	return State{Running: st.Running, PID: st.PID, Restarts: st.Restarts}
 }
 
 func (u unit) log(ctx context.Context, out io.Writer, follow bool) error {
-	args := []string{"--quiet", "--output=cat", "--unit", u.Name}
+	// Unlike --unit, this match omits systemd's own messages, which would hide the daemon's last lines.
+	args := []string{"_SYSTEMD_UNIT=" + u.Name + ".service"}
 	if follow {
 		args = append(args, "--lines=all", "--follow")
 	}
-	cmd := exec.CommandContext(ctx, "journalctl", args...)
-	cmd.Stdout = out
-	err := cmd.Run()
+	err := systemdunit.Journal(ctx, out, args...)
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
-}
-
-func systemctl(ctx context.Context, args ...string) error {
-	out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput()
-	if err != nil {
-		return errors.Join(fmt.Errorf("systemctl %s: %w", args[0], err), errors.New(string(bytes.TrimSpace(out))))
-	}
-	return nil
 }
 
 // RunJob replaces this process with the job of the service in dir. The systemd unit calls it.

@@ -124,7 +124,7 @@ func Run(ctx context.Context, c Config) []Result {
 			},
 			func(_ context.Context, c *Config) []Result { return checkPeerPorts(c, settled()) },
 			func(_ context.Context, c *Config) []Result { return checkESP(c, report, settled) },
-			now(checkOverrides), later(checkNAT), now(checkNeighbours),
+			now(checkOverrides), later(checkNAT), now(checkNeighbours), now(checkWeaveNetMTU),
 		}
 	}
 	results := make([][]Result, len(checks))

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/containernetworking/cni/pkg/invoke"
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
@@ -39,6 +40,9 @@ func check(ctx context.Context, args *skel.CmdArgs) error {
 	if told == nil {
 		return invalid("prevResult is missing")
 	}
+	if err := c.delegate.call(ctx, invoke.DelegateCheck, args); err != nil {
+		return err
+	}
 	report, err := c.client().Report(ctx)
 	if err != nil {
 		return c.failure(err)
@@ -48,7 +52,7 @@ func check(ctx context.Context, args *skel.CmdArgs) error {
 	if i < 0 {
 		return fmt.Errorf("the daemon does not know %s", id)
 	}
-	want, err := expected(told, report.Attachments[i], args.IfName, args.Netns)
+	want, err := expected(told, report.Attachments[i], args.IfName, args.Netns, c.delegate != "")
 	if err != nil {
 		return err
 	}
@@ -60,8 +64,9 @@ func check(ctx context.Context, args *skel.CmdArgs) error {
 }
 
 // expected returns the state of our interface according to an earlier result. It fails if the daemon has a different state. It
-// ignores default routes by other gateways, which belong to other plugins.
-func expected(told *types100.Result, att api.Attachment, iface, netns string) (want state, err error) {
+// ignores default routes by other gateways, which belong to other plugins. If the addresses
+// came from a delegate, only the result knows their gateways.
+func expected(told *types100.Result, att api.Attachment, iface, netns string, delegated bool) (want state, err error) {
 	inside := slices.IndexFunc(told.Interfaces, func(i *types100.Interface) bool {
 		return i.Name == iface && i.Sandbox == netns
 	})
@@ -69,6 +74,7 @@ func expected(told *types100.Result, att api.Attachment, iface, netns string) (w
 		return want, invalid("prevResult has no interface %s in %s", iface, netns)
 	}
 	want.mac = told.Interfaces[inside].Mac
+	gateways := []netip.Addr{att.Gateway, att.Gateway6}
 	for _, ip := range told.IPs {
 		if ip.Interface == nil || *ip.Interface != inside {
 			continue
@@ -81,10 +87,13 @@ func expected(told *types100.Result, att api.Attachment, iface, netns string) (w
 			return want, fmt.Errorf("%s does not own the address %s; it owns %v", att.ID, addr, att.Addresses)
 		}
 		want.addrs = append(want.addrs, addr)
+		if gateway, ok := netip.AddrFromSlice(ip.Gateway); ok && delegated {
+			gateways = append(gateways, gateway.Unmap())
+		}
 	}
 	for _, route := range told.Routes {
-		for _, gateway := range []netip.Addr{att.Gateway, att.Gateway6} {
-			if ones, _ := route.Dst.Mask.Size(); ones == 0 && gateway.IsValid() && route.GW.Equal(gateway.AsSlice()) {
+		for _, gateway := range gateways {
+			if ones, _ := route.Dst.Mask.Size(); ones == 0 && route.Table == nil && gateway.IsValid() && route.GW.Equal(gateway.AsSlice()) {
 				want.gateways = append(want.gateways, gateway)
 			}
 		}
@@ -144,6 +153,9 @@ func status(ctx context.Context, args *skel.CmdArgs) error {
 	if err != nil {
 		return err
 	}
+	if err := c.delegate.call(ctx, invoke.DelegateStatus, args); err != nil {
+		return err
+	}
 	if cninode.StampIsFresh(c.Socket) { // only the Kubernetes add-on writes the stamp
 		return nil
 	}
@@ -152,6 +164,9 @@ func status(ctx context.Context, args *skel.CmdArgs) error {
 		err = c.client().Ready(ctx)
 	}
 	why := blockReason(report, c.wantsDefaultRoute() && !c.exposesHost() && c.NamedNetwork == "") // a host joins named networks on demand
+	if c.delegate != "" {
+		why = "" // the container needs neither the daemon's allocator nor the host's address
+	}
 	if err != nil {
 		why = err.Error()
 	}

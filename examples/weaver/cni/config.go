@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
@@ -27,6 +26,8 @@ import (
 type network struct {
 	Name   string `json:"name"`
 	Socket string `json:"socket"` // value of the daemon's flag --http-addr
+
+	delegate delegate
 }
 
 func parseNetwork(data []byte) (n network, err error) {
@@ -43,6 +44,7 @@ func parseNetwork(data []byte) (n network, err error) {
 	if n.Socket, err = api.ParseAddress(cmp.Or(input.Trim(n.Socket), defaultSocket())); err != nil {
 		return n, invalid("socket: %v", err)
 	}
+	n.delegate = delegateOf(data)
 	return n, nil
 }
 
@@ -125,8 +127,8 @@ func (c *config) request() (r api.AttachRequest, err error) {
 	r.Hairpin = c.Hairpin == nil || *c.Hairpin
 	r.Resolver = c.Resolver
 	r.NoMulticastRoute = true // multicast follows the default route, as with the plugin of Weave Net
-	if kind := strings.ToLower(input.Trim(c.IPAM.Type)); !slices.Contains([]string{"", "weaver", IPAMName}, kind) {
-		return r, invalid("ipam.type: %q is not supported, because weaver allocates addresses itself", c.IPAM.Type)
+	if c.delegate != "" {
+		return r, nil // the subnet and the requested addresses are meant for the delegate
 	}
 	if input.Trim(c.IPAM.Subnet) != "" {
 		if r.Subnet, err = input.AnySubnet(c.IPAM.Subnet); err != nil {

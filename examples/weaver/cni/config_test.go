@@ -28,6 +28,7 @@ var goodConfigs = map[string]api.AttachRequest{
 		DefaultRoute: true, Subnet: netip.MustParsePrefix("10.32.1.0/24"), Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.1.5/24")},
 	},
 	`{"name":"n"}`: {DefaultRoute: true},
+	`{"name":"n","ipam":{"type":"host-local","subnet":"fd00::/96"},"runtimeConfig":{"ips":["fd00::5"]}}`:       {DefaultRoute: true},
 	`{"name":"n","type":"weaver","hairpinMode":true,"ipam":{"type":"weaver","ranges":[]},"defaultRoute":true}`: {DefaultRoute: true},
 	`{"name":"n","defaultRoute":false,"ipam":{"subnet":"10.32.1.0/24"}}`:                                       {Subnet: netip.MustParsePrefix("10.32.1.0/24")},
 	`{"name":"n","socket":"127.0.0.1:6784","runtimeConfig":{"ips":["10.32.1.5/24"],"portMappings":[{}]}}`: {
@@ -46,7 +47,6 @@ var badConfigs = map[string]string{
 	`{"name":"n","socket":5}`:                                                     "socket",
 	`{"name":"n","defaultRoute":"yes"}`:                                           "defaultRoute",
 	`{"name":"n","ipam":"10.32.1.0/24"}`:                                          "ipam",
-	`{"name":"n","ipam":{"type":"host-local"}}`:                                   `ipam.type: "host-local" is not supported`,
 	`{"name":"n","ipam":{"subnet":"10.32.1.0"}}`:                                  `ipam.subnet: invalid IPv4 CIDR "10.32.1.0"`,
 	`{"name":"n","ipam":{"subnet":"10.32.1.5/24"}}`:                               "did you mean 10.32.1.0/24?",
 	`{"name":"n","ipam":{"subnet":"fd00::/96"}}`:                                  `ipam.subnet: fd00::/96 is too small`,
@@ -126,7 +126,7 @@ func FuzzConfig(f *testing.F) {
 		}
 		if told != nil {
 			att := api.Attachment{Interface: "eth0", Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/8")}}
-			_, _ = expected(told, att, "eth0", "")
+			_, _ = expected(told, att, "eth0", "", false)
 			describe(told, att, "")
 			_, err := told.GetAsVersion("0.3.1")
 			require.NoError(t, err)
@@ -247,12 +247,12 @@ func TestExpected(t *testing.T) {
 	}
 	told := &types100.Result{}
 	describe(told, att, "/ns")
-	want, err := expected(told, att, "eth0", "/ns")
+	want, err := expected(told, att, "eth0", "/ns", false)
 	require.NoError(t, err)
 	require.Equal(t, state{mac: att.MAC, addrs: att.Addresses, gateways: []netip.Addr{att.Gateway}}, want)
-	_, err = expected(told, att, "eth1", "/ns")
+	_, err = expected(told, att, "eth1", "/ns", false)
 	require.ErrorContains(t, err, "no interface eth1")
 	att.Addresses = nil
-	_, err = expected(told, att, "eth0", "/ns")
+	_, err = expected(told, att, "eth0", "/ns", false)
 	require.ErrorContains(t, err, "does not own the address 10.32.0.5/12")
 }

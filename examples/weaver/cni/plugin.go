@@ -3,7 +3,8 @@
 // every request to the daemon's control socket.
 //
 // Addresses are allocated to the attachment ID "cni:NETWORK/CONTAINER/INTERFACE". This makes every
-// command idempotent, and lets DEL work after the network namespace is gone.
+// command idempotent, and lets DEL work after the network namespace is gone. If the configuration
+// names another IPAM plugin, that plugin allocates the addresses, and ADD cannot be repeated.
 package cni
 
 import (
@@ -20,6 +21,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/containernetworking/cni/pkg/invoke"
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
@@ -42,6 +44,8 @@ const (
 	// commandTimeout limits the time for a command, not counting the wait for the add-on.
 	commandTimeout = 40 * time.Second
 	stdinTimeout   = 10 * time.Second
+	// releaseTimeout limits the time for an IPAM plugin to take back the addresses of a failed ADD.
+	releaseTimeout = 10 * time.Second
 	// maxConfig limits the configuration. It leaves room for the list of attachments that GC
 	// receives, and for about 10,000 port mappings.
 	maxConfig = 1 << 20
@@ -135,21 +139,52 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 	values := parseArgs(args.Args)
 	r.Wait, r.Pod = peerTimeout, podOf(values)
 	r.Names, r.Service = input.List(values["WEAVE_NAME"]), values["WEAVE_SERVICE"]
-	if r.AllowFrom, r.AllowTo, err = c.accessRules(values); err != nil {
+	if r.AllowFrom, r.AllowTo, err = c.accessRules(args.StdinData, args.Args); err != nil {
 		return err
 	}
-	ownRoutes := calledAs(Name) && c.hasOwnRoutes()
-	if ownRoutes {
-		if r.DefaultRoute = false; slices.Contains(c.IPAM.Routes, nil) {
-			return invalid("ipam.routes: an element is null")
-		}
+	if c.delegate != "" {
+		err = c.addDelegated(ctx, args, r, result)
+	} else {
+		err = c.addAllocated(ctx, r, result)
 	}
+	if err != nil {
+		return err
+	}
+	if !c.DNS.IsEmpty() {
+		result.DNS = c.DNS
+	}
+	return types.PrintResult(result, c.CNIVersion)
+}
+
+// addAllocated attaches a container with addresses from the daemon, and adds the attachment to result.
+func (c *config) addAllocated(ctx context.Context, r api.AttachRequest, result *types100.Result) error {
+	ownRoutes := calledAs(Name) && c.hasOwnRoutes()
+	if ownRoutes && slices.Contains(c.IPAM.Routes, nil) {
+		return invalid("ipam.routes: an element is null")
+	}
+	r.DefaultRoute = r.DefaultRoute && !ownRoutes
+	att, err := c.attachAndExpose(ctx, r)
+	if err != nil {
+		return err
+	}
+	describe(result, att, r.NetNS)
+	if ownRoutes {
+		if _, err := addRoutes(r.NetNS, att, c.ownRoutes()); err != nil {
+			return errors.Join(err, c.detach(ctx, r.ID))
+		}
+		result.Routes = append(result.Routes, c.IPAM.Routes...)
+	}
+	return nil
+}
+
+// attachAndExpose attaches a container. It first exposes the host if the container needs it as a gateway,
+// and the plugin is responsible for that. It returns a CNI error.
+func (c *config) attachAndExpose(ctx context.Context, r api.AttachRequest) (att api.Attachment, err error) {
 	if c.exposesHost() && r.DefaultRoute && r.Network == "" {
 		if err := awaitAddon(func() error { return c.expose(ctx, r.Subnet) }); err != nil {
-			return c.failure(err)
+			return att, c.failure(err)
 		}
 	}
-	var att api.Attachment
 	err = awaitAddon(func() (err error) {
 		att, err = c.attach(ctx, r)
 		return err
@@ -159,19 +194,10 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 		att, err = c.attach(ctx, r)
 	}
 	if err != nil {
-		return c.failure(err)
+		return att, c.failure(err)
 	}
-	describe(result, att, args.Netns)
-	if ownRoutes {
-		if err := c.addRoutes(args.Netns, args.IfName); err != nil {
-			return errors.Join(err, c.detach(ctx, r.ID))
-		}
-		result.Routes = append(result.Routes, c.IPAM.Routes...)
-	}
-	if !c.DNS.IsEmpty() {
-		result.DNS = c.DNS
-	}
-	return types.PrintResult(result, c.CNIVersion)
+	printWarnings(att)
+	return att, nil
 }
 
 // attach passes the open namespace on, since a daemon in a container does not see the paths of the runtime.
@@ -224,12 +250,10 @@ func describe(result *types100.Result, att api.Attachment, netns string) {
 		result.DNS = types.DNS{Nameservers: []string{att.Resolver.String()}, Search: []string{att.Domain}}
 	}
 	if att.Gateway.IsValid() {
-		everywhere := net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}
-		result.Routes = append(result.Routes, &types.Route{Dst: everywhere, GW: att.Gateway.AsSlice()})
+		result.Routes = append(result.Routes, &types.Route{Dst: everywhere4, GW: att.Gateway.AsSlice()})
 	}
 	if att.Gateway6.IsValid() {
-		everywhere := net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}
-		result.Routes = append(result.Routes, &types.Route{Dst: everywhere, GW: att.Gateway6.AsSlice()})
+		result.Routes = append(result.Routes, &types.Route{Dst: everywhere6, GW: att.Gateway6.AsSlice()})
 	}
 }
 
@@ -240,10 +264,15 @@ func del(ctx context.Context, args *skel.CmdArgs) error {
 	if err != nil {
 		return err
 	}
-	if err := n.detach(ctx, n.id(args.ContainerID, args.IfName)); err != nil || !calledAs(Name) {
+	if err := n.detach(ctx, n.id(args.ContainerID, args.IfName)); err != nil {
 		return err
 	}
-	return n.detach(ctx, args.ContainerID) // as the plugin of Weave Net has called it
+	if calledAs(Name) {
+		if err := n.detach(ctx, args.ContainerID); err != nil { // as the plugin of Weave Net has called it
+			return err
+		}
+	}
+	return n.delegate.call(ctx, invoke.DelegateDel, args) // last, because no interface has the addresses any more
 }
 
 func (n network) detach(ctx context.Context, id string) error {
@@ -328,7 +357,7 @@ func collect(ctx context.Context, args *skel.CmdArgs) error {
 			errs = append(errs, n.detach(ctx, att.ID))
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, n.delegate.call(ctx, invoke.DelegateGC, args))...)
 }
 
 // failure converts an error of the daemon to a CNI error. It tells the runtime to try again later if the daemon cannot be reached

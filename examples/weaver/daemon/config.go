@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"os"
 	"regexp"
 	"time"
 
@@ -32,6 +33,9 @@ import (
 type Config struct {
 	// Version is shown in reports.
 	Version string
+	// Handover, if not nil, keeps the daemon's sockets open between runs; see NewHandover in package
+	// fastdp/node. Run does not close it.
+	Handover *os.File
 
 	// Name is the peer name. If it is zero, the daemon uses the name of the previous run, the MAC
 	// address of an existing bridge, a name derived from the host's hardware IDs or a random name,
@@ -165,6 +169,9 @@ type Config struct {
 	// DNSAllow lists the subnets whose queries for other domains are forwarded. The default is the
 	// host's addresses, Range and all private addresses.
 	DNSAllow []netip.Prefix
+	// MinAnswerLifetime is the least time for which the addresses of an outside name stay open for a workload with
+	// an allow-to list. The default is one minute. See node.Settings.MinAnswerLifetime.
+	MinAnswerLifetime time.Duration
 	// HostDNS registers DNSDomain with systemd-resolved, so that the host resolves container names. It
 	// cannot be combined with NoDNS, and takes effect while the host has an address on the overlay.
 	HostDNS bool
@@ -267,7 +274,7 @@ func (c Config) HasStore() bool { return c.split().HasStore() }
 func (c Config) split() launch.Config {
 	return launch.Config{
 		Config: core.Config{
-			Version: c.Version, Name: c.Name, Identity: c.Identity, Nickname: c.Nickname,
+			Version: c.Version, Handover: c.Handover, Name: c.Name, Identity: c.Identity, Nickname: c.Nickname,
 			Host: c.Host, Port: c.Port, Peers: c.Peers, Resume: c.Resume, LaunchID: c.LaunchID,
 			Password: c.Password, MorePasswords: c.MorePasswords, MinSecurity: c.MinSecurity, TrustedSubnets: c.TrustedSubnets,
 			ConnLimit: c.ConnLimit, FullMesh: c.FullMesh, NoDiscovery: c.NoDiscovery, PortMapping: c.PortMapping, MinProtocol: c.MinProtocol,
@@ -280,7 +287,8 @@ func (c Config) split() launch.Config {
 			Bootstrap: c.Bootstrap, ReclaimAfter: c.ReclaimAfter, Grace: c.Grace,
 			NoDNS: c.NoDNS, DNSDomain: c.DNSDomain, DNSListen: c.DNSListen, DNSTTL: c.DNSTTL,
 			DNSForwardTimeout: c.DNSForwardTimeout, DNSCacheSize: c.DNSCacheSize, ResolvConf: c.ResolvConf, DNSAllow: c.DNSAllow,
-			HTTPAddr: c.HTTPAddr, DBPrefix: c.DBPrefix, Log: c.Log,
+			MinAnswerLifetime: c.MinAnswerLifetime,
+			HTTPAddr:          c.HTTPAddr, DBPrefix: c.DBPrefix, Log: c.Log,
 		},
 		Docker:      docker.Config(c.Docker),
 		Kubernetes:  kubernetes.Config{Cluster: c.Cluster, PolicyMetricsAddr: c.PolicyMetricsAddr},

@@ -25,7 +25,7 @@ func TestSplit(t *testing.T) {
 	samples := []any{
 		"x", true, 1, uint16(1), time.Second, peer.Name(1), ModeBridge, []string{"x"}, []byte("x"), [][]byte{{}},
 		netip.IPv6Loopback(), netip.MustParsePrefix("10.0.0.0/8"), []netip.Prefix{{}}, ipam.Observer(), mesh.SecurityPAKE, peer.Key{1},
-		func(context.Context, *enforce.Enforcer) error { return nil }, Docker{Plugin: true}, slog.Default(),
+		func(context.Context, *enforce.Enforcer) error { return nil }, Docker{Plugin: true}, slog.Default(), os.Stdin,
 	}
 	var all Config
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[Config]()) {
@@ -44,6 +44,7 @@ func TestSplit(t *testing.T) {
 	exempt := []string{
 		"Docker",                                          // a conversion, which the compiler checks
 		"Systemd",                                         // the embedding program talks to the service manager
+		"WeaveNet.Replace",                                // only the command kills another program
 		"Config.DockerBridge", "Config.AllowDockerBridge", // package launch copies them from Docker
 		"Config.Gaps", "Security.Contents", // set by load
 		"Kubernetes.Addon", "Kubernetes.IsNode", "Kubernetes.Backends", "Flows.Services", // callbacks of the Kubernetes add-on

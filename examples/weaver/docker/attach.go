@@ -71,7 +71,7 @@ func (w *Watcher) await(ctx context.Context, id string, isNew bool) error {
 	f, failed := w.failures[cmp.Or(c.ID, id)] // a removed container has no ID
 	w.mu.Unlock()
 	switch {
-	case failed && (!running || f.pid == c.State.Pid): // the handler of the start event has killed it
+	case failed && (!running || f.pid == c.State.Pid): // the handler of an event was first
 		return f.err
 	case running && w.exitedByItself(ctx, c):
 		return nil
@@ -93,11 +93,12 @@ func (w *Watcher) exitedByItself(ctx context.Context, c dockercontainer.InspectR
 	return now.State == nil || now.State.ExitCode != exitKilled // Docker has no state after --rm
 }
 
-// failure is why a new container could not be attached, and was killed.
+// failure is why the process of a container could not be attached.
 type failure struct {
-	pid int
-	err error
-	at  time.Time
+	pid    int
+	err    error
+	at     time.Time
+	killed bool // by the watcher; otherwise attaching is tried again
 }
 
 // failureTime is how long a failure is remembered, for the client that has started the container.
@@ -107,16 +108,24 @@ const failureTime = time.Minute
 func (w *Watcher) kill(c dockercontainer.InspectResponse, err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if f := w.failures[c.ID]; f.pid == c.State.Pid { // it was killed for another caller
+	if f := w.failures[c.ID]; f.killed && f.pid == c.State.Pid { // it was killed for another caller
 		return f.err
 	}
 	if killed := syscall.Kill(c.State.Pid, syscall.SIGKILL); !errors.Is(killed, syscall.ESRCH) {
 		err = errors.Join(err, killed)
 	}
-	now := time.Now()
-	maps.DeleteFunc(w.failures, func(_ string, f failure) bool { return now.Sub(f.at) > failureTime })
-	w.failures[c.ID] = failure{c.State.Pid, err, now}
+	w.remember(c.ID, failure{pid: c.State.Pid, err: err, killed: true})
 	return err
+}
+
+// remember records a failure, unless the process has been killed for an earlier one. The caller holds w.mu.
+func (w *Watcher) remember(id string, f failure) {
+	if earlier := w.failures[id]; earlier.killed && earlier.pid == f.pid {
+		return
+	}
+	f.at = time.Now()
+	maps.DeleteFunc(w.failures, func(_ string, old failure) bool { return f.at.Sub(old.at) > failureTime })
+	w.failures[id] = f
 }
 
 // attach attaches a container once for each process, however often it is called. The attachment continues after ctx has ended. If it
@@ -131,7 +140,7 @@ func (w *Watcher) attach(ctx context.Context, c dockercontainer.InspectResponse,
 	switch {
 	case done:
 		return nil
-	case f.pid == c.State.Pid: // it was killed
+	case f.killed && f.pid == c.State.Pid:
 		return f.err
 	}
 	for {
@@ -191,14 +200,16 @@ func (w *Watcher) attachOnce(c dockercontainer.InspectResponse) error {
 	w.mu.Unlock()
 	err := w.connect(ctx, c)
 	w.mu.Lock()
+	defer w.mu.Unlock()
 	delete(w.attaching, c.ID)
-	if err == nil {
+	switch {
+	case err == nil:
 		w.attached[c.ID] = c.State.Pid
 		delete(w.failures, c.ID)
-	}
-	w.mu.Unlock()
-	if err != nil && ctx.Err() != nil {
+	case ctx.Err() != nil:
 		return fmt.Errorf("container %s: %w", c.ID, errEnded)
+	case !errors.Is(err, namespace.ErrNotFound): // the observer may stop the container before its client has asked
+		w.remember(c.ID, failure{pid: c.State.Pid, err: err})
 	}
 	return err
 }

@@ -31,7 +31,8 @@ const DefaultNetwork = "weave"
 
 // Networks tracks the endpoints of Docker networks for the watcher. If it also has a method
 // SetDockerNetworks([]network.Summary), the watcher passes it the result of [Watcher.ListNetworks]
-// whenever that changes, and before it describes an endpoint of a new network.
+// whenever that changes, and before it describes an endpoint of a new network. If it has a method
+// SetDataRoot(dir string) error, the watcher passes it Docker's data directory after each connection.
 type Networks interface {
 	// Describe records to which container an address belongs, and registers the names.
 	Describe(ctx context.Context, e Endpoint) error
@@ -115,7 +116,7 @@ type Watcher struct {
 	connected      time.Time                     // when the engine has listed its containers; zero while it does not run
 	attached       map[string]int                // process of the attached container, by ID
 	attaching      map[string]context.CancelFunc // ends the attachment in progress, by ID
-	failures       map[string]failure            // why new containers were killed, by ID
+	failures       map[string]failure            // why containers could not be attached, by ID
 	followers      map[string]*follower          // containers whose events are being handled, by ID
 	networkTrouble string                        // why the default network is missing or unsuitable
 	statuses       map[string]status             // running containers whose status is not zero, by ID

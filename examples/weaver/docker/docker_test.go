@@ -165,6 +165,20 @@ func TestFailureIsForgotten(t *testing.T) {
 	require.NoError(t, w.Await(t.Context(), "c1"), "it has ended already")
 }
 
+// TestFailureBeforeTheStartEvent covers a container that Docker reports as connected before it reports it as started. If attaching fails
+// then, the observer may stop the container before the proxy asks about it.
+func TestFailureBeforeTheStartEvent(t *testing.T) {
+	state := `{"Running":true,"Pid":1073741824}`
+	w, found := newWatcher(t, func(*http.Request) (string, error) {
+		return `{"Id":"c1","State":` + state + `,"Config":{"Entrypoint":["/w/w"]},"HostConfig":{},"NetworkSettings":{},
+			"Mounts":[{"Source":"/var/lib/weaver/w","Destination":"/w"}]}`, nil
+	})
+	w.Attachments = refused{found}
+	require.ErrorContains(t, w.started(t.Context(), "c1", false), "out of bounds")
+	state = `{"ExitCode":137}`
+	require.ErrorContains(t, w.Await(t.Context(), "c1"), "out of bounds")
+}
+
 // refused are attachments that all fail.
 type refused struct{ endpoints }
 
@@ -239,7 +253,7 @@ func TestExecKillsNothing(t *testing.T) {
 		})
 		work.Wait()
 	})
-	require.Empty(t, w.failures)
+	require.False(t, w.failures["c1"].killed)
 	require.ErrorContains(t, w.Await(t.Context(), "c1"), "out of bounds")
 	require.ErrorContains(t, container.Wait(), "killed")
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/docker/proxy"
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/internal/engine/chans"
 )
 
@@ -37,7 +38,7 @@ func (w *Watcher) session(ctx context.Context) (connected bool, err error) {
 	stream := w.API().Events(ctx, client.EventsListOptions{
 		Since: fmt.Sprint(began.Unix()), // nothing is missed between the list of containers and the first event
 		Filters: client.Filters{}.Add("type", "container", "network").
-			Add("event", "create", "start", "die", "destroy", "rename", "connect", "health_status", "kill", "pause", "unpause"),
+			Add("event", "create", "start", "die", "destroy", "rename", "connect", "health_status", "kill", "pause", "unpause", "update"),
 	})
 	work := new(sync.WaitGroup)
 	defer func() { end(); work.Wait() }()
@@ -78,9 +79,8 @@ func (w *Watcher) catchUp(session context.Context, work *sync.WaitGroup) error {
 		if n.Driver != plugin.Name {
 			continue
 		}
-		value, given := n.Options[plugin.MulticastOption]
-		on, err := plugin.ParseMulticast(value)
-		if err := w.Options.SetMulticast(n.ID, given && on && err == nil); err != nil {
+		options, _ := driveropt.OfNetwork(n.Options) // the status reports invalid options
+		if err := driveropt.Save(w.Options, n.ID, options); err != nil {
 			return err
 		}
 	}
@@ -103,12 +103,16 @@ func (w *Watcher) catchUp(session context.Context, work *sync.WaitGroup) error {
 			w.follow(session, work, id, news{})
 		}
 	}
+	if err := w.reportDataRoot(ctx); err != nil { // the stored directory still applies
+		w.Log.Warn("Docker's data directory not refreshed", "err", err)
+	}
 	return nil
 }
 
-// statusActions are the events that change the names or the health of a running container.
+// statusActions are the events that change the names, the health or the restart policy of a running container.
 var statusActions = []events.Action{
 	events.ActionRename, events.ActionPause, events.ActionUnPause, events.ActionHealthStatusHealthy, events.ActionHealthStatusUnhealthy,
+	events.ActionUpdate,
 }
 
 // handle processes an event. Requests to Docker run in the background, since Docker may answer late.

@@ -55,3 +55,16 @@ func (w *Watcher) ContainerOf(ctx context.Context, network, endpoint string) (c 
 	}
 	return c, fmt.Errorf("no container has the endpoint %.12s", endpoint)
 }
+
+// reportDataRoot passes Docker's data directory to Config.Networks, if that has a method for it.
+func (w *Watcher) reportDataRoot(ctx context.Context) error {
+	observer, ok := w.Networks.(interface{ SetDataRoot(dir string) error })
+	if !ok {
+		return nil
+	}
+	engine, err := w.API().Info(ctx, client.InfoOptions{})
+	if err != nil {
+		return err
+	}
+	return observer.SetDataRoot(engine.Info.DockerRootDir)
+}

@@ -50,7 +50,7 @@ var (
 	descCacheEntries = describe("weaver_dns_cache_entries", "Upstream responses in the DNS cache.")
 	descCacheBytes   = describe("weaver_dns_cache_bytes", "Size of the responses in the DNS cache.")
 	descCacheEvicted = describe("weaver_dns_cache_evictions_total", "Responses removed from the full DNS cache before they expired.")
-	descQuestions    = describe("weaver_dns_questions_total", "DNS queries, by outcome.", "kind")
+	descQuestions    = describe("weaver_dns_questions_total", "DNS queries, by outcome. The kind restricted counts the names that allow-to lists have denied.", "kind")
 	descBlocked      = describe("weavenpc_blocked_connections_total", "Connection attempts blocked by policy controller.", "protocol", "dport")
 	descPolicyErrors = describe("weavenpc_policy_enforcement_errors", "Policy enforcement errors.")
 	descPolicyFaults = describe("weaver_policy_faults", "Failures that currently keep network policies from being enforced on this host.")
@@ -283,6 +283,7 @@ func collectDNS(out chan<- prometheus.Metric, s *api.DNSStatus) {
 	for kind, n := range map[string]uint64{
 		"asked": s.Server.Queries, "ignored": s.Server.Ignored, "malformed": s.Server.Malformed, "forwarded": s.Server.Forwarded,
 		"failed": s.Server.Failed, "dropped": s.Server.Dropped, "refused": s.Server.Refused, "cached": s.Server.CacheHits,
+		"restricted": s.Server.Restricted,
 	} {
 		counter(out, descQuestions, float64(n), kind)
 	}

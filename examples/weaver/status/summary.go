@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/internal/host/firewall"
@@ -35,7 +36,7 @@ func Summary(r api.Report) string {
 	if r.DNS != nil {
 		blocks = append(blocks, field("Service", "dns")+field("Domain", r.DNS.Domain)+field("Address", r.DNS.Address)+
 			field("Upstream", listOrNone(r.DNS.Upstreams))+
-			field("TTL", int(r.DNS.TTL/time.Second))+field("Entries", r.DNS.Table.Live)+deniedSummary(r.DNS.Server.Denied))
+			field("TTL", int(r.DNS.TTL/time.Second))+field("Entries", r.DNS.Table.Live)+deniedSummary(r.DNS.Server))
 	}
 	blocks = append(blocks, bridgeSummary(r))
 	if r.Datapath != nil {
@@ -131,11 +132,14 @@ func firewallSummary(f api.FirewallStatus) (text string) {
 }
 
 // deniedSummary returns a line with the number of refused queries, "" if there were none.
-func deniedSummary(n uint64) string {
-	if n == 0 {
-		return ""
+func deniedSummary(s dnsserver.Status) (lines string) {
+	if s.Denied > s.Restricted {
+		lines += field("Refused", fmt.Sprintf("%d questions from outside of --dns-allow", s.Denied-s.Restricted))
 	}
-	return field("Refused", fmt.Sprintf("%d questions from outside of --dns-allow", n))
+	if s.Restricted > 0 {
+		lines += field("Denied", fmt.Sprintf("%d questions for names that allow-to lists lack; the log and \"weaver flows --denied\" show them", s.Restricted))
+	}
+	return lines
 }
 
 // trouble returns a line for each text that is not empty.

@@ -130,8 +130,11 @@ func (a *Agent) source(r watchRequest) (api.Attachment, error) {
 		if route, found := routeTo(report, att.Network, r.To.Addr); found {
 			return att, checkUsesRoute(att, r.From.Name, route, r.To.Addr)
 		}
-		if d := a.decide(r); d.Denied {
+		switch d := a.decide(r); {
+		case d.Denied:
 			return att, fmt.Errorf("%s is outside the overlay, and the connection is denied: %s", r.To.Addr, d.Reason)
+		case att.AllowTo != "":
+			return att, fmt.Errorf("%s is outside the overlay, where no probe is sent; the connection is allowed: %s", r.To.Addr, d.Reason)
 		}
 		return att, fmt.Errorf("%s is outside the overlay subnets of %s %v, and its network has no route there; see 'weaver route list'", r.To.Addr, r.From.Name, att.Addresses)
 	}

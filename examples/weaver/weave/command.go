@@ -180,9 +180,13 @@ func (c *Command) findDaemon(ctx context.Context) {
 		return err == nil && conn.Close() == nil
 	}
 	if c.getenv("WEAVE_HTTP_ADDR") == "" && listens("unix", c.socket()) && !listens("tcp", defaultAddr) {
-		c.Client = api.NewClient(c.socket())
-		c.Client.PreferWeaveNet = true
+		c.useControlSocket()
 	}
+}
+
+func (c *Command) useControlSocket() {
+	c.Client = api.NewClient(c.socket())
+	c.Client.PreferWeaveNet = true
 }
 
 // explain prints an error, and returns the exit code for it.

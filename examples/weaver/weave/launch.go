@@ -36,7 +36,9 @@ func (c *Command) launch(ctx context.Context, args []string) error {
 	if c.Service.State(ctx).Running {
 		return failure{exitRunning, fmt.Sprintf("%s is already running; you can stop it with 'weave stop'.", c.Service.Name)}
 	}
-	if _, err := c.Client.WeaveNet(ctx, http.MethodGet, "/status"); err == nil {
+	if o.given["replace-weave-net"] { // Weave Net answers on the usual address until our daemon has replaced it
+		c.useControlSocket()
+	} else if _, err := c.Client.WeaveNet(ctx, http.MethodGet, "/status"); err == nil {
 		return failure{exitFailure, "Weave Net is already running"}
 	}
 	if err := c.checkRange(o); err != nil {
@@ -202,7 +204,7 @@ func (c *Command) daemon(ctx context.Context, args []string) error {
 // containers that were created through the proxy cannot start without it.
 func (c *Command) removeFiles() error {
 	var errs []error
-	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "policies.json"} {
+	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "names.cache", "policies.json"} {
 		if err := os.Remove(filepath.Join(c.Service.Dir, name)); !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}

@@ -108,7 +108,7 @@ func repeated(args []string) bool {
 // TestRemoveFiles checks that a reset removes the data of the daemon, but not the program that containers of the proxy have mounted.
 func TestRemoveFiles(t *testing.T) {
 	c := fake(t, nil)
-	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "policies.json", "w"} {
+	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "names.cache", "policies.json", "w"} {
 		require.NoError(t, os.WriteFile(filepath.Join(c.Service.Dir, name), nil, 0o600))
 	}
 	for range 2 {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -46,6 +47,9 @@ const rulesOption = "require-access-rules"
 // poolOf returns a pool without subnets for the IPAM options of a network. A mistyped option is an error, because the
 // network would silently not be isolated.
 func poolOf(options map[string]string) (p pool, err error) {
+	if err := accesslabel.CheckOptions(options); err != nil {
+		return p, err
+	}
 	for key, value := range options {
 		switch {
 		case strings.EqualFold(input.Trim(key), NetworkOption):
@@ -204,7 +208,7 @@ func (d *driver) requestAddress(ctx context.Context, r addressRequest) (any, err
 		return nil, err
 	}
 	if r.Address == "" {
-		addr, err = d.net.Allocate(ctx, p.within)
+		addr, err = d.allocate(ctx, p, r.Options[containerOption])
 	} else if addr != p.subnet.Addr() {
 		err = d.net.Claim(ctx, netip.PrefixFrom(addr, p.subnet.Bits()))
 		if errors.Is(err, ipam.ErrConflict) && r.forGateway() {
@@ -215,6 +219,18 @@ func (d *driver) requestAddress(ctx context.Context, r addressRequest) (any, err
 		return nil, err
 	}
 	return struct{ Address string }{netip.PrefixFrom(addr, p.subnet.Bits()).String()}, nil
+}
+
+// containerOption is the option in which Docker 29 and later name the container that needs an address.
+const containerOption = "com.docker.network.endpoint.name"
+
+func (d *driver) allocate(ctx context.Context, p pool, container string) (netip.Addr, error) {
+	if allocator, ok := d.net.(interface {
+		AllocateFor(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error)
+	}); ok {
+		return allocator.AllocateFor(ctx, container, p.subnet, p.within)
+	}
+	return d.net.Allocate(ctx, p.within)
 }
 
 func (d *driver) releaseAddress(ctx context.Context, r addressRequest) (any, error) {

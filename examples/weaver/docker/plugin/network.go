@@ -7,14 +7,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"strconv"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 )
 
 // MulticastOption is the network option that gives containers a multicast route.
-const MulticastOption = "works.weave.multicast"
+const MulticastOption = driveropt.MulticastKey
 
 // genericOptions is the key of the options that the user gives with --opt.
 const genericOptions = "com.docker.network.generic"
@@ -38,28 +38,40 @@ func (d *driver) createNetwork(ctx context.Context, r networkRequest) (any, erro
 		}
 	}
 	generic, _ := r.Options[genericOptions].(map[string]any)
-	multicast := false
-	for key, value := range generic {
-		text, _ := value.(string)
+	given := textOptions(generic)
+	if err := accesslabel.CheckOptions(given); err != nil {
+		return nil, err
+	}
+	for key := range given {
 		if strings.EqualFold(key, NetworkOption) {
 			return nil, fmt.Errorf("%s is an option of the IPAM driver, not of the network driver; %s", key, remedy)
 		}
-		if key != MulticastOption {
-			d.log.Warn("unknown Docker network option ignored", "network", r.NetworkID, "option", key)
-			continue
-		}
-		var err error
-		if multicast, err = ParseMulticast(text); err != nil {
-			return nil, err
+		if key != driveropt.MulticastKey && key != driveropt.PrefixKey {
+			d.log.Warn("Docker network option ignored", "network", r.NetworkID, "option", key)
 		}
 	}
-	if err := d.options.SetMulticast(r.NetworkID, multicast); err != nil {
+	options, err := driveropt.OfNetwork(given)
+	if err != nil {
+		return nil, err
+	}
+	if err := driveropt.Save(d.options, r.NetworkID, options); err != nil {
 		return nil, err
 	}
 	if err := d.checkCreation(ctx, r); err != nil {
 		return nil, errors.Join(err, d.options.Forget(r.NetworkID))
 	}
 	return empty, nil
+}
+
+// textOptions returns the options that the user may have given, whose values are always strings.
+func textOptions(options map[string]any) map[string]string {
+	texts := map[string]string{}
+	for key, value := range options {
+		if text, ok := value.(string); ok {
+			texts[key] = text
+		}
+	}
+	return texts
 }
 
 // checkCreation asks a [CreationObserver] about a new network. Docker does not pass on the IPAM options, so
@@ -80,14 +92,8 @@ func (d *driver) checkCreation(ctx context.Context, r networkRequest) error {
 
 // ParseMulticast parses the value of [MulticastOption]. An empty value enables the option.
 func ParseMulticast(value string) (bool, error) {
-	if value == "" {
-		return true, nil
-	}
-	on, err := strconv.ParseBool(value)
-	if err != nil {
-		return false, fmt.Errorf("unrecognized value %q for option %s", value, MulticastOption)
-	}
-	return on, nil
+	option, err := driveropt.ParseMulticast(value)
+	return option == driveropt.MulticastOn, err
 }
 
 func (d *driver) deleteNetwork(_ context.Context, r networkRequest) (any, error) {
@@ -100,10 +106,13 @@ func (d *driver) deleteNetwork(_ context.Context, r networkRequest) (any, error)
 type endpointRequest struct {
 	NetworkID, EndpointID string
 	SandboxKey            string // only for Join
-	Options               struct {
-		Ports []struct{} `json:"com.docker.network.portmap"` // the published ports
-	}
-	Interface endpointInterface
+	Options               map[string]any
+	Interface             endpointInterface
+}
+
+func (r endpointRequest) publishesPorts() bool {
+	ports, _ := r.Options["com.docker.network.portmap"].([]any)
+	return len(ports) > 0
 }
 
 type endpointInterface struct{ Address, AddressIPv6, MacAddress string }
@@ -111,6 +120,14 @@ type endpointInterface struct{ Address, AddressIPv6, MacAddress string }
 // createEndpoint creates the port. The answer may contain only what Docker did not ask for.
 func (d *driver) createEndpoint(ctx context.Context, r endpointRequest) (any, error) {
 	if err := checkID(r.EndpointID); err != nil {
+		return nil, err
+	}
+	given := textOptions(r.Options)
+	if err := accesslabel.CheckOptions(given); err != nil {
+		return nil, err
+	}
+	options, err := driveropt.Load(d.options, r.NetworkID).WithEndpoint(given)
+	if err != nil {
 		return nil, err
 	}
 	address, err := netip.ParsePrefix(r.Interface.Address)
@@ -138,6 +155,7 @@ func (d *driver) createEndpoint(ctx context.Context, r endpointRequest) (any, er
 	if err != nil {
 		return nil, err
 	}
+	d.joining.Store(r.EndpointID, options)
 	var fill endpointInterface
 	if e.MAC == nil {
 		fill.MacAddress = mac.String()
@@ -149,6 +167,7 @@ func (d *driver) deleteEndpoint(ctx context.Context, r endpointRequest) (any, er
 	if err := checkID(r.EndpointID); err != nil {
 		return nil, err
 	}
+	d.joining.Delete(r.EndpointID)
 	return empty, d.net.Disconnect(ctx, r.EndpointID)
 }
 
@@ -161,9 +180,12 @@ type (
 		// DisableGatewayService keeps Docker from connecting the container to its own bridge.
 		DisableGatewayService bool `json:",omitempty"`
 	}
-	interfaceName struct{ SrcName, DstPrefix string }
-	staticRoute   struct {
-		Destination string
+	interfaceName struct {
+		SrcName, DstPrefix string
+		DstName            string `json:",omitempty"` // Docker 29 still ignores it, and numbers DstPrefix
+	}
+	staticRoute struct {
+		Destination netip.Prefix
 		RouteType   int
 	}
 )
@@ -177,7 +199,11 @@ func (d *driver) join(ctx context.Context, r endpointRequest) (any, error) {
 	if err := checkID(r.EndpointID); err != nil {
 		return nil, err
 	}
-	a := joinAnswer{InterfaceName: interfaceName{ContainerPort(r.EndpointID), "ethwe"}}
+	options := driveropt.Load(d.options, r.NetworkID) // in case the daemon has restarted since CreateEndpoint
+	if own, known := d.joining.LoadAndDelete(r.EndpointID); known {
+		options = own.(driveropt.Options)
+	}
+	a := joinAnswer{InterfaceName: interfaceName{ContainerPort(r.EndpointID), cmp.Or(options.Prefix, "ethwe"), options.Interface}}
 	if err := d.restrict(ctx, r, &a); err != nil {
 		return nil, err
 	}
@@ -191,10 +217,28 @@ func (d *driver) join(ctx context.Context, r endpointRequest) (any, error) {
 	if observer, ok := d.net.(JoinObserver); ok {
 		observer.Joined(r.EndpointID, r.SandboxKey)
 	}
-	if d.options.Multicast(r.NetworkID) {
-		a.StaticRoutes = []staticRoute{{"224.0.0.0/4", connected}}
+	for _, destination := range d.multicastRoutes(r, options.Multicast) {
+		a.StaticRoutes = append(a.StaticRoutes, staticRoute{destination, connected})
 	}
 	return a, nil
+}
+
+func (d *driver) multicastRoutes(r endpointRequest, option driveropt.Multicast) []netip.Prefix {
+	if router, ok := d.net.(driveropt.MulticastRouter); ok {
+		return router.MulticastRoutes(r.EndpointID, r.SandboxKey, option)
+	}
+	if option == driveropt.MulticastOn {
+		return []netip.Prefix{netip.MustParsePrefix("224.0.0.0/4")}
+	}
+	return nil
+}
+
+// endpointInfo has no information for Docker. The call matters because it follows each join.
+func (d *driver) endpointInfo(_ context.Context, r endpointRequest) (any, error) {
+	if observer, ok := d.net.(interface{ Configured(endpoint string) }); ok {
+		observer.Configured(r.EndpointID)
+	}
+	return map[string]any{"Value": empty}, nil
 }
 
 // restrict lets the network apply the container's access rules, and completes the answer for a container that must not
@@ -207,7 +251,7 @@ func (d *driver) restrict(ctx context.Context, r endpointRequest, a *joinAnswer)
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
 	routing, err := restricter.Restrict(ctx, accesslabel.Join{
-		Network: r.NetworkID, Endpoint: r.EndpointID, NetNS: r.SandboxKey, PublishesPorts: len(r.Options.Ports) > 0,
+		Network: r.NetworkID, Endpoint: r.EndpointID, NetNS: r.SandboxKey, PublishesPorts: r.publishesPorts(),
 	})
 	a.DisableGatewayService, a.Gateway, a.GatewayIPv6 = routing.NoBridge, routing.Gateway, routing.Gateway6
 	return err

@@ -22,6 +22,13 @@ import (
 const Name = "weavemesh"
 
 // Network is the drivers' interface to the overlay. Its methods are called concurrently.
+//
+// The drivers also use these methods if the Network has them:
+//
+//   - AllocateFor(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error) replaces
+//     Allocate. within is the part of the subnet to allocate from. The container's name is empty before Docker 29.
+//   - Configured(endpoint string) is called at least once after Docker has joined an endpoint. Since Docker 28, the
+//     interface is complete by then, and a starting container has no process yet.
 type Network interface {
 	// Subnets returns the overlay's address range and the default subnet for new networks.
 	Subnets() (all, standard netip.Prefix, err error)
@@ -116,6 +123,9 @@ type driver struct {
 
 	offers  atomic.Int32 // how often the default subnet was offered since a network was last created
 	offered sync.Map     // the IDs of the named networks' pools that were offered since then
+
+	// joining holds the driveropt.Options of endpoints by ID, because Docker passes them only to CreateEndpoint.
+	joining sync.Map
 }
 
 // Handler returns the handler for Docker's requests.
@@ -133,6 +143,7 @@ func (d *driver) routes() *http.ServeMux {
 	call(mux, "NetworkDriver.CreateEndpoint", d.createEndpoint)
 	call(mux, "NetworkDriver.DeleteEndpoint", d.deleteEndpoint)
 	call(mux, "NetworkDriver.Join", d.join)
+	call(mux, "NetworkDriver.EndpointOperInfo", d.endpointInfo)
 	call(mux, "IpamDriver.RequestPool", d.requestPool)
 	call(mux, "IpamDriver.RequestAddress", d.requestAddress)
 	call(mux, "IpamDriver.ReleaseAddress", d.releaseAddress)
@@ -148,11 +159,10 @@ const localSpace, globalSpace = "weavelocal", "weaveglobal"
 var constant = map[string]any{
 	"Plugin.Activate": map[string][]string{"Implements": {"NetworkDriver", "IpamDriver"}},
 
-	"NetworkDriver.GetCapabilities":  map[string]string{"Scope": "local"},
-	"NetworkDriver.Leave":            empty,
-	"NetworkDriver.EndpointOperInfo": map[string]any{"Value": empty},
-	"NetworkDriver.DiscoverNew":      empty,
-	"NetworkDriver.DiscoverDelete":   empty,
+	"NetworkDriver.GetCapabilities": map[string]string{"Scope": "local"},
+	"NetworkDriver.Leave":           empty,
+	"NetworkDriver.DiscoverNew":     empty,
+	"NetworkDriver.DiscoverDelete":  empty,
 
 	"IpamDriver.GetCapabilities":         map[string]bool{"RequiresMACAddress": false, "RequiresRequestReplay": false},
 	"IpamDriver.GetDefaultAddressSpaces": map[string]string{"LocalDefaultAddressSpace": localSpace, "GlobalDefaultAddressSpace": globalSpace},
@@ -172,6 +182,10 @@ func call[In any](mux *http.ServeMux, method string, f func(context.Context, In)
 			return
 		}
 		out, err := f(r.Context(), in)
+		if err != nil && r.Context().Err() != nil { // the daemon is stopping, and the relay repeats the call for the next run
+			write(w, http.StatusServiceUnavailable, failure{err.Error()})
+			return
+		}
 		if err != nil {
 			write(w, http.StatusInternalServerError, failure{strings.ReplaceAll(err.Error(), "\n", "; ")})
 			return

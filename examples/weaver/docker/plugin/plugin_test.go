@@ -80,6 +80,8 @@ func TestProtocol(t *testing.T) {
 	f := newFake()
 	h := Handler(f, f, slog.New(slog.DiscardHandler))
 	const endpoint = `"NetworkID":"b407","EndpointID":"7c23e710a203"`
+	const misplacedList = `{"Err":"unknown option \"overweave.allow-to\" would leave the container unrestricted; ` +
+		`give the container the label overweave.allow-from or overweave.allow-to"}`
 	for _, tt := range []struct {
 		method, request string
 		status          int
@@ -107,6 +109,15 @@ func TestProtocol(t *testing.T) {
 		{"NetworkDriver.CreateEndpoint", `{"EndpointID":"../x","Interface":{"Address":"10.40.0.7/16"}}`, 500, `{"Err":"invalid endpoint ID \"../x\""}`},
 		{"NetworkDriver.Join", `{` + endpoint + `,"SandboxKey":"/run/docker/netns/862e"}`, 200,
 			`{"InterfaceName":{"SrcName":"vethwg7c23e710a","DstPrefix":"ethwe"},"StaticRoutes":[{"Destination":"224.0.0.0/4","RouteType":1}]}`},
+		{"NetworkDriver.CreateEndpoint", `{` + endpoint + `,"Interface":{"Address":"10.40.0.7/16"},"Options":{"com.docker.network.endpoint.ifname":"eth0","works.weave.multicast":"false"}}`, 200,
+			`{"Interface":{"Address":"","AddressIPv6":"","MacAddress":"de:07:51:b5:7a:94"}}`},
+		{"NetworkDriver.Join", `{` + endpoint + `}`, 200, `{"InterfaceName":{"SrcName":"vethwg7c23e710a","DstPrefix":"eth","DstName":"eth0"}}`},
+		{"NetworkDriver.CreateEndpoint", `{` + endpoint + `,"Options":{"works.weave.multicast":"maybe"}}`, 500,
+			`{"Err":"unrecognized value \"maybe\" for option works.weave.multicast"}`},
+		{"NetworkDriver.CreateEndpoint", `{` + endpoint + `,"Options":{"overweave.allow-to":"none"}}`, 500, misplacedList},
+		{"NetworkDriver.CreateNetwork", `{"Options":{"com.docker.network.generic":{"overweave.allow-to":"none"}}}`, 500, misplacedList},
+		{"IpamDriver.RequestPool", `{"Options":{"overweave.allow-to":"none"}}`, 500, misplacedList},
+		{"NetworkDriver.EndpointOperInfo", `{` + endpoint + `}`, 200, `{"Value":{}}`},
 		{"NetworkDriver.Leave", `{` + endpoint + `}`, 200, `{}`},
 		{"NetworkDriver.DeleteEndpoint", `{` + endpoint + `}`, 200, `{}`},
 		{"IpamDriver.ReleaseAddress", `{"PoolID":"weave-10.40.0.0/16-10.40.0.0/16","Address":"10.40.0.7"}`, 200, `{}`},
@@ -157,7 +168,7 @@ func TestRelay(t *testing.T) {
 	require.NoError(t, daemon.Close())
 	status, text = call("NetworkDriver.RevokeExternalConnectivity", `{}`)
 	require.Equal(t, http.StatusNotFound, status, text)
-	for _, method := range []string{"Plugin.Activate", "NetworkDriver.Leave", "NetworkDriver.DeleteNetwork", "IpamDriver.ReleaseAddress"} {
+	for _, method := range []string{"Plugin.Activate", "NetworkDriver.Leave", "NetworkDriver.EndpointOperInfo", "NetworkDriver.DeleteNetwork", "IpamDriver.ReleaseAddress"} {
 		status, text := call(method, `{}`)
 		require.Equal(t, http.StatusOK, status, text)
 	}

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/examples/weaver/internal/fdkeeper"
 	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
@@ -48,7 +49,7 @@ const (
 
 // unattended are the calls that succeed while no daemon runs. A daemon that starts releases what is left of removed containers
 // and networks.
-var unattended = []string{"NetworkDriver.DeleteNetwork", deleteEndpoint, "IpamDriver.ReleaseAddress"}
+var unattended = []string{"NetworkDriver.DeleteNetwork", deleteEndpoint, "NetworkDriver.EndpointOperInfo", "IpamDriver.ReleaseAddress"}
 
 const deleteEndpoint = "NetworkDriver.DeleteEndpoint"
 
@@ -76,6 +77,7 @@ func (r Relay) Run(ctx context.Context) error {
 	mux.HandleFunc("POST /{method}", r.pass)
 	server := &http.Server{Handler: mux}
 	httpapi.LimitControl(server, l)
+	server.Handler = fdkeeper.Handler(ctx, server.Handler) // for the sockets of the containers' DNS relays
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -152,6 +154,8 @@ func (r Relay) pass(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
+var errStopping = errors.New("it is stopping")
+
 // ask passes a call to the daemon. Without a daemon it tries again for some time, unless the call succeeds anyway.
 func (r Relay) ask(ctx context.Context, method string, body []byte) (*http.Response, error) {
 	late := time.Now().Add(restartTime)
@@ -161,8 +165,13 @@ func (r Relay) ask(ctx context.Context, method string, body []byte) (*http.Respo
 			_ = answer.Body.Close()
 			return nil, errors.New("it runs without --plugin")
 		}
+		if err == nil && answer.StatusCode == http.StatusServiceUnavailable {
+			_ = answer.Body.Close()
+			answer, err = nil, errStopping
+		}
 		refused, ok := errors.AsType[*net.OpError](err)
-		if !ok || refused.Op != "dial" || slices.Contains(unattended, method) || time.Now().After(late) {
+		absent := ok && refused.Op == "dial" || errors.Is(err, errStopping)
+		if !absent || slices.Contains(unattended, method) || time.Now().After(late) {
 			return answer, err
 		}
 		if err := backoff.Sleep(ctx, retryTime); err != nil {

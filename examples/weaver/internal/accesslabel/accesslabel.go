@@ -8,45 +8,51 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
+	"github.com/overweave/overweave/examples/weaver/internal/accesskey"
 	"github.com/overweave/overweave/fastdp/allow"
 )
 
 // The labels for inbound and outbound connections.
 const From, To = "overweave.allow-from", "overweave.allow-to"
 
-// prefix starts both labels, and their likely misspellings.
-const prefix = "overweave.allow"
-
 // Lists are the access rules of a container. A list is nil if its label is missing or has the value "any".
 type Lists struct{ From, To *allow.List }
 
-func isOurs(key string) bool {
-	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(key)), prefix)
-}
-
 // Present reports whether a container has labels for access rules, which may be invalid.
 func Present(labels map[string]string) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Keys(labels)), isOurs)
+	return slices.ContainsFunc(slices.Collect(maps.Keys(labels)), accesskey.Resembles)
 }
 
 // Parse returns the lists of a container. A misspelled label is an error, because it would leave the container open.
 func Parse(labels map[string]string) (l Lists, err error) {
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		switch {
-		case key == From:
-			l.From, err = allow.Parse(labels[key])
-		case key == To:
-			l.To, err = allow.Parse(labels[key])
-		case isOurs(key):
-			return Lists{}, fmt.Errorf("unknown label %q (valid: %s, %s)", key, From, To)
-		}
-		if err != nil {
-			return Lists{}, fmt.Errorf("label %s: %w", key, err)
-		}
+	if err := accesskey.Check("label", maps.Keys(labels), "write "+From+" or "+To, From, To); err != nil {
+		return l, err
+	}
+	if l.From, err = parse(labels, From); err != nil {
+		return Lists{}, err
+	}
+	if l.To, err = parse(labels, To); err != nil {
+		return Lists{}, err
 	}
 	return l, nil
+}
+
+func parse(labels map[string]string, key string) (*allow.List, error) {
+	text, given := labels[key]
+	if !given {
+		return nil, nil
+	}
+	list, err := allow.Parse(text)
+	if err != nil {
+		return nil, fmt.Errorf("label %s: %w", key, err)
+	}
+	return list, nil
+}
+
+// CheckOptions refuses the options of a Docker network or endpoint that are meant as access rules.
+func CheckOptions(options map[string]string) error {
+	return accesskey.Check("option", maps.Keys(options), "give the container the label "+From+" or "+To)
 }
 
 // Text is like [Parse], but returns the lists for an api.AttachRequest. A list is empty if its label is missing.

@@ -16,6 +16,8 @@ func TestParse(t *testing.T) {
 	for says, labels := range map[string]map[string]string{
 		"label overweave.allow-to: empty list":           {To: ""},
 		`label overweave.allow-from: invalid rule "a:0"`: {From: "b, a:0", To: "none"},
+		`unknown label "weave.allow-to"`:                 {"weave.allow-to": "db"},
+		`unknown label "allow_from"`:                     {"allow_from": "db"},
 		`unknown label "overweave.allowto"`:              {"overweave.allowto": "db"},
 		`unknown label "Overweave.Allow-To "`:            {"Overweave.Allow-To ": "db"},
 	} {

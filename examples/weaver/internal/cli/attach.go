@@ -112,8 +112,11 @@ Firecracker. The guest gets its configuration by DHCP, including a resolver unle
 	})
 }
 
-// printAttachment prints the result of a request, and warns about the names that were not registered.
+// printAttachment prints the result of a request, and warns about doubtful rules and the names that were not registered.
 func printAttachment(ctx context.Context, cmd *cobra.Command, client *api.Client, r api.AttachRequest, a api.Attachment) error {
+	for _, warning := range a.Warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "WARNING:", escape.Line(warning))
+	}
 	if cmd.Flags().Changed("name") {
 		for _, name := range r.Names { // the daemon ignores names outside its domain
 			if _, err := fullName(ctx, weave.Host{Client: client}, name); err != nil {

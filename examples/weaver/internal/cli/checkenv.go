@@ -7,7 +7,7 @@ import (
 )
 
 func newCheckEnv() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "check-env [FILE]",
 		Short: "Validate the environment file of the systemd service",
 		Long: "Find settings that systemd would ignore in the service's environment file, by default\n" +
@@ -22,4 +22,8 @@ func newCheckEnv() *cobra.Command {
 			return systemd.CheckEnvironmentFile(path)
 		},
 	}
+	// The unit passes this flag to find out whether the binary is a release that can use the kept sockets.
+	cmd.Flags().Bool("handover", false, "")
+	cmd.Flags().Lookup("handover").Hidden = true
+	return cmd
 }

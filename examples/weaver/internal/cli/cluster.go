@@ -65,7 +65,7 @@ func newManifest() *cobra.Command {
 		Use:     "manifest [-- FLAG...]",
 		Short:   "Print the manifest that installs the add-on",
 		Long:    "Print the manifest that installs the add-on. Flags after \"--\" are passed to \"weaver launch\".",
-		Example: "  weaver cluster manifest --password-secret weave-passwd | kubectl apply -f -",
+		Example: "  weaver cluster manifest --password-secret weave-passwd -- --min-security pake | kubectl apply -f -",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, v := range env {
 				name, value, found := strings.Cut(v, "=")

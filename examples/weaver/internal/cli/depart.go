@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -18,11 +19,30 @@ func newRemovePeer() *cobra.Command {
 		Long: `Take over the address ranges of hosts that are permanently gone. Each PEER is a name or a nickname.
 The nickname of a laptop stands for all of its peers.
 
+After most hosts were lost at once, use --unreachable instead of naming them. It also takes their votes,
+so that the remaining hosts can reclaim addresses again.
+
 Run this command on one host only, and never for a host that may come back.`,
-		Example: "  weaver rmpeer host3",
-		Args:    cobra.MinimumNArgs(1),
+		Example: "  weaver rmpeer host3\n  weaver rmpeer --unreachable",
+	}
+	unreachable := cmd.Flags().Bool("unreachable", false, "remove all peers that this host cannot reach; never use it during a partition")
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if *unreachable {
+			return nil
+		}
+		return cobra.MinimumNArgs(1)(cmd, args)
 	}
 	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) error {
+		if *unreachable && len(args) > 0 {
+			return errors.New("specify either peers or --unreachable")
+		}
+		if *unreachable {
+			var addresses uint64
+			if err := client.Call(ctx, http.MethodDelete, "/unreachable-peers", nil, &addresses); err != nil {
+				return err
+			}
+			fmt.Fprintf(cmd.OutOrStdout(), "%d IPs taken over from unreachable peers\n", addresses)
+		}
 		for _, peer := range args {
 			if input.Trim(peer) == "" {
 				return errors.New("missing peer; specify its name or nickname")
@@ -43,7 +63,7 @@ func newLeave() *cobra.Command {
 		Short: "Hand this host's addresses over to its peers",
 		Long: `Transfer this host's address ranges to other peers before you remove the host for good. Detach its
 containers first.`,
-		Example: "  weaver leave && systemctl disable --now weaver",
+		Example: "  weaver leave && weaver uninstall",
 		Args:    cobra.NoArgs,
 	}
 	return withClient(cmd, func(ctx context.Context, client *api.Client, _ []string) error {

@@ -24,7 +24,7 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"API and monitoring", "*-addr flow-records ipfix-collector"},
 	{"Docker", "*docker-* plugin*"},
 	{"Docker proxy", "proxy listen tls* hostname-* *rewrite-* no-default-ipalloc without-dns no-multicast-route"},
-	{"Migration", "import"},
+	{"Migration", "import replace-weave-net"},
 }
 
 // A flagSection is a list of flags under one heading.
@@ -33,8 +33,8 @@ type flagSection struct {
 	flags *pflag.FlagSet
 }
 
-// flagSections returns the visible flags of a command, without --help. Only launch has so many that
-// they need more than one section.
+// flagSections returns the visible flags of a command, without --help. Only launch and install have so
+// many that they need more than one section.
 func flagSections(cmd *cobra.Command) (sections []flagSection) {
 	placed := map[string]bool{"help": true}
 	add := func(title, patterns string) {
@@ -52,7 +52,7 @@ func flagSections(cmd *cobra.Command) (sections []flagSection) {
 			sections = append(sections, flagSection{title, set})
 		}
 	}
-	if cmd.Name() != "launch" {
+	if cmd.Name() != "launch" && cmd.Name() != "install" {
 		add("Flags", "*")
 		return sections
 	}

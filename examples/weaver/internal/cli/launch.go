@@ -10,29 +10,36 @@ import (
 )
 
 func newLaunch() *cobra.Command {
+	return newLaunchWith(func(cmd *cobra.Command, f *launchFlags, peers []string) error {
+		c, err := f.config(peers)
+		if err != nil {
+			return err
+		}
+		c.Handover = c.Systemd.Handover(c.Log)
+		surviveHangups(cmd.Context(), c.Log)
+		return launch.Run(cmd.Context(), c)
+	})
+}
+
+// newLaunchWith returns a command that parses the command line of launch, and then calls run.
+func newLaunchWith(run func(cmd *cobra.Command, f *launchFlags, peers []string) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "launch [PEER...]",
 		Short: "Run the daemon in the foreground",
-		Long: `Run the daemon in the foreground and connect to the given peers.
+		Long: `Run the daemon in the foreground and connect to the given peers. To run it as a service that starts
+at boot, use "weaver install" instead.
 
 Each PEER is host or host:port. One peer is enough to join a cluster; the others are discovered.
 Traffic is encrypted only if you set a password, which must be the same on all hosts.
 
 The file for --config is YAML. Its keys are the names of the flags below, plus "peers" for the list
 of peers. Unknown keys are errors, and the command line overrides the file.`,
-		Example: `  weaver launch --password-file /etc/weaver/password host2 host3
+		Example: `  weaver launch --password-file /etc/weaver/password --min-security pake host2 host3
   weaver launch --expose --ipalloc-range 10.48.0.0/16 host2
   weaver launch --config /etc/weaver/config.yaml`,
 	}
 	f := addLaunchFlags(cmd.Flags())
-	cmd.RunE = func(cmd *cobra.Command, peers []string) error {
-		c, err := f.config(peers)
-		if err != nil {
-			return err
-		}
-		surviveHangups(cmd.Context(), c.Log)
-		return launch.Run(cmd.Context(), c)
-	}
+	cmd.RunE = func(cmd *cobra.Command, peers []string) error { return run(cmd, f, peers) }
 	addConfigFlag(cmd, "read flags and peers from this YAML file")
 	return cmd
 }

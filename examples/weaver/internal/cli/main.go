@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/cninode"
 	"github.com/overweave/overweave/examples/weaver/internal/escape"
+	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/podman"
 	"github.com/overweave/overweave/examples/weaver/status"
 )
@@ -58,6 +59,9 @@ func Main(customVersion string) int {
 		err = execute(ctx, os.Args[1:], stdout, stderr)
 	}
 	interrupted := ctx.Err() != nil
+	if err != nil && !interrupted { // also for an invalid flag, which the command never sees
+		err = errors.Join(err, systemd.FromEnvironment().DiscardHandover())
+	}
 	var code exitCode
 	switch {
 	case errors.As(err, &code):

@@ -78,6 +78,9 @@ func describeCommand(b *strings.Builder, cmd *cobra.Command) {
 	if cmd.HasExample() {
 		fmt.Fprintf(b, "\n  %s\n", strings.ReplaceAll(cmd.Example, "\n", "\n  "))
 	}
+	if cmd.Name() == "install" {
+		return // the page lists the same flags under launch
+	}
 	for _, section := range flagSections(cmd) {
 		b.WriteString("\n" + pagetest.TableHeader(section.title, "Default", "Description"))
 		section.flags.VisitAll(func(f *pflag.Flag) {

@@ -47,14 +47,14 @@ func newRoot(stdout, stderr io.Writer) *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	group("Getting started", newDemo(), newLaunch(), newStatus())
+	group("Getting started", newDemo(), newInstall(), newLaunch(), newStatus())
 	group("Containers", newAttach(), newDetach(), newList(), newNetwork(), newRoute(), newExpose(), newHide(), newNameCommand(false), newNameCommand(true))
 	group("Peers", newConnect(), newForget(), newLeave(), newRemovePeer(), newPrime())
 	group("Security", newPassword(), newPeers(), newOperatorKey())
 	group("Troubleshooting", newCheck(), newInspect(), newTrace(), newWatch(), newTop(), newFlows(), newUI(), newReport())
 	group("Kubernetes and Docker", newClusterCommand(), newPolicy(), newDockerPlugin())
 	group("From a laptop", newStationCommand("forward", "Forward local ports to containers"), newStationCommand("proxy", "Run a SOCKS5 proxy into the network"))
-	group("Maintenance", newCheckEnv(), newReset(), newDowngrade())
+	group("Maintenance", newUninstall(), newCheckEnv(), newReset(), newDowngrade())
 	root.AddCommand(newVersion(), newSupervise())
 	root.InitDefaultCompletionCmd()
 

@@ -23,9 +23,9 @@ import (
 )
 
 // calledAsWeave reports whether args invoke the weave command. If the executable itself is named
-// weave, the helper processes that it starts have that name too, but they run weaver's commands.
+// weave, the helper processes that it or its unit starts have that name too, but they run weaver's commands.
 func calledAsWeave(args []string) bool {
-	helper := len(args) > 1 && (args[1] == docker.RelayCommand || args[1] == background.Command)
+	helper := len(args) > 1 && slices.Contains([]string{docker.RelayCommand, background.Command, "check-env"}, args[1])
 	return filepath.Base(args[0]) == "weave" && !helper
 }
 

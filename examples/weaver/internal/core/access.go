@@ -16,6 +16,17 @@ func listText(l *allow.List) string {
 	return l.String()
 }
 
+// listWarnings returns the warnings about a workload's lists.
+func listWarnings(w node.Workload) (warnings []string) {
+	for _, text := range w.AllowFrom.Warnings() {
+		warnings = append(warnings, "allow-from: "+text)
+	}
+	for _, text := range w.AllowTo.Warnings() {
+		warnings = append(warnings, "allow-to: "+text)
+	}
+	return warnings
+}
+
 // parseList parses a list of an api.AttachRequest. lift is true if the text asks to remove an existing list.
 func parseList(name, text string) (list *allow.List, lift bool, err error) {
 	if text == "" {

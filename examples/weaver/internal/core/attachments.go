@@ -115,7 +115,7 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 		DefaultRoute: r.DefaultRoute, NoResolver: !r.Resolver, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin, Router: r.Router,
 	})
 	att := a.Describe(w)
-	att.MAC = w.MAC.String()
+	att.MAC, att.Warnings = w.MAC.String(), listWarnings(w)
 	if r.Resolver && w.Resolver.IsValid() {
 		att.Resolver, att.Domain = w.Resolver, w.Domain
 	}

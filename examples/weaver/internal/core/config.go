@@ -24,7 +24,8 @@ import (
 // Config configures the core. Features have configurations of their own. The public type
 // daemon.Config documents the fields and their defaults, under the same names.
 type Config struct {
-	Version string
+	Version  string
+	Handover *os.File // as in node.Config
 
 	Name     peer.Name
 	Identity string
@@ -78,6 +79,7 @@ type Config struct {
 	DNSCacheSize      int
 	ResolvConf        string
 	DNSAllow          []netip.Prefix
+	MinAnswerLifetime time.Duration
 
 	HTTPAddr string
 	DBPrefix string
@@ -146,6 +148,8 @@ func (c Config) validate() error {
 		return fmt.Errorf("--ipalloc-reclaim-after: %s is below the minimum of %s", c.ReclaimAfter, minReclaim)
 	case c.DNSForwardTimeout < 0:
 		return errors.New("--dns-fallback-timeout must not be negative")
+	case c.MinAnswerLifetime < 0 || c.MinAnswerLifetime > 365*24*time.Hour:
+		return errors.New("--min-answer-lifetime must be between 0 and 8760h")
 	case c.Expose && !c.Range.IsValid() && !c.IPv6:
 		return errors.New("--expose needs --ipalloc-range, from which the host's overlay address is allocated")
 	case !c.Range.IsValid() && c.DefaultSubnet.IsValid():

@@ -82,6 +82,7 @@ func (s controlAPI) routes() *http.ServeMux {
 	mux.HandleFunc("POST /forget", handleErrors(s.forget))
 	mux.HandleFunc("DELETE /peer", handleErrors(s.leave))
 	mux.HandleFunc("DELETE /peer/{peer}", handleErrors(s.takeOver))
+	mux.HandleFunc("DELETE /unreachable-peers", handleErrors(s.takeOverUnreachable))
 	s.networkRoutes(mux)
 	return mux
 }
@@ -197,17 +198,13 @@ func (s controlAPI) leave(w http.ResponseWriter, r *http.Request) error {
 // takeOver transfers the address space of a permanently removed peer to this host. Unlike Weave Net, it fails for unknown peers
 // and without a range.
 func (s controlAPI) takeOver(w http.ResponseWriter, r *http.Request) error {
-	if s.IPAM == nil && s.IPAM6 != nil {
-		return fmt.Errorf("%w: there is nothing to take over, because IPv6 addresses are derived from peer names", node.ErrUnsupported)
-	}
-	if s.IPAM == nil {
-		return ErrNoRange
+	if err := s.checkTakeOver(); err != nil {
+		return err
 	}
 	text := input.Trim(r.PathValue("peer"))
-	reason := func() string { return "the other peers to report which ranges the dead peer had given them" }
 	var n uint64
 	var err error
-	httpapi.WhileWaiting(w, r, reason, func() { n, err = s.TakeOver(r.Context(), text) })
+	httpapi.WhileWaiting(w, r, takeOverWaitsFor, func() { n, err = s.TakeOver(r.Context(), text) })
 	if err == nil {
 		fmt.Fprintf(w, "%d IPs taken over from %s\n", n, text)
 	}

@@ -62,7 +62,7 @@ func Open(ctx context.Context, c Config, join func(context.Context, node.Config)
 	s := &Services{Startup: Startup{Config: c, Log: c.Log}}
 	s.Hooks.Report = append(s.Hooks.Report, reportProcess(time.Now()))
 	options := c.options()
-	options.Built = func(ext nodeext.Node) { s.Ext = ext }
+	options.Built = func(ext nodeext.Node) { s.Ext, s.Files = ext, ext.Files }
 	options.Prepare = func(state nodeext.State) (*nodeext.Import, error) {
 		s.State = state
 		for _, f := range features {

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 )
 
 // Feature is an optional part of the daemon, such as the integration with Docker. A feature owns its
@@ -96,8 +97,9 @@ type Services struct {
 	node.Parts
 
 	Node        *node.Node
-	Ext         nodeext.Node // only for Weave Net compatibility and Docker's driver
-	Mode        hostnet.Mode // in use; Config.Mode may be empty
+	Ext         nodeext.Node   // only for Weave Net compatibility and Docker's driver
+	Mode        hostnet.Mode   // in use; Config.Mode may be empty
+	Files       *fdstore.Store // keeps sockets open during a restart; nil without a supervisor
 	Attachments Attachments
 	Owners      *OwnerRegistry
 	Mux         *http.ServeMux // routes of the control socket

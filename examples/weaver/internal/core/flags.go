@@ -97,6 +97,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	s.DurationVar(&c.DNSForwardTimeout, "dns-fallback-timeout", 5*time.Second, "timeout for queries to upstream name servers")
 	userinput.Var(s, &c.ResolvConf, "resolv-conf", "", "resolv.conf file with the upstream name servers (default: the host's resolvers)", input.Text)
 	userinput.ListVar(s, &c.DNSAllow, "dns-allow", "subnets that may use the DNS server; containers and this host can always look up container names (default: this host, the address range and private addresses)", input.Network)
+	s.DurationVar(&c.MinAnswerLifetime, "min-answer-lifetime", 0, "how long the addresses of a name in an allow-to list stay open if its TTL is shorter (default: 1m)")
 
 	s.OnRead(func() error {
 		// Config reserves zero for its defaults, and takes a negative value for a flag's zero.

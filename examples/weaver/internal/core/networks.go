@@ -21,7 +21,8 @@ func (s controlAPI) networkRoutes(mux *http.ServeMux) {
 		if s.IPAM == nil {
 			return busyElsewhere
 		}
-		return "other peers: " + cmp.Or(s.IPAM.Status().NotGiving, "they have not responded yet")
+		st := s.IPAM.Status()
+		return cmp.Or(s.missingHosts(st), "other peers: "+cmp.Or(st.NotGiving, "they have not responded yet"))
 	}
 	mux.HandleFunc("POST /networks/create", Handle(func(ctx context.Context, n network.Network) (network.Network, error) {
 		if s.Networks == nil {

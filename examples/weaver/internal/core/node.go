@@ -43,10 +43,14 @@ func (c Config) node(hostExists func(netip.Addr) bool) node.Config {
 		r := &s.Resolver
 		r.Domain, r.TTL, r.ForwardTimeout, r.ResolvConf, r.Allow = c.DNSDomain, c.DNSTTL, c.DNSForwardTimeout, c.ResolvConf, c.DNSAllow
 		r.CacheSize, s.ResolverAddr, s.NoDNS = c.DNSCacheSize, c.DNSListen, c.NoDNS
+		s.MinAnswerLifetime = c.MinAnswerLifetime
 		s.NoRoutes = c.NoRoutes
 		s.Expose, s.NoMasquerade, s.NoMasqueradeLocal = c.Expose, c.NoMasquerade, c.NoMasqueradeLocal
 	}
-	return node.Config{Peers: c.Peers, Password: string(c.Password), Plaintext: len(c.Password) == 0, IPv6: c.IPv6, Tune: tune, Log: c.Log}
+	return node.Config{
+		Peers: c.Peers, Password: string(c.Password), Plaintext: len(c.Password) == 0, IPv6: c.IPv6,
+		Handover: c.Handover, Tune: tune, Log: c.Log,
+	}
 }
 
 // options returns the settings of the node that are not public API.

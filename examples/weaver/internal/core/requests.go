@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/ipam"
 )
 
 // detachRequest handles a request to detach a container.
@@ -31,6 +32,24 @@ func (s controlAPI) attachWaitsFor(r api.AttachRequest) string {
 
 const busyElsewhere = "the kernel, or an earlier request for the same container"
 
+// missingHosts describes the hosts without which the cluster's first addresses cannot be allocated. It
+// returns "" if the allocator is past that point, or if all configured peers are connected.
+func (s controlAPI) missingHosts(st ipam.Status) string {
+	if len(st.Entries) > 0 || len(st.Faults) > 0 {
+		return ""
+	}
+	var hosts []string
+	for _, t := range s.Router.Status().Targets {
+		if t.Direct && !t.Self && (t.State == "waiting" || t.State == "attempting") {
+			hosts = append(hosts, fmt.Sprintf("%s (%s)", t.Address, cmp.Or(t.Reason, "no response yet")))
+		}
+	}
+	if len(hosts) == 0 {
+		return ""
+	}
+	return "other hosts to agree on the first addresses; not connected to " + strings.Join(hosts, ", ")
+}
+
 // addressWaitsFor returns why the allocation for a request takes long, "" if the request does not wait for the allocator.
 func (s controlAPI) addressWaitsFor(r api.AttachRequest) string {
 	st := s.IPAM.Status()
@@ -48,9 +67,11 @@ func (s controlAPI) addressWaitsFor(r api.AttachRequest) string {
 	}
 	allocates := len(r.Addresses) == 0 &&
 		slices.ContainsFunc(st.PendingAllocates, func(p string) bool { return strings.HasSuffix(p, " "+subnet.String()) })
-	switch {
+	switch hosts := s.missingHosts(st); {
 	case !allocates && (len(r.Addresses) == 0 || len(st.PendingClaims) == 0):
 		return ""
+	case hosts != "":
+		return hosts
 	case st.NotGiving != "" && st.State != st.NotGiving:
 		return fmt.Sprintf("an address: %s; %s", st.NotGiving, st.State)
 	case st.NotGiving != "":

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/httpapi"
+	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -30,6 +33,35 @@ func (s *Services) TakeOver(ctx context.Context, text string) (total uint64, err
 		s.Log.Info("address space taken over", "peer", name, "addresses", n)
 	}
 	return total, nil
+}
+
+// takeOverUnreachable takes over the address space of all unreachable peers, and responds with the number of addresses.
+func (s controlAPI) takeOverUnreachable(w http.ResponseWriter, r *http.Request) error {
+	if err := s.checkTakeOver(); err != nil {
+		return err
+	}
+	var n uint64
+	var err error
+	httpapi.WhileWaiting(w, r, takeOverWaitsFor, func() { n, err = s.IPAM.TakeOverUnreachable(r.Context()) })
+	if err == nil {
+		httpapi.WriteJSON(w, n)
+	}
+	return err
+}
+
+// checkTakeOver returns an error if the host has no address ring.
+func (s *Services) checkTakeOver() error {
+	if s.IPAM == nil && s.IPAM6 != nil {
+		return fmt.Errorf("%w: there is nothing to take over, because IPv6 addresses are derived from peer names", node.ErrUnsupported)
+	}
+	if s.IPAM == nil {
+		return ErrNoRange
+	}
+	return nil
+}
+
+func takeOverWaitsFor() string {
+	return "the other peers to report which ranges the dead peer had given them"
 }
 
 // findOwners returns the peer with a name or a nickname. It also accepts the form "name(nickname)", in which the

@@ -14,7 +14,7 @@ import (
 )
 
 // Releases lists the commits of all released versions, oldest first.
-var Releases = []string{"c29b6c2", "7350fda", "78cffd64", "8551eccb", "33b41f34"}
+var Releases = []string{"c29b6c2", "7350fda", "78cffd64", "8551eccb", "33b41f34", "13f03ddf"}
 
 // building keeps parallel tests from building the same release at the same time.
 var building sync.Mutex

@@ -278,7 +278,7 @@ func TestKilledWhileAttaching(t *testing.T) {
 	waitFor(t, func() bool { return len(h.report().IPAM.PendingAllocates) == 1 })
 	require.Len(t, h.report().Attachments, 1, "it is on record before anything is done for it")
 	_, err := h.client().Attach(t.Context(), api.AttachRequest{NetNS: h.container("c2").Path(), ID: "c2", Wait: time.Millisecond})
-	require.ErrorContains(t, err, "waiting for the peers to agree on a ring")
+	require.ErrorContains(t, err, "waiting for other hosts to agree on the first addresses")
 	end(t, daemon, syscall.SIGKILL)
 	require.Error(t, <-failed)
 	h.start()

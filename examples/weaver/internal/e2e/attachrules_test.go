@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -92,6 +93,10 @@ func TestAttachWithRules(t *testing.T) {
 	b.refuses("nowhere", "attach", "--allow-from", "any", "--network", "nowhere", db)
 	require.Contains(t, b.ps(db), " allow-from=job:5432\n", "a request that fails lifts nothing")
 
+	t.Log("a doubtful rule gets a warning")
+	_, stderr, _ := a.weaver("attach", "--allow-to", "db:53/tcp,udp", job)
+	require.Contains(t, stderr, `WARNING: allow-to: rule "udp" is for a workload called udp`)
+
 	t.Log("a container's CNI arguments replace the lists of its network")
 	cni := a.runtime("jobs", "1.0.0", map[string]any{"defaultRoute": false, "allowFrom": "none", "allowTo": "none"})
 	task := eth0("task", netns(a))
@@ -135,4 +140,44 @@ func TestRulesNeedCurrentDaemon(t *testing.T) {
 
 	require.Empty(t, h.ids())
 	require.Equal(t, []string{"lo"}, interfaces(t, c))
+}
+
+// TestNewRulesInRollback checks that release 0.6 opens a state file with @internet and @refuse, and gets narrower lists.
+func TestNewRulesInRollback(t *testing.T) {
+	released := daemontest.WeaverAt(t, "13f03ddf")
+	if !labtest.RequireKernel(t, lab.BridgeNetfilter, lab.EBPF) {
+		return
+	}
+	t.Parallel()
+	h := newServer(t)
+	daemon := h.start()
+	restart := func(program string) {
+		end(t, daemon, syscall.SIGTERM)
+		h.use(program)
+		daemon = h.start()
+	}
+	netns := func() string {
+		pid, _ := h.process()
+		return "/proc/" + pid + "/ns/net"
+	}
+	kept, changed, tightened := netns(), netns(), netns()
+	const list = "192.0.2.1:53,@internet:443,@refuse"
+	h.says("attach", "--allow-to", list, kept)
+	h.says("attach", "--allow-to", list, changed)
+	h.says("attach", "--allow-to", "@internet", tightened)
+
+	restart(released)
+	require.Contains(t, h.ps(kept), " allow-to=192.0.2.1:53,0.0.0.0:1/sctp\n")
+	for _, text := range []string{list, "none,@refuse"} {
+		h.refuses("too old for @internet and @refuse", "attach", "--allow-to", text, kept)
+	}
+	h.says("attach", "--allow-to", "db:53/tcp,udp", changed)
+	h.says("attach", "--allow-to", "none", tightened)
+
+	restart(weaverPath(t))
+	require.Contains(t, h.ps(kept), " allow-to="+list+"\n")
+	require.Contains(t, h.ps(changed), " allow-to=db:53/tcp,udp\n")
+	require.Contains(t, h.ps(tightened), " allow-to=none\n")
+	out, _, _ := run(t, exec.Command(released, "inspect", kept, "--http-addr", h.socket()))
+	require.Contains(t, out, "@internet:443", "the released client shows the list")
 }

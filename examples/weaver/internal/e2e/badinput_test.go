@@ -59,6 +59,7 @@ func TestBadArguments(t *testing.T) {
 		"DNS address":         {[]string{"launch", "--dns-listen-address", "localhost:53"}, "--dns-listen-address"},
 		"DNS domain":          {[]string{"launch", "--dns-domain", "weave local"}, "--dns-domain"},
 		"DNS cache":           {[]string{"launch", "--dns-cache-size", "-1"}, "--dns-cache-size"},
+		"answer lifetime":     {[]string{"launch", "--min-answer-lifetime", "-1s"}, "--min-answer-lifetime"},
 		"DNS timeout":         {[]string{"launch", "--dns-fallback-timeout", "-1s"}, "--dns-fallback-timeout"},
 		"DNS clients":         {[]string{"launch", "--dns-allow", "home"}, "--dns-allow"},
 		"metrics":             {[]string{"launch", "--metrics-addr", "6782"}, "--metrics-addr"},

@@ -103,7 +103,7 @@ func TestChangeOver(t *testing.T) {
 	h.occupy(old)
 	held := netip.MustParsePrefix("10.32.0.1/12")
 	h.leaveWeave(name, owner, "1234", old.Path(), held)
-	daemon := h.start("--mode", "bridge")
+	daemon := h.start("--mode", "bridge", "--ipalloc-init", "consensus=1")
 	report := h.report()
 	require.Equal(t, name, report.Router.Name)
 	require.Equal(t, 1, report.IPAM.ActiveIPs)

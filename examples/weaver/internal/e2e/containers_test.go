@@ -31,7 +31,7 @@ func (h *host) inside(args ...string) string {
 func TestHostCommands(t *testing.T) {
 	t.Parallel()
 	h := newServer(t)
-	h.start("--mode", "bridge")
+	h.start("--mode", "bridge", "--ipalloc-init", "consensus=1")
 	pid, _ := h.process()
 	require.Equal(t, "10.32.0.1/12\n", h.inside("attach", "--id", "web", pid))
 	require.Equal(t, "10.32.0.2/12\n10.2.1.1/24\n", h.inside("expose", "net:default", "10.2.1.1/24", "--name", "host.weave.local"))

@@ -46,6 +46,24 @@ func owned(t *testing.T, h *demo.Host, of *demo.Host) (n uint64) {
 	return n
 }
 
+// TestRemoveUnreachablePeers removes a dead host without naming it, and leaves a running host alone.
+func TestRemoveUnreachablePeers(t *testing.T) {
+	t.Parallel()
+	_, c := runningCluster(t)
+	a, b := c.Hosts[0], c.Hosts[1]
+	_, stderr, code := weaver(t, a, "rmpeer", "--unreachable", "host2")
+	require.NotZero(t, code)
+	require.Contains(t, stderr, "either peers or --unreachable")
+	stdout, stderr, _ := weaver(t, a, "rmpeer", "--unreachable")
+	require.Equal(t, "0 IPs taken over from unreachable peers\n", stdout, stderr)
+
+	require.NoError(t, b.Kill())
+	waitFor(t, func() bool {
+		weaver(t, a, "rmpeer", "--unreachable")
+		return owned(t, a, a) == 1<<20
+	})
+}
+
 // TestRemovePeer takes over the address space of a removed host, which must be refused for a running one.
 func TestRemovePeer(t *testing.T) {
 	t.Parallel()

@@ -16,6 +16,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -133,9 +134,13 @@ func TestDNSFallback(t *testing.T) {
 	require.Equal(t, "lan", responder(c, lan6))
 	require.Equal(t, "SERVFAIL", responder(plain, lan6), "the container has no IPv6 address")
 
-	t.Log("queries fail while the daemon is down")
+	t.Log("queries fail when the daemon has been down for longer than the lease of the relays")
 	require.NoError(t, daemon.Process.Kill())
 	<-h.ended
+	require.NoError(t, h.Do(func() error { return dnshold.Remove("weave") })) // as if a minute had passed
+	for _, ns := range []*lab.Namespace{c, plain, exit} {
+		endRelayLease(t, ns)
+	}
 	for _, from := range []*lab.Namespace{c, plain} {
 		require.Equal(t, "refused", responder(from, lan4))
 		require.Equal(t, "refused", responder(from, lan6))
@@ -169,11 +174,21 @@ func TestDNSFallback(t *testing.T) {
 	require.NoError(t, os.WriteFile(upstream, []byte("nameserver 127.0.0.99\n"), 0o644))
 	h.start(append(flags, "--resolv-conf", upstream)...)
 	waitFor(t, func() bool { return len(udpSockets(t, plain)) > 0 })
-	h.enableRelay("plain") // waits until the relay has started, which discards the queries in progress
+	h.enableRelay("plain") // waits until the relay has started
 	require.Equal(t, "new", responder(plain, "198.51.100.1:53"))
 	require.NoError(t, h.client().Detach(t.Context(), api.DetachRequest{ID: "plain"})) // as podman network reload does
 	attach(api.AttachRequest{ID: "plain", NetNS: plain.Path()})
 	require.Equal(t, "new", responder(plain, "198.51.100.1:53"))
+}
+
+// endRelayLease saves the wait for the end of the lease of a DNS relay.
+func endRelayLease(t *testing.T, ns *lab.Namespace) {
+	require.NoError(t, ns.Do(func() error {
+		return nft.Do(0, func(c *nftables.Conn) error {
+			c.FlushSet(&nftables.Set{Table: &nftables.Table{Family: nftables.TableFamilyINet, Name: "overweave-dns-relay"}, Name: "lease"})
+			return nil
+		})
+	}))
 }
 
 func udpSockets(t *testing.T, ns *lab.Namespace) []string {

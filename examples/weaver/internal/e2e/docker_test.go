@@ -24,7 +24,7 @@ import (
 
 // engines are the hosts with Docker that the tests of this package share: two of each generation, connected by a switch. They are
 // started when a test needs them. A test has them for itself, and leaves them without containers, networks and daemon.
-var engines = map[docker.Generation]*enginePair{docker.Old: {}, docker.Current: {}}
+var engines = map[docker.Generation]*enginePair{docker.Old: {}, docker.Previous: {}, docker.Current: {}}
 
 type enginePair struct {
 	mu    sync.Mutex // held by a test
@@ -35,7 +35,7 @@ type enginePair struct {
 
 const engineTime = 3 * time.Minute
 
-// generations are the engines that tests use.
+// generations are the engines that most tests use.
 var generations = []docker.Generation{docker.Old, docker.Current}
 
 // eachEngine runs a test with a number of hosts, one or two, with engines of each generation.

@@ -41,6 +41,7 @@ func TestDockerServices(t *testing.T) {
 	t.Parallel()
 	eachEngine(t, 2, func(t *testing.T, hosts []*host) {
 		a, b := hosts[0], hosts[1]
+		resetAfterTest(t, a, b)
 		a.start("10.0.0.2", "--flow-records")
 		b.start("10.0.0.1", "--flow-records")
 		up := func(h *host, service string) {
@@ -64,6 +65,7 @@ func TestDockerServices(t *testing.T) {
 			out, _ := a.docker.Command(t.Context(), "docker", "exec", "shop_web_1", "ping", "-c2", "-W2", "224.0.0.1").Output()
 			return strings.Contains(string(out), "from "+db+":")
 		})
+		testDockerGuide(t, a, b)
 	})
 }
 
@@ -84,6 +86,7 @@ func TestDockerNetwork(t *testing.T) {
 		for _, refused := range []struct{ says, flag, value string }{
 			{"not in the overlay's address range", "--subnet", "10.99.0.0/16"},
 			{"unrecognized value", "--opt", "works.weave.multicast=maybe"},
+			{"invalid value", "--opt", "com.docker.network.container_iface_prefix=a/b"},
 		} {
 			out, err := h.docker.Command(t.Context(), "docker", "network", "create", "--driver", "weavemesh", "--ipam-driver", "weavemesh", refused.flag, refused.value, "bad").CombinedOutput()
 			require.Error(t, err)

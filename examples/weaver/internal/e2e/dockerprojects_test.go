@@ -136,9 +136,7 @@ func testProjects(t *testing.T, a, b *host, mode, carrier string) {
 	a.run("docker", "run", "-d", "--name", "dual", "--network", "six", "busybox", "sleep", "1000")
 	waitFor(t, func() bool { return len(b.addressesOf("dual.six.weave.local.")) == 2 })
 
-	// Docker's server takes over while the daemon is down.
 	a.stop(daemon, syscall.SIGKILL)
-	a.reaches("shop-web-1", "cache")
 	a.start(flags...)
 	a.reaches("blog-web-1", "db")
 	a.reaches("shop-web-1", "cache")

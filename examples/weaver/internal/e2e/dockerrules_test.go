@@ -111,12 +111,14 @@ func TestDockerRules(t *testing.T) {
 		daemon = h.start()
 		h.failsWith("needs-a-weaver-with-access-rules", "docker run --rm --network shop_default busybox true")
 		h.hasNetwork()
+		h.isolatedNetwork("old")
 		h.run("sh", "-c", "docker run -d --name early --network weave -l overweave.allow-from=none -l overweave.allow-to=none busybox sleep 1000")
 		h.stop(daemon, syscall.SIGTERM)
 		h.program = ""
 		h.start()
 		h.awaitWarning("the access rules of container early are not in force until it is restarted")
 		require.Contains(t, h.run(weaverPath(t), "ps", "--http-addr", h.socket(), "early"), "allow-from=none")
+		require.Contains(t, h.sh("docker run --rm --network old busybox ip route"), "224.0.0.0/4 dev ethwe0", "an earlier release's network gets multicast")
 	})
 }
 

@@ -65,6 +65,12 @@ func copyNginx(t *testing.T, dir string) {
 	toolbox, err := lab.Toolbox()
 	require.NoError(t, err)
 	program := filepath.Join(toolbox, "../docker/root/usr/sbin/nginx")
+	copyProgram(t, dir, program)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(nginxConfig), 0o644))
+}
+
+// copyProgram copies a program and its libraries into a directory. The dynamic linker is called ld.so there.
+func copyProgram(t *testing.T, dir, program string) {
 	unpacked, _ := filepath.Glob(filepath.Join(program, "../../../*/*-linux-gnu"))
 	more, _ := filepath.Glob(filepath.Join(program, "../../lib/*-linux-gnu"))
 	ldd := exec.Command("ldd", program)
@@ -81,7 +87,6 @@ func copyNginx(t *testing.T, dir string) {
 		}
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o755))
 	}
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(nginxConfig), 0o644))
 }
 
 // testRollingUpdate replaces the three backends of nginx one by one under load. No request may fail.

@@ -40,7 +40,7 @@ func TestDowngrade(t *testing.T) {
 	out, err := h.downgradeCommand().CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "no daemon has run on this host")
-	daemon := h.start("--mode", "bridge")
+	daemon := h.start("--mode", "bridge", "--ipalloc-init", "consensus=1")
 	self := h.report().Router.Name
 	c := h.container("c1")
 	h.occupy(c)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/docker"
@@ -28,9 +29,11 @@ type host struct {
 	owner   *testing.T // the test at whose end daemons are killed; nil means t
 	dir     string
 	args    []string
-	program string        // of another version; empty: of this one
-	docker  *docker.Host  // nil without an engine
-	ended   chan struct{} // closed when the latest daemon has ended
+	program string                      // of another version; empty: of this one
+	docker  *docker.Host                // nil without an engine
+	store   *daemontest.DescriptorStore // nil if daemons close their sockets when they end
+	ended   chan struct{}               // closed when the latest daemon has ended
+	log     string                      // the file with the latest daemon's log
 }
 
 func newHost(t *testing.T) *host { return addHost(t, labtest.New(t), "127.0.0.1") }
@@ -52,7 +55,11 @@ func (h *host) command(args ...string) *lab.Cmd {
 	if h.docker != nil {
 		command = h.docker.Command
 	}
-	return command(context.Background(), cmp.Or(h.program, weaverPath(h.t)), append(h.args, args...)...)
+	cmd := command(context.Background(), cmp.Or(h.program, weaverPath(h.t)), append(h.args, args...)...)
+	if h.store != nil {
+		h.store.Supervise(cmd.Cmd)
+	}
+	return cmd
 }
 
 // start starts a daemon and waits until its control socket is open, or until it has ended.
@@ -64,7 +71,7 @@ func (h *host) start(args ...string) *lab.Cmd {
 	require.NoError(h.t, err)
 	defer stderr.Close()
 	cmd, ended := h.command(args...), make(chan struct{})
-	cmd.Stderr, h.ended = stderr, ended
+	cmd.Stderr, h.ended, h.log = stderr, ended, stderr.Name()
 	require.NoError(h.t, cmd.Start())
 	go func() {
 		_ = cmd.Wait()

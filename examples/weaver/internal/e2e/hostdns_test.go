@@ -28,10 +28,17 @@ import (
 // machine's bus.
 type resolvedHost struct {
 	*host
-	root     string // a Debian system with the programs
-	files    string // the parent of etc and run
+	*resolvedSystem
 	bus      *lab.Cmd
 	resolved *lab.Cmd
+}
+
+// resolvedSystem runs the programs of a Debian system with systemd-resolved in a network namespace.
+type resolvedSystem struct {
+	test  *testing.T
+	netns *lab.Namespace
+	root  string // the system's files
+	files string // the parent of etc and run
 }
 
 const (
@@ -40,14 +47,14 @@ const (
 	stubOnly     = "nameserver 127.0.0.53\n"
 )
 
-func newResolvedHost(t *testing.T) *resolvedHost {
+func newResolvedSystem(t *testing.T, netns *lab.Namespace) *resolvedSystem {
 	labtest.Heavy(t)
 	root, err := lab.Cache("lab", "resolved")
 	require.NoError(t, err)
 	if _, err := os.Stat(root); err != nil {
 		labtest.Unavailable(t, fmt.Errorf("systemd-resolved, which make test-all downloads: %w", err))
 	}
-	h := &resolvedHost{host: newHost(t), root: root, files: labtest.TempDir(t)}
+	s := &resolvedSystem{test: t, netns: netns, root: root, files: labtest.TempDir(t)}
 	for name, text := range map[string]string{
 		// Both accounts have the ID 0, because a user namespace may have no other ID.
 		"etc/passwd":        "root:x:0:0::/:/bin/sh\nsystemd-resolve:x:0:0::/:/bin/sh\n",
@@ -57,14 +64,21 @@ func newResolvedHost(t *testing.T) *resolvedHost {
 		"etc/nsswitch.conf": "hosts: files dns\n",
 		"run/systemd/.keep": "",
 		"run/dbus/.keep":    "",
-		// The daemon runs with the machine's root directory, because its program is there.
-		"weaver": fmt.Sprintf(`#!/bin/sh
+	} {
+		s.write(name, text)
+	}
+	return s
+}
+
+func newResolvedHost(t *testing.T) *resolvedHost {
+	labtest.Heavy(t)
+	h := &resolvedHost{host: newHost(t)}
+	h.resolvedSystem = newResolvedSystem(t, h.Namespace)
+	// The daemon runs with the machine's root directory, because its program is there.
+	h.write("weaver", fmt.Sprintf(`#!/bin/sh
 			export DBUS_SYSTEM_BUS_ADDRESS=unix:path=%[1]s/run/dbus/system_bus_socket
 			exec unshare --mount sh -ec 'mount -n --bind %[1]s/run /run; mount -n --bind %[1]s/etc /etc; exec "$@"' sh %[2]q "$@"`,
-			h.files, weaverPath(t)),
-	} {
-		h.write(name, text)
-	}
+		h.files, weaverPath(t)))
 	h.configure("DNS=" + hostUpstream)
 	h.program = filepath.Join(h.files, "weaver")
 	require.NoError(t, os.Chmod(h.program, 0o755))
@@ -86,22 +100,22 @@ func newResolvedHost(t *testing.T) *resolvedHost {
 	return h
 }
 
-func (h *resolvedHost) write(name, text string) {
-	path := filepath.Join(h.files, name)
-	require.NoError(h.t, os.MkdirAll(filepath.Dir(path), 0o755))
-	require.NoError(h.t, os.WriteFile(path, []byte(text), 0o644))
+func (s *resolvedSystem) write(name, text string) {
+	path := filepath.Join(s.files, name)
+	require.NoError(s.test, os.MkdirAll(filepath.Dir(path), 0o755))
+	require.NoError(s.test, os.WriteFile(path, []byte(text), 0o644))
 }
 
 // configure replaces resolved.conf. The compiled-in fallback servers are never used.
-func (h *resolvedHost) configure(lines ...string) {
-	h.write("etc/systemd/resolved.conf", "[Resolve]\nFallbackDNS=\n"+strings.Join(lines, "\n")+"\n")
+func (s *resolvedSystem) configure(lines ...string) {
+	s.write("etc/systemd/resolved.conf", "[Resolve]\nFallbackDNS=\n"+strings.Join(lines, "\n")+"\n")
 }
 
 // debian returns a command that runs a program of the Debian system, as the process that the command starts.
-func (h *resolvedHost) debian(ctx context.Context, line string) *lab.Cmd {
+func (s *resolvedSystem) debian(ctx context.Context, line string) *lab.Cmd {
 	const enter = `mount -n --bind "$1/etc" "$0/etc"; mount -n --bind "$1/run" "$0/run"; mount -n --rbind /proc "$0/proc"; mount -n --rbind /dev "$0/dev"
 		exec unshare --root "$0" /usr/bin/env -i PATH=/usr/bin:/usr/lib/systemd SYSTEMD_LOG_TARGET=console /bin/sh -c "exec $2"`
-	return h.Command(ctx, "unshare", "--mount", "sh", "-ec", enter, h.root, h.files, line)
+	return s.netns.Command(ctx, "unshare", "--mount", "sh", "-ec", enter, s.root, s.files, line)
 }
 
 // output runs a program of the Debian system, and returns its output with single spaces between the words.

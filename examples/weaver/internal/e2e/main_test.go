@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/docker/wait"
 	"github.com/overweave/overweave/examples/weaver/internal/cli"
+	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -30,6 +31,7 @@ func TestMain(m *testing.M) {
 		os.Exit(runStation(os.Args[1]))
 	}
 	if wait.Called() || os.Getenv(actVariable) != "" && !runsTests() {
+		daemontest.ResolveListenPID()
 		os.Exit(cli.Main(version))
 	}
 	labtest.Enter()

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/rig/steady"
 	"github.com/overweave/overweave/internal/rig/weavetest"
 	"github.com/overweave/overweave/mesh"
 )
@@ -47,12 +49,21 @@ func (m *migration) step(what string, limit time.Duration, h *weaveHost, migrate
 	for _, s := range m.streams {
 		s.Reset()
 	}
+	pings := steady.New(1)
+	defer pings.Close()
+	other := m.hosts[(slices.Index(m.hosts, h)+1)%len(m.hosts)]
+	require.NoError(m.t, pings.Ping("every 10 ms", other.container, h.addr.Addr(), nil))
 	before := labtest.Starved()
 	migrate()
 	for _, s := range m.streams {
 		s.GoOn()
 	}
 	starved := labtest.Starved() - before
+	ctx, cancel := context.WithTimeout(m.t.Context(), waitAtMost)
+	defer cancel()
+	report, err := pings.Take(ctx, 0)
+	require.NoError(m.t, err)
+	m.t.Logf("%s: %v", what, report[0])
 	for _, s := range m.streams {
 		stall, unexplained := s.Longest()
 		m.t.Logf("%s: a stream stalled for %v, one beside it for %v; processes waited for %v", what, stall, stall-unexplained, starved)
@@ -82,7 +93,7 @@ func (m *migration) sendDatagrams(from, to *weaveHost) {
 	require.NoError(m.t, err)
 	defer out.Close()
 	buf := make([]byte, 1<<16)
-	for _, size := range []int{100, 1380, 1500, 9000, 65507} {
+	for _, size := range []int{100, 1380, 1400, 1500, 9000, 65507} {
 		waitFor(m.t, func() bool {
 			_, _ = out.Write(buf[:size]) // it may be too large until the path MTU is known
 			require.NoError(m.t, in.SetReadDeadline(time.Now().Add(100*time.Millisecond)))
@@ -97,11 +108,15 @@ func TestMigration(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
 	m := newMigration(t, 3, (*weaveHost).runWeaveNet)
+	for _, h := range m.hosts[:2] {
+		m.step("to Overweave", time.Second, h, h.replaceWeaveNet)
+	}
+	last := m.hosts[2]
+	m.step("to Overweave after a stop", time.Second, last, func() {
+		last.stop()
+		last.daemon = last.start(append([]string{"--import", last.file}, last.peers...)...)
+	})
 	for _, h := range m.hosts {
-		m.step("to Overweave", time.Second, h, func() {
-			h.stop()
-			h.daemon = h.start(append([]string{"--import", h.file}, h.peers...)...)
-		})
 		require.Equal(t, h.name, h.report().Router.Name)
 		require.Equal(t, "bridge", h.report().Bridge.Mode)
 	}

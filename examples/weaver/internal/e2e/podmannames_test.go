@@ -107,7 +107,7 @@ func testPodmanBesideBridge(t *testing.T, a *host, restart restarter) {
 	a.failsWith("already in use", publish)
 	restart(func() {
 		for _, name := range []string{"clerk", "late"} { // the office's server must not get the overlay's names
-			a.failsWith("refused", "podman exec "+name+office)
+			a.failsWith("timed out", "podman exec "+name+" nslookup -type=a -timeout=1 nas.office.example")
 		}
 	}, "--dns-listen-address", "127.0.0.1:5353")
 	waitFor(t, func() bool { return hasProblem(a, "dns-relay-failed") })

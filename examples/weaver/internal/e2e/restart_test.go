@@ -175,7 +175,7 @@ func TestAddressByHand(t *testing.T) {
 	own := netip.MustParsePrefix("10.32.0.2/12")
 	c := h.container("c1")
 	for i := range 3 {
-		daemon := h.start("--mode", "bridge")
+		daemon := h.start("--mode", "bridge", "--ipalloc-init", "consensus=1")
 		got := h.attach(api.AttachRequest{NetNS: c.Path(), ID: fmt.Sprint("c", i), Interface: fmt.Sprint("eth", i)}).Addresses[0]
 		require.NotEqual(t, own, got)
 		if i == 0 {
@@ -194,7 +194,7 @@ func TestExposedByWeaveNet(t *testing.T) {
 	h.leaveWeave(0x020000000200, "0123456789ab", "1234", h.container("old").Path(), netip.MustParsePrefix("10.32.0.2/12"))
 	require.NoError(t, h.Do(func() error { _, err := device.AddAddress("weave", own); return err }))
 	for i := range 2 {
-		daemon := h.start("--mode", "bridge")
+		daemon := h.start("--mode", "bridge", "--ipalloc-init", "consensus=1")
 		waitFor(t, func() bool { return slices.Equal([]netip.Prefix{own}, h.report().Bridge.Addresses) })
 		at(t, h, "weave", removeAddresses)
 		waitFor(t, func() bool { return slices.Equal([]netip.Prefix{own}, addresses(t, h, "weave")) })

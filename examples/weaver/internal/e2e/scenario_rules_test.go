@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -27,8 +29,8 @@ import (
 func scenarioRules(t *testing.T, c *pathCluster) {
 	c.a.says("network", "create", "vault")
 	c.b.says("network", "create", "vault")
-	c.addSite(c.a, "partner", "203.0.113.1/24", partner)
-	c.addSite(c.b, "branch", "192.168.7.1/24", printer)
+	outside := c.addSite(c.a, "partner", "203.0.113.1/24", partner)
+	branch := c.addSite(c.b, "branch", "192.168.7.1/24", printer)
 	c.a.writeFile(resolvConfName, "nameserver "+partner)
 	c.b.says("route", "add", "--network", "vault", officeLAN)
 
@@ -98,7 +100,12 @@ func scenarioRules(t *testing.T, c *pathCluster) {
 	}
 	requireAllowed()
 
-	siege.stop()
+	t.Log("internet")
+	siege.stop() // its attempts would use up the client's refusals
+	c.checkInternet(job, db, outside, branch, func(to string) { attach(c.a, job, jobRequest, "none", to) })
+	waitFor(t, func() bool { m := resolve("other.example.com."); return m != nil && len(m.Answer) == 1 })
+	require.True(t, isRefused(job, partner), "an answer opens no special address")
+
 	c.b.says("route", "remove", "--network", "vault", officeLAN)
 	c.a.writeFile(resolvConfName, "")
 	c.a.says("detach", "--id", job.att.ID)
@@ -106,8 +113,62 @@ func scenarioRules(t *testing.T, c *pathCluster) {
 	c.b.says("network", "hide", "vault")
 }
 
+// checkInternet restricts a client on host a to the public internet, which the machine at the site outside stands for.
+// Every denied address has a server, so a refusal can only come from the rules.
+func (c *pathCluster) checkInternet(job, db *tenant, outside, branch cabledSite, allowTo func(string)) {
+	t := c.t
+	families := []struct{ host, public, claimed, translated, private, subnet, single string }{
+		{"11.0.0.1", "11.0.0.80", "11.0.0.2", "11.0.0.99", partner, "/24", "/32"},
+		{"2a00:1::1", "2a00:1::80", "2a00:1::2", "2a00:1::99", "fd11::80", "/64", "/128"},
+	}
+	serveSite(t, c.a.Namespace, "a", "")
+	configureLink(t, c.a.Namespace, outside.hostDevice, "fd11::1/64")
+	for _, f := range families {
+		configureLink(t, c.a.Namespace, outside.hostDevice, f.host+f.subnet)
+		configureLink(t, outside.machine, outside.device, f.public+f.subnet, f.claimed+f.subnet, f.private+f.subnet)
+	}
+	nfttest.Run(t, c.a.Namespace, fmt.Sprintf("table inet published {\nchain pre {\ntype nat hook prerouting priority dstnat\n"+
+		"ip daddr %s dnat ip to %s\nip6 daddr %s dnat ip6 to %s\n}\n}", families[0].translated, families[0].private, families[1].translated, families[1].private))
+	defer nfttest.Run(t, c.a.Namespace, "delete table inet published")
+
+	allowTo("@internet:80,@refuse")
+	for family, f := range families {
+		awaitCall(t, job, f.public, "partner "+f.host)
+		awaitCall(t, job, f.claimed, "partner "+f.host)
+		configureLink(t, c.b.Namespace, branch.hostDevice, f.claimed+f.single)
+		for _, addr := range []string{f.claimed, f.host} { // the rules follow a new address within moments
+			waitFor(t, func() bool { return isRefused(job, addr) })
+		}
+		for _, addr := range []string{f.private, f.translated, printer, db.addr(family).String()} {
+			require.True(t, isRefused(job, addr), addr)
+		}
+		awaitCall(t, job, f.public, "partner "+f.host)
+	}
+}
+
+// isRefused reports whether a connection to port 80 gets a reset. A dropped packet is sent again until the timeout.
+// On a kernel without NFLOG, @refuse only drops packets, so the connection must time out instead.
+func isRefused(from caller, addr string) bool {
+	if lab.NFLog.Probe() != nil {
+		return callSite(from, addr) == "timeout"
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	conn, err := from.DialContext(ctx, "tcp", net.JoinHostPort(addr, "80"))
+	if err == nil {
+		_ = conn.Close()
+	}
+	return errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// A cabledSite is a machine with a cable to a host.
+type cabledSite struct {
+	machine            *lab.Namespace
+	device, hostDevice string
+}
+
 // addSite connects a host to a machine that runs serveSite with a name server, until the scenario ends.
-func (c *pathCluster) addSite(h *pathHost, name, hostAddr, addr string) {
+func (c *pathCluster) addSite(h *pathHost, name, hostAddr, addr string) cabledSite {
 	t := c.t
 	machine, err := c.internet.lab.Host(name)
 	require.NoError(t, err)
@@ -121,6 +182,7 @@ func (c *pathCluster) addSite(h *pathHost, name, hostAddr, addr string) {
 		setForwarding(t, h.Namespace, "0")
 		at(t, h, cable.Device(h.Host), netlink.LinkDel)
 	})
+	return cabledSite{machine.Namespace, cable.Device(machine), cable.Device(h.Host)}
 }
 
 // A siege is a set of clients that keep calling servers. They call openPort until the rules are in place, and closedPort afterwards.

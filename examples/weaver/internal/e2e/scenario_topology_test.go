@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -82,24 +81,4 @@ func scenarioFailover(t *testing.T, c *pathCluster) {
 	repair()
 	c.awaitKernelForwarding()
 	stream.GoOn()
-}
-
-// scenarioRestart stops one daemon and kills another. Containers keep their addresses, names and TCP
-// connections.
-func scenarioRestart(t *testing.T, c *pathCluster) {
-	survivor := c.b.tenant("survivor", api.AttachRequest{Names: []string{"survivor"}})
-	stream := labtest.NewStream(t, c.a.container, c.b.container, c.b.addr.Addr())
-	c.startTraffic()
-	restart := func(h *pathHost, signal syscall.Signal) {
-		c.awaitKernelForwarding()
-		end(t, h.daemon, signal)
-		c.requireForwardingWithoutDaemon(stream)
-		h.startDaemon()
-		c.awaitRoute(c.a, c.b)
-		stream.GoOn()
-	}
-	restart(c.b, syscall.SIGTERM)
-	restart(c.a, syscall.SIGKILL)
-	awaitRecords(t, c, "survivor.weave.local.", survivor)
-	requireReach(t, c.a.container, survivor.Namespace, survivor.addr(0))
 }

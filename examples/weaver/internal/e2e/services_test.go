@@ -208,15 +208,21 @@ func TestServices(t *testing.T) {
 	a.run(a.program)
 	require.Equal(t, virtual, a.service(web, 1)[0].Addrs[0])
 
-	// With another backend, new connections and the UDP flow leave the silent host.
+	// A backend stays in use while its host forwards, even if there is another backend.
 	b.run(b.program)
 	awaitOverlay(t, "fastdp2", a, b)
 	near := a.backend("near", api.AttachRequest{Service: "web"})
 	a.service(web, 2)
 	require.NoError(t, b.daemon.Process.Signal(syscall.SIGSTOP))
+	time.Sleep(3 * time.Second) // a silent daemon is suspected within two seconds
+	a.service(web, 2)
+
+	// New connections and the UDP flow leave a host that no longer forwards.
+	nfttest.Run(t, b.Namespace, "table ip outage { chain in { type filter hook prerouting priority raw; udp dport 6784 drop; }; }")
 	require.Equal(t, []netip.Addr{near.addr(0)}, a.service(web, 1)[0].Backends)
 	require.Equal(t, map[string]int{"near": 80}, client.spread(virtual, 80))
 	awaitFlow("near")
+	nfttest.Run(t, b.Namespace, "delete table ip outage")
 	require.NoError(t, b.daemon.Process.Signal(syscall.SIGCONT))
 	a.service(web, 2)
 

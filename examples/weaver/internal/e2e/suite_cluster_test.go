@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -85,7 +86,7 @@ const resolvConfName = "resolv.conf"
 
 // launch starts a host's daemon and attaches its container.
 func (c *pathCluster) launch(h *pathHost, flags ...string) *pathHost {
-	h.owner = c.t
+	h.owner, h.store = c.t, daemontest.NewDescriptorStore(c.t)
 	h.peers = append(flags, "--name", fmt.Sprint("02::", h.public.As4()[3]), "--nickname", h.nickname, "--ipalloc-init=seed=02::1,02::2,02::3",
 		"--host=", "--ipv6", "--no-dns=false", "--resolv-conf", h.writeFile(resolvConfName, ""), "--log-level=info")
 	if !c.path.defaultMode {

@@ -30,6 +30,7 @@ var scenarios = []scenario{
 	{name: "services", run: scenarioServices, quick: true},
 	{name: "routes", run: scenarioRoutes},
 	{name: "rules", run: scenarioRules, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
+	{name: "gate", run: scenarioGate, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
 	{name: "moved-MAC", run: scenarioMovedMAC},
 	{name: "NAT", run: scenarioNAT},
 	{name: "rotation", run: scenarioRotation, password: true},
@@ -74,10 +75,13 @@ func TestDataPaths(t *testing.T) {
 		t.Run(path.name, func(t *testing.T) {
 			if path.needs == nil {
 				t.Parallel()
-			} else if !labtest.RequireQuietKernel(t, path.needs...) { // several clusters would overload the guest's CPU
+				runScenarios(t, path)
 				return
 			}
-			runScenarios(t, path)
+			weaverAt(t, gateRelease)                          // a guest is too slow to build it
+			if labtest.RequireQuietKernel(t, path.needs...) { // several clusters would overload the guest's CPU
+				runScenarios(t, path)
+			}
 		})
 	}
 }

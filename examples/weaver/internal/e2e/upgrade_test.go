@@ -48,6 +48,9 @@ func (m *member) run(weaver string) {
 
 // use makes the host start daemons of another version, which may be the first release.
 func (h *host) use(weaver string) {
+	if h.store != nil && weaver != weaverPath(h.t) { // the unit does the same for an earlier release
+		h.store.Empty()
+	}
 	h.program = weaver
 	h.args = slices.DeleteFunc(h.args, func(arg string) bool { return arg == "--import=" }) // the first release has no such flag
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -120,6 +121,7 @@ func (h *weaveHost) runWeaveNet() {
 	require.NoError(h.t, err)
 	saved, err := ipam.ReadWeaveNet(h.file)
 	require.NoError(h.t, err)
+	lock := lockDataFile(h.t, h.file)
 	store := new(ipam.MemStore)
 	require.NoError(h.t, store.Commit(ipam.Change{State: saved.State, Put: saved.Holdings}))
 
@@ -155,7 +157,9 @@ func (h *weaveHost) runWeaveNet() {
 		require.NoError(h.t, errors.Join(capture.Close(), ignoreClosed(socket.Close()), ignoreCanceled(err)))
 		saved, err := store.Load()
 		require.NoError(h.t, err)
-		require.NoError(h.t, ipam.WriteWeaveNet(h.file, saved))
+		// A daemon that waits for the lock must not see the old contents.
+		require.NoError(h.t, ipam.WriteWeaveNet(h.file+".new", saved))
+		require.NoError(h.t, errors.Join(os.Rename(h.file+".new", h.file), lock.Close()))
 	}
 	h.t.Cleanup(func() {
 		if h.stop != nil {

@@ -345,6 +345,20 @@ func FuzzParseFilter(f *testing.F) {
 	})
 }
 
+func TestDeniedNames(t *testing.T) {
+	r := newRig()
+	for _, name := range []string{"files.example", "cdn.example", "files.example"} {
+		u := r.connection(web, 0, host1, 53)
+		u.Replied, u.DeniedName = false, name
+		r.stores[0].Deny(&u, Egress, []flowlog.Rule{{Policy: AllowTo}})
+	}
+	var out strings.Builder
+	require.NoError(t, new(Table).Write(&out, r.Records(t.Context(), Filter{Denied: true}).Records))
+	for _, name := range []string{"files.example", "cdn.example"} {
+		require.Equal(t, 1, strings.Count(out.String(), "no allow-to rule of shop/web-1 matches the name "+name), out.String())
+	}
+}
+
 func TestTableEscapesNames(t *testing.T) {
 	var out strings.Builder
 	record := flowlog.Record{Source: flowlog.Endpoint{Identity: flowlog.Identity{Name: "a\x1b[2J\nb"}}, Sent: flowlog.Counters{Bytes: 1<<64 - 1}}

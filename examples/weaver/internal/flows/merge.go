@@ -31,6 +31,7 @@ type merger struct {
 type wireTuple struct {
 	source, destination netip.AddrPort
 	protocol            uint8
+	deniedName          string
 }
 
 func tupleOf(r *flowlog.Record) wireTuple {
@@ -38,7 +39,7 @@ func tupleOf(r *flowlog.Record) wireTuple {
 	if r.Destination.Port == 0 { // the record of a denial lacks the ICMP identifier
 		source = netip.AddrPortFrom(source.Addr(), 0)
 	}
-	return wireTuple{source, netip.AddrPortFrom(r.Destination.Addr, r.Destination.Port), r.Protocol}
+	return wireTuple{source, netip.AddrPortFrom(r.Destination.Addr, r.Destination.Port), r.Protocol, r.DeniedName}
 }
 
 // merged is one connection.
@@ -153,7 +154,7 @@ func mergeEdges(responses []hostResponse) (list []Edge) {
 	}
 	keyOf := func(e *Edge) groupKey {
 		source := netip.AddrPortFrom(cmp.Or(e.SourceNAT, e.Source.Addr), 0)
-		k := groupKey{wireTuple{source, netip.AddrPortFrom(e.Destination.Addr, e.Destination.Port), e.Protocol}, e.Source.Name, e.Destination.Name}
+		k := groupKey{wireTuple{source, netip.AddrPortFrom(e.Destination.Addr, e.Destination.Port), e.Protocol, ""}, e.Source.Name, e.Destination.Name}
 		if e.SourceNAT.IsValid() {
 			k.source = ""
 		}

@@ -48,6 +48,7 @@ type connection struct {
 type denialKey struct {
 	edge       *edge
 	sourcePort uint16
+	name       string // see flowlog.Record.DeniedName
 }
 
 // NewStore returns an empty Store. It calls describe while it holds its lock, about once per second
@@ -68,7 +69,8 @@ func (s *Store) Add(u *flowlog.Update) (export bool) {
 	c := s.open[u.ID]
 	first := c == nil
 	if first {
-		if c = &short; u.Open {
+		c = &short
+		if u.Open {
 			opened := new(connection)
 			c, s.open[u.ID] = opened, opened
 		}
@@ -124,12 +126,14 @@ func (s *Store) Deny(u *flowlog.Update, direction string, rules []flowlog.Rule) 
 	if direction == Egress {
 		denying = &u.Egress
 	}
-	if *denying = (flowlog.Rule{}); len(rules) > 0 {
+	*denying = flowlog.Rule{}
+	if len(rules) > 0 {
 		*denying = rules[0]
 	}
-	key := denialKey{e, u.Source.Port}
+	key := denialKey{e, u.Source.Port, u.DeniedName}
 	n, repeated := s.denials[key]
-	if repeated = repeated && u.End.Sub(s.journal[n%maxJournal].End) < retryTime; repeated {
+	repeated = repeated && u.End.Sub(s.journal[n%maxJournal].End) < retryTime
+	if repeated {
 		c := &s.journal[n%maxJournal]
 		c.End = u.End
 		c.Sent.Add(u.SentDelta)
@@ -144,7 +148,8 @@ func (s *Store) Deny(u *flowlog.Update, direction string, rules []flowlog.Rule) 
 	s.account(e, u)
 	for _, rule := range rules {
 		r := s.rule(rule, direction)
-		if r.Add(u.SentDelta); !repeated {
+		r.Add(u.SentDelta)
+		if !repeated {
 			r.Connections++
 		}
 	}
@@ -157,7 +162,7 @@ func (s *Store) log(c *connection) {
 		s.journal = append(s.journal, connection{})
 	}
 	slot := &s.journal[s.written%maxJournal]
-	if key := (denialKey{slot.edge, slot.Source.Port}); slot.Denied && s.denials[key] == s.written-maxJournal {
+	if key := (denialKey{slot.edge, slot.Source.Port, slot.DeniedName}); slot.Denied && s.denials[key] == s.written-maxJournal {
 		delete(s.denials, key)
 	}
 	*slot = *c

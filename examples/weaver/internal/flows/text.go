@@ -100,7 +100,7 @@ func details(r flowlog.Record) string {
 		}
 		if rule.Policy == AllowFrom || rule.Policy == AllowTo {
 			owner := []flowlog.Endpoint{r.Source, r.Destination}[i]
-			parts = append(parts, fmt.Sprintf("no %s rule of %s matches", rule.Policy, endText(owner)))
+			parts = append(parts, fmt.Sprintf("no %s rule of %s matches%s", rule.Policy, endText(owner), nameText(r.DeniedName)))
 		} else if rule.Number > 0 {
 			parts = append(parts, fmt.Sprintf("%s rule %s of %s", direction, ruleText(rule.Number, rule.Name), rule.Policy))
 		} else if rule.Policy != "" {
@@ -108,6 +108,13 @@ func details(r flowlog.Record) string {
 		}
 	}
 	return strings.Join(parts, "; ")
+}
+
+func nameText(deniedName string) string {
+	if deniedName == "" {
+		return ""
+	}
+	return " the name " + deniedName
 }
 
 func ruleText(number int, name string) string {

@@ -43,6 +43,12 @@ func (c Config) withDefaults() (_ Config, err error) {
 	return c, errors.Join(c.Docker.Validate(c.Config), c.HostDNS.Validate(c.Config))
 }
 
+// Validate returns the error with which [Run] would reject the configuration before it looks at the host.
+func (c Config) Validate() error {
+	_, err := c.withDefaults()
+	return err
+}
+
 // Run runs the daemon with all features; see [core.Run].
 func Run(ctx context.Context, c Config) error {
 	c, err := c.withDefaults()
@@ -51,6 +57,9 @@ func Run(ctx context.Context, c Config) error {
 	}
 	history := events.NewLog(c.Log.Handler())
 	c.Log = slog.New(history)
+	if err := c.WeaveNet.ReplaceRunning(ctx, c.Config, c.Docker.API); err != nil {
+		return err
+	}
 	err = run(ctx, c, history)
 	if renamed, ok := errors.AsType[*core.RenamedError](err); ok {
 		c.Name = renamed.Name // a configured name is never given up, so this happens only once

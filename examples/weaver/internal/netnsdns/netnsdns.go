@@ -8,11 +8,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/resolvconf"
 )
 
 // Etc is the directory with the system's configuration, which is "/etc" outside of tests.
@@ -25,10 +25,6 @@ const (
 	resolvConf = "resolv.conf"
 	nsswitch   = "nsswitch.conf"
 )
-
-// AskingResolved matches the line of an nsswitch.conf file that makes the C library ask the host's
-// systemd-resolved over a Unix socket, and ignore resolv.conf.
-var AskingResolved = regexp.MustCompile(`(?m)^[ \t]*hosts[ \t]*:([^#\n]*[ \t\]])?resolve([ \t\r\[#].*)?$`)
 
 // Name returns the name that "ip netns" has for the namespace at path, or "" if it has no name.
 func Name(path string) string {
@@ -53,18 +49,25 @@ func (e Etc) Write(name string, att api.Attachment) error {
 	if err := e.Check(name); err != nil {
 		return err
 	}
+	files, err := resolvconf.Files(os.DirFS(string(e)), att.Resolver, att.Domain)
+	if err != nil {
+		return err
+	}
 	if err := os.MkdirAll(e.path(name, ""), 0o755); err != nil {
 		return err
 	}
 	header := marker + strconv.Quote(att.ID) + "\n"
-	host, _ := os.ReadFile(filepath.Join(string(e), nsswitch)) // not every system has the file
-	if path := e.path(name, nsswitch); AskingResolved.Match(host) && !isForeign(path) {
-		if err := os.WriteFile(path, []byte(header+AskingResolved.ReplaceAllString(string(host), "hosts: files dns")), 0o644); err != nil {
+	for file, content := range files {
+		path := e.path(name, file)
+		if isForeign(path) {
+			continue
+		}
+		// The file is rewritten in place, because running programs have it mounted.
+		if err := os.WriteFile(path, append([]byte(header), content...), 0o644); err != nil {
 			return err
 		}
 	}
-	// The file is rewritten in place, because running programs have it mounted.
-	return os.WriteFile(e.path(name, resolvConf), fmt.Appendf(nil, "%snameserver %s\nsearch %s\n", header, att.Resolver, att.Domain), 0o644)
+	return nil
 }
 
 // Remove removes the files that Write has written for the namespace with the given name, or for the

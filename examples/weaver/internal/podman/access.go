@@ -2,7 +2,9 @@ package podman
 
 import (
 	"cmp"
+	"maps"
 
+	"github.com/overweave/overweave/examples/weaver/internal/accesskey"
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/fastdp/allow"
 )
@@ -13,6 +15,12 @@ const allowFrom, allowTo = "allow_from", "allow_to"
 // list returns a list of access rules of the container, or else of its network. It returns "" if neither has the list.
 func (c container) list(option string) string {
 	return cmp.Or(c.Endpoint.Options[option], c.Network.Options[option])
+}
+
+// checkMisplacedLists refuses lists in the other settings of a network. checkOptions refuses all unknown options.
+func checkMisplacedLists(n network) error {
+	const remedy = "use the option " + allowFrom + " or " + allowTo
+	return cmp.Or(accesskey.Check("label", maps.Keys(n.Labels), remedy), accesskey.Check("IPAM option", maps.Keys(n.IPAM), remedy))
 }
 
 // restricts reports whether text is a valid list other than "any".

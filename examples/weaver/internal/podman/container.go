@@ -144,6 +144,9 @@ func (c container) setup(ctx context.Context, path string) (*status, error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, warning := range att.Warnings {
+		fmt.Fprintln(os.Stderr, "WARNING:", warning)
+	}
 	if att.AllowTo != "" {
 		if err := confineTo(path, att.Interface); err != nil {
 			return nil, errors.Join(fmt.Errorf("option %s: %w", allowTo, err), c.teardown(ctx, path))

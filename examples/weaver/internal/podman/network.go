@@ -34,6 +34,7 @@ type network struct {
 	Routes     []struct{}        `json:"routes"`
 	DNSServers []string          `json:"network_dns_servers"`
 	IPAM       map[string]string `json:"ipam_options"`
+	Labels     map[string]string `json:"labels"`
 }
 
 // overlayName returns the name of the isolated network, or "" for the default network.
@@ -69,6 +70,9 @@ func (n network) request() (want named.Network, err error) {
 		return want, errors.New("--subnet is not supported for the default network; choose a name other than weave")
 	}
 	if err := checkOptions(n.Options, "socket", "ignore_ports", "dns_relay", allowFrom, allowTo); err != nil {
+		return want, err
+	}
+	if err := checkMisplacedLists(n); err != nil {
 		return want, err
 	}
 	want.Name = n.overlayName()

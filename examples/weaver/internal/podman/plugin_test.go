@@ -34,6 +34,8 @@ func TestNamesThatDNSCannotRepresent(t *testing.T) {
 }
 
 var refusedNetworks = map[string]string{
+	`{"name":"a","options":{"allow-to":"none"}}`:          "unknown option",
+	`{"name":"a","labels":{"overweave.allow-to":"none"}}`: "use the option allow_from or allow_to",
 	`null`:                                   "no name",
 	`{"name":"a","network_interface":"br0"}`: "--interface-name",
 	`{"name":"a","routes":[{}]}`:             "--route",

@@ -21,6 +21,7 @@ var Terms = nodeext.Terms{
 	nodeext.TermName:          "--name",
 	nodeext.TermForget:        "`weaver forget`",
 	nodeext.TermTakeOver:      "`weaver rmpeer`",
+	nodeext.TermTakeOverAll:   "`weaver rmpeer --unreachable`",
 	nodeext.TermRemoveNetwork: "`weaver network remove`",
 	nodeext.TermSpoofGuard:    "--spoof-guard",
 	nodeext.TermAddRoute:      "`weaver route add`",

@@ -216,7 +216,7 @@ func TestKernelEndedConnectionsStayEnded(t *testing.T) {
 		ended := 0
 		err := conntrack.Dump(int(ns.Fd()), func(page []conntrack.Entry) {
 			for _, e := range page {
-				if e.Mark == conntrack.EndedMark {
+				if conntrack.Mark(e.Mark) == conntrack.PolicyMark {
 					ended++
 				}
 			}

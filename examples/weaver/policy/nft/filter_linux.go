@@ -29,7 +29,7 @@ type Filter struct {
 // NewFilter returns a Filter. It does not touch the kernel.
 func NewFilter(c Config) *Filter {
 	c = c.withDefaults()
-	return &Filter{layout: podLayout(c.LogGroup), netns: c.NetNS, table: nft.NewTable(nftables.TableFamilyINet, c.Table, c.NetNS)}
+	return &Filter{layout: podLayout(c), netns: c.NetNS, table: nft.NewTable(nftables.TableFamilyINet, c.Table, c.NetNS)}
 }
 
 // Apply applies an update in one transaction. After an error the rules are as before, and the next update must be a reset.
@@ -81,18 +81,19 @@ func (f *Filter) Watch(ctx context.Context, changed func()) error { return f.tab
 // host's own connections. An ended connection carries no packets in either direction, until the rules
 // allow a packet from its client.
 //
-// The conntrack entries get a mark, which outlasts the rules and the process, and expires with its entry.
+// The table lists the ended connections, so they stay ended when the rules are replaced or the process exits.
 func (f *Filter) Disconnect(denied func(policy.Connection) bool) (int, error) {
 	own, err := conntrack.HostAddrs(f.netns)
 	if err != nil {
 		return 0, err
 	}
-	return conntrack.Edit(f.netns, func(e *conntrack.Entry) conntrack.Action {
-		if c := nftacl.ConnectionOf(e); !own[c.Source] && e.Mark != conntrack.EndedMark && denied(releasedConnection(c)) {
-			return conntrack.MarkEnded
+	changes, err := conntrack.Review(f.netns, conntrack.Request{Ended: f.layout.Ended, Judge: func(e *conntrack.Entry) conntrack.Action {
+		if c := nftacl.ConnectionOf(e); !own[c.Source] && !e.Ended && denied(releasedConnection(c)) {
+			return conntrack.End
 		}
 		return conntrack.Keep
-	})
+	}})
+	return changes.Ended, err
 }
 
 // Unlogged returns the number of packets that were denied but not logged, because they exceeded the

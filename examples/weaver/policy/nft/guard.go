@@ -2,10 +2,10 @@ package nft
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/internal/host/portguard"
+	"github.com/overweave/overweave/internal/host/gate/checks"
+	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 )
 
 // Guard drops frames that a pod sends with a MAC or IP address other than its own, including ARP
@@ -21,18 +21,19 @@ import (
 // from broadcast. The Guard does that for ports with [policy.Endpoint.DropBroadcast].
 //
 // Only Watch may be called concurrently with other methods.
-type Guard struct{ guard *portguard.Guard }
+type Guard struct{ guard *nftchecks.Guard }
 
 // NewGuard returns a Guard without ports. It does not touch the kernel.
 func NewGuard(c Config) *Guard {
 	c = c.withDefaults()
-	return &Guard{portguard.New(portguard.Config{Table: c.Table, NetNS: c.NetNS, Spoof: true, Broadcast: true})}
+	guards := nftchecks.Guards{Spoof: true, Broadcast: true}
+	return &Guard{nftchecks.New(nftchecks.Config{Table: c.Table, NetNS: c.NetNS, Guards: guards})}
 }
 
 // Reset replaces the set of guarded ports in one transaction. The error wraps
 // [errors.ErrUnsupported] if the kernel has no nftables support for bridges.
 func (g *Guard) Reset(ports []policy.Endpoint) error {
-	list := make([]portguard.Port, len(ports))
+	list := make([]checks.Port, len(ports))
 	for i, e := range ports {
 		var err error
 		if list[i], err = guarded(e); err != nil {
@@ -63,11 +64,7 @@ func (g *Guard) Check() error { return g.guard.Check() }
 // Watch is like [Filter.Watch].
 func (g *Guard) Watch(ctx context.Context, changed func()) error { return g.guard.Watch(ctx, changed) }
 
-func guarded(e policy.Endpoint) (portguard.Port, error) {
-	p := portguard.Port{Name: e.Port, MAC: e.MAC, Addrs: e.Addrs, DropBroadcast: e.DropBroadcast}
-	err := p.Check()
-	if err == nil && p.MAC == nil {
-		err = fmt.Errorf("port %s: invalid Ethernet address %q", p.Name, p.MAC)
-	}
-	return p, err
+func guarded(e policy.Endpoint) (checks.Port, error) {
+	p := checks.Port{Name: e.Port, MAC: e.MAC, Addrs: e.Addrs, Spoof: true, Broadcast: e.DropBroadcast}
+	return p, p.Check()
 }

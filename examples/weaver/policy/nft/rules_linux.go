@@ -23,10 +23,10 @@ const (
 )
 
 // podLayout returns the parts of the table that are specific to network policies.
-func podLayout(logGroup uint16) *nftacl.Layout {
+func podLayout(c Config) *nftacl.Layout {
 	return &nftacl.Layout{
 		Groupings: [2]nftacl.Grouping{policy.ByNamespace: {Name: "namespace"}, policy.ByPod: {Name: "pod"}},
-		Hooks:     hooks, Exempt: exempt, LogGroup: logGroup, Ended: conntrack.MarkEnded,
+		Hooks:     hooks, Exempt: exempt, LogGroup: c.LogGroup, Ended: conntrack.NewEnded(c.NetNS, conntrack.PolicyMark, c.Table),
 	}
 }
 

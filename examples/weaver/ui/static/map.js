@@ -167,9 +167,9 @@ function edgeDetails(edge, refresh) {
   ];
 }
 
-function verdict({ denied, replied, egress, ingress }) {
+function verdict({ denied, deniedName, replied, egress, ingress }) {
   if (!denied && !replied) return "no reply";
   const rules = [egress, ingress].filter((r) => r?.policy && (!r.number || r.action === "Deny") === !!denied);
   const names = rules.map((r) => (r.number ? `${r.policy} rule ${r.number}${r.name ? ` "${r.name}"` : ""}` : r.policy)).join(", ");
-  return (denied ? "denied" : "allowed") + (names && ` by ${names}`);
+  return (deniedName ? `${deniedName} ` : "") + (denied ? "denied" : "allowed") + (names && ` by ${names}`);
 }

@@ -31,7 +31,7 @@ type access struct {
 	core    *core.Services
 	watcher *engine.Watcher
 	began   time.Time
-	wake    chan struct{} // wakes startPostponed
+	wake    chan struct{} // wakes the starter
 
 	ctx      context.Context // ends with close
 	cancel   context.CancelFunc
@@ -130,17 +130,13 @@ func (a *access) leaveOnlyOverlay(ctx context.Context, j accesslabel.Join, c con
 	return routing, a.confineSoon(j.NetNS)
 }
 
-// foreignNetwork returns a network of a container that has another driver, or "". Until the container has started,
-// Docker lists each network by the name or the ID that the user has typed.
+// foreignNetwork returns a network of a container that has another driver, or "".
 func foreignNetwork(c container.Summary, ours []dockernetwork.Summary) string {
 	if c.NetworkSettings == nil {
 		return ""
 	}
 	for ref, settings := range c.NetworkSettings.Networks {
-		matches := func(n dockernetwork.Summary) bool {
-			return n.Name == ref || strings.HasPrefix(n.ID, ref) || settings != nil && settings.NetworkID == n.ID
-		}
-		if !slices.ContainsFunc(ours, matches) {
+		if !slices.ContainsFunc(ours, func(n dockernetwork.Summary) bool { return refersTo(ref, settings, n.Name, n.ID) }) {
 			return ref
 		}
 	}
@@ -156,7 +152,7 @@ func (a *access) leadsOutside(w node.Workload) bool {
 			return !slices.ContainsFunc(inside, func(p netip.Prefix) bool { return p.Contains(r.Prefix.Addr()) && p.Bits() <= r.Prefix.Bits() })
 		}
 		_, outside := acl.Qualify(r.Name, strings.ToLower(strings.Trim(a.core.Config.DNSDomain, ".")), w.Network)
-		return outside
+		return outside || r.IsInternet()
 	})
 }
 
@@ -188,6 +184,12 @@ func (a *access) confineSoon(netns string) error {
 	if err := confine.Namespace(netns); !errors.Is(err, namespace.ErrNotFound) {
 		return err
 	}
+	// ContainerRunning tries again, and stops the container if that fails too.
+	return a.poll(func() bool { return !errors.Is(confine.Namespace(netns), namespace.ErrNotFound) })
+}
+
+// poll calls done in the background until it returns true, or until Docker must have given up starting the container.
+func (a *access) poll(done func() bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if err := a.ctx.Err(); err != nil {
@@ -196,8 +198,7 @@ func (a *access) confineSoon(netns string) error {
 	a.awaiting.Go(func() {
 		ctx, cancel := context.WithTimeout(a.ctx, namespaceTimeout)
 		defer cancel()
-		// ContainerRunning tries again, and stops the container if that fails too.
-		for backoff.Sleep(ctx, namespacePoll) == nil && errors.Is(confine.Namespace(netns), namespace.ErrNotFound) {
+		for backoff.Sleep(ctx, namespacePoll) == nil && !done() {
 		}
 	})
 	return nil

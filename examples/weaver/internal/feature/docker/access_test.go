@@ -16,7 +16,7 @@ func TestLeadsOutside(t *testing.T) {
 	a := newAccess(newServices(t, daemontest.NewHost(t), core.Config{}))
 	for text, want := range map[string]bool{
 		"none": false, "db:5432": false, "db.shop": false, "weave.local": false, "db.shop.weave.local.": false, "10.32.7.0/24": false,
-		"db,example.com": true, "db.shop.": true, "*": true, "any:443": true, "10.32.0.0/15": true, "2001:db8::1": true,
+		"db,example.com": true, "db.shop.": true, "*": true, "@internet:443": true, "db,@refuse": false, "any:443": true, "10.32.0.0/15": true, "2001:db8::1": true,
 	} {
 		list, err := allow.Parse(text)
 		require.NoError(t, err)

@@ -2,84 +2,147 @@ package docker
 
 import (
 	"context"
-	"errors"
-	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
-	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
+	"github.com/overweave/overweave/internal/engine/backoff"
 	named "github.com/overweave/overweave/ipam/network"
 )
 
-var (
-	// dockerResolver is the address of Docker's embedded DNS server in each container.
-	dockerResolver = netip.AddrPortFrom(confine.DockerResolver, 53)
-	// forwardSource is the source address of the queries that we pass on to that server. Our own server listens there
-	// too, because package confine blocks the address of Docker's server.
-	forwardSource = netip.MustParseAddr("127.0.0.211")
+const (
+	// yieldTimeout is how long a name that the overlay has waits for Docker's answer. Docker needs less than
+	// a millisecond for its own names, and clients wait at least 2.5 seconds.
+	yieldTimeout = time.Second
+	// describeTime is how long after the daemon's start a query may wait for Docker to describe its container.
+	describeTime = 10 * time.Second
+	// completeTimeout limits how long a query waits for the names of other hosts. Clients have repeated it by then.
+	completeTimeout = 10 * time.Second
+	waitPoll        = 10 * time.Millisecond
 )
 
-// serveContainer puts a DNS server in front of Docker's embedded server in a container's namespace. It
-// answers for the overlay's names, and passes all other queries on. The container therefore needs no DNS
-// settings, and no route to the host. If the daemon exits, Docker's server gets the queries again.
-//
-// The server is in place when serveContainer returns. The caller must call run, which serves until ctx is canceled.
-func serveContainer(n *core.Services, ns *namespace.Handle, c client) (run func(context.Context) error, err error) {
-	var sockets *dnsserver.Sockets
-	err = ns.Do(func() (err error) {
-		// The port is not 53, which the container may use itself. Its loopback device may still be down.
-		sockets, err = dnsserver.ListenAhead(netip.AddrPortFrom(forwardSource, 0).String())
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	server, err := dnsserver.New(dnsserver.Config{
-		Sockets: sockets, Zone: containerZone{n, c}, Domain: n.Config.DNSDomain, TTL: n.Config.DNSTTL, Partial: true,
-		Upstreams: c.upstreams, Dial: dialIn(ns),
-		// Docker gives each of its upstreams 4 seconds, and has its own limits. All queries have one source address.
-		ForwardTimeout: dockerTimeout, MaxForwards: 4096, MaxConns: 1024,
-		// Other Docker networks share their names with all projects, so Docker's own names take precedence there.
-		Yield: func(addrs []netip.Addr) bool {
-			service, _ := n.Networks.ServiceOf(addrs[0])
-			return !inNamedNetwork(n, addrs[0]) && !slices.Contains(service.Addrs, addrs[0])
-		},
-	})
-	var release func()
-	if err == nil {
-		release, err = divert(ns, sockets.Addr())
-	}
-	if err != nil {
-		return nil, errors.Join(err, sockets.Close())
-	}
-	return func(ctx context.Context) error {
-		defer release()
-		return server.Run(ctx)
-	}, nil
+// containerDNS answers the queries that a container sends to Docker's embedded DNS server. It answers for the overlay's
+// names, and passes all other queries on. The container therefore needs no DNS settings, and no route to the host.
+type containerDNS struct {
+	zone   containerZone
+	server *dnsserver.Server // only answers from the zone; it has no sockets
+	// describeBy ends the wait for Docker's description. It is zero for a container that is newer than the daemon.
+	describeBy time.Time
 }
 
-const dockerTimeout = 15 * time.Second
+func newContainerDNS(s *core.Services, c client, describeBy time.Time) (*containerDNS, error) {
+	zone := containerZone{s, c}
+	server, err := dnsserver.New(dnsserver.Config{
+		Zone: zone, Domain: s.Config.DNSDomain, TTL: s.Config.DNSTTL, Partial: true,
+		Addresses: func() ([]netip.AddrPort, error) { return nil, nil },
+	})
+	return &containerDNS{zone, server, describeBy}, err
+}
 
-func dialIn(ns *namespace.Handle) func(ctx context.Context, network, address string) (net.Conn, error) {
-	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
-		dialer := net.Dialer{LocalAddr: &net.UDPAddr{IP: forwardSource.AsSlice()}}
-		if network == "tcp" {
-			dialer.LocalAddr = &net.TCPAddr{IP: forwardSource.AsSlice()}
-		}
-		if address != dockerResolver.String() { // an exit gateway, or the node's resolver
-			dialer.LocalAddr = nil
-		}
-		err = ns.Do(func() (err error) {
-			conn, err = dialer.DialContext(ctx, network, address) // an IP address is dialed in this goroutine
-			return err
-		})
-		return conn, err
+func (d *containerDNS) respond(ctx context.Context, q *dnsrelay.Query) []byte {
+	await(ctx, describeTime, func() bool { return !d.awaitsDescription(q) })
+	own, upstreams := d.answer(q), d.zone.container.upstreams()
+	viaDocker := slices.Contains(upstreams, confine.DockerResolver)
+	switch {
+	case own != nil && viaDocker && d.yields(q):
+		return preferDocker(ctx, q, own)
+	case own != nil:
+		return own
+	case (q.InDomain() || q.Ambiguous()) && !d.zone.service.Names.Ready():
+		return d.respondWhenComplete(ctx, q, viaDocker)
+	case viaDocker:
+		return q.Screen(q.Ask(ctx, confine.DockerResolver))
 	}
+	return q.Ask(ctx, upstreams...)
+}
+
+// answer returns the response from the overlay's records, or nil.
+func (d *containerDNS) answer(q *dnsrelay.Query) []byte {
+	own := d.server.Answer(q.Raw, q.Network, netip.Addr{})
+	if own != nil {
+		q.Claim()
+	}
+	return own
+}
+
+// yields reports whether Docker's own answer takes precedence. That is so for short names in Docker networks that are
+// not isolated, because those networks share their names with all projects.
+func (d *containerDNS) yields(q *dnsrelay.Query) bool {
+	if q.InDomain() {
+		return false
+	}
+	addrs, _ := d.zone.Lookup(q.Name + d.zone.container.resolvers.domain)
+	if len(addrs) == 0 {
+		return false
+	}
+	service, _ := d.zone.service.Networks.ServiceOf(addrs[0])
+	return !inNamedNetwork(d.zone.service, addrs[0]) && !slices.Contains(service.Addrs, addrs[0])
+}
+
+// preferDocker returns Docker's response if Docker knows the name itself, and otherwise the fallback.
+func preferDocker(ctx context.Context, q *dnsrelay.Query, fallback []byte) []byte {
+	ctx, cancel := context.WithTimeout(ctx, yieldTimeout)
+	defer cancel()
+	if response := q.Ask(ctx, confine.DockerResolver); q.IsLocal(response) {
+		return q.Screen(response)
+	}
+	return fallback
+}
+
+// respondWhenComplete handles a query for a name that another host may have, although this host has not heard of it
+// yet. Docker's own names need not wait.
+func (d *containerDNS) respondWhenComplete(ctx context.Context, q *dnsrelay.Query, viaDocker bool) []byte {
+	if viaDocker {
+		if response := preferDocker(ctx, q, nil); response != nil {
+			return response
+		}
+	}
+	if !await(ctx, completeTimeout, func() bool { return d.zone.service.Names.Ready() || d.answer(q) != nil }) {
+		return nil
+	}
+	return d.respond(ctx, q)
+}
+
+// await polls a condition, and reports whether it became true in time.
+func await(ctx context.Context, limit time.Duration, condition func() bool) bool {
+	for end := time.Now().Add(limit); !condition(); {
+		if time.Now().After(end) || backoff.Sleep(ctx, waitPoll) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// awaitsDescription reports whether the answer to a query depends on links, on the names of networks or on their order,
+// and Docker has not told this run of the daemon about those yet.
+func (d *containerDNS) awaitsDescription(q *dnsrelay.Query) bool {
+	if time.Now().After(d.describeBy) {
+		return false
+	}
+	memberships, domain := d.zone.container.memberships(), d.zone.container.resolvers.domain
+	if !slices.ContainsFunc(memberships, func(m membership) bool { return m.endpoint.ID == "" }) {
+		return false
+	}
+	networksWith := func(short string) (count int) {
+		for _, m := range memberships {
+			if addrs, _ := d.zone.lookup(short+"."+domain, m.addrs); len(addrs) > 0 {
+				count++
+			}
+		}
+		return count
+	}
+	short := strings.TrimSuffix(strings.TrimSuffix(q.Name, domain), ".")
+	if count := networksWith(short); count > 0 {
+		return count > 1
+	}
+	first, _, dotted := strings.Cut(short, ".")
+	return !dotted || networksWith(first) > 0 // the alias of a link, or NAME.NETWORK
 }
 
 func inNamedNetwork(n *core.Services, addr netip.Addr) bool {

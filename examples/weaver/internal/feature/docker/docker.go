@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net/http"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -23,7 +24,6 @@ import (
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/group"
-	"github.com/overweave/overweave/internal/host/namespace"
 )
 
 // engineTime limits how long grace periods wait for Docker. After a restart, Docker answers requests
@@ -38,9 +38,11 @@ type Feature struct {
 	watcher   *engine.Watcher // nil if neither the plugin nor the proxy is enabled
 	known     *knownNetworks  // likewise
 	access    *access         // likewise
+	endpoints *endpointTable  // likewise
 	proxy     *proxy.Proxy    // nil if the proxy is disabled
 	listeners proxy.Listeners
 	resolvers *resolvers // nil without the plugin or without DNS
+	handover  *os.File   // has the sockets of the previous run's resolvers; may be nil
 }
 
 // New returns the feature.
@@ -58,6 +60,11 @@ func (f *Feature) Prepare(s *core.Startup) error {
 		return nil
 	}
 	relay := plugin.Relay{Socket: f.cfg.PluginSocket, Control: s.Config.HTTPAddr, Version: s.Config.Version}
+	handover, err := fetchSockets(s, relay)
+	if err != nil {
+		return err
+	}
+	f.handover = handover
 	return relay.Start(context.Background(), func() error { return startRelay(relay) })
 }
 
@@ -76,7 +83,7 @@ func (f *Feature) Init(s *core.Services) error {
 	if f.known, err = newKnownNetworks(s.Router); err != nil {
 		return err
 	}
-	networks.known = f.known
+	networks.known, f.endpoints = f.known, networks.endpoints
 	if c.Plugin {
 		s.Mux.Handle(plugin.Path, http.StripPrefix(strings.TrimSuffix(plugin.Path, "/"), plugin.Handler(networks, options, s.Log)))
 		subnet = s.Config.DefaultSubnet
@@ -86,7 +93,7 @@ func (f *Feature) Init(s *core.Services) error {
 		domain = ""
 	}
 	if c.Plugin && domain != "" {
-		f.resolvers = newResolvers(s, f.known)
+		f.resolvers = newResolvers(s, f.known, keepSockets(s, c.PluginSocket, f.handover))
 		networks.resolvers = f.resolvers
 		s.OnClose(f.resolvers.close)
 	}
@@ -119,7 +126,8 @@ func (f *Feature) Init(s *core.Services) error {
 }
 
 func (f *Feature) warnings() []string {
-	return slices.Concat(f.watcher.Warnings(), f.known.warnings(), f.access.warnings())
+	return slices.Concat(f.watcher.Warnings(), f.known.warnings(), f.access.warnings(),
+		f.known.ignoredOptions(f.core.Host.Status().MTU), f.endpoints.warnings())
 }
 
 func (f *Feature) problems() []problem.Problem {
@@ -142,17 +150,15 @@ func graceDelay(o overlayip.Owner, lost, available time.Time) time.Duration {
 
 // Run follows Docker's events and serves the proxy.
 func (f *Feature) Run(ctx context.Context) error {
-	for _, att := range f.core.Attachments.List() { // Docker may be slow to list the containers, or down
-		if f.resolvers != nil && overlayip.ParseOwner(att.ID).Kind == overlayip.DockerEndpoint && !namespace.Gone(att.NetNS) {
-			f.resolvers.add(att.NetNS)
-		}
-	}
+	f.resolvers.restore()
 	g := group.New(ctx)
 	g.Task("names of adopted containers", f.nameAdopted)
 	if f.watcher != nil {
 		g.Service("events", f.watcher.Run)
 		g.Service("network names", f.known.cluster.Run)
-		g.Service("postponed containers", f.access.startPostponed)
+	}
+	if f.cfg.Plugin {
+		g.Service("failed starts", newStarter(f.watcher.API, f.access.wake, f.core.Log).run)
 	}
 	for _, l := range f.listeners.All {
 		server := &http.Server{Handler: f.proxy}

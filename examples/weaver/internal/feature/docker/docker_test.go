@@ -75,11 +75,11 @@ func TestReconcileDockerNetwork(t *testing.T) {
 	d = start()
 	_, err := d.Allocate(t.Context(), netip.Prefix{})
 	require.NoError(t, err)
-	require.Equal(t, "10.32.0.2/16", call(d, "POST", "/ip/_"))
+	anonymous := netip.MustParsePrefix(call(d, "POST", "/ip/_")).Addr().String()
 	call(d, "PUT", "/ip/_/10.32.0.9/16")
-	require.Equal(t, []string{"10.32.0.2", "10.32.0.9"}, reconciled())
+	require.ElementsMatch(t, []string{anonymous, "10.32.0.9"}, reconciled())
 
-	call(d, "DELETE", "/ip/10.32.0.2")
+	call(d, "DELETE", "/ip/"+anonymous)
 	d = start()
 	for range 2 { // the second one is that of the client
 		_, err = d.Allocate(t.Context(), netip.Prefix{})

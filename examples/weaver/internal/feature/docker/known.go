@@ -12,11 +12,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	dockernetwork "github.com/moby/moby/api/types/network"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -33,10 +36,31 @@ const (
 
 // dockerNetwork is a Docker network of our driver.
 type dockerNetwork struct {
-	name     string
+	id, name string
 	isolated string // the named network to which it belongs, or ""
 	internal bool
 	pools    []dockernetwork.IPAMConfig
+
+	options, ipamOptions, labels map[string]string
+}
+
+// refersTo reports whether an entry in a container's list of networks is the network with a name and an ID. Until
+// the container has started, Docker lists each network by the name or the ID that the user has typed.
+func refersTo(ref string, settings *dockernetwork.EndpointSettings, name, id string) bool {
+	return ref == name || strings.HasPrefix(id, ref) || settings != nil && settings.NetworkID == id
+}
+
+// has reports whether a container is configured for the network.
+func (n dockerNetwork) has(c container.Summary) bool {
+	if c.NetworkSettings == nil {
+		return false
+	}
+	for ref, settings := range c.NetworkSettings.Networks {
+		if refersTo(ref, settings, n.name, n.id) {
+			return true
+		}
+	}
+	return false
 }
 
 // A networkKey is what an attachment reveals about its Docker network: the isolated network, or else the subnet.
@@ -71,7 +95,7 @@ func (n dockerNetwork) ipRange() netip.Prefix {
 
 func parseNetworks(summaries []dockernetwork.Summary) (list []dockerNetwork) {
 	for _, s := range summaries {
-		n := dockerNetwork{name: s.Name, internal: s.Internal, pools: s.IPAM.Config}
+		n := dockerNetwork{id: s.ID, name: s.Name, internal: s.Internal, pools: s.IPAM.Config, options: s.Options, ipamOptions: s.IPAM.Options, labels: s.Labels}
 		for key, value := range s.IPAM.Options {
 			if strings.EqualFold(input.Trim(key), plugin.NetworkOption) {
 				n.isolated = strings.ToLower(input.Trim(value))
@@ -139,6 +163,21 @@ func (k *knownNetworks) of(att api.Attachment) []dockerNetwork {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Clone(k.byKey[key])
+}
+
+// ignoredOptions describes the options of this host's Docker networks that have no effect. mtu is the overlay's MTU.
+func (k *knownNetworks) ignoredOptions(mtu int) (list []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, n := range k.list {
+		for _, text := range driveropt.IgnoredOfNetwork(n.options, n.ipamOptions, mtu) {
+			list = append(list, fmt.Sprintf("Docker network %s: %s", n.name, text))
+		}
+		if accesslabel.Present(n.labels) { // Docker does not pass them to the driver, which could refuse them
+			list = append(list, fmt.Sprintf("Docker network %s: its labels for access rules have no effect; give them to each container", n.name))
+		}
+	}
+	return list
 }
 
 // remedyShared says how to give each Docker network its own isolated network.

@@ -64,9 +64,12 @@ func (n *network) SetDockerNetworks(list []dockernetwork.Summary) { n.known.set(
 // Joined implements [plugin.JoinObserver]. It gives the container its DNS server and its rules for
 // services before the first process starts.
 func (n *network) Joined(endpoint, netns string) {
-	if n.core.Ext.Endpoints.Locate(plugin.HostPort(endpoint), netns) {
+	port := plugin.HostPort(endpoint)
+	if n.core.Ext.Endpoints.Locate(port, netns) {
 		n.resolvers.add(netns)
 	}
+	n.endpoints.update(port, func(e *endpointState) { e.netns = netns })
+	n.awaitInterface(port, netns)
 }
 
 // namedNetwork returns the named network of an endpoint, or zero. Docker does not say which pool an

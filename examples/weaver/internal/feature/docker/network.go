@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -30,12 +32,19 @@ type network struct {
 	watcher   *engine.Watcher
 	*access   // adds the optional methods for access rules
 
+	leases     *leases
+	endpoints  *endpointTable
+	hostsFiles hostsFiles
+
 	mu       sync.Mutex
 	reserved map[netip.Addr]time.Time // when an address without an endpoint was reserved: for a new container, or as the user asked
 }
 
 func newNetwork(s *core.Services) *network {
-	return &network{core: s, access: newAccess(s), reserved: map[netip.Addr]time.Time{}}
+	return &network{
+		core: s, access: newAccess(s), reserved: map[netip.Addr]time.Time{},
+		leases: loadLeases(s.Node, s.Log), endpoints: loadEndpoints(s.Attachments.List()), hostsFiles: hostsFiles{s.Node},
+	}
 }
 
 func (n *network) Subnets() (all, standard netip.Prefix, err error) {
@@ -64,11 +73,34 @@ func (n *network) hasEndpoint(addr netip.Addr) bool {
 }
 
 func (n *network) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error) {
+	return n.AllocateFor(ctx, "", subnet, subnet)
+}
+
+// AllocateFor is the optional method of [plugin.Network]. A container gets its previous address if possible,
+// and otherwise an address that no container has had recently.
+func (n *network) AllocateFor(ctx context.Context, container string, subnet, within netip.Prefix) (netip.Addr, error) {
 	if !n.core.Pools().Enabled() {
 		return netip.Addr{}, core.ErrNoRange
 	}
+	vacant := slices.DeleteFunc(n.leases.in(subnet), func(l lease) bool { return n.hasEndpoint(l.Addr.Addr()) })
+	if container == "" {
+		container = n.requester(ctx, subnet, vacant)
+	}
 	n.core.Ext.WeaveNet.ReserveInUse(ctx)
-	addrs, err := n.core.Pools().Allocate(ctx, ipam.Anonymous, subnet)
+	addr, err := n.allocate(ctx, within, preference(vacant, container))
+	if err != nil {
+		return addr, err
+	}
+	n.leases.granted(netip.PrefixFrom(addr, subnet.Bits()), container)
+	return addr, nil
+}
+
+func (n *network) allocate(ctx context.Context, within netip.Prefix, p ipam.Preference) (netip.Addr, error) {
+	// If the container has stopped while the daemon was down, its address is still allocated during the grace period.
+	if within.Contains(p.Want) && n.reclaim(ctx, p.Want) {
+		return p.Want, nil
+	}
+	addrs, err := n.core.Pools().AllocatePreferred(ctx, ipam.Anonymous, within, p)
 	if err != nil {
 		return netip.Addr{}, core.Reword(err)
 	}
@@ -76,7 +108,25 @@ func (n *network) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr
 	return addrs[0].Addr(), nil
 }
 
+// reclaim claims an address that is still allocated for an endpoint without an interface, and reports whether it has succeeded.
+func (n *network) reclaim(ctx context.Context, addr netip.Addr) bool {
+	id := addr.String()
+	held := n.core.Pools().Addresses(id)
+	if len(held) == 0 || n.core.Owners.Lookup(id).Kind != overlayip.DockerEndpoint {
+		return false
+	}
+	return n.claim(ctx, held[0]) == nil
+}
+
 func (n *network) Claim(ctx context.Context, addr netip.Prefix) error {
+	if err := n.claim(ctx, addr); err != nil {
+		return err
+	}
+	n.leases.claimed(addr)
+	return nil
+}
+
+func (n *network) claim(ctx context.Context, addr netip.Prefix) error {
 	if !n.core.Pools().Enabled() {
 		return core.ErrNoRange
 	}
@@ -169,19 +219,30 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 	for _, addr := range addrs {
 		n.release(addr.Addr())
 	}
-	port := plugin.HostPort(e.ID)
+	port, requested := plugin.HostPort(e.ID), e.MAC
+	// A container that was recreated from `docker inspect` may ask for the MAC address of its previous network.
+	if joined.Name == "" && n.core.Config.Range.Contains(netmac.Addr(e.MAC)) {
+		e.MAC = nil
+	}
 	mac, err := endpoints.Create(ctx, nodeext.Endpoint{
 		ID: id, Port: port, Interface: plugin.ContainerPort(e.ID), MAC: e.MAC, Addresses: addrs, Network: joined.Name, NetworkID: joined.ID,
 	})
 	if err != nil {
 		return nil, err
 	}
+	state := endpointState{addr: e.Address.Addr(), joining: true}
+	if requested != nil && !bytes.Equal(requested, mac) {
+		state.mac = mac
+		n.core.Log.Info("requested MAC address replaced: it belongs to another IP address", "attachment", id, "requested", requested.String(), "mac", mac.String())
+	}
+	n.endpoints.add(port, state)
 	n.core.Log.Info("Docker endpoint connected", "attachment", id, "port", port)
 	return mac, nil
 }
 
 func (n *network) Disconnect(ctx context.Context, endpoint string) error {
 	port := plugin.HostPort(endpoint)
+	n.forgetEndpoint(port)
 	id, known := n.core.Ext.Endpoints.OfPort(port)
 	if !known {
 		return n.core.Host.Detach(ctx, port)
@@ -215,13 +276,15 @@ func (n *network) Describe(ctx context.Context, e engine.Endpoint) error {
 	if att.Network != "" {
 		names = slices.Concat(names, e.HostNames)
 	}
+	n.endpoints.update(port, func(state *endpointState) { state.netns = e.NetNS })
+	incomplete := errors.Join(n.replaceMAC(port), n.settleMulticast(port, e.NetNS)) // before the names lead clients here
 	found, err := n.core.Ext.Endpoints.Describe(ctx, id, port, e.Container, e.NetNS, names)
 	if !found || len(att.Addresses) == 0 {
 		return err
 	}
 	n.limitServices(att)
 	n.resolvers.describe(port, e)
-	return errors.Join(err, n.setRoutes(ctx, att, e.Routes, true), device.Announce(e.NetNS, port))
+	return errors.Join(err, incomplete, n.setRoutes(ctx, att, e.Routes, true), device.Announce(e.NetNS, port))
 }
 
 // limitServices keeps virtual addresses within the --ip-range of an endpoint's network, because the

@@ -1,49 +1,97 @@
 package docker
 
 import (
+	"errors"
 	"maps"
 	"sync"
 
+	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
 	"github.com/overweave/overweave/fastdp/node"
 )
 
-// keyDockerNetworks is the key for the options of Docker networks: JSON, true for multicast, by ID of the network.
-const keyDockerNetworks = "dockernetworks"
+const (
+	// multicastKey stores true for each network whose multicast option is on, by the ID of the network.
+	multicastKey = "dockernetworks"
+	// optionsKey stores all options, by the ID of the network. Release 0.6 does not know this key.
+	optionsKey = "docker/networkOptions"
+)
 
-// networkOptions stores the options of Docker networks, since Docker answers no questions while it calls the plugin.
+// networkOptions stores the options of Docker networks, because Docker answers no requests while it
+// restarts containers after its own start. It implements [plugin.Options] and [driveropt.Store].
 type networkOptions struct {
-	node      *node.Node
-	mu        sync.Mutex
-	multicast map[string]bool // by the ID of the network
+	multicast *storedMap[bool]
+	all       *storedMap[driveropt.Options]
 }
 
-func loadNetworkOptions(n *node.Node) *networkOptions {
-	o := &networkOptions{node: n, multicast: map[string]bool{}}
-	_, _ = n.Load(keyDockerNetworks, &o.multicast) // an invalid record counts as missing
-	return o
+func loadNetworkOptions(n *node.Node) networkOptions {
+	return networkOptions{loadMap[bool](n, multicastKey), loadMap[driveropt.Options](n, optionsKey)}
 }
 
-func (o *networkOptions) Multicast(network string) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.multicast[network]
+func (o networkOptions) Multicast(network string) bool {
+	on, _ := o.multicast.get(network)
+	return on
 }
 
-func (o *networkOptions) SetMulticast(network string, on bool) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.multicast[network] == on {
+func (o networkOptions) SetMulticast(network string, on bool) error {
+	if !on {
+		return o.multicast.delete(network)
+	}
+	return o.multicast.set(network, true)
+}
+
+func (o networkOptions) Options(network string) (driveropt.Options, bool) { return o.all.get(network) }
+
+func (o networkOptions) SetOptions(network string, options driveropt.Options) error {
+	return o.all.set(network, options)
+}
+
+func (o networkOptions) Forget(network string) error {
+	return errors.Join(o.multicast.delete(network), o.all.delete(network))
+}
+
+// storedMap is a map in a record of the node's state file. It is safe for concurrent use.
+type storedMap[V comparable] struct {
+	node   *node.Node
+	record string
+
+	mu     sync.Mutex
+	values map[string]V
+}
+
+func loadMap[V comparable](n *node.Node, record string) *storedMap[V] {
+	m := &storedMap[V]{node: n, record: record}
+	_, _ = n.Load(record, &m.values) // an invalid record counts as missing
+	return m
+}
+
+func (m *storedMap[V]) get(key string) (v V, known bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v, known = m.values[key]
+	return v, known
+}
+
+func (m *storedMap[V]) set(key string, v V) error {
+	return m.change(func(next map[string]V) { next[key] = v })
+}
+
+func (m *storedMap[V]) delete(key string) error {
+	return m.change(func(next map[string]V) { delete(next, key) })
+}
+
+// change applies f to a copy of the map, which replaces the map once it is stored.
+func (m *storedMap[V]) change(f func(map[string]V)) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	next := map[string]V{}
+	maps.Copy(next, m.values)
+	f(next)
+	if maps.Equal(next, m.values) {
 		return nil
 	}
-	next := maps.Clone(o.multicast)
-	if next[network] = on; !on {
-		delete(next, network)
+	if err := m.node.Save(m.record, next); err != nil {
+		return err
 	}
-	err := o.node.Save(keyDockerNetworks, next)
-	if err == nil {
-		o.multicast = next
-	}
-	return err
+	m.values = next
+	return nil
 }
-
-func (o *networkOptions) Forget(network string) error { return o.SetMulticast(network, false) }

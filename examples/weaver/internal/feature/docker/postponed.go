@@ -2,35 +2,28 @@ package docker
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	dockerclient "github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/internal/accesslabel"
-	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
 )
 
 // Docker tells a driver neither the name nor the labels of a container, and it answers no requests while it restarts
 // containers after its own start. The driver cannot start such a container with provisional rules, because it must decide
 // at once whether the container gets Docker's bridge. If any container of this host has access rules, the driver
-// therefore refuses. Docker never repeats a failed start, so the daemon starts those containers when Docker responds.
+// therefore refuses. The starter in starter.go starts those containers when Docker responds.
 
 const (
 	// labelledKey stores whether any container of this host has labels for access rules.
 	labelledKey = "docker/accessLabels"
-	// postponedMark is in the error of a postponed start. Docker stores that error with the container, so the daemon
-	// needs no list of its own, and finds the containers even after it has been restarted itself.
+	// postponedMark is in the error of a postponed start.
 	postponedMark = "start postponed by weaver"
-	// postponedPause gives Docker the time to record a failed start, and spaces the attempts.
-	postponedPause = time.Second
 )
 
 // Postpone implements [accesslabel.Restricter].
@@ -100,9 +93,7 @@ func (a *access) ContainerCreated(labels map[string]string) {
 
 // ContainersListed is called by the watcher.
 func (a *access) ContainersListed(all []container.Summary) {
-	if a.anyLabelled() {
-		chans.Wake(a.wake)
-	}
+	chans.Wake(a.wake)
 	// If this overwrites the value for a container that is newer than the list, its event restores the value.
 	_ = a.setLabelled(slices.ContainsFunc(all, func(c container.Summary) bool { return accesslabel.Present(c.Labels) }))
 	a.mu.Lock()
@@ -110,58 +101,4 @@ func (a *access) ContainersListed(all []container.Summary) {
 	maps.DeleteFunc(a.findings, func(id string, _ finding) bool {
 		return !slices.ContainsFunc(all, func(c container.Summary) bool { return c.ID == id })
 	})
-}
-
-// startPostponed starts the containers that Postpone has refused, until ctx is canceled.
-func (a *access) startPostponed(ctx context.Context) error {
-	for {
-		select {
-		case <-a.wake:
-		case <-ctx.Done():
-			return nil
-		}
-		if backoff.Sleep(ctx, postponedPause) != nil {
-			return nil
-		}
-		// If Docker is down, ContainersListed wakes this loop when Docker is back.
-		if err := startPostponed(ctx, a.watcher.API()); err != nil && ctx.Err() == nil {
-			a.core.Log.Warn("postponed containers not started", "err", err)
-		}
-	}
-}
-
-// startPostponed starts the postponed containers that have a restart policy, and then the containers that failed to start
-// because they share the namespace of such a container. It waits while Docker is starting.
-func startPostponed(ctx context.Context, docker *dockerclient.Client) error {
-	all, err := docker.ContainerList(ctx, dockerclient.ContainerListOptions{All: true})
-	if err != nil {
-		return err
-	}
-	var postponed, sharers []container.InspectResponse
-	for _, summary := range all.Items {
-		if summary.State == container.StateRunning || summary.State == container.StatePaused {
-			continue
-		}
-		found, failed := docker.ContainerInspect(ctx, summary.ID, dockerclient.ContainerInspectOptions{})
-		switch c := found.Container; {
-		case errdefs.IsNotFound(failed):
-		case failed != nil:
-			err = errors.Join(err, failed)
-		case c.State == nil || c.HostConfig == nil || c.State.Running || c.HostConfig.RestartPolicy.IsNone():
-		case strings.Contains(c.State.Error, postponedMark):
-			postponed = append(postponed, c)
-		case c.State.Error != "" && c.HostConfig.NetworkMode.IsContainer():
-			sharers = append(sharers, c)
-		}
-	}
-	sharers = slices.DeleteFunc(sharers, func(sharer container.InspectResponse) bool {
-		ref := sharer.HostConfig.NetworkMode.ConnectedContainer()
-		return !slices.ContainsFunc(postponed, func(c container.InspectResponse) bool { return c.Name == "/"+ref || strings.HasPrefix(c.ID, ref) })
-	})
-	for _, c := range append(postponed, sharers...) {
-		if _, failed := docker.ContainerStart(ctx, c.ID, dockerclient.ContainerStartOptions{}); failed != nil {
-			err = errors.Join(err, fmt.Errorf("start %s: %w", strings.TrimPrefix(c.Name, "/"), failed))
-		}
-	}
-	return err
 }

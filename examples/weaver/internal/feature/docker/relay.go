@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
@@ -12,6 +13,9 @@ import (
 	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/docker/plugin"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
+	"github.com/overweave/overweave/examples/weaver/internal/fdkeeper"
+	"github.com/overweave/overweave/internal/engine/fdstore"
 )
 
 // RelayCommand is the command of this program that runs a [plugin.Relay].
@@ -36,9 +40,72 @@ func startRelay(r plugin.Relay) error {
 	return nil
 }
 
+// fetchSockets returns the file in which the relay keeps the sockets of the previous run, or nil. Call it before an
+// upgrade replaces the relay. It ends a relay that cannot keep files, because builds without a version all look alike.
+func fetchSockets(s *core.Startup, r plugin.Relay) (*os.File, error) {
+	handover, err := fdkeeper.Fetch(r.Socket)
+	if err != nil {
+		return nil, r.End(context.Background())
+	}
+	if handover != nil {
+		s.OnClose(handover.Close)
+	}
+	return handover, nil
+}
+
+// keepSockets returns the store for the sockets of the containers' DNS relays, with the sockets of the previous run.
+// The plugin's relay process holds the store while the daemon is down, with or without a service manager. handover is
+// the result of fetchSockets. If the relay cannot hold a store, the result is nil.
+func keepSockets(s *core.Services, socket string, handover *os.File) *fdstore.Store {
+	store, err := depositStore(s, socket, handover)
+	if err != nil {
+		s.Log.Warn("DNS queries of containers will be dropped during a restart", "err", err)
+	}
+	return store
+}
+
+func depositStore(s *core.Services, socket string, handover *os.File) (_ *fdstore.Store, err error) {
+	if handover == nil {
+		handover, err = fdstore.New()
+		if err != nil {
+			return nil, err
+		}
+		s.OnClose(handover.Close)
+	}
+	deposit, err := fdkeeper.Deposit(socket, handover)
+	if err != nil {
+		return nil, err
+	}
+	s.OnClose(deposit.Close)
+	store, err := fdstore.Load(handover, s.Log)
+	if err != nil {
+		return nil, err
+	}
+	s.OnClose(store.Close)
+	return store, nil
+}
+
+// abandonResolvers gives the containers of a stopped daemon back to Docker's DNS server at once.
+func abandonResolvers(r plugin.Relay, log *slog.Logger) {
+	handover, _ := fdkeeper.Fetch(r.Socket) // without the relay, the leases end by themselves
+	if handover == nil {
+		return
+	}
+	defer handover.Close()
+	store, err := fdstore.Load(handover, log)
+	if err == nil {
+		defer store.Close()
+		err = dnsrelay.Abandon(store)
+	}
+	if err != nil {
+		log.Warn("containers cannot resolve names for a moment", "for", dnsrelay.Lease, "err", err)
+	}
+}
+
 // Reset removes the Docker network of a stopped daemon, and stops the relay unless another network
 // needs it.
 func Reset(c Config, daemon core.Config) error {
+	abandonResolvers(relayOf(c, daemon), daemon.Log)
 	_, err := engine.Retire(context.Background(), c.API, relayOf(c, daemon))
 	if errors.Is(err, engine.ErrNotRetired) {
 		daemon.Log.Warn(err.Error())
@@ -50,6 +117,7 @@ func Reset(c Config, daemon core.Config) error {
 // Downgrade stops the relay of a stopped daemon, so that Docker connects to Weave Net's plugin
 // instead. Docker's networks stay, because Weave Net takes them over.
 func Downgrade(c Config, daemon core.Config) error {
+	abandonResolvers(relayOf(c, daemon), daemon.Log)
 	return relayOf(c, daemon).End(context.Background())
 }
 

@@ -90,10 +90,10 @@ func (n *network) setRoutes(ctx context.Context, att api.Attachment, label strin
 // upstreams returns the DNS servers for the names that are not on the overlay. Docker's server forwards from the
 // host's namespace, so a container with an exit gateway queries that gateway instead, and a container with outbound access
 // rules queries the node's resolver.
-func (c client) upstreams() (servers []netip.AddrPort) {
+func (c client) upstreams() (servers []netip.Addr) {
 	s, usesExit := c.resolvers.core, false
 	if server, restricted := confine.Resolver(s, c.netns); server.IsValid() {
-		return []netip.AddrPort{netip.AddrPortFrom(server, dockerResolver.Port())}
+		return []netip.Addr{server}
 	} else if restricted {
 		return nil
 	}
@@ -104,12 +104,12 @@ func (c client) upstreams() (servers []netip.AddrPort) {
 		usesExit = true
 		for _, exit := range s.Networks.ExitRoutes(e.Network, e.NetworkID) {
 			if exit.Via.IsValid() {
-				servers = append(servers, netip.AddrPortFrom(exit.Via.Addr(), dockerResolver.Port()))
+				servers = append(servers, exit.Via.Addr())
 			}
 		}
 	}
 	if !usesExit {
-		return []netip.AddrPort{dockerResolver}
+		return []netip.Addr{confine.DockerResolver}
 	}
 	return servers
 }

@@ -119,23 +119,34 @@ func (f *Feature) recordDenial(d enforce.Denied) error {
 	return nil
 }
 
-// recordListDenial records a packet that a container's access rules have dropped.
+// recordListDenial records a packet or a name that a container's access rules have denied.
 func (f *Feature) recordListDenial(d allow.Denial) {
 	direction, list := flows.Egress, flows.AllowTo
 	if d.Inbound {
 		direction, list = flows.Ingress, flows.AllowFrom
 	}
 	f.recordDrop(flowlog.Record{
-		Protocol: uint8(d.Protocol), Start: time.Now(),
+		Protocol: uint8(d.Protocol), Start: time.Now(), DeniedName: shortName(d.Name),
 		Source: flowlog.Endpoint{Addr: d.Source, Port: d.SourcePort}, Destination: flowlog.Endpoint{Addr: d.Destination, Port: d.Port},
 	}, uint64(d.Length), direction, []flowlog.Rule{{Policy: list}})
+}
+
+// shortName cuts the start off a name that its escape sequences have made longer than any host name. A workload could
+// otherwise make the responses with its records too large for the mesh.
+func shortName(name string) string {
+	const maxName, ellipsis = 253, "..."
+	if len(name) <= maxName {
+		return name
+	}
+	return ellipsis + name[len(name)-maxName+len(ellipsis):]
 }
 
 // recordDrop records a dropped packet of the given size, for which conntrack keeps no entry.
 func (f *Feature) recordDrop(r flowlog.Record, bytes uint64, direction string, rules []flowlog.Rule) {
 	r.End, r.Sent = r.Start, flowlog.Counters{Packets: 1, Bytes: bytes}
 	u := flowlog.Update{Record: r, SentDelta: r.Sent}
-	if f.store.Deny(&u, direction, rules); f.exporter != nil {
+	f.store.Deny(&u, direction, rules)
+	if f.exporter != nil {
 		f.exporter.Export(u)
 	}
 }

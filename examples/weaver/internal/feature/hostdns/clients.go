@@ -3,13 +3,17 @@ package hostdns
 import (
 	"cmp"
 	"errors"
+	"regexp"
 
-	"github.com/overweave/overweave/examples/weaver/internal/netnsdns"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
+
+// askingResolved matches the line of an nsswitch.conf file that makes the C library ask systemd-resolved over
+// a Unix socket, and ignore resolv.conf.
+var askingResolved = regexp.MustCompile(`(?m)^[ \t]*hosts[ \t]*:([^#\n]*[ \t\]])?resolve([ \t\r\[#].*)?$`)
 
 // checkClients returns a problem if the C library does not send its queries to systemd-resolved.
 func (f *Feature) checkClients() *problem.Problem {
@@ -24,7 +28,7 @@ func (f *Feature) judgeClients(resolvConf, nsswitch []byte) *problem.Problem {
 	// Only the first server matters, because the C library accepts its NXDOMAIN.
 	server := cmp.Or(overlayip.ParseResolvers(resolvConf)...)
 	switch {
-	case overlayip.IsResolvedStub(server) || netnsdns.AskingResolved.Match(nsswitch):
+	case overlayip.IsResolvedStub(server) || askingResolved.Match(nsswitch):
 		return nil
 	case server.IsLoopback():
 		p := problems.HostDNSBypassed.New(f.domain,

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -29,7 +30,7 @@ const (
 	firstRule, lastRule = 32653, 32853
 )
 
-// setFallback sends the queries of a namespace to the daemon's DNS server whenever no relay intercepts them. They
+// setFallback sends the queries of a namespace to the daemon's DNS server when the lease of its relay has ended. They
 // then fail while the daemon is down, and a release without relays answers them after a rollback. The servers in
 // resolv.conf would instead deny the overlay's names, or return a machine of the LAN that has the same name.
 //
@@ -86,7 +87,7 @@ func describeFallback(b *nft.Batch, workloads []node.Workload, indexes []int) {
 	const output, queries = "output", "queries"
 	b.BaseChain(output, nftables.ChainTypeNAT, nftables.ChainHookOutput, fallbackPriority)
 	b.Chain(queries)
-	exempt(b, output)
+	dnsrelay.Exempt(b, output)
 	for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
 		b.Rule(output, nft.Protocol.Is(protocol), nft.DestinationPort.Is16(overlayip.ResolverPort), nft.Jump(queries))
 	}
@@ -95,7 +96,7 @@ func describeFallback(b *nft.Batch, workloads []node.Workload, indexes []int) {
 	translate := func(ip *nft.IP, servers ...netip.Addr) nft.Expr {
 		i := slices.IndexFunc(servers, func(addr netip.Addr) bool { return addr.IsValid() && nft.IPOf(addr) == ip })
 		if i < 0 || usesExit {
-			return redirect(0) // nothing can listen on port 0, so the client tries its next server at once
+			return dnsrelay.Redirect(0) // nothing can listen on port 0, so the client tries its next server at once
 		}
 		return append(nft.Value(servers[i].AsSlice()...).Load(unix.NFT_REG_1),
 			&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(ip.Family), RegAddrMin: unix.NFT_REG_1})
@@ -132,7 +133,7 @@ func routingRules() []*netlink.Rule {
 		r := netlink.NewRule()
 		r.Family, r.Priority, r.Table, r.IifName = family, priority, queryTable, "lo"
 		r.Dport = netlink.NewRulePortRange(overlayip.ResolverPort, overlayip.ResolverPort)
-		r.Mask = new(uint32(relayMark)) // the relay's queries use the container's routes
+		r.Mask = new(uint32(dnsrelay.Mark)) // the relay's queries use the container's routes
 		return r
 	}
 	// For IPv4, only the lookup that chooses the source address uses the table. Otherwise a strict reverse

@@ -5,8 +5,8 @@
 // although each server denies the other's names. The plugin therefore returns no server, and Podman writes
 // the resolv.conf that the container would have without the overlay. A relay in the container's namespace
 // intercepts the queries, sends those for the overlay's names to the daemon's DNS server, and passes the
-// other queries to their original destination. While there is no relay, persistent rules in the namespace send
-// all queries to the address of the daemon's server.
+// other queries to their original destination; see package dnsrelay. When the daemon has been down for longer than
+// the relay's lease, persistent rules in the namespace send all queries to the address of the daemon's server.
 package podmandns
 
 import (
@@ -21,6 +21,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/problem"
@@ -53,7 +54,8 @@ type Feature struct {
 // container is a network namespace with a relay. It may be in several of the overlay's networks.
 type container struct {
 	ns        namespace.Ref
-	relay     *relay
+	relay     *dnsrelay.Relay
+	rules     *rules
 	workloads map[string]node.Workload // by ID
 }
 
@@ -79,11 +81,11 @@ func (f *Feature) Init(s *core.Services) error {
 // enable starts the relay for a workload. The plugin calls it after it has attached the workload.
 func (f *Feature) enable(ctx context.Context, id string) (struct{}, error) {
 	err := f.core.Node.Update(ctx, id, func(w *node.Workload) error {
-		r, err := f.add(*w, hostServers())
+		servers, err := f.add(*w, hostServers())
 		if err != nil {
 			return err
 		}
-		value, err := json.Marshal(r.rules.hostServers)
+		value, err := json.Marshal(servers)
 		w.Labels[label] = string(value)
 		return err
 	})
@@ -103,9 +105,11 @@ func (f *Feature) Run(ctx context.Context) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	var draining sync.WaitGroup
 	for _, c := range f.containers {
-		c.relay.close()
+		draining.Go(c.relay.Suspend)
 	}
+	draining.Wait()
 	f.containers, f.workloads = nil, nil
 	return nil
 }
@@ -145,9 +149,9 @@ func (f *Feature) sweep() {
 	}
 }
 
-// add returns the relay in the namespace of a workload, and starts the relay unless it is running. The first
-// relay of a namespace takes servers as its rules.hostServers.
-func (f *Feature) add(w node.Workload, servers []netip.Addr) (*relay, error) {
+// add starts the relay in the namespace of a workload unless it is running, and returns its rules.hostServers.
+// The first relay of a namespace takes those from servers.
+func (f *Feature) add(w node.Workload, servers []netip.Addr) ([]netip.Addr, error) {
 	if !w.Resolver.IsValid() {
 		return nil, errors.New("the DNS server does not listen on port 53 in the container's network")
 	}
@@ -169,20 +173,17 @@ func (f *Feature) add(w node.Workload, servers []netip.Addr) (*relay, error) {
 		if former, ok := f.former[ns]; ok {
 			servers = former
 		}
-		rules := rules{domain: f.core.Names.Domain(), inRange: f.inRange, hostServers: servers}
-		rules.confined = func() (netip.Addr, bool) { return confine.Resolver(f.core, ns.Identity) }
-		if c.relay, err = openRelay(ns, rules, w.Resolver); err != nil {
+		c.rules = &rules{hostServers: servers, confined: func() (netip.Addr, bool) { return confine.Resolver(f.core, ns.Identity) }}
+		c.rules.resolver.Store(&w.Resolver)
+		c.relay, err = dnsrelay.Open(dnsrelay.Config{NetNS: ns, Overlay: dnsrelay.OverlayOf(f.core), Respond: c.rules.respond, Files: f.core.Files})
+		if err != nil {
 			return nil, err
 		}
 		f.containers[ns.Identity] = c
 	}
 	c.workloads[w.ID], f.workloads[w.ID] = w, c
-	c.relay.resolver.Store(&w.Resolver)
-	return c.relay, setFallback(ns, slices.Collect(maps.Values(c.workloads)))
-}
-
-func (f *Feature) inRange(addr netip.Addr) bool {
-	return f.core.Config.Range.Contains(addr) || f.core.Pools().Range6().Contains(addr)
+	c.rules.resolver.Store(&w.Resolver)
+	return c.rules.hostServers, setFallback(ns, slices.Collect(maps.Values(c.workloads)))
 }
 
 func (f *Feature) remove(id string) {
@@ -208,13 +209,13 @@ func (f *Feature) leave(c *container, id string) {
 	delete(f.workloads, id)
 	delete(c.workloads, id)
 	for _, remaining := range c.workloads { // the server answers for all of the container's networks at each address
-		c.relay.resolver.Store(&remaining.Resolver)
+		c.rules.resolver.Store(&remaining.Resolver)
 		return
 	}
 	_ = removeFallback(c.ns) // the namespace may be gone, and the rules have no effect without our interfaces
-	c.relay.close()
+	c.relay.Close()
 	delete(f.containers, c.ns.Identity)
-	f.former[c.ns] = c.relay.rules.hostServers
+	f.former[c.ns] = c.rules.hostServers
 }
 
 func (f *Feature) problems() (list []problem.Problem) {

@@ -1,67 +1,56 @@
 package podmandns
 
 import (
-	"encoding/hex"
+	"cmp"
+	"context"
 	"net/netip"
 	"slices"
-	"strings"
+	"sync/atomic"
 
 	"github.com/miekg/dns"
 
+	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
-// A route says which servers get a query.
-type route int
-
-const (
-	toOriginal     route = iota // the server to which the container sent the query
-	toOverlay                   // the daemon's DNS server
-	toOverlayFirst              // the original server gets the query unless the daemon has the name
-)
-
-// rules select the route of a query.
+// rules select the servers that get the queries of a container.
 type rules struct {
-	domain  string // of the overlay, with the trailing dot
-	inRange func(netip.Addr) bool
+	resolver atomic.Pointer[netip.Addr] // the daemon's DNS server
 	// hostServers are the servers that Podman lists if the user has not chosen any. The daemon's server takes
 	// their place, because it has a cache, follows changes, and can reach a resolver on the host's loopback address.
 	hostServers []netip.Addr
-	// confined, if not nil, reports whether the container has outbound access rules, and returns the server for them.
+	// confined reports whether the container has outbound access rules, and returns the server for them.
 	confined func() (server netip.Addr, restricted bool)
 }
 
-func (r rules) route(query *dns.Msg, original netip.Addr) route {
-	if query.Opcode != dns.OpcodeQuery || len(query.Question) != 1 || isTransfer(query) {
-		return toOriginal
+func (r *rules) respond(ctx context.Context, q *dnsrelay.Query) []byte {
+	resolver := *r.resolver.Load()
+	switch server, restricted := r.confined(); {
+	case restricted: // only this server's answers open the addresses of outside names
+		return q.Ask(ctx, cmp.Or(server, resolver))
+	case q.Name == "" || q.IsTransfer():
+		return q.Ask(ctx, q.Server)
+	case slices.Contains(r.hostServers, q.Server), q.InDomain():
+		return q.Ask(ctx, resolver)
+	case q.Ambiguous():
+		return overlayFirst(ctx, q, resolver)
 	}
-	q := query.Question[0]
-	switch {
-	case slices.Contains(r.hostServers, original), dns.IsSubDomain(r.domain, q.Name):
-		return toOverlay
-	case r.inRange(reversed(q.Name)), dns.CountLabel(q.Name) == 1 && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
-		return toOverlayFirst
-	}
-	return toOriginal
+	return q.Ask(ctx, q.Server)
 }
 
-func isTransfer(query *dns.Msg) bool {
-	return len(query.Question) > 0 && (query.Question[0].Qtype == dns.TypeAXFR || query.Question[0].Qtype == dns.TypeIXFR)
-}
-
-// reversed returns the address that the name of a reverse lookup stands for, or zero.
-func reversed(name string) (addr netip.Addr) {
-	labels := strings.Split(strings.ToLower(strings.TrimSuffix(name, ".")), ".")
-	slices.Reverse(labels)
-	switch {
-	case len(labels) == 2+4 && labels[0] == "arpa" && labels[1] == "in-addr":
-		addr, _ = netip.ParseAddr(strings.Join(labels[2:], "."))
-	case len(labels) == 2+32 && labels[0] == "arpa" && labels[1] == "ip6":
-		if bytes, err := hex.DecodeString(strings.Join(labels[2:], "")); err == nil {
-			addr, _ = netip.AddrFromSlice(bytes)
-		}
+// overlayFirst passes a query to its original server unless the daemon has the name.
+func overlayFirst(ctx context.Context, q *dnsrelay.Query, resolver netip.Addr) []byte {
+	own := q.Ask(ctx, resolver)
+	if dnsrelay.Rcode(own) == dns.RcodeSuccess {
+		q.Claim()
+		return own
 	}
-	return addr
+	other := q.Ask(ctx, q.Server)
+	// After SERVFAIL the overlay may still have the name, so only a container in a bridge network can take its place.
+	if dnsrelay.Rcode(other) != dns.RcodeSuccess || dnsrelay.Rcode(own) == dns.RcodeServerFailure && !q.IsLocal(other) {
+		return own
+	}
+	return q.Screen(other)
 }
 
 // hostServers returns the value for rules.hostServers.

@@ -1,11 +1,10 @@
 // Package systemd integrates the daemon with a systemd service. It reports readiness, feeds the
-// watchdog, and validates the service's environment file.
+// watchdog, keeps the node's sockets in the file descriptor store, and validates the service's environment file.
 package systemd
 
 import (
 	"context"
 	"log/slog"
-	"net"
 	"os"
 	"strconv"
 	"time"
@@ -81,16 +80,8 @@ func (f *Feature) run(ctx context.Context, notify func(state string)) {
 	}
 }
 
-// notify sends one notification. It connects each time, because systemd replaces its socket when it is re-executed.
 func (f *Feature) notify(state string) {
-	const timeout = 5 * time.Second // a write blocks while the socket's queue is full
-	conn, err := net.Dial("unixgram", f.cfg.Socket)
-	if err == nil {
-		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(timeout))
-		_, err = conn.Write([]byte(state))
-	}
-	if err != nil {
+	if err := f.cfg.notify(state, nil); err != nil {
 		f.log.Warn("systemd notification failed", "state", state, "err", err)
 	}
 }

@@ -110,16 +110,23 @@ func importWeaveNet(c core.Config, from string, s nodeext.State) (w dataFile, er
 // openWeaveNet loads a data file of Weave Net, and checks whether it matches the configuration.
 func openWeaveNet(c core.Config, file string) (dataFile, error) {
 	w, err := readWeaveNet(file)
-	switch {
-	case err != nil:
-	case w.Peer == 0:
-		err = fmt.Errorf("%s has no address ring", file)
-	case c.Name != 0 && c.Name != w.Peer:
-		err = fmt.Errorf("%s belongs to peer %s, but --name is %s", file, w.Peer, c.Name)
-	case c.Range.IsValid() && c.Range != w.Range:
-		err = fmt.Errorf("%s uses the address range %s; start with --ipalloc-range %[2]s", file, w.Range)
+	if err != nil {
+		return w, err
 	}
-	return w, err
+	return w, w.check(c)
+}
+
+// check returns an error if the data does not match the configuration.
+func (w dataFile) check(c core.Config) error {
+	switch {
+	case w.Peer == 0:
+		return fmt.Errorf("%s has no address ring", w.file)
+	case c.Name != 0 && c.Name != w.Peer:
+		return fmt.Errorf("%s belongs to peer %s, but --name is %s", w.file, w.Peer, c.Name)
+	case c.Range.IsValid() && c.Range != w.Range:
+		return fmt.Errorf("%s uses the address range %s; start with --ipalloc-range %[2]s", w.file, w.Range)
+	}
+	return nil
 }
 
 // importInto stores the data of Weave Net in the peer's own files.

@@ -28,11 +28,14 @@ type Config struct {
 	// Import is the data file of Weave Net 2.8 from which a new peer imports its name, allocations
 	// and address space, or ImportAuto. If it is empty, nothing is imported.
 	Import string
+	// Replace enables [Config.ReplaceRunning].
+	Replace bool
 }
 
 // AddFlags defines the feature's flags of the launch command, which set c.
 func (c *Config) AddFlags(s *userinput.FlagSet) {
 	userinput.Var(s, &c.Import, "import", ImportAuto, "Weave Net 2.8 data file from which a new peer imports its name and addresses; empty disables the import", input.Text)
+	s.BoolVar(&c.Replace, "replace-weave-net", false, "if Weave Net is running on this host, prepare to start, kill it, and take its place")
 	userinput.Var(s, &c.Addr, "weave-addr", "", "serve Weave Net's API, which the weave command uses, at this loopback host:port (default: --http-addr, if that is a host:port)", input.HostPort)
 	userinput.Var(s, &c.StatusAddr, "status-addr", "", "serve the status, report and metrics in Weave Net's format at this host:port", input.HostPort)
 }

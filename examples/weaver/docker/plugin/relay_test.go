@@ -1,0 +1,50 @@
+package plugin
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// interruptible fails like the allocator when its context is canceled.
+type interruptible struct{ Network }
+
+func (n interruptible) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error) {
+	if err := ctx.Err(); err != nil {
+		return netip.Addr{}, err
+	}
+	return n.Network.Allocate(ctx, subnet)
+}
+
+// TestRelayRepeatsInterruptedCall checks that a container does not fail to start because the daemon stops during a call.
+func TestRelayRepeatsInterruptedCall(t *testing.T) {
+	r, f := Relay{Control: filepath.Join(labtest.TempDir(t), "control")}, newFake()
+	l, err := net.Listen("unix", r.Control)
+	require.NoError(t, err)
+	stopping, stop := context.WithCancel(t.Context())
+	stop()
+	var restarted atomic.Bool
+	driver := http.StripPrefix(strings.TrimSuffix(Path, "/"), Handler(interruptible{f}, f, slog.New(slog.DiscardHandler)))
+	daemon := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if !restarted.Swap(true) {
+			req = req.WithContext(stopping)
+		}
+		driver.ServeHTTP(w, req)
+	})}
+	go func() { _ = daemon.Serve(l) }()
+	defer daemon.Close()
+	answer, err := r.ask(t.Context(), "IpamDriver.RequestAddress", []byte(`{"PoolID":"weavepool"}`))
+	require.NoError(t, err)
+	defer answer.Body.Close()
+	require.Equal(t, http.StatusOK, answer.StatusCode)
+}

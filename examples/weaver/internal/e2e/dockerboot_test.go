@@ -1,0 +1,208 @@
+//go:build docker
+
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/docker"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// machine is a computer with systemd and Docker, on which a test types commands.
+type machine struct {
+	*docker.Machine
+	t     *testing.T
+	lab   *lab.Lab
+	lan   *lab.Switch
+	addr  netip.Prefix
+	boots int
+	link  *lab.Link
+}
+
+// newMachines returns a machine for each engine. They are switched off, and have the test binary in
+// /root/Downloads.
+func newMachines(t *testing.T, engines ...docker.Generation) (machines []*machine) {
+	labtest.Require(t)
+	labtest.RequireUsers(t)
+	if err := errors.Join(docker.Old.Missing(), docker.Current.Missing(), docker.ComposeMissing(), docker.MachineMissing()); err != nil {
+		labtest.Unavailable(t, err)
+	}
+	l, err := lab.New()
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, l.Close()) })
+	lan, err := l.Switch("lan")
+	require.NoError(t, err)
+	program, err := os.ReadFile(weaverPath(t))
+	require.NoError(t, err)
+	for i, engine := range engines {
+		config := docker.MachineConfig{Name: fmt.Sprint("host", i+1), Engine: engine, Dir: labtest.TempDir(t), Env: []string{actVariable + "=1"}}
+		d, err := docker.NewMachine(config)
+		require.NoError(t, err)
+		m := &machine{Machine: d, t: t, lab: l, lan: lan, addr: netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", i+1))}
+		t.Cleanup(m.close)
+		require.NoError(t, os.Mkdir(m.Path("/root/Downloads"), 0o755))
+		require.NoError(t, os.WriteFile(m.Path("/root/Downloads/weaver"), program, 0o755))
+		machines = append(machines, m)
+	}
+	return machines
+}
+
+func (m *machine) close() {
+	if m.t.Failed() && m.link != nil {
+		log, _ := m.try("journalctl --output short-precise | grep -v level=info | tail -n 60")
+		m.t.Logf("the end of the journal of %s:\n%s", m.addr.Addr(), log)
+	}
+	require.NoError(m.t, m.PowerOff())
+}
+
+func (m *machine) context() context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), engineTime)
+	m.t.Cleanup(cancel)
+	return ctx
+}
+
+// boot starts the machine with a new network stack.
+func (m *machine) boot() {
+	m.t.Helper()
+	m.boots++
+	host, err := m.lab.Host(fmt.Sprintf("%s boot %d", m.addr, m.boots))
+	require.NoError(m.t, err)
+	m.link, err = m.lan.Join(host, m.addr)
+	require.NoError(m.t, err)
+	// A real network card keeps its MAC address, so its neighbours' ARP entries stay valid.
+	mac := fmt.Sprintf("02:00:00:00:00:%02x", m.addr.Addr().As4()[3])
+	require.NoError(m.t, host.Command(m.context(), "ip", "link", "set", m.link.Device(host), "address", mac).Run())
+	require.NoError(m.t, m.Boot(m.context(), host))
+}
+
+// unplug disconnects the network stack of a machine that is off. The stack's kernel state would go on forwarding.
+func (m *machine) unplug() {
+	require.NoError(m.t, m.link.Cut())
+	m.link = nil
+}
+
+func (m *machine) shutDown() {
+	require.NoError(m.t, m.Shutdown(m.context()))
+	m.unplug()
+}
+
+func (m *machine) cutPower() {
+	require.NoError(m.t, m.PowerOff())
+	m.unplug()
+}
+
+// try runs a shell command, and returns its output without the final newline.
+func (m *machine) try(command string) (string, error) {
+	out, err := m.Command(m.context(), "sh", "-ec", command).CombinedOutput()
+	return strings.TrimSpace(string(out)), err
+}
+
+// sh is like try for a command that must succeed.
+func (m *machine) sh(command string) string {
+	m.t.Helper()
+	out, err := m.try(command)
+	require.NoError(m.t, err, "%s: %s", command, out)
+	return out
+}
+
+// await repeats a command until it succeeds.
+func (m *machine) await(command string) {
+	m.t.Helper()
+	waitFor(m.t, func() bool {
+		_, err := m.try(command)
+		return err == nil
+	})
+}
+
+func (m *machine) report() (r api.Report) {
+	m.t.Helper()
+	require.NoError(m.t, json.Unmarshal([]byte(m.sh("weaver status --json")), &r))
+	return r
+}
+
+// fromManual returns the first submatch of an expression in a page of the manual.
+func fromManual(t *testing.T, page, expression string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../../../" + page)
+	require.NoError(t, err)
+	match := regexp.MustCompile(expression).FindSubmatch(text)
+	require.NotNil(t, match, "%s has no %s", page, expression)
+	return string(match[1])
+}
+
+// TestDockerReboot follows the README and the Docker guide on two machines, and then boots them again
+// in both orders, after a shutdown and after a power cut. Nobody types a further command.
+func TestDockerReboot(t *testing.T) {
+	t.Parallel()
+	machines := newMachines(t, docker.Current, docker.Old)
+	a, b := machines[0], machines[1]
+	readme := func(start string) string {
+		return fromManual(t, "README.md", `(?m)^    (`+regexp.QuoteMeta(start)+`.*)$`)
+	}
+	project := fromManual(t, "docs/guides/docker.md", "(?s)```yaml\n(.*?)```")
+	for _, m := range machines {
+		m.boot()
+		for _, image := range []string{"nginx", "redis", "busybox"} {
+			require.NoError(t, m.Import(m.context(), image, "echo "+image+" >/tmp/index.html; exec httpd -f -h /tmp"))
+		}
+		require.NoError(t, os.WriteFile(m.Path("/root/compose.yaml"), []byte(project), 0o644))
+		m.sh("install -D Downloads/weaver /usr/local/bin/weaver") // instead of "go install"
+	}
+
+	a.sh(readme("(umask 077"))
+	require.NoError(t, os.WriteFile(b.Path("/root/weaver-password"), []byte(a.sh("cat weaver-password")+"\n"), 0o600))
+	b.sh(strings.Replace(readme("weaver install"), "PEER", a.addr.Addr().String(), 1))
+	a.sh("systemctl stop docker.service") // so that only its socket listens
+	a.sh(strings.Replace(readme("weaver install"), "PEER", b.addr.Addr().String(), 1) + "\n" + readme("docker run -d"))
+	b.await(readme("docker run --rm"))
+	a.sh(docker.Compose + " -p shop up -d web")
+	b.sh(docker.Compose + " -p shop up -d db")
+	works := func() {
+		t.Helper()
+		a.await("docker exec shop-web-1 timeout 2 wget -qO- http://db | grep redis")
+		b.await("docker exec shop-db-1 timeout 2 wget -qO- http://web | grep nginx")
+		b.await(readme("docker run --rm") + " | grep nginx")
+	}
+	works()
+	for _, m := range machines {
+		m.sh("rm weaver-password")
+	}
+
+	reboot := func(first, second *machine) {
+		t.Helper()
+		for _, m := range []*machine{first, second} {
+			m.boot()
+			// Docker starts the containers before it reports that it is ready, and without the other host.
+			require.Empty(t, m.sh("docker ps --all --filter status=exited --filter status=created --format '{{.Names}} {{.Status}}'"))
+			require.NotContains(t, m.sh("journalctl --boot --unit docker"), "Unable to locate plugin")
+		}
+		works()
+	}
+	a.shutDown()
+	b.shutDown()
+	reboot(a, b)
+	for _, m := range machines {
+		// Docker needs the driver to stop its containers, and to start them.
+		last := func(boot, events string) string {
+			return m.sh("journalctl --boot " + boot + " --output cat _PID=1 | grep -oE '^(" + events + ")' | tail -n 2 | xargs")
+		}
+		require.Equal(t, "Stopped docker.service Stopping weaver.service", last("-1", "Stopped docker.service|Stopping weaver.service"))
+		require.Equal(t, "Started weaver.service Starting docker.service", last("0", "Started weaver.service|Starting docker.service"))
+	}
+	a.cutPower()
+	b.cutPower()
+	reboot(b, a)
+}

@@ -1,0 +1,115 @@
+//go:build docker
+
+package e2e
+
+import (
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/lab/docker"
+)
+
+// refuses runs a command that must fail with the given text, and must leave the service's files as they are.
+func (m *machine) refuses(command, want string) {
+	m.t.Helper()
+	const files = "find /etc /usr/local/bin /var/lib/weaver/password* -type f -o -type l 2>/dev/null | sort | xargs ls -ldi"
+	before := m.sh(files)
+	out, err := m.try(command)
+	require.Error(m.t, err, "%s: %s", command, out)
+	require.Regexp(m.t, want, out, command)
+	require.Equal(m.t, before, m.sh(files), command)
+}
+
+// daemonArgs returns the arguments that systemd has passed to the daemon, separated by "|".
+func (m *machine) daemonArgs() string {
+	m.t.Helper()
+	return m.sh(`tr '\0' '|' </proc/$(systemctl show --value --property MainPID weaver)/cmdline`)
+}
+
+// TestDockerHostInstall takes "weaver install" through the situations in which users run it, on one
+// machine with a real systemd. Each step starts from the state that the previous step has left.
+func TestDockerHostInstall(t *testing.T) {
+	t.Parallel()
+	m := newMachines(t, docker.Old)[0]
+	m.boot()
+	m.sh(`mkdir "my files"; head -c 24 /dev/urandom | base64 >"my files/password"`)
+	for _, step := range []func(*machine){installIsRefused, installBesideOtherDaemons, installAndChange, installWithPackage} {
+		step(m)
+	}
+}
+
+const installDownloaded = `Downloads/weaver install --password-file "my files/password" `
+
+func installIsRefused(m *machine) {
+	m.refuses(installDownloaded+"--mtu 5", "MTU 5 is not between")
+	m.refuses("Downloads/weaver install host2", "needs a password")
+	m.refuses("setpriv --reuid 65534 "+installDownloaded, "sudo")
+	m.refuses("unshare --mount sh -c 'mount -t tmpfs tmpfs /run/systemd; "+installDownloaded+"host2'",
+		"does not run systemd.*weaver launch '--password-file=/root/my files/password' --min-security=pake host2")
+	m.refuses(installDownloaded+"--host 192.0.2.99", "did not start: .*192.0.2.99.*; the service was not installed")
+	require.Equal(m.t, "inactive", m.sh("systemctl show --value --property ActiveState weaver"))
+
+	m.sh("echo '[Unit]' >/etc/systemd/system/weaver.service")
+	m.refuses(installDownloaded, "was not written by")
+	m.refuses("Downloads/weaver uninstall", "was not written by")
+	m.sh("rm /etc/systemd/system/weaver.service")
+	require.Contains(m.t, m.sh("Downloads/weaver uninstall"), "not installed")
+}
+
+func installBesideOtherDaemons(m *machine) {
+	// The weave command derives its unit from the same file.
+	m.sh("ln -s weaver Downloads/weave")
+	out, err := m.try("Downloads/weave launch --host 192.0.2.99")
+	require.Error(m.t, err)
+	require.Regexp(m.t, "(?s)192.0.2.99.*has died", out)
+	m.sh("Downloads/weave launch; Downloads/weave daemon restart")
+	m.refuses(installDownloaded, "weave stop")
+	m.sh("Downloads/weave stop")
+
+	m.sh("systemd-run --unit terminal --service-type notify --property KillMode=process $PWD/Downloads/weaver launch --plugin")
+	m.refuses(installDownloaded, "stop it first")
+	m.sh("systemctl stop terminal")
+}
+
+func installAndChange(m *machine) {
+	t := m.t
+	m.sh(`mkdir -p /etc/default; echo GOMAXPROCS=2 >/etc/default/weaver; cp Downloads/weaver /tmp/weaver`)
+	m.sh(`cd "my files"; /tmp/weaver install --password-file password --plugin --db-prefix ./ --nickname "it's \"\$5\" 100% \\" 192.0.2.7; rm /tmp/weaver`)
+	require.Equal(t, `/usr/local/bin/weaver|launch|--password-file=/var/lib/weaver/password|--db-prefix=/root/my files/|--min-security=pake|`+
+		`--nickname=it's "$5" 100% \|--plugin|192.0.2.7|`, m.daemonArgs())
+	require.Equal(t, "600 enabled", m.sh(`cmp "my files/password" /var/lib/weaver/password; echo $(stat -c %a /var/lib/weaver/password) $(systemctl is-enabled weaver)`))
+	require.Contains(t, m.sh("systemctl status weaver"), "docker-plugin", "the relay of the terminal's daemon was not replaced")
+	m.sh("docker network inspect weave")
+
+	before := m.daemonArgs()
+	m.refuses("weaver install 192.0.2.8", "--password-file /var/lib/weaver/password to keep")
+	m.refuses("WEAVE_PASSWORD=another weaver install --host 192.0.2.99", "did not start: .*192.0.2.99.*; the service runs with its previous settings")
+	require.Equal(t, before, m.daemonArgs())
+	require.Equal(t, []string{"192.0.2.7"}, m.report().Targets)
+
+	out := m.sh("head -c 24 /dev/urandom | base64 | weaver install --password-file /dev/stdin --plugin --min-security legacy --port 7000 192.0.2.8")
+	require.Contains(t, out, "The password has changed")
+	require.Equal(t, "/usr/local/bin/weaver|launch|--password-file=/var/lib/weaver/password|--min-security=legacy|--plugin|--port=7000|192.0.2.8|", m.daemonArgs())
+
+	m.sh("weaver uninstall")
+	require.Equal(t, "GOMAXPROCS=2", m.sh("cat /etc/default/weaver"))
+	require.Empty(t, m.sh("find /etc/systemd /run/docker/plugins -name 'weaver*' -o -name 'weavemesh*'; docker network ls --quiet --filter driver=weavemesh"))
+	require.NotContains(t, m.sh("ip link"), "weave")
+}
+
+// installWithPackage adds the package's executable and unit to a host that already has the service.
+func installWithPackage(m *machine) {
+	unit, err := os.ReadFile("../systemdunit/weaver.service")
+	require.NoError(m.t, err)
+	require.NoError(m.t, os.WriteFile(m.Path("/root/weaver.service"), unit, 0o644))
+	m.sh(`cp "my files/password" /etc/password; weaver install --password-file /etc/password`)
+	m.sh("cp weaver.service /usr/lib/systemd/system/; cp Downloads/weaver /usr/bin/")
+	m.refuses("/usr/local/bin/weaver install --password-file /etc/password", `run "/usr/bin/weaver install"`)
+	m.sh("/usr/bin/weaver install --password-file /etc/password")
+	require.Equal(m.t, "/usr/bin/weaver|launch|--weave-addr|127.0.0.1:6784|--password-file=/etc/password|--min-security=pake|", m.daemonArgs())
+	require.Equal(m.t, "/usr/lib/systemd/system/weaver.service", m.sh("realpath /etc/systemd/system/multi-user.target.wants/weaver.service"))
+	m.sh("/usr/bin/weaver uninstall")
+	require.Equal(m.t, "disabled", m.sh("systemctl is-enabled weaver || true"))
+}

@@ -1,0 +1,128 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/rig/weavetest"
+)
+
+// lockDataFile locks a data file as a running Weave Net does, until the result is closed.
+func lockDataFile(t *testing.T, file string) io.Closer {
+	f, err := os.Open(file)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = f.Close() })
+	require.NoError(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX))
+	return f
+}
+
+// weaveEngine is a Docker engine whose only container is Weave Net's.
+type weaveEngine struct {
+	address string
+	killed  chan struct{}
+
+	mu      sync.Mutex
+	changes []string // the requests that change the container
+}
+
+func newWeaveEngine(t *testing.T, dir string) *weaveEngine {
+	socket := filepath.Join(dir, "engine.sock")
+	listener, err := net.Listen("unix", socket)
+	require.NoError(t, err)
+	e := &weaveEngine{address: "unix://" + socket, killed: make(chan struct{})}
+	server := &http.Server{Handler: e}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	return e
+}
+
+func (e *weaveEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Api-Version", "1.41")
+	body, _ := io.ReadAll(r.Body)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch path.Join(path.Base(path.Dir(r.URL.Path)), path.Base(r.URL.Path)) {
+	case "/_ping":
+	case "weave/json":
+		fmt.Fprint(w, `{"Id": "1234", "State": {"Running": true}, "Config": {"Image": "weaveworks/weave:2.8.1"}}`)
+	case "1234/update":
+		e.changes = append(e.changes, fmt.Sprint("restarts disabled: ", strings.Contains(string(body), `"Name":"no"`)))
+		fmt.Fprint(w, "{}")
+	case "1234/kill":
+		e.changes = append(e.changes, "signal: "+r.URL.Query().Get("signal"))
+		close(e.killed)
+	default:
+		w.WriteHeader(http.StatusNotFound)
+	}
+}
+
+func (e *weaveEngine) changed() []string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.changes
+}
+
+// replaceWeaveNet starts a daemon that kills the host's Weave Net through Docker. A first attempt with a
+// wrong range must leave Weave Net alone.
+func (h *weaveHost) replaceWeaveNet() {
+	engine := newWeaveEngine(h.t, h.dir)
+	flags := append([]string{"--replace-weave-net", "--import", h.file, "--docker-api", engine.address}, h.peers...)
+	h.fails("start with --ipalloc-range 10.32.0.0/12; Weave Net is still running", append(flags, "--ipalloc-range", "10.48.0.0/12")...)
+	require.Empty(h.t, engine.changed())
+
+	var stopping sync.WaitGroup
+	stopping.Go(func() {
+		select {
+		case <-engine.killed:
+			h.stop()
+		case <-h.t.Context().Done():
+		}
+	})
+	h.daemon = h.start(flags...)
+	require.Equal(h.t, []string{"restarts disabled: true", "signal: KILL"}, engine.changed())
+	stopping.Wait()
+}
+
+// TestWeaveLaunchReplacesWeaveNet runs the weave command beside a Weave Net that Docker does not know. The daemon
+// must wait until that Weave Net is killed, and the command must not mistake it for the daemon.
+func TestWeaveLaunchReplacesWeaveNet(t *testing.T) {
+	t.Parallel()
+	h := newCLIHost(t)
+	const name = 0x020000000200
+	start, file := weavetest.Number(weaveRange.Addr()), filepath.Join(h.dir, "weavedata.db")
+	require.NoError(t, weavetest.WriteDataFile(file, weavetest.DataFile{Peer: name, Ring: weavetest.Ring{
+		Start: start, End: start + 1<<20, Peer: name, Seeds: []uint64{name}, Entries: []weavetest.Token{{Token: start, Peer: name, Free: 1 << 20}},
+	}}))
+	lock := lockDataFile(t, file)
+	listener, err := h.Listen("tcp", "127.0.0.1:6784")
+	require.NoError(t, err)
+	weaveNet := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+	go func() { _ = weaveNet.Serve(listener) }()
+	defer weaveNet.Close()
+
+	launched := make(chan string, 1)
+	go func() {
+		_, stderr, code := h.weave("launch", "--replace-weave-net", "--import", file)
+		launched <- fmt.Sprint(code, stderr)
+	}()
+	waitFor(t, func() bool {
+		log, _, _ := h.weave("daemon", "log")
+		return strings.Contains(log, "waiting until you kill Weave Net") || len(launched) > 0
+	})
+	require.Empty(t, launched)
+	require.NoError(t, lock.Close())
+	require.NoError(t, weaveNet.Close())
+	require.Equal(t, "0", <-launched)
+	h.prints("02:00:00:00:02:00", "report", "-f", "{{.Router.Name}}")
+}

@@ -1,0 +1,149 @@
+package systemd
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/overweave/overweave/internal/format/textfile"
+)
+
+// heading precedes the variables that [Settings.With] adds.
+const heading = `# Set by "weaver install". Repeat that command, or edit these lines and run: systemctl restart weaver`
+
+// Settings is the content of an environment file.
+type Settings struct {
+	// Flags are the words of WEAVER_FLAGS.
+	Flags []string
+	// Password is the line that sets WEAVE_PASSWORD, or "".
+	Password string
+	// Rest is the text of the file without the variables that configure the daemon. It holds the
+	// administrator's comments and other variables, such as DOCKER_HOST.
+	Rest string
+}
+
+// ReadSettings reads an environment file. A missing file has no settings.
+func ReadSettings(path string) (Settings, error) {
+	text, err := textfile.ReadRegular(path, maxEnvironmentFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Settings{}, err
+	}
+	return parseSettings(string(text)), nil
+}
+
+func parseSettings(text string) (s Settings) {
+	for text != "" {
+		statement, _ := checkStatement(text, map[string]bool{})
+		text = text[min(len(statement)+1, len(text)):]
+		var name string
+		m := assignment.FindStringSubmatch(statement)
+		if m != nil {
+			name = strings.Trim(m[1], " \t")
+		}
+		if name == "WEAVER_FLAGS" {
+			s.Flags = splitWords(unquote(m[2], m[3]))
+		}
+		if name == "WEAVE_PASSWORD" {
+			s.Password = statement + "\n"
+		}
+		if statement != heading && !slices.Contains(variables, name) {
+			s.Rest += statement + "\n"
+		}
+	}
+	if strings.TrimSpace(s.Rest) == "" {
+		s.Rest = ""
+	}
+	return s
+}
+
+// With returns the text of an environment file that has the given flags and peers, and no password.
+// It fails if [CheckEnvironmentFile] would reject the result.
+func (s Settings) With(flags, peers []string) (string, error) {
+	for _, word := range slices.Concat(flags, peers) {
+		if !utf8.ValidString(word) || strings.ContainsFunc(word, unicode.IsControl) {
+			return "", fmt.Errorf("systemd cannot pass %q to the daemon; avoid control characters and invalid UTF-8", word)
+		}
+	}
+	text := fmt.Sprintf("%s%s\nWEAVER_FLAGS=%s\nPEERS=%s\n", s.Rest, heading, quoteWords(flags), quoteWords(peers))
+	if len(text) > maxEnvironmentFile {
+		return "", fmt.Errorf("the settings are longer than %d bytes", maxEnvironmentFile)
+	}
+	if problems := checkEnvironment([]byte(text)); len(problems) > 0 {
+		return "", fmt.Errorf(`%s; "weaver check-env" shows the line`, problems[0].text)
+	}
+	return text, nil
+}
+
+// systemd removes quotes and backslashes twice: when it reads the file, and again when it splits a
+// variable into the words of the command line. These expressions match the syntax of both steps.
+var (
+	quotedString  = regexp.MustCompile(`(?s)'[^']*'|"(?:[^"\\]|\\.)*"`)
+	escapeInQuote = regexp.MustCompile("\\\\(?:\n|([\"\\\\`$]))")
+	escapeOutside = regexp.MustCompile(`\\(?:\n|(.))`)
+	needsEscape   = regexp.MustCompile("[\"\\\\`$]")
+	needsQuotes   = regexp.MustCompile(`[ '"\\]|^$`)
+)
+
+// quoteWords returns the value of a variable that systemd expands to the given words.
+func quoteWords(words []string) string {
+	words = slices.Clone(words)
+	for i, word := range words {
+		if needsQuotes.MatchString(word) {
+			words[i] = "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(word) + "'"
+		}
+	}
+	return `"` + needsEscape.ReplaceAllString(strings.Join(words, " "), `\$0`) + `"`
+}
+
+// unquote returns the value of a variable, given the quoted part of its assignment and the rest.
+func unquote(quoted, rest string) string {
+	var value strings.Builder
+	for _, s := range quotedString.FindAllString(quoted, -1) {
+		inner := s[1 : len(s)-1]
+		if s[0] == '"' {
+			inner = escapeInQuote.ReplaceAllString(inner, "$1")
+		}
+		value.WriteString(inner)
+	}
+	return value.String() + escapeOutside.ReplaceAllString(rest, "$1")
+}
+
+// splitWords splits the value of a variable as systemd does for $NAME in a command line.
+func splitWords(value string) (words []string) {
+	var word strings.Builder
+	var quote rune
+	var inWord, escaped bool
+	for _, r := range value {
+		if quote == 0 && !escaped && strings.ContainsRune(" \t\r\n", r) {
+			if inWord {
+				words = append(words, word.String())
+			}
+			word.Reset()
+			inWord = false
+			continue
+		}
+		inWord = true
+		switch {
+		case escaped:
+			word.WriteRune(r)
+			escaped = false
+		case r == '\\':
+			escaped = true
+		case quote == 0 && (r == '\'' || r == '"'):
+			quote = r
+		case quote != 0 && r == quote:
+			quote = 0
+		default:
+			word.WriteRune(r)
+		}
+	}
+	if inWord {
+		words = append(words, word.String())
+	}
+	return words
+}

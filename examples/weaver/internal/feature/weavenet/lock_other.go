@@ -1,0 +1,5 @@
+//go:build !linux
+
+package weavenet
+
+func isLocked(string) bool { return false }

@@ -1,0 +1,43 @@
+package install
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// contents returns the text of the readable files in dir by their names.
+func contents(t *testing.T, dir string) map[string]string {
+	entries, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	found := map[string]string{}
+	for _, e := range entries {
+		if text, err := os.ReadFile(filepath.Join(dir, e.Name())); err == nil {
+			found[e.Name()] = string(text)
+		}
+	}
+	return found
+}
+
+func TestTransaction(t *testing.T) {
+	dir := t.TempDir()
+	before := map[string]string{"changed": "old", "removed": "old", "stuck": "old"}
+	for name, text := range before {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, "stuck.new", "occupied"), 0o700)) // keeps "stuck" from being replaced
+	write := func(name, text string) File { return File{filepath.Join(dir, name), []byte(text), 0o600} }
+	files := []File{write("changed", "new"), write("removed", ""), write("added", "new"), write("absent", "")}
+
+	var failed transaction
+	require.Error(t, failed.apply(append(files, write("stuck", "new"))))
+	require.NoError(t, failed.rollBack())
+	require.Equal(t, before, contents(t, dir))
+
+	var done transaction
+	require.NoError(t, done.apply(files))
+	require.NoError(t, done.commit())
+	require.Equal(t, map[string]string{"changed": "new", "added": "new", "stuck": "old"}, contents(t, dir))
+}

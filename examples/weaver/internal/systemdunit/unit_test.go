@@ -1,0 +1,36 @@
+package systemdunit
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestUnitKeepsDevicesAndHomes guards against the hardening options that break the daemon only on
+// other systems than the system on which the tests run.
+func TestUnitKeepsDevicesAndHomes(t *testing.T) {
+	for _, option := range []string{"ProtectClock", "ProtectHome", "DeviceAllow", "DevicePolicy"} {
+		require.NotContains(t, packaged, "\n"+option+"=")
+	}
+}
+
+func TestUnitStartsAfterResolver(t *testing.T) {
+	require.Regexp(t, `\nAfter=.*nss-lookup\.target`, packaged, "the daemon could take the address of the host's resolver")
+}
+
+// The unit also serves clusters with older peers, which the PAKE-only setting would cut off.
+func TestUnitLeavesSecurityToSettings(t *testing.T) {
+	require.NotContains(t, Derive(PackagedProgram), "min-security")
+}
+
+func TestDerive(t *testing.T) {
+	text := Derive("/opt/100% mine/weaver", "ExecStart=/bin/true --key=", "ProtectSystem=", "Restart=no", "Nice=1")
+	require.Contains(t, text, "\n[Service]\nExecStart=/bin/true --key=\nRestart=no\nNice=1\nType=notify\n")
+	require.Equal(t, 1, strings.Count(text, "\nExecStart="))
+	require.Regexp(t, `\nExecStartPre=.*"/opt/100%% mine/weaver"`, text)
+	require.NotContains(t, text, PackagedProgram)
+	require.Contains(t, text, "\nRestartSec=")
+	require.NotContains(t, text, "ProtectSystem")
+	require.NotContains(t, text, "#")
+}
