@@ -10,9 +10,16 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/net/bpf"
-	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/nlmsg"
+)
+
+// The kernel lists a classic filter in one message, which has 8 bytes for each instruction and about 100 other bytes.
+const (
+	// shortFilter is the number of instructions that fit the default datagram of a dump, which has 3,776 bytes.
+	shortFilter = 440
+	// longestFilter is the number of instructions that fit the largest datagram, which has 32,448 bytes.
+	longestFilter = 4000
 )
 
 // code is the wanted program for one role on one hook.
@@ -80,7 +87,7 @@ func (c code) runsIn(f Filter) bool {
 
 // writeFilter adds or replaces the filter with the code's role.
 func (c code) writeFilter(conn *netlink.Conn, h Hook) error {
-	if len(c.classic) > unix.BPF_MAXINSNS {
+	if len(c.classic) > longestFilter {
 		return unsupported("the checks are too long for a tc filter")
 	}
 	if c.role == Checks {

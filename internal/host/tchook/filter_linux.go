@@ -80,7 +80,7 @@ func Filters(c *netlink.Conn, h Hook) ([]Filter, error) {
 }
 
 func dumpFilters(c *netlink.Conn, index int, parent uint32) ([]Filter, error) {
-	list, err := nlmsg.Request(c, unix.RTM_GETTFILTER, netlink.Dump, tcmsg(index, 0, parent, 0))
+	list, err := nlmsg.Dump(c, unix.RTM_GETTFILTER, tcmsg(index, 0, parent, 0))
 	if errors.Is(err, unix.EOPNOTSUPP) { // a kernel without tc has no filters
 		return nil, nil
 	}

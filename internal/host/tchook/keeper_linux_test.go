@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf/link"
+	"github.com/mdlayher/netlink"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -49,6 +51,42 @@ func TestFiltersAreTheDefault(t *testing.T) {
 	r.expect(open, "at last")
 	require.False(t, r.keeper.Has(r.port.Index))
 	require.NotContains(t, r.tc("qdisc show dev port"), "clsact")
+}
+
+// The kernel lists a long filter only to a socket that has shown a large buffer.
+func TestLongFiltersCanBeListed(t *testing.T) {
+	r := newRig(t, Anywhere)
+	c, err := dial()
+	require.NoError(t, err)
+	defer c.Close()
+	for _, length := range []int{shortFilter, longestFilter} {
+		padding := slices.Repeat([]bpf.Instruction{bpf.LoadConstant{}}, length-len(testChecks)-1)
+		checks, err := checksCode(append(padding, testChecks...))
+		require.NoError(t, err)
+		require.NoError(t, checks.writeFilter(c, Ingress(r.port.Index)))
+
+		_, err = nlmsg.Request(c, unix.RTM_GETTFILTER, netlink.Dump, tcmsg(r.port.Index, 0, ingressParent, 0))
+		require.Equal(t, length == shortFilter, err == nil, "a plain dump of %d instructions: %v", length, err)
+		filters, err := Filters(c, Ingress(r.port.Index))
+		require.NoError(t, err)
+		require.True(t, slices.ContainsFunc(filters, checks.runsIn))
+	}
+}
+
+func TestLongChecksPreferTCX(t *testing.T) {
+	r := newTCXRig(t, Anywhere)
+	if r == nil {
+		return
+	}
+	long := deny(append(slices.Repeat([]uint32{denied}, shortFilter), sealed)...)
+	_, err := r.keeper.SetChecks(r.port, long, testChecks)
+	require.NoError(t, err)
+	_, err = r.keeper.SetSeal(r.port, testSeal(), testSeal())
+	require.NoError(t, err)
+	r.expect(protected, "with long checks")
+	programs, filters := r.roles(Ingress(r.port.Index))
+	require.Equal(t, []Role{Checks}, programs)
+	require.Equal(t, []Role{Seal}, filters)
 }
 
 func TestProtectionRunsFirst(t *testing.T) {

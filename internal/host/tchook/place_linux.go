@@ -56,6 +56,8 @@ func (p *placer) prefersTCX() bool {
 		return true
 	case role == Checks && p.HasProgram(Seal):
 		return true // a filter would see the sealed header
+	case len(p.code.classic) > shortFilter:
+		return true // release 0.6 could not list the filter after a rollback
 	case role == Seal && p.HasFilter(Seal):
 		return false // a seal that runs twice drops every frame, so moving it cuts the port off for a moment
 	}
