@@ -20,7 +20,7 @@ var launchFlagGroups = []struct{ title, patterns string }{
 	{"Encryption", "password* min-security operator-key trusted-subnets"},
 	{"Network", "mode shortcut overlays mtu no-tap weave-bridge expose no-masq* routes *-snooping max-port-macs *-guard no-backstop network-policies"},
 	{"Address allocation", "ipalloc-* ipv6"},
-	{"DNS", "no-dns host-dns dns-* resolv-conf"},
+	{"DNS", "no-dns host-dns dns-* resolv-conf min-answer-lifetime"},
 	{"API and monitoring", "*-addr flow-records ipfix-collector"},
 	{"Docker", "*docker-* plugin*"},
 	{"Docker proxy", "proxy listen tls* hostname-* *rewrite-* no-default-ipalloc without-dns no-multicast-route"},
