@@ -192,8 +192,6 @@ func (w *twins) attach(i int, r node.Request) {
 	}
 }
 
-func oneOf[T any](random *rand.Rand, list ...T) T { return list[random.IntN(len(list))] }
-
 func randomList(t *testing.T, random *rand.Rand, outbound bool) *allow.List {
 	peers := []string{"web", "db", "WEB.weave.local", "api", "any", "10.40.0.0/24", "10.40.0.12/31", "10.40.0.1", "[fd00:78:0:1::12/127]", "198.51.100.3", "[2001:db8::/32]", allow.Internet}
 	if outbound {

@@ -13,6 +13,8 @@ import (
 
 // This file has the models for TestCachedAnswersAreOpen: the names on the internet, and a workload's cache.
 
+func oneOf[T any](random *rand.Rand, list ...T) T { return list[random.IntN(len(list))] }
+
 // modelNames are the names that exist or are missing in a zoneModel: four domains, and three names in each.
 var modelNames = func() (names []string) {
 	for i := range 4 {
