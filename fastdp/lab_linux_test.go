@@ -147,8 +147,8 @@ func (s *sites) station(at *site, j int) *lab.Namespace {
 	c := s.container(at, j)
 	device := fmt.Sprintf("veth%d", j)
 	require.NoError(s.t, at.node.dp.AddPort(s.t.Context(), device))
-	awaitDevice(s.t, at.Namespace, device)
-	awaitDevice(s.t, c, "eth0")
+	labtest.AwaitDevice(s.t, at.Namespace, device)
+	labtest.AwaitDevice(s.t, c, "eth0")
 	return c
 }
 
@@ -195,20 +195,6 @@ func setUp(t *testing.T, c *lab.Namespace, device string, at netip.Prefix) {
 		}
 		return netlink.LinkSetUp(l)
 	}))
-}
-
-// awaitDevice waits until a device is in operation: until then the kernel drops what it is to send.
-func awaitDevice(t *testing.T, at *lab.Namespace, device string) {
-	t.Helper()
-	require.Eventually(t, func() bool {
-		up := false
-		err := at.Do(func() error {
-			l, err := netlink.LinkByName(device)
-			up = err == nil && l.Attrs().OperState == netlink.OperUp
-			return err
-		})
-		return err == nil && up
-	}, patience, pollEvery)
 }
 
 func stationMAC(at *site, j int) net.HardwareAddr {

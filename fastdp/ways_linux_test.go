@@ -50,8 +50,8 @@ func TestIntegrationBridged(t *testing.T) {
 	s, a, b, _ := connectedSites(t)
 	s.bridge(a)
 	require.NoError(t, a.node.dp.AddPort(t.Context(), "vethwe-datapath"))
-	awaitDevice(t, a.Namespace, "vethwe-datapath")
-	awaitDevice(t, a.Namespace, "vethwe-bridge")
+	labtest.AwaitDevice(t, a.Namespace, "vethwe-datapath")
+	labtest.AwaitDevice(t, a.Namespace, "vethwe-bridge")
 	first, second := s.bridged(a, 1), s.bridged(a, 2)
 	direct, far := s.station(a, 3), s.station(b, 1)
 	askAll(t, first, 3)
@@ -108,8 +108,8 @@ func (s *sites) bridged(at *site, j int) *lab.Namespace {
 		}
 		return netlink.LinkSetMaster(l, br)
 	}))
-	awaitDevice(s.t, at.Namespace, device)
-	awaitDevice(s.t, c, "eth0")
+	labtest.AwaitDevice(s.t, at.Namespace, device)
+	labtest.AwaitDevice(s.t, c, "eth0")
 	return c
 }
 
@@ -138,7 +138,7 @@ func tag(t *testing.T, c *lab.Namespace, id int, at netip.Prefix) {
 		return netlink.LinkAdd(&netlink.Vlan{LinkAttrs: netlink.LinkAttrs{Name: "tagged", ParentIndex: eth.Attrs().Index}, VlanId: id, VlanProtocol: netlink.VLAN_PROTOCOL_8021Q})
 	}))
 	setUp(t, c, "tagged", at)
-	awaitDevice(t, c, "tagged")
+	labtest.AwaitDevice(t, c, "tagged")
 }
 
 // TestIntegrationTooBig narrows the way of a tunnel, next to the sender's host and behind a relay: the sender is told how long

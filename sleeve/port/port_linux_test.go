@@ -72,6 +72,8 @@ func packet(t *testing.T, h *lab.Host, index int) overlay.Port {
 		p = socket
 		return err
 	}))
+	labtest.AwaitDevice(t, h.Namespace, "inner")
+	labtest.AwaitDevice(t, h.Namespace, "outer")
 	return p
 }
 
