@@ -148,5 +148,5 @@ func (a accessRules) Review(judge func(gate.Flow) gate.Fate) (int, error) {
 	return 0, nil
 }
 
-func (accessRules) Prepare(func() []netip.Prefix) error       { return nil }
-func (accessRules) ReadLog(context.Context, func(acl.Denial)) {}
+func (accessRules) Prepare(func() []netip.Prefix) error             { return nil }
+func (accessRules) ReadLog(context.Context, func(acl.Denial)) error { return nil }

@@ -275,7 +275,7 @@ func TestProblems(t *testing.T) {
 func TestEveryProblemIsProvoked(t *testing.T) {
 	needsKernel := []problem.Code{
 		problem.MeshFailed, problem.DatapathFailed, problem.EncryptionFailed, problem.FirewallBlocks, problem.FirewallMayBlock,
-		problem.GuardInactive, problem.AddressTakeover, problem.IPv6Disabled, problem.HostAddressMissing,
+		problem.GuardInactive, problem.RefusalFailed, problem.AddressTakeover, problem.IPv6Disabled, problem.HostAddressMissing,
 		problem.PortNotMapped, problem.RouteUnused, problem.DNSNotListening,
 		problem.DNSOverloaded,
 	}

@@ -2,12 +2,18 @@ package problem
 
 // Problems with access rules.
 const (
+	RefusalFailed  Code = "refusal-failed"
 	RulesDoubtful  Code = "rules-doubtful"
 	RulesLost      Code = "rules-lost"
 	RulesSpoofable Code = "rules-spoofable"
 )
 
 var accessKinds = []Kind{{
+	Code:    RefusalFailed,
+	Meaning: "An access list has @refuse, but the host can only drop the denied packets",
+	Remedy:  "load the kernel module nfnetlink_log, and restart",
+	Warning: true,
+}, {
 	Code:    RulesDoubtful,
 	Meaning: "An access rule is valid, but probably does not mean what its author intended",
 	Remedy:  "rewrite the rule as the message suggests",

@@ -31,9 +31,9 @@ func Remove(string) error                        { return nil }
 // A Source is one origin of lists. It works only on Linux.
 type Source struct{}
 
-func (*Source) Prepare(func() []netip.Prefix) error       { return errors.ErrUnsupported }
-func (*Source) Stage(Change)                              {}
-func (*Source) Apply(Change) error                        { return errors.ErrUnsupported }
-func (*Source) Sealed([]string) map[string]bool           { return nil }
-func (*Source) Review(func(Flow) Fate) (int, error)       { return 0, errors.ErrUnsupported }
-func (*Source) ReadLog(context.Context, func(acl.Denial)) {}
+func (*Source) Prepare(func() []netip.Prefix) error             { return errors.ErrUnsupported }
+func (*Source) Stage(Change)                                    {}
+func (*Source) Apply(Change) error                              { return errors.ErrUnsupported }
+func (*Source) Sealed([]string) map[string]bool                 { return nil }
+func (*Source) Review(func(Flow) Fate) (int, error)             { return 0, errors.ErrUnsupported }
+func (*Source) ReadLog(context.Context, func(acl.Denial)) error { return errors.ErrUnsupported }

@@ -311,18 +311,23 @@ func (s *Source) repairFiltering(context.Context) (repairs []string, err error) 
 func (*Source) Sealed(ports []string) map[string]bool { return tchook.Sealed(ports) }
 
 // ReadLog passes the denied packets to a function until ctx is canceled, and refuses those that ask for it.
-// The function may be nil.
-func (s *Source) ReadLog(ctx context.Context, denied func(acl.Denial)) {
+// The function may be nil. ReadLog returns early if the log cannot be read.
+func (s *Source) ReadLog(ctx context.Context, denied func(acl.Denial)) error {
 	log, err := nftacl.OpenLog(s.cfg.LogGroup, 0)
 	if err != nil {
-		s.keeper.cfg.Log.Info("denied connections are not reported", "err", err)
-		return
+		return err
 	}
 	defer log.Close()
 	defer context.AfterFunc(ctx, func() { _ = log.Close() })()
 	log.PortOf = s.senderWith
-	for d, err := log.Read(); err == nil; d, err = log.Read() {
-		if denied != nil {
+	for {
+		d, err := log.Read()
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+			return err
+		case denied != nil:
 			denied(d)
 		}
 	}

@@ -132,6 +132,8 @@ func (c *pathCluster) checkInternet(job, db *tenant, outside, branch cabledSite,
 	defer nfttest.Run(t, c.a.Namespace, "delete table inet published")
 
 	allowTo("@internet:80,@refuse")
+	warns := strings.Contains(c.a.says("status"), "dropped instead of refused")
+	require.Equal(t, lab.NFLog.Probe() != nil, warns)
 	for family, f := range families {
 		awaitCall(t, job, f.public, "partner "+f.host)
 		awaitCall(t, job, f.claimed, "partner "+f.host)

@@ -72,7 +72,7 @@ type Access interface {
 	Stage(gate.Change)
 	Sealed(ports []string) map[string]bool
 	Review(func(gate.Flow) gate.Fate) (ended int, err error)
-	ReadLog(ctx context.Context, denied func(acl.Denial))
+	ReadLog(ctx context.Context, denied func(acl.Denial)) error
 }
 
 // A Machine gives one run of a node access to its host, which is either real or simulated.

@@ -72,6 +72,8 @@ type Manager struct {
 	internet  internet
 	compiler
 	names
+
+	logFailure error // why denied packets cannot be read
 }
 
 // New returns a Manager with the lists of the running attachments. The kernel keeps the rules of the previous run until

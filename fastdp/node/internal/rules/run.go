@@ -44,7 +44,7 @@ func (m *Manager) Run(ctx context.Context, denied func(allow.Denial)) error {
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { m.kernel.ReadLog(ctx, report) })
+	wg.Go(func() { m.readLog(ctx, report) })
 	wg.Go(func() { m.reportNames(ctx) })
 	for i := range m.savers {
 		wg.Go(func() { m.keepAnswers(ctx, &m.savers[i]) })
@@ -65,6 +65,18 @@ func (m *Manager) Run(ctx context.Context, denied func(allow.Denial)) error {
 		}
 		m.mu.Unlock()
 	}
+}
+
+// readLog reports and refuses the denied packets until ctx is canceled, or remembers why it cannot.
+func (m *Manager) readLog(ctx context.Context, report func(acl.Denial)) {
+	err := m.kernel.ReadLog(ctx, report)
+	if err == nil {
+		return
+	}
+	m.cfg.Log.Info("denied connections are neither reported nor refused", "err", err)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.logFailure = err
 }
 
 // ReadRemembered reads the names that the DNS table remembers from the previous run. If such a name turns out to have
@@ -145,6 +157,7 @@ func (m *Manager) Problems(unguarded func() []string) (problems []problem.Proble
 		problems = append(problems, problem.RulesLost.New(id, "%s is cut off, because its port was restricted and the record of its access rules is lost", id))
 	}
 	problems = append(problems, m.doubts()...)
+	problems = append(problems, m.missingRefusals()...)
 	var trusting []string
 	for _, w := range m.byPort {
 		if l := w.lists[acl.Ingress]; l != nil && l.chain.Groupings[gate.ByName] {

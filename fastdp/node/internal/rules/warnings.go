@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
+	"github.com/overweave/overweave/internal/engine/acl"
 )
 
 // logWarnings logs the warnings about the lists that a workload has just got. Either state may be nil.
@@ -41,4 +42,19 @@ func (m *Manager) doubts() (problems []problem.Problem) {
 		problems = append(problems, bySubject[subject])
 	}
 	return problems
+}
+
+// missingRefusals returns a problem if a list asks for refusals that this host cannot send. The caller holds mu.
+func (m *Manager) missingRefusals() []problem.Problem {
+	var ids []string
+	for _, w := range m.byPort {
+		if l := w.lists[acl.Egress]; l != nil && l.refuse {
+			ids = append(ids, w.id)
+		}
+	}
+	if m.logFailure == nil || len(ids) == 0 {
+		return nil
+	}
+	workloads := diagnose.AndMore(slices.Min(ids), len(ids))
+	return []problem.Problem{problem.RefusalFailed.New("", "the denied packets of %s are dropped instead of refused: %v", workloads, m.logFailure)}
 }
