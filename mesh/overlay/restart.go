@@ -70,6 +70,12 @@ func (s *Switch) hold(d Decision, f *Frame) bool {
 	case d.Drop != DropNobody && (len(d.Flood) == 0 || d.Source != s.self):
 		return false
 	}
+	s.enqueue(to, f)
+	return true
+}
+
+// enqueue adds a copy of a frame to a queue of the backlog.
+func (s *Switch) enqueue(to peer.Name, f *Frame) {
 	held := Frame{Data: slices.Clone(f.Data), Segments: f.Segments}
 	if !s.restart.waiting.Add(to, held, len(held.Data)) {
 		s.drops[DropRestarting].Add(1)
@@ -77,7 +83,6 @@ func (s *Switch) hold(d Decision, f *Frame) bool {
 	if s.isReady(to) { // the queue was released after the decision
 		chans.Wake(s.restart.wake)
 	}
-	return true
 }
 
 // isReady reports whether the frames in a queue of the backlog need not wait any longer.

@@ -213,14 +213,26 @@ func (s *Switch) addOwn(b *batch, f Frame) {
 			}
 		}
 	}
-	b.links.Add(s.forwarder.tables.Load().OwnLink(f.Dst), f)
+	s.addToOwnLink(b, f)
+}
+
+// addToOwnLink adds a unicast frame from this host to a batch, unless its destination has announced a restart
+// since the decision.
+func (s *Switch) addToOwnLink(b *batch, f Frame) {
+	tables := s.forwarder.tables.Load()
+	link := tables.OwnLink(f.Dst)
+	if link == nil && tables.Table(f.Dst).Waiting {
+		s.enqueue(f.Dst, &f)
+		return
+	}
+	b.links.Add(link, f)
 }
 
 // sendHeld sends the frames that have waited for a handshake.
 func (s *Switch) sendHeld(frames []Frame) {
 	var b batch
 	for _, f := range frames {
-		b.links.Add(s.forwarder.tables.Load().OwnLink(f.Dst), f)
+		s.addToOwnLink(&b, f)
 	}
 	s.flush(&b)
 }

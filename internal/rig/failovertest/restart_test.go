@@ -329,3 +329,24 @@ func TestRestartBesideOlderPeer(t *testing.T) {
 		require.Equal(t, "established", c.conn(1, 2).State)
 	})
 }
+
+// A peer's announcement can arrive after the switch has decided to send a frame there, and before it has chosen the link.
+func TestAnnouncementDuringDecision(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newRestartCluster(t, encrypted)
+		decided := make(chan struct{})
+		stall := sync.OnceFunc(func() {
+			close(decided)
+			time.Sleep(20 * time.Millisecond)
+		})
+		sender := c.hosts[1].sw
+		defer sender.Observe(func(f *overlay.Frame, d overlay.Decision) {
+			if d.Hop != 0 && f.Data[5] == 2 {
+				stall()
+			}
+		})()
+		<-decided
+		c.restart(time.Millisecond, 2)
+		c.requireNoLoss(downtime + 50*time.Millisecond)
+	})
+}
