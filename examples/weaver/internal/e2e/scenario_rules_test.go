@@ -9,6 +9,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
