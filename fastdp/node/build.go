@@ -57,7 +57,8 @@ func (b *builder) build() error {
 	defer b.machine.CacheLinks(b.log)()
 	for _, step := range []func() error{
 		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.survey, b.checkSettings, b.openHost,
-		b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.provideLeases, b.announceSettings, b.setup, b.storeSettings,
+		b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
+		b.setup, b.storeSettings,
 	} {
 		if err := step(); err != nil {
 			b.files.Clear() // nobody would read the sockets

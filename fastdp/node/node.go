@@ -29,6 +29,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/host/quota"
 	"github.com/overweave/overweave/mesh"
 )
 
@@ -53,6 +54,7 @@ type Node struct {
 	rules       *rules.Manager
 	routes      *routing.Manager // nil without IPv4
 	conflicts   *conflicts.Monitor
+	quota       *quota.Keeper // nil on a simulated host
 	changes     settings.Changes
 	hosts       *hosts.Tracker
 	announced   *settings.Peers
@@ -143,6 +145,9 @@ func (n *Node) start() {
 	front.Service("access rules", func(ctx context.Context) error { return n.rules.Run(ctx, n.deniedHook()) })
 	if n.routes != nil {
 		front.Service("subnet routes", n.routes.Run)
+	}
+	if n.quota != nil {
+		front.Service("shares of kernel tables", n.quota.Run)
 	}
 	front.Service("conflicts", n.conflicts.Run)
 	front.Service("problems", n.pollProblems)

@@ -40,6 +40,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflic
 		missingExits(st.Routes, attachments),
 		n.attachments.Names.Problems(),
 		n.dns.Problems(),
+		n.quotaProblems(),
 		n.rules.Problems(n.announced.Unguarded),
 	)
 	for i := range list {

@@ -12,6 +12,12 @@ const (
 	ShortcutInactive Code = "shortcut-inactive"
 )
 
+// Problems with the kernel tables that all workloads of a host share.
+const (
+	ConnectionsLimited Code = "connections-limited"
+	GroupsLimited      Code = "groups-limited"
+)
+
 var hostKinds = []Kind{{
 	Code:    RepairFailed,
 	Meaning: "A device, an address or a rule differs from the configuration, and cannot be restored",
@@ -46,5 +52,15 @@ var hostKinds = []Kind{{
 	Code:    ShortcutInactive,
 	Meaning: "A mode of the eBPF shortcut was chosen, but the shortcut is not in use",
 	Remedy:  "remove the cause, or use the default of Settings.Shortcut",
+	Warning: true,
+}, {
+	Code:    ConnectionsLimited,
+	Meaning: "A network has exceeded its share of the conntrack table in the last minute, so some of its own connections fail",
+	Remedy:  "find out why that workload has so many connections, or raise the sysctl net.netfilter.nf_conntrack_max",
+	Warning: true,
+}, {
+	Code:    GroupsLimited,
+	Meaning: "A network has exceeded its share of the bridge's multicast table in the last minute, so it misses the traffic of some groups",
+	Remedy:  "find out why that workload joins so many groups, or raise the bridge's mcast_hash_max with `ip link`",
 	Warning: true,
 }}

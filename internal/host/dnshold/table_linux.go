@@ -2,7 +2,6 @@ package dnshold
 
 import (
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/google/nftables"
@@ -69,20 +68,11 @@ func (f family) elements(addrs []netip.Addr) (list []nftables.SetElement) {
 
 // renew replaces the elements in one transaction. It fails if another program has removed the table.
 func (t *table) renew(addrs []netip.Addr) error {
-	const elementsPerMessage = 500
-	id := &nftables.Table{Family: nftables.TableFamilyINet, Name: nft.Identifier(t.name)}
-	return nft.Do(0, func(c *nftables.Conn) error {
-		for _, f := range families {
-			set := &nftables.Set{Table: id, Name: f.set}
-			c.FlushSet(set)
-			for part := range slices.Chunk(f.elements(addrs), elementsPerMessage) {
-				if err := c.SetAddElements(set, part); err != nil {
-					return err
-				}
-			}
-		}
-		return nil
-	})
+	sets := map[string][]nftables.SetElement{}
+	for _, f := range families {
+		sets[f.set] = f.elements(addrs)
+	}
+	return nft.NewTable(nftables.TableFamilyINet, t.name, 0).Refill(sets)
 }
 
 // Remove removes the rules of the daemon with a bridge. It succeeds if there are none.

@@ -134,6 +134,24 @@ func (t *Table) sync(plan *Batch, fill func(*Batch)) (d Difference, err error) {
 	return d, err
 }
 
+// Refill replaces the elements of some sets in one transaction, which restarts their timeouts. It fails if a set is
+// missing. Afterwards Check fails until the table has been written again.
+func (t *Table) Refill(sets map[string][]nftables.SetElement) error {
+	return t.do(func(c *nftables.Conn) error {
+		t.written = nil
+		for name, list := range sets {
+			set := &nftables.Set{Table: t.id, Name: name}
+			c.FlushSet(set)
+			for part := range slices.Chunk(list, elementsPerMessage) {
+				if err := c.SetAddElements(set, part); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+}
+
 // Check returns an error if the kernel's table differs from what was written. It compares chains,
 // rules and set elements. While Watch runs, Check reads the table only after a foreign change.
 func (t *Table) Check() error {

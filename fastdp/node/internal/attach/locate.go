@@ -25,6 +25,17 @@ func (m *Manager) Siblings(of store.Attachment) []store.Attachment {
 	return list
 }
 
+// FirstSibling returns the attachment with the lowest ID among att and its siblings. It stands for all interfaces of
+// a namespace where a workload gets a share of a resource.
+func (m *Manager) FirstSibling(att store.Attachment) store.Attachment {
+	for _, sibling := range m.Siblings(att) {
+		if sibling.ID < att.ID {
+			att = sibling
+		}
+	}
+	return att
+}
+
 // resides reports whether the identity in a record still denotes the namespace in which the attachment was made.
 // If the identity is not unique, the port is the proof, because the kernel removes the interfaces of a namespace
 // before it reuses the inode number.

@@ -10,7 +10,7 @@ import (
 // These names stand for the clients outside the named networks. The parentheses keep them from colliding
 // with the name of a network.
 const (
-	defaultNetwork = "(default)"
+	DefaultNetwork = "(default)"
 	hostNetwork    = "(this host)"
 	otherClients   = "(outside the overlay)"
 )
@@ -21,12 +21,8 @@ func (n *Service) tenant(client netip.Addr) (network, workload string) {
 		return hostNetwork, "a program on the host"
 	}
 	if att, known := n.attachments.OfAddress(client); known {
-		for _, sibling := range n.attachments.Siblings(att) { // all interfaces of a namespace count as the same interface
-			if sibling.ID < att.ID {
-				att = sibling
-			}
-		}
-		return cmp.Or(att.Network, defaultNetwork), att.ID
+		att = n.attachments.FirstSibling(att)
+		return cmp.Or(att.Network, DefaultNetwork), att.ID
 	}
 	joined, named := n.networks.Containing(client)
 	switch {
@@ -35,7 +31,7 @@ func (n *Service) tenant(client netip.Addr) (network, workload string) {
 	case named: // a workload must not gain further shares by giving itself further addresses
 		return joined.Name, "a client with an unassigned address"
 	case n.cfg.Range.Contains(client) || n.pools.Range6().Contains(client):
-		return defaultNetwork, client.String()
+		return DefaultNetwork, client.String()
 	}
 	return otherClients, client.String()
 }

@@ -7,23 +7,23 @@ import (
 
 	"github.com/overweave/overweave/internal/link/checksum"
 	"github.com/overweave/overweave/internal/link/ether"
+	"github.com/overweave/overweave/internal/link/igmp"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Timers and variables of a querier (RFC 3376, 8, and RFC 3810, 9).
 const (
-	robustness        = 2
-	queryInterval     = 125 * time.Second
-	startupInterval   = 2 * time.Second  // short, because the port may not be attached yet at the first query
-	queryResponse     = 10 * time.Second // time for answers to a general query
-	lastMemberQuery   = time.Second      // time for answers to a query for one group, and until it is repeated
-	membershipAge     = robustness*queryInterval + queryResponse
-	otherQuerierAge   = robustness*queryInterval + queryResponse/2
-	leaveAge          = (robustness + 2) * lastMemberQuery // queries may wait for the next round
-	settleTime        = startupInterval + queryResponse + 2*time.Second
-	qrv               = robustness
-	qqic              = byte(queryInterval / time.Second)
-	routerAlertOption = 4 // bytes in an IPv4 header
+	robustness      = igmp.Robustness
+	queryInterval   = igmp.QueryInterval
+	startupInterval = 2 * time.Second  // short, because the port may not be attached yet at the first query
+	queryResponse   = 10 * time.Second // time for answers to a general query
+	lastMemberQuery = time.Second      // time for answers to a query for one group, and until it is repeated
+	membershipAge   = robustness*queryInterval + queryResponse
+	otherQuerierAge = robustness*queryInterval + queryResponse/2
+	leaveAge        = (robustness + 2) * lastMemberQuery // queries may wait for the next round
+	settleTime      = startupInterval + queryResponse + 2*time.Second
+	qrv             = robustness
+	qqic            = byte(queryInterval / time.Second)
 )
 
 // A querier creates the membership queries that a switch sends to its host in place of a router. It uses
@@ -35,14 +35,12 @@ type querier struct {
 
 // newQuerier returns the querier of a peer. A real router must win the querier election. IGMP queries
 // therefore have no source address (RFC 4541, 2.1.1). MLD requires one and elects the lowest, so the querier
-// uses a very high address. Its MAC address differs from the peer's name, which a local bridge often uses.
+// uses a very high address.
 func newQuerier(self peer.Name) querier {
 	name := self.Bytes()
 	a := [16]byte{0: 0xfe, 1: 0x80, 8: 0xff, 9: 0xff}
 	copy(a[10:], name[:])
-	mac := MAC(name)
-	mac[0] = (mac[0]&^1 | 2) ^ 0x40
-	return querier{mac: mac, v6: netip.AddrFrom16(a)}
+	return querier{mac: igmp.QuerierMAC(name), v6: netip.AddrFrom16(a)}
 }
 
 // general returns the general queries.
@@ -59,26 +57,10 @@ func (q querier) specific(group netip.Addr) []byte {
 }
 
 func (q querier) igmp(group netip.Addr) []byte {
-	const header, length = 20 + routerAlertOption, 12
-	dst, wait := group, lastMemberQuery
 	if group.IsUnspecified() {
-		dst, wait = netip.AddrFrom4([4]byte{224, 0, 0, 1}), queryResponse
+		return igmp.Query(q.mac, group, queryResponse)
 	}
-	f := q.ethernet(dst, ether.TypeIPv4, header+length)
-	ip, to := f[ether.HeaderLen:], dst.As4()
-	ip[0], ip[1] = 4<<4|header/4, 0xc0 // internetwork control
-	binary.BigEndian.PutUint16(ip[2:], header+length)
-	ip[8], ip[9] = 1, protoIGMP // for one hop
-	copy(ip[16:], to[:])
-	copy(ip[20:], []byte{0x94, routerAlertOption})
-	binary.BigEndian.PutUint16(ip[10:], checksum.Final(checksum.Sum(ip[:header], 0)))
-
-	m, asked := ip[header:], group.As4()
-	m[0], m[1] = igmpQuery, byte(wait/(100*time.Millisecond))
-	copy(m[4:], asked[:])
-	m[8], m[9] = qrv, qqic
-	binary.BigEndian.PutUint16(m[2:], checksum.Final(checksum.Sum(m, 0)))
-	return f
+	return igmp.Query(q.mac, group, lastMemberQuery)
 }
 
 func (q querier) mld(group netip.Addr) []byte {

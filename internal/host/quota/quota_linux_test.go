@@ -1,0 +1,355 @@
+package quota
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+
+	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/nft/nfttest"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+func TestMain(m *testing.M) { labtest.Main(m) }
+
+const (
+	bridgeName = "weave"
+	capacity   = 64 // of both tables
+)
+
+// A rig is a host with a bridge and the workloads noisy and shop.
+type rig struct {
+	*lab.Host
+	*Keeper
+	t          *testing.T
+	containers map[Workload]*lab.Namespace
+	queries    int
+}
+
+func newRig(t *testing.T) *rig {
+	host, err := labtest.New(t).Host("host")
+	require.NoError(t, err)
+	r := &rig{Host: host, t: t, containers: map[Workload]*lab.Namespace{}}
+	r.do(func() error {
+		_, err := device.EnsureBridge(device.Bridge{Name: bridgeName, MTU: 1400, Owner: bridgeName})
+		return errors.Join(err, configure(bridgeName, 1))
+	})
+	interfaces := []Interface{r.attach(noisy, 2), r.attach(shop, 3)}
+	r.Keeper = NewKeeper(Config{
+		Bridge: bridgeName, Log: slog.New(slog.DiscardHandler),
+		Interfaces: func() []Interface { return interfaces },
+		Query:      func() error { r.queries++; return nil },
+	})
+	return r
+}
+
+func (r *rig) do(f func() error) {
+	r.t.Helper()
+	require.NoError(r.t, r.Do(f))
+}
+
+func addresses(host int) []netip.Addr {
+	return []netip.Addr{netip.MustParseAddr(fmt.Sprint("10.9.0.", host)), netip.MustParseAddr(fmt.Sprint("fd09::", host))}
+}
+
+// configure gives a device its addresses, and sets it up.
+func configure(name string, host int) error {
+	link, err := netlink.LinkByName(name)
+	if err != nil {
+		return err
+	}
+	for _, addr := range addresses(host) {
+		const noDAD = 2
+		subnet := &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(addr.BitLen()-8, addr.BitLen())}
+		err = errors.Join(err, netlink.AddrAdd(link, &netlink.Addr{IPNet: subnet, Flags: noDAD}))
+	}
+	return errors.Join(err, netlink.LinkSetUp(link))
+}
+
+func (r *rig) attach(w Workload, host int) Interface {
+	ns, err := r.Container(w.Name)
+	require.NoError(r.t, err)
+	file, err := os.Open(ns.Path())
+	require.NoError(r.t, err)
+	defer file.Close()
+	r.do(func() error {
+		bridge, err := device.Lookup(bridgeName)
+		port := netlink.NewVeth(netlink.LinkAttrs{Name: w.Name, MasterIndex: bridge.Index, Flags: net.FlagUp})
+		port.PeerName, port.PeerNamespace = "eth0", netlink.NsFd(file.Fd())
+		return errors.Join(err, netlink.LinkAdd(port))
+	})
+	require.NoError(r.t, ns.Do(func() error { return configure("eth0", host) }))
+	r.containers[w] = ns
+	return Interface{Workload: w, Port: w.Name, Addrs: addresses(host)}
+}
+
+func (r *rig) hasTable(family nftables.TableFamily) (present bool) {
+	r.do(func() error {
+		chains, err := tableOf(family, bridgeName).Chains()
+		present = len(chains) > 0
+		return err
+	})
+	return present
+}
+
+// dropped returns the number of packets that a chain of a filter has dropped.
+func (r *rig) dropped(family nftables.TableFamily, chain string) (packets uint64) {
+	r.do(func() error {
+		rules, err := tableOf(family, bridgeName).Rules(chain)
+		for _, rule := range rules {
+			for _, e := range rule.Exprs {
+				if counter, ok := e.(*expr.Counter); ok {
+					packets += counter.Packets
+				}
+			}
+		}
+		return err
+	})
+	return packets
+}
+
+func (r *rig) await(condition func() bool) {
+	r.t.Helper()
+	require.Eventually(r.t, condition, time.Minute, 5*time.Millisecond)
+}
+
+// A connectionRig has a host that tracks connections, and listens on one address.
+type connectionRig struct {
+	*rig
+	table    *connectionTable
+	listener net.Listener
+}
+
+func newConnectionRig(t *testing.T, addr netip.Addr) *connectionRig {
+	r := &connectionRig{rig: newRig(t)}
+	r.do(func() error {
+		return nft.NewTable(nftables.TableFamilyINet, "stateful", 0).Create(func(b *nft.Batch) {
+			b.BaseChain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, 0)
+			b.Rule("input", nft.Established(), nft.Accept())
+		})
+	})
+	var err error
+	r.listener, err = r.Listen("tcp", netip.AddrPortFrom(addr, 80).String())
+	require.NoError(t, err)
+	t.Cleanup(func() { r.listener.Close() })
+	r.table = newConnectionTable(r.Keeper)
+	r.table.usage = func() (int, int) {
+		entries, _ := conntrack.Usage()
+		return entries, capacity
+	}
+	return r
+}
+
+// connect opens connections from a workload to the host, and returns both ends of each.
+func (r *connectionRig) connect(w Workload, count int) (ends []net.Conn) {
+	for range count {
+		client, err := r.containers[w].DialContext(r.t.Context(), "tcp", r.listener.Addr().String())
+		require.NoError(r.t, err)
+		server, err := r.listener.Accept()
+		require.NoError(r.t, err)
+		r.t.Cleanup(func() { _, _ = client.Close(), server.Close() })
+		ends = append(ends, client, server)
+	}
+	return ends
+}
+
+// check runs a check as if recountInterval had passed.
+func (r *connectionRig) check() {
+	r.table.counted = time.Time{}
+	r.do(func() error { _, err := r.table.check(); return err })
+}
+
+// entries counts the TCP connections of the workload with a host number, by state.
+func (r *connectionRig) entries(host int) map[state]int {
+	counts := map[state]int{}
+	r.do(func() error {
+		return conntrack.Dump(0, func(page []conntrack.Entry) {
+			for _, e := range page {
+				if e.TCPState != 0 && slices.Contains(addresses(host), e.Original.Source.Addr()) {
+					counts[stateOf(&e)]++
+				}
+			}
+		})
+	})
+	return counts
+}
+
+func TestConnections(t *testing.T) {
+	for _, addr := range addresses(1) {
+		t.Run(addr.String(), func(t *testing.T) {
+			r := newConnectionRig(t, addr)
+			r.connect(shop, 4)
+			r.connect(noisy, 40)
+			r.check()
+			require.False(t, r.hasTable(nftables.TableFamilyINet), "the table has room")
+			require.Empty(t, r.ConnectionOverloads())
+
+			r.connect(noisy, 40)
+			r.check()
+			require.Equal(t, []Workload{noisy}, r.ConnectionOverloads())
+			require.Equal(t, 4, r.entries(3)[open])
+			require.InDelta(t, evictMark.of(capacity)-4, r.entries(2)[open], 4, "IGMP may have a few entries too")
+
+			datagrams, err := r.containers[noisy].DialContext(t.Context(), "udp", r.listener.Addr().String())
+			require.NoError(t, err)
+			defer datagrams.Close()
+			_, err = datagrams.Write([]byte("new"))
+			require.NoError(t, err)
+			r.await(func() bool { return r.dropped(nftables.TableFamilyINet, "connections") > 0 })
+			r.connect(shop, 4)
+
+			r.do(func() error { return conntrack.Forget(addresses(2), false) })
+			r.check()
+			require.False(t, r.hasTable(nftables.TableFamilyINet))
+			r.connect(noisy, 1)
+		})
+	}
+}
+
+func TestSlowGrowthLosesNoConnection(t *testing.T) {
+	r := newConnectionRig(t, addresses(1)[0])
+	var ends []net.Conn
+	for len(r.ConnectionOverloads()) == 0 {
+		ends = append(ends, r.connect(noisy, 1)...)
+		r.check()
+	}
+	require.Equal(t, len(ends)/2, r.entries(2)[open])
+	_, err := ends[0].Write([]byte{1})
+	require.NoError(t, err)
+	require.NoError(t, ends[1].SetDeadline(time.Now().Add(time.Minute)))
+	_, err = ends[1].Read(make([]byte, 1))
+	require.NoError(t, err)
+}
+
+func TestClosedConnectionsGoFirst(t *testing.T) {
+	r := newConnectionRig(t, addresses(1)[0])
+	r.connect(noisy, 30)
+	for _, end := range r.connect(noisy, 40) {
+		require.NoError(t, end.Close())
+	}
+	r.await(func() bool { return r.entries(2)[closed] == 40 })
+	r.check()
+	require.Equal(t, 30, r.entries(2)[open])
+	require.Less(t, r.entries(2)[closed], 20)
+	require.False(t, r.hasTable(nftables.TableFamilyINet), "the workload is released at once")
+	require.Equal(t, []Workload{noisy}, r.ConnectionOverloads())
+}
+
+func TestOwners(t *testing.T) {
+	host, client, server, remote := addresses(1)[0], addresses(2)[0], addresses(3)[0], addresses(4)[0]
+	o := owners{workloads: map[netip.Addr]Workload{client: noisy, server: shop}, host: map[netip.Addr]bool{host: true}}
+	for from, want := range map[netip.Addr]Workload{client: noisy, remote: shop, host: {}} {
+		var e conntrack.Entry
+		e.Original.Source, e.Reply.Source = netip.AddrPortFrom(from, 1), netip.AddrPortFrom(server, 80)
+		got, _ := o.of(&e)
+		require.Equal(t, want, got, from)
+	}
+}
+
+// join makes a workload join groups that follow a first group.
+func (r *rig) join(w Workload, first netip.Addr, count int) {
+	require.NoError(r.t, r.containers[w].Do(func() error {
+		eth0, err := net.InterfaceByName("eth0")
+		for group := first; count > 0 && err == nil; count, group = count-1, group.Next() {
+			err = r.joinOne(eth0, group)
+		}
+		return err
+	}))
+}
+
+// joinOne uses a new socket, because the kernel limits the groups of a socket.
+func (r *rig) joinOne(iface *net.Interface, group netip.Addr) error {
+	conn, err := net.ListenPacket("udp", ":0")
+	if err != nil {
+		return err
+	}
+	r.t.Cleanup(func() { conn.Close() })
+	if group.Is4() {
+		return ipv4.NewPacketConn(conn).JoinGroup(iface, &net.UDPAddr{IP: group.AsSlice()})
+	}
+	return ipv6.NewPacketConn(conn).JoinGroup(iface, &net.UDPAddr{IP: group.AsSlice()})
+}
+
+func TestGroups(t *testing.T) {
+	for _, first := range []netip.Addr{netip.MustParseAddr("239.1.0.1"), netip.MustParseAddr("ff05::1:1")} {
+		t.Run(first.String(), func(t *testing.T) {
+			r := newRig(t)
+			var b bridge
+			r.do(func() error {
+				link, err := device.Lookup(bridgeName)
+				require.NoError(t, err)
+				b, err = openBridge(link.Index)
+				return err
+			})
+			defer b.Close()
+			require.NoError(t, b.setCapacity(capacity))
+			snoops := func() bool {
+				on, _, err := b.snooping()
+				return err == nil && on
+			}
+			hasGroup := func(group netip.Addr) bool {
+				groups, _ := b.groups() // the caller retries
+				return slices.ContainsFunc(groups, func(m membership) bool { return bytes.HasPrefix(m[8:], group.AsSlice()) })
+			}
+			table := newGroupTable(r.Keeper)
+			table.capacity = capacity
+			check := func() { r.do(func() error { _, err := table.check(); return err }) }
+
+			before, after := netip.MustParseAddr("239.2.0.1"), netip.MustParseAddr("239.2.0.2")
+			r.join(shop, before, 1)
+			r.await(func() bool { return hasGroup(before) })
+			check()
+			require.False(t, r.hasTable(nftables.TableFamilyBridge), "the table has room")
+			require.Zero(t, r.queries)
+
+			r.join(noisy, first, 2*capacity)
+			r.await(func() bool { return !snoops() })
+			r.await(func() bool { check(); return snoops() }) // a late report may hit the table before it is trimmed
+			require.NotZero(t, r.queries)
+			require.Equal(t, []Workload{noisy}, r.GroupOverloads())
+			require.True(t, hasGroup(before))
+
+			dropped := r.dropped(nftables.TableFamilyBridge, "reports")
+			r.join(noisy, netip.MustParseAddr(map[bool]string{true: "239.3.0.1", false: "ff05::3:1"}[first.Is4()]), capacity)
+			r.await(func() bool { return r.dropped(nftables.TableFamilyBridge, "reports") > dropped })
+			r.join(shop, after, 1)
+			r.await(func() bool { return hasGroup(after) })
+			require.True(t, snoops())
+
+			r.do(func() error { return device.RemovePair(noisy.Name) })
+			check()
+			require.False(t, r.hasTable(nftables.TableFamilyBridge))
+		})
+	}
+}
+
+// TestLeftovers checks what a crash leaves behind: elements that expire, in tables that can be saved and removed.
+func TestLeftovers(t *testing.T) {
+	r := newRig(t)
+	full := census{capacity: capacity, used: map[Workload]int{noisy: capacity}}
+	r.do(func() error {
+		interfaces := r.cfg.Interfaces()
+		return errors.Join(newConnectionTable(r.Keeper).block(full, interfaces), newGroupTable(r.Keeper).block(full, interfaces))
+	})
+	require.Equal(t, 3, strings.Count(nfttest.Reload(t, r.Namespace), " expires "))
+	r.do(func() error { return Remove(bridgeName) })
+	require.Empty(t, nfttest.Run(t, r.Namespace, "list ruleset"))
+}
