@@ -2,13 +2,13 @@ package dnsserver
 
 import (
 	"bytes"
-	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"slices"
 	"strings"
 
 	"github.com/miekg/dns"
+
+	"github.com/overweave/overweave/internal/format/dnsmsg"
 )
 
 // responseBuffer is the size of the buffer for an upstream's datagram. The extra byte reveals a datagram
@@ -89,7 +89,7 @@ func parseResponse(raw []byte, network string, id [2]byte, query *dns.Msg) resul
 	if len(raw) < headerSize || [2]byte(raw) != id {
 		return result{err: errMismatch}
 	}
-	msg, complete := unpackLeniently(raw)
+	msg, complete := dnsmsg.Unpack(raw)
 	switch {
 	case !msg.Response || msg.Opcode != query.Opcode:
 		return result{err: errMismatch}
@@ -136,68 +136,6 @@ func rebuild(msg, query *dns.Msg) result {
 		return result{err: err}
 	}
 	return result{raw: raw, msg: msg, rank: rankOf(msg)}
-}
-
-// unpackLeniently unpacks as much of a message as it can, and reports whether the message has everything that
-// its header announces. raw must have at least the header.
-//
-// A record whose data is invalid for its type is kept as a record of unknown type, because a forwarder
-// must not discard a response for data that only the client needs to understand (RFC 5625, section 3).
-func unpackLeniently(raw []byte) (msg *dns.Msg, complete bool) {
-	msg = new(dns.Msg)
-	_ = msg.Unpack(raw[:headerSize]) // it accepts a bare header
-	count := func(section int) uint16 { return binary.BigEndian.Uint16(raw[4+2*section:]) }
-	offset := headerSize
-	for range count(0) {
-		name, end, err := dns.UnpackDomainName(raw, offset)
-		if err != nil || end+4 > len(raw) {
-			return msg, false
-		}
-		qtype, qclass := binary.BigEndian.Uint16(raw[end:]), binary.BigEndian.Uint16(raw[end+2:])
-		msg.Question = append(msg.Question, dns.Question{Name: name, Qtype: qtype, Qclass: qclass})
-		offset = end + 4
-	}
-	for i, records := range []*[]dns.RR{&msg.Answer, &msg.Ns, &msg.Extra} {
-		for range count(1 + i) {
-			rr, end := unpackRecord(raw, offset)
-			if rr == nil { // some home routers announce additional records that they do not send
-				return msg, records == &msg.Extra && offset == len(raw) && !msg.Truncated
-			}
-			if opt, is := rr.(*dns.OPT); is && records == &msg.Extra {
-				msg.Rcode |= opt.ExtendedRcode()
-			}
-			*records = append(*records, rr)
-			offset = end
-		}
-	}
-	return msg, true
-}
-
-// unpackRecord returns the record at an offset of a message and its end, or nil if the record is incomplete.
-func unpackRecord(raw []byte, offset int) (rr dns.RR, end int) {
-	name, offset, err := dns.UnpackDomainName(raw, offset)
-	if err != nil || offset+recordHeaderSize > len(raw) {
-		return nil, 0
-	}
-	fixed, data := raw[offset:], offset+recordHeaderSize
-	header := dns.RR_Header{
-		Name: name, Rrtype: binary.BigEndian.Uint16(fixed), Class: binary.BigEndian.Uint16(fixed[2:]),
-		Ttl: binary.BigEndian.Uint32(fixed[4:]), Rdlength: binary.BigEndian.Uint16(fixed[8:]),
-	}
-	end = data + int(header.Rdlength)
-	if end > len(raw) {
-		return nil, 0
-	}
-	rr, _, err = dns.UnpackRRWithHeader(header, raw[:end], data)
-	switch {
-	case err == nil:
-		return rr, end
-	case header.Rrtype == dns.TypeTSIG: // the library panics unless TSIG and OPT records have their own Go types
-		return &dns.TSIG{Hdr: header, Algorithm: "."}, end
-	case header.Rrtype == dns.TypeOPT: // the placeholder for the invalid options keeps the response out of the cache
-		return &dns.OPT{Hdr: header, Option: []dns.EDNS0{&dns.EDNS0_LOCAL{Code: dns.EDNS0LOCALSTART}}}, end
-	}
-	return &dns.RFC3597{Hdr: header, Rdata: hex.EncodeToString(raw[data:end])}, end
 }
 
 // relay fits an upstream's response into the client's size limit. A response that already fits, or

@@ -9,6 +9,8 @@ import (
 
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/format/dnsmsg"
 )
 
 const flagTruncated = 0x02 // in the third byte of the header
@@ -99,7 +101,7 @@ func TestUnusualResponses(t *testing.T) {
 // TestOversizedDatagram sends a response that exceeds the buffer through real sockets.
 func TestOversizedDatagram(t *testing.T) {
 	up := newUpstream(t, "127.0.0.1:0", func(raw []byte) [][]byte {
-		query, _ := unpackLeniently(raw)
+		query, _ := dnsmsg.Unpack(raw)
 		return [][]byte{pack(withAddresses(query, 300))}
 	})
 	s := start(t, Config{Upstreams: upstreams(up.addr)})
@@ -137,7 +139,7 @@ func TestMissingAdditionalRecords(t *testing.T) {
 func TestTwoOPTRecords(t *testing.T) {
 	s := newServer(t, Config{})
 	raw := s.Answer(pack(www().SetEdns0(ednsSize, false).SetEdns0(ednsSize, false)), "udp", netip.Addr{})
-	response, _ := unpackLeniently(raw)
+	response, _ := dnsmsg.Unpack(raw)
 	require.Equal(t, dns.RcodeFormatError, response.Rcode)
 }
 
@@ -158,7 +160,7 @@ func checkResponse(t *testing.T, raw []byte) result {
 	cacheable(r, dns.TypeA)
 	signed := r.msg.IsTsig() != nil
 	if relayed, err := e.relay(r); err == nil {
-		response, complete := unpackLeniently(relayed)
+		response, complete := dnsmsg.Unpack(relayed)
 		require.True(t, complete)
 		require.True(t, sameQuestion(e.query.Question[0], response.Question[0]))
 		require.True(t, signed || len(relayed) <= dns.MinMsgSize)

@@ -12,6 +12,8 @@ import (
 
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/format/dnsmsg"
 )
 
 // A simRig is a server for testing/synctest with two upstreams. The first upstream is scripted, and the
@@ -97,7 +99,7 @@ func (r *simRig) ask(client netip.Addr, network string, query *dns.Msg) *dns.Msg
 	}
 	require.LessOrEqual(r.t, len(raw), sizeLimit(query, network))
 	require.True(r.t, eachRecord(raw, func(record) {}), "the response has a question, and is complete")
-	response, _ := unpackLeniently(raw)
+	response, _ := dnsmsg.Unpack(raw)
 	require.Equal(r.t, query.Id, response.Id)
 	return response
 }

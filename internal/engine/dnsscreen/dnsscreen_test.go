@@ -152,11 +152,11 @@ func FuzzApply(f *testing.F) {
 			require.NotEmpty(t, r.Name)
 			require.NotEqual(t, r.Addr.IsValid(), r.Target != "")
 		}
+		got, err := Verdict{Restricted: true}.Apply(raw, queried, dns.MaxMsgSize)
 		var m dns.Msg
 		if m.Unpack(raw) != nil || len(m.Question) != 1 || m.Question[0].Name != queried {
 			return
 		}
-		got, err := Verdict{Restricted: true}.Apply(raw, queried, dns.MaxMsgSize)
 		if err != nil || m.Unpack(got) != nil {
 			return
 		}
@@ -174,4 +174,21 @@ func TestUnrestrictedCost(t *testing.T) {
 		raw := examples[name].packed(t, true)
 		require.LessOrEqual(t, testing.AllocsPerRun(10, func() { _, _ = v.Apply(raw, queried, dns.MinMsgSize) }), limit, name)
 	}
+}
+
+// A restricted client gets the imperfect responses that any other client gets.
+func TestImperfectResponse(t *testing.T) {
+	e := examples["chain out of order"]
+	msg := new(dns.Msg)
+	require.NoError(t, msg.Unpack(e.packed(t, true)))
+	msg.Extra = append(msg.Extra, &dns.RFC3597{Hdr: dns.RR_Header{Name: queried, Rrtype: dns.TypeA, Class: dns.ClassINET}, Rdata: "0102"})
+	response, err := msg.Pack()
+	require.NoError(t, err)
+	response[11]++ // announces another additional record
+
+	flat, err := Verdict{Restricted: true}.Apply(response, queried, dns.MaxMsgSize)
+	require.NoError(t, err)
+	want, err := Verdict{Restricted: true}.Apply(e.packed(t, true), queried, dns.MaxMsgSize)
+	require.NoError(t, err)
+	require.Equal(t, want, flat)
 }

@@ -1,12 +1,15 @@
 package dnsscreen
 
 import (
+	"errors"
 	"math"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/overweave/overweave/internal/format/dnsmsg"
 )
 
 // flatten rewrites a response for a restricted client, so that it has records only for the queried name.
@@ -15,22 +18,22 @@ import (
 // ask for the target, which the client may not resolve. The records at the end of a chain of aliases therefore
 // get the queried name, whatever their type.
 func flatten(response []byte, limit int) ([]byte, error) {
-	var msg dns.Msg
-	if err := msg.Unpack(response); err != nil {
-		return nil, err
+	msg, complete := dnsmsg.Unpack(response)
+	if !complete {
+		return nil, errors.New("incomplete response")
 	}
 	if len(msg.Question) != 1 { // an error response
 		return response, nil
 	}
-	name, before := msg.Question[0].Name, countRecords(&msg)
+	name, before := msg.Question[0].Name, countRecords(msg)
 	if slices.ContainsFunc(msg.Answer, isAlias) {
-		resolveAliases(&msg, name)
+		resolveAliases(msg, name)
 	}
 	msg.Answer = slices.DeleteFunc(msg.Answer, func(rr dns.RR) bool { return !hasName(rr, name) })
 	msg.Ns = slices.DeleteFunc(msg.Ns, func(rr dns.RR) bool { return isAlias(rr) || hasType(rr, dns.TypeA, dns.TypeAAAA) })
 	msg.Extra = slices.DeleteFunc(msg.Extra, func(rr dns.RR) bool { return !hasType(rr, dns.TypeOPT, dns.TypeTSIG, dns.TypeSIG) })
 	shortened := limitTTLs(msg.Answer, uint32(MaxTTL/time.Second))
-	if !shortened && countRecords(&msg) == before {
+	if !shortened && countRecords(msg) == before {
 		return response, nil
 	}
 	msg.Truncate(limit) // the upstream may have compressed names that Pack does not compress
