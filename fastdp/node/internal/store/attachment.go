@@ -154,7 +154,7 @@ func (s *Store) Attachments() (out []Attachment, err error) {
 func (s *Store) PutAttachments(list ...Attachment) error {
 	return s.update(func(tx *bolt.Tx) error {
 		for _, a := range list {
-			s.deferred.cancel(bucketAttachments, a.ID)
+			s.deferred.cancel(tx, bucketAttachments, a.ID)
 			value, err := json.Marshal(recordOf(a))
 			if err != nil {
 				return err
@@ -170,7 +170,7 @@ func (s *Store) PutAttachments(list ...Attachment) error {
 // DeleteAttachment deletes the record of an attachment.
 func (s *Store) DeleteAttachment(id string) error {
 	return s.update(func(tx *bolt.Tx) error {
-		s.deferred.cancel(bucketAttachments, id)
+		s.deferred.cancel(tx, bucketAttachments, id)
 		return tx.Bucket(bucketAttachments).Delete([]byte(id))
 	})
 }

@@ -16,7 +16,14 @@ type deferred struct {
 	wake chan struct{}
 
 	mu      sync.Mutex
-	records map[location]*[]byte // a new pointer for each change
+	records map[location]*deferredRecord // a new pointer for each change
+}
+
+type deferredRecord struct {
+	value []byte
+	// replacedIn is the latest transaction in which a direct write has replaced the record. Only write
+	// transactions use it, and they do not overlap.
+	replacedIn *bolt.Tx
 }
 
 // A location is the place of a record in the state file.
@@ -26,28 +33,48 @@ func (d *deferred) put(bucket []byte, key string, v any) {
 	value, _ := json.Marshal(v) // the node's own records are plain values
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.records[location{string(bucket), key}] = &value
+	d.records[location{string(bucket), key}] = &deferredRecord{value: value}
 	chans.Wake(d.wake)
 }
 
-// cancel drops a record that a direct write is about to replace.
-func (d *deferred) cancel(bucket []byte, key string) {
+// cancel drops a record that a direct write replaces in tx. If tx fails, the record still has to be stored.
+func (d *deferred) cancel(tx *bolt.Tx, bucket []byte, key string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	delete(d.records, location{string(bucket), key})
+	at := location{string(bucket), key}
+	if r := d.records[at]; r != nil {
+		r.replacedIn = tx
+		tx.OnCommit(func() { d.forget(at, r) })
+	}
 }
 
-func (d *deferred) snapshot() map[location]*[]byte {
+// write puts the records into tx. Concurrent writes share a transaction, so it skips the records that tx has replaced.
+func (d *deferred) write(tx *bolt.Tx) error {
+	for at, r := range d.snapshot() {
+		if r.replacedIn == tx {
+			continue
+		}
+		if err := tx.Bucket([]byte(at.bucket)).Put([]byte(at.key), r.value); err != nil {
+			return err
+		}
+		tx.OnCommit(func() { d.forget(at, r) })
+	}
+	return nil
+}
+
+func (d *deferred) snapshot() map[location]*deferredRecord {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return maps.Clone(d.records)
 }
 
-// forget drops the records that have been stored, unless they have changed again.
-func (d *deferred) forget(stored map[location]*[]byte) {
+// forget drops a record that has been stored or replaced, unless it has changed again.
+func (d *deferred) forget(at location, r *deferredRecord) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.records, func(at location, value *[]byte) bool { return stored[at] == value })
+	if d.records[at] == r {
+		delete(d.records, at)
+	}
 }
 
 // SetLater is like [Store.Set], but returns at once. Run stores the record, and retries until it succeeds. Do not
@@ -71,18 +98,5 @@ func (s *Store) Flush() error {
 	if s == nil || len(s.deferred.snapshot()) == 0 {
 		return nil
 	}
-	var records map[location]*[]byte
-	err := s.update(func(tx *bolt.Tx) error {
-		records = s.deferred.snapshot() // within the transaction, so that it cannot undo a later write
-		for at, value := range records {
-			if err := tx.Bucket([]byte(at.bucket)).Put([]byte(at.key), *value); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	if err == nil {
-		s.deferred.forget(records)
-	}
-	return err
+	return s.update(s.deferred.write)
 }

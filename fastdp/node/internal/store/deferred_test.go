@@ -44,3 +44,32 @@ func TestUnstoredNamesNeedNoDisk(t *testing.T) {
 	s.Intercept(func() error { return syscall.ENOSPC })
 	require.ErrorIs(t, s.DeleteNames([]Name{stored}), syscall.ENOSPC)
 }
+
+// A full disk fails a transaction only at its commit. The empty ID stands in for that.
+func TestFailedWriteKeepsDeferredRecord(t *testing.T) {
+	s, err := Open(nodeext.Prefix(t.TempDir() + "/"))
+	require.NoError(t, err)
+	defer s.Close()
+	current := Attachment{ID: "web", Health: "unhealthy"}
+	s.PutAttachmentLater(current)
+	require.Error(t, s.PutAttachments(Attachment{ID: "web"}, Attachment{}))
+	require.NoError(t, s.Flush())
+	stored, err := s.Attachments()
+	require.NoError(t, err)
+	require.Equal(t, []Attachment{current}, stored)
+}
+
+func TestFlushSkipsRecordReplacedInSameTransaction(t *testing.T) {
+	s, err := Open(nodeext.Prefix(t.TempDir() + "/"))
+	require.NoError(t, err)
+	defer s.Close()
+	s.PutAttachmentLater(Attachment{ID: "web"})
+	require.NoError(t, s.update(func(tx *bolt.Tx) error {
+		s.deferred.cancel(tx, bucketAttachments, "web")
+		return s.deferred.write(tx)
+	}))
+	stored, err := s.Attachments()
+	require.NoError(t, err)
+	require.Empty(t, stored)
+	require.Empty(t, s.deferred.snapshot())
+}

@@ -92,7 +92,7 @@ func Open(p nodeext.Prefix) (*Store, error) {
 	}
 	s := &Store{
 		path: path, db: db, disk: disk{writes: map[*time.Time]bool{}}, failed: make(chan struct{}, 1),
-		deferred: deferred{wake: make(chan struct{}, 1), records: map[location]*[]byte{}},
+		deferred: deferred{wake: make(chan struct{}, 1), records: map[location]*deferredRecord{}},
 	}
 	if err := s.indexNames(); err != nil {
 		_ = db.Close()
@@ -168,10 +168,10 @@ func (s *Store) StartOver(name peer.Name) error {
 		return nil
 	}
 	s.names.Clear()
-	for at := range s.deferred.snapshot() {
-		s.deferred.cancel(bucketAttachments, at.key)
-	}
 	return s.update(func(tx *bolt.Tx) error {
+		for at := range s.deferred.snapshot() {
+			s.deferred.cancel(tx, bucketAttachments, at.key)
+		}
 		meta := tx.Bucket(bucketMeta)
 		return errors.Join(meta.Put(keyName, []byte(name.String())), meta.Delete(keyShortID),
 			tx.DeleteBucket(bucketAttachments), tx.DeleteBucket(bucketNames), createBuckets(tx))
