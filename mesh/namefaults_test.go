@@ -36,6 +36,38 @@ func TestReusedAddressDoesNotMergeClusters(t *testing.T) {
 	})
 }
 
+// The name no longer lists any replica, but each side of the partition keeps a connection to a replica that
+// was listed earlier.
+func TestPartitionHealsAfterNameIsWithdrawn(t *testing.T) {
+	for kind, answer := range map[string][]netip.Addr{"no entry": nil, "dead entry": {host(9)}} {
+		t.Run(kind, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t)
+				s.SetName("all", hosts(1, 4)...)
+				rs := s.replicas(1, 4, "all")
+				time.Sleep(time.Minute)
+				require.True(t, knows(4, rs...)())
+				s.SetName("all", answer...)
+				betweenHalves(s.Cut)
+				time.Sleep(30 * time.Minute)
+				require.True(t, knows(2, rs...)())
+				betweenHalves(s.Heal)
+				time.Sleep(2 * dial.RetryMax)
+				require.True(t, knows(4, rs...)())
+			})
+		})
+	}
+}
+
+// betweenHalves changes every path from hosts 1 and 2 to hosts 3 and 4.
+func betweenHalves(change func(a, b netip.Addr)) {
+	for _, a := range hosts(1, 2) {
+		for _, b := range hosts(3, 4) {
+			change(a, b)
+		}
+	}
+}
+
 // During a partition, the balancer leads each replica to its own side, so every replica keeps a connection.
 func TestPartitionHealsBehindLoadBalancer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -45,17 +77,10 @@ func TestPartitionHealsBehindLoadBalancer(t *testing.T) {
 		rs := s.replicas(1, 4, "balancer")
 		time.Sleep(time.Minute)
 		require.True(t, knows(4, rs...)())
-		between := func(change func(a, b netip.Addr)) {
-			for _, a := range hosts(1, 2) {
-				for _, b := range hosts(3, 4) {
-					change(a, b)
-				}
-			}
-		}
-		between(s.Cut)
+		betweenHalves(s.Cut)
 		time.Sleep(30 * time.Minute)
 		require.True(t, knows(2, rs...)())
-		between(s.Heal)
+		betweenHalves(s.Heal)
 		time.Sleep(2 * dial.RetryMax)
 		require.True(t, knows(4, rs...)())
 	})

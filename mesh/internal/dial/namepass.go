@@ -31,8 +31,8 @@ type namePass struct {
 }
 
 // run starts the lookups and attempts that are due. It returns how many names are not covered, and how
-// many of the covered names lead to a load balancer.
-func (p *namePass) run(names []*Target) (uncovered, balancers int) {
+// many of the covered names would not heal a partition.
+func (p *namePass) run(names []*Target) (uncovered, unreliable int) {
 	lookups := 0
 	for _, name := range names {
 		if name.busy() {
@@ -43,8 +43,8 @@ func (p *namePass) run(names []*Target) (uncovered, balancers int) {
 		p.survey(name)
 		if !name.listing.covered {
 			uncovered++
-		} else if name.listing.balanced {
-			balancers++
+		} else if !name.listing.healsPartitions() {
+			unreliable++
 		}
 		switch {
 		case name.busy(): // the addresses may be about to change
@@ -57,7 +57,7 @@ func (p *namePass) run(names []*Target) (uncovered, balancers int) {
 			p.dial = append(p.dial, name)
 		}
 	}
-	return uncovered, balancers
+	return uncovered, unreliable
 }
 
 // survey finds the members that have the addresses of a name, and decides whether the name is covered.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/mesh/internal/reason"
@@ -53,6 +54,13 @@ type listing struct {
 	covered  bool                    // as of the last pass
 	balanced bool                    // as of the last pass, an address belongs to a load balancer
 	retried  int                     // attempts to addresses that had failed, since the last lookup
+}
+
+// healsPartitions reports whether a covered name would bring the sides of a partition together again. A load
+// balancer may lead each side only to its own peers. A name that no longer lists any member stays covered on
+// both sides by the peers that it listed earlier, but gives neither side an address of the other side.
+func (l *listing) healsPartitions() bool {
+	return !l.balanced && slices.ContainsFunc(l.answer, func(a *address) bool { return a.target.answered != 0 })
 }
 
 // An address is one address of a host name.

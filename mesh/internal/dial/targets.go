@@ -183,12 +183,11 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 		}
 	}
 	plan := namePass{targetSet: d, situation: s, now: now, starts: starts, keep: learned}
-	uncovered, balancers := plan.run(names)
+	uncovered, unreliable := plan.run(names)
 	unconnected := len(valid) + uncovered
 	dial = append(dial, plan.dial...)
-	// A connected target leads back to the mesh after a partition. A load balancer does not, because each
-	// side may reach only its own peers through it.
-	if s.lost != nil && unconnected+balancers == len(configured) {
+	// A connected target leads back to the mesh after a partition. See healsPartitions for the exceptions.
+	if s.lost != nil && unconnected+unreliable == len(configured) {
 		dial = append(dial, d.redial(s.lost(), learned, unconnected > 0 || len(s.conns) == 0, now)...)
 	}
 	for key, t := range d.targets {
