@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
+	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/fastdp/node/problem"
@@ -159,6 +160,37 @@ func TestHandoverOfLoopback(t *testing.T) {
 	requireAnswer := sendQuery(t, h.Namespace, "udp", netip.MustParseAddrPort("127.0.0.1:53"))
 	h.start()
 	requireAnswer()
+}
+
+// TestHandoverOfFallback checks that the sockets which stand in for 0.0.0.0:53 are kept only as long as another
+// server uses the port.
+func TestHandoverOfFallback(t *testing.T) {
+	t.Parallel()
+	const otherAddr = "127.0.0.9:53"
+	h := newDNSHost(t)
+	h.args = append(h.args, "--expose", "--dns-listen-address", "0.0.0.0:53")
+	h.store = daemontest.NewDescriptorStore(t)
+	var other *dnsserver.Sockets
+	require.NoError(t, h.Do(func() (err error) {
+		other, err = dnsserver.Listen(otherAddr)
+		return err
+	}))
+	defer other.Close()
+	daemon := h.start()
+	c := h.container("c1")
+	server := netip.AddrPortFrom(h.attach(api.AttachRequest{NetNS: c.Path(), Names: []string{"web"}, Resolver: true}).Resolver, 53)
+
+	end(t, daemon, syscall.SIGTERM)
+	requireAnswer := sendQuery(t, c, "udp", server)
+	daemon = h.start()
+	requireAnswer()
+
+	end(t, daemon, syscall.SIGTERM)
+	require.NoError(t, other.Close())
+	waitFor(t, func() bool { return !h.isBound(otherAddr) }) // a child process of another test may have had a copy
+	h.start()
+	require.False(t, hasProblem(h, problem.DNSNotListening))
+	sendQuery(t, h.Namespace, "udp", netip.MustParseAddrPort("127.0.0.1:53"))()
 }
 
 func TestQueriesWaitWithoutHandover(t *testing.T) {

@@ -1,12 +1,16 @@
 package nameservice
 
 import (
+	"encoding/binary"
+	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/overweave/overweave/dns/dnsserver"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/fdstore"
 )
 
@@ -44,6 +48,34 @@ func (k *keptSockets) inherited() (addrs []netip.AddrPort) {
 		}
 	}
 	return addrs
+}
+
+// dropFallback drops the sockets that a previous run opened because another DNS server kept it from binding
+// 0.0.0.0:53, unless that server is still there. The sockets would otherwise block the wildcard themselves.
+func (k *keptSockets) dropFallback() {
+	fallback := slices.DeleteFunc(k.inherited(), func(a netip.AddrPort) bool { return !a.Addr().Is4() || a.Addr().IsUnspecified() })
+	if len(fallback) == 0 || hasOtherServer(fallback) {
+		return
+	}
+	for _, addr := range fallback {
+		k.files.Drop(k.prefix + addr.String())
+	}
+}
+
+// hasOtherServer reports whether UDP port 53 is bound on an IPv4 address that is not in own.
+func hasOtherServer(own []netip.AddrPort) bool {
+	table, _ := os.ReadFile("/proc/thread-self/net/udp") // without the table, the attempt to bind decides
+	for line := range strings.Lines(string(table)) {
+		var slot, addr, port uint32
+		if _, err := fmt.Sscanf(line, "%d: %X:%X", &slot, &addr, &port); err != nil || port != overlayip.ResolverPort {
+			continue
+		}
+		ip := netip.AddrFrom4([4]byte(binary.NativeEndian.AppendUint32(nil, addr)))
+		if !slices.Contains(own, netip.AddrPortFrom(ip, overlayip.ResolverPort)) {
+			return true
+		}
+	}
+	return false
 }
 
 // listenFixed opens the sockets for a configured address, which stay until the configuration changes.

@@ -56,6 +56,9 @@ func (n *Service) listenDNS() (*dnsserver.Sockets, error) {
 		return nil, nil
 	}
 	addr := n.cfg.Listen
+	if addr == overlayip.ResolverWildcard {
+		n.kept.dropFallback()
+	}
 	sockets, err := n.kept.listenFixed(addr, dnsserver.Listen)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE) && addr == overlayip.ResolverWildcard:
