@@ -73,12 +73,14 @@ func (e *weaveEngine) changed() []string {
 	return e.changes
 }
 
-// replaceWeaveNet starts a daemon that kills the host's Weave Net through Docker. A first attempt with a
-// wrong range must leave Weave Net alone.
+// replaceWeaveNet starts a daemon that kills the host's Weave Net through Docker. Attempts with
+// wrong settings must leave Weave Net alone.
 func (h *weaveHost) replaceWeaveNet() {
 	engine := newWeaveEngine(h.t, h.dir)
 	flags := append([]string{"--replace-weave-net", "--import", h.file, "--docker-api", engine.address}, h.peers...)
 	h.fails("start with --ipalloc-range 10.32.0.0/12; Weave Net is still running", append(flags, "--ipalloc-range", "10.48.0.0/12")...)
+	h.fails("not a directory; Weave Net is still running", append(flags, "--db-prefix", h.file+"/db/")...)
+	h.fails("Weave Net is still running", append(flags, "--no-dns=false", "--dns-domain", "weave..local")...)
 	require.Empty(h.t, engine.changed())
 
 	var stopping sync.WaitGroup

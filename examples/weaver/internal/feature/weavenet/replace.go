@@ -7,17 +7,20 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/miekg/dns"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
 	"github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
 )
@@ -50,6 +53,9 @@ func (c Config) ReplaceRunning(ctx context.Context, daemon core.Config, dockerAP
 		return nil
 	}
 	file := candidates[i]
+	if err := checkStart(daemon); err != nil {
+		return fmt.Errorf("--replace-weave-net: %w; Weave Net is still running", err)
+	}
 	if err := checkRunning(daemon, file); err != nil {
 		return fmt.Errorf("--replace-weave-net: %w; Weave Net is still running", err)
 	}
@@ -64,6 +70,36 @@ func (c Config) ReplaceRunning(ctx context.Context, daemon core.Config, dockerAP
 	}
 	awaitPorts(ctx, fmt.Sprint(":", daemon.Port), c.Addr, c.StatusAddr, daemon.DNSListen)
 	return nil
+}
+
+// checkStart looks for mistakes that the daemon would otherwise find only after Weave Net has been killed.
+func checkStart(daemon core.Config) error {
+	if _, valid := dns.IsDomainName(daemon.DNSDomain); !valid && !daemon.NoDNS {
+		return fmt.Errorf("--dns-domain: invalid domain %q", daemon.DNSDomain)
+	}
+	if err := checkWritable(daemon.Files()); err != nil {
+		return fmt.Errorf("--db-prefix: %w", err)
+	}
+	return nil
+}
+
+// checkWritable returns an error if the daemon cannot create its files.
+func checkWritable(files nodeext.Prefix) error {
+	if files == "" {
+		return nil
+	}
+	state, err := files.File(nodeext.StateFile)
+	if err != nil {
+		return err
+	}
+	probe, err := os.CreateTemp(filepath.Dir(state), "probe")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(probe.Name())
+	_, errWrite := probe.Write(make([]byte, os.Getpagesize())) // a full disk still accepts an empty file
+	errClose := probe.Close()
+	return errors.Join(errWrite, errClose)
 }
 
 // checkRunning compares the data file of a running Weave Net with the configuration. It reads a copy, because the file
