@@ -27,21 +27,16 @@ var families = []family{{nft.IPv4, "servers4"}, {nft.IPv6, "servers6"}}
 type table struct {
 	name     string
 	lifetime time.Duration
-	checked  bool // the kernel had the rules at the last write
 }
 
-// write replaces the addresses, and restarts their lifetime. If possible it changes only set elements, because
-// the eBPF shortcut pauses after each change of the host's rules.
+// write replaces the addresses, and restarts their lifetime. Unless another program has changed the rules, it changes
+// only set elements, because the eBPF shortcut pauses after each change of the host's rules.
 func (t *table) write(addrs []netip.Addr) error {
-	if t.checked && t.renew(addrs) == nil {
-		return nil
-	}
 	_, err := nft.NewTable(nftables.TableFamilyINet, t.name, 0).Sync(func(b *nft.Batch) { t.describe(b, addrs) })
-	t.checked = err == nil
 	if err != nil {
 		return err
 	}
-	return t.renew(addrs) // Sync leaves the elements of a previous run with the rest of their lifetime
+	return t.renew(addrs) // Sync leaves existing elements with the rest of their lifetime
 }
 
 func (t *table) describe(b *nft.Batch, addrs []netip.Addr) {

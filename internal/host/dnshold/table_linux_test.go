@@ -101,3 +101,14 @@ func TestSavedRuleset(t *testing.T) {
 	nfttest.Reload(t, ns)
 	requireHeld(t, ns)
 }
+
+func TestRestoresEditedRules(t *testing.T) {
+	labtest.Heavy(t)
+	rules := &table{name: "hold", lifetime: time.Hour}
+	ns := hold(t, rules)
+	for _, damage := range []string{"flush table inet hold", "insert rule inet hold refusals accept"} {
+		nfttest.Run(t, ns, damage)
+		write(t, ns, rules, loopbacks)
+		requireHeld(t, ns)
+	}
+}
