@@ -63,7 +63,8 @@ func ruleset(t *testing.T, netns string) string {
 	for _, item := range all.Nftables {
 		for kind, object := range item {
 			delete(object, "handle")
-			if object["timeout"] != nil && kind == "set" { // its elements count down
+			// The elements of these sets count down, or are the connections that happened to be ended.
+			if kind == "set" && (object["timeout"] != nil || object["name"] == "ended") {
 				delete(object, "elem")
 			}
 			if elements, ok := object["elem"].([]any); ok {
