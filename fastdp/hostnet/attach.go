@@ -72,6 +72,10 @@ type Attachment struct {
 	// Hairpin lets the bridge send a frame back through the port on which it arrived. A Kubernetes pod
 	// needs this to reach itself via a service address.
 	Hairpin bool
+	// IngressQdisc says that another program, such as the CNI plugin "bandwidth", may add an ingress qdisc to the port.
+	// The port is then protected by tcx programs, which take longer to attach than tc filters. Before Linux 6.6,
+	// named networks, DHCP and access rules still use tc filters, and so exclude that qdisc.
+	IngressQdisc bool
 	// Router exempts the container from [Config.RAGuard] and [Config.SpoofGuard].
 	Router bool
 	// Network, if valid, makes the container a member of the named network with this IPv4 subnet; see

@@ -92,9 +92,8 @@ type Config struct {
 	// members, the ports get no backstop, and Close removes the rules for Networks. Nil counts as true. It is
 	// called concurrently by Run, Attach and Close, so it must be quick. Call [Host.Wake] when its result changes.
 	NetworksExist func() bool
-	// NoBackstop turns off the tc filters and routing rules that keep networks apart while the nftables rules are
-	// missing, as after "nft flush ruleset". Set it if another program adds an ingress qdisc to the ports, as the
-	// CNI plugin "bandwidth" does, because a device cannot have both. See also [Status.Unbacked].
+	// NoBackstop turns off the tc filters and routing rules that enforce the guards and keep networks apart while the
+	// nftables rules are missing, as after "nft flush ruleset". See also [Attachment.IngressQdisc] and [Status.Unbacked].
 	NoBackstop bool
 
 	// DockerBridge is the name of Docker's bridge; the default is "docker0". While that device exists,

@@ -47,6 +47,7 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 	next := record{
 		Port: gate.Port{
 			Name: a.Port, Attached: true, Addresses: slices.Clone(a.Addresses), Network: a.Network, Router: a.Router, DHCP: a.DHCP,
+			IngressQdisc: a.IngressQdisc || before.IngressQdisc,
 			// A container runtime may still give the interface the requested address, which is another member's.
 			PinMAC: requested != nil && !bytes.Equal(requested, a.MAC),
 		},

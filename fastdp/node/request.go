@@ -95,6 +95,9 @@ type Request struct {
 	NoMulticastRoute bool
 	// Hairpin lets the workload reach itself via an address that the host translates.
 	Hairpin bool
+	// IngressQdisc lets the caller add an ingress qdisc to [Workload.Port] after Attach, for example to limit its
+	// bandwidth; see hostnet.Attachment.
+	IngressQdisc bool
 	// Router exempts the workload from the host's guards against spoofing and router advertisements.
 	Router bool
 }
@@ -111,7 +114,10 @@ func (r Request) check() (out store.Attachment, options attach.Options, err erro
 		Service: input.Trim(r.Service), Health: string(r.Health), Labels: maps.Clone(r.Labels), Routes: string(r.Routes),
 		FallbackRoute: r.FallbackRoute, Hairpin: r.Hairpin, Router: r.Router,
 	}
-	options = attach.Options{Subnet: r.Subnet, MAC: slices.Clone(r.MAC), DefaultRoute: r.DefaultRoute || r.FallbackRoute, NoMulticastRoute: r.NoMulticastRoute}
+	options = attach.Options{
+		Subnet: r.Subnet, MAC: slices.Clone(r.MAC), DefaultRoute: r.DefaultRoute || r.FallbackRoute,
+		NoMulticastRoute: r.NoMulticastRoute, IngressQdisc: r.IngressQdisc,
+	}
 	if r.NetNSFile != nil {
 		out.Entry = fmt.Sprintf("/proc/self/fd/%d", r.NetNSFile.Fd())
 	}

@@ -75,7 +75,7 @@ func defaultSocket() string {
 func (n network) client() *api.Client { return api.NewClient(n.Socket) }
 
 // prefix returns the prefix of the IDs of the network's attachments. Names of networks and IDs of containers contain no slash.
-func (n network) prefix() string { return "cni:" + n.Name + "/" }
+func (n network) prefix() string { return overlayip.CNIPrefix + n.Name + "/" }
 
 // id returns the ID of an attachment at the daemon.
 func (n network) id(container, iface string) string { return n.prefix() + container + "/" + iface }

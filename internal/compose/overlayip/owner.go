@@ -21,6 +21,9 @@ const HostNetworkPrefix = HostID + ":"
 // to its interface by itself.
 const ExtraPrefix = reserved + "extra:"
 
+// CNIPrefix starts the IDs of the attachments that the CNI plugin makes.
+const CNIPrefix = "cni:"
+
 // Kind says what sort of thing owns an address.
 type Kind uint8
 
@@ -48,7 +51,7 @@ type Owner struct {
 // external clients of Weave Net's API own their addresses in the same way.
 func ParseOwner(id string) Owner {
 	o := Owner{ID: id, Container: id}
-	fromPlugin := strings.HasPrefix(id, "cni:") || strings.HasPrefix(id, "podman:")
+	fromPlugin := strings.HasPrefix(id, CNIPrefix) || strings.HasPrefix(id, "podman:")
 	if parts := strings.Split(id, "/"); fromPlugin && len(parts) == 3 { // PLUGIN:NETWORK/CONTAINER/INTERFACE
 		o.Container = parts[1]
 	}

@@ -73,9 +73,17 @@ func (k *Keeper) refilter() error {
 	return err
 }
 
+// backstopped returns the demands that a port's tc filters must meet. Access rules never go without them.
+func (k *Keeper) backstopped(p Port) Restriction {
+	if k.cfg.NoBackstop {
+		return p.Lists[AccessRules]
+	}
+	return p.restriction()
+}
+
 // filtered returns the stateless checks that a port has in tc.
 func (k *Keeper) filtered(p Port) checks.Port {
-	c, demands := p.facts(), p.restriction()
+	c, demands := p.facts(), k.backstopped(p)
 	c.DHCP = p.DHCP
 	c.Spoof = demands.Sent && p.MAC != nil // the seal relies on the guard
 	if k.cfg.NoBackstop {
@@ -92,19 +100,32 @@ func (k *Keeper) filtered(p Port) checks.Port {
 	return c
 }
 
-// hookPort returns the device of a port with the placement of its filters.
-func hookPort(p Port, index int) tchook.Port {
-	port := tchook.Port{Name: p.Name, Index: index, Placement: p.Placement}
-	// After a rollback, release 0.6 would take a filter with a seal for a lost access list, whereas a tcx program stops working.
-	if p.Lists[Policies].listed() && !p.Lists[AccessRules].listed() {
-		port.Placement = tchook.OnlyTCX
+// placeChecks returns the placement of a port's checks c.
+func placeChecks(p Port, c checks.Port) tchook.Placement {
+	switch {
+	case !p.IngressQdisc:
+		return tchook.Anywhere
+	case c.DHCP, c.Range.IsValid(), p.Lists[AccessRules].listed():
+		return tchook.PreferTCX
 	}
-	return port
+	return tchook.OnlyTCX // the guards alone must not keep a container with a bandwidth limit from starting
+}
+
+// placeSeal returns the placement of a port's seal.
+func placeSeal(p Port) tchook.Placement {
+	switch {
+	case !p.Lists[AccessRules].listed():
+		// After a rollback, release 0.6 would take a filter for a lost access list, whereas a tcx program stops working.
+		return tchook.OnlyTCX
+	case p.IngressQdisc:
+		return tchook.PreferTCX
+	}
+	return tchook.Anywhere
 }
 
 func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
 	c := k.filtered(p)
-	port := tchook.Port{Name: p.Name, Index: index, Placement: p.Placement}
+	port := tchook.Port{Name: p.Name, Index: index, Placement: placeChecks(p, c)}
 	repaired, err = k.hooks.SetChecks(port, tcchecks.Sent(c), tcchecks.Received(c))
 	switch {
 	case !tchook.IsGap(err):
@@ -117,7 +138,7 @@ func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
 
 // setSeal seals the directions of a port that have a list, and unseals the other directions.
 func (k *Keeper) setSeal(p Port, index int) (repaired bool, err error) {
-	demands := p.restriction()
+	demands := k.backstopped(p)
 	if demands.Lost || !demands.listed() && !p.mayBeSealed {
 		return false, nil
 	}
@@ -128,12 +149,13 @@ func (k *Keeper) setSeal(p Port, index int) (repaired bool, err error) {
 	if demands.Received {
 		received = tcchecks.SealReceived()
 	}
-	repaired, err = k.hooks.SetSeal(hookPort(p, index), sent, received)
+	port := tchook.Port{Name: p.Name, Index: index, Placement: placeSeal(p)}
+	repaired, err = k.hooks.SetSeal(port, sent, received)
 	if current := k.port(p.Name); current.Attached {
 		current.mayBeSealed = demands.listed() || err != nil
 		k.put(current)
 	}
-	// Policies have always worked without a seal. Access rules promise to fail closed.
+	// Policies work without a seal. Access rules promise to fail closed.
 	required := p.Lists[AccessRules].listed() && errors.Is(err, errors.ErrUnsupported)
 	if err == nil || tchook.IsGap(err) && !required {
 		return repaired, nil

@@ -120,6 +120,19 @@ func (p *Port) pinMAC(known []byte) {
 	}
 }
 
+// SupportsLists reports whether frames pass nftables on the bridge, which every [Source] needs.
+func (k *Keeper) SupportsLists() bool {
+	switch {
+	case k.cfg.Bypassed != nil:
+		return false
+	case k.Unisolated == nil: // the isolation has a bridge table
+		return true
+	}
+	trial := nftchecks.New(nftchecks.Config{Table: "overweave-trial-" + k.cfg.Bridge, Guards: nftchecks.Guards{Spoof: true}})
+	defer trial.Remove()
+	return !errors.Is(trial.Reset(nil), errors.ErrUnsupported)
+}
+
 // Gaps says which ports lack a tc filter and so depend on nftables alone, or returns nil.
 func (k *Keeper) Gaps() error {
 	if err := k.hooks.Gaps(); err != nil {

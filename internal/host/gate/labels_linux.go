@@ -71,7 +71,8 @@ func (s *Source) describeLabels(b *nft.Batch) {
 	b.BaseChain(prerouting, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, priority)
 	b.BaseChain(forward, nftables.ChainTypeFilter, nftables.ChainHookForward, priority)
 	b.BaseChain(postrouting, nftables.ChainTypeFilter, nftables.ChainHookPostrouting, priority)
-	check, release := s.labeller(b, "labelled", s.checked), s.labeller(b, "released", released)
+	check, release := s.labeller(b, checkedLabeller, s.checked), s.labeller(b, releasedLabeller, released)
+	s.enableLabellers(b)
 	bridge := append([]byte(s.keeper.cfg.Bridge), 0)
 	b.Rule(prerouting, nft.InputName.Compare(expr.CmpOpNeq, bridge...), nft.Accept())
 	b.Rule(forward, nft.OutputName.Compare(expr.CmpOpNeq, bridge...), nft.Accept())
@@ -94,6 +95,9 @@ func (s *Source) describeLabels(b *nft.Batch) {
 	}
 }
 
+// The names of the labellers, each of which has a chain and a map.
+const checkedLabeller, releasedLabeller = "labelled", "released"
+
 // labeller adds a chain that adds this source to a packet's label, and returns the statement that calls the chain.
 //
 // The call depends on a verdict map, for two reasons. The map stays empty until the connections that began while the
@@ -107,12 +111,19 @@ func (s *Source) labeller(b *nft.Batch, name string, label func(kindSet) uint32)
 	}
 	b.Rule(name, setPriority(label(own)), nft.Accept())
 	b.Set(nftables.Set{Name: name, KeyType: nftables.TypeNFProto, IsMap: true, DataType: nftables.TypeVerdict})
-	if s.lapses == s.reviewed {
+	return nft.Dispatch(name, nft.Meta(expr.MetaKeyNFPROTO, 1))
+}
+
+// enableLabellers fills the maps of the labellers, unless a review is due.
+func (s *Source) enableLabellers(b *nft.Batch) {
+	if s.lapses != s.reviewed {
+		return
+	}
+	for _, name := range []string{checkedLabeller, releasedLabeller} {
 		for _, ip := range versions {
 			b.Add(name, nftables.SetElement{Key: []byte{byte(ip.Family)}, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: name}})
 		}
 	}
-	return nft.Dispatch(name, nft.Meta(expr.MetaKeyNFPROTO, 1))
 }
 
 var multicastRanges = []netip.Prefix{netip.MustParsePrefix("224.0.0.0/4"), netip.MustParsePrefix("ff00::/8")}

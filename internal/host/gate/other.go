@@ -26,6 +26,7 @@ func (*Keeper) SetNetworksExist(bool)            {}
 func (*Keeper) RemoveIsolation() error           { return nil }
 func (*Keeper) Gaps() error                      { return nil }
 func (*Keeper) AddSource(SourceConfig) *Source   { return nil }
+func (*Keeper) SupportsLists() bool              { return false }
 func Remove(string) error                        { return nil }
 
 // A Source is one origin of lists. It works only on Linux.
@@ -37,3 +38,5 @@ func (*Source) Apply(Change) error                              { return errors.
 func (*Source) Sealed([]string) map[string]bool                 { return nil }
 func (*Source) Review(func(Flow) Fate) (int, error)             { return 0, errors.ErrUnsupported }
 func (*Source) ReadLog(context.Context, func(acl.Denial)) error { return errors.ErrUnsupported }
+func (*Source) Err() error                                      { return errors.ErrUnsupported }
+func (*Source) Unlogged() uint64                                { return 0 }

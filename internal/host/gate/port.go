@@ -9,7 +9,6 @@ import (
 	"sync"
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
-	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/link/netmac"
 )
 
@@ -52,8 +51,9 @@ type Port struct {
 	// Router exempts the port from Config.RAGuard and Config.SpoofGuard.
 	Router bool
 	// DHCP keeps all DHCP packets from crossing the port, because the host serves the port itself.
-	DHCP      bool
-	Placement tchook.Placement
+	DHCP bool
+	// IngressQdisc says that another program may add an ingress qdisc, which the clsact qdisc of tc filters excludes.
+	IngressQdisc bool
 
 	// Lists has the demands of each source. Only the sources can change it.
 	Lists [kinds]Restriction

@@ -41,6 +41,8 @@ type SourceConfig struct {
 	Rules func() Change
 	// Judge decides about each open connection after the rules were missing. It is called without Lock.
 	Judge func(Flow) Fate
+	// Restored, if not nil, is called after such a review, with the number of connections that it has ended.
+	Restored func(ended int)
 }
 
 // A Change is an update of the rules. If Reset is set, the Source uses only Ports, and calls SourceConfig.Rules for the rest.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/bridgenf"
 	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/device"
@@ -26,8 +25,8 @@ import (
 // A Source is one origin of lists. It has two tables with the same name: the inet table judges connections, and the
 // bridge table lets only the judged packets through the restricted ports. A packet must pass the tables of every source.
 //
-// The tables of a previous run stay untouched until the first call of Apply. The caller of Prepare, Apply and Stage must
-// hold SourceConfig.Lock.
+// The tables of a previous run stay untouched until the first call of Apply. The caller of Prepare, Apply, Stage, Err and
+// Unlogged must hold SourceConfig.Lock.
 type Source struct {
 	keeper *Keeper
 	cfg    SourceConfig
@@ -39,6 +38,7 @@ type Source struct {
 	rules, passage   *nft.Owner
 	listed, guarded  int // the numbers of ports with lists, and with the spoof guard
 	range6           netip.Prefix
+	unlogged         nftacl.Unlogged
 	loaded           bool   // Apply has been called
 	filtering        bool   // the bridge's packets should pass netfilter
 	lapses, reviewed uint64 // how often a table was damaged, and how many of those times a review has covered
@@ -82,11 +82,14 @@ func (k *Keeper) AddSource(c SourceConfig) *Source {
 	if len(c.Ports) > 0 && len(chains) == 0 {
 		s.lapses++
 	}
-	keep := func(family nftables.TableFamily, describe func(*nft.Batch)) *nft.Owner {
-		return k.tables.Keep(k.loop, nft.Spec{Family: family, Name: s.cfg.Table, Lock: s.lock, Describe: describe, Damaged: func() { s.lapses++ }})
-	}
-	s.rules = keep(nftables.TableFamilyINet, s.describeRules)
-	s.passage = keep(nftables.TableFamilyBridge, s.describePassage)
+	damaged := func() { s.lapses++ }
+	s.rules = k.tables.Keep(k.loop, nft.Spec{
+		Family: nftables.TableFamilyINet, Name: s.cfg.Table, Lock: s.lock, Describe: s.describeRules, Damaged: damaged,
+		Replace: c.Kind == Policies,
+	})
+	s.passage = k.tables.Keep(k.loop, nft.Spec{
+		Family: nftables.TableFamilyBridge, Name: s.cfg.Table, Lock: s.lock, Describe: s.describePassage, Damaged: damaged,
+	})
 	k.loop.Add("lists of workloads", s.catchUp)
 	k.loop.Add("connections of restricted workloads", s.reviewLapse)
 	k.loop.Add("connections that the previous run ended", s.adoptEnded())
@@ -145,7 +148,7 @@ func (s *Source) Apply(c Change) error {
 		p.Lists[s.cfg.Kind].Sent = had.Sent && change.Sent
 		p.Lists[s.cfg.Kind].Received = had.Received && change.Received
 		if p.Lists[s.cfg.Kind] != had {
-			errs = append(errs, k.filter(p))
+			errs = append(errs, s.filter(p))
 		}
 	}
 	s.stage(c)
@@ -154,12 +157,28 @@ func (s *Source) Apply(c Change) error {
 		return errors.Join(append(errs, err)...)
 	}
 	for name := range c.Ports {
-		if err := k.filter(k.port(name)); err != nil {
-			k.cfg.Recheck(name)
-			errs = append(errs, err)
-		}
+		errs = append(errs, s.filter(k.port(name)))
 	}
 	return errors.Join(errs...)
+}
+
+// filter sets the tc filters of a port. After an error the loop retries, and reports the port.
+func (s *Source) filter(p Port) error {
+	err := s.keeper.filter(p)
+	if err != nil {
+		s.keeper.cfg.Recheck(p.Name)
+	}
+	if s.cfg.Kind == Policies { // the tables enforce them alone, so one port must not keep all pods from starting
+		return nil
+	}
+	return err
+}
+
+// Err returns the error of the last attempt to write the tables.
+func (s *Source) Err() error {
+	s.keeper.mu.Lock()
+	defer s.keeper.mu.Unlock()
+	return errors.Join(s.rules.Err(), s.passage.Err())
 }
 
 // commit writes the staged changes.
@@ -262,6 +281,7 @@ func (s *Source) describeRules(b *nft.Batch) {
 		s.layout.LogGroup = s.cfg.LogGroup
 	}
 	s.range6 = c.Range6
+	s.unlogged.Replaced()
 	s.edit(b, c)
 	s.describeLabels(b)
 }
@@ -309,38 +329,3 @@ func (s *Source) repairFiltering(context.Context) (repairs []string, err error) 
 
 // Sealed returns those of the ports that have a seal for access rules, whether or not their lists are known.
 func (*Source) Sealed(ports []string) map[string]bool { return tchook.Sealed(ports) }
-
-// ReadLog passes the denied packets to a function until ctx is canceled, and refuses those that ask for it.
-// The function may be nil. ReadLog returns early if the log cannot be read.
-func (s *Source) ReadLog(ctx context.Context, denied func(acl.Denial)) error {
-	log, err := nftacl.OpenLog(s.cfg.LogGroup, 0)
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	defer context.AfterFunc(ctx, func() { _ = log.Close() })()
-	log.PortOf = s.senderWith
-	for {
-		d, err := log.Read()
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case err != nil:
-			return err
-		case denied != nil:
-			denied(d)
-		}
-	}
-}
-
-// senderWith returns the port that has an address, and a list for the connections that it opens.
-func (s *Source) senderWith(addr netip.Addr) (port string, mac net.HardwareAddr) {
-	s.keeper.mu.Lock()
-	defer s.keeper.mu.Unlock()
-	for _, p := range s.keeper.ports {
-		if p.Lists[s.cfg.Kind].Sent && slices.ContainsFunc(p.Addresses, func(a netip.Prefix) bool { return a.Addr() == addr }) {
-			return p.Name, p.MAC
-		}
-	}
-	return "", nil
-}

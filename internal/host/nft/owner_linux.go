@@ -16,6 +16,10 @@ type Spec struct {
 	Name   string
 	NetNS  int // as in [NewTable]
 
+	// Replace makes Apply use [Table.Replace] instead of [Table.Sync]. A table whose sets come and go needs it, because
+	// Sync does not find the surplus sets of a previous run.
+	Replace bool
+
 	// Lock guards the Owner, and the state that Describe reads.
 	Lock sync.Locker
 	// Describe adds the wanted contents to a batch. If it adds no chain, the table is removed.
@@ -81,6 +85,9 @@ func (o *Owner) Err() error { return o.err }
 // Elements returns the elements of a set in the kernel, with their counters.
 func (o *Owner) Elements(set string) ([]nftables.SetElement, error) { return o.table.Elements(set) }
 
+// Rules returns the rules of a chain in the kernel, with their counters.
+func (o *Owner) Rules(chain string) ([]*nftables.Rule, error) { return o.table.Rules(chain) }
+
 // apply writes the table, and leaves retries and reports to the loop.
 func (o *Owner) apply() error {
 	o.write()
@@ -114,6 +121,10 @@ func (o *Owner) write() {
 	next := absent
 	switch {
 	case err != nil:
+	case len(plan.contents.chains) > 0 && o.spec.Replace:
+		next = present
+		d.Replaced = true
+		err = o.table.replace(plan, o.spec.Describe)
 	case len(plan.contents.chains) > 0:
 		next = present
 		d, err = o.table.sync(plan, o.spec.Describe)

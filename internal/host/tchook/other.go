@@ -21,3 +21,4 @@ func (*Keeper) Gaps() error                               { return nil }
 func (*Keeper) Watch(context.Context, func(string)) error { return errors.ErrUnsupported }
 func Sealed([]string) map[string]bool                     { return nil }
 func Remove(string) error                                 { return nil }
+func HasTCX() bool                                        { return false }

@@ -132,6 +132,12 @@ func checkTCX(h Hook) error {
 	return nil
 }
 
+// HasTCX reports whether this process can use tcx programs.
+func HasTCX() bool {
+	const loopback = 1
+	return checkTCX(Ingress(loopback)) == nil
+}
+
 // attach attaches a program without a link, so that it stays until its device is deleted.
 func attach(h Hook, program *ebpf.Program, position link.Anchor) error {
 	err := link.RawAttachProgram(link.RawAttachProgramOptions{Target: h.index, Program: program, Attach: h.attachType(), Anchor: position})

@@ -38,6 +38,9 @@ var unbound = debian.Packages{Whole: []string{"unbound"}, Programs: []string{"us
 // hostLocal is the IPAM plugin to which the CNI plugin delegates in tests.
 var hostLocal = debian.Packages{Bare: []string{"containernetworking-plugins"}, Programs: []string{"usr/lib/cni/host-local"}}
 
+// bandwidth is a plugin that follows the CNI plugin in tests.
+var bandwidth = debian.Packages{Bare: []string{"containernetworking-plugins"}, Programs: []string{"usr/lib/cni/bandwidth"}}
+
 // busybox is the user space of lab.BusyboxVM.
 var busybox = debian.Packages{Bare: []string{"busybox-static", "udhcpc"}}
 
@@ -54,6 +57,7 @@ func fetch(ctx context.Context) error {
 		lab.Fetch(ctx, "lab/ping", func() bool { return !lacks("ping") }, ping.Download),
 		lab.Fetch(ctx, "lab/unbound", func() bool { return !lacks("unbound") }, unbound.Download),
 		lab.Fetch(ctx, "lab/host-local", func() bool { return !lacks("host-local") }, hostLocal.Download),
+		lab.Fetch(ctx, "lab/bandwidth", func() bool { return !lacks("bandwidth") }, bandwidth.Download),
 		lab.Fetch(ctx, "lab/busybox", nil, busybox.Download),
 		lab.Fetch(ctx, "lab/oldnft", nil, oldNFT.Download),
 		lab.Fetch(ctx, "lab/resolved", nil, debian.DownloadResolved),

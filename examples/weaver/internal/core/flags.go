@@ -74,7 +74,7 @@ func (c *Config) AddFlags(s *userinput.FlagSet) {
 	s.BoolVar(&c.RAGuard, "ra-guard", false, "drop IPv6 router advertisements from containers (default with IPv6 addresses)")
 	s.BoolVar(&c.NoRAGuard, "no-ra-guard", false, "let all containers send IPv6 router advertisements, even with IPv6 addresses")
 	s.BoolVar(&c.SpoofGuard, "spoof-guard", false, "drop frames from containers that use a MAC or IP address that they were not given")
-	s.BoolVar(&c.NoBackstop, "no-backstop", false, "isolate named networks only with nftables, and add no tc filters or routing rules; the CNI plugin \"bandwidth\" needs this")
+	s.BoolVar(&c.NoBackstop, "no-backstop", false, "enforce named networks, guards and network policies only with nftables, and add no tc filters or routing rules for them")
 	maxPortMACs := s.Int("max-port-macs", 1024, "maximum number of MAC addresses behind one container's bridge port, 0 for no limit")
 	s.BoolVar(&c.Expose, "expose", false, "give the host an address on the overlay, and route between containers and other networks")
 	s.BoolVar(&c.NoMasquerade, "no-masquerade", false, "with --expose, do not masquerade traffic between containers and other networks")

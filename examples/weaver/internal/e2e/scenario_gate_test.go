@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
+	"github.com/overweave/overweave/internal/host/tchook"
 )
 
 // A protection is something that decides whether a workload's packet may pass.
@@ -47,7 +48,20 @@ const (
 	holds   effect = "Holds"    // only allowed packets pass
 	cutsOff effect = "Cuts off" // allowed packets are dropped too
 	opens   effect = "Open"     // a denied packet passes
+
+	cutsOffWithTCX effect = "Cuts off; open before Linux 6.6"
 )
+
+// onThisKernel resolves the effects that depend on the kernel.
+func (e effect) onThisKernel() effect {
+	switch {
+	case e != cutsOffWithTCX:
+		return e
+	case tchook.HasTCX():
+		return cutsOff
+	}
+	return opens
+}
 
 // gateMatrix records the effect of each damage, in the order of protections. It is the source of the manual's table.
 var gateMatrix = []struct {
@@ -57,7 +71,7 @@ var gateMatrix = []struct {
 	{undamaged, []effect{holds, holds, holds, holds, holds}},
 	{stopped, []effect{holds, holds, holds, holds, holds}},
 	{stoppedAndSysctl, []effect{holds, holds, holds, holds, holds}},
-	{stoppedAndFlush, []effect{holds, holds, holds, cutsOff, opens}},
+	{stoppedAndFlush, []effect{holds, holds, holds, cutsOff, cutsOffWithTCX}},
 	{startedAgain, []effect{holds, holds, holds, holds, holds}},
 	{rolledBack, []effect{holds, holds, holds, holds, holds}},
 	{upgraded, []effect{holds, holds, holds, holds, holds}},
@@ -73,7 +87,7 @@ func recordedEffects(d damage) map[protection]effect {
 			continue
 		}
 		for i, p := range protections {
-			effects[p] = row.effects[i]
+			effects[p] = row.effects[i].onThisKernel()
 		}
 	}
 	return effects

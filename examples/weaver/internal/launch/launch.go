@@ -39,7 +39,7 @@ func (c Config) withDefaults() (_ Config, err error) {
 		return c, err
 	}
 	c.DockerBridge, c.AllowDockerBridge = c.Docker.Bridge, c.Docker.AllowBridge
-	c.NoBackstop = c.NoBackstop || c.Kubernetes.Addon != nil // pods with bandwidth annotations would not start
+	c.NoBackstop = c.NoBackstop || c.Kubernetes.ExcludesBackstop()
 	return c, errors.Join(c.Docker.Validate(c.Config), c.HostDNS.Validate(c.Config))
 }
 

@@ -152,6 +152,9 @@ func New(c Config) (*Enforcer, error) {
 		e.endpoints[endpoint.ID] = endpoint
 		e.compiler.Attach(endpoint)
 	}
+	if r, ok := c.Filter.(repairer); ok {
+		r.JudgeWith(e.denies)
+	}
 	return e, nil
 }
 
@@ -229,7 +232,8 @@ func (e *Enforcer) apply() error {
 		err = e.cfg.Filter.Apply(u)
 	}
 	e.fault(packetFilter, err)
-	if e.stale = err != nil; err != nil {
+	e.stale = err != nil
+	if err != nil {
 		if errors.Is(err, os.ErrNotExist) { // the table was removed, and the notification is still on its way
 			e.lapsed, e.unguarded = true, true
 		}
@@ -294,7 +298,8 @@ func (e *Enforcer) fault(what string, err error) {
 		e.log.Info("network policy fault resolved", "component", what)
 	case err != nil:
 		e.errors++
-		if e.faults[what] = err; before == nil || before.Error() != err.Error() {
+		e.faults[what] = err
+		if before == nil || before.Error() != err.Error() {
 			e.log.Warn("network policy fault", "component", what, "err", err)
 		}
 	}

@@ -22,6 +22,11 @@ type (
 	disconnecter interface {
 		Disconnect(denied func(policy.Connection) bool) (int, error)
 	}
+	// A repairer restores its rules by itself, and then ends the denied connections.
+	repairer interface {
+		JudgeWith(denied func(policy.Connection) bool)
+		Repairs() int
+	}
 )
 
 // watch starts goroutines that signal when another program may have changed the rules. If a
@@ -80,16 +85,12 @@ func (e *Enforcer) reviewArrivals() {
 		return
 	}
 	err := e.disconnect("the address of a pod was unknown", func(c policy.Connection) bool {
-		if !arrived[c.Source] && !arrived[c.Destination] {
-			return false
-		}
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		return e.deniedHere(c)
+		return (arrived[c.Source] || arrived[c.Destination]) && e.denies(c)
 	})
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.fault(escaped, err); err != nil {
+	e.fault(escaped, err)
+	if err != nil {
 		maps.Copy(e.arrived, arrived)
 	}
 	e.nextReview = began.Add(20 * time.Since(began))
@@ -108,6 +109,13 @@ func (e *Enforcer) takeArrivals(now time.Time) (arrived map[netip.Addr]bool) {
 		return nil
 	}
 	return arrived
+}
+
+// denies is like deniedHere for a caller that does not hold mu.
+func (e *Enforcer) denies(c policy.Connection) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.deniedHere(c)
 }
 
 // deniedHere reports whether the policies deny a connection that this host's rules judge. The caller

@@ -39,6 +39,9 @@ func (e *Enforcer) Status() Status {
 	if f, ok := e.cfg.Filter.(interface{ Unlogged() uint64 }); ok {
 		s.Unreported += f.Unlogged()
 	}
+	if r, ok := e.cfg.Filter.(repairer); ok {
+		s.Repairs += r.Repairs()
+	}
 	s.Isolated = e.selected()
 	for what, err := range e.faults {
 		if what == deniedLog || what == storedObjects {

@@ -2,34 +2,30 @@ package nft
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/examples/weaver/internal/policyacl"
 	"github.com/overweave/overweave/examples/weaver/policy"
-	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
 )
 
 // Filter enforces the rules of a host. Only Watch and Disconnect may be called concurrently with other methods.
 type Filter struct {
-	layout *nftacl.Layout
-	netns  int
-	table  *nft.Table
-
-	unlogged uint64    // packets above the log's rate, in this table and the tables that it replaced
-	counters [2]uint64 // the latest readings of this table's counters, by direction
+	layout   *nftacl.Layout
+	netns    int
+	table    *nft.Table
+	unlogged nftacl.Unlogged
 }
 
 // NewFilter returns a Filter. It does not touch the kernel.
 func NewFilter(c Config) *Filter {
 	c = c.withDefaults()
-	return &Filter{layout: podLayout(c), netns: c.NetNS, table: nft.NewTable(nftables.TableFamilyINet, c.Table, c.NetNS)}
+	layout := gate.PolicyLayout(c.LogGroup, conntrack.NewEnded(c.NetNS, conntrack.PolicyMark, c.Table))
+	return &Filter{layout: layout, netns: c.NetNS, table: nft.NewTable(nftables.TableFamilyINet, c.Table, c.NetNS)}
 }
 
 // Apply applies an update in one transaction. After an error the rules are as before, and the next update must be a reset.
@@ -41,20 +37,12 @@ func (f *Filter) Apply(u policy.Update) error {
 	if u.Reset {
 		commit = f.table.Replace
 	}
-	changes := convertUpdate(u)
+	changes := policyacl.Update(u)
 	err := commit(func(b *nft.Batch) { nftacl.Builder{Batch: b, Layout: f.layout}.Apply(changes) })
 	if err == nil && u.Reset {
-		clear(f.counters[:])
+		f.unlogged.Replaced()
 	}
-	return explain(err)
-}
-
-// explain adds the likely cause to the errors of kernels that lack sets of concatenated ranges.
-func explain(err error) error {
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EOPNOTSUPP) {
-		return fmt.Errorf("%w; network policies need nftables of Linux 5.6 or later, also for bridges (CONFIG_NF_TABLES_BRIDGE)", err)
-	}
-	return err
+	return policyacl.Explain(err)
 }
 
 // Remove removes all rules, so that no policy is enforced. It succeeds if there are no rules.
@@ -68,7 +56,7 @@ func (f *Filter) Remove() error {
 func (f *Filter) Check() error {
 	err := f.table.Check()
 	if err == nil {
-		f.countUnlogged()
+		f.unlogged.Read(f.table.Rules)
 	}
 	return err
 }
@@ -88,7 +76,7 @@ func (f *Filter) Disconnect(denied func(policy.Connection) bool) (int, error) {
 		return 0, err
 	}
 	changes, err := conntrack.Review(f.netns, conntrack.Request{Ended: f.layout.Ended, Judge: func(e *conntrack.Entry) conntrack.Action {
-		if c := nftacl.ConnectionOf(e); !own[c.Source] && !e.Ended && denied(releasedConnection(c)) {
+		if c := nftacl.ConnectionOf(e); !own[c.Source] && !e.Ended && denied(policyacl.Connection(c)) {
 			return conntrack.End
 		}
 		return conntrack.Keep
@@ -98,21 +86,4 @@ func (f *Filter) Disconnect(denied func(policy.Connection) bool) (int, error) {
 
 // Unlogged returns the number of packets that were denied but not logged, because they exceeded the
 // log's rate limit. [Filter.Check] updates the number.
-func (f *Filter) Unlogged() uint64 { return f.unlogged }
-
-// countUnlogged reads the counter of the last rule in each direction's deny chain. It ignores errors,
-// because an unreadable counter is no reason to replace the rules.
-func (f *Filter) countUnlogged() {
-	for _, dir := range []acl.Direction{acl.Ingress, acl.Egress} {
-		rules, err := f.table.Rules(nftacl.DenyChain(dir))
-		if err != nil || len(rules) == 0 {
-			continue
-		}
-		for _, e := range rules[len(rules)-1].Exprs {
-			if c, ok := e.(*expr.Counter); ok {
-				f.unlogged += c.Packets - min(c.Packets, f.counters[dir]) // an operator may reset the counter
-				f.counters[dir] = c.Packets
-			}
-		}
-	}
-}
+func (f *Filter) Unlogged() uint64 { return f.unlogged.Total }

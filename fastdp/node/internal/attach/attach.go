@@ -21,7 +21,7 @@ type Options struct {
 	Subnet netip.Prefix
 	MAC    net.HardwareAddr
 
-	DefaultRoute, Resolver, NoMulticastRoute bool
+	DefaultRoute, Resolver, NoMulticastRoute, IngressQdisc bool
 }
 
 // Attach merges want into the record of an attachment, and applies the result. If a step fails, Attach undoes this

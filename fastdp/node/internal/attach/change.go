@@ -224,7 +224,7 @@ func (m *Manager) wire(ctx context.Context, att store.Attachment, options *Optio
 			Port: att.Port, TAP: att.TAP, NetNS: path, Interface: att.Interface, Addresses: att.Addresses, Gateway: att.Gateway,
 			Gateway6: att.Gateway6, FallbackRoute: att.FallbackRoute, Hairpin: att.Hairpin, Router: att.Router, Network: att.NetworkSubnet(),
 			DHCP: att.DHCP, Owner: att.Owner, Queues: att.Queues,
-			MAC: options.MAC, NoMulticastRoute: options.NoMulticastRoute,
+			MAC: options.MAC, NoMulticastRoute: options.NoMulticastRoute, IngressQdisc: options.IngressQdisc,
 		})
 		if err != nil {
 			return rules.Explain(att, err)

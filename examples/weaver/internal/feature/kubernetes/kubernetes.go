@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/kube"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/engine/group"
+	"github.com/overweave/overweave/internal/host/tchook"
 )
 
 // Config configures the feature.
@@ -33,6 +34,10 @@ type Config struct {
 	// PolicyMetricsAddr is an additional address, host:port, for the metrics of network policies.
 	PolicyMetricsAddr string
 }
+
+// ExcludesBackstop reports whether the daemon must run without tc filters. Without tcx, they would keep the add-on's
+// pods with bandwidth annotations from starting.
+func (c Config) ExcludesBackstop() bool { return c.Addon != nil && !tchook.HasTCX() }
 
 // StateCommand prints the objects of a cluster that network policies depend on.
 const StateCommand = "kubectl get namespaces,pods,networkpolicies -A -o json"

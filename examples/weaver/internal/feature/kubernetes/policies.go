@@ -13,18 +13,25 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/examples/weaver/internal/policygate"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/gate"
 )
 
 // policiesFile is the name of the file with the objects of the cluster.
 const policiesFile = "policies.json"
 
-func policyTable(bridge string) nft.Config { return nft.Config{Table: "overweave-policy-" + bridge} }
+// logGroup is the NFLOG group of Weave Net, for which users have tools.
+const logGroup = 86
+
+func policyTable(bridge string) nft.Config {
+	return nft.Config{Table: "overweave-policy-" + bridge, LogGroup: logGroup}
+}
 
 // RemovePolicies removes the rules of a run with network policies.
 func RemovePolicies(bridge string) error {
@@ -43,7 +50,7 @@ func (f *Feature) buildPolicies(s *core.Services) (err error) {
 	}
 	table := policyTable(s.Config.Bridge)
 	c := enforce.Config{
-		Filter: nft.NewFilter(table), Guard: nft.NewGuard(table), Prepare: nft.BridgeNetfilter,
+		Prepare: nft.BridgeNetfilter,
 		OpenLog: func() (enforce.Log, error) { return nft.OpenLog(table) },
 		Active:  f.replacePolicyController, Unprotected: f.unprotected, Log: s.Log,
 	}
@@ -61,8 +68,21 @@ func (f *Feature) buildPolicies(s *core.Services) (err error) {
 			c.Endpoints = append(c.Endpoints, endpointOf(att))
 		}
 	}
+	c.Filter, c.Guard = policyFilter(s, c.Endpoints)
 	f.enforcer, err = enforce.New(c)
 	return err
+}
+
+// policyFilter returns the host's gate. If the host has no nftables on its bridge, it returns plain tables instead,
+// and the enforcer reports what those cannot do.
+func policyFilter(s *core.Services, running []policy.Endpoint) (enforce.Filter, enforce.Guard) {
+	table := policyTable(s.Config.Bridge)
+	host := s.Node.Parts().Host
+	if host == nil || !gate.Of(host).SupportsLists() {
+		return nft.NewFilter(table), nft.NewGuard(table)
+	}
+	filter := policygate.New(policygate.Config{Gate: gate.Of(host), Table: table.Table, LogGroup: logGroup, Endpoints: running, Log: s.Log})
+	return filter, filter
 }
 
 // replacePolicyController removes the rules of Weave Net's policy controller, which drop connections to pods that it does not know.

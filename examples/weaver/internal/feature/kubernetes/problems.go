@@ -19,6 +19,9 @@ func (f *Feature) policyProblems() []problem.Problem {
 			list = append(list, problems.PolicyUnused.New("", "the network policies cover no container on this host: %s", why))
 		}
 	}
+	if st.Isolated > 0 && f.cfg.ExcludesBackstop() {
+		list = append(list, problem.GuardInactive.New("", "a firewall flush suspends the network policies, because their backstop needs tcx (Linux 6.6)"))
+	}
 	if err := f.metricsErr.Load(); err != nil {
 		list = append(list, problems.MetricsUnserved.New(f.cfg.PolicyMetricsAddr, "the metrics of network policies are not served: %v", *err))
 	}

@@ -1,4 +1,6 @@
-package nft
+// Package policyacl translates between package policy and the rule engine. The types of package policy are released
+// API, so they cannot be the engine's own types.
+package policyacl
 
 import (
 	"github.com/overweave/overweave/examples/weaver/policy"
@@ -6,9 +8,8 @@ import (
 	"github.com/overweave/overweave/internal/engine/acl"
 )
 
-// The types of package policy are released API, so they cannot be the engine's own types. This file converts them.
-
-func convertUpdate(u policy.Update) acl.Update {
+// Update returns an update in the engine's terms.
+func Update(u policy.Update) acl.Update {
 	subject := func(s policy.Subject) acl.Subject {
 		return acl.Subject{Addr: s.Addr, Direction: acl.Direction(s.Direction), Chain: s.Chain, ToNode: s.ToNode}
 	}
@@ -53,6 +54,7 @@ func convertAll[From, To any](list []From, convert func(From) To) []To {
 	return converted
 }
 
-func releasedConnection(c allow.Connection) policy.Connection {
+// Connection returns a connection in the terms of package policy.
+func Connection(c allow.Connection) policy.Connection {
 	return policy.Connection{Source: c.Source, Destination: c.Destination, Protocol: policy.Protocol(c.Protocol), Port: c.Port}
 }

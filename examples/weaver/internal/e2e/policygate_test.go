@@ -1,0 +1,170 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/containernetworking/cni/libcni"
+	"github.com/containernetworking/cni/pkg/types"
+	types100 "github.com/containernetworking/cni/pkg/types/100"
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/host/nft/nfttest"
+	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// A podHost is a host with gatePolicies, whose pods are attached through CNI.
+type podHost struct {
+	*host
+	cni      *runtime
+	policies string // the path of the file
+	process  *lab.Cmd
+}
+
+type pod struct {
+	*lab.Namespace
+	addr netip.Addr
+}
+
+func newPodHost(t *testing.T) *podHost {
+	labtest.Heavy(t)
+	t.Parallel()
+	if !tchook.HasTCX() {
+		labtest.Unavailable(t, errors.New("tcx needs root and Linux 6.6"))
+	}
+	h := &podHost{host: newServer(t)}
+	h.policies = h.writeFile("policies.yaml", gatePolicies)
+	h.launch()
+	h.cni = h.runtime("pods", "1.0.0", nil)
+	return h
+}
+
+func (h *podHost) launch() {
+	h.process = h.start("--expose", "--mode", "bridge", "--network-policies", h.policies)
+}
+
+func (h *podHost) stopAndFlush() {
+	end(h.t, h.process, syscall.SIGTERM)
+	nfttest.Run(h.t, h.Namespace, "flush ruleset")
+}
+
+// add attaches a container with further CNI_ARGS.
+func (h *podHost) add(name string, args ...[2]string) pod {
+	ns := h.container(name)
+	rt := eth0(name, ns.Path())
+	rt.Args = append(args, [2]string{"IgnoreUnknown", "1"})
+	var result types.Result
+	require.NoError(h.t, h.Do(func() (err error) { // a chained plugin looks for the port in its own namespace
+		result, err = h.cni.AddNetworkList(h.t.Context(), h.cni.list, rt)
+		return err
+	}))
+	return pod{ns, netip.MustParseAddr(result.(*types100.Result).IPs[0].Address.IP.String())}
+}
+
+func (h *podHost) addPod(name string, args ...[2]string) pod {
+	return h.add(name, append(args, [2]string{"K8S_POD_NAMESPACE", "shop"}, [2]string{"K8S_POD_NAME", name})...)
+}
+
+func (h *podHost) requireBlocked(from, to pod) {
+	h.t.Helper()
+	l, err := to.Listen("tcp", netip.AddrPortFrom(to.addr, 0).String())
+	require.NoError(h.t, err)
+	defer l.Close()
+	ctx, cancel := context.WithTimeout(h.t.Context(), 300*time.Millisecond)
+	defer cancel()
+	_, err = from.DialContext(ctx, "tcp", l.Addr().String())
+	require.Error(h.t, err)
+}
+
+// transfer returns how long it takes to send a number of bytes.
+func (h *podHost) transfer(from, to pod, size int) time.Duration {
+	l, err := to.Listen("tcp", netip.AddrPortFrom(to.addr, 0).String())
+	require.NoError(h.t, err)
+	defer l.Close()
+	client, err := labtest.Dial(h.t.Context(), from.Namespace, l.Addr())
+	require.NoError(h.t, err)
+	defer client.Close()
+	server, err := l.Accept()
+	require.NoError(h.t, err)
+	defer server.Close()
+	began := time.Now()
+	require.NoError(h.t, server.SetDeadline(began.Add(time.Minute)))
+	go client.Write(make([]byte, size))
+	_, err = io.ReadFull(server, make([]byte, size))
+	require.NoError(h.t, err)
+	return time.Since(began)
+}
+
+// TestBandwidthBesideLists chains the real plugin "bandwidth", which redirects a container's frames with an
+// ingress qdisc. A busy machine can only make the transfers slower.
+func TestBandwidthBesideLists(t *testing.T) {
+	const bytesPerSecond = 1 << 20
+	h := newPodHost(t)
+	db, plain := h.addPod("db"), h.add("plain")
+	h.cni.Path = append(h.cni.Path, filepath.Dir(labtest.RequireTool(t, "bandwidth", "containernetworking-plugins")))
+	text, err := json.Marshal(map[string]any{"type": "bandwidth", "egressRate": 8 * bytesPerSecond, "egressBurst": bytesPerSecond})
+	require.NoError(t, err)
+	bandwidth, err := libcni.NetworkPluginConfFromBytes(text)
+	require.NoError(t, err)
+	h.cni.list.Plugins = append(h.cni.list.Plugins, bandwidth)
+
+	web := h.addPod("web")
+	job := h.add("job", [2]string{"WEAVE_ALLOW_TO", plain.addr.String()})
+	require.Greater(t, h.transfer(web, db, bytesPerSecond), time.Second/2)
+	require.Greater(t, h.transfer(job, plain, bytesPerSecond), time.Second/2)
+	h.requireBlocked(web, plain)
+	h.requireBlocked(job, web)
+	h.stopAndFlush()
+	h.requireBlocked(web, plain)
+	h.requireBlocked(job, plain)
+}
+
+// TestAccessRulesDoNotOpenIsolatedPod restores the access rules of a pod while its policies are still unknown.
+func TestAccessRulesDoNotOpenIsolatedPod(t *testing.T) {
+	h := newPodHost(t)
+	db := h.addPod("db", [2]string{"WEAVE_ALLOW_FROM", "10.32.0.0/12"})
+	web, plain := h.addPod("web"), h.add("plain")
+	requireReach(t, web.Namespace, db.Namespace, db.addr)
+	h.requireBlocked(plain, db)
+
+	h.stopAndFlush()
+	require.NoError(t, os.Remove(filepath.Join(h.dir, "db-policies.json")))
+	require.NoError(t, os.Remove(h.policies))
+	h.launch()
+	waitFor(t, func() bool { return h.rules()["overweave-access-weave restore"] > 0 })
+	h.requireBlocked(plain, db)
+
+	h.writeFile("policies.yaml", gatePolicies)
+	waitFor(t, func() bool { return h.report().Policies.Repairs > 0 })
+	requireReach(t, web.Namespace, db.Namespace, db.addr)
+	h.requireBlocked(plain, db)
+}
+
+// TestGateRestoresChangedPolicies checks that a repair has the effects of all updates since the start.
+func TestGateRestoresChangedPolicies(t *testing.T) {
+	h := newPodHost(t)
+	db, web, plain := h.addPod("db"), h.addPod("web"), h.add("plain")
+	h.requireBlocked(web, plain)
+	h.writeFile("policies.yaml", policyState)
+	waitFor(t, func() bool { return h.report().Policies.Isolated == 1 })
+
+	for _, damage := range []string{"flush ruleset", "flush table inet overweave-policy-weave", "delete table bridge overweave-policy-weave"} {
+		before := h.report().Policies.Repairs
+		nfttest.Run(t, h.Namespace, damage)
+		h.requireBlocked(plain, db)
+		waitFor(t, func() bool { return h.report().Policies.Repairs > before })
+		requireReach(t, web.Namespace, db.Namespace, db.addr)
+		requireReach(t, web.Namespace, plain.Namespace, plain.addr)
+		h.requireBlocked(plain, db)
+	}
+}

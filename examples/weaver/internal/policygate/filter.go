@@ -1,0 +1,171 @@
+// Package policygate makes network policies a source of lists for a host's gate. The gate then repairs their
+// rules, and cuts the isolated pods off while those rules are missing.
+package policygate
+
+import (
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/overweave/overweave/examples/weaver/internal/policyacl"
+	"github.com/overweave/overweave/examples/weaver/policy"
+	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/internal/host/gate"
+)
+
+// Config configures a [Filter]. Only Endpoints is optional.
+type Config struct {
+	Gate      *gate.Keeper
+	Table     string
+	LogGroup  uint16
+	Endpoints []policy.Endpoint // the pods of previous runs
+	Log       *slog.Logger
+}
+
+// A Filter is both the Filter and the Guard of package enforce. It is safe for concurrent use.
+type Filter struct {
+	source  *gate.Source
+	log     *slog.Logger
+	denied  func(policy.Connection) bool // see JudgeWith
+	repairs atomic.Int64
+
+	mu        sync.Mutex // guards the fields below, and the source
+	rules     rules
+	loaded    bool                        // Apply has been called
+	endpoints map[string]policy.Endpoint  // by port
+	demanded  map[string]gate.Restriction // what the gate has been told, by port
+	unlogged  uint64
+}
+
+// New adds a Filter to a gate that is not running yet. The rules of the previous run stay until the first call of Apply.
+func New(c Config) *Filter {
+	f := &Filter{log: c.Log, rules: newRules(), endpoints: byPort(c.Endpoints), demanded: map[string]gate.Restriction{}}
+	f.source = c.Gate.AddSource(gate.SourceConfig{
+		Kind:     gate.Policies,
+		Table:    c.Table,
+		LogGroup: c.LogGroup,
+		Ports:    f.takePortChanges(),
+		Lock:     &f.mu,
+		Rules:    func() gate.Change { return gate.Change{Update: f.rules.all()} },
+		Judge:    func(flow gate.Flow) gate.Fate { return fateOf(flow, f.denied) },
+		Restored: f.restored,
+	})
+	return f
+}
+
+func byPort(list []policy.Endpoint) map[string]policy.Endpoint {
+	endpoints := map[string]policy.Endpoint{}
+	for _, e := range list {
+		endpoints[e.Port] = e
+	}
+	return endpoints
+}
+
+// Apply changes the rules, and restricts the ports of the pods that they isolate. After an error, the gate keeps
+// trying to write the change.
+func (f *Filter) Apply(u policy.Update) error {
+	if u.Empty() {
+		return nil
+	}
+	update := policyacl.Update(u)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.rules.apply(update)
+	f.loaded = true
+	return f.write(update)
+}
+
+// Reset replaces all endpoints.
+func (f *Filter) Reset(list []policy.Endpoint) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.endpoints = byPort(list)
+	return f.write(acl.Update{})
+}
+
+// Set adds or replaces an endpoint.
+func (f *Filter) Set(e policy.Endpoint) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.endpoints[e.Port] = e
+	return f.write(acl.Update{})
+}
+
+// Delete removes the endpoint with a port.
+func (f *Filter) Delete(port string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.endpoints, port)
+	return f.write(acl.Update{})
+}
+
+func (f *Filter) write(u acl.Update) error {
+	if !f.loaded {
+		return nil
+	}
+	return policyacl.Explain(f.source.Apply(gate.Change{Update: u, Ports: f.takePortChanges()}))
+}
+
+// takePortChanges returns the restrictions that have changed. The caller must pass them to the gate.
+func (f *Filter) takePortChanges() map[string]gate.PortChange {
+	changes := map[string]gate.PortChange{}
+	for port := range f.demanded {
+		if _, exists := f.endpoints[port]; !exists {
+			changes[port] = gate.PortChange{}
+			delete(f.demanded, port)
+		}
+	}
+	for port, e := range f.endpoints {
+		wanted := gate.Restriction{
+			Guarded: true,
+			Sent:    f.rules.judges(e.Addrs, acl.Egress),
+			// A pod also has a chain if it is only the peer of another pod's Deny rule, but must then get broadcast.
+			Received: e.DropBroadcast && f.rules.judges(e.Addrs, acl.Ingress),
+		}
+		if wanted != f.demanded[port] {
+			changes[port] = gate.PortChange{Restriction: wanted, MAC: e.MAC}
+			f.demanded[port] = wanted
+		}
+	}
+	return changes
+}
+
+// Check returns an error if the gate has failed to restore the rules.
+func (f *Filter) Check() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.unlogged = f.source.Unlogged()
+	return f.source.Err()
+}
+
+// Unlogged returns the number of denied packets above the log's rate, as of the last call of Check.
+func (f *Filter) Unlogged() uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.unlogged
+}
+
+// Disconnect ends the connections for which denied returns true, and returns their number.
+func (f *Filter) Disconnect(denied func(policy.Connection) bool) (int, error) {
+	return f.source.Review(func(flow gate.Flow) gate.Fate { return fateOf(flow, denied) })
+}
+
+func fateOf(flow gate.Flow, denied func(policy.Connection) bool) gate.Fate {
+	if denied(policyacl.Connection(flow.Connection)) {
+		return gate.End
+	}
+	return gate.Keep
+}
+
+// JudgeWith sets the function that selects the connections to end after a repair. It must be called before Apply.
+func (f *Filter) JudgeWith(denied func(policy.Connection) bool) { f.denied = denied }
+
+// Repairs returns how often the gate has restored the rules.
+func (f *Filter) Repairs() int { return int(f.repairs.Load()) }
+
+func (f *Filter) restored(ended int) {
+	f.repairs.Add(1)
+	if ended > 0 {
+		f.log.Warn("connections that escaped the network policies ended", "cause", "the rules were missing", "connections", ended)
+	}
+}
