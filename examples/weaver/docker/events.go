@@ -109,7 +109,7 @@ func (w *Watcher) catchUp(session context.Context, work *sync.WaitGroup) error {
 	return nil
 }
 
-// statusActions are the events that change the names, the health or the restart policy of a running container.
+// statusActions are the events that change the names, the health or the restart policy of a container.
 var statusActions = []events.Action{
 	events.ActionRename, events.ActionPause, events.ActionUnPause, events.ActionHealthStatusHealthy, events.ActionHealthStatusUnhealthy,
 	events.ActionUpdate,
@@ -165,6 +165,7 @@ func (w *Watcher) started(ctx context.Context, id string, isNew bool) error {
 	}
 	if !running {
 		w.forgetStatus(id)
+		w.reportStopped(c)
 		return nil
 	}
 	defer w.observer().ContainerRunning(ctx, c) // when its interfaces are known

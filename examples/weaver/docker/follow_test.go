@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	"github.com/stretchr/testify/require"
 
@@ -87,6 +88,28 @@ func TestFollowKeepsOrder(t *testing.T) {
 		}, func(e Endpoint) error { registered = e.Names; return nil }, events.ActionStart, events.ActionRename)
 		require.Equal(t, []string{"new.weave.local"}, registered)
 	})
+}
+
+// policyRecorder is a Networks that records the restart policy of a stopped container.
+type policyRecorder struct {
+	Networks
+	policy container.RestartPolicyMode
+}
+
+func (r *policyRecorder) StoppedContainerChanged(c container.InspectResponse) {
+	r.policy = c.HostConfig.RestartPolicy.Name
+}
+
+func TestUpdateOfStoppedContainer(t *testing.T) {
+	w, _ := newWatcher(t, func(*http.Request) (string, error) {
+		return `{"Id":"c1","State":{"Running":false},"HostConfig":{"RestartPolicy":{"Name":"always"}}}`, nil
+	})
+	recorder := new(policyRecorder)
+	w.Networks = recorder
+	var work sync.WaitGroup
+	w.handle(t.Context(), &work, events.Message{Type: events.ContainerEventType, Action: events.ActionUpdate, Actor: events.Actor{ID: "c1"}})
+	work.Wait()
+	require.Equal(t, container.RestartPolicyAlways, recorder.policy)
 }
 
 func TestInvalidNameLeavesOtherEndpoints(t *testing.T) {

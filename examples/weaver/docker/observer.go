@@ -19,6 +19,11 @@ type containerObserver interface {
 	ContainerRemoved(id string)
 }
 
+// stoppedObserver is the optional part of Config.Networks that follows the restart policies of stopped containers.
+type stoppedObserver interface {
+	StoppedContainerChanged(container.InspectResponse)
+}
+
 type noObserver struct{}
 
 func (noObserver) ContainersListed([]container.Summary)                        {}
@@ -31,6 +36,15 @@ func (w *Watcher) observer() containerObserver {
 		return observer
 	}
 	return noObserver{}
+}
+
+// reportStopped passes a container that has changed while it was not running to Config.Networks, if that has
+// a method for it. It ignores the empty description of a removed container.
+func (w *Watcher) reportStopped(c container.InspectResponse) {
+	observer, ok := w.Networks.(stoppedObserver)
+	if ok && c.ID != "" {
+		observer.StoppedContainerChanged(c)
+	}
 }
 
 // ContainerOf returns the container that has an endpoint on a network. Like [Watcher.RouteLabels], it works while Docker

@@ -166,6 +166,9 @@ func (n *network) ContainerRunning(ctx context.Context, c container.InspectRespo
 	}
 }
 
+// StoppedContainerChanged is called by the watcher.
+func (n *network) StoppedContainerChanged(c container.InspectResponse) { n.leases.updatePolicy(c) }
+
 // checkOptions reports the options of a container's endpoint that have no effect.
 func (n *network) checkOptions(port string, c container.InspectResponse, network string) {
 	options, name := c.NetworkSettings.Networks[network].DriverOpts, strings.TrimPrefix(c.Name, "/")

@@ -99,13 +99,30 @@ func (ls *leases) running(c container.InspectResponse, addrs []netip.Prefix) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	ls.end(func(l lease) bool { return l.Container == c.ID && !slices.Contains(addrs, l.Addr) })
-	restarts := c.HostConfig != nil && !c.HostConfig.RestartPolicy.IsNone()
+	restarts := hasRestartPolicy(c)
 	for _, addr := range addrs {
 		if l := (lease{addr, strings.TrimPrefix(c.Name, "/"), c.ID, restarts}); !slices.Contains(ls.list, l) {
 			ls.put(l)
 		}
 	}
 	ls.save()
+}
+
+// updatePolicy records the restart policy of a stopped container. The leases keep their name, because Compose
+// renames a stopped container to make way for its replacement.
+func (ls *leases) updatePolicy(c container.InspectResponse) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for i, l := range ls.list {
+		if l.Container == c.ID {
+			ls.list[i].Restarts = hasRestartPolicy(c)
+		}
+	}
+	ls.save()
+}
+
+func hasRestartPolicy(c container.InspectResponse) bool {
+	return c.HostConfig != nil && !c.HostConfig.RestartPolicy.IsNone()
 }
 
 // removed ends the leases of the containers for whose ID gone returns true.

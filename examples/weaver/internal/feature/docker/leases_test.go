@@ -82,6 +82,21 @@ func TestAddressInGracePeriod(t *testing.T) {
 	require.NotEqual(t, addr.Addr(), startContainer(t, n, "db", subnet, true), "Docker has not released the address")
 }
 
+// TestPolicyOfStoppedContainer gives a stopped container a restart policy. If its lease did not show the policy, the
+// container could be mistaken for another container when Docker restarts.
+func TestPolicyOfStoppedContainer(t *testing.T) {
+	subnet := netip.MustParsePrefix("10.32.5.0/29")
+	n := newNetwork(newServices(t, daemontest.NewHost(t), core.Config{DBPrefix: t.TempDir()}))
+	startContainer(t, n, "web", subnet, true)
+	startContainer(t, n, "job", subnet, true)
+	want := n.leases.in(subnet)
+	want[0].Restarts = true
+
+	always := &container.HostConfig{RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyAlways}}
+	n.StoppedContainerChanged(container.InspectResponse{ID: "web", Name: "/renamed", HostConfig: always})
+	require.Equal(t, want, loadLeases(n.core.Node, n.core.Log).in(subnet))
+}
+
 func TestLeasesAreBounded(t *testing.T) {
 	ls := newNetwork(newServices(t, daemontest.NewHost(t), core.Config{})).leases
 	addr := netip.MustParseAddr("10.32.0.1")
