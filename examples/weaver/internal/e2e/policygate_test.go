@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -141,7 +142,9 @@ func TestAccessRulesDoNotOpenIsolatedPod(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(h.dir, "db-policies.json")))
 	require.NoError(t, os.Remove(h.policies))
 	h.launch()
-	waitFor(t, func() bool { return h.rules()["overweave-access-weave restore"] > 0 })
+	waitFor(t, func() bool {
+		return strings.Contains(nfttest.Run(t, h.Namespace, "list tables"), "inet overweave-access-weave")
+	})
 	h.requireBlocked(plain, db)
 
 	h.writeFile("policies.yaml", gatePolicies)
