@@ -58,21 +58,31 @@ type membership [sizeofEntry]byte
 
 func (m membership) port() int { return nlmsg.Value(m[:]).Int() }
 
-// groups returns one membership of each group. A group takes one slot of the table, however many members it has.
-func (b bridge) groups() (list []membership, err error) {
+// members holds the memberships of one group. A group takes one slot of the table, however many members it has.
+type members []membership
+
+// groups returns the members of each group.
+func (b bridge) groups() (list []members, err error) {
 	msgs, err := nlmsg.Request(b.Conn, unix.RTM_GETMDB, netlink.Dump, nlmsg.Header(sizeofPortMsg, unix.AF_BRIDGE, 0))
-	seen := map[string]bool{} // a dump may split a group over two messages
+	indexes := map[string]int{} // in list; a dump may split a group over two messages
 	for _, m := range msgs {
 		if nlmsg.Index(m.Data) != b.index {
 			continue
 		}
-		for _, members := range nlmsg.After(sizeofPortMsg, m.Data).Get(attrDatabase).All() {
-			for _, entry := range members.All() {
+		for _, entries := range nlmsg.After(sizeofPortMsg, m.Data).Get(attrDatabase).All() {
+			for _, entry := range entries.All() {
 				const groupAt = 6 // the VLAN and the address follow the port, the state and the flags
-				if len(entry) >= sizeofEntry && !seen[string(entry[groupAt:sizeofEntry])] {
-					seen[string(entry[groupAt:sizeofEntry])] = true
-					list = append(list, membership(entry))
+				if len(entry) < sizeofEntry {
+					continue
 				}
+				group := string(entry[groupAt:sizeofEntry])
+				i, seen := indexes[group]
+				if !seen {
+					i = len(list)
+					indexes[group] = i
+					list = append(list, nil)
+				}
+				list[i] = append(list[i], membership(entry))
 			}
 		}
 	}

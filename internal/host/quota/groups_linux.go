@@ -3,6 +3,7 @@ package quota
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/nftables"
@@ -90,27 +91,43 @@ func (t *groupTable) enforce(b bridge) error {
 		interfaces = t.cfg.Interfaces()
 	}
 	owners := ownersOfPorts(interfaces)
-	c := census{capacity: capacity, used: map[Workload]int{}}
-	for _, g := range groups {
-		if w, owned := owners[g.port()]; owned {
-			c.used[w]++
-		} else {
-			c.unowned++
-		}
-	}
+	c, charged := countGroups(groups, owners, capacity)
 	blocked := t.block(c, interfaces) // deleting entries helps even if the kernel cannot have the filter
-	excess := c.excess(limitMark)
+	remaining := len(groups)
 	var victims []membership
-	for _, g := range groups {
-		if w, owned := owners[g.port()]; owned && excess[w] > 0 {
-			excess[w]--
-			victims = append(victims, g)
-		}
+	for w, excess := range c.excess(limitMark) {
+		remaining -= excess
+		victims = append(victims, slices.Concat(charged[w][:excess]...)...)
 	}
-	if len(groups)-len(victims) >= capacity { // the next report would turn snooping off again
+	if remaining >= capacity { // the next report would turn snooping off again
 		return blocked
 	}
+	victims = slices.DeleteFunc(victims, func(m membership) bool { return !t.limited[owners[m.port()]] })
 	return errors.Join(blocked, t.restore(b, snooping, victims))
+}
+
+// countGroups takes a census, and returns the groups that count for each workload. A group counts for the member
+// that has the fewest groups so far. Replicas with the same groups are therefore limited together, which is necessary
+// because a slot is free only when its last member is gone.
+func countGroups(groups []members, owners map[int]Workload, capacity int) (c census, charged map[Workload][]members) {
+	c = census{capacity: capacity, used: map[Workload]int{}}
+	charged = map[Workload][]members{}
+	for _, g := range groups {
+		var workloads []Workload
+		for _, m := range g {
+			if w, owned := owners[m.port()]; owned {
+				workloads = append(workloads, w)
+			}
+		}
+		if len(workloads) == 0 {
+			c.unowned++
+			continue
+		}
+		w := slices.MinFunc(workloads, func(a, b Workload) int { return c.used[a] - c.used[b] })
+		c.used[w]++
+		charged[w] = append(charged[w], g)
+	}
+	return c, charged
 }
 
 // restore turns snooping on and deletes memberships, in that order because the kernel refuses deletions while

@@ -288,26 +288,32 @@ func (r *rig) joinOne(iface *net.Interface, group netip.Addr) error {
 	return ipv6.NewPacketConn(conn).JoinGroup(iface, &net.UDPAddr{IP: group.AsSlice()})
 }
 
+// smallBridge opens the bridge, and reduces its table to capacity.
+func (r *rig) smallBridge() (b bridge) {
+	r.do(func() error {
+		link, err := device.Lookup(bridgeName)
+		if err == nil {
+			b, err = openBridge(link.Index)
+		}
+		return err
+	})
+	r.t.Cleanup(func() { b.Close() })
+	require.NoError(r.t, b.setCapacity(capacity))
+	return b
+}
+
 func TestGroups(t *testing.T) {
 	for _, first := range []netip.Addr{netip.MustParseAddr("239.1.0.1"), netip.MustParseAddr("ff05::1:1")} {
 		t.Run(first.String(), func(t *testing.T) {
 			r := newRig(t)
-			var b bridge
-			r.do(func() error {
-				link, err := device.Lookup(bridgeName)
-				require.NoError(t, err)
-				b, err = openBridge(link.Index)
-				return err
-			})
-			defer b.Close()
-			require.NoError(t, b.setCapacity(capacity))
+			b := r.smallBridge()
 			snoops := func() bool {
 				on, _, err := b.snooping()
 				return err == nil && on
 			}
 			hasGroup := func(group netip.Addr) bool {
 				groups, _ := b.groups() // the caller retries
-				return slices.ContainsFunc(groups, func(m membership) bool { return bytes.HasPrefix(m[8:], group.AsSlice()) })
+				return slices.ContainsFunc(groups, func(g members) bool { return bytes.HasPrefix(g[0][8:], group.AsSlice()) })
 			}
 			table := newGroupTable(r.Keeper)
 			table.capacity = capacity
@@ -339,6 +345,36 @@ func TestGroups(t *testing.T) {
 			require.False(t, r.hasTable(nftables.TableFamilyBridge))
 		})
 	}
+}
+
+// TestSharedGroups checks that one check frees slots although two replicas have joined the same groups.
+func TestSharedGroups(t *testing.T) {
+	const size, joined = 256, 240 // above limitMark, with room for the groups of the IPv6 addresses
+	r := newRig(t)
+	interfaces := append(r.cfg.Interfaces(), r.attach(second, 4))
+	r.cfg.Interfaces = func() []Interface { return interfaces }
+	b := r.smallBridge()
+	require.NoError(t, b.setCapacity(size))
+	first := netip.MustParseAddr("239.1.0.1")
+	count := func(minMembers int) (n int) {
+		groups, _ := b.groups()
+		for _, g := range groups {
+			if len(g) >= minMembers && bytes.HasPrefix(g[0][8:], first.AsSlice()[:2]) {
+				n++
+			}
+		}
+		return n
+	}
+	r.join(noisy, first, joined)
+	r.join(second, first, joined)
+	r.await(func() bool { return count(2) == joined })
+
+	table := newGroupTable(r.Keeper)
+	table.capacity = size
+	r.do(func() error { _, err := table.check(); return err })
+	require.Equal(t, map[Workload]bool{noisy: true, second: true}, table.limited)
+	require.LessOrEqual(t, count(1), limitMark.of(size))
+	require.Greater(t, count(2), size/2, "the replicas keep their shares")
 }
 
 // TestLeftovers checks what a crash leaves behind: elements that expire, in tables that can be saved and removed.
