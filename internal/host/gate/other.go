@@ -25,6 +25,7 @@ func (*Keeper) Unfilter(string, int) error       { return nil }
 func (*Keeper) SetNetworksExist(bool)            {}
 func (*Keeper) RemoveIsolation() error           { return nil }
 func (*Keeper) Gaps() error                      { return nil }
+func (*Keeper) UnsealPolicies(string) error      { return nil }
 func (*Keeper) AddSource(SourceConfig) *Source   { return nil }
 func (*Keeper) SupportsLists() bool              { return false }
 func Remove(string) error                        { return nil }

@@ -1,14 +1,20 @@
 package gate
 
 import (
+	"errors"
+	"maps"
+	"slices"
+
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
+	"github.com/overweave/overweave/internal/host/tchook"
 )
 
 const (
@@ -55,4 +61,33 @@ func policyExempt(b nftacl.Builder, chain string) {
 	icmp6, kind := nft.Protocol.Is(unix.IPPROTO_ICMPV6), nft.Transport(0, 1)
 	b.Rule(chain, nft.IPv6.Only(), icmp6, kind.Between([]byte{listenerQuery}, []byte{redirect}), nft.Accept())
 	b.Rule(chain, nft.IPv6.Only(), icmp6, kind.Is(listenerReport), nft.Accept())
+}
+
+// UnsealPolicies removes the seals that a previous run has set for network policies alone. A run without policies
+// calls it before it removes their tables, because a seal without its rules cuts the port off. The loop would remove
+// those seals too, but needs an RCU grace period for each of them.
+func (k *Keeper) UnsealPolicies(table string) error {
+	chains, _ := nft.NewTable(nftables.TableFamilyBridge, table, 0).Chains() // a kernel without nftables has no table
+	if len(chains) == 0 {
+		return nil
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	names := slices.Collect(maps.Keys(k.ports))
+	forAccessRules := tchook.Sealed(names)
+	var errs []error
+	for _, name := range names {
+		p := k.port(name)
+		if forAccessRules[name] || p.Lists[AccessRules].listed() {
+			continue
+		}
+		link, err := device.Lookup(name)
+		if err == nil {
+			_, err = k.setSeal(p, link.Index)
+		}
+		if !errors.Is(err, device.ErrNoDevice) {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
 }

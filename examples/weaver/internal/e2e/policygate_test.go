@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -170,4 +172,42 @@ func TestGateRestoresChangedPolicies(t *testing.T) {
 		requireReach(t, web.Namespace, plain.Namespace, plain.addr)
 		h.requireBlocked(plain, db)
 	}
+}
+
+// seals returns the number of seals among the host's tcx programs.
+func (h *podHost) seals() (n int) {
+	require.NoError(h.t, h.Do(func() error {
+		links, err := net.Interfaces()
+		for _, l := range links {
+			sent, errSent := tchook.Programs(tchook.Ingress(l.Index))
+			received, errReceived := tchook.Programs(tchook.Egress(l.Index))
+			err = errors.Join(err, errSent, errReceived)
+			for _, program := range append(sent, received...) {
+				if program.Role == tchook.Seal {
+					n++
+				}
+			}
+		}
+		return err
+	}))
+	return n
+}
+
+// TestPoliciesOffUnsealsFirst checks that no pod is left with a seal but without rules, which would cut the pod off.
+func TestPoliciesOffUnsealsFirst(t *testing.T) {
+	const pods = 12
+	h := newPodHost(t)
+	var last pod
+	for i := range pods { // the policies isolate a pod whose labels are unknown
+		last = h.addPod(fmt.Sprint("new", i))
+	}
+	plain, closed := h.add("plain"), h.add("closed", [2]string{"WEAVE_ALLOW_FROM", "none"})
+	require.Greater(t, h.seals(), pods)
+
+	end(t, h.process, syscall.SIGTERM)
+	h.start("--expose", "--mode", "bridge")
+	waitFor(t, func() bool { return !strings.Contains(nfttest.Run(t, h.Namespace, "list tables"), "overweave-policy") })
+	require.Equal(t, 1, h.seals(), "only the access rule needs a seal")
+	requireReach(t, plain.Namespace, last.Namespace, last.addr)
+	h.requireBlocked(plain, closed)
 }

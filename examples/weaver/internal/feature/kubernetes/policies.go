@@ -36,17 +36,28 @@ func policyTable(bridge string) nft.Config {
 // RemovePolicies removes the rules of a run with network policies.
 func RemovePolicies(bridge string) error {
 	table := policyTable(bridge)
-	err := errors.Join(nft.NewFilter(table).Remove(), nft.NewGuard(table).Remove())
+	// The guard goes first, because it drops the packets that the filter has not labelled.
+	err := errors.Join(nft.NewGuard(table).Remove(), nft.NewFilter(table).Remove())
 	if errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}
 	return err
 }
 
+// turnPoliciesOff removes the network policies of the previous run without cutting the isolated pods off.
+func turnPoliciesOff(s *core.Services) error {
+	if host := s.Node.Parts().Host; host != nil {
+		if err := gate.Of(host).UnsealPolicies(policyTable(s.Config.Bridge).Table); err != nil {
+			s.Log.Warn("isolated pods are cut off until the next repair", "err", err)
+		}
+	}
+	return RemovePolicies(s.Config.Bridge)
+}
+
 // buildPolicies creates the part that enforces network policies. The rules of the previous run stay in effect until it has its own.
 func (f *Feature) buildPolicies(s *core.Services) (err error) {
 	if f.cfg.Cluster == nil {
-		return RemovePolicies(s.Config.Bridge)
+		return turnPoliciesOff(s)
 	}
 	table := policyTable(s.Config.Bridge)
 	c := enforce.Config{
