@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -79,7 +80,7 @@ func (k *Keeper) AddSource(c SourceConfig) *Source {
 	s.restrict(c.Ports)
 	chains, _ := nft.NewTable(nftables.TableFamilyINet, s.cfg.Table, 0).Chains() // a kernel without nftables has no table
 	s.filtering = s.listed > 0 || len(chains) > 0 && c.Kind == AccessRules
-	if len(c.Ports) > 0 && len(chains) == 0 {
+	if len(chains) == 0 && hadLists(c) {
 		s.lapses++
 	}
 	damaged := func() { s.lapses++ }
@@ -96,6 +97,15 @@ func (k *Keeper) AddSource(c SourceConfig) *Source {
 	k.loop.Add("netfilter on the bridge", s.repairFiltering)
 	k.sources = append(k.sources, s)
 	return s
+}
+
+// hadLists reports whether the previous run enforced a source's lists. Running pods do not prove that, because policies
+// may have just been turned on.
+func hadLists(c SourceConfig) bool {
+	if c.Kind == Policies {
+		return tchook.AnySealed(slices.Collect(maps.Keys(c.Ports)))
+	}
+	return len(c.Ports) > 0
 }
 
 // Prepare makes the host ready for a workload with lists, or returns why it cannot enforce them. subnets returns

@@ -64,14 +64,23 @@ func (s State) HasFilter(role Role) bool {
 
 // Sealed returns those of the ports that have a seal on either hook. It ignores the seals with the Placement OnlyTCX.
 func Sealed(ports []string) map[string]bool {
+	return findSeals(ports, func(p Program) bool {
+		return p.Role == Seal && !strings.HasPrefix(p.name, namePrefixes[Seal]+onlyTCXMark)
+	})
+}
+
+// AnySealed reports whether any of the ports has a seal, whatever its Placement.
+func AnySealed(ports []string) bool {
+	return len(findSeals(ports, func(p Program) bool { return p.Role == Seal })) > 0
+}
+
+// findSeals returns the ports that have a seal as a filter, or a tcx program that counts.
+func findSeals(ports []string, counts func(Program) bool) map[string]bool {
 	c, err := dial()
 	if err != nil {
 		return nil
 	}
 	defer c.Close()
-	counts := func(p Program) bool {
-		return p.Role == Seal && !strings.HasPrefix(p.name, namePrefixes[Seal]+onlyTCXMark)
-	}
 	sealed := map[string]bool{}
 	for _, port := range ports {
 		for _, h := range bothHooks(indexOf(c, port)) {

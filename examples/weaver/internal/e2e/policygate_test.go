@@ -211,3 +211,17 @@ func TestPoliciesOffUnsealsFirst(t *testing.T) {
 	requireReach(t, plain.Namespace, last.Namespace, last.addr)
 	h.requireBlocked(plain, closed)
 }
+
+// TestPoliciesOnIsNoRepair turns policies on while pods run. A repair would cut the pods off until all have their seals.
+func TestPoliciesOnIsNoRepair(t *testing.T) {
+	h := newPodHost(t)
+	db, web, plain := h.addPod("db"), h.addPod("web"), h.add("plain")
+	end(t, h.process, syscall.SIGTERM)
+	end(t, h.start("--expose", "--mode", "bridge"), syscall.SIGTERM)
+
+	h.launch()
+	waitFor(t, func() bool { return h.report().Policies.Isolated == 2 })
+	requireReach(t, web.Namespace, db.Namespace, db.addr)
+	h.requireBlocked(plain, db)
+	require.Zero(t, h.report().Policies.Repairs)
+}
