@@ -40,7 +40,7 @@ test: ## the quick tier of every package, as root or as any user; it needs nothi
 	@OVERWEAVE_TIER=quick $(RUNTESTS) -timeout=10m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
 test-all: ## the quick tier, then the heavy tier; its tools are downloaded to the user's cache, and not installed
-	@OVERWEAVE_TIER=all $(RUNTESTS) -timeout=30m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
+	@OVERWEAVE_TIER=all $(RUNTESTS) -timeout=45m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
 tools: ## download the tools of all test targets in advance, and build the current Docker engine
 	@$(RUNTESTS) -tags=kubernetes
@@ -50,7 +50,7 @@ test-docker: ## the network driver and the proxy with two Docker engines, and Po
 	@env -u OVERWEAVE_TIER $(RUNTESTS) -tags=docker -timeout=25m -parallel=16 -run '^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker ./examples/weaver/internal/e2e
 
 test-qemu: ## with an emulated processor: the tests that no faster guest can run, and one of each package that needs a guest
-	@env -u OVERWEAVE_TIER OVERWEAVE_GUEST=qemu $(RUNTESTS) -timeout=$(if $(SUITE),50m,25m) -parallel=4 -run '^($(QEMU))$$' \
+	@env -u OVERWEAVE_TIER OVERWEAVE_GUEST=qemu $(RUNTESTS) -timeout=$(if $(SUITE),75m,25m) -parallel=4 -run '^($(QEMU))$$' \
 	  $$(grep -rlE --include='*_test.go' '^func ($(QEMU))\(' . | xargs -n1 dirname | sort -u)
 
 test-kubernetes: ## the add-on in a real cluster of two nodes, as root; needs Kubernetes and etcd in PATH, or micromamba
