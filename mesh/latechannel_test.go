@@ -198,6 +198,7 @@ func TestChannelsChangeWhileTheRouterStartsAndLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := meshtest.NewNetwork(time.Millisecond)
 		start(t, inMemory(network, 1))
+		synctest.Wait() // a refused first attempt would leave the second peer without a neighbour
 		r := start(t, inMemory(network, 2, 1))
 		var changing sync.WaitGroup
 		for i := range 4 {

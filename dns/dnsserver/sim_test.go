@@ -67,15 +67,21 @@ func (r *simRig) count(network string, change int) {
 	r.open[network] += change
 }
 
+func readQuery(conn net.Conn, network string) ([]byte, error) {
+	if network == "tcp" {
+		return readMessage(conn)
+	}
+	raw := make([]byte, dns.MinMsgSize)
+	n, err := conn.Read(raw)
+	return raw[:n], err
+}
+
 func (r *simRig) serve(conn net.Conn, network string, respond script) {
 	r.count(network, 1)
 	defer r.count(network, -1)
-	raw := make([]byte, dns.MinMsgSize)
-	if network == "tcp" {
-		raw, _ = readMessage(conn)
-	} else {
-		n, _ := conn.Read(raw)
-		raw = raw[:n]
+	raw, err := readQuery(conn, network)
+	if err != nil { // the server has given up on this attempt
+		return
 	}
 	var response []byte
 	if query := new(dns.Msg); query.Unpack(raw) == nil && !strings.HasSuffix(query.Question[0].Name, ".down.") {
