@@ -211,16 +211,18 @@ func (r *restarts) connectionEnded(n *neighbour, cause error, now time.Time) {
 	r.advance(now) // the neighbour will not confirm a notice
 }
 
-// hasEnded implements [Router.Restarting].
+// hasEnded implements [Router.Restarting]. The current instance is the instance in the routes, as for [Router.Member].
+// Its successor may have connected already, but calls do not reach the successor until the routes are refreshed.
 func (r *restarts) hasEnded(name peer.Name, now time.Time) bool {
-	entry := r.topo.Entry(name)
+	entry := r.topo.Graph().Entry(name)
 	isCurrent := func(s wire.Stop) bool { return s.Name == name && (entry == nil || entry.UID == s.UID) }
 	if notice := r.notices[name]; notice != nil && isCurrent(notice.Stop) {
 		return true
 	}
 	for instance, at := range r.closed {
 		if isCurrent(instance) && now.Sub(at) < overlay.RestartTimeout {
-			return !r.connected(name)
+			n := r.neighbours[name]
+			return n == nil || n.Session.Remote.UID != instance.UID
 		}
 	}
 	return false

@@ -89,8 +89,9 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 		before, wasMember := f.cluster.bus.Member(gateway)
 		alive, connected := f.confirm(ctx, gateway, witnesses)
 		// A daemon can restart within confirmTime. It is then a member again, although it has missed the calls.
+		ended := f.cluster.isRestarting(gateway) // asked first, because it turns false when the member changes
 		after, isMember := f.cluster.bus.Member(gateway)
-		restarting := !wasMember || !isMember || after.UID != before.UID || f.cluster.isRestarting(gateway)
+		restarting := !wasMember || !isMember || after.UID != before.UID || ended
 		switch {
 		case alive || ctx.Err() != nil:
 		case f.cluster.forwards(gateway) || f.gateways.roster.get(gateway).forwarding: // the roster also covers its return
