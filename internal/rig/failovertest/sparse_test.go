@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -141,6 +142,9 @@ func TestSparseMulticast(t *testing.T) {
 		frame, sent := a.frameTo(join[:6]), 0
 		stream := func(frames int) {
 			for range frames {
+				// A flooded frame can be lost at the instant when a session moves from user space into the kernel.
+				// This test covers the frames before and after that instant.
+				synctest.Wait()
 				a.send(frame)
 				sent++
 				time.Sleep(20 * time.Millisecond)
