@@ -196,7 +196,8 @@ func newOwners(interfaces []Interface) (o owners, err error) {
 // the host itself opens have no owner.
 func (o owners) of(e *conntrack.Entry) (w Workload, owned bool) {
 	client := e.Original.Source.Addr()
-	if w, owned = o.workloads[client]; owned || o.host[client] {
+	w, owned = o.workloads[client]
+	if owned || o.host[client] {
 		return w, owned
 	}
 	w, owned = o.workloads[e.Reply.Source.Addr()]
