@@ -76,6 +76,9 @@ type Attachment struct {
 	// The port is then protected by tcx programs, which take longer to attach than tc filters. Before Linux 6.6,
 	// named networks, DHCP and access rules still use tc filters, and so exclude that qdisc.
 	IngressQdisc bool
+	// Moved says that the workload brings its addresses from another host. Their conntrack entries then belong to
+	// its own connections, and are not deleted.
+	Moved bool
 	// Router exempts the container from [Config.RAGuard] and [Config.SpoofGuard].
 	Router bool
 	// Network, if valid, makes the container a member of the named network with this IPv4 subnet; see
@@ -162,7 +165,7 @@ func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Att
 	to := device.Attachment{
 		Bridge: b.Name, Owner: b.Name, MTU: b.MTU, HostName: a.Port, Interface: cmp.Or(a.Interface, device.DefaultInterface),
 		MAC: a.MAC, Addresses: a.Addresses, Gateway: a.Gateway, Gateway6: a.Gateway6, FallbackRoute: a.FallbackRoute,
-		NoMulticastRoute: a.NoMulticastRoute, Hairpin: a.Hairpin, NetNS: a.NetNS, TAP: a.TAP,
+		NoMulticastRoute: a.NoMulticastRoute, Hairpin: a.Hairpin, NetNS: a.NetNS, TAP: a.TAP, Moved: a.Moved,
 		Guest: device.GuestOptions{DHCP: a.DHCP, Owner: a.Owner, Queues: a.Queues},
 	}
 	if err := cmp.Or(h.checkOpen(), to.Check(), ctx.Err()); err != nil {

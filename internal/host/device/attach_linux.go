@@ -91,7 +91,7 @@ func (at *attacher) attach(ctx context.Context) error {
 		return err
 	}
 	if !at.done.Created { // create has handled the addresses of a new interface
-		if err := forgetPreviousOwners(at.done.Added); err != nil {
+		if err := at.forgetPreviousOwners(at.done.Added); err != nil {
 			return err
 		}
 	}
@@ -127,7 +127,7 @@ func (at *attacher) find() error {
 
 // create creates the pair, with one end in the container.
 func (at *attacher) create() error {
-	if err := forgetPreviousOwners(at.Addresses); err != nil {
+	if err := at.forgetPreviousOwners(at.Addresses); err != nil {
 		return err
 	}
 	attrs := netlink.NewLinkAttrs()
@@ -247,7 +247,10 @@ func (r *rollback) run() error {
 }
 
 // forgetPreviousOwners deletes the conntrack entries of addresses that a container is given.
-func forgetPreviousOwners(list []netip.Prefix) error {
+func (a Attachment) forgetPreviousOwners(list []netip.Prefix) error {
+	if a.Moved {
+		return nil
+	}
 	var addrs []netip.Addr
 	for _, p := range list {
 		addrs = append(addrs, p.Addr())

@@ -70,6 +70,8 @@ type Attachment struct {
 	NetNS string
 	// TAP marks an attachment for [AttachTAP], which has no namespace.
 	TAP bool
+	// Moved keeps the conntrack entries of the addresses, because their owner has not changed.
+	Moved bool
 	// Guest holds the options of a TAP device.
 	Guest GuestOptions
 	// HostName is the name of the end of the veth pair that is a port of the bridge; see [HostName].

@@ -57,7 +57,7 @@ func optionsOf(link netlink.Link) (o GuestOptions) {
 // createTAP creates the device. It becomes persistent last, so a crash cannot leave a device behind that
 // lacks the alias by which the next run recognizes it.
 func (at *attacher) createTAP() error {
-	if err := forgetPreviousOwners(at.Addresses); err != nil {
+	if err := at.forgetPreviousOwners(at.Addresses); err != nil {
 		return err
 	}
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
