@@ -86,6 +86,7 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	OVERWEAVE_DAYS=365 go test -count=1 -timeout=24h -run TestFleet ./internal/rig/fleettest
 	OVERWEAVE_SEEDS=2000 go test -count=1 -timeout=24h -run TestSameDelivery ./fastdp/shortcut
 	OVERWEAVE_SEEDS=100 $(RUNTESTS) -timeout=24h -run=TestRandomHistory ./fastdp/node/nodetest
+	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run TestRandomMoves ./fastdp/node/nodetest
 	OVERWEAVE_SEEDS=1000 $(RUNTESTS) -timeout=24h -run=TestSameAsLinux ./odp/odptest
 	go test -count=1 -timeout=24h -run 'TestCrash' ./ipam -args -crashes=200
 	$(MAKE) tools

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
+	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -149,6 +150,9 @@ func isHostOwner(owner string) bool {
 // would make this peer bootstrap an address ring.
 func (b *builder) inUse(running []store.Attachment, within netip.Prefix) (list []ipam.Holding) {
 	for _, att := range running {
+		if att.Movable() { // the cluster reserves its addresses
+			continue
+		}
 		for _, addr := range att.Addresses {
 			list = append(list, ipam.Holding{Owner: att.ID, Addr: addr})
 		}
@@ -218,13 +222,16 @@ func (b *builder) startRouting() {
 func localAddresses(attached []store.Attachment, pools overlayip.Pools) (list []netip.Addr) {
 	listed := map[netip.Addr]bool{}
 	for _, att := range attached {
+		if att.Incoming {
+			continue
+		}
 		for _, addr := range att.Addresses {
 			list, listed[addr.Addr()] = append(list, addr.Addr()), true
 		}
 	}
 	for _, o := range pools.Owners() {
 		for _, addr := range o.Addrs {
-			if overlayip.ParseOwner(o.Owner).Kind != overlayip.Host && !listed[addr.Addr()] {
+			if overlayip.ParseOwner(o.Owner).Kind != overlayip.Host && !movable.IsHolder(o.Owner) && !listed[addr.Addr()] {
 				list = append(list, addr.Addr())
 			}
 		}

@@ -70,7 +70,7 @@ func (n *Node) Leave(ctx context.Context) error {
 		if !n.pools.Enabled() {
 			return fmt.Errorf("%w: address allocation is disabled because %s is empty", ErrUnsupported, n.pools.Terms.Of(nodeext.TermRange))
 		}
-		running := slices.DeleteFunc(n.Workloads(), func(w Workload) bool { return w.Unplugged })
+		running := slices.DeleteFunc(n.Workloads(), func(w Workload) bool { return w.Unplugged && !w.Keep })
 		foreign := slices.DeleteFunc(slices.Clone(n.found.Foreign), func(p netip.Prefix) bool { return !n.settings.IPAM.Universe.Contains(p.Addr()) })
 		if count := len(running) + len(foreign); count > 0 {
 			return fmt.Errorf("%w (%d attached): other peers would reuse their addresses", ErrHasWorkloads, count)

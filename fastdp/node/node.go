@@ -179,6 +179,7 @@ func (n *Node) startEngines(ctx context.Context) *group.Group {
 	g.Service("switch", e.Switch.Run)
 	e.Start(g.Task) // the mesh ends early after Leave
 	g.Task("settings", n.announced.Run)
+	g.Task("movable workloads", n.attachments.Moves.Directory.Run)
 	g.Task("addresses", n.hosts.Run)
 	g.Task("join the mesh", func(ctx context.Context) error {
 		if err := e.Router.WaitDuplicate(ctx); !errors.Is(err, mesh.ErrClosed) {

@@ -39,6 +39,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflic
 		unusedRoutes(routeConflicts),
 		missingExits(st.Routes, attachments),
 		n.attachments.Names.Problems(),
+		n.attachments.Moves.Directory.Problems(),
 		n.dns.Problems(),
 		n.quotaProblems(),
 		n.rules.Problems(n.announced.Unguarded),

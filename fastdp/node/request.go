@@ -48,6 +48,21 @@ type Request struct {
 	// one queue for a new device. An existing device cannot change between one queue and several queues.
 	Queues int
 
+	// Keep makes the workload's identity last until Detach: its addresses, MAC address, network, names, routes,
+	// labels and access rules. After [Node.Unplug] or a reboot, a request with the same ID gets all of that back.
+	Keep bool
+	// Movable is like Keep, and makes the identity the cluster's. A request with the same ID on any host then means
+	// this workload, unless that host has a workload with the ID already. Such a request resumes the workload if
+	// it is unplugged, and otherwise fails with [ErrElsewhere]. The addresses of a movable workload cannot change.
+	Movable bool
+	// Incoming creates the TAP device for the live migration of a movable guest to this host. The guest moves here
+	// with its first frame, or with a request without Incoming. Its previous host then removes its own device. To
+	// cancel the migration, call Detach on this host. The request cannot change the identity.
+	Incoming bool
+	// Force takes a movable workload although its host does not respond or still runs it. That host unplugs its
+	// copy when it learns of the move. Nothing keeps the copy from writing to a shared disk.
+	Force bool
+
 	// Network is the name or ID of a named network to join instead of the default network. Create the network
 	// with [Parts.Networks] first. A workload belongs to one network, so a second network needs another ID
 	// and Interface.
@@ -117,6 +132,11 @@ func (r Request) check() (out store.Attachment, options attach.Options, err erro
 	options = attach.Options{
 		Subnet: r.Subnet, MAC: slices.Clone(r.MAC), DefaultRoute: r.DefaultRoute || r.FallbackRoute,
 		NoMulticastRoute: r.NoMulticastRoute, IngressQdisc: r.IngressQdisc,
+		Movable: r.Movable || r.Incoming, Incoming: r.Incoming, Force: r.Force,
+	}
+	out.Keep = r.Keep || options.Movable
+	if r.Incoming && !r.TAP {
+		return out, options, errors.New("only a TAP device can be incoming; park a namespace on its host, and then attach it here")
 	}
 	if r.NetNSFile != nil {
 		out.Entry = fmt.Sprintf("/proc/self/fd/%d", r.NetNSFile.Fd())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // An Event reports the new state of one workload, network, service or problem. At most one of the pointers is set.
@@ -17,7 +18,7 @@ import (
 type Event struct {
 	// Workload is a workload of this host, identified by its ID. A new workload is reported when it has its
 	// interface and the hooks have admitted it. A workload that exits becomes Unplugged, and is deleted after
-	// [Settings.Grace].
+	// [Settings.Grace] unless it is kept.
 	Workload *Workload
 	// Network is a named network of the cluster, identified by its ID.
 	Network *network.Network
@@ -29,6 +30,8 @@ type Event struct {
 
 	// Deleted is true if the object no longer exists. The event then has the state that was last reported.
 	Deleted bool
+	// MovedTo is the new host of a workload that is deleted because it has moved, and otherwise zero.
+	MovedTo peer.Name
 	// Synced is true in exactly one event, which has no object and follows the events for the initial state.
 	// Soon after Join, the networks and services of other hosts may still be missing.
 	Synced bool
@@ -125,7 +128,7 @@ func (r *reported) updateWorkload(id string) (e Event, changed bool) {
 	att, exists := r.n.attachments.Get(id)
 	if !exists || att.IsHost() || att.Pending && !known {
 		delete(r.workloads, id)
-		return Event{Workload: &last, Deleted: true}, known
+		return Event{Workload: &last, Deleted: true, MovedTo: r.n.movedTo(last)}, known
 	}
 	present := !att.Pending && r.n.machine.Present(att) // the hooks may still refuse a pending interface
 	now := r.n.describe(att, present)
@@ -138,6 +141,15 @@ func (r *reported) updateWorkload(id string) (e Event, changed bool) {
 	own := r.n.describe(att, present)
 	own.Resolver, own.Changed = now.Resolver, now.Changed
 	return Event{Workload: &own}, true
+}
+
+// movedTo returns the host that has taken over a workload of this host, or zero.
+func (n *Node) movedTo(w Workload) peer.Name {
+	r := n.attachments.Moves.Directory.Get(w.ID)
+	if !w.Movable || w.Incoming || !r.Live() || r.Host == n.identity.Name {
+		return 0
+	}
+	return r.Host
 }
 
 type serviceKey struct {

@@ -23,6 +23,8 @@ var (
 	ErrNotAttached = attach.ErrNotAttached
 	// ErrOtherNetwork is wrapped by the error of Attach if the interface exists in another network.
 	ErrOtherNetwork = attach.ErrOtherNetwork
+	// ErrElsewhere is wrapped by the errors of requests for a movable workload that another host has.
+	ErrElsewhere = attach.ErrElsewhere
 	// ErrUnsupported is wrapped by the errors of requests that the node's configuration or kernel does not permit.
 	ErrUnsupported = attach.ErrUnsupported
 )
@@ -76,10 +78,13 @@ type Workload struct {
 
 	AllowFrom, AllowTo *allow.List // nil for a direction that is open
 
+	// Keep, Movable and Incoming are as in [Request]. Incoming becomes false when the guest has arrived.
+	Keep, Movable, Incoming bool
+
 	// Adopted is true for a container that was found on the bridge without a record.
 	Adopted bool
 	// Unplugged is true if the interface does not exist, usually because the container has exited. The
-	// addresses stay reserved until the end of the grace period.
+	// addresses stay reserved until the end of the grace period, or until Detach if Keep is set.
 	Unplugged bool
 	// Changed is when the addresses last changed, or zero if that was in a previous run.
 	Changed time.Time
@@ -95,6 +100,7 @@ func (n *Node) describe(att store.Attachment, present bool) Workload {
 	}
 	w.AllowFrom, w.AllowTo = cloneList(att.AllowFrom), cloneList(att.AllowTo)
 	w.DHCP, w.Owner, w.Queues = att.DHCP, att.Owner, att.Queues
+	w.Keep, w.Movable, w.Incoming = att.Keep, att.Movable(), att.Incoming
 	w.MAC, _ = net.ParseMAC(att.MAC) // it may be empty
 	if !n.settings.NoDNS && !att.IsHost() {
 		w.Resolver = n.dns.ResolverFor(att, n.attachments.Networks.HostAddresses(att))
@@ -131,7 +137,7 @@ func (n *Node) Find(netns string) (id string, err error) { return n.attachments.
 // allocated, which may need other peers, so give ctx a deadline.
 //
 // Attach is idempotent: a repeated request adds anything that is missing and removes nothing. A
-// workload that has exited keeps only its addresses, labels and access rules. If Attach fails, it
+// workload that has exited keeps only its addresses, labels and access rules; see [Request.Keep]. If Attach fails, it
 // undoes its own changes. If the process is killed during Attach, the next run removes the new
 // interface.
 //
@@ -156,7 +162,7 @@ func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
 }
 
 // Update changes a workload without recreating its interface. The edit function may change Names, Service, Health,
-// Routes, Labels, AllowFrom and AllowTo, and remove some of the Addresses. If edit or Update fails, nothing changes. Other requests for the
+// Routes, Labels, AllowFrom and AllowTo, set Keep, and remove some of the Addresses. If edit or Update fails, nothing changes. Other requests for the
 // workload wait until edit has returned. [Hooks.Admit] is called only if an address is removed.
 //
 // If AllowFrom or AllowTo changes, Update cuts off the open connections that the new list denies
@@ -172,6 +178,7 @@ func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error
 			}
 			fixed.Names, fixed.Service, fixed.Health, fixed.Labels, fixed.Addresses = w.Names, w.Service, w.Health, w.Labels, w.Addresses
 			fixed.AllowFrom, fixed.AllowTo = w.AllowFrom, w.AllowTo
+			fixed.Keep = w.Keep
 			if fixed.Resolver, fixed.Routes = w.Resolver, w.Routes; !reflect.DeepEqual(fixed, w) {
 				return errors.New("only the names, service, health, routes, labels, access rules and addresses of a workload can be updated")
 			}
@@ -188,6 +195,7 @@ func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error
 			if err == nil {
 				att.AllowFrom, att.AllowTo, err = checkLists(w.AllowFrom, w.AllowTo)
 			}
+			att.Keep = w.Keep
 			att.Routes = string(w.Routes)
 			return cmp.Or(err, w.Routes.check(w.TAP, w.DHCP), checkLabels(w.Labels))
 		})
@@ -209,6 +217,7 @@ func (n *Node) Detach(ctx context.Context, id string) error {
 // Unplug is like Detach, but keeps the addresses reserved for [Settings.Grace], as if the workload
 // had exited. Use it for a workload that may restart, or if other hosts could confuse the workload
 // with the next owner of its address. The workload's Health is "exited" until it is attached again.
+// A kept workload stays parked for any length of time.
 func (n *Node) Unplug(ctx context.Context, id string) error {
 	return n.do(ctx, func(ctx context.Context) error { return n.attachments.Detach(ctx, id, true) })
 }

@@ -149,6 +149,10 @@ func (r *Registry) ServiceAddr(ctx context.Context, name string, subnet netip.Pr
 // stored.
 func (r *Registry) SetServiceRange(subnet, within netip.Prefix) { r.allocator.setRange(subnet, within) }
 
+// Reserve keeps this peer's IPv4 allocator from choosing the addresses, and replaces the list of the previous call.
+// Use it instead of [ipam.Allocator.Exclude], which the Registry calls. The list is neither stored nor replicated.
+func (r *Registry) Reserve(addrs []netip.Addr) { r.catalog.reserveExternal(addrs) }
+
 // CheckOffers returns the error that [Registry.SetOffers] would return. It changes nothing.
 func (r *Registry) CheckOffers(offers []Offer) error {
 	if len(offers) > maxOffers {

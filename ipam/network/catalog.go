@@ -30,6 +30,7 @@ type catalog struct {
 	mu       sync.Mutex
 	holds    map[string]hold // by network ID
 	reserved []netip.Prefix  // the virtual addresses
+	external []netip.Prefix  // see Registry.Reserve
 	changed  chan struct{}   // closed and replaced when a hold may have ended
 }
 
@@ -161,10 +162,21 @@ func (c *catalog) reserve(virtual []netip.Prefix) {
 	c.exclude(c.table.Load())
 }
 
+// reserveExternal implements [Registry.Reserve].
+func (c *catalog) reserveExternal(addrs []netip.Addr) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.external = nil
+	for _, addr := range addrs {
+		c.external = append(c.external, netip.PrefixFrom(addr, addr.BitLen()))
+	}
+	c.exclude(c.table.Load())
+}
+
 // exclude keeps the allocator away from networks and virtual addresses. The holder of a virtual address
 // has allocated it, but that protects it only until the holder leaves. The caller holds mu.
 func (c *catalog) exclude(table *networkTable) {
-	excluded := append(table.subnets(), c.reserved...)
+	excluded := slices.Concat(table.subnets(), c.reserved, c.external)
 	for _, h := range c.holds {
 		excluded = append(excluded, h.Network.Subnet)
 	}

@@ -57,7 +57,7 @@ func (n *Network) find(addr netip.Addr) (*node.Node, node.Workload, bool) {
 			continue
 		}
 		for _, w := range running.Workloads() {
-			if !w.Unplugged && slices.ContainsFunc(w.Addresses, func(p netip.Prefix) bool { return p.Addr() == addr }) {
+			if !w.Unplugged && !w.Incoming && slices.ContainsFunc(w.Addresses, func(p netip.Prefix) bool { return p.Addr() == addr }) {
 				return running, w, true
 			}
 		}

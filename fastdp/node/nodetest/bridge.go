@@ -106,6 +106,7 @@ func (b *bridge) Attach(ctx context.Context, a hostnet.Attachment) (net.Hardware
 func (b *bridge) Detach(ctx context.Context, port string) error {
 	defer b.kernel.deviceChanged(port)
 	b.kernel.seal(port, false)
+	b.kernel.removeGuest(port)
 	return b.Fake.Detach(ctx, port)
 }
 

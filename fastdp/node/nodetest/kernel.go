@@ -36,6 +36,8 @@ type kernel struct {
 	exposed    []netip.Prefix            // the bridge's addresses
 	restricted hostnet.Restrictions      // of the firewall
 	sealed     map[string]bool           // the ports that have access rules
+	gateways   []netip.Prefix            // the shared gateways
+	guests     map[string]chan struct{}  // by port; closed when the guest runs
 	lastReview func(gate.Flow) gate.Fate // of the open connections; nil before the first review
 	exits      []string                  // the interfaces that other programs have added to every namespace
 	lan        lan
@@ -55,6 +57,8 @@ func (k *kernel) reboot() {
 	k.fake, k.bridge, k.exposed, k.restricted = new(hostnettest.Fake), device.Link{}, nil, hostnet.Restrictions{}
 	k.namespaces, k.boots, k.created = map[string]*netNS{}, k.boots+1, 0
 	k.sealed = map[string]bool{}
+	k.gateways = nil
+	k.guests = map[string]chan struct{}{}
 	k.fake.AddNetNS(hostNetNS)
 }
 
@@ -108,7 +112,7 @@ func (k *kernel) edit(port string, change func(*hostnet.Attachment)) error {
 func (k *kernel) serves(addr netip.Addr) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	own := slices.Clone(k.exposed)
+	own := slices.Concat(k.exposed, k.gateways)
 	for _, a := range k.fake.Attachments(hostNetNS) {
 		own = append(own, a.Addresses...)
 	}

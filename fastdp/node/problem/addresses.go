@@ -5,6 +5,8 @@ const (
 	AddressConflict    Code = "address-conflict"
 	AddressTakeover    Code = "address-takeover"
 	AddressOutdated    Code = "address-outdated"
+	AddressUnreserved  Code = "address-unreserved"
+	WorkloadStranded   Code = "workload-stranded"
 	RingConflict       Code = "ring-conflict"
 	AllocationPaused   Code = "allocation-paused"
 	MajorityLost       Code = "majority-lost"
@@ -26,6 +28,16 @@ var addressKinds = []Kind{{
 	Code:    AddressOutdated,
 	Meaning: "A workload has an address from a previous IPv6 range",
 	Remedy:  "restart the workload to give it a new address",
+}, {
+	Code:    AddressUnreserved,
+	Meaning: "The address of a movable workload or of its gateway is in the range of a host that does not reserve it",
+	Remedy:  "upgrade that host",
+	Warning: true,
+}, {
+	Code:    WorkloadStranded,
+	Meaning: "The host of a movable workload is unreachable",
+	Remedy:  "if the host is lost, attach the workload elsewhere with Request.Force",
+	Warning: true,
 }, {
 	Code:    RingConflict,
 	Meaning: "Two hosts have different address ranges, or claim the same part of the range",

@@ -21,6 +21,9 @@ const HostNetworkPrefix = HostID + ":"
 // to its interface by itself.
 const ExtraPrefix = reserved + "extra:"
 
+// MovableID starts the owners of the addresses that this host holds for workloads on other hosts, and for their gateways.
+const MovableID = reserved + "movable"
+
 // CNIPrefix starts the IDs of the attachments that the CNI plugin makes.
 const CNIPrefix = "cni:"
 

@@ -19,7 +19,8 @@ func (m *Manager) addresses(ctx context.Context, id string, wanted []netip.Prefi
 		if !m.cfg.Pools.Enabled() {
 			return nil, fmt.Errorf("%w: address allocation is disabled; request a specific address, or set %s", ErrUnsupported, m.cfg.Terms.Of(nodeext.TermRange))
 		}
-		addrs, err := m.cfg.Pools.Allocate(ctx, id, subnet)
+		reserved6 := slices.DeleteFunc(m.Moves.Directory.Reserved(), netip.Addr.Is4) // only the IPv4 allocator has exclusions
+		addrs, err := m.cfg.Pools.AllocatePreferred(ctx, id, subnet, ipam.Preference{Avoid: reserved6})
 		if errors.Is(err, ipam.ErrReleased) {
 			err = fmt.Errorf("%w by %s; restart the daemon to rejoin the cluster", err, m.cfg.Terms.Of(nodeext.TermLeave))
 		}

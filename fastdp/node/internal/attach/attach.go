@@ -3,6 +3,7 @@ package attach
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -22,6 +23,7 @@ type Options struct {
 	MAC    net.HardwareAddr
 
 	DefaultRoute, Resolver, NoMulticastRoute, IngressQdisc bool
+	Movable, Incoming, Force                               bool
 }
 
 // Attach merges want into the record of an attachment, and applies the result. If a step fails, Attach undoes this
@@ -34,7 +36,7 @@ func (m *Manager) Attach(ctx context.Context, want store.Attachment, o Options) 
 		return att, err
 	}
 	defer unlock()
-	if want.ID, err = m.identify(ns, want.ID); err != nil {
+	if want.ID, err = m.identify(ns, want.ID, want.Keep); err != nil {
 		return att, err
 	}
 	unlockID, err := m.Lock(ctx, want.ID)
@@ -42,6 +44,27 @@ func (m *Manager) Attach(ctx context.Context, want store.Attachment, o Options) 
 		return att, err
 	}
 	defer unlockID()
+	handover, err := m.Moves.prepare(ctx, want, o)
+	if err != nil {
+		return att, err
+	}
+	att, err = m.attachLocked(ctx, ns, want, o)
+	if err != nil {
+		return att, errors.Join(err, m.Moves.settle(context.WithoutCancel(ctx), want.ID)) // removes an incoming attachment
+	}
+	m.Moves.adopt(att, handover)
+	if err := m.Moves.commit(ctx, att); err != nil {
+		return att, err
+	}
+	m.Moves.watch(att)
+	return att, nil
+}
+
+// attachLocked is the part of Attach that concerns only this host.
+func (m *Manager) attachLocked(ctx context.Context, ns target, want store.Attachment, o Options) (att store.Attachment, err error) {
+	if err := m.recall(ctx, &want, &o); err != nil {
+		return att, err
+	}
 	joined, err := m.Networks.choose(ctx, want.Network, o.Subnet)
 	if err != nil {
 		return att, err
@@ -97,9 +120,9 @@ func (m *Manager) previous(ctx context.Context, ns *target, want store.Attachmen
 		before, known = store.Attachment{}, false
 	}
 	before.ID = want.ID
-	if ns.port == "" {
+	if ns.port == "" && !before.Movable() { // the cluster reserves the addresses of a movable workload
 		before.Addresses, err = m.reusable(ctx, want.ID, before.Addresses)
-	} else if !want.TAP && (before.Namespace != ns.Identity || m.machine.Gone(before.Ref())) { // an undo must reach the namespace
+	} else if ns.port != "" && !want.TAP && (before.Namespace != ns.Identity || m.machine.Gone(before.Ref())) { // an undo must reach the namespace
 		before.Namespace, before.Entry = ns.Identity, ns.Path
 	}
 	return before, known, err
@@ -116,8 +139,13 @@ func (m *Manager) merge(before, want store.Attachment, ns target) store.Attachme
 	att.Network, att.NetworkID, att.Routes = want.Network, want.NetworkID, cmp.Or(want.Routes, before.Routes)
 	att.Labels, att.Hairpin, att.Router = mergeLabels(before.Labels, want.Labels), want.Hairpin || before.Hairpin, want.Router || before.Router
 	att.AllowFrom, att.AllowTo = cmp.Or(want.AllowFrom, before.AllowFrom), cmp.Or(want.AllowTo, before.AllowTo)
-	if att.Adopted, att.Pending = false, ns.port == ""; att.Pending {
-		att.MAC, att.Health = "", want.Health
+	att.Adopted = false
+	att.Pending = ns.port == ""
+	if att.Pending && !before.Keep {
+		att.MAC = ""
+	}
+	if att.Pending {
+		att.Health = want.Health
 		att.DHCP, att.Owner, att.Queues = false, 0, 0 // they belong to the previous device
 	}
 	att.DHCP, att.Owner, att.Queues = want.DHCP || att.DHCP, cmp.Or(want.Owner, att.Owner), cmp.Or(want.Queues, att.Queues)
@@ -143,6 +171,10 @@ func (c *change) attachNew(ctx context.Context, att, want store.Attachment, o Op
 	if att, err = c.m.complete(ctx, att, want, o); err != nil {
 		return err
 	}
+	if err := checkUnchanged(c.original, att); err != nil {
+		return err
+	}
+	c.m.Moves.unwatch(att.Port) // another program may have removed the previous device
 	if err := c.apply(ctx, att, &o); err != nil {
 		return err
 	}
@@ -164,6 +196,9 @@ func (c *change) attachAgain(ctx context.Context, att, want store.Attachment, o 
 	if att, err = c.m.complete(ctx, att, want, o); err != nil {
 		return err
 	}
+	if err := checkUnchanged(c.original, att); err != nil {
+		return err
+	}
 	if added := without(c.m.cfg.Pools.Addresses(att.ID), c.held); len(added) > 0 {
 		waiting := c.original
 		waiting.Surplus = slices.Concat(waiting.Surplus, added)
@@ -180,7 +215,7 @@ func (c *change) attachAgain(ctx context.Context, att, want store.Attachment, o 
 // complete adds the requested addresses, gateways, service and names to a record. It allocates the addresses,
 // which may take a long time, but does not touch the interface.
 func (m *Manager) complete(ctx context.Context, att, want store.Attachment, o Options) (store.Attachment, error) {
-	addrs, err := m.Networks.addresses(ctx, att, want.Addresses, o.Subnet)
+	addrs, err := m.requestedAddresses(ctx, att, want.Addresses, o.Subnet)
 	if err != nil {
 		return att, err
 	}
@@ -202,6 +237,16 @@ func (m *Manager) complete(ctx context.Context, att, want store.Attachment, o Op
 			att.Addresses = append(att.Addresses, addr)
 		}
 	}
+	att.Keep = att.Keep || want.Keep // not earlier, or a crash during the first request would leave a kept record
+	if att.SharedGateway, err = m.Moves.chooseSharedGateway(ctx, att, o); err != nil {
+		return att, err
+	}
+	if att.Gateway.IsValid() {
+		att.Gateway = cmp.Or(m.Moves.sharedGateway(att), att.Gateway)
+	}
+	if o.Movable && !att.Movable() {
+		att.Born = m.Moves.birth(att.ID)
+	}
 	if want.Service != "" {
 		if att.Service, err = m.Services.prepare(ctx, att, want.Service); err != nil {
 			return att, err
@@ -220,6 +265,7 @@ func (m *Manager) complete(ctx context.Context, att, want store.Attachment, o Op
 // inherit handles a container that was restarted with the same ID in a new namespace. The container keeps its
 // addresses unless the request names addresses, and loses its names. inherit waits for the kernel to remove the old
 // namespace. If another container still shares that namespace, it loses the interface, as it loses Docker's interfaces.
+// A kept workload loses nothing.
 func (m *Manager) inherit(ctx context.Context, old store.Attachment, ownAddresses bool) (store.Attachment, bool, error) {
 	err := m.awaitEnd(ctx, old, machine.TeardownTime)
 	if err != nil && ctx.Err() == nil && !old.TAP && m.machine.Gone(namespace.Ref{Path: old.NetNS, Identity: old.Namespace}) {
@@ -228,11 +274,15 @@ func (m *Manager) inherit(ctx context.Context, old store.Attachment, ownAddresse
 	if err != nil {
 		return old, true, err
 	}
-	if ownAddresses {
+	if ownAddresses && !old.Keep {
 		return store.Attachment{}, false, m.End(ctx, old)
 	}
 	m.Names.Unregister(old.ID)
-	old.Names, old.Sharers, old.Service, old.Health, old.Gateway, old.Gateway6 = nil, nil, "", "", netip.Addr{}, netip.Addr{}
+	old.Sharers = nil
+	if !old.Keep {
+		old.Names, old.Service, old.Health = nil, "", ""
+		old.Gateway, old.Gateway6 = netip.Addr{}, netip.Addr{}
+	}
 	return old, true, nil
 }
 

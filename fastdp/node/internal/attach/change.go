@@ -74,9 +74,15 @@ func (c *change) apply(ctx context.Context, next store.Attachment, options *Opti
 			return c.save(next)
 		},
 		func() error { return c.register(prev, next) },
+		func() error {
+			if !prev.SharedGateway.IsValid() && !next.SharedGateway.IsValid() {
+				return nil
+			}
+			return m.Moves.applyGateways()
+		},
 		func() (err error) {
 			if err = m.cfg.Rules.Sync(ctx, rewire); err == nil && rewire {
-				c.current.MAC, err = m.wire(ctx, next, options)
+				c.current.MAC, err = m.wire(ctx, next, options, c.original.Movable())
 				m.set(c.current)
 			}
 			return err
@@ -215,7 +221,8 @@ func (m *Manager) inside(att store.Attachment, f func(path string) error) error 
 }
 
 // wire creates the interface or completes an existing interface, and returns its MAC address. options may be nil.
-func (m *Manager) wire(ctx context.Context, att store.Attachment, options *Options) (mac string, err error) {
+// moved is as in [hostnet.Attachment].
+func (m *Manager) wire(ctx context.Context, att store.Attachment, options *Options, moved bool) (mac string, err error) {
 	if mac = att.MAC; options == nil {
 		options = &Options{NoMulticastRoute: true}
 	}
@@ -223,7 +230,7 @@ func (m *Manager) wire(ctx context.Context, att store.Attachment, options *Optio
 		actual, err := m.cfg.Host.Attach(ctx, hostnet.Attachment{
 			Port: att.Port, TAP: att.TAP, NetNS: path, Interface: att.Interface, Addresses: att.Addresses, Gateway: att.Gateway,
 			Gateway6: att.Gateway6, FallbackRoute: att.FallbackRoute, Hairpin: att.Hairpin, Router: att.Router, Network: att.NetworkSubnet(),
-			DHCP: att.DHCP, Owner: att.Owner, Queues: att.Queues,
+			DHCP: att.DHCP, Owner: att.Owner, Queues: att.Queues, Moved: moved,
 			MAC: options.MAC, NoMulticastRoute: options.NoMulticastRoute, IngressQdisc: options.IngressQdisc,
 		})
 		if err != nil {

@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"strings"
 	"time"
@@ -21,13 +22,15 @@ const (
 	// callTimeout lets the other host wait for its kernel to remove a container. It also delays the error for an
 	// address that is in use on a peer that does not know the method.
 	callTimeout = machine.TeardownTime + time.Second
+	// maxCalls lets all guests of a host migrate at once.
+	maxCalls = 1024
 	// withdrawalPoll is how often a claim is repeated until the news of a freed IPv6 address has arrived.
 	withdrawalPoll = 20 * time.Millisecond
 )
 
-// joinCalls lets other hosts ask for the addresses of containers that have exited.
+// joinCalls lets other hosts ask for the addresses of containers that have exited, and for movable workloads.
 func (m *Manager) joinCalls() (err error) {
-	if m.calls, err = rpc.New(rpc.Config{Bus: m.cfg.Bus, Channel: callChannel, Timeout: callTimeout}); err != nil {
+	if m.calls, err = rpc.New(rpc.Config{Bus: m.cfg.Bus, Channel: callChannel, Timeout: callTimeout, MaxHandlers: maxCalls}); err != nil {
 		return err
 	}
 	rpc.Handle(m.calls, vacateMethod, func(ctx context.Context, _ peer.Name, addr netip.Addr) (vacated bool, err error) {
@@ -35,12 +38,17 @@ func (m *Manager) joinCalls() (err error) {
 		err = m.Vacate(ctx, addr)
 		return known && len(m.WithAddress(addr)) == 0, err
 	})
+	rpc.Handle(m.calls, fetchMethod, m.Moves.handleFetch)
+	rpc.Handle(m.calls, announceMethod, m.Moves.handleAnnounce)
 	return nil
 }
 
 // Claim allocates a specific address to owner. If the address is reserved for a container that has exited, on this
 // host or on another host, Claim ends that container's grace period.
 func (m *Manager) Claim(ctx context.Context, owner string, addr netip.Prefix) error {
+	if r := m.Moves.Directory.WithAddress(addr.Addr()); r.Live() {
+		return fmt.Errorf("claim %s: %w: it belongs to %s", addr, ipam.ErrConflict, r.Owner())
+	}
 	if err := m.Vacate(ctx, addr.Addr()); err != nil {
 		return err
 	}
@@ -76,10 +84,10 @@ func refusingPeer(err error) (name peer.Name, ok bool) {
 }
 
 // Vacate releases the attachment that has an address, without waiting for the end of the grace period, if its
-// container no longer exists.
+// container no longer exists and is not kept.
 func (m *Manager) Vacate(ctx context.Context, addr netip.Addr) error {
 	for _, att := range m.WithAddress(addr) {
-		if att.IsHost() || m.machine.Present(att) && (att.TAP || !m.machine.Gone(att.Ref())) {
+		if att.IsHost() || att.Keep || m.machine.Present(att) && (att.TAP || !m.machine.Gone(att.Ref())) {
 			continue
 		}
 		if m.awaitEnd(ctx, att, vacateTime) != nil {
@@ -92,7 +100,7 @@ func (m *Manager) Vacate(ctx context.Context, addr netip.Addr) error {
 			continue
 		}
 		// The request that held the lock may have created the interface.
-		if now, known := m.Get(att.ID); known && now.Port == att.Port && !m.machine.Present(now) {
+		if now, known := m.Get(att.ID); known && !now.Keep && now.Port == att.Port && !m.machine.Present(now) {
 			err = m.End(context.WithoutCancel(ctx), now)
 		}
 		unlock()

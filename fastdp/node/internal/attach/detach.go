@@ -10,7 +10,7 @@ import (
 )
 
 // Detach removes an attachment. With reserve, its addresses stay allocated for the grace period, as if the
-// workload had exited. If no attachment has the ID, Detach frees any addresses that are allocated to the ID.
+// workload had exited, or indefinitely if it is kept. If no attachment has the ID, Detach frees any addresses that are allocated to the ID.
 func (m *Manager) Detach(ctx context.Context, id string, reserve bool) error {
 	if err := overlayip.CheckID(id); err != nil {
 		return err
@@ -22,8 +22,9 @@ func (m *Manager) Detach(ctx context.Context, id string, reserve bool) error {
 	defer unlock()
 	att, known := m.Get(id)
 	if !known && len(m.cfg.Pools.Addresses(id)) == 0 {
-		return fmt.Errorf("%s is %w", id, ErrNotAttached)
+		return m.notAttached(id)
 	}
+	reserve = reserve && !att.Incoming
 	att.ID = id
 	remove := m.End
 	if reserve && known {
@@ -41,10 +42,21 @@ func (m *Manager) Detach(ctx context.Context, id string, reserve bool) error {
 	return nil
 }
 
+// notAttached returns the error for an ID without an attachment.
+func (m *Manager) notAttached(id string) error {
+	if r := m.Moves.Directory.Get(id); r.Live() {
+		return fmt.Errorf("%s is %w here, but on %s", id, ErrNotAttached, r.Place())
+	}
+	return fmt.Errorf("%s is %w", id, ErrNotAttached)
+}
+
 // End removes the names, the interface and the addresses of an attachment, and then deletes its record. It does not
 // need the namespace, because removing the host's end of a veth pair removes the other end too.
 func (m *Manager) End(ctx context.Context, att store.Attachment) error {
 	if err := m.disconnect(ctx, att); err != nil { // the interface still has the addresses
+		return err
+	}
+	if err := m.Moves.end(ctx, att); err != nil {
 		return err
 	}
 	if err := m.cfg.Pools.FreeAll(ctx, att.ID); err != nil {
@@ -58,6 +70,7 @@ func (m *Manager) End(ctx context.Context, att store.Attachment) error {
 func (m *Manager) disconnect(ctx context.Context, att store.Attachment) error {
 	m.Names.Unregister(att.ID)
 	m.cfg.Hooks.Gone(att)
+	m.Moves.saveAnswers(att)
 	defer m.Services.Refresh(att.ID)
 	return m.unwire(ctx, att.Port)
 }

@@ -20,7 +20,7 @@ func (m *Manager) Edit(ctx context.Context, id string, edit func(*store.Attachme
 	defer unlock()
 	before, known := m.Get(id)
 	if !known || before.IsHost() {
-		return fmt.Errorf("%s is %w", id, ErrNotAttached)
+		return m.notAttached(id)
 	}
 	att := before
 	if err := edit(&att); err != nil {
@@ -43,6 +43,12 @@ func (m *Manager) Edit(ctx context.Context, id string, edit func(*store.Attachme
 		att.Names = mergeNames(nil, m.Names.Scoped(att, att.Names))
 		m.Names.warnIgnored(id, att.Names)
 	}
+	if before.Keep && !att.Keep {
+		return fmt.Errorf("%s is kept until it is detached", id)
+	}
+	if err := checkUnchanged(before, att); err != nil {
+		return err
+	}
 	if err := m.checkRules(before, att); err != nil {
 		return err
 	}
@@ -52,8 +58,11 @@ func (m *Manager) Edit(ctx context.Context, id string, edit func(*store.Attachme
 		}
 		return c.admit(ctx, c.current) // a hook must cover an address for as long as the interface has it
 	})
-	if err != nil || len(removed) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(removed) == 0 {
+		return m.Moves.commit(ctx, att)
 	}
 	// No other workload may get an address while a hook still attributes the address to this workload.
 	m.cfg.Log.Info("addresses removed", "attachment", id, "left", att.Addresses)
@@ -66,6 +75,8 @@ func checkRemoval(att store.Attachment, left []netip.Prefix) error {
 	switch v4, _ := overlayip.Split(att.Addresses); {
 	case len(kept) != len(left):
 		return fmt.Errorf("cannot add an address to %s with an update; attach it again", att.ID)
+	case att.Movable() && len(left) != len(att.Addresses):
+		return fixedAddressesError(att.ID, att.Addresses)
 	case len(left) == 0 && len(att.Addresses) > 0:
 		return fmt.Errorf("cannot remove the last address of %s; detach it", att.ID)
 	case att.DHCP && !slices.ContainsFunc(left, func(p netip.Prefix) bool { return p.Addr().Is4() }):

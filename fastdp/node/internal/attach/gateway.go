@@ -62,6 +62,9 @@ func (r *reconciler) ensureGateway(att store.Attachment) (done []string, err err
 		return next
 	}
 	next4, next6 := replacement(att.Gateway, host4), replacement(att.Gateway6, host6)
+	if shared := r.m.Moves.sharedGateway(att); shared.IsValid() && att.Gateway.IsValid() && att.Gateway != shared {
+		next4 = shared // release 0.6 has replaced it
+	}
 	if !next4.IsValid() && !next6.IsValid() {
 		return nil, nil
 	}

@@ -23,10 +23,11 @@ import (
 	"github.com/overweave/overweave/mesh/rpc"
 )
 
-// Package node documents the first three errors.
+// Package node documents these errors.
 var (
 	ErrNotAttached  = errors.New("not attached")
 	ErrOtherNetwork = errors.New("belongs to another network")
+	ErrElsewhere    = errors.New("another host has the workload")
 	ErrUnsupported  = machine.ErrUnsupported
 )
 
@@ -78,6 +79,7 @@ type Manager struct {
 	Names    *Names
 	Networks *Networks
 	Services *Services
+	Moves    *Moves
 	Extras   *Extras // may be nil; set it before the node runs
 
 	cfg        Config
@@ -95,6 +97,11 @@ func New(c Config) (*Manager, error) {
 	m.Networks = &Networks{m: m, registry: c.Networks, host: c.Host}
 	m.Services = newServices(m)
 	m.reconciler = newReconciler(m)
+	moves, err := newMoves(m)
+	if err != nil {
+		return nil, err
+	}
+	m.Moves = moves
 	if err := m.joinCalls(); err != nil {
 		return nil, err
 	}
@@ -110,8 +117,9 @@ func New(c Config) (*Manager, error) {
 		if att.MTU != stored.MTU || att.Namespace != stored.Namespace {
 			err = errors.Join(err, c.Store.PutAttachments(att))
 		}
+		att.Pending = att.Pending && !att.Keep // a kept workload is parked again
 		m.insert(att)
-		if att.Pending { // the previous run was killed before it had admitted the workload
+		if stored.Pending { // the previous run was killed before it had admitted the workload
 			err = errors.Join(err, m.unwire(context.Background(), att.Port))
 		} else if links.Port(att.Port) {
 			m.reconnect(att)
@@ -120,11 +128,13 @@ func New(c Config) (*Manager, error) {
 	}
 	m.reconciler.findUnrecorded(present)
 	m.Services.load(present)
+	m.Moves.openGateways()
 	return m, err
 }
 
 // Run repairs the attachments and releases the attachments of exited containers, until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) error {
+	defer m.Moves.close()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { m.reconciler.run(ctx) })
@@ -135,7 +145,12 @@ func (m *Manager) Run(ctx context.Context) error {
 // Delete deletes the record of an attachment, and everything that the reconciler remembers about it.
 func (m *Manager) Delete(id string) error {
 	defer m.reconciler.mark(id)
-	return m.Table.Delete(id)
+	if err := m.Table.Delete(id); err != nil {
+		return err
+	}
+	m.Moves.forgetAnswers(id)
+	_ = m.Moves.applyGateways() // the host retries, and reports the error
+	return nil
 }
 
 // OfAddress returns the attachment that uses an address.

@@ -46,7 +46,7 @@ func (m *Manager) lockNamespace(ctx context.Context, r store.Attachment) (ns tar
 // identify returns the ID for a request. In order of preference, that is the ID of the existing attachment, the
 // requested ID, the name of the namespace, or a random ID. The namespace's inode number would not do, because the
 // kernel reuses it.
-func (t *Table) identify(ns target, asked string) (string, error) {
+func (t *Table) identify(ns target, asked string, keep bool) (string, error) {
 	id, known := t.OfPort(ns.port)
 	switch {
 	case known && asked != "" && asked != id:
@@ -59,6 +59,8 @@ func (t *Table) identify(ns target, asked string) (string, error) {
 		id = ns.ref
 	case filepath.Base(ns.Path) == ns.ref:
 		id = ns.ref + "/" + ns.iface
+	case keep:
+		return "", fmt.Errorf("%s needs an ID to be kept, by which a later request can name it", ns.ref)
 	default:
 		id = "netns-" + strings.ToLower(rand.Text())
 	}

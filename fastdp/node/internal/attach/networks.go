@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
@@ -134,8 +135,21 @@ func (n *Networks) provideResolver(ctx context.Context, att store.Attachment) (e
 	return err
 }
 
-// HostAddresses returns the host's addresses in an attachment's network.
+// HostAddresses returns the addresses at which an attachment reaches the host. Its shared gateway comes first.
 func (n *Networks) HostAddresses(att store.Attachment) []netip.Prefix {
+	if n.m.Moves.sharedGateway(att).IsValid() {
+		return append([]netip.Prefix{att.SharedGateway}, n.ownAddresses(att)...)
+	}
+	return n.ownAddresses(att)
+}
+
+// exists reports whether this host knows the network with an ID.
+func (n *Networks) exists(id string) bool {
+	return slices.ContainsFunc(n.registry.List(), func(x network.Network) bool { return x.ID == id })
+}
+
+// ownAddresses returns the host's own addresses in an attachment's network.
+func (n *Networks) ownAddresses(att store.Attachment) []netip.Prefix {
 	if att.Network == "" {
 		return n.m.cfg.Gateways.Addresses()
 	}
@@ -207,9 +221,16 @@ func (n *Networks) Hide(ctx context.Context, name string) error {
 // InUse returns a container of this host in a network, or "". It implements network.Config.InUse.
 func (n *Networks) InUse(joined network.Network) string {
 	for _, att := range lookup(n.m.Table, n.m.byNetwork, joined.ID) {
-		if !att.IsHost() && (n.m.machine.Present(att) || n.m.Working(att.ID)) {
+		if !att.IsHost() && (att.Keep || n.m.machine.Present(att) || n.m.Working(att.ID)) {
 			return att.ID
 		}
+	}
+	stranded := n.m.Moves.Directory.Workloads(func(r movable.Record) bool {
+		_, reachable := n.m.cfg.Bus.Member(r.Host) // a reachable host answers for itself
+		return r.NetworkID == joined.ID && !reachable
+	})
+	if len(stranded) > 0 {
+		return stranded[0].ID
 	}
 	for _, o := range n.m.cfg.Pools.Owners() { // Docker gets an address before it creates the endpoint
 		if holder := overlayip.ParseOwner(o.Owner); holder.Kind == overlayip.DockerEndpoint && joined.Subnet.Contains(holder.Addr) && len(n.m.WithAddress(holder.Addr)) == 0 {

@@ -108,7 +108,10 @@ func (r *reconciler) faults() error {
 }
 
 // RegistryChanged tells m that networks may have been created or removed. It does not block.
-func (m *Manager) RegistryChanged() { m.reconciler.loop.Poke() }
+func (m *Manager) RegistryChanged() {
+	m.reconciler.loop.Poke()
+	m.Moves.Directory.NetworksChanged()
+}
 
 // followNetworks marks the members of the networks that have been removed, and records the members of the
 // networks that have become known.
@@ -134,7 +137,7 @@ func (r *reconciler) followNetworks(context.Context) ([]string, error) {
 	return nil, r.recordMembers()
 }
 
-// beginSweep returns the IDs of all attachments. It lists the ports, to save a request for each of them. If a port
+// beginSweep returns the IDs of all attachments, including those to restore. It lists the ports, to save a request for each of them. If a port
 // disappears in the meantime, the loop visits its attachment again.
 func (r *reconciler) beginSweep() []string {
 	ports, _ := r.m.cfg.Host.Ports() // visit asks the kernel about the ports that are missing
@@ -142,7 +145,14 @@ func (r *reconciler) beginSweep() []string {
 	for _, port := range ports {
 		r.listed[port] = true
 	}
-	return r.m.ids()
+	_ = r.m.Moves.applyGateways() // the host's own addresses may have changed; the host retries, and reports the error
+	ids := r.m.ids()
+	for _, record := range r.m.Moves.Directory.Workloads(r.m.Moves.Directory.IsHere) {
+		if _, known := r.m.Get(record.ID); !known {
+			ids = append(ids, record.ID)
+		}
+	}
+	return ids
 }
 
 // visit follows the interface of an attachment, and starts its job.
@@ -150,7 +160,7 @@ func (r *reconciler) visit(ctx context.Context, id string) (err error) {
 	att, known := r.m.Get(id)
 	if !known {
 		r.forget(id)
-		return nil
+		return r.restore(ctx, id)
 	}
 	present := r.listed[att.Port] || r.m.machine.Present(att)
 	_, wasLost := r.lost[id]
@@ -177,6 +187,20 @@ func (r *reconciler) visit(ctx context.Context, id string) (err error) {
 	return err
 }
 
+// restore parks a movable workload here if its record names this host, for example after a reset.
+func (r *reconciler) restore(ctx context.Context, id string) error {
+	if d := r.m.Moves.Directory; !d.IsHere(d.Get(id)) {
+		return nil
+	}
+	unlock, _ := r.m.tryLock("id " + id)
+	if unlock == nil {
+		r.markAfter(id, retryInterval)
+		return nil
+	}
+	defer unlock()
+	return r.m.Moves.settle(ctx, id)
+}
+
 // forget drops what the reconciler remembers about an attachment that has been deleted.
 func (r *reconciler) forget(id string) {
 	if timer := r.timers[id]; timer != nil {
@@ -196,7 +220,7 @@ func (r *reconciler) withLock(att store.Attachment, f func(store.Attachment)) {
 }
 
 // release withdraws the names of an attachment whose interface has just disappeared, and ends the attachment when
-// its grace period is over.
+// its grace period is over, unless it is kept.
 func (r *reconciler) release(ctx context.Context, att store.Attachment) (err error) {
 	if _, noticed := r.lost[att.ID]; !noticed {
 		r.m.Services.Refresh(att.ID)
@@ -206,13 +230,15 @@ func (r *reconciler) release(ctx context.Context, att store.Attachment) (err err
 			}
 			r.lost[att.ID] = time.Now()
 			r.m.Names.Unregister(att.ID)
+			r.m.Moves.unwatch(att.Port)
+			r.m.Moves.saveAnswers(att)
 			r.m.cfg.Rules.Remove(att.Port)
 			r.m.cfg.Log.Info("container interface removed, names withdrawn",
 				"attachment", att.ID, "port", att.Port, "names", att.Names, "addresses", att.Addresses, "grace", r.m.cfg.Grace)
 		})
 	}
 	lost, noticed := r.lost[att.ID]
-	if !noticed {
+	if !noticed || att.Keep {
 		return nil
 	}
 	if left := time.Until(lost.Add(r.m.cfg.Hooks.Linger(att, lost) + r.m.cfg.Grace)); left > 0 {
@@ -220,7 +246,7 @@ func (r *reconciler) release(ctx context.Context, att store.Attachment) (err err
 		return nil
 	}
 	r.withLock(att, func(att store.Attachment) {
-		if r.m.machine.Present(att) {
+		if att.Keep || r.m.machine.Present(att) {
 			return
 		}
 		if err = r.m.End(ctx, att); err != nil {

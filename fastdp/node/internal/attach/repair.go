@@ -28,6 +28,10 @@ func (r *reconciler) repair(ctx context.Context, id string, present bool) (done 
 		}
 	}
 	att, known := r.m.Get(id)
+	if att.Keep {
+		note(nil, r.m.locked(att, func(att store.Attachment) error { return r.repairKept(ctx, att.ID) }))
+		att, known = r.m.Get(id)
+	}
 	if known && !att.IsHost() && !att.TAP {
 		note(nil, r.ensurePath(att, present))
 		att, known = r.m.Get(id)
@@ -53,6 +57,15 @@ func (r *reconciler) repair(ctx context.Context, id string, present bool) (done 
 		err = errLater
 	}
 	return done, err
+}
+
+// repairKept follows the moves of a locked attachment.
+func (r *reconciler) repairKept(ctx context.Context, id string) error {
+	err := r.m.Moves.settle(ctx, id)
+	if att, _ := r.m.Get(id); r.m.machine.Present(att) {
+		r.m.Moves.watch(att)
+	}
+	return err
 }
 
 // locked is like WithLock for a job. It returns errLater if a request has locked the attachment.

@@ -34,6 +34,7 @@ type Table struct {
 	hosts       index[bool]   // the key true lists the host's own interfaces
 
 	bySubnet, byNetworkSubnet index[netip.Prefix]
+	bySharedGateway           index[netip.Addr]
 }
 
 func newTable(s *store.Store) *Table {
@@ -41,7 +42,7 @@ func newTable(s *store.Store) *Table {
 		store: s, attached: map[string]store.Attachment{}, changed: map[string]time.Time{}, busy: map[string]chan struct{}{},
 		byAddr: index[netip.Addr]{}, byPort: index[string]{}, byNamespace: index[namespace.Identity]{},
 		byNetwork: index[string]{}, byContainer: index[string]{}, unlocated: index[string]{}, hosts: index[bool]{},
-		bySubnet: index[netip.Prefix]{}, byNetworkSubnet: index[netip.Prefix]{},
+		bySubnet: index[netip.Prefix]{}, byNetworkSubnet: index[netip.Prefix]{}, bySharedGateway: index[netip.Addr]{},
 	}
 }
 
@@ -181,6 +182,7 @@ func (t *Table) reindex(att store.Attachment, member bool) {
 		t.bySubnet.set(addr.Masked(), att.ID, member)
 	}
 	t.byNetworkSubnet.set(att.NetworkSubnet(), att.ID, member)
+	t.bySharedGateway.set(att.SharedGateway.Addr(), att.ID, member)
 	owner, _, _ := strings.Cut(att.ID, "/") // a further interface
 	t.byContainer.set(owner, att.ID, member)
 	t.byContainer.set(att.Container, att.ID, member)

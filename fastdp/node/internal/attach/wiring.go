@@ -27,6 +27,7 @@ func (m *Manager) unwire(ctx context.Context, port string) error {
 	if port == "" {
 		return nil
 	}
+	m.Moves.unwatch(port)
 	if err := m.cfg.Host.Detach(ctx, port); err != nil {
 		return err
 	}

@@ -107,6 +107,7 @@ type Bridges interface {
 	Lock(bridge string) (io.Closer, error)
 	OpenHost(hostnet.Config) (Host, error)
 	OpenAccess(Host, gate.SourceConfig) Access
+	OpenGuests(Host) Guests
 	ResetBridge(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error // wiring.Reset
 	ResetEncryption(tunnelPorts ...uint16) error
 }

@@ -60,10 +60,17 @@ type Attachment struct {
 
 	AllowFrom *allow.List `json:"allowFrom,omitempty"`
 	AllowTo   *allow.List `json:"allowTo,omitempty"`
+
+	Kept `json:"-"` // see keptLabel
 }
 
 // Restricted reports whether the attachment has access rules.
 func (a Attachment) Restricted() bool { return a.AllowFrom != nil || a.AllowTo != nil }
+
+// HasDefaultRoute reports whether a request has asked for default routes.
+func (a Attachment) HasDefaultRoute() bool {
+	return a.DefaultRoute || a.Gateway.IsValid() || a.Gateway6.IsValid()
+}
 
 // Path returns the path by which this process last reached the attachment's namespace.
 func (a Attachment) Path() string { return cmp.Or(a.Entry, a.NetNS) }
@@ -108,6 +115,7 @@ type pod struct {
 
 func recordOf(a Attachment) attachmentRecord {
 	r := attachmentRecord{Attachment: a, OtherMAC: a.MAC}
+	r.Labels = storedLabels(a.Labels, a.Kept)
 	r.AllowFrom, r.FullFrom = storedList(a.AllowFrom)
 	r.AllowTo, r.FullTo = storedList(a.AllowTo)
 	if v4, v6 := overlayip.Split(a.Addresses); len(v6) > 0 {
@@ -124,6 +132,7 @@ func recordOf(a Attachment) attachmentRecord {
 
 func (r attachmentRecord) attachment() Attachment {
 	a := r.Attachment
+	a.Labels, a.Kept = loadedLabels(r.Labels)
 	a.AllowFrom, a.AllowTo = loadedList(r.AllowFrom, r.FullFrom), loadedList(r.AllowTo, r.FullTo)
 	a.MAC, a.Adopted = cmp.Or(r.PodMAC, r.OtherMAC), r.PodMAC != "" && r.Pod == nil
 	if r.DualStack != nil {

@@ -20,10 +20,17 @@ type deferred struct {
 }
 
 type deferredRecord struct {
-	value []byte
+	value []byte // nil for a deletion
 	// replacedIn is the latest transaction in which a direct write has replaced the record. Only write
 	// transactions use it, and they do not overlap.
 	replacedIn *bolt.Tx
+}
+
+func (r *deferredRecord) write(b *bolt.Bucket, key []byte) error {
+	if r.value == nil {
+		return b.Delete(key)
+	}
+	return b.Put(key, r.value)
 }
 
 // A location is the place of a record in the state file.
@@ -31,6 +38,10 @@ type location struct{ bucket, key string }
 
 func (d *deferred) put(bucket []byte, key string, v any) {
 	value, _ := json.Marshal(v) // the node's own records are plain values
+	d.set(bucket, key, value)
+}
+
+func (d *deferred) set(bucket []byte, key string, value []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.records[location{string(bucket), key}] = &deferredRecord{value: value}
@@ -54,7 +65,7 @@ func (d *deferred) write(tx *bolt.Tx) error {
 		if r.replacedIn == tx {
 			continue
 		}
-		if err := tx.Bucket([]byte(at.bucket)).Put([]byte(at.key), r.value); err != nil {
+		if err := r.write(tx.Bucket([]byte(at.bucket)), []byte(at.key)); err != nil {
 			return err
 		}
 		tx.OnCommit(func() { d.forget(at, r) })

@@ -102,7 +102,7 @@ func Open(p nodeext.Prefix) (*Store, error) {
 }
 
 func createBuckets(tx *bolt.Tx) error {
-	for _, name := range [][]byte{bucketMeta, bucketAttachments, bucketNames} {
+	for _, name := range [][]byte{bucketMeta, bucketAttachments, bucketNames, bucketMovables} {
 		if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 			return err
 		}

@@ -1,0 +1,77 @@
+package attach
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/fastdp/node/internal/movable"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/host/dhcp"
+)
+
+// recall completes a request for a kept workload with what earlier requests have asked for. It refuses a
+// request that contradicts the workload's identity.
+func (m *Manager) recall(ctx context.Context, want *store.Attachment, o *Options) error {
+	kept, _ := m.Get(want.ID)
+	if !kept.Keep {
+		return nil
+	}
+	if err := m.checkIdentity(ctx, movable.IdentityOf(kept), *want, *o); err != nil {
+		return err
+	}
+	want.Network = kept.NetworkID
+	want.Service = cmp.Or(want.Service, kept.Service)
+	if kept.HasDefaultRoute() && !o.DefaultRoute {
+		o.DefaultRoute = true
+		want.FallbackRoute = kept.FallbackRoute
+	}
+	o.Resolver = o.Resolver || kept.SharedGateway.IsValid() && m.cfg.Names != nil
+	if mac, err := net.ParseMAC(kept.MAC); err == nil {
+		o.MAC = mac
+	}
+	return nil
+}
+
+// checkIdentity returns an error if a request cannot mean the workload with an identity.
+func (m *Manager) checkIdentity(ctx context.Context, kept movable.Identity, want store.Attachment, o Options) error {
+	if kept.TAP != want.TAP {
+		return fmt.Errorf("%s is already attached and kept, and cannot change between a namespace and a virtual machine; detach it first", want.ID)
+	}
+	if o.MAC != nil && kept.Network == "" && kept.MAC != "" && o.MAC.String() != kept.MAC {
+		return fmt.Errorf("%s is kept with the MAC address %s; detach it first", want.ID, kept.MAC)
+	}
+	joined, err := m.Networks.choose(ctx, cmp.Or(want.Network, kept.NetworkID), o.Subnet)
+	if err == nil && joined.ID != kept.NetworkID {
+		return fmt.Errorf("%s %w; name that network, or detach it first", want.ID, ErrOtherNetwork)
+	}
+	return err
+}
+
+// requestedAddresses returns the addresses for a request. A kept workload gets no further address unless the
+// request asks for it.
+func (m *Manager) requestedAddresses(ctx context.Context, att store.Attachment, wanted []netip.Prefix, subnet netip.Prefix) ([]netip.Prefix, error) {
+	switch {
+	case att.Movable():
+		return att.Addresses, checkFixed(att.ID, att.Addresses, wanted, subnet)
+	case att.Keep && dhcp.FirstIPv4(att.Addresses).IsValid() && len(wanted) == 0 && !subnet.IsValid():
+		return att.Addresses, nil
+	}
+	return m.Networks.addresses(ctx, att, wanted, subnet)
+}
+
+// checkFixed returns an error if a request asks for an address that a movable workload does not have.
+func checkFixed(id string, has, wanted []netip.Prefix, subnet netip.Prefix) error {
+	inSubnet := func(p netip.Prefix) bool { return subnet.Contains(p.Addr()) }
+	if len(without(wanted, has)) > 0 || subnet.IsValid() && !slices.ContainsFunc(has, inSubnet) {
+		return fixedAddressesError(id, has)
+	}
+	return nil
+}
+
+func fixedAddressesError(id string, addrs []netip.Prefix) error {
+	return fmt.Errorf("%s is movable, so its addresses %v cannot change; detach it first", id, addrs)
+}

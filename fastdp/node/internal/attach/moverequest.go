@@ -1,0 +1,135 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/node/internal/movable"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network"
+)
+
+// prepare runs before a request to attach, with the lock of its ID. If the request means a workload on another
+// host, prepare gives this host an attachment without an interface, on which the request then builds.
+func (v *Moves) prepare(ctx context.Context, want store.Attachment, o Options) (handover, error) {
+	att, known := v.m.Get(want.ID)
+	if att.Movable() || o.Movable || o.Force || !known && want.Keep {
+		if err := v.Directory.WaitSync(ctx); err != nil {
+			return handover{}, err
+		}
+	}
+	if err := v.settle(ctx, want.ID); err != nil {
+		return handover{}, err
+	}
+	att, known = v.m.Get(want.ID)
+	r := v.Directory.Get(want.ID)
+	switch {
+	case (o.Incoming || o.Force && !o.Movable) && !r.Live():
+		return handover{}, fmt.Errorf("%s is %w as a movable workload; attach it with %s on its host first", want.ID, ErrNotAttached, v.m.cfg.Terms.Of(nodeext.TermMovable))
+	case (o.Movable || o.Force) && known && !att.Movable() && r.Live():
+		return handover{}, fmt.Errorf("%w: another workload with the ID %s is movable on %s; detach one of them", ErrElsewhere, want.ID, r.Place())
+	case o.Incoming && known && !att.Incoming && v.m.machine.Present(att):
+		return handover{}, fmt.Errorf("%s cannot be incoming, because it is on this host already", want.ID)
+	case att.Incoming && !o.Incoming:
+		if err := v.check(ctx, r, want, o); err != nil {
+			return handover{}, err
+		}
+		return handover{}, v.arrive(ctx, att)
+	case att.Keep && !v.m.machine.Present(att):
+		return handover{Answers: v.savedAnswers(want.ID).Valid()}, nil
+	case known || !r.Live() || r.TAP != want.TAP && !o.Movable:
+		return handover{}, nil
+	}
+	return v.obtain(ctx, r, want, o)
+}
+
+// check returns an error if a request for a workload on another host is bound to fail.
+func (v *Moves) check(ctx context.Context, r movable.Record, want store.Attachment, o Options) error {
+	if err := v.m.checkIdentity(ctx, r.Identity, want, o); err != nil {
+		return err
+	}
+	for _, addr := range r.Addresses {
+		for _, other := range v.m.WithAddress(addr.Addr()) {
+			if other.ID != r.ID {
+				return fmt.Errorf("%w: %s has the address %s of %s", ipam.ErrConflict, other.ID, addr.Addr(), r.ID)
+			}
+		}
+	}
+	return checkFixed(r.ID, r.Addresses, want.Addresses, o.Subnet)
+}
+
+// obtain creates the attachment for a workload on another host.
+func (v *Moves) obtain(ctx context.Context, r movable.Record, want store.Attachment, o Options) (handover, error) {
+	if o.Force && r.NetworkID != "" {
+		if _, err := v.m.Networks.Lookup(ctx, r.NetworkID); errors.Is(err, network.ErrNotFound) {
+			// Only its lost host could end the record, so the ID would be blocked for ever.
+			return handover{}, errors.Join(fmt.Errorf("%s is now detached, because its network %s was removed", r.ID, r.Network), v.Directory.End(r))
+		}
+	}
+	if err := v.check(ctx, r, want, o); err != nil {
+		return handover{}, err
+	}
+	h, unreachable := v.fetch(ctx, r.Host, fetchRequest{ID: r.ID, Take: !o.Incoming})
+	r = v.Directory.Get(r.ID)
+	terms := v.m.cfg.Terms
+	switch {
+	case ctx.Err() != nil:
+		return h, ctx.Err()
+	case !r.Live():
+		return h, fmt.Errorf("%s is %w: it has just been detached on %s", r.ID, ErrNotAttached, r.Place())
+	case v.Directory.IsHere(r):
+	case unreachable != nil && !o.Force:
+		return h, fmt.Errorf("%w: %s is on %s, which does not respond (%w); if that host is lost, use %s",
+			ErrElsewhere, r.ID, r.Place(), unreachable, terms.Of(nodeext.TermForce))
+	case o.Incoming:
+	case !o.Force:
+		return h, fmt.Errorf("%w: %s is on %s; park it there with %s, or prepare a live migration with %s",
+			ErrElsewhere, r.ID, r.Place(), terms.Of(nodeext.TermPark), terms.Of(nodeext.TermIncoming))
+	default:
+		if err := v.Directory.Assign(r, v.m.cfg.Bus.Self()); err != nil {
+			return h, err
+		}
+	}
+	att, err := v.parked(r)
+	if err != nil {
+		return h, err
+	}
+	att.Incoming = o.Incoming
+	return h, v.m.Put(att)
+}
+
+// checkUnchanged returns an error if a request would change the identity of an incoming workload. The record
+// would undo the change.
+func checkUnchanged(before, next store.Attachment) error {
+	if before.Incoming && !movable.IdentityOf(before).Equal(movable.IdentityOf(next)) {
+		return fmt.Errorf("%w: change the names, routes, labels and access rules of %s there, or after its arrival", ErrElsewhere, before.ID)
+	}
+	return nil
+}
+
+// birth returns the value of Born for a workload that becomes movable. It is later than the value of any detached
+// workload with the same ID, whatever the clocks say.
+func (v *Moves) birth(id string) int64 {
+	return max(time.Now().UnixMilli(), v.Directory.Get(id).Born+1)
+}
+
+// commit runs after a request has changed an attachment, and publishes the result.
+func (v *Moves) commit(ctx context.Context, att store.Attachment) error {
+	if !att.Movable() {
+		return nil
+	}
+	if err := v.settle(ctx, att.ID); err != nil {
+		return err
+	}
+	if _, known := v.m.Get(att.ID); !known {
+		return fmt.Errorf("%w: %s has just moved to %s", ErrElsewhere, att.ID, v.Directory.Get(att.ID).Place())
+	}
+	if !att.Incoming {
+		v.Directory.Spread(ctx)
+	}
+	return nil
+}

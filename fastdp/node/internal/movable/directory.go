@@ -1,0 +1,213 @@
+package movable
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/format/boltfile"
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/gossip"
+)
+
+// Config configures a Directory.
+type Config struct {
+	Bus      gossip.Bus
+	Store    *store.Store
+	Pools    overlayip.Pools
+	Networks *network.Registry // nil if there are no IPv4 addresses
+	// Changed is called with the ID of a record that has changed. It must not block.
+	Changed func(id string)
+	Log     *slog.Logger
+}
+
+// A Directory is this host's copy of all records. Every host stores them, so a record outlives its own host. It is
+// safe for concurrent use.
+type Directory struct {
+	cfg          Config
+	shared       *gossip.Map
+	synced       chan struct{} // closed after the first synchronization, or syncTimeout
+	republishDue chan struct{}
+	holdDue      chan struct{}
+
+	holding sync.Mutex // held while addresses are allocated or freed; taken before mu
+
+	mu       sync.Mutex
+	entries  map[string]entry
+	byAddr   map[netip.Addr][]string // the IDs of the live records
+	outdated map[string]bool         // the IDs for which the shared map may lack the latest record
+}
+
+// Open loads the stored records, and reserves their addresses. Call it before the allocator is used.
+func Open(c Config) (*Directory, error) {
+	shared, err := gossip.NewMap(gossip.MapConfig{Bus: c.Bus, Channel: channel})
+	if err != nil {
+		return nil, err
+	}
+	d := &Directory{
+		cfg: c, shared: shared, synced: make(chan struct{}), republishDue: make(chan struct{}, 1), holdDue: make(chan struct{}, 1),
+		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{},
+	}
+	stored, err := c.Store.Movables()
+	if err != nil {
+		return nil, err
+	}
+	for _, data := range stored {
+		e, err := decode(data)
+		if err != nil {
+			return nil, fmt.Errorf("read a movable workload in the state file: %w: %w", boltfile.ErrDamaged, err)
+		}
+		d.insert(e)
+		d.outdated[e.ID] = true
+	}
+	d.exclude()
+	return d, nil
+}
+
+// Run replicates the records and holds their addresses until ctx is canceled.
+func (d *Directory) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { d.follow(ctx) })
+	wg.Go(func() { d.republish(ctx) })
+	wg.Go(func() { d.holdAddresses(ctx) })
+	wg.Go(func() { d.expire(ctx) })
+	return d.shared.Run(ctx)
+}
+
+// Get returns the record with an ID, or the zero Record.
+func (d *Directory) Get(id string) Record {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.entries[id].Record
+}
+
+// IsHere reports whether a record says that this host has the workload.
+func (d *Directory) IsHere(r Record) bool {
+	return r.Live() && !r.isGateway() && r.Host == d.cfg.Bus.Self().Name
+}
+
+// Workloads returns the live records of workloads that match, sorted by ID. match must not call d, except for IsHere.
+func (d *Directory) Workloads(match func(Record) bool) []Record {
+	return d.list(func(r Record) bool { return r.Live() && !r.isGateway() && match(r) })
+}
+
+func (d *Directory) list(match func(Record) bool) (records []Record) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, e := range d.entries {
+		if match(e.Record) {
+			records = append(records, e.Record)
+		}
+	}
+	slices.SortFunc(records, func(a, b Record) int { return strings.Compare(a.ID, b.ID) })
+	return records
+}
+
+// WithAddress returns the record of the workload or the shared gateway that has an address, or the zero Record.
+func (d *Directory) WithAddress(addr netip.Addr) Record {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if ids := d.byAddr[addr]; len(ids) > 0 {
+		return d.entries[ids[0]].Record
+	}
+	return Record{}
+}
+
+// Assign starts the next term of a record on a host.
+//
+// Like Revise and End, it does nothing if a later record has arrived since the caller read r. The change takes
+// effect even if it returns an error, because the error means only that the record is not on the disk yet.
+func (d *Directory) Assign(r Record, to gossip.Member) error {
+	r.Term++
+	r.Revision = 0
+	r.Host, r.Nickname = to.Name, to.Nickname
+	return d.put(r)
+}
+
+// Revise replaces the identity of a workload on this host.
+func (d *Directory) Revise(r Record, identity Identity) error {
+	if r.Identity.Equal(identity) {
+		return nil
+	}
+	r.Revision++
+	r.Identity = identity
+	return d.put(r)
+}
+
+// End records that a workload was detached. It keeps the term, so that a concurrent move takes precedence.
+func (d *Directory) End(r Record) error {
+	r.Revision++
+	r.Ended = time.Now().UnixMilli()
+	r.Identity = Identity{}
+	return d.put(r)
+}
+
+func (d *Directory) put(r Record) error {
+	encoded, _ := json.Marshal(r) // plain values
+	e, err := decode(encoded)
+	if err != nil {
+		return fmt.Errorf("record of %s: %w", r.ID, err)
+	}
+	if d.merge(e) {
+		d.publish(e)
+	}
+	return d.cfg.Store.Flush()
+}
+
+// Encoded returns the record with an ID for another host's [Directory.Learn], or nil.
+func (d *Directory) Encoded(id string) json.RawMessage {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.entries[id].encoded
+}
+
+// Learn merges a record from another host. It ignores a malformed record.
+func (d *Directory) Learn(encoded json.RawMessage) {
+	if e, err := decode(encoded); err == nil {
+		d.merge(e)
+	}
+}
+
+// merge adopts an entry if it is later than the known entry, and reports whether it was.
+func (d *Directory) merge(e entry) (later bool) {
+	d.mu.Lock()
+	later = e.supersedes(d.entries[e.ID].Record)
+	if later {
+		d.insert(e)
+		d.cfg.Store.PutMovableLater(e.ID, e.encoded)
+	}
+	d.mu.Unlock()
+	if later {
+		d.cfg.Changed(e.ID)
+	}
+	return later
+}
+
+// insert adds or replaces an entry. The caller holds mu.
+func (d *Directory) insert(e entry) {
+	before := d.entries[e.ID].Addresses
+	d.entries[e.ID] = e
+	if slices.Equal(before, e.Addresses) {
+		return
+	}
+	for _, p := range before {
+		d.byAddr[p.Addr()] = slices.DeleteFunc(d.byAddr[p.Addr()], func(id string) bool { return id == e.ID })
+		if len(d.byAddr[p.Addr()]) == 0 {
+			delete(d.byAddr, p.Addr())
+		}
+	}
+	for _, p := range e.Addresses {
+		d.byAddr[p.Addr()] = append(d.byAddr[p.Addr()], e.ID)
+	}
+	chans.Wake(d.holdDue)
+}

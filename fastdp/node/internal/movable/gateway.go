@@ -1,0 +1,72 @@
+package movable
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/ipam/network"
+)
+
+// gatewayPrefix starts the IDs of the records that reserve the addresses of shared gateways. No workload can have
+// such an ID.
+const gatewayPrefix = overlayip.MovableID + ":gateway:"
+
+func (r Record) isGateway() bool { return strings.HasPrefix(r.ID, gatewayPrefix) }
+
+// Owner describes the owner of the record's addresses for an operator.
+func (r Record) Owner() string {
+	if r.isGateway() {
+		return "the gateway of virtual machines"
+	}
+	return r.ID + " on " + r.Place()
+}
+
+// Gateway returns the address of the shared gateway in an IPv4 subnet, and allocates it if necessary. The address
+// lasts as long as the network.
+//
+// Hosts that call Gateway at the same moment may each allocate an address. That does no harm, because a workload's
+// identity names its gateway, and a host answers for the gateways of all its workloads.
+func (d *Directory) Gateway(ctx context.Context, networkID string, subnet netip.Prefix) (netip.Prefix, error) {
+	if err := d.WaitSync(ctx); err != nil {
+		return netip.Prefix{}, err
+	}
+	d.holding.Lock()
+	defer d.holding.Unlock()
+	existing := d.list(func(r Record) bool {
+		return r.Live() && r.isGateway() && r.NetworkID == networkID && r.Addresses[0].Masked() == subnet
+	})
+	if len(existing) > 0 {
+		return existing[0].Addresses[0], nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, allocatorTimeout)
+	defer cancel()
+	addrs, err := d.cfg.Pools.Allocate(ctx, gatewayPrefix+networkID+":"+subnet.String(), subnet)
+	if err != nil {
+		return netip.Prefix{}, fmt.Errorf("allocate the shared gateway: %w", err)
+	}
+	id := gatewayPrefix + networkID + ":" + addrs[0].String()
+	r := Record{ID: id, Born: time.Now().UnixMilli(), Term: d.Get(id).Term, Identity: Identity{Addresses: addrs, NetworkID: networkID}}
+	return addrs[0], d.Assign(r, d.cfg.Bus.Self())
+}
+
+// endGateways ends the gateways of removed networks that this host has created, or whose addresses it holds.
+func (d *Directory) endGateways(ctx context.Context, ring ring) (err error) {
+	if d.cfg.Networks == nil {
+		return nil
+	}
+	self := d.cfg.Bus.Self().Name
+	for _, r := range d.list(func(r Record) bool { return r.Live() && r.isGateway() && r.NetworkID != "" }) {
+		if r.Host != self && ring.entryOf(r.Addresses[0].Addr()).Peer != self {
+			continue
+		}
+		if _, missing := d.cfg.Networks.Lookup(ctx, r.NetworkID); errors.Is(missing, network.ErrNotFound) {
+			err = errors.Join(err, d.End(r))
+		}
+	}
+	return err
+}

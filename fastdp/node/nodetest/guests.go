@@ -1,0 +1,70 @@
+package nodetest
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/internal/engine/chans"
+)
+
+// StartGuest lets a virtual machine send frames on its TAP device, as it does when its hypervisor starts it or
+// completes a migration. An incoming workload then moves to this host. StartGuest does nothing if the device does
+// not exist.
+func (h *Host) StartGuest(w node.Workload) {
+	k := h.kernel
+	if !k.ports()[w.Port].TAP {
+		return
+	}
+	started := k.guestStarted(w.Port)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !chans.IsClosed(started) {
+		close(started)
+	}
+}
+
+// guestStarted returns the channel that StartGuest closes.
+func (k *kernel) guestStarted(port string) chan struct{} {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.guests[port] == nil {
+		k.guests[port] = make(chan struct{})
+	}
+	return k.guests[port]
+}
+
+func (k *kernel) removeGuest(port string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.guests, port)
+}
+
+// guests implements machine.Guests. Simulated workloads have no neighbour tables and no connections.
+type guests struct{ kernel *kernel }
+
+func (k *kernel) OpenGuests(machine.Host) machine.Guests { return guests{k} }
+
+func (g guests) SetGateways(list []machine.SharedGateway) error {
+	g.kernel.mu.Lock()
+	defer g.kernel.mu.Unlock()
+	g.kernel.gateways = nil
+	for _, gateway := range list {
+		g.kernel.gateways = append(g.kernel.gateways, netip.PrefixFrom(gateway.Addr, gateway.Addr.BitLen()))
+	}
+	return nil
+}
+
+func (g guests) AwaitFrame(ctx context.Context, guest machine.Guest) error {
+	select {
+	case <-g.kernel.guestStarted(guest.Port):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (guests) Announce(context.Context, machine.Guest) error             { return nil }
+func (guests) Connections([]netip.Addr) ([]machine.Connection, error)    { return nil, nil }
+func (guests) AdoptConnections([]netip.Addr, []machine.Connection) error { return nil }
