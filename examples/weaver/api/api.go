@@ -54,6 +54,14 @@ type AttachRequest struct {
 	Owner int `json:"owner,omitempty"`
 	// Queues is the number of queues with which the hypervisor opens the TAP device. Zero means one queue.
 	Queues int `json:"queues,omitempty"`
+	// Keep makes the addresses, the MAC address, the names and the access rules last until the workload is detached.
+	Keep bool `json:"keep,omitempty"`
+	// Movable is like Keep, and lets other hosts attach the workload by its ID.
+	Movable bool `json:"movable,omitempty"`
+	// Incoming prepares the live migration of a movable guest to this host.
+	Incoming bool `json:"incoming,omitempty"`
+	// Force takes a movable workload although its host does not respond or still runs it.
+	Force bool `json:"force,omitempty"`
 	// MAC is the MAC address of a new interface, or empty to let the daemon choose. In a named network
 	// the MAC address is derived from the IPv4 address, and any other value is refused.
 	MAC string `json:"mac,omitempty"`
@@ -147,6 +155,12 @@ type Attachment struct {
 	DHCP   bool `json:"dhcp,omitempty"`
 	Owner  int  `json:"owner,omitempty"`
 	Queues int  `json:"queues,omitempty"`
+
+	// Keep, Movable and Incoming are as in [AttachRequest]. Parked is true for a kept workload without an interface.
+	Keep     bool `json:"keep,omitempty"`
+	Movable  bool `json:"movable,omitempty"`
+	Incoming bool `json:"incoming,omitempty"`
+	Parked   bool `json:"parked,omitempty"`
 }
 
 // Sharer is a container that is a backend of a service at another container's addresses.
@@ -187,6 +201,8 @@ type DetachRequest struct {
 	// Otherwise, hosts and services that have not noticed the removal could mistake the next owner
 	// of an address for this container.
 	Reserve bool `json:"reserve,omitempty"`
+	// Keep parks the workload: it loses its interface, and keeps its identity until it is detached without Keep.
+	Keep bool `json:"keep,omitempty"`
 }
 
 // Report describes the state of a daemon.

@@ -21,6 +21,7 @@ func addTAPFlags(flags *userinput.FlagSet, r *api.AttachRequest) {
 	flags.BoolVar(&r.TAP, "tap", false, "create a TAP device for a virtual machine; the argument is an ID of your choice")
 	userinput.Var(flags, &r.Owner, "owner", "", "with --tap, the name or ID of the user who may open the device (default: the daemon's user)", parseUser)
 	flags.IntVar(&r.Queues, "queues", 0, "with --tap, the number of queues that the hypervisor opens (default: 1)")
+	flags.BoolVar(&r.Incoming, "incoming", false, "with --tap, prepare the live migration of a movable guest to this host")
 	flags.Bool("no-dhcp", false, "with --tap, do not answer or filter the guest's DHCP requests")
 }
 
@@ -39,7 +40,7 @@ func parseUser(text string) (int, error) {
 
 // checkTAPFlags refuses the flags that do not apply to the kind of workload.
 func checkTAPFlags(cmd *cobra.Command, tap bool) error {
-	wrong, why := []string{"owner", "queues", "no-dhcp"}, "requires --tap"
+	wrong, why := []string{"owner", "queues", "no-dhcp", "incoming"}, "requires --tap"
 	if tap {
 		wrong, why = []string{"id", "interface", "no-multicast-route"}, "cannot be used with --tap"
 	}
@@ -56,7 +57,14 @@ func attachTAP(ctx context.Context, cmd *cobra.Command, client *api.Client, r ap
 	noDHCP, _ := cmd.Flags().GetBool("no-dhcp")
 	r.ID, r.Interface, r.DHCP = id, "", !noDHCP
 	r.Resolver = r.Resolver || !cmd.Flags().Changed("dns")
+	keepByDefault := !cmd.Flags().Changed("keep")
+	r.Keep = r.Keep || keepByDefault
 	a, err := client.Attach(ctx, r)
+	if err != nil && keepByDefault && strings.Contains(err.Error(), `unknown field "keep"`) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "WARNING: the running daemon is older than this command, and does not keep guests through a reboot")
+		r.Keep = false
+		a, err = client.Attach(ctx, r)
+	}
 	if err != nil && strings.Contains(err.Error(), `unknown field "tap"`) {
 		return a, errors.New("the running daemon is older than this command, and does not support --tap; restart the daemon")
 	}

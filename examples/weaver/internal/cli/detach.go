@@ -27,21 +27,22 @@ func newDetach() *cobra.Command {
 		Args: cobra.MaximumNArgs(1),
 	}
 	flag := cmd.Flags().String("id", "", "select the attachment by its ID; required if the container has several")
+	keep := cmd.Flags().Bool("keep", false, "park the workload: remove its interface, but keep its addresses, MAC address, names and lists")
 	return withClient(cmd, func(ctx context.Context, client *api.Client, args []string) (err error) {
 		ref, id := absoluteIfFile(strings.Join(args, "")), input.Trim(*flag)
 		if (ref == "") == (id == "") {
 			return errors.New("specify either a container or --id, but not both")
 		}
 		if id == "" {
-			return detachContainer(ctx, client, ref)
+			return detachContainer(ctx, client, ref, *keep)
 		}
-		return detachID(ctx, client, id)
+		return detachID(ctx, client, id, *keep)
 	})
 }
 
 // detachID removes an attachment, and the files of "attach --dns".
-func detachID(ctx context.Context, client *api.Client, id string) error {
-	if err := client.Detach(ctx, api.DetachRequest{ID: id}); err != nil {
+func detachID(ctx context.Context, client *api.Client, id string, keep bool) error {
+	if err := client.Detach(ctx, api.DetachRequest{ID: id, Keep: keep}); err != nil {
 		return err
 	}
 	return etc.Remove("", id)
@@ -49,8 +50,8 @@ func detachID(ctx context.Context, client *api.Client, id string) error {
 
 // detachContainer removes the attachment that ref names. If ref is a network namespace or a Docker container,
 // no other container is considered.
-func detachContainer(ctx context.Context, client *api.Client, ref string) error {
-	err := client.Detach(ctx, api.DetachRequest{NetNS: ref})
+func detachContainer(ctx context.Context, client *api.Client, ref string, keep bool) error {
+	err := client.Detach(ctx, api.DetachRequest{NetNS: ref, Keep: keep})
 	if err == nil {
 		return etc.Remove(netnsName(ref), ref) // ref is a namespace or an ID
 	}
@@ -59,7 +60,7 @@ func detachContainer(ctx context.Context, client *api.Client, ref string) error 
 	}
 	switch c, unknown := lookUpContainer(ctx, ref); {
 	case c.NetNS != "":
-		return client.Detach(ctx, api.DetachRequest{NetNS: c.NetNS})
+		return client.Detach(ctx, api.DetachRequest{NetNS: c.NetNS, Keep: keep})
 	case c.ID != "":
 		ref = c.ID // the container has stopped, but its addresses may still be reserved
 	case unknown == nil:
@@ -87,7 +88,7 @@ func detachContainer(ctx context.Context, client *api.Client, ref string) error 
 		}
 		return fmt.Errorf("%s has %d attachments (%s); specify one with --id", ref, len(ids), strings.Join(ids, ", "))
 	}
-	return detachID(ctx, client, found[0].ID)
+	return detachID(ctx, client, found[0].ID, keep)
 }
 
 // withoutNames returns a copy of a report in which no container has a DNS name.

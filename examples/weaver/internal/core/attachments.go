@@ -30,6 +30,8 @@ func (a Attachments) Describe(w node.Workload) api.Attachment {
 		att.Pod = &api.Pod{Namespace: w.Labels[nodeext.LabelPodNamespace], Name: name, UID: w.Labels[nodeext.LabelPodUID]}
 	}
 	att.TAP, att.DHCP, att.Owner, att.Queues = w.TAP, w.DHCP, w.Owner, w.Queues
+	att.Keep, att.Movable, att.Incoming = w.Keep, w.Movable, w.Incoming
+	att.Parked = w.Keep && w.Unplugged
 	if att.Pod != nil || w.Adopted || w.TAP {
 		att.MAC = w.MAC.String()
 	}
@@ -110,6 +112,7 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 	w, err := a.attachWithLists(ctx, r.AllowFrom, r.AllowTo, node.Request{
 		ID: r.ID, NetNS: r.NetNS, NetNSFile: control.File(ctx), Interface: r.Interface, MAC: mac, FallbackRoute: r.FallbackRoute,
 		TAP: r.TAP, DHCP: r.DHCP, Owner: r.Owner, Queues: r.Queues,
+		Keep: r.Keep, Movable: r.Movable, Incoming: r.Incoming, Force: r.Force,
 		Network: r.Network, Subnet: r.Subnet, Addresses: r.Addresses, AllowNetworkAddress: r.AllowNetworkAddress,
 		Names: r.Names, Service: r.Service, Routes: node.RouteMode(strings.ToLower(input.Trim(r.Routes))), Labels: PodLabels(r.Pod),
 		DefaultRoute: r.DefaultRoute, NoResolver: !r.Resolver, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin, Router: r.Router,
@@ -146,7 +149,16 @@ func (a Attachments) Detach(ctx context.Context, r api.DetachRequest) (err error
 			return Reword(err)
 		}
 	}
-	if r.Reserve {
+	if r.Keep {
+		err := n.Update(ctx, id, func(w *node.Workload) error {
+			w.Keep = true
+			return nil
+		})
+		if err != nil {
+			return Reword(err)
+		}
+	}
+	if r.Reserve || r.Keep {
 		return Reword(n.Unplug(ctx, id))
 	}
 	return Reword(n.Detach(ctx, id))

@@ -30,6 +30,21 @@ func (r Result) String() string {
 	return p.String()
 }
 
+// identity describes the state of a kept workload.
+func (i Interface) identity() string {
+	text := "kept on this host"
+	if i.Movable {
+		text = "movable"
+	}
+	switch {
+	case i.Incoming:
+		return text + ", incoming"
+	case i.Parked:
+		return text + ", parked"
+	}
+	return text
+}
+
 func (i Interface) write(p *page) {
 	p.field("Interface", fmt.Sprintf("%s, %s, MAC %s, MTU %d, port %s", cmp.Or(i.Interface, "TAP"), i.State, cmp.Or(i.MAC, "unknown"), i.MTU, i.Port))
 	if i.TAP {
@@ -41,6 +56,9 @@ func (i Interface) write(p *page) {
 			dhcp = "on"
 		}
 		p.field("Guest", fmt.Sprintf("DHCP %s, queues %d, device owned by %s", dhcp, max(i.Queues, 1), owner))
+	}
+	if i.Keep {
+		p.field("Identity", i.identity())
 	}
 	p.field("Network", cmp.Or(i.Network, "(default)"))
 	p.field("Addresses", texts(i.Addresses)...)
