@@ -1,7 +1,7 @@
 // Command workspace maintains the modules of this repository. The Makefile runs it:
 //
 //	workspace tidy      tidy every go.mod and go.sum against the working tree
-//	workspace check     fail if tidy would change a file
+//	workspace check     fail if tidy would change a file, or an if header hides a side effect
 //	workspace pin       make the modules require each other at HEAD
 //	workspace tag       fail if a tagged daemon does not require the tagged SDK
 //	workspace apidiff   fail if the API of the last release is no longer intact
@@ -12,6 +12,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -32,7 +33,7 @@ const (
 func main() {
 	commands := map[string]func(*workspace) error{
 		"tidy":    (*workspace).tidy,
-		"check":   (*workspace).checkTidy,
+		"check":   (*workspace).check,
 		"pin":     (*workspace).pin,
 		"tag":     (*workspace).checkTag,
 		"apidiff": (*workspace).checkAPI,
@@ -72,6 +73,11 @@ func openWorkspace(dir string) (*workspace, error) {
 		w.modules = append(w.modules, filepath.ToSlash(filepath.Join(sdk, use.Path)))
 	}
 	return w, nil
+}
+
+// check runs the checks of "make lint" that are specific to this repository.
+func (w *workspace) check() error {
+	return errors.Join(w.checkIfHeaders(), w.checkTidy())
 }
 
 // dir returns the directory of one of the repository's modules or packages.
