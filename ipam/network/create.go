@@ -145,7 +145,7 @@ func (c *creator) coordinate(ctx context.Context, from peer.Name, request create
 	case <-ctx.Done():
 		return createResponse{}, ctx.Err()
 	}
-	n, err := c.carve(ctx, from, request)
+	n, err := c.findOrCreate(ctx, from, request)
 	if err != nil {
 		return createResponse{Refusal: err.Error(), InUse: errors.Is(err, ErrInUse)}, ctx.Err()
 	}
@@ -154,47 +154,71 @@ func (c *creator) coordinate(ctx context.Context, from peer.Name, request create
 	return createResponse{Network: e}, nil
 }
 
-// carve tries subnets until all peers grant the hold for one, and then records the network.
-func (c *creator) carve(ctx context.Context, from peer.Name, request createRequest) (n Network, err error) {
-	var avoid []netip.Prefix
-	var silent []peer.Name // the owners that have not confirmed an earlier subnet
+// findOrCreate returns the network with the requested name. If there is no such network, it proposes
+// subnets until all peers grant the hold for a proposal.
+func (c *creator) findOrCreate(ctx context.Context, from peer.Name, request createRequest) (Network, error) {
+	lookup := func() (Network, error) { return c.catalog.table.Load().usable(request.Want.Name) }
+	fixedSubnet := request.Want.Subnet.IsValid()
+	var (
+		refused []netip.Prefix // the subnets of earlier attempts
+		silent  []peer.Name    // the owners that have not confirmed those subnets
+		lastErr error
+	)
 	for attempt := range maxAttempts {
-		existing := func() (Network, error) { return c.catalog.table.Load().usable(request.Want.Name) }
-		if n, err := c.replicator.find(ctx, existing); !errors.Is(err, ErrNotFound) {
-			return n, err
+		// Another peer may have created the network since the previous attempt.
+		existing, err := c.replicator.find(ctx, lookup)
+		if !errors.Is(err, ErrNotFound) {
+			return existing, err
 		}
-		if n, err = c.propose(from, request, avoid, silent); err != nil {
-			return n, err
+
+		proposal, err := c.propose(from, request, refused, silent)
+		if err != nil {
+			return Network{}, err
 		}
-		n.ID = request.identify(n)
-		h := hold{Network: n}
-		if !request.Want.Subnet.IsValid() && attempt < probedAttempts {
-			h.Probe = c.owners(n.Subnet)
+		proposal.ID = request.identify(proposal)
+		h := hold{Network: proposal}
+		if !fixedSubnet && attempt < probedAttempts {
+			h.Probe = c.owners(proposal.Subnet)
 		}
-		began := time.Now()
-		var granted []peer.Name
-		granted, err = c.holdEverywhere(ctx, h)
+		err = c.holdAndRecord(ctx, h)
+		if err == nil {
+			return proposal, nil
+		}
+
+		lastErr = err
 		switch {
-		case err == nil && time.Since(began) > holdLife/2:
-			err = errFrozen // the holds may have expired, and the requester may have created the network
-		case err == nil:
-			c.record(n, granted)
-			return n, nil
-		case errors.Is(err, errLearned):
+		case errors.Is(err, errFrozen), errors.Is(err, errLearned):
+			// The proposal was based on an outdated catalog, so start again with the lookup.
 		case errors.Is(err, errBusy):
+			// A random pause keeps the two creations from colliding again.
 			if err := backoff.Sleep(ctx, mathrand.N(busyPause)); err != nil {
-				return n, err
+				return Network{}, err
 			}
-		case request.Want.Subnet.IsValid() || ctx.Err() != nil:
-			return n, err
+		case fixedSubnet, ctx.Err() != nil:
+			// There is no other subnet to try, or no time to try it.
+			return Network{}, err
 		default:
-			avoid = append(avoid, n.Subnet)
+			refused = append(refused, proposal.Subnet)
 			if unconfirmed, ok := errors.AsType[*unconfirmedError](err); ok {
 				silent = append(silent, unconfirmed.silent...)
 			}
 		}
 	}
-	return n, err
+	return Network{}, lastErr
+}
+
+// holdAndRecord asks all peers for the hold, and records its network if they grant the hold in time.
+func (c *creator) holdAndRecord(ctx context.Context, h hold) error {
+	began := time.Now()
+	granted, err := c.holdEverywhere(ctx, h)
+	if err != nil {
+		return err
+	}
+	if time.Since(began) > holdLife/2 {
+		return errFrozen // the holds may have expired, and the requester may have created the network
+	}
+	c.record(h.Network, granted)
+	return nil
 }
 
 // record announces a new network. It gets a serial only if a majority knows it. The allocator takes a while to

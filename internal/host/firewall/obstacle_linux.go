@@ -133,7 +133,8 @@ func (in *inspection) rules(b ruleset.Base) []*nftables.Rule {
 	if !known {
 		c := chainOf(b)
 		var err error
-		if rules, err = in.conn.GetRules(c.Table, c); isForward(b) { // elsewhere, the rules only improve a message
+		rules, err = in.conn.GetRules(c.Table, c)
+		if isForward(b) { // elsewhere, the rules only improve a message
 			in.err = errors.Join(in.err, err)
 		}
 		in.chains[b.Chain] = rules
@@ -190,42 +191,73 @@ func (in *inspection) obstacles(t Traffic) (list []Obstacle) {
 	return list
 }
 
-// judge evaluates a base chain for one of the traffic's classes.
-func (in *inspection) judge(t Traffic, b ruleset.Base, c ruleset.Class) (list []finding) {
+// judge returns the rules of a base chain that drop one of the traffic's classes.
+//
+// It evaluates the chain for the class, and again for control packets that differ only in their port,
+// protocol or bridge. A rule that applies to the class but not to the control was written for this traffic.
+func (in *inspection) judge(t Traffic, b ruleset.Base, c ruleset.Class) []finding {
 	if strings.HasPrefix(b.Table, tablePrefix) {
 		return nil
 	}
+	// Most chains drop nothing. Find that out first, because belowOurs reads the chain again.
 	fate := in.Fate(b, c, nil)
 	if len(fate.Drops) == 0 || in.Err() != nil {
 		return nil
 	}
+	// In FORWARD, our own rules accept the traffic before it reaches the rules below them.
 	skip := in.belowOurs(b, t.Bridge)
 	if skip != nil {
 		fate = in.Fate(b, c, skip)
 	}
 	control := in.Fate(b, t.control(c), skip)
+
+	// These rules single out a part of the traffic, such as the packets of one container.
+	var list []finding
 	for _, rule := range only(fate.Drops, control.Drops) {
-		if fate.Default == nil || rule != *fate.Default {
+		if !dropsByDefault(fate, rule) {
 			list = append(list, finding{base: b, rule: rule, class: c, extent: Some, deliberate: true})
 		}
 	}
 	if fate.Default == nil {
 		return list
 	}
-	f := finding{base: b, rule: *fate.Default, class: c, extent: Likely, rejects: fate.Rejects}
-	f.deliberate = f.rule.Number > 0 && (control.Default == nil || *control.Default != f.rule)
-	switch {
-	case len(fate.Accepts) == 0:
-		f.extent = All
-	case len(only(fate.Accepts, control.Accepts)) > 0, c.State == 0: // without a state, too little is known to raise an alarm
-		f.extent = Excepted
+
+	// This rule or policy drops every packet that no other rule accepts.
+	rule := *fate.Default
+	isPolicy := rule.Number == 0
+	f := finding{
+		base:       b,
+		rule:       rule,
+		class:      c,
+		extent:     defaultExtent(c, fate, control),
+		rejects:    fate.Rejects,
+		deliberate: !isPolicy && !dropsByDefault(control, rule),
 	}
+	// The rule is a reverse path filter if a route back to the packets' source would avoid it.
 	if c.Return != ruleset.ViaInput {
-		c.Return = ruleset.ViaInput
-		routed := in.Fate(b, c, skip).Default
-		f.reversePath = routed == nil || *routed != f.rule
+		withRoute := c
+		withRoute.Return = ruleset.ViaInput
+		f.reversePath = !dropsByDefault(in.Fate(b, withRoute, skip), rule)
 	}
 	return append(list, f)
+}
+
+// dropsByDefault reports whether rule drops the packets that no other rule singles out.
+func dropsByDefault(fate ruleset.Fate, rule ruleset.Rule) bool {
+	return fate.Default != nil && *fate.Default == rule
+}
+
+// defaultExtent returns how much of a class is lost in a chain that drops the class by default.
+func defaultExtent(c ruleset.Class, fate, control ruleset.Fate) Extent {
+	switch {
+	case len(fate.Accepts) == 0:
+		return All
+	case len(only(fate.Accepts, control.Accepts)) > 0:
+		return Excepted // an accepting rule was written for this traffic
+	case c.State == 0:
+		return Excepted // without a conntrack state, too little is known to raise an alarm
+	}
+	return Likely
 }
 
 // only returns the rules of a list that are missing in another list.
@@ -258,7 +290,8 @@ func (in *inspection) belowOurs(b ruleset.Base, bridge string) func(ruleset.Rule
 func ourRules(rules []*nftables.Rule, bridge string) (first, last int) {
 	for i, r := range rules {
 		if marked(r, bridge) {
-			if last = i + 1; first == 0 {
+			last = i + 1
+			if first == 0 {
 				first = last
 			}
 		}
