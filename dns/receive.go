@@ -168,7 +168,10 @@ func (t *Table) mergeOne(got *received, e Entry, now int64) {
 	if e.Origin == t.self {
 		if !have && e.Live() && t.cfg.Keep != nil && !isAnnotation(e.key().name) && t.cfg.Keep(e.public()) {
 			have = true // adopt the entry as if it had been registered again
-		} else if e, corrected = correct(e, old, have, now); corrected {
+		} else {
+			e, corrected = correct(e, old, have, now)
+		}
+		if corrected {
 			got.corrected = append(got.corrected, e)
 		}
 	}

@@ -82,7 +82,8 @@ func (b *Bundle) Add(overlay string, l *table.Link, err error) {
 	p, facts := table.Path{Overlay: overlay, Cost: paths.Cost(len(b.links)), Handle: l}, link{err: err}
 	if err != nil {
 		facts.failed = true
-	} else if facts.fallback, _ = l.Methods.(table.FallbackLink); facts.fallback != nil {
+	} else if fallback, ok := l.Methods.(table.FallbackLink); ok {
+		facts.fallback = fallback
 		if p.Kind = paths.TCP; b.cfg.HasFallback && b.tcp == paths.None {
 			b.tcp = len(b.links)
 		}
