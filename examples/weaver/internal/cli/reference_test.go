@@ -15,11 +15,14 @@ import (
 
 const referenceIntro = `# Commands and flags
 
-This page lists every ~weaver~ command with its flags. ~weaver COMMAND --help~ prints the same text.
+This page lists every ~weaver~ command with its flags. ~weaver COMMAND --help~ prints the same text, with examples.
 For the ~weave~ command, see [weave-command.md](weave-command.md).
 
 A boolean flag takes its value after an equals sign: write ~--expose~ or ~--expose=false~.
 ~--expose false~ is an error.
+
+Commands that talk to the daemon accept ~--http-addr~, the path or host:port of its control socket
+(default: ~/run/weaver.sock~). See also [how to name a container](../guides/diagnosis.md#naming-a-container).
 
 ## Configuration file
 
@@ -39,8 +42,8 @@ value are errors. A flag on the command line replaces the key of the same name, 
 command line replace ~peers~. The daemon reads the file once, at startup.
 
 The password comes from the command line if it is given there, otherwise from the configuration
-file, otherwise from ~WEAVE_PASSWORD~. A password file holds at most 4 KiB and must not be empty.
-Newlines at its end are not part of the password.
+file, otherwise from ~WEAVE_PASSWORD~.
+Newlines at the end of a password file are not part of the password.
 
 ## Shell completion
 
@@ -74,26 +77,45 @@ func describeCommand(b *strings.Builder, cmd *cobra.Command) {
 	if description == "" {
 		description = cmd.Short + "."
 	}
-	fmt.Fprintf(b, "\n### %s\n\n    %s\n\n%s\n", cmd.CommandPath(), useLine(cmd), description)
-	if cmd.HasExample() {
-		fmt.Fprintf(b, "\n  %s\n", strings.ReplaceAll(cmd.Example, "\n", "\n  "))
+	// The introduction covers the names of containers, which many commands repeat in their help.
+	description = strings.TrimSpace(strings.Replace(description, "\n"+containerHelp, "", 1))
+	fmt.Fprintf(b, "\n### %s\n\n", cmd.CommandPath())
+	if strings.TrimSuffix(useLine(cmd), " [flags]") != cmd.CommandPath() { // the command takes arguments
+		fmt.Fprintf(b, "    %s\n\n", useLine(cmd))
 	}
+	fmt.Fprintln(b, description)
 	if cmd.Name() == "install" {
 		return // the page lists the same flags under launch
 	}
-	for _, section := range flagSections(cmd) {
-		b.WriteString("\n" + pagetest.TableHeader(section.title, "Default", "Description"))
-		section.flags.VisitAll(func(f *pflag.Flag) {
-			kind, usage := pflag.UnquoteUsage(f)
-			name := strings.TrimSpace("--" + f.Name + " " + kind)
-			if f.Shorthand != "" {
-				name = "-" + f.Shorthand + ", " + name
-			}
-			var value string
-			if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
-				value = "`" + strings.Replace(f.DefValue, ":"+version, ":VERSION", 1) + "`"
-			}
-			b.WriteString(pagetest.TableRow("`"+name+"`", value, usage))
-		})
+	sections := flagSections(cmd)
+	for _, section := range sections {
+		if len(sections) > 1 {
+			fmt.Fprintf(b, "\n#### %s\n", section.title)
+		}
+		if list := describeFlags(section.flags); list != "" {
+			b.WriteString("\n" + list)
+		}
 	}
+}
+
+// describeFlags lists the flags, except for the clients' --http-addr, which the introduction covers.
+func describeFlags(flags *pflag.FlagSet) string {
+	var b strings.Builder
+	escape := strings.NewReplacer("$", `\$`, "*", `\*`)
+	flags.VisitAll(func(f *pflag.Flag) {
+		kind, usage := pflag.UnquoteUsage(f)
+		if f.Name == "http-addr" && strings.HasPrefix(usage, "the daemon's control socket") {
+			return
+		}
+		name := strings.TrimSpace("--" + f.Name + " " + kind)
+		if f.Shorthand != "" {
+			name = "-" + f.Shorthand + ", " + name
+		}
+		fmt.Fprintf(&b, "- `%s`: %s", name, escape.Replace(usage))
+		if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
+			fmt.Fprintf(&b, " (default: `%s`)", strings.Replace(f.DefValue, ":"+version, ":VERSION", 1))
+		}
+		b.WriteString("\n")
+	})
+	return b.String()
 }

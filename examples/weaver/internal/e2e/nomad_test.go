@@ -60,9 +60,10 @@ plugin "docker" {
 
 // nomadRecipe returns the block of code in a language from the manual.
 func nomadRecipe(t *testing.T, language string) string {
-	page, err := os.ReadFile("../../../../docs/guides/nomad.md")
+	page, err := os.ReadFile("../../../../docs/guides/cni.md")
 	require.NoError(t, err)
-	_, rest, found := strings.Cut(string(page), "```"+language+"\n")
+	_, section, _ := strings.Cut(string(page), "\n## Nomad\n")
+	_, rest, found := strings.Cut(section, "```"+language+"\n")
 	require.True(t, found)
 	block, _, _ := strings.Cut(rest, "```")
 	return block
@@ -85,7 +86,7 @@ func (h *host) startNomad(nomad string) (stop func()) {
 	return func() { h.stop(agent, syscall.SIGKILL) }
 }
 
-// TestNomad runs the recipe in docs/guides/nomad.md on the host a, with a Docker container on the host b as its client.
+// TestNomad runs the recipe in docs/guides/cni.md on the host a, with a Docker container on the host b as its client.
 func TestNomad(t *testing.T) {
 	t.Setenv("NOMAD_ADDR", "http://127.0.0.1:4646")
 	a, b := privateHosts(t)
