@@ -30,6 +30,9 @@ type Interface struct {
 	// AllowFrom and AllowTo are as in [api.Attachment]. They are known only while the daemon runs.
 	AllowFrom string `json:"allowFrom,omitempty"`
 	AllowTo   string `json:"allowTo,omitempty"`
+	// Incoming and Parked are as in [api.Attachment] too.
+	Incoming bool `json:"incoming,omitempty"`
+	Parked   bool `json:"parked,omitempty"`
 }
 
 // List returns one line for each of [Host.Interfaces], with its name, MAC address and IP addresses.
@@ -145,6 +148,12 @@ func (i Interface) line() string {
 	}
 	if i.AllowTo != "" {
 		line += " allow-to=" + escape.Line(i.AllowTo)
+	}
+	if i.Incoming {
+		line += " incoming"
+	}
+	if i.Parked {
+		line += " parked"
 	}
 	return line + "\n"
 }

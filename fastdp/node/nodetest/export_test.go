@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/mesh"
 )
 
 // Screener returns what the host's DNS server would ask about a query for an outside name.
@@ -109,3 +110,6 @@ func (h *Host) AddExit(name string) {
 	defer h.kernel.mu.Unlock()
 	h.kernel.exits = append(h.kernel.exits, name)
 }
+
+// TCP returns the host's access to the underlay, for a peer that is no node.
+func (h *Host) TCP() mesh.Network { return h.network.underlay.Host(h.name).TCP }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,6 +19,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -238,6 +240,35 @@ var provocations = map[problem.Code]provocation{
 			c.Host("b").Reboot()
 			c.start("b", node.Config{Peers: []string{"a"}})
 		}
+	},
+	problem.AddressUnreserved: func(t *testing.T, c *cluster) (string, func()) {
+		a, b := c.pair(nil)
+		vm := c.attach("b", node.Request{ID: "vm", TAP: true, Movable: true, NoResolver: true})
+		lost := b.Status().Mesh.Name
+
+		// Like a host of an earlier release, this peer has an allocator and knows nothing about movable workloads.
+		router, err := mesh.New(mesh.Config{Name: peer.Random(), Network: c.Host("old").TCP(), Targets: []string{"a"}, Password: []byte("secret")})
+		require.NoError(t, err)
+		allocator, err := ipam.New(ipam.Config{Bus: router, Universe: vm.Addresses[0].Masked()})
+		require.NoError(t, err)
+		var running sync.WaitGroup
+		t.Cleanup(running.Wait)
+		running.Go(func() { _ = router.Run(t.Context()) })
+		running.Go(func() { _ = allocator.Run(t.Context()) })
+		time.Sleep(time.Minute)
+		require.False(t, slices.ContainsFunc(a.Status().ProblemDetails, func(p problem.Problem) bool { return p.Code == problem.AddressUnreserved }))
+
+		c.Host("b").Reboot()
+		time.Sleep(time.Minute)
+		_, err = allocator.TakeOver(t.Context(), lost)
+		require.NoError(t, err)
+		return vm.Addresses[0].Addr().String(), nil
+	},
+	problem.WorkloadStranded: func(t *testing.T, c *cluster) (string, func()) {
+		c.pair(nil)
+		c.attach("b", node.Request{ID: "vm", TAP: true, Movable: true})
+		c.Host("b").Reboot()
+		return "vm", func() { c.start("b", node.Config{Peers: []string{"a"}}) }
 	},
 	problem.SubnetShared: func(t *testing.T, c *cluster) (string, func()) {
 		a := c.start("a", node.Config{})

@@ -32,7 +32,7 @@ func (a Attachments) Describe(w node.Workload) api.Attachment {
 	att.TAP, att.DHCP, att.Owner, att.Queues = w.TAP, w.DHCP, w.Owner, w.Queues
 	att.Keep, att.Movable, att.Incoming = w.Keep, w.Movable, w.Incoming
 	att.Parked = w.Keep && w.Unplugged
-	if att.Pod != nil || w.Adopted || w.TAP {
+	if att.Pod != nil || w.Adopted || w.TAP || w.Keep {
 		att.MAC = w.MAC.String()
 	}
 	att.AllowFrom, att.AllowTo = listText(w.AllowFrom), listText(w.AllowTo)

@@ -52,8 +52,10 @@ func (d *Directory) NetworksChanged() { chans.Wake(d.holdDue) }
 // Release frees the addresses that this host has allocated to a workload which has left. Addresses that are still
 // reserved pass to the holder.
 func (d *Directory) Release(ctx context.Context, id string) error {
-	d.holding.Lock()
-	defer d.holding.Unlock()
+	if err := d.holding.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer d.holding.Release(1)
 	ctx, cancel := context.WithTimeout(ctx, allocatorTimeout)
 	defer cancel()
 	for _, addr := range d.cfg.Pools.Addresses(id) {
@@ -99,8 +101,10 @@ func (d *Directory) holdAddresses(ctx context.Context) {
 
 // hold allocates the reserved addresses in this host's ranges, and frees the addresses that it need not hold.
 func (d *Directory) hold(ctx context.Context) (err error) {
-	d.holding.Lock()
-	defer d.holding.Unlock()
+	if err := d.holding.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer d.holding.Release(1)
 	ctx, cancel := context.WithTimeout(ctx, allocatorTimeout)
 	defer cancel()
 	self, ring := d.cfg.Bus.Self().Name, d.readRing()

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/chans"
@@ -39,7 +41,7 @@ type Directory struct {
 	republishDue chan struct{}
 	holdDue      chan struct{}
 
-	holding sync.Mutex // held while addresses are allocated or freed; taken before mu
+	holding *semaphore.Weighted // held while addresses are allocated or freed, which may need other peers; taken before mu
 
 	mu       sync.Mutex
 	entries  map[string]entry
@@ -55,7 +57,7 @@ func Open(c Config) (*Directory, error) {
 	}
 	d := &Directory{
 		cfg: c, shared: shared, synced: make(chan struct{}), republishDue: make(chan struct{}, 1), holdDue: make(chan struct{}, 1),
-		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{},
+		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{}, holding: semaphore.NewWeighted(1),
 	}
 	stored, err := c.Store.Movables()
 	if err != nil {

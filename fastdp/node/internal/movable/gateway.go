@@ -35,8 +35,10 @@ func (d *Directory) Gateway(ctx context.Context, networkID string, subnet netip.
 	if err := d.WaitSync(ctx); err != nil {
 		return netip.Prefix{}, err
 	}
-	d.holding.Lock()
-	defer d.holding.Unlock()
+	if err := d.holding.Acquire(ctx, 1); err != nil {
+		return netip.Prefix{}, err
+	}
+	defer d.holding.Release(1)
 	existing := d.list(func(r Record) bool {
 		return r.Live() && r.isGateway() && r.NetworkID == networkID && r.Addresses[0].Masked() == subnet
 	})
