@@ -20,7 +20,7 @@ var errBypassed = fmt.Errorf("mode %s bypasses netfilter: %w", ModeFastdp, error
 func (h *Host) openGate(records []record, links wiring.Links) (err error) {
 	c := gate.Config{
 		Bridge: h.cfg.Bridge, PeerPort: h.cfg.PeerPort, RAGuard: h.cfg.RAGuard, SpoofGuard: h.cfg.SpoofGuard, NoBackstop: h.cfg.NoBackstop,
-		Networks: h.cfg.Networks, Exists: links.Port, Recheck: h.recheck, Log: h.cfg.Log,
+		MTU: h.bridge.MTU, Networks: h.cfg.Networks, Exists: links.Port, Recheck: h.recheck, Log: h.cfg.Log,
 	}
 	if h.bridge.Mode == wiring.ModeDirect {
 		c.Bypassed = errBypassed

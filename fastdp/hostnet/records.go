@@ -27,9 +27,9 @@ type record struct {
 
 // linkSettings are the parts of an [Attachment] that the Host needs after Attach, and that are no protection.
 type linkSettings struct {
-	wanted       bool // false for a missing port
-	tap, hairpin bool
-	gateway      netip.Addr
+	wanted  bool // false for a missing port
+	hairpin bool
+	gateway netip.Addr
 }
 
 // record returns the record of a port. It is not attached if there is no such port.
@@ -46,12 +46,12 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 	}
 	next := record{
 		Port: gate.Port{
-			Name: a.Port, Attached: true, Addresses: slices.Clone(a.Addresses), Network: a.Network, Router: a.Router, DHCP: a.DHCP,
+			Name: a.Port, Attached: true, Addresses: slices.Clone(a.Addresses), Network: a.Network, Router: a.Router, TAP: a.TAP, DHCP: a.DHCP,
 			IngressQdisc: a.IngressQdisc || before.IngressQdisc,
 			// A container runtime may still give the interface the requested address, which is another member's.
 			PinMAC: requested != nil && !bytes.Equal(requested, a.MAC),
 		},
-		link: linkSettings{wanted: true, tap: a.TAP, hairpin: a.Hairpin, gateway: a.Gateway},
+		link: linkSettings{wanted: true, hairpin: a.Hairpin, gateway: a.Gateway},
 	}
 	guarded := h.cfg.SpoofGuard || before.NeedsMAC()
 	if !a.TAP && !guarded && !a.Network.IsValid() && !before.Network.IsValid() {
@@ -128,7 +128,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 			r.Addresses = append(r.Addresses, netip.PrefixFrom(addr, addr.BitLen()))
 		}
 		if guest := links.ByName[port].Guest(); guest != nil {
-			r.link.tap, r.MAC = true, guest
+			r.TAP, r.MAC = true, guest
 		}
 		return r
 	}
@@ -142,7 +142,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 		}
 		r := adopt(a.Port)
 		r.link.hairpin, r.Router, r.Network = a.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
-		r.DHCP, r.link.gateway = a.DHCP && r.link.tap, a.Gateway
+		r.DHCP, r.link.gateway = a.DHCP && r.TAP, a.Gateway
 		if len(a.Addresses) > 0 {
 			r.Addresses, r.Unknown = slices.Clone(a.Addresses), false
 		}

@@ -89,7 +89,7 @@ func (h *Host) repairPort(ctx context.Context, p *port, links wiring.Links) (don
 	}
 	b := &h.bridge
 	want := device.Settings{Name: p.name, Bridge: b.Name, Hairpin: r.link.hairpin, MTU: h.shared.mtu, Owner: b.Name}
-	if r.link.tap {
+	if r.TAP {
 		want.Guest = r.MAC
 	}
 	if b.Mode == wiring.ModeDirect {

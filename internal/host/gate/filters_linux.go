@@ -24,6 +24,10 @@ func (k *Keeper) Filter(name string, index int) (repaired bool, err error) {
 	defer k.mu.Unlock()
 	p := k.port(name)
 	repaired, err = k.setChecks(p, index)
+	if err == nil && p.TAP {
+		reclamped := k.setClamp(p, index)
+		repaired = repaired || reclamped
+	}
 	// Until all sources have loaded their lists, a seal of the previous run may be for a list that the record lacks.
 	loaded := len(k.sources) > 0 && !slices.ContainsFunc(k.sources, func(s *Source) bool { return !s.loaded })
 	if err != nil || p.mayBeSealed && !loaded {
@@ -134,6 +138,21 @@ func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
 		return repaired, fmt.Errorf("DHCP needs tc filters: %w (%w)", err, errors.ErrUnsupported)
 	}
 	return repaired, nil
+}
+
+// setClamp clamps the TCP MSS on the port of a virtual machine. A failure is only logged, because
+// a guest with the right MTU works without the clamp.
+func (k *Keeper) setClamp(p Port, index int) (repaired bool) {
+	port := tchook.Port{Name: p.Name, Index: index}
+	if p.IngressQdisc {
+		port.Placement = tchook.OnlyTCX
+	}
+	repaired, err := k.hooks.SetClamp(port, tcchecks.Clamp(k.cfg.MTU))
+	if err != nil && !k.warnedOfClamp {
+		k.warnedOfClamp = true
+		k.cfg.Log.Warn("cannot clamp the TCP MSS; virtual machines must set their MTU", "mtu", k.cfg.MTU, "err", err)
+	}
+	return repaired
 }
 
 // setSeal seals the directions of a port that have a list, and unseals the other directions.

@@ -37,6 +37,7 @@ type Keeper struct {
 	guards                     nftchecks.Guards // the guards that are on for the whole host
 	isolated                   netip.Prefix     // the range of all networks, or zero without isolation
 	networksExist              bool
+	warnedOfClamp              bool
 }
 
 // Open replaces the guards and the isolation of a previous run, and adds the Keeper's tasks to a loop that is not

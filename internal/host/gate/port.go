@@ -15,6 +15,7 @@ import (
 // Config configures a [Keeper]. The fields that hostnet.Config has too have the same meaning.
 type Config struct {
 	Bridge   string
+	MTU      int    // of the workloads' interfaces
 	PeerPort uint16 // tells the nodes of one host apart
 
 	RAGuard, SpoofGuard, NoBackstop bool
@@ -50,6 +51,8 @@ type Port struct {
 	Network netip.Prefix
 	// Router exempts the port from Config.RAGuard and Config.SpoofGuard.
 	Router bool
+	// TAP marks the port of a virtual machine, whose TCP MSS is clamped to fit Config.MTU.
+	TAP bool
 	// DHCP keeps all DHCP packets from crossing the port, because the host serves the port itself.
 	DHCP bool
 	// IngressQdisc says that another program may add an ingress qdisc, which the clsact qdisc of tc filters excludes.

@@ -26,7 +26,7 @@ const (
 type code struct {
 	role    Role
 	classic []bpf.RawInstruction // for Checks, including the signature
-	ebpf    asm.Instructions     // for a Seal
+	ebpf    asm.Instructions     // for the other roles
 	digest  [sha256.Size]byte    // of the instructions; zero if the hook should have no such program
 }
 
@@ -45,26 +45,29 @@ func classicCode(raw []bpf.RawInstruction) code {
 	return code{role: Checks, classic: raw, digest: sha256.Sum256(encode(raw...))}
 }
 
-func sealCode(program asm.Instructions) (code, error) {
+func ebpfCode(role Role, program asm.Instructions) (code, error) {
 	if len(program) == 0 {
-		return code{role: Seal}, nil
+		return code{role: role}, nil
 	}
 	var encoded bytes.Buffer
 	err := slices.Clone(program).Marshal(&encoded, binary.LittleEndian) // Marshal resolves the labels in place
-	return code{role: Seal, ebpf: program, digest: sha256.Sum256(encoded.Bytes())}, err
+	return code{role: role, ebpf: program, digest: sha256.Sum256(encoded.Bytes())}, err
 }
 
 func (c code) empty() bool { return c.digest == [sha256.Size]byte{} }
 
 func (c code) priority() uint32 {
-	if c.role == Seal {
+	switch c.role {
+	case Seal:
 		return sealPriority
+	case Clamp:
+		return clampPriority
 	}
 	return checksPriority
 }
 
-// filterName identifies the filter of a seal, because the kernel does not return the instructions of an eBPF program.
-func (c code) filterName() string { return fmt.Sprintf("%s %x", sealName, c.digest[:8]) }
+// filterName identifies an eBPF filter, because the kernel does not return the instructions of an eBPF program.
+func (c code) filterName() string { return fmt.Sprintf("%s %x", filterNames[c.role], c.digest[:8]) }
 
 // programName identifies a tcx program. It covers the sentinel, because a program stops working with its sentinel.
 func (c code) programName(sentinel int, placement Placement) string {
@@ -79,8 +82,8 @@ func (c code) programName(sentinel int, placement Placement) string {
 
 // runsIn reports whether a filter has the code.
 func (c code) runsIn(f Filter) bool {
-	if c.role == Seal {
-		return f.Role == Seal && f.name == c.filterName()
+	if c.role != Checks {
+		return f.Role == c.role && f.name == c.filterName()
 	}
 	return f.Role == Checks && bytes.Equal(f.Ops, encode(c.classic...))
 }
@@ -98,11 +101,11 @@ func (c code) writeFilter(conn *netlink.Conn, h Hook) error {
 		return err
 	}
 	defer program.Close() // the filter keeps the program loaded
-	return addFilter(conn, h, sealPriority, programOption(program), nlmsg.Attr(attrName, []byte(c.filterName()+"\x00")))
+	return addFilter(conn, h, c.priority(), programOption(program), nlmsg.Attr(attrName, []byte(c.filterName()+"\x00")))
 }
 
 func (c code) instructions() (asm.Instructions, error) {
-	if c.role == Seal {
+	if c.role != Checks {
 		return c.ebpf, nil
 	}
 	return translate(c.classic)

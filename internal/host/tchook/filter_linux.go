@@ -30,15 +30,17 @@ const (
 )
 
 // The priorities of our filters precede the priorities that tc chooses by itself, and leave the small numbers to
-// programs that insist on them. Other releases recognize the filters by these values, and by signature and sealName.
+// programs that insist on them. Other releases recognize the filters by these values, and by signature and filterNames.
 const (
 	checksPriority = 67
 	sealPriority   = 68
+	clampPriority  = 69
 	tunnelPriority = 100 // and 101
 	filterHandle   = 1
-
-	sealName = "overweave-seal" // the start of the filter's name
 )
+
+// filterNames start the names of the Keeper's eBPF filters.
+var filterNames = map[Role]string{Seal: "overweave-seal", Clamp: "overweave-mss"}
 
 // signature is the first instruction of a filter with the role Checks. It has no effect.
 var signature = bpf.RawInstruction{Op: unix.BPF_LDX | unix.BPF_IMM, K: 0x6f776e74} // "ownt"
@@ -117,8 +119,10 @@ func parseFilter(m []byte) (f Filter, ok bool) {
 	case handle != filterHandle, info&0xffff != allProtocols, options.Get(attrFlags).Int() != directAction:
 	case f.priority == checksPriority && bytes.HasPrefix(f.Ops, encode(signature)):
 		f.Role = Checks
-	case f.priority == sealPriority && strings.HasPrefix(f.name, sealName):
+	case f.priority == sealPriority && strings.HasPrefix(f.name, filterNames[Seal]):
 		f.Role = Seal
+	case f.priority == clampPriority && strings.HasPrefix(f.name, filterNames[Clamp]):
+		f.Role = Clamp
 	case f.priority == tunnelPriority, f.priority == tunnelPriority+1:
 		f.Role = Tunnel
 	}

@@ -32,9 +32,13 @@ const (
 	Foreign  Role = iota // it belongs to another agent
 	Checks               // see [Keeper.SetChecks]
 	Seal                 // see [Keeper.SetSeal]
+	Clamp                // see [Keeper.SetClamp]
 	Tunnel               // see [SetTunnelFilters]
 	Shortcut             // see [Attach]
 )
+
+// keptRoles are the roles that a Keeper maintains, in the order in which their programs run.
+var keptRoles = []Role{Checks, Seal, Clamp}
 
 // State lists what a hook runs, in order.
 type State struct {

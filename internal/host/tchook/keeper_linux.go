@@ -31,7 +31,7 @@ type slot struct {
 	role  Role
 }
 
-// A request identifies the arguments of SetChecks or SetSeal.
+// A request identifies the arguments of SetChecks, SetSeal or SetClamp.
 type request struct {
 	port    Port
 	digests [2][sha256.Size]byte
@@ -67,12 +67,22 @@ func (k *Keeper) SetChecks(p Port, ingress, egress []bpf.Instruction) (repaired 
 
 // SetSeal is like SetChecks for the eBPF programs that run after the checks.
 func (k *Keeper) SetSeal(p Port, ingress, egress asm.Instructions) (repaired bool, err error) {
-	in, errIn := sealCode(ingress)
-	out, errOut := sealCode(egress)
+	in, errIn := ebpfCode(Seal, ingress)
+	out, errOut := ebpfCode(Seal, egress)
 	if err := errors.Join(errIn, errOut); err != nil {
 		return false, fmt.Errorf("port %s: %w", p.Name, err)
 	}
 	return k.set(p, [2]code{in, out})
+}
+
+// SetClamp is like SetChecks for the eBPF program that clamps the TCP MSS on both hooks. The clamp
+// protects nothing, so Has and Gaps ignore it.
+func (k *Keeper) SetClamp(p Port, program asm.Instructions) (repaired bool, err error) {
+	both, err := ebpfCode(Clamp, program)
+	if err != nil {
+		return false, fmt.Errorf("port %s: %w", p.Name, err)
+	}
+	return k.set(p, [2]code{both, both})
 }
 
 func (k *Keeper) set(p Port, codes [2]code) (repaired bool, err error) {
@@ -148,7 +158,7 @@ func (k *Keeper) Gaps() error {
 	defer k.mu.Unlock()
 	gaps := map[int]error{} // by index
 	for key, a := range k.applied {
-		if a.gap != nil && (gaps[key.index] == nil || key.role == Seal) {
+		if a.gap != nil && key.role != Clamp && (gaps[key.index] == nil || key.role == Seal) {
 			gaps[key.index] = a.gap
 		}
 	}

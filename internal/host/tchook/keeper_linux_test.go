@@ -221,7 +221,7 @@ func TestRollback(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	checks, errChecks := checksCode(testChecks)
-	seal, errSeal := sealCode(testSeal())
+	seal, errSeal := ebpfCode(Seal, testSeal())
 	require.NoError(t, errors.Join(errChecks, errSeal))
 	for _, h := range bothHooks(r.port.Index) {
 		require.NoError(t, errors.Join(checks.writeFilter(c, h), seal.writeFilter(c, h)))

@@ -143,13 +143,15 @@ func (p *placer) moveChecks() (err error) {
 	return err
 }
 
-// position returns where the tcx program belongs: at the head, except that a seal follows the checks. It also returns the
-// program that is there, if that has the same role.
+// position returns where the tcx program belongs: at the head, but behind our programs with earlier roles. It also
+// returns the program that is there, if that has the same role.
 func (p *placer) position() (position link.Anchor, current Program) {
 	position, at := link.Head(), 0
-	checks := slices.IndexFunc(p.Programs, func(other Program) bool { return other.Role == Checks })
-	if p.code.role == Seal && checks >= 0 {
-		position, at = link.AfterProgramByID(p.Programs[checks].id), checks+1
+	for _, earlier := range keptRoles[:slices.Index(keptRoles, p.code.role)] {
+		i := slices.IndexFunc(p.Programs, func(other Program) bool { return other.Role == earlier })
+		if i >= at {
+			position, at = link.AfterProgramByID(p.Programs[i].id), i+1
+		}
 	}
 	if at < len(p.Programs) && p.Programs[at].Role == p.code.role {
 		current = p.Programs[at]

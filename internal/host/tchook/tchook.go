@@ -3,7 +3,8 @@
 //
 // A hook runs its tcx programs first (Linux 6.6), and then the filters of the clsact or ingress qdisc. Any of them can
 // accept a frame, which skips the rest. A [Keeper] therefore keeps a port's protection ahead of all other agents. The
-// protection has two parts, the checks and then the seal, and both stay in the kernel when the process exits.
+// protection has two parts, the checks and then the seal, and both stay in the kernel when the process exits. On the
+// port of a virtual machine, the MSS clamp follows them.
 //
 // The Keeper prefers clsact filters. They work on every kernel, classic BPF needs no privileges, and adding a filter is
 // quick, whereas attaching a tcx program waits for an RCU grace period and meanwhile blocks all changes of network

@@ -14,7 +14,7 @@ import (
 )
 
 // namePrefixes start the names of our tcx programs.
-var namePrefixes = map[Role]string{Checks: "owc", Seal: "ows", Shortcut: "ow_"}
+var namePrefixes = map[Role]string{Checks: "owc", Seal: "ows", Clamp: "owm", Shortcut: "ow_"}
 
 // onlyTCXMark follows the prefix in the name of a seal with the Placement OnlyTCX.
 const onlyTCXMark = "_t"

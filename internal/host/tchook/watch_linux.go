@@ -109,7 +109,7 @@ func (k *Keeper) invalidateAll() (ports []string) {
 func (k *Keeper) invalidate(index int) (names []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, role := range []Role{Checks, Seal} {
+	for _, role := range keptRoles {
 		if a := k.applied[slot{index, role}]; a != nil && !a.empty() {
 			a.current = false
 			names = []string{a.port.Name}
@@ -121,6 +121,7 @@ func (k *Keeper) invalidate(index int) (names []string) {
 func (k *Keeper) forget(index int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	delete(k.applied, slot{index, Checks})
-	delete(k.applied, slot{index, Seal})
+	for _, role := range keptRoles {
+		delete(k.applied, slot{index, role})
+	}
 }

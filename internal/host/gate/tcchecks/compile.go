@@ -20,6 +20,8 @@ import (
 const (
 	resultNext uint32 = math.MaxUint32 // TC_ACT_UNSPEC
 	resultDrop uint32 = 2              // TC_ACT_SHOT
+
+	signedNext = -1 // resultNext as an operand of eBPF
 )
 
 // Sent returns the program for the ingress hook of a port, or nil if the port needs no program there.

@@ -1,7 +1,6 @@
 package tcchecks
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"github.com/cilium/ebpf/asm"
@@ -57,8 +56,7 @@ func SealSent() asm.Instructions {
 			asm.LoadMem(asm.R1, asm.RFP, original+sourceAt+i, asm.Half),
 			asm.StoreMem(asm.RFP, sealed+i, asm.R1, asm.Half))
 	}
-	marker := binary.NativeEndian.Uint16([]byte{Sealed >> 8, Sealed & 0xff})
-	rewrite = append(rewrite, asm.StoreImm(asm.RFP, sealed+sourceAt, int64(marker), asm.Half))
+	rewrite = append(rewrite, asm.StoreImm(asm.RFP, sealed+sourceAt, int64(networkOrder(Sealed)), asm.Half))
 	return slices.Concat(
 		asm.Instructions{asm.Mov.Reg(asm.R6, asm.R1)},
 		copyHeader(asm.FnSkbLoadBytes, original),
@@ -82,9 +80,8 @@ func SealReceived() asm.Instructions {
 
 // nextOrDrop ends a program. Later filters see the frame, unless the program jumps to the label "drop".
 func nextOrDrop() asm.Instructions {
-	const next = -1 // resultNext with a sign
 	return asm.Instructions{
-		asm.Mov.Imm(asm.R0, next),
+		asm.Mov.Imm(asm.R0, signedNext),
 		asm.Return(),
 		asm.Mov.Imm(asm.R0, int32(resultDrop)).WithSymbol("drop"),
 		asm.Return(),
