@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/miekg/dns"
+
+	"github.com/overweave/overweave/internal/engine/dnsalias"
 )
 
 const (
@@ -117,7 +119,7 @@ func (a *answerer) answer(query *dns.Msg, limit int) *dns.Msg {
 		reply = newReply(query, dns.RcodeNotImplemented)
 	case len(query.Question) > 1, countOPT(query) > 1: // RFC 9619; RFC 6891, section 6.1.1
 		reply = newReply(query, dns.RcodeFormatError)
-	case !isDS && isWithin(a.domain, name):
+	case !isDS && a.apexOf(name) != "":
 		reply = a.local(query, name)
 	case !isDS && (isWithin(reverseTree, name) || isWithin(reverseTree6, name)):
 		reply = a.reverse(query)
@@ -128,6 +130,17 @@ func (a *answerer) answer(query *dns.Msg, limit int) *dns.Msg {
 		finish(query, reply, limit)
 	}
 	return reply
+}
+
+// apexOf returns the domain or its alias, whichever contains a name. It returns "" for other names.
+func (a *answerer) apexOf(name string) string {
+	if isWithin(a.domain, name) {
+		return a.domain
+	}
+	if alias := dnsalias.Of(a.domain); alias != "" && isWithin(alias, name) {
+		return alias
+	}
+	return ""
 }
 
 // hasRelative reports whether the zone has a name such as "db.eu." below its domain. Wildcards do not
@@ -181,7 +194,7 @@ func unknownEDNS(query *dns.Msg) bool {
 // queries get NXDOMAIN, and all other types are forwarded.
 func (a *answerer) local(query *dns.Msg, name string) *dns.Msg {
 	q := query.Question[0]
-	apex := len(name) == len(a.domain) // name is within the domain, so comparing lengths suffices
+	apex := len(name) == len(a.apexOf(name)) // name is within the domain, so comparing lengths suffices
 	addrs, ok := a.lookup(name)
 	wantsAddress := q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA
 	wantsAll := q.Qtype == dns.TypeANY
@@ -220,7 +233,7 @@ func (a *answerer) lookup(name string) ([]netip.Addr, bool) {
 	if name == "" {
 		return nil, false
 	}
-	return a.records().Lookup(name)
+	return a.records().Lookup(dnsalias.Canonical(name, a.domain))
 }
 
 func (a *answerer) records() Zone {
@@ -262,8 +275,8 @@ func (a *answerer) addresses(q dns.Question, addrs []netip.Addr) []dns.RR {
 // negative adds the SOA record that lets clients cache a negative response (RFC 2308). The SOA must
 // belong to the zone of the queried name, so it is left out if the query omitted the domain.
 func (a *answerer) negative(reply *dns.Msg) *dns.Msg {
-	if isWithin(a.domain, reply.Question[0].Name) {
-		reply.Ns = []dns.RR{a.soa(a.domain)}
+	if apex := a.apexOf(reply.Question[0].Name); apex != "" {
+		reply.Ns = []dns.RR{a.soa(apex)}
 	}
 	return reply
 }

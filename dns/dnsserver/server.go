@@ -68,6 +68,9 @@ type Config struct {
 	// Domain is the domain of the zone, with or without the trailing dot. If it is empty and Zone
 	// has a method Domain() string, as a dns.Table does, [New] calls that method. Otherwise the
 	// default is "weave.local.".
+	//
+	// The names in weave.local also resolve under weave.internal, for clients that reserve .local
+	// for multicast DNS. The Zone is always asked for the name in weave.local.
 	Domain string
 	// Ranges are the address ranges for which the zone is authoritative. A reverse lookup of an
 	// unnamed address in these ranges gets NXDOMAIN instead of being forwarded. If the ranges change at

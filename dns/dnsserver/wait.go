@@ -30,7 +30,7 @@ func (a *answerer) mustWait(query *dns.Msg) bool {
 	switch {
 	case q.Qtype == dns.TypeDS:
 		return false
-	case isWithin(a.domain, q.Name):
+	case a.apexOf(q.Name) != "":
 		name = q.Name
 	case isWithin(reverseTree, q.Name) || isWithin(reverseTree6, q.Name):
 		addr, valid := addrOf(q.Name)
@@ -45,7 +45,7 @@ func (a *answerer) mustWait(query *dns.Msg) bool {
 		return false
 	}
 	addrs, _ := a.lookup(name)
-	return len(addrs) == 0 && len(name) > len(a.domain)
+	return len(addrs) == 0 && len(name) > len(a.apexOf(name))
 }
 
 // awaitZone waits until the zone can answer a query, or for maxZoneWait. It returns the response,

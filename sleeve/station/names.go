@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/dnsalias"
 )
 
 // ErrNameTaken is returned by [Join] if another host has registered Config.Hostname. It is also
@@ -129,7 +130,7 @@ func (n *Node) full(label string) string {
 // For any other name with a dot, Resolve asks the DNS servers of the gateways of [Node.Routes], and returns
 // the addresses that are within those routes. It never uses the resolver of this machine.
 func (n *Node) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
-	given := strings.ToLower(strings.TrimSuffix(host, "."))
+	given := dnsalias.Canonical(strings.ToLower(strings.TrimSuffix(host, ".")), n.cfg.Domain)
 	name := given
 	if name != n.cfg.Domain && !strings.HasSuffix(name, "."+n.cfg.Domain) {
 		name += "." + n.cfg.Domain

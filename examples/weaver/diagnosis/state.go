@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
 	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/internal/engine/dnsalias"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -115,6 +116,7 @@ func (s *Service) resolve(name string) (addrs []netip.Addr) {
 		return nil
 	}
 	name = strings.TrimSuffix(name, ".") + "."
+	name = dnsalias.Canonical(strings.ToLower(name), d.Domain)
 	for _, e := range d.Entries {
 		if e.Live() && (strings.EqualFold(e.Hostname, name) || strings.EqualFold(e.Hostname, name+d.Domain)) {
 			addrs = append(addrs, e.Addr)

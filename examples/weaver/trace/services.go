@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
+	"github.com/overweave/overweave/internal/engine/dnsalias"
 	"github.com/overweave/overweave/ipam/network"
 )
 
@@ -59,6 +60,7 @@ func (a *Agent) lookup(report api.Report, sender netip.Addr, name string) []neti
 		return nil
 	}
 	table := records{a.Resolve, strings.ToLower(strings.Trim(cmp.Or(report.DNS, new(api.DNSStatus)).Domain, "."))}
+	name = dnsalias.Canonical(name, table.domain)
 	if !strings.HasSuffix(name, "."+table.domain) {
 		name += "." + table.domain
 	}

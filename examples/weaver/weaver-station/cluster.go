@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/overweave/overweave/internal/engine/dnsalias"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/sleeve/station"
 )
@@ -75,7 +76,9 @@ func (c *cluster) stationFor(ctx context.Context, host string) (*station.Node, e
 	}
 	networks := first.Networks()
 	addr, notAddr := netip.ParseAddr(host)
-	name := strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(host), "."), "."+strings.Trim(c.config.Domain, "."))
+	domain := strings.Trim(c.config.Domain, ".")
+	name := dnsalias.Canonical(strings.TrimSuffix(strings.ToLower(host), "."), domain)
+	name = strings.TrimSuffix(name, "."+domain)
 	for _, n := range networks {
 		if n.Contains(addr) || notAddr != nil && strings.HasSuffix(name, "."+n.Name) {
 			return c.station(ctx, n)

@@ -35,7 +35,7 @@ func TestDeniedNames(t *testing.T) {
 		}
 		require.Empty(t, lookUp("files.example"))
 		s.restrict("index.example:443")
-		for _, name := range []string{"index.example", "db", "db.weave.local"} {
+		for _, name := range []string{"index.example", "db", "db.weave.local", "db.weave.internal"} {
 			require.Empty(t, lookUp(name), name)
 		}
 		require.Equal(t, []allow.Denial{{

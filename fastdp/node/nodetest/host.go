@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/internal/engine/dnsalias"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
 )
 
@@ -158,7 +159,8 @@ func (h *Host) Resolve(w node.Workload, name string) []netip.Addr {
 	if zoneOf == nil || i < 0 || !h.kernel.serves(w.Resolver) {
 		return nil
 	}
-	client, name := w.Addresses[i].Addr(), fullName(name)
+	client := w.Addresses[i].Addr()
+	name = dnsalias.Canonical(fullName(name), fullName(w.Domain))
 	if record, known := h.network.outsideName(name); known {
 		return resolveOutside(screener, client, name, record)
 	}

@@ -1,6 +1,10 @@
 package acl
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/overweave/overweave/internal/engine/dnsalias"
+)
 
 // Qualify interprets the name in an access rule of a workload in a network, which is "" for the default
 // network. It returns the name in lower case with a trailing dot, and reports whether the name is outside
@@ -8,6 +12,7 @@ import "strings"
 // without a trailing dot.
 func Qualify(name, domain, network string) (qualified string, outside bool) {
 	name, absolute := strings.CutSuffix(strings.ToLower(name), ".")
+	name = dnsalias.Canonical(name, domain)
 	switch {
 	case name == domain || strings.HasSuffix(name, "."+domain):
 		return name + ".", false

@@ -11,6 +11,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/engine/dnsalias"
 )
 
 // A Query is a DNS query that a relay has intercepted.
@@ -19,7 +20,7 @@ type Query struct {
 	Network string     // "udp" or "tcp"
 	Server  netip.Addr // where the client sent it
 	// Name and Type are the question. Name is in lower case, with the trailing dot. It is empty unless the
-	// message is a standard query with one question.
+	// message is a standard query with one question. The overlay's domain replaces its alias.
 	Name string
 	Type uint16
 
@@ -35,6 +36,7 @@ func (r *Relay) parse(raw []byte, network string, server netip.Addr) *Query {
 	}
 	if q.msg.Opcode == dns.OpcodeQuery && len(q.msg.Question) == 1 {
 		q.Name, q.Type = strings.ToLower(q.msg.Question[0].Name), q.msg.Question[0].Qtype
+		q.Name = dnsalias.Canonical(q.Name, r.cfg.Overlay.Domain)
 	}
 	return q
 }

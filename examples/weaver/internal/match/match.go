@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/engine/dnsalias"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
 
@@ -133,13 +134,15 @@ func IsName(report api.Report, text, name string) bool {
 	if name = normalize(name); !strings.Contains(name, ".") {
 		name += "." + domain(report)
 	}
-	return strings.HasPrefix(name+".", normalize(text)+".")
+	text = dnsalias.Canonical(normalize(text), domain(report))
+	return strings.HasPrefix(name+".", text+".")
 }
 
 // CutNetwork returns "db" for text such as "db.shop" or "db.shop.weave.local", if network is "shop".
 func CutNetwork(report api.Report, text, network string) (label string, found bool) {
 	label, rest, _ := strings.Cut(text, ".")
-	rest = strings.TrimSuffix(normalize(rest), "."+domain(report))
+	rest = dnsalias.Canonical(normalize(rest), domain(report))
+	rest = strings.TrimSuffix(rest, "."+domain(report))
 	return label, network != "" && rest == network
 }
 
