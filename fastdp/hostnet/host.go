@@ -51,7 +51,7 @@ type Host struct {
 	reused     chan netip.Addr        // see ObserveClaim
 	probeMACs  macPool
 	dhcp       *dhcp.Server
-	dhcpOverride
+	dhcpCarrier
 	gateCarrier
 
 	run       lifecycle.Run
@@ -72,6 +72,7 @@ func Open(c Config) (*Host, error) {
 	h := &Host{cfg: c, reconciler: wiring.NewReconciler(c.Log)}
 	h.reused, h.addresses = make(chan netip.Addr, maxReused), sync.OnceValue(h.newTracker)
 	h.dhcp = dhcp.NewServer(h.lease, c.Log)
+	h.dhcpCarrier = dhcp.Carry(h.dhcp)
 	if h.lock, err = wiring.Lock(c.Bridge); err != nil {
 		return nil, err
 	}

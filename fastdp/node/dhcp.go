@@ -1,17 +1,29 @@
 package node
 
 import (
+	"maps"
 	"strings"
 
+	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/dhcp"
 )
 
 // provideLeases makes the host's DHCP server take its leases from the node's records.
 func (b *builder) provideLeases() error {
-	if host := b.Parts().Host; host != nil { // a simulated host sends no frames
-		dhcp.SetSource(host, b.lease)
+	host := b.Parts().Host
+	if host == nil { // a simulated host sends no frames
+		return nil
 	}
+	var previous dhcp.Transactions
+	b.store.Get(store.KeyDHCP, &previous)
+	maps.DeleteFunc(previous, func(port string, _ dhcp.Transaction) bool {
+		_, attached := b.attachments.OfPort(port)
+		return !attached
+	})
+	server := dhcp.Of(host)
+	server.SetSource(b.lease)
+	server.Resume(previous, func(t dhcp.Transactions) error { return b.store.Set(store.KeyDHCP, t) })
 	return nil
 }
 

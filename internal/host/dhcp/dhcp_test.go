@@ -23,7 +23,7 @@ import (
 var (
 	guestMAC = net.HardwareAddr{2, 0, 0, 0, 0, 7}
 	lease    = Lease{
-		MAC: guestMAC, Addr: netip.MustParsePrefix("10.32.1.7/24"), MTU: 1376, Domain: "weave.local",
+		MAC: guestMAC, Addr: netip.MustParsePrefix("10.32.1.7/24"), MTU: 1376, Domain: "weave.local", HostName: "vm1",
 		Gateway: netip.MustParseAddr("10.32.0.1"), Resolver: netip.MustParseAddr("10.32.0.1"),
 		Routes: []Route{{netip.MustParsePrefix("192.168.128.0/17"), netip.MustParseAddr("10.32.1.9")}},
 	}
@@ -122,7 +122,7 @@ func TestOptions(t *testing.T) {
 	for code, want := range map[layers.DHCPOpt][]byte{
 		optSubnetMask: {255, 255, 255, 0}, optMTU: {5, 0x60}, optRouter: {10, 32, 0, 1}, optResolver: {10, 32, 0, 1},
 		optDomain: []byte("weave.local"), optSearch: []byte("\x05weave\x05local\x00"), optClientID: []byte("\x00id"),
-		optServerID: {169, 254, 0, 67},
+		optServerID: {169, 254, 0, 67}, optHostName: []byte("vm1"),
 		optRoutes: {
 			32, 169, 254, 0, 67, 0, 0, 0, 0,
 			32, 10, 32, 0, 1, 0, 0, 0, 0, // the gateway is outside the subnet
@@ -133,8 +133,17 @@ func TestOptions(t *testing.T) {
 		require.Equal(t, want, options[code], code)
 	}
 	_, _, options = decode(t, answer(Lease{MAC: guestMAC, Addr: lease.Addr, MTU: 1376, Domain: "weave.local"}, requestFrame(t, msgDiscover, layers.DHCPv4{})))
-	for _, code := range []layers.DHCPOpt{optRouter, optResolver, optDomain, optSearch} {
+	for _, code := range []layers.DHCPOpt{optRouter, optResolver, optDomain, optSearch, optHostName} {
 		require.NotContains(t, options, code)
+	}
+}
+
+func TestHostName(t *testing.T) {
+	require.Equal(t, "vm1", HostName("VM1", nil))
+	require.Equal(t, "vm1", HostName("vm1", []string{"pool.shop.weave.local", "vm1.shop.weave.local"}))
+	require.Equal(t, "db", HostName("vm1", []string{"*.apps.weave.local", "a_b", "DB.weave.local"}))
+	for _, id := range []string{"", "a/b", "a b", "-a", "a-", strings.Repeat("a", 64)} {
+		require.Empty(t, HostName(id, nil), id)
 	}
 }
 

@@ -1,9 +1,9 @@
 // Package dhcp answers the DHCPv4 requests of virtual machines (RFC 2131).
 //
 // Each guest has exactly one address, which was allocated before the guest started, so the server
-// stores nothing. It reads requests from a packet socket on the guest's TAP device, which sees them
+// stores no leases. It reads requests from a packet socket on the guest's TAP device, which sees them
 // before tc, the bridge and netfilter do, and it writes replies to the device past the tc filters.
-// The filters of package backstop can therefore drop all DHCP packets at the port.
+// The filters of package gate can therefore drop all DHCP packets at the port.
 package dhcp
 
 import (
@@ -40,6 +40,7 @@ type Lease struct {
 	Gateway  netip.Addr // optional
 	Resolver netip.Addr // optional
 	Domain   string     // the search domain; optional
+	HostName string     // optional; see [HostName]
 	Routes   []Route    // without the default route
 }
 
@@ -71,6 +72,7 @@ func (l Lease) configure(o *options) (complete bool) {
 			o.add(optSearch, encodeName(l.Domain))
 		}
 	}
+	o.add(optHostName, []byte(l.HostName))
 	// A long list is split into several options (RFC 3396). Each option holds whole routes, for the
 	// sake of clients that do not concatenate options.
 	var value []byte

@@ -41,6 +41,7 @@ const (
 	optSubnetMask    = 1
 	optRouter        = 3
 	optResolver      = 6
+	optHostName      = 12
 	optDomain        = 15
 	optMTU           = 26
 	optRequestedAddr = 50

@@ -38,6 +38,10 @@ type Server struct {
 	running sync.WaitGroup
 	mu      sync.Mutex
 	ports   map[string]listener // nil after Close
+
+	transactions Transactions       // guarded by mu
+	changed      chan struct{}      // tells keepSaving that transactions has changed
+	stopSaving   context.CancelFunc // nil without Resume
 }
 
 type listener struct {
@@ -47,8 +51,14 @@ type listener struct {
 
 // NewServer returns a Server without ports.
 func NewServer(source Source, log *slog.Logger) *Server {
-	return &Server{source: source, log: log, listen: listen, ports: map[string]listener{}}
+	return &Server{
+		source: source, log: log, listen: listen, ports: map[string]listener{},
+		transactions: Transactions{}, changed: make(chan struct{}, 1),
+	}
 }
+
+// SetSource replaces the Source. Call it before the first call of Serve.
+func (s *Server) SetSource(source Source) { s.source = source }
 
 // Serve starts to answer requests on the device with the given name and index, in the network namespace
 // of the calling thread. It does nothing if the Server already serves that device.
@@ -72,6 +82,9 @@ func (s *Server) Serve(port string, index int) error {
 	ctx, stop := context.WithCancel(context.Background())
 	s.ports[port] = listener{index, stop}
 	s.running.Go(func() { (&responder{Server: s, port: port}).run(ctx, conn) })
+	if t, found := s.transactions[port]; found {
+		s.running.Go(func() { s.resume(ctx, port, t, conn) })
+	}
 	return nil
 }
 
@@ -83,6 +96,8 @@ func (s *Server) Stop(port string) {
 	if l, known := s.ports[port]; known {
 		l.stop()
 		delete(s.ports, port)
+		delete(s.transactions, port)
+		s.markChanged()
 	}
 }
 
@@ -93,6 +108,9 @@ func (s *Server) Close() {
 		l.stop()
 	}
 	s.ports = nil
+	if s.stopSaving != nil {
+		s.stopSaving()
+	}
 	s.mu.Unlock()
 	s.running.Wait()
 }
@@ -147,6 +165,9 @@ func (r *responder) answer(frame []byte) []byte {
 	}
 	if request.kind == msgDecline {
 		r.warn("guest declined its address because another machine uses it", "addr", lease.Addr.Addr())
+	}
+	if request.kind == msgRequest && request.replyType(lease.Addr.Addr()) == msgAck {
+		r.remember(r.port, request, lease.Addr.Addr())
 	}
 	reply, complete := request.reply(lease)
 	if !complete {

@@ -15,6 +15,7 @@ import (
 func (s *Services) Lease(att store.Attachment) dhcp.Lease {
 	l := dhcp.Lease{Addr: dhcp.FirstIPv4(att.Addresses), MTU: att.MTU, Gateway: att.Gateway}
 	l.MAC, _ = net.ParseMAC(att.MAC) // without a MAC address, the guest gets no reply
+	l.HostName = dhcp.HostName(att.ID, att.Names)
 	if att.Routes != NoRoutes && (att.Routes != "" || !s.m.cfg.NoRoutes) {
 		s.mu.Lock()
 		defer s.mu.Unlock()

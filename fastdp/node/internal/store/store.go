@@ -38,6 +38,7 @@ const (
 	KeyRestrictions = reservedPrefix + "restrictions"
 	KeyAnswers      = reservedPrefix + "answers"
 	KeyOpenAnswers  = reservedPrefix + "open-answers" // like KeyAnswers, for the workloads without allow-to
+	KeyDHCP         = reservedPrefix + "dhcp"
 	KeyHosts        = reservedPrefix + "hosts"
 	KeyRestart      = reservedPrefix + "restart"
 	KeySettings     = reservedPrefix + "settings"
