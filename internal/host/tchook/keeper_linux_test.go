@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/link"
 	"github.com/mdlayher/netlink"
 	"github.com/stretchr/testify/require"
@@ -87,6 +88,31 @@ func TestLongChecksPreferTCX(t *testing.T) {
 	programs, filters := r.roles(Ingress(r.port.Index))
 	require.Equal(t, []Role{Checks}, programs)
 	require.Equal(t, []Role{Seal}, filters)
+}
+
+func TestClampFollowsProtection(t *testing.T) {
+	r := newTCXRig(t, Anywhere)
+	if r == nil {
+		return
+	}
+	apply := func() (programs, filters []Role) {
+		r.restart()
+		_, err := r.keeper.SetClamp(r.port, asm.Instructions{asm.Mov.Imm(asm.R0, next), asm.Return()})
+		require.NoError(t, err)
+		r.protect()
+		r.expect(protected, "with a clamp")
+		return r.roles(Ingress(r.port.Index))
+	}
+	programs, filters := apply()
+	require.Empty(t, programs)
+	require.Equal(t, []Role{Checks, Seal, Clamp}, filters)
+
+	r.acceptAll(link.Head())
+	for range 2 {
+		programs, filters = apply()
+		require.Equal(t, []Role{Checks, Seal, Clamp, Foreign}, programs)
+		require.Empty(t, filters)
+	}
 }
 
 func TestProtectionRunsFirst(t *testing.T) {

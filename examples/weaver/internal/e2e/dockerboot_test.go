@@ -133,16 +133,6 @@ func (m *machine) report() (r api.Report) {
 	return r
 }
 
-// fromManual returns the first submatch of an expression in a page of the manual.
-func fromManual(t *testing.T, page, expression string) string {
-	t.Helper()
-	text, err := os.ReadFile("../../../../" + page)
-	require.NoError(t, err)
-	match := regexp.MustCompile(expression).FindSubmatch(text)
-	require.NotNil(t, match, "%s has no %s", page, expression)
-	return string(match[1])
-}
-
 // TestDockerReboot follows the README and the Docker guide on two machines, and then boots them again
 // in both orders, after a shutdown and after a power cut. Nobody types a further command.
 func TestDockerReboot(t *testing.T) {

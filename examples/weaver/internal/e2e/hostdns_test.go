@@ -56,8 +56,8 @@ func newResolvedSystem(t *testing.T, netns *lab.Namespace) *resolvedSystem {
 	}
 	s := &resolvedSystem{test: t, netns: netns, root: root, files: labtest.TempDir(t)}
 	for name, text := range map[string]string{
-		// Both accounts have the ID 0, because a user namespace may have no other ID.
-		"etc/passwd":        "root:x:0:0::/:/bin/sh\nsystemd-resolve:x:0:0::/:/bin/sh\n",
+		// All accounts have the ID 0, because a user namespace may have no other ID.
+		"etc/passwd":        "root:x:0:0::/:/bin/sh\nsystemd-resolve:x:0:0::/:/bin/sh\nsystemd-network:x:0:0::/:/bin/sh\n",
 		"etc/group":         "root:x:0:\n",
 		"etc/machine-id":    "0123456789abcdef0123456789abcdef\n",
 		"etc/resolv.conf":   stubOnly,
@@ -113,9 +113,11 @@ func (s *resolvedSystem) configure(lines ...string) {
 
 // debian returns a command that runs a program of the Debian system, as the process that the command starts.
 func (s *resolvedSystem) debian(ctx context.Context, line string) *lab.Cmd {
+	// A read-only /sys tells systemd-networkd not to wait for udev.
 	const enter = `mount -n --bind "$1/etc" "$0/etc"; mount -n --bind "$1/run" "$0/run"; mount -n --rbind /proc "$0/proc"; mount -n --rbind /dev "$0/dev"
+		mkdir -p "$0/sys"; mount -n -t tmpfs -o ro sys "$0/sys"
 		exec unshare --root "$0" /usr/bin/env -i PATH=/usr/bin:/usr/lib/systemd SYSTEMD_LOG_TARGET=console /bin/sh -c "exec $2"`
-	return s.netns.Command(ctx, "unshare", "--mount", "sh", "-ec", enter, s.root, s.files, line)
+	return s.netns.Command(ctx, "unshare", "--mount", "--uts", "sh", "-ec", enter, s.root, s.files, line)
 }
 
 // output runs a program of the Debian system, and returns its output with single spaces between the words.

@@ -30,6 +30,7 @@ var scenarios = []scenario{
 	{name: "services", run: scenarioServices, quick: true},
 	{name: "routes", run: scenarioRoutes},
 	{name: "rules", run: scenarioRules, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
+	{name: "guests", run: scenarioGuests, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
 	{name: "gate", run: scenarioGate, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
 	{name: "moved-MAC", run: scenarioMovedMAC},
 	{name: "NAT", run: scenarioNAT},

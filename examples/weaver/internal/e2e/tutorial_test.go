@@ -82,6 +82,16 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
+// fromManual returns the first submatch of an expression in a page of the manual.
+func fromManual(t *testing.T, page, expression string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../../../" + page)
+	require.NoError(t, err)
+	match := regexp.MustCompile(expression).FindSubmatch(text)
+	require.NotNil(t, match, "%s has no %s", page, expression)
+	return string(match[1])
+}
+
 // A shellHost is a host with its own name, /etc, /run and /var/lib, so that commands can use their default paths.
 type shellHost struct {
 	calls   chan func() error
