@@ -41,7 +41,9 @@ func TestFlowsStayInOrder(t *testing.T) {
 				in, err := b.host.ListenPacket("udp", addr)
 				require.NoError(t, err)
 				defer in.Close()
-				out, err := a.host.DialContext(t.Context(), "udp", addr)
+				// Connected sockets number their packets independently. If two of them use the same IP ID at once,
+				// not even the receiver's kernel can tell their fragments apart.
+				out, err := a.host.ListenPacket("udp4", ":0")
 				require.NoError(t, err)
 				defer out.Close()
 				running.Go(func() { assert.NoError(t, checkOrder(out, in, rounds), "flow %d", flow) })
@@ -53,7 +55,7 @@ func TestFlowsStayInOrder(t *testing.T) {
 
 // checkOrder sends bursts of numbered datagrams, and fails if a datagram overtakes another. Datagrams may
 // be lost, as long as most of them arrive.
-func checkOrder(out net.Conn, in net.PacketConn, rounds int) error {
+func checkOrder(out, in net.PacketConn, rounds int) error {
 	const burst = 12
 	var sent, last, received uint32
 	buf := make([]byte, 3000)
@@ -61,7 +63,8 @@ func checkOrder(out net.Conn, in net.PacketConn, rounds int) error {
 		for range burst {
 			sent++
 			binary.BigEndian.PutUint32(buf, sent)
-			if _, err := out.Write(buf[:[]int{len(buf), 100}[sent%2]]); err != nil {
+			size := []int{len(buf), 100}[sent%2]
+			if _, err := out.WriteTo(buf[:size], in.LocalAddr()); err != nil {
 				return err
 			}
 		}

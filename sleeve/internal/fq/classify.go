@@ -15,6 +15,7 @@ type classifier struct {
 	// stay in order with the flow's other packets.
 	datagrams [recentDatagrams]struct{ id, flow uint32 }
 	newest    int // index into datagrams
+	known     int // the number of valid entries, which end at newest
 }
 
 // recentDatagrams is the number of first fragments that may come between the fragments of a packet. It
@@ -35,10 +36,11 @@ func (c *classifier) hash(f *overlay.Frame) uint32 {
 	}
 	if h.First {
 		c.newest = (c.newest + 1) % recentDatagrams
+		c.known = min(c.known+1, recentDatagrams)
 		c.datagrams[c.newest].id, c.datagrams[c.newest].flow = h.Datagram, h.Flow
 		return h.Flow
 	}
-	for age := range recentDatagrams { // the newest entry usually matches
+	for age := range c.known { // the newest entry usually matches
 		if d := c.datagrams[(c.newest+recentDatagrams-age)%recentDatagrams]; d.id == h.Datagram {
 			return d.flow
 		}

@@ -53,6 +53,12 @@ func (l *flowList) pop() {
 	l.first, *p = p.next, place{}
 }
 
+func (l *flowList) clear() {
+	for l.first != nil {
+		l.pop()
+	}
+}
+
 // largest returns the flow that uses the most memory. The list must not be empty.
 func (l *flowList) largest() *flow {
 	best := l.first.flow

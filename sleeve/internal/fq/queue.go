@@ -98,7 +98,20 @@ func (q *Queue) Empty() bool { return q.frames == 0 }
 // nothing is waiting, and the caller forwards the frames itself.
 func (q *Queue) Admit(more bool) bool {
 	q.more = more
-	return more || !q.Empty()
+	if more || !q.Empty() {
+		return true
+	}
+	q.endBacklog()
+	return false
+}
+
+// endBacklog forgets the flows of an empty queue. The classifier does not see the frames that are forwarded
+// directly, so the next backlog may begin with fragments whose flow is unknown. They stay ahead of their
+// flow's later packets only if all flows start afresh, in the order of their arrival.
+func (q *Queue) endBacklog() {
+	q.sparse.clear()
+	q.round.clear()
+	q.classifier.known = 0
 }
 
 // Add copies frames into the queue. If the queue is full, the flow that uses the most memory loses

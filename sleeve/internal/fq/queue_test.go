@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/overlay"
@@ -61,6 +62,45 @@ func TestFragmentsStayInOrder(t *testing.T) {
 	}
 	require.Len(t, got, 300)
 	require.True(t, slices.IsSorted(got), got)
+}
+
+// TestBacklogBeginsBetweenFragments: a first fragment is forwarded directly, and the rest of its packet has
+// to wait. Nothing that an earlier backlog has left behind may let the flow's next packet overtake that rest.
+func TestBacklogBeginsBetweenFragments(t *testing.T) {
+	const moreFragments, laterOffset = 0x2000, 170
+	const port, otherPort, id = 7, 8, 99
+	packet := func(port, id, field uint16, seq uint32) overlay.Frame {
+		f := udpFrame(make([]byte, 1400), port, seq, 0)
+		binary.BigEndian.PutUint16(f.Data[18:], id)
+		binary.BigEndian.PutUint16(f.Data[20:], field)
+		return f
+	}
+	repeat := func(n int, f overlay.Frame) []overlay.Frame { return slices.Repeat([]overlay.Frame{f}, n) }
+	for name, earlier := range map[string][]overlay.Frame{
+		"the flow is still listed":     repeat(sparseFrames, packet(port, 0, 0, 0)),
+		"another flow had the same ID": repeat(1, packet(otherPort, id, moreFragments, 0)),
+	} {
+		q := Queue{classifier: classifier{seed: 1}}
+		var got []uint32
+		source := &Source{Counters: new(Counters), Forward: func(frames []overlay.Frame) {
+			for _, f := range frames {
+				if seq := seqOf(f); seq != 0 {
+					got = append(got, seq)
+				}
+			}
+		}}
+		backlog := func(frames []overlay.Frame) {
+			q.Admit(true)
+			q.Add(time.Time{}, source, frames)
+			for !q.Empty() {
+				q.Serve(time.Time{})
+			}
+		}
+		backlog(earlier)
+		require.False(t, q.Admit(false), "the first fragment is forwarded directly")
+		backlog(append(repeat(20, packet(otherPort, 0, 0, 0)), packet(port, id, laterOffset, 1), packet(port, 0, 0, 2)))
+		assert.Equal(t, []uint32{1, 2}, got, name)
+	}
 }
 
 // TestInterleavedFragments: a fragment finds its flow although many other packets began in between.
