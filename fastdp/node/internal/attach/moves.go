@@ -22,7 +22,7 @@ type Moves struct {
 
 	m                *Manager
 	guests           machine.Guests
-	noSharedGateways bool // the host's mode does not support them; constant after New
+	noSharedGateways error // why the host cannot have any, or nil; constant after New
 	gatewaysMu       sync.Mutex
 
 	background context.Context // of the goroutines that outlive a request

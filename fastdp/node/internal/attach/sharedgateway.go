@@ -19,6 +19,9 @@ import (
 func (v *Moves) chooseSharedGateway(ctx context.Context, att store.Attachment, o Options) (netip.Prefix, error) {
 	mayMove := o.Movable || att.Movable()
 	wanted := (mayMove || att.Keep && att.TAP) && (o.Resolver || o.DefaultRoute)
+	if wanted && mayMove && v.noSharedGateways != nil {
+		v.m.cfg.Log.Warn("gateway and resolver change when the workload moves", "attachment", att.ID, "err", v.noSharedGateways)
+	}
 	addr := dhcp.FirstIPv4(att.Addresses)
 	if att.SharedGateway.Contains(addr.Addr()) || att.Incoming {
 		return att.SharedGateway, nil
@@ -37,7 +40,7 @@ func (v *Moves) chooseSharedGateway(ctx context.Context, att store.Attachment, o
 // canServe reports whether this host can have an address as a shared gateway in an attachment's network.
 func (v *Moves) canServe(att store.Attachment, addr netip.Addr) bool {
 	inSubnet := func(own netip.Prefix) bool { return own.Contains(addr) }
-	return addr.IsValid() && !v.noSharedGateways && slices.ContainsFunc(v.m.Networks.ownAddresses(att), inSubnet)
+	return addr.IsValid() && v.noSharedGateways == nil && slices.ContainsFunc(v.m.Networks.ownAddresses(att), inSubnet)
 }
 
 // sharedGateway returns the shared gateway of an attachment if this host answers for it, and otherwise zero.
@@ -70,12 +73,14 @@ func (t *Table) gatewayUsers() (list []store.Attachment) {
 
 // openGateways takes over the shared gateways of the previous run.
 func (v *Moves) openGateways() {
-	v.noSharedGateways = errors.Is(v.applyGateways(), errors.ErrUnsupported) // the host retries after other errors
+	if err := v.applyGateways(); errors.Is(err, errors.ErrUnsupported) { // the host retries after other errors
+		v.noSharedGateways = err
+	}
 }
 
 // applyGateways makes the host answer for the shared gateways of its attachments.
 func (v *Moves) applyGateways() error {
-	if v.noSharedGateways {
+	if v.noSharedGateways != nil {
 		return nil
 	}
 	v.gatewaysMu.Lock() // otherwise an older list could be set last
