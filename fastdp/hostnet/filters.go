@@ -99,6 +99,9 @@ func (h *Host) applyRouting() (repaired bool, err error) {
 		for _, n := range networks {
 			want.Names, want.Named = append(want.Names, n.Interface), append(want.Named, n.Addresses...)
 		}
+		if h.gateways != nil {
+			want.Named = append(want.Named, h.gateways.Named()...)
+		}
 	}
 	return h.routing.Set(want)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/gate/routing"
+	"github.com/overweave/overweave/internal/host/guest"
 	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/overlay"
@@ -53,6 +54,9 @@ type Host struct {
 	dhcp       *dhcp.Server
 	dhcpCarrier
 	gateCarrier
+	guestOpener
+
+	gateways *guest.Gateways // nil before openGuests; guarded by routingMu
 
 	run       lifecycle.Run
 	firstRule sync.Once // creates the firewall rules before the first container is attached
@@ -132,6 +136,7 @@ func (h *Host) keep(records []record, links wiring.Links) (err error) {
 	h.reconciler.Loop.Add("bridge ports", h.markPorts)
 	h.devices = h.reconciler.AddGroup("port", h.deviceNames, h.portTask)
 	h.reconciler.ObserveLinks(h.deviceChanged)
+	h.guestOpener = h.openGuests
 	h.adoptTunnelGuard()
 	return nil
 }

@@ -14,3 +14,5 @@ type Ended struct{}
 func Review(int, Request) (Changes, error) { return Changes{}, errors.ErrUnsupported }
 
 func flushAddr(netip.Addr) bool { return false }
+
+func create([]Tuple) error { return errors.ErrUnsupported }

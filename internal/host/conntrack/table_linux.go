@@ -106,7 +106,8 @@ func execute(netNS int, requests []netlink.Message) error {
 	for _, m := range requests {
 		_ = conn.SetDeadline(time.Now().Add(timeout)) // conn is open
 		_, err := conn.Execute(m)
-		if err != nil && !errors.Is(err, unix.ENOENT) { // the entry may have expired
+		// An entry to change may have expired, and an entry to create may exist.
+		if err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("change the conntrack table: %w", err)
 		}
 	}
@@ -118,11 +119,14 @@ func setMark(e *Entry, mark Mark) netlink.Message {
 }
 
 // loosened returns the payload that turns off the window check of a dumped entry.
-func loosened(message []byte) []byte {
+func loosened(message []byte) []byte { return change(message, liberalTCP(nil)) }
+
+// liberalTCP returns the attribute that turns off the window check. It includes further TCP attributes.
+func liberalTCP(attrs []byte) []byte {
 	const flagsOriginal, flagsReply, beLiberal = 4, 5, 0x08
 	flagsAndMask := []byte{beLiberal, beLiberal}
-	tcp := nlmsg.Attr(netlink.Nested|protoInfoTCP, nlmsg.Attr(flagsOriginal, flagsAndMask), nlmsg.Attr(flagsReply, flagsAndMask))
-	return change(message, nlmsg.Attr(netlink.Nested|attrProtoInfo, tcp))
+	tcp := nlmsg.Attr(netlink.Nested|protoInfoTCP, attrs, nlmsg.Attr(flagsOriginal, flagsAndMask), nlmsg.Attr(flagsReply, flagsAndMask))
+	return nlmsg.Attr(netlink.Nested|attrProtoInfo, tcp)
 }
 
 // change returns the payload that sets an attribute of a dumped entry.

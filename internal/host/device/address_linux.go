@@ -8,6 +8,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/link/neighbour"
 )
 
 // AddAddress adds an address to a device and announces it to neighbours. If the device has the address, it only restores a
@@ -142,21 +144,9 @@ func announce(link netlink.Link, addr netip.Addr) error {
 	}
 	if addr.Is6() {
 		to.Protocol, to.Addr = htons(unix.ETH_P_IPV6), [8]byte{0x33, 0x33, 0, 0, 0, 1}
-		return unix.Sendto(fd, advertisement(link.Attrs().HardwareAddr, addr), 0, to)
+		return unix.Sendto(fd, neighbour.Advertisement(link.Attrs().HardwareAddr, addr), 0, to)
 	}
-	return unix.Sendto(fd, announcement(link.Attrs().HardwareAddr, addr), 0, to)
-}
-
-// announcement returns the ARP packet (RFC 826): a request for the sender's own address, with no target hardware address.
-func announcement(mac net.HardwareAddr, addr netip.Addr) []byte {
-	const ethernet, request = 1, 1
-	var p []byte
-	p = binary.BigEndian.AppendUint16(p, ethernet)
-	p = binary.BigEndian.AppendUint16(p, unix.ETH_P_IP)
-	p = append(p, 6, 4)
-	p = binary.BigEndian.AppendUint16(p, request)
-	p = append(append(p, mac...), addr.AsSlice()...)
-	return append(append(p, make([]byte, 6)...), addr.AsSlice()...)
+	return unix.Sendto(fd, neighbour.ARPRequest(link.Attrs().HardwareAddr, addr, addr), 0, to)
 }
 
 func htons(v uint16) uint16 { return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, v)) }

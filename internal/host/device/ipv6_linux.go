@@ -3,16 +3,12 @@ package device
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-
-	"github.com/overweave/overweave/internal/link/checksum"
 )
 
 // IPv6Enabled reports whether new devices in this network namespace get IPv6. It is false if the
@@ -77,20 +73,4 @@ func readyIPv6(link netlink.Link, addrs []netip.Prefix) bool {
 	return routed(multicast6) && !slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
 		return is6(p) && !routed(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
 	})
-}
-
-// advertisement returns an unsolicited neighbour advertisement for addr (RFC 4861, section 7.2.6),
-// as an IPv6 packet to all nodes. A node that clears the router flag is removed from its neighbours'
-// lists of routers that they learned from router advertisements; static routes stay.
-func advertisement(mac net.HardwareAddr, addr netip.Addr) []byte {
-	const (
-		neighbourAdvertisement, override, targetLinkAddress = 136, 0x20, 2
-		hopLimit, sourceAt, checksumAt                      = 255, 8, 42
-	)
-	icmp := slices.Concat([]byte{neighbourAdvertisement, 0, 0, 0, override, 0, 0, 0}, addr.AsSlice(), []byte{targetLinkAddress, 1}, mac)
-	p := slices.Concat([]byte{6 << 4, 0, 0, 0, 0, byte(len(icmp)), unix.IPPROTO_ICMPV6, hopLimit},
-		addr.AsSlice(), netip.IPv6LinkLocalAllNodes().AsSlice(), icmp)
-	sum := checksum.Sum(p[sourceAt:], uint32(len(icmp)+unix.IPPROTO_ICMPV6)) // with the pseudo-header
-	binary.BigEndian.PutUint16(p[checksumAt:], checksum.Final(sum))
-	return p
 }

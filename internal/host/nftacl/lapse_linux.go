@@ -38,9 +38,6 @@ const firstEphemeralPort = 32768
 // restricts the opposite direction. Otherwise the connection would be judged with its ends swapped. An
 // allowed connection resumes with the client's next packet. Only the port tells the ends apart.
 func (b Builder) DropReversed(bases ...string) {
-	const flagsAt, syn = 13, 0x02
-	ephemeral := binary.BigEndian.AppendUint16(nil, firstEphemeralPort)
-	toClient := nft.DestinationPort.Compare(expr.CmpOpGte, ephemeral...)
 	const chain = "reversed"
 	b.Chain(chain)
 	for _, ip := range versions {
@@ -48,10 +45,22 @@ func (b Builder) DropReversed(bases ...string) {
 		b.Rule(chain, IsSubject(ip, acl.Egress, ip.Destination), nft.Drop())
 	}
 	for _, base := range bases {
-		midstream := slices.Concat(nft.Protocol.Is(unix.IPPROTO_TCP), nft.Transport(flagsAt, 1).Masked(syn).Is(0))
-		b.Rule(base, midstream, toClient, nft.InState(expr.CtStateBitNEW), nft.Jump(chain))
-		if b.DistrustLowPorts {
-			b.Rule(base, midstream, nft.Transport(0, 2).Compare(expr.CmpOpLt, ephemeral...), nft.InState(expr.CtStateBitNEW), nft.Jump(chain))
+		for _, match := range b.fromUnknownServer() {
+			b.Rule(base, match, nft.Jump(chain))
 		}
 	}
+}
+
+// fromUnknownServer returns the matches for a packet that seems to be from the server of a TCP
+// connection without a conntrack entry.
+func (b Builder) fromUnknownServer() []nft.Expr {
+	const flagsAt, syn = 13, 0x02
+	ephemeral := binary.BigEndian.AppendUint16(nil, firstEphemeralPort)
+	midstream := slices.Concat(nft.Protocol.Is(unix.IPPROTO_TCP), nft.Transport(flagsAt, 1).Masked(syn).Is(0))
+	unknown := nft.InState(expr.CtStateBitNEW)
+	matches := []nft.Expr{slices.Concat(midstream, nft.DestinationPort.Compare(expr.CmpOpGte, ephemeral...), unknown)}
+	if b.DistrustLowPorts {
+		matches = append(matches, slices.Concat(midstream, nft.Transport(0, 2).Compare(expr.CmpOpLt, ephemeral...), unknown))
+	}
+	return matches
 }

@@ -50,6 +50,10 @@ func (b Builder) refusal() {
 	kind := nft.Meta(expr.MetaKeyPKTTYPE, 1)
 	answerable := slices.Concat(nft.InState(expr.CtStateBitNEW|expr.CtStateBitESTABLISHED), kind.Compare(expr.CmpOpNeq, unix.PACKET_BROADCAST))
 	b.Chain(refuseChain)
+	// A server that has just moved here may send before its newest connections have followed it.
+	for _, match := range b.fromUnknownServer() {
+		b.Rule(refuseChain, match, nft.Drop())
+	}
 	for _, ip := range versions {
 		rates := fmt.Sprint("refusal-rates", ip.Version)
 		b.Set(nftables.Set{Name: rates, KeyType: ip.Addr, Dynamic: true, HasTimeout: true, Timeout: time.Minute, Size: maxRefusing})

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/internal/host/dnshold"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/internal/host/guest"
 	"github.com/overweave/overweave/internal/host/quota"
 	"github.com/overweave/overweave/internal/host/tchook"
 )
@@ -44,7 +45,7 @@ func (p Part) remove() error {
 
 // RemoveRules removes all filters for a bridge. It is no error if there are none.
 func RemoveRules(bridge string) error {
-	return errors.Join(firewall.Remove(bridge), gate.Remove(bridge), dnshold.Remove(bridge), quota.Remove(bridge))
+	return errors.Join(firewall.Remove(bridge), gate.Remove(bridge), dnshold.Remove(bridge), quota.Remove(bridge), guest.RemoveGateways(bridge))
 }
 
 // Wiring lists the parts that daemons have created on this host and not removed. It is in the state file, so that a daemon can

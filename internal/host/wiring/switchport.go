@@ -13,6 +13,20 @@ import (
 	"github.com/overweave/overweave/sleeve/port"
 )
 
+// kindPacket is the Kind of a Bridge whose switch has no TAP device.
+const kindPacket = "packet socket"
+
+// Uplink returns the name of a device whose sent frames enter the overlay like a container's frames.
+func (b *Bridge) Uplink() string {
+	switch {
+	case b.Mode == ModeDirect:
+		return b.Name
+	case b.Mode == ModeBridged, b.Kind == kindPacket:
+		return b.devices.inner
+	}
+	return b.devices.tap
+}
+
 // dropOutdatedPort closes the port of the previous run if that run had other settings. Its TAP device
 // would belong to the wrong bridge or datapath, and might have queued frames that are too large.
 func (b *Bridge) dropOutdatedPort(noTAP bool) {
@@ -86,7 +100,7 @@ func (b *Bridge) openTAP() (overlay.SegmentedPort, error) {
 
 // keepPacket maintains the packet socket and its veth pair.
 func (b *Bridge) keepPacket() error {
-	b.Kind = "packet socket"
+	b.Kind = kindPacket
 	if err := b.keepPair(b.devices.outer, false); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ const (
 // EtherTypes.
 const (
 	TypeIPv4 = 0x0800
+	TypeARP  = 0x0806
 	TypeIPv6 = 0x86dd
 	TypeVLAN = 0x8100 // IEEE 802.1Q
 	TypeQinQ = 0x88a8 // IEEE 802.1ad

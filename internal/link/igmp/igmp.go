@@ -1,4 +1,4 @@
-// Package igmp builds the IGMPv3 queries that a host's containers receive in place of a router's queries.
+// Package igmp builds the IGMPv3 and MLDv2 queries that a host's containers receive in place of a router's queries.
 package igmp
 
 import (

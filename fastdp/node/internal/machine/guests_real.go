@@ -2,20 +2,53 @@ package machine
 
 import (
 	"context"
-	"errors"
 	"net/netip"
+
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/host/guest"
 )
 
-func (linux) OpenGuests(Host) Guests { return unsupportedGuests{} }
-
-type unsupportedGuests struct{}
-
-func (unsupportedGuests) SetGateways([]SharedGateway) error       { return errors.ErrUnsupported }
-func (unsupportedGuests) AwaitFrame(context.Context, Guest) error { return errors.ErrUnsupported }
-func (unsupportedGuests) Announce(context.Context, Guest) error   { return errors.ErrUnsupported }
-func (unsupportedGuests) Connections([]netip.Addr) ([]Connection, error) {
-	return nil, errors.ErrUnsupported
+func (linux) OpenGuests(h Host) Guests {
+	ports, gateways := guest.Open(h.(*hostnet.Host))
+	return linuxGuests{ports, gateways}
 }
-func (unsupportedGuests) AdoptConnections([]netip.Addr, []Connection) error {
-	return errors.ErrUnsupported
+
+// linuxGuests implements Guests for the running kernel.
+type linuxGuests struct {
+	ports    *guest.Ports
+	gateways *guest.Gateways
+}
+
+func (l linuxGuests) SetGateways(shared []SharedGateway) error {
+	var list []guest.Gateway
+	for _, g := range shared {
+		list = append(list, guest.Gateway(g))
+	}
+	return l.gateways.Set(list)
+}
+
+func (l linuxGuests) AwaitFrame(ctx context.Context, g Guest) error {
+	return l.ports.AwaitFrame(ctx, guest.Guest(g))
+}
+
+func (l linuxGuests) Announce(ctx context.Context, g Guest) error {
+	return l.ports.Announce(ctx, guest.Guest(g))
+}
+
+func (linuxGuests) Connections(addrs []netip.Addr) (list []Connection, err error) {
+	open, err := conntrack.Export(addrs)
+	for _, t := range open {
+		list = append(list, Connection{Protocol: allow.Protocol(t.Protocol), Client: t.Source, Server: t.Destination})
+	}
+	return list, err
+}
+
+func (linuxGuests) AdoptConnections(addrs []netip.Addr, list []Connection) error {
+	var open []conntrack.Tuple
+	for _, c := range list {
+		open = append(open, conntrack.Tuple{Protocol: uint8(c.Protocol), Source: c.Client, Destination: c.Server})
+	}
+	return conntrack.Import(addrs, open)
 }

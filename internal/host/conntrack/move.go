@@ -1,0 +1,43 @@
+package conntrack
+
+import (
+	"net/netip"
+	"syscall"
+)
+
+// Export returns the original tuples of the open TCP and UDP connections from and to the addresses.
+// It omits translated connections, which cannot continue on another host.
+func Export(addrs []netip.Addr) (open []Tuple, err error) {
+	if len(addrs) == 0 {
+		return nil, nil
+	}
+	_, err = Review(0, Request{Addrs: addrs, Judge: func(e *Entry) Action {
+		if e.Original.movable() && e.Replied && !e.Closed() && !e.Dying && !e.Translated() {
+			open = append(open, e.Original)
+		}
+		return Keep
+	}})
+	return open, err
+}
+
+// Import creates established entries for connections that [Export] has returned on another host,
+// unless this host knows them already. It also turns off the window check of the addresses' existing
+// TCP entries, which have missed packets while the addresses' owner was elsewhere.
+func Import(addrs []netip.Addr, open []Tuple) error {
+	if err := create(open); err != nil || len(addrs) == 0 {
+		return err
+	}
+	_, err := Review(0, Request{Addrs: addrs, Judge: func(e *Entry) Action {
+		if e.TCPState == 0 || e.Closed() {
+			return Keep
+		}
+		return Loosen
+	}})
+	return err
+}
+
+// movable reports whether an entry can be created from the tuple alone.
+func (t Tuple) movable() bool {
+	sameFamily := t.Source.Addr().Is4() == t.Destination.Addr().Is4()
+	return t.valid() && sameFamily && (t.Protocol == syscall.IPPROTO_TCP || t.Protocol == syscall.IPPROTO_UDP)
+}

@@ -1,0 +1,36 @@
+// Package guest does the kernel's part when a virtual machine moves between hosts. [Ports] notices
+// a guest's first frame and announces the guest, and [Gateways] keeps the addresses that lead to
+// the local host wherever a guest runs.
+package guest
+
+import (
+	"net"
+	"net/netip"
+)
+
+// A Guest is a virtual machine behind a TAP device.
+type Guest struct {
+	Port      string
+	MAC       net.HardwareAddr
+	Addresses []netip.Prefix
+	Network   netip.Prefix // as in Gateway
+	Gateway   netip.Addr   // its shared gateway, or zero
+}
+
+// A Gateway is an IPv4 address that several hosts have at once.
+type Gateway struct {
+	Addr    netip.Addr
+	Network netip.Prefix // the IPv4 subnet of the named network, or zero for the default network
+}
+
+// A Carrier creates the Ports and Gateways of a bridge. hostnet.Host embeds a Carrier under an
+// unexported name, so that our own packages can use them without an exported method.
+type Carrier func() (*Ports, *Gateways)
+
+func (c Carrier) guestCarrier() Carrier { return c }
+
+// Open returns the Ports and Gateways of a *hostnet.Host. Call it once, before the Host runs.
+func Open(host interface{ guestCarrier() Carrier }) (*Ports, *Gateways) {
+	open := host.guestCarrier()
+	return open()
+}
