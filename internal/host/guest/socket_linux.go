@@ -63,7 +63,11 @@ func (s *socket) firstFrame() (<-chan error, error) {
 	}
 	// Only sockets for all protocols receive a frame before tc and the bridge do.
 	all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})
-	if err := unix.Bind(s.fd, &unix.SockaddrLinklayer{Ifindex: s.index, Protocol: all}); err != nil {
+	err := unix.Bind(s.fd, &unix.SockaddrLinklayer{Ifindex: s.index, Protocol: all})
+	if errors.Is(err, unix.ENODEV) {
+		return nil, device.ErrNoDevice
+	}
+	if err != nil {
 		return nil, err
 	}
 	received := make(chan error, 1)
