@@ -79,6 +79,8 @@ func scenarios() []scenario {
 				c.run(c.containers[3], "ip", "link set ethwe address "+old.HardwareAddr.String())
 			}
 		}},
+		{name: "guest-moves", target: time.Second / 2, fault: (*site).moveGuest},
+		{name: "guest-moves-clear", clear: true, target: time.Second / 2, fault: (*site).moveGuest},
 		{name: "dead-name", target: 3 * time.Second, fault: (*site).deadName},
 		{name: "idle-tunnel", clear: true, sparse: true, target: 1500 * time.Millisecond, fault: (*site).breakIdleTunnel},
 		{name: "idle-session", clear: true, sparse: true, relays: 1, target: 1500 * time.Millisecond, fault: (*site).breakIdleTunnel},
