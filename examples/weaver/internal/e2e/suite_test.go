@@ -33,6 +33,7 @@ var scenarios = []scenario{
 	{name: "guests", run: scenarioGuests, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
 	{name: "gate", run: scenarioGate, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
 	{name: "moved-MAC", run: scenarioMovedMAC},
+	{name: "migration", run: scenarioMigration, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
 	{name: "NAT", run: scenarioNAT},
 	{name: "rotation", run: scenarioRotation, password: true},
 	{name: "failover", run: scenarioFailover},
