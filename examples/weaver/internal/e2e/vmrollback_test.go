@@ -1,0 +1,57 @@
+package e2e
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+)
+
+// releaseWithoutMoves is release 0.6, which knows neither kept nor movable workloads.
+const releaseWithoutMoves = "13f03ddf"
+
+// TestGuestRollback rolls the host of a running guest back to release 0.6 and upgrades it again: first the host
+// that has allocated the guest's address, and then a host to which the guest has moved.
+func TestGuestRollback(t *testing.T) {
+	released := weaverAt(t, releaseWithoutMoves)
+	t.Parallel()
+	c := newPathCluster(t, dataPath{mode: "bridged_vxlan", wire: wireVXLAN})
+	c.a.says("network", "create", "fleet")
+	caller := c.hub.tenant("caller", api.AttachRequest{Network: "fleet", Names: []string{"caller"}})
+	denied := c.hub.tenant("denied", api.AttachRequest{Network: "fleet"})
+	request := api.AttachRequest{ID: "migrant", TAP: true, DHCP: true, Movable: true, Network: "fleet", Names: []string{"migrant"}, Resolver: true}
+	vm := bootMigrant(t, c.a, request)
+
+	siege := newSiege(t)
+	siege.add("udp", denied, vm.tenant, 0)
+	siege.add("udp", vm.tenant, denied, 0)
+	siege.awaitOpen()
+	request.AllowFrom, request.AllowTo = "caller", "caller"
+	c.a.attach(request)
+	siege.close()
+
+	connect := func() {
+		vm.connect(caller, vm.tenant)
+		vm.connect(vm.tenant, caller)
+	}
+	rollBackAndUpgrade := func(h *pathHost) {
+		for _, program := range []string{released, weaverPath(t)} {
+			t.Logf("host %s runs %s", h.nickname, program)
+			h.run(program)
+			connect()
+			vm.exchange()
+			siege.requireHeld()
+			listed := h.inside("ps", vm.att.ID)
+			require.Contains(t, listed, fmt.Sprint(vm.att.MAC, " ", vm.att.Addresses[0]))
+			require.Contains(t, listed, " allow-from=caller allow-to=caller")
+		}
+		vm.awaitResolver()
+	}
+	rollBackAndUpgrade(c.a)
+	vm.migrate(c.a, c.b, true, connect)
+	rollBackAndUpgrade(c.b)
+	vm.migrate(c.b, c.a, true, connect)
+	siege.requireHeld()
+}
