@@ -1,66 +1,44 @@
 package e2e
 
 import (
-	"bufio"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
-	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/vishvananda/netns"
-	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// hypervisorUser is the user ID of QEMU.
-const hypervisorUser = 65534
-
-// guestScript runs the commands that the test writes to the console. Debian's script for udhcpc ignores
-// classless routes, so a wrapper records each event with the routes that udhcpc has decoded.
-const guestScript = `
-cat > /bin/event <<'EOF'
-#!/bin/sh
-/etc/udhcpc/default.script $1
-echo "$1 $ip routes $staticroutes search $search" > /$interface
-EOF
-chmod +x /bin/event
-while read -r command; do eval "$command"; echo "exit status $?"; done`
-
 // TestVirtualMachine boots an unprivileged QEMU with two network cards, which BusyBox's DHCP client configures.
+// It then migrates the same guest, because a boot is expensive. The hub runs release 0.6.
 func TestVirtualMachine(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
 	labtest.RequireUsers(t)
 	c := newEmptyCluster(t, dataPath{mode: "bridged_vxlan", wire: wireVXLAN})
-	c.hub = c.launch(c.newPublicHost("hub"))
+	hub := c.newPublicHost("hub")
+	hub.use(weaverAt(t, releaseWithoutMoves))
+	c.hub = c.launch(hub)
 	a := c.launch(c.newPublicHost("a"))
 	a.says("network", "create", "shop")
 	owner := fmt.Sprint("--owner=", hypervisorUser)
-	shopArgs := []string{"attach", "--tap", owner, "--queues=2", "--network=shop", "--default-route", "--name=vm", "--allow-from=none", "--allow-to=db/icmp", "vm"}
-	plainArgs := []string{"attach", "--tap", owner, "plain"} // the host has no address in the default network
+	shopArgs := []string{"attach", "--tap", "--movable", owner, "--queues=2", "--network=shop", "--default-route", "--name=vm", "--allow-from=none", "--allow-to=db/icmp", "vm"}
+	plainArgs := []string{"attach", "--tap", "--movable", owner, "plain"} // the host has no address in the default network
 	var cards []string
 	var shop, plain api.Attachment
 	for i, args := range [][]string{shopArgs, plainArgs} {
-		cards = append(cards, strings.Fields(regexp.MustCompile(`(?m)^QEMU +(.*)$`).FindStringSubmatch(a.says(args...))[1])...)
+		cards = append(cards, qemuArgs(a.says(args...))...)
 		require.NoError(t, json.Unmarshal([]byte(a.says(append(args, "--json")...)), []*api.Attachment{&shop, &plain}[i]))
 	}
 	a.refuses("single-queue TAP device", append(plainArgs, "--queues=2")...)
 	a.refuses("--owner requires --tap", "attach", owner, "plain")
 	db := c.hub.tenant("db", api.AttachRequest{Network: "shop", Names: []string{"db"}})
-	vm := bootUnprivileged(t, a.Namespace, cards)
+	vm := startQEMU(t, a.Namespace, cards)
+	vm.await("boot")
 
 	vm.run("udhcpc -i eth1 -s /bin/event -n -p /eth1.pid && udhcpc -i eth0 -s /bin/event -n -p /eth0.pid")
 	for card, att := range map[string]api.Attachment{"eth0": shop, "eth1": plain} {
@@ -97,74 +75,9 @@ func TestVirtualMachine(t *testing.T) {
 	require.Contains(t, vm.run("cat /eth0"), fmt.Sprintf("renew %s routes 169.254.0.67/32 0.0.0.0 0.0.0.0/0 %s 192.168.7.0/24 %s search weave.local",
 		shop.Addresses[0].Addr(), shop.Gateway, a.report().Routes[0].Via.Addr()))
 
-	a.says("detach", "vm")
-	require.NotContains(t, a.devices(), shop.Port)
-}
+	b := c.launch(c.newPublicHost("b"))
+	checkLiveMigration(c, vm, shop, a, b)
 
-// A console is the serial console of a virtual machine that runs guestScript.
-type console struct {
-	t   *testing.T
-	in  io.Writer
-	out *bufio.Scanner
-}
-
-// run runs a command that must succeed, and returns its output.
-func (c console) run(command string) (output string) {
-	c.t.Helper()
-	_, err := fmt.Fprintln(c.in, command)
-	require.NoError(c.t, err)
-	return c.await(command)
-}
-
-func (c console) await(what string) (output string) {
-	c.t.Helper()
-	for c.out.Scan() {
-		if _, status, done := strings.Cut(c.out.Text(), "exit status "); done {
-			require.Equal(c.t, "0", status, "%s: %s", what, output)
-			return output
-		}
-		output += c.out.Text() + "\n"
-	}
-	require.FailNow(c.t, "QEMU has exited or timed out", "%s: %s", what, output)
-	return ""
-}
-
-// bootUnprivileged starts QEMU on a host, as hypervisorUser and without capabilities.
-func bootUnprivileged(t *testing.T, host *lab.Namespace, args []string) console {
-	dir := labtest.TempDir(t)
-	command, err := lab.BusyboxVM(dir, "echo exit status 0"+guestScript)
-	if err != nil {
-		labtest.Unavailable(t, fmt.Errorf("a virtual machine with BusyBox: %w", err))
-	}
-	toolbox, err := lab.Toolbox()
-	require.NoError(t, err)
-	public := filepath.Join(dir, "toolbox")
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	qemu := exec.CommandContext(ctx, strings.Replace(command[0], toolbox, public, 1), append(command[1:], args...)...)
-	qemu.Dir, qemu.SysProcAttr = dir, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: hypervisorUser, Gid: hypervisorUser}}
-	in, err := qemu.StdinPipe()
-	require.NoError(t, err)
-	out, err := qemu.StdoutPipe()
-	require.NoError(t, err)
-	qemu.Stderr = qemu.Stdout
-	// QEMU gets a mount namespace that looks like a usual distribution: all users may run the program, which
-	// is in root's cache here, and may open /dev/net/tun.
-	labtest.WithEmptyDir(t, "/dev/net", func() {
-		var ns netns.NsHandle
-		if ns, err = netns.GetFromPath(host.Path()); err != nil {
-			return
-		}
-		defer ns.Close()
-		err = errors.Join(netns.Set(ns),
-			unix.Mknod("/dev/net/tun", unix.S_IFCHR, int(unix.Mkdev(10, 200))), os.Chmod("/dev/net/tun", 0o666),
-			os.Mkdir(public, 0o755), unix.Mount(toolbox, public, "", unix.MS_BIND, ""))
-		if err == nil {
-			err = qemu.Start()
-		}
-	})
-	t.Cleanup(func() { cancel(); _ = qemu.Wait() })
-	require.NoError(t, err)
-	c := console{t, in, bufio.NewScanner(out)}
-	c.await("boot")
-	return c
+	b.says("detach", "vm")
+	require.NotContains(t, b.devices(), shop.Port)
 }
