@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // releaseWithoutMoves is release 0.6, which knows neither kept nor movable workloads.
@@ -54,4 +55,25 @@ func TestGuestRollback(t *testing.T) {
 	rollBackAndUpgrade(c.b)
 	vm.migrate(c.b, c.a, true, connect)
 	siege.requireHeld()
+}
+
+// TestParkedGuestRollback lets release 0.6 forget a parked guest and give its address to a container. After the
+// upgrade, the guest must resume with its address and list, but only when the container has gone.
+func TestParkedGuestRollback(t *testing.T) {
+	released := weaverAt(t, releaseWithoutMoves)
+	t.Parallel()
+	labtest.RequireTAP(t)
+	h := &member{host: newHost(t), peers: []string{"--mode=bridge"}}
+	h.run(weaverPath(t))
+	guest := h.attach(api.AttachRequest{ID: "vm", TAP: true, Movable: true, AllowFrom: "none"})
+	h.says("detach", "--keep", "vm")
+
+	h.run(released)
+	h.tenant("web", api.AttachRequest{Addresses: guest.Addresses})
+
+	h.run(weaverPath(t))
+	h.refuses(fmt.Sprint("web has the address ", guest.Addresses[0].Addr()), "attach", "--tap", "vm")
+	h.says("detach", "web")
+	h.says("attach", "--tap", "vm")
+	require.Contains(t, h.inside("ps", "vm"), fmt.Sprint(guest.MAC, " ", guest.Addresses[0], " allow-from=none"))
 }

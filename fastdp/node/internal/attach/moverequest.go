@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
@@ -40,7 +41,7 @@ func (v *Moves) prepare(ctx context.Context, want store.Attachment, o Options) (
 		}
 		return handover{}, v.arrive(ctx, att)
 	case att.Keep && !v.m.machine.Present(att):
-		return handover{Answers: v.savedAnswers(want.ID).Valid()}, nil
+		return handover{Answers: v.savedAnswers(want.ID).Valid()}, v.checkVacant(att.ID, att.Addresses)
 	case known || !r.Live() || r.TAP != want.TAP && !o.Movable:
 		return handover{}, nil
 	}
@@ -52,14 +53,23 @@ func (v *Moves) check(ctx context.Context, r movable.Record, want store.Attachme
 	if err := v.m.checkIdentity(ctx, r.Identity, want, o); err != nil {
 		return err
 	}
-	for _, addr := range r.Addresses {
+	if err := v.checkVacant(r.ID, r.Addresses); err != nil {
+		return err
+	}
+	return checkFixed(r.ID, r.Addresses, want.Addresses, o.Subnet)
+}
+
+// checkVacant returns an error if another attachment on this host has an address of a workload. Release 0.6 does
+// not know that the addresses are reserved, and may have allocated them.
+func (v *Moves) checkVacant(id string, addrs []netip.Prefix) error {
+	for _, addr := range addrs {
 		for _, other := range v.m.WithAddress(addr.Addr()) {
-			if other.ID != r.ID {
-				return fmt.Errorf("%w: %s has the address %s of %s", ipam.ErrConflict, other.ID, addr.Addr(), r.ID)
+			if other.ID != id {
+				return fmt.Errorf("%w: %s has the address %s of %s", ipam.ErrConflict, other.ID, addr.Addr(), id)
 			}
 		}
 	}
-	return checkFixed(r.ID, r.Addresses, want.Addresses, o.Subnet)
+	return nil
 }
 
 // obtain creates the attachment for a workload on another host.
