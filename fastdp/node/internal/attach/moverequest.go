@@ -93,7 +93,7 @@ func (v *Moves) obtain(ctx context.Context, r movable.Record, want store.Attachm
 		return h, fmt.Errorf("%s is %w: it has just been detached on %s", r.ID, ErrNotAttached, r.Place())
 	case v.Directory.IsHere(r):
 	case unreachable != nil && !o.Force:
-		return h, fmt.Errorf("%w: %s is on %s, which does not respond (%w); if that host is lost, use %s",
+		return h, fmt.Errorf("%w: %s is on %s, which does not hand it over (%w); start or upgrade its daemon, or use %s if the host is lost",
 			ErrElsewhere, r.ID, r.Place(), unreachable, terms.Of(nodeext.TermForce))
 	case o.Incoming:
 	case !o.Force:
