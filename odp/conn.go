@@ -83,7 +83,8 @@ type Conn struct {
 	bufs     [][]byte
 	lens     []int
 
-	probed sync.Map // whether the kernel supports a Feature, for conclusive probes
+	probedMu sync.Mutex
+	probed   map[Feature]bool // whether the kernel supports a Feature, for conclusive probes
 }
 
 // Open opens a Conn. The kernel loads its openvswitch module if necessary and possible. The error is an [UnsupportedError] if the

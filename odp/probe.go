@@ -17,18 +17,30 @@ import (
 // Actions and keys are tested in the datapath dp. The test does not affect any packets, and it
 // removes its temporary flow or datapath unless the Conn is closed first.
 func (c *Conn) Probe(ctx context.Context, dp Index, f Feature) error {
-	has, known := c.probed.Load(f)
+	c.probedMu.Lock()
+	has, known := c.probed[f]
+	c.probedMu.Unlock()
 	if !known {
 		err := c.try(ctx, dp, f)
-		if has = err == nil; err != nil && !refused(err) && !errors.Is(err, ErrNotSupported) {
+		if err != nil && !refused(err) && !errors.Is(err, ErrNotSupported) {
 			return err
 		}
-		c.probed.Store(f, has)
+		has = err == nil
+		c.rememberProbe(f, has)
 	}
-	if has.(bool) {
+	if has {
 		return nil
 	}
 	return c.unsupported(f, nil)
+}
+
+func (c *Conn) rememberProbe(f Feature, supported bool) {
+	c.probedMu.Lock()
+	defer c.probedMu.Unlock()
+	if c.probed == nil {
+		c.probed = map[Feature]bool{}
+	}
+	c.probed[f] = supported
 }
 
 // refused reports whether an error is one that kernels return for unknown attributes.

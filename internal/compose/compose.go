@@ -53,7 +53,7 @@ type Engines struct {
 	Networks *network.Registry    // nil without IPv4
 	Names    *dns.Table
 
-	groups        *gossip.State[overlay.Memberships]
+	groups        membershipState
 	groupsChanged chan struct{} // wakes followGroups
 }
 

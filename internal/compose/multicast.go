@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // pausePerAnnouncer paces the updates of the switch's multicast memberships. An update takes about half
@@ -23,4 +24,10 @@ func (e *Engines) followGroups(ctx context.Context) error {
 		e.Switch.Forwarder().SetMemberships(groups)
 		_ = backoff.Sleep(ctx, time.Duration(len(groups))*pausePerAnnouncer) // the select notices the end of ctx
 	}
+}
+
+// membershipState is a *gossip.State. The interface keeps importers from compiling that generic type again.
+type membershipState interface {
+	Value() overlay.Memberships
+	Change(func(overlay.Memberships) overlay.Memberships)
 }

@@ -10,7 +10,7 @@ import (
 // works. A busy path is probed quickly, and a sparse mesh opens the path if necessary. Call KeepBusy at least ten
 // times a second to notice the failure of a peer with which this peer has no traffic. It does not block.
 func (f *Forwarder) KeepBusy(name peer.Name) (direct bool) {
-	if m := f.sessions.Load(); m != nil {
+	if m := sessionsOf(f); m != nil {
 		m.Use(name)
 	}
 	best := f.tables.Load().Table(name).Best

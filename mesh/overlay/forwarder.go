@@ -9,9 +9,7 @@ import (
 	"github.com/overweave/overweave/mesh/overlay/internal/fdb"
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
 	"github.com/overweave/overweave/mesh/overlay/internal/neighbour"
-	"github.com/overweave/overweave/mesh/overlay/internal/session"
 	"github.com/overweave/overweave/mesh/overlay/internal/table"
-	"github.com/overweave/overweave/mesh/overlay/internal/watch"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -88,8 +86,8 @@ type Forwarder struct {
 	snooper    *multicast.Snooper
 	neighbours neighbour.Table // the IP addresses that MAC addresses have claimed
 	evicted    atomic.Pointer[map[peer.Name]netip.Addr]
-	sessions   atomic.Pointer[session.Manager[Frame]] // nil unless Switch.RunSessions is running
-	watchers   watch.List[Change]
+	sessions   atomic.Value // see sessionsOf
+	watchers   watcherList
 
 	observeClaims atomic.Pointer[func(Claim)]
 	floodRequests atomic.Bool // Resolve still learns and reports claims, but floods all requests
@@ -98,9 +96,9 @@ type Forwarder struct {
 // NewForwarder returns a Forwarder for the peer self, with no routes and an empty FDB.
 func NewForwarder(self peer.Name) *Forwarder {
 	f := &Forwarder{self: self}
-	f.tables = table.NewSet(self, func() { f.watchers.Notify(Change{}) })
-	f.fdb = fdb.New(self, func(m fdb.MAC) { f.watchers.Notify(Change{Station: m}) })
-	f.snooper = multicast.New(f.tables, func(m multicast.MAC) { f.watchers.Notify(Change{Station: MAC(m)}) })
+	f.tables = table.NewSet(self, func() { f.watchers.notify(Change{}) })
+	f.fdb = fdb.New(self, func(m fdb.MAC) { f.watchers.notify(Change{Station: m}) })
+	f.snooper = multicast.New(f.tables, func(m multicast.MAC) { f.watchers.notify(Change{Station: MAC(m)}) })
 	return f
 }
 
@@ -117,7 +115,7 @@ type Change struct {
 // Watch registers a function that is called after every change that affects decisions. Calls may
 // come from any goroutine, may be concurrent, and must not block. A call may still be in progress
 // when stop returns.
-func (f *Forwarder) Watch(changed func(Change)) (stop func()) { return f.watchers.Add(changed) }
+func (f *Forwarder) Watch(changed func(Change)) (stop func()) { return f.watchers.add(changed) }
 
 // watchRoutes is like Watch, but reports only the changes that may affect every decision.
 func (f *Forwarder) watchRoutes(changed func()) (stop func()) {

@@ -64,7 +64,7 @@ func (f *Forwarder) Resolve(now time.Time, src peer.Name, frame []byte, d Decisi
 		(*observe)(Claim{Addr: m.Claim, MAC: m.Source, Peer: src, PreviousMAC: r.Previous.MAC, PreviousPeer: r.Previous.Peer})
 	}
 	if r.New && !local {
-		f.watchers.Notify(Change{Station: m.Source})
+		f.watchers.notify(Change{Station: m.Source})
 	}
 	if r.To == (neighbour.Binding{}) {
 		return d

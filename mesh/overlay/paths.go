@@ -87,7 +87,7 @@ func (f *Forwarder) SetsUpDatapath(hop peer.Name) bool { return f.tables.Load().
 func (f *Forwarder) SetEvicted(peers map[peer.Name]netip.Addr) {
 	if !maps.Equal(peers, f.Evicted()) {
 		f.evicted.Store(&peers)
-		f.watchers.Notify(Change{})
+		f.watchers.notify(Change{})
 	}
 }
 

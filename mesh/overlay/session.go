@@ -96,9 +96,19 @@ func (s *Switch) RunSessions(ctx context.Context, c SessionConfig) {
 	}
 	m := session.New(ctx, cfg)
 	s.forwarder.sessions.Store(m)
-	defer s.forwarder.sessions.Store(nil)
+	defer s.forwarder.sessions.Store((*session.Manager[Frame])(nil))
 	defer s.forwarder.watchRoutes(m.TablesChanged)()
 	m.Run()
+}
+
+// sessionsOf returns the session manager, or nil unless Switch.RunSessions is running.
+//
+// No field or method of Forwarder has the manager's type, because every package that uses a Forwarder
+// would then compile the generic manager again. An interface would hide it too, but would cost an
+// indirect call for each frame.
+func sessionsOf(f *Forwarder) *session.Manager[Frame] {
+	m, _ := f.sessions.Load().(*session.Manager[Frame])
+	return m
 }
 
 func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
@@ -138,7 +148,7 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 // members of a busy multicast group. A kernel datapath calls NoteSent for the frames that bypass the
 // switch. It does not block.
 func (f *Forwarder) NoteSent(dst MAC, frames uint64) {
-	m := f.sessions.Load()
+	m := sessionsOf(f)
 	if m == nil || dst.IsGroup() && !f.tables.Load().Sparse() {
 		return
 	}
@@ -153,7 +163,7 @@ func (f *Forwarder) NoteSent(dst MAC, frames uint64) {
 // RenewSessions makes all sessions repeat their handshake, and does not block. A mesh.Router calls it
 // after a password change, because a holder of the old password could have intercepted a handshake.
 func (s *Switch) RenewSessions() {
-	if m := s.forwarder.sessions.Load(); m != nil {
+	if m := sessionsOf(s.forwarder); m != nil {
 		m.Renew()
 	}
 }
@@ -161,7 +171,7 @@ func (s *Switch) RenewSessions() {
 // Sessions returns the state of the sessions, sorted by peer. It omits peers whose frames have returned to
 // the link of a connection.
 func (s *Switch) Sessions() (list []SessionStatus) {
-	m := s.forwarder.sessions.Load()
+	m := sessionsOf(s.forwarder)
 	if m == nil {
 		return nil
 	}
@@ -191,7 +201,7 @@ func (s *Switch) receive(frames []Frame) {
 		}
 		if !wrapped {
 			s.forward(frames[:n], true)
-		} else if m := s.forwarder.sessions.Load(); m == nil || !m.Unwrap(frames[0].Src, frames[:n]) {
+		} else if m := sessionsOf(s.forwarder); m == nil || !m.Unwrap(frames[0].Src, frames[:n]) {
 			s.drops[DropNoLink].Add(uint64(n))
 		}
 		frames = frames[n:]
@@ -200,7 +210,7 @@ func (s *Switch) receive(frames []Frame) {
 
 // addOwn adds a unicast frame from this host to a batch, unless it has to wait for a session's handshake.
 func (s *Switch) addOwn(b *batch, f Frame) {
-	if m := s.forwarder.sessions.Load(); m != nil {
+	if m := sessionsOf(s.forwarder); m != nil {
 		if queue := m.Use(f.Dst); queue != nil {
 			held := f
 			held.Data = slices.Clone(f.Data)

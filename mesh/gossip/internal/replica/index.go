@@ -19,13 +19,20 @@ const (
 
 type pair struct{ key, value string }
 
+// A pairTree is a *btree.BTreeG[pair]. The interface keeps every package that uses a gossip.Map from
+// compiling the generic tree again.
+type pairTree interface {
+	ReplaceOrInsert(pair) (old pair, replaced bool)
+	Delete(pair) (old pair, found bool)
+}
+
 // An index holds the keys that have a value, in order.
 //
 // Inserting random keys into a large tree costs a dozen cache misses each, which would be the largest
 // cost of fetching a map. During a fetch, the index therefore collects insertions and applies them in
 // key order.
 type index struct {
-	tree     *btree.BTreeG[pair]
+	tree     pairTree
 	batching bool
 	batch    []pair
 }
@@ -42,7 +49,8 @@ func (x *index) set(key, value string) {
 	if len(x.batch) == cap(x.batch) {
 		x.batch = slices.Grow(x.batch, min(3*len(x.batch), maxBatch-len(x.batch))) // append would copy it five times
 	}
-	if x.batch = append(x.batch, pair{key, value}); len(x.batch) == maxBatch {
+	x.batch = append(x.batch, pair{key, value})
+	if len(x.batch) == maxBatch {
 		x.applyBatch()
 	}
 }
@@ -53,7 +61,8 @@ func (x *index) delete(key string) {
 }
 
 func (x *index) setBatching(on bool) {
-	if x.batching = on; !on {
+	x.batching = on
+	if !on {
 		x.applyBatch()
 		x.batch = nil
 	}
@@ -116,7 +125,7 @@ func (x *index) sort(order []position, offset int) {
 
 func (x *index) prefix(prefix string) iter.Seq2[string, string] {
 	x.applyBatch()
-	snapshot := x.tree.Clone()
+	snapshot := x.tree.(*btree.BTreeG[pair]).Clone()
 	return func(yield func(string, string) bool) {
 		snapshot.AscendGreaterOrEqual(pair{key: prefix}, func(p pair) bool {
 			return strings.HasPrefix(p.key, prefix) && yield(p.key, p.value)

@@ -59,7 +59,7 @@ func (g *groups) with(announced Memberships) (next *groups, changes []MAC) {
 		}
 	}
 	compare := func(p peer.Name, was, is Announcement, inBoth bool) {
-		if all = all || !inBoth || was.All != is.All; was.same(is) {
+		if all = all || !inBoth || was.All != is.All; sameGroups(was, is) {
 			return
 		}
 		for _, group := range without(was.Groups, is.Groups) {

@@ -131,7 +131,7 @@ func (g *localGroups) tend(now time.Time) (queries [][]byte) {
 // that they keep rising across restarts.
 func (g *localGroups) announce(now time.Time) (a Announcement, due bool) {
 	a = g.current(now)
-	if same := a.same(g.last); same && !g.lastAt.IsZero() && !g.again && now.Sub(g.lastAt) < refreshInterval {
+	if same := sameGroups(a, g.last); same && !g.lastAt.IsZero() && !g.again && now.Sub(g.lastAt) < refreshInterval {
 		return a, false
 	}
 	a.Version = max(g.last.Version, min(g.last.Version, math.MaxUint64-1)+1, uint64(max(now.UnixMilli(), 0)))
@@ -155,7 +155,7 @@ func (g *localGroups) current(now time.Time) (a Announcement) {
 // contradicted compares the local announcement with the copy that other peers have, and reports whether it
 // has to be repeated. A newer or different copy stems from an earlier run whose clock was ahead.
 func (g *localGroups) contradicted(heard Announcement) bool {
-	if heard.Version < g.last.Version || heard.Version == g.last.Version && heard.same(g.last) {
+	if heard.Version < g.last.Version || heard.Version == g.last.Version && sameGroups(heard, g.last) {
 		return false
 	}
 	g.last.Version, g.again = heard.Version, true

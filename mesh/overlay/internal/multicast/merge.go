@@ -13,7 +13,8 @@ import (
 
 type address interface{ ~[6]byte }
 
-// announcement has the fields of overlay.Announcement, whose groups have the type M.
+// announcement has the fields of overlay.Announcement, whose groups have the type M. It has no
+// methods, because every importer of package overlay would compile them again.
 type announcement[M address] struct {
 	Version uint64
 	All     bool
@@ -31,15 +32,15 @@ type exported[M address] interface {
 
 func compareMACs[M address](a, b M) int { return slices.Compare(a[:], b[:]) }
 
-// same reports whether two announcements are equal apart from their versions.
-func (a announcement[M]) same(b announcement[M]) bool {
+// sameGroups reports whether two announcements are equal apart from their versions.
+func sameGroups[M address](a, b announcement[M]) bool {
 	return a.All == b.All && slices.Equal(a.Groups, b.Groups)
 }
 
-// merge returns the later announcement, or the union of two with the same version.
-func (a announcement[M]) merge(b announcement[M]) announcement[M] {
+// mergeAnnouncements returns the later announcement, or the union of two with the same version.
+func mergeAnnouncements[M address](a, b announcement[M]) announcement[M] {
 	switch {
-	case a.Version > b.Version || a.Version == b.Version && a.same(b):
+	case a.Version > b.Version || a.Version == b.Version && sameGroups(a, b):
 		return a
 	case a.Version < b.Version:
 		return b
@@ -54,13 +55,13 @@ func (a announcement[M]) merge(b announcement[M]) announcement[M] {
 func Merge[A exported[M], M address](m, other map[peer.Name]A) (union map[peer.Name]A, more bool) {
 	equal := func(a, b A) bool {
 		x, y := announcement[M](a), announcement[M](b)
-		return x.Version == y.Version && x.same(y)
+		return x.Version == y.Version && sameGroups(x, y)
 	}
 	var changed []peer.Name
 	union = m
 	for name, b := range other {
 		a, known := m[name]
-		if merged := A(announcement[M](a).merge(announcement[M](b))); !known || !equal(merged, a) {
+		if merged := A(mergeAnnouncements(announcement[M](a), announcement[M](b))); !known || !equal(merged, a) {
 			if changed = append(changed, name); len(changed) == 1 {
 				union = clone(m)
 			}
