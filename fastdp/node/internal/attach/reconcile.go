@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/engine/syncmap"
 	"github.com/overweave/overweave/internal/host/repair"
 )
 
@@ -36,12 +37,13 @@ type reconciler struct {
 	networks   map[string]bool         // the IDs of the named networks
 	unrecorded map[string]netip.Prefix // by ID; see findUnrecorded
 
-	searches sync.Map // a search for each attachment whose path is gone, by ID
+	searches syncmap.Map // a search for each attachment whose path is gone, by ID
 }
 
 func newReconciler(m *Manager) *reconciler {
 	r := &reconciler{
-		m: m, loop: repair.NewLoop(slog.New(slog.DiscardHandler)), // the host's loop logs the faults
+		searches: new(sync.Map),
+		m:        m, loop: repair.NewLoop(slog.New(slog.DiscardHandler)), // the host's loop logs the faults
 		jobs: &jobs{byID: map[string]*jobState{}, failed: map[string]error{}, wake: m.cfg.Host.WakeTasks},
 		lost: map[string]time.Time{}, timers: map[string]*time.Timer{},
 	}

@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -22,6 +23,18 @@ type workload struct {
 // A pair is a workload's own address, and an outside address that the resolver has given to the workload.
 type pair struct{ subject, peer netip.Addr }
 
+// A classTable is an *acl.Classes. The interface keeps every package that uses a node from compiling
+// that generic type again.
+type classTable[K comparable] interface {
+	Set(peer K, features []acl.Feature)
+	With(feature uint32) []*acl.Class
+	Members() iter.Seq2[K, *acl.Class]
+	Len() int
+	Used() int
+	Added() []*acl.Class
+	Settle(left, joined func(peer K, class uint32))
+}
+
 // compiler turns lists and names into changes of the kernel's rules. The cost of a change does not depend on the
 // lists that it leaves alone. Each name is a feature in the sense of package acl.
 type compiler struct {
@@ -30,8 +43,8 @@ type compiler struct {
 	lastChain uint32
 
 	lastClass uint32
-	byName    *acl.Classes[netip.Addr]
-	byAnswer  *acl.Classes[pair]
+	byName    classTable[netip.Addr]
+	byAnswer  classTable[pair]
 
 	pending gate.Change
 	fresh   []*list // the lists that the kernel does not have yet

@@ -13,6 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/engine/syncmap"
 	"github.com/overweave/overweave/internal/format/boltfile"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/peer"
@@ -64,7 +65,7 @@ type Store struct {
 	disk     disk
 	failed   chan struct{} // tells Run that a write has failed
 	deferred deferred
-	names    sync.Map // the contents of bucketNames, because even a read waits for a stalled write
+	names    syncmap.Map // the contents of bucketNames, because even a read waits for a stalled write
 }
 
 // ErrInUse is wrapped by the error of Open if another process has opened the state file.
@@ -92,7 +93,8 @@ func Open(p nodeext.Prefix) (*Store, error) {
 		return nil, fmt.Errorf("write state file %s: %w", path, err)
 	}
 	s := &Store{
-		path: path, db: db, disk: disk{writes: map[*time.Time]bool{}}, failed: make(chan struct{}, 1),
+		names: new(sync.Map),
+		path:  path, db: db, disk: disk{writes: map[*time.Time]bool{}}, failed: make(chan struct{}, 1),
 		deferred: deferred{wake: make(chan struct{}, 1), records: map[location]*deferredRecord{}},
 	}
 	if err := s.indexNames(); err != nil {
