@@ -99,7 +99,7 @@ const (
 		internal/feature/diagnostics internal/feature/docker internal/feature/hostdns
 		internal/feature/kubernetes internal/feature/podmandns internal/feature/weavenet`
 	// nodeextUsers may use the private parts of a node that only Weave Net and Docker's driver need.
-	nodeextUsers = "internal/core internal/feature/docker internal/feature/weavenet internal/problems"
+	nodeextUsers = "internal/confine internal/core internal/feature/docker internal/feature/weavenet internal/problems"
 	// assemblers put the daemon together from its core and its features.
 	assemblers = "internal/launch internal/cli daemon"
 )

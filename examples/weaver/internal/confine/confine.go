@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -25,14 +24,14 @@ var DockerResolver = netip.MustParseAddr("127.0.0.11")
 //
 // An answer opens an outside name only for the interface that has sent the query. In a container with several
 // interfaces, server is therefore the resolver behind the interface with the default route.
-func Resolver(s *core.Services, ns namespace.Identity) (server netip.Addr, restricted bool) {
+func Resolver(s Daemon, ns namespace.Identity) (server netip.Addr, restricted bool) {
 	var candidates []node.Workload
-	for _, e := range s.Ext.Endpoints.InNamespace(ns) {
+	for _, e := range s.Ext().Endpoints.InNamespace(ns) {
 		if e.AllowTo == nil {
 			continue
 		}
 		restricted = true
-		if w, _ := s.Node.Workload(e.ID); w.Resolver.IsValid() {
+		if w, _ := s.Workload(e.ID); w.Resolver.IsValid() {
 			candidates = append(candidates, w)
 		}
 	}

@@ -46,8 +46,8 @@ func (f *controlSocket) Prepare(s *Startup) (err error) {
 	return err
 }
 
-func (f *controlSocket) Init(s *Services) error {
-	f.services = s
+func (f *controlSocket) init(d Daemon) error {
+	f.services = d.Services
 	return nil
 }
 

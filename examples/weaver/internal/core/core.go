@@ -28,8 +28,9 @@ type RenamedError = nodeext.RenamedError
 // If the daemon fails to start, Run reverts its changes to the host. Once it has started, the bridge
 // and the interfaces of containers outlive it, so that containers stay attached across a restart. A
 // bridge without containers is removed, unless the host has an address on it.
-func Run(ctx context.Context, c Config, features ...Feature) error {
-	features = append([]Feature{new(controlSocket)}, features...)
+func Run(ctx context.Context, c Config, features ...Binding) error {
+	socket := new(controlSocket)
+	features = append([]Binding{Bind(socket, socket.init)}, features...)
 	s, err := Open(context.WithoutCancel(ctx), c, node.Join, features...)
 	if err != nil {
 		return err
@@ -45,8 +46,8 @@ func Run(ctx context.Context, c Config, features ...Feature) error {
 		stop()
 		return nil
 	})
-	for _, f := range features {
-		g.Task(f.Name(), f.Run)
+	for _, b := range features {
+		g.Task(b.feature.Name(), b.feature.Run)
 	}
 	err = g.Wait() // the features stop first, because they use the node
 	if err = errors.Join(err, s.Close()); errors.Is(err, mesh.ErrPassword) {
@@ -58,15 +59,15 @@ func Run(ctx context.Context, c Config, features ...Feature) error {
 }
 
 // Open starts a node with join, and initializes the features without running them. The caller must close the result.
-func Open(ctx context.Context, c Config, join func(context.Context, node.Config) (*node.Node, error), features ...Feature) (*Services, error) {
+func Open(ctx context.Context, c Config, join func(context.Context, node.Config) (*node.Node, error), features ...Binding) (*Services, error) {
 	s := &Services{Startup: Startup{Config: c, Log: c.Log}}
 	s.Hooks.Report = append(s.Hooks.Report, reportProcess(time.Now()))
 	options := c.options()
 	options.Built = func(ext nodeext.Node) { s.Ext, s.Files = ext, ext.Files }
 	options.Prepare = func(state nodeext.State) (*nodeext.Import, error) {
 		s.State = state
-		for _, f := range features {
-			if p, ok := f.(Preparer); ok {
+		for _, b := range features {
+			if p, ok := b.feature.(Preparer); ok {
 				if err := p.Prepare(&s.Startup); err != nil {
 					return nil, err
 				}
@@ -74,7 +75,7 @@ func Open(ctx context.Context, c Config, join func(context.Context, node.Config)
 		}
 		return s.Import, nil
 	}
-	config := c.node(func(addr netip.Addr) bool { return s.Hooks.HostExists != nil && s.Hooks.HostExists(addr) })
+	config := nodeConfig(c, func(addr netip.Addr) bool { return s.Hooks.HostExists != nil && s.Hooks.HostExists(addr) })
 	config.Setup = func(n *node.Node) error { return s.init(n, features) }
 	nodeext.Extend(&config, options)
 	if _, err := join(ctx, config); err != nil {
@@ -83,13 +84,13 @@ func Open(ctx context.Context, c Config, join func(context.Context, node.Config)
 	return s, nil
 }
 
-func (s *Services) init(n *node.Node, features []Feature) error {
+func (s *Services) init(n *node.Node, features []Binding) error {
 	s.Node, s.Parts, s.Attachments = n, n.Parts(), Attachments{s}
 	s.Mode, s.Owners = n.Status().Host.Mode, newOwnerRegistry(n, s.Ext.Foreign)
 	s.Mux = controlAPI{s}.routes()
 	n.Hook(node.Hooks{Problems: s.problems})
-	for _, f := range features {
-		if err := f.Init(s); err != nil {
+	for _, b := range features {
+		if err := b.init(s.Daemon()); err != nil {
 			return err
 		}
 	}

@@ -20,17 +20,24 @@ import (
 )
 
 // Feature is an optional part of the daemon, such as the integration with Docker. A feature owns its
-// configuration and its flags, and reaches the core only through [Services].
+// configuration and its flags, and reaches the core only through its [Binding].
 type Feature interface {
 	// Name identifies the feature in errors.
 	Name() string
-	// Init is called once, in the order of the features, after the core has been built and before
-	// any part of it runs. It registers the feature's hooks and routes.
-	Init(*Services) error
 	// Run does the feature's work until ctx is canceled. It may return nil earlier if there is
 	// nothing to do. An error stops the daemon. The core keeps running until Run has returned.
 	Run(ctx context.Context) error
 }
+
+// A Binding connects a Feature to the core.
+type Binding struct {
+	feature Feature
+	init    func(Daemon) error
+}
+
+// Bind returns the binding of a feature. The core calls init once, in the order of the bindings, after
+// the core has been built and before any part of it runs. Init registers the feature's hooks and routes.
+func Bind(f Feature, init func(Daemon) error) Binding { return Binding{f, init} }
 
 // Preparer is a Feature that has work to do before the core changes anything on the host, such as
 // opening a listener that may be in use.
@@ -107,7 +114,7 @@ type Services struct {
 	Hooks Hooks
 }
 
-// Hooks let features extend the core. Add hooks only in Init. Node.Hook adds the hooks for attachments.
+// Hooks let features extend the core. Add hooks only while the feature is initialized. Node.Hook adds the hooks for attachments.
 type Hooks struct {
 	// Report adds to the report from which status, check, watch and the metrics are derived.
 	Report []func(*api.Report)

@@ -16,8 +16,9 @@ import (
 	"github.com/overweave/overweave/mesh"
 )
 
-// node returns the configuration of the daemon's node.
-func (c Config) node(hostExists func(netip.Addr) bool) node.Config {
+// nodeConfig returns the configuration of the daemon's node. As a method, it would make every package
+// that uses a Config compile the node's generic types.
+func nodeConfig(c Config, hostExists func(netip.Addr) bool) node.Config {
 	tune := func(s *node.Settings) {
 		s.Mesh = mesh.Config{
 			Name: c.Name, Nickname: c.Nickname, Listen: netip.AddrPortFrom(c.Host, c.Port),

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
@@ -15,7 +14,7 @@ const keyAnonymous = "anonymous"
 // address under its own text, exactly like the address of a Docker endpoint, so the ID alone does
 // not reveal the kind. An OwnerRegistry is safe for concurrent use.
 type OwnerRegistry struct {
-	node    *node.Node
+	records Records
 	foreign []netip.Prefix
 
 	mu   sync.Mutex
@@ -24,9 +23,9 @@ type OwnerRegistry struct {
 
 // newOwnerRegistry loads the records of previous runs. Foreign lists the addresses of containers that
 // other programs have connected to the bridge.
-func newOwnerRegistry(n *node.Node, foreign []netip.Prefix) *OwnerRegistry {
-	r := &OwnerRegistry{node: n, foreign: foreign}
-	_, _ = n.Load(keyAnonymous, &r.list) // an invalid record counts as missing
+func newOwnerRegistry(records Records, foreign []netip.Prefix) *OwnerRegistry {
+	r := &OwnerRegistry{records: records, foreign: foreign}
+	_, _ = records.Load(keyAnonymous, &r.list) // an invalid record counts as missing
 	return r
 }
 
@@ -53,7 +52,7 @@ func (r *OwnerRegistry) SetExternal(addr netip.Addr, on bool) error {
 	if on {
 		list = append(list, addr)
 	}
-	if err := r.node.Save(keyAnonymous, list); err != nil {
+	if err := r.records.Save(keyAnonymous, list); err != nil {
 		return err
 	}
 	r.list = list

@@ -24,7 +24,7 @@ func Handover(c Config, f func(nodeext.State) error) error {
 	options := c.options()
 	options.Handover = f
 	options.Prepare = func(nodeext.State) (*nodeext.Import, error) { return nil, checkControlSocket(c.HTTPAddr) }
-	config := c.node(nil)
+	config := nodeConfig(c, nil)
 	nodeext.Extend(&config, options)
 	return Reword(node.Reset(context.Background(), config))
 }

@@ -22,7 +22,7 @@ type Host struct {
 func NewHost(t *testing.T) Host { return Host{nodetest.NewNetwork(t, 0).Host("host"), t} }
 
 // Open starts the core of a daemon, and initializes the features without running them.
-func (h Host) Open(c core.Config, features ...core.Feature) *core.Services {
+func (h Host) Open(c core.Config, features ...core.Binding) *core.Services {
 	h.t.Helper()
 	c, err := c.WithDefaults()
 	must(h.t, err)

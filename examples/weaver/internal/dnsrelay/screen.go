@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
-
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 )
 
 const (
@@ -28,9 +26,11 @@ type Overlay struct {
 }
 
 // OverlayOf returns the description of a daemon's overlay. The daemon must have DNS enabled.
-func OverlayOf(s *core.Services) Overlay {
-	inRange := func(addr netip.Addr) bool { return s.Config.Range.Contains(addr) || s.Pools().Range6().Contains(addr) }
-	return Overlay{Domain: s.Names.Domain(), TTL: s.Config.DNSTTL, InRange: inRange}
+func OverlayOf(s Daemon) Overlay {
+	inRange := func(addr netip.Addr) bool {
+		return s.Config().Range.Contains(addr) || s.Pools().Range6().Contains(addr)
+	}
+	return Overlay{Domain: s.Names().Domain(), TTL: s.Config().DNSTTL, InRange: inRange}
 }
 
 // Claim records that the overlay has answered for the name.

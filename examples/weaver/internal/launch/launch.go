@@ -74,16 +74,26 @@ func run(ctx context.Context, c Config, history *events.Log) error {
 	if c.Docker.Proxy {
 		proxyAddresses = containers.ProxyAddresses
 	}
+	diagnosis := diagnostics.New(c.Diagnostics, history, cluster.Enforcer, cluster.TraceServices)
+	flows := flowrecords.New(c.Flows, flowrecords.Sources{Policies: cluster.Enforcer, Container: containers.Identify})
+	weaveNet := weavenet.New(c.WeaveNet, proxyAddresses)
+	podman := podmandns.New()
+	keys := security.New(c.Security, c.Kubernetes.Cluster != nil)
+	hostDNS := hostdns.New(c.HostDNS)
+	notifier := systemd.New(c.Systemd)
+
+	// Each Init takes its own interface, to which these functions convert the daemon.
 	return core.Run(ctx, c.Config,
-		cluster,
-		diagnostics.New(c.Diagnostics, history, cluster.Enforcer, cluster.TraceServices),
-		flowrecords.New(c.Flows, flowrecords.Sources{Policies: cluster.Enforcer, Container: containers.Identify}),
-		weavenet.New(c.WeaveNet, proxyAddresses),
-		podmandns.New(),
-		security.New(c.Security, c.Kubernetes.Cluster != nil),
-		hostdns.New(c.HostDNS),
-		systemd.New(c.Systemd),
-		containers, // last, because it starts a process that outlives a failed start
+		core.Bind(cluster, func(d core.Daemon) error { return cluster.Init(d) }),
+		core.Bind(diagnosis, func(d core.Daemon) error { return diagnosis.Init(d) }),
+		core.Bind(flows, func(d core.Daemon) error { return flows.Init(d) }),
+		core.Bind(weaveNet, func(d core.Daemon) error { return weaveNet.Init(d) }),
+		core.Bind(podman, func(d core.Daemon) error { return podman.Init(d) }),
+		core.Bind(keys, func(d core.Daemon) error { return keys.Init(d) }),
+		core.Bind(hostDNS, func(d core.Daemon) error { return hostDNS.Init(d) }),
+		core.Bind(notifier, func(d core.Daemon) error { return notifier.Init(d) }),
+		// Docker is last, because it starts a process that outlives a failed start.
+		core.Bind(containers, func(d core.Daemon) error { return containers.Init(d) }),
 	)
 }
 

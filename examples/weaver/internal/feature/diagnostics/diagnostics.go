@@ -25,7 +25,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/status"
 	"github.com/overweave/overweave/examples/weaver/trace"
 	"github.com/overweave/overweave/examples/weaver/ui"
-	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/engine/group"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
@@ -81,32 +80,32 @@ func (f *Feature) Prepare(s *core.Startup) (err error) {
 }
 
 // Init registers the diagnostic routes of the control socket.
-func (f *Feature) Init(s *core.Services) (err error) {
+func (f *Feature) Init(s Daemon) (err error) {
 	f.service, err = diagnosis.New(diagnosis.Config{
-		Version: s.Config.Version, Bus: s.Router, Switch: s.Switch, Policies: f.policies(), Decide: s.Node.Decide,
-		Report: withoutEnded(s.Host.Ports, s.Report), Overview: withoutEnded(s.Host.Ports, s.Overview), Log: s.Log, History: f.history,
+		Version: s.Config().Version, Bus: s.Router(), Switch: s.Switch(), Policies: f.policies(), Decide: s.Decide,
+		Report: withoutEnded(s.Host().Ports, s.Report), Overview: withoutEnded(s.Host().Ports, s.Overview), Log: s.Log(), History: f.history,
 		AwaitCaptures: func(ctx context.Context) {
-			if s.Shortcut != nil { // packet sockets on the containers' ports must see all frames
-				s.Shortcut.Refresh(ctx)
+			if s.Shortcut() != nil { // packet sockets on the containers' ports must see all frames
+				s.Shortcut().Refresh(ctx)
 			}
 		},
 	})
 	if err != nil {
 		return err
 	}
-	f.log, f.exporter, f.pageServer = s.Log, status.MetricsHandler(s.Overview), ui.Resume(pageSource{f.service, s.Mux}, pageToken(s.Node))
-	f.service.Register(s.Mux)
-	s.Mux.Handle("GET /metrics", f.exporter)
-	s.Mux.HandleFunc("GET /ui", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, f.pageURL()) })
-	s.Mux.HandleFunc("POST /trace", core.Handle(f.extend(f.service.Trace), func(trace.Request) string { return "the packet" }))
-	report, enforcer := withoutEnded(s.Host.Ports, s.Report), f.policies()
-	s.Mux.HandleFunc("POST /inspect", core.Handle(func(ctx context.Context, r inspect.Request) (inspect.Result, error) {
+	f.log, f.exporter, f.pageServer = s.Log(), status.MetricsHandler(s.Overview), ui.Resume(pageSource{f.service, s.Mux()}, pageToken(s))
+	f.service.Register(s.Mux())
+	s.Mux().Handle("GET /metrics", f.exporter)
+	s.Mux().HandleFunc("GET /ui", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, f.pageURL()) })
+	s.Mux().HandleFunc("POST /trace", core.Handle(f.extend(f.service.Trace), func(trace.Request) string { return "the packet" }))
+	report, enforcer := withoutEnded(s.Host().Ports, s.Report), f.policies()
+	s.Mux().HandleFunc("POST /inspect", core.Handle(func(ctx context.Context, r inspect.Request) (inspect.Result, error) {
 		return inspect.Container(ctx, r, report(), enforcer)
 	}, func(inspect.Request) string { return "the kernel" }))
 	f.probes = probe.New(probe.Config{
-		Host: s.Host, Pools: s.Pools, RPC: f.service.RPC(), Report: s.Overview, Names: s.Names, DockerBridge: cmp.Or(s.Config.DockerBridge, "docker0"),
+		Host: s.Host(), Pools: s.Pools, RPC: f.service.RPC(), Report: s.Overview, Names: s.Names(), DockerBridge: cmp.Or(s.Config().DockerBridge, "docker0"),
 	})
-	s.Mux.HandleFunc("POST /probe", func(w http.ResponseWriter, r *http.Request) {
+	s.Mux().HandleFunc("POST /probe", func(w http.ResponseWriter, r *http.Request) {
 		timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // earlier clients send none
 		results, err := f.probes.Test(r.Context(), timeout)
 		if err != nil {
@@ -153,7 +152,7 @@ func (f *Feature) pageURL() string {
 const keyPageToken = "pagetoken"
 
 // pageToken returns the token of the topology page. It stays the same, so that open pages continue after a restart.
-func pageToken(n *node.Node) (token string) {
+func pageToken(n core.Records) (token string) {
 	if _, _ = n.Load(keyPageToken, &token); token == "" {
 		token = rand.Text()
 		_ = n.Save(keyPageToken, token) // after an error, pages have to be opened again

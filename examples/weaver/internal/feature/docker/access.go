@@ -28,7 +28,7 @@ import (
 // access applies the labels for access rules. This file covers the containers that are joining one of our networks;
 // postponed.go covers the time when Docker cannot tell us their labels, and audit.go the containers that already run.
 type access struct {
-	core    *core.Services
+	core    Daemon
 	watcher *engine.Watcher
 	began   time.Time
 	wake    chan struct{} // wakes the starter
@@ -44,10 +44,10 @@ type access struct {
 
 var _ accesslabel.Restricter = (*network)(nil)
 
-func newAccess(s *core.Services) *access {
+func newAccess(s Daemon) *access {
 	a := &access{core: s, began: time.Now(), wake: make(chan struct{}, 1), findings: map[string]finding{}}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
-	if _, err := s.Node.Load(labelledKey, &a.labelled); err != nil {
+	if _, err := s.Load(labelledKey, &a.labelled); err != nil {
 		a.labelled = true // until Docker has listed its containers
 	}
 	return a
@@ -75,7 +75,7 @@ func (a *access) Restrict(ctx context.Context, j accesslabel.Join) (routing acce
 	if err := a.setLabelled(true); err != nil {
 		return routing, err
 	}
-	id, known := a.core.Ext.Endpoints.OfPort(plugin.HostPort(j.Endpoint))
+	id, known := a.core.Ext().Endpoints.OfPort(plugin.HostPort(j.Endpoint))
 	if !known {
 		return routing, fmt.Errorf("apply access rules: unknown endpoint %.12s", j.Endpoint)
 	}
@@ -90,7 +90,7 @@ func (a *access) Restrict(ctx context.Context, j accesslabel.Join) (routing acce
 
 // apply gives a workload the lists that are not nil.
 func (a *access) apply(ctx context.Context, id string, lists accesslabel.Lists) error {
-	err := a.core.Node.Update(ctx, id, func(w *node.Workload) error {
+	err := a.core.Update(ctx, id, func(w *node.Workload) error {
 		if lists.From != nil {
 			w.AllowFrom = lists.From
 		}
@@ -119,7 +119,7 @@ func (a *access) leaveOnlyOverlay(ctx context.Context, j accesslabel.Join, c con
 		return routing, fmt.Errorf("the network %s would bypass the rules; use only networks of the driver %s", name, plugin.Name)
 	}
 	internal := slices.ContainsFunc(ours, func(n dockernetwork.Summary) bool { return n.ID == j.Network && n.Internal })
-	if w, _ := a.core.Node.Workload(id); !internal && a.leadsOutside(w) {
+	if w, _ := a.core.Workload(id); !internal && a.leadsOutside(w) {
 		if routing.Gateway, routing.Gateway6, err = a.gateways(ctx, w); err != nil {
 			return routing, err
 		}
@@ -146,12 +146,12 @@ func foreignNetwork(c container.Summary, ours []dockernetwork.Summary) string {
 // leadsOutside reports whether the outbound rules of a workload name anything outside the overlay. Only then does the
 // host become its gateway, because joining an isolated network lets the network's other members reach the host.
 func (a *access) leadsOutside(w node.Workload) bool {
-	inside := []netip.Prefix{a.core.Config.Range, a.core.Pools().Range6()}
+	inside := []netip.Prefix{a.core.Config().Range, a.core.Pools().Range6()}
 	return w.AllowTo != nil && slices.ContainsFunc(w.AllowTo.Rules, func(r allow.Rule) bool {
 		if r.Prefix.IsValid() {
 			return !slices.ContainsFunc(inside, func(p netip.Prefix) bool { return p.Contains(r.Prefix.Addr()) && p.Bits() <= r.Prefix.Bits() })
 		}
-		_, outside := acl.Qualify(r.Name, strings.ToLower(strings.Trim(a.core.Config.DNSDomain, ".")), w.Network)
+		_, outside := acl.Qualify(r.Name, strings.ToLower(strings.Trim(a.core.Config().DNSDomain, ".")), w.Network)
 		return outside || r.IsInternet()
 	})
 }
@@ -160,7 +160,7 @@ func (a *access) leadsOutside(w node.Workload) bool {
 func (a *access) gateways(ctx context.Context, w node.Workload) (v4, v6 netip.Addr, err error) {
 	host := a.core.HostAddresses()
 	if w.Network != "" {
-		if host, err = a.core.Node.ExposeNetwork(ctx, w.NetworkID); err != nil {
+		if host, err = a.core.ExposeNetwork(ctx, w.NetworkID); err != nil {
 			return v4, v6, core.Reword(err)
 		}
 	}

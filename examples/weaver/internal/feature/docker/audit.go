@@ -57,10 +57,10 @@ func (a *access) ContainerRunning(ctx context.Context, c container.InspectRespon
 		f = finding{fmt.Sprintf("the access rules of container %s have no effect, because %v", name, err), ns, true}
 	case started.After(a.began) && a.kill(ctx, c.ID):
 		f = finding{text: fmt.Sprintf("container %s was stopped, because its access rules cannot be enforced: %v", name, err)}
-		a.core.Log.Warn("container stopped: access rules not enforced", "container", name, "err", err)
+		a.core.Log().Warn("container stopped: access rules not enforced", "container", name, "err", err)
 	default:
 		f = finding{text: fmt.Sprintf("the access rules of container %s are not in force until it is restarted: %v", name, err), ns: ns}
-		a.core.Log.Warn("access rules not enforced", "container", name, "err", err)
+		a.core.Log().Warn("access rules not enforced", "container", name, "err", err)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -75,7 +75,7 @@ func (a *access) kill(ctx context.Context, id string) (ok bool) {
 
 // enforce gives the interfaces of a running container the lists in its labels.
 func (a *access) enforce(ctx context.Context, c container.InspectResponse, ns namespace.Ref) error {
-	interfaces := a.core.Ext.Endpoints.InNamespace(ns.Identity)
+	interfaces := a.core.Ext().Endpoints.InNamespace(ns.Identity)
 	lists, err := accesslabel.Parse(c.Config.Labels)
 	if len(interfaces) == 0 {
 		// Without outbound rules or without a network, the container may be waiting for `weaver attach`.
@@ -121,7 +121,7 @@ func (a *access) warnings() (list []string) {
 	a.mu.Unlock()
 	for _, f := range findings {
 		ended := f.ns.Path != "" && f.ns.Gone()
-		if attached := f.unattached && len(a.core.Ext.Endpoints.InNamespace(f.ns.Identity)) > 0; !ended && !attached {
+		if attached := f.unattached && len(a.core.Ext().Endpoints.InNamespace(f.ns.Identity)) > 0; !ended && !attached {
 			list = append(list, f.text)
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/dns/dnsserver"
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	named "github.com/overweave/overweave/ipam/network"
@@ -36,10 +35,10 @@ type containerDNS struct {
 	describeBy time.Time
 }
 
-func newContainerDNS(s *core.Services, c client, describeBy time.Time) (*containerDNS, error) {
+func newContainerDNS(s Daemon, c client, describeBy time.Time) (*containerDNS, error) {
 	zone := containerZone{s, c}
 	server, err := dnsserver.New(dnsserver.Config{
-		Zone: zone, Domain: s.Config.DNSDomain, TTL: s.Config.DNSTTL, Partial: true,
+		Zone: zone, Domain: s.Config().DNSDomain, TTL: s.Config().DNSTTL, Partial: true,
 		Addresses: func() ([]netip.AddrPort, error) { return nil, nil },
 	})
 	return &containerDNS{zone, server, describeBy}, err
@@ -54,7 +53,7 @@ func (d *containerDNS) respond(ctx context.Context, q *dnsrelay.Query) []byte {
 		return preferDocker(ctx, q, own)
 	case own != nil:
 		return own
-	case (q.InDomain() || q.Ambiguous()) && !d.zone.service.Names.Ready():
+	case (q.InDomain() || q.Ambiguous()) && !d.zone.service.Names().Ready():
 		return d.respondWhenComplete(ctx, q, viaDocker)
 	case viaDocker:
 		return q.Screen(q.Ask(ctx, confine.DockerResolver))
@@ -81,7 +80,7 @@ func (d *containerDNS) yields(q *dnsrelay.Query) bool {
 	if len(addrs) == 0 {
 		return false
 	}
-	service, _ := d.zone.service.Networks.ServiceOf(addrs[0])
+	service, _ := d.zone.service.Networks().ServiceOf(addrs[0])
 	return !inNamedNetwork(d.zone.service, addrs[0]) && !slices.Contains(service.Addrs, addrs[0])
 }
 
@@ -103,7 +102,7 @@ func (d *containerDNS) respondWhenComplete(ctx context.Context, q *dnsrelay.Quer
 			return response
 		}
 	}
-	if !await(ctx, completeTimeout, func() bool { return d.zone.service.Names.Ready() || d.answer(q) != nil }) {
+	if !await(ctx, completeTimeout, func() bool { return d.zone.service.Names().Ready() || d.answer(q) != nil }) {
 		return nil
 	}
 	return d.respond(ctx, q)
@@ -145,28 +144,28 @@ func (d *containerDNS) awaitsDescription(q *dnsrelay.Query) bool {
 	return !dotted || networksWith(first) > 0 // the alias of a link, or NAME.NETWORK
 }
 
-func inNamedNetwork(n *core.Services, addr netip.Addr) bool {
-	_, named := n.Networks.Containing(addr)
+func inNamedNetwork(n Daemon, addr netip.Addr) bool {
+	_, named := n.Networks().Containing(addr)
 	return named
 }
 
 // containerZone holds the records that a Docker container sees: those in its subnets and, unless it is
 // only in named networks, those for addresses outside the overlay.
 type containerZone struct {
-	service   *core.Services
+	service   Daemon
 	container client
 }
 
 func (z containerZone) view(memberships []netip.Prefix) named.Names {
-	networks := z.service.Networks
-	return networks.View(networks.WithServices(subnetTable{z.service.Names, z.service, memberships}, memberships...), memberships...)
+	networks := z.service.Networks()
+	return networks.View(networks.WithServices(subnetTable{z.service.Names(), z.service, memberships}, memberships...), memberships...)
 }
 
 // subnetTable ignores the records in other subnets of the default network. Those subnets share their
 // names, so a healthy container in one subnet would hide an unhealthy namesake in another subnet.
 type subnetTable struct {
 	*dns.Table
-	service     *core.Services
+	service     Daemon
 	memberships []netip.Prefix
 }
 
@@ -191,8 +190,8 @@ func (z containerZone) lookup(name string, memberships []netip.Prefix) ([]netip.
 	if len(addrs) > 0 || !slices.ContainsFunc(memberships, func(p netip.Prefix) bool { return !inNamedNetwork(n, p.Addr()) }) {
 		return addrs, ok
 	}
-	addrs, _ = n.Names.Lookup(name)
-	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return n.Config.Range.Contains(a) || n.Pools().Range6().Contains(a) })
+	addrs, _ = n.Names().Lookup(name)
+	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return n.Config().Range.Contains(a) || n.Pools().Range6().Contains(a) })
 	return addrs, len(addrs) > 0
 }
 
@@ -202,6 +201,6 @@ func (z containerZone) Reverse(addr netip.Addr) (string, bool) {
 	if !ok {
 		return "", false
 	}
-	isolated, local := z.service.Ext.Endpoints.NetworkOf(addr.String())
+	isolated, local := z.service.Ext().Endpoints.NetworkOf(addr.String())
 	return name, !local || isolated != ""
 }

@@ -33,7 +33,7 @@ const engineTime = 5 * time.Minute
 // Feature implements [core.Feature].
 type Feature struct {
 	cfg  Config
-	core *core.Services
+	core Daemon
 
 	watcher   *engine.Watcher // nil if neither the plugin nor the proxy is enabled
 	known     *knownNetworks  // likewise
@@ -69,27 +69,27 @@ func (f *Feature) Prepare(s *core.Startup) error {
 }
 
 // Init builds the plugin, the proxy and the watcher of Docker's events.
-func (f *Feature) Init(s *core.Services) error {
+func (f *Feature) Init(s Daemon) error {
 	f.core = s
 	c := f.cfg
 	if !c.Plugin && !c.Proxy {
 		return nil
 	}
-	waitDir, err := s.Config.Files().File("w")
+	waitDir, err := s.Config().Files().File("w")
 	if err != nil {
 		return err
 	}
-	networks, options, subnet := newNetwork(s), loadNetworkOptions(s.Node), netip.Prefix{}
-	if f.known, err = newKnownNetworks(s.Router); err != nil {
+	networks, options, subnet := newNetwork(s), loadNetworkOptions(s), netip.Prefix{}
+	if f.known, err = newKnownNetworks(s.Router()); err != nil {
 		return err
 	}
 	networks.known, f.endpoints = f.known, networks.endpoints
 	if c.Plugin {
-		s.Mux.Handle(plugin.Path, http.StripPrefix(strings.TrimSuffix(plugin.Path, "/"), plugin.Handler(networks, options, s.Log)))
-		subnet = s.Config.DefaultSubnet
+		s.Mux().Handle(plugin.Path, http.StripPrefix(strings.TrimSuffix(plugin.Path, "/"), plugin.Handler(networks, options, s.Log())))
+		subnet = s.Config().DefaultSubnet
 	}
-	domain := s.Config.DNSDomain
-	if c.WithoutDNS || s.Config.NoDNS {
+	domain := s.Config().DNSDomain
+	if c.WithoutDNS || s.Config().NoDNS {
 		domain = ""
 	}
 	if c.Plugin && domain != "" {
@@ -100,9 +100,9 @@ func (f *Feature) Init(s *core.Services) error {
 	config := engine.Config{
 		Host: c.API, Domain: domain, Subnet: subnet,
 		Networks: networks, Options: options, Attachments: containers{s}, Services: containers{s},
-		WaitDir: waitDir, NoMulticastRoute: c.NoMulticastRoute, NoHosts: c.NoHosts, Log: s.Log,
+		WaitDir: waitDir, NoMulticastRoute: c.NoMulticastRoute, NoHosts: c.NoHosts, Log: s.Log(),
 	}
-	if c.Plugin && s.IPAM6 != nil {
+	if c.Plugin && s.IPAM6() != nil {
 		config.IPv6 = networks
 	}
 	f.watcher, err = engine.New(config)
@@ -112,8 +112,8 @@ func (f *Feature) Init(s *core.Services) error {
 	f.access, networks.watcher, networks.access.watcher = networks.access, f.watcher, f.watcher
 	s.OnClose(f.access.close)
 	f.known.fetch = f.watcher.ListNetworks
-	s.Hooks.Report = append(s.Hooks.Report, func(r *api.Report) { r.NetworkWarnings = f.warnings() })
-	s.Node.Hook(node.Hooks{Problems: f.problems, Linger: func(w node.Workload, lost time.Time) time.Duration {
+	s.Hooks().Report = append(s.Hooks().Report, func(r *api.Report) { r.NetworkWarnings = f.warnings() })
+	s.Hook(node.Hooks{Problems: f.problems, Linger: func(w node.Workload, lost time.Time) time.Duration {
 		return graceDelay(overlayip.ParseOwner(w.ID), lost, cmp.Or(f.watcher.Connected(), time.Now()))
 	}})
 	if !c.Proxy {
@@ -127,7 +127,7 @@ func (f *Feature) Init(s *core.Services) error {
 
 func (f *Feature) warnings() []string {
 	return slices.Concat(f.watcher.Warnings(), f.known.warnings(), f.access.warnings(),
-		f.known.ignoredOptions(f.core.Host.Status().MTU), f.endpoints.warnings())
+		f.known.ignoredOptions(f.core.Host().Status().MTU), f.endpoints.warnings())
 }
 
 func (f *Feature) problems() []problem.Problem {
@@ -158,12 +158,12 @@ func (f *Feature) Run(ctx context.Context) error {
 		g.Service("network names", f.known.cluster.Run)
 	}
 	if f.cfg.Plugin {
-		g.Service("failed starts", newStarter(f.watcher.API, f.access.wake, f.core.Log).run)
+		g.Service("failed starts", newStarter(f.watcher.API, f.access.wake, f.core.Log()).run)
 	}
 	for _, l := range f.listeners.All {
 		server := &http.Server{Handler: f.proxy}
 		server.RegisterOnShutdown(f.proxy.EndStreams)
-		g.Service("API proxy", func(ctx context.Context) error { return httpapi.ServeProxy(ctx, l, server, f.core.Log) })
+		g.Service("API proxy", func(ctx context.Context) error { return httpapi.ServeProxy(ctx, l, server, f.core.Log()) })
 	}
 	return g.Wait()
 }
@@ -172,22 +172,22 @@ func (f *Feature) Run(ctx context.Context) error {
 // disabled. It runs in the background, because Docker may be slow to answer.
 func (f *Feature) nameAdopted(ctx context.Context) error {
 	s := f.core
-	if s.Names == nil {
+	if s.Names() == nil {
 		return nil
 	}
-	for _, c := range s.Ext.Adopted {
-		names := engine.Engine{Host: f.cfg.API}.Names(ctx, c.RuntimeID, s.Config.DNSDomain)
+	for _, c := range s.Ext().Adopted {
+		names := engine.Engine{Host: f.cfg.API}.Names(ctx, c.RuntimeID, s.Config().DNSDomain)
 		if len(names) == 0 {
 			continue
 		}
-		err := s.Node.Update(ctx, c.ID, func(w *node.Workload) error {
+		err := s.Update(ctx, c.ID, func(w *node.Workload) error {
 			if w.Port == c.Port { // otherwise the container has been restarted
 				w.Names = append(w.Names, names...)
 			}
 			return nil
 		})
 		if err != nil && !errors.Is(err, node.ErrNotAttached) && ctx.Err() == nil {
-			s.Log.Warn("container names not registered", "attachment", c.ID, "names", names, "err", err)
+			s.Log().Warn("container names not registered", "attachment", c.ID, "names", names, "err", err)
 		}
 	}
 	return nil

@@ -26,15 +26,15 @@ import (
 )
 
 // newServices starts the core of a daemon with files on a simulated host.
-func newServices(t *testing.T, host daemontest.Host, c core.Config) *core.Services {
+func newServices(t *testing.T, host daemontest.Host, c core.Config) core.Daemon {
 	c.Range, c.DBPrefix = daemontest.Range, cmp.Or(c.DBPrefix, t.TempDir())
-	return host.Open(c)
+	return host.Open(c).Daemon()
 }
 
 // exitedEndpoint leaves the record of an endpoint whose container has exited.
-func exitedEndpoint(t *testing.T, host daemontest.Host, s *core.Services, addr netip.Prefix) {
+func exitedEndpoint(t *testing.T, host daemontest.Host, s core.Daemon, addr netip.Prefix) {
 	host.AddNetNS("exits")
-	_, err := s.Node.Attach(t.Context(), node.Request{ID: addr.Addr().String(), NetNS: "exits", Addresses: []netip.Prefix{addr}})
+	_, err := s.Attach(t.Context(), node.Request{ID: addr.Addr().String(), NetNS: "exits", Addresses: []netip.Prefix{addr}})
 	require.NoError(t, err)
 	host.RemoveNetNS("exits")
 }
@@ -57,8 +57,8 @@ func TestReconcileDockerNetwork(t *testing.T) {
 	}
 	call := func(d *network, method, path string) string {
 		w := httptest.NewRecorder()
-		require.NoError(t, weavenet.New(weavenet.Config{}, nil).Init(d.core))
-		d.core.Hooks.Control[0](&net.UnixAddr{Net: "unix"}, d.core.Mux).ServeHTTP(w, httptest.NewRequest(method, path, nil))
+		require.NoError(t, weavenet.New(weavenet.Config{}, nil).Init(d.core.(core.Daemon)))
+		d.core.Hooks().Control[0](&net.UnixAddr{Net: "unix"}, d.core.Mux()).ServeHTTP(w, httptest.NewRequest(method, path, nil))
 		require.Less(t, w.Code, http.StatusBadRequest, w.Body)
 		return w.Body.String()
 	}
@@ -66,7 +66,7 @@ func TestReconcileDockerNetwork(t *testing.T) {
 	reconciled := func() (left []string) {
 		d = start()
 		require.NoError(t, d.Reconcile(t.Context(), nil))
-		for _, o := range d.core.IPAM.Owners() {
+		for _, o := range d.core.IPAM().Owners() {
 			left = append(left, o.Owner)
 		}
 		return left
@@ -99,8 +99,8 @@ func TestReconcileDualStack(t *testing.T) {
 	exitedEndpoint(t, host, s, addrs[0])
 
 	require.NoError(t, newNetwork(s).Reconcile(t.Context(), nil))
-	require.Len(t, s.IPAM.Owners(), 1, "the grace period has not ended")
-	require.NoError(t, s.Node.Detach(t.Context(), addrs[0].Addr().String()))
+	require.Len(t, s.IPAM().Owners(), 1, "the grace period has not ended")
+	require.NoError(t, s.Detach(t.Context(), addrs[0].Addr().String()))
 	require.Empty(t, s.Pools().Owners())
 }
 
@@ -110,10 +110,10 @@ func TestConnectClaimsAddress(t *testing.T) {
 	addr := netip.MustParsePrefix("10.32.0.9/16")
 	host, id := daemontest.NewHost(t), addr.Addr().String()
 	d := newNetwork(newServices(t, host, core.Config{}))
-	exitedEndpoint(t, host, d.core, addr)
+	exitedEndpoint(t, host, d.core.(core.Daemon), addr)
 	require.NoError(t, d.Claim(t.Context(), addr))
-	require.NoError(t, d.core.Node.Detach(t.Context(), id))
-	require.Empty(t, d.core.IPAM.Owners())
+	require.NoError(t, d.core.(core.Daemon).Detach(t.Context(), id))
+	require.Empty(t, d.core.IPAM().Owners())
 	_, err := d.Connect(t.Context(), plugin.Endpoint{ID: "0123456789ab", Address: addr})
 	require.ErrorIs(t, err, errors.ErrUnsupported, "a simulated host cannot create the interface")
 	require.Equal(t, []netip.Prefix{addr}, d.core.Pools().Addresses(id))

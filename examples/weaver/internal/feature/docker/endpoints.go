@@ -136,7 +136,7 @@ func (n *network) Configured(endpoint string) {
 	_ = n.replaceMAC(port) // Describe tries again
 	hostsFile, err := n.hostsFiles.unmap(e.addr)
 	if err != nil {
-		n.core.Log.Warn("container's /etc/hosts not corrected", "addr", e.addr, "err", err)
+		n.core.Log().Warn("container's /etc/hosts not corrected", "addr", e.addr, "err", err)
 	}
 	n.endpoints.update(port, func(e *endpointState) { e.joining, e.hostsFile = false, hostsFile })
 }
@@ -155,8 +155,8 @@ func (n *network) ContainerRunning(ctx context.Context, c container.InspectRespo
 	var addrs []netip.Prefix
 	for name, settings := range c.NetworkSettings.Networks {
 		port := plugin.HostPort(settings.EndpointID)
-		id, ours := n.core.Ext.Endpoints.OfPort(port)
-		if att, _ := n.core.Attachments.Get(id); ours && att.Port == port {
+		id, ours := n.core.Ext().Endpoints.OfPort(port)
+		if att, _ := n.core.Attachments().Get(id); ours && att.Port == port {
 			addrs = append(addrs, att.Addresses...)
 			n.checkOptions(port, c, name)
 		}
@@ -184,7 +184,7 @@ func (n *network) checkOptions(port string, c container.InspectResponse, network
 		ignored = append(ignored, fmt.Sprintf("container %s on Docker network %s: %s", name, network, text))
 	}
 	if len(ignored) > 0 && len(n.endpoints.get(port).ignored) == 0 {
-		n.core.Log.Warn("Docker endpoint options ignored", "container", name, "reason", strings.Join(ignored, "; "))
+		n.core.Log().Warn("Docker endpoint options ignored", "container", name, "reason", strings.Join(ignored, "; "))
 	}
 	n.endpoints.update(port, func(e *endpointState) { e.ignored = ignored })
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/internal/format/textfile"
 )
 
@@ -28,14 +28,14 @@ const (
 )
 
 // hostsFiles corrects the files that Docker mounts as /etc/hosts.
-type hostsFiles struct{ node *node.Node }
+type hostsFiles struct{ node core.Records }
 
 // SetDataRoot is the optional method of [engine.Networks].
 func (n *network) SetDataRoot(dir string) error {
 	if dir == n.hostsFiles.dataRoot() {
 		return nil
 	}
-	return n.core.Node.Save(dataRootKey, dir)
+	return n.core.Save(dataRootKey, dir)
 }
 
 func (h hostsFiles) dataRoot() (dir string) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -35,7 +35,7 @@ func (l lease) ended() bool { return l.Container == "" }
 // leases remembers the previous owners of addresses, because Docker releases an address whenever its
 // container stops. It is safe for concurrent use.
 type leases struct {
-	node *node.Node
+	node core.Records
 	log  *slog.Logger
 
 	mu     sync.Mutex
@@ -43,7 +43,7 @@ type leases struct {
 	stored []lease
 }
 
-func loadLeases(n *node.Node, log *slog.Logger) *leases {
+func loadLeases(n core.Records, log *slog.Logger) *leases {
 	ls := &leases{node: n, log: log}
 	_, _ = n.Load(leasesKey, &ls.list) // an invalid record counts as missing
 	ls.stored = slices.Clone(ls.list)

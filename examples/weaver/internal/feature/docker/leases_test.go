@@ -76,7 +76,7 @@ func TestJobsSpareStoppedContainer(t *testing.T) {
 func TestAddressInGracePeriod(t *testing.T) {
 	host, subnet := daemontest.NewHost(t), netip.MustParsePrefix("10.32.0.0/16")
 	n, addr := newNetwork(newServices(t, host, core.Config{})), netip.MustParsePrefix("10.32.0.9/16")
-	exitedEndpoint(t, host, n.core, addr)
+	exitedEndpoint(t, host, n.core.(core.Daemon), addr)
 	n.leases.granted(addr, "db")
 	require.Equal(t, addr.Addr(), startContainer(t, n, "db", subnet, true))
 	require.NotEqual(t, addr.Addr(), startContainer(t, n, "db", subnet, true), "Docker has not released the address")
@@ -94,7 +94,7 @@ func TestPolicyOfStoppedContainer(t *testing.T) {
 
 	always := &container.HostConfig{RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyAlways}}
 	n.StoppedContainerChanged(container.InspectResponse{ID: "web", Name: "/renamed", HostConfig: always})
-	require.Equal(t, want, loadLeases(n.core.Node, n.core.Log).in(subnet))
+	require.Equal(t, want, loadLeases(n.core, n.core.Log()).in(subnet))
 }
 
 func TestLeasesAreBounded(t *testing.T) {

@@ -57,9 +57,9 @@ var _ driveropt.MulticastRouter = (*network)(nil)
 // MulticastRoutes implements [driveropt.MulticastRouter].
 func (n *network) MulticastRoutes(endpoint, netns string, option driveropt.Multicast) []netip.Prefix {
 	port := plugin.HostPort(endpoint)
-	id, _ := n.core.Ext.Endpoints.OfPort(port)
+	id, _ := n.core.Ext().Endpoints.OfPort(port)
 	claim := multicastClaim{option: option}
-	claim.network, _ = n.core.Ext.Endpoints.NetworkOf(id)
+	claim.network, _ = n.core.Ext().Endpoints.NetworkOf(id)
 	// The networks that are not isolated share one Ethernet, so a default would mix the groups of different projects.
 	if option == driveropt.MulticastOff || option == driveropt.MulticastDefault && claim.network == "" {
 		return nil

@@ -17,17 +17,17 @@ var _ plugin.CreationObserver = (*network)(nil)
 
 // NamedSubnet implements [plugin.NamedNetworks].
 func (n *network) NamedSubnet(ctx context.Context, name string, want netip.Prefix, v6 bool) (netip.Prefix, error) {
-	if n.core.Networks == nil {
+	if n.core.Networks() == nil {
 		return want, core.ErrNoNetworks
 	}
-	if reason := n.core.Host.Status().Unisolated; reason != "" {
+	if reason := n.core.Host().Status().Unisolated; reason != "" {
 		return want, fmt.Errorf("%w: this host cannot isolate networks: %s", node.ErrUnsupported, reason)
 	}
 	request := named.Network{Name: name, Subnet: want}
 	if v6 {
 		request = named.Network{Name: name, Subnet6: want}
 	}
-	created, err := n.core.Networks.Create(ctx, request)
+	created, err := n.core.Networks().Create(ctx, request)
 	switch {
 	case err != nil || !v6:
 		return created.Subnet, err
@@ -39,7 +39,7 @@ func (n *network) NamedSubnet(ctx context.Context, name string, want netip.Prefi
 
 // NameOf implements [plugin.NamedNetworks].
 func (n *network) NameOf(p netip.Prefix) string {
-	joined, ok := n.core.Networks.Containing(p.Addr())
+	joined, ok := n.core.Networks().Containing(p.Addr())
 	subnet := joined.Subnet
 	if p.Addr().Is6() {
 		subnet = joined.Subnet6
@@ -65,7 +65,7 @@ func (n *network) SetDockerNetworks(list []dockernetwork.Summary) { n.known.set(
 // services before the first process starts.
 func (n *network) Joined(endpoint, netns string) {
 	port := plugin.HostPort(endpoint)
-	if n.core.Ext.Endpoints.Locate(port, netns) {
+	if n.core.Ext().Endpoints.Locate(port, netns) {
 		n.resolvers.add(netns)
 	}
 	n.endpoints.update(port, func(e *endpointState) { e.netns = netns })
@@ -75,7 +75,7 @@ func (n *network) Joined(endpoint, netns string) {
 // namedNetwork returns the named network of an endpoint, or zero. Docker does not say which pool an
 // address came from, but only a named network's pool has addresses with that network's prefix.
 func (n *network) namedNetwork(e plugin.Endpoint) (named.Network, error) {
-	joined, _ := n.core.Networks.Containing(e.Address.Addr())
+	joined, _ := n.core.Networks().Containing(e.Address.Addr())
 	switch e.Address.Masked() {
 	case joined.Subnet:
 		return joined, nil

@@ -26,7 +26,7 @@ import (
 // text of the address is the ID of the attachment, and the owner of the address, as in Weave Net. On a network
 // with both IP families, each address is its own owner, and the IPv4 address is the ID.
 type network struct {
-	core      *core.Services
+	core      Daemon
 	resolvers *resolvers // nil without DNS
 	known     *knownNetworks
 	watcher   *engine.Watcher
@@ -40,36 +40,36 @@ type network struct {
 	reserved map[netip.Addr]time.Time // when an address without an endpoint was reserved: for a new container, or as the user asked
 }
 
-func newNetwork(s *core.Services) *network {
+func newNetwork(s Daemon) *network {
 	return &network{
 		core: s, access: newAccess(s), reserved: map[netip.Addr]time.Time{},
-		leases: loadLeases(s.Node, s.Log), endpoints: loadEndpoints(s.Attachments.List()), hostsFiles: hostsFiles{s.Node},
+		leases: loadLeases(s, s.Log()), endpoints: loadEndpoints(s.Attachments().List()), hostsFiles: hostsFiles{s},
 	}
 }
 
 func (n *network) Subnets() (all, standard netip.Prefix, err error) {
-	if n.core.IPAM == nil {
+	if n.core.IPAM() == nil {
 		return all, standard, core.ErrNoRange
 	}
-	return n.core.Config.Range, n.core.Config.DefaultSubnet, nil
+	return n.core.Config().Range, n.core.Config().DefaultSubnet, nil
 }
 
 // Subnets6 implements [plugin.Network6].
 func (n *network) Subnets6(ctx context.Context) (all, standard netip.Prefix, err error) {
-	if n.core.IPAM6 == nil {
+	if n.core.IPAM6() == nil {
 		return all, standard, errors.New("the overlay has no IPv6 addresses to allocate; launch the daemon with --ipv6, or create the network without --ipv6")
 	}
-	err = n.core.IPAM6.Prime(ctx)
-	all, standard = n.core.IPAM6.Prefixes()
+	err = n.core.IPAM6().Prime(ctx)
+	all, standard = n.core.IPAM6().Prefixes()
 	return all, standard, err
 }
 
 // hasEndpoint reports whether a container has the address.
 func (n *network) hasEndpoint(addr netip.Addr) bool {
-	if w, known := n.core.Node.Workload(addr.String()); known || addr.Is4() {
+	if w, known := n.core.Workload(addr.String()); known || addr.Is4() {
 		return known && !w.Unplugged
 	}
-	return n.core.Ext.Endpoints.InUse(addr)
+	return n.core.Ext().Endpoints.InUse(addr)
 }
 
 func (n *network) Allocate(ctx context.Context, subnet netip.Prefix) (netip.Addr, error) {
@@ -86,7 +86,7 @@ func (n *network) AllocateFor(ctx context.Context, container string, subnet, wit
 	if container == "" {
 		container = n.requester(ctx, subnet, vacant)
 	}
-	n.core.Ext.WeaveNet.ReserveInUse(ctx)
+	n.core.Ext().WeaveNet.ReserveInUse(ctx)
 	addr, err := n.allocate(ctx, within, preference(vacant, container))
 	if err != nil {
 		return addr, err
@@ -112,7 +112,7 @@ func (n *network) allocate(ctx context.Context, within netip.Prefix, p ipam.Pref
 func (n *network) reclaim(ctx context.Context, addr netip.Addr) bool {
 	id := addr.String()
 	held := n.core.Pools().Addresses(id)
-	if len(held) == 0 || n.core.Owners.Lookup(id).Kind != overlayip.DockerEndpoint {
+	if len(held) == 0 || n.core.Owners().Lookup(id).Kind != overlayip.DockerEndpoint {
 		return false
 	}
 	return n.claim(ctx, held[0]) == nil
@@ -134,12 +134,12 @@ func (n *network) claim(ctx context.Context, addr netip.Prefix) error {
 		return overlayip.Disabled(addr.Addr(), n.core.Pools().Terms)
 	}
 	id := addr.Addr().String()
-	if n.hasEndpoint(addr.Addr()) || overlayip.Has(n.core.Ext.Foreign, addr.Addr()) || !n.reserve(addr.Addr()) {
+	if n.hasEndpoint(addr.Addr()) || overlayip.Has(n.core.Ext().Foreign, addr.Addr()) || !n.reserve(addr.Addr()) {
 		return fmt.Errorf("%w: address %s is already in use on this host", ipam.ErrConflict, addr.Addr())
 	}
 	_, err := n.core.Pools().Verify(ctx, id) // the address may still be recorded from before a reboot
 	if err == nil {
-		err = n.core.Ext.WeaveNet.Claim(ctx, id, addr)
+		err = n.core.Ext().WeaveNet.Claim(ctx, id, addr)
 	}
 	if err != nil {
 		n.release(addr.Addr())
@@ -155,8 +155,8 @@ func (n *network) reserve(addr netip.Addr) bool {
 		return false
 	}
 	n.reserved[addr] = time.Now()
-	if err := n.core.Owners.SetExternal(addr, false); err != nil {
-		n.core.Log.Warn("address owner not stored; the address may leak if Docker crashes", "addr", addr, "err", err)
+	if err := n.core.Owners().SetExternal(addr, false); err != nil {
+		n.core.Log().Warn("address owner not stored; the address may leak if Docker crashes", "addr", addr, "err", err)
 	}
 	return true
 }
@@ -178,7 +178,7 @@ func (n *network) release(addr netip.Addr) {
 // has released it itself and given it to another container.
 func (n *network) Free(ctx context.Context, addr netip.Addr) error {
 	id := addr.String()
-	unlock, err := n.core.Ext.Endpoints.Lock(ctx, id)
+	unlock, err := n.core.Ext().Endpoints.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (n *network) Free(ctx context.Context, addr netip.Addr) error {
 }
 
 func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareAddr, error) {
-	endpoints := n.core.Ext.Endpoints
+	endpoints := n.core.Ext().Endpoints
 	id := e.Address.Addr().String()
 	addrs := []netip.Prefix{e.Address}
 	if e.Address6.IsValid() {
@@ -204,7 +204,7 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 		}
 		defer unlock()
 	}
-	if old, known := n.core.Node.Workload(id); known && !old.Unplugged {
+	if old, known := n.core.Workload(id); known && !old.Unplugged {
 		return nil, fmt.Errorf("%w: a container on this host has the address %s", ipam.ErrConflict, id)
 	}
 	for _, addr := range addrs { // the end of an earlier endpoint may have freed the address since Docker has got it
@@ -221,7 +221,7 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 	}
 	port, requested := plugin.HostPort(e.ID), e.MAC
 	// A container that was recreated from `docker inspect` may ask for the MAC address of its previous network.
-	if joined.Name == "" && n.core.Config.Range.Contains(netmac.Addr(e.MAC)) {
+	if joined.Name == "" && n.core.Config().Range.Contains(netmac.Addr(e.MAC)) {
 		e.MAC = nil
 	}
 	mac, err := endpoints.Create(ctx, nodeext.Endpoint{
@@ -233,28 +233,28 @@ func (n *network) Connect(ctx context.Context, e plugin.Endpoint) (net.HardwareA
 	state := endpointState{addr: e.Address.Addr(), joining: true}
 	if requested != nil && !bytes.Equal(requested, mac) {
 		state.mac = mac
-		n.core.Log.Info("requested MAC address replaced: it belongs to another IP address", "attachment", id, "requested", requested.String(), "mac", mac.String())
+		n.core.Log().Info("requested MAC address replaced: it belongs to another IP address", "attachment", id, "requested", requested.String(), "mac", mac.String())
 	}
 	n.endpoints.add(port, state)
-	n.core.Log.Info("Docker endpoint connected", "attachment", id, "port", port)
+	n.core.Log().Info("Docker endpoint connected", "attachment", id, "port", port)
 	return mac, nil
 }
 
 func (n *network) Disconnect(ctx context.Context, endpoint string) error {
 	port := plugin.HostPort(endpoint)
 	n.forgetEndpoint(port)
-	id, known := n.core.Ext.Endpoints.OfPort(port)
+	id, known := n.core.Ext().Endpoints.OfPort(port)
 	if !known {
-		return n.core.Host.Detach(ctx, port)
+		return n.core.Host().Detach(ctx, port)
 	}
-	unlock, err := n.core.Ext.Endpoints.Lock(ctx, id)
+	unlock, err := n.core.Ext().Endpoints.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	att, _ := n.core.Attachments.Get(id)
+	att, _ := n.core.Attachments().Get(id)
 	if att.Port != port { // it was released or replaced while this call waited
-		return n.core.Host.Detach(ctx, port)
+		return n.core.Host().Detach(ctx, port)
 	}
 	defer n.resolvers.prune(att)
 	if overlayip.ParseOwner(id).Kind == overlayip.DockerEndpoint {
@@ -262,23 +262,23 @@ func (n *network) Disconnect(ctx context.Context, endpoint string) error {
 			n.reserve(addr.Addr()) // until Docker releases it
 		}
 	}
-	if err := n.core.Ext.Endpoints.Remove(ctx, id); err != nil {
+	if err := n.core.Ext().Endpoints.Remove(ctx, id); err != nil {
 		return err
 	}
-	n.core.Log.Info("Docker endpoint removed", "attachment", id, "port", port)
+	n.core.Log().Info("Docker endpoint removed", "attachment", id, "port", port)
 	return nil
 }
 
 // Describe implements [engine.Networks]. It ignores endpoints of other networks.
 func (n *network) Describe(ctx context.Context, e engine.Endpoint) error {
 	id, port, names := e.Address.String(), plugin.HostPort(e.ID), e.Names
-	att, _ := n.core.Attachments.Get(id)
+	att, _ := n.core.Attachments().Get(id)
 	if att.Network != "" {
 		names = slices.Concat(names, e.HostNames)
 	}
 	n.endpoints.update(port, func(state *endpointState) { state.netns = e.NetNS })
 	incomplete := errors.Join(n.replaceMAC(port), n.settleMulticast(port, e.NetNS)) // before the names lead clients here
-	found, err := n.core.Ext.Endpoints.Describe(ctx, id, port, e.Container, e.NetNS, names)
+	found, err := n.core.Ext().Endpoints.Describe(ctx, id, port, e.Container, e.NetNS, names)
 	if !found || len(att.Addresses) == 0 {
 		return err
 	}
@@ -290,8 +290,8 @@ func (n *network) Describe(ctx context.Context, e engine.Endpoint) error {
 // limitServices keeps virtual addresses within the --ip-range of an endpoint's network, because the
 // other addresses are for containers with --ip.
 func (n *network) limitServices(att api.Attachment) {
-	if networks := n.known.of(att); len(networks) > 0 && n.core.Networks != nil {
-		n.core.Networks.SetServiceRange(att.Addresses[0], networks[0].ipRange())
+	if networks := n.known.of(att); len(networks) > 0 && n.core.Networks() != nil {
+		n.core.Networks().SetServiceRange(att.Addresses[0], networks[0].ipRange())
 	}
 }
 
@@ -302,20 +302,20 @@ const transit = 30 * time.Second
 func (n *network) Reconcile(ctx context.Context, inUse []netip.Addr) error {
 	var errs []error
 	for _, o := range n.core.Pools().Owners() {
-		holder := n.core.Owners.Lookup(o.Owner)
+		holder := n.core.Owners().Lookup(o.Owner)
 		if holder.Kind != overlayip.DockerEndpoint {
 			continue
 		}
 		addr := holder.Addr
 		// An attachment that has lost its interface frees only the address that is its ID. The IPv6
 		// address of a dual-stack endpoint therefore has to be freed here.
-		_, isID := n.core.Attachments.Get(o.Owner)
+		_, isID := n.core.Attachments().Get(o.Owner)
 		switch {
 		case isID, n.hasEndpoint(addr), n.inTransit(addr):
 		case slices.Contains(inUse, addr):
 			n.reserve(addr)
 		default:
-			n.core.Log.Info("leaked Docker endpoint address freed", "addr", addr)
+			n.core.Log().Info("leaked Docker endpoint address freed", "addr", addr)
 			errs = append(errs, n.Free(ctx, addr))
 		}
 	}

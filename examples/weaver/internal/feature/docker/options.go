@@ -5,8 +5,8 @@ import (
 	"maps"
 	"sync"
 
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/driveropt"
-	"github.com/overweave/overweave/fastdp/node"
 )
 
 const (
@@ -23,7 +23,7 @@ type networkOptions struct {
 	all       *storedMap[driveropt.Options]
 }
 
-func loadNetworkOptions(n *node.Node) networkOptions {
+func loadNetworkOptions(n core.Records) networkOptions {
 	return networkOptions{loadMap[bool](n, multicastKey), loadMap[driveropt.Options](n, optionsKey)}
 }
 
@@ -51,14 +51,14 @@ func (o networkOptions) Forget(network string) error {
 
 // storedMap is a map in a record of the node's state file. It is safe for concurrent use.
 type storedMap[V comparable] struct {
-	node   *node.Node
+	node   core.Records
 	record string
 
 	mu     sync.Mutex
 	values map[string]V
 }
 
-func loadMap[V comparable](n *node.Node, record string) *storedMap[V] {
+func loadMap[V comparable](n core.Records, record string) *storedMap[V] {
 	m := &storedMap[V]{node: n, record: record}
 	_, _ = n.Load(record, &m.values) // an invalid record counts as missing
 	return m

@@ -76,8 +76,8 @@ func (a *access) setLabelled(labelled bool) error {
 	if a.labelled == labelled {
 		return nil
 	}
-	if err := a.core.Node.Save(labelledKey, labelled); err != nil {
-		a.core.Log.Warn("use of access labels not stored", "err", err)
+	if err := a.core.Save(labelledKey, labelled); err != nil {
+		a.core.Log().Warn("use of access labels not stored", "err", err)
 		return fmt.Errorf("store the use of access rules: %w", err)
 	}
 	a.labelled = labelled

@@ -32,7 +32,7 @@ func (f *Feature) provideWait(dir string) error {
 	if _, missing := os.Stat(filepath.Join(dir, filepath.Base(wait.Path))); missing != nil || errors.Is(err, wait.ErrDynamic) {
 		return err
 	}
-	f.core.Log.Warn("wait program not updated, using the previous version", "err", err)
+	f.core.Log().Warn("wait program not updated, using the previous version", "err", err)
 	return nil
 }
 
@@ -44,15 +44,15 @@ func (f *Feature) openProxy(waitDir string) error {
 		return err
 	}
 	p := proxy.Config{
-		API: f.watcher.API(), CurrentAPI: f.watcher.API, Await: f.watcher.Await, AwaitExec: f.watcher.AwaitExec, WaitDir: waitDir, Domain: f.core.Config.DNSDomain, OnlyIfAsked: c.OnlyIfAsked,
-		HostnameLabel: c.HostnameLabel, HostnameMatch: c.HostnameMatch, HostnameReplacement: c.HostnameReplacement, Log: f.core.Log,
+		API: f.watcher.API(), CurrentAPI: f.watcher.API, Await: f.watcher.Await, AwaitExec: f.watcher.AwaitExec, WaitDir: waitDir, Domain: f.core.Config().DNSDomain, OnlyIfAsked: c.OnlyIfAsked,
+		HostnameLabel: c.HostnameLabel, HostnameMatch: c.HostnameMatch, HostnameReplacement: c.HostnameReplacement, Log: f.core.Log(),
 	}
-	if !f.core.Config.NoDNS && !c.WithoutDNS {
+	if !f.core.Config().NoDNS && !c.WithoutDNS {
 		p.Resolver = f.resolver
 	}
 	if c.RewriteInspect {
 		p.Find = func(id string) (addr netip.Prefix, mac string, ok bool) {
-			att, _ := f.core.Attachments.Get(id)
+			att, _ := f.core.Attachments().Get(id)
 			if len(att.Addresses) == 0 {
 				return addr, "", false
 			}
@@ -91,7 +91,7 @@ func macOf(att api.Attachment) (mac string) {
 
 // resolver returns the address at which containers reach the DNS server: that of Docker's bridge, unless it listens elsewhere.
 func (f *Feature) resolver() netip.Addr {
-	if listen, err := netip.ParseAddrPort(f.core.Config.DNSListen); err == nil && !listen.Addr().IsUnspecified() {
+	if listen, err := netip.ParseAddrPort(f.core.Config().DNSListen); err == nil && !listen.Addr().IsUnspecified() {
 		return listen.Addr()
 	}
 	addrs, err := device.Addresses(cmp.Or(f.cfg.Bridge, "docker0"))

@@ -56,15 +56,15 @@ func fetchSockets(s *core.Startup, r plugin.Relay) (*os.File, error) {
 // keepSockets returns the store for the sockets of the containers' DNS relays, with the sockets of the previous run.
 // The plugin's relay process holds the store while the daemon is down, with or without a service manager. handover is
 // the result of fetchSockets. If the relay cannot hold a store, the result is nil.
-func keepSockets(s *core.Services, socket string, handover *os.File) *fdstore.Store {
+func keepSockets(s Daemon, socket string, handover *os.File) *fdstore.Store {
 	store, err := depositStore(s, socket, handover)
 	if err != nil {
-		s.Log.Warn("DNS queries of containers will be dropped during a restart", "err", err)
+		s.Log().Warn("DNS queries of containers will be dropped during a restart", "err", err)
 	}
 	return store
 }
 
-func depositStore(s *core.Services, socket string, handover *os.File) (_ *fdstore.Store, err error) {
+func depositStore(s Daemon, socket string, handover *os.File) (_ *fdstore.Store, err error) {
 	if handover == nil {
 		handover, err = fdstore.New()
 		if err != nil {
@@ -77,7 +77,7 @@ func depositStore(s *core.Services, socket string, handover *os.File) (_ *fdstor
 		return nil, err
 	}
 	s.OnClose(deposit.Close)
-	store, err := fdstore.Load(handover, s.Log)
+	store, err := fdstore.Load(handover, s.Log())
 	if err != nil {
 		return nil, err
 	}

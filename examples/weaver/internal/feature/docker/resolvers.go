@@ -12,7 +12,6 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	engine "github.com/overweave/overweave/examples/weaver/docker"
 	"github.com/overweave/overweave/examples/weaver/internal/confine"
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/dnsrelay"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/backoff"
@@ -32,7 +31,7 @@ const (
 
 // resolvers runs a DNS relay in each container that has an endpoint. A nil resolvers does nothing.
 type resolvers struct {
-	core      *core.Services
+	core      Daemon
 	known     *knownNetworks
 	domain    string // in lower case, with the trailing dot
 	log       *slog.Logger
@@ -58,8 +57,8 @@ type resolver struct {
 // replaced reports whether the path no longer leads to the namespace in which the relay runs.
 func (s *resolver) replaced() bool { return !s.ns.Identity.IsZero() && s.ns.Gone() }
 
-func newResolvers(s *core.Services, known *knownNetworks, files *fdstore.Store) *resolvers {
-	r := &resolvers{core: s, known: known, domain: s.Names.Domain(), log: s.Log, files: files, containers: map[string]*resolver{}}
+func newResolvers(s Daemon, known *knownNetworks, files *fdstore.Store) *resolvers {
+	r := &resolvers{core: s, known: known, domain: s.Names().Domain(), log: s.Log(), files: files, containers: map[string]*resolver{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
@@ -73,7 +72,7 @@ func (r *resolvers) restore() {
 	describeBy := time.Now().Add(describeTime)
 	var adding errgroup.Group
 	adding.SetLimit(parallelRestores)
-	for _, att := range r.core.Attachments.List() {
+	for _, att := range r.core.Attachments().List() {
 		if overlayip.ParseOwner(att.ID).Kind == overlayip.DockerEndpoint && !namespace.Gone(att.NetNS) {
 			adding.Go(func() error {
 				r.start(att.NetNS, describeBy)
@@ -141,7 +140,7 @@ func (r *resolvers) serve(netns string, server *resolver, describeBy time.Time, 
 	r.mu.Lock()
 	server.ns = ns
 	r.mu.Unlock()
-	r.core.Ext.Endpoints.Appeared(ns)
+	r.core.Ext().Endpoints.Appeared(ns)
 	names, err := newContainerDNS(r.core, client{r, ns.Identity}, describeBy)
 	if err != nil {
 		return err
@@ -187,10 +186,10 @@ func (r *resolvers) prune(removed api.Attachment) {
 
 func (r *resolvers) hasEndpoints(ns namespace.Ref) bool {
 	if !ns.Identity.IsZero() {
-		return len(r.core.Ext.Endpoints.InNamespace(ns.Identity)) > 0
+		return len(r.core.Ext().Endpoints.InNamespace(ns.Identity)) > 0
 	}
 	// Docker has not created the namespace yet, so there is only the path.
-	return r.core.Ext.Endpoints.Awaits(ns.Path)
+	return r.core.Ext().Endpoints.Awaits(ns.Path)
 }
 
 func (r *resolvers) close() error {

@@ -25,8 +25,8 @@ const (
 // Joining is the optional method of [plugin.JoinObserver]. It chooses the routes of an endpoint before the
 // container's first process starts, so that not even its first packet bypasses an exit gateway.
 func (n *network) Joining(ctx context.Context, endpoint string) error {
-	id, _ := n.core.Ext.Endpoints.OfPort(plugin.HostPort(endpoint))
-	att, known := n.core.Attachments.Get(id)
+	id, _ := n.core.Ext().Endpoints.OfPort(plugin.HostPort(endpoint))
+	att, known := n.core.Attachments().Get(id)
 	if !known || n.watcher == nil {
 		return nil
 	}
@@ -43,12 +43,12 @@ func (n *network) Joining(ctx context.Context, endpoint string) error {
 // an exit gateway, each container is then treated as if it did, until Describe has its real label.
 func (n *network) routeLabel(ctx context.Context, endpoint string) (string, error) {
 	var hadExit bool
-	if _, err := n.core.Node.Load(exitLabelKey, &hadExit); err != nil {
+	if _, err := n.core.Load(exitLabelKey, &hadExit); err != nil {
 		return "", err
 	}
 	timeout := labelTimeout
 	if n.watcher.Connected().IsZero() {
-		if !hadExit && len(n.core.Networks.Routes()) == 0 {
+		if !hadExit && len(n.core.Networks().Routes()) == 0 {
 			return "", nil // a cluster without routes does not wait for the timeout
 		}
 		timeout = startupTimeout
@@ -60,7 +60,7 @@ func (n *network) routeLabel(ctx context.Context, endpoint string) (string, erro
 	case err != nil && (hadExit || hasExit):
 		return string(node.ExitRoutes), nil
 	case err == nil && hasExit != hadExit:
-		return label, n.core.Node.Save(exitLabelKey, hasExit)
+		return label, n.core.Save(exitLabelKey, hasExit)
 	}
 	return label, nil
 }
@@ -75,7 +75,7 @@ func (n *network) setRoutes(ctx context.Context, att api.Attachment, label strin
 	if string(mode) == att.Routes {
 		return nil
 	}
-	err := n.core.Node.Update(ctx, att.ID, func(w *node.Workload) error {
+	err := n.core.Update(ctx, att.ID, func(w *node.Workload) error {
 		if w.Port == att.Port {
 			w.Routes = mode
 		}
@@ -97,12 +97,12 @@ func (c client) upstreams() (servers []netip.Addr) {
 	} else if restricted {
 		return nil
 	}
-	for _, e := range s.Ext.Endpoints.InNamespace(c.netns) {
+	for _, e := range s.Ext().Endpoints.InNamespace(c.netns) {
 		if !e.Exit {
 			continue
 		}
 		usesExit = true
-		for _, exit := range s.Networks.ExitRoutes(e.Network, e.NetworkID) {
+		for _, exit := range s.Networks().ExitRoutes(e.Network, e.NetworkID) {
 			if exit.Via.IsValid() {
 				servers = append(servers, exit.Via.Addr())
 			}

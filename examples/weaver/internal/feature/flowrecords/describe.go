@@ -25,7 +25,7 @@ func (f *Feature) describe(r *flowlog.Record) flows.Description {
 		FromNode:    source.IsHost && source.peer == destination.peer,
 	}
 	if d.Service == "" { // the client has translated the address, so we see only the backend
-		s, _ := f.core.Networks.ServiceOf(r.Destination.Addr)
+		s, _ := f.core.Networks().ServiceOf(r.Destination.Addr)
 		d.Service = s.Name
 	}
 	d.Export = d.Source.Local || !source.Exports

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/flows"
 	"github.com/overweave/overweave/examples/weaver/internal/problems"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
@@ -44,7 +43,7 @@ type Feature struct {
 	cfg     Config
 	sources Sources
 
-	core      *core.Services
+	core      Daemon
 	enforcer  *enforce.Enforcer // nil if no policies are enforced
 	directory *directory
 	publisher *publisher
@@ -64,24 +63,24 @@ func (*Feature) Name() string { return "flow records" }
 
 // Init builds the recorder and registers the routes. If records are off, it only removes what a
 // previous run may have left behind.
-func (f *Feature) Init(s *core.Services) (err error) {
+func (f *Feature) Init(s Daemon) (err error) {
 	f.core = s
-	f.addRoutes(s.Mux)
+	f.addRoutes(s.Mux())
 	if !f.cfg.Enabled() {
-		if err := flowlog.Reset(s.Config.Bridge); err != nil {
-			s.Log.Warn("settings for flow records not reverted", "err", err)
+		if err := flowlog.Reset(s.Config().Bridge); err != nil {
+			s.Log().Warn("settings for flow records not reverted", "err", err)
 		}
 		return nil
 	}
-	if s.Mode == hostnet.ModeFastdp {
-		return fmt.Errorf("--flow-records: in mode %s, frames between containers bypass connection tracking; use --mode %s", s.Mode, hostnet.ModeBridgedFastdp)
+	if s.Mode() == hostnet.ModeFastdp {
+		return fmt.Errorf("--flow-records: in mode %s, frames between containers bypass connection tracking; use --mode %s", s.Mode(), hostnet.ModeBridgedFastdp)
 	}
-	f.enforcer, f.services, f.store = f.sources.Policies(), newServices(f.cfg.Services, s.Log), flows.NewStore(f.describe)
-	if f.directory, err = newDirectory(s.Router); err != nil {
+	f.enforcer, f.services, f.store = f.sources.Policies(), newServices(f.cfg.Services, s.Log()), flows.NewStore(f.describe)
+	if f.directory, err = newDirectory(s.Router()); err != nil {
 		return err
 	}
 	f.publisher = newPublisher(s, f.directory, f.sources.Container, f.cfg.Collector != "")
-	if f.rpc, err = rpc.New(rpc.Config{Bus: s.Router, Channel: rpcChannel}); err != nil {
+	if f.rpc, err = rpc.New(rpc.Config{Bus: s.Router(), Channel: rpcChannel}); err != nil {
 		return err
 	}
 	rpc.Handle(f.rpc, rpcMethod, func(_ context.Context, _ peer.Name, r flows.Request) (flows.Response, error) {
@@ -90,15 +89,15 @@ func (f *Feature) Init(s *core.Services) (err error) {
 		return response, nil
 	})
 	if f.cfg.Collector != "" {
-		name := uint64(s.Router.Self().Name)
+		name := uint64(s.Router().Self().Name)
 		f.collector = &collector{address: f.cfg.Collector}
 		if f.exporter, err = ipfix.New(ipfix.Config{Writer: f.collector, Domain: uint32(name ^ name>>32)}); err != nil {
 			return err
 		}
 	}
-	f.recorder, err = flowlog.New(flowlog.Config{Bridge: s.Config.Bridge, Subnets: f.subnets, Select: f.directory.involvesThisHost, Report: f.record, Log: s.Log})
-	s.Hooks.Report = append(s.Hooks.Report, f.report)
-	s.Node.Hook(node.Hooks{
+	f.recorder, err = flowlog.New(flowlog.Config{Bridge: s.Config().Bridge, Subnets: f.subnets, Select: f.directory.involvesThisHost, Report: f.record, Log: s.Log()})
+	s.Hooks().Report = append(s.Hooks().Report, f.report)
+	s.Hook(node.Hooks{
 		NeedsNetfilter: "flow records are on",
 		Denied:         f.recordListDenial,
 		Problems:       func() []problem.Problem { return problems.OfFlows(f.health()) },
@@ -108,15 +107,15 @@ func (f *Feature) Init(s *core.Services) (err error) {
 
 // subnets returns the subnets of this host's containers, and the default subnets for future containers.
 func (f *Feature) subnets() (list []netip.Prefix) {
-	if f.core.IPAM != nil {
-		list = append(list, f.core.Config.DefaultSubnet)
+	if f.core.IPAM() != nil {
+		list = append(list, f.core.Config().DefaultSubnet)
 	}
-	if f.core.IPAM6 != nil {
-		if _, subnet := f.core.IPAM6.Prefixes(); subnet.IsValid() {
+	if f.core.IPAM6() != nil {
+		if _, subnet := f.core.IPAM6().Prefixes(); subnet.IsValid() {
 			list = append(list, subnet)
 		}
 	}
-	for _, att := range f.core.Attachments.List() {
+	for _, att := range f.core.Attachments().List() {
 		for _, addr := range att.Addresses {
 			list = append(list, addr.Masked())
 		}
@@ -175,7 +174,7 @@ func (f *Feature) Run(ctx context.Context) error {
 		defer stopExport() // after the recorder's last updates
 		// A kernel without conntrack must not stop the network. The recorder's status shows the fault.
 		if err := f.recorder.Run(ctx); err != nil {
-			f.core.Log.Warn("flow recorder stopped", "err", err)
+			f.core.Log().Warn("flow recorder stopped", "err", err)
 		}
 		<-ctx.Done()
 		return nil
@@ -194,7 +193,7 @@ func (f *Feature) Run(ctx context.Context) error {
 func (f *Feature) cluster() flows.Cluster {
 	return flows.Cluster{
 		Hosts: func() (list []flows.Host) {
-			for _, m := range f.core.Router.Members() {
+			for _, m := range f.core.Router().Members() {
 				list = append(list, flows.Host{Peer: m.Name, Name: cmp.Or(m.Nickname, m.Name.String()), Recording: f.directory.records(m.Name)})
 			}
 			return list

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/fastdp/flowlog"
 	"github.com/overweave/overweave/fastdp/node"
 )
@@ -27,7 +26,7 @@ var dockerID = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 // publisher keeps the directory entries of this host's addresses up to date.
 type publisher struct {
-	core      *core.Services
+	core      Daemon
 	directory *directory
 	container func(ctx context.Context, id string) (name, compose string)
 	exports   bool
@@ -38,14 +37,14 @@ type publisher struct {
 	docker    map[string]*flowlog.Identity // by container ID; nil while Docker is being asked
 }
 
-func newPublisher(s *core.Services, d *directory, container func(context.Context, string) (string, string), exports bool) *publisher {
+func newPublisher(s Daemon, d *directory, container func(context.Context, string) (string, string), exports bool) *publisher {
 	p := &publisher{
 		core: s, directory: d, container: container, exports: exports, unknown: make(chan string, 256),
 		published: map[netip.Addr]listing{}, docker: map[string]*flowlog.Identity{},
 	}
 	// A container may connect and exit before the next comparison.
-	s.Node.Hook(node.Hooks{Admit: func(_ context.Context, w node.Workload) error {
-		att := s.Attachments.Describe(w)
+	s.Hook(node.Hooks{Admit: func(_ context.Context, w node.Workload) error {
+		att := s.Attachments().Describe(w)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.set(att.Addresses, listing{Identity: p.identify(att)})
@@ -67,7 +66,7 @@ func (p *publisher) publish() {
 		}
 	}
 	keep(own, listing{IsHost: true})
-	for _, att := range p.core.Attachments.List() {
+	for _, att := range p.core.Attachments().List() {
 		keep(att.Addresses, listing{Identity: p.identify(att)})
 		containers[cmp.Or(att.Container, att.ID)] = true
 	}
@@ -82,7 +81,7 @@ func (p *publisher) publish() {
 
 // set publishes addresses whose listing has changed. The caller holds mu.
 func (p *publisher) set(list []netip.Prefix, l listing) {
-	self := p.core.Router.Self()
+	self := p.core.Router().Self()
 	l.Host, l.Exports = cmp.Or(self.Nickname, self.Name.String()), p.exports
 	for _, text := range []*string{&l.Name, &l.Namespace, &l.Compose, &l.Host} {
 		*text = strings.ToValidUTF8((*text)[:min(len(*text), maxName)], "")
@@ -119,7 +118,7 @@ func (p *publisher) identify(att api.Attachment) flowlog.Identity {
 		}
 	}
 	if len(att.Names) > 0 {
-		domain := "." + strings.Trim(p.core.Config.DNSDomain, ".")
+		domain := "." + strings.Trim(p.core.Config().DNSDomain, ".")
 		return flowlog.Identity{Name: strings.TrimSuffix(strings.TrimSuffix(att.Names[0], "."), domain)}
 	}
 	if _, err := netip.ParseAddr(id); err == nil { // an endpoint of a Docker network without a container yet

@@ -41,7 +41,7 @@ func (c Config) Validate(daemon core.Config) error {
 // Feature keeps the daemon's domain registered with systemd-resolved.
 type Feature struct {
 	cfg      Config
-	services *core.Services
+	services Daemon
 	log      *slog.Logger
 	domain   string // as systemd-resolved reports it: in lower case, and without the trailing dot
 	loop     *loop
@@ -57,11 +57,11 @@ func New(c Config) *Feature { return &Feature{cfg: c} }
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "host DNS" }
 
-// Init implements [core.Feature].
-func (f *Feature) Init(s *core.Services) error {
+// Init connects the feature to the daemon.
+func (f *Feature) Init(s Daemon) error {
 	if f.cfg.Enabled {
-		f.services, f.log, f.domain, f.loop = s, s.Log, routingDomain(s.Config.DNSDomain), newLoop(s.Log)
-		s.Node.Hook(node.Hooks{Problems: f.loop.problems})
+		f.services, f.log, f.domain, f.loop = s, s.Log(), routingDomain(s.Config().DNSDomain), newLoop(s.Log())
+		s.Hook(node.Hooks{Problems: f.loop.problems})
 	}
 	return nil
 }
@@ -166,14 +166,14 @@ func (f *Feature) desired() (link, error) {
 	if err != nil {
 		return link{}, err
 	}
-	ranges := []netip.Prefix{s.Config.Range}
-	if s.IPAM6 != nil {
-		range6, _ := s.IPAM6.Prefixes()
+	ranges := []netip.Prefix{s.Config().Range}
+	if s.IPAM6() != nil {
+		range6, _ := s.IPAM6().Prefixes()
 		ranges = append(ranges, range6)
 	}
 	return link{
 		index: dev.Index, name: dev.Name,
-		server:  serverAddr(s.Config.DNSListen, addrs),
+		server:  serverAddr(s.Config().DNSListen, addrs),
 		domains: append([]string{f.domain}, reverseDomains(ranges...)...),
 	}, nil
 }
@@ -183,8 +183,8 @@ func (f *Feature) desired() (link, error) {
 //
 // The addresses come from the kernel, because its notification arrives before the node updates its records.
 func (f *Feature) firstInterface() (device.Link, []netip.Prefix, error) {
-	names := []string{f.services.Config.Bridge}
-	for _, own := range f.services.Node.HostInterfaces() {
+	names := []string{f.services.Config().Bridge}
+	for _, own := range f.services.HostInterfaces() {
 		names = append(names, own.Interface)
 	}
 	for _, name := range names {

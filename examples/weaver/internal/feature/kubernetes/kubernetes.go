@@ -10,7 +10,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/input"
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 	"github.com/overweave/overweave/examples/weaver/internal/userinput"
 	"github.com/overweave/overweave/examples/weaver/policy"
 	"github.com/overweave/overweave/examples/weaver/policy/enforce"
@@ -62,7 +61,7 @@ func followFile(text string) (func(context.Context, *enforce.Enforcer) error, er
 // Feature implements [core.Feature].
 type Feature struct {
 	cfg        Config
-	core       *core.Services
+	core       Daemon
 	enforcer   *enforce.Enforcer     // nil if no policies are enforced
 	bridgeErr  atomic.Pointer[error] // result of the last check of br_netfilter
 	metricsErr atomic.Pointer[error] // why PolicyMetricsAddr is not served
@@ -78,8 +77,8 @@ func (*Feature) Name() string { return "Kubernetes" }
 func (f *Feature) Enforcer() *enforce.Enforcer { return f.enforcer }
 
 // Init builds the enforcer and hooks it into attaching, detaching, the report and readiness.
-func (f *Feature) Init(s *core.Services) error {
-	f.core, s.Hooks.HostExists = s, f.cfg.IsNode
+func (f *Feature) Init(s Daemon) error {
+	f.core, s.Hooks().HostExists = s, f.cfg.IsNode
 	if err := f.buildPolicies(s); err != nil {
 		return err
 	}
@@ -94,10 +93,10 @@ func (f *Feature) addHooks() {
 	if f.enforcer == nil {
 		return
 	}
-	f.core.Node.Hook(node.Hooks{
+	f.core.Hook(node.Hooks{
 		Admit: f.isolate, Gone: f.enforcer.Detach, Check: f.isolateAdopted, Problems: f.policyProblems, NeedsNetfilter: "network policies are on",
 	})
-	daemon := &f.core.Hooks
+	daemon := f.core.Hooks()
 	daemon.Report = append(daemon.Report, func(r *api.Report) {
 		r.Policies = new(f.enforcer.Status())
 	})

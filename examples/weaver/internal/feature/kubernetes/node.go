@@ -19,10 +19,10 @@ import (
 
 // addNodeHooks adds the report and the readiness checks of a daemon that runs as the add-on.
 func (f *Feature) addNodeHooks() {
-	hooks := &f.core.Hooks
-	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, func() error { return cutOff(f.core.Router.Status()) })
+	hooks := f.core.Hooks()
+	hooks.Ready = append(hooks.Ready, f.bridgeNetfilter, func() error { return cutOff(f.core.Router().Status()) })
 	hooks.Report = append(hooks.Report, func(r *api.Report) { r.Cluster = new(f.clusterStatus()) })
-	f.core.Node.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfCluster(f.clusterStatus()) }})
+	f.core.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfCluster(f.clusterStatus()) }})
 }
 
 func (f *Feature) clusterStatus() api.ClusterStatus {
@@ -36,7 +36,7 @@ func (f *Feature) clusterStatus() api.ClusterStatus {
 // bridgeNetfilter loads and enables br_netfilter. Services need it even without network policies.
 // The add-on checks readiness every few seconds, so the settings are also restored if they change.
 func (f *Feature) bridgeNetfilter() error {
-	if f.core.Mode == hostnet.ModeFastdp { // this mode has no Linux bridge
+	if f.core.Mode() == hostnet.ModeFastdp { // this mode has no Linux bridge
 		return nil
 	}
 	err := nft.BridgeNetfilter()
@@ -74,11 +74,11 @@ func cutOff(st mesh.Status) error {
 func (f *Feature) servePolicyMetrics(ctx context.Context) error {
 	l, err := net.Listen("tcp", f.cfg.PolicyMetricsAddr)
 	if err != nil {
-		f.core.Log.Warn("policy metrics not served", "addr", f.cfg.PolicyMetricsAddr, "err", err)
+		f.core.Log().Warn("policy metrics not served", "addr", f.cfg.PolicyMetricsAddr, "err", err)
 		f.metricsErr.Store(&err)
 		return nil
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", status.PolicyMetricsHandler(f.enforcer.Status))
-	return httpapi.ServePublic(ctx, l, mux, f.core.Log)
+	return httpapi.ServePublic(ctx, l, mux, f.core.Log())
 }

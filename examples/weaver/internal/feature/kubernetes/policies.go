@@ -45,36 +45,36 @@ func RemovePolicies(bridge string) error {
 }
 
 // turnPoliciesOff removes the network policies of the previous run without cutting the isolated pods off.
-func turnPoliciesOff(s *core.Services) error {
-	if host := s.Node.Parts().Host; host != nil {
-		if err := gate.Of(host).UnsealPolicies(policyTable(s.Config.Bridge).Table); err != nil {
-			s.Log.Warn("isolated pods are cut off until the next repair", "err", err)
+func turnPoliciesOff(s Daemon) error {
+	if host := s.Host(); host != nil {
+		if err := gate.Of(host).UnsealPolicies(policyTable(s.Config().Bridge).Table); err != nil {
+			s.Log().Warn("isolated pods are cut off until the next repair", "err", err)
 		}
 	}
-	return RemovePolicies(s.Config.Bridge)
+	return RemovePolicies(s.Config().Bridge)
 }
 
 // buildPolicies creates the part that enforces network policies. The rules of the previous run stay in effect until it has its own.
-func (f *Feature) buildPolicies(s *core.Services) (err error) {
+func (f *Feature) buildPolicies(s Daemon) (err error) {
 	if f.cfg.Cluster == nil {
 		return turnPoliciesOff(s)
 	}
-	table := policyTable(s.Config.Bridge)
+	table := policyTable(s.Config().Bridge)
 	c := enforce.Config{
 		Prepare: nft.BridgeNetfilter,
 		OpenLog: func() (enforce.Log, error) { return nft.OpenLog(table) },
-		Active:  f.replacePolicyController, Unprotected: f.unprotected, Log: s.Log,
+		Active:  f.replacePolicyController, Unprotected: f.unprotected, Log: s.Log(),
 	}
-	if s.Mode == hostnet.ModeFastdp {
+	if s.Mode() == hostnet.ModeFastdp {
 		c.Bypassed = "in mode " + string(hostnet.ModeFastdp) + ", frames between containers do not pass the packet filter; " +
 			"use another --mode, or turn policies off with EXPECT_NPC=0 in the add-on or by omitting --network-policies"
 	}
-	if s.Config.DBPrefix != "" {
-		if c.File, err = s.Config.Files().File(policiesFile); err != nil {
+	if s.Config().DBPrefix != "" {
+		if c.File, err = s.Config().Files().File(policiesFile); err != nil {
 			return err
 		}
 	}
-	for _, att := range s.Attachments.List() {
+	for _, att := range s.Attachments().List() {
 		if isEndpoint(att) {
 			c.Endpoints = append(c.Endpoints, endpointOf(att))
 		}
@@ -86,22 +86,22 @@ func (f *Feature) buildPolicies(s *core.Services) (err error) {
 
 // policyFilter returns the host's gate. If the host has no nftables on its bridge, it returns plain tables instead,
 // and the enforcer reports what those cannot do.
-func policyFilter(s *core.Services, running []policy.Endpoint) (enforce.Filter, enforce.Guard) {
-	table := policyTable(s.Config.Bridge)
-	host := s.Node.Parts().Host
+func policyFilter(s Daemon, running []policy.Endpoint) (enforce.Filter, enforce.Guard) {
+	table := policyTable(s.Config().Bridge)
+	host := s.Host()
 	if host == nil || !gate.Of(host).SupportsLists() {
 		return nft.NewFilter(table), nft.NewGuard(table)
 	}
-	filter := policygate.New(policygate.Config{Gate: gate.Of(host), Table: table.Table, LogGroup: logGroup, Endpoints: running, Log: s.Log})
+	filter := policygate.New(policygate.Config{Gate: gate.Of(host), Table: table.Table, LogGroup: logGroup, Endpoints: running, Log: s.Log()})
 	return filter, filter
 }
 
 // replacePolicyController removes the rules of Weave Net's policy controller, which drop connections to pods that it does not know.
 func (f *Feature) replacePolicyController() error {
-	f.core.Host.Wake() // to isolate the pods that it has isolated
-	removed, err := firewall.RemoveWeaveNetPolicy(f.core.Config.Bridge)
+	f.core.Host().Wake() // to isolate the pods that it has isolated
+	removed, err := firewall.RemoveWeaveNetPolicy(f.core.Config().Bridge)
 	if len(removed) > 0 {
-		f.core.Log.Info("rules of Weave Net's policy controller removed", "removed", removed)
+		f.core.Log().Info("rules of Weave Net's policy controller removed", "removed", removed)
 	}
 	return err
 }
@@ -122,7 +122,7 @@ func endpointOf(att api.Attachment) policy.Endpoint {
 
 // isolate applies the network policies to a pod before it starts. Other containers have none.
 func (f *Feature) isolate(ctx context.Context, w node.Workload) error {
-	if att := f.core.Attachments.Describe(w); isEndpoint(att) {
+	if att := f.core.Attachments().Describe(w); isEndpoint(att) {
 		return f.enforcer.Attach(ctx, endpointOf(att))
 	}
 	return nil
@@ -134,7 +134,7 @@ const adoptTimeout = 100 * time.Millisecond
 // isolateAdopted applies the network policies to an adopted container that has the address of a pod. It runs in
 // every repair pass, because the cluster's pods may become known later.
 func (f *Feature) isolateAdopted(ctx context.Context, w node.Workload) error {
-	if !w.Adopted || isEndpoint(f.core.Attachments.Describe(w)) {
+	if !w.Adopted || isEndpoint(f.core.Attachments().Describe(w)) {
 		return nil
 	}
 	for _, addr := range w.Addresses {
@@ -144,12 +144,12 @@ func (f *Feature) isolateAdopted(ctx context.Context, w node.Workload) error {
 		}
 		locking, cancel := context.WithTimeout(ctx, adoptTimeout)
 		defer cancel()
-		err := f.core.Node.Update(locking, w.ID, func(w *node.Workload) error {
+		err := f.core.Update(locking, w.ID, func(w *node.Workload) error {
 			w.Labels = core.PodLabels(&api.Pod{Namespace: pod.Namespace, Name: pod.Name})
-			return f.enforcer.Attach(ctx, endpointOf(f.core.Attachments.Describe(*w)))
+			return f.enforcer.Attach(ctx, endpointOf(f.core.Attachments().Describe(*w)))
 		})
 		if err == nil {
-			f.core.Log.Info("network policies applied to an adopted pod", "attachment", w.ID, "pod", pod)
+			f.core.Log().Info("network policies applied to an adopted pod", "attachment", w.ID, "pod", pod)
 		} else if errors.Is(err, node.ErrNotAttached) || errors.Is(err, context.DeadlineExceeded) { // the next pass tries again
 			return nil
 		}
@@ -193,7 +193,7 @@ func (f *Feature) bypassedByIPVS() string {
 func (f *Feature) withoutPolicies() string {
 	var pods []string
 	for _, o := range f.core.Pools().Owners() {
-		if att, _ := f.core.Attachments.Get(o.Owner); isEndpoint(att) {
+		if att, _ := f.core.Attachments().Get(o.Owner); isEndpoint(att) {
 			continue
 		}
 		for _, addr := range o.Addrs {

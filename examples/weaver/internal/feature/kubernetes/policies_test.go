@@ -32,22 +32,17 @@ func (f isolatedAddrs) Check() error { return nil }
 // start returns a feature with the given enforcer, which may be nil, in a daemon on a simulated host.
 func start(t *testing.T, host daemontest.Host, prefix string, enforcer *enforce.Enforcer) *Feature {
 	f := &Feature{enforcer: enforcer}
-	host.Open(core.Config{Range: daemontest.Range, DBPrefix: prefix}, withEnforcer{f})
+	host.Open(core.Config{Range: daemontest.Range, DBPrefix: prefix}, core.Bind(f, func(d core.Daemon) error {
+		f.core = d // Init would build an enforcer for the real kernel
+		f.addHooks()
+		return nil
+	}))
 	return f
-}
-
-// withEnforcer keeps Init from building an enforcer for the real kernel.
-type withEnforcer struct{ *Feature }
-
-func (f withEnforcer) Init(s *core.Services) error {
-	f.core = s
-	f.addHooks()
-	return nil
 }
 
 func attach(t *testing.T, host daemontest.Host, f *Feature, r api.AttachRequest) api.Attachment {
 	host.AddNetNS(r.NetNS)
-	att, err := f.core.Attachments.Attach(t.Context(), r)
+	att, err := f.core.Attachments().Attach(t.Context(), r)
 	require.NoError(t, err)
 	return att
 }
@@ -70,11 +65,11 @@ func TestPoliciesOfAdoptedPods(t *testing.T) {
 
 	f = start(t, host, "", nil) // it has no files, so it adopts both containers
 	f.enforcer = policies       // without the hooks, so that only this test isolates pods
-	addr, err := f.core.IPAM.Allocate(t.Context(), "db", netip.Prefix{})
+	addr, err := f.core.Pools().V4.Allocate(t.Context(), "db", netip.Prefix{})
 	require.NoError(t, err)
 	o.Pods = append(o.Pods, podAt("db", addr))
 	isolateAll := func() {
-		for _, w := range f.core.Node.Workloads() {
+		for _, w := range f.core.Workloads() {
 			require.NoError(t, f.isolateAdopted(t.Context(), w))
 		}
 	}
@@ -85,8 +80,8 @@ func TestPoliciesOfAdoptedPods(t *testing.T) {
 	require.Contains(t, f.withoutPolicies(), ": shop/db, shop/web")
 	isolateAll()
 	require.Equal(t, isolatedAddrs{o.Pods[0].Addrs[0]: true}, filter)
-	web, _ := f.core.Attachments.Get("web")
-	none, _ := f.core.Attachments.Get("none")
+	web, _ := f.core.Attachments().Get("web")
+	none, _ := f.core.Attachments().Get("none")
 	require.Equal(t, &api.Pod{Namespace: "shop", Name: "web"}, web.Pod)
 	require.Nil(t, none.Pod)
 	require.Regexp(t, ": shop/db$", f.withoutPolicies())
@@ -98,7 +93,7 @@ func TestPoliciesSwitchedOn(t *testing.T) {
 	host, dir := daemontest.NewHost(t), t.TempDir()
 	f := start(t, host, dir, nil)
 	web := attach(t, host, f, api.AttachRequest{NetNS: "web", Pod: &api.Pod{Namespace: "shop", Name: "web"}})
-	db, err := f.core.IPAM.Allocate(t.Context(), "db", netip.Prefix{})
+	db, err := f.core.Pools().V4.Allocate(t.Context(), "db", netip.Prefix{})
 	require.NoError(t, err)
 	o := policy.Objects{Pods: []policy.Pod{podAt("web", web.Addresses[0]), podAt("db", db)}}
 	host.Crash()
@@ -127,7 +122,7 @@ func TestPoliciesOfDetachedAddress(t *testing.T) {
 	require.Len(t, filter, 2)
 
 	kept, taken := att.Addresses[:1], att.Addresses[1:]
-	require.NoError(t, f.core.Attachments.Detach(t.Context(), api.DetachRequest{ID: att.ID, Addresses: taken}))
+	require.NoError(t, f.core.Attachments().Detach(t.Context(), api.DetachRequest{ID: att.ID, Addresses: taken}))
 	require.Equal(t, isolatedAddrs{kept[0].Addr(): true}, filter)
 	require.Equal(t, kept, f.core.Pools().Addresses(att.ID))
 }

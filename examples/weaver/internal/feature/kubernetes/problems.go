@@ -30,14 +30,14 @@ func (f *Feature) policyProblems() []problem.Problem {
 
 // whyUnused explains why the policies isolate no container. It returns "" if the host has no containers yet.
 func (f *Feature) whyUnused() string {
-	policies, workloads := 0, f.core.Node.Workloads()
+	policies, workloads := 0, f.core.Workloads()
 	f.enforcer.View(func(s *policy.State) { policies = len(s.Policies()) + len(s.ClusterPolicies()) })
 	switch {
 	case policies == 0:
 		return "the file has no policies"
 	case len(workloads) == 0:
 		return ""
-	case !slices.ContainsFunc(workloads, func(w node.Workload) bool { return isEndpoint(f.core.Attachments.Describe(w)) }):
+	case !slices.ContainsFunc(workloads, func(w node.Workload) bool { return isEndpoint(f.core.Attachments().Describe(w)) }):
 		return "they apply only to Kubernetes pods, and no container is a pod"
 	}
 	return "they select none of the pods"

@@ -17,7 +17,7 @@ type Tracer = func(context.Context, trace.Request) (trace.Result, error)
 func (f *Feature) TraceServices(next Tracer) Tracer {
 	return func(ctx context.Context, r trace.Request) (trace.Result, error) {
 		addr, err := netip.ParseAddr(input.Trim(r.To))
-		if f.cfg.Backends == nil || err != nil || f.core.Config.Range.Contains(addr) || f.core.Pools().Range6().Contains(addr) {
+		if f.cfg.Backends == nil || err != nil || f.core.Config().Range.Contains(addr) || f.core.Pools().Range6().Contains(addr) {
 			return next(ctx, r)
 		}
 		service, backends, err := f.cfg.Backends(ctx, policy.Connection{Destination: addr, Protocol: policy.Protocol(r.Number), Port: r.Port})

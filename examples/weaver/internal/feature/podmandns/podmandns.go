@@ -40,7 +40,7 @@ const (
 
 // Feature implements [core.Feature].
 type Feature struct {
-	core *core.Services
+	core Daemon
 
 	mu         sync.Mutex
 	containers map[namespace.Identity]*container // nil after Run has returned
@@ -70,17 +70,17 @@ func New() *Feature {
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "Podman's DNS" }
 
-// Init implements [core.Feature].
-func (f *Feature) Init(s *core.Services) error {
+// Init connects the feature to the daemon.
+func (f *Feature) Init(s Daemon) error {
 	f.core = s
-	s.Node.Hook(node.Hooks{Gone: f.remove, Problems: f.problems})
-	s.Mux.HandleFunc("POST /podman/dns-relay", core.Handle(f.enable, func(string) string { return "the DNS relay" }))
+	s.Hook(node.Hooks{Gone: f.remove, Problems: f.problems})
+	s.Mux().HandleFunc("POST /podman/dns-relay", core.Handle(f.enable, func(string) string { return "the DNS relay" }))
 	return nil
 }
 
 // enable starts the relay for a workload. The plugin calls it after it has attached the workload.
 func (f *Feature) enable(ctx context.Context, id string) (struct{}, error) {
-	err := f.core.Node.Update(ctx, id, func(w *node.Workload) error {
+	err := f.core.Update(ctx, id, func(w *node.Workload) error {
 		servers, err := f.add(*w, hostServers())
 		if err != nil {
 			return err
@@ -97,7 +97,7 @@ func (f *Feature) enable(ctx context.Context, id string) (struct{}, error) {
 
 // Run implements [core.Feature].
 func (f *Feature) Run(ctx context.Context) error {
-	for _, w := range f.core.Node.Workloads() {
+	for _, w := range f.core.Workloads() {
 		f.restore(w)
 	}
 	for backoff.Sleep(ctx, sweepInterval) == nil {
@@ -138,7 +138,7 @@ func (f *Feature) sweep() {
 	maps.DeleteFunc(f.former, func(ns namespace.Ref, _ []netip.Addr) bool { return ns.Gone() })
 	f.mu.Unlock()
 	for _, id := range failed {
-		w, _ := f.core.Node.Workload(id) // restore forgets an unknown workload
+		w, _ := f.core.Workload(id) // restore forgets an unknown workload
 		w.ID = id
 		f.restore(w)
 	}
@@ -175,7 +175,7 @@ func (f *Feature) add(w node.Workload, servers []netip.Addr) ([]netip.Addr, erro
 		}
 		c.rules = &rules{hostServers: servers, confined: func() (netip.Addr, bool) { return confine.Resolver(f.core, ns.Identity) }}
 		c.rules.resolver.Store(&w.Resolver)
-		c.relay, err = dnsrelay.Open(dnsrelay.Config{NetNS: ns, Overlay: dnsrelay.OverlayOf(f.core), Respond: c.rules.respond, Files: f.core.Files})
+		c.relay, err = dnsrelay.Open(dnsrelay.Config{NetNS: ns, Overlay: dnsrelay.OverlayOf(f.core), Respond: c.rules.respond, Files: f.core.Files()})
 		if err != nil {
 			return nil, err
 		}

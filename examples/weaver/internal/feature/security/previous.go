@@ -58,9 +58,9 @@ func CheckPrevious(c core.Config) error {
 }
 
 // recordProtection stores the protection of this run, and reports the protection that it lacks.
-func (f *Feature) recordProtection(s *core.Services) error {
+func (f *Feature) recordProtection(s Daemon) error {
 	now := protection{
-		PasswordRequired: len(s.Config.Password) > 0 && s.Config.MinSecurity != mesh.SecurityNone,
+		PasswordRequired: len(s.Config().Password) > 0 && s.Config().MinSecurity != mesh.SecurityNone,
 		Operator:         f.cfg.Operator, Policies: f.policies,
 	}
 	if now == f.previous {
@@ -68,16 +68,16 @@ func (f *Feature) recordProtection(s *core.Services) error {
 	}
 	lost := now.lostSince(f.previous)
 	for _, p := range lost {
-		s.Log.Warn("protection reduced", "setting", p.Subject, "change", p.Text)
+		s.Log().Warn("protection reduced", "setting", p.Subject, "change", p.Text)
 	}
-	s.Node.Hook(node.Hooks{Problems: func() []problem.Problem { return lost }})
+	s.Hook(node.Hooks{Problems: func() []problem.Problem { return lost }})
 	s.OnClose(func() error {
-		if errors.Is(s.Node.Ready(), mesh.ErrPassword) { // all peers refused a new password, so the operator may remove it again
-			return s.State.Set(protectionKey, f.previous)
+		if errors.Is(s.Ready(), mesh.ErrPassword) { // all peers refused a new password, so the operator may remove it again
+			return s.State().Set(protectionKey, f.previous)
 		}
 		return nil
 	})
-	if err := s.State.Set(protectionKey, now); err != nil {
+	if err := s.State().Set(protectionKey, now); err != nil {
 		return fmt.Errorf("store the security settings: %w", err)
 	}
 	return nil

@@ -63,31 +63,31 @@ func New(c Config, policies bool) *Feature { return &Feature{cfg: c, policies: p
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "security" }
 
-// Init implements [core.Feature]. It applies the stored revocations before the first peer can connect.
-func (f *Feature) Init(s *core.Services) (err error) {
+// Init applies the stored revocations before the first peer can connect.
+func (f *Feature) Init(s Daemon) (err error) {
 	var state json.RawMessage
-	if _, err := s.Node.Load(stateKey, &state); err != nil {
+	if _, err := s.Load(stateKey, &state); err != nil {
 		return fmt.Errorf("read the stored revocations: %w", err)
 	}
-	f.passwords = newPasswords(s.Router, f.cfg.File, f.cfg.Contents, s.Log)
+	f.passwords = newPasswords(s.Router(), f.cfg.File, f.cfg.Contents, s.Log())
 	f.manager, err = keyring.New(keyring.Config{
-		Bus: s.Router, Router: f.passwords, IdentityKey: s.IdentityKey, Operator: f.cfg.Operator,
-		State: state, SaveState: func(b []byte) error { return s.Node.Save(stateKey, json.RawMessage(b)) },
-		CheckStorage: f.passwords.checkStorage, Log: s.Log,
+		Bus: s.Router(), Router: f.passwords, IdentityKey: s.IdentityKey(), Operator: f.cfg.Operator,
+		State: state, SaveState: func(b []byte) error { return s.Save(stateKey, json.RawMessage(b)) },
+		CheckStorage: f.passwords.checkStorage, Log: s.Log(),
 	})
 	if err != nil {
 		return err
 	}
-	s.Hooks.Report = append(s.Hooks.Report, func(r *api.Report) { r.Gaps = slices.Concat(r.Gaps, f.passwords.gaps()) })
-	s.Node.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfGaps(f.passwords.gaps()) }})
-	s.Mux.HandleFunc("GET "+surveyPath, func(w http.ResponseWriter, r *http.Request) {
+	s.Hooks().Report = append(s.Hooks().Report, func(r *api.Report) { r.Gaps = slices.Concat(r.Gaps, f.passwords.gaps()) })
+	s.Hook(node.Hooks{Problems: func() []problem.Problem { return problems.OfGaps(f.passwords.gaps()) }})
+	s.Mux().HandleFunc("GET "+surveyPath, func(w http.ResponseWriter, r *http.Request) {
 		if survey, err := f.manager.Survey(r.Context()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		} else {
 			httpapi.WriteJSON(w, survey)
 		}
 	})
-	s.Mux.HandleFunc("POST "+ordersPath, core.Handle(func(ctx context.Context, order []byte) (struct{}, error) {
+	s.Mux().HandleFunc("POST "+ordersPath, core.Handle(func(ctx context.Context, order []byte) (struct{}, error) {
 		return struct{}{}, f.manager.Submit(ctx, order)
 	}, func([]byte) string { return "the order to be stored" }))
 	return f.recordProtection(s)

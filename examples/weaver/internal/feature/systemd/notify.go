@@ -8,8 +8,6 @@ import (
 	"os"
 	"strconv"
 	"time"
-
-	"github.com/overweave/overweave/examples/weaver/internal/core"
 )
 
 // Config describes the service manager. The zero value disables notifications.
@@ -46,10 +44,10 @@ func New(c Config) *Feature { return &Feature{cfg: c} }
 // Name implements [core.Feature].
 func (*Feature) Name() string { return "systemd" }
 
-// Init implements [core.Feature].
-func (f *Feature) Init(s *core.Services) error {
+// Init connects the feature to the daemon.
+func (f *Feature) Init(s Daemon) error {
 	// The overview collects the status of every part of the daemon, so it blocks if any part is stuck.
-	f.log, f.probe = s.Log, func() { s.Overview() }
+	f.log, f.probe = s.Log(), func() { s.Overview() }
 	return nil
 }
 

@@ -28,7 +28,7 @@ func (f *Feature) withAPI(addr net.Addr, own http.Handler) http.Handler {
 	both := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		useOwn := !handles(f.mux, r)
 		if (unix && r.Host != api.WeaveNetHost || r.Host == api.Host) && !r.URL.Query().Has("format") {
-			useOwn = handles(f.core.Mux, r)
+			useOwn = handles(f.core.Mux(), r)
 		}
 		if useOwn {
 			own.ServeHTTP(w, r)
@@ -68,7 +68,7 @@ func localOnly(h http.Handler) http.Handler {
 // apiHost implements [weaveapi.Host].
 type apiHost struct {
 	nodeext.WeaveNet
-	core *core.Services
+	core Daemon
 }
 
 func (h apiHost) Expose(addr netip.Prefix, masquerade bool) error {
@@ -76,9 +76,9 @@ func (h apiHost) Expose(addr netip.Prefix, masquerade bool) error {
 }
 
 func (h apiHost) Connect(replace bool, peers []string) error {
-	return h.core.Node.Connect(replace, peers...)
+	return h.core.Connect(replace, peers...)
 }
-func (h apiHost) Forget(peers []string) error { return h.core.Node.Forget(peers...) }
+func (h apiHost) Forget(peers []string) error { return h.core.Forget(peers...) }
 
 func (h apiHost) TakeOver(ctx context.Context, name string) (uint64, error) {
 	n, err := h.core.TakeOver(ctx, name)

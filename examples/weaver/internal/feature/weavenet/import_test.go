@@ -110,7 +110,9 @@ func TestImportAfterFailedStart(t *testing.T) {
 					}
 					return nil
 				}}
-				s, err := core.Open(t.Context(), c, host.Join, first, New(Config{Import: from}, nil), last)
+				f := New(Config{Import: from}, nil)
+				importer := core.Bind(f, func(d core.Daemon) error { return f.Init(d) })
+				s, err := core.Open(t.Context(), c, host.Join, core.Bind(first, first.Init), importer, core.Bind(last, last.Init))
 				if require.Equal(t, succeeds, err == nil, err); succeeds {
 					require.NoError(t, s.Close())
 				}
@@ -140,7 +142,7 @@ type stub struct {
 
 func (f stub) Prepare(s *core.Startup) error { return f.prepare(s) }
 
-func (f stub) Init(*core.Services) error {
+func (f stub) Init(core.Daemon) error {
 	if f.fails {
 		return errors.New("failed start")
 	}

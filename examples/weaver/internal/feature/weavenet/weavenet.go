@@ -45,7 +45,7 @@ type Feature struct {
 	cfg            Config
 	proxyAddresses func() []string
 
-	core        *core.Services
+	core        Daemon
 	api, status net.Listener // nil if not configured
 	mux         *http.ServeMux
 }
@@ -75,14 +75,14 @@ func (f *Feature) Prepare(s *core.Startup) error {
 }
 
 // Init adds Weave Net's API to the control socket.
-func (f *Feature) Init(s *core.Services) error {
+func (f *Feature) Init(s Daemon) error {
 	f.core = s
 	f.mux = weaveapi.NewMux(weaveapi.Config{
-		Report: s.Report, IPAM: s.IPAM, IPv6: s.IPAM6, Names: s.Names, AddName: s.Ext.WeaveNet.AddName,
-		Host: apiHost{s.Ext.WeaveNet, s}, ProxyAddresses: f.proxyAddresses, Log: s.Log,
-		Anonymous: func(addr netip.Addr) error { return s.Owners.SetExternal(addr, true) },
+		Report: s.Report, IPAM: s.IPAM(), IPv6: s.IPAM6(), Names: s.Names(), AddName: s.Ext().WeaveNet.AddName,
+		Host: apiHost{s.Ext().WeaveNet, s}, ProxyAddresses: f.proxyAddresses, Log: s.Log(),
+		Anonymous: func(addr netip.Addr) error { return s.Owners().SetExternal(addr, true) },
 	})
-	s.Hooks.Control = append(s.Hooks.Control, f.withAPI)
+	s.Hooks().Control = append(s.Hooks().Control, f.withAPI)
 	return nil
 }
 
@@ -90,8 +90,8 @@ func (f *Feature) Init(s *core.Services) error {
 func (f *Feature) Run(ctx context.Context) error {
 	g, s := group.New(ctx), f.core
 	if f.api != nil {
-		server := &http.Server{Handler: f.withAPI(f.api.Addr(), s.Mux)}
-		g.Service("API", func(ctx context.Context) error { return httpapi.Serve(ctx, f.api, server, s.Log) })
+		server := &http.Server{Handler: f.withAPI(f.api.Addr(), s.Mux())}
+		g.Service("API", func(ctx context.Context) error { return httpapi.Serve(ctx, f.api, server, s.Log()) })
 	}
 	if f.status != nil {
 		mux := http.NewServeMux()
@@ -99,7 +99,7 @@ func (f *Feature) Run(ctx context.Context) error {
 			mux.Handle(path, f.mux)
 		}
 		mux.Handle("GET /metrics", status.MetricsHandler(s.Overview))
-		g.Service("status", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.status, mux, s.Log) })
+		g.Service("status", func(ctx context.Context) error { return httpapi.ServePublic(ctx, f.status, mux, s.Log()) })
 	}
 	return g.Wait()
 }

@@ -1,0 +1,14 @@
+package dnsrelay
+
+import (
+	"github.com/overweave/overweave/dns"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/internal/compose/overlayip"
+)
+
+// Daemon is the part of core.Daemon that this package uses.
+type Daemon interface {
+	Config() *core.Config
+	Names() *dns.Table
+	Pools() overlayip.Pools
+}

@@ -1,0 +1,26 @@
+package security
+
+import (
+	"crypto/ed25519"
+	"log/slog"
+	"net/http"
+
+	"github.com/overweave/overweave/examples/weaver/internal/core"
+	"github.com/overweave/overweave/fastdp/node"
+)
+
+// Daemon is the part of core.Daemon that this feature uses.
+type Daemon interface {
+	core.Records
+
+	Config() *core.Config
+	Log() *slog.Logger
+	State() core.State
+	Mux() *http.ServeMux
+	Hooks() *core.Hooks
+	Router() core.Router
+	IdentityKey() ed25519.PrivateKey
+	Ready() error
+	Hook(node.Hooks)
+	OnClose(func() error)
+}

@@ -1,0 +1,13 @@
+package systemd
+
+import (
+	"log/slog"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+)
+
+// Daemon is the part of core.Daemon that this feature uses.
+type Daemon interface {
+	Log() *slog.Logger
+	Overview() api.Report
+}
