@@ -16,20 +16,15 @@ package main
 
 import (
 	"os"
-	"runtime"
 
 	"github.com/overweave/overweave/examples/weaver/internal/cli"
+	"github.com/overweave/overweave/examples/weaver/internal/core"
 )
 
 // version overrides the module version when it is set with -ldflags "-X main.version=...".
 var version string
 
 func main() {
-	// Leave half of the CPUs to containers. The frames of one flow keep only one CPU busy, and with
-	// more the runtime wakes threads that find no work: on two cores, that slows a TCP stream
-	// between hosts by 8%.
-	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS((runtime.GOMAXPROCS(0) + 1) / 2)
-	}
+	core.ShareCPUs()
 	os.Exit(cli.Main(version))
 }
