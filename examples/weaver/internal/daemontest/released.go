@@ -52,7 +52,8 @@ func WeaverAt(t *testing.T, commit string) string {
 	command(top, "git", append(git, "archive", "--output", archive, commit)...)
 	command(source, "tar", "-xf", archive)
 	partial := weaver + "." + strconv.Itoa(os.Getpid()) // the tests of other packages may build it too
-	command(source, "go", "build", "-trimpath", "-o", partial, "./examples/weaver")
+	// Without inlining, the release's own packages compile a quarter faster.
+	command(source, "go", "build", "-trimpath", "-gcflags=work=-dwarf=false -l", "-ldflags=-s", "-o", partial, "./examples/weaver")
 	must(t, os.Rename(partial, weaver))
 	return weaver
 }
