@@ -24,22 +24,30 @@ CROSS    := -gcflags='all=-l -dwarf=false' -ldflags=-s
 TAGS     := docker,kubernetes,importers,soak
 WORKSPACE := go run ./internal/tools/workspace
 RUNTESTS := go run ./internal/lab/runtests -count=1
-# All checks use the same flags, so that each package is compiled once. -trimpath lets clones share the build cache,
+# The compiler and the linker exit soon, so they collect garbage only if they grow large.
+TOOLEXEC := env GOGC=off GOMEMLIMIT=1GiB
+# The demo and the checks use the same flags, so that each package is compiled once. -trimpath lets clones share the build cache,
 # and leaving out the debug information saves a quarter of the compiler's time. "make lint" runs vet.
-CHECKFLAGS := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off
+CHECKFLAGS := $(shell go env GOFLAGS) -trimpath -vet=off '-toolexec=$(TOOLEXEC)' -gcflags=all=-dwarf=false
 test%: export GOFLAGS = $(CHECKFLAGS)
-test tools soak soak-kernels cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
+demo tools soak soak-kernels cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
+# "make test" spends more time on compiling than on testing. Outside the standard library it does without inlining, which saves another quarter.
+test: export GOFLAGS = $(CHECKFLAGS) '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false
+# Tests that count allocations depend on inlining, so "make test" leaves them to "make test-all".
+ALLOCS := NoAllocations|NotAllocate|AllocatesNothing
 
 .PHONY: demo test test-all tools test-docker test-qemu test-kubernetes test-minimum test-importers test-package test-race
 .PHONY: soak soak-kernels bench cross lint vulncheck docs tidy pin apidiff release
 
 demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
-	go run ./examples/weaver demo
+	@echo "Compiling the demo. The first time, this takes about a minute on two cores."
+	@go run ./examples/weaver/internal/quickdemo
 
-test: ## the quick tier of every package, as root or as any user; it needs nothing but Go
-	@OVERWEAVE_TIER=quick $(RUNTESTS) -timeout=10m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
+# Packages run side by side, and a simulation wastes less CPU time with one thread and fewer garbage collections.
+test: ## the quick tier without the packages that import Kubernetes or Docker, as root or as any user; it needs nothing but Go
+	@OVERWEAVE_TIER=quick GOGC=400 $(RUNTESTS) -timeout=10m -skip='$(ALLOCS)' -cpu=1 -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
-test-all: ## the quick tier, then the heavy tier; its tools are downloaded to the user's cache, and not installed
+test-all: ## the quick tier of every package, then the heavy tier; its tools are downloaded to the user's cache, and not installed
 	@OVERWEAVE_TIER=all $(RUNTESTS) -timeout=45m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
 tools: ## download the tools of all test targets in advance, and build the current Docker engine

@@ -4,8 +4,8 @@
 //
 // The environment variable OVERWEAVE_TIER selects what runs:
 //
-//	quick    the quick tier
-//	all      the quick tier, and then the tests that the quick tier skipped or ran at reduced size
+//	quick    the quick tier, except in packages that import Kubernetes, Docker or a browser
+//	all      the quick tier of all packages, and then the tests that it skipped or ran at reduced size
 //	unset    the tests that the flag -run selects
 //
 // Except for the quick tier, runtests first downloads the programs that tests need: guest kernels, a
@@ -44,14 +44,13 @@ func main() {
 
 // runTiers runs the tests of the selected tiers, and reports whether they passed.
 func runTiers(ctx context.Context, tier string, args []string) (ok bool) {
-	flags := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !strings.HasPrefix(arg, "-") })
+	flags := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !isFlag(arg) })
 	switch {
 	case len(flags) == len(args):
 		fetchTools(ctx, flags)
 		return true
 	case tier == "quick":
-		_, ok = goTest(ctx, tier, args)
-		return ok
+		return testSmallPackages(ctx, flags, slices.DeleteFunc(slices.Clone(args), isFlag))
 	case tier != "all":
 		fetchTools(ctx, flags)
 		_, ok = goTest(ctx, tier, args)
@@ -69,6 +68,26 @@ func runTiers(ctx context.Context, tier string, args []string) (ok bool) {
 		fmt.Println("FAILED: the quick tier, above")
 	}
 	return ok && quickOK
+}
+
+func isFlag(arg string) bool { return strings.HasPrefix(arg, "-") }
+
+// testSmallPackages runs the quick tier of the packages that have no large imports.
+func testSmallPackages(ctx context.Context, flags, patterns []string) (ok bool) {
+	small, large, err := splitByImports(ctx, patterns)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return false
+	}
+	if len(large) > 0 {
+		fmt.Printf("Left to `make test-all`: %s that need Kubernetes, Docker or a browser to compile.\n", count(len(large), "package"))
+	}
+	if len(small) == 0 {
+		fmt.Fprintln(os.Stderr, "no package is left to test")
+		return false
+	}
+	_, ok = goTest(ctx, "quick", slices.Concat(flags, small))
+	return ok
 }
 
 // goTest runs go test in a tier, and prints its report.
