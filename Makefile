@@ -1,4 +1,4 @@
-# CONTRIBUTING.md and docs/design/testing.md describe these targets.
+# docs/design/testing.md explains the tiers and tools of the tests.
 
 export CGO_ENABLED = 0
 
@@ -54,7 +54,7 @@ tools: ## download the tools of all test targets in advance, and build the curre
 	@$(RUNTESTS) -tags=kubernetes
 	@$(RUNTESTS) -tags=docker
 
-test-docker: ## the network driver and the proxy with two Docker engines, and Podman; the current engine is built once, which takes some minutes
+test-docker: ## the network driver and the proxy with three Docker engines, and Podman; the current engine is built once, which takes some minutes
 	@env -u OVERWEAVE_TIER $(RUNTESTS) -tags=docker -timeout=25m -parallel=16 -run '^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker ./examples/weaver/internal/e2e
 
 test-qemu: ## with an emulated processor: the tests that no faster guest can run, and one of each package that needs a guest

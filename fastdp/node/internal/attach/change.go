@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/namespace"
 )
@@ -233,6 +234,9 @@ func (m *Manager) wire(ctx context.Context, att store.Attachment, options *Optio
 			DHCP: att.DHCP, Owner: att.Owner, Queues: att.Queues, Moved: moved,
 			MAC: options.MAC, NoMulticastRoute: options.NoMulticastRoute, IngressQdisc: options.IngressQdisc,
 		})
+		if errors.Is(err, hostnet.ErrAttached) && att.Keep {
+			return fmt.Errorf("%w (%s keeps its identity)", err, m.cfg.Terms.Of(nodeext.TermPark))
+		}
 		if err != nil {
 			return rules.Explain(att, err)
 		}

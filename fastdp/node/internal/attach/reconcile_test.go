@@ -112,6 +112,13 @@ func newManager(t *testing.T, c Config) *Manager {
 
 func (fakeKernel) OpenAccess(machine.Host, gate.SourceConfig) machine.Access { return noAccess{} }
 
+func (fakeKernel) OpenGuests(machine.Host) machine.Guests { return noGuests{} }
+
+// noGuests serves attachments that are not kept.
+type noGuests struct{ machine.Guests }
+
+func (noGuests) SetGateways([]machine.SharedGateway) error { return nil }
+
 // noAccess serves attachments without access rules.
 type noAccess struct{ machine.Access }
 
