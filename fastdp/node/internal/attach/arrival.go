@@ -42,10 +42,15 @@ func (v *Moves) unwatch(port string) {
 
 // awaitGuest waits for a frame from a guest, and then announces the guest and makes this host its host.
 func (v *Moves) awaitGuest(ctx context.Context, att store.Attachment) error {
-	if att.Movable() && !att.Incoming {
-		// A host that returns must not attract the traffic of a guest that another host has taken by force.
-		if err := v.Directory.WaitSync(ctx); err != nil || !v.Directory.IsHere(v.Directory.Get(att.ID)) {
+	if att.Movable() {
+		// The stored record may be outdated. A term that started from it would undo later changes to the lists.
+		if err := v.Directory.WaitSync(ctx); err != nil {
 			return err
+		}
+		// A host that returns must not attract the traffic of a guest that another host has taken by force.
+		r := v.Directory.Get(att.ID)
+		if r.Born != att.Born || !att.Incoming && !v.Directory.IsHere(r) {
+			return nil
 		}
 	}
 	mac, _ := net.ParseMAC(att.MAC) // the host has formatted it
