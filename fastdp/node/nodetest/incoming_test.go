@@ -25,3 +25,44 @@ func TestRestartedTargetGetsTheLatestLists(t *testing.T) {
 		require.Equal(t, "none", arrived.AllowTo.String())
 	})
 }
+
+// The target of a migration is lost just as the guest starts there, so no other host knows of that move.
+func TestForceFencesTheTargetOfAMigration(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		lose    func(*cluster)
+		restore func(*cluster)
+	}{
+		{
+			name:    "crash",
+			lose:    func(c *cluster) { c.Host("b").Crash() },
+			restore: func(c *cluster) { c.join("b") },
+		},
+		{
+			name: "partition",
+			lose: func(c *cluster) {
+				c.Cut("a", "b")
+				c.Cut("c", "b")
+			},
+			restore: func(c *cluster) {
+				c.Heal("a", "b")
+				c.Heal("c", "b")
+			},
+		},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				vm := c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true})
+				incoming := c.attach("b", node.Request{ID: "vm", TAP: true, Incoming: true})
+				tt.lose(c)
+				c.Host("b").StartGuest(incoming)
+				require.Equal(t, identity(vm), identity(c.attach("c", node.Request{ID: "vm", TAP: true, Force: true})))
+
+				tt.restore(c)
+				time.Sleep(2 * time.Minute)
+				require.Equal(t, []string{"c"}, c.hostsOf("vm"))
+				require.Empty(t, c.Host("b").Interfaces(""))
+			})
+		})
+	}
+}

@@ -14,6 +14,10 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
+// forceLead is the number of terms that a forced move skips. The lost hosts may have moved the workload without
+// this host's knowledge, and the forced move must supersede those moves too.
+const forceLead = 1_000_000
+
 // prepare runs before a request to attach, with the lock of its ID. If the request means a workload on another
 // host, prepare gives this host an attachment without an interface, on which the request then builds.
 func (v *Moves) prepare(ctx context.Context, want store.Attachment, o Options) (handover, error) {
@@ -100,6 +104,8 @@ func (v *Moves) obtain(ctx context.Context, r movable.Record, want store.Attachm
 		return h, fmt.Errorf("%w: %s is on %s; park it there with %s, or prepare a live migration with %s",
 			ErrElsewhere, r.ID, r.Place(), terms.Of(nodeext.TermPark), terms.Of(nodeext.TermIncoming))
 	default:
+		r.Born = v.birth(r.ID) // existing incoming devices may hold the lost copy, and must not start another term
+		r.Term += forceLead
 		if err := v.Directory.Assign(r, v.m.cfg.Bus.Self()); err != nil {
 			return h, err
 		}
@@ -121,8 +127,8 @@ func checkUnchanged(before, next store.Attachment) error {
 	return nil
 }
 
-// birth returns the value of Born for a workload that becomes movable. It is later than the value of any detached
-// workload with the same ID, whatever the clocks say.
+// birth returns the value of Born for a workload that becomes movable or is taken by force. It is later than the
+// value in the known record with the same ID, whatever the clocks say.
 func (v *Moves) birth(id string) int64 {
 	return max(time.Now().UnixMilli(), v.Directory.Get(id).Born+1)
 }

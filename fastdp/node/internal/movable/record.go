@@ -21,7 +21,8 @@ const endedLife = 14 * 24 * time.Hour
 // A Record says which host has a workload. Its slices and its map are never modified in place.
 type Record struct {
 	ID string `json:"id"`
-	// Born is when the workload became movable, in Unix milliseconds. It tells workloads with the same ID apart.
+	// Born is when the workload became movable or was last taken by force, in Unix milliseconds. It tells
+	// workloads with the same ID apart.
 	Born int64 `json:"born"`
 	// Term increases when Host changes, and Revision when that host changes anything else.
 	Term     uint64    `json:"term"`
