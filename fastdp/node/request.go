@@ -84,7 +84,7 @@ type Request struct {
 	// Service makes the workload a backend of the service with this DNS name. The name gets one virtual address
 	// for all backends, and "tasks." followed by the name lists their own addresses.
 	Service string
-	// Health is the health of a new interface. A repeated request ignores it; use [Node.Update].
+	// Health is the health of a new interface. A repeated or incoming request ignores it; use [Node.Update].
 	Health Health
 	// Labels are stored with the workload, for the caller's own use. They may total 64 KiB.
 	Labels map[string]string

@@ -66,3 +66,22 @@ func TestForceFencesTheTargetOfAMigration(t *testing.T) {
 		})
 	}
 }
+
+func TestMigrationKeepsTheHealth(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		ready := c.attach("c", node.Request{ID: "ready", Service: "web"})
+		c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true, Service: "web", Health: node.Unhealthy})
+		virtual := c.Host("c").Resolve(ready, "web")[0]
+		incoming := c.attach("b", node.Request{ID: "vm", TAP: true, Incoming: true})
+		require.Equal(t, addrsOf(ready), c.Host("c").Services("ready")[virtual])
+
+		c.update("a", "vm", func(w *node.Workload) { w.Health = node.NotReady })
+		time.Sleep(time.Second)
+		c.Host("b").StartGuest(incoming)
+		time.Sleep(time.Second)
+		require.Equal(t, []string{"b"}, c.hostsOf("vm"))
+		arrived, _ := c.nodes["b"].Workload("vm")
+		require.Equal(t, node.NotReady, arrived.Health)
+		require.Equal(t, addrsOf(ready), c.Host("c").Services("ready")[virtual])
+	})
+}

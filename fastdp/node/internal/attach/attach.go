@@ -144,8 +144,10 @@ func (m *Manager) merge(before, want store.Attachment, ns target) store.Attachme
 	if att.Pending && !before.Keep {
 		att.MAC = ""
 	}
-	if att.Pending {
+	if att.Pending && !before.Incoming {
 		att.Health = want.Health
+	}
+	if att.Pending {
 		att.DHCP, att.Owner, att.Queues = false, 0, 0 // they belong to the previous device
 	}
 	att.DHCP, att.Owner, att.Queues = want.DHCP || att.DHCP, cmp.Or(want.Owner, att.Owner), cmp.Or(want.Queues, att.Queues)

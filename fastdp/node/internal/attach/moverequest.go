@@ -114,7 +114,10 @@ func (v *Moves) obtain(ctx context.Context, r movable.Record, want store.Attachm
 	if err != nil {
 		return h, err
 	}
-	att.Incoming = o.Incoming
+	if o.Incoming {
+		att.Incoming = true
+		att.Health = r.Health // otherwise this host would publish an unhealthy guest as ready
+	}
 	return h, v.m.Put(att)
 }
 
@@ -122,7 +125,7 @@ func (v *Moves) obtain(ctx context.Context, r movable.Record, want store.Attachm
 // would undo the change.
 func checkUnchanged(before, next store.Attachment) error {
 	if before.Incoming && !movable.IdentityOf(before).Equal(movable.IdentityOf(next)) {
-		return fmt.Errorf("%w: change the names, routes, labels and access rules of %s there, or after its arrival", ErrElsewhere, before.ID)
+		return fmt.Errorf("%w: change the names, routes, labels, health and access rules of %s there, or after its arrival", ErrElsewhere, before.ID)
 	}
 	return nil
 }

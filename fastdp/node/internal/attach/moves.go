@@ -98,9 +98,11 @@ func (v *Moves) restore(r movable.Record) error {
 
 // parked returns an attachment without an interface for a record.
 func (v *Moves) parked(r movable.Record) (store.Attachment, error) {
-	return r.ApplyTo(store.Attachment{
-		ID: r.ID, Port: hostnet.PortName(v.m.cfg.Bridge, r.ID), Health: nodeext.Exited, Kept: store.Kept{Keep: true, Born: r.Born},
+	att, err := r.ApplyTo(store.Attachment{
+		ID: r.ID, Port: hostnet.PortName(v.m.cfg.Bridge, r.ID), Kept: store.Kept{Keep: true, Born: r.Born},
 	})
+	att.Health = nodeext.Exited
+	return att, err
 }
 
 // follow applies a record to an incoming attachment.

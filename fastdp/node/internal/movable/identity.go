@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
 // An Identity is the part of an attachment that moves with its workload.
@@ -26,6 +27,7 @@ type Identity struct {
 	Router        bool              `json:"router,omitempty"`
 	Names         []string          `json:"names,omitempty"`
 	Service       string            `json:"service,omitempty"`
+	Health        string            `json:"health,omitempty"`
 	Labels        map[string]string `json:"labels,omitempty"`
 
 	// The lists are text, so that a host still reserves the addresses if it does not know a later release's syntax.
@@ -35,11 +37,15 @@ type Identity struct {
 
 // IdentityOf returns the identity in an attachment.
 func IdentityOf(att store.Attachment) Identity {
+	health := att.Health
+	if health == nodeext.Exited { // it describes only this host's interface
+		health = ""
+	}
 	return Identity{
 		TAP: att.TAP, MAC: att.MAC, Addresses: att.Addresses, Network: att.Network, NetworkID: att.NetworkID,
 		SharedGateway: att.SharedGateway, DefaultRoute: att.HasDefaultRoute(), FallbackRoute: att.FallbackRoute,
 		Routes: att.Routes, Hairpin: att.Hairpin, Router: att.Router,
-		Names: att.Names, Service: att.Service, Labels: att.Labels,
+		Names: att.Names, Service: att.Service, Health: health, Labels: att.Labels,
 		AllowFrom: listText(att.AllowFrom), AllowTo: listText(att.AllowTo),
 	}
 }
@@ -70,6 +76,7 @@ func (i Identity) ApplyTo(att store.Attachment) (store.Attachment, error) {
 	att.Router = i.Router
 	att.Names = i.Names
 	att.Service = i.Service
+	att.Health = i.Health
 	att.Labels = i.Labels
 	return att, nil
 }
