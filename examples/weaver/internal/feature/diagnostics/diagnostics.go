@@ -98,7 +98,7 @@ func (f *Feature) Init(s Daemon) (err error) {
 	s.Mux().Handle("GET /metrics", f.exporter)
 	s.Mux().HandleFunc("GET /ui", func(w http.ResponseWriter, _ *http.Request) { httpapi.WriteJSON(w, f.pageURL()) })
 	s.Mux().HandleFunc("POST /trace", core.Handle(f.extend(f.service.Trace), func(trace.Request) string { return "the packet" }))
-	report, enforcer := withoutEnded(s.Host().Ports, s.Report), f.policies()
+	report, enforcer := inspectable(s.Host().Ports, s.Report), f.policies()
 	s.Mux().HandleFunc("POST /inspect", core.Handle(func(ctx context.Context, r inspect.Request) (inspect.Result, error) {
 		return inspect.Container(ctx, r, report(), enforcer)
 	}, func(inspect.Request) string { return "the kernel" }))
@@ -162,6 +162,15 @@ func pageToken(n core.Records) (token string) {
 
 // withoutEnded returns a function that leaves out of reports the containers that have ended, whose addresses are still reserved.
 func withoutEnded(listPorts func() ([]string, error), report func() api.Report) func() api.Report {
+	return filterEnded(listPorts, report, func(api.Attachment) bool { return false })
+}
+
+// inspectable is like withoutEnded, but keeps parked workloads.
+func inspectable(listPorts func() ([]string, error), report func() api.Report) func() api.Report {
+	return filterEnded(listPorts, report, func(att api.Attachment) bool { return att.Parked })
+}
+
+func filterEnded(listPorts func() ([]string, error), report func() api.Report, keep func(api.Attachment) bool) func() api.Report {
 	return func() api.Report {
 		r := report()
 		ports, err := listPorts()
@@ -169,7 +178,7 @@ func withoutEnded(listPorts func() ([]string, error), report func() api.Report) 
 			return r
 		}
 		r.Attachments = slices.DeleteFunc(r.Attachments, func(att api.Attachment) bool {
-			return !slices.Contains(ports, att.Port) && namespace.Gone(att.NetNS)
+			return !keep(att) && !slices.Contains(ports, att.Port) && namespace.Gone(att.NetNS)
 		})
 		return r
 	}

@@ -23,6 +23,15 @@ func TestWithoutEnded(t *testing.T) {
 	require.Len(t, waits().Attachments, 1, "it waits for an address, and has lost no interface")
 }
 
+func TestParkedGuestIsInspectable(t *testing.T) {
+	parked := api.Attachment{ID: "vm", Port: "p1", TAP: true, Parked: true}
+	ended := api.Attachment{ID: "ended", Port: "p2", NetNS: "/proc/0/ns/net"}
+	ports := func() ([]string, error) { return nil, nil }
+	report := func() api.Report { return api.Report{Attachments: []api.Attachment{parked, ended}} }
+	require.Equal(t, []api.Attachment{parked}, inspectable(ports, report)().Attachments)
+	require.Empty(t, withoutEnded(ports, report)().Attachments)
+}
+
 // TestPageToken checks that the URL of the topology page stays the same after a restart, if there is a state file.
 func TestPageToken(t *testing.T) {
 	tokenOfRun := func(prefix string) string {
