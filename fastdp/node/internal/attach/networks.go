@@ -230,7 +230,7 @@ func (n *Networks) InUse(joined network.Network) string {
 		return r.NetworkID == joined.ID && !reachable
 	})
 	if len(stranded) > 0 {
-		return stranded[0].ID
+		return fmt.Sprintf("%s (stranded on %s), as recorded", stranded[0].ID, stranded[0].Place())
 	}
 	for _, o := range n.m.cfg.Pools.Owners() { // Docker gets an address before it creates the endpoint
 		if holder := overlayip.ParseOwner(o.Owner); holder.Kind == overlayip.DockerEndpoint && joined.Subnet.Contains(holder.Addr) && len(n.m.WithAddress(holder.Addr)) == 0 {
