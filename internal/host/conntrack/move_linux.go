@@ -11,8 +11,13 @@ import (
 	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
-// create adds the missing entries for established connections, and skips invalid tuples.
-func create(open []Tuple) error {
+// create adds the missing entries for established connections, and skips invalid tuples. If update
+// is set, it also marks the existing entries as established.
+func create(open []Tuple, update bool) error {
+	flags := netlink.Create | netlink.Acknowledge
+	if !update {
+		flags |= netlink.Excl
+	}
 	const defaultTCP, defaultUDP = 432000, 120 // the sysctls are missing until conntrack is loaded
 	seconds := map[uint8]int{
 		unix.IPPROTO_TCP: cmp.Or(sysctl("nf_conntrack_tcp_timeout_established"), defaultTCP),
@@ -21,7 +26,6 @@ func create(open []Tuple) error {
 	var requests []netlink.Message
 	for _, t := range open {
 		if t.movable() {
-			const flags = netlink.Create | netlink.Excl | netlink.Acknowledge
 			requests = append(requests, request(messageNew, flags, established(t, seconds[t.Protocol])))
 		}
 	}

@@ -1,6 +1,7 @@
 package conntrack_test
 
 import (
+	"net"
 	"net/netip"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -30,6 +32,18 @@ func TestImportAndExport(t *testing.T) {
 		tuple(unix.IPPROTO_ICMP, "10.32.0.1:1", "10.32.0.2:0"),
 		tuple(unix.IPPROTO_TCP, "10.32.0.3:40000", "10.32.0.2:80"), // another workload
 	}
+	// Packets from a client and from a server have overtaken the import.
+	nfttest.Run(t, host.Namespace, "table ip track { chain output { type filter hook output priority 0; ct state new accept; }; }")
+	sender, err := host.ListenPacket("udp", "127.0.0.1:1000")
+	require.NoError(t, err)
+	defer sender.Close()
+	for _, port := range []int{53, 40000} {
+		_, err := sender.WriteTo([]byte{0}, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 2), Port: port})
+		require.NoError(t, err)
+	}
+	guest = append(guest, netip.MustParseAddr("127.0.0.1"))
+	open = append(open, tuple(unix.IPPROTO_UDP, "127.0.0.1:1000", "127.0.0.2:53"), tuple(unix.IPPROTO_UDP, "127.0.0.2:40000", "127.0.0.1:1000"))
+
 	require.NoError(t, host.Do(func() error { return conntrack.Import(guest, append(open, ignored...)) }))
 	var exported []conntrack.Tuple
 	require.NoError(t, host.Do(func() (err error) {

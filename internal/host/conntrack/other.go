@@ -15,4 +15,4 @@ func Review(int, Request) (Changes, error) { return Changes{}, errors.ErrUnsuppo
 
 func flushAddr(netip.Addr) bool { return false }
 
-func create([]Tuple) error { return errors.ErrUnsupported }
+func create([]Tuple, bool) error { return errors.ErrUnsupported }
