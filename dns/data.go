@@ -120,7 +120,8 @@ func (s *state) Encode() [][]byte {
 	s.changes = s.t.changes.Load()
 	s.t.mu.RUnlock()
 	slices.SortFunc(entries, wireCompare)
-	if s.at = now; s.v6 {
+	s.at = now
+	if s.v6 {
 		s.encoded = encode6(now.Unix(), entries)
 	} else {
 		s.encoded = encode(now.Unix(), entries)

@@ -58,7 +58,8 @@ func (t *Table) endHolds(now time.Time) (next time.Duration) {
 func (t *Table) noteLeft(name peer.Name, left bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if delete(t.recs.left, name); left {
+	delete(t.recs.left, name)
+	if left {
 		t.recs.left[name] = true
 	}
 	t.recs.touched(name) // the file has the time of the departure

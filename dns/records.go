@@ -238,7 +238,8 @@ func (r *records) above(name string) func(yield func(string) bool) {
 			return
 		}
 		for name != r.domain {
-			if name = parent(name); !yield(name) {
+			name = parent(name)
+			if !yield(name) {
 				return
 			}
 		}

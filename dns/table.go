@@ -278,7 +278,8 @@ func (t *Table) notify(entries []Entry) {
 	for i, e := range entries {
 		public[i] = e.public()
 	}
-	if public = withoutAnnotations(public); len(public) > 0 {
+	public = withoutAnnotations(public)
+	if len(public) > 0 {
 		t.cfg.OnChange(public)
 	}
 }

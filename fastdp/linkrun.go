@@ -21,7 +21,8 @@ const (
 func (l *vxlanLink) tick(now time.Time, buf []link.Effect) ([]link.Effect, time.Time) {
 	s := l.protocol.Link()
 	l.tickProtection(now)
-	if l.proven = s.Answered; l.tester != nil {
+	l.proven = s.Answered
+	if l.tester != nil {
 		l.pace(now)
 		l.proven = l.tester.Proven()
 	}
@@ -128,7 +129,8 @@ func (l *vxlanLink) verify() {
 	case VerifiedProtection:
 		err = p.Verify()
 	}
-	if l.encrypted.Store(err == nil); err == nil {
+	l.encrypted.Store(err == nil)
+	if err == nil {
 		l.logged = ""
 		return
 	}

@@ -173,7 +173,8 @@ func (a *Allocator) AllocatePreferred(ctx context.Context, owner string, subnet 
 func (a *Allocator) Shortage(subnet netip.Prefix) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if subnet = cmp.Or(subnet.Masked(), a.core.subnet); !a.core.isSubnet(subnet) {
+	subnet = cmp.Or(subnet.Masked(), a.core.subnet)
+	if !a.core.isSubnet(subnet) {
 		return ""
 	}
 	return a.core.requests.shortage(subnet, a.now())

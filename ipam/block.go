@@ -182,7 +182,8 @@ func checkBlockSubnet(subnet, within netip.Prefix) error {
 // [BlockConfig.IPv4], both are zero until that allocator has a ring, and they change if its ring is
 // replaced because two clusters that were founded separately have met.
 func (a *BlockAllocator) Prefixes() (all, defaultSubnet netip.Prefix) {
-	if all = a.cfg.Range; !all.IsValid() {
+	all = a.cfg.Range
+	if !all.IsValid() {
 		v4 := a.cfg.IPv4
 		v4.mu.Lock()
 		defer v4.mu.Unlock()

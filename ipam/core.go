@@ -58,7 +58,8 @@ func newCore(cfg Config, members liveness.Members) (*core, error) {
 // start is called when Run begins. Other peers may have reclaimed our ranges while we were down, so a
 // stored ring is not used until a peer confirms it or confirmTimeout has passed.
 func (c *core) start(now time.Time) {
-	if c.confirmBy = now.Add(confirmTimeout); c.alone() {
+	c.confirmBy = now.Add(confirmTimeout)
+	if c.alone() {
 		c.unconfirmed = false
 	}
 	if c.liveness.Enabled() {
@@ -94,7 +95,8 @@ func (c *core) tick(now time.Time) {
 	c.requests.recoverSpace(now)
 	c.ownership.request(now)
 	before := c.ring
-	if c.reportFree(false); c.ring != before && c.scarce() {
+	c.reportFree(false)
+	if c.ring != before && c.scarce() {
 		c.out.changes = true // other peers may be waiting for an address that has become free here
 	}
 	c.takeover.checkCollection(now)
@@ -102,7 +104,8 @@ func (c *core) tick(now time.Time) {
 
 // endHoldDown ends the hold-down if it has expired, and retries the calls that were waiting for that.
 func (c *core) endHoldDown(now time.Time) {
-	if c.holdDown.Expire(now); !c.holdDown.Active() {
+	c.holdDown.Expire(now)
+	if !c.holdDown.Active() {
 		c.requests.retry(now)
 	}
 }

@@ -230,7 +230,8 @@ func (m *merging) noteConflicts(conflicts []ring.Conflict, offer conflict.Offer,
 	for _, x := range fresh {
 		m.log.Warn("address range in dispute", "err", x, "peer", m.name(x.Theirs.Peer))
 	}
-	if m.disputes = next; changed {
+	m.disputes = next
+	if changed {
 		m.changeDisputes(next)
 	}
 	if len(fresh) > 0 {

@@ -94,10 +94,12 @@ func (o *ownership) request(now time.Time) {
 		if x.from != f.from {
 			x = addrRequest{from: f.from, retry: backoff.Delay{Min: deniedFor, Max: maxDenialDelay}}
 		}
-		if x.open = x.open && now.Before(x.next); x.open {
+		x.open = x.open && now.Before(x.next)
+		if x.open {
 			o.open[f.from]++
 		}
-		if f.next = x.next; !now.Before(x.next) {
+		f.next = x.next
+		if !now.Before(x.next) {
 			due = append(due, f)
 		}
 		o.requests[f.addr] = x

@@ -57,7 +57,8 @@ func (rq *requests) retry(now time.Time) {
 	q.claims = unanswered(q.claims)
 	noAddress := make(map[netip.Prefix]bool) // subnets in which an earlier waiter found no address
 	for _, w := range q.allocs {
-		if w.full = false; !noAddress[w.subnet] && !rq.isUnverified(w.owner, w.subnet) {
+		w.full = false
+		if !noAddress[w.subnet] && !rq.isUnverified(w.owner, w.subnet) {
 			rq.tryAllocate(w, now)
 			noAddress[w.subnet] = !w.answered
 		}

@@ -101,7 +101,8 @@ func drawPlan(seed uint64) plan {
 	p := plain(seed, r)
 	p.bootstrap = []string{counted, counted, grown, conflicting}[r.IntN(4)]
 	if p.bootstrap != conflicting && r.IntN(2) == 0 {
-		if p.delay = 8 * time.Minute; r.IntN(2) == 0 {
+		p.delay = 8 * time.Minute
+		if r.IntN(2) == 0 {
 			p = reclaimed(p)
 		}
 	}

@@ -27,7 +27,8 @@ type answer struct {
 
 // answered notes the result of a call.
 func (s *sim) answered(n *node, owner string, p netip.Prefix, err error) {
-	if s.accept(err); err != nil {
+	s.accept(err)
+	if err != nil {
 		return
 	}
 	s.mu.Lock()

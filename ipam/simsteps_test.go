@@ -107,7 +107,8 @@ func (s *sim) noteDown(i int, n *node) {
 	if s.split {
 		s.downAt[i] = s.cutAt
 	}
-	if s.check(); s.unreliable(n.name) {
+	s.check()
+	if s.unreliable(n.name) {
 		s.markUnverified(n.name)
 	}
 }
@@ -302,7 +303,8 @@ func (s *sim) partition() {
 	}
 	s.split, s.cutAt = true, time.Now()
 	if s.delay > 0 {
-		if s.cutFor = time.Duration(s.r.Int64N(int64(s.delay / 3))); s.r.IntN(5) == 0 {
+		s.cutFor = time.Duration(s.r.Int64N(int64(s.delay / 3)))
+		if s.r.IntN(5) == 0 {
 			s.cutFor *= 6
 		}
 	}

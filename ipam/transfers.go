@@ -51,7 +51,8 @@ func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
 	}
 	if ok {
 		next, err := tr.ring.Grant(tr.self, from, grant)
-		if ok = err == nil; ok {
+		ok = err == nil
+		if ok {
 			tr.sendGrant(next, from, single)
 		}
 	}

@@ -146,7 +146,8 @@ type Config struct {
 // withDefaults returns a copy with defaults in place of zero values.
 func (c Config) withDefaults() Config {
 	c.Targets, c.TrustedSubnets = slices.Clone(c.Targets), slices.Clone(c.TrustedSubnets)
-	if c.IdentityKey = slices.Clone(c.IdentityKey); c.IdentityKey == nil {
+	c.IdentityKey = slices.Clone(c.IdentityKey)
+	if c.IdentityKey == nil {
 		_, c.IdentityKey, _ = ed25519.GenerateKey(nil) // never fails
 	}
 	if c.UID == 0 {

@@ -210,7 +210,8 @@ func (c *connector) features(n *neighbour) wire.Features {
 // this peer is complete.
 func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Details {
 	p := own.Details.Profile()
-	if p.Suspects, p.Fallbacks, p.Silent = nil, nil, nil; len(p.Addrs) == 0 && n.Local.IsValid() {
+	p.Suspects, p.Fallbacks, p.Silent = nil, nil, nil
+	if len(p.Addrs) == 0 && n.Local.IsValid() {
 		p.Addrs = []netip.AddrPort{netip.AddrPortFrom(n.Local.Addr(), own.Port)}
 	}
 	return p.Encode()
@@ -219,7 +220,8 @@ func (c *connector) introduction(own *topology.Entry, n *neighbour) topology.Det
 // prepare creates the neighbour's topology link and, if both ends have a data plane, its
 // overlay links. Old Weave Net peers have a data plane although they list no overlays.
 func (c *connector) prepare(n *neighbour) (err error) {
-	if n.membership = n.Delta && n.Session.Remote.Details != ""; n.membership {
+	n.membership = n.Delta && n.Session.Remote.Details != ""
+	if n.membership {
 		n.timeout = n.Session.Remote.Details.Profile().Timeout
 	}
 	n.tree = plumtree.NewLink(&n.Session.Remote, &n.Out, n.Delta)

@@ -144,7 +144,8 @@ func (d *dispatcher) relayUnjoined(from *neighbour, m wire.Message) {
 	switch {
 	case m.Tag == wire.TagBroadcast && d.surrogates.admit(m.Channel, now):
 		var ok bool
-		if hops, ok = d.surrogates.loops.hops(v.graph, m.Src, from.name()); !ok {
+		hops, ok = d.surrogates.loops.hops(v.graph, m.Src, from.name())
+		if !ok {
 			d.surrogates.dropped.Add(1)
 		}
 	case m.Tag == wire.TagGossip && d.surrogates.fresh(m.Channel, m.Payload, now):

@@ -170,7 +170,8 @@ func (c *channel) flush(ctx context.Context) error {
 	case <-ctx.Done():
 		return fmt.Errorf("channel %s: the receiver is busy: %w", c.name, ctx.Err())
 	}
-	if c.unicastOut.Flush(ctx); ctx.Err() != nil {
+	c.unicastOut.Flush(ctx)
+	if ctx.Err() != nil {
 		return fmt.Errorf("channel %s: unicasts were not sent: %w", c.name, ctx.Err())
 	}
 	return nil

@@ -151,7 +151,8 @@ func (s *subscription) take(r roster) []PeerEvent {
 
 // update queues the differences between the reported state and r.
 func (s *subscription) update(r roster) {
-	if s.behind = len(s.queue) >= maxQueuedEvents; s.behind {
+	s.behind = len(s.queue) >= maxQueuedEvents
+	if s.behind {
 		return
 	}
 	// The list is updated in place, because few peers change at a time and a large mesh has many updates.

@@ -120,7 +120,8 @@ type linkHealth struct {
 
 // describePath fills in how frames reach a neighbour, from its table of paths.
 func (c *core) describePath(st *ConnStatus, h linkHealth, v *view) {
-	if st.State = "pending"; h.established && h.failure == nil {
+	st.State = "pending"
+	if h.established && h.failure == nil {
 		st.State = "established"
 		return
 	}

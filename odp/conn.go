@@ -93,7 +93,8 @@ func Open(ctx context.Context, cfg Config) (*Conn, error) {
 	cfg = cfg.withDefaults()
 	var netns *os.File
 	if cfg.NetNS == 0 {
-		if netns = openNetNS(); netns != nil {
+		netns = openNetNS()
+		if netns != nil {
 			cfg.NetNS = int(netns.Fd())
 		}
 	}

@@ -251,7 +251,8 @@ type failing struct {
 
 func (f *failing) WriteBatch(msgs []sleeve.Message) (int, error) {
 	for i := range msgs {
-		if f.n++; f.n%f.every == 0 {
+		f.n++
+		if f.n%f.every == 0 {
 			return i, f.err
 		}
 		if _, err := f.Conn.WriteBatch(msgs[i : i+1]); err != nil {

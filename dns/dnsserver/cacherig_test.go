@@ -65,7 +65,8 @@ func (r *cacheRig) serve(conn net.Conn, network string, upstream netip.AddrPort)
 		response.SetEdns0(ednsSize, opt.Do())
 	}
 	r.respond(upstream, query, response)
-	if raw, _ = response.Pack(); network == "tcp" {
+	raw, _ = response.Pack()
+	if network == "tcp" {
 		_ = writeMessage(conn, raw)
 	} else {
 		_, _ = conn.Write(raw)

@@ -258,7 +258,8 @@ func TestRandomOrder(t *testing.T) {
 	first := map[string]bool{}
 	for range 1000 {
 		msg := resolve(t, "udp", s.sockets.Addr(), "two.weave.local.", dns.TypeA)
-		if first[msg.Answer[0].(*dns.A).A.String()] = true; len(first) == 2 {
+		first[msg.Answer[0].(*dns.A).A.String()] = true
+		if len(first) == 2 {
 			return
 		}
 	}

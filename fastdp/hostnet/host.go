@@ -161,7 +161,8 @@ func (h *Host) NewDatapath(c fastdp.Config) (*fastdp.Datapath, error) {
 	}
 	c.Self, c.Name, c.Port, c.MTU = h.cfg.Self, b.Datapath, h.cfg.PeerPort+1, b.MTU
 	c.UserPort, c.HostPort, c.Log = b.TAP(), b.Mode == wiring.ModeDirect, cmp.Or(c.Log, h.cfg.Log)
-	if c.Bridge = ""; b.Mode == wiring.ModeVXLAN {
+	c.Bridge = ""
+	if b.Mode == wiring.ModeVXLAN {
 		c.Bridge = b.Name
 	}
 	fdstore.Use(&c, fdstore.Of(&h.cfg))

@@ -24,7 +24,8 @@ var allIPv6 = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 // of a cluster.
 func (b *builder) checkIPv6() error {
 	s := &b.settings
-	if b.ipv6 = b.config.IPv6 || s.IPAM6.Range.IsValid(); !b.ipv6 || b.machine.IPv6Enabled() {
+	b.ipv6 = b.config.IPv6 || s.IPAM6.Range.IsValid()
+	if !b.ipv6 || b.machine.IPv6Enabled() {
 		s.Expose = s.Expose && (b.ipv6 || s.IPAM.Universe.IsValid())
 		return nil
 	}

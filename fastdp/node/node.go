@@ -166,7 +166,8 @@ func (n *Node) start() {
 		state := n.announceStop()
 		stopEngines()
 		n.saveForRestart(state)
-		if n.failure = errors.Join(err, engines.Wait()); errors.Is(n.failure, mesh.ErrNameTaken) {
+		n.failure = errors.Join(err, engines.Wait())
+		if errors.Is(n.failure, mesh.ErrNameTaken) {
 			n.failure = n.identity.Yield(n.failure, len(n.found.Adopted)+len(n.found.Foreign) > 0, n.hostAddrs.RemoveAll)
 		}
 	}()

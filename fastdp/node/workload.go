@@ -179,7 +179,8 @@ func (n *Node) Update(ctx context.Context, id string, edit func(*Workload) error
 			fixed.Names, fixed.Service, fixed.Health, fixed.Labels, fixed.Addresses = w.Names, w.Service, w.Health, w.Labels, w.Addresses
 			fixed.AllowFrom, fixed.AllowTo = w.AllowFrom, w.AllowTo
 			fixed.Keep = w.Keep
-			if fixed.Resolver, fixed.Routes = w.Resolver, w.Routes; !reflect.DeepEqual(fixed, w) {
+			fixed.Resolver, fixed.Routes = w.Resolver, w.Routes
+			if !reflect.DeepEqual(fixed, w) {
 				return errors.New("only the names, service, health, routes, labels, access rules and addresses of a workload can be updated")
 			}
 			if string(w.Health) != att.Health {

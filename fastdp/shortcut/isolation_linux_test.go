@@ -130,11 +130,13 @@ func compareVerdicts(v *verdicts, ports []*isolatedPort, from *isolatedPort, fra
 		}
 		// A station gets a container's frame only if the container's host has let the frame out.
 		admitted := (from == uplink || delivered[uplink]) && netmac.Admits(frame, isolationRange, to.network)
-		if seen[fmt.Sprint("station ", admitted)]++; admitted != delivered[to] {
+		seen[fmt.Sprint("station ", admitted)]++
+		if admitted != delivered[to] {
 			errs = append(errs, fmt.Errorf("accepted by a station in the place of %s: %v; delivered by nftables: %v", to.name, admitted, delivered[to]))
 		}
 		if to.network.IsValid() && !to.network.Contains(netmac.Addr(source[:])) && delivered[to] {
-			if seen["query"]++; from != uplink {
+			seen["query"]++
+			if from != uplink {
 				errs = append(errs, fmt.Errorf("a container outside the network has reached %s", to.name))
 			}
 		}
@@ -341,7 +343,8 @@ func newVerdicts(t *testing.T, ports []*isolatedPort) *verdicts {
 // addRemote makes mac the only address behind the tunnel. It reports false if a local container has mac.
 func (v *verdicts) addRemote(mac overlay.MAC) bool {
 	_, local := v.fdb[mac]
-	if v.state.Remote = nil; !local {
+	v.state.Remote = nil
+	if !local {
 		v.state.Remote = map[overlay.MAC]fastdp.RemoteMAC{mac: remoteTunnel}
 	}
 	v.syncTables()
@@ -387,7 +390,8 @@ func (v *verdicts) redirects(p *ebpf.Program, device int, frame []byte) bool {
 		if errors.Is(err, unix.EINVAL) && len(frame) < 14+40 { // the kernel does not run programs on truncated IP headers
 			return false
 		}
-		if v.err = errors.Join(v.err, err); verdict == tcxRedirect {
+		v.err = errors.Join(v.err, err)
+		if verdict == tcxRedirect {
 			return true
 		}
 	}

@@ -104,7 +104,8 @@ func measureFailover(ctx context.Context, s scenario, shortcut string, watch tim
 			fmt.Fprintf(os.Stderr, "%s, measured from %s:\n%s", s.name, c.since.Format(time.StampMilli), logs)
 		}
 	}()
-	if c.build(); c.err != nil {
+	c.build()
+	if c.err != nil {
 		return r, c.err
 	}
 	c.since, c.watch = time.Now(), watch

@@ -74,7 +74,8 @@ func scenarios() []scenario {
 			c.try(func() error {
 				return c.containers[2].Do(func() (err error) { old, err = net.InterfaceByName("ethwe"); return err })
 			})
-			if c.moveContainer(); c.err == nil {
+			c.moveContainer()
+			if c.err == nil {
 				c.sysctl(c.containers[3], "conf/ethwe/arp_notify")
 				c.run(c.containers[3], "ip", "link set ethwe address "+old.HardwareAddr.String())
 			}

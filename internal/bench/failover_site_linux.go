@@ -102,7 +102,8 @@ func (c *site) build() {
 	c.hosts, c.containers, c.daemons = map[int]*lab.Host{}, map[int]*lab.Namespace{}, map[int]*child{}
 	c.try(func() (err error) { c.dir, err = os.MkdirTemp("", "failover"); return err })
 	c.add(func() error { return os.RemoveAll(c.dir) })
-	if c.try(func() (err error) { c.lab, err = lab.New(); return err }); c.err == nil {
+	c.try(func() (err error) { c.lab, err = lab.New(); return err })
+	if c.err == nil {
 		c.add(c.lab.Close)
 	}
 	c.try(func() (err error) { c.router, err = c.lab.Host("router"); return err })
@@ -192,7 +193,8 @@ func (c *site) attach(host, addr int) {
 
 // spawn starts a child process.
 func (c *site) spawn(ns *lab.Namespace, kind string, config any) (p *child) {
-	if c.try(func() (err error) { p, err = c.start(c.ctx, ns, kind, config, ""); return err }); c.err == nil {
+	c.try(func() (err error) { p, err = c.start(c.ctx, ns, kind, config, ""); return err })
+	if c.err == nil {
 		c.children = append(c.children, p)
 	}
 	return p
@@ -220,7 +222,8 @@ func (c *site) signal(host int, s syscall.Signal) {
 
 // stop ends the daemon of a host with a signal and waits for it.
 func (c *site) stop(host int, s syscall.Signal) {
-	if c.signal(host, s); c.err == nil {
+	c.signal(host, s)
+	if c.err == nil {
 		_ = c.daemons[host].wait() // it reports the signal
 	}
 }

@@ -39,7 +39,8 @@ const maxLeaders = 3
 
 // networkID returns the ID in the key of a creation or a removal.
 func networkID(key string) (id string, ok bool) {
-	if id, ok = strings.CutPrefix(key, networkKey); !ok {
+	id, ok = strings.CutPrefix(key, networkKey)
+	if !ok {
 		id, ok = strings.CutPrefix(key, removedKey)
 	}
 	return id, ok && idPattern.MatchString(id)

@@ -135,7 +135,8 @@ func (v *evictor) evict(ctx context.Context, subnet netip.Prefix, n int) (freed 
 				err := v.cluster.calls.Call(ctx, holder, "evict", batch, &response)
 				mu.Lock()
 				defer mu.Unlock()
-				if freed = append(freed, response[:min(len(response), len(batch))]...); err != nil {
+				freed = append(freed, response[:min(len(response), len(batch))]...)
+				if err != nil {
 					list = slices.DeleteFunc(list, func(e ended) bool { return e.holder == holder })
 				}
 			})
@@ -159,7 +160,8 @@ func (v *evictor) retire(ctx context.Context, list []heldAddr) (freed []netip.Ad
 	if ctx.Err() != nil {
 		return nil, nil
 	}
-	if list = v.services.withdraw(list); len(list) == 0 {
+	list = v.services.withdraw(list)
+	if len(list) == 0 {
 		return nil, nil
 	}
 	needed := v.forgetEverywhere(ctx, list)

@@ -116,7 +116,8 @@ func (r *Registry) rebuild(ctx context.Context) {
 		if changed {
 			r.services.update()
 		}
-		if tick.Stop(); poll {
+		tick.Stop()
+		if poll {
 			tick.Reset(suspectInterval)
 		}
 		select {

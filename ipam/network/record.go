@@ -84,7 +84,8 @@ func (a *announcer) publish(edit func(*peerRecord)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	edit(&a.record)
-	if a.record.Nickname = ""; len(a.record.Routes) > 0 {
+	a.record.Nickname = ""
+	if len(a.record.Routes) > 0 {
 		a.record.Nickname = a.cluster.bus.Self().Nickname
 	}
 	a.publishHeld()

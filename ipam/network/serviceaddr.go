@@ -50,7 +50,8 @@ type serviceAllocator struct {
 func (a *serviceAllocator) setRange(subnet, within netip.Prefix) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if delete(a.ranges, subnet.Masked()); within.IsValid() && covers(subnet, within) {
+	delete(a.ranges, subnet.Masked())
+	if within.IsValid() && covers(subnet, within) {
 		a.ranges[subnet.Masked()] = within.Masked()
 	}
 }
@@ -134,7 +135,8 @@ func (a *serviceAllocator) allocate(ctx context.Context, k serviceKey, release f
 		if !errors.Is(err, ipam.ErrConflict) && !errors.Is(err, context.DeadlineExceeded) || backoff.Sleep(ctx, claimPause) != nil {
 			return err
 		}
-		if denials++; denials == maxDenials {
+		denials++
+		if denials == maxDenials {
 			break
 		}
 	}
@@ -199,7 +201,8 @@ func largestRange(ring []ipam.Entry, name peer.Name, subnet netip.Prefix) (start
 			continue
 		}
 		from, to := span(e)
-		if from, to = max(from, first), min(to, first+1<<(32-subnet.Bits())); from < to && to-from > size {
+		from, to = max(from, first), min(to, first+1<<(32-subnet.Bits()))
+		if from < to && to-from > size {
 			start, size = from, to-from
 		}
 	}
@@ -222,7 +225,8 @@ func (a *serviceAllocator) allocateAny(ctx context.Context, h heldAddr, within n
 	if err != nil {
 		return err
 	}
-	if h.Addr = netip.PrefixFrom(got.Addr(), h.Addr.Bits()); h.Addr != got { // the stored prefix length identifies the service
+	h.Addr = netip.PrefixFrom(got.Addr(), h.Addr.Bits())
+	if h.Addr != got { // the stored prefix length identifies the service
 		if err := cmp.Or(a.ipam.Free(ctx, h.owner(), got.Addr()), a.ipam.Claim(ctx, h.owner(), h.Addr)); err != nil {
 			return err
 		}

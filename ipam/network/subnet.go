@@ -184,7 +184,8 @@ func chooseSubnet(ring []ipam.Entry, seeds []peer.Name, eligible func(peer.Name)
 	starts, origin := make([]uint64, len(ring)), make([]peer.Name, len(ring))
 	var end uint64
 	for i, e := range ring {
-		if starts[i], end = span(e); i == 0 || e.Size > size {
+		starts[i], end = span(e)
+		if i == 0 || e.Size > size {
 			origin[i] = e.Peer
 		} else {
 			origin[i] = origin[i-1]

@@ -114,14 +114,16 @@ func (m *Map) tick() {
 	m.replica.FreeBuffers()
 	r := &m.repair
 	if m.replica.Holding() && len(m.config.Bus.Members()) > 1 {
-		if r.held++; r.held >= holdTicks {
+		r.held++
+		if r.held >= holdTicks {
 			m.release()
 		}
 	}
 	if !r.deadline.IsZero() && !time.Now().Before(r.deadline) {
 		r.deadline = time.Time{}
 		r.counters.Timeouts++
-		if r.current.attempts++; r.current.attempts < pullAttempts {
+		r.current.attempts++
+		if r.current.attempts < pullAttempts {
 			r.enqueue(r.current)
 		}
 		m.pullNext()
@@ -131,7 +133,8 @@ func (m *Map) tick() {
 	}
 	// A TTL travels as the remaining time, so a peer that received a value late would keep it too long. The
 	// digest shows that peer that the value has expired.
-	if r.quietTicks++; m.replica.Expired() != r.expired && r.quietTicks > m.replica.Len()/expiryKeys {
+	r.quietTicks++
+	if m.replica.Expired() != r.expired && r.quietTicks > m.replica.Len()/expiryKeys {
 		r.announce, r.expired, r.quietTicks = true, m.replica.Expired(), 0
 	}
 	if r.announce && !r.fetching() {

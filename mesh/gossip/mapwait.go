@@ -91,7 +91,8 @@ func (m *Map) Flush(ctx context.Context) error {
 // confirm ends the flushes whose last writes the sender of a pull has seen. The caller holds mu.
 func (m *Map) confirm(pull *replica.Message) {
 	for f := range m.flushes {
-		if f.pending.Confirm(pull); len(f.pending) == 0 {
+		f.pending.Confirm(pull)
+		if len(f.pending) == 0 {
 			close(f.done)
 			delete(m.flushes, f)
 		}

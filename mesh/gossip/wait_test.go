@@ -134,7 +134,8 @@ func TestMapPrefix(t *testing.T) {
 		c.set(a, "web/1", "x")
 		var events []string
 		for e := range a.WatchPrefix(t.Context(), "web/") {
-			if events = append(events, fmt.Sprint(e.Key, " ", e.Deleted)); e.Deleted {
+			events = append(events, fmt.Sprint(e.Key, " ", e.Deleted))
+			if e.Deleted {
 				break
 			}
 			c.set(a, "web", "x")

@@ -201,7 +201,8 @@ func (m *Manager) accept(raw []byte) (o *order, fresh bool, err error) {
 			return nil, false, err
 		}
 	}
-	if fresh = o.supersedes(m.orders[o.subject()]); fresh {
+	fresh = o.supersedes(m.orders[o.subject()])
+	if fresh {
 		m.orders[o.subject()] = o
 	}
 	if !fresh || o.subject() == rotation {

@@ -225,7 +225,8 @@ func (s *Switch) replayMoved(frame []byte) {
 }
 
 func (s *Switch) looped(dropped int, warn bool) {
-	if s.drops[DropForeign].Add(uint64(dropped)); warn {
+	s.drops[DropForeign].Add(uint64(dropped))
+	if warn {
 		s.log.Warn("Ethernet loop detected; dropping frames that return to this host", "port", s.port.Name())
 	}
 }

@@ -103,7 +103,8 @@ type pipeline struct {
 }
 
 func (r *pipeline) lookup(p packet) error {
-	if r.lookups++; r.lookups > maxLookups {
+	r.lookups++
+	if r.lookups > maxLookups {
 		return errors.New("odptest: recirculation loop")
 	}
 	d, key := r.datapath, p.key()
@@ -155,7 +156,8 @@ func (r *pipeline) execute(p *packet, actions []odp.Action) (err error) {
 		case odp.Clone:
 			err = branch(a)
 		case odp.Sample:
-			if supported = a.Probability == 0; a.Probability == math.MaxUint32 {
+			supported = a.Probability == 0
+			if a.Probability == math.MaxUint32 {
 				supported, err = true, branch(a.Actions)
 			}
 		case odp.CheckPktLen:
@@ -187,7 +189,8 @@ func (r *pipeline) output(p *packet, port uint32) {
 		return
 	}
 	if v.isTunnel() {
-		if out.Tunnel = p.tunnel; out.Tunnel == nil {
+		out.Tunnel = p.tunnel
+		if out.Tunnel == nil {
 			return // a tunnel port drops a frame that has no destination
 		}
 	}

@@ -127,7 +127,8 @@ func (k *Kernel) Hit(dp odp.Index, id odp.UFID, bytes int) (ok bool) {
 			return
 		}
 		f := d.flows.byName[flowName([]byte(id), nil)]
-		if ok = f != nil; ok {
+		ok = f != nil
+		if ok {
 			f.packets++
 			f.bytes += uint64(bytes)
 		}
@@ -169,7 +170,8 @@ func (k *Kernel) upcall(d *datapath, pid uint32, u odp.Upcall) (delivered bool) 
 		m.Bytes(4, u.Userdata)
 	}
 	s := k.sockets[pid]
-	if delivered = s != nil && s.deliver(finish(m)); !delivered {
+	delivered = s != nil && s.deliver(finish(m))
+	if !delivered {
 		d.lost++
 	}
 	return delivered

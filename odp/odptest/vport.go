@@ -83,7 +83,8 @@ func (k *Kernel) vport(r request) (out [][]byte, errno syscall.Errno) {
 		}
 		return out, 0
 	case r.cmd == cmdNew:
-		if v, errno = k.newPort(r, d); errno != 0 {
+		v, errno = k.newPort(r, d)
+		if errno != 0 {
 			return nil, errno
 		}
 	default:

@@ -35,7 +35,8 @@ func winTogether(t *testing.T, c Config, first, second string) (hub *Node, nodes
 	var names [2]string
 	for i, host := range []string{first, second} {
 		joining.Go(func() {
-			if nodes[i] = joinSimulated(t, network, host, c); nodes[i] != nil {
+			nodes[i] = joinSimulated(t, network, host, c)
+			if nodes[i] != nil {
 				names[i] = nodes[i].Hostname()
 			}
 		})

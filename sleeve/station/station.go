@@ -131,7 +131,8 @@ func (n *Node) open(ctx context.Context, a attempt) (err error) {
 			err = errors.Join(err, closers[i]())
 		}
 	}()
-	if n.peer = n.cfg.derivedName(ctx, n.listens.Port()); a.random {
+	n.peer = n.cfg.derivedName(ctx, n.listens.Port())
+	if a.random {
 		n.peer = compose.StationName(peer.Random())
 	}
 	if n.cfg.Dir != "" {

@@ -45,7 +45,8 @@ type State struct {
 // Variable returns a variable of the job's environment.
 func (j Job) Variable(name string) (value string, ok bool) {
 	for _, v := range slices.Backward(j.Env) { // the last one counts
-		if value, ok = strings.CutPrefix(v, name+"="); ok {
+		value, ok = strings.CutPrefix(v, name+"=")
+		if ok {
 			return value, true
 		}
 	}

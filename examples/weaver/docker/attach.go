@@ -284,7 +284,8 @@ func (w *Watcher) extraHosts(ctx context.Context, c dockercontainer.InspectRespo
 	}
 	for _, link := range c.HostConfig.Links { // such as /db:/web/database
 		name, alias, _ := strings.Cut(link, ":")
-		if name, alias = path.Base(name), path.Base(alias); alias == name && w.inDNS(ctx, name) {
+		name, alias = path.Base(name), path.Base(alias)
+		if alias == name && w.inDNS(ctx, name) {
 			continue // DNS follows its address
 		}
 		for line := range strings.Lines(string(file)) {

@@ -214,7 +214,8 @@ func TestContainerWithoutProcess(t *testing.T) {
 			var w *Watcher
 			asked, state := 0, `{"Running":true,"Pid":1073741824}`
 			w, found := newWatcher(t, func(*http.Request) (string, error) {
-				if asked++; asked == 3 {
+				asked++
+				if asked == 3 {
 					state = tt.later
 					if tt.killedBy != nil {
 						w.failures["c1"] = failure{pid: 1 << 30, err: tt.killedBy}

@@ -141,7 +141,8 @@ func (w *Watcher) handle(ctx context.Context, work *sync.WaitGroup, m events.Mes
 		w.forgetStatus(id)
 		n.isNew = true
 	case m.Type == events.ContainerEventType && m.Action == events.ActionKill:
-		if n.ending = w.noteSignal(id, m.Actor.Attributes["signal"]); n.ending == "" {
+		n.ending = w.noteSignal(id, m.Actor.Attributes["signal"])
+		if n.ending == "" {
 			return
 		}
 	case m.Type == events.ContainerEventType && slices.Contains(statusActions, m.Action):

@@ -79,7 +79,8 @@ func parseDevice(m netlink.Message) device {
 		d.drops = binary.NativeEndian.Uint32(stats[txDroppedAt:]) + binary.NativeEndian.Uint32(stats[txErrorsAt:])
 	}
 	vxlan := info.Get(unix.IFLA_INFO_DATA)
-	if d.lower = vxlan.Get(unix.IFLA_VXLAN_LINK).Int(); d.kind == "vxlan" && bytes.Equal(vxlan.Get(unix.IFLA_VXLAN_COLLECT_METADATA), []byte{1}) {
+	d.lower = vxlan.Get(unix.IFLA_VXLAN_LINK).Int()
+	if d.kind == "vxlan" && bytes.Equal(vxlan.Get(unix.IFLA_VXLAN_COLLECT_METADATA), []byte{1}) {
 		d.udp = uint16(vxlan.Get(unix.IFLA_VXLAN_PORT).Number())
 	} else if d.kind == "vxlan" {
 		d.local, _ = netip.AddrFromSlice(slices.Concat(vxlan.Get(unix.IFLA_VXLAN_LOCAL), vxlan.Get(unix.IFLA_VXLAN_LOCAL6)))

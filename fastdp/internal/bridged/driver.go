@@ -198,7 +198,8 @@ func (d *Driver) maintain(ctx context.Context, k kernel, p *planner) {
 		if macs, all := d.changes.take(); all || swept || !d.updateLocal(k, p, macs) {
 			settling, err := d.update(k, p, swept)
 			d.setProblem(err)
-			if again = nil; err != nil {
+			again = nil
+			if err != nil {
 				d.verify.Store(true)
 				again = time.After(retryInterval)
 			} else if settling {
@@ -339,7 +340,8 @@ func (d *Driver) setProblem(err error) {
 	text := ""
 	if err != nil {
 		d.count.errors.Add(1)
-		if text = err.Error(); text != d.Problem() {
+		text = err.Error()
+		if text != d.Problem() {
 			d.cfg.Log.Warn("fastdp: tunnels not updated", "err", err)
 		}
 	}

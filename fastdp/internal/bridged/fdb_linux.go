@@ -161,7 +161,8 @@ func (k *linux) writeFDB(want map[overlay.MAC]steering) (first error) {
 	}
 	for mac, to := range want {
 		e, o := senderEntry{to.index, mac}, to.Offload
-		if o.Peer = 0; k.sent[e] != o {
+		o.Peer = 0
+		if k.sent[e] != o {
 			if !succeeded(k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Replace, e, o), mac) {
 				continue
 			}
@@ -208,7 +209,8 @@ func (k *linux) withDefaultEntry(p Path, vni translate.VNI, send func(sender dev
 	}
 	e, peer := senderEntry{index: d.index}, Offload{Path: p, VNI: vni}
 	nowhere := peer
-	if nowhere.Remote = netip.IPv4Unspecified(); p.Remote.Is6() {
+	nowhere.Remote = netip.IPv4Unspecified()
+	if p.Remote.Is6() {
 		nowhere.Remote = netip.IPv6Unspecified()
 	}
 	err = k.rtnl.changeSender(unix.RTM_NEWNEIGH, netlink.Create|netlink.Excl, e, nowhere)

@@ -208,7 +208,8 @@ func (p *planner) planLocal(macs []overlay.MAC) (changed []overlay.MAC, ok bool)
 		if _, was := p.last.local[mac]; was == is {
 			continue
 		}
-		if changed = append(changed, mac); is {
+		changed = append(changed, mac)
+		if is {
 			p.last.local[mac] = p.ports[mac]
 		} else {
 			delete(p.last.local, mac)
@@ -291,7 +292,8 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 		alt = translate.OtherLink
 	}
 	if e.rerouted.IsZero() {
-		if e.rerouted = now; e.used && p.t.Sparse() {
+		e.rerouted = now
+		if e.used && p.t.Sparse() {
 			f.NoteSent(mac, 1) // in a sparse mesh, a session replaces the tunnel of a connection that has closed
 		}
 	}

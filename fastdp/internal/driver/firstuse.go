@@ -28,7 +28,8 @@ func (s *state) reportSocket(k translate.FlowKey, e *flowtable.Entry) uint32 {
 // withReport appends the reporting action to the actions of an idle flow that is about to be written.
 func (s *state) withReport(k translate.FlowKey, actions []odp.Action) []odp.Action {
 	s.flows.Update(k, func(e *flowtable.Entry) {
-		if e.ReportsTo = s.reportSocket(k, e); e.ReportsTo != 0 {
+		e.ReportsTo = s.reportSocket(k, e)
+		if e.ReportsTo != 0 {
 			actions = append(actions, translate.ReportUse(e.ReportsTo))
 		}
 	})

@@ -133,7 +133,8 @@ func (r *revalidator) sweepOne(k translate.FlowKey, f odp.Flow, number uint64, f
 		if f.Stats.Packets >= e.Packets {
 			packets, bytes = f.Stats.Packets-e.Packets, f.Stats.Bytes-e.Bytes
 		}
-		if e.Packets, e.Bytes = f.Stats.Packets, f.Stats.Bytes; packets > 0 {
+		e.Packets, e.Bytes = f.Stats.Packets, f.Stats.Bytes
+		if packets > 0 {
 			e.Used = now
 		}
 		e.Recent = packets

@@ -37,7 +37,8 @@ func (t *Table) Revise(k translate.FlowKey, r translate.Result, now time.Time, h
 			rev.Outcome = Remove
 		}
 		e.Adopted = false
-		if rev.UFID = e.UFID; rev.Outcome == Replace {
+		rev.UFID = e.UFID
+		if rev.Outcome == Replace {
 			rev.Actions = r.Actions
 			e.Actions, e.Expires = r.Actions, t.expiry(k, r, now)
 		}

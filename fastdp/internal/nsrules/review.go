@@ -160,7 +160,8 @@ func (e *Engine) review(s *space) {
 		e.mu.Unlock()
 		err := e.reviewOnce(s, stale, settled)
 		e.mu.Lock()
-		if s.reviewErr, failed = err, err != nil; failed {
+		s.reviewErr, failed = err, err != nil
+		if failed {
 			s.stale.add(stale)
 		}
 	}

@@ -149,11 +149,13 @@ func (e *Engine) update(s *space) error {
 	want, k := s.want, &s.kernel
 	verify := s.verify || s.reset || s.err != nil || s.announced > k.generation // our own transactions are announced too
 	changed := s.changed
-	if s.announced, s.changed = 0, false; !verify && !changed {
+	s.announced, s.changed = 0, false
+	if !verify && !changed {
 		return nil
 	}
 	want.keepExit = want.keepExit && !(s.reverted && k.examined && !k.foundExit)
-	if s.verify, s.reset = false, false; verify {
+	s.verify, s.reset = false, false
+	if verify {
 		s.verified = time.Now()
 	}
 	e.mu.Unlock()

@@ -64,7 +64,8 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 			continue
 		}
 		var failed error
-		if results[i], failed = t.write(ns); results[i] != unchanged {
+		results[i], failed = t.write(ns)
+		if results[i] != unchanged {
 			generation++ // predicting the number, instead of reading it, exposes a concurrent transaction
 		} else if !t.same { // a previous run may have written the table and exited before its review
 			results[i] = edited
@@ -79,7 +80,8 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	if slices.Contains(results[:], replaced) && !prepareConntrack(ns) {
 		stale = staleFlows{}
 	}
-	if k.rules, k.generation = want, generation; err != nil || !known {
+	k.rules, k.generation = want, generation
+	if err != nil || !known {
 		k.generation = 0
 	}
 	return stale, err

@@ -53,7 +53,8 @@ func (e *Engine) after(delay time.Duration, p *pacer, f func()) {
 	time.AfterFunc(delay, func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if p.waiting = false; e.watching {
+		p.waiting = false
+		if e.watching {
 			f()
 		}
 	})
@@ -140,14 +141,16 @@ func (e *Engine) examine(s *space, why cause) {
 // setNSID records the ID by which notifications refer to a namespace. The caller must hold e.mu.
 func (e *Engine) setNSID(s *space, nsid int) {
 	e.unindex(s)
-	if s.nsid = nsid; e.byNSID[nsid] == nil {
+	s.nsid = nsid
+	if e.byNSID[nsid] == nil {
 		e.byNSID[nsid] = map[*space]bool{}
 	}
 	e.byNSID[nsid][s] = true
 }
 
 func (e *Engine) unindex(s *space) {
-	if delete(e.byNSID[s.nsid], s); len(e.byNSID[s.nsid]) == 0 {
+	delete(e.byNSID[s.nsid], s)
+	if len(e.byNSID[s.nsid]) == 0 {
 		delete(e.byNSID, s.nsid)
 	}
 }

@@ -99,7 +99,8 @@ func (t *Translator) Account(k FlowKey, actions []Action, packets, bytes uint64)
 			tunnel.Received.Add(packets, bytes)
 		}
 	}
-	if t.NoteUse(k, actions, packets); k.Kind == KindFromPort {
+	t.NoteUse(k, actions, packets)
+	if k.Kind == KindFromPort {
 		t.Forwarder.NoteSent(k.MAC, packets)
 	}
 	for _, a := range actions {

@@ -33,7 +33,8 @@ type Tunnel struct {
 
 // Use records that unicast frames have entered the tunnel.
 func (t *Tunnel) Use(frames uint64) {
-	if t.Uses.Add(frames); frames > 0 && t.Resting.Load() {
+	t.Uses.Add(frames)
+	if frames > 0 && t.Resting.Load() {
 		t.Wake()
 	}
 }
@@ -125,7 +126,8 @@ func (s *Tunnels) Remove(t *Tunnel) {
 	})
 	s.byArrival.Update(func(m map[arrivalKey][]*Tunnel) {
 		left := slices.DeleteFunc(slices.Clone(m[t.arrival()]), func(o *Tunnel) bool { return o == t })
-		if m[t.arrival()] = left; len(left) == 0 {
+		m[t.arrival()] = left
+		if len(left) == 0 {
 			delete(m, t.arrival())
 		}
 	})

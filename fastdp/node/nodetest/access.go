@@ -119,7 +119,8 @@ func (k *kernel) Exits(string, []string) ([]string, error) {
 func (k *kernel) seal(port string, sealed bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if delete(k.sealed, port); sealed {
+	delete(k.sealed, port)
+	if sealed {
 		k.sealed[port] = true
 	}
 }

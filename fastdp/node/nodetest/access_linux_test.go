@@ -265,7 +265,8 @@ func (w *twins) compare(random *rand.Rand) (allowed, denied int) {
 			c.Protocol = icmpv6
 		}
 		d := w.hosts.Decide(c)
-		if w.packets.send(places[c.Source], c, d); d.Denied {
+		w.packets.send(places[c.Source], c, d)
+		if d.Denied {
 			denied++
 		} else {
 			allowed++

@@ -63,7 +63,8 @@ func (h *Host) Join(ctx context.Context, c node.Config) (*node.Node, error) {
 	c.Dir = h.dir(c)
 	tune, settings := c.Tune, new(node.Settings)
 	c.Tune = func(s *node.Settings) {
-		if s.Mesh.Nickname = h.name; tune != nil {
+		s.Mesh.Nickname = h.name
+		if tune != nil {
 			tune(s)
 		}
 		*settings = *s

@@ -34,7 +34,8 @@ func (k *kernel) addNetNS(path string) {
 	for used[id.Inode] {
 		id.Inode++
 	}
-	if k.created++; !k.noCookies {
+	k.created++
+	if !k.noCookies {
 		id.Cookie = k.created
 	}
 	k.namespaces[path] = &netNS{id: id}
@@ -147,7 +148,8 @@ func (r rules) Update(id namespace.Identity, clients []nsrules.Client) {
 				maps.Copy(wanted, c.Services)
 			}
 		}
-		if ns.services = wanted; len(wanted) == 0 {
+		ns.services = wanted
+		if len(wanted) == 0 {
 			ns.services = nil
 		}
 	}

@@ -108,7 +108,8 @@ func (p Pools) Claim(ctx context.Context, owner string, addr netip.Prefix) error
 func (p Pools) Verify(ctx context.Context, owner string) (lost []netip.Prefix, err error) {
 	for _, a := range p.all() {
 		more, err := a.Verify(ctx, owner)
-		if lost = append(lost, more...); err != nil {
+		lost = append(lost, more...)
+		if err != nil {
 			return lost, err
 		}
 	}

@@ -47,7 +47,8 @@ func AttachTAP(a Attachment) (net.HardwareAddr, error) {
 // the device has several queues, because the hypervisor determines their number.
 func optionsOf(link netlink.Link) (o GuestOptions) {
 	if tap, ok := link.(*netlink.Tuntap); ok {
-		if o.Owner = int(tap.Owner); tap.Flags&netlink.TUNTAP_MULTI_QUEUE != 0 {
+		o.Owner = int(tap.Owner)
+		if tap.Flags&netlink.TUNTAP_MULTI_QUEUE != 0 {
 			o.Queues = maxQueues
 		}
 	}

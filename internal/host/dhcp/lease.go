@@ -83,7 +83,8 @@ func (l Lease) configure(o *options) (complete bool) {
 			o.add(optRoutes, value)
 			value = nil
 		}
-		if complete = o.fits(len(value) + len(route)); !complete {
+		complete = o.fits(len(value) + len(route))
+		if !complete {
 			break
 		}
 		value = append(value, route...)

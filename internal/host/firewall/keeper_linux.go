@@ -294,7 +294,8 @@ func (k *Keeper) GuardTunnels(ports []uint16, plain []tunnelguard.Tunnel) {
 	var unfiltered string
 	if len(ports) > 0 {
 		var lack error
-		if k.rules.Tunnels.Level, lack = k.probe(); lack != nil {
+		k.rules.Tunnels.Level, lack = k.probe()
+		if lack != nil {
 			unfiltered = lack.Error()
 		}
 	}

@@ -122,13 +122,15 @@ func (t *Table) sync(plan *Batch, fill func(*Batch)) (d Difference, err error) {
 				return err
 			}
 		}
-		if d, compared = have.difference(plan.contents), true; d.Replaced {
+		d, compared = have.difference(plan.contents), true
+		if d.Replaced {
 			return nil
 		}
 		return t.commit(c, have, func(b *Batch) { b.reconcile(plan) })
 	})
 	// The changes fail if another program has deleted an element or redefined a set meanwhile.
-	if d.Replaced = compared && (d.Replaced || err != nil); d.Replaced {
+	d.Replaced = compared && (d.Replaced || err != nil)
+	if d.Replaced {
 		err = t.replace(plan, fill)
 	}
 	return d, err

@@ -131,7 +131,8 @@ func (r *Ruleset) Check(t Traffic) error {
 // accepts returns nil if a base chain accepts all packets of a class without any other effect.
 func (r *Ruleset) accepts(base *chain, p *packet) error {
 	w := newWalk(r, base, p, nil)
-	if w.run(); w.firstEffect == nil {
+	w.run()
+	if w.firstEffect == nil {
 		return nil
 	}
 	if at := w.firstEffect; at.Number > 0 {

@@ -52,7 +52,8 @@ func busybox(ctx context.Context, command func(context.Context, string, ...strin
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
 	add := func(header tar.Header, content []byte) {
-		if header.Size = int64(len(content)); err == nil {
+		header.Size = int64(len(content))
+		if err == nil {
 			err = w.WriteHeader(&header)
 		}
 		if err == nil {

@@ -31,7 +31,8 @@ const MaxTags = 8
 // most len(frame). The type is 0 if the frame ends before it or has more than [MaxTags] tags.
 func Payload(frame []byte) (etherType uint16, offset int) {
 	for offset = HeaderLen; offset <= min(len(frame), HeaderLen+MaxTags*TagLen); offset += TagLen {
-		if etherType = binary.BigEndian.Uint16(frame[offset-2:]); etherType != TypeVLAN && etherType != TypeQinQ {
+		etherType = binary.BigEndian.Uint16(frame[offset-2:])
+		if etherType != TypeVLAN && etherType != TypeQinQ {
 			return etherType, offset
 		}
 	}

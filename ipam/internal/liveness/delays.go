@@ -66,7 +66,8 @@ func (t *Tracker) LearnDelays(self, from peer.Name, received map[peer.Name]time.
 				next = make(map[peer.Name]time.Duration)
 			}
 		}
-		if next[p] = d; d == 0 {
+		next[p] = d
+		if d == 0 {
 			delete(next, p)
 		}
 	}

@@ -174,7 +174,8 @@ func (r *Ring) Token(a addr.Addr) (t Token, ok bool) {
 
 // RangeOf is like [Ring.Token], but returns the element of [Ring.Ranges] that contains a.
 func (r *Ring) RangeOf(a addr.Addr) (x OwnedRange, ok bool) {
-	if x.Token, ok = r.Token(a); ok && a.Less(x.At) {
+	x.Token, ok = r.Token(a)
+	if ok && a.Less(x.At) {
 		x.Range = addr.Range{Start: r.Range.Start, End: r.Tokens[0].At}
 	} else if ok {
 		x.Range = addr.Range{Start: x.At, End: r.end(r.at(a))}

@@ -114,7 +114,8 @@ type decaying struct {
 }
 
 func (d *decaying) raise(now time.Time, to time.Duration) {
-	if to = min(to, maxLag); to > d.value(now) {
+	to = min(to, maxLag)
+	if to > d.value(now) {
 		d.peak, d.at = to, now
 	}
 }

@@ -188,7 +188,8 @@ func (p *Planner) pass(now time.Time) {
 	}
 	s.conns = p.connList()
 	s.satisfied = s.satisfied || p.cfg.ConnLimit > 0 && len(p.conns) >= p.cfg.ConnLimit
-	if p.targets.eager = 0; p.partitioned(now) {
+	p.targets.eager = 0
+	if p.partitioned(now) {
 		p.targets.eager = p.targets.spareEager()
 	}
 	for _, t := range p.targets.pass(s, now) {

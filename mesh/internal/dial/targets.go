@@ -173,7 +173,8 @@ func (d *targetSet) pass(s situation, now time.Time) (dial []*Target) {
 	}
 	starts := math.MaxInt
 	if s.entryPoints {
-		if starts = maxAttempts; s.paused && len(s.conns) > 0 {
+		starts = maxAttempts
+		if s.paused && len(s.conns) > 0 {
 			starts = 0 // the entries that are on the way will identify most targets
 		}
 	}

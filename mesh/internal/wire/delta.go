@@ -129,7 +129,8 @@ func ParseEntries(b []byte, known func(peer.Name) *topology.Entry) (got Entries,
 			return Entries{}, reason.ErrTooMany
 		}
 		var raw rawEntry
-		if raw.read(&c); c.Bad() || raw.head.ShortID > peer.MaxShortID {
+		raw.read(&c)
+		if c.Bad() || raw.head.ShortID > peer.MaxShortID {
 			return Entries{}, fmt.Errorf("%w: topology delta", reason.ErrMalformed)
 		}
 		have := known(raw.head.Name)
@@ -168,7 +169,8 @@ type rawEntry struct {
 func (r *rawEntry) read(c *cursor.Reader) {
 	r.head.Name, r.head.UID, r.head.Version = readName(c), peer.UID(c.BigEndian(8)), c.Uvarint()
 	r.flags = c.Byte()
-	if r.head.HasShortID = r.flags&entryHasShortID != 0; r.head.HasShortID {
+	r.head.HasShortID = r.flags&entryHasShortID != 0
+	if r.head.HasShortID {
 		r.head.ShortID = peer.ShortID(c.BigEndian(2))
 	}
 	if r.flags&entryHasPort != 0 {

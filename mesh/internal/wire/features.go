@@ -220,7 +220,8 @@ func (f *Features) parseOptional(m map[string]string) (err error) {
 			return fmt.Errorf("%w: %s is %.40q", reason.ErrMalformed, keySince, s)
 		}
 	}
-	if f.Details = topology.Details(m[keyMember]); f.Details != "" && !f.Details.Valid() {
+	f.Details = topology.Details(m[keyMember])
+	if f.Details != "" && !f.Details.Valid() {
 		return fmt.Errorf("%w: %s", reason.ErrMalformed, keyMember)
 	}
 	if port, err := strconv.ParseUint(m[keyPort], 10, 16); err == nil {

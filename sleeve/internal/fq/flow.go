@@ -22,7 +22,8 @@ func (f *flow) push(e *entry) {
 
 func (f *flow) pop() *entry {
 	e := f.first
-	if f.first, e.next = e.next, nil; f.first == nil {
+	f.first, e.next = e.next, nil
+	if f.first == nil {
 		f.last = nil
 	}
 	f.memory -= e.memory()

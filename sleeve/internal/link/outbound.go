@@ -68,7 +68,8 @@ func (s *Outbound) Fragment(f *overlay.Frame, mtu int, send func(*overlay.Frame)
 	}
 	fragment := *f
 	for more := true; more; {
-		if s.fragment, more = fragments.AppendNext(s.fragment[:0]); more {
+		s.fragment, more = fragments.AppendNext(s.fragment[:0])
+		if more {
 			fragment.Data = s.fragment
 			send(&fragment)
 		}

@@ -84,7 +84,8 @@ func (c *Coalescer) add(frames []overlay.Frame, i int) (joined bool) {
 		if last.flow != s.flow {
 			continue
 		}
-		if joined = s.continues(last, &frames[i], &frames[at]); joined {
+		joined = s.continues(last, &frames[i], &frames[at])
+		if joined {
 			last.next, s.joined = i, true
 			s.size, s.total = last.size, last.total+s.payload
 			s.ends = s.ends || s.payload < s.size

@@ -29,7 +29,8 @@ func (o *Overlay) Loops(frame []byte) bool {
 // choose these IDs, so two links may share an ID.
 func (o *Overlay) countRemoteID(id uint32, delta int) {
 	o.remoteIDs.Update(func(ids map[uint32]int) {
-		if ids[id] += delta; ids[id] == 0 {
+		ids[id] += delta
+		if ids[id] == 0 {
 			delete(ids, id)
 		}
 	})

@@ -124,7 +124,8 @@ func newMachine(p overlay.Params, source netip.Addr, overhead int) machine {
 		overhead: overhead, fast: p.FastFailover, patient: p.HasFallback, path: newPath(p.FastFailover),
 		replies: ratelimit.Limiter{Interval: link.AnswerInterval, Burst: link.AnswerBurst},
 	}
-	if m.live.Timers = slowTimers; m.fast {
+	m.live.Timers = slowTimers
+	if m.fast {
 		m.live.Timers = liveness.Fast(heartbeat)
 	}
 	m.paths.home.local, m.paths.home.remote = source, p.RemoteAddr
@@ -226,7 +227,8 @@ func (m *machine) next() time.Time {
 	}
 	switch m.state {
 	case link.Probing:
-		if next = m.confirmed.Add(failAfter); m.ready() {
+		next = m.confirmed.Add(failAfter)
+		if m.ready() {
 			earlier(m.ping)
 		}
 	case link.Established:

@@ -170,7 +170,8 @@ func (m *machine) receivePing(now time.Time, path endpoints, seq uint64, size in
 		m.live.Probed(now)
 	}
 	if m.fast {
-		if pong.path = path; !path.local.IsValid() {
+		pong.path = path
+		if !path.local.IsValid() {
 			pong.path.local = m.paths.home.local
 		}
 	}

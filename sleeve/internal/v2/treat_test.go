@@ -69,7 +69,8 @@ func requireTreatment(t *testing.T, f overlay.Frame, way link.Treatment) {
 		require.Len(t, answers, 1)
 		require.Equal(t, f.Data[12:at], answers[0].Data[12:at])
 		told, mtu := answers[0].Data[at:], 0
-		if mtu = int(binary.BigEndian.Uint16(told[ippacket.IPv4MinHeader+6:])); v6 {
+		mtu = int(binary.BigEndian.Uint16(told[ippacket.IPv4MinHeader+6:]))
+		if v6 {
 			mtu = int(binary.BigEndian.Uint32(told[ippacket.IPv6Header+4:]))
 		}
 		require.Equal(t, room, mtu)

@@ -204,7 +204,8 @@ func parse(network, address string) (a netip.AddrPort, err error) {
 			return a, err
 		}
 	}
-	if ip = ip.Unmap(); family != "" && (family == "4") != ip.Is4() {
+	ip = ip.Unmap()
+	if family != "" && (family == "4") != ip.Is4() {
 		return a, fmt.Errorf("not an address of IPv%s", family)
 	}
 	if ip.IsUnspecified() {

@@ -53,7 +53,8 @@ func poolOf(options map[string]string) (p pool, err error) {
 	for key, value := range options {
 		switch {
 		case strings.EqualFold(input.Trim(key), NetworkOption):
-			if p.network = strings.ToLower(input.Trim(value)); p.network == "" {
+			p.network = strings.ToLower(input.Trim(value))
+			if p.network == "" {
 				return p, fmt.Errorf("the IPAM option %s is empty", NetworkOption)
 			}
 		case strings.EqualFold(input.Trim(key), rulesOption):
@@ -200,7 +201,8 @@ func (d *driver) requestAddress(ctx context.Context, r addressRequest) (any, err
 		if addr, err = netip.ParseAddr(r.Address); err != nil {
 			return nil, err
 		}
-		if p.within = netip.PrefixFrom(addr, addr.BitLen()); p.network != "" && !p.subnet.Contains(addr) {
+		p.within = netip.PrefixFrom(addr, addr.BitLen())
+		if p.network != "" && !p.subnet.Contains(addr) {
 			return nil, fmt.Errorf("address %s is not in the subnet %s of network %s", addr, p.subnet, p.network)
 		}
 	}

@@ -74,7 +74,8 @@ Firecracker. The guest gets its configuration by DHCP, including a resolver unle
 			return printAttachment(ctx, cmd, client, r, a)
 		}
 		c, missing := lookUpContainer(ctx, args[0])
-		if r.NetNS = absolute(args[0]); c.NetNS != "" {
+		r.NetNS = absolute(args[0])
+		if c.NetNS != "" {
 			r.NetNS, r.AllowFrom, r.AllowTo = c.NetNS, c.AllowFrom, c.AllowTo
 			if name := c.FQDN(); len(r.Names) == 0 && name != "" {
 				// A host name in another domain has other purposes, and the daemon would warn about it.

@@ -175,12 +175,14 @@ func runInCluster(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	if c.Peers = env.Peers; len(c.Peers) == 0 {
+	c.Peers = env.Peers
+	if len(c.Peers) == 0 {
 		var all int
 		if c.Peers, all, err = findPeers(ctx, a, member, c.Log); err != nil {
 			return err
 		}
-		if c.Resume = all == 0; !c.Resume && !bootstrapGiven {
+		c.Resume = all == 0
+		if !c.Resume && !bootstrapGiven {
 			c.Bootstrap = ipam.Consensus(all)
 		}
 	}

@@ -27,7 +27,8 @@ func (s *Services) TakeOver(ctx context.Context, text string) (total uint64, err
 	}
 	for _, name := range gone {
 		n, err := s.IPAM.TakeOver(ctx, name)
-		if total += n; err != nil {
+		total += n
+		if err != nil {
 			return total, err
 		}
 		s.Log.Info("address space taken over", "peer", name, "addresses", n)

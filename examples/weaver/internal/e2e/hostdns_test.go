@@ -143,7 +143,8 @@ func (h *resolvedHost) service(line, ready string) *lab.Cmd {
 	cmd.Stderr = &log
 	require.NoError(h.t, cmd.Start())
 	h.t.Cleanup(func() {
-		if _ = cmd.Wait(); h.t.Failed() {
+		_ = cmd.Wait()
+		if h.t.Failed() {
 			h.t.Logf("%s:\n%s", line, &log)
 		}
 	})

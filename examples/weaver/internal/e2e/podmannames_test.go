@@ -25,7 +25,8 @@ func serveOffice(t *testing.T, h *host) {
 			response, q := new(dns.Msg).SetRcode(query, dns.RcodeNameError), query.Question[0]
 			response.RecursionAvailable = true
 			if addr == officeServer && q.Name == "nas.office.example." {
-				if response.Rcode = dns.RcodeSuccess; q.Qtype == dns.TypeA {
+				response.Rcode = dns.RcodeSuccess
+				if q.Qtype == dns.TypeA {
 					response.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.IP{192, 0, 2, 80}}}
 				}
 			}

@@ -117,7 +117,8 @@ func (m *merger) flush(until time.Time) (list []flowlog.Record) {
 	for len(m.all) > maxRemembered || len(m.all) > 0 && until.Sub(m.all[0].created) > rememberTime {
 		old, key := m.all[0], tupleOf(&m.all[0].views[0].Record)
 		m.all[0], m.all = nil, m.all[1:]
-		if m.byTuple[key] = slices.DeleteFunc(m.byTuple[key], func(c *merged) bool { return c == old }); len(m.byTuple[key]) == 0 {
+		m.byTuple[key] = slices.DeleteFunc(m.byTuple[key], func(c *merged) bool { return c == old })
+		if len(m.byTuple[key]) == 0 {
 			delete(m.byTuple, key)
 		}
 	}
@@ -210,10 +211,12 @@ func absorb(list []Edge, members []int, other *Edge) {
 		if i == unanswered {
 			e.Denied += other.Denied
 		}
-		if e.Connections = max(e.Connections, e.Denied); noneArrived {
+		e.Connections = max(e.Connections, e.Denied)
+		if noneArrived {
 			e.Denied = e.Connections
 		}
-		if e.LastAllowed = other.LastAllowed; other.LastDenied.After(e.LastDenied) {
+		e.LastAllowed = other.LastAllowed
+		if other.LastDenied.After(e.LastDenied) {
 			e.LastDenied = other.LastDenied
 		}
 	}

@@ -131,7 +131,8 @@ func Records(report api.Report, text string) []dns.Entry {
 // IsName reports whether text consists of the first labels of a DNS name. A name without a dot is in
 // the overlay's domain.
 func IsName(report api.Report, text, name string) bool {
-	if name = normalize(name); !strings.Contains(name, ".") {
+	name = normalize(name)
+	if !strings.Contains(name, ".") {
 		name += "." + domain(report)
 	}
 	text = dnsalias.Canonical(normalize(text), domain(report))

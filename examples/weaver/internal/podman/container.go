@@ -92,7 +92,8 @@ func (c container) request(path string) (r api.AttachRequest, err error) {
 	if restricts(r.AllowTo) && len(c.Ports) > 0 {
 		return r, fmt.Errorf("option %s excludes published ports, because they need a bridge network, which would bypass the rules", allowTo)
 	}
-	if r.Routes = c.Endpoint.Options["routes"]; r.Routes == "" && c.Network.Internal {
+	r.Routes = c.Endpoint.Options["routes"]
+	if r.Routes == "" && c.Network.Internal {
 		r.Routes = "none"
 	}
 	// Podman passes the ports to every network, and does not say whether the container has other networks.

@@ -140,7 +140,8 @@ func create(ctx context.Context, data []byte) (config map[string]any, err error)
 		if err != nil {
 			return nil, err
 		}
-		if ipv6 = ipv6 && created.Subnet6.IsValid(); n.IPv6 && !ipv6 {
+		ipv6 = ipv6 && created.Subnet6.IsValid()
+		if n.IPv6 && !ipv6 {
 			return nil, fmt.Errorf("--ipv6: network %s has no IPv6 subnet", created.Name)
 		}
 	}

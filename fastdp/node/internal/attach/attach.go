@@ -258,7 +258,8 @@ func (m *Manager) complete(ctx context.Context, att, want store.Attachment, o Op
 	if len(names) > 0 { // the request may correct a name that was ignored
 		att.Names = m.Names.Listed(att)
 	}
-	if att.Names = mergeNames(att.Names, names); isSandbox(att) && len(names) > 0 {
+	att.Names = mergeNames(att.Names, names)
+	if isSandbox(att) && len(names) > 0 {
 		att.Names = withFirst(att.Names, names[0])
 	}
 	return att, nil

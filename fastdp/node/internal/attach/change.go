@@ -224,7 +224,8 @@ func (m *Manager) inside(att store.Attachment, f func(path string) error) error 
 // wire creates the interface or completes an existing interface, and returns its MAC address. options may be nil.
 // moved is as in [hostnet.Attachment].
 func (m *Manager) wire(ctx context.Context, att store.Attachment, options *Options, moved bool) (mac string, err error) {
-	if mac = att.MAC; options == nil {
+	mac = att.MAC
+	if options == nil {
 		options = &Options{NoMulticastRoute: true}
 	}
 	err = m.inside(att, func(path string) error {

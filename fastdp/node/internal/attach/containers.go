@@ -35,7 +35,8 @@ func (s *Services) setStatus(ctx context.Context, before store.Attachment, servi
 		return nil
 	}
 	att := before
-	if att.Health = health; att.Service == "" && service != "" {
+	att.Health = health
+	if att.Service == "" && service != "" {
 		att.Service, err = s.prepare(ctx, att, service)
 	}
 	defer s.Refresh(att.ID)

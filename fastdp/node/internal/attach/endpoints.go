@@ -92,7 +92,8 @@ func (m Endpoints) inSandbox(att store.Attachment, netns string) store.Attachmen
 
 func (m Endpoints) Describe(ctx context.Context, id, port, container, netns string, names []string) (found bool, err error) {
 	err = m.Update(ctx, id, func(before store.Attachment) error {
-		if found = before.Port == port; !found {
+		found = before.Port == port
+		if !found {
 			return nil
 		}
 		att := m.inSandbox(before, netns)

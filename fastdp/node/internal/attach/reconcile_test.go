@@ -54,7 +54,8 @@ func (h *fakeHost) Ports() ([]string, error) {
 
 func (h *fakeHost) setPort(name string, exists bool) {
 	h.mu.Lock()
-	if delete(h.ports, name); exists {
+	delete(h.ports, name)
+	if exists {
 		h.ports[name] = true
 	}
 	h.mu.Unlock()
@@ -70,7 +71,8 @@ type fakeKernel struct {
 func (k fakeKernel) Lookup(name string) (device.Link, error) {
 	k.host.mu.Lock()
 	defer k.host.mu.Unlock()
-	if k.host.lookups++; !k.host.ports[name] {
+	k.host.lookups++
+	if !k.host.ports[name] {
 		return device.Link{}, device.ErrNoDevice
 	}
 	return device.Link{Name: name, Kind: "veth"}, nil

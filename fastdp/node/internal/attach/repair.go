@@ -21,7 +21,8 @@ type search struct {
 func (r *reconciler) repair(ctx context.Context, id string, present bool) (done []string, err error) {
 	later := false
 	note := func(repairs []string, failed error) {
-		if done = append(done, repairs...); failed == errLater {
+		done = append(done, repairs...)
+		if failed == errLater {
 			later = true
 		} else {
 			err = errors.Join(err, failed)

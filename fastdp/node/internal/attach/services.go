@@ -117,7 +117,8 @@ func (s *Services) Refresh(id string) {
 	if !slices.Equal(backends, s.backends[id]) {
 		s.announce()
 	}
-	if s.apply(att.Namespace); before.Namespace != att.Namespace {
+	s.apply(att.Namespace)
+	if before.Namespace != att.Namespace {
 		s.apply(before.Namespace)
 	}
 }
@@ -181,7 +182,8 @@ func (s *Services) apply(ns namespace.Identity) {
 		}
 		// A client without routes loses the routes of an earlier attachment.
 		client := nsrules.Client{Namespace: att.Ref(), KeepServices: s.services == nil, Services: nsrules.Services{}}
-		if client.Routes = s.routesOf(att, s.routes[att.NetworkID]); len(client.Routes) > 0 {
+		client.Routes = s.routesOf(att, s.routes[att.NetworkID])
+		if len(client.Routes) > 0 {
 			client.LAN = s.lan
 		}
 		for _, addr := range att.Addresses {

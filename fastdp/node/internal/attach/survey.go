@@ -117,7 +117,8 @@ func (cfg SurveyConfig) refresh(att *store.Attachment, c device.Container) (chan
 func (cfg SurveyConfig) identify(att *store.Attachment, c device.Container) (changed bool) {
 	before := att.Ref()
 	if actual, err := cfg.Machine.Identify(c.NetNS); err == nil { // the container may have just exited
-		if att.Namespace = actual.Identity; cfg.Machine.Gone(att.Ref()) {
+		att.Namespace = actual.Identity
+		if cfg.Machine.Gone(att.Ref()) {
 			att.NetNS = actual.Path
 		}
 	}

@@ -264,7 +264,8 @@ func (e *Set) change(edit func([]exposure) []exposure) error {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.list = list; e.changed != nil && !slices.Equal(old, list) {
+	e.list = list
+	if e.changed != nil && !slices.Equal(old, list) {
 		e.changed()
 	}
 	return nil

@@ -218,7 +218,8 @@ func (n *Service) rebind() {
 			n.cfg.Log.Warn("cannot listen for DNS queries", "addr", addr, "err", err)
 		}
 	}
-	if l.failed = failed; !next.IsZero() {
+	l.failed = failed
+	if !next.IsZero() {
 		l.retry.Reset(time.Until(next))
 	}
 }

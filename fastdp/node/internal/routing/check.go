@@ -87,7 +87,8 @@ func (c checker) assess(r *record) (a assessment, err error) {
 	}
 	r.advance(now, c.host.Routes)
 	problem, doubt := now.compare(r.Best)
-	if o.Problem = cmp.Or(o.Problem, problem); o.Problem != "" {
+	o.Problem = cmp.Or(o.Problem, problem)
+	if o.Problem != "" {
 		return assessment{offer: o}, nil
 	}
 	o.Doubt = doubt

@@ -206,7 +206,8 @@ func (m *Manager) Run(ctx context.Context) error {
 	var routes []network.Route
 	for watching := false; ; {
 		before, interval := routes, checkInterval
-		if routes = m.cfg.Registry.Routes(); len(before)+len(routes) > 0 {
+		routes = m.cfg.Registry.Routes()
+		if len(before)+len(routes) > 0 {
 			m.logChanges(before, routes)
 			m.checkAndLog()
 			interval = m.nextCheck()

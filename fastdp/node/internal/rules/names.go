@@ -57,7 +57,8 @@ func (m *Manager) acquireName(key nameKey) *name {
 	if n == nil {
 		m.lastName++
 		n = &name{key: key, id: m.lastName}
-		if m.byKey[key] = n; !key.outside {
+		m.byKey[key] = n
+		if !key.outside {
 			m.changesMu.Lock()
 			m.watched[key.name], m.changed[n] = append(m.watched[key.name], n), true
 			m.changesMu.Unlock()
@@ -68,7 +69,8 @@ func (m *Manager) acquireName(key nameKey) *name {
 }
 
 func (m *Manager) releaseName(n *name) {
-	if n.users--; n.users > 0 {
+	n.users--
+	if n.users > 0 {
 		return
 	}
 	delete(m.byKey, n.key)
@@ -78,7 +80,8 @@ func (m *Manager) releaseName(n *name) {
 	m.changesMu.Lock()
 	defer m.changesMu.Unlock()
 	delete(m.changed, n)
-	if m.watched[n.key.name] = without(m.watched[n.key.name], []*name{n}); len(m.watched[n.key.name]) == 0 {
+	m.watched[n.key.name] = without(m.watched[n.key.name], []*name{n})
+	if len(m.watched[n.key.name]) == 0 {
 		delete(m.watched, n.key.name)
 	}
 }
@@ -134,7 +137,8 @@ func (m *Manager) setFeature(addr netip.Addr, n *name, has bool) {
 	if has {
 		features = sortFeatures(append(features, acl.Feature{ID: n.id}))
 	}
-	if m.features[addr] = features; len(features) == 0 {
+	m.features[addr] = features
+	if len(features) == 0 {
 		delete(m.features, addr)
 	}
 	m.byName.Set(addr, features)

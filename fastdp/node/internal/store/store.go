@@ -216,7 +216,8 @@ func (s *Store) Get(key string, v any) bool {
 func (s *Store) Lookup(key string, v any) (found bool, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		value := tx.Bucket(bucketMeta).Get([]byte(key))
-		if found = value != nil; !found {
+		found = value != nil
+		if !found {
 			return nil
 		}
 		return json.Unmarshal(value, v)

@@ -89,12 +89,14 @@ func (s *routingSync) wanted(bridge string, r Interfaces) (rules []routingRule, 
 				continue
 			}
 			own := netip.PrefixFrom(p.Addr(), p.Addr().BitLen())
-			if routes = append(routes, route{own, table, unix.RTN_THROW}); !slices.Contains(routes, route{p.Masked(), table, unix.RTN_BLACKHOLE}) {
+			routes = append(routes, route{own, table, unix.RTN_THROW})
+			if !slices.Contains(routes, route{p.Masked(), table, unix.RTN_BLACKHOLE}) {
 				routes = append(routes, route{p.Masked(), table, unix.RTN_BLACKHOLE})
 			}
 		}
 	}
-	if add(r.Named, s.fromDefault); len(routes) == 0 {
+	add(r.Named, s.fromDefault)
+	if len(routes) == 0 {
 		return nil, nil
 	}
 	add(r.Named, s.fromNamed)

@@ -84,7 +84,8 @@ func (b *Bundle) Add(overlay string, l *table.Link, err error) {
 		facts.failed = true
 	} else if fallback, ok := l.Methods.(table.FallbackLink); ok {
 		facts.fallback = fallback
-		if p.Kind = paths.TCP; b.cfg.HasFallback && b.tcp == paths.None {
+		p.Kind = paths.TCP
+		if b.cfg.HasFallback && b.tcp == paths.None {
 			b.tcp = len(b.links)
 		}
 	} else if b.cfg.FastFailover {

@@ -48,7 +48,8 @@ func (b *Bundle) Handle(index int, e Event) {
 			return Event{}
 		}
 		wasInUse := index == b.entries.Current && l.works()
-		if l.apply(e); l.failed {
+		l.apply(e)
+		if l.failed {
 			b.failing.Go(b.entries.Paths[index].Handle.Close) // a link must not be closed from within its own report
 		}
 		if l.fallback != nil {

@@ -54,12 +54,14 @@ func (g *groups) with(announced Memberships) (next *groups, changes []MAC) {
 		if len(changed) == 0 {
 			next.members = maps.Clone(next.members)
 		}
-		if changed[group], next.members[group] = true, members; len(members) == 0 {
+		changed[group], next.members[group] = true, members
+		if len(members) == 0 {
 			delete(next.members, group)
 		}
 	}
 	compare := func(p peer.Name, was, is Announcement, inBoth bool) {
-		if all = all || !inBoth || was.All != is.All; sameGroups(was, is) {
+		all = all || !inBoth || was.All != is.All
+		if sameGroups(was, is) {
 			return
 		}
 		for _, group := range without(was.Groups, is.Groups) {

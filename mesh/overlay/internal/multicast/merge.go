@@ -62,7 +62,8 @@ func Merge[A exported[M], M address](m, other map[peer.Name]A) (union map[peer.N
 	for name, b := range other {
 		a, known := m[name]
 		if merged := A(mergeAnnouncements(announcement[M](a), announcement[M](b))); !known || !equal(merged, a) {
-			if changed = append(changed, name); len(changed) == 1 {
+			changed = append(changed, name)
+			if len(changed) == 1 {
 				union = clone(m)
 			}
 			union[name] = merged

@@ -108,7 +108,8 @@ func (s *session[F]) handshake(ctx context.Context, conn net.Conn, outbound bool
 
 // Close closes the link and the tunnel.
 func (l *link[F]) Close() {
-	if l.Link.Close(); l.tunnel.Link != nil {
+	l.Link.Close()
+	if l.tunnel.Link != nil {
 		l.tunnel.Close()
 	}
 }
@@ -171,7 +172,8 @@ func (l *link[F]) serve() (err error) {
 			s.accept(conn, s.remote)
 			return errReplaced
 		case err := <-ended:
-			if l.streamErr = fmt.Errorf("control stream: %w", err); !l.relayIsLost() {
+			l.streamErr = fmt.Errorf("control stream: %w", err)
+			if !l.relayIsLost() {
 				return l.streamErr
 			}
 		case <-s.ctx.Done():
@@ -196,7 +198,8 @@ func (l *link[F]) relayIsLost() bool {
 // tick counts how long the link has been idle, and how long its relayed path has been silent.
 func (l *link[F]) tick() {
 	s := l.session
-	if l.idle += tickInterval; s.used.Swap(false) {
+	l.idle += tickInterval
+	if s.used.Swap(false) {
 		l.idle = 0
 	}
 	if l.onDemand && l.idle == 0 {

@@ -123,7 +123,8 @@ func (c *Connection) forFrames(src, dst peer.Name) *Connection {
 			rest.Paths[i].State = paths.Down
 		}
 	}
-	if rest.Best = paths.Choose(rest.Paths, paths.None).Best; rest.Best == paths.None {
+	rest.Best = paths.Choose(rest.Paths, paths.None).Best
+	if rest.Best == paths.None {
 		return nil
 	}
 	rest.Current = rest.Best
@@ -224,7 +225,8 @@ func (s *Set) SetConnection(remote peer.Name, c *Connection, isNew bool) {
 			return false
 		}
 		in.connections = maps.Clone(in.connections)
-		if in.connections[remote] = c; c.Best == paths.None {
+		in.connections[remote] = c
+		if c.Best == paths.None {
 			delete(in.connections, remote)
 		}
 		return isNew || c.Best != old.Best || c.Current != old.Current || *c.best() != *old.best() || c.Down() != old.Down() ||
@@ -242,7 +244,8 @@ func (s *Set) SetSession(remote peer.Name, entry Session) {
 	}
 	s.update(func(in *inputs) bool {
 		in.sessions = maps.Clone(in.sessions)
-		if in.sessions[remote] = entry; entry == (Session{}) {
+		in.sessions[remote] = entry
+		if entry == (Session{}) {
 			delete(in.sessions, remote)
 		}
 		return true

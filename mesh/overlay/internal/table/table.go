@@ -87,7 +87,8 @@ func (s *Snapshot) build(dst peer.Name) *Table {
 	}
 	s.holdStopping(t.Paths, dst)
 	t.Routed = t.at(paths.Best(t.Paths, current, func(p *Path) bool { return p.Kind != paths.Session }))
-	if t.Sealed = session.Link != nil && !session.Direct; t.Sealed {
+	t.Sealed = session.Link != nil && !session.Direct
+	if t.Sealed {
 		t.Paths = sealRelays(t.Paths, session.Link)
 	}
 	choice := paths.Choose(t.Paths, current)
@@ -174,7 +175,8 @@ func (s *Snapshot) appendRelays(list []Path, dst, hop peer.Name) []Path {
 func (s *Snapshot) relayPath(via, dst peer.Name, rest int) (p Path) {
 	first := 1
 	if c := s.connections[via].forFrames(s.Self, dst); c != nil {
-		if p = *c.best(); c.OverTCP() {
+		p = *c.best()
+		if c.OverTCP() {
 			first = tcpLength
 		}
 	}

@@ -153,7 +153,8 @@ const keyPageToken = "pagetoken"
 
 // pageToken returns the token of the topology page. It stays the same, so that open pages continue after a restart.
 func pageToken(n core.Records) (token string) {
-	if _, _ = n.Load(keyPageToken, &token); token == "" {
+	_, _ = n.Load(keyPageToken, &token)
+	if token == "" {
 		token = rand.Text()
 		_ = n.Save(keyPageToken, token) // after an error, pages have to be opened again
 	}

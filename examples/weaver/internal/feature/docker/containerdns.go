@@ -177,7 +177,8 @@ func (t subnetTable) Lookup(name string) ([]netip.Addr, bool) {
 
 func (z containerZone) Lookup(name string) (addrs []netip.Addr, ok bool) {
 	for meaning, memberships := range z.container.Meanings(name) {
-		if addrs, ok = z.lookup(meaning, memberships); len(addrs) > 0 {
+		addrs, ok = z.lookup(meaning, memberships)
+		if len(addrs) > 0 {
 			break
 		}
 	}

@@ -27,7 +27,8 @@ func TestMulticastPrecedence(t *testing.T) {
 			if hasNamespace {
 				existing = longest
 			}
-			if c.bits = c.routeBits(earlier, existing); c.bits > 0 {
+			c.bits = c.routeBits(earlier, existing)
+			if c.bits > 0 {
 				require.NotContains(t, owners, c.bits)
 				earlier, owners[c.bits], longest = append(earlier, c), c.network, max(longest, c.bits)
 			}

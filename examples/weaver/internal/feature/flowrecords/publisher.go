@@ -113,7 +113,8 @@ func (p *publisher) identify(att api.Attachment) flowlog.Identity {
 		if found == nil {
 			return flowlog.Identity{}
 		}
-		if id = id[:12]; found.Name != "" {
+		id = id[:12]
+		if found.Name != "" {
 			return *found
 		}
 	}

@@ -127,7 +127,8 @@ func (f *Feature) restore(w node.Workload) {
 	_, err := f.add(w, servers)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.failed[w.ID] = err; err == nil {
+	f.failed[w.ID] = err
+	if err == nil {
 		delete(f.failed, w.ID)
 	}
 }

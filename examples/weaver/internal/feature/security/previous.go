@@ -36,7 +36,8 @@ func (f *Feature) Prepare(s *core.Startup) error {
 // reports the change.
 func checkPassword(c core.Config, state core.State) error {
 	var previous protection
-	if state.Get(protectionKey, &previous); !previous.PasswordRequired || len(c.Password) > 0 || c.MinSecurity == mesh.SecurityNone {
+	state.Get(protectionKey, &previous)
+	if !previous.PasswordRequired || len(c.Password) > 0 || c.MinSecurity == mesh.SecurityNone {
 		return nil
 	}
 	if workloads, err := state.Addresses(); err != nil || len(workloads) == 0 {

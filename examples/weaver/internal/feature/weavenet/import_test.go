@@ -113,7 +113,8 @@ func TestImportAfterFailedStart(t *testing.T) {
 				f := New(Config{Import: from}, nil)
 				importer := core.Bind(f, func(d core.Daemon) error { return f.Init(d) })
 				s, err := core.Open(t.Context(), c, host.Join, core.Bind(first, first.Init), importer, core.Bind(last, last.Init))
-				if require.Equal(t, succeeds, err == nil, err); succeeds {
+				require.Equal(t, succeeds, err == nil, err)
+				if succeeds {
 					require.NoError(t, s.Close())
 				}
 				return imported, found
