@@ -14,9 +14,9 @@ import (
 // maxTAPMTU is the maximum MTU of a TAP device in bytes. Its limit includes the Ethernet header.
 const maxTAPMTU = 65535 - 14
 
-// portMAC is the prefix of the MAC addresses of ports. It is high because a bridge without an explicit address uses the lowest
+// PortMACPrefix is the prefix of the MAC addresses of ports. It is high because a bridge without an explicit address uses the lowest
 // address of its ports, which must remain that of the host's network card.
-var portMAC = net.HardwareAddr{0xfe, 0xff, 0xff}
+var PortMACPrefix = net.HardwareAddr{0xfe, 0xff, 0xff}
 
 func describe(l netlink.Link) Link {
 	a := l.Attrs()
@@ -52,8 +52,8 @@ func (s Settings) repairs(l Link, master int) (list []repair) {
 		add("alias", func() error { return netlink.LinkSetAlias(link, alias) })
 	}
 	joins, mac := s.Bridge != "" && l.Master != master, s.MAC
-	if joins && mac == nil && bytes.Compare(l.MAC, portMAC) < 0 {
-		mac = append(bytes.Clone(portMAC), l.MAC[3:]...)
+	if joins && mac == nil && bytes.Compare(l.MAC, PortMACPrefix) < 0 {
+		mac = append(bytes.Clone(PortMACPrefix), l.MAC[3:]...)
 	}
 	if mac != nil && !bytes.Equal(l.MAC, mac) {
 		add(fmt.Sprintf("MAC address %s", mac), func() error { return netlink.LinkSetHardwareAddr(link, mac) })

@@ -75,7 +75,8 @@ func accessHooks(b nftacl.Builder) {
 	b.BaseChain(forward, nftables.ChainTypeFilter, nftables.ChainHookForward, forwardPriority)
 	b.BaseChain(input, nftables.ChainTypeFilter, nftables.ChainHookInput, rulesPriority)
 	b.BaseChain(output, nftables.ChainTypeFilter, nftables.ChainHookOutput, rulesPriority)
-	b.Rule(forward, hasPriority(viaHost), nft.Accept())
+	// The host's port also gets copies of flooded frames. Conntrack tracks those, so they must be judged here.
+	b.Rule(forward, hasPriority(viaHost), nft.InState(expr.CtStateBitUNTRACKED), nft.Accept())
 	bases := []string{forward, input, output}
 	for _, base := range bases {
 		b.AcceptEstablished(base, judge(base))
@@ -84,6 +85,7 @@ func accessHooks(b nftacl.Builder) {
 	for _, base := range bases {
 		judge(base)(base)
 	}
+	judgeFlooded(b)
 }
 
 func acceptQueries(b nftacl.Builder, chain string) {

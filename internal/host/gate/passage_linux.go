@@ -158,6 +158,7 @@ func (s *Source) requireSent(b *nft.Batch) {
 	// Unless the port is sealed, frames to link-local groups such as LLDP's reach the host without passing prerouting.
 	b.BaseChain(input, nftables.ChainTypeFilter, nftables.ChainHookInput, firstPriority)
 	b.Rule(input, nft.Link(0, 3).Is(0x01, 0x80, 0xc2), nft.In(setSenders, nft.InputName), nft.Drop())
+	dropForOtherPorts(b, input)
 	s.clearLabels(b, input)
 }
 

@@ -51,6 +51,7 @@ func policyHooks(b nftacl.Builder) {
 	b.BaseChain(inputChain, nftables.ChainTypeFilter, nftables.ChainHookInput, inputPriority)
 	b.AcceptEstablished(inputChain, judgeInput)
 	judgeInput(inputChain)
+	judgeFlooded(b)
 }
 
 // policyExempt accepts the traffic that a policy must not deny: multicast and neighbour discovery.
