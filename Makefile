@@ -24,15 +24,16 @@ CROSS    := -gcflags='all=-l -dwarf=false' -ldflags=-s
 TAGS     := docker,kubernetes,importers,soak
 WORKSPACE := go run ./internal/tools/workspace
 RUNTESTS := go run ./internal/lab/runtests -count=1
-# The compiler and the linker exit soon, so they collect garbage only if they grow large.
-TOOLEXEC := env GOGC=off GOMEMLIMIT=1GiB
-# The demo and the checks use the same flags, so that each package is compiled once. -trimpath lets clones share the build cache,
+# The compiler and the linker exit soon, so they collect garbage only if they grow large. Packages compile side by side, so
+# further threads would only cost CPU time.
+TOOLEXEC := env GOGC=off GOMEMLIMIT=1GiB GOMAXPROCS=1
+# The checks use the same flags, so that each package is compiled once. -trimpath lets clones share the build cache,
 # and leaving out the debug information saves a quarter of the compiler's time. "make lint" runs vet.
 CHECKFLAGS := $(shell go env GOFLAGS) -trimpath -vet=off '-toolexec=$(TOOLEXEC)' -gcflags=all=-dwarf=false
 test%: export GOFLAGS = $(CHECKFLAGS)
-demo tools soak soak-kernels cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
-# "make test" spends more time on compiling than on testing. Outside the standard library it does without inlining, which saves another quarter.
-test: export GOFLAGS = $(CHECKFLAGS) '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false
+tools soak soak-kernels cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
+# A newcomer's first two commands spend most of their time on compiling. Outside the standard library they do without inlining, which saves another quarter.
+demo test: export GOFLAGS = $(CHECKFLAGS) '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false
 # Tests that count allocations depend on inlining, so "make test" leaves them to "make test-all".
 ALLOCS := NoAllocations|NotAllocate|AllocatesNothing
 
