@@ -22,6 +22,9 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 	case translate.Absent:
 		return tunnel
 	case translate.Replaced:
+		if len(fresh) == 0 { // the peer is back, but its MAC addresses have not been learned again
+			return tunnel
+		}
 		return fresh
 	case translate.Returning:
 		// Frames that have left the tunnel do not return to it, because its link may have failed. And a sparse

@@ -53,6 +53,14 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 			{unreachable, gone, tunnel},
 			{translate.Result{Actions: user}, standing{behindRelay.neighbours, translate.Replaced}, user},
 		}},
+		"back before its addresses are learned": {translate.KindToPeer, []step{
+			{unreachable, gone, tunnel},
+			{unreachable, standing{behindRelay.neighbours, translate.Replaced}, tunnel},
+		}},
+		"back before it is in the broadcast tree": {translate.KindFromPort, []step{
+			{translate.Result{Unreachable: true}, gone, tunnel},
+			{translate.Result{Unreachable: true}, settingUp, tunnel},
+		}},
 		"the path fails, and then the connection": {translate.KindToPeer, []step{
 			{translate.Result{Actions: relay}, standing{behindRelay.neighbours, translate.Uncertain}, slices.Concat(relay, tunnel)},
 			{translate.Result{Actions: relay}, behindRelay, slices.Concat(relay, tunnel)},

@@ -82,6 +82,8 @@ func revalidate(e *Entry, k translate.FlowKey, r translate.Result, now time.Time
 		}
 		switch {
 		case len(lost) == 0:
+		case k.Floods() && r.Unreachable: // the broadcast tree reaches nobody yet, so no frame can arrive twice
+			r = translate.Result{Actions: slices.Concat(r.Actions, lost)}
 		case k.Floods():
 			r = translate.Result{Actions: combineFlood(e, r.Actions, lost, hold)}
 		default:
