@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/chans"
 )
 
 // This file answers the requests that guests have sent while no server was running.
@@ -64,18 +65,11 @@ func (s *Server) keepSaving(ctx context.Context, saved Transactions, save func(T
 		}
 		if err := save(current); err != nil {
 			s.log.Warn("cannot store DHCP transactions", "err", err)
-			s.markChanged()
+			chans.Wake(s.changed)
 		} else {
 			saved = current
 		}
 		_ = backoff.Sleep(ctx, saveInterval) // the loop notices that ctx is canceled
-	}
-}
-
-func (s *Server) markChanged() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
 	}
 }
 
@@ -86,7 +80,7 @@ func (s *Server) remember(port string, r request, addr netip.Addr) {
 	defer s.mu.Unlock()
 	if _, served := s.ports[port]; served && s.transactions[port] != t {
 		s.transactions[port] = t
-		s.markChanged()
+		chans.Wake(s.changed)
 	}
 }
 

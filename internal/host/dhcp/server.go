@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/chans"
 )
 
 const (
@@ -97,7 +98,7 @@ func (s *Server) Stop(port string) {
 		l.stop()
 		delete(s.ports, port)
 		delete(s.transactions, port)
-		s.markChanged()
+		chans.Wake(s.changed)
 	}
 }
 
