@@ -125,7 +125,7 @@ func scenarioGate(t *testing.T, c *pathCluster) {
 	h := c.newPublicHost("gate")
 	c.launch(h, "--spoof-guard", "--network-policies", h.writeFile("policies.yaml", gatePolicies))
 	c.a.says("network", "create", "bank")
-	waitFor(t, func() bool { return len(h.report().Networks.Networks) > 0 })
+	waitFor(t, func() bool { return h.report().Networks != nil })
 
 	remote := c.a.tenant("gate-remote", api.AttachRequest{})
 	plain := h.tenant("gate-plain", api.AttachRequest{})
