@@ -3,4 +3,5 @@ package device
 var (
 	SubnetEvents   = subnetEvents
 	AffectsSubnets = affectsSubnets
+	ReadyIPv6      = readyIPv6
 )

@@ -64,13 +64,19 @@ func awaitIPv6(ctx context.Context, link netlink.Link, addrs []netip.Prefix) {
 	await(ctx, func() bool { return readyIPv6(link, addrs) })
 }
 
+// readyIPv6 looks in all tables, because a kernel without CONFIG_IPV6_MULTIPLE_TABLES has no table "local".
 func readyIPv6(link netlink.Link, addrs []netip.Prefix) bool {
-	filter := &netlink.Route{Table: unix.RT_TABLE_LOCAL, LinkIndex: link.Attrs().Index}
+	filter := &netlink.Route{Table: unix.RT_TABLE_UNSPEC, LinkIndex: link.Attrs().Index}
 	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_V6, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF) // the caller retries
-	routed := func(dst netip.Prefix) bool {
-		return slices.ContainsFunc(routes, func(r netlink.Route) bool { return destination(r) == dst })
+	local := map[netip.Addr]bool{}
+	multicast := false
+	for _, r := range routes {
+		switch dst := destination(r); {
+		case r.Type == unix.RTN_LOCAL:
+			local[dst.Addr()] = true
+		case dst == multicast6:
+			multicast = true
+		}
 	}
-	return routed(multicast6) && !slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
-		return is6(p) && !routed(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
-	})
+	return multicast && !slices.ContainsFunc(addrs, func(p netip.Prefix) bool { return is6(p) && !local[p.Addr()] })
 }

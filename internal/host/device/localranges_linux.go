@@ -42,6 +42,9 @@ func LocalRanges() (ranges []netip.Prefix, err error) {
 
 // isLocalRange reports whether a message is about a local route that does not belong to a device's address.
 func isLocalRange(route []byte) bool {
-	return len(route) >= unix.SizeofRtMsg && route[routeTableAt] == unix.RT_TABLE_LOCAL &&
-		route[routeTypeAt] == unix.RTN_LOCAL && route[routeProtocolAt] != unix.RTPROT_KERNEL
+	if len(route) < unix.SizeofRtMsg || route[routeTypeAt] != unix.RTN_LOCAL || route[routeProtocolAt] == unix.RTPROT_KERNEL {
+		return false
+	}
+	// A kernel without policy routing puts all IPv6 routes in the main table.
+	return route[routeTableAt] == unix.RT_TABLE_LOCAL || route[routeTableAt] == unix.RT_TABLE_MAIN
 }
