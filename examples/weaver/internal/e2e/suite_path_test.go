@@ -173,6 +173,10 @@ func (c *pathCluster) awaitLinkThroughNAT(h *pathHost) {
 // relay in the kernel, with one flow for each direction.
 func (c *pathCluster) awaitRelaying(from, relay, to *pathHost) {
 	c.t.Helper()
+	var earlier int // flows from the cluster's start, when the relay was the only way between its first hosts
+	if datapath := relay.report().Datapath; datapath != nil {
+		earlier = datapath.Flows["relay"]
+	}
 	echo, payload := c.echoBetween(from, to), markedPayload(distinctSize)
 	c.awaitHops(echo, payload, c.path.wire, from, relay, to)
 	if c.path.mode != "bridged_fastdp" {
@@ -194,6 +198,6 @@ func (c *pathCluster) awaitRelaying(from, relay, to *pathHost) {
 		}
 		after := relay.report().Datapath
 		flows, misses = after.Flows["relay"], after.Counts["misses"]-before.Counts["misses"]
-		return flows == 2 && misses < 50
+		return flows >= 2 && flows <= earlier+2 && misses < 50
 	})
 }
