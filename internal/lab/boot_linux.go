@@ -39,7 +39,7 @@ const (
 // bootOrders is the configuration of a guest's init process. It is passed as a JSON file.
 type bootOrders struct {
 	Modules  []string // paths in the initramfs, in load order; empty if the root is already the host's
-	Modprobe []string // command that loads further modules, as arguments for env(1)
+	Modprobe []string // optional command that loads further modules, as arguments for env(1)
 	Shared   string   // directory in which the guest sees changes by the host immediately
 	Lifeline string   // optional serial line that hangs up when the guest's parent process exits
 	Scratch  string   // optional directory to remove at shutdown
@@ -142,8 +142,10 @@ func (orders bootOrders) run(end func()) (code int, err error) {
 			end()
 		}()
 	}
-	if err := useModules(orders.Modprobe); err != nil {
-		return 0, err
+	if orders.Modprobe != nil {
+		if err := useModules(orders.Modprobe); err != nil {
+			return 0, err
+		}
 	}
 	out, err := openOutput("/dev/ttyS1")
 	if err != nil {

@@ -59,6 +59,9 @@ type GuestProcess struct {
 // InGuest reports whether this process runs in a guest.
 func InGuest() bool { return slices.Contains(os.Environ(), GuestMark) }
 
+// GuestIsNamed reports whether the environment restricts [Guests] to qemu or to an executable.
+func GuestIsNamed() bool { return os.Getenv(guestVariable) != "" }
+
 // Guests returns the available guests, in order of preference:
 //
 //   - The executable named by the environment variable OVERWEAVE_GUEST, or qemu if the value is

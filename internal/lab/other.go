@@ -32,7 +32,6 @@ func probe(f Feature) error                   { return fmt.Errorf("%s: %w (%w)",
 func QemuGuest() (Guest, error)               { return Guest{}, errors.ErrUnsupported }
 func qemuWithKernel(...string) (Guest, error) { return Guest{}, errors.ErrUnsupported }
 func UMLGuest() (Guest, error)                { return Guest{}, errors.ErrUnsupported }
-func PrepareUML(string) error                 { return errors.ErrUnsupported }
 
 func startPinned(cmd *exec.Cmd) error { return cmd.Start() }
 

@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"os"
@@ -18,49 +17,23 @@ const (
 	// umlLifeline is a serial line in the guest that hangs up when the process that started the
 	// guest exits.
 	umlLifeline = "/dev/ttyS2"
-	// umlFolder is the toolbox subdirectory with the packages of User Mode Linux and its C library.
-	umlFolder = "uml"
-	// umlProgram is the path of the kernel, an ordinary executable, relative to umlFolder. It must
-	// be started in umlLibraries, which contains its dynamic loader; see PrepareUML.
-	umlProgram   = "usr/bin/linux.uml"
-	umlLibraries = "usr/lib/x86_64-linux-gnu"
 )
 
-// UMLGuest returns a guest that runs User Mode Linux from the toolbox. It needs no privileges,
+// UMLGuest returns a guest that runs User Mode Linux from the [Cache]. It needs no privileges,
 // boots in a second, and is several times faster than an emulated CPU. However, it has only one
-// CPU, and lacks some kernel features.
+// CPU, and no modules.
 func UMLGuest() (Guest, error) {
-	toolbox, err := Toolbox()
+	kernel, err := Cache("uml/linux")
 	if err != nil {
 		return Guest{}, err
 	}
-	root := filepath.Join(toolbox, umlFolder)
-	if _, err := os.Stat(filepath.Join(root, umlProgram)); err != nil {
+	if _, err := os.Stat(kernel); err != nil {
 		return Guest{}, err
 	}
-	return Guest{name: "User Mode Linux", launch: uml(root).launch}, nil
+	return Guest{name: "User Mode Linux", launch: uml(kernel).launch}, nil
 }
 
-// PrepareUML makes the packages that were unpacked below root runnable. The kernel needs a newer C
-// library than some systems have, so it must use the dynamic loader that was unpacked with it.
-// PrepareUML replaces the loader's absolute path in the executable with a bare file name, which is
-// resolved in the working directory. It also links the modules to the place where modprobe expects
-// them.
-func PrepareUML(root string) error {
-	program, err := os.ReadFile(filepath.Join(root, umlProgram))
-	if err != nil {
-		return err
-	}
-	const loader = "ld-linux-x86-64.so.2"
-	path := []byte("/lib64/" + loader + "\x00")
-	patched := bytes.Replace(program, path, append([]byte(loader), make([]byte, len(path)-len(loader))...), 1)
-	if err := os.WriteFile(filepath.Join(root, umlProgram), patched, 0o755); err != nil {
-		return err
-	}
-	return os.Symlink("uml/modules", filepath.Join(root, "usr/lib/modules"))
-}
-
-// uml is the directory with the unpacked packages.
+// uml is the path of the kernel, which is an ordinary executable.
 type uml string
 
 // launch starts the kernel, with this program as its init process.
@@ -86,7 +59,7 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 		return nil, err
 	}
 	orders, err := json.Marshal(bootOrders{
-		Modprobe: modprobe(string(u)), Lifeline: umlLifeline, Scratch: c.Scratch, Args: c.Args, Env: c.Env, Dir: here,
+		Lifeline: umlLifeline, Scratch: c.Scratch, Args: c.Args, Env: c.Env, Dir: here,
 	})
 	if err != nil {
 		return nil, err
@@ -105,13 +78,12 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 		return nil, err
 	}
 	defer far.Close()
-	cmd := exec.Command(filepath.Join(string(u), umlProgram), slices.Concat([]string{
+	cmd := exec.Command(string(u), slices.Concat([]string{
 		"mem=" + strconv.FormatInt(umlMemory, 10), "seccomp=auto", "uml_dir=" + work + "/", "quiet", "noreboot", "panic=-1",
 		"root=/dev/root", "rootfstype=hostfs", "rootflags=/", "rw", `init="` + self + `"`, bootMark + `="` + file + `"`,
 		"con=null", "con0=null,fd:1", "ssl=null", "ssl1=null,fd:3", "ssl2=fd:4,null", "--",
 	}, c.BootArgs)...)
-	libraries := filepath.Join(string(u), umlLibraries)
-	cmd.Dir, cmd.Env = libraries, []string{"LD_LIBRARY_PATH=" + libraries, "TMPDIR=" + roomyTemp()}
+	cmd.Env = []string{"TMPDIR=" + roomyTemp()}
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = console, console, []*os.File{c.Stdout, far}
 	// Each system call and page fault in the guest is a context switch between two host processes.
 	// The switch takes up to six times as long if the processes are on different CPUs, because the

@@ -13,7 +13,7 @@ import (
 // TestLoadBridgeNetfilter unloads br_netfilter, so it must never run in the host's kernel. The
 // features select the emulated guest, which has a distribution's modular kernel.
 func TestLoadBridgeNetfilter(t *testing.T) {
-	if !labtest.RequireQuietKernel(t, lab.OpenVSwitch, lab.ConntrackZones, lab.SMP) || !lab.InGuest() {
+	if !labtest.RequireQuietKernel(t, lab.OpenVSwitch, lab.SMP) || !lab.InGuest() {
 		return
 	}
 	require.NoError(t, unix.DeleteModule("br_netfilter", 0))

@@ -50,7 +50,6 @@ func fetch(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(
-		fetchUML(ctx),
 		fetchStockKernel(ctx),
 		lab.Fetch(ctx, "lab/tshark", func() bool { return !lacks("tshark") }, tshark.Download),
 		lab.Fetch(ctx, "lab/curl", func() bool { return !lacks("curl") }, curl.Download),

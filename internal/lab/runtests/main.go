@@ -10,8 +10,9 @@
 //
 // Except for the quick tier, runtests first downloads the programs that tests need: guest kernels, a
 // browser, firewalls and the tools of Open vSwitch. With -tags=docker it also gets Podman and two Docker engines, one
-// of which it builds, and with -tags=kubernetes it gets Kubernetes. It unpacks them in the user's cache
-// directory, installs nothing, and needs no root privileges. If the arguments name no package, it only downloads.
+// of which it builds, and with -tags=kubernetes it gets Kubernetes. Without these tags it builds User Mode Linux.
+// It keeps everything in the user's cache directory,
+// installs nothing, and needs no root privileges. If the arguments name no package, it only downloads.
 package main
 
 import (
@@ -108,7 +109,14 @@ func fetchTools(ctx context.Context, flags []string) {
 	if err := fetch(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "tests that need another kernel or the tools of Open vSwitch may be skipped:", err)
 	}
-	if slices.Contains(flags, "-tags=docker") {
+	withDocker := slices.Contains(flags, "-tags=docker")
+	withKubernetes := slices.Contains(flags, "-tags=kubernetes")
+	if !withDocker && !withKubernetes && !lab.GuestIsNamed() {
+		if err := fetchUML(ctx); err != nil {
+			fmt.Fprintln(os.Stderr, "without User Mode Linux, tests that need another kernel take much longer:", err)
+		}
+	}
+	if withDocker {
 		if err := errors.Join(docker.Fetch(ctx, docker.Current), docker.Fetch(ctx, docker.Previous), docker.FetchCompose(ctx)); err != nil {
 			fmt.Fprintln(os.Stderr, "tests that need Docker may be skipped:", err)
 		}
@@ -116,7 +124,7 @@ func fetchTools(ctx context.Context, flags []string) {
 			fmt.Fprintln(os.Stderr, "tests that need Podman may be skipped:", err)
 		}
 	}
-	if slices.Contains(flags, "-tags=kubernetes") {
+	if withKubernetes {
 		if err := kube.Fetch(ctx); err != nil {
 			fmt.Fprintln(os.Stderr, "tests that need Kubernetes will fail:", err)
 		}

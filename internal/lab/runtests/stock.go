@@ -19,25 +19,31 @@ func fetchStockKernel(ctx context.Context) error {
 		kernel = lab.DefaultKernel()
 	}
 	return lab.Fetch(ctx, kernel.Name(), nil, func(ctx context.Context, scratch string) (string, error) {
-		source, err := debian.Open(ctx, scratch, kernel.Release)
+		root, err := downloadLinux(ctx, scratch, kernel.Release, "linux-image-amd64", "linux-image-")
 		if err != nil {
 			return "", err
 		}
-		images, err := source.Depends(ctx, "linux-image-amd64", "linux-image-")
-		if err != nil {
-			return "", err
-		}
-		set, err := source.Resolve(ctx, nil, images)
-		if err != nil {
-			return "", err
-		}
-		dir, err := set.Unpack(ctx, nil)
-		if err != nil {
-			return "", err
-		}
-		root := filepath.Join(dir, "root")
 		return root, indexModules(ctx, root)
 	})
+}
+
+// downloadLinux unpacks the current version of a kernel package below root. That is the dependency of the
+// metapackage whose name has the prefix.
+func downloadLinux(ctx context.Context, scratch, release, metapackage, prefix string) (root string, err error) {
+	source, err := debian.Open(ctx, scratch, release)
+	if err != nil {
+		return "", err
+	}
+	current, err := source.Depends(ctx, metapackage, prefix)
+	if err != nil {
+		return "", err
+	}
+	set, err := source.Resolve(ctx, nil, current)
+	if err != nil {
+		return "", err
+	}
+	dir, err := set.Unpack(ctx, nil)
+	return filepath.Join(dir, "root"), err
 }
 
 // indexModules runs depmod on the unpacked kernel modules, as installing the package would.

@@ -9,7 +9,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// TestKernelRoutes needs NAT and IPv6 policy routing, which User Mode Linux lacks. It takes minutes in qemu.
+// TestKernelRoutes repeats the test of routes with Open vSwitch.
 func TestKernelRoutes(t *testing.T) {
 	weaverAt(t, releaseWithoutRoutes) // a guest is too slow to build it
 	if labtest.RequireKernel(t, lab.OpenVSwitch, lab.NFTables) {
