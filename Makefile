@@ -12,13 +12,13 @@ MEASURE  ?= sleeve kernel failover scale dense streams memberlist
 PACKAGES := ./... ./examples/weaver/... ./internal/bench/... ./internal/tools/...
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
 SLOW     := ./examples/weaver/internal/e2e ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec ./internal/bench ./internal/lab/... ./mesh ./ipam
-# The suite needs NAT, which Debian's User Mode Linux lacks. It takes half an hour in qemu, so "make test-all" runs it in the extra guest if there is one.
-SUITE    := $(if $(OVERWEAVE_EXTRA_GUEST),,|TestDataPaths)
-QEMU     ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationConntrackZones|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANMixed|TestKernelVXLANEncrypted|TestKernelOutside|TestKernelRepair|TestLoadBridgeNetfilter$(SUITE)
+QEMU     ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANEncrypted|TestLoadBridgeNetfilter
 # The SDK's packages that call third-party modules. "make test-minimum" runs their tests.
 MINIMUM  := ./crypto/... ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./internal/format/boltfile ./internal/host/device ./internal/host/firewall ./internal/host/namespace ./fastdp/shortcut/... ./sleeve/portmap ./mesh/keyring
 # The control plane, which also builds on macOS and Windows.
 PORTABLE := ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/station ./examples/station ./examples/weaver/weaver-station ./fastdp/node/nodetest
+# The packages for the race detector. The end-to-end tests start first, because they mostly wait.
+RACE     := ./examples/weaver/internal/e2e ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./internal/host/device ./internal/host/firewall ./internal/host/namespace ./examples/weaver/...
 # Nothing runs the results of "make cross", so it saves the time for inlining and for symbol tables.
 CROSS    := -gcflags='all=-l -dwarf=false' -ldflags=-s
 TAGS     := docker,kubernetes,importers,soak
@@ -27,17 +27,20 @@ RUNTESTS := go run ./internal/lab/runtests -count=1
 # The compiler and the linker exit soon, so they collect garbage only if they grow large. Packages compile side by side, so
 # further threads would only cost CPU time.
 TOOLEXEC := env GOGC=off GOMEMLIMIT=1GiB GOMAXPROCS=1
+# Inlining takes a third of the compiler's time. The checks keep it only in the standard library, and on the paths
+# whose allocations a test counts. The go command is slow to match long patterns.
+INLINED  := std .../crypto/... .../peer .../sleeve/internal/... .../conntrack .../nlmsg
 # The checks use the same flags, so that each package is compiled once. -trimpath lets clones share the build cache,
 # and leaving out the debug information saves a quarter of the compiler's time. "make lint" runs vet.
-CHECKFLAGS := $(shell go env GOFLAGS) -trimpath -vet=off '-toolexec=$(TOOLEXEC)' -gcflags=all=-dwarf=false
+BASEFLAGS  := $(shell go env GOFLAGS) -trimpath -vet=off '-toolexec=$(TOOLEXEC)'
+CHECKFLAGS := $(BASEFLAGS) '-gcflags=all=-dwarf=false -l' $(INLINED:%=-gcflags=%=-dwarf=false)
 test%: export GOFLAGS = $(CHECKFLAGS)
-tools soak soak-kernels cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
-# A newcomer's first two commands spend most of their time on compiling. Outside the standard library they do without inlining, which saves another quarter.
-demo test: export GOFLAGS = $(CHECKFLAGS) '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false
-# Tests that count allocations depend on inlining, so "make test" leaves them to "make test-all".
-ALLOCS := NoAllocations|NotAllocate|AllocatesNothing
+demo test tools cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
+# These targets run for long enough to repay the inlining.
+soak soak-kernels: export GOFLAGS = $(BASEFLAGS) -gcflags=all=-dwarf=false
+test-race compile-race: export GOFLAGS = $(CHECKFLAGS) -gcflags=work=-dwarf=false
 
-.PHONY: demo test test-all tools test-docker test-qemu test-kubernetes test-minimum test-importers test-package test-race
+.PHONY: demo test test-all tools test-docker test-qemu test-extra-guest test-kubernetes test-minimum test-importers test-package test-race compile-race
 .PHONY: soak soak-kernels bench cross lint vulncheck docs tidy pin apidiff release
 
 demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
@@ -46,12 +49,13 @@ demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between
 
 # Packages run side by side, and a simulation wastes less CPU time with one thread and fewer garbage collections.
 test: ## the quick tier without the packages that import Kubernetes or Docker, as root or as any user; it needs nothing but Go
-	@OVERWEAVE_TIER=quick GOGC=400 $(RUNTESTS) -timeout=10m -skip='$(ALLOCS)' -cpu=1 -p=4 -parallel=8 $(SLOW) $(PACKAGES)
+	@OVERWEAVE_TIER=quick GOGC=400 $(RUNTESTS) -timeout=10m -cpu=1 -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
 test-all: ## the quick tier of every package, then the heavy tier; its tools are downloaded to the user's cache, and not installed
-	@OVERWEAVE_TIER=all $(RUNTESTS) -timeout=45m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
+	@OVERWEAVE_TIER=all GOGC=400 $(RUNTESTS) -timeout=45m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
-tools: ## download the tools of all test targets in advance, and build the current Docker engine
+tools: ## download the tools of all test targets in advance, and build User Mode Linux and the current Docker engine
+	@$(RUNTESTS)
 	@$(RUNTESTS) -tags=kubernetes
 	@$(RUNTESTS) -tags=docker
 
@@ -59,8 +63,11 @@ test-docker: ## the network driver and the proxy with three Docker engines, and 
 	@env -u OVERWEAVE_TIER $(RUNTESTS) -tags=docker -timeout=25m -parallel=16 -run '^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker ./examples/weaver/internal/e2e
 
 test-qemu: ## with an emulated processor: the tests that no faster guest can run, and one of each package that needs a guest
-	@env -u OVERWEAVE_TIER OVERWEAVE_GUEST=qemu $(RUNTESTS) -timeout=$(if $(SUITE),75m,25m) -parallel=4 -run '^($(QEMU))$$' \
+	@env -u OVERWEAVE_TIER OVERWEAVE_GUEST=qemu $(RUNTESTS) -timeout=25m -parallel=4 -run '^($(QEMU))$$' \
 	  $$(grep -rlE --include='*_test.go' '^func ($(QEMU))\(' . | xargs -n1 dirname | sort -u)
+
+test-extra-guest: ## the protections of a port, which depend on the kernel's version, in OVERWEAVE_EXTRA_GUEST
+	@env -u OVERWEAVE_TIER OVERWEAVE_GUEST="$${OVERWEAVE_EXTRA_GUEST:?}" $(RUNTESTS) -run='TestDataPaths/ovs-esp/(guests|gate)' ./examples/weaver/internal/e2e
 
 test-kubernetes: ## the add-on in a real cluster of two nodes, as root; needs Kubernetes and etcd in PATH, or micromamba
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
@@ -79,11 +86,12 @@ test-package: ## the Debian package: installed, run by systemd and removed in a 
 
 # With OVERWEAVE_TIER=all, as in "make soak", it also runs the heavy tier, except for tests that need a guest.
 # Daemons that the weave command starts report races only to their log.
-# The end-to-end tests start first, because they mostly wait.
 # -cpu=1 avoids a crash of the race detector when two threads run timers of one synctest bubble (golang/go#78156).
 test-race: ## the quick tier with the race detector, which needs a C compiler
-	OVERWEAVE_REQUIRE_LAB= CGO_ENABLED=1 go test -race -count=1 -timeout=2h -p=3 -cpu=1 -skip '^TestDemo|^TestWeave|^TestStationExample' \
-	  ./examples/weaver/internal/e2e ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./internal/host/device ./internal/host/firewall ./internal/host/namespace ./examples/weaver/...
+	OVERWEAVE_REQUIRE_LAB= GOGC=400 CGO_ENABLED=1 go test -race -count=1 -timeout=2h -p=3 -cpu=1 -skip '^TestDemo|^TestWeave|^TestStationExample' $(RACE)
+
+compile-race: ## compile the packages of "make test-race" in advance
+	@CGO_ENABLED=1 go list -race -export -test $(RACE) > /dev/null
 
 # Go's fuzzer sometimes fails only because its time is over (golang/go#75804). A real failure leaves its input in testdata, so it fails again.
 soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every fuzz target for FUZZTIME
@@ -103,7 +111,7 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	OVERWEAVE_TIER=all $(MAKE) test-race
 	$(RUNTESTS) -tags=soak -timeout=24h -run=SparseUpgrade ./examples/weaver/internal/e2e -args -idle=12m
 	OVERWEAVE_TIER=all OVERWEAVE_IDLE=1 $(RUNTESTS) -timeout=24h -parallel=1 -run=TestDataPaths/./restart ./examples/weaver/internal/e2e
-	OVERWEAVE_GUEST=qemu $(RUNTESTS) -tags=soak -timeout=24h -run=TestKernelRoutes ./examples/weaver/internal/e2e
+	$(RUNTESTS) -tags=soak -timeout=24h -run=TestKernelRoutes ./examples/weaver/internal/e2e
 	go test -count=1 -timeout=24h -run TestStress ./examples/weaver/internal/e2e -args -namespaces=500
 	go test -tags=soak -count=1 -timeout=24h -run TestChaos ./examples/weaver/internal/e2e -args -rounds=30
 	go test -tags=docker -count=1 -timeout=24h -run TestDockerManyContainers ./examples/weaver/internal/e2e -args -containers=100
@@ -131,8 +139,8 @@ bench: ## Go benchmarks, then the measurements of whole packages that MEASURE na
 cross: ## build the SDK and the examples for linux/arm64, the daemon for 32-bit arm, and the control plane with its tests for macOS and Windows
 	GOOS=linux GOARCH=arm64 go build $(CROSS) ./... ./examples/weaver/...
 	GOOS=linux GOARCH=arm go build $(CROSS) -o /dev/null ./examples/weaver
-	GOOS=darwin go test $(CROSS) -c -o /dev/null $(PORTABLE) > /dev/null
-	GOOS=windows go test $(CROSS) -c -o /dev/null $(PORTABLE) > /dev/null
+	GOOS=darwin go list $(CROSS) -export -test $(PORTABLE) > /dev/null
+	GOOS=windows go list $(CROSS) -export -test $(PORTABLE) > /dev/null
 
 lint: ## format, vet, staticcheck, and whether the go.mod files are tidy
 	@test -z "$$(gofmt -l .)" || { echo "not formatted:"; gofmt -l .; exit 1; }

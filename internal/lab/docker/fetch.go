@@ -138,9 +138,9 @@ for modules in "$here"/../root/usr/lib/*-linux-gnu/xtables; do :; done
 XTABLES_LIBDIR=$modules exec "$here/xtables-nft-multi" %s "$@"
 `
 
-// buildFlags are the flags that the Makefile uses for tests, so the engine shares the compiled standard
-// library with them. Leaving out the debug information saves a quarter of the time.
-const buildFlags = "-trimpath -gcflags=all=-dwarf=false"
+// buildFlags are like the flags that the Makefile uses for tests, so the engine shares the compiled standard
+// library with them. Leaving out the debug information and the inlining saves half of the time.
+const buildFlags = "-trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false"
 
 // build builds the current engine and runc from their modules.
 func build(ctx context.Context, work string) (string, error) {

@@ -20,6 +20,7 @@ func splitByImports(ctx context.Context, patterns []string) (small, large []stri
 	// With -e, a broken package is listed too, so that go test reports it.
 	args := []string{"list", "-e", "-test", "-f", `{{if not .ForTest}}{{.ImportPath}} {{join .Deps " "}}{{end}}`}
 	cmd := exec.CommandContext(ctx, "go", append(args, patterns...)...)
+	cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false") // matching the patterns of the Makefile's -gcflags would take seconds
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
