@@ -138,7 +138,7 @@ func scenarioGate(t *testing.T, c *pathCluster) {
 	web := h.tenant("gate-web", api.AttachRequest{Pod: &api.Pod{Namespace: "shop", Name: "web"}})
 	db := h.tenant("gate-db", api.AttachRequest{Pod: &api.Pod{Namespace: "shop", Name: "db"}})
 	c.awaitDataPath(c.echoBetween(c.a, c.b), distinctSize)
-	c.awaitRoute(c.a, h)
+	c.awaitHops(newUDPEcho(t, remote.Namespace, plain.Namespace, plain.addr(0)), markedPayload(distinctSize), c.path.wire, c.a, h)
 
 	// Each kind of denied frame has an allowed twin, which proves that a leak would be noticed.
 	s := newSentry(t)
