@@ -44,7 +44,7 @@ test-race compile-race: export GOFLAGS = $(CHECKFLAGS) -gcflags=work=-dwarf=fals
 .PHONY: soak soak-kernels bench cross lint vulncheck docs tidy pin apidiff release
 
 demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
-	@echo "Compiling the demo. The first time, this takes about a minute on two cores."
+	@echo "Compiling the demo, with few optimizations. The first time, this takes about a minute on two cores."
 	@go run ./examples/weaver/internal/quickdemo
 
 # Packages run side by side, and a simulation wastes less CPU time with one thread and fewer garbage collections.

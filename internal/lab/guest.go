@@ -85,6 +85,10 @@ func Guests() ([]Guest, error) {
 		return []Guest{guest}, nil
 	}
 	named := os.Getenv(guestVariable)
+	extra := os.Getenv(extraGuestVariable)
+	if named != "" && named == extra {
+		return []Guest{executable(extra, startPinned)}, nil
+	}
 	if named != "" && named != qemuGuest {
 		return []Guest{executable(named, (*exec.Cmd).Start)}, nil
 	}
@@ -92,7 +96,7 @@ func Guests() ([]Guest, error) {
 	if uml, err := UMLGuest(); err == nil && named == "" {
 		found = append(found, uml)
 	}
-	if extra := os.Getenv(extraGuestVariable); extra != "" && named == "" {
+	if extra != "" && named == "" {
 		found = append(found, executable(extra, startPinned))
 	}
 	qemu, err := QemuGuest()

@@ -38,7 +38,7 @@ func RequireOpenVSwitch(t *testing.T) (here bool) {
 // last test.
 //
 // If no guest is available, the test is skipped, or fails if the environment contains
-// OVERWEAVE_REQUIRE_LAB=1. If the faster guests lack a feature and only qemu remains, the test is
+// OVERWEAVE_REQUIRE_LAB=1. If the faster guests lack [lab.SMP] and only qemu remains, the test is
 // skipped; `make test-qemu` runs it.
 func RequireKernel(t *testing.T, features ...lab.Feature) (here bool) {
 	t.Helper()

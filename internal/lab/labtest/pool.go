@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 
@@ -81,13 +82,12 @@ func (u *turn) end() {
 	}
 }
 
-// errEmulated means that the faster guests lack a feature that a test needs, so only an emulated
-// guest remains.
-var errEmulated = errors.New("faster guests lack a feature")
+// errEmulated means that a test needs two CPUs, which only an emulated guest has.
+var errEmulated = errors.New("faster guests have one CPU")
 
 // run runs a test in the first guest that boots and has the features, and returns the test's output
 // and exit code. The error wraps [lab.ErrNoFeature] if no guest has all features. If a faster guest
-// boots but lacks a feature, run returns errEmulated instead of falling back to an emulated guest.
+// boots but lacks [lab.SMP], run returns errEmulated instead of falling back to an emulated guest.
 func (p *pool) run(t *testing.T, needs []lab.Feature, quiet bool) (output string, code int, err error) {
 	candidates, err := lab.Guests()
 	if err != nil {
@@ -95,7 +95,7 @@ func (p *pool) run(t *testing.T, needs []lab.Feature, quiet bool) (output string
 	}
 	var why []error
 	for _, guest := range candidates {
-		if guest.Emulated() && errors.Is(errors.Join(why...), lab.ErrNoFeature) {
+		if guest.Emulated() && slices.Contains(needs, lab.SMP) && errors.Is(errors.Join(why...), lab.ErrNoFeature) {
 			return "", 0, errEmulated
 		}
 		place := fmt.Sprint(guest, needs)

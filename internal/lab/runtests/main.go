@@ -113,7 +113,7 @@ func fetchTools(ctx context.Context, flags []string) {
 	withKubernetes := slices.Contains(flags, "-tags=kubernetes")
 	if !withDocker && !withKubernetes && !lab.GuestIsNamed() {
 		if err := fetchUML(ctx); err != nil {
-			fmt.Fprintln(os.Stderr, "without User Mode Linux, tests that need another kernel take much longer:", err)
+			fmt.Fprintln(os.Stderr, "User Mode Linux was not built, so tests may fall back to qemu and take much longer:", err)
 		}
 	}
 	if withDocker {

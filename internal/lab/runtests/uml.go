@@ -9,26 +9,19 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"time"
+	"syscall"
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/debian"
 )
 
-const (
-	// umlRelease is the first Debian release whose User Mode Linux does not need ptrace, which
-	// makes it several times faster.
-	umlRelease = "forky"
-	// noUML is an empty marker file in the cache. Its modification time records when the build
-	// last failed. Tests fall back to other guests in the meantime.
-	noUML = "no-uml"
-	// umlRetry is the delay before a failed build is retried.
-	umlRetry = 24 * time.Hour
-)
+// umlRelease is the first Debian release whose User Mode Linux does not need ptrace, which makes it
+// several times faster.
+const umlRelease = "forky"
 
 var (
 	//go:embed uml.config
-	umlConfig []byte
+	umlConfig string
 	//go:embed uml.sh
 	umlScript string
 )
@@ -40,29 +33,21 @@ var kernelTools = debian.Packages{
 	Programs: []string{"usr/bin/*"},
 }
 
-// fetchUML builds User Mode Linux, unless the cache has a build with the current options. Debian's own
+// fetchUML builds User Mode Linux, unless the cache has a build from the current recipe. Debian's own
 // build lacks the nftables families for IP, so it cannot run the data path suite.
 func fetchUML(ctx context.Context) error {
-	cache, err := lab.Cache()
+	path, err := lab.Cache("uml/recipe")
 	if err != nil {
 		return err
 	}
-	mark := filepath.Join(cache, noUML)
-	if failed, err := os.Stat(mark); err == nil && time.Since(failed.ModTime()) < umlRetry {
-		return fmt.Errorf("its build has failed recently; to try again, remove %s", mark)
-	}
 	isCurrent := func() bool {
-		config, _ := os.ReadFile(filepath.Join(cache, "uml/config"))
-		return string(config) == string(umlConfig)
+		recipe, _ := os.ReadFile(path)
+		return string(recipe) == umlConfig+umlScript
 	}
-	err = lab.Fetch(ctx, "uml", isCurrent, buildUML)
-	if err == nil || ctx.Err() != nil {
-		return err
-	}
-	return errors.Join(err, os.RemoveAll(mark), os.WriteFile(mark, nil, 0o644))
+	return lab.Fetch(ctx, "uml", isCurrent, buildUML)
 }
 
-// buildUML returns a directory with the files "linux" and "config".
+// buildUML returns a directory with the files "linux" and "recipe".
 func buildUML(ctx context.Context, scratch string) (string, error) {
 	if runtime.GOARCH != "amd64" {
 		return "", fmt.Errorf("it requires amd64: %w", errors.ErrUnsupported)
@@ -78,18 +63,24 @@ func buildUML(ctx context.Context, scratch string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	result := filepath.Join(scratch, "uml")
-	if err := os.Mkdir(result, 0o755); err != nil {
-		return "", err
-	}
-	if err := os.WriteFile(filepath.Join(result, "config"), umlConfig, 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(scratch, "options"), []byte(umlConfig), 0o644); err != nil {
 		return "", err
 	}
 
 	fmt.Println("building User Mode Linux for tests; this takes about six minutes on two cores, once")
-	cmd := exec.CommandContext(ctx, "sh", "-c", umlScript, "uml.sh", source, tools, result)
+	cmd := exec.CommandContext(ctx, "sh", "-c", umlScript, "uml.sh", source, tools)
+	cmd.Dir = scratch
+	// The build must not obey the user's KBUILD_OUTPUT or CROSS_COMPILE, nor our MAKEFLAGS.
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + scratch}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // make passes it on
+	cmd.WaitDelay = interruptTime
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building the kernel: %w: %s", err, out)
 	}
-	return result, nil
+
+	result := filepath.Join(scratch, "uml")
+	return result, errors.Join(
+		os.Mkdir(result, 0o755),
+		os.Rename(filepath.Join(scratch, "linux/vmlinux"), filepath.Join(result, "linux")),
+		os.WriteFile(filepath.Join(result, "recipe"), []byte(umlConfig+umlScript), 0o644))
 }

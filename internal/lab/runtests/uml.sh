@@ -1,18 +1,21 @@
-# Usage: sh uml.sh SOURCE TOOLS RESULT
+# Usage: sh uml.sh SOURCE TOOLS
 #
-# Builds RESULT/linux with the options in RESULT/config. SOURCE and TOOLS hold unpacked Debian packages.
+# Builds linux/vmlinux in the working directory, with the options in the file "options".
+# SOURCE and TOOLS hold unpacked Debian packages.
 set -eu
-source=$1 tools=$2 result=$3
+source=$1 tools=$2
 
 export PATH="$tools/bin:$PATH" M4="$tools/bin/m4" BISON_PKGDATADIR="$tools/root/usr/share/bison"
-export ARCH=um KCONFIG_ALLCONFIG="$result/config"
+export ARCH=um KCONFIG_ALLCONFIG="$PWD/options"
 # Nobody reads the warnings, and looking for them takes time.
 export KCFLAGS='-w -ftrack-macro-expansion=0 -pipe'
-unset MAKEFLAGS MAKELEVEL # of our own Makefile
 
-cd "$source/usr/src"
-tar -xf linux-source-*.tar.xz
-cd linux-source-*/
+mkdir linux
+cd linux
+tar --strip-components=1 -xf "$source"/usr/src/linux-source-*.tar.xz
 make -s allnoconfig
-make -s -j"$(nproc)" vmlinux
-mv vmlinux "$result/linux"
+if grep '^CONFIG_' ../options | grep -vxFf .config; then
+	echo "this version of Linux has ignored the options above; update uml.config"
+	exit 1
+fi
+exec make -s -j"$(nproc)" vmlinux
