@@ -41,6 +41,13 @@ func TestRequireEveryFeature(t *testing.T) {
 	}
 }
 
+// TestGuestCountsStarvation needs no load, because the threads of a new process wait for each other.
+func TestGuestCountsStarvation(t *testing.T) {
+	if labtest.RequireKernel(t, lab.GuestKernel) {
+		require.Positive(t, labtest.Starved())
+	}
+}
+
 // trialVariable is the environment variable with the names of trials: tests whose results are checked by other tests.
 const trialVariable = "OVERWEAVE_LAB_TRIAL"
 
