@@ -105,6 +105,7 @@ func TestJoinPeersReportsTheErrorOfAdmit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := meshtest.NewNetwork(time.Millisecond)
 		start(t, inMemory(network, 1))
+		synctest.Wait() // until it listens
 		c := inMemory(network, 2)
 		c.Admit = admitBlue
 		_, err := start(t, c).JoinPeers(t.Context(), host(1).String())

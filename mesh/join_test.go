@@ -82,6 +82,7 @@ func TestJoinPeersEnds(t *testing.T) {
 		s := newSite(t)
 		s.Cut(host(1), host(3))
 		s.replicas(2, 2)
+		synctest.Wait()
 		one := start(t, s.config(1))
 		join := func(limit time.Duration, targets ...string) ([]JoinResult, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
