@@ -149,18 +149,21 @@ func (p *planner) plan(now time.Time) (want plan, settling bool) {
 			want.local[m.MAC] = p.ports[m.MAC]
 			continue
 		}
-		o, ok := p.direct(m.MAC)
-		if ok && !p.reserved[m.MAC] && (p.entries[m.MAC] != nil || len(p.entries) < p.limit) {
-			t := p.t.Tunnels.Of(f.Link(o.Peer, f.Self(), o.Peer))
-			p.entries[m.MAC], want.remote[m.MAC] = &entry{Offload: o, active: true, used: t != nil && t.Uses.Load() > 0}, o
-		}
+		p.choose(m.MAC, &want)
 	}
 	for mac, e := range p.entries {
-		if _, chosen := want.remote[mac]; !chosen && !p.revise(mac, e, now) {
+		if _, chosen := want.remote[mac]; chosen {
+			continue
+		}
+		remembered := p.revise(mac, e, now)
+		switch {
+		case !remembered:
 			delete(p.entries, mac)
-		} else if e.active {
+		case e.active:
 			want.remote[mac], want.paths[e.Path] = e.Offload, true
 			settling = settling || now.Sub(e.rerouted) < translate.SettleTime
+		default:
+			p.choose(mac, &want) // to revise, a tunnel that was established a moment ago looks like a failed path
 		}
 	}
 	for _, t := range p.t.Tunnels.All() {
@@ -179,6 +182,18 @@ func (p *planner) plan(now time.Time) (want plan, settling bool) {
 	want.targets = p.targets()
 	p.last = want
 	return want, settling
+}
+
+// choose adds a remote address to a plan if it has a direct offload.
+func (p *planner) choose(mac overlay.MAC, want *plan) {
+	o, ok := p.direct(mac)
+	if !ok || p.reserved[mac] || p.entries[mac] == nil && len(p.entries) >= p.limit {
+		return
+	}
+	f := p.t.Forwarder
+	t := p.t.Tunnels.Of(f.Link(o.Peer, f.Self(), o.Peer))
+	p.entries[mac] = &entry{Offload: o, active: true, used: t != nil && t.Uses.Load() > 0}
+	want.remote[mac], want.paths[o.Path] = o, true
 }
 
 // addReflectors adds the entries of the reflectors to a plan, and accepts their paths.
@@ -275,13 +290,10 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 		e.lost = now
 	}
 	held := translate.Held{Hop: e.Peer, Addr: e.Remote, Lost: e.lost}
-	at, known := f.Station(mac)
-	d := f.Outbound(mac)
-	unnamed := e.Peer == 0 && d.Drop == overlay.DropRestarting // the FDB was restored, and the peer is not back yet
-	if known && at != e.Peer && !unnamed || !p.hold.Lasts(held, now) || p.renumbered(e) {
+	if p.moved(mac, e) || !p.hold.Lasts(held, now) || p.renumbered(e) {
 		return false
 	}
-	hop := d.Hop
+	hop := f.Outbound(mac).Hop
 	if hop == 0 {
 		// There is no other route to the peer. A relay that claimed a route a moment ago was out of date.
 		e.active, e.rerouted = e.active || e.justLeft(now), time.Time{}
@@ -341,6 +353,20 @@ func (p *planner) reconnecting(e *entry, link overlay.Link) bool {
 	}
 	inbound := translate.Outer{Src: e.Remote, Dst: e.Local}
 	return p.t.SetsUpTunnel(e.Peer) && len(p.t.Tunnels.Arriving(inbound, e.Port)) > 0
+}
+
+// moved reports whether an entry's address is at another peer now. An adopted entry has only the short ID
+// of its peer, which the routes may learn after the FDB has the address and the link works.
+func (p *planner) moved(mac overlay.MAC, e *entry) bool {
+	f := p.t.Forwarder
+	at, known := f.Station(mac)
+	switch {
+	case !known:
+		return false
+	case e.Peer != 0 || at == f.Self():
+		return at != e.Peer
+	}
+	return p.t.Misdirected(translate.Action{VNI: e.VNI, Dst: at})
 }
 
 // renumbered reports whether one of the two peers has a different short ID now.

@@ -299,6 +299,55 @@ func TestAdoption(t *testing.T) {
 	require.False(t, b.offloaded(time.Minute), "the tunnel was never established")
 }
 
+// After a restart, a link can work before the routes have the short ID of its peer.
+func TestAdoptedPeerReturnsBeforeItsShortID(t *testing.T) {
+	b := newBench(t)
+	b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}}, b.now)
+	b.connect(testbed.AddrB, "fastdp2 sleeve2")
+	b.route(0)
+	b.f.LearnRemote(b.now, testbed.AtB, testbed.NameB)
+	b.sleeve.report(overlay.Established)
+	require.True(t, b.offloaded(0))
+	b.route(testbed.NameB)
+	require.True(t, b.offloaded(0))
+}
+
+func TestAdoptedAddressHasMoved(t *testing.T) {
+	b := newBench(t)
+	b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}}, b.now)
+	b.route(0)
+	b.f.LearnRemote(b.now, testbed.AtB, testbed.NameC)
+	require.False(t, b.offloaded(0))
+}
+
+// tappedRoutes calls a function before each lookup of a short ID.
+type tappedRoutes struct {
+	overlay.Routes
+	tap func()
+}
+
+func (r tappedRoutes) ShortID(name peer.Name) (peer.ShortID, bool) {
+	r.tap()
+	return r.Routes.ShortID(name)
+}
+
+func TestTunnelReturnsDuringAPlan(t *testing.T) {
+	b, bundle := established(t)
+	bundle.Close()
+	b.connect(testbed.AddrB, "fastdp2 sleeve2")
+	b.sleeve.report(overlay.Established)
+	tunnel := b.translator.Tunnels.Connection(1)
+	planning := false
+	b.f.SetRoutes(tappedRoutes{testbed.Routes(), func() {
+		if planning && !tunnel.Established.Swap(true) {
+			b.tunnel.report(overlay.Established)
+		}
+	}})
+	planning = true
+	require.True(t, b.offloaded(0))
+	require.True(t, tunnel.Established.Load())
+}
+
 // datagram returns the UDP datagram for a frame between two peers.
 func datagram(src, dst peer.Name, frame []byte) []byte {
 	v := translate.NewVNI(testbed.ID(src), testbed.ID(dst))
