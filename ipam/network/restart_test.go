@@ -1,6 +1,7 @@
 package network_test
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -59,6 +60,35 @@ func TestGatewayForwardsWithoutDaemon(t *testing.T) {
 		c.forwarding.Clear() // the limit is reached
 		requireVia(t, 500*time.Millisecond, netip.Prefix{}, client)
 	})
+}
+
+// A gateway that returns becomes a member and gets its path in either order, and answers calls only later. In a
+// rolling upgrade, its standby has only just started.
+func TestGatewayIsBusyAfterItsRestart(t *testing.T) {
+	for _, uptime := range []time.Duration{time.Second, time.Minute} {
+		for _, downtime := range []time.Duration{10 * time.Millisecond, time.Second, 3500 * time.Millisecond} {
+			for _, first := range []string{"member", "path"} {
+				t.Run(fmt.Sprintf("%v,%v,%s", uptime, downtime, first), func(t *testing.T) {
+					simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+						via := active.via()
+						standby.stop()
+						c.start(standby, true)
+						time.Sleep(uptime)
+						c.stopDaemon(active)
+						keepVia(t, downtime, via, standby, client)
+						if first == "path" {
+							c.restorePath(active)
+							keepVia(t, 400*time.Millisecond, via, standby, client)
+						}
+						c.start(active, false)
+						keepVia(t, 200*time.Millisecond, via, standby, client)
+						c.restorePath(active)
+						keepVia(t, time.Second, via, standby, client)
+					})
+				})
+			}
+		}
+	}
 }
 
 // TestClientRestartsWithGateway stops the client just after it has noticed that the gateway is gone.

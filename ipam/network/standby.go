@@ -74,7 +74,7 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 	notBefore := f.created.Add(startGrace)
 	for backoff.Sleep(ctx, probeInterval) == nil {
 		wasDirect := direct
-		direct = f.probe != nil && f.probe(gateway)
+		direct = f.reachesDirectly(gateway)
 		if f.cluster.responds(gateway) && (direct || !wasDirect) {
 			if direct {
 				notBefore, needsWitness = time.Time{}, false
@@ -95,6 +95,7 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 		switch {
 		case alive || ctx.Err() != nil:
 		case f.cluster.forwards(gateway) || f.gateways.roster.get(gateway).forwarding: // the roster also covers its return
+		case f.reachesDirectly(gateway) && f.cluster.responds(gateway): // it has returned meanwhile, and is still busy
 		case needsWitness && !connected:
 			notBefore = time.Now().Add(startGrace) // when the network is back, the gateway may be the last to respond
 		case restarting && time.Since(lastSeen) < restartGrace:
@@ -104,6 +105,8 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 		}
 	}
 }
+
+func (f *failover) reachesDirectly(gateway peer.Name) bool { return f.probe != nil && f.probe(gateway) }
 
 // witnesses returns a few random peers that have a Registry, other than this peer and the gateway.
 func (f *failover) witnesses(gateway peer.Name) (list []peer.Name) {
