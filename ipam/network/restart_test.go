@@ -62,8 +62,8 @@ func TestGatewayForwardsWithoutDaemon(t *testing.T) {
 	})
 }
 
-// A gateway that returns becomes a member and gets its path in either order, and answers calls only later. In a
-// rolling upgrade, its standby has only just started.
+// A gateway that returns becomes a member and gets its path in either order, and responds to calls only later.
+// In a rolling upgrade, its standby has only just started.
 func TestGatewayIsBusyAfterItsRestart(t *testing.T) {
 	for _, uptime := range []time.Duration{time.Second, time.Minute} {
 		for _, downtime := range []time.Duration{10 * time.Millisecond, time.Second, 3500 * time.Millisecond} {

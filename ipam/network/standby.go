@@ -95,7 +95,9 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 		switch {
 		case alive || ctx.Err() != nil:
 		case f.cluster.forwards(gateway) || f.gateways.roster.get(gateway).forwarding: // the roster also covers its return
-		case f.reachesDirectly(gateway) && f.cluster.responds(gateway): // it has returned meanwhile, and is still busy
+		case f.reachesDirectly(gateway) && f.cluster.responds(gateway):
+			// The gateway returned during confirm, but was too busy to respond.
+			direct, lastSeen = true, time.Now()
 		case needsWitness && !connected:
 			notBefore = time.Now().Add(startGrace) // when the network is back, the gateway may be the last to respond
 		case restarting && time.Since(lastSeen) < restartGrace:

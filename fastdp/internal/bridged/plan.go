@@ -163,7 +163,8 @@ func (p *planner) plan(now time.Time) (want plan, settling bool) {
 			want.remote[mac], want.paths[e.Path] = e.Offload, true
 			settling = settling || now.Sub(e.rerouted) < translate.SettleTime
 		default:
-			p.choose(mac, &want) // to revise, a tunnel that was established a moment ago looks like a failed path
+			// The tunnel may have been established since the first loop, which revise mistakes for a failed path.
+			p.choose(mac, &want)
 		}
 	}
 	for _, t := range p.t.Tunnels.All() {
@@ -356,7 +357,7 @@ func (p *planner) reconnecting(e *entry, link overlay.Link) bool {
 }
 
 // moved reports whether an entry's address is at another peer now. An adopted entry has only the short ID
-// of its peer, which the routes may learn after the FDB has the address and the link works.
+// of its peer, which the routes may learn after the link works. Until then, the address counts as not moved.
 func (p *planner) moved(mac overlay.MAC, e *entry) bool {
 	f := p.t.Forwarder
 	at, known := f.Station(mac)
