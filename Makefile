@@ -35,12 +35,12 @@ INLINED  := std .../crypto/... .../peer .../sleeve/internal/... .../conntrack ..
 BASEFLAGS  := $(shell go env GOFLAGS) -trimpath -vet=off '-toolexec=$(TOOLEXEC)'
 CHECKFLAGS := $(BASEFLAGS) '-gcflags=all=-dwarf=false -l' $(INLINED:%=-gcflags=%=-dwarf=false)
 test%: export GOFLAGS = $(CHECKFLAGS)
-demo test tools cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
+demo test tools compile-minimum cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
 # These targets run for long enough to repay the inlining.
 soak soak-kernels: export GOFLAGS = $(BASEFLAGS) -gcflags=all=-dwarf=false
 test-race compile-race: export GOFLAGS = $(CHECKFLAGS) -gcflags=work=-dwarf=false
 
-.PHONY: demo test test-all tools test-docker test-qemu test-extra-guest test-kubernetes test-minimum test-importers test-package test-race compile-race
+.PHONY: demo test test-all tools test-docker test-qemu test-extra-guest test-kubernetes test-minimum test-importers test-package test-race compile-race compile-minimum
 .PHONY: soak soak-kernels bench cross lint vulncheck docs tidy pin apidiff release
 
 demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
@@ -72,11 +72,13 @@ test-extra-guest: ## the protections of a port, which depend on the kernel's ver
 test-kubernetes: ## the add-on in a real cluster of two nodes, as root; needs Kubernetes and etcd in PATH, or micromamba
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
 
-# "go list -export" compiles all packages and their tests without linking them.
 # The workspace selects the highest version that any module requires, so the other targets never see the SDK's own versions.
-test-minimum: ## the SDK with the lowest dependency versions that its go.mod allows
-	GOWORK=off go list -export -test ./... > /dev/null
+test-minimum: compile-minimum ## the SDK with the lowest dependency versions that its go.mod allows
 	GOWORK=off OVERWEAVE_TIER=all $(RUNTESTS) -timeout=25m -p=4 -parallel=8 $(MINIMUM)
+
+# "go list -export" compiles all packages and their tests without linking them.
+compile-minimum: ## compile the SDK with those versions
+	GOWORK=off go list -export -test ./... > /dev/null
 
 test-importers: ## the committed HEAD as other projects see it: go get, go install, and the pin
 	go test -tags importers -count=1 -timeout=25m -run TestImporters ./internal/tools/workspace

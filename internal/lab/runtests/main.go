@@ -11,8 +11,8 @@
 // Except for the quick tier, runtests first downloads the programs that tests need: guest kernels, a
 // browser, firewalls and the tools of Open vSwitch. With -tags=docker it also gets Podman and two Docker engines, one
 // of which it builds, and with -tags=kubernetes it gets Kubernetes. Without these tags it builds User Mode Linux.
-// It keeps everything in the user's cache directory,
-// installs nothing, and needs no root privileges. If the arguments name no package, it only downloads.
+// It keeps everything in the user's cache directory, installs nothing, and needs no root privileges. If the
+// arguments name no package, it only downloads.
 package main
 
 import (
