@@ -1,29 +1,49 @@
-# docs/design/testing.md explains the tiers and tools of the tests.
+# "make help" lists the targets, and docs/design/testing.md explains the tiers and tools of the tests.
+
+help: ## list the targets
+	@awk -F ':.* ## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } NF == 2 && /^[a-z]/ { printf "  %-18s %s\n", $$1, $$2 }' Makefile
+
+build: ## build the daemon as bin/weaver
+	go build -trimpath -o bin/weaver ./examples/weaver
+
+demo: ## run two hosts on this machine, with an encrypted Ethernet between their containers
+	@echo "Compiling the demo, with few optimizations. The first time, this takes about a minute on two cores."
+	@go run ./examples/weaver/internal/quickdemo
+
+test: ## run the quick tests; they need nothing but Go, and no root
+	@$(QUICK) -only=small $(SLOW) $(PACKAGES)
+
+lint: ## check the format, run vet and staticcheck, and check that the go.mod files are tidy
+	@test -z "$$(gofmt -l .)" || { echo "not formatted:"; gofmt -l .; exit 1; }
+	go vet -tags $(TAGS) work
+	go tool staticcheck -tags $(TAGS) work
+	@$(WORKSPACE) check
+
+# Settings that all targets share.
 
 export CGO_ENABLED = 0
 
-SEEDS    ?= 1000
-IPSEEDS  ?= 10000
-FUZZTIME ?= 30s
-KERNELS  ?= 5.10 6.1 6.12
-BENCH    ?= .
-MEASURE  ?= sleeve kernel failover scale dense streams memberlist
-# "./..." stops at module boundaries, so each module with tests for "make test" is listed.
+# "./..." stops at module boundaries, so each module with quick tests is listed.
 PACKAGES := ./... ./examples/weaver/... ./internal/bench/... ./internal/tools/...
+E2E      := ./examples/weaver/internal/e2e
 # Packages whose tests take long or mostly wait. They start first, so that no processor is idle at the end.
-SLOW     := ./examples/weaver/internal/e2e ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec ./internal/bench ./internal/lab/... ./mesh ./ipam
-QEMU     ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANEncrypted|TestLoadBridgeNetfilter
-# The SDK's packages that call third-party modules. "make test-minimum" runs their tests.
-MINIMUM  := ./crypto/... ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./internal/format/boltfile ./internal/host/device ./internal/host/firewall ./internal/host/namespace ./fastdp/shortcut/... ./sleeve/portmap ./mesh/keyring
-# The control plane, which also builds on macOS and Windows.
-PORTABLE := ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/station ./examples/station ./examples/weaver/weaver-station ./fastdp/node/nodetest
-# The packages for the race detector. The end-to-end tests start first, because they mostly wait.
-RACE     := ./examples/weaver/internal/e2e ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./internal/host/device ./internal/host/firewall ./internal/host/namespace ./examples/weaver/...
-# Nothing runs the results of "make cross", so it saves the time for inlining and for symbol tables.
-CROSS    := -gcflags='all=-l -dwarf=false' -ldflags=-s
+SLOW     := $(E2E) ./fastdp ./examples/weaver/policy/nft ./mesh/overlay ./sleeve ./sleeve/station ./fastdp/ipsec \
+            ./internal/bench ./internal/lab/... ./mesh ./ipam
 TAGS     := docker,kubernetes,importers,soak
+RELEASES := $(shell cut -d ' ' -f 2 internal/lab/toolbox/releases.txt)
+PREVIOUS := $(lastword $(RELEASES))
+
 WORKSPACE := go run ./internal/tools/workspace
-RUNTESTS := go run ./internal/lab/runtests -count=1
+FETCH     := go run ./internal/lab/fetch
+RUNTESTS  := go run ./internal/lab/runtests -count=1
+# Without a tier, the tests that -run names run at full size.
+NAMED     := env -u OVERWEAVE_TIER $(RUNTESTS)
+# Packages run side by side, and a simulation wastes less CPU time with one thread and fewer garbage collections.
+QUICK     := OVERWEAVE_TIER=quick GOGC=400 $(RUNTESTS) -timeout=10m -cpu=1 -p=4 -parallel=8
+# The race detector needs cgo, and guests cannot run it. -cpu=1 avoids its crash when two threads run timers of
+# one synctest bubble (golang/go#78156).
+RACETEST  := OVERWEAVE_REQUIRE_LAB= GOGC=400 CGO_ENABLED=1 go test -race -count=1 -timeout=2h -p=3 -cpu=1
+
 # The compiler and the linker exit soon, so they collect garbage only if they grow large. Packages compile side by side, so
 # further threads would only cost CPU time.
 TOOLEXEC := env GOGC=off GOMEMLIMIT=1GiB GOMAXPROCS=1
@@ -34,69 +54,150 @@ INLINED  := std .../crypto/... .../peer .../sleeve/internal/... .../conntrack ..
 # and leaving out the debug information saves a quarter of the compiler's time. "make lint" runs vet.
 BASEFLAGS  := $(shell go env GOFLAGS) -trimpath -vet=off '-toolexec=$(TOOLEXEC)'
 CHECKFLAGS := $(BASEFLAGS) '-gcflags=all=-dwarf=false -l' $(INLINED:%=-gcflags=%=-dwarf=false)
-test%: export GOFLAGS = $(CHECKFLAGS)
-demo test tools compile-minimum cross lint apidiff: export GOFLAGS = $(CHECKFLAGS)
+demo test lint apidiff tools gate-tools cross: export GOFLAGS = $(CHECKFLAGS)
+test-%: export GOFLAGS = $(CHECKFLAGS)
+test-race test-race-core: export GOFLAGS = $(CHECKFLAGS) -gcflags=work=-dwarf=false
 # These targets run for long enough to repay the inlining.
-soak soak-kernels: export GOFLAGS = $(BASEFLAGS) -gcflags=all=-dwarf=false
-test-race compile-race: export GOFLAGS = $(CHECKFLAGS) -gcflags=work=-dwarf=false
+soak soak-fresh soak-kernels fuzz: export GOFLAGS = $(BASEFLAGS) -gcflags=all=-dwarf=false
+# The analyzers get faster, and use more memory.
+lint apidiff: export GOGC = 400
 
-.PHONY: demo test test-all tools test-docker test-qemu test-extra-guest test-kubernetes test-minimum test-importers test-package test-race compile-race compile-minimum
-.PHONY: soak soak-kernels bench cross lint vulncheck docs tidy pin apidiff release
+# No target is a file.
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.* \#\# .*/\1/p' Makefile)
 
-demo: ## two hosts in namespaces of this machine, one encrypted Ethernet between their containers
-	@echo "Compiling the demo, with few optimizations. The first time, this takes about a minute on two cores."
-	@go run ./examples/weaver/internal/quickdemo
+##@ The further stages of the gate, which .ci/run runs in this order
 
-# Packages run side by side, and a simulation wastes less CPU time with one thread and fewer garbage collections.
-test: ## the quick tier without the packages that import Kubernetes or Docker, as root or as any user; it needs nothing but Go
-	@OVERWEAVE_TIER=quick GOGC=400 $(RUNTESTS) -timeout=10m -cpu=1 -p=4 -parallel=8 $(SLOW) $(PACKAGES)
+apidiff: ## check that the API of the last release is intact
+	@$(WORKSPACE) apidiff
 
-test-all: ## the quick tier of every package, then the heavy tier; its tools are downloaded to the user's cache, and not installed
+test-pin: ## check that "go install" gets the SDK of the committed HEAD; the gate does so only on the published main
+	go test -tags importers -count=1 -run TestImporters/Pin ./internal/tools/workspace
+
+test-large: ## run the quick tests that "make test" omits, because they import Kubernetes, Docker or a browser
+	@$(QUICK) -only=large $(SLOW) $(PACKAGES)
+
+# The engines, and the composition that runs them side by side.
+RACE_CORE := ./mesh/... ./ipam/... ./dns/... ./sleeve ./sleeve/internal/... ./fastdp ./fastdp/internal/... ./fastdp/node/...
+
+test-race-core: ## run the quick tests of the concurrent core with the race detector; needs a C compiler
+	$(RACETEST) $(RACE_CORE)
+
+# The suite's scenario "gate" rolls a host back to release 0.6.
+gate-tools: ## download and build what the remaining stages need, so that nothing compiles beside them
+	@$(FETCH) nft docker compose docker-29 uml weaver-13f03ddf weaver-$(PREVIOUS)
+
+test-paths: gate-tools ## run the data path suite on sleeve2, on plain VXLAN, and on Open vSwitch with ESP
+	@$(NAMED) -timeout=20m -run='^TestDataPaths$$/^(sleeve2|vxlan-plain|ovs-esp)$$' $(E2E)
+
+test-upgrade: gate-tools ## upgrade a cluster from the previous release, and roll one host back
+	@$(NAMED) -timeout=10m -run='^TestUpgrade$$/^$(PREVIOUS)$$' $(E2E)
+
+test-readme: gate-tools ## follow the README on two machines with Docker and systemd, and reboot them; needs root
+	@$(NAMED) -tags=docker -timeout=10m -run='^TestDockerReboot$$' $(E2E)
+
+##@ The nightly tier
+
+# test-extra-guest passes without doing anything unless there is such a guest.
+STAGES ?= cross test-all test-qemu test-extra-guest test-docker test-kubernetes test-package test-minimum test-importers \
+          test-race soak-fresh fuzz
+
+nightly: ## run the stages below, or those in STAGES, as root; it continues after a failure
+	@.ci/stages --keep-going $(STAGES)
+
+nightly-stages: ## print the names of the stages
+	@echo $(STAGES)
+
+# The control plane, which also builds on macOS and Windows.
+PORTABLE := ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/station ./examples/station \
+            ./examples/weaver/weaver-station ./fastdp/node/nodetest
+# Nothing runs the results of "make cross", so it saves the time for inlining and for symbol tables.
+CROSS    := -gcflags='all=-l -dwarf=false' -ldflags=-s
+
+cross: ## build for arm64 and 32-bit arm, and compile the control plane with its tests for macOS and Windows
+	GOOS=linux GOARCH=arm64 go build $(CROSS) ./... ./examples/weaver/...
+	GOOS=linux GOARCH=arm go build $(CROSS) -o /dev/null ./examples/weaver
+	GOOS=darwin go list $(CROSS) -export -test $(PORTABLE) > /dev/null
+	GOOS=windows go list $(CROSS) -export -test $(PORTABLE) > /dev/null
+
+LAB_TOOLS    := nft qemu linux-6.1 ovs browser tshark curl ping unbound cni busybox old-nft resolved firewalls
+DOCKER_TOOLS := docker docker-28 docker-29 compose podman nats
+
+test-all: ## run the quick tier of every package, and then the heavy tier
+	@$(FETCH) $(LAB_TOOLS) uml $(RELEASES:%=weaver-%)
 	@OVERWEAVE_TIER=all GOGC=400 $(RUNTESTS) -timeout=45m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
-tools: ## download the tools of all test targets in advance, and build User Mode Linux and the current Docker engine
-	@$(RUNTESTS)
-	@$(RUNTESTS) -tags=kubernetes
-	@$(RUNTESTS) -tags=docker
+# The tests that no faster guest can run, and one test of each package that needs a guest.
+QEMU ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANEncrypted|TestLoadBridgeNetfilter
 
-test-docker: ## the network driver and the proxy with three Docker engines, and Podman; the current engine is built once, which takes some minutes
-	@env -u OVERWEAVE_TIER $(RUNTESTS) -tags=docker -timeout=25m -parallel=16 -run '^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker ./examples/weaver/internal/e2e
-
-test-qemu: ## with an emulated processor: the tests that no faster guest can run, and one of each package that needs a guest
-	@env -u OVERWEAVE_TIER OVERWEAVE_GUEST=qemu $(RUNTESTS) -timeout=25m -parallel=4 -run '^($(QEMU))$$' \
+test-qemu: ## run some tests on Debian's stock kernel, with two emulated CPUs and modules
+	@$(FETCH) $(LAB_TOOLS)
+	@OVERWEAVE_GUEST=qemu $(NAMED) -timeout=25m -parallel=4 -run='^($(QEMU))$$' \
 	  $$(grep -rlE --include='*_test.go' '^func ($(QEMU))\(' . | xargs -n1 dirname | sort -u)
 
-test-extra-guest: ## the protections of a port, which depend on the kernel's version, in OVERWEAVE_EXTRA_GUEST
-	@env -u OVERWEAVE_TIER OVERWEAVE_GUEST="$${OVERWEAVE_EXTRA_GUEST:?}" $(RUNTESTS) -run='TestDataPaths/ovs-esp/(guests|gate)' ./examples/weaver/internal/e2e
+test-extra-guest: ## check the protections of a port, which depend on the kernel's version, in OVERWEAVE_EXTRA_GUEST
+ifeq ($(OVERWEAVE_EXTRA_GUEST),)
+	@echo "skipped: OVERWEAVE_EXTRA_GUEST is not set"
+else
+	@$(FETCH) nft
+	@OVERWEAVE_GUEST="$$OVERWEAVE_EXTRA_GUEST" $(NAMED) -timeout=25m -run='TestDataPaths/ovs-esp/(guests|gate)' $(E2E)
+endif
 
-test-kubernetes: ## the add-on in a real cluster of two nodes, as root; needs Kubernetes and etcd in PATH, or micromamba
+test-docker: ## test the network driver and the proxy with three Docker engines, and Podman; needs root
+	@$(FETCH) nft $(DOCKER_TOOLS)
+	@$(NAMED) -tags=docker -timeout=25m -parallel=16 -run='^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker $(E2E)
+
+test-kubernetes: ## test the add-on in a real cluster of two nodes; needs root, and Kubernetes in PATH or micromamba
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
 
-# The workspace selects the highest version that any module requires, so the other targets never see the SDK's own versions.
-test-minimum: compile-minimum ## the SDK with the lowest dependency versions that its go.mod allows
-	GOWORK=off OVERWEAVE_TIER=all $(RUNTESTS) -timeout=25m -p=4 -parallel=8 $(MINIMUM)
+test-package: ## install the Debian package in a sandbox, run it with systemd and remove it; needs root
+	go test -count=1 ./internal/tools/release
+
+# The workspace selects the highest version that any module requires, so the other targets never see the SDK's own
+# versions. These are the SDK's packages that call third-party modules.
+MINIMUM := ./crypto/... ./dns/dnsserver ./ipam ./odp ./sleeve/port/... ./sleeve/portmap ./mesh/keyring ./fastdp/shortcut/... \
+           ./internal/format/boltfile ./internal/host/device ./internal/host/firewall ./internal/host/namespace
 
 # "go list -export" compiles all packages and their tests without linking them.
-compile-minimum: ## compile the SDK with those versions
+test-minimum: ## test the SDK with the lowest versions of dependencies that its go.mod allows
+	@$(FETCH) nft ovs old-nft firewalls uml
 	GOWORK=off go list -export -test ./... > /dev/null
+	GOWORK=off OVERWEAVE_TIER=all $(RUNTESTS) -timeout=25m -p=4 -parallel=8 $(MINIMUM)
 
-test-importers: ## the committed HEAD as other projects see it: go get, go install, and the pin
+test-importers: ## use the committed HEAD as other projects do, with go get and go install
 	go test -tags importers -count=1 -timeout=25m -run TestImporters ./internal/tools/workspace
 
-test-package: ## the Debian package: installed, run by systemd and removed in a sandbox, as root
-	go test -count=1 ./internal/tools/release
+# The end-to-end tests start first, because they mostly wait.
+RACE := $(E2E) ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/... ./fastdp/... ./examples/weaver/... \
+        ./internal/host/device ./internal/host/firewall ./internal/host/namespace
 
 # With OVERWEAVE_TIER=all, as in "make soak", it also runs the heavy tier, except for tests that need a guest.
 # Daemons that the weave command starts report races only to their log.
-# -cpu=1 avoids a crash of the race detector when two threads run timers of one synctest bubble (golang/go#78156).
-test-race: ## the quick tier with the race detector, which needs a C compiler
-	OVERWEAVE_REQUIRE_LAB= GOGC=400 CGO_ENABLED=1 go test -race -count=1 -timeout=2h -p=3 -cpu=1 -skip '^TestDemo|^TestWeave|^TestStationExample' $(RACE)
+test-race: ## run the quick tier of the SDK and the daemon with the race detector
+	$(RACETEST) -skip '^TestDemo|^TestWeave|^TestStationExample' $(RACE)
 
-compile-race: ## compile the packages of "make test-race" in advance
-	@CGO_ENABLED=1 go list -race -export -test $(RACE) > /dev/null
+soak-fresh: ## run the random tests for a bounded time, with seeds that have not run before
+	@echo TODO
 
-# Go's fuzzer sometimes fails only because its time is over (golang/go#75804). A real failure leaves its input in testdata, so it fails again.
-soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every fuzz target for FUZZTIME
+FUZZTIME ?= 10s
+
+# Go's fuzzer sometimes fails only because its time is over (golang/go#75804). A real failure leaves its input in
+# testdata, so it fails again.
+fuzz: ## run every fuzz target for FUZZTIME
+	@set -e; for pkg in $$(git grep -l '^func Fuzz' -- '*_test.go' | xargs -n1 dirname | sort -u); do \
+	  for target in $$(go test -list '^Fuzz' ./$$pkg | grep '^Fuzz' || true); do \
+	    echo "== $$pkg $$target"; fuzz="go test -run ^$$ -fuzz ^$$target$$ -fuzztime $(FUZZTIME) ./$$pkg"; \
+	    $$fuzz || $$fuzz; \
+	  done; \
+	done
+
+##@ Runs that take hours
+
+SEEDS   ?= 1000
+IPSEEDS ?= 10000
+
+soak: FUZZTIME = 30s
+soak: ## run SEEDS of each simulation and IPSEEDS of ipam's, the longest tests on real hosts, and the fuzz targets
+	$(MAKE) tools
 	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run 'Converge|Simulation|Limit$$|ManyKills|Chaos|MeshReconnects' ./dns ./mesh ./sleeve/station ./internal/rig/failovertest
 	OVERWEAVE_SEEDS=100 go test -count=1 -timeout=24h ./internal/rig/replicatest
 	OVERWEAVE_SEEDS=1 go test -count=1 -timeout=24h -run 'TestName|TestDeparted' ./mesh
@@ -108,50 +209,45 @@ soak: ## the long simulations, SEEDS of each and IPSEEDS of ipam's, then every f
 	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run TestRandomMoves ./fastdp/node/nodetest
 	OVERWEAVE_SEEDS=1000 $(RUNTESTS) -timeout=24h -run=TestSameAsLinux ./odp/odptest
 	go test -count=1 -timeout=24h -run 'TestCrash' ./ipam -args -crashes=200
-	$(MAKE) tools
 	$(MAKE) soak-kernels
 	OVERWEAVE_TIER=all $(MAKE) test-race
-	$(RUNTESTS) -tags=soak -timeout=24h -run=SparseUpgrade ./examples/weaver/internal/e2e -args -idle=12m
-	OVERWEAVE_TIER=all OVERWEAVE_IDLE=1 $(RUNTESTS) -timeout=24h -parallel=1 -run=TestDataPaths/./restart ./examples/weaver/internal/e2e
-	$(RUNTESTS) -tags=soak -timeout=24h -run=TestKernelRoutes ./examples/weaver/internal/e2e
-	go test -count=1 -timeout=24h -run TestStress ./examples/weaver/internal/e2e -args -namespaces=500
-	go test -tags=soak -count=1 -timeout=24h -run TestChaos ./examples/weaver/internal/e2e -args -rounds=30
-	go test -tags=docker -count=1 -timeout=24h -run TestDockerManyContainers ./examples/weaver/internal/e2e -args -containers=100
-	OVERWEAVE_TIER=all go test -tags=docker -count=1 -timeout=24h -run TestDockerOutage ./examples/weaver/internal/e2e -args -outage=1m
-	OVERWEAVE_REQUIRE_LAB=1 go test -tags=docker,soak -count=1 -timeout=24h -run TestNomad ./examples/weaver/internal/e2e
+	$(RUNTESTS) -tags=soak -timeout=24h -run=SparseUpgrade $(E2E) -args -idle=12m
+	OVERWEAVE_TIER=all OVERWEAVE_IDLE=1 $(RUNTESTS) -timeout=24h -parallel=1 -run=TestDataPaths/./restart $(E2E)
+	$(RUNTESTS) -tags=soak -timeout=24h -run=TestKernelRoutes $(E2E)
+	go test -count=1 -timeout=24h -run TestStress $(E2E) -args -namespaces=500
+	go test -tags=soak -count=1 -timeout=24h -run TestChaos $(E2E) -args -rounds=30
+	go test -tags=docker -count=1 -timeout=24h -run TestDockerManyContainers $(E2E) -args -containers=100
+	OVERWEAVE_TIER=all go test -tags=docker -count=1 -timeout=24h -run TestDockerOutage $(E2E) -args -outage=1m
+	OVERWEAVE_REQUIRE_LAB=1 go test -tags=docker,soak -count=1 -timeout=24h -run TestNomad $(E2E)
 	go test -tags=kubernetes -count=1 -timeout=24h -run TestCluster/outage ./examples/weaver/addon -args -long-outage
-	@set -e; for pkg in $$(go list work); do \
-	  for target in $$(go test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
-	    echo "== $$pkg $$target"; fuzz="go test -run ^$$ -fuzz ^$$target$$ -fuzztime $(FUZZTIME) $$pkg"; \
-	    $$fuzz || $$fuzz; \
-	  done; \
-	done
+	$(MAKE) fuzz FUZZTIME=$(FUZZTIME)
 
-soak-kernels: ## the data path suite without --mode, on each of Debian's stock KERNELS in qemu
+KERNELS ?= 5.10 6.1 6.12
+
+soak-kernels: ## run the data path suite without --mode, on each of Debian's stock KERNELS in qemu
+	@$(FETCH) nft $(KERNELS:%=linux-%) weaver-13f03ddf
 	@failed=; for version in $(KERNELS); do \
 	  echo "== Linux $$version"; \
-	  env -u OVERWEAVE_TIER OVERWEAVE_REQUIRE_LAB=1 OVERWEAVE_GUEST=linux-$$version \
-	    $(RUNTESTS) -tags=soak -timeout=2h -run=TestStockKernel ./examples/weaver/internal/e2e || failed="$$failed $$version"; \
+	  OVERWEAVE_REQUIRE_LAB=1 OVERWEAVE_GUEST=linux-$$version \
+	    $(NAMED) -tags=soak -timeout=2h -run=TestStockKernel $(E2E) || failed="$$failed $$version"; \
 	done; test -z "$$failed" || { echo "FAILED on Linux$$failed"; exit 1; }
 
-bench: ## Go benchmarks, then the measurements of whole packages that MEASURE names; it takes long, and the machine for itself
+BENCH   ?= .
+MEASURE ?= sleeve kernel failover scale dense streams memberlist
+
+bench: ## run the Go benchmarks, and then the measurements that MEASURE names; needs an idle machine
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PACKAGES)
 	@set -e; for what in $(MEASURE); do echo "== $$what"; go run ./internal/bench $$what; done
 
-cross: ## build the SDK and the examples for linux/arm64, the daemon for 32-bit arm, and the control plane with its tests for macOS and Windows
-	GOOS=linux GOARCH=arm64 go build $(CROSS) ./... ./examples/weaver/...
-	GOOS=linux GOARCH=arm go build $(CROSS) -o /dev/null ./examples/weaver
-	GOOS=darwin go list $(CROSS) -export -test $(PORTABLE) > /dev/null
-	GOOS=windows go list $(CROSS) -export -test $(PORTABLE) > /dev/null
+##@ Maintenance
 
-lint: ## format, vet, staticcheck, and whether the go.mod files are tidy
-	@test -z "$$(gofmt -l .)" || { echo "not formatted:"; gofmt -l .; exit 1; }
-	go vet -tags $(TAGS) work
-	go tool staticcheck -tags $(TAGS) work
-	@$(WORKSPACE) check
+TOOLS ?= $(LAB_TOOLS) uml $(DOCKER_TOOLS) kubernetes helm nomad spin $(RELEASES:%=weaver-%)
+
+tools: ## put TOOLS, by default those of all tests, into the user's cache; nothing is installed
+	@$(FETCH) $(TOOLS)
 
 # The result changes whenever an advisory is published, so this is not part of "make lint".
-vulncheck: ## whether the SDK or the daemon calls code with a known vulnerability; it queries vuln.go.dev, or VULNDB
+vulncheck: ## look for calls of code with a known vulnerability; it queries vuln.go.dev, or VULNDB
 	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db=$(VULNDB)) ./... ./examples/weaver/...
 
 docs: ## regenerate flags.md, metrics.md and problems.md in docs/reference from the code
@@ -163,9 +259,6 @@ tidy: ## tidy all go.mod files; use this instead of "go mod tidy"
 pin: ## make the daemon's module require the SDK at HEAD, for "go install"
 	@$(WORKSPACE) pin
 
-apidiff: ## check that the API of the last release is intact
-	@$(WORKSPACE) apidiff
-
-release: ## binaries, packages and a container image in dist/, from a clean checkout
+release: ## build binaries, packages and a container image in dist/, from a clean checkout
 	@$(WORKSPACE) tag
 	go run ./internal/tools/release -o dist

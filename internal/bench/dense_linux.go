@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -12,7 +13,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/bench/stats"
-	"github.com/overweave/overweave/internal/lab"
 )
 
 // The layouts of the workloads. Except in layoutPlain, each group of workloads has a service with two
@@ -105,7 +105,8 @@ func (o denseOptions) check(sizes string) (counts []int, err error) {
 		return nil, fmt.Errorf("unknown --rules %q (valid: shared, unique)", o.rules)
 	case o.idle <= 0:
 		return nil, errors.New("--idle must be positive")
-	case o.plugins != "" && !lab.Exists(filepath.Join(o.plugins, "bridge")):
+	}
+	if _, err := os.Stat(filepath.Join(o.plugins, "bridge")); o.plugins != "" && err != nil {
 		return nil, fmt.Errorf(`no CNI plugins in %s; install containernetworking-plugins, or pass --cni ""`, o.plugins)
 	}
 	for size := range strings.SplitSeq(sizes, ",") {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // TestFailoverBench runs one scenario on real hosts. The benchmark fails unless traffic resumes while the
@@ -17,7 +17,7 @@ func TestFailoverBench(t *testing.T) {
 	labtest.Require(t)
 	labtest.RequireTool(t, "nft", "nftables")
 	labtest.RequireTool(t, "ip", "iproute2")
-	require.NoError(t, lab.UseToolbox())
+	require.NoError(t, toolbox.ExtendPath())
 	var out bytes.Buffer
 	require.NoError(t, run(t.Context(), []string{"failover", "--only", "blackhole-udp", "--watch", "2s", "--json"}, &out))
 	var res struct{ Scenarios []failoverResult }

@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // childWord is the first argument of this program when it runs as a part of a measurement. Daemons and loads are processes
@@ -52,7 +53,7 @@ func measurements() []measurement {
 func main() {
 	lab.Boot() // as the init of a guest there are no arguments yet
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := lab.UseToolbox()
+	err := toolbox.ExtendPath()
 	if err == nil {
 		err = run(ctx, os.Args[1:], os.Stdout)
 	}

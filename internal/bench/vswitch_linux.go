@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
-	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -38,7 +38,7 @@ func startVswitch(ctx context.Context, p *pair) (cpuClock, error) {
 	})
 	db := filepath.Join(dir, "bench.db")
 	for _, args := range [][]string{
-		{"ovsdb-tool", "create", db, lab.FindFile("/usr/share/openvswitch/vswitch.ovsschema")},
+		{"ovsdb-tool", "create", db, toolbox.FindFile("/usr/share/openvswitch/vswitch.ovsschema")},
 		{"ovsdb-server", "--remote=punix:" + filepath.Join(dir, "db.sock"), "--pidfile", "--detach", db},
 		{"ovs-vsctl", "--no-wait", "init"},
 		{"ovs-vswitchd", "--pidfile", "--detach", "--log-file"},

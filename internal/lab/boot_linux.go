@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 const (
@@ -50,11 +52,10 @@ type bootOrders struct {
 
 // modprobe returns the command that loads kernel modules from below root, as arguments for env(1).
 func modprobe(root string) []string {
-	toolbox, _ := Toolbox() // a guest exists only if this has succeeded before
-	unpacked := filepath.Join(toolbox, "root")
+	unpacked, missing := toolbox.Qemu().Path("root")
 	program := filepath.Join(unpacked, "usr/sbin/modprobe")
-	if _, err := os.Stat(program); err != nil {
-		program = "/sbin/modprobe"
+	if _, err := os.Stat(program); missing != nil || err != nil {
+		return []string{"/sbin/modprobe", "-d", root} // kmod is installed
 	}
 	return []string{"LD_LIBRARY_PATH=" + filepath.Join(unpacked, "usr/lib/x86_64-linux-gnu"), program, "-d", root}
 }

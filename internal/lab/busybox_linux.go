@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // busyboxInit starts the init script of a BusyboxVM.
@@ -27,19 +29,19 @@ stty -echo
 //
 // BusyboxVM writes the machine's files to dir, where all users may read them, and returns qemu's command line.
 func BusyboxVM(dir, script string) (command []string, err error) {
-	toolbox, err := Toolbox()
+	busybox, err := toolbox.Busybox().Path("root")
 	if err != nil {
 		return nil, err
 	}
-	qemu, err := FindTool(qemuProgram)
+	qemu, err := toolbox.FindProgram(qemuProgram)
 	if err != nil {
 		return nil, err
 	}
-	root, err := Cache(DefaultKernel().Name())
+	root, err := toolbox.DefaultKernel().Tool().Path()
 	if err != nil {
 		return nil, err
 	}
-	v, err := findKernel(root, "/")
+	v, err := findKernel(root)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +52,7 @@ func BusyboxVM(dir, script string) (command []string, err error) {
 	var a archive
 	a.add("/init", []byte(busyboxInit+script+"\npoweroff -f\n"))
 	for _, file := range []string{"/bin/busybox", "/etc/udhcpc/default.script"} {
-		a.copy(file, filepath.Join(toolbox, "busybox/root", file))
+		a.copy(file, filepath.Join(busybox, file))
 	}
 	for i, file := range drivers {
 		a.copy(fmt.Sprintf("/modules/%02d-%s", i, filepath.Base(file)), filepath.Join(v.modules, file))

@@ -23,6 +23,6 @@
 //
 // A test may need a kernel [Feature] that the running kernel lacks. It then runs in a [Guest]:
 // another Linux kernel, under User Mode Linux or qemu, that shares this machine's files. The
-// kernels and the other third-party programs that tests need are downloaded into the [Toolbox]. See
+// kernels and the other third-party programs that tests need come from package toolbox. See
 // docs/design/testing.md.
 package lab

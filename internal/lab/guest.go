@@ -59,17 +59,14 @@ type GuestProcess struct {
 // InGuest reports whether this process runs in a guest.
 func InGuest() bool { return slices.Contains(os.Environ(), GuestMark) }
 
-// GuestIsNamed reports whether the environment restricts [Guests] to qemu or to an executable.
-func GuestIsNamed() bool { return os.Getenv(guestVariable) != "" }
-
 // Guests returns the available guests, in order of preference:
 //
 //   - The executable named by the environment variable OVERWEAVE_GUEST, or qemu if the value is
-//     "qemu" or the name of a [StockKernel]. If the variable is set, this is the only guest.
+//     "qemu" or the name of a [toolbox.StockKernel]. If the variable is set, this is the only guest.
 //   - User Mode Linux.
 //   - The executable named by the environment variable OVERWEAVE_EXTRA_GUEST. It is meant for
 //     another build of User Mode Linux, and is therefore also pinned to one CPU.
-//   - qemu with the [DefaultKernel].
+//   - qemu with the [toolbox.DefaultKernel].
 //
 // A guest executable takes a command as its arguments. It must run the command as root on another
 // kernel, with this machine's files and this process's working directory and environment, and pass
@@ -78,7 +75,7 @@ func GuestIsNamed() bool { return os.Getenv(guestVariable) != "" }
 // The error wraps [ErrNoGuest] if no guest is available.
 func Guests() ([]Guest, error) {
 	if kernel, ok := SelectedKernel(); ok {
-		guest, err := kernel.guest()
+		guest, err := stockGuest(kernel)
 		if err != nil {
 			return nil, fmt.Errorf("%w (%w)", ErrNoGuest, err)
 		}

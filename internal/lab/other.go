@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"os/exec"
 )
 
@@ -27,11 +26,10 @@ func setMTU(end, int) error              { return errors.ErrUnsupported }
 func addBlackhole(end) error             { return errors.ErrUnsupported }
 func removeBlackhole(end) error          { return errors.ErrUnsupported }
 
-func lockFile(string, bool) (*os.File, error) { return nil, errors.ErrUnsupported }
-func probe(f Feature) error                   { return fmt.Errorf("%s: %w (%w)", f, ErrNoFeature, errors.ErrUnsupported) }
-func QemuGuest() (Guest, error)               { return Guest{}, errors.ErrUnsupported }
-func qemuWithKernel(...string) (Guest, error) { return Guest{}, errors.ErrUnsupported }
-func UMLGuest() (Guest, error)                { return Guest{}, errors.ErrUnsupported }
+func probe(f Feature) error                { return fmt.Errorf("%s: %w (%w)", f, ErrNoFeature, errors.ErrUnsupported) }
+func QemuGuest() (Guest, error)            { return Guest{}, errors.ErrUnsupported }
+func qemuWithKernel(string) (Guest, error) { return Guest{}, errors.ErrUnsupported }
+func UMLGuest() (Guest, error)             { return Guest{}, errors.ErrUnsupported }
 
 func startPinned(cmd *exec.Cmd) error { return cmd.Start() }
 

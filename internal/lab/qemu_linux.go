@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 const (
@@ -49,26 +51,26 @@ var kernelArgs = [...]string{
 	"mitigations=off", "init_on_alloc=0", "hardened_usercopy=off", "lsm=capability", "cryptomgr.notests", "nowatchdog",
 }
 
-// QemuGuest returns a guest that runs the [DefaultKernel] in qemu. If that kernel has not been
+// QemuGuest returns a guest that runs the [toolbox.DefaultKernel] in qemu. If that kernel has not been
 // downloaded, it uses a kernel that is installed on this machine.
 func QemuGuest() (Guest, error) {
-	root, err := Cache(DefaultKernel().Name())
+	guest, err := stockGuest(toolbox.DefaultKernel())
 	if err != nil {
-		return Guest{}, err
+		return qemuWithKernel("/")
 	}
-	return qemuWithKernel(root, "/")
+	return guest, nil
 }
 
-// qemuWithKernel returns a guest with qemu and the first kernel that it finds below the root directories.
-func qemuWithKernel(roots ...string) (Guest, error) {
+// qemuWithKernel returns a guest with qemu and the kernel below a root directory.
+func qemuWithKernel(root string) (Guest, error) {
 	if runtime.GOARCH != "amd64" {
 		return Guest{}, fmt.Errorf("qemu guests require amd64: %w", errors.ErrUnsupported)
 	}
-	qemu, err := FindTool(qemuProgram)
+	qemu, err := toolbox.FindProgram(qemuProgram)
 	if err != nil {
 		return Guest{}, err
 	}
-	v, err := findKernel(roots...)
+	v, err := findKernel(root)
 	if err != nil {
 		return Guest{}, err
 	}
@@ -76,23 +78,21 @@ func qemuWithKernel(roots ...string) (Guest, error) {
 	return Guest{name: "qemu with " + v.kernel, launch: v.launch, emulated: true}, nil
 }
 
-// findKernel returns the first readable kernel with modules below the root directories.
-func findKernel(roots ...string) (vm, error) {
-	for _, root := range roots {
-		kernels, _ := filepath.Glob(filepath.Join(root, "boot/vmlinuz-*"))
-		for _, kernel := range slices.Backward(kernels) {
-			version := strings.TrimPrefix(filepath.Base(kernel), "vmlinuz-")
-			modules := filepath.Join(root, "lib/modules", version)
-			if _, err := os.Stat(filepath.Join(modules, "modules.dep")); err != nil {
-				continue
-			}
-			if f, err := os.Open(kernel); err == nil {
-				_ = f.Close()
-				return vm{kernel: kernel, modules: modules, root: root}, nil
-			}
+// findKernel returns the newest readable kernel with modules below a root directory.
+func findKernel(root string) (vm, error) {
+	kernels, _ := filepath.Glob(filepath.Join(root, "boot/vmlinuz-*"))
+	for _, kernel := range slices.Backward(kernels) {
+		version := strings.TrimPrefix(filepath.Base(kernel), "vmlinuz-")
+		modules := filepath.Join(root, "lib/modules", version)
+		if _, err := os.Stat(filepath.Join(modules, "modules.dep")); err != nil {
+			continue
+		}
+		if f, err := os.Open(kernel); err == nil {
+			_ = f.Close()
+			return vm{kernel: kernel, modules: modules, root: root}, nil
 		}
 	}
-	return vm{}, fmt.Errorf("no readable kernel with its modules below %s", strings.Join(roots, " or "))
+	return vm{}, fmt.Errorf("no readable kernel with its modules below %s", root)
 }
 
 // vm holds the paths of qemu, of a kernel and its modules, and of the root directory that contains

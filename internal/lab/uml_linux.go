@@ -10,6 +10,8 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 const (
@@ -19,15 +21,12 @@ const (
 	umlLifeline = "/dev/ttyS2"
 )
 
-// UMLGuest returns a guest that runs User Mode Linux from the [Cache]. It needs no privileges,
+// UMLGuest returns a guest that runs User Mode Linux from the toolbox. It needs no privileges,
 // boots in a second, and is several times faster than an emulated CPU. However, it has only one
 // CPU, and no modules.
 func UMLGuest() (Guest, error) {
-	kernel, err := Cache("uml/linux")
+	kernel, err := toolbox.UML().Path("bin", "linux")
 	if err != nil {
-		return Guest{}, err
-	}
-	if _, err := os.Stat(kernel); err != nil {
 		return Guest{}, err
 	}
 	return Guest{name: "User Mode Linux", launch: uml(kernel).launch}, nil
@@ -79,7 +78,7 @@ func (u uml) start(c GuestCommand, self, work string) (*GuestProcess, error) {
 	}
 	defer far.Close()
 	cmd := exec.Command(string(u), slices.Concat([]string{
-		"mem=" + strconv.FormatInt(umlMemory, 10), "seccomp=auto", "uml_dir=" + work + "/", "quiet", "noreboot", "panic=-1",
+		"mem=" + strconv.FormatInt(umlMemory, 10), "uml_dir=" + work + "/", "quiet", "noreboot", "panic=-1",
 		"root=/dev/root", "rootfstype=hostfs", "rootflags=/", "rw", `init="` + self + `"`, bootMark + `="` + file + `"`,
 		"con=null", "con0=null,fd:1", "ssl=null", "ssl1=null,fd:3", "ssl2=fd:4,null", "--",
 	}, c.BootArgs)...)

@@ -1,10 +1,7 @@
 package firewall_test
 
 import (
-	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,6 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // TestExplicitDenialsHold gives the host's FORWARD chain a rule that denies connections from the server
@@ -125,13 +123,7 @@ func TestRulesSuitTheHostsTool(t *testing.T) {
 
 // withIptables returns a command that runs in a host, with Debian's iptables in its PATH.
 func withIptables(t *testing.T, h *lab.Host, args ...string) *lab.Cmd {
-	toolbox, err := lab.Toolbox()
-	require.NoError(t, err)
-	labtest.Heavy(t)
-	root := filepath.Join(toolbox, "firewalls")
-	if _, err := os.Stat(root); err != nil {
-		labtest.Unavailable(t, fmt.Errorf("iptables, which make test-all downloads: %w", err))
-	}
+	root := labtest.RequirePath(t, toolbox.Firewalls(), "root")
 	return h.Command(t.Context(), "unshare", append([]string{"--root", root, "/usr/bin/env", "-i", "PATH=/usr/sbin"}, args...)...)
 }
 

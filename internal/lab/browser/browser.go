@@ -14,6 +14,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 const (
@@ -29,7 +30,7 @@ const (
 // The browser runs in a network namespace, whose addresses must not change. Chromium aborts all requests with
 // ERR_NETWORK_CHANGED when any interface gains or loses an address, even requests to the loopback address.
 func Open(ctx context.Context, netns *lab.Namespace, url string, width, height int, logf func(string, ...any)) (page context.Context, close func(), err error) {
-	program, err := lab.FindTool(lab.Browser)
+	program, err := toolbox.FindProgram(toolbox.Browser)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -42,7 +43,7 @@ func Open(ctx context.Context, netns *lab.Namespace, url string, width, height i
 		return nil, nil, err
 	}
 	fonts := filepath.Join(profile, "fonts.conf")
-	if err := os.WriteFile(fonts, fmt.Appendf(nil, fontConfig, html.EscapeString(profile), html.EscapeString(lab.FindFile(fontFolder))), 0o600); err != nil {
+	if err := os.WriteFile(fonts, fmt.Appendf(nil, fontConfig, html.EscapeString(profile), html.EscapeString(toolbox.FindFile(fontFolder))), 0o600); err != nil {
 		return nil, nil, errors.Join(err, os.RemoveAll(profile))
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:],

@@ -9,7 +9,7 @@ cd "$1"
 mount --bind root root
 mount -t overlay overlay -o lowerdir=/usr,upperdir=usr,workdir=work root/usr
 mount --bind units root/usr/lib/systemd/system
-mount --bind -o ro "$2" root/opt/docker
+mount --bind -o ro "$2" root/opt/tools
 mount -t proc proc root/proc
 mount --bind root/proc/sys/net root/proc/sys/net
 mount --rbind root/proc/sys root/proc/sys

@@ -20,28 +20,8 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
-
-// Generation is a version of Docker.
-type Generation string
-
-const (
-	// Old is Debian's Docker 20.10, with API version 1.41.
-	Old Generation = "old"
-	// Previous is Docker 28 from Debian's next release. It configures networks as [Current] does, but does not
-	// name containers to IPAM drivers.
-	Previous Generation = "previous"
-	// Current is a recent Docker, with API version 1.54.
-	Current Generation = "current"
-)
-
-// dir returns the directory of the engine below the toolbox.
-func (g Generation) dir() string {
-	if g == Old {
-		return "bin"
-	}
-	return string(g)
-}
 
 // Host is a lab host with a Docker engine. All its processes are killed when it is closed, or when
 // this process exits.
@@ -62,15 +42,15 @@ const enter = `mount --make-rprivate / && mount -t tmpfs tmpfs /run && mkdir -p 
 
 // NewHost gives a lab host its own PID namespace and /run. It requires root privileges.
 func NewHost(host *lab.Host, g Generation, dir string) (*Host, error) {
-	if err := errors.Join(Old.Missing(), g.Missing()); err != nil {
+	if err := g.Missing(); err != nil {
 		return nil, err
 	}
-	tools, err := toolbox()
+	tools, err := toolbox.Root()
 	if err != nil {
 		return nil, err
 	}
 	h := &Host{Host: host, Dir: dir, generation: g}
-	h.path = strings.Join([]string{filepath.Join(tools, g.dir()), filepath.Join(tools, "bin"), os.Getenv("PATH")}, string(filepath.ListSeparator))
+	h.path = strings.Join(append(g.searchPath(tools), os.Getenv("PATH")), string(filepath.ListSeparator))
 	h.init = host.Command(context.Background(), "unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", enter)
 	h.init.Env = h.environment()
 	h.init.Stderr = os.Stderr

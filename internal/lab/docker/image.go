@@ -6,10 +6,10 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // Image is the name of a BusyBox image that is loaded into every engine.
@@ -36,11 +36,10 @@ func (h *Host) load(ctx context.Context) error {
 func (h *Host) Busybox(ctx context.Context) ([]byte, error) { return busybox(ctx, h.Command) }
 
 func busybox(ctx context.Context, command func(context.Context, string, ...string) *lab.Cmd) ([]byte, error) {
-	dir, err := toolbox()
+	path, err := toolbox.Docker20().Path("root/bin/busybox")
 	if err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, "root", "bin", "busybox")
 	program, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err

@@ -9,11 +9,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 //go:embed boot.sh
@@ -21,6 +23,9 @@ var bootScript string
 
 // systemd is the init system of a [Machine]. It comes from this system.
 const systemd = "/usr/lib/systemd/systemd"
+
+// machineTools is where boot.sh mounts the toolbox.
+const machineTools = "/opt/tools"
 
 // Machine is a computer with systemd and Docker that can be rebooted. It has its own disk, and Debian's
 // units start its engine. Each boot needs a new lab host, because a reboot loses the network's devices
@@ -62,7 +67,7 @@ func cgroupHierarchy() (string, error) {
 // NewMachine returns a machine that is switched off. Docker is enabled, and has no images.
 func NewMachine(c MachineConfig) (m *Machine, err error) {
 	m = &Machine{cfg: c}
-	if m.tools, err = toolbox(); err != nil {
+	if m.tools, err = toolbox.Root(); err != nil {
 		return nil, err
 	}
 	return m, m.writeDisk()
@@ -118,7 +123,7 @@ func (m *Machine) Command(ctx context.Context, name string, args ...string) *lab
 }
 
 func (m *Machine) environment() []string {
-	path := []string{"/usr/local/bin", "/opt/docker/" + m.cfg.Engine.dir(), "/opt/docker/bin", "/usr/sbin", "/usr/bin"}
+	path := slices.Concat([]string{"/usr/local/bin"}, m.cfg.Engine.searchPath(machineTools), []string{"/usr/sbin", "/usr/bin"})
 	return append([]string{"PATH=" + strings.Join(path, ":"), "HOME=/root"}, m.cfg.Env...)
 }
 

@@ -28,7 +28,7 @@ var machineUnits = map[string]string{
 
 // writeDisk creates the directories that boot.sh mounts, and the machine's configuration.
 func (m *Machine) writeDisk() (err error) {
-	for dir := range strings.FieldsSeq(`usr work units root/usr root/proc root/sys root/dev root/run root/tmp root/root root/opt/docker
+	for dir := range strings.FieldsSeq(`usr work units root/usr root/proc root/sys root/dev root/run root/tmp root/root root/opt/tools
 		root/var/lib root/var/tmp root/var/log/journal root/etc/docker
 		root/etc/systemd/system/multi-user.target.wants root/etc/systemd/system/sockets.target.wants`) {
 		err = errors.Join(err, os.MkdirAll(filepath.Join(m.cfg.Dir, dir), 0o755))
@@ -77,12 +77,12 @@ func (m *Machine) writeUnits() (err error) {
 		write(name, text)
 	}
 	programs := strings.NewReplacer(
-		"/usr/sbin/dockerd", "/opt/docker/"+m.cfg.Engine.dir()+"/dockerd",
-		"/usr/bin/containerd", "/opt/docker/bin/containerd",
+		"/usr/sbin/dockerd", binOf(m.cfg.Engine.engine(), machineTools)+"/dockerd",
+		"/usr/bin/containerd", binOf(Old.engine(), machineTools)+"/containerd",
 		"/sbin/modprobe", "/bin/true", // the kernel is shared
 	)
 	for _, name := range []string{"docker.service", "docker.socket", "containerd.service"} {
-		text, errRead := os.ReadFile(filepath.Join(m.tools, "root/usr/lib/systemd/system", name))
+		text, errRead := os.ReadFile(filepath.Join(m.tools, Old.engine().Key(), "root/usr/lib/systemd/system", name))
 		err = errors.Join(err, errRead)
 		write(name, programs.Replace(string(text)))
 	}

@@ -8,14 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/overweave/overweave/internal/lab/conda"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
-
-// FetchPodman puts Podman into the user's cache, unless it is there already, and returns its directory.
-// Podman comes from conda-forge, because the version in Debian 12 has no network plugins.
-func FetchPodman(ctx context.Context) (string, error) {
-	return conda.Fetch(ctx, "podman-dns", "podman=5.8", "netavark=1.17", "aardvark-dns=1.16")
-}
 
 // podmanConfig is containers.conf. Its arguments are the directories of Podman's programs and of its state.
 const podmanConfig = `[containers]
@@ -45,7 +39,7 @@ exec "%[1]s/bin/podman" --root "%[2]s/storage" --runroot /run/containers/storage
 // InstallPodman gives the host the command podman, with the image [Image]. The program plugin becomes the
 // network driver with the given name. Podman's state is below h.Dir.
 func (h *Host) InstallPodman(ctx context.Context, driver, plugin string) error {
-	env, err := FetchPodman(ctx)
+	env, err := toolbox.Podman().Path()
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // Cluster is a running cluster. Its nodes are called node1, node2 and so on, and have the addresses 10.97.0.1, 10.97.0.2 and so on.
@@ -25,7 +26,6 @@ import (
 type Cluster struct {
 	Nodes []*Node
 	dir   string
-	cache string // see toolbox
 }
 
 const (
@@ -36,11 +36,7 @@ const (
 // New starts a cluster with the given number of nodes. It stores its files in dir, which must not
 // be on a tmpfs. [Fetch] must have succeeded first.
 func New(ctx context.Context, l *lab.Lab, dir string, nodes int) (_ *Cluster, err error) {
-	cache, err := lab.Cache(toolbox)
-	if err != nil {
-		return nil, err
-	}
-	c := &Cluster{dir: dir, cache: cache}
+	c := &Cluster{dir: dir}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Close())
@@ -82,14 +78,8 @@ func (c *Cluster) Close() error {
 
 func (c *Cluster) path(name string) string { return filepath.Join(c.dir, name) }
 
-// program returns the name by which a node runs a program. Programs that were not installed from
-// conda-forge are found in the node's PATH.
-func (c *Cluster) program(name string) string {
-	if path := filepath.Join(c.cache, condaDir, "bin", name); !allInPath() && lab.Exists(path) {
-		return path
-	}
-	return name
-}
+// program returns the name by which a node runs a component of Kubernetes.
+func (c *Cluster) program(name string) string { return programOf(toolbox.Kubernetes(), name) }
 
 // kubeconfig is the file with which all components connect, as administrators.
 const kubeconfig = `apiVersion: v1
@@ -158,10 +148,7 @@ func (c *Cluster) Kubectl(ctx context.Context, input string, args ...string) (st
 
 // Helm runs helm on the first node, and returns its output.
 func (c *Cluster) Helm(ctx context.Context, args ...string) (string, error) {
-	program := "helm"
-	if notInPath(program) {
-		program = filepath.Join(c.cache, helmDir, "bin", program)
-	}
+	program := programOf(toolbox.Helm(), "helm")
 	out, err := c.Nodes[0].Command(ctx, program, append([]string{"--kubeconfig", c.path("kubeconfig")}, args...)...).CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("helm %s: %w: %s", strings.Join(args, " "), err, out)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/docker"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // Node is a node of a cluster. It has private mounts of the directories in which Kubernetes keeps
@@ -70,8 +71,13 @@ func (c *Cluster) addNode(ctx context.Context, l *lab.Lab, underlay *lab.Switch,
 
 // InstallPlugin installs one of the standard CNI plugins. Nodes start without any.
 func (n *Node) InstallPlugin(ctx context.Context, name string) error {
+	plugin, err := toolbox.CNIPlugins().Path("root/usr/lib/cni", name)
+	if err != nil {
+		return err
+	}
+
 	const script = `cp "$1" /opt/cni/new && mv /opt/cni/new "/opt/cni/bin/$2"`
-	if out, err := n.Command(ctx, "sh", "-c", script, "sh", filepath.Join(n.cluster.cache, cniDir, name), name).CombinedOutput(); err != nil {
+	if out, err := n.Command(ctx, "sh", "-c", script, "sh", plugin, name).CombinedOutput(); err != nil {
 		return fmt.Errorf("install %s on %s: %w: %s", name, n.Name, err, out)
 	}
 	return nil

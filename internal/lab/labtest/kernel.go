@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // RequireOpenVSwitch is [RequireKernel] for tests that use the Open vSwitch datapath.
@@ -90,9 +91,21 @@ func requireKernel(t *testing.T, quiet bool, features []lab.Feature) (here bool)
 func RequireTool(t testing.TB, program, debianPackage string) (path string) {
 	t.Helper()
 	Heavy(t)
-	path, err := lab.FindTool(program)
+	path, err := toolbox.FindProgram(program)
 	if err != nil {
 		Unavailable(t, fmt.Errorf("%w (Debian has it in the package %s)", err, debianPackage))
+	}
+	return path
+}
+
+// RequirePath returns a path in the directory of a tool. It treats a missing tool as [RequireTool] does.
+func RequirePath(t testing.TB, tool toolbox.Tool, elem ...string) string {
+	t.Helper()
+	Heavy(t)
+
+	path, err := tool.Path(elem...)
+	if err != nil {
+		Unavailable(t, err)
 	}
 	return path
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,6 +14,37 @@ import (
 // largeImport matches the clients of Kubernetes, Docker and the browser, and the library with which the
 // benchmarks compare the mesh. Compiling and linking them would take much of the time of "make test".
 var largeImport = regexp.MustCompile(` (k8s\.io/|github\.com/(moby/|chromedp/|hashicorp/memberlist))`)
+
+const (
+	onlySmall = "-only=small"
+	onlyLarge = "-only=large"
+)
+
+// selectBySize applies the flag -only, and returns the arguments for go test.
+func selectBySize(ctx context.Context, args []string) ([]string, error) {
+	flags := flagsOf(args)
+	i := slices.IndexFunc(flags, func(flag string) bool { return flag == onlySmall || flag == onlyLarge })
+	if i < 0 {
+		return args, nil
+	}
+	only := flags[i]
+	flags = slices.Delete(flags, i, i+1)
+
+	small, large, err := splitByImports(ctx, slices.DeleteFunc(slices.Clone(args), isFlag))
+	if err != nil {
+		return nil, err
+	}
+
+	selected := large
+	if only == onlySmall {
+		selected = small
+		fmt.Printf("Left to `make test-large`: %s that need Kubernetes, Docker or a browser to compile.\n", count(len(large), "package"))
+	}
+	if len(selected) == 0 {
+		return nil, errors.New("no package is left to test")
+	}
+	return append(flags, selected...), nil
+}
 
 // splitByImports expands package patterns, and keeps their order. A package is large if it or its tests
 // depend on a largeImport.

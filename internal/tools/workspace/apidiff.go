@@ -15,6 +15,11 @@ import (
 // checkAPI returns an error if a program that compiles against the last release might not compile
 // against the working tree.
 func (w *workspace) checkAPI() error {
+	released, err := w.lastRelease()
+	if err != nil {
+		return err
+	}
+
 	tmp, err := os.MkdirTemp("", "overweave-released-")
 	if err != nil {
 		return err
@@ -33,6 +38,20 @@ func (w *workspace) checkAPI() error {
 	}
 	fmt.Printf("The API of release %s is intact.\n", released)
 	return nil
+}
+
+// lastRelease returns the commit of the last release. Its API includes the API of all earlier releases.
+func (w *workspace) lastRelease() (string, error) {
+	text, err := os.ReadFile(filepath.Join(w.root, releasesFile))
+	if err != nil {
+		return "", err
+	}
+
+	words := strings.Fields(string(text))
+	if len(words) == 0 {
+		return "", fmt.Errorf("%s lists no release", releasesFile)
+	}
+	return words[len(words)-1], nil
 }
 
 // checkOut checks out a commit in a new directory below parent, and returns that directory.

@@ -26,8 +26,8 @@ const (
 	sdk    = "github.com/overweave/overweave"
 	daemon = sdk + "/examples/weaver"
 
-	// released is the commit of the last release. Its API includes the API of all earlier releases.
-	released = "13f03ddf8383"
+	// releasesFile has the number and the commit of one release on each line, oldest first.
+	releasesFile = "internal/lab/toolbox/releases.txt"
 )
 
 func main() {

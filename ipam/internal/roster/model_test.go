@@ -11,14 +11,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/internal/lab"
-	"github.com/overweave/overweave/internal/lab/debian"
+	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // TestModel checks reclaim.pml with Debian's spin, which it downloads. It also needs a C compiler. One run with
 // all features has too many states, so each run combines some of them.
 func TestModel(t *testing.T) {
-	spin := fetchSpin(t)
+	spin := labtest.RequirePath(t, toolbox.Spin(), "root/usr/bin/spin")
 	for what, flags := range map[string]string{
 		"grants and arbitrary gossip": "-DBALLOTS=2 -DGOSSIP=1",
 		"competing reclaims":          "-DBALLOTS=3 -DGRANT=0",
@@ -35,15 +35,6 @@ func TestModel(t *testing.T) {
 			require.Contains(t, verify(t, spin, "-DBALLOTS=2 -D"+flaw), "assertion violated")
 		})
 	}
-}
-
-// fetchSpin returns the path of spin.
-func fetchSpin(t *testing.T) string {
-	packages := debian.Packages{Bare: []string{"spin"}}
-	require.NoError(t, lab.Fetch(t.Context(), "lab/spin", nil, packages.Download))
-	path, err := lab.Cache("lab", "spin", "root", "usr", "bin", "spin")
-	require.NoError(t, err)
-	return path
 }
 
 // verify searches all states of the model, and returns the verifier's report.

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -52,7 +51,7 @@ func withEngines(t *testing.T, g docker.Generation, number int) (hosts []*host) 
 	t.Helper()
 	labtest.Require(t)
 	labtest.RequireUsers(t)
-	if err := errors.Join(docker.Old.Missing(), g.Missing()); err != nil {
+	if err := g.Missing(); err != nil {
 		labtest.Unavailable(t, err)
 	}
 	p := engines[g]

@@ -37,7 +37,7 @@ type machine struct {
 func newMachines(t *testing.T, engines ...docker.Generation) (machines []*machine) {
 	labtest.Require(t)
 	labtest.RequireUsers(t)
-	if err := errors.Join(docker.Old.Missing(), docker.Current.Missing(), docker.ComposeMissing(), docker.MachineMissing()); err != nil {
+	if err := errors.Join(docker.Current.Missing(), docker.ComposeMissing(), docker.MachineMissing()); err != nil {
 		labtest.Unavailable(t, err)
 	}
 	l, err := lab.New()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 const dockerGuide = "docs/guides/docker.md"
@@ -59,10 +60,7 @@ func testDockerGuide(t *testing.T, a, b *host) {
 		return
 	}
 
-	program, err := docker.FetchNATS(t.Context())
-	if err != nil {
-		labtest.Unavailable(t, err)
-	}
+	program := labtest.RequirePath(t, toolbox.NATS(), "root/usr/sbin/nats-server")
 	for service, h := range map[string]*host{"nats1": a, "nats2": b} {
 		dir := filepath.Join(h.dir, "nats")
 		copyProgram(t, dir, program)

@@ -20,8 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/host/namespace"
-	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/docker"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // serviceFile adds nginx and its backends to the project shop. A backend listens only a second after its
@@ -62,9 +62,8 @@ http {
 
 // copyNginx puts nginx, its libraries and its configuration into a directory that a container can mount.
 func copyNginx(t *testing.T, dir string) {
-	toolbox, err := lab.Toolbox()
+	program, err := toolbox.Docker20().Path("root/usr/sbin/nginx")
 	require.NoError(t, err)
-	program := filepath.Join(toolbox, "../docker/root/usr/sbin/nginx")
 	copyProgram(t, dir, program)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(nginxConfig), 0o644))
 }

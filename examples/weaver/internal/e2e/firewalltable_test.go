@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/check"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // A firewall consists of shell scripts that start it with its defaults and an open SSH port, save its
@@ -96,12 +96,7 @@ type firewallHost struct {
 }
 
 func newFirewallHost(t *testing.T, h *host) firewallHost {
-	toolbox, err := lab.Toolbox()
-	require.NoError(t, err)
-	f := firewallHost{h, filepath.Join(toolbox, "firewalls")}
-	if _, err := os.Stat(f.root); err != nil {
-		labtest.Unavailable(t, fmt.Errorf("ufw and firewalld, which make test-all downloads: %w", err))
-	}
+	f := firewallHost{h, labtest.RequirePath(t, toolbox.Firewalls(), "root")}
 	const prepare = `cp -r "$0/etc" "$1/etc" && mkdir "$1/run" && echo root:x:0:0::/:/bin/sh > "$1/etc/passwd" && echo root:x:0: > "$1/etc/group"`
 	require.NoError(t, h.Command(t.Context(), "sh", "-c", prepare, f.root, h.dir).Run())
 	return f

@@ -21,6 +21,7 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // resolvedHost is a host with the real systemd-resolved and dbus-daemon. These programs, their clients and
@@ -48,12 +49,7 @@ const (
 )
 
 func newResolvedSystem(t *testing.T, netns *lab.Namespace) *resolvedSystem {
-	labtest.Heavy(t)
-	root, err := lab.Cache("lab", "resolved")
-	require.NoError(t, err)
-	if _, err := os.Stat(root); err != nil {
-		labtest.Unavailable(t, fmt.Errorf("systemd-resolved, which make test-all downloads: %w", err))
-	}
+	root := labtest.RequirePath(t, toolbox.Resolved(), "root")
 	s := &resolvedSystem{test: t, netns: netns, root: root, files: labtest.TempDir(t)}
 	for name, text := range map[string]string{
 		// All accounts have the ID 0, because a user namespace may have no other ID.

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/internal/lab/conda"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // nomadConfig configures a server and client in one process. It turns off everything that would contact
@@ -90,11 +90,7 @@ func (h *host) startNomad(nomad string) (stop func()) {
 func TestNomad(t *testing.T) {
 	t.Setenv("NOMAD_ADDR", "http://127.0.0.1:4646")
 	a, b := privateHosts(t)
-	env, err := conda.Fetch(t.Context(), "nomad", "nomad=1.11") // check a new version for further fingerprinters
-	if err != nil {
-		labtest.Unavailable(t, err)
-	}
-	nomad := filepath.Join(env, "bin", "nomad")
+	nomad := labtest.RequirePath(t, toolbox.Nomad(), "bin", "nomad")
 	for _, h := range []*host{a, b} {
 		require.NoError(t, h.docker.StartEngine(t.Context()))
 		h.start("10.0.0.1", "10.0.0.2", "--ipalloc-grace=1s")

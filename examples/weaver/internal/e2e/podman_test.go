@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // privateHosts returns two linked hosts that no other test shares. They have no default route, and
@@ -22,7 +23,7 @@ import (
 func privateHosts(t *testing.T) (a, b *host) {
 	labtest.Require(t)
 	labtest.RequireUsers(t)
-	if err := docker.Fetch(t.Context(), docker.Old); err != nil {
+	if err := docker.Old.Missing(); err != nil {
 		labtest.Unavailable(t, err)
 	}
 	p := new(enginePair)
@@ -80,9 +81,7 @@ func TestPodman(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
 	a, b := privateHosts(t)
-	if _, err := docker.FetchPodman(t.Context()); err != nil {
-		labtest.Unavailable(t, err)
-	}
+	labtest.RequirePath(t, toolbox.Podman())
 	require.NoError(t, a.docker.InstallPodman(t.Context(), "weave", weaverPath(t)))
 	require.NoError(t, b.docker.StartEngine(t.Context()))
 	flags := []string{"10.0.0.2", "--ipv6", "--plugin=false"}

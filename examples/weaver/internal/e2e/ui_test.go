@@ -18,9 +18,9 @@ import (
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/examples/weaver/demo"
 	"github.com/overweave/overweave/examples/weaver/ui"
-	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/browser"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // openBrowserFor starts a browser that shows the page of a source, and returns its context.
@@ -33,7 +33,7 @@ func openBrowserFor(t *testing.T, source ui.Source, width, height int) context.C
 // openBrowser serves a page in a new network namespace, and starts a browser there.
 func openBrowser(t *testing.T, page http.Handler, urlAt func(address string) string, width, height int) context.Context {
 	t.Helper()
-	labtest.RequireTool(t, lab.Browser, lab.Browser)
+	labtest.RequireTool(t, toolbox.Browser, toolbox.Browser)
 	desktop, err := labtest.New(t).Host("desktop")
 	require.NoError(t, err)
 	l, err := desktop.Listen("tcp", "127.0.0.1:0")

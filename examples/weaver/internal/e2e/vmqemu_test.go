@@ -24,6 +24,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // hypervisorUser is the user ID of QEMU.
@@ -89,13 +90,13 @@ func startQEMU(t *testing.T, host *lab.Namespace, args []string) *qemuProcess {
 	if err != nil {
 		labtest.Unavailable(t, fmt.Errorf("a virtual machine with BusyBox: %w", err))
 	}
-	toolbox, err := lab.Toolbox()
+	tools, err := toolbox.Root()
 	require.NoError(t, err)
 	require.NoError(t, os.Chown(dir, hypervisorUser, hypervisorUser))
 	args = slices.Concat(command[1:], args, []string{"-qmp", "unix:monitor,server=on,wait=off"})
 	public := filepath.Join(dir, "toolbox")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	qemu := exec.CommandContext(ctx, strings.Replace(command[0], toolbox, public, 1), args...)
+	qemu := exec.CommandContext(ctx, strings.Replace(command[0], tools, public, 1), args...)
 	qemu.Dir, qemu.SysProcAttr = dir, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: hypervisorUser, Gid: hypervisorUser}}
 	in, err := qemu.StdinPipe()
 	require.NoError(t, err)
@@ -112,7 +113,7 @@ func startQEMU(t *testing.T, host *lab.Namespace, args []string) *qemuProcess {
 		defer ns.Close()
 		err = errors.Join(netns.Set(ns),
 			unix.Mknod("/dev/net/tun", unix.S_IFCHR, int(unix.Mkdev(10, 200))), os.Chmod("/dev/net/tun", 0o666),
-			os.Mkdir(public, 0o755), unix.Mount(toolbox, public, "", unix.MS_BIND, ""))
+			os.Mkdir(public, 0o755), unix.Mount(tools, public, "", unix.MS_BIND, ""))
 		if err == nil {
 			err = qemu.Start()
 		}

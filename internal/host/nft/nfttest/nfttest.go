@@ -3,7 +3,6 @@ package nfttest
 
 import (
 	"bytes"
-	"errors"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // Run runs nft with a script in a namespace, and returns its output. A nil namespace stands for the
@@ -89,10 +89,10 @@ func List(t *testing.T, ns *lab.Namespace) string {
 
 // oldest returns the command that runs Debian 11's nft with the matching extensions of iptables.
 func oldest(t *testing.T) []string {
-	dir, err := lab.Cache("lab", "oldnft")
+	dir := labtest.RequirePath(t, toolbox.OldNFT())
 	extensions, _ := filepath.Glob(filepath.Join(dir, "root/usr/lib/*/xtables")) // no match is handled below
-	if err != nil || len(extensions) == 0 {
-		labtest.Unavailable(t, errors.New("nft 0.9.8, which make test-all downloads, is missing"))
+	if len(extensions) == 0 {
+		t.Fatal("no extensions of iptables below ", dir)
 	}
 	return []string{"env", "XTABLES_LIBDIR=" + extensions[0], filepath.Join(dir, "bin/nft")}
 }

@@ -13,6 +13,10 @@ export KCFLAGS='-w -ftrack-macro-expansion=0 -pipe'
 mkdir linux
 cd linux
 tar --strip-components=1 -xf "$source"/usr/src/linux-source-*.tar.xz
+
+# Linux 6.12 reserves too little room for the registers of a CPU with AMX, and would not boot on one.
+sed -i 's/HOST_FP_SIZE, 2696/HOST_FP_SIZE, 11008/' arch/x86/um/user-offsets.c
+
 make -s allnoconfig
 if grep '^CONFIG_' ../options | grep -vxFf .config; then
 	echo "this version of Linux has ignored the options above; update uml.config"

@@ -1,0 +1,143 @@
+package toolbox
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+
+	"github.com/overweave/overweave/internal/lab/debian"
+)
+
+// A StockKernel is the kernel that a stable release of Debian installs by default. It always comes from
+// Debian, because derivatives such as Ubuntu name and split their kernel packages differently.
+type StockKernel struct {
+	Version string // such as "6.1"
+	Release string // Debian's code name
+}
+
+// StockKernels returns the kernels of Debian 11, 12 and 13.
+func StockKernels() []StockKernel {
+	return []StockKernel{{"5.10", "bullseye"}, DefaultKernel(), newestKernel()}
+}
+
+// DefaultKernel returns the kernel that qemu runs unless a test names another kernel.
+func DefaultKernel() StockKernel { return StockKernel{"6.1", "bookworm"} }
+
+func newestKernel() StockKernel { return StockKernel{"6.12", "trixie"} }
+
+// Name returns the name of the kernel's tool, such as "linux-6.1".
+func (k StockKernel) Name() string { return "linux-" + k.Version }
+
+// Tool returns a tool with the kernel in "boot", and its modules in "lib/modules".
+func (k StockKernel) Tool() Tool {
+	return Tool{name: k.Name(), version: k.Release, build: k.download}
+}
+
+func (k StockKernel) download(ctx context.Context, scratch string) (string, error) {
+	if err := Qemu().Fetch(ctx); err != nil {
+		return "", err
+	}
+
+	// The name of the kernel's package changes with each update, so ask the metapackage.
+	source, err := debian.Open(ctx, scratch, k.Release)
+	if err != nil {
+		return "", err
+	}
+	current, err := source.Depends(ctx, "linux-image-amd64", "linux-image-")
+	if err != nil {
+		return "", err
+	}
+	set, err := source.Resolve(ctx, nil, current)
+	if err != nil {
+		return "", err
+	}
+	dir, err := set.Unpack(ctx, nil)
+	if err != nil {
+		return "", err
+	}
+
+	root := filepath.Join(dir, "root")
+	return root, indexModules(ctx, root)
+}
+
+// indexModules runs depmod on unpacked kernel modules, as installing their package would.
+func indexModules(ctx context.Context, root string) error {
+	depmod, err := FindProgram("depmod")
+	if err != nil {
+		return err
+	}
+	versions, err := os.ReadDir(filepath.Join(root, "lib/modules"))
+	if err != nil {
+		return err
+	}
+
+	for _, v := range versions {
+		if err := run(ctx, root, nil, depmod, "-b", root, v.Name()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var (
+	//go:embed uml.config
+	umlConfig string
+	//go:embed uml.sh
+	umlScript string
+)
+
+// UML has User Mode Linux as the program "linux". It is built from the source of Debian's newest stable kernel.
+// Debian's own build lacks the nftables families for IP, so it cannot run the data path suite.
+func UML() Tool {
+	return Tool{name: "uml", version: newestKernel().Version, recipe: umlConfig + umlScript, build: buildUML}
+}
+
+func buildUML(ctx context.Context, scratch string) (string, error) {
+	if runtime.GOARCH != "amd64" {
+		return "", fmt.Errorf("the kernel requires amd64: %w", errors.ErrUnsupported)
+	}
+	if _, err := exec.LookPath("gcc"); err != nil {
+		return "", err
+	}
+
+	// These are the programs that the build needs besides gcc and make.
+	tools, err := debian.Packages{
+		Whole:    []string{"bc", "bison", "flex", "m4", "xz-utils"},
+		Bare:     []string{"bison", "m4"}, // even if they are installed, because uml.sh names their files
+		Programs: []string{"usr/bin/*"},
+	}.Download(ctx, filepath.Join(scratch, "tools"))
+	if err != nil {
+		return "", err
+	}
+
+	kernel := newestKernel()
+	source, err := debian.Packages{
+		Release: kernel.Release,
+		Bare:    []string{"linux-source-" + kernel.Version},
+	}.Download(ctx, filepath.Join(scratch, "source"))
+	if err != nil {
+		return "", err
+	}
+
+	if err := os.WriteFile(filepath.Join(scratch, "options"), []byte(umlConfig), 0o644); err != nil {
+		return "", err
+	}
+
+	// The build must not obey the user's KBUILD_OUTPUT or CROSS_COMPILE, nor our MAKEFLAGS.
+	env := []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + scratch}
+	fmt.Println("building User Mode Linux for tests; this takes about six minutes on two cores, once")
+	if err := run(ctx, scratch, env, "sh", "-c", umlScript, "uml.sh", filepath.Join(source, "root"), tools); err != nil {
+		return "", err
+	}
+
+	bin := filepath.Join(scratch, "result", "bin")
+	if err := os.MkdirAll(bin, 0o755); err != nil {
+		return "", err
+	}
+	return filepath.Dir(bin), os.Rename(filepath.Join(scratch, "linux/vmlinux"), filepath.Join(bin, "linux"))
+}

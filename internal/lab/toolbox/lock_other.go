@@ -1,0 +1,11 @@
+//go:build !linux
+
+package toolbox
+
+import (
+	"errors"
+	"os"
+)
+
+// The tools run only on Linux.
+func flock(*os.File, bool) error { return errors.ErrUnsupported }
