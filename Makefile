@@ -175,8 +175,17 @@ RACE := $(E2E) ./mesh/... ./ipam/... ./dns/... ./crypto/... ./sleeve/... ./odp/.
 test-race: ## run the quick tier of the SDK and the daemon with the race detector
 	$(RACETEST) -skip '^TestDemo|^TestWeave|^TestStationExample' $(RACE)
 
-soak-fresh: ## run the random tests for a bounded time, with seeds that have not run before
-	@echo TODO
+# A failure prints its seed. The time is a seed that no earlier night has used.
+FIRST_SEED := $(shell date +%s)
+
+soak-fresh: export OVERWEAVE_FIRST_SEED = $(FIRST_SEED)
+soak-fresh: ## run a bounded number of fresh seeds of each random test, starting at FIRST_SEED
+	@$(FETCH) nft old-nft uml
+	@echo "The first seed is $(FIRST_SEED)."
+	$(NAMED) -timeout=30m -run='^Test(SimConverges|Simulation|ModelSimulation|SparseMeshReconnects|Chaos|Fleet|RandomHistory|SameAsLinux)$$' \
+	  ./dns ./mesh ./internal/rig/... ./fastdp/node/nodetest ./odp/odptest
+	go test -count=1 -timeout=30m -run '^TestSimulation$$' ./ipam -args -seed=$(FIRST_SEED) -seeds=500
+	go test -count=1 -timeout=30m -tags=soak -run '^TestChaos$$' $(E2E) -args -seed=$(FIRST_SEED) -rounds=5
 
 FUZZTIME ?= 10s
 

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"os"
-	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,20 +63,9 @@ func (k *cluster) agree() []Entry {
 
 func addrOf(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 32, byte(i >> 8), byte(i)}) }
 
-// seeds is how many runs a simulation has: a few, or what a soak asks for.
-func seeds(t *testing.T) uint64 {
-	text, ok := os.LookupEnv("OVERWEAVE_SEEDS")
-	if !ok {
-		return labtest.Size[uint64](t, 1, 5)
-	}
-	n, err := strconv.ParseUint(text, 10, 32)
-	require.NoError(t, err)
-	return n
-}
-
 // TestSimConverges: names change in a network with loss, duplication and partitions. Once that ends, all tables are equal.
 func TestSimConverges(t *testing.T) {
-	for seed := range seeds(t) {
+	for _, seed := range labtest.Seeds(t, 1, 5) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const size = 12

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -95,19 +94,12 @@ func (s *simulation) disagreement() string {
 // soaking reports whether the tests run as part of `make soak`.
 func soaking() bool { return os.Getenv("OVERWEAVE_SEEDS") != "" }
 
-// seeds returns which seeds to run: one in the quick tier, a few in the heavy tier, or as many as
-// OVERWEAVE_SEEDS says.
-func seeds(t *testing.T, few int) (list []uint64) {
-	n, err := strconv.Atoi(os.Getenv("OVERWEAVE_SEEDS"))
-	if err != nil {
-		if n = labtest.Size(t, 1, few); underRace {
-			n = 1
-		}
+// seeds is like labtest.Seeds with one seed in the quick tier. The race detector gets only one seed too.
+func seeds(t *testing.T, full int) []uint64 {
+	if underRace {
+		full = 1
 	}
-	for i := range n {
-		list = append(list, uint64(i))
-	}
-	return list
+	return labtest.Seeds(t, 1, full)
 }
 
 // agree waits until all agree on who is there and how they are connected.
@@ -128,7 +120,7 @@ func TestSimulation(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
 		})
 		if !ok {
-			t.Logf("replay: OVERWEAVE_SEEDS=%d go test -count=1 -run 'TestSimulation/^%d$' ./mesh", seed+1, seed)
+			t.Logf("replay: OVERWEAVE_SEEDS=1 OVERWEAVE_FIRST_SEED=%d go test -count=1 -run '^TestSimulation$' ./mesh", seed)
 		}
 	}
 }

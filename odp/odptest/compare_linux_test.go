@@ -10,7 +10,6 @@ import (
 	"os"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -70,11 +69,9 @@ func TestSameAsLinux(t *testing.T) {
 	if !labtest.RequireKernel(t, lab.OpenVSwitch) {
 		return
 	}
-	seeds, err := strconv.Atoi(cmp.Or(os.Getenv("OVERWEAVE_SEEDS"), "6"))
-	require.NoError(t, err)
 	outcomes := map[string]int{}
-	for seed := range seeds {
-		t.Run(strconv.Itoa(seed), func(t *testing.T) { compare(t, seed, outcomes) })
+	for _, seed := range labtest.Seeds(t, 6, 6) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { compare(t, seed, outcomes) })
 	}
 	t.Log(outcomes)
 	total := 0
@@ -128,9 +125,9 @@ func openSides(t *testing.T) (kernel *odptest.Kernel, linux, fake side) {
 	return kernel, open(odp.DialKernel), open(kernel.Dial)
 }
 
-func compare(t *testing.T, seed int, outcomes map[string]int) {
+func compare(t *testing.T, seed uint64, outcomes map[string]int) {
 	kernel, linux, fake := openSides(t)
-	g := sequence{generator: generator{rand.New(rand.NewPCG(uint64(seed), 0))}}
+	g := sequence{generator: generator{rand.New(rand.NewPCG(seed, 0))}}
 	for i := range requestsPerSeed {
 		s := g.next(i)
 		if s.put != nil {
@@ -156,8 +153,8 @@ func compare(t *testing.T, seed int, outcomes map[string]int) {
 		}
 		if outcome(err) != outcome(fakeErr) || want != got {
 			flows, _ := listFlows(linux, s.dp, odp.DumpOptions{})
-			t.Fatalf("seed %d, request %d, datapath %s: %s\nLinux: %s\n%s\nfake: %s\n%s\nflows in Linux:\n%s\nreplay: OVERWEAVE_SEEDS=%d go test -run 'TestSameAsLinux/^%d$' ./odp/odptest",
-				seed, i, s.dp, s.text, outcome(err), without(want, got), outcome(fakeErr), without(got, want), flows, seed+1, seed)
+			t.Fatalf("seed %d, request %d, datapath %s: %s\nLinux: %s\n%s\nfake: %s\n%s\nflows in Linux:\n%s\nreplay: OVERWEAVE_SEEDS=1 OVERWEAVE_FIRST_SEED=%d go test -run TestSameAsLinux ./odp/odptest",
+				seed, i, s.dp, s.text, outcome(err), without(want, got), outcome(fakeErr), without(got, want), flows, seed)
 		}
 	}
 }

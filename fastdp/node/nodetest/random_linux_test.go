@@ -11,7 +11,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -32,12 +31,10 @@ import (
 func TestRandomHistory(t *testing.T) {
 	labtest.Heavy(t)
 	labtest.Require(t)
-	seeds, err := strconv.Atoi(cmp.Or(os.Getenv("OVERWEAVE_SEEDS"), "2"))
-	require.NoError(t, err)
 	becomeRouter(t)
-	for seed := range seeds {
+	for _, seed := range labtest.Seeds(t, 2, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			h := newHistory(t, uint64(seed))
+			h := newHistory(t, seed)
 			for range 40 {
 				h.step()
 			}

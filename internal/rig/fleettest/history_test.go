@@ -90,10 +90,10 @@ func TestFleet(t *testing.T) {
 		{name: "one-permanent", universe: netip.MustParsePrefix("10.32.0.0/16"), permanent: 1, runners: 3},
 		{name: "autoscaling", universe: netip.MustParsePrefix("10.32.0.0/12"), runners: 5},
 	} {
-		for seed := range setting(t, "OVERWEAVE_SEEDS", 1) {
+		for _, seed := range labtest.Seeds(t, 1, 1) {
 			t.Run(fmt.Sprintf("%s/%d", p.name, seed), func(t *testing.T) {
 				t.Parallel()
-				inFleet(t, p, uint64(seed), func(f *fleet) { f.live(days) })
+				inFleet(t, p, seed, func(f *fleet) { f.live(days) })
 			})
 		}
 	}

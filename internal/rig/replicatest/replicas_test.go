@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -160,14 +159,11 @@ func simulate(t *testing.T, seed uint64, replicas int, complete bool) {
 
 // TestSimulation runs 2 to 200 replicas. Only "make soak" lets 200 of them vote, which takes a minute of CPU time.
 func TestSimulation(t *testing.T) {
-	seeds, err := strconv.Atoi(os.Getenv("OVERWEAVE_SEEDS"))
-	soaking := err == nil
-	if !soaking {
-		seeds = labtest.Size(t, 1, 5)
-	}
+	seeds := labtest.Seeds(t, 1, 5)
+	soaking := os.Getenv("OVERWEAVE_SEEDS") != ""
 	for _, replicas := range labtest.Size(t, []int{2, 4, 9}, []int{2, 3, 4, 5, 9, 40, 200}) {
 		cost := max(1, replicas*replicas/100) // large meshes get fewer seeds
-		for seed := range uint64(max(1, seeds/cost)) {
+		for _, seed := range seeds[:max(1, len(seeds)/cost)] {
 			for _, complete := range []bool{true, false} {
 				if complete && replicas == 200 && !soaking {
 					continue
