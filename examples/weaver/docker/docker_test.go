@@ -92,6 +92,38 @@ func TestSlowDocker(t *testing.T) {
 	})
 }
 
+// TestQuestionsDuringStart checks that the driver's questions about a starting container add no delay. Docker
+// locks the container until the driver has responded, so a request to inspect it would wait for its timeout.
+func TestQuestionsDuringStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := newWatcher(t, func(r *http.Request) (string, error) {
+			switch path := r.URL.Path; {
+			case strings.HasSuffix(path, "/containers/json"):
+				return `[{"Id":"c1","Names":["/web"],"Labels":{"overweave.routes":"exit"}}]`, nil
+			case strings.Contains(path, "/containers/"):
+				<-r.Context().Done()
+				return "", r.Context().Err()
+			case strings.HasSuffix(path, "/networks"):
+				return `[{"Id":"n1","Name":"weave","Driver":"weavemesh"}]`, nil
+			}
+			return `{"Id":"n1","Containers":{"c1":{"Name":"web","EndpointID":"e1"}}}`, nil
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		began := time.Now()
+
+		c, err := w.ContainerOf(ctx, "n1", "e1")
+		require.NoError(t, err)
+		require.Equal(t, "c1", c.ID)
+
+		label, _, err := w.RouteLabels(ctx, "e1")
+		require.NoError(t, err)
+		require.Equal(t, "exit", label)
+
+		require.Zero(t, time.Since(began))
+	})
+}
+
 // TestNetworksAreListedAgain checks that one failed request does not leave a new network unknown.
 func TestNetworksAreListedAgain(t *testing.T) {
 	t.Setenv("PATH", t.TempDir()) // no systemctl

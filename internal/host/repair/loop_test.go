@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -115,4 +116,47 @@ func TestFaultBelongsToOneObject(t *testing.T) {
 	require.Equal(t, now.Add(Interval), l.Pass(t.Context(), now), "no retry is due")
 	_, faults = l.Status()
 	require.Empty(t, faults)
+}
+
+// TestRecoveryTime damages an object for long enough to exhaust its rate of repairs and its retries. After the
+// last fault, Run must repair it within five seconds, or within 15 seconds if the kernel sends no notification.
+func TestRecoveryTime(t *testing.T) {
+	for name, tt := range map[string]struct {
+		failure error // of the task during the faults
+		silent  bool
+		limit   time.Duration
+	}{
+		"repeated damage": {limit: 5100 * time.Millisecond},
+		"failing repairs": {failure: errors.New("no"), limit: 5100 * time.Millisecond},
+		"no notification": {silent: true, limit: 15 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var damaged atomic.Bool
+				lastFault := time.Now().Add(5*time.Minute + time.Second)
+				l := NewLoop(slog.New(slog.DiscardHandler))
+				l.Add("bridge", func(context.Context) ([]string, error) {
+					if tt.failure != nil && time.Now().Before(lastFault) {
+						return nil, tt.failure
+					}
+					if damaged.Swap(false) {
+						return []string{"created"}, nil
+					}
+					return nil, nil
+				})
+				go func() { _ = l.Run(t.Context()) }()
+
+				for !time.Now().After(lastFault) {
+					damaged.Store(true)
+					if !tt.silent {
+						l.Poke()
+					}
+					time.Sleep(100 * time.Millisecond)
+				}
+
+				time.Sleep(time.Until(lastFault.Add(tt.limit)))
+				require.False(t, damaged.Load())
+			})
+		})
+	}
 }

@@ -5,11 +5,14 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,4 +50,31 @@ func TestRelayRepeatsInterruptedCall(t *testing.T) {
 	require.NoError(t, err)
 	defer answer.Body.Close()
 	require.Equal(t, http.StatusOK, answer.StatusCode)
+}
+
+// TestRelayWithoutDaemon checks how long Docker waits while no daemon runs. The calls that stop a container
+// succeed at once. Other calls wait for a restart, and fail before Docker would give up after 15 seconds.
+func TestRelayWithoutDaemon(t *testing.T) {
+	r := Relay{Control: filepath.Join(labtest.TempDir(t), "control")}
+	synctest.Test(t, func(t *testing.T) {
+		call := func(method string) (status int, took time.Duration) {
+			request := httptest.NewRequest(http.MethodPost, "/"+method, strings.NewReader("{}"))
+			request.SetPathValue("method", method)
+			response := httptest.NewRecorder()
+
+			began := time.Now()
+			r.pass(response, request)
+			return response.Code, time.Since(began)
+		}
+
+		for _, method := range []string{"NetworkDriver.Leave", "NetworkDriver.EndpointOperInfo", "NetworkDriver.DeleteEndpoint", "IpamDriver.ReleaseAddress"} {
+			status, took := call(method)
+			require.Equal(t, http.StatusOK, status, method)
+			require.Zero(t, took, method)
+		}
+
+		status, took := call("IpamDriver.RequestAddress")
+		require.Equal(t, http.StatusServiceUnavailable, status)
+		require.InDelta(t, 10, took.Seconds(), 0.2)
+	})
 }
