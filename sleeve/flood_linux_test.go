@@ -2,6 +2,7 @@ package sleeve_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"math/rand/v2"
 	"net/netip"
@@ -18,7 +19,6 @@ import (
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/sleeve"
-	"github.com/overweave/overweave/sleeve/internal/linktest"
 )
 
 // recorder is a socket that keeps copies of the first datagrams.
@@ -68,7 +68,8 @@ type numbered struct {
 	seen map[uint32]bool
 }
 
-func (s *numbered) exchange(frames int) {
+// exchange sends frames, and waits until as many have arrived or until the timeout.
+func (s *numbered) exchange(frames int, timeout time.Duration) {
 	var batch []overlay.Frame
 	for range frames {
 		f := frame(s.t, 300, true)
@@ -77,7 +78,7 @@ func (s *numbered) exchange(frames int) {
 		batch = append(batch, f)
 	}
 	s.c.A.Link.Send(batch)
-	for deadline := time.After(100 * time.Millisecond); frames > 0; frames-- {
+	for deadline := time.After(timeout); frames > 0; frames-- {
 		select {
 		case f := <-s.c.B.Frames:
 			n := binary.BigEndian.Uint32(f.Data[34:])
@@ -89,18 +90,15 @@ func (s *numbered) exchange(frames int) {
 	}
 }
 
-// loss exchanges frames until enough returns true, and returns the share of lost frames.
-func (s *numbered) loss(enough func(n int) bool) float64 {
-	next, seen := s.next, len(s.seen)
-	for n := 0; !enough(n); n++ {
-		s.exchange(4)
-	}
-	return 1 - float64(len(s.seen)-seen)/float64(s.next-next)
+// requireDelivery exchanges a few frames, and checks that no frame has been lost so far.
+func (s *numbered) requireDelivery() {
+	s.exchange(4, time.Minute)
+	require.Equal(s.t, int(s.next), len(s.seen), "frames were lost")
 }
 
-// TestBlast floods one end of an established link with random, truncated, forged and replayed datagrams, as fast as one sender
-// can. The frames of the link still arrive once, with little more loss, memory does not grow, and all datagrams are counted by
-// reason.
+// TestBlast sends random, truncated, forged and replayed datagrams to one end of an established link. While they fit into
+// the socket, they cost the link no frame. When they come as fast as one sender can, frames still arrive, and only once.
+// Memory does not grow, and all datagrams are counted by reason.
 func TestBlast(t *testing.T) {
 	labtest.Heavy(t)
 	for _, which := range []string{sleeve.Name, sleeve.Name2} {
@@ -125,13 +123,17 @@ func testBlast(t *testing.T, which string) {
 	require.Equal(t, overlay.Established, (<-c.A.Events).Kind)
 	require.Equal(t, overlay.Established, (<-c.B.Events).Kind)
 	s := &numbered{t: t, c: c, seen: map[uint32]bool{}}
-	s.loss(func(n int) bool { return n == 100 })
+	for range 100 {
+		s.requireDelivery()
+	}
 	record.mu.Lock()
 	kept := record.kept
 	record.mu.Unlock()
 
-	heap, sent := heapInUse(), new(atomic.Int64)
-	requireLittleLoss(t, s, kept, sent)
+	attacker := newAttacker(t, kept, c.B.Params.Local)
+	heap := heapInUse()
+	requireNoLossAmongBursts(s, attacker)
+	requireFramesDuringFlood(s, attacker)
 	require.Less(t, heapInUse(), heap+8<<20)
 	count := func() (counts []uint64) {
 		all, drops := victim.Status(), c.B.Link.Status().Drops
@@ -143,65 +145,80 @@ func testBlast(t *testing.T, which string) {
 		total += n
 	}
 	require.Greater(t, total, uint64(1000), "the others found no room in the socket")
-	require.LessOrEqual(t, total, uint64(sent.Load()))
+	require.LessOrEqual(t, total, uint64(attacker.sent.Load()))
 	require.Equal(t, c.A.Params.Local, c.B.Link.Status().Remote, "the address of the peer has not changed")
 }
 
-// requireLittleLoss compares the loss with and without the flood. It tries several times, since other processes may take the
-// processor from the reader until the socket is full.
-func requireLittleLoss(t *testing.T, s *numbered, kept [][]byte, sent *atomic.Int64) {
-	t.Helper()
-	const hostile = 20_000 // datagrams, of which many find no room in the socket
-	const more, tries = 0.05, 5
-	exchanges := 1000
-	if linktest.RaceDetector { // which takes our share of the processor
-		exchanges = 100
-	}
-	for try := 1; ; try++ {
-		quiet := s.loss(func(n int) bool { return n >= exchanges })
-		stop, before := make(chan struct{}), sent.Load()
-		var blasting sync.WaitGroup
-		blasting.Go(func() { blast(t, s.c.B.Params.Local, kept, sent, stop) })
-		loud := s.loss(func(n int) bool { return n >= exchanges && sent.Load()-before >= hostile })
-		close(stop)
-		blasting.Wait()
-		t.Logf("%.2f %% of frames lost, %.2f %% among %d hostile datagrams", 100*quiet, 100*loud, sent.Load()-before)
-		if loud <= quiet+more {
-			return
-		}
-		if try == tries {
-			require.True(t, linktest.RaceDetector && loud < 1, "too many")
-			return
-		}
+// hostile is the least number of datagrams in each of the two attacks.
+const hostile = 20_000
+
+// requireNoLossAmongBursts alternates between hostile datagrams and frames. The frames arrive behind the
+// datagrams, so the socket never overflows, however little CPU time its reader gets.
+func requireNoLossAmongBursts(s *numbered, a *attacker) {
+	const burst = 32
+	for range hostile / burst {
+		a.send(burst)
+		s.requireDelivery()
 	}
 }
 
-func blast(t *testing.T, to netip.AddrPort, kept [][]byte, sent *atomic.Int64, stop <-chan struct{}) {
-	socket, err := sleeve.Listen(netip.MustParseAddrPort("127.0.0.66:0"))
-	if err != nil {
-		t.Error(err)
-		return
+// requireFramesDuringFlood floods the link until some frames have passed. The share of frames that find no
+// room in the socket depends on the load of the machine, so it is only logged.
+func requireFramesDuringFlood(s *numbered, a *attacker) {
+	const wanted = 1000 // frames
+	next, seen, before := s.next, len(s.seen), a.sent.Load()
+
+	ctx, stop := context.WithTimeout(s.t.Context(), time.Minute)
+	var flooding sync.WaitGroup
+	defer flooding.Wait()
+	defer stop()
+	flooding.Go(func() {
+		for ctx.Err() == nil {
+			a.send(len(a.msgs))
+		}
+	})
+
+	for len(s.seen)-seen < wanted || a.sent.Load()-before < hostile {
+		require.NoError(s.t, ctx.Err(), "only %d frames have passed", len(s.seen)-seen)
+		s.exchange(4, 100*time.Millisecond)
 	}
-	defer func() { _ = socket.Close() }()
+	s.t.Logf("%d of %d frames arrived among %d hostile datagrams", len(s.seen)-seen, s.next-next, a.sent.Load()-before)
+}
+
+// An attacker sends a prepared list of hostile datagrams over and over.
+type attacker struct {
+	socket *sleeve.Socket
+	msgs   []sleeve.Message
+	next   int // index in msgs
+	sent   atomic.Int64
+}
+
+func newAttacker(t *testing.T, kept [][]byte, to netip.AddrPort) *attacker {
+	socket, err := sleeve.Listen(netip.MustParseAddrPort("127.0.0.66:0"))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = socket.Close() })
+
 	r := rand.New(rand.NewPCG(1, 1))
 	msgs := make([]sleeve.Message, 4096)
 	for i := range msgs {
 		msgs[i] = sleeve.Message{Data: attack(r, kept), Remote: to, DontFragment: true}
 	}
-	for {
-		for rest := msgs; len(rest) > 0; {
-			select {
-			case <-stop:
-				return
-			default:
-			}
-			n, err := socket.WriteBatch(rest)
-			sent.Add(int64(n))
-			if err != nil {
-				n = 1
-			}
-			rest = rest[n:]
+
+	return &attacker{socket: socket, msgs: msgs}
+}
+
+// send sends the next datagrams of the list. It skips a datagram that the socket refuses.
+func (a *attacker) send(count int) {
+	for count > 0 {
+		end := min(a.next+count, len(a.msgs))
+		n, err := a.socket.WriteBatch(a.msgs[a.next:end])
+		a.sent.Add(int64(n))
+		if err != nil {
+			n++
 		}
+
+		count -= n
+		a.next = (a.next + n) % len(a.msgs)
 	}
 }
 
