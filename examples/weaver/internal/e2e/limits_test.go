@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -24,8 +26,8 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-// The tests in this file check the limits in docs/reference/limits.md. They do not run in parallel with other
-// tests, because they measure time.
+// The tests in this file check the limits in docs/reference/limits.md. Bad input must be refused
+// because it exceeds a limit, with little memory and CPU time, and not because a timeout has expired.
 
 // memoryLimit is the limit on the data segment (RLIMIT_DATA) of the tested processes, in KiB. A Go
 // program that exceeds it dies with "out of memory".
@@ -44,23 +46,36 @@ func (h *host) limited(ctx context.Context, args ...string) *lab.Cmd {
 	return h.Command(ctx, "sh", append([]string{"-c", script, weaverPath(h.t)}, args...)...)
 }
 
-// withinASecond requires f to take less than a second, not counting the time during which the
-// machine was short of CPU. A slow attempt is repeated twice, since not every delay is accounted for.
-func withinASecond(t *testing.T, f func(ctx context.Context)) {
+// cpuLimit is the CPU time that a process may spend on one bad input. Unlike the elapsed time, it does
+// not include the time that the process waits for other processes.
+const cpuLimit = time.Second
+
+// cpuTime returns the CPU time that running processes have used so far.
+func cpuTime(t *testing.T, processes ...*lab.Cmd) (sum time.Duration) {
 	t.Helper()
-	var took time.Duration
-	for range 3 {
-		ctx, cancel := context.WithTimeout(t.Context(), waitAtMost)
-		start, starved := time.Now(), labtest.Starved()
-		f(ctx)
-		took = time.Since(start) - (labtest.Starved() - starved)
-		require.NoError(t, ctx.Err())
-		cancel()
-		if took < time.Second {
-			return
+	const tick = 10 * time.Millisecond // USER_HZ is 100
+
+	for _, p := range processes {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Process.Pid))
+		require.NoError(t, err)
+
+		// utime and stime are the 12th and 13th field after the program's name.
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		for _, field := range fields[11:13] {
+			ticks, err := strconv.Atoi(field)
+			require.NoError(t, err)
+			sum += time.Duration(ticks) * tick
 		}
 	}
-	t.Errorf("the input was refused only after %v", took)
+
+	return sum
+}
+
+// testContext returns a context that ends a command or a request that hangs.
+func testContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), waitAtMost)
+	t.Cleanup(cancel)
+	return ctx
 }
 
 // A stream is input that starts with head, and then repeats filler forever unless that is empty.
@@ -116,12 +131,15 @@ func badFiles(t *testing.T) map[string]string {
 }
 
 // requireRefusal runs a command that must exit with an error message rather than crash.
-func requireRefusal(t *testing.T, cmd *lab.Cmd, says string) {
+func requireRefusal(t *testing.T, cmd *lab.Cmd, says ...string) {
 	t.Helper()
 	out, _ := cmd.CombinedOutput()
 	require.Equal(t, 1, cmd.ProcessState.ExitCode(), "%.1000s", out)
-	require.Contains(t, string(out), says)
+	for _, text := range says {
+		require.Contains(t, string(out), text)
+	}
 	require.Less(t, len(out), 4096)
+	require.Less(t, cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime(), cpuLimit)
 }
 
 func TestLimitsOfFilesReadOnce(t *testing.T) {
@@ -143,12 +161,15 @@ func TestLimitsOfFilesReadOnce(t *testing.T) {
 			if flag == "--password-file" && name == "aliases" {
 				continue // any short text is a valid password
 			}
-			says := path
+			says := []string{path}
 			if flag == "--tlscert" {
-				says = flag // the TLS library does not know the path
+				says = []string{flag} // the TLS library does not know the path
+			}
+			if name == "pipe" && flag != "--import" { // a database is never read as a stream
+				says = append(says, "no process writes to it") // rather than the timeout for a slow writer
 			}
 			t.Run(flag+"/"+name, func(t *testing.T) {
-				withinASecond(t, func(ctx context.Context) { requireRefusal(t, h.limited(ctx, append(args, flag, path)...), says) })
+				requireRefusal(t, h.limited(testContext(t), append(args, flag, path)...), says...)
 			})
 		}
 	}
@@ -161,12 +182,16 @@ func TestLimitsOfWatchedFiles(t *testing.T) {
 	for name, path := range badFiles(t) {
 		t.Run(name, func(t *testing.T) {
 			h := newServer(t)
-			log := h.startLogged(h.limited(t.Context(), append(h.args, "--mode=bridge", "--log-level=warning", "--network-policies", path, "--resolv-conf", path)...))
-			withinASecond(t, func(context.Context) {
-				waitFor(t, func() bool {
-					return strings.Contains(log(), "policies not loaded") && strings.Contains(log(), "resolver file")
-				})
+			daemon := h.limited(t.Context(), append(h.args, "--mode=bridge", "--log-level=warning", "--network-policies", path, "--resolv-conf", path)...)
+			log := h.startLogged(daemon)
+			waitFor(t, func() bool {
+				return strings.Contains(log(), "policies not loaded") && strings.Contains(log(), "resolver file")
 			})
+
+			require.Less(t, cpuTime(t, daemon), cpuLimit)
+			if name == "pipe" {
+				require.Contains(t, log(), "is a pipe", "the daemon must not wait for a writer")
+			}
 			require.Contains(t, get(t, h.socket(), "/status"), path)
 		})
 	}
@@ -182,37 +207,61 @@ func TestLimitsOfStandardInput(t *testing.T) {
 		"endless":   {head: `{"name": "`, filler: "a"},
 	} {
 		t.Run("CNI/"+name, func(t *testing.T) {
-			withinASecond(t, func(ctx context.Context) {
-				cmd := h.limited(ctx)
-				cmd.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID=c", "CNI_NETNS=/none", "CNI_IFNAME=eth0", "CNI_PATH=/none")
-				cmd.Stdin = input.reader()
-				requireRefusal(t, cmd, `"code"`)
-			})
+			cmd := h.limited(testContext(t))
+			cmd.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID=c", "CNI_NETNS=/none", "CNI_IFNAME=eth0", "CNI_PATH=/none")
+			cmd.Stdin = input.reader()
+			requireRefusal(t, cmd, `"code"`)
 		})
 		t.Run("policy/"+name, func(t *testing.T) {
-			withinASecond(t, func(ctx context.Context) {
-				cmd := h.limited(ctx, "policy", "explain", "a/b", "a/c:80")
-				cmd.Stdin = input.reader()
-				requireRefusal(t, cmd, "standard input")
-			})
+			cmd := h.limited(testContext(t), "policy", "explain", "a/b", "a/c:80")
+			cmd.Stdin = input.reader()
+			requireRefusal(t, cmd, "standard input")
 		})
 	}
 }
 
-// exchange sends input to a listener of the host, and returns what it sends until it closes the
-// connection.
-func (h *host) exchange(ctx context.Context, address string, input stream) string {
+// dial connects to a TCP address or a Unix socket of the host, until the test ends.
+func (h *host) dial(t *testing.T, address string) net.Conn {
+	t.Helper()
 	network := "tcp"
 	if filepath.IsAbs(address) {
 		network = "unix"
 	}
-	conn, err := h.DialContext(ctx, network, address)
-	require.NoError(h.t, err)
+
+	conn, err := h.DialContext(t.Context(), network, address)
+	require.NoError(t, err)
+	t.Cleanup(func() { conn.Close() })
+	require.NoError(t, conn.SetDeadline(time.Now().Add(waitAtMost)))
+	return conn
+}
+
+// exchange sends input to a listener of the host, and returns what it sends until it closes the
+// connection.
+func (h *host) exchange(t *testing.T, address string, input stream) string {
+	t.Helper()
+	conn := h.dial(t, address)
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+
 	go io.Copy(conn, input.reader())
-	response, _ := io.ReadAll(io.LimitReader(conn, 1<<20)) // the connection is reset if input is left unread
+	response, err := io.ReadAll(io.LimitReader(conn, 1<<20))
+	require.NotErrorIs(t, err, os.ErrDeadlineExceeded) // the connection is reset if input is left unread
 	return string(response)
+}
+
+// exchangeBeforeTimeout is like exchange, and checks that the listener has not simply waited for its
+// timeout. That timeout would have closed an older connection first, which is silent after the greeting.
+func (h *host) exchangeBeforeTimeout(t *testing.T, address, greeting string, input stream) string {
+	t.Helper()
+	older := h.dial(t, address)
+	_, err := io.WriteString(older, greeting)
+	require.NoError(t, err)
+
+	response := h.exchange(t, address, input)
+
+	require.NoError(t, older.SetReadDeadline(time.Now().Add(lookEvery)))
+	_, err = io.ReadAll(older)
+	require.ErrorIs(t, err, os.ErrDeadlineExceeded, "the input was refused only after the listener's timeout")
+	return response
 }
 
 // badRequests returns requests that an HTTP server must refuse. route is a method and a path.
@@ -271,9 +320,21 @@ func TestLimitsOfListeners(t *testing.T) {
 		args = append(args, "--proxy", "-H", proxyAddr)
 		servers = append(servers, server{"Docker proxy", proxyAddr, badRequests("POST /containers/create")})
 	}
-	h.startLogged(h.limited(t.Context(), args...))
-	h.startLogged(h.limited(t.Context(), "docker-plugin", "--plugin-mesh-socket", relay, "--http-addr", h.socket()))
-	h.startLogged(h.limited(t.Context(), "ui", "--listen", commandAddr, "--http-addr", h.socket()))
+	processes := []*lab.Cmd{
+		h.limited(t.Context(), args...),
+		h.limited(t.Context(), "docker-plugin", "--plugin-mesh-socket", relay, "--http-addr", h.socket()),
+		h.limited(t.Context(), "ui", "--listen", commandAddr, "--http-addr", h.socket()),
+	}
+	for _, p := range processes {
+		h.startLogged(p)
+	}
+	runCheaply := func(name string, test func(*testing.T)) {
+		t.Run(name, func(t *testing.T) {
+			before := cpuTime(t, processes...)
+			test(t)
+			require.Less(t, cpuTime(t, processes...)-before, cpuLimit)
+		})
+	}
 	waitFor(t, func() bool {
 		_, missing := os.Stat(relay)
 		conn, err := h.DialContext(t.Context(), "tcp", commandAddr)
@@ -282,15 +343,13 @@ func TestLimitsOfListeners(t *testing.T) {
 
 	for _, s := range servers {
 		for name, request := range s.requests {
-			t.Run(s.name+"/"+name, func(t *testing.T) {
-				withinASecond(t, func(ctx context.Context) {
-					text := h.exchange(ctx, s.address, request)
-					response, err := http.ReadResponse(bufio.NewReader(strings.NewReader(text)), nil)
-					if err == nil { // otherwise the reset has overtaken the response
-						require.GreaterOrEqual(t, response.StatusCode, 400, text)
-						require.NotContains(t, []int{404, 405, 502}, response.StatusCode, text)
-					}
-				})
+			runCheaply(s.name+"/"+name, func(t *testing.T) {
+				text := h.exchangeBeforeTimeout(t, s.address, "", request)
+				response, err := http.ReadResponse(bufio.NewReader(strings.NewReader(text)), nil)
+				if err == nil { // otherwise the reset has overtaken the response
+					require.GreaterOrEqual(t, response.StatusCode, 400, text)
+					require.NotContains(t, []int{404, 405, 408, 502}, response.StatusCode, text)
+				}
 			})
 		}
 	}
@@ -306,11 +365,13 @@ func TestLimitsOfListeners(t *testing.T) {
 		"DNS/oversized":              {dnsAddr, stream{"", "\xff"}},
 		"DNS/endless pointer loops":  {dnsAddr, stream{"", "\x00\x12" + pointerLoop}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			withinASecond(t, func(ctx context.Context) { h.exchange(ctx, tt.address, tt.input) })
-		})
+		greeting := ""
+		if tt.address == dnsAddr {
+			greeting = firstQuery // an idle client gets more time after its first query
+		}
+		runCheaply(name, func(t *testing.T) { h.exchangeBeforeTimeout(t, tt.address, greeting, tt.input) })
 	}
-	t.Run("datagrams", func(t *testing.T) {
+	runCheaply("datagrams", func(t *testing.T) {
 		for _, address := range []string{peerAddr, dnsAddr} {
 			conn, err := h.DialContext(t.Context(), "udp", address)
 			require.NoError(t, err)
@@ -322,20 +383,22 @@ func TestLimitsOfListeners(t *testing.T) {
 				}
 			}
 		}
-		withinASecond(t, func(ctx context.Context) { // the DNS server has worked off the flood
-			resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return h.DialContext(ctx, "udp", dnsAddr) }}
-			waitFor(t, func() bool { // queries are lost while the socket's buffer is full
-				ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-				defer cancel()
-				_, err := resolver.LookupNetIP(ctx, "ip4", "none.weave.local.")
-				answer, ok := errors.AsType[*net.DNSError](err)
-				return ok && answer.IsNotFound
-			})
+
+		resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return h.DialContext(ctx, "udp", dnsAddr) }}
+		waitFor(t, func() bool { // queries are lost until the DNS server has worked off the flood
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			defer cancel()
+			_, err := resolver.LookupNetIP(ctx, "ip4", "none.weave.local.")
+			answer, ok := errors.AsType[*net.DNSError](err)
+			return ok && answer.IsNotFound
 		})
 	})
 	require.Contains(t, get(t, h.socket(), "/status"), "Version", "the daemon has survived")
-	require.Contains(t, h.exchange(t.Context(), relay, stream{head: "GET /relay HTTP/1.0\r\n\r\n"}), "200 OK")
+	require.Contains(t, h.exchange(t, relay, stream{head: "GET /relay HTTP/1.0\r\n\r\n"}), "200 OK")
 }
+
+// firstQuery asks for the address of none.weave.local over TCP.
+const firstQuery = "\x00\x22\x00\x01\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x04none\x05weave\x05local\x00\x00\x01\x00\x01"
 
 // pointerLoop is a DNS query whose name is a compression pointer to itself.
 const pointerLoop = "\x00\x01\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\xc0\x0c\x00\x01\x00\x01"

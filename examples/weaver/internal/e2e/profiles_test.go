@@ -15,7 +15,7 @@ import (
 // getProfile returns the raw response of one of the host's listeners to a request for the goroutine profile.
 func (h *host) getProfile(address string) string {
 	request := "GET /debug/pprof/goroutine?debug=1 HTTP/1.0\r\nHost: " + api.Host + "\r\n\r\n"
-	return h.exchange(h.t.Context(), address, stream{head: request})
+	return h.exchange(h.t, address, stream{head: request})
 }
 
 // TestProfiles checks that the control socket is the only listener with profiles.

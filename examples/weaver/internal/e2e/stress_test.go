@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"sync/atomic"
 	"syscall"
@@ -26,9 +27,8 @@ import (
 var namespaces = flag.Int("namespaces", 48, "how many namespaces TestStress attaches and detaches")
 
 const (
-	atATime     = 16
-	recoverTime = 15 * time.Second // from the last fault until everything works, on an idle machine
-	faultEvery  = 6                // attachments
+	atATime    = 16
+	faultEvery = 6 // attachments
 )
 
 // until repeats a function that fails while a daemon is down or a device is missing.
@@ -82,7 +82,8 @@ func (h *host) faults(restart func()) []func() {
 }
 
 // TestStress attaches and detaches many containers concurrently, while the daemon is killed and its devices and rules are
-// removed. Soon after the last fault, the network must work, and at the end nothing may be left.
+// removed. After the last fault, the network must work again, and at the end nothing may be left.
+// TestRecoveryTime in internal/host/repair limits the time of the repairs on the simulated clock.
 func TestStress(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
@@ -91,7 +92,7 @@ func TestStress(t *testing.T) {
 	h.nft(dropForwarded)
 	devices, daemon := h.devices(), h.start()
 	waitFor(t, func() bool { return len(h.report().Bridge.Firewall.Exposed) == 1 })
-	before := h.configured("weave")
+	before, mac := h.configured("weave"), h.bridgeMAC()
 	faults := h.faults(func() {
 		end(t, daemon, syscall.SIGKILL)
 		daemon = h.start()
@@ -133,7 +134,7 @@ func TestStress(t *testing.T) {
 	for _, fault := range faults {
 		fault()
 	}
-	h.requireRecovery(containers[stay:])
+	h.requireRecovery(containers[stay:], mac)
 	for _, c := range containers[stay:] {
 		require.NoError(t, h.detachUntil(ctx, c))
 	}
@@ -165,12 +166,22 @@ func (h *host) detachUntil(ctx context.Context, c *lab.Namespace) error {
 	})
 }
 
-// requireRecovery waits until each container reaches the next one and the host.
-func (h *host) requireRecovery(containers []*lab.Namespace) {
-	ctx, cancel := context.WithTimeout(h.t.Context(), 5*time.Minute)
-	defer cancel()
-	began, starved := time.Now(), labtest.Starved()
-	defer func() { require.Less(h.t, time.Since(began)-(labtest.Starved()-starved), recoverTime) }()
+// bridgeMAC returns the MAC address of the bridge, or nil while the bridge is missing.
+func (h *host) bridgeMAC() (mac net.HardwareAddr) {
+	_ = h.Do(func() error {
+		bridge, err := net.InterfaceByName("weave")
+		if err == nil {
+			mac = bridge.HardwareAddr
+		}
+		return err
+	})
+	return mac
+}
+
+// requireRecovery waits until each container reaches the next one and the host. The bridge must have
+// its former MAC address by then, or the recovery would depend on the expiry of ARP entries.
+func (h *host) requireRecovery(containers []*lab.Namespace, mac net.HardwareAddr) {
+	ctx := testContext(h.t)
 	addrs := map[string]netip.Addr{}
 	require.NoError(h.t, until(ctx, func() error {
 		r, err := h.client().Report(ctx)
@@ -187,6 +198,7 @@ func (h *host) requireRecovery(containers []*lab.Namespace) {
 		next := containers[(i+1)%len(containers)]
 		require.NoError(h.t, until(ctx, func() error { return reach(ctx, c, next, addrs[next.Name()]) }), c.Name())
 		require.NoError(h.t, until(ctx, func() error { return reach(ctx, c, h.Namespace, addrs["host"]) }), c.Name())
+		require.Equal(h.t, mac, h.bridgeMAC())
 	}
 }
 
