@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -54,7 +56,10 @@ func (h *host) ownAddress() (addr netip.Prefix) {
 	return addr
 }
 
+const bootIDFile = "/proc/sys/kernel/random/boot_id"
+
 // powerOff kills the daemon and removes the devices that would not survive a reboot. The files stay.
+// The next daemon sees a new boot ID.
 func (h *host) powerOff(daemon *lab.Cmd, attached ...api.Attachment) {
 	h.t.Helper()
 	end(h.t, daemon, syscall.SIGKILL)
@@ -68,6 +73,7 @@ func (h *host) powerOff(daemon *lab.Cmd, attached ...api.Attachment) {
 		}
 		return errors.Join(err, netlink.LinkDel(bridge))
 	}))
+	h.replaceFile(bootIDFile, rand.Text())
 }
 
 // recordAddresses returns a function that lists the addresses that the host has had since this call.
@@ -111,7 +117,13 @@ func TestReturningNode(t *testing.T) {
 	hub.reuse("node", gateway, reused.Addresses[0])
 
 	history := node.recordAddresses()
-	node.start()
+	daemon = node.start()
+	seen, err := os.ReadFile(fmt.Sprintf("/proc/%d/root%s", daemon.Process.Pid, bootIDFile))
+	require.NoError(t, err)
+	shared, err := os.ReadFile(bootIDFile)
+	require.NoError(t, err)
+	require.NotEqual(t, string(shared), string(seen), "the daemon must see a new boot")
+
 	again := node.attach(api.AttachRequest{NetNS: web.Path(), ID: "web", DefaultRoute: true})
 	require.Len(t, again.Addresses, 1)
 	require.NotEqual(t, reused.Addresses, again.Addresses)
@@ -160,22 +172,33 @@ func TestReturningWithContainers(t *testing.T) {
 	require.Empty(t, node.report().Conflicts)
 }
 
-// useMachineID gives the daemons of the host a machine ID, in a mount namespace of their own.
-func (h *host) useMachineID(id string) {
+// useMachineID gives the daemons of the host a machine ID.
+func (h *host) useMachineID(id string) { h.replaceFile("/etc/machine-id", id) }
+
+// replaceFile shows the host's next daemons a line of text in place of a system file, in a mount
+// namespace of their own. Earlier replacements of other files stay.
+func (h *host) replaceFile(path, line string) {
 	h.t.Helper()
 	for _, program := range []string{"unshare", "mount"} {
 		if _, err := exec.LookPath(program); err != nil {
 			labtest.Unavailable(h.t, err)
 		}
 	}
-	if _, err := os.Stat("/etc/machine-id"); err != nil {
+	if _, err := os.Stat(path); err != nil {
 		labtest.Unavailable(h.t, err)
 	}
-	file := filepath.Join(h.dir, "machine-id")
-	require.NoError(h.t, os.WriteFile(file, []byte(id+"\n"), 0o600))
-	h.program = file + ".sh"
-	script := fmt.Sprintf("#!/bin/sh\nexec unshare -m sh -c 'mount --bind %s /etc/machine-id && exec \"$0\" \"$@\"' %s \"$@\"\n", file, weaverPath(h.t))
-	labtest.WriteProgram(h.t, h.program, []byte(script))
+
+	file := filepath.Join(h.dir, filepath.Base(path))
+	require.NoError(h.t, os.WriteFile(file, []byte(line+"\n"), 0o600))
+
+	wrapper := file + ".sh"
+	if _, err := os.Stat(wrapper); err == nil {
+		return // the daemons already start through it
+	}
+	wrapped := cmp.Or(h.program, weaverPath(h.t))
+	script := fmt.Sprintf("#!/bin/sh\nexec unshare -m sh -c 'mount --bind %s %s && exec \"$0\" \"$@\"' %s \"$@\"\n", file, path, wrapped)
+	labtest.WriteProgram(h.t, wrapper, []byte(script))
+	h.program = wrapper
 }
 
 // copyFilesTo copies the files of the host's stopped daemon, as cloning a virtual machine does.
