@@ -67,7 +67,8 @@
 //     drops such packets.
 //   - Frames for peers that only another overlay reaches leave through [Config.UserPort]. If such
 //     frames come from a tunnel, they take the slow path through user space, as do frames with more
-//     than 600 destinations.
+//     than 600 destinations. Flooded frames also take it for a second or two after the set of these
+//     peers has changed.
 //   - Flows to unknown MAC addresses last one second. The slow path forwards at most 16,384 frames
 //     per second, and drops and counts the rest.
 //   - Kernels before 5.9 send no ICMP error for an oversized inner packet, so only missing

@@ -5,6 +5,7 @@ import "github.com/overweave/overweave/mesh/overlay/internal/table"
 // A batch collects frames for the port and for links. It borrows the frames until it is flushed.
 type batch struct {
 	captured bool // the frames come from the port, so a kernel datapath has already flooded them
+	fromPort bool // the captured frames have just been read, so the datapath's claims apply to them
 	local    []Frame
 	links    table.Outbox[Frame]
 }

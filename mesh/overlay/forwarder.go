@@ -91,6 +91,8 @@ type Forwarder struct {
 
 	observeClaims atomic.Pointer[func(Claim)]
 	floodRequests atomic.Bool // Resolve still learns and reports claims, but floods all requests
+
+	floodsField
 }
 
 // NewForwarder returns a Forwarder for the peer self, with no routes and an empty FDB.

@@ -78,7 +78,8 @@ type ProbedLink interface {
 // switch. Local frames reach the remote peer without passing through the switch, and appear on the
 // Port only if other links need them too. The switch therefore does not send flooded local frames
 // over a DatapathLink. It does send local unicast frames, which appear on the Port only if another
-// link was carrying them a moment ago.
+// link was carrying them a moment ago. Package fastdp has the switch send flooded frames in that
+// case too.
 type DatapathLink interface {
 	Link
 	// Carries reports whether the link can carry frames that entered the overlay at src and leave it at

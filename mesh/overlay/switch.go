@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/overlay/internal/fdb"
 	"github.com/overweave/overweave/mesh/overlay/internal/multicast"
@@ -121,6 +122,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	s.limit.read(s.port)
 	s.requeuer, _ = c.Port.(optional.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }
+	floodsplit.Of(s.forwarder).SetSender(s.floodUpcall)
 	return s, nil
 }
 
@@ -246,7 +248,7 @@ func (s *Switch) replayRequests(ctx context.Context) {
 func (s *Switch) readPort(read func() ([]Frame, error)) error {
 	s.restart.forwards.RLock()
 	defer s.restart.forwards.RUnlock()
-	b := &batch{captured: true}
+	b := &batch{captured: true, fromPort: true}
 	for {
 		frames, err := read()
 		if err != nil {
@@ -322,9 +324,7 @@ func (s *Switch) apply(b *batch, d Decision, f *Frame) {
 	if len(d.Flood) > 0 && d.Source == s.self && MAC(f.Data).IsGroup() {
 		s.forwarder.NoteSent(MAC(f.Data), 1)
 	}
-	for _, hop := range d.Flood {
-		if link := s.forwarder.tables.Load().Link(hop, d.Source, hop); !b.captured || !link.KernelFloods() {
-			b.links.Add(link, Frame{Data: f.Data, Src: d.Source, Dst: hop, Flooded: true, Hops: f.Hops, Segments: f.Segments})
-		}
+	if len(d.Flood) > 0 {
+		s.addFlooded(b, d, f)
 	}
 }

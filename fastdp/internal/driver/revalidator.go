@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )
@@ -71,7 +72,10 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 		return
 	}
 	hold := translate.Hold{Neighbours: r.translator, Limit: r.cfg.Hold}
-	switch rev := r.flows.Revise(k, r.translator.Translate(k), now, hold); rev.Outcome {
+	result := r.translator.Translate(k)
+	result.Actions = r.claimUserPort(k, result.Actions, now)
+
+	switch rev := r.flows.Revise(k, result, now, hold); rev.Outcome {
 	case flowtable.Keep:
 		r.writer.updateReport(k)
 	case flowtable.Remove:
@@ -86,8 +90,13 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 	}
 }
 
-// removeExpired removes transient flows that have expired.
+// removeExpired removes the transient flows and the claims of the user port that have expired.
 func (r *revalidator) removeExpired(ctx context.Context) error {
+	expired := r.floods().Expire(time.Now())
+	if expired {
+		r.Changed(overlay.Change{}) // flows can return from upcalls to the user port
+	}
+
 	for _, k := range r.flows.Expired(time.Now()) {
 		r.writer.remove(k)
 	}
@@ -118,6 +127,7 @@ func (r *revalidator) sweep(ctx context.Context) error {
 	}
 	r.sweepTable(number, now)
 	r.sweepFDB(now)
+	r.floods().Prune(func(group floodsplit.MAC) bool { return len(r.flows.KeysOf(group)) > 0 })
 	r.installReflectors(now)
 	return r.writer.flush(ctx)
 }

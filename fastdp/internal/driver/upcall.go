@@ -8,7 +8,6 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/link"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -46,7 +45,10 @@ func (h *handler) handle(ctx context.Context, upcalls []odp.Upcall) error {
 
 // repeat retranslates a flow that was installed during a concurrent change, and corrects it.
 func (h *handler) repeat(o op, now time.Time) {
-	switch r := h.translator.Translate(o.key); {
+	r := h.translator.Translate(o.key)
+	r.Actions = h.claimUserPort(o.key, r.Actions, now)
+
+	switch {
 	case r.Stale || r.SlowPath:
 		h.flows.Forget(o.key)
 		h.writer.delete(o.ufid) // the revalidator may have removed it from the table before the kernel had it
@@ -89,6 +91,7 @@ func (h *handler) miss(up *odp.Upcall, f translate.FrameKey, now time.Time) {
 			return
 		}
 		r := t.Translate(k)
+		r.Actions = h.claimUserPort(k, r.Actions, now)
 		if !r.SlowPath && !r.Stale {
 			if h.flows.HasRoom(k, r.Transient, h.cfg.MaxFlows) {
 				h.writer.put(k, r, now)
@@ -126,6 +129,7 @@ func (h *handler) forward(up *odp.Upcall, f *translate.FrameKey, k translate.Flo
 	case ok:
 		decision, actions = t.Resolve(k, up.Packet, decision, actions, now)
 	}
+	actions = h.claimUserPort(k, actions, now)
 	if decision.Hop != 0 && k.IsResolution() { // the request has become a unicast frame
 		k = translate.FlowKey{Kind: translate.KindToPeer, MAC: overlay.MAC(up.Packet)}
 	}
@@ -136,7 +140,7 @@ func (h *handler) forward(up *odp.Upcall, f *translate.FrameKey, k translate.Flo
 	}
 	if i := slices.IndexFunc(actions, func(a translate.Action) bool { return a.Kind == translate.Userspace }); i >= 0 {
 		if ok {
-			h.sendFallback(decision, up.Packet)
+			h.sendFallback(f, decision, actions[i].Hops, up.Packet)
 		}
 		actions = slices.Delete(slices.Clone(actions), i, i+1)
 	}
@@ -155,34 +159,6 @@ func (h *handler) returned(f *translate.FrameKey, packet []byte) []translate.Act
 		h.count.loops.Add(1)
 	}
 	return actions
-}
-
-// fallback handles a frame that a flow passed to user space because a next hop uses another overlay.
-func (h *handler) fallback(up *odp.Upcall, f *translate.FrameKey) {
-	if decision, ok := h.translator.Decide(f); ok && translate.IsFallback(up.Userdata) {
-		h.sendFallback(decision, up.Packet)
-	} else {
-		h.count.odd.Add(1)
-	}
-}
-
-// sendFallback sends a frame to the next hops in decision whose links belong to another overlay.
-func (h *handler) sendFallback(decision overlay.Decision, packet []byte) {
-	t := h.translator
-	h.count.foreign.Add(1)
-	send := func(hop, dst peer.Name, flooded bool) {
-		l := t.Forwarder.Link(hop, decision.Source, dst)
-		if l == nil || t.Tunnels.Of(l) != nil {
-			return
-		}
-		l.Send([]overlay.Frame{{Data: packet, Src: decision.Source, Dst: dst, Flooded: flooded}})
-	}
-	if decision.Hop != 0 {
-		send(decision.Hop, decision.Dst, false)
-	}
-	for _, hop := range decision.Flood {
-		send(hop, hop, true)
-	}
 }
 
 // heartbeat passes a link protocol frame to the link that it names, provided that the frame has the

@@ -18,6 +18,9 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 		return both
 	}
 	tunnel := held[i : i+1]
+	lingered := e.Lingers
+	e.Lingers = false
+
 	switch hold.Standing(held[i]) {
 	case translate.Absent:
 		return tunnel
@@ -26,7 +29,17 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 			return tunnel
 		}
 		return fresh
+	case translate.Lingering:
+		// The tunnel still delivers the frames, and the next session usually starts before it closes.
+		e.Lingers = translate.SameActions(e.Actions, tunnel)
+		if e.Lingers {
+			return tunnel
+		}
 	case translate.Returning:
+		if lingered { // the peer is running, and has closed its end of the tunnel
+			return both
+		}
+
 		// Frames that have left the tunnel do not return to it, because its link may have failed. And a sparse
 		// mesh also closes connections to running peers, which then accept no new addresses from the tunnel.
 		stayed := translate.SameActions(e.Actions, tunnel) && (e.Keeps || e.Adopted || !hold.Sparse())
@@ -42,9 +55,10 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 func combineFlood(e *Entry, fresh, held []translate.Action, hold translate.Hold) []translate.Action {
 	actions := slices.Clone(fresh)
 	for _, a := range held {
-		if standing := hold.Standing(a); standing == translate.Returning || standing == translate.Replaced {
+		switch hold.Standing(a) {
+		case translate.Returning, translate.Replaced, translate.Lingering:
 			e.Former = append(e.Former, a)
-		} else {
+		default:
 			actions = append(actions, a)
 		}
 	}

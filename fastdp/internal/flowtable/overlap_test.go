@@ -28,6 +28,7 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 	tunnel, relay, user := via(testbed.NameB), via(testbed.NameC), []translate.Action{{Kind: translate.Output, Port: 2}}
 	gone := standing{neighbours{ended: true}, translate.Absent}
 	behindRelay := standing{neighbours{reachable: true, ended: true}, translate.Returning}
+	lingering := standing{behindRelay.neighbours, translate.Lingering}
 	settingUp := standing{neighbours{reachable: true, back: true}, translate.Returning}
 	unreachable, waiting := translate.Result{Transient: true, Unreachable: true}, translate.Result{Actions: user, Waiting: true}
 
@@ -64,6 +65,19 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 		"the path fails, and then the connection": {translate.KindToPeer, []step{
 			{translate.Result{Actions: relay}, standing{behindRelay.neighbours, translate.Uncertain}, slices.Concat(relay, tunnel)},
 			{translate.Result{Actions: relay}, behindRelay, slices.Concat(relay, tunnel)},
+		}},
+		"a session ends": {translate.KindToPeer, []step{
+			{translate.Result{Actions: relay}, lingering, tunnel},
+			{translate.Result{Actions: relay}, lingering, tunnel},
+			{translate.Result{Actions: relay}, behindRelay, slices.Concat(relay, tunnel)},
+		}},
+		"a session ends because its peer has crashed": {translate.KindToPeer, []step{
+			{translate.Result{Actions: relay}, lingering, tunnel},
+			{unreachable, gone, tunnel},
+			{translate.Result{Actions: relay}, behindRelay, tunnel},
+		}},
+		"a session with a multicast receiver ends": {translate.KindFromPort, []step{
+			{translate.Result{Actions: user}, lingering, user},
 		}},
 		"broadcast": {translate.KindFromPort, []step{
 			{translate.Result{Actions: user}, behindRelay, user},

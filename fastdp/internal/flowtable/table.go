@@ -45,6 +45,8 @@ type Entry struct {
 	Settles time.Time          // until then, a new relay flow may be part of a routing loop
 	Keeps   bool               // Actions includes held actions; see revalidate
 	Former  []translate.Action // recently replaced paths to the same peers; not in the kernel
+	// Lingers is true while the flow sends only into the tunnel of a session that has just ended.
+	Lingers bool
 	// Adopted marks a flow from a previous run. Its VNI cannot be mapped to peers until the mesh
 	// has reconnected.
 	Adopted bool

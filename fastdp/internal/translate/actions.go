@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
 )
@@ -19,6 +20,11 @@ type Action struct {
 	// For OutputTunnel, Hop is the neighbour at the other end of the tunnel, and Dst is the peer
 	// where frames leave the overlay. The kernel does not store these names.
 	Hop, Dst peer.Name
+
+	// Hops is set on the action that passes flooded frames to user space, and names the neighbours to
+	// which user space sends them. The kernel stores it for Userspace, but not for an Output to the
+	// user port.
+	Hops floodsplit.Hops
 
 	// Lost is set on a held action to the time when the action disappeared from the flow's
 	// translation. It is zero while the translation contains the action.
@@ -36,7 +42,8 @@ const (
 )
 
 const (
-	// fallbackMark is the userdata of our userspace actions, which the kernel returns with the upcall.
+	// fallbackMark starts the userdata of our userspace actions, which the kernel returns with the
+	// upcall. The action's Hops follow it.
 	fallbackMark = 1
 	// reportMark is the userdata of [ReportUse].
 	reportMark = 2
@@ -49,8 +56,15 @@ const (
 	tunnelTTL = 64
 )
 
-// IsFallback reports whether the userdata of an upcall comes from a Userspace action.
-func IsFallback(userdata []byte) bool { return len(userdata) == 1 && userdata[0] == fallbackMark }
+// ParseFallback returns the Hops of the Userspace action that has caused an upcall. ok is false if the
+// userdata does not come from such an action.
+func ParseFallback(userdata []byte) (hops floodsplit.Hops, ok bool) {
+	if len(userdata)%peer.NameSize != 1 || userdata[0] != fallbackMark {
+		return "", false
+	}
+
+	return floodsplit.Hops(userdata[1:]), true
+}
 
 // ReportUse returns an action that copies a flow's frames to an upcall socket. It has no effect on
 // forwarding, so ParseActions skips it.
@@ -64,8 +78,11 @@ func (a Action) IsDirect() bool { return a.Hop != 0 && a.Hop == a.Dst }
 
 // Same reports whether two actions are equal in the fields that the kernel stores.
 func (a Action) Same(b Action) bool {
-	a.Hop, a.Dst, a.Lost, b.Hop, b.Dst, b.Lost = 0, 0, time.Time{}, 0, 0, time.Time{}
-	return a == b
+	if a.Kind == Userspace && a.Hops != b.Hops {
+		return false
+	}
+
+	return a.Kind == b.Kind && a.Port == b.Port && a.VNI == b.VNI && a.Outer == b.Outer
 }
 
 // SamePeer reports whether two actions tunnel frames to the same destination peer, by any path.
@@ -91,7 +108,7 @@ func Encode(actions []Action) []odp.Action {
 		case OutputTunnel:
 			list = append(list, SetTunnel(a.VNI, a.Outer), odp.Output(a.Port))
 		case Userspace:
-			list = append(list, odp.Userspace{PID: a.Port, Data: []byte{fallbackMark}})
+			list = append(list, odp.Userspace{PID: a.Port, Data: append([]byte{fallbackMark}, a.Hops...)})
 		case Recirc:
 			list = append(list, odp.Recirc(a.Port))
 		}
@@ -117,10 +134,11 @@ func ParseActions(list []odp.Action) (actions []Action, ok bool) {
 			if IsReport(a.Data) {
 				continue
 			}
-			if !IsFallback(a.Data) {
+			hops, ours := ParseFallback(a.Data)
+			if !ours {
 				return nil, false
 			}
-			actions = append(actions, Action{Kind: Userspace, Port: a.PID})
+			actions = append(actions, Action{Kind: Userspace, Port: a.PID, Hops: hops})
 		case odp.Set:
 			if i == 0 && a.Key == odp.Key(odp.SkbMark(0)) { // the flows of earlier releases lack this action
 				continue

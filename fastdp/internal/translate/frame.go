@@ -5,6 +5,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/quota"
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -79,6 +80,15 @@ func (f *FrameKey) Origin() quota.Origin {
 		return quota.NeighbourOrigin(f.Outer.Src)
 	}
 	return quota.PortOrigin(f.Port)
+}
+
+// Source returns the peer at which a frame entered the overlay; ok is false if its short ID is unknown.
+func (t *Translator) Source(f *FrameKey) (src peer.Name, ok bool) {
+	if !f.Tunneled {
+		return t.Forwarder.Self(), true
+	}
+
+	return t.Forwarder.Routes().Named(f.VNI.Src())
 }
 
 // Decide returns the forwarding decision for a frame; ok is false if one of the peers in its VNI is unknown.

@@ -42,6 +42,7 @@ const (
 	Absent             // no path to the peer works
 	Returning          // another path works, but the tunnel is expected back
 	Replaced           // the peer is back with a link of another overlay
+	Lingering          // the tunnel's session has just ended, and both ends keep the tunnel open for a moment
 )
 
 // Hold is the rule for how long a tunnel outlives its route, in both back ends. The kernel of a host

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -20,17 +21,43 @@ const (
 	fallbackUserspace fallback = true
 )
 
-// toNeighbours returns the actions that flood a frame to the neighbours in d, without duplicates.
-// unreachable is true if no neighbour can be reached.
+// toNeighbours returns the actions that flood a frame to the neighbours in d: one for each tunnel, and
+// one for all the neighbours that use other overlays. unreachable is true if no neighbour can be reached.
 func (t *Translator) toNeighbours(d overlay.Decision, f fallback) (actions []Action, unreachable bool) {
+	var toUserspace Action
+	var others []peer.Name
 	for _, hop := range d.Flood {
 		a, ok := t.toNeighbour(hop, d.Source, hop, f)
-		if ok && (a.Kind == OutputTunnel || !slices.Contains(actions, a)) {
+		if !ok {
+			continue
+		}
+
+		if a.Kind == OutputTunnel {
 			actions = append(actions, a)
+		} else {
+			toUserspace = a
+			others = append(others, hop)
 		}
 	}
+
+	if len(others) > 0 {
+		toUserspace.Hops = floodsplit.NewHops(others...)
+		actions = append(actions, toUserspace)
+	}
+
 	slices.SortFunc(actions, func(a, b Action) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Hop, b.Hop)) })
 	return actions, len(actions) == 0 && (len(d.Flood) > 0 || d.Drop == overlay.DropNobody)
+}
+
+// UserspaceHops returns the neighbours in d that only other overlays reach.
+func (t *Translator) UserspaceHops(d overlay.Decision) floodsplit.Hops {
+	actions, _ := t.toNeighbours(d, fallbackUserspace)
+	for _, a := range actions {
+		if a.Kind == Userspace {
+			return a.Hops
+		}
+	}
+	return ""
 }
 
 // toNeighbour returns the action that sends a frame to a neighbour. ok is false if the neighbour
@@ -88,8 +115,21 @@ func (t *Translator) Standing(a Action) Standing {
 		return Replaced
 	case path.Reason == string(paths.Unanswered) && !t.SetsUpTunnel(name): // a busy host can take long for its first answer
 		return Uncertain
+	case t.lingers(a, name):
+		return Lingering
 	}
 	return Returning
+}
+
+// lingers reports whether the tunnel of an action is still open although the Forwarder has no link to
+// its peer, which happens when a session ends.
+func (t *Translator) lingers(a Action, name peer.Name) bool {
+	tunnel := t.tunnelTo(a)
+	if tunnel == nil || !tunnel.Established.Load() {
+		return false
+	}
+
+	return t.Sparse() && t.Forwarder.Link(name, t.Forwarder.Self(), name) == nil
 }
 
 // Misdirected reports whether the destination peer of an action has changed its short ID. The peer

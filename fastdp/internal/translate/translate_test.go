@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	. "github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/internal/link/floodsplit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 	"github.com/overweave/overweave/mesh/peer"
@@ -75,6 +76,12 @@ func tun(src, dst peer.Name) Action {
 }
 
 // TestTranslate has a row for each row of section 6.3 of docs/protocol/weavenet-fastdp.md, and for the differences.
+// The actions that leave flooded frames for C to user space.
+var (
+	floodViaTAP    = Action{Kind: Output, Port: portTAP, Hops: floodsplit.NewHops(testbed.NameC)}
+	floodViaUpcall = Action{Kind: Userspace, Port: 77, Hops: floodsplit.NewHops(testbed.NameC)}
+)
+
 func TestTranslate(t *testing.T) {
 	local := func(dst overlay.MAC) FrameKey {
 		return FrameKey{Port: portA, Stage: StageLocal, Src: testbed.Here1, Dst: dst}
@@ -99,9 +106,9 @@ func TestTranslate(t *testing.T) {
 		{"2: to a peer", local(testbed.AtB), KindToPeer, Result{Actions: []Action{tun(testbed.Self, testbed.NameB)}}},
 		{"2: to a peer beyond", local(testbed.AtD), KindToPeer, Result{Actions: []Action{tun(testbed.Self, testbed.NameD)}}},
 		{"to a peer that sleeve reaches", local(testbed.AtC), KindToPeer, Result{Actions: []Action{output(portTAP)}}},
-		{"4: unknown", local(testbed.Novel), KindFromPort, Result{Transient: true, Actions: []Action{output(portB), output(portTAP), tun(testbed.Self, testbed.NameB)}}},
-		{"5: broadcast", local(testbed.All), KindFromPort, Result{Actions: []Action{output(portB), output(portTAP), tun(testbed.Self, testbed.NameB)}}},
-		{"5: a group, not of IP", local(testbed.Group), KindFromPort, Result{SlowPath: true, Actions: []Action{output(portB), output(portTAP), tun(testbed.Self, testbed.NameB)}}},
+		{"4: unknown", local(testbed.Novel), KindFromPort, Result{Transient: true, Actions: []Action{output(portB), floodViaTAP, tun(testbed.Self, testbed.NameB)}}},
+		{"5: broadcast", local(testbed.All), KindFromPort, Result{Actions: []Action{output(portB), floodViaTAP, tun(testbed.Self, testbed.NameB)}}},
+		{"5: a group, not of IP", local(testbed.Group), KindFromPort, Result{SlowPath: true, Actions: []Action{output(portB), floodViaTAP, tun(testbed.Self, testbed.NameB)}}},
 		{"6: spanning tree", local(overlay.MAC{1, 0x80, 0xc2, 0, 0, 0}), KindFromPort, Result{Actions: []Action{output(portB)}}},
 		{"7: relay", tunnel(testbed.NameB, testbed.NameD, 0, testbed.All), KindRelay, Result{SlowPath: true, Reversed: true}}, // from B to D by B: back
 		{"relay of what B has from us", tunnel(testbed.NameC, testbed.NameD, 0, testbed.All), KindRelay, Result{SlowPath: true, Reversed: true}},
@@ -110,10 +117,10 @@ func TestTranslate(t *testing.T) {
 		{"7: relay to sleeve", tunnel(testbed.NameD, testbed.NameC, 0, testbed.All), KindRelay, Result{Actions: []Action{user}}},
 		{"a good source at a peer", tunnel(testbed.NameB, testbed.Self, 0, testbed.All), KindTunnelSource, Result{Actions: recirc(StageTunnel)}},
 		{"8: deliver", tunnel(testbed.NameB, testbed.Self, StageTunnel, testbed.Here1), KindDeliver, Result{Actions: []Action{output(portA)}}},
-		{"9: spread", tunnel(testbed.NameB, testbed.Self, StageTunnel, testbed.All), KindFlood, Result{Actions: []Action{output(portA), output(portB), user}}},
+		{"9: spread", tunnel(testbed.NameB, testbed.Self, StageTunnel, testbed.All), KindFlood, Result{Actions: []Action{output(portA), output(portB), floodViaUpcall}}},
 		{"9: from C, which comes to B by us", tunnel(testbed.NameC, testbed.Self, StageTunnel, testbed.All), KindFlood, Result{Actions: []Action{output(portA), output(portB)}}},
-		{"9: no longer known", tunnel(testbed.NameB, testbed.Self, StageTunnel, testbed.Novel), KindFlood, Result{Transient: true, Actions: []Action{output(portA), output(portB), user}}},
-		{"9: at another peer", tunnel(testbed.NameB, testbed.Self, StageTunnel, testbed.AtC), KindFlood, Result{Transient: true, Actions: []Action{output(portA), output(portB), user}}},
+		{"9: no longer known", tunnel(testbed.NameB, testbed.Self, StageTunnel, testbed.Novel), KindFlood, Result{Transient: true, Actions: []Action{output(portA), output(portB), floodViaUpcall}}},
+		{"9: at another peer", tunnel(testbed.NameB, testbed.Self, StageTunnel, testbed.AtC), KindFlood, Result{Transient: true, Actions: []Action{output(portA), output(portB), floodViaUpcall}}},
 		{"11: unknown id", FrameKey{Port: portTunnel, Src: testbed.AtB, Tunneled: true, VNI: NewVNI(0xfff, testbed.ID(testbed.Self)), Outer: testbed.FromB}, KindTunnelSource, ResultUnreachable},
 		{"from an unknown underlay address", FrameKey{Port: portTunnel, Src: testbed.AtB, Tunneled: true, VNI: NewVNI(testbed.ID(testbed.NameB), testbed.ID(testbed.Self)),
 			Outer: Outer{Src: netip.MustParseAddr("10.9.9.9"), Dst: testbed.SelfAddr}}, KindTunnelSource, ResultUnreachable},
@@ -143,14 +150,14 @@ func TestHostPort(t *testing.T) {
 	table.Ports.Store(NewPorts([]Port{{Name: "weave", Role: RoleLocal}, {Number: portA, Role: RoleLocal}, {Number: portTunnel, Role: RoleTunnel, UDP: 6784}}))
 	id := NewVNI(testbed.ID(testbed.NameB), testbed.ID(testbed.Self))
 	k, _ := table.Classify(&FrameKey{Port: portTunnel, Stage: StageTunnel, Dst: testbed.All, Tunneled: true, VNI: id, Outer: testbed.FromB})
-	require.Equal(t, []Action{output(odp.LocalPort), output(portA), {Kind: Userspace, Port: 77}}, table.Translate(k).Actions)
+	require.Equal(t, []Action{output(odp.LocalPort), output(portA), floodViaUpcall}, table.Translate(k).Actions)
 }
 
 func TestNoUserPort(t *testing.T) {
 	table := newTable(t, false)
 	f := FrameKey{Port: portA, Stage: StageLocal, Dst: testbed.All}
 	k, _ := table.Classify(&f)
-	require.Equal(t, []Action{output(portB), tun(testbed.Self, testbed.NameB), {Kind: Userspace, Port: 77}}, table.Translate(k).Actions)
+	require.Equal(t, []Action{output(portB), tun(testbed.Self, testbed.NameB), floodViaUpcall}, table.Translate(k).Actions)
 }
 
 func TestUnclassifiedFrames(t *testing.T) {
@@ -235,6 +242,7 @@ func TestParseFlow(t *testing.T) {
 func TestParseActions(t *testing.T) {
 	for _, steps := range [][]Action{
 		nil, {output(1)}, {output(1), output(2), tun(testbed.Self, testbed.NameB), {Kind: Userspace, Port: 5}}, {{Kind: Recirc, Port: 1}},
+		{floodViaUpcall},
 		{{Kind: OutputTunnel, Port: 3, VNI: 5, Outer: Outer{Src: netip.MustParseAddr("fd00::1"), Dst: netip.MustParseAddr("fd00::2")}}},
 	} {
 		got, ok := ParseActions(Encode(steps))
@@ -242,6 +250,7 @@ func TestParseActions(t *testing.T) {
 		require.True(t, SameActions(steps, got), "%+v", got)
 	}
 	for _, list := range [][]odp.Action{
+		{odp.Userspace{PID: 1, Data: []byte{1, 2, 3}}}, // an incomplete peer name
 		{odp.Trunc(20)}, {SetTunnel(1, testbed.ToB)}, {odp.Userspace{PID: 1}}, {odp.Set{Key: odp.Ethernet{}}, odp.Output(1)},
 		{odp.Set{Key: odp.Tunnel{ID: 1 << 30, Dst: testbed.AddrB}}, odp.Output(1)}, {SetTunnel(1, testbed.ToB), odp.Recirc(1)},
 	} {

@@ -13,8 +13,10 @@ func (t *Translator) tunnelSource(k FlowKey) Result {
 	own, known := t.OwnID()
 	src, hasName := t.Forwarder.Routes().Named(k.VNI.Src())
 	switch {
-	case known && k.VNI.Dst() != own || !t.isTunnel(k.Port):
+	case !t.isTunnel(k.Port):
 		return resultStale
+	case known && k.VNI.Dst() != own:
+		return t.toFormerID(k)
 	case !known || !hasName:
 		return resultUnreachable
 	case k.MAC == (overlay.MAC{}):
@@ -32,6 +34,17 @@ func (t *Translator) tunnelSource(k FlowKey) Result {
 		return resultStale
 	}
 	return Result{Actions: []Action{{Kind: Recirc, Port: StageTunnel}}}
+}
+
+// toFormerID translates an existing flow that accepts frames for a short ID that this peer no longer
+// has, as after a restart with a new ID. The other peers use the former ID until they learn the new
+// one, so the flow is held unless the former ID now belongs to another peer.
+func (t *Translator) toFormerID(k FlowKey) Result {
+	if _, taken := t.Forwarder.Routes().Named(k.VNI.Dst()); taken {
+		return resultStale
+	}
+
+	return resultUnreachable
 }
 
 func (t *Translator) isTunnel(port uint32) bool {
@@ -77,9 +90,13 @@ func (t *Translator) deliver(k FlowKey) Result {
 
 func (t *Translator) flood(k FlowKey) Result {
 	own, known := t.OwnID()
-	if _, here := t.localPort(k.MAC); here || known && k.VNI.Dst() != own || !t.isTunnel(k.Port) {
+	if _, here := t.localPort(k.MAC); here || !t.isTunnel(k.Port) {
 		return resultStale
 	}
+	if known && k.VNI.Dst() != own {
+		return t.toFormerID(k)
+	}
+
 	src, hasName := t.Forwarder.Routes().Named(k.VNI.Src())
 	if !known || !hasName {
 		return resultUnreachable

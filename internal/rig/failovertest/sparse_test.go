@@ -1,11 +1,9 @@
 package failovertest
 
 import (
-	"encoding/hex"
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -51,8 +49,7 @@ func TestSparsePaths(t *testing.T) {
 		require.False(t, a.sw.Forwarder().Reachable(b.name))
 		require.Zero(t, c.talk(a, b, time.Second), "the kernels have kept flows and keys")
 		b.start()
-		// The stop was not announced and the short ID has changed, so each change of the path can cost a frame.
-		require.LessOrEqual(t, c.talk(a, b, 20*time.Second), 2)
+		require.Zero(t, c.talk(a, b, 20*time.Second))
 		require.Contains(t, tunnels, a.path(b))
 
 		// A restart restores the idle paths too.
@@ -132,19 +129,15 @@ func TestSparseLiveness(t *testing.T) {
 func TestSparseMulticast(t *testing.T) {
 	labtest.Heavy(t)
 	simulateSparse(t, func(t *testing.T, c *sparseCluster, name string) {
-		join, _ := hex.DecodeString("01005e0102032269809243f8080046c00020000040000102e8f20a200001ef010203940400001600f8faef010203")
 		a := c.hosts[0]
 		members := a.strangers()
 		for _, h := range members {
-			h.send(slices.Concat(join[:6], h.mac(), join[12:]))
+			h.join()
 		}
 		time.Sleep(2 * time.Second)
-		frame, sent := a.frameTo(join[:6]), 0
+		frame, sent := a.frameTo(groupMAC), 0
 		stream := func(frames int) {
 			for range frames {
-				// A flooded frame can be lost at the instant when a session moves from user space into the kernel.
-				// This test covers the frames before and after that instant.
-				synctest.Wait()
 				a.send(frame)
 				sent++
 				time.Sleep(20 * time.Millisecond)
@@ -155,7 +148,7 @@ func TestSparseMulticast(t *testing.T) {
 		stream(400)
 		for _, h := range members {
 			require.Equal(t, "session "+name, a.path(h))
-			require.GreaterOrEqual(t, h.copies(frame), sent)
+			require.Equal(t, sent, h.copies(frame))
 		}
 		require.Len(t, a.sw.Forwarder().Outbound(overlay.MAC(frame)).Flood, len(members))
 

@@ -3,6 +3,7 @@ package failovertest
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -31,12 +32,23 @@ import (
 
 const (
 	containerPort = "web"
+	userPort      = "tap"
 	tunnelPort    = "vxlan-6784"
 )
+
+// sparseSpec describes the hosts of a sparseCluster.
+type sparseSpec struct {
+	kernels     bool // Open vSwitch forwards the frames
+	tap         bool // a user port connects the kernel to the switch, as in the daemon; otherwise upcalls do
+	mixed       bool // every second host has no kernel datapath
+	unencrypted bool
+}
 
 // sparseCluster is a sparse mesh with one container on each host. The hosts forward either in user space
 // or in simulated kernels with Open vSwitch and ESP, which outlive the daemons.
 type sparseCluster struct {
+	sparseSpec
+
 	t     *testing.T
 	tcp   *meshtest.Network
 	udp   *sleevetest.Network
@@ -58,6 +70,7 @@ type sparseHost struct {
 	sw     *overlay.Switch
 	router *mesh.Router
 	stop   func()
+	tapped int // frames that the datapath has executed to the user port, and that the switch has been given
 
 	datagrams atomic.Int64 // sent by sleeve
 	mu        sync.Mutex
@@ -76,10 +89,14 @@ func simulateSparse(t *testing.T, test func(t *testing.T, c *sparseCluster, over
 }
 
 func newSparseCluster(t *testing.T, size int, kernels bool) *sparseCluster {
-	c := &sparseCluster{t: t, tcp: meshtest.NewNetwork(time.Millisecond), udp: sleevetest.New(1)}
+	return sparseSpec{kernels: kernels}.newCluster(t, size)
+}
+
+func (spec sparseSpec) newCluster(t *testing.T, size int) *sparseCluster {
+	c := &sparseCluster{sparseSpec: spec, t: t, tcp: meshtest.NewNetwork(time.Millisecond), udp: sleevetest.New(1)}
 	for n := 1; n <= size; n++ {
 		h := &sparseHost{c: c, name: peer.Name(0x020000000000 + n), addr: uplink(0, n)}
-		if kernels {
+		if c.kernels && (n%2 == 1 || !c.mixed) {
 			h.kernel, h.tunnels, h.xfrm = odptest.New(), odptest.NewNetwork(), ipsectest.NewKernel()
 		}
 		c.hosts = append(c.hosts, h)
@@ -88,7 +105,7 @@ func newSparseCluster(t *testing.T, size int, kernels bool) *sparseCluster {
 	// network to which it was attached last.
 	for _, to := range c.hosts {
 		for _, from := range append(slices.Clone(c.hosts), to) {
-			if kernels {
+			if from.kernel != nil && to.kernel != nil {
 				from.tunnels.Attach(to.kernel, to.addr)
 			}
 		}
@@ -113,12 +130,21 @@ func (h *sparseHost) start() {
 	require.NoError(t, err)
 	overlays, services := o.Overlays(), []func(context.Context) error{o.Run}
 	if h.kernel != nil {
-		protector, err := ipsec.New(ipsec.Config{Kernel: h.xfrm})
-		require.NoError(t, err)
-		dp, err := fastdp.New(fastdp.Config{Self: h.name, Forwarder: forwarder, Protector: protector, Readers: 1, ODP: odp.Config{Dial: h.kernel.Dial}})
+		config := fastdp.Config{Self: h.name, Forwarder: forwarder, Readers: 1, ODP: odp.Config{Dial: h.kernel.Dial}}
+		if h.c.tap {
+			config.UserPort = userPort
+		}
+		if !h.c.unencrypted {
+			protector, err := ipsec.New(ipsec.Config{Kernel: h.xfrm})
+			require.NoError(t, err)
+			config.Protector = protector
+			services = append(services, protector.Run)
+		}
+
+		dp, err := fastdp.New(config)
 		require.NoError(t, err)
 		require.NoError(t, dp.AddPort(t.Context(), containerPort))
-		overlays, services = append(dp.Overlays(), overlays...), append(services, protector.Run, dp.Run)
+		overlays, services = append(dp.Overlays(), overlays...), append(services, dp.Run)
 	}
 	var groups *gossip.State[overlay.Memberships]
 	port := overlaytest.NewPort("test")
@@ -128,9 +154,14 @@ func (h *sparseHost) start() {
 		Announce: func(m overlay.Memberships) { groups.Change(func(overlay.Memberships) overlay.Memberships { return m }) },
 	})
 	require.NoError(t, err)
+
+	password := []byte(simulationPassword)
+	if h.c.unencrypted {
+		password = nil
+	}
 	h.router, err = mesh.New(mesh.Config{
 		Name: h.name, Listen: netip.AddrPortFrom(h.addr, mesh.DefaultPort), Network: h.c.tcp.Host(h.addr), Switch: h.sw,
-		Password: []byte("a password for the simulation"), FullMesh: 4, ConnLimit: 4,
+		Password: password, FullMesh: 4, ConnLimit: 4,
 	})
 	require.NoError(t, err)
 	groups, err = gossip.NewState(h.router, overlay.MulticastChannel, nil, overlay.ParseMemberships, forwarder.SetMemberships)
@@ -142,10 +173,19 @@ func (h *sparseHost) start() {
 		running.Go(func() { _ = run(ctx) })
 	}
 	running.Go(func() {
+		tap := h.c.tap && h.kernel != nil
+		if tap {
+			time.Sleep(time.Millisecond) // the datapath has to attach the port first
+		}
+
 		for {
 			select {
 			case frame := <-port.Written():
-				h.receive(frame)
+				if tap {
+					h.inject(userPort, frame)
+				} else {
+					h.receive(frame)
+				}
 			case <-ctx.Done():
 				return
 			}
@@ -222,29 +262,45 @@ func (h *sparseHost) frameTo(dst []byte) []byte {
 func (h *sparseHost) send(frame []byte) {
 	if h.kernel == nil {
 		require.NoError(h.c.t, h.port.Inject(frame))
-	} else {
-		h.inject(containerPort, frame)
+		synctest.Wait()
+		return
 	}
+
+	missed := h.inject(containerPort, frame)
 	synctest.Wait()
+
+	// The simulated kernel only records what the datapath does with an upcall.
+	if missed && h.c.tap {
+		executed := h.kernel.Delivered(userPort)
+		require.NoError(h.c.t, h.port.Inject(executed[h.tapped:]...))
+		h.tapped = len(executed)
+		synctest.Wait()
+	}
 }
 
 // inject applies the kernel's flows to a frame, and carries the results to the other kernels if ESP allows it.
-func (h *sparseHost) inject(port string, frame []byte, metadata ...odp.Key) {
+// It reports whether the frame has missed the flow table.
+func (h *sparseHost) inject(port string, frame []byte, metadata ...odp.Key) (missed bool) {
 	result, err := h.kernel.Inject(port, frame, metadata...)
 	require.NoError(h.c.t, err)
 	for _, out := range result.Outputs {
 		if out.Port == containerPort {
 			h.receive(out.Frame)
 		}
+		if out.Port == userPort {
+			require.NoError(h.c.t, h.port.Inject(out.Frame))
+		}
 		if out.Tunnel == nil || h.c.isCut(h.addr, out.Tunnel.Dst) {
 			continue
 		}
 		to, outer := h.c.hosts[hostOf(out.Tunnel.Dst)-1], *out.Tunnel
 		outer.Flags = odp.TunnelKey
-		if ipsectest.Send(h.xfrm, to.xfrm, ipsectest.Packet{Src: outer.Src, Dst: outer.Dst, Port: fastdp.DefaultPort}).Outcome == ipsectest.Encrypted {
+		packet := ipsectest.Packet{Src: outer.Src, Dst: outer.Dst, Port: fastdp.DefaultPort}
+		if h.c.unencrypted || ipsectest.Send(h.xfrm, to.xfrm, packet).Outcome == ipsectest.Encrypted {
 			to.inject(tunnelPort, out.Frame, outer)
 		}
 	}
+	return result.Missed
 }
 
 func (h *sparseHost) receive(frame []byte) {
@@ -253,15 +309,30 @@ func (h *sparseHost) receive(frame []byte) {
 	h.received = append(h.received, frame)
 }
 
-// copies returns how often the host's container has received a frame.
-func (h *sparseHost) copies(frame []byte) (n int) {
+// frames returns the frames that the host's container has received.
+func (h *sparseHost) frames() [][]byte {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	all := h.received
-	if h.kernel != nil {
-		all = append(h.kernel.Delivered(containerPort), all...)
+
+	if h.kernel == nil {
+		return slices.Clone(h.received)
 	}
-	for _, f := range all {
+	return append(h.kernel.Delivered(containerPort), h.received...)
+}
+
+// groupMAC is the multicast group that join subscribes to.
+var groupMAC = []byte{0x01, 0x00, 0x5e, 1, 2, 3}
+
+// join sends an IGMP report from the host's container.
+func (h *sparseHost) join() {
+	report, err := hex.DecodeString("080046c00020000040000102e8f20a200001ef010203940400001600f8faef010203")
+	require.NoError(h.c.t, err)
+	h.send(slices.Concat(groupMAC, h.mac(), report))
+}
+
+// copies returns how often the host's container has received a frame.
+func (h *sparseHost) copies(frame []byte) (n int) {
+	for _, f := range h.frames() {
 		if bytes.Equal(f, frame) {
 			n++
 		}

@@ -280,8 +280,8 @@ func (l *link[F]) retire(cause error) {
 	if l.entry.Link != nil && cause == errReplaced {
 		s.startHolding()
 	}
-	s.cfg.Tables.SetSession(s.remote, table.Session{})
 	s.retired.Update(func(links map[peer.Name]*table.Link) { links[s.remote] = l.Link })
+	s.cfg.Tables.SetSession(s.remote, table.Session{})
 	s.link.Store(nil)
 	l.stream.Close()
 	s.running.Go(func() {

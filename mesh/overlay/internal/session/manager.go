@@ -164,6 +164,10 @@ func (m *Manager[F]) Use(remote peer.Name) *Queue[F] {
 	return &s.queue
 }
 
+// Retired returns the link of a session that has just ended, or nil. Both ends keep that link open for
+// the frames that are in flight.
+func (m *Manager[F]) Retired(remote peer.Name) *table.Link { return m.retired.Get(remote) }
+
 // Unwrap passes envelopes from a peer to its session. It returns false if no link receives them.
 func (m *Manager[F]) Unwrap(from peer.Name, envelopes []F) (received bool) {
 	links := [2]*table.Link{m.retired.Get(from)}
