@@ -1,0 +1,147 @@
+package gate
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/host/gate/checks"
+	"github.com/overweave/overweave/internal/host/gate/nftchecks"
+	"github.com/overweave/overweave/internal/link/netmac"
+)
+
+var allNetworks, shop = netip.MustParsePrefix("10.32.0.0/12"), netip.MustParsePrefix("10.40.0.0/24")
+
+func TestChecksInTC(t *testing.T) {
+	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
+	guards := nftchecks.Guards{RA: true, Spoof: true}
+	guarded := Restriction{Guarded: true}
+
+	for _, test := range []struct {
+		name                      string
+		guards                    nftchecks.Guards
+		noBackstop, networksExist bool
+		port                      Port
+		want                      checks.Port
+	}{
+		{name: "nothing"},
+		{name: "guards", guards: guards, want: checks.Port{RA: true, Spoof: true}},
+		{name: "router", guards: guards, port: Port{Router: true}},
+		{name: "unknown addresses", guards: guards, port: Port{Unknown: true}, want: checks.Port{RA: true}},
+		{name: "peer of a list", port: Port{Lists: [kinds]Restriction{Policies: guarded}}, want: checks.Port{Spoof: true}},
+		{name: "outsider", networksExist: true, want: checks.Port{Range: allNetworks}},
+		{name: "member", port: Port{Network: shop, PinMAC: true}, want: checks.Port{Range: allNetworks, Network: shop, PinMAC: true}},
+
+		{name: "no backstop", noBackstop: true, guards: guards, networksExist: true},
+		{name: "no backstop for policies", noBackstop: true, port: Port{Lists: [kinds]Restriction{Policies: outbound}}},
+		{name: "DHCP regardless", noBackstop: true, port: Port{DHCP: true}, want: checks.Port{DHCP: true}},
+		{name: "access rules regardless", noBackstop: true, port: Port{Lists: [kinds]Restriction{AccessRules: outbound}}, want: checks.Port{Spoof: true}},
+	} {
+		k := &Keeper{
+			cfg:           Config{Bridge: bridgeName, NoBackstop: test.noBackstop},
+			guards:        test.guards,
+			isolated:      allNetworks,
+			networksExist: test.networksExist,
+		}
+		test.port.Attached = true
+		test.port.MAC = mac
+		test.want.MAC = mac
+		require.Equal(t, test.want, k.filtered(test.port), test.name)
+	}
+}
+
+func TestListsTurnOnSpoofGuard(t *testing.T) {
+	forEachKind(t, func(t *testing.T, r *rig, s *testSource) {
+		forges := func() bool {
+			f := r.flow(r.b, r.a, allowedPort)
+			f.from = netip.AddrPortFrom(netip.MustParseAddr("10.32.0.9"), f.from.Port())
+			return f.request()
+		}
+		s.restrict(r.a, inbound)
+		require.True(t, forges())
+
+		// A request without a MAC address must not let the workload choose another address.
+		s.restrict(r.b, Restriction{Guarded: true})
+		_, err := r.keeper.Set(Port{Name: r.b.Name, Attached: true, Addresses: r.b.Addresses})
+		require.NoError(t, err)
+		require.Equal(t, r.b.MAC, r.keeper.Port("b").MAC)
+
+		s.deleteTables(bridgeTable)
+		require.False(t, forges(), "with only the tc filter")
+
+		r.repair()
+		require.NoError(t, r.keeper.Unfilter("b", r.b.index))
+		require.False(t, forges(), "with only the table")
+		require.True(t, r.flow(r.b, r.a, allowedPort).request())
+	})
+}
+
+func TestGuardTableFollowsAddresses(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{SpoofGuard: true, NoBackstop: true})
+	old := r.flow(r.a, r.b, allowedPort)
+	require.True(t, old.request())
+
+	r.a.addr4 = netip.MustParseAddr("10.32.0.9")
+	require.False(t, r.flow(r.a, r.b, allowedPort).request())
+
+	r.a.Addresses = []netip.Prefix{netip.PrefixFrom(r.a.addr4, 24)}
+	r.set(r.a)
+	require.True(t, r.flow(r.a, r.b, allowedPort).request())
+	require.False(t, old.request())
+}
+
+func TestIsolationTableFollowsMembers(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{Networks: allNetworks, NoBackstop: true})
+	member := func(name string, n byte) *endpoint {
+		e := newEndpoint(name, n)
+		e.Network = shop
+		e.MAC = netmac.For(netip.AddrFrom4([4]byte{10, 40, 0, n}))
+		return r.attach(e)
+	}
+	first, second := member("first", 3), member("second", 4)
+
+	require.True(t, r.flow(first, second, allowedPort).request())
+	require.False(t, r.flow(r.a, second, allowedPort).request())
+	require.False(t, r.flow(second, r.a, allowedPort).request())
+
+	second.Network = netip.Prefix{}
+	r.set(second)
+	require.False(t, r.flow(first, second, allowedPort).request())
+	require.False(t, r.flow(second, first, allowedPort).request())
+}
+
+func TestFirstNetworkRechecksAllPorts(t *testing.T) {
+	var rechecked []string
+	k := &Keeper{cfg: Config{Recheck: func(name string) { rechecked = append(rechecked, name) }}}
+
+	k.SetNetworksExist(true)
+	k.SetNetworksExist(true)
+	require.Equal(t, []string{""}, rechecked)
+}
+
+func TestOpenRefusesProtectionThatCannotWork(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{})
+	bypassed := errors.ErrUnsupported
+
+	require.ErrorIs(t, r.tryOpen(Config{Bypassed: bypassed, SpoofGuard: true}), bypassed)
+
+	members := []Port{{Name: "a", Attached: true, Network: shop}}
+	require.ErrorIs(t, r.tryOpen(Config{Bypassed: bypassed, Networks: allNetworks, Ports: members}), bypassed)
+
+	r.open(Config{Bypassed: bypassed, Networks: allNetworks, RAGuard: true})
+	require.ErrorIs(t, r.keeper.Unguarded, bypassed)
+	require.ErrorIs(t, r.keeper.Unisolated, bypassed)
+	require.False(t, r.keeper.SupportsLists())
+}

@@ -1,0 +1,196 @@
+package gate
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/internal/host/tchook"
+)
+
+func endAll(Flow) Fate { return End }
+
+// requireCutOff checks that no connection with the workload a passes, even if its lists allow it.
+func (r *rig) requireCutOff() {
+	r.t.Helper()
+	require.False(r.t, r.flow(r.a, r.b, allowedPort).request(), "from the workload")
+	require.False(r.t, r.flow(r.b, r.a, allowedPort).request(), "to the workload")
+	require.False(r.t, r.hostReaches(r.a, allowedPort), "from the host")
+	require.False(r.t, r.reachesHost(r.a, r.host.addr4, allowedPort), "to the host")
+}
+
+// requireOpen is the opposite of requireCutOff.
+func (r *rig) requireOpen() {
+	r.t.Helper()
+	require.True(r.t, r.flow(r.a, r.b, allowedPort).request(), "from the workload")
+	require.True(r.t, r.flow(r.b, r.a, allowedPort).request(), "to the workload")
+}
+
+// requireSeal skips a test if the kernel cannot seal the ports of policies, which needs tcx.
+func requireSeal(t *testing.T, kind Kind) {
+	if kind == Policies && !tchook.HasTCX() {
+		t.Skip("the kernel lacks tcx")
+	}
+}
+
+func TestLostTableCutsPortOff(t *testing.T) {
+	forEachKind(t, func(t *testing.T, r *rig, s *testSource) {
+		requireSeal(t, s.cfg.Kind)
+		s.restrict(r.a, both)
+
+		s.deleteTables(inetTable)
+		r.requireCutOff()
+		r.repair()
+		r.requireOpen()
+
+		// The inet table still judges and releases the packets to the workload.
+		s.deleteTables(bridgeTable)
+		require.False(t, r.flow(r.a, r.b, allowedPort).request())
+		require.False(t, r.flow(r.b, r.a, deniedPort).request())
+	})
+}
+
+func TestPortReopensOnlyAfterReview(t *testing.T) {
+	forEachKind(t, func(t *testing.T, r *rig, s *testSource) {
+		requireSeal(t, s.cfg.Kind)
+		s.restrict(r.a, both)
+		f := r.flow(r.b, r.a, allowedPort)
+		require.True(t, f.request())
+
+		// A solicitation needs no label, like a packet that was under way when the table was restored.
+		solicitation := icmpv6(r.b.addr6, r.a.addr6, neighbourSolicitation, 255)
+
+		s.deleteTables(inetTable, bridgeTable)
+		r.requireCutOff()
+
+		s.restoreTables()
+		r.requireCutOff()
+		require.False(t, f.response())
+		require.False(t, r.passes(r.b, r.a, solicitation))
+		require.True(t, r.passes(r.b, r.a, arpRequest(r.b, r.a)))
+
+		s.judge = endAll
+		r.repair()
+		r.requireOpen()
+		require.True(t, r.passes(r.b, r.a, solicitation))
+		require.False(t, f.response(), "the review has ended the connection")
+	})
+}
+
+func TestLapseDuringReviewNeedsAnotherReview(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{})
+	s := r.addSource(AccessRules)
+	s.restrict(r.a, both)
+	require.True(t, r.flow(r.b, r.a, allowedPort).request())
+
+	s.deleteTables(inetTable)
+	s.judge = func(Flow) Fate {
+		s.deleteTables(inetTable)
+		s.restoreTables()
+		return Keep
+	}
+	r.repair()
+	r.requireCutOff()
+
+	s.judge = endAll
+	r.repair()
+	r.requireOpen()
+}
+
+func TestRestartReviewsIfRulesWereMissing(t *testing.T) {
+	forEachKind(t, func(t *testing.T, r *rig, s *testSource) {
+		requireSeal(t, s.cfg.Kind)
+		s.restrict(r.a, both)
+		f := r.flow(r.b, r.a, allowedPort)
+		require.True(t, f.request())
+		s.deleteTables(inetTable, bridgeTable)
+
+		r.restart()
+		s = r.addSource(s.cfg.Kind, r.a)
+		r.repair() // the source cannot judge yet
+		s.restrict(r.a, both)
+		r.requireCutOff()
+
+		s.judge = endAll
+		r.repair()
+		r.requireOpen()
+		require.False(t, f.response())
+	})
+}
+
+func TestRestartKeepsProtectionUntilListsAreLoaded(t *testing.T) {
+	forEachKind(t, func(t *testing.T, r *rig, s *testSource) {
+		requireSeal(t, s.cfg.Kind)
+		s.restrict(r.a, both)
+
+		r.restart()
+		s = r.addSource(s.cfg.Kind, r.a)
+		r.set(r.a)
+		r.repair()
+		r.requireOpen()
+		require.False(t, r.flow(r.a, r.b, deniedPort).request())
+		require.True(t, tchook.AnySealed([]string{"a"}))
+
+		s.restrict(r.a, Restriction{Lost: true})
+		r.requireCutOff()
+
+		s.restrict(r.a, Restriction{})
+		r.requireOpen()
+	})
+}
+
+func TestPacketMustPassBothSources(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{})
+	sources := []*testSource{r.addSource(AccessRules), r.addSource(Policies)}
+	for _, s := range sources {
+		s.restrict(r.a, both)
+	}
+	r.requireOpen()
+
+	for _, s := range sources {
+		s.deleteTables(inetTable)
+		r.requireCutOff()
+		r.repair()
+		r.requireOpen()
+	}
+}
+
+// A port has one seal for both sources.
+func TestSharedPortReopensOnlyWhenBothSourcesJudge(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{})
+	access, policies := r.addSource(AccessRules), r.addSource(Policies, r.a)
+	access.restrict(r.a, both)
+
+	access.deleteTables(inetTable, bridgeTable)
+	r.repair()
+	r.requireCutOff()
+
+	policies.restrict(r.a, both)
+	r.repair()
+	r.requireOpen()
+}
+
+func TestRunWithoutPoliciesRemovesOnlyTheirSeals(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	requireSeal(t, Policies)
+	r := newRig(t, Config{})
+	access, policies := r.addSource(AccessRules), r.addSource(Policies)
+	access.restrict(r.a, both)
+	policies.restrict(r.b, both)
+
+	r.restart()
+	require.NoError(t, r.keeper.UnsealPolicies(policyTable))
+	require.True(t, tchook.AnySealed([]string{"a"}))
+	require.False(t, tchook.AnySealed([]string{"b"}))
+}
