@@ -23,3 +23,8 @@ func TestQualifyAlias(t *testing.T) {
 		require.Equal(t, tt.outside, outside, tt.name)
 	}
 }
+
+func TestNameEndingLikeDomainIsOutside(t *testing.T) {
+	_, outside := Qualify("db.unweave.local", "weave.local", "")
+	require.True(t, outside)
+}

@@ -168,3 +168,12 @@ func TestPortBelowLimitStaysOpen(t *testing.T) {
 	require.False(t, b.locked("p"))
 	require.Empty(t, l.full)
 }
+
+func TestPortOfAnotherBridgeHasNoLimit(t *testing.T) {
+	b := newBridge(t, "p")
+	l := &limiter{Config: Config{Bridge: "other", Log: slog.New(slog.DiscardHandler)}, kernel: b.kernel, full: map[int]*fullPort{}}
+
+	require.NoError(t, l.overflow(b.ports["p"]))
+	require.Empty(t, l.full)
+	require.False(t, b.locked("p"))
+}

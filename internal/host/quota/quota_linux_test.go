@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -388,4 +389,36 @@ func TestLeftovers(t *testing.T) {
 	require.Equal(t, 3, strings.Count(nfttest.Reload(t, r.Namespace), " expires "))
 	r.do(func() error { return Remove(bridgeName) })
 	require.Empty(t, nfttest.Run(t, r.Namespace, "list ruleset"))
+}
+
+// A client on another machine could otherwise keep filling the share of a published server.
+func TestLimitedWorkloadAcceptsNoConnection(t *testing.T) {
+	r := newRig(t)
+	full := census{capacity: capacity, used: map[Workload]int{noisy: capacity}}
+	r.do(func() error { return newConnectionTable(r.Keeper).block(full, r.cfg.Interfaces()) })
+
+	client, err := r.containers[shop].DialContext(t.Context(), "udp", "10.9.0.1:80")
+	require.NoError(t, err)
+	defer client.Close()
+
+	// The host publishes the workload's port.
+	r.do(func() error {
+		return nft.NewTable(nftables.TableFamilyIPv4, "publish", 0).Create(func(b *nft.Batch) {
+			b.BaseChain("prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest)
+			b.Rule("prerouting", nft.Protocol.Is(syscall.IPPROTO_UDP), nft.Expr{
+				&expr.Immediate{Register: 1, Data: addresses(2)[0].AsSlice()},
+				&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(nftables.TableFamilyIPv4), RegAddrMin: 1},
+			})
+		})
+	})
+
+	// The counters include the few packets that the workload's kernel sends by itself.
+	r.await(func() bool {
+		before := r.dropped(nftables.TableFamilyINet, "connections")
+		const burst = 20
+		for range burst {
+			_, _ = client.Write([]byte("new")) // the count shows what has become of it
+		}
+		return r.dropped(nftables.TableFamilyINet, "connections") >= before+burst
+	})
 }

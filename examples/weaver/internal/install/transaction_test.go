@@ -41,3 +41,19 @@ func TestTransaction(t *testing.T) {
 	require.NoError(t, done.commit())
 	require.Equal(t, map[string]string{"changed": "new", "added": "new", "stuck": "old"}, contents(t, dir))
 }
+
+func TestTransactionAfterInterruptedRun(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "unit")
+	require.NoError(t, os.WriteFile(path, []byte("current"), 0o600))
+	require.NoError(t, os.WriteFile(backup(path), []byte("outdated"), 0o600))
+
+	var changes transaction
+	require.NoError(t, changes.apply([]File{{path, []byte("new"), 0o666}}))
+	info, err := os.Stat(path)
+	require.NoError(t, err)
+	require.EqualValues(t, 0o666, info.Mode().Perm(), "regardless of the umask")
+
+	require.NoError(t, changes.rollBack())
+	require.Equal(t, map[string]string{"unit": "current"}, contents(t, dir))
+}
