@@ -2,7 +2,6 @@ package tunnelguard_test
 
 import (
 	"encoding/binary"
-	"errors"
 	"net"
 	"net/netip"
 	"syscall"
@@ -15,7 +14,11 @@ import (
 
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/tunnelguard"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
 )
+
+const divertedPort = 9001
 
 // encrypt makes both hosts use an association for the packets to guardedPort in one direction.
 func encrypt(from, to host, reqID int) {
@@ -30,24 +33,20 @@ func encrypt(from, to host, reqID int) {
 	}
 
 	for h, dir := range map[host]netlink.Dir{from: netlink.XFRM_DIR_OUT, to: netlink.XFRM_DIR_IN} {
-		err := h.Do(func() error { return netlink.XfrmStateAdd(state) })
-		if errors.Is(err, syscall.EPROTONOSUPPORT) || errors.Is(err, syscall.ENOSYS) || errors.Is(err, syscall.ENOENT) {
-			h.t.Skip("the kernel lacks ESP with AES-GCM:", err)
-		}
-		require.NoError(h.t, err)
+		require.NoError(h.t, h.Do(func() error { return netlink.XfrmStateAdd(state) }))
 
 		policy.Dir = dir
 		require.NoError(h.t, h.Do(func() error { return netlink.XfrmPolicyUpdate(policy) }))
 	}
 }
 
-// redirect makes a host send the packets for guardedPort to another of its own ports.
-func (h host) redirect(hook *nftables.ChainHook, port uint16) {
+// redirect makes a host send the packets for guardedPort to its own divertedPort.
+func (h host) redirect(hook *nftables.ChainHook) {
 	require.NoError(h.t, h.Do(func() error {
 		return nft.NewTable(nftables.TableFamilyINet, "other", 0).Replace(func(b *nft.Batch) {
 			b.BaseChain("nat", nftables.ChainTypeNAT, hook, *nftables.ChainPriorityNATDest)
 			b.Rule("nat", nft.Protocol.Is(syscall.IPPROTO_UDP), nft.DestinationPort.Is16(guardedPort), nft.Expr{
-				&expr.Immediate{Register: 1, Data: binary.BigEndian.AppendUint16(nil, port)},
+				&expr.Immediate{Register: 1, Data: binary.BigEndian.AppendUint16(nil, divertedPort)},
 				&expr.Redir{RegisterProtoMin: 1},
 			})
 		})
@@ -55,6 +54,9 @@ func (h host) redirect(hook *nftables.ChainHook, port uint16) {
 }
 
 func TestOnlyOurAssociationsCount(t *testing.T) {
+	if !labtest.RequireKernel(t, lab.ESP) {
+		return
+	}
 	forFamilies(t, func(t *testing.T, guarded, peer host, _ tunnelguard.Rules) {
 		const anotherVPN = 1000
 		encrypt(guarded, peer, anotherVPN)
@@ -71,19 +73,25 @@ func TestOnlyOurAssociationsCount(t *testing.T) {
 	})
 }
 
-func TestDivertedPacketIsDropped(t *testing.T) {
-	const diverted = 9001
+func TestPacketDivertedBeforeEncryption(t *testing.T) {
 	forFamilies(t, func(t *testing.T, guarded, peer host, _ tunnelguard.Rules) {
-		guarded.redirect(nftables.ChainHookOutput, diverted)
+		guarded.redirect(nftables.ChainHookOutput)
 		_, err := guarded.send(peer, guardedPort)
-		require.ErrorIs(t, err, syscall.EPERM, "before its encryption")
+		require.ErrorIs(t, err, syscall.EPERM)
+	})
+}
 
+func TestPacketDivertedAfterDecryption(t *testing.T) {
+	if !labtest.RequireKernel(t, lab.ESP) {
+		return
+	}
+	forFamilies(t, func(t *testing.T, guarded, peer host, _ tunnelguard.Rules) {
 		encrypt(peer, guarded, tunnelguard.FirstReqID)
-		guarded.redirect(nftables.ChainHookPrerouting, diverted)
-		socket, err := guarded.ListenPacket("udp", netip.AddrPortFrom(guarded.addr, diverted).String())
+		guarded.redirect(nftables.ChainHookPrerouting)
+		socket, err := guarded.ListenPacket("udp", netip.AddrPortFrom(guarded.addr, divertedPort).String())
 		require.NoError(t, err)
 		defer socket.Close()
 		peer.probe(guarded, guardedPort)
-		require.ErrorIs(t, poll(t, socket.(syscall.Conn)), syscall.EAGAIN, "after its decryption")
+		require.ErrorIs(t, poll(t, socket.(syscall.Conn)), syscall.EAGAIN)
 	})
 }
