@@ -1,0 +1,268 @@
+package rules
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/engine/dnsscreen"
+	"github.com/overweave/overweave/internal/host/gate"
+)
+
+var (
+	own     = netip.MustParseAddr("10.32.0.1")
+	inside  = netip.MustParseAddr("10.32.0.2")
+	outside = netip.MustParseAddr("198.51.100.1")
+)
+
+// fakeKernel records what a Manager tells the gate. These tests read it instead of calling
+// Manager.Decide, which first writes all pending changes and so would hide a missing write.
+type fakeKernel struct {
+	machine.Kernel
+	machine.Access
+
+	source   gate.SourceConfig
+	opened   map[gate.Answer]bool
+	failure  error
+	reviewed func(gate.Flow) gate.Fate // the judge of the latest review
+}
+
+func (k *fakeKernel) OpenAccess(_ machine.Host, c gate.SourceConfig) machine.Access {
+	k.source = c
+	return k
+}
+
+func (k *fakeKernel) Prepare(func() []netip.Prefix) error { return nil }
+func (k *fakeKernel) Sealed([]string) map[string]bool     { return nil }
+
+func (k *fakeKernel) Apply(c gate.Change) error {
+	if c.Reset {
+		c = k.source.Rules()
+		clear(k.opened)
+	}
+	for _, a := range c.RemovedAnswers {
+		delete(k.opened, a)
+	}
+	for _, a := range c.AddedAnswers {
+		k.opened[a] = true
+	}
+	return k.failure
+}
+
+func (k *fakeKernel) Review(judge func(gate.Flow) gate.Fate) (int, error) {
+	k.reviewed = judge
+	return 0, nil
+}
+
+// A rig is a Manager with the workload job, which has no lists yet.
+type rig struct {
+	*Manager
+
+	t            *testing.T
+	fake         *fakeKernel
+	job          store.Attachment
+	leftShortcut bool
+}
+
+func withRig(t *testing.T, test func(*testing.T, *rig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{t: t, job: store.Attachment{ID: "job", Port: "port", Addresses: []netip.Prefix{netip.PrefixFrom(own, 24)}}}
+		r.start(nil)
+		t.Cleanup(func() { _ = r.Close() })
+		test(t, r)
+	})
+}
+
+func (r *rig) start(s *store.Store, running ...store.Attachment) {
+	r.fake = &fakeKernel{opened: map[gate.Answer]bool{}}
+	r.Manager = New(Config{
+		Machine:       &machine.Machine{Kernel: r.fake},
+		Store:         s,
+		Running:       running,
+		Domain:        "weave.local",
+		Range6:        func() netip.Prefix { return netip.Prefix{} },
+		IsInside:      func(addr netip.Addr) bool { return addr == inside },
+		LeaveShortcut: func(context.Context) { r.leftShortcut = true },
+		Log:           slog.New(slog.DiscardHandler),
+	})
+}
+
+func (r *rig) parse(text string) *allow.List {
+	list, err := allow.Parse(text)
+	require.NoError(r.t, err)
+	return list
+}
+
+func (r *rig) allowTo(text string) {
+	r.job.AllowTo = r.parse(text)
+	require.NoError(r.t, r.Set(r.t.Context(), r.job))
+}
+
+// resolve gives the workload addresses for api.example.
+func (r *rig) resolve(ttl time.Duration, addrs ...netip.Addr) error {
+	var records []dnsscreen.Record
+	for _, addr := range addrs {
+		records = append(records, dnsscreen.Record{Name: "api.example.", Addr: addr, TTL: ttl})
+	}
+	return r.Screen(r.job, dnsscreen.Query{Name: "api.example."}).Learn(records)
+}
+
+// opened returns the addresses that answers have opened in the kernel.
+func (r *rig) opened() (addrs []netip.Addr) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for a := range r.fake.opened {
+		addrs = append(addrs, a.Peer)
+	}
+	return addrs
+}
+
+func flow(from, to netip.Addr, port uint16) gate.Flow {
+	return gate.Flow{Connection: allow.Connection{Source: from, Destination: to, Protocol: allow.TCP, Port: port}, Replied: true}
+}
+
+func TestAnswerIsOpenFromResponseUntilExpiry(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.allowTo("api.example")
+
+		require.NoError(t, r.resolve(10*dnsscreen.MaxTTL, outside))
+		require.Equal(t, []netip.Addr{outside}, r.opened())
+
+		time.Sleep(dnsscreen.MaxTTL + time.Minute)
+		require.Empty(t, r.opened())
+
+		r.fake.failure = syscall.ENOMEM
+		require.ErrorIs(t, r.resolve(time.Minute, outside), syscall.ENOMEM)
+	})
+}
+
+func TestEvictedAnswerCloses(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.allowTo("api.example")
+		require.NoError(t, r.resolve(time.Hour, outside))
+
+		var many []netip.Addr
+		for i := range answers.Max {
+			many = append(many, netip.MustParseAddr(fmt.Sprint("198.18.", i/256, ".", i%256)))
+		}
+		require.NoError(t, r.resolve(time.Hour, many...))
+		require.NotContains(t, r.opened(), outside)
+	})
+}
+
+func TestWithdrawnAnswerCloses(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.allowTo("api.example")
+		require.NoError(t, r.resolve(time.Hour, outside))
+
+		r.withdrawAnswers("port", r.histories.of("port"), []netip.Addr{outside})
+		require.NoError(t, r.Sync(t.Context(), false))
+		require.Empty(t, r.opened())
+	})
+}
+
+func TestNextOwnerOfAddressInheritsNoAnswers(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		other := store.Attachment{ID: "other", Port: "other", Addresses: r.job.Addresses, AllowTo: r.parse("api.example")}
+		r.allowTo("api.example")
+		require.NoError(t, r.resolve(time.Hour, outside))
+		require.ErrorContains(t, r.Set(t.Context(), other), "could not tell the two apart")
+
+		r.Remove("port")
+		require.NoError(t, r.Set(t.Context(), other))
+		require.Empty(t, r.opened())
+	})
+}
+
+func TestNoAnswerOpensProtectedAddress(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		for _, addr := range append(metadataServices6, netip.AddrFrom16(inside.As16())) {
+			require.True(t, r.isProtected(addr), addr)
+		}
+
+		// The answer is older than the list.
+		unrestricted := r.job
+		require.NoError(t, r.resolve(time.Hour, inside, outside))
+		r.allowTo("api.example")
+		require.Equal(t, []netip.Addr{outside}, r.opened())
+		require.True(t, r.Screen(unrestricted, dnsscreen.Query{Name: "api.example."}).Restricted, "the record lags behind")
+	})
+}
+
+func TestRestartOpensNoProtectedAddress(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		s, err := store.Open(nodeext.Prefix(t.TempDir() + "/"))
+		require.NoError(t, err)
+		defer s.Close()
+
+		// The list was stored, but the saved answers are from the time before it.
+		r.start(s, r.job)
+		require.NoError(t, r.resolve(time.Hour, inside))
+		require.NoError(t, r.Close())
+		require.NoError(t, s.Flush())
+		r.job.AllowTo = r.parse("api.example")
+
+		r.start(s, r.job)
+		require.NoError(t, r.Sync(t.Context(), false))
+		require.Empty(t, r.opened())
+	})
+}
+
+func TestFirstListEndsConnections(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.job.AllowFrom = r.parse("none")
+		r.allowTo("api.example:443")
+
+		require.True(t, r.leftShortcut)
+		require.Equal(t, gate.End, r.fake.reviewed(flow(inside, own, 80)))
+		require.Equal(t, gate.End, r.fake.reviewed(flow(own, outside, 443)), "no answer has allowed it")
+	})
+}
+
+// A connection may be older than the memory of its answer, and then gets the benefit of the doubt.
+func TestReviewOfConnectionWithoutAnswer(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.allowTo("api.example:443,198.51.100.0/24:443")
+		r.allowTo("api.example:443")
+		require.Equal(t, gate.End, r.fake.reviewed(flow(own, outside, 443)), "the withdrawn rule may have allowed it")
+
+		afterLapse := r.fake.source.Judge
+		require.Equal(t, gate.Keep, afterLapse(flow(own, outside, 443)))
+		require.Equal(t, gate.End, afterLapse(flow(own, outside, 22)))
+		require.Equal(t, gate.End, afterLapse(flow(own, outside, dnsPort)), "only this host's resolver is exempt")
+		require.Equal(t, gate.End, afterLapse(flow(own, inside, 443)))
+
+		attempt := flow(own, outside, 443)
+		attempt.Replied = false
+		require.Equal(t, gate.End, afterLapse(attempt))
+	})
+}
+
+func TestAnswersOfMovedWorkload(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.allowTo("api.example")
+		require.NoError(t, r.AdoptAnswers("port", []Answer{
+			{Name: "api.example.", Addr: outside, TTL: time.Minute},
+			{Name: "api.example.", Addr: inside, TTL: time.Minute},
+			{Name: "api.example.", Addr: outside.Next(), Target: "malformed.example.", TTL: time.Minute},
+		}))
+		require.Equal(t, []netip.Addr{outside}, r.opened())
+		require.Len(t, r.AnswersOf("port").Valid(), 1)
+
+		time.Sleep(time.Hour)
+		require.Empty(t, r.AnswersOf("port").Valid())
+	})
+}

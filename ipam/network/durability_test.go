@@ -1,0 +1,166 @@
+package network
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/gossip/gossiptest"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+var someNetwork = Network{ID: "0123456789ab", Name: "shop", Subnet: netip.MustParsePrefix("10.32.9.0/24")}
+
+func newTestStore(saveState func([]byte) error) *store {
+	return &store{saveState: saveState, log: slog.New(slog.DiscardHandler), wake: make(chan struct{}, 1), next: newWrite()}
+}
+
+func TestCloseStoresLastChanges(t *testing.T) {
+	saved := false
+	s := newTestStore(func([]byte) error {
+		saved = true
+		return nil
+	})
+	s.update(func(*state) bool { return true })
+
+	s.close()
+	require.True(t, saved)
+}
+
+// A removal that is forgotten lets a returning host bring its network back.
+func TestFullDiskLosesNoRemoval(t *testing.T) {
+	full := func([]byte) error { return syscall.ENOSPC }
+	s := newTestStore(full)
+	s.saveArchive = full
+	s.deleteArchive = func() error {
+		t.Error("the archive was deleted before the horizon that replaces it was stored")
+		return nil
+	}
+
+	for i := range 2 * keepRecent {
+		s.state.Removed.recent = append(s.state.Removed.recent, fmt.Sprintf("%012x", i))
+	}
+	s.archive()
+	require.Len(t, s.state.Removed.recent, 2*keepRecent)
+
+	s.update(func(st *state) bool {
+		st.Removed.obsolete = true
+		return true
+	})
+	_, err := s.save()
+	require.ErrorIs(t, err, syscall.ENOSPC)
+}
+
+// A pausingBus stands for a process that is frozen when it next lists the peers.
+type pausingBus struct {
+	gossip.Bus
+	pause atomic.Int64
+}
+
+func (b *pausingBus) Members() []gossip.Member {
+	time.Sleep(time.Duration(b.pause.Swap(0)))
+	return b.Bus.Members()
+}
+
+// A loneRegistry is peer 2, which cannot reach any other peer. Only its allocator, its store and its
+// calls are running, so nothing else repeats a step that a request has left out.
+type loneRegistry struct {
+	*Registry
+
+	bus       *pausingBus
+	addresses ipam.MemStore
+	saved     atomic.Int32 // the number of completed writes
+}
+
+func startLone(t *testing.T, seeds ...peer.Name) *loneRegistry {
+	bus := gossiptest.New(gossiptest.Config{})
+	node := bus.Node(gossip.Member{Name: 2, UID: 2})
+	r := &loneRegistry{bus: &pausingBus{Bus: node}}
+	allocator, err := ipam.New(ipam.Config{
+		Bus: node, Universe: netip.MustParsePrefix("10.32.0.0/16"), Bootstrap: ipam.Seed(seeds...), Store: &r.addresses,
+	})
+	require.NoError(t, err)
+
+	slowDisk := func([]byte) error {
+		time.Sleep(100 * time.Millisecond)
+		r.saved.Add(1)
+		return nil
+	}
+	r.Registry, err = New(Config{Bus: r.bus, IPAM: allocator, SaveState: slowDisk})
+	require.NoError(t, err)
+
+	var running sync.WaitGroup
+	for _, run := range []func(context.Context) error{bus.Run, allocator.Run, r.cluster.calls.Run} {
+		running.Go(func() { _ = run(t.Context()) })
+	}
+	running.Go(func() { r.store.run(t.Context()) })
+	t.Cleanup(running.Wait)
+
+	node.Start()
+	time.Sleep(time.Minute)
+	return r
+}
+
+func TestLearnedNetworkIsStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startLone(t, 2)
+		r.catalog.learn(news{created: []entry{{Network: someNetwork}}})
+
+		time.Sleep(time.Second)
+		require.EqualValues(t, 1, r.saved.Load())
+	})
+}
+
+// With a peer of an earlier release, nobody confirms a change, and a full disk must not fail it.
+func TestChangeWaitsForDiskInMixedCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startLone(t, 2)
+		r.cluster.mixed.Store(true)
+		r.store.update(func(*state) bool { return true })
+
+		require.NoError(t, r.creator.secure(t.Context(), change{Removed: someNetwork.ID}))
+		require.EqualValues(t, 1, r.saved.Load())
+	})
+}
+
+func TestProbeCoversDiskOfAllocator(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startLone(t, 2)
+		require.NoError(t, r.creator.probeDisk(t.Context()))
+
+		r.addresses.Fail(syscall.ENOSPC)
+		_, err := r.creator.ipam.Allocate(t.Context(), "web", netip.Prefix{})
+		require.Error(t, err)
+		require.ErrorContains(t, r.creator.probeDisk(t.Context()), syscall.ENOSPC.Error())
+	})
+}
+
+func TestFrozenCoordinatorCreatesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startLone(t, 2)
+		r.bus.pause.Store(int64(holdLife))
+
+		require.ErrorIs(t, r.creator.holdAndRecord(t.Context(), hold{Network: someNetwork}), errFrozen)
+		require.Empty(t, r.catalog.entryOf(someNetwork.ID).ID)
+	})
+}
+
+func TestNetworkOfMinorityGetsNoSerial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startLone(t, 1, 2, 3)
+		r.creator.record(someNetwork, []peer.Name{1, 2, 3})
+
+		require.False(t, r.catalog.entryOf(someNetwork.ID).Serial.isValid())
+	})
+}
