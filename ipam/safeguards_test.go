@@ -370,7 +370,7 @@ func TestVotesAreStored(t *testing.T) {
 	require.True(t, proposer.dirty.state, "a proposal for the first ring")
 
 	acceptor.change()
-	require.NoError(t, acceptor.receive(p(1), proposer.gossiped(), testTime))
+	acceptor.boot.learn(proposer.gossiped().Claims, testTime)
 	require.True(t, acceptor.dirty.state, "a promise")
 }
 

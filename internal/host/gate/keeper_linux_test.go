@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
@@ -96,18 +97,43 @@ func TestGuardTableFollowsAddresses(t *testing.T) {
 	require.False(t, old.request())
 }
 
+// attachMember attaches a workload in the network shop.
+func (r *rig) attachMember(name string, n byte) *endpoint {
+	e := newEndpoint(name, n)
+	e.Network = shop
+	e.MAC = netmac.For(netip.AddrFrom4([4]byte{10, 40, 0, n}))
+	return r.attach(e)
+}
+
+func TestFiltersIsolateNetworksWithoutTable(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{Networks: allNetworks})
+	member := r.attachMember("member", 3)
+	_, err := r.keeper.Filter(bridgeName, r.bridge.Index)
+	require.NoError(t, err)
+	r.deleteTable(bridgeTable, netmac.Table(bridgeName))
+
+	everyone := netip.MustParseAddrPort("255.255.255.255:80")
+	host := r.hostSocket(everyone)
+	defer unix.Close(host)
+
+	for e, want := range map[*endpoint]bool{member: false, r.a: true} {
+		packet := udp(r.flow(e, r.b, allowedPort).from, everyone)
+		require.Equal(t, want, r.passesVia(e, r.b, broadcastMAC, packet), "from %s to a workload", e.Name)
+
+		_, err := unix.Read(host, make([]byte, 1))
+		require.Equal(t, want, err == nil, "from %s to the host", e.Name)
+	}
+}
+
 func TestIsolationTableFollowsMembers(t *testing.T) {
 	if !runsHere(t) {
 		return
 	}
 	r := newRig(t, Config{Networks: allNetworks, NoBackstop: true})
-	member := func(name string, n byte) *endpoint {
-		e := newEndpoint(name, n)
-		e.Network = shop
-		e.MAC = netmac.For(netip.AddrFrom4([4]byte{10, 40, 0, n}))
-		return r.attach(e)
-	}
-	first, second := member("first", 3), member("second", 4)
+	first, second := r.attachMember("first", 3), r.attachMember("second", 4)
 
 	require.True(t, r.flow(first, second, allowedPort).request())
 	require.False(t, r.flow(r.a, second, allowedPort).request())

@@ -6,12 +6,16 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/bridgenf"
+	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/ruleset"
+	"github.com/overweave/overweave/internal/host/tchook"
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // TestLists shares one rig among several checks, because writing the tables is the expensive part.
@@ -28,7 +32,9 @@ func TestLists(t *testing.T) {
 		testOnlyJudgedSourcesLeave(t, r, s.cfg.Kind)
 		if s.cfg.Kind == AccessRules {
 			testLinkMessagesStayOnLink(t, r)
+			testTrackedFrameToHostPortIsJudged(t, r)
 		}
+		testLabelStaysOnBridge(t, r, s)
 
 		testRemovedPeerLosesAccess(t, r, s)
 		testStagedChangeIsWritten(t, r, s)
@@ -183,6 +189,26 @@ func testLinkMessagesStayOnLink(t *testing.T, r *rig) {
 	require.True(t, report("224.0.0.22", 1))
 }
 
+// Only the frames that conntrack ignores are left to the host's IP stack to judge.
+func testTrackedFrameToHostPortIsJudged(t *testing.T, r *rig) {
+	host := r.attach(newEndpoint(netmac.HostPortPrefix, 5))
+
+	require.True(t, r.flow(r.a, host, allowedPort).request())
+	require.False(t, r.flow(r.a, host, deniedPort).request())
+}
+
+// A label that left the bridge would count as a proof wherever the frame arrives next.
+func testLabelStaysOnBridge(t *testing.T, r *rig, s *testSource) {
+	require.NoError(t, nft.NewTable(bridgeTable, "observer", 0).Create(func(b *nft.Batch) {
+		b.BaseChain("last", nftables.ChainTypeFilter, nftables.ChainHookPostrouting, lastPriority+1)
+		b.Rule("last", hasPriority(s.checked(s.cfg.Kind.bit())), nft.Drop())
+	}))
+
+	f := r.flow(r.b, r.a, allowedPort)
+	require.True(t, f.request())
+	require.True(t, f.response())
+}
+
 func testRemovedPeerLosesAccess(t *testing.T, r *rig, s *testSource) {
 	const class = 7
 	entries := []acl.Entry{{Chain: egressChain, Class: class, Ports: acl.AllPorts}}
@@ -241,8 +267,9 @@ func TestLinkLocalGroupIsNoWayToHost(t *testing.T) {
 	for e, want := range map[*endpoint]bool{r.a: false, r.b: true} {
 		to := netip.MustParseAddrPort("255.255.255.255:81")
 		fd := r.hostSocket(to)
-		lldp := net.HardwareAddr{0x01, 0x80, 0xc2, 0, 0, 0x0e}
-		r.write(e, slices.Concat(lldp, e.MAC, udp(r.flow(e, r.host, deniedPort).from, to)))
+		group := net.HardwareAddr{0x01, 0x80, 0xc2, 0, 0, 0x03}
+		forged := netip.MustParseAddrPort("10.32.0.9:40000")
+		r.write(e, slices.Concat(group, e.MAC, udp(forged, to)))
 
 		_, err := unix.Read(fd, make([]byte, 1))
 		require.NoError(t, unix.Close(fd))
@@ -276,6 +303,14 @@ func TestBridgeFiltersWhileAnySourceHasLists(t *testing.T) {
 	r.repair()
 	require.True(t, r.flow(r.a, r.b, allowedPort).request())
 
+	// The port must stop needing the rules before they go, or it would lose packets in between.
+	policies.cfg.Rules = func() Change {
+		chains, err := nft.NewTable(bridgeTable, policyTable, 0).Chains()
+		require.NoError(t, err)
+		require.Empty(t, chains)
+		require.False(t, tchook.AnySealed([]string{"a"}))
+		return policies.rules
+	}
 	lift(policies)
 	require.False(t, filters())
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/tchook"
 )
 
@@ -100,6 +101,21 @@ func TestLapseDuringReviewNeedsAnotherReview(t *testing.T) {
 	r.requireOpen()
 }
 
+func TestNoReviewWhileRulesAreMissing(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{})
+	s := r.addSource(Policies)
+	s.restrict(r.a, both)
+	s.deleteTables(inetTable)
+
+	s.rules.AddedEntries = []acl.Entry{{Chain: 99, Class: 1}} // the kernel refuses it
+	r.loop.Pass(t.Context(), r.now)
+	require.Error(t, s.Err())
+	require.Less(t, s.reviewed, s.lapses, "a review now would miss the attempts until the repair")
+}
+
 func TestRestartReviewsIfRulesWereMissing(t *testing.T) {
 	forEachKind(t, func(t *testing.T, r *rig, s *testSource) {
 		requireSeal(t, s.cfg.Kind)
@@ -140,6 +156,26 @@ func TestRestartKeepsProtectionUntilListsAreLoaded(t *testing.T) {
 		s.restrict(r.a, Restriction{})
 		r.requireOpen()
 	})
+}
+
+// The next run replaces the table of policies, and with it the set of ended connections.
+func TestEndedConnectionStaysEndedAfterRestart(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{})
+	s := r.addSource(Policies)
+	s.restrict(r.a, both)
+	f := r.flow(r.b, r.a, allowedPort)
+	require.True(t, f.request())
+	ended, err := s.Review(endAll)
+	require.NoError(t, err)
+	require.Equal(t, 1, ended)
+
+	r.restart()
+	r.addSource(Policies, r.a).restrict(r.a, both)
+	r.repair()
+	require.False(t, f.response())
 }
 
 func TestPacketMustPassBothSources(t *testing.T) {

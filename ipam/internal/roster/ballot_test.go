@@ -225,6 +225,19 @@ func TestPeerWithoutVoteCompletesOpenBallot(t *testing.T) {
 	require.Equal(t, three.name, three.Proposer())
 }
 
+func TestNobodyWaitsForTurnOfLegacyPeer(t *testing.T) {
+	c, _, two, three := newTrio()
+	c.deactivate()
+	c.setRole(1, Legacy)
+	three.prepare()
+	two.hear(three)
+
+	for range patienceTicks + 1 {
+		two.tick()
+	}
+	require.Equal(t, two.name, two.Proposer())
+}
+
 func TestLegacyPeerCountsOnlyBeforeFirstRoster(t *testing.T) {
 	for _, test := range []struct {
 		name          string
@@ -246,6 +259,9 @@ func TestLegacyPeerCountsOnlyBeforeFirstRoster(t *testing.T) {
 			c.down[1] = test.down
 
 			c.nodes[2].prepare()
+			for i := 0; i < responseTicks && !test.active; i++ { // a tick would retire a legacy voter
+				c.nodes[2].tick()
+			}
 			require.Equal(t, test.formsMajority, c.nodes[2].hasDecided())
 		})
 	}

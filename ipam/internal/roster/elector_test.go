@@ -218,8 +218,6 @@ func TestRolledBackVoterIsNotCounted(t *testing.T) {
 	c.down[3] = true
 	one.prepare()
 
-	for range responseTicks {
-		one.tick()
-	}
+	one.tick()
 	require.True(t, one.hasDecided(), "of the two remaining voters, only peer 1 is counted")
 }
