@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -125,6 +126,31 @@ func TestFiltersIsolateNetworksWithoutTable(t *testing.T) {
 
 		_, err := unix.Read(host, make([]byte, 1))
 		require.Equal(t, want, err == nil, "from %s to the host", e.Name)
+	}
+}
+
+// The bridge passes a frame for LLDP's group to the host without calling any of its netfilter hooks.
+func TestLinkLocalGroupsLeadNoMemberToHost(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{Networks: allNetworks})
+	member := r.attachMember("member", 3)
+	to := netip.AddrPortFrom(r.host.addr4, allowedPort)
+	host := r.hostSocket(to)
+	defer unix.Close(host)
+
+	reachesHost := func(e *endpoint, group byte) bool {
+		packet := udp(r.flow(e, r.host, allowedPort).from, to)
+		r.write(e, slices.Concat([]byte{0x01, 0x80, 0xc2, 0, 0, group}, e.MAC, packet))
+		_, err := unix.Read(host, make([]byte, 1))
+		return err == nil
+	}
+
+	const lldp = 0x0e
+	require.True(t, reachesHost(r.a, lldp), "the host is in the default network")
+	for group := range byte(16) {
+		require.False(t, reachesHost(member, group), "group %#x", group)
 	}
 }
 

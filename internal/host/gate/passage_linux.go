@@ -155,7 +155,8 @@ func (s *Source) requireSent(b *nft.Batch) {
 	ipv6(nft.From(expr.CmpOpEq, netip.MustParsePrefix("::/128")), nft.Jump(linkLocal))
 	b.Rule(base, nft.Drop())
 
-	// Unless the port is sealed, frames to link-local groups such as LLDP's reach the host without passing prerouting.
+	// Unless the port is sealed, frames to link-local groups reach the host without passing prerouting.
+	// LLDP's group skips this hook too, so only the spoof guard in tc checks the source of its frames.
 	b.BaseChain(input, nftables.ChainTypeFilter, nftables.ChainHookInput, firstPriority)
 	b.Rule(input, nft.Link(0, 3).Is(0x01, 0x80, 0xc2), nft.In(setSenders, nft.InputName), nft.Drop())
 	dropForOtherPorts(b, input)

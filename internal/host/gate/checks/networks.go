@@ -34,6 +34,15 @@ func Outsider(all netip.Prefix) Chain {
 	)
 }
 
+// LLDP returns the check that drops the frames that a member sends to LLDP's multicast group. The bridge
+// does not forward those frames, but passes them to the host's IP stack, whatever their EtherType. It calls
+// none of its netfilter hooks for them, so the check works only in tc.
+func LLDP() Chain {
+	return chain("lldp",
+		drop(destinationMAC.equals([]byte{0x01, 0x80, 0xc2, 0, 0, 0x0e})),
+	)
+}
+
 // PinMAC returns the check that limits a member to its own MAC address.
 func PinMAC() Chain {
 	return chain("pin-mac",

@@ -57,7 +57,7 @@ func (p Port) Sent() (list []Chain) {
 	case p.IsBridge:
 		list = append(list, Outsider(p.Range))
 	case p.Network.IsValid():
-		list = append(list, ForgedQueries(), Member(p.Network))
+		list = append(list, ForgedQueries(), LLDP(), Member(p.Network))
 	default:
 		list = append(list, ForgedQueries(), Outsider(p.Range))
 	}

@@ -67,8 +67,9 @@ func Isolation(b *nft.Batch, all netip.Prefix, ports iter.Seq[checks.Port]) {
 	sent.limitedTo(notUplink(sent.port)).inline(prerouting, checks.ForgedQueries())
 	checkNetwork(sent, prerouting)
 
-	// The bridge's own interface is in the default network. Frames to link-local groups such as LLDP's
-	// skip prerouting, and the bridge would learn their source if they passed this chain.
+	// The bridge's own interface is in the default network. Frames to link-local groups skip prerouting,
+	// and the bridge would learn their source if they passed this chain. LLDP's group skips this chain too;
+	// see [checks.LLDP].
 	sent.baseChain(input, nftables.ChainHookInput, filterPriority)
 	sent.inline(input, checks.Outsider(all))
 	b.Rule(input, nft.In(setMembers, nft.InputName), nft.Drop())
