@@ -3,9 +3,11 @@ package gate
 import (
 	"testing"
 
+	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/tchook"
 )
 
@@ -158,12 +160,15 @@ func TestRestartKeepsProtectionUntilListsAreLoaded(t *testing.T) {
 	})
 }
 
-// The next run replaces the table of policies, and with it the set of ended connections.
-func TestEndedConnectionStaysEndedAfterRestart(t *testing.T) {
+// Release 0.6 only marked the connections that it had ended, and another program may overwrite a mark.
+func TestEndedConnectionStaysEndedAfterUpgrade(t *testing.T) {
 	if !runsHere(t) {
 		return
 	}
 	r := newRig(t, Config{})
+	if !nft.HasConnectionSets() {
+		t.Skip("the kernel has only the marks")
+	}
 	s := r.addSource(Policies)
 	s.restrict(r.a, both)
 	f := r.flow(r.b, r.a, allowedPort)
@@ -172,9 +177,19 @@ func TestEndedConnectionStaysEndedAfterRestart(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 1, ended)
 
+	table := nft.NewTable(inetTable, policyTable, 0)
+	ids, err := table.ConnectionIDs("ended")
+	require.NoError(t, err)
+	require.NoError(t, table.ChangeConnectionIDs("ended", nil, ids))
+
 	r.restart()
 	r.addSource(Policies, r.a).restrict(r.a, both)
 	r.repair()
+
+	require.NoError(t, nft.NewTable(inetTable, "other", 0).Create(func(b *nft.Batch) {
+		b.BaseChain("marks", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityMangle)
+		b.Rule("marks", nft.ClearConnectionMark())
+	}))
 	require.False(t, f.response())
 }
 

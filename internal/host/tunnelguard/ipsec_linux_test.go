@@ -20,7 +20,8 @@ import (
 
 const divertedPort = 9001
 
-// encrypt makes both hosts use an association for the packets to guardedPort in one direction.
+// encrypt makes both hosts use an association for UDP in one direction. It covers all ports, so
+// that the second datagram of a probe cannot overtake the first.
 func encrypt(from, to host, reqID int) {
 	src, dst := net.IP(from.addr.AsSlice()), net.IP(to.addr.AsSlice())
 	state := &netlink.XfrmState{
@@ -28,7 +29,7 @@ func encrypt(from, to host, reqID int) {
 		Aead: &netlink.XfrmStateAlgo{Name: "rfc4106(gcm(aes))", Key: make([]byte, 20), ICVLen: 128},
 	}
 	policy := &netlink.XfrmPolicy{
-		Src: netlink.NewIPNet(src), Dst: netlink.NewIPNet(dst), Proto: syscall.IPPROTO_UDP, DstPort: guardedPort,
+		Src: netlink.NewIPNet(src), Dst: netlink.NewIPNet(dst), Proto: syscall.IPPROTO_UDP,
 		Tmpls: []netlink.XfrmPolicyTmpl{{Src: src, Dst: dst, Proto: state.Proto, Mode: state.Mode, Reqid: reqID}},
 	}
 
