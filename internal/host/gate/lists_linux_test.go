@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/bridgenf"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/nftacl"
 	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/host/tchook"
 	"github.com/overweave/overweave/internal/link/netmac"
@@ -140,6 +141,41 @@ func TestAccessRulesJudgeConnectionsWithHost(t *testing.T) {
 	require.False(t, r.reachesHost(r.a, resolver, dnsPort))
 
 	s.requireReviewOfHost(true)
+}
+
+func TestOnlyListWithRefuseGetsRefusals(t *testing.T) {
+	if !runsHere(t) {
+		return
+	}
+	r := newRig(t, Config{})
+	s := r.addSource(AccessRules)
+	if !s.canLog() {
+		t.Skip("the kernel lacks NFLOG")
+	}
+	s.restrict(r.a, outbound)
+	refusing := r.b.subjects(outbound)[0]
+	refusing.Refuse = true
+	s.apply(Change{Update: acl.Update{AddedSubjects: []acl.Subject{refusing}}, Ports: map[string]PortChange{"b": {Restriction: outbound}}})
+
+	log, err := nftacl.OpenLog(s.cfg.LogGroup, 0)
+	require.NoError(t, err)
+	defer log.Close()
+	var refused []netip.Addr
+	log.PortOf = func(addr netip.Addr) (string, net.HardwareAddr) {
+		refused = append(refused, addr)
+		return s.senderWith(addr)
+	}
+
+	// A refusal follows its denial in the log, so the third denial ends the first two exchanges.
+	senders := []*endpoint{r.a, r.b, r.b}
+	for _, from := range senders {
+		require.False(t, r.reachesHost(from, r.host.addr4, deniedPort))
+	}
+	for range senders {
+		_, err := log.Read()
+		require.NoError(t, err)
+	}
+	require.Equal(t, []netip.Addr{r.b.addr4}, refused)
 }
 
 func TestOnlyClusterPoliciesJudgeConnectionsWithHost(t *testing.T) {
