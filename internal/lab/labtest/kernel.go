@@ -36,7 +36,7 @@ func RequireOpenVSwitch(t *testing.T) (here bool) {
 //
 // Tests that run in a guest are parallel tests, because they mostly wait. They share the guest,
 // including any state that they leave in its kernel. The guest shuts down a few seconds after its
-// last test.
+// last test. If it dies, all tests that are running in it fail, and show the end of its console output.
 //
 // If no guest is available, the test is skipped, or fails if the environment contains
 // OVERWEAVE_REQUIRE_LAB=1. If the faster guests lack [lab.SMP] and only qemu remains, the test is

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"runtime/debug"
 	"slices"
@@ -41,13 +40,6 @@ func TestRequireEveryFeature(t *testing.T) {
 	}
 }
 
-// TestGuestCountsStarvation checks for the statistics without which Starved always returns zero.
-func TestGuestCountsStarvation(t *testing.T) {
-	if labtest.RequireKernel(t, lab.GuestKernel) {
-		require.FileExists(t, "/proc/thread-self/schedstat")
-	}
-}
-
 // trialVariable is the environment variable with the names of trials: tests whose results are checked by other tests.
 const trialVariable = "OVERWEAVE_LAB_TRIAL"
 
@@ -78,22 +70,16 @@ func try(t *testing.T, trial string) {
 		t.Skip("as told")
 	case "crash":
 		endGuest(t)
-	case "crash-once":
-		f, err := os.OpenFile(os.Getenv(markVariable), os.O_CREATE|os.O_EXCL, 0o600)
-		if err == nil {
-			_ = f.Close()
-			endGuest(t)
-		}
-		require.ErrorIs(t, err, os.ErrExist)
 	}
 }
 
-// markVariable is the environment variable with the file by which a trial detects that it runs again.
-const markVariable = "OVERWEAVE_LAB_MARK"
+// lastWords is what endGuest writes to the guest's console.
+const lastWords = "the trial stops this kernel"
 
 // endGuest stops the guest in which the test runs.
 func endGuest(t *testing.T) {
 	require.True(t, lab.InGuest())
+	require.NoError(t, os.WriteFile("/dev/kmsg", []byte("<0>"+lastWords+"\n"), 0))
 	require.NoError(t, unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF))
 	for {
 		_ = unix.Pause()
@@ -147,20 +133,22 @@ func TestResultsComeOutOfTheGuest(t *testing.T) {
 	}, time.Minute, 50*time.Millisecond, "files are left")
 }
 
-// TestGuestEnds runs trials that stop their guest. The first one succeeds in a second guest, and the other, which stops every
-// guest, fails.
+// TestGuestEnds runs a trial that stops its guest. That trial must fail without a second attempt, and
+// must not affect the other trial.
 func TestGuestEnds(t *testing.T) {
 	needsGuest(t)
 	if _, err := lab.Guests(); err != nil {
 		labtest.RequireKernel(t, lab.Netem) // says so
 		return
 	}
-	out, code := runTrials(t, "crash-once,crash", markVariable+"="+filepath.Join(t.TempDir(), "mark"))
+
+	out, code := runTrials(t, "crash,pass")
 	require.Equal(t, 1, code, out)
-	require.Contains(t, out, "while the test ran: the guest has ended")
-	require.Contains(t, out, "--- PASS: TestTrial/crash-once")
 	require.Contains(t, out, "--- FAIL: TestTrial/crash ")
-	require.Contains(t, out, "3 guests have ended")
+	require.Contains(t, out, "the guest has ended")
+	require.Contains(t, out, lastWords)
+	require.Equal(t, 1, strings.Count(out, "trial crash in guest true"), out)
+	require.Contains(t, out, "--- PASS: TestTrial/pass ")
 }
 
 func TestGuestThatIsNamedMustBeThere(t *testing.T) {

@@ -117,25 +117,25 @@ func (p *pool) run(t *testing.T, needs []lab.Feature, quiet bool) (output string
 	return "", 0, errors.Join(why...)
 }
 
-// runIn runs a test in a guest, which it boots if necessary. If the guest exits, runIn retries in a
-// new guest, because the test may not have been the cause. It gives up after maxGuests attempts.
+// runIn runs a test in a guest, which it boots if necessary. The test never runs twice: if the guest
+// dies, which may be a kernel panic that the product has caused, the error has the guest's last output.
 func (p *pool) runIn(t *testing.T, guest lab.Guest, quiet bool) (output string, code int, err error) {
 	defer p.enter(t, guest, quiet)()
-	for range maxGuests {
+
+	for {
 		s, err := p.session(t, guest)
 		if err != nil {
 			return "", 0, err
 		}
+
 		output, code, err = s.run(t, request{Args: arguments(t), Env: os.Environ(), Dir: folder(t)})
-		if !errors.Is(err, errGone) {
+		if errors.Is(err, errIdle) || errors.Is(err, errGone) {
+			p.forget(guest, s)
+		}
+		if !errors.Is(err, errIdle) {
 			return output, code, err
 		}
-		p.forget(guest, s)
-		if errors.Is(err, errBegun) {
-			t.Logf("%v\n%s", err, output)
-		}
 	}
-	return output, 0, fmt.Errorf("%d guests have ended", maxGuests)
 }
 
 // session returns the session with a guest, which it boots if necessary. The error wraps errDead if the guest does not boot.
@@ -152,6 +152,7 @@ func (p *pool) session(t *testing.T, guest lab.Guest) (*session, error) {
 	s, err := start(t, guest)
 	if err != nil {
 		p.dead[name] = fmt.Errorf("%w: %w", errDead, err)
+		t.Log(p.dead[name]) // the test may still pass in the next kind of guest
 		return nil, p.dead[name]
 	}
 	p.running[name] = s

@@ -44,7 +44,7 @@ func serve(dir string) error {
 		var r request
 		busy := running.Load() > 0
 		err := await(dir, name(n, "request"), &r)
-		for errors.Is(err, os.ErrNotExist) && busy { // a test may have just finished, and the host has yet to read its result
+		for errors.Is(err, os.ErrNotExist) && busy { // the idle time counts from the end of the last test
 			busy = running.Load() > 0
 			err = await(dir, name(n, "request"), &r)
 		}
@@ -61,7 +61,7 @@ func serve(dir string) error {
 			if err != nil {
 				return err
 			}
-			return leave(dir, name(n, "result"), code)
+			return deliver(dir, name(n, "result"), code)
 		})
 	}
 }
@@ -82,6 +82,24 @@ func perform(r request, output string) (code int, err error) {
 		return 0, errors.Join(err, out.Close())
 	}
 	return cmd.ProcessState.ExitCode(), errors.Join(out.Sync(), out.Close())
+}
+
+// deliver writes the exit code of a test, and waits until the host has removed the file. The guest
+// must not shut down earlier, because it removes all files when it does.
+func deliver(dir, file string, code int) error {
+	if err := leave(dir, file, code); err != nil {
+		return err
+	}
+
+	for range collectFor / awaitPoll {
+		err := read(dir, file, &code)
+		if errors.Is(err, os.ErrNotExist) {
+			return nil
+		}
+		time.Sleep(awaitPoll)
+	}
+
+	return fmt.Errorf("deliver %s: not collected within %v", file, collectFor)
 }
 
 // await waits for a request. The error wraps [os.ErrNotExist] if no request arrives within idleFor.

@@ -24,7 +24,9 @@ const (
 	pollEvery = 5 * time.Millisecond
 	awaitPoll = 20 * time.Millisecond // in the guest, where file access is expensive
 
-	maxGuests = 3 // attempts to run one test
+	// collectFor is how long a guest waits for the host to collect a result. Without a limit, a guest
+	// could outlive a host process that was killed.
+	collectFor = time.Minute
 
 	maxPrinted = 4 << 10 // bytes of the guest's output in errors
 
@@ -32,11 +34,11 @@ const (
 )
 
 var (
-	// errGone means that the guest has exited. It is combined with errBegun if the test had already
-	// started.
-	errGone  = errors.New("the guest has ended")
-	errBegun = errors.New("while the test ran")
-	errDead  = errors.New("the guest does not boot")
+	errGone = errors.New("the guest has ended")
+	errDead = errors.New("the guest does not boot")
+
+	// errIdle means that an idle guest shut down in order before it saw a request.
+	errIdle = errors.New("the guest has shut down")
 )
 
 // request is a test to run in a guest: the arguments, environment and working directory of this program.
@@ -53,6 +55,12 @@ type session struct {
 	pipe  *os.File // the guest's output; EOF when the guest exits
 	dir   string
 	asked atomic.Int32
+
+	// wait returns the exit code of the guest. If the guest has crashed, the error contains the end of
+	// its console output. It may be called more than once.
+	wait func() (int, error)
+
+	files sync.RWMutex // held for reading by running tests, so that close does not remove their output
 
 	mu      sync.Mutex // held while reading from pipe
 	printed []byte     // last bytes of the output
@@ -85,6 +93,8 @@ func start(t *testing.T, guest lab.Guest) (*session, error) {
 	if err != nil {
 		return nil, errors.Join(err, in.Close(), os.RemoveAll(dir))
 	}
+	s.wait = sync.OnceValues(s.guest.Wait)
+
 	deadline := time.Now().Add(bootFor)
 	if end, ok := t.Deadline(); ok && end.Before(deadline) {
 		deadline = time.Now().Add(time.Until(end) * 9 / 10) // so that the guest is stopped before this process times out
@@ -95,22 +105,47 @@ func start(t *testing.T, guest lab.Guest) (*session, error) {
 	return s, nil
 }
 
-// run runs a test in the guest.
+// run runs a test in the guest. If the guest has exited, the error is errIdle or wraps errGone.
 func (s *session) run(t *testing.T, r request) (output string, code int, err error) {
+	s.files.RLock()
+	defer s.files.RUnlock()
+
+	// A guest removes the directory when it shuts down. The wait for the result then reports its exit.
 	n := int(s.asked.Add(1)) - 1
-	if err := leave(s.dir, name(n, "request"), r); err != nil {
-		return "", 0, fmt.Errorf("%w: %w", errGone, err)
-	}
-	deadline, _ := t.Deadline()
-	gone := s.until(name(n, "result"), deadline)
-	printed, err := os.ReadFile(filepath.Join(s.dir, name(n, "output")))
-	if gone != nil && err == nil {
-		return string(printed), 0, fmt.Errorf("%w: %w", errBegun, gone)
-	}
-	if err := errors.Join(gone, err); err != nil {
+	err = leave(s.dir, name(n, "request"), r)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", 0, err
 	}
-	return string(printed), code, read(s.dir, name(n, "result"), &code)
+
+	deadline, _ := t.Deadline()
+	errWait := s.until(name(n, "result"), deadline)
+	printed, errOutput := os.ReadFile(filepath.Join(s.dir, name(n, "output")))
+	if errors.Is(errWait, errGone) {
+		begun := errOutput == nil
+		return string(printed), 0, s.explainExit(errWait, begun)
+	}
+	if err := errors.Join(errWait, errOutput); err != nil {
+		return string(printed), 0, err
+	}
+
+	if err := read(s.dir, name(n, "result"), &code); err != nil {
+		return string(printed), 0, err
+	}
+	return string(printed), code, os.Remove(filepath.Join(s.dir, name(n, "result")))
+}
+
+// explainExit returns the error for a test whose guest has exited. gone is the error from until, and
+// begun says whether the guest had started the test.
+func (s *session) explainExit(gone error, begun bool) error {
+	code, err := s.wait()
+	if err != nil {
+		return errors.Join(gone, err)
+	}
+	if code != 0 || begun {
+		return errors.Join(gone, fmt.Errorf("its exit code was %d", code))
+	}
+
+	return errIdle
 }
 
 // until waits for a file to exist. A zero deadline means no timeout. The error wraps errGone if the
@@ -149,8 +184,11 @@ func (s *session) listen() error {
 
 // close kills the guest and removes its files. It returns the error from waiting for the guest.
 func (s *session) close() error {
+	s.files.Lock()
+	defer s.files.Unlock()
+
 	s.guest.Kill()
-	_, err := s.guest.Wait()
+	_, err := s.wait()
 	_ = s.pipe.Close()
 	_ = os.RemoveAll(s.dir)
 	return err
