@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"flag"
 	"net/netip"
 	"syscall"
 	"testing"
@@ -13,32 +14,43 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/lab"
-	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/rig/steady"
 )
 
-const routedFlow = "through a route"
+var allRestarts = flag.Bool("all-restarts", false, "makes the scenario restart run all its rounds in a guest too, where each takes many seconds")
+
+const echoPort = 7
+
+var printerEcho = netip.AddrPortFrom(netip.MustParseAddr(printer), echoPort)
 
 // scenarioRestart restarts the daemons in turn and all at once, while a client on host a keeps using a
-// server on host b, a service, a route with a standby, and DNS.
+// server on host b, a service, a route via host b, and DNS.
 //
 //	partner --- a: client, neighbour === server :b --- printer
 //	                                 === hub ---------/
+//
+// A daemon that gets no CPU for half a second looks like a failed path, and frames wait for a daemon for only
+// five seconds. The scenario therefore counts frames only where no such timer decides their fate. The
+// simulations cover the rest: see TestRestartLosesNoFrame in failovertest and TestRestartKeepsItsGateway in nodetest.
 func scenarioRestart(t *testing.T, c *pathCluster) {
-	traffic := startSteadyTraffic(t, c)
-	load := newLoadWatcher(c)
+	machine := c.addOffice(c.hub, c.b)
+	c.b.says("route", "add", officeLAN)
+	traffic := startSteadyTraffic(t, c, machine)
 	stopped := [][]*pathHost{{c.a}, {c.b}, {c.hub}, {c.a, c.b, c.hub}}
 	killed := stopped
-	if inBusyGuest() { // each restart takes seconds there; "make soak" runs them all
-		stopped, killed = [][]*pathHost{{c.b}, {c.a, c.b, c.hub}}, [][]*pathHost{{c.a}}
+	if lab.InGuest() && !*allRestarts {
+		stopped = [][]*pathHost{{c.b}, {c.a, c.b, c.hub}}
+		killed = [][]*pathHost{{c.a}}
 	}
 
+	// Every connection must survive, and every lookup must be answered. The pings must resume.
 	for _, hosts := range stopped {
 		took := c.restart(syscall.SIGTERM, hosts...)
 		report := takeReport(t, traffic, 10*time.Second)
 		t.Logf("restart of %s in %v:\n%v", nicknames(hosts), took, report)
-		for _, result := range load.promised(report, took) {
-			require.True(t, result.Flawless(), result)
+		for _, result := range report {
+			require.Zero(t, result.Failed, result)
+			require.True(t, result.Kind == steady.Ping || result.Flawless(), result)
 		}
 	}
 
@@ -47,21 +59,18 @@ func scenarioRestart(t *testing.T, c *pathCluster) {
 		took := c.restart(syscall.SIGKILL, hosts...)
 		report := takeReport(t, traffic, 0)
 		t.Logf("kill of %s, back in %v:\n%v", nicknames(hosts), took, report)
-		for _, result := range load.promised(report, took) {
+		for _, result := range report {
 			assert.Zero(t, result.Denied, result)
 			assert.False(t, result.Kind == steady.Connection && result.Failed > 0, result)
 		}
 	}
 	traffic.Close()
 
-	stream := labtest.NewStream(t, c.a.container, c.b.container, c.b.addr.Addr())
-	for h, signal := range map[*pathHost]syscall.Signal{c.a: syscall.SIGKILL, c.b: syscall.SIGTERM} {
-		c.awaitKernelForwarding()
-		end(t, h.daemon, signal)
-		c.requireForwardingWithoutDaemon(stream)
-		h.startDaemon()
-		stream.GoOn()
-	}
+	requireDeliveryAfterRestart(t, c.a, c.b)
+
+	c.hub.says("route", "add", officeLAN)
+	c.a.awaitOutput("standby", "route", "list")
+	c.requireForwardingWithoutDaemons(machine)
 
 	for _, gateway := range []*pathHost{c.hub, c.b} {
 		gateway.says("route", "remove", officeLAN)
@@ -70,21 +79,44 @@ func scenarioRestart(t *testing.T, c *pathCluster) {
 	c.a.writeFile(resolvConfName, "")
 }
 
-// restart ends daemons at the same time and starts them again. It returns the time until the cluster was complete.
-func (c *pathCluster) restart(signal syscall.Signal, hosts ...*pathHost) time.Duration {
+// stopDaemons ends daemons at the same time.
+func (c *pathCluster) stopDaemons(signal syscall.Signal, hosts ...*pathHost) {
 	c.t.Helper()
-	began := time.Now()
 	for _, h := range hosts {
 		require.NoError(c.t, h.daemon.Process.Signal(signal))
 	}
 	for _, h := range hosts {
 		<-h.ended
 	}
+}
+
+// restart ends daemons at the same time and starts them again. It returns the time until the cluster was complete.
+func (c *pathCluster) restart(signal syscall.Signal, hosts ...*pathHost) time.Duration {
+	c.t.Helper()
+	began := time.Now()
+	c.stopDaemons(signal, hosts...)
 	for _, h := range hosts {
 		h.startDaemon()
 	}
 	c.awaitKernelForwarding()
 	return time.Since(began)
+}
+
+// requireDeliveryAfterRestart sends one datagram from the container of a host whose daemon has stopped.
+// Nothing repeats the datagram, so it arrives only if the kernel forwards it or keeps it for the next daemon.
+func requireDeliveryAfterRestart(t *testing.T, from, to *pathHost) {
+	t.Helper()
+	echo, payload := newUDPEcho(t, from.container, to.container, to.addr.Addr()), markedPayload(distinctSize)
+	waitFor(t, func() bool { return echo.roundTrip(payload) })
+
+	end(t, from.daemon, syscall.SIGTERM)
+	waiting := markedPayload(100)
+	_, err := echo.client.Write(waiting)
+	require.NoError(t, err)
+
+	from.startDaemon()
+	waitFor(t, func() bool { return receives(echo.client, waiting) })
+	require.False(t, receives(echo.client, waiting), "the datagram was duplicated")
 }
 
 func nicknames(hosts []*pathHost) (names []string) {
@@ -103,45 +135,49 @@ func takeReport(t *testing.T, traffic *steady.Traffic, grace time.Duration) stea
 	return report
 }
 
+// newSteadyTraffic returns traffic without flows, which ends with the test.
+func newSteadyTraffic(t *testing.T) *steady.Traffic {
+	slowdown := 1
+	if lab.InGuest() {
+		slowdown = 5 // faster traffic would starve the daemons of the guest's only CPU
+	}
+
+	traffic := steady.New(slowdown)
+	t.Cleanup(traffic.Close)
+	return traffic
+}
+
 // startSteadyTraffic returns when all flows work.
-func startSteadyTraffic(t *testing.T, c *pathCluster) *steady.Traffic {
-	const echoPort = 7
+func startSteadyTraffic(t *testing.T, c *pathCluster, machine *lab.Namespace) *steady.Traffic {
 	c.addSite(c.a, "isp", "203.0.113.1/24", partner)
 	c.a.writeFile(resolvConfName, "nameserver "+partner)
-	machine := c.addOffice(c.hub, c.b)
 	client := c.a.tenant("steady-client", api.AttachRequest{Names: []string{"client"}, Resolver: true})
 	neighbour := c.a.tenant("steady-neighbour", api.AttachRequest{Names: []string{"neighbour"}})
 	server := c.b.tenant("steady-server", api.AttachRequest{Names: []string{"server"}, Service: "echo"})
 	guarded := c.b.tenant("steady-guarded", api.AttachRequest{AllowFrom: "client"})
 	service := c.a.service("echo.weave.local", 1)[0].Addrs[0]
 
-	slowdown := 1
-	if lab.InGuest() {
-		slowdown = 5 // faster traffic would starve the daemons of the guest's only CPU
-	}
-	traffic := steady.New(slowdown)
-	t.Cleanup(traffic.Close)
+	traffic := newSteadyTraffic(t)
 	for _, ns := range []*lab.Namespace{server.Namespace, guarded.Namespace, machine} {
 		require.NoError(t, traffic.Serve(ns, echoPort))
 	}
 	require.NoError(t, traffic.Ping("to host b", client, server.addr(0), markedPayload(56)))
 	require.NoError(t, traffic.Ping("to the hub", client, c.hub.addr.Addr(), markedPayload(56)))
 	traffic.Connect("through a service", client, netip.AddrPortFrom(service, echoPort))
-	traffic.Connect(routedFlow, client, netip.AddrPortFrom(netip.MustParseAddr(printer), echoPort))
+	traffic.Connect("through a route", client, printerEcho)
 	traffic.Connect("past an access list", client, netip.AddrPortFrom(guarded.addr(0), echoPort))
 	resolver := netip.AddrPortFrom(client.att.Resolver, 53)
 	traffic.Lookup(client, resolver, "neighbour.weave.local", neighbour.addr(0))
 	traffic.Lookup(client, resolver, "server.weave.local", server.addr(0))
 	traffic.Lookup(client, resolver, "api.example.com", netip.MustParseAddr(partner))
 
-	c.a.awaitOutput("standby", "route", "list")
 	c.awaitKernelForwarding()
 	takeReport(t, traffic, 0) // the flows have started before the cluster knew about them
 	takeReport(t, traffic, 0)
 	return traffic
 }
 
-// addOffice makes hosts the gateways to a LAN until the scenario ends, and returns the LAN's printer.
+// addOffice connects hosts to a LAN as its routers until the scenario ends, and returns the LAN's printer.
 func (c *pathCluster) addOffice(gateways ...*pathHost) *lab.Namespace {
 	t := c.t
 	lan, err := c.internet.lab.Switch("office-lan")
@@ -160,7 +196,6 @@ func (c *pathCluster) addOffice(gateways ...*pathHost) *lab.Namespace {
 			setForwarding(t, h.Namespace, "0")
 			at(t, h, cable.Device(h.Host), netlink.LinkDel)
 		})
-		h.says("route", "add", officeLAN)
 	}
 	return machine.Namespace
 }

@@ -3,6 +3,8 @@ package e2e
 import (
 	"bytes"
 	"slices"
+	"syscall"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -12,6 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/odp"
 )
 
 // The assertions in this file depend on the data path, so that the scenarios do not have to.
@@ -127,13 +130,66 @@ func (c *pathCluster) awaitKernelForwarding() {
 	}
 }
 
-// requireForwardingWithoutDaemon checks that a stream continues while a daemon is stopped, which only
-// the kernel data paths promise.
-func (c *pathCluster) requireForwardingWithoutDaemon(s *labtest.Stream) {
+// requireForwardingWithoutDaemons checks that the kernel data paths neither lose nor duplicate a frame from
+// host a to host b while daemons stop, are down, and adopt the kernel's state. Host b must be the active
+// gateway to the printer, and must keep that role although there is a standby.
+//
+// The daemons of hosts a and b never run together while frames are counted. They therefore have no link
+// that a late probe could take down, however busy the machine is.
+func (c *pathCluster) requireForwardingWithoutDaemons(printer *lab.Namespace) {
 	c.t.Helper()
-	if c.path.inKernel() {
-		s.GoOn()
+	if !c.path.inKernel() {
+		return
 	}
+
+	traffic := newSteadyTraffic(c.t)
+	defer traffic.Close()
+	require.NoError(c.t, traffic.Ping("to host b", c.a.container, c.b.addr.Addr(), markedPayload(56)))
+	requireFlawless := func(when string, duration time.Duration) {
+		c.t.Helper()
+		time.Sleep(duration)
+		for _, result := range takeReport(c.t, traffic, 10*time.Second) {
+			require.True(c.t, result.Flawless(), "%s: %v", when, result)
+		}
+	}
+	awaitSteadyState := func() {
+		c.t.Helper()
+		c.awaitKernelForwarding()
+		takeReport(c.t, traffic, 0) // the first frames pass through user space
+		takeReport(c.t, traffic, 0)
+	}
+	startAlone := func(h *pathHost) {
+		c.t.Helper()
+		h.startDaemon()
+		waitFor(c.t, func() bool { return h.report().Datapath.Running })
+	}
+	const (
+		moment       = 500 * time.Millisecond
+		standbyWaits = 2 * time.Second // before it replaces a gateway that does not forward
+	)
+
+	require.NoError(c.t, traffic.Serve(printer, echoPort))
+	traffic.Connect("through a route", c.a.container, printerEcho)
+	awaitSteadyState()
+	c.stopDaemons(syscall.SIGTERM, c.b)
+	requireFlawless("host b has stopped", standbyWaits+moment)
+	c.stopDaemons(syscall.SIGTERM, c.a, c.hub)
+	requireFlawless("all hosts have stopped", moment)
+	startAlone(c.b)
+	requireFlawless("host b has started after a stop", moment)
+
+	c.a.startDaemon()
+	c.hub.startDaemon()
+	awaitSteadyState()
+	c.stopDaemons(syscall.SIGKILL, c.a)
+	requireFlawless("host a was killed", moment)
+	c.stopDaemons(syscall.SIGKILL, c.b, c.hub)
+	requireFlawless("all hosts were killed", moment)
+	startAlone(c.a)
+	requireFlawless("host a has started after a kill", moment)
+
+	c.b.startDaemon()
+	c.hub.startDaemon()
 }
 
 // awaitNewTunnelKeys waits until host a has replaced the ESP keys that an earlier report shows.
@@ -173,10 +229,6 @@ func (c *pathCluster) awaitLinkThroughNAT(h *pathHost) {
 // relay in the kernel, with one flow for each direction.
 func (c *pathCluster) awaitRelaying(from, relay, to *pathHost) {
 	c.t.Helper()
-	var earlier int // flows from the cluster's start, when the relay was the only way between its first hosts
-	if datapath := relay.report().Datapath; datapath != nil {
-		earlier = datapath.Flows["relay"]
-	}
 	echo, payload := c.echoBetween(from, to), markedPayload(distinctSize)
 	c.awaitHops(echo, payload, c.path.wire, from, relay, to)
 	if c.path.mode != "bridged_fastdp" {
@@ -197,7 +249,39 @@ func (c *pathCluster) awaitRelaying(from, relay, to *pathHost) {
 			}
 		}
 		after := relay.report().Datapath
-		flows, misses = after.Flows["relay"], after.Counts["misses"]-before.Counts["misses"]
-		return flows >= 2 && flows <= earlier+2 && misses < 50
+		flows = relay.relayFlows(from, to)
+		misses = after.Counts["misses"] - before.Counts["misses"]
+		return flows == 2 && misses < 50
 	})
+}
+
+// relayFlows counts the Open vSwitch flows with which a host relays frames between two other hosts. It
+// ignores the flows for other pairs, which remain from the time before those hosts had a link.
+func (h *pathHost) relayFlows(x, y *pathHost) (count int) {
+	h.t.Helper()
+	idX, idY := uint64(x.report().Router.ShortID), uint64(y.report().Router.ShortID)
+	vnis := []uint64{idX | idY<<12, idY | idX<<12}
+
+	ctx := h.t.Context()
+	var conn *odp.Conn
+	require.NoError(h.t, h.Do(func() (err error) {
+		conn, err = odp.Open(ctx, odp.Config{Timeout: waitAtMost})
+		return err
+	}))
+	defer conn.Close()
+	datapath, err := conn.Datapath(ctx, "datapath")
+	require.NoError(h.t, err)
+
+	for flow, err := range conn.Flows(ctx, datapath.Index, odp.DumpOptions{}) {
+		require.NoError(h.t, err)
+		tunnel, tunnelMask, _ := odp.Get[odp.Tunnel](flow.Match)
+		_, macMask, _ := odp.Get[odp.Ethernet](flow.Match)
+
+		// Flows that match a MAC address are for floods, which the host also delivers to its own ports.
+		if tunnelMask.ID != 0 && slices.Contains(vnis, tunnel.ID) && macMask == (odp.Ethernet{}) {
+			count++
+		}
+	}
+
+	return count
 }
