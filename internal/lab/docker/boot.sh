@@ -20,7 +20,8 @@ for dir in dev run tmp; do mount -t tmpfs -o mode=755 tmpfs root/$dir; done
 mkdir root/dev/net root/run/old root/run/lock
 for device in null zero full random urandom net/tun; do cp -a /dev/$device root/dev/$device; done
 
-# Programs tell a reboot from a restart by the boot ID.
+# Programs tell a reboot from a restart by the boot ID. A unit with a sandbox gets its own /proc, and
+# needs this mount again; see MachineConfig.Sandboxed.
 cat /proc/sys/kernel/random/uuid >root/run/boot_id
 mount --bind root/run/boot_id root/proc/sys/kernel/random/boot_id
 

@@ -46,6 +46,10 @@ type MachineConfig struct {
 	Engine Generation
 	Dir    string   // an empty directory, which becomes the disk
 	Env    []string // variables for all commands and services
+
+	// Sandboxed lists the units that must see the machine's boot ID although they have a sandbox. systemd
+	// mounts a new /proc for such a unit, which would show the boot ID of the shared kernel.
+	Sandboxed []string
 }
 
 // MachineMissing returns an error if this system cannot run a [Machine].

@@ -26,6 +26,9 @@ var machineUnits = map[string]string{
 		"ExecStartPost=/usr/bin/journalctl --flush\n",
 }
 
+// bootIDDropIn gives a unit the boot ID that boot.sh has chosen.
+const bootIDDropIn = "[Service]\nBindReadOnlyPaths=/run/boot_id:/proc/sys/kernel/random/boot_id\n"
+
 // writeDisk creates the directories that boot.sh mounts, and the machine's configuration.
 func (m *Machine) writeDisk() (err error) {
 	for dir := range strings.FieldsSeq(`usr work units root/usr root/proc root/sys root/dev root/run root/tmp root/root root/opt/tools
@@ -75,6 +78,10 @@ func (m *Machine) writeUnits() (err error) {
 	}
 	for name, text := range machineUnits {
 		write(name, text)
+	}
+	for _, unit := range m.cfg.Sandboxed {
+		err = errors.Join(err, os.Mkdir(filepath.Join(m.cfg.Dir, "units", unit+".d"), 0o755))
+		write(unit+".d/boot.conf", bootIDDropIn)
 	}
 	programs := strings.NewReplacer(
 		"/usr/sbin/dockerd", binOf(m.cfg.Engine.engine(), machineTools)+"/dockerd",

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -30,6 +31,8 @@ type machine struct {
 	addr  netip.Prefix
 	boots int
 	link  *lab.Link
+
+	bootIDs []string // of the boots that requireNewBoot has checked
 }
 
 // newMachines returns a machine for each engine. They are switched off, and have the test binary in
@@ -48,7 +51,13 @@ func newMachines(t *testing.T, engines ...docker.Generation) (machines []*machin
 	program, err := os.ReadFile(weaverPath(t))
 	require.NoError(t, err)
 	for i, engine := range engines {
-		config := docker.MachineConfig{Name: fmt.Sprint("host", i+1), Engine: engine, Dir: labtest.TempDir(t), Env: []string{actVariable + "=1"}}
+		config := docker.MachineConfig{
+			Name:      fmt.Sprint("host", i+1),
+			Engine:    engine,
+			Dir:       labtest.TempDir(t),
+			Env:       []string{actVariable + "=1"},
+			Sandboxed: []string{"weaver.service"},
+		}
 		d, err := docker.NewMachine(config)
 		require.NoError(t, err)
 		m := &machine{Machine: d, t: t, lab: l, lan: lan, addr: netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", i+1))}
@@ -133,6 +142,18 @@ func (m *machine) report() (r api.Report) {
 	return r
 }
 
+// requireNewBoot checks that the daemon knows the ID of this boot, and that no earlier boot had that ID.
+// The daemon writes the ID into the file in which it saves the names of other hosts.
+func (m *machine) requireNewBoot() {
+	m.t.Helper()
+	id := m.sh("cat /proc/sys/kernel/random/boot_id")
+	require.NotContains(m.t, m.bootIDs, id)
+	m.bootIDs = append(m.bootIDs, id)
+
+	require.Equal(m.t, id, m.sh("cat /proc/$(systemctl show --value --property MainPID weaver)/root/proc/sys/kernel/random/boot_id"))
+	m.await("grep -qF " + id + " /var/lib/weaver/*" + nodeext.NamesFile)
+}
+
 // TestDockerReboot follows the README and the Docker guide on two machines, and then boots them again
 // in both orders, after a shutdown and after a power cut. Nobody types a further command.
 func TestDockerReboot(t *testing.T) {
@@ -168,6 +189,7 @@ func TestDockerReboot(t *testing.T) {
 	}
 	works()
 	for _, m := range machines {
+		m.requireNewBoot()
 		m.sh("rm weaver-password")
 	}
 
@@ -180,6 +202,8 @@ func TestDockerReboot(t *testing.T) {
 			require.NotContains(t, m.sh("journalctl --boot --unit docker"), "Unable to locate plugin")
 		}
 		works()
+		first.requireNewBoot()
+		second.requireNewBoot()
 	}
 	a.shutDown()
 	b.shutDown()
