@@ -1,6 +1,7 @@
 package fastdp_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/rig/steady"
 )
 
 // TestIntegrationTwoHosts also shows that the first frames come through: the one to a station that no peer knows yet, and the
@@ -63,7 +65,7 @@ func TestIntegrationRelay(t *testing.T) {
 }
 
 // TestIntegrationAdopt ends a peer as a kill does, without taking anything back, and starts it again: the stream between
-// stations goes on, in both directions of who was killed.
+// stations goes on, and no ping is lost.
 func TestIntegrationAdopt(t *testing.T) {
 	if !labtest.RequireQuietKernel(t, lab.OpenVSwitch) {
 		return
@@ -71,6 +73,18 @@ func TestIntegrationAdopt(t *testing.T) {
 	s, a, b, c := connectedSites(t)
 	atA, atB := s.station(a, 1), s.station(b, 1)
 	st := labtest.NewStream(t, atA, atB, stationAddr(b, 1))
+	pings := steady.New(5) // faster pings would starve a guest's only CPU
+	defer pings.Close()
+	require.NoError(t, pings.Ping("to station b", atA, stationAddr(b, 1), nil))
+	takePings := func(grace time.Duration) steady.Result {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		report, err := pings.Take(ctx, grace)
+		require.NoError(t, err)
+		return report[0]
+	}
+	takePings(0) // the first frames pass through user space
+
 	for range 3 {
 		s.w.leave(a.node)
 		c.close()
@@ -84,10 +98,10 @@ func TestIntegrationAdopt(t *testing.T) {
 		st.GoOn()
 		require.NotZero(t, a.node.dp.Status().Counts["flows_adopted"])
 	}
-	stall, unexplained := st.Longest()
-	require.Less(t, unexplained, 200*time.Millisecond, "%+v\n%+v", a.node.dp.Status(), b.node.dp.Status())
+
+	result := takePings(10 * time.Second)
+	require.True(t, result.Flawless(), "%v\n%+v\n%+v", result, a.node.dp.Status(), b.node.dp.Status())
 	echo(t, atB, stationAddr(a, 1), 10, 100)
-	t.Log("longest stall", stall, "of which not of the machine", unexplained, a.node.dp.Status().Counts)
 }
 
 // TestIntegrationFallback cuts the way of the tunnel, and heals it: a stream goes over to the other overlay and back.

@@ -21,48 +21,40 @@ const (
 	streamSome     = 4 * streamPiece       // bytes that GoOn waits for
 )
 
-// Stream measures the stalls of a TCP connection between two namespaces, over which it continuously
-// sends small amounts of data. As a baseline, a second connection within one namespace stalls only
-// when the machine is busy. Both are closed when the test finishes. Only the test's goroutine may
-// call the methods.
+// Stream is a TCP connection between two namespaces that continuously carries small amounts of data.
+// It is closed when the test finishes. Only the test's goroutine may call the methods.
 type Stream struct {
-	t         testing.TB
-	far, near *flow
+	t    testing.TB
+	flow *flow
 }
 
 // NewStream starts a stream to the address at in the namespace to, and waits until data arrives.
 func NewStream(t testing.TB, from, to *lab.Namespace, at netip.Addr) *Stream {
 	t.Helper()
-	s := &Stream{t: t, far: startFlow(t, from, to, at), near: startFlow(t, to, to, at)}
+	s := &Stream{t: t, flow: startFlow(t, from, to, at)}
 	s.GoOn()
 	s.Reset()
 	return s
 }
 
 // Reset resets the measured stalls.
-func (s *Stream) Reset() {
-	s.far.reset()
-	s.near.reset()
-}
+func (s *Stream) Reset() { s.flow.reset() }
 
-// Longest returns the longest stall since the last Reset, and the amount by which it exceeds the
-// baseline's longest stall.
-func (s *Stream) Longest() (stall, unexplained time.Duration) {
-	stall = s.far.longest()
-	return stall, max(0, stall-s.near.longest())
-}
+// Longest returns the longest stall since the last Reset. It depends on the load of the machine, so
+// a test may log it, but should not assert it.
+func (s *Stream) Longest() time.Duration { return s.flow.longest() }
 
 // GoOn waits until the stream has received more data, and fails the test after streamPatience.
 func (s *Stream) GoOn() {
 	s.t.Helper()
-	for _, f := range []*flow{s.far, s.near} {
-		want, end := f.received.Load()+streamSome, time.Now().Add(streamPatience)
-		for f.received.Load() < want {
-			if time.Now().After(end) {
-				s.t.Fatalf("%v: the stream has stalled", f.in.LocalAddr())
-			}
-			time.Sleep(time.Millisecond)
+	want := s.flow.received.Load() + streamSome
+	end := time.Now().Add(streamPatience)
+
+	for s.flow.received.Load() < want {
+		if time.Now().After(end) {
+			s.t.Fatalf("%v: the stream has stalled", s.flow.in.LocalAddr())
 		}
+		time.Sleep(time.Millisecond)
 	}
 }
 

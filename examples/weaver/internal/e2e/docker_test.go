@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -151,6 +152,14 @@ func (h *host) clean() {
 		log, _ := os.ReadFile(h.docker.Log())
 		h.t.Logf("the end of the engine's log on %s:\n%s", h.Name(), log[max(0, len(log)-4000):])
 	}
+}
+
+// pluginRetries returns the lines of the engine's log in which it waits for a plugin that has not responded.
+func (h *host) pluginRetries() []string {
+	h.t.Helper()
+	log, err := os.ReadFile(h.docker.Log())
+	require.NoError(h.t, err)
+	return regexp.MustCompile(`Unable to (connect to|locate) plugin.*`).FindAllString(string(log), -1)
 }
 
 // run runs a command on a host with Docker, which must succeed, and returns its output without the final newline.

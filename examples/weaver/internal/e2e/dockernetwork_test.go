@@ -11,11 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 // resolver is the address of Docker's bridge, at which containers reach the DNS server of their host.
@@ -133,10 +130,10 @@ func TestDockerNetwork(t *testing.T) {
 		h.reaches("any", "fixed")
 
 		h.stop(daemon, syscall.SIGTERM)
-		began, starved := time.Now(), labtest.Starved()
+		retries := h.pluginRetries()
 		h.run("docker", "kill", "any", "fixed", "multi") // their addresses are released although no daemon runs
 		h.run("docker", "rm", "any", "fixed", "multi")
-		require.Less(t, time.Since(began), 30*time.Second+labtest.Starved()-starved, "Docker waits 47 seconds for each container without an answer")
+		require.Equal(t, retries, h.pluginRetries(), "Docker waits 47 seconds for each container without an answer")
 		h.start("--ipalloc-grace", "1s")
 		h.run("docker", "network", "rm", "own", "many")
 		waitFor(t, func() bool { return h.report().IPAM.ActiveIPs == 0 && len(h.report().Attachments) == 0 })

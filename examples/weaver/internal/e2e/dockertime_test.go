@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/internal/lab/docker"
-	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
 var (
@@ -22,10 +21,9 @@ var (
 	containers = flag.Int("containers", 12, "how many containers TestDockerManyContainers starts")
 )
 
-// maxAdded is how much longer `docker run` may take on the overlay. An idle machine needs a tenth of it.
-const maxAdded = time.Second
-
 // TestDockerStartTime measures `docker run` with Docker's own bridge, with the network driver and through the proxy, in turns.
+// It only logs the times, and checks that Docker never had to repeat a call to the driver. The daemon's own
+// waits are limited on the simulated clock, by TestQuestionsDuringStart and TestAwait below examples/weaver/docker.
 func TestDockerStartTime(t *testing.T) {
 	t.Parallel()
 	measure := func(t *testing.T, h *host) {
@@ -42,7 +40,7 @@ func TestDockerStartTime(t *testing.T) {
 			{name: "network driver", than: "other bridge", args: []string{"run", "--rm", "--network", "weave"}},
 			{name: "proxy", than: "default bridge", args: []string{viaProxy, "run", "--rm"}},
 		}
-		starved := labtest.Starved()
+		retries := h.pluginRetries()
 		for range *starts {
 			for i := range kinds {
 				k := &kinds[i]
@@ -51,15 +49,14 @@ func TestDockerStartTime(t *testing.T) {
 				k.took = append(k.took, time.Since(began))
 			}
 		}
+		require.Equal(t, retries, h.pluginRetries(), "each retry delays a start by a second or more")
+
 		medians := map[string]time.Duration{}
 		for _, k := range kinds {
 			slices.Sort(k.took)
 			medians[k.name] = k.took[len(k.took)/2]
 			added := medians[k.name] - medians[k.than]
 			t.Logf("%-14s %4d ms, %+4d ms to %s", k.name, medians[k.name].Milliseconds(), added.Milliseconds(), cmp.Or(k.than, "none"))
-			if k.than != "" {
-				require.Less(t, added, maxAdded+labtest.Starved()-starved, k.name)
-			}
 		}
 	}
 	for _, g := range generations { // one after the other

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -46,15 +45,16 @@ func TestKernelDemo(t *testing.T) {
 	}
 }
 
-// TestKernelKilledDaemon kills a daemon and restarts it. Meanwhile the kernels must continue to forward and encrypt, without a
-// long stall of a stream.
+// TestKernelKilledDaemon kills a daemon and restarts it. Meanwhile the kernels must continue to forward and encrypt, without
+// losing a ping.
 func TestKernelKilledDaemon(t *testing.T) {
 	if !labtest.RequireQuietKernel(t, lab.OpenVSwitch, lab.ESP) {
 		return
 	}
 	for _, mode := range []string{"bridged_fastdp", "fastdp"} {
 		t.Run(mode, func(t *testing.T) {
-			ctx, c := newCluster(t, "tell nobody", "--mode", mode)
+			// Without a second overlay, a late probe cannot move the frames out of the kernel.
+			ctx, c := newCluster(t, "tell nobody", "--mode", mode, "--overlays", "fastdp2")
 			for _, h := range c.Hosts {
 				require.NoError(t, h.Launch(ctx))
 			}
@@ -69,21 +69,21 @@ func TestKernelKilledDaemon(t *testing.T) {
 			}
 			inKernel()
 			s := labtest.NewStream(t, a.Container, b.Container, b.Address.Addr())
-			var stalls []time.Duration
+			pings := newSteadyTraffic(t)
+			require.NoError(t, pings.Ping("to host b", a.Container, b.Address.Addr(), nil))
+			takeReport(t, pings, 0) // the first frames pass through user space
+
 			for _, victim := range []*demo.Host{a, b, a} {
-				s.Reset()
 				require.NoError(t, victim.Kill())
 				s.GoOn() // no daemon is running
 				require.NoError(t, victim.Launch(ctx))
 				s.GoOn()
 				inKernel()
 				s.GoOn()
-				stall, unexplained := s.Longest()
-				t.Log("longest stall", stall, "of which not for lack of processors", unexplained)
-				stalls = append(stalls, unexplained)
+
+				result := takeReport(t, pings, 10*time.Second)[0]
+				require.True(t, result.Flawless(), result)
 			}
-			slices.Sort(stalls)
-			require.Less(t, stalls[1], 200*time.Millisecond, "median of %v", stalls)
 		})
 	}
 }

@@ -1,7 +1,7 @@
 package e2e
 
 import (
-	"context"
+	"fmt"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
@@ -39,12 +40,12 @@ func newMigration(t *testing.T, size int, runWeaveNet func(*weaveHost)) *migrati
 	return m
 }
 
-// busy is the stall of a stream within one namespace above which the machine is too busy to judge other streams.
-const busy = 100 * time.Millisecond
-
-// step migrates a host. No stream may break, no address may change, and no stream may stall for longer than the limit. The limit
-// is raised by the time for which processes waited for a processor or a disk, doubled because of TCP's exponential backoff.
-func (m *migration) step(what string, limit time.Duration, h *weaveHost, migrate func()) {
+// step migrates a host. No stream may break, and no address may change. The container must keep its
+// interface and its MAC address, so that it is cut off only while no daemon forwards.
+//
+// The length of that gap is logged for the benchmarks. TestReplacementGap in failovertest and
+// TestEndNoticesTheKill in the weavenet feature limit it on the simulated clock.
+func (m *migration) step(what string, h *weaveHost, migrate func()) {
 	m.t.Helper()
 	for _, s := range m.streams {
 		s.Reset()
@@ -53,24 +54,19 @@ func (m *migration) step(what string, limit time.Duration, h *weaveHost, migrate
 	defer pings.Close()
 	other := m.hosts[(slices.Index(m.hosts, h)+1)%len(m.hosts)]
 	require.NoError(m.t, pings.Ping("every 10 ms", other.container, h.addr.Addr(), nil))
-	before := labtest.Starved()
+	before := h.wiring()
+
 	migrate()
 	for _, s := range m.streams {
 		s.GoOn()
 	}
-	starved := labtest.Starved() - before
-	ctx, cancel := context.WithTimeout(m.t.Context(), waitAtMost)
-	defer cancel()
-	report, err := pings.Take(ctx, 0)
-	require.NoError(m.t, err)
-	m.t.Logf("%s: %v", what, report[0])
+
+	m.t.Logf("%s: %v", what, takeReport(m.t, pings, 0)[0])
 	for _, s := range m.streams {
-		stall, unexplained := s.Longest()
-		m.t.Logf("%s: a stream stalled for %v, one beside it for %v; processes waited for %v", what, stall, stall-unexplained, starved)
-		if stall-unexplained < busy && !labtest.RaceEnabled {
-			require.Less(m.t, stall, limit+2*starved)
-		}
+		m.t.Logf("%s: a stream stalled for %v", what, s.Longest())
 	}
+
+	require.Equal(m.t, before, h.wiring())
 	for _, h := range m.hosts {
 		require.Equal(m.t, []netip.Prefix{h.addr}, addresses(m.t, h.container, "ethwe"))
 	}
@@ -81,6 +77,18 @@ func (m *migration) step(what string, limit time.Duration, h *weaveHost, migrate
 			}
 		}
 	}
+}
+
+// wiring describes the container's interface and the bridge. It changes if one of them is recreated.
+func (h *weaveHost) wiring() (devices []string) {
+	describe := func(l netlink.Link) error {
+		attrs := l.Attrs()
+		devices = append(devices, fmt.Sprint(attrs.Name, " ", attrs.Index, " ", attrs.HardwareAddr))
+		return nil
+	}
+	at(h.t, h.container, "ethwe", describe)
+	at(h.t, h.Namespace, "weave", describe)
+	return devices
 }
 
 // sendDatagrams sends datagrams of several sizes between two containers until one of each size has arrived.
@@ -109,10 +117,10 @@ func TestMigration(t *testing.T) {
 	t.Parallel()
 	m := newMigration(t, 3, (*weaveHost).runWeaveNet)
 	for _, h := range m.hosts[:2] {
-		m.step("to Overweave", time.Second, h, h.replaceWeaveNet)
+		m.step("to Overweave", h, h.replaceWeaveNet)
 	}
 	last := m.hosts[2]
-	m.step("to Overweave after a stop", time.Second, last, func() {
+	m.step("to Overweave after a stop", last, func() {
 		last.stop()
 		last.daemon = last.start(append([]string{"--import", last.file}, last.peers...)...)
 	})
@@ -121,7 +129,7 @@ func TestMigration(t *testing.T) {
 		require.Equal(t, "bridge", h.report().Bridge.Mode)
 	}
 	h := m.hosts[1]
-	m.step("back to Weave Net", time.Second, h, func() {
+	m.step("back to Weave Net", h, func() {
 		end(t, h.daemon, syscall.SIGTERM)
 		h.daemon = nil
 		out, err := h.downgradeCommand().CombinedOutput()
@@ -161,14 +169,14 @@ func TestKernelMigration(t *testing.T) {
 	m := newMigration(t, 2, (*weaveHost).runFastDatapath)
 	h := m.hosts[0]
 	h.awaitOverlay("fastdp")
-	m.step("to Overweave", 3*time.Second, h, func() {
+	m.step("to Overweave", h, func() {
 		h.stop()
 		h.daemon = h.start(append([]string{"--import", h.file}, h.peers...)...)
 	})
 	h.awaitOverlay("fastdp")
 	require.Equal(t, "bridged_fastdp", h.report().Bridge.Mode)
 	require.Equal(t, 1376, h.report().Bridge.MTU)
-	m.step("back to Weave Net", 3*time.Second, h, func() {
+	m.step("back to Weave Net", h, func() {
 		end(t, h.daemon, syscall.SIGTERM)
 		h.daemon = nil
 		out, err := h.downgradeCommand().CombinedOutput()
