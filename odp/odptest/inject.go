@@ -14,6 +14,13 @@ import (
 // maxLookups bounds the lookups for one frame, which ends recirculation loops.
 const maxLookups = 16
 
+// defaultMetadata holds the keys that every frame has.
+var defaultMetadata = map[uint16]odp.Key{
+	keyType(odp.RecircID(0)): odp.RecircID(0),
+	keyType(odp.SkbMark(0)):  odp.SkbMark(0),
+	keyType(odp.Priority(0)): odp.Priority(0),
+}
+
 // Result is the outcome of injecting a frame into a datapath. A frame that was dropped has no outputs
 // and no miss.
 type Result struct {
@@ -51,8 +58,8 @@ func (k *Kernel) Inject(port string, frame []byte, metadata ...odp.Key) (Result,
 	if v == nil {
 		return Result{}, fmt.Errorf("odptest: no vport named %q", port)
 	}
-	p := packet{frame: slices.Clone(frame), metadata: map[uint16]odp.Key{}}
-	for _, key := range append([]odp.Key{odp.InPort(v.number), odp.RecircID(0), odp.SkbMark(0), odp.Priority(0)}, metadata...) {
+	p := packet{frame: slices.Clone(frame), metadata: maps.Clone(defaultMetadata)}
+	for _, key := range append([]odp.Key{odp.InPort(v.number)}, metadata...) {
 		if key == nil || len(Key(key)) == 0 {
 			return Result{}, fmt.Errorf("odptest: invalid metadata %v", key)
 		}
@@ -108,19 +115,15 @@ func (r *pipeline) lookup(p packet) error {
 		return errors.New("odptest: recirculation loop")
 	}
 	d, key := r.datapath, p.key()
-	fields, _ := flatten(key, false)
-	matches := d.flows.matching(fields)
-	switch {
-	case d.flows.mayMatch(fields, keyMPLS, labelCount, keyNSH, keyIPv6ExtHdrs):
-		return errors.New("odptest: matching on MPLS, NSH or IPv6 extension headers is not supported")
-	case len(matches) > 1:
-		return errors.New("odptest: the frame matches several flows; a kernel would pick any of them, because flows have no priority")
-	case len(matches) == 0:
+	found, err := d.flows.lookup(key)
+	if err != nil {
+		return err
+	}
+	if found == nil {
 		r.result.Missed = true
 		r.kernel.miss(d, r.in, p.frame, key)
 		return nil
 	}
-	found := matches[0]
 	d.hit++
 	found.packets++
 	found.bytes += uint64(len(p.frame))

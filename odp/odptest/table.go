@@ -2,8 +2,11 @@ package odptest
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"slices"
+
+	"github.com/overweave/overweave/odp"
 )
 
 type flow struct {
@@ -27,7 +30,13 @@ type table struct {
 	byName    map[string]*flow
 	subtables []*subtable
 	serial    int
+
+	// recent holds the results of lookup by the packet's key. Simulations send many packets with the same key.
+	recent map[string]*flow
 }
+
+// maxRecent limits table.recent.
+const maxRecent = 1024
 
 // flowName returns the identity of a flow, which is its UFID or else its unmasked key.
 func flowName(ufid []byte, key fields) string {
@@ -46,12 +55,14 @@ func (t *table) insert(f *flow, key, mask fields) {
 	if t.byName == nil {
 		t.byName = map[string]*flow{}
 	}
+	clear(t.recent)
 	t.serial++
 	f.serial, f.name, f.maskedID, f.subtable = t.serial, flowName(f.ufid, key), key.masked(mask).id(), t.subtables[i]
 	t.byName[f.name], f.subtable.flows[f.maskedID] = f, f
 }
 
 func (t *table) remove(f *flow) {
+	clear(t.recent)
 	delete(t.byName, f.name)
 	delete(f.subtable.flows, f.maskedID)
 	t.subtables = slices.DeleteFunc(t.subtables, func(s *subtable) bool { return len(s.flows) == 0 })
@@ -60,6 +71,32 @@ func (t *table) remove(f *flow) {
 // all returns the flows in the order of their creation.
 func (t *table) all() []*flow {
 	return slices.SortedFunc(maps.Values(t.byName), func(a, b *flow) int { return cmp.Compare(a.serial, b.serial) })
+}
+
+// lookup returns the flow for a packet, or nil if no flow matches.
+func (t *table) lookup(key odp.KeyData) (*flow, error) {
+	if found, cached := t.recent[string(key)]; cached {
+		return found, nil
+	}
+
+	fields, _ := flatten(key, false)
+	if t.mayMatch(fields, keyMPLS, labelCount, keyNSH, keyIPv6ExtHdrs) {
+		return nil, errors.New("odptest: matching on MPLS, NSH or IPv6 extension headers is not supported")
+	}
+
+	var found *flow
+	switch matches := t.matching(fields); {
+	case len(matches) > 1:
+		return nil, errors.New("odptest: the frame matches several flows; a kernel would pick any of them, because flows have no priority")
+	case len(matches) == 1:
+		found = matches[0]
+	}
+
+	if t.recent == nil || len(t.recent) == maxRecent {
+		t.recent = map[string]*flow{}
+	}
+	t.recent[string(key)] = found
+	return found, nil
 }
 
 // matching returns the flows that a packet with the given key matches.
