@@ -28,6 +28,7 @@ import (
 // before accepting the newcomer. Section 14 of docs/protocol/weavenet-mesh.md has the details.
 type nameGuard struct {
 	*core
+	restarts  *restarts
 	started   int64
 	joined    atomic.Int64
 	duplicate atomic.Pointer[DuplicateError] // set once the local peer is known to be the copy
@@ -40,10 +41,10 @@ type nameGuard struct {
 	warnings  ratelimit.Limiter
 }
 
-func newNameGuard(c *core) *nameGuard {
+func newNameGuard(c *core, restarts *restarts) *nameGuard {
 	limit := ratelimit.Limiter{Interval: reportInterval, Burst: reportBurst}
 	return &nameGuard{
-		core: c, started: max(1, time.Now().UnixNano()), floods: limit, warnings: limit,
+		core: c, restarts: restarts, started: max(1, time.Now().UnixNano()), floods: limit, warnings: limit,
 		probes: map[chan identity.Instance]peer.Name{},
 	}
 }
@@ -150,6 +151,9 @@ func (g *nameGuard) checkIncumbent(n *neighbour) (*identity.Conflict, error) {
 		direct, waited := via.name() == n.name(), time.Since(start)
 		_, _, rtt := via.Stats()
 		switch {
+		case !direct && g.hasAnnouncedStop(n.name(), uid):
+			// A peer that missed the end of its connection may list the stopped instance for a minute.
+			return nil, nil
 		case waited < probeTimeout(rtt):
 		case outranked || !direct || !via.Acknowledged():
 			return nil, nil
@@ -166,6 +170,11 @@ func (g *nameGuard) checkIncumbent(n *neighbour) (*identity.Conflict, error) {
 		case incumbent := <-answers:
 			if incumbent.UID == n.Session.Remote.UID {
 				return nil, nil
+			}
+			if incumbent.Started != 0 && incumbent.Address == instanceOf(n).Address {
+				// Two running processes cannot listen at one address, so n is an earlier run whose handshake
+				// was delayed. It would outrank its successor and make it leave the mesh.
+				return nil, fmt.Errorf("%w: %s has restarted during the handshake", reason.ErrDuplicate, n.name())
 			}
 			if direct {
 				incumbent.Address = instanceOf(via).Address
@@ -185,6 +194,15 @@ func (g *nameGuard) checkIncumbent(n *neighbour) (*identity.Conflict, error) {
 			return nil, reason.ErrStopped
 		}
 	}
+}
+
+// hasAnnouncedStop reports whether an instance has sent a stop notice that is still in effect.
+func (g *nameGuard) hasAnnouncedStop(name peer.Name, uid peer.UID) (announced bool) {
+	<-g.loop.Do(func() {
+		notice := g.restarts.notices[name]
+		announced = notice != nil && notice.UID == uid
+	})
+	return announced
 }
 
 // incumbent returns the UID under which the mesh reaches the name of n, and the neighbour that leads

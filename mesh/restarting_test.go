@@ -1,12 +1,14 @@
 package mesh
 
 import (
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
 )
 
@@ -34,5 +36,51 @@ func TestRestartingUntilMemberChanges(t *testing.T) {
 		m, _ := watcher.Member(name(2))
 		require.Equal(t, second.Self().UID, m.UID)
 		require.False(t, watcher.Restarting(name(2)))
+	})
+}
+
+// Frames wait until a restarted peer has reconnected, so its neighbour must not wait for an answer from an instance
+// that has announced its stop.
+func TestAnnouncedInstanceIsReplacedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := meshtest.NewNetwork(time.Millisecond)
+		watcher := start(t, inMemory(network, 1))
+		synctest.Wait()
+		first := start(t, inMemory(network, 2, 1))
+		start(t, inMemory(network, 3, 1))
+		time.Sleep(time.Minute)
+
+		network.Cut(host(2), host(3)) // the third peer keeps advertising its connection
+		notice := wire.Stop{Name: name(2), UID: first.Self().UID}
+		<-watcher.loop.Do(func() { watcher.routing.restarts.receive(watcher.neighbours[name(2)], notice) })
+		first.stop()
+		time.Sleep(200 * time.Millisecond)
+
+		second := start(t, inMemory(network, 2, 1))
+		require.NoError(t, second.WaitPeers(within(t, 100*time.Millisecond), 1))
+	})
+}
+
+// A busy peer can finish the handshake of one run when the next run has already joined the mesh.
+func TestLateHandshakeOfEarlierRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := meshtest.NewNetwork(time.Millisecond)
+		rs := line(t, network, 3, nil)
+
+		// The earlier run dials from the address of peer 3. Only its listener is elsewhere, because the port is taken.
+		listener, err := network.Host(host(9)).Listen(t.Context(), netip.AddrPort{})
+		require.NoError(t, err)
+		c := inMemory(network, 3, 1)
+		c.Listener = listener
+		start(t, c, func(r *Router) {
+			r.names.started = 1
+			r.names.joined.Store(1)
+		})
+		time.Sleep(time.Second)
+
+		requireMember(t, rs[2], rs...)
+		for _, r := range rs {
+			require.Empty(t, r.Status().Conflicts, "at %s", r.Self().Name)
+		}
 	})
 }

@@ -49,7 +49,7 @@ func New(c Config) (*Router, error) {
 	routing := newRouting(co, channels)
 	table := &connTable{core: co, routing: routing}
 	co.planner.Retire = func(name peer.Name) { table.retire(co.neighbours[name]) }
-	names := newNameGuard(co)
+	names := newNameGuard(co, routing.restarts)
 	r := &Router{core: co, names: names, channels: channels, routing: routing, clones: &cloneLog{core: co, names: names}, gate: admit.NewGate()}
 	r.connector = &connector{
 		core: co, transport: transport.New(), channels: channels, table: table, names: names, gate: r.gate,
