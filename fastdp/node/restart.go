@@ -27,7 +27,9 @@ func (n *Node) saveForRestart(state []byte) {
 	if state == nil {
 		return
 	}
-	if err := n.store.Set(store.KeyRestart, restartRecord{Boot: n.machine.BootID(), Mesh: state}); err != nil {
+
+	n.store.SetLater(store.KeyRestart, restartRecord{Boot: n.machine.BootID(), Mesh: state})
+	if err := n.store.Flush(); err != nil {
 		n.log.Warn("neighbours not stored for the next start", "err", err)
 	}
 }
@@ -39,6 +41,10 @@ func (n *Node) resume() {
 	if last.Mesh == nil || last.Boot != n.machine.BootID() {
 		return
 	}
+
+	// If this run crashes, the next run must not restore an FDB whose addresses may have moved by then.
+	n.store.SetLater(store.KeyRestart, restartRecord{})
+
 	if err := n.engines.Router.Resume(last.Mesh); err != nil {
 		n.log.Warn("stored neighbours ignored", "err", err)
 	}

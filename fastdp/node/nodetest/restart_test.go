@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/mesh/overlay"
 )
 
 // TestRestartsGoUnnoticed restarts the nodes in turn and at once, and watches the workloads of host a.
@@ -125,5 +126,26 @@ func TestHostWithoutTargets(t *testing.T) {
 		hub := join("hub")
 		time.Sleep(time.Second) // the mesh plans its attempts a few times a second
 		require.Len(t, hub.Parts().Router.Members(), 2)
+	})
+}
+
+// An outdated FDB entry would make the node remove the kernel's flow for an address that has moved.
+func TestCrashDoesNotRestoreEarlierFDB(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		mac := overlay.MAC{2, 0, 0, 0, 0, 1}
+		isKnown := func() bool {
+			_, known := c.nodes["a"].Parts().Switch.Forwarder().Station(mac)
+			return known
+		}
+
+		c.nodes["a"].Parts().Switch.Forwarder().LearnLocal(time.Now(), mac)
+		require.NoError(t, c.nodes["a"].Close())
+		c.join("a")
+		require.True(t, isKnown(), "after an orderly stop")
+
+		time.Sleep(time.Second)
+		c.Host("a").Kill()
+		c.join("a")
+		require.False(t, isKnown(), "after a crash")
 	})
 }
