@@ -91,6 +91,9 @@ func (h *handler) miss(up *odp.Upcall, f translate.FrameKey, now time.Time) {
 			return
 		}
 		r := t.Translate(k)
+		if h.followHeld(up, &f, k, r, now) {
+			return
+		}
 		r.Actions = h.claimUserPort(k, r.Actions, now)
 		if !r.SlowPath && !r.Stale {
 			if h.flows.HasRoom(k, r.Transient, h.cfg.MaxFlows) {
@@ -107,6 +110,25 @@ func (h *handler) miss(up *odp.Upcall, f translate.FrameKey, now time.Time) {
 		h.forward(up, &f, k, r, now)
 		return
 	}
+}
+
+// followHeld forwards a frame by the held flow for its destination, and reports whether there is such a flow.
+//
+// The first frame of a container misses only its source flow. If the destination's daemon is down, a new
+// translation would replace the held flow, and cut off all other containers too.
+func (h *handler) followHeld(up *odp.Upcall, f *translate.FrameKey, k translate.FlowKey, r translate.Result, now time.Time) bool {
+	toUnknown := k.Kind == translate.KindFromPort && r.Transient
+	if k.Kind != translate.KindToPeer && !toUnknown {
+		return false
+	}
+
+	toPeer := translate.FlowKey{Kind: translate.KindToPeer, MAC: k.MAC, VLANs: k.VLANs}
+	actions := h.flows.Held(toPeer)
+	if actions == nil {
+		return false
+	}
+	h.forward(up, f, toPeer, translate.Result{Actions: actions}, now)
+	return true
 }
 
 // forward applies a flow's actions to the frame that caused the upcall. It also does the work that

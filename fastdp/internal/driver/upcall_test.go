@@ -256,6 +256,31 @@ func TestHold(t *testing.T) {
 	})
 }
 
+// A new container sends to a host whose daemon is down.
+func TestFirstFrameFollowsHeldFlow(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		b := r.Mesh()
+		r.Forwarder.LearnRemote(time.Now(), testbed.AtB, testbed.NameB)
+		r.Miss("a", testbed.AtB, testbed.Here1)
+		r.Settle()
+		toB := translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB}
+		tunnel := r.consistent()[toB]
+		require.NotEmpty(t, tunnel)
+
+		b.Close()
+		r.Forwarder.SetRoutes(overlaytest.Routes{})
+		r.Forwarder.ForgetPeer(testbed.NameB)
+		r.Settle()
+		var seen int
+		r.Executed(&seen)
+
+		r.Miss("b", testbed.AtB, testbed.Here2)
+		r.Settle()
+		require.Equal(t, tunnel, r.consistent()[toB])
+		require.Equal(t, [][]translate.Action{tunnel}, r.Executed(&seen))
+	})
+}
+
 // TestNewShortID checks that flows to a peer do not stay when it returns with another short ID, as Weave Net does: it would drop the
 // frames until it has sent some itself.
 func TestNewShortID(t *testing.T) {

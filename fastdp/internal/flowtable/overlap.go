@@ -21,7 +21,7 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 	lingered := e.Lingers
 	e.Lingers = false
 
-	switch hold.Standing(held[i]) {
+	switch standing := hold.Standing(held[i]); standing {
 	case translate.Absent:
 		return tunnel
 	case translate.Replaced:
@@ -35,7 +35,7 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 		if e.Lingers {
 			return tunnel
 		}
-	case translate.Returning:
+	case translate.Returning, translate.SettingUp:
 		if lingered { // the peer is running, and has closed its end of the tunnel
 			return both
 		}
@@ -43,7 +43,10 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 		// Frames that have left the tunnel do not return to it, because its link may have failed. And a sparse
 		// mesh also closes connections to running peers, which then accept no new addresses from the tunnel.
 		stayed := translate.SameActions(e.Actions, tunnel) && (e.Keeps || e.Adopted || !hold.Sparse())
-		if stayed && (held[i].Hop != 0 || now.Sub(held[i].Lost) < translate.SettleTime) {
+
+		// An adopted tunnel has no hop, so Hold.Sends does not limit how long it is trusted.
+		trusted := held[i].Hop != 0 || standing == translate.SettingUp || now.Sub(held[i].Lost) < translate.SettleTime
+		if stayed && trusted {
 			return tunnel
 		}
 	}
@@ -56,7 +59,7 @@ func combineFlood(e *Entry, fresh, held []translate.Action, hold translate.Hold)
 	actions := slices.Clone(fresh)
 	for _, a := range held {
 		switch hold.Standing(a) {
-		case translate.Returning, translate.Replaced, translate.Lingering:
+		case translate.Returning, translate.SettingUp, translate.Replaced, translate.Lingering:
 			e.Former = append(e.Former, a)
 		default:
 			actions = append(actions, a)

@@ -29,7 +29,7 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 	gone := standing{neighbours{ended: true}, translate.Absent}
 	behindRelay := standing{neighbours{reachable: true, ended: true}, translate.Returning}
 	lingering := standing{behindRelay.neighbours, translate.Lingering}
-	settingUp := standing{neighbours{reachable: true, back: true}, translate.Returning}
+	settingUp := standing{neighbours{reachable: true, back: true}, translate.SettingUp}
 	unreachable, waiting := translate.Result{Transient: true, Unreachable: true}, translate.Result{Actions: user, Waiting: true}
 
 	type step struct {
@@ -95,4 +95,18 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Both daemons have restarted, and the peer returns long after the flow was adopted.
+func TestAdoptedTunnelWaitsForItsSetup(t *testing.T) {
+	now := time.Now()
+	tunnel := []translate.Action{{Kind: translate.OutputTunnel, Port: 1, Lost: now.Add(-2 * translate.SettleTime)}}
+	user := []translate.Action{{Kind: translate.Output, Port: 2}}
+	combine := func(is translate.Standing) []translate.Action {
+		hold := translate.Hold{Neighbours: standing{neighbours{reachable: true}, is}, Limit: time.Minute}
+		return combineUnicast(&Entry{Actions: tunnel, Adopted: true}, user, tunnel, now, hold)
+	}
+
+	require.Equal(t, tunnel, combine(translate.SettingUp))
+	require.Equal(t, slices.Concat(user, tunnel), combine(translate.Returning))
 }

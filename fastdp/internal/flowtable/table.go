@@ -190,6 +190,17 @@ func (t *Table) Forwards(k translate.FlowKey) (yes bool) {
 	return yes
 }
 
+// Held returns the actions of a flow that holds a tunnel, or that was adopted with a tunnel and has not been
+// revalidated yet. It returns nil for any other flow.
+func (t *Table) Held(k translate.FlowKey) (actions []translate.Action) {
+	t.Update(k, func(e *Entry) {
+		if (e.Keeps || e.Adopted) && slices.ContainsFunc(e.Actions, intoTunnel) {
+			actions = slices.Clone(e.Actions)
+		}
+	})
+	return actions
+}
+
 // KeysOf returns the keys of the flows with a MAC address.
 func (t *Table) KeysOf(m overlay.MAC) []translate.FlowKey {
 	s := t.shard(m)
