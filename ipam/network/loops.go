@@ -109,7 +109,7 @@ func (r *Registry) rebuild(ctx context.Context) {
 	started, tick := time.Now(), time.NewTimer(suspectInterval)
 	defer tick.Stop()
 	for changed := true; ; {
-		poll := r.roster.findSuspects(time.Since(started) < startGrace) // a change wakes this loop again
+		again := r.roster.findSuspects(time.Since(started) < startGrace) // a change wakes this loop again
 		if changed || r.gateways.holdsGateway() {
 			r.gateways.update()
 		}
@@ -117,8 +117,8 @@ func (r *Registry) rebuild(ctx context.Context) {
 			r.services.update()
 		}
 		tick.Stop()
-		if poll {
-			tick.Reset(suspectInterval)
+		if again > 0 {
+			tick.Reset(again)
 		}
 		select {
 		case <-r.stale.wake:

@@ -91,6 +91,24 @@ func TestGatewayIsBusyAfterItsRestart(t *testing.T) {
 	}
 }
 
+// A daemon that has been down for long returns and crashes again. The first echo from its kernel takes a round trip.
+func TestGatewayCrashesAgain(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		c.stopDaemon(active)
+		keepVia(t, 10*time.Second, active.via(), standby, client)
+
+		for range 10 { // some of the gaps include a poll
+			c.restorePath(active)
+			keepVia(t, 110*time.Millisecond, active.via(), standby, client)
+			c.silent.Store(active.name, true)
+			c.relayed.Store(active.name, true)
+			keepVia(t, 50*time.Millisecond, active.via(), standby, client)
+			c.forwarding.Store(active.name, true)
+			keepVia(t, 300*time.Millisecond, active.via(), standby, client)
+		}
+	})
+}
+
 // TestClientRestartsWithGateway stops the client just after it has noticed that the gateway is gone.
 func TestClientRestartsWithGateway(t *testing.T) {
 	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {

@@ -21,6 +21,9 @@ const (
 	// startGrace is how long after the start no peer becomes suspect. Until the connections and links are
 	// up, every peer looks dead, although the kernel may still forward to it.
 	startGrace = 5 * time.Second
+	// lapseGrace is how long a peer still counts as forwarding after the evidence has ended. If its daemon has
+	// returned and stopped again, Config.Forwards needs a round trip to find new evidence.
+	lapseGrace = 100 * time.Millisecond
 )
 
 // peerState is what this peer knows about another peer that takes part in services or routes.
@@ -33,6 +36,7 @@ type peerState struct {
 	unreachableSince time.Time // zero if that dates from a previous run
 	forwarding       bool      // the peer is unreachable, but its host forwards packets
 	forwardedAt      time.Time // when Config.Forwards last said so
+	lapsedAt         time.Time // when forwarding was first found to lack evidence; otherwise zero
 	// lost is set when the peer has been suspect for longer than a restart takes. The next run learns only
 	// of such suspicions. It must not avoid a peer that was merely stopped a moment before this peer.
 	lost bool
@@ -139,11 +143,13 @@ func (r *roster) noteGateway(e gossip.MapEvent) {
 	r.put(peerState{name: name, peerRecord: peerRecord{Routes: validOffers(p.Routes), Nickname: p.Nickname}})
 }
 
-// findSuspects updates which peers are suspect. poll is true if a suspicion could begin or end without a
-// new record, and would affect a backend or a route.
-func (r *roster) findSuspects(starting bool) (poll bool) {
+// findSuspects updates which peers are suspect, and returns when it has to be called again. The result is zero
+// unless a suspicion could begin or end without a new record, and would affect a backend or a route.
+func (r *roster) findSuspects(starting bool) (again time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	var poll, lapsed bool
 	for _, p := range r.peers {
 		next := r.assess(p, starting)
 		r.peers[p.name] = next
@@ -151,8 +157,16 @@ func (r *roster) findSuspects(starting bool) (poll bool) {
 			r.put(next)
 		}
 		poll = poll || starting || len(p.Backends)+len(p.Routes) > 0
+		lapsed = lapsed || (next.forwarding && !next.lapsedAt.IsZero())
 	}
-	return poll
+
+	switch {
+	case lapsed:
+		return lapseGrace
+	case poll:
+		return suspectInterval
+	}
+	return 0
 }
 
 // assess returns the state of a peer with its current reachability.
@@ -168,7 +182,15 @@ func (r *roster) assess(p peerState, starting bool) peerState {
 	}
 	// The path to a restarted peer works before its record has arrived.
 	returning := p.forwarding && !suspect && time.Since(p.forwardedAt) < startGrace
-	p.forwarding = p.unreachable && (forwards || returning)
+	switch {
+	case forwards || returning || !p.forwarding:
+		p.lapsedAt = time.Time{}
+	case p.lapsedAt.IsZero():
+		p.lapsedAt = time.Now()
+	}
+	lapsing := !p.lapsedAt.IsZero() && time.Since(p.lapsedAt) < lapseGrace
+
+	p.forwarding = p.unreachable && (forwards || returning || lapsing)
 	p.lost = p.silence() >= bypassDelay
 	return p
 }
