@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/bridged"
 	"github.com/overweave/overweave/fastdp/internal/driver"
+	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
 	"github.com/overweave/overweave/internal/engine/fdstore"
@@ -42,7 +43,7 @@ func (d *Datapath) newBackend() backend {
 		return bridged.New(bridged.Config{
 			Forwarder: c.Forwarder, Bridge: c.Bridge, Anchor: c.Name, Port: c.Port, UserPort: c.UserPort, MTU: c.MTU, NetNS: c.ODP.NetNS,
 			MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
-			Shortcut: c.shortcutFeed(), Files: fdstore.Of(&c.filesField),
+			Shortcut: c.shortcutFeed(), Files: fdstore.Of(&c.filesField), Kernel: simkernel.Of(&c).Bridge,
 		})
 	}
 	return driver.New(driver.Config{

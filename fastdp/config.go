@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/link"
+	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/mesh/peer"
@@ -102,10 +103,14 @@ type Config struct {
 	// Log receives warnings and details. Nil discards them.
 	Log *slog.Logger
 
-	filesField // set only by package hostnet
+	filesField  // set only by package hostnet
+	kernelField // set only by simulations
 }
 
-type filesField = fdstore.Carrier
+type (
+	filesField  = fdstore.Carrier
+	kernelField = simkernel.Carrier
+)
 
 // withDefaults returns the configuration with the defaults filled in.
 func (c Config) withDefaults() Config {

@@ -1,6 +1,7 @@
 package fastdp
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/driver"
 	"github.com/overweave/overweave/fastdp/internal/netdev"
+	"github.com/overweave/overweave/fastdp/internal/simkernel"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/internal/engine/cowmap"
 	"github.com/overweave/overweave/odp"
@@ -40,7 +42,7 @@ func New(c Config) (*Datapath, error) {
 		return nil, fmt.Errorf("fastdp: %w", err)
 	}
 	d := &Datapath{cfg: c, log: c.Log}
-	d.useDevices(netdev.Devices{NetNS: c.ODP.NetNS})
+	d.useDevices(cmp.Or[netdev.Host](simkernel.Of(&c).Devices, netdev.Devices{NetNS: c.ODP.NetNS}))
 	d.driver = d.newBackend()
 	d.translator = d.driver.Translator()
 	d.absent = newAbsentPeers(d)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/sendq"
 	"github.com/overweave/overweave/mesh/internal/topology"
@@ -197,6 +198,9 @@ func (c *channel) run(ctx context.Context) {
 			c.withheld = nil
 			c.repeatBroadcasts()
 		case <-ctx.Done():
+			return
+		}
+		if delay := c.simulatedDelay(c.name); delay > 0 && !loop.Sleep(ctx, delay) {
 			return
 		}
 		c.process(ctx, c.inbox.take())

@@ -5,8 +5,10 @@ import (
 	"net"
 	"net/netip"
 	"syscall"
+	"time"
 
 	"github.com/overweave/overweave/internal/engine/sockerr"
+	"github.com/overweave/overweave/internal/link/optional"
 	"github.com/overweave/overweave/mesh/internal/transport"
 )
 
@@ -22,6 +24,14 @@ type Network interface {
 	// Resolve returns the IPv4 and IPv6 addresses of a host name. It returns at least one address or an
 	// error.
 	Resolve(ctx context.Context, host string) ([]netip.Addr, error)
+}
+
+// simulatedDelay returns zero unless the network is an [optional.SlowNetwork].
+func (c *core) simulatedDelay(channel string) time.Duration {
+	if slow, ok := c.cfg.Network.(optional.SlowNetwork); ok {
+		return slow.ChannelDelay(channel)
+	}
+	return 0
 }
 
 // tcpNetwork is the default Network.

@@ -8,6 +8,7 @@ import (
 	"github.com/overweave/overweave/mesh/internal/dial"
 	"github.com/overweave/overweave/mesh/internal/loop"
 	"github.com/overweave/overweave/mesh/internal/topology"
+	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -87,7 +88,7 @@ func (r *routing) advertise(now time.Time) {
 	r.topo.SetOwn(func(own *topology.Entry) { own.Conns, own.Details = topology.ConnList(list), r.members.details() })
 	r.tree.Announce(now, r.cfg.Name)
 	defer r.dialDirectPaths()
-	if r.topo.Size() < topology.LargeMesh {
+	if r.topo.Size() < topology.LargeMesh && r.simulatedDelay(wire.TopologyChannel) == 0 {
 		r.refresh()
 		return
 	}
@@ -108,7 +109,8 @@ func (r *routing) announceNow() {
 }
 
 func (r *routing) refreshSoon(now time.Time) {
-	r.refreshing.Schedule(now.Add(routesDelay(r.topo.Size(), r.cost)))
+	delay := routesDelay(r.topo.Size(), r.cost) + r.simulatedDelay(wire.TopologyChannel)
+	r.refreshing.Schedule(now.Add(delay))
 }
 
 // refresh rebuilds the graph and publishes it.

@@ -181,6 +181,7 @@ func (b *builder) openHost() (err error) {
 		return err
 	}
 	plane := dataplane.Config{Self: c.Self, Host: b.host, Encrypt: encrypt, Trusted: s.Mesh.TrustedSubnets, Datapath: s.Datapath, Log: b.log}
+	plane.ESP = b.machine.ESP
 	if !s.NoShortcut {
 		config := s.Shortcut
 		config.Subnets, config.Networks, config.Veto, config.Skip = b.workloadSubnets, b.networkSubnets, b.needsNetfilter, b.isRestricted

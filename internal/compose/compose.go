@@ -136,7 +136,7 @@ func (e *Engines) buildRegistries(c Config) (err error) {
 	if e.IPAM != nil {
 		n := c.Networks
 		n.Bus, n.IPAM, n.IPAM6, n.Suspect, n.Log = e.Router, e.IPAM, e.IPAM6, suspect, c.Log
-		n.Probe = e.Switch.Forwarder().KeepBusy
+		n.Probe = c.Sockets.host.ObserveProbe(e.Switch.Forwarder().KeepBusy)
 		if e.Networks, err = network.New(n); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mdlayher/genetlink"
 
+	"github.com/overweave/overweave/internal/rig/odptap"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/internal/fakefamily"
 	"github.com/overweave/overweave/odp/internal/nla"
@@ -209,6 +210,11 @@ func (k *Kernel) execute(r request) ([][]byte, syscall.Errno) {
 	if k.dps[r.dp] == nil {
 		return nil, syscall.ENODEV
 	}
+	if tap := odptap.Of(k); tap != nil {
+		k.outputs(p, func(v *vport, t *odp.Tunnel) { tap(v.name, p.Packet, t) })
+		return nil, 0
+	}
+
 	k.executed = append(k.executed, p)
 	k.sendOut(p)
 	return nil, 0

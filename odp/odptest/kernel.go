@@ -5,6 +5,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/overweave/overweave/internal/rig/odptap"
 	"github.com/overweave/overweave/odp"
 	"github.com/overweave/overweave/odp/internal/fakefamily"
 	"github.com/overweave/overweave/odp/internal/nla"
@@ -34,6 +35,8 @@ const (
 // Kernel is a fake kernel with one network namespace. Create it with [New]. It starts no goroutines
 // and need not be closed. Its methods are safe for concurrent use.
 type Kernel struct {
+	tapField // set only by Overweave's own simulations
+
 	mu       sync.Mutex
 	absent   bool
 	nextPort uint32
@@ -53,6 +56,8 @@ type Kernel struct {
 	unknown    bool
 	requests   int
 }
+
+type tapField = odptap.Carrier
 
 // Packet records the arguments of a successful call of [odp.Conn.Execute].
 type Packet struct {

@@ -69,6 +69,8 @@ type Config struct {
 	CheckTunnel func(device string)
 	// Shortcut is optional.
 	Shortcut Shortcut
+	// Kernel replaces Linux in a simulation; see [Simulated]. Optional.
+	Kernel Opener
 }
 
 // Driver keeps the bridge and its tunnels in line with the Forwarder. It is safe for concurrent use.
@@ -150,7 +152,11 @@ func (d *Driver) Run(ctx context.Context) error {
 			return fmt.Errorf("fastdp: guard tunnel port %d: %w", d.cfg.Port, err)
 		}
 	}
-	k, err := openKernel(d.cfg, d)
+	open := openKernel
+	if d.cfg.Kernel != nil {
+		open = d.cfg.Kernel.open
+	}
+	k, err := open(d.cfg, d)
 	if err != nil {
 		return fmt.Errorf("fastdp: %w", err)
 	}

@@ -55,6 +55,11 @@ type kernel interface {
 	close()
 }
 
+// An Opener gives a Driver access to a kernel other than Linux.
+type Opener interface {
+	open(Config, handler) (kernel, error)
+}
+
 // handler receives the events of a kernel. Its methods are called concurrently, and must not retain
 // their arguments.
 type handler interface {

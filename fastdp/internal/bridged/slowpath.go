@@ -55,7 +55,7 @@ func (d *Driver) Send(t *translate.Tunnel, packets []translate.Packet) (err erro
 			err = cmp.Or(d.kernel.sendProbe(pathOf(t), p.VNI, p.Frame), err)
 			continue
 		}
-		*b = append(binary.BigEndian.AppendUint64((*b)[:0], vxlanFlags<<32|uint64(p.VNI)<<8), p.Frame...)
+		*b = encapsulate((*b)[:0], p.VNI, p.Frame)
 		if errSend := d.kernel.send(pathOf(t), *b); errSend != nil {
 			err = errSend
 		}
@@ -72,6 +72,12 @@ func (d *Driver) SendFromHost(t *translate.Tunnel, vni translate.VNI, send func(
 		return errNotRunning
 	}
 	return d.kernel.sendFromHost(pathOf(t), vni, send)
+}
+
+// encapsulate appends a VXLAN header and a frame to b.
+func encapsulate(b []byte, vni translate.VNI, frame []byte) []byte {
+	b = binary.BigEndian.AppendUint64(b, vxlanFlags<<32|uint64(vni)<<8)
+	return append(b, frame...)
 }
 
 // decapsulate returns the parts of a UDP datagram with a VXLAN header. Like the kernel, it rejects

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/mesh"
+	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/sleeve"
 )
 
@@ -16,6 +17,24 @@ type Host struct {
 	Addr      netip.Addr
 	TCP       mesh.Network
 	ListenUDP func(netip.AddrPort) (sleeve.Conn, error)
+
+	// Probed, if not nil, is called whenever the host, as a standby, has checked its direct path to an
+	// active gateway. It must not block.
+	Probed func(gateway peer.Name, direct bool)
+}
+
+// ObserveProbe returns a replacement for network.Config.Probe that reports its results to h.Probed.
+// If h is nil or has no observer, it returns probe.
+func (h *Host) ObserveProbe(probe func(peer.Name) bool) func(peer.Name) bool {
+	if h == nil || h.Probed == nil {
+		return probe
+	}
+
+	return func(gateway peer.Name) bool {
+		direct := probe(gateway)
+		h.Probed(gateway, direct)
+		return direct
+	}
 }
 
 type key struct{}

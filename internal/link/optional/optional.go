@@ -8,6 +8,7 @@ package optional
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -57,4 +58,12 @@ type TunnelCompanion interface {
 type KeepaliveConn interface {
 	// DisableKeepalive stops the probes. A sparse mesh cannot afford them for every session.
 	DisableKeepalive()
+}
+
+// SlowNetwork is a simulated mesh.Network that can also delay single gossip channels.
+type SlowNetwork interface {
+	// ChannelDelay returns how long the pending messages of a channel wait for their receiver, as they
+	// do in a busy application. For the channel "topology", it returns how long the routes lag behind
+	// the connections, as they do in a large mesh.
+	ChannelDelay(channel string) time.Duration
 }

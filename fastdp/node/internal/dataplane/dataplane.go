@@ -31,6 +31,7 @@ type Config struct {
 	Host     machine.Host // closed by the Plane
 	Encrypt  bool         // the mesh has a password
 	Trusted  Subnets      // the mesh's trusted subnets
+	ESP      ipsec.Kernel // nil selects the real kernel
 	Datapath fastdp.Config
 	Shortcut *shortcut.Config // nil turns the shortcut off
 	Log      *slog.Logger
@@ -53,7 +54,7 @@ type Plane struct {
 	Fallback  string             // why encrypted links cannot use Datapath
 
 	cfg  Config
-	xfrm *ipsec.XFRM // used by Protector
+	xfrm *ipsec.XFRM // used by Protector, unless Config.ESP is set
 }
 
 // Open builds the plane. If it fails, it closes the host.
@@ -137,6 +138,10 @@ func (p *Plane) buildProtector(mode hostnet.Mode) error {
 	if !p.cfg.Encrypt {
 		return nil
 	}
+	if p.cfg.ESP != nil {
+		return p.protectWith(p.cfg.ESP)
+	}
+
 	kernel, err := ipsec.OpenKernel()
 	p.xfrm = kernel
 	if err == nil && mode != hostnet.ModeBridgedVXLAN { // that mode has passed CheckTunnels
@@ -151,6 +156,10 @@ func (p *Plane) buildProtector(mode hostnet.Mode) error {
 		// The flows of a previous run without a password would otherwise be adopted.
 		return wiring.RemoveTunnels(p.cfg.Host.Status().Datapath)
 	}
+	return p.protectWith(kernel)
+}
+
+func (p *Plane) protectWith(kernel ipsec.Kernel) (err error) {
 	p.Protector, err = ipsec.New(ipsec.Config{Kernel: kernel, Trusted: p.cfg.Trusted, Log: p.cfg.Log})
 	return err
 }
@@ -165,7 +174,7 @@ func removed(datapath string) bool {
 // next run.
 func (p *Plane) Close() error {
 	errs := []error{p.cfg.Host.Close()}
-	if p.Protector != nil && removed(p.cfg.Host.Status().Datapath) {
+	if p.Protector != nil && p.xfrm != nil && removed(p.cfg.Host.Status().Datapath) {
 		for _, port := range p.Protector.Status().Ports { // including tunnels to peers with a different port
 			errs = append(errs, p.Protector.Release(port))
 		}

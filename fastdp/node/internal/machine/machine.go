@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
+	"github.com/overweave/overweave/fastdp/ipsec"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
@@ -80,6 +81,7 @@ type Machine struct {
 	Kernel
 	Rules    Rules
 	Underlay *simulated.Host // nil on the real machine
+	ESP      ipsec.Kernel    // nil on the real machine
 	Root     string          // the root of the file system that holds the machine's IDs
 	Entropy  string          // random text for the name of a new node; empty if tests need the same name in every run
 	// ServeDNS, if not nil, replaces the DNS server and its sockets. It receives the zone of each client, and the
@@ -165,14 +167,27 @@ type Interfaces interface {
 
 // A Carrier holds a Machine. node.Config embeds a Carrier under an unexported name, so that package nodetest can
 // replace the machine without an exported field.
-type Carrier struct{ machine *Machine }
+type Carrier struct {
+	machine *Machine
+	adapt   func(*Machine)
+}
 
 func (c *Carrier) machineCarrier() *Carrier { return c }
 
 type carrying interface{ machineCarrier() *Carrier }
 
 // Use makes node.Join and node.Reset use m. config is a *node.Config.
-func Use(config carrying, m *Machine) { config.machineCarrier().machine = m }
+func Use(config carrying, m *Machine) {
+	c := config.machineCarrier()
+	if c.adapt != nil {
+		c.adapt(m)
+	}
+	c.machine = m
+}
+
+// Adapt makes a later call of [Use] pass its Machine to f, which may replace parts of it. That is how
+// package simhost adds a data plane to the hosts of package nodetest.
+func Adapt(config carrying, f func(*Machine)) { config.machineCarrier().adapt = f }
 
 // Of returns the machine of a *node.Config, which is the real machine unless [Use] was called.
 func Of(config carrying) (*Machine, error) {

@@ -1,0 +1,146 @@
+package simhost
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/node/nodetest"
+	"github.com/overweave/overweave/internal/rig/udpsim"
+	"github.com/overweave/overweave/mesh/meshtest"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// An Observer watches a Network. Its methods are called concurrently, and must not block or retain their arguments.
+type Observer interface {
+	// Exposed is called with all data that the underlay carries without the protection of ESP.
+	Exposed(from *Host, data []byte)
+	// Traced is called for each step of a frame through the kernel of a host.
+	Traced(at *Host, step Step, frame []byte)
+	// Probed is called whenever a standby has checked its direct path to an active gateway.
+	Probed(standby *Host, gateway peer.Name, direct bool)
+}
+
+// A Step is something that a kernel does with a frame.
+type Step string
+
+const (
+	ToUserSpace   Step = "passes it to user space" // even if no daemon is running
+	Tunnelled     Step = "sends it through a tunnel"
+	DroppedByFlow Step = "drops it in a flow"
+	NoKeyToSend   Step = "has no IPsec policy or key to send it"
+	NoKeyToAccept Step = "has no IPsec policy or key to accept it"
+)
+
+// A Network is the underlay between hosts. It is safe for concurrent use.
+type Network struct {
+	t        testing.TB
+	delay    time.Duration
+	observer Observer
+	nodes    *nodetest.Network
+	tcp      *meshtest.Network
+	udp      *udpsim.Network
+
+	mu      sync.Mutex
+	hosts   []*Host
+	blocked map[blockade]int // overlapping faults may block the same traffic
+}
+
+// A Protocol selects traffic on the underlay.
+type Protocol uint8
+
+const (
+	UDP Protocol = iota // sleeve and the kernel's tunnels
+	TCP                 // the connections of the mesh
+)
+
+// A blockade is the traffic of one protocol from one host to another.
+type blockade struct {
+	protocol Protocol
+	from, to netip.Addr
+}
+
+// newBlockade gives both directions of TCP the same value.
+func newBlockade(p Protocol, from, to netip.Addr) blockade {
+	if p == TCP && to.Less(from) {
+		from, to = to, from
+	}
+	return blockade{p, from, to}
+}
+
+// NewNetwork returns a network with a one-way delay. When the test ends, its hosts are powered off.
+func NewNetwork(t testing.TB, delay time.Duration, observer Observer) *Network {
+	n := &Network{
+		t:        t,
+		delay:    delay,
+		observer: observer,
+		nodes:    nodetest.NewNetwork(t, delay),
+		tcp:      meshtest.NewNetwork(delay),
+		udp:      udpsim.New(1, udpsim.Conditions{}),
+		blocked:  map[blockade]int{},
+	}
+	n.udp.Shape(n.shape)
+
+	t.Cleanup(func() {
+		for _, h := range n.all() {
+			h.shutDown()
+		}
+	})
+	return n
+}
+
+func (n *Network) all() []*Host {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Clone(n.hosts)
+}
+
+// hostAt returns the host with an address, or nil.
+func (n *Network) hostAt(addr netip.Addr) *Host {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, h := range n.hosts {
+		if h.addr == addr {
+			return h
+		}
+	}
+	return nil
+}
+
+// shape implements [udpsim.Shaper].
+func (n *Network) shape(from, to netip.AddrPort, _ int) time.Duration {
+	if n.isBlocked(UDP, from.Addr(), to.Addr()) {
+		return -1
+	}
+	return n.delay
+}
+
+func (n *Network) isBlocked(p Protocol, from, to netip.Addr) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.blocked[newBlockade(p, from, to)] > 0
+}
+
+// Block silently drops the packets of a protocol from one host to another, until unblock is called. A TCP
+// connection then stalls in both directions, because its acknowledgements are lost too.
+func (n *Network) Block(p Protocol, from, to *Host) (unblock func()) {
+	b := newBlockade(p, from.addr, to.addr)
+	n.count(b, +1)
+	return func() { n.count(b, -1) }
+}
+
+func (n *Network) count(b blockade, change int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.blocked[b] += change
+
+	switch {
+	case b.protocol != TCP:
+	case n.blocked[b] > 0:
+		n.tcp.Cut(b.from, b.to)
+	default:
+		n.tcp.Heal(b.from, b.to)
+	}
+}

@@ -1,0 +1,132 @@
+package simulation
+
+import (
+	"bytes"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/internal/simhost"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// A simulation is the cluster of one seed, and everything that has been observed in it.
+type simulation struct {
+	network  *simhost.Network
+	hosts    []*host
+	delay    time.Duration // of the underlay, in one direction
+	password string
+
+	history   *history
+	timeline  timeline
+	traffic   traffic
+	workloads workloads
+	owners    owners
+	gateways  gateways
+}
+
+// A host is a machine of the cluster.
+type host struct {
+	*simhost.Host
+	peer peer.Name
+
+	// turn holds an element while a fault controls the host's daemon. Unlike a mutex, a channel lets the
+	// clock of synctest advance while another fault waits.
+	turn chan struct{}
+	// noticed gets an element whenever a standby finds that its path to this gateway works.
+	noticed chan struct{}
+}
+
+var modes = []hostnet.Mode{hostnet.ModeBridge, hostnet.ModeBridgedFastdp, hostnet.ModeBridgedVXLAN}
+
+// newSimulation chooses a cluster and starts its daemons.
+func newSimulation(t *testing.T, random dice) *simulation {
+	s := &simulation{
+		delay:   random.scale(500*time.Microsecond, 20*time.Millisecond),
+		history: newHistory(),
+	}
+	if random.chance(0.8) {
+		s.password = "a password for the simulation"
+	}
+	s.network = simhost.NewNetwork(t, s.delay, s)
+	s.history.note("one-way delay %v, encrypted %t", s.delay, s.password != "")
+
+	mode, mixed := pick(random, modes), random.chance(0.25)
+	for i := range pick(random, []int{3, 3, 4}) {
+		if mixed {
+			mode = pick(random, modes)
+		}
+		c := simhost.HostConfig{Name: string(rune('a' + i)), Mode: mode, Handover: random.chance(0.9)}
+		h := &host{
+			Host:    s.network.AddHost(c),
+			peer:    peer.Name(0x020000000000 | random.IntN(256)<<8 | (0xa + i)), // the order of names breaks many ties
+			turn:    make(chan struct{}, 1),
+			noticed: make(chan struct{}, 1),
+		}
+		s.hosts = append(s.hosts, h)
+		s.history.note("host %s is %s: mode %s, handover %t", h, h.peer, h.Mode, h.Handover)
+	}
+
+	for _, h := range s.hosts {
+		s.startDaemon(h)
+	}
+	return s
+}
+
+func (s *simulation) startDaemon(h *host) {
+	c := node.Config{
+		Password:  s.password,
+		Plaintext: s.password == "",
+		Range:     netip.MustParsePrefix("10.32.0.0/16"),
+		Log:       s.history.logger(h),
+		Tune:      func(settings *node.Settings) { settings.Mesh.Name = h.peer },
+	}
+	for _, other := range s.hosts {
+		c.Peers = append(c.Peers, other.Name)
+	}
+	s.must(h.Start(c), "start the daemon of", h)
+}
+
+// must reports the failure of a step that no fault may prevent.
+func (s *simulation) must(err error, step string, h *host) {
+	if err != nil {
+		s.history.violate(time.Now(), "daemons start and stop", "%s %s: %v", step, h, err)
+	}
+}
+
+func (s *simulation) othersThan(h *host) []*host {
+	return slices.DeleteFunc(slices.Clone(s.hosts), func(other *host) bool { return other == h })
+}
+
+// hostNamed returns the host with a peer name, or nil.
+func (s *simulation) hostNamed(name peer.Name) *host {
+	for _, h := range s.hosts {
+		if h.peer == name {
+			return h
+		}
+	}
+	return nil
+}
+
+// haveTunnel reports whether the modes of two hosts let their kernels forward frames to each other.
+func haveTunnel(a, b *host) bool { return a.Mode != hostnet.ModeBridge && b.Mode != hostnet.ModeBridge }
+
+// Exposed implements [simhost.Observer].
+func (s *simulation) Exposed(from *simhost.Host, data []byte) {
+	if !bytes.Contains(data, []byte(marker)) {
+		return
+	}
+
+	first := !s.traffic.exposed.Swap(true)
+	if first && s.password != "" {
+		s.history.violate(time.Now(), "no frame is unencrypted", "host %s sent a workload's frame in plain text", from)
+	}
+}
+
+// Traced implements [simhost.Observer].
+func (s *simulation) Traced(at *simhost.Host, what simhost.Step, data []byte) {
+	s.traffic.update(data, func(f *frame) { f.steps = append(f.steps, step{at, what}) })
+}

@@ -1,0 +1,10 @@
+// Package simulation runs a random cluster of real nodes through random operations and faults, while
+// workloads exchange numbered frames. It checks the promises of the documentation all along.
+// TestSimulation in package nodetest calls it, and docs/design/simulation.md is its manual.
+//
+//   - What happens is in operations.go and faults.go, each of which starts with a table.
+//   - What must hold is in the files check_*.go.
+//   - What the documentation excuses is in exceptions.go, and nowhere else.
+//
+// Package simhost provides the machines and the network.
+package simulation

@@ -1,0 +1,23 @@
+package nodetest_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/overweave/overweave/fastdp/node/internal/simulation"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+// TestSimulation runs random clusters through random operations and faults; see docs/design/simulation.md.
+func TestSimulation(t *testing.T) {
+	for _, seed := range labtest.Seeds(t, 2, 8) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			if report := simulation.Run(t, seed); report != "" {
+				t.Errorf("seed %d failed:\n%s", seed, report)
+			}
+			if t.Failed() {
+				t.Logf("to replay it, run:\nOVERWEAVE_FIRST_SEED=%d OVERWEAVE_SEEDS=1 go test -count=20 -failfast -run TestSimulation ./fastdp/node/nodetest", seed)
+			}
+		})
+	}
+}
