@@ -187,15 +187,14 @@ soak-fresh: ## run a bounded number of fresh seeds of each random test, starting
 	go test -count=1 -timeout=30m -run '^TestSimulation$$' ./ipam -args -seed=$(FIRST_SEED) -seeds=500
 	go test -count=1 -timeout=30m -tags=soak -run '^TestChaos$$' $(E2E) -args -seed=$(FIRST_SEED) -rounds=5
 
-FUZZTIME ?= 10s
+# A number of inputs. With a duration, Go's fuzzer sometimes fails only because its time is over (golang/go#75804).
+FUZZTIME ?= 20000x
 
-# Go's fuzzer sometimes fails only because its time is over (golang/go#75804). A real failure leaves its input in
-# testdata, so it fails again.
-fuzz: ## run every fuzz target for FUZZTIME
+fuzz: ## run every fuzz target on FUZZTIME inputs
 	@set -e; for pkg in $$(git grep -l '^func Fuzz' -- '*_test.go' | xargs -n1 dirname | sort -u); do \
 	  for target in $$(go test -list '^Fuzz' ./$$pkg | grep '^Fuzz' || true); do \
-	    echo "== $$pkg $$target"; fuzz="go test -run ^$$ -fuzz ^$$target$$ -fuzztime $(FUZZTIME) ./$$pkg"; \
-	    $$fuzz || $$fuzz; \
+	    echo "== $$pkg $$target"; \
+	    go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) ./$$pkg; \
 	  done; \
 	done
 
@@ -204,7 +203,7 @@ fuzz: ## run every fuzz target for FUZZTIME
 SEEDS   ?= 1000
 IPSEEDS ?= 10000
 
-soak: FUZZTIME = 30s
+soak: FUZZTIME = 300000x
 soak: ## run SEEDS of each simulation and IPSEEDS of ipam's, the longest tests on real hosts, and the fuzz targets
 	$(MAKE) tools
 	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run 'Converge|Simulation|Limit$$|ManyKills|Chaos|MeshReconnects' ./dns ./mesh ./sleeve/station ./internal/rig/failovertest
@@ -221,7 +220,7 @@ soak: ## run SEEDS of each simulation and IPSEEDS of ipam's, the longest tests o
 	$(MAKE) soak-kernels
 	OVERWEAVE_TIER=all $(MAKE) test-race
 	$(RUNTESTS) -tags=soak -timeout=24h -run=SparseUpgrade $(E2E) -args -idle=12m
-	OVERWEAVE_TIER=all OVERWEAVE_IDLE=1 $(RUNTESTS) -timeout=24h -parallel=1 -run=TestDataPaths/./restart $(E2E)
+	$(NAMED) -timeout=24h -parallel=1 -run=TestDataPaths/./restart $(E2E) -args -all-restarts
 	$(RUNTESTS) -tags=soak -timeout=24h -run=TestKernelRoutes $(E2E)
 	go test -count=1 -timeout=24h -run TestStress $(E2E) -args -namespaces=500
 	go test -tags=soak -count=1 -timeout=24h -run TestChaos $(E2E) -args -rounds=30
