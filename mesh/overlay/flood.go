@@ -15,7 +15,7 @@ type floodsField = floodsplit.Carrier
 // not served.
 func (s *Switch) addFlooded(b *batch, d Decision, f *Frame) {
 	if b.fromPort {
-		hops, claimed := floodsplit.Of(s.forwarder).Lookup(MAC(f.Data))
+		hops, claimed := floodsplit.Of(&s.forwarder.floodsField).Lookup(MAC(f.Data))
 		if claimed {
 			s.addForHops(b, d.Source, hops, f)
 			return

@@ -122,7 +122,7 @@ func NewSwitch(c SwitchConfig) (*Switch, error) {
 	s.limit.read(s.port)
 	s.requeuer, _ = c.Port.(optional.RequeuingPort)
 	s.scratch.New = func() any { return new(batch) }
-	floodsplit.Of(s.forwarder).SetSender(s.floodUpcall)
+	floodsplit.Of(&s.forwarder.floodsField).SetSender(s.floodUpcall)
 	return s, nil
 }
 
