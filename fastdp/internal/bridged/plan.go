@@ -73,6 +73,7 @@ type entry struct {
 	active   bool      // it is in the kernel
 	used     bool      // its tunnel has carried unicast frames
 	bypassed bool      // the routes led around its link although the link still worked
+	renewing bool      // a new connection has set up its tunnel again, or is doing so
 	lost     time.Time // since when the Forwarder has not chosen it; zero if it does
 	rerouted time.Time // since when the Forwarder has chosen another link or a relay; zero if it does not
 	replaced time.Time // when another overlay or a relay last took its frames although the peer had a link
@@ -314,10 +315,13 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 	// still open shows that the path has failed, not the daemon, and the alternative takes over at once.
 	sends := p.hold.Sends(held, alt, e.rerouted, now)
 	if link := f.Link(e.Peer, f.Self(), e.Peer); link != nil {
-		if keep := p.reconnecting(e, link) && (sends || hop == e.Peer); e.active && !keep {
+		e.bypassed = hop != e.Peer && f.Path(e.Peer).Reason == string(paths.Pending)
+
+		// The routes can still lead via a relay when the new tunnel works, because they wait for the peer's topology.
+		e.renewing = p.reconnecting(e, link) || (e.renewing && e.bypassed)
+		if keep := e.renewing && (sends || hop == e.Peer); e.active && !keep {
 			e.active, e.replaced = false, now
 		}
-		e.bypassed = hop != e.Peer && f.Path(e.Peer).Reason == string(paths.Pending)
 	} else if f.Path(e.Peer).Reason == string(paths.Unanswered) {
 		e.active = false // the open link belongs to a session
 	} else {

@@ -286,6 +286,21 @@ func TestTwoRestarts(t *testing.T) {
 	require.True(t, b.offloaded(time.Second), "the other daemon stops")
 }
 
+// The tunnel of a new connection works before the routes have that connection.
+func TestTunnelReturnsBeforeItsRoute(t *testing.T) {
+	b, bundle := established(t)
+	b.connectRelay()
+	bundle.Close()
+	b.connect(testbed.AddrB, "fastdp2 sleeve2")
+	b.route(testbed.NameC)
+	require.True(t, b.offloaded(0))
+
+	b.translator.Tunnels.Connection(1).Established.Store(true)
+	b.tunnel.report(overlay.Established)
+	require.True(t, b.offloaded(0))
+	require.False(t, b.offloaded(translate.SettleTime), "the routes have kept the relay")
+}
+
 func TestAdoption(t *testing.T) {
 	b := newBench(t)
 	b.planner.adopt(reading{remote: map[overlay.MAC]Offload{testbed.AtB: {Path: toB.Path, VNI: toB.VNI}}}, b.now)
