@@ -21,7 +21,7 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 	lingered := e.Lingers
 	e.Lingers = false
 
-	switch standing := hold.Standing(held[i]); standing {
+	switch hold.Standing(held[i]) {
 	case translate.Absent:
 		return tunnel
 	case translate.Replaced:
@@ -35,7 +35,7 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 		if e.Lingers {
 			return tunnel
 		}
-	case translate.Returning, translate.SettingUp:
+	case translate.Returning:
 		if lingered { // the peer is running, and has closed its end of the tunnel
 			return both
 		}
@@ -45,7 +45,7 @@ func combineUnicast(e *Entry, fresh, held []translate.Action, now time.Time, hol
 		stayed := translate.SameActions(e.Actions, tunnel) && (e.Keeps || e.Adopted || !hold.Sparse())
 
 		// An adopted tunnel has no hop, so Hold.Sends does not limit how long it is trusted.
-		trusted := held[i].Hop != 0 || standing == translate.SettingUp || now.Sub(held[i].Lost) < translate.SettleTime
+		trusted := held[i].Hop != 0 || now.Sub(held[i].Rerouted) < translate.SettleTime
 		if stayed && trusted {
 			return tunnel
 		}
@@ -59,7 +59,7 @@ func combineFlood(e *Entry, fresh, held []translate.Action, hold translate.Hold)
 	actions := slices.Clone(fresh)
 	for _, a := range held {
 		switch hold.Standing(a) {
-		case translate.Returning, translate.SettingUp, translate.Replaced, translate.Lingering:
+		case translate.Returning, translate.Replaced, translate.Lingering:
 			e.Former = append(e.Former, a)
 		default:
 			actions = append(actions, a)

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/testbed"
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/mesh/peer"
+	"github.com/overweave/overweave/odp"
 )
 
 // standing gives the peer behind every tunnel the same standing.
@@ -29,7 +30,7 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 	gone := standing{neighbours{ended: true}, translate.Absent}
 	behindRelay := standing{neighbours{reachable: true, ended: true}, translate.Returning}
 	lingering := standing{behindRelay.neighbours, translate.Lingering}
-	settingUp := standing{neighbours{reachable: true, back: true}, translate.SettingUp}
+	settingUp := standing{neighbours{reachable: true, back: true}, translate.Returning}
 	unreachable, waiting := translate.Result{Transient: true, Unreachable: true}, translate.Result{Actions: user, Waiting: true}
 
 	type step struct {
@@ -54,6 +55,10 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 			{unreachable, gone, tunnel},
 			{translate.Result{Actions: user}, standing{behindRelay.neighbours, translate.Replaced}, user},
 		}},
+		"back behind a relay after a long time": {translate.KindToPeer, append(
+			slices.Repeat([]step{{unreachable, gone, tunnel}}, 10),
+			step{translate.Result{Actions: relay}, behindRelay, tunnel},
+		)},
 		"back before its addresses are learned": {translate.KindToPeer, []step{
 			{unreachable, gone, tunnel},
 			{unreachable, standing{behindRelay.neighbours, translate.Replaced}, tunnel},
@@ -99,14 +104,16 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 
 // Both daemons have restarted, and the peer returns long after the flow was adopted.
 func TestAdoptedTunnelWaitsForItsSetup(t *testing.T) {
-	now := time.Now()
-	tunnel := []translate.Action{{Kind: translate.OutputTunnel, Port: 1, Lost: now.Add(-2 * translate.SettleTime)}}
-	user := []translate.Action{{Kind: translate.Output, Port: 2}}
-	combine := func(is translate.Standing) []translate.Action {
-		hold := translate.Hold{Neighbours: standing{neighbours{reachable: true}, is}, Limit: time.Minute}
-		return combineUnicast(&Entry{Actions: tunnel, Adopted: true}, user, tunnel, now, hold)
-	}
+	var table Table
+	k := translate.FlowKey{Kind: translate.KindToPeer}
+	tunnel, user := translate.Action{Kind: translate.OutputTunnel, Port: 1}, translate.Action{Kind: translate.Output, Port: 2}
+	table.Adopt(k, []translate.Action{tunnel}, odp.FlowStats{}, testbed.Epoch)
 
-	require.Equal(t, tunnel, combine(translate.SettingUp))
-	require.Equal(t, slices.Concat(user, tunnel), combine(translate.Returning))
+	require.NotNil(t, table.Held(k))
+	hold := translate.Hold{Neighbours: standing{neighbours{reachable: true}, translate.Returning}, Limit: time.Minute}
+	returned := testbed.Epoch.Add(2 * translate.SettleTime)
+	viaUserSpace := translate.Result{Actions: []translate.Action{user}}
+
+	require.Equal(t, Keep, table.Revise(k, viaUserSpace, returned, hold).Outcome)
+	require.Len(t, table.Revise(k, viaUserSpace, returned.Add(translate.SettleTime), hold).Actions, 2, "the tunnel may be dead")
 }

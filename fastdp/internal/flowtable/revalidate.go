@@ -127,6 +127,14 @@ func keep(old []translate.Action, from netip.Addr, r translate.Result, now time.
 			}
 			a.Lost = now
 		}
+
+		// A peer that returns after a long time often appears behind a relay first, which may not be ready.
+		if nowhere {
+			a.Rerouted = time.Time{}
+		} else if a.Rerouted.IsZero() {
+			a.Rerouted = now
+		}
+
 		if isHeld(a, from, r, now, hold) {
 			kept = append(kept, a)
 		} else if now.Sub(a.Lost) < translate.SettleTime && slices.ContainsFunc(r.Actions, a.SamePeer) {
@@ -147,5 +155,5 @@ func isHeld(a translate.Action, from netip.Addr, r translate.Result, now time.Ti
 	case i >= 0:
 		alt = translate.ViaRelay
 	}
-	return hold.Sends(held, alt, a.Lost, now)
+	return hold.Sends(held, alt, a.Rerouted, now)
 }

@@ -29,6 +29,8 @@ type Action struct {
 	// Lost is set on a held action to the time when the action disappeared from the flow's
 	// translation. It is zero while the translation contains the action.
 	Lost time.Time
+	// Rerouted is since when a held action has had an alternative; zero while it has no alternative.
+	Rerouted time.Time
 }
 
 // ActionKind is the type of an Action.

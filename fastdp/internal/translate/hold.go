@@ -41,7 +41,6 @@ const (
 	Uncertain Standing = iota
 	Absent             // no path to the peer works
 	Returning          // another path works, but the tunnel is expected back
-	SettingUp          // like Returning, and a new connection is already setting up the tunnel
 	Replaced           // the peer is back with a link of another overlay
 	Lingering          // the tunnel's session has just ended, and both ends keep the tunnel open for a moment
 )

@@ -117,8 +117,6 @@ func (t *Translator) Standing(a Action) Standing {
 		return Uncertain
 	case t.lingers(a, name):
 		return Lingering
-	case t.SetsUpTunnel(name):
-		return SettingUp
 	}
 	return Returning
 }
