@@ -39,8 +39,8 @@ type SimulatedProcess interface {
 }
 
 // Simulated is a kernel in memory that forwards frames as the VXLAN devices and the nftables table do.
-// Its state outlives a Driver. It does not simulate offloads, the resolver, or damage by other programs.
-// It is safe for concurrent use.
+// Its state outlives a Driver. It does not simulate GSO, the resolver, the reports of first use in a sparse
+// mesh, or damage by other programs. It is safe for concurrent use.
 type Simulated struct {
 	host SimulatedHost
 
@@ -49,12 +49,11 @@ type Simulated struct {
 	state     plan
 	receivers map[uint16]int
 	traffic   map[overlay.MAC]traffic // since the last reading
-	muted     map[overlay.MAC]bool    // the addresses whose use has been reported
 }
 
 // NewSimulated returns the kernel of a host that has just booted.
 func NewSimulated(host SimulatedHost) *Simulated {
-	return &Simulated{host: host, traffic: map[overlay.MAC]traffic{}, muted: map[overlay.MAC]bool{}}
+	return &Simulated{host: host, traffic: map[overlay.MAC]traffic{}}
 }
 
 // For returns the value of [Config.Kernel] for one process.
@@ -75,20 +74,13 @@ func (s *Simulated) Send(frame []byte) bool {
 
 	s.mu.Lock()
 	o, offloaded := s.state.remote[dst]
-	report := offloaded && s.state.reportUse && !s.muted[dst]
 	if offloaded {
 		t := s.traffic[dst]
 		t.sent.Frames++
 		s.traffic[dst] = t
 	}
-	if report {
-		s.muted[dst] = true
-	}
 	s.mu.Unlock()
 
-	if report {
-		s.upcall(nil, func(h handler) { h.used(dst) })
-	}
 	if offloaded {
 		s.host.Transmit(o.Path, encapsulate(nil, o.VNI, frame))
 	}
@@ -157,7 +149,6 @@ type simulatedAccess struct {
 func (a *simulatedAccess) open(c Config, h handler) (kernel, error) {
 	a.mu.Lock()
 	a.handler = h
-	clear(a.muted)
 	a.mu.Unlock()
 
 	ctx, stop := context.WithCancel(context.Background())
@@ -183,7 +174,6 @@ func (a *simulatedAccess) read(withPorts bool) (reading, error) {
 	r.echoes = withoutPeers(a.state.echoes)
 	r.paths = slices.Collect(maps.Keys(a.state.paths))
 	r.traffic, a.traffic = a.traffic, map[overlay.MAC]traffic{}
-	maps.DeleteFunc(a.muted, func(mac overlay.MAC, _ bool) bool { return r.traffic[mac].sent.Frames == 0 })
 	return r, nil
 }
 

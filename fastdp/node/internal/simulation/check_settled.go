@@ -117,8 +117,9 @@ func (s *simulation) checkEnd() {
 	s.await("a guest has one host", s.misplacedGuests)
 	for _, guest := range s.workloads.guests() {
 		for _, h := range s.hostsOf(guest) {
-			w, _ := s.attach(h, "resume", node.Request{ID: guest.ID, TAP: true})
-			s.checkIdentity(guest, w)
+			if _, ok := s.attachGuest(h, guest, "resume", node.Request{}); !ok {
+				s.history.violate(time.Now(), "a guest has one host", "%s cannot be resumed on %s", guest.ID, h)
+			}
 		}
 	}
 	s.await("no problem remains", s.problems)

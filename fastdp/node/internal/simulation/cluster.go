@@ -33,9 +33,8 @@ type host struct {
 	*simhost.Host
 	peer peer.Name
 
-	// turn holds an element while a fault controls the host's daemon. Unlike a mutex, a channel lets the
-	// clock of synctest advance while another fault waits.
-	turn chan struct{}
+	// turn belongs to the fault that controls the host's daemon.
+	turn turn
 	// noticed gets an element whenever a standby finds that its path to this gateway works.
 	noticed chan struct{}
 }
@@ -63,7 +62,7 @@ func newSimulation(t *testing.T, random dice) *simulation {
 		h := &host{
 			Host:    s.network.AddHost(c),
 			peer:    peer.Name(0x020000000000 | random.IntN(256)<<8 | (0xa + i)), // the order of names breaks many ties
-			turn:    make(chan struct{}, 1),
+			turn:    newTurn(),
 			noticed: make(chan struct{}, 1),
 		}
 		s.hosts = append(s.hosts, h)

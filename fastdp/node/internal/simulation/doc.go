@@ -2,7 +2,7 @@
 // workloads exchange numbered frames. It checks the promises of the documentation all along.
 // TestSimulation in package nodetest calls it, and docs/design/simulation.md is its manual.
 //
-//   - What happens is in operations.go and faults.go, each of which starts with a table.
+//   - What happens is in operations.go, guests.go and faults.go, each of which starts with a table.
 //   - What must hold is in the files check_*.go.
 //   - What the documentation excuses is in exceptions.go, and nowhere else.
 //

@@ -57,9 +57,9 @@ func (sc scene) downtime() time.Duration {
 func onDaemon(fault func(*simulation, scene)) func(*simulation, scene) {
 	return func(s *simulation, sc scene) {
 		for next := fault; ; next = pick(sc.dice, relapses) {
-			sc.host.turn <- struct{}{}
+			release := sc.host.turn.take()
 			next(s, sc)
-			<-sc.host.turn
+			release()
 
 			if !sc.chance(0.4) {
 				return

@@ -10,18 +10,14 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 )
 
-// operations is the table of what users do. An operation may fail, because it runs during faults, and because
-// many operations on guests are meant to be refused.
+// operations is the table of what users do. An operation may fail, because it runs during faults.
 var operations = []action{
 	{4, attach},
 	{3, detach},
 	{1, unplugContainer},
-	{3, migrate},
-	{1, prepareMigration},
-	{1, cancelMigration},
-	{1, parkGuest},
-	{2, resumeGuest},
-	{1, forceGuest},
+	{1, attachKept},
+	{5, moveGuest},
+	{2, moveGuestsAround},
 	{1, createNetwork},
 	{1, removeNetwork},
 	{1, addRoute},
@@ -98,6 +94,12 @@ func (s *simulation) addContainer(random dice, h *host, network string) {
 	}
 }
 
+// attachKept attaches a virtual machine that never runs, but keeps its address even across a reboot.
+func attachKept(s *simulation, sc scene) {
+	id := fmt.Sprint("kept", s.workloads.nextNumber())
+	s.attach(sc.host, "attach", node.Request{ID: id, TAP: true, Keep: true, Network: pick(sc.dice, networks)})
+}
+
 func detach(s *simulation, sc scene) {
 	if w := s.workloads.takeContainer(sc.dice, sc.host); w != nil {
 		s.request(sc.host, "detach "+w.ID, func(ctx context.Context, n *node.Node) error { return n.Detach(ctx, w.ID) })
@@ -108,67 +110,6 @@ func unplugContainer(s *simulation, sc scene) {
 	if w := s.workloads.takeContainer(sc.dice, sc.host); w != nil {
 		s.request(sc.host, "unplug "+w.ID, func(ctx context.Context, n *node.Node) error { return n.Unplug(ctx, w.ID) })
 	}
-}
-
-func (s *simulation) addGuest(sc scene, network string) {
-	number := s.workloads.nextNumber()
-	id := fmt.Sprint("vm", number)
-	r := node.Request{ID: id, TAP: true, Movable: true, Network: network, Names: []string{id}}
-
-	w, ok := s.attach(sc.host, "attach", r)
-	if !ok {
-		s.history.violate(time.Now(), "a healthy cluster attaches workloads", "%s was refused", id)
-		return
-	}
-	s.runWorkload(sc.dice, s.workloads.add(w), sc.host, w)
-}
-
-// attachGuest requests one of the guests on the scene's host. Unless onlyPrepare is set, the guest then runs there.
-func (s *simulation) attachGuest(sc scene, what string, r node.Request, onlyPrepare bool) {
-	guest := pick(sc.dice, s.workloads.guests())
-	r.ID, r.TAP = guest.ID, true
-
-	w, ok := s.attach(sc.host, what, r)
-	if !ok {
-		return
-	}
-	s.checkIdentity(guest, w)
-	if !onlyPrepare {
-		s.runWorkload(sc.dice, guest, sc.host, w)
-	}
-}
-
-func migrate(s *simulation, sc scene) {
-	s.attachGuest(sc, "migrate", node.Request{Incoming: true}, false)
-}
-
-func prepareMigration(s *simulation, sc scene) {
-	s.attachGuest(sc, "prepare for", node.Request{Incoming: true}, true)
-}
-
-func resumeGuest(s *simulation, sc scene) {
-	s.attachGuest(sc, "resume", node.Request{}, false)
-}
-
-func forceGuest(s *simulation, sc scene) {
-	s.attachGuest(sc, "force", node.Request{Force: true}, false)
-}
-
-func cancelMigration(s *simulation, sc scene) {
-	guest := pick(sc.dice, s.workloads.guests())
-	s.request(sc.host, "cancel a migration of "+guest.ID, func(ctx context.Context, n *node.Node) error {
-		// Detaching a guest that runs here would delete it from the cluster.
-		w, _ := n.Workload(guest.ID)
-		if !w.Incoming || s.workloads.hasRunOn(guest, sc.host) {
-			return node.ErrNotAttached
-		}
-		return n.Detach(ctx, guest.ID)
-	})
-}
-
-func parkGuest(s *simulation, sc scene) {
-	guest := pick(sc.dice, s.workloads.guests())
-	s.request(sc.host, "park "+guest.ID, func(ctx context.Context, n *node.Node) error { return n.Unplug(ctx, guest.ID) })
 }
 
 func createNetwork(s *simulation, sc scene) { s.createNetwork(sc.host, "lab") }

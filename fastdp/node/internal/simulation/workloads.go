@@ -10,7 +10,8 @@ import (
 
 // A workload is a container, or a movable guest.
 type workload struct {
-	node.Workload // as it was first attached
+	node.Workload      // as it was first attached
+	turn          turn // of the requests for a guest
 
 	// guarded by the mutex of workloads
 	at    *endpoint // where it ran last
@@ -43,7 +44,7 @@ func (ws *workloads) nextNumber() int {
 func (ws *workloads) add(attached node.Workload) *workload {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	w := &workload{Workload: attached}
+	w := &workload{Workload: attached, turn: newTurn()}
 	ws.list = append(ws.list, w)
 	return w
 }
