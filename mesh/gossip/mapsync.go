@@ -45,6 +45,7 @@ type repair struct {
 	announce bool          // gossip the digest at the next tick
 	sources  []source      // peers whose digests differed from ours, oldest first
 	current  source        // the peer that is being pulled from
+	instance peer.UID      // of that peer when the pull was sent; zero if it was not a member
 	deadline time.Time     // for the response; zero if no pull is outstanding
 	started  time.Time     // when the last pull was sent
 	took     time.Duration // how long the last pull was outstanding
@@ -119,15 +120,7 @@ func (m *Map) tick() {
 			m.release()
 		}
 	}
-	if !r.deadline.IsZero() && !time.Now().Before(r.deadline) {
-		r.deadline = time.Time{}
-		r.counters.Timeouts++
-		r.current.attempts++
-		if r.current.attempts < pullAttempts {
-			r.enqueue(r.current)
-		}
-		m.pullNext()
-	}
+	m.checkPull()
 	if r.deadline.IsZero() {
 		m.first.fresh(0, nil)
 	}
@@ -141,6 +134,31 @@ func (m *Map) tick() {
 		r.announce = false
 		m.sender.Gossip(mapDigest{m})
 	}
+}
+
+// checkPull gives up an outstanding pull that has timed out, or whose peer has joined, restarted or left since it
+// was sent. The caller holds mu.
+func (m *Map) checkPull() {
+	r := &m.repair
+	if r.deadline.IsZero() {
+		return
+	}
+	member, isMember := m.config.Bus.Member(r.current.name)
+	replaced := member.UID != r.instance
+	if !replaced && time.Now().Before(r.deadline) {
+		return
+	}
+
+	r.deadline = time.Time{}
+	r.counters.Timeouts++
+	r.current.attempts++
+	if hasLeft := replaced && !isMember; !hasLeft && r.current.attempts < pullAttempts {
+		r.enqueue(r.current)
+	}
+
+	// The other sources may have been dropped in favour of this peer. They respond to a digest with their own.
+	r.announce = true
+	m.pullNext()
 }
 
 // fetching reports whether a pull of many pages is under way. The digest is not worth gossiping until
@@ -177,6 +195,8 @@ func (m *Map) pullNext() {
 		if pull := m.replica.Pull(&r.current.digest, rand.Uint64(), r.current.brief); pull == nil {
 			m.caughtUp(r.current)
 		} else {
+			member, _ := m.config.Bus.Member(r.current.name)
+			r.instance = member.UID
 			r.started, r.deadline = time.Now(), time.Now().Add(pullTimeout)
 			r.counters.Pulls++
 			m.send(r.current.name, pull)
