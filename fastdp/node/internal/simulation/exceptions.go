@@ -94,8 +94,11 @@ var exceptions = []exception{
 		"kernels forward for a minute without a daemon", "reference/restarts.md",
 		lost | late | duplicated | replaced, daemonDown | stalled | linkDown,
 		func(i incident, d *disturbance) bool {
-			return d.touches(i.from, i.to) && d.length() > fastdp.DefaultHold &&
-				i.overlaps(d.began.Add(fastdp.DefaultHold), d.ended.Add(i.recoveryLimit()))
+			// A daemon that has returned only briefly does not start the minute again.
+			aMinuteAgo := func(first *disturbance) bool {
+				return first.touches(i.from, i.to) && i.ended.Sub(first.began) >= fastdp.DefaultHold
+			}
+			return i.suffers(d) && d.length() > fastdp.DefaultHold && i.timeline.has(anyFault, aMinuteAgo)
 		},
 	},
 	{

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/simhost"
@@ -221,18 +222,25 @@ func delaySegments(s *simulation, sc scene) (end func()) {
 	return s.hinder(sc.host, lateSegments, fmt.Sprintf("%.0f%% of the TCP segments to %s", 100*share, sc.host), &simhost.Delay{Segment: late})
 }
 
-// slowDownChannels makes a host slow to handle the messages of some or all gossip and RPC channels, as if it were busy.
+// slowDownChannels makes a host slow to handle the messages of some gossip and RPC channels, as if it were busy.
 func slowDownChannels(s *simulation, sc scene) (end func()) {
+	type selection struct {
+		name     string
+		includes func(channel string) bool
+	}
 	delay, salt := sc.scale(150*time.Millisecond, 800*time.Millisecond), sc.Uint32()
-	all := sc.chance(0.6)
+	all := selection{"all channels", func(string) bool { return true }}
+	some := selection{"some channels", func(c string) bool { return crc32.Update(salt, crc32.IEEETable, []byte(c))%2 == 0 }}
+	calls := selection{"the calls", func(c string) bool { return strings.HasSuffix(c, "-rpc") || c == "overweave-node" }}
+	slow := pick(sc.dice, []selection{all, some, calls, calls})
+
 	late := func(channel string) time.Duration {
-		chosen := all || crc32.Update(salt, crc32.IEEETable, []byte(channel))%2 == 0
-		if !chosen || channel == topologyChannel {
+		if channel == topologyChannel || !slow.includes(channel) {
 			return 0
 		}
 		return delay
 	}
-	return s.hinder(sc.host, slowChannels, fmt.Sprintf("channels of %s by %v", sc.host, delay), &simhost.Delay{Channel: late})
+	return s.hinder(sc.host, slowChannels, fmt.Sprintf("%s of %s by %v", slow.name, sc.host, delay), &simhost.Delay{Channel: late})
 }
 
 const topologyChannel = "topology"

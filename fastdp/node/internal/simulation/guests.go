@@ -83,9 +83,14 @@ func park(s *simulation, sc scene, guest *workload) {
 
 // startGuest runs a guest on the scene's host, if that host accepts the request.
 func (s *simulation) startGuest(sc scene, guest *workload, what string, r node.Request) {
-	if w, ok := s.attachGuest(sc.host, guest, what, r); ok {
-		s.runWorkload(sc.dice, guest, sc.host, w)
+	w, ok := s.attachGuest(sc.host, guest, what, r)
+	if !ok {
+		return
 	}
+	s.runWorkload(sc.dice, guest, sc.host, w)
+
+	// No hypervisor moves a guest again before the switch has finished its loop probe.
+	time.Sleep(s.moveLimit())
 }
 
 func (s *simulation) attachGuest(h *host, guest *workload, what string, r node.Request) (w node.Workload, ok bool) {
