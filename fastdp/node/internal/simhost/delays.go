@@ -7,7 +7,7 @@ import (
 )
 
 // A Delay makes some of a daemon's input late. It applies to the later runs of the daemon too. Its
-// functions are called one at a time, and a nil function delays nothing.
+// functions are called one at a time for each host, and a nil function delays nothing.
 type Delay struct {
 	// Segment returns how late a TCP segment is. The data behind it waits too.
 	Segment func() time.Duration

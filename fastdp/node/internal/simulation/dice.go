@@ -55,7 +55,7 @@ type scene struct {
 // newScene prefers the round's focus, because faults interact most if they hit the same host.
 func (s *simulation) newScene(d dice, focus *host) scene {
 	sc := scene{dice: d, host: focus}
-	if d.chance(0.4) {
+	if d.chance(0.3) {
 		sc.host = pick(d, s.hosts)
 	}
 	sc.other = pick(d, s.othersThan(sc.host))
@@ -65,7 +65,7 @@ func (s *simulation) newScene(d dice, focus *host) scene {
 // chooseFocus prefers the active gateway, which has the most to lose.
 func (s *simulation) chooseFocus(d dice) *host {
 	focus := pick(d, s.hosts)
-	if active := s.gateways.usedBy(focus, time.Now()); active != nil && d.chance(0.6) {
+	if active := s.gateways.usedBy(focus, time.Now()); active != nil && d.chance(0.75) {
 		return active
 	}
 	return focus

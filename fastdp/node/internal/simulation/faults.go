@@ -15,7 +15,7 @@ import (
 var faults = []action{
 	{6, onDaemon(restart)},
 	{6, onDaemon(crash)},
-	{4, onDaemon(restartLoop)},
+	{8, onDaemon(restartLoop)},
 	{2, onDaemon(stall)},
 	{2, onDaemon(powerCut)},
 	{1, onDaemon(reboot)},
@@ -34,8 +34,8 @@ var hindrances = []struct {
 	begin  func(*simulation, scene) (end func())
 }{
 	{0.4, delaySegments},
-	{0.6, slowDownChannels},
-	{0.3, delayRoutes},
+	{0.7, slowDownChannels},
+	{0.4, delayRoutes},
 }
 
 // downtime returns how long a fault lasts. Most faults are about as long as the product's timeouts.
@@ -219,7 +219,8 @@ func delaySegments(s *simulation, sc scene) (end func()) {
 		}
 		return sc.duration(maxSegmentDelay)
 	}
-	return s.hinder(sc.host, lateSegments, fmt.Sprintf("%.0f%% of the TCP segments to %s", 100*share, sc.host), &simhost.Delay{Segment: late})
+	what := fmt.Sprintf("%.0f%% of the TCP segments to %s", 100*share, sc.host)
+	return s.hinder(lateSegments, what, &simhost.Delay{Segment: late}, sc.host)
 }
 
 // slowDownChannels makes a host slow to handle the messages of some gossip and RPC channels, as if it were busy.
@@ -240,13 +241,13 @@ func slowDownChannels(s *simulation, sc scene) (end func()) {
 		}
 		return delay
 	}
-	return s.hinder(sc.host, slowChannels, fmt.Sprintf("%s of %s by %v", slow.name, sc.host, delay), &simhost.Delay{Channel: late})
+	return s.hinder(slowChannels, fmt.Sprintf("%s of %s by %v", slow.name, sc.host, delay), &simhost.Delay{Channel: late}, sc.host)
 }
 
 const topologyChannel = "topology"
 
-// delayRoutes makes a host slow to recompute its routes, as in a large mesh. Its links then work before it knows
-// the members and their short IDs.
+// delayRoutes makes all hosts slow to recompute their routes, as in a large mesh. Their links then work before
+// they know the members and their short IDs.
 func delayRoutes(s *simulation, sc scene) (end func()) {
 	delay := sc.scale(20*time.Millisecond, maxSegmentDelay)
 	late := func(channel string) time.Duration {
@@ -255,15 +256,19 @@ func delayRoutes(s *simulation, sc scene) (end func()) {
 		}
 		return delay
 	}
-	return s.hinder(sc.host, lateRoutes, fmt.Sprintf("the routes of %s by %v", sc.host, delay), &simhost.Delay{Channel: late})
+	return s.hinder(lateRoutes, fmt.Sprint("the routes by ", delay), &simhost.Delay{Channel: late}, s.hosts...)
 }
 
-func (s *simulation) hinder(h *host, k kind, what string, delay *simhost.Delay) (end func()) {
-	ended := s.disturb(disturbance{kind: k, host: h}, "delay "+what, "no longer delay "+what)
-	remove := h.AddDelay(delay)
+// hinder applies a delay to some hosts until end is called.
+func (s *simulation) hinder(k kind, what string, delay *simhost.Delay, hosts ...*host) (end func()) {
+	undo := []func(){s.disturb(disturbance{kind: k, host: hosts[0]}, "delay "+what, "no longer delay "+what)}
+	for _, h := range hosts {
+		undo = append(undo, h.AddDelay(delay))
+	}
 
 	return func() {
-		remove()
-		ended()
+		for _, f := range undo {
+			f()
+		}
 	}
 }

@@ -41,7 +41,7 @@ func (s *simulation) populate(random dice) {
 	s.addGuest(anywhere(), "")
 	s.addGuest(anywhere(), "shop")
 
-	gateways := pick(random, []int{0, 2, 2, 2, 3})
+	gateways := pick(random, []int{0, 2, 2, 2, 2, 2, 3, 3})
 	for _, i := range random.Perm(len(s.hosts))[:gateways] {
 		addRoute(s, scene{host: s.hosts[i]})
 	}
