@@ -149,7 +149,7 @@ func (r *roster) findSuspects(starting bool) (again time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	var poll, lapsed bool
+	var poll, forwarding bool
 	for _, p := range r.peers {
 		next := r.assess(p, starting)
 		r.peers[p.name] = next
@@ -157,11 +157,12 @@ func (r *roster) findSuspects(starting bool) (again time.Duration) {
 			r.put(next)
 		}
 		poll = poll || starting || len(p.Backends)+len(p.Routes) > 0
-		lapsed = lapsed || (next.forwarding && !next.lapsedAt.IsZero())
+		forwarding = forwarding || next.forwarding
 	}
 
 	switch {
-	case lapsed:
+	case forwarding:
+		// The end of the evidence is noticed sooner, so that the grace does not slow down the failover.
 		return lapseGrace
 	case poll:
 		return suspectInterval
