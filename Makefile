@@ -76,15 +76,16 @@ test-pin: ## check that "go install" gets the SDK of the committed HEAD; the gat
 test-large: ## run the quick tests that "make test" omits, because they import Kubernetes, Docker or a browser
 	@$(QUICK) -only=large $(SLOW) $(PACKAGES)
 
-# The engines, and the composition that runs them side by side.
-RACE_CORE := ./mesh/... ./ipam/... ./dns/... ./sleeve ./sleeve/internal/... ./fastdp ./fastdp/internal/... ./fastdp/node/...
+# The engines, and the node that runs them side by side. The slowest come first. Most other packages start no goroutine.
+RACE_CORE := ./fastdp/node/nodetest ./ipam ./mesh ./ipam/network ./dns/... ./sleeve ./mesh/gossip ./mesh/overlay/... ./mesh/rpc \
+             ./fastdp ./fastdp/internal/driver ./fastdp/internal/bridged ./fastdp/ipsec ./fastdp/node ./fastdp/node/internal/attach
 
 test-race-core: ## run the quick tests of the concurrent core with the race detector; needs a C compiler
 	$(RACETEST) $(RACE_CORE)
 
 # The suite's scenario "gate" rolls a host back to release 0.6.
 gate-tools: ## download and build what the remaining stages need, so that nothing compiles beside them
-	@$(FETCH) nft docker compose docker-29 uml weaver-13f03ddf weaver-$(PREVIOUS)
+	@$(FETCH) nft docker uml weaver-13f03ddf weaver-$(PREVIOUS)
 
 test-paths: gate-tools ## run the data path suite on sleeve2, on plain VXLAN, and on Open vSwitch with ESP
 	@$(NAMED) -timeout=20m -run='^TestDataPaths$$/^(sleeve2|vxlan-plain|ovs-esp)$$' $(E2E)
@@ -93,7 +94,7 @@ test-upgrade: gate-tools ## upgrade a cluster from the previous release, and rol
 	@$(NAMED) -timeout=10m -run='^TestUpgrade$$/^$(PREVIOUS)$$' $(E2E)
 
 test-readme: gate-tools ## follow the README on two machines with Docker and systemd, and reboot them; needs root
-	@$(NAMED) -tags=docker -timeout=10m -run='^TestDockerReboot$$' $(E2E)
+	@$(NAMED) -tags=docker -timeout=10m -run='^TestDockerReboot$$/^debian$$' $(E2E)
 
 ##@ The nightly tier
 

@@ -40,9 +40,14 @@ type machine struct {
 func newMachines(t *testing.T, engines ...docker.Generation) (machines []*machine) {
 	labtest.Require(t)
 	labtest.RequireUsers(t)
-	if err := errors.Join(docker.Current.Missing(), docker.ComposeMissing(), docker.MachineMissing()); err != nil {
-		labtest.Unavailable(t, err)
+	missing := docker.MachineMissing()
+	for _, engine := range engines {
+		missing = errors.Join(missing, engine.Missing())
 	}
+	if missing != nil {
+		labtest.Unavailable(t, missing)
+	}
+
 	l, err := lab.New()
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
@@ -158,7 +163,26 @@ func (m *machine) requireNewBoot() {
 // in both orders, after a shutdown and after a power cut. Nobody types a further command.
 func TestDockerReboot(t *testing.T) {
 	t.Parallel()
-	machines := newMachines(t, docker.Current, docker.Old)
+
+	// The gate runs this case, because it needs nothing but Debian's packages. Compose 1 does not define the
+	// variable with the project's name.
+	t.Run("debian", func(t *testing.T) {
+		t.Parallel()
+		testDockerReboot(t, docker.Old, "COMPOSE_PROJECT_NAME=shop docker-compose")
+	})
+
+	t.Run("current", func(t *testing.T) {
+		t.Parallel()
+		if err := docker.ComposeMissing(); err != nil {
+			labtest.Unavailable(t, err)
+		}
+		testDockerReboot(t, docker.Current, docker.Compose+" -p shop")
+	})
+}
+
+// testDockerReboot runs the given engine on the first machine, and Debian's engine on the second.
+func testDockerReboot(t *testing.T, engine docker.Generation, compose string) {
+	machines := newMachines(t, engine, docker.Old)
 	a, b := machines[0], machines[1]
 	readme := func(start string) string {
 		return fromManual(t, "README.md", `(?m)^    (`+regexp.QuoteMeta(start)+`.*)$`)
@@ -179,12 +203,12 @@ func TestDockerReboot(t *testing.T) {
 	a.sh("systemctl stop docker.service") // so that only its socket listens
 	a.sh(strings.Replace(readme("weaver install"), "PEER", b.addr.Addr().String(), 1) + "\n" + readme("docker run -d"))
 	b.await(readme("docker run --rm"))
-	a.sh(docker.Compose + " -p shop up -d web")
-	b.sh(docker.Compose + " -p shop up -d db")
+	a.sh(compose + " up -d web")
+	b.sh(compose + " up -d db")
 	works := func() {
 		t.Helper()
-		a.await("docker exec shop-web-1 timeout 2 wget -qO- http://db | grep redis")
-		b.await("docker exec shop-db-1 timeout 2 wget -qO- http://web | grep nginx")
+		a.await("docker exec $(docker ps --quiet --filter name=shop.web) timeout 2 wget -qO- http://db | grep redis")
+		b.await("docker exec $(docker ps --quiet --filter name=shop.db) timeout 2 wget -qO- http://web | grep nginx")
 		b.await(readme("docker run --rm") + " | grep nginx")
 	}
 	works()
