@@ -109,6 +109,8 @@ func (d *netlinkDialer) dial(options odp.SocketOptions) (odp.Socket, error) {
 	}
 
 	kept := d.process.sockets
+	kept.mu.Lock()
+	defer kept.mu.Unlock()
 	if d.upcalls == len(kept.upcalls) {
 		socket, err := d.module.Dial(options)
 		if err != nil {

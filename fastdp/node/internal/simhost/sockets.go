@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/overweave/overweave/internal/rig/udpsim"
 	"github.com/overweave/overweave/mesh"
@@ -23,8 +24,10 @@ type sockets struct {
 
 	tap *queue[[]byte]
 
-	raw     *queue[func()] // the sockets of bridged_vxlan
-	upcalls []odp.Socket   // the upcall sockets of Open vSwitch, in the order in which a daemon opens them
+	raw *queue[func()] // the sockets of bridged_vxlan
+
+	mu      sync.Mutex
+	upcalls []odp.Socket // the upcall sockets of Open vSwitch, in the order in which a daemon opens them
 }
 
 func newSockets(h *Host) (*sockets, error) {
@@ -81,6 +84,9 @@ func receive(socket *udpsim.Socket, handle func(sleeve.Message)) {
 func (s *sockets) close() {
 	_ = s.listener.Close()
 	_ = s.udp.Close()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, upcalls := range s.upcalls {
 		_ = upcalls.Close()
 	}
