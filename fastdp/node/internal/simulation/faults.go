@@ -249,7 +249,7 @@ const topologyChannel = "topology"
 // delayRoutes makes all hosts slow to recompute their routes, as in a large mesh. Their links then work before
 // they know the members and their short IDs.
 func delayRoutes(s *simulation, sc scene) (end func()) {
-	delay := sc.scale(20*time.Millisecond, maxSegmentDelay)
+	delay := sc.scale(80*time.Millisecond, maxSegmentDelay)
 	late := func(channel string) time.Duration {
 		if channel != topologyChannel {
 			return 0
