@@ -43,7 +43,7 @@ func (d *Datapath) newBackend() backend {
 		return bridged.New(bridged.Config{
 			Forwarder: c.Forwarder, Bridge: c.Bridge, Anchor: c.Name, Port: c.Port, UserPort: c.UserPort, MTU: c.MTU, NetNS: c.ODP.NetNS,
 			MaxFlows: c.MaxFlows, Hold: c.Hold, Sweep: c.Sweep, Log: c.Log, ConnUID: v2.ConnUID, Guard: guard, CheckTunnel: checkTunnel,
-			Shortcut: c.shortcutFeed(), Files: fdstore.Of(&c.filesField), Kernel: simkernel.Of(&c).Bridge,
+			Shortcut: c.shortcutFeed(), Files: fdstore.Of(&c.filesField), Kernel: simkernel.Of(&c.kernelField).Bridge,
 		})
 	}
 	return driver.New(driver.Config{

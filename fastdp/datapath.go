@@ -42,7 +42,7 @@ func New(c Config) (*Datapath, error) {
 		return nil, fmt.Errorf("fastdp: %w", err)
 	}
 	d := &Datapath{cfg: c, log: c.Log}
-	d.useDevices(cmp.Or[netdev.Host](simkernel.Of(&c).Devices, netdev.Devices{NetNS: c.ODP.NetNS}))
+	d.useDevices(cmp.Or[netdev.Host](simkernel.Of(&c.kernelField).Devices, netdev.Devices{NetNS: c.ODP.NetNS}))
 	d.driver = d.newBackend()
 	d.translator = d.driver.Translator()
 	d.absent = newAbsentPeers(d)

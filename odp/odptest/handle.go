@@ -210,7 +210,7 @@ func (k *Kernel) execute(r request) ([][]byte, syscall.Errno) {
 	if k.dps[r.dp] == nil {
 		return nil, syscall.ENODEV
 	}
-	if tap := odptap.Of(k); tap != nil {
+	if tap := odptap.Of(&k.tapField); tap != nil {
 		k.outputs(p, func(v *vport, t *odp.Tunnel) { tap(v.name, p.Packet, t) })
 		return nil, 0
 	}
