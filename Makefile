@@ -215,7 +215,7 @@ soak: ## run SEEDS of each simulation and IPSEEDS of ipam's, the longest tests o
 	OVERWEAVE_DAYS=365 go test -count=1 -timeout=24h -run TestFleet ./internal/rig/fleettest
 	OVERWEAVE_SEEDS=2000 go test -count=1 -timeout=24h -run TestSameDelivery ./fastdp/shortcut
 	OVERWEAVE_SEEDS=100 $(RUNTESTS) -timeout=24h -run=TestRandomHistory ./fastdp/node/nodetest
-	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run TestRandomMoves ./fastdp/node/nodetest
+	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run '^TestSimulation$$' ./fastdp/node/nodetest
 	OVERWEAVE_SEEDS=1000 $(RUNTESTS) -timeout=24h -run=TestSameAsLinux ./odp/odptest
 	go test -count=1 -timeout=24h -run 'TestCrash' ./ipam -args -crashes=200
 	$(MAKE) soak-kernels
