@@ -126,13 +126,22 @@ func (c *channel) Gossip(data gossip.Data) { c.gossip(c.cfg.Name, data) }
 // broadcast sends data, which may be nil, along the broadcast tree of src. via and sum are the neighbour
 // and the checksum of the received message, or src and 0 for a local broadcast.
 func (c *channel) broadcast(src, via peer.Name, data gossip.Data, sum uint32) {
-	if v := c.view.Load(); data != nil && !c.isClosed() {
-		hops, ok := c.loops.hops(v.graph, src, via)
-		if !ok && c.withheld == nil {
-			c.withheld = time.After(strayDelay)
-		}
-		c.recent.add(recentBroadcast{time.Now(), src, sum, data, append(slices.Clip(hops), via)})
-		c.push(v, hops, src, data)
+	if data == nil || c.isClosed() {
+		return
+	}
+
+	v := c.view.Load()
+	hops, ok := c.loops.hops(v.graph, src, via)
+	if !ok && c.withheld == nil {
+		c.withheld = time.After(strayDelay)
+	}
+	c.recent.add(recentBroadcast{time.Now(), src, sum, data, append(slices.Clip(hops), via)})
+	c.push(v, hops, src, data)
+
+	// If the trees have changed meanwhile, the router may have repeated the recent broadcasts before this
+	// one was among them.
+	if c.view.Load().graph != v.graph {
+		c.repeatBroadcasts()
 	}
 }
 
