@@ -1,9 +1,6 @@
 package simulation
 
-import (
-	"strings"
-	"time"
-)
+import "time"
 
 // A symptom is a way in which a promise is broken. Symptoms are bits, so that a set has the same type.
 type symptom uint
@@ -100,10 +97,6 @@ func (s *simulation) reportFrames(symptom symptom, frames []*frame) {
 		promise, fate = "no frame is duplicated", "duplicated"
 	}
 
-	var steps []string
-	for _, step := range first.steps {
-		steps = append(steps, step.String())
-	}
 	s.history.violate(first.sent, promise, "from %s to %s, %d frames until %s were %s (%s)",
-		first.from, first.to, len(frames), s.history.clock(last.sent), fate, strings.Join(steps, ", "))
+		first.from, first.to, len(frames), s.history.clock(last.sent), fate, first.route())
 }

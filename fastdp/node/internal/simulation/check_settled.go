@@ -106,7 +106,8 @@ func (s *simulation) checkKernelForwarding() {
 		at := time.Now().Add(-s.transitLimit())
 		for _, f := range s.traffic.flows {
 			if haveTunnel(f.from.host, f.to.host) && f.workedAt(at) && !f.wasInKernelAt(at) {
-				s.history.violate(at, "frames return to the kernel", "the flow from %s to %s is in user space", f.from, f.to)
+				latest := f.frames[len(f.frames)-1]
+				s.history.violate(at, "frames return to the kernel", "the flow from %s to %s is in user space (%s)", f.from, f.to, latest.route())
 			}
 		}
 	})

@@ -133,11 +133,9 @@ var exceptions = []exception{
 		},
 	},
 	{
-		"without a kernel tunnel, a frozen gateway looks like a failed gateway", "design/failover.md",
+		"without a kernel tunnel, nothing passes a frozen daemon at either end of the path to a gateway", "design/failover.md",
 		replaced, stalled,
-		func(i incident, d *disturbance) bool {
-			return d.host == i.to && i.isDuring(d) && !haveTunnel(i.from, i.to)
-		},
+		func(i incident, d *disturbance) bool { return i.suffers(d) && !haveTunnel(i.from, i.to) },
 	},
 	{
 		"a gateway without a direct path must answer a call at once", "guides/routes.md",

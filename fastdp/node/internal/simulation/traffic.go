@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -170,6 +171,15 @@ func (f *flow) held(at time.Time, condition func(*frame) bool) bool {
 }
 
 func (f *frame) wasDelivered() bool { return len(f.receivers) > 0 }
+
+// route describes what the kernels have done with the frame.
+func (f *frame) route() string {
+	var steps []string
+	for _, step := range f.steps {
+		steps = append(steps, step.String())
+	}
+	return strings.Join(steps, ", ")
+}
 
 func (f *frame) leftKernel() bool {
 	return slices.ContainsFunc(f.steps, func(s step) bool { return s.what == simhost.ToUserSpace })
