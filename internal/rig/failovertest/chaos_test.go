@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -108,11 +106,7 @@ func (r *round) restart(n int) {
 // and after each round. OVERWEAVE_SEEDS sets the number of clusters. A seed repeats the faults, but not
 // the order in which goroutines run.
 func TestChaos(t *testing.T) {
-	seeds, err := strconv.Atoi(os.Getenv("OVERWEAVE_SEEDS"))
-	if err != nil {
-		seeds = labtest.Size(t, 1, 3)
-	}
-	for seed := range uint64(seeds) {
+	for _, seed := range labtest.Seeds(t, 1, 3) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
