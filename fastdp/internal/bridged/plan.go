@@ -72,8 +72,6 @@ type entry struct {
 	Offload
 	active   bool      // it is in the kernel
 	used     bool      // its tunnel has carried unicast frames
-	bypassed bool      // the routes led around its link although the link still worked
-	renewing bool      // a new connection has set up its tunnel again, or is doing so
 	lost     time.Time // since when the Forwarder has not chosen it; zero if it does
 	rerouted time.Time // since when the Forwarder has chosen another link or a relay; zero if it does not
 	replaced time.Time // when another overlay or a relay last took its frames although the peer had a link
@@ -311,22 +309,22 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 			f.NoteSent(mac, 1) // in a sparse mesh, a session replaces the tunnel of a connection that has closed
 		}
 	}
-	// An FDB entry has only one destination, so a held tunnel replaces the alternative. A link that is
-	// still open shows that the path has failed, not the daemon, and the alternative takes over at once.
-	sends := p.hold.Sends(held, alt, e.rerouted, now)
-	if link := f.Link(e.Peer, f.Self(), e.Peer); link != nil {
-		e.bypassed = hop != e.Peer && f.Path(e.Peer).Reason == string(paths.Pending)
 
-		// The routes can still lead via a relay when the new tunnel works, because they wait for the peer's topology.
-		e.renewing = p.reconnecting(e, link) || (e.renewing && e.bypassed)
-		if keep := e.renewing && (sends || hop == e.Peer); e.active && !keep {
-			e.active, e.replaced = false, now
+	// An FDB entry has only one destination, so a held tunnel replaces the alternative. If an open link
+	// shows that the path has failed, and not the daemon, the alternative takes over at once.
+	sends := p.hold.Sends(held, alt, e.rerouted, now)
+	link := f.Link(e.Peer, f.Self(), e.Peer)
+	switch {
+	case link != nil:
+		keep := p.expectsTunnel(e, link) && (sends || hop == e.Peer)
+		if e.active && !keep {
+			e.active = false
+			e.replaced = now
 		}
-	} else if f.Path(e.Peer).Reason == string(paths.Unanswered) {
+	case f.Path(e.Peer).Reason == string(paths.Unanswered):
 		e.active = false // the open link belongs to a session
-	} else {
-		// When a connection ends, the routes can change before its link closes, which looks like a failed path.
-		e.active, e.bypassed = (e.active || e.bypassed) && sends, false
+	default:
+		e.active = e.active && sends
 	}
 	return true
 }
@@ -350,14 +348,22 @@ func (p *planner) final(now time.Time) plan {
 	return want
 }
 
-// reconnecting reports whether a new connection is setting up the entry's tunnel again. link is the
-// link in use.
-func (p *planner) reconnecting(e *entry, link overlay.Link) bool {
-	if t := p.t.Tunnels.Of(link); t != nil {
-		return !t.Established.Load() && pathOf(t) == e.Path
+// expectsTunnel reports whether the connection to an entry's peer has the entry's tunnel or is setting it
+// up again, and has not seen it fail. link is the link in use.
+func (p *planner) expectsTunnel(e *entry, link overlay.Link) bool {
+	t := p.t.Tunnels.Of(link)
+	if t == nil {
+		inbound := translate.Outer{Src: e.Remote, Dst: e.Local}
+		return p.t.SetsUpTunnel(e.Peer) && len(p.t.Tunnels.Arriving(inbound, e.Port)) > 0
 	}
-	inbound := translate.Outer{Src: e.Remote, Dst: e.Local}
-	return p.t.SetsUpTunnel(e.Peer) && len(p.t.Tunnels.Arriving(inbound, e.Port)) > 0
+	if pathOf(t) != e.Path {
+		return false
+	}
+
+	// The routes lead around a tunnel that works while they wait for the topology of a new connection,
+	// and just before the link of an ended connection closes.
+	bypassed := p.t.Forwarder.Path(e.Peer).Reason == string(paths.Pending)
+	return bypassed || !t.Established.Load()
 }
 
 // moved reports whether an entry's address is at another peer now. An adopted entry has only the short ID

@@ -235,15 +235,20 @@ func TestMistakenRelay(t *testing.T) {
 	require.True(t, b.offloaded(time.Second))
 }
 
-// The daemon at the other end has stopped, and the routes show that before the link has closed.
+// The routes lead around a link that works, because its connection is being replaced, or because the
+// daemon at the other end has stopped and the link has not closed yet.
 func TestRoutesChangeBeforeLinkCloses(t *testing.T) {
 	bypassed := func(t *testing.T) (*bench, *overlay.Bundle) {
 		b, bundle := established(t)
 		b.connectRelay()
 		b.route(testbed.NameC)
-		require.False(t, b.offloaded(0))
+		require.True(t, b.offloaded(0), "a relay would lose the frames if the other daemon crashed")
 		return b, bundle
 	}
+	t.Run("the link stays open", func(t *testing.T) {
+		b, _ := bypassed(t)
+		require.False(t, b.offloaded(translate.SettleTime), "the other end holds the link down")
+	})
 	t.Run("the link closes", func(t *testing.T) {
 		b, bundle := bypassed(t)
 		bundle.Close()
@@ -263,6 +268,9 @@ func TestRoutesChangeBeforeLinkCloses(t *testing.T) {
 	})
 	t.Run("this daemon stops too", func(t *testing.T) {
 		b, _ := bypassed(t)
+		b.tunnel.report(overlay.OnHold)
+		require.False(t, b.offloaded(0))
+
 		require.Equal(t, toB, b.planner.final(b.now.Add(time.Second)).remote[testbed.AtB])
 		require.Empty(t, b.planner.final(b.now.Add(translate.SettleTime)).remote)
 		b.planner.learnLocal(reading{reserved: map[overlay.MAC]bool{testbed.AtB: true}}, b.now)
