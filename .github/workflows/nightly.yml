@@ -1,4 +1,5 @@
-# Everything that the gate omits. Each job is one stage of "make nightly".
+# Everything that the gate omits. Each job is one stage of "make nightly". The jobs have no caches, so they also
+# show that a new machine can still fetch every tool, and they do not evict the caches of the gate.
 name: Nightly
 
 on:
@@ -43,6 +44,4 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/lab
-        with:
-          cache: ${{ matrix.stage }}
       - run: make nightly STAGES=${{ matrix.stage }}

@@ -1,10 +1,5 @@
 name: Prepare the lab
-description: Installs what the tests need in the container golang:1.26-bookworm, and restores the caches.
-
-inputs:
-  cache:
-    description: The name under which the job keeps its caches.
-    required: true
+description: Installs what the tests need in the container golang:1.26-bookworm.
 
 runs:
   using: composite
@@ -28,20 +23,3 @@ runs:
       run: |
         curl -fsSL -o /tmp/cpace.json "https://raw.githubusercontent.com/cfrg/draft-irtf-cfrg-cpace/$CPACE_REF/testvectors.json"
         echo OVERWEAVE_CPACE_VECTORS=/tmp/cpace.json >> "$GITHUB_ENV"
-
-    # Each tool's directory is named after its version, so an older cache is a safe start.
-    - name: Keep kernels, tools and earlier releases
-      uses: actions/cache@v4
-      with:
-        path: ~/.cache/overweave
-        key: tools-${{ inputs.cache }}-${{ hashFiles('internal/lab/toolbox/*') }}
-        restore-keys: tools-${{ inputs.cache }}-
-
-    - name: Keep Go's modules and compiled packages
-      uses: actions/cache@v4
-      with:
-        path: |
-          /go/pkg/mod
-          ~/.cache/go-build
-        key: go-${{ inputs.cache }}-${{ hashFiles('**/go.sum') }}
-        restore-keys: go-${{ inputs.cache }}-
