@@ -6,7 +6,7 @@
 //
 //	quick    the quick tier
 //	all      the quick tier, and then the tests that it skipped or ran at reduced size
-//	unset    the tests that the flag -run selects
+//	unset    the tests that the flag -run selects; each name in that flag must match a test
 //
 // The flag -only=small leaves out the packages that import Kubernetes, Docker or a browser, and -only=large
 // leaves out all other packages.
@@ -45,7 +45,11 @@ func runTiers(ctx context.Context, tier string, args []string) (ok bool) {
 		return false
 	}
 	if tier != "all" {
-		_, ok = goTest(ctx, tier, args)
+		r, ok := goTest(ctx, tier, args)
+		if missing := unmatched(args, r.ran); ok && len(missing) > 0 {
+			fmt.Println("FAILED: no test matches", strings.Join(missing, " or "))
+			return false
+		}
 		return ok
 	}
 

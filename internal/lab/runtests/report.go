@@ -31,6 +31,7 @@ type report struct {
 	packages []string            // in the order in which they started
 	running  map[string]bool     // by package
 	tested   int                 // number of packages that have finished
+	ran      []string            // the names of all tests and subtests that have started
 	passed   int                 // top-level tests
 	failed   []string            // top-level tests, and packages that failed outside any test
 	skipped  map[string]int      // number of tests, by reason
@@ -112,6 +113,9 @@ func (r *report) add(e event) {
 	name, _, subtest := strings.Cut(e.Test, "/")
 	top := test{e.Package, name}
 	switch e.Action {
+	case "run":
+		r.ran = append(r.ran, e.Test)
+		return
 	case "output":
 		if strings.Contains(e.Output, lab.HeavyMark) || strings.Contains(e.Output, lab.ReducedMark) {
 			r.left[top] = false
