@@ -28,7 +28,7 @@ func LockGuests() (*os.File, error) {
 // releases the slot. lockSlot returns toolbox.ErrLocked if all slots are taken.
 func lockSlot(kind string, n int) (f *os.File, slot int, err error) {
 	for slot := range n {
-		f, err := toolbox.Lock(fmt.Sprint(kind, "-", slot), false)
+		f, err := toolbox.Lock(fmt.Sprint(kind, "-", slot))
 		if !errors.Is(err, toolbox.ErrLocked) {
 			return f, slot, err
 		}

@@ -43,6 +43,9 @@ type Packages struct {
 	Programs    []string // see [Set.Unpack]
 }
 
+// Recipe returns a text that changes whenever the description or the wrapper scripts do.
+func (p Packages) Recipe() string { return fmt.Sprint(p) + wrapper }
+
 // Download downloads and unpacks the packages below the directory scratch. It returns the directory that
 // [Set.Unpack] describes.
 func (p Packages) Download(ctx context.Context, scratch string) (string, error) {
@@ -63,28 +66,62 @@ func Open(ctx context.Context, dir, release string) (Source, error) {
 	if _, err := exec.LookPath("apt-get"); err != nil {
 		return Source{}, ErrNoApt
 	}
+
+	s, err := newSource(dir)
+	if err != nil {
+		return Source{}, err
+	}
+	if release == "" {
+		return s, s.update(ctx)
+	}
+
+	keys, err := archiveKeys(ctx, filepath.Join(dir, "keys"))
+	if err != nil {
+		return Source{}, err
+	}
+
+	// A release moves to the archive some time after its support has ended.
+	var lines []string
+	for _, host := range []string{"deb.debian.org", "archive.debian.org"} {
+		lines = append(lines, fmt.Sprintf("deb [signed-by=%s] http://%s/debian %s main\n", keys, host, release))
+	}
+	return s.firstOf(ctx, lines)
+}
+
+// newSource prepares the directory of a source that has no package lists yet.
+func newSource(dir string) (Source, error) {
 	for _, sub := range []string{"state/lists/partial", "cache/archives/partial", "packages"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o755); err != nil {
 			return Source{}, err
 		}
 	}
+
 	s := Source{dir: dir}
-	if release != "" {
-		keys, err := archiveKeys(ctx, filepath.Join(dir, "keys"))
-		if err != nil {
-			return Source{}, err
-		}
-		s.list = filepath.Join(dir, release+".list")
-		line := "deb [signed-by=" + keys + "] http://deb.debian.org/debian " + release + " main\n"
+	return s, os.WriteFile(s.config(), []byte(noHooks), 0o644)
+}
+
+// firstOf returns a source with the first of some lines for sources.list that leads to a repository.
+func (s Source) firstOf(ctx context.Context, lines []string) (Source, error) {
+	s.list = filepath.Join(s.dir, "release.list")
+
+	var failures []error
+	for _, line := range lines {
 		if err := os.WriteFile(s.list, []byte(line), 0o644); err != nil {
 			return Source{}, err
 		}
+
+		err := s.update(ctx)
+		if err == nil {
+			return s, nil
+		}
+		failures = append(failures, err)
 	}
-	if err := os.WriteFile(s.config(), []byte(noHooks), 0o644); err != nil {
-		return Source{}, err
-	}
+	return Source{}, errors.Join(failures...)
+}
+
+func (s Source) update(ctx context.Context) error {
 	_, err := s.run(ctx, "apt-get", "update", "-q")
-	return s, err
+	return err
 }
 
 // archiveKeys returns the file with the keys that sign Debian's releases. Systems derived from Debian have it in a package that may

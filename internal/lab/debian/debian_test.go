@@ -2,6 +2,7 @@ package debian
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -37,4 +38,27 @@ func TestRelink(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, target, link)
 	}
+}
+
+// TestReleaseHasMoved uses two repositories in directories, of which the first no longer has the release.
+func TestReleaseHasMoved(t *testing.T) {
+	if _, err := exec.LookPath("apt-get"); err != nil {
+		t.Skip(ErrNoApt)
+	}
+
+	mirror, archive := t.TempDir(), t.TempDir()
+	stanza := "Package: old\nVersion: 1\nArchitecture: all\nFilename: old.deb\nSize: 100\n"
+	require.NoError(t, os.WriteFile(filepath.Join(archive, "Packages"), []byte(stanza), 0o644))
+	line := func(dir string) string { return "deb [trusted=yes] copy:" + dir + " ./\n" }
+
+	empty, err := newSource(t.TempDir())
+	require.NoError(t, err)
+	_, err = empty.firstOf(t.Context(), []string{line(mirror)})
+	require.Error(t, err)
+
+	source, err := empty.firstOf(t.Context(), []string{line(mirror), line(archive)})
+	require.NoError(t, err)
+	set, err := source.Resolve(t.Context(), nil, []string{"old"})
+	require.NoError(t, err)
+	require.EqualValues(t, 100, set.Bytes)
 }

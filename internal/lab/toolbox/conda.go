@@ -52,7 +52,7 @@ func Nomad() Tool {
 // Kubernetes has the components of a cluster, with etcd. To test another version, install all of them.
 func Kubernetes() Tool {
 	const version = "1.34"
-	t := fromConda("kubernetes", version, "etcd", "kubernetes-server="+version, "kubernetes-node="+version, "kubernetes-client="+version)
+	t := fromConda("kubernetes", version, "etcd=3.4", "kubernetes-server="+version, "kubernetes-node="+version, "kubernetes-client="+version)
 	t.programs = []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet", "kubectl"}
 	return t
 }

@@ -1,17 +1,25 @@
 package toolbox
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"time"
+
+	"github.com/overweave/overweave/internal/engine/backoff"
 )
+
+// lockInterval is the pause between two attempts to take a lock. A blocking flock would ignore the context.
+const lockInterval = 200 * time.Millisecond
 
 // ErrLocked means that another process holds a lock.
 var ErrLocked = errors.New("locked by another process")
 
 // Lock takes a lock that all processes of this user share. Closing the file releases the lock. If the lock
-// is held, Lock blocks if wait is true, and returns [ErrLocked] otherwise.
-func Lock(name string, wait bool) (*os.File, error) {
+// is held, Lock returns [ErrLocked].
+func Lock(name string) (*os.File, error) {
 	root, err := Root()
 	if err != nil {
 		return nil, err
@@ -24,8 +32,24 @@ func Lock(name string, wait bool) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := flock(f, wait); err != nil {
+	if err := flock(f); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
+}
+
+// awaitLock is like [Lock], but waits for the lock until ctx is done.
+func awaitLock(ctx context.Context, name string) (*os.File, error) {
+	f, err := Lock(name)
+	if errors.Is(err, ErrLocked) {
+		fmt.Printf("waiting for another process that fetches %s\n", name)
+	}
+
+	for errors.Is(err, ErrLocked) {
+		if err := backoff.Sleep(ctx, lockInterval); err != nil {
+			return nil, err
+		}
+		f, err = Lock(name)
+	}
+	return f, err
 }

@@ -8,4 +8,4 @@ import (
 )
 
 // The tools run only on Linux.
-func flock(*os.File, bool) error { return errors.ErrUnsupported }
+func flock(*os.File) error { return errors.ErrUnsupported }

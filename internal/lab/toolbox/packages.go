@@ -2,7 +2,6 @@ package toolbox
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,7 +20,7 @@ func fromDebian(name string, p debian.Packages, programs ...string) Tool {
 		version = systemRelease()
 	}
 
-	return Tool{name: name, version: version, recipe: fmt.Sprint(p), programs: programs, build: p.Download}
+	return Tool{name: name, version: version, recipe: p.Recipe(), programs: programs, build: p.Download}
 }
 
 // systemRelease returns the code name of this system's distribution, such as "bookworm".

@@ -78,7 +78,7 @@ func (t Tool) Fetch(ctx context.Context) error {
 		return nil
 	}
 
-	lock, err := Lock(t.name, true)
+	lock, err := awaitLock(ctx, t.name)
 	if err != nil {
 		return fmt.Errorf("fetch %s: %w", t.name, err)
 	}

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -63,6 +65,22 @@ func TestFailedFetchLeavesNothing(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Join(scratch, "result"), 0o755))
 	require.Equal(t, "whole", fetchAndRead(t, fake("1", "", "whole", nil)))
 	require.NoDirExists(t, scratch)
+}
+
+func TestFetchWaitsForAnotherFetch(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		tool := fake("1", "", "whole", nil)
+		other, err := Lock(tool.name)
+		require.NoError(t, err)
+
+		interrupted, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorIs(t, tool.Fetch(interrupted), context.DeadlineExceeded)
+
+		time.AfterFunc(time.Minute, func() { _ = other.Close() })
+		require.Equal(t, "whole", fetchAndRead(t, tool))
+	})
 }
 
 // A lone kubectl usually does not match the version of the server.
