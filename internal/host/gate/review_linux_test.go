@@ -80,6 +80,17 @@ func TestPortReopensOnlyAfterReview(t *testing.T) {
 	})
 }
 
+func TestOnlyAccessRulesEndConnectionsOfHost(t *testing.T) {
+	forEachKind(t, func(t *testing.T, r *rig, s *testSource) {
+		s.restrict(r.a, both)
+		require.True(t, r.hostReaches(r.a, allowedPort))
+
+		ended, err := s.Review(endAll)
+		require.NoError(t, err)
+		require.Equal(t, map[Kind]int{AccessRules: 1, Policies: 0}[s.cfg.Kind], ended)
+	})
+}
+
 func TestLapseDuringReviewNeedsAnotherReview(t *testing.T) {
 	if !runsHere(t) {
 		return

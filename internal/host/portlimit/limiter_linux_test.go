@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/nlwatch"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -125,6 +126,36 @@ func TestFloodedPort(t *testing.T) {
 	cancel()
 	require.NoError(t, <-done)
 	require.False(t, b.locked("flooder"))
+}
+
+// The flood is over before the limiter reads its socket, so all that it learns is that notifications were lost.
+func TestFloodOverflowsNotifications(t *testing.T) {
+	b := newBridge(t, "p")
+	var events *nlwatch.Watcher
+	require.NoError(t, b.Do(func() (err error) {
+		events, err = nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{unix.RTNLGRP_NEIGH}})
+		return err
+	}))
+	defer events.Close()
+	b.send("p", 1, 15_000)
+
+	// The limiter logs the full port, which ends its wait for further notifications.
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	l := &limiter{
+		Config: Config{Bridge: "br", Max: limit, Log: slog.New(slog.NewTextHandler(canceler(cancel), nil))},
+		kernel: b.kernel, counts: map[int]int{}, full: map[int]*fullPort{},
+	}
+	require.NoError(t, l.follow(ctx, events))
+	require.Contains(t, l.full, b.ports["p"])
+}
+
+// A canceler cancels a context when something is written to it.
+type canceler context.CancelFunc
+
+func (c canceler) Write(p []byte) (int, error) {
+	c()
+	return len(p), nil
 }
 
 func TestPortUnlocksWhenEntriesAge(t *testing.T) {
