@@ -79,6 +79,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 	})
 	sendBulk := p.SendBulk
 	p.IdleInterval = b.IdleInterval
+	p.Receive = func(frames []Frame) { s.receive(p.Remote, frames) }
 	for i, name := range common {
 		p.SendControl = func(tag byte, payload []byte) error { return send(b.Wrap(i, tag, payload)) }
 		if sendBulk != nil {
@@ -86,7 +87,7 @@ func (s *Switch) Prepare(p Params, send func(tag byte, payload []byte) error, re
 		}
 		p.Report = func(e Event) { b.Handle(i, e.internal()) }
 		p.ReportLoss = func(lossy bool) { b.SetLossy(i, lossy) }
-		p.Receive, p.HasAlternative = s.receive, func() bool { return b.HasAlternative(i) }
+		p.HasAlternative = func() bool { return b.HasAlternative(i) }
 		link, err := tableLink(s.overlays[name].Prepare(p))
 		b.Add(name, link, err)
 	}

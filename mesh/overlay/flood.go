@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/internal/link/floodsplit"
@@ -37,6 +38,14 @@ func (s *Switch) addForHops(b *batch, src peer.Name, hops floodsplit.Hops, f *Fr
 	for hop := range hops.All() {
 		b.links.Add(s.floodLink(src, hop), floodedCopy(f, src, hop))
 	}
+}
+
+// isDownstream reports whether this peer floods the frames of src to a neighbour. If that neighbour sends
+// such a frame here, the two disagree about the broadcast tree. That happens whenever src has just
+// connected, because each of its neighbours then knows only its own link. If they all flooded the frame
+// to each other, every hop would multiply its copies.
+func (f *Forwarder) isDownstream(neighbour, src peer.Name) bool {
+	return slices.Contains(f.Routes().Flood(src), neighbour)
 }
 
 // floodLink returns the link to a hop that a kernel datapath has chosen a moment ago, or nil.

@@ -26,3 +26,18 @@ func TestFloodFromPortGoesToClaimedHops(t *testing.T) {
 		require.Equal(t, [2]int{}, sentBy(second), "C must not get the frame twice")
 	})
 }
+
+// B has just connected. This peer and C each know only their own link to B, so each floods B's frames to the other.
+func TestFloodFromDownstreamIsNotFloodedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fast, _, _, _, _ := overDatapath(t, func(peer.Name, peer.Name) bool { return true })
+		viaB, viaC := fast.links[0], fast.links[1]
+		broadcast := []overlay.Frame{{Data: ethernet(all, macB), Src: peerB, Dst: peerA}}
+
+		viaB.Receive(broadcast)
+		require.Equal(t, [2]int{0, 1}, sentBy(fast))
+
+		viaC.Receive(broadcast)
+		require.Equal(t, [2]int{}, sentBy(fast))
+	})
+}

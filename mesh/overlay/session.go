@@ -120,7 +120,7 @@ func (s *Switch) prepareSession(p session.Params) (*table.Link, error) {
 			p.Received()
 			// The tunnels of a session and of a connection have the same addresses. While both exist, a
 			// datapath may therefore pass the frames of the broadcast tree to the session.
-			s.forward(frames, !p.OnDemand || s.forwarder.tables.Load().Table(p.Peer).Adjacent)
+			s.forward(p.Peer, frames, !p.OnDemand || s.forwarder.tables.Load().Table(p.Peer).Adjacent)
 		},
 	}
 	if p.Overlay == session.TunnelOverlay {
@@ -192,15 +192,15 @@ func isEnvelopeFor(self peer.Name, f *Frame) bool {
 	return len(f.Data) >= HeaderLen && string(f.Data[:HeaderLen]) == session.EnvelopeHeader && f.Dst == self
 }
 
-// receive handles frames that were received over the link of a connection.
-func (s *Switch) receive(frames []Frame) {
+// receive handles frames that were received over the link of the connection to a neighbour.
+func (s *Switch) receive(from peer.Name, frames []Frame) {
 	for len(frames) > 0 {
 		n, wrapped := 1, isEnvelopeFor(s.self, &frames[0])
 		for n < len(frames) && isEnvelopeFor(s.self, &frames[n]) == wrapped && (!wrapped || frames[n].Src == frames[0].Src) {
 			n++
 		}
 		if !wrapped {
-			s.forward(frames[:n], true)
+			s.forward(from, frames[:n], true)
 		} else if m := sessionsOf(s.forwarder); m == nil || !m.Unwrap(frames[0].Src, frames[:n]) {
 			s.drops[DropNoLink].Add(uint64(n))
 		}

@@ -266,15 +266,15 @@ func (s *Switch) readPort(read func() ([]Frame, error)) error {
 	}
 }
 
-// forward forwards frames that were received over a link. flood is false if that link is not in the
-// broadcast trees, in which case the frames are not flooded onwards.
-func (s *Switch) forward(frames []Frame, flood bool) {
+// forward forwards frames that were received over the link to a peer. flood is false if that link is not
+// in the broadcast trees, in which case the frames are not flooded onwards.
+func (s *Switch) forward(from peer.Name, frames []Frame, flood bool) {
 	b := s.scratch.Get().(*batch)
 	now := time.Now()
 	for i := range frames {
 		f := &frames[i]
 		d := s.forwarder.ReceivedFrame(now, f.Src, f.Dst, f.Data)
-		if !flood {
+		if len(d.Flood) > 0 && (!flood || s.forwarder.isDownstream(from, f.Src)) {
 			d.Flood = nil
 		}
 		s.apply(b, s.forwarder.Resolve(now, f.Src, f.Data, d), f)
