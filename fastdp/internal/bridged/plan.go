@@ -72,6 +72,7 @@ type entry struct {
 	Offload
 	active   bool      // it is in the kernel
 	used     bool      // its tunnel has carried unicast frames
+	absent   bool      // its peer is not in the mesh, or not known yet
 	lost     time.Time // since when the Forwarder has not chosen it; zero if it does
 	rerouted time.Time // since when the Forwarder has chosen another link or a relay; zero if it does not
 	replaced time.Time // when another overlay or a relay last took its frames although the peer had a link
@@ -93,7 +94,7 @@ func newPlanner(t *translate.Translator, hold time.Duration, limit int) *planner
 // adopt takes over the state of a previous run for the hold time.
 func (p *planner) adopt(r reading, now time.Time) {
 	for mac, o := range r.remote {
-		p.entries[mac] = &entry{Offload: o, active: true, lost: now}
+		p.entries[mac] = &entry{Offload: o, active: true, absent: true, lost: now}
 	}
 	for _, path := range r.paths {
 		p.paths[path] = now
@@ -142,7 +143,7 @@ func (p *planner) plan(now time.Time) (want plan, settling bool) {
 	f := p.t.Forwarder
 	want = plan{remote: map[overlay.MAC]Offload{}, local: map[overlay.MAC]int{}, paths: map[Path]bool{}}
 	want.reportUse = p.t.Sparse()
-	p.identifyAdopted(now)
+	p.recall(now)
 	for _, m := range f.MACs() {
 		if m.Peer == f.Self() {
 			want.local[m.MAC] = p.ports[m.MAC]
@@ -253,17 +254,23 @@ func (p *planner) targets() map[netip.Addr]target {
 	return targets
 }
 
-// identifyAdopted finds the peers of adopted entries once the mesh knows their short IDs.
-func (p *planner) identifyAdopted(now time.Time) {
+// recall tells the Forwarder about the addresses of peers that have returned to the mesh, including the peers
+// of adopted entries. Their frames stay in the kernel, so the switch would not learn them.
+func (p *planner) recall(now time.Time) {
 	f := p.t.Forwarder
+	routes := f.Routes()
 	for mac, e := range p.entries {
-		if e.Peer != 0 {
-			continue
+		if e.Peer == 0 {
+			if name, ok := routes.Named(e.VNI.Dst()); ok && name != f.Self() {
+				e.Peer = name
+			}
 		}
-		if name, ok := f.Routes().Named(e.VNI.Dst()); ok && name != f.Self() {
-			e.Peer = name
-			p.refresh(mac, name, now)
+
+		_, member := routes.ShortID(e.Peer)
+		if e.absent && member {
+			p.refresh(mac, e.Peer, now)
 		}
+		e.absent = !member
 	}
 }
 
@@ -294,13 +301,16 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 		return false
 	}
 	hop := f.Outbound(mac).Hop
-	if hop == 0 {
-		// There is no other route to the peer. A relay that claimed a route a moment ago was out of date.
+	if hop == 0 || (hop != e.Peer && !f.Reachable(e.Peer)) {
+		// No other route to the peer works. A relay that claimed a route a moment ago was out of date.
 		e.active, e.rerouted = e.active || e.justLeft(now), time.Time{}
 		return true
 	}
+
+	// A session is no better than a relay at showing that the tunnel has been replaced.
+	interim := p.t.AwaitsConnection(e.Peer)
 	alt := translate.ViaRelay
-	if hop == e.Peer {
+	if hop == e.Peer && !interim {
 		alt = translate.OtherLink
 	}
 	if e.rerouted.IsZero() {
@@ -315,7 +325,7 @@ func (p *planner) revise(mac overlay.MAC, e *entry, now time.Time) bool {
 	sends := p.hold.Sends(held, alt, e.rerouted, now)
 	link := f.Link(e.Peer, f.Self(), e.Peer)
 	switch {
-	case link != nil:
+	case link != nil && !interim:
 		keep := p.expectsTunnel(e, link) && (sends || hop == e.Peer)
 		if e.active && !keep {
 			e.active = false

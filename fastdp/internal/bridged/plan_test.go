@@ -99,17 +99,21 @@ func (b *bench) connect(at netip.Addr, overlays string) *overlay.Bundle {
 	return bundle
 }
 
-// connectRelay connects to C over a link that works.
-func (b *bench) connectRelay() {
+// connectRelay connects to C over a link that works, and returns the parameters of that link.
+func (b *bench) connectRelay() overlay.Params {
 	toB := b.sleeve.params
 	bundle, err := b.sw.Prepare(overlay.Params{
 		Self: testbed.Self, Remote: testbed.NameC, ConnUID: 2, Features: map[string]string{overlay.FeatureKey: "sleeve2"},
+		FastFailover: b.fastFailover,
 	}, func(byte, []byte) error { return nil }, func(overlay.Event) {})
 	require.NoError(b.t, err)
 	b.t.Cleanup(bundle.Close)
 	bundle.Confirm()
 	b.sleeve.report(overlay.Established)
+
+	toC := b.sleeve.params
 	b.sleeve.params = toB
+	return toC
 }
 
 // established returns a bench whose kernel has the offload to B.
@@ -224,6 +228,34 @@ func TestRelayTakesOverFromEndedConnection(t *testing.T) {
 	_, settling := b.planner.plan(b.now)
 	require.True(t, settling)
 	require.False(t, b.offloaded(translate.SettleTime))
+}
+
+func TestDeadRelayDoesNotTakeOver(t *testing.T) {
+	b, bundle := established(t)
+	b.fastFailover = true
+	relay := b.connectRelay()
+	bundle.Close()
+	b.route(testbed.NameC)
+	relay.Report(overlay.Event{Kind: overlay.OnHold})
+	require.True(t, b.offloaded(0))
+	require.True(t, b.offloaded(2*translate.SettleTime))
+}
+
+// The peer crashes twice, and no sweep comes between its return and the second crash.
+func TestEachOutageHasTheWholeHoldTime(t *testing.T) {
+	b, bundle := established(t)
+	for range 2 {
+		bundle.Close()
+		b.route(0)
+		b.f.ForgetPeer(testbed.NameB)
+		require.True(t, b.offloaded(0))
+		require.True(t, b.offloaded(50*time.Second))
+
+		bundle = b.connect(testbed.AddrB, "fastdp2 sleeve2")
+		b.translator.Tunnels.Connection(1).Established.Store(true)
+		b.tunnel.report(overlay.Established)
+		require.True(t, b.offloaded(0))
+	}
 }
 
 func TestMistakenRelay(t *testing.T) {

@@ -59,6 +59,10 @@ func TestRestartDuplicatesNoFrame(t *testing.T) {
 			slices.Repeat([]step{{unreachable, gone, tunnel}}, 10),
 			step{translate.Result{Actions: relay}, behindRelay, tunnel},
 		)},
+		"crashed, and the only relay is down": {translate.KindToPeer, append(
+			slices.Repeat([]step{{translate.Result{Actions: relay}, gone, tunnel}}, 10),
+			step{translate.Result{Actions: relay}, behindRelay, tunnel},
+		)},
 		"back before its addresses are learned": {translate.KindToPeer, []step{
 			{unreachable, gone, tunnel},
 			{unreachable, standing{behindRelay.neighbours, translate.Replaced}, tunnel},

@@ -129,7 +129,7 @@ func keep(old []translate.Action, from netip.Addr, r translate.Result, now time.
 		}
 
 		// A peer that returns after a long time often appears behind a relay first, which may not be ready.
-		if nowhere {
+		if nowhere || relayIsDead(a, r, hold) {
 			a.Rerouted = time.Time{}
 		} else if a.Rerouted.IsZero() {
 			a.Rerouted = now
@@ -144,11 +144,17 @@ func keep(old []translate.Action, from netip.Addr, r translate.Result, now time.
 	return kept, former
 }
 
+// relayIsDead reports whether r replaces an action with a relay that is known not to work.
+func relayIsDead(a translate.Action, r translate.Result, hold translate.Hold) bool {
+	i := slices.IndexFunc(r.Actions, a.SamePeer)
+	return i >= 0 && !r.Actions[i].IsDirect() && hold.Standing(a) == translate.Absent
+}
+
 // isHeld reports whether a flow should keep an action that its new translation r lacks.
 func isHeld(a translate.Action, from netip.Addr, r translate.Result, now time.Time, hold translate.Hold) bool {
 	held, alt := translate.Held{Hop: a.Hop, Addr: cmp.Or(a.Outer.Dst, from), Lost: a.Lost}, translate.OtherLink
 	switch i := slices.IndexFunc(r.Actions, a.SamePeer); {
-	case r.Unreachable && len(r.Actions) == 0:
+	case a.Rerouted.IsZero():
 		alt = translate.NoRoute
 	case i >= 0 && (r.Actions[i].IsDirect() || a.Hop != 0 && !a.IsDirect()):
 		return false // only a direct tunnel is kept beside a new route, and only beside a relay

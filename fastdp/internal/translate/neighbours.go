@@ -97,6 +97,12 @@ func (t *Translator) LinkEnded(name peer.Name) bool {
 // SetsUpTunnel reports whether frames to a neighbour go over another overlay only while the tunnel to it is set up.
 func (t *Translator) SetsUpTunnel(name peer.Name) bool { return t.Forwarder.SetsUpDatapath(name) }
 
+// AwaitsConnection reports whether a session carries a peer's frames in a full mesh. After a restart, a
+// session can start via a relay just before the connection returns with its tunnel.
+func (t *Translator) AwaitsConnection(name peer.Name) bool {
+	return !t.Sparse() && t.Forwarder.Path(name).Best.Kind == paths.Session.String()
+}
+
 // Standing implements [Neighbours].
 func (t *Translator) Standing(a Action) Standing {
 	if a.Kind != OutputTunnel {
@@ -111,7 +117,7 @@ func (t *Translator) Standing(a Action) Standing {
 		return Uncertain
 	case !path.Best.Works:
 		return Absent
-	case path.Best.Via == 0 && !t.SetsUpTunnel(name):
+	case path.Best.Via == 0 && !t.SetsUpTunnel(name) && !t.AwaitsConnection(name):
 		return Replaced
 	case path.Reason == string(paths.Unanswered) && !t.SetsUpTunnel(name): // a busy host can take long for its first answer
 		return Uncertain
