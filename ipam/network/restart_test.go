@@ -109,6 +109,40 @@ func TestGatewayCrashesAgain(t *testing.T) {
 	})
 }
 
+// A standby that has only just started has no history of the gateway. It must bridge the moments in which the
+// gateway's path works, so that its kernel gives no evidence, although the routes do not include it yet.
+func TestGatewayReturnsBeforeItsRoute(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		standby.stop()
+		c.start(standby, true)
+		time.Sleep(time.Second)
+		c.stopDaemon(active)
+		keepVia(t, 2500*time.Millisecond, active.via(), standby)
+
+		c.relayed.Delete(active.name)
+		c.forwarding.Delete(active.name)
+		keepVia(t, 500*time.Millisecond, active.via(), standby)
+	})
+}
+
+// The evidence lapses for less time than a standby needs to call the gateway.
+func TestStandbyBridgesLapseOfEvidence(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		standby.stop()
+		c.start(standby, true)
+		time.Sleep(500 * time.Millisecond)
+		c.stopDaemon(active)
+		keepVia(t, 2100*time.Millisecond, active.via(), standby)
+
+		for range 5 { // some of the lapses include the end of a call
+			c.forwarding.Delete(active.name)
+			keepVia(t, 100*time.Millisecond, active.via(), standby)
+			c.forwarding.Store(active.name, true)
+			keepVia(t, 210*time.Millisecond, active.via(), standby)
+		}
+	})
+}
+
 // TestClientRestartsWithGateway stops the client just after it has noticed that the gateway is gone.
 func TestClientRestartsWithGateway(t *testing.T) {
 	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {

@@ -82,11 +82,20 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 			lastSeen = time.Now()
 			continue
 		}
+
+		// The path to a restarted daemon works before the routes include that daemon.
+		if direct && !wasDirect {
+			lastSeen = time.Now()
+			notBefore = lastSeen.Add(restartGrace)
+		}
+
 		// Only a cluster of two peers does without a witness. That is decided when the direct path fails, because
 		// an isolated peer soon has no other members either.
 		witnesses := f.witnesses(gateway)
 		needsWitness = needsWitness || len(witnesses) > 0
 		before, wasMember := f.cluster.bus.Member(gateway)
+		// If the gateway's daemon returns and stops again during confirm, this evidence lapses for a round trip.
+		forwarded := f.cluster.forwards(gateway)
 		alive, connected := f.confirm(ctx, gateway, witnesses)
 		// A daemon can restart within confirmTime. It is then a member again, although it has missed the calls.
 		ended := f.cluster.isRestarting(gateway) // asked first, because it turns false when the member changes
@@ -94,7 +103,7 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 		restarting := !wasMember || !isMember || after.UID != before.UID || ended
 		switch {
 		case alive || ctx.Err() != nil:
-		case f.cluster.forwards(gateway) || f.gateways.roster.get(gateway).forwarding: // the roster also covers its return
+		case forwarded || f.cluster.forwards(gateway) || f.gateways.roster.get(gateway).forwarding: // the roster also covers its return
 		case f.reachesDirectly(gateway) && f.cluster.responds(gateway):
 			// The gateway returned during confirm, but was too busy to respond.
 			direct, lastSeen = true, time.Now()
