@@ -19,6 +19,8 @@ type Observer interface {
 	Exposed(from *Host, data []byte)
 	// Traced is called for each step of a frame through the kernel of a host.
 	Traced(at *Host, step Step, frame []byte)
+	// Stormed is called once if the underlay carries a storm of datagrams. It drops all datagrams from then on.
+	Stormed(from, to netip.AddrPort)
 	// Probed is called whenever a standby has checked its direct path to an active gateway.
 	Probed(standby *Host, gateway peer.Name, direct bool)
 }
@@ -42,6 +44,7 @@ type Network struct {
 	nodes    *nodetest.Network
 	tcp      *meshtest.Network
 	udp      *udpsim.Network
+	storms   stormBreaker
 
 	mu      sync.Mutex
 	hosts   []*Host
@@ -111,7 +114,12 @@ func (n *Network) hostAt(addr netip.Addr) *Host {
 
 // shape implements [udpsim.Shaper].
 func (n *Network) shape(from, to netip.AddrPort, _ int) time.Duration {
-	if n.isBlocked(UDP, from.Addr(), to.Addr()) {
+	stormy, first := n.storms.count()
+	if first {
+		n.observer.Stormed(from, to)
+	}
+
+	if stormy || n.isBlocked(UDP, from.Addr(), to.Addr()) {
 		return -1
 	}
 	return n.delay

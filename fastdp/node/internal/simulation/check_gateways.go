@@ -143,7 +143,7 @@ func (g *gateways) lastSeen(standby, gateway *host, before time.Time) time.Time 
 }
 
 // checkReplacements judges the hosts that have turned away from a gateway. A host that merely follows the
-// claim of a standby is not to blame.
+// claim of a standby is not to blame, and a gateway gives way only to such a claim.
 func (s *simulation) checkReplacements() {
 	g := &s.gateways
 	g.mu.Lock()
@@ -152,7 +152,7 @@ func (s *simulation) checkReplacements() {
 	g.mu.Unlock()
 
 	for _, c := range choices {
-		if c.previous == nil || c.follows {
+		if c.previous == nil || c.previous == c.host || c.follows {
 			continue
 		}
 

@@ -41,27 +41,46 @@ type host struct {
 
 var modes = []hostnet.Mode{hostnet.ModeBridge, hostnet.ModeBridgedFastdp, hostnet.ModeBridgedVXLAN}
 
-// newSimulation chooses a cluster and starts its daemons.
-func newSimulation(t *testing.T, random dice) *simulation {
-	s := &simulation{
-		delay:   random.scale(500*time.Microsecond, 20*time.Millisecond),
-		history: newHistory(),
-	}
+// A layout describes a cluster.
+type layout struct {
+	delay    time.Duration
+	password string
+	hosts    []hostLayout
+}
+
+type hostLayout struct {
+	mode     hostnet.Mode
+	handover bool
+	rank     int // below 256; it orders the peer names, which break many ties
+}
+
+func chooseLayout(random dice) layout {
+	l := layout{delay: random.scale(500*time.Microsecond, 20*time.Millisecond)}
 	if random.chance(0.8) {
-		s.password = "a password for the simulation"
+		l.password = "a password for the simulation"
 	}
-	s.network = simhost.NewNetwork(t, s.delay, s)
-	s.history.note("one-way delay %v, encrypted %t", s.delay, s.password != "")
 
 	mode, mixed := pick(random, modes), random.chance(0.25)
-	for i := range pick(random, []int{3, 3, 4}) {
+	for range pick(random, []int{3, 3, 4}) {
 		if mixed {
 			mode = pick(random, modes)
 		}
-		c := simhost.HostConfig{Name: string(rune('a' + i)), Mode: mode, Handover: random.chance(0.9)}
+		l.hosts = append(l.hosts, hostLayout{mode: mode, handover: random.chance(0.9), rank: random.IntN(256)})
+	}
+	return l
+}
+
+// newSimulation creates a cluster and starts its daemons.
+func newSimulation(t *testing.T, l layout) *simulation {
+	s := &simulation{delay: l.delay, password: l.password, history: newHistory()}
+	s.network = simhost.NewNetwork(t, s.delay, s)
+	s.history.note("one-way delay %v, encrypted %t", s.delay, s.password != "")
+
+	for i, hl := range l.hosts {
+		c := simhost.HostConfig{Name: string(rune('a' + i)), Mode: hl.mode, Handover: hl.handover}
 		h := &host{
 			Host:    s.network.AddHost(c),
-			peer:    peer.Name(0x020000000000 | random.IntN(256)<<8 | (0xa + i)), // the order of names breaks many ties
+			peer:    peer.Name(0x020000000000 | hl.rank<<8 | (0xa + i)),
 			turn:    newTurn(),
 			noticed: make(chan struct{}, 1),
 		}
@@ -123,6 +142,11 @@ func (s *simulation) Exposed(from *simhost.Host, data []byte) {
 	if first && s.password != "" {
 		s.history.violate(time.Now(), "no frame is unencrypted", "host %s sent a workload's frame in plain text", from)
 	}
+}
+
+// Stormed implements [simhost.Observer].
+func (s *simulation) Stormed(from, to netip.AddrPort) {
+	s.history.violate(time.Now(), "no loop multiplies frames", "a storm of datagrams includes some from %s to %s", from, to)
 }
 
 // Traced implements [simhost.Observer].

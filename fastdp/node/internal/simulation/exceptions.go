@@ -121,7 +121,7 @@ var exceptions = []exception{
 		replaced, daemonDown,
 		func(i incident, d *disturbance) bool {
 			waited := i.began.Sub(i.gateways.lastSeen(i.from, i.to, i.began)) >= standbyWait
-			return d.host == i.to && i.isDuring(d) && !haveTunnel(i.from, i.to) && waited
+			return d.host == i.to && i.isDuring(d) && i.lacksTunnel(d) && waited
 		},
 	},
 	{
@@ -129,13 +129,13 @@ var exceptions = []exception{
 		replaced, daemonDown,
 		func(i incident, d *disturbance) bool {
 			longAgo := func(first *disturbance) bool { return first.host == i.to && i.began.Sub(first.began) >= bypassWait }
-			return d.host == i.to && i.isDuring(d) && !haveTunnel(i.from, i.to) && i.bypass && i.timeline.has(daemonDown, longAgo)
+			return d.host == i.to && i.isDuring(d) && i.lacksTunnel(d) && i.bypass && i.timeline.has(daemonDown, longAgo)
 		},
 	},
 	{
 		"without a kernel tunnel, nothing passes a frozen daemon at either end of the path to a gateway", "design/failover.md",
 		replaced, stalled,
-		func(i incident, d *disturbance) bool { return i.suffers(d) && !haveTunnel(i.from, i.to) },
+		func(i incident, d *disturbance) bool { return i.suffers(d) && i.lacksTunnel(d) },
 	},
 	{
 		"a gateway without a direct path must answer a call at once", "guides/routes.md",
@@ -186,6 +186,17 @@ func (i incident) mayNeedDetour(d *disturbance) bool {
 	return i.timeline.has(stalled|pathDown, func(other *disturbance) bool {
 		return other != d && other.touches(i.from, i.to) && !other.began.After(i.ended)
 	})
+}
+
+// lacksTunnel reports whether the incident's hosts had no kernel tunnel when d began. A reboot or a long outage
+// removes the tunnel until the hosts have recovered.
+func (i incident) lacksTunnel(d *disturbance) bool {
+	removed := func(other *disturbance) bool {
+		recent := other.began.Before(d.began) && d.began.Before(other.ended.Add(i.recoveryLimit()))
+		final := other.is(poweredOff) || other.length() > fastdp.DefaultHold
+		return other.touches(i.from, i.to) && recent && final
+	}
+	return !haveTunnel(i.from, i.to) || i.timeline.has(anyFault, removed)
 }
 
 // outageAround returns the series of outages of the daemons on the incident's hosts that includes d. The pauses

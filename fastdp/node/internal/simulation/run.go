@@ -20,12 +20,18 @@ const (
 //
 // A seed repeats the cluster, the operations and the faults, but not the order in which goroutines run.
 func Run(t *testing.T, seed uint64) (report string) {
+	random := dice{rand.New(rand.NewPCG(seed, 0))}
+	return play(t, chooseLayout(random.fork()), func(s *simulation) { s.run(random) })
+}
+
+// play runs a script once a cluster has formed, and returns the report.
+func play(t *testing.T, l layout, script func(*simulation)) (report string) {
 	synctest.Test(t, func(t *testing.T) {
-		random := dice{rand.New(rand.NewPCG(seed, 0))}
-		s := newSimulation(t, random.fork())
+		s := newSimulation(t, l)
 
 		stop := s.startClockwork()
-		s.run(random)
+		s.await("the cluster forms", s.degradedPaths)
+		script(s)
 		stop()
 
 		report = s.history.report()
@@ -34,7 +40,6 @@ func Run(t *testing.T, seed uint64) (report string) {
 }
 
 func (s *simulation) run(random dice) {
-	s.await("the cluster forms", s.degradedPaths)
 	s.populate(random.fork())
 	s.settle()
 
