@@ -53,6 +53,8 @@ type candidate struct {
 	offered bool
 }
 
+func compareRanks(a, b candidate) int { return cmp.Compare(a.rank, b.rank) }
+
 // checkOffer also keeps a route from capturing the overlay's own addresses.
 func (g *gateways) checkOffer(o Offer) error {
 	if err := o.check(); err != nil || o.Prefix.Bits() == 0 {
@@ -110,8 +112,13 @@ func (g *gateways) claimRoutes(failed peer.Name) (active map[peer.Name]bool) {
 			continue
 		}
 		first := list[slices.IndexFunc(list, func(c candidate) bool { return c.offered })].Peer
+
+		// If the peers bypass the failed gateway via another standby, a claim would break their connections again.
+		used := slices.MinFunc(list, compareRanks).Peer
+		replaces := first == failed && (used == failed || used == self)
+
 		switch {
-		case first != self && first != failed:
+		case first != self && !replaces:
 			active[first] = true
 		case list[0].Peer != self || o.Term == 0:
 			records[i].Term = list[0].term + 1
@@ -160,7 +167,7 @@ func (g *gateways) buildRoutes() (routes []Route) {
 		if k.networkID != "" && !exists || g.checkOffer(list[0].Offer) != nil {
 			continue
 		}
-		slices.SortStableFunc(list, func(a, b candidate) int { return cmp.Compare(a.rank, b.rank) })
+		slices.SortStableFunc(list, compareRanks)
 		route := Route{Prefix: k.prefix, Network: n.Name, NetworkID: n.ID}
 		if list[0].rank != rankNotReady {
 			route.Via = list[0].Via

@@ -87,6 +87,24 @@ func TestGatewayIsKept(t *testing.T) {
 	})
 }
 
+// A standby leaves the route to the standby that already carries its connections.
+func TestBypassIsNotReplaced(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, second *host) {
+		second.offer(t, "")
+		requireVia(t, time.Second, active.via(), standby, second)
+
+		// The gateway responds to calls, so no standby raises its term.
+		c.silent.Store(active.name, true)
+		requireVia(t, 5*time.Second, standby.via(), standby, second)
+
+		// A standby that has just started raises no term for five seconds.
+		standby.stop()
+		c.start(standby, true)
+		active.stop()
+		keepVia(t, 20*time.Second, standby.via(), second)
+	})
+}
+
 func TestGatewayRestarts(t *testing.T) {
 	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
 		active.stop()

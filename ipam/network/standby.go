@@ -103,6 +103,7 @@ func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
 		restarting := !wasMember || !isMember || after.UID != before.UID || ended
 		switch {
 		case alive || ctx.Err() != nil:
+		case f.cluster.isRestarting(f.cluster.self()): // this peer is about to stop
 		case forwarded || f.cluster.forwards(gateway) || f.gateways.roster.get(gateway).forwarding: // the roster also covers its return
 		case f.reachesDirectly(gateway) && f.cluster.responds(gateway):
 			// The gateway returned during confirm, but was too busy to respond.

@@ -3,6 +3,7 @@ package simulation
 import (
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -60,4 +61,32 @@ func TestSessionLeavesFramesInKernel(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A standby finds its gateway silent while its own daemon waits for the last frames before a stop.
+func TestStoppingStandbyDoesNotTakeOver(t *testing.T) {
+	playScript(t, hostnet.ModeBridge, 3, func(s *simulation) {
+		gateway, standby := s.hosts[0], s.hosts[1]
+		for _, h := range []*host{gateway, standby} {
+			addRoute(s, scene{host: h})
+			time.Sleep(time.Second)
+		}
+		s.timeline.beginRound()
+
+		slowCalls := func(channel string) time.Duration {
+			if strings.HasSuffix(channel, "-rpc") {
+				return time.Second
+			}
+			return 0
+		}
+		defer gateway.AddDelay(&simhost.Delay{Channel: slowCalls})()
+
+		cut := disturbance{kind: linkDown, host: standby, between: scene{host: standby, other: gateway}.isPair}
+		defer s.disturb(cut, "cut the link", "repair the link")()
+		defer s.network.Block(simhost.UDP, standby.Host, gateway.Host)()
+		defer s.network.Block(simhost.TCP, standby.Host, gateway.Host)()
+
+		time.Sleep(300 * time.Millisecond)
+		restart(s, scene{dice: dice{rand.New(rand.NewPCG(0, 0))}, host: standby, brief: true})
+	})
 }
