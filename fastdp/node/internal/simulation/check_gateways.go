@@ -12,6 +12,8 @@ import (
 
 // gateways records which gateway each host uses for the route. It is safe for concurrent use.
 type gateways struct {
+	watching sync.Mutex // serializes the calls of watchGateways
+
 	mu        sync.Mutex
 	choices   []choice                 // in the order of their times
 	judged    int                      // the number of choices that have been checked
@@ -31,6 +33,9 @@ type choice struct {
 
 // watchGateways records the changes since its last call.
 func (s *simulation) watchGateways() {
+	s.gateways.watching.Lock()
+	defer s.gateways.watching.Unlock()
+
 	now := time.Now()
 	for _, h := range s.hosts {
 		previous := s.gateways.usedBy(h, now)

@@ -62,6 +62,8 @@ type timeline struct {
 
 // disturb records the beginning of a disturbance, and returns a function that records its end.
 func (s *simulation) disturb(d disturbance, beginning, ending string) (end func()) {
+	s.watchGateways() // the disturbance may end a daemon that has claimed the route since the last tick
+
 	s.history.note("%s", beginning)
 	s.timeline.change(func() {
 		d.began = time.Now()
