@@ -81,8 +81,8 @@ func randomIptablesMatch(r *rand.Rand) []expr.Any {
 }
 
 // installFirewall replaces the rules of a host with the rules for a seed, and describes them.
-func (h *host) installFirewall(t *testing.T, seed int) string {
-	r := rand.New(rand.NewPCG(uint64(seed), 0))
+func (h *host) installFirewall(t *testing.T, seed uint64) string {
+	r := rand.New(rand.NewPCG(seed, 0))
 	if seed%4 != 0 {
 		text := generate(r, "$firewall")
 		h.command(t, "nft flush ruleset; "+text)
@@ -178,11 +178,12 @@ func TestSameDeliveryAsTheStack(t *testing.T) {
 	off.stop()
 	off.peer.stop()
 	auto.setDecapsulatesGSO(t, true)
-	seeds, _ := strconv.Atoi(os.Getenv("OVERWEAVE_SEEDS"))
-	seeds = max(seeds, 160)
+
+	const sample = 160
+	seeds := labtest.Seeds(t, sample, sample)
 	paths, blocked := map[string]int{}, 0
-	for seed := range seeds {
-		rules, id := auto.installFirewall(t, seed), strconv.Itoa(seed)
+	for _, seed := range seeds {
+		rules, id := auto.installFirewall(t, seed), strconv.FormatUint(seed, 10)
 		off.installFirewall(t, seed)
 		path := auto.currentPath(t, auto.peer)
 		paths[path]++
@@ -192,19 +193,24 @@ func TestSameDeliveryAsTheStack(t *testing.T) {
 		same := func() bool { return auto.delivered(id) == off.delivered(id) }
 		require.Eventually(t, same, patience, time.Millisecond, "seed %d, path %s: %s", seed, path, rules)
 	}
-	for seed := range seeds {
-		id := strconv.Itoa(seed)
+	for _, seed := range seeds {
+		id := strconv.FormatUint(seed, 10)
 		require.Eventually(t, func() bool { return auto.delivered(id) == off.delivered(id) }, patience, time.Millisecond, "seed %d", seed)
 		if off.delivered(id) != [2]int{burst, burst} {
 			blocked++
 		}
 	}
-	t.Logf("%d of %d firewalls blocked packets; paths: %v", blocked, seeds, paths)
-	require.Greater(t, blocked, seeds/5)
-	for _, path := range []string{"ebpf-direct", "ebpf-encap", "ebpf-decap"} {
-		require.Greater(t, paths[path], seeds/10, path)
+	t.Logf("%d of %d firewalls blocked packets; paths: %v", blocked, len(seeds), paths)
+
+	// A replay of a few seeds need not reach every path.
+	if len(seeds) < sample {
+		return
 	}
-	require.Greater(t, auto.Decapsulated(auto.peer.name()).Frames, uint64(seeds))
+	require.Greater(t, blocked, len(seeds)/5)
+	for _, path := range []string{"ebpf-direct", "ebpf-encap", "ebpf-decap"} {
+		require.Greater(t, paths[path], len(seeds)/10, path)
+	}
+	require.Greater(t, auto.Decapsulated(auto.peer.name()).Frames, uint64(len(seeds)))
 }
 
 // TestBlockingAPeer adds rules without calling Refresh, so only the kernel's notification can end the

@@ -37,7 +37,7 @@ type Standing uint8
 
 const (
 	// Uncertain means that either the tunnel or the alternative may lose the frames: the link to the peer has
-	// failed, the tunnel leads to a relay, or the peer is not known to keep its kernel's state.
+	// failed, the tunnel leads to a former relay, or the peer is not known to keep its kernel's state.
 	Uncertain Standing = iota
 	Absent             // no path to the peer works
 	Returning          // another path works, but the tunnel is expected back

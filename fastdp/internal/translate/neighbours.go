@@ -108,6 +108,10 @@ func (t *Translator) Standing(a Action) Standing {
 	if a.Kind != OutputTunnel {
 		return Uncertain
 	}
+	if t.awaitsRelay(a) {
+		return Returning
+	}
+
 	name, known := t.Forwarder.Routes().Named(a.VNI.Dst())
 	if !known && t.Reflectors.LeadsTo(a.Outer.Dst) {
 		return Absent
@@ -125,6 +129,16 @@ func (t *Translator) Standing(a Action) Standing {
 		return Lingering
 	}
 	return Returning
+}
+
+// awaitsRelay reports whether an action leads to the relay that the Forwarder still chooses, and the tunnel to
+// that relay is being set up again. Frames in user space would reach the same relay as a second copy.
+func (t *Translator) awaitsRelay(a Action) bool {
+	if a.Hop == 0 || t.Forwarder.Path(a.Dst).Best.Via != a.Hop {
+		return false
+	}
+
+	return t.SetsUpTunnel(a.Hop) && t.Reflectors.All()[EchoMAC(a.Hop)].Outer == a.Outer
 }
 
 // lingers reports whether the tunnel of an action is still open although the Forwarder has no link to

@@ -13,6 +13,21 @@ import (
 
 // This file has scripts for faults that seeds find too rarely, and that no smaller test can cause.
 
+func fixedDice() dice { return dice{rand.New(rand.NewPCG(0, 0))} }
+
+// cutBetween blocks all packets between two hosts until repair is called.
+func cutBetween(s *simulation, a, b *host) (repair func()) {
+	end := s.disturb(disturbance{kind: linkDown, host: a, between: scene{host: a, other: b}.isPair}, "cut the link", "repair the link")
+	unblockUDP := s.network.Block(simhost.UDP, a.Host, b.Host)
+	unblockTCP := s.network.Block(simhost.TCP, a.Host, b.Host)
+
+	return func() {
+		unblockUDP()
+		unblockTCP()
+		end()
+	}
+}
+
 // playScript runs a script in a settled cluster, in which each host has a container.
 func playScript(t *testing.T, mode hostnet.Mode, hosts int, script func(*simulation)) {
 	l := layout{
@@ -22,7 +37,7 @@ func playScript(t *testing.T, mode hostnet.Mode, hosts int, script func(*simulat
 	}
 
 	report := play(t, l, func(s *simulation) {
-		random := dice{rand.New(rand.NewPCG(0, 0))}
+		random := fixedDice()
 		for _, h := range s.hosts {
 			s.addContainer(random.fork(), h, "")
 		}
@@ -81,12 +96,36 @@ func TestStoppingStandbyDoesNotTakeOver(t *testing.T) {
 		}
 		defer gateway.AddDelay(&simhost.Delay{Channel: slowCalls})()
 
-		cut := disturbance{kind: linkDown, host: standby, between: scene{host: standby, other: gateway}.isPair}
-		defer s.disturb(cut, "cut the link", "repair the link")()
-		defer s.network.Block(simhost.UDP, standby.Host, gateway.Host)()
-		defer s.network.Block(simhost.TCP, standby.Host, gateway.Host)()
+		defer cutBetween(s, standby, gateway)()
 
 		time.Sleep(300 * time.Millisecond)
-		restart(s, scene{dice: dice{rand.New(rand.NewPCG(0, 0))}, host: standby, brief: true})
+		restart(s, scene{dice: fixedDice(), host: standby, brief: true})
 	})
+}
+
+// After a restart, sleeve2 reaches the relay before the tunnel does. The exceptions would excuse any
+// frame, because the direct link is down.
+func TestRelayedFramesArriveOnceAfterRestart(t *testing.T) {
+	for name, restarted := range map[string]int{"sender": 0, "relay": 2} {
+		t.Run(name, func(t *testing.T) {
+			playScript(t, hostnet.ModeBridgedFastdp, 3, func(s *simulation) {
+				defer cutBetween(s, s.hosts[0], s.hosts[1])()
+				time.Sleep(10 * time.Second)
+
+				h := s.hosts[restarted]
+				defer h.AddDelay(&simhost.Delay{Segment: func() time.Duration { return 100 * time.Millisecond }})()
+				began := time.Now()
+				restart(s, scene{dice: fixedDice(), host: h, brief: true})
+				time.Sleep(3 * time.Second)
+
+				s.traffic.inspect(func() {
+					for _, f := range s.traffic.frames {
+						if symptom := s.diagnose(f).symptom; symptom != 0 && f.sent.After(began) {
+							s.reportFrames(symptom, []*frame{f})
+						}
+					}
+				})
+			})
+		})
+	}
 }
