@@ -143,6 +143,23 @@ func TestStandbyBridgesLapseOfEvidence(t *testing.T) {
 	})
 }
 
+// The standby reaches the new daemon only via a relay, so no closed connection tells it of the crash.
+func TestGatewayCrashesBeforeItsPathReturns(t *testing.T) {
+	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {
+		via := active.via()
+		active.stop()
+		c.relayed.Store(active.name, true)
+		time.Sleep(50 * time.Millisecond)
+		c.start(active, true)
+		keepVia(t, 300*time.Millisecond, via, standby)
+
+		active.stop()
+		c.silent.Store(active.name, true)
+		keepVia(t, time.Second, via, standby)
+		requireVia(t, 2*time.Second, standby.via(), standby)
+	})
+}
+
 // TestClientRestartsWithGateway stops the client just after it has noticed that the gateway is gone.
 func TestClientRestartsWithGateway(t *testing.T) {
 	simulateGateways(t, func(t *testing.T, c *cluster, active, standby, client *host) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
 )
@@ -69,53 +70,88 @@ func (f *failover) run(ctx context.Context) {
 // Config.Suspect alone would take seconds, because it waits until no relay has a path to the gateway either.
 // standBy therefore also reacts to the loss of the direct path, and then checks whether only that path has failed.
 func (f *failover) standBy(ctx context.Context, gateway peer.Name) {
-	direct, needsWitness := false, true
-	var lastSeen time.Time
-	notBefore := f.created.Add(startGrace)
+	w := &watch{failover: f, gateway: gateway, needsWitness: true, notBefore: f.created.Add(startGrace)}
 	for backoff.Sleep(ctx, probeInterval) == nil {
-		wasDirect := direct
-		direct = f.reachesDirectly(gateway)
-		if f.cluster.responds(gateway) && (direct || !wasDirect) {
-			if direct {
-				notBefore, needsWitness = time.Time{}, false
-			}
-			lastSeen = time.Now()
-			continue
-		}
-
-		// The path to a restarted daemon works before the routes include that daemon.
-		if direct && !wasDirect {
-			lastSeen = time.Now()
-			notBefore = lastSeen.Add(restartGrace)
-		}
-
-		// Only a cluster of two peers does without a witness. That is decided when the direct path fails, because
-		// an isolated peer soon has no other members either.
-		witnesses := f.witnesses(gateway)
-		needsWitness = needsWitness || len(witnesses) > 0
-		before, wasMember := f.cluster.bus.Member(gateway)
-		// If the gateway's daemon returns and stops again during confirm, this evidence lapses for a round trip.
-		forwarded := f.cluster.forwards(gateway)
-		alive, connected := f.confirm(ctx, gateway, witnesses)
-		// A daemon can restart within confirmTime. It is then a member again, although it has missed the calls.
-		ended := f.cluster.isRestarting(gateway) // asked first, because it turns false when the member changes
-		after, isMember := f.cluster.bus.Member(gateway)
-		restarting := !wasMember || !isMember || after.UID != before.UID || ended
-		switch {
-		case alive || ctx.Err() != nil:
-		case f.cluster.isRestarting(f.cluster.self()): // this peer is about to stop
-		case forwarded || f.cluster.forwards(gateway) || f.gateways.roster.get(gateway).forwarding: // the roster also covers its return
-		case f.reachesDirectly(gateway) && f.cluster.responds(gateway):
-			// The gateway returned during confirm, but was too busy to respond.
-			direct, lastSeen = true, time.Now()
-		case needsWitness && !connected:
-			notBefore = time.Now().Add(startGrace) // when the network is back, the gateway may be the last to respond
-		case restarting && time.Since(lastSeen) < restartGrace:
-			notBefore = lastSeen.Add(restartGrace)
-		case time.Now().After(notBefore):
+		if !w.seemsWell() && w.hasFailed(ctx) {
 			f.gateways.claimRoutes(gateway)
 		}
 	}
+}
+
+// A watch is what a standby has observed of one active gateway.
+type watch struct {
+	*failover
+	gateway peer.Name
+
+	direct       bool      // the direct path worked at the last probe
+	needsWitness bool      // another peer must respond before a takeover
+	lastSeen     time.Time // the last sign of the gateway's daemon
+	notBefore    time.Time // the earliest time for a takeover
+}
+
+// seemsWell probes the gateway. It returns false if the gateway is suspect, or its direct path has just failed.
+func (w *watch) seemsWell() bool {
+	wasDirect := w.direct
+	w.direct = w.reachesDirectly(w.gateway)
+
+	if w.cluster.responds(w.gateway) && (w.direct || !wasDirect) {
+		if w.direct {
+			w.notBefore = time.Time{}
+			w.needsWitness = false
+		}
+		w.lastSeen = time.Now()
+		return true
+	}
+
+	// The path to a restarted daemon works before the routes include that daemon.
+	if w.direct && !wasDirect {
+		w.lastSeen = time.Now()
+		w.notBefore = w.lastSeen.Add(restartGrace)
+	}
+	return false
+}
+
+// hasFailed calls the gateway, and reports whether this peer should take over now.
+func (w *watch) hasFailed(ctx context.Context) bool {
+	// Only a cluster of two peers does without a witness. That is decided when the direct path fails, because
+	// an isolated peer soon has no other members either.
+	witnesses := w.witnesses(w.gateway)
+	w.needsWitness = w.needsWitness || len(witnesses) > 0
+
+	// If the gateway's daemon returns and stops again during the calls, this evidence lapses for a round trip.
+	forwarded := w.cluster.forwards(w.gateway)
+	instance, _ := w.cluster.bus.Member(w.gateway)
+	alive, connected := w.confirm(ctx, w.gateway, witnesses)
+
+	// The grace lasts until the direct path is back, because a relay does not report another stop.
+	if w.isRestarting(instance) && time.Since(w.lastSeen) < restartGrace {
+		w.notBefore = w.lastSeen.Add(restartGrace)
+	}
+
+	switch {
+	case alive || ctx.Err() != nil:
+	case w.cluster.isRestarting(w.cluster.self()): // this peer is about to stop
+	case w.reachesDirectly(w.gateway) && w.cluster.responds(w.gateway):
+		// The gateway returned during the calls, but was too busy to respond.
+		w.direct = true
+		w.lastSeen = time.Now()
+	case forwarded || w.cluster.forwards(w.gateway):
+	case w.gateways.roster.get(w.gateway).forwarding: // this also covers the daemon's return
+	case w.needsWitness && !connected:
+		// When the network is back, the gateway may be the last to respond.
+		w.notBefore = time.Now().Add(startGrace)
+	default:
+		return time.Now().After(w.notBefore)
+	}
+	return false
+}
+
+// isRestarting reports whether the gateway's daemon has ended, or is no longer the given instance. A daemon can
+// restart within confirmTime. It is then a member again, although it has missed the calls.
+func (w *watch) isRestarting(instance gossip.Member) bool {
+	ended := w.cluster.isRestarting(w.gateway) // asked first, because it turns false when the member changes
+	current, isMember := w.cluster.bus.Member(w.gateway)
+	return ended || !isMember || current != instance
 }
 
 func (f *failover) reachesDirectly(gateway peer.Name) bool { return f.probe != nil && f.probe(gateway) }

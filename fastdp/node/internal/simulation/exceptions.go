@@ -138,6 +138,11 @@ var exceptions = []exception{
 		func(i incident, d *disturbance) bool { return i.suffers(d) && i.lacksTunnel(d) },
 	},
 	{
+		"the timers of a stalled daemon still expire", "design/simulation.md",
+		replaced, stalled,
+		func(i incident, d *disturbance) bool { return d.host == i.from && i.isDuring(d) && i.bypass },
+	},
+	{
 		"a gateway without a direct path must answer a call at once", "guides/routes.md",
 		replaced, lateSegments | slowChannels | lateRoutes,
 		func(i incident, d *disturbance) bool { return i.mayNeedDetour(d) },
