@@ -37,11 +37,11 @@ type Standing uint8
 
 const (
 	// Uncertain means that either the tunnel or the alternative may lose the frames: the link to the peer has
-	// failed, the tunnel leads to a former relay, or the peer is not known to keep its kernel's state.
+	// failed, or the other end of the tunnel is not known to keep its kernel's state.
 	Uncertain Standing = iota
 	Absent             // no path to the peer works
 	Returning          // another path works, but the tunnel is expected back
-	Replaced           // the peer is back with a link of another overlay
+	Replaced           // another overlay works, and the tunnel is not expected back
 	Lingering          // the tunnel's session has just ended, and both ends keep the tunnel open for a moment
 )
 

@@ -116,8 +116,13 @@ func (t *Translator) Standing(a Action) Standing {
 	if !known && t.Reflectors.LeadsTo(a.Outer.Dst) {
 		return Absent
 	}
-	switch path := t.Forwarder.Path(name); {
-	case !known || t.Reflectors.All()[EchoMAC(name)].Outer != a.Outer:
+
+	path := t.Forwarder.Path(name)
+	reflects := known && t.Reflectors.All()[EchoMAC(name)].Outer == a.Outer
+	switch {
+	case !reflects && path.Best.Works && t.Reflectors.LeadsTo(a.Outer.Dst): // the tunnel leads to a former relay
+		return Replaced
+	case !reflects:
 		return Uncertain
 	case !path.Best.Works:
 		return Absent
