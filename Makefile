@@ -144,10 +144,11 @@ else
 endif
 
 test-docker: ## test the network driver and the proxy with three Docker engines, and Podman; needs root
-	@$(FETCH) nft $(DOCKER_TOOLS)
+	@$(FETCH) nft $(DOCKER_TOOLS) weaver-33b41f34 weaver-13f03ddf
 	@$(NAMED) -tags=docker -timeout=25m -parallel=16 -run='^(TestDocker|TestEngine|TestPodman)' ./internal/lab/docker $(E2E)
 
 test-kubernetes: ## test the add-on in a real cluster of two nodes; needs root, and Kubernetes in PATH or micromamba
+	@$(FETCH) kubernetes helm cni docker weaver-$(PREVIOUS)
 	OVERWEAVE_REQUIRE_LAB=1 go test -tags kubernetes -count=1 -timeout=40m -run TestCluster ./examples/weaver/addon
 
 test-package: ## install the Debian package in a sandbox, run it with systemd and remove it; needs root
@@ -183,8 +184,8 @@ soak-fresh: export OVERWEAVE_FIRST_SEED = $(FIRST_SEED)
 soak-fresh: ## run a bounded number of fresh seeds of each random test, starting at FIRST_SEED
 	@$(FETCH) nft old-nft uml
 	@echo "The first seed is $(FIRST_SEED)."
-	$(NAMED) -timeout=30m -run='^Test(SimConverges|Simulation|ModelSimulation|SparseMeshReconnects|Chaos|Fleet|RandomHistory|SameAsLinux)$$' \
-	  ./dns ./mesh ./internal/rig/... ./fastdp/node/nodetest ./odp/odptest
+	$(NAMED) -timeout=30m -run='^Test(SimConverges|Simulation|ModelSimulation|SparseMeshReconnects|Chaos|Fleet|RandomHistory|SameAsLinux|SameDeliveryAsTheStack)$$' \
+	  ./dns ./mesh ./internal/rig/... ./fastdp/node/nodetest ./fastdp/shortcut ./odp/odptest
 	go test -count=1 -timeout=30m -run '^TestSimulation$$' ./ipam -args -seed=$(FIRST_SEED) -seeds=500
 	go test -count=1 -timeout=30m -tags=soak -run '^TestChaos$$' $(E2E) -args -seed=$(FIRST_SEED) -rounds=5
 

@@ -26,13 +26,7 @@ import (
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
-func TestMain(m *testing.M) {
-	if err := kube.Fetch(context.Background()); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	labtest.Main(m)
-}
+func TestMain(m *testing.M) { labtest.Main(m) }
 
 const patience = 5 * time.Minute
 
@@ -106,6 +100,12 @@ func image(t *testing.T, weaver string) []byte {
 
 func newCluster(t *testing.T) *cluster {
 	labtest.Require(t)
+	for _, tool := range kube.Tools() {
+		if !tool.Installed() {
+			labtest.RequirePath(t, tool)
+		}
+	}
+
 	dir := t.TempDir()
 	c := &cluster{t: t, weaver: filepath.Join(dir, "weaver")}
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", c.weaver, "github.com/overweave/overweave/examples/weaver")

@@ -10,7 +10,7 @@ import (
 
 // TestSimulation runs random clusters through random operations and faults; see docs/design/simulation.md.
 func TestSimulation(t *testing.T) {
-	for _, seed := range labtest.Seeds(t, 2, 21) {
+	for _, seed := range labtest.Seeds(t, 2, 50) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			if report := simulation.Run(t, seed); report != "" {
 				t.Errorf("seed %d failed:\n%s", seed, report)

@@ -23,12 +23,6 @@ const (
 // Debian's version 1.
 const Compose = "compose"
 
-// ComposeMissing returns an error if [Compose] has to be fetched first.
-func ComposeMissing() error {
-	_, err := toolbox.Compose().Path()
-	return err
-}
-
 // Missing returns an error if the engine has to be fetched first.
 func (g Generation) Missing() error {
 	_, errEngine := g.engine().Path()

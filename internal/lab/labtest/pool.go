@@ -93,11 +93,14 @@ func (p *pool) run(t *testing.T, needs []lab.Feature, quiet bool) (output string
 	if err != nil {
 		return "", 0, err
 	}
+
 	var why []error
+	lacksCPUs := false
 	for _, guest := range candidates {
-		if guest.Emulated() && slices.Contains(needs, lab.SMP) && errors.Is(errors.Join(why...), lab.ErrNoFeature) {
-			return "", 0, errEmulated
+		if guest.Emulated() && lacksCPUs {
+			break
 		}
+
 		place := fmt.Sprint(guest, needs)
 		known, _ := p.lacks.Load(place)
 		err, _ := known.(error)
@@ -112,7 +115,15 @@ func (p *pool) run(t *testing.T, needs []lab.Feature, quiet bool) (output string
 			}
 			p.lacks.Store(place, err)
 		}
+
 		why = append(why, err)
+		if !guest.Emulated() && slices.Contains(needs, lab.SMP) && errors.Is(err, lab.ErrNoFeature) {
+			lacksCPUs = true
+		}
+	}
+
+	if lacksCPUs {
+		return "", 0, errEmulated
 	}
 	return "", 0, errors.Join(why...)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // machine is a computer with systemd and Docker, on which a test types commands.
@@ -173,9 +174,7 @@ func TestDockerReboot(t *testing.T) {
 
 	t.Run("current", func(t *testing.T) {
 		t.Parallel()
-		if err := docker.ComposeMissing(); err != nil {
-			labtest.Unavailable(t, err)
-		}
+		labtest.RequirePath(t, toolbox.Compose())
 		testDockerReboot(t, docker.Current, docker.Compose+" -p shop")
 	})
 }

@@ -26,9 +26,7 @@ func guideProject(t *testing.T, heading string) string {
 func testDockerGuide(t *testing.T, a, b *host) {
 	compose := "docker-compose"
 	if strings.HasSuffix(t.Name(), string(docker.Current)) {
-		if err := docker.ComposeMissing(); err != nil {
-			labtest.Unavailable(t, err)
-		}
+		labtest.RequirePath(t, toolbox.Compose())
 		compose = docker.Compose
 	}
 	in := func(h *host, line string) string {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // oracleServices gives containers every kind of name that Docker has. The alias pool belongs to two
@@ -84,9 +85,7 @@ func (p project) compose(h *host, args ...string) {
 func TestDockerOracle(t *testing.T) {
 	t.Parallel()
 	eachEngine(t, 2, func(t *testing.T, hosts []*host) {
-		if err := docker.ComposeMissing(); err != nil {
-			labtest.Unavailable(t, err)
-		}
+		labtest.RequirePath(t, toolbox.Compose())
 		a, b := hosts[0], hosts[1]
 		resetAfterTest(t, a, b)
 		a.start("10.0.0.2", "--mode", "bridge")

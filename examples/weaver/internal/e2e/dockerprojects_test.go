@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 	"github.com/overweave/overweave/mesh/overlay"
 )
 
@@ -68,9 +69,7 @@ func TestDockerProjects(t *testing.T) {
 	for generation, path := range map[docker.Generation][2]string{docker.Old: {"bridge", "sleeve2"}, docker.Current: {"bridged_vxlan", "fastdp2"}} {
 		t.Run(string(generation), func(t *testing.T) {
 			t.Parallel()
-			if err := docker.ComposeMissing(); err != nil {
-				labtest.Unavailable(t, err)
-			}
+			labtest.RequirePath(t, toolbox.Compose())
 			hosts := withEngines(t, generation, 2)
 			testProjects(t, hosts[0], hosts[1], path[0], path[1])
 		})

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/daemontest"
 	"github.com/overweave/overweave/internal/lab/docker"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/internal/lab/toolbox"
 )
 
 // restrictedProject is a Compose project with access rules. Each start of job begins with two forbidden connections, and
@@ -74,9 +75,7 @@ func (h *host) addSite() (flag string) {
 // TestDockerRules checks the labels for access rules. The steps build on each other.
 func TestDockerRules(t *testing.T) {
 	t.Parallel()
-	if err := docker.ComposeMissing(); err != nil {
-		labtest.Unavailable(t, err)
-	}
+	labtest.RequirePath(t, toolbox.Compose())
 	released := daemontest.WeaverAt(t, "33b41f34")
 	eachEngine(t, 1, func(t *testing.T, hosts []*host) {
 		h := hosts[0]

@@ -31,7 +31,7 @@ type Step string
 const (
 	ToUserSpace   Step = "passes it to user space" // even if no daemon is running
 	Tunnelled     Step = "sends it through a tunnel"
-	DroppedByFlow Step = "drops it in a flow"
+	DroppedByFlow Step = "drops it in a flow, or makes an upcall"
 	NoKeyToSend   Step = "has no IPsec policy or key to send it"
 	NoKeyToAccept Step = "has no IPsec policy or key to accept it"
 )

@@ -22,8 +22,9 @@ type incident struct {
 	// began and ended are when a frame was sent and when it was due, or both the time of the replacement.
 	began, ended time.Time
 
-	flow   *flow // nil for a gateway
-	bypass bool  // the gateway is listed as unreachable
+	flow    *flow // nil for a gateway
+	bypass  bool  // the gateway is listed as unreachable
+	usurped bool  // the gateway's daemon had returned when it was replaced
 }
 
 // checkFrames judges the frames that are due, and reports the first violation in each flow.

@@ -18,6 +18,7 @@ type gateways struct {
 	choices   []choice                 // in the order of their times
 	judged    int                      // the number of choices that have been checked
 	sightings map[[2]*host][]time.Time // when a standby saw a gateway at work
+	usurped   map[*host]time.Time      // when a standby last replaced a gateway that it could see at work
 
 	standbys []*host // at the beginning of the round; belongs to the goroutine that plays the rounds
 }
@@ -29,6 +30,7 @@ type choice struct {
 	previous, next *host // nil if the route has no gateway
 	follows        bool  // next already considered itself the active gateway
 	bypasses       bool  // the host lists previous as unreachable
+	usurps         bool  // the host has claimed the route while its path to the daemon of previous worked
 }
 
 // watchGateways records the changes since its last call.
@@ -52,6 +54,7 @@ func (s *simulation) watchGateways() {
 		s.history.note("%s uses gateway %v", h, next)
 
 		s.gateways.mu.Lock()
+		c.usurps = next == h && now.Sub(s.gateways.usurped[h]) <= tick
 		s.gateways.choices = append(s.gateways.choices, c)
 		s.gateways.mu.Unlock()
 	}
@@ -132,6 +135,32 @@ func (s *simulation) Probed(standby *simhost.Host, name peer.Name, direct bool) 
 	g.sightings[pair] = append(g.sightings[pair], time.Now())
 }
 
+// claimMessage is what a daemon logs at the moment at which it claims a route.
+const claimMessage = "this host is now the active gateway"
+
+// noteClaim records whether a standby can see the gateway at work that it is replacing. The next tick would be
+// too late to tell, because the gateway's daemon may be starting.
+func (s *simulation) noteClaim(standby *host) {
+	n, gateway := standby.Node(), s.gateways.usedBy(standby, time.Now())
+	if n == nil || gateway == nil {
+		return
+	}
+
+	_, member := n.Parts().Router.Member(gateway.peer)
+	path := n.Parts().Switch.Forwarder().Path(gateway.peer).Best
+	if !member || !path.Works || path.Kind != "direct" {
+		return
+	}
+
+	g := &s.gateways
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.usurped == nil {
+		g.usurped = map[*host]time.Time{}
+	}
+	g.usurped[standby] = time.Now()
+}
+
 // lastSeen returns when a standby last saw the daemon of a gateway at work, before some time. The result is zero
 // for a host that has never been its standby.
 func (g *gateways) lastSeen(standby, gateway *host, before time.Time) time.Time {
@@ -161,7 +190,10 @@ func (s *simulation) checkReplacements() {
 			continue
 		}
 
-		i := incident{simulation: s, symptom: replaced, from: c.host, to: c.previous, began: c.at, ended: c.at, bypass: c.bypasses}
+		i := incident{
+			simulation: s, symptom: replaced, from: c.host, to: c.previous, began: c.at, ended: c.at,
+			bypass: c.bypasses, usurped: c.usurps,
+		}
 		if !i.isExcused() {
 			s.history.violate(c.at, "no forwarding gateway is replaced", "%s has replaced %s with %v", c.host, c.previous, c.next)
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -99,13 +100,20 @@ func (s *simulation) startDaemon(h *host) {
 		Password:  s.password,
 		Plaintext: s.password == "",
 		Range:     netip.MustParsePrefix("10.32.0.0/16"),
-		Log:       s.history.logger(h),
+		Log:       s.history.logger(h, func(line string) { s.readLog(h, line) }),
 		Tune:      func(settings *node.Settings) { settings.Mesh.Name = h.peer },
 	}
 	for _, other := range s.hosts {
 		c.Peers = append(c.Peers, other.Name)
 	}
 	s.must(h.Start(c), "start the daemon of", h)
+}
+
+// readLog passes the events that a daemon reports only in its log to the checks.
+func (s *simulation) readLog(h *host, line string) {
+	if strings.Contains(line, claimMessage) {
+		s.noteClaim(h)
+	}
 }
 
 // must reports the failure of a step that no fault may prevent.

@@ -121,7 +121,7 @@ var exceptions = []exception{
 		replaced, daemonDown,
 		func(i incident, d *disturbance) bool {
 			waited := i.began.Sub(i.gateways.lastSeen(i.from, i.to, i.began)) >= standbyWait
-			return d.host == i.to && i.isDuring(d) && i.lacksTunnel(d) && waited
+			return d.host == i.to && i.isDuring(d) && i.lacksTunnel(d) && waited && !i.usurped
 		},
 	},
 	{
@@ -130,6 +130,16 @@ var exceptions = []exception{
 		func(i incident, d *disturbance) bool {
 			longAgo := func(first *disturbance) bool { return first.host == i.to && i.began.Sub(first.began) >= bypassWait }
 			return d.host == i.to && i.isDuring(d) && i.lacksTunnel(d) && i.bypass && i.timeline.has(daemonDown, longAgo)
+		},
+	},
+	{
+		"a host that restarts avoids an unreachable gateway until it has reconnected", "guides/routes.md",
+		replaced, daemonDown | poweredOff,
+		func(i incident, d *disturbance) bool {
+			recent := func(other *disturbance) bool {
+				return other.host == i.to && other.began.Before(d.began) && d.began.Before(other.ended.Add(i.recoveryLimit()))
+			}
+			return d.host == i.from && i.isDuring(d) && i.bypass && i.lacksTunnel(d) && i.timeline.has(anyFault, recent)
 		},
 	},
 	{

@@ -59,25 +59,27 @@ func (h *history) failed() bool {
 // clock formats a time as the seconds since the simulation began.
 func (h *history) clock(at time.Time) string { return fmt.Sprintf("%.3f", at.Sub(h.began).Seconds()) }
 
-// logger returns the logger for a host's daemon.
-func (h *history) logger(of *host) *slog.Logger {
+// logger returns the logger for a host's daemon. It also passes each line to read.
+func (h *history) logger(of *host, read func(line string)) *slog.Logger {
 	omitTime := func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey || a.Key == slog.LevelKey {
 			return slog.Attr{}
 		}
 		return a
 	}
-	return slog.New(slog.NewTextHandler(logWriter{h, of}, &slog.HandlerOptions{ReplaceAttr: omitTime}))
+	return slog.New(slog.NewTextHandler(logWriter{h, of, read}, &slog.HandlerOptions{ReplaceAttr: omitTime}))
 }
 
 type logWriter struct {
 	history *history
 	host    *host
+	read    func(line string)
 }
 
 func (w logWriter) Write(line []byte) (int, error) {
 	text := strings.TrimPrefix(strings.TrimSpace(string(line)), "msg=")
 	w.history.add(&w.history.logs, time.Now(), fmt.Sprintf("    %s: %s", w.host, text))
+	w.read(text)
 	return len(line), nil
 }
 

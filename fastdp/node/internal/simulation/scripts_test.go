@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,12 +27,24 @@ func cutBetween(s *simulation, a, b *host) (repair func()) {
 	}
 }
 
+func trio(mode hostnet.Mode) []hostnet.Mode { return []hostnet.Mode{mode, mode, mode} }
+
+// checkWithoutExceptions reports every frame since some time that has not arrived once and in time.
+func checkWithoutExceptions(s *simulation, since time.Time) {
+	s.traffic.inspect(func() {
+		for _, f := range s.traffic.frames {
+			if symptom := s.diagnose(f).symptom; symptom != 0 && f.sent.After(since) {
+				s.reportFrames(symptom, []*frame{f})
+			}
+		}
+	})
+}
+
 // playScript runs a script in a settled cluster, in which each host has a container.
-func playScript(t *testing.T, mode hostnet.Mode, hosts int, script func(*simulation)) {
-	l := layout{
-		delay:    time.Millisecond,
-		password: "a password for the script",
-		hosts:    slices.Repeat([]hostLayout{{mode: mode, handover: true}}, hosts),
+func playScript(t *testing.T, modes []hostnet.Mode, script func(*simulation)) {
+	l := layout{delay: time.Millisecond, password: "a password for the script"}
+	for _, mode := range modes {
+		l.hosts = append(l.hosts, hostLayout{mode: mode, handover: true})
 	}
 
 	report := play(t, l, func(s *simulation) {
@@ -55,7 +66,7 @@ func playScript(t *testing.T, mode hostnet.Mode, hosts int, script func(*simulat
 func TestSessionLeavesFramesInKernel(t *testing.T) {
 	for _, mode := range []hostnet.Mode{hostnet.ModeBridgedFastdp, hostnet.ModeBridgedVXLAN} {
 		t.Run(string(mode), func(t *testing.T) {
-			playScript(t, mode, 3, func(s *simulation) {
+			playScript(t, trio(mode), func(s *simulation) {
 				a, b := s.hosts[0], s.hosts[1]
 				s.must(a.Stop(), "stop", a)
 				time.Sleep(time.Second)
@@ -80,7 +91,7 @@ func TestSessionLeavesFramesInKernel(t *testing.T) {
 
 // A standby finds its gateway silent while its own daemon waits for the last frames before a stop.
 func TestStoppingStandbyDoesNotTakeOver(t *testing.T) {
-	playScript(t, hostnet.ModeBridge, 3, func(s *simulation) {
+	playScript(t, trio(hostnet.ModeBridge), func(s *simulation) {
 		gateway, standby := s.hosts[0], s.hosts[1]
 		for _, h := range []*host{gateway, standby} {
 			addRoute(s, scene{host: h})
@@ -108,7 +119,7 @@ func TestStoppingStandbyDoesNotTakeOver(t *testing.T) {
 func TestRelayedFramesArriveOnceAfterRestart(t *testing.T) {
 	for name, restarted := range map[string]int{"sender": 0, "relay": 2} {
 		t.Run(name, func(t *testing.T) {
-			playScript(t, hostnet.ModeBridgedFastdp, 3, func(s *simulation) {
+			playScript(t, trio(hostnet.ModeBridgedFastdp), func(s *simulation) {
 				defer cutBetween(s, s.hosts[0], s.hosts[1])()
 				time.Sleep(10 * time.Second)
 
@@ -117,15 +128,30 @@ func TestRelayedFramesArriveOnceAfterRestart(t *testing.T) {
 				began := time.Now()
 				restart(s, scene{dice: fixedDice(), host: h, brief: true})
 				time.Sleep(3 * time.Second)
-
-				s.traffic.inspect(func() {
-					for _, f := range s.traffic.frames {
-						if symptom := s.diagnose(f).symptom; symptom != 0 && f.sent.After(began) {
-							s.reportFrames(symptom, []*frame{f})
-						}
-					}
-				})
+				checkWithoutExceptions(s, began)
 			})
 		})
 	}
+}
+
+// A daemon adopts a flow that leads to a relay, and then finds a direct path in user space.
+func TestFormerRelayGetsNoCopies(t *testing.T) {
+	modes := []hostnet.Mode{hostnet.ModeBridgedFastdp, hostnet.ModeBridge, hostnet.ModeBridgedFastdp}
+	playScript(t, modes, func(s *simulation) {
+		a, relay := s.hosts[0], s.hosts[2]
+		repair := cutBetween(s, a, s.hosts[1])
+		time.Sleep(10 * time.Second)
+
+		end := s.disturb(disturbance{kind: stopped, host: a}, "stop a", "start a")
+		s.must(a.Stop(), "stop", a)
+		repair()
+		time.Sleep(time.Second)
+
+		defer relay.AddDelay(&simhost.Delay{Segment: func() time.Duration { return 100 * time.Millisecond }})()
+		end()
+		began := time.Now()
+		s.startDaemon(a)
+		time.Sleep(3 * time.Second)
+		checkWithoutExceptions(s, began)
+	})
 }
