@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -57,7 +58,8 @@ func (r *Router) PrepareRestart(ctx context.Context) (state []byte) {
 
 // Restarting reports whether the current instance of a peer has announced its stop, or has closed its connection
 // to this peer, within the last [overlay.RestartTimeout]. Unlike a peer that has fallen silent, such a peer
-// has a working host, and may be about to return.
+// has a working host, and may be about to return. If a new connection has replaced the old connection, the
+// result is true until frames pass again.
 func (r *Router) Restarting(name peer.Name) (restarting bool) {
 	<-r.loop.Do(func() { restarting = r.routing.restarts.hasEnded(name, time.Now()) })
 	return restarting
@@ -69,7 +71,7 @@ type restarts struct {
 	*core
 	publish func() // passes the result of stopping to the data plane
 	notices map[peer.Name]*stopNotice
-	closed  map[wire.Stop]time.Time // when an instance closed its connection to this peer
+	closed  map[wire.Stop]time.Time // when an instance closed or replaced its connection to this peer
 	task    loop.Task
 }
 
@@ -205,9 +207,12 @@ func (r *restarts) advance(now time.Time) {
 // connectionEnded is called when a neighbour has been removed.
 func (r *restarts) connectionEnded(n *neighbour, cause error, now time.Time) {
 	maps.DeleteFunc(r.closed, func(_ wire.Stop, at time.Time) bool { return now.Sub(at) >= overlay.RestartTimeout })
-	if reason.ClosedByRemote(cause) {
+
+	// If both ends have dialled, either of them may be the first to close the losing connection.
+	if reason.ClosedByRemote(cause) || errors.Is(cause, reason.ErrDuplicate) {
 		r.closed[wire.Stop{Name: n.name(), UID: n.Session.Remote.UID}] = now
 	}
+
 	r.advance(now) // the neighbour will not confirm a notice
 }
 
@@ -222,7 +227,12 @@ func (r *restarts) hasEnded(name peer.Name, now time.Time) bool {
 	for instance, at := range r.closed {
 		if isCurrent(instance) && now.Sub(at) < overlay.RestartTimeout {
 			n := r.neighbours[name]
-			return n == nil || n.Session.Remote.UID != instance.UID
+			if n == nil || n.Session.Remote.UID != instance.UID {
+				return true
+			}
+
+			// The instance has only replaced its connection, but frames still wait for the new link.
+			return n.bundle != nil && !n.established
 		}
 	}
 	return false

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"io"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -8,8 +9,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/mesh/internal/reason"
 	"github.com/overweave/overweave/mesh/internal/wire"
 	"github.com/overweave/overweave/mesh/meshtest"
+	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/mesh/overlay/overlaytest"
 )
 
 // A standby gateway takes over from a member that neither responds nor is restarting. An instance that has
@@ -37,6 +41,39 @@ func TestRestartingUntilMemberChanges(t *testing.T) {
 		require.Equal(t, second.Self().UID, m.UID)
 		require.False(t, watcher.Restarting(name(2)))
 	})
+}
+
+// withLinks starts peer i with a switch, and returns its overlay.
+func withLinks(t *testing.T, tcp *meshtest.Network, frames *overlaytest.Network, i int, targets ...int) (*running, *overlaytest.Overlay) {
+	c, links := inMemory(tcp, i, targets...), frames.Overlay(name(i), "test")
+
+	var err error
+	c.Switch, err = overlay.NewSwitch(overlay.SwitchConfig{Self: name(i), Overlays: []overlay.Overlay{links}})
+	require.NoError(t, err)
+	return start(t, c), links
+}
+
+// If both ends have dialled, one connection ends. Until the other has a link, the peer must not look dead.
+func TestRestartingUntilNewLinkWorks(t *testing.T) {
+	for _, cause := range []error{io.EOF, reason.ErrDuplicate} {
+		synctest.Test(t, func(t *testing.T) {
+			tcp, frames := meshtest.NewNetwork(time.Millisecond), overlaytest.NewNetwork()
+			watcher, links := withLinks(t, tcp, frames, 1)
+			synctest.Wait()
+			withLinks(t, tcp, frames, 2, 1)
+			time.Sleep(time.Minute)
+
+			links.Cut(name(2))
+			<-watcher.loop.Do(func() { watcher.neighbours[name(2)].Fail(cause) })
+			time.Sleep(2 * time.Second)
+			require.Len(t, watcher.Status().Connections, 1)
+			require.True(t, watcher.Restarting(name(2)), cause)
+
+			links.Heal(name(2))
+			time.Sleep(100 * time.Millisecond)
+			require.False(t, watcher.Restarting(name(2)), cause)
+		})
+	}
 }
 
 // Frames wait until a restarted peer has reconnected, so its neighbour must not wait for an answer from an instance

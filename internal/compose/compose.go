@@ -11,7 +11,6 @@ import (
 
 	"github.com/overweave/overweave/dns"
 	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/link/paths"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -132,20 +131,12 @@ func (e *Engines) buildAllocators(c Config) (err error) {
 	return err
 }
 
-// gatewayProbe returns the function for network.Config.Probe. A direct path that is pending has not failed:
-// its connection has just been replaced, for example because both ends have dialled at once.
-func gatewayProbe(f *overlay.Forwarder) func(peer.Name) bool {
-	return func(name peer.Name) bool {
-		return f.KeepBusy(name) || f.Path(name).Reason == string(paths.Pending)
-	}
-}
-
 func (e *Engines) buildRegistries(c Config) (err error) {
 	suspect := func(p peer.Name) bool { return !e.Switch.Forwarder().Reachable(p) }
 	if e.IPAM != nil {
 		n := c.Networks
 		n.Bus, n.IPAM, n.IPAM6, n.Suspect, n.Log = e.Router, e.IPAM, e.IPAM6, suspect, c.Log
-		n.Probe = c.Sockets.host.ObserveProbe(gatewayProbe(e.Switch.Forwarder()))
+		n.Probe = c.Sockets.host.ObserveProbe(e.Switch.Forwarder().KeepBusy)
 		if e.Networks, err = network.New(n); err != nil {
 			return err
 		}
