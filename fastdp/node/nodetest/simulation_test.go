@@ -12,11 +12,10 @@ import (
 func TestSimulation(t *testing.T) {
 	for _, seed := range labtest.Seeds(t, 2, 50) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
-			if report := simulation.Run(t, seed); report != "" {
-				t.Errorf("seed %d failed:\n%s", seed, report)
-			}
-			if t.Failed() {
-				t.Logf("to replay it, run:\nOVERWEAVE_FIRST_SEED=%d OVERWEAVE_SEEDS=1 go test -count=20 -failfast -run TestSimulation ./fastdp/node/nodetest", seed)
+			report := simulation.Run(t, seed)
+			if report != "" || t.Failed() {
+				replay := fmt.Sprintf("OVERWEAVE_FIRST_SEED=%d OVERWEAVE_SEEDS=1 go test -count=20 -failfast -run TestSimulation ./fastdp/node/nodetest", seed)
+				t.Errorf("seed %d failed; to replay it, run:\n%s\n%s", seed, replay, report)
 			}
 		})
 	}

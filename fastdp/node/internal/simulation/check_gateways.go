@@ -201,9 +201,9 @@ func (s *simulation) checkReplacements() {
 }
 
 // checkTakeover checks that a standby has replaced a failed gateway in time. It needs a round in which that failure
-// came first, and nothing else happened until the deadline.
+// came first, nothing else happened until the deadline, and no channel was slow.
 func (s *simulation) checkTakeover(standbys []*host) {
-	all := s.timeline.of(^kind(0))
+	all := s.timeline.of(^(lateSegments | lateRoutes))
 	if len(all) == 0 || len(standbys) == 0 {
 		return
 	}

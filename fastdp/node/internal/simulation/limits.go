@@ -40,7 +40,9 @@ func (s *simulation) failoverLimit() time.Duration {
 func (s *simulation) moveLimit() time.Duration { return 150*time.Millisecond + s.roundTrips(2) }
 
 // takeoverLimit is how long hosts may keep using a gateway that has lost power, if it has a standby.
-func (s *simulation) takeoverLimit() time.Duration { return time.Second + s.roundTrips(10) }
+func (s *simulation) takeoverLimit() time.Duration {
+	return time.Second + s.roundTrips(10) + s.lateness(4)
+}
 
 const (
 	// standbyWait is how long a standby waits for a gateway whose daemon has stopped, unless its kernel forwards.

@@ -40,6 +40,16 @@ func checkWithoutExceptions(s *simulation, since time.Time) {
 	})
 }
 
+// addGateways gives the route an active gateway and a standby, and begins a new round.
+func addGateways(s *simulation, gateway, standby *host) {
+	for _, h := range []*host{gateway, standby} {
+		addRoute(s, scene{host: h})
+		time.Sleep(time.Second)
+	}
+	s.settle()
+	s.timeline.beginRound()
+}
+
 // playScript runs a script in a settled cluster, in which each host has a container.
 func playScript(t *testing.T, modes []hostnet.Mode, script func(*simulation)) {
 	l := layout{delay: time.Millisecond, password: "a password for the script"}
@@ -93,11 +103,7 @@ func TestSessionLeavesFramesInKernel(t *testing.T) {
 func TestStoppingStandbyDoesNotTakeOver(t *testing.T) {
 	playScript(t, trio(hostnet.ModeBridge), func(s *simulation) {
 		gateway, standby := s.hosts[0], s.hosts[1]
-		for _, h := range []*host{gateway, standby} {
-			addRoute(s, scene{host: h})
-			time.Sleep(time.Second)
-		}
-		s.timeline.beginRound()
+		addGateways(s, gateway, standby)
 
 		slowCalls := func(channel string) time.Duration {
 			if strings.HasSuffix(channel, "-rpc") {
@@ -154,4 +160,24 @@ func TestFormerRelayGetsNoCopies(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		checkWithoutExceptions(s, began)
 	})
+}
+
+// Few seeds have a round in which checkTakeover can judge the time.
+func TestStandbyTakesOverInTime(t *testing.T) {
+	for _, mode := range modes {
+		t.Run(string(mode), func(t *testing.T) {
+			playScript(t, trio(mode), func(s *simulation) {
+				gateway := s.hosts[0]
+				addGateways(s, gateway, s.hosts[1])
+
+				end := s.disturb(disturbance{kind: poweredOff, host: gateway}, "power off a", "boot and start a")
+				s.must(gateway.PowerOff(), "power off", gateway)
+				time.Sleep(2 * s.takeoverLimit())
+
+				end()
+				gateway.PowerOn()
+				s.startDaemon(gateway)
+			})
+		})
+	}
 }
