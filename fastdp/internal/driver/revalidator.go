@@ -60,9 +60,7 @@ func (r *revalidator) handleChanges(ctx context.Context) (err error) {
 // revalidate translates a flow again, and updates the kernel if the result has changed.
 func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 	var adopted []translate.Action
-	var held bool
 	r.flows.Update(k, func(e *flowtable.Entry) {
-		held = e.Keeps
 		if e.Adopted && now.Before(r.adopting) && !k.Reflects() {
 			adopted = e.Actions
 		}
@@ -73,13 +71,6 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 		r.writer.updateReport(k)
 		return
 	}
-
-	// The Forwarder forgets the addresses of a peer that has left. When the peer returns, its frames match
-	// the held flows, so no upcall would tell the Forwarder about them.
-	if held && k.Kind == translate.KindTunnelSource && r.translator.SourceIsCurrent(k) {
-		r.learn(k, now)
-	}
-
 	hold := translate.Hold{Neighbours: r.translator, Limit: r.cfg.Hold}
 	result := r.translator.Translate(k)
 	result.Actions = r.claimUserPort(k, result.Actions, now)

@@ -90,6 +90,10 @@ func (h *handler) miss(up *odp.Upcall, f translate.FrameKey, now time.Time) {
 		if translate.IsUnicast(k.MAC) && k.Kind.MatchesSource() && !h.admit(k, up.Packet, now) {
 			return
 		}
+		if k.Kind == translate.KindFromPort && h.recall(k.MAC, now) {
+			continue
+		}
+
 		r := t.Translate(k)
 		if h.followHeld(up, &f, k, r, now) {
 			return

@@ -241,10 +241,8 @@ func TestHold(t *testing.T) {
 		time.Sleep(testConfig().Hold - time.Second)
 		r.Settle()
 		require.Equal(t, before, r.consistent(), "as it was")
+		r.Forwarder.LearnRemote(time.Now(), testbed.AtB, testbed.NameB)
 		b = r.Mesh()
-		r.Settle()
-		at, _ := r.Forwarder.Station(testbed.AtB)
-		require.Equal(t, testbed.NameB, at, "no frame from the address would cause an upcall")
 		time.Sleep(20 * time.Second)
 		r.Settle()
 		require.Equal(t, before, r.consistent(), "it came back")
@@ -255,6 +253,26 @@ func TestHold(t *testing.T) {
 		after := r.consistent()
 		require.NotContains(t, after, translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB})
 		require.Equal(t, []translate.Action{testbed.ToPort(r.Number("b"))}, after[translate.FlowKey{Kind: translate.KindFromPort, Port: r.Number("a"), MAC: testbed.All, Proto: testbed.Proto}])
+	})
+}
+
+// A peer has left and returned. Its frames cause no upcall, because their flow has been held.
+func TestResponseToReturnedPeerIsNotFlooded(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		b := r.Mesh()
+		r.MissFromB(translate.NewVNI(testbed.ID(testbed.NameB), testbed.ID(testbed.Self)), testbed.All, testbed.AtB)
+		r.Settle()
+
+		b.Close()
+		r.Forwarder.SetRoutes(overlaytest.Routes{})
+		r.Forwarder.ForgetPeer(testbed.NameB)
+		r.Settle()
+		r.Mesh()
+		r.Settle()
+
+		r.Miss("a", testbed.AtB, testbed.Here1)
+		r.Settle()
+		require.Contains(t, r.consistent(), translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB})
 	})
 }
 
