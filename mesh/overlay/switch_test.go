@@ -58,7 +58,12 @@ func TestVectorFrameDecisions(t *testing.T) {
 			if step.From == "bridge" {
 				require.NoError(t, port.Inject(frame))
 			} else {
-				carrier.links[0].Receive([]overlay.Frame{{Data: frame, Src: names[step.SrcPeer], Dst: names[step.DstPeer]}})
+				// The vectors do not name the link, so the frame comes from the direction of its source.
+				via := carrier.links[0]
+				if hop, _ := starRoutes().NextHop(names[step.SrcPeer]); hop == peerC {
+					via = carrier.links[1]
+				}
+				via.Receive([]overlay.Frame{{Data: frame, Src: names[step.SrcPeer], Dst: names[step.DstPeer]}})
 			}
 			synctest.Wait()
 			var actions []string
@@ -306,6 +311,7 @@ func TestSwitchWithoutPort(t *testing.T) {
 		carrier := &stub{name: "x"}
 		sw := newSwitch(t, port, carrier)
 		link(t, sw, peerB, "x")
+		link(t, sw, peerC, "x")
 		sw.Forwarder().SetRoutes(starRoutes())
 		var observed []overlay.Decision
 		stop := sw.Observe(func(f *overlay.Frame, d overlay.Decision) {
@@ -317,7 +323,7 @@ func TestSwitchWithoutPort(t *testing.T) {
 			{Data: []byte("short"), Src: peerC, Dst: peerA},
 			{Data: ethernet(macB, macC), Src: peerC, Dst: peerB},
 		})
-		require.Len(t, carrier.last().take(), 2, name)
+		require.Len(t, carrier.links[0].take(), 2, name)
 		require.Len(t, observed, 3)
 		require.Equal(t, overlay.DropShort, observed[1].Drop)
 		require.Equal(t, peerB, observed[2].Hop)

@@ -71,6 +71,11 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 		r.writer.updateReport(k)
 		return
 	}
+
+	if k.Kind == translate.KindFromPort {
+		r.recall(k.MAC, now)
+	}
+
 	hold := translate.Hold{Neighbours: r.translator, Limit: r.cfg.Hold}
 	result := r.translator.Translate(k)
 	result.Actions = r.claimUserPort(k, result.Actions, now)

@@ -258,22 +258,28 @@ func TestHold(t *testing.T) {
 
 // A peer has left and returned. Its frames cause no upcall, because their flow has been held.
 func TestResponseToReturnedPeerIsNotFlooded(t *testing.T) {
-	bubble(t, func(t *testing.T, r *bench) {
-		b := r.Mesh()
-		r.MissFromB(translate.NewVNI(testbed.ID(testbed.NameB), testbed.ID(testbed.Self)), testbed.All, testbed.AtB)
-		r.Settle()
+	for _, sendsMeanwhile := range []bool{false, true} {
+		bubble(t, func(t *testing.T, r *bench) {
+			b := r.Mesh()
+			r.MissFromB(translate.NewVNI(testbed.ID(testbed.NameB), testbed.ID(testbed.Self)), testbed.All, testbed.AtB)
+			r.Settle()
 
-		b.Close()
-		r.Forwarder.SetRoutes(overlaytest.Routes{})
-		r.Forwarder.ForgetPeer(testbed.NameB)
-		r.Settle()
-		r.Mesh()
-		r.Settle()
+			b.Close()
+			r.Forwarder.SetRoutes(overlaytest.Routes{})
+			r.Forwarder.ForgetPeer(testbed.NameB)
+			r.Settle()
+			if sendsMeanwhile { // the flow that floods the frame prevents further upcalls
+				r.Miss("a", testbed.AtB, testbed.Here1)
+				r.Settle()
+			}
 
-		r.Miss("a", testbed.AtB, testbed.Here1)
-		r.Settle()
-		require.Contains(t, r.consistent(), translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB})
-	})
+			r.Mesh()
+			r.Settle()
+			r.inject("a", testbed.AtB, testbed.Here1)
+			r.Settle()
+			require.Contains(t, r.consistent(), translate.FlowKey{Kind: translate.KindToPeer, MAC: testbed.AtB})
+		})
+	}
 }
 
 // A new container sends to a host whose daemon is down.
