@@ -51,6 +51,26 @@ func TestAdoptedFlowLeavesItsRelay(t *testing.T) {
 	})
 }
 
+// A peer has crashed and returns as a neighbour. The Forwarder has forgotten its addresses.
+func TestHeldFlowLeavesItsRelay(t *testing.T) {
+	bubble(t, func(t *testing.T, r *bench) {
+		r.restartWithUserPort()
+		r.Mesh()
+		r.MissFromB(translate.NewVNI(testbed.ID(testbed.NameD), testbed.ID(testbed.Self)), testbed.All, testbed.AtD)
+		r.sendToD()
+
+		without := testbed.Routes()
+		delete(without.Hops, testbed.NameD)
+		delete(without.IDs, testbed.NameD)
+		r.Forwarder.SetRoutes(without)
+		r.Forwarder.ForgetPeer(testbed.NameD)
+		r.Settle()
+
+		r.bypassRelay()
+		require.Equal(t, []translate.Action{testbed.ToPort(r.Number("user"))}, r.consistent()[flowToD])
+	})
+}
+
 // Only the kernel floods over tunnels, so frames to a forgotten address must not go to the switch alone.
 func TestFlowIntoUserSpaceIsNotHeld(t *testing.T) {
 	for name, forget := range map[string]func(*bench){

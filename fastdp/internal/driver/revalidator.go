@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/internal/flowtable"
@@ -60,11 +61,13 @@ func (r *revalidator) handleChanges(ctx context.Context) (err error) {
 // revalidate translates a flow again, and updates the kernel if the result has changed.
 func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 	var adopted []translate.Action
+	var relayed bool
 	r.flows.Update(k, func(e *flowtable.Entry) {
 		if e.Adopted && now.Before(r.adopting) && !k.Reflects() {
 			adopted = e.Actions
 		}
 		e.Actions = r.translator.NameHops(k, e.Actions)
+		relayed = k.Kind == translate.KindToPeer && slices.ContainsFunc(e.Actions, leadsToRelay)
 	})
 	if adopted != nil && !r.translator.LearnAdopted(k, adopted, now) {
 		r.writer.dropEvicted(k)
@@ -72,7 +75,8 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 		return
 	}
 
-	if k.Kind == translate.KindFromPort {
+	// A held tunnel to the address's peer can wait for the next sweep, but a flood or a former relay cannot.
+	if k.Kind == translate.KindFromPort || relayed {
 		r.recall(k.MAC, now)
 	}
 
@@ -94,6 +98,8 @@ func (r *revalidator) revalidate(k translate.FlowKey, now time.Time) {
 		}
 	}
 }
+
+func leadsToRelay(a translate.Action) bool { return a.Kind == translate.OutputTunnel && !a.IsDirect() }
 
 // removeExpired removes the transient flows and the claims of the user port that have expired.
 func (r *revalidator) removeExpired(ctx context.Context) error {
