@@ -85,3 +85,53 @@ func TestDatagramsStaySeparate(t *testing.T) {
 		})
 	}
 }
+
+// TestJoinDatagrams: datagrams reach the kernel as one frame only if their destination is accepted.
+func TestJoinDatagrams(t *testing.T) {
+	const count, size = 20, 100
+	h, err := labtest.New(t).Host("a")
+	require.NoError(t, err)
+	p := tap(t, h, 1).(*port.TAP)
+	defer p.Close()
+	if p.Status().Offloads["UDP segmentation"] != "in use" {
+		t.Skip("TAP devices take UDP GSO frames since Linux 6.2")
+	}
+
+	var accepted overlay.MAC
+	p.JoinDatagrams(func(dst overlay.MAC) bool { return dst == accepted })
+	next := capture(t, h, "tap0")
+
+	// lengths writes frames, and returns the lengths of the frames that the kernel gets.
+	lengths := func(frames ...overlay.Frame) (list []int) {
+		end := linktest.GSOFrame(t, overlay.TCP4, 2, 1)
+		require.NoError(t, p.WriteFrames(append(frames, end)))
+		for n := len(next()); n != len(end.Data); n = len(next()) {
+			list = append(list, n)
+		}
+		return list
+	}
+
+	for _, protocol := range []overlay.Protocol{overlay.UDP4, overlay.UDP6} {
+		joined := linktest.GSOFrame(t, protocol, count*size, size)
+		var separate []overlay.Frame
+		for _, data := range linktest.Cut(t, joined) {
+			separate = append(separate, overlay.Frame{Data: data})
+		}
+
+		accepted = overlay.MAC{}
+		require.Len(t, lengths(separate...), count)
+		require.Len(t, lengths(joined), count)
+
+		accepted = overlay.MAC(joined.Data)
+		require.Equal(t, []int{len(joined.Data)}, lengths(separate...))
+		require.Equal(t, []int{len(joined.Data)}, lengths(joined))
+		require.Len(t, lengths(linktest.GSOFrame(t, protocol, 65*size, size)), 65, "too many for some kernels")
+
+		allocs := testing.AllocsPerRun(20, func() {
+			_ = p.WriteFrames(separate)
+		})
+		require.True(t, allocs == 0 || linktest.RaceDetector, "%v allocations", allocs)
+		lengths() // discards those frames
+	}
+	require.Zero(t, p.Status().Refused)
+}

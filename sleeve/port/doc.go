@@ -10,8 +10,9 @@
 // intact, which preserves the offloads between containers on different hosts. Read returns ordinary
 // frames instead: the port segments them and fills in their checksums.
 //
-// WriteFrames splits a UDP GSO frame into its datagrams, and never joins datagrams. The kernel would
-// hand such a frame to a packet socket as one long datagram, which breaks sandboxes such as gVisor.
+// By default, WriteFrames splits a UDP GSO frame into its datagrams. The kernel would hand such a
+// frame to a packet socket as one long datagram, which breaks sandboxes such as gVisor. Use
+// [TAP.JoinDatagrams] to name the destinations for which the kernel splits the frame in time.
 //
 // A packet socket cannot receive SCTP GSO frames, or UDP GSO frames before Linux 6.2. Such frames
 // are dropped and counted as malformed. To avoid this, disable the offloads on the sending end of

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/mesh/overlay"
-	"github.com/overweave/overweave/sleeve/internal/linktest"
 )
 
 // TestGSOFrames parses virtio network headers and writes them again, without loss of information.
@@ -32,15 +31,12 @@ func TestGSOFrames(t *testing.T) {
 		clear(f.Data[h.checksumAt+h.checksumSkip:][:2]) // it may be anything
 
 		var header [vnetLen]byte
-		if b.udp {
-			require.Len(t, linktest.Cut(t, f), 5)
-			require.ErrorIs(t, putVnet(&header, &f), errOffload)
-			continue
-		}
 		require.NoError(t, putVnet(&header, &f))
 		require.Equal(t, want[vnetLen:], f.Data, "%+v", b)
 		got := parseVnet(header[:])
-		h.gso |= gsoECN // the first segment says that the window was reduced
+		if !b.udp {
+			h.gso |= gsoECN // the first segment says that the window was reduced
+		}
 		require.Equal(t, h, got, "%+v", b)
 		headers := b.size + int(binary.NativeEndian.Uint16(header[2:]))
 		require.Equal(t, len(b.frame(t, 0, 0, b.size)), headers)

@@ -97,8 +97,13 @@ func parseFrame(header, frame []byte) (s overlay.Segments, g overlay.Segmenter, 
 	return s, g, err
 }
 
-// putVnet writes the virtio network header for a frame. It prepares the checksum of a TCP GSO frame as
-// the kernel expects it, and refuses UDP GSO frames; see splitDatagrams.
+// hasDatagrams reports whether a frame is a UDP GSO frame.
+func hasDatagrams(f *overlay.Frame) bool {
+	return f.Segments.Protocol == overlay.UDP4 || f.Segments.Protocol == overlay.UDP6
+}
+
+// putVnet writes the virtio network header for a frame. It prepares the checksum of a GSO frame as
+// the kernel expects it.
 func putVnet(b *[vnetLen]byte, f *overlay.Frame) error {
 	*b = [vnetLen]byte{}
 	if f.Segments.Protocol == 0 {
@@ -116,10 +121,10 @@ func putVnet(b *[vnetLen]byte, f *overlay.Frame) error {
 	case overlay.TCP6:
 		b[1] = gsoTCPv6
 	default:
-		return errOffload
+		b[1] = gsoUDPL4
 	}
 	const flags, congestionWindowReduced = 13, 0x80
-	if f.Data[int(f.Segments.Transport)+flags]&congestionWindowReduced != 0 {
+	if !hasDatagrams(f) && f.Data[int(f.Segments.Transport)+flags]&congestionWindowReduced != 0 {
 		b[1] |= gsoECN
 	}
 	binary.NativeEndian.PutUint16(b[2:], uint16(s.HeaderLen()))

@@ -19,6 +19,9 @@ func OpenTAP(TAPConfig) (*TAP, error) { return nil, errUnsupported("TAP device")
 // FileTAP returns an error that wraps [errors.ErrUnsupported].
 func FileTAP(TAPConfig, []*os.File) (*TAP, error) { return nil, errUnsupported("TAP device") }
 
+// JoinDatagrams does nothing.
+func (*TAP) JoinDatagrams(func(dst overlay.MAC) bool) {}
+
 // Queues returns the number of queues.
 func (*TAP) Queues() int { return 1 }
 

@@ -4,27 +4,30 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/mesh/overlay"
+	"github.com/overweave/overweave/sleeve/internal/packet"
 )
 
 // segmentWriter is the common part of both writers. It segments the GSO frames that the kernel must
 // not get or has refused.
 type segmentWriter struct {
 	device   *device
+	joinable func(dst overlay.MAC) bool // see TAP.JoinDatagrams; may be nil
 	segments []overlay.Frame
 	arena    []byte // the data of segments
 }
 
 func (w *segmentWriter) refuse() { w.device.counters.refused.Add(1) }
 
-// splitDatagrams passes frames to write, in order, but replaces each UDP GSO frame with its datagrams.
+// splitDatagrams passes frames to write, in order, but replaces each UDP GSO frame with its datagrams,
+// unless the kernel is known to do that.
 //
 // Linux splits a GSO frame only for a UDP socket, or for a device that lacks the offload. Bridges and
 // veth pairs pass the frame on, and a packet socket behind them reads it as one long datagram. Sandboxes
-// such as gVisor receive in this way, and a port cannot tell who will read a frame. TCP GSO frames are
-// safe, because a byte stream has no message boundaries.
+// such as gVisor receive in this way, which would then get wrong data. TCP GSO frames are safe, because
+// a byte stream has no message boundaries.
 func (w *segmentWriter) splitDatagrams(frames []overlay.Frame, write func([]overlay.Frame) error) error {
 	for {
-		i := slices.IndexFunc(frames, hasDatagrams)
+		i := slices.IndexFunc(frames, w.mustSplit)
 		if i < 0 {
 			return write(frames)
 		}
@@ -38,8 +41,21 @@ func (w *segmentWriter) splitDatagrams(frames []overlay.Frame, write func([]over
 	}
 }
 
-func hasDatagrams(f overlay.Frame) bool {
-	return f.Segments.Protocol == overlay.UDP4 || f.Segments.Protocol == overlay.UDP6
+func (w *segmentWriter) mustSplit(f overlay.Frame) bool {
+	if !hasDatagrams(&f) {
+		return false
+	}
+	if w.joinable == nil || len(f.Data) < overlay.HeaderLen {
+		return true
+	}
+
+	// The sender's kernel may allow more datagrams in a frame than this kernel does.
+	payload := len(f.Data) - int(f.Segments.Transport) - packet.UDPHeader
+	if payload > packet.MaxDatagrams*int(f.Segments.Size) {
+		return true
+	}
+
+	return !w.joinable(overlay.MAC(f.Data))
 }
 
 // split passes the segments of a GSO frame to write, in batches. A frame that does not match its GSO

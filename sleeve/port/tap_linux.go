@@ -26,8 +26,13 @@ const (
 	// because each frame may take 64 KiB.
 	queueLen, defaultQueueLen = 4096, 1000
 
-	// batchedWrites is a key in Status.Offloads.
-	batchedWrites = "batched writes"
+	// Keys in Status.Offloads.
+	batchedWrites   = "batched writes"
+	udpSegmentation = "UDP segmentation"
+
+	// minJoin is the smallest batch in which datagrams are joined. Smaller batches mean that the
+	// CPU keeps up anyway.
+	minJoin = 16
 
 	// Offloads that the port handles.
 	offloadTCP = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6 | unix.TUN_F_TSO_ECN
@@ -48,7 +53,8 @@ type TAP struct {
 	device
 	queues   []*tapQueue // the first queue shares its file with device
 	offloads map[string]string
-	writers  sync.Pool // of *tapWriter
+	writers  sync.Pool                  // of *tapWriter
+	joinable func(dst overlay.MAC) bool // nil if datagrams are never joined
 }
 
 // tapQueue is one of the queues of a TAP device.
@@ -79,7 +85,7 @@ func newTAP(c TAPConfig, addQueues func(*TAP) error) (*TAP, error) {
 		}
 	}
 	t.plain = plain.NewReader(t.ReadFrames, &t.counters.tooLong, &t.counters.malformed)
-	t.writers.New = func() any { return newTAPWriter(&t.device) }
+	t.writers.New = func() any { return newTAPWriter(&t.device, t.joinable) }
 	return t, nil
 }
 
@@ -178,7 +184,7 @@ func openTun(name string, flags uint16) (fd int, err error) {
 // setOffloads enables the offloads that the kernel supports, and records their state. If an offload
 // is unavailable, the kernel computes the checksums and segments the frames before they are read.
 func setOffloads(fd int, offloads map[string]string) {
-	const tcp, udp = "TCP segmentation", "UDP segmentation"
+	const tcp, udp = "TCP segmentation", udpSegmentation
 	offloads[tcp], offloads[udp] = inUse, inUse
 	err := unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, offloadTCP|offloadUDP)
 	if err == nil {
@@ -294,10 +300,33 @@ func (t *TAP) Write(frames [][]byte) error {
 	return err
 }
 
+// JoinDatagrams lets [TAP.WriteFrames] join the UDP datagrams of a flow to a GSO frame, which
+// crosses the bridge and the firewall as one packet. It has no effect before Linux 6.2.
+//
+// A packet socket would read such a frame as one long datagram. The port therefore joins datagrams
+// only if splits returns true for their destination. That is safe if the frame leaves the bridge via
+// a device on which tx-udp-segmentation is off, because the kernel then splits the frame again.
+//
+// The port calls splits concurrently, for each datagram that it could join, so splits must be fast
+// and must not block. Call JoinDatagrams before the first write.
+func (t *TAP) JoinDatagrams(splits func(dst overlay.MAC) bool) {
+	if t.offloads[udpSegmentation] == inUse {
+		t.joinable = splits
+	}
+}
+
 // WriteFrames is like Write, but also accepts GSO frames; see [overlay.SegmentedPort].
 func (t *TAP) WriteFrames(frames []overlay.Frame) error {
 	w := t.writers.Get().(*tapWriter)
+	if w.joinable != nil && len(frames) >= minJoin {
+		w.own = append(w.own, frames...) // Coalesce would overwrite the caller's slice
+		frames = w.coalescer.Coalesce(w.own)
+	}
+
 	err := w.splitDatagrams(frames, func(frames []overlay.Frame) error { return t.writeWith(w, frames) })
+
+	clear(w.own)
+	w.own = w.own[:0]
 	t.writers.Put(w)
 	return err
 }

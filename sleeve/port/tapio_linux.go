@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/internal/fq"
+	"github.com/overweave/overweave/sleeve/internal/packet"
 )
 
 // cacheLine is the alignment of the frames that are read.
@@ -70,16 +71,19 @@ type tapWriter struct {
 	segmentWriter
 	header [vnetLen]byte
 	iovecs [2]unix.Iovec
-	own    []overlay.Frame // memory for TAP.Write
+	own    []overlay.Frame // memory for the frames of one call
 	frames []overlay.Frame
 	ring   *ring
+
+	coalescer *packet.Coalescer
 
 	err error
 	put func(fd uintptr)
 }
 
-func newTAPWriter(d *device) *tapWriter {
-	w := new(tapWriter)
+func newTAPWriter(d *device, joinable func(dst overlay.MAC) bool) *tapWriter {
+	w := &tapWriter{coalescer: packet.NewUDPCoalescer(joinable)}
+	w.joinable = joinable
 	w.device, w.put = d, w.writeAll
 	w.iovecs[0].Base = &w.header[0]
 	w.iovecs[0].SetLen(vnetLen)

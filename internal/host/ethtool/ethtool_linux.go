@@ -29,15 +29,22 @@ func SetChecksums(fd int, device string, on bool) error {
 // ask gives a command to a device, with a value, and returns the value that comes back.
 func ask(fd int, device string, command, data uint32) (uint32, error) {
 	value := struct{ command, data uint32 }{command, data}
+	err := ioctl(fd, device, unsafe.Pointer(&value))
+	return value.data, err
+}
+
+// ioctl passes a structure to a device. The first field of the structure is the command.
+func ioctl(fd int, device string, data unsafe.Pointer) error {
 	request := struct {
 		name [unix.IFNAMSIZ]byte
 		data unsafe.Pointer
 		_    [16]byte // the kernel's struct ifreq is longer than what this request uses
-	}{data: unsafe.Pointer(&value)}
+	}{data: data}
 	copy(request.name[:unix.IFNAMSIZ-1], device)
+
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.SIOCETHTOOL, uintptr(unsafe.Pointer(&request)))
 	if errno != 0 {
-		return 0, os.NewSyscallError("ioctl", errno)
+		return os.NewSyscallError("ioctl", errno)
 	}
-	return value.data, nil
+	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/udpsplit"
 	"github.com/overweave/overweave/odp"
 )
 
@@ -90,6 +91,7 @@ type Bridge struct {
 	noSnooping bool
 	devices    deviceNames
 	host       *Reconciler
+	splitters  *udpsplit.Table // the destinations for which the TAP device may join datagrams
 	files      *fdstore.Store
 	portEntry  string             // the name of the port in files, without its type
 	wiring     Wiring             // what daemons have created on this host
@@ -131,6 +133,7 @@ func (b *Bridge) Open(c Config, r *Reconciler) error {
 		}
 	}
 	b.dropOutdatedPort(c.NoTAP)
+	b.watchSplitters()
 	if err := b.convert(links); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/udpsplit"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/sleeve/port"
 )
@@ -88,14 +89,30 @@ func (b *Bridge) keepTAP(bridge string) error {
 func (b *Bridge) openTAP() (overlay.SegmentedPort, error) {
 	c := port.TAPConfig{Name: b.devices.tap, Queues: min(runtime.GOMAXPROCS(0), maxQueues)}
 	resume := func(files []*os.File) (*port.TAP, error) { return port.FileTAP(c, files) }
-	return segmented(fdstore.Open(b.files, b.portEntry+"tap", resume, func() (*port.TAP, error) {
+	tap, err := fdstore.Open(b.files, b.portEntry+"tap", resume, func() (*port.TAP, error) {
 		if exists, err := device.Exists(c.Name); err != nil {
 			return nil, err
 		} else if exists {
 			return nil, fmt.Errorf("TAP device %s: %w: in use by another process", c.Name, os.ErrExist)
 		}
 		return port.OpenTAP(c)
-	}))
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	tap.JoinDatagrams(func(dst overlay.MAC) bool { return b.splitters.Splits(udpsplit.MAC(dst)) })
+	return segmented(tap, nil)
+}
+
+// watchSplitters makes the reconciler find the ports that split joined UDP datagrams again.
+func (b *Bridge) watchSplitters() {
+	b.splitters = udpsplit.NewTable(b.Name, b.host.log)
+	b.host.onChange = append(b.host.onChange, b.splitters.Invalidate)
+	b.host.Watch(func(ctx context.Context, _ func()) error {
+		b.splitters.Run(ctx)
+		return nil
+	})
 }
 
 // keepPacket maintains the packet socket and its veth pair.

@@ -152,11 +152,14 @@ func TestCoalescePush(t *testing.T) {
 func FuzzCoalesce(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 64, 65, 66, 4, 5, 200, 7}, uint16(3))
 	f.Add([]byte{0, 64, 1, 65, 2, 66, 3, 67, 128, 129, 130, 131}, uint16(0))
+	f.Add([]byte{192, 193, 0, 194, 195, 1, 2}, uint16(0x0701))
 	var pool []overlay.Frame
-	for port, protocol := range []overlay.Protocol{overlay.TCP4, overlay.TCP4, overlay.TCP6, overlay.TCP6} {
-		pool = append(pool, streamOf(f, protocol, 64*300-port, 300, byte(port))...)
+	for port, protocol := range []overlay.Protocol{overlay.TCP4, overlay.TCP4, overlay.TCP6} {
+		pool = append(pool, streamOf(f, protocol, 64*300-port, 300, byte(10+port))...)
 	}
-	c := NewCoalescer(1024)
+	pool = append(pool, datagramsOf(f, overlay.UDP6, 64*300, 300)...)
+
+	tcp, udp := NewCoalescer(1024), NewUDPCoalescer(anywhere)
 	f.Fuzz(func(t *testing.T, order []byte, damage uint16) {
 		var frames []overlay.Frame
 		for _, i := range order[:min(len(order), 512)] {
@@ -169,7 +172,8 @@ func FuzzCoalesce(f *testing.F) {
 				data[at] ^= byte(damage)
 			}
 		}
-		requireSame(t, frames, c.Coalesce(clone(frames)))
+		requireSame(t, frames, tcp.Coalesce(clone(frames)))
+		requireSame(t, frames, udp.Coalesce(clone(frames)))
 	})
 }
 
@@ -184,4 +188,52 @@ func TestCoalesceAllocatesNothing(t *testing.T) {
 	}
 	join()
 	require.Zero(t, testing.AllocsPerRun(100, join))
+}
+
+func anywhere(overlay.MAC) bool { return true }
+
+func datagramsOf(t testing.TB, protocol overlay.Protocol, payload, size int) (frames []overlay.Frame) {
+	for _, data := range linktest.Cut(t, linktest.GSOFrame(t, protocol, payload, size)) {
+		frames = append(frames, overlay.Frame{Data: data})
+	}
+	return frames
+}
+
+func TestCoalesceUDP(t *testing.T) {
+	c := NewUDPCoalescer(anywhere)
+	check := func(frames []overlay.Frame, want int, why string) {
+		t.Helper()
+		got := c.Coalesce(clone(frames))
+		require.Len(t, got, want, why)
+		requireSame(t, frames, got)
+	}
+
+	for _, protocol := range []overlay.Protocol{overlay.UDP4, overlay.UDP6} {
+		check(datagramsOf(t, protocol, 20000, 1200), 1, "the last datagram may be shorter")
+		check(datagramsOf(t, protocol, 129*10, 10), 3, "the kernel takes 64 datagrams")
+		check(datagramsOf(t, protocol, 300, 100)[:1], 1, "a single datagram")
+
+		frames := datagramsOf(t, protocol, 5*100, 100)
+		frames[2].Data[len(frames[2].Data)-1]++
+		check(frames, 3, "a wrong checksum must not be repaired")
+
+		frames = datagramsOf(t, protocol, 4*100, 100)
+		other := streamOf(t, overlay.TCP4, 100, 100, 9)[0]
+		check([]overlay.Frame{frames[0], frames[1], other, frames[2], frames[3]}, 3, "other frames are not overtaken")
+	}
+}
+
+func TestCoalesceUDPAsksAboutBursts(t *testing.T) {
+	var asked []overlay.MAC
+	c := NewUDPCoalescer(func(dst overlay.MAC) bool {
+		asked = append(asked, dst)
+		return false
+	})
+	frames := datagramsOf(t, overlay.UDP4, 2*100, 100)
+
+	c.Coalesce(clone(frames[:1]))
+	require.Empty(t, asked, "a single datagram is no burst")
+
+	require.Equal(t, frames, c.Coalesce(clone(frames)))
+	require.Equal(t, []overlay.MAC{{2, 0, 0, 0, 0, 2}}, asked)
 }

@@ -1,3 +1,3 @@
-// Package packet coalesces TCP segments, hashes flows, and copies congestion marks. It does not depend on links
+// Package packet coalesces TCP segments and UDP datagrams, hashes flows, and copies congestion marks. It does not depend on links
 // or sockets.
 package packet
