@@ -59,7 +59,7 @@ func configured[C any](run func(context.Context, C) error) func(context.Context,
 // say sends a value from a child process to its parent, which reads it with [child.next].
 func say(v any) error { return json.NewEncoder(os.Stdout).Encode(v) }
 
-// child is a process of this program.
+// child is a process that a measurement has started.
 type child struct {
 	*os.Process
 	kind string
@@ -78,10 +78,15 @@ func (g *group) start(ctx context.Context, ns *lab.Namespace, kind string, confi
 	if err := errors.Join(err, errSelf); err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, self, childWord, kind, string(c), profile)
+	return g.startProgram(ctx, ns, kind, []string{self, childWord, kind, string(c), profile}, files...)
+}
+
+// startProgram is like start for any command line.
+func (g *group) startProgram(ctx context.Context, ns *lab.Namespace, kind string, args []string, files ...*os.File) (*child, error) {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	start, wait := cmd.Start, sync.OnceValue(cmd.Wait)
 	if ns != nil {
-		inside := ns.Command(ctx, self, cmd.Args[1:]...)
+		inside := ns.Command(ctx, args[0], args[1:]...)
 		cmd, start, wait = inside.Cmd, inside.Start, inside.Wait
 	}
 	in, errIn := cmd.StdinPipe()

@@ -4,72 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
-	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 
 	"github.com/overweave/overweave/examples/weaver/api"
-	"github.com/overweave/overweave/examples/weaver/daemon"
-	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
 )
-
-// weaverConfig is what a process is told that is to be weaver's daemon.
-type weaverConfig struct {
-	Name           peer.Name
-	Host           netip.Addr
-	Peers          []string
-	Password       string
-	Overlay        string // the only one to offer; empty offers all
-	DNSListen      string // empty turns DNS off
-	ResolvConf     string
-	Expose         bool
-	Mode, Shortcut string
-	MTU, FullMesh  int
-	Range          netip.Prefix // zero turns off address allocation, and with it the rules for named networks
-	Seed           peer.Name    // owns the whole range at first; zero makes the peers vote
-	Network        string       // the containers' named network
-	FlowRecords    bool
-	SpoofGuard     bool
-	Socket         string
-	Handover       bool // descriptor 3 is the file for daemon.Config.Handover
-
-	kernelPath string // the path on which the kernel must forward; "any" accepts all
-	oneHost    bool   // both containers are on the first host
-}
-
-// runWeaver runs the reference daemon, and tells its parent when the control socket answers.
-func runWeaver(ctx context.Context, c weaverConfig) error {
-	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS((runtime.GOMAXPROCS(0) + 1) / 2) // as the weaver command does
-	}
-	client := api.NewClient(c.Socket)
-	go poll(ctx, func() (bool, error) {
-		if _, err := client.Report(ctx); err != nil {
-			return false, err
-		}
-		return true, say(struct{}{})
-	})
-	var handover *os.File
-	if c.Handover {
-		handover = os.NewFile(3, "handover")
-	}
-	var bootstrap ipam.Bootstrap
-	if c.Seed != 0 {
-		bootstrap = ipam.Seed(c.Seed)
-	}
-	return daemon.Run(ctx, daemon.Config{
-		Name: c.Name, Host: c.Host, Peers: c.Peers, Password: []byte(c.Password), Overlays: strings.Fields(c.Overlay),
-		Mode: daemon.Mode(c.Mode), Shortcut: c.Shortcut, MTU: c.MTU, FullMesh: c.FullMesh, Range: c.Range, FlowRecords: c.FlowRecords,
-		NoDNS: c.DNSListen == "", DNSListen: c.DNSListen, ResolvConf: c.ResolvConf, Expose: c.Expose, HTTPAddr: c.Socket, DBPrefix: c.Socket + "-",
-		Bootstrap: bootstrap, SpoofGuard: c.SpoofGuard, Handover: handover,
-		Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
-	})
-}
 
 // hostPeer returns the peer name of the host with an index.
 func hostPeer(i int) peer.Name { return peer.Name(0x0a0000000001 + i) }
@@ -81,7 +23,7 @@ func daemons(c weaverConfig) func(context.Context, *pair) error {
 			c.Name, c.Host, c.Peers = hostPeer(i), p.underlay[i], []string{p.underlay[1-i].String()}
 			c.Socket = filepath.Join(p.dir, fmt.Sprintf("host%d.sock", i+1))
 			p.clients[i] = api.NewClient(c.Socket)
-			if err := p.daemon(ctx, i, "weaver", c); err != nil {
+			if err := p.weaver(ctx, i, c); err != nil {
 				return err
 			}
 		}

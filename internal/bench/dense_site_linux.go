@@ -116,7 +116,7 @@ func (s *denseSite) launch(ctx context.Context, host int) (*child, error) {
 	c := weaverConfig{
 		Name: hostPeer(host), Host: s.underlay[host], Peers: []string{s.underlay[1-host].String()},
 		Range: netip.MustParsePrefix(scaleRange), Seed: hostPeer(0), Expose: true, DNSListen: "0.0.0.0:53",
-		Socket: filepath.Join(s.dir, fmt.Sprintf("host%d.sock", host+1)),
+		Socket: filepath.Join(s.dir, fmt.Sprintf("host%d.sock", host+1)), program: s.mode.program,
 	}
 	if s.password {
 		c.Password = benchPassword
@@ -126,11 +126,7 @@ func (s *denseSite) launch(ctx context.Context, host int) (*child, error) {
 	if host == 0 && s.handover != nil {
 		c.Handover, files = true, []*os.File{s.handover}
 	}
-	d, err := s.start(ctx, s.hosts[host].Namespace, "weaver", c, "", files...)
-	if err != nil {
-		return nil, err
-	}
-	return d, d.next(&struct{}{})
+	return s.startWeaver(ctx, s.hosts[host].Namespace, c, files...)
 }
 
 func (s *denseSite) addNetworks(ctx context.Context) error {

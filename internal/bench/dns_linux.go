@@ -18,6 +18,8 @@ import (
 )
 
 const (
+	dnsmasq = "dnsmasq"
+
 	dnsWindow   = 32  // queries in flight under load
 	dnsRepeated = 100 // different names among the repeated outside names
 )
@@ -57,7 +59,7 @@ type dnsSite struct {
 }
 
 // runDNS compares the CPU time that the daemon and dnsmasq need for a query.
-func runDNS(ctx context.Context, args []string, out io.Writer) (err error) {
+func runDNS(ctx context.Context, args []string, out io.Writer) error {
 	o := newOptions("dns", 7, 0.5)
 	chosen := o.String("figures", "", "comma-separated figures to measure (default: all)")
 	if err := o.parse(args); err != nil {
@@ -70,22 +72,34 @@ func runDNS(ctx context.Context, args []string, out io.Writer) (err error) {
 	if err := enterLab(); err != nil {
 		return err
 	}
-	var figures []figure
+	t := o.newTable(figuresOf(loads), mode{name: "weaver", about: "the daemon", reference: dnsmasq})
+	t.addTool(mode{name: dnsmasq, about: "with its default cache of 150 names, because a large cache makes it slower for unique names"})
+	if err := o.compareDNS(ctx, t, loads); err != nil {
+		return err
+	}
+	return o.report(out, t)
+}
+
+func figuresOf(loads []dnsLoad) (figures []figure) {
 	for _, load := range loads {
 		figures = append(figures, load.figure)
 	}
-	t := o.newTable(figures, mode{name: "weaver", about: "the daemon", reference: "dnsmasq"})
-	t.addTool(mode{name: "dnsmasq", about: "with its default cache of 150 names, because a large cache makes it slower for unique names"})
+	return figures
+}
+
+// compareDNS fills a table whose figures are the loads.
+func (o *options) compareDNS(ctx context.Context, t *table, loads []dnsLoad) (err error) {
 	var sites []*dnsSite
 	for _, m := range t.Modes {
-		s := &dnsSite{pair: pair{mode: mode{name: m.Mode}, options: o}}
+		s := &dnsSite{pair: pair{mode: m.mode, options: o}}
 		defer s.close(&err)
 		if err := s.setUp(ctx); err != nil {
 			return fmt.Errorf("%s: %w", m.Mode, err)
 		}
 		sites = append(sites, s)
 	}
-	err = t.fill(ctx, func(mode int) (values []float64, err error) {
+
+	return t.fill(ctx, func(mode int) (values []float64, err error) {
 		for _, load := range loads {
 			s := sites[mode]
 			before := processCPU(s.pid)
@@ -97,10 +111,6 @@ func runDNS(ctx context.Context, args []string, out io.Writer) (err error) {
 		}
 		return values, nil
 	})
-	if err != nil {
-		return err
-	}
-	return o.report(out, t)
 }
 
 func (s *dnsSite) setUp(ctx context.Context) error {
@@ -140,10 +150,10 @@ func (s *dnsSite) startServer(ctx context.Context, resolvConf string) (server ne
 		Mode: "bridge", ResolvConf: resolvConf, Expose: true,
 	}
 	var names []string
-	if s.mode.name == "weaver" {
+	if s.mode.name != dnsmasq {
 		c.DNSListen, names = "0.0.0.0:53", []string{"web"}
 	}
-	if err := s.daemon(ctx, 0, "weaver", c); err != nil {
+	if err := s.weaver(ctx, 0, c); err != nil {
 		return server, err
 	}
 	if s.containers[0], err = s.hosts[0].Container("c1"); err != nil {
@@ -153,10 +163,10 @@ func (s *dnsSite) startServer(ctx context.Context, resolvConf string) (server ne
 	if err != nil {
 		return server, err
 	}
-	if s.pid = s.daemons[0].Pid; s.mode.name == "weaver" {
+	if s.pid = s.daemons[0].Pid; s.mode.name != dnsmasq {
 		return att.Gateway, nil
 	}
-	cmd := s.hosts[0].Command(ctx, "dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-hosts",
+	cmd := s.hosts[0].Command(ctx, dnsmasq, "--no-daemon", "--conf-file=/dev/null", "--no-hosts",
 		"--resolv-file="+resolvConf, "--local=/weave.local/", "--host-record=web.weave.local,"+att.Addresses[0].Addr().String())
 	if err := cmd.Start(); err != nil {
 		return server, err

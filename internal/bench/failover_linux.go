@@ -26,16 +26,24 @@ type failoverResult struct {
 	Restart *restartResult `json:"restart,omitempty"` // Gap is then the longer of its two delays
 }
 
+type failoverOptions struct {
+	watch    time.Duration // how long the measurement lasts
+	shortcut string        // the value of the daemons' flag
+	verbose  bool
+	program  string // see mode
+}
+
 // runFailover measures how long traffic between two containers stops when something fails. Each
 // scenario has its own hosts, which run the reference daemon in network namespaces.
 func runFailover(ctx context.Context, args []string, out io.Writer) error {
+	var o failoverOptions
 	fs := newFlags("failover")
 	all := slices.Concat(scenarios(), gatewayScenarios(), restartScenarios())
 	only := fs.String("only", "", "comma-separated scenarios to run: "+strings.Join(namesOf(all), ", "))
-	watch := fs.Duration("watch", 20*time.Second, "how long to watch the traffic after a fault")
+	fs.DurationVar(&o.watch, "watch", 20*time.Second, "how long to watch the traffic after a fault")
 	jobs := fs.Int("jobs", 1, "scenarios to run at the same time")
-	shortcut := fs.String("shortcut", "", "the daemons' --shortcut")
-	verbose := fs.Bool("verbose", false, "print the logs of the daemons to standard error")
+	fs.StringVar(&o.shortcut, "shortcut", "", "the daemons' --shortcut")
+	fs.BoolVar(&o.verbose, "verbose", false, "print the logs of the daemons to standard error")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -43,7 +51,7 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if *jobs < 1 || *watch <= 0 {
+	if *jobs < 1 || o.watch <= 0 {
 		return errors.New("failover: --jobs and --watch must be positive")
 	}
 	if err := enterLab(); err != nil {
@@ -61,7 +69,7 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 				continue
 			}
 			group.Go(func() (err error) {
-				if results[i], err = measureFailover(ctx, s, *shortcut, *watch, *verbose); err != nil {
+				if results[i], err = measureFailover(ctx, s, o); err != nil {
 					return fmt.Errorf("%s: %w", s.name, err)
 				}
 				return nil
@@ -89,9 +97,9 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 	return fs.reportRows(out, map[string]any{"scenarios": results}, header, rows)
 }
 
-func measureFailover(ctx context.Context, s scenario, shortcut string, watch time.Duration, verbose bool) (r failoverResult, err error) {
+func measureFailover(ctx context.Context, s scenario, o failoverOptions) (r failoverResult, err error) {
 	ctx, cancel := context.WithCancel(ctx)
-	c := &site{scenario: s, ctx: ctx, shortcut: shortcut}
+	c := &site{scenario: s, failoverOptions: o, ctx: ctx}
 	defer func() {
 		cancel()
 		c.close(new(error)) // the processes report only that they were killed
@@ -100,7 +108,7 @@ func measureFailover(ctx context.Context, s scenario, shortcut string, watch tim
 			logs += p.errs.String()
 		}
 		r.Failovers = strings.Count(logs, "path to peer down")
-		if verbose {
+		if o.verbose {
 			fmt.Fprintf(os.Stderr, "%s, measured from %s:\n%s", s.name, c.since.Format(time.StampMilli), logs)
 		}
 	}()
@@ -108,10 +116,10 @@ func measureFailover(ctx context.Context, s scenario, shortcut string, watch tim
 	if c.err != nil {
 		return r, c.err
 	}
-	c.since, c.watch = time.Now(), watch
+	c.since = time.Now()
 	s.fault(c)
 	if c.result == 0 {
-		c.sleep(watch)
+		c.sleep(o.watch)
 		watched := time.Now()
 		c.await("traffic to resume", func() bool { return c.ping.answeredSince(watched) })
 		c.result = c.ping.longestGap(c.since)

@@ -26,6 +26,7 @@ const (
 // faults. After the first error, which is kept in err, its methods do nothing.
 type site struct {
 	scenario
+	failoverOptions
 	group
 	ctx context.Context
 	err error
@@ -39,12 +40,10 @@ type site struct {
 	children   []*child
 	ping       pinger
 
-	shortcut string // the value of the daemons' flag
-	overlay  string
-	watch    time.Duration  // how long the measurement lasts
-	since    time.Time      // when the measurement begins
-	result   time.Duration  // set by a scenario that measures something other than the ping
-	restart  *restartResult // set by a scenario that restarts a daemon with a handover
+	overlay string
+	since   time.Time      // when the measurement begins
+	result  time.Duration  // set by a scenario that measures something other than the ping
+	restart *restartResult // set by a scenario that restarts a daemon with a handover
 }
 
 func containerAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 47, 0, byte(n)}) }
@@ -165,7 +164,7 @@ func (c *site) connected(host int) bool {
 	if c.relays > 0 && host <= 2 {
 		want--
 	}
-	r, _ := c.client(host).Report(c.ctx) // the daemon may not be listening yet
+	r, _ := c.client(host).Report(c.ctx) // a failed request has no connections
 	up := slices.DeleteFunc(r.Router.Connections, func(conn mesh.ConnStatus) bool { return conn.State != "established" })
 	if len(up) < want {
 		return false
@@ -213,7 +212,19 @@ func (c *site) launch(host int) {
 			config.Peers = append(config.Peers, fmt.Sprintf("10.99.%d.2", n))
 		}
 	}
-	c.daemons[host] = c.spawn(c.hosts[host].Namespace, "weaver", config)
+	c.runDaemon(host, config)
+}
+
+// runDaemon starts the daemon of a host, and waits until it is ready.
+func (c *site) runDaemon(host int, config weaverConfig) {
+	config.program = c.program
+	c.try(func() (err error) {
+		c.daemons[host], err = c.startWeaver(c.ctx, c.hosts[host].Namespace, config)
+		return err
+	})
+	if c.err == nil {
+		c.children = append(c.children, c.daemons[host])
+	}
 }
 
 func (c *site) signal(host int, s syscall.Signal) {

@@ -98,10 +98,10 @@ func (g *gatewaySite) startHosts(c *site) {
 		if !c.clear {
 			config.Password = benchPassword
 		}
-		c.daemons[n] = c.spawn(c.hosts[n].Namespace, "weaver", config)
+		c.runDaemon(n, config)
 	}
 	c.await("all peers", func() bool {
-		r, _ := c.client(1).Report(c.ctx) // the daemon may not be listening yet
+		r, _ := c.client(1).Report(c.ctx) // a failed request has no peers
 		return len(r.Router.Peers) == g.size
 	})
 	c.sleep(failoverWarmUp)

@@ -115,9 +115,22 @@ func buildCommand(ctx context.Context, command string) (path string, remove func
 		return "", nil, err
 	}
 	path, remove = filepath.Join(dir, filepath.Base(command)), func() { _ = os.RemoveAll(dir) }
-	if text, err := exec.CommandContext(ctx, "go", "build", "-o", path, "github.com/overweave/overweave/"+command).CombinedOutput(); err != nil {
+	if err := goBuild(ctx, "", command, path); err != nil {
 		remove()
-		return "", nil, fmt.Errorf("%w: %s", err, text)
+		return "", nil, err
 	}
 	return path, remove, nil
+}
+
+// goBuild builds a command of the source tree that contains dir.
+func goBuild(ctx context.Context, dir, command, path string) error {
+	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-o", path, "github.com/overweave/overweave/"+command)
+	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0")
+
+	text, err := cmd.CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("build %s: %w: %s", command, err, text)
+	}
+	return nil
 }

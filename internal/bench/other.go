@@ -22,6 +22,7 @@ func runKernel(context.Context, []string, io.Writer) error     { return errLinux
 func runMemberlist(context.Context, []string, io.Writer) error { return errLinux }
 func runODP(context.Context, []string, io.Writer) error        { return errLinux }
 func runPolicy(context.Context, []string, io.Writer) error     { return errLinux }
+func runRelease(context.Context, []string, io.Writer) error    { return errLinux }
 func runRules(context.Context, []string, io.Writer) error      { return errLinux }
 func runScale(context.Context, []string, io.Writer) error      { return errLinux }
 func runSleeve(context.Context, []string, io.Writer) error     { return errLinux }

@@ -8,6 +8,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/lab"
@@ -115,6 +117,19 @@ func (p *pair) profileFile(host int) string {
 	return p.options.profileFile(fmt.Sprintf("%s-host%d", p.mode.name, host+1))
 }
 
+// weaver starts the reference daemon on a host and waits until it is ready. It runs until the pair is closed.
+func (p *pair) weaver(ctx context.Context, host int, c weaverConfig) error {
+	c.program = p.mode.program
+	c.profile = p.profileFile(host)
+	d, err := p.startWeaver(ctx, p.hosts[host].Namespace, c)
+	if err != nil {
+		return err
+	}
+
+	p.daemons = append(p.daemons, d)
+	return nil
+}
+
 // daemon starts a daemon on a host and waits until it is ready, or ctx ends. It runs until the pair is closed.
 func (p *pair) daemon(ctx context.Context, host int, kind string, config any) error {
 	d, err := p.start(context.WithoutCancel(ctx), p.hosts[host].Namespace, kind, config, p.profileFile(host))
@@ -125,4 +140,16 @@ func (p *pair) daemon(ctx context.Context, host int, kind string, config any) er
 	stop := context.AfterFunc(ctx, func() { _ = d.Kill() })
 	defer stop()
 	return d.next(&struct{}{})
+}
+
+// traffic returns the counters of the first host's underlay device.
+func (p *pair) traffic() (counters *netlink.LinkStatistics, err error) {
+	err = p.hosts[0].Do(func() error {
+		device, err := netlink.LinkByName(p.devices[0])
+		if err == nil {
+			counters = device.Attrs().Statistics
+		}
+		return err
+	})
+	return counters, err
 }

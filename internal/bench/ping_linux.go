@@ -27,6 +27,7 @@ var (
 	loadedFigure        = figure{"loaded", "µs", "median ping round trip while one TCP stream runs", true, delayBeside(oneStream)}
 	loadedStreamsFigure = figure{"loaded-8", "µs", "median ping round trip while 8 TCP streams run", true, delayBeside(eightStreams)}
 	floodedFigure       = figure{"flooded", "µs", "median ping round trip during a flood of 1,200-byte UDP payloads", true, delayBeside(udpFlood)}
+	floodFigure         = figure{"flood", "Mbit/s", "1,200-byte UDP payloads received, the sender not limited", false, measureFlood}
 	answeredFigure      = figure{"answered", "%", "pings that are answered during that flood", false, measureAnswered}
 )
 
@@ -158,4 +159,9 @@ func delayBeside(load flow) func(context.Context, *pair, time.Duration) (float64
 func measureAnswered(ctx context.Context, p *pair, window time.Duration) (float64, error) {
 	trips, count, err := p.pingBeside(ctx, window, udpFlood)
 	return 100 * float64(len(trips)) / float64(count), err
+}
+
+func measureFlood(ctx context.Context, p *pair, window time.Duration) (float64, error) {
+	c, err := p.carry(ctx, window, udpFlood)
+	return c.Rate * floodPayload * 8 / 1e6, err
 }

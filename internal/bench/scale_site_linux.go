@@ -86,25 +86,13 @@ func (s *scaleSite) readReport() error {
 func (s *scaleSite) socket() string { return filepath.Join(s.dir, "weaver.sock") }
 
 func (s *scaleSite) startDaemon(ctx context.Context, profile string) error {
-	d, err := s.start(ctx, s.hosts[0].Namespace, "weaver", weaverConfig{
+	d, err := s.startWeaver(ctx, s.hosts[0].Namespace, weaverConfig{
 		Name: hostPeer(0), Host: s.underlay[0], Peers: []string{s.cluster.Target}, Password: benchPassword,
-		Range: netip.MustParsePrefix(scaleRange), DNSListen: scaleDNS, Socket: s.socket(),
-	}, profile)
+		Range: netip.MustParsePrefix(scaleRange), DNSListen: scaleDNS, Socket: s.socket(), profile: profile,
+	})
 	if err != nil {
 		return err
 	}
 	s.daemons = append(s.daemons, d)
-	return d.next(&struct{}{})
-}
-
-// traffic returns the counters of the daemon's underlay device.
-func (s *scaleSite) traffic() (counters *netlink.LinkStatistics, err error) {
-	err = s.hosts[0].Do(func() error {
-		device, err := netlink.LinkByName(s.devices[0])
-		if err == nil {
-			counters = device.Attrs().Statistics
-		}
-		return err
-	})
-	return counters, err
+	return nil
 }

@@ -10,7 +10,7 @@ import (
 func runSleeve(ctx context.Context, args []string, out io.Writer) error {
 	all := []figure{
 		pingFigure, roundTripFigure, loadedFigure, loadedStreamsFigure, floodedFigure, answeredFigure,
-		streamFigure, memoryFigure, costFigure, streamsFigure, packetsFigure, packetCostFigure,
+		streamFigure, memoryFigure, costFigure, streamsFigure, floodFigure, packetsFigure, packetCostFigure,
 	}
 	o := newOptions("sleeve", 5, 3)
 	only := o.String("only", "", "only these modes, separated by commas: "+strings.Join(namesOf(sleeveModes()), ", "))

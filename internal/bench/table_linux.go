@@ -20,6 +20,7 @@ type mode struct {
 	name, about string
 	reference   string                             // the mode with which it is compared, if any
 	bars        map[string]float64                 // the targets for the ratios, by figure
+	program     string                             // the weaver command; empty runs the daemon that this program contains
 	setup       func(context.Context, *pair) error // joins the containers, in a comparison of pairs
 }
 
@@ -57,6 +58,8 @@ type modeResult struct {
 	MTU       int             `json:"mtu,omitempty"` // of the containers
 	Reference string          `json:"reference,omitempty"`
 	Figures   []*figureResult `json:"figures"`
+
+	mode mode
 }
 
 type figureResult struct {
@@ -83,7 +86,7 @@ func (o *options) newTable(figures []figure, modes ...mode) *table {
 }
 
 func (t *table) addMode(m mode, mtu int) {
-	r := &modeResult{Mode: m.name, About: m.about, MTU: mtu, Reference: m.reference}
+	r := &modeResult{Mode: m.name, About: m.about, MTU: mtu, Reference: m.reference, mode: m}
 	for _, f := range t.figures {
 		r.Figures = append(r.Figures, &figureResult{Name: f.name, Unit: f.unit, Bar: m.bars[f.name]})
 	}
@@ -108,13 +111,26 @@ func (t *table) fill(ctx context.Context, take func(mode int) ([]float64, error)
 			if err = errors.Join(err, context.Cause(ctx)); err != nil {
 				return fmt.Errorf("%s: %w", t.Modes[i].Mode, err)
 			}
-			for f, value := range values {
-				t.Modes[i].Figures[f].add(value, nil)
-			}
+			t.Modes[i].add(values)
 		}
 	}
 	t.summarize()
 	return nil
+}
+
+// extend appends the figures of a table with the same modes.
+func (t *table) extend(other *table) {
+	t.figures = slices.Concat(t.figures, other.figures)
+	for i, m := range t.Modes {
+		m.Figures = append(m.Figures, other.Modes[i].Figures...)
+	}
+}
+
+// add records one round of all figures.
+func (m *modeResult) add(values []float64) {
+	for f, value := range values {
+		m.Figures[f].add(value, nil)
+	}
 }
 
 func (f *figureResult) add(value float64, err error) {
@@ -130,22 +146,23 @@ func (t *table) summarize() {
 	for _, m := range t.Modes {
 		ref := slices.IndexFunc(t.Modes, func(r *modeResult) bool { return r.Mode == m.Reference })
 		for i, f := range m.Figures {
-			var base, values, ratios []float64
+			succeeded := slices.DeleteFunc(slices.Clone(f.Rounds), func(v float64) bool { return v == 0 })
+			f.Median = stats.Median(succeeded)
 			if ref >= 0 {
-				base = t.Modes[ref].Figures[i].Rounds
+				f.Ratio = stats.Median(f.ratios(t.Modes[ref].Figures[i]))
 			}
-			for round, v := range f.Rounds {
-				if v == 0 {
-					continue
-				}
-				values = append(values, v)
-				if round < len(base) && base[round] > 0 {
-					ratios = append(ratios, v/base[round])
-				}
-			}
-			f.Median, f.Ratio = stats.Median(values), stats.Median(ratios)
 		}
 	}
+}
+
+// ratios returns the ratio to a reference for each round in which both figures were measured.
+func (f *figureResult) ratios(reference *figureResult) (list []float64) {
+	for round := range min(len(f.Rounds), len(reference.Rounds)) {
+		if f.Rounds[round] > 0 && reference.Rounds[round] > 0 {
+			list = append(list, f.Rounds[round]/reference.Rounds[round])
+		}
+	}
+	return list
 }
 
 func (t *table) print(out io.Writer) error {
@@ -164,7 +181,7 @@ func (t *table) print(out io.Writer) error {
 	if err := stats.PrintTable(out, header, rows); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\nMedians of %d rounds of %g s, %d CPUs, Linux %s, %s.\n", t.Rounds, t.Seconds, t.CPUs, t.Kernel, t.Go)
+	fmt.Fprintf(out, "\n%s\n", t.conditions())
 	for _, f := range t.figures {
 		fmt.Fprintf(out, "* %s: %s\n", f.name, f.about)
 	}
@@ -175,6 +192,10 @@ func (t *table) print(out io.Writer) error {
 		fmt.Fprintln(out, "*", why)
 	}
 	return nil
+}
+
+func (t *table) conditions() string {
+	return fmt.Sprintf("Medians of %d rounds of %g s, %d CPUs, Linux %s, %s.", t.Rounds, t.Seconds, t.CPUs, t.Kernel, t.Go)
 }
 
 func (m *modeResult) describe(out io.Writer) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"runtime/pprof"
 	"slices"
@@ -22,6 +23,28 @@ func Median(values []float64) float64 {
 	}
 	s := slices.Sorted(slices.Values(values))
 	return (s[(len(s)-1)/2] + s[len(s)/2]) / 2
+}
+
+// MedianInterval returns two of the values that enclose the true median with a confidence of at least 95 %,
+// whatever the distribution is. enough is false if there are fewer than six values, which do not allow that.
+func MedianInterval(values []float64) (low, high float64, enough bool) {
+	n := len(values)
+
+	// Each value is below the true median with a probability of 1/2, so their number is binomial.
+	// The interval omits as many values at each end as that distribution allows.
+	const errorOnEachSide = 0.025
+	omitted := -1
+	exactly := math.Pow(0.5, float64(n))
+	for atMost := exactly; atMost <= errorOnEachSide && omitted < n/2-1; atMost += exactly {
+		omitted++
+		exactly *= float64(n-omitted) / float64(omitted+1)
+	}
+	if omitted < 0 {
+		return 0, 0, false
+	}
+
+	sorted := slices.Sorted(slices.Values(values))
+	return sorted[omitted], sorted[n-1-omitted], true
 }
 
 // PrintTable prints rows as Markdown, for a README as well as for a terminal. The first column is text, the others are figures.

@@ -24,13 +24,38 @@ func Releases() []string {
 	return commits
 }
 
-// weaverScript builds the commit $0 in the directory $1. It starts in the checkout, which may belong to another user.
-// Without inlining, the release's own packages compile a quarter faster.
-const weaverScript = `top=$(dirname "$(go env GOWORK)")
+// extractScript writes the files of the commit $0 to the directory $1. It starts in the checkout, which may belong to another user.
+const extractScript = `top=$(dirname "$(go env GOWORK)")
 git -c safe.directory="$top" -C "$top" archive --output "$1/source.tar" "$0"
 cd "$1"
 tar -xf source.tar
-go build -trimpath -gcflags='work=-dwarf=false -l' -ldflags=-s -o "result/bin/weaver-$0" ./examples/weaver`
+`
+
+// Extract writes the source of a release, such as "0.6", or of any git revision to a new directory. It
+// uses the history of the checkout that contains the working directory.
+func Extract(ctx context.Context, revision, dir string) error {
+	for line := range strings.Lines(releases) {
+		number, commit, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if number == revision {
+			revision = commit
+		}
+	}
+	if strings.HasPrefix(revision, "-") {
+		return fmt.Errorf("invalid revision %q", revision)
+	}
+
+	if err := os.Mkdir(dir, 0o777); err != nil {
+		return err
+	}
+	if err := run(ctx, "", os.Environ(), "sh", "-ec", extractScript, revision, dir); err != nil {
+		return fmt.Errorf("extract %s: %w; in a shallow clone, run git fetch --unshallow", revision, err)
+	}
+	return nil
+}
+
+// weaverScript is like extractScript, and then builds the daemon. Without inlining, the release's own packages
+// compile a quarter faster.
+const weaverScript = extractScript + `go build -trimpath -gcflags='work=-dwarf=false -l' -ldflags=-s -o "result/bin/weaver-$0" ./examples/weaver`
 
 // Weaver has the weaver command of a release, as the program "weaver-COMMIT". It is built from the git
 // history of the checkout that contains the working directory.

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overweave/overweave/examples/weaver/policy"
+)
+
+// A headline is a group of figures that need the same set-up.
+type headline struct {
+	name, about string
+	measure     func(ctx context.Context, o *options, versions []mode) (*table, error)
+}
+
+func (h headline) String() string { return h.name }
+
+func headlines() []headline {
+	userSpace := weaverConfig{Overlay: "sleeve2", Mode: "bridge", Password: benchPassword}
+	bridge := weaverConfig{
+		Overlay: "fastdp2", Mode: "bridged_vxlan", Shortcut: "off", kernelPath: "bridge",
+		Range: netip.MustParsePrefix("10.32.0.0/12"),
+	}
+
+	return []headline{
+		{"sleeve", "encrypted forwarding in user space", betweenContainers(daemons(userSpace),
+			streamFigure, costFigure, floodFigure, packetsFigure, pingFigure, loadedFigure, floodedFigure)},
+		{"kernel", "forwarding in the kernel", betweenContainers(kernelDaemons("", "", plainMTU, "any"),
+			streamFigure, roundTripFigure)},
+		{"rules", "two containers with both lists of access rules", betweenContainers(withRules(bridge, restrictOwn),
+			streamFigure, connectionsFigure)},
+		{"policy", "two isolated pods on one host", betweenContainers(isolatedPods,
+			streamFigure, connectionsFigure)},
+		{"dns", "DNS queries, with 32 in flight", compareQueries},
+		{"dense", fmt.Sprintf("a host with %d workloads", fullHost), compareFullHosts},
+		{"failover", "the gap in the traffic after a fault", compareGaps},
+	}
+}
+
+// betweenContainers returns the measurement of figures that need only a pair of containers.
+func betweenContainers(setup func(context.Context, *pair) error, figures ...figure) func(context.Context, *options, []mode) (*table, error) {
+	return func(ctx context.Context, o *options, versions []mode) (*table, error) {
+		modes := slices.Clone(versions)
+		for i := range modes {
+			modes[i].setup = setup
+		}
+		return o.compare(ctx, modes, figures)
+	}
+}
+
+// twoPods isolates two pods in both directions, and lets them talk to each other.
+const twoPods = `{"apiVersion": "v1", "kind": "List", "items": [
+	{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ns0"}},
+	{"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "ns0", "name": "pod0"}, "status": {"podIP": "10.32.0.1"}},
+	{"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "ns0", "name": "pod1"}, "status": {"podIP": "10.32.0.2"}},
+	{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"namespace": "ns0", "name": "inside"}, "spec": {
+		"podSelector": {}, "policyTypes": ["Ingress", "Egress"],
+		"ingress": [{"from": [{"podSelector": {}}]}], "egress": [{"to": [{"podSelector": {}}]}]}}]}`
+
+func isolatedPods(ctx context.Context, p *pair) error {
+	file := filepath.Join(p.dir, "policies.json")
+	if err := os.WriteFile(file, []byte(twoPods), 0o600); err != nil {
+		return err
+	}
+
+	pods := []policy.Pod{large.Pod(0, 0), large.Pod(0, 1)}
+	return withPods(weaverConfig{policyFile: file}, pods)(ctx, p)
+}
+
+func compareQueries(ctx context.Context, o *options, versions []mode) (*table, error) {
+	loads := slices.DeleteFunc(dnsLoads(), func(l dnsLoad) bool { return l.inFlight != dnsWindow })
+	t := o.newTable(figuresOf(loads), versions...)
+	return t, o.compareDNS(ctx, t, loads)
+}
+
+// compareGaps runs the scenarios of one version at the same time, because they mostly wait.
+func compareGaps(ctx context.Context, o *options, versions []mode) (*table, error) {
+	chosen, err := choose("scenario", "blackhole-all,relay-off,kill-endpoint", scenarios())
+	if err != nil {
+		return nil, err
+	}
+
+	var figures []figure
+	for _, s := range chosen {
+		figures = append(figures, figure{name: s.name, unit: "s", smaller: true})
+	}
+
+	t := o.newTable(figures, versions...)
+	return t, t.fill(ctx, func(version int) ([]float64, error) {
+		settings := failoverOptions{watch: 2 * time.Second, program: versions[version].program}
+		gaps := make([]float64, len(chosen))
+
+		var running errgroup.Group
+		for i, s := range chosen {
+			running.Go(func() error {
+				r, err := measureFailover(ctx, s, settings)
+				gaps[i] = r.Gap
+				return err
+			})
+		}
+		return gaps, running.Wait()
+	})
+}
