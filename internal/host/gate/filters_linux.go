@@ -129,7 +129,11 @@ func placeSeal(p Port) tchook.Placement {
 
 func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
 	c := k.filtered(p)
-	port := tchook.Port{Name: p.Name, Index: index, Placement: placeChecks(p, c)}
+	port := tchook.Port{Name: p.Name, Index: index, Placement: placeChecks(p, c), Origin: fmt.Sprint(c)}
+	if k.hooks.HasChecks(port) { // otherwise the sweeps of an idle host would mostly compile
+		return false, nil
+	}
+
 	repaired, err = k.hooks.SetChecks(port, tcchecks.Sent(c), tcchecks.Received(c))
 	switch {
 	case !tchook.IsGap(err):

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
+	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/link/netmac"
 )
 
@@ -196,4 +197,22 @@ func TestOpenRefusesProtectionThatCannotWork(t *testing.T) {
 	require.ErrorIs(t, r.keeper.Unguarded, bypassed)
 	require.ErrorIs(t, r.keeper.Unisolated, bypassed)
 	require.False(t, r.keeper.SupportsLists())
+}
+
+// Every sweep calls Filter for many ports, and compiling their checks takes hundreds of allocations.
+func TestUnchangedPortIsNotCompiledAgain(t *testing.T) {
+	if !labtest.RequireKernel(t, features...) {
+		return
+	}
+	r := newRig(t, Config{SpoofGuard: true, RAGuard: true})
+	filter := func() {
+		_, err := r.keeper.Filter(r.a.Name, r.a.index)
+		require.NoError(t, err)
+	}
+
+	require.Less(t, testing.AllocsPerRun(10, filter), 100.0)
+
+	require.NoError(t, r.keeper.Unfilter(r.a.Name, r.a.index))
+	filter()
+	require.True(t, r.keeper.Filtered(r.a.index), "the same record gives the port its filters again")
 }

@@ -65,6 +65,16 @@ func (k *Keeper) SetChecks(p Port, ingress, egress []bpf.Instruction) (repaired 
 	return k.set(p, [2]code{in, out})
 }
 
+// HasChecks reports whether the last call of SetChecks for a device has succeeded with an equal Port, and no change
+// has been seen since. If the Port has an Origin, the caller then need not compile the programs again.
+func (k *Keeper) HasChecks(p Port) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	last := k.applied[slot{p.Index, Checks}]
+	return last != nil && last.port == p && last.current && last.gap == nil
+}
+
 // SetSeal is like SetChecks for the eBPF programs that run after the checks.
 func (k *Keeper) SetSeal(p Port, ingress, egress asm.Instructions) (repaired bool, err error) {
 	in, errIn := ebpfCode(Seal, ingress)

@@ -30,6 +30,8 @@ type Port struct {
 	Name      string
 	Index     int
 	Placement Placement
+	// Origin optionally describes everything from which the caller has compiled the programs; see [Keeper.HasChecks].
+	Origin string
 }
 
 // A Placement selects between clsact filters and tcx programs. A tcx program stays one if the Placement changes to

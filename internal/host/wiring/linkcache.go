@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"reflect"
 	"sync"
 	"time"
 
@@ -56,12 +57,15 @@ func (c *LinkCache) Stop() {
 func (c *LinkCache) All() (Links, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.read) >= maxCacheAge {
-		c.read = time.Time{}
-	}
 	if err := c.refresh(); err != nil {
 		return Links{}, err
 	}
+	if time.Since(c.read) >= maxCacheAge {
+		if err := c.verify(); err != nil {
+			return Links{}, err
+		}
+	}
+
 	return Links{maps.Clone(c.links.ByName), maps.Clone(c.links.ByIndex)}, nil
 }
 
@@ -105,6 +109,31 @@ func (c *LinkCache) refresh() error {
 	c.links, c.renamed, c.read = newLinks(), map[int]bool{}, time.Now()
 	for _, l := range list {
 		c.add(l)
+	}
+	return nil
+}
+
+// verify compares the cache with a listing, and rereads the devices that differ. Reporting the other
+// devices too would make the observers inspect every port.
+func (c *LinkCache) verify() error {
+	listed, err := ReadLinks()
+	if err != nil {
+		return err
+	}
+
+	changed := map[int]bool{}
+	for _, links := range []Links{c.links, listed} {
+		for index := range links.ByIndex {
+			if !reflect.DeepEqual(c.links.ByIndex[index], listed.ByIndex[index]) {
+				changed[index] = true
+			}
+		}
+	}
+
+	c.read = time.Now()
+	if err := c.update(changed); err != nil {
+		c.read = time.Time{}
+		return err
 	}
 	return nil
 }

@@ -65,6 +65,15 @@ func TestLinkCache(t *testing.T) {
 		some, err := cache.some("br1", "missing")
 		require.NoError(t, err)
 		require.Equal(t, map[string]device.Link{"br1": before.ByName["br1"]}, some.ByName)
+
+		// The kernel does not announce the alias of a device that is down.
+		require.NoError(t, exec.Command(ip, "link", "set", "br1", "alias", "new").Run())
+		cache.read = cache.read.Add(-maxCacheAge)
+		clear(changed)
+		all, err := cache.All()
+		require.NoError(t, err)
+		require.Equal(t, "new", all.ByName["br1"].Alias)
+		require.Equal(t, map[string]bool{"br1": true}, changed, "an old cache reports only the differences")
 		return nil
 	}))
 }
