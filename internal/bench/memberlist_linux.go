@@ -28,6 +28,10 @@ const (
 	freezeLimit    = 30 * time.Second
 
 	loadThreads = 16 // for each CPU
+
+	// gossipCycle is the interval of the periodic gossip, in both libraries. Peers that have started together
+	// gossip together, so a third of a cycle has anything from 90 to 120 % of the mean traffic.
+	gossipCycle = 30 * time.Second
 )
 
 const (
@@ -60,10 +64,14 @@ type column struct {
 func runMemberlist(ctx context.Context, args []string, out io.Writer) (err error) {
 	fs := flag.NewFlagSet("memberlist", flag.ContinueOnError)
 	sizes := fs.String("peers", "100,300", "cluster sizes, separated by commas")
-	idle := fs.Duration("idle", 30*time.Second, "how long idle traffic is measured")
+	idle := fs.Duration("idle", gossipCycle, "how long idle traffic is measured; a multiple of "+gossipCycle.String())
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
+	if *idle <= 0 || *idle%gossipCycle != 0 {
+		return fmt.Errorf("memberlist: --idle must be a multiple of %s, which is the interval of the periodic gossip", gossipCycle)
+	}
+
 	var columns []*column
 	for _, library := range []string{"mesh", "memberlist"} {
 		for text := range strings.SplitSeq(*sizes, ",") {

@@ -14,8 +14,10 @@ import (
 const (
 	fullHost = 500
 
-	// idleWindow is long enough to contain the daemon's periodic work.
-	idleWindow = 10 * time.Second
+	// A shorter window would contain the daemon's periodic work only by chance. The rounds are
+	// therefore limited to the fewest that allow a verdict.
+	idleWindow    = gossipCycle
+	maxIdleRounds = 6
 )
 
 var (
@@ -73,11 +75,11 @@ func (s *denseSite) fill(ctx context.Context) error {
 // compareIdle watches all sites during the same windows.
 func compareIdle(ctx context.Context, t *table, sites []*denseSite) error {
 	// New workloads send multicast reports for a while.
-	if err := pause(ctx, 2*idleWindow); err != nil {
+	if err := pause(ctx, settlePause); err != nil {
 		return err
 	}
 
-	for range t.Rounds {
+	for range min(t.Rounds, maxIdleRounds) {
 		var watching errgroup.Group
 		for i, s := range sites {
 			watching.Go(func() error {
