@@ -39,7 +39,15 @@ type Update struct {
 	RemovedMembers, AddedMembers   []Member
 	RemovedChains, AddedChains     []Chain // removed with their blocks and entries; in an order that never leaves a reference dangling
 	AddedEntries                   []Entry
+
+	// Internet, if not nil, replaces the members of [InternetClass].
+	Internet *Spans
 }
+
+// InternetClass is the class of the addresses in [Update.Internet]. It belongs to no [Grouping], so
+// its members may have other classes too. Only access rules use it. The value is far above the IDs
+// of other classes, and is the same in both byte orders.
+const InternetClass uint32 = 0xfffdfdff
 
 // Subject is an address on this host whose connections are restricted. An address has one chain for each direction.
 type Subject struct {
@@ -113,7 +121,7 @@ type Member struct {
 
 // Empty reports whether the update changes nothing.
 func (u *Update) Empty() bool {
-	return !u.Reset && len(u.RemovedSubjects)+len(u.AddedSubjects)+len(u.RemovedMembers)+len(u.AddedMembers)+
+	return !u.Reset && u.Internet == nil && len(u.RemovedSubjects)+len(u.AddedSubjects)+len(u.RemovedMembers)+len(u.AddedMembers)+
 		len(u.RemovedChains)+len(u.AddedChains)+len(u.AddedEntries) == 0
 }
 

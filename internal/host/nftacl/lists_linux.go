@@ -22,12 +22,14 @@ import (
 //	map groups-egress4 { type ipv4_addr . classid : classid }   10.32.0.1 . 0 : BLOCKS, 10.32.0.1 . CLASS : PORTS
 //
 // The key has the subject instead of its list, because the priority can hold only one result of an earlier lookup. A new
-// connection needs at most three lookups in that map, and one lookup in a page after each of them.
+// connection needs at most four lookups in that map, and one lookup in a page after each of them. The last lookup is for
+// [acl.InternetClass]. If that class has the packet's port, a further page says whether the peer is a member.
 //
 // The chains must have neither tiers nor steps, and all entries for a chain and a class must be in one update.
 type Lists struct {
-	byID  map[uint32]*list
-	pages pages
+	byID     map[uint32]*list
+	pages    pages
+	internet internet
 
 	canUntranslate func() bool
 }
@@ -59,27 +61,46 @@ func listChain(dir acl.Direction) string { return "list-" + dir.String() }
 func (ls *Lists) declare(b Builder) {
 	clear(ls.byID)
 	ls.pages.reset()
+	ls.internet.declare(b)
 	b.Set(nftables.Set{Name: pagesMap, KeyType: nftables.TypeClassID, IsMap: true, DataType: nftables.TypeVerdict})
 	for _, dir := range directions {
 		for _, ip := range versions {
 			key := nftables.MustConcatSetType(ip.Addr, nftables.TypeClassID)
 			b.Set(nftables.Set{Name: groupsMap(dir, ip), KeyType: key, IsMap: true, DataType: nftables.TypeClassID})
 		}
-		name := listChain(dir)
-		try := func(classify func(*nft.IP) nft.Expr) {
-			for _, ip := range versions {
-				subject, _ := ends(ip, dir)
-				b.Rule(name, ip.Only(), classify(ip), nft.SetMeta(expr.MetaKeyPRIORITY, nft.Mapped(groupsMap(dir, ip), subject, nft.Priority)), toPage())
-			}
-			b.Rule(name, nft.Priority.Is(matched...), unclassified(), nft.Return())
-		}
-		b.Chain(name)
-		try(func(*nft.IP) nft.Expr { return unclassified() })
-		for _, g := range groupings {
-			try(func(ip *nft.IP) nft.Expr { return b.classify(dir, g, ip) })
-		}
-		b.Rule(name, nft.Goto(DenyChain(dir)))
+		declareListChain(b, dir)
 	}
+}
+
+func declareListChain(b Builder, dir acl.Direction) {
+	name := listChain(dir)
+	b.Chain(name)
+
+	// try sets the priority to matched if the subject's group for a class has the packet.
+	try := func(classify func(*nft.IP) nft.Expr) {
+		for _, ip := range versions {
+			subject, _ := ends(ip, dir)
+			b.Rule(name, ip.Only(), classify(ip), nft.SetMeta(expr.MetaKeyPRIORITY, nft.Mapped(groupsMap(dir, ip), subject, nft.Priority)), toPage())
+		}
+	}
+	returnIfMatched := slices.Concat(nft.Priority.Is(matched...), unclassified(), nft.Return())
+
+	try(func(*nft.IP) nft.Expr { return unclassified() })
+	b.Rule(name, returnIfMatched)
+
+	for _, g := range groupings {
+		try(func(ip *nft.IP) nft.Expr { return b.classify(dir, g, ip) })
+		b.Rule(name, returnIfMatched)
+	}
+
+	// The ports come before the address, so that the lists without this class need no further page.
+	try(func(*nft.IP) nft.Expr {
+		return nft.SetMeta(expr.MetaKeyPRIORITY, nft.Value(classKey(acl.InternetClass)...))
+	})
+	b.Rule(name, narrowToInternet(dir))
+	b.Rule(name, returnIfMatched)
+
+	b.Rule(name, nft.Goto(DenyChain(dir)))
 }
 
 // apply adds the changes of an update's chains, entries and subjects.
@@ -98,6 +119,12 @@ func (ls *Lists) apply(b Builder, u acl.Update) {
 	for _, s := range slices.SortedFunc(slices.Values(u.AddedSubjects), func(x, y acl.Subject) int { return x.Addr.Compare(y.Addr) }) {
 		ls.addSubject(b, s)
 	}
+
+	if u.Internet != nil {
+		ls.internet.addrs = *u.Internet
+		ls.internet.changed = true
+	}
+	ls.internet.write(b, &ls.pages)
 	ls.pages.write(b)
 }
 
@@ -122,7 +149,7 @@ func (ls *Lists) addSubject(b Builder, s acl.Subject) {
 	l.subjects[s] = map[uint32]*group{}
 	blocks := slices.DeleteFunc(slices.Clone(l.blocks), func(block acl.Block) bool { return nft.IPOf(block.First) != ip })
 	if len(blocks) > 0 {
-		ls.link(b, s, anyPeer, ls.pages.acquire(pageKind{ip, s.Direction}, blocks))
+		ls.link(b, s, anyPeer, ls.pages.acquire(kindOf(s), blocks))
 	}
 	for _, class := range slices.Sorted(maps.Keys(l.ports)) {
 		ls.link(b, s, class, ls.pages.acquire(pageKind{}, l.ports[class]))
@@ -134,6 +161,9 @@ func (ls *Lists) addSubject(b Builder, s acl.Subject) {
 func (ls *Lists) link(b Builder, s acl.Subject, class uint32, g *group) {
 	ls.byID[s.Chain].subjects[s][class] = g
 	b.Add(groupElement(s, class, g))
+	if class == acl.InternetClass {
+		ls.internet.subjects[kindOf(s)]++
+	}
 }
 
 func (ls *Lists) removeSubject(b Builder, s acl.Subject) {
@@ -141,6 +171,9 @@ func (ls *Lists) removeSubject(b Builder, s acl.Subject) {
 	for class, g := range l.subjects[s] {
 		b.Delete(groupElement(s, class, g))
 		g.release()
+		if class == acl.InternetClass {
+			ls.internet.subjects[kindOf(s)]--
+		}
 	}
 	delete(l.subjects, s)
 	markSubject(s, b.Delete)

@@ -31,6 +31,8 @@ type listHost struct {
 	chains  map[netip.Addr]acl.Chain // by subject
 	entries map[uint32][]acl.Entry   // by chain
 	last    uint32
+
+	internet acl.Spans
 }
 
 func loopback(subnet, n int) netip.Addr {
@@ -67,7 +69,7 @@ func (h *listHost) restart() {
 }
 
 func (h *listHost) reset() {
-	u := acl.Update{Reset: true}
+	u := acl.Update{Reset: true, Internet: &h.internet}
 	for addr, c := range h.chains {
 		u.AddedChains, u.AddedEntries = append(u.AddedChains, c), append(u.AddedEntries, h.entries[c.ID]...)
 		u.AddedSubjects = append(u.AddedSubjects, acl.Subject{Addr: addr, Direction: acl.Egress, Chain: c.ID})
@@ -111,13 +113,28 @@ func (h *listHost) allowClass(addr netip.Addr, class uint32, ports acl.PortRange
 	}
 }
 
+// setInternet makes a range of peers the members of the internet's class. The range may be empty.
+func (h *listHost) setInternet(first, count int) {
+	h.internet = nil
+	if count > 0 {
+		h.internet = acl.Spans{{First: loopback(peerSubnet, first), Last: loopback(peerSubnet, first+count-1)}}
+	}
+	h.update(acl.Update{Internet: &h.internet})
+}
+
 func (h *listHost) allows(subject netip.Addr, peer int, port uint16) bool {
 	c, known := h.chains[subject]
 	addr := loopback(peerSubnet, peer)
 	hasPort := func(r acl.PortRange) bool { return r.First <= port && port <= r.Last }
+	isMember := func(class uint32) bool {
+		if class == acl.InternetClass {
+			return h.internet.Contains(addr)
+		}
+		return class == uint32(peer)
+	}
 	return !known ||
 		slices.ContainsFunc(c.Blocks, func(b acl.Block) bool { return hasPort(b.Ports) && !addr.Less(b.First) && !b.Last.Less(addr) }) ||
-		slices.ContainsFunc(h.entries[c.ID], func(e acl.Entry) bool { return hasPort(e.Ports) && e.Class == uint32(peer) })
+		slices.ContainsFunc(h.entries[c.ID], func(e acl.Entry) bool { return hasPort(e.Ports) && isMember(e.Class) })
 }
 
 func (h *listHost) chainCount() int {
@@ -144,9 +161,9 @@ func TestListsMatchPackets(t *testing.T) {
 	}
 	randomPorts := func() acl.PortRange { return udpPorts(1+random.IntN(portCount), 1+random.IntN(portCount)) }
 	verdicts, mostPages := map[bool]int{}, 0
-	for step := range labtest.Size(t, 60, 150) {
+	for step := range labtest.Size(t, 80, 200) {
 		addr := loopback(subjectSubnet, random.IntN(subjectCount))
-		switch random.IntN(12) {
+		switch random.IntN(16) {
 		case 0:
 			h.restart()
 		case 1:
@@ -157,6 +174,10 @@ func TestListsMatchPackets(t *testing.T) {
 			h.set(addr, h.chains[loopback(subjectSubnet, random.IntN(subjectCount))].Blocks...)
 		case 4, 5, 6:
 			h.allowClass(addr, uint32(1+random.IntN(classCount)), randomPorts())
+		case 7, 8:
+			h.allowClass(addr, acl.InternetClass, randomPorts())
+		case 9, 10:
+			h.setInternet(random.IntN(2*classCount), random.IntN(3)*maxBlocks*blockSize/3)
 		default:
 			blocks := make([]acl.Block, random.IntN(maxBlocks))
 			for i := range blocks {

@@ -85,6 +85,7 @@ func (m *Manager) compile(key listKey, source *allow.List) *list {
 		r := rule{Rule: text, ports: portsOf(text)}
 		if r.IsInternet() {
 			r.internet = &m.internet
+			l.internetPorts = append(l.internetPorts, r.ports...)
 		} else if r.Name != "" {
 			r.name = m.acquireName(key.key(r.Name))
 			l.ports[r.name.id] = append(l.ports[r.name.id], r.ports...)
@@ -98,7 +99,7 @@ func (m *Manager) compile(key listKey, source *allow.List) *list {
 	return l
 }
 
-// buildChain gives a list a new chain, which the kernel does not have yet.
+// buildChain gives a new list its chain, which the kernel does not have yet.
 func (c *compiler) buildChain(l *list) {
 	c.lastChain++
 	l.chain = acl.Chain{ID: c.lastChain, Direction: l.key.dir}
@@ -107,11 +108,7 @@ func (c *compiler) buildChain(l *list) {
 		switch {
 		case r.name != nil:
 			l.chain.Groupings[r.name.grouping()] = true
-		case r.internet != nil:
-			for _, s := range r.internet.addrs {
-				grants = append(grants, acl.Grant[acl.PortRange]{Span: s, Ports: r.ports})
-			}
-		default:
+		case r.internet == nil:
 			grants = append(grants, acl.Grant[acl.PortRange]{Span: acl.SpanOf(r.Prefix), Ports: r.ports})
 		}
 	}
@@ -203,6 +200,7 @@ func (c *compiler) addClasses(change *gate.Change, classes []*acl.Class) {
 func (c *compiler) addLists(change *gate.Change, lists []*list) {
 	for _, l := range lists {
 		change.AddedChains = append(change.AddedChains, l.chain)
+		change.AddedEntries = append(change.AddedEntries, l.entriesFor(acl.InternetClass, l.internetPorts)...)
 		classes := map[*acl.Class]bool{}
 		for name := range l.ports {
 			for _, k := range slices.Concat(c.byName.With(name), c.byAnswer.With(name)) {
@@ -249,6 +247,7 @@ func appendAnswer(list *[]gate.Answer) func(pair, uint32) {
 // all implements gate.SourceConfig.Rules. Whoever changes the state calls flush before unlocking it, so nothing is pending.
 func (m *Manager) all() gate.Change {
 	change := gate.Change{Update: acl.Update{Reset: true}, AddedResolvers: m.resolvers, Range6: m.range6}
+	change.Internet = new(m.internet.addrs)
 	m.addLists(&change, slices.Collect(maps.Values(m.lists)))
 	for _, w := range m.byPort {
 		change.AddedSubjects = append(change.AddedSubjects, w.subjects()...)

@@ -10,8 +10,8 @@ import (
 	"github.com/overweave/overweave/internal/engine/chans"
 )
 
-// internet holds the current meaning of the peer [allow.Internet]. Lists compile that peer like a set of prefixes, so
-// literal addresses and names need no further mechanism, and no DNS answer can widen it.
+// internet holds the current meaning of the peer [allow.Internet]. All lists share that peer as
+// [acl.InternetClass], which is a set of addresses, so no DNS answer can widen it.
 type internet struct {
 	addrs    acl.Spans
 	lists    int         // the lists that have the peer; addrs is not maintained without such a list
@@ -27,20 +27,18 @@ func (m *Manager) ClusterChanged() {
 }
 
 func (l *list) hasInternet() bool {
-	return l != nil && slices.ContainsFunc(l.rules, func(r rule) bool { return r.internet != nil })
+	return l != nil && len(l.internetPorts) > 0
 }
 
 // acquireInternet counts a new list with the peer [allow.Internet].
 func (m *Manager) acquireInternet() {
 	m.internet.lists++
-	if !m.loaded { // the node may not be built yet, and the first flush replaces all chains anyway
+	if m.internet.lists == 1 {
 		m.internet.outdated.Store(true)
-	} else if m.internet.lists == 1 {
-		m.internet.addrs = acl.Public(m.cfg.Cluster())
 	}
 }
 
-// followCluster gives the lists with the peer [allow.Internet] new chains if the cluster's public addresses have changed.
+// followCluster updates the addresses of the internet if the excluded prefixes have changed.
 func (m *Manager) followCluster() {
 	if !m.internet.outdated.Swap(false) || m.internet.lists == 0 {
 		return
@@ -49,30 +47,12 @@ func (m *Manager) followCluster() {
 	if slices.Equal(addrs, m.internet.addrs) {
 		return
 	}
-	m.internet.addrs, m.internet.changed = addrs, true
-	chans.Wake(m.wake)
-	if len(m.pending.AddedSubjects) > 0 { // one change cannot both add a subject and remove it
-		m.pending.Reset = true
-	}
-	m.pending.RemovedSubjects = append(m.pending.RemovedSubjects, m.internetSubjects()...)
-	for _, l := range m.lists {
-		if l.hasInternet() {
-			m.pending.RemovedChains = append(m.pending.RemovedChains, l.chain)
-			m.buildChain(l)
-		}
-	}
-	m.pending.AddedSubjects = append(m.pending.AddedSubjects, m.internetSubjects()...)
-}
 
-func (m *Manager) internetSubjects() (subjects []acl.Subject) {
-	for _, w := range m.byPort {
-		for _, s := range w.subjects() {
-			if w.lists[s.Direction].hasInternet() {
-				subjects = append(subjects, s)
-			}
-		}
-	}
-	return subjects
+	m.internet.addrs = addrs
+	m.pending.Internet = &addrs
+
+	m.internet.changed = true
+	chans.Wake(m.wake)
 }
 
 // wasInternet reports whether the peer of a connection is a public address that a list's internet does not have now.

@@ -116,6 +116,8 @@ type list struct {
 	chain acl.Chain
 	ports map[uint32][]acl.PortRange // by the ID of a name
 
+	internetPorts []acl.PortRange // of the rules with the peer allow.Internet
+
 	refuse   bool
 	warnings []string
 }
@@ -161,13 +163,18 @@ func (r rule) hasPort(c allow.Connection) bool {
 func (r rule) isOutside() bool { return r.name != nil && r.name.key.outside }
 
 // entries returns the entries that the list's chain needs for a class.
-func (l *list) entries(k *acl.Class) (entries []acl.Entry) {
+func (l *list) entries(k *acl.Class) []acl.Entry {
 	var ports []acl.PortRange
 	for _, f := range k.Features {
 		ports = append(ports, l.ports[f.ID]...)
 	}
+	return l.entriesFor(k.ID, ports)
+}
+
+// entriesFor returns the entries that allow some ports for a class.
+func (l *list) entriesFor(class uint32, ports []acl.PortRange) (entries []acl.Entry) {
 	for _, p := range acl.MergePorts(ports) {
-		entries = append(entries, acl.Entry{Chain: l.chain.ID, Class: k.ID, Ports: p})
+		entries = append(entries, acl.Entry{Chain: l.chain.ID, Class: class, Ports: p})
 	}
 	return entries
 }
