@@ -26,8 +26,8 @@ import (
 const maxRules = 256
 
 // Internet is the [Rule.Name] for the public internet. It matches all addresses except for private and special-purpose
-// ranges, the cluster's hosts, the overlay and its routes. For outbound connections, it also lets the workload resolve
-// all outside names, but a name that resolves to an excluded address stays unreachable.
+// ranges, the LAN of the workload's host, the cluster's hosts, the overlay and its routes. For outbound connections, it
+// also lets the workload resolve all outside names, but a name that resolves to an excluded address stays unreachable.
 const Internet = "@internet"
 
 // A List holds the rules for one direction of a workload. Its text form is described at [Parse].

@@ -83,7 +83,7 @@ func (b *builder) buildRules() error {
 	return nil
 }
 
-// clusterPrefixes returns the addresses of the cluster's hosts, the overlay and the subnets behind its routes.
+// clusterPrefixes returns the addresses of the cluster's hosts, this host's LAN, the overlay and the subnets behind its routes.
 func (n *Node) clusterPrefixes() []netip.Prefix {
 	list := slices.Concat(n.hosts.Prefixes(), n.workloadSubnets(), []netip.Prefix{n.settings.IPAM.Universe, n.pools.Range6()})
 	for _, r := range n.engines.Networks.Routes() {

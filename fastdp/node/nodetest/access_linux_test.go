@@ -110,7 +110,8 @@ func newTwins(t *testing.T, networkName string) *twins {
 	return w
 }
 
-// addOutside connects the host to a machine outside the overlay.
+// addOutside connects the host to a machine outside the overlay. The machine has public addresses on the host's LAN, and
+// is the router to further public addresses.
 func (w *twins) addOutside() {
 	path, _ := w.kernel.netNS("outside")
 	ip := func(netns, script string) {
@@ -125,10 +126,13 @@ func (w *twins) addOutside() {
 	}
 	ip("", "link set lo up\nlink add outside up type veth peer name eth0 netns "+path+"\n"+
 		"addr add 198.51.100.1/24 dev outside\naddr add 2001:db8:1::1/64 dev outside nodad\n"+
-		"addr add 11.0.0.1/24 dev outside\naddr add 2a00:1::1/64 dev outside nodad\n")
+		"addr add 11.0.0.1/24 dev outside\naddr add 2a00:1::1/64 dev outside nodad\n"+
+		"route add 12.0.0.0/24 via 11.0.0.2\nroute add 2a00:2::/64 via 2a00:1::2\n")
+	w.hosts.Host("a").SetOnLinkRoutes(netip.MustParsePrefix("11.0.0.0/24"), netip.MustParsePrefix("2a00:1::/64"))
 	ip(path, "link set eth0 up\naddr add 198.51.100.2/24 dev eth0\naddr add 198.51.100.3/24 dev eth0\n"+
 		"addr add 2001:db8:1::2/64 dev eth0 nodad\naddr add 2001:db8:1::3/64 dev eth0 nodad\n"+
-		"addr add 11.0.0.2/24 dev eth0\naddr add 2a00:1::2/64 dev eth0 nodad\n")
+		"addr add 11.0.0.2/24 dev eth0\naddr add 2a00:1::2/64 dev eth0 nodad\n"+
+		"addr add 12.0.0.2/32 dev eth0\naddr add 2a00:2::2/128 dev eth0 nodad\n")
 	w.Cleanup(func() { ip("", "link del outside\n") })
 	// The rules must not depend on the sysctls of br_netfilter.
 	for name, value := range map[string]string{"ipv4/ip_forward": "1", "ipv6/conf/all/forwarding": "1", "bridge/bridge-nf-call-iptables": "0", "bridge/bridge-nf-call-ip6tables": "0"} {
@@ -136,7 +140,7 @@ func (w *twins) addOutside() {
 		require.NoError(w, errors.Join(err, os.WriteFile("/proc/sys/net/"+name, []byte(value), 0)))
 		w.Cleanup(func() { require.NoError(w, os.WriteFile("/proc/sys/net/"+name, before, 0)) })
 	}
-	for _, addr := range []string{"198.51.100.2", "198.51.100.3", "2001:db8:1::2", "2001:db8:1::3", "11.0.0.2", "2a00:1::2"} {
+	for _, addr := range []string{"198.51.100.2", "198.51.100.3", "2001:db8:1::2", "2001:db8:1::3", "11.0.0.2", "2a00:1::2", "12.0.0.2", "2a00:2::2"} {
 		w.others[netip.MustParseAddr(addr)] = path
 	}
 	w.packets.listen(path)

@@ -67,6 +67,15 @@ func (h *Host) JoinLAN(own netip.Prefix, responds func(netip.Addr) bool) {
 	h.kernel.mu.Lock()
 	defer h.kernel.mu.Unlock()
 	h.kernel.lan = lan{own, responds, map[netip.Addr]neighbour{}}
+	chans.Wake(h.kernel.lanChanged)
+}
+
+// SetOnLinkRoutes replaces the host's routes without a gateway.
+func (h *Host) SetOnLinkRoutes(destinations ...netip.Prefix) {
+	h.kernel.mu.Lock()
+	defer h.kernel.mu.Unlock()
+	h.kernel.onLink = destinations
+	chans.Wake(h.kernel.lanChanged)
 }
 
 // SendToLAN updates the ARP table as a packet to each address does. Linux trusts an entry for up to 45 seconds.

@@ -64,6 +64,72 @@ func TestInternetExcludesHosts(t *testing.T) {
 	})
 }
 
+func TestInternetExcludesLAN(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		router, printer := netip.MustParseAddr("12.0.0.254"), netip.MustParseAddr("12.0.0.9")
+		c.Host("a").JoinLAN(netip.MustParsePrefix("12.0.0.1/24"), nil)
+		synctest.Wait()
+
+		job := c.attach("a", node.Request{ID: "job", AllowTo: mustParse(t, "@internet,12.0.0.9:631,nas.example:445")})
+		require.True(t, c.allows(job, website, 80))
+		require.False(t, c.allows(job, router, 80))
+		require.False(t, c.allows(job, printer, 80))
+		require.True(t, c.allows(job, printer, 631), "a rule has the address")
+
+		c.SetOutsideName("evil.example", time.Hour, router)
+		c.SetOutsideName("nas.example", time.Hour, printer)
+		c.Host("a").Resolve(job, "evil.example")
+		c.Host("a").Resolve(job, "nas.example")
+		require.False(t, c.allows(job, router, 445), "only @internet has allowed the name")
+		require.True(t, c.allows(job, printer, 445), "a rule has the name")
+
+		server := c.attach("a", node.Request{ID: "server", AllowFrom: mustParse(t, "@internet")})
+		inbound := c.Decide(allow.Connection{Source: router, Destination: addrsOf(server)[0], Protocol: allow.TCP, Port: 80})
+		require.True(t, inbound.Denied)
+		require.Contains(t, inbound.Reason, "this host's LAN")
+
+		elsewhere := c.attach("b", node.Request{ID: "elsewhere", AllowTo: mustParse(t, "@internet")})
+		require.True(t, c.allows(elsewhere, router, 80), "each host excludes only its own LAN")
+	})
+}
+
+func TestInternetFollowsLAN(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		host := c.Host("a")
+		first, second := netip.MustParsePrefix("12.0.1.0/24"), netip.MustParsePrefix("12.0.2.0/24")
+		job := c.attach("a", node.Request{ID: "job", AllowTo: mustParse(t, "@internet")})
+		reaches := func(lan netip.Prefix) bool { return c.allows(job, lan.Addr().Next(), 80) }
+		ends := func(addr netip.Addr) bool {
+			open := allow.Connection{Source: addrsOf(job)[0], Destination: addr, Protocol: allow.TCP, Port: 80}
+			return host.LastReviewEnds(gate.Flow{Connection: open, Replied: true})
+		}
+		time.Sleep(5 * time.Second)
+		require.True(t, reaches(first))
+
+		host.SetOnLinkRoutes(first)
+		synctest.Wait()
+		require.False(t, reaches(first))
+		time.Sleep(2 * time.Second)
+		require.True(t, ends(first.Addr().Next()))
+		require.False(t, ends(website))
+
+		// The LAN is renumbered.
+		host.SetOnLinkRoutes(second)
+		time.Sleep(10 * time.Second)
+		require.True(t, reaches(first))
+		require.False(t, reaches(second))
+
+		// The LAN changes again while the node is stopped.
+		host.Kill()
+		host.SetOnLinkRoutes(first)
+		c.join("a")
+		require.False(t, reaches(first))
+		require.True(t, reaches(second))
+		time.Sleep(10 * time.Second)
+		require.True(t, ends(first.Addr().Next()))
+	})
+}
+
 func TestAnswerClosesWhenAHostGetsItsAddress(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		job := c.attach("a", node.Request{ID: "job", AllowTo: mustParse(t, "api.example:443")})

@@ -24,7 +24,8 @@ const hostNetNS = "host"
 
 // kernel is the state of a simulated host that outlives its node.
 type kernel struct {
-	changed chan struct{} // wakes the repairs of the running node
+	changed    chan struct{} // wakes the repairs of the running node
+	lanChanged chan struct{} // wakes WatchSubnets
 
 	mu         sync.Mutex
 	fake       *hostnettest.Fake
@@ -41,12 +42,13 @@ type kernel struct {
 	lastReview func(gate.Flow) gate.Fate // of the open connections; nil before the first review
 	exits      []string                  // the interfaces that other programs have added to every namespace
 	lan        lan
+	onLink     []netip.Prefix      // the destinations of the routes without a gateway
 	running    bool                // a node has opened the bridge
 	observer   func(device string) // of that node; may be nil
 }
 
 func newKernel() *kernel {
-	k := &kernel{changed: make(chan struct{}, 1)}
+	k := &kernel{changed: make(chan struct{}, 1), lanChanged: make(chan struct{}, 1)}
 	k.reboot()
 	return k
 }

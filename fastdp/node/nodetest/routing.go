@@ -3,6 +3,7 @@ package nodetest
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overweave/overweave/internal/host/device"
@@ -37,7 +38,29 @@ func (k *kernel) ReadHostRouting(...string) (device.HostRouting, error) {
 }
 
 func (*kernel) WatchHostRouting(context.Context, func()) error { return nil }
-func (*kernel) WatchSubnets(context.Context, func()) error     { return nil }
+
+func (k *kernel) WatchSubnets(ctx context.Context, changed func()) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-k.lanChanged:
+			changed()
+		}
+	}
+}
+
+// LinkPrefixes returns the subnet of the host's LAN, and the destinations of its on-link routes.
+func (k *kernel) LinkPrefixes() ([]netip.Prefix, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	prefixes := slices.Clone(k.onLink)
+	if k.lan.own.IsValid() {
+		prefixes = append(prefixes, k.lan.own.Masked())
+	}
+	return prefixes, nil
+}
 
 func (k *kernel) Neighbours(device.NextHop) (list []device.Neighbour, err error) {
 	k.mu.Lock()

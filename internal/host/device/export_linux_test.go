@@ -3,5 +3,6 @@ package device
 var (
 	SubnetEvents   = subnetEvents
 	AffectsSubnets = affectsSubnets
+	ParseLinkRoute = parseLinkRoute
 	ReadyIPv6      = readyIPv6
 )

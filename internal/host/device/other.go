@@ -109,6 +109,7 @@ func ContainerAddresses6(netns, port string) ([]netip.Prefix, error) {
 }
 
 func LocalRanges() ([]netip.Prefix, error)          { return nil, errors.ErrUnsupported }
+func LinkPrefixes() ([]netip.Prefix, error)         { return nil, errors.ErrUnsupported }
 func AllAddresses() (map[int][]netip.Prefix, error) { return nil, errors.ErrUnsupported }
 
 func PeerMAC(string) (net.HardwareAddr, error) { return nil, errors.ErrUnsupported }

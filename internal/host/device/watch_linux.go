@@ -50,8 +50,8 @@ func isBridgeFeatures(m nlwatch.Message) bool {
 	return m.Type == unix.RTM_NEWLINK && nlmsg.IsBridgeFeatures(m.Data)
 }
 
-// WatchSubnets is like [Watch] for the host's addresses, its default routes, its local ranges, and the devices that can connect
-// a bridge to another host. It ignores the ports of workloads.
+// WatchSubnets is like [Watch] for the host's addresses, its default routes, its local ranges, its [LinkPrefixes], and
+// the devices that can connect a bridge to another host. It ignores the ports of workloads.
 func WatchSubnets(ctx context.Context, f func()) error {
 	return failed(nlwatch.Notify(ctx, subnetEvents(), affectsSubnets, f), "watching addresses")
 }
@@ -66,11 +66,27 @@ func affectsSubnets(m nlwatch.Message) bool {
 	switch m.Type {
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
 		isDefault := len(m.Data) > routeLengthAt && m.Data[routeLengthAt] == 0
-		return isDefault || isLocalRange(m.Data)
+		return isDefault || isLocalRange(m.Data) || !parseLinkRoute(m.Data).isEmpty()
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
 		// A bridge reports its ports a second time, in the family AF_BRIDGE and without their kind.
 		kind := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_LINKINFO).Get(unix.IFLA_INFO_KIND).Text()
-		return len(m.Data) > 0 && m.Data[0] == unix.AF_UNSPEC && slices.Contains([]string{"", "bond", "team", "vlan"}, kind)
+		if len(m.Data) == 0 || m.Data[0] != unix.AF_UNSPEC {
+			return false
+		}
+		return slices.Contains([]string{"", "bond", "team", "vlan"}, kind) || losesRoutes(m)
 	}
 	return !isLinkLocal(m)
+}
+
+// losesRoutes reports whether a link notification says that a device has gone down, and is not the
+// port of a bridge. The kernel then removes the device's IPv4 routes without a notification.
+func losesRoutes(m nlwatch.Message) bool {
+	const flagsAt, changedAt = 8, 12 // in struct ifinfomsg
+	const isNew = -1                 // all flags of a new device count as changed
+
+	flags := nlmsg.After(flagsAt, m.Data).Int()
+	changed := nlmsg.After(changedAt, m.Data).Int()
+	wentDown := changed != isNew && changed&unix.IFF_UP != 0 && flags&unix.IFF_UP == 0
+
+	return wentDown && nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_MASTER) == nil
 }

@@ -28,6 +28,8 @@ func TestSubnetEvents(t *testing.T) {
 	a := attachment(c[0], 1)
 	attach(t, h, a)
 	require.False(t, reported(), "a workload's port")
+	within(t, h, func() { require.NoError(t, device.RemovePair(a.HostName)) })
+	require.False(t, reported(), "the removal of a workload's port")
 	within(t, h, func() {
 		bridge := must(netlink.LinkByName(a.Bridge))
 		require.NoError(t, netlink.AddrAdd(bridge, must(netlink.ParseAddr("198.51.100.1/24"))))

@@ -118,15 +118,16 @@ func scenarioRules(t *testing.T, c *pathCluster) {
 // Every denied address has a server, so a refusal can only come from the rules.
 func (c *pathCluster) checkInternet(job, db *tenant, outside, branch cabledSite, allowTo func(string)) {
 	t := c.t
-	families := []struct{ host, public, claimed, translated, private, subnet, single string }{
-		{"11.0.0.1", "11.0.0.80", "11.0.0.2", "11.0.0.99", partner, "/24", "/32"},
-		{"2a00:1::1", "2a00:1::80", "2a00:1::2", "2a00:1::99", "fd11::80", "/64", "/128"},
+	families := []struct{ host, router, internet, public, claimed, translated, private, subnet, single string }{
+		{"11.0.0.1", "11.0.0.254", "12.0.0.0/24", "12.0.0.80", "12.0.0.2", "12.0.0.99", partner, "/24", "/32"},
+		{"2a00:1::1", "2a00:1::fe", "2a00:2::/64", "2a00:2::80", "2a00:2::2", "2a00:2::99", "fd11::80", "/64", "/128"},
 	}
 	serveSite(t, c.a.Namespace, "a", "")
 	configureLink(t, c.a.Namespace, outside.hostDevice, "fd11::1/64")
 	for _, f := range families {
 		configureLink(t, c.a.Namespace, outside.hostDevice, f.host+f.subnet)
-		configureLink(t, outside.machine, outside.device, f.public+f.subnet, f.claimed+f.subnet, f.private+f.subnet)
+		configureLink(t, outside.machine, outside.device, f.router+f.subnet, f.public+f.single, f.claimed+f.single, f.private+f.subnet)
+		routeVia(t, c.a.Namespace, f.internet, f.router)
 	}
 	nfttest.Run(t, c.a.Namespace, fmt.Sprintf("table inet published {\nchain pre {\ntype nat hook prerouting priority dstnat\n"+
 		"ip daddr %s dnat ip to %s\nip6 daddr %s dnat ip6 to %s\n}\n}", families[0].translated, families[0].private, families[1].translated, families[1].private))
@@ -139,7 +140,7 @@ func (c *pathCluster) checkInternet(job, db *tenant, outside, branch cabledSite,
 		awaitCall(t, job, f.public, "partner "+f.host)
 		awaitCall(t, job, f.claimed, "partner "+f.host)
 		configureLink(t, c.b.Namespace, branch.hostDevice, f.claimed+f.single)
-		for _, addr := range []string{f.claimed, f.host} { // the rules follow a new address within moments
+		for _, addr := range []string{f.claimed, f.host, f.router} { // the rules follow a new address within moments
 			waitFor(t, func() bool { return isRefused(job, addr) })
 		}
 		for _, addr := range []string{f.private, f.translated, printer, db.addr(family).String()} {

@@ -1,5 +1,5 @@
 // Package hosts tracks the addresses of the cluster's hosts, which neither a DNS answer nor the peer @internet may open
-// for a workload with access rules.
+// for a workload with access rules. It also tracks the LAN of this host, which only @internet excludes.
 package hosts
 
 import (
@@ -26,7 +26,12 @@ const (
 	poll = time.Minute
 	// pauseFactor relates the pause after a reading to its duration, which limits the readings to 5 % of a CPU.
 	pauseFactor = 19
+	// retry is the pause after a reading or a subscription has failed.
+	retry = 2 * time.Second
 )
+
+// everywhere holds all addresses.
+var everywhere = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 
 // Config configures a Tracker.
 type Config struct {
@@ -47,6 +52,7 @@ type Config struct {
 // A Tracker announces the addresses of this host, and collects the addresses of all hosts. It is safe for concurrent use.
 type Tracker struct {
 	cfg Config
+	lan lan
 
 	mu      sync.Mutex
 	local   []netip.Prefix // this host's addresses and local ranges, and the subnets of its container bridges
@@ -58,9 +64,11 @@ type Tracker struct {
 // New returns a Tracker that knows this host, and the hosts that previous runs have seen.
 func New(c Config) *Tracker {
 	// If the host's own addresses cannot be read, any address may be one of them.
-	unknown := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
-	t := &Tracker{cfg: c, local: unknown, memory: loadMemory(c.Store)}
-	_, _ = t.readDevices() // Run retries
+	t := &Tracker{cfg: c, local: everywhere, lan: lan{read: c.Machine.LinkPrefixes}, memory: loadMemory(c.Store)}
+
+	// Run retries after an error.
+	_, _ = t.readDevices()
+	_, _, _ = t.lan.update()
 	return t
 }
 
@@ -89,11 +97,12 @@ func (t *Tracker) Has(addr netip.Addr) bool {
 	return remembered || t.current[addr] || slices.ContainsFunc(t.local, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
-// Prefixes returns the public addresses of all hosts, the other addresses of this host, and the subnets of its container bridges.
+// Prefixes returns the public addresses of all hosts, the other addresses of this host, the subnets of its container
+// bridges, and the prefixes on its links.
 func (t *Tracker) Prefixes() []netip.Prefix {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	list := slices.Clone(t.local)
+	list := slices.Concat(t.local, t.lan.prefixes())
 	for addr := range t.memory.lastSeen {
 		list = append(list, netip.PrefixFrom(addr, addr.BitLen()))
 	}
@@ -124,13 +133,10 @@ func (t *Tracker) readCluster() {
 // Run follows the addresses until ctx is canceled.
 func (t *Tracker) Run(ctx context.Context) error {
 	local, cluster := make(chan struct{}, 1), make(chan struct{}, 1)
+	links := make(chan struct{}, 1)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() {
-		if err := t.cfg.Machine.WatchSubnets(ctx, func() { chans.Wake(local) }); err != nil {
-			t.cfg.Log.Debug("address notifications unavailable, polling", "err", err, "interval", poll)
-		}
-	})
+	wg.Go(func() { t.watchHost(ctx, local, links) })
 	wg.Go(func() {
 		for range t.cfg.Router.WatchPeers(ctx) {
 			chans.Wake(cluster)
@@ -138,6 +144,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 	})
 	wg.Go(func() { t.cfg.Announced().WatchAddresses(ctx, func() { chans.Wake(cluster) }) })
 	wg.Go(func() { repeat(ctx, local, t.readLocal) })
+	wg.Go(func() { t.followLAN(ctx, links) })
 	repeat(ctx, cluster, func() error {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -147,9 +154,29 @@ func (t *Tracker) Run(ctx context.Context) error {
 	return nil
 }
 
+// watchHost signals the changes of this host's addresses and routes until ctx is canceled.
+func (t *Tracker) watchHost(ctx context.Context, local, links chan struct{}) {
+	changed := func() {
+		chans.Wake(local)
+		chans.Wake(links)
+	}
+
+	for {
+		err := t.cfg.Machine.WatchSubnets(ctx, changed)
+		if err == nil {
+			return
+		}
+		t.cfg.Log.Debug("address notifications unavailable, polling", "err", err, "interval", retry)
+
+		if backoff.Sleep(ctx, retry) != nil {
+			return
+		}
+		changed()
+	}
+}
+
 // repeat calls read at once, after each signal, and periodically, until ctx is canceled.
 func repeat(ctx context.Context, changed <-chan struct{}, read func() error) {
-	const retry = 2 * time.Second
 	for {
 		began, wait := time.Now(), poll
 		if read() != nil {

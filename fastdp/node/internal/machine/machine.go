@@ -129,6 +129,7 @@ type Routing interface {
 	// AddressedDevices returns the devices that have IP addresses.
 	AddressedDevices() ([]AddressedDevice, error)
 	LocalRanges() ([]netip.Prefix, error)
+	LinkPrefixes() ([]netip.Prefix, error)
 	Overlap(r netip.Prefix, except ...string) (route string, err error)
 	ReadHostRouting(except ...string) (device.HostRouting, error)
 	WatchSubnets(ctx context.Context, changed func()) error

@@ -56,7 +56,8 @@ func (k linux) AddressedDevices() (list []AddressedDevice, err error) {
 	return list, err
 }
 
-func (linux) LocalRanges() ([]netip.Prefix, error) { return device.LocalRanges() }
+func (linux) LocalRanges() ([]netip.Prefix, error)  { return device.LocalRanges() }
+func (linux) LinkPrefixes() ([]netip.Prefix, error) { return device.LinkPrefixes() }
 
 func isLocalBridge(bridge device.Link, links []device.Link) bool {
 	owner, _ := bridge.Made() // in mode fastdp, our bridge is an Open vSwitch port

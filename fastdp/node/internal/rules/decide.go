@@ -97,7 +97,7 @@ func (w *workload) denial(c allow.Connection, dir acl.Direction) allow.Decision 
 		reason += "; the DNS answer with this address has expired"
 	}
 	if slices.ContainsFunc(l.rules, func(r rule) bool { return r.internet != nil && r.hasPort(c) }) {
-		reason += "; " + allow.Internet + " excludes private ranges, the cluster's hosts, the overlay and its routes"
+		reason += "; " + allow.Internet + " excludes private ranges, this host's LAN, the cluster's hosts, the overlay and its routes"
 	}
 	return allow.Decision{Denied: true, Refused: l.refuse, Workload: w.id, Inbound: dir == acl.Ingress, Reason: reason}
 }

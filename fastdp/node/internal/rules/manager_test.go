@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/gate"
 )
@@ -35,6 +36,7 @@ type fakeKernel struct {
 
 	source   gate.SourceConfig
 	opened   map[gate.Answer]bool
+	applied  gate.Change // the latest change
 	failure  error
 	reviewed func(gate.Flow) gate.Fate // the judge of the latest review
 }
@@ -52,6 +54,7 @@ func (k *fakeKernel) Apply(c gate.Change) error {
 		c = k.source.Rules()
 		clear(k.opened)
 	}
+	k.applied = c
 	for _, a := range c.RemovedAnswers {
 		delete(k.opened, a)
 	}
@@ -218,6 +221,18 @@ func TestRestartOpensNoProtectedAddress(t *testing.T) {
 		r.start(s, r.job)
 		require.NoError(t, r.Sync(t.Context(), false))
 		require.Empty(t, r.opened())
+	})
+}
+
+func TestChangeOfInternetTouchesNoList(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		var excluded []netip.Prefix
+		r.cfg.Cluster = func() []netip.Prefix { return excluded }
+		r.allowTo("@internet:443")
+
+		excluded = []netip.Prefix{netip.MustParsePrefix("2a00:1::/64")}
+		require.NoError(t, r.Sync(t.Context(), false))
+		require.Equal(t, gate.Change{Update: acl.Update{Internet: new(acl.Public(excluded))}}, r.fake.applied)
 	})
 }
 

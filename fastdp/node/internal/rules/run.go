@@ -126,7 +126,7 @@ func (m *Manager) reviewDepartures(ctx context.Context, due <-chan struct{}) {
 			continue
 		}
 		began := time.Now()
-		err := m.review("a peer has lost its name or joined the cluster", func(f gate.Flow) gate.Fate {
+		err := m.review("a peer has lost its name or is no longer part of @internet", func(f gate.Flow) gate.Fate {
 			if internetChanged && m.wasInternet(f.Connection) {
 				return m.judge(f, withdrawnRules(nil, nil))
 			}
