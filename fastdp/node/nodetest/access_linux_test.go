@@ -43,7 +43,7 @@ func TestVerdictsMatchPackets(t *testing.T) {
 	forEachNetwork(t, func(t *testing.T, w *twins) {
 		random := rand.New(rand.NewPCG(78, uint64(len(w.network))))
 		allowed, denied := 0, 0
-		for range 40 {
+		for range 60 {
 			w.step(random)
 			yes, no := w.compare(random)
 			allowed, denied = allowed+yes, denied+no

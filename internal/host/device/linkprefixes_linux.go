@@ -103,7 +103,7 @@ func mayBePublicLink(p netip.Prefix) bool {
 	return p.Bits() >= minLinkBits6
 }
 
-// A linkRoute holds what a route contributes to [LinkPrefixes].
+// A linkRoute holds the parts of a route that matter for [LinkPrefixes].
 type linkRoute struct {
 	destination netip.Prefix
 	devices     []int // the indexes of the devices that reach the destination without a gateway

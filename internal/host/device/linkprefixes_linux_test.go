@@ -59,7 +59,7 @@ func TestLinkPrefixes(t *testing.T) {
 			name: "half routes", quiet: true,
 			commands: "route add 0.0.0.0/1 dev eth0; route add 128.0.0.0/1 dev eth0; route add ::/1 dev eth0; route add 2000::/3 dev eth0",
 		},
-		{name: "other table", commands: "route add 11.0.0.0/8 dev eth0 table 100; route add 2a00:1::/64 dev eth0 table 510", quiet: true},
+		{name: "other table", commands: "route add 11.0.0.0/8 dev eth0 table 100; route add 12.0.0.0/24 dev eth0 table 510", quiet: true},
 		{name: "routed", commands: "route add 2a00:1::/64 via fe80::1 dev eth0; route add 11.0.0.0/24 via inet6 fe80::1 dev eth0", quiet: true},
 		{name: "discarded", commands: "route add blackhole 11.0.0.0/24; route add unreachable 2a00:1::/56", quiet: true},
 		{name: "container", commands: "link add pod0 type veth peer name pod1; link set pod0 up; route add 10.1.0.7 dev pod0", quiet: true},
