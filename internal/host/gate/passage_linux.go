@@ -145,10 +145,8 @@ func (s *Source) requireSent(b *nft.Batch) {
 		}
 	}
 	b.BaseChain(base, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterInetPriority)
+	s.acceptChecked(b, base)
 	b.Rule(base, nft.NotIn(setSenders, nft.InputName), nft.Accept())
-	for _, proof := range s.proofs(s.checked) {
-		b.Rule(base, proof, nft.Accept())
-	}
 	b.Rule(base, protocol.Is16(unix.ETH_P_ARP), nft.Accept())
 	ipv6 := nftchecks.Branch(b, base, "sent-ipv6", unix.ETH_P_IPV6)
 	ipv6(nft.From(expr.CmpOpEq, netip.MustParsePrefix("fe80::/10")), nft.Jump(linkLocal))
@@ -161,6 +159,14 @@ func (s *Source) requireSent(b *nft.Batch) {
 	b.Rule(input, nft.Link(0, 3).Is(0x01, 0x80, 0xc2), nft.In(setSenders, nft.InputName), nft.Drop())
 	dropForOtherPorts(b, input)
 	s.clearLabels(b, input)
+}
+
+// acceptChecked adds the rules that accept the packets which this source has labelled. They are much
+// cheaper than a lookup in a set, so they should start a chain where that makes no difference.
+func (s *Source) acceptChecked(b *nft.Batch, chain string) {
+	for _, proof := range s.proofs(s.checked) {
+		b.Rule(chain, proof, nft.Accept())
+	}
 }
 
 // markViaHost adds the rules that set the priority [viaHost].
@@ -202,6 +208,9 @@ func (s *Source) requireReceived(b *nft.Batch) {
 		b.Rule(received, nft.Drop())
 	}
 	b.BaseChain(forward, nftables.ChainTypeFilter, nftables.ChainHookForward, afterInetPriority)
+	if s.cfg.Kind == Policies { // their chains drop no labelled packet
+		s.acceptChecked(b, forward)
+	}
 	b.Rule(forward, nft.In(nftchecks.SetNoBroadcast, nft.OutputName), nft.Goto(received))
 	b.BaseChain(output, nftables.ChainTypeFilter, nftables.ChainHookOutput, firstPriority)
 	b.Rule(output, nft.In(nftchecks.SetNoBroadcast, nft.OutputName), nft.Goto(received))
