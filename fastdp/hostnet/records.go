@@ -143,7 +143,7 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 		r := adopt(a.Port)
 		r.link.hairpin, r.Router, r.Network = a.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
 		r.DHCP, r.link.gateway = a.DHCP && r.TAP, a.Gateway
-		if len(a.Addresses) > 0 {
+		if a.Addresses != nil {
 			r.Addresses, r.Unknown = slices.Clone(a.Addresses), false
 		}
 		if _, isHost := r.HostInterface(); isHost {

@@ -169,6 +169,9 @@ func (b *builder) openHost() (err error) {
 		return err
 	}
 	for _, att := range b.found.Known {
+		if len(att.Addresses) == 0 && !att.Adopted {
+			att.Addresses = []netip.Prefix{} // nil would exempt a workload with Request.NoAddress from the spoof guard
+		}
 		c.Attached = append(c.Attached, hostnet.Attachment{
 			Port: att.Port, Hairpin: att.Hairpin, Router: att.Router, Addresses: att.Addresses, Network: att.NetworkSubnet(),
 			DHCP: att.DHCP,

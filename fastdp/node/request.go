@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/host/device"
 )
@@ -76,6 +77,13 @@ type Request struct {
 	Addresses []netip.Prefix
 	// AllowNetworkAddress accepts an address such as 10.2.1.0/24, which is otherwise refused as a likely typo.
 	AllowNetworkAddress bool
+	// NoAddress creates the interface without an address, so that a DHCP client in the namespace
+	// can ask a server on the overlay. Repeat the request with the lease in Addresses, and with the
+	// names, the service and the routes. The interface and its MAC address stay the same.
+	//
+	// Named networks, access rules and the spoof guard all depend on the workload's address and
+	// would drop its DHCP packets, so Attach fails with [ErrUnsupported] if any of them applies.
+	NoAddress bool
 
 	// Names are DNS names for the addresses, with or without the domain. Workloads may share a name. A name
 	// with a dot must end with the domain. Otherwise it is not registered, and is reported as problem.NameIgnored
@@ -133,6 +141,7 @@ func (r Request) check() (out store.Attachment, options attach.Options, err erro
 		Subnet: r.Subnet, MAC: slices.Clone(r.MAC), DefaultRoute: r.DefaultRoute || r.FallbackRoute,
 		NoMulticastRoute: r.NoMulticastRoute, IngressQdisc: r.IngressQdisc,
 		Movable: r.Movable || r.Incoming, Incoming: r.Incoming, Force: r.Force,
+		NoAddress: r.NoAddress,
 	}
 	out.Keep = r.Keep || options.Movable
 	if r.Incoming && !r.TAP {
@@ -171,6 +180,32 @@ func (r Request) check() (out store.Attachment, options attach.Options, err erro
 		}
 	}
 	return out, options, cmp.Or(r.Health.check(), r.Routes.check(r.TAP, r.DHCP), checkLabels(r.Labels))
+}
+
+// checkNoAddress returns an error if the request sets NoAddress, but the workload cannot do without an address.
+func (r Request) checkNoAddress(spoofGuard bool, terms nodeext.Terms) error {
+	if !r.NoAddress {
+		return nil
+	}
+
+	var cause string
+	switch {
+	case len(r.Addresses) > 0, r.Subnet.IsValid():
+		cause = "the request also names an address or a subnet"
+	case r.TAP, r.Keep, r.Movable:
+		cause = "a virtual machine or a kept workload needs its address from the start"
+	case r.DefaultRoute, r.FallbackRoute, r.Routes == ExitRoutes, r.Service != "":
+		cause = "a default route or a service needs an address"
+	case input.Trim(r.Network) != "":
+		cause = "in a named network, the MAC address is derived from the IP address"
+	case r.AllowFrom != nil, r.AllowTo != nil:
+		cause = "access rules would drop its DHCP packets"
+	case spoofGuard && !r.Router:
+		cause = terms.Of(nodeext.TermSpoofGuard) + " would drop its DHCP packets"
+	default:
+		return nil
+	}
+	return fmt.Errorf("%w: attach an interface without an address: %s", ErrUnsupported, cause)
 }
 
 // checkNames returns the names for a number of addresses in canonical form. It skips blank names.

@@ -57,6 +57,7 @@ type Workload struct {
 
 	// MAC, MTU, Addresses and the gateways are configured in a namespace. A virtual machine must configure
 	// them itself, or use DHCP. MAC is nil and Addresses is empty while the first Attach is still in progress.
+	// Addresses is also empty after [Request.NoAddress].
 	MAC               net.HardwareAddr
 	MTU               int
 	Addresses         []netip.Prefix
@@ -147,6 +148,9 @@ func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
 	defer n.attachStats.record(time.Now(), &err)
 	want, options, err := r.check()
 	if err != nil {
+		return w, err
+	}
+	if err := r.checkNoAddress(n.settings.Host.SpoofGuard, n.terms); err != nil {
 		return w, err
 	}
 	options.Resolver = !r.NoResolver && !n.settings.NoDNS

@@ -71,6 +71,9 @@ type AttachRequest struct {
 	// AllowNetworkAddress accepts the first address of a subnet, such as 10.2.1.0/24, in Addresses,
 	// as Weave Net does. Such an address is refused by default, because it is usually a typo.
 	AllowNetworkAddress bool `json:"allowNetworkAddress,omitempty"`
+	// NoAddress creates the interface without an address, for a DHCP client. Repeat the request with the lease in
+	// Addresses. Named networks, access rules, the spoof guard and network policies exclude it.
+	NoAddress bool `json:"noAddress,omitempty"`
 	// Subnet is the subnet to allocate from. The zero value selects the daemon's default subnet.
 	Subnet netip.Prefix `json:"subnet,omitzero"`
 	// Network is the name or ID of a named network to join instead of the default network. It excludes

@@ -95,7 +95,8 @@ func (at *attacher) attach(ctx context.Context) error {
 			return err
 		}
 	}
-	if len(at.done.Added) != 0 {
+	// A new interface without addresses must work too, because its DHCP client is slow to repeat a lost request.
+	if at.done.Created || len(at.done.Added) != 0 {
 		if err := at.waitForPort(ctx); err != nil {
 			return err
 		}

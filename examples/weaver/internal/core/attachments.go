@@ -113,7 +113,7 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 		ID: r.ID, NetNS: r.NetNS, NetNSFile: control.File(ctx), Interface: r.Interface, MAC: mac, FallbackRoute: r.FallbackRoute,
 		TAP: r.TAP, DHCP: r.DHCP, Owner: r.Owner, Queues: r.Queues,
 		Keep: r.Keep, Movable: r.Movable, Incoming: r.Incoming, Force: r.Force,
-		Network: r.Network, Subnet: r.Subnet, Addresses: r.Addresses, AllowNetworkAddress: r.AllowNetworkAddress,
+		Network: r.Network, Subnet: r.Subnet, Addresses: r.Addresses, AllowNetworkAddress: r.AllowNetworkAddress, NoAddress: r.NoAddress,
 		Names: r.Names, Service: r.Service, Routes: node.RouteMode(strings.ToLower(input.Trim(r.Routes))), Labels: PodLabels(r.Pod),
 		DefaultRoute: r.DefaultRoute, NoResolver: !r.Resolver, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin, Router: r.Router,
 		IngressQdisc: strings.HasPrefix(r.ID, overlayip.CNIPrefix), // a plugin cannot see whether "bandwidth" follows it

@@ -24,6 +24,7 @@ type Options struct {
 
 	DefaultRoute, Resolver, NoMulticastRoute, IngressQdisc bool
 	Movable, Incoming, Force                               bool
+	NoAddress                                              bool
 }
 
 // Attach merges want into the record of an attachment, and applies the result. If a step fails, Attach undoes this
@@ -70,7 +71,7 @@ func (m *Manager) attachLocked(ctx context.Context, ns target, want store.Attach
 		return att, err
 	}
 	want.Network, want.NetworkID = joined.Name, joined.ID
-	before, known, err := m.previous(ctx, &ns, want)
+	before, known, err := m.previous(ctx, &ns, want, o)
 	if err != nil {
 		return att, err
 	}
@@ -100,13 +101,13 @@ func (m *Manager) attachLocked(ctx context.Context, ns target, want store.Attach
 
 // previous returns the record that a request builds on, and which an undo restores. For a TAP device that exists,
 // it sets ns.port.
-func (m *Manager) previous(ctx context.Context, ns *target, want store.Attachment) (before store.Attachment, known bool, err error) {
+func (m *Manager) previous(ctx context.Context, ns *target, want store.Attachment, o Options) (before store.Attachment, known bool, err error) {
 	before, known = m.Get(want.ID)
 	if want.TAP && before.TAP && m.machine.Present(before) {
 		ns.port = before.Port
 	}
 	if known && before.Port != ns.port {
-		if before, known, err = m.inherit(ctx, before, len(want.Addresses) > 0); err != nil {
+		if before, known, err = m.inherit(ctx, before, len(want.Addresses) > 0 || o.NoAddress); err != nil {
 			return before, known, err
 		}
 	}
@@ -217,7 +218,7 @@ func (c *change) attachAgain(ctx context.Context, att, want store.Attachment, o 
 // complete adds the requested addresses, gateways, service and names to a record. It allocates the addresses,
 // which may take a long time, but does not touch the interface.
 func (m *Manager) complete(ctx context.Context, att, want store.Attachment, o Options) (store.Attachment, error) {
-	addrs, err := m.requestedAddresses(ctx, att, want.Addresses, o.Subnet)
+	addrs, err := m.requestedAddresses(ctx, att, want.Addresses, o)
 	if err != nil {
 		return att, err
 	}

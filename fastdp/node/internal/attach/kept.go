@@ -53,14 +53,16 @@ func (m *Manager) checkIdentity(ctx context.Context, kept movable.Identity, want
 
 // requestedAddresses returns the addresses for a request. A kept workload gets no further address unless the
 // request asks for it.
-func (m *Manager) requestedAddresses(ctx context.Context, att store.Attachment, wanted []netip.Prefix, subnet netip.Prefix) ([]netip.Prefix, error) {
+func (m *Manager) requestedAddresses(ctx context.Context, att store.Attachment, wanted []netip.Prefix, o Options) ([]netip.Prefix, error) {
 	switch {
+	case o.NoAddress:
+		return att.Addresses, nil
 	case att.Movable():
-		return att.Addresses, checkFixed(att.ID, att.Addresses, wanted, subnet)
-	case att.Keep && dhcp.FirstIPv4(att.Addresses).IsValid() && len(wanted) == 0 && !subnet.IsValid():
+		return att.Addresses, checkFixed(att.ID, att.Addresses, wanted, o.Subnet)
+	case att.Keep && dhcp.FirstIPv4(att.Addresses).IsValid() && len(wanted) == 0 && !o.Subnet.IsValid():
 		return att.Addresses, nil
 	}
-	return m.Networks.addresses(ctx, att, wanted, subnet)
+	return m.Networks.addresses(ctx, att, wanted, o.Subnet)
 }
 
 // checkFixed returns an error if a request asks for an address that a movable workload does not have.

@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -122,10 +123,14 @@ func endpointOf(att api.Attachment) policy.Endpoint {
 
 // isolate applies the network policies to a pod before it starts. Other containers have none.
 func (f *Feature) isolate(ctx context.Context, w node.Workload) error {
-	if att := f.core.Attachments().Describe(w); isEndpoint(att) {
-		return f.enforcer.Attach(ctx, endpointOf(att))
+	att := f.core.Attachments().Describe(w)
+	if !isEndpoint(att) {
+		return nil
 	}
-	return nil
+	if len(att.Addresses) == 0 {
+		return fmt.Errorf("%w: attach a pod without an address: network policies would drop its DHCP packets", node.ErrUnsupported)
+	}
+	return f.enforcer.Attach(ctx, endpointOf(att))
 }
 
 // adoptTimeout limits how long a repair waits for a request that has locked an adopted container.
