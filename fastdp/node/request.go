@@ -90,7 +90,8 @@ type Request struct {
 	// until a later request sets names. A request may have up to 1,024 combinations of names and addresses.
 	Names []string
 	// Service makes the workload a backend of the service with this DNS name. The name gets one virtual address
-	// for all backends, and "tasks." followed by the name lists their own addresses.
+	// for all backends, and "tasks." followed by the name lists their own addresses. An IPv4 subnet outside
+	// [Config.Range] has no virtual addresses, so the name lists the backends there too.
 	Service string
 	// Health is the health of a new interface. A repeated or incoming request ignores it; use [Node.Update].
 	Health Health

@@ -142,7 +142,7 @@ type Attachment struct {
 	Health    Health         `json:"health,omitempty"`
 	AllowFrom string         `json:"allowFrom,omitempty"` // the access rules for inbound connections; empty if they are all allowed
 	AllowTo   string         `json:"allowTo,omitempty"`   // likewise for outbound connections
-	// Warnings describes the access rules that are valid but probably unintended. It is set only in the response to an AttachRequest.
+	// Warnings describes the parts of the request that are valid but probably unintended. It is set only in the response to an AttachRequest.
 	Warnings []string `json:"warnings,omitempty"`
 	// Resolver and Domain are the name server and search domain for the container's resolv.conf. They are
 	// set only in the response to [AttachRequest.Resolver], and only if the container can reach the DNS server.

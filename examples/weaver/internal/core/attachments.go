@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -119,11 +120,27 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 		IngressQdisc: strings.HasPrefix(r.ID, overlayip.CNIPrefix), // a plugin cannot see whether "bandwidth" follows it
 	})
 	att := a.Describe(w)
-	att.MAC, att.Warnings = w.MAC.String(), listWarnings(w)
+	att.MAC, att.Warnings = w.MAC.String(), slices.Concat(listWarnings(w), a.serviceWarnings(w))
 	if r.Resolver && w.Resolver.IsValid() {
 		att.Resolver, att.Domain = w.Resolver, w.Domain
 	}
 	return att, Reword(err)
+}
+
+// serviceWarnings returns a warning for each subnet in which a workload's service has no virtual address.
+func (a Attachments) serviceWarnings(w node.Workload) (warnings []string) {
+	if w.Service == "" {
+		return nil
+	}
+
+	v4, _ := overlayip.Split(w.Addresses)
+	for _, addr := range v4 {
+		if !a.s.Config.Range.Overlaps(addr) {
+			warnings = append(warnings, fmt.Sprintf("service %s resolves to its backends and has no virtual address, "+
+				"because %s is outside --ipalloc-range", w.Service, addr.Masked()))
+		}
+	}
+	return warnings
 }
 
 // errNoneLeft means that a request removes all addresses of an attachment, and therefore its interface.

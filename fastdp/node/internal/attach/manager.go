@@ -45,6 +45,7 @@ type Config struct {
 	Bridge   string
 	Grace    time.Duration // for which addresses stay reserved after their interface has disappeared
 	MTU      int           // of the containers' interfaces
+	Range    netip.Prefix  // of Pools.V4
 	Pools    overlayip.Pools
 	Bus      gossip.Bus        // to the other hosts; it must not be running yet
 	Networks *network.Registry // nil if there are no IPv4 addresses

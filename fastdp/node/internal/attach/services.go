@@ -155,7 +155,7 @@ func (s *Services) replace(id string, att store.Attachment) {
 	for _, addr := range att.Addresses {
 		s.bySubnet.add(addr.Masked(), id)
 	}
-	if backends := backendsOf(att); len(backends) > 0 {
+	if backends := s.backendsOf(att); len(backends) > 0 {
 		s.backends[id] = backends
 	}
 }
@@ -198,8 +198,18 @@ func (s *Services) apply(ns namespace.Identity) {
 // confine it to an exit gateway, so that a refusal leaves the namespace as it was.
 func isClient(att store.Attachment) bool { return !att.Pending || att.Routes == ExitRoutes }
 
-func backendsOf(att store.Attachment) (list []network.Backend) {
+// balanced reports whether the services in the subnet of an address can have virtual addresses. An IPv4 subnet
+// outside the range belongs to another allocator, which could give any of its addresses to a workload.
+// Backends in such a subnet have only their DNS records.
+func (s *Services) balanced(addr netip.Prefix) bool {
+	return addr.Addr().Is6() || s.m.cfg.Range.Overlaps(addr)
+}
+
+func (s *Services) backendsOf(att store.Attachment) (list []network.Backend) {
 	for _, addr := range att.Addresses {
+		if !s.balanced(addr) {
+			continue
+		}
 		for _, user := range users(att) {
 			if user.Service != "" && !att.Pending {
 				list = append(list, network.Backend{Service: user.Service, Addr: addr, NotReady: user.Health != ""})
@@ -246,6 +256,10 @@ func (s *Services) prepare(ctx context.Context, att store.Attachment, name strin
 		return "", fmt.Errorf("%w: %s is already a backend of %s; detach it first", ErrUnsupported, att.ID, att.Service)
 	}
 	for _, addr := range att.Addresses {
+		if !s.balanced(addr) {
+			s.m.cfg.Log.Warn("service has no virtual address outside the address range", "service", full, "subnet", addr.Masked())
+			continue
+		}
 		if _, err := s.registry.ServiceAddr(ctx, full, addr); err != nil {
 			return "", err
 		}
