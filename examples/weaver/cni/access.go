@@ -104,7 +104,7 @@ func checkListArgs(args string) error {
 	return accesskey.Check("argument", slices.Values(keys), "write "+fromArg+" or "+toArg, fromArg, toArg)
 }
 
-// printWarnings writes the warnings about an attachment's lists to standard error, which most runtimes log.
+// printWarnings writes the warnings about an attachment to standard error, which most runtimes log.
 func printWarnings(att api.Attachment) {
 	for _, warning := range att.Warnings {
 		fmt.Fprintln(os.Stderr, "WARNING:", warning)

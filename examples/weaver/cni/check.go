@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/containernetworking/cni/pkg/invoke"
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
@@ -40,7 +39,7 @@ func check(ctx context.Context, args *skel.CmdArgs) error {
 	if told == nil {
 		return invalid("prevResult is missing")
 	}
-	if err := c.delegate.call(ctx, invoke.DelegateCheck, args); err != nil {
+	if err := c.delegate.call(ctx, commandCheck, args); err != nil {
 		return err
 	}
 	report, err := c.client().Report(ctx)
@@ -153,7 +152,7 @@ func status(ctx context.Context, args *skel.CmdArgs) error {
 	if err != nil {
 		return err
 	}
-	if err := c.delegate.call(ctx, invoke.DelegateStatus, args); err != nil {
+	if err := c.delegate.call(ctx, commandStatus, args); err != nil {
 		return err
 	}
 	if cninode.StampIsFresh(c.Socket) { // only the Kubernetes add-on writes the stamp

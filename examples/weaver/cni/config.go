@@ -28,9 +28,14 @@ type network struct {
 	Socket string `json:"socket"` // value of the daemon's flag --http-addr
 
 	delegate delegate
+	dataDir  string // see marker
 }
 
+// parseNetwork returns the name, the delegate and the data directory even with an error.
 func parseNetwork(data []byte) (n network, err error) {
+	n.delegate = delegateOf(data)
+	n.dataDir = dataDirOf(data)
+
 	var list struct {
 		Plugins json.RawMessage `json:"plugins"`
 	}
@@ -44,8 +49,18 @@ func parseNetwork(data []byte) (n network, err error) {
 	if n.Socket, err = api.ParseAddress(cmp.Or(input.Trim(n.Socket), defaultSocket())); err != nil {
 		return n, invalid("socket: %v", err)
 	}
-	n.delegate = delegateOf(data)
 	return n, nil
+}
+
+// dataDirOf returns the directory for the markers. Earlier releases ignored the key, so a mistake selects the default.
+func dataDirOf(config []byte) string {
+	var c struct{ DataDir string }
+	_ = json.Unmarshal(config, &c)
+
+	if dir := input.Trim(c.DataDir); filepath.IsAbs(dir) {
+		return dir
+	}
+	return defaultDataDir
 }
 
 // Name is the plugin type that Weave Net uses, and that a cluster's CNI configuration refers to.

@@ -98,7 +98,7 @@ func TestConfig(t *testing.T) {
 func TestNetwork(t *testing.T) {
 	n, err := parseNetwork([]byte(`{"name":"n","socket":"/run/x","ipam":5,"defaultRoute":"yes"}`))
 	require.NoError(t, err)
-	require.Equal(t, network{Name: "n", Socket: "/run/x"}, n)
+	require.Equal(t, network{Name: "n", Socket: "/run/x", dataDir: defaultDataDir}, n)
 }
 
 // FuzzConfig checks that each configuration is either refused or results in a valid request, and that an accepted earlier result

@@ -21,6 +21,18 @@ func TestDelegateOf(t *testing.T) {
 	}
 }
 
+func TestDelegateArgs(t *testing.T) {
+	for args, want := range map[string]string{
+		"":                          "",
+		"IP=10.1.0.2;":              "IP=10.1.0.2",
+		"WEAVE_NAM=db":              "WEAVE_NAM=db",
+		"IP=10.1.0.2;WEAVE_NAME=db": "IgnoreUnknown=1;IP=10.1.0.2;WEAVE_NAME=db",
+		"K8S_POD_NAME=db":           "IgnoreUnknown=1;K8S_POD_NAME=db",
+	} {
+		require.Equal(t, want, delegateArgs(args), args)
+	}
+}
+
 // leaseRoutes maps a delegate's results to the container's routes, or to the error.
 var leaseRoutes = map[string]string{
 	`{"ips":[{"address":"10.1.0.2/24"}]}`: "",

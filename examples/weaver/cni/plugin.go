@@ -1,15 +1,15 @@
 // Package cni implements the CNI plugin through which Kubernetes and other runtimes attach
-// containers to the overlay. It supports CNI 0.1.0 to 1.1.0. The plugin is stateless and sends
-// every request to the daemon's control socket.
+// containers to the overlay. It supports CNI 0.1.0 to 1.1.0. The plugin sends every request to
+// the daemon's control socket.
 //
 // Addresses are allocated to the attachment ID "cni:NETWORK/CONTAINER/INTERFACE". This makes every
 // command idempotent, and lets DEL work after the network namespace is gone. If the configuration
 // names another IPAM plugin, that plugin allocates the addresses, and ADD cannot be repeated.
+// Only then does the plugin keep any state: an empty file for each attachment.
 package cni
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,7 +21,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/containernetworking/cni/pkg/invoke"
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
@@ -44,8 +43,10 @@ const (
 	// commandTimeout limits the time for a command, not counting the wait for the add-on.
 	commandTimeout = 40 * time.Second
 	stdinTimeout   = 10 * time.Second
-	// releaseTimeout limits the time for an IPAM plugin to take back the addresses of a failed ADD.
+	// releaseTimeout limits the time for which the release of a DHCP lease delays the removal of the interface.
 	releaseTimeout = 10 * time.Second
+	// undoTimeout limits the cleanup after a failed ADD.
+	undoTimeout = releaseTimeout + 5*time.Second
 	// maxConfig limits the configuration. It leaves room for the list of attachments that GC
 	// receives, and for about 10,000 port mappings.
 	maxConfig = 1 << 20
@@ -138,7 +139,7 @@ func add(ctx context.Context, args *skel.CmdArgs) error {
 	r.ID, r.NetNS, r.Interface = c.id(args.ContainerID, args.IfName), args.Netns, args.IfName
 	values := parseArgs(args.Args)
 	r.Wait, r.Pod = peerTimeout, podOf(values)
-	r.Names, r.Service = input.List(values["WEAVE_NAME"]), values["WEAVE_SERVICE"]
+	r.Names, r.Service = input.List(values[nameArg]), values[serviceArg]
 	if r.AllowFrom, r.AllowTo, err = c.accessRules(args.StdinData, args.Args); err != nil {
 		return err
 	}
@@ -196,6 +197,9 @@ func (c *config) attachAndExpose(ctx context.Context, r api.AttachRequest) (att 
 	if err != nil {
 		return att, c.failure(err)
 	}
+	if r.Resolver && !att.Resolver.IsValid() {
+		att.Warnings = append(att.Warnings, "the container gets no DNS server; omit --no-dns, and expose the host in the container's subnet")
+	}
 	printWarnings(att)
 	return att, nil
 }
@@ -209,6 +213,16 @@ func (c *config) attach(ctx context.Context, r api.AttachRequest) (api.Attachmen
 	defer ns.Close()
 	return c.client().AttachOpen(ctx, r, ns)
 }
+
+// warn writes an error that does not fail the command to standard error, which most runtimes log. It ignores nil.
+func warn(err error) {
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "weaver:", err)
+	}
+}
+
+// The keys in CNI_ARGS for a container's DNS names and for its service.
+const nameArg, serviceArg = "WEAVE_NAME", "WEAVE_SERVICE"
 
 // parseArgs returns the values in CNI_ARGS by their keys.
 func parseArgs(args string) map[string]string {
@@ -257,35 +271,6 @@ func describe(result *types100.Result, att api.Attachment, netns string) {
 	}
 }
 
-// del implements the command DEL. It succeeds if the container is not attached. It fails if the daemon cannot be reached, so that
-// the runtime repeats the command.
-func del(ctx context.Context, args *skel.CmdArgs) error {
-	n, err := parseNetwork(args.StdinData)
-	if err != nil {
-		return err
-	}
-	if err := n.detach(ctx, n.id(args.ContainerID, args.IfName)); err != nil {
-		return err
-	}
-	if calledAs(Name) {
-		if err := n.detach(ctx, args.ContainerID); err != nil { // as the plugin of Weave Net has called it
-			return err
-		}
-	}
-	return n.delegate.call(ctx, invoke.DelegateDel, args) // last, because no interface has the addresses any more
-}
-
-func (n network) detach(ctx context.Context, id string) error {
-	err := awaitAddon(func() error { return n.client().Detach(ctx, api.DetachRequest{ID: id, Reserve: true}) })
-	if fromOlderDaemon(err) {
-		err = n.client().Detach(ctx, api.DetachRequest{ID: id})
-	}
-	if err != nil && !errors.Is(err, api.ErrNotAttached) {
-		return n.failure(err)
-	}
-	return nil
-}
-
 // fromOlderDaemon reports whether an error is that of a daemon which is older than this plugin, until it is restarted.
 func fromOlderDaemon(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "unknown field")
@@ -323,41 +308,6 @@ func interrupted(err error) bool {
 	}
 	causes := []error{api.ErrNoDaemon, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE}
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
-}
-
-// collect implements the command GC. It removes the attachments that are not in the runtime's list. It fails if the list is
-// missing, since an empty list would remove all attachments.
-func collect(ctx context.Context, args *skel.CmdArgs) error {
-	n, err := parseNetwork(args.StdinData)
-	if err != nil {
-		return err
-	}
-	var c struct {
-		Valid json.RawMessage `json:"cni.dev/valid-attachments"`
-	}
-	var list []types.GCAttachment
-	err = json.Unmarshal(args.StdinData, &c)
-	if err == nil {
-		err = json.Unmarshal(c.Valid, &list)
-	}
-	if err != nil {
-		return invalid("cni.dev/valid-attachments: %v", err)
-	}
-	valid := map[string]bool{}
-	for _, a := range list {
-		valid[n.id(a.ContainerID, a.IfName)] = true
-	}
-	report, err := n.client().Report(ctx)
-	if err != nil {
-		return n.failure(err)
-	}
-	var errs []error
-	for _, att := range report.Attachments {
-		if strings.HasPrefix(att.ID, n.prefix()) && !valid[att.ID] {
-			errs = append(errs, n.detach(ctx, att.ID))
-		}
-	}
-	return errors.Join(append(errs, n.delegate.call(ctx, invoke.DelegateGC, args))...)
 }
 
 // failure converts an error of the daemon to a CNI error. It tells the runtime to try again later if the daemon cannot be reached

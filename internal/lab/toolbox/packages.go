@@ -68,6 +68,9 @@ func curl() Tool    { return oneProgram("curl", "usr/bin/curl") }         // a S
 func ping() Tool    { return oneProgram("iputils-ping", "usr/bin/ping") } // for the tutorial's commands
 func unbound() Tool { return oneProgram("unbound", "usr/sbin/unbound") }  // a DNS cache inside workloads
 
+// dnsmasq is the DHCP server for the CNI plugin dhcp.
+func dnsmasq() Tool { return oneProgram("dnsmasq-base", "usr/sbin/dnsmasq") }
+
 // Qemu is the emulator for stock kernels, with the programs that index and load their modules.
 func Qemu() Tool {
 	p := debian.Packages{

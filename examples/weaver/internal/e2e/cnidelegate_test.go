@@ -1,9 +1,12 @@
+//go:build linux
+
 package e2e
 
 import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -12,6 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
 
@@ -151,4 +157,135 @@ cat >"$CNI_COMMAND"
 	require.NoFileExists(t, filepath.Join(dir, "DEL"), "the address was released while the container still had it")
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "full"), nil, 0o644))
 	requireCode(t, types.ErrPluginNotAvailable, "no addresses left", r.GetStatusNetworkList(t.Context(), r.list))
+}
+
+// TestCNIDelegateArguments uses the guide's example with a runtime that does not pass IgnoreUnknown.
+func TestCNIDelegateArguments(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := newServer(t)
+	h.start("--dns-listen-address", "0.0.0.0:53")
+	h.says("expose", "10.88.1.1/16")
+	add := func(r *runtime, id string, args ...[2]string) (*lab.Namespace, netip.Addr) {
+		t.Helper()
+		c := h.container(id)
+		rt := eth0(id, c.Path())
+		rt.Args = args
+
+		result := r.add(rt)
+		require.NoError(t, r.check(rt))
+		return c, netip.MustParsePrefix(result.IPs[0].Address.String()).Addr()
+	}
+
+	outside := h.hostLocal("1.0.0", map[string]any{"subnet": "10.88.0.0/16", "rangeStart": "10.88.1.2", "gateway": "10.88.1.1"})
+	client, clientAddr := add(outside.runtime, "client", [2]string{"WEAVE_NAME", "hello"}, [2]string{"WEAVE_ALLOW_TO", "app"})
+	first, firstAddr := add(outside.runtime, "first", [2]string{"WEAVE_SERVICE", "app"}, [2]string{"WEAVE_ALLOW_FROM", "hello"})
+
+	static := h.runtime("fixed", "1.0.0", map[string]any{"ipam": map[string]any{"type": "static"}})
+	static.Path = append(static.Path, standardPlugins(t))
+	_, secondAddr := add(static, "second", [2]string{"WEAVE_SERVICE", "app"}, [2]string{"IP", "10.88.2.2/16"})
+
+	resolver := node.Workload{Resolver: netip.MustParseAddr("10.88.1.1"), Domain: "weave.local"}
+	waitFor(t, func() bool { return slices.Equal([]netip.Addr{clientAddr}, lookupFrom(t, first, resolver, "hello")) })
+	require.ElementsMatch(t, []netip.Addr{firstAddr, secondAddr}, lookupFrom(t, client, resolver, "app"))
+	requireReach(t, client, first, firstAddr)
+
+	warnings := h.attach(api.AttachRequest{NetNS: first.Path(), Interface: "eth0", Addresses: addresses(t, first, "eth0")}).Warnings
+	require.Len(t, warnings, 1)
+	require.Contains(t, warnings[0], "no virtual address")
+
+	// Inside the daemon's range, the service has its virtual address.
+	h.says("expose", "10.40.255.1/16")
+	inside := h.hostLocal("1.0.0", map[string]any{"subnet": "10.40.0.0/16", "rangeStart": "10.40.1.2"})
+	backend, backendAddr := add(inside.runtime, "backend", [2]string{"WEAVE_SERVICE", "api"})
+	resolver.Resolver = netip.MustParseAddr("10.40.255.1")
+	waitFor(t, func() bool {
+		addrs := lookupFrom(t, backend, resolver, "api")
+		return len(addrs) == 1 && addrs[0] != backendAddr
+	})
+}
+
+// TestCNIDelAfterFailedAdd checks that the mistake on which ADD has failed does not block the container's removal.
+func TestCNIDelAfterFailedAdd(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := newServer(t)
+	h.start()
+	c := h.container("c")
+	dir := labtest.TempDir(t)
+	ipam := func(plugin, subnet string) map[string]any {
+		return map[string]any{"ipam": map[string]any{"type": plugin, "subnet": subnet, "dataDir": dir}}
+	}
+	valid := ipam("host-local", "10.88.0.0/24")
+
+	for name, tt := range map[string]struct {
+		version string
+		keys    map[string]any
+		netns   string
+		args    [][2]string
+	}{
+		"misspelt type":         {"1.0.0", ipam("host-locl", "10.88.0.0/24"), c.Path(), nil},
+		"path as type":          {"1.0.0", ipam("/bin/host-local", "10.88.0.0/24"), c.Path(), nil},
+		"invalid subnet":        {"0.3.1", ipam("host-local", "10.88.0/24"), c.Path(), nil},
+		"version too new":       {"1.1.0", valid, c.Path(), nil},
+		"unknown argument":      {"1.0.0", valid, c.Path(), [][2]string{{"COLOUR", "red"}}},
+		"invalid service":       {"1.0.0", valid, c.Path(), [][2]string{{"WEAVE_SERVICE", "app.example.com"}}},
+		"missing namespace":     {"1.0.0", valid, "/none", nil},
+		"invalid socket":        {"1.0.0", map[string]any{"socket": "relative"}, c.Path(), nil},
+		"invalid key of a list": {"1.0.0", map[string]any{"allowFrom": 5}, c.Path(), nil},
+	} {
+		r := h.runtime("pods", tt.version, tt.keys)
+		r.Path = append(r.Path, standardPlugins(t))
+		rt := eth0("c", tt.netns)
+		rt.Args = tt.args
+
+		_, err := r.AddNetworkList(t.Context(), r.list, rt)
+		require.Error(t, err, name)
+		for range 2 {
+			require.NoError(t, r.DelNetworkList(t.Context(), r.list, rt), name)
+		}
+		require.Empty(t, hostLocal{r, dir}.leases(), name)
+		require.Empty(t, h.markers(), name)
+		require.Empty(t, h.ids(), name)
+	}
+}
+
+// TestCNIDelWithoutDelegate checks that DEL keeps failing while a delegate that has gone missing holds an address.
+func TestCNIDelWithoutDelegate(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h, _ := newNode(t)
+
+	// Earlier releases created no marker. Before CNI 0.4.0, a runtime passes no result to DEL.
+	for name, tt := range map[string]struct {
+		version             string
+		marker, inNamespace bool
+	}{
+		"marker":    {version: "0.3.1", marker: true},
+		"interface": {version: "0.3.1", inNamespace: true},
+		"result":    {version: "1.0.0"},
+	} {
+		r := h.hostLocal(tt.version, map[string]any{"subnet": "10.88.0.0/24"})
+		rt := eth0("c", h.container(name).Path())
+		r.add(rt)
+		require.Len(t, h.markers(), 1)
+		if !tt.marker {
+			require.NoError(t, os.Remove(h.markers()[0]))
+		}
+		if !tt.inNamespace {
+			rt.NetNS = ""
+		}
+
+		installed := r.Path
+		r.Path = installed[:1]
+		for range 2 {
+			require.ErrorContains(t, r.DelNetworkList(t.Context(), r.list, rt), `failed to find plugin "host-local"`, name)
+			h.waitIDs()
+		}
+
+		r.Path = installed
+		r.del(rt)
+		require.Empty(t, r.leases(), name)
+		require.Empty(t, h.markers(), name)
+	}
 }

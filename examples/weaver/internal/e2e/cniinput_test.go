@@ -54,7 +54,7 @@ func TestCNIStandardInput(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cmd := exec.Command(weaverPath(t))
-			cmd.Env = append(os.Environ(), "CNI_COMMAND=DEL", "CNI_CONTAINERID=c1", "CNI_NETNS=/none", "CNI_IFNAME=eth0", "CNI_PATH="+dir)
+			cmd.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID=c1", "CNI_NETNS=/none", "CNI_IFNAME=eth0", "CNI_PATH="+dir)
 			cmd.Stdin = strings.NewReader(tt.stdin)
 			stdout, stderr, code := run(t, cmd)
 			require.NotZero(t, code)

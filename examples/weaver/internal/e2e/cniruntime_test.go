@@ -39,6 +39,7 @@ func (h *host) runtime(network, version string, more map[string]any) *runtime {
 	bin := filepath.Join(dir, "weaver")
 	require.NoError(h.t, os.Symlink(weaverPath(h.t), bin))
 	plugin := map[string]any{"type": "weaver", "socket": h.socket(), "capabilities": map[string]bool{"ips": true}}
+	plugin["dataDir"] = filepath.Join(h.dir, "cni")
 	for key, value := range more {
 		plugin[key] = value
 	}
@@ -89,6 +90,13 @@ func (h *host) ids() (ids []string) {
 		ids = append(ids, att.ID)
 	}
 	return ids
+}
+
+// markers returns the files in which the plugin notes that a delegate may hold an address.
+func (h *host) markers() []string {
+	files, err := filepath.Glob(filepath.Join(h.dir, "cni", "*", "*"))
+	require.NoError(h.t, err)
+	return files
 }
 
 // waitIDs waits until the host has only these attachments.
