@@ -6,10 +6,14 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 )
 
 // defaultDataDir is next to the directories of host-local and of the runtimes' cached results.
 const defaultDataDir = "/var/lib/cni/weaver"
+
+// markerSuffix tells the markers from other files. A configuration may give host-local the same directory.
+const markerSuffix = ".weaver"
 
 // A marker is the path of an empty file, which exists while a delegate may hold addresses for an
 // attachment. A delegate's error does not say whether anything is left to release, so DEL asks the
@@ -19,7 +23,7 @@ type marker string
 func (n network) markerDir() string { return filepath.Join(n.dataDir, n.Name) }
 
 func (n network) marker(container, iface string) marker {
-	return marker(filepath.Join(n.markerDir(), url.QueryEscape(container+"/"+iface)))
+	return marker(filepath.Join(n.markerDir(), url.QueryEscape(container+"/"+iface)+markerSuffix))
 }
 
 // removeMarkers removes the network's markers, except for the markers in keep.
@@ -30,7 +34,8 @@ func (n network) removeMarkers(keep map[marker]bool) error {
 	}
 
 	for _, f := range files {
-		if m := marker(filepath.Join(n.markerDir(), f.Name())); !keep[m] {
+		m := marker(filepath.Join(n.markerDir(), f.Name()))
+		if strings.HasSuffix(f.Name(), markerSuffix) && !keep[m] {
 			err = errors.Join(err, m.remove())
 		}
 	}
