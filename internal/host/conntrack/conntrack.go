@@ -20,6 +20,9 @@ func Usage() (entries, limit int) {
 	return sysctl("nf_conntrack_count"), sysctl("nf_conntrack_max")
 }
 
+// Buckets returns the size of the hash table, which all network namespaces share.
+func Buckets() int { return sysctl("nf_conntrack_buckets") }
+
 // Empty reports whether the calling thread's network namespace has no entries.
 func Empty() bool { return sysctl("nf_conntrack_count") == 0 }
 

@@ -13,7 +13,7 @@ import (
 const (
 	attrOriginal, attrReply                 = 1, 2
 	attrStatus, attrProtoInfo               = 3, 4
-	attrMark                                = 8
+	attrTimeout, attrMark                   = 7, 8
 	attrCountersOriginal, attrCountersReply = 9, 10
 	attrID, attrZone, attrTimestamp         = 12, 18, 20
 
@@ -37,6 +37,7 @@ const (
 const (
 	StatusExpected       = 1 << 0 // a helper, for example for FTP, has announced the connection
 	StatusSeenReply      = 1 << 1
+	StatusAssured        = 1 << 2 // the kernel does not recycle the entry when its table is full
 	StatusDestinationNAT = 1 << 5
 )
 
@@ -68,7 +69,8 @@ type Entry struct {
 	Reply          Tuple
 	Sent, Received Counters
 	Mark           uint32
-	Counted        bool // false if the kernel created the entry before accounting was enabled
+	Timeout        uint32 // the whole seconds until the entry expires
+	Counted        bool   // false if the kernel created the entry before accounting was enabled
 	Replied        bool
 	Status         uint32 // IPS_*
 	Dying          bool   // the kernel is deleting the entry
@@ -106,6 +108,8 @@ func Parse(b []byte) (e Entry, ok bool) {
 			e.Sent, e.Counted = parseCounters(value), true
 		case attrCountersReply:
 			e.Received = parseCounters(value)
+		case attrTimeout:
+			e.Timeout = uint32(value.Number())
 		case attrMark:
 			e.Mark = uint32(value.Number())
 		case attrID:

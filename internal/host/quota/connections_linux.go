@@ -1,205 +1,202 @@
 package quota
 
 import (
-	"encoding/binary"
 	"errors"
-	"net/netip"
+	"maps"
 	"time"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 
 	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/nft"
 )
 
-// The kernel does not announce that the conntrack table is filling up, but its size is cheap to read.
 const (
+	// The kernel does not announce that the conntrack table is filling up, but its size is cheap to read.
 	idlePoll = time.Second
 	busyPoll = 100 * time.Millisecond // while the table is more than half full
+
+	// recyclingRecount is the time between two censuses while the kernel recycles entries without trouble.
+	recyclingRecount = time.Minute
+	// throttleHold is how long a workload stays throttled after it has last strained the table.
+	throttleHold = 10 * time.Second
 )
 
-var addressSets = map[*nft.IP]string{nft.IPv4: "limited4", nft.IPv6: "limited6"}
+// sweepInterval returns the time between the censuses of a table that stays full. A census takes about 2 µs for each
+// entry, and may use a tenth of a CPU. The interval spans at least two polls, and ends well within the lifetime of a limit.
+func sweepInterval(capacity int) time.Duration {
+	interval := time.Duration(capacity) * 20 * time.Microsecond
+	return min(max(interval, 250*time.Millisecond), lifetime/3)
+}
 
-// connectionTable shares the conntrack table.
+// connectionTable shares the conntrack table. A workload can harm its neighbours in two ways. It can fill the table with
+// open connections, and is then limited: it gets no new connections. Or it can add short-lived entries faster than they can
+// be removed, which strains the table. It is then throttled to the rate that the table can take.
 type connectionTable struct {
 	*limits
 	filter     filter
 	interfaces func() []Interface
 	usage      func() (entries, capacity int)
 
-	counted time.Time // of the last census
-	lowest  int       // the lowest number of entries since then
+	load      load
+	throttled map[Workload]time.Time // when each workload last strained the table
+	rate      int                    // the new connections per second that the filter allows each throttled address
+
+	counted   time.Time // of the last census
+	lowest    int       // the lowest number of entries since then
+	recycling bool      // that census has left the table to the kernel
+	allowance float64   // new connections per second, according to that census
 }
 
 func newConnectionTable(k *Keeper) *connectionTable {
-	return &connectionTable{
-		limits: &k.connections, interfaces: k.cfg.Interfaces, usage: conntrack.Usage,
-		filter: filter{family: nftables.TableFamilyINet, bridge: k.cfg.Bridge, describe: describeConnections},
+	t := &connectionTable{
+		limits:     &k.connections,
+		interfaces: k.cfg.Interfaces,
+		usage:      conntrack.Usage,
+		throttled:  map[Workload]time.Time{},
 	}
+	t.filter = filter{family: nftables.TableFamilyINet, bridge: k.cfg.Bridge, describe: t.describe}
+	return t
 }
 
-// describeConnections adds the rules that drop the first packet of a connection from or to a limited workload. The
-// kernel inserts an entry only after that packet has passed all hooks. The chain follows destination NAT, so that it
-// covers published ports.
-func describeConnections(b *nft.Batch) {
-	const chain, confirmed = "connections", 1 << 3 // IPS_CONFIRMED
-	b.BaseChain(chain, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+10)
-	isFirst := nft.Conntrack(expr.CtKeySTATUS, 4).Masked(binary.NativeEndian.AppendUint32(nil, confirmed)...).Is(0, 0, 0, 0)
-	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
-		set := addressSets[ip]
-		b.Set(nftables.Set{Name: set, KeyType: ip.Addr, HasTimeout: true, Timeout: lifetime})
-		b.Rule(chain, isFirst, ip.Only(), nft.In(set, ip.Source), nft.Drop())
-		b.Rule(chain, isFirst, ip.Only(), nft.In(set, ip.Destination), nft.Drop())
-	}
-}
-
-// check reads the size of the table, and takes a census if one is due. A census of 250,000 entries takes about 0.5 s.
+// check reads the size of the table, and takes a census if one is due.
 func (t *connectionTable) check() (pause time.Duration, err error) {
 	entries, capacity := t.usage()
 	t.lowest = min(t.lowest, entries)
-	crowded := capacity > 0 && entries > limitMark.of(capacity)
-	grown := entries-t.lowest > capacity/32
-	stale := time.Since(t.counted) >= recountInterval
-	if crowded && (grown || stale) || t.filter.present && stale {
+
+	pause = idlePoll
+	if entries > capacity/2 && capacity > 0 {
+		stats, err := conntrack.ReadStats()
+		if err != nil {
+			return pause, err
+		}
+		t.load.sample(time.Now(), entries, stats)
+		pause = busyPoll
+	} else {
+		t.load = load{}
+	}
+
+	if t.isCensusDue(entries, capacity) {
 		err = t.enforce(capacity)
 		t.counted = time.Now()
 		t.lowest, _ = t.usage()
 	}
-	if entries > capacity/2 {
-		return busyPoll, err
-	}
-	return idlePoll, err
+	return pause, err
 }
 
-// enforce takes a census, limits the workloads that exceed their shares, and deletes their excess entries.
+func (t *connectionTable) isCensusDue(entries, capacity int) bool {
+	age := time.Since(t.counted)
+	rested := age >= sweepInterval(capacity)
+	if t.filter.present && rested && age >= idlePoll {
+		return true
+	}
+	if capacity == 0 || entries <= busyMark.of(capacity) {
+		return false
+	}
+
+	// A busy UDP server can keep the table full for good. The counters show when that begins to do harm.
+	if t.recycling && age < recyclingRecount {
+		flooded := t.load.rate > t.allowance && !t.filter.present
+		return rested && (t.load.refusing || flooded)
+	}
+
+	if entries-t.lowest >= capacity/32 {
+		return true
+	}
+	return rested && entries > limitMark.of(capacity)
+}
+
+// enforce takes a census, limits or throttles the workloads that exceed their shares, and deletes entries to make room.
 func (t *connectionTable) enforce(capacity int) error {
 	interfaces := t.interfaces()
 	owners, err := newOwners(interfaces)
 	if err != nil {
 		return err
 	}
-	c := census{capacity: capacity, used: map[Workload]int{}}
-	held := map[holding]int{}
+	timeouts := conntrack.ReadTimeouts()
+	holdingOf := func(e *conntrack.Entry) holding { return holding{owners.of(e), stateOf(e, timeouts)} }
+
+	h := holdings{capacity: capacity, buckets: conntrack.Buckets(), held: map[holding]int{}}
 	_, err = conntrack.Review(0, conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {
-		if w, owned := owners.of(e); owned {
-			c.used[w]++
-			held[holding{w, stateOf(e)}]++
-		} else {
-			c.unowned++
-		}
+		h.held[holdingOf(e)]++
 		return conntrack.Keep
 	}})
 	if err != nil {
 		return err
 	}
-	blocked := t.block(c, interfaces) // deleting entries helps even if the kernel cannot have the filter
-	victims := t.victims(c, held)
+
+	victims := t.decide(h)
+	blocked := t.block(interfaces) // deleting entries helps even if the kernel cannot have the filter
 	if len(victims) == 0 {
 		return blocked
 	}
-	_, err = conntrack.Review(0, conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {
-		w, owned := owners.of(e)
-		h := holding{w, stateOf(e)}
-		if !owned || victims[h] == 0 {
+
+	changes, err := conntrack.Review(0, conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {
+		key := holdingOf(e)
+		if victims[key] == 0 {
 			return conntrack.Keep
 		}
-		victims[h]--
-		c.used[w]--
+		victims[key]--
 		return conntrack.Delete
 	}})
-	if err != nil {
-		return errors.Join(blocked, err)
-	}
-	return t.block(c, interfaces) // releases the workloads whose excess consisted of closed connections
+	t.load.entries -= changes.Total // otherwise the deletions would hide as many new connections
+	return errors.Join(blocked, err)
 }
 
-// block updates the limits and the filter.
-func (t *connectionTable) block(c census, interfaces []Interface) error {
-	t.update(c)
-	sets := elements{addressSets[nft.IPv4]: nil, addressSets[nft.IPv6]: nil}
-	for _, i := range interfaces {
-		if !t.limited[i.Workload] {
-			continue
-		}
-		for _, addr := range i.Addrs {
-			set := addressSets[nft.IPOf(addr)]
-			sets[set] = append(sets[set], nftables.SetElement{Key: addr.AsSlice()})
-		}
-	}
-	return t.filter.set(sets)
-}
+// decide chooses the limited and the throttled workloads, and returns how many entries of each holding to delete.
+func (t *connectionTable) decide(h holdings) (victims map[holding]int) {
+	t.recycling = h.kernelRecycles()
+	t.allowance = h.allowance()
+	strained := t.isStrained(h)
 
-// victims returns how many entries of each kind to delete. Nobody needs the entries of closed connections, so a
-// workload loses as many of those as its release requires.
-func (t *connectionTable) victims(c census, held map[holding]int) map[holding]int {
-	victims := map[holding]int{}
-	toRelease, toEvict := c.excess(releaseMark), c.excess(evictMark)
-	take := func(h holding, wanted int) int {
-		n := max(0, min(wanted, held[h]))
-		if n > 0 {
-			victims[h] = n
-		}
-		return n
+	// If the kernel refuses connections in spite of a limit, the neighbours need more than a little room.
+	target := limitMark
+	if t.load.refusing && len(t.limited) > 0 {
+		target = busyMark
 	}
-	for w := range t.limited {
-		taken := take(holding{w, closed}, toRelease[w])
-		taken += take(holding{w, unanswered}, toEvict[w]-taken)
-		take(holding{w, open}, toEvict[w]-taken)
+
+	victims, rest := h.sweep(strained)
+	t.update(rest, limitMark, releaseMark)
+	t.throttle(h, strained)
+	if rest.total() <= evictMark.of(h.capacity) {
+		return victims
+	}
+
+	for w, excess := range rest.excess(target) {
+		key := holding{w, open}
+		if n := min(excess, h.held[key]); n > 0 && t.limited[w] {
+			victims[key] = n
+		}
 	}
 	return victims
 }
 
-// A state classifies connections by the harm that the loss of their entries does.
-type state uint8
-
-const (
-	closed state = iota
-	unanswered
-	open
-)
-
-func stateOf(e *conntrack.Entry) state {
-	switch {
-	case e.Closed():
-		return closed
-	case !e.Replied:
-		return unanswered
+// isStrained reports whether connections arrive faster than the table can take them.
+func (t *connectionTable) isStrained(h holdings) bool {
+	// A throttled flood runs at about the allowance, and no longer fills the table.
+	if len(t.throttled) > 0 {
+		return t.load.rate > t.allowance*3/4
 	}
-	return open
+	return t.load.rate > t.allowance && h.all().total() > limitMark.of(h.capacity)
 }
 
-// A holding stands for a workload's entries in one state.
-type holding struct {
-	Workload
-	state
-}
+// throttle updates the throttled workloads.
+func (t *connectionTable) throttle(h holdings, strained bool) {
+	now := time.Now()
+	all := h.all()
 
-// owners attributes conntrack entries to workloads.
-type owners struct {
-	workloads map[netip.Addr]Workload
-	host      map[netip.Addr]bool
-}
+	// A limited workload would otherwise overrun the table as soon as it is released.
+	for w := range t.limited {
+		t.throttled[w] = now
+	}
 
-func newOwners(interfaces []Interface) (o owners, err error) {
-	o.workloads = map[netip.Addr]Workload{}
-	for _, i := range interfaces {
-		for _, addr := range i.Addrs {
-			o.workloads[addr] = i.Workload
+	// A workload that merely holds open connections has no part in the strain.
+	for w := range all.excess(roomyMark) {
+		shortLived := all.used[w] - h.held[holding{w, open}]
+		if strained && shortLived > h.capacity/64 {
+			t.throttled[w] = now
 		}
 	}
-	o.host, err = conntrack.HostAddrs(0)
-	return o, err
-}
 
-// of returns the client of a connection, or the server if the client is on another machine. The connections that
-// the host itself opens have no owner.
-func (o owners) of(e *conntrack.Entry) (w Workload, owned bool) {
-	client := e.Original.Source.Addr()
-	w, owned = o.workloads[client]
-	if owned || o.host[client] {
-		return w, owned
-	}
-	w, owned = o.workloads[e.Reply.Source.Addr()]
-	return w, owned
+	maps.DeleteFunc(t.throttled, func(_ Workload, last time.Time) bool { return now.Sub(last) >= throttleHold })
+	t.blame(all, maps.Keys(t.throttled))
 }

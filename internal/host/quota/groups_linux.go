@@ -22,7 +22,9 @@ const portSet = "limited"
 // groupTable shares the bridge's table of multicast groups.
 //
 // When that table overflows, the kernel turns snooping off and floods all multicast, so no member misses traffic before
-// the next check. The per-port limit of Linux 6.3 (mcast_max_groups) does not prevent the overflow: a refused report
+// the next check. The limits therefore begin only after an overflow.
+//
+// The per-port limit of Linux 6.3 (mcast_max_groups) does not prevent the overflow: a refused report
 // still adds a group without members to the table, and no dump shows who caused it.
 type groupTable struct {
 	*limits
@@ -51,7 +53,7 @@ func describeGroups(b *nft.Batch) {
 	}
 }
 
-// check enforces the shares, and turns snooping on if it is off. It leaves another program's bridge alone.
+// check enforces the shares, and turns snooping on if workloads need it. It leaves another program's bridge alone.
 func (t *groupTable) check() (pause time.Duration, err error) {
 	link, err := device.Lookup(t.cfg.Bridge)
 	if errors.Is(err, device.ErrNoDevice) { // it is being recreated
@@ -82,20 +84,27 @@ func (t *groupTable) enforce(b bridge) error {
 			return err
 		}
 	}
+	if snooping && !t.filter.present && len(t.limited) == 0 {
+		return t.restore(b, snooping, nil) // the last query may have failed
+	}
+
+	// Flooding harms nobody until there is a second workload.
+	interfaces := t.cfg.Interfaces()
+	hasNeighbour := slices.ContainsFunc(interfaces, func(i Interface) bool { return i.Workload != interfaces[0].Workload })
+	if !hasNeighbour {
+		return t.block(census{capacity: capacity}, interfaces)
+	}
+
 	groups, err := b.groups()
 	if err != nil {
 		return err
-	}
-	var interfaces []Interface
-	if len(groups) > releaseMark.of(capacity) {
-		interfaces = t.cfg.Interfaces()
 	}
 	owners := ownersOfPorts(interfaces)
 	c, charged := countGroups(groups, owners, capacity)
 	blocked := t.block(c, interfaces) // deleting entries helps even if the kernel cannot have the filter
 	remaining := len(groups)
 	var victims []membership
-	for w, excess := range c.excess(limitMark) {
+	for w, excess := range c.excess(busyMark) {
 		remaining -= excess
 		victims = append(victims, slices.Concat(charged[w][:excess]...)...)
 	}
@@ -155,7 +164,7 @@ func (t *groupTable) restore(b bridge, snooping bool, victims []membership) erro
 
 // block updates the limits and the filter.
 func (t *groupTable) block(c census, interfaces []Interface) error {
-	t.update(c)
+	t.update(c, busyMark, roomyMark)
 	var ports []nftables.SetElement
 	for _, i := range interfaces {
 		if t.limited[i.Workload] {

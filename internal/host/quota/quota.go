@@ -1,16 +1,18 @@
 // Package quota shares two kernel tables fairly between the workloads of a host: the conntrack table, and the
 // bridge's table of multicast groups.
 //
-// The kernel has no usable limits for single workloads, so a [Keeper] polls the size of each table, and does nothing
-// else while a table has room. When a table is nearly full, the Keeper counts each workload's entries, and computes
-// max-min fair shares for the networks and then for the workloads within each network. An nftables rule keeps the
-// workloads above their shares from adding entries, and their excess entries are deleted.
+// A limit acts only where the host or another workload would otherwise suffer. The kernel has no usable limits for
+// single workloads, so a [Keeper] polls each table, and does nothing else while the kernel copes. Otherwise the Keeper
+// counts each workload's entries, and computes max-min fair shares for the networks and then for the workloads within
+// each network. An nftables rule keeps the workloads above their shares from adding entries, and their excess entries
+// are deleted.
 //
 // The rules exist only while a workload is limited. Their set elements expire unless the Keeper renews them, so a
 // limit does not outlast a crash.
 package quota
 
 import (
+	"iter"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -78,29 +80,32 @@ type culprit struct {
 	when time.Time
 }
 
-// update chooses the limited workloads from a census of the table.
-func (l *limits) update(c census) {
+// update limits the workloads that exceed their shares of the table up to the mark limit. They stay limited until
+// they fit below the mark release.
+func (l *limits) update(c census, limit, release mark) {
 	next := map[Workload]bool{}
-	for w := range c.excess(limitMark) {
+	for w := range c.excess(limit) {
 		next[w] = true
 	}
-	for w := range c.excess(releaseMark) {
+	for w := range c.excess(release) {
 		if l.limited[w] {
 			next[w] = true
 		}
 	}
+
+	l.limited = next
+	l.blame(c, maps.Keys(next))
+}
+
+// blame records the largest of the given workloads in each network.
+func (l *limits) blame(c census, workloads iter.Seq[Workload]) {
 	largest := map[string]Workload{}
-	for w := range next {
+	for w := range workloads {
 		if c.used[w] > c.used[largest[w.Network]] {
 			largest[w.Network] = w
 		}
 	}
-	l.limited = next
-	l.blame(largest)
-}
 
-// blame records the largest limited workload of each network.
-func (l *limits) blame(largest map[string]Workload) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.culprits == nil {

@@ -33,7 +33,8 @@ func TestMain(m *testing.M) { labtest.Main(m) }
 
 const (
 	bridgeName = "weave"
-	capacity   = 64 // of both tables
+	capacity   = 64  // of the multicast table
+	tracked    = 256 // the capacity of the conntrack table
 )
 
 // A rig is a host with a bridge and the workloads noisy and shop.
@@ -154,7 +155,7 @@ func newConnectionRig(t *testing.T, addr netip.Addr) *connectionRig {
 	r.table = newConnectionTable(r.Keeper)
 	r.table.usage = func() (int, int) {
 		entries, _ := conntrack.Usage()
-		return entries, capacity
+		return entries, tracked
 	}
 	return r
 }
@@ -185,7 +186,7 @@ func (r *connectionRig) entries(host int) map[state]int {
 		return conntrack.Dump(0, func(page []conntrack.Entry) {
 			for _, e := range page {
 				if e.TCPState != 0 && slices.Contains(addresses(host), e.Original.Source.Addr()) {
-					counts[stateOf(&e)]++
+					counts[stateOf(&e, conntrack.Timeouts{})]++
 				}
 			}
 		})
@@ -198,16 +199,17 @@ func TestConnections(t *testing.T) {
 		t.Run(addr.String(), func(t *testing.T) {
 			r := newConnectionRig(t, addr)
 			r.connect(shop, 4)
-			r.connect(noisy, 40)
+			r.connect(noisy, tracked*92/100)
 			r.check()
 			require.False(t, r.hasTable(nftables.TableFamilyINet), "the table has room")
 			require.Empty(t, r.ConnectionOverloads())
+			require.Equal(t, tracked*92/100, r.entries(2)[open])
 
 			r.connect(noisy, 40)
 			r.check()
 			require.Equal(t, []Workload{noisy}, r.ConnectionOverloads())
 			require.Equal(t, 4, r.entries(3)[open])
-			require.InDelta(t, evictMark.of(capacity)-4, r.entries(2)[open], 4, "IGMP may have a few entries too")
+			require.InDelta(t, limitMark.of(tracked)-4, r.entries(2)[open], 4, "IGMP may have a few entries too")
 
 			datagrams, err := r.containers[noisy].DialContext(t.Context(), "udp", r.listener.Addr().String())
 			require.NoError(t, err)
@@ -219,15 +221,19 @@ func TestConnections(t *testing.T) {
 
 			r.do(func() error { return conntrack.Forget(addresses(2), false) })
 			r.check()
-			require.False(t, r.hasTable(nftables.TableFamilyINet))
 			r.connect(noisy, 1)
+
+			r.table.throttled[noisy] = time.Now().Add(-throttleHold)
+			r.table.load = load{}
+			r.check()
+			require.False(t, r.hasTable(nftables.TableFamilyINet))
 		})
 	}
 }
 
 func TestSlowGrowthLosesNoConnection(t *testing.T) {
 	r := newConnectionRig(t, addresses(1)[0])
-	var ends []net.Conn
+	ends := r.connect(noisy, releaseMark.of(tracked)-8)
 	for len(r.ConnectionOverloads()) == 0 {
 		ends = append(ends, r.connect(noisy, 1)...)
 		r.check()
@@ -242,16 +248,54 @@ func TestSlowGrowthLosesNoConnection(t *testing.T) {
 
 func TestClosedConnectionsGoFirst(t *testing.T) {
 	r := newConnectionRig(t, addresses(1)[0])
-	r.connect(noisy, 30)
-	for _, end := range r.connect(noisy, 40) {
+	r.connect(noisy, 100)
+	for _, end := range r.connect(noisy, 160) {
 		require.NoError(t, end.Close())
 	}
-	r.await(func() bool { return r.entries(2)[closed] == 40 })
+	r.await(func() bool { return r.entries(2)[closed] == 160 })
 	r.check()
-	require.Equal(t, 30, r.entries(2)[open])
-	require.Less(t, r.entries(2)[closed], 20)
-	require.False(t, r.hasTable(nftables.TableFamilyINet), "the workload is released at once")
-	require.Equal(t, []Workload{noisy}, r.ConnectionOverloads())
+	require.Equal(t, 100, r.entries(2)[open])
+	require.Less(t, r.entries(2)[closed], 100)
+	require.False(t, r.hasTable(nftables.TableFamilyINet))
+	require.Empty(t, r.ConnectionOverloads(), "no connection has failed")
+}
+
+// TestThrottle checks the rules for a flood that the kernel recycles, which act only while somebody else connects.
+func TestThrottle(t *testing.T) {
+	for _, addr := range addresses(1) {
+		for _, competitor := range []string{"host", "neighbour"} {
+			t.Run(addr.String()+"/"+competitor, func(t *testing.T) {
+				r := newConnectionRig(t, addr)
+				server, err := r.ListenPacket("udp", r.listener.Addr().String())
+				require.NoError(t, err)
+				defer server.Close()
+				send := func(from *lab.Namespace) {
+					conn, err := from.DialContext(t.Context(), "udp", server.LocalAddr().String())
+					require.NoError(t, err)
+					defer conn.Close()
+					_, err = conn.Write([]byte("new"))
+					require.NoError(t, err)
+				}
+				// floodDrops sends many more datagrams than the meter allows, and reports whether the rules drop any.
+				floodDrops := func() bool {
+					before := r.dropped(nftables.TableFamilyINet, "connections")
+					for range 50 {
+						send(r.containers[noisy])
+					}
+					return r.dropped(nftables.TableFamilyINet, "connections") > before
+				}
+
+				r.table.recycling = true
+				r.table.throttled[noisy] = time.Now()
+				r.do(func() error { return r.table.block(r.cfg.Interfaces()) })
+				r.await(func() bool { return !floodDrops() }) // new devices send a few reports, which count as competition
+
+				from := map[string]*lab.Namespace{"host": r.Namespace, "neighbour": r.containers[shop]}[competitor]
+				r.await(func() bool { send(from); return floodDrops() })
+				r.connect(shop, 20)
+			})
+		}
+	}
 }
 
 func TestOwners(t *testing.T) {
@@ -260,8 +304,7 @@ func TestOwners(t *testing.T) {
 	for from, want := range map[netip.Addr]Workload{client: noisy, remote: shop, host: {}} {
 		var e conntrack.Entry
 		e.Original.Source, e.Reply.Source = netip.AddrPortFrom(from, 1), netip.AddrPortFrom(server, 80)
-		got, _ := o.of(&e)
-		require.Equal(t, want, got, from)
+		require.Equal(t, want, o.of(&e), from)
 	}
 }
 
@@ -350,7 +393,7 @@ func TestGroups(t *testing.T) {
 
 // TestSharedGroups checks that one check frees slots although two replicas have joined the same groups.
 func TestSharedGroups(t *testing.T) {
-	const size, joined = 256, 240 // above limitMark, with room for the groups of the IPv6 addresses
+	const size, joined = 256, 240 // above busyMark, with room for the groups of the IPv6 addresses
 	r := newRig(t)
 	interfaces := append(r.cfg.Interfaces(), r.attach(second, 4))
 	r.cfg.Interfaces = func() []Interface { return interfaces }
@@ -373,9 +416,49 @@ func TestSharedGroups(t *testing.T) {
 	table := newGroupTable(r.Keeper)
 	table.capacity = size
 	r.do(func() error { _, err := table.check(); return err })
+	require.Empty(t, r.GroupOverloads(), "the table has not overflowed")
+	require.Equal(t, joined, count(2))
+
+	require.NoError(t, b.setCapacity(joined))
+	r.join(shop, netip.MustParseAddr("239.2.0.1"), 1)
+	r.await(func() bool { on, _, err := b.snooping(); return err == nil && !on })
+	r.do(func() error { _, err := table.check(); return err })
 	require.Equal(t, map[Workload]bool{noisy: true, second: true}, table.limited)
-	require.LessOrEqual(t, count(1), limitMark.of(size))
+	require.LessOrEqual(t, count(1), busyMark.of(size))
 	require.Greater(t, count(2), size/2, "the replicas keep their shares")
+}
+
+// TestLoneWorkloadKeepsItsGroups checks that an overflow is left alone while nobody else could suffer from flooding.
+func TestLoneWorkloadKeepsItsGroups(t *testing.T) {
+	r := newRig(t)
+	both := r.cfg.Interfaces()
+	interfaces := both[:1]
+	r.cfg.Interfaces = func() []Interface { return interfaces }
+	b := r.smallBridge()
+	table := newGroupTable(r.Keeper)
+	table.capacity = capacity
+	check := func() { r.do(func() error { _, err := table.check(); return err }) }
+	floods := func() bool {
+		on, _, err := b.snooping()
+		return err == nil && !on
+	}
+
+	r.join(noisy, netip.MustParseAddr("239.1.0.1"), 2*capacity)
+	r.await(floods)
+	check()
+	require.True(t, floods())
+	require.Empty(t, r.GroupOverloads())
+
+	interfaces = both
+	check()
+	require.Equal(t, []Workload{noisy}, r.GroupOverloads())
+}
+
+// limitNoisy installs the filter for a conntrack table that noisy has filled.
+func (r *rig) limitNoisy() error {
+	table := newConnectionTable(r.Keeper)
+	table.decide(holdings{capacity: tracked, buckets: tracked, held: map[holding]int{{noisy, open}: tracked}})
+	return table.block(r.cfg.Interfaces())
 }
 
 // TestLeftovers checks what a crash leaves behind: elements that expire, in tables that can be saved and removed.
@@ -383,10 +466,16 @@ func TestLeftovers(t *testing.T) {
 	r := newRig(t)
 	full := census{capacity: capacity, used: map[Workload]int{noisy: capacity}}
 	r.do(func() error {
-		interfaces := r.cfg.Interfaces()
-		return errors.Join(newConnectionTable(r.Keeper).block(full, interfaces), newGroupTable(r.Keeper).block(full, interfaces))
+		return errors.Join(r.limitNoisy(), newGroupTable(r.Keeper).block(full, r.cfg.Interfaces()))
 	})
 	require.Equal(t, 3, strings.Count(nfttest.Reload(t, r.Namespace), " expires "))
+
+	table := newConnectionTable(r.Keeper)
+	table.recycling = true
+	table.throttled[noisy] = time.Now()
+	r.do(func() error { return table.block(r.cfg.Interfaces()) })
+	require.Contains(t, nfttest.Reload(t, r.Namespace), "ct direction @"+competitionSet)
+
 	r.do(func() error { return Remove(bridgeName) })
 	require.Empty(t, nfttest.Run(t, r.Namespace, "list ruleset"))
 }
@@ -394,8 +483,7 @@ func TestLeftovers(t *testing.T) {
 // A client on another machine could otherwise keep filling the share of a published server.
 func TestLimitedWorkloadAcceptsNoConnection(t *testing.T) {
 	r := newRig(t)
-	full := census{capacity: capacity, used: map[Workload]int{noisy: capacity}}
-	r.do(func() error { return newConnectionTable(r.Keeper).block(full, r.cfg.Interfaces()) })
+	r.do(r.limitNoisy)
 
 	client, err := r.containers[shop].DialContext(t.Context(), "udp", "10.9.0.1:80")
 	require.NoError(t, err)

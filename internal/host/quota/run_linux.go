@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// recountInterval is the time between two censuses of a table, unless the table grows quickly.
+	// recountInterval is the time between two checks of the multicast table, and the pause after an error.
 	recountInterval = 5 * time.Second
 	// lifetime is how long a limit lasts unless the next census renews it.
 	lifetime = 30 * time.Second

@@ -5,29 +5,43 @@ import (
 	"slices"
 )
 
-// A mark is a fill level of a table, in sixteenths of its capacity.
+// A mark is a fill level of a table, in 64ths of its capacity.
 type mark int
 
 const (
-	// Above limitMark, the workloads that exceed their shares may not add entries.
-	limitMark mark = 14
-	// They stay limited until they fit below releaseMark, so that their next burst has room.
-	releaseMark mark = 12
-	// Entries that are in use are deleted only above evictMark. A workload that grows slowly is limited before
-	// that, and so loses nothing that it has.
-	evictMark mark = 15
-	// The workloads may always fill the table up to floorMark. Otherwise a host that fills the table by itself
+	// The workloads may always fill a table up to floorMark. Otherwise a host that fills the table by itself
 	// would cut all of them off.
-	floorMark mark = 4
+	floorMark mark = 16
+	// A table below roomyMark has room for a burst. Nothing is deleted below this mark.
+	roomyMark mark = 48
+	// A table above busyMark may soon be full.
+	busyMark mark = 56
+
+	// Above limitMark, the workloads that exceed their shares of the conntrack table may not add entries. The mark
+	// is high, because nobody suffers until the table is full.
+	limitMark mark = 62
+	// They stay limited until they fit below releaseMark.
+	releaseMark mark = 61
+	// Open connections are deleted only above evictMark. A workload that grows slowly is limited before
+	// that, and so loses nothing that it has.
+	evictMark mark = 63
 )
 
-func (m mark) of(capacity int) int { return capacity * int(m) / 16 }
+func (m mark) of(capacity int) int { return capacity * int(m) / 64 }
 
 // A census counts the entries of a table.
 type census struct {
 	capacity int
 	used     map[Workload]int
 	unowned  int // entries that belong to no workload, and are never limited
+}
+
+func (c census) total() int {
+	total := c.unowned
+	for _, used := range c.used {
+		total += used
+	}
+	return total
 }
 
 // excess returns how many entries each workload must give up for the table to fit below a mark. It omits the

@@ -28,7 +28,7 @@ func TestExcess(t *testing.T) {
 		"the host's entries come first":             {counts{noisy: 1000}, 600, counts{noisy: 200}},
 		"the host cannot take everything":           {counts{noisy: 200, shop: 100}, 1300, counts{}},
 	} {
-		require.Equal(t, c.want, census{capacity: 1600, used: c.used, unowned: c.unowned}.excess(limitMark), name)
+		require.Equal(t, c.want, census{capacity: 1600, used: c.used, unowned: c.unowned}.excess(busyMark), name)
 	}
 }
 
@@ -36,7 +36,7 @@ func TestLimitIsLiftedLateAndReportedForAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := limits{log: slog.New(slog.DiscardHandler)}
 		limitedAt := func(used int) bool {
-			l.update(census{capacity: 1600, used: map[Workload]int{noisy: used}})
+			l.update(census{capacity: 1600, used: map[Workload]int{noisy: used}}, busyMark, roomyMark)
 			return l.limited[noisy]
 		}
 		require.False(t, limitedAt(1400))

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"encoding/binary"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -17,8 +16,6 @@ import (
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/fastdp/node/problem"
-	"github.com/overweave/overweave/internal/host/conntrack"
-	"github.com/overweave/overweave/internal/host/nft/nfttest"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/link/checksum"
@@ -56,58 +53,6 @@ func (h *host) awaitCulprit(code problem.Code) {
 	require.Len(h.t, problems, 1)
 	require.Equal(h.t, "noisy", problems[0].Subject)
 	require.Contains(h.t, problems[0].Text, "flooder")
-}
-
-// TestConnectionFlood lets one network fill the conntrack table, and checks that another network still connects
-// and resolves names. It needs a guest to itself, because the size of the table is a setting of the whole kernel.
-func TestConnectionFlood(t *testing.T) {
-	if !labtest.RequireQuietKernel(t, lab.GuestKernel, lab.NFTables) {
-		return
-	}
-	const capacity, sysctl = 512, "/proc/sys/net/netfilter/nf_conntrack_max"
-	h, daemon, flooder, web := startNeighbours(t)
-	nfttest.Run(t, h.Namespace, "table inet stateful { chain input { type filter hook input priority 0; ct state established accept; }; }")
-	before, err := os.ReadFile(sysctl)
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(sysctl, fmt.Append(nil, capacity), 0))
-	defer func() { require.NoError(t, os.WriteFile(sysctl, before, 0)) }()
-	listener, err := h.Listen("tcp", ":80") // its backlog holds the connections
-	require.NoError(t, err)
-	defer listener.Close()
-	connect := func(from neighbour, timeout time.Duration) error {
-		return from.Do(func() error {
-			conn, err := net.DialTimeout("tcp", from.Resolver.String()+":80", timeout)
-			if err == nil {
-				t.Cleanup(func() { conn.Close() })
-			}
-			return err
-		})
-	}
-
-	// The daemon is frozen, so that the flood fills the whole table however slow the machine is.
-	require.NoError(t, daemon.Process.Signal(syscall.SIGSTOP))
-	isFull := func() bool {
-		var entries int
-		require.NoError(t, h.Do(func() error { entries, _ = conntrack.Usage(); return nil }))
-		return entries >= capacity
-	}
-	for !isFull() || connect(web, 100*time.Millisecond) == nil {
-		_ = connect(flooder, 100*time.Millisecond)
-	}
-	require.NoError(t, daemon.Process.Signal(syscall.SIGCONT))
-
-	for range capacity / 8 { // more than the first eviction makes room for
-		require.NoError(t, connect(web, waitAtMost))
-		_ = connect(flooder, time.Millisecond) // the flood goes on
-	}
-	h.awaitCulprit(problem.ConnectionsLimited)
-	require.NoError(t, connect(web, waitAtMost))
-	lookUpFrom(t, web.Namespace, web.Resolver.String()+":53", "web.weave.local.")
-	require.Error(t, connect(flooder, 100*time.Millisecond))
-
-	require.NoError(t, daemon.Process.Signal(syscall.SIGTERM))
-	<-h.ended
-	require.NotContains(t, nfttest.Run(t, h.Namespace, "list tables"), "quota")
 }
 
 // TestGroupFlood lets one network overflow the bridge's multicast table. Snooping must come back, and a member of

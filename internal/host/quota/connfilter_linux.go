@@ -1,0 +1,94 @@
+package quota
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
+	"github.com/overweave/overweave/internal/host/nft"
+)
+
+// This file has the nftables rules that limit and throttle the connections of workloads.
+
+var (
+	limitedSets   = map[*nft.IP]string{nft.IPv4: "limited4", nft.IPv6: "limited6"}
+	throttledSets = map[*nft.IP]string{nft.IPv4: "throttled4", nft.IPv6: "throttled6"}
+	rateSets      = map[*nft.IP]string{nft.IPv4: "rates4", nft.IPv6: "rates6"} // filled by the rules
+)
+
+// competitionSet has an element while the host, or a workload that is not throttled, has a young connection.
+const competitionSet = "competition"
+
+// describe adds the rules that drop the first packet of a connection from or to a limited or throttled workload. The
+// kernel inserts an entry only after that packet has passed all hooks. The chain follows destination NAT, so that it
+// covers published ports.
+func (t *connectionTable) describe(b *nft.Batch) {
+	const chain, hostChain = "connections", "host"
+	const confirmed = 1 << 3 // IPS_CONFIRMED
+	isFirst := nft.Conntrack(expr.CtKeySTATUS, 4).Masked(binary.NativeEndian.AppendUint32(nil, confirmed)...).Is(0, 0, 0, 0)
+
+	// The set serves as a flag. Its key is the direction, which is the same for all first packets.
+	direction := nft.Conntrack(expr.CtKeyDIRECTION, 1)
+	b.Set(nftables.Set{Name: competitionSet, KeyType: nftables.TypeCTDir, HasTimeout: true, Timeout: staleAfter, Dynamic: true})
+	compete := nft.Remember(competitionSet, direction)
+	b.BaseChain(hostChain, nftables.ChainTypeFilter, nftables.ChainHookOutput, 0)
+	b.Rule(hostChain, isFirst, compete)
+
+	// While the kernel recycles, a flood harms only the young entries of others, so it may go on while there are none.
+	// The meter comes first, because otherwise the flood would save up a burst for the moment when it does harm.
+	throttle := nft.Drop()
+	if t.recycling {
+		throttle = slices.Concat(nft.In(competitionSet, direction), nft.Drop())
+	}
+	tooFast := nft.Expr{&expr.Limit{
+		Type: expr.LimitTypePkts, Over: true, Rate: uint64(t.rate), Unit: expr.LimitTimeSecond, Burst: uint32(t.rate / 8),
+	}}
+
+	b.BaseChain(chain, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+10)
+	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
+		limited, throttled := limitedSets[ip], throttledSets[ip]
+		b.Set(nftables.Set{Name: limited, KeyType: ip.Addr, HasTimeout: true, Timeout: lifetime})
+		b.Set(nftables.Set{Name: throttled, KeyType: ip.Addr, HasTimeout: true, Timeout: lifetime})
+		b.Set(nftables.Set{Name: rateSets[ip], KeyType: ip.Addr, HasTimeout: true, Timeout: lifetime, Dynamic: true})
+
+		for _, end := range []nft.Field{ip.Source, ip.Destination} {
+			b.Rule(chain, isFirst, ip.Only(), nft.In(limited, end), nft.Drop())
+			b.Rule(chain, isFirst, ip.Only(), nft.In(throttled, end), nft.Meter(rateSets[ip], end, tooFast), throttle)
+		}
+		b.Rule(chain, isFirst, ip.Only(), nft.NotIn(throttled, ip.Source), nft.NotIn(throttled, ip.Destination), compete)
+	}
+}
+
+// block updates the filter.
+func (t *connectionTable) block(interfaces []Interface) error {
+	// A new rate replaces the table, and with it the state of the meters, so small changes are ignored.
+	const minRate = 8
+	rate := max(minRate, int(t.allowance)/max(1, len(t.throttled)))
+	if max(rate-t.rate, t.rate-rate) > t.rate/8 {
+		t.rate = rate
+	}
+
+	sets := elements{}
+	for ip := range limitedSets {
+		sets[limitedSets[ip]] = nil
+		sets[throttledSets[ip]] = nil
+	}
+
+	for _, i := range interfaces {
+		if _, throttled := t.throttled[i.Workload]; !throttled {
+			continue
+		}
+		names := throttledSets
+		if t.limited[i.Workload] {
+			names = limitedSets
+		}
+
+		for _, addr := range i.Addrs {
+			set := names[nft.IPOf(addr)]
+			sets[set] = append(sets[set], nftables.SetElement{Key: addr.AsSlice()})
+		}
+	}
+	return t.filter.set(sets)
+}
