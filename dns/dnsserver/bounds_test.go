@@ -83,7 +83,7 @@ func TestForwardRepeatsQuery(t *testing.T) {
 	require.Equal(t, <-up.seen, <-up.seen)
 }
 
-// TestForwardLimitPerClient: one client uses its share of the limit; another is still served.
+// TestForwardLimitPerClient: one client uses the whole limit; another is still served.
 func TestForwardLimitPerClient(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only on Linux all of 127.0.0.0/8 is this host")
@@ -105,12 +105,12 @@ func TestForwardLimitPerClient(t *testing.T) {
 		_, err = conn.Write(raw)
 		require.NoError(t, err)
 	}
-	require.Eventually(t, func() bool { return s.Status().Dropped == 18 }, patience, time.Millisecond)
-	require.Equal(t, 2, s.waiting.taken())
+	require.Eventually(t, func() bool { return s.Status().Dropped == 12 }, patience, time.Millisecond)
+	require.Equal(t, 8, s.waiting.taken())
 	require.Len(t, resolve(t, "udp", s.sockets.Addr(), "www.example.com.", dns.TypeA).Answer, 1)
 
 	greedy.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}
-	for range 3 {
+	for range 9 {
 		conn, err := greedy.Dial("tcp", s.sockets.Addr().String())
 		require.NoError(t, err)
 		defer conn.Close()

@@ -55,8 +55,8 @@
 // answered in any order, and up to 32 of them wait for upstreams at a time.
 //
 // At most [Config.MaxForwards] queries wait for upstreams; further queries are dropped over UDP and
-// get SERVFAIL over TCP. Connections beyond [Config.MaxConns] are closed. A single workload may use a
-// quarter of each limit. When a limit is reached, a client that has less than its fair share displaces
+// get SERVFAIL over TCP. Connections beyond [Config.MaxConns] are closed. A single workload may use
+// all of a limit. When a limit is reached, a client that has less than its fair share displaces
 // the oldest query, connection or cache entry of the largest workload in the largest network.
 // [Config.Tenant] assigns clients to workloads and networks, and [Server.Overloads] names the
 // workloads that have exceeded their shares.

@@ -27,7 +27,7 @@ func TestQuotaConverges(t *testing.T) {
 				tenants = append(tenants, tenant{fmt.Sprint(n), fmt.Sprint(w)})
 			}
 		}
-		q, held := &quota{all: all, each: all}, 0
+		q, held := newQuota(all), 0
 		var grants []*grant
 		for changed := true; changed; {
 			changed = false
@@ -121,13 +121,33 @@ func TestFlood(t *testing.T) {
 	}
 }
 
+// TestLoneWorkloadUsesWholeLimit sends a burst of lookups to a slow upstream, as a crawler or a mail server does.
+func TestLoneWorkloadUsesWholeLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSimRig(t, Config{}, func(network string, query *dns.Msg) []byte {
+			time.Sleep(200 * time.Millisecond)
+			return working(network, query)
+		})
+
+		var wg sync.WaitGroup
+		for i := range defaultMaxForwards {
+			wg.Go(func() { r.ask(member(1, 7, 1+i%2), "udp", question(fmt.Sprintf("n%d.example.", i), dns.TypeA)) })
+		}
+		wg.Wait()
+
+		require.Zero(t, r.Status().Dropped)
+		require.Zero(t, r.Status().Failed)
+		require.Empty(t, r.Overloads())
+	})
+}
+
 func TestWorkloadWithManyAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSimRig(t, Config{MaxForwards: 32}, working)
 		defer r.flood("udp", "down.", member(1, 7, 1), member(1, 7, 2), member(1, 7, 3))()
 		time.Sleep(time.Second)
 		synctest.Wait()
-		require.Equal(t, 8, r.waiting.taken())
+		require.Equal(t, 32, r.waiting.taken())
 		require.Equal(t, []Overload{{Network: "n1", Workload: "w7", Resource: "queries that wait for upstream servers"}}, r.Overloads())
 	})
 }

@@ -74,15 +74,14 @@ type forwarder struct {
 }
 
 func newForwarder(c Config, self func() []netip.AddrPort) *forwarder {
-	conns := cmp.Or(c.MaxConns, defaultMaxConns)
 	f := &forwarder{
 		upstreams: c.Upstreams,
 		dial:      c.Dial,
 		self:      self,
 		timeout:   cmp.Or(c.ForwardTimeout, defaultForwardTimeout),
 		headStart: headStart,
-		streams:   &quota{all: conns, each: conns},
-		fallbacks: &quota{all: maxFallbacks, each: maxFallbacks},
+		streams:   newQuota(cmp.Or(c.MaxConns, defaultMaxConns)),
+		fallbacks: newQuota(maxFallbacks),
 		calls:     map[callKey]*call{},
 	}
 	f.probes, f.cancel = context.WithCancel(context.Background())

@@ -10,7 +10,7 @@ import (
 // all slots are taken, a tenant that has less than its fair share takes a slot from the tenant that
 // has the most. A quota is safe for concurrent use.
 type quota struct {
-	all, each int // the number of slots in total, and for one workload
+	all int // the number of slots
 
 	mu       sync.Mutex
 	slots    fairSet[context.CancelFunc]
@@ -20,18 +20,14 @@ type quota struct {
 // A grant is a slot that has been taken. Its value cancels the work that occupies the slot.
 type grant = fairItem[context.CancelFunc]
 
-// newQuota returns a quota of which one workload may use a quarter.
-func newQuota(all int) *quota { return &quota{all: all, each: max(1, all/4)} }
+// newQuota returns a quota whose slots one workload may use alone, as long as no other workload needs them.
+func newQuota(all int) *quota { return &quota{all: all} }
 
 // take reserves a slot, or returns nil if the tenant already has its share. If the slot is later given to
 // another tenant, the quota calls cancel.
 func (q *quota) take(t tenant, cancel context.CancelFunc) *grant {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if _, held := q.slots.weights(t); held >= q.each {
-		q.blame(t, time.Now())
-		return nil
-	}
 	if q.slots.root.weight >= q.all && !q.evictFor(t) {
 		return nil
 	}

@@ -122,10 +122,10 @@ type Config struct {
 	// concurrently and must not block. By default, each address is a workload, and all are in one network.
 	Tenant func(client netip.Addr) (network, workload string)
 	// MaxForwards limits the number of queries that wait for upstreams, and separately the number that
-	// wait for a [ReadyZone]. A single workload may use a quarter of the limit. The default is 1024.
+	// wait for a [ReadyZone]. The default is 1024.
 	MaxForwards int
-	// MaxConns limits the number of TCP connections from clients, of which a single workload may use a
-	// quarter, and separately the number of TCP connections to upstreams. The default is 256.
+	// MaxConns limits the number of TCP connections from clients, and separately the number of
+	// TCP connections to upstreams. The default is 256.
 	MaxConns int
 	// Shuffle randomizes the order of the addresses in a response. It must be safe for concurrent
 	// use. The default is [rand.Shuffle].

@@ -22,7 +22,7 @@ import (
 // resolves outside names.
 func TestDNSFlood(t *testing.T) {
 	t.Parallel()
-	const slotsOfWorkload, burst = 256, 32
+	const slots, burst = 1024, 32
 	h := newServer(t)
 	var upstream net.PacketConn
 	require.NoError(t, h.Do(func() (err error) {
@@ -45,13 +45,13 @@ func TestDNSFlood(t *testing.T) {
 	join := func(ns *lab.Namespace, id, iface, joined string) (server string) {
 		return h.attach(api.AttachRequest{NetNS: ns.Path(), ID: id, Interface: iface, Network: joined, Resolver: true}).Resolver.String() + ":53"
 	}
-	// flood sends one query more than a workload may have in progress. The queries are the same, so that the
+	// flood sends one query more than the server may have in progress. The queries are the same, so that the
 	// upstream's socket does not overflow.
 	flood := func(ns *lab.Namespace, server string) {
 		conn, err := ns.DialContext(t.Context(), "udp", server)
 		require.NoError(t, err)
 		defer conn.Close()
-		for i := range slotsOfWorkload + 1 {
+		for i := range slots + 1 {
 			require.NoError(t, (&dns.Conn{Conn: conn}).WriteMsg(new(dns.Msg).SetQuestion("www.down.", dns.TypeA)))
 			if i%burst == 0 {
 				lookUpFrom(t, ns, server, "weave.local.") // the response shows that the server has read the burst
@@ -67,7 +67,7 @@ func TestDNSFlood(t *testing.T) {
 	flood(first, join(first, "first/b", "eth2", "shop"))
 	require.Len(t, overloads(), 1)
 	require.Contains(t, overloads()[0].Text, "first/a", "both interfaces are one workload")
-	for i := range 4 {
+	for i := range 2 {
 		ns := h.container(fmt.Sprint("noisy", i))
 		flood(ns, join(ns, fmt.Sprint("noisy", i), "", "noisy"))
 	}
