@@ -146,7 +146,7 @@ func (m *Manager) pruneHistories() {
 // stores each expiry time as round returns it. Calls for the same saver must not overlap.
 func (m *Manager) saveAnswers(s *saver, round func(time.Time) time.Time) (count int) {
 	histories, all := m.histories.all(), storedAnswers{}
-	share := answers.Max
+	share := answers.MaxWithAliases
 	if !s.restricted {
 		share = max(1, maxUnrestricted/max(1, len(histories)))
 	}

@@ -15,6 +15,9 @@ import (
 const (
 	// Max limits the records of a Table. A workload could otherwise fill the host's memory.
 	Max = 1024
+	// MaxWithAliases replaces Max while all records are needed, and fewer than Max of them are addresses. Names at
+	// a CDN have up to about three aliases for each address, which must not reduce the names that a workload can use.
+	MaxWithAliases = 4 * Max
 	// maxNames limits the names that are followed back through aliases. DNAME records can form endless chains.
 	maxNames = 128
 )
@@ -47,6 +50,7 @@ type Table struct {
 	byTarget map[string][]*Record
 	validTo  time.Time // no record expires earlier
 	spares   int       // the number of spare records
+	addrs    int       // the number of records with an address
 }
 
 // Add notes that the workload has been given a record. It returns the expiry that the record had before, which is
@@ -68,12 +72,26 @@ func (t *Table) Add(r Record, now time.Time) (previous time.Time, evicted Key) {
 		}
 		return previous, Key{}
 	}
-	if t.Len() == Max {
-		evicted = t.victim(now)
-		t.remove(evicted)
+	if t.Len() >= Max {
+		victim := t.victim(now)
+		if !t.mayGrow(r, victim, now) {
+			evicted = victim.Key
+			t.remove(evicted)
+		}
 	}
 	t.insert(r)
 	return time.Time{}, evicted
+}
+
+// mayGrow reports whether a table with at least Max records takes another record without evicting the victim.
+func (t *Table) mayGrow(r, victim Record, now time.Time) bool {
+	if r.Spare || victim.Spare || !victim.Expires.After(now) {
+		return false
+	}
+	if r.Addr.IsValid() && t.addrs >= Max {
+		return false
+	}
+	return t.Len() < MaxWithAliases
 }
 
 func (t *Table) insert(r Record) {
@@ -83,6 +101,7 @@ func (t *Table) insert(r Record) {
 	t.byKey[r.Key] = t.order.PushBack(&r)
 	if r.Addr.IsValid() {
 		t.byAddr[r.Addr] = append(t.byAddr[r.Addr], &r)
+		t.addrs++
 	} else {
 		t.byTarget[r.Target] = append(t.byTarget[r.Target], &r)
 	}
@@ -96,11 +115,11 @@ func (t *Table) insert(r Record) {
 
 // victim chooses the record to evict from a table that is not empty. It searches the table only if a record may
 // have expired, so a stream of new names costs no search.
-func (t *Table) victim(now time.Time) Key {
+func (t *Table) victim(now time.Time) Record {
 	if !t.validTo.After(now) {
 		for r := range t.All() {
 			if !r.Expires.After(now) {
-				return r.Key
+				return r
 			}
 		}
 		t.validTo = t.NextExpiry(now)
@@ -109,7 +128,7 @@ func (t *Table) victim(now time.Time) Key {
 	for t.spares > 0 && !oldest.Value.(*Record).Spare {
 		oldest = oldest.Next()
 	}
-	return oldest.Value.(*Record).Key
+	return *oldest.Value.(*Record)
 }
 
 func (t *Table) remove(key Key) {
@@ -120,6 +139,7 @@ func (t *Table) remove(key Key) {
 	}
 	if key.Addr.IsValid() {
 		unindex(t.byAddr, key.Addr, r)
+		t.addrs--
 	} else {
 		unindex(t.byTarget, key.Target, r)
 	}

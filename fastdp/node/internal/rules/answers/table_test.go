@@ -32,10 +32,19 @@ func TestEviction(t *testing.T) {
 		if i := slices.IndexFunc(model, func(m Record) bool { return m.Key == r.Key }); i >= 0 {
 			r.Expires = slices.MaxFunc([]time.Time{r.Expires, model[i].Expires}, time.Time.Compare)
 			model = slices.Delete(model, i, i+1)
-		} else if len(model) == Max {
-			i := max(0, slices.IndexFunc(model, func(m Record) bool { return !m.Expires.After(now) }))
-			want = model[i].Key
-			model = slices.Delete(model, i, i+1)
+		} else if len(model) >= Max {
+			addrs := 0
+			for i := range model {
+				if model[i].Target == "" {
+					addrs++
+				}
+			}
+			expired := slices.IndexFunc(model, func(m Record) bool { return !m.Expires.After(now) })
+			if expired >= 0 || (r.Addr.IsValid() && addrs >= Max) {
+				i := max(0, expired)
+				want = model[i].Key
+				model = slices.Delete(model, i, i+1)
+			}
 		}
 		model = append(model, r)
 		require.Equal(t, want, evicted)
@@ -48,8 +57,31 @@ func TestEviction(t *testing.T) {
 	for _, list := range table.byTarget {
 		indexed += len(list)
 	}
-	require.Equal(t, Max, indexed)
-	require.Len(t, table.byKey, Max)
+	require.Equal(t, len(model), indexed)
+	require.Len(t, table.byKey, len(model))
+}
+
+// TestAliasesTakeNoRoomFromAddresses resolves names that each lead to a CDN.
+func TestAliasesTakeNoRoomFromAddresses(t *testing.T) {
+	var table Table
+	expires := start.Add(time.Hour)
+	resolve := func(i int) {
+		name, target := fmt.Sprint("site", i, ".example."), fmt.Sprint("edge", i, ".cdn.example.")
+		table.Add(Record{Key: Key{Name: name, Target: target}, Expires: expires}, start)
+		table.Add(Record{Key: Key{Name: target, Addr: addrOf(i)}, Expires: expires}, start)
+	}
+
+	for i := range Max {
+		resolve(i)
+	}
+	for i := range Max {
+		require.Contains(t, table.NamesOf(addrOf(i), start), fmt.Sprint("site", i, ".example."))
+	}
+
+	for i := range 2 * MaxWithAliases {
+		resolve(Max + i)
+	}
+	require.Equal(t, MaxWithAliases, table.Len())
 }
 
 func TestEndlessAliases(t *testing.T) {
