@@ -28,6 +28,7 @@ const (
 
 	statusDying                = 1 << 9
 	tcpSynSent, tcpSynReceived = 1, 2
+	tcpFinWait, tcpLastAck     = 4, 6 // with CLOSE_WAIT between them
 	tcpTimeWait, tcpClose      = 7, 8
 
 	headerLen = 4 // struct nfgenmsg
@@ -87,6 +88,9 @@ func (e *Entry) Translated() bool {
 
 // Opening reports whether a TCP connection waits for its handshake.
 func (e *Entry) Opening() bool { return e.TCPState == tcpSynSent || e.TCPState == tcpSynReceived }
+
+// HalfClosed reports whether a TCP connection has seen a FIN, but has not ended yet.
+func (e *Entry) HalfClosed() bool { return tcpFinWait <= e.TCPState && e.TCPState <= tcpLastAck }
 
 // Closed reports whether a TCP connection has ended.
 func (e *Entry) Closed() bool { return e.TCPState == tcpTimeWait || e.TCPState == tcpClose }

@@ -14,6 +14,9 @@ import (
 // is not "assured", and recycles that entry (early_drop in nf_conntrack_core.c). TCP entries are assured from the end of
 // the handshake, even in TIME_WAIT. UDP entries are assured by a further packet after the first reply, which on newer
 // kernels must come at least two seconds after the start. ICMP entries are never assured.
+//
+// If that search fails, the kernel drops the packet. Its garbage collector, which may not run for another minute, then
+// also deletes closed and half-closed TCP connections until the table is 95 % full.
 
 // A state classifies connections by the harm that the loss of their entries does.
 type state uint8
@@ -22,6 +25,7 @@ const (
 	closed     state = iota // a TCP connection that has ended
 	stale                   // not assured, and silent for more than staleAfter
 	answered                // not assured, and has had a reply, like a finished DNS query
+	halfClosed              // a TCP connection that has seen a FIN
 	unanswered              // not assured, and waits for a reply or for the end of its handshake
 	open                    // assured
 )
@@ -33,6 +37,8 @@ func stateOf(e *conntrack.Entry, timeouts conntrack.Timeouts) state {
 	switch {
 	case e.Closed():
 		return closed
+	case e.HalfClosed():
+		return halfClosed
 	case e.Status&conntrack.StatusAssured != 0:
 		return open
 	case timeouts.Idle(e) > staleAfter:
@@ -70,7 +76,7 @@ func (h holdings) count(states ...state) census {
 	return c
 }
 
-func (h holdings) all() census { return h.count(closed, stale, answered, unanswered, open) }
+func (h holdings) all() census { return h.count(closed, stale, answered, halfClosed, unanswered, open) }
 
 // recyclable returns the number of entries that are not assured.
 func (h holdings) recyclable() int { return h.count(stale, answered, unanswered).total() }
@@ -117,6 +123,7 @@ var sweepSteps = []sweepStep{
 	{above: releaseMark, state: stale, anyOwner: true},
 	{above: releaseMark, state: closed, anyOwner: true},
 	{above: limitMark, state: answered},
+	{above: limitMark, state: halfClosed},
 	{above: limitMark, state: unanswered},
 }
 

@@ -58,6 +58,10 @@ func TestDecide(t *testing.T) {
 			held:    counts{{noisy, open}: 5800, {host, stale}: 100, {shop, closed}: 480, {shop, unanswered}: 20},
 			victims: counts{{host, stale}: 100, {shop, closed}: 480},
 		},
+		"half-closed connections go before a limit begins": {
+			held:    counts{{noisy, open}: 1000, {noisy, halfClosed}: 5300},
+			victims: counts{{noisy, halfClosed}: 1500},
+		},
 		"a host that fills the table by itself is left alone": {
 			held: counts{{host, closed}: 5400, {noisy, open}: 1000},
 		},

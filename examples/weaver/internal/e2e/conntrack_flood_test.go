@@ -57,6 +57,10 @@ func TestConnectionFlood(t *testing.T) {
 		s := newFloodSite(t)
 		s.floodDatagrams(s.outside, publishedPort)
 	})
+	t.Run("outbound datagrams", func(t *testing.T) {
+		s := newFloodSite(t)
+		s.floodDatagrams(s.busy, outsidePort)
+	})
 }
 
 // A floodSite is a host with the containers "busy" and "web", and a machine outside the overlay.
@@ -158,9 +162,6 @@ func (s *floodSite) floodConnections(from *lab.Namespace, to string) {
 
 // floodDatagrams sends datagrams from ever new ports, so that the kernel recycles its whole table many times a second.
 func (s *floodSite) floodDatagrams(from *lab.Namespace, to string) {
-	server, err := s.busy.ListenPacket("udp", ":80") // an ICMP error would end each entry at once
-	require.NoError(s.t, err)
-	defer server.Close()
 	raw, err := from.DialContext(s.t.Context(), "ip4:udp", netip.MustParseAddrPort(to).Addr().String())
 	require.NoError(s.t, err)
 	defer raw.Close()
