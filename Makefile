@@ -90,6 +90,9 @@ gate-tools: ## download and build what the remaining stages need, so that nothin
 test-paths: gate-tools ## run the data path suite on sleeve2, on plain VXLAN, and on Open vSwitch with ESP
 	@$(NAMED) -timeout=20m -run='^TestDataPaths$$/^(sleeve2|vxlan-plain|ovs-esp)$$' $(E2E)
 
+test-floods: gate-tools ## flood the conntrack table through a daemon, in a guest kernel
+	@$(NAMED) -timeout=10m -run='^TestConnectionFlood$$' $(E2E)
+
 test-upgrade: gate-tools ## upgrade a cluster from the previous release, and roll one host back
 	@$(NAMED) -timeout=10m -run='^TestUpgrade$$/^$(PREVIOUS)$$' $(E2E)
 
