@@ -10,7 +10,7 @@ import (
 	"github.com/overweave/overweave/internal/host/nlmsg"
 )
 
-// Stats counts what the kernel has done about a full table. The counters wrap around.
+// Stats counts the effects of a full table. The counters wrap around.
 type Stats struct {
 	// Dropped counts the packets that got no entry. It includes the rare packets that conntrack drops for other reasons.
 	Dropped uint32

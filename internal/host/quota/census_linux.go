@@ -22,7 +22,7 @@ import (
 type state uint8
 
 const (
-	closed     state = iota // a TCP connection that has ended
+	closed     state = iota // a TCP connection in TIME_WAIT or CLOSE
 	stale                   // not assured, and silent for more than staleAfter
 	answered                // not assured, and has had a reply, like a finished DNS query
 	halfClosed              // a TCP connection that has seen a FIN

@@ -93,7 +93,7 @@ func (t *connectionTable) isCensusDue(entries, capacity int) bool {
 		return false
 	}
 
-	// A busy UDP server can keep the table full for good. The counters show when that begins to do harm.
+	// A busy UDP server can keep the table full permanently. The counters reveal refusals and floods without a census.
 	if t.recycling && age < recyclingRecount {
 		flooded := t.load.rate > t.allowance && !t.filter.present
 		return rested && (t.load.refusing || flooded)

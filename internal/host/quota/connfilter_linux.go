@@ -36,7 +36,7 @@ func (t *connectionTable) describe(b *nft.Batch) {
 	b.BaseChain(hostChain, nftables.ChainTypeFilter, nftables.ChainHookOutput, 0)
 	b.Rule(hostChain, isFirst, compete)
 
-	// While the kernel recycles, a flood harms only the young entries of others, so it may go on while there are none.
+	// While the kernel recycles, a flood harms only young connections, so it is throttled only if neighbours have any.
 	// The meter comes first, because otherwise the flood would save up a burst for the moment when it does harm.
 	throttle := nft.Drop()
 	if t.recycling {
