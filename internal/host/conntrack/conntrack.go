@@ -14,6 +14,8 @@ import (
 	"os"
 )
 
+const sysctlDir = "/proc/sys/net/netfilter/"
+
 // Usage returns the number of entries in the calling thread's network namespace, and the number at
 // which the kernel starts to drop new connections. Both are 0 if conntrack is not loaded.
 func Usage() (entries, limit int) {
@@ -27,7 +29,7 @@ func Buckets() int { return sysctl("nf_conntrack_buckets") }
 func Empty() bool { return sysctl("nf_conntrack_count") == 0 }
 
 func sysctl(name string) (value int) {
-	text, _ := os.ReadFile("/proc/sys/net/netfilter/" + name)
+	text, _ := os.ReadFile(sysctlDir + name)
 	_, _ = fmt.Sscan(string(text), &value)
 	return value
 }

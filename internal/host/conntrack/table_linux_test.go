@@ -36,6 +36,23 @@ func fill(t testing.TB, n int) *lab.Namespace {
 	return host.Namespace
 }
 
+func TestGaugeFollowsTheTable(t *testing.T) {
+	var gauge conntrack.Gauge
+	defer gauge.Close()
+
+	require.NoError(t, fill(t, 3).Do(func() error {
+		_, wantLimit := conntrack.Usage()
+		entries, limit := gauge.Usage()
+		require.Equal(t, 3, entries)
+		require.Equal(t, wantLimit, limit)
+
+		err := conntrack.Forget([]netip.Addr{netip.MustParseAddr("10.0.0.1")}, false)
+		entries, _ = gauge.Usage()
+		require.Equal(t, 2, entries)
+		return err
+	}))
+}
+
 func TestReviewSpansPages(t *testing.T) {
 	require.NoError(t, fill(t, 1024).Do(func() error {
 		changes, err := conntrack.Review(0, conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {

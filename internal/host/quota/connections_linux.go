@@ -36,6 +36,7 @@ type connectionTable struct {
 	filter     filter
 	interfaces func() []Interface
 	usage      func() (entries, capacity int)
+	gauge      conntrack.Gauge
 
 	load      load
 	throttled map[Workload]time.Time // when each workload last strained the table
@@ -51,9 +52,9 @@ func newConnectionTable(k *Keeper) *connectionTable {
 	t := &connectionTable{
 		limits:     &k.connections,
 		interfaces: k.cfg.Interfaces,
-		usage:      conntrack.Usage,
 		throttled:  map[Workload]time.Time{},
 	}
+	t.usage = t.gauge.Usage
 	t.filter = filter{family: nftables.TableFamilyINet, bridge: k.cfg.Bridge, describe: t.describe}
 	return t
 }

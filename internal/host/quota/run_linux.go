@@ -27,6 +27,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	connections := newConnectionTable(k)
+	defer connections.gauge.Close()
 	wg.Go(func() { poll(ctx, k.connections.log, &connections.filter, connections.check) })
 	if k.cfg.Query != nil {
 		groups := newGroupTable(k)
