@@ -131,10 +131,10 @@ test-all: ## run the quick tier of every package, and then the heavy tier
 	@OVERWEAVE_TIER=all GOGC=400 $(RUNTESTS) -timeout=45m -p=4 -parallel=8 $(SLOW) $(PACKAGES)
 
 # The tests that no faster guest can run, and one test of each package that needs a guest.
-QEMU ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANEncrypted|TestLoadBridgeNetfilter
+QEMU ?= TestIntegrationMiss|TestIntegrationDispatch|TestIntegrationTwoHosts|TestKernelPackets|TestBadUnderlay|TestUDPSegments|TestKernelStations|TestGuestRunsCommands|TestRequire.*|TestResults.*|TestHostsTalk|TestLikeTheTool|TestKernelDemo|TestKernelFlows|TestKernelVXLANEncrypted|TestLoadBridgeNetfilter|TestKernelGaps|TestLockedMemory
 
 test-qemu: ## run some tests on Debian's stock kernel, with two emulated CPUs and modules
-	@$(FETCH) $(LAB_TOOLS)
+	@$(FETCH) $(LAB_TOOLS) linux-5.10
 	@OVERWEAVE_GUEST=qemu $(NAMED) -timeout=25m -parallel=4 -run='^($(QEMU))$$' \
 	  $$(grep -rlE --include='*_test.go' '^func ($(QEMU))\(' . | xargs -n1 dirname | sort -u)
 
@@ -263,8 +263,8 @@ tools: ## put TOOLS, by default those of all tests, into the user's cache; nothi
 vulncheck: ## look for calls of code with a known vulnerability; it queries vuln.go.dev, or VULNDB
 	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db=$(VULNDB)) ./... ./examples/weaver/...
 
-docs: ## regenerate flags.md, metrics.md and problems.md in docs/reference from the code
-	go test ./examples/weaver/internal/cli ./examples/weaver/status ./examples/weaver/internal/problems -run TestReference -args -update
+docs: ## regenerate flags.md, metrics.md, problems.md and the kernel table of host.md in docs/reference from the code
+	go test ./examples/weaver/internal/cli ./examples/weaver/status ./examples/weaver/internal/problems ./examples/weaver/check -run TestReference -args -update
 
 tidy: ## tidy all go.mod files; use this instead of "go mod tidy"
 	@$(WORKSPACE) tidy

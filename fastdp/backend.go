@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/translate"
 	"github.com/overweave/overweave/fastdp/internal/v2"
 	"github.com/overweave/overweave/internal/engine/fdstore"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/mesh/overlay"
 	"github.com/overweave/overweave/odp"
 )
@@ -72,7 +73,7 @@ func (d *Datapath) backendStatus() driver.Status {
 // ProbeBridge sets up a tunnel in a temporary network namespace, which requires CAP_SYS_ADMIN.
 func ProbeBridge() error {
 	if err := bridged.Probe(); err != nil {
-		return fmt.Errorf("fastdp: tunnels on a Linux bridge: %w", err)
+		return fmt.Errorf("fastdp: tunnels on a Linux bridge: %w", prereq.Explain(err, prereq.Basics, prereq.BridgedTunnels))
 	}
 	return nil
 }

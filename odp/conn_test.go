@@ -44,7 +44,7 @@ func TestNoModule(t *testing.T) {
 	k.RemoveModule()
 	_, err := odp.Open(t.Context(), odp.Config{Dial: k.Dial})
 	require.ErrorIs(t, err, odp.ErrNotSupported)
-	require.ErrorContains(t, err, "modprobe openvswitch")
+	require.ErrorContains(t, err, "module openvswitch")
 }
 
 func TestFlows(t *testing.T) {

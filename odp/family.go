@@ -49,8 +49,7 @@ func (c *Conn) findFamilies(ctx context.Context) error {
 		if err := c.findFamily(ctx, f, &registered); errors.Is(err, os.ErrNotExist) {
 			return &UnsupportedError{
 				Feature: "the Open vSwitch datapath", Since: "3.3", Kernel: kernelRelease(c.sock), Err: err,
-				Hint: "openvswitch is not in this kernel; where it is a module, load it with `modprobe openvswitch` " +
-					"(package linux-modules-extra or kernel-modules-core on some distributions), else set CONFIG_OPENVSWITCH",
+				Hint: "the kernel could not load the module openvswitch (CONFIG_OPENVSWITCH)",
 			}
 		} else if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/lifecycle"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // Config configures a [Recorder]. Bridge and Report are required.
@@ -89,7 +90,7 @@ func New(c Config) (*Recorder, error) {
 func (r *Recorder) Run(ctx context.Context) error {
 	err := r.run.Begin()
 	if err == nil {
-		err = r.record(ctx)
+		err = prereq.Explain(r.record(ctx), prereq.FlowRecords)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.status.Recording = false

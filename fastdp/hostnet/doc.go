@@ -46,4 +46,7 @@
 // The process needs CAP_NET_ADMIN, CAP_NET_RAW and CAP_SYS_ADMIN, but no external programs. The host
 // is the network namespace of the process. On systems other than Linux
 // the package compiles, and Open returns an error that wraps [errors.ErrUnsupported].
+//
+// Before Linux 5.11, the eBPF programs of access rules and tunnels count against RLIMIT_MEMLOCK. The package does not
+// change the limits of the process, so lift that limit yourself, for example with LimitMEMLOCK=infinity in a systemd unit.
 package hostnet

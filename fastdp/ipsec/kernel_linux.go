@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/nlwatch"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 const (
@@ -41,7 +42,7 @@ type XFRM struct {
 func OpenKernel() (*XFRM, error) {
 	requests, err := netlink.NewHandle(unix.NETLINK_XFRM)
 	if errors.Is(err, unix.EPROTONOSUPPORT) {
-		return nil, fmt.Errorf("ipsec: %w: this kernel does not support XFRM", errors.ErrUnsupported)
+		return nil, fmt.Errorf("ipsec: %w: %w", errors.ErrUnsupported, prereq.XFRM.Missing())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("ipsec: open: %w", err)

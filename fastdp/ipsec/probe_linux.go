@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/fastdp/internal/netdev"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 const probePort = 6784
@@ -19,7 +20,7 @@ const probePort = 6784
 // could not be completed. Call Probe once, and do not use kernel encryption if it fails.
 func Probe() error {
 	if err := netdev.InNewNamespace(probe); err != nil {
-		return fmt.Errorf("ipsec: probe: %w", err)
+		return fmt.Errorf("ipsec: probe: %w", prereq.Explain(err, prereq.Encryption))
 	}
 	return nil
 }

@@ -26,4 +26,7 @@
 // The process needs CAP_NET_ADMIN, CAP_NET_RAW and CAP_SYS_ADMIN, and CAP_NET_BIND_SERVICE for DNS. The host is the
 // network namespace of the process. Peers use TCP and UDP port 6783, and kernel tunnels use UDP port 6784. On
 // systems other than Linux, the package compiles, nodetest works, and Join fails with [errors.ErrUnsupported].
+//
+// Before Linux 5.11, the eBPF programs of access rules and tunnels count against RLIMIT_MEMLOCK. The package does not
+// change the limits of the process, so lift that limit yourself, for example with LimitMEMLOCK=infinity in a systemd unit.
 package node

@@ -1,5 +1,6 @@
 // Package check looks for anything that could keep a host from working in the network. It works
-// both before the daemon is started and while it runs, and it leaves the host as it was.
+// both before the daemon is started and while it runs, and it leaves the host as it was, except that
+// the kernel may load modules on demand.
 // A running daemon sends test packets from temporary containers.
 package check
 
@@ -32,6 +33,13 @@ type Config struct {
 	ResolvConf   string       // file that lists the upstream name servers; may be empty
 	Peers        []string     // peers to connect to, each host or host:port
 
+	// These settings make the check fail if the kernel cannot support them.
+	Mode            string // as in --mode; empty if the daemon chooses
+	Masquerade      bool   // the host joins the overlay and masquerades its traffic
+	SpoofGuard      bool
+	NetworkPolicies bool
+	FlowRecords     bool
+
 	// Protection describes the encryption that the daemon would have. If it is nil, protection is
 	// checked only while a daemon runs.
 	Protection *Protection
@@ -57,11 +65,13 @@ type Result struct {
 	// Inconclusive is set if the check got no response in time, and cannot tell whether anything is
 	// broken. Such a result is a warning, unless this host's daemon did not respond at all.
 	Inconclusive bool `json:"inconclusive,omitempty"`
-	// Note is set if the state is OK only because there was nothing to verify, or no way to verify it.
+	// Note is set if the state is OK only because there was nothing to verify, or no way to verify it,
+	// or because the missing feature is not in use.
 	Note bool `json:"note,omitempty"`
 	// Detail is background that is too long for Text.
 	Detail string `json:"detail,omitempty"`
-	// Code and Remedy are set for the problems that the daemon lists; see [problem.Problem].
+	// Code and Remedy are set for the problems that the daemon lists; see [problem.Problem]. Remedy is also
+	// set if the kernel lacks something.
 	Code   problem.Code `json:"code,omitempty"`
 	Remedy string       `json:"remedy,omitempty"`
 }
@@ -99,7 +109,7 @@ func Run(ctx context.Context, c Config) []Result {
 			running.State = Failed
 		}
 		// The other checks depend on the daemon's settings, or on whether its ports should be free.
-		return append([]Result{running}, checkKernel(ctx, &c)...)
+		return append([]Result{running}, checkKernelUse(ctx, &c, api.Report{})...)
 	}
 	if err == nil {
 		running.Note, running.Text = false, fmt.Sprintf("version %s, running since %s", report.Version, report.Started.Format(time.DateTime))

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/fstest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -103,14 +102,6 @@ func TestVerdicts(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestDatapathInstalled(t *testing.T) {
-	index := func(name, line string) fstest.MapFS { return fstest.MapFS{name: {Data: []byte(line + "\n")}} }
-	require.True(t, datapathInstalled(index("modules.builtin", "kernel/net/openvswitch/openvswitch.ko")))
-	require.True(t, datapathInstalled(index("modules.dep", "updates/dkms/openvswitch.ko.zst: kernel/net/nsh/nsh.ko.zst")))
-	require.False(t, datapathInstalled(index("modules.dep", "kernel/drivers/net/tun.ko:")))
-	require.False(t, datapathInstalled(fstest.MapFS{}))
 }
 
 // TestSilentService checks that a service is blamed only if all tested hosts have responded in time.

@@ -1,50 +1,154 @@
 package check
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"io/fs"
-	"os"
 	"slices"
+	"strings"
 
-	"github.com/mdlayher/genetlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/examples/weaver/api"
 	"github.com/overweave/overweave/internal/host/conntrack"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
-// checkKernel looks for the kernel features that speed up forwarding, and at the conntrack table.
+// findings are the result of [prereq.Survey].
+type findings = map[prereq.Feature][]*prereq.Finding
+
+// checkKernel tests the kernel for a daemon that is not running.
 func checkKernel(ctx context.Context, c *Config) []Result {
-	return checkKernelUse(ctx, c, api.Report{})
+	return inspectKernel(ctx, configuredFeatures(c), api.Report{})
 }
 
-// checkKernelUse is like checkKernel, but says how a running daemon forwards frames.
-func checkKernelUse(_ context.Context, _ *Config, report api.Report) []Result {
+// checkKernelUse tests the kernel for a running daemon.
+func checkKernelUse(ctx context.Context, _ *Config, report api.Report) []Result {
+	return inspectKernel(ctx, activeFeatures(report), report)
+}
+
+func inspectKernel(ctx context.Context, used usage, report api.Report) []Result {
+	found := prereq.Survey(ctx, prereq.Features()...)
+
+	return slices.Concat(
+		[]Result{describeForwarding(found, report)},
+		unavailableFeatures(found, used),
+		untestedFeatures(found),
+		conntrackWarning(conntrack.Usage()),
+	)
+}
+
+// describeForwarding says how a daemon forwards frames, or would forward them.
+func describeForwarding(found findings, report api.Report) Result {
 	var u unix.Utsname
 	_ = unix.Uname(&u) // cannot fail with a valid pointer
-	release := unix.ByteSliceToString(u.Release[:])
-	r := Result{Check: "kernel", State: OK, Text: "Linux " + release + " has Open vSwitch"}
-	outlook := ", so frames can be forwarded in the kernel"
-	if !datapathRegistered() && !datapathInstalled(os.DirFS("/lib/modules/"+release)) {
-		r.Text, outlook = "Linux "+release+" has no Open vSwitch", ", so the daemon uses VXLAN on the bridge if it can"
+	r := Result{Check: "kernel", State: OK, Text: "Linux " + unix.ByteSliceToString(u.Release[:])}
+
+	datapath := found[prereq.Datapath]
+	at := slices.IndexFunc(datapath, func(f *prereq.Finding) bool { return f.Requirement == prereq.OpenVSwitch })
+	var outlook string
+	switch {
+	case at < 0:
+		r.Text += " has Open vSwitch"
+		if len(datapath) == 0 {
+			outlook = ", so frames can be forwarded in the kernel"
+		}
+	case !datapath[at].Unknown:
+		r.Text += " has no Open vSwitch"
+		outlook = ", so the daemon uses VXLAN on the bridge if it can"
 	}
+
 	switch b := report.Bridge; {
 	case b.Mode == "":
 		r.Text += outlook
 	case b.PortNote != "":
-		r.Text, r.Detail = r.Text+"; frames take the slower path in user space", "Cause: "+b.PortNote
+		r.Text += "; frames take the slower path in user space"
+		r.Detail = "Cause: " + b.PortNote
 	case report.Datapath != nil:
 		r.Text += "; kernel forwarding is on (mode " + b.Mode + ")"
 	default:
 		r.Text += "; frames are forwarded in user space (mode " + b.Mode + ")"
 	}
-	list := append([]Result{r}, conntrackWarning(conntrack.Usage())...)
-	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		return append(list, Result{Check: "kernel", State: Warning, Text: "/dev/net/tun is missing, so the daemon falls back to a slower packet socket", Fix: "modprobe tun"})
+	return r
+}
+
+// unavailableFeatures returns one result for each requirement that the kernel lacks. The result is only
+// a note unless a feature in use has that requirement.
+func unavailableFeatures(found findings, used usage) (list []Result) {
+	for _, g := range groupByCause(found, false) {
+		r := Result{Check: "kernel", State: OK, Fix: g.Command, Remedy: g.Remedy}
+
+		var inUse, others []prereq.Feature
+		for _, feature := range g.features {
+			state, ok := used[feature]
+			if !ok {
+				others = append(others, feature)
+				continue
+			}
+			inUse = append(inUse, feature)
+			r.State = Worst([]Result{r, {State: state}})
+		}
+
+		if len(inUse) == 0 {
+			r.Note = true
+			r.Text = g.Cause + "; unavailable: " + names(others)
+		} else {
+			r.Text = g.Cause + "; this host needs it for: " + names(inUse)
+			if len(others) > 0 {
+				r.Detail = "Also unavailable: " + names(others)
+			}
+		}
+		list = append(list, r)
 	}
 	return list
+}
+
+// untestedFeatures returns notes about the features that may or may not work.
+func untestedFeatures(found findings) (list []Result) {
+	for _, g := range groupByCause(found, true) {
+		r := note("kernel", g.Cause+"; unknown: "+names(g.features))
+		r.Remedy = g.Remedy
+		list = append(list, r)
+	}
+	return list
+}
+
+// A group is a finding, and the features that have a finding with the same cause.
+type group struct {
+	*prereq.Finding
+	features []prereq.Feature
+}
+
+// groupByCause groups either the unknown or the certain findings. A feature that is certainly
+// unavailable does not count as unknown.
+func groupByCause(found findings, unknown bool) (groups []group) {
+	isCertain := func(f *prereq.Finding) bool { return !f.Unknown }
+
+	for _, feature := range prereq.Features() {
+		if unknown && slices.ContainsFunc(found[feature], isCertain) {
+			continue
+		}
+
+		for _, f := range found[feature] {
+			if f.Unknown != unknown {
+				continue
+			}
+			at := slices.IndexFunc(groups, func(g group) bool { return g.Cause == f.Cause })
+			if at < 0 {
+				groups = append(groups, group{f, []prereq.Feature{feature}})
+			} else if !slices.Contains(groups[at].features, feature) {
+				groups[at].features = append(groups[at].features, feature)
+			}
+		}
+	}
+	return groups
+}
+
+func names(features []prereq.Feature) string {
+	var list []string
+	for _, f := range features {
+		list = append(list, f.String())
+	}
+	return strings.Join(list, ", ")
 }
 
 // conntrackWarning returns a warning if the conntrack table is at least 80 % full.
@@ -54,25 +158,4 @@ func conntrackWarning(entries, limit int) []Result {
 	}
 	text := fmt.Sprintf("the conntrack table has %d of at most %d entries; when it is full, the host drops new connections", entries, limit)
 	return []Result{{Check: "kernel", State: Warning, Text: text, Fix: fmt.Sprint("sysctl -w net.netfilter.nf_conntrack_max=", 2*limit)}}
-}
-
-// datapathRegistered reports whether Open vSwitch is loaded or built in. /sys/module cannot answer
-// that, since it omits most built-in modules. The function lists all generic netlink families
-// because asking for one by name would load its module.
-func datapathRegistered() bool {
-	conn, err := genetlink.Dial(nil) // package vishvananda/netlink reads beyond the end of its header for this request
-	if err != nil {
-		return false
-	}
-	defer conn.Close()
-	families, err := conn.ListFamilies()
-	return err == nil && slices.ContainsFunc(families, func(f genetlink.Family) bool { return f.Name == "ovs_datapath" })
-}
-
-// datapathInstalled reports whether the module directory of a kernel lists Open vSwitch.
-func datapathInstalled(modules fs.FS) bool {
-	return slices.ContainsFunc([]string{"modules.builtin", "modules.dep"}, func(index string) bool {
-		list, err := fs.ReadFile(modules, index)
-		return err == nil && bytes.Contains(list, []byte("/openvswitch.ko"))
-	})
 }

@@ -27,7 +27,7 @@ func Write(out io.Writer, list []Result) error {
 		fmt.Fprintf(&b, "%-8s %-10s %s\n", state, r.Check, r.Text)
 		wrap(&b, "   ", r.Detail)
 		switch {
-		case r.State == OK:
+		case r.State == OK && !r.Note:
 		case r.Fix != "":
 			fmt.Fprintf(&b, "%*s-> %s\n", indent, "", r.Fix)
 		default:

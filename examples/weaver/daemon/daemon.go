@@ -26,7 +26,8 @@ import (
 // restart. A bridge without containers is removed, unless the host has an address on it.
 //
 // Run does not change GOMAXPROCS. The weaver command halves it, which leaves CPUs to the containers
-// and makes a single TCP stream slightly faster.
+// and makes a single TCP stream slightly faster. Nor does Run raise RLIMIT_MEMLOCK, which access rules
+// exhaust before Linux 5.11.
 func Run(ctx context.Context, c Config) error {
 	l, err := c.load()
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/internal/netdev"
 	"github.com/overweave/overweave/fastdp/internal/translate"
+	"github.com/overweave/overweave/internal/host/memlock"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 	"github.com/overweave/overweave/internal/host/nlwatch"
@@ -52,7 +53,7 @@ func openKernel(c Config, h handler) (kernel, error) {
 		return nil, err
 	}
 	if k.resolver, err = newResolver(); err != nil {
-		c.Log.Debug("fastdp: ARP will not work while a daemon is down", "err", err)
+		c.Log.Debug("fastdp: ARP will not work while a daemon is down", "err", memlock.Explain(err))
 	}
 	k.watch()
 	return k, nil

@@ -11,7 +11,7 @@ const (
 var accessKinds = []Kind{{
 	Code:    RefusalFailed,
 	Meaning: "An access list has @refuse, but the host can only drop the denied packets",
-	Remedy:  "load the kernel module nfnetlink_log, and restart",
+	Remedy:  "remove the cause that the message names, and restart",
 	Warning: true,
 }, {
 	Code:    RulesDoubtful,

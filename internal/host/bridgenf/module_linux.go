@@ -13,6 +13,7 @@ import (
 
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // bridgeSettings make the kernel show bridged packets to the packet filter.
@@ -32,7 +33,7 @@ func EnableAll() error {
 			err = os.WriteFile(path, []byte("1"), 0)
 		}
 		if errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("bridged packets bypass the packet filter: %w; the kernel module br_netfilter is not loaded, so run `modprobe br_netfilter` on the host", err)
+			return fmt.Errorf("bridged packets bypass the packet filter: %w; %w", err, prereq.BridgeNetfilter.Missing())
 		}
 		errs = append(errs, err)
 	}
@@ -52,16 +53,19 @@ func Load() error {
 	for _, bridge := range links {
 		isMachine := func(port device.Link) bool { return port.Master == bridge.Index && port.Kind != "veth" }
 		if owner, _ := bridge.Made(); bridge.Kind == "bridge" && owner == "" && slices.ContainsFunc(links, isMachine) {
-			return fmt.Errorf("%w, including %s", errNotLoaded, bridge.Name)
+			return notLoaded("all bridges, including " + bridge.Name + ",")
 		}
 	}
 	if _ = loadBridgeNetfilter(); !loaded() {
-		return errNotLoaded
+		return prereq.BridgeNetfilter.Missing()
 	}
 	return nil
 }
 
-var errNotLoaded = errors.New("the kernel module br_netfilter is not loaded; `modprobe br_netfilter` loads it, and subjects all bridges to the host's firewall")
+// notLoaded returns the error for a module that we have not tried to load, because of its effect on bridges.
+func notLoaded(bridges string) error {
+	return fmt.Errorf("%w (the module subjects %s to the host's firewall)", prereq.BridgeNetfilter.Missing(), bridges)
+}
 
 func loaded() bool {
 	_, err := os.Stat(bridgeSettings[0])

@@ -31,7 +31,7 @@ func Needed(purpose, bridge string, subnets []netip.Prefix) (f Options, err erro
 		}
 		value, err := os.ReadFile("/proc/sys/net/bridge/" + sysctl)
 		if err != nil {
-			return Options{}, errNotLoaded
+			return Options{}, notLoaded("all bridges")
 		}
 		if string(bytes.TrimSpace(value)) != "0" { // the frames pass the firewall anyway
 			continue

@@ -14,6 +14,7 @@ import (
 
 	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 const (
@@ -141,7 +142,7 @@ func (at *attacher) create() error {
 		if _, other := linkOfType(at.HostName, "veth"); (other == nil || isGuestTAP(at.HostName)) && errors.Is(err, os.ErrExist) {
 			err = fmt.Errorf("%w: port %s leads to another interface (%w)", ErrAttached, at.HostName, err)
 		}
-		return failed(err, "creating the veth pair %s, %s", at.HostName, at.Interface)
+		return failed(prereq.Explain(err, prereq.Basics), "creating the veth pair %s, %s", at.HostName, at.Interface)
 	}
 	at.undo.add(func() error { return remove(at.HostName, "veth") })
 	at.done.Created = true

@@ -9,6 +9,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // AttachTAP connects a virtual machine to a bridge with a persistent TAP device named a.HostName, and
@@ -63,7 +65,7 @@ func (at *attacher) createTAP() error {
 	}
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return &os.PathError{Op: "open", Path: "/dev/net/tun", Err: err}
+		return prereq.Explain(&os.PathError{Op: "open", Path: "/dev/net/tun", Err: err}, prereq.Guests)
 	}
 	defer unix.Close(fd)
 	request, err := unix.NewIfreq(at.HostName)

@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // receiveBuffer limits the kernel memory that a flooding guest can fill. It holds about a burst of requests.
@@ -18,7 +20,7 @@ func listen(index int) (io.ReadWriteCloser, error) {
 	// With protocol 0 the socket receives nothing until it is bound, so no frame precedes the filter.
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
-		return nil, os.NewSyscallError("socket", err)
+		return nil, prereq.Explain(os.NewSyscallError("socket", err), prereq.GuestDHCP)
 	}
 	// Without this option, the kernel copies each frame for the guest before the filter rejects it. Linux has
 	// the option since 4.20.

@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/host/gate/routing"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/host/tchook"
@@ -107,7 +108,20 @@ func (k *Keeper) Set(p Port) (firstOrLast bool, err error) {
 		s.touch(before)
 		edits = append(edits, s.takeEdits()...)
 	}
-	return firstOrLast, nft.ChangeAll(edits...)
+	return firstOrLast, prereq.Explain(nft.ChangeAll(edits...), k.featuresOf(p)...)
+}
+
+// featuresOf returns the features for which a port has nftables rules of its own.
+func (k *Keeper) featuresOf(p Port) (features []prereq.Feature) {
+	if p.Network.IsValid() {
+		features = append(features, prereq.Networks)
+	}
+	for _, s := range k.sources {
+		if p.Lists[s.cfg.Kind].listed() {
+			features = append(features, s.feature())
+		}
+	}
+	return features
 }
 
 // pinMAC gives a port a MAC address if its lists need one. It prefers known, because a container can change its address.

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/ruleset"
 	"github.com/overweave/overweave/internal/host/tchook"
 )
@@ -194,7 +195,7 @@ func (s *Source) Err() error {
 // commit writes the staged changes.
 func (s *Source) commit() error {
 	if s.loaded {
-		return nftchecks.Unsupported(nft.ChangeAll(s.takeEdits()...))
+		return nftchecks.Unsupported(nft.ChangeAll(s.takeEdits()...), s.feature())
 	}
 	s.loaded = true
 	s.keeper.cfg.Recheck("") // the seals of the previous run may now be changed
@@ -204,7 +205,15 @@ func (s *Source) commit() error {
 	if s.cfg.Kind == Policies {
 		slices.Reverse(edits)
 	}
-	return nftchecks.Unsupported(nft.ChangeAll(edits...))
+	return nftchecks.Unsupported(nft.ChangeAll(edits...), s.feature())
+}
+
+// feature returns the feature that the source's lists belong to.
+func (s *Source) feature() prereq.Feature {
+	if s.cfg.Kind == Policies {
+		return prereq.Policies
+	}
+	return prereq.AccessRules
 }
 
 // restrict changes the records of ports.

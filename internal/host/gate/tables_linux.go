@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/host/gate/routing"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // This file keeps the two bridge tables for the stateless checks that the host's configuration asks for: the guards,
@@ -23,7 +24,7 @@ func (k *Keeper) openGuards() error {
 		err = c.Bypassed
 		if err == nil {
 			k.guards = nftchecks.Guards{RA: c.RAGuard, Spoof: c.SpoofGuard}
-			err = nftchecks.Unsupported(k.guardTable.Apply())
+			err = nftchecks.Unsupported(k.guardTable.Apply(), prereq.PortGuards)
 		}
 	}
 	switch {
@@ -94,7 +95,7 @@ func (k *Keeper) openIsolation() error {
 		k.Unisolated = c.Bypassed
 	default:
 		k.isolated = c.Networks
-		k.Unisolated = nftchecks.Unsupported(k.isolationTable.Apply())
+		k.Unisolated = nftchecks.Unsupported(k.isolationTable.Apply(), prereq.Networks)
 	}
 	if k.Unisolated == nil {
 		return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/gate/nftchecks"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/repair"
 )
 
@@ -41,6 +42,7 @@ func KeepGateways(loop *repair.Loop, bridge string, filtered bool) *Gateways {
 	g := &Gateways{bridge: bridge, changed: loop.Poke}
 	if !filtered {
 		g.unsupported = fmt.Errorf("shared gateways need nftables on the bridge: %w", errors.ErrUnsupported)
+		g.unsupported = prereq.Explain(g.unsupported, prereq.SharedGateways)
 	} else if err := checkARPIgnore("all", "default", bridge); err != nil {
 		g.unsupported = fmt.Errorf("%w: %w", err, errors.ErrUnsupported)
 	}

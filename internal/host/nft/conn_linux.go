@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -57,11 +59,39 @@ func (c *conn) do(f func(*nftables.Conn) error) (err error) {
 	}
 	if err != nil {
 		c.close() // responses may be left unread
+		err = condense(err)
 		if missing(c.netns, err) {
 			return fmt.Errorf("this kernel has no nftables: %w (%w)", errors.ErrUnsupported, err)
 		}
 	}
 	return err
+}
+
+// condensed is an error with a shorter text.
+type condensed struct {
+	error
+	text string
+}
+
+func (c condensed) Error() string { return c.text }
+func (c condensed) Unwrap() error { return c.error }
+
+// condense removes the repeated lines from an error. If the kernel refuses a table or a chain, it also refuses
+// every rule in it, and the library returns a line for each.
+func condense(err error) error {
+	var lines []string
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		repeats := func(earlier string) bool { return strings.HasSuffix(earlier, line) }
+		if !slices.ContainsFunc(lines, repeats) {
+			lines = append(lines, line)
+		}
+	}
+
+	text := strings.Join(lines, "\n")
+	if text == err.Error() {
+		return err
+	}
+	return condensed{err, text}
 }
 
 // interruptIfIdle calls f, and makes its reads fail if it waits for a response that does not come. The library

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // Log receives the denied packets of a table from the kernel.
@@ -58,6 +59,7 @@ func OpenLog(group uint16, netns int) (*Log, error) {
 			if errors.Is(err, unix.EPERM) {
 				err = fmt.Errorf("%w: another program is reading it, or privileges are missing", err)
 			}
+			err = prereq.Explain(err, prereq.Denials)
 			return nil, errors.Join(fmt.Errorf("log of denied packets, NFLOG group %d: %w", group, err), conn.Close())
 		}
 	}

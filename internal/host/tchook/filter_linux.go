@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // Values from linux/pkt_sched.h, linux/pkt_cls.h and linux/rtnetlink.h.
@@ -151,7 +152,7 @@ func addFilter(c *netlink.Conn, h Hook, priority uint32, options ...[]byte) erro
 	case errors.Is(err, unix.EINVAL) && h.egress:
 		return unsupported("another program has added an ingress qdisc, which has no egress hook")
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.EOPNOTSUPP):
-		return unsupported("the kernel has no clsact qdisc (CONFIG_NET_SCH_INGRESS)")
+		return lacks(prereq.Clsact)
 	case err != nil && !errors.Is(err, unix.EINVAL):
 		return fmt.Errorf("add a clsact qdisc: %w", err)
 	}
@@ -159,7 +160,7 @@ func addFilter(c *netlink.Conn, h Hook, priority uint32, options ...[]byte) erro
 	_, err = nlmsg.Request(c, unix.RTM_NEWTFILTER, netlink.Create|netlink.Acknowledge, filterHeader(h, priority), kind("bpf"),
 		nlmsg.Attr(attrOptions, slices.Concat(options...), flags))
 	if errors.Is(err, unix.ENOENT) {
-		return unsupported("the kernel has no BPF classifier (CONFIG_NET_CLS_BPF)")
+		return lacks(prereq.BPFClassifier)
 	}
 	if err != nil {
 		return fmt.Errorf("add a tc filter: %w", err)

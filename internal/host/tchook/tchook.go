@@ -23,6 +23,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // A Port is a device that a [Keeper] protects.
@@ -64,6 +66,9 @@ func (u unsupported) Error() string { return string(u) }
 func (unsupported) Is(target error) bool {
 	return target == errors.ErrUnsupported
 }
+
+// lacks returns the error for a kernel that does not meet a requirement.
+func lacks(r prereq.Requirement) error { return unsupported(r.Missing().Error()) }
 
 // Sentinel returns the name of the veth device that keeps the tcx programs of a bridge working. A Keeper creates the
 // device with its first tcx program. The device stays down.

@@ -11,6 +11,9 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/memlock"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // namePrefixes start the names of our tcx programs.
@@ -19,10 +22,7 @@ var namePrefixes = map[Role]string{Checks: "owc", Seal: "ows", Clamp: "owm", Sho
 // onlyTCXMark follows the prefix in the name of a seal with the Placement OnlyTCX.
 const onlyTCXMark = "_t"
 
-const (
-	errNoTCX  = unsupported("tcx needs Linux 6.6, and CAP_SYS_ADMIN outside a user namespace")
-	errNoEBPF = unsupported("this process cannot load eBPF programs, which needs CONFIG_BPF_SYSCALL, and CAP_BPF or CAP_SYS_ADMIN outside a user namespace")
-)
+var errNoTCX = unsupported("tcx needs " + prereq.TCX.String() + ", and CAP_SYS_ADMIN outside a user namespace")
 
 // A Program is a tcx program.
 type Program struct {
@@ -112,10 +112,16 @@ func Attach(h Hook, program *ebpf.Program) (link.Link, error) {
 // load loads a program for a filter or for tcx.
 func load(name string, code asm.Instructions) (*ebpf.Program, error) {
 	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, Instructions: code, License: "Apache-2.0"})
-	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.ENOSYS) {
-		return nil, errNoEBPF
-	}
-	if err != nil {
+	err = memlock.Explain(err)
+
+	switch {
+	case errors.Is(err, memlock.ErrExhausted):
+		return nil, unsupported(err.Error())
+	case errors.Is(err, unix.EPERM):
+		return nil, unsupported("this process cannot load eBPF programs, which needs CAP_BPF or CAP_SYS_ADMIN outside a user namespace")
+	case errors.Is(err, unix.ENOSYS):
+		return nil, lacks(prereq.EBPF)
+	case err != nil:
 		return nil, fmt.Errorf("load an eBPF program: %w", err)
 	}
 	return program, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // Probe returns the level that the kernel supports. Below Complete, the error describes the consequence.
@@ -25,9 +26,12 @@ func Probe() (Level, error) {
 	case !lacks(basic, isOurs(nft.OutboundReqID())):
 		return Complete, nil
 	case !lacks(basic):
-		return AnyIPsec, errors.New("this kernel lacks the module nft_xfrm, so the IPsec policy of another VPN could divert frames into that VPN")
+		return AnyIPsec, fmt.Errorf("the IPsec policy of another VPN could divert frames into that VPN: %w", prereq.NFTXFRM.Missing())
 	}
-	return Unsupported, errors.New("this kernel lacks nftables with IPsec and conntrack matches, so frames are sent unencrypted if another program flushes or disables the IPsec policies")
+
+	err := fmt.Errorf("frames are sent unencrypted if another program flushes or disables the IPsec policies: "+
+		"nftables with IPsec and conntrack matches: %w", errors.ErrUnsupported)
+	return Unsupported, prereq.Explain(err, prereq.TunnelGuard)
 }
 
 // Read returns the ports and tunnels that a previous run has left in a table, and no Level.

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/firewall"
+	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/udpsplit"
 	"github.com/overweave/overweave/odp"
 )
@@ -138,7 +139,7 @@ func (b *Bridge) Open(c Config, r *Reconciler) error {
 		return err
 	}
 	if err := b.open(c.NoTAP); err != nil {
-		return errors.Join(err, b.Close())
+		return errors.Join(prereq.Explain(err, b.Mode.features()...), b.Close())
 	}
 	b.limitPorts(c.MaxPortMACs)
 	return nil
@@ -190,7 +191,11 @@ func (b *Bridge) choose(noTAP bool, links Links) {
 }
 
 func checkOpenVSwitch() error {
-	return withDatapaths(func(context.Context, *odp.Conn) error { return nil })
+	err := withDatapaths(func(context.Context, *odp.Conn) error { return nil })
+	if errors.Is(err, odp.ErrNotSupported) {
+		return fmt.Errorf("no Open vSwitch: %w", prereq.OpenVSwitch.Missing())
+	}
+	return err
 }
 
 func checkTAP() error {
@@ -198,7 +203,18 @@ func checkTAP() error {
 	if err == nil {
 		_ = tun.Close()
 	}
-	return err
+	return prereq.Explain(err, prereq.FastUserSpace)
+}
+
+// features returns what the kernel must support for a mode.
+func (m Mode) features() []prereq.Feature {
+	switch m {
+	case ModeBridged, ModeDirect:
+		return []prereq.Feature{prereq.Basics, prereq.Datapath}
+	case ModeVXLAN:
+		return []prereq.Feature{prereq.Basics, prereq.BridgedTunnels}
+	}
+	return []prereq.Feature{prereq.Basics}
 }
 
 // open creates the devices. Each depends on those before it.

@@ -20,9 +20,10 @@ func newCheck() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check [PEER...]",
 		Short: "Look for problems on this host",
-		Long: `Look for anything that could keep this host from working: ports, files, routes, firewalls, name
-servers, peers and links. A running daemon sends test packets from temporary containers. The check
-leaves the host as it was, and ends within --timeout. The exit status is 1 if any check fails.
+		Long: `Look for anything that could keep this host from working: the kernel, ports, files, routes, firewalls,
+name servers, peers and links. A running daemon sends test packets from temporary containers. The check
+leaves the host as it was, apart from loading kernel modules, and ends within --timeout.
+The exit status is 1 if any check fails.
 If the check warns that it "could not tell" in time, a host may be overloaded; raise --timeout.
 
 Before the daemon runs, pass the same flags and peers as to "weaver launch"; all of its flags are
@@ -43,8 +44,9 @@ accepted, and the password is tried on the peers. While the daemon runs, its own
 		if err != nil {
 			return err
 		}
-		if file := input.Trim(f.Lookup("network-policies").Value.String()); file != "" {
-			if _, _, err := kube.ReadFile(file); err != nil {
+		policies := input.Trim(f.Lookup("network-policies").Value.String())
+		if policies != "" {
+			if _, _, err := kube.ReadFile(policies); err != nil {
 				d.Gaps = append(d.Gaps, api.ProtectionGap{Text: "network policies would not be loaded: " + err.Error(), Mistake: true})
 			}
 		}
@@ -57,6 +59,12 @@ accepted, and the password is tried on the peers. While the daemon runs, its own
 			Client: api.NewClient(cmp.Or(d.HTTPAddr, api.DefaultSocket)), Host: d.Host, Port: d.Port, Bridge: d.Bridge,
 			Range: d.Range, Range6: d.Range6, AllowOverlap: allow, DBPrefix: d.DBPrefix, ResolvConf: d.ResolvConf, Peers: d.Peers, DockerBridge: d.Docker.Bridge,
 			Protection: &check.Protection{Password: len(d.Password) > 0, Gaps: d.Gaps}, Timeout: *timeout,
+
+			Mode:            string(d.Mode),
+			Masquerade:      d.Expose && !d.NoMasquerade,
+			SpoofGuard:      d.SpoofGuard,
+			NetworkPolicies: policies != "",
+			FlowRecords:     d.Flows.Enabled(),
 		}
 		if len(d.Password) > 0 {
 			c.Protection.Passwords, c.Protection.MinSecurity = append([][]byte{d.Password}, d.MorePasswords...), d.MinSecurity

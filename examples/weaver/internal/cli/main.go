@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/internal/feature/systemd"
 	"github.com/overweave/overweave/examples/weaver/internal/podman"
 	"github.com/overweave/overweave/examples/weaver/status"
+	"github.com/overweave/overweave/internal/host/memlock"
 )
 
 // version is the version of this program. The Go toolchain derives it from the tag or the commit.
@@ -46,6 +47,8 @@ func Main(customVersion string) int {
 	if podman.Called() {
 		return podman.Main(version)
 	}
+	memlock.Raise() // for the daemon's eBPF programs
+
 	ctx, stop := interruptContext()
 	defer stop()
 	stdout, stderr := escape.NewWriter(os.Stdout), escape.NewWriter(os.Stderr)

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 const (
@@ -55,14 +56,14 @@ func (k *container) intercept(port uint16) error {
 	if errors.Is(err, errors.ErrUnsupported) {
 		return k.interceptWithoutZones(port)
 	}
-	return err
+	return prereq.Explain(err, prereq.DockerNames)
 }
 
 // interceptWithoutZones deletes the existing flows instead. Nothing can do that when the lease ends, so a
 // socket that stays in use gets no responses until the daemon returns.
 func (k *container) interceptWithoutZones(port uint16) error {
 	if err := table(k.ns).Replace(func(b *nft.Batch) { k.describe(b, port) }); err != nil {
-		return err
+		return prereq.Explain(err, prereq.DockerNames)
 	}
 	_, err := conntrack.Review(k.ns.Fd(), conntrack.Request{Judge: func(e *conntrack.Entry) conntrack.Action {
 		if e.Original.Protocol == unix.IPPROTO_UDP && e.Original.Destination.Port() == overlayip.ResolverPort && e.Reply.Source.Port() != port {

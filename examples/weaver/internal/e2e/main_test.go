@@ -30,6 +30,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(actVariable) == actStation {
 		os.Exit(runStation(os.Args[1]))
 	}
+	if os.Getenv(actVariable) == actConfined {
+		panic(execConfined())
+	}
 	if wait.Called() || os.Getenv(actVariable) != "" && !runsTests() {
 		daemontest.ResolveListenPID()
 		os.Exit(cli.Main(version))

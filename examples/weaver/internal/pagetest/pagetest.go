@@ -15,6 +15,31 @@ var update = flag.Bool("update", false, "rewrite the generated pages of the manu
 func CheckPage(t testing.TB, path, page string) {
 	t.Helper()
 	page = "<!-- Generated from the code by \"make docs\". Do not edit. -->\n\n" + page
+	check(t, path, page)
+}
+
+// CheckSection is like [CheckPage] for a page of which only one section is generated. Two comments in the
+// file mark that section.
+func CheckSection(t testing.TB, path, section string) {
+	t.Helper()
+	const begin = "<!-- Generated from the code by \"make docs\". Do not edit this section. -->\n\n"
+	const end = "\n<!-- End of the generated section. -->\n"
+
+	stored, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, rest, _ := strings.Cut(string(stored), begin)
+	_, after, ok := strings.Cut(rest, end)
+	if !ok {
+		t.Fatalf("%s has no generated section", path)
+	}
+
+	check(t, path, before+begin+section+end+after)
+}
+
+func check(t testing.TB, path, page string) {
+	t.Helper()
 	if *update {
 		if err := os.WriteFile(path, []byte(page), 0o644); err != nil {
 			t.Fatal(err)

@@ -103,7 +103,7 @@ func (f *Filter) write(u acl.Update) error {
 	if !f.loaded {
 		return nil
 	}
-	return policyacl.Explain(f.source.Apply(gate.Change{Update: u, Ports: f.takePortChanges()}))
+	return f.source.Apply(gate.Change{Update: u, Ports: f.takePortChanges()})
 }
 
 // takePortChanges returns the restrictions that have changed. The caller must pass them to the gate.

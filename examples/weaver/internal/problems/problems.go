@@ -70,7 +70,7 @@ var (
 	FlowsUnrecorded = problem.Kind{
 		Code:    "flows-unrecorded",
 		Meaning: "--flow-records is set, but connections are not recorded",
-		Remedy:  "load the kernel modules nf_conntrack_netlink and br_netfilter, and restart the daemon",
+		Remedy:  "remove the cause that the message names, and restart the daemon",
 	}
 	FlowsUnexported = problem.Kind{
 		Code:    "flows-unexported",

@@ -19,6 +19,11 @@ func TestUnitStartsAfterResolver(t *testing.T) {
 	require.Regexp(t, `\nAfter=.*nss-lookup\.target`, packaged, "the daemon could take the address of the host's resolver")
 }
 
+// The unit withholds CAP_SYS_RESOURCE, so the daemon cannot lift the limit itself.
+func TestUnitLiftsMemlock(t *testing.T) {
+	require.Contains(t, packaged, "\nLimitMEMLOCK=infinity\n")
+}
+
 // The unit also serves clusters with older peers, which the PAKE-only setting would cut off.
 func TestUnitLeavesSecurityToSettings(t *testing.T) {
 	require.NotContains(t, Derive(PackagedProgram), "min-security")

@@ -116,13 +116,13 @@ type Enforcer struct {
 
 	mu        sync.Mutex // guards the fields below, the filter and the guard
 	compiler  *policy.Compiler
-	ready     bool // synced is closed
-	changed   bool // since the last save
-	stale     bool // the rules in the kernel are unknown: the next update must have all
-	unguarded bool // the same for the guard
-	lapsed    bool // the rules were missing or wrong, and denied connections may have been opened
-	noGuard   bool // the kernel does not support the guard
-	active    bool // Config.Active has succeeded
+	ready     bool  // synced is closed
+	changed   bool  // since the last save
+	stale     bool  // the rules in the kernel are unknown: the next update must have all
+	unguarded bool  // the same for the guard
+	lapsed    bool  // the rules were missing or wrong, and denied connections may have been opened
+	noGuard   error // why the kernel does not support the guard, or nil
+	active    bool  // Config.Active has succeeded
 	endpoints map[string]policy.Endpoint
 	isolated  map[policy.Subject]bool // in the kernel
 	problems  map[policy.NamespacedName][]string

@@ -11,7 +11,7 @@ import (
 
 // guarding reports whether the guard's rules are in the kernel. The caller holds mu.
 func (e *Enforcer) guarding() bool {
-	return e.cfg.Guard != nil && !e.unguarded && !e.noGuard && e.cfg.Bypassed == ""
+	return e.cfg.Guard != nil && !e.unguarded && e.noGuard == nil && e.cfg.Bypassed == ""
 }
 
 // dropsBroadcast returns the value that an endpoint's DropBroadcast should have. The caller holds mu.
@@ -29,7 +29,9 @@ func (e *Enforcer) restoreGuard() error {
 		e.endpoints[id] = endpoint
 	}
 	err := e.cfg.Guard.Reset(slices.Collect(maps.Values(e.endpoints)))
-	if e.noGuard = errors.Is(err, errors.ErrUnsupported); e.noGuard {
+	e.noGuard = nil
+	if errors.Is(err, errors.ErrUnsupported) {
+		e.noGuard = err
 		err = nil
 	}
 	e.fault(spoofGuard, err)

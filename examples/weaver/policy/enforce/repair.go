@@ -50,7 +50,7 @@ func (e *Enforcer) verify() error {
 	if err := e.cfg.Filter.Check(); err != nil {
 		return err
 	}
-	if g, ok := e.cfg.Guard.(checker); ok && !e.noGuard && !e.unguarded {
+	if g, ok := e.cfg.Guard.(checker); ok && e.noGuard == nil && !e.unguarded {
 		return g.Check()
 	}
 	return nil

@@ -53,8 +53,8 @@ func (e *Enforcer) Status() Status {
 	if err := e.run.Check(); err != nil {
 		s.Faults = append(s.Faults, "network policies are not enforced: "+err.Error())
 	}
-	if e.noGuard && len(e.isolated) > 0 { // includes the pods that Deny rules name as their peers
-		s.Faults = append(s.Faults, "pods can evade network policies by forging addresses, because the kernel lacks CONFIG_NF_TABLES_BRIDGE")
+	if e.noGuard != nil && len(e.isolated) > 0 { // includes the pods that Deny rules name as their peers
+		s.Faults = append(s.Faults, "pods can evade network policies by forging addresses: "+e.noGuard.Error())
 	}
 	if unprotected != "" {
 		s.Faults = append(s.Faults, unprotected)

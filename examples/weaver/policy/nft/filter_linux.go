@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nftacl"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // Filter enforces the rules of a host. Only Watch and Disconnect may be called concurrently with other methods.
@@ -42,7 +43,7 @@ func (f *Filter) Apply(u policy.Update) error {
 	if err == nil && u.Reset {
 		f.unlogged.Replaced()
 	}
-	return policyacl.Explain(err)
+	return prereq.Explain(err, prereq.Policies)
 }
 
 // Remove removes all rules, so that no policy is enforced. It succeeds if there are no rules.

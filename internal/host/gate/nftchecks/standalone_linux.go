@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/internal/host/gate/checks"
 	"github.com/overweave/overweave/internal/host/nft"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // A Guard is a table with guards for a program that does not use package gate. Its errors
@@ -28,14 +29,14 @@ func New(c Config) *Guard {
 
 // Unsupported marks the errors by which kernels refuse a new table. Recent kernels refuse the bridge
 // family with EOPNOTSUPP. Older kernels refuse the table with EAFNOSUPPORT, or its base chain with
-// ENOENT.
-func Unsupported(err error) error {
+// ENOENT. It adds what the kernel lacks for the feature that the table belongs to.
+func Unsupported(err error, feature prereq.Feature) error {
 	for _, errno := range []error{unix.EOPNOTSUPP, unix.EAFNOSUPPORT, unix.ENOENT, unix.EPROTONOSUPPORT} {
 		if errors.Is(err, errno) {
-			return fmt.Errorf("%w (%w); the kernel needs nftables for bridges (CONFIG_NF_TABLES_BRIDGE)", err, errors.ErrUnsupported)
+			return prereq.Explain(fmt.Errorf("%w (%w)", err, errors.ErrUnsupported), feature)
 		}
 	}
-	return err
+	return prereq.Explain(err, feature)
 }
 
 // Reset replaces the table and its ports in one transaction.
@@ -56,7 +57,7 @@ func (g *Guard) Reset(ports []checks.Port) error {
 	if err == nil {
 		g.ports = wanted
 	}
-	return Unsupported(err)
+	return Unsupported(err, prereq.PortGuards)
 }
 
 // Set guards a port, or changes its addresses. Reset must have succeeded before.

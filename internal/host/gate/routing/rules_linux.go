@@ -12,6 +12,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // Each of the host's interfaces on the overlay has one rule for each IP version. The rule selects a table that
@@ -65,9 +67,9 @@ func setRouting(bridge string, r Interfaces) (changed bool, err error) {
 		case !errors.Is(failed, unix.EAFNOSUPPORT) && !errors.Is(failed, unix.EOPNOTSUPP):
 			err = errors.Join(err, failed)
 		case len(rules) > 0 && s.family == netlink.FAMILY_V4:
-			return s.changed, fmt.Errorf("%w: the kernel has no policy routing (CONFIG_IP_MULTIPLE_TABLES)", errUnavailable)
+			return s.changed, fmt.Errorf("%w: %w", errUnavailable, prereq.RoutingRules4.Missing())
 		case len(rules) > 0:
-			gap = fmt.Errorf("%w: the kernel has no IPv6 policy routing (CONFIG_IPV6_MULTIPLE_TABLES)", errUnavailable)
+			gap = fmt.Errorf("%w for IPv6: %w", errUnavailable, prereq.RoutingRules6.Missing())
 		}
 	}
 	return s.changed, cmp.Or(err, gap)

@@ -7,6 +7,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overweave/overweave/internal/host/memlock"
 )
 
 // maxFragmented is the number of fragmented packets whose ports are remembered. An entry is needed only
@@ -18,12 +20,12 @@ const maxFragmented = 4096
 func Attach(queue int) error {
 	fragments, err := createMap()
 	if err != nil {
-		return fmt.Errorf("create eBPF map: %w", err)
+		return fmt.Errorf("create eBPF map: %w", memlock.Explain(err))
 	}
 	defer unix.Close(fragments)
 	steering, err := loadProgram(program(fragments))
 	if err != nil {
-		return fmt.Errorf("load eBPF program: %w", err)
+		return fmt.Errorf("load eBPF program: %w", memlock.Explain(err))
 	}
 	defer unix.Close(steering)
 	return os.NewSyscallError("TUNSETSTEERINGEBPF", unix.IoctlSetPointerInt(queue, unix.TUNSETSTEERINGEBPF, steering))

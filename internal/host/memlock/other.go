@@ -1,0 +1,6 @@
+//go:build !linux
+
+package memlock
+
+// Raise does nothing.
+func Raise() {}
