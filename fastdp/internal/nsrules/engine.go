@@ -18,6 +18,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 const (
@@ -60,8 +61,9 @@ type Engine struct {
 	// the first call.
 	TakeTurns bool
 
-	open     func(namespace.Ref) (*namespace.Handle, error)
-	patience time.Duration // zero means slowUpdate
+	open      func(namespace.Ref) (*namespace.Handle, error)
+	patience  time.Duration // zero means slowUpdate
+	explainer prereq.Explainer
 
 	mu               sync.Mutex
 	spaces           map[namespace.Identity]*space

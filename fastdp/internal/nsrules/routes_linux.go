@@ -14,7 +14,6 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nlwatch"
-	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 const (
@@ -266,7 +265,7 @@ func syncRules(h *netlink.Handle, have, want []rule) error {
 		}
 		err := h.RuleAdd(r.kernelRule())
 		if err != nil && (r.to.Addr().Is4() || device.IPv6Enabled()) {
-			return fmt.Errorf("add a policy routing rule: %w", prereq.Explain(err, prereq.Routes, prereq.Routing6))
+			return fmt.Errorf("add a policy routing rule: %w", err)
 		}
 	}
 	for _, r := range slices.Backward(have) {

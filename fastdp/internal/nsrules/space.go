@@ -10,6 +10,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 // desired is the wanted state of a namespace. It is not modified after Set has built it.
@@ -23,6 +24,20 @@ type desired struct {
 }
 
 func (d desired) empty() bool { return len(d.services)+len(d.routing.routes) == 0 }
+
+// features returns what the kernel must support for the state.
+func (d desired) features() (list []prereq.Feature) {
+	if len(d.services) > 0 {
+		list = append(list, prereq.Services)
+	}
+	if len(d.routing.routes) > 0 {
+		list = append(list, prereq.Routes)
+	}
+	if slices.ContainsFunc(d.routing.routes, func(r Route) bool { return r.Prefix.Addr().Is6() }) {
+		list = append(list, prereq.Routing6)
+	}
+	return list
+}
 
 func (d desired) equal(other desired) bool {
 	return d.listed == other.listed && d.keepServices == other.keepServices && slices.Equal(d.paths, other.paths) &&
@@ -165,6 +180,7 @@ func (e *Engine) update(s *space) error {
 	err := e.enter(s.id, want.paths, func(ns *namespace.Handle) (err error) {
 		if err = k.recognize(ns, s.id, verify); err == nil {
 			stale, err = k.update(ns, want, verify)
+			err = e.explainer.Explain(err, want.features()...)
 		}
 		return err
 	})

@@ -13,7 +13,6 @@ import (
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlwatch"
-	"github.com/overweave/overweave/internal/host/prereq"
 )
 
 const (
@@ -24,7 +23,6 @@ const (
 // table describes the update of an nftables table.
 type table struct {
 	name     string
-	feature  prereq.Feature
 	keep     bool             // the table must not be touched
 	empty    bool             // the table is not wanted
 	missing  bool             // the table is known not to exist
@@ -41,7 +39,6 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 	trusted := generation != 0 && generation == k.generation
 	tables := []table{{
 		name: servicesTable, keep: d.keepServices, empty: len(want.services) == 0, same: want.services.equal(old.services),
-		feature: prereq.Services,
 		missing: trusted && len(old.services) == 0,
 		describe: func(b *nft.Batch) {
 			baseRules(b)
@@ -50,7 +47,6 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 		},
 	}, {
 		name: exitTable, keep: d.keepExit, empty: len(want.exit) == 0, same: slices.Equal(want.exit, old.exit),
-		feature:  prereq.Routes,
 		describe: want.exit.describe,
 	}}
 	if trusted && len(old.services) > 0 && slices.Equal(old.services.versions(), want.services.versions()) {
@@ -74,7 +70,7 @@ func (k *kernelState) writeTables(ns *namespace.Handle, want translation, d desi
 		} else if !t.same { // a previous run may have written the table and exited before its review
 			results[i] = edited
 		}
-		err = errors.Join(err, prereq.Explain(failed, t.feature))
+		err = errors.Join(err, failed)
 	}
 	if services, exit := results[0], results[1]; services != unchanged || exit != unchanged {
 		stale = staleFlows{exit: exit != unchanged, former: old.services.without(want.services), unknown: !trusted, unlisted: services == replaced, last: last}

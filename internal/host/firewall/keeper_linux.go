@@ -62,8 +62,7 @@ type Keeper struct {
 	done      Result    // the changes since the last inspection
 	restored  bool      // those changes include a repair
 	opened    bool      // the FORWARD chains have had the current rules, so further changes there are repairs
-	failure   string    // the text of the tables' last error
-	explained error     // that error with its cause
+	explainer prereq.Explainer
 	reviewDue bool
 	former    []Rules // replaced since the last review of the open connections
 
@@ -181,7 +180,7 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 		}
 		err = errors.Join(err, table.Err())
 	}
-	err = k.explain(err)
+	err = k.explainer.Explain(err, prereq.Firewall, prereq.Routes)
 	done, k.done, k.inspected = k.done, Result{}, time.Now()
 	for _, family := range forwardFamilies {
 		if err == nil {
@@ -194,21 +193,6 @@ func (k *Keeper) apply(want Rules) (done Result, err error) {
 	k.opened, done.Obstacles = k.opened || err == nil, hostObstacles(want)
 	k.readingTime.Store(int64(time.Since(k.inspected)))
 	return done, privilege.Wrap(err, "the packet filter")
-}
-
-// explain adds what the kernel lacks to the error of the tables. A kernel without nftables causes the same
-// error in every pass, so explain probes the kernel only when the error changes.
-func (k *Keeper) explain(err error) error {
-	if err == nil {
-		k.failure = ""
-		return nil
-	}
-
-	if err.Error() != k.failure {
-		k.failure = err.Error()
-		k.explained = prereq.Explain(err, prereq.Firewall, prereq.Routes)
-	}
-	return k.explained
 }
 
 func (f Rules) check() error {

@@ -209,7 +209,7 @@ var features = [...]Description{
 	SharedTables: {
 		Name:    "fair shares of kernel tables",
 		Page:    "limits.md#shared-kernel-tables",
-		Needs:   []Requirement{NFTBridge, NFTBridgeMeta, NFTConntrack, ConntrackNetlink},
+		Needs:   []Requirement{NFTBridge, NFTBridgeMeta, NFTConntrack, NFTLimit, ConntrackNetlink},
 		Without: "One workload can fill a table",
 	},
 	MACLimit: {

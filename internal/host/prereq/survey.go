@@ -3,10 +3,8 @@ package prereq
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"syscall"
-	"time"
 )
 
 // A Finding describes a requirement that the kernel does not meet, or may not meet. As an error, it
@@ -36,39 +34,6 @@ func Survey(ctx context.Context, features ...Feature) map[Feature][]*Finding {
 
 	probe := func(r Requirement) error { return p.probe(ctx, r) }
 	return survey(thisHost(), probe, features)
-}
-
-// explainTimeout limits the delay that Explain adds to a failed request.
-const explainTimeout = 5 * time.Second
-
-// Explain adds the cause and the remedy to an error if the kernel lacks a requirement of the features.
-// Otherwise it returns err, which may be nil.
-//
-// The kernel returns the same few error numbers for missing support and for ordinary mistakes. After such
-// an error, Explain runs the features' probes, which takes tens of milliseconds.
-func Explain(err error, features ...Feature) error {
-	if err == nil {
-		return nil
-	}
-	_, explained := errors.AsType[*Finding](err)
-	if explained || !isRefusal(err) {
-		return err
-	}
-
-	ctx, cancel := context.WithTimeout(context.Background(), explainTimeout)
-	defer cancel()
-	findings := Survey(ctx, features...)
-
-	var added []*Finding
-	for _, feature := range features {
-		for _, f := range findings[feature] {
-			if !f.Unknown && !slices.Contains(added, f) {
-				added = append(added, f)
-				err = fmt.Errorf("%w; %w", err, f)
-			}
-		}
-	}
-	return err
 }
 
 // isRefusal reports whether an error may mean that the kernel does not support a request.
