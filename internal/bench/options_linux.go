@@ -122,9 +122,10 @@ func buildCommand(ctx context.Context, command string) (path string, remove func
 	return path, remove, nil
 }
 
-// goBuild builds a command of the source tree that contains dir.
+// goBuild builds a command of the source tree that contains dir. With -trimpath, the build cache
+// serves a tree that has been extracted again.
 func goBuild(ctx context.Context, dir, command, path string) error {
-	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-o", path, "github.com/overweave/overweave/"+command)
+	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-trimpath", "-o", path, "github.com/overweave/overweave/"+command)
 	cmd.Dir = dir
 	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0")
 

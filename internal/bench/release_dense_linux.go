@@ -2,11 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/overweave/overweave/internal/bench/stats"
 )
@@ -14,10 +11,10 @@ import (
 const (
 	fullHost = 500
 
-	// A shorter window would contain the daemon's periodic work only by chance. The rounds are
-	// therefore limited to the fewest that allow a verdict.
-	idleWindow    = gossipCycle
-	maxIdleRounds = 6
+	// Most of an idle daemon's work repeats within a minute, so a shorter window would depend on its
+	// position. Separate windows of that length would take too long, so they overlap.
+	idleWindow = time.Minute
+	idleStep   = 10 * time.Second
 )
 
 var (
@@ -72,24 +69,29 @@ func (s *denseSite) fill(ctx context.Context) error {
 	return s.reach(ctx)
 }
 
-// compareIdle watches all sites during the same windows.
+// compareIdle watches all sites at the same time.
 func compareIdle(ctx context.Context, t *table, sites []*denseSite) error {
 	// New workloads send multicast reports for a while.
-	if err := pause(ctx, settlePause); err != nil {
+	if err := pause(ctx, settlePause-idleStep); err != nil {
 		return err
 	}
 
-	for range min(t.Rounds, maxIdleRounds) {
-		var watching errgroup.Group
-		for i, s := range sites {
-			watching.Go(func() error {
-				values, err := s.watchIdle(ctx)
-				t.Modes[i].add(values)
-				return err
-			})
-		}
-		if err := watching.Wait(); err != nil {
+	const steps = int(idleWindow / idleStep)
+	samples := make([][]idleSample, len(sites))
+	for step := range steps + min(t.Rounds, slowRounds) {
+		if err := pause(ctx, idleStep); err != nil {
 			return err
+		}
+
+		for i, s := range sites {
+			now, err := s.sampleIdle()
+			if err != nil {
+				return err
+			}
+			samples[i] = append(samples[i], now)
+			if step >= steps {
+				t.Modes[i].add(now.since(samples[i][step-steps]))
+			}
 		}
 	}
 
@@ -97,20 +99,28 @@ func compareIdle(ctx context.Context, t *table, sites []*denseSite) error {
 	return nil
 }
 
-// watchIdle returns the idleFigures for one window.
-func (s *denseSite) watchIdle(ctx context.Context) ([]float64, error) {
-	cpu := s.cpu()
-	before, errBefore := s.traffic()
-	errPause := pause(ctx, idleWindow)
-	after, errAfter := s.traffic()
-	memory, errMemory := stats.MemoryMiB(s.measured.Pid, "VmRSS")
-	if err := errors.Join(errBefore, errPause, errAfter, errMemory); err != nil {
-		return nil, err
+// An idleSample holds the counters of a daemon.
+type idleSample struct {
+	cpu       time.Duration
+	bytes     uint64 // in both directions
+	memoryMiB float64
+}
+
+func (s *denseSite) sampleIdle() (idleSample, error) {
+	counters, err := s.traffic()
+	if err != nil {
+		return idleSample{}, err
 	}
 
-	percent := 100 * (s.cpu() - cpu).Seconds() / idleWindow.Seconds()
-	bytes := after.TxBytes + after.RxBytes - before.TxBytes - before.RxBytes
-	return []float64{percent, float64(bytes) / idleWindow.Seconds(), memory}, nil
+	memory, err := stats.MemoryMiB(s.measured.Pid, "VmRSS")
+	return idleSample{s.cpu(), counters.TxBytes + counters.RxBytes, memory}, err
+}
+
+// since returns the idleFigures for the window that has begun with an earlier sample.
+func (s idleSample) since(earlier idleSample) []float64 {
+	percent := 100 * (s.cpu - earlier.cpu).Seconds() / idleWindow.Seconds()
+	rate := float64(s.bytes-earlier.bytes) / idleWindow.Seconds()
+	return []float64{percent, rate, s.memoryMiB}
 }
 
 // replaceLast detaches a workload, attaches it again, and returns the changeFigures.

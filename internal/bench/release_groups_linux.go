@@ -14,13 +14,24 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy"
 )
 
+// slowRounds limits the rounds of the figures that take long. It is the lowest number that allows a verdict.
+const slowRounds = 6
+
 // A headline is a group of figures that need the same set-up.
 type headline struct {
 	name, about string
+	noise       float64 // the change that a figure may show in every round although the versions are equal
 	measure     func(ctx context.Context, o *options, versions []mode) (*table, error)
 }
 
 func (h headline) String() string { return h.name }
+
+const (
+	// Two processes of one program can differ by a few percent, for example because of where their memory lies.
+	processNoise = 0.05
+	// The windows of an idle host overlap, so one event can affect all of them.
+	idleNoise = 0.15
+)
 
 func headlines() []headline {
 	userSpace := weaverConfig{Overlay: "sleeve2", Mode: "bridge", Password: benchPassword}
@@ -30,17 +41,17 @@ func headlines() []headline {
 	}
 
 	return []headline{
-		{"sleeve", "encrypted forwarding in user space", betweenContainers(daemons(userSpace),
+		{"sleeve", "encrypted forwarding in user space", processNoise, betweenContainers(daemons(userSpace),
 			streamFigure, costFigure, floodFigure, packetsFigure, pingFigure, loadedFigure, floodedFigure)},
-		{"kernel", "forwarding in the kernel", betweenContainers(kernelDaemons("", "", plainMTU, "any"),
+		{"kernel", "forwarding in the kernel", processNoise, betweenContainers(kernelDaemons("", "", plainMTU, "any"),
 			streamFigure, roundTripFigure)},
-		{"rules", "two containers with both lists of access rules", betweenContainers(withRules(bridge, restrictOwn),
+		{"rules", "two containers with both lists of access rules", processNoise, betweenContainers(withRules(bridge, restrictOwn),
 			streamFigure, connectionsFigure)},
-		{"policy", "two isolated pods on one host", betweenContainers(isolatedPods,
+		{"policy", "two isolated pods on one host", processNoise, betweenContainers(isolatedPods,
 			streamFigure, connectionsFigure)},
-		{"dns", "DNS queries, with 32 in flight", compareQueries},
-		{"dense", fmt.Sprintf("a host with %d workloads", fullHost), compareFullHosts},
-		{"failover", "the gap in the traffic after a fault", compareGaps},
+		{"dns", "DNS queries, with 32 in flight", processNoise, compareQueries},
+		{"dense", fmt.Sprintf("a host with %d workloads", fullHost), idleNoise, compareFullHosts},
+		{"failover", "the gap in the traffic after a fault", processNoise, compareGaps},
 	}
 }
 
@@ -93,6 +104,7 @@ func compareGaps(ctx context.Context, o *options, versions []mode) (*table, erro
 	}
 
 	t := o.newTable(figures, versions...)
+	t.Rounds = min(t.Rounds, slowRounds)
 	return t, t.fill(ctx, func(version int) ([]float64, error) {
 		settings := failoverOptions{watch: 2 * time.Second, program: versions[version].program}
 		gaps := make([]float64, len(chosen))

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/overweave/overweave/internal/lab/toolbox"
 )
@@ -17,7 +18,7 @@ const checkout = "checkout"
 // runRelease measures the headline figures with the weaver command of a release and with that of the checkout, in
 // turns. Both are built alike, and get the same loads from this program. It fails if a figure has become worse.
 func runRelease(ctx context.Context, args []string, out io.Writer) error {
-	o := newOptions("release", 9, 0.7)
+	o := newOptions("release", 9, 0.5)
 	releases := toolbox.Releases()
 	base := o.String("base", releases[len(releases)-1], "the release to compare with, such as 0.6, or any git revision")
 	only := o.String("only", "", "only these groups, separated by commas: "+strings.Join(namesOf(headlines()), ", "))
@@ -42,7 +43,7 @@ func runRelease(ctx context.Context, args []string, out io.Writer) error {
 	}
 	defer os.RemoveAll(dir)
 
-	fmt.Fprintf(os.Stderr, "Building %s and the checkout.\n", *base)
+	fmt.Fprintf(os.Stderr, "%s Building %s and the checkout.\n", time.Now().Format(time.TimeOnly), *base)
 	modes, err := buildVersions(ctx, dir, *base)
 	if err != nil {
 		return fmt.Errorf("release: %w", err)
@@ -56,7 +57,7 @@ func runRelease(ctx context.Context, args []string, out io.Writer) error {
 func (o *options) compareVersions(ctx context.Context, modes []mode, groups []headline) *verdicts {
 	result := &verdicts{Base: modes[0].name, Conditions: o.newTable(nil).conditions()}
 	for _, g := range groups {
-		fmt.Fprintf(os.Stderr, "Measuring %s.\n", g.about)
+		fmt.Fprintf(os.Stderr, "%s Measuring %s.\n", time.Now().Format(time.TimeOnly), g.about)
 		t, err := g.measure(ctx, o, modes)
 		if err != nil {
 			result.Failed = append(result.Failed, fmt.Sprintf("%s: %v", g.name, err))

@@ -27,7 +27,7 @@ func verdictsFor(f figure, ratios ...float64) *verdicts {
 	t.summarize()
 
 	result := &verdicts{Base: "0.6"}
-	result.add(headline{name: "group"}, t)
+	result.add(headline{name: "group", noise: processNoise}, t)
 	return result
 }
 

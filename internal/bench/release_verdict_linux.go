@@ -7,10 +7,6 @@ import (
 	"github.com/overweave/overweave/internal/bench/stats"
 )
 
-// minChange is the smallest difference that counts. Two processes of one program can differ by a few
-// percent in every round, for example because of where their memory lies.
-const minChange = 0.05
-
 // A change says how a figure of the checkout compares with the release.
 type change string
 
@@ -32,8 +28,8 @@ type verdict struct {
 	Change change  `json:"change"`
 }
 
-// judge calls a figure changed if its ratio differs from 1 by minChange, and by more than chance explains.
-func judge(f figure, base, checkout *figureResult) verdict {
+// judge calls a figure changed if its ratio differs from 1 by more than noise, and by more than chance explains.
+func judge(f figure, base, checkout *figureResult, noise float64) verdict {
 	v := verdict{Base: base, Checkout: checkout, Change: undecided}
 
 	var enough bool
@@ -42,8 +38,8 @@ func judge(f figure, base, checkout *figureResult) verdict {
 		return v
 	}
 
-	rose := v.Low > 1 && checkout.Ratio > 1+minChange
-	fell := v.High < 1 && checkout.Ratio < 1-minChange
+	rose := v.Low > 1 && checkout.Ratio > 1+noise
+	fell := v.High < 1 && checkout.Ratio < 1-noise
 	switch {
 	case !rose && !fell:
 		v.Change = withinNoise
@@ -69,7 +65,7 @@ type verdicts struct {
 func (r *verdicts) add(g headline, t *table) {
 	r.groups = append(r.groups, g)
 	for i, f := range t.figures {
-		v := judge(f, t.Modes[0].Figures[i], t.Modes[1].Figures[i])
+		v := judge(f, t.Modes[0].Figures[i], t.Modes[1].Figures[i], g.noise)
 		v.Group = g.name
 		r.Figures = append(r.Figures, v)
 

@@ -16,6 +16,10 @@ func (m *Manager) InNamespace(id namespace.Identity) []store.Attachment {
 // Siblings returns the other attachments that are in use in the namespace of an attachment. Unless there are
 // candidates, it makes no request to the kernel.
 func (m *Manager) Siblings(of store.Attachment) []store.Attachment {
+	if !m.sharesIdentity(of) { // the usual case, in which no record needs to be copied
+		return nil
+	}
+
 	list := slices.DeleteFunc(m.withIdentity(of.Namespace), func(att store.Attachment) bool {
 		return att.ID == of.ID || att.Pending || att.Health == nodeext.Exited || !m.resides(att)
 	})

@@ -156,6 +156,10 @@ func (m *Manager) Delete(id string) error {
 
 // OfAddress returns the attachment that uses an address.
 func (m *Manager) OfAddress(addr netip.Addr) (att store.Attachment, known bool) {
+	if att, ok := m.soleWithAddress(addr); ok {
+		return att, true
+	}
+
 	list := m.WithAddress(addr)
 	for i, att := range list {
 		if i == len(list)-1 || m.machine.Present(att) { // the address may have outlived an earlier container

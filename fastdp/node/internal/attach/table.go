@@ -95,6 +95,26 @@ func (t *Table) WithAddress(addr netip.Addr) []store.Attachment {
 	return lookup(t, t.byAddr, addr)
 }
 
+// soleWithAddress returns the attachment with an address if there is exactly one. Unlike WithAddress it does not
+// allocate, which matters because every DNS query needs it.
+func (t *Table) soleWithAddress(addr netip.Addr) (att store.Attachment, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	ids := t.byAddr[addr]
+	if len(ids) != 1 {
+		return att, false
+	}
+	return t.attached[ids[0]], true
+}
+
+// sharesIdentity reports whether another attachment has recorded the identity of an attachment's namespace.
+func (t *Table) sharesIdentity(att store.Attachment) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(t.byNamespace[att.Namespace], func(id string) bool { return id != att.ID })
+}
+
 // withIdentity returns the attachments that have recorded the identity of a namespace. Use [Manager.InNamespace].
 func (t *Table) withIdentity(id namespace.Identity) []store.Attachment {
 	return lookup(t, t.byNamespace, id)
