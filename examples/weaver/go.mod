@@ -10,7 +10,6 @@ require (
 	github.com/godbus/dbus/v5 v5.2.4
 	github.com/google/gopacket v1.1.19
 	github.com/google/nftables v0.3.0
-	github.com/mdlayher/genetlink v1.4.0
 	github.com/miekg/dns v1.1.73
 	github.com/moby/moby/api v1.57.1
 	github.com/moby/moby/client v0.6.4
@@ -38,6 +37,7 @@ require (
 	github.com/gtank/ristretto255 v0.2.0 // indirect
 	github.com/huin/goupnp v1.3.0 // indirect
 	github.com/jackpal/go-nat-pmp v1.1.0 // indirect
+	github.com/mdlayher/genetlink v1.4.0 // indirect
 	github.com/mdlayher/netlink v1.11.2 // indirect
 	golang.org/x/crypto v0.58.0 // indirect
 	golang.org/x/exp v0.0.0-20261009195045-ca0d7ba23607 // indirect
@@ -68,8 +68,8 @@ require (
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/opencontainers/go-digest v1.0.0 // indirect
 	github.com/opencontainers/image-spec v1.1.1 // indirect
-	github.com/overweave/overweave v0.0.0-20261231233456-d0f3a8cda7e7
-	github.com/overweave/overweave/internal/lab/browser v0.0.0-20261231233456-d0f3a8cda7e7
+	github.com/overweave/overweave v0.0.0-20270101014240-7239724bbe04
+	github.com/overweave/overweave/internal/lab/browser v0.0.0-20270101014240-7239724bbe04
 	github.com/pmezard/go-difflib v1.0.1-0.20181226105442-5d4384ee4fb2 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.72.0 // indirect
