@@ -48,7 +48,7 @@ func (c *Conn) findFamilies(ctx context.Context) error {
 	for _, f := range []*family{&c.families.datapath, &c.families.vport, &c.families.flow, &c.families.packet} {
 		if err := c.findFamily(ctx, f, &registered); errors.Is(err, os.ErrNotExist) {
 			return &UnsupportedError{
-				Feature: "the Open vSwitch datapath", Since: "3.3", Kernel: kernelRelease(c.sock), Err: err,
+				Feature: "the Open vSwitch datapath", Kernel: kernelRelease(c.sock), Err: err,
 				Hint: "the kernel could not load the module openvswitch (CONFIG_OPENVSWITCH)",
 			}
 		} else if err != nil {

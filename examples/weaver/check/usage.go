@@ -47,7 +47,6 @@ func activeFeatures(r api.Report) usage {
 	hasBridge := hostnet.Mode(r.Bridge.Mode) != hostnet.ModeFastdp
 
 	u.require(prereq.Firewall, r.Bridge.Firewall.Masquerade && len(r.Bridge.Addresses) > 0)
-	u.require(prereq.Networks, r.Networks != nil && len(r.Networks.Networks) > 0)
 	u.require(prereq.KubernetesServices, r.Cluster != nil && hasBridge)
 	u.require(prereq.Policies, r.Policies != nil && hasBridge)
 	u.require(prereq.PolicySources, r.Policies != nil && r.Policies.Isolated > 0)
@@ -58,6 +57,7 @@ func activeFeatures(r api.Report) usage {
 			continue
 		}
 
+		u.require(prereq.Networks, a.Network != "")
 		u.require(prereq.Guests, a.TAP)
 		u.require(prereq.GuestDHCP, a.DHCP)
 		u.require(prereq.AccessRules, a.AllowFrom != "" || a.AllowTo != "")

@@ -82,6 +82,10 @@ func (c *config) attachWithoutAddress(ctx context.Context, r api.AttachRequest) 
 // The daemon claims the addresses, so it refuses an address that the overlay already uses.
 func (c *config) attachLease(ctx context.Context, r api.AttachRequest, l lease, result *types100.Result) error {
 	routes := l.routes(r.DefaultRoute)
+	if c.delegate.needsInterface() && !r.DefaultRoute { // the routes are the DHCP server's choice, and not the user's
+		routes = slices.DeleteFunc(routes, isDefault)
+	}
+
 	r.Addresses, r.AllowNetworkAddress = l.addrs, true
 	// The host may have no address in the delegate's subnet, so it is the gateway only on request.
 	r.DefaultRoute = r.DefaultRoute && c.DefaultRoute != nil && len(routes) == 0

@@ -26,20 +26,21 @@ func (n network) marker(container, iface string) marker {
 	return marker(filepath.Join(n.markerDir(), url.QueryEscape(container+"/"+iface)+markerSuffix))
 }
 
-// removeMarkers removes the network's markers, except for the markers in keep.
-func (n network) removeMarkers(keep map[marker]bool) error {
+// marked returns "CONTAINER/INTERFACE" for each of the network's markers.
+func (n network) marked() (names []string, err error) {
 	files, err := os.ReadDir(n.markerDir())
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return nil, nil
 	}
 
 	for _, f := range files {
-		m := marker(filepath.Join(n.markerDir(), f.Name()))
-		if strings.HasSuffix(f.Name(), markerSuffix) && !keep[m] {
-			err = errors.Join(err, m.remove())
+		escaped, ours := strings.CutSuffix(f.Name(), markerSuffix)
+		name, invalid := url.QueryUnescape(escaped)
+		if ours && invalid == nil {
+			names = append(names, name)
 		}
 	}
-	return err
+	return names, err
 }
 
 func (m marker) exists() bool {

@@ -143,35 +143,49 @@ func collect(ctx context.Context, args *skel.CmdArgs) error {
 		return invalid("cni.dev/valid-attachments: %v", err)
 	}
 
-	valid := map[string]bool{}
-	keep := map[marker]bool{}
-	for _, a := range list {
-		valid[n.id(a.ContainerID, a.IfName)] = true
-		keep[n.marker(a.ContainerID, a.IfName)] = true
-	}
-
-	report, err := n.client().Report(ctx)
+	stale, err := n.known(ctx)
 	if err != nil {
-		return n.failure(err)
+		return err
+	}
+	for _, a := range list {
+		delete(stale, a)
 	}
 
 	// host-local and dhcp accept GC but ignore it, so the delegate also gets DEL for each stale attachment.
 	var errs []error
+	for a := range stale {
+		one := *args
+		one.ContainerID = a.ContainerID
+		one.IfName = a.IfName
+		errs = append(errs, n.remove(ctx, &one))
+	}
+
+	return errors.Join(append(errs, n.delegate.call(ctx, commandGC, args))...)
+}
+
+// known returns the network's attachments that the daemon has, and those for which the delegate may hold
+// addresses. After a reboot, only the markers remain.
+func (n network) known(ctx context.Context) (map[types.GCAttachment]bool, error) {
+	names, err := n.marked()
+	if err != nil {
+		return nil, err
+	}
+
+	report, err := n.client().Report(ctx)
+	if err != nil {
+		return nil, n.failure(err)
+	}
 	for _, att := range report.Attachments {
 		name, ours := strings.CutPrefix(att.ID, n.prefix())
-		if !ours || valid[att.ID] {
-			continue
+		if ours {
+			names = append(names, name)
 		}
-
-		stale := *args
-		stale.ContainerID, stale.IfName, _ = strings.Cut(name, "/")
-		errs = append(errs, n.remove(ctx, &stale))
 	}
 
-	errs = append(errs, n.delegate.call(ctx, commandGC, args))
-	if err := errors.Join(errs...); err != nil {
-		return err
+	all := map[types.GCAttachment]bool{}
+	for _, name := range names {
+		container, iface, _ := strings.Cut(name, "/")
+		all[types.GCAttachment{ContainerID: container, IfName: iface}] = true
 	}
-	warn(n.removeMarkers(keep))
-	return nil
+	return all, nil
 }

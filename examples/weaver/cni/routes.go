@@ -21,8 +21,11 @@ var (
 	everywhere6 = net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}
 )
 
-// rtnhOnLink is the route flag RTNH_F_ONLINK, which package netlink defines only on Linux.
-const rtnhOnLink = 4
+// Package netlink defines these constants only on Linux.
+const (
+	rtnhOnLink = 4   // RTNH_F_ONLINK
+	scopeLink  = 253 // RT_SCOPE_LINK
+)
 
 // hasOwnRoutes reports whether ipam.routes replaces the default route via the host. A default route
 // without any gateway can only mean the host, so it does not count.
@@ -49,6 +52,11 @@ func withGateway(r *types.Route, gateway net.IP) *types.Route {
 		r.GW = gateway
 	}
 	return r
+}
+
+func isDefault(r *types.Route) bool {
+	ones, _ := r.Dst.Mask.Size()
+	return ones == 0
 }
 
 func sameFamily(a, b net.IP) bool { return (a.To4() == nil) == (b.To4() == nil) }
@@ -83,6 +91,14 @@ func kernelRoute(r *types.Route, link netlink.Link, addrs []netip.Prefix) *netli
 	if r.Scope != nil {
 		route.Scope = netlink.Scope(*r.Scope)
 	}
+
+	// DHCP describes an on-link route with the router 0.0.0.0 (RFC 3442).
+	if r.GW.IsUnspecified() {
+		route.Gw = nil
+		route.Scope = scopeLink
+		return route
+	}
+
 	// The overlay is one Ethernet segment, so a gateway outside the container's subnets is a neighbour too.
 	gateway, ok := netip.AddrFromSlice(r.GW)
 	if ok && !slices.ContainsFunc(addrs, func(p netip.Prefix) bool { return p.Contains(gateway.Unmap()) }) {

@@ -28,3 +28,12 @@ func Split(list []netip.Prefix) (v4, v6 []netip.Prefix) {
 	}
 	return v4, v6
 }
+
+// HasVirtualAddresses reports whether the services in the subnet of an address can have virtual addresses. An IPv4
+// subnet that is not inside the range belongs to another allocator, which could give any address to a workload.
+func HasVirtualAddresses(addr, range4 netip.Prefix) bool {
+	if addr.Addr().Is6() {
+		return true
+	}
+	return range4.Contains(addr.Addr()) && addr.Bits() >= range4.Bits()
+}

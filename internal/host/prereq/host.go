@@ -63,7 +63,7 @@ func (h *host) examine(r Requirement) evidence {
 	}
 
 	if files := h.moduleFiles(d.module); len(files) > 0 {
-		if h.blocker(files) != "" {
+		if h.blocker(d, files) != "" {
 			return blocked
 		}
 		return installed
@@ -160,8 +160,9 @@ func (h *host) hasOtherKernel() bool {
 
 const modulesDisabled = "proc/sys/kernel/modules_disabled"
 
-// blocker returns the file that keeps modprobe from loading the modules in files, or "".
-func (h *host) blocker(files []string) string {
+// blocker returns the file that keeps the kernel from loading a requirement's module, or "". files are the
+// module and its dependencies.
+func (h *host) blocker(d requirement, files []string) string {
 	if strings.TrimSpace(h.read(modulesDisabled)) == "1" {
 		return modulesDisabled
 	}
@@ -169,9 +170,13 @@ func (h *host) blocker(files []string) string {
 	for _, dir := range []string{"etc", "run", "lib"} {
 		configs, _ := fs.Glob(h.root, dir+"/modprobe.d/*.conf") // the pattern is valid
 		for _, config := range configs {
-			disabled := disabledModules(h.read(config))
-			isDisabled := func(file string) bool { return slices.Contains(disabled, moduleName(file)) }
-			if slices.ContainsFunc(files, isDisabled) {
+			disabled, blacklisted := parseModprobe(h.read(config))
+			if slices.ContainsFunc(files, func(file string) bool { return disabled[moduleName(file)] }) {
+				return config
+			}
+
+			// A blacklist stops only requests for an alias, which is how the kernel asks for most modules.
+			if blacklisted[d.module] && d.loaders == nil {
 				return config
 			}
 		}
@@ -179,19 +184,28 @@ func (h *host) blocker(files []string) string {
 	return ""
 }
 
-// disabledModules returns the modules that a file in modprobe.d disables with a line such as
-// "install esp4 /bin/false". A "blacklist" line does not count, because modprobe still loads that module.
-func disabledModules(config string) (modules []string) {
+// parseModprobe returns the modules that a file in modprobe.d lists in lines such as "install esp4 /bin/false",
+// and in lines such as "blacklist esp4".
+func parseModprobe(config string) (disabled, blacklisted map[string]bool) {
+	disabled = map[string]bool{}
+	blacklisted = map[string]bool{}
+
 	for line := range strings.Lines(config) {
-		words := strings.Fields(line)
-		if len(words) < 3 || words[0] != "install" {
-			continue
-		}
-		if command := path.Base(words[2]); command == "false" || command == "true" {
-			modules = append(modules, moduleName(words[1]))
+		switch words := strings.Fields(line); {
+		case len(words) >= 2 && words[0] == "blacklist":
+			blacklisted[moduleName(words[1])] = true
+		case len(words) >= 3 && words[0] == "install":
+			command := path.Base(words[2])
+			disabled[moduleName(words[1])] = command == "false" || command == "true"
 		}
 	}
-	return modules
+	return disabled, blacklisted
+}
+
+// hasLoaders reports whether the modules are present through which a requirement's module is loaded.
+func (h *host) hasLoaders(d requirement) bool {
+	isMissing := func(module string) bool { return !h.hasModule(module) && h.moduleFiles(module) == nil }
+	return !slices.ContainsFunc(d.loaders, isMissing)
 }
 
 // read returns the contents of a file, or "" if it cannot be read.

@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	errNoPrivileges = errors.New("only root can test the kernel")
+	errNoPrivileges = errors.New("testing the kernel needs root with CAP_SYS_ADMIN")
 	errTimeout      = errors.New("the test of the kernel timed out")
 )
 

@@ -74,8 +74,8 @@ func activeProbe(r Requirement) func() error {
 	return netfilterProbe(r)
 }
 
-// findDatapath looks for Open vSwitch without loading it, because the module brings conntrack and NAT
-// with it. It lists all generic netlink families, since asking for one by name would load the module.
+// findDatapath looks for Open vSwitch without loading it, so that a host which only runs the check gets no
+// datapath module. It lists all generic netlink families, since asking for one by name would load the module.
 func findDatapath() error {
 	conn, err := genetlink.Dial(nil) // package vishvananda/netlink reads beyond the end of its header for this request
 	if err != nil {

@@ -44,9 +44,9 @@ func (h *host) missing(r Requirement) *Finding {
 		f.Remedy = "run `" + f.Command + "`"
 
 	case e == blocked:
-		file := h.blocker(h.moduleFiles(d.module))
+		file := h.blocker(d, h.moduleFiles(d.module))
 		f.Cause = fmt.Sprintf("/%s forbids loading %s", file, module)
-		f.Remedy = "remove the install line from that file"
+		f.Remedy = "remove the line for the module from that file"
 		if file == modulesDisabled {
 			f.Remedy = "list the module in /etc/modules-load.d, and reboot"
 		}

@@ -65,6 +65,9 @@ type requirement struct {
 	since  version     // the first upstream kernel that has it, if that matters
 	parent Requirement // must be met first
 
+	// loaders are the modules that ask for the module by its name, if the kernel does not load it on demand.
+	loaders []string
+
 	// merged is true if later kernels have no such option, because the code is part of the parent.
 	merged bool
 	// optional is true if a kernel that is built without the option does not need the module.
@@ -108,7 +111,7 @@ var requirements = [...]requirement{
 	ConntrackMarks:   {option: "CONFIG_NF_CONNTRACK_MARK", parent: NFTConntrack},
 	ConntrackZones:   {option: "CONFIG_NF_CONNTRACK_ZONES", parent: NFTConntrack},
 	ConntrackNetlink: {option: "CONFIG_NF_CT_NETLINK", module: "nf_conntrack_netlink"},
-	BridgeNetfilter:  {option: "CONFIG_BRIDGE_NETFILTER", module: "br_netfilter", parent: Bridge},
+	BridgeNetfilter:  {option: "CONFIG_BRIDGE_NETFILTER", module: "br_netfilter", parent: Bridge, loaders: []string{"nft_compat", "xt_physdev"}},
 
 	Clsact:        {option: "CONFIG_NET_SCH_INGRESS", module: "sch_ingress"},
 	BPFClassifier: {option: "CONFIG_NET_CLS_BPF", module: "cls_bpf", parent: Clsact},

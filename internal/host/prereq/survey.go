@@ -107,8 +107,13 @@ func (s *surveyor) judge(r Requirement, result error) *Finding {
 	notLoaded := errors.Is(result, errNotLoaded)
 	evidence := s.host.examine(r)
 	switch evidence {
-	case inKernel, installed:
+	case inKernel:
 		return nil
+	case installed:
+		if s.host.hasLoaders(d) {
+			return nil
+		}
+		return s.host.missing(r)
 	case notBuilt, blocked:
 		return s.host.missing(r)
 	case notInstalled:

@@ -51,11 +51,13 @@ func TestFindings(t *testing.T) {
 	)
 	modular := files{"proc/modules": ""}
 	bare := modular.with(files{"$M/modules.dep": "kernel/net/bridge/bridge.ko.xz:\n"})
-	full := modular.with(files{
+	noLoaders := modular.with(files{
 		"$M/modules.dep": "kernel/net/bridge/br_netfilter.ko.xz: kernel/net/bridge/bridge.ko.xz\nkernel/drivers/net/veth.ko:\n",
 		"$M/kernel/net/bridge/br_netfilter.ko.xz": "",
 		"$M/kernel/drivers/net/veth.ko":           "",
 	})
+	full := noLoaders.with(files{"$M/modules.builtin": "kernel/nft_compat.ko\nkernel/xt_physdev.ko\n"})
+	blacklist := full.with(files{"etc/modprobe.d/a.conf": "blacklist veth\nblacklist br_netfilter\nblacklist bridge\n"})
 	upgraded := modular.with(files{"lib/modules/6.2.0/modules.dep": ""})
 	ubuntu := bare.with(files{"proc/version": "Linux version 5.15.0-1008-raspi (buildd@bos02) #8-Ubuntu SMP PREEMPT"})
 
@@ -91,7 +93,9 @@ func TestFindings(t *testing.T) {
 		{"no device, no files", files{}.host(debian, true), TUN, syscall.ENOENT, missing, "pass that device", ""},
 
 		{"dependency disabled", full.with(files{"etc/modprobe.d/cis.conf": "install bridge /bin/false\n"}).host(debian, false), BridgeNetfilter, errNotLoaded, missing, "/etc/modprobe.d/cis.conf forbids", ""},
-		{"only blacklisted", full.with(files{"etc/modprobe.d/a.conf": "blacklist veth\n"}).host(debian, false), Veth, syscall.EOPNOTSUPP, missing, "", "modprobe veth"},
+		{"blacklisted", blacklist.host(debian, false), Veth, errDenied, missing, "/etc/modprobe.d/a.conf forbids", ""},
+		{"blacklisted, but loaded by name", blacklist.host(debian, false), BridgeNetfilter, errNotLoaded, met, "", ""},
+		{"nothing would load it", noLoaders.host(debian, false), BridgeNetfilter, errNotLoaded, missing, "is not loaded", "modprobe br_netfilter"},
 		{"loading disabled", full.with(files{modulesDisabled: "1\n"}).host(debian, false), Veth, syscall.EOPNOTSUPP, missing, "modules-load.d", ""},
 
 		{"no root, installed", full.host(debian, false), Veth, errDenied, met, "", ""},

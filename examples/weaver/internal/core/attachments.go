@@ -133,11 +133,10 @@ func (a Attachments) serviceWarnings(w node.Workload) (warnings []string) {
 		return nil
 	}
 
-	v4, _ := overlayip.Split(w.Addresses)
-	for _, addr := range v4 {
-		if !a.s.Config.Range.Overlaps(addr) {
+	for _, addr := range w.Addresses {
+		if !overlayip.HasVirtualAddresses(addr, a.s.Config.Range) {
 			warnings = append(warnings, fmt.Sprintf("service %s resolves to its backends and has no virtual address, "+
-				"because %s is outside --ipalloc-range", w.Service, addr.Masked()))
+				"because %s is not inside --ipalloc-range", w.Service, addr.Masked()))
 		}
 	}
 	return warnings

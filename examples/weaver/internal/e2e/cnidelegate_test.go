@@ -194,6 +194,10 @@ func TestCNIDelegateArguments(t *testing.T) {
 	require.Len(t, warnings, 1)
 	require.Contains(t, warnings[0], "no virtual address")
 
+	// A subnet that contains the range has no virtual addresses either.
+	around := h.hostLocal("1.0.0", map[string]any{"subnet": "10.0.0.0/8", "rangeStart": "10.99.0.2"})
+	add(around.runtime, "around", [2]string{"WEAVE_SERVICE", "wide"})
+
 	// Inside the daemon's range, the service has its virtual address.
 	h.says("expose", "10.40.255.1/16")
 	inside := h.hostLocal("1.0.0", map[string]any{"subnet": "10.40.0.0/16", "rangeStart": "10.40.1.2"})
@@ -288,4 +292,25 @@ func TestCNIDelWithoutDelegate(t *testing.T) {
 		require.Empty(t, r.leases(), name)
 		require.Empty(t, h.markers(), name)
 	}
+}
+
+// TestCNIGarbageAfterReboot checks that GC returns the addresses of containers that the daemon has forgotten too.
+func TestCNIGarbageAfterReboot(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h, _ := newNode(t)
+	r := h.hostLocal("1.0.0", map[string]any{"subnet": "10.88.0.0/24"})
+	r.add(eth0("valid", h.container("valid").Path()))
+	r.add(eth0("gone", h.container("gone").Path()))
+	require.NoError(t, h.client().Detach(t.Context(), api.DetachRequest{ID: "cni:pods/gone/eth0"}))
+
+	ipam := map[string]any{"type": "host-local", "subnet": "10.88.0.0/24", "dataDir": r.dir}
+	forgetful := h.runtime("pods", "1.1.0", map[string]any{"ipam": ipam})
+	forgetful.modernize("host-local")
+	valid := []types.GCAttachment{{ContainerID: "valid", IfName: "eth0"}}
+	require.NoError(t, forgetful.GCNetworkList(t.Context(), forgetful.list, &libcni.GCArgs{ValidAttachments: valid}))
+
+	require.Len(t, r.leases(), 1)
+	require.Len(t, h.markers(), 1)
+	require.Equal(t, []string{"cni:pods/valid/eth0"}, h.ids())
 }

@@ -28,6 +28,15 @@ func standardPlugins(t *testing.T) string {
 	return labtest.RequirePath(t, toolbox.CNIPlugins(), "root/usr/lib/cni")
 }
 
+// modernize wraps a standard plugin, because Debian's versions predate CNI 1.1.0. The wrapper behaves like later
+// versions, which ignore GC and STATUS.
+func (r *runtime) modernize(plugin string) {
+	wrapper := `#!/bin/sh
+case $CNI_COMMAND in GC | STATUS) exit 0; esac
+sed 's/"1\.1\.0"/"1.0.0"/' | ` + filepath.Join(standardPlugins(r.t), plugin)
+	labtest.WriteProgram(r.t, filepath.Join(filepath.Dir(r.bin), plugin), []byte(wrapper))
+}
+
 // A dhcpServer is dnsmasq in a container on the overlay. It asks its clients to renew every few seconds.
 type dhcpServer struct {
 	*lab.Namespace
@@ -253,16 +262,29 @@ func TestCNIDHCPGarbage(t *testing.T) {
 	c := h.container("c")
 	r.add(eth0("c", c.Path()))
 
-	// Debian's dhcp predates CNI 1.1.0. The wrapper makes it behave like later versions, which ignore GC and STATUS.
 	forgetful := h.dhcpRuntime("1.1.0", nil)
-	wrapper := `#!/bin/sh
-case $CNI_COMMAND in GC | STATUS) exit 0; esac
-sed 's/"1\.1\.0"/"1.0.0"/' | ` + filepath.Join(standardPlugins(t), "dhcp")
-	labtest.WriteProgram(t, filepath.Join(filepath.Dir(forgetful.bin), "dhcp"), []byte(wrapper))
+	forgetful.modernize("dhcp")
 
 	require.NoError(t, forgetful.GetStatusNetworkList(t.Context(), forgetful.list))
 	require.NoError(t, forgetful.GCNetworkList(t.Context(), forgetful.list, &libcni.GCArgs{ValidAttachments: []types.GCAttachment{}}))
 	server.awaitRelease()
 	require.Equal(t, []string{"lo"}, interfaces(t, c))
 	require.Empty(t, h.markers())
+}
+
+// TestCNIDHCPRoutes uses a lease with an on-link route (RFC 3442) for a secondary network.
+func TestCNIDHCPRoutes(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	h := newServer(t)
+	h.start()
+	h.dhcpServer("--dhcp-option-force=121,10.99.0.0/24,0.0.0.0,0.0.0.0/0,10.88.0.1")
+	h.startDHCPDaemon()
+	r := h.dhcpRuntime("1.0.0", map[string]any{"defaultRoute": false})
+	rt := eth0("c", h.container("c").Path())
+
+	routes := r.add(rt).Routes
+	require.Len(t, routes, 1)
+	require.Equal(t, "10.99.0.0/24", routes[0].Dst.String())
+	require.NoError(t, r.check(rt))
 }

@@ -194,14 +194,14 @@ step "open" attach
 step "rules" attach --allow-to none
 step "create" w network create blue
 step "network" attach --network blue
-step "in use" check
+step "no member" check
 `)
 		const notBuilt = "the kernel was built without CONFIG_NF_TABLES_BRIDGE; "
 
 		expectStep(t, steps, "unused", "0", notBuilt+"unavailable:", "isolated networks", "access rules")
 		expectStep(t, steps, "open", "0")
 		expectStep(t, steps, "create", "0") // other hosts may have members
-		expectStep(t, steps, "in use", "1", notBuilt+"this host needs it for: isolated networks")
+		expectStep(t, steps, "no member", "0", notBuilt+"unavailable:")
 		for _, name := range []string{"guard", "rules", "network"} {
 			expectStep(t, steps, name, "1", notBuilt+"no module can add it")
 			assert.LessOrEqual(t, strings.Count(steps[name], "no such file"), 2, "the remedy must not drown in errors")

@@ -13,6 +13,7 @@ import (
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -198,11 +199,9 @@ func (s *Services) apply(ns namespace.Identity) {
 // confine it to an exit gateway, so that a refusal leaves the namespace as it was.
 func isClient(att store.Attachment) bool { return !att.Pending || att.Routes == ExitRoutes }
 
-// balanced reports whether the services in the subnet of an address can have virtual addresses. An IPv4 subnet
-// outside the range belongs to another allocator, which could give any of its addresses to a workload.
-// Backends in such a subnet have only their DNS records.
+// balanced reports whether a backend with an address gets a virtual address. Otherwise it has only its DNS records.
 func (s *Services) balanced(addr netip.Prefix) bool {
-	return addr.Addr().Is6() || s.m.cfg.Range.Overlaps(addr)
+	return overlayip.HasVirtualAddresses(addr, s.m.cfg.Range)
 }
 
 func (s *Services) backendsOf(att store.Attachment) (list []network.Backend) {

@@ -143,13 +143,13 @@ func (t *Tracker) Run(ctx context.Context) error {
 		}
 	})
 	wg.Go(func() { t.cfg.Announced().WatchAddresses(ctx, func() { chans.Wake(cluster) }) })
-	wg.Go(func() { repeat(ctx, local, t.readLocal) })
+	wg.Go(func() { repeat(ctx, local, func() time.Duration { return waitAfter(t.readLocal()) }) })
 	wg.Go(func() { t.followLAN(ctx, links) })
-	repeat(ctx, cluster, func() error {
+	repeat(ctx, cluster, func() time.Duration {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.readCluster()
-		return nil
+		return poll
 	})
 	return nil
 }
@@ -175,13 +175,20 @@ func (t *Tracker) watchHost(ctx context.Context, local, links chan struct{}) {
 	}
 }
 
-// repeat calls read at once, after each signal, and periodically, until ctx is canceled.
-func repeat(ctx context.Context, changed <-chan struct{}, read func() error) {
+// waitAfter returns the time until the next reading.
+func waitAfter(err error) time.Duration {
+	if err != nil {
+		return retry
+	}
+	return poll
+}
+
+// repeat calls read at once, after each signal, and when the time that read has returned is over. It
+// returns when ctx is canceled.
+func repeat(ctx context.Context, changed <-chan struct{}, read func() (wait time.Duration)) {
 	for {
-		began, wait := time.Now(), poll
-		if read() != nil {
-			wait = retry
-		}
+		began := time.Now()
+		wait := read()
 		if backoff.Sleep(ctx, pauseFactor*time.Since(began)) != nil {
 			return
 		}

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/overweave/overweave/internal/engine/backoff"
 )
 
 // linger is how long a prefix still counts after it has vanished. A network manager that restarts
@@ -70,35 +68,24 @@ func (l *lan) update() (changed, lingering bool, err error) {
 	return changed, lingering, nil
 }
 
-// followLAN reads the LAN's prefixes at once and after each signal, until ctx is canceled. It does
-// not poll, because the kernel announces their changes.
+// followLAN follows the LAN's prefixes until ctx is canceled. The kernel announces all new prefixes, but
+// not the loss of a route whose next hop object is deleted, which only the periodic reading finds.
 func (t *Tracker) followLAN(ctx context.Context, signal <-chan struct{}) {
 	failing := false
-	for {
-		began := time.Now()
+	repeat(ctx, signal, func() time.Duration {
 		changed, lingering, err := t.lan.update()
 		if changed {
 			t.cfg.Changed()
 		}
 
-		var again <-chan time.Time
-		switch {
-		case err != nil:
-			again = time.After(retry)
-		case lingering:
-			again = time.After(linger)
-		}
 		if err != nil && !failing {
 			t.cfg.Log.Warn("cannot read the prefixes of the host's LAN, which @internet excludes", "err", err)
 		}
 		failing = err != nil
 
-		_ = backoff.Sleep(ctx, pauseFactor*time.Since(began)) // the select notices that ctx is canceled
-		select {
-		case <-ctx.Done():
-			return
-		case <-signal:
-		case <-again:
+		if lingering {
+			return linger
 		}
-	}
+		return waitAfter(err)
+	})
 }

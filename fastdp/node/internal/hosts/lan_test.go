@@ -17,7 +17,7 @@ import (
 
 var home = []netip.Prefix{netip.MustParsePrefix("2a00:1::/64")}
 
-// A lanKernel has link prefixes that a test can change, and counts their readings.
+// A lanKernel has link prefixes that a test can change.
 type lanKernel struct {
 	machine.Kernel
 	events   chan struct{}
@@ -26,13 +26,11 @@ type lanKernel struct {
 	mu       sync.Mutex
 	prefixes []netip.Prefix
 	readErr  error
-	readings int
 }
 
 func (k *lanKernel) LinkPrefixes() ([]netip.Prefix, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.readings++
 	return k.prefixes, k.readErr
 }
 
@@ -105,9 +103,11 @@ func TestVanishedPrefixLingers(t *testing.T) {
 		time.Sleep(linger)
 		require.Empty(t, reported())
 
-		before := k.readings
-		time.Sleep(24 * time.Hour)
-		require.Equal(t, before, k.readings, "an idle host does not poll")
+		// The kernel does not announce every loss.
+		k.announce(home, nil)
+		k.set(nil, nil)
+		time.Sleep(poll + linger)
+		require.Empty(t, reported())
 	})
 }
 
