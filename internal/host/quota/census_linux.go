@@ -115,16 +115,36 @@ type sweepStep struct {
 	anyOwner bool // otherwise only the workloads above their shares lose entries
 }
 
-// sweepSteps is ordered by the harm that the steps do. They spare the open connections, and delete
-// only entries that the kernel itself discards from a full table, although later or by chance.
+// sweepSteps is ordered by the harm that the steps do. They spare the open connections.
 var sweepSteps = []sweepStep{
 	{above: busyMark, state: closed},
 	{above: releaseMark, state: stale},
-	{above: releaseMark, state: stale, anyOwner: true},
 	{above: releaseMark, state: closed, anyOwner: true},
 	{above: limitMark, state: answered},
+	{above: limitMark, state: stale, anyOwner: true},
 	{above: limitMark, state: halfClosed},
 	{above: limitMark, state: unanswered},
+}
+
+// skips reports whether a step must be omitted in a table that has a total number of entries, after the victims so far.
+func (h holdings) skips(step sweepStep, total int, victims map[holding]int, strained bool) bool {
+	if total <= step.above.of(h.capacity) {
+		return true
+	}
+	if !step.anyOwner {
+		return false
+	}
+	if step.state == closed {
+		return strained
+	}
+
+	// A bystander may still get a slow reply, so its entries go only if that makes a limit unnecessary.
+	for key, held := range h.held {
+		if key.state == step.state {
+			total -= held - victims[key]
+		}
+	}
+	return total > releaseMark.of(h.capacity)
 }
 
 // sweep returns how many entries of each holding to delete, and a census of the entries that then compete for the table.
@@ -145,10 +165,7 @@ func (h holdings) sweep(strained bool) (victims map[holding]int, rest census) {
 
 	total := rest.total()
 	for _, step := range sweepSteps {
-		if total <= step.above.of(h.capacity) {
-			continue
-		}
-		if strained && step.anyOwner && step.state == closed {
+		if h.skips(step, total, victims, strained) {
 			continue
 		}
 

@@ -2,10 +2,12 @@ package quota
 
 import (
 	"encoding/binary"
+	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"github.com/overweave/overweave/internal/host/nft"
 )
@@ -25,16 +27,9 @@ const competitionSet = "competition"
 // kernel inserts an entry only after that packet has passed all hooks. The chain follows destination NAT, so that it
 // covers published ports.
 func (t *connectionTable) describe(b *nft.Batch) {
-	const chain, hostChain = "connections", "host"
-	const confirmed = 1 << 3 // IPS_CONFIRMED
-	isFirst := nft.Conntrack(expr.CtKeySTATUS, 4).Masked(binary.NativeEndian.AppendUint32(nil, confirmed)...).Is(0, 0, 0, 0)
-
-	// The set serves as a flag. Its key is the direction, which is the same for all first packets.
-	direction := nft.Conntrack(expr.CtKeyDIRECTION, 1)
+	const chain = "connections"
+	isFirst, direction := firstPacket(), competitionKey()
 	b.Set(nftables.Set{Name: competitionSet, KeyType: nftables.TypeCTDir, HasTimeout: true, Timeout: staleAfter, Dynamic: true})
-	compete := nft.Remember(competitionSet, direction)
-	b.BaseChain(hostChain, nftables.ChainTypeFilter, nftables.ChainHookOutput, 0)
-	b.Rule(hostChain, isFirst, compete)
 
 	// While the kernel recycles, a flood harms only young connections, so it is throttled only if neighbours have any.
 	// The meter comes first, because otherwise the flood would save up a burst for the moment when it does harm.
@@ -57,9 +52,41 @@ func (t *connectionTable) describe(b *nft.Batch) {
 			b.Rule(chain, isFirst, ip.Only(), nft.In(limited, end), nft.Drop())
 			b.Rule(chain, isFirst, ip.Only(), nft.In(throttled, end), nft.Meter(rateSets[ip], end, tooFast), throttle)
 		}
-		b.Rule(chain, isFirst, ip.Only(), nft.NotIn(throttled, ip.Source), nft.NotIn(throttled, ip.Destination), compete)
+	}
+
+	describeCompetition(b, "competitors-in", nftables.ChainHookInput, nft.InputName)
+	describeCompetition(b, "competitors-out", nftables.ChainHookPostrouting, nft.OutputName)
+}
+
+// describeCompetition adds a chain that notes the new connections which a flood could harm. The chain follows the
+// host's firewall, so that port scans do not count. It precedes source NAT, which would hide the throttled addresses.
+func describeCompetition(b *nft.Batch, chain string, hook *nftables.ChainHook, device nft.Field) {
+	b.BaseChain(chain, nftables.ChainTypeFilter, hook, *nftables.ChainPriorityNATSource-1)
+
+	// These packets get their replies at once, or get none.
+	b.Rule(chain, device.Is([]byte("lo\x00")...), nft.Accept())
+	for _, kind := range []byte{unix.PACKET_BROADCAST, unix.PACKET_MULTICAST} {
+		b.Rule(chain, nft.Meta(expr.MetaKeyPKTTYPE, 1).Is(kind), nft.Accept())
+	}
+	for _, groups := range []netip.Prefix{netip.MustParsePrefix("224.0.0.0/3"), netip.MustParsePrefix("ff00::/8")} {
+		b.Rule(chain, nft.IPOf(groups.Addr()).Only(), nft.To(expr.CmpOpEq, groups), nft.Accept())
+	}
+
+	for _, ip := range []*nft.IP{nft.IPv4, nft.IPv6} {
+		throttled := throttledSets[ip]
+		b.Rule(chain, firstPacket(), ip.Only(), nft.NotIn(throttled, ip.Source), nft.NotIn(throttled, ip.Destination),
+			nft.Remember(competitionSet, competitionKey()))
 	}
 }
+
+// firstPacket matches a packet whose conntrack entry is not in the table yet.
+func firstPacket() nft.Expr {
+	const confirmed = 1 << 3 // IPS_CONFIRMED
+	return nft.Conntrack(expr.CtKeySTATUS, 4).Masked(binary.NativeEndian.AppendUint32(nil, confirmed)...).Is(0, 0, 0, 0)
+}
+
+// competitionKey is the same for all first packets, so that the set serves as a flag.
+func competitionKey() nft.Field { return nft.Conntrack(expr.CtKeyDIRECTION, 1) }
 
 // block updates the filter.
 func (t *connectionTable) block(interfaces []Interface) error {

@@ -56,7 +56,18 @@ func TestDecide(t *testing.T) {
 		},
 		"what others no longer need goes before open connections": {
 			held:    counts{{noisy, open}: 5800, {host, stale}: 100, {shop, closed}: 480, {shop, unanswered}: 20},
-			victims: counts{{host, stale}: 100, {shop, closed}: 480},
+			victims: counts{{shop, closed}: 480},
+		},
+		"so do their idle entries, if that avoids a limit": {
+			held:    counts{{noisy, open}: 5900, {host, stale}: 400},
+			victims: counts{{host, stale}: 400},
+		},
+		"but a few slow queries are not sacrificed in vain": {
+			held:    counts{{noisy, open}: 6220, {shop, stale}: 10},
+			limited: []Workload{noisy},
+		},
+		"or while the table has room": {
+			held: counts{{noisy, open}: 6090, {shop, stale}: 100},
 		},
 		"half-closed connections go before a limit begins": {
 			held:    counts{{noisy, open}: 1000, {noisy, halfClosed}: 5300},

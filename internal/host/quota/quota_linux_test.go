@@ -269,8 +269,12 @@ func TestThrottle(t *testing.T) {
 				server, err := r.ListenPacket("udp", r.listener.Addr().String())
 				require.NoError(t, err)
 				defer server.Close()
-				send := func(from *lab.Namespace) {
-					conn, err := from.DialContext(t.Context(), "udp", server.LocalAddr().String())
+				neighbour, err := r.containers[shop].DialContext(t.Context(), "udp", server.LocalAddr().String()) // sends nothing
+				require.NoError(t, err)
+				defer neighbour.Close()
+
+				send := func(from *lab.Namespace, to net.Addr) {
+					conn, err := from.DialContext(t.Context(), "udp", to.String())
 					require.NoError(t, err)
 					defer conn.Close()
 					_, err = conn.Write([]byte("new"))
@@ -280,7 +284,7 @@ func TestThrottle(t *testing.T) {
 				floodDrops := func() bool {
 					before := r.dropped(nftables.TableFamilyINet, "connections")
 					for range 50 {
-						send(r.containers[noisy])
+						send(r.containers[noisy], server.LocalAddr())
 					}
 					return r.dropped(nftables.TableFamilyINet, "connections") > before
 				}
@@ -288,10 +292,22 @@ func TestThrottle(t *testing.T) {
 				r.table.recycling = true
 				r.table.throttled[noisy] = time.Now()
 				r.do(func() error { return r.table.block(r.cfg.Interfaces()) })
-				r.await(func() bool { return !floodDrops() }) // new devices send a few reports, which count as competition
+				require.False(t, floodDrops())
 
-				from := map[string]*lab.Namespace{"host": r.Namespace, "neighbour": r.containers[shop]}[competitor]
-				r.await(func() bool { send(from); return floodDrops() })
+				// A flood cannot harm a connection within the host, or a packet that the firewall drops.
+				send(r.Namespace, server.LocalAddr())
+				nfttest.Run(t, r.Namespace, "table inet wall { chain in { type filter hook input priority 0; udp dport 9 drop; }; }")
+				send(r.containers[shop], &net.UDPAddr{IP: server.LocalAddr().(*net.UDPAddr).IP, Port: 9})
+				require.False(t, floodDrops())
+
+				r.await(func() bool {
+					if competitor == "host" {
+						send(r.Namespace, neighbour.LocalAddr())
+					} else {
+						send(r.containers[shop], server.LocalAddr())
+					}
+					return floodDrops()
+				})
 				r.connect(shop, 20)
 			})
 		}

@@ -1,9 +1,11 @@
 package udpsplit
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/mdlayher/netlink"
 	"github.com/mdlayher/netlink/nlenc"
@@ -12,12 +14,40 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/ethtool"
 	"github.com/overweave/overweave/internal/host/nlmsg"
+	"github.com/overweave/overweave/internal/host/nlwatch"
 )
+
+// linuxBridge is the name of a bridge.
+type linuxBridge string
+
+// watch subscribes to the changes of devices, which include their offloads, and of FDB entries.
+func (linuxBridge) watch() (wait func(context.Context), err error) {
+	w, err := nlwatch.Open(nlwatch.Config{Protocol: unix.NETLINK_ROUTE, Groups: []uint32{unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH}})
+	if err != nil {
+		return nil, err
+	}
+
+	return func(ctx context.Context) {
+		defer w.Close()
+		for {
+			batch, err := w.Receive(ctx)
+			if err != nil || batch.Lost || slices.ContainsFunc(batch.Messages, mayRedirect) {
+				return
+			}
+		}
+	}, nil
+}
+
+// mayRedirect is false for the notifications about ARP and IPv6 neighbours.
+func mayRedirect(m nlwatch.Message) bool {
+	isLink := m.Type == unix.RTM_NEWLINK || m.Type == unix.RTM_DELLINK
+	return isLink || (len(m.Data) > 0 && m.Data[0] == unix.AF_BRIDGE)
+}
 
 // prepare reports whether the bridge sends the frames for an address to a port that splits UDP GSO
 // frames. If that port leads to one of the bridge's containers, prepare makes it split them.
-func prepare(bridge string, mac MAC) (splits bool, err error) {
-	port, err := portOf(bridge, mac)
+func (b linuxBridge) prepare(mac MAC) (splits bool, err error) {
+	port, err := portOf(string(b), mac)
 	if err != nil {
 		return false, err
 	}
@@ -30,7 +60,7 @@ func prepare(bridge string, mac MAC) (splits bool, err error) {
 
 	// The offloads of a TAP device belong to its hypervisor, and those of other ports to their programs.
 	owner, _ := port.Made()
-	if owner == bridge && port.Kind == "veth" {
+	if owner == string(b) && port.Kind == "veth" {
 		if err := ethtool.Disable(fd, port.Name, ethtool.UDPSegmentation); err != nil {
 			return false, fmt.Errorf("turn %s of %s off: %w", ethtool.UDPSegmentation, port.Name, err)
 		}

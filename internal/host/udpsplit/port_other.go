@@ -2,6 +2,12 @@
 
 package udpsplit
 
-import "errors"
+import (
+	"context"
+	"errors"
+)
 
-func prepare(string, MAC) (bool, error) { return false, errors.ErrUnsupported }
+type linuxBridge string
+
+func (linuxBridge) prepare(MAC) (bool, error)             { return false, errors.ErrUnsupported }
+func (linuxBridge) watch() (func(context.Context), error) { return nil, errors.ErrUnsupported }

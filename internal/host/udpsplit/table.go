@@ -11,17 +11,22 @@ package udpsplit
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
+	"sync"
 	"time"
 
+	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/cowmap"
 )
 
 const (
-	// lifetime bounds how long a result is used. An address can move to another port without a
-	// change of any device.
+	// lifetime bounds how long a result is used. The expiry of an FDB entry has no prompt notification.
 	lifetime = time.Second
+
+	// settleTime is the pause after a change, so that a stream of changes causes no stream of lookups.
+	settleTime = 20 * time.Millisecond
 
 	// maxEntries bounds the lookups in one lifetime, because the senders choose the addresses.
 	maxEntries = 256
@@ -34,29 +39,26 @@ type MAC [6]byte
 // about addresses that receive bursts, and does no work while there are none. It is safe for
 // concurrent use.
 type Table struct {
-	lookup  func(MAC) bool
+	kernel  kernel
+	log     *slog.Logger
 	entries cowmap.Map[MAC, bool]
 	wanted  chan MAC
-	stale   chan struct{}
+}
+
+// kernel is the part of a Table that depends on the operating system.
+type kernel interface {
+	// prepare reports whether the frames for an address are split, and arranges that if it may.
+	prepare(MAC) (splits bool, err error)
+	// watch subscribes to the changes that can affect the results of prepare. The function that it
+	// returns waits for the first change or for the end of its context, and then unsubscribes.
+	watch() (wait func(context.Context), err error)
 }
 
 // NewTable returns an empty table for a bridge.
-func NewTable(bridge string, log *slog.Logger) *Table {
-	return newTable(func(mac MAC) bool {
-		splits, err := prepare(bridge, mac)
-		if err != nil {
-			log.Debug("UDP datagrams are not joined", "mac", net.HardwareAddr(mac[:]).String(), "err", err)
-		}
-		return splits
-	})
-}
+func NewTable(bridge string, log *slog.Logger) *Table { return newTable(linuxBridge(bridge), log) }
 
-func newTable(lookup func(MAC) bool) *Table {
-	return &Table{
-		lookup: lookup,
-		wanted: make(chan MAC, 1),
-		stale:  make(chan struct{}, 1),
-	}
+func newTable(k kernel, log *slog.Logger) *Table {
+	return &Table{kernel: k, log: log, wanted: make(chan MAC, 1)}
 }
 
 // Splits reports whether the kernel is known to split the UDP GSO frames for an address. It never
@@ -74,58 +76,65 @@ func (t *Table) Splits(mac MAC) bool {
 	return false
 }
 
-// Invalidate tells the table that a network device has changed. It never blocks.
-func (t *Table) Invalidate() {
-	select {
-	case t.stale <- struct{}{}:
-	default:
-	}
-}
-
 // Run maintains the table until ctx ends.
 func (t *Table) Run(ctx context.Context) {
 	for {
 		select {
 		case mac := <-t.wanted:
 			t.fill(ctx, mac)
-			t.entries.Update(func(m map[MAC]bool) { clear(m) })
-		case <-t.stale: // the table is empty
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// fill adds an address and the addresses that are wanted later. It returns when the entries can no
-// longer be trusted.
+// fill adds an address and the addresses that are wanted later. It empties the table and returns
+// when the entries can no longer be trusted.
 func (t *Table) fill(ctx context.Context, first MAC) {
-	expired := time.After(lifetime)
-	t.add(first)
+	waitForChange, err := t.kernel.watch()
+	if err != nil {
+		t.log.Debug("UDP datagrams are not joined", "err", err)
+		backoff.Sleep(ctx, lifetime)
+		return
+	}
 
-	for {
-		wanted := t.wanted
-		if len(t.entries.All()) >= maxEntries {
-			wanted = nil
-		}
+	valid, invalidate := context.WithTimeout(ctx, lifetime)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		waitForChange(valid)
+		invalidate()
+		t.entries.Update(func(m map[MAC]bool) { clear(m) })
+	})
 
+	t.add(valid, first)
+	for valid.Err() == nil && len(t.entries.All()) < maxEntries {
 		select {
-		case mac := <-wanted:
-			t.add(mac)
-		case <-t.stale:
-			return
-		case <-expired:
-			return
-		case <-ctx.Done():
-			return
+		case mac := <-t.wanted:
+			t.add(valid, mac)
+		case <-valid.Done():
 		}
+	}
+
+	watcher.Wait()
+	if errors.Is(valid.Err(), context.Canceled) {
+		backoff.Sleep(ctx, settleTime)
 	}
 }
 
-func (t *Table) add(mac MAC) {
+// add looks an address up. It discards the result if valid ends meanwhile.
+func (t *Table) add(valid context.Context, mac MAC) {
 	if _, known := t.entries.All()[mac]; known {
 		return
 	}
 
-	splits := t.lookup(mac)
-	t.entries.Update(func(m map[MAC]bool) { m[mac] = splits })
+	splits, err := t.kernel.prepare(mac)
+	if err != nil {
+		t.log.Debug("UDP datagrams are not joined", "mac", net.HardwareAddr(mac[:]).String(), "err", err)
+	}
+
+	t.entries.Update(func(m map[MAC]bool) {
+		if valid.Err() == nil {
+			m[mac] = splits
+		}
+	})
 }

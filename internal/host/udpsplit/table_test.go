@@ -1,6 +1,8 @@
 package udpsplit
 
 import (
+	"context"
+	"log/slog"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,18 +16,30 @@ type rig struct {
 	*Table
 	answer  atomic.Bool
 	lookups atomic.Int64
+	changes chan struct{}
 }
 
 func newRig(t *testing.T) *rig {
-	r := new(rig)
+	r := &rig{changes: make(chan struct{})}
 	r.answer.Store(true)
-	r.Table = newTable(func(MAC) bool {
-		r.lookups.Add(1)
-		return r.answer.Load()
-	})
+	r.Table = newTable(r, slog.New(slog.DiscardHandler))
 
 	go r.Run(t.Context())
 	return r
+}
+
+func (r *rig) prepare(MAC) (bool, error) {
+	r.lookups.Add(1)
+	return r.answer.Load(), nil
+}
+
+func (r *rig) watch() (func(context.Context), error) {
+	return func(ctx context.Context) {
+		select {
+		case <-r.changes:
+		case <-ctx.Done():
+		}
+	}, nil
 }
 
 // learn asks about an address, and returns the answer after the table has had time to look it up.
@@ -54,7 +68,7 @@ func TestResultsAreCached(t *testing.T) {
 func TestResultsEnd(t *testing.T) {
 	for name, end := range map[string]func(*rig){
 		"time passes":      func(*rig) { time.Sleep(lifetime) },
-		"a device changes": func(r *rig) { r.Invalidate() },
+		"a device changes": func(r *rig) { r.changes <- struct{}{} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -66,6 +80,9 @@ func TestResultsEnd(t *testing.T) {
 				end(r)
 				synctest.Wait()
 				require.False(t, r.Splits(MAC{2}))
+
+				time.Sleep(settleTime)
+				synctest.Wait()
 				require.False(t, r.learn(MAC{1}))
 			})
 		})

@@ -23,7 +23,6 @@ type Reconciler struct {
 	cache LinkCache // active between CacheLinks and StopCaching
 
 	hostChanged atomic.Bool // a device that is not a port has changed
-	onChange    []func()    // called after each change of a device; they must not block
 }
 
 // Ensurer is a [repair.Task] for the functions of package device.
@@ -39,10 +38,6 @@ func NewReconciler(log *slog.Logger) *Reconciler {
 
 // devicesChanged triggers a pass. The pass skips the tasks for the host as a whole if only ports have changed.
 func (r *Reconciler) devicesChanged() {
-	for _, notify := range r.onChange {
-		notify()
-	}
-
 	if _, err := r.Select(); err != nil || r.cache.changed == nil {
 		r.Poke()
 	}

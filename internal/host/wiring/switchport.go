@@ -108,7 +108,6 @@ func (b *Bridge) openTAP() (overlay.SegmentedPort, error) {
 // watchSplitters makes the reconciler find the ports that split joined UDP datagrams again.
 func (b *Bridge) watchSplitters() {
 	b.splitters = udpsplit.NewTable(b.Name, b.host.log)
-	b.host.onChange = append(b.host.onChange, b.splitters.Invalidate)
 	b.host.Watch(func(ctx context.Context, _ func()) error {
 		b.splitters.Run(ctx)
 		return nil

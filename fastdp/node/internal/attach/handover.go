@@ -11,6 +11,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
+	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -74,7 +75,10 @@ func (v *Moves) handleFetch(ctx context.Context, from peer.Name, request fetchRe
 	if err != nil { // most connections survive anyway
 		v.m.cfg.Log.Warn("connections not handed over", "attachment", request.ID, "err", err)
 	}
-	h.Connections = connections[:min(len(connections), maxConnections)]
+
+	// The limit leaves room for answers.Max answers. A further answer can be as long as four connections.
+	room := maxConnections - 4*max(0, len(h.Answers)-answers.Max)
+	h.Connections = connections[:min(len(connections), room)]
 	return h, nil
 }
 
@@ -105,10 +109,10 @@ func (v *Moves) saveAnswers(att store.Attachment) {
 	if !att.Keep {
 		return
 	}
-	if answers := v.m.cfg.Rules.AnswersOf(att.Port); len(answers) > 0 {
+	if cached := v.m.cfg.Rules.AnswersOf(att.Port); len(cached) > 0 {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		v.answers[att.ID] = &answers
+		v.answers[att.ID] = &cached
 	}
 }
 

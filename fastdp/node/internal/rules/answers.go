@@ -43,7 +43,7 @@ func (m *Manager) isListed(att store.Attachment, h *history, query string) bool 
 // learn adds the records of a response to the history of a port. If the workload has an allow-to list, learn returns
 // when the kernel allows the addresses. That list may be newer than the query. See answers.Record for spare.
 func (m *Manager) learn(port string, h *history, records []dnsscreen.Record, spare bool) error {
-	records = records[:min(len(records), answers.Max)]
+	records = records[:min(len(records), answers.MaxWithAliases)]
 	if m.learnUnrestricted(h, records) {
 		return nil
 	}

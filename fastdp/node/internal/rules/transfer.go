@@ -25,7 +25,7 @@ type Answers []answers.Record
 // AnswersOf returns what the resolver has told the workload at a port.
 func (m *Manager) AnswersOf(port string) Answers {
 	h := m.histories.of(port)
-	return h.latest(h.isRestricted(), answers.Max)
+	return h.latest(h.isRestricted(), answers.MaxWithAliases)
 }
 
 // Valid returns the answers that have not expired.

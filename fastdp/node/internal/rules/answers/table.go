@@ -15,7 +15,7 @@ import (
 const (
 	// Max limits the records of a Table. A workload could otherwise fill the host's memory.
 	Max = 1024
-	// MaxWithAliases replaces Max while all records are needed, and fewer than Max of them are addresses. Names at
+	// MaxWithAliases replaces Max while all records are needed. The table then grows only by aliases. Names at
 	// a CDN have up to about three aliases for each address, which must not reduce the names that a workload can use.
 	MaxWithAliases = 4 * Max
 	// maxNames limits the names that are followed back through aliases. DNAME records can form endless chains.
@@ -72,26 +72,38 @@ func (t *Table) Add(r Record, now time.Time) (previous time.Time, evicted Key) {
 		}
 		return previous, Key{}
 	}
-	if t.Len() >= Max {
-		victim := t.victim(now)
-		if !t.mayGrow(r, victim, now) {
-			evicted = victim.Key
-			t.remove(evicted)
-		}
-	}
+	evicted = t.makeRoom(r, now)
 	t.insert(r)
 	return time.Time{}, evicted
 }
 
-// mayGrow reports whether a table with at least Max records takes another record without evicting the victim.
-func (t *Table) mayGrow(r, victim Record, now time.Time) bool {
-	if r.Spare || victim.Spare || !victim.Expires.After(now) {
-		return false
+// makeRoom evicts a record if the table cannot take r otherwise, and returns the key of that record.
+func (t *Table) makeRoom(r Record, now time.Time) (evicted Key) {
+	if t.Len() < Max {
+		return Key{}
 	}
-	if r.Addr.IsValid() && t.addrs >= Max {
-		return false
+
+	victim := t.victim(now)
+	allNeeded := !r.Spare && !victim.Spare && victim.Expires.After(now)
+	switch {
+	case !allNeeded:
+	case r.Addr.IsValid() && t.addrs >= Max:
+		victim = t.oldestAddress()
+	case t.Len() < MaxWithAliases:
+		return Key{}
 	}
-	return t.Len() < MaxWithAliases
+
+	t.remove(victim.Key)
+	return victim.Key
+}
+
+// oldestAddress returns the oldest record with an address, of which the table must have one.
+func (t *Table) oldestAddress() Record {
+	oldest := t.order.Front()
+	for !oldest.Value.(*Record).Addr.IsValid() {
+		oldest = oldest.Next()
+	}
+	return *oldest.Value.(*Record)
 }
 
 func (t *Table) insert(r Record) {

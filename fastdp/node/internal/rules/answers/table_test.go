@@ -41,7 +41,10 @@ func TestEviction(t *testing.T) {
 			}
 			expired := slices.IndexFunc(model, func(m Record) bool { return !m.Expires.After(now) })
 			if expired >= 0 || (r.Addr.IsValid() && addrs >= Max) {
-				i := max(0, expired)
+				i := expired
+				if i < 0 {
+					i = slices.IndexFunc(model, func(m Record) bool { return m.Addr.IsValid() })
+				}
 				want = model[i].Key
 				model = slices.Delete(model, i, i+1)
 			}
@@ -82,6 +85,7 @@ func TestAliasesTakeNoRoomFromAddresses(t *testing.T) {
 		resolve(Max + i)
 	}
 	require.Equal(t, MaxWithAliases, table.Len())
+	require.Equal(t, Max, table.addrs)
 }
 
 func TestEndlessAliases(t *testing.T) {
