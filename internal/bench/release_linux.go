@@ -15,7 +15,7 @@ import (
 
 const checkout = "checkout"
 
-// runRelease measures the headline figures with the weaver command of a release and with that of the checkout, in
+// runRelease measures the headline figures with the weaver commands of a release and of the checkout, in
 // turns. Both are built alike, and get the same loads from this program. It fails if a figure has become worse.
 func runRelease(ctx context.Context, args []string, out io.Writer) error {
 	o := newOptions("release", 9, 0.5)

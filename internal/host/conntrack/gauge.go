@@ -9,7 +9,7 @@ import (
 )
 
 // A Gauge is like [Usage] for a caller that polls. It keeps the sysctls open, because the kernel compares
-// their paths with those of all network namespaces. With 500 containers, that takes most of a millisecond.
+// each path with the directories of all namespaces. With 500 containers, that takes most of a millisecond.
 //
 // The zero value is ready for use. A Gauge belongs to the namespace in which it first finds conntrack,
 // and is not safe for concurrent use.

@@ -63,7 +63,7 @@ func (t *connectionTable) describe(b *nft.Batch) {
 func describeCompetition(b *nft.Batch, chain string, hook *nftables.ChainHook, device nft.Field) {
 	b.BaseChain(chain, nftables.ChainTypeFilter, hook, *nftables.ChainPriorityNATSource-1)
 
-	// These packets get their replies at once, or get none.
+	// Loopback packets get their replies at once, and packets to groups get no tracked replies.
 	b.Rule(chain, device.Is([]byte("lo\x00")...), nft.Accept())
 	for _, kind := range []byte{unix.PACKET_BROADCAST, unix.PACKET_MULTICAST} {
 		b.Rule(chain, nft.Meta(expr.MetaKeyPKTTYPE, 1).Is(kind), nft.Accept())

@@ -58,7 +58,7 @@ func (b linuxBridge) prepare(mac MAC) (splits bool, err error) {
 	}
 	defer unix.Close(fd)
 
-	// The offloads of a TAP device belong to its hypervisor, and those of other ports to their programs.
+	// A hypervisor sets the offloads of its TAP device, and other programs may rely on their own ports' offloads.
 	owner, _ := port.Made()
 	if owner == string(b) && port.Kind == "veth" {
 		if err := ethtool.Disable(fd, port.Name, ethtool.UDPSegmentation); err != nil {

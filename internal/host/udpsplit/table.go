@@ -36,7 +36,7 @@ const (
 type MAC [6]byte
 
 // A Table caches which addresses are behind a port that splits GSO frames. It asks the kernel only
-// about addresses that receive bursts, and does no work while there are none. It is safe for
+// about addresses that receive bursts, and does no work without bursts. It is safe for
 // concurrent use.
 type Table struct {
 	kernel  kernel
