@@ -81,7 +81,7 @@ func TestHeadlinesRunOnARelease(t *testing.T) {
 	require.NoError(t, o.parse(nil))
 
 	result := o.compareVersions(t.Context(), versions, groups)
-	require.NoError(t, result.check(), result.Failed)
+	require.Empty(t, result.Failed)
 	for _, v := range result.Figures {
 		require.Positive(t, v.Checkout.Ratio, "%s: %s", v.Group, v.Checkout.Name)
 	}
