@@ -124,12 +124,17 @@ func Run(ctx context.Context, c Config) []Result {
 		later := func(check func(context.Context, *Config, api.Report) []Result) func(context.Context, *Config) []Result {
 			return func(ctx context.Context, c *Config) []Result { return check(ctx, c, settled().Report) }
 		}
+		// The survey and the test containers make the kernel load the same modules, and the second of two
+		// simultaneous requests can fail.
+		kernel := sync.OnceValue(func() []Result { return checkKernelUse(ctx, &c, report) })
 		checks = []func(context.Context, *Config) []Result{
-			now(checkKernelUse), checkUnderlay, checkManagers, checkResolver, checkPeers, later(checkProtectionUse),
+			func(context.Context, *Config) []Result { return kernel() },
+			checkUnderlay, checkManagers, checkResolver, checkPeers, later(checkProtectionUse),
 			later(checkReport), now(checkUpstreams), later(checkRing), later(checkRoutes),
 			func(ctx context.Context, c *Config) []Result { return checkLinks(ctx, c, settled()) },
 			func(ctx context.Context, c *Config) []Result {
 				defer close(tested)
+				kernel()
 				return checkTraffic(ctx, c, report)
 			},
 			func(_ context.Context, c *Config) []Result { return checkPeerPorts(c, settled()) },

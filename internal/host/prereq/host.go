@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // A host reads the files that describe the running kernel.
@@ -125,6 +126,17 @@ func (h *host) hasModule(module string) bool {
 		return true
 	}
 	return strings.Contains(h.read(h.moduleDir()+"/modules.builtin"), "/"+module+".ko")
+}
+
+// awaitModule waits while a module is being initialized, and reports whether it has been loaded.
+func (h *host) awaitModule(module string) bool {
+	const patience, interval = 2 * time.Second, 10 * time.Millisecond
+	state := func() string { return strings.TrimSpace(h.read("sys/module/" + module + "/initstate")) }
+
+	for end := time.Now().Add(patience); state() == "coming" && time.Now().Before(end); {
+		time.Sleep(interval)
+	}
+	return state() == "live"
 }
 
 // moduleFiles returns the files of an installed module and its dependencies, or nil.

@@ -88,10 +88,20 @@ func (s *surveyor) test(r Requirement) *Finding {
 
 	f := s.test(requirements[r].parent)
 	if f == nil || f.Unknown {
-		f = s.judge(r, s.probe(r))
+		f = s.judge(r, s.probeLoaded(r))
 	}
 	s.found[r] = f
 	return f
+}
+
+// probeLoaded probes a requirement. If another process is loading the module at that moment, modprobe
+// returns before the module works, and the kernel refuses the request. probeLoaded then waits and probes again.
+func (s *surveyor) probeLoaded(r Requirement) error {
+	result := s.probe(r)
+	if isRefusal(result) && s.host.awaitModule(requirements[r].module) {
+		return s.probe(r)
+	}
+	return result
 }
 
 // judge combines the result of a probe with the kernel's files.

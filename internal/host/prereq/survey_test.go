@@ -165,3 +165,18 @@ func TestTCXReplacesFilters(t *testing.T) {
 
 	require.Equal(t, []Requirement{BPFClassifier}, lacking(t, BPFClassifier, TCX)[AccessRules])
 }
+
+// The daemon and the check can make the kernel load a module at the same moment.
+func TestModuleThatWasStillLoading(t *testing.T) {
+	h := files{"sys/module/veth/initstate": "live\n"}.host("6.1.0", false)
+	loading := true
+	probe := func(r Requirement) error {
+		if r == Veth && loading {
+			loading = false
+			return syscall.EOPNOTSUPP
+		}
+		return nil
+	}
+
+	require.Empty(t, survey(h, probe, []Feature{Basics}))
+}

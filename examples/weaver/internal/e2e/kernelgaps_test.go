@@ -201,7 +201,7 @@ step "no member" check
 		expectStep(t, steps, "unused", "0", notBuilt+"unavailable:", "isolated networks", "access rules")
 		expectStep(t, steps, "open", "0")
 		expectStep(t, steps, "create", "0") // other hosts may have members
-		expectStep(t, steps, "no member", "0", notBuilt+"unavailable:")
+		expectStep(t, steps, "no member", "1", notBuilt+"unavailable:", "network isolation is not enforced")
 		for _, name := range []string{"guard", "rules", "network"} {
 			expectStep(t, steps, name, "1", notBuilt+"no module can add it")
 			assert.LessOrEqual(t, strings.Count(steps[name], "no such file"), 2, "the remedy must not drown in errors")
