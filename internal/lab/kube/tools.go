@@ -1,6 +1,10 @@
 package kube
 
-import "github.com/overweave/overweave/internal/lab/toolbox"
+import (
+	"os"
+
+	"github.com/overweave/overweave/internal/lab/toolbox"
+)
 
 // Tools returns the tools that a cluster needs. Debian's Docker supplies containerd, runc and iptables.
 func Tools() []toolbox.Tool {
@@ -8,10 +12,13 @@ func Tools() []toolbox.Tool {
 }
 
 // programOf returns the name by which a node runs one of a tool's programs. An installed program is found in the
-// node's PATH.
+// node's PATH, and so is a program that the tool lacks, such as containerd.
 func programOf(t toolbox.Tool, name string) string {
 	path, missing := t.Path("bin", name)
 	if missing != nil || t.Installed() {
+		return name
+	}
+	if _, err := os.Stat(path); err != nil {
 		return name
 	}
 	return path
