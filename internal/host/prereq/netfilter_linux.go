@@ -5,9 +5,9 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/nlmsg"
 )
@@ -97,7 +97,6 @@ func bindLogGroup() error {
 }
 
 func readConntrackStatistics() error {
-	const getStatistics = 4 // IPCTNL_MSG_CT_GET_STATS_CPU
-	header := []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0}
-	return request(unix.NETLINK_NETFILTER, unix.NFNL_SUBSYS_CTNETLINK<<8|getStatistics, netlink.Dump, header)
+	_, err := conntrack.ReadStats()
+	return err
 }
