@@ -163,7 +163,8 @@ func (s *dnsSite) startServer(ctx context.Context, resolvConf string) (server ne
 	if err != nil {
 		return server, err
 	}
-	if s.pid = s.daemons[0].Pid; s.mode.name != dnsmasq {
+	s.pid = s.daemons[0].Pid
+	if s.mode.name != dnsmasq {
 		return att.Gateway, nil
 	}
 	cmd := s.hosts[0].Command(ctx, dnsmasq, "--no-daemon", "--conf-file=/dev/null", "--no-hosts",

@@ -69,7 +69,8 @@ func runFailover(ctx context.Context, args []string, out io.Writer) error {
 				continue
 			}
 			group.Go(func() (err error) {
-				if results[i], err = measureFailover(ctx, s, o); err != nil {
+				results[i], err = measureFailover(ctx, s, o)
+				if err != nil {
 					return fmt.Errorf("%s: %w", s.name, err)
 				}
 				return nil

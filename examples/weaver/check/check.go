@@ -109,7 +109,7 @@ func Run(ctx context.Context, c Config) []Result {
 			running.State = Failed
 		}
 		// The other checks depend on the daemon's settings, or on whether its ports should be free.
-		return append([]Result{running}, checkKernelUse(ctx, &c, api.Report{})...)
+		return append([]Result{running}, checkKernelUse(ctx, api.Report{})...)
 	}
 	if err == nil {
 		running.Note, running.Text = false, fmt.Sprintf("version %s, running since %s", report.Version, report.Started.Format(time.DateTime))
@@ -126,7 +126,7 @@ func Run(ctx context.Context, c Config) []Result {
 		}
 		// The survey and the test containers make the kernel load the same modules, and the second of two
 		// simultaneous requests can fail.
-		kernel := sync.OnceValue(func() []Result { return checkKernelUse(ctx, &c, report) })
+		kernel := sync.OnceValue(func() []Result { return checkKernelUse(ctx, report) })
 		checks = []func(context.Context, *Config) []Result{
 			func(context.Context, *Config) []Result { return kernel() },
 			checkUnderlay, checkManagers, checkResolver, checkPeers, later(checkProtectionUse),

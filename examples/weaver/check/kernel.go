@@ -22,7 +22,7 @@ func checkKernel(ctx context.Context, c *Config) []Result {
 }
 
 // checkKernelUse tests the kernel for a running daemon.
-func checkKernelUse(ctx context.Context, _ *Config, report api.Report) []Result {
+func checkKernelUse(ctx context.Context, report api.Report) []Result {
 	return inspectKernel(ctx, activeFeatures(report), report)
 }
 

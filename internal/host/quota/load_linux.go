@@ -14,8 +14,8 @@ type load struct {
 	// connections, and omits the connections that have replaced expired entries.
 	rate float64
 	// refusing is set if the kernel has refused connections since the previous sample. A search for an
-	// entry to recycle can fail in any table,
-	// so refusals count only if they exceed about 1 % of the recycled entries.
+	// entry to recycle can fail in any table, so refusals count only if they exceed about 1 % of the
+	// recycled entries.
 	refusing bool
 
 	sampled time.Time
