@@ -29,7 +29,7 @@
 // A TAP device can have several queues, each read by its own goroutine; see [TAPConfig]. A small
 // eBPF program assigns each flow to one queue, including its fragments, so frames within a flow stay in
 // order. If the process may not load that program, as in a user namespace, the device gets one queue.
-// Batches of frames are written with io_uring where the kernel allows it, and one by one otherwise.
+// Bursts of frames are read and written with io_uring where the kernel allows it, and one by one otherwise.
 //
 // When the reader of a port falls behind, the port moves the kernel's backlog into a fair queue
 // (FQ-CoDel, RFC 8290) of at most 8 MiB. Small flows then overtake bulk flows, and bulk flows get

@@ -83,6 +83,7 @@ func newTAP(c TAPConfig, addQueues func(*TAP) error) (*TAP, error) {
 		if err := q.ring.open(); err != nil {
 			t.offloads[batchedWrites] = "not in use: " + err.Error()
 		}
+		_ = q.direct.prefetcher.ring.open() // without it, each frame takes a system call
 	}
 	t.plain = plain.NewReader(t.ReadFrames, &t.counters.tooLong, &t.counters.malformed)
 	t.writers.New = func() any { return newTAPWriter(&t.device, t.joinable) }
@@ -222,6 +223,7 @@ func (t *TAP) Close() error {
 	err := t.device.Close()
 	for _, q := range t.queues {
 		q.ring.close()
+		q.direct.prefetcher.ring.close()
 	}
 	for _, q := range t.queues[1:] {
 		if cerr := q.file.Close(); !errors.Is(cerr, os.ErrClosed) {

@@ -17,7 +17,10 @@ import (
 const cacheLine = 64
 
 // tapFrameReader reads frames and GSO frames from one queue of a TAP device.
-type tapFrameReader struct{ reader }
+type tapFrameReader struct {
+	reader
+	prefetcher prefetcher
+}
 
 func (r *tapFrameReader) init(c *counters) {
 	r.reader.init(c, r.fill)
@@ -25,16 +28,16 @@ func (r *tapFrameReader) init(c *counters) {
 }
 
 // fill reads frames back to back into the arena, until the batch is full or there are no more
-// frames. The reads cannot block, so they are raw system calls; see package poll.
+// frames.
 func (r *tapFrameReader) fill(fd uintptr) bool {
 	arena, total := r.queue.Arena(), 0
 	for r.n < len(r.frames) && total < fq.ReadBytes {
 		buf := arena[total : total+fq.MaxFrame]
-		n, _, errno := unix.RawSyscall(unix.SYS_READ, fd, uintptr(unsafe.Pointer(&buf[0])), uintptr(len(buf)))
+		n, errno := r.prefetcher.read(fd, buf)
 		switch errno {
 		case 0:
-			total += (int(n) + cacheLine - 1) &^ (cacheLine - 1)
-			r.take(buf, int(n))
+			total += (n + cacheLine - 1) &^ (cacheLine - 1)
+			r.take(buf, n)
 		case unix.EINTR:
 		case unix.EAGAIN:
 			return r.n > 0

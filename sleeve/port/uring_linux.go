@@ -15,7 +15,7 @@ import (
 // A TAP device takes one frame per write. With io_uring, one system call performs many writes, and
 // the receivers that they wake do not preempt the writer after each frame. That saves a third of the
 // daemons' CPU time for small packets. It made no measurable difference for the large frames of a
-// TCP stream, or for reading, so those use plain system calls.
+// TCP stream, so those use plain system calls. For reading, see prefetcher.
 const (
 	minRingBatch = 4
 	ringEntries  = 64
@@ -27,6 +27,7 @@ const (
 	setupCoopTaskrun = 1 << 8 // Linux 5.19, which also has both queues in one mapping
 	offsetEntries    = 0x10000000
 	opWritev         = 2
+	opRead           = 22
 	enterGetEvents   = 1
 )
 
@@ -53,7 +54,7 @@ type completion struct {
 	_      uint32
 }
 
-// ring writes batches of frames to a TAP device with io_uring.
+// ring reads or writes batches of frames on a TAP device with io_uring.
 type ring struct {
 	mu       sync.Mutex
 	fd       int
@@ -63,6 +64,7 @@ type ring struct {
 	sqTail, cqHead, cqTail *atomic.Uint32
 	submissions            *[ringEntries]submission
 	completions            *[2 * ringEntries]completion
+	pushed                 uint32 // submissions beyond sqTail
 
 	headers [ringEntries][vnetLen]byte
 	iovecs  [ringEntries][2]unix.Iovec
@@ -122,37 +124,78 @@ func (r *ring) write(fd uintptr, frames []overlay.Frame) (written uint64) {
 	if !r.usable.Load() {
 		return 0
 	}
+
 	defer clear(r.iovecs[:len(frames)])
-	tail, n := r.sqTail.Load(), uint32(0)
 	for i := range frames {
 		if putVnet(&r.headers[i], &frames[i]) != nil {
 			continue
 		}
+
 		v := &r.iovecs[i]
-		v[0].Base, v[1].Base = &r.headers[i][0], unsafe.SliceData(frames[i].Data)
+		v[0].Base = &r.headers[i][0]
 		v[0].SetLen(vnetLen)
+		v[1].Base = unsafe.SliceData(frames[i].Data)
 		v[1].SetLen(len(frames[i].Data))
-		// With RWF_NOWAIT each write completes or fails during the system call. It is never handed
-		// to a worker thread, which could reorder frames or use their memory later.
-		r.submissions[(tail+n)%ringEntries] = submission{
-			opcode: opWritev, fd: int32(fd), addr: uint64(uintptr(unsafe.Pointer(v))), len: 2, flags: unix.RWF_NOWAIT, index: uint64(i),
-		}
-		n++
+		r.pushLocked(opWritev, fd, unsafe.Pointer(v), len(v), i)
 	}
-	r.sqTail.Store(tail + n)
+
+	r.submitLocked(func(i, _ int) { written |= 1 << i })
+	return written
+}
+
+// read performs one read for each of up to ringEntries buffers, in order. It uses a buffer's whole
+// capacity, and sets its length to the bytes that it has read. The buffers must be empty, and must not
+// be on a stack, which can move. A buffer stays empty if its read fails for any reason.
+func (r *ring) read(fd uintptr, buffers [][]byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.usable.Load() {
+		return
+	}
+
+	for i, buf := range buffers {
+		r.pushLocked(opRead, fd, unsafe.Pointer(unsafe.SliceData(buf)), cap(buf), i)
+	}
+
+	r.submitLocked(func(i, n int) { buffers[i] = buffers[i][:n] })
+}
+
+// pushLocked adds an operation to the next batch.
+func (r *ring) pushLocked(opcode uint8, fd uintptr, addr unsafe.Pointer, length, index int) {
+	r.submissions[(r.sqTail.Load()+r.pushed)%ringEntries] = submission{
+		opcode: opcode,
+		fd:     int32(fd),
+		addr:   uint64(uintptr(addr)),
+		len:    uint32(length),
+		index:  uint64(index),
+
+		// With RWF_NOWAIT each operation completes or fails during the system call. It is never
+		// handed to a worker thread, which could reorder frames or use their memory later.
+		flags: unix.RWF_NOWAIT,
+	}
+	r.pushed++
+}
+
+// submitLocked performs the batch, and reports the index and the byte count of each successful
+// operation. It closes the ring if the kernel cannot use it for the device.
+func (r *ring) submitLocked(succeeded func(index, n int)) {
+	n := r.pushed
+	r.pushed = 0
+	r.sqTail.Add(n)
 	_, _, errno := unix.RawSyscall6(unix.SYS_IO_URING_ENTER, uintptr(r.fd), uintptr(n), uintptr(n), enterGetEvents, 0, 0)
+
 	head, end := r.cqHead.Load(), r.cqTail.Load()
 	broken := errno != 0 || end-head != n
 	for ; head != end; head++ {
 		c := r.completions[head%uint32(len(r.completions))]
 		if c.result >= 0 {
-			written |= 1 << c.index
+			succeeded(int(c.index), int(c.result))
 		}
 		broken = broken || c.result == -int32(unix.EOPNOTSUPP) // TAP devices accept RWF_NOWAIT since Linux 6.4
 	}
 	r.cqHead.Store(head)
+
 	if broken {
 		r.release()
 	}
-	return written
 }
