@@ -31,10 +31,14 @@ func LinkPrefixes() ([]netip.Prefix, error) {
 	if err != nil {
 		return nil, failed(err, "listing routes")
 	}
+	objects, err := dumpNexthops()
+	if err != nil {
+		return nil, failed(err, "listing nexthop objects")
+	}
 
 	byDevice := map[int][]netip.Prefix{}
 	for _, data := range routes {
-		r := parseLinkRoute(data)
+		r := parseLinkRoute(data, objects)
 		prefixes = append(prefixes, r.gateways...)
 		for _, index := range r.devices {
 			byDevice[index] = append(byDevice[index], r.destination)
@@ -113,7 +117,7 @@ type linkRoute struct {
 func (r linkRoute) isEmpty() bool { return len(r.devices) == 0 && len(r.gateways) == 0 }
 
 // parseLinkRoute decodes a struct rtmsg and its attributes.
-func parseLinkRoute(data []byte) (r linkRoute) {
+func parseLinkRoute(data []byte, objects nexthops) (r linkRoute) {
 	if len(data) < unix.SizeofRtMsg || data[routeTableAt] != unix.RT_TABLE_MAIN || data[routeTypeAt] != unix.RTN_UNICAST {
 		return r
 	}
@@ -122,7 +126,7 @@ func parseLinkRoute(data []byte) (r linkRoute) {
 	r.destination = netip.PrefixFrom(addr, int(data[routeLengthAt]))
 	isDefault := data[routeLengthAt] == 0
 
-	for _, hop := range parseHops(data) {
+	for _, hop := range parseHops(data, objects) {
 		if !hop.gateway.IsValid() {
 			if hop.device != 0 && mayBePublicLink(r.destination) {
 				r.devices = append(r.devices, hop.device)
@@ -149,8 +153,12 @@ type routeHop struct {
 }
 
 // parseHops returns the next hops in a complete struct rtmsg and its attributes.
-func parseHops(data []byte) (hops []routeHop) {
+func parseHops(data []byte, objects nexthops) (hops []routeHop) {
 	attrs := nlmsg.After(unix.SizeofRtMsg, data)
+	if id := attrs.Get(routeNexthopID).Int(); objects[id] != nil {
+		return objects.resolve(id)
+	}
+
 	rest := attrs.Get(unix.RTA_MULTIPATH)
 	if rest == nil {
 		return []routeHop{{

@@ -1,6 +1,8 @@
 package device_test
 
 import (
+	"encoding/binary"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -95,6 +97,33 @@ func TestLinkPrefixes(t *testing.T) {
 	}
 }
 
+// TestLinkPrefixesWithNexthopIDs configures a host whose routes name only their nexthop objects.
+func TestLinkPrefixesWithNexthopIDs(t *testing.T) {
+	batch := exec.Command(labtest.RequireTool(t, "ip", "iproute2"), "-batch", "-")
+	batch.Stdin = strings.NewReader(`link set lo up
+		link add eth0 up type veth peer name eth1
+		link set eth1 up
+		nexthop add id 1 dev eth0
+		nexthop add id 2 via 12.0.0.1 dev eth0 onlink
+		nexthop add id 3 via 12.0.0.2 dev eth1 onlink
+		nexthop add id 4 group 2/3
+		nexthop add id 5 via fe80::1 dev eth0
+		nexthop add id 6 blackhole
+		route add 11.0.0.0/24 nhid 1
+		route add 13.0.0.0/24 nhid 4
+		route add 2a00:1::/64 nhid 5
+		route add 14.0.0.0/24 nhid 6
+	`)
+
+	within(t, must(labtest.New(t).Host("host")), func() {
+		require.NoError(t, os.WriteFile("/proc/sys/net/ipv4/nexthop_compat_mode", []byte("0"), 0))
+		out, err := batch.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+
+		require.Equal(t, "11.0.0.0/24 12.0.0.1/32 12.0.0.2/32", linkPrefixes())
+	})
+}
+
 // linkPrefixes returns the result of LinkPrefixes as sorted text.
 func linkPrefixes() string {
 	var texts []string
@@ -114,5 +143,13 @@ func FuzzParseLinkRoute(f *testing.F) {
 		f.Add(slices.Concat(header, nlmsg.Attr(unix.RTA_MULTIPATH, []byte{size, 0, unix.RTNH_F_ONLINK, 0, 1, 0, 0, 0}, gateway)))
 	}
 
-	f.Fuzz(func(_ *testing.T, data []byte) { device.ParseLinkRoute(data) })
+	const nexthopID = 30 // RTA_NH_ID
+	id := binary.NativeEndian.AppendUint32(nil, 1)
+	viaObject := slices.Concat(header, nlmsg.Attr(nexthopID, id))
+	f.Add(slices.Concat(make([]byte, unix.SizeofNhmsg), nlmsg.Attr(unix.NHA_GROUP, id)))
+
+	f.Fuzz(func(_ *testing.T, data []byte) {
+		device.ParseLinkRoute(data, nil)
+		device.ParseLinkRoute(viaObject, map[int][]byte{1: data})
+	})
 }

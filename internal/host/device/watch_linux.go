@@ -66,7 +66,10 @@ func affectsSubnets(m nlwatch.Message) bool {
 	switch m.Type {
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
 		isDefault := len(m.Data) > routeLengthAt && m.Data[routeLengthAt] == 0
-		return isDefault || isLocalRange(m.Data) || !parseLinkRoute(m.Data).isEmpty()
+
+		// A route that has only a nexthop ID is not reported, because a routing daemon changes
+		// such routes constantly.
+		return isDefault || isLocalRange(m.Data) || !parseLinkRoute(m.Data, nil).isEmpty()
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
 		// A bridge reports its ports a second time, in the family AF_BRIDGE and without their kind.
 		kind := nlmsg.After(unix.SizeofIfInfomsg, m.Data).Get(unix.IFLA_LINKINFO).Get(unix.IFLA_INFO_KIND).Text()
