@@ -146,8 +146,8 @@ func TestPrefetchOnlyInBursts(t *testing.T) {
 
 	r.send(minBurst+3*prefetchFrames, 60)
 	r.expect(minBurst + 1)
-	if !r.ring.usable.Load() {
-		labtest.Unavailable(t, errors.New("io_uring is forbidden, or Linux is older than 6.4"))
+	if state := r.tap.Status().Offloads[batchedReads]; state != inUse {
+		labtest.Unavailable(t, errors.New("batched reads are "+state))
 	}
 	require.NotEmpty(t, r.waiting)
 	require.NotEmpty(t, r.waiting[0])
@@ -155,6 +155,7 @@ func TestPrefetchOnlyInBursts(t *testing.T) {
 	// The prefetched frames outlive the ring, and plain reads fetch the remaining frames.
 	r.ring.close()
 	r.drain()
+	require.Contains(t, r.tap.Status().Offloads[batchedReads], "not in use")
 }
 
 // TestPrefetchGap covers a frame that arrives between two reads of one batch.

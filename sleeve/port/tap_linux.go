@@ -27,6 +27,7 @@ const (
 	queueLen, defaultQueueLen = 4096, 1000
 
 	// Keys in Status.Offloads.
+	batchedReads    = "batched reads"
 	batchedWrites   = "batched writes"
 	udpSegmentation = "UDP segmentation"
 
@@ -78,13 +79,18 @@ func newTAP(c TAPConfig, addQueues func(*TAP) error) (*TAP, error) {
 	if err := t.open(c, addQueues); err != nil {
 		return nil, fmt.Errorf("port: TAP device %s: %w", c.Name, err)
 	}
+
+	t.offloads[batchedReads] = inUse
 	t.offloads[batchedWrites] = inUse
 	for _, q := range t.queues {
 		if err := q.ring.open(); err != nil {
 			t.offloads[batchedWrites] = "not in use: " + err.Error()
 		}
-		_ = q.direct.prefetcher.ring.open() // without it, each frame takes a system call
+		if err := q.direct.prefetcher.ring.open(); err != nil {
+			t.offloads[batchedReads] = "not in use: " + err.Error()
+		}
 	}
+
 	t.plain = plain.NewReader(t.ReadFrames, &t.counters.tooLong, &t.counters.malformed)
 	t.writers.New = func() any { return newTAPWriter(&t.device, t.joinable) }
 	return t, nil
@@ -237,9 +243,16 @@ func (t *TAP) Close() error {
 func (t *TAP) Status() Status {
 	st := t.counters.status()
 	st.Offloads = maps.Clone(t.offloads)
-	if st.Offloads[batchedWrites] == inUse && !t.queues[0].ring.usable.Load() {
-		st.Offloads[batchedWrites] = "not in use: io_uring cannot write to this device"
+
+	for _, q := range t.queues {
+		if st.Offloads[batchedWrites] == inUse && !q.ring.usable.Load() {
+			st.Offloads[batchedWrites] = "not in use: io_uring cannot write to this device"
+		}
+		if st.Offloads[batchedReads] == inUse && !q.direct.prefetcher.ring.usable.Load() {
+			st.Offloads[batchedReads] = "not in use: io_uring cannot read this device"
+		}
 	}
+
 	if t.cut.Load() {
 		st.Offloads["writing"] = "the kernel refuses some kinds of GSO frames"
 	}
