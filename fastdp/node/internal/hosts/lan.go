@@ -68,8 +68,8 @@ func (l *lan) update() (changed, lingering bool, err error) {
 	return changed, lingering, nil
 }
 
-// followLAN follows the LAN's prefixes until ctx is canceled. The kernel announces all new prefixes, but
-// not the loss of a route whose next hop object is deleted, which only the periodic reading finds.
+// followLAN follows the LAN's prefixes until ctx is canceled. Only the periodic reading finds a new
+// route that has nothing but a nexthop ID, or the loss of a route whose nexthop object is deleted.
 func (t *Tracker) followLAN(ctx context.Context, signal <-chan struct{}) {
 	failing := false
 	repeat(ctx, signal, func() time.Duration {
