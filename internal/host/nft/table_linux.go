@@ -14,13 +14,14 @@ import (
 // A Table is an nftables table that no other program should change. It stays in effect after the
 // process exits. A Table is safe for concurrent use, and holds a socket only while Watch runs.
 type Table struct {
-	id      *nftables.Table
-	group   *Group      // nil if the table has no group
-	touched atomic.Bool // Watch has seen a foreign change since the last comparison
+	id         *nftables.Table
+	group      *Group      // nil if the table has no group
+	touched    atomic.Bool // Watch has seen a foreign change since the last comparison
+	subscribed atomic.Bool // Watch receives notifications, so touched can be trusted
 
 	mu       sync.Mutex
 	conn     conn
-	watching bool
+	watching bool      // Watch runs, so conn stays open
 	written  *contents // what the kernel should have; nil before the first write and after an error
 }
 
@@ -155,16 +156,22 @@ func (t *Table) Refill(sets map[string][]nftables.SetElement) error {
 }
 
 // Check returns an error if the kernel's table differs from what was written. It compares chains,
-// rules and set elements. While Watch runs, Check reads the table only after a foreign change.
+// rules and set elements. Once Watch has subscribed, Check reads the table only after a foreign change.
 func (t *Table) Check() error {
 	return t.do(func(c *nftables.Conn) error {
 		want := t.written
 		if want == nil {
 			return errors.New("needs to be replaced")
 		}
-		if !t.touched.Swap(false) && t.watching {
+
+		// Watch sets these flags in the opposite order, so the table is always read once more
+		// after the subscription. That finds the changes that came before it.
+		subscribed := t.subscribed.Load()
+		touched := t.touched.Swap(false)
+		if subscribed && !touched {
 			return nil
 		}
+
 		have, err := t.read(c, want)
 		if err == nil {
 			err = have.compare(want)

@@ -81,12 +81,15 @@ func (t *Table) Watch(ctx context.Context, changed func()) error {
 	}
 	setWatching(true)
 	defer setWatching(false)
+	defer t.subscribed.Store(false)
+
 	foreign := func(c Change) bool {
 		own := c.port != 0 && (c.port == t.conn.port.Load() || t.group.hasPort(c.port))
 		return c.Family == t.id.Family && c.Table == t.id.Name && !own
 	}
 	return Watch(ctx, t.conn.netns, foreign, func() {
 		t.touched.Store(true)
+		t.subscribed.Store(true)
 		changed()
 	})
 }
