@@ -173,6 +173,13 @@ func (c *catalog) reserveExternal(addrs []netip.Addr) {
 	c.exclude(c.table.Load())
 }
 
+// isExternal reports whether an address was passed to [Registry.Reserve].
+func (c *catalog) isExternal(addr netip.Addr) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Contains(c.external, netip.PrefixFrom(addr, addr.BitLen()))
+}
+
 // exclude keeps the allocator away from networks and virtual addresses. The holder of a virtual address
 // has allocated it, but that protects it only until the holder leaves. The caller holds mu.
 func (c *catalog) exclude(table *networkTable) {

@@ -244,6 +244,10 @@ func (a *serviceAllocator) noteAllocated(h heldAddr) {
 // suits reports whether an address suits its service.
 func (a *serviceAllocator) suits(h heldAddr) bool {
 	addr := h.Addr.Addr()
+	if a.catalog.isExternal(addr) { // a claim ignores the allocator's exclusions
+		return false
+	}
+
 	n, _ := a.catalog.table.Load().containing(addr)
 	other := a.services.table().byAddr[addr]
 	isHost := h.Addr.Contains(addr.Prev()) && h.Addr.Contains(addr.Next()) // neither the first address nor the last

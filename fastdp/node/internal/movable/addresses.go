@@ -32,11 +32,13 @@ const (
 // IsHolder reports whether an owner in the allocator stands for workloads on other hosts, or for a shared gateway.
 func IsHolder(owner string) bool { return strings.HasPrefix(owner, overlayip.MovableID) }
 
-// Reserved returns the addresses of all live records, in any order.
+// Reserved returns the addresses of all live records and the expected addresses, in any order.
 func (d *Directory) Reserved() []netip.Addr {
+	expected := d.expected()
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Collect(maps.Keys(d.byAddr))
+	return slices.AppendSeq(expected, maps.Keys(d.byAddr))
 }
 
 // exclude keeps the IPv4 allocator away from the reserved addresses.
@@ -63,7 +65,7 @@ func (d *Directory) Release(ctx context.Context, id string) error {
 		if err := d.cfg.Pools.Free(ctx, id, addr.Addr()); err != nil {
 			return err
 		}
-		if addr.Addr().Is6() && d.WithAddress(addr.Addr()).Live() { // hold claims only IPv4 addresses
+		if addr.Addr().Is6() && d.WithAddress(addr.Addr()).Live() { // the IPv6 allocator has no exclusions
 			if err := d.cfg.Pools.Claim(ctx, overlayip.MovableID, addr); err != nil {
 				return err
 			}
@@ -125,7 +127,7 @@ func (d *Directory) hold(ctx context.Context) (err error) {
 	}
 	for _, r := range d.list(Record.Live) {
 		for _, addr := range r.Addresses {
-			if ring.entryOf(addr.Addr()).Peer != self {
+			if ring.entryOf(addr.Addr()).Peer != self && ipam.BlockOwner(addr.Addr()) != self {
 				continue
 			}
 			if owners[addr.Addr()] == "" {

@@ -80,6 +80,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { d.follow(ctx) })
+	wg.Go(func() { d.followExpected(ctx) })
 	wg.Go(func() { d.republish(ctx) })
 	wg.Go(func() { d.holdAddresses(ctx) })
 	wg.Go(func() { d.expire(ctx) })

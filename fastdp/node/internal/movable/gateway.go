@@ -51,9 +51,47 @@ func (d *Directory) Gateway(ctx context.Context, networkID string, subnet netip.
 	if err != nil {
 		return netip.Prefix{}, fmt.Errorf("allocate the shared gateway: %w", err)
 	}
-	id := gatewayPrefix + networkID + ":" + addrs[0].String()
+	return addrs[0], d.recordGateway(networkID, addrs[0])
+}
+
+// ClaimGateway makes a specific address a shared gateway, unless it is a shared gateway already.
+func (d *Directory) ClaimGateway(ctx context.Context, networkID string, addr netip.Prefix) error {
+	if err := d.holding.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer d.holding.Release(1)
+
+	id := gatewayID(networkID, addr)
+	if d.Get(id).Live() {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, allocatorTimeout)
+	defer cancel()
+	err := d.cfg.Pools.Claim(ctx, id, addr)
+	if err == nil {
+		return d.recordGateway(networkID, addr)
+	}
+
+	// Another host may have just claimed the same gateway. Its record then follows.
+	for event := range d.shared.WatchPrefix(ctx, recordKey+id) {
+		d.Learn(event.Value)
+		if d.Get(id).Live() {
+			return nil
+		}
+	}
+	return err
+}
+
+func gatewayID(networkID string, addr netip.Prefix) string {
+	return gatewayPrefix + networkID + ":" + addr.String()
+}
+
+func (d *Directory) recordGateway(networkID string, addr netip.Prefix) error {
+	id := gatewayID(networkID, addr)
+	addrs := []netip.Prefix{addr}
 	r := Record{ID: id, Born: time.Now().UnixMilli(), Term: d.Get(id).Term, Identity: Identity{Addresses: addrs, NetworkID: networkID}}
-	return addrs[0], d.Assign(r, d.cfg.Bus.Self())
+	return d.Assign(r, d.cfg.Bus.Self())
 }
 
 // endGateways ends the gateways of removed networks that this host has created, or whose addresses it holds.
