@@ -23,6 +23,8 @@ import (
 // Methods that change state or need the ring block until [Allocator.Run] has started. Addresses
 // that [New] loaded from the store can be looked up immediately.
 type Allocator struct {
+	inspectorField
+
 	bus    gossip.Bus
 	sender gossip.Sender
 	store  Store // nil: nothing is stored
@@ -77,6 +79,7 @@ func New(c Config) (*Allocator, error) {
 		next:       newBatch(),
 		support:    newPatchSupport(c.Bus),
 	}
+	a.inspectorField = newInspector(a)
 	if a.core, err = newCore(c, membership{c.Bus}); err != nil {
 		return nil, err
 	}

@@ -13,6 +13,34 @@ import (
 // returns the zero Prefix for an unknown port or a port in the default network.
 func (h *Host) Network(port string) netip.Prefix { return h.gate.Port(port).Network }
 
+// Suspend takes a port down and keeps it down, or brings it up again. The workload keeps its
+// interface and its addresses, but exchanges no frames. Use it for the members of a network whose
+// subnet may belong to another network now. Suspend ignores a port that is not attached, and
+// [Host.Attach] fails for a suspended port.
+//
+// The port stays down while no Host is running. The next Host brings it up, unless Suspend is
+// called again before [Host.Run].
+func (h *Host) Suspend(port string, suspended bool) error {
+	if err := h.checkOpen(); err != nil {
+		return err
+	}
+	p := h.ports.lock(port)
+	defer h.ports.unlock(p)
+
+	link := p.link
+	if !link.wanted {
+		return nil
+	}
+	link.suspended = suspended
+	h.ports.setLink(p, link)
+
+	_, err := device.Configure(device.Settings{Name: port, Down: suspended})
+	if errors.Is(err, device.ErrNoDevice) { // the workload has exited
+		return nil
+	}
+	return err
+}
+
 // ExposeNetwork makes the host itself a member of the named network with an IPv4 subnet. It gives the
 // host an interface with the addresses, which members can use as their gateway. The host masquerades
 // their connections to the outside, and routes nothing else into the network except to published

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/lab"
 	"github.com/overweave/overweave/internal/lab/labtest"
 )
@@ -78,4 +79,32 @@ func TestMissingNetworkIsReported(t *testing.T) {
 	require.Contains(t, h.Status().Problems[0], "port forgotten has an address in network 10.33.0.0/24")
 	require.NoError(t, h.Detach(t.Context(), "forgotten"))
 	require.Empty(t, h.Status().Problems)
+}
+
+func TestSuspendedPortStaysDown(t *testing.T) {
+	if !labtest.RequireQuietKernel(t, lab.NFTables) {
+		return
+	}
+	h, _ := start(t, hostnet.Config{Networks: allNetworks})
+	_, _, err := h.ExposeNetwork(t.Context(), shop, prefixes("10.33.0.1/24"))
+	require.NoError(t, err)
+	ns := newNetNS(t)
+	member := hostnet.Attachment{Port: "member", NetNS: ns.Path(), Network: shop, Addresses: prefixes("10.33.0.2/24")}
+	_, err = h.Attach(t.Context(), member)
+	require.NoError(t, err)
+	listen(t, ns, ":80")
+	reachable := func() bool { return connects(nil, "10.33.0.2:80") }
+	eventually(t, "the host reaches the member", reachable)
+
+	require.NoError(t, h.Suspend("member", true))
+	_, err = h.Attach(t.Context(), member)
+	require.ErrorContains(t, err, "suspended")
+	require.False(t, reachable())
+
+	_, err = device.Configure(device.Settings{Name: "member"})
+	require.NoError(t, err)
+	eventually(t, "the port is down again", func() bool { return !reachable() })
+
+	require.NoError(t, h.Suspend("member", false))
+	eventually(t, "the member is back", reachable)
 }

@@ -27,9 +27,10 @@ type record struct {
 
 // linkSettings are the parts of an [Attachment] that the Host needs after Attach, and that are no protection.
 type linkSettings struct {
-	wanted  bool // false for a missing port
-	hairpin bool
-	gateway netip.Addr
+	wanted    bool // false for a missing port
+	suspended bool // see Host.Suspend
+	hairpin   bool
+	gateway   netip.Addr
 }
 
 // record returns the record of a port. It is not attached if there is no such port.
@@ -40,6 +41,12 @@ func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
 	if a.Network.IsValid() && h.gate.Unisolated != nil {
 		return record{}, fmt.Errorf("attach %s to network %s: this host cannot isolate networks: %w", a.Port, a.Network, h.gate.Unisolated)
 	}
+	if before.link.suspended {
+		if exists, err := device.Exists(a.Port); exists || err != nil {
+			return record{}, fmt.Errorf("attach %s: the port is suspended; detach it first", a.Port)
+		}
+	}
+
 	requested := a.MAC
 	if a.MAC, err = netmac.Choose(h.cfg.Networks, a.Network, a.Addresses, a.MAC); err != nil {
 		return record{}, fmt.Errorf("attach %s: %w", a.Port, err)

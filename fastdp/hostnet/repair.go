@@ -89,6 +89,7 @@ func (h *Host) repairPort(ctx context.Context, p *port, links wiring.Links) (don
 	}
 	b := &h.bridge
 	want := device.Settings{Name: p.name, Bridge: b.Name, Hairpin: r.link.hairpin, MTU: h.shared.mtu, Owner: b.Name}
+	want.Down = r.link.suspended
 	if r.TAP {
 		want.Guest = r.MAC
 	}

@@ -83,10 +83,16 @@ func (n *Node) AddRoute(ctx context.Context, r Route) (offer network.Offer, err 
 func (n *Node) RemoveRoute(ctx context.Context, r Route) error {
 	return n.do(ctx, func(ctx context.Context) error {
 		offer, err := n.offerFor(ctx, r)
-		if err != nil {
+		if errors.Is(err, network.ErrNotFound) || errors.Is(err, network.ErrConflict) {
+			offer.NetworkID = input.Trim(r.Network) // the route of such a network is kept under its ID
+		} else if err != nil {
 			return err
 		}
+
 		if found, err := n.routes.Remove(offer); found {
+			return err
+		}
+		if err != nil {
 			return err
 		}
 		return fmt.Errorf("remove route %s: this host is not a gateway for it in that network", r.Prefix)
@@ -189,7 +195,7 @@ func (n *Node) routeProblems(st *Status) (list []problem.Problem) {
 			}
 		}
 	}
-	return list
+	return slices.Concat(list, n.routes.Problems(), n.attachments.Networks.Problems(n.attachments.List()))
 }
 
 // missingExits returns a problem for each workload that asks for an exit gateway in a network without one.

@@ -24,7 +24,9 @@ func (r *Registry) Containing(addr netip.Addr) (Network, bool) {
 
 // Lookup returns the network with the given name or ID, so that the caller can add a member. The
 // error wraps [ErrNotFound] if there is no such network, and [ErrConflict] if the network shares
-// its name or addresses with another network. Lookup first waits for [Registry.WaitSync], and also
+// its name or addresses with another network that has not yielded; see [Status.Yielded].
+//
+// Lookup first waits for [Registry.WaitSync], and also
 // waits while the network is being created or removed. It does not report [ErrNotFound] while this peer is
 // still fetching the networks from another peer.
 //
@@ -34,9 +36,30 @@ func (r *Registry) Lookup(ctx context.Context, name string) (Network, error) {
 	return r.replicator.lookup(ctx, normalize(name))
 }
 
+// Check returns nil if the existing members of the network with an ID may exchange traffic. It does
+// not block. After an error, the members could reach another network with the same subnet, so cut
+// them off until Check returns nil again. [Config.OnNetworks] reports such changes.
+//
+// The error wraps [ErrRemoved] if a user has removed the network, [ErrConflict] if another network
+// has won the subnet, and [ErrNotFound] if this peer does not know the network. Only ErrRemoved
+// is final, so delete nothing because of the other errors.
+func (r *Registry) Check(id string) error {
+	table := r.catalog.table.Load()
+	if winner, displaced := table.displaced[id]; displaced {
+		return fmt.Errorf("%w: the subnet belongs to %s", ErrConflict, winner)
+	}
+	if _, exists := table.byID[id]; exists {
+		return nil
+	}
+	if r.store.isRemoved(id) {
+		return ErrRemoved
+	}
+	return ErrNotFound
+}
+
 // Create returns the network with the name want.Name, and creates it if it does not exist. It ignores
 // want.ID. A subnet that is zero is chosen automatically: an unused /24 of the default subnet, and
-// an unused /64 of the IPv6 range.
+// an unused /64 of the IPv6 range. Create also takes an existing network off [Status.Doubtful].
 //
 // Create fails if the network exists with different subnets, or if a requested
 // subnet overlaps another network. It also fails if a peer that owns a part of the subnet does not
@@ -50,6 +73,8 @@ func (r *Registry) Create(ctx context.Context, want Network) (Network, error) {
 	if err != nil {
 		return Network{}, fmt.Errorf("create network %s: %w", want.Name, err)
 	}
+
+	r.catalog.confirm(n.ID)
 	return n, nil
 }
 
@@ -65,8 +90,15 @@ func (r *Registry) Remove(ctx context.Context, name string) error { return r.cre
 // Status is a snapshot of a [Registry].
 type Status struct {
 	Networks   []Network        `json:"networks"`             // sorted by name and ID
-	Conflicts  [][2]Network     `json:"conflicts,omitempty"`  // pairs that share a name or addresses
+	Conflicts  [][2]Network     `json:"conflicts,omitempty"`  // pairs that share a name or addresses, and accept no new members
 	Unenforced []UnenforcedPeer `json:"unenforced,omitempty"` // empty while there are no networks
+
+	// Yielded lists the networks that have left their name or subnets to another network, because they
+	// have no known members or are doubtful. They accept no new members, and exist until they are removed.
+	Yielded []Network `json:"yielded,omitempty"`
+	// Doubtful lists the networks that a user may have removed, although no peer has evidence of that.
+	// They work as usual. [Registry.Remove] or [Registry.Create] ends the doubt.
+	Doubtful []Network `json:"doubtful,omitempty"`
 }
 
 // UnenforcedPeer is a peer that does not isolate the named networks, so that its containers can
@@ -84,13 +116,15 @@ func (r *Registry) Status() Status {
 	if len(st.Networks) == 0 {
 		return st
 	}
-	for i, n := range table.clashing {
-		for _, other := range table.clashing[i+1:] {
-			if n.clashes(other) {
-				st.Conflicts = append(st.Conflicts, [2]Network{n, other})
-			}
+
+	st.Conflicts = slices.Clone(table.conflicts)
+	st.Doubtful = slices.Clone(table.doubtful)
+	for _, n := range table.clashing {
+		if _, yielded := table.yielded[n.ID]; yielded {
+			st.Yielded = append(st.Yielded, n)
 		}
 	}
+
 	for _, m := range r.cluster.bus.Members() {
 		var p struct{ Unenforced string } // the part of a peerRecord that is needed
 		if value, known := r.cluster.records.Get(peerKey + m.Name.String()); !known || json.Unmarshal(value, &p) != nil {

@@ -76,7 +76,7 @@ func (s *services) update() serviceTable {
 	networks := s.catalog.applied()
 	table := s.build(networks, old)
 	s.updateExpiry(table)
-	if networks != s.networks && slices.ContainsFunc(s.held, networks.isOrphan) {
+	if networks != s.networks && slices.ContainsFunc(s.held, s.catalog.isOrphan) {
 		chans.Wake(s.orphaned)
 	}
 	s.networks = networks

@@ -22,7 +22,9 @@ type catalog struct {
 	store    *store
 	stale    *staleFlag
 	ipam     *ipam.Allocator
-	onChange func() // Config.OnNetworks
+	ipam6    *ipam.BlockAllocator // may be nil
+	inUse    func(Network) string // Config.InUse
+	onChange func()               // Config.OnNetworks
 	log      *slog.Logger
 
 	table atomic.Pointer[networkTable] // replaced only while mu is held
@@ -32,6 +34,8 @@ type catalog struct {
 	reserved []netip.Prefix  // the virtual addresses
 	external []netip.Prefix  // see Registry.Reserve
 	changed  chan struct{}   // closed and replaced when a hold may have ended
+
+	unreported bool // see judge; guarded by mu
 }
 
 // applied returns the table, but waits for a change in progress, so that Config.OnNetworks reports a
@@ -67,27 +71,71 @@ func (c *catalog) lookup(ctx context.Context, name string) (Network, error) {
 
 // learn merges news into the state. They take effect before they are stored.
 func (c *catalog) learn(n news) {
+	// A network with members here must not lose to a new duplicate, not even for a moment.
+	used := c.newlyUsed(c.table.Load().challengedBy(n.created))
+	n.created = append(n.created, used...)
+
+	c.merge(n)
+	for _, e := range used {
+		c.republish(e.ID)
+	}
+}
+
+// merge is like learn for news that cannot begin a conflict.
+func (c *catalog) merge(n news) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for i, e := range n.created {
-		n.created[i].Pending = !e.Serial.isValid()
-	}
-	var table *networkTable
+
+	var changed bool
 	c.store.update(func(s *state) bool {
-		if s.merge(n) {
-			table = s.networkTable()
-		}
-		return table != nil
+		changed = s.merge(n)
+		return changed
 	})
-	if table == nil {
-		return
+	if changed {
+		c.store.saveSoon()
+		c.rebuild()
 	}
-	c.store.saveSoon()
-	old := c.table.Load()
+}
+
+// setUnreported says whether some peers do not report their members.
+func (c *catalog) setUnreported(unreported bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.unreported != unreported {
+		c.unreported = unreported
+		c.rebuild()
+	}
+}
+
+// rebuild derives the table from the state. The caller holds mu.
+func (c *catalog) rebuild() {
+	var entries []entry
+	c.store.view(func(s *state) { entries = s.entries() })
+
+	old, table := c.table.Load(), newNetworkTable(entries, c.unreported)
 	c.apply(table)
-	if c.onChange != nil && !slices.Equal(table.list, old.list) {
+
+	same := slices.Equal(table.list, old.list) && maps.Equal(table.displaced, old.displaced)
+	if c.onChange != nil && !same {
 		c.onChange()
 	}
+}
+
+// confirm ends the doubt about a network that a user has asked for.
+func (c *catalog) confirm(id string) {
+	if e := c.entryOf(id); e.Doubt == doubted {
+		e.Doubt = confirmed
+		c.merge(news{created: []entry{e}})
+		c.republish(id)
+	}
+}
+
+// expectsRemoval reports whether this peer has granted a hold for the removal of a network.
+func (c *catalog) expectsRemoval(id string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.holds[id].Remove
 }
 
 // knows reports whether a network exists, or whether this peer has granted a hold for it.
@@ -96,7 +144,7 @@ func (c *catalog) knows(id string) bool {
 	defer c.mu.Unlock()
 	_, exists := c.table.Load().withID(id)
 	_, held := c.holds[id]
-	return exists || held || c.store.isMissed(id)
+	return exists || held
 }
 
 // entryOf returns the entry of a network, which is zero if the network does not exist.
@@ -115,27 +163,6 @@ func (c *catalog) republish(id string) (exists bool) {
 		c.cluster.announce(e)
 	}
 	return e.ID != ""
-}
-
-// nextSerial returns the serial for a network that a majority knows.
-func (c *catalog) nextSerial() (next serial) {
-	c.store.view(func(s *state) { next = s.Progress.Latest.next(time.Now()) })
-	return next
-}
-
-// number gives some networks a serial, unless they have one by now.
-func (c *catalog) number(ids map[string]bool) {
-	var numbered news
-	next := c.nextSerial()
-	for id := range ids {
-		if e := c.entryOf(id); e.ID != "" {
-			numbered.created = append(numbered.created, entry{Network: e.Network, Serial: next})
-		}
-	}
-	c.learn(numbered)
-	for id := range ids {
-		c.republish(id)
-	}
 }
 
 // apply makes a change of the networks take effect. The caller holds mu.
@@ -216,24 +243,13 @@ func (c *catalog) addHold(h hold) holdResponse {
 		old.expiry.Stop()
 	}
 	if !c.settled(h, table) {
-		h.expiry = time.AfterFunc(holdLife, func() { c.expireHold(h.Network.ID, h.from) })
+		h.expiry = time.AfterFunc(holdLife, func() { c.dropHold(h.Network.ID, h.from) })
 		c.holds[h.Network.ID] = h
 		if !h.Remove { // an existing network is excluded already
 			c.exclude(table)
 		}
 	}
 	return holdResponse{}
-}
-
-// expireHold ends a hold whose outcome has not arrived. The coordinator may have created the network on the other
-// side of a partition, with a serial that this peer's horizon will pass, so the ID is remembered.
-func (c *catalog) expireHold(id string, from peer.Name) {
-	c.mu.Lock()
-	if h, ok := c.holds[id]; ok && !h.Remove {
-		c.store.update(func(s *state) bool { return s.noteMissed(id) })
-	}
-	c.mu.Unlock()
-	c.dropHold(id, from)
 }
 
 // dropHold ends a hold, unless another peer has taken it over.

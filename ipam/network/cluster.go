@@ -17,13 +17,23 @@ import (
 // Prefixes of the keys in the replicated map. A creation and a removal have different keys, and all
 // peers write the same network under a key, so the map's last-writer-wins rule never decides what exists.
 const (
-	networkKey  = "network/" // and an ID; the value is an entry
-	removedKey  = "removed/" // and an ID; the value is removalValue, or empty from release 0.6 and earlier
-	progressKey = "progress" // the value is a progress
-	peerKey     = "peer/"    // and a peer name; the value is a peerRecord; see also heldPrefix
-	gatewayKey  = "gateway/" // likewise, but with only the routes; it outlasts the peer's membership
+	networkKey = "network/" // and an ID; the value is an entry
+	keptKey    = "kept/"    // replaces networkKey while there is a removal, because release 0.7 then erases that key
+	removedKey = "removed/" // and an ID; the value is a removalKind
+	peerKey    = "peer/"    // and a peer name; the value is a peerRecord; see also heldPrefix
+	gatewayKey = "gateway/" // likewise, but with only the routes; it outlasts the peer's membership
+)
 
-	removalValue = "1"
+// A removalKind says how far a removal in the map can be trusted. Earlier releases obey all kinds.
+type removalKind string
+
+const (
+	removedByUser removalKind = "user"
+	// removedOrInferred comes from release 0.7, which also removes networks that merely seem old.
+	removedOrInferred removalKind = "1"
+	// removedByLegacy comes from release 0.6 or earlier, and never expires. Those releases infer
+	// nothing, but repeat all removals that they have seen.
+	removedByLegacy removalKind = ""
 )
 
 const (
@@ -39,11 +49,12 @@ const maxLeaders = 3
 
 // networkID returns the ID in the key of a creation or a removal.
 func networkID(key string) (id string, ok bool) {
-	id, ok = strings.CutPrefix(key, networkKey)
-	if !ok {
-		id, ok = strings.CutPrefix(key, removedKey)
+	for _, prefix := range []string{networkKey, keptKey, removedKey} {
+		if id, ok := strings.CutPrefix(key, prefix); ok {
+			return id, idPattern.MatchString(id)
+		}
 	}
-	return id, ok && idPattern.MatchString(id)
+	return "", false
 }
 
 // cluster is the access to other peers that all parts of a Registry share.
@@ -107,8 +118,13 @@ func (c *cluster) set(key string, v any) {
 // announce writes a network. Earlier releases cannot confirm that they have it, so while they are members, the
 // record outlasts this peer.
 func (c *cluster) announce(e entry) {
+	key := networkKey + e.ID
+	if _, removed := c.removal(e.ID); removed {
+		key = keptKey + e.ID
+	}
+
 	value, _ := json.Marshal(e) // plain values
-	_ = c.records.Set(networkKey+e.ID, value, c.lifetime()...)
+	_ = c.records.Set(key, value, c.lifetime()...)
 }
 
 func (c *cluster) lifetime(options ...gossip.SetOption) []gossip.SetOption {
@@ -132,13 +148,19 @@ func (c *cluster) erase(key string) {
 
 // announceRemoval replaces a network in the map with its removal.
 func (c *cluster) announceRemoval(id string) {
-	_ = c.records.Set(removedKey+id, []byte(removalValue), c.lifetime(gossip.WithTTL(removalTime))...)
-	c.erase(networkKey + id)
+	_ = c.records.Set(removedKey+id, []byte(removedByUser), c.lifetime(gossip.WithTTL(removalTime))...)
+	c.eraseNetwork(id)
 }
 
-func (c *cluster) hasRemoval(id string) bool {
-	_, removed := c.records.Get(removedKey + id)
-	return removed
+func (c *cluster) eraseNetwork(id string) {
+	c.erase(networkKey + id)
+	c.erase(keptKey + id)
+}
+
+// removal returns the removal of a network in the map.
+func (c *cluster) removal(id string) (kind removalKind, exists bool) {
+	value, exists := c.records.Get(removedKey + id)
+	return removalKind(value), exists
 }
 
 // isAlone reports whether no other member has a Registry.
@@ -174,14 +196,10 @@ func (c *cluster) isLegacy(name peer.Name) bool {
 	return known && !bytes.HasPrefix(value, []byte(formatPrefix))
 }
 
-// legacyMembers returns the members for which isLegacy is true.
-func (c *cluster) legacyMembers() (names []peer.Name) {
-	for _, m := range c.bus.Members() {
-		if c.isLegacy(m.Name) {
-			names = append(names, m.Name)
-		}
-	}
-	return names
+// isOlder reports whether a member has a Registry of release 0.7 or earlier.
+func (c *cluster) isOlder(name peer.Name) bool {
+	value, known := c.records.Get(peerKey + name.String())
+	return known && !bytes.HasPrefix(value, []byte(formatPrefix+`"`+runPrefix))
 }
 
 // responds reports whether a call to a peer is likely to get a response.

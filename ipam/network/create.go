@@ -11,11 +11,11 @@ import (
 	"log/slog"
 	mathrand "math/rand/v2"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -43,7 +43,6 @@ type creator struct {
 	roster     *roster
 	ipam       *ipam.Allocator
 	ipam6      *ipam.BlockAllocator // may be nil
-	inUse      func(Network) string // Config.InUse
 	log        *slog.Logger
 
 	creating chan struct{} // has an element while this peer coordinates a creation
@@ -113,7 +112,7 @@ func (c *creator) create(ctx context.Context, want Network) (Network, error) {
 
 // awaitRing waits until the allocator has a ring. Prime alone would also wait for the allocator's disk.
 func awaitRing(ctx context.Context, a *ipam.Allocator) error {
-	if s := a.Status(); len(s.Entries) > 0 && !s.Released {
+	if inspect.Of(a).HasRing() {
 		return nil
 	}
 	return a.Prime(ctx)
@@ -210,48 +209,19 @@ func (c *creator) findOrCreate(ctx context.Context, from peer.Name, request crea
 // holdAndRecord asks all peers for the hold, and records its network if they grant the hold in time.
 func (c *creator) holdAndRecord(ctx context.Context, h hold) error {
 	began := time.Now()
-	granted, err := c.holdEverywhere(ctx, h)
+	err := c.holdEverywhere(ctx, h)
 	if err != nil {
 		return err
 	}
 	if time.Since(began) > holdLife/2 {
 		return errFrozen // the holds may have expired, and the requester may have created the network
 	}
-	c.record(h.Network, granted)
-	return nil
-}
 
-// record announces a new network. It gets a serial only if a majority knows it. The allocator takes a while to
-// notice a partition, so the peers that have granted the hold must be a majority too.
-func (c *creator) record(n Network, granted []peer.Name) {
-	e := entry{Network: n}
-	if s := c.ipam.Status(); s.Majority && isMajority(s, granted) {
-		e.Serial = c.catalog.nextSerial()
-	}
+	n := h.Network
 	c.log.Info("network created", "network", n.Name, "id", n.ID, "subnet", n.Subnet)
-	c.catalog.learn(news{created: []entry{e}})
+	c.catalog.learn(news{created: []entry{{Network: n, Created: time.Now().UnixMilli()}}})
 	c.catalog.republish(n.ID)
-}
-
-// isMajority reports whether some peers have more than half of the allocator's votes. Every majority of the
-// allocator then includes one of those peers. Counting hosts would not do, because not all hosts vote.
-func isMajority(s ipam.Status, peers []peer.Name) bool {
-	if len(s.Voters) > 0 {
-		votes := 0
-		for _, name := range s.Voters {
-			if slices.Contains(peers, name) {
-				votes++
-			}
-		}
-		return votes > len(s.Voters)/2
-	}
-	var owned uint64
-	for _, p := range s.Peers {
-		if slices.Contains(peers, p.Peer) {
-			owned += p.IPs
-		}
-	}
-	return owned > s.RangeNumIPs/2
+	return nil
 }
 
 // remove implements [Registry.Remove].
@@ -263,7 +233,7 @@ func (c *creator) remove(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.holdEverywhere(ctx, hold{Network: n, Remove: true})
+	err = c.holdEverywhere(ctx, hold{Network: n, Remove: true})
 	if err == nil {
 		c.log.Info("network removed", "network", n.Name, "id", n.ID)
 		c.catalog.learn(news{removed: []string{n.ID}})

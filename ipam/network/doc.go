@@ -49,12 +49,14 @@
 //     subnet first stops allocating from it for other networks, and then confirms that it is unused.
 //   - Peers that can reach each other get the same network, even if they create it at the same moment.
 //   - A network outlives any one host, because its free addresses are kept on several hosts.
-//   - A network never changes. A peer that returns with an old copy of a removed network cannot bring it
-//     back, although the other peers forget the removal after two weeks at most.
+//   - A network never changes, and ends only when a user removes it. A peer that returns with an old copy
+//     of a removed network drops it. If all peers have forgotten the removal, the network comes back
+//     instead, and is listed in [Status.Doubtful].
 //   - A peer with a full or stalled disk does not keep other peers from creating or removing networks.
 //   - Two sides of a partition can create networks with the same name. When the partition heals, both
-//     remain and their members keep working, but [Registry.Lookup] fails with [ErrConflict] until one
-//     of the networks is removed.
+//     remain, and a network without members yields the name. If both have members, [Registry.Lookup]
+//     fails with [ErrConflict] until one of the networks is removed. If their subnets overlap,
+//     [Registry.Check] says whose members must be cut off.
 //   - A virtual address is allocated like any other address. It does not change while the service has
 //     backends. It stays for a day afterwards, unless its subnet is full and the address is needed.
 //

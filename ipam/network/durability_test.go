@@ -44,7 +44,7 @@ func TestFullDiskLosesNoRemoval(t *testing.T) {
 	s := newTestStore(full)
 	s.saveArchive = full
 	s.deleteArchive = func() error {
-		t.Error("the archive was deleted before the horizon that replaces it was stored")
+		t.Error("the archive was deleted before the state was stored")
 		return nil
 	}
 
@@ -153,14 +153,5 @@ func TestFrozenCoordinatorCreatesNothing(t *testing.T) {
 
 		require.ErrorIs(t, r.creator.holdAndRecord(t.Context(), hold{Network: someNetwork}), errFrozen)
 		require.Empty(t, r.catalog.entryOf(someNetwork.ID).ID)
-	})
-}
-
-func TestNetworkOfMinorityGetsNoSerial(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := startLone(t, 1, 2, 3)
-		r.creator.record(someNetwork, []peer.Name{1, 2, 3})
-
-		require.False(t, r.catalog.entryOf(someNetwork.ID).Serial.isValid())
 	})
 }

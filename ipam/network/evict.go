@@ -78,7 +78,7 @@ func earlyExpiry(held []heldAddr) int64 {
 // has allocated during a long absence of this peer.
 func (v *evictor) freeIfObsolete(ctx context.Context, h heldAddr) (freed bool) {
 	owner := h.owner()
-	if v.catalog.table.Load().isOrphan(h) {
+	if v.catalog.isOrphan(h) {
 		_ = v.ipam.Free(ctx, owner, h.Addr.Addr()) // dropIfFreed checks the result
 	} else {
 		_, _ = v.ipam.Verify(ctx, owner) // likewise

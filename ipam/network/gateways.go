@@ -164,7 +164,11 @@ func (g *gateways) buildRoutes() (routes []Route) {
 	networks := g.catalog.applied()
 	for k, list := range g.candidates() {
 		n, exists := networks.withID(k.networkID)
-		if k.networkID != "" && !exists || g.checkOffer(list[0].Offer) != nil {
+		_, displaced := networks.displaced[k.networkID]
+		if k.networkID != "" && (!exists || displaced) {
+			continue
+		}
+		if g.checkOffer(list[0].Offer) != nil {
 			continue
 		}
 		slices.SortStableFunc(list, compareRanks)

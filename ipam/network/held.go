@@ -62,10 +62,16 @@ func heldBy(a *ipam.Allocator, stored []heldAddr) (held []heldAddr) {
 	return held
 }
 
-// isOrphan reports whether the network of an address has been removed.
-func (t *networkTable) isOrphan(h heldAddr) bool {
-	_, exists := t.byID[h.Network]
-	return h.Network != "" && !exists
+// isOrphan reports whether the network of an address has been removed. If the network is merely
+// unknown, its service keeps the address unless another network has the subnet.
+func (c *catalog) isOrphan(h heldAddr) bool {
+	table := c.table.Load()
+	if _, exists := table.byID[h.Network]; exists || h.Network == "" {
+		return false
+	}
+
+	_, taken := table.containing(h.Addr.Addr())
+	return taken || c.store.isRemoved(h.Network)
 }
 
 // expiring returns the addresses of ended services in a new slice.

@@ -8,11 +8,10 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -69,9 +68,9 @@ func (c *creator) handleHold(ctx context.Context, from peer.Name, h hold) (holdR
 		return refusal, nil
 	}
 	// The hold is in place, so nothing can start to use the subnet after this check.
-	inUse := c.allocatedIn
+	inUse := c.catalog.allocatedIn
 	if h.Remove {
-		inUse = c.memberOf
+		inUse = c.catalog.memberOf
 	}
 	user := inUse(h.Network)
 	if user != "" {
@@ -82,8 +81,8 @@ func (c *creator) handleHold(ctx context.Context, from peer.Name, h hold) (holdR
 
 // probeDisk returns an error unless this peer can store its networks and its ranges.
 func (c *creator) probeDisk(ctx context.Context) error {
-	if text := c.ipam.Status().StoreError; text != "" {
-		return errors.New(text)
+	if err := inspect.Of(c.ipam).StoreError(); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -93,7 +92,7 @@ func (c *creator) probeDisk(ctx context.Context) error {
 
 // owners returns the owners of a subnet.
 func (c *creator) owners(subnet netip.Prefix) []peer.Name {
-	return slices.Sorted(maps.Keys(ownersOf(c.ipam.Status().Entries, subnet)))
+	return slices.Sorted(maps.Keys(ownersOf(inspect.Of(c.ipam).Ring().Ranges, subnet)))
 }
 
 func (c *creator) handleRelease(_ context.Context, from peer.Name, id string) (struct{}, error) {
@@ -101,60 +100,15 @@ func (c *creator) handleRelease(_ context.Context, from peer.Name, id string) (s
 	return struct{}{}, nil
 }
 
-// handleVouch responds with the listed networks that must not be rejected as obsolete. A peer that is up to date
-// vouches for all its networks. Any other peer vouches only for the networks that it has stored as release 0.6
-// or earlier and in which it has members, because their age is only a guess. Every peer vouches for the networks
-// whose creation it has missed after granting the hold.
-func (c *creator) handleVouch(_ context.Context, _ peer.Name, ids []string) (vouched []string, err error) {
-	settled := c.replicator.horizon.isSettled()
-	for _, id := range ids[:min(len(ids), maxNetworks)] {
-		e := c.catalog.entryOf(id)
-		current := e.ID != "" && (settled || e.isLegacy() && c.memberOf(e.Network) != "")
-		if current || c.catalog.store.isMissed(id) {
-			vouched = append(vouched, id)
-		}
-	}
-	return vouched, nil
-}
-
-// memberOf describes a member of n on this peer, or returns "".
-func (c *creator) memberOf(n Network) string {
-	if c.inUse != nil {
-		return c.inUse(n)
-	}
-	return c.allocatedIn(n)
-}
-
-// allocatedIn describes an address in n that this peer has allocated, or returns "".
-func (c *creator) allocatedIn(n Network) string {
-	owners := c.ipam.Owners()
-	for _, h := range c.ipam.Status().InDoubt {
-		owners = append(owners, ipam.Owned{Owner: h.Owner, Addrs: []netip.Prefix{h.Addr}})
-	}
-	if c.ipam6 != nil {
-		owners = append(owners, c.ipam6.Owners()...)
-	}
-	for _, o := range owners {
-		if strings.HasSuffix(o.Owner, "@"+n.ID) { // a virtual address, which goes with its network
-			continue
-		}
-		if i := slices.IndexFunc(o.Addrs, func(p netip.Prefix) bool { return n.Contains(p.Addr()) }); i >= 0 {
-			return o.Addrs[i].Addr().String()
-		}
-	}
-	return ""
-}
-
 // holdEverywhere asks all peers that have a Registry for a hold. The owners of the IPv4 subnet must
 // grant it, because only they can have addresses there. A removal does not wait for owners that have only
 // spare and virtual addresses. Any peer may refuse the hold. After an error, the holds are released again.
-// After a success, it returns the peers that have granted the hold.
-func (c *creator) holdEverywhere(ctx context.Context, h hold) (granted []peer.Name, err error) {
+func (c *creator) holdEverywhere(ctx context.Context, h hold) error {
 	required := map[peer.Name]bool{}
 	for name := range c.cluster.registries {
 		required[name] = false
 	}
-	owners := ownersOf(c.ipam.Status().Entries, h.Network.Subnet)
+	owners := ownersOf(inspect.Of(c.ipam).Ring().Ranges, h.Network.Subnet)
 	for name, o := range owners {
 		_, known := required[name]
 		// An earlier release may own a part of the subnet, but it cannot have attached a member.
@@ -163,7 +117,7 @@ func (c *creator) holdEverywhere(ctx context.Context, h hold) (granted []peer.Na
 		}
 	}
 	var mu sync.Mutex
-	var silent []peer.Name
+	var granted, silent []peer.Name
 	var failure error
 	var wg sync.WaitGroup
 	for name, must := range required {
@@ -185,13 +139,13 @@ func (c *creator) holdEverywhere(ctx context.Context, h hold) (granted []peer.Na
 		failure = c.unconfirmed(silent, owners, h.Network.Subnet)
 	}
 	if failure == nil {
-		return granted, nil
+		return nil
 	}
 	for _, name := range granted {
 		wg.Go(func() { _ = c.cluster.call(context.WithoutCancel(ctx), name, "release", h.Network.ID, nil) }) // the hold also expires
 	}
 	wg.Wait()
-	return nil, failure
+	return failure
 }
 
 // requestHold asks one peer for a hold. It waits only briefly for a suspect peer whose grant is not required.
@@ -248,7 +202,7 @@ func (c *creator) refusal(from peer.Name, h hold, response holdResponse) error {
 		return fmt.Errorf("subnet %s is %w by %s on %s", h.Network.Subnet, ErrInUse, response.InUse, describe(from, m.Nickname))
 	case n != nil && n.check() == nil:
 		if c.replicator.admits(*n) { // otherwise the peer is about to learn that the network was removed
-			c.catalog.learn(news{created: []entry{*n}})
+			c.catalog.learn(news{created: []entry{c.replicator.assess(*n)}})
 		}
 		return errLearned
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/stretchr/testify/require"
 
@@ -20,6 +21,7 @@ type legacyPeer struct {
 	records *gossip.Map
 	calls   *rpc.Service
 	stop    func()
+	passive atomic.Bool // it ignores the changes of the map
 
 	mu       sync.Mutex
 	networks map[string]network.Network
@@ -56,6 +58,9 @@ func (c *cluster) startLegacy(name peer.Name, networks []network.Network, remove
 
 func (p *legacyPeer) follow(ctx context.Context) error {
 	for e := range p.records.Watch(ctx) {
+		if p.passive.Load() {
+			continue
+		}
 		if kind, id, _ := strings.Cut(e.Key, "/"); kind == "network" || kind == "removed" {
 			p.reconcile(id)
 		}

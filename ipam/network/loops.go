@@ -25,6 +25,7 @@ const (
 func (r *Registry) replicate(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	r.catalog.reportMembers() // the state of an earlier release does not say which networks are used
 	peers := newKeySet()
 	wg.Go(func() { r.watch(ctx, peers) })
 	wg.Go(func() { r.followPeers(ctx, peers) })
@@ -37,6 +38,7 @@ func (r *Registry) replicate(ctx context.Context) {
 		r.services.noteBackends(r.roster.refresh(name))
 	}
 	r.replicator.start(ctx)
+	r.history.noteAbsences(r.history.ipam.Ring())
 	close(r.cluster.synced)
 	wg.Go(func() { r.forget(ctx) })
 	r.replicator.run(ctx)
@@ -48,7 +50,7 @@ func (r *Registry) watch(ctx context.Context, peers *keySet) {
 	for e := range r.cluster.records.Watch(ctx) {
 		_, isNetwork := networkID(e.Key)
 		switch {
-		case isNetwork || e.Key == progressKey:
+		case isNetwork:
 			r.replicator.changed.add(e.Key)
 		case e.Key == gatewayKey+r.cluster.self().String():
 			r.own.dropOldGateway()
@@ -63,7 +65,7 @@ func (r *Registry) watch(ctx context.Context, peers *keySet) {
 
 // followPeers reads the records of the peers in changed until ctx is done.
 func (r *Registry) followPeers(ctx context.Context, changed *keySet) {
-	legacy := map[peer.Name]bool{}
+	legacy, older := map[peer.Name]bool{}, map[peer.Name]bool{}
 	for {
 		select {
 		case <-changed.wake:
@@ -77,30 +79,35 @@ func (r *Registry) followPeers(ctx context.Context, changed *keySet) {
 				continue
 			}
 			r.services.noteBackends(r.roster.refresh(name))
-			departed = departed || !r.cluster.isMember(name)
+			departed = departed || !r.cluster.hasRecord(name)
 			delete(legacy, name)
 			if r.cluster.isLegacy(name) {
 				legacy[name] = true
 			}
+			delete(older, name)
+			if r.cluster.isOlder(name) {
+				older[name] = true
+			}
 		}
+
+		r.catalog.setUnreported(len(older) > 0)
 		mixed := len(legacy) > 0
 		if r.cluster.mixed.Swap(mixed) != mixed {
 			r.own.publish(func(*peerRecord) {})
 		}
 		if departed {
-			r.replicator.horizon.noteDeparture()
+			r.history.noteAbsences(r.history.ipam.Ring())
 		}
 	}
 }
 
-// forget advances the horizon, and erases old removals from the map, until ctx is done.
+// forget keeps the history of removals bounded until ctx is done.
 func (r *Registry) forget(ctx context.Context) {
-	for backoff.Sleep(ctx, horizonTick) == nil {
+	for backoff.Sleep(ctx, historyTick) == nil {
 		if r.replicator.isDownloading() && r.replicator.awaitDownload(ctx) != nil {
 			return
 		}
-		r.replicator.horizon.tick()
-		r.replicator.sweep()
+		r.history.tick(ctx)
 	}
 }
 
@@ -157,6 +164,7 @@ func (r *Registry) maintain(ctx context.Context) {
 	}
 	for started := time.Now(); r.WaitSync(ctx) == nil && ctx.Err() == nil; {
 		limited, cancel := context.WithTimeout(ctx, maintainInterval)
+		r.catalog.reportMembers()
 		r.roster.forgetDeparted()
 		r.services.update()
 		r.services.pruneWanted()

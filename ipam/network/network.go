@@ -12,6 +12,8 @@ import (
 var (
 	// ErrNotFound means that no network has the name or ID.
 	ErrNotFound = errors.New("no such network")
+	// ErrRemoved means that a user has removed the network. See [Registry.Check].
+	ErrRemoved = errors.New("the network was removed")
 	// ErrConflict means that a network shares its name or a part of its subnets with another network.
 	ErrConflict = errors.New("conflicting networks")
 	// ErrInUse means that a network still has members, or that a subnet has allocated addresses.

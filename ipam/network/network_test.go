@@ -261,6 +261,8 @@ func TestConflictAfterPartition(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.ErrorContains(t, a.Remove(t.Context(), "other"), "host2 owns addresses")
 		first, second := a.create(t, "shop"), b.create(t, "shop")
+		a.join(t, first)
+		b.join(t, second)
 		c.bus.Heal()
 		c.requireNetworks(first, second, other)
 		for _, h := range c.hosts {
@@ -274,6 +276,7 @@ func TestConflictAfterPartition(t *testing.T) {
 			require.Equal(t, other, h.create(t, "other"))
 		}
 		require.ErrorIs(t, a.Remove(t.Context(), "shop"), network.ErrConflict)
+		require.NoError(t, b.addrs.FreeAll(t.Context(), second.ID))
 		require.NoError(t, a.Remove(t.Context(), second.ID))
 		c.requireNetworks(first, other)
 		require.Equal(t, first, b.create(t, "shop"))

@@ -16,6 +16,9 @@ import (
 // releases apart without decoding a record, which may be large.
 const formatPrefix = `{"run":`
 
+// runPrefix begins peerRecord.Run, except in release 0.7, which has only capital letters and digits there.
+const runPrefix = "m"
+
 // peerRecord announces that a peer has a Registry, and the peer's part in services and routes.
 type peerRecord struct {
 	// Run is random for each run of the peer. It is part of the keys of the peer's virtual addresses, because

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 	"github.com/overweave/overweave/mesh/rpc"
@@ -47,15 +48,16 @@ type Config struct {
 	// Archive has the data of all calls of SaveArchive since the last call of DeleteArchive, in any order.
 	Archive [][]byte
 	// SaveArchive durably stores data in addition to the data of earlier calls. The data lists removed
-	// networks that the Registry cannot forget yet, for example because a peer runs release 0.6. If
+	// networks that the Registry cannot forget yet, for example because a peer is absent. If
 	// SaveArchive is nil, that list is part of the data for SaveState, and takes 20 bytes for each removal.
 	SaveArchive func([]byte) error
 	// DeleteArchive deletes the data of all calls of SaveArchive, which the Registry no longer needs. If
 	// it is nil, each run loads that data and forgets it again.
 	DeleteArchive func() error
 	// InUse returns the name of a member of a network on this peer, or "" if there is no such
-	// member. A network with members cannot be removed. If InUse is nil, every allocated address in
-	// the network's subnets counts as a member, except for the virtual addresses of services.
+	// member. A network with members cannot be removed, and does not yield to a duplicate. If InUse
+	// is nil, every allocated address in the network's subnets counts as a member, except for
+	// the virtual addresses of services.
 	InUse func(Network) string
 	// Unenforced is the reason why this peer cannot isolate the named networks from its other
 	// containers. Leave it empty if the peer isolates them. The reason appears in the [Status] of
@@ -70,9 +72,9 @@ type Config struct {
 	// program is down. Its backends and routes then stay in use, whatever Suspect says, so that its
 	// restart disturbs no connection. Forwards must not block or call the Registry.
 	Forwards func(peer.Name) bool
-	// OnNetworks, if not nil, is called after the result of [Registry.List] has changed. It is
-	// called with locks held, and must not call the Registry. It may run concurrently with SaveState
-	// and SaveArchive.
+	// OnNetworks, if not nil, is called after the result of [Registry.List] or [Registry.Check] has
+	// changed. It is called with locks held, and must not call the Registry. It may run concurrently
+	// with SaveState and SaveArchive.
 	OnNetworks func()
 	// OnServices, if not nil, is called with all services whenever they change, one call at a time.
 	// The methods of the Registry show the change only after OnServices has returned. A virtual
@@ -106,6 +108,7 @@ type Registry struct {
 	roster     *roster
 	catalog    *catalog
 	replicator *replicator
+	history    *history
 	creator    *creator
 	services   *services
 	evictor    *evictor
@@ -149,22 +152,22 @@ func New(c Config) (*Registry, error) {
 // assemble creates the parts of a Registry from the stored state, and connects them.
 func assemble(c Config, cluster *cluster, stored state) *Registry {
 	log := cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	universe, _ := netip.ParsePrefix(c.IPAM.Status().Range) // the allocator has formatted it
+	universe := inspect.Of(c.IPAM).Universe()
 	stale := &staleFlag{wake: make(chan struct{}, 1)}
 	store := &store{
 		saveState: c.SaveState, saveArchive: c.SaveArchive, deleteArchive: c.DeleteArchive, log: log,
 		wake: make(chan struct{}, 1), state: stored, next: newWrite(),
 	}
-	own := &announcer{cluster: cluster, record: peerRecord{Run: rand.Text()[:8]}}
+	own := &announcer{cluster: cluster, record: peerRecord{Run: runPrefix + rand.Text()[:8]}}
 	roster := &roster{cluster: cluster, store: store, stale: stale, ipam: c.IPAM, changed: make(chan struct{}, 1), peers: map[peer.Name]peerState{}}
 	catalog := &catalog{
-		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, onChange: c.OnNetworks, log: log,
+		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, onChange: c.OnNetworks, log: log,
 		holds: map[string]hold{}, changed: make(chan struct{}),
 	}
-	horizon := &horizon{cluster: cluster, store: store, catalog: catalog, ipam: c.IPAM}
-	replicator := &replicator{cluster: cluster, store: store, catalog: catalog, horizon: horizon, changed: newKeySet(), expected: newKeySet()}
+	replicator := &replicator{cluster: cluster, store: store, catalog: catalog, changed: newKeySet(), expected: newKeySet()}
+	history := &history{cluster: cluster, store: store, catalog: catalog, replicator: replicator, ipam: inspect.Of(c.IPAM)}
 	creator := &creator{
-		cluster: cluster, catalog: catalog, replicator: replicator, roster: roster, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, log: log,
+		cluster: cluster, catalog: catalog, replicator: replicator, roster: roster, ipam: c.IPAM, ipam6: c.IPAM6, log: log,
 		creating: make(chan struct{}, 1),
 	}
 	leases := &leases{cluster: cluster, granted: map[serviceKey]lease{}}
@@ -187,7 +190,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	for name, p := range stored.Peers {
 		roster.peers[name] = peerState{name: name, peerRecord: p, unreachable: stored.Suspects[name], lost: stored.Suspects[name]}
 	}
-	catalog.apply(stored.networkTable())
+	catalog.apply(newNetworkTable(stored.entries(), false))
 	own.publish(func(p *peerRecord) { p.Unenforced, p.Held, p.Routes = c.Unenforced, services.held, stored.Offers })
 	gateways.routes.Store(new(gateways.buildRoutes()))
 
@@ -195,13 +198,14 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	rpc.Handle(cluster.calls, "hold", creator.handleHold)
 	rpc.Handle(cluster.calls, "release", creator.handleRelease)
 	rpc.Handle(cluster.calls, "learn", creator.handleLearn)
-	rpc.Handle(cluster.calls, "vouch", creator.handleVouch)
+	rpc.Handle(cluster.calls, "vouch", replicator.handleVouch)
+	rpc.Handle(cluster.calls, "history", history.handleHistory)
 	rpc.Handle(cluster.calls, "ping", handlePing)
 	rpc.Handle(cluster.calls, "lease", leases.handleLease)
 	rpc.Handle(cluster.calls, "evict", evictor.handleEvict)
 	rpc.Handle(cluster.calls, "forget", services.handleForget)
 	c.IPAM.OnFull(evictor.evict)
-	return &Registry{cluster, stale, store, own, roster, catalog, replicator, creator, services, evictor, allocator, gateways, failover, log}
+	return &Registry{cluster, stale, store, own, roster, catalog, replicator, history, creator, services, evictor, allocator, gateways, failover, log}
 }
 
 // Run replicates the networks, services and routes, and handles the requests of other peers. It

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// keepRecent is the number of removals that are neither archived nor forgotten before keepTime has passed. They
-	// cover the networks that were removed before they had a serial, and a rollback to release 0.5, which does not
-	// read the archive.
+	// keepRecent is the number of removals that are neither archived nor forgotten. They cover hosts
+	// that return after their addresses were reclaimed or from a backup, and a rollback to release
+	// 0.5, which does not read the archive.
 	keepRecent = 128
-	// keepTime is the shortest time for which such a removal is kept. The longest time is twice that.
-	keepTime = 7 * 24 * time.Hour
+	// maxRemovals bounds the removals that are kept for absent peers. They take 200 KB on the disk.
+	maxRemovals = 10000
 )
 
 // removals holds the IDs of the removed networks that this peer remembers. The zero value is empty.
@@ -26,44 +26,45 @@ type removals struct {
 	obsolete bool
 }
 
-// A mark notes the latest removal at some time, which saves storing a time for each removal.
-type mark struct {
-	ID   string `json:"id,omitempty"`
-	Time int64  `json:"time"` // in Unix seconds
-}
-
-// forgetRemovals forgets all removals except for the recent ones, and reports whether s has changed. The horizon
-// takes their place, so it does no harm if a wrong clock makes a removal expire early.
-func (s *state) forgetRemovals(now time.Time) (changed bool) {
+// forgetRemovals forgets all removals except for the recent ones, and reports whether s has changed.
+func (s *state) forgetRemovals(now time.Time) bool {
 	r := &s.Removed
-	keep := r.recent[max(len(r.recent)-keepRecent, 0):]
-	if now.Sub(time.Unix(s.Mark.Time, 0)).Abs() >= keepTime && len(keep) > 0 {
-		keep = keep[slices.Index(keep, s.Mark.ID)+1:]
-		s.Mark, changed = mark{r.recent[len(r.recent)-1], now.Unix()}, true
-	}
-	if !slices.Contains(keep, s.Mark.ID) {
-		s.Mark.ID = "" // all remaining removals are later
-	}
+	keep := latest(r.recent, keepRecent)
 	if len(keep) == len(r.all) {
-		return changed
+		return false
 	}
+
 	*r = removals{obsolete: r.obsolete || len(r.all) > len(r.recent)}
 	for _, id := range keep {
 		r.add(id)
 	}
+	s.Unproven = slices.DeleteFunc(s.Unproven, func(id string) bool { return !r.all[id] })
+
+	// A younger network may come from a partition that has only just begun.
+	s.Forgotten = now.Add(-settleTime / 2).UnixMilli()
 	return true
 }
 
-// add records a valid ID, and reports whether it is new.
-func (s *removals) add(id string) bool {
+// add records a valid ID as the latest removal, unless it is known.
+func (s *removals) add(id string) { s.insert(len(s.recent), id) }
+
+// addOldest is like add for the removal that is to be forgotten first.
+func (s *removals) addOldest(id string) { s.insert(0, id) }
+
+func (s *removals) insert(position int, id string) {
 	if s.all[id] {
-		return false
+		return
 	}
 	if s.all == nil {
 		s.all = map[string]bool{}
 	}
-	s.all[id], s.recent = true, append(s.recent, id)
-	return true
+	s.all[id] = true
+	s.recent = slices.Insert(s.recent, position, id)
+}
+
+func (s *removals) drop(id string) {
+	delete(s.all, id)
+	s.recent = without(s.recent, id)
 }
 
 // overflow returns the older removals if there are enough of them for a record of the archive.
@@ -92,6 +93,9 @@ func (s *state) restoreArchive(archive [][]byte) error {
 			return err
 		}
 		for id := range ids {
+			if s.Networks[id].Doubt != undoubted { // the removal was unproven, and the network is back
+				continue
+			}
 			all[id] = true
 			delete(s.Networks, id)
 		}

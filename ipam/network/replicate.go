@@ -17,7 +17,7 @@ import (
 const (
 	// leaderPatience is how long a peer leaves a repair of the map to the leaders.
 	leaderPatience = 3 * time.Second
-	// reactionTime is how long other peers take to reject an obsolete network, or to replace the records
+	// reactionTime is how long other peers take to respond to a removed network, or to replace the records
 	// of a peer that has left.
 	reactionTime = 500 * time.Millisecond
 	// sweepBatch is the number of removals of earlier releases that are erased at a time. It amounts to about one
@@ -30,8 +30,7 @@ type replicator struct {
 	cluster  *cluster
 	store    *store
 	catalog  *catalog
-	horizon  *horizon
-	changed  *keySet // the keys of networks, removals and the progress that have changed in the map
+	changed  *keySet // the keys of networks and removals that have changed in the map
 	expected *keySet // keys that the map should have by now; they are repaired after leaderPatience
 
 	downloaded atomic.Bool // see awaitDownload
@@ -70,24 +69,24 @@ func (r *replicator) run(ctx context.Context) {
 	for {
 		select {
 		case <-r.changed.wake:
-			r.handle(ctx, r.changed.take())
+			r.handle(r.changed.take())
 		case <-r.expected.wake:
 			if patience == nil {
 				patience = time.After(leaderPatience)
 			}
 		case <-patience:
 			patience = nil
-			r.repair(ctx, r.expected.take())
+			r.repair(r.expected.take())
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func (r *replicator) handle(ctx context.Context, keys []string) {
+func (r *replicator) handle(keys []string) {
 	r.learn(keys)
 	if slices.Contains(r.cluster.leaders(), r.cluster.self()) {
-		r.repair(ctx, keys)
+		r.repair(keys)
 		return
 	}
 	for _, key := range keys {
@@ -100,153 +99,133 @@ func (r *replicator) handle(ctx context.Context, keys []string) {
 func (r *replicator) start(ctx context.Context) {
 	keys := r.allKeys()
 	r.learn(keys)
-	if r.repair(ctx, keys) && !r.cluster.isAlone() {
+	if r.repair(keys) && !r.cluster.isAlone() {
 		_ = backoff.Sleep(ctx, reactionTime) // the networks that the map lacked may have been removed
 		r.learn(keys)
 	}
 }
 
-// allKeys returns the keys of the progress, and of all networks in the state or in the map.
+// allKeys returns the keys of all networks in the state or in the map.
 func (r *replicator) allKeys() []string {
-	keys := []string{progressKey}
+	var keys []string
 	for _, n := range r.catalog.table.Load().list {
 		keys = append(keys, networkKey+n.ID)
 	}
-	for key := range r.cluster.records.Prefix(networkKey) {
-		keys = append(keys, key)
+	for _, prefix := range []string{networkKey, keptKey} {
+		for key := range r.cluster.records.Prefix(prefix) {
+			keys = append(keys, key)
+		}
 	}
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
 
-// received returns the valid record of a network in the map.
-func (r *replicator) received(id string) (e entry, ok bool) {
-	value, _ := r.cluster.records.Get(networkKey + id)
-	ok = len(value) > 0 && json.Unmarshal(value, &e) == nil && e.ID == id && e.check() == nil
-	return e, ok
+// received merges the valid records of a network in the map.
+func (r *replicator) received(id string) (all entry, found bool) {
+	for _, prefix := range []string{networkKey, keptKey} {
+		var e entry
+		value, _ := r.cluster.records.Get(prefix + id)
+		if len(value) > 0 && json.Unmarshal(value, &e) == nil && e.ID == id && e.check() == nil {
+			all, found = e.merged(all), true
+		}
+	}
+	return all, found
 }
 
-// learn merges some keys of the map into the state. It skips the removals of networks that this peer has never
-// known, because release 0.6 and earlier keep announcing all removals.
+// learn merges some keys of the map into the state.
 func (r *replicator) learn(keys []string) {
 	var received news
 	for _, key := range keys {
 		id, ok := networkID(key)
 		if !ok {
-			r.horizon.learn()
-		} else if r.cluster.hasRemoval(id) {
-			if r.catalog.knows(id) {
-				received.removed = append(received.removed, id)
-			}
-		} else if e, ok := r.received(id); ok && r.admits(e) {
-			received.created = append(received.created, e)
+			continue
+		}
+
+		kind, removed := r.cluster.removal(id)
+		if removed && r.isEvidence(id, kind) {
+			received.removed = append(received.removed, id)
+			continue
+		}
+		if own := r.catalog.entryOf(id); removed && own.ID != "" {
+			own.Doubt = max(own.Doubt, doubted)
+			received.created = append(received.created, own)
+		}
+		if e, ok := r.received(id); ok && r.admits(e) {
+			received.created = append(received.created, r.assess(e))
 		}
 	}
+
 	r.catalog.learn(received)
+	r.catalog.reportMembers()
+}
+
+// isEvidence reports whether a removal in the map shows that a user has removed the network.
+func (r *replicator) isEvidence(id string, kind removalKind) bool {
+	// In every release, a user's removal begins with a hold.
+	if kind == removedByUser || r.catalog.expectsRemoval(id) {
+		return true
+	}
+
+	// The removals of unknown networks are too many to store. If the network is in doubt, the peer
+	// may only be repeating what release 0.7 has inferred.
+	return kind == removedByLegacy && r.catalog.knows(id) && r.catalog.entryOf(id).Doubt == undoubted
 }
 
 // admits reports whether a network from another peer may exist.
 func (r *replicator) admits(e entry) bool {
-	if r.store.isRemoved(e.ID) || r.cluster.hasRemoval(e.ID) {
+	kind, removed := r.cluster.removal(e.ID)
+	if kind == removedByUser || r.store.isRemoved(e.ID) {
 		return false
 	}
-	return r.catalog.knows(e.ID) || !r.horizon.rejects(e)
+	return !removed || e.Doubt != undoubted // another peer has kept it in spite of the removal
 }
 
-// repair writes the records that the map lacks, and responds to obsolete networks with their removal. It
-// reports whether it has written a network.
-func (r *replicator) repair(ctx context.Context, keys []string) (wrote bool) {
-	var doubtful []entry
+// assess puts an unknown network in doubt if this peer may have forgotten its removal.
+func (r *replicator) assess(e entry) entry {
+	var forgotten int64
+	r.store.view(func(s *state) { forgotten = s.Forgotten })
+
+	if e.Created != 0 && e.Created < forgotten && !r.catalog.knows(e.ID) {
+		e.Doubt = max(e.Doubt, doubted)
+	}
+	return e
+}
+
+// repair writes the networks and facts that the map lacks, and responds to removed networks with
+// their removal. It reports whether it has written a network that the map lacked.
+func (r *replicator) repair(keys []string) (wrote bool) {
 	for _, key := range keys {
 		id, ok := networkID(key)
 		if !ok {
-			r.horizon.republish()
 			continue
 		}
+
 		e, inMap := r.received(id)
+		kind, _ := r.cluster.removal(id)
 		switch {
-		case r.cluster.hasRemoval(id):
-			r.cluster.erase(networkKey + id) // a peer may have written it again just before the removal arrived
+		case kind == removedByUser:
+			r.cluster.eraseNetwork(id) // a peer may have written it again just before the removal arrived
 		case !inMap:
 			wrote = r.catalog.republish(id) || wrote
 		case r.store.isRemoved(id):
 			r.cluster.announceRemoval(id)
-		case !r.admits(e):
-			doubtful = append(doubtful, e)
+		case e != e.merged(r.catalog.entryOf(id)):
+			r.catalog.republish(id)
 		}
-	}
-	for batch := range slices.Chunk(doubtful, maxNetworks) {
-		r.reject(ctx, batch)
 	}
 	return wrote
 }
 
-// reject announces the removal of networks that the horizon rejects. A wrong removal is much worse than a
-// needless network, so it first asks the other peers, and keeps the networks that a peer vouches for. That
-// happens, for example, if an operator has given both sides of a partition a majority.
-func (r *replicator) reject(ctx context.Context, list []entry) {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	vouched := map[string]bool{}
-	// A peer's networks can arrive before its own record, so members without a record are asked too.
-	for _, member := range r.cluster.bus.Members() {
-		wg.Go(func() {
-			ids := r.askToVouch(ctx, member.Name, list)
-			mu.Lock()
-			defer mu.Unlock()
-			for _, id := range ids {
-				vouched[id] = true
-			}
-		})
-	}
-	wg.Wait()
-	if ctx.Err() != nil {
-		return
-	}
-	var verdict news
-	for _, e := range list {
-		if vouched[e.ID] {
-			verdict.created = append(verdict.created, e)
-		} else {
-			verdict.removed = append(verdict.removed, e.ID)
-			r.catalog.log.Info("obsolete network of a returning peer removed", "network", e.Name, "id", e.ID)
-		}
-	}
-	r.catalog.learn(verdict)
-	for _, id := range verdict.removed {
-		r.cluster.announceRemoval(id)
-	}
+// handleVouch responds to release 0.7, which removes the listed networks unless a peer vouches for
+// them. This peer vouches even for networks that it does not know, because ignorance is no evidence.
+func (r *replicator) handleVouch(_ context.Context, _ peer.Name, ids []string) ([]string, error) {
+	return slices.DeleteFunc(ids[:min(len(ids), maxNetworks)], r.store.isRemoved), nil
 }
 
-// askToVouch returns the IDs of the listed networks that a peer vouches for. An earlier release vouches for
-// the networks in which it has members.
-func (r *replicator) askToVouch(ctx context.Context, name peer.Name, list []entry) (vouched []string) {
-	if !r.cluster.isLegacy(name) {
-		ids := make([]string, len(list))
-		for i, e := range list {
-			ids[i] = e.ID
-		}
-		_ = r.cluster.call(ctx, name, "vouch", ids, &vouched) // a silent peer vouches for nothing
-		return vouched[:min(len(vouched), len(ids))]
-	}
-	for _, e := range list {
-		var response holdResponse
-		if r.cluster.call(ctx, name, "hold", hold{Network: e.Network, Remove: true}, &response) != nil {
-			break
-		}
-		if response.InUse != "" {
-			vouched = append(vouched, e.ID)
-		}
-	}
-	return vouched
-}
-
-// sweep erases some of the removals that release 0.6 and earlier have written, once those releases are gone
-// for good. Such removals never expire, so every new peer would download them.
+// sweep erases some of the removals that release 0.6 and earlier have written, once those releases are gone.
+// Such removals never expire, so every new peer would download them.
 func (r *replicator) sweep() {
-	var quiet bool
-	r.store.view(func(s *state) { quiet = s.isQuiet() })
-	if !quiet || r.cluster.leaders()[0] != r.cluster.self() {
+	if r.cluster.leaders()[0] != r.cluster.self() {
 		return
 	}
 	var keys []string
@@ -258,10 +237,7 @@ func (r *replicator) sweep() {
 			break
 		}
 	}
-	if len(keys) == 0 || len(r.cluster.legacyMembers()) > 0 {
-		return
-	}
 	for _, key := range keys {
-		r.cluster.setBriefly(key, removalValue, eraseTime)
+		r.cluster.setBriefly(key, string(removedOrInferred), eraseTime)
 	}
 }

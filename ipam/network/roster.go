@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -204,9 +205,9 @@ func (r *roster) forgetDeparted() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ring := r.ipam.Status().Entries
+	ring := inspect.Of(r.ipam).Ring().Ranges
 	for name, p := range r.peers {
-		if p.announcing || len(ring) == 0 || slices.ContainsFunc(ring, func(e ipam.Entry) bool { return e.Peer == name }) {
+		if p.announcing || len(ring) == 0 || slices.ContainsFunc(ring, func(e inspect.Range) bool { return e.Peer == name }) {
 			continue
 		}
 		if len(p.Routes) > 0 {

@@ -69,18 +69,11 @@ func (s *store) setExpiring(list []heldAddr) {
 	})
 }
 
-// isRemoved reports whether the network with an ID has been removed.
+// isRemoved reports whether a user is known to have removed the network with an ID.
 func (s *store) isRemoved(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.state.Removed.all[id]
-}
-
-// isMissed reports whether an ID is in state.Missed.
-func (s *store) isMissed(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Contains(s.state.Missed, id)
+	return s.state.isRemoved(id)
 }
 
 // view calls read, which must not change the state.
@@ -145,7 +138,7 @@ func (s *store) save() (size int, err error) {
 		return 0, nil
 	}
 	err = s.saveState(data)
-	if err == nil && obsolete && s.deleteArchive != nil { // only now is the horizon stored that replaces the archive
+	if err == nil && obsolete && s.deleteArchive != nil { // only now does the disk have state.Forgotten
 		err = s.deleteArchive()
 	}
 	if err != nil {

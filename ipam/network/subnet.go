@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/internal/inspect"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -26,8 +26,9 @@ const (
 // the requesting peer. avoid lists the subnets of earlier proposals, and silent those of their owners that
 // have not confirmed them.
 func (c *creator) propose(from peer.Name, request createRequest, avoid []netip.Prefix, silent []peer.Name) (n Network, err error) {
-	n, existing, ring := request.Want, c.catalog.table.Load().list, c.ipam.Status()
-	all, _ := netip.ParsePrefix(ring.Range) // the allocator has formatted it
+	n = request.Want
+	existing := c.catalog.table.Load().list
+	all := inspect.Of(c.ipam).Universe()
 	standard := c.ipam.DefaultSubnet()
 	if len(existing) >= maxNetworks {
 		return n, fmt.Errorf("the cluster has %d networks, which is the limit", maxNetworks)
@@ -42,14 +43,7 @@ func (c *creator) propose(from peer.Name, request createRequest, avoid []netip.P
 		avoid = append(avoid, other.Subnet, other.Subnet6)
 	}
 	if !n.Subnet.IsValid() {
-		capable := map[peer.Name]bool{}
-		for _, p := range ring.Peers {
-			capable[p.Peer] = p.Peer == from || c.cluster.hasRecord(p.Peer)
-		}
-		n.Subnet = placeSubnet(ring, from, func(p peer.Name) bool { return capable[p] && !slices.Contains(silent, p) }, standard, avoid)
-		if !n.Subnet.IsValid() && len(silent) > 0 {
-			n.Subnet = placeSubnet(ring, from, func(p peer.Name) bool { return capable[p] }, standard, avoid)
-		}
+		n.Subnet = c.place(from, avoid, silent)
 	}
 	if !n.Subnet.IsValid() {
 		return n, fmt.Errorf("found no unused subnet in %s among the ranges of reachable peers that support networks; specify a subnet", standard)
@@ -58,6 +52,27 @@ func (c *creator) propose(from peer.Name, request createRequest, avoid []netip.P
 		n.Subnet6 = chooseSubnet6(request.Range6, n.Subnet, append(avoid, request.Default6))
 	}
 	return n, nil
+}
+
+// place chooses the IPv4 subnet for propose, or returns zero. It resorts to the ranges of silent
+// owners, and then to the subnets that absent peers may still use, only if nothing else is left.
+func (c *creator) place(from peer.Name, avoid []netip.Prefix, silent []peer.Name) netip.Prefix {
+	ring := inspect.Of(c.ipam).Ring()
+	capable := map[peer.Name]bool{from: true}
+	for name := range c.cluster.registries {
+		capable[name] = true
+	}
+
+	cautious := slices.Concat(avoid, c.catalog.store.subnetsOfAbsent())
+	for _, avoid := range [][]netip.Prefix{cautious, avoid} {
+		for _, skipped := range [][]peer.Name{silent, nil} {
+			usable := func(p peer.Name) bool { return capable[p] && !slices.Contains(skipped, p) }
+			if p := placeSubnet(ring, from, usable, c.ipam.DefaultSubnet(), avoid); p.IsValid() {
+				return p
+			}
+		}
+	}
+	return netip.Prefix{}
 }
 
 // checkCarved returns an error unless a requested subnet lies in the range and leaves a part of the
@@ -80,10 +95,8 @@ func covers(outer, inner netip.Prefix) bool {
 }
 
 // span returns the first address of a range of the ring, and the address after its last.
-func span(e ipam.Entry) (start, end uint64) {
-	if a, err := netip.ParseAddr(e.Token); err == nil && a.Is4() {
-		start = number(a)
-	}
+func span(e inspect.Range) (start, end uint64) {
+	start = number(e.Start)
 	return start, start + e.Size
 }
 
@@ -98,15 +111,15 @@ func fromNumber(n uint64) netip.Addr {
 // A new network adds several tokens to the ring, and they outlive the network. The first choice is therefore
 // the subnet of a removed network, whoever owns it now. The second choice lies in the ranges of the requester,
 // which is about to allocate from the subnet.
-func placeSubnet(ring ipam.Status, requester peer.Name, usable func(peer.Name) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
+func placeSubnet(ring inspect.Ring, requester peer.Name, usable func(peer.Name) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
 	own := func(p peer.Name) bool { return p == requester && usable(p) }
-	unused := func(e ipam.Entry) bool { return usable(e.Peer) && e.Free == e.Size }
+	unused := func(e inspect.Range) bool { return usable(e.Peer) && e.Free == e.Size }
 	for _, avoid := range [][]netip.Prefix{append(popularSubnets(standard), avoid...), avoid} {
-		if p := vacatedSubnet(ring.Entries, requester, unused, standard, avoid); p.IsValid() {
+		if p := vacatedSubnet(ring.Ranges, requester, unused, standard, avoid); p.IsValid() {
 			return p
 		}
 		for _, eligible := range []func(peer.Name) bool{own, usable} {
-			if p := chooseSubnet(ring.Entries, ring.Seeds, eligible, unused, standard, avoid); p.IsValid() {
+			if p := chooseSubnet(ring.Ranges, ring.Seeds, eligible, unused, standard, avoid); p.IsValid() {
 				return p
 			}
 		}
@@ -135,7 +148,7 @@ func chosenBits(standard netip.Prefix) (bits int, ok bool) {
 
 // vacatedSubnet returns an unused subnet of standard that has tokens at both ends already, or zero. It prefers a
 // subnet in which the requester has a range, and then a high subnet.
-func vacatedSubnet(ring []ipam.Entry, requester peer.Name, unused func(ipam.Entry) bool, standard netip.Prefix, avoid []netip.Prefix) (best netip.Prefix) {
+func vacatedSubnet(ring []inspect.Range, requester peer.Name, unused func(inspect.Range) bool, standard netip.Prefix, avoid []netip.Prefix) (best netip.Prefix) {
 	bits, ok := chosenBits(standard)
 	if !ok {
 		return netip.Prefix{}
@@ -175,7 +188,7 @@ func vacatedSubnet(ring []ipam.Entry, requester peer.Name, unused func(ipam.Entr
 //
 // A subnet that is divided into several ranges is chosen too if all of them are unused. It counts as a part
 // of the large range below it, from which it was once carved.
-func chooseSubnet(ring []ipam.Entry, seeds []peer.Name, eligible func(peer.Name) bool, unused func(ipam.Entry) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
+func chooseSubnet(ring []inspect.Range, seeds []peer.Name, eligible func(peer.Name) bool, unused func(inspect.Range) bool, standard netip.Prefix, avoid []netip.Prefix) netip.Prefix {
 	bits, ok := chosenBits(standard)
 	if !ok || len(ring) == 0 {
 		return netip.Prefix{}
@@ -207,7 +220,7 @@ func chooseSubnet(ring []ipam.Entry, seeds []peer.Name, eligible func(peer.Name)
 		at := (lowest + (start+count-i)%count) * size
 		low, high := rangeAt(at), rangeAt(at+size-1)
 		inOneRange := low == high && eligible(ring[low].Peer)
-		if !inOneRange && (!eligible(origin[low]) || slices.ContainsFunc(ring[low:high+1], func(e ipam.Entry) bool { return !unused(e) })) {
+		if !inOneRange && (!eligible(origin[low]) || slices.ContainsFunc(ring[low:high+1], func(e inspect.Range) bool { return !unused(e) })) {
 			continue
 		}
 		if p := netip.PrefixFrom(fromNumber(at), bits); !exact[p] && !slices.ContainsFunc(avoid, p.Overlaps) {
@@ -266,7 +279,7 @@ type owner struct {
 }
 
 // ownersOf returns the peers that own a part of an IPv4 subnet.
-func ownersOf(ring []ipam.Entry, subnet netip.Prefix) map[peer.Name]owner {
+func ownersOf(ring []inspect.Range, subnet netip.Prefix) map[peer.Name]owner {
 	owners, first := map[peer.Name]owner{}, number(subnet.Addr())
 	for _, e := range ring {
 		if start, end := span(e); start < first+1<<(32-subnet.Bits()) && first < end {

@@ -10,14 +10,7 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// beginSeries gives the cluster its first serial, so that both sides of a later partition use the same series.
-func (c *cluster) beginSeries() {
-	c.hosts[0].create(c.t, "first")
-	require.NoError(c.t, c.hosts[0].Remove(c.t.Context(), "first"))
-	time.Sleep(time.Minute)
-}
-
-// outlastPartition has the first host move its horizon past a network that it does not know, heals the
+// outlastPartition has the first host create a network after a network that it does not know, heals the
 // partition, and checks that the network survives.
 func (c *cluster) outlastPartition(unknown network.Network) {
 	c.t.Helper()
@@ -29,11 +22,9 @@ func (c *cluster) outlastPartition(unknown network.Network) {
 	c.requireNetworks(unknown, later)
 }
 
-// Most hosts grant the hold, but the voters are on the other side of a partition that nobody has noticed yet.
+// Most hosts grant the hold, but the oldest hosts are on the other side of a partition that nobody has noticed yet.
 func TestNetworkOfHostsWithoutVotesSurvives(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 7, 0, func(t *testing.T, c *cluster) {
-		c.beginSeries()
-		require.Equal(t, []peer.Name{1, 2, 3}, c.hosts[0].addrs.Status().Voters)
 		c.bus.Partition([]peer.Name{1, 2, 3}, []peer.Name{4, 5, 6, 7})
 		shop, err := c.hosts[6].Create(t.Context(), network.Network{Name: "shop", Subnet: prefix("10.47.0.0/24")})
 		require.NoError(t, err)
@@ -45,7 +36,6 @@ func TestNetworkOfHostsWithoutVotesSurvives(t *testing.T) {
 // crashed, so it knows nothing about the hold, and the creation waits for it.
 func TestNetworkOfCutOffCoordinatorSurvives(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 5, 0, func(t *testing.T, c *cluster) {
-		c.beginSeries()
 		coordinator, crashed := c.hosts[0], c.hosts[4]
 		crashed.stop()
 		time.AfterFunc(time.Second, func() { c.bus.Partition([]peer.Name{1}, []peer.Name{2, 3, 4, 5}) })

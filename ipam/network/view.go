@@ -32,7 +32,12 @@ func (r *Registry) View(table Names, memberships ...netip.Prefix) Names {
 // and [Registry.View] to a snapshot, for programs that have the networks and services from a status report
 // instead of a Registry. client lists the client's addresses with their prefix lengths.
 func Resolve(table Names, networks []Network, services []Service, name string, client ...netip.Prefix) []netip.Addr {
-	r := snapshotRegistry(newNetworkTable(networks), newServiceTable(services))
+	entries := make([]entry, len(networks))
+	for i, n := range networks {
+		entries[i].Network = n
+	}
+
+	r := snapshotRegistry(newNetworkTable(entries, true), newServiceTable(services))
 	addrs, _ := r.View(r.WithServices(table, client...), client...).Lookup(name)
 	return addrs
 }

@@ -96,6 +96,10 @@ func (n *Node) namedSubnet() netip.Prefix {
 
 // accepts reports whether a frame comes from the station's network.
 func (n *Node) accepts(frame []byte) bool {
+	// Another network may have the subnet now, and its frames would look the same.
+	if joined := n.joined.Load(); joined != nil && n.networks.Check(joined.ID) != nil {
+		return false
+	}
 	return netmac.Admits(frame, n.cfg.Network, n.namedSubnet())
 }
 

@@ -28,6 +28,12 @@ func Networks(r api.Report) string {
 					attached++
 				}
 			}
+			if slices.Contains(r.Networks.Doubtful, n) {
+				state = "in doubt"
+			}
+			if slices.Contains(r.Networks.Yielded, n) {
+				state = "duplicate"
+			}
 			if slices.ContainsFunc(r.Networks.Conflicts, func(pair [2]network.Network) bool { return pair[0] == n || pair[1] == n }) {
 				state = "conflict"
 			}
@@ -65,10 +71,11 @@ func serviceSummary(r api.Report) string {
 	return text
 }
 
-// networkProblems describes conflicts between named networks, and the hosts that do not isolate them.
+// networkProblems describes the problems of named networks.
 func networkProblems(r api.Report) (list []string) {
 	for _, p := range problems.Of(r) {
-		if p.Code == problem.NetworkConflict || p.Code == problem.NetworkUnenforced {
+		switch p.Code {
+		case problem.NetworkConflict, problem.NetworkDuplicate, problem.NetworkInDoubt, problem.NetworkLost, problem.NetworkUnenforced:
 			list = append(list, p.String())
 		}
 	}

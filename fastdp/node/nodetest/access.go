@@ -33,6 +33,10 @@ func (n *Network) Decide(c allow.Connection) allow.Decision {
 	if isClient && isServer && from.NetworkID != to.NetworkID {
 		return allow.Decision{Denied: true, Reason: fmt.Sprintf("%s and %s are in different networks", from.ID, to.ID)}
 	}
+	if n.isCutOff(client, from) || n.isCutOff(server, to) {
+		return allow.Decision{Denied: true, Reason: "a workload is cut off from its network"}
+	}
+
 	var reasons []string
 	for _, end := range slices.Compact([]*node.Node{client, server}) {
 		if end == nil {
@@ -45,6 +49,16 @@ func (n *Network) Decide(c allow.Connection) allow.Decision {
 		}
 	}
 	return allow.Decision{Reason: strings.Join(reasons, ", and ")}
+}
+
+// isCutOff reports whether a node has suspended the port of a workload.
+func (n *Network) isCutOff(owner *node.Node, w node.Workload) bool {
+	return slices.ContainsFunc(n.all(), func(h *Host) bool {
+		h.mu.Lock()
+		owns := h.node == owner
+		h.mu.Unlock()
+		return owns && h.kernel.isSuspended(w.Port)
+	})
 }
 
 // find returns the workload with an address, and the latest node of its host.

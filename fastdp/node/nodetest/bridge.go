@@ -84,6 +84,7 @@ func (k nodeKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 	}
 	adopted, mac := k.bridge.Name != "", c.Self.Bytes()
 	k.bridge = device.Link{Name: c.Bridge, Kind: "bridge", MAC: mac[:], MTU: c.MTU, Up: true}
+	clear(k.suspended) // a real Host brings up all ports unless they are suspended again
 	k.running, k.fake.Networks = true, c.Networks
 	return &bridge{
 		Fake: k.fake, kernel: k.kernel, port: &idlePort{mtu: k.bridge.MTU, closed: make(chan struct{})},
@@ -107,7 +108,24 @@ func (b *bridge) Detach(ctx context.Context, port string) error {
 	defer b.kernel.deviceChanged(port)
 	b.kernel.seal(port, false)
 	b.kernel.removeGuest(port)
-	return b.Fake.Detach(ctx, port)
+	return errors.Join(b.Suspend(port, false), b.Fake.Detach(ctx, port))
+}
+
+func (b *bridge) Suspend(port string, suspended bool) error {
+	b.kernel.mu.Lock()
+	defer b.kernel.mu.Unlock()
+
+	delete(b.kernel.suspended, port)
+	if suspended {
+		b.kernel.suspended[port] = true
+	}
+	return nil
+}
+
+func (k *kernel) isSuspended(port string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.suspended[port]
 }
 
 func (b *bridge) Prepare(context.Context, hostnet.Attachment) (net.HardwareAddr, error) {

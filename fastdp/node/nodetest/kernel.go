@@ -37,6 +37,7 @@ type kernel struct {
 	exposed    []netip.Prefix            // the bridge's addresses
 	restricted hostnet.Restrictions      // of the firewall
 	sealed     map[string]bool           // the ports that have access rules
+	suspended  map[string]bool           // by port
 	gateways   []netip.Prefix            // the shared gateways
 	guests     map[string]chan struct{}  // by port; closed when the guest runs
 	lastReview func(gate.Flow) gate.Fate // of the open connections; nil before the first review
@@ -59,6 +60,7 @@ func (k *kernel) reboot() {
 	k.fake, k.bridge, k.exposed, k.restricted = new(hostnettest.Fake), device.Link{}, nil, hostnet.Restrictions{}
 	k.namespaces, k.boots, k.created = map[string]*netNS{}, k.boots+1, 0
 	k.sealed = map[string]bool{}
+	k.suspended = map[string]bool{}
 	k.gateways = nil
 	k.guests = map[string]chan struct{}{}
 	k.fake.AddNetNS(hostNetNS)

@@ -144,13 +144,21 @@ var provocations = map[problem.Code]provocation{
 		require.ErrorIs(t, err, ipam.ErrExhausted)
 		return shop.Subnet.String(), func() { require.NoError(t, b.Detach(t.Context(), "web0")) }
 	},
+	problem.NetworkLost:      provokeLostNetwork,
+	problem.NetworkInDoubt:   provokeDoubtfulNetwork,
+	problem.NetworkDuplicate: provokeDuplicateNetwork,
 	problem.NetworkConflict: func(t *testing.T, c *cluster) (string, func()) {
 		a, _ := c.pair(nil)
 		c.Cut("a", "b")
 		shop := c.create("a", network.Network{Name: "shop"})
 		c.create("b", network.Network{Name: "shop"})
+		c.attach("a", node.Request{ID: "web", Network: "shop"})
+		c.attach("b", node.Request{ID: "db", Network: "shop"})
 		c.Heal("a", "b")
-		return "shop", func() { require.NoError(t, a.Parts().Networks.Remove(t.Context(), shop.ID)) }
+		return "shop", func() {
+			require.NoError(t, a.Detach(t.Context(), "web"))
+			require.NoError(t, a.Parts().Networks.Remove(t.Context(), shop.ID))
+		}
 	},
 	problem.NetworkUnenforced: func(t *testing.T, c *cluster) (string, func()) {
 		a := c.start("a", node.Config{})

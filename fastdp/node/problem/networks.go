@@ -3,6 +3,9 @@ package problem
 // Problems with named networks.
 const (
 	NetworkConflict   Code = "network-conflict"
+	NetworkDuplicate  Code = "network-duplicate"
+	NetworkInDoubt    Code = "network-in-doubt"
+	NetworkLost       Code = "network-lost"
 	NetworkUnenforced Code = "network-unenforced"
 	SubnetShared      Code = "subnet-shared"
 )
@@ -11,6 +14,20 @@ var networkKinds = []Kind{{
 	Code:    NetworkConflict,
 	Meaning: "Two networks have the same name or overlapping subnets, and accept no new workloads",
 	Remedy:  "remove one of the networks by its ID, with Parts.Networks.Remove",
+}, {
+	Code:    NetworkDuplicate,
+	Meaning: "A network has yielded its name or subnet to another network, and accepts no workloads",
+	Remedy:  "remove the duplicate by its ID, with Parts.Networks.Remove",
+	Warning: true,
+}, {
+	Code:    NetworkInDoubt,
+	Meaning: "A network may have been removed, but no host has evidence that a user removed it",
+	Remedy:  "remove the network with Parts.Networks.Remove, or keep it by repeating Parts.Networks.Create",
+	Warning: true,
+}, {
+	Code:    NetworkLost,
+	Meaning: "A workload is cut off, because its network was removed, is unknown, or has lost its subnet to another network",
+	Remedy:  "detach the workload and attach it again; or start a host that knows the network, or remove the other network",
 }, {
 	Code:    NetworkUnenforced,
 	Meaning: "The workloads of some hosts can receive and forge the frames of named networks",

@@ -18,6 +18,13 @@ func networkProblems(s *network.Status) (list []problem.Problem) {
 	for _, pair := range s.Conflicts {
 		list = append(list, problem.NetworkConflict.New(pair[0].Name, "networks %s and %s conflict, and accept no new containers", pair[0], pair[1]))
 	}
+	for _, n := range s.Yielded {
+		list = append(list, problem.NetworkDuplicate.New(n.ID, "network %s has yielded its name or subnet to another network", n))
+	}
+	for _, n := range s.Doubtful {
+		list = append(list, problem.NetworkInDoubt.New(n.Name, "network %s may have been removed, and is kept for lack of evidence", n))
+	}
+
 	var reasons []string
 	hosts := map[string][]string{}
 	for _, p := range s.Unenforced {
@@ -38,7 +45,9 @@ func (s *Snapshot) networkOf(addr netip.Addr) (n network.Network, ok bool) {
 	if s.Networks == nil {
 		return n, false
 	}
-	i := slices.IndexFunc(s.Networks.Networks, func(n network.Network) bool { return n.Contains(addr) })
+	i := slices.IndexFunc(s.Networks.Networks, func(n network.Network) bool {
+		return n.Contains(addr) && !slices.Contains(s.Networks.Yielded, n)
+	})
 	if i < 0 {
 		return n, false
 	}

@@ -30,6 +30,8 @@ type Settings struct {
 	Uplink bool
 	// Free means that the device is not a port of any bridge.
 	Free bool
+	// Down keeps the device down, so that it passes no frames.
+	Down bool
 	// MTU is the MTU in bytes. A TAP device gets its maximum MTU if that is lower.
 	MTU int
 	MAC net.HardwareAddr

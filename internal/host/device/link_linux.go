@@ -86,7 +86,10 @@ func (s Settings) repairs(l Link, master int) (list []repair) {
 			return err
 		})
 	}
-	if !l.Up {
+	if l.Up && s.Down {
+		add("down", func() error { return netlink.LinkSetDown(link) })
+	}
+	if !l.Up && !s.Down {
 		add("up", func() error { return netlink.LinkSetUp(link) })
 	}
 	return list
@@ -95,8 +98,8 @@ func (s Settings) repairs(l Link, master int) (list []repair) {
 // Fits reports whether the device has the settings, except for sysctls. master is the index of the bridge in the settings.
 func (s Settings) Fits(l Link, master int) bool { return len(s.repairs(l, master)) == 0 }
 
-// Configure applies the settings to a device and sets it up. The error wraps [ErrNoDevice] if the device or the bridge does not
-// exist.
+// Configure applies the settings to a device and sets it up, unless s.Down is set. The error wraps
+// [ErrNoDevice] if the device or the bridge does not exist.
 func Configure(s Settings) (Changes, error) {
 	link, err := linkByName(s.Name)
 	if err != nil {

@@ -58,8 +58,10 @@ func networkCommand(use, short string, args cobra.PositionalArgs, run func(*cobr
 // listedNetwork is an element of the output of "network list --json".
 type listedNetwork struct {
 	network.Network
-	Attached int  `json:"attached"` // interfaces on this host
-	Conflict bool `json:"conflict"` // another network has the same name or an overlapping subnet
+	Attached  int  `json:"attached"`            // interfaces on this host
+	Conflict  bool `json:"conflict"`            // another network has the same name or an overlapping subnet
+	Duplicate bool `json:"duplicate,omitempty"` // it has yielded to such a network
+	InDoubt   bool `json:"inDoubt,omitempty"`   // it may have been removed
 }
 
 func newNetworkList() *cobra.Command {
@@ -82,7 +84,7 @@ func newNetworkList() *cobra.Command {
 func listNetworks(report api.Report) (list []listedNetwork) {
 	all := cmp.Or(report.Networks, new(network.Status))
 	for _, n := range all.Networks {
-		listed := listedNetwork{Network: n}
+		listed := listedNetwork{Network: n, Duplicate: slices.Contains(all.Yielded, n), InDoubt: slices.Contains(all.Doubtful, n)}
 		listed.Conflict = slices.ContainsFunc(all.Conflicts, func(pair [2]network.Network) bool { return slices.Contains(pair[:], n) })
 		for _, att := range report.Attachments {
 			if att.NetworkID == n.ID {

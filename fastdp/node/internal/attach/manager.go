@@ -96,6 +96,7 @@ func New(c Config) (*Manager, error) {
 	table := newTable(c.Store)
 	m := &Manager{Table: table, Names: &Names{dns: c.Names, domain: c.Domain, table: table, log: c.Log}, cfg: c, machine: c.Machine}
 	m.Networks = &Networks{m: m, registry: c.Networks, host: c.Host}
+	m.Names.isCutOff = m.Networks.isCutOff
 	m.Services = newServices(m)
 	m.reconciler = newReconciler(m)
 	moves, err := newMoves(m)
@@ -129,6 +130,9 @@ func New(c Config) (*Manager, error) {
 	}
 	m.reconciler.findUnrecorded(present)
 	m.Services.load(present)
+	for _, att := range present { // before the host's repairs bring the ports up
+		err = errors.Join(err, m.reconciler.applyCutOff(att))
+	}
 	m.Moves.openGateways()
 	return m, err
 }

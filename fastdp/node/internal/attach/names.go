@@ -22,6 +22,8 @@ type Names struct {
 	domain string
 	table  *Table
 	log    *slog.Logger
+
+	isCutOff func(store.Attachment) bool
 }
 
 // ignores reports whether a name cannot be registered because it is outside the domain. Such a name stays in
@@ -136,7 +138,7 @@ func (n *Names) registeredByHand(before, after store.Attachment) []dns.Match {
 // Register registers the DNS names of an attachment, and continues after an error with one name.
 // Like Weave Net, it ignores names outside the domain.
 func (n *Names) Register(att store.Attachment) error {
-	if n.dns == nil {
+	if n.dns == nil || n.isCutOff(att) {
 		return nil
 	}
 	n.annotate(att)

@@ -240,21 +240,23 @@ func (n *Networks) InUse(joined network.Network) string {
 	return ""
 }
 
-// repair restores the host's own interface in a network, for example after a reboot. If the network was removed,
-// it releases that interface, or a container that has exited.
+// repair restores the host's own interface in a network, for example after a reboot. It also
+// releases what an attachment that is cut off no longer needs.
 func (n *Networks) repair(ctx context.Context, att store.Attachment) (done []string, err error) {
-	networks := n.registry.List()
-	i := slices.IndexFunc(networks, func(x network.Network) bool { return x.ID == att.NetworkID })
-	if i >= 0 && (!att.IsHost() || n.intact(att)) {
+	if !n.isCutOff(att) && (!att.IsHost() || n.intact(att)) {
 		return nil, nil
 	}
+
 	err = n.m.locked(att, func(att store.Attachment) error {
-		switch {
-		case i < 0 && (att.IsHost() || !n.m.machine.Present(att)):
-			return n.m.End(ctx, att)
-		case i < 0 || n.intact(att):
+		if reason := n.check(att); reason != nil {
+			return n.vacate(ctx, att, reason)
+		}
+		networks := n.registry.List()
+		i := slices.IndexFunc(networks, func(x network.Network) bool { return x.ID == att.NetworkID })
+		if i < 0 || !att.IsHost() || n.intact(att) {
 			return nil
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, claimTimeout) // requests must not wait for the allocator's peers
 		defer cancel()
 		if err := n.wireHost(ctx, &att, networks[i]); err != nil {

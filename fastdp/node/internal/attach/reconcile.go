@@ -34,7 +34,8 @@ type reconciler struct {
 	listed     map[string]bool      // the ports that existed when the current pass began, if it is a sweep
 	lost       map[string]time.Time // when the loss of each interface was detected, by ID
 	timers     map[string]*time.Timer
-	networks   map[string]bool         // the IDs of the named networks
+	networks   map[string]bool         // the IDs of the named networks whose members are not cut off
+	cutOff     map[string]bool         // by ID; see applyCutOff
 	unrecorded map[string]netip.Prefix // by ID; see findUnrecorded
 
 	searches syncmap.Map // a search for each attachment whose path is gone, by ID
@@ -45,7 +46,7 @@ func newReconciler(m *Manager) *reconciler {
 		searches: new(sync.Map),
 		m:        m, loop: repair.NewLoop(slog.New(slog.DiscardHandler)), // the host's loop logs the faults
 		jobs: &jobs{byID: map[string]*jobState{}, failed: map[string]error{}, wake: m.cfg.Host.WakeTasks},
-		lost: map[string]time.Time{}, timers: map[string]*time.Timer{},
+		lost: map[string]time.Time{}, timers: map[string]*time.Timer{}, cutOff: map[string]bool{},
 	}
 	r.loop.Prompt = true
 	r.loop.Collect = func() { r.listed = nil }
@@ -115,7 +116,7 @@ func (m *Manager) RegistryChanged() {
 	m.Moves.Directory.NetworksChanged()
 }
 
-// followNetworks marks the members of the networks that have been removed, and records the members of the
+// followNetworks marks the members of the networks that have come or gone, and records the members of the
 // networks that have become known.
 func (r *reconciler) followNetworks(context.Context) ([]string, error) {
 	if r.m.cfg.Networks == nil {
@@ -124,19 +125,29 @@ func (r *reconciler) followNetworks(context.Context) ([]string, error) {
 	before := r.networks
 	r.networks = map[string]bool{}
 	for _, n := range r.m.cfg.Networks.List() {
-		r.networks[n.ID] = true
-	}
-	for id := range before {
-		if !r.networks[id] {
-			for _, att := range lookup(r.m.Table, r.m.byNetwork, id) {
-				r.group.Mark(att.ID)
-			}
+		if r.m.cfg.Networks.Check(n.ID) == nil {
+			r.networks[n.ID] = true
 		}
 	}
+
+	r.markMembers(before, r.networks)
+	r.markMembers(r.networks, before)
 	if (len(before) == 0) != (len(r.networks) == 0) {
 		r.m.cfg.Host.Wake() // the ports of the default network gain or lose their filters
 	}
 	return nil, r.recordMembers()
+}
+
+// markMembers marks the members of the networks that are in one set of IDs, but not in another set.
+func (r *reconciler) markMembers(ids, except map[string]bool) {
+	for id := range ids {
+		if except[id] {
+			continue
+		}
+		for _, att := range lookup(r.m.Table, r.m.byNetwork, id) {
+			r.group.Mark(att.ID)
+		}
+	}
 }
 
 // beginSweep returns the IDs of all attachments, including those to restore. It lists the ports, to save a request for each of them. If a port
@@ -182,6 +193,7 @@ func (r *reconciler) visit(ctx context.Context, id string) (err error) {
 	case r.m.Services.lacks(att):
 		r.m.Services.Refresh(id)
 	}
+	err = errors.Join(err, r.applyCutOff(att))
 	r.jobs.start(ctx, id, func(ctx context.Context) ([]string, error) { return r.repair(ctx, id, present) })
 	if err != nil {
 		r.jobs.wake()
@@ -210,6 +222,7 @@ func (r *reconciler) forget(id string) {
 	}
 	delete(r.timers, id)
 	delete(r.lost, id)
+	delete(r.cutOff, id)
 	r.searches.Delete(id)
 	r.jobs.drop(id)
 }

@@ -156,7 +156,7 @@ func (s *Services) replace(id string, att store.Attachment) {
 	for _, addr := range att.Addresses {
 		s.bySubnet.add(addr.Masked(), id)
 	}
-	if backends := s.backendsOf(att); len(backends) > 0 {
+	if backends := s.backendsOf(att); len(backends) > 0 && !s.m.Networks.isCutOff(att) {
 		s.backends[id] = backends
 	}
 }

@@ -41,6 +41,7 @@ type Host interface {
 	Expose(hostnet.Exposure) error
 	ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error)
 	Network(port string) netip.Prefix
+	Suspend(port string, suspended bool) error
 
 	Port() overlay.Port
 	NewDatapath(fastdp.Config) (*fastdp.Datapath, error)

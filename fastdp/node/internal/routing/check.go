@@ -38,11 +38,11 @@ func (m *Manager) check() error {
 	var records []record
 	var list []assessment
 	for _, r := range m.records {
-		if _, exists := m.network(r.NetworkID); !exists {
+		if m.isRemoved(r.NetworkID) {
 			continue
 		}
-		if err := m.cfg.Registry.CheckOffers([]network.Offer{r.Offer}); err != nil { // the overlay's range has changed
-			m.cfg.Log.Warn("route removed", "err", err)
+		if m.cfg.Registry.CheckOffers([]network.Offer{r.Offer}) != nil { // the overlay's range has changed
+			records = append(records, r)
 			continue
 		}
 		a, err := c.assess(&r)

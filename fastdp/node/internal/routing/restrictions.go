@@ -45,8 +45,7 @@ func (m *Manager) restrict() { m.restrictFrom(*m.restrictions.Load()) }
 func (m *Manager) restrictFrom(next restrictions) {
 	next.Closed = maps.Collect(maps.All(next.Closed)) // a copy that is never nil
 	maps.DeleteFunc(next.Closed, func(id string, subnets []netip.Prefix) bool {
-		_, exists := m.network(id)
-		return !exists || len(subnets) == 0
+		return m.isRemoved(id) || len(subnets) == 0
 	})
 	routes := m.cfg.Registry.Routes()
 	for _, r := range m.records {

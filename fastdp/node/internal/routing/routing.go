@@ -17,6 +17,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
@@ -116,10 +117,8 @@ func (m *Manager) add(o network.Offer) (network.Offer, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	records := append(m.without(o), record{Offer: o})
-	var offers []network.Offer
-	for _, r := range records {
-		offers = append(offers, r.Offer)
-	}
+	offers := slices.DeleteFunc(slices.Clone(m.offers), func(old network.Offer) bool { return sameRoute(old, o) })
+	offers = append(offers, o)
 	if err := m.cfg.Registry.CheckOffers(offers); err != nil {
 		return o, err
 	}
@@ -207,14 +206,15 @@ func (m *Manager) Run(ctx context.Context) error {
 	for watching := false; ; {
 		before, interval := routes, checkInterval
 		routes = m.cfg.Registry.Routes()
-		if len(before)+len(routes) > 0 {
+		active := len(routes) > 0 || m.hasRecords()
+		if active || len(before) > 0 {
 			m.logChanges(before, routes)
 			m.checkAndLog()
 			interval = m.nextCheck()
 			m.apply()
 		}
 		var tick <-chan time.Time
-		if len(routes) > 0 {
+		if active {
 			tick = time.After(interval)
 		}
 		if len(routes) > 0 && !watching { // a cluster without routes does not pay for notifications
@@ -270,11 +270,44 @@ func (m *Manager) checkAndLog() {
 	}
 }
 
-// network returns the named network with an ID. The default network has an empty ID, and is zero.
+// isRemoved reports whether a user has removed a network, and with it the network's routes.
+func (m *Manager) isRemoved(id string) bool {
+	return errors.Is(m.cfg.Registry.Check(id), network.ErrRemoved)
+}
+
+// Problems returns a problem for each stored route that the cluster cannot use at all. m may be nil.
+func (m *Manager) Problems() (list []problem.Problem) {
+	if m == nil {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, r := range m.records {
+		err := m.cfg.Registry.CheckOffers([]network.Offer{r.Offer})
+		if err == nil && r.NetworkID != "" {
+			err = m.cfg.Registry.Check(r.NetworkID)
+		}
+		if err != nil && !errors.Is(err, network.ErrRemoved) {
+			route := network.Route{Prefix: r.Prefix, Network: r.NetworkID}
+			list = append(list, problem.RouteDown.New(r.Prefix.String(), "route %s is kept, but not in use: %v", route, err))
+		}
+	}
+	return list
+}
+
+func (m *Manager) hasRecords() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.records) > 0
+}
+
+// network returns the named network with an ID, unless its members are cut off.
+// The default network has an empty ID, and is zero.
 func (m *Manager) network(id string) (n network.Network, exists bool) {
 	for _, n := range m.cfg.Registry.List() {
 		if n.ID == id {
-			return n, true
+			return n, m.cfg.Registry.Check(id) == nil
 		}
 	}
 	return n, id == ""

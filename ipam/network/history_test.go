@@ -13,10 +13,9 @@ import (
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
-	"github.com/overweave/overweave/mesh/rpc"
 )
 
-// settle is long enough for two steps of the horizon, and for removals to leave the map.
+// settle is long enough for removals to leave the map, and for a complete cluster to forget old removals.
 const settle = 13 * time.Minute
 
 // editState restarts a host with a changed state.
@@ -31,25 +30,23 @@ func (c *cluster) editState(h *host, edit func(state map[string]any)) {
 	c.start(h, true)
 }
 
-// skipFirstWeek spares a test the week for which a cluster keeps all removals.
-func (c *cluster) skipFirstWeek() {
+// keepRings gives the allocators disks.
+func (c *cluster) keepRings() {
 	for _, h := range c.hosts {
+		h.stop()
 		h.store = new(ipam.MemStore)
-		c.editState(h, func(state map[string]any) { state["progress"] = map[string]int{"quiet": 7 * 24} })
+		c.start(h, true)
 	}
 	time.Sleep(time.Minute)
 }
 
-// forgetRemoval has the hosts forget that a network was removed, by removing many more networks.
-func (c *cluster) forgetRemoval(n network.Network, hosts ...*host) {
+// churn removes more networks than a complete cluster remembers, and gives it time to forget.
+func (c *cluster) churn() {
 	for range 130 {
-		hosts[0].create(c.t, "job")
-		require.NoError(c.t, hosts[0].Remove(c.t.Context(), "job"))
+		c.hosts[0].create(c.t, "job")
+		require.NoError(c.t, c.hosts[0].Remove(c.t.Context(), "job"))
 	}
 	time.Sleep(settle)
-	for _, h := range hosts {
-		require.NotContains(c.t, string(h.stored()), n.ID)
-	}
 }
 
 // stored returns everything that a host has stored about networks.
@@ -85,9 +82,9 @@ func oldIDs(count int) (ids []string) {
 	return ids
 }
 
-func TestStoppedHostsDoNotBringBackForgottenNetwork(t *testing.T) {
+func TestStoppedHostsDoNotBringBackRemovedNetwork(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 5, 0, func(t *testing.T, c *cluster) {
-		c.skipFirstWeek()
+		c.keepRings()
 		a, away := c.hosts[0], c.hosts[3:]
 		shop, blog := a.create(t, "shop"), a.create(t, "blog")
 		time.Sleep(time.Second)
@@ -95,7 +92,7 @@ func TestStoppedHostsDoNotBringBackForgottenNetwork(t *testing.T) {
 		away[1].stop()
 		time.Sleep(time.Minute)
 		require.NoError(t, a.Remove(t.Context(), "shop"))
-		c.forgetRemoval(shop, c.hosts[:3]...)
+		c.churn()
 		again := a.create(t, "shop")
 
 		// The two hosts first meet each other.
@@ -111,14 +108,14 @@ func TestStoppedHostsDoNotBringBackForgottenNetwork(t *testing.T) {
 
 func TestReturningHostFindsNoRemovedNetwork(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
-		c.skipFirstWeek()
+		c.keepRings()
 		a, b := c.hosts[0], c.hosts[2]
-		shop := a.create(t, "shop")
+		a.create(t, "shop")
 		time.Sleep(time.Second)
 		b.stop()
 		time.Sleep(time.Minute)
 		require.NoError(t, a.Remove(t.Context(), "shop"))
-		c.forgetRemoval(shop, a)
+		c.churn()
 		c.start(b, true)
 		_, err := b.Lookup(t.Context(), "shop")
 		require.ErrorIs(t, err, network.ErrNotFound)
@@ -128,35 +125,27 @@ func TestReturningHostFindsNoRemovedNetwork(t *testing.T) {
 // Each side must keep what it has created, and must lose what the other side has removed.
 func TestLongPartition(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
-		c.skipFirstWeek()
+		c.keepRings()
 		a, cutOff := c.hosts[0], c.hosts[2]
-		shop := a.create(t, "shop")
+		a.create(t, "shop")
 		a.create(t, "blog")
 		time.Sleep(settle)
 		c.bus.Partition([]peer.Name{1, 2}, []peer.Name{3})
-		early := cutOff.create(t, "early") // the host still seems to have a majority
+		early := cutOff.create(t, "early") // the host has not noticed the partition yet
 		time.Sleep(time.Minute)
 		require.NoError(t, a.Remove(t.Context(), "shop"))
 		require.NoError(t, cutOff.Remove(t.Context(), "blog"))
 		large, small := a.create(t, "large"), cutOff.create(t, "small")
-		c.forgetRemoval(shop, c.hosts[:2]...)
+		c.churn()
 		c.bus.Heal()
 		c.requireNetworks(early, large, small)
-
-		// The networks of the minority get their serials later.
-		time.Sleep(settle)
-		cutOff.stop()
-		time.Sleep(time.Minute)
-		require.NoError(t, a.Remove(t.Context(), "small"))
-		c.forgetRemoval(small, c.hosts[:2]...)
-		c.start(cutOff, true)
-		c.requireNetworks(early, large)
+		c.requireDoubtful()
 	})
 }
 
-func TestReplacedHostsKeepTheHorizon(t *testing.T) {
+func TestReplacedHostsKeepTheRemovals(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
-		c.skipFirstWeek()
+		c.keepRings()
 		a, b := c.hosts[0], c.hosts[1]
 		a.create(t, "shop")
 		time.Sleep(time.Second)
@@ -166,46 +155,13 @@ func TestReplacedHostsKeepTheHorizon(t *testing.T) {
 		time.Sleep(settle)
 		heir := &host{name: 9}
 		c.start(heir, true)
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Minute)
 		a.stop()
-		time.Sleep(time.Minute)
-		for _, gone := range c.hosts {
-			_, err := heir.addrs.TakeOver(t.Context(), gone.name)
-			require.NoError(t, err)
-		}
 		time.Sleep(settle)
-		require.Contains(t, string(heir.stored()), `"quiet":168`)
 		c.start(b, true)
 		c.hosts = []*host{b, heir}
 		c.requireNetworks()
 	})
-}
-
-// A horizon says nothing about the networks of another cluster, and a wrong horizon must not remove networks
-// from a working cluster. Both horizons here come from a clock that was far ahead.
-func TestForeignHorizonRemovesNothing(t *testing.T) {
-	for _, sameSeries := range []bool{false, true} {
-		simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
-			shop := c.hosts[0].create(t, "shop")
-			time.Sleep(time.Second)
-			if sameSeries {
-				time.Sleep(settle)
-			}
-			c.editState(c.hosts[2], func(state map[string]any) {
-				latest := state["progress"].(map[string]any)["latest"].(map[string]any)
-				latest["number"] = 1 << 40
-				if !sameSeries {
-					latest["series"] = 5
-				}
-				state["horizon"] = latest
-				delete(state, "networks")
-			})
-			c.requireNetworks(shop)
-			blog := c.hosts[1].create(t, "blog")
-			time.Sleep(settle)
-			c.requireNetworks(shop, blog)
-		})
-	}
 }
 
 func TestArchiveIsMigrated(t *testing.T) {
@@ -216,84 +172,57 @@ func TestArchiveIsMigrated(t *testing.T) {
 			h.archive = append(h.archive, fmt.Appendf(nil, `{%q:true}`, id))
 		}
 		c.start(h, true)
-		time.Sleep(settle)
+		time.Sleep(time.Minute)
 		require.Less(t, c.download().Keys, 5)
 
-		// For a week, the archive rejects the networks of an earlier release.
+		// The archive stays while an earlier release is a member.
 		kept := network.Network{ID: "aaaaaaaaaaaa", Name: "kept", Subnet: prefix("10.33.0.0/24")}
 		old := c.startLegacy(8, []network.Network{kept, {ID: ids[7], Name: "shop", Subnet: prefix("10.33.1.0/24")}})
 		c.requireNetworks(kept)
 		require.Equal(t, []network.Network{kept}, old.list())
-		old.stop()
-
-		c.editState(h, func(state map[string]any) { state["progress"] = map[string]int{"quiet": 7*24 - 1} })
-		time.Sleep(50 * time.Minute)
+		time.Sleep(settle)
 		require.Contains(t, string(h.stored()), ids[7])
-		time.Sleep(20 * time.Minute)
+
+		old.stop()
+		time.Sleep(settle)
 		require.Less(t, len(h.stored()), 1000)
 	})
 }
 
 func TestLegacyPeerAfterLongAbsence(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
-		c.skipFirstWeek()
+		c.keepRings()
 		a := c.hosts[0]
 		shop, blog := a.create(t, "shop"), a.create(t, "blog")
 		require.NoError(t, a.Remove(t.Context(), "shop"))
-		c.forgetRemoval(shop, c.hosts...)
+		time.Sleep(settle)
 		before := len(a.stored())
 
 		own := network.Network{ID: "aaaaaaaaaaaa", Name: "own", Subnet: prefix("10.33.0.0/24")}
 		old := c.startLegacy(8, []network.Network{shop, blog, own}, oldIDs(1000)...)
-		rpc.Handle(old.calls, "hold", func(_ context.Context, _ peer.Name, h struct{ Network network.Network }) (map[string]string, error) {
-			if h.Network == own {
-				return map[string]string{"inUse": "db"}, nil
-			}
-			return nil, nil
-		})
 		c.requireNetworks(blog, own)
 		require.ElementsMatch(t, []network.Network{blog, own}, old.list())
 		require.Less(t, len(a.stored()), before+500, "the host has stored the peer's archive")
 
-		// From now on, the peer's new networks are believed, although no hold has announced them.
+		// The peer's new networks are believed, although no hold has announced them.
 		time.Sleep(time.Minute)
 		late := network.Network{ID: "cccccccccccc", Name: "late", Subnet: prefix("10.33.2.0/24")}
 		value, _ := json.Marshal(late)
 		require.NoError(t, old.records.Set("network/"+late.ID, value))
 		c.requireNetworks(blog, own, late)
 
-		// The peer's removals leave the map a week after the peer.
+		// The peer's removals leave the map after the peer.
+		require.Greater(t, c.download().Keys, 1000)
 		old.stop()
 		time.Sleep(settle)
-		require.Greater(t, c.download().Keys, 1000)
-		for _, h := range c.hosts {
-			c.editState(h, func(state map[string]any) { state["progress"].(map[string]any)["quiet"] = 7 * 24 })
-			time.Sleep(time.Minute)
-		}
 		require.Less(t, c.download().Keys, 10)
 		c.requireNetworks(blog, own, late)
 	})
 }
 
-func TestHostUpgradedDuringLongAbsence(t *testing.T) {
-	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
-		c.skipFirstWeek()
-		time.Sleep(settle)
-		empty := network.Network{ID: "aaaaaaaaaaaa", Name: "empty", Subnet: prefix("10.47.0.0/24")}
-		used := network.Network{ID: "cccccccccccc", Name: "used", Subnet: prefix("10.47.1.0/24")}
-		_, err := c.hosts[2].allocate(t, "db", used.Subnet)
-		require.NoError(t, err)
-		c.editState(c.hosts[2], func(state map[string]any) {
-			clear(state)
-			state["networks"] = map[string]network.Network{empty.ID: empty, used.ID: used}
-		})
-		c.requireNetworks(used)
-	})
-}
-
 func TestRestartsLeaveNothingInTheMap(t *testing.T) {
 	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
-		c.skipFirstWeek()
+		c.keepRings()
 		shop := c.hosts[0].create(t, "shop")
 		for i := range 20 {
 			h := c.hosts[i%2]
@@ -306,26 +235,22 @@ func TestRestartsLeaveNothingInTheMap(t *testing.T) {
 		c.requireNetworks(shop)
 		time.Sleep(settle)
 		fetched := c.download()
-		require.Equal(t, 4, fetched.Keys, "two peers, a network and the progress")
+		require.Equal(t, 3, fetched.Keys, "two peers and a network")
 		require.Equal(t, 2, fetched.Writers)
 	})
 }
 
-func TestRemovalsExpire(t *testing.T) {
-	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
-		c.skipFirstWeek()
-		h := c.hosts[0]
-		shop := h.create(t, "shop")
-		require.NoError(t, h.Remove(t.Context(), "shop"))
-		for _, days := range []time.Duration{6, 2} {
-			time.Sleep(settle)
-			require.Contains(t, string(h.stored()), shop.ID)
-			h.stop()
-			time.Sleep(days * 24 * time.Hour)
-			c.start(h, true)
+func TestRemovalsAreBoundedWhileAHostIsAbsent(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		c.hosts[1].stop()
+		removed := map[string]bool{}
+		for _, id := range oldIDs(10001) {
+			removed[id] = true
 		}
-		time.Sleep(settle)
-		require.NotContains(t, string(h.stored()), shop.ID)
+		c.editState(c.hosts[0], func(state map[string]any) { state["removed"] = removed })
+
+		time.Sleep(2 * time.Minute)
+		require.Less(t, len(c.hosts[0].stored()), 3000)
 	})
 }
 

@@ -1,0 +1,164 @@
+package network_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/gossip"
+)
+
+func (c *cluster) requireDoubtful(want ...network.Network) {
+	c.t.Helper()
+	time.Sleep(10 * time.Second)
+	for _, h := range c.hosts {
+		require.ElementsMatch(c.t, want, h.Status().Doubtful, "host %s", h.name)
+	}
+}
+
+// backUp returns a function that starts the stopped host with its present state.
+func (c *cluster) backUp(h *host) (restore func()) {
+	time.Sleep(time.Minute)
+	saved := h.stored()
+	return func() {
+		h.state, h.archive = saved, nil
+		c.start(h, true)
+	}
+}
+
+// startRelease07 starts a peer that has the record of release 0.7, and does only what the test tells it.
+func (c *cluster) startRelease07() *legacyPeer {
+	p := c.startLegacy(8, nil)
+	p.passive.Store(true)
+	require.NoError(c.t, p.records.Set("peer/00:00:00:00:00:08", []byte(`{"run":"ABCDEFGH"}`), gossip.WhileMember()))
+	time.Sleep(10 * time.Second)
+	return p
+}
+
+// announceRemoval writes what release 0.7 writes, both for a user's removal and for an inferred removal.
+func (p *legacyPeer) announceRemoval(t *testing.T, n network.Network) {
+	require.NoError(t, p.records.Set("removed/"+n.ID, []byte("1"), gossip.WithTTL(10*time.Minute)))
+	require.NoError(t, p.records.Set("network/"+n.ID, nil, gossip.WithTTL(time.Second)))
+}
+
+func TestRestoredHostUndoesNothing(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[0], c.hosts[1]
+		a.create(t, "old")
+		restore := c.backUp(a)
+		shop := b.create(t, "shop")
+		require.NoError(t, b.Remove(t.Context(), "old"))
+		a.stop()
+		b.stop()
+
+		time.Sleep(time.Hour)
+		restore()
+		job := a.create(t, "job")
+		time.Sleep(settle)
+		c.start(b, true)
+		c.requireNetworks(shop, job)
+		c.requireDoubtful()
+	})
+}
+
+func TestForgottenNetworksReturnInDoubt(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[0], c.hosts[1]
+		shop, blog := a.create(t, "shop"), a.create(t, "blog")
+		restore := c.backUp(b)
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+		require.NoError(t, a.Remove(t.Context(), "blog"))
+		require.ErrorIs(t, a.Check(shop.ID), network.ErrRemoved)
+		c.churn()
+		require.ErrorIs(t, a.Check(shop.ID), network.ErrNotFound)
+		bank, err := a.Create(t.Context(), network.Network{Name: "bank", Subnet: shop.Subnet})
+		require.NoError(t, err)
+
+		b.stop()
+		restore()
+		c.requireNetworks(shop, blog, bank)
+		c.requireDoubtful(shop, blog)
+		c.requireWinner(bank, shop)
+		require.NoError(t, b.Check(blog.ID))
+
+		require.Equal(t, blog, b.create(t, "blog"))
+		require.NoError(t, b.Remove(t.Context(), "shop"))
+		c.requireDoubtful()
+	})
+}
+
+func TestRemovalsOfRelease07(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		a := c.hosts[0]
+		inferred, removed := a.create(t, "inferred"), a.create(t, "removed")
+		old := c.startRelease07()
+		record, _ := old.records.Get("network/" + inferred.ID)
+		require.Contains(t, string(record), `"pending":true`, "the peer could reject the network")
+
+		// One witness of the hold is enough.
+		require.NoError(t, old.calls.Call(t.Context(), a.name, "hold", map[string]any{"network": removed, "remove": true}, nil))
+		old.announceRemoval(t, removed)
+		old.announceRemoval(t, inferred)
+		c.requireNetworks(inferred)
+
+		c.hosts = append(c.hosts, &host{name: 9})
+		c.start(c.hosts[2], true)
+		c.requireDoubtful(inferred)
+
+		var vouched []string
+		require.NoError(t, old.calls.Call(t.Context(), a.name, "vouch", []string{removed.ID, inferred.ID, "aaaaaaaaaaaa"}, &vouched))
+		require.Equal(t, []string{inferred.ID, "aaaaaaaaaaaa"}, vouched)
+
+		require.NoError(t, a.Remove(t.Context(), "inferred"))
+		c.requireNetworks()
+	})
+}
+
+func TestUpgradeDoesNotProveStoredRemovals(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		shop := c.hosts[1].create(t, "shop")
+		c.editState(c.hosts[0], func(state map[string]any) {
+			clear(state)
+			state["progress"] = map[string]int{"quiet": 168}
+			state["removed"] = map[string]bool{shop.ID: true}
+		})
+		c.requireNetworks(shop)
+		c.requireDoubtful(shop)
+	})
+}
+
+func TestServiceInUnknownNetworkKeepsItsAddress(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 1, 0, func(t *testing.T, c *cluster) {
+		c.keepRings()
+		h := c.hosts[0]
+		virtual := h.runJob(t, "web", h.create(t, "shop").Subnet)
+		c.editState(h, func(state map[string]any) { clear(state) })
+
+		time.Sleep(5 * time.Minute)
+		_, exists := h.ServiceOf(virtual)
+		require.True(t, exists)
+	})
+}
+
+func TestSubnetOfAbsentHostIsAvoided(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+		a, b := c.hosts[0], c.hosts[2]
+		shop := a.create(t, "shop")
+		b.join(t, shop)
+		time.Sleep(10 * time.Second)
+		b.stop()
+		time.Sleep(time.Minute)
+		_, err := a.addrs.TakeOver(t.Context(), b.name)
+		require.NoError(t, err)
+		require.NoError(t, a.Remove(t.Context(), "shop"))
+
+		time.Sleep(2 * time.Minute)
+		require.NotEqual(t, shop.Subnet, a.create(t, "bank").Subnet)
+
+		c.start(b, true)
+		time.Sleep(2 * time.Minute)
+		require.Equal(t, shop.Subnet, a.create(t, "blog").Subnet)
+	})
+}

@@ -1,0 +1,66 @@
+package network
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/internal/inspect"
+)
+
+// memberOf describes a member of n on this peer, or returns "". The caller must not hold mu.
+func (c *catalog) memberOf(n Network) string {
+	if c.inUse != nil {
+		return c.inUse(n)
+	}
+
+	// An address does not say to which of two overlapping networks it belongs. Members from before
+	// the conflict have made their network used, and later members are in the other network.
+	if _, displaced := c.table.Load().displaced[n.ID]; displaced && !c.entryOf(n.ID).Used {
+		return ""
+	}
+	return c.allocatedIn(n)
+}
+
+// newlyUsed returns updated entries for those of the networks that have unreported members on this
+// peer. The caller must not hold mu.
+func (c *catalog) newlyUsed(networks []Network) (used []entry) {
+	for _, n := range networks {
+		e := c.entryOf(n.ID)
+		if e.ID != "" && !e.Used && c.memberOf(n) != "" {
+			e.Used = true
+			used = append(used, e)
+		}
+	}
+	return used
+}
+
+// reportMembers tells the other peers which of the conflicting networks have members on this peer.
+func (c *catalog) reportMembers() {
+	used := c.newlyUsed(c.table.Load().clashing)
+	c.merge(news{created: used})
+	for _, e := range used {
+		c.republish(e.ID)
+	}
+}
+
+// allocatedIn describes an address in n that this peer has allocated, or returns "".
+func (c *catalog) allocatedIn(n Network) string {
+	owners := c.ipam.Owners()
+	for owner, addrs := range inspect.Of(c.ipam).Unverified() {
+		owners = append(owners, ipam.Owned{Owner: owner, Addrs: addrs})
+	}
+	if c.ipam6 != nil {
+		owners = append(owners, c.ipam6.Owners()...)
+	}
+	for _, o := range owners {
+		if strings.HasSuffix(o.Owner, "@"+n.ID) { // a virtual address, which goes with its network
+			continue
+		}
+		if i := slices.IndexFunc(o.Addrs, func(p netip.Prefix) bool { return n.Contains(p.Addr()) }); i >= 0 {
+			return o.Addrs[i].Addr().String()
+		}
+	}
+	return ""
+}
