@@ -23,6 +23,10 @@ func TestModel(t *testing.T) {
 		"grants and arbitrary gossip": "-DBALLOTS=2 -DGOSSIP=1",
 		"competing reclaims":          "-DBALLOTS=3 -DGRANT=0",
 		"a voter leaves":              "-DBALLOTS=3 -DGRANT=0 -DDELAYS=0 -DLEAVE=1",
+		"seats are held and refused":  "-DBALLOTS=2 -DCOUNCIL=1",
+		"a dead voter is removed":     "-DBALLOTS=3 -DGRANT=0 -DDELAYS=0 -DCOUNCIL=1 -DRMPEER=1",
+		"a proposer loses its disk":   "-DBALLOTS=2 -DGRANT=0 -DCOUNCIL=1 -DWIPE=B",
+		"an owner loses its disk":     "-DBALLOTS=2 -DGRANT=0 -DCOUNCIL=1 -DWIPE=X",
 	} {
 		t.Run(what, func(t *testing.T) {
 			report := verify(t, spin, flags)
@@ -30,7 +34,11 @@ func TestModel(t *testing.T) {
 			require.NotRegexp(t, "not completed|too small|reached -DMEMLIM", report)
 		})
 	}
-	for _, flaw := range []string{"NOQUORUM", "NOFINISH", "NOBUSY", "NOLISTED", "NOINHERIT"} {
+
+	for _, flaw := range []string{
+		"NOQUORUM", "NOFINISH", "NOBUSY", "NOLISTED", "NOINHERIT",
+		"NOBALLOT -DGRANT=0 -DRMPEER=1", "NOABSTAIN -DGRANT=0 -DWIPE=X",
+	} {
 		t.Run(flaw, func(t *testing.T) {
 			require.Contains(t, verify(t, spin, "-DBALLOTS=2 -D"+flaw), "assertion violated")
 		})

@@ -2,7 +2,11 @@
  *
  * Peers A, B and X are the first voters, and G is a newcomer. The model follows one address, which X owns at
  * first. X may grant it to G. Any voter may lose its vote, any owner may be listed as absent and then be
- * reclaimed, and B may leave.
+ * reclaimed. B may leave, or die and be removed with rmpeer, and one voter may lose its disk.
+ *
+ * The model covers what rmpeer does to votes. That the removed peer's ranges are taken only once is the
+ * operator's promise. A peer that has decided alone neither dies nor loses its disk, because no protocol
+ * can recover a decision whose only copy is lost.
  *
  * A message is a peer's whole stored state. No message has to be delivered, and a proposer may stop at any
  * step, so the model includes partitions, crashes and stalled disks.
@@ -20,6 +24,9 @@
  *   DELAYS     how often a reclaim delay passes
  *   GRANT      whether X may grant the address to G
  *   LEAVE      whether B may leave, and resign without a ballot
+ *   COUNCIL    whether silent voters may keep their seats, and other peers may be refused a seat
+ *   RMPEER     whether B may die, and be removed at A
+ *   WIPE       the peer that may lose its disk: B or X
  *   GOSSIP     whether any peer may receive any peer's state; otherwise there are only the requests and
  *              responses of ballots and confirmations, and messages about a new owner or a resignation
  *
@@ -29,6 +36,8 @@
  *   NOBUSY     a lease is renewed while a ballot is open
  *   NOLISTED   a listed peer renews its lease
  *   NOINHERIT  the recipient of a grant keeps its own lease
+ *   NOBALLOT   rmpeer removes a vote although other peers are unreachable too
+ *   NOABSTAIN  a voter that has lost its disk votes at once
  */
 #define N 4
 #define A 0
@@ -49,6 +58,15 @@
 #endif
 #ifndef LEAVE
 #define LEAVE 0
+#endif
+#ifndef COUNCIL
+#define COUNCIL 0
+#endif
+#ifndef RMPEER
+#define RMPEER 0
+#endif
+#ifndef WIPE
+#define WIPE N
 #endif
 
 #define BIT(p) (1 << (p))
@@ -71,12 +89,17 @@ byte token[N] = X;
 byte generation[N], voters[N] = 7, listed[N], due[N];
 byte promised[N], accepted[N];
 byte nextVoters[N], nextListed[N], nextToken[N]; /* the accepted value */
-byte knowsLeft;                                  /* the peers that know that B has left */
+byte knowsLeft;                                  /* the peers that know that B has resigned */
 
 /* The volatile state of each peer. */
 byte answered[N]; /* the peers that have answered the current phase of its ballot; 0 without a ballot */
 byte confirmed[N];
 byte leases = 15;
+bool abstains; /* the peer WIPE withholds its roster and its ballots */
+byte heard;    /* the peers whose state it has merged meanwhile */
+
+bool dead, wiped;
+byte decidedAlone;
 
 byte ballots, delays, usedEpoch;
 byte decidedVoters[BALLOTS + 1], decidedListed[BALLOTS + 1], decidedToken[BALLOTS + 1];
@@ -87,8 +110,13 @@ inline closeBallots(c) {
   answered[c] = 0; confirmed[c] = 0
 }
 
-/* Peer b merges the state of peer a. */
-inline merge(a, b) {
+#ifdef NOABSTAIN
+#define ABSTAINS(p) 0
+#else
+#define ABSTAINS(p) (p == WIPE && abstains)
+#endif
+
+inline mergeRing(a, b) {
   if
   :: token[a] > token[b] ->
      token[b] = token[a];
@@ -101,10 +129,19 @@ inline merge(a, b) {
      :: else
      fi
   :: else
-  fi;
+  fi
+}
+
+inline mergeRoster(a, b) {
   knowsLeft = knowsLeft | HAS(knowsLeft, a) << b;
   if
   :: generation[a] > generation[b] ->
+     if
+     :: HAS(voters[a] & ~voters[b], b) && !promised[b] -> /* a seat for which it has not answered a ballot */
+        assert(b == WIPE && wiped);
+        abstains = true
+     :: else
+     fi;
      generation[b] = generation[a]; voters[b] = voters[a]; listed[b] = listed[a]; due[b] = 0;
      closeBallots(b)
   :: else
@@ -122,6 +159,21 @@ inline merge(a, b) {
      if
      :: answered[b] && promised[a] == promised[b] && (accepted[b] != promised[b] || accepted[a] == promised[b]) ->
         answered[b] = answered[b] | BIT(a)
+     :: else
+     fi
+  :: else
+  fi
+}
+
+/* Peer b merges the state of peer a. */
+inline merge(a, b) {
+  mergeRing(a, b);
+  if :: !ABSTAINS(a) -> mergeRoster(a, b) :: else fi;
+  if
+  :: ABSTAINS(b) ->
+     heard = heard | BIT(a) | BIT(b);
+     if
+     :: !HAS(VOTERS(b), b) || ((VOTERS(b) | nextVoters[b]) & ~heard) == 0 -> abstains = false; heard = 0
      :: else
      fi
   :: else
@@ -148,8 +200,8 @@ inline merge(a, b) {
 #else
 #define UNFINISHED(p) accepted[p]
 #endif
-#define PRESENT(p) (p != B || !HAS(knowsLeft, B))
-#define SENDS(a, b) (GOSSIP || OWNER(token[a]) == b && token[a] > token[b] || !PRESENT(a))
+#define PRESENT(p) (p != B || !HAS(knowsLeft, B) && !dead)
+#define SENDS(a, b) ((a != B || !dead) && (GOSSIP || OWNER(token[a]) == b && token[a] > token[b] || !PRESENT(a) || ABSTAINS(b)))
 #define USES(p) (HAS(leases, p) && OWNER(token[p]) == p)
 
 active proctype cluster() {
@@ -172,26 +224,32 @@ end:
             q != p && PRESENT(q) && !HAS(leases, p) && OWNER(token[p]) == p ->
             printf("%d asks %d to confirm\n", p, q);
             merge(p, q); merge(q, p);
-            confirmed[p] = confirmed[p] | BIT(q)
+            confirmed[p] = confirmed[p] | (ABSTAINS(q) -> 0 : BIT(q))
           }
        :: skip
        fi
     :: d_step {
-         !HAS(leases, p) && OWNER(token[p]) == p && MAJORITY(p, confirmed[p] | BIT(p)) && QUIET(p) && UNLISTED(p) ->
+         !HAS(leases, p) && OWNER(token[p]) == p && !ABSTAINS(p) &&
+         MAJORITY(p, confirmed[p] | BIT(p)) && QUIET(p) && UNLISTED(p) ->
          printf("%d renews its lease\n", p);
          leases = leases | BIT(p); confirmed[p] = 0
        }
     :: d_step {
-         p < X && PRESENT(p) && ballots < BALLOTS ->
+         p < X && PRESENT(p) && !ABSTAINS(p) && ballots < BALLOTS ->
          printf("%d begins a ballot\n", p);
          ballots++; promised[p] = (promised[p] | 3) + 1 + p; answered[p] = BIT(p)
        }
-    :: d_step {
-         PRESENT(p) && QUORUM(p) && accepted[p] != promised[p] ->
+    :: PRESENT(p) && QUORUM(p) && accepted[p] != promised[p] ->
+       if
+       :: m = answered[p]
+       :: COUNCIL -> m = answered[p] | VOTERS(p)          /* silent voters keep their seats */
+       :: COUNCIL -> m = answered[p] & VOTERS(p) | BIT(p) /* the other peers are on probation */
+       fi;
+       d_step {
          if
          :: UNFINISHED(p)
-         :: else -> /* the peers that have answered become the voters, and a silent owner is listed */
-            nextVoters[p] = answered[p];
+         :: else -> /* a silent owner is listed */
+            nextVoters[p] = m;
             nextListed[p] = BIT(OWNER(token[p])) & ~answered[p];
             nextToken[p] = 0;
             if
@@ -200,11 +258,12 @@ end:
             fi
          fi;
          printf("%d proposes voters %d, listed %d, token %d\n", p, nextVoters[p], nextListed[p], nextToken[p]);
-         accepted[p] = promised[p]; answered[p] = BIT(p)
+         accepted[p] = promised[p]; answered[p] = BIT(p); m = 0
        }
     :: d_step {
          PRESENT(p) && QUORUM(p) && accepted[p] == promised[p] ->
          printf("%d decides\n", p);
+         if :: (RMPEER && p == B || p == WIPE) && MAJORITY(p, BIT(p)) -> decidedAlone = decidedAlone | BIT(p) :: else fi;
          k = generation[p] + 1;
          assert(!decidedVoters[k] ||
            decidedVoters[k] == nextVoters[p] && decidedListed[k] == nextListed[p] && decidedToken[k] == nextToken[p]);
@@ -216,6 +275,24 @@ end:
     :: d_step { GRANT && p == X && token[X] == X -> printf("%d grants to %d\n", X, G); token[X] = 4 + G; confirmed[X] = 0 }
     :: d_step { GRANT && p == G && OWNER(token[G]) != G -> leases = leases | BIT(G) } /* a newcomer has a fresh lease */
     :: d_step { LEAVE && p == B && PRESENT(B) -> printf("%d leaves\n", B); knowsLeft = BIT(B); answered[B] = 0 }
+    :: d_step { RMPEER && p == B && PRESENT(B) && !HAS(decidedAlone, B) -> printf("%d dies\n", B); dead = true; answered[B] = 0 }
+    :: d_step {
+         /* A ballot ends the vote of a removed peer, as it does for any silent voter. The exception is this step,
+          * in which no other peer is missing, and A has collected all their states. */
+         p == A && dead && !HAS(knowsLeft, A) ->
+         printf("%d removes the vote of %d\n", A, B);
+#ifndef NOBALLOT
+         merge(X, A); merge(G, A);
+#endif
+         knowsLeft = knowsLeft | BIT(A)
+       }
+    :: d_step {
+         p == WIPE && !wiped && !HAS(decidedAlone, p) ->
+         printf("%d loses its disk\n", p);
+         token[p] = X; generation[p] = 0; voters[p] = 7; listed[p] = 0; due[p] = 0;
+         closeBallots(p);
+         leases = leases & ~BIT(p); wiped = true; abstains = true
+       }
     :: d_step {
          p == 0 && delays < DELAYS && (listed[A] | listed[B]) ->
          printf("a delay passes\n");
