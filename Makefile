@@ -67,8 +67,9 @@ lint apidiff: export GOGC = 400
 
 ##@ The further stages of the gate, which .ci/run runs in this order
 
-apidiff: ## check that the API of the last release is intact
+apidiff: ## check that the API of the last release is intact, and builds with the oldest dependencies
 	@$(WORKSPACE) apidiff
+	GOWORK=off go build ./fastdp/node/nodetest
 
 test-pin: ## check that "go install" gets the SDK of the committed HEAD; the gate does so only on the published main
 	go test -tags importers -count=1 -run TestImporters/Pin ./internal/tools/workspace
