@@ -61,14 +61,12 @@ func (st *state) currentRole() roster.Role {
 	return st.role
 }
 
-// resign gives up the vote of a peer that has left or was removed, and reports whether it had one.
-func (st *state) resign(p peer.Name) bool {
-	if !st.roster.Resign(p) {
-		return false
+// resign ends the vote of a peer without a ballot. See [roster.Elector.Resign] for when that is safe.
+func (st *state) resign(p peer.Name) {
+	if st.roster.Resign(p) {
+		st.announce()
+		st.out.broadcast = true
 	}
-	st.announce()
-	st.out.broadcast = true
-	return true
 }
 
 // rosterInput returns the input for a decision about the roster.
@@ -123,6 +121,7 @@ func (rc *recovery) applyRoster(fx roster.Effects, now time.Time) {
 			rc.out.update(p)
 		}
 	}
+	rc.out.queryAll(fx.Ask)
 	if len(fx.Unresponsive) > 0 {
 		rc.log.Warn("peers did not respond to a ballot; they have no vote until they recover", "peers", rc.names(fx.Unresponsive))
 	}

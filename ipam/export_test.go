@@ -37,6 +37,9 @@ func (a *Allocator) OmitRoster() {
 	a.published.Store(a.core.snapshot(nil))
 }
 
+// OmitCouncil has a peer choose voters like release 0.7.
+func (a *Allocator) OmitCouncil() { a.core.roster.NoCouncil = true }
+
 // OmitEpochs has a peer reclaim ranges without a new epoch.
 func (a *Allocator) OmitEpochs() {
 	a.core.recovery.takeRanges = func(r *ring.Ring, from, to peer.Name, _ uint64) (*ring.Ring, []addr.Range) {

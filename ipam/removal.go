@@ -44,6 +44,9 @@ func (a *Allocator) Release(ctx context.Context) error {
 // from every reachable peer. It waits a few seconds at most, and logs the peers that did not
 // respond.
 //
+// If the peer is one of [Status.Voters], a majority of the voters ends its vote a few seconds later. Without a
+// majority, it keeps its vote until all other unreachable peers have been taken over too.
+//
 // TakeOver fails with [ErrReachable] if the peer is still in the mesh. It returns 0 for the local
 // peer and for a peer that owns no ranges. The caller must ensure that only one peer in the cluster
 // takes over a given peer.
@@ -52,8 +55,8 @@ func (a *Allocator) TakeOver(ctx context.Context, gone peer.Name) (uint64, error
 	return a.takeOver(ctx, gone.String(), others, func() (uint64, error) { return a.core.takeover.take(gone, others, a.now()) })
 }
 
-// TakeOverUnreachable is like [Allocator.TakeOver] for all peers that are unreachable, and also removes
-// their votes. It restores the power to reclaim after most hosts were lost at once; see
+// TakeOverUnreachable is like [Allocator.TakeOver] for all peers that are unreachable. It overrides a lost
+// majority, and so restores the power to reclaim after most voters were lost at once; see
 // [Status.MajorityLost]. Do not call it during a partition, because the hosts on the other side would
 // go on using their addresses.
 func (a *Allocator) TakeOverUnreachable(ctx context.Context) (uint64, error) {

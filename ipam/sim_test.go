@@ -60,7 +60,7 @@ type plan struct {
 	bootstrap string                          // see below
 	delay     time.Duration                   // after which unreachable peers are reclaimed; negative: never
 	hasty     bool                            // the operator takes over peers while others are down that may have newer rings
-	earlier   float64                         // the probability that a peer starts with the protocol of release 0.6
+	earlier   float64                         // the probability that a peer starts with the protocol of release 0.6, and likewise of 0.7
 	weaken    func(*ipam.Allocator)           // removes a safeguard; nil: none
 	store     func(*ipam.MemStore) ipam.Store // wraps the store of a peer; nil: nothing does
 }
@@ -157,9 +157,13 @@ func simulate(t *testing.T, p plan, events *tally) (wrong string) {
 
 // prepare chooses the release of a peer that is about to run, and removes the plan's safeguard.
 func (s *sim) prepare(a *ipam.Allocator) {
-	if s.releases.Float64() < s.earlier {
+	switch draw := s.releases.Float64(); {
+	case draw < s.earlier:
 		s.trace("the next peer runs release 0.6")
 		a.OmitRoster()
+	case draw < 2*s.earlier:
+		s.trace("the next peer runs release 0.7")
+		a.OmitCouncil()
 	}
 	if s.weaken != nil {
 		s.weaken(a)

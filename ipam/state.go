@@ -83,6 +83,7 @@ func (st *state) view() liveness.View {
 	return liveness.View{
 		Self: st.self, Members: st.members, Ring: st.ring, Usable: st.usable,
 		Voters: st.roster.Voters(), Generation: st.roster.Generation().Number, Unsettled: st.roster.Unsettled(st.self),
+		Unavailable: st.roster.UnavailableVoters(),
 	}
 }
 

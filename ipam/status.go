@@ -67,7 +67,8 @@ type Status struct {
 	// MajorityLost reports that no majority has been reachable for some minutes, so no ranges are reclaimed.
 	// If the other peers are gone for good, call [Allocator.TakeOverUnreachable].
 	MajorityLost bool `json:"majority_lost,omitempty"`
-	// Voters lists the peers that vote on reclaims, by seniority. It is empty while votes are weighed by address
+	// Voters lists the peers that vote on reclaims, by seniority: normally the three or five hosts that have
+	// been in the cluster the longest. It is empty while votes are weighed by address
 	// space, because a peer of release 0.6 or earlier owns a range.
 	Voters []peer.Name `json:"voters,omitempty"`
 }
@@ -175,8 +176,7 @@ func (a *Allocator) Status() Status {
 		}
 	}
 	if c.hasRing() && !s.Fenced {
-		view := c.view()
-		s.Majority = view.Majority(view.Reachable)
+		s.Majority = c.view().ReachesMajority()
 	}
 	s.Voters = c.roster.Voters()
 	s.MajorityLost = !c.released && c.liveness.MajorityLost(c.view(), a.now().Round(0))

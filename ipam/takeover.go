@@ -105,7 +105,7 @@ func (tk *takeover) takeUnreachable(reachable []peer.Name, now time.Time) (total
 	return total, nil
 }
 
-// take moves all ranges of a dead peer to this peer, and returns the number of free addresses gained.
+// take removes a dead peer, and returns the number of free addresses gained.
 func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (uint64, error) {
 	if gone != tk.self && tk.overlaps.Owns(gone) {
 		if tk.members.Reachable(gone) {
@@ -124,7 +124,41 @@ func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (
 	if tk.members.Reachable(gone) {
 		return 0, fmt.Errorf("ipam: take over %s: %w", tk.name(gone), ErrReachable)
 	}
-	tk.resign(gone)
+
+	if tk.roster.Remove(gone) {
+		tk.announce()
+		tk.out.broadcast = true
+	}
+	n := tk.takeRanges(gone, reachable, now)
+	tk.overrideLostMajority()
+
+	return n, nil
+}
+
+// overrideLostMajority ends the votes of the removed peers without a ballot, once the operator has removed
+// every peer that is missing. Until then, the other missing peers may be running beyond a partition, and may
+// have the majority there.
+func (tk *takeover) overrideLostMajority() {
+	view := tk.view()
+	if view.ReachesMajority() && tk.liveness.HasMajority() { // the latter is false if the ballots have stalled
+		return
+	}
+
+	missing := slices.DeleteFunc(slices.Concat(view.Voters, tk.ring.Owners()), tk.known)
+	for _, p := range missing {
+		if tk.ring.HasOwner(p) || !tk.roster.Removed(p) {
+			return
+		}
+	}
+
+	for _, p := range missing {
+		tk.log.Warn("majority lost; vote of a removed peer ended without a ballot", "peer", tk.name(p))
+		tk.resign(p)
+	}
+}
+
+// takeRanges moves the ranges and settles the disputes of a dead peer, and returns the number of free addresses gained.
+func (tk *takeover) takeRanges(gone peer.Name, reachable []peer.Name, now time.Time) uint64 {
 	before := tk.free.Len()
 	won := tk.winDisputes(gone, func(v uint32) uint32 { return max(v, v+ring.DisputeStep) }) // the sum may overflow
 	next, moved := tk.ring.Transfer(gone, tk.self)
@@ -132,7 +166,7 @@ func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (
 		next, moved = tk.ring.ReclaimInLaps(gone, tk.self, 2) // the open ballot must not undo the takeover
 	}
 	if len(moved) == 0 && !won {
-		return 0, nil
+		return 0
 	}
 	tk.changeRing(next)
 	n := tk.free.Len().Sub(before).Uint64()
@@ -141,5 +175,5 @@ func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (
 	tk.log.Info("address ranges taken over", "peer", gone, "addresses", n)
 	tk.holdDown.BeginBrief(reachable, now)
 	tk.wake(now)
-	return n, nil
+	return n
 }

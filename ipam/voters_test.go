@@ -291,18 +291,6 @@ func TestBriefReturnRestartsTheDelay(t *testing.T) {
 	})
 }
 
-func TestVotersAreBounded(t *testing.T) {
-	labtest.Heavy(t)
-	inCluster(t, func(t *testing.T, w *world) {
-		w.found(1)
-		for i := 2; i <= 70; i++ {
-			w.start(i, soon(seed(1)))
-		}
-		w.pass(40 * time.Second)
-		require.Len(t, w.nodes[name(1)].Status().Voters, 63)
-	})
-}
-
 // TestRollback rolls hosts back to the protocol of release 0.6, and upgrades them again. Dead hosts are
 // reclaimed at each stage.
 func TestRollback(t *testing.T) {

@@ -7,6 +7,9 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
+// briefPatience is long enough for a host that has just started to connect to all running voters.
+const briefPatience = 30 * time.Second
+
 // FenceResult is the result of [Tracker.CheckFence].
 type FenceResult uint8
 
@@ -15,7 +18,7 @@ const (
 	FenceHolds FenceResult = iota
 	// FenceConfirmed means that a majority has confirmed the ring.
 	FenceConfirmed
-	// FenceAbandoned means that no majority has been reachable for the settle time. The peer is now
+	// FenceAbandoned means that no majority has been reachable for some time. The peer is now
 	// cut off, and uses its ranges again. Otherwise the survivors of a cluster that has lost most
 	// of its peers could never allocate another address.
 	FenceAbandoned
@@ -58,13 +61,13 @@ func (t *Tracker) Confirm(p peer.Name, reclaimsUs bool, now time.Time) {
 func (t *Tracker) ForgetConfirmations() { clear(t.confirmed) }
 
 // CheckFence lifts the fence if a majority, including this peer, has recently confirmed the ring,
-// or if no majority has been reachable for the settle time. While the fence holds, ask lists the
+// or if no majority has been reachable for some time. While the fence holds, ask lists the
 // peers to ask for their rings.
 func (t *Tracker) CheckFence(v View, now time.Time) (result FenceResult, ask []peer.Name) {
 	switch {
 	case !t.fenced:
 		return t.renewEarly(v, now)
-	case !t.HasMajority() && now.Sub(t.isolated) >= t.settle:
+	case !t.HasMajority() && now.Sub(t.isolated) >= t.patience(v):
 		t.fenced, t.cutOff, t.confirmed = false, true, nil
 		return FenceAbandoned, nil
 	case !t.HasMajority():
@@ -75,6 +78,16 @@ func (t *Tracker) CheckFence(v View, now time.Time) (result FenceResult, ask []p
 		return FenceHolds, nil
 	}
 	return t.countConfirmations(v, FenceConfirmed, now)
+}
+
+// patience returns how long a fenced peer waits for a majority to become reachable. If most owners are here
+// but the voters are not, the voters were probably the last hosts to be shut down, and are still off.
+func (t *Tracker) patience(v View) time.Duration {
+	if len(v.Voters) > 0 && v.reachesMostOwners() {
+		return min(t.settle, briefPatience)
+	}
+
+	return t.settle
 }
 
 // renewEarly renews a lease that is half over by confirmations, without waiting for the settle time. If hosts

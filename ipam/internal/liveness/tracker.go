@@ -15,6 +15,7 @@
 //     was stopped or suspended. It does not use its ranges until a majority has sent it their
 //     rings, which would show a reclaim. It is then in contact again. If no majority is reachable
 //     for the settle time, which is at most ten minutes ([Tracker.Settle]), the peer becomes cut off.
+//     If it can reach most owners, it waits for only half a minute.
 //
 // The package does no I/O and has no clock. Callers pass the wall-clock time, because the monotonic
 // clock stops while the machine is suspended.
@@ -203,7 +204,7 @@ func (t *Tracker) UpdateContact(v View, reliable bool, now time.Time) (fx Effect
 // updateMajority records whether a majority is reachable. Voters that cannot settle the roster, for
 // example because their disks are full, count as no majority. Otherwise they would keep this peer fenced.
 func (t *Tracker) updateMajority(v View, now time.Time) {
-	reachable := v.Majority(v.Reachable)
+	reachable := v.ReachesMajority()
 	switch {
 	case !reachable || !v.Unsettled:
 		t.unsettled = time.Time{}

@@ -1,6 +1,8 @@
 package liveness
 
 import (
+	"slices"
+
 	"github.com/overweave/overweave/ipam/internal/addr"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/mesh/peer"
@@ -24,9 +26,10 @@ type View struct {
 	Usable  []addr.Range // ranges of Self that no other peer claims
 
 	// These fields come from package roster.
-	Voters     []peer.Name // by seniority; if empty, votes are weighed by address space
-	Generation uint64      // changes with each new roster
-	Unsettled  bool        // a ballot is open, or Self is listed as absent
+	Voters      []peer.Name // by seniority; if empty, votes are weighed by address space
+	Unavailable []peer.Name // the voters that cannot vote even if they are reachable
+	Generation  uint64      // changes with each new roster
+	Unsettled   bool        // a ballot is open, or Self is listed as absent
 }
 
 // Reachable reports whether p is Self or is in the mesh.
@@ -52,6 +55,25 @@ func (v View) Majority(in func(peer.Name) bool) bool {
 		}
 	}
 	return 2*votes > len(counted)
+}
+
+// ReachesMajority reports whether a majority is reachable and able to vote.
+func (v View) ReachesMajority() bool {
+	return v.Majority(func(p peer.Name) bool { return v.Reachable(p) && !slices.Contains(v.Unavailable, p) })
+}
+
+// reachesMostOwners reports whether more than half of the owners of ranges are reachable, whoever votes.
+func (v View) reachesMostOwners() bool {
+	owners := v.Ring.Owners()
+
+	reachable := 0
+	for _, p := range owners {
+		if v.Reachable(p) {
+			reachable++
+		}
+	}
+
+	return 2*reachable > len(owners)
 }
 
 // OwnsMajority reports whether the peers selected by in own more than half of the address space, or

@@ -51,7 +51,7 @@ func newCluster(size int) *cluster {
 		p := peer.Name(i + 1)
 		all = append(all, p)
 		state.Voters = append(state.Voters, Voter{Peer: p, Term: 1})
-		state.Members[p] = Member{Role: Candidate, Version: 1, Since: 1}
+		state.Members[p] = Member{Role: Candidate, Version: 1, Since: 1, Council: true}
 		delays[p] = delay
 	}
 
@@ -96,6 +96,14 @@ func (c *cluster) setRole(p peer.Name, role Role) {
 	c.nodes[p].role = role
 	for _, n := range c.nodes {
 		n.setRole(p, role)
+	}
+}
+
+// rollBack makes all peers follow the rules of release 0.7.
+func (c *cluster) rollBack() {
+	for p, n := range c.nodes {
+		n.NoCouncil = true
+		n.Declare(p, n.role)
 	}
 }
 

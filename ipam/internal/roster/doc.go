@@ -11,9 +11,10 @@
 // A [Roster] lists the voters and the absent owners. Each voter has one vote, however many addresses
 // it owns. If the number of voters is even, the most junior voter is not counted, so there are no ties.
 //
-// A majority of the voters replaces the roster with the next generation whenever a host joins or
-// becomes unreachable (dynamic voting). A lost host therefore loses its vote within seconds, and its
-// ranges only after the delay. A cluster that loses one host at a time keeps its majority.
+// The voters are a council of the longest-lived hosts, five at most. When a voter becomes unreachable, a
+// majority replaces the roster with the next generation, in which another host has the seat (dynamic voting).
+// A cluster that replaces one host at a time thus keeps its majority. Seats are added only for hosts that
+// have completed a probation, so short-lived hosts do not outvote the permanent hosts.
 //
 // Each generation is decided by one instance of Paxos:
 //
@@ -24,7 +25,7 @@
 //     of the highest accepted ballot. It stores the result, and sends it to the proposer.
 //  3. Propose. Once a majority has sent back its ballot, the proposer accepts a [Value] and sends its
 //     state again. If any earlier ballot has a value, the proposer must choose the latest such value.
-//     Otherwise it chooses a roster whose voters are the peers that have responded.
+//     Otherwise it chooses a roster in which every new voter is a peer that has responded.
 //  4. Decide. Once a majority has sent back that value without a higher ballot, the value's roster
 //     becomes current.
 //
@@ -48,11 +49,17 @@
 //  4. A grant does not evade invariant 3, because the recipient inherits the donor's last contact. A
 //     fenced recipient sends its ring to the peers that confirm it, so every later ballot knows of the grant.
 //  5. A voter that leaves may resign without a ballot. Its last state spreads with its resignation,
-//     so a peer that no longer counts the voter knows everything that the voter has promised.
+//     so a peer that no longer counts the voter knows everything that the voter has promised. A dead
+//     voter cannot resign, so its vote ends by a ballot, unless the operator has declared every missing peer dead.
+//  6. A voter that has lost its store abstains until it has merged the states of all other voters. A
+//     store that was restored from a backup cannot be recognized. It can help an outdated minority to
+//     decide a roster of its own, and the later roster wins when the peers meet.
 //
 // The file reclaim.pml is a model of these rules, which TestModel checks exhaustively.
 //
 // # Earlier releases
+//
+// Release 0.7 gives every host a seat. All peers do the same while any member runs that release.
 //
 // Release 0.6 weighs votes by address space. A majority of the address space therefore decides the
 // first roster, once all owners have announced that they know rosters. If a peer of an earlier release

@@ -17,10 +17,14 @@ type Elector struct {
 	// Quorum decides whether enough peers have responded. Nil means [liveness.View.Majority]. A test
 	// replaces it, to show that the vote is necessary.
 	Quorum func(v liveness.View, responded func(peer.Name) bool) bool
+	// NoCouncil makes the peer choose voters and relay members as release 0.7 does. It is for tests.
+	NoCouncil bool
 
 	state   State
 	attempt *attempt // our ballot, while it is the highest
 	waited  int      // the ticks for which a ballot has been needed; negative after another peer's ballot
+
+	heard map[peer.Name]bool // the peers whose states we have merged while abstaining; nil unless we abstain
 
 	clock    time.Time     // when the ages were last advanced
 	unstored time.Duration // by how much they have advanced since they were last announced
@@ -47,6 +51,7 @@ type Effects struct {
 	Announce  bool        // the state has changed, and must be stored before it is sent
 	Broadcast bool        // send our state to all peers
 	Send      []peer.Name // send our state to these peers
+	Ask       []peer.Name // request the states of these peers
 	Replaced  bool        // the roster has been replaced by a later generation
 	Reclaimed []peer.Name // that generation has reclaimed the ranges of these peers
 	Heir      peer.Name   // the new owner of those ranges, or 0
@@ -62,14 +67,19 @@ func (e *Elector) Restore(s *State) { e.state = *s }
 // Reset drops the roster. It is called when the ring is replaced by an unrelated ring.
 func (e *Elector) Reset() {
 	for p, m := range e.state.Members {
-		e.state.Members[p] = Member{Role: m.Role}
+		e.state.Members[p] = Member{Role: m.Role, Council: m.Council}
 	}
 	e.state = State{Members: e.state.Members}
 	e.attempt = nil
+	e.heard = nil
 }
 
 // State returns a copy of the state, to be stored or gossiped.
 func (e *Elector) State() *State {
+	if e.abstains() {
+		return &State{Members: maps.Clone(e.state.Members)}
+	}
+
 	s := e.state
 	s.Roster = s.Roster.clone()
 	s.Members = maps.Clone(s.Members)
@@ -138,21 +148,26 @@ func (e *Elector) Resign(p peer.Name) bool {
 	return true
 }
 
-// Declare sets the role of the local peer, and reports whether it has changed.
-func (e *Elector) Declare(self peer.Name, role Role) bool { return e.setRole(self, role) }
-
 // Tick does the periodic work. It begins a ballot if it is this peer's turn, or continues our ballot.
 func (e *Elector) Tick(in Input) (fx Effects) {
 	e.advance(&in, &fx)
 	e.forgetMembers(&in, &fx)
 	e.retireVoters(&in, &fx)
+	e.endAbstention(&in, &fx)
 	fx.Announce = e.Declare(in.Self, in.Role) || fx.Announce
+
 	in.Voters = e.Voters()
-	if e.attempt != nil {
+	e.recordNewcomers(&in, &fx)
+
+	switch {
+	case e.abstains():
+		e.askUnheard(&in, &fx)
+	case e.attempt != nil:
 		e.retry(&in, &fx)
-	} else if e.isOurTurn(&in) {
+	case e.isOurTurn(&in):
 		e.begin(&in, &fx)
 	}
+
 	return fx
 }
 
@@ -182,14 +197,18 @@ func (e *Elector) advance(in *Input, fx *Effects) {
 // the state. direct reports that the message came straight from that peer.
 func (e *Elector) Receive(in Input, from peer.Name, s *State, direct bool) (fx Effects) {
 	e.advance(&in, &fx)
+
 	if e.state.Generation.Compare(s.Generation) < 0 {
+		if !e.abstains() && e.hasForgottenSeat(in.Self, &s.Roster) {
+			e.heard = make(map[peer.Name]bool)
+		}
 		e.replace(&in, s.Roster, &fx)
+		e.askUnheard(&in, &fx)
 	} else if e.state.absorb(&s.Roster) {
 		fx.Announce = true
 	}
-	for p, m := range s.Members {
-		e.mergeMember(&in, p, m, &fx)
-	}
+
+	e.mergeMembers(&in, from, s.Members, &fx)
 	if e.Declare(in.Self, in.Role) {
 		fx.Announce = true
 		fx.Send = append(fx.Send, from)
@@ -201,6 +220,13 @@ func (e *Elector) Receive(in Input, from peer.Name, s *State, direct bool) (fx E
 		in.Voters = e.Voters()
 		e.mergeBallots(&in, from, s, &fx)
 	}
+
+	if e.abstains() {
+		e.heard[from] = true
+		e.endAbstention(&in, &fx)
+		e.Declare(in.Self, in.Role)
+	}
+
 	return fx
 }
 

@@ -34,7 +34,7 @@ func TestResetKeepsOnlyRoles(t *testing.T) {
 	one.Reset()
 	require.Zero(t, one.Generation())
 	require.False(t, one.Busy())
-	require.Equal(t, Member{Role: Candidate}, one.State().Members[2])
+	require.Equal(t, Member{Role: Candidate, Council: true}, one.State().Members[2])
 
 	c.down[3] = true
 	two.Reset()
@@ -135,8 +135,10 @@ func TestMergeMember(t *testing.T) {
 		name       string
 		a, b, want Member
 	}{
-		{"later role", Member{Unavailable, 1, 0}, Member{Candidate, 2, 0}, Member{Candidate, 2, 0}},
-		{"lower role in a tie", Member{Unavailable, 2, 0}, Member{Candidate, 2, 0}, Member{Unavailable, 2, 0}},
+		{"later role", Member{Unavailable, 1, 0, false}, Member{Candidate, 2, 0, false}, Member{Candidate, 2, 0, false}},
+		{"lower role in a tie", Member{Unavailable, 2, 0, false}, Member{Candidate, 2, 0, false}, Member{Unavailable, 2, 0, false}},
+		{"relayed by release 0.7", Member{Council: true}, Member{}, Member{Council: true}},
+		{"rolled back", Member{Council: true}, Member{Version: 1}, Member{Version: 1}},
 		{"earlier first vote", Member{Since: 5}, Member{Since: 7}, Member{Since: 5}},
 		{"only first vote", Member{Since: 5}, Member{}, Member{Since: 5}},
 	} {
@@ -172,7 +174,7 @@ func TestOtherClusterChangesNoRoles(t *testing.T) {
 	delete(one.state.Members, 3)
 	one.state.Members[2] = Member{Role: Candidate}
 
-	one.Introduce(one.input(), &State{Members: map[peer.Name]Member{2: {Unavailable, 9, 9}, 3: {Substitute, 9, 9}}})
+	one.Introduce(one.input(), &State{Members: map[peer.Name]Member{2: {Unavailable, 9, 9, false}, 3: {Substitute, 9, 9, false}}})
 	require.Equal(t, Candidate, one.Role(2))
 	require.Equal(t, Member{Role: Substitute}, one.State().Members[3])
 }

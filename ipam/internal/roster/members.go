@@ -1,7 +1,6 @@
 package roster
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -14,14 +13,14 @@ type Role uint8
 const (
 	// Legacy is a peer that knows no rosters, or about which nothing is known.
 	Legacy Role = iota
-	// Unavailable is a peer that has left, or has not responded to a ballot.
+	// Unavailable is a peer that has left, was removed, abstains, or has not responded to a ballot.
 	Unavailable
 	// Reclaiming is a peer that takes part in a reclaim of package reclaim, which must end before the
 	// first roster is decided.
 	Reclaiming
 	// Substitute is a peer that may disappear at any time. It only fills a vacancy among few voters.
 	Substitute
-	// Candidate is a peer that gets a vote while it is reachable.
+	// Candidate is a peer that gets a seat if it is senior enough.
 	Candidate
 )
 
@@ -30,34 +29,96 @@ const (
 // unavailable until it has recovered.
 type Member struct {
 	Role    Role
-	Version uint64 // increases with each change of Role
-	Since   uint64 // the generation in which the peer first had a vote; 0 if it never had one
+	Version uint64 // increases with each change of Role or Council
+	Since   uint64 // the Unix time at which the voters first saw the peer, or 0
+	Council bool   // the peer knows the rules of the council, which release 0.7 lacks
 }
 
-// merge returns the later role and the earlier first vote.
+// merge returns the later role and the earlier time of joining.
 func (m Member) merge(other Member) Member {
-	if cmp.Or(cmp.Compare(other.Version, m.Version), cmp.Compare(m.Role, other.Role)) > 0 {
-		m.Role, m.Version = other.Role, other.Version
+	switch {
+	case other.Version > m.Version:
+		m.Role = other.Role
+		m.Version = other.Version
+		m.Council = other.Council
+	case other.Version == m.Version:
+		m.Role = min(m.Role, other.Role)
+		m.Council = m.Council || other.Council // release 0.7 drops the flag from the entries that it relays
 	}
-	if m.Since == 0 || other.Since != 0 && other.Since < m.Since {
+
+	if m.Since == 0 || (other.Since != 0 && other.Since < m.Since) {
 		m.Since = other.Since
 	}
+
 	return m
 }
 
 // Role returns the role of a peer.
 func (e *Elector) Role(p peer.Name) Role { return e.state.Members[p].Role }
 
+// Declare sets the role of the local peer, and reports whether its entry has changed.
+func (e *Elector) Declare(self peer.Name, role Role) bool {
+	if e.abstains() {
+		role = Unavailable
+	}
+
+	return e.setMember(self, role, !e.NoCouncil)
+}
+
 // setRole changes the role of a peer, and reports whether it was different.
 func (e *Elector) setRole(p peer.Name, role Role) bool {
+	return e.setMember(p, role, e.state.Members[p].Council)
+}
+
+// setMember changes the entry of a peer, and reports whether it was different.
+func (e *Elector) setMember(p peer.Name, role Role, council bool) bool {
 	m := e.state.Members[p]
-	if m.Role == role {
+	if m.Role == role && m.Council == council {
 		return false
 	}
+
 	m.Role = role
+	m.Council = council
 	m.Version++
 	e.putMember(p, m)
 	return true
+}
+
+// Remove records that the operator has declared p dead, and reports whether that is news. The peer keeps its
+// vote until the next ballot, but no seat is held for it.
+func (e *Elector) Remove(p peer.Name) bool {
+	return e.Role(p) != Legacy && e.setRole(p, Unavailable)
+}
+
+// Removed reports whether an unreachable peer is not expected back.
+func (e *Elector) Removed(p peer.Name) bool { return e.Role(p) == Unavailable }
+
+// UnavailableVoters returns the voters that cannot vote even if they are reachable.
+func (e *Elector) UnavailableVoters() (list []peer.Name) {
+	for _, v := range e.state.Voters {
+		if e.Role(v.Peer) == Unavailable {
+			list = append(list, v.Peer)
+		}
+	}
+
+	return list
+}
+
+// recordNewcomers begins the probation of the peers that have joined. Only the most senior reachable voter
+// does so, so that the clock of a newcomer has no influence on its seniority.
+func (e *Elector) recordNewcomers(in *Input, fx *Effects) {
+	senior := slices.IndexFunc(in.Voters, in.Reachable)
+	if senior < 0 || in.Voters[senior] != in.Self || !e.usesCouncil() {
+		return
+	}
+
+	for p, m := range e.state.Members {
+		if m.Since == 0 && m.Role == Candidate && in.Reachable(p) {
+			m.Since = e.nextNumber(in.Now)
+			e.putMember(p, m)
+			fx.Announce = true
+		}
+	}
 }
 
 func (e *Elector) putMember(p peer.Name, m Member) {
@@ -85,13 +146,28 @@ func (e *Elector) forgetMembers(in *Input, fx *Effects) {
 func (e *Elector) Introduce(in Input, s *State) (fx Effects) {
 	for p, m := range s.Members {
 		if _, known := e.state.Members[p]; !known && p != in.Self {
-			e.mergeMember(&in, p, Member{Role: m.Role}, &fx)
+			e.mergeMember(&in, p, Member{Role: m.Role, Council: m.Council}, &fx)
 		}
 	}
 	return fx
 }
 
+// mergeMembers merges the entries that the peer from has sent.
+func (e *Elector) mergeMembers(in *Input, from peer.Name, theirs map[peer.Name]Member, fx *Effects) {
+	for p, m := range theirs {
+		e.mergeMember(in, p, m, fx)
+	}
+
+	// A peer that was rolled back to release 0.7 cannot withdraw its own flag.
+	if e.state.Members[from].Council && !theirs[from].Council {
+		e.setMember(from, e.Role(from), false)
+		fx.Announce = true
+	}
+}
+
 func (e *Elector) mergeMember(in *Input, p peer.Name, theirs Member, fx *Effects) {
+	theirs.Council = theirs.Council && !e.NoCouncil
+
 	ours, known := e.state.Members[p]
 	if known {
 		theirs = ours.merge(theirs)

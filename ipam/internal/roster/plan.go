@@ -1,26 +1,20 @@
 package roster
 
 import (
-	"cmp"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-const (
-	// fewVoters is the smallest number of voters that can lose any one of them.
-	fewVoters = 3
-	// maxGrace is the longest time for which an owner without a vote may be unreachable before it is
-	// listed. It saves two ballots for each restart in a large cluster.
-	maxGrace = time.Minute
-)
+// maxGrace is the longest time for which an owner without a vote may be unreachable before it is
+// listed. It saves two ballots for each restart.
+const maxGrace = time.Minute
 
 // plan returns the roster that should follow the current roster. present selects the peers that may
 // get a vote. The result has no voters if the protocol of release 0.6 must apply.
 func (e *Elector) plan(in *Input, present func(peer.Name) bool) Roster {
-	number := max(e.state.Generation.Number+1, uint64(max(in.Now.Unix(), 0)))
+	number := e.nextNumber(in.Now)
 	next := Roster{Generation: Serial{number, in.Self}}
 	owners := in.Ring.Owners()
 	if !e.mayBeActive(in, owners) {
@@ -86,58 +80,19 @@ func (e *Elector) isDue(in *Input, a *Absence) bool {
 
 // planVoters returns the voters of next, by seniority.
 func (e *Elector) planVoters(in *Input, present func(peer.Name) bool, next *Roster) []peer.Name {
-	var voters, substitutes []peer.Name
-	for _, p := range in.Members.Names() {
-		switch {
-		case !present(p):
-		case e.Role(p) == Candidate:
-			voters = append(voters, p)
-		case e.Role(p) == Substitute:
-			substitutes = append(substitutes, p)
-		}
+	choose := e.planAllVote
+	if e.usesCouncil() {
+		choose = e.planCouncil
 	}
-	if len(voters) > MaxVoters {
-		// The sample must not depend on age or name, because hosts tend to be replaced in such orders.
-		slices.SortFunc(voters, func(p, q peer.Name) int { return cmp.Compare(scramble(p), scramble(q)) })
-		voters = voters[:MaxVoters]
-	}
-	former := e.state.seated()
-	seats := min(len(former), fewVoters)
-	if len(voters) == 0 {
-		seats = fewVoters
-	}
-	if vacant := seats - len(voters); vacant > 0 {
-		e.sortBySeniority(in, substitutes)
-		voters = append(voters, substitutes[:min(vacant, len(substitutes))]...)
-	}
-	if len(voters) < fewVoters && len(former) > 0 {
-		// Of two voters, only the senior is counted. That power should not pass to a short-lived host
-		// while the most senior host merely reboots.
-		if a := next.absence(former[0]); a != nil && a.Age < in.Liveness.Settle() {
-			voters = append(voters, a.Peer)
-		}
-	}
+
+	voters := choose(in, present, next)
 	e.sortBySeniority(in, voters)
 	return voters
 }
 
-// sortBySeniority puts first the peers that are most likely to stay.
-func (e *Elector) sortBySeniority(in *Input, list []peer.Name) {
-	key := func(p peer.Name) (substitute int, since uint64, joiner int) {
-		if e.Role(p) == Substitute {
-			substitute = 1
-		}
-		if _, seed := slices.BinarySearch(in.Ring.Seeds, p); !seed {
-			joiner = 1
-		}
-		return substitute, cmp.Or(e.state.Members[p].Since, math.MaxUint64), joiner
-	}
-	slices.SortFunc(list, func(p, q peer.Name) int {
-		pSubstitute, pSince, pJoiner := key(p)
-		qSubstitute, qSince, qJoiner := key(q)
-		return cmp.Or(cmp.Compare(pSubstitute, qSubstitute), cmp.Compare(pSince, qSince), cmp.Compare(pJoiner, qJoiner), cmp.Compare(p, q))
-	})
+// nextNumber returns the Unix time, or a later number if our clock is behind the current generation.
+func (e *Elector) nextNumber(now time.Time) uint64 {
+	return max(e.state.Generation.Number+1, unixTime(now))
 }
 
-// scramble is Fibonacci hashing, which spreads consecutive names evenly.
-func scramble(p peer.Name) uint64 { return uint64(p) * 0x9e3779b97f4a7c15 }
+func unixTime(t time.Time) uint64 { return uint64(max(t.Unix(), 0)) }

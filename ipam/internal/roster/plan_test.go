@@ -141,6 +141,7 @@ func TestSubstituteOnlyFillsVacancy(t *testing.T) {
 
 func TestSeniorOfFewVotersKeepsVoteDuringReboot(t *testing.T) {
 	c, _, two, _ := newTrio()
+	c.rollBack()
 	c.disconnect(1, 0)
 	require.Equal(t, names{1, 2, 3}, two.next().seated())
 
@@ -148,8 +149,12 @@ func TestSeniorOfFewVotersKeepsVoteDuringReboot(t *testing.T) {
 	require.Equal(t, names{2, 3}, two.next().seated())
 }
 
-func TestLargeClusterVotesBySample(t *testing.T) {
-	voters := newCluster(MaxVoters + 10).nodes[1].next().seated()
+func TestVotersOfLargeCluster(t *testing.T) {
+	c := newCluster(MaxVoters + 10)
+	require.Len(t, c.nodes[1].next().seated(), maxSeats)
+
+	c.rollBack()
+	voters := c.nodes[1].next().seated()
 	require.Len(t, voters, MaxVoters)
 	require.Greater(t, slices.Max(voters), peer.Name(MaxVoters))
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// MaxVoters limits the cost of a ballot. In a larger cluster, the voters are a random sample.
+	// MaxVoters is the largest number of voters that release 0.7 chooses.
 	MaxVoters = 63
 	// MaxPeers limits each of the other lists of peers.
 	MaxPeers = 1 << 16
@@ -45,10 +45,10 @@ type Roster struct {
 type Voter struct {
 	Peer     peer.Name
 	Term     uint64 // the generation since which the peer has had the vote without interruption
-	Resigned bool   // the peer has left or was removed, and is not counted
+	Resigned bool   // the peer has left or was overridden, and is not counted
 }
 
-// An Absence is an unreachable owner of address ranges.
+// An Absence is an unreachable owner of address ranges, or an unreachable voter that keeps its seat.
 type Absence struct {
 	Peer peer.Name
 	Term uint64        // the generation since which the peer has been listed
@@ -98,11 +98,23 @@ func (r *Roster) voter(p peer.Name) *Voter {
 
 // absence returns the entry of an absent owner, or nil.
 func (r *Roster) absence(p peer.Name) *Absence {
-	i, found := slices.BinarySearchFunc(r.Absent, p, func(a Absence, p peer.Name) int { return cmp.Compare(a.Peer, p) })
+	i, found := r.searchAbsent(p)
 	if !found {
 		return nil
 	}
 	return &r.Absent[i]
+}
+
+// addAbsence lists a peer as absent, unless it is listed already or the list is full.
+func (r *Roster) addAbsence(a Absence) {
+	i, found := r.searchAbsent(a.Peer)
+	if !found && len(r.Absent)+len(r.Reclaimed) < MaxPeers {
+		r.Absent = slices.Insert(r.Absent, i, a)
+	}
+}
+
+func (r *Roster) searchAbsent(p peer.Name) (i int, found bool) {
+	return slices.BinarySearchFunc(r.Absent, p, func(a Absence, p peer.Name) int { return cmp.Compare(a.Peer, p) })
 }
 
 // absorb copies the resignations and the higher ages from another roster, which may be of any

@@ -21,6 +21,7 @@ import (
 //	promised  ballot
 //	accepted  ballot
 //	value     roster, and a ring if it has reclaimed peers; only if the accepted ballot is not zero
+//	earlier   list of the members that know no council; release 0.7 omits it, which means all members
 //
 // A generation and a ballot are a number and a name. Further bytes are ignored, for later releases.
 
@@ -32,22 +33,26 @@ func encodeRoster(s *roster.State) []byte {
 	if s == nil {
 		return nil
 	}
-	b := binary.AppendUvarint(nil, uint64(len(s.Members)))
-	for _, p := range slices.Sorted(maps.Keys(s.Members)) {
+
+	names := slices.Sorted(maps.Keys(s.Members))
+	b := binary.AppendUvarint(nil, uint64(len(names)))
+	for _, p := range names {
 		m := s.Members[p]
 		b = append(p.AppendBytes(b), byte(m.Role))
 		b = binary.AppendUvarint(binary.AppendUvarint(b, m.Version), m.Since)
 	}
+
 	b = appendRoster(b, &s.Roster)
 	b = appendSerial(appendSerial(b, s.Promised), s.Accepted)
-	if s.Value == nil {
-		return b
+	if s.Value != nil {
+		b = appendRoster(b, &s.Value.Roster)
+		if s.Value.Ring != nil {
+			b = appendRing(b, s.Value.Ring, s.Value.Generation.Peer)
+		}
 	}
-	b = appendRoster(b, &s.Value.Roster)
-	if s.Value.Ring != nil {
-		b = appendRing(b, s.Value.Ring, s.Value.Generation.Peer)
-	}
-	return b
+
+	// Listing the exceptions takes one byte once all hosts are upgraded.
+	return appendNames(b, slices.DeleteFunc(names, func(p peer.Name) bool { return s.Members[p].Council }))
 }
 
 func appendSerial(b []byte, x roster.Serial) []byte {
@@ -87,6 +92,9 @@ func decodeRoster(b []byte) (*roster.State, error) {
 			d.Require(!s.Value.Ring.Empty() && s.Value.Ring.Check() == nil)
 		}
 	}
+	if d.Len() > 0 {
+		d.councilFlags(s.Members)
+	}
 	d.Next(uint64(d.Len()))
 	if err := d.end("roster"); err != nil {
 		return nil, err
@@ -113,6 +121,18 @@ func (d *reader) members() map[peer.Name]roster.Member {
 	}
 	d.Require(len(members) <= roster.MaxPeers+1)
 	return members
+}
+
+// councilFlags reads the list of the members that know no council, and sets the flag of all other members.
+func (d *reader) councilFlags(members map[peer.Name]roster.Member) {
+	earlier := d.names()
+	slices.Sort(earlier)
+
+	for p, m := range members {
+		_, listed := slices.BinarySearch(earlier, p)
+		m.Council = !listed
+		members[p] = m
+	}
 }
 
 func (d *reader) roster() roster.Roster {

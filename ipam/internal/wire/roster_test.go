@@ -31,7 +31,7 @@ func randomRoster(seed uint64) *roster.State {
 	}
 	s := &roster.State{Roster: draw(1e9), Members: make(map[peer.Name]roster.Member)}
 	for i := range r.IntN(6) {
-		s.Members[peer.Name(i+1)] = roster.Member{Role: roster.Role(r.IntN(5)), Version: r.Uint64N(100), Since: r.Uint64()}
+		s.Members[peer.Name(i+1)] = roster.Member{Role: roster.Role(r.IntN(5)), Version: r.Uint64N(100), Since: r.Uint64(), Council: r.IntN(2) == 0}
 	}
 	if seed%3 > 0 {
 		s.Promised, s.Accepted = roster.Ballot{Number: 3, Peer: 2}, roster.Ballot{Number: 2, Peer: 4}
@@ -58,13 +58,30 @@ func TestRostersAreReadAsWritten(t *testing.T) {
 		require.Equal(t, want, saved.Roster)
 
 		raw := encodeRoster(want)
-		for n := 1; n < len(raw); n++ {
-			_, err := decodeRoster(raw[:n])
-			require.Error(t, err, "cut to %d bytes", n)
-		}
 		got, err := decodeRoster(append(raw, "a later release"...))
 		require.NoError(t, err)
 		require.Equal(t, want, got)
+	}
+}
+
+// A roster may end in only one other place, which is where release 0.7 ends it.
+func TestTruncatedRosters(t *testing.T) {
+	for seed := range uint64(60) {
+		want := randomRoster(seed)
+		raw := encodeRoster(want)
+
+		var accepted []*roster.State
+		for n := 1; n < len(raw); n++ {
+			if got, err := decodeRoster(raw[:n]); err == nil {
+				accepted = append(accepted, got)
+			}
+		}
+
+		for p, m := range want.Members {
+			m.Council = false
+			want.Members[p] = m
+		}
+		require.Equal(t, []*roster.State{want}, accepted)
 	}
 }
 

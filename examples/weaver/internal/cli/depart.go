@@ -19,8 +19,8 @@ func newRemovePeer() *cobra.Command {
 		Long: `Take over the address ranges of hosts that are permanently gone. Each PEER is a name or a nickname.
 The nickname of a laptop stands for all of its peers.
 
-After most hosts were lost at once, use --unreachable instead of naming them. It also takes their votes,
-so that the remaining hosts can reclaim addresses again.
+If most voters were lost at once (the problem majority-lost), remove all missing hosts, by name or with
+--unreachable. Only then do the remaining hosts take over the votes, and reclaim addresses again.
 
 Run this command on one host only, and never for a host that may come back.`,
 		Example: "  weaver rmpeer host3\n  weaver rmpeer --unreachable",

@@ -1,0 +1,274 @@
+package ipam_test
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// These tests are about who has a seat. The reclaim delay is ten minutes, so the settle time is 75 s.
+
+// majorities returns the running hosts that have a majority.
+func (w *world) majorities() (list []peer.Name) {
+	for _, n := range w.sorted() {
+		if n.Status().Majority {
+			list = append(list, n.name)
+		}
+	}
+
+	return list
+}
+
+// reinstall restarts a host with an empty store.
+func (w *world) reinstall(i int) {
+	w.kill(name(i))
+	delete(w.stores, name(i))
+	w.start(i, soon(joining))
+}
+
+func (w *world) removePeer(at, gone int) {
+	w.t.Helper()
+
+	_, err := w.nodes[name(at)].TakeOver(w.within(time.Minute), name(gone))
+	require.NoError(w.t, err)
+}
+
+func TestNewClusterGetsItsCouncil(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(1)
+		for i := 2; i <= 7; i++ {
+			w.join(i)
+		}
+
+		w.pass(time.Minute)
+		w.requireVoters(1, 2)
+
+		w.pass(time.Minute)
+		w.requireVoters(1, 2, 3, 4, 5)
+
+		w.kill(name(1))
+		w.kill(name(2))
+		w.pass(20 * time.Second)
+		w.requireVoters(3, 4, 5, 6, 7)
+	})
+}
+
+func TestWorkersDoNotOutvotePermanentHosts(t *testing.T) {
+	for what, test := range map[string]struct {
+		permanent     int
+		age, lifetime time.Duration // of the cluster, and of a worker
+	}{
+		"runners beside a new host":     {1, 0, 40 * time.Second},
+		"workers beside one host":       {1, 10 * time.Minute, 8 * time.Minute},
+		"workers beside two hosts":      {2, 10 * time.Minute, 4 * time.Minute},
+		"long-lived beside three hosts": {3, 0, 12 * time.Minute},
+	} {
+		t.Run(what, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, w *world) {
+				w.found(test.permanent)
+				w.pass(test.age)
+
+				for _, first := range []int{100, 200} {
+					for i := range 4 {
+						w.join(first + i)
+					}
+					w.pass(test.lifetime)
+
+					for i := range 4 {
+						w.kill(name(first + i))
+					}
+					w.pass(20 * time.Second)
+				}
+
+				w.pass(13 * time.Minute)
+				w.requireAllReclaimed()
+			})
+		})
+	}
+}
+
+func TestSeatedRunnersVanishOneAtATime(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(5)
+		for i := 2; i <= 5; i++ {
+			w.kill(name(i))
+			w.pass(100 * time.Second)
+		}
+
+		w.pass(13 * time.Minute)
+		w.requireVoters(1)
+		w.requireAllReclaimed()
+	})
+}
+
+// TestShutdownHostByHost starts four of five hosts again. They have a majority, whichever host is missing.
+func TestShutdownHostByHost(t *testing.T) {
+	for _, order := range [][]int{{5, 4, 3, 2, 1}, {1, 2, 3, 4, 5}} {
+		for _, missing := range order {
+			t.Run(fmt.Sprint(order, missing), func(t *testing.T) {
+				inCluster(t, func(t *testing.T, w *world) {
+					w.found(5)
+					for _, i := range order {
+						w.stop(name(i))
+						w.pass(20 * time.Second)
+					}
+					w.pass(time.Hour)
+
+					for _, i := range order {
+						if i != missing {
+							w.start(i, soon(seed(1, 2, 3, 4, 5)))
+						}
+					}
+					w.pass(25 * time.Second)
+					require.Len(t, w.majorities(), 4)
+				})
+			})
+		}
+	}
+}
+
+// TestMostHostsDoNotWaitForTheLastVoter has a shutdown so slow that the last host ends up with the only vote.
+func TestMostHostsDoNotWaitForTheLastVoter(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(3)
+		for i := 3; i >= 1; i-- {
+			w.stop(name(i))
+			w.pass(2 * time.Minute)
+		}
+		w.pass(time.Hour)
+
+		w.start(2, soon(seed(1, 2, 3)))
+		n := w.start(3, soon(seed(1, 2, 3)))
+		_, err := n.Allocate(w.within(40*time.Second), "web", netip.Prefix{})
+		require.NoError(t, err)
+		require.True(t, n.Status().MajorityLost)
+
+		w.start(1, soon(seed(1, 2, 3)))
+		w.pass(time.Minute)
+		w.requireVoters(1, 2, 3)
+		w.requireAllReclaimed()
+	})
+}
+
+func TestRemovalInPartitionLeavesOneMajority(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(5)
+		w.bus.Partition([]peer.Name{name(1), name(2)})
+		w.pass(time.Minute)
+
+		w.kill(name(5))
+		w.removePeer(1, 5)
+		w.pass(2 * time.Minute)
+		require.Equal(t, []peer.Name{name(3), name(4)}, w.majorities())
+
+		w.bus.Heal()
+		w.pass(time.Minute)
+		w.requireVoters(1, 2, 3, 4)
+		w.requireAllReclaimed()
+	})
+}
+
+func TestRemovedVoterKeepsNoSeat(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(3)
+		w.kill(name(1))
+		w.pass(15 * time.Second)
+		w.requireVoters(1, 2, 3)
+
+		w.removePeer(3, 1)
+		w.pass(15 * time.Second)
+		w.requireVoters(2, 3)
+	})
+}
+
+func TestRemovingEveryMissingHostOverridesLostMajority(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(3)
+		w.join(4)
+		w.pass(10 * time.Second)
+		for i := 2; i <= 4; i++ {
+			w.kill(name(i))
+		}
+		w.pass(10 * time.Second)
+
+		w.removePeer(1, 2)
+		w.removePeer(1, 3)
+		w.pass(20 * time.Second)
+		require.Empty(t, w.majorities(), "host 4 may have inherited the votes")
+
+		w.removePeer(1, 4)
+		w.requireVoters(1)
+	})
+}
+
+// TestReinstalledVoterIsNoSecondMajority has host 2 help to replace host 3, lose its disk, and then reach only host 3.
+func TestReinstalledVoterIsNoSecondMajority(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(3)
+		w.join(4)
+		w.bus.Partition([]peer.Name{name(3)})
+		w.pass(20 * time.Second)
+		w.requireVoters(1, 2, 4)
+
+		w.kill(name(2))
+		delete(w.stores, name(2))
+		w.bus.Heal()
+		w.bus.Partition([]peer.Name{name(2), name(3)})
+
+		for range 2 { // a restart does not end the abstention
+			w.start(2, soon(joining))
+			w.pass(time.Minute)
+			require.Equal(t, []peer.Name{name(1), name(4)}, w.majorities())
+			w.kill(name(2))
+		}
+	})
+}
+
+func TestReinstalledVotersGetTheirVotesBack(t *testing.T) {
+	for _, size := range []int{2, 3} {
+		inCluster(t, func(t *testing.T, w *world) {
+			w.found(size)
+			for i := 1; i < size; i++ {
+				w.reinstall(i)
+			}
+
+			w.pass(time.Minute)
+			require.Len(t, w.majorities(), size)
+			w.requireAllReclaimed()
+		})
+	}
+}
+
+// TestCouncilWaitsForAllMembers rolls one host back to the rules of release 0.7, and upgrades it again.
+func TestCouncilWaitsForAllMembers(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(3)
+		for i := 4; i <= 7; i++ {
+			w.join(i)
+		}
+		w.pass(20 * time.Second)
+		w.requireVoters(1, 2, 3)
+
+		w.kill(name(2))
+		w.made = (*ipam.Allocator).OmitCouncil
+		n := w.start(2, soon(seed(1, 2, 3)))
+		w.pass(2 * time.Minute)
+		w.requireVoters(1, 2, 3, 4, 5, 6, 7)
+
+		commits := n.Status().Commits
+		w.pass(time.Minute)
+		require.LessOrEqual(t, n.Status().Commits, commits+1, "only the last contact is stored")
+
+		w.kill(name(2))
+		w.made = nil
+		w.start(2, soon(seed(1, 2, 3)))
+		w.pass(time.Minute)
+		w.requireVoters(1, 2, 3, 4, 5)
+	})
+}

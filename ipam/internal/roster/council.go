@@ -1,0 +1,183 @@
+package roster
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// This file chooses the voters. Any choice is safe, so its rules only aim to keep a majority reachable.
+
+const (
+	// minSeats provides a deputy for a single voter. The deputy is counted only if that voter leaves.
+	minSeats = 2
+	// fewVoters is the smallest number of voters that can lose any one of them.
+	fewVoters = 3
+	// maxSeats lets the council lose two voters at once, and lets three permanent hosts keep the majority.
+	maxSeats = 5
+	// minProbation applies if the reclaim delay is so short that the settle time is mere seconds.
+	minProbation = time.Minute
+)
+
+// usesCouncil reports whether all members know the rules of this file. A voter of release 0.7 would undo
+// each of our rosters with a ballot of its own.
+func (e *Elector) usesCouncil() bool {
+	for _, m := range e.state.Members {
+		if m.Role != Legacy && !m.Council {
+			return false
+		}
+	}
+
+	return true
+}
+
+// planCouncil returns the voters of next. It lists the unreachable voters among them as absent.
+func (e *Elector) planCouncil(in *Input, present func(peer.Name) bool, next *Roster) []peer.Name {
+	voters := e.withRole(in, present, Candidate)
+	voters = voters[:min(len(voters), e.seats(in, voters))]
+	voters = e.addSubstitutes(in, present, voters)
+
+	former := e.state.seated()
+	if len(former) < fewVoters {
+		return voters
+	}
+
+	// With fewer than three voters, one host has all the power. That should not result from a reboot, or
+	// from shutting down one host after the other, so unreachable voters keep these seats for a while.
+	for _, p := range former {
+		if len(voters) >= fewVoters {
+			break
+		}
+		if in.Reachable(p) || e.Role(p) < Substitute || slices.Contains(voters, p) {
+			continue
+		}
+
+		absence := Absence{Peer: p, Term: next.Generation.Number}
+		if listed := e.listed(p); listed != nil {
+			absence = *listed
+		}
+		if absence.Age < in.Liveness.Settle() {
+			voters = append(voters, p)
+			next.addAbsence(absence) // planAbsences has listed it only if it owns a range
+		}
+	}
+
+	return voters
+}
+
+// seats returns the size of the council. Any candidate may take a seat that was occupied, but only the
+// candidates that have completed their probation cause seats to be added.
+func (e *Elector) seats(in *Input, candidates []peer.Name) int {
+	former := e.state.seated()
+
+	// If half of the voters have resigned at once, the operator has overridden a lost majority or is
+	// dissolving the cluster. Their seats should not go to the next short-lived hosts.
+	occupied := len(e.state.Voters)
+	if 2*len(former) <= occupied {
+		occupied = len(former)
+	}
+
+	founded := uint64(math.MaxUint64)
+	for _, p := range slices.Concat(former, candidates) {
+		founded = min(founded, e.since(p))
+	}
+
+	earned := 0
+	for _, p := range candidates {
+		if !e.onProbation(in, p, founded) {
+			earned++
+		}
+	}
+	if earned%2 == 0 {
+		earned++ // one host on probation cannot outvote the others, and lets them all be counted
+	}
+
+	return min(max(occupied, earned, minSeats), maxSeats)
+}
+
+// onProbation reports whether p has joined too recently to be taken for a permanent host. founded is the Unix
+// time at which the most senior host has joined.
+//
+// The probation lasts as long as that host was there before p, up to the reclaim delay. A new cluster thus
+// has its council within minutes, but workers that join an older cluster for a day never enlarge it.
+func (e *Elector) onProbation(in *Input, p peer.Name, founded uint64) bool {
+	if isSeed(in, p) {
+		return false
+	}
+
+	since := e.since(p)
+	now := unixTime(in.Now)
+	if since > now {
+		return true
+	}
+
+	shortest := max(in.Liveness.Settle(), minProbation)
+	probation := max(since-founded, uint64(shortest.Seconds()))
+	probation = min(probation, uint64(in.Liveness.OwnDelay().Seconds()))
+
+	return now-since < probation
+}
+
+// addSubstitutes fills the vacancies among the first three seats.
+func (e *Elector) addSubstitutes(in *Input, present func(peer.Name) bool, voters []peer.Name) []peer.Name {
+	seats := min(len(e.state.seated()), fewVoters)
+	if len(voters) == 0 {
+		seats = fewVoters
+	}
+
+	vacant := seats - len(voters)
+	if vacant <= 0 {
+		return voters
+	}
+
+	substitutes := e.withRole(in, present, Substitute)
+	return append(voters, substitutes[:min(vacant, len(substitutes))]...)
+}
+
+// withRole returns the present peers that have the given role, by seniority.
+func (e *Elector) withRole(in *Input, present func(peer.Name) bool, role Role) []peer.Name {
+	var list []peer.Name
+	for _, p := range in.Members.Names() {
+		if e.Role(p) == role && present(p) {
+			list = append(list, p)
+		}
+	}
+
+	e.sortBySeniority(in, list)
+	return list
+}
+
+// sortBySeniority puts first the peers that are most likely to stay.
+func (e *Elector) sortBySeniority(in *Input, list []peer.Name) {
+	slices.SortFunc(list, func(p, q peer.Name) int {
+		return cmp.Or(
+			trueFirst(e.Role(p) != Substitute, e.Role(q) != Substitute),
+			cmp.Compare(e.since(p), e.since(q)),
+			trueFirst(isSeed(in, p), isSeed(in, q)),
+			cmp.Compare(p, q),
+		)
+	})
+}
+
+// since returns when p has joined, or the largest number if that has not been recorded yet.
+func (e *Elector) since(p peer.Name) uint64 {
+	return cmp.Or(e.state.Members[p].Since, math.MaxUint64)
+}
+
+func isSeed(in *Input, p peer.Name) bool {
+	_, found := slices.BinarySearch(in.Ring.Seeds, p)
+	return found
+}
+
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}
