@@ -56,7 +56,7 @@ type builder struct {
 func (b *builder) build() error {
 	defer b.machine.CacheLinks(b.log)()
 	for _, step := range []func() error{
-		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.survey, b.checkSettings, b.openHost,
+		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.switchAllocations, b.survey, b.checkSettings, b.openHost,
 		b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
 		b.setup, b.storeSettings,
 	} {
@@ -132,6 +132,29 @@ func (b *builder) identify() (err error) {
 	}
 	b.log.Info("starting", "peer", b.identity.Name, "nickname", b.settings.Mesh.Nickname)
 	b.key, err = b.store.IdentityKey(b.identity.Name)
+	return err
+}
+
+// switchAllocations gives the allocators' files the contents that belong to the chosen name.
+func (b *builder) switchAllocations() (err error) {
+	if b.ipv6 {
+		if err := b.store.SwitchAllocations(nodeext.Allocations6File); err != nil {
+			return err
+		}
+	}
+
+	// A missing file must stay missing, because an import depends on that.
+	exists, err := b.options.Prefix.HasAllocations()
+	if !exists || b.imported != nil {
+		return err
+	}
+	if err := b.store.SwitchAllocations(nodeext.AllocationsFile); err != nil {
+		return err
+	}
+
+	if b.saved.Peer != b.identity.Name {
+		b.saved, err = b.options.Prefix.LoadAllocations()
+	}
 	return err
 }
 

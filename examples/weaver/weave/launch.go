@@ -204,7 +204,7 @@ func (c *Command) daemon(ctx context.Context, args []string) error {
 // containers that were created through the proxy cannot start without it.
 func (c *Command) removeFiles() error {
 	var errs []error
-	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "names.cache", "policies.json"} {
+	for _, name := range []string{"weaver.db", "ipam.db", "ipam6.db", "names.cache", "set-aside.json", "policies.json"} {
 		if err := os.Remove(filepath.Join(c.Service.Dir, name)); !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}

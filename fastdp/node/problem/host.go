@@ -18,7 +18,14 @@ const (
 	GroupsLimited      Code = "groups-limited"
 )
 
+// StateSetAside is the problem of a host whose files were written under another peer name.
+const StateSetAside Code = "state-set-aside"
+
 var hostKinds = []Kind{{
+	Code:    StateSetAside,
+	Meaning: "Kept workloads, their addresses or manual names are not in use, because they belong to a former peer name of this host",
+	Remedy:  "start the daemon with the former name, or delete set-aside.json if this host is a clone",
+}, {
 	Code:    RepairFailed,
 	Meaning: "A device, an address or a rule differs from the configuration, and cannot be restored",
 	Remedy:  "remove the cause; the repair is retried automatically",

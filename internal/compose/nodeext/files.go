@@ -18,6 +18,7 @@ const (
 	AllocationsFile  = "ipam.db"
 	Allocations6File = "ipam6.db"
 	NamesFile        = "names.cache"
+	SetAsideFile     = "set-aside.json"
 )
 
 // Prefix is the common prefix of the paths of a node's files. If it is empty, the node keeps no files.

@@ -10,13 +10,17 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/dhcp"
 )
 
 // recall completes a request for a kept workload with what earlier requests have asked for. It refuses a
 // request that contradicts the workload's identity.
 func (m *Manager) recall(ctx context.Context, want *store.Attachment, o *Options) error {
-	kept, _ := m.Get(want.ID)
+	kept, known := m.Get(want.ID)
+	if !known {
+		return m.checkSetAside(*want)
+	}
 	if !kept.Keep {
 		return nil
 	}
@@ -76,4 +80,21 @@ func checkFixed(id string, has, wanted []netip.Prefix, subnet netip.Prefix) erro
 
 func fixedAddressesError(id string, addrs []netip.Prefix) error {
 	return fmt.Errorf("%s is movable, so its addresses %v cannot change; detach it first", id, addrs)
+}
+
+// checkSetAside refuses a request for a new workload that lacks a list which a former peer of this
+// host has for the ID. After a restore on other hardware, a guest would otherwise start unprotected.
+func (m *Manager) checkSetAside(want store.Attachment) error {
+	peers, err := m.cfg.Store.FormerPeers()
+	for _, former := range peers {
+		kept := former.Attachment(want.ID)
+		opensInbound := kept.AllowFrom != nil && want.AllowFrom == nil
+		opensOutbound := kept.AllowTo != nil && want.AllowTo == nil
+
+		if kept.Keep && (opensInbound || opensOutbound) {
+			return fmt.Errorf("the access rules of %s are set aside in %s; repeat them, or stop the daemon and %s %s",
+				want.ID, m.cfg.Store.SetAsideFile(), m.cfg.Terms.Of(nodeext.TermSetName), former.Name)
+		}
+	}
+	return err
 }

@@ -112,11 +112,12 @@ func New(c Config) (*Manager, error) {
 	for _, att := range c.Known {
 		m.Networks.recover(&att)
 		stored := att
+		att.Base = m.Moves.baseOf(att)
 		att.MTU = cmp.Or(att.MTU, links.ByName[att.Port].MTU) // early releases set the same MTU on both ends
 		if att.Namespace.IsZero() {                           // Survey finds only namespaces with a name or a process
 			att = m.locate(att, false)
 		}
-		if att.MTU != stored.MTU || att.Namespace != stored.Namespace {
+		if att.MTU != stored.MTU || att.Namespace != stored.Namespace || att.Base != stored.Base {
 			err = errors.Join(err, c.Store.PutAttachments(att))
 		}
 		att.Pending = att.Pending && !att.Keep // a kept workload is parked again

@@ -15,8 +15,8 @@ import (
 
 // Moves keeps the attachments of movable workloads in line with the cluster's records.
 //
-// The record decides which host has a workload. On that host, the attachment decides about the identity, and is
-// copied to the record. An incoming attachment is a copy of the record instead. Any other attachment is removed.
+// The record decides which host has a workload. On that host, the attachment and the record exchange their
+// changes. An incoming attachment is a copy of the record instead. Any other attachment is removed.
 type Moves struct {
 	Directory *movable.Directory
 
@@ -68,15 +68,20 @@ func (v *Moves) settle(ctx context.Context, id string) error {
 	switch {
 	case !known && v.Directory.IsHere(r):
 		return v.restore(r)
+	case predates(att, r):
+		att.Born = r.Born
+		v.m.PutSoon(agreed(att))
+		return v.settle(ctx, id)
 	case !att.Movable():
 		return nil
 	case !r.Live() && r.Born < att.Born && !att.Incoming: // the cluster does not know the workload yet
-		first := movable.Record{ID: id, Born: att.Born, Term: r.Term, Identity: movable.IdentityOf(att)}
+		first := movable.Record{ID: id, Born: att.Born, Term: r.Term, Since: att.Born, Identity: movable.IdentityOf(att)}
+		v.m.PutSoon(agreed(att))
 		return v.Directory.Assign(first, v.m.cfg.Bus.Self())
 	case sameWorkload && att.Incoming && v.m.machine.Present(att):
 		return v.follow(ctx, att, r)
 	case sameWorkload && !att.Incoming && v.Directory.IsHere(r):
-		return v.Directory.Revise(r, movable.IdentityOf(att))
+		return v.exchange(ctx, att, r)
 	}
 	if err := v.depart(ctx, att, r); err != nil {
 		return err
@@ -102,7 +107,7 @@ func (v *Moves) parked(r movable.Record) (store.Attachment, error) {
 		ID: r.ID, Port: hostnet.PortName(v.m.cfg.Bridge, r.ID), Kept: store.Kept{Keep: true, Born: r.Born},
 	})
 	att.Health = nodeext.Exited
-	return att, err
+	return agreed(att), err
 }
 
 // follow applies a record to an incoming attachment.
@@ -115,7 +120,7 @@ func (v *Moves) follow(ctx context.Context, att store.Attachment, r movable.Reco
 	if next.Incoming && r.Identity.Equal(movable.IdentityOf(att)) {
 		return nil
 	}
-	_, err = v.m.change(ctx, att, true, func(c *change) error { return c.apply(ctx, next, nil) })
+	_, err = v.m.change(ctx, att, true, func(c *change) error { return c.apply(ctx, agreed(next), nil) })
 	return err
 }
 

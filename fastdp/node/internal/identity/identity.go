@@ -26,10 +26,20 @@ type Identity struct {
 	Log        *slog.Logger
 }
 
-// Choose sets and stores the name. last is the name of the previous run, or zero.
+// Choose sets and stores the name, and brings back the records that were set aside for it.
+// last is the name of the previous run, or zero.
 func (id *Identity) Choose(last peer.Name) error {
 	id.Name = id.chooseName(last)
+	if stored := id.Store.Name(); stored != id.Name {
+		if err := id.rename(stored); err != nil {
+			return err
+		}
+	}
+
 	if err := id.Store.SetName(id.Name); err != nil {
+		return err
+	}
+	if err := id.Store.BringBack(); err != nil {
 		return err
 	}
 	return readIDs(id.Machine.Root).save(id.Store)
@@ -76,7 +86,9 @@ func (id *Identity) Yield(refusal error, inUse bool, hide func() error) error {
 			"stop them, or %s, and start the daemon again to make this host a new peer", refusal, id.Terms.Of(nodeext.TermCallReset))
 	}
 	id.Log.Warn("peer name is in use; starting again as a new peer", "original", id.Name, "peer", name, "err", refusal)
-	if err := errors.Join(hide(), id.renew(id.Name, name)); err != nil {
+
+	// hide forgets the host's addresses, so they have to be saved first.
+	if err := errors.Join(id.Store.SetAside(), hide(), id.renew(id.Name, name)); err != nil {
 		return errors.Join(refusal, err)
 	}
 	return &nodeext.RenamedError{Name: name, Cause: refusal}
@@ -91,9 +103,13 @@ func (id *Identity) connected() ([]store.Attachment, error) {
 	return id.Machine.Connected(known)
 }
 
-// renew turns the state file of the peer original into the state file of a new peer. The allocator discards
-// its own file when it sees the new name.
+// renew turns the state file of the peer original into the state file of another peer, and
+// sets the original's records aside. The allocators' files follow in [store.Store.SwitchAllocations].
 func (id *Identity) renew(original, name peer.Name) error {
+	if err := id.Store.SetAside(); err != nil {
+		return fmt.Errorf("set aside the state of peer %s: %w", original, err)
+	}
+
 	if err := hostaddr.Reset(id.Store, id.Machine.RemoveAddress); err != nil {
 		return err
 	}

@@ -88,10 +88,12 @@ func (d *Directory) Run(ctx context.Context) error {
 }
 
 // Get returns the record with an ID, or the zero Record.
-func (d *Directory) Get(id string) Record {
+func (d *Directory) Get(id string) Record { return d.entry(id).Record }
+
+func (d *Directory) entry(id string) entry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.entries[id].Record
+	return d.entries[id]
 }
 
 // IsHere reports whether a record says that this host has the workload.
@@ -128,7 +130,7 @@ func (d *Directory) WithAddress(addr netip.Addr) Record {
 
 // Assign starts the next term of a record on a host.
 //
-// Like Revise and End, it does nothing if a later record has arrived since the caller read r. The change takes
+// Like Revise and End, it does nothing if a later term has arrived since the caller read r. The change takes
 // effect even if it returns an error, because the error means only that the record is not on the disk yet.
 func (d *Directory) Assign(r Record, to gossip.Member) error {
 	r.Term++
@@ -142,14 +144,13 @@ func (d *Directory) Revise(r Record, identity Identity) error {
 	if r.Identity.Equal(identity) {
 		return nil
 	}
-	r.Revision++
-	r.Identity = identity
-	return d.put(r)
+	return d.put(r.withIdentity(identity))
 }
 
 // End records that a workload was detached. It keeps the term, so that a concurrent move takes precedence.
 func (d *Directory) End(r Record) error {
-	r.Revision++
+	r.Revision = r.nextRevision()
+	r.Changed = nil
 	r.Ended = time.Now().UnixMilli()
 	r.Identity = Identity{}
 	return d.put(r)
@@ -162,17 +163,13 @@ func (d *Directory) put(r Record) error {
 		return fmt.Errorf("record of %s: %w", r.ID, err)
 	}
 	if d.merge(e) {
-		d.publish(e)
+		d.publish(d.entry(e.ID))
 	}
 	return d.cfg.Store.Flush()
 }
 
 // Encoded returns the record with an ID for another host's [Directory.Learn], or nil.
-func (d *Directory) Encoded(id string) json.RawMessage {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.entries[id].encoded
-}
+func (d *Directory) Encoded(id string) json.RawMessage { return d.entry(id).encoded }
 
 // Learn merges a record from another host. It ignores a malformed record.
 func (d *Directory) Learn(encoded json.RawMessage) {
@@ -181,19 +178,24 @@ func (d *Directory) Learn(encoded json.RawMessage) {
 	}
 }
 
-// merge adopts an entry if it is later than the known entry, and reports whether it was.
+// merge adopts the parts of an entry that are later than the known entry, and reports whether there were any.
 func (d *Directory) merge(e entry) (later bool) {
 	d.mu.Lock()
-	later = e.supersedes(d.entries[e.ID].Record)
+	merged, later := join(d.entries[e.ID], e)
 	if later {
-		d.insert(e)
-		d.cfg.Store.PutMovableLater(e.ID, e.encoded)
+		d.insert(merged)
+		d.cfg.Store.PutMovableLater(e.ID, merged.encoded)
 	}
 	d.mu.Unlock()
-	if later {
-		d.cfg.Changed(e.ID)
+	if !later {
+		return false
 	}
-	return later
+
+	if !slices.Equal(merged.encoded, e.encoded) { // no other host may have this combination
+		d.markOutdated(e.ID)
+	}
+	d.cfg.Changed(e.ID)
+	return true
 }
 
 // insert adds or replaces an entry. The caller holds mu.

@@ -1,8 +1,6 @@
 package movable
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -52,9 +50,7 @@ func IdentityOf(att store.Attachment) Identity {
 
 // Equal reports whether two identities are the same. An empty slice or map equals nil.
 func (i Identity) Equal(other Identity) bool {
-	x, _ := json.Marshal(i) // plain values
-	y, _ := json.Marshal(other)
-	return bytes.Equal(x, y)
+	return i.Encode() == other.Encode()
 }
 
 // ApplyTo returns an attachment with its identity replaced.

@@ -1,17 +1,28 @@
 package movable
 
 import (
+	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
 )
 
-// Problems returns the workloads whose host is unreachable, and the reserved addresses that have or may get a
-// second owner.
-func (d *Directory) Problems() (list []problem.Problem) {
+// Problems returns the workloads whose host is unreachable or has another workload with the same ID, and the
+// reserved addresses that have or may get a second owner.
+func (d *Directory) Problems(attachments []store.Attachment) (list []problem.Problem) {
 	records := d.list(Record.Live)
 	if len(records) == 0 {
 		return nil
 	}
+
+	// A host with an empty or older disk may have reused the ID before it learned of the record.
+	for _, att := range attachments {
+		if !att.Movable() && d.IsHere(d.Get(att.ID)) {
+			p := problem.WorkloadStranded.New(att.ID, "the movable workload %s belongs on this host, but another workload has its ID", att.ID)
+			p.Remedy = "detach " + att.ID + " once; the movable workload is then parked here"
+			list = append(list, p)
+		}
+	}
+
 	self, ring, owners := d.cfg.Bus.Self(), d.readRing(), d.owners()
 	for _, r := range records {
 		if _, reachable := d.cfg.Bus.Member(r.Host); !reachable && !r.isGateway() {

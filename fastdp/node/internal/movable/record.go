@@ -18,7 +18,7 @@ import (
 // workload back as it last knew it.
 const endedLife = 14 * 24 * time.Hour
 
-// A Record says which host has a workload. Its slices and its map are never modified in place.
+// A Record says which host has a workload. Its slices and its maps are never modified in place.
 type Record struct {
 	ID string `json:"id"`
 	// Born is when the workload became movable or was last taken by force, in Unix milliseconds. It tells
@@ -31,6 +31,11 @@ type Record struct {
 	Nickname string    `json:"nickname,omitempty"`
 	// Ended is when the workload was detached, in Unix milliseconds, or zero.
 	Ended int64 `json:"ended,omitempty"`
+
+	// Changed holds the version of each field of Identity that has changed, by JSON key. Since is the
+	// version of all other fields, or zero if the versions are unknown.
+	Changed map[string]version `json:"changed,omitempty"`
+	Since   version            `json:"since,omitempty"`
 
 	Identity `json:"identity,omitzero"`
 }

@@ -39,6 +39,10 @@ func (d *Directory) WaitSync(ctx context.Context) error {
 	}
 }
 
+// Shared returns the map that carries the records. Other parts of the node may use further key prefixes,
+// which hosts of release 0.7 then replicate too.
+func (d *Directory) Shared() *gossip.Map { return d.shared }
+
 // Spread waits briefly until another host has this host's changes, so that they survive the loss of this host.
 func (d *Directory) Spread(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, spreadTimeout)
@@ -62,11 +66,16 @@ func (d *Directory) follow(ctx context.Context) {
 		if err == nil && d.merge(e) {
 			continue
 		}
-		d.mu.Lock()
-		d.outdated[strings.TrimPrefix(event.Key, recordKey)] = true
-		d.mu.Unlock()
-		chans.Wake(d.republishDue)
+		d.markOutdated(strings.TrimPrefix(event.Key, recordKey))
 	}
+}
+
+// markOutdated makes republish compare a record with the map.
+func (d *Directory) markOutdated(id string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.outdated[id] = true
+	chans.Wake(d.republishDue)
 }
 
 // republish writes the records that the map lacks, until ctx is canceled.
@@ -76,8 +85,9 @@ func (d *Directory) republish(ctx context.Context) {
 		for _, e := range d.takeOutdated() {
 			value, _ := d.shared.Get(recordKey + e.ID)
 			published, _ := decode(value) // any record supersedes a missing or malformed value
-			if e.supersedes(published.Record) && !e.expired() {
-				d.publish(e)
+			merged, news := join(published, e)
+			if news && !merged.expired() {
+				d.publish(merged)
 			}
 		}
 		select {

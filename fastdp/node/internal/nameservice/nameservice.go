@@ -74,11 +74,14 @@ type Service struct {
 	kept        *keptSockets
 	hold        *dnshold.Keeper
 	changed     chan struct{} // wakes followSubnets
+	manual      *manualNames  // nil until Restore, and without DNS or files
+	manualDue   chan struct{} // wakes manual
 }
 
 // New returns a Service. Build the engines with its TableConfig, and then call Open and Restore before they run.
 func New(c Config) *Service {
 	n := &Service{cfg: c, kept: newKeptSockets(c), hold: dnshold.NewKeeper(c.Bridge, c.Log), changed: make(chan struct{}, 1)}
+	n.manualDue = make(chan struct{}, 1)
 	n.local.Store(&localSubnets{})
 	return n
 }
@@ -188,6 +191,9 @@ func (n *Service) newServer() (*dnsserver.Server, error) {
 // Start passes the functions that run the server to service, which must start them. The server is listening
 // when Start returns.
 func (n *Service) Start(service func(name string, run func(context.Context) error)) {
+	if n.manual != nil {
+		service("manual names", n.manual.run)
+	}
 	if n.Server != nil {
 		service("DNS server", n.Server.Run)
 		service("DNS hold", n.hold.Run)

@@ -3,7 +3,6 @@ package nameservice
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 
 	"github.com/overweave/overweave/dns"
@@ -11,10 +10,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/engine/chans"
 )
-
-// containerID matches the IDs that container runtimes assign, in full or abbreviated.
-var containerID = regexp.MustCompile(`^[0-9a-f]{12,64}$`)
 
 // Add registers a DNS record on behalf of a client, and stores it so that it survives a restart.
 // The names that a container gets when it is attached are stored with the attachment instead.
@@ -26,6 +23,8 @@ func (n *Service) Add(name, id string, addr netip.Addr) error {
 	if err := n.cfg.Store.PutName(store.Name{Name: name, Owner: id, Addr: addr.Unmap(), Attached: attached}); err != nil {
 		return fmt.Errorf("store name %s: %w", name, err)
 	}
+
+	chans.Wake(n.manualDue)
 	return nil
 }
 
@@ -52,6 +51,10 @@ func (n *Service) syncStoredNames(changed []dns.Entry) {
 	if err := n.cfg.Store.DeleteNames(removed); err != nil {
 		n.cfg.Log.Warn("cannot delete stored DNS names", "err", err)
 	}
+
+	if slices.ContainsFunc(removed, store.Name.IsManual) {
+		chans.Wake(n.manualDue)
+	}
 }
 
 // Restore registers the stored names again, and deletes the names whose owner disappeared while the
@@ -60,9 +63,15 @@ func (n *Service) Restore(attachments *attach.Manager, rules *rules.Manager) err
 	n.attachments, n.rules = attachments, rules
 	rules.ReadRemembered()
 	names, err := n.cfg.Store.Names()
-	if err != nil || n.Table == nil || len(names) == 0 {
+	if err != nil || n.Table == nil || n.cfg.Store == nil {
 		return err
 	}
+
+	n.manual = n.openManualNames(names)
+	if len(names) == 0 {
+		return nil
+	}
+
 	connected, err := n.cfg.Machine.Connected(attachments.List())
 	if err != nil {
 		return err
@@ -76,15 +85,22 @@ func (n *Service) Restore(attachments *attach.Manager, rules *rules.Manager) err
 		valid := true
 		if overlayip.ParseOwner(record.Owner).Kind == overlayip.Host {
 			valid = overlayip.Has(n.cfg.HostAddrs.Addresses(), record.Addr)
-		} else if record.Attached || containerID.MatchString(record.Owner) {
+		} else if !record.IsManual() {
 			valid = running[record.Owner]
 		}
 		if !valid {
 			stale = append(stale, record)
-		} else if err := n.Table.Register(record.Name, record.Owner, record.Addr); err != nil {
-			// The record stays stored, so that one start with a mistyped domain loses nothing.
-			n.cfg.Log.Warn("cannot restore DNS name", "name", record.Name, "err", err)
+		} else {
+			n.registerStored(record)
 		}
 	}
 	return n.cfg.Store.DeleteNames(stale)
+}
+
+// registerStored registers a stored record. If that fails, the record stays stored, so that one start
+// with a mistyped domain loses nothing.
+func (n *Service) registerStored(record store.Name) {
+	if err := n.Table.Register(record.Name, record.Owner, record.Addr); err != nil {
+		n.cfg.Log.Warn("cannot restore DNS name", "name", record.Name, "err", err)
+	}
 }

@@ -82,12 +82,16 @@ func (d *disk) probe(path string) {
 }
 
 func writeAndRemove(path string, data []byte) error {
+	return errors.Join(writeAndSync(path, data), os.Remove(path))
+}
+
+func writeAndSync(path string, data []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(data)
-	return errors.Join(err, f.Sync(), f.Close(), os.Remove(path))
+	return errors.Join(err, f.Sync(), f.Close())
 }
 
 // Trouble says why the node's files cannot be written, or returns "". It does not wait for the disk.

@@ -25,6 +25,9 @@ type Kept struct {
 	SharedGateway netip.Prefix `json:"sharedGateway,omitzero"`
 	// Born is as in the cluster's record of a movable workload, and zero for any other workload.
 	Born int64 `json:"born,omitempty"`
+	// Base is the encoded identity of a movable workload when it last agreed with the cluster's
+	// record. If the two differ, Base shows which of them has changed.
+	Base string `json:"base,omitempty"`
 	// Incoming says that the workload is still on another host.
 	Incoming bool `json:"incoming,omitempty"`
 }

@@ -5,14 +5,16 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"regexp"
 	"strings"
 
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/compose/overlayip"
 )
 
-// bucketNames maps Name.key to a Name as JSON. Versions that do not know the bucket leave it alone.
+// bucketNames maps Name.Key to a Name as JSON. Versions that do not know the bucket leave it alone.
 var bucketNames = []byte("names")
 
 // Name is a DNS record that a client has added.
@@ -24,18 +26,23 @@ type Name struct {
 	Attached bool `json:",omitempty"`
 }
 
-func (n Name) key() []byte {
-	return fmt.Appendf(nil, "%s %s %s", n.Addr, strings.ToLower(strings.TrimSuffix(n.Name, ".")), n.Owner)
+// containerID matches the IDs that container runtimes assign, in full or abbreviated.
+var containerID = regexp.MustCompile(`^[0-9a-f]{12,64}$`)
+
+// IsManual reports whether the record lasts until a user removes it. Any other record ends with
+// its container, or with the host's address.
+func (n Name) IsManual() bool {
+	return !n.Attached && !containerID.MatchString(n.Owner) && overlayip.ParseOwner(n.Owner).Kind != overlayip.Host
+}
+
+// Key identifies the record.
+func (n Name) Key() string {
+	return fmt.Sprintf("%s %s %s", n.Addr, strings.ToLower(strings.TrimSuffix(n.Name, ".")), n.Owner)
 }
 
 // NamesFile returns the path of the file in which the DNS table saves the names of other hosts, or "" if the
 // node keeps no files.
-func (s *Store) NamesFile() string {
-	if s == nil {
-		return ""
-	}
-	return strings.TrimSuffix(s.path, nodeext.StateFile) + nodeext.NamesFile
-}
+func (s *Store) NamesFile() string { return s.sibling(nodeext.NamesFile) }
 
 // RemoveNamesFile deletes the file of NamesFile, if it exists.
 func (s *Store) RemoveNamesFile() error { return os.RemoveAll(s.NamesFile()) }
@@ -69,12 +76,12 @@ func (s *Store) PutName(n Name) error {
 	if err != nil || s == nil {
 		return err
 	}
-	if old, _ := s.names.Load(string(n.key())); old == string(value) {
+	if old, _ := s.names.Load(n.Key()); old == string(value) {
 		return nil
 	}
-	err = s.update(func(tx *bolt.Tx) error { return tx.Bucket(bucketNames).Put(n.key(), value) })
+	err = s.update(func(tx *bolt.Tx) error { return tx.Bucket(bucketNames).Put([]byte(n.Key()), value) })
 	if err == nil {
-		s.names.Store(string(n.key()), string(value))
+		s.names.Store(n.Key(), string(value))
 	}
 	return err
 }
@@ -86,8 +93,8 @@ func (s *Store) DeleteNames(names []Name) error {
 	}
 	var stored [][]byte
 	for _, n := range names {
-		if _, found := s.names.Load(string(n.key())); found {
-			stored = append(stored, n.key())
+		if _, found := s.names.Load(n.Key()); found {
+			stored = append(stored, []byte(n.Key()))
 		}
 	}
 	if len(stored) == 0 {

@@ -41,6 +41,7 @@ const (
 	KeyOpenAnswers  = reservedPrefix + "open-answers" // like KeyAnswers, for the workloads without allow-to
 	KeyDHCP         = reservedPrefix + "dhcp"
 	KeyHosts        = reservedPrefix + "hosts"
+	KeyManualNames  = reservedPrefix + "manual-names"
 	KeyRestart      = reservedPrefix + "restart"
 	KeySettings     = reservedPrefix + "settings"
 	keyIdentity     = "identity-key"
@@ -165,7 +166,7 @@ func (s *Store) Name() (n peer.Name) {
 func (s *Store) SetName(n peer.Name) error { return s.put(keyName, n.String()) }
 
 // StartOver gives the peer a new name, and deletes the short ID, the attachments and the DNS
-// records of the old peer.
+// records of the old peer. Call [Store.SetAside] first.
 func (s *Store) StartOver(name peer.Name) error {
 	if s == nil {
 		return nil

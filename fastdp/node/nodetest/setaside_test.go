@@ -1,0 +1,134 @@
+package nodetest_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodetest"
+	"github.com/overweave/overweave/fastdp/node/problem"
+	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+const oldName, otherName peer.Name = 0x020000000001, 0x020000000002
+
+// A movedDisk holds the files of a single node, which runs on changing machines.
+type movedDisk struct {
+	*node.Node
+	t     *testing.T
+	hosts *nodetest.Network
+	host  *nodetest.Host
+	dir   string
+}
+
+func withMovedDisk(t *testing.T, test func(*testing.T, *movedDisk)) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		d := &movedDisk{t: t, dir: dir, hosts: nodetest.NewNetwork(t, time.Millisecond)}
+		d.boot("old", oldName)
+		test(t, d)
+	})
+}
+
+func (d *movedDisk) join(name peer.Name) (err error) {
+	c := node.Config{Dir: d.dir, Plaintext: true, IPv6: true, Tune: func(s *node.Settings) { s.Mesh.Name = name }}
+	d.Node, err = d.host.Join(d.t.Context(), c)
+	time.Sleep(10 * time.Second)
+	return err
+}
+
+func (d *movedDisk) boot(machine string, name peer.Name) {
+	if d.host != nil {
+		d.host.Reboot()
+	}
+	d.host = d.hosts.Host(machine)
+	require.NoError(d.t, d.join(name))
+}
+
+func (d *movedDisk) keep(r node.Request) node.Workload {
+	r.TAP = true
+	r.Keep = true
+	w, err := d.Attach(d.t.Context(), r)
+	require.NoError(d.t, err)
+	return w
+}
+
+// textsOf returns a node's problems with a code, and their remedies.
+func textsOf(n *node.Node, code problem.Code) (texts string) {
+	for _, p := range n.Status().ProblemDetails {
+		if p.Code == code {
+			texts += p.String() + "\n"
+		}
+	}
+	return texts
+}
+
+func TestOldNameBringsStateBack(t *testing.T) {
+	for machine, name := range map[string]peer.Name{"new": 0, "old": otherName} {
+		t.Run(machine+" hardware", func(t *testing.T) {
+			withMovedDisk(t, func(t *testing.T, d *movedDisk) {
+				_, err := d.Parts().Networks.Create(t.Context(), network.Network{Name: "shop"})
+				require.NoError(t, err)
+				guests := []node.Workload{
+					d.keep(node.Request{ID: "vm1", AllowTo: mustParse(t, "none")}),
+					d.keep(node.Request{ID: "vm2"}),
+					d.keep(node.Request{ID: "vm3", Network: "shop", Names: []string{"db"}}),
+					d.keep(node.Request{ID: "vm4", Movable: true, AllowFrom: mustParse(t, "none")}),
+				}
+				own := d.HostInterfaces()[0].Addresses
+
+				for range 2 {
+					d.boot(machine, name)
+					require.Regexp(t, "vm1.*"+oldName.String(), textsOf(d.Node, problem.StateSetAside))
+				}
+
+				d.boot(machine, oldName)
+				for _, i := range []int{3, 2, 1, 0} { // a fresh allocator would repeat the addresses in the first order
+					require.Equal(t, identity(guests[i]), identity(d.keep(node.Request{ID: guests[i].ID})))
+				}
+				require.Equal(t, own, d.HostInterfaces()[0].Addresses)
+				require.Empty(t, d.Status().Problems)
+			})
+		})
+	}
+}
+
+func TestGuestOfNewPeerChangesPlaces(t *testing.T) {
+	withMovedDisk(t, func(t *testing.T, d *movedDisk) {
+		original := d.keep(node.Request{ID: "vm", AllowTo: mustParse(t, "none")})
+
+		d.boot("new", otherName)
+		_, err := d.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Keep: true})
+		require.ErrorContains(t, err, "access rules of vm are set aside")
+		substitute := d.keep(node.Request{ID: "vm", AllowTo: mustParse(t, "192.0.2.1")})
+
+		require.NoError(t, d.Close())
+		require.ErrorContains(t, d.join(oldName), "vm is running")
+
+		d.boot("new", oldName)
+		require.Equal(t, identity(original), identity(d.keep(node.Request{ID: "vm"})))
+		d.boot("new", otherName)
+		require.Equal(t, identity(substitute), identity(d.keep(node.Request{ID: "vm"})))
+
+		require.NotEmpty(t, textsOf(d.Node, problem.StateSetAside))
+		require.NoError(t, os.Remove(filepath.Join(d.dir, "set-aside.json")))
+		require.Empty(t, d.Status().Problems)
+	})
+}
+
+func TestOrdinaryCloneListsNothing(t *testing.T) {
+	withMovedDisk(t, func(t *testing.T, d *movedDisk) {
+		_, err := d.Attach(t.Context(), node.Request{ID: "job", TAP: true, Names: []string{"job"}})
+		require.NoError(t, err)
+
+		d.boot("clone", 0)
+		require.Empty(t, d.Workloads())
+		require.Empty(t, d.Status().Problems)
+	})
+}
