@@ -2,6 +2,8 @@ package nodetest_test
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"testing"
 
 	"github.com/overweave/overweave/fastdp/node/internal/simulation"
@@ -12,11 +14,34 @@ import (
 func TestSimulation(t *testing.T) {
 	for _, seed := range labtest.Seeds(t, 2, 50) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
-			report := simulation.Run(t, seed)
-			if report != "" || t.Failed() {
-				replay := fmt.Sprintf("OVERWEAVE_FIRST_SEED=%d OVERWEAVE_SEEDS=1 go test -count=20 -failfast -run TestSimulation ./fastdp/node/nodetest", seed)
-				t.Errorf("seed %d failed; to replay it, run:\n%s\n%s", seed, replay, report)
+			checkReport(t, "TestSimulation", seed, simulation.Run(t, seed))
+		})
+	}
+}
+
+// TestRecovery runs random clusters through lost disks and long outages. With -v, it prints the
+// causes of the duplicate addresses.
+func TestRecovery(t *testing.T) {
+	total := map[simulation.Cause]int{}
+	for _, seed := range labtest.Seeds(t, 4, 100) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			report, duplicates := simulation.RunRecovery(t, seed)
+			checkReport(t, "TestRecovery", seed, report)
+
+			for cause, count := range duplicates {
+				total[cause] += count
 			}
 		})
+	}
+
+	for _, cause := range slices.Sorted(maps.Keys(total)) {
+		t.Logf("%d duplicate addresses: %s", total[cause], cause)
+	}
+}
+
+func checkReport(t *testing.T, test string, seed uint64, report string) {
+	if report != "" || t.Failed() {
+		replay := fmt.Sprintf("OVERWEAVE_FIRST_SEED=%d OVERWEAVE_SEEDS=1 go test -count=20 -failfast -run '^%s$' ./fastdp/node/nodetest", seed, test)
+		t.Errorf("seed %d failed; to replay it, run:\n%s\n%s", seed, replay, report)
 	}
 }

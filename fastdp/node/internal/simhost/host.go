@@ -3,12 +3,10 @@ package simhost
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"sync/atomic"
-	"time"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
@@ -105,12 +103,8 @@ func (h *Host) Stop() error {
 // The node still has to stop its goroutines, but nothing that it does from now on has an effect: its
 // handles are dead, and its files are restored afterwards.
 func (h *Host) Kill() error {
-	// The clock advances only when all goroutines are blocked, so no file is being written after
-	// this sleep. Its length is random, so that hosts that are killed together take turns.
-	time.Sleep(1 + rand.N(time.Microsecond))
-
 	saved := h.dir + ".saved"
-	if err := os.CopyFS(saved, os.DirFS(h.dir)); err != nil {
+	if err := h.CopyDisk(saved); err != nil {
 		return err
 	}
 

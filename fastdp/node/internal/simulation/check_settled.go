@@ -117,7 +117,7 @@ func (s *simulation) checkKernelForwarding() {
 func (s *simulation) checkEnd() {
 	s.await("a guest has one host", s.misplacedGuests)
 	for _, guest := range s.workloads.guests() {
-		for _, h := range s.hostsOf(guest) {
+		for _, h := range s.hostsOf(guest.ID) {
 			if _, ok := s.attachGuest(h, guest, "resume", node.Request{}); !ok {
 				s.history.violate(time.Now(), "a guest has one host", "%s cannot be resumed on %s", guest.ID, h)
 			}
@@ -132,16 +132,16 @@ func (s *simulation) checkEnd() {
 }
 
 // hostsOf returns the hosts that take themselves for the host of a guest.
-func (s *simulation) hostsOf(guest *workload) []*host {
+func (s *simulation) hostsOf(id string) []*host {
 	return slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool {
-		w, known := h.Node().Workload(guest.ID)
+		w, known := h.Node().Workload(id)
 		return !known || w.Incoming
 	})
 }
 
 func (s *simulation) misplacedGuests() (list []string) {
 	for _, guest := range s.workloads.guests() {
-		if hosts := s.hostsOf(guest); len(hosts) != 1 {
+		if hosts := s.hostsOf(guest.ID); len(hosts) != 1 {
 			list = append(list, fmt.Sprintf("%s is on %v", guest.ID, hosts))
 		}
 	}

@@ -16,10 +16,11 @@ import (
 
 // A simulation is the cluster of one seed, and everything that has been observed in it.
 type simulation struct {
-	network  *simhost.Network
-	hosts    []*host
-	delay    time.Duration // of the underlay, in one direction
-	password string
+	network      *simhost.Network
+	hosts        []*host
+	delay        time.Duration // of the underlay, in one direction
+	password     string
+	reclaimAfter time.Duration
 
 	history   *history
 	timeline  timeline
@@ -44,9 +45,10 @@ var modes = []hostnet.Mode{hostnet.ModeBridge, hostnet.ModeBridgedFastdp, hostne
 
 // A layout describes a cluster.
 type layout struct {
-	delay    time.Duration
-	password string
-	hosts    []hostLayout
+	delay        time.Duration
+	password     string
+	reclaimAfter time.Duration // zero for the default
+	hosts        []hostLayout
 }
 
 type hostLayout struct {
@@ -73,7 +75,7 @@ func chooseLayout(random dice) layout {
 
 // newSimulation creates a cluster and starts its daemons.
 func newSimulation(t *testing.T, l layout) *simulation {
-	s := &simulation{delay: l.delay, password: l.password, history: newHistory()}
+	s := &simulation{delay: l.delay, password: l.password, reclaimAfter: l.reclaimAfter, history: newHistory()}
 	s.network = simhost.NewNetwork(t, s.delay, s)
 	s.history.note("one-way delay %v, encrypted %t", s.delay, s.password != "")
 
@@ -101,7 +103,10 @@ func (s *simulation) startDaemon(h *host) {
 		Plaintext: s.password == "",
 		Range:     netip.MustParsePrefix("10.32.0.0/16"),
 		Log:       s.history.logger(h, func(line string) { s.readLog(h, line) }),
-		Tune:      func(settings *node.Settings) { settings.Mesh.Name = h.peer },
+		Tune: func(settings *node.Settings) {
+			settings.Mesh.Name = h.peer
+			settings.IPAM.ReclaimAfter = s.reclaimAfter
+		},
 	}
 	for _, other := range s.hosts {
 		c.Peers = append(c.Peers, other.Name)

@@ -28,14 +28,14 @@ func (d dice) scale(least, most time.Duration) time.Duration {
 // pick returns an element of a list, which must not be empty.
 func pick[T any](d dice, list []T) T { return list[d.IntN(len(list))] }
 
-// An action is a row in the table of operations or in the table of faults.
-type action struct {
+// An action is a row in a table of operations or faults. S is the kind of simulation.
+type action[S any] struct {
 	weight int // how often it is chosen, relative to the other rows
-	run    func(*simulation, scene)
+	run    func(S, scene)
 }
 
-func pickAction(d dice, table []action) action {
-	var weighted []action
+func pickAction[S any](d dice, table []action[S]) action[S] {
+	var weighted []action[S]
 	for _, a := range table {
 		for range a.weight {
 			weighted = append(weighted, a)

@@ -6,5 +6,8 @@
 //   - What must hold is in the files check_*.go.
 //   - What the documentation excuses is in exceptions.go, and nowhere else.
 //
+// TestRecovery runs the same cluster through lost disks and long outages, without frames. Its
+// rounds are in recovery.go, and its tables in disasters.go and declarations.go.
+//
 // Package simhost provides the machines and the network.
 package simulation

@@ -12,7 +12,7 @@ import (
 
 // faults is the table of faults. Each function causes its fault, records it with [simulation.disturb],
 // waits, and repairs it.
-var faults = []action{
+var faults = []action[*simulation]{
 	{6, onDaemon(restart)},
 	{6, onDaemon(crash)},
 	{8, onDaemon(restartLoop)},

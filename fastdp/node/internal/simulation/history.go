@@ -19,7 +19,8 @@ const (
 
 // A history records what has happened. It is safe for concurrent use.
 type history struct {
-	began time.Time
+	began     time.Time
+	logBefore time.Duration
 
 	mu         sync.Mutex
 	notes      []entry
@@ -32,7 +33,7 @@ type entry struct {
 	text string
 }
 
-func newHistory() *history { return &history{began: time.Now()} }
+func newHistory() *history { return &history{began: time.Now(), logBefore: logBefore} }
 
 func (h *history) add(list *[]entry, at time.Time, text string) {
 	h.mu.Lock()
@@ -97,7 +98,7 @@ func (h *history) report() string {
 
 	first := violations[0].at
 	logs := slices.DeleteFunc(slices.Clone(h.logs), func(e entry) bool {
-		return e.at.Before(first.Add(-logBefore)) || e.at.After(first.Add(logAfter))
+		return e.at.Before(first.Add(-h.logBefore)) || e.at.After(first.Add(logAfter))
 	})
 	all := slices.Concat(h.notes, logs, violations[:1])
 	slices.SortStableFunc(all, byTime)

@@ -11,7 +11,7 @@ import (
 )
 
 // operations is the table of what users do. An operation may fail, because it runs during faults.
-var operations = []action{
+var operations = []action[*simulation]{
 	{4, attach},
 	{3, detach},
 	{1, unplugContainer},
@@ -50,8 +50,14 @@ func (s *simulation) populate(random dice) {
 // requestTimeout is how long a user waits for a request.
 const requestTimeout = 3 * time.Second
 
-// request makes a request to a host's daemon, if that is running, and reports whether it has succeeded.
+// request is like call, and then checks that no address has two owners.
 func (s *simulation) request(h *host, what string, call func(context.Context, *node.Node) error) bool {
+	defer s.checkAddresses()
+	return s.call(h, what, call)
+}
+
+// call makes a request to a host's daemon, if that is running, and reports whether it has succeeded.
+func (s *simulation) call(h *host, what string, call func(context.Context, *node.Node) error) bool {
 	n := h.Node()
 	if n == nil {
 		return false
@@ -66,7 +72,6 @@ func (s *simulation) request(h *host, what string, call func(context.Context, *n
 		s.history.note("%s on %s", what, h)
 	}
 
-	s.checkAddresses()
 	return err == nil
 }
 

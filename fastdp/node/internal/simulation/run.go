@@ -67,7 +67,7 @@ func (s *simulation) playRound(random dice) {
 	}
 
 	var running sync.WaitGroup
-	start := func(a action) {
+	start := func(a action[*simulation]) {
 		offset := random.duration(roundSpread)
 		if random.chance(0.3) {
 			offset = 0 // as in an upgrade of all hosts at once
