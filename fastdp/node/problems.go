@@ -87,7 +87,8 @@ func (b *builder) buildConflicts() (err error) {
 		Describe: n.describeOwner, Log: n.log,
 		Exited: func(id string) bool {
 			att, known := n.attachments.Get(id)
-			return known && !n.machine.Present(att)
+			reserved := att.Keep && !att.Movable() // package movable reports the conflicts of its workloads
+			return known && !reserved && !n.machine.Present(att)
 		},
 	}
 	if host := n.Parts().Host; host != nil { // a simulated host sends no frames

@@ -57,6 +57,17 @@ var provocations = map[problem.Code]provocation{
 		time.Sleep(time.Minute)
 		return a.Status().Mesh.Targets[0].Address, func() { require.NoError(t, a.Forget("b")) }
 	},
+	problem.StateSetAside: func(t *testing.T, c *cluster) (string, func()) {
+		bootAs := func(name peer.Name) {
+			c.Host("a").Reboot()
+			c.start("a", node.Config{Tune: func(s *node.Settings) { s.Mesh.Name = name }})
+		}
+
+		bootAs(oldName)
+		c.attach("a", node.Request{ID: "vm", TAP: true, Keep: true})
+		bootAs(otherName)
+		return oldName.String(), func() { bootAs(oldName) }
+	},
 	problem.PeerNameConflict: func(t *testing.T, c *cluster) (string, func()) {
 		name := peer.MustParse("02:00:00:00:00:01")
 		named := func(s *node.Settings) { s.Mesh.Name = name }

@@ -196,3 +196,16 @@ func TestRestoredHostGetsLatestManualNames(t *testing.T) {
 		requireLatest("r") // they are on its disk again
 	})
 }
+
+func TestLostAddressOfParkedGuestIsListed(t *testing.T) {
+	withRestorableHost(t, func(t *testing.T, c *restorable) {
+		vm := c.attach("r", node.Request{ID: "vm", TAP: true, Keep: true})
+		c.restoreAlone(c.backUp())
+		_, err := c.nodes["a"].Parts().IPAM.TakeOver(t.Context(), oldName)
+		require.NoError(t, err)
+		c.attach("a", node.Request{ID: "job", Addresses: vm.Addresses})
+
+		c.rejoin()
+		require.Regexp(t, "vm on r.*job on a", textsOf(c.nodes["r"], problem.AddressConflict))
+	})
+}

@@ -132,3 +132,15 @@ func TestOrdinaryCloneListsNothing(t *testing.T) {
 		require.Empty(t, d.Status().Problems)
 	})
 }
+
+func TestKeptAddressOutlivesAllocatorFile(t *testing.T) {
+	withMovedDisk(t, func(t *testing.T, d *movedDisk) {
+		d.keep(node.Request{ID: "first"})
+		second := d.keep(node.Request{ID: "second"})
+
+		d.host.Reboot()
+		require.NoError(t, os.Remove(filepath.Join(d.dir, "ipam.db")))
+		d.boot("old", oldName)
+		require.Equal(t, second.Addresses, d.keep(node.Request{ID: "second"}).Addresses)
+	})
+}

@@ -98,3 +98,23 @@ func (m *Manager) checkSetAside(want store.Attachment) error {
 	}
 	return err
 }
+
+// claimKept claims the addresses of a parked workload that the allocator has forgotten, because
+// its file was lost or is older, or because of a start with a mistyped range.
+func (m *Manager) claimKept(ctx context.Context, att store.Attachment) {
+	held := m.cfg.Pools.Addresses(att.ID)
+	if att.Movable() || dhcp.FirstIPv4(held).IsValid() {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
+	defer cancel()
+	for _, addr := range att.Addresses {
+		if !m.cfg.Range.Contains(addr.Addr()) {
+			continue
+		}
+		if err := m.cfg.Pools.Claim(ctx, att.ID, addr); err != nil {
+			m.cfg.Log.Warn("address of a kept workload not restored", "attachment", att.ID, "addr", addr, "err", err)
+		}
+	}
+}

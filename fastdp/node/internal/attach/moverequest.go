@@ -45,6 +45,7 @@ func (v *Moves) prepare(ctx context.Context, want store.Attachment, o Options) (
 		}
 		return handover{}, v.arrive(ctx, att)
 	case att.Keep && !v.m.machine.Present(att):
+		v.m.claimKept(ctx, att)
 		return handover{Answers: v.savedAnswers(want.ID).Valid()}, v.checkVacant(att.ID, att.Addresses)
 	case known || !r.Live() || r.TAP != want.TAP && !o.Movable:
 		return handover{}, nil

@@ -62,7 +62,7 @@ type Config struct {
 	Range netip.Prefix    // of IPAM
 	// Describe returns the name by which an operator knows the owner of an address.
 	Describe func(id string) string
-	// Exited reports whether an owner is a workload that has lost its interface.
+	// Exited reports whether an owner is a workload that has lost its interface, and does not keep its address.
 	Exited func(id string) bool
 	// Self is the name of this peer, and Interfaces lists its interfaces. If Interfaces is nil, takeovers
 	// are not reported.

@@ -1,6 +1,8 @@
 package movable
 
 import (
+	"net/netip"
+
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
@@ -24,6 +26,15 @@ func (d *Directory) Problems(attachments []store.Attachment) (list []problem.Pro
 	}
 
 	self, ring, owners := d.cfg.Bus.Self(), d.readRing(), d.owners()
+	for _, att := range attachments {
+		if att.Keep && !att.Movable() { // the allocator may have lost the addresses with their range
+			for _, p := range att.Addresses {
+				owners[p.Addr()] = att.ID
+			}
+		}
+	}
+
+	list = append(list, sharedAddresses(records)...)
 	for _, r := range records {
 		if _, reachable := d.cfg.Bus.Member(r.Host); !reachable && !r.isGateway() {
 			list = append(list, problem.WorkloadStranded.New(r.ID, "the movable workload %s is on %s, which is unreachable", r.ID, r.Place()))
@@ -36,6 +47,26 @@ func (d *Directory) Problems(attachments []store.Attachment) (list []problem.Pro
 			if e := ring.entryOf(addr); e.IsKnownPeer && e.Peer != self.Name && !d.holds(e.Peer) {
 				list = append(list, problem.AddressUnreserved.New(addr.String(), "%s(%s) may allocate %s, which belongs to %s", e.Peer, e.Nickname, addr, r.Owner()))
 			}
+		}
+	}
+	return list
+}
+
+// sharedAddresses reports the addresses that two records have. An allocator cannot notice that,
+// because it has one holder for all records.
+func sharedAddresses(records []Record) (list []problem.Problem) {
+	seen := map[netip.Addr]Record{}
+	for _, r := range records {
+		for _, p := range r.Addresses {
+			other, taken := seen[p.Addr()]
+			seen[p.Addr()] = r
+			if !taken || (r.isGateway() && other.isGateway()) {
+				continue
+			}
+
+			conflict := diagnose.Conflict(problem.AddressConflict, p.Addr().String(), r.Owner(), other.Owner())
+			conflict.Remedy = "detach a workload that has the address, and attach it again with its names and access rules"
+			list = append(list, conflict)
 		}
 	}
 	return list

@@ -89,6 +89,22 @@ func (r *recovery) currentDuplicates() (pairs [][2]holder) {
 	return pairs
 }
 
+// pauseLimit is longer than an allocator pauses after it has found its own store outdated.
+const pauseLimit = 15 * time.Minute
+
+func (r *recovery) checkDuplicates() {
+	// A paused allocator does not tell other hosts which addresses it has. The pause is a listed problem.
+	isPaused := func(h *host) bool { return h.Node().Parts().IPAM.Status().DuplicateName }
+	for began := time.Now(); time.Since(began) < pauseLimit; time.Sleep(10 * time.Second) {
+		if !slices.ContainsFunc(r.hosts, isPaused) || len(r.unlistedDuplicates()) == 0 {
+			break
+		}
+	}
+
+	r.await("each duplicate address is a listed problem", r.unlistedDuplicates)
+	r.countDuplicates()
+}
+
 func (r *recovery) unlistedDuplicates() (list []string) {
 	pairs := r.currentDuplicates()
 	if len(pairs) == 0 {

@@ -94,8 +94,7 @@ func (r *recovery) run(random dice) {
 
 		r.await("the cluster forms again", r.missingMembers)
 		r.checkReachable(r.hosts)
-		r.await("each duplicate address is a listed problem", r.unlistedDuplicates)
-		r.countDuplicates()
+		r.checkDuplicates()
 	}
 }
 

@@ -1,0 +1,30 @@
+package movable
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/problem"
+)
+
+func TestSecondOwnerIsListedWithoutAllocation(t *testing.T) {
+	requireConflict := func(list []problem.Problem, owner string) {
+		t.Helper()
+		require.Len(t, list, 1)
+		require.Equal(t, problem.AddressConflict, list[0].Code)
+		require.Contains(t, list[0].Text, owner)
+	}
+
+	d, r := open(t, nil), newRecord()
+	d.Learn(encode(r))
+	require.Empty(t, d.Problems(nil))
+
+	parked := store.Attachment{ID: "parked", Addresses: r.Addresses, Kept: store.Kept{Keep: true}}
+	requireConflict(d.Problems([]store.Attachment{parked}), "parked")
+
+	r.ID = "second"
+	d.Learn(encode(r))
+	requireConflict(d.Problems(nil), "second")
+}
