@@ -26,7 +26,7 @@ type attempt struct {
 // isOurTurn reports whether a ballot is needed, and the more senior voters have had time to begin one.
 func (e *Elector) isOurTurn(in *Input) bool {
 	proposers := slices.Clone(in.Voters)
-	if len(proposers) == 0 || e.Busy() { // a peer without a vote may have missed the decision
+	if len(proposers) == 0 {
 		proposers = append(proposers, in.Members.Names()...)
 	}
 	proposers = slices.DeleteFunc(proposers, func(p peer.Name) bool { return !in.Reachable(p) || e.Role(p) == Legacy })
@@ -37,6 +37,24 @@ func (e *Elector) isOurTurn(in *Input) bool {
 	}
 	e.waited++
 	return e.waited > rank
+}
+
+// inquire exchanges states with the voters if a ballot stays open, because this peer may have missed the
+// decision. A peer without a vote begins no ballot of its own: a voter that has lost its store asks only the
+// other voters what it had promised.
+func (e *Elector) inquire(in *Input, fx *Effects) {
+	if !e.Busy() || !in.ReachesMajority() {
+		return
+	}
+
+	e.waited++
+	if e.waited <= 0 {
+		return
+	}
+
+	e.waited = -patienceTicks
+	fx.Ask = slices.DeleteFunc(slices.Clone(in.Voters), func(p peer.Name) bool { return !in.Reachable(p) })
+	fx.Send = append(fx.Send, fx.Ask...)
 }
 
 func (e *Elector) needsBallot(in *Input) bool {

@@ -213,16 +213,20 @@ func TestVotersTakeTurns(t *testing.T) {
 	require.False(t, three.Busy(), "a ballot without a majority would only unsettle the roster")
 }
 
-func TestPeerWithoutVoteCompletesOpenBallot(t *testing.T) {
+func TestPeerWithoutVoteAsksAboutOpenBallot(t *testing.T) {
 	c, one, _, three := newTrio()
 	c.edit(func(s *State) { s.Voters = s.Voters[:2] })
 	one.prepare()
 	three.hear(one)
 
-	for range patienceTicks + 5 {
-		three.tick()
+	for range patienceTicks {
+		require.Empty(t, three.tick().Ask)
 	}
-	require.Equal(t, three.name, three.Proposer())
+
+	fx := three.tick()
+	require.Equal(t, names{1, 2}, fx.Ask)
+	require.Equal(t, names{1, 2}, fx.Send, "the voters may not know of the ballot")
+	require.Equal(t, one.name, three.Proposer())
 }
 
 func TestNobodyWaitsForTurnOfLegacyPeer(t *testing.T) {

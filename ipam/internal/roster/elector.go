@@ -164,6 +164,8 @@ func (e *Elector) Tick(in Input) (fx Effects) {
 		e.askUnheard(&in, &fx)
 	case e.attempt != nil:
 		e.retry(&in, &fx)
+	case e.Active() && !slices.Contains(in.Voters, in.Self):
+		e.inquire(&in, &fx)
 	case e.isOurTurn(&in):
 		e.begin(&in, &fx)
 	}

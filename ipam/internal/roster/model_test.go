@@ -27,6 +27,7 @@ func TestModel(t *testing.T) {
 		"a dead voter is removed":     "-DBALLOTS=3 -DGRANT=0 -DDELAYS=0 -DCOUNCIL=1 -DRMPEER=1",
 		"a proposer loses its disk":   "-DBALLOTS=2 -DGRANT=0 -DCOUNCIL=1 -DWIPE=B",
 		"an owner loses its disk":     "-DBALLOTS=2 -DGRANT=0 -DCOUNCIL=1 -DWIPE=X",
+		"a disk is lost amid ballots": "-DBALLOTS=3 -DGRANT=0 -DDELAYS=0 -DWIPE=X",
 	} {
 		t.Run(what, func(t *testing.T) {
 			report := verify(t, spin, flags)
