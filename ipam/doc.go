@@ -73,9 +73,9 @@
 // not been reallocated. Call [Allocator.Verify] before reusing a stored address, and
 // [Allocator.WaitLost] to learn about duplicates of an address in use.
 //
-// A peer loses its vote seconds after the bus has dropped it, so a cluster keeps its majority while
-// its hosts are replaced one by one. Make peers that may disappear together an [Observer], which
-// normally has no vote.
+// The voters are the longest-lived peers, five at most. Another peer takes a voter's seat seconds
+// after the bus has dropped the voter, so a cluster keeps its majority while its hosts are replaced
+// one by one. An [Observer] gets a seat only if no other peer can take it.
 //
 // A peer that cannot reach a majority for half of ReclaimAfter reports that it is cut off. It
 // continues to use and donate its own ranges, although the majority may eventually reclaim them. Set

@@ -48,7 +48,7 @@ var addressKinds = []Kind{{
 	Remedy:  "start or connect the other peers, and remove the peers that are gone for good with Allocator.TakeOver",
 }, {
 	Code:    MajorityLost,
-	Meaning: "Most hosts have become unreachable at once, so no addresses are reclaimed",
+	Meaning: "Most voters have become unreachable at once, so no addresses are reclaimed",
 	Remedy:  "reconnect those hosts; if they are gone for good, run Allocator.TakeOverUnreachable on one of the remaining hosts",
 }, {
 	Code:    SubnetFull,

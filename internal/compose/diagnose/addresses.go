@@ -2,9 +2,11 @@ package diagnose
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // overlapRemedy uses the terms that a node rewords, like the remedies in package problem.
@@ -27,7 +29,7 @@ func (s *Snapshot) addresses() []problem.Problem {
 			list = append(list, p)
 		}
 		if a.MajorityLost {
-			list = append(list, problem.MajorityLost.New(a.Range, "no majority of the hosts is reachable, so the addresses of lost hosts are not reclaimed"))
+			list = append(list, problem.MajorityLost.New(a.Range, "no majority of %s is reachable, so the addresses of lost hosts are not reclaimed", describeVoters(a)))
 		}
 		for _, e := range a.Exhausted {
 			p := problem.SubnetFull.New(e.Subnet.String(), "%s has no free address", s.describeSubnet(e.Subnet))
@@ -67,4 +69,23 @@ func OutdatedAddresses(s *ipam.BlockStatus) (list []problem.Problem) {
 		list = append(list, problem.AddressOutdated.New(h.Owner, "%s must be restarted: its address %v is not in the IPv6 range %v", h.Owner, h.Addr, s.Range))
 	}
 	return list
+}
+
+// describeVoters names the voters, so that the operator knows which hosts to start.
+func describeVoters(a *ipam.Status) string {
+	if len(a.Voters) == 0 {
+		return "the hosts"
+	}
+
+	nicknames := make(map[peer.Name]string)
+	for _, p := range a.Peers {
+		nicknames[p.Peer] = p.Nickname
+	}
+
+	var names []string
+	for _, p := range a.Voters {
+		names = append(names, cmp.Or(nicknames[p], p.String()))
+	}
+
+	return "the voters (" + strings.Join(names, ", ") + ")"
 }
