@@ -74,10 +74,8 @@ func TestClaimInDispute(t *testing.T) {
 		w.pass(time.Minute)
 		_, err := a.TakeOver(w.within(time.Minute), name(2))
 		require.NoError(t, err)
-		for i := range 13 {
-			w.allocate(a, fmt.Sprint(i))
-		}
-		require.NoError(t, a.FreeAll(w.within(time.Second), "12"))
+		w.allocateMany(a, 14)
+		require.NoError(t, a.FreeAll(w.within(time.Second), "10.32.0.14"))
 		b = w.start(2, seed(1, 2))
 		w.eventually(time.Minute, "dispute", func() bool { return len(b.Status().Disputes) > 0 })
 		claims := make(chan error, 2)

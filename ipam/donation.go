@@ -30,6 +30,13 @@ const (
 	finestShare = 1.0 / 8
 )
 
+const (
+	// leastGrant is the smallest useful grant. A peer with single addresses would be taken for a station.
+	leastGrant = 4
+	// roomyGrant is the size from which half of a range holds all addresses of a busy host.
+	roomyGrant = 256
+)
+
 // donation chooses the part of want to give to a peer. Weave Net 2.8 gets no reclaimed ranges. Its
 // tokens have no epoch, so other peers would ignore the grants that it made from such a range.
 func (tr *transfers) donation(to peer.Name, want addr.Range) (grant addr.Range, ok bool) {
@@ -38,12 +45,44 @@ func (tr *transfers) donation(to peer.Name, want addr.Range) (grant addr.Range, 
 	if tr.supportsEpochs(to) || !slices.ContainsFunc(ranges, reclaimed) {
 		return tr.cut(to, overlapping(ranges, want), want)
 	}
-	for _, p := range ranges {
-		if p.Peer == tr.self && !p.Reclaimed() && !ok {
-			grant, ok = tr.free.Donation(want.Intersect(p.Range))
+	grant = tr.unreclaimedDonation(want)
+	return grant, !grant.Empty()
+}
+
+// unreclaimedDonation returns the largest donation from one of our ranges that were never reclaimed, or
+// an empty range.
+func (tr *transfers) unreclaimedDonation(want addr.Range) (best addr.Range) {
+	ranges := tr.ring.Ranges()
+	for _, part := range addr.Subtract([]addr.Range{want}, tr.excluded.dividing(want)) {
+		for _, r := range overlapping(ranges, part) {
+			if r.Peer != tr.self || r.Reclaimed() {
+				continue
+			}
+
+			grant, _ := tr.free.Donation(r.Intersect(part))
+			if best.Size().Less(grant.Size()) {
+				best = grant
+			}
 		}
 	}
-	return grant, ok
+	return best
+}
+
+// avoidReclaimed replaces a small grant of reclaimed addresses with other addresses of want, if we have
+// enough. In a large grant, the recipient has room to avoid the previous owner's addresses by itself.
+func (tr *transfers) avoidReclaimed(want, grant addr.Range) addr.Range {
+	if grant.Empty() || grant.Size().Uint64() >= roomyGrant {
+		return grant
+	}
+	if !slices.ContainsFunc(overlapping(tr.ring.Ranges(), grant), ring.OwnedRange.Reclaimed) {
+		return grant
+	}
+
+	other := tr.unreclaimedDonation(want)
+	if other.Size().Uint64() < leastGrant {
+		return grant
+	}
+	return other
 }
 
 // cut chooses the part of want to give to a peer. ranges are the ranges of the ring that overlap want.

@@ -20,6 +20,8 @@ const (
 	deniedLeast = 5 * time.Second
 	// silentWeight scales the weight of peers that do not respond, so that they are asked last.
 	silentWeight = 1e-30
+	// Once probeAfter donors have not responded, up to maxProbed further donors are tested at once.
+	probeAfter, maxProbed = 2, 16
 )
 
 // donors lists the peers to ask for a range, best first (section 1.11). The order is random, so that not
@@ -54,6 +56,22 @@ func (rq *requests) donors(want addr.Range, now time.Time) []peer.Name {
 	}
 	rq.preferWhole(out[:responsive], donors, want)
 	return out
+}
+
+// probe asks donors for their states if several other donors have not responded. The mesh takes a minute
+// to drop a silent host, so a call would otherwise wait a second for each host of a failed site. Unlike a
+// request, a query moves no range, so it can go to many peers at once. Slow peers come last in donors.
+func (rq *requests) probe(donors []peer.Name, now time.Time) {
+	firstSlow := slices.IndexFunc(donors, func(p peer.Name) bool { return rq.history.slow(p, now) })
+	if firstSlow < 0 || len(donors)-firstSlow < probeAfter {
+		return
+	}
+
+	probed := donors[:min(firstSlow, maxProbed)]
+	rq.out.queryAll(probed)
+	for _, p := range probed {
+		rq.history.ask(p, now)
+	}
 }
 
 // recoverSpace asks for a range if we own only the addresses that are in use, because other peers

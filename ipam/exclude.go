@@ -3,7 +3,6 @@ package ipam
 import (
 	"net/netip"
 	"slices"
-	"sort"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
 )
@@ -77,31 +76,4 @@ func (p *pool) isExcludedAddr(r addr.Range) bool {
 	ip := r.Start.Netip(p.is4())
 	_, found := p.excluded.containing(ip, ip.BitLen()-1)
 	return found && r == addr.Single(r.Start)
-}
-
-// smallShare is the fraction of a subnet up to which a range is used last. It covers the spare addresses
-// of a /16 in a /12.
-const smallShare = 1.0 / 32
-
-// firstFree returns the lowest free address in rest that a call for subnet may allocate. It uses small ranges
-// last, because they usually hold the spare addresses of a smaller subnet or of a removed network, and an
-// address there would keep that subnet from becoming a network. small reports that only such ranges are left.
-func (p *pool) firstFree(subnet netip.Prefix, rest addr.Range) (lowest addr.Addr, small, found bool) {
-	whole := addr.FromPrefix(subnet)
-	limit, usable := p.fraction(whole.Intersect(p.universe))*smallShare, p.usable
-	for a, ok := p.free.First(rest); ok; a, ok = p.free.First(rest) {
-		if hole, excluded := p.excluded.containing(a.Netip(p.is4()), subnet.Bits()); excluded {
-			rest.Start = addr.FromPrefix(hole).End
-			continue
-		}
-		usable = usable[sort.Search(len(usable), func(i int) bool { return a.Less(usable[i].End) }):]
-		if r := usable[0]; r == addr.Single(a) || p.fraction(r) > limit {
-			return a, false, true
-		}
-		if !found {
-			lowest, found = a, true
-		}
-		rest.Start = usable[0].End
-	}
-	return lowest, found, found
 }

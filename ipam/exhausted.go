@@ -50,7 +50,7 @@ func (rq *requests) freeElsewhere(subnet netip.Prefix, now time.Time) (free uint
 // pruneExhausted forgets the subnets that may have a free address again.
 func (rq *requests) pruneExhausted(now time.Time) {
 	maps.DeleteFunc(rq.exhaustions, func(subnet netip.Prefix, before uint64) bool {
-		_, _, local := rq.firstFree(subnet, addr.FromPrefix(subnet).Hosts())
+		_, local := rq.lowestFree(subnet, addr.FromPrefix(subnet).Hosts())
 		return local || rq.freeElsewhere(subnet, now) > before
 	})
 }

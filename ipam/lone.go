@@ -53,6 +53,6 @@ func (st *state) loneAddress(owner string, subnet netip.Prefix) (a addr.Addr, ok
 	unit := uint64(1) << (min(hostBits, 32) - 6)
 	hash := sha256.Sum256(st.self.AppendBytes(nil))
 	search.Start = search.Start.Add(addr.From64(unit + binary.BigEndian.Uint64(hash[:])%(3*unit)))
-	a, _, ok = st.firstFree(subnet, search)
-	return a, ok
+	c, ok := st.bestFree(subnet, search)
+	return c.addr, ok
 }

@@ -13,7 +13,8 @@ import (
 // address from other workloads, whose clients would otherwise reach the wrong server.
 //
 // A Preference never makes an allocation fail. Addresses that are in use, lie outside the subnet or
-// belong to another peer are ignored. The zero value selects the lowest free address.
+// belong to another peer are ignored. The zero value leaves the choice to the allocator, which
+// normally takes its lowest free address, and uses the addresses of reclaimed peers last.
 type Preference struct {
 	// Want is allocated if it is free.
 	Want netip.Addr
@@ -37,7 +38,7 @@ func (rq *requests) choose(owner string, subnet netip.Prefix, p Preference, now 
 			avoided = append(avoided, r)
 		}
 	}
-	a, ok := rq.lowest(owner, subnet, now)
+	a, ok := rq.nextFree(owner, subnet, now)
 	for _, r := range avoided {
 		rq.free.Add(r)
 	}

@@ -125,16 +125,23 @@ func (rq *requests) mayAllocate(owner string, subnet netip.Prefix) bool {
 	return rq.blocked(blocksAllocation) == 0 && !rq.isUnverified(owner, subnet)
 }
 
-// lowest returns the free address of subnet that owner gets without a preference.
-func (rq *requests) lowest(owner string, subnet netip.Prefix, now time.Time) (addr.Addr, bool) {
-	a, small, ok := rq.firstFree(subnet, addr.FromPrefix(subnet).Hosts())
-	if small {
-		a, ok = rq.avoidSpares(a, subnet, now)
-	}
+// nextFree returns the free address of subnet that owner gets without a preference. If the result is
+// false, the caller should ask another peer for a range.
+func (rq *requests) nextFree(owner string, subnet netip.Prefix, now time.Time) (addr.Addr, bool) {
 	if scattered, found := rq.loneAddress(owner, subnet); found {
 		return scattered, true
 	}
-	return a, ok
+
+	c, ok := rq.bestFree(subnet, addr.FromPrefix(subnet).Hosts())
+
+	// A donor gives about half of a range, and we would use the upper half of that grant.
+	if c.risky && rq.donorHasMore(subnet, 4*(c.offset+1), now) {
+		return c.addr, false
+	}
+	if c.small {
+		return rq.avoidSpares(c.addr, subnet, now)
+	}
+	return c.addr, ok
 }
 
 // allocateFree gives a free address of subnet to owner.
@@ -167,8 +174,8 @@ func (rq *requests) avoidSpares(a addr.Addr, subnet netip.Prefix, now time.Time)
 	}
 	// In a large cluster all ranges are small, so we may have ordinary free addresses above a.
 	for _, part := range addr.Subtract(rq.withoutExcluded(addr.FromPrefix(subnet).Hosts(), subnet), inner) {
-		if ordinary, found := rq.free.First(part); found {
-			return ordinary, true
+		if ordinary, found := rq.bestFree(subnet, part); found && !ordinary.risky {
+			return ordinary.addr, true
 		}
 	}
 	return a, !rq.donorHasMore(subnet, inner[i].Size().Uint64(), now)
@@ -177,7 +184,7 @@ func (rq *requests) avoidSpares(a addr.Addr, subnet netip.Prefix, now time.Time)
 // donorHasMore reports whether a responsive peer has a range with more than n free addresses in subnet.
 func (rq *requests) donorHasMore(subnet netip.Prefix, n uint64, now time.Time) bool {
 	return slices.ContainsFunc(rq.stocks(rq.ring.Ranges(), subnet), func(s stock) bool {
-		return s.most > n && rq.members.Reachable(s.peer) && s.peer != rq.self && !rq.history.silent(s.peer, now) && !rq.history.deniedBy(s.peer, now)
+		return s.most > n && rq.members.Reachable(s.peer) && s.peer != rq.self && !rq.history.slow(s.peer, now) && !rq.history.deniedBy(s.peer, now)
 	})
 }
 
@@ -213,6 +220,7 @@ func (rq *requests) tryAllocate(w *waiter, now time.Time) {
 func (rq *requests) ask(w *waiter, want addr.Range, to []peer.Name, now time.Time) {
 	rq.out.request(request{want: want, to: to})
 	rq.history.ask(to[0], now)
+	rq.probe(to[1:], now)
 	rq.history.last = sentRequest{want, now, rq.gains}
 	if d := (denial{to[0], want}); len(w.asked) < maxAsked && !slices.Contains(w.asked, d) {
 		w.asked = append(w.asked, d)

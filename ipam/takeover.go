@@ -95,8 +95,11 @@ func (tk *takeover) takeUnreachable(reachable []peer.Name, now time.Time) (total
 		gone = append(gone, r.Owners()...)
 	}
 	slices.Sort(gone)
-	for _, p := range slices.DeleteFunc(slices.Compact(gone), tk.known) {
-		n, err := tk.take(p, reachable, now)
+	gone = slices.DeleteFunc(slices.Compact(gone), tk.known)
+
+	inEpoch := tk.mayBeginEpoch(gone...)
+	for _, p := range gone {
+		n, err := tk.remove(p, inEpoch, reachable, now)
 		if err != nil {
 			return total, err
 		}
@@ -107,6 +110,24 @@ func (tk *takeover) takeUnreachable(reachable []peer.Name, now time.Time) (total
 
 // take removes a dead peer, and returns the number of free addresses gained.
 func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (uint64, error) {
+	return tk.remove(gone, tk.mayBeginEpoch(gone), reachable, now)
+}
+
+// mayBeginEpoch reports whether the ranges of the given peers may move to a new epoch, as in a reclaim. All
+// later owners then use the addresses of those peers last.
+func (tk *takeover) mayBeginEpoch(gone ...peer.Name) bool {
+	view := tk.view()
+	if !tk.hasRing() || tk.liveness.Delay(view) == 0 {
+		return false // some peer may not know about epochs
+	}
+
+	// The epoch would override a reclaim by a majority beyond a partition.
+	mayBeRunning := func(p peer.Name) bool { return !tk.known(p) && !slices.Contains(gone, p) }
+	return view.ReachesMajority() || !slices.ContainsFunc(tk.ring.Owners(), mayBeRunning)
+}
+
+// remove implements take. inEpoch is the result of mayBeginEpoch.
+func (tk *takeover) remove(gone peer.Name, inEpoch bool, reachable []peer.Name, now time.Time) (uint64, error) {
 	if gone != tk.self && tk.overlaps.Owns(gone) {
 		if tk.members.Reachable(gone) {
 			return 0, fmt.Errorf("ipam: take over %s: %w", tk.name(gone), ErrReachable)
@@ -129,7 +150,7 @@ func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (
 		tk.announce()
 		tk.out.broadcast = true
 	}
-	n := tk.takeRanges(gone, reachable, now)
+	n := tk.takeRanges(gone, inEpoch, reachable, now)
 	tk.overrideLostMajority()
 
 	return n, nil
@@ -158,12 +179,12 @@ func (tk *takeover) overrideLostMajority() {
 }
 
 // takeRanges moves the ranges and settles the disputes of a dead peer, and returns the number of free addresses gained.
-func (tk *takeover) takeRanges(gone peer.Name, reachable []peer.Name, now time.Time) uint64 {
+func (tk *takeover) takeRanges(gone peer.Name, inEpoch bool, reachable []peer.Name, now time.Time) uint64 {
 	before := tk.free.Len()
 	won := tk.winDisputes(gone, func(v uint32) uint32 { return max(v, v+ring.DisputeStep) }) // the sum may overflow
 	next, moved := tk.ring.Transfer(gone, tk.self)
-	if tk.roster.IsReclaiming(gone) && tk.ring.CanReclaimInLaps(gone) {
-		next, moved = tk.ring.ReclaimInLaps(gone, tk.self, 2) // the open ballot must not undo the takeover
+	if (inEpoch || tk.roster.IsReclaiming(gone)) && tk.ring.CanReclaimInLaps(gone) {
+		next, moved = tk.ring.ReclaimInLaps(gone, tk.self, 2) // an open ballot must not undo the takeover
 	}
 	if len(moved) == 0 && !won {
 		return 0

@@ -42,6 +42,7 @@ func (tr *transfers) requested(from peer.Name, want addr.Range, now time.Time) {
 	if hosts := want.Hosts(); !single && !grant.Overlaps(hosts) { // nobody can allocate it, so it would circulate for ever
 		grant, ok = tr.donation(from, hosts.Intersect(tr.universe))
 	}
+	grant = tr.avoidReclaimed(want.Intersect(tr.universe), grant)
 	if !single && tr.isExcludedAddr(grant) { // likewise
 		ok = false
 	}

@@ -120,6 +120,12 @@ func LaterLap(version uint32, n uint64) uint32 {
 // is not 0.
 func (t Token) Reclaimed() bool { return epoch(t.Version) > 0 }
 
+// Generation returns a number that changes with each reclaim of the token's range, usually by 1 or 2. The
+// parts of a divided range inherit it.
+func (t Token) Generation() uint32 {
+	return epoch(t.Version) + firstOf(t)%(1<<epochBits)/lapSize
+}
+
 // InLap reports whether the token's version lies in a lap.
 func (t Token) InLap() bool { return inLap(t.Version) }
 
