@@ -219,6 +219,7 @@ func (b *bootstrapper) useSeeds(now time.Time) {
 func (b *bootstrapper) install(r *ring.Ring, fresh bool, now time.Time) {
 	fresh = fresh || b.former != nil && !b.changedOurs(r) // the store is intact, and has an older ring
 	b.changeRing(r)
+	b.elders = r.Owners()
 	if b.hasRing() {
 		b.stopVoting()
 		b.dropFormer()

@@ -50,6 +50,10 @@ type state struct {
 	merger    conflict.Merger
 	announced uint64 // counts the changes to our gossip other than the ring and the nicknames
 
+	// elders lists the owners of the ring at the time when this peer joined it, in ascending order. It is
+	// empty after a restart, so a host that restarts counts as permanent; see grantsize.go.
+	elders []peer.Name
+
 	met       bool // another peer has taken an interest in our ring; see lone.go
 	nearLimit bool // the warning about token versions has been logged
 
