@@ -52,6 +52,9 @@ func newCore(cfg Config, members liveness.Members) (*core, error) {
 	seeded := c.ring
 	err = c.restore(saved, cfg.Now())
 	c.merging.emptyStore = c.ring == seeded
+	if c.hasRing() {
+		c.tentative = tentative{active: true, stored: c.liveness.Contact().Unix()}
+	}
 	return c, err
 }
 
@@ -79,7 +82,8 @@ func (c *core) tick(now time.Time) {
 	}
 	c.holdDown.Expire(now)
 	c.requests.awaitOwners = max(c.requests.awaitOwners-1, 0)
-	if !c.confirmBy.IsZero() && !now.Before(c.confirmBy) {
+	_, choosing := c.merger.Deadline()
+	if !choosing && !c.confirmBy.IsZero() && !now.Before(c.confirmBy) {
 		c.unconfirmed = false
 	}
 	c.checkOverlap(now)
@@ -87,6 +91,7 @@ func (c *core) tick(now time.Time) {
 	c.boot.tick(now)
 	c.recovery.observe(now)
 	c.merging.switchRing(now)
+	c.tickTentative()
 	c.requests.retry(now)
 	c.transfers.balance(now, c.spares.endangers)
 	c.transfers.gather(now, c.spares.endangers)
@@ -120,7 +125,8 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	c.dropDeparted(s)
 	c.learnNicknames(s.Nicknames)
 	c.learnSubnets(s, now)
-	c.merger.RecordSupport(s.CopyOf, s.Ring != nil, s.Merges)
+	offer := conflict.Offer{Ring: s.Ring, From: s.CopyOf, Merges: s.Merges, Standing: s.Standing}
+	c.merger.Record(offer, now)
 	c.recovery.applyLiveness(c.liveness.LearnDelays(c.self, s.CopyOf, s.Delays), now)
 	if from != 0 {
 		c.liveness.MarkSeen(from)
@@ -140,9 +146,15 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	case s.Ring == nil:
 		c.boot.receive(from, s, now)
 	case c.admitRing(s, now):
-		c.recovery.receiveContact(s, now)
-		err = c.merging.merge(from, conflict.Offer{Ring: s.Ring, From: s.CopyOf, Merges: s.Merges}, now)
+		c.merging.chooseRing(offer, now)
+		if !c.competes(s.Ring) { // the lease on another ring does not concern us
+			c.recovery.receiveContact(s, now)
+		}
+		err = c.merging.merge(from, offer, now)
 		merged = err == nil
+	}
+	if !c.competes(s.Ring) {
+		c.noteCompany(s)
 	}
 	if !slices.Equal(c.usable, usableBefore) {
 		c.liveness.ForgetConfirmations()
@@ -230,7 +242,7 @@ func (c *core) gossiped() wire.State {
 		Subnets: c.subnets.announcement(), Former: c.overlaps.Rings(), Roster: c.rosterState(),
 	}
 	if c.hasRing() {
-		s.Ring = c.ring
+		s.Ring, s.Standing = c.ring, c.standing()
 		s.Reclaim.Promises = c.withRosterPromise(s.Reclaim.Promises, c.self)
 		return s
 	}

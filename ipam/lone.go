@@ -4,8 +4,10 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"net/netip"
+	"slices"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/wire"
 )
 
@@ -18,7 +20,12 @@ import (
 const minScatterBits = 12
 
 // isLone reports whether this peer is a lone host. Configured seeds are the same in the whole cluster.
-func (st *state) isLone() bool { return !st.met && st.alone() && st.bootstrap.mode != bySeed }
+func (st *state) isLone() bool {
+	if st.met || !st.alone() || st.bootstrap.mode == bySeed {
+		return false
+	}
+	return !slices.ContainsFunc(st.ring.Tokens, ring.Token.Reclaimed)
+}
 
 // reportsUnused reports whether our tokens show no address in use, whatever the truth is. Peers of every
 // release keep their own ring when they meet an unused ring, so our ring then cannot displace a cluster's ring.

@@ -46,8 +46,7 @@ type fault struct {
 	named    peer.Name // the sender according to the message, which may have arrived before the topology
 }
 
-// merge merges another peer's ring into ours, or replaces our ring with it. It returns an error if
-// neither is possible.
+// merge merges another peer's ring into ours. It returns an error if that is not possible.
 func (m *merging) merge(from peer.Name, offer conflict.Offer, now time.Time) error {
 	if m.released {
 		m.transfers.passOn(offer.Ring)
@@ -57,19 +56,8 @@ func (m *merging) merge(from peer.Name, offer conflict.Offer, now time.Time) err
 	if errors.Is(err, ring.ErrSeeds) && offer.Ring.Range != m.universe {
 		err = ring.ErrRange // the operator must correct the range, whatever the seeds are
 	}
-	if errors.Is(err, ring.ErrSeeds) {
-		change, ask := m.merger.Consider(m.input(now), offer)
-		m.out.queryAll(ask)
-		if change {
-			m.leaveRing(offer)
-			res, err = m.ring.Merge(offer.Ring, m.self, m.used)
-		}
-	}
 	sender := m.senderOf(from, offer)
 	if err != nil {
-		if errors.Is(err, ring.ErrSeeds) {
-			m.holdDown.RingReceived(m.ring, offer, now)
-		}
 		err = m.explain(err, offer.Ring)
 		m.noteFault(sender, offer.From, offer.Ring.Range, err, now)
 		return err
@@ -144,7 +132,43 @@ func (m *merging) input(now time.Time) conflict.Input {
 	if m.alone() {
 		unused = m.reportsUnused() // the tokens may lag behind
 	}
-	return conflict.Input{View: m.view(), Liveness: m.liveness, Unused: unused, Fixed: m.bootstrap.mode == bySeed, Now: now}
+	return conflict.Input{
+		View: m.view(), Liveness: m.liveness, Standing: m.standing(),
+		Unused: unused, Fixed: m.bootstrap.mode == bySeed, Now: now,
+	}
+}
+
+// competes reports whether r, which may be nil, is a valid ring over our universe with other seeds.
+func (p *pool) competes(r *ring.Ring) bool {
+	if r == nil || r.Range != p.universe || len(r.Seeds) == 0 || len(p.ring.Seeds) == 0 {
+		return false
+	}
+	return !slices.Equal(r.Seeds, p.ring.Seeds) && r.Check() == nil
+}
+
+// chooseRing leaves our ring if the offered ring competes with it and wins. The caller then merges the offer.
+func (m *merging) chooseRing(offer conflict.Offer, now time.Time) {
+	if m.released || !m.competes(offer.Ring) {
+		return
+	}
+
+	in := m.input(now)
+	if m.merger.Wins(in, offer) {
+		m.holdDown.RingReceived(offer, now)
+	}
+	m.apply(m.merger.Consider(in, offer), now)
+}
+
+// apply carries out a decision between two rings, except for merging the other ring.
+func (m *merging) apply(d conflict.Decision, now time.Time) {
+	m.out.queryAll(d.Ask)
+
+	if d.Keep {
+		m.endTentative()
+	}
+	if d.Switch != nil {
+		m.leaveRing(*d.Switch, now)
+	}
 }
 
 // switchRing switches to a better ring that we have received earlier, if that has become possible.
@@ -156,22 +180,32 @@ func (m *merging) switchRing(now time.Time) {
 		m.merger.Forget()
 		return
 	}
-	offer, ask := m.merger.Retry(m.input(now))
-	m.out.queryAll(ask)
-	if offer != nil {
-		_ = m.merge(0, *offer, now) // it cannot fail, because we leave our ring first
+
+	d := m.merger.Retry(m.input(now))
+	m.apply(d, now)
+	if d.Switch == nil {
+		return
 	}
+
+	_ = m.merge(0, *d.Switch, now) // it cannot fail, because we have left our ring
+	if from := d.Switch.From; from != 0 {
+		m.out.queryAll([]peer.Name{from}) // for the roster and the lease of the new ring
+	}
+	m.ownership.request(now)
+	m.wake(now)
 }
 
 // leaveRing drops our ring in favour of another ring. Local addresses stay in use. If the new ring gives
 // them to other peers, [ownership] requests them.
-func (m *merging) leaveRing(offer conflict.Offer) {
+func (m *merging) leaveRing(offer conflict.Offer, now time.Time) {
 	m.log.Warn("address ring replaced by a conflicting ring", "peer", m.name(offer.From),
 		"seeds", m.names(offer.Ring.Seeds), "our_seeds", m.names(m.ring.Seeds), "addresses_to_move", m.taken.Len().Uint64())
 	m.disputes = nil
 	m.reclaimer.Reset()
 	m.roster.Reset()
 	m.merger.Forget()
+	m.tentative = tentative{}
+	m.liveness.Unfence(now.Round(0)) // the lease was for the ranges of the old ring
 	m.conceded = space.Set{}
 	m.changeRing(ring.New(m.universe))
 	m.out.broadcast = true // peers on our old ring must claim their addresses before those are allocated again

@@ -21,6 +21,7 @@ const (
 // empty.
 type outbox struct {
 	broadcast bool                   // send our state to all peers
+	gossip    bool                   // send our state to some neighbours
 	changes   bool                   // send the changes of our ranges to all peers
 	changed   []addr.Range           // those changes; see [core.takeOut]
 	grantees  map[peer.Name]struct{} // the peers to send those changes to directly
@@ -44,7 +45,10 @@ type request struct {
 }
 
 func (o *outbox) empty() bool {
-	return !o.broadcast && !o.changes && len(o.grantees) == 0 && len(o.denials) == 0 && len(o.updates) == 0 && len(o.queries) == 0 && len(o.requests) == 0
+	if o.broadcast || o.gossip || o.changes {
+		return false
+	}
+	return len(o.grantees) == 0 && len(o.denials) == 0 && len(o.updates) == 0 && len(o.queries) == 0 && len(o.requests) == 0
 }
 
 func (o *outbox) update(to peer.Name) { o.updates = include(o.updates, to, maxUpdates) }
@@ -105,6 +109,7 @@ func (o *outbox) request(r request) {
 // add appends the messages of a later outbox.
 func (o *outbox) add(later outbox) {
 	o.broadcast = o.broadcast || later.broadcast
+	o.gossip = o.gossip || later.gossip
 	o.changes = o.changes || later.changes
 	o.changed = union(o.changed, later.changed)
 	for _, p := range named(later.grantees) {

@@ -107,6 +107,10 @@ func (a *Allocator) broadcast(out *outbox) {
 	} else if out.changes {
 		a.sender.Broadcast(update{a: a, patches: [][]byte{a.encodedPatches(out.changed)}})
 	}
+	if out.gossip {
+		a.sender.Gossip(update{a: a, whole: true})
+		out.gossip = false
+	}
 	out.broadcast, out.changes = false, false
 	if len(out.grantees) == 0 {
 		out.changed = nil

@@ -55,12 +55,12 @@ func (p *pool) alone() bool {
 
 // idle reports whether this peer could give up its ring without harm, because it has no address in the
 // universe, or because all owners can replace their addresses.
-func (p *pool) idle() bool {
-	if p.taken.Empty() || p.replaceable == nil {
-		return p.taken.Empty()
-	}
-	for owner := range p.allocated.addrs {
-		if !p.replaceable(owner) {
+func (p *pool) idle() bool { return p.taken.Empty() || p.allReplaceable(p.allocated) }
+
+// allReplaceable reports whether all owners in list can replace their addresses.
+func (p *pool) allReplaceable(list allocations) bool {
+	for owner := range list.addrs {
+		if p.replaceable == nil || !p.replaceable(owner) {
 			return false
 		}
 	}

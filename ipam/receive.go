@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -127,6 +128,9 @@ func (a *Allocator) receive(from peer.Name, s wire.State) (*batch, error) {
 		}
 	}
 	err := a.core.receive(from, s, a.now())
+	if a.core.merger.Waiting() {
+		chans.Wake(a.commitWake) // sets the timer for the choice
+	}
 	return a.pending(), err
 }
 

@@ -96,6 +96,8 @@ func (a *Allocator) commitLoop(ctx context.Context) {
 	defer spares.Stop()
 	slowDonor := time.NewTimer(0) // asks another donor without waiting for a tick
 	defer slowDonor.Stop()
+	ringChoice := time.NewTimer(0) // chooses between two rings without waiting for a tick
+	defer ringChoice.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -116,6 +118,10 @@ func (a *Allocator) commitLoop(ctx context.Context) {
 			a.mu.Lock()
 			a.core.requests.retryAllocs(a.now())
 			a.mu.Unlock()
+		case <-ringChoice.C:
+			a.mu.Lock()
+			a.core.merging.switchRing(a.now())
+			a.mu.Unlock()
 		case <-a.commitWake:
 			a.gather()
 		}
@@ -123,6 +129,9 @@ func (a *Allocator) commitLoop(ctx context.Context) {
 		a.mu.Lock()
 		if end, ok := a.core.holdDown.End(); ok {
 			holdDownEnd.Reset(end.Sub(a.now()))
+		}
+		if at, ok := a.core.merger.Deadline(); ok {
+			ringChoice.Reset(at.Sub(a.now()))
 		}
 		if at, ok := a.core.spares.next(); ok {
 			spares.Reset(at.Sub(a.now()))
@@ -392,7 +401,8 @@ func (a *Allocator) unicast(ctx context.Context, to peer.Name, msg []byte, rd *s
 
 // snapshot returns the state to gossip. It returns last if nothing has changed.
 func (c *core) snapshot(last *snapshot) *snapshot {
-	if last != nil && c.hasRing() && last.state.Ring == c.ring && last.announced == c.announced && maps.Equal(last.state.Nicknames, c.nicknames) {
+	sameRing := last != nil && c.hasRing() && last.state.Ring == c.ring && last.state.Standing == c.standing()
+	if sameRing && last.announced == c.announced && maps.Equal(last.state.Nicknames, c.nicknames) {
 		return last
 	}
 	return &snapshot{state: c.gossiped(), announced: c.announced}

@@ -217,7 +217,7 @@ func TestOnlyOneProtocolReclaims(t *testing.T) {
 
 func TestRosterEndsWithItsRing(t *testing.T) {
 	r := newVoterRig(t)
-	r.merging.leaveRing(conflict.Offer{Ring: ring.Divide(r.universe, []peer.Name{p(9)})})
+	r.merging.leaveRing(conflict.Offer{Ring: ring.Divide(r.universe, []peer.Name{p(9)})}, testTime)
 	require.False(t, r.roster.Active())
 }
 

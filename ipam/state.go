@@ -48,6 +48,7 @@ type state struct {
 	role      roster.Role // as configured
 	reclaimer reclaim.Reclaimer
 	merger    conflict.Merger
+	tentative tentative
 	announced uint64 // counts the changes to our gossip other than the ring and the nicknames
 
 	// elders lists the owners of the ring at the time when this peer joined it, in ascending order. It is

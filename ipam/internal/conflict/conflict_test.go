@@ -46,12 +46,12 @@ func TestWhichRingStays(t *testing.T) {
 		in := Input{View: liveness.View{Self: self, Members: everyone{}, Ring: c.ours}, Liveness: liveness.New(0), Unused: Unused(c.ours), Now: now}
 		var m Merger
 		for _, p := range c.ours.Seeds {
-			m.RecordSupport(p, true, true)
+			m.Record(Offer{Ring: c.ours, From: p, Merges: true}, now)
 		}
-		change, _ := m.Consider(in, Offer{Ring: c.theirs, From: 9, Merges: true})
+		change := m.Consider(in, Offer{Ring: c.theirs, From: 9, Merges: true}).Switch != nil
 		require.Equal(t, c.change, change, "%v and %v", c.ours.Seeds, c.theirs.Seeds)
 		in.Fixed = true
-		change, _ = m.Consider(in, Offer{Ring: c.theirs, From: 9, Merges: true})
+		change = m.Consider(in, Offer{Ring: c.theirs, From: 9, Merges: true}).Switch != nil
 		require.False(t, change, "configured seeds stay")
 	}
 }
@@ -60,11 +60,10 @@ func TestWhichRingStays(t *testing.T) {
 func TestMergeWaitsForSupport(t *testing.T) {
 	in := Input{View: liveness.View{Self: 3, Members: everyone{}, Ring: used(3, 4)}, Liveness: liveness.New(0), Now: now}
 	var m Merger
-	change, ask := m.Consider(in, Offer{Ring: used(1, 2), From: 1, Merges: true})
-	require.False(t, change)
-	require.Equal(t, []peer.Name{4}, ask)
-	m.RecordSupport(4, true, true)
-	offer, _ := m.Retry(in)
+	d := m.Consider(in, Offer{Ring: used(1, 2), From: 1, Merges: true})
+	require.Equal(t, Decision{Ask: []peer.Name{4}}, d)
+	m.Record(Offer{Ring: in.Ring, From: 4, Merges: true}, now)
+	offer := m.Retry(in).Switch
 	require.NotNil(t, offer)
 	require.Equal(t, []peer.Name{1, 2}, offer.Ring.Seeds)
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -53,12 +52,11 @@ func (h *HoldDown) End() (end time.Time, ok bool) { return h.end, h.active }
 // Expire ends the hold-down if its time is up.
 func (h *HoldDown) Expire(now time.Time) { h.active = h.active && now.Before(h.end) }
 
-// RingReceived handles a ring that was bootstrapped independently of ours. If our ring will replace
-// it, RingReceived starts a hold-down, because the owners of that ring are about to request the
-// addresses that they use. Each ring causes at most one hold-down per period, because it keeps
-// arriving if one of its owners cannot switch.
-func (h *HoldDown) RingReceived(ours *ring.Ring, offer Offer, now time.Time) {
-	if !offer.Merges || Unused(offer.Ring) || !better(ours.Seeds, offer.Ring.Seeds) {
+// RingReceived handles a ring that our ring will replace. It starts a hold-down, because the owners
+// of that ring are about to request the addresses that they use. Each ring causes at most one
+// hold-down per period, because it keeps arriving if one of its owners cannot switch.
+func (h *HoldDown) RingReceived(offer Offer, now time.Time) {
+	if !offer.Merges || Unused(offer.Ring) || offer.Standing.Dormant() {
 		return
 	}
 	maps.DeleteFunc(h.rings, func(_ string, at time.Time) bool { return now.Sub(at) >= period })

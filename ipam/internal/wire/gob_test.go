@@ -178,6 +178,7 @@ func FuzzDecodeState(f *testing.F) {
 		}
 	}
 	f.Add(new(Gob).EncodeState(patchState()))
+	f.Add(new(Gob).EncodeState(tentativeState()))
 	f.Add(new(Gob).EncodeState(State{Runs: map[peer.Name]peer.UID{1: 2}}))
 	var codec Gob // no input may spoil its decoders for later messages
 	f.Fuzz(func(t *testing.T, b []byte) {

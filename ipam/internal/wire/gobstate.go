@@ -63,6 +63,9 @@ type wireState struct {
 	Runs      map[peer.Name]peer.UID
 	Patches   []byte // see wirePatches
 	Roster    []byte // see roster.go
+	Tentative []byte // with Idle and Stored; see wireTentative
+	Idle      bool
+	Stored    int64
 }
 
 type wireSubnet struct {
@@ -87,7 +90,10 @@ type Gob struct{ decoders decoderCache }
 var _ Codec = (*Gob)(nil)
 
 // EncodeState implements [Codec].
-func (*Gob) EncodeState(s State) []byte {
+func (g *Gob) EncodeState(s State) []byte {
+	if s.Standing.Tentative {
+		return g.encodeTentative(s)
+	}
 	if s.Patches != nil {
 		return EncodeGob(wirePatches{s.Now, toWireAge(s), s.Patches.append(nil)})
 	}
@@ -114,7 +120,10 @@ func (*Gob) EncodeState(s State) []byte {
 }
 
 // DecodeState implements [Codec].
-func (g *Gob) DecodeState(b []byte) (State, error) {
+func (g *Gob) DecodeState(b []byte) (State, error) { return g.decodeState(b, false) }
+
+// decodeState decodes a state. wrapped reports that b comes from inside a wireTentative.
+func (g *Gob) decodeState(b []byte, wrapped bool) (State, error) {
 	// When gob decodes into a nil map, it preallocates as many entries as the message claims to
 	// have. The maps are therefore created here. As a result, an empty map of votes looks like an
 	// absent map, and hasEmptyVotes has to tell them apart.
@@ -122,6 +131,12 @@ func (g *Gob) DecodeState(b []byte) (State, error) {
 	w.Runs = map[peer.Name]peer.UID{}
 	if err := g.decoders.decode(b, &w); err != nil {
 		return State{}, fmt.Errorf("ipam: decode state: %w", err)
+	}
+	if len(w.Tentative) > 0 {
+		if wrapped {
+			return State{}, errNested
+		}
+		return g.decodeTentative(&w)
 	}
 	if len(w.Patches) > 0 {
 		patches, err := decodePatches(w.Patches)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/paxos"
 	"github.com/overweave/overweave/ipam/internal/reclaim"
 	"github.com/overweave/overweave/ipam/internal/ring"
@@ -50,6 +51,9 @@ type State struct {
 
 	// Roster is nil if the sender runs an earlier release, or does not reclaim.
 	Roster *roster.State
+
+	// Standing is set only with a ring, and is only in [Gob].
+	Standing conflict.Standing
 
 	// Former lists the rings over other universes whose owners the sender waits for. It is only in [Gob].
 	Former []*ring.Ring

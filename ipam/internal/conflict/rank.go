@@ -1,0 +1,127 @@
+package conflict
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/ring"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Standing is how much a peer can vouch for its ring. The zero value describes a peer that shares the
+// ring with running peers, and also any peer of an earlier release.
+type Standing struct {
+	// Tentative is set if the peer has been on its own, so that its cluster may no longer exist. The other
+	// fields are zero otherwise.
+	Tentative bool
+	// Idle is set if no workload of the peer has an address.
+	Idle bool
+	// Stored is when a previous run last had contact with a majority, in Unix seconds. It is 0 if the
+	// current run has shared the ring.
+	Stored int64
+}
+
+// Dormant reports whether the peer has merely found the ring in its store.
+func (s Standing) Dormant() bool { return s.Idle && s.Stored != 0 }
+
+// compare returns a positive number if s is better evidence than other that a ring is in use.
+func (s Standing) compare(other Standing) int {
+	return cmp.Or(
+		compareBool(!s.Idle, !other.Idle),
+		cmp.Compare(cmp.Or(s.Stored, math.MaxInt64), cmp.Or(other.Stored, math.MaxInt64)),
+	)
+}
+
+// A rank holds the facts by which a ring is compared with another ring.
+type rank struct {
+	ring   *ring.Ring
+	unused bool
+
+	hosts  int      // the reachable hosts that have the ring
+	active int      // how many of them are not dormant
+	best   Standing // the best standing among them
+}
+
+// add counts a reachable host that has the ring.
+func (r *rank) add(s Standing) {
+	if r.hosts == 0 || s.compare(r.best) > 0 {
+		r.best = s
+	}
+
+	r.hosts++
+	if !s.Dormant() {
+		r.active++
+	}
+}
+
+// live reports whether the ring belongs to a running cluster.
+func (r rank) live() bool { return r.active >= 2 }
+
+// beats reports whether r wins against other. The first difference decides:
+//
+//  1. A ring that a reachable host has beats a ring of absent hosts.
+//  2. A ring in use beats an [Unused] ring.
+//  3. The ring of a running cluster beats the ring of a single host.
+//  4. Between single hosts, a cluster's ring beats a [Private] ring, and then the better [Standing] wins.
+//  5. The ring with more seeds wins, and then the lower list of seeds.
+func (r rank) beats(other rank) bool {
+	order := cmp.Or(
+		compareBool(r.hosts > 0, other.hosts > 0),
+		compareBool(!r.unused, !other.unused),
+		compareBool(r.live(), other.live()),
+	)
+	if order == 0 && !r.live() {
+		order = cmp.Or(compareBool(!Private(r.ring), !Private(other.ring)), r.best.compare(other.best))
+	}
+
+	if order != 0 {
+		return order > 0
+	}
+	return better(r.ring.Seeds, other.ring.Seeds)
+}
+
+// better reports whether a ring with the seeds a wins against a ring with the seeds b.
+func better(a, b []peer.Name) bool {
+	if len(a) != len(b) {
+		return len(a) > len(b)
+	}
+	return slices.Compare(a, b) < 0
+}
+
+// Unused reports whether a ring has a single seed that still owns all ranges, and whether its
+// tokens show no address in use.
+func Unused(r *ring.Ring) bool {
+	_, sole := r.SoleOwner()
+	return sole && !r.InUse()
+}
+
+// Private reports whether a ring shows no trace of any host other than its single seed.
+func Private(r *ring.Ring) bool {
+	return len(r.Seeds) == 1 && slices.Equal(hostsOf(r), r.Seeds) && !slices.ContainsFunc(r.Tokens, ring.Token.Reclaimed)
+}
+
+// hostsOf lists the owners of a ring in ascending order, except for those that have only single addresses,
+// as stations do.
+func hostsOf(r *ring.Ring) (hosts []peer.Name) {
+	for _, x := range r.Ranges() {
+		if x.Range != addr.Single(x.Start) {
+			hosts = append(hosts, x.Peer)
+		}
+	}
+
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// compareBool orders false before true.
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}

@@ -1,0 +1,38 @@
+package wire
+
+import (
+	"errors"
+
+	"github.com/overweave/overweave/ipam/internal/conflict"
+)
+
+var errNested = errors.New("ipam: decode state: nested tentative state")
+
+// wireTentative is a wireState that wraps the state of a peer whose ring is tentative. Earlier releases
+// compare rings only by their seeds, and might give up a working ring for the tentative ring. They do not
+// know the field Tentative, so they take the message for a request for their state.
+type wireTentative struct {
+	Now       int64
+	Tentative []byte // an encoded wireState
+	Idle      bool
+	Stored    int64
+}
+
+func (g *Gob) encodeTentative(s State) []byte {
+	w := wireTentative{Now: s.Now, Idle: s.Standing.Idle, Stored: s.Standing.Stored}
+
+	s.Standing = conflict.Standing{}
+	w.Tentative = g.EncodeState(s)
+
+	return EncodeGob(w)
+}
+
+func (g *Gob) decodeTentative(w *wireState) (State, error) {
+	s, err := g.decodeState(w.Tentative, true)
+	if err != nil || s.Ring == nil {
+		return s, err
+	}
+
+	s.Standing = conflict.Standing{Tentative: true, Idle: w.Idle, Stored: w.Stored}
+	return s, nil
+}
