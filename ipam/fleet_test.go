@@ -97,8 +97,8 @@ func TestFleetWithoutPermanentHosts(t *testing.T) {
 		order lossOrder
 		want  int
 	}{
-		"oldest first": {oldestFirst, labtest.Size(t, 40, 150)},
-		"newest first": {newestFirst, labtest.Size(t, 30, 150)},
+		"oldest first": {oldestFirst, labtest.Size(t, 40, 120)},
+		"newest first": {newestFirst, labtest.Size(t, 30, 120)},
 		"random":       {randomOrder, 20},
 	} {
 		t.Run(what, func(t *testing.T) {

@@ -82,7 +82,7 @@ func (tr *transfers) ration(to peer.Name, want, grant addr.Range, n int) addr.Ra
 }
 
 // surplus is the opposite of ration. It returns our largest free range in want, without a part that we keep,
-// which is about a half divided by n. The result may be empty.
+// which is a half divided by n, with n rounded up to a power of two. The result may be empty.
 func (tr *transfers) surplus(want addr.Range, n int) (largest addr.Range) {
 	for _, part := range addr.Subtract([]addr.Range{want}, tr.excluded.dividing(want)) {
 		for r := range tr.free.Within(part) {
@@ -91,7 +91,7 @@ func (tr *transfers) surplus(want addr.Range, n int) (largest addr.Range) {
 			}
 		}
 	}
-	kept := addr.Max(divide(largest.Size().Half(), n), addr.From64(leastGrant))
+	kept := addr.Max(divide(largest.Size().Half(), 2*n-1), addr.From64(leastGrant))
 	largest.Start = largest.Start.Add(kept)
 	return largest
 }
