@@ -97,7 +97,7 @@ func TestFleetWithoutPermanentHosts(t *testing.T) {
 		order lossOrder
 		want  int
 	}{
-		"oldest first": {oldestFirst, labtest.Size(t, 40, 120)},
+		"oldest first": {oldestFirst, labtest.Size(t, 40, 90)}, // the range lasts for about 130 to 180
 		"newest first": {newestFirst, labtest.Size(t, 30, 120)},
 		"random":       {randomOrder, 20},
 	} {
