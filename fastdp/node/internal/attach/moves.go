@@ -91,9 +91,6 @@ func (v *Moves) settle(ctx context.Context, id string) error {
 
 // restore creates the attachment of a workload that is parked on this host.
 func (v *Moves) restore(r movable.Record) error {
-	if r.NetworkID != "" && !v.m.Networks.exists(r.NetworkID) {
-		return nil // the reconciler would take the network for removed; its next sweep tries again
-	}
 	att, err := v.parked(r)
 	if err != nil {
 		return err

@@ -143,11 +143,6 @@ func (n *Networks) HostAddresses(att store.Attachment) []netip.Prefix {
 	return n.ownAddresses(att)
 }
 
-// exists reports whether this host knows the network with an ID.
-func (n *Networks) exists(id string) bool {
-	return slices.ContainsFunc(n.registry.List(), func(x network.Network) bool { return x.ID == id })
-}
-
 // ownAddresses returns the host's own addresses in an attachment's network.
 func (n *Networks) ownAddresses(att store.Attachment) []netip.Prefix {
 	if att.Network == "" {

@@ -45,7 +45,7 @@ func (r *recovery) lostNetworks(hosts []*host, stored disk) (list []string) {
 func (r *recovery) survivors(stored disk) []guest {
 	return slices.DeleteFunc(slices.Clone(r.guests), func(g guest) bool {
 		_, isStored := stored.guests[g.id]
-		return !isStored || r.removed[g.id] || r.removed[g.networkID]
+		return !isStored || r.removed[g.id]
 	})
 }
 

@@ -98,7 +98,8 @@ func bringGuest(r *recovery, sc scene) {
 	if len(r.guests) == 0 {
 		return
 	}
-	request := node.Request{ID: pick(sc.dice, r.guests).id, TAP: true}
+	g := pick(sc.dice, r.guests)
+	request := node.Request{ID: g.id, TAP: true}
 
 	// A plain request for an unknown ID would create another workload.
 	if _, here := sc.host.Node().Workload(request.ID); here {
@@ -108,6 +109,10 @@ func bringGuest(r *recovery, sc scene) {
 	}
 
 	if sc.chance(0.6) {
+		if r.removed[g.networkID] { // this is how a user discards such a guest
+			r.removed[g.id] = true
+		}
+
 		request.Force = true
 		r.declare(sc.host, "force", request)
 		return
