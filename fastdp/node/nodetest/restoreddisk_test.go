@@ -209,3 +209,20 @@ func TestLostAddressOfParkedGuestIsListed(t *testing.T) {
 		require.Regexp(t, "vm on r.*job on a", textsOf(c.nodes["r"], problem.AddressConflict))
 	})
 }
+
+func TestForgottenForcedMoveDoesNotUnplugGuest(t *testing.T) {
+	withRestorableHost(t, func(t *testing.T, c *restorable) {
+		c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true})
+		backup := c.backUp()
+		force := node.Request{ID: "vm", TAP: true, Force: true}
+		c.attach("r", force)
+
+		c.restoreAlone(backup)
+		c.attach("r", force)
+		c.rejoin()
+
+		vm, known := c.nodes["r"].Workload("vm")
+		require.True(t, known)
+		require.False(t, vm.Unplugged)
+	})
+}

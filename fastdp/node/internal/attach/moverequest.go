@@ -18,6 +18,12 @@ import (
 // this host's knowledge, and the forced move must supersede those moves too.
 const forceLead = 1_000_000
 
+// forcedTerm returns the term after which a forced move continues. It follows the clock, so that the
+// later of two forced moves wins even if its host has missed or forgotten the earlier move.
+func forcedTerm(known uint64) uint64 {
+	return max(known+forceLead, uint64(max(time.Now().UnixMicro(), 0)))
+}
+
 // prepare runs before a request to attach, with the lock of its ID. If the request means a workload on another
 // host, prepare gives this host an attachment without an interface, on which the request then builds.
 func (v *Moves) prepare(ctx context.Context, want store.Attachment, o Options) (handover, error) {
@@ -106,7 +112,7 @@ func (v *Moves) obtain(ctx context.Context, r movable.Record, want store.Attachm
 			ErrElsewhere, r.ID, r.Place(), terms.Of(nodeext.TermPark), terms.Of(nodeext.TermIncoming))
 	default:
 		r.Born = v.birth(r.ID) // existing incoming devices may hold the lost copy, and must not start another term
-		r.Term += forceLead
+		r.Term = forcedTerm(r.Term)
 		if err := v.Directory.Assign(r, v.m.cfg.Bus.Self()); err != nil {
 			return h, err
 		}

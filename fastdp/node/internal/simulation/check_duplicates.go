@@ -130,6 +130,8 @@ func reports(p problem.Problem, pair [2]holder) bool {
 	switch p.Code {
 	case problem.AddressConflict, problem.AddressOutdated:
 		return p.Subject == a.addr.String()
+	case problem.NetworkLost:
+		return a.networkID != b.networkID && (p.Subject == a.id || p.Subject == b.id)
 	case problem.NetworkConflict:
 		return a.networkID != b.networkID && slices.Contains([]string{a.network, a.networkID, b.network, b.networkID}, p.Subject)
 	}

@@ -148,7 +148,11 @@ func changeList(r *recovery, sc scene) {
 	}
 
 	what := fmt.Sprintf("set allow-%s to version %d for", direction, r.listVersion)
-	r.onLocalGuest(sc, what, func(ctx context.Context, n *node.Node, id string) error { return n.Update(ctx, id, edit) })
+	r.onLocalGuest(sc, what, func(ctx context.Context, n *node.Node, id string) error {
+		err := n.Update(ctx, id, edit)
+		r.refusedLists[r.listVersion] = err != nil
+		return err
+	})
 }
 
 func parkGuest(r *recovery, sc scene) {

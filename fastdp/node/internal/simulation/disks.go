@@ -66,11 +66,13 @@ func (r *recovery) snapshot(h *host) backup {
 	}
 
 	r.must(h.CopyDisk(b.dir), "copy the disk of", h)
-	r.must(b.readGuests(), "read the disk of", h)
+	r.must(b.readGuests(r.refusedLists), "read the disk of", h)
 	return b
 }
 
-func (b backup) readGuests() error {
+// readGuests fills b.contents.guests. It skips the lists of requests that have failed, because such a
+// list may be stored only with the copy of a guest that is leaving the host.
+func (b backup) readGuests(refusedLists map[int]bool) error {
 	state, err := store.Open(nodeext.Prefix(b.dir + "/"))
 	if err != nil {
 		return err
@@ -96,8 +98,15 @@ func (b backup) readGuests() error {
 
 	guests := b.contents.guests
 	for _, att := range attachments {
+		versions := versionsOf(att.AllowFrom, att.AllowTo)
+		for i, version := range versions {
+			if refusedLists[version] {
+				versions[i] = 0
+			}
+		}
+
 		if att.Keep {
-			guests[att.ID] = guests[att.ID].newest(versionsOf(att.AllowFrom, att.AllowTo))
+			guests[att.ID] = guests[att.ID].newest(versions)
 		}
 	}
 	return nil

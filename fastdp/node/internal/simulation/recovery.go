@@ -28,10 +28,11 @@ type recovery struct {
 	backups map[*host][]backup
 
 	// What the users have done.
-	guests      []guest
-	networks    []network.Network
-	removed     map[string]bool // the IDs of guests and networks
-	listVersion int
+	guests       []guest
+	networks     []network.Network
+	removed      map[string]bool // the IDs of guests and networks
+	listVersion  int
+	refusedLists map[int]bool // by version
 
 	mishaps    []mishap
 	firstSeen  map[holder]time.Time
@@ -62,13 +63,14 @@ func RunRecovery(t *testing.T, seed uint64) (report string, duplicates map[Cause
 
 func newRecovery(t *testing.T, l layout) *recovery {
 	r := &recovery{
-		simulation: newSimulation(t, l),
-		t:          t,
-		disks:      map[*host]disk{},
-		backups:    map[*host][]backup{},
-		removed:    map[string]bool{},
-		firstSeen:  map[holder]time.Time{},
-		duplicates: map[[2]holder]Cause{},
+		simulation:   newSimulation(t, l),
+		t:            t,
+		disks:        map[*host]disk{},
+		backups:      map[*host][]backup{},
+		removed:      map[string]bool{},
+		refusedLists: map[int]bool{},
+		firstSeen:    map[holder]time.Time{},
+		duplicates:   map[[2]holder]Cause{},
 	}
 	r.history.logBefore = time.Hour // the cause of a loss may lie in any round
 
