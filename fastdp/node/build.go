@@ -58,7 +58,7 @@ func (b *builder) build() error {
 	for _, step := range []func() error{
 		b.checkIPv6, b.openStore, b.openSockets, b.identify, b.switchAllocations, b.survey, b.checkSettings, b.openHost,
 		b.buildEngines, b.buildRules, b.buildAttachments, b.buildConflicts, b.buildQuota, b.provideLeases, b.announceSettings,
-		b.setup, b.storeSettings,
+		b.buildDeclared, b.setup, b.storeSettings,
 	} {
 		if err := step(); err != nil {
 			b.files.Clear() // nobody would read the sockets

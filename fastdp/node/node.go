@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
 	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
+	"github.com/overweave/overweave/fastdp/node/internal/declared"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/hosts"
 	"github.com/overweave/overweave/fastdp/node/internal/identity"
@@ -53,6 +54,7 @@ type Node struct {
 	attachments *attach.Manager
 	rules       *rules.Manager
 	routes      *routing.Manager // nil without IPv4
+	declared    *declared.Manager
 	conflicts   *conflicts.Monitor
 	quota       *quota.Keeper // nil on a simulated host
 	changes     settings.Changes

@@ -1,0 +1,93 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/overweave/overweave/fastdp/node/backup"
+	"github.com/overweave/overweave/fastdp/node/internal/declared"
+	"github.com/overweave/overweave/internal/compose/overlayip"
+)
+
+// Export returns what operators have declared in the whole cluster. All lists are sorted, so two
+// exports of an unchanged cluster are equal.
+//
+// Export asks every host for its part. A host that does not answer causes no error, so check
+// [backup.Host.Missed] before you replace an older backup.
+func (n *Node) Export(ctx context.Context) (c backup.Cluster, err error) {
+	err = n.do(ctx, func(ctx context.Context) (err error) {
+		c, err = n.declared.Export(ctx)
+		return err
+	})
+	return c, err
+}
+
+// Apply creates the missing networks of a backup, and whatever is missing from this host's part.
+// Call it on every host, in any order or at the same time. Workloads are restored as parked, and
+// [Node.Attach] resumes them. For a week, no host allocates the addresses of the other parts.
+//
+// Apply never deletes or changes anything that was declared, so it can be repeated. It reports
+// differences instead. If a host has allocated one of the backup's addresses for itself, and runs
+// no workload in that network, the host gets another address.
+//
+// Apply first checks the whole backup, and changes nothing if it returns a [*backup.FieldError].
+// After that, an item that fails has the outcome [backup.Failed], and Apply continues with the
+// next item and returns no error. It waits for the address ring, so give ctx a deadline.
+func (n *Node) Apply(ctx context.Context, c backup.Cluster, o backup.Options) (results []backup.Result, err error) {
+	err = n.do(ctx, func(ctx context.Context) (err error) {
+		results, err = n.declared.Apply(ctx, c, o)
+		return err
+	})
+	return results, err
+}
+
+func (b *builder) buildDeclared() error {
+	b.declared = declared.New(declared.Config{
+		Range:  b.settings.IPAM.Universe,
+		Domain: strings.ToLower(strings.Trim(b.settings.Resolver.Domain, ".")),
+
+		Machine:     b.machine,
+		Store:       b.store,
+		Router:      b.engines.Router,
+		Pools:       b.pools,
+		Networks:    b.engines.Networks,
+		Routes:      b.routes,
+		HostAddrs:   b.hostAddrs,
+		DNS:         b.dns,
+		Attachments: b.attachments,
+		Rules:       b.rules,
+
+		Ready:         b.Node.Ready,
+		CheckWorkload: checkDeclared,
+		Terms:         b.terms,
+		Log:           b.log,
+	})
+	return nil
+}
+
+// checkDeclared applies the rules for a Request to a workload in a backup. It also returns the JSON
+// key of the invalid field.
+func checkDeclared(w backup.Workload) (key string, err error) {
+	check := func(field string, r Request) {
+		if err != nil {
+			return
+		}
+		r.ID, r.TAP = w.ID, w.TAP
+		_, _, invalid := r.check()
+		key = field
+		err = cmp.Or(overlayip.CheckID(w.ID), invalid)
+	}
+
+	check("id", Request{})
+	check("names", Request{Names: w.Names, Addresses: w.Addresses, AllowNetworkAddress: true})
+	check("routes", Request{Routes: RouteMode(w.Routes), DHCP: w.TAP}) // the next device may have DHCP
+	check("labels", Request{Labels: w.Labels})
+	check("interface", Request{Interface: w.Interface})
+	check("dhcp", Request{DHCP: w.DHCP})
+	check("owner", Request{Owner: w.Owner})
+	check("queues", Request{Queues: w.Queues})
+	check("allowFrom", Request{AllowFrom: w.AllowFrom})
+	check("allowTo", Request{AllowTo: w.AllowTo})
+	return key, err
+}

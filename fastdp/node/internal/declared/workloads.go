@@ -1,0 +1,95 @@
+package declared
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/overweave/overweave/fastdp/node/backup"
+	"github.com/overweave/overweave/fastdp/node/internal/movable"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/internal/compose/nodeext"
+)
+
+func (r *run) applyWorkload(ctx context.Context, saved backup.Workload, present []backup.Workload) {
+	item := "workload " + saved.ID
+	att := r.attachmentOf(saved)
+	want := workloadOf(att)
+	want.Movable = saved.Movable
+
+	if i := slices.IndexFunc(present, func(w backup.Workload) bool { return w.ID == want.ID }); i >= 0 {
+		r.compare(item, workloadDifferences(present[i], want))
+		return
+	}
+
+	// The cluster's record is newer than any backup. The workload may also have become movable
+	// since the export.
+	record := r.directory.Get(want.ID)
+	if record.Live() && (want.Movable || slices.Contains(record.Addresses, want.Addresses[0])) {
+		r.compareRecord(item, record, want)
+		return
+	}
+
+	if other, known := r.cfg.Attachments.Get(want.ID); known && !other.Pending {
+		r.report(item, backup.Differs, "another workload on this host has the ID; detach it first")
+		return
+	}
+	r.createWorkload(ctx, item, att, want.Movable)
+}
+
+// compareRecord reports on a movable workload that the cluster knows, and that this host lacks.
+func (r *run) compareRecord(item string, record movable.Record, want backup.Workload) {
+	now, err := workloadOfRecord(record)
+	if err != nil {
+		r.report(item, backup.Differs, err.Error())
+		return
+	}
+
+	place := ""
+	if _, reachable := r.cfg.Router.Member(record.Host); !reachable {
+		place = fmt.Sprintf("it is on the unreachable host %s; if that host is lost, attach it with %s",
+			record.Place(), r.cfg.Terms.Of(nodeext.TermForce))
+	} else if !r.directory.IsHere(record) {
+		place = "it has moved to " + record.Place()
+	}
+	r.compare(item, append(workloadDifferences(now, want), place))
+}
+
+func (r *run) createWorkload(ctx context.Context, item string, att store.Attachment, isMovable bool) {
+	n, err := r.join(att.Network, att.Addresses...)
+	att.NetworkID = n.ID
+
+	plan := creation{item: item, detail: "parked", obstacle: cmp.Or(err, r.cfg.Rules.Check(att))}
+	for _, p := range att.Addresses {
+		plan.obstacle = cmp.Or(plan.obstacle, r.addressObstacle(p, att.ID))
+	}
+
+	// A workload is worth more than its gateway's address, which DHCP can change.
+	if err := r.gatewayObstacle(att); err != nil {
+		plan.detail = fmt.Sprintf("parked, but it gets another gateway: %v", err)
+		att.SharedGateway = netip.Prefix{}
+	}
+
+	r.create(ctx, plan, func(ctx context.Context) error {
+		if att.SharedGateway.IsValid() {
+			if err := r.directory.ClaimGateway(ctx, n.ID, att.SharedGateway); err != nil {
+				return fmt.Errorf("restore its gateway: %w", err)
+			}
+		}
+		return r.cfg.Attachments.Declare(ctx, att, isMovable)
+	})
+}
+
+// gatewayObstacle returns an error if the address of a workload's shared gateway has another use.
+func (r *run) gatewayObstacle(att store.Attachment) error {
+	addr := att.SharedGateway.Addr()
+	if record := r.directory.WithAddress(addr); record.Live() && !movable.IsHolder(record.ID) {
+		return fmt.Errorf("%s belongs to %s", addr, record.Owner())
+	}
+	if h, held := r.holders[addr]; held && !movable.IsHolder(h.Owner) {
+		return h.conflict()
+	}
+	return nil
+}
