@@ -16,7 +16,7 @@ import (
 // TestListingsHaveJSON recognizes a listing by its name, or by the verb of its description.
 func TestListingsHaveJSON(t *testing.T) {
 	listing := regexp.MustCompile(`^(list|status) |^\S+ (List|Show|Print) `)
-	others := []string{"version", "ui", "cluster manifest", "policy explain", "policy suggest"} // a word, a page, YAML or prose
+	others := []string{"version", "ui", "export", "cluster manifest", "policy explain", "policy suggest"} // a word, a page, YAML or prose
 	eachCommand(func(cmd *cobra.Command, path []string) {
 		name := strings.Join(path, " ")
 		if !cmd.HasSubCommands() && listing.MatchString(cmd.Name()+" "+cmd.Short) && !slices.Contains(others, name) {

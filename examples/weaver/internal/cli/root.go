@@ -54,7 +54,7 @@ func newRoot(stdout, stderr io.Writer) *cobra.Command {
 	group("Troubleshooting", newCheck(), newInspect(), newTrace(), newWatch(), newTop(), newFlows(), newUI(), newReport())
 	group("Kubernetes and Docker", newClusterCommand(), newPolicy(), newDockerPlugin())
 	group("From a laptop", newStationCommand("forward", "Forward local ports to containers"), newStationCommand("proxy", "Run a SOCKS5 proxy into the network"))
-	group("Maintenance", newUninstall(), newCheckEnv(), newReset(), newDowngrade())
+	group("Maintenance", newExport(), newApply(), newUninstall(), newCheckEnv(), newReset(), newDowngrade())
 	root.AddCommand(newVersion(), newSupervise())
 	root.InitDefaultCompletionCmd()
 

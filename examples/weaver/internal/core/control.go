@@ -84,6 +84,7 @@ func (s controlAPI) routes() *http.ServeMux {
 	mux.HandleFunc("DELETE /peer/{peer}", handleErrors(s.takeOver))
 	mux.HandleFunc("DELETE /unreachable-peers", handleErrors(s.takeOverUnreachable))
 	s.networkRoutes(mux)
+	s.backupRoutes(mux)
 	return mux
 }
 
@@ -106,7 +107,7 @@ func Handle[In, Out any](f func(context.Context, In) (Out, error), waitsFor func
 
 // decodeBody decodes a body that must consist of one JSON value without unknown fields.
 func decodeBody(body io.Reader, v any) error {
-	text, err := textfile.ReadAll(body, httpapi.MaxBody)
+	text, err := textfile.ReadAll(body, httpapi.MaxBackupBody) // the server has a lower limit for most requests
 	if err != nil {
 		return err
 	}

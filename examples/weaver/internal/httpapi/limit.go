@@ -21,6 +21,8 @@ const (
 	// MaxBody is the size limit of a request body on a [LimitControl] server, in bytes. The largest request
 	// is a password rotation, which takes 160 bytes for each host if the password has 32 to 63 bytes.
 	MaxBody = 1 << 20
+	// MaxBackupBody replaces MaxBody for POST /apply, which carries the backup of a whole cluster.
+	MaxBackupBody = 16 << 20
 	// maxTCPBody replaces MaxBody on a TCP port, where any local user can make the daemon buffer requests.
 	maxTCPBody = 256 << 10
 )
@@ -33,12 +35,21 @@ func LimitPublic(s *http.Server) {
 
 // LimitControl limits a server for the commands and plugins on this host, which will serve l.
 func LimitControl(s *http.Server, l net.Listener) {
-	conns, body := 512, int64(maxTCPBody)
-	if l.Addr().Network() == "unix" {
-		conns, body = 4096, MaxBody // only the owner can connect, and every starting container needs a connection
+	if l.Addr().Network() != "unix" {
+		limit(s, 512, maxHeader)
+		s.Handler = bounded(s.Handler, maxTCPBody)
+		return
 	}
-	limit(s, conns, maxHeader)
-	s.Handler = bounded(s.Handler, body)
+
+	limit(s, 4096, maxHeader) // only the owner can connect, and every starting container needs a connection
+	usual, large := bounded(s.Handler, MaxBody), bounded(s.Handler, MaxBackupBody)
+	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/apply" {
+			large.ServeHTTP(w, r)
+		} else {
+			usual.ServeHTTP(w, r)
+		}
+	})
 }
 
 func limit(s *http.Server, conns, header int) {

@@ -1,0 +1,197 @@
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab"
+	"github.com/overweave/overweave/internal/lab/labtest"
+)
+
+const releaseWithoutBackups = "29aa9fcf"
+
+// backupHosts returns the hosts a, b and c, without daemons.
+func backupHosts(t *testing.T) (hosts []*member) {
+	labtest.RequireTAP(t)
+	l := labtest.New(t)
+	lan, err := l.Switch("underlay")
+	require.NoError(t, err)
+
+	addrs := []string{"10.99.0.1", "10.99.0.2", "10.99.0.3"}
+	for i, nickname := range []string{"a", "b", "c"} {
+		m := &member{host: addHost(t, l, addrs[i]), peers: addrs}
+		m.serveDNS()
+		m.args = append(m.args, "--nickname", nickname, "--mode=bridge", "--ipalloc-init=consensus=3",
+			"--ipalloc-range=10.32.0.0/12,fd00:1::/48", "--password=correct-horse-battery", "--name", fmt.Sprint("02::", i+1))
+
+		_, err := lan.Join(m.Host, netip.MustParsePrefix(addrs[i]+"/24"))
+		require.NoError(t, err)
+		hosts = append(hosts, m)
+	}
+	return hosts
+}
+
+// wipe kills the daemon, and removes its devices, rules and files.
+func (m *member) wipe(attached api.Attachment) {
+	m.powerOff(m.daemon, attached)
+	m.daemon = nil
+	m.reset()
+
+	files, err := filepath.Glob(filepath.Join(m.dir, "db-*"))
+	require.NoError(m.t, err)
+	for _, file := range files {
+		require.NoError(m.t, os.RemoveAll(file))
+	}
+}
+
+// TestExportWipeApply restores three hosts that have lost everything, even their peer names.
+func TestExportWipeApply(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	hosts := backupHosts(t)
+	for _, h := range hosts {
+		h.run(weaverPath(t))
+	}
+
+	a, b, c := hosts[0], hosts[1], hosts[2]
+	var before []api.Attachment
+	for i, r := range []api.AttachRequest{
+		{ID: "db", Keep: true, AllowFrom: "web", AllowTo: "none"},
+		{ID: "web", Movable: true},
+		{ID: "stranger", Keep: true},
+	} {
+		r.TAP = true
+		r.Network = "shop"
+		r.Names = []string{r.ID}
+		r.DefaultRoute = true
+		hosts[i].says("network", "create", "shop")
+		before = append(before, hosts[i].attach(r))
+	}
+	a.inside("expose", "--name", "gateway")
+	b.inside("dns-add", printer, "--name", "printer")
+	c.says("route", "add", "--network", "shop", officeLAN)
+	_, err := b.client().WeaveNet(t.Context(), http.MethodPut, fmt.Sprintf("/name/web/%s?fqdn=www.weave.local", before[1].Addresses[0].Addr()))
+	require.NoError(t, err)
+
+	text := a.says("export")
+	require.Contains(t, text, "[web.shop.weave.local, www.shop.weave.local]")
+	require.NotContains(t, text, "correct-horse")
+	file := a.writeFile("cluster.yaml", text)
+
+	for i, h := range hosts {
+		h.wipe(before[i])
+	}
+	for i, h := range hosts {
+		h.args = append(h.args, "--name", fmt.Sprint("02::", 9-i))
+		h.run(weaverPath(t))
+	}
+
+	mistake := strings.Replace(text, `allowFrom: "web"`, `allowFrom: "example.com"`, 1)
+	line := 1 + strings.Count(mistake[:strings.Index(mistake, "example.com")], "\n")
+	c.refuses(fmt.Sprintf("wrong.yaml: line %d: invalid rule", line), "apply", "-f", c.writeFile("wrong.yaml", mistake))
+	require.Contains(t, a.says("apply", "-f", file, "--dry-run"), "missing  network shop")
+	require.Empty(t, a.report().Attachments)
+
+	// Each host resumes its guest before the next host applies the file.
+	var guests []*lab.Namespace
+	for i, h := range hosts {
+		old := before[i]
+		require.Contains(t, h.says("apply", "-f", file), "created  workload "+old.ID+": parked")
+
+		resumed := h.attach(api.AttachRequest{ID: old.ID, TAP: true})
+		require.Equal(t, old.Addresses, resumed.Addresses)
+		require.Equal(t, old.MAC, resumed.MAC)
+		require.Equal(t, old.Gateway, resumed.Gateway)
+		guests = append(guests, stockGuest(t, h.Namespace, resumed.Port, old.MAC, old.Addresses...))
+	}
+
+	db, web, stranger := guests[0], guests[1], guests[2]
+	for family := range 2 {
+		dbAddr, webAddr := before[0].Addresses[family].Addr(), before[1].Addresses[family].Addr()
+		requireReach(t, web, db, dbAddr)
+		requireReach(t, stranger, web, webAddr)
+		requireDropped(t, stranger, db, dbAddr)
+		requireDropped(t, db, web, webAddr)
+	}
+	requireReach(t, stranger, c.Namespace, before[2].Gateway)
+	a.awaitRoutes(officeLAN, "shop")
+	waitFor(t, func() bool { return strings.Contains(fmt.Sprint(c.names()), "printer") })
+	waitFor(t, func() bool { return strings.Contains(fmt.Sprint(c.names()), "gateway") })
+
+	// The second time, the file comes from an editor on Windows.
+	for _, h := range hosts {
+		cmd := exec.Command(weaverPath(t), "apply", "-f", "-", "--http-addr", h.socket())
+		cmd.Stdin = strings.NewReader("\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"))
+		stdout, stderr, code := run(t, cmd)
+		require.Zero(t, code, stdout+stderr)
+		require.Regexp(t, "^0 created", stdout)
+	}
+	peerNames := regexp.MustCompile("peer: .*")
+	require.Equal(t, peerNames.ReplaceAllString(text, ""), peerNames.ReplaceAllString(c.says("export"), ""))
+
+	stdout, _, code := a.weaver("apply", "-f", a.writeFile("wider.yaml", strings.ReplaceAll(text, `"none"`, "any")))
+	require.Equal(t, 3, code)
+	require.Contains(t, stdout, `differs  workload db: allowTo is "none"`)
+}
+
+// requireDropped checks that a connection is neither accepted nor refused.
+func requireDropped(t *testing.T, from, to *lab.Namespace, at netip.Addr) {
+	t.Helper()
+	l, err := to.Listen("tcp", netip.AddrPortFrom(at, 0).String())
+	require.NoError(t, err)
+	defer l.Close()
+
+	err = from.Do(func() error {
+		_, err := net.DialTimeout("tcp", l.Addr().String(), 500*time.Millisecond)
+		return err
+	})
+	require.ErrorContains(t, err, "timeout")
+}
+
+// TestBackupBesideAnEarlierRelease also rolls a host back after it has applied a file.
+func TestBackupBesideAnEarlierRelease(t *testing.T) {
+	released := weaverAt(t, releaseWithoutBackups)
+	t.Parallel()
+	hosts := backupHosts(t)
+	a, b, c := hosts[0], hosts[1], hosts[2]
+	a.run(weaverPath(t))
+	b.run(released)
+	c.run(weaverPath(t))
+
+	c.attach(api.AttachRequest{ID: "lost", TAP: true})
+	kept := a.attach(api.AttachRequest{ID: "kept", TAP: true, Keep: true, AllowFrom: "none"})
+	b.says("route", "add", officeLAN)
+	a.awaitRoutes(officeLAN)
+	b.refuses("too old", "export")
+	end(t, c.daemon, syscall.SIGKILL)
+
+	text, warnings, code := a.weaver("export")
+	require.Equal(t, 3, code)
+	require.Contains(t, warnings, "(b): its release cannot export")
+	require.Contains(t, warnings, "(c): ")
+	require.Equal(t, 2, strings.Count(text, "missed: "))
+	require.Contains(t, text, officeLAN)
+
+	// The further host makes the request larger than any other request may be.
+	text += "  - nickname: d\n    missed: " + strings.Repeat("x", 2<<20)
+	a.says("detach", "kept")
+	a.says("apply", "-f", a.writeFile("cluster.yaml", text))
+
+	a.run(released)
+	resumed := a.attach(api.AttachRequest{ID: "kept", TAP: true})
+	require.Equal(t, kept.Addresses, resumed.Addresses)
+	require.Equal(t, "none", resumed.AllowFrom)
+}
