@@ -296,6 +296,8 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 		OnServices: func(list []network.Service) { b.attachments.Services.Set(list); b.watchers.setServices(list) },
 		State:      state,
 		SaveState:  func(data []byte) error { return b.store.Set(store.KeyNetworks, json.RawMessage(data)) },
+
+		OnLostOffer: func(o network.Offer, removed bool) { b.routes.Recover(o, removed) },
 	}, nil
 }
 

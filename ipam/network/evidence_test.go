@@ -162,3 +162,40 @@ func TestSubnetOfAbsentHostIsAvoided(t *testing.T) {
 		require.Equal(t, shop.Subnet, a.create(t, "blog").Subnet)
 	})
 }
+
+func TestRestoredHostLearnsRoutesOfAbsentGateway(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+		gateway, client := c.hosts[0], c.hosts[1]
+		gateway.offer(t, "")
+		restore := c.backUp(client)
+		lab := network.Offer{Prefix: prefix("192.168.8.0/24"), Via: gateway.via()}
+		require.NoError(t, gateway.SetOffers([]network.Offer{lab}))
+		time.Sleep(time.Second)
+		gateway.stop()
+		client.stop()
+
+		time.Sleep(time.Minute)
+		restore()
+		time.Sleep(time.Minute)
+		require.Len(t, client.Routes(), 1)
+		require.Equal(t, lab.Prefix, client.Routes()[0].Prefix)
+	})
+}
+
+func TestServiceKeepsAddressOfRestoredHolder(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		holder, other := c.hosts[0], c.hosts[1]
+		restore := c.backUp(holder)
+		_, err := holder.ServiceAddr(t.Context(), "web", c.universe)
+		require.NoError(t, err)
+		other.SetBackends([]network.Backend{{Service: "web", Addr: prefix("10.40.0.9/12")}})
+		time.Sleep(time.Minute)
+		want := other.Services()
+
+		holder.stop()
+		restore()
+		time.Sleep(2 * time.Minute)
+		require.Equal(t, want, other.Services())
+		require.Equal(t, want, holder.Services())
+	})
+}

@@ -35,13 +35,16 @@ type gateways struct {
 	universe netip.Prefix
 	ipam6    *ipam.BlockAllocator // may be nil
 	onChange func()               // Config.OnRoutes
+	onLost   func(Offer, bool)    // Config.OnLostOffer
 	log      *slog.Logger
 
 	routes  atomic.Pointer[[]Route] // never modified
 	updated chan struct{}           // signals that the routes have been rebuilt
 
-	mu     sync.Mutex
-	offers []offerRecord // never modified
+	mu         sync.Mutex
+	offers     []offerRecord // never modified
+	routeLog   routeLog
+	recovering bool // see beginRecovery
 }
 
 // A candidate is a gateway, as this peer sees it.
@@ -96,8 +99,33 @@ func (g *gateways) replaceOffers(records []offerRecord) (changed bool) {
 	}
 	g.offers = records
 	g.store.update(func(s *state) bool { s.Offers = records; return true })
-	g.own.publish(func(p *peerRecord) { p.Routes = records })
+	g.publish()
 	return true
+}
+
+// publish brings the route log up to date, and announces it with the offers. The caller holds mu.
+func (g *gateways) publish() {
+	if !g.recovering {
+		g.logChanges(g.routeLog.changesTo(g.offers, time.Now()))
+	}
+	g.own.publish(func(p *peerRecord) {
+		p.Routes = g.offers
+		p.RouteLog = g.routeLog
+	})
+}
+
+// logChanges adds changes to the route log, and has it stored. The caller holds mu.
+func (g *gateways) logChanges(changes []routeChange) {
+	if len(changes) == 0 {
+		return
+	}
+
+	g.routeLog = g.routeLog.with(changes)
+	g.store.update(func(s *state) bool {
+		s.RouteLog = g.routeLog
+		return true
+	})
+	g.store.saveSoon()
 }
 
 // claimRoutes raises this peer's term for the routes for which it has become the active gateway, and for

@@ -29,13 +29,18 @@ type peerRecord struct {
 	Held       []heldAddr    `json:"held,omitempty"`
 	Routes     []offerRecord `json:"routes,omitempty"`
 	Nickname   string        `json:"nickname,omitempty"` // only with Routes, to name a gateway that has left
+	RouteLog   routeLog      `json:"routeLog,omitzero"`
 }
+
+// isGateway reports whether the peer has routes, or has had some.
+func (p peerRecord) isGateway() bool { return len(p.Routes)+len(p.RouteLog.Changes) > 0 }
 
 // valid returns the record without its invalid entries.
 func (p peerRecord) valid() peerRecord {
 	p.Backends = slices.DeleteFunc(p.Backends, Backend.invalid)
 	p.Held = slices.DeleteFunc(p.Held, func(h heldAddr) bool { return h.key().check() != nil || !h.Addr.Addr().Is4() })
 	p.Routes = validOffers(p.Routes)
+	p.RouteLog = p.RouteLog.valid()
 	return p
 }
 
@@ -134,7 +139,7 @@ func (a *announcer) publishRecord() {
 func (a *announcer) dropOldGateway() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.record.Routes) == 0 {
+	if !a.record.isGateway() {
 		a.publishGateway()
 	}
 }
@@ -142,11 +147,11 @@ func (a *announcer) dropOldGateway() {
 // publishGateway writes the lasting copy of this peer's offers. The caller holds mu.
 func (a *announcer) publishGateway() {
 	key := gatewayKey + a.cluster.self().String()
-	value, _ := json.Marshal(peerRecord{Routes: a.record.Routes, Nickname: a.record.Nickname}) // plain values
+	value, _ := json.Marshal(peerRecord{Routes: a.record.Routes, Nickname: a.record.Nickname, RouteLog: a.record.RouteLog}) // plain values
 	switch old, exists := a.cluster.records.Get(key); {
-	case len(a.record.Routes) > 0 && !bytes.Equal(old, value):
+	case a.record.isGateway() && !bytes.Equal(old, value):
 		_ = a.cluster.records.Set(key, value)
-	case len(a.record.Routes) == 0 && exists:
+	case !a.record.isGateway() && exists:
 		_ = a.cluster.records.Delete(key)
 	}
 }

@@ -89,6 +89,11 @@ type Config struct {
 	// OnRoutes, if not nil, is called after the result of [Registry.Routes] has changed. It may be called
 	// concurrently, also from within [Registry.SetOffers].
 	OnRoutes func()
+	// OnLostOffer, if not nil, is called when another peer shows that State is older than a change of
+	// this peer's offers, as after a restore from a backup. The offer has only its prefix, network and
+	// options. To repeat the change, call [Registry.SetOffers] before returning. Otherwise the
+	// present offers prevail. The calls are made one at a time.
+	OnLostOffer func(offer Offer, removed bool)
 	// Log receives messages for the operator. Nil discards them.
 	Log *slog.Logger
 }
@@ -154,12 +159,19 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	log := cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	universe := inspect.Of(c.IPAM).Universe()
 	stale := &staleFlag{wake: make(chan struct{}, 1)}
+	newDisk := stored.RouteLog.Disk == ""
+	if newDisk {
+		stored.RouteLog.Disk = rand.Text()[:8]
+	}
 	store := &store{
 		saveState: c.SaveState, saveArchive: c.SaveArchive, deleteArchive: c.DeleteArchive, log: log,
-		wake: make(chan struct{}, 1), state: stored, next: newWrite(),
+		wake: make(chan struct{}, 1), state: stored, unsaved: newDisk, next: newWrite(),
 	}
 	own := &announcer{cluster: cluster, record: peerRecord{Run: runPrefix + rand.Text()[:8]}}
-	roster := &roster{cluster: cluster, store: store, stale: stale, ipam: c.IPAM, changed: make(chan struct{}, 1), peers: map[peer.Name]peerState{}}
+	roster := &roster{
+		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, peers: map[peer.Name]peerState{},
+		changed: make(chan struct{}, 1), outdated: make(chan struct{}, 1),
+	}
 	catalog := &catalog{
 		cluster: cluster, store: store, stale: stale, ipam: c.IPAM, ipam6: c.IPAM6, inUse: c.InUse, onChange: c.OnNetworks, log: log,
 		holds: map[string]hold{}, changed: make(chan struct{}),
@@ -184,6 +196,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	gateways := &gateways{
 		cluster: cluster, store: store, catalog: catalog, roster: roster, own: own, universe: universe, ipam6: c.IPAM6,
 		onChange: c.OnRoutes, log: log, updated: make(chan struct{}, 1), offers: stored.Offers,
+		onLost: c.OnLostOffer, routeLog: stored.RouteLog,
 	}
 	failover := &failover{cluster: cluster, gateways: gateways, probe: c.Probe, created: time.Now()}
 
@@ -191,7 +204,9 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 		roster.peers[name] = peerState{name: name, peerRecord: p, unreachable: stored.Suspects[name], lost: stored.Suspects[name]}
 	}
 	catalog.apply(newNetworkTable(stored.entries(), false))
-	own.publish(func(p *peerRecord) { p.Unenforced, p.Held, p.Routes = c.Unenforced, services.held, stored.Offers })
+	own.record.Unenforced = c.Unenforced
+	own.record.Held = services.held
+	gateways.publish()
 	gateways.routes.Store(new(gateways.buildRoutes()))
 
 	rpc.Handle(cluster.calls, "create", creator.coordinate)
@@ -200,6 +215,7 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	rpc.Handle(cluster.calls, "learn", creator.handleLearn)
 	rpc.Handle(cluster.calls, "vouch", replicator.handleVouch)
 	rpc.Handle(cluster.calls, "history", history.handleHistory)
+	rpc.Handle(cluster.calls, "routes", gateways.handleRoutes)
 	rpc.Handle(cluster.calls, "ping", handlePing)
 	rpc.Handle(cluster.calls, "lease", leases.handleLease)
 	rpc.Handle(cluster.calls, "evict", evictor.handleEvict)
@@ -222,6 +238,7 @@ func (r *Registry) Run(ctx context.Context) error {
 	wg.Go(func() { r.failover.run(ctx) })
 	wg.Go(func() { r.maintain(ctx) })
 	wg.Go(func() { r.saveRoster(ctx) })
+	wg.Go(func() { r.roster.updateGateways(ctx) })
 	wg.Go(func() { r.store.run(ctx) })
 	wg.Wait()
 	r.store.close()

@@ -32,6 +32,7 @@ type peerState struct {
 	peerRecord // the last record; its slices are never modified
 	name       peer.Name
 	announcing bool // the record is still in the map
+	outdated   bool // the record in the map lacks some changes of routes; see keepNewerRoutes
 
 	unreachable      bool      // the peer's program has left the mesh, or Config.Suspect reports it
 	unreachableSince time.Time // zero if that dates from a previous run
@@ -58,11 +59,12 @@ func (p peerState) silence() time.Duration {
 // roster keeps the records of the other peers, and decides which of those peers are suspect. It keeps the
 // record of a peer that has left, because the peer's containers may outlive its daemon.
 type roster struct {
-	cluster *cluster
-	store   *store
-	stale   *staleFlag
-	ipam    *ipam.Allocator
-	changed chan struct{} // signals that the stored state has changed
+	cluster  *cluster
+	store    *store
+	stale    *staleFlag
+	ipam     *ipam.Allocator
+	changed  chan struct{} // signals that the stored state has changed
+	outdated chan struct{} // signals that a peer is outdated
 
 	mu    sync.Mutex
 	peers map[peer.Name]peerState
@@ -116,9 +118,18 @@ func (r *roster) refresh(name peer.Name) []Backend {
 	if err != nil {
 		return nil
 	}
-	switch p, known := r.peers[name]; {
-	case len(record.Backends)+len(record.Held)+len(record.Routes) > 0:
-		p.name, p.peerRecord, p.announcing = name, record.valid(), true
+
+	p, known := r.peers[name]
+	record, p.outdated = keepNewerRoutes(record.valid(), p.peerRecord)
+	if p.outdated {
+		chans.Wake(r.outdated)
+	}
+
+	switch {
+	case len(record.Backends)+len(record.Held) > 0 || record.isGateway():
+		p.name = name
+		p.peerRecord = record
+		p.announcing = true
 		r.put(p)
 		return p.Backends
 	case known && !exists:
@@ -130,18 +141,29 @@ func (r *roster) refresh(name peer.Name) []Backend {
 	return nil
 }
 
-// noteGateway learns the routes of a gateway that had left before this peer joined. Their packets would
-// otherwise follow a broader route.
+// noteGateway learns the routes of a gateway that had left before this peer joined, or that has
+// changed them since this peer's state was stored. Their packets would otherwise follow a broader route.
 func (r *roster) noteGateway(e gossip.MapEvent) {
 	name, err := peer.Parse(strings.TrimPrefix(e.Key, gatewayKey))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var p peerRecord
-	_, known := r.peers[name]
-	if err != nil || known || r.cluster.hasRecord(name) || e.Deleted || json.Unmarshal(e.Value, &p) != nil {
+
+	var record peerRecord
+	if err != nil || r.cluster.hasRecord(name) || e.Deleted || json.Unmarshal(e.Value, &record) != nil {
 		return
 	}
-	r.put(peerState{name: name, peerRecord: peerRecord{Routes: validOffers(p.Routes), Nickname: p.Nickname}})
+	record = record.valid()
+	p, known := r.peers[name]
+	if known && len(p.RouteLog.lacks(record.RouteLog)) == 0 {
+		return
+	}
+
+	record, _ = keepNewerRoutes(record, p.peerRecord)
+	p.name = name
+	p.Nickname = record.Nickname
+	p.Routes = record.Routes
+	p.RouteLog = record.RouteLog
+	r.put(p)
 }
 
 // findSuspects updates which peers are suspect, and returns when it has to be called again. The result is zero
@@ -205,12 +227,18 @@ func (r *roster) forgetDeparted() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ring := inspect.Of(r.ipam).Ring().Ranges
+
+	// A ring from a backup lacks the peers that have joined since then.
+	ring := inspect.Of(r.ipam).Ring()
+	if !ring.Confirmed {
+		return
+	}
+
 	for name, p := range r.peers {
-		if p.announcing || len(ring) == 0 || slices.ContainsFunc(ring, func(e inspect.Range) bool { return e.Peer == name }) {
+		if p.announcing || slices.ContainsFunc(ring.Ranges, func(e inspect.Range) bool { return e.Peer == name }) {
 			continue
 		}
-		if len(p.Routes) > 0 {
+		if p.isGateway() {
 			_ = r.cluster.records.Delete(gatewayKey + name.String()) // it fails only when Run has returned
 		}
 		r.drop(name)

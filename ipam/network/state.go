@@ -27,6 +27,7 @@ type state struct {
 	Peers    map[peer.Name]peerRecord `json:"peers,omitempty"`
 	Suspects map[peer.Name]bool       `json:"suspects,omitempty"` // see peerState.lost
 	Offers   []offerRecord            `json:"offers,omitempty"`   // of this peer
+	RouteLog routeLog                 `json:"routeLog,omitzero"`  // of this peer
 	Expiring []heldAddr               `json:"expiring,omitempty"` // this peer's virtual addresses without backends
 }
 
@@ -65,6 +66,7 @@ func decodeState(data []byte) (state, error) {
 	for name, p := range stored.Peers {
 		s.putPeer(peerState{name: name, peerRecord: p.valid(), lost: stored.Suspects[name]})
 	}
+	s.RouteLog = stored.RouteLog.valid()
 	s.Offers, s.Expiring = validOffers(stored.Offers), append(s.Expiring, stored.Expiring...)
 	return s, nil
 }

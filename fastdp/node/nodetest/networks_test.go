@@ -150,3 +150,52 @@ func TestCutOffIsReversible(t *testing.T) {
 		require.Empty(t, c.subjectsOf("a", problem.NetworkLost))
 	})
 }
+
+func TestRestoredGatewayRecoversItsRoutes(t *testing.T) {
+	withRestorableHost(t, func(t *testing.T, c *restorable) {
+		removed := node.Route{Prefix: netip.MustParsePrefix("192.168.98.0/24")}
+		added := node.Route{Prefix: netip.MustParsePrefix("192.168.99.0/24"), Network: "shop"}
+		c.addRoute("r", removed)
+		c.addRoute("r", node.Route{Prefix: officeLAN, NoMasquerade: true, Inbound: true})
+		backup := c.backUp()
+
+		c.create("a", network.Network{Name: "shop"})
+		c.addRoute("r", added)
+		c.addRoute("r", node.Route{Prefix: officeLAN})
+		require.NoError(t, c.nodes["r"].RemoveRoute(t.Context(), removed))
+
+		c.restoreAlone(backup)
+		c.rejoin()
+		time.Sleep(time.Minute)
+		for _, host := range []string{"a", "r"} {
+			routes := c.nodes[host].Status().Routes
+			require.Len(t, routes, 2)
+			require.Equal(t, officeLAN, routes[0].Prefix)
+			require.False(t, routes[0].Gateways[0].Inbound)
+			require.Equal(t, added.Prefix, routes[1].Prefix)
+			require.True(t, routes[1].Gateways[0].Via.IsValid())
+		}
+	})
+}
+
+func TestForceParksWorkloadWithoutHostAndNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{nodetest.NewNetwork(t, time.Millisecond), t, map[string]*node.Node{}}
+		c.removeWithoutA(func() {
+			c.attach("a", node.Request{ID: "db", Network: "shop"})
+			c.Cut("a", "b")
+			c.Cut("a", "c")
+			c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true, Network: "shop"})
+		})
+		c.Heal("a", "b")
+		c.join("a")
+		time.Sleep(time.Minute)
+		c.Host("a").Reboot()
+		time.Sleep(2 * time.Minute)
+
+		_, err := c.nodes["b"].Attach(t.Context(), node.Request{ID: "vm", TAP: true, Movable: true, Force: true})
+		require.ErrorIs(t, err, network.ErrNotFound)
+		require.Equal(t, []string{"vm"}, c.subjectsOf("b", problem.NetworkLost))
+		require.NoError(t, c.nodes["b"].Detach(t.Context(), "vm"))
+	})
+}

@@ -83,15 +83,21 @@ func (v *Moves) checkVacant(id string, addrs []netip.Prefix) error {
 	return nil
 }
 
+// isOrphaned reports whether a workload's host is unreachable, and its named network is missing.
+func (v *Moves) isOrphaned(ctx context.Context, r movable.Record) bool {
+	if _, reachable := v.m.cfg.Bus.Member(r.Host); reachable || r.NetworkID == "" {
+		return false
+	}
+	_, err := v.m.Networks.Lookup(ctx, r.NetworkID)
+	return errors.Is(err, network.ErrNotFound)
+}
+
 // obtain creates the attachment for a workload on another host.
 func (v *Moves) obtain(ctx context.Context, r movable.Record, want store.Attachment, o Options) (handover, error) {
-	if o.Force && r.NetworkID != "" {
-		if _, err := v.m.Networks.Lookup(ctx, r.NetworkID); errors.Is(err, network.ErrNotFound) {
-			// Only its lost host could end the record, so the ID would be blocked for ever.
-			return handover{}, errors.Join(fmt.Errorf("%s is now detached, because its network %s was removed", r.ID, r.Network), v.Directory.End(r))
-		}
-	}
-	if err := v.check(ctx, r, want, o); err != nil {
+	// Only a workload's host can detach it. If both that host and the network are gone, a forced
+	// request therefore parks the workload here, although it cannot attach the workload.
+	orphaned := o.Force && v.isOrphaned(ctx, r)
+	if err := v.check(ctx, r, want, o); err != nil && !orphaned {
 		return handover{}, err
 	}
 	h, unreachable := v.fetch(ctx, r.Host, fetchRequest{ID: r.ID, Take: !o.Incoming})

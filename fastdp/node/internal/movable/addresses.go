@@ -110,7 +110,7 @@ func (d *Directory) hold(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, allocatorTimeout)
 	defer cancel()
 	self, ring := d.cfg.Bus.Self().Name, d.readRing()
-	err = d.endGateways(ctx, ring)
+	err = d.endGateways(ring)
 	d.exclude()
 
 	owners := d.owners()

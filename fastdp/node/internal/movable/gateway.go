@@ -95,7 +95,7 @@ func (d *Directory) recordGateway(networkID string, addr netip.Prefix) error {
 }
 
 // endGateways ends the gateways of removed networks that this host has created, or whose addresses it holds.
-func (d *Directory) endGateways(ctx context.Context, ring ring) (err error) {
+func (d *Directory) endGateways(ring ring) (err error) {
 	if d.cfg.Networks == nil {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (d *Directory) endGateways(ctx context.Context, ring ring) (err error) {
 		if r.Host != self && ring.entryOf(r.Addresses[0].Addr()).Peer != self {
 			continue
 		}
-		if _, missing := d.cfg.Networks.Lookup(ctx, r.NetworkID); errors.Is(missing, network.ErrNotFound) {
+		if errors.Is(d.cfg.Networks.Check(r.NetworkID), network.ErrRemoved) {
 			err = errors.Join(err, d.End(r))
 		}
 	}

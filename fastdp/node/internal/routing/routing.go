@@ -56,12 +56,15 @@ type record struct {
 	Best reach `json:"best,omitempty"`
 	// Specific is what release 0.5 stores instead of Best; see [record.advance].
 	Specific bool `json:"specific,omitempty"`
+	// Unjoined means that the route was recovered from a peer, and that the host may still need an address for it.
+	Unjoined bool `json:"unjoined,omitempty"`
 }
 
 // A Manager maintains the routes of a node. It is safe for concurrent use.
 type Manager struct {
 	cfg          Config
 	restrictions atomic.Pointer[restrictions] // never nil; replaced while mu is held
+	recovered    chan struct{}                // wakes joinRecovered
 
 	mu      sync.Mutex // held while the host is checked, but never while the disk is written
 	records []record
@@ -71,7 +74,7 @@ type Manager struct {
 
 // Open loads the stored routes, and offers those that work. Call it before the mesh runs.
 func Open(c Config) (*Manager, error) {
-	m := &Manager{cfg: c}
+	m := &Manager{cfg: c, recovered: make(chan struct{}, 1)}
 	if _, err := c.Store.Lookup(store.KeyRoutes, &m.records); err != nil {
 		return nil, fmt.Errorf("read the routes in the state file: %w", err)
 	}
@@ -202,6 +205,8 @@ func (m *Manager) setRecords(records []record) {
 func (m *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	wg.Go(func() { m.joinRecovered(ctx) })
+
 	var routes []network.Route
 	for watching := false; ; {
 		before, interval := routes, checkInterval
