@@ -195,7 +195,7 @@ func (n *Node) routeProblems(st *Status) (list []problem.Problem) {
 			}
 		}
 	}
-	return slices.Concat(list, n.routes.Problems(), n.attachments.Networks.Problems(n.attachments.List()))
+	return append(list, n.routes.Problems()...)
 }
 
 // missingExits returns a problem for each workload that asks for an exit gateway in a network without one.

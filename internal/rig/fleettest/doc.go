@@ -8,8 +8,7 @@
 // # Scaling of time
 //
 // A simulated day lasts 30 minutes on the clock of the hosts, and so does the reclaim delay. All other timers keep
-// their values, so the address of an ended service is kept for 48 simulated days. A history of more than a month
-// begins with a real week without events, because a new cluster forgets no removal before then. The bus runs
+// their values, so the address of an ended service is kept for 48 simulated days. The bus runs
 // anti-entropy every five minutes instead of twice a minute, which saves CPU time and repairs losses later.
 //
 // OVERWEAVE_DAYS sets the length of each history, and OVERWEAVE_SEEDS the number of histories of each fleet. A

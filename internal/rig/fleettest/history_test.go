@@ -19,9 +19,6 @@ import (
 
 const month, week = 30, 7 // days
 
-// firstWeek is the time, on the clock of the hosts, for which a new cluster keeps all removals of networks.
-const firstWeek = 7*24*time.Hour + time.Hour
-
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800) // the heap is small, and collecting it would take a quarter of the time
 	m.Run()
@@ -101,9 +98,6 @@ func TestFleet(t *testing.T) {
 
 // live runs a history, and compares its end with its first month.
 func (f *fleet) live(days int) {
-	if days > month {
-		time.Sleep(firstWeek)
-	}
 	for number := 1; number <= days; number++ {
 		f.liveDay(number)
 		if number%month == 0 || number == days {
