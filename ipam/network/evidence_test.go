@@ -8,6 +8,7 @@ import (
 
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/gossip"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 func (c *cluster) requireDoubtful(want ...network.Network) {
@@ -197,5 +198,27 @@ func TestServiceKeepsAddressOfRestoredHolder(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		require.Equal(t, want, other.Services())
 		require.Equal(t, want, holder.Services())
+	})
+}
+
+// In a fleet, some host is always absent.
+func TestRecentAbsenceKeepsNoOldRemovals(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 3, 0, func(t *testing.T, c *cluster) {
+		a, cutOff := c.hosts[0], c.hosts[2]
+		removed := map[string]bool{}
+		for _, id := range oldIDs(1000) {
+			removed[id] = true
+		}
+		c.editState(a, func(state map[string]any) { state["removed"] = removed })
+		time.Sleep(2 * time.Minute)
+
+		c.bus.Partition([]peer.Name{1, 2}, []peer.Name{3})
+		shop := cutOff.create(t, "shop")
+		time.Sleep(settle)
+		require.Less(t, len(a.stored()), 3000)
+
+		c.bus.Heal()
+		c.requireNetworks(shop)
+		c.requireDoubtful()
 	})
 }

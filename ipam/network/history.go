@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -11,8 +12,8 @@ import (
 
 const (
 	historyTick = time.Minute
-	// settleTime is how long all owners of addresses must be members before this peer assumes that
-	// they know its removals. Peers notice the loss of a member up to four minutes apart.
+	// settleTime is how long no peer must seem to need the older removals before they are forgotten.
+	// Peers notice the loss of a member up to four minutes apart.
 	settleTime = 10 * time.Minute
 )
 
@@ -26,8 +27,15 @@ type history struct {
 	ipam       inspect.Allocator
 
 	// These fields are used only by tick.
-	complete time.Duration // for how long isComplete has been true
-	fetched  bool
+	unneeded   time.Duration           // for how long needsOldRemovals has been false
+	departures map[peer.Name]departure // of the absent owners of addresses; nil before the first tick
+	fetched    bool
+}
+
+// A departure says when a peer was first found to be absent.
+type departure struct {
+	at          time.Time
+	lastRemoval string // the ID of the latest removal at that time, or empty if it is unknown
 }
 
 // A historyResponse is the recent part of a peer's history. The fields are as in state.
@@ -45,29 +53,65 @@ func (h *history) tick(ctx context.Context) {
 
 	ring := h.ipam.Ring()
 	h.noteAbsences(ring)
+	earliest := h.noteDepartures(ring)
 
-	h.complete += historyTick
-	if !h.isComplete(ring) {
-		h.complete = 0
+	h.unneeded += historyTick
+	if h.needsOldRemovals() {
+		h.unneeded = 0
 	}
-	settled := h.complete >= settleTime
+	settled := h.unneeded >= settleTime
 
 	h.store.update(func(s *state) bool {
 		if !settled && len(s.Removed.all) <= maxRemovals {
 			return false
 		}
-		return s.forgetRemovals(time.Now())
+		// A network that an absent peer has created in the meantime must not fall into doubt.
+		return s.forgetRemovals(earliest.Add(-settleTime / 2))
 	})
 	if settled {
 		h.replicator.sweep()
 	}
 }
 
-// isComplete reports whether all owners of addresses are members, and no member runs a release
-// that keeps announcing old removals.
-func (h *history) isComplete(ring inspect.Ring) bool {
-	absent := func(r inspect.Range) bool { return !h.cluster.isMember(r.Peer) }
-	return !h.cluster.mixed.Load() && !slices.ContainsFunc(ring.Ranges, absent)
+// noteDepartures updates h.departures, and returns the time of the earliest departure, or the
+// present time if no owner is absent.
+func (h *history) noteDepartures(ring inspect.Ring) (earliest time.Time) {
+	now := departure{at: time.Now()}
+	h.store.view(func(s *state) {
+		// At the first tick, a peer may have been absent for any length of time.
+		if recent := s.Removed.recent; len(recent) > 0 && h.departures != nil {
+			now.lastRemoval = recent[len(recent)-1]
+		}
+	})
+
+	earliest = now.at
+	departures := map[peer.Name]departure{}
+	for _, r := range ring.Ranges {
+		if h.cluster.isMember(r.Peer) {
+			continue
+		}
+		d := cmp.Or(h.departures[r.Peer], now)
+		departures[r.Peer] = d
+		if d.at.Before(earliest) {
+			earliest = d.at
+		}
+	}
+
+	h.departures = departures
+	return earliest
+}
+
+// needsOldRemovals reports whether an absent owner of addresses may have missed more than the
+// recent removals, or a member runs a release that keeps announcing old removals.
+func (h *history) needsOldRemovals() (needed bool) {
+	h.store.view(func(s *state) {
+		// The other half covers the time that it takes to notice a departure.
+		covered := latest(s.Removed.recent, keepRecent/2)
+		for _, d := range h.departures {
+			needed = needed || !slices.Contains(covered, d.lastRemoval)
+		}
+	})
+	return needed || h.cluster.mixed.Load()
 }
 
 // fetch copies the history of the other leaders, and reports whether one of them has responded.

@@ -27,7 +27,8 @@ type removals struct {
 }
 
 // forgetRemovals forgets all removals except for the recent ones, and reports whether s has changed.
-func (s *state) forgetRemovals(now time.Time) bool {
+// It sets s.Forgotten to a time.
+func (s *state) forgetRemovals(before time.Time) bool {
 	r := &s.Removed
 	keep := latest(r.recent, keepRecent)
 	if len(keep) == len(r.all) {
@@ -39,9 +40,7 @@ func (s *state) forgetRemovals(now time.Time) bool {
 		r.add(id)
 	}
 	s.Unproven = slices.DeleteFunc(s.Unproven, func(id string) bool { return !r.all[id] })
-
-	// A younger network may come from a partition that has only just begun.
-	s.Forgotten = now.Add(-settleTime / 2).UnixMilli()
+	s.Forgotten = before.UnixMilli()
 	return true
 }
 
