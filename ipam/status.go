@@ -68,8 +68,8 @@ type Status struct {
 	// If the other peers are gone for good, call [Allocator.TakeOverUnreachable].
 	MajorityLost bool `json:"majority_lost,omitempty"`
 	// Voters lists the peers that vote on reclaims, by seniority: normally the three or five hosts that have
-	// been in the cluster the longest. It is empty while votes are weighed by address
-	// space, because a peer of release 0.6 or earlier owns a range.
+	// been in the cluster the longest. It is empty while votes are weighed by address space, because a peer of
+	// release 0.6 or earlier owns a range.
 	Voters []peer.Name `json:"voters,omitempty"`
 }
 

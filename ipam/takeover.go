@@ -117,8 +117,8 @@ func (tk *takeover) take(gone peer.Name, reachable []peer.Name, now time.Time) (
 // later owners then use the addresses of those peers last.
 func (tk *takeover) mayBeginEpoch(gone ...peer.Name) bool {
 	view := tk.view()
-	if !tk.hasRing() || tk.liveness.Delay(view) == 0 {
-		return false // some peer may not know about epochs
+	if !tk.roster.Active() || tk.liveness.Delay(view) == 0 {
+		return false // some peer may not know about epochs or laps
 	}
 
 	// The epoch would override a reclaim by a majority beyond a partition.
