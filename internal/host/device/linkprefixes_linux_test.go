@@ -146,7 +146,7 @@ func FuzzParseLinkRoute(f *testing.F) {
 	const nexthopID = 30 // RTA_NH_ID
 	id := binary.NativeEndian.AppendUint32(nil, 1)
 	viaObject := slices.Concat(header, nlmsg.Attr(nexthopID, id))
-	f.Add(slices.Concat(make([]byte, sizeofNhmsg), nlmsg.Attr(unix.NHA_GROUP, id)))
+	f.Add(slices.Concat(make([]byte, binary.Size(unix.Nhmsg{})), nlmsg.Attr(unix.NHA_GROUP, id)))
 
 	f.Fuzz(func(_ *testing.T, data []byte) {
 		device.ParseLinkRoute(data, nil)
