@@ -24,7 +24,7 @@ func judge(clashing []entry, unreported bool) verdict {
 		// Isolation goes by IPv4 subnet, so two networks that overlap there cannot both carry traffic.
 		for _, other := range ranked[:i] {
 			_, yielded := v.yielded[other.ID]
-			if other.Subnet.Overlaps(e.Subnet) && (other.Used || !yielded) {
+			if other.Subnet.Overlaps(e.Subnet) && (other.isUsed() || !yielded) {
 				v.displaced[e.ID] = other.Network
 				break
 			}
@@ -54,7 +54,7 @@ func (e entry) yieldsTo(other entry, unreported bool) bool {
 	if e.Doubt == doubted && other.Doubt != doubted {
 		return true
 	}
-	return !e.Used && !unreported
+	return !e.isUsed() && !unreported
 }
 
 // hasLost reports whether another network has taken the name or the subnet of a network.

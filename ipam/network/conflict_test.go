@@ -107,3 +107,33 @@ func TestDuplicateWithSameSubnetYields(t *testing.T) {
 		c.requireNetworks(shop)
 	})
 }
+
+// Release 0.7 infers the removal of a network in use. Later, a reinstalled host brings an empty duplicate.
+func TestDoubtDoesNotOutweighMembers(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		shop := c.hosts[1].create(t, "shop")
+		c.hosts[1].join(t, shop)
+
+		old := c.startRelease07()
+		old.announceRemoval(t, shop)
+		c.requireDoubtful(shop)
+		old.stop()
+
+		duplicate := network.Network{ID: "000000000000", Name: "shop", Subnet: shop.Subnet}
+		c.editState(c.hosts[0], func(state map[string]any) {
+			state["networks"] = map[string]network.Network{duplicate.ID: duplicate}
+		})
+		c.requireWinner(shop, duplicate)
+	})
+}
+
+func TestDuplicateOfUnknownAgeIsYounger(t *testing.T) {
+	simulate(t, "10.32.0.0/12", 2, 0, func(t *testing.T, c *cluster) {
+		shop := c.hosts[0].create(t, "shop")
+
+		duplicate := `{"id":"000000000000","name":"shop","subnet":"` + shop.Subnet.String() + `"}`
+		require.NoError(t, c.startRelease07().records.Set("network/000000000000", []byte(duplicate)))
+		c.requireConflict("shop")
+		require.NoError(t, c.hosts[0].Check(shop.ID))
+	})
+}

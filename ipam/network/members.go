@@ -17,7 +17,8 @@ func (c *catalog) memberOf(n Network) string {
 
 	// An address does not say to which of two overlapping networks it belongs. Members from before
 	// the conflict have made their network used, and later members are in the other network.
-	if _, displaced := c.table.Load().displaced[n.ID]; displaced && !c.entryOf(n.ID).Used {
+	_, displaced := c.table.Load().displaced[n.ID]
+	if displaced && !c.entryOf(n.ID).Users.mayInclude(c.cluster.self()) {
 		return ""
 	}
 	return c.allocatedIn(n)
@@ -28,8 +29,8 @@ func (c *catalog) memberOf(n Network) string {
 func (c *catalog) newlyUsed(networks []Network) (used []entry) {
 	for _, n := range networks {
 		e := c.entryOf(n.ID)
-		if e.ID != "" && !e.Used && c.memberOf(n) != "" {
-			e.Used = true
+		if e.ID != "" && !e.Users.mayInclude(c.cluster.self()) && c.memberOf(n) != "" {
+			e.Users = e.Users.with(c.cluster.self())
 			used = append(used, e)
 		}
 	}

@@ -151,6 +151,25 @@ func TestCutOffIsReversible(t *testing.T) {
 	})
 }
 
+func TestGuestOfOlderTrialDoesNotCutOffCluster(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		subnet := netip.MustParsePrefix("10.32.9.0/24")
+		trial := c.start("x", node.Config{Password: "secret"})
+		c.create("x", network.Network{Name: "trial", Subnet: subnet})
+		c.attach("x", node.Request{ID: "vm", TAP: true, Keep: true, Network: "trial"})
+		time.Sleep(time.Minute)
+
+		c.create("a", network.Network{Name: "shop", Subnet: subnet})
+		c.attach("a", node.Request{ID: "db", Network: "shop"})
+		c.attach("b", node.Request{ID: "web", Network: "shop"})
+
+		require.NoError(t, trial.Connect(false, "a"))
+		time.Sleep(time.Minute)
+		require.Equal(t, []string{"vm"}, c.subjectsOf("x", problem.NetworkLost))
+		require.Empty(t, c.subjectsOf("a", problem.NetworkLost))
+	})
+}
+
 func TestRestoredGatewayRecoversItsRoutes(t *testing.T) {
 	withRestorableHost(t, func(t *testing.T, c *restorable) {
 		removed := node.Route{Prefix: netip.MustParsePrefix("192.168.98.0/24")}
