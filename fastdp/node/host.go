@@ -91,6 +91,7 @@ func (n *Node) Leave(ctx context.Context) error {
 			}
 		}
 		n.retired.Store(true)
+		n.dns.Retire()
 		n.log.Info("address space released to other peers")
 		if err := n.hostAddrs.RemoveAll(); err != nil {
 			n.log.Warn("host address not removed", "err", err)

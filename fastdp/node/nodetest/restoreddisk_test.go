@@ -197,6 +197,20 @@ func TestRestoredHostGetsLatestManualNames(t *testing.T) {
 	})
 }
 
+func TestRetiredHostGetsNoNamesBack(t *testing.T) {
+	withRestorableHost(t, func(t *testing.T, c *restorable) {
+		require.NoError(t, c.weaveNet.AddName("old.weave.local", "weave:extern", netip.MustParseAddr("192.0.2.1")))
+		time.Sleep(time.Second)
+		require.NoError(t, c.nodes["r"].Leave(t.Context()))
+		require.NoError(t, c.nodes["r"].Close())
+
+		c.restoreAlone(t.TempDir())
+		c.rejoin()
+		addrs, _ := c.nodes["a"].Parts().Names.Lookup("old.weave.local.")
+		require.Empty(t, addrs)
+	})
+}
+
 func TestLostAddressOfParkedGuestIsListed(t *testing.T) {
 	withRestorableHost(t, func(t *testing.T, c *restorable) {
 		vm := c.attach("r", node.Request{ID: "vm", TAP: true, Keep: true})

@@ -2,7 +2,6 @@ package movable
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -85,10 +84,38 @@ func (i Identity) SameInterface(other Identity) bool {
 	return i.MAC == other.MAC && i.NetworkID == other.NetworkID && slices.Equal(i.Addresses, other.Addresses)
 }
 
+// baseVersion returns the version of the fields that are not in Changed. For a record of release 0.7, it
+// is the earliest time that still orders the revisions of one term. That release counts revisions from 0,
+// or after a rollback from the time of the last change.
+func (r Record) baseVersion() version {
+	revision := version(min(r.Revision, endedRevision))
+	switch {
+	case r.Since != 0:
+		return r.Since
+	case revision > r.Born:
+		return revision
+	}
+	return r.Born + revision
+}
+
+// laterVersions returns the versions of the fields that are later in other than in r.
+func (r Record) laterVersions(other Record) map[string]version {
+	later := map[string]version{}
+	if r.Term == other.Term && r.Born == other.Born {
+		for _, key := range r.fields().differences(other.fields()) {
+			later[key] = other.baseVersion()
+		}
+	}
+	maps.Copy(later, other.Changed)
+
+	maps.DeleteFunc(later, func(key string, v version) bool { return v <= r.versionOf(key) })
+	return later
+}
+
 func (r Record) versionOf(key string) version { return max(r.Since, r.Changed[key]) }
 
 func (r Record) nextVersion() version {
-	next := max(time.Now().UnixMilli(), r.Since+1)
+	next := max(time.Now().UnixMilli(), r.baseVersion()+1)
 	for _, v := range r.Changed {
 		next = max(next, v+1)
 	}
@@ -107,8 +134,8 @@ func (r Record) withIdentity(identity Identity) Record {
 		changed[key] = now
 	}
 
+	r.Since = r.baseVersion()
 	r.Revision = r.nextRevision()
-	r.Since = cmp.Or(r.Since, now)
 	r.Changed = changed
 	r.Identity = identity
 	return r
@@ -132,8 +159,7 @@ func (e entry) withLaterFields(other entry) (entry, bool) {
 		return e, false
 	}
 
-	later := maps.Clone(other.Changed)
-	maps.DeleteFunc(later, func(key string, v version) bool { return v <= e.versionOf(key) })
+	later := e.laterVersions(other.Record)
 	if len(later) == 0 {
 		return e, false
 	}

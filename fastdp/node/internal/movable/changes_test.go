@@ -56,6 +56,36 @@ func TestChangeSupersedesVersionFromFastClock(t *testing.T) {
 	require.Equal(t, "db", d.Get("vm").AllowTo)
 }
 
+// A host is restored from a backup of release 0.7, and changes a name before it meets its peers.
+func TestChangeToOlderRecordUndoesNothing(t *testing.T) {
+	backup := newRecord()
+	backup.Born = time.Now().Add(-time.Hour).UnixMilli()
+
+	editedBy07 := backup
+	editedBy07.Revision++
+	editedBy07.AllowTo = "none"
+
+	edited := backup.withIdentity(editedBy07.Identity)
+
+	d := open(t, nil)
+	require.NoError(t, d.End(backup))
+	ended := d.Get("vm")
+
+	renamed := backup.Identity
+	renamed.Names = []string{"new"}
+	restored := backup.withIdentity(renamed)
+	restored.Revision += 1000
+
+	for _, newer := range []Record{editedBy07, edited, ended} {
+		d := open(t, nil)
+		d.Learn(encode(restored))
+		d.Learn(encode(newer))
+
+		require.Equal(t, newer.Live(), d.Get("vm").Live())
+		require.Equal(t, newer.AllowTo, d.Get("vm").AllowTo)
+	}
+}
+
 // FuzzJoin checks that two records cannot keep the hosts writing.
 func FuzzJoin(f *testing.F) {
 	moved := newRecord()

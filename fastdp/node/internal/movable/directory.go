@@ -149,7 +149,7 @@ func (d *Directory) Revise(r Record, identity Identity) error {
 
 // End records that a workload was detached. It keeps the term, so that a concurrent move takes precedence.
 func (d *Directory) End(r Record) error {
-	r.Revision = r.nextRevision()
+	r.Revision = max(r.Revision+1, endedRevision)
 	r.Changed = nil
 	r.Ended = time.Now().UnixMilli()
 	r.Identity = Identity{}

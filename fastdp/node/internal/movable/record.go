@@ -18,6 +18,9 @@ import (
 // workload back as it last knew it.
 const endedLife = 14 * 24 * time.Hour
 
+// endedRevision exceeds the revisions of all live records, so that no change on a restored host undoes a detach.
+const endedRevision = 1 << 52
+
 // A Record says which host has a workload. Its slices and its maps are never modified in place.
 type Record struct {
 	ID string `json:"id"`

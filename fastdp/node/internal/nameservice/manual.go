@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/overweave/overweave/dns"
@@ -49,6 +50,19 @@ type manualNames struct {
 	shared  *gossip.Map
 	prefix  string                // of this host's keys in shared
 	latest  map[string]manualName // by store.Name.Key
+
+	retired atomic.Bool // set by Retire, from any goroutine
+}
+
+// Retire deletes the copies of this host's manual names. They would otherwise return if the host were
+// reset and joined the cluster again.
+func (n *Service) Retire() {
+	if n.manual == nil {
+		return
+	}
+
+	n.manual.retired.Store(true)
+	n.manual.delete(maps.Collect(n.manual.shared.Prefix(n.manual.prefix)))
 }
 
 // openManualNames loads the versions of the stored names.
@@ -181,6 +195,11 @@ func (m *manualNames) adopt(value []byte) (err error) {
 // because the map prefers the last write, and an outdated host must not overwrite a copy that it
 // has yet to see. Writes fail only if the map has stopped, and the next run then repeats them.
 func (m *manualNames) publish(copies map[string][]byte) {
+	if m.retired.Load() {
+		m.delete(copies)
+		return
+	}
+
 	period := time.Now().UnixMilli() / copyPeriod.Milliseconds()
 	for _, name := range m.latest {
 		value, _ := json.Marshal(name) // plain values
@@ -191,6 +210,10 @@ func (m *manualNames) publish(copies map[string][]byte) {
 		delete(copies, key)
 	}
 
+	m.delete(copies)
+}
+
+func (m *manualNames) delete(copies map[string][]byte) {
 	for key := range copies {
 		_ = m.shared.Delete(key)
 	}
