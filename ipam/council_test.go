@@ -93,6 +93,26 @@ func TestWorkersDoNotOutvotePermanentHosts(t *testing.T) {
 	}
 }
 
+func TestWorkersThatKeepTheirDisksEarnNoSeats(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(2)
+		w.pass(10 * time.Minute)
+
+		for range 2 {
+			for i := range 4 {
+				w.allocate(w.start(100+i, soon(joining)), "job")
+			}
+			w.pass(4 * time.Minute)
+
+			for i := range 4 {
+				w.stop(name(100 + i))
+			}
+			w.pass(6 * time.Minute)
+		}
+		require.Len(t, w.majorities(), 2)
+	})
+}
+
 func TestSeatedRunnersVanishOneAtATime(t *testing.T) {
 	inCluster(t, func(t *testing.T, w *world) {
 		w.found(5)
@@ -227,6 +247,28 @@ func TestReinstalledVoterIsNoSecondMajority(t *testing.T) {
 			require.Equal(t, []peer.Name{name(1), name(4)}, w.majorities())
 			w.kill(name(2))
 		}
+	})
+}
+
+// The two hosts of a minority own most addresses, and lose their disks one after the other.
+func TestReinstalledVotersDoNotWeighAddresses(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(2)
+		for i := 3; i <= 5; i++ {
+			w.start(i, soon(seed(1, 2)))
+		}
+		w.pass(3 * time.Minute)
+
+		w.bus.Partition([]peer.Name{name(1), name(2)})
+		for i := 1; i <= 2; i++ {
+			w.reinstall(i)
+			w.pass(time.Minute)
+		}
+		w.kill(name(1))
+		w.start(1, soon(joining))
+
+		w.pass(time.Minute)
+		require.Equal(t, []peer.Name{name(3), name(4), name(5)}, w.majorities())
 	})
 }
 

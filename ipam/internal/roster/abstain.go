@@ -8,7 +8,11 @@ import (
 
 // A voter that has lost its store has forgotten its promises, and could help to decide a generation a second
 // time. It therefore abstains until it has learned them again from the other voters, or has lost its seat.
-// Meanwhile it neither sends nor stores its roster, so no release counts it, and a restart changes nothing.
+
+// withheld replaces the generation in the state that an abstaining voter sends and stores. It precedes all real
+// generations, so no release counts that state as a vote or a confirmation. A peer without a roster still learns
+// who the voters are, and does not weigh votes by address space.
+var withheld = Serial{Number: 0, Peer: 1}
 
 // abstains reports whether this peer withholds its vote.
 func (e *Elector) abstains() bool { return e.heard != nil }

@@ -2,6 +2,7 @@ package roster
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -108,17 +109,35 @@ func (e *Elector) onProbation(in *Input, p peer.Name, founded uint64) bool {
 		return false
 	}
 
-	since := e.since(p)
-	now := unixTime(in.Now)
-	if since > now {
+	began, seen := e.seen[p]
+	if !seen {
 		return true
 	}
 
-	shortest := max(in.Liveness.Settle(), minProbation)
-	probation := max(since-founded, uint64(shortest.Seconds()))
-	probation = min(probation, uint64(in.Liveness.OwnDelay().Seconds()))
+	longest := uint64(in.Liveness.OwnDelay().Seconds())
+	lead := time.Duration(min(e.since(p)-founded, longest)) * time.Second
 
-	return now-since < probation
+	return in.Now.Sub(began) < max(lead, in.Liveness.Settle(), minProbation)
+}
+
+// watchProbations updates e.seen. A long absence restarts a probation, so that a host which is switched off
+// each night does not count as permanent.
+func (e *Elector) watchProbations(in *Input) {
+	maps.DeleteFunc(e.seen, func(p peer.Name, began time.Time) bool {
+		if a := e.state.absence(p); a != nil && a.Age >= in.Liveness.Settle() {
+			return true
+		}
+		return e.Role(p) == Legacy || began.After(in.Now) // it is forgotten, or the clock was set back
+	})
+
+	if e.seen == nil {
+		e.seen = make(map[peer.Name]time.Time)
+	}
+	for p := range e.state.Members {
+		if _, seen := e.seen[p]; !seen && in.Reachable(p) {
+			e.seen[p] = in.Now
+		}
+	}
 }
 
 // addSubstitutes fills the vacancies among the first three seats.

@@ -24,6 +24,8 @@ func newCouncil(ages ...time.Duration) *cluster {
 		}
 	})
 
+	one := c.nodes[1]
+	one.watchProbations(new(one.input()))
 	return c
 }
 
@@ -88,7 +90,7 @@ func TestAbstentionRecoversAcceptedValue(t *testing.T) {
 
 	two.Elector = Elector{}
 	require.Contains(t, two.receive(3, outdated).Ask, peer.Name(1))
-	require.Zero(t, two.State().Generation)
+	require.Equal(t, withheld, two.State().Generation)
 	require.Equal(t, Unavailable, two.Role(2))
 
 	two.hear(one)

@@ -24,7 +24,8 @@ type Elector struct {
 	attempt *attempt // our ballot, while it is the highest
 	waited  int      // the ticks for which a ballot has been needed; negative after another peer's ballot
 
-	heard map[peer.Name]bool // the peers whose states we have merged while abstaining; nil unless we abstain
+	heard map[peer.Name]bool      // the peers whose states we have merged while abstaining; nil unless we abstain
+	seen  map[peer.Name]time.Time // since when we have seen each member without a long absence
 
 	clock    time.Time     // when the ages were last advanced
 	unstored time.Duration // by how much they have advanced since they were last announced
@@ -62,7 +63,12 @@ type Effects struct {
 }
 
 // Restore loads the state that a previous run has stored.
-func (e *Elector) Restore(s *State) { e.state = *s }
+func (e *Elector) Restore(s *State) {
+	e.state = *s
+	if s.Generation == withheld {
+		e.heard = make(map[peer.Name]bool)
+	}
+}
 
 // Reset drops the roster. It is called when the ring is replaced by an unrelated ring.
 func (e *Elector) Reset() {
@@ -76,11 +82,11 @@ func (e *Elector) Reset() {
 
 // State returns a copy of the state, to be stored or gossiped.
 func (e *Elector) State() *State {
+	s := e.state
 	if e.abstains() {
-		return &State{Members: maps.Clone(e.state.Members)}
+		s = State{Roster: Roster{Generation: withheld, Voters: s.Voters}, Members: s.Members}
 	}
 
-	s := e.state
 	s.Roster = s.Roster.clone()
 	s.Members = maps.Clone(s.Members)
 	return &s
@@ -158,6 +164,7 @@ func (e *Elector) Tick(in Input) (fx Effects) {
 
 	in.Voters = e.Voters()
 	e.recordNewcomers(&in, &fx)
+	e.watchProbations(&in)
 
 	switch {
 	case e.abstains():

@@ -104,7 +104,7 @@ func (e *Elector) UnavailableVoters() (list []peer.Name) {
 	return list
 }
 
-// recordNewcomers begins the probation of the peers that have joined. Only the most senior reachable voter
+// recordNewcomers records the seniority of the peers that have joined. Only the most senior reachable voter
 // does so, so that the clock of a newcomer has no influence on its seniority.
 func (e *Elector) recordNewcomers(in *Input, fx *Effects) {
 	senior := slices.IndexFunc(in.Voters, in.Reachable)
