@@ -32,12 +32,12 @@ func (st *state) isLone() bool {
 func (st *state) reportsUnused() bool { return st.isLone() || st.alone() && st.idle() }
 
 // meet ends the time as a lone host when the state of another peer arrives, unless that peer belongs to
-// a cluster whose ring will replace ours. Between two single hosts, the ring that is really in use must win.
+// a running cluster whose ring will replace ours. Between two single hosts, the ring that is really in use must win.
 func (st *state) meet(s wire.State) {
 	if s.IsQuery() || !st.isLone() {
 		return
 	}
-	if s.Ring != nil && s.Ring.Range == st.universe {
+	if s.Ring != nil && s.Ring.Range == st.universe && !s.Standing.Dormant() {
 		if _, sole := s.Ring.SoleOwner(); !sole {
 			return
 		}

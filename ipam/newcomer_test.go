@@ -118,6 +118,37 @@ func TestHostsOfAbandonedTrialJoinTogether(t *testing.T) {
 	})
 }
 
+func TestFewHostsOfLargerTrialJoin(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.foundByVote(1, 2, 3, 4, 5)
+		for _, n := range w.sorted() {
+			w.stop(n.name)
+		}
+		w.pass(time.Hour)
+
+		seeds := w.foundByVote(11, 12)
+		w.start(1, soon(joining))
+		w.start(2, soon(joining))
+		w.requireRingKept(seeds)
+	})
+}
+
+func TestSingleHostKeepsRingAgainstTrial(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.foundByVote(1, 2)
+		for _, n := range w.sorted() {
+			require.NoError(t, n.FreeAll(w.within(time.Second), "job"))
+			w.stop(n.name)
+		}
+		w.pass(time.Hour)
+
+		w.allocate(w.start(11, nil), "job")
+		w.pass(time.Minute)
+		w.start(1, soon(joining))
+		w.requireRingKept([]peer.Name{name(11)})
+	})
+}
+
 // The last host of the trial has been running all the time, and is cut off. The cluster is so young that it
 // would inherit the last contact of a peer.
 func TestRunningHostOfTrialJoins(t *testing.T) {
@@ -147,7 +178,9 @@ func TestFirstHostAfterShutdownKeepsRing(t *testing.T) {
 			inCluster(t, func(t *testing.T, w *world) {
 				seeds := w.foundByVote(11, 12, 13)
 				for _, n := range w.sorted() {
-					require.NoError(t, n.FreeAll(w.within(time.Second), "job"))
+					if slices.Contains(seeds, name(lone)) { // otherwise an idle host looks like the rest of a trial
+						require.NoError(t, n.FreeAll(w.within(time.Second), "job"))
+					}
 					w.stop(n.name)
 				}
 				w.pass(time.Hour)

@@ -33,7 +33,7 @@ const (
 // one ring must switch to the other ring.
 //
 // All peers compare the rings by the same facts; see [rank.beats]. A switch only adds a host to the
-// winner, so it confirms the choice for the remaining peers. Between two running clusters the seeds
+// winner, so it confirms the choice for the remaining peers. Between two complete clusters the seeds
 // decide, as they do in earlier releases.
 //
 // A Weave Net 2.8 peer never switches, and would be left behind with the losing ring. A peer
@@ -191,8 +191,12 @@ func (m *Merger) decide(in *Input, x *pending) Decision {
 
 	// There is no need to wait if the loser would also lose with all its hosts present.
 	tentative := in.Standing.Tentative || x.Standing.Tentative
-	bySeeds := winner.live() && !tentative && better(winner.ring.Seeds, loser.ring.Seeds)
-	if !settled && !bySeeds && !loser.unused {
+	bySeeds := winner.live() && winner.mostlyPresent() && !tentative && better(winner.ring.Seeds, loser.ring.Seeds)
+
+	// A lone host reports its ring as unused, but corrects that when it meets a dormant peer.
+	byUse := loser.unused && !in.Standing.Dormant()
+
+	if !settled && !bySeeds && !byUse {
 		if loses {
 			unheard = append(unheard, m.blocking(in)...)
 		}

@@ -59,21 +59,43 @@ func (r *rank) add(s Standing) {
 // live reports whether the ring belongs to a running cluster.
 func (r rank) live() bool { return r.active >= 2 }
 
+// mostlyPresent reports whether more than half of the ring's hosts are reachable and have the ring.
+func (r rank) mostlyPresent() bool { return 2*r.hosts > len(hostsOf(r.ring)) }
+
+// abandoned reports whether the ring was merely found in the stores of a few of its hosts, while another
+// ring has workloads. That does not apply if one of its own hosts has created the other ring, because
+// that host was then reinstalled.
+func (r rank) abandoned(other rank) bool {
+	if r.active > 0 || r.mostlyPresent() || other.best.Idle {
+		return false
+	}
+	return !slices.ContainsFunc(other.ring.Seeds, r.ring.HasOwner)
+}
+
 // beats reports whether r wins against other. The first difference decides:
 //
 //  1. A ring that a reachable host has beats a ring of absent hosts.
 //  2. A ring in use beats an [Unused] ring.
 //  3. The ring of a running cluster beats the ring of a single host.
-//  4. Between single hosts, a cluster's ring beats a [Private] ring, and then the better [Standing] wins.
-//  5. The ring with more seeds wins, and then the lower list of seeds.
+//  4. Between running clusters, a ring wins if most of its hosts are present.
+//  5. Between single hosts, an abandoned ring loses, then a [Private] ring, and then the worse [Standing].
+//  6. The ring with more seeds wins, and then the lower list of seeds.
 func (r rank) beats(other rank) bool {
 	order := cmp.Or(
 		compareBool(r.hosts > 0, other.hosts > 0),
 		compareBool(!r.unused, !other.unused),
 		compareBool(r.live(), other.live()),
 	)
-	if order == 0 && !r.live() {
-		order = cmp.Or(compareBool(!Private(r.ring), !Private(other.ring)), r.best.compare(other.best))
+
+	if r.live() {
+		order = cmp.Or(order, compareBool(r.mostlyPresent(), other.mostlyPresent()))
+	} else {
+		order = cmp.Or(
+			order,
+			compareBool(!r.abandoned(other), !other.abandoned(r)),
+			compareBool(!Private(r.ring), !Private(other.ring)),
+			r.best.compare(other.best),
+		)
 	}
 
 	if order != 0 {
