@@ -119,8 +119,17 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 	if err != nil {
 		return v4, nil, err
 	}
+
+	// Without the allocator's file, nothing else reserves the addresses of parked workloads.
+	holders := slices.Clone(running)
+	for _, att := range b.found.Known {
+		if b.saved.Peer == 0 && att.Keep && !b.machine.Present(att) {
+			holders = append(holders, att)
+		}
+	}
+
 	v4 = b.settings.IPAM
-	v4.Adopt, v4.Replaceable = b.inUse(running, v4.Universe), isHostOwner
+	v4.Adopt, v4.Replaceable = b.inUse(holders, v4.Universe), isHostOwner
 	if v4.Universe.IsValid() && b.options.Prefix != "" {
 		if b.allocations, err = store.OpenAllocations(b.options.Prefix, b.imported); err != nil {
 			return v4, nil, err

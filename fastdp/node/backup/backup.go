@@ -49,8 +49,8 @@ type Host struct {
 	Nickname string    `json:"nickname,omitempty"`
 	Peer     peer.Name `json:"peer,omitzero"`
 
-	// Missed, if not empty, says why the host did not answer. The part then has only the
-	// movable workloads and the subnet routes that other hosts know.
+	// Missed, if not empty, says why the part is incomplete. If the host did not answer, the part has
+	// only the movable workloads and the subnet routes that other hosts know.
 	Missed string `json:"missed,omitempty"`
 
 	// RestrictOutbound and RestrictInbound say that the host is or was a gateway, and therefore

@@ -85,6 +85,20 @@ func TestApplyMovesIdleHostsAside(t *testing.T) {
 	})
 }
 
+func TestRouteWaitsForTheHostsAddress(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.createShop()
+		job := c.attach("b", node.Request{ID: "job", Network: "shop"})
+		saved := c.export("a")
+		saved.Hosts[0].Exposed = []backup.Exposure{{Address: job.Addresses[0], Network: "shop"}}
+		saved.Hosts[0].Routes = []backup.Route{{Prefix: officeLAN, Network: "shop"}}
+		require.Contains(t, c.apply("a", saved, backup.Options{}), "failed route")
+
+		require.NoError(t, c.nodes["b"].Detach(t.Context(), "job"))
+		c.applyFully("a", saved, backup.Options{})
+	})
+}
+
 func TestApplyLeavesDifferencesAlone(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		for _, id := range []string{"tightened", "moved", "replaced", "robbed"} {

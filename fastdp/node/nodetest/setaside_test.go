@@ -106,6 +106,11 @@ func TestGuestOfNewPeerChangesPlaces(t *testing.T) {
 		d.boot("new", otherName)
 		_, err := d.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Keep: true})
 		require.ErrorContains(t, err, "access rules of vm are set aside")
+
+		saved, err := d.Export(t.Context())
+		require.NoError(t, err)
+		require.Contains(t, saved.Hosts[0].Missed, "set aside")
+
 		substitute := d.keep(node.Request{ID: "vm", AllowTo: mustParse(t, "192.0.2.1")})
 
 		require.NoError(t, d.Close())
@@ -135,12 +140,13 @@ func TestOrdinaryCloneListsNothing(t *testing.T) {
 
 func TestKeptAddressOutlivesAllocatorFile(t *testing.T) {
 	withMovedDisk(t, func(t *testing.T, d *movedDisk) {
-		d.keep(node.Request{ID: "first"})
+		first := d.keep(node.Request{ID: "first"})
 		second := d.keep(node.Request{ID: "second"})
 
 		d.host.Reboot()
 		require.NoError(t, os.Remove(filepath.Join(d.dir, "ipam.db")))
 		d.boot("old", oldName)
+		require.NotEqual(t, first.Addresses[0], d.keep(node.Request{ID: "third"}).Addresses[0])
 		require.Equal(t, second.Addresses, d.keep(node.Request{ID: "second"}).Addresses)
 	})
 }

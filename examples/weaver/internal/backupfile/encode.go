@@ -21,7 +21,7 @@ const header = "# An Overweave cluster. To restore it, run \"weaver apply -f FIL
 func Format(c backup.Cluster) ([]byte, error) {
 	out := bytes.NewBufferString(header)
 	if slices.ContainsFunc(c.Hosts, func(h backup.Host) bool { return h.Missed != "" }) {
-		out.WriteString("# INCOMPLETE: the hosts with the key \"missed\" did not answer.\n")
+		out.WriteString("# INCOMPLETE: see the hosts with the key \"missed\".\n")
 	}
 
 	encoder := yaml.NewEncoder(out)

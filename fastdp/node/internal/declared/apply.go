@@ -26,6 +26,7 @@ type run struct {
 	holders  map[netip.Addr]holding     // the addresses that were allocated in the cluster at the start
 	ring     []ipam.Entry               // likewise
 	networks map[string]network.Network // the usable networks of the backup, by name
+	unjoined []string                   // the networks in which the host has not got its saved address
 	results  []backup.Result
 }
 

@@ -38,6 +38,8 @@ func (m *Manager) handleExport(_ context.Context, _ peer.Name, after string) (pa
 	if err != nil {
 		return page{}, err
 	}
+	h.Missed = m.setAside()
+
 	if after != "" {
 		h = backup.Host{Workloads: slices.DeleteFunc(h.Workloads, func(w backup.Workload) bool { return w.ID <= after })}
 	}
@@ -52,6 +54,21 @@ func (m *Manager) handleExport(_ context.Context, _ peer.Name, after string) (pa
 		size += len(encoded)
 	}
 	return page{Host: h}, nil
+}
+
+// setAside returns why this host's part is incomplete because of a former peer name, or "".
+func (m *Manager) setAside() string {
+	peers, err := m.cfg.Store.FormerPeers()
+	if err != nil {
+		return err.Error()
+	}
+
+	for _, former := range peers {
+		if len(former.Declared()) > 0 {
+			return "it has set aside the workloads or names of peer " + former.Name.String()
+		}
+	}
+	return ""
 }
 
 // fetch asks a host for all pages of its part.
@@ -183,7 +200,8 @@ func (m *Manager) addKnownRoutes(all parts, networks networksByID) {
 		name := networks.nameOf(r.NetworkID)
 		for _, g := range r.Gateways {
 			h := all.of(g.Peer, g.Nickname)
-			if h.Missed != "" && r.Prefix.Bits() > 0 {
+			listed := slices.ContainsFunc(h.Routes, func(own backup.Route) bool { return own.Prefix == r.Prefix && own.Network == name })
+			if h.Missed != "" && r.Prefix.Bits() > 0 && !listed {
 				h.Routes = append(h.Routes, backup.Route{Prefix: r.Prefix, Network: name, NoMasquerade: g.NoMasquerade, Inbound: g.Inbound})
 			}
 		}

@@ -65,7 +65,7 @@ func (r *run) applyExposure(ctx context.Context, saved backup.Exposure, present 
 		return
 	}
 
-	r.create(ctx, plan, func(ctx context.Context) error {
+	created := r.create(ctx, plan, func(ctx context.Context) error {
 		if err := r.cfg.Attachments.Claim(ctx, owner, saved.Address); err != nil {
 			return err
 		}
@@ -76,6 +76,9 @@ func (r *run) applyExposure(ctx context.Context, saved backup.Exposure, present 
 		_, err := r.cfg.Attachments.Networks.Expose(ctx, n.ID) // it uses the claimed address
 		return err
 	})
+	if !created {
+		r.unjoined = append(r.unjoined, saved.Network)
+	}
 }
 
 // hostOwner returns the owner of the host's own addresses in a network.
@@ -97,6 +100,10 @@ func (r *run) applyRoute(ctx context.Context, saved backup.Route, present []back
 
 	n, err := r.join(saved.Network)
 	plan := creation{item: item, obstacle: cmp.Or(r.routesObstacle(), err, r.familyObstacle(saved.Prefix.Addr()))}
+	if slices.Contains(r.unjoined, saved.Network) { // the route would give the host another address
+		plan.obstacle = cmp.Or(plan.obstacle, errors.New("the host lacks its address in that network"))
+	}
+
 	r.create(ctx, plan, func(ctx context.Context) error {
 		if err := r.cfg.Routes.RestrictExits(n.ID, saved.Closed); err != nil {
 			return err
