@@ -54,6 +54,12 @@ func (b *builder) buildRules() error {
 	if err != nil {
 		return err
 	}
+
+	// A guest without a record may have had lists, and must then stay cut off.
+	for _, port := range b.found.Strays.Ports {
+		running = append(running, store.Attachment{ID: port, Port: port, TAP: true})
+	}
+
 	n.hosts = hosts.New(hosts.Config{
 		Machine: b.machine, Router: b.engines.Router, Store: b.store, Subnets: n.workloadSubnets, Mapped: n.mappedAddress, Log: b.log,
 		Announced: func() *settings.Peers { return n.announced },

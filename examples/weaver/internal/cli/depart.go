@@ -22,7 +22,7 @@ The nickname of a laptop stands for all of its peers.
 If most voters were lost at once (the problem majority-lost), remove all missing hosts, by name or with
 --unreachable. Only then do the remaining hosts take over the votes, and reclaim addresses again.
 
-Run this command on one host only, and never for a host that may come back.`,
+Run this command on one host only, and never for a host that may come back with its workloads.`,
 		Example: "  weaver rmpeer host3\n  weaver rmpeer --unreachable",
 	}
 	unreachable := cmd.Flags().Bool("unreachable", false, "remove all peers that this host cannot reach; never use it during a partition")

@@ -49,7 +49,10 @@ func (m *member) wipe(attached api.Attachment) {
 	m.powerOff(m.daemon, attached)
 	m.daemon = nil
 	m.reset()
+	m.deleteFiles()
+}
 
+func (m *member) deleteFiles() {
 	files, err := filepath.Glob(filepath.Join(m.dir, "db-*"))
 	require.NoError(m.t, err)
 	for _, file := range files {
@@ -145,6 +148,52 @@ func TestExportWipeApply(t *testing.T) {
 	stdout, _, code := a.weaver("apply", "-f", a.writeFile("wider.yaml", strings.ReplaceAll(text, `"none"`, "any")))
 	require.Equal(t, 3, code)
 	require.Contains(t, stdout, `differs  workload db: allowTo is "none"`)
+}
+
+// TestGuestsOutlastTheStateFile restarts a daemon without its files, while two guests with lists keep running.
+func TestGuestsOutlastTheStateFile(t *testing.T) {
+	labtest.Heavy(t)
+	t.Parallel()
+	hosts := backupHosts(t)
+	for _, h := range hosts {
+		h.run(weaverPath(t))
+	}
+	a, b := hosts[0], hosts[1]
+
+	start := func(h *member, r api.AttachRequest) (*lab.Namespace, netip.Addr) {
+		r.TAP = true
+		r.Network = "shop"
+		r.Names = []string{r.ID}
+		h.says("network", "create", "shop")
+		att := h.attach(r)
+		return stockGuest(t, h.Namespace, att.Port, att.MAC, att.Addresses...), att.Addresses[0].Addr()
+	}
+	web, _ := start(a, api.AttachRequest{ID: "web"})
+	stranger, _ := start(a, api.AttachRequest{ID: "stranger"})
+	kept, keptAddr := start(b, api.AttachRequest{ID: "kept", Keep: true, AllowFrom: "web"})
+	movable, movableAddr := start(b, api.AttachRequest{ID: "movable", Movable: true, AllowFrom: "web"})
+	requireReach(t, web, kept, keptAddr)
+	file := b.writeFile("cluster.yaml", a.says("export"))
+
+	end(t, b.daemon, syscall.SIGTERM)
+	b.daemon = nil
+	b.deleteFiles()
+	b.run(weaverPath(t))
+
+	_, next := start(b, api.AttachRequest{ID: "next"})
+	require.NotEqual(t, keptAddr, next)
+	b.says("detach", "next") // it may have the IPv6 address, which a TAP device does not reveal
+
+	requireReach(t, web, movable, movableAddr)
+	requireDropped(t, stranger, movable, movableAddr)
+
+	problems, _, _ := b.weaver("status", "problems")
+	require.Equal(t, 1, strings.Count(problems, "access rules is lost"), problems)
+
+	applied, _, _ := b.weaver("apply", "-f", file)
+	require.Contains(t, applied, "created  workload kept")
+	requireReach(t, web, kept, keptAddr)
+	requireDropped(t, stranger, kept, keptAddr)
 }
 
 // requireDropped checks that a connection is neither accepted nor refused.

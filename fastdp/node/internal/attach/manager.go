@@ -41,6 +41,7 @@ type Config struct {
 	Machine  *machine.Machine
 	Store    *store.Store
 	Known    []store.Attachment // attachments of previous runs and of adopted containers
+	Strays   Strays
 	Host     machine.Host
 	Bridge   string
 	Grace    time.Duration // for which addresses stay reserved after their interface has disappeared

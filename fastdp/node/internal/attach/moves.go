@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
@@ -39,7 +40,7 @@ func newMoves(m *Manager) (v *Moves, err error) {
 	v = &Moves{m: m, guests: c.Machine.OpenGuests(c.Host), watched: map[string]context.CancelFunc{}, answers: map[string]*rules.Answers{}}
 	v.background, v.stop = context.WithCancel(context.Background())
 	v.Directory, err = movable.Open(movable.Config{
-		Bus: c.Bus, Store: c.Store, Pools: c.Pools, Networks: c.Networks, Changed: m.reconciler.mark, Log: c.Log,
+		Bus: c.Bus, Store: c.Store, Pools: c.Pools, Networks: c.Networks, Expected: c.Strays.Addrs, Changed: m.reconciler.mark, Log: c.Log,
 	})
 	return v, err
 }
@@ -67,7 +68,7 @@ func (v *Moves) settle(ctx context.Context, id string) error {
 	sameWorkload := r.Live() && r.Born == att.Born
 	switch {
 	case !known && v.Directory.IsHere(r):
-		return v.restore(r)
+		return v.restore(ctx, r)
 	case predates(att, r):
 		att.Born = r.Born
 		v.m.PutSoon(agreed(att))
@@ -89,13 +90,19 @@ func (v *Moves) settle(ctx context.Context, id string) error {
 	return v.settle(ctx, id) // the record may have to be restored
 }
 
-// restore creates the attachment of a workload that is parked on this host.
-func (v *Moves) restore(r movable.Record) error {
+// restore creates the attachment of a workload that belongs on this host. The workload is parked,
+// unless its guest has outlasted the state file.
+func (v *Moves) restore(ctx context.Context, r movable.Record) error {
 	att, err := v.parked(r)
 	if err != nil {
 		return err
 	}
-	return v.m.Put(att)
+	if !slices.Contains(v.m.cfg.Strays.Ports, att.Port) {
+		return v.m.Put(att)
+	}
+
+	_, err = v.m.change(ctx, store.Attachment{ID: r.ID}, false, func(c *change) error { return c.apply(ctx, att, nil) })
+	return err
 }
 
 // parked returns an attachment without an interface for a record.

@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/ipam"
 )
 
@@ -34,6 +35,14 @@ type Inventory struct {
 	Known   []store.Attachment // the attachments of previous runs and of adopted containers
 	Adopted []nodeext.Adopted
 	Foreign []netip.Prefix // addresses of containers that other programs have connected to the bridge
+	Strays  Strays
+}
+
+// Strays describes the running guests that have no record, because the state file is older than they are.
+// They cannot be adopted like containers, because a TAP device reveals no ID.
+type Strays struct {
+	Ports []string
+	Addrs []netip.Addr // as far as the MAC addresses show them, which is in named networks
 }
 
 // Survey loads the stored attachments, and adopts any containers on the bridge that have no
@@ -49,6 +58,10 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 			}
 		}
 	}
+	if err := inv.findStrays(cfg); err != nil {
+		return inv, err
+	}
+
 	found, err := inv.findContainers(cfg)
 	if err != nil || len(found) == 0 {
 		return inv, err
@@ -64,6 +77,29 @@ func Survey(cfg SurveyConfig) (inv Inventory, err error) {
 		cfg.Log.Info("container adopted", "attachment", att.ID, "netns", att.NetNS, "addresses", att.Addresses)
 	}
 	return inv, cfg.Store.PutAttachments(inv.Known[len(inv.Known)-len(found):]...)
+}
+
+func (inv *Inventory) findStrays(cfg SurveyConfig) error {
+	recorded := map[string]bool{}
+	for _, att := range inv.Known {
+		recorded[att.Port] = true
+	}
+
+	links, err := cfg.Machine.ReadLinks()
+	for _, port := range links.Containers(cfg.Bridge) {
+		mac := links.ByName[port].Guest()
+		if mac == nil || recorded[port] {
+			continue
+		}
+
+		cfg.Log.Warn("guest has no record; apply an export, or attach it again", "port", port, "mac", mac.String())
+		inv.Strays.Ports = append(inv.Strays.Ports, port)
+		if addr := netmac.Addr(mac); addr.IsValid() {
+			inv.Strays.Addrs = append(inv.Strays.Addrs, addr)
+		}
+	}
+
+	return err
 }
 
 // findContainers returns the containers to adopt: those that Weave Net connected to the bridge, or a node whose

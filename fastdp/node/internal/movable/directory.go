@@ -27,6 +27,7 @@ type Config struct {
 	Store    *store.Store
 	Pools    overlayip.Pools
 	Networks *network.Registry // nil if there are no IPv4 addresses
+	Expected []netip.Addr      // as for Expect
 	// Changed is called with the ID of a record that has changed. It must not block.
 	Changed func(id string)
 	Log     *slog.Logger
@@ -70,6 +71,10 @@ func Open(c Config) (*Directory, error) {
 		}
 		d.insert(e)
 		d.outdated[e.ID] = true
+	}
+
+	if err := d.announceExpected(c.Expected); err != nil {
+		return nil, err
 	}
 	d.exclude()
 	return d, nil

@@ -25,10 +25,8 @@ const (
 
 // Expect keeps all hosts from choosing the addresses. It takes effect on this host before it
 // returns, also for the addresses that other hosts have announced.
-func (d *Directory) Expect(ctx context.Context, addrs []netip.Addr) (err error) {
-	for _, addr := range addrs {
-		err = errors.Join(err, d.shared.Set(expectedKey+addr.String(), nil, gossip.WithTTL(expectedLife)))
-	}
+func (d *Directory) Expect(ctx context.Context, addrs []netip.Addr) error {
+	err := d.announceExpected(addrs)
 	if len(addrs) > 0 {
 		d.Spread(ctx)
 	}
@@ -39,6 +37,13 @@ func (d *Directory) Expect(ctx context.Context, addrs []netip.Addr) (err error) 
 	defer d.holding.Release(1)
 	d.exclude()
 
+	return err
+}
+
+func (d *Directory) announceExpected(addrs []netip.Addr) (err error) {
+	for _, addr := range addrs {
+		err = errors.Join(err, d.shared.Set(expectedKey+addr.String(), nil, gossip.WithTTL(expectedLife)))
+	}
 	return err
 }
 

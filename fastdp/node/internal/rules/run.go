@@ -2,7 +2,7 @@ package rules
 
 import (
 	"context"
-	"maps"
+	"errors"
 	"net/netip"
 	"slices"
 	"strings"
@@ -15,6 +15,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
+	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate"
 )
 
@@ -150,10 +151,23 @@ func (m *Manager) review(cause string, judge func(gate.Flow) gate.Fate) error {
 	return err
 }
 
+// lostWorkloads returns the sorted IDs in m.lost. It checks that their ports still exist, because nobody
+// calls Remove for a guest without a record. The caller holds mu.
+func (m *Manager) lostWorkloads() (ids []string) {
+	for port, id := range m.lost {
+		if _, err := m.cfg.Machine.Lookup(port); !errors.Is(err, device.ErrNoDevice) {
+			ids = append(ids, id)
+		}
+	}
+
+	slices.Sort(ids)
+	return ids
+}
+
 // Problems returns the problems of the workloads' rules. unguarded lists the hosts without a spoof guard.
 func (m *Manager) Problems(unguarded func() []string) (problems []problem.Problem) {
 	m.mu.Lock()
-	for _, id := range slices.Sorted(maps.Values(m.lost)) {
+	for _, id := range m.lostWorkloads() {
 		problems = append(problems, problem.RulesLost.New(id, "%s is cut off, because its port was restricted and the record of its access rules is lost", id))
 	}
 	problems = append(problems, m.doubts()...)
