@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/wiring"
 )
 
 // surveyedKernel records the ports whose namespaces a survey searches for.
@@ -22,6 +23,8 @@ type surveyedKernel struct {
 }
 
 func (k *surveyedKernel) Inode(path string) uint64 { return k.inodes[path] }
+
+func (*surveyedKernel) ReadLinks() (wiring.Links, error) { return wiring.Links{}, nil }
 
 func (k *surveyedKernel) Containers(_ string, skip func(string) bool) ([]device.Container, error) {
 	for _, port := range []string{"intact", "moved", "replaced", "unidentified", "unrecorded"} {
