@@ -51,8 +51,10 @@ func (tr *transfers) grantable(to peer.Name, want, grant addr.Range) addr.Range 
 		return grant
 	}
 
-	switch lost := tr.lossesIn(want); {
+	lost := tr.lossesIn(want)
+	switch {
 	case lost.size.Less(want.Size().Half()):
+		// The losses are no threat yet, so the usual size applies.
 	case lost.juniors > 0:
 		grant = tr.ration(to, want, grant, lost.juniors)
 	case !tr.isElder(to) && tr.supportsEpochs(to):
@@ -91,7 +93,9 @@ func (tr *transfers) surplus(want addr.Range, n int) (largest addr.Range) {
 			}
 		}
 	}
-	kept := addr.Max(divide(largest.Size().Half(), 2*n-1), addr.From64(leastGrant))
+
+	roundedUp := 2*n - 1 // divide rounds it down to the power of two that is at least n
+	kept := addr.Max(divide(largest.Size().Half(), roundedUp), addr.From64(leastGrant))
 	largest.Start = largest.Start.Add(kept)
 	return largest
 }

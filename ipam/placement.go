@@ -86,6 +86,15 @@ func (p *pool) bestFree(subnet netip.Prefix, search addr.Range) (best choice, fo
 // The search begins in the upper half of the window. It goes up to the end of r, and then down from the
 // starting point, so that the first addresses of r come last.
 func (p *pool) chooseReclaimed(subnet netip.Prefix, t ring.Token, r addr.Range) choice {
+	// The previous owner began after any excluded subnets at the start of r.
+	for {
+		hole, excluded := p.excluded.containing(r.Start.Netip(p.is4()), subnet.Bits())
+		if !excluded {
+			break
+		}
+		r.Start = addr.FromPrefix(hole).End
+	}
+
 	window := min(r.Size().Uint64(), maxWindow)
 	shift := (uint64(t.Generation()*goldenRatio) * (window / 2)) >> 32
 	start := r.Start.Add(addr.From64(window/2 + shift))

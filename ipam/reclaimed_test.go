@@ -134,3 +134,28 @@ func duplicatesAfterPartition(t *testing.T, universe string, run int) (duplicate
 	})
 	return duplicates
 }
+
+func TestReclaimedRangeBeginsWithANetwork(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		network := []netip.Prefix{netip.MustParsePrefix("10.32.0.0/18")}
+		w.found(1)
+		w.nodes[name(1)].Exclude(network)
+		held := w.allocateMany(w.nodes[name(1)], 5)
+
+		heir := w.start(2, func(c *ipam.Config) {
+			soon(joining)(c)
+			c.NoSpares = true // it must have no other range
+		})
+		heir.Exclude(network)
+		w.pass(time.Minute)
+
+		w.kill(name(1))
+		w.pass(10 * time.Second)
+		w.removePeer(2, 1)
+		w.pass(time.Minute)
+
+		for _, p := range w.allocateMany(heir, 5) {
+			require.NotContains(t, held, p)
+		}
+	})
+}
