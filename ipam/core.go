@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/ipam/internal/addr"
-	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/liveness"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/wire"
@@ -53,7 +52,7 @@ func newCore(cfg Config, members liveness.Members) (*core, error) {
 	err = c.restore(saved, cfg.Now())
 	c.merging.emptyStore = c.ring == seeded
 	if c.hasRing() {
-		c.tentative = tentative{active: true, stored: c.liveness.Contact().Unix()}
+		c.tentative = c.storedTentative(cfg.Now())
 	}
 	return c, err
 }
@@ -122,10 +121,13 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 		c.receivePatches(from, s, now)
 		return nil
 	}
+	if c.merging.compareFounders(s, now) {
+		return nil
+	}
 	c.dropDeparted(s)
 	c.learnNicknames(s.Nicknames)
 	c.learnSubnets(s, now)
-	offer := conflict.Offer{Ring: s.Ring, From: s.CopyOf, Merges: s.Merges, Standing: s.Standing}
+	offer := offerOf(s)
 	c.merger.Record(offer, now)
 	c.recovery.applyLiveness(c.liveness.LearnDelays(c.self, s.CopyOf, s.Delays), now)
 	if from != 0 {
@@ -146,6 +148,9 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 	case s.Ring == nil:
 		c.boot.receive(from, s, now)
 	case c.admitRing(s, now):
+		if c.competes(s.Ring) { // the choice depends on the releases of the other ring's hosts
+			c.recovery.receiveRoster(s, false, false, now.Round(0))
+		}
 		c.merging.chooseRing(offer, now)
 		if !c.competes(s.Ring) { // the lease on another ring does not concern us
 			c.recovery.receiveContact(s, now)
@@ -154,7 +159,7 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 		merged = err == nil
 	}
 	if !c.competes(s.Ring) {
-		c.noteCompany(s)
+		c.noteShared(s)
 	}
 	if !slices.Equal(c.usable, usableBefore) {
 		c.liveness.ForgetConfirmations()

@@ -39,6 +39,17 @@ func (w *world) removePeer(at, gone int) {
 	require.NoError(w.t, err)
 }
 
+// afterADay is like soon, with the default reclaim delay of a node. The settle time is then ten minutes.
+func afterADay(tweak func(*ipam.Config)) func(*ipam.Config) {
+	return func(c *ipam.Config) {
+		tweak(c)
+		c.ReclaimAfter = 24 * time.Hour
+	}
+}
+
+// withoutTargets is a host that was told of no other host.
+func withoutTargets(*ipam.Config) {}
+
 func TestNewClusterGetsItsCouncil(t *testing.T) {
 	inCluster(t, func(t *testing.T, w *world) {
 		w.found(1)
@@ -110,6 +121,69 @@ func TestWorkersThatKeepTheirDisksEarnNoSeats(t *testing.T) {
 			w.pass(6 * time.Minute)
 		}
 		require.Len(t, w.majorities(), 2)
+	})
+}
+
+// The workers are senior to two of the three permanent hosts.
+func TestSeatsGoToTheHostsThatEarnedThem(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(1)
+		w.pass(10 * time.Minute)
+
+		for day := range 5 {
+			for i := range 4 {
+				w.allocate(w.start(100+i, soon(joining)), "job")
+			}
+			w.pass(time.Minute)
+			if day == 1 {
+				w.join(2)
+				w.join(3)
+			}
+			if day == 3 {
+				w.stop(name(1))
+				w.start(1, soon(seed(1)))
+			}
+			w.pass(3 * time.Minute)
+
+			for i := range 4 {
+				w.stop(name(100 + i))
+			}
+			w.pass(6 * time.Minute)
+			require.Len(t, w.majorities(), len(w.nodes), "night %d", day)
+		}
+
+		w.requireVoters(1, 2, 3)
+	})
+}
+
+func TestRunnersOfTheFirstDayVanishOneAtATime(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.allocate(w.start(1, afterADay(withoutTargets)), "job")
+		w.pass(5 * time.Minute)
+		for i := 2; i <= 3; i++ {
+			w.allocate(w.start(i, afterADay(joining)), "job")
+		}
+		w.pass(30 * time.Minute)
+		w.requireVoters(1, 2, 3)
+
+		for i := 2; i <= 3; i++ {
+			w.kill(name(i))
+			w.pass(90 * time.Second)
+		}
+		w.requireVoters(1)
+	})
+}
+
+func TestEstablishedVoterKeepsItsSeatForAReboot(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		for i := 1; i <= 3; i++ {
+			w.start(i, afterADay(seed(1, 2, 3)))
+		}
+		w.pass(25 * time.Hour)
+
+		w.kill(name(3))
+		w.pass(9 * time.Minute)
+		w.requireVoters(1, 2, 3)
 	})
 }
 
@@ -224,6 +298,58 @@ func TestRemovingEveryMissingHostOverridesLostMajority(t *testing.T) {
 
 		w.removePeer(1, 4)
 		w.requireVoters(1)
+	})
+}
+
+func TestVoterWithoutRangesCanBeRemoved(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.found(2)
+		w.start(3, soon(joining))
+		w.pass(time.Minute)
+		w.requireVoters(1, 2, 3)
+
+		w.kill(name(2))
+		w.kill(name(3))
+		w.pass(2 * time.Minute)
+
+		for _, text := range []string{"host3", name(3).String()} {
+			found, ok, err := w.nodes[name(1)].Find(text)
+			require.NoError(t, err)
+			require.True(t, ok, text)
+			require.Equal(t, name(3), found)
+		}
+
+		w.removePeer(1, 2)
+		w.removePeer(1, 3)
+		w.pass(20 * time.Second)
+		w.requireVoters(1)
+
+		_, ok, _ := w.nodes[name(1)].Find("host3")
+		require.False(t, ok)
+	})
+}
+
+// The founder has no targets, so after the loss of its disk it creates a ring and a roster again. It then
+// reaches only host 6.
+func TestReinstalledFounderIsNoSecondMajority(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.allocate(w.start(1, soon(withoutTargets)), "job")
+		for i := 2; i <= 6; i++ {
+			w.join(i)
+		}
+		w.pass(3 * time.Minute)
+		w.requireVoters(1, 2, 3, 4, 5)
+
+		w.kill(name(1))
+		delete(w.stores, name(1))
+		w.bus.Partition([]peer.Name{name(1)}, []peer.Name{name(6)})
+		w.pass(time.Minute)
+
+		w.allocate(w.start(1, soon(withoutTargets)), "job")
+		w.pass(15 * time.Second)
+		w.bus.Partition([]peer.Name{name(1), name(6)})
+		w.pass(5 * time.Minute)
+		require.Equal(t, []peer.Name{name(2), name(3), name(4), name(5)}, w.majorities())
 	})
 }
 

@@ -73,7 +73,7 @@ func (st *state) resign(p peer.Name) {
 func (rc *recovery) rosterInput(now time.Time) roster.Input {
 	return roster.Input{
 		View: rc.view(), Liveness: rc.liveness, Role: rc.currentRole(), MayReclaim: rc.blocked(blocksReclaim) == 0, Now: now,
-		Reclaim: rc.takeInLaps, Apply: rc.applyValue,
+		Lone: rc.isLone(), Reclaim: rc.takeInLaps, Apply: rc.applyValue,
 	}
 }
 
@@ -142,6 +142,7 @@ func (rc *recovery) rosterReplaced(now time.Time) {
 	if rc.roster.Active() {
 		rc.reclaimer.Reset()
 	}
+	rc.forgetNicknames() // of the former voters
 	rc.liveness.ForgetConfirmations()
 	// No ballot is open at this moment, which may not be true at any tick while hosts come and go.
 	rc.applyLiveness(rc.liveness.UpdateContact(rc.view(), rc.reliable(), now), now)

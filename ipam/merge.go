@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/space"
+	"github.com/overweave/overweave/ipam/internal/wire"
 	"github.com/overweave/overweave/mesh/peer"
 )
 
@@ -126,6 +127,28 @@ func (m *merging) missedOwnGrants(conflicts []ring.Conflict, theirs *ring.Ring) 
 	})
 }
 
+// offerOf returns the ring in a state, with the facts by which it is compared with other rings.
+func offerOf(s wire.State) conflict.Offer {
+	offer := conflict.Offer{Ring: s.Ring, From: s.CopyOf, Merges: s.Merges, Standing: s.Standing}
+	if s.Roster != nil {
+		offer.Voters = s.Roster.Seated()
+	}
+
+	return offer
+}
+
+// hasEarlierRelease reports whether a reachable allocator may compare rings only by their seeds. The council came with
+// the other rules, so its flag stands for them. A peer that does not reclaim announces no flag.
+func (m *merging) hasEarlierRelease() bool {
+	for p := range m.nicknames {
+		if m.known(p) && !m.roster.KnowsCouncil(p) {
+			return true
+		}
+	}
+
+	return false
+}
+
 // input returns the input for a choice between two rings with different seeds.
 func (m *merging) input(now time.Time) conflict.Input {
 	unused := conflict.Unused(m.ring)
@@ -134,7 +157,7 @@ func (m *merging) input(now time.Time) conflict.Input {
 	}
 	return conflict.Input{
 		View: m.view(), Liveness: m.liveness, Standing: m.standing(),
-		Unused: unused, Fixed: m.bootstrap.mode == bySeed, Now: now,
+		Unused: unused, Fixed: m.bootstrap.mode == bySeed, Mixed: m.hasEarlierRelease(), Now: now,
 	}
 }
 

@@ -133,19 +133,126 @@ func TestFewHostsOfLargerTrialJoin(t *testing.T) {
 	})
 }
 
-func TestSingleHostKeepsRingAgainstTrial(t *testing.T) {
+// The trial has three hosts, and two of them return with their workloads.
+func TestMostHostsOfTrialJoin(t *testing.T) {
+	clusters := map[string]func(*world){
+		"twice as large": func(w *world) {
+			w.foundByVote(11, 12)
+			w.join(13)
+			w.join(14)
+		},
+		"workers have vanished": func(w *world) {
+			w.foundByVote(11, 12, 13, 14)
+			for i := 100; i < 106; i++ {
+				w.join(i)
+			}
+			for i := 100; i < 106; i++ {
+				w.kill(name(i))
+			}
+		},
+	}
+
+	for what, found := range clusters {
+		t.Run(what, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, w *world) {
+				w.foundByVote(1, 2, 3)
+				for _, n := range w.sorted() {
+					w.stop(n.name)
+				}
+
+				found(w)
+				w.pass(time.Minute)
+				seeds := w.nodes[name(11)].Status().Seeds
+
+				w.start(1, soon(joining))
+				w.start(2, soon(joining))
+				w.requireRingKept(seeds)
+			})
+		})
+	}
+}
+
+// Release 0.7 goes by the seeds whatever the other hosts do, so they have to follow it.
+func TestSeedsDecideBesideAnEarlierRelease(t *testing.T) {
 	inCluster(t, func(t *testing.T, w *world) {
-		w.foundByVote(1, 2)
+		w.bus.Partition([]peer.Name{name(1), name(2)})
+		seeds := w.foundByVote(1, 2)
+
+		w.foundByVote(11, 12)
+		w.join(13)
+		w.made = (*ipam.Allocator).OmitCouncil
+		w.join(14)
+		w.pass(time.Minute)
+
+		w.bus.Heal()
+		w.requireRingKept(seeds)
+	})
+}
+
+func TestSingleHostKeepsRingAgainstTrial(t *testing.T) {
+	free := func(w *world, i int) { require.NoError(w.t, w.nodes[name(i)].FreeAll(w.within(time.Second), "job")) }
+
+	for what, test := range map[string]struct {
+		end   func(*world)
+		pause time.Duration
+	}{
+		"uninstalled":              {func(w *world) { free(w, 1) }, time.Minute},
+		"beyond the reclaim delay": {func(*world) {}, time.Hour},
+		"the other host has left": {func(w *world) {
+			require.NoError(w.t, w.nodes[name(2)].Release(w.within(time.Second)))
+			w.pass(time.Second)
+			free(w, 1)
+		}, time.Minute},
+	} {
+		t.Run(what, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, w *world) {
+				w.foundByVote(1, 2)
+				test.end(w)
+				for _, n := range w.sorted() {
+					w.stop(n.name)
+				}
+				w.pass(test.pause)
+
+				w.allocate(w.start(11, nil), "job")
+				w.pass(time.Minute)
+				w.start(1, soon(joining))
+				w.requireRingKept([]peer.Name{name(11)})
+			})
+		})
+	}
+}
+
+// Host 1 founds the trial, is wiped, and founds the working cluster, so both rings have the same seeds.
+func TestTrialWithTheSameFounder(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		found := func(others ...int) {
+			w.allocate(w.start(1, soon(withoutTargets)), "job")
+			for _, i := range others {
+				w.join(i)
+			}
+			w.pass(3 * time.Minute)
+		}
+
+		found(2, 3)
 		for _, n := range w.sorted() {
-			require.NoError(t, n.FreeAll(w.within(time.Second), "job"))
 			w.stop(n.name)
 		}
-		w.pass(time.Hour)
-
-		w.allocate(w.start(11, nil), "job")
+		delete(w.stores, name(1))
 		w.pass(time.Minute)
-		w.start(1, soon(joining))
-		w.requireRingKept([]peer.Name{name(11)})
+
+		found(11, 12)
+		newcomer := w.start(2, soon(joining))
+		w.pass(time.Minute)
+		w.allocate(newcomer, "new")
+		w.pass(time.Minute)
+
+		w.requireVoters(1, 11, 12)
+		for _, n := range w.sorted() {
+			s := n.Status()
+			require.Greater(t, s.FreeIPs, uint64(1000), "%v", n.name)
+			require.Empty(t, s.Disputes, "%v", n.name)
+			require.Len(t, s.Peers, 4, "host 3 must own nothing")
+		}
 	})
 }
 
@@ -173,7 +280,14 @@ func TestRunningHostOfTrialJoins(t *testing.T) {
 }
 
 func TestFirstHostAfterShutdownKeepsRing(t *testing.T) {
-	for what, lone := range map[string]int{"new host": 1, "reinstalled host": 11} {
+	for what, test := range map[string]struct {
+		lone  int
+		pause time.Duration
+	}{
+		"new host":         {1, 5 * time.Minute}, // after the reclaim delay, the cluster looks like a trial
+		"reinstalled host": {11, time.Hour},
+	} {
+		lone, pause := test.lone, test.pause
 		t.Run(what, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, w *world) {
 				seeds := w.foundByVote(11, 12, 13)
@@ -183,7 +297,7 @@ func TestFirstHostAfterShutdownKeepsRing(t *testing.T) {
 					}
 					w.stop(n.name)
 				}
-				w.pass(time.Hour)
+				w.pass(pause)
 
 				w.stores[name(lone)] = new(ipam.MemStore)
 				w.allocate(w.start(lone, nil), "job")

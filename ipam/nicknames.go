@@ -53,9 +53,14 @@ func (st *state) find(text string) (name peer.Name, ok bool, err error) {
 		return found[0], true, nil
 	}
 	if n, err := peer.Parse(text); err == nil {
-		return n, st.ring.HasOwner(n) || st.disputes.HasClaimant(n) || st.overlaps.Owns(n), nil
+		return n, st.ring.HasOwner(n) || st.hasClaimOrVote(n), nil
 	}
 	return 0, false, nil
+}
+
+// hasClaimOrVote reports whether the operator may have to remove p even if it owns no range of our ring.
+func (st *state) hasClaimOrVote(p peer.Name) bool {
+	return st.disputes.HasClaimant(p) || st.overlaps.Owns(p) || st.roster.IsVoter(p)
 }
 
 // learnNicknames stores the nicknames of other peers.
@@ -113,12 +118,12 @@ func (st *state) forgetPeer(p peer.Name) {
 	}
 }
 
-// forgetNicknames drops the nicknames and announcements of the peers that are unreachable and neither
-// own nor claim a range.
+// forgetNicknames drops the nicknames and announcements of the peers that are unreachable and have
+// no range, claim or vote.
 func (st *state) forgetNicknames() {
 	owners := st.ring.Owners()
 	for n := range st.nicknames {
-		if _, owns := slices.BinarySearch(owners, n); !owns && !st.known(n) && !st.disputes.HasClaimant(n) && !st.overlaps.Owns(n) {
+		if _, owns := slices.BinarySearch(owners, n); !owns && !st.known(n) && !st.hasClaimOrVote(n) {
 			delete(st.nicknames, n)
 			st.merger.ForgetSupport(n)
 		}

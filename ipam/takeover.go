@@ -176,6 +176,7 @@ func (tk *takeover) overrideLostMajority() {
 		tk.log.Warn("majority lost; vote of a removed peer ended without a ballot", "peer", tk.name(p))
 		tk.resign(p)
 	}
+	tk.forgetNicknames()
 }
 
 // takeRanges moves the ranges and settles the disputes of a dead peer, and returns the number of free addresses gained.

@@ -1,6 +1,8 @@
 package ipam
 
 import (
+	"time"
+
 	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/wire"
 )
@@ -8,13 +10,23 @@ import (
 // A peer that has just started, or has lost all other peers, cannot know whether the next peer that it meets
 // belongs to the same cluster. Its ring may be left over from a cluster that no longer exists. The ring is
 // therefore tentative until the peer has heard from another peer. The allocator uses a tentative ring as usual,
-// but hides it from earlier releases, and tells the other peers how much it can vouch for the ring.
+// but hides it from earlier releases, and tells the other peers what evidence it has that the ring is in use.
 
 // tentative is the state of that mechanism. The zero value means that the ring is not tentative.
 type tentative struct {
-	active bool
-	stored int64 // see [conflict.Standing]
-	shared bool  // we have met a peer without a competing ring
+	active  bool
+	stored  int64 // see [conflict.Standing]
+	expired bool  // likewise
+	shared  bool  // we have met a peer without a competing ring
+}
+
+// storedTentative returns the state for a ring that has just been loaded from the store.
+func (st *state) storedTentative(now time.Time) tentative {
+	contact := st.liveness.Contact()
+	known := st.liveness.Enabled() && !contact.IsZero()
+	expired := known && now.Sub(contact) >= st.liveness.OwnDelay()
+
+	return tentative{active: true, stored: contact.Unix(), expired: expired}
 }
 
 // standing returns the standing that we announce with our ring.
@@ -28,7 +40,7 @@ func (st *state) standing() conflict.Standing {
 	}
 
 	idle := st.idle() && st.allReplaceable(st.unverified)
-	return conflict.Standing{Tentative: true, Idle: idle, Stored: st.tentative.stored}
+	return conflict.Standing{Tentative: true, Idle: idle, Stored: st.tentative.stored, Expired: st.tentative.expired}
 }
 
 // setTentative changes the state, and tells our neighbours if that changes our standing.
@@ -45,8 +57,8 @@ func (st *state) endTentative() {
 	}
 }
 
-// noteCompany handles the state of a peer whose ring, if it has one, does not compete with our ring.
-func (st *state) noteCompany(s wire.State) {
+// noteShared handles the state of a peer whose ring, if it has one, does not compete with our ring.
+func (st *state) noteShared(s wire.State) {
 	if !st.tentative.active || s.IsQuery() {
 		return
 	}

@@ -56,9 +56,11 @@ func (h *HoldDown) Expire(now time.Time) { h.active = h.active && now.Before(h.e
 // of that ring are about to request the addresses that they use. Each ring causes at most one
 // hold-down per period, because it keeps arriving if one of its owners cannot switch.
 func (h *HoldDown) RingReceived(offer Offer, now time.Time) {
-	if !offer.Merges || Unused(offer.Ring) || offer.Standing.Dormant() {
+	idle := offer.Standing.Dormant() && offer.Standing.Idle
+	if !offer.Merges || Unused(offer.Ring) || idle {
 		return
 	}
+
 	maps.DeleteFunc(h.rings, func(_ string, at time.Time) bool { return now.Sub(at) >= period })
 	seeds := fmt.Sprint(offer.Ring.Seeds)
 	if _, known := h.rings[seeds]; known || len(h.rings) >= maxRings {

@@ -33,8 +33,8 @@ const (
 // one ring must switch to the other ring.
 //
 // All peers compare the rings by the same facts; see [rank.beats]. A switch only adds a host to the
-// winner, so it confirms the choice for the remaining peers. Between two complete clusters the seeds
-// decide, as they do in earlier releases.
+// winner, so it confirms the choice for the remaining peers. Between two complete clusters of similar
+// size the seeds decide, as they do in earlier releases.
 //
 // A Weave Net 2.8 peer never switches, and would be left behind with the losing ring. A peer
 // therefore switches only if all reachable owners of its ring have announced that they support
@@ -47,8 +47,9 @@ type Merger struct {
 // Offer is a ring that another peer has sent.
 type Offer struct {
 	Ring     *ring.Ring
-	From     peer.Name // the peer whose copy of the ring it is; 0 if unknown
-	Merges   bool      // that peer supports switching
+	Voters   []peer.Name // of the ring's roster, by seniority
+	From     peer.Name   // the peer whose copy of the ring it is; 0 if unknown
+	Merges   bool        // that peer supports switching
 	Standing Standing
 }
 
@@ -77,6 +78,7 @@ type Input struct {
 	Standing Standing
 	Unused   bool // our ring is unused; see [Unused]
 	Fixed    bool // never switch: our seeds are configured, and only an operator knows which list is wrong
+	Mixed    bool // a reachable peer may compare rings only by their seeds, as earlier releases do
 	Now      time.Time
 }
 
@@ -135,8 +137,8 @@ func (m *Merger) Consider(in Input, offer Offer) Decision {
 
 // Wins reports whether our ring beats another ring, as far as we know now.
 func (m *Merger) Wins(in Input, offer Offer) bool {
-	ours, theirs, _ := m.ranks(&in, offer.Ring, offer.From)
-	return ours.beats(theirs)
+	ours, theirs, _ := m.ranks(&in, offer, offer.From)
+	return ours.beats(theirs, in.Mixed)
 }
 
 // Waiting reports whether we know a ring to which we may still switch.
@@ -181,9 +183,9 @@ func (m *Merger) decide(in *Input, x *pending) Decision {
 	if settled {
 		sender = 0 // by now the topology tells whether it is reachable
 	}
-	ours, theirs, unheard := m.ranks(in, x.Ring, sender)
+	ours, theirs, unheard := m.ranks(in, x.Offer, sender)
 
-	loses := theirs.beats(ours)
+	loses := theirs.beats(ours, in.Mixed)
 	winner, loser := ours, theirs
 	if loses {
 		winner, loser = theirs, ours
@@ -191,12 +193,12 @@ func (m *Merger) decide(in *Input, x *pending) Decision {
 
 	// There is no need to wait if the loser would also lose with all its hosts present.
 	tentative := in.Standing.Tentative || x.Standing.Tentative
-	bySeeds := winner.live() && winner.mostlyPresent() && !tentative && better(winner.ring.Seeds, loser.ring.Seeds)
+	certain := !tentative && winner.beats(loser.complete(), in.Mixed)
 
 	// A lone host reports its ring as unused, but corrects that when it meets a dormant peer.
 	byUse := loser.unused && !in.Standing.Dormant()
 
-	if !settled && !bySeeds && !byUse {
+	if !settled && !certain && !byUse {
 		if loses {
 			unheard = append(unheard, m.blocking(in)...)
 		}
@@ -215,9 +217,10 @@ func (m *Merger) decide(in *Input, x *pending) Decision {
 
 // ranks assigns each reachable host of either ring to the ring that it has now. sender counts as reachable.
 // unheard lists a few of the hosts for which we had to go by the tokens.
-func (m *Merger) ranks(in *Input, other *ring.Ring, sender peer.Name) (ours, theirs rank, unheard []peer.Name) {
-	ours = rank{ring: in.Ring, unused: in.Unused}
-	theirs = rank{ring: other, unused: Unused(other)}
+func (m *Merger) ranks(in *Input, offer Offer, sender peer.Name) (ours, theirs rank, unheard []peer.Name) {
+	other := offer.Ring
+	ours = rank{ring: in.Ring, unused: in.Unused, majority: m.hasMajority(in, in.Ring, in.Voters)}
+	theirs = rank{ring: other, unused: Unused(other), majority: m.hasMajority(in, other, offer.Voters)}
 	byID := map[uint64]*rank{in.Ring.ID(): &ours, other.ID(): &theirs}
 
 	ourHosts, theirHosts := hostsOf(in.Ring), hostsOf(other)
@@ -258,6 +261,22 @@ func (m *Merger) ranks(in *Input, other *ring.Ring, sender peer.Name) (ours, the
 		}
 	}
 	return ours, theirs, unheard
+}
+
+// hasMajority reports whether most voters of a ring are reachable, and are not known to have another ring.
+func (m *Merger) hasMajority(in *Input, r *ring.Ring, voters []peer.Name) bool {
+	id := r.ID()
+	hasRing := func(p peer.Name) bool {
+		if p == in.Self {
+			return r == in.Ring
+		}
+
+		last := m.reports[p]
+		outdated := in.Now.Sub(last.received) >= expiry
+		return in.Reachable(p) && (outdated || last.ring == id)
+	}
+
+	return len(voters) > 0 && liveness.View{Voters: voters}.Majority(hasRing)
 }
 
 // blocking lists the owners of our ring that have not announced support for switching, and that are

@@ -10,8 +10,8 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
-// Standing is how much a peer can vouch for its ring. The zero value describes a peer that shares the
-// ring with running peers, and also any peer of an earlier release.
+// Standing is a peer's evidence that its ring is still in use. The zero value describes a peer that shares
+// the ring with running peers, and also any peer of an earlier release.
 type Standing struct {
 	// Tentative is set if the peer has been on its own, so that its cluster may no longer exist. The other
 	// fields are zero otherwise.
@@ -21,10 +21,13 @@ type Standing struct {
 	// Stored is when a previous run last had contact with a majority, in Unix seconds. It is 0 if the
 	// current run has shared the ring.
 	Stored int64
+	// Expired is set if Stored lay more than the reclaim delay in the past when the peer started.
+	Expired bool
 }
 
-// Dormant reports whether the peer has merely found the ring in its store.
-func (s Standing) Dormant() bool { return s.Idle && s.Stored != 0 }
+// Dormant reports whether the peer has found the ring in its store, and has no sign that the cluster
+// still exists. Workloads are no such sign after a long absence, because they restart with their host.
+func (s Standing) Dormant() bool { return s.Stored != 0 && (s.Idle || s.Expired) }
 
 // compare returns a positive number if s is better evidence than other that a ring is in use.
 func (s Standing) compare(other Standing) int {
@@ -42,6 +45,8 @@ type rank struct {
 	hosts  int      // the reachable hosts that have the ring
 	active int      // how many of them are not dormant
 	best   Standing // the best standing among them
+
+	majority bool // most of the ring's voters are reachable and have the ring
 }
 
 // add counts a reachable host that has the ring.
@@ -59,42 +64,63 @@ func (r *rank) add(s Standing) {
 // live reports whether the ring belongs to a running cluster.
 func (r rank) live() bool { return r.active >= 2 }
 
-// mostlyPresent reports whether more than half of the ring's hosts are reachable and have the ring.
-func (r rank) mostlyPresent() bool { return 2*r.hosts > len(hostsOf(r.ring)) }
+// mostlyPresent reports whether most of the ring's hosts or most of its voters are reachable and have the
+// ring. The voters matter because vanished workers own ranges until they are reclaimed.
+func (r rank) mostlyPresent() bool { return r.majority || 2*r.hosts > len(hostsOf(r.ring)) }
+
+// outnumbers reports whether r has at least twice as many running hosts as other. A smaller lead could
+// be an artifact of the topology, on which the peers of two large clusters do not agree at once.
+func (r rank) outnumbers(other rank) bool { return r.active >= 2*other.active }
 
 // abandoned reports whether the ring was merely found in the stores of a few of its hosts, while another
-// ring has workloads. That does not apply if one of its own hosts has created the other ring, because
-// that host was then reinstalled.
+// ring has workloads.
 func (r rank) abandoned(other rank) bool {
-	if r.active > 0 || r.mostlyPresent() || other.best.Idle {
+	if r.active > 0 || other.best.Idle {
 		return false
 	}
-	return !slices.ContainsFunc(other.ring.Seeds, r.ring.HasOwner)
+
+	// If one of the ring's own hosts has created the other ring, that host was reinstalled.
+	if slices.ContainsFunc(other.ring.Seeds, r.ring.HasOwner) {
+		return false
+	}
+
+	// A single host may hold the last vote only because it was the last to be shut down.
+	if r.hosts < 2 {
+		return r.best.Idle || len(hostsOf(r.ring)) > 1
+	}
+	return !r.mostlyPresent()
 }
 
-// beats reports whether r wins against other. The first difference decides:
+// beats reports whether r wins against other. mixed says that some peer compares rings only by their seeds.
+// The first difference decides:
 //
 //  1. A ring that a reachable host has beats a ring of absent hosts.
 //  2. A ring in use beats an [Unused] ring.
 //  3. The ring of a running cluster beats the ring of a single host.
-//  4. Between running clusters, a ring wins if most of its hosts are present.
+//  4. Between running clusters, a ring wins if it is mostly present, and then if it outnumbers the other
+//     ring. This rule does not apply if mixed is set, because it would split a cluster by release.
 //  5. Between single hosts, an abandoned ring loses, then a [Private] ring, and then the worse [Standing].
 //  6. The ring with more seeds wins, and then the lower list of seeds.
-func (r rank) beats(other rank) bool {
+func (r rank) beats(other rank, mixed bool) bool {
 	order := cmp.Or(
 		compareBool(r.hosts > 0, other.hosts > 0),
 		compareBool(!r.unused, !other.unused),
 		compareBool(r.live(), other.live()),
 	)
 
-	if r.live() {
-		order = cmp.Or(order, compareBool(r.mostlyPresent(), other.mostlyPresent()))
-	} else {
+	switch {
+	case !r.live():
 		order = cmp.Or(
 			order,
 			compareBool(!r.abandoned(other), !other.abandoned(r)),
 			compareBool(!Private(r.ring), !Private(other.ring)),
 			r.best.compare(other.best),
+		)
+	case !mixed:
+		order = cmp.Or(
+			order,
+			compareBool(r.mostlyPresent(), other.mostlyPresent()),
+			compareBool(r.outnumbers(other), other.outnumbers(r)),
 		)
 	}
 
@@ -102,6 +128,12 @@ func (r rank) beats(other rank) bool {
 		return order > 0
 	}
 	return better(r.ring.Seeds, other.ring.Seeds)
+}
+
+// complete returns the rank that the ring would have if all of its hosts were running.
+func (r rank) complete() rank {
+	hosts := max(len(hostsOf(r.ring)), r.hosts, 2)
+	return rank{ring: r.ring, hosts: hosts, active: hosts, majority: true}
 }
 
 // better reports whether a ring with the seeds a wins against a ring with the seeds b.

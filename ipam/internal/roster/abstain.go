@@ -9,10 +9,10 @@ import (
 // A voter that has lost its store has forgotten its promises, and could help to decide a generation a second
 // time. It therefore abstains until it has learned them again from the other voters, or has lost its seat.
 
-// withheld replaces the generation in the state that an abstaining voter sends and stores. It precedes all real
+// abstention replaces the generation in the state that an abstaining voter sends and stores. It precedes all real
 // generations, so no release counts that state as a vote or a confirmation. A peer without a roster still learns
 // who the voters are, and does not weigh votes by address space.
-var withheld = Serial{Number: 0, Peer: 1}
+var abstention = Serial{Number: 0, Peer: 1}
 
 // abstains reports whether this peer withholds its vote.
 func (e *Elector) abstains() bool { return e.heard != nil }
@@ -32,13 +32,13 @@ func (e *Elector) hasForgottenSeat(self peer.Name, next *Roster) bool {
 // unheard returns the voters whose states this peer must still merge before it may vote. An accepted value may
 // have been decided, so its voters are included.
 func (e *Elector) unheard(self peer.Name) []peer.Name {
-	voters := e.state.seated()
+	voters := e.state.Seated()
 	if !slices.Contains(voters, self) {
 		return nil
 	}
 
 	if e.state.Value != nil {
-		for _, p := range e.state.Value.seated() {
+		for _, p := range e.state.Value.Seated() {
 			if e.state.voter(p) == nil && !e.Removed(p) {
 				voters = append(voters, p)
 			}

@@ -18,7 +18,7 @@ func (e *Elector) planAllVote(in *Input, present func(peer.Name) bool, next *Ros
 	voters = e.addSubstitutes(in, present, voters)
 
 	// Among few voters, the most senior voter keeps its seat during a reboot.
-	former := e.state.seated()
+	former := e.state.Seated()
 	if len(voters) < fewVoters && len(former) > 0 {
 		if a := next.absence(former[0]); a != nil && a.Age < in.Liveness.Settle() {
 			voters = append(voters, a.Peer)

@@ -183,7 +183,7 @@ func TestPeerThatWasNotAskedGetsNoVote(t *testing.T) {
 
 	c.down[3] = false
 	one.exchange(two)
-	require.Equal(t, names{1, 2}, one.State().Value.seated())
+	require.Equal(t, names{1, 2}, one.State().Value.Seated())
 }
 
 func TestVotersTakeTurns(t *testing.T) {

@@ -2,7 +2,6 @@ package roster
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -19,8 +18,8 @@ const (
 	fewVoters = 3
 	// maxSeats lets the council lose two voters at once, and lets three permanent hosts keep the majority.
 	maxSeats = 5
-	// minProbation applies if the reclaim delay is so short that the settle time is mere seconds.
-	minProbation = time.Minute
+	// briefHold covers the pause between two hosts when an operator shuts a cluster down by hand.
+	briefHold = time.Minute
 )
 
 // usesCouncil reports whether all members know the rules of this file. A voter of release 0.7 would undo
@@ -37,11 +36,14 @@ func (e *Elector) usesCouncil() bool {
 
 // planCouncil returns the voters of next. It lists the unreachable voters among them as absent.
 func (e *Elector) planCouncil(in *Input, present func(peer.Name) bool, next *Roster) []peer.Name {
+	// A worker that is switched off each night can be senior to the permanent hosts, and must not get their seats.
 	voters := e.withRole(in, present, Candidate)
+	slices.SortStableFunc(voters, func(p, q peer.Name) int { return trueFirst(e.isProven(in, p), e.isProven(in, q)) })
+
 	voters = voters[:min(len(voters), e.seats(in, voters))]
 	voters = e.addSubstitutes(in, present, voters)
 
-	former := e.state.seated()
+	former := e.state.Seated()
 	if len(former) < fewVoters {
 		return voters
 	}
@@ -60,7 +62,7 @@ func (e *Elector) planCouncil(in *Input, present func(peer.Name) bool, next *Ros
 		if listed := e.listed(p); listed != nil {
 			absence = *listed
 		}
-		if absence.Age < in.Liveness.Settle() {
+		if absence.Age < e.holdTime(in, p, former) {
 			voters = append(voters, p)
 			next.addAbsence(absence) // planAbsences has listed it only if it owns a range
 		}
@@ -69,10 +71,21 @@ func (e *Elector) planCouncil(in *Input, present func(peer.Name) bool, next *Ros
 	return voters
 }
 
+// holdTime returns how long the unreachable voter p keeps one of the last three seats. Losing a second
+// voter in that time costs the majority, so the time is short if p may be a runner that will not return.
+func (e *Elector) holdTime(in *Input, p peer.Name, voters []peer.Name) time.Duration {
+	established := e.since(p) <= unixTime(in.Now.Add(-in.Liveness.OwnDelay()))
+	if established || p == voters[0] {
+		return in.Liveness.Settle()
+	}
+
+	return min(in.Liveness.Settle(), briefHold)
+}
+
 // seats returns the size of the council. Any candidate may take a seat that was occupied, but only the
 // candidates that have completed their probation cause seats to be added.
 func (e *Elector) seats(in *Input, candidates []peer.Name) int {
-	former := e.state.seated()
+	former := e.state.Seated()
 
 	// If half of the voters have resigned at once, the operator has overridden a lost majority or is
 	// dissolving the cluster. Their seats should not go to the next short-lived hosts.
@@ -81,68 +94,25 @@ func (e *Elector) seats(in *Input, candidates []peer.Name) int {
 		occupied = len(former)
 	}
 
-	founded := uint64(math.MaxUint64)
-	for _, p := range slices.Concat(former, candidates) {
-		founded = min(founded, e.since(p))
-	}
-
-	earned := 0
+	proven := 0
 	for _, p := range candidates {
-		if !e.onProbation(in, p, founded) {
-			earned++
+		if e.isProven(in, p) {
+			proven++
 		}
 	}
-	if earned%2 == 0 {
-		earned++ // one host on probation cannot outvote the others, and lets them all be counted
+
+	// The last of an even number of voters is not counted. One more seat makes all proven hosts count,
+	// and the host that takes it cannot outvote them.
+	if proven%2 == 0 {
+		proven++
 	}
 
-	return min(max(occupied, earned, minSeats), maxSeats)
-}
-
-// onProbation reports whether p has joined too recently to be taken for a permanent host. founded is the Unix
-// time at which the most senior host has joined.
-//
-// The probation lasts as long as that host was there before p, up to the reclaim delay. A new cluster thus
-// has its council within minutes, but workers that join an older cluster for a day never enlarge it.
-func (e *Elector) onProbation(in *Input, p peer.Name, founded uint64) bool {
-	if isSeed(in, p) {
-		return false
-	}
-
-	began, seen := e.seen[p]
-	if !seen {
-		return true
-	}
-
-	longest := uint64(in.Liveness.OwnDelay().Seconds())
-	lead := time.Duration(min(e.since(p)-founded, longest)) * time.Second
-
-	return in.Now.Sub(began) < max(lead, in.Liveness.Settle(), minProbation)
-}
-
-// watchProbations updates e.seen. A long absence restarts a probation, so that a host which is switched off
-// each night does not count as permanent.
-func (e *Elector) watchProbations(in *Input) {
-	maps.DeleteFunc(e.seen, func(p peer.Name, began time.Time) bool {
-		if a := e.state.absence(p); a != nil && a.Age >= in.Liveness.Settle() {
-			return true
-		}
-		return e.Role(p) == Legacy || began.After(in.Now) // it is forgotten, or the clock was set back
-	})
-
-	if e.seen == nil {
-		e.seen = make(map[peer.Name]time.Time)
-	}
-	for p := range e.state.Members {
-		if _, seen := e.seen[p]; !seen && in.Reachable(p) {
-			e.seen[p] = in.Now
-		}
-	}
+	return min(max(occupied, proven, minSeats), maxSeats)
 }
 
 // addSubstitutes fills the vacancies among the first three seats.
 func (e *Elector) addSubstitutes(in *Input, present func(peer.Name) bool, voters []peer.Name) []peer.Name {
-	seats := min(len(e.state.seated()), fewVoters)
+	seats := min(len(e.state.Seated()), fewVoters)
 	if len(voters) == 0 {
 		seats = fewVoters
 	}

@@ -24,9 +24,22 @@ func newCouncil(ages ...time.Duration) *cluster {
 		}
 	})
 
-	one := c.nodes[1]
-	one.watchProbations(new(one.input()))
+	c.watch(0)
 	return c
+}
+
+// watch lets some time pass in which peer 1 times the probations, but begins no ballot.
+func (c *cluster) watch(d time.Duration) {
+	one := c.nodes[1]
+	for end := c.now.Add(d); ; c.now = c.now.Add(time.Second) {
+		in := one.input()
+		one.watchMembers(&in)
+		one.judgeProbations(&in, new(Effects))
+
+		if !c.now.Before(end) {
+			return
+		}
+	}
 }
 
 func TestProbation(t *testing.T) {
@@ -37,18 +50,43 @@ func TestProbation(t *testing.T) {
 	} {
 		c := newCouncil(test.earlier, 0, 0)
 
-		c.now = c.now.Add(test.probation - time.Second)
-		require.Equal(t, names{1, 2}, c.nodes[1].next().seated(), what)
+		c.watch(test.probation - time.Second)
+		require.Equal(t, names{1, 2}, c.nodes[1].next().Seated(), what)
 
-		c.now = c.now.Add(time.Second)
-		require.Equal(t, names{1, 2, 3}, c.nodes[1].next().seated(), what)
+		c.watch(time.Second)
+		require.Equal(t, names{1, 2, 3}, c.nodes[1].next().Seated(), what)
 	}
 }
 
 func TestSlowClockEndsNoProbation(t *testing.T) {
 	c := newCouncil(time.Hour, 0, 0)
 	c.now = time.Unix(0, 0)
-	require.Equal(t, names{1, 2}, c.nodes[1].next().seated())
+	c.watch(0)
+	require.Equal(t, names{1, 2}, c.nodes[1].next().Seated())
+}
+
+func TestLongAbsenceBeginsNewProbation(t *testing.T) {
+	c := newCouncil(0, 0, 0)
+	one := c.nodes[1]
+	c.watch(minProbation)
+	require.True(t, one.state.Members[3].Proven)
+
+	c.down[3] = true
+	c.list(3, settle)
+	c.watch(2 * settle)
+
+	c.down[3] = false
+	c.watch(minProbation - time.Second)
+	require.False(t, one.state.Members[3].Proven)
+}
+
+func TestRestartedVoterPlansTheSameCouncil(t *testing.T) {
+	c := newCouncil(0, 0, 0)
+	c.watch(minProbation)
+
+	two := c.nodes[2]
+	two.hear(c.nodes[1])
+	require.Equal(t, names{1, 2, 3}, two.next().Seated())
 }
 
 func TestOverriddenSeatsAreNotRefilled(t *testing.T) {
@@ -58,11 +96,11 @@ func TestOverriddenSeatsAreNotRefilled(t *testing.T) {
 
 	c.down[3] = true
 	one.Resign(3)
-	require.Equal(t, names{1, 2, 4}, one.next().seated(), "one voter has left")
+	require.Equal(t, names{1, 2, 4}, one.next().Seated(), "one voter has left")
 
 	c.down[2] = true
 	one.Resign(2)
-	require.Equal(t, names{1, 4}, one.next().seated())
+	require.Equal(t, names{1, 4}, one.next().Seated())
 }
 
 func TestSeatIsHeldForSettleTime(t *testing.T) {
@@ -76,7 +114,7 @@ func TestSeatIsHeldForSettleTime(t *testing.T) {
 	require.False(t, one.state.differs(one.next()))
 
 	one.state.Absent[0].Age = settle
-	require.Equal(t, names{1, 2}, one.next().seated())
+	require.Equal(t, names{1, 2}, one.next().Seated())
 	require.Empty(t, one.next().Absent)
 }
 
@@ -90,7 +128,7 @@ func TestAbstentionRecoversAcceptedValue(t *testing.T) {
 
 	two.Elector = Elector{}
 	require.Contains(t, two.receive(3, outdated).Ask, peer.Name(1))
-	require.Equal(t, withheld, two.State().Generation)
+	require.Equal(t, abstention, two.State().Generation)
 	require.Equal(t, Unavailable, two.Role(2))
 
 	two.hear(one)

@@ -51,9 +51,10 @@
 //  5. A voter that leaves may resign without a ballot. Its last state spreads with its resignation,
 //     so a peer that no longer counts the voter knows everything that the voter has promised. A dead
 //     voter cannot resign, so its vote ends by a ballot, unless the operator has declared every missing peer dead.
-//  6. A voter that has lost its store abstains until it has merged the states of all other voters. A
-//     store that was restored from a backup cannot be recognized. It can help an outdated minority to
-//     decide a roster of its own, and the later roster wins when the peers meet.
+//  6. A voter that has lost its store abstains until it has merged the states of all other voters. It
+//     notices the loss when it receives its cluster's roster, so a roster that it has decided alone has a
+//     low generation. A store that was restored from a backup cannot be recognized. It can help
+//     an outdated minority to decide a roster of its own, and the later roster wins when the peers meet.
 //
 // The file reclaim.pml is a model of these rules, which TestModel checks exhaustively.
 //

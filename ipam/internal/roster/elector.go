@@ -24,8 +24,8 @@ type Elector struct {
 	attempt *attempt // our ballot, while it is the highest
 	waited  int      // the ticks for which a ballot has been needed; negative after another peer's ballot
 
-	heard map[peer.Name]bool      // the peers whose states we have merged while abstaining; nil unless we abstain
-	seen  map[peer.Name]time.Time // since when we have seen each member without a long absence
+	heard map[peer.Name]bool // the peers whose states we have merged while abstaining; nil unless we abstain
+	seen  map[peer.Name]presence
 
 	clock    time.Time     // when the ages were last advanced
 	unstored time.Duration // by how much they have advanced since they were last announced
@@ -38,6 +38,7 @@ type Input struct {
 	Liveness   *liveness.Tracker
 	Role       Role // of this peer
 	MayReclaim bool // this peer has a confirmed ring, and is not fenced or cut off
+	Lone       bool // this peer has created its ring on its own, and has met no other peer
 	Now        time.Time
 
 	// Reclaim is [ring.Ring.Reclaim].
@@ -65,7 +66,7 @@ type Effects struct {
 // Restore loads the state that a previous run has stored.
 func (e *Elector) Restore(s *State) {
 	e.state = *s
-	if s.Generation == withheld {
+	if s.Generation == abstention {
 		e.heard = make(map[peer.Name]bool)
 	}
 }
@@ -78,13 +79,14 @@ func (e *Elector) Reset() {
 	e.state = State{Members: e.state.Members}
 	e.attempt = nil
 	e.heard = nil
+	e.seen = nil
 }
 
 // State returns a copy of the state, to be stored or gossiped.
 func (e *Elector) State() *State {
 	s := e.state
 	if e.abstains() {
-		s = State{Roster: Roster{Generation: withheld, Voters: s.Voters}, Members: s.Members}
+		s = State{Roster: Roster{Generation: abstention, Voters: s.Voters}, Members: s.Members}
 	}
 
 	s.Roster = s.Roster.clone()
@@ -96,10 +98,16 @@ func (e *Elector) State() *State {
 func (e *Elector) Generation() Serial { return e.state.Generation }
 
 // Voters returns the voters that have not resigned, by seniority.
-func (e *Elector) Voters() []peer.Name { return e.state.seated() }
+func (e *Elector) Voters() []peer.Name { return e.state.Seated() }
+
+// IsVoter reports whether p has a vote.
+func (e *Elector) IsVoter(p peer.Name) bool {
+	v := e.state.voter(p)
+	return v != nil && !v.Resigned
+}
 
 // Active reports whether the roster has voters. Otherwise votes are weighed by address space.
-func (e *Elector) Active() bool { return len(e.state.seated()) > 0 }
+func (e *Elector) Active() bool { return len(e.state.Seated()) > 0 }
 
 // Busy reports whether a ballot is open, so that the next roster may have been decided already.
 func (e *Elector) Busy() bool { return e.state.Promised != Ballot{} }
@@ -164,7 +172,8 @@ func (e *Elector) Tick(in Input) (fx Effects) {
 
 	in.Voters = e.Voters()
 	e.recordNewcomers(&in, &fx)
-	e.watchProbations(&in)
+	e.watchMembers(&in)
+	e.judgeProbations(&in, &fx)
 
 	switch {
 	case e.abstains():

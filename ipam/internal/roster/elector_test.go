@@ -52,7 +52,7 @@ func TestStatesShareNoMemory(t *testing.T) {
 		n.Resign(3)
 		n.Declare(3, Unavailable)
 	}
-	require.Equal(t, names{1, 2, 3}, sent.seated())
+	require.Equal(t, names{1, 2, 3}, sent.Seated())
 	require.Equal(t, Candidate, sent.Members[3].Role)
 }
 
@@ -97,7 +97,7 @@ func TestFactsApplyToOneTerm(t *testing.T) {
 	}
 
 	require.False(t, ours.absorb(theirs(1)))
-	require.Equal(t, names{1}, ours.seated())
+	require.Equal(t, names{1}, ours.Seated())
 	require.Zero(t, ours.Absent[0].Age)
 
 	require.True(t, ours.absorb(theirs(2)))
@@ -135,10 +135,11 @@ func TestMergeMember(t *testing.T) {
 		name       string
 		a, b, want Member
 	}{
-		{"later role", Member{Unavailable, 1, 0, false}, Member{Candidate, 2, 0, false}, Member{Candidate, 2, 0, false}},
-		{"lower role in a tie", Member{Unavailable, 2, 0, false}, Member{Candidate, 2, 0, false}, Member{Unavailable, 2, 0, false}},
+		{"later role", Member{Role: Unavailable, Version: 1}, Member{Role: Candidate, Version: 2}, Member{Role: Candidate, Version: 2}},
+		{"lower role in a tie", Member{Role: Unavailable, Version: 2}, Member{Role: Candidate, Version: 2}, Member{Role: Unavailable, Version: 2}},
 		{"relayed by release 0.7", Member{Council: true}, Member{}, Member{Council: true}},
 		{"rolled back", Member{Council: true}, Member{Version: 1}, Member{Version: 1}},
+		{"new probation", Member{Proven: true}, Member{Version: 1}, Member{Version: 1}},
 		{"earlier first vote", Member{Since: 5}, Member{Since: 7}, Member{Since: 5}},
 		{"only first vote", Member{Since: 5}, Member{}, Member{Since: 5}},
 	} {
@@ -174,7 +175,7 @@ func TestOtherClusterChangesNoRoles(t *testing.T) {
 	delete(one.state.Members, 3)
 	one.state.Members[2] = Member{Role: Candidate}
 
-	one.Introduce(one.input(), &State{Members: map[peer.Name]Member{2: {Unavailable, 9, 9, false}, 3: {Substitute, 9, 9, false}}})
+	one.Introduce(one.input(), &State{Members: map[peer.Name]Member{2: {Role: Unavailable, Version: 9, Since: 9}, 3: {Role: Substitute, Version: 9, Since: 9}}})
 	require.Equal(t, Candidate, one.Role(2))
 	require.Equal(t, Member{Role: Substitute}, one.State().Members[3])
 }

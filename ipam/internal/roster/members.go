@@ -29,9 +29,10 @@ const (
 // unavailable until it has recovered.
 type Member struct {
 	Role    Role
-	Version uint64 // increases with each change of Role or Council
+	Version uint64 // increases with each change of Role, Council or Proven
 	Since   uint64 // the Unix time at which the voters first saw the peer, or 0
 	Council bool   // the peer knows the rules of the council, which release 0.7 lacks
+	Proven  bool   // the peer has completed its probation
 }
 
 // merge returns the later role and the earlier time of joining.
@@ -41,9 +42,13 @@ func (m Member) merge(other Member) Member {
 		m.Role = other.Role
 		m.Version = other.Version
 		m.Council = other.Council
+		m.Proven = other.Proven
 	case other.Version == m.Version:
 		m.Role = min(m.Role, other.Role)
-		m.Council = m.Council || other.Council // release 0.7 drops the flag from the entries that it relays
+
+		// Release 0.7 drops the flags from the entries that it relays.
+		m.Council = m.Council || other.Council
+		m.Proven = m.Proven || other.Proven
 	}
 
 	if m.Since == 0 || (other.Since != 0 && other.Since < m.Since) {
@@ -55,6 +60,9 @@ func (m Member) merge(other Member) Member {
 
 // Role returns the role of a peer.
 func (e *Elector) Role(p peer.Name) Role { return e.state.Members[p].Role }
+
+// KnowsCouncil reports whether a peer has announced that it follows the rules of the council.
+func (e *Elector) KnowsCouncil(p peer.Name) bool { return e.state.Members[p].Council }
 
 // Declare sets the role of the local peer, and reports whether its entry has changed.
 func (e *Elector) Declare(self peer.Name, role Role) bool {
@@ -194,7 +202,7 @@ func (e *Elector) isLegacyOwner(in *Input, p peer.Name) bool {
 // retireVoters resigns the voters that were rolled back. While release 0.6 owns ranges, it also
 // resigns the unreachable voters without ranges, which that release may have reclaimed or removed.
 func (e *Elector) retireVoters(in *Input, fx *Effects) {
-	for _, p := range e.state.seated() {
+	for _, p := range e.state.Seated() {
 		m, known := e.state.Members[p]
 		rolledBack := known && m.Role == Legacy
 		if rolledBack || !in.Reachable(p) && !in.Ring.HasOwner(p) && e.hasLegacyOwner(in) {

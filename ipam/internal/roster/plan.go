@@ -28,6 +28,12 @@ func (e *Elector) plan(in *Input, present func(peer.Name) bool) Roster {
 		}
 		next.Voters = append(next.Voters, v)
 	}
+
+	// A lone host may be a founder that has lost its store. Its new ring then has the seeds of its cluster's
+	// ring, and the cluster's roster must replace this roster when they meet.
+	if in.Lone {
+		next.Generation.Number = e.state.Generation.Number + 1
+	}
 	return next
 }
 

@@ -127,34 +127,34 @@ func TestVotersAreOrderedBySeniority(t *testing.T) {
 	one.state.Members[2] = Member{Role: Candidate, Since: 5}
 	one.state.Members[3] = Member{Role: Candidate}
 
-	require.Equal(t, names{4, 2, 3, 1}, one.next().seated())
+	require.Equal(t, names{4, 2, 3, 1}, one.next().Seated())
 }
 
 func TestSubstituteOnlyFillsVacancy(t *testing.T) {
 	c := newCluster(4)
 	c.setRole(1, Substitute)
-	require.Equal(t, names{2, 3, 4}, c.nodes[2].next().seated())
+	require.Equal(t, names{2, 3, 4}, c.nodes[2].next().Seated())
 
 	c.setRole(4, Unavailable)
-	require.Equal(t, names{2, 3, 1}, c.nodes[2].next().seated())
+	require.Equal(t, names{2, 3, 1}, c.nodes[2].next().Seated())
 }
 
 func TestSeniorOfFewVotersKeepsVoteDuringReboot(t *testing.T) {
 	c, _, two, _ := newTrio()
 	c.rollBack()
 	c.disconnect(1, 0)
-	require.Equal(t, names{1, 2, 3}, two.next().seated())
+	require.Equal(t, names{1, 2, 3}, two.next().Seated())
 
 	c.disconnect(1, settle)
-	require.Equal(t, names{2, 3}, two.next().seated())
+	require.Equal(t, names{2, 3}, two.next().Seated())
 }
 
 func TestVotersOfLargeCluster(t *testing.T) {
 	c := newCluster(MaxVoters + 10)
-	require.Len(t, c.nodes[1].next().seated(), maxSeats)
+	require.Len(t, c.nodes[1].next().Seated(), maxSeats)
 
 	c.rollBack()
-	voters := c.nodes[1].next().seated()
+	voters := c.nodes[1].next().Seated()
 	require.Len(t, voters, MaxVoters)
 	require.Greater(t, slices.Max(voters), peer.Name(MaxVoters))
 }

@@ -6,7 +6,8 @@
  *
  * The model covers what rmpeer does to votes. That the removed peer's ranges are taken only once is the
  * operator's promise. A peer that has decided alone neither dies nor loses its disk, because no protocol
- * can recover a decision whose only copy is lost.
+ * can recover a decision whose only copy is lost. A peer that has lost its disk notices that before it votes,
+ * and does not found a cluster of its own with new peers.
  *
  * A message is a peer's whole stored state. No message has to be delivered, and a proposer may stop at any
  * step, so the model includes partitions, crashes and stalled disks.

@@ -33,8 +33,8 @@ type Ballot = Serial
 // A Roster lists the voters and the absent owners.
 type Roster struct {
 	// Generation identifies the roster, and names the peer that has drawn it up. The number is at least
-	// the Unix time. If an operator's takeover or a rollback has produced two unrelated rosters, the more
-	// recent roster therefore replaces the other.
+	// the Unix time, except on a lone host. If an operator's takeover or a rollback has produced two unrelated
+	// rosters, the more recent roster therefore replaces the other.
 	Generation Serial
 	Voters     []Voter     // by seniority
 	Absent     []Absence   // ascending by name
@@ -76,8 +76,8 @@ func (r Roster) clone() Roster {
 	return r
 }
 
-// seated returns the voters that have not resigned, by seniority.
-func (r *Roster) seated() []peer.Name {
+// Seated returns the voters that have not resigned, by seniority.
+func (r *Roster) Seated() []peer.Name {
 	var list []peer.Name
 	for _, v := range r.Voters {
 		if !v.Resigned {
@@ -141,10 +141,10 @@ func (r *Roster) absorb(other *Roster) (resigned bool) {
 
 // differs reports whether replacing r with next would change anything.
 func (r *Roster) differs(next *Roster) bool {
-	voters := r.seated()
+	voters := r.Seated()
 	if len(voters) == 0 {
 		return len(next.Voters) > 0
 	}
 	samePeer := func(a, b Absence) bool { return a.Peer == b.Peer }
-	return !slices.Equal(voters, next.seated()) || !slices.EqualFunc(r.Absent, next.Absent, samePeer)
+	return !slices.Equal(voters, next.Seated()) || !slices.EqualFunc(r.Absent, next.Absent, samePeer)
 }

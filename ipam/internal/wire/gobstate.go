@@ -63,9 +63,10 @@ type wireState struct {
 	Runs      map[peer.Name]peer.UID
 	Patches   []byte // see wirePatches
 	Roster    []byte // see roster.go
-	Tentative []byte // with Idle and Stored; see wireTentative
+	Tentative []byte // with the following fields; see wireTentative
 	Idle      bool
 	Stored    int64
+	Expired   bool
 }
 
 type wireSubnet struct {

@@ -22,6 +22,7 @@ import (
 //	accepted  ballot
 //	value     roster, and a ring if it has reclaimed peers; only if the accepted ballot is not zero
 //	earlier   list of the members that know no council; release 0.7 omits it, which means all members
+//	unproven  list of the members that are on probation; present only with the previous list
 //
 // A generation and a ballot are a number and a name. Further bytes are ignored, for later releases.
 
@@ -51,8 +52,9 @@ func encodeRoster(s *roster.State) []byte {
 		}
 	}
 
-	// Listing the exceptions takes one byte once all hosts are upgraded.
-	return appendNames(b, slices.DeleteFunc(names, func(p peer.Name) bool { return s.Members[p].Council }))
+	// In a steady cluster all members have both flags, so the lists of exceptions are empty.
+	b = appendNames(b, slices.DeleteFunc(slices.Clone(names), func(p peer.Name) bool { return s.Members[p].Council }))
+	return appendNames(b, slices.DeleteFunc(names, func(p peer.Name) bool { return s.Members[p].Proven }))
 }
 
 func appendSerial(b []byte, x roster.Serial) []byte {
@@ -93,7 +95,7 @@ func decodeRoster(b []byte) (*roster.State, error) {
 		}
 	}
 	if d.Len() > 0 {
-		d.councilFlags(s.Members)
+		d.memberFlags(s.Members)
 	}
 	d.Next(uint64(d.Len()))
 	if err := d.end("roster"); err != nil {
@@ -123,14 +125,19 @@ func (d *reader) members() map[peer.Name]roster.Member {
 	return members
 }
 
-// councilFlags reads the list of the members that know no council, and sets the flag of all other members.
-func (d *reader) councilFlags(members map[peer.Name]roster.Member) {
+// memberFlags reads the lists of the members that lack a flag, and sets the flags of all other members.
+func (d *reader) memberFlags(members map[peer.Name]roster.Member) {
 	earlier := d.names()
+	unproven := d.names()
 	slices.Sort(earlier)
+	slices.Sort(unproven)
 
 	for p, m := range members {
-		_, listed := slices.BinarySearch(earlier, p)
-		m.Council = !listed
+		_, isEarlier := slices.BinarySearch(earlier, p)
+		_, isUnproven := slices.BinarySearch(unproven, p)
+
+		m.Council = !isEarlier
+		m.Proven = !isUnproven
 		members[p] = m
 	}
 }

@@ -31,7 +31,10 @@ func randomRoster(seed uint64) *roster.State {
 	}
 	s := &roster.State{Roster: draw(1e9), Members: make(map[peer.Name]roster.Member)}
 	for i := range r.IntN(6) {
-		s.Members[peer.Name(i+1)] = roster.Member{Role: roster.Role(r.IntN(5)), Version: r.Uint64N(100), Since: r.Uint64(), Council: r.IntN(2) == 0}
+		s.Members[peer.Name(i+1)] = roster.Member{
+			Role: roster.Role(r.IntN(5)), Version: r.Uint64N(100), Since: r.Uint64(),
+			Council: r.IntN(2) == 0, Proven: r.IntN(2) == 0,
+		}
 	}
 	if seed%3 > 0 {
 		s.Promised, s.Accepted = roster.Ballot{Number: 3, Peer: 2}, roster.Ballot{Number: 2, Peer: 4}
@@ -79,6 +82,7 @@ func TestTruncatedRosters(t *testing.T) {
 
 		for p, m := range want.Members {
 			m.Council = false
+			m.Proven = false
 			want.Members[p] = m
 		}
 		require.Equal(t, []*roster.State{want}, accepted)

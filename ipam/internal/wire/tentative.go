@@ -16,10 +16,11 @@ type wireTentative struct {
 	Tentative []byte // an encoded wireState
 	Idle      bool
 	Stored    int64
+	Expired   bool
 }
 
 func (g *Gob) encodeTentative(s State) []byte {
-	w := wireTentative{Now: s.Now, Idle: s.Standing.Idle, Stored: s.Standing.Stored}
+	w := wireTentative{Now: s.Now, Idle: s.Standing.Idle, Stored: s.Standing.Stored, Expired: s.Standing.Expired}
 
 	s.Standing = conflict.Standing{}
 	w.Tentative = g.EncodeState(s)
@@ -33,6 +34,6 @@ func (g *Gob) decodeTentative(w *wireState) (State, error) {
 		return s, err
 	}
 
-	s.Standing = conflict.Standing{Tentative: true, Idle: w.Idle, Stored: w.Stored}
+	s.Standing = conflict.Standing{Tentative: true, Idle: w.Idle, Stored: w.Stored, Expired: w.Expired}
 	return s, nil
 }

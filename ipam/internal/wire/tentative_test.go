@@ -17,7 +17,7 @@ func tentativeState() State {
 		Nicknames: map[peer.Name]string{1: "host1"},
 		Ring:      ring.Divide(addr.Range{Start: addr.From64(256), End: addr.From64(512)}, []peer.Name{1, 2}),
 		CopyOf:    1,
-		Standing:  conflict.Standing{Tentative: true, Idle: true, Stored: 1400000000},
+		Standing:  conflict.Standing{Tentative: true, Idle: true, Stored: 1400000000, Expired: true},
 	}
 }
 

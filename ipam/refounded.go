@@ -1,0 +1,60 @@
+package ipam
+
+import (
+	"time"
+
+	"github.com/overweave/overweave/ipam/internal/addr"
+	"github.com/overweave/overweave/ipam/internal/conflict"
+	"github.com/overweave/overweave/ipam/internal/ring"
+	"github.com/overweave/overweave/ipam/internal/roster"
+	"github.com/overweave/overweave/ipam/internal/wire"
+)
+
+// A host that founds a trial, is wiped and then founds the real cluster usually keeps its name, so both rings
+// have the same seeds. They would be merged token by token, and the absent hosts of the trial would take ranges
+// from the running hosts. The roster tells the rings apart, because it records when the founders have joined.
+
+// compareFounders handles a ring that has our seeds, but was created separately. It leaves our ring if that is
+// the earlier ring, and reports whether the received ring is the earlier ring and must be ignored.
+func (m *merging) compareFounders(s wire.State, now time.Time) (ignore bool) {
+	ours := conflict.Offer{Ring: m.ring, From: m.self, Standing: m.standing()}
+	if m.released || s.Ring == nil || s.Standing.Tentative == ours.Standing.Tentative {
+		return false
+	}
+
+	theirs := offerOf(s)
+	if ours.Standing.Tentative {
+		if isFoundedLater(s.Ring, s.Roster, ours) {
+			m.leaveRing(theirs, now)
+		}
+		return false
+	}
+
+	ignore = isFoundedLater(m.ring, m.rosterState(), theirs)
+	if ignore {
+		m.out.update(s.CopyOf)
+	}
+	return ignore
+}
+
+// isFoundedLater reports whether a running cluster with the ring r was founded after the host of a stored ring
+// last had contact with its own cluster.
+func isFoundedLater(r *ring.Ring, cluster *roster.State, stored conflict.Offer) bool {
+	if cluster == nil || stored.Standing.Stored <= 0 || len(r.Seeds) == 0 {
+		return false
+	}
+	for _, seed := range r.Seeds {
+		if cluster.Members[seed].Since <= uint64(stored.Standing.Stored) {
+			return false
+		}
+	}
+
+	// A reinstalled founder that is still on its own must get its cluster's ring back.
+	if r.Check() != nil || conflict.Private(r) || r.HasOwner(stored.From) {
+		return false
+	}
+
+	// A host that was removed soon after the founding has an earlier version of r, which changes nothing.
+	merged, err := r.Merge(stored.Ring, 0, func(addr.Range) bool { return false })
+	return err == nil && merged.Ring != r
+}
