@@ -85,6 +85,51 @@ func TestApplyMovesIdleHostsAside(t *testing.T) {
 	})
 }
 
+func TestApplyReportsReservations(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		saved := c.export("a")
+		saved.Hosts[0].Workloads = []backup.Workload{declaredGuest("own", "", "10.33.0.1/12")}
+		saved.Hosts[1].Workloads = []backup.Workload{declaredGuest("other", "", "10.33.0.2/12")}
+
+		for _, o := range []backup.Options{{DryRun: true}, {}} {
+			require.Contains(t, c.apply("a", saved, o), "created reservation for other hosts: 1 of")
+		}
+		require.Empty(t, c.apply("a", saved, backup.Options{}))
+	})
+}
+
+// A list that names "db" must not also admit the address that the name had in the backup.
+func TestApplyLeavesTheNameOfAContainerAlone(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.attach("b", node.Request{ID: "db", Names: []string{"db"}})
+		saved := c.export("a")
+		saved.Hosts[0].Names = []backup.Name{{Name: "db.weave.local", Address: netip.MustParseAddr("192.0.2.50")}}
+
+		require.Contains(t, c.apply("a", saved, backup.Options{}), "differs name db.weave.local")
+		addrs, _ := c.nodes["a"].Parts().Names.Lookup("db.weave.local.")
+		require.Len(t, addrs, 1)
+	})
+}
+
+func TestApplyAddsNoRouteToAnotherNetwork(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.createShop()
+		saved := c.export("a")
+		saved.Networks = []backup.Network{{Name: "shop", Subnet: netip.MustParsePrefix("10.33.0.0/27")}}
+		saved.Hosts[0].Routes = []backup.Route{{Prefix: officeLAN, Network: "shop"}}
+
+		require.Contains(t, c.apply("a", saved, backup.Options{}), "failed route")
+		require.Empty(t, c.nodes["a"].Status().Routes)
+	})
+}
+
+func TestApplyRefusesThePartOfARunningHost(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		_, err := c.nodes["a"].Apply(t.Context(), c.export("a"), backup.Options{Host: "b"})
+		require.ErrorContains(t, err, "(b) is still running")
+	})
+}
+
 func TestRouteWaitsForTheHostsAddress(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.createShop()

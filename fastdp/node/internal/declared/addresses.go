@@ -117,21 +117,40 @@ func addressesIn(c backup.Cluster, own *backup.Host) map[netip.Addr]purpose {
 	return all
 }
 
-// expectAddresses keeps all hosts from allocating the addresses that have not been restored yet.
-func (r *run) expectAddresses(ctx context.Context) error {
-	if r.dryRun {
-		return nil
+// expectAddresses keeps all hosts from allocating the addresses that have not been restored yet. own is
+// this host's part, or nil.
+func (r *run) expectAddresses(ctx context.Context, own *backup.Host) error {
+	var ownAddrs map[netip.Addr]purpose
+	if own != nil {
+		ownAddrs = addressesIn(backup.Cluster{Hosts: []backup.Host{*own}}, nil)
 	}
 
 	var missing []netip.Addr
+	ofOthers := 0
 	for addr := range r.assigned {
 		h, held := r.holders[addr]
 		vacant := !held || h.Exited || r.mustYield(h)
-		if vacant && !r.directory.IsExpected(addr) && !r.directory.WithAddress(addr).Live() {
-			missing = append(missing, addr)
+		if !vacant || r.directory.IsExpected(addr) || r.directory.WithAddress(addr).Live() {
+			continue
+		}
+
+		missing = append(missing, addr)
+		if ownAddrs[addr] == 0 {
+			ofOthers++
 		}
 	}
-	return r.directory.Expect(ctx, missing)
+
+	if !r.dryRun {
+		if err := r.directory.Expect(ctx, missing); err != nil {
+			return err
+		}
+	}
+
+	// These reservations outlast the call, and can fill a small subnet.
+	if ofOthers > 0 {
+		r.report("reservation for other hosts", backup.Created, fmt.Sprintf("%d of their addresses, for a week", ofOthers))
+	}
+	return nil
 }
 
 // stopExpecting ends the protection of the addresses that this host has restored. It handles them

@@ -28,6 +28,8 @@ type run struct {
 	networks map[string]network.Network // the usable networks of the backup, by name
 	unjoined []string                   // the networks in which the host has not got its saved address
 	results  []backup.Result
+
+	unrestricted error // why the host must not get its addresses and routes, or nil
 }
 
 // Apply implements node.Node.Apply.
@@ -62,7 +64,7 @@ func (m *Manager) Apply(ctx context.Context, c backup.Cluster, o backup.Options)
 func (r *run) apply(ctx context.Context, part *backup.Host) error {
 	// The addresses are protected before a network exists in which any host could allocate them.
 	r.survey(ctx)
-	if err := r.expectAddresses(ctx); err != nil {
+	if err := r.expectAddresses(ctx, part); err != nil {
 		return err
 	}
 	r.moveHostsAside(ctx)
@@ -91,13 +93,12 @@ func (r *run) applyPart(ctx context.Context, part backup.Host) error {
 	}
 
 	// A host forwards as soon as it has an address, so its restrictions come first.
-	if r.applyRestrictions(ctx, part, present) {
-		for _, e := range part.Exposed {
-			r.applyExposure(ctx, e, present.Exposed)
-		}
-		for _, route := range part.Routes {
-			r.applyRoute(ctx, route, present.Routes)
-		}
+	r.applyRestrictions(ctx, part, present)
+	for _, e := range part.Exposed {
+		r.applyExposure(ctx, e, present.Exposed)
+	}
+	for _, route := range part.Routes {
+		r.applyRoute(ctx, route, present.Routes)
 	}
 
 	for _, n := range part.Names {

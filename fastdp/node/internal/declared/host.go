@@ -14,18 +14,21 @@ import (
 
 // This file applies the items that belong to the host itself.
 
-// applyRestrictions reports whether the host has the saved restrictions afterwards.
-func (r *run) applyRestrictions(ctx context.Context, saved, present backup.Host) bool {
+// applyRestrictions gives the host the saved restrictions, or sets r.unrestricted.
+func (r *run) applyRestrictions(ctx context.Context, saved, present backup.Host) {
 	lacksOutbound := saved.RestrictOutbound && !present.RestrictOutbound
 	lacksInbound := saved.RestrictInbound && !present.RestrictInbound
 	if !lacksOutbound && !lacksInbound {
-		return true
+		return
 	}
 
 	plan := creation{item: "gateway restrictions", obstacle: r.routesObstacle()}
-	return r.create(ctx, plan, func(context.Context) error {
+	created := r.create(ctx, plan, func(context.Context) error {
 		return r.cfg.Routes.RestrictHost(saved.RestrictOutbound, saved.RestrictInbound)
 	})
+	if !created {
+		r.unrestricted = errors.New("the host lacks its gateway restrictions")
+	}
 }
 
 func (r *run) routesObstacle() error {
@@ -65,6 +68,7 @@ func (r *run) applyExposure(ctx context.Context, saved backup.Exposure, present 
 		return
 	}
 
+	plan.obstacle = cmp.Or(r.unrestricted, plan.obstacle)
 	created := r.create(ctx, plan, func(ctx context.Context) error {
 		if err := r.cfg.Attachments.Claim(ctx, owner, saved.Address); err != nil {
 			return err
@@ -99,7 +103,7 @@ func (r *run) applyRoute(ctx context.Context, saved backup.Route, present []back
 	}
 
 	n, err := r.join(saved.Network)
-	plan := creation{item: item, obstacle: cmp.Or(r.routesObstacle(), err, r.familyObstacle(saved.Prefix.Addr()))}
+	plan := creation{item: item, obstacle: cmp.Or(r.routesObstacle(), r.unrestricted, err, r.familyObstacle(saved.Prefix.Addr()))}
 	if slices.Contains(r.unjoined, saved.Network) { // the route would give the host another address
 		plan.obstacle = cmp.Or(plan.obstacle, errors.New("the host lacks its address in that network"))
 	}
@@ -154,7 +158,7 @@ func (r *run) nameObstacle(n backup.Name) error {
 	return r.familyObstacle(n.Address)
 }
 
-// newAddressOf returns an outside address that has a name in the cluster but not in the backup, or zero.
+// newAddressOf returns an address that has a name in the cluster but not in the backup, or zero.
 func (r *run) newAddressOf(name string) netip.Addr {
 	if r.cfg.DNS.Table == nil {
 		return netip.Addr{}
@@ -163,21 +167,43 @@ func (r *run) newAddressOf(name string) netip.Addr {
 		return netip.Addr{}
 	}
 
-	listed := map[netip.Addr]bool{}
-	for _, h := range r.saved.Hosts {
-		for _, n := range h.Names {
-			if r.fullName(n.Name) == name {
-				listed[n.Address] = true
-			}
-		}
-	}
-
+	listed, namesHost := r.savedAddressesOf(name)
 	for _, e := range r.cfg.DNS.Table.Entries() {
-		if e.Live() && e.Owner == externOwner && r.fullName(e.Hostname) == name && !listed[e.Addr] {
+		if !e.Live() || r.fullName(e.Hostname) != name || listed[e.Addr] {
+			continue
+		}
+
+		// The name of a host follows it to its new address.
+		if e.Owner != overlayip.HostID || !namesHost {
 			return e.Addr
 		}
 	}
 	return netip.Addr{}
+}
+
+// savedAddressesOf returns the addresses that have a name in the backup, and whether any belongs to a host.
+func (r *run) savedAddressesOf(name string) (listed map[netip.Addr]bool, namesHost bool) {
+	listed = map[netip.Addr]bool{}
+	isName := func(other string) bool { return r.fullName(other) == name }
+
+	for _, h := range r.saved.Hosts {
+		for _, n := range h.Names {
+			if isName(n.Name) {
+				listed[n.Address] = true
+				namesHost = namesHost || n.Owner == overlayip.HostID
+			}
+		}
+
+		for _, w := range h.Workloads {
+			if !slices.ContainsFunc(w.Names, isName) {
+				continue
+			}
+			for _, p := range w.Addresses {
+				listed[p.Addr()] = true
+			}
+		}
+	}
+	return listed, namesHost
 }
 
 // ownAddress returns the host's address in the subnet of its former address. If there is no such

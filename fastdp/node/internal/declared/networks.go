@@ -55,13 +55,16 @@ func (r *run) applyNetwork(ctx context.Context, saved backup.Network) {
 		return
 	}
 
-	r.networks[n.Name] = n
-	switch {
-	case n.Subnet != saved.Subnet:
+	// A network with another subnet may be unrelated, and must not get the saved network's routes.
+	if n.Subnet != saved.Subnet {
 		r.report(item, backup.Differs, difference("subnet", n.Subnet.String(), saved.Subnet.String()))
-	case saved.Subnet6.IsValid() && n.Subnet6 != saved.Subnet6:
+		return
+	}
+
+	r.networks[n.Name] = n
+	if saved.Subnet6.IsValid() && n.Subnet6 != saved.Subnet6 {
 		r.report(item, backup.Differs, fmt.Sprintf("it lacks the subnet %s", saved.Subnet6))
-	default:
+	} else {
 		r.report(item, backup.Unchanged, "")
 	}
 }
@@ -116,7 +119,7 @@ func (r *run) join(name string, addrs ...netip.Prefix) (network.Network, error) 
 
 	n, usable := r.networks[name]
 	if !usable {
-		return n, fmt.Errorf("network %s is not available", name)
+		return n, fmt.Errorf("network %s is missing, or has another subnet", name)
 	}
 	for _, p := range addrs {
 		if p.Masked() != n.Subnet && p.Masked() != n.Subnet6 {

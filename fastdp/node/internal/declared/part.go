@@ -24,6 +24,8 @@ func (m *Manager) choosePart(c backup.Cluster, chosen string) (*backup.Host, err
 	}
 
 	switch {
+	case len(matches) == 1 && m.isRunningElsewhere(matches[0]):
+		return nil, fmt.Errorf("%s is still running; apply its part there, or stop it", matches[0])
 	case len(matches) == 1:
 		return &matches[0], nil
 	case len(matches) > 1:
@@ -46,12 +48,14 @@ func (m *Manager) ownParts(hosts []backup.Host) []backup.Host {
 	}
 
 	// Nicknames need not be unique, so the part may belong to a host that is still running.
-	byNickname := filter(hosts, func(h backup.Host) bool {
-		other, running := m.cfg.Router.Member(h.Peer)
-		taken := running && other.Nickname == h.Nickname
-		return hasNickname(h) && !taken
-	})
+	byNickname := filter(hosts, func(h backup.Host) bool { return hasNickname(h) && !m.isRunningElsewhere(h) })
 	return append(byName, byNickname...)
+}
+
+// isRunningElsewhere reports whether another member has the peer name and the nickname of a part.
+func (m *Manager) isRunningElsewhere(h backup.Host) bool {
+	other, running := m.cfg.Router.Member(h.Peer)
+	return running && other.Nickname == h.Nickname && other.Name != m.cfg.Router.Self().Name
 }
 
 func filter[T any](list []T, keep func(T) bool) []T {
