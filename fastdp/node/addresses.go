@@ -136,6 +136,9 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 		}
 		b.onClose(b.allocations.Close)
 		v4.Store = b.store.Watch(b.allocations.BoltStore)
+		if err := b.freeReused(v4.Store, b.saved.Saved.Holdings, running); err != nil {
+			return v4, nil, err
+		}
 	}
 	if !b.ipv6 {
 		return v4, nil, nil
@@ -147,7 +150,40 @@ func (b *builder) allocatorConfigs() (v4 ipam.Config, v6 *ipam.BlockConfig, err 
 			v6.Adopt[i].Owner = ipam.Anonymous
 		}
 	}
-	return v4, v6, nil
+	return v4, v6, b.freeReused(v6.Store, b.saved6.Holdings, running)
+}
+
+// freeReused frees the addresses that an allocator's file reserves for absent workloads, although an adopted
+// container has them. That happens if the files come from a backup. The container could otherwise not claim
+// such an address, and it would be allocated again once the absent workload is released.
+func (b *builder) freeReused(file ipam.Store, holdings []ipam.Holding, running []store.Attachment) error {
+	absent := map[string]bool{}
+	for _, att := range b.found.Known {
+		absent[att.ID] = true
+	}
+
+	adopted := map[netip.Addr]bool{}
+	for _, att := range running {
+		delete(absent, att.ID)
+		if !att.Adopted {
+			continue
+		}
+		for _, p := range att.Addresses {
+			adopted[p.Addr()] = true
+		}
+	}
+
+	var reused []netip.Addr
+	for _, h := range holdings {
+		if absent[h.Owner] && adopted[h.Addr.Addr()] {
+			reused = append(reused, h.Addr.Addr())
+		}
+	}
+	if len(reused) == 0 || b.imported != nil {
+		return nil
+	}
+
+	return file.Commit(ipam.Change{Delete: reused})
 }
 
 // isHostOwner reports whether an owner is the host itself, in the default network or in a named network.

@@ -36,6 +36,7 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflic
 		n.changes.Problems(st.Mesh, st.IPAM), n.announced.Problems(),
 		n.identity.Problems(attachments, n.pools),
 		n.shortcutProblems(st),
+		n.attachments.Problems(attachments),
 		n.attachments.Networks.Problems(attachments),
 		n.routeProblems(st),
 		unusedRoutes(routeConflicts),

@@ -159,13 +159,14 @@ func assemble(c Config, cluster *cluster, stored state) *Registry {
 	log := cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	universe := inspect.Of(c.IPAM).Universe()
 	stale := &staleFlag{wake: make(chan struct{}, 1)}
+	renamed := stored.rename(cluster.self())
 	newDisk := stored.RouteLog.Disk == ""
 	if newDisk {
 		stored.RouteLog.Disk = rand.Text()[:8]
 	}
 	store := &store{
 		saveState: c.SaveState, saveArchive: c.SaveArchive, deleteArchive: c.DeleteArchive, log: log,
-		wake: make(chan struct{}, 1), state: stored, unsaved: newDisk, next: newWrite(),
+		wake: make(chan struct{}, 1), state: stored, unsaved: renamed || newDisk, next: newWrite(),
 	}
 	own := &announcer{cluster: cluster, record: peerRecord{Run: runPrefix + rand.Text()[:8]}}
 	roster := &roster{

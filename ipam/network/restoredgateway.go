@@ -9,6 +9,40 @@ import (
 	"github.com/overweave/overweave/mesh/peer"
 )
 
+// maxFormerGateways bounds state.Former on a host that gets a new peer name at each start.
+const maxFormerGateways = 8
+
+// A formerGateway holds the routes that this state had under another peer name. A backup first starts
+// as a new peer on other hardware. The changes of that peer must not count as changes of the original
+// gateway, because they would be newer than the changes that the backup lacks.
+type formerGateway struct {
+	Name     peer.Name     `json:"name"`
+	Offers   []offerRecord `json:"offers,omitempty"`
+	RouteLog routeLog      `json:"routeLog,omitzero"`
+}
+
+// rename sets the route log aside if it belongs to another peer name, and brings back the log of self.
+// It reports whether s has changed.
+func (s *state) rename(self peer.Name) (changed bool) {
+	if s.Self == self {
+		return false
+	}
+	if s.Self != 0 {
+		s.Former = append(s.Former, formerGateway{s.Self, s.Offers, s.RouteLog})
+		s.RouteLog = routeLog{}
+	}
+	s.Self = self
+
+	if i := slices.IndexFunc(s.Former, func(g formerGateway) bool { return g.Name == self }); i >= 0 {
+		s.Offers = validOffers(s.Former[i].Offers)
+		s.RouteLog = s.Former[i].RouteLog.valid()
+		s.Former = slices.Delete(s.Former, i, i+1)
+	}
+
+	s.Former = latest(s.Former, maxFormerGateways)
+	return true
+}
+
 // keepNewerRoutes returns a record of a gateway, except for the routes of which an earlier record
 // has a newer version. It reports whether there are such routes.
 func keepNewerRoutes(record, earlier peerRecord) (_ peerRecord, outdated bool) {

@@ -29,6 +29,9 @@ type state struct {
 	Offers   []offerRecord            `json:"offers,omitempty"`   // of this peer
 	RouteLog routeLog                 `json:"routeLog,omitzero"`  // of this peer
 	Expiring []heldAddr               `json:"expiring,omitempty"` // this peer's virtual addresses without backends
+
+	Self   peer.Name       `json:"self,omitzero"`    // the name of this peer; zero in the state of release 0.7
+	Former []formerGateway `json:"former,omitempty"` // oldest first
 }
 
 func newState() state {
@@ -66,6 +69,8 @@ func decodeState(data []byte) (state, error) {
 	for name, p := range stored.Peers {
 		s.putPeer(peerState{name: name, peerRecord: p.valid(), lost: stored.Suspects[name]})
 	}
+	s.Self = stored.Self
+	s.Former = append(s.Former, latest(stored.Former, maxFormerGateways)...)
 	s.RouteLog = stored.RouteLog.valid()
 	s.Offers, s.Expiring = validOffers(stored.Offers), append(s.Expiring, stored.Expiring...)
 	return s, nil

@@ -14,6 +14,7 @@ func FuzzState(f *testing.F) {
 	f.Add([]byte(`{"offers":[{"prefix":"192.168.7.0/24","via":"10.32.0.1/12","term":2},{"prefix":"192.168.7.1/24"}]}`))
 	f.Add([]byte(`{"horizon":{"series":5,"number":-1},"progress":{"latest":{"series":5,"number":9},"quiet":999},"mark":{"id":"x","time":1}}`))
 	f.Add([]byte(`{"removed":{"ba9876543210":true},"unproven":["ba9876543210"],"forgotten":5,"absences":[{"subnet":"10.32.9.0/24","peers":["00:00:00:00:00:02"]}]}`))
+	f.Add([]byte(`{"self":"02:00:00:00:00:01","former":[{"name":"02:00:00:00:00:02","routeLog":{"disk":"A"}}]}`))
 	f.Add([]byte(`{"routeLog":{"disk":"A","since":3,"changes":[{"prefix":"192.168.7.0/24","time":5,"removed":true},{"time":-1}]}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_ = new(state).restoreArchive([][]byte{data}) // it must not panic

@@ -13,6 +13,8 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // restorable adds the host "r" to a cluster. Its files can be backed up and restored.
@@ -31,14 +33,16 @@ func withRestorableHost(t *testing.T, test func(*testing.T, *restorable)) {
 	})
 }
 
-func (c *restorable) start() {
-	config := node.Config{Password: "secret", Peers: []string{"a", "b", "c"}, Tune: func(s *node.Settings) { s.Mesh.Name = oldName }}
+func (c *restorable) start() { c.startOn("r", oldName) }
+
+func (c *restorable) startOn(machine string, name peer.Name) {
+	config := node.Config{Password: "secret", Peers: []string{"a", "b", "c"}, Tune: func(s *node.Settings) { s.Mesh.Name = name }}
 	nodeext.Extend(&config, nodeext.Options{
 		Prefix: nodeext.Prefix(c.dir + "/"),
 		Built:  func(n nodeext.Node) { c.weaveNet = n.WeaveNet },
 	})
 
-	n, err := c.Host("r").Join(c.t.Context(), config)
+	n, err := c.Host(machine).Join(c.t.Context(), config)
 	require.NoError(c.t, err)
 	c.nodes["r"] = n
 	time.Sleep(10 * time.Second)
@@ -60,9 +64,21 @@ func (c *restorable) restoreAlone(backup string) {
 	}
 	time.Sleep(time.Minute) // the peers drop its DNS records
 
+	c.replaceFiles(backup)
+	c.start()
+}
+
+// restoreRunning restarts only the node from a backup. The workloads keep running.
+func (c *restorable) restoreRunning(backup string) {
+	time.Sleep(time.Second)
+	c.Host("r").Crash()
+	c.replaceFiles(backup)
+	c.start()
+}
+
+func (c *restorable) replaceFiles(backup string) {
 	require.NoError(c.t, os.RemoveAll(c.dir))
 	require.NoError(c.t, os.CopyFS(c.dir, os.DirFS(backup)))
-	c.start()
 }
 
 func (c *restorable) rejoin() {
@@ -238,5 +254,97 @@ func TestForgottenForcedMoveDoesNotUnplugGuest(t *testing.T) {
 		vm, known := c.nodes["r"].Workload("vm")
 		require.True(t, known)
 		require.False(t, vm.Unplugged)
+	})
+}
+
+// The backup runs as a new peer at first, and then under its old name.
+func TestNewHardwareRevivesNoRemovedNamesOrRoutes(t *testing.T) {
+	withRestorableHost(t, func(t *testing.T, c *restorable) {
+		t.Cleanup(c.Host("spare").Crash)
+		removed := node.Route{Prefix: netip.MustParsePrefix("192.168.98.0/24")}
+		c.addRoute("r", removed)
+		c.addRoute("r", node.Route{Prefix: officeLAN})
+		for _, name := range []string{"kept", "removed"} {
+			require.NoError(t, c.weaveNet.AddName(name+".weave.local", "weave:extern", netip.MustParseAddr("192.0.2.1")))
+		}
+		backup := c.backUp()
+
+		require.NoError(t, c.nodes["r"].RemoveRoute(t.Context(), removed))
+		c.nodes["r"].Parts().Names.Unregister(dns.Match{Name: "removed.weave.local"})
+		time.Sleep(time.Second)
+		c.Host("r").Reboot()
+		c.replaceFiles(backup)
+
+		requireOnlyKeptRoute := func() {
+			t.Helper()
+			routes := c.nodes["a"].Status().Routes
+			require.Len(t, routes, 1)
+			require.Equal(t, officeLAN, routes[0].Prefix)
+		}
+
+		c.startOn("spare", otherName)
+		requireOnlyKeptRoute()
+		require.Contains(t, textsOf(c.nodes["r"], problem.StateSetAside), "the route "+officeLAN.String())
+
+		c.Host("spare").Reboot()
+		c.startOn("spare", oldName)
+		time.Sleep(time.Minute)
+		requireOnlyKeptRoute()
+		require.Empty(t, textsOf(c.nodes["r"], problem.StateSetAside))
+
+		for name, count := range map[string]int{"kept": 1, "removed": 0} {
+			addrs, _ := c.nodes["a"].Parts().Names.Lookup(name + ".weave.local.")
+			require.Len(t, addrs, count, name)
+		}
+	})
+}
+
+// The backup reserves an address for a workload that was detached since, and a running container has that address.
+func TestAdoptedContainerKeepsReusedAddress(t *testing.T) {
+	for what, keep := range map[string]bool{"container": false, "kept workload": true} {
+		t.Run(what, func(t *testing.T) {
+			withRestorableHost(t, func(t *testing.T, c *restorable) {
+				old := c.attach("r", node.Request{ID: "old", Keep: keep})
+				backup := c.backUp()
+				require.NoError(t, c.nodes["r"].Detach(t.Context(), "old"))
+				c.attach("r", node.Request{ID: "new", Addresses: old.Addresses})
+
+				c.restoreRunning(backup)
+				time.Sleep(5 * time.Minute)
+				if keep {
+					require.Contains(t, textsOf(c.nodes["r"], problem.AddressConflict), "old")
+					require.NoError(t, c.nodes["r"].Detach(t.Context(), "old"))
+				}
+
+				require.Empty(t, c.nodes["r"].Status().Problems)
+				_, err := c.nodes["r"].Attach(t.Context(), node.Request{ID: "next", TAP: true, Addresses: old.Addresses[:1]})
+				require.ErrorIs(t, err, ipam.ErrConflict)
+			})
+		})
+	}
+}
+
+func TestLostListsOpenNothing(t *testing.T) {
+	withRestorableHost(t, func(t *testing.T, c *restorable) {
+		db := node.Request{ID: "db", TAP: true, Keep: true}
+		c.attach("r", db)
+		backup := c.backUp()
+		c.update("r", "db", func(w *node.Workload) { w.AllowFrom = mustParse(t, "web") })
+		c.restoreRunning(backup)
+
+		c.Host("r").Reboot()
+		c.start()
+		require.Contains(t, textsOf(c.nodes["r"], problem.RulesLost), "db")
+		_, err := c.nodes["r"].Attach(t.Context(), db)
+		require.ErrorContains(t, err, "access rules of db are lost")
+
+		part := c.export("a").Hosts[3]
+		require.Contains(t, part.Missed, "db")
+		require.Equal(t, mustParse(t, "none").String(), part.Workloads[0].AllowFrom.String())
+
+		db.AllowFrom = mustParse(t, "web")
+		c.attach("r", db)
+		require.Empty(t, c.nodes["r"].Status().Problems)
+		require.Empty(t, c.export("a").Hosts[3].Missed)
 	})
 }

@@ -122,6 +122,8 @@ func TestGuestOfNewPeerChangesPlaces(t *testing.T) {
 		require.Equal(t, identity(substitute), identity(d.keep(node.Request{ID: "vm"})))
 
 		require.NotEmpty(t, textsOf(d.Node, problem.StateSetAside))
+		require.NoError(t, os.Truncate(filepath.Join(d.dir, "set-aside.json"), 0))
+		require.Empty(t, d.Status().Problems)
 		require.NoError(t, os.Remove(filepath.Join(d.dir, "set-aside.json")))
 		require.Empty(t, d.Status().Problems)
 	})

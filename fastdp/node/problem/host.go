@@ -23,7 +23,7 @@ const StateSetAside Code = "state-set-aside"
 
 var hostKinds = []Kind{{
 	Code:    StateSetAside,
-	Meaning: "Kept workloads, their addresses or manual names are not in use, because they belong to a former peer name of this host",
+	Meaning: "Kept workloads, their addresses, routes or manual names are not in use, because they belong to a former peer name of this host",
 	Remedy:  "start the daemon with the former name, or delete set-aside.json if this host is a clone",
 }, {
 	Code:    RepairFailed,

@@ -190,6 +190,9 @@ func TestGuestsOutlastTheStateFile(t *testing.T) {
 	problems, _, _ := b.weaver("status", "problems")
 	require.Equal(t, 1, strings.Count(problems, "access rules is lost"), problems)
 
+	_, warnings, code := a.weaver("export")
+	require.Equal(t, 3, code, warnings)
+
 	applied, _, _ := b.weaver("apply", "-f", file)
 	require.Contains(t, applied, "created  workload kept")
 	requireReach(t, web, kept, keptAddr)

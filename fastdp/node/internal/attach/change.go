@@ -53,6 +53,7 @@ func (m *Manager) change(ctx context.Context, original store.Attachment, known b
 // options is not nil for a request to attach, which also creates or completes the interface.
 func (c *change) apply(ctx context.Context, next store.Attachment, options *Options) error {
 	m, prev := c.m, c.current
+	next.RulesLost = next.RulesLost && !next.Restricted()
 	c.current = next
 	if !next.Pending && !m.machine.Present(next) { // only the record is left
 		return c.save(next)

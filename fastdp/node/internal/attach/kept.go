@@ -24,6 +24,9 @@ func (m *Manager) recall(ctx context.Context, want *store.Attachment, o *Options
 	if !kept.Keep {
 		return nil
 	}
+	if kept.RulesLost && !want.Restricted() {
+		return fmt.Errorf("the access rules of %s are lost; repeat them, or detach it first", want.ID)
+	}
 	if err := m.checkIdentity(ctx, movable.IdentityOf(kept), *want, *o); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -109,16 +110,20 @@ func New(c Config) (*Manager, error) {
 		return nil, err
 	}
 	var present []store.Attachment
+	lost := c.Rules.Lost()
 	links, err := c.Machine.ReadLinks()
 	for _, att := range c.Known {
 		m.Networks.recover(&att)
 		stored := att
 		att.Base = m.Moves.baseOf(att)
+		if att.Keep && !att.Movable() && slices.Contains(lost, att.ID) { // the cluster has the lists of a movable workload
+			att.RulesLost = true
+		}
 		att.MTU = cmp.Or(att.MTU, links.ByName[att.Port].MTU) // early releases set the same MTU on both ends
 		if att.Namespace.IsZero() {                           // Survey finds only namespaces with a name or a process
 			att = m.locate(att, false)
 		}
-		if att.MTU != stored.MTU || att.Namespace != stored.Namespace || att.Base != stored.Base {
+		if att.MTU != stored.MTU || att.Namespace != stored.Namespace || att.Kept != stored.Kept {
 			err = errors.Join(err, c.Store.PutAttachments(att))
 		}
 		att.Pending = att.Pending && !att.Keep // a kept workload is parked again

@@ -38,7 +38,7 @@ func (m *Manager) handleExport(_ context.Context, _ peer.Name, after string) (pa
 	if err != nil {
 		return page{}, err
 	}
-	h.Missed = m.setAside()
+	h.Missed = cmp.Or(m.setAside(), m.cfg.Attachments.Incomplete())
 
 	if after != "" {
 		h = backup.Host{Workloads: slices.DeleteFunc(h.Workloads, func(w backup.Workload) bool { return w.ID <= after })}
@@ -65,7 +65,7 @@ func (m *Manager) setAside() string {
 
 	for _, former := range peers {
 		if len(former.Declared()) > 0 {
-			return "it has set aside the workloads or names of peer " + former.Name.String()
+			return "it has set aside the workloads, names or routes of peer " + former.Name.String()
 		}
 	}
 	return ""

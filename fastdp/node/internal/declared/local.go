@@ -52,6 +52,10 @@ func (m *Manager) local() (h backup.Host, err error) {
 		if att.Keep && !att.Incoming {
 			w := workloadOf(m.withNames(att, byContainer[att.ID]))
 			w.Network = networks.nameOf(att.NetworkID)
+			if att.RulesLost { // applying the backup must not open the workload
+				w.AllowFrom = new(allow.List)
+				w.AllowTo = new(allow.List)
+			}
 			h.Workloads = append(h.Workloads, w)
 		}
 	}

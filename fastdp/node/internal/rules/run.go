@@ -151,9 +151,13 @@ func (m *Manager) review(cause string, judge func(gate.Flow) gate.Fate) error {
 	return err
 }
 
-// lostWorkloads returns the sorted IDs in m.lost. It checks that their ports still exist, because nobody
-// calls Remove for a guest without a record. The caller holds mu.
-func (m *Manager) lostWorkloads() (ids []string) {
+// Lost returns the sorted IDs of the workloads that are cut off because their ports are sealed, but their
+// records have no lists.
+func (m *Manager) Lost() (ids []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	// Nobody calls Remove for a guest without a record, so its port may be gone.
 	for port, id := range m.lost {
 		if _, err := m.cfg.Machine.Lookup(port); !errors.Is(err, device.ErrNoDevice) {
 			ids = append(ids, id)
@@ -167,9 +171,6 @@ func (m *Manager) lostWorkloads() (ids []string) {
 // Problems returns the problems of the workloads' rules. unguarded lists the hosts without a spoof guard.
 func (m *Manager) Problems(unguarded func() []string) (problems []problem.Problem) {
 	m.mu.Lock()
-	for _, id := range m.lostWorkloads() {
-		problems = append(problems, problem.RulesLost.New(id, "%s is cut off, because its port was restricted and the record of its access rules is lost", id))
-	}
 	problems = append(problems, m.doubts()...)
 	problems = append(problems, m.missingRefusals()...)
 	var trusting []string

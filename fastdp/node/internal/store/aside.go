@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"net/netip"
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
@@ -18,7 +19,7 @@ import (
 // Each move writes the destination before it clears the source, and can be repeated. After a
 // crash, the next start therefore completes the move or reverses it, depending on its name.
 
-// Declared returns the IDs of the peer's kept workloads, and its manual DNS names.
+// Declared returns the IDs of the peer's kept workloads, its manual DNS names, and its routes.
 func (p FormerPeer) Declared() (list []string) {
 	for _, id := range slices.Sorted(maps.Keys(p.Attachments)) {
 		if p.Attachment(id).Keep {
@@ -30,6 +31,12 @@ func (p FormerPeer) Declared() (list []string) {
 		if n.IsManual() {
 			list = append(list, n.Name)
 		}
+	}
+
+	var routes []struct{ Prefix netip.Prefix }
+	_ = json.Unmarshal([]byte(p.Records[KeyRoutes]), &routes) // most hosts have no such record
+	for _, r := range routes {
+		list = append(list, "the route "+r.Prefix.String())
 	}
 	return list
 }
@@ -68,7 +75,7 @@ func (s *Store) SetAsideKey() error {
 	return s.putFormerPeer(p)
 }
 
-// SetAside saves the stored peer's identity, workloads, DNS records and host addresses. Call it
+// SetAside saves the stored peer's identity, workloads, DNS records, host addresses and routes. Call it
 // before [Store.StartOver].
 func (s *Store) SetAside() error {
 	p, err := s.FormerPeer(s.Name())
@@ -84,7 +91,7 @@ func (s *Store) SetAside() error {
 	}
 
 	p.Complete = true
-	s.copyRecords(p, keyIdentity, string(keyShortID), KeyExposures, KeyExposures6)
+	s.copyRecords(p, keyIdentity, string(keyShortID), KeyExposures, KeyExposures6, KeyManualNames, KeyRoutes, KeyRestrictions)
 	for _, att := range attachments {
 		p.Attachments[att.ID] = recordOf(att)
 	}

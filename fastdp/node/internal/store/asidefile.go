@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,6 +60,11 @@ func (s *Store) FormerPeers() ([]FormerPeer, error) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err
+	}
+
+	// An operator may have emptied the file instead of deleting it.
+	if len(bytes.TrimSpace(data)) == 0 {
+		return nil, nil
 	}
 
 	var peers []FormerPeer

@@ -30,6 +30,9 @@ type Kept struct {
 	Base string `json:"base,omitempty"`
 	// Incoming says that the workload is still on another host.
 	Incoming bool `json:"incoming,omitempty"`
+	// RulesLost says that the record has no access rules, although the workload's port was found with
+	// some. Unlike the port, this flag outlasts a reboot.
+	RulesLost bool `json:"rulesLost,omitempty"`
 }
 
 // Movable reports whether the workload's identity belongs to the cluster.

@@ -165,8 +165,8 @@ func (s *Store) Name() (n peer.Name) {
 // SetName stores the peer name.
 func (s *Store) SetName(n peer.Name) error { return s.put(keyName, n.String()) }
 
-// StartOver gives the peer a new name, and deletes the short ID, the attachments and the DNS
-// records of the old peer. Call [Store.SetAside] first.
+// StartOver gives the peer a new name, and deletes the short ID, the attachments, the DNS
+// records and the routes of the old peer. Call [Store.SetAside] first.
 func (s *Store) StartOver(name peer.Name) error {
 	if s == nil {
 		return nil
@@ -178,6 +178,7 @@ func (s *Store) StartOver(name peer.Name) error {
 		}
 		meta := tx.Bucket(bucketMeta)
 		return errors.Join(meta.Put(keyName, []byte(name.String())), meta.Delete(keyShortID),
+			meta.Delete([]byte(KeyManualNames)), meta.Delete([]byte(KeyRoutes)),
 			tx.DeleteBucket(bucketAttachments), tx.DeleteBucket(bucketNames), createBuckets(tx))
 	})
 }
