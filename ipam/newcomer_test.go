@@ -222,25 +222,26 @@ func TestSingleHostKeepsRingAgainstTrial(t *testing.T) {
 	}
 }
 
+// foundAlone starts host 1 without targets, and lets other hosts join it.
+func (w *world) foundAlone(others ...int) {
+	w.allocate(w.start(1, soon(withoutTargets)), "job")
+	for _, i := range others {
+		w.join(i)
+	}
+	w.pass(3 * time.Minute)
+}
+
 // Host 1 founds the trial, is wiped, and founds the working cluster, so both rings have the same seeds.
 func TestTrialWithTheSameFounder(t *testing.T) {
 	inCluster(t, func(t *testing.T, w *world) {
-		found := func(others ...int) {
-			w.allocate(w.start(1, soon(withoutTargets)), "job")
-			for _, i := range others {
-				w.join(i)
-			}
-			w.pass(3 * time.Minute)
-		}
-
-		found(2, 3)
+		w.foundAlone(2, 3)
 		for _, n := range w.sorted() {
 			w.stop(n.name)
 		}
 		delete(w.stores, name(1))
-		w.pass(time.Minute)
+		w.pass(time.Hour)
 
-		found(11, 12)
+		w.foundAlone(11, 12)
 		newcomer := w.start(2, soon(joining))
 		w.pass(time.Minute)
 		w.allocate(newcomer, "new")
@@ -253,6 +254,66 @@ func TestTrialWithTheSameFounder(t *testing.T) {
 			require.Empty(t, s.Disputes, "%v", n.name)
 			require.Len(t, s.Peers, 4, "host 3 must own nothing")
 		}
+	})
+}
+
+// After a power cut, the founder and another host are reinstalled and start first.
+func TestClusterSurvivesItsReinstalledFounder(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.foundAlone(2, 3, 4)
+		for _, n := range w.sorted() {
+			w.stop(n.name)
+		}
+		delete(w.stores, name(1))
+		delete(w.stores, name(2))
+		w.pass(time.Minute)
+
+		w.foundAlone(2)
+		survivor := w.start(3, soon(joining))
+		w.pass(time.Minute)
+
+		isAbsentHost := func(e ipam.Entry) bool { return e.Peer == name(4) }
+		require.True(t, slices.ContainsFunc(survivor.Status().Entries, isAbsentHost), "host 4 must keep its ranges")
+	})
+}
+
+// The trial was so short that its founder still has the only counted vote.
+func TestFounderOfShortTrialIsNoMajority(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.allocate(w.start(1, soon(withoutTargets)), "job")
+		for i := 2; i <= 5; i++ {
+			w.join(i)
+		}
+		w.pass(30 * time.Second)
+		w.requireVoters(1, 2)
+		for _, n := range w.sorted() {
+			w.stop(n.name)
+		}
+
+		w.allocate(w.start(11, soon(withoutTargets)), "job")
+		w.join(12)
+		w.pass(time.Minute)
+
+		w.start(1, soon(joining))
+		w.start(4, soon(joining))
+		w.requireRingKept([]peer.Name{name(11)})
+	})
+}
+
+// The trial ran on release 0.7, so its stores say that the other hosts of the trial know only the seeds.
+func TestUpgradedHostsOfTrialJoin(t *testing.T) {
+	inCluster(t, func(t *testing.T, w *world) {
+		w.made = (*ipam.Allocator).OmitCouncil
+		w.foundByVote(1, 2, 3, 4, 5)
+		for _, n := range w.sorted() {
+			w.stop(n.name)
+		}
+
+		w.made = nil
+		seeds := w.foundByVote(11, 12)
+		w.start(1, soon(joining))
+		w.start(2, soon(joining))
+		w.requireRingKept(seeds)
 	})
 }
 

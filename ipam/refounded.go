@@ -40,7 +40,13 @@ func (m *merging) compareFounders(s wire.State, now time.Time) (ignore bool) {
 // isFoundedLater reports whether a running cluster with the ring r was founded after the host of a stored ring
 // last had contact with its own cluster.
 func isFoundedLater(r *ring.Ring, cluster *roster.State, stored conflict.Offer) bool {
-	if cluster == nil || stored.Standing.Stored <= 0 || len(r.Seeds) == 0 {
+	// A host that has just restarted with its workloads more likely belongs to the real cluster, in which the
+	// founder and another host were reinstalled.
+	if !stored.Standing.Dormant() || stored.Standing.Stored < 0 {
+		return false
+	}
+
+	if cluster == nil || len(r.Seeds) == 0 {
 		return false
 	}
 	for _, seed := range r.Seeds {

@@ -276,7 +276,12 @@ func (m *Merger) hasMajority(in *Input, r *ring.Ring, voters []peer.Name) bool {
 		return in.Reachable(p) && (outdated || last.ring == id)
 	}
 
-	return len(voters) > 0 && liveness.View{Voters: voters}.Majority(hasRing)
+	// Of two voters only the first is counted, but one host says too little about a cluster.
+	if len(voters) < 3 {
+		missing := func(p peer.Name) bool { return !hasRing(p) }
+		return len(voters) > 0 && !slices.ContainsFunc(voters, missing)
+	}
+	return liveness.View{Voters: voters}.Majority(hasRing)
 }
 
 // blocking lists the owners of our ring that have not announced support for switching, and that are

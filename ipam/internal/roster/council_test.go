@@ -72,8 +72,12 @@ func TestLongAbsenceBeginsNewProbation(t *testing.T) {
 	require.True(t, one.state.Members[3].Proven)
 
 	c.down[3] = true
-	c.list(3, settle)
+	c.list(3, delay/4-time.Second)
 	c.watch(2 * settle)
+	require.True(t, one.state.Members[3].Proven, "during a repair")
+
+	one.state.Absent[0].Age = delay / 4
+	c.watch(0)
 
 	c.down[3] = false
 	c.watch(minProbation - time.Second)

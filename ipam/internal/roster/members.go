@@ -153,8 +153,16 @@ func (e *Elector) forgetMembers(in *Input, fx *Effects) {
 // the roles in another cluster say nothing about who responds to our ballots.
 func (e *Elector) Introduce(in Input, s *State) (fx Effects) {
 	for p, m := range s.Members {
-		if _, known := e.state.Members[p]; !known && p != in.Self {
+		if p == in.Self {
+			continue
+		}
+
+		ours, known := e.state.Members[p]
+		switch {
+		case !known:
 			e.mergeMember(&in, p, Member{Role: m.Role, Council: m.Council}, &fx)
+		case ours.Version == 0: // the first introduction may have come from a store of release 0.7
+			e.mergeMember(&in, p, Member{Role: ours.Role, Council: m.Council}, &fx)
 		}
 	}
 	return fx

@@ -67,11 +67,14 @@ func (e *Elector) judgeProbations(in *Input, fx *Effects) {
 		}
 	}
 
+	// By default this is six hours, which is longer than most repairs and shorter than a night.
+	longAbsence := in.Liveness.OwnDelay() / 4
+
 	for p, m := range e.state.Members {
 		proven := m.Proven
 		if in.Reachable(p) {
 			proven = proven || (m.Role == Candidate && e.hasPassed(in, p, founded))
-		} else if absence := e.listed(p); absence != nil && absence.Age >= in.Liveness.Settle() {
+		} else if absence := e.listed(p); absence != nil && absence.Age >= longAbsence {
 			proven = false
 		}
 
