@@ -299,25 +299,33 @@ func TestNewHardwareRevivesNoRemovedNamesOrRoutes(t *testing.T) {
 	})
 }
 
-// The backup reserves an address for a workload that was detached since, and a running container has that address.
-func TestAdoptedContainerKeepsReusedAddress(t *testing.T) {
-	for what, keep := range map[string]bool{"container": false, "kept workload": true} {
+// The backup reserves an address for the workload "old", which was detached since. The running container "new"
+// has that address. Whichever of the two remains must keep it.
+func TestReusedAddressStaysReserved(t *testing.T) {
+	for what, test := range map[string]struct {
+		keep     bool
+		detached string
+	}{
+		"old has exited":            {false, ""},
+		"old is kept, and detached": {true, "old"},
+		"old is kept, and stays":    {true, "new"},
+	} {
 		t.Run(what, func(t *testing.T) {
 			withRestorableHost(t, func(t *testing.T, c *restorable) {
-				old := c.attach("r", node.Request{ID: "old", Keep: keep})
+				old := c.attach("r", node.Request{ID: "old", TAP: test.keep, Keep: test.keep})
 				backup := c.backUp()
 				require.NoError(t, c.nodes["r"].Detach(t.Context(), "old"))
 				c.attach("r", node.Request{ID: "new", Addresses: old.Addresses})
 
 				c.restoreRunning(backup)
 				time.Sleep(5 * time.Minute)
-				if keep {
+				if test.keep {
 					require.Contains(t, textsOf(c.nodes["r"], problem.AddressConflict), "old")
-					require.NoError(t, c.nodes["r"].Detach(t.Context(), "old"))
+					require.NoError(t, c.nodes["r"].Detach(t.Context(), test.detached))
 				}
 
 				require.Empty(t, c.nodes["r"].Status().Problems)
-				_, err := c.nodes["r"].Attach(t.Context(), node.Request{ID: "next", TAP: true, Addresses: old.Addresses[:1]})
+				_, err := c.nodes["a"].Attach(t.Context(), node.Request{ID: "next", TAP: true, Addresses: old.Addresses[:1]})
 				require.ErrorIs(t, err, ipam.ErrConflict)
 			})
 		})
@@ -345,6 +353,8 @@ func TestLostListsOpenNothing(t *testing.T) {
 		db.AllowFrom = mustParse(t, "web")
 		c.attach("r", db)
 		require.Empty(t, c.nodes["r"].Status().Problems)
+
+		c.update("r", "db", func(w *node.Workload) { w.AllowFrom = nil })
 		require.Empty(t, c.export("a").Hosts[3].Missed)
 	})
 }

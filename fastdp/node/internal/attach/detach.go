@@ -62,6 +62,8 @@ func (m *Manager) End(ctx context.Context, att store.Attachment) error {
 	if err := m.cfg.Pools.FreeAll(ctx, att.ID); err != nil {
 		return err
 	}
+	m.passToParked(ctx, att)
+
 	defer m.cfg.Hooks.Readdressed()
 	return m.Delete(att.ID)
 }

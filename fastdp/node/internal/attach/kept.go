@@ -25,7 +25,7 @@ func (m *Manager) recall(ctx context.Context, want *store.Attachment, o *Options
 		return nil
 	}
 	if kept.RulesLost && !want.Restricted() {
-		return fmt.Errorf("the access rules of %s are lost; repeat them, or detach it first", want.ID)
+		return fmt.Errorf("the access rules of %s are lost; give it a list, which you can lift afterwards, or detach it", want.ID)
 	}
 	if err := m.checkIdentity(ctx, movable.IdentityOf(kept), *want, *o); err != nil {
 		return err
@@ -118,6 +118,18 @@ func (m *Manager) claimKept(ctx context.Context, att store.Attachment) {
 		}
 		if err := m.cfg.Pools.Claim(ctx, att.ID, addr); err != nil {
 			m.cfg.Log.Warn("address of a kept workload not restored", "attachment", att.ID, "addr", addr, "err", err)
+		}
+	}
+}
+
+// passToParked gives the freed addresses of an attachment to the parked workloads that have them too. A restore
+// from a backup causes such duplicates. If a request has locked a workload, that request claims its addresses.
+func (m *Manager) passToParked(ctx context.Context, ended store.Attachment) {
+	for _, p := range ended.Addresses {
+		for _, other := range m.WithAddress(p.Addr()) {
+			if other.Keep && other.ID != ended.ID {
+				m.WithLock(other, func(parked store.Attachment) { m.claimKept(ctx, parked) })
+			}
 		}
 	}
 }
