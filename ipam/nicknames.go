@@ -128,9 +128,13 @@ func (st *state) forgetNicknames() {
 			st.merger.ForgetSupport(n)
 		}
 	}
-	if st.hasRing() { // without a ring, any voter may become an owner
-		if st.liveness.ForgetDelays(st.view()).Announce {
-			st.announce()
-		}
+
+	// Without a ring, any voter may become an owner. So may the absent owners of a ring to which we
+	// are about to switch, and without their delays they would look like Weave Net peers.
+	if !st.hasRing() || st.merger.Waiting() {
+		return
+	}
+	if st.liveness.ForgetDelays(st.view()).Announce {
+		st.announce()
 	}
 }
