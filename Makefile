@@ -188,7 +188,7 @@ soak-fresh: export OVERWEAVE_FIRST_SEED = $(FIRST_SEED)
 soak-fresh: ## run a bounded number of fresh seeds of each random test, starting at FIRST_SEED
 	@$(FETCH) nft old-nft uml
 	@echo "The first seed is $(FIRST_SEED)."
-	$(NAMED) -timeout=30m -run='^Test(SimConverges|Simulation|ModelSimulation|SparseMeshReconnects|Chaos|Fleet|RandomHistory|SameAsLinux|SameDeliveryAsTheStack)$$' \
+	$(NAMED) -timeout=30m -run='^Test(SimConverges|Simulation|Recovery|ModelSimulation|SparseMeshReconnects|Chaos|Fleet|RandomHistory|SameAsLinux|SameDeliveryAsTheStack)$$' \
 	  ./dns ./mesh ./internal/rig/... ./fastdp/node/nodetest ./fastdp/shortcut ./odp/odptest
 	go test -count=1 -timeout=30m -run '^TestSimulation$$' ./ipam -args -seed=$(FIRST_SEED) -seeds=500
 	go test -count=1 -timeout=30m -tags=soak -run '^TestChaos$$' $(E2E) -args -seed=$(FIRST_SEED) -rounds=5
@@ -220,7 +220,7 @@ soak: ## run SEEDS of each simulation and IPSEEDS of ipam's, the longest tests o
 	OVERWEAVE_DAYS=365 go test -count=1 -timeout=24h -run TestFleet ./internal/rig/fleettest
 	OVERWEAVE_SEEDS=2000 go test -count=1 -timeout=24h -run TestSameDelivery ./fastdp/shortcut
 	OVERWEAVE_SEEDS=100 $(RUNTESTS) -timeout=24h -run=TestRandomHistory ./fastdp/node/nodetest
-	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run '^TestSimulation$$' ./fastdp/node/nodetest
+	OVERWEAVE_SEEDS=$(SEEDS) go test -count=1 -timeout=24h -run '^Test(Simulation|Recovery)$$' ./fastdp/node/nodetest
 	OVERWEAVE_SEEDS=1000 $(RUNTESTS) -timeout=24h -run=TestSameAsLinux ./odp/odptest
 	go test -count=1 -timeout=24h -run 'TestCrash' ./ipam -args -crashes=200
 	$(MAKE) soak-kernels
