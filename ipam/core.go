@@ -121,13 +121,13 @@ func (c *core) receive(from peer.Name, s wire.State, now time.Time) error {
 		c.receivePatches(from, s, now)
 		return nil
 	}
-	if c.merging.compareFounders(s, now) {
+	offer := offerOf(s)
+	if c.merging.compareFounders(offer, s.Roster, now) {
 		return nil
 	}
 	c.dropDeparted(s)
 	c.learnNicknames(s.Nicknames)
 	c.learnSubnets(s, now)
-	offer := offerOf(s)
 	c.merger.Record(offer, now)
 	c.recovery.applyLiveness(c.liveness.LearnDelays(c.self, s.CopyOf, s.Delays), now)
 	if from != 0 {

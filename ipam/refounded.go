@@ -7,7 +7,6 @@ import (
 	"github.com/overweave/overweave/ipam/internal/conflict"
 	"github.com/overweave/overweave/ipam/internal/ring"
 	"github.com/overweave/overweave/ipam/internal/roster"
-	"github.com/overweave/overweave/ipam/internal/wire"
 )
 
 // A host that founds a trial, is wiped and then founds the real cluster usually keeps its name, so both rings
@@ -15,16 +14,16 @@ import (
 // from the running hosts. The roster tells the rings apart, because it records when the founders have joined.
 
 // compareFounders handles a ring that has our seeds, but was created separately. It leaves our ring if that is
-// the earlier ring, and reports whether the received ring is the earlier ring and must be ignored.
-func (m *merging) compareFounders(s wire.State, now time.Time) (ignore bool) {
+// the earlier ring, and reports whether the received ring is the earlier ring and must be ignored. theirRoster
+// came with that ring, and may be nil.
+func (m *merging) compareFounders(theirs conflict.Offer, theirRoster *roster.State, now time.Time) (ignore bool) {
 	ours := conflict.Offer{Ring: m.ring, From: m.self, Standing: m.standing()}
-	if m.released || s.Ring == nil || s.Standing.Tentative == ours.Standing.Tentative {
+	if m.released || theirs.Ring == nil || theirs.Standing.Tentative == ours.Standing.Tentative {
 		return false
 	}
 
-	theirs := offerOf(s)
 	if ours.Standing.Tentative {
-		if isFoundedLater(s.Ring, s.Roster, ours) {
+		if isFoundedLater(theirs.Ring, theirRoster, ours) {
 			m.leaveRing(theirs, now)
 		}
 		return false
@@ -32,7 +31,7 @@ func (m *merging) compareFounders(s wire.State, now time.Time) (ignore bool) {
 
 	ignore = isFoundedLater(m.ring, m.rosterState(), theirs)
 	if ignore {
-		m.out.update(s.CopyOf)
+		m.out.update(theirs.From)
 	}
 	return ignore
 }

@@ -44,6 +44,15 @@ func backupHosts(t *testing.T) (hosts []*member) {
 	return hosts
 }
 
+// runningBackupHosts is like backupHosts, but starts the daemons.
+func runningBackupHosts(t *testing.T) []*member {
+	hosts := backupHosts(t)
+	for _, h := range hosts {
+		h.run(weaverPath(t))
+	}
+	return hosts
+}
+
 // wipe kills the daemon, and removes its devices, rules and files.
 func (m *member) wipe(attached api.Attachment) {
 	m.powerOff(m.daemon, attached)
@@ -64,10 +73,7 @@ func (m *member) deleteFiles() {
 func TestExportWipeApply(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
-	hosts := backupHosts(t)
-	for _, h := range hosts {
-		h.run(weaverPath(t))
-	}
+	hosts := runningBackupHosts(t)
 
 	a, b, c := hosts[0], hosts[1], hosts[2]
 	var before []api.Attachment
@@ -154,10 +160,7 @@ func TestExportWipeApply(t *testing.T) {
 func TestGuestsOutlastTheStateFile(t *testing.T) {
 	labtest.Heavy(t)
 	t.Parallel()
-	hosts := backupHosts(t)
-	for _, h := range hosts {
-		h.run(weaverPath(t))
-	}
+	hosts := runningBackupHosts(t)
 	a, b := hosts[0], hosts[1]
 
 	start := func(h *member, r api.AttachRequest) (*lab.Namespace, netip.Addr) {

@@ -38,9 +38,10 @@ func (m *Manager) handleExport(_ context.Context, _ peer.Name, after string) (pa
 	if err != nil {
 		return page{}, err
 	}
-	h.Missed = cmp.Or(m.setAside(), m.cfg.Attachments.Incomplete())
 
-	if after != "" {
+	if after == "" {
+		h.Missed = cmp.Or(m.setAside(), m.cfg.Attachments.Incomplete())
+	} else {
 		h = backup.Host{Workloads: slices.DeleteFunc(h.Workloads, func(w backup.Workload) bool { return w.ID <= after })}
 	}
 
