@@ -14,6 +14,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
 	"github.com/overweave/overweave/fastdp/node/internal/settings"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
 // Decide returns the verdict of the access rules of this host's workloads on a new connection. Each
@@ -57,7 +58,12 @@ func (b *builder) buildRules() error {
 
 	// A guest without a record may have had lists, and must then stay cut off.
 	for _, port := range b.found.Strays.Ports {
-		running = append(running, store.Attachment{ID: port, Port: port, TAP: true})
+		running = append(running, workload.Record{
+			ID:       port,
+			Phase:    workload.Running,
+			Identity: workload.Identity{TAP: true},
+			Device:   workload.Device{Port: port},
+		})
 	}
 
 	n.hosts = hosts.New(hosts.Config{
@@ -67,7 +73,7 @@ func (b *builder) buildRules() error {
 	})
 	c := rules.Config{
 		Machine: b.machine, Store: b.store, Host: b.host, Log: b.log, Bypassed: b.host.Status().Mode == hostnet.ModeFastdp,
-		Running: slices.DeleteFunc(running, func(att store.Attachment) bool { return att.Pending }),
+		Running: slices.DeleteFunc(running, func(att store.Attachment) bool { return att.Phase == workload.Pending }),
 		Bus:     b.engines.Router, Names: b.dns.Table, NamesReady: b.dns.Ready, Domain: strings.ToLower(strings.Trim(s.Resolver.Domain, ".")),
 		MinAnswerLifetime: cmp.Or(s.MinAnswerLifetime, defaultAnswerLifetime),
 		HasPort: func(port string) bool {

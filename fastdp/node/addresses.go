@@ -12,6 +12,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
@@ -268,7 +269,7 @@ func (b *builder) startRouting() {
 func localAddresses(attached []store.Attachment, pools overlayip.Pools) (list []netip.Addr) {
 	listed := map[netip.Addr]bool{}
 	for _, att := range attached {
-		if att.Incoming {
+		if att.Phase == workload.Incoming {
 			continue
 		}
 		for _, addr := range att.Addresses {

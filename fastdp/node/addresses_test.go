@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/gossip"
@@ -30,7 +31,7 @@ func TestExposedLocal(t *testing.T) {
 			want = append(want, addr.Addr())
 		}
 		if id == "seen" {
-			attached = append(attached, store.Attachment{ID: id, Addresses: []netip.Prefix{addr}})
+			attached = append(attached, store.Attachment{ID: id, Identity: workload.Identity{Addresses: []netip.Prefix{addr}}})
 		}
 	}
 	require.Equal(t, want, localAddresses(attached, overlayip.Pools{V4: allocator}))

@@ -74,14 +74,14 @@ func checkDeclared(w backup.Workload) (key string, err error) {
 			return
 		}
 		r.ID, r.TAP = w.ID, w.TAP
-		_, _, invalid := r.check()
+		_, invalid := r.check()
 		key = field
 		err = cmp.Or(overlayip.CheckID(w.ID), invalid)
 	}
 
 	check("id", Request{})
 	check("names", Request{Names: w.Names, Addresses: w.Addresses, AllowNetworkAddress: true})
-	check("routes", Request{Routes: RouteMode(w.Routes), DHCP: w.TAP}) // the next device may have DHCP
+	check("routes", Request{Routes: RouteMode(w.Routes)})
 	check("labels", Request{Labels: w.Labels})
 	check("interface", Request{Interface: w.Interface})
 	check("dhcp", Request{DHCP: w.DHCP})

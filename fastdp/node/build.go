@@ -12,9 +12,10 @@ import (
 	"os"
 	"strings"
 
-	"github.com/overweave/overweave/fastdp/hostnet"
+	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
+	"github.com/overweave/overweave/fastdp/node/internal/extras"
 	"github.com/overweave/overweave/fastdp/node/internal/hostaddr"
 	"github.com/overweave/overweave/fastdp/node/internal/identity"
 	"github.com/overweave/overweave/fastdp/node/internal/nameservice"
@@ -163,7 +164,7 @@ func (b *builder) survey() (err error) {
 	if err := b.openAllocations6(); err != nil {
 		return err
 	}
-	b.found, err = attach.Survey(attach.SurveyConfig{
+	b.found, err = adopt.Survey(adopt.SurveyConfig{
 		Machine: b.machine, Bridge: b.settings.Host.Bridge, Store: b.store, Imported: b.imported != nil,
 		Holdings: b.saved.Saved.Holdings, IPv6: b.ipv6, Holdings6: b.saved6.Holdings, Log: b.log,
 	})
@@ -192,13 +193,11 @@ func (b *builder) openHost() (err error) {
 		return err
 	}
 	for _, att := range b.found.Known {
-		if len(att.Addresses) == 0 && !att.Adopted {
-			att.Addresses = []netip.Prefix{} // nil would exempt a workload with Request.NoAddress from the spoof guard
+		a := attach.AttachmentOf(att)
+		if len(a.Addresses) == 0 && !att.Adopted {
+			a.Addresses = []netip.Prefix{} // nil would exempt a workload with Request.NoAddress from the spoof guard
 		}
-		c.Attached = append(c.Attached, hostnet.Attachment{
-			Port: att.Port, Hairpin: att.Hairpin, Router: att.Router, Addresses: att.Addresses, Network: att.NetworkSubnet(),
-			DHCP: att.DHCP,
-		})
+		c.Attached = append(c.Attached, a)
 	}
 	if err := b.bridgeLock.Close(); err != nil {
 		return err
@@ -291,9 +290,9 @@ func (b *builder) registryConfig() (c network.Config, err error) {
 		OnRoutes:   b.routesHaveChanged,
 		Forwards:   b.plane.Forwards,
 		Unenforced: b.host.Status().Unisolated,
-		InUse:      func(n network.Network) string { return b.attachments.Networks.InUse(n) },
+		InUse:      func(n network.Network) string { return b.attachments.NetworkInUse(n) },
 		OnNetworks: func() { b.attachments.RegistryChanged(); b.watchers.markNetworks() },
-		OnServices: func(list []network.Service) { b.attachments.Services.Set(list); b.watchers.setServices(list) },
+		OnServices: func(list []network.Service) { b.attachments.Clients.SetServices(list); b.watchers.setServices(list) },
 		State:      state,
 		SaveState:  func(data []byte) error { return b.store.Set(store.KeyNetworks, json.RawMessage(data)) },
 
@@ -316,7 +315,7 @@ func (b *builder) buildAttachments() (err error) {
 	b.attachments, err = attach.New(attach.Config{
 		Machine: b.machine, Store: b.store, Known: b.found.Known, Strays: b.found.Strays, Host: b.host, Bridge: s.Host.Bridge, MTU: b.host.Status().MTU,
 		Pools: b.pools, Bus: b.engines.Router, Networks: b.engines.Networks, Names: b.dns.Table, Domain: s.Resolver.Domain, Grace: s.Grace,
-		Range: s.IPAM.Universe, Rules: b.rules, Gateways: b.hostAddrs, Expose: s.Expose, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Terms: b.options.Terms, Log: b.log,
+		Range: s.IPAM.Universe, Rules: b.rules, HostAddrs: b.hostAddrs, Expose: s.Expose, NoRoutes: s.NoRoutes, Hooks: b.attachHooks(), Terms: b.options.Terms, Log: b.log,
 	})
 	if err != nil {
 		return err
@@ -325,8 +324,8 @@ func (b *builder) buildAttachments() (err error) {
 	if err := b.dns.Restore(b.attachments, b.rules); err != nil {
 		return err
 	}
-	b.attachments.Extras = attach.NewExtras(attach.ExtraConfig{
-		Table: b.attachments.Table, Changes: b.host.TrackAddresses(), Gateways: b.hostAddrs,
+	b.attachments.Extras = extras.New(extras.Config{
+		Table: b.attachments.Table, Changes: b.host.TrackAddresses(), HostAddrs: b.hostAddrs.Addresses,
 		IPAM: b.engines.IPAM, Range: s.IPAM.Universe, Nickname: s.Mesh.Nickname, Log: b.log,
 	})
 	if err := b.openRoutes(); err != nil {
@@ -340,7 +339,7 @@ func (b *builder) buildAttachments() (err error) {
 func (b *builder) setup() error {
 	if b.options.Built != nil {
 		b.options.Built(nodeext.Node{
-			WeaveNet: weaveNet{b.Node}, Endpoints: attach.Endpoints{Manager: b.attachments}, Containers: b.attachments.Services,
+			WeaveNet: weaveNet{b.Node}, Endpoints: attach.Endpoints{Manager: b.attachments}, Containers: b.attachments,
 			Adopted: b.found.Adopted, Foreign: b.found.Foreign, Files: b.files,
 		})
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/dhcp"
 )
@@ -32,12 +33,12 @@ func (b *builder) provideLeases() error {
 func (n *Node) lease(port string) (l dhcp.Lease, ok bool) {
 	id, _ := n.attachments.OfPort(port)
 	att, _ := n.attachments.Get(id)
-	if !att.DHCP || att.Pending { // the hooks may still refuse a pending guest
+	if !att.DHCP || att.Phase == workload.Pending { // the hooks may still refuse a pending guest
 		return l, false
 	}
-	l = n.attachments.Services.Lease(att)
+	l = n.attachments.Clients.Lease(att)
 	if !n.settings.NoDNS {
-		host, _ := overlayip.Split(n.attachments.Networks.HostAddresses(att))
+		host, _ := overlayip.Split(n.attachments.Gateways.HostAddresses(att))
 		l.Resolver, l.Domain = n.dns.ResolverFor(att, host), strings.Trim(n.settings.Resolver.Domain, ".")
 	}
 	return l, true

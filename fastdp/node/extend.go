@@ -143,7 +143,7 @@ func (n *Node) observeClaim(c overlay.Claim) {
 		}
 	}
 	n.conflicts.Observe(c)
-	if c.MAC == c.PreviousMAC && n.attachments.Moves.Directory.WithAddress(c.Addr).Live() {
+	if c.MAC == c.PreviousMAC && n.attachments.Directory.WithAddress(c.Addr).Live() {
 		return // the address has moved with its owner, whose connections continue
 	}
 	n.host.ObserveClaim(c)

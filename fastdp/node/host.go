@@ -46,7 +46,7 @@ func (n *Node) HostInterfaces() (list []Workload) {
 // is removed.
 func (n *Node) ExposeNetwork(ctx context.Context, network string) (addrs []netip.Prefix, err error) {
 	err = n.do(ctx, func(ctx context.Context) (err error) {
-		addrs, err = n.attachments.Networks.Expose(ctx, input.Trim(network))
+		addrs, err = n.attachments.Expose(ctx, input.Trim(network))
 		n.dns.Rebind()
 		return err
 	})
@@ -56,7 +56,7 @@ func (n *Node) ExposeNetwork(ctx context.Context, network string) (addrs []netip
 // HideNetwork takes the host out of a named network, whose workloads on this host lose their resolver. It fails
 // while a workload uses the host as its gateway there.
 func (n *Node) HideNetwork(ctx context.Context, network string) error {
-	return n.do(ctx, func(ctx context.Context) error { return n.attachments.Networks.Hide(ctx, input.Trim(network)) })
+	return n.do(ctx, func(ctx context.Context) error { return n.attachments.Hide(ctx, input.Trim(network)) })
 }
 
 // Leave retires the host: it hands the host's share of the address range to other peers, and
@@ -81,7 +81,7 @@ func (n *Node) Leave(ctx context.Context) error {
 			}
 		}
 		for _, own := range n.attachments.HostInterfaces() {
-			if err := n.attachments.Networks.Hide(ctx, own.NetworkID); err != nil {
+			if err := n.attachments.Hide(ctx, own.NetworkID); err != nil {
 				return err
 			}
 		}

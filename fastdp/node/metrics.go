@@ -6,6 +6,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
 // WorkloadStatus counts the workloads of a host, and the calls of [Node.Attach] since [Join]. Package mesh/metrics
@@ -80,7 +81,7 @@ func (n *Node) workloadStatus(attachments []store.Attachment, ports attach.Ports
 	for _, att := range attachments {
 		switch health := Health(att.Health); {
 		case att.IsHost():
-		case att.Pending && n.attachments.Working(att.ID):
+		case att.Phase == workload.Pending && n.attachments.Working(att.ID):
 			st.Attaching++
 		case !ports.Has(att.Port) && !n.machine.Present(att):
 			st.Unplugged++

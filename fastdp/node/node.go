@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/overweave/overweave/fastdp/node/internal/adopt"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
 	"github.com/overweave/overweave/fastdp/node/internal/dataplane"
@@ -61,7 +62,7 @@ type Node struct {
 	hosts       *hosts.Tracker
 	announced   *settings.Peers
 	terms       nodeext.Terms
-	found       attach.Inventory
+	found       adopt.Inventory
 	leftovers   []hostaddr.Leftover
 	hooks       []Hooks
 	watchers    *watchers
@@ -182,7 +183,7 @@ func (n *Node) startEngines(ctx context.Context) *group.Group {
 	g.Service("switch", e.Switch.Run)
 	e.Start(g.Task) // the mesh ends early after Leave
 	g.Task("settings", n.announced.Run)
-	g.Task("movable workloads", n.attachments.Moves.Directory.Run)
+	g.Task("movable workloads", n.attachments.Directory.Run)
 	g.Task("addresses", n.hosts.Run)
 	g.Task("join the mesh", func(ctx context.Context) error {
 		if err := e.Router.WaitDuplicate(ctx); !errors.Is(err, mesh.ErrClosed) {

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/hostnet"
-	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/conflicts"
+	"github.com/overweave/overweave/fastdp/node/internal/services"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
@@ -16,7 +16,7 @@ import (
 
 // problems returns the problems of all parts of the node, and the problems that hooks add. firewallWarnings
 // are the obstacles that are not known to affect a workload.
-func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflicts []attach.RouteConflict, firewallWarnings []string) []problem.Problem {
+func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflicts []services.RouteConflict, firewallWarnings []string) []problem.Problem {
 	s := &diagnose.Snapshot{
 		Mesh: st.Mesh, PortMapping: st.PortMapping, Datapath: st.Datapath, Encryption: st.Encryption,
 		IPAM: st.IPAM, IPAM6: st.IPAM6, Networks: st.Networks, AddressTrouble: st.AddressTrouble, IPv6Off: st.IPv6Off,
@@ -37,12 +37,11 @@ func (n *Node) problems(st *Status, attachments []store.Attachment, routeConflic
 		n.identity.Problems(attachments, n.pools),
 		n.shortcutProblems(st),
 		n.attachments.Problems(attachments),
-		n.attachments.Networks.Problems(attachments),
 		n.routeProblems(st),
 		unusedRoutes(routeConflicts),
 		missingExits(st.Routes, attachments),
-		n.attachments.Names.Problems(),
-		n.attachments.Moves.Directory.Problems(attachments),
+		n.attachments.Names.Problems(attachments),
+		n.attachments.Directory.Problems(attachments),
 		n.dns.Problems(),
 		n.quotaProblems(),
 		n.rules.Problems(n.announced.Unguarded),

@@ -11,8 +11,7 @@ import (
 	"slices"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/node/internal/attach"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/internal/host/device"
@@ -38,15 +37,26 @@ type Request struct {
 	// [Workload.Port], and exists until Detach or a reboot. The node cannot put rules into a guest, so DNS gives
 	// the guest the backends of a service instead of its virtual address.
 	TAP bool
+	// Device is the name of a TAP device that a hypervisor has created, to use instead of a new device. The node
+	// protects that device, and never deletes it.
+	Device string
 	// DHCP makes the node answer the guest's DHCPv4 requests with its first IPv4 address, the MTU, the resolver, the
 	// search domain, the gateway and the subnet routes. The guest must use [Workload.MAC]. No other DHCP packets
 	// pass the TAP device in either direction.
 	DHCP bool
-	// Owner is the ID of the user who may open the TAP device without CAP_NET_ADMIN. Zero means the user of this
-	// process. The owner of an existing device cannot change.
+	// DefaultDHCP is like DHCP, but a kept guest keeps its earlier choice.
+	DefaultDHCP bool
+	// NoDHCP turns DHCP off for a new device. Without DHCP and NoDHCP, a kept guest keeps its choice on any host.
+	NoDHCP bool
+	// Owner is the ID of the user who may open the TAP device without CAP_NET_ADMIN. If it is zero, a kept guest
+	// keeps its owner on this host, and any other device belongs to the user of this process. The owner of an
+	// existing device cannot change.
 	Owner int
-	// Queues is the number of queues with which the hypervisor opens the TAP device, at most 256. Zero means
-	// one queue for a new device. An existing device cannot change between one queue and several queues.
+	// NoOwner gives the new device of a kept guest to the user of this process again.
+	NoOwner bool
+	// Queues is the number of queues with which the hypervisor opens the TAP device, at most 256. If it is zero, a
+	// kept guest keeps its number, and a new guest has one queue. An existing device cannot change between one queue
+	// and several queues.
 	Queues int
 
 	// Keep makes the workload's identity last until Detach: its addresses, MAC address, network, names, routes,
@@ -56,9 +66,14 @@ type Request struct {
 	// this workload, unless that host has a workload with the ID already. Such a request resumes the workload if
 	// it is unplugged, and otherwise fails with [ErrElsewhere]. The addresses of a movable workload cannot change.
 	Movable bool
+	// Resume makes the request fail with [ErrNotAttached] instead of creating a workload. The ID must belong to a
+	// workload that is running here or is kept. Use it in start scripts, which would otherwise create an open
+	// workload if the ID is mistyped, or if the host is cut off from the workload's record.
+	Resume bool
 	// Incoming creates the TAP device for the live migration of a movable guest to this host. The guest moves here
-	// with its first frame, or with a request without Incoming. Its previous host then removes its own device. To
-	// cancel the migration, call Detach on this host. The request cannot change the identity.
+	// with its first frame. A request without Incoming moves it only if no hypervisor holds its previous device.
+	// The previous host then closes that device, and removes it when the hypervisor has let go. To cancel the
+	// migration, call [Node.Unplug] on this host. Until the move, no request can change the identity here.
 	Incoming bool
 	// Force takes a movable workload although its host does not respond or still runs it. That host unplugs its
 	// copy when it learns of the move. Nothing keeps the copy from writing to a shared disk.
@@ -131,56 +146,116 @@ const (
 	maxLabels  = 64 << 10 // bytes
 )
 
-// check returns the record that the request asks for, with canonical values, or the error of its first invalid field.
-func (r Request) check() (out store.Attachment, options attach.Options, err error) {
-	out = store.Attachment{
-		NetNS: input.Trim(r.NetNS), TAP: r.TAP, Network: input.Trim(r.Network), Addresses: slices.Clone(r.Addresses),
-		Service: input.Trim(r.Service), Health: string(r.Health), Labels: maps.Clone(r.Labels), Routes: string(r.Routes),
-		FallbackRoute: r.FallbackRoute, Hairpin: r.Hairpin, Router: r.Router,
+// check returns the request with canonical values, or the error of its first invalid field.
+func (r Request) check() (out workload.Request, err error) {
+	out = r.convert()
+
+	out.Names, err = checkNames(r.Names, len(r.Addresses))
+	if err != nil {
+		return out, err
 	}
-	options = attach.Options{
-		Subnet: r.Subnet, MAC: slices.Clone(r.MAC), DefaultRoute: r.DefaultRoute || r.FallbackRoute,
-		NoMulticastRoute: r.NoMulticastRoute, IngressQdisc: r.IngressQdisc,
-		Movable: r.Movable || r.Incoming, Incoming: r.Incoming, Force: r.Force,
-		NoAddress: r.NoAddress,
+	out.ID, err = input.Text(r.ID)
+	if err != nil {
+		return out, fmt.Errorf("id: %w", err)
 	}
-	out.Keep = r.Keep || options.Movable
-	if r.Incoming && !r.TAP {
-		return out, options, errors.New("only a TAP device can be incoming; park a namespace on its host, and then attach it here")
+	out.AllowFrom, out.AllowTo, err = checkLists(r.AllowFrom, r.AllowTo)
+	if err != nil {
+		return out, err
 	}
+
+	if r.Interface != "" {
+		out.Interface, err = input.DeviceName(r.Interface)
+		if err != nil {
+			return out, fmt.Errorf("interface: %w", err)
+		}
+	}
+	if r.Device != "" {
+		out.Port, err = input.DeviceName(r.Device)
+		if err != nil {
+			return out, fmt.Errorf("device: %w", err)
+		}
+	}
+
+	// Whether a guest has DHCP may depend on its record, so that is checked later.
+	return out, cmp.Or(checkKind(out), r.checkAddresses(), r.Health.check(), r.Routes.check(r.TAP, !r.NoDHCP), checkLabels(r.Labels))
+}
+
+// convert copies the fields that need no parsing.
+func (r Request) convert() workload.Request {
+	out := workload.Request{
+		Identity: workload.Identity{
+			TAP:           r.TAP,
+			MAC:           r.MAC.String(),
+			Addresses:     slices.Clone(r.Addresses),
+			Network:       input.Trim(r.Network),
+			DefaultRoute:  r.DefaultRoute || r.FallbackRoute,
+			FallbackRoute: r.FallbackRoute,
+			Routes:        string(r.Routes),
+			Hairpin:       r.Hairpin,
+			Router:        r.Router,
+			Service:       input.Trim(r.Service),
+			Health:        string(r.Health),
+			Labels:        maps.Clone(r.Labels),
+		},
+		Device: workload.Device{
+			NetNS:        input.Trim(r.NetNS),
+			Owner:        r.Owner,
+			GuestOptions: workload.GuestOptions{DHCP: r.DHCP, Queues: r.Queues},
+		},
+
+		Keep:     r.Keep || r.Movable || r.Incoming,
+		Movable:  r.Movable || r.Incoming,
+		Incoming: r.Incoming,
+		Force:    r.Force,
+		Resume:   r.Resume,
+
+		DefaultDHCP: r.DefaultDHCP && r.TAP,
+		NoDHCP:      r.NoDHCP,
+		NoOwner:     r.NoOwner,
+
+		Subnet:           r.Subnet,
+		NoAddress:        r.NoAddress,
+		NoMulticastRoute: r.NoMulticastRoute,
+		IngressQdisc:     r.IngressQdisc,
+	}
+
 	if r.NetNSFile != nil {
 		out.Entry = fmt.Sprintf("/proc/self/fd/%d", r.NetNSFile.Fd())
 	}
-	if out.Names, err = checkNames(r.Names, len(r.Addresses)); err != nil {
-		return out, options, err
+	return out
+}
+
+// checkKind returns an error if a request mixes the fields for a namespace and for a virtual machine.
+func checkKind(r workload.Request) error {
+	switch {
+	case r.Incoming && !r.TAP:
+		return errors.New("only a TAP device can be incoming; park a namespace on its host, and then attach it here")
+	case r.TAP && (r.ID == "" || r.NetNS+r.Entry+r.Interface != ""):
+		return errors.New("a request for a TAP device needs an ID, and has no namespace or interface")
+	case r.Port != "" && !r.TAP:
+		return errors.New("an existing device must be the TAP device of a virtual machine")
+	case r.DHCP && r.NoDHCP:
+		return errors.New("a request cannot turn DHCP both on and off")
+	case r.Owner != 0 && r.NoOwner:
+		return errors.New("a request cannot both set and reset the owner")
 	}
-	if out.ID, err = input.Text(r.ID); err != nil {
-		return out, options, fmt.Errorf("id: %w", err)
+	return device.GuestOptions{DHCP: r.DHCP, Owner: r.Owner, Queues: r.Queues}.Check(r.TAP)
+}
+
+func (r Request) checkAddresses() error {
+	if len(r.MAC) != 0 && len(r.MAC) != 6 {
+		return fmt.Errorf("invalid MAC address %q: it must have six bytes", r.MAC)
 	}
-	if r.TAP && (out.ID == "" || out.NetNS+out.Entry+r.Interface != "") {
-		return out, options, errors.New("a request for a TAP device needs an ID, and has no namespace or interface")
-	}
-	if out.AllowFrom, out.AllowTo, err = checkLists(r.AllowFrom, r.AllowTo); err != nil {
-		return out, options, err
-	}
-	out.DHCP, out.Owner, out.Queues = r.DHCP, r.Owner, r.Queues
-	if err := (device.GuestOptions{DHCP: r.DHCP, Owner: r.Owner, Queues: r.Queues}).Check(r.TAP); err != nil {
-		return out, options, err
-	}
-	if r.Interface != "" {
-		if out.Interface, err = input.DeviceName(r.Interface); err != nil {
-			return out, options, fmt.Errorf("interface: %w", err)
-		}
-	}
+
 	for _, addr := range r.Addresses {
 		if r.AllowNetworkAddress && addr == addr.Masked() {
 			addr = netip.PrefixFrom(addr.Addr(), addr.Addr().BitLen()) // it must still be a unicast address
 		}
 		if err := input.CheckAddress(addr); err != nil {
-			return out, options, fmt.Errorf("address: %w", err)
+			return fmt.Errorf("address: %w", err)
 		}
 	}
-	return out, options, cmp.Or(r.Health.check(), r.Routes.check(r.TAP, r.DHCP), checkLabels(r.Labels))
+	return nil
 }
 
 // checkNoAddress returns an error if the request sets NoAddress, but the workload cannot do without an address.

@@ -7,9 +7,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/routing"
+	"github.com/overweave/overweave/fastdp/node/internal/services"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/format/input"
 	"github.com/overweave/overweave/ipam/network"
@@ -21,13 +22,13 @@ type RouteMode string
 
 const (
 	// SubnetRoutes gives the workload the routes to subnets.
-	SubnetRoutes RouteMode = attach.SubnetRoutes
+	SubnetRoutes RouteMode = workload.SubnetRoutes
 	// ExitRoutes is like SubnetRoutes, but also sends all other traffic that leaves the overlay to
 	// an exit gateway, including DNS queries. To prevent leaks, the workload's own default routes
 	// stay blocked while no gateway is available, and even after Detach.
-	ExitRoutes RouteMode = attach.ExitRoutes
+	ExitRoutes RouteMode = workload.ExitRoutes
 	// NoRoutes gives the workload no routes.
-	NoRoutes RouteMode = attach.NoRoutes
+	NoRoutes RouteMode = workload.NoRoutes
 )
 
 func (m RouteMode) check(tap, dhcp bool) error {
@@ -133,7 +134,7 @@ func (n *Node) offerFor(ctx context.Context, r Route) (network.Offer, error) {
 	if name == "" {
 		return offer, nil
 	}
-	joined, err := n.attachments.Networks.Lookup(ctx, name)
+	joined, err := n.attachments.LookupNetwork(ctx, name)
 	if err == nil && r.Prefix.Addr().Is6() && !joined.Subnet6.IsValid() {
 		err = fmt.Errorf("%w: network %s has no IPv6 subnet", ErrUnsupported, joined.Name)
 	}
@@ -154,16 +155,16 @@ func (b *builder) openRoutes() (err error) {
 }
 
 // routeConflicts returns the routes that workloads do not use. st needs its Mesh and Routes.
-func (n *Node) routeConflicts(st *Status) []attach.RouteConflict {
+func (n *Node) routeConflicts(st *Status) []services.RouteConflict {
 	if len(st.Routes) == 0 {
 		return nil
 	}
-	return harmfulConflicts(st, n.attachments.Services.RouteConflicts())
+	return harmfulConflicts(st, n.attachments.Clients.RouteConflicts())
 }
 
 // harmfulConflicts deletes the conflicts with a subnet that the host shares with a gateway of the route.
-func harmfulConflicts(st *Status, all []attach.RouteConflict) []attach.RouteConflict {
-	return slices.DeleteFunc(all, func(c attach.RouteConflict) bool {
+func harmfulConflicts(st *Status, all []services.RouteConflict) []services.RouteConflict {
+	return slices.DeleteFunc(all, func(c services.RouteConflict) bool {
 		return slices.ContainsFunc(st.Routes, func(r network.Route) bool {
 			return r.Prefix == c.Route.Prefix && slices.ContainsFunc(r.Gateways, func(g network.Gateway) bool { return sharesLAN(st.Mesh, g, c.LAN) })
 		})
@@ -210,7 +211,7 @@ func missingExits(routes []network.Route, attachments []store.Attachment) (list 
 }
 
 // unusedRoutes returns one problem for each cause, because a subnet of the host affects all workloads alike.
-func unusedRoutes(conflicts []attach.RouteConflict) (list []problem.Problem) {
+func unusedRoutes(conflicts []services.RouteConflict) (list []problem.Problem) {
 	affected := map[string]int{}
 	for _, c := range conflicts {
 		affected[c.Text]++

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
-	"github.com/overweave/overweave/fastdp/node/internal/attach"
+	"github.com/overweave/overweave/fastdp/node/internal/services"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh"
@@ -26,7 +26,7 @@ func TestUnusedRoutes(t *testing.T) {
 		3: {problem.RouteUnused.New(lan.String(), "db (and 1 more): cause")},
 	} {
 		st := Status{Mesh: status, Routes: []network.Route{{Prefix: lan, Gateways: []network.Gateway{{Peer: gateway}}}}}
-		all := []attach.RouteConflict{{Conflict: conflict, Workload: "db"}, {Conflict: conflict, Workload: "web"}}
+		all := []services.RouteConflict{{Conflict: conflict, Workload: "db"}, {Conflict: conflict, Workload: "web"}}
 		require.Equal(t, want, unusedRoutes(harmfulConflicts(&st, all)), gateway)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/ipam/network"
 	"github.com/overweave/overweave/mesh/peer"
@@ -126,11 +127,11 @@ func (r *reported) update(c changes) (events []Event) {
 func (r *reported) updateWorkload(id string) (e Event, changed bool) {
 	last, known := r.workloads[id]
 	att, exists := r.n.attachments.Get(id)
-	if !exists || att.IsHost() || att.Pending && !known {
+	if !exists || att.IsHost() || (att.Phase == workload.Pending && !known) {
 		delete(r.workloads, id)
 		return Event{Workload: &last, Deleted: true, MovedTo: r.n.movedTo(last)}, known
 	}
-	present := !att.Pending && r.n.machine.Present(att) // the hooks may still refuse a pending interface
+	present := att.Phase != workload.Pending && r.n.machine.Present(att) // the hooks may still refuse a pending interface
 	now := r.n.describe(att, present)
 	if known && reflect.DeepEqual(now, last) {
 		return e, false
@@ -145,7 +146,7 @@ func (r *reported) updateWorkload(id string) (e Event, changed bool) {
 
 // movedTo returns the host that has taken over a workload of this host, or zero.
 func (n *Node) movedTo(w Workload) peer.Name {
-	r := n.attachments.Moves.Directory.Get(w.ID)
+	r := n.attachments.Directory.Get(w.ID)
 	if !w.Movable || w.Incoming || !r.Live() || r.Host == n.identity.Name {
 		return 0
 	}

@@ -16,17 +16,18 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
 var (
 	// ErrNotAttached is wrapped by the errors of requests for a workload that does not exist.
-	ErrNotAttached = attach.ErrNotAttached
+	ErrNotAttached = workload.ErrNotAttached
 	// ErrOtherNetwork is wrapped by the error of Attach if the interface exists in another network.
-	ErrOtherNetwork = attach.ErrOtherNetwork
+	ErrOtherNetwork = workload.ErrOtherNetwork
 	// ErrElsewhere is wrapped by the errors of requests for a movable workload that another host has.
-	ErrElsewhere = attach.ErrElsewhere
+	ErrElsewhere = workload.ErrElsewhere
 	// ErrUnsupported is wrapped by the errors of requests that the node's configuration or kernel does not permit.
-	ErrUnsupported = attach.ErrUnsupported
+	ErrUnsupported = workload.ErrUnsupported
 )
 
 // Health says whether a workload should get traffic. The zero value means that it is ready.
@@ -101,10 +102,10 @@ func (n *Node) describe(att store.Attachment, present bool) Workload {
 	}
 	w.AllowFrom, w.AllowTo = cloneList(att.AllowFrom), cloneList(att.AllowTo)
 	w.DHCP, w.Owner, w.Queues = att.DHCP, att.Owner, att.Queues
-	w.Keep, w.Movable, w.Incoming = att.Keep, att.Movable(), att.Incoming
+	w.Keep, w.Movable, w.Incoming = att.Keep, att.Movable(), att.Phase == workload.Incoming
 	w.MAC, _ = net.ParseMAC(att.MAC) // it may be empty
 	if !n.settings.NoDNS && !att.IsHost() {
-		w.Resolver = n.dns.ResolverFor(att, n.attachments.Networks.HostAddresses(att))
+		w.Resolver = n.dns.ResolverFor(att, n.attachments.Gateways.HostAddresses(att))
 		w.Domain = strings.Trim(n.settings.Resolver.Domain, ".")
 	}
 	return w
@@ -142,20 +143,23 @@ func (n *Node) Find(netns string) (id string, err error) { return n.attachments.
 // undoes its own changes. If the process is killed during Attach, the next run removes the new
 // interface.
 //
+// A host that has peers, but has never reached them, cannot tell whether an unknown ID belongs to a movable
+// workload. Attach then waits for the peers.
+//
 // The error wraps [hostnet.ErrNoNetNS] if the namespace does not exist, [network.ErrNotFound] if
 // the network does not exist, and [ipam.ErrConflict] if an address is in use.
 func (n *Node) Attach(ctx context.Context, r Request) (w Workload, err error) {
 	defer n.attachStats.record(time.Now(), &err)
-	want, options, err := r.check()
+	req, err := r.check()
 	if err != nil {
 		return w, err
 	}
 	if err := r.checkNoAddress(n.settings.Host.SpoofGuard, n.terms); err != nil {
 		return w, err
 	}
-	options.Resolver = !r.NoResolver && !n.settings.NoDNS
+	req.Resolver = !r.NoResolver && !n.settings.NoDNS
 	err = n.do(ctx, func(ctx context.Context) error {
-		att, err := n.attachments.Attach(ctx, want, options)
+		att, err := n.attachments.Attach(ctx, req)
 		if err == nil {
 			w = n.describe(att, true)
 			n.dns.Rebind()

@@ -48,16 +48,28 @@ type AttachRequest struct {
 	Interface string `json:"interface,omitempty"`
 	// TAP creates a TAP device for a virtual machine. It requires ID, and excludes NetNS and Interface.
 	TAP bool `json:"tap,omitempty"`
+	// Device is the name of a TAP device that a hypervisor has created, to use instead of a new device.
+	Device string `json:"device,omitempty"`
 	// DHCP makes the daemon answer the guest's DHCPv4 requests.
 	DHCP bool `json:"dhcp,omitempty"`
-	// Owner is the ID of the user who may open the TAP device. Zero means the daemon's user.
+	// DefaultDHCP is like DHCP, but a kept guest keeps its earlier choice.
+	DefaultDHCP bool `json:"defaultDHCP,omitempty"`
+	// NoDHCP turns DHCP off for the new device of a kept guest.
+	NoDHCP bool `json:"noDHCP,omitempty"`
+	// Owner is the ID of the user who may open the TAP device. Zero means the previous owner of a kept guest, or
+	// else the daemon's user.
 	Owner int `json:"owner,omitempty"`
-	// Queues is the number of queues with which the hypervisor opens the TAP device. Zero means one queue.
+	// NoOwner gives the new device of a kept guest to the daemon's user again.
+	NoOwner bool `json:"noOwner,omitempty"`
+	// Queues is the number of queues with which the hypervisor opens the TAP device. Zero means the previous number
+	// of a kept guest, or else one queue.
 	Queues int `json:"queues,omitempty"`
 	// Keep makes the addresses, the MAC address, the names and the access rules last until the workload is detached.
 	Keep bool `json:"keep,omitempty"`
 	// Movable is like Keep, and lets other hosts attach the workload by its ID.
 	Movable bool `json:"movable,omitempty"`
+	// Resume makes the request fail instead of creating a workload.
+	Resume bool `json:"resume,omitempty"`
 	// Incoming prepares the live migration of a movable guest to this host.
 	Incoming bool `json:"incoming,omitempty"`
 	// Force takes a movable workload although its host does not respond or still runs it.

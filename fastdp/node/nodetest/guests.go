@@ -35,6 +35,16 @@ func (k *kernel) guestStarted(port string) chan struct{} {
 	return k.guests[port]
 }
 
+// Held implements machine.Devices. A simulated hypervisor holds a device from StartGuest until the guest
+// has moved, which closes the port.
+func (k *kernel) Held(port string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	started := k.guests[port]
+	return started != nil && chans.IsClosed(started) && !k.suspended[port]
+}
+
 func (k *kernel) removeGuest(port string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -121,7 +121,7 @@ func TestMovedConnectionsMustPassLists(t *testing.T) {
 			ID: "vm", TAP: true, Movable: true, AllowFrom: mustParse(t, "192.0.2.1:80"), AllowTo: mustParse(t, "192.0.2.1:443"),
 		})
 		require.NoError(t, err)
-		require.True(t, b.attachments.Moves.Directory.Get("vm").Live(), "the record already survives the loss of its host")
+		require.True(t, b.attachments.Directory.Get("vm").Live(), "the record already survives the loss of its host")
 
 		own, far := vm.Addresses[0].Addr(), netip.MustParseAddr("192.0.2.1")
 		connection := func(client, server netip.Addr, port uint16) machine.Connection {

@@ -22,6 +22,8 @@ func EnsurePair(Pair) (Changes, error) { return nil, errors.ErrUnsupported }
 
 func RemovePair(string) error { return errors.ErrUnsupported }
 
+func Held(string) bool { return false }
+
 func Configure(Settings) (Changes, error) { return nil, errors.ErrUnsupported }
 
 func (Settings) Fits(Link, int) bool { return false }

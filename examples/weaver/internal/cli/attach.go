@@ -55,6 +55,7 @@ Firecracker. The guest gets its configuration by DHCP, including a resolver unle
 	flags.BoolVar(&r.Router, "router", false, "exempt the container from --ra-guard and --spoof-guard, so that it can act as a router")
 	flags.BoolVar(&r.Keep, "keep", false, "keep the addresses, MAC address, names and lists until detach, also through reboots (default: true with --tap)")
 	flags.BoolVar(&r.Movable, "movable", false, "like --keep, and let other hosts attach the workload by its ID")
+	flags.BoolVar(&r.Resume, "resume", false, "fail instead of creating a workload; the ID must be running here, kept or movable")
 	flags.BoolVar(&r.Force, "force", false, "take a movable workload from a host that is lost")
 	addTAPFlags(flags, &r)
 	flags.Bool("json", false, "print the attachment as a JSON object")
@@ -96,7 +97,11 @@ Firecracker. The guest gets its configuration by DHCP, including a resolver unle
 				return fmt.Errorf("--dns: %w", err)
 			}
 		}
-		a, err := client.Attach(ctx, withContainerID(r, c.ID))
+		first := withContainerID(r, c.ID)
+		if !cmd.Flags().Changed("interface") {
+			first.Interface = "" // a kept workload has its own default
+		}
+		a, err := client.Attach(ctx, first)
 		// An interface belongs to one network, so each further network gets the next interface. A forgotten
 		// --network must not connect an isolated container to the default network.
 		for i := 1; i <= maxInterfaces && errors.Is(err, api.ErrOtherNetwork) && !cmd.Flags().Changed("interface") && r.ID == "" && r.Network != ""; i++ {

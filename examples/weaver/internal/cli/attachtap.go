@@ -2,10 +2,10 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os/user"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -19,10 +19,12 @@ import (
 // addTAPFlags adds the flags of "attach" for virtual machines.
 func addTAPFlags(flags *userinput.FlagSet, r *api.AttachRequest) {
 	flags.BoolVar(&r.TAP, "tap", false, "create a TAP device for a virtual machine; the argument is an ID of your choice")
-	userinput.Var(flags, &r.Owner, "owner", "", "with --tap, the name or ID of the user who may open the device (default: the daemon's user)", parseUser)
-	flags.IntVar(&r.Queues, "queues", 0, "with --tap, the number of queues that the hypervisor opens (default: 1)")
+	flags.StringVar(&r.Device, "device", "", "with --tap, use this TAP device, which the hypervisor has created and will delete")
+	flags.StringVar(&r.MAC, "mac", "", "with --tap, the guest's MAC address; a named network dictates it (default: chosen by the daemon)")
+	userinput.Var(flags, &r.Owner, "owner", "", "with --tap, the name or ID of the user who may open the device (default: as before, or the daemon's user)", parseUser)
+	flags.IntVar(&r.Queues, "queues", 0, "with --tap, the number of queues that the hypervisor opens (default: as before, or 1)")
 	flags.BoolVar(&r.Incoming, "incoming", false, "with --tap, prepare the live migration of a movable guest to this host")
-	flags.Bool("no-dhcp", false, "with --tap, do not answer or filter the guest's DHCP requests")
+	flags.BoolVar(&r.NoDHCP, "no-dhcp", false, "with --tap, do not answer or filter the guest's DHCP requests (default: as before)")
 }
 
 // parseUser returns the ID of a user who is given by name or by ID. An ID needs no account.
@@ -40,7 +42,7 @@ func parseUser(text string) (int, error) {
 
 // checkTAPFlags refuses the flags that do not apply to the kind of workload.
 func checkTAPFlags(cmd *cobra.Command, tap bool) error {
-	wrong, why := []string{"owner", "queues", "no-dhcp", "incoming"}, "requires --tap"
+	wrong, why := []string{"device", "mac", "owner", "queues", "no-dhcp", "incoming"}, "requires --tap"
 	if tap {
 		wrong, why = []string{"id", "interface", "no-multicast-route"}, "cannot be used with --tap"
 	}
@@ -54,21 +56,45 @@ func checkTAPFlags(cmd *cobra.Command, tap bool) error {
 
 // attachTAP carries out "attach --tap".
 func attachTAP(ctx context.Context, cmd *cobra.Command, client *api.Client, r api.AttachRequest, id string) (api.Attachment, error) {
-	noDHCP, _ := cmd.Flags().GetBool("no-dhcp")
-	r.ID, r.Interface, r.DHCP = id, "", !noDHCP
-	r.Resolver = r.Resolver || !cmd.Flags().Changed("dns")
-	keepByDefault := !cmd.Flags().Changed("keep")
-	r.Keep = r.Keep || keepByDefault
+	given := cmd.Flags().Changed
+	r.ID = id
+	r.Interface = ""
+	r.Resolver = r.Resolver || !given("dns")
+	r.Keep = r.Keep || !given("keep")
+	r.DHCP = given("no-dhcp") && !r.NoDHCP
+	r.DefaultDHCP = !given("no-dhcp")
+	r.NoOwner = given("owner") && r.Owner == 0
+
 	a, err := client.Attach(ctx, r)
-	if err != nil && keepByDefault && strings.Contains(err.Error(), `unknown field "keep"`) {
+
+	// An older daemon forgets the options of a device, so it needs no request to reset them.
+	if lacksField(err, "defaultDHCP", "noDHCP", "noOwner") {
+		r.DHCP = !r.NoDHCP
+		r.DefaultDHCP = false
+		r.NoDHCP = false
+		r.NoOwner = false
+		a, err = client.Attach(ctx, r)
+	}
+
+	if lacksField(err, "keep") && !given("keep") {
 		fmt.Fprintln(cmd.ErrOrStderr(), "WARNING: the running daemon is older than this command, and does not keep guests through a reboot")
 		r.Keep = false
 		a, err = client.Attach(ctx, r)
 	}
-	if err != nil && strings.Contains(err.Error(), `unknown field "tap"`) {
-		return a, errors.New("the running daemon is older than this command, and does not support --tap; restart the daemon")
+
+	for _, flag := range []string{"tap", "device", "resume"} {
+		if lacksField(err, flag) {
+			return a, fmt.Errorf("the running daemon is older than this command, and does not support --%s; restart the daemon", flag)
+		}
 	}
 	return a, err
+}
+
+// lacksField reports whether the daemon has refused a request because it does not know one of the JSON keys.
+func lacksField(err error, keys ...string) bool {
+	return err != nil && slices.ContainsFunc(keys, func(key string) bool {
+		return strings.Contains(err.Error(), fmt.Sprintf("unknown field %q", key))
+	})
 }
 
 // printTAP prints the configuration of a guest, and the arguments for its hypervisor.

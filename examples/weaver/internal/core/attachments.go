@@ -112,8 +112,9 @@ func (a Attachments) Attach(ctx context.Context, r api.AttachRequest) (api.Attac
 	}
 	w, err := a.attachWithLists(ctx, r.AllowFrom, r.AllowTo, node.Request{
 		ID: r.ID, NetNS: r.NetNS, NetNSFile: control.File(ctx), Interface: r.Interface, MAC: mac, FallbackRoute: r.FallbackRoute,
-		TAP: r.TAP, DHCP: r.DHCP, Owner: r.Owner, Queues: r.Queues,
-		Keep: r.Keep, Movable: r.Movable, Incoming: r.Incoming, Force: r.Force,
+		TAP: r.TAP, Device: r.Device, Owner: r.Owner, NoOwner: r.NoOwner, Queues: r.Queues,
+		DHCP: r.DHCP, DefaultDHCP: r.DefaultDHCP, NoDHCP: r.NoDHCP,
+		Keep: r.Keep, Movable: r.Movable, Resume: r.Resume, Incoming: r.Incoming, Force: r.Force,
 		Network: r.Network, Subnet: r.Subnet, Addresses: r.Addresses, AllowNetworkAddress: r.AllowNetworkAddress, NoAddress: r.NoAddress,
 		Names: r.Names, Service: r.Service, Routes: node.RouteMode(strings.ToLower(input.Trim(r.Routes))), Labels: PodLabels(r.Pod),
 		DefaultRoute: r.DefaultRoute, NoResolver: !r.Resolver, NoMulticastRoute: r.NoMulticastRoute, Hairpin: r.Hairpin, Router: r.Router,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -26,9 +27,12 @@ const (
 	maxCalls = 1024
 	// withdrawalPoll is how often a claim is repeated until the news of a freed IPv6 address has arrived.
 	withdrawalPoll = 20 * time.Millisecond
+	// vacateTime is how long Vacate waits, because it cannot remove an interface by force. The kernel removes one
+	// batch of namespaces at a time, which is slow on a busy host.
+	vacateTime = 10 * time.Second
 )
 
-// joinCalls lets other hosts ask for the addresses of containers that have exited, and for movable workloads.
+// joinCalls lets other hosts ask for the addresses of containers that have exited.
 func (m *Manager) joinCalls() (err error) {
 	if m.calls, err = rpc.New(rpc.Config{Bus: m.cfg.Bus, Channel: callChannel, Timeout: callTimeout, MaxHandlers: maxCalls}); err != nil {
 		return err
@@ -38,15 +42,13 @@ func (m *Manager) joinCalls() (err error) {
 		err = m.Vacate(ctx, addr)
 		return known && len(m.WithAddress(addr)) == 0, err
 	})
-	rpc.Handle(m.calls, fetchMethod, m.Moves.handleFetch)
-	rpc.Handle(m.calls, announceMethod, m.Moves.handleAnnounce)
 	return nil
 }
 
 // Claim allocates a specific address to owner. If the address is reserved for a container that has exited, on this
 // host or on another host, Claim ends that container's grace period.
 func (m *Manager) Claim(ctx context.Context, owner string, addr netip.Prefix) error {
-	if r := m.Moves.Directory.WithAddress(addr.Addr()); r.Live() {
+	if r := m.Directory.WithAddress(addr.Addr()); r.Live() {
 		return fmt.Errorf("claim %s: %w: it belongs to %s", addr, ipam.ErrConflict, r.Owner())
 	}
 	if err := m.Vacate(ctx, addr.Addr()); err != nil {
@@ -83,30 +85,58 @@ func refusingPeer(err error) (name peer.Name, ok bool) {
 	return name, err == nil
 }
 
-// Vacate releases the attachment that has an address, without waiting for the end of the grace period, if its
+// Vacate releases the workload that has an address, without waiting for the end of the grace period, if its
 // container no longer exists and is not kept.
 func (m *Manager) Vacate(ctx context.Context, addr netip.Addr) error {
 	for _, att := range m.WithAddress(addr) {
-		if att.IsHost() || att.Keep || m.machine.Present(att) && (att.TAP || !m.machine.Gone(att.Ref())) {
+		if att.IsHost() || att.Keep {
+			continue
+		}
+		if m.machine.Present(att) && (att.TAP || !m.machine.Gone(att.Ref())) {
 			continue
 		}
 		if m.awaitEnd(ctx, att, vacateTime) != nil {
 			continue // the namespace has another name, and is still in use
 		}
-		limited, cancel := context.WithTimeout(ctx, machine.TeardownTime) // the request that holds the lock may be waiting for this request
-		unlock, err := m.Lock(limited, att.ID)
-		cancel()
-		if err != nil {
-			continue
-		}
-		// The request that held the lock may have created the interface.
-		if now, known := m.Get(att.ID); known && !now.Keep && now.Port == att.Port && !m.machine.Present(now) {
-			err = m.End(context.WithoutCancel(ctx), now)
-		}
-		unlock()
-		if err != nil {
+
+		if err := m.release(ctx, att); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// release removes a workload that has exited, unless a request revives it first.
+func (m *Manager) release(ctx context.Context, exited workload.Record) error {
+	// The request that holds the lock may be waiting for this request.
+	limited, cancel := context.WithTimeout(ctx, machine.TeardownTime)
+	defer cancel()
+	unlock, err := m.Lock(limited, exited.ID)
+	if err != nil {
+		return nil
+	}
+	defer unlock()
+
+	return m.withRecord(ctx, exited.ID, func(att workload.Record) error {
+		if att.Phase != workload.Unplugged || att.Keep || att.Port != exited.Port {
+			return nil
+		}
+		return m.remove(context.WithoutCancel(ctx), att)
+	})
+}
+
+// OfAddress returns the workload that uses an address.
+func (m *Manager) OfAddress(addr netip.Addr) (att workload.Record, known bool) {
+	if att, ok := m.soleWithAddress(addr); ok {
+		return att, true
+	}
+
+	// The address may have outlived an earlier container.
+	list := m.WithAddress(addr)
+	for i, att := range list {
+		if i == len(list)-1 || m.machine.Present(att) {
+			return att, true
+		}
+	}
+	return att, false
 }

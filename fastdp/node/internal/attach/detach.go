@@ -4,75 +4,74 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
+	"github.com/overweave/overweave/internal/host/namespace"
 )
 
-// Detach removes an attachment. With reserve, its addresses stay allocated for the grace period, as if the
-// workload had exited, or indefinitely if it is kept. If no attachment has the ID, Detach frees any addresses that are allocated to the ID.
-func (m *Manager) Detach(ctx context.Context, id string, reserve bool) error {
+// Detach removes a workload. With park, its record and its addresses stay for the grace period, as if the
+// workload had exited, or indefinitely if it is kept. If no workload has the ID, Detach frees any addresses
+// that are allocated to the ID.
+func (m *Manager) Detach(ctx context.Context, id string, park bool) error {
 	if err := overlayip.CheckID(id); err != nil {
 		return err
 	}
-	unlock, err := m.Lock(ctx, id)
+
+	var ns namespace.Identity
+	err := m.Update(ctx, id, func(att workload.Record) error {
+		ns = att.Namespace
+
+		known := att.Phase.Exists() || att.Phase == workload.Closed
+		if !known && len(m.cfg.Pools.Addresses(id)) == 0 {
+			return m.notAttached(id)
+		}
+
+		// Parking an incoming copy cancels the migration, and leaves nothing to keep.
+		if park && (att.Phase == workload.Running || att.Phase == workload.Unplugged) {
+			return m.do(context.WithoutCancel(ctx), att, workload.Unplug{Park: true})
+		}
+		return m.end(context.WithoutCancel(ctx), att, workload.Delete{}, !park)
+	})
 	if err != nil {
 		return err
 	}
-	defer unlock()
-	att, known := m.Get(id)
-	if !known && len(m.cfg.Pools.Addresses(id)) == 0 {
-		return m.notAttached(id)
-	}
-	reserve = reserve && !att.Incoming
-	att.ID = id
-	remove := m.End
-	if reserve && known {
-		remove = m.disconnect // the reconciler frees the addresses
-	}
-	if err := remove(context.WithoutCancel(ctx), att); err != nil {
-		return err
-	}
-	if reserve && known { // the namespace may live on, and must not count as having lost its interface
-		att.Health = nodeext.Exited
-		m.PutSoon(att) // a full disk must not keep a container from stopping
-	}
-	_ = m.machine.Rules.Wait(ctx, att.Namespace) // the engine retries, and Status reports the error
+
+	_ = m.machine.Rules.Wait(ctx, ns) // the engine retries, and Status reports the error
 	m.cfg.Log.Info("detached", "attachment", id)
 	return nil
 }
 
-// notAttached returns the error for an ID without an attachment.
+// notAttached returns the error for an ID without a workload.
 func (m *Manager) notAttached(id string) error {
-	if r := m.Moves.Directory.Get(id); r.Live() {
-		return fmt.Errorf("%s is %w here, but on %s", id, ErrNotAttached, r.Place())
+	if r := m.Directory.Get(id); r.Live() {
+		return fmt.Errorf("%s is %w here, but on %s", id, workload.ErrNotAttached, r.Place())
 	}
-	return fmt.Errorf("%s is %w", id, ErrNotAttached)
+	return fmt.Errorf("%s is %w", id, workload.ErrNotAttached)
 }
 
-// End removes the names, the interface and the addresses of an attachment, and then deletes its record. It does not
-// need the namespace, because removing the host's end of a veth pair removes the other end too.
-func (m *Manager) End(ctx context.Context, att store.Attachment) error {
-	if err := m.disconnect(ctx, att); err != nil { // the interface still has the addresses
-		return err
-	}
-	if err := m.Moves.end(ctx, att); err != nil {
-		return err
-	}
-	if err := m.cfg.Pools.FreeAll(ctx, att.ID); err != nil {
-		return err
-	}
-	m.passToParked(ctx, att)
-
-	defer m.cfg.Hooks.Readdressed()
-	return m.Delete(att.ID)
+// remove ends a locked workload.
+func (m *Manager) remove(ctx context.Context, att workload.Record) error {
+	return m.end(ctx, att, workload.Delete{}, true)
 }
 
-// disconnect removes the names and the interface of an attachment.
-func (m *Manager) disconnect(ctx context.Context, att store.Attachment) error {
-	m.Names.Unregister(att.ID)
-	m.cfg.Hooks.Gone(att)
-	m.Moves.saveAnswers(att)
-	defer m.Services.Refresh(att.ID)
-	return m.unwire(ctx, att.Port)
+// end unplugs a locked workload, and then deletes its record. If the deletion fails, the workload stays
+// unplugged. With everywhere, end also ends the cluster's record if this host has the workload.
+func (m *Manager) end(ctx context.Context, att workload.Record, deletion workload.Delete, everywhere bool) (err error) {
+	// The host also keeps a record of a port whose device has disappeared.
+	if att.Port != "" {
+		att, err = m.Apply(ctx, att, workload.Unplug{})
+		if err != nil {
+			return err
+		}
+	}
+
+	if err := m.do(ctx, att, deletion); err != nil {
+		return err
+	}
+	m.passToKept(ctx, att)
+
+	if everywhere {
+		_ = m.mover.End(att) // it takes effect even if the disk fails, and the store keeps trying
+	}
+	return nil
 }

@@ -6,9 +6,11 @@ import (
 	"crypto/rand"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/namespace"
@@ -24,15 +26,21 @@ type target struct {
 
 // lockNamespace finds the namespace of a request, and waits until no other request uses it under any name. It fails if
 // the interface exists but was not created by this node. A request for a TAP device has no namespace.
-func (m *Manager) lockNamespace(ctx context.Context, r store.Attachment) (ns target, unlock func(), err error) {
+func (m *Manager) lockNamespace(ctx context.Context, r workload.Request) (ns target, unlock func(), err error) {
 	if r.TAP {
 		return ns, func() {}, nil
 	}
+
+	// A kept workload gets the interface that it had, unless the request names another.
+	if kept := m.record(r.ID); kept.Keep {
+		r.Interface = cmp.Or(r.Interface, kept.Interface)
+	}
+
 	ns = target{ref: r.Path(), iface: cmp.Or(r.Interface, device.DefaultInterface)}
 	if ns.Ref, err = m.machine.Identify(ns.ref); err != nil {
 		return ns, nil, err
 	}
-	if unlock, err = m.lock(ctx, fmt.Sprint("namespace ", ns.Identity)); err != nil {
+	if unlock, err = m.lock(ctx, lockKey{namespace: ns.Identity}); err != nil {
 		return ns, nil, err
 	}
 	ns.port, err = m.machine.PortOf(ns.Ref, ns.iface, m.cfg.Bridge)
@@ -94,5 +102,37 @@ func (m *Manager) Find(ref string) (string, error) {
 	case known && filepath.Base(ns.Path) == ref && (att.Namespace == ns.Identity || !m.machine.Present(att)):
 		return ref, nil
 	}
-	return "", fmt.Errorf("%s is %w", ref, ErrNotAttached)
+	return "", fmt.Errorf("%s is %w", ref, workload.ErrNotAttached)
+}
+
+// InNamespace returns the workloads that were attached in a namespace, in the order of their IDs.
+func (m *Manager) InNamespace(id namespace.Identity) []workload.Record {
+	return slices.DeleteFunc(m.withIdentity(id), func(att workload.Record) bool { return !m.machine.Resides(att) })
+}
+
+// Siblings returns the other workloads that are in use in the namespace of a workload. Unless there are
+// candidates, it makes no request to the kernel.
+func (m *Manager) Siblings(of workload.Record) []workload.Record {
+	if !m.sharesIdentity(of) { // the usual case, in which no record needs to be copied
+		return nil
+	}
+
+	list := slices.DeleteFunc(m.withIdentity(of.Namespace), func(att workload.Record) bool {
+		return att.ID == of.ID || att.Phase == workload.Pending || att.Health == nodeext.Exited || !m.machine.Resides(att)
+	})
+	if len(list) > 0 && !m.machine.Resides(of) {
+		return nil
+	}
+	return list
+}
+
+// FirstSibling returns the workload with the lowest ID among att and its siblings. It stands for all interfaces of
+// a namespace where a workload gets a share of a resource.
+func (m *Manager) FirstSibling(att workload.Record) workload.Record {
+	for _, sibling := range m.Siblings(att) {
+		if sibling.ID < att.ID {
+			att = sibling
+		}
+	}
+	return att
 }

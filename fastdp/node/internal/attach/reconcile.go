@@ -10,19 +10,25 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/engine/syncmap"
 	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/ipam/network"
 )
 
-// retryInterval is the delay before the reconciler looks again at an attachment that a request had locked.
-const retryInterval = time.Second
+const (
+	// retryInterval is the delay before the reconciler looks again at a workload that a request had locked,
+	// or at a closed device. The kernel does not report when a hypervisor closes a device that is down.
+	retryInterval = time.Second
+	// departedTime is how long the record of a workload stays after the workload has left.
+	departedTime = time.Minute
+)
 
-// reconciler repairs the interfaces of attachments, and releases the attachments of containers that have exited.
-// It visits an attachment when its port has changed, and in the sweeps of its loop. Everything that enters a
-// namespace or calls Hooks.Check is left to the job of the attachment.
+// The reconciler makes the records follow the kernel and the clock. It visits a workload when its port has
+// changed, and in the sweeps of its loop. Everything that enters a namespace, needs other hosts or calls
+// Hooks.Check is left to the workload's job.
 //
-// It ignores devices without an attachment and addresses with an unknown owner, because they may belong to a
+// It ignores devices without a record and addresses with an unknown owner, because they may belong to a
 // previous installation of Weave Net.
 type reconciler struct {
 	m     *Manager
@@ -31,23 +37,23 @@ type reconciler struct {
 	jobs  *jobs
 
 	// These fields belong to the loop.
-	listed     map[string]bool      // the ports that existed when the current pass began, if it is a sweep
-	lost       map[string]time.Time // when the loss of each interface was detected, by ID
-	timers     map[string]*time.Timer
-	networks   map[string]bool         // the IDs of the named networks whose members are not cut off
-	cutOff     map[string]bool         // by ID; see applyCutOff
-	unrecorded map[string]netip.Prefix // by ID; see findUnrecorded
+	listed   map[string]bool // the ports that existed when the current pass began, if it is a sweep
+	timers   map[string]*time.Timer
+	networks map[string]bool         // the IDs of the named networks whose members are not cut off
+	unjoined map[string]netip.Prefix // see adopt.Complete
 
-	searches syncmap.Map // a search for each attachment whose path is gone, by ID
+	searches syncmap.Map // a search for each workload whose path is gone, by ID
 }
 
 func newReconciler(m *Manager) *reconciler {
 	r := &reconciler{
+		m:        m,
+		loop:     repair.NewLoop(slog.New(slog.DiscardHandler)), // the host's loop logs the faults
+		jobs:     &jobs{byID: map[string]*jobState{}, failed: map[string]error{}, wake: m.cfg.Host.WakeTasks},
+		timers:   map[string]*time.Timer{},
 		searches: new(sync.Map),
-		m:        m, loop: repair.NewLoop(slog.New(slog.DiscardHandler)), // the host's loop logs the faults
-		jobs: &jobs{byID: map[string]*jobState{}, failed: map[string]error{}, wake: m.cfg.Host.WakeTasks},
-		lost: map[string]time.Time{}, timers: map[string]*time.Timer{}, cutOff: map[string]bool{},
 	}
+
 	r.loop.Prompt = true
 	r.loop.Collect = func() { r.listed = nil }
 	r.loop.Add("networks", r.followNetworks)
@@ -62,7 +68,6 @@ func (m *Manager) Maintain() {
 	r, host := m.reconciler, m.cfg.Host
 	host.ObserveDevices(func(name string) {
 		if id, known := m.OfPort(name); known {
-			m.notifyInterface(id)
 			r.mark(id)
 		} else if name == "" {
 			r.group.MarkAll()
@@ -76,7 +81,7 @@ func (m *Manager) Maintain() {
 	}
 	report("ended containers", r.faults)
 	report("interfaces", r.jobs.faults)
-	report("services", m.Services.faults)
+	report("services", m.Clients.Faults)
 }
 
 func (r *reconciler) run(ctx context.Context) {
@@ -113,12 +118,12 @@ func (r *reconciler) faults() error {
 // RegistryChanged tells m that networks may have been created or removed. It does not block.
 func (m *Manager) RegistryChanged() {
 	m.reconciler.loop.Poke()
-	m.Moves.Directory.NetworksChanged()
+	m.Directory.NetworksChanged()
 }
 
 // followNetworks marks the members of the networks that have come or gone, and records the members of the
 // networks that have become known.
-func (r *reconciler) followNetworks(context.Context) ([]string, error) {
+func (r *reconciler) followNetworks(ctx context.Context) ([]string, error) {
 	if r.m.cfg.Networks == nil {
 		return nil, nil
 	}
@@ -135,7 +140,30 @@ func (r *reconciler) followNetworks(context.Context) ([]string, error) {
 	if (len(before) == 0) != (len(r.networks) == 0) {
 		r.m.cfg.Host.Wake() // the ports of the default network gain or lose their filters
 	}
-	return nil, r.recordMembers()
+	return nil, r.recordMembers(ctx)
+}
+
+// recordMembers adds the named network to the records that have lost it, once the peers have sent the network.
+// Until then, such a workload gets the DNS records and the services of the default network.
+func (r *reconciler) recordMembers(ctx context.Context) (err error) {
+	for id, subnet := range r.unjoined {
+		joined, arrived := r.m.cfg.Networks.Containing(subnet.Addr())
+		if _, known := r.m.Get(id); known && !arrived {
+			continue
+		}
+
+		failed := r.m.tryUpdate(ctx, id, func(att workload.Record) error {
+			if !att.Phase.Forwards() || r.m.cfg.Host.Network(att.Port) != subnet {
+				return nil
+			}
+			return r.m.do(ctx, att, workload.Join{Network: joined.Name, NetworkID: joined.ID})
+		})
+		if failed == nil {
+			delete(r.unjoined, id)
+		}
+		err = errors.Join(err, failed)
+	}
+	return err
 }
 
 // markMembers marks the members of the networks that are in one set of IDs, but not in another set.
@@ -158,117 +186,138 @@ func (r *reconciler) beginSweep() []string {
 	for _, port := range ports {
 		r.listed[port] = true
 	}
-	_ = r.m.Moves.applyGateways() // the host's own addresses may have changed; the host retries, and reports the error
+	_ = r.m.Gateways.Apply() // the host's own addresses may have changed; the host retries, and reports the error
 	ids := r.m.ids()
-	for _, record := range r.m.Moves.Directory.Workloads(r.m.Moves.Directory.IsHere) {
-		if _, known := r.m.Get(record.ID); !known {
+	for _, record := range r.m.Directory.Workloads(r.m.Directory.IsHere) {
+		if r.m.record(record.ID).Phase == workload.Absent {
 			ids = append(ids, record.ID)
 		}
 	}
 	return ids
 }
 
-// visit follows the interface of an attachment, and starts its job.
-func (r *reconciler) visit(ctx context.Context, id string) (err error) {
-	att, known := r.m.Get(id)
-	if !known {
+// visit brings a record up to date, ends it if its time is over, and starts its job.
+func (r *reconciler) visit(ctx context.Context, id string) error {
+	att := r.m.record(id)
+	if att.Phase == workload.Absent && !r.m.Directory.IsHere(r.m.Directory.Get(id)) {
 		r.forget(id)
-		return r.restore(ctx, id)
+		return nil
 	}
-	present := r.listed[att.Port] || r.m.machine.Present(att)
-	_, wasLost := r.lost[id]
-	if !present || wasLost { // the kernel's notification may have been dropped
-		r.m.notifyInterface(id)
+
+	err := errors.Join(r.observe(ctx, att), r.expire(ctx, id))
+	if errors.Is(err, errLater) {
+		r.markAfter(id, retryInterval)
+		err = nil
 	}
-	switch {
-	case att.IsHost(): // the host never exits
-	case !present:
-		err = r.release(ctx, att)
-	case wasLost:
-		r.withLock(att, func(att store.Attachment) {
-			delete(r.lost, id)
-			r.m.reconnect(att)
-		})
-		fallthrough
-	case r.m.Services.lacks(att):
-		r.m.Services.Refresh(id)
-	}
-	err = errors.Join(err, r.applyCutOff(att))
-	r.jobs.start(ctx, id, func(ctx context.Context) ([]string, error) { return r.repair(ctx, id, present) })
 	if err != nil {
 		r.jobs.wake()
 	}
+
+	r.jobs.start(ctx, id, func(ctx context.Context) ([]string, error) { return r.repair(ctx, id) })
 	return err
 }
 
-// restore parks a movable workload here if its record names this host, for example after a reset.
-func (r *reconciler) restore(ctx context.Context, id string) error {
-	if d := r.m.Moves.Directory; !d.IsHere(d.Get(id)) {
+// observe updates a record if the kernel or the networks disagree with it. It takes the lock only then,
+// because a needless lock could make a request wait.
+func (r *reconciler) observe(ctx context.Context, att workload.Record) error {
+	observed := workload.Observe{
+		Present: r.listed[att.Port] || r.m.machine.Present(att),
+		CutOff:  r.m.isCutOff(att),
+	}
+	abandoned := att.Phase == workload.Pending && !r.m.Working(att.ID)
+	if !abandoned && !isNews(att, observed) {
 		return nil
 	}
-	unlock, _ := r.m.tryLock("id " + id)
-	if unlock == nil {
-		r.markAfter(id, retryInterval)
-		return nil
+
+	// The port must not stay open while a request has the lock.
+	if observed.CutOff && observed.Present && !att.IsHost() {
+		if err := r.m.cfg.Host.Suspend(att.Port, true); err != nil {
+			return fmt.Errorf("cut off %s: %w", att.ID, err)
+		}
 	}
-	defer unlock()
-	return r.m.Moves.settle(ctx, id)
+
+	return r.m.tryUpdate(ctx, att.ID, func(now workload.Record) error {
+		if observed.CutOff && now.Phase.Forwards() && !now.IsHost() && !now.CutOff { // the network is back already
+			return r.m.cfg.Host.Suspend(now.Port, false)
+		}
+		return nil
+	})
 }
 
-// forget drops what the reconciler remembers about an attachment that has been deleted.
+// expire deletes a record without a device when its time is over, and removes a closed device when its
+// hypervisor has let go.
+func (r *reconciler) expire(ctx context.Context, id string) error {
+	att := r.m.record(id)
+	if att.Phase == workload.Closed {
+		return r.removeClosed(ctx, att)
+	}
+
+	left, expires := r.timeLeft(att)
+	if !expires {
+		return nil
+	}
+	if left > 0 {
+		r.markAfter(id, left)
+		return nil
+	}
+
+	since := r.m.since(id)
+	return r.m.tryUpdate(ctx, id, func(now workload.Record) error {
+		if r.m.since(id) != since || now.Keep != att.Keep { // a request was faster
+			return nil
+		}
+		if err := r.m.end(ctx, now, workload.Delete{}, false); err != nil {
+			return fmt.Errorf("release container %s: %w", id, err)
+		}
+
+		if now.Phase == workload.Unplugged {
+			r.m.cfg.Log.Info("container released", "attachment", id, "addresses", now.Addresses)
+		}
+		return nil
+	})
+}
+
+// timeLeft returns how long a record stays, if it expires at all.
+func (r *reconciler) timeLeft(att workload.Record) (left time.Duration, expires bool) {
+	since := r.m.since(att.ID)
+
+	switch {
+	case att.Phase == workload.Departed:
+		return time.Until(since.Add(departedTime)), true
+	case att.Phase != workload.Unplugged || att.Keep || att.IsHost():
+		return 0, false
+	case errors.Is(r.m.checkNetwork(att), network.ErrRemoved): // it has nothing to come back to
+		return 0, true
+	}
+
+	grace := r.m.cfg.Hooks.Linger(att, since) + r.m.cfg.Grace
+	return time.Until(since.Add(grace)), true
+}
+
+func (r *reconciler) removeClosed(ctx context.Context, att workload.Record) error {
+	if r.m.machine.Held(att.Port) {
+		// A hypervisor that stays for long is left to the sweeps.
+		if time.Since(r.m.since(att.ID)) < departedTime {
+			r.markAfter(att.ID, retryInterval)
+		}
+		return nil
+	}
+
+	return r.m.tryUpdate(ctx, att.ID, func(att workload.Record) error {
+		if att.Phase != workload.Closed {
+			return nil
+		}
+		return r.m.do(ctx, att, workload.Depart{Held: r.m.machine.Held(att.Port)})
+	})
+}
+
+// forget drops what the reconciler remembers about a record that has been deleted.
 func (r *reconciler) forget(id string) {
 	if timer := r.timers[id]; timer != nil {
 		timer.Stop()
 	}
 	delete(r.timers, id)
-	delete(r.lost, id)
-	delete(r.cutOff, id)
+
 	r.searches.Delete(id)
 	r.jobs.drop(id)
-}
-
-// withLock is like Table.WithLock, but visits the attachment again later if a request has locked it.
-func (r *reconciler) withLock(att store.Attachment, f func(store.Attachment)) {
-	if !r.m.WithLock(att, f) {
-		r.markAfter(att.ID, retryInterval)
-	}
-}
-
-// release withdraws the names of an attachment whose interface has just disappeared, and ends the attachment when
-// its grace period is over, unless it is kept.
-func (r *reconciler) release(ctx context.Context, att store.Attachment) (err error) {
-	if _, noticed := r.lost[att.ID]; !noticed {
-		r.m.Services.Refresh(att.ID)
-		r.withLock(att, func(att store.Attachment) {
-			if r.m.machine.Present(att) {
-				return
-			}
-			r.lost[att.ID] = time.Now()
-			r.m.Names.Unregister(att.ID)
-			r.m.Moves.unwatch(att.Port)
-			r.m.Moves.saveAnswers(att)
-			r.m.cfg.Rules.Remove(att.Port)
-			r.m.cfg.Log.Info("container interface removed, names withdrawn",
-				"attachment", att.ID, "port", att.Port, "names", att.Names, "addresses", att.Addresses, "grace", r.m.cfg.Grace)
-		})
-	}
-	lost, noticed := r.lost[att.ID]
-	if !noticed || att.Keep {
-		return nil
-	}
-	if left := time.Until(lost.Add(r.m.cfg.Hooks.Linger(att, lost) + r.m.cfg.Grace)); left > 0 {
-		r.markAfter(att.ID, left)
-		return nil
-	}
-	r.withLock(att, func(att store.Attachment) {
-		if att.Keep || r.m.machine.Present(att) {
-			return
-		}
-		if err = r.m.End(ctx, att); err != nil {
-			err = fmt.Errorf("release container %s: %w", att.ID, err)
-			return
-		}
-		r.m.cfg.Log.Info("container released", "attachment", att.ID, "addresses", att.Addresses)
-	})
-	return err
 }

@@ -14,14 +14,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules"
+	"github.com/overweave/overweave/fastdp/node/internal/services"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/host/device"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
+	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
 )
@@ -68,6 +70,15 @@ type fakeKernel struct {
 	host *fakeHost
 }
 
+func (k fakeKernel) ReadLinks() (wiring.Links, error) {
+	links := wiring.Links{ByName: map[string]device.Link{}}
+	ports, err := k.host.Ports()
+	for _, name := range ports {
+		links.ByName[name] = device.Link{Name: name, Kind: "veth"}
+	}
+	return links, err
+}
+
 func (k fakeKernel) Lookup(name string) (device.Link, error) {
 	k.host.mu.Lock()
 	defer k.host.mu.Unlock()
@@ -78,28 +89,28 @@ func (k fakeKernel) Lookup(name string) (device.Link, error) {
 	return device.Link{Name: name, Kind: "veth"}, nil
 }
 
-// fakeRules records the namespaces that are updated.
-type fakeRules struct {
-	machine.Rules
-	updated []uint64 // inode numbers
-	err     error
+// idleRules is an engine without any work.
+type idleRules struct{ machine.Rules }
+
+func (idleRules) Wait(context.Context, namespace.Identity) error { return nil }
+func (idleRules) Run(ctx context.Context) error                  { <-ctx.Done(); return nil }
+
+func running(id, port string) workload.Record {
+	return workload.Record{ID: id, Phase: workload.Running, Device: workload.Device{Port: port}}
 }
 
-func (r *fakeRules) Update(id namespace.Identity, _ []nsrules.Client) {
-	r.updated = append(r.updated, id.Inode)
-}
-func (r *fakeRules) Wait(context.Context, namespace.Identity) error { return r.err }
-func (r *fakeRules) Settle(...namespace.Identity)                   {}
-func (r *fakeRules) Revert(namespace.Identity)                      {}
-func (r *fakeRules) Run(ctx context.Context) error                  { <-ctx.Done(); return nil }
-
-func newManager(t *testing.T, c Config) *Manager {
+// newManager returns a Manager on a host that has the given ports.
+func newManager(t *testing.T, c Config, ports ...string) *Manager {
 	host := &fakeHost{ports: map[string]bool{}, tasks: map[string]func(context.Context) ([]string, error){}}
+	for _, port := range ports {
+		host.ports[port] = true
+	}
 	c.Host, c.Machine, c.Log = host, machine.Real(), slog.New(slog.DiscardHandler)
-	c.Machine.Kernel, c.Machine.Rules = fakeKernel{c.Machine.Kernel, host}, new(fakeRules)
+	c.Machine.Kernel, c.Machine.Rules = fakeKernel{c.Machine.Kernel, host}, idleRules{}
 	c.Rules = rules.New(rules.Config{Machine: c.Machine})
-	c.Gateways, c.Bus = noGateways{}, gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
+	c.HostAddrs, c.Bus = noGateways{}, gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
 	c.Hooks.Readdressed, c.Hooks.Gone = func() {}, func(store.Attachment) {}
+	c.Hooks.Admit = func(context.Context, store.Attachment) error { return nil }
 	if c.Hooks.Linger == nil {
 		c.Hooks.Linger = func(store.Attachment, time.Time) time.Duration { return 0 }
 	}
@@ -126,30 +137,33 @@ type noAccess struct{ machine.Access }
 
 func (noAccess) Sealed([]string) map[string]bool { return nil }
 
-type noGateways struct{ Gateways }
+type noGateways struct{ services.HostAddrs }
 
 func (noGateways) Addresses() []netip.Prefix { return nil }
 
 // runWith runs a Manager in a synctest bubble. It has an attachment with an interface for each ID.
 func runWith(t *testing.T, c Config, ids ...string) (*Manager, *fakeHost) {
+	var ports []string
 	for _, id := range ids {
-		c.Known = append(c.Known, store.Attachment{ID: id, Port: "port-" + id})
+		c.Known = append(c.Known, running(id, "port-"+id))
+		ports = append(ports, "port-"+id)
 	}
-	m := newManager(t, c)
+	m := newManager(t, c, ports...)
 	host := m.cfg.Host.(*fakeHost)
-	for _, att := range c.Known {
-		host.ports[att.Port] = true
-	}
-	var running sync.WaitGroup
-	running.Go(func() { _ = m.Run(t.Context()) })
-	t.Cleanup(running.Wait)
+
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = m.Run(t.Context()) })
+	t.Cleanup(wg.Wait)
 	time.Sleep(time.Second)
 	return m, host
 }
 
 // TestMissing checks that the exit of a container is not a fault, but the loss of its interface is.
 func TestMissing(t *testing.T) {
-	list := []store.Attachment{{ID: "ended", NetNS: "/proc/0/ns/net", Port: "p1"}, {ID: "runs", NetNS: "/proc/self/ns/net", Port: "p2"}}
+	list := []store.Attachment{
+		{ID: "ended", Device: workload.Device{NetNS: "/proc/0/ns/net", Port: "p1"}},
+		{ID: "runs", Device: workload.Device{NetNS: "/proc/self/ns/net", Port: "p2"}},
+	}
 	require.Equal(t, []string{"runs"}, newManager(t, Config{}).Missing(list, nil))
 }
 
@@ -179,7 +193,7 @@ func TestGracePeriod(t *testing.T) {
 
 		synctest.Wait()
 		r := m.reconciler
-		require.Zero(t, len(r.lost)+len(r.timers), "nothing is remembered")
+		require.Zero(t, len(r.timers), "nothing is remembered")
 		require.Len(t, r.jobs.byID, 1)
 	})
 }

@@ -82,7 +82,7 @@ func New(c Config) *Manager {
 	m := &Manager{
 		cfg:       c,
 		calls:     c.Attachments.Calls(),
-		directory: c.Attachments.Moves.Directory,
+		directory: c.Attachments.Directory,
 		applying:  semaphore.NewWeighted(1),
 		yielding:  semaphore.NewWeighted(1),
 	}

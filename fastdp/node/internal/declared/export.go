@@ -9,7 +9,6 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/movable"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/compose"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/peer"
@@ -236,7 +235,7 @@ func (m *Manager) addMovables(all parts, networks networksByID) error {
 }
 
 func workloadOfRecord(r movable.Record) (backup.Workload, error) {
-	att, err := r.ApplyTo(store.Attachment{ID: r.ID, Kept: store.Kept{Keep: true, Born: r.Born}})
+	att, err := r.Workload()
 	return workloadOf(att), err
 }
 

@@ -77,7 +77,7 @@ func (r *run) applyExposure(ctx context.Context, saved backup.Exposure, present 
 		if n.ID == "" {
 			return r.cfg.HostAddrs.Add(saved.Address, !saved.NoMasquerade)
 		}
-		_, err := r.cfg.Attachments.Networks.Expose(ctx, n.ID) // it uses the claimed address
+		_, err := r.cfg.Attachments.Expose(ctx, n.ID) // it uses the claimed address
 		return err
 	})
 	if !created {

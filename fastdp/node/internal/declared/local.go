@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/fastdp/allow"
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/link/netmac"
@@ -49,7 +50,7 @@ func (m *Manager) local() (h backup.Host, err error) {
 			h.Exposed = append(h.Exposed, backup.Exposure{Address: addr, Network: n.Name})
 		}
 
-		if att.Keep && !att.Incoming {
+		if att.Keep && att.Phase != workload.Incoming {
 			w := workloadOf(m.withNames(att, byContainer[att.ID]))
 			w.Network = networks.nameOf(att.NetworkID)
 			if att.RulesLost { // applying the backup must not open the workload
@@ -66,7 +67,7 @@ func (m *Manager) local() (h backup.Host, err error) {
 // workload cannot have records.
 func (m *Manager) withNames(att store.Attachment, records []store.Name) store.Attachment {
 	for _, record := range records {
-		name := m.cfg.Attachments.Names.Scoped(att, []string{strings.TrimSuffix(record.Name, ".")})[0]
+		name := m.cfg.Attachments.Names.Scoped(att.Network, []string{strings.TrimSuffix(record.Name, ".")})[0]
 		if overlayip.Has(att.Addresses, record.Addr) && !slices.Contains(att.Names, name) {
 			att.Names = append(slices.Clip(att.Names), name)
 		}
@@ -112,24 +113,27 @@ func workloadOf(att store.Attachment) backup.Workload {
 // attachmentOf reverses workloadOf, except for Movable. It gives values that were written by hand
 // the form in which Attach stores them.
 func (m *Manager) attachmentOf(w backup.Workload) store.Attachment {
-	att := store.Attachment{
-		ID:            w.ID,
-		TAP:           w.TAP,
-		Network:       w.Network,
-		Addresses:     slices.Clone(w.Addresses),
-		FallbackRoute: w.FallbackRoute,
-		Routes:        w.Routes,
-		Hairpin:       w.Hairpin,
-		Router:        w.Router,
-		Labels:        maps.Clone(w.Labels),
-		Interface:     w.Interface,
-		DHCP:          w.DHCP,
-		Owner:         w.Owner,
-		Queues:        w.Queues,
-		AllowFrom:     canonicalList(w.AllowFrom),
-		AllowTo:       canonicalList(w.AllowTo),
+	att := workload.Record{
+		ID: w.ID,
+		Identity: workload.Identity{
+			TAP:           w.TAP,
+			Network:       w.Network,
+			Addresses:     slices.Clone(w.Addresses),
+			DefaultRoute:  w.DefaultRoute || w.FallbackRoute,
+			FallbackRoute: w.FallbackRoute,
+			Routes:        w.Routes,
+			Hairpin:       w.Hairpin,
+			Router:        w.Router,
+			Labels:        maps.Clone(w.Labels),
+			AllowFrom:     canonicalList(w.AllowFrom),
+			AllowTo:       canonicalList(w.AllowTo),
+		},
+		Device: workload.Device{
+			Interface:    w.Interface,
+			Owner:        w.Owner,
+			GuestOptions: workload.GuestOptions{DHCP: w.DHCP, Queues: w.Queues},
+		},
 	}
-	att.DefaultRoute = w.DefaultRoute || w.FallbackRoute
 
 	first4 := dhcp.FirstIPv4(w.Addresses)
 	if w.Gateway.IsValid() {
@@ -143,9 +147,9 @@ func (m *Manager) attachmentOf(w backup.Workload) store.Attachment {
 	att.MAC = mac.String()
 
 	names := m.cfg.Attachments.Names
-	att.Names = names.Scoped(att, slices.Clone(w.Names))
+	att.Names = names.Scoped(att.Network, slices.Clone(w.Names))
 	if w.Service != "" {
-		att.Service = m.fullName(names.Scoped(att, []string{w.Service})[0])
+		att.Service = m.fullName(names.Scoped(att.Network, []string{w.Service})[0])
 	}
 	return att
 }

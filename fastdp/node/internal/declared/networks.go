@@ -126,7 +126,7 @@ func (r *run) join(name string, addrs ...netip.Prefix) (network.Network, error) 
 			return n, fmt.Errorf("its address %s is not in the present network %s", p, n)
 		}
 	}
-	return n, r.cfg.Attachments.Networks.Supported()
+	return n, r.cfg.Attachments.SupportsNetworks()
 }
 
 // inNetwork appends the name of a named network to the description of an item.

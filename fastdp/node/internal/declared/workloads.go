@@ -32,7 +32,7 @@ func (r *run) applyWorkload(ctx context.Context, saved backup.Workload, present 
 		return
 	}
 
-	if other, known := r.cfg.Attachments.Get(want.ID); known && !other.Pending {
+	if other, known := r.cfg.Attachments.Get(want.ID); known && !other.IsPlaceholder() {
 		r.report(item, backup.Differs, "another workload on this host has the ID; detach it first")
 		return
 	}

@@ -174,8 +174,7 @@ func (m *Manager) handleYield(ctx context.Context, from peer.Name, request yield
 // IPv4 address. The address of the other IP family stays.
 func (m *Manager) rejoin(ctx context.Context, networkID string, request yieldRequest) error {
 	others := filter(m.cfg.Pools.Addresses(request.Owner), func(p netip.Prefix) bool { return p != request.Addr })
-	networks := m.cfg.Attachments.Networks
-	if err := networks.Hide(ctx, networkID); err != nil {
+	if err := m.cfg.Attachments.Hide(ctx, networkID); err != nil {
 		return err
 	}
 
@@ -184,7 +183,7 @@ func (m *Manager) rejoin(ctx context.Context, networkID string, request yieldReq
 		claimErr = errors.Join(claimErr, m.cfg.Pools.Claim(ctx, request.Owner, p))
 	}
 
-	_, err := networks.Expose(ctx, networkID)
+	_, err := m.cfg.Attachments.Expose(ctx, networkID)
 	return errors.Join(claimErr, err)
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/fastdp/ipsec"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/simulated"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
@@ -29,7 +30,7 @@ import (
 )
 
 // ErrUnsupported is node.ErrUnsupported.
-var ErrUnsupported = errors.New("not supported by the daemon's configuration")
+var ErrUnsupported = workload.ErrUnsupported
 
 // Host is the part of [hostnet.Host] that a node uses.
 type Host interface {
@@ -90,6 +91,9 @@ type Machine struct {
 	ServeDNS func(zoneOf func(client netip.Addr) dnsserver.Zone, screener dnsscreen.Screener)
 	// Crashing is set while a simulated machine kills its node, which then does not announce its stop.
 	Crashing atomic.Bool
+	// BeforeStep, if not nil, is called before each step of a change to a workload that may be undone. An error
+	// fails that step.
+	BeforeStep func(id, step string) error
 
 	links *wiring.LinkCache // nil on a simulated machine
 }
@@ -123,6 +127,8 @@ type Devices interface {
 	Addresses6(device string) ([]netip.Prefix, error)
 	RemoveAddress(device string, addr netip.Prefix) error
 	RemovePair(port string) error
+	// Held reports whether a program has a TAP device open. If the kernel cannot tell, it reports true.
+	Held(port string) bool
 }
 
 // Routing is the host's IP stack.

@@ -67,6 +67,8 @@ func (linux) RemoveAddress(name string, addr netip.Prefix) error {
 }
 func (linux) RemovePair(port string) error { return device.RemovePair(port) }
 
+func (linux) Held(port string) bool { return device.Held(port) }
+
 func (linux) IPv6Enabled() bool { return device.IPv6Enabled() }
 
 func (linux) Overlap(r netip.Prefix, except ...string) (string, error) {

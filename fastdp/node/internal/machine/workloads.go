@@ -24,7 +24,18 @@ func (m *Machine) Present(att store.Attachment) bool {
 		return false
 	}
 	link, err := m.Lookup(att.Port)
-	return link.Kind == "veth" || link.Kind == "tuntap" && att.TAP || err != nil && !errors.Is(err, device.ErrNoDevice)
+	if err != nil {
+		return !errors.Is(err, device.ErrNoDevice)
+	}
+
+	// Another program's TAP device outlasts its guest's record, and may be replaced under the same name.
+	return link.Kind == "veth" || (att.TAP && link.Guest() != nil)
+}
+
+// IsGuest reports whether a port exists, and is the TAP device of a guest.
+func (m *Machine) IsGuest(port string) bool {
+	link, _ := m.Lookup(port) // a missing device is no guest
+	return link.Guest() != nil
 }
 
 // Gone reports whether a path no longer leads to a namespace. If the identity is unknown, any namespace counts.

@@ -65,7 +65,7 @@ func (i Identity) Encode() string {
 func (i Identity) fields() fields { return parseFields([]byte(i.Encode())) }
 
 // WithChanges returns i with the changes that have turned base into local. base is a result of
-// [Identity.Encode]. The health is always local, because only the workload's host can observe it.
+// [Identity.Encode]. The health and the device are always local, because only the workload's host knows them.
 func (i Identity) WithChanges(base string, local Identity) Identity {
 	merged, changed := i.fields(), local.fields()
 	for _, key := range changed.differences(parseFields([]byte(base))) {
@@ -75,6 +75,7 @@ func (i Identity) WithChanges(base string, local Identity) Identity {
 	var result Identity
 	_ = json.Unmarshal(merged.encode(), &result) // each field comes from an Identity
 	result.Health = local.Health
+	result.Device = local.Device
 	return result
 }
 

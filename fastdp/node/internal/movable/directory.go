@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -28,6 +29,8 @@ type Config struct {
 	Pools    overlayip.Pools
 	Networks *network.Registry // nil if there are no IPv4 addresses
 	Expected []netip.Addr      // as for Expect
+	// Established says that this host has had workloads before this run.
+	Established bool
 	// Changed is called with the ID of a record that has changed. It must not block.
 	Changed func(id string)
 	Log     *slog.Logger
@@ -39,6 +42,7 @@ type Directory struct {
 	cfg          Config
 	shared       *gossip.Map
 	synced       chan struct{} // closed after the first synchronization, or syncTimeout
+	informed     atomic.Bool   // see WaitKnown
 	republishDue chan struct{}
 	holdDue      chan struct{}
 
@@ -72,6 +76,7 @@ func Open(c Config) (*Directory, error) {
 		d.insert(e)
 		d.outdated[e.ID] = true
 	}
+	d.informed.Store(c.Established || len(stored) > 0 || c.Store.Get(store.KeyInformed, new(bool)))
 
 	if err := d.announceExpected(c.Expected); err != nil {
 		return nil, err
@@ -85,6 +90,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { d.follow(ctx) })
+	wg.Go(func() { _ = d.WaitKnown(ctx) }) // the next run must know that this run has reached a peer
 	wg.Go(func() { d.followExpected(ctx) })
 	wg.Go(func() { d.republish(ctx) })
 	wg.Go(func() { d.holdAddresses(ctx) })

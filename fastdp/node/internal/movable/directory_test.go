@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam"
@@ -27,7 +28,7 @@ import (
 var firstAddr = netip.MustParsePrefix("10.32.0.1/24")
 
 func newRecord() Record {
-	return Record{ID: "vm", Born: 10, Term: 1, Host: 1, Identity: Identity{Addresses: []netip.Prefix{firstAddr}}}
+	return Record{ID: "vm", Born: 10, Term: 1, Host: 1, Identity: Identity{Identity: workload.Identity{Addresses: []netip.Prefix{firstAddr}}}}
 }
 
 func encode(r Record) json.RawMessage {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/ipam/network"
 )
@@ -90,7 +91,7 @@ func gatewayID(networkID string, addr netip.Prefix) string {
 func (d *Directory) recordGateway(networkID string, addr netip.Prefix) error {
 	id := gatewayID(networkID, addr)
 	addrs := []netip.Prefix{addr}
-	r := Record{ID: id, Born: time.Now().UnixMilli(), Term: d.Get(id).Term, Identity: Identity{Addresses: addrs, NetworkID: networkID}}
+	r := Record{ID: id, Born: time.Now().UnixMilli(), Term: d.Get(id).Term, Identity: Identity{Identity: workload.Identity{Addresses: addrs, NetworkID: networkID}}}
 	return d.Assign(r, d.cfg.Bus.Self())
 }
 

@@ -3,49 +3,44 @@ package movable
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/node/internal/store"
-	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
-// An Identity is the part of an attachment that moves with its workload.
+// An Identity is a workload.Identity as hosts exchange it.
 type Identity struct {
-	TAP           bool              `json:"tap,omitempty"`
-	MAC           string            `json:"mac,omitempty"`
-	Addresses     []netip.Prefix    `json:"addresses,omitempty"`
-	Network       string            `json:"network,omitempty"`
-	NetworkID     string            `json:"networkID,omitempty"`
-	SharedGateway netip.Prefix      `json:"gateway,omitzero"`
-	DefaultRoute  bool              `json:"defaultRoute,omitempty"`
-	FallbackRoute bool              `json:"fallbackRoute,omitempty"`
-	Routes        string            `json:"routes,omitempty"`
-	Hairpin       bool              `json:"hairpin,omitempty"`
-	Router        bool              `json:"router,omitempty"`
-	Names         []string          `json:"names,omitempty"`
-	Service       string            `json:"service,omitempty"`
-	Health        string            `json:"health,omitempty"`
-	Labels        map[string]string `json:"labels,omitempty"`
+	workload.Identity
 
-	// The lists are text, so that a host still reserves the addresses if it does not know a later release's syntax.
+	// These fields replace the embedded lists, which are nil. They are text, so that a host still
+	// reserves the addresses if it does not know a later release's syntax.
 	AllowFrom string `json:"allowFrom,omitempty"`
 	AllowTo   string `json:"allowTo,omitempty"`
+
+	// Device is nil for a namespace, and in a record that release 0.7 has written.
+	Device *deviceOptions `json:"device,omitempty"`
 }
 
-// IdentityOf returns the identity in an attachment.
-func IdentityOf(att store.Attachment) Identity {
-	health := att.Health
-	if health == nodeext.Exited { // it describes only this host's interface
-		health = ""
+// deviceOptions are the options of a guest's device on its current host.
+type deviceOptions struct {
+	DHCP   bool `json:"dhcp,omitempty"`
+	Queues int  `json:"queues,omitempty"`
+}
+
+// IdentityOf returns the identity in a workload's record.
+func IdentityOf(att workload.Record) Identity {
+	i := Identity{
+		Identity:  att.Portable(),
+		AllowFrom: listText(att.AllowFrom),
+		AllowTo:   listText(att.AllowTo),
 	}
-	return Identity{
-		TAP: att.TAP, MAC: att.MAC, Addresses: att.Addresses, Network: att.Network, NetworkID: att.NetworkID,
-		SharedGateway: att.SharedGateway, DefaultRoute: att.HasDefaultRoute(), FallbackRoute: att.FallbackRoute,
-		Routes: att.Routes, Hairpin: att.Hairpin, Router: att.Router,
-		Names: att.Names, Service: att.Service, Health: health, Labels: att.Labels,
-		AllowFrom: listText(att.AllowFrom), AllowTo: listText(att.AllowTo),
+	i.Identity.AllowFrom = nil
+	i.Identity.AllowTo = nil
+
+	if att.TAP && !att.Undecided {
+		i.Device = &deviceOptions{DHCP: att.DHCP, Queues: att.Queues}
 	}
+	return i
 }
 
 // Equal reports whether two identities are the same. An empty slice or map equals nil.
@@ -53,28 +48,33 @@ func (i Identity) Equal(other Identity) bool {
 	return i.Encode() == other.Encode()
 }
 
-// ApplyTo returns an attachment with its identity replaced.
-func (i Identity) ApplyTo(att store.Attachment) (store.Attachment, error) {
+// parse returns the identity with its lists. id is for the error.
+func (i Identity) parse(id string) (workload.Identity, error) {
 	from, errFrom := parseList(i.AllowFrom)
 	to, errTo := parseList(i.AllowTo)
 	if err := errors.Join(errFrom, errTo); err != nil {
-		return att, fmt.Errorf("read the access rules of %s: %w; upgrade this host", att.ID, err)
+		return workload.Identity{}, fmt.Errorf("read the access rules of %s: %w; upgrade this host", id, err)
 	}
-	att.AllowFrom, att.AllowTo = from, to
-	att.TAP = i.TAP
-	att.MAC = i.MAC
-	att.Addresses = i.Addresses
-	att.Network, att.NetworkID = i.Network, i.NetworkID
-	att.SharedGateway = i.SharedGateway
-	att.DefaultRoute, att.FallbackRoute = i.DefaultRoute, i.FallbackRoute
-	att.Routes = i.Routes
-	att.Hairpin = i.Hairpin
-	att.Router = i.Router
-	att.Names = i.Names
-	att.Service = i.Service
-	att.Health = i.Health
-	att.Labels = i.Labels
-	return att, nil
+
+	parsed := i.Identity
+	parsed.AllowFrom = from
+	parsed.AllowTo = to
+	return parsed, nil
+}
+
+// Workload returns the workload that a live record describes, as if it were parked.
+func (r Record) Workload() (workload.Record, error) {
+	identity, err := r.parse(r.ID)
+
+	att := workload.Record{ID: r.ID, Phase: workload.Unplugged, Identity: identity}
+	att.Keep = true
+	att.Born = r.Born
+	att.Undecided = r.TAP && r.Device == nil
+	if r.Device != nil {
+		att.DHCP = r.Device.DHCP
+		att.Queues = r.Device.Queues
+	}
+	return att, err
 }
 
 func listText(l *allow.List) string {

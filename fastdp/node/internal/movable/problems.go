@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/diagnose"
 )
@@ -21,6 +22,15 @@ func (d *Directory) Problems(attachments []store.Attachment) (list []problem.Pro
 		if !att.Movable() && d.IsHere(d.Get(att.ID)) {
 			p := problem.WorkloadStranded.New(att.ID, "the movable workload %s belongs on this host, but another workload has its ID", att.ID)
 			p.Remedy = "detach " + att.ID + " once; the movable workload is then parked here"
+			list = append(list, p)
+		}
+	}
+
+	for _, att := range attachments {
+		r := d.Get(att.ID)
+		if att.Phase != workload.Pending && decide(att, r, d.cfg.Bus.Self().Name) == doReport {
+			p := problem.WorkloadStranded.New(att.ID, "%s cannot move, because another movable workload on %s has the same ID", att.ID, r.Place())
+			p.Remedy = "detach one of them on its host; until then, other hosts may allocate the addresses of this one"
 			list = append(list, p)
 		}
 	}

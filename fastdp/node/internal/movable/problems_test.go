@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/fastdp/node/problem"
 )
 
@@ -21,7 +22,11 @@ func TestSecondOwnerIsListedWithoutAllocation(t *testing.T) {
 	d.Learn(encode(r))
 	require.Empty(t, d.Problems(nil))
 
-	parked := store.Attachment{ID: "parked", Addresses: r.Addresses, Kept: store.Kept{Keep: true}}
+	parked := store.Attachment{
+		ID:       "parked",
+		Lifetime: workload.Lifetime{Keep: true},
+		Identity: workload.Identity{Addresses: r.Addresses},
+	}
 	requireConflict(d.Problems([]store.Attachment{parked}), "parked")
 
 	r.ID = "second"

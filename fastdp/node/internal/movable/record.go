@@ -1,5 +1,5 @@
-// Package movable replicates the identities of the workloads that can move between hosts, and keeps their
-// addresses from being allocated again. docs/protocol/node.md specifies the records.
+// Package movable lets workloads move between hosts. A [Directory] replicates their identities, and keeps their
+// addresses from being allocated again. A [Mover] is one host's side of a move. docs/protocol/node.md specifies both.
 package movable
 
 import (
@@ -27,6 +27,9 @@ type Record struct {
 	// Born is when the workload became movable or was last taken by force, in Unix milliseconds. It tells
 	// workloads with the same ID apart.
 	Born int64 `json:"born"`
+	// Lineage lists Born and the latest earlier values that the ID has had, in ascending order. It is empty in a
+	// record that release 0.7 has written.
+	Lineage []int64 `json:"lineage,omitempty"`
 	// Term increases when Host changes, and Revision when that host changes anything else.
 	Term     uint64    `json:"term"`
 	Revision uint64    `json:"revision"`

@@ -32,7 +32,7 @@ func TestRecordOfLaterRelease(t *testing.T) {
 	d.Learn([]byte(sample))
 	require.Equal(t, "vm", d.WithAddress(netip.MustParseAddr("10.32.0.1")).ID)
 	require.JSONEq(t, sample, string(d.Encoded("vm")), "unknown fields are passed on")
-	_, err := d.Get("vm").ApplyTo(store.Attachment{})
+	_, err := d.Get("vm").Workload()
 	require.ErrorContains(t, err, "upgrade this host", "an unknown list does not open the workload")
 }
 

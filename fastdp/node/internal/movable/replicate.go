@@ -106,9 +106,7 @@ func (d *Directory) synchronize(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	_ = d.shared.WaitSync(ctx) // the stored records have to do
-	for _, value := range d.shared.Prefix(recordKey) {
-		d.Learn(value) // follow may lag behind
-	}
+	d.learnShared()
 	close(d.synced)
 }
 

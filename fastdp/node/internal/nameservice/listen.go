@@ -119,7 +119,7 @@ func (n *Service) overlayPrefixes() []netip.Prefix {
 	for _, att := range n.attachments.HostInterfaces() {
 		prefixes = append(prefixes, att.Addresses...)
 	}
-	for _, gateway := range n.attachments.Moves.SharedGateways() {
+	for _, gateway := range n.attachments.Gateways.Served() {
 		prefixes = append(prefixes, netip.PrefixFrom(gateway.Addr, gateway.Addr.BitLen()))
 	}
 	return prefixes

@@ -72,7 +72,7 @@ func (n *Service) openManualNames(stored []store.Name) *manualNames {
 
 	m := &manualNames{
 		service: n,
-		shared:  n.attachments.Moves.Directory.Shared(),
+		shared:  n.attachments.Directory.Shared(),
 		prefix:  fmt.Sprintf("name/%s/", n.all.router.Self().Name),
 		latest:  maps.Collect(maps.All(versions)),
 	}
@@ -90,7 +90,7 @@ func (n *Service) openManualNames(stored []store.Name) *manualNames {
 
 func (m *manualNames) run(ctx context.Context) error {
 	n := m.service
-	if n.attachments.Moves.Directory.WaitSync(ctx) != nil {
+	if n.attachments.Directory.WaitSync(ctx) != nil {
 		return nil
 	}
 

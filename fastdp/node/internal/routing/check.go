@@ -31,7 +31,7 @@ func (m *Manager) check() error {
 	c := checker{Manager: m, routes: m.cfg.Registry.Routes(), local: sync.OnceValues(m.cfg.Machine.LocalSubnets)}
 	if len(m.records) > 0 {
 		var err error
-		if c.host, err = m.cfg.Attachments.Networks.HostRouting(); err != nil {
+		if c.host, err = m.cfg.Attachments.HostRouting(); err != nil {
 			return err
 		}
 	}

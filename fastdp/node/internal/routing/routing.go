@@ -146,7 +146,7 @@ func (m *Manager) join(ctx context.Context, o network.Offer) error {
 		return nil
 	}
 	if o.NetworkID != "" {
-		_, err := m.cfg.Attachments.Networks.Expose(ctx, o.NetworkID)
+		_, err := m.cfg.Attachments.Expose(ctx, o.NetworkID)
 		return err
 	}
 	addrs, err := m.cfg.Pools.Allocate(ctx, overlayip.HostID, netip.Prefix{})
@@ -264,7 +264,7 @@ func (m *Manager) watch(ctx context.Context) {
 // apply updates the host's firewall and the workloads. Both report their errors in the host's status.
 func (m *Manager) apply() {
 	_ = m.cfg.HostAddrs.Refresh()
-	m.cfg.Attachments.Services.RefreshRoutes()
+	m.cfg.Attachments.Clients.RefreshRoutes()
 }
 
 func (m *Manager) checkAndLog() {

@@ -142,7 +142,7 @@ func (m *Manager) Set(ctx context.Context, att store.Attachment) error {
 		return err
 	}
 	before, after, err := m.set(att)
-	if err != nil || after == nil || att.Pending || before != nil && before.lists == after.lists {
+	if err != nil || after == nil || !att.Phase.HasDevice() || before != nil && before.lists == after.lists {
 		return err
 	}
 	var previous *list
@@ -187,7 +187,7 @@ func (m *Manager) set(att store.Attachment) (before, after *workload, err error)
 	delete(m.lost, att.Port)
 	change := m.collect()
 	change.Ports = map[string]gate.PortChange{att.Port: restrictionOf(att)}
-	if att.Pending && after != nil && !change.Reset {
+	if !att.Phase.HasDevice() && after != nil && !change.Reset {
 		m.kernel.Stage(change)
 		return before, after, nil
 	}
@@ -242,10 +242,14 @@ func (m *Manager) Remove(port string) {
 	delete(m.lost, port)
 	m.mu.Unlock()
 	if known {
-		_ = m.Set(context.Background(), store.Attachment{Port: port}) // the rules of a missing port do no harm, and the host retries
+		var open store.Attachment
+		open.Port = port
+		_ = m.Set(context.Background(), open) // the rules of a missing port do no harm, and the host retries
 	}
-	m.dropAnswers(port)
 }
+
+// Forget drops the DNS answers of a port. Call Remove first.
+func (m *Manager) Forget(port string) { m.dropAnswers(port) }
 
 // replace replaces the workload at a port, and returns its two states. A workload without lists is nil.
 func (m *Manager) replace(att store.Attachment) (before, after *workload) {

@@ -16,6 +16,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/rules/answers"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	record "github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
@@ -79,9 +80,18 @@ type rig struct {
 	leftShortcut bool
 }
 
+func running(id, port string, addrs ...netip.Prefix) store.Attachment {
+	return store.Attachment{
+		ID:       id,
+		Phase:    record.Running,
+		Identity: record.Identity{Addresses: addrs},
+		Device:   record.Device{Port: port},
+	}
+}
+
 func withRig(t *testing.T, test func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, job: store.Attachment{ID: "job", Port: "port", Addresses: []netip.Prefix{netip.PrefixFrom(own, 24)}}}
+		r := &rig{t: t, job: running("job", "port", netip.PrefixFrom(own, 24))}
 		r.start(nil)
 		t.Cleanup(func() { _ = r.Close() })
 		test(t, r)
@@ -179,7 +189,8 @@ func TestWithdrawnAnswerCloses(t *testing.T) {
 
 func TestNextOwnerOfAddressInheritsNoAnswers(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
-		other := store.Attachment{ID: "other", Port: "other", Addresses: r.job.Addresses, AllowTo: r.parse("api.example")}
+		other := running("other", "other", r.job.Addresses...)
+		other.AllowTo = r.parse("api.example")
 		r.allowTo("api.example")
 		require.NoError(t, r.resolve(time.Hour, outside))
 		require.ErrorContains(t, r.Set(t.Context(), other), "could not tell the two apart")

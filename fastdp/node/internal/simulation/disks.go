@@ -89,10 +89,11 @@ func (b backup) readGuests(refusedLists map[int]bool) error {
 			return err
 		}
 
-		att, err := record.ApplyTo(store.Attachment{ID: record.ID, Kept: store.Kept{Keep: record.Live()}})
+		att, err := record.Workload()
 		if err != nil {
 			return err
 		}
+		att.Keep = record.Live()
 		attachments = append(attachments, att)
 	}
 

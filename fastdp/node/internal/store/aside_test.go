@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
 	"github.com/overweave/overweave/mesh/peer"
@@ -15,7 +16,11 @@ import (
 
 var (
 	keptAddr  = netip.MustParsePrefix("fd00::7/64")
-	keptGuest = Attachment{ID: "vm", Addresses: []netip.Prefix{keptAddr}, Kept: Kept{Keep: true}}
+	keptGuest = Attachment{
+		ID: "vm", Phase: workload.Running,
+		Lifetime: workload.Lifetime{Keep: true},
+		Identity: workload.Identity{Addresses: []netip.Prefix{keptAddr}},
+	}
 )
 
 // allocateAs does to the IPv6 file what its allocator does at the start, and returns the holdings.
@@ -121,12 +126,12 @@ func TestBringBackReplacesNoWorkload(t *testing.T) {
 	s := openWithGuest(t)
 	require.NoError(t, startAs(t, s, 2))
 	require.NoError(t, s.SetName(1))
-	require.NoError(t, s.PutAttachments(Attachment{ID: "vm"}))
+	require.NoError(t, s.PutAttachments(Attachment{ID: "vm", Phase: workload.Running}))
 
 	require.NoError(t, startAs(t, s, 1))
 	attachments, err := s.Attachments()
 	require.NoError(t, err)
-	require.Equal(t, []Attachment{{ID: "vm"}}, attachments)
+	require.Equal(t, []Attachment{{ID: "vm", Phase: workload.Running}}, attachments)
 
 	require.NoError(t, s.DeleteAttachment("vm"))
 	require.NoError(t, startAs(t, s, 1))

@@ -1,97 +1,39 @@
 package store
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/netip"
-	"strings"
+	"slices"
 
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/format/boltfile"
-	"github.com/overweave/overweave/internal/host/namespace"
 )
 
-// Attachment is the record of an interface on the overlay. It belongs to a workload, or to the host itself in a
-// named network. node.Workload documents most of the fields. The slices, the lists and the map are never modified in place.
-type Attachment struct {
-	ID        string            `json:"id"`
-	Container string            `json:"container,omitempty"` // the owner of the DNS records, if that is not ID
-	NetNS     string            `json:"netns"`
-	Interface string            `json:"interface"`
-	Port      string            `json:"port"`
-	TAP       bool              `json:"tap,omitempty"`
-	Addresses []netip.Prefix    `json:"addresses"`
-	Names     []string          `json:"names,omitempty"`
-	Gateway   netip.Addr        `json:"gateway,omitzero"`
-	Gateway6  netip.Addr        `json:"gateway6,omitzero"`
-	MTU       int               `json:"mtu,omitempty"`
-	Hairpin   bool              `json:"hairpin,omitempty"`
-	Router    bool              `json:"router,omitempty"`
-	Network   string            `json:"network,omitempty"`
-	NetworkID string            `json:"networkID,omitempty"`
-	Service   string            `json:"service,omitempty"`
-	Health    string            `json:"health,omitempty"`
-	Routes    string            `json:"routes,omitempty"` // empty for the node's default
-	Sharers   []nodeext.Sharer  `json:"sharers,omitempty"`
-	Labels    map[string]string `json:"labels,omitempty"`
-	Pending   bool              `json:"pending,omitempty"` // the interface is new, and the hooks have not admitted it yet
-	MAC       string            `json:"-"`                 // see attachmentRecord
-	Adopted   bool              `json:"-"`
+// Attachment is the record of an interface on the overlay.
+type Attachment = workload.Record
 
-	DHCP   bool `json:"dhcp,omitempty"`
-	Owner  int  `json:"tapOwner,omitempty"`
-	Queues int  `json:"tapQueues,omitempty"`
-
-	// Namespace identifies the namespace that NetNS led to. Compare only this field, because paths are reused. It is
-	// zero for a TAP device, and until the namespace has been found.
-	Namespace namespace.Identity `json:"netnsIdentity,omitzero"`
-	// Entry is a path by which this process reaches the namespace if NetNS does not lead there.
-	Entry string `json:"-"`
-	// FallbackRoute gives the default routes a high metric.
-	FallbackRoute bool `json:"fallbackRoute,omitempty"`
-	// Surplus lists addresses that are allocated to the attachment but are not on its interface, while the hooks
-	// decide about them. If the process is killed meanwhile, the next run frees them.
-	Surplus []netip.Prefix `json:"surplus,omitempty"`
-
-	AllowFrom *allow.List `json:"allowFrom,omitempty"`
-	AllowTo   *allow.List `json:"allowTo,omitempty"`
-
-	Kept `json:"-"` // see keptLabel
-}
-
-// Restricted reports whether the attachment has access rules.
-func (a Attachment) Restricted() bool { return a.AllowFrom != nil || a.AllowTo != nil }
-
-// HasDefaultRoute reports whether a request has asked for default routes.
-func (a Attachment) HasDefaultRoute() bool {
-	return a.DefaultRoute || a.Gateway.IsValid() || a.Gateway6.IsValid()
-}
-
-// Path returns the path by which this process last reached the attachment's namespace.
-func (a Attachment) Path() string { return cmp.Or(a.Entry, a.NetNS) }
-
-// Ref returns a reference to the attachment's namespace.
-func (a Attachment) Ref() namespace.Ref { return namespace.Ref{Path: a.Path(), Identity: a.Namespace} }
-
-// IsHost reports whether the attachment is the host's own membership in a named network.
-func (a Attachment) IsHost() bool { return strings.HasPrefix(a.ID, overlayip.HostNetworkPrefix) }
-
-// NetworkSubnet returns the IPv4 subnet of the attachment's named network, or zero.
-func (a Attachment) NetworkSubnet() netip.Prefix {
-	if v4, _ := overlayip.Split(a.Addresses); a.Network != "" && len(v4) > 0 {
-		return v4[0].Masked()
-	}
-	return netip.Prefix{}
-}
-
-// attachmentRecord is the stored form of an attachment, which every release must be able to read.
+// attachmentRecord is the stored form of a record, which every release must be able to read. Where a
+// field has the same JSON key as a field of an embedded struct, encoding/json ignores the embedded field.
 type attachmentRecord struct {
-	Attachment
+	ID string `json:"id"`
+	workload.Identity
+	workload.Device
+
+	Container string           `json:"container,omitempty"`
+	Sharers   []nodeext.Sharer `json:"sharers,omitempty"`
+	Surplus   []netip.Prefix   `json:"surplus,omitempty"`
+	Pending   bool             `json:"pending,omitempty"`
+
+	// Gateway4 is Device.Gateway. The shared gateway is part of the label keptLabel.
+	Gateway4 netip.Addr `json:"gateway,omitzero"`
 	// DualStack holds all addresses if any is IPv6. Releases without IPv6 cannot repair such an attachment,
 	// so they must see only the IPv4 addresses.
 	DualStack []netip.Prefix `json:"dualStack,omitempty"`
@@ -101,10 +43,14 @@ type attachmentRecord struct {
 	// workload uses OtherMAC.
 	PodMAC   string `json:"mac,omitempty"`
 	OtherMAC string `json:"otherMAC,omitempty"`
-	// FullFrom and FullTo hold the lists that release 0.6 cannot parse. AllowFrom and AllowTo then hold narrower lists. That
-	// release drops the two fields when it rewrites a record, so they never override a list that it has set.
-	FullFrom string `json:"allowFromFull,omitempty"`
-	FullTo   string `json:"allowToFull,omitempty"`
+
+	// From and To are the lists as far as release 0.6 can parse them. If they are narrower than the real lists,
+	// FullFrom and FullTo hold those. That release drops the two fields when it rewrites a record, so they never
+	// override a list that it has set.
+	From     *allow.List `json:"allowFrom,omitempty"`
+	To       *allow.List `json:"allowTo,omitempty"`
+	FullFrom string      `json:"allowFromFull,omitempty"`
+	FullTo   string      `json:"allowToFull,omitempty"`
 }
 
 type pod struct {
@@ -113,35 +59,76 @@ type pod struct {
 	UID       string `json:"uid,omitempty"`
 }
 
-func recordOf(a Attachment) attachmentRecord {
-	r := attachmentRecord{Attachment: a, OtherMAC: a.MAC}
-	r.Labels = storedLabels(a.Labels, a.Kept)
-	r.AllowFrom, r.FullFrom = storedList(a.AllowFrom)
-	r.AllowTo, r.FullTo = storedList(a.AllowTo)
-	if v4, v6 := overlayip.Split(a.Addresses); len(v6) > 0 {
-		r.Addresses, r.DualStack = append([]netip.Prefix{}, v4...), a.Addresses
+func recordOf(a workload.Record) attachmentRecord {
+	r := attachmentRecord{
+		ID:        a.ID,
+		Identity:  a.Identity,
+		Device:    a.Device,
+		Container: a.Container,
+		Sharers:   a.Sharers,
+		Surplus:   a.Surplus,
+		Pending:   a.Phase == workload.Pending,
+		Gateway4:  a.Gateway,
 	}
+	r.Labels = storedLabels(a)
+	r.From, r.FullFrom = storedList(a.AllowFrom)
+	r.To, r.FullTo = storedList(a.AllowTo)
+
+	if v4, v6 := overlayip.Split(a.Addresses); len(v6) > 0 {
+		r.Addresses = v4
+		r.DualStack = a.Addresses
+	}
+
 	if name, ok := a.Labels[nodeext.LabelPodName]; ok {
 		r.Pod = &pod{Namespace: a.Labels[nodeext.LabelPodNamespace], Name: name, UID: a.Labels[nodeext.LabelPodUID]}
 	}
 	if r.Pod != nil || a.Adopted {
-		r.PodMAC, r.OtherMAC = a.MAC, ""
+		r.PodMAC = a.MAC
+	} else {
+		r.OtherMAC = a.MAC
 	}
 	return r
 }
 
-func (r attachmentRecord) attachment() Attachment {
-	a := r.Attachment
-	a.Labels, a.Kept = loadedLabels(r.Labels)
-	a.AllowFrom, a.AllowTo = loadedList(r.AllowFrom, r.FullFrom), loadedList(r.AllowTo, r.FullTo)
-	a.MAC, a.Adopted = cmp.Or(r.PodMAC, r.OtherMAC), r.PodMAC != "" && r.Pod == nil
+// attachment reverses recordOf. The file does not say whether the device exists, so the phase assumes that it does.
+func (r attachmentRecord) attachment() workload.Record {
+	a := workload.Record{
+		ID:        r.ID,
+		Phase:     workload.Running,
+		Identity:  r.Identity,
+		Device:    r.Device,
+		Container: r.Container,
+		Sharers:   r.Sharers,
+		Surplus:   r.Surplus,
+		Adopted:   r.PodMAC != "" && r.Pod == nil,
+	}
+	a.Gateway = r.Gateway4
+	a.MAC = cmp.Or(r.PodMAC, r.OtherMAC)
+	a.AllowFrom = loadedList(r.From, r.FullFrom)
+	a.AllowTo = loadedList(r.To, r.FullTo)
+	loadLabels(&a, r.Labels)
+
+	if r.Pending {
+		a.Phase = workload.Pending
+	}
 	if r.DualStack != nil {
 		a.Addresses = r.DualStack
 	}
 	if r.Pod != nil && a.Labels == nil {
-		a.Labels = map[string]string{nodeext.LabelPodNamespace: r.Pod.Namespace, nodeext.LabelPodName: r.Pod.Name, nodeext.LabelPodUID: r.Pod.UID}
+		a.Labels = map[string]string{
+			nodeext.LabelPodNamespace: r.Pod.Namespace,
+			nodeext.LabelPodName:      r.Pod.Name,
+			nodeext.LabelPodUID:       r.Pod.UID,
+		}
 	}
 	return a
+}
+
+// SameEncoding reports whether two records differ at most in what the state file does not hold.
+func SameEncoding(a, b workload.Record) bool {
+	first, errFirst := json.Marshal(recordOf(a))
+	second, errSecond := json.Marshal(recordOf(b))
+	return errFirst == nil && errSecond == nil && bytes.Equal(first, second)
 }
 
 // Attachments returns all stored attachments.
@@ -174,6 +161,25 @@ func (s *Store) PutAttachments(list ...Attachment) error {
 		}
 		return nil
 	})
+}
+
+// UpdateAttachments is like PutAttachments, but writes only the records that differ from the state file.
+func (s *Store) UpdateAttachments(list []workload.Record) error {
+	stored, err := s.Attachments()
+	if err != nil {
+		return err
+	}
+
+	byID := make(map[string]workload.Record, len(stored))
+	for _, a := range stored {
+		byID[a.ID] = a
+	}
+
+	changed := slices.DeleteFunc(slices.Clone(list), func(a workload.Record) bool { return SameEncoding(byID[a.ID], a) })
+	if len(changed) == 0 {
+		return nil
+	}
+	return s.PutAttachments(changed...)
 }
 
 // DeleteAttachment deletes the record of an attachment.

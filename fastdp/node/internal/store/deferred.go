@@ -104,6 +104,13 @@ func (s *Store) PutAttachmentLater(a Attachment) {
 	}
 }
 
+// DeleteAttachmentLater is like PutAttachmentLater for a deletion.
+func (s *Store) DeleteAttachmentLater(id string) {
+	if s != nil {
+		s.deferred.set(bucketAttachments, id, nil)
+	}
+}
+
 // Flush stores all deferred records in one transaction.
 func (s *Store) Flush() error {
 	if s == nil || len(s.deferred.snapshot()) == 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
@@ -17,10 +18,10 @@ func TestDirectWriteReplacesDeferredRecord(t *testing.T) {
 	s, err := Open(prefix)
 	require.NoError(t, err)
 	for _, id := range []string{"deleted", "kept", "replaced"} {
-		s.PutAttachmentLater(Attachment{ID: id, Health: "old"})
+		s.PutAttachmentLater(Attachment{ID: id, Phase: workload.Running, Identity: workload.Identity{Health: "old"}})
 	}
 	require.NoError(t, s.DeleteAttachment("deleted"))
-	require.NoError(t, s.PutAttachments(Attachment{ID: "replaced", Health: "new"}))
+	require.NoError(t, s.PutAttachments(Attachment{ID: "replaced", Phase: workload.Running, Identity: workload.Identity{Health: "new"}}))
 	require.NoError(t, s.Close())
 
 	s, err = Open(prefix)
@@ -28,7 +29,10 @@ func TestDirectWriteReplacesDeferredRecord(t *testing.T) {
 	defer s.Close()
 	stored, err := s.Attachments()
 	require.NoError(t, err)
-	require.Equal(t, []Attachment{{ID: "kept", Health: "old"}, {ID: "replaced", Health: "new"}}, stored)
+	require.Equal(t, []Attachment{
+		{ID: "kept", Phase: workload.Running, Identity: workload.Identity{Health: "old"}},
+		{ID: "replaced", Phase: workload.Running, Identity: workload.Identity{Health: "new"}},
+	}, stored)
 }
 
 // A container's names are withdrawn before its backends, and must not wait for a write that has stalled.
@@ -50,9 +54,9 @@ func TestFailedWriteKeepsDeferredRecord(t *testing.T) {
 	s, err := Open(nodeext.Prefix(t.TempDir() + "/"))
 	require.NoError(t, err)
 	defer s.Close()
-	current := Attachment{ID: "web", Health: "unhealthy"}
+	current := Attachment{ID: "web", Phase: workload.Running, Identity: workload.Identity{Health: "unhealthy"}}
 	s.PutAttachmentLater(current)
-	require.Error(t, s.PutAttachments(Attachment{ID: "web"}, Attachment{}))
+	require.Error(t, s.PutAttachments(Attachment{ID: "web", Phase: workload.Running}, Attachment{}))
 	require.NoError(t, s.Flush())
 	stored, err := s.Attachments()
 	require.NoError(t, err)
@@ -63,7 +67,7 @@ func TestFlushSkipsRecordReplacedInSameTransaction(t *testing.T) {
 	s, err := Open(nodeext.Prefix(t.TempDir() + "/"))
 	require.NoError(t, err)
 	defer s.Close()
-	s.PutAttachmentLater(Attachment{ID: "web"})
+	s.PutAttachmentLater(Attachment{ID: "web", Phase: workload.Running})
 	require.NoError(t, s.update(func(tx *bolt.Tx) error {
 		s.deferred.cancel(tx, bucketAttachments, "web")
 		return s.deferred.write(tx)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/rig/fsynctest"
 )
@@ -78,7 +79,7 @@ func TestCloneKeepsNothingOfItsOriginal(t *testing.T) {
 	original, err := s.IdentityKey(1)
 	require.NoError(t, err)
 	require.NoError(t, s.PutName(dbName))
-	s.PutAttachmentLater(Attachment{ID: "db"})
+	s.PutAttachmentLater(Attachment{ID: "db", Phase: workload.Running})
 
 	require.NoError(t, s.StartOver(2))
 	require.NoError(t, s.Flush())

@@ -7,56 +7,69 @@ import (
 	"net/netip"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
 // bucketMovables maps an ID to a record of package movable.
 var bucketMovables = []byte("movables")
 
-// keptLabel is the label under which a record stores its Kept. Release 0.6 drops unknown fields when it rewrites a
-// record, but preserves the labels.
+// keptLabel is the label under which a record stores the fields of a kept workload. Release 0.6 drops
+// unknown fields when it rewrites a record, but preserves the labels.
 const keptLabel = "overweave.internal/kept"
 
-// Kept holds the fields of an attachment that outlasts its interface. It is zero for any other attachment.
-type Kept struct {
-	Keep bool `json:"keep"`
-	// DefaultRoute says that the workload had default routes on its previous host.
-	DefaultRoute bool `json:"defaultRoute,omitempty"`
-	// SharedGateway is the address at which any host serves the workload as gateway and resolver, or zero.
+// kept is the value of keptLabel.
+type kept struct {
+	workload.Lifetime
+
+	DefaultRoute  bool         `json:"defaultRoute,omitempty"`
 	SharedGateway netip.Prefix `json:"sharedGateway,omitzero"`
-	// Born is as in the cluster's record of a movable workload, and zero for any other workload.
-	Born int64 `json:"born,omitempty"`
-	// Base is the encoded identity of a movable workload when it last agreed with the cluster's
-	// record. If the two differ, Base shows which of them has changed.
-	Base string `json:"base,omitempty"`
-	// Incoming says that the workload is still on another host.
-	Incoming bool `json:"incoming,omitempty"`
-	// RulesLost says that the record has no access rules, although the workload's port was found with
-	// some. Unlike the port, this flag outlasts a reboot.
-	RulesLost bool `json:"rulesLost,omitempty"`
+	Incoming      bool         `json:"incoming,omitempty"`
+	// Left stands for the phases Closed and Departed. Release 0.7 ignores it, and removes the workload
+	// because the cluster's record names another host.
+	Left bool `json:"left,omitempty"`
 }
 
-// Movable reports whether the workload's identity belongs to the cluster.
-func (k Kept) Movable() bool { return k.Born != 0 }
-
-// storedLabels returns the labels with k among them. It drops a label of the caller that has the same key.
-func storedLabels(labels map[string]string, k Kept) map[string]string {
-	stored := maps.Collect(maps.All(labels))
+// storedLabels returns the labels of a record, with keptLabel among them if the workload is kept. It
+// drops a label of the caller that has the same key.
+func storedLabels(a workload.Record) map[string]string {
+	stored := maps.Collect(maps.All(a.Labels))
 	delete(stored, keptLabel)
-	if k.Keep {
-		value, _ := json.Marshal(k) // plain values
-		stored[keptLabel] = string(value)
+	if !a.Keep {
+		return stored
 	}
+
+	value, _ := json.Marshal(kept{ // plain values
+		Lifetime:      a.Lifetime,
+		DefaultRoute:  a.DefaultRoute,
+		SharedGateway: a.SharedGateway,
+		Incoming:      a.Phase == workload.Incoming,
+		Left:          a.Phase == workload.Closed || a.Phase == workload.Departed,
+	})
+	stored[keptLabel] = string(value)
 	return stored
 }
 
-// loadedLabels reverses storedLabels. It modifies its argument.
-func loadedLabels(stored map[string]string) (labels map[string]string, k Kept) {
-	_ = json.Unmarshal([]byte(stored[keptLabel]), &k) // most attachments lack the label
-	delete(stored, keptLabel)
-	if len(stored) == 0 {
-		return nil, k
+// loadLabels reverses storedLabels.
+func loadLabels(a *workload.Record, stored map[string]string) {
+	a.Labels = maps.Clone(stored)
+	delete(a.Labels, keptLabel)
+	if len(a.Labels) == 0 {
+		a.Labels = nil
 	}
-	return stored, k
+
+	var k kept
+	_ = json.Unmarshal([]byte(stored[keptLabel]), &k) // most records lack the label
+	a.Lifetime = k.Lifetime
+	a.DefaultRoute = a.DefaultRoute || k.DefaultRoute
+	a.SharedGateway = k.SharedGateway
+
+	switch {
+	case k.Incoming:
+		a.Phase = workload.Incoming
+	case k.Left:
+		a.Phase = workload.Closed
+	}
 }
 
 // Movables returns the stored records of the cluster's movable workloads.

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
 func TestListsSurviveRollback(t *testing.T) {
@@ -24,9 +25,9 @@ func TestListsSurviveRollback(t *testing.T) {
 	} {
 		list, err := allow.Parse(text)
 		require.NoError(t, err)
-		data, err := json.Marshal(recordOf(Attachment{AllowFrom: list, AllowTo: list}))
+		data, err := json.Marshal(recordOf(Attachment{Phase: workload.Running, Identity: workload.Identity{AllowFrom: list, AllowTo: list}}))
 		require.NoError(t, err)
-		require.Equal(t, Attachment{AllowFrom: list, AllowTo: list}, load(data))
+		require.Equal(t, Attachment{Phase: workload.Running, Identity: workload.Identity{AllowFrom: list, AllowTo: list}}, load(data))
 
 		var released struct{ AllowFrom, AllowTo string }
 		require.NoError(t, json.Unmarshal(data, &released))

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 )
 
@@ -19,8 +20,9 @@ func TestAttachmentOfOldFile(t *testing.T) {
 	old := `{"id":"c1","netns":"/run/netns/c1","interface":"ethwe","port":"vethweplabc","addresses":["10.32.0.1/12"],"names":["web"]}`
 	require.NoError(t, s.db.Update(func(tx *bolt.Tx) error { return tx.Bucket(bucketAttachments).Put([]byte("c1"), []byte(old)) }))
 	want := Attachment{
-		ID: "c1", NetNS: "/run/netns/c1", Interface: "ethwe", Port: "vethweplabc",
-		Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.1/12")}, Names: []string{"web"},
+		ID: "c1", Phase: workload.Running,
+		Identity: workload.Identity{Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.1/12")}, Names: []string{"web"}},
+		Device:   workload.Device{NetNS: "/run/netns/c1", Interface: "ethwe", Port: "vethweplabc"},
 	}
 	got, err := s.Attachments()
 	require.NoError(t, err)
@@ -46,14 +48,20 @@ func TestRecordsSurviveRollback(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, json.Unmarshal(data, to))
 	}
+	running := func(id, mac string, labels map[string]string) Attachment {
+		return Attachment{ID: id, Phase: workload.Running, Identity: workload.Identity{MAC: mac, Labels: labels}}
+	}
+	adopted := running("adopted", mac, nil)
+	adopted.Adopted = true
+
 	for _, tt := range []struct {
 		att      Attachment
 		seen     released
 		returned Attachment
 	}{
-		{Attachment{ID: "pod", MAC: mac, Labels: labels}, released{"pod", mac, &pod{"shop", "web", "1"}}, Attachment{ID: "pod", MAC: mac, Labels: labels}},
-		{Attachment{ID: "adopted", MAC: mac, Adopted: true}, released{"adopted", mac, nil}, Attachment{ID: "adopted", MAC: mac, Adopted: true}},
-		{Attachment{ID: "plain", MAC: mac, Labels: map[string]string{"a": "b"}}, released{ID: "plain"}, Attachment{ID: "plain"}},
+		{running("pod", mac, labels), released{"pod", mac, &pod{"shop", "web", "1"}}, running("pod", mac, labels)},
+		{adopted, released{"adopted", mac, nil}, adopted},
+		{running("plain", mac, map[string]string{"a": "b"}), released{ID: "plain"}, running("plain", "", nil)},
 	} {
 		var seen released
 		var same, returned attachmentRecord

@@ -1,0 +1,136 @@
+package movable
+
+import (
+	"context"
+	"errors"
+
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/mesh/peer"
+)
+
+// Watch waits in the background for the first frame of a kept guest, which may have been saved on another
+// host. It does that once for each device in each run.
+func (v *Mover) Watch(att workload.Record) {
+	if !att.Keep || !att.TAP || !att.Phase.Forwards() {
+		return
+	}
+
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.watched[att.Port] != nil || v.background.Err() != nil {
+		return
+	}
+
+	ctx, cancel := context.WithCancel(v.background)
+	v.watched[att.Port] = cancel
+	v.running.Go(func() {
+		err := v.awaitGuest(ctx, att)
+		if err != nil && ctx.Err() == nil {
+			v.cfg.Log.Warn("guest not announced", "attachment", att.ID, "err", err)
+			v.Unwatch(att.Port) // the next sweep tries again
+		}
+	})
+}
+
+// Unwatch reverses Watch for a device that no longer forwards.
+func (v *Mover) Unwatch(port string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+
+	if cancel := v.watched[port]; cancel != nil {
+		cancel()
+	}
+	delete(v.watched, port)
+}
+
+// awaitGuest waits for a frame from a guest, and then announces the guest and makes this host its host.
+func (v *Mover) awaitGuest(ctx context.Context, att workload.Record) error {
+	if att.Movable() {
+		// The stored record may be outdated. A term that started from it would undo later changes to the lists.
+		if err := v.directory.WaitSync(ctx); err != nil {
+			return err
+		}
+
+		// A host that returns must not attract the traffic of a guest that another host has taken by force.
+		if decide(att, v.directory.Get(att.ID), v.self().Name) == doDepart {
+			return nil
+		}
+	}
+
+	guest := v.cfg.Guest(att)
+	if err := v.cfg.Guests.AwaitFrame(ctx, guest); err != nil {
+		return err
+	}
+
+	announced := make(chan error, 1) // the announcement must not wait for the disk
+	go func() { announced <- v.cfg.Guests.Announce(ctx, guest) }()
+
+	err := v.cfg.Workloads.Update(ctx, att.ID, func(att workload.Record) error {
+		if ctx.Err() != nil { // the device has been replaced
+			return nil
+		}
+		return v.welcome(ctx, att)
+	})
+	return errors.Join(err, <-announced)
+}
+
+// welcome makes this host the host of an incoming guest that has sent a frame.
+func (v *Mover) welcome(ctx context.Context, att workload.Record) error {
+	if decide(att, v.directory.Get(att.ID), v.self().Name) != doFollow {
+		return nil
+	}
+
+	// The names are registered here before the previous host learns of the move and withdraws its own.
+	att, errNames := v.cfg.Workloads.Apply(ctx, att, workload.Arrive{})
+	v.arrive(att.ID, att.Born)
+
+	_, err := v.Settle(ctx, att)
+	return errors.Join(errNames, err)
+}
+
+// arrive starts this host's term for an incoming guest. It needs no other host, because the guest is
+// running here already.
+func (v *Mover) arrive(id string, born int64) {
+	r := v.directory.Get(id)
+	if !r.Live() || r.Born != born || v.directory.IsHere(r) {
+		return
+	}
+
+	// The term starts even if the disk fails, and the store keeps trying.
+	_ = v.directory.Assign(r, v.self())
+	v.cfg.Log.Info("workload arrived", "attachment", id, "peer", r.Place())
+	v.start(func() { v.afterArrival(id, r.Host) })
+}
+
+// afterArrival fetches the answers and connections that a workload has gained during its migration.
+func (v *Mover) afterArrival(id string, source peer.Name) {
+	h, err := v.fetch(v.background, source, fetchRequest{ID: id})
+	if err != nil {
+		v.cfg.Log.Warn("previous host has not handed over the latest connections", "attachment", id, "peer", source, "err", err)
+		return
+	}
+
+	_ = v.cfg.Workloads.Update(v.background, id, func(att workload.Record) error { // it fails only if the node stops
+		v.adopt(att, h)
+		return nil
+	})
+}
+
+// afterDeparture runs when this host has unplugged its copy of a workload. That copy may have attracted the
+// workload's traffic, so the new host announces the workload again.
+func (v *Mover) afterDeparture(att workload.Record, host peer.Name) {
+	errLocal := v.cfg.Guests.AdoptConnections(addrsOf(att.Addresses), nil) // of this host's other workloads
+	errRemote := v.cfg.Calls.Call(v.background, host, announceMethod, att.ID, nil)
+
+	if err := errors.Join(errLocal, errRemote); err != nil {
+		v.cfg.Log.Debug("departure not completed", "attachment", att.ID, "err", err)
+	}
+}
+
+func (v *Mover) handleAnnounce(ctx context.Context, _ peer.Name, id string) (struct{}, error) {
+	return struct{}{}, v.cfg.Workloads.Update(ctx, id, func(att workload.Record) error {
+		v.Unwatch(att.Port)
+		v.Watch(att)
+		return nil
+	})
+}

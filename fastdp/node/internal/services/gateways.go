@@ -1,0 +1,186 @@
+package services
+
+import (
+	"errors"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/overweave/overweave/fastdp/node/internal/machine"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
+	"github.com/overweave/overweave/internal/compose/nodeext"
+	"github.com/overweave/overweave/internal/compose/overlayip"
+)
+
+// HostAddrs provides the host's own addresses in the default network.
+type HostAddrs interface {
+	// Addresses returns the configured addresses.
+	Addresses() []netip.Prefix
+	// Usable returns the addresses that containers may use. If any address is missing, trouble says why.
+	Usable() (list []netip.Prefix, trouble string)
+}
+
+// GatewaysConfig configures Gateways.
+type GatewaysConfig struct {
+	Guests    machine.Guests
+	HostAddrs HostAddrs
+	Expose    bool // the host has, or will get, an address in the default network
+	Terms     nodeext.Terms
+}
+
+// Gateways knows the addresses at which workloads reach their host. It is safe for concurrent use.
+//
+// A saved or migrated workload remembers its gateway and its resolver. Both are therefore a shared
+// gateway, which is one address that every host answers for, instead of the host's own address.
+type Gateways struct {
+	cfg         GatewaysConfig
+	unsupported error // why the host cannot have shared gateways, or nil; constant after Load
+
+	applying sync.Mutex // without it, an older list could reach the kernel last
+
+	mu    sync.Mutex
+	own   map[string][]netip.Prefix  // the host's addresses in named networks, by the ID of its record
+	users map[string]workload.Record // the records that have a shared gateway, by ID
+}
+
+// NewGateways returns a Gateways without any workload.
+func NewGateways(c GatewaysConfig) *Gateways {
+	return &Gateways{cfg: c, own: map[string][]netip.Prefix{}, users: map[string]workload.Record{}}
+}
+
+// Load is like Set for all records of previous runs. It takes over the shared gateways of those runs.
+func (g *Gateways) Load(records []workload.Record) {
+	for _, att := range records {
+		g.replace(att)
+	}
+
+	// The host retries after other errors.
+	if err := g.Apply(); errors.Is(err, errors.ErrUnsupported) {
+		g.unsupported = err
+	}
+}
+
+// Set brings the shared gateways up to date with a record. It fails only if the workload needs a shared
+// gateway. The host retries after any error, and reports it.
+func (g *Gateways) Set(att workload.Record) error {
+	if !g.replace(att) {
+		return nil
+	}
+
+	err := g.Apply()
+	if !att.SharedGateway.IsValid() || !att.Phase.Forwards() {
+		return nil
+	}
+	return err
+}
+
+// replace notes a record, and reports whether the shared gateways may depend on it.
+func (g *Gateways) replace(att workload.Record) (relevant bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if att.IsHost() {
+		delete(g.own, att.ID)
+		if len(att.Addresses) > 0 {
+			g.own[att.ID] = att.Addresses
+		}
+		return true
+	}
+
+	_, wasUser := g.users[att.ID]
+	delete(g.users, att.ID)
+	if !att.SharedGateway.IsValid() {
+		return wasUser
+	}
+	g.users[att.ID] = att
+	return true
+}
+
+// Apply makes the host answer for the shared gateways of its workloads. Call it when the host's own
+// addresses may have changed.
+func (g *Gateways) Apply() error {
+	if g.unsupported != nil {
+		return nil
+	}
+
+	g.applying.Lock()
+	defer g.applying.Unlock()
+	return g.cfg.Guests.SetGateways(g.Served())
+}
+
+// Served returns the shared gateways that this host answers for, sorted by address.
+func (g *Gateways) Served() (list []machine.SharedGateway) {
+	for _, att := range g.distinctUsers() {
+		if addr := g.Shared(att); addr.IsValid() {
+			list = append(list, machine.SharedGateway{Addr: addr, Network: att.NetworkSubnet()})
+		}
+	}
+
+	slices.SortFunc(list, func(a, b machine.SharedGateway) int { return a.Addr.Compare(b.Addr) })
+	return list
+}
+
+// distinctUsers returns one record for each shared gateway, in any order.
+func (g *Gateways) distinctUsers() []workload.Record {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	byGateway := map[netip.Addr]workload.Record{}
+	for _, att := range g.users {
+		byGateway[att.SharedGateway.Addr()] = att
+	}
+	return slices.Collect(maps.Values(byGateway))
+}
+
+// Unsupported returns why the host cannot have shared gateways, or nil.
+func (g *Gateways) Unsupported() error { return g.unsupported }
+
+// CanServe reports whether this host can have an address as a shared gateway in a workload's network.
+func (g *Gateways) CanServe(att workload.Record, addr netip.Addr) bool {
+	if !addr.IsValid() || g.unsupported != nil {
+		return false
+	}
+	return slices.ContainsFunc(g.ownAddresses(att), func(own netip.Prefix) bool { return own.Contains(addr) })
+}
+
+// Shared returns the shared gateway of a workload if this host answers for it, and otherwise zero.
+func (g *Gateways) Shared(att workload.Record) netip.Addr {
+	if addr := att.SharedGateway.Addr(); g.CanServe(att, addr) {
+		return addr
+	}
+	return netip.Addr{}
+}
+
+// HostAddresses returns the addresses at which a workload reaches the host. Its shared gateway comes first.
+func (g *Gateways) HostAddresses(att workload.Record) []netip.Prefix {
+	if g.Shared(att).IsValid() {
+		return append([]netip.Prefix{att.SharedGateway}, g.ownAddresses(att)...)
+	}
+	return g.ownAddresses(att)
+}
+
+// ownAddresses returns the host's own addresses in a workload's network.
+func (g *Gateways) ownAddresses(att workload.Record) []netip.Prefix {
+	if att.Network == "" {
+		return g.cfg.HostAddrs.Addresses()
+	}
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.own[overlayip.HostNetworkPrefix+att.NetworkID]
+}
+
+// Guest describes a workload for [machine.Guests].
+func (g *Gateways) Guest(att workload.Record) machine.Guest {
+	mac, _ := net.ParseMAC(att.MAC) // the host has formatted it
+
+	return machine.Guest{
+		Port:      att.Port,
+		MAC:       mac,
+		Addresses: att.Addresses,
+		Network:   att.NetworkSubnet(),
+		Gateway:   g.Shared(att),
+	}
+}

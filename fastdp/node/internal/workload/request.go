@@ -1,0 +1,55 @@
+package workload
+
+import (
+	"net/netip"
+
+	"github.com/overweave/overweave/internal/compose/nodeext"
+)
+
+// A Request is a node.Request with valid and canonical values. A zero field of Identity or Device
+// asks for no change.
+type Request struct {
+	ID string
+	Identity
+	Device
+
+	Keep     bool
+	Movable  bool
+	Incoming bool
+	Force    bool
+	Resume   bool
+
+	DefaultDHCP bool
+	NoDHCP      bool
+	NoOwner     bool
+
+	// These fields affect only the request, and are not recorded.
+	Subnet           netip.Prefix
+	NoAddress        bool
+	Resolver         bool
+	NoMulticastRoute bool
+	IngressQdisc     bool
+}
+
+// Attach gives a workload a device, or adds to what the workload has. It does not allocate anything:
+// the next record lacks the new addresses, the gateways and the MAC address of a new device.
+//
+// The caller has resolved the names in Request: Network and NetworkID denote a network that exists,
+// Names and Service are in their full form, and Port and Namespace are set.
+type Attach struct {
+	Request
+
+	// Found says that the device exists already.
+	Found bool
+	// Reusable lists those recorded addresses that a new device may use again.
+	Reusable []netip.Prefix
+	// Ignored lists those recorded names that are outside the domain.
+	Ignored []string
+
+	// Source is not nil if the request means a workload that another host has.
+	Source *Source
+	// Arrives says that an incoming workload moves to this host with the request.
+	Arrives bool
+
+	Terms nodeext.Terms
+}
