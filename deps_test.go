@@ -115,7 +115,7 @@ var bans = []ban{
 	{public, "internal/lab/...", "the lab downloads and runs programs, and serves only our own tests"},
 
 	{"internal/engine/... internal/link/...", "internal/host/... internal/compose/... " + public + " !mesh/peer !fastdp/allow", "these small tools are below all parts"},
-	{"internal/host/... !internal/host/wiring", "internal/compose/... " + public + " !fastdp/allow", "these packages know only the kernel"},
+	{"internal/host/... !internal/host/wiring !internal/host/engine", "internal/compose/... " + public + " !fastdp/allow", "these packages know only the kernel"},
 	{"internal/rig/weavetest", "internal/... " + public, "it checks our files as Weave Net would, without our code"},
 
 	{"mesh/internal/... !mesh/internal/simcluster", "mesh", "the router's parts do not know the router"},

@@ -3,16 +3,11 @@ package hostnet
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"net"
 	"net/netip"
-	"slices"
-	"time"
 
-	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
 )
@@ -92,6 +87,31 @@ type Attachment struct {
 	Protect func() error
 }
 
+// forEngine sorts the fields by the part of the engine that uses them.
+func (a Attachment) forEngine() engine.Attachment {
+	return engine.Attachment{
+		Link: device.Attachment{
+			HostName:         a.Port,
+			NetNS:            a.NetNS,
+			TAP:              a.TAP,
+			Guest:            device.GuestOptions{DHCP: a.DHCP, Owner: a.Owner, Queues: a.Queues},
+			Interface:        cmp.Or(a.Interface, device.DefaultInterface),
+			MAC:              a.MAC,
+			Addresses:        a.Addresses,
+			Gateway:          a.Gateway,
+			Gateway6:         a.Gateway6,
+			FallbackRoute:    a.FallbackRoute,
+			NoMulticastRoute: a.NoMulticastRoute,
+			Hairpin:          a.Hairpin,
+			Moved:            a.Moved,
+		},
+		Network:      a.Network,
+		Router:       a.Router,
+		IngressQdisc: a.IngressQdisc,
+		Protect:      a.Protect,
+	}
+}
+
 // PortName returns a device name for [Attachment.Port] that is derived from a hash of the bridge's
 // name and an ID of any length. The result is the same in every release.
 func PortName(bridge, id string) string { return wiring.PortName(cmp.Or(bridge, DefaultBridge), id) }
@@ -119,19 +139,7 @@ var _ Attacher = (*Host)(nil)
 // nothing. If it fails or ctx is cancelled, it undoes its changes. After Close, the error wraps
 // [net.ErrClosed].
 func (h *Host) Attach(ctx context.Context, a Attachment) (mac net.HardwareAddr, err error) {
-	err = h.connect(ctx, a, func(to device.Attachment) (err error) {
-		if a.TAP {
-			mac, err = device.AttachTAP(to)
-			return err
-		}
-		if to.NetNS, err = namespace.Resolve(a.NetNS); err != nil {
-			return err
-		}
-		done, err := device.Attach(ctx, to)
-		mac = done.MAC
-		return err
-	})
-	return mac, err
+	return h.engine().Attach(ctx, a.forEngine())
 }
 
 // Prepare is like Attach for a container runtime that configures the interface itself, as Docker does
@@ -142,126 +150,37 @@ func (h *Host) Attach(ctx context.Context, a Attachment) (mac net.HardwareAddr, 
 // If the result differs from a.MAC, the port drops the interface's frames while the interface has any other MAC
 // address than the result, unless [Config.NoBackstop] is set.
 func (h *Host) Prepare(ctx context.Context, a Attachment) (mac net.HardwareAddr, err error) {
-	if a.TAP {
-		return nil, fmt.Errorf("prepare %s: use Attach for a TAP device", a.Port)
-	}
-	err = h.connect(ctx, a, func(to device.Attachment) (err error) {
-		mac, err = device.Prepare(to)
-		return err
-	})
-	return mac, err
-}
-
-// If another program has just deleted the bridge, Attach waits this long for Run to recreate it.
-const (
-	bridgeRetries       = 20
-	bridgeRetryInterval = 100 * time.Millisecond
-)
-
-// connect replaces the record of a port, applies the port's rules, and only then calls create with the settings
-// for the link. If any of that fails, it restores the previous record.
-func (h *Host) connect(ctx context.Context, a Attachment, create func(device.Attachment) error) (err error) {
-	b := &h.bridge
-	to := device.Attachment{
-		Bridge: b.Name, Owner: b.Name, MTU: b.MTU, HostName: a.Port, Interface: cmp.Or(a.Interface, device.DefaultInterface),
-		MAC: a.MAC, Addresses: a.Addresses, Gateway: a.Gateway, Gateway6: a.Gateway6, FallbackRoute: a.FallbackRoute,
-		NoMulticastRoute: a.NoMulticastRoute, Hairpin: a.Hairpin, NetNS: a.NetNS, TAP: a.TAP, Moved: a.Moved,
-		Guest: device.GuestOptions{DHCP: a.DHCP, Owner: a.Owner, Queues: a.Queues},
-	}
-	if err := cmp.Or(h.checkOpen(), to.Check(), ctx.Err()); err != nil {
-		return err
-	}
-	if to.PortMTU, err = b.ReadPortMTU(); err != nil {
-		return err
-	}
-	if b.Mode == wiring.ModeDirect {
-		to.Join = func(port string) error { return h.ports.join(ctx, port) }
-	}
-	h.firstRule.Do(func() { _ = h.firewall.Check() }) // Status reports the errors
-	h.gate.SetNetworksExist(h.networksExist())
-	defer h.portChanged(a.Port)
-	p := h.ports.lock(a.Port)
-	defer h.ports.unlock(p)
-	before := h.record(a.Port)
-	next, err := h.nextRecord(a, before)
-	if err != nil {
-		return err
-	}
-	if next.MAC != nil {
-		to.MAC = next.MAC
-	}
-	to.Protect = func(index int) error {
-		_, err := h.gate.Filter(a.Port, index)
-		if err == nil && a.Protect != nil {
-			err = a.Protect()
-		}
-		if err != nil {
-			return err
-		}
-		return h.serveDHCP(next, index)
-	}
-	if err = h.setRecord(p, next); err == nil {
-		err = h.onceBridgeExists(ctx, func() error { return create(to) })
-	}
-	if err == nil && before.Attached && before.link.hairpin != a.Hairpin && b.Mode != wiring.ModeDirect {
-		err = device.SetHairpin(a.Port, a.Hairpin) // create sets it only when the device joins the bridge
-	}
-	if err == nil {
-		return nil
-	}
-	_ = h.setRecord(p, before) // Run retries
-	if !before.Attached {
-		err = errors.Join(err, h.ports.leave(context.WithoutCancel(ctx), p))
-	}
-	return err
-}
-
-// onceBridgeExists calls f, and repeats the call while the bridge is missing.
-func (h *Host) onceBridgeExists(ctx context.Context, f func() error) error {
-	err := f()
-	for try := 0; try < bridgeRetries && errors.Is(err, device.ErrNoDevice); try++ {
-		h.reconciler.Poke()
-		if err = backoff.Sleep(ctx, bridgeRetryInterval); err == nil {
-			err = f()
-		}
-	}
-	return err
+	return h.engine().Prepare(ctx, a.forEngine())
 }
 
 // Detach removes a TAP device, or a container's veth pair with its addresses and routes. It does
 // not need the namespace, and it succeeds if the pair no longer exists. Call it also for containers
 // that have exited, so that the Host forgets them.
 func (h *Host) Detach(ctx context.Context, port string) error {
-	if err := cmp.Or(h.checkOpen(), device.CheckNames(port)); err != nil {
-		return err
-	}
-	defer h.portChanged(port)
-	p := h.ports.lock(port)
-	defer h.ports.unlock(p)
-	if err := errors.Join(h.ports.leave(ctx, p), device.RemovePair(port)); err != nil {
-		return err
-	}
-	_ = h.setRecord(p, record{Port: gate.Port{Name: port}}) // the rules of a missing port do no harm, and Run retries
-	return nil
+	return h.engine().Detach(ctx, port)
 }
 
 // Ports returns the sorted port names of the attached containers, including containers from previous
 // runs. A port disappears from the list when its veth pair does, which is shortly after the
 // container's namespace is destroyed. While Run runs, Ports is cheap unless a device has changed.
 func (h *Host) Ports() ([]string, error) {
-	if err := h.checkOpen(); err != nil {
-		return nil, err
-	}
-	links, err := h.reconciler.Links()
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(h.ports.names(), func(port string) bool { return !links.Port(port) }), nil
+	return h.engine().Ports()
 }
 
-func (h *Host) checkOpen() error {
-	if h.closed.Load() {
-		return fmt.Errorf("bridge %s: %w", h.cfg.Bridge, net.ErrClosed)
-	}
-	return nil
+// ContainerAddresses returns the IPv4 addresses that the containers' interfaces have now, by port
+// name. The result includes addresses that a container added by itself, which you should keep your
+// allocator from handing out.
+//
+// The Host rereads only the namespaces for which the kernel has reported a change. Those reports
+// require CAP_NET_BROADCAST; without it, the result may be up to a minute old. Before Linux 4.20, the
+// error wraps [errors.ErrUnsupported].
+func (h *Host) ContainerAddresses() (map[string][]netip.Prefix, error) {
+	return h.engine().ContainerAddresses()
+}
+
+// TrackAddresses returns a function that is like [Host.ContainerAddresses], but returns only the ports whose
+// addresses have changed since its previous successful call. A port that has disappeared has no addresses.
+// While Run runs, the cost of a call does not depend on the other ports. The function is valid until Close.
+func (h *Host) TrackAddresses() (changes func() (map[string][]netip.Prefix, error)) {
+	return h.engine().TrackAddresses()
 }

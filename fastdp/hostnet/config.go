@@ -11,6 +11,8 @@ import (
 	"github.com/overweave/overweave/fastdp"
 	"github.com/overweave/overweave/internal/engine/fdstore"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/engine"
+	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/wiring"
 	"github.com/overweave/overweave/mesh/peer"
 )
@@ -144,18 +146,13 @@ func (c Config) Validate() error {
 	case c.MTU != 0 && (c.MTU < 68 || c.MTU > 65535): // the limits of IPv4, RFC 791
 		return fmt.Errorf("hostnet: invalid MTU %d: want 68 to 65535", c.MTU)
 	case c.Mode == ModeFastdp && c.SpoofGuard:
-		return fmt.Errorf("spoof guard: %w", errBypassed)
+		return fmt.Errorf("spoof guard: %w", engine.ErrBypassed)
 	}
 	if err := device.CheckNames(cmp.Or(c.Bridge, DefaultBridge), cmp.Or(c.DockerBridge, defaultDockerBridge)); err != nil {
 		return fmt.Errorf("hostnet: %w", err)
 	}
-	return c.checkMTU6(cmp.Or(c.MTU, fastdp.DefaultMTU))
-}
-
-// checkMTU6 returns an error if IPv6 is enabled and mtu is too small for it.
-func (c Config) checkMTU6(mtu int) error {
-	if c.IPv6 && mtu < minMTU6 {
-		return fmt.Errorf("hostnet: MTU %d is too small for IPv6, which needs %d", mtu, minMTU6)
+	if c.IPv6 {
+		return engine.CheckMTU6(cmp.Or(c.MTU, fastdp.DefaultMTU))
 	}
 	return nil
 }
@@ -173,11 +170,49 @@ func (c Config) withDefaults() (Config, error) {
 	return c, c.Validate()
 }
 
-func (c Config) isolated() string {
-	if c.AllowDockerBridge {
-		return ""
+// forEngine sorts the fields by the part of the engine that uses them.
+func (c Config) forEngine() (engine.Config, error) {
+	state, err := c.loadState()
+	if err != nil {
+		return engine.Config{}, err
 	}
-	return c.DockerBridge
+
+	var attached []engine.Attachment
+	for _, a := range c.Attached {
+		attached = append(attached, a.forEngine())
+	}
+
+	mac := c.Self.Bytes()
+	return engine.Config{
+		Config: gate.Config{
+			Bridge:     c.Bridge,
+			PeerPort:   c.PeerPort,
+			RAGuard:    c.RAGuard,
+			SpoofGuard: c.SpoofGuard,
+			NoBackstop: c.NoBackstop,
+			Networks:   c.Networks,
+			Log:        c.Log,
+		},
+		Wiring: wiring.Config{
+			Name:        c.Bridge,
+			MAC:         mac[:],
+			Mode:        wiring.Mode(c.Mode),
+			MTU:         c.MTU,
+			NoTAP:       c.NoTAP,
+			CheckVXLAN:  c.CheckVXLAN,
+			NoSnooping:  c.NoMulticastSnooping,
+			MaxPortMACs: c.MaxPortMACs,
+			Wiring:      state,
+			Save:        c.saveState,
+			Files:       fdstore.Of(&c.filesField),
+		},
+		Self:              c.Self,
+		IPv6:              c.IPv6,
+		DockerBridge:      c.DockerBridge,
+		AllowDockerBridge: c.AllowDockerBridge,
+		NetworksExist:     c.NetworksExist,
+		Attached:          attached,
+	}, nil
 }
 
 func (c Config) loadState() (w wiring.Wiring, err error) {

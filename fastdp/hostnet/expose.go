@@ -1,16 +1,12 @@
 package hostnet
 
 import (
-	"context"
 	"errors"
-	"log/slog"
 	"net/netip"
 	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 
-	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/engine"
+	"github.com/overweave/overweave/internal/host/firewall"
 )
 
 // Exposure describes the host's own presence on the overlay: its addresses there, and how it routes
@@ -51,101 +47,21 @@ type Exposure struct {
 // The Host does not store e. After a restart, call Expose before Run and Attach, or the firewall
 // rules of the previous run are removed until you do.
 func (h *Host) Expose(e Exposure) error {
-	if err := errors.Join(h.checkOpen(), checkRoutes(e.Routes), e.Restrictions.check(),
-		device.Attachment{HostName: h.cfg.Bridge, Addresses: e.Addresses}.Check()); err != nil {
+	if err := errors.Join(checkRoutes(e.Routes), e.Restrictions.check()); err != nil {
 		return err
 	}
-	before := h.exposure.current().Addresses
-	err := h.exposure.set(e)
-	if !slices.Equal(before, e.Addresses) {
-		h.observers.notify("")
-	}
-	_, _ = h.applyRouting() // Run retries
-	_ = h.firewall.Check()
-	return err
-}
 
-// exposure maintains the host's addresses and the routes that keep underlay addresses off the bridge.
-type exposure struct {
-	bridge string
-	log    *slog.Logger
-	want   atomic.Pointer[Exposure]
-
-	mu      sync.Mutex     // held while addresses or routes are changed
-	surplus []netip.Prefix // addresses that could not be removed yet
-}
-
-func (x *exposure) current() Exposure {
-	if e := x.want.Load(); e != nil {
-		return *e
-	}
-	return Exposure{}
-}
-
-// subnets returns the subnets of the host's addresses.
-func (e Exposure) subnets() (list []netip.Prefix) {
-	for _, addr := range e.Addresses {
-		list = append(list, addr.Masked())
-	}
-	return list
-}
-
-func (x *exposure) set(e Exposure) error {
-	e.Addresses, e.Routed = slices.Clone(e.Addresses), slices.Clone(e.Routed)
-	e.Routes, e.Workloads = slices.Clone(e.Routes), slices.Clone(e.Workloads)
-	e.Restrictions = e.Restrictions.clone()
-	e.Local, e.Underlay = slices.Clone(e.Local), slices.Clone(e.Underlay)
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	old := x.want.Swap(&e)
-	if old != nil && slices.Equal(old.Addresses, e.Addresses) && slices.Equal(old.Underlay, e.Underlay) {
-		return nil
-	}
-	if old != nil {
-		x.surplus = append(x.surplus, old.Addresses...)
-	}
-	done, err := x.apply(e)
-	if len(done) > 0 {
-		x.log.Info("host configured", "what", "addresses of the host", "changes", strings.Join(done, ", "))
-	}
-	return err
-}
-
-func (x *exposure) repair(context.Context) (device.Changes, error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	e := x.current()
-	if len(e.Addresses) == 0 && len(x.surplus) == 0 {
-		return nil, nil
-	}
-	return x.apply(e)
-}
-
-// apply pins the underlay routes before it adds the addresses, so that no packet for a peer is ever
-// routed to the bridge. It removes old addresses last, so that the subnet's route stays in place.
-func (x *exposure) apply(e Exposure) (done device.Changes, err error) {
-	gateways, err := device.DefaultGateways(x.bridge)
-	errs := []error{err}
-	if err == nil {
-		underlay := slices.Concat(e.Underlay, gateways)
-		slices.SortFunc(underlay, netip.Addr.Compare)
-		done, err = device.PinRoutes(x.bridge, e.Addresses, slices.Compact(underlay))
-		errs = append(errs, err)
-		if len(done) > 0 {
-			x.log.Warn("overlay range overlaps with underlay addresses, keeping them off the bridge", "routes", done, "range", e.subnets())
-		}
-	}
-	for _, addr := range e.Addresses {
-		changes, err := device.AddAddress(x.bridge, addr)
-		done, errs = append(done, changes...), append(errs, err)
-	}
-	x.surplus = slices.DeleteFunc(x.surplus, func(addr netip.Prefix) bool {
-		if slices.Contains(e.Addresses, addr) {
-			return true
-		}
-		err := device.RemoveAddress(x.bridge, addr)
-		errs = append(errs, err)
-		return err == nil
+	bridge := h.engine().Bridge().Name
+	return h.engine().Expose(engine.Exposure{
+		Addresses: slices.Clone(e.Addresses),
+		Underlay:  slices.Clone(e.Underlay),
+		Rules: firewall.Rules{
+			Masquerade:   e.Masquerade,
+			Routed:       slices.Clone(e.Routed),
+			Local:        slices.Clone(e.Local),
+			Routes:       firewallRoutes(bridge, e.Routes),
+			Restrictions: firewallRestrictions(bridge, e.Restrictions),
+			Workloads:    slices.Clone(e.Workloads),
+		},
 	})
-	return done, errors.Join(errs...)
 }

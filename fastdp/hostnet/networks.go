@@ -2,16 +2,12 @@ package hostnet
 
 import (
 	"context"
-	"errors"
 	"net/netip"
-
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // Network returns the [Attachment.Network] of a port, even if a previous run attached the port. It
 // returns the zero Prefix for an unknown port or a port in the default network.
-func (h *Host) Network(port string) netip.Prefix { return h.gate.Port(port).Network }
+func (h *Host) Network(port string) netip.Prefix { return h.engine().Gate().Port(port).Network }
 
 // Suspend takes a port down and keeps it down, or brings it up again. The workload keeps its
 // interface and its addresses, but exchanges no frames. Use it for the members of a network whose
@@ -21,24 +17,7 @@ func (h *Host) Network(port string) netip.Prefix { return h.gate.Port(port).Netw
 // The port stays down while no Host is running. The next Host brings it up, unless Suspend is
 // called again before [Host.Run].
 func (h *Host) Suspend(port string, suspended bool) error {
-	if err := h.checkOpen(); err != nil {
-		return err
-	}
-	p := h.ports.lock(port)
-	defer h.ports.unlock(p)
-
-	link := p.link
-	if !link.wanted {
-		return nil
-	}
-	link.suspended = suspended
-	h.ports.setLink(p, link)
-
-	_, err := device.Configure(device.Settings{Name: port, Down: suspended})
-	if errors.Is(err, device.ErrNoDevice) { // the workload has exited
-		return nil
-	}
-	return err
+	return h.engine().Suspend(port, suspended)
 }
 
 // ExposeNetwork makes the host itself a member of the named network with an IPv4 subnet. It gives the
@@ -50,28 +29,5 @@ func (h *Host) Suspend(port string, suspended bool) error {
 // the interface; pass the port to [Host.Detach] to leave the network. Until then the host stays a member,
 // also across restarts.
 func (h *Host) ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
-	if !network.IsValid() {
-		return "", "", errors.New("hostnet: ExposeNetwork requires a subnet")
-	}
-	port, iface = netmac.HostNames(network)
-	a := Attachment{Port: port, Interface: iface, Addresses: addrs, Network: network, Router: true}
-	err = h.connect(ctx, a, func(to device.Attachment) error {
-		exists, err := device.Exists(port)
-		if err == nil && !exists {
-			_, err = device.Prepare(to)
-		}
-		if err == nil {
-			_, err = device.Configure(device.Settings{Name: iface, MTU: to.MTU})
-		}
-		for _, addr := range addrs {
-			if err == nil {
-				_, err = device.AddAddress(iface, addr)
-			}
-		}
-		if err != nil && !exists {
-			err = errors.Join(err, device.RemovePair(port))
-		}
-		return err
-	})
-	return port, iface, err
+	return h.engine().ExposeNetwork(ctx, network, addrs)
 }

@@ -45,29 +45,6 @@ type Probe struct {
 	close func() error
 }
 
-// A macPool holds the MAC addresses of closed probes. Every peer learns a probe's address, so regular checks
-// with new addresses would fill the FDBs of the whole cluster. It is safe for concurrent use.
-type macPool struct {
-	mu   sync.Mutex
-	free []net.HardwareAddr // oldest first
-}
-
-func (p *macPool) take() (mac net.HardwareAddr) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.free) == 0 {
-		return randomMAC()
-	}
-	mac, p.free = p.free[0], p.free[1:]
-	return mac
-}
-
-func (p *macPool) put(mac net.HardwareAddr) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.free = append(p.free, mac)
-}
-
 // OpenProbe creates a network namespace and attaches it like a container. The caller must close the
 // Probe before the Host. If the process dies, the kernel removes the Probe.
 func (h *Host) OpenProbe(ctx context.Context, c ProbeConfig) (*Probe, error) {
@@ -76,11 +53,11 @@ func (h *Host) OpenProbe(ctx context.Context, c ProbeConfig) (*Probe, error) {
 		return nil, fmt.Errorf("open probe: %w", err)
 	}
 	p := &Probe{ns: ns}
-	port, path := PortName(h.cfg.Bridge, rand.Text()), p.NetNS()
+	port, path := PortName(h.engine().Bridge().Name, rand.Text()), p.NetNS()
 	var mac net.HardwareAddr
 	if c.Bridge == "" {
 		if !c.Network.IsValid() { // the MAC address of a member follows from its IP address
-			mac = h.probeMACs.take()
+			mac = h.engine().ProbeMACs().Take()
 		}
 		_, err = h.Attach(ctx, Attachment{Port: port, NetNS: path, MAC: mac, Addresses: c.Addresses, Gateway: c.Gateway, Gateway6: c.Gateway6, Network: c.Network})
 	} else {
@@ -92,7 +69,7 @@ func (h *Host) OpenProbe(ctx context.Context, c ProbeConfig) (*Probe, error) {
 	release := func() error {
 		err := h.Detach(context.WithoutCancel(ctx), port)
 		if err == nil && mac != nil {
-			h.probeMACs.put(mac)
+			h.engine().ProbeMACs().Put(mac)
 		}
 		return errors.Join(err, ns.Close())
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/host/gate"
+	"github.com/overweave/overweave/internal/host/engine"
 )
 
 func TestPortIsProtectedBeforeItJoinsBridge(t *testing.T) {
@@ -19,7 +19,7 @@ func TestPortIsProtectedBeforeItJoinsBridge(t *testing.T) {
 		link, err := device.Lookup("vethwepl1")
 		require.NoError(t, err)
 		require.Zero(t, link.Master)
-		require.True(t, gate.Of(h).Filtered(link.Index))
+		require.True(t, (*engine.Host)(h).Gate().Filtered(link.Index))
 		return refused
 	}
 

@@ -2,7 +2,6 @@ package hostnet
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -49,19 +48,11 @@ func (r Restrictions) check() error {
 	return nil
 }
 
-func (r Restrictions) clone() Restrictions {
-	r.NoExit = maps.Clone(r.NoExit)
-	for network, subnets := range r.NoExit {
-		r.NoExit[network] = slices.Clone(subnets)
-	}
-	return r
-}
-
 // firewallRestrictions converts restrictions for the host's firewall.
 func firewallRestrictions(bridge string, r Restrictions) firewall.Restrictions {
 	noExit := map[string][]netip.Prefix{}
 	for network, subnets := range r.NoExit {
-		noExit[hostInterface(bridge, network)] = subnets
+		noExit[hostInterface(bridge, network)] = slices.Clone(subnets)
 	}
 	return firewall.Restrictions{Outbound: r.Outbound, Inbound: r.Inbound, NoExit: noExit}
 }

@@ -12,8 +12,8 @@ import (
 
 // provideLeases makes the host's DHCP server take its leases from the node's records.
 func (b *builder) provideLeases() error {
-	host := b.Parts().Host
-	if host == nil { // a simulated host sends no frames
+	server := b.host.DHCP()
+	if server == nil { // a simulated host sends no frames
 		return nil
 	}
 	var previous dhcp.Transactions
@@ -22,7 +22,6 @@ func (b *builder) provideLeases() error {
 		_, attached := b.attachments.OfPort(port)
 		return !attached
 	})
-	server := dhcp.Of(host)
 	server.SetSource(b.lease)
 	server.Resume(previous, func(t dhcp.Transactions) error { return b.store.Set(store.KeyDHCP, t) })
 	return nil

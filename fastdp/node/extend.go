@@ -38,9 +38,8 @@ type Parts struct {
 // Parts returns the node's engines.
 func (n *Node) Parts() Parts {
 	e := n.engines
-	host, _ := n.host.(*hostnet.Host)
 	return Parts{
-		Router: e.Router, IdentityKey: n.key, Switch: e.Switch, Host: host, Shortcut: n.plane.Shortcut,
+		Router: e.Router, IdentityKey: n.key, Switch: e.Switch, Host: n.host.Public(), Shortcut: n.plane.Shortcut,
 		IPAM: e.IPAM, IPAM6: e.IPAM6, Networks: e.Networks, Names: n.dns.Table,
 	}
 }

@@ -122,7 +122,7 @@ func resolveOutside(screener dnsscreen.Screener, client netip.Addr, name string,
 // accessRules implements machine.Access. Simulated workloads send no packets, so it only remembers the seals.
 type accessRules struct{ kernel *kernel }
 
-func (k *kernel) OpenAccess(machine.Host, gate.SourceConfig) machine.Access { return accessRules{k} }
+func (b *bridge) OpenAccess(gate.SourceConfig) machine.Access { return accessRules{b.kernel} }
 
 func (k *kernel) Exits(string, []string) ([]string, error) {
 	k.mu.Lock()

@@ -19,6 +19,7 @@ import (
 	"github.com/overweave/overweave/fastdp/shortcut"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/link/netmac"
 	"github.com/overweave/overweave/mesh/overlay"
 )
@@ -91,6 +92,9 @@ func (k nodeKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
 		status: hostnet.Status{Bridge: c.Bridge, Mode: hostnet.ModeBridge, MTU: k.bridge.MTU, Adopted: adopted, Port: "simulated"},
 	}, nil
 }
+
+func (*bridge) DHCP() *dhcp.Server    { return nil }
+func (*bridge) Public() *hostnet.Host { return nil }
 
 func (b *bridge) Close() error {
 	b.kernel.mu.Lock()

@@ -54,7 +54,7 @@ func (k *kernel) removeGuest(port string) {
 // guests implements machine.Guests. Simulated workloads have no neighbour tables and no connections.
 type guests struct{ kernel *kernel }
 
-func (k *kernel) OpenGuests(machine.Host) machine.Guests { return guests{k} }
+func (b *bridge) OpenGuests() machine.Guests { return guests{b.kernel} }
 
 func (g guests) SetGateways(list []machine.SharedGateway) error {
 	g.kernel.mu.Lock()

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/fastdp/node/internal/attach"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
@@ -69,12 +70,25 @@ type spiedKernel struct {
 	host *spiedHost
 }
 
-func (k spiedKernel) OpenGuests(h machine.Host) machine.Guests {
-	return spiedGuests{k.Kernel.OpenGuests(h), k.host}
+func (k spiedKernel) OpenHost(c hostnet.Config) (machine.Host, error) {
+	bridge, err := k.Kernel.OpenHost(c)
+	if err != nil {
+		return nil, err
+	}
+	return spiedBridge{bridge, k.host}, nil
 }
 
-func (k spiedKernel) OpenAccess(h machine.Host, c gate.SourceConfig) machine.Access {
-	return spiedAccess{k.Kernel.OpenAccess(h, c), k.host}
+type spiedBridge struct {
+	machine.Host
+	host *spiedHost
+}
+
+func (b spiedBridge) OpenGuests() machine.Guests {
+	return spiedGuests{b.Host.OpenGuests(), b.host}
+}
+
+func (b spiedBridge) OpenAccess(c gate.SourceConfig) machine.Access {
+	return spiedAccess{b.Host.OpenAccess(c), b.host}
 }
 
 type spiedGuests struct {

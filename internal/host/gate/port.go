@@ -192,15 +192,3 @@ func (r *records) HasMembers() bool {
 	defer r.mu.Unlock()
 	return len(r.members) > 0
 }
-
-// A Carrier holds a Keeper. hostnet.Host embeds a Carrier under an unexported name, so that our own packages can add
-// sources without an exported method.
-type Carrier struct{ keeper *Keeper }
-
-// Carry returns a Carrier for k.
-func Carry(k *Keeper) Carrier { return Carrier{k} }
-
-func (c *Carrier) gateKeeper() *Keeper { return c.keeper }
-
-// Of returns the Keeper of a *hostnet.Host.
-func Of(host interface{ gateKeeper() *Keeper }) *Keeper { return host.gateKeeper() }

@@ -22,15 +22,3 @@ type Gateway struct {
 	Addr    netip.Addr
 	Network netip.Prefix // the IPv4 subnet of the named network, or zero for the default network
 }
-
-// A Carrier creates the Ports and Gateways of a bridge. hostnet.Host embeds a Carrier under an
-// unexported name, so that our own packages can use them without an exported method.
-type Carrier func() (*Ports, *Gateways)
-
-func (c Carrier) guestCarrier() Carrier { return c }
-
-// Open returns the Ports and Gateways of a *hostnet.Host. Call it once, before the Host runs.
-func Open(host interface{ guestCarrier() Carrier }) (*Ports, *Gateways) {
-	open := host.guestCarrier()
-	return open()
-}

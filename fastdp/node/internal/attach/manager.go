@@ -85,7 +85,7 @@ type Manager struct {
 // records of running workloads, and the DNS table withdraws any record of the previous run that is not
 // registered by the time other peers report it.
 func New(c Config) (*Manager, error) {
-	guests := c.Machine.OpenGuests(c.Host)
+	guests := c.Host.OpenGuests()
 
 	m := &Manager{Table: newTable(c.Store), cfg: c, machine: c.Machine}
 	m.reconciler = newReconciler(m)

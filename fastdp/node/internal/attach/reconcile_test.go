@@ -107,7 +107,7 @@ func newManager(t *testing.T, c Config, ports ...string) *Manager {
 	}
 	c.Host, c.Machine, c.Log = host, machine.Real(), slog.New(slog.DiscardHandler)
 	c.Machine.Kernel, c.Machine.Rules = fakeKernel{c.Machine.Kernel, host}, idleRules{}
-	c.Rules = rules.New(rules.Config{Machine: c.Machine})
+	c.Rules = rules.New(rules.Config{Machine: c.Machine, Host: host})
 	c.HostAddrs, c.Bus = noGateways{}, gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
 	c.Hooks.Readdressed, c.Hooks.Gone = func() {}, func(store.Attachment) {}
 	c.Hooks.Admit = func(context.Context, store.Attachment) error { return nil }
@@ -123,9 +123,9 @@ func newManager(t *testing.T, c Config, ports ...string) *Manager {
 	return m
 }
 
-func (fakeKernel) OpenAccess(machine.Host, gate.SourceConfig) machine.Access { return noAccess{} }
+func (*fakeHost) OpenAccess(gate.SourceConfig) machine.Access { return noAccess{} }
 
-func (fakeKernel) OpenGuests(machine.Host) machine.Guests { return noGuests{} }
+func (*fakeHost) OpenGuests() machine.Guests { return noGuests{} }
 
 // noGuests serves attachments that are not kept.
 type noGuests struct{ machine.Guests }

@@ -5,13 +5,12 @@ import (
 	"net/netip"
 
 	"github.com/overweave/overweave/fastdp/allow"
-	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/internal/host/conntrack"
 	"github.com/overweave/overweave/internal/host/guest"
 )
 
-func (linux) OpenGuests(h Host) Guests {
-	ports, gateways := guest.Open(h.(*hostnet.Host))
+func (h linuxHost) OpenGuests() Guests {
+	ports, gateways := h.engine.OpenGuests()
 	return linuxGuests{ports, gateways}
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/overweave/overweave/internal/engine/acl"
 	"github.com/overweave/overweave/internal/engine/dnsscreen"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/dhcp"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
@@ -32,7 +33,7 @@ import (
 // ErrUnsupported is node.ErrUnsupported.
 var ErrUnsupported = workload.ErrUnsupported
 
-// Host is the part of [hostnet.Host] that a node uses.
+// Host is the part of [hostnet.Host] that a node uses, and of the engine behind it.
 type Host interface {
 	hostnet.Attacher
 	Prepare(context.Context, hostnet.Attachment) (net.HardwareAddr, error)
@@ -43,6 +44,12 @@ type Host interface {
 	ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error)
 	Network(port string) netip.Prefix
 	Suspend(port string, suspended bool) error
+
+	// OpenAccess and OpenGuests may each be called once, before Run.
+	OpenAccess(gate.SourceConfig) Access
+	OpenGuests() Guests
+	DHCP() *dhcp.Server    // nil on a simulated machine
+	Public() *hostnet.Host // nil on a simulated machine
 
 	Port() overlay.Port
 	NewDatapath(fastdp.Config) (*fastdp.Datapath, error)
@@ -113,8 +120,6 @@ type Kernel interface {
 type Bridges interface {
 	Lock(bridge string) (io.Closer, error)
 	OpenHost(hostnet.Config) (Host, error)
-	OpenAccess(Host, gate.SourceConfig) Access
-	OpenGuests(Host) Guests
 	ResetBridge(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error // wiring.Reset
 	ResetEncryption(tunnelPorts ...uint16) error
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/internal/nsrules"
 	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/dhcp"
+	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/internal/host/wiring"
@@ -47,12 +49,18 @@ func (linux) OpenHost(c hostnet.Config) (Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	return h, nil
+	return linuxHost{h, (*engine.Host)(h)}, nil
 }
 
-func (linux) OpenAccess(h Host, c gate.SourceConfig) Access {
-	return gate.Of(h.(*hostnet.Host)).AddSource(c)
+// linuxHost implements Host for the running kernel. Both fields point to the same host.
+type linuxHost struct {
+	*hostnet.Host
+	engine *engine.Host
 }
+
+func (h linuxHost) OpenAccess(c gate.SourceConfig) Access { return h.engine.Gate().AddSource(c) }
+func (h linuxHost) DHCP() *dhcp.Server                    { return h.engine.DHCP() }
+func (h linuxHost) Public() *hostnet.Host                 { return h.Host }
 
 func (linux) ResetBridge(bridge string, links wiring.Links, w wiring.Wiring, save func(wiring.Wiring) error) error {
 	return wiring.Reset(bridge, links, w, save)

@@ -99,7 +99,7 @@ func New(c Config) *Manager {
 			ports[att.Port] = restrictionOf(att)
 		}
 	}
-	m.kernel = c.Machine.OpenAccess(c.Host, gate.SourceConfig{
+	m.kernel = c.Host.OpenAccess(gate.SourceConfig{
 		Kind: gate.AccessRules, Ports: ports, Lock: &m.mu, Rules: m.all,
 		Judge: func(f gate.Flow) gate.Fate { return m.judge(f, nil) },
 	})

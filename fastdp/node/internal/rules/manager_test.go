@@ -32,7 +32,6 @@ var (
 // fakeKernel records what a Manager tells the gate. These tests read it instead of calling
 // Manager.Decide, which first writes all pending changes and so would hide a missing write.
 type fakeKernel struct {
-	machine.Kernel
 	machine.Access
 
 	source   gate.SourceConfig
@@ -42,9 +41,14 @@ type fakeKernel struct {
 	reviewed func(gate.Flow) gate.Fate // the judge of the latest review
 }
 
-func (k *fakeKernel) OpenAccess(_ machine.Host, c gate.SourceConfig) machine.Access {
-	k.source = c
-	return k
+type fakeHost struct {
+	machine.Host
+	kernel *fakeKernel
+}
+
+func (h fakeHost) OpenAccess(c gate.SourceConfig) machine.Access {
+	h.kernel.source = c
+	return h.kernel
 }
 
 func (k *fakeKernel) Prepare(func() []netip.Prefix) error { return nil }
@@ -101,7 +105,7 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 func (r *rig) start(s *store.Store, running ...store.Attachment) {
 	r.fake = &fakeKernel{opened: map[gate.Answer]bool{}}
 	r.Manager = New(Config{
-		Machine:       &machine.Machine{Kernel: r.fake},
+		Host:          fakeHost{kernel: r.fake},
 		Store:         s,
 		Running:       running,
 		Domain:        "weave.local",

@@ -46,10 +46,6 @@ func (k nodeKernel) RemovePair(port string) error {
 	return k.Kernel.RemovePair(port)
 }
 
-func (k nodeKernel) OpenGuests(h machine.Host) machine.Guests {
-	return nodeGuests{k.Kernel.OpenGuests(h), k.process}
-}
-
 // nodeHost stands in for a [hostnet.Host].
 type nodeHost struct {
 	machine.Host
@@ -59,6 +55,8 @@ type nodeHost struct {
 }
 
 func (h *nodeHost) Port() overlay.Port { return h.tap }
+
+func (h *nodeHost) OpenGuests() machine.Guests { return nodeGuests{h.Host.OpenGuests(), h.process} }
 
 func (h *nodeHost) Status() hostnet.Status {
 	st := h.Host.Status()

@@ -20,6 +20,7 @@ import (
 	"github.com/overweave/overweave/examples/weaver/policy/nft"
 	"github.com/overweave/overweave/fastdp/hostnet"
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/internal/host/engine"
 	"github.com/overweave/overweave/internal/host/firewall"
 	"github.com/overweave/overweave/internal/host/gate"
 )
@@ -45,10 +46,13 @@ func RemovePolicies(bridge string) error {
 	return err
 }
 
+// gateOf returns the gate of a host, which is not part of the public API.
+func gateOf(host *hostnet.Host) *gate.Keeper { return (*engine.Host)(host).Gate() }
+
 // turnPoliciesOff removes the network policies of the previous run without cutting the isolated pods off.
 func turnPoliciesOff(s Daemon) error {
 	if host := s.Host(); host != nil {
-		if err := gate.Of(host).UnsealPolicies(policyTable(s.Config().Bridge).Table); err != nil {
+		if err := gateOf(host).UnsealPolicies(policyTable(s.Config().Bridge).Table); err != nil {
 			s.Log().Warn("isolated pods are cut off until the next repair", "err", err)
 		}
 	}
@@ -90,10 +94,10 @@ func (f *Feature) buildPolicies(s Daemon) (err error) {
 func policyFilter(s Daemon, running []policy.Endpoint) (enforce.Filter, enforce.Guard) {
 	table := policyTable(s.Config().Bridge)
 	host := s.Host()
-	if host == nil || !gate.Of(host).SupportsLists() {
+	if host == nil || !gateOf(host).SupportsLists() {
 		return nft.NewFilter(table), nft.NewGuard(table)
 	}
-	filter := policygate.New(policygate.Config{Gate: gate.Of(host), Table: table.Table, LogGroup: logGroup, Endpoints: running, Log: s.Log()})
+	filter := policygate.New(policygate.Config{Gate: gateOf(host), Table: table.Table, LogGroup: logGroup, Endpoints: running, Log: s.Log()})
 	return filter, filter
 }
 

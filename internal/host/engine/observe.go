@@ -1,12 +1,9 @@
-package hostnet
+package engine
 
 import "sync"
 
-// ObserveDevices makes Run call changed with the name of each network device of the host that may have appeared,
-// changed or disappeared. Compare the name with [Attachment.Port] to notice that a container has exited, without
-// listing all ports. After [Host.Wake], and when the host's own addresses on the overlay change, the name is empty.
-//
-// Calls may be repeated or concurrent. The function must not block or call the Host.
+// ObserveDevices makes Run call changed with the name of each device that may have changed, or with
+// an empty name if any device may have changed.
 func (h *Host) ObserveDevices(changed func(name string)) {
 	h.observers.mu.Lock()
 	defer h.observers.mu.Unlock()

@@ -1,4 +1,4 @@
-package hostnet
+package engine
 
 import (
 	"bytes"
@@ -38,54 +38,61 @@ func (h *Host) record(port string) record { return record{h.gate.Port(port), h.p
 
 // nextRecord checks a request, and returns the record that replaces before. The MAC address is nil unless a check needs it.
 func (h *Host) nextRecord(a Attachment, before record) (_ record, err error) {
+	link := a.Link
 	if a.Network.IsValid() && h.gate.Unisolated != nil {
-		return record{}, fmt.Errorf("attach %s to network %s: this host cannot isolate networks: %w", a.Port, a.Network, h.gate.Unisolated)
+		return record{}, fmt.Errorf("attach %s to network %s: this host cannot isolate networks: %w", link.HostName, a.Network, h.gate.Unisolated)
 	}
 	if before.link.suspended {
-		if exists, err := device.Exists(a.Port); exists || err != nil {
-			return record{}, fmt.Errorf("attach %s: the port is suspended; detach it first", a.Port)
+		if exists, err := device.Exists(link.HostName); exists || err != nil {
+			return record{}, fmt.Errorf("attach %s: the port is suspended; detach it first", link.HostName)
 		}
 	}
 
-	requested := a.MAC
-	if a.MAC, err = netmac.Choose(h.cfg.Networks, a.Network, a.Addresses, a.MAC); err != nil {
-		return record{}, fmt.Errorf("attach %s: %w", a.Port, err)
+	requested := link.MAC
+	if link.MAC, err = netmac.Choose(h.cfg.Networks, a.Network, link.Addresses, link.MAC); err != nil {
+		return record{}, fmt.Errorf("attach %s: %w", link.HostName, err)
 	}
 	next := record{
 		Port: gate.Port{
-			Name: a.Port, Attached: true, Addresses: slices.Clone(a.Addresses), Network: a.Network, Router: a.Router, TAP: a.TAP, DHCP: a.DHCP,
+			Name:         link.HostName,
+			Attached:     true,
+			Addresses:    slices.Clone(link.Addresses),
+			Network:      a.Network,
+			Router:       a.Router,
+			TAP:          link.TAP,
+			DHCP:         link.Guest.DHCP,
 			IngressQdisc: a.IngressQdisc || before.IngressQdisc,
 			// A container runtime may still give the interface the requested address, which is another member's.
-			PinMAC: requested != nil && !bytes.Equal(requested, a.MAC),
+			PinMAC: requested != nil && !bytes.Equal(requested, link.MAC),
 		},
-		link: linkSettings{wanted: true, hairpin: a.Hairpin, gateway: a.Gateway},
+		link: linkSettings{wanted: true, hairpin: link.Hairpin, gateway: link.Gateway},
 	}
 	guarded := h.cfg.SpoofGuard || before.NeedsMAC()
-	if !a.TAP && !guarded && !a.Network.IsValid() && !before.Network.IsValid() {
+	if !link.TAP && !guarded && !a.Network.IsValid() && !before.Network.IsValid() {
 		return next, nil
 	}
-	exists, err := device.Exists(a.Port)
+	exists, err := device.Exists(link.HostName)
 	switch {
 	case err != nil:
 		return record{}, err
 	case exists:
-		current, _ := device.PeerMAC(a.Port) // the workload may have just exited
+		current, _ := device.PeerMAC(link.HostName) // the workload may have just exited
 		// If the rules were flushed while no Host was running, only the MAC address shows the membership.
 		if before.Network != a.Network && (before.Network.IsValid() || !a.Network.Contains(netmac.Addr(current))) {
-			return record{}, fmt.Errorf("%w to another network, via port %s", ErrAttached, a.Port)
+			return record{}, fmt.Errorf("%w to another network, via port %s", device.ErrAttached, link.HostName)
 		}
 		if before.MAC != nil && !before.Router { // a container can change its interface's address
-			a.MAC = before.MAC
+			link.MAC = before.MAC
 		} else if current != nil {
-			a.MAC = current
+			link.MAC = current
 		}
-	case a.MAC == nil && a.TAP:
-		a.MAC = netmac.Guest(h.cfg.Self.String(), a.Port)
+	case link.MAC == nil && link.TAP:
+		link.MAC = netmac.Guest(h.cfg.Self.String(), link.HostName)
 	}
-	if a.MAC == nil && guarded {
-		a.MAC = randomMAC()
+	if link.MAC == nil && guarded {
+		link.MAC = randomMAC()
 	}
-	next.MAC = slices.Clone(a.MAC)
+	next.MAC = slices.Clone(link.MAC)
 	return next, nil
 }
 
@@ -144,21 +151,21 @@ func (c Config) adoptRecords(links wiring.Links) []record {
 		records[port] = adopt(port)
 	}
 	for _, a := range append(exposedNetworks(links, found), c.Attached...) {
-		if a.Port == "" {
+		if a.Link.HostName == "" {
 			continue
 		}
-		r := adopt(a.Port)
-		r.link.hairpin, r.Router, r.Network = a.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
-		r.DHCP, r.link.gateway = a.DHCP && r.TAP, a.Gateway
-		if a.Addresses != nil {
-			r.Addresses, r.Unknown = slices.Clone(a.Addresses), false
+		r := adopt(a.Link.HostName)
+		r.link.hairpin, r.Router, r.Network = a.Link.Hairpin, a.Router, cmp.Or(a.Network, r.Network)
+		r.DHCP, r.link.gateway = a.Link.Guest.DHCP && r.TAP, a.Link.Gateway
+		if a.Link.Addresses != nil {
+			r.Addresses, r.Unknown = slices.Clone(a.Link.Addresses), false
 		}
 		if _, isHost := r.HostInterface(); isHost {
 			r.MAC, _ = netmac.Choose(c.Networks, r.Network, r.Addresses, nil) // nil if the range has changed
 		} else if r.MAC == nil && c.SpoofGuard {
-			r.MAC, _ = device.PeerMAC(a.Port) // the container may have exited
+			r.MAC, _ = device.PeerMAC(a.Link.HostName) // the container may have exited
 		}
-		records[a.Port] = r
+		records[a.Link.HostName] = r
 	}
 	return slices.Collect(maps.Values(records))
 }
@@ -174,7 +181,10 @@ func exposedNetworks(links wiring.Links, ports []string) (list []Attachment) {
 		}
 		addrs, _ := device.Addresses(iface) // the next ExposeNetwork restores missing addresses
 		addrs6, _ := device.Addresses6(iface)
-		a := Attachment{Port: port, Router: true, Addresses: slices.Concat(addrs, addrs6)}
+		a := Attachment{
+			Link:   device.Attachment{HostName: port, Addresses: slices.Concat(addrs, addrs6)},
+			Router: true,
+		}
 		for _, addr := range addrs {
 			if name, _ := netmac.HostNames(addr); name == port {
 				a.Network = addr.Masked()

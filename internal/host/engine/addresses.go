@@ -1,4 +1,4 @@
-package hostnet
+package engine
 
 import (
 	"maps"
@@ -10,13 +10,7 @@ import (
 	"github.com/overweave/overweave/internal/host/device"
 )
 
-// ContainerAddresses returns the IPv4 addresses that the containers' interfaces have now, by port
-// name. The result includes addresses that a container added by itself, which you should keep your
-// allocator from handing out.
-//
-// The Host rereads only the namespaces for which the kernel has reported a change. Those reports
-// require CAP_NET_BROADCAST; without it, the result may be up to a minute old. Before Linux 4.20, the
-// error wraps [errors.ErrUnsupported].
+// ContainerAddresses returns the IPv4 addresses that the containers' interfaces have now, by port name.
 func (h *Host) ContainerAddresses() (map[string][]netip.Prefix, error) {
 	t := h.addresses()
 	t.mu.Lock()
@@ -31,9 +25,7 @@ func (h *Host) ContainerAddresses() (map[string][]netip.Prefix, error) {
 	return byName, nil
 }
 
-// TrackAddresses returns a function that is like [Host.ContainerAddresses], but returns only the ports whose
-// addresses have changed since its previous successful call. A port that has disappeared has no addresses.
-// While Run runs, the cost of a call does not depend on the other ports. The function is valid until Close.
+// TrackAddresses returns a function that reports the changes of [Host.ContainerAddresses].
 func (h *Host) TrackAddresses() (changes func() (map[string][]netip.Prefix, error)) {
 	t := h.newTracker()
 	return func() (map[string][]netip.Prefix, error) {
@@ -106,7 +98,8 @@ func (t *addressTracker) takeMarked() []string {
 		for netns := range changed {
 			t.mark(t.byNetNS[netns]...)
 		}
-	} else if all = time.Since(t.flushed) >= pollInterval; all {
+	} else if time.Since(t.flushed) >= pollInterval {
+		all = true
 		t.flushed = time.Now()
 	}
 	t.markMu.Lock()
@@ -140,8 +133,11 @@ func (t *addressTracker) update() (changes map[string][]netip.Prefix, err error)
 		if !slices.Equal(now.addrs, t.ports[name].addrs) {
 			changes[name] = slices.Clone(now.addrs)
 		}
-		if t.forget(name); exists {
-			t.ports[name], t.byNetNS[now.netns] = now, append(t.byNetNS[now.netns], name)
+
+		t.forget(name)
+		if exists {
+			t.ports[name] = now
+			t.byNetNS[now.netns] = append(t.byNetNS[now.netns], name)
 		}
 	}
 	return changes, nil
@@ -153,7 +149,9 @@ func (t *addressTracker) forget(name string) {
 		return
 	}
 	delete(t.ports, name)
-	if t.byNetNS[p.netns] = slices.DeleteFunc(t.byNetNS[p.netns], func(other string) bool { return other == name }); len(t.byNetNS[p.netns]) == 0 {
+
+	t.byNetNS[p.netns] = slices.DeleteFunc(t.byNetNS[p.netns], func(other string) bool { return other == name })
+	if len(t.byNetNS[p.netns]) == 0 {
 		delete(t.byNetNS, p.netns)
 	}
 }

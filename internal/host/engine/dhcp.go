@@ -1,9 +1,9 @@
-package hostnet
+package engine
 
 import "github.com/overweave/overweave/internal/host/dhcp"
 
-// dhcpCarrier lets Host embed a [dhcp.Carrier] without exporting it.
-type dhcpCarrier = dhcp.Carrier
+// DHCP returns the server that answers the virtual machines.
+func (h *Host) DHCP() *dhcp.Server { return h.dhcp }
 
 // serveDHCP makes the DHCP server listen on a port if its record asks for that. index is the device's index.
 func (h *Host) serveDHCP(r record, index int) error {

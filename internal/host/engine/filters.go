@@ -1,6 +1,7 @@
-package hostnet
+package engine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,28 +14,25 @@ import (
 	"github.com/overweave/overweave/internal/host/wiring"
 )
 
-// errBypassed is why ModeFastdp has neither guards nor isolation.
-var errBypassed = fmt.Errorf("mode %s bypasses netfilter: %w", ModeFastdp, errors.ErrUnsupported)
+// ErrBypassed is why [wiring.ModeDirect] has neither guards nor isolation.
+var ErrBypassed = fmt.Errorf("mode %s bypasses netfilter: %w", wiring.ModeDirect, errors.ErrUnsupported)
 
 // openGate replaces the guards and the isolation of a previous run.
 func (h *Host) openGate(records []record, links wiring.Links) (err error) {
-	c := gate.Config{
-		Bridge: h.cfg.Bridge, PeerPort: h.cfg.PeerPort, RAGuard: h.cfg.RAGuard, SpoofGuard: h.cfg.SpoofGuard, NoBackstop: h.cfg.NoBackstop,
-		MTU: h.bridge.MTU, Networks: h.cfg.Networks, Exists: links.Port, Recheck: h.recheck, Log: h.cfg.Log,
-	}
+	c := h.cfg.Config
+	c.MTU = h.bridge.MTU
+	c.Exists = links.Port
+	c.Recheck = h.recheck
 	if h.bridge.Mode == wiring.ModeDirect {
-		c.Bypassed = errBypassed
+		c.Bypassed = ErrBypassed
 	}
 	for _, r := range records {
 		c.Ports = append(c.Ports, r.Port)
 	}
+
 	h.gate, err = gate.Open(h.reconciler.Loop, c)
-	h.gateCarrier = gate.Carry(h.gate)
 	return err
 }
-
-// gateCarrier lets Host embed a [gate.Carrier] without exporting it.
-type gateCarrier = gate.Carrier
 
 // closeIsolation removes the isolation if it has nothing to protect.
 func (h *Host) closeIsolation() error {
@@ -77,11 +75,15 @@ func (h *Host) defaultSubnets() []netip.Prefix {
 // wantedFirewall returns the rules that the Host needs now.
 func (h *Host) wantedFirewall() firewall.Rules {
 	e := h.exposure.current()
-	rules := firewall.Rules{
-		Exposed: e.subnets(), Masquerade: e.Masquerade, Routed: e.Routed, Local: e.Local, Networks: h.hostNetworks(),
-		IPv6: h.cfg.IPv6, Isolated: h.cfg.isolated(), PeerPort: h.cfg.PeerPort,
-		Routes: firewallRoutes(h.cfg.Bridge, e.Routes), Workloads: e.Workloads, Subnets: h.defaultSubnets,
-		Restrictions: firewallRestrictions(h.cfg.Bridge, e.Restrictions),
+	rules := e.Rules
+	rules.Exposed = e.subnets()
+	rules.Networks = h.hostNetworks()
+	rules.Subnets = h.defaultSubnets
+	rules.IPv6 = h.cfg.IPv6
+	rules.PeerPort = h.cfg.PeerPort
+
+	if !h.cfg.AllowDockerBridge {
+		rules.Isolated = h.cfg.DockerBridge
 	}
 	if h.gate.HasMembers() {
 		rules.Docker = h.cfg.DockerBridge
@@ -106,9 +108,20 @@ func (h *Host) applyRouting() (repaired bool, err error) {
 	return h.routing.Set(want)
 }
 
-// problems describes the ports that have an address in a named network without being members. The Host
+// Unisolated returns why Config.Networks has no effect, or nil.
+func (h *Host) Unisolated() error {
+	if !h.cfg.Networks.IsValid() {
+		return nil
+	}
+	return h.gate.Unisolated
+}
+
+// Unbacked returns why a protection would not survive a flush of nftables, or nil.
+func (h *Host) Unbacked() error { return cmp.Or(h.gate.Gaps(), h.routing.Gap()) }
+
+// Problems describes the ports that have an address in a named network without being members. The Host
 // knows only the networks that have a member here.
-func (h *Host) problems() (list []string) {
+func (h *Host) Problems() (list []string) {
 	networks := h.gate.Networks()
 	for _, p := range h.gate.Ports() {
 		if p.Network.IsValid() {

@@ -1,4 +1,4 @@
-package hostnet
+package engine
 
 import (
 	"context"
@@ -18,11 +18,7 @@ const (
 	reusePauseFactor = 9
 )
 
-// ObserveClaim deletes this host's conntrack entries for an address that has a new owner on another host.
-// Otherwise the firewall and network policies of this host would treat the new owner's packets as part of
-// the old owner's connections. [Host.Attach] does the same for the addresses of local containers.
-//
-// Pass ObserveClaim to [overlay.Forwarder.ObserveClaims]. It does not block; [Host.Run] does the work.
+// ObserveClaim makes Run delete the conntrack entries of an address that has a new owner on another host.
 func (h *Host) ObserveClaim(c overlay.Claim) {
 	// Some MAC addresses are derived from the IP address, so a move to another host counts as well.
 	if c.Peer == h.cfg.Self || c.PreviousMAC == (overlay.MAC{}) || c.PreviousMAC == c.MAC && c.PreviousPeer == c.Peer {

@@ -1,4 +1,4 @@
-package hostnet
+package engine
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package hostnet
+package engine
 
 import (
 	"context"
@@ -18,7 +18,7 @@ const datapathTimeout = 5 * time.Second
 
 // portTable holds the locks of the ports, and the settings of their links. The gate has their protection.
 type portTable struct {
-	datapath atomic.Pointer[fastdp.Datapath] // set only in ModeFastdp
+	datapath atomic.Pointer[fastdp.Datapath] // set only in wiring.ModeDirect
 
 	mu     sync.Mutex // guards byName
 	byName map[string]*port
@@ -121,7 +121,7 @@ func (t *portTable) useDatapath(d *fastdp.Datapath) error {
 func (t *portTable) join(ctx context.Context, name string) error {
 	d := t.datapath.Load()
 	if d == nil {
-		return fmt.Errorf("mode %s requires a call of NewDatapath", ModeFastdp)
+		return fmt.Errorf("mode %s requires a call of NewDatapath", wiring.ModeDirect)
 	}
 	ctx, cancel := context.WithTimeout(ctx, datapathTimeout)
 	defer cancel()

@@ -1,0 +1,64 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/link/netmac"
+)
+
+// Suspend takes a port down and keeps it down, or brings it up again.
+func (h *Host) Suspend(port string, suspended bool) error {
+	if err := h.checkOpen(); err != nil {
+		return err
+	}
+	p := h.ports.lock(port)
+	defer h.ports.unlock(p)
+
+	link := p.link
+	if !link.wanted {
+		return nil
+	}
+	link.suspended = suspended
+	h.ports.setLink(p, link)
+
+	_, err := device.Configure(device.Settings{Name: port, Down: suspended})
+	if errors.Is(err, device.ErrNoDevice) { // the workload has exited
+		return nil
+	}
+	return err
+}
+
+// ExposeNetwork gives the host an interface in a named network.
+func (h *Host) ExposeNetwork(ctx context.Context, network netip.Prefix, addrs []netip.Prefix) (port, iface string, err error) {
+	if !network.IsValid() {
+		return "", "", errors.New("hostnet: ExposeNetwork requires a subnet")
+	}
+	port, iface = netmac.HostNames(network)
+	a := Attachment{
+		Link:    device.Attachment{HostName: port, Interface: iface, Addresses: addrs},
+		Network: network,
+		Router:  true,
+	}
+	err = h.connect(ctx, a, func(to device.Attachment) error {
+		exists, err := device.Exists(port)
+		if err == nil && !exists {
+			_, err = device.Prepare(to)
+		}
+		if err == nil {
+			_, err = device.Configure(device.Settings{Name: iface, MTU: to.MTU})
+		}
+		for _, addr := range addrs {
+			if err == nil {
+				_, err = device.AddAddress(iface, addr)
+			}
+		}
+		if err != nil && !exists {
+			err = errors.Join(err, device.RemovePair(port))
+		}
+		return err
+	})
+	return port, iface, err
+}
