@@ -89,7 +89,7 @@ func New(c Config) (*Manager, error) {
 
 	m := &Manager{Table: newTable(c.Store), cfg: c, machine: c.Machine}
 	m.reconciler = newReconciler(m)
-	m.Names = services.NewNames(c.Names, c.Domain, c.Log)
+	m.Names = services.NewNames(c.Names, c.Domain, c.Bus.Self().Name, c.Log)
 	m.Gateways = services.NewGateways(services.GatewaysConfig{
 		Guests:    guests,
 		HostAddrs: c.HostAddrs,

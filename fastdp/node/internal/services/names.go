@@ -14,18 +14,20 @@ import (
 	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam/network"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
 // Names keeps the DNS records of workloads. With DNS disabled, it registers nothing.
 type Names struct {
 	dns    *dns.Table
 	domain string
+	self   peer.Name
 	log    *slog.Logger
 }
 
 // NewNames returns the Names for a table, which is nil if DNS is disabled.
-func NewNames(table *dns.Table, domain string, log *slog.Logger) *Names {
-	return &Names{dns: table, domain: domain, log: log}
+func NewNames(table *dns.Table, domain string, self peer.Name, log *slog.Logger) *Names {
+	return &Names{dns: table, domain: domain, self: self, log: log}
 }
 
 // ignores reports whether a name cannot be registered because it is outside the domain. Such a name stays in
@@ -127,16 +129,26 @@ func (n *Names) annotate(att workload.Record) {
 // AddedByHand returns the DNS records that after has and before lacks, but that exist already because a client
 // has added them. The undo of a request must not withdraw these records.
 func (n *Names) AddedByHand(before, after workload.Record) []dns.Match {
+	if n.dns == nil {
+		return nil
+	}
+
 	old := n.entries(before)
 	added := slices.DeleteFunc(n.entries(after), func(e dns.Match) bool { return slices.Contains(old, e) })
 	resolves := func(e dns.Match) bool {
 		addrs, _ := n.dns.LookupFunc(e.Name, func(addr netip.Addr) bool { return addr == e.Addr })
 		return len(addrs) > 0
 	}
-	if n.dns == nil || !slices.ContainsFunc(added, resolves) { // the usual case, which must not copy the whole table
+	if !slices.ContainsFunc(added, resolves) { // the usual case, which must not copy the whole table
 		return nil
 	}
-	existing := slices.DeleteFunc(n.dns.Entries(), func(e dns.Entry) bool { return !e.Live() || e.Owner != cmp.Or(after.Container, after.ID) })
+
+	// The previous host of a workload has records with the same owner.
+	owner := cmp.Or(after.Container, after.ID)
+	existing := slices.DeleteFunc(n.dns.Entries(), func(e dns.Entry) bool {
+		return !e.Live() || e.Owner != owner || e.Origin != n.self
+	})
+
 	return slices.DeleteFunc(added, func(record dns.Match) bool {
 		return !slices.ContainsFunc(existing, func(e dns.Entry) bool {
 			return e.Addr == record.Addr && strings.EqualFold(e.Hostname, strings.TrimSuffix(record.Name, ".")+".")

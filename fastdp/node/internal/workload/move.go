@@ -141,18 +141,10 @@ func (d Depart) apply(r Record) (Record, error) {
 // left returns what remains of a workload that is no longer on this host. The lists stay, so that the
 // port is still protected if anybody opens it.
 func (r Record) left(phase Phase) Record {
-	next := Record{ID: r.ID, Phase: phase, Lifetime: r.Lifetime}
+	next := Record{ID: r.ID, Phase: phase, Device: r.Device, Lifetime: r.Lifetime}
 	next.TAP = r.TAP
 	next.MAC = r.MAC
 	next.AllowFrom = r.AllowFrom
 	next.AllowTo = r.AllowTo
-
-	next.Device = Device{
-		Port:         r.Port,
-		MTU:          r.MTU,
-		GuestOptions: r.GuestOptions,
-		Owner:        r.Owner,
-		Existing:     r.Existing,
-	}
 	return next
 }
