@@ -46,7 +46,7 @@ type Request struct {
 	DHCP bool
 	// DefaultDHCP is like DHCP, but a kept guest keeps its earlier choice.
 	DefaultDHCP bool
-	// NoDHCP turns DHCP off for a new device. Without DHCP and NoDHCP, a kept guest keeps its choice on any host.
+	// NoDHCP turns DHCP off. Without DHCP and NoDHCP, a kept guest keeps its choice on any host.
 	NoDHCP bool
 	// Owner is the ID of the user who may open the TAP device without CAP_NET_ADMIN. If it is zero, a kept guest
 	// keeps its owner on this host, and any other device belongs to the user of this process. The owner of an

@@ -54,7 +54,7 @@ type AttachRequest struct {
 	DHCP bool `json:"dhcp,omitempty"`
 	// DefaultDHCP is like DHCP, but a kept guest keeps its earlier choice.
 	DefaultDHCP bool `json:"defaultDHCP,omitempty"`
-	// NoDHCP turns DHCP off for the new device of a kept guest.
+	// NoDHCP turns DHCP off for a guest that has it.
 	NoDHCP bool `json:"noDHCP,omitempty"`
 	// Owner is the ID of the user who may open the TAP device. Zero means the previous owner of a kept guest, or
 	// else the daemon's user.

@@ -17,7 +17,6 @@ import (
 	"github.com/overweave/overweave/internal/host/namespace"
 	"github.com/overweave/overweave/mesh/gossip"
 	"github.com/overweave/overweave/mesh/gossip/gossiptest"
-	"github.com/overweave/overweave/mesh/peer"
 )
 
 // TestIdentify checks the default IDs of attachments.
@@ -82,7 +81,7 @@ func TestVacateSparesStarted(t *testing.T) {
 // TestNamesAfterFailedChange checks that a change that fails withdraws the names that it has registered, and
 // no others: neither the workload's earlier names nor the names that a client has added.
 func TestNamesAfterFailedChange(t *testing.T) {
-	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: peer.MustParse("0a:00:00:00:00:01"), UID: 1})
+	bus := gossiptest.New(gossiptest.Config{}).Node(gossip.Member{Name: 1, UID: 1})
 	table, err := dns.New(dns.Config{Bus: bus})
 	require.NoError(t, err)
 

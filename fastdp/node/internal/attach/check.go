@@ -38,6 +38,11 @@ func (c *change) check() error {
 		return nil
 	}
 
+	// The next record is not cut off, so the request would open the port.
+	if err := m.checkNetwork(next); err != nil {
+		return fmt.Errorf("%s is cut off from network %s: %w", next.ID, next.Network, err)
+	}
+
 	resumes := request.Source != nil || (prev.Keep && prev.Phase == workload.Unplugged)
 	if resumes {
 		if err := m.checkVacant(next); err != nil {

@@ -70,14 +70,16 @@ func (c *change) reserve(context.Context) error {
 		return nil
 	}
 
+	// No hook decides about the host, so a full disk need not keep it from rejoining after a reboot.
+	if c.prev.IsHost() && c.prev.Phase.Exists() {
+		return nil
+	}
+
 	// The next run must not find a kept workload that has never worked, or half of a forced move.
 	pending := c.pending()
 	pending.Lifetime = c.prev.Lifetime
 	if c.move != nil && c.move.Source != nil {
 		pending.Lifetime = c.move.Source.Lifetime
-	}
-	if !c.prev.Phase.Exists() && !pending.Movable() {
-		pending.Lifetime = workload.Lifetime{}
 	}
 	if restore.Claim {
 		pending.Addresses = nil

@@ -90,7 +90,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { d.follow(ctx) })
-	wg.Go(func() { _ = d.WaitKnown(ctx) }) // the next run must know that this run has reached a peer
+	wg.Go(func() { d.noteContact(ctx) })
 	wg.Go(func() { d.followExpected(ctx) })
 	wg.Go(func() { d.republish(ctx) })
 	wg.Go(func() { d.holdAddresses(ctx) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
@@ -17,23 +18,39 @@ func (d *Directory) WaitKnown(ctx context.Context) error {
 		if err := d.awaitPeers(ctx); err != nil {
 			return fmt.Errorf("this host has never reached its peers: %w", err)
 		}
+		d.setInformed()
 	}
 	return d.WaitSync(ctx)
 }
 
-// awaitPeers waits for the records of the other hosts, and stores that it has got them. It returns at once
-// on a host without peers.
+// noteContact waits for the records of the peers without any request, so that the host can work alone after
+// a restart. A host that has no peers yet may still be told to connect to a cluster.
+func (d *Directory) noteContact(ctx context.Context) {
+	if !d.informed.Load() && d.awaitPeers(ctx) == nil && len(d.cfg.Bus.Members()) > 1 {
+		d.setInformed()
+	}
+}
+
+func (d *Directory) setInformed() {
+	if !d.informed.Swap(true) {
+		d.cfg.Store.SetLater(store.KeyInformed, true)
+	}
+}
+
+// awaitPeers waits for the records of the other hosts. It returns at once on a host without peers.
 func (d *Directory) awaitPeers(ctx context.Context) error {
+	var timing sync.WaitGroup
+	defer timing.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
 	// Weave Net and early releases have no records, and never answer.
 	errSilent := errors.New("the peers do not answer")
-	go func() {
+	timing.Go(func() {
 		if d.awaitMember(ctx) == nil && backoff.Sleep(ctx, syncTimeout) == nil {
 			cancel(errSilent)
 		}
-	}()
+	})
 
 	err := d.shared.WaitSync(ctx)
 	if err != nil && context.Cause(ctx) != errSilent {
@@ -41,9 +58,6 @@ func (d *Directory) awaitPeers(ctx context.Context) error {
 	}
 
 	d.learnShared()
-	if !d.informed.Swap(true) {
-		d.cfg.Store.SetLater(store.KeyInformed, true)
-	}
 	return nil
 }
 

@@ -108,9 +108,6 @@ func (a Attach) check(r Record) error {
 	case a.Incoming && r.Phase == Running:
 		return fmt.Errorf("%s cannot be incoming, because it is on this host already", r.ID)
 
-	case a.NoDHCP && r.DHCP && r.Phase.Forwards():
-		return fmt.Errorf("%s uses DHCP; to turn that off, first park it with %s", r.ID, a.Terms.Of(nodeext.TermPark))
-
 	case a.NoOwner && r.Owner != 0 && r.Phase.Forwards():
 		return fmt.Errorf("the device of %s belongs to user %d; to change that, first park it with %s", r.ID, r.Owner, a.Terms.Of(nodeext.TermPark))
 
