@@ -13,10 +13,15 @@ import (
 // releaseWithoutMoves is release 0.6, which knows neither kept nor movable workloads.
 const releaseWithoutMoves = "13f03ddf"
 
-// TestGuestRollback rolls the host of a running guest back to release 0.6 and upgrades it again: first the host
+// TestGuestRollback rolls the host of a running guest back to a release and upgrades it again: first the host
 // that has allocated the guest's address, and then a host to which the guest has moved.
 func TestGuestRollback(t *testing.T) {
-	released := weaverAt(t, releaseWithoutMoves)
+	t.Run("0.6", func(t *testing.T) { checkGuestRollback(t, releaseWithoutMoves) })
+	t.Run("0.7", func(t *testing.T) { checkGuestRollback(t, releaseWithoutBackups) })
+}
+
+func checkGuestRollback(t *testing.T, release string) {
+	released := weaverAt(t, release)
 	t.Parallel()
 	c := newPathCluster(t, dataPath{mode: "bridged_vxlan", wire: wireVXLAN})
 	c.a.says("network", "create", "fleet")
@@ -53,6 +58,15 @@ func TestGuestRollback(t *testing.T) {
 	rollBackAndUpgrade(c.a)
 	vm.migrate(c.a, c.b, true, connect)
 	rollBackAndUpgrade(c.b)
+	vm.migrate(c.b, c.a, true, connect)
+	siege.requireHeld()
+	if release == releaseWithoutMoves {
+		return
+	}
+
+	t.Log("the guest moves to the release and back")
+	c.b.run(released)
+	vm.migrate(c.a, c.b, true, connect)
 	vm.migrate(c.b, c.a, true, connect)
 	siege.requireHeld()
 }
