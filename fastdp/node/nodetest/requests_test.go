@@ -11,6 +11,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node"
 	"github.com/overweave/overweave/internal/lab/labtest"
+	"github.com/overweave/overweave/ipam"
 )
 
 // These tests check that a request to attach does not guess which workload it means.
@@ -33,6 +34,7 @@ func TestNewHostWaitsBeforeItTakesAnID(t *testing.T) {
 		outside := []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}
 		_, err := c.nodes["new"].Attach(ctx, node.Request{NetNS: "job", Addresses: outside})
 		require.ErrorContains(t, err, "never reached its peers")
+		require.ErrorIs(t, err, ipam.ErrNoRing)
 
 		time.AfterFunc(8*time.Second, func() { c.Heal("new", "a") })
 		ctx, cancel = context.WithTimeout(t.Context(), 10*time.Minute)

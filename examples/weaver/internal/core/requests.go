@@ -27,6 +27,11 @@ func (s controlAPI) attachWaitsFor(r api.AttachRequest) string {
 	if (r.DefaultRoute || r.FallbackRoute) && s.Node.Ready() != nil {
 		return "the host's own overlay address, which is the container's gateway: " + cmp.Or(s.Node.Status().AddressTrouble, "the allocation is still pending")
 	}
+
+	_, known := s.Attachments.Get(cmp.Or(r.ID, r.NetNS))
+	if hosts := s.unconnectedHosts(); !known && hosts != "" && len(s.Router.Members()) == 1 {
+		return "other hosts, which may have a workload with the same ID; not connected to " + hosts
+	}
 	return busyElsewhere
 }
 
@@ -38,16 +43,22 @@ func (s controlAPI) missingHosts(st ipam.Status) string {
 	if len(st.Entries) > 0 || len(st.Faults) > 0 {
 		return ""
 	}
+	hosts := s.unconnectedHosts()
+	if hosts == "" {
+		return ""
+	}
+	return "other hosts to agree on the first addresses; not connected to " + hosts
+}
+
+// unconnectedHosts lists the configured peers that are not connected, with the reasons.
+func (s controlAPI) unconnectedHosts() string {
 	var hosts []string
 	for _, t := range s.Router.Status().Targets {
 		if t.Direct && !t.Self && (t.State == "waiting" || t.State == "attempting") {
 			hosts = append(hosts, fmt.Sprintf("%s (%s)", t.Address, cmp.Or(t.Reason, "no response yet")))
 		}
 	}
-	if len(hosts) == 0 {
-		return ""
-	}
-	return "other hosts to agree on the first addresses; not connected to " + strings.Join(hosts, ", ")
+	return strings.Join(hosts, ", ")
 }
 
 // addressWaitsFor returns why the allocation for a request takes long, "" if the request does not wait for the allocator.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/ipam"
 )
 
 // WaitKnown is like WaitSync for a caller that is about to take an unknown ID for a new workload. A host
@@ -16,11 +17,20 @@ import (
 func (d *Directory) WaitKnown(ctx context.Context) error {
 	if !d.informed.Load() {
 		if err := d.awaitPeers(ctx); err != nil {
-			return fmt.Errorf("this host has never reached its peers: %w", err)
+			return d.explainWait(err)
 		}
 		d.setInformed()
 	}
 	return d.WaitSync(ctx)
+}
+
+// explainWait returns the error of WaitKnown. A new host usually lacks the address ring too, which is what
+// callers test for.
+func (d *Directory) explainWait(cause error) error {
+	if ring := d.readRing(); ring.universe.IsValid() && len(ring.entries) == 0 {
+		return fmt.Errorf("this host has never reached its peers, and is %w: %w", ipam.ErrNoRing, cause)
+	}
+	return fmt.Errorf("this host has never reached its peers: %w", cause)
 }
 
 // noteContact waits for the records of the peers without any request, so that the host can work alone after

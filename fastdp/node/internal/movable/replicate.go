@@ -31,6 +31,10 @@ const (
 
 // WaitSync waits until this run has the records of another host, or for syncTimeout after the start.
 func (d *Directory) WaitSync(ctx context.Context) error {
+	if chans.IsClosed(d.synced) { // even if ctx is done, so that the caller reports what it really waits for
+		return nil
+	}
+
 	select {
 	case <-d.synced:
 		return nil
