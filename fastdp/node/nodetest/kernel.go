@@ -145,7 +145,7 @@ func (k *kernel) ReadLinks() (wiring.Links, error) {
 	ports := k.ports()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	links := wiring.Links{ByName: map[string]device.Link{k.bridge.Name: k.bridge}}
+	links := wiring.Links{ByName: map[string]device.Link{k.bridge.Name: k.bridge}, ByIndex: map[int]device.Link{}}
 	for _, a := range ports {
 		link := device.Link{Name: a.Port, Kind: "veth", MTU: k.bridge.MTU, Up: true}
 		if a.NetNS == hostNetNS {
@@ -155,6 +155,7 @@ func (k *kernel) ReadLinks() (wiring.Links, error) {
 			link.Alias = fmt.Sprintf("%s %s %s %s", released.AliasPrefix, k.bridge.Name, a.Port, a.MAC) // see device.Link.Guest
 		}
 		links.ByName[a.Port] = link
+		links.ByIndex[len(links.ByIndex)+1] = link
 	}
 	return links, nil
 }

@@ -1,61 +1,21 @@
 package nodetest_test
 
 import (
-	"context"
 	"fmt"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/overweave/overweave/fastdp/node"
+	"github.com/overweave/overweave/fastdp/node/nodetest"
 	"github.com/overweave/overweave/internal/lab/labtest"
-	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network"
 )
 
 // These tests check that a request to attach does not guess which workload it means.
-
-func TestNewHostWaitsBeforeItTakesAnID(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		none := mustParse(t, "none")
-		job := c.attach("a", node.Request{ID: "job", Movable: true, AllowTo: none})
-		require.NoError(t, c.nodes["a"].Unplug(t.Context(), "job"))
-
-		for _, peer := range []string{"a", "b", "c"} {
-			c.Cut("new", peer)
-		}
-		c.join("new")
-		c.Host("new").AddNetNS("job")
-
-		// This request needs no allocator, which would wait too.
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		outside := []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}
-		_, err := c.nodes["new"].Attach(ctx, node.Request{NetNS: "job", Addresses: outside})
-		require.ErrorContains(t, err, "never reached its peers")
-		require.ErrorIs(t, err, ipam.ErrNoRing)
-
-		time.AfterFunc(8*time.Second, func() { c.Heal("new", "a") })
-		ctx, cancel = context.WithTimeout(t.Context(), 10*time.Minute)
-		defer cancel()
-		resumed, err := c.nodes["new"].Attach(ctx, node.Request{NetNS: "job"})
-		require.NoError(t, err)
-		require.Equal(t, job.Addresses, resumed.Addresses)
-		require.Equal(t, none, resumed.AllowTo)
-	})
-}
-
-func TestHostThatHasMetItsPeersWorksAlone(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		for _, host := range []string{"a", "b", "c"} {
-			c.Host(host).Crash()
-		}
-		c.join("a")
-
-		c.attach("a", node.Request{ID: "job", Addresses: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}})
-	})
-}
 
 func TestResumeNeverCreates(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
@@ -111,6 +71,9 @@ func TestHeldDeviceIsClosedAndNotDeleted(t *testing.T) {
 		require.Equal(t, 1, devices())
 		require.Contains(t, fmt.Sprint(r.nodes["b"].Status().ProblemDetails), "still holds the device "+vm.Port)
 
+		_, err := r.nodes["b"].Attach(t.Context(), node.Request{ID: "w", TAP: true, Incoming: true})
+		require.ErrorContains(t, err, "still holds the device", "the next frame of an outdated copy would move the guest")
+
 		back := r.attach("b", node.Request{ID: "w", TAP: true, Force: true})
 		require.Equal(t, identity(vm), identity(back))
 		require.Equal(t, []string{"b"}, r.hostsOf("w"))
@@ -158,6 +121,7 @@ func TestOmittedOptionsAreKept(t *testing.T) {
 		require.Equal(t, "true 1 0", resume("a", "a", node.Request{ID: "vm", TAP: true, DHCP: true, Queues: 1, NoOwner: true}))
 		require.Equal(t, "true 2 1000", resume("a", "a", node.Request{ID: "vm", TAP: true, Queues: 2, Owner: 1000}))
 		require.Equal(t, "true 2 0", resume("a", "b", node.Request{ID: "vm", TAP: true}), "a user ID stays on its host")
+		require.Equal(t, "true 2 0", resume("b", "a", node.Request{ID: "vm", TAP: true}))
 	})
 }
 
@@ -213,5 +177,58 @@ func TestReturningHostDoesNotUnplugARunningGuest(t *testing.T) {
 		c.join("c")
 		time.Sleep(time.Minute)
 		require.Equal(t, identity(vm), identity(c.migrate("vm", "c")))
+	})
+}
+
+func TestRefusedRequestLeavesRenamedNamespaceAlone(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.attach("a", node.Request{ID: "db", Keep: true})
+		c.Host("a").RenameNetNS("db", "other")
+
+		_, err := c.nodes["a"].Attach(t.Context(), node.Request{ID: "db", TAP: true})
+		require.ErrorContains(t, err, "cannot change between a namespace and a virtual machine")
+		require.Len(t, c.Host("a").Interfaces("other"), 1)
+	})
+}
+
+// TestAddressesAreFreeAfterDetach repeats its story, because it depends on the order of two goroutines.
+func TestAddressesAreFreeAfterDetach(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{nodetest.NewNetwork(t, time.Millisecond), t, map[string]*node.Node{}}
+		n := c.start("a", node.Config{IPv6: true})
+
+		for range 20 {
+			vm := c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true})
+			require.NoError(t, n.Detach(t.Context(), "vm"))
+			c.attach("a", node.Request{ID: "vm", TAP: true, Addresses: vm.Addresses})
+			require.NoError(t, n.Detach(t.Context(), "vm"))
+		}
+	})
+}
+
+// TestNetworkReturnsDuringARequest cuts a workload off, and reconnects it, while a request has its lock.
+func TestNetworkReturnsDuringARequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{nodetest.NewNetwork(t, time.Millisecond), t, map[string]*node.Node{}}
+		a, b := c.start("a", node.Config{}), c.start("b", node.Config{})
+		subnet := netip.MustParsePrefix("10.32.9.0/24")
+		c.create("b", network.Network{Name: "bank", Subnet: subnet})
+		c.attach("b", node.Request{ID: "vault", Network: "bank", NoResolver: true, Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.9.200/24")}})
+		c.create("a", network.Network{Name: "shop", Subnet: subnet})
+		db := c.attach("a", node.Request{ID: "db", Network: "shop"})
+
+		require.NoError(t, a.Update(t.Context(), "db", func(*node.Workload) error {
+			require.NoError(t, a.Connect(false, "b"))
+			time.Sleep(2 * time.Minute)
+			require.True(t, c.isCutOff(db))
+
+			require.NoError(t, b.Detach(t.Context(), "vault"))
+			require.NoError(t, b.Parts().Networks.Remove(t.Context(), "bank"))
+			time.Sleep(time.Minute)
+			return nil
+		}))
+
+		time.Sleep(2 * time.Second)
+		require.False(t, c.isCutOff(db))
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -163,6 +164,7 @@ func (r *stepRig) state(host string) map[string]string {
 	}
 	note("devices", fmt.Sprintf("%+v", devices))
 	note("services", h.Services("w"))
+	note("problems", n.Status().Problems)
 
 	// Which owner stands for a movable workload depends on where that workload has been.
 	var allocated []string
@@ -332,9 +334,27 @@ func failEachTransition(t *testing.T, restart bool) {
 		}
 	}
 
+	run("guest without a record/attach", attachStray, node.Request{})
 	run("host/expose", exposeHost, node.Request{})
 	run("endpoint/create", createEndpoint, node.Request{})
 	run("backup/apply", applyBackup, workloadKinds(t)["movable guest"])
+}
+
+// attachStray gives the host b a state file that is older than a restricted guest.
+func attachStray(r *stepRig, _ node.Request) func(context.Context) error {
+	file := r.dir + "/b-weaver.db"
+	time.Sleep(time.Second)
+	old, err := os.ReadFile(file)
+	require.NoError(r.t, err)
+
+	vm := r.attach("b", node.Request{ID: "w", TAP: true, Keep: true, NoResolver: true, AllowTo: mustParse(r.t, "none")})
+	r.Host("b").Seal(vm.Port)
+	r.Host("b").Crash()
+	require.NoError(r.t, os.WriteFile(file, old, 0o600))
+	r.start("b")
+	time.Sleep(2 * time.Minute)
+
+	return r.attachTo("b", node.Request{ID: "w", TAP: true, NoResolver: true, Addresses: vm.Addresses, AllowFrom: mustParse(r.t, "none")})
 }
 
 func exposeHost(r *stepRig, _ node.Request) func(context.Context) error {

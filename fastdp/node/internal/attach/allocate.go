@@ -53,7 +53,7 @@ func (c *change) allocateRequested(ctx context.Context, a workload.Attach) error
 	}
 
 	// The wait for addresses may have ended because this host has reached the other hosts.
-	if err := c.m.mover.CheckUnknown(c.prev, a); err != nil {
+	if err := c.m.mover.CheckUnknown(ctx, c.prev, a); err != nil {
 		return err
 	}
 	if a.Movable && !c.next.Movable() {

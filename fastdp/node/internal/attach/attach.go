@@ -47,6 +47,14 @@ func (m *Manager) Attach(ctx context.Context, req workload.Request) (att workloa
 
 // attach is Attach with the locks of the namespace and of the ID.
 func (m *Manager) attach(ctx context.Context, att workload.Record, req workload.Request, ns target) (workload.Record, error) {
+	// A request that was killed must not hide the cluster's record of its ID.
+	if att.IsPlaceholder() {
+		if err := m.remove(ctx, att); err != nil {
+			return att, err
+		}
+		att = m.record(att.ID)
+	}
+
 	att, move, err := m.mover.Plan(ctx, att, req)
 	if err != nil {
 		return att, err
@@ -148,16 +156,21 @@ func (m *Manager) resolveDevice(att workload.Record, a *workload.Attach, ns targ
 // makeWay deals with what an earlier workload with the same ID has left behind, and returns the record that
 // the request builds on.
 func (m *Manager) makeWay(ctx context.Context, att workload.Record, a workload.Attach, ns target) (workload.Record, error) {
+	// A hypervisor may reuse the name of a device for another guest.
+	if other, _ := m.OfPort(a.Port); other != att.ID && m.record(other).Phase == workload.Departed {
+		_ = m.tryUpdate(ctx, other, func(other workload.Record) error { return m.dropDeparted(ctx, other) }) // check reports the port
+	}
+
 	switch {
 	case att.Phase == workload.Departed && a.Source == nil:
-		err := m.end(ctx, att, workload.Delete{}, false)
+		err := m.dropDeparted(ctx, att)
 		return m.record(att.ID), err
 
 	case !att.Phase.HasDevice():
 		return att, nil
 
 	case !a.Found || att.Port != a.Port:
-		return m.awaitRestart(ctx, att)
+		return m.awaitRestart(ctx, att, a)
 
 	case !a.TAP && (att.Namespace != ns.Identity || m.machine.Gone(att.Ref())):
 		// An undo must be able to reach the namespace.
@@ -172,16 +185,23 @@ func (m *Manager) makeWay(ctx context.Context, att workload.Record, a workload.A
 // awaitRestart handles a container that was restarted with the same ID in a new namespace. It waits for the
 // kernel to remove the old namespace. If another container still shares that namespace, it loses the
 // interface, as it loses Docker's interfaces.
-func (m *Manager) awaitRestart(ctx context.Context, att workload.Record) (workload.Record, error) {
+func (m *Manager) awaitRestart(ctx context.Context, att workload.Record, a workload.Attach) (workload.Record, error) {
 	err := m.awaitEnd(ctx, att, machine.TeardownTime)
 	if err == nil {
 		return m.refresh(ctx, att)
 	}
 
-	if ctx.Err() == nil && !att.TAP && m.machine.Gone(namespace.Ref{Path: att.NetNS, Identity: att.Namespace}) {
-		return m.Apply(ctx, att, workload.Unplug{})
+	pathGone := !att.TAP && m.machine.Gone(namespace.Ref{Path: att.NetNS, Identity: att.Namespace})
+	if ctx.Err() != nil || !pathGone {
+		return att, err
 	}
-	return att, err
+
+	// A request that is going to be refused must not remove the interface.
+	unplugged, _ := workload.Next(att, workload.Unplug{})
+	if _, err := workload.Next(unplugged, a); err != nil {
+		return att, err
+	}
+	return m.Apply(ctx, att, workload.Unplug{})
 }
 
 // awaitEnd waits until the device of a workload is gone.

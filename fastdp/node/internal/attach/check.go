@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/ipam/network"
 )
 
 // check refuses a request that conflicts with other workloads or with the host, before anything changes.
@@ -21,6 +23,12 @@ func (c *change) check() error {
 	if _, isEdit := c.intent.(workload.Edit); isEdit {
 		return m.checkRules(prev, next, false)
 	}
+
+	_, isEndpoint := c.intent.(workload.Endpoint)
+	if next.CutOff && (isRequest || isEndpoint) {
+		return fmt.Errorf("%s is cut off from network %s: %w", next.ID, next.Network, cmp.Or(m.checkNetwork(next), network.ErrNotFound))
+	}
+
 	if next.IsHost() || !(isRequest || restore.Claim) {
 		return nil
 	}
@@ -36,11 +44,6 @@ func (c *change) check() error {
 	}
 	if !isRequest {
 		return nil
-	}
-
-	// The next record is not cut off, so the request would open the port.
-	if err := m.checkNetwork(next); err != nil {
-		return fmt.Errorf("%s is cut off from network %s: %w", next.ID, next.Network, err)
 	}
 
 	resumes := request.Source != nil || (prev.Keep && prev.Phase == workload.Unplugged)

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -31,6 +32,7 @@ type change struct {
 	creating  bool           // the device is new
 	connected bool           // the host has the next record's device
 	notified  bool           // the hooks have seen something else than prev
+	rulesLost bool           // the port was cut off, because its access rules were lost
 	byHand    []dns.Match    // DNS records that next names, but that a client had added before
 
 	undoing bool
@@ -48,6 +50,10 @@ func (m *Manager) commit(ctx context.Context, c *change) (workload.Record, error
 
 	c.m = m
 	c.next = next
+	if _, isFact := c.intent.(workload.Fact); !isFact {
+		c.next.CutOff = m.isCutOff(next)
+	}
+	c.rulesLost = m.cfg.Rules.IsLost(next.Port)
 	c.held = m.cfg.Pools.Addresses(next.ID)
 	if err := c.check(); err != nil {
 		return c.prev, err
@@ -97,6 +103,9 @@ func (c *change) undo(ctx context.Context) error {
 		c.retract(ctx)
 	}
 
+	errRules := c.restoreUnrecordedRules(ctx)
+	back.rulesLost = c.rulesLost
+
 	// If the new device stays, so does its pending record, which owns the addresses.
 	if c.creating && c.applied {
 		if err := back.removeDevice(ctx); err != nil {
@@ -104,7 +113,7 @@ func (c *change) undo(ctx context.Context) error {
 		}
 	}
 
-	err := back.runAll(ctx, restoreSteps)
+	err := errors.Join(errRules, back.runAll(ctx, restoreSteps))
 	if c.creating && c.applied {
 		_ = c.m.machine.Rules.Wait(ctx, c.next.Namespace) // the engine retries, and Status reports the error
 	}
@@ -148,6 +157,11 @@ func (c *change) retract(ctx context.Context) {
 func (c *change) announce() {
 	if _, isFact := c.intent.(workload.Fact); !isFact {
 		c.m.cfg.Hooks.Readdressed()
+	}
+
+	// The host's address in a network is the resolver of the members.
+	if c.next.IsHost() {
+		c.m.notifyMembers(cmp.Or(c.next.NetworkID, c.prev.NetworkID))
 	}
 
 	// The reconciler times the records that have no open device, and checks a new device.

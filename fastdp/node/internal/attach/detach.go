@@ -54,6 +54,14 @@ func (m *Manager) remove(ctx context.Context, att workload.Record) error {
 	return m.end(ctx, att, workload.Delete{}, true)
 }
 
+// dropDeparted deletes a locked record if its workload has left.
+func (m *Manager) dropDeparted(ctx context.Context, att workload.Record) error {
+	if att.Phase != workload.Departed {
+		return nil
+	}
+	return m.end(ctx, att, workload.Delete{}, false)
+}
+
 // end unplugs a locked workload, and then deletes its record. If the deletion fails, the workload stays
 // unplugged. With everywhere, end also ends the cluster's record if this host has the workload.
 func (m *Manager) end(ctx context.Context, att workload.Record, deletion workload.Delete, everywhere bool) (err error) {
@@ -68,10 +76,9 @@ func (m *Manager) end(ctx context.Context, att workload.Record, deletion workloa
 	if err := m.do(ctx, att, deletion); err != nil {
 		return err
 	}
-	m.passToKept(ctx, att)
-
 	if everywhere {
-		_ = m.mover.End(att) // it takes effect even if the disk fails, and the store keeps trying
+		m.mover.End(ctx, att)
 	}
+	m.passToKept(ctx, att)
 	return nil
 }

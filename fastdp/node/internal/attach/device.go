@@ -18,6 +18,9 @@ import (
 // protect enforces the access rules of the next record.
 func (c *change) protect(ctx context.Context) error {
 	c.begin()
+	if c.undoing && c.rulesLost { // the previous record would open the port
+		return nil
+	}
 
 	_, isRequest := c.request()
 	opens := !c.prev.Phase.Forwards() && c.next.Restricted()
@@ -31,6 +34,23 @@ func (c *change) protect(ctx context.Context) error {
 		return c.m.cfg.Rules.Set(ctx, c.pending())
 	}
 	return c.m.cfg.Rules.Set(ctx, c.next)
+}
+
+// restoreUnrecordedRules is the part of an undo for a port whose previous record does not describe its rules.
+func (c *change) restoreUnrecordedRules(ctx context.Context) error {
+	if !c.applied || c.creating {
+		return nil
+	}
+
+	switch {
+	case c.rulesLost && c.prev.Phase.Exists():
+		return c.m.cfg.Rules.MarkLost(c.next.Port, c.prev.ID)
+	case c.rulesLost: // a guest without a record is known by its port
+		return c.m.cfg.Rules.MarkLost(c.next.Port, c.next.Port)
+	case c.found() && !c.prev.Phase.HasDevice():
+		return c.m.cfg.Rules.Set(ctx, workload.Record{Device: workload.Device{Port: c.next.Port}})
+	}
+	return nil
 }
 
 // configure makes those changes to a container's interface that connect does not make. It comes before

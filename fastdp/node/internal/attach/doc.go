@@ -9,7 +9,8 @@
 //     undo runs the steps that lead back (commit.go).
 //
 // Only those steps write a record, and only they change what is derived from it: access rules, devices, DNS
-// records, gateways and services.
+// records, gateways and services. The one exception is a port whose network has gone, which the reconciler
+// closes without waiting for the lock.
 //
 // A record is on the disk before anything is configured, and is deleted after everything has been removed.
 // After a crash, every device and every address therefore belongs to a record. Package workload has the

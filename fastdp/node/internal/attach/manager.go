@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -124,7 +125,7 @@ func (m *Manager) joinMoves(guests machine.Guests) (err error) {
 		Pools:       c.Pools,
 		Networks:    c.Networks,
 		Expected:    c.Strays.Addrs,
-		Established: len(c.Known) > 0,
+		Established: slices.ContainsFunc(c.Known, showsContact),
 		Changed:     m.reconciler.mark,
 		Log:         c.Log,
 	})
@@ -147,6 +148,9 @@ func (m *Manager) joinMoves(guests machine.Guests) (err error) {
 	})
 	return nil
 }
+
+// showsContact reports whether a record proves that this host has worked in its cluster before.
+func showsContact(att workload.Record) bool { return !att.IsPlaceholder() && !att.Adopted }
 
 // newDevice returns the device that a workload gets by default.
 func (m *Manager) newDevice(id string) workload.Device {

@@ -36,12 +36,15 @@ func (m *Manager) Problems(records []workload.Record) (list []problem.Problem) {
 // hypervisor exits within seconds.
 func (m *Manager) closedDevices() (list []problem.Problem) {
 	for _, att := range lookup(m.Table, m.byPhase, workload.Closed) {
-		if time.Since(m.since(att.ID)) < departedTime {
+		if time.Since(m.since(att.ID)) < exitTime {
 			continue
 		}
 
 		p := problem.WorkloadStranded.New(att.ID, "a hypervisor still holds the device %s, which is closed because %s has left this host", att.Port, att.ID)
-		p.Remedy = "stop that hypervisor; if it runs the right copy, attach " + att.ID + " here with " + string(nodeext.TermForce)
+		p.Remedy = "stop that hypervisor"
+		if m.Directory.Get(att.ID).Live() {
+			p.Remedy += "; if it runs the right copy, attach " + att.ID + " here with " + string(nodeext.TermForce)
+		}
 		list = append(list, p)
 	}
 	return list

@@ -20,8 +20,11 @@ const (
 	// retryInterval is the delay before the reconciler looks again at a workload that a request had locked,
 	// or at a closed device. The kernel does not report when a hypervisor closes a device that is down.
 	retryInterval = time.Second
-	// departedTime is how long the record of a workload stays after the workload has left.
-	departedTime = time.Minute
+	// departedTime is how long the record of a workload stays after the workload has left. It must outlast
+	// the request on the next host, which gives the workload back if it fails.
+	departedTime = time.Hour
+	// exitTime is how long a hypervisor may take to exit after a migration.
+	exitTime = time.Minute
 )
 
 // The reconciler makes the records follow the kernel and the clock. It visits a workload when its port has
@@ -37,21 +40,23 @@ type reconciler struct {
 	jobs  *jobs
 
 	// These fields belong to the loop.
-	listed   map[string]bool // the ports that existed when the current pass began, if it is a sweep
-	timers   map[string]*time.Timer
-	networks map[string]bool         // the IDs of the named networks whose members are not cut off
-	unjoined map[string]netip.Prefix // see adopt.Complete
+	listed    map[string]bool // the ports that existed when the current pass began, if it is a sweep
+	timers    map[string]*time.Timer
+	suspended map[string]bool         // the IDs whose ports were closed before their records could be locked
+	networks  map[string]bool         // the IDs of the named networks whose members are not cut off
+	unjoined  map[string]netip.Prefix // see adopt.Complete
 
 	searches syncmap.Map // a search for each workload whose path is gone, by ID
 }
 
 func newReconciler(m *Manager) *reconciler {
 	r := &reconciler{
-		m:        m,
-		loop:     repair.NewLoop(slog.New(slog.DiscardHandler)), // the host's loop logs the faults
-		jobs:     &jobs{byID: map[string]*jobState{}, failed: map[string]error{}, wake: m.cfg.Host.WakeTasks},
-		timers:   map[string]*time.Timer{},
-		searches: new(sync.Map),
+		m:         m,
+		loop:      repair.NewLoop(slog.New(slog.DiscardHandler)), // the host's loop logs the faults
+		jobs:      &jobs{byID: map[string]*jobState{}, failed: map[string]error{}, wake: m.cfg.Host.WakeTasks},
+		timers:    map[string]*time.Timer{},
+		suspended: map[string]bool{},
+		searches:  new(sync.Map),
 	}
 
 	r.loop.Prompt = true
@@ -225,21 +230,26 @@ func (r *reconciler) observe(ctx context.Context, att workload.Record) error {
 		CutOff:  r.m.isCutOff(att),
 	}
 	abandoned := att.Phase == workload.Pending && !r.m.Working(att.ID)
-	if !abandoned && !isNews(att, observed) {
+	if !abandoned && !isNews(att, observed) && !r.suspended[att.ID] {
 		return nil
 	}
 
 	// The port must not stay open while a request has the lock.
 	if observed.CutOff && observed.Present && !att.IsHost() {
+		r.suspended[att.ID] = true
 		if err := r.m.cfg.Host.Suspend(att.Port, true); err != nil {
 			return fmt.Errorf("cut off %s: %w", att.ID, err)
 		}
 	}
 
+	// The network may be back by the time the lock is free.
 	return r.m.tryUpdate(ctx, att.ID, func(now workload.Record) error {
-		if observed.CutOff && now.Phase.Forwards() && !now.IsHost() && !now.CutOff { // the network is back already
-			return r.m.cfg.Host.Suspend(now.Port, false)
+		if r.suspended[now.ID] && now.Phase.Forwards() && !isSuspended(now) {
+			if err := r.m.cfg.Host.Suspend(now.Port, false); err != nil {
+				return fmt.Errorf("reconnect %s: %w", now.ID, err)
+			}
 		}
+		delete(r.suspended, now.ID)
 		return nil
 	})
 }
@@ -295,20 +305,15 @@ func (r *reconciler) timeLeft(att workload.Record) (left time.Duration, expires 
 }
 
 func (r *reconciler) removeClosed(ctx context.Context, att workload.Record) error {
-	if r.m.machine.Held(att.Port) {
-		// A hypervisor that stays for long is left to the sweeps.
-		if time.Since(r.m.since(att.ID)) < departedTime {
-			r.markAfter(att.ID, retryInterval)
-		}
-		return nil
+	if !r.m.machine.Held(att.Port) {
+		return r.m.tryUpdate(ctx, att.ID, func(workload.Record) error { return nil }) // the refresh does it
 	}
 
-	return r.m.tryUpdate(ctx, att.ID, func(att workload.Record) error {
-		if att.Phase != workload.Closed {
-			return nil
-		}
-		return r.m.do(ctx, att, workload.Depart{Held: r.m.machine.Held(att.Port)})
-	})
+	// A hypervisor that stays for long is left to the sweeps.
+	if time.Since(r.m.since(att.ID)) < exitTime {
+		r.markAfter(att.ID, retryInterval)
+	}
+	return nil
 }
 
 // forget drops what the reconciler remembers about a record that has been deleted.
@@ -317,6 +322,7 @@ func (r *reconciler) forget(id string) {
 		timer.Stop()
 	}
 	delete(r.timers, id)
+	delete(r.suspended, id)
 
 	r.searches.Delete(id)
 	r.jobs.drop(id)

@@ -75,23 +75,27 @@ func (c *change) reserve(context.Context) error {
 		return nil
 	}
 
-	// The next run must not find a kept workload that has never worked, or half of a forced move.
 	pending := c.pending()
-	pending.Lifetime = c.prev.Lifetime
-	if c.move != nil && c.move.Source != nil {
-		pending.Lifetime = c.move.Source.Lifetime
-	}
 	if restore.Claim {
 		pending.Addresses = nil
-		pending.Lifetime = workload.Lifetime{}
 	}
 	return c.m.put(pending, writeNow)
 }
 
-// pending returns the next record as it is until the hooks have admitted a new device.
+// pending returns the next record as it is until the hooks have admitted a new device. If the request never
+// completes, that record must not become a kept workload that has never worked, or half of a forced move.
 func (c *change) pending() workload.Record {
 	pending := c.next
 	pending.Phase = workload.Pending
+
+	switch {
+	case c.move != nil && c.move.Source != nil:
+		pending.Lifetime = c.move.Source.Lifetime
+	case c.prev.Phase.Exists():
+		pending.Lifetime = c.prev.Lifetime
+	default:
+		pending.Lifetime = workload.Lifetime{}
+	}
 	return pending
 }
 

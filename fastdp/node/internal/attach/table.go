@@ -152,7 +152,7 @@ func (t *Table) reindex(att workload.Record, member bool) {
 	if att.Phase == workload.Absent {
 		return
 	}
-	t.notify(att)
+	t.notify(att.ID)
 
 	t.byPhase.Set(att.Phase, att.ID, member)
 	t.byPort.Set(att.Port, att.ID, member)
@@ -189,15 +189,19 @@ func (t *Table) Observe(changed func(id string)) {
 	t.observer = changed
 }
 
-// notify tells the observer about a record that is added or removed. The caller must hold t.mu.
-func (t *Table) notify(att workload.Record) {
-	switch {
-	case t.observer == nil:
-	case att.IsHost(): // the host's address in a network is the resolver of the members
-		for _, id := range t.byNetwork[att.NetworkID] {
-			t.observer(id)
-		}
-	default:
-		t.observer(att.ID)
+// notifyMembers tells the observer about the members of a named network.
+func (t *Table) notifyMembers(networkID string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for _, id := range t.byNetwork[networkID] {
+		t.notify(id)
+	}
+}
+
+// notify tells the observer about a workload. The caller must hold t.mu.
+func (t *Table) notify(id string) {
+	if t.observer != nil {
+		t.observer(id)
 	}
 }

@@ -45,6 +45,10 @@ func (m *Manager) refresh(ctx context.Context, att workload.Record) (workload.Re
 		return m.Apply(ctx, att, workload.Unplug{})
 	}
 
+	if att.Phase == workload.Closed && !m.machine.Held(att.Port) {
+		return m.Apply(ctx, att, workload.Depart{})
+	}
+
 	observed := workload.Observe{Present: m.machine.Present(att), CutOff: m.isCutOff(att)}
 	if !isNews(att, observed) {
 		return att, nil

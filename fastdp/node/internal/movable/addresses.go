@@ -75,6 +75,24 @@ func (d *Directory) Release(ctx context.Context, id string) error {
 	return d.cfg.Pools.FreeAll(ctx, id) // the allocator also lists addresses in ranges that it has lost
 }
 
+// unhold frees the addresses of a record that has ended, without waiting for holdAddresses.
+func (d *Directory) unhold(ctx context.Context, addrs []netip.Prefix) (err error) {
+	if err := d.holding.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer d.holding.Release(1)
+	ctx, cancel := context.WithTimeout(ctx, allocatorTimeout)
+	defer cancel()
+
+	d.exclude()
+	for _, addr := range d.cfg.Pools.Addresses(overlayip.MovableID) {
+		if slices.Contains(addrs, addr) && !d.WithAddress(addr.Addr()).Live() {
+			err = errors.Join(err, d.cfg.Pools.Free(ctx, overlayip.MovableID, addr.Addr()))
+		}
+	}
+	return err
+}
+
 // holdAddresses follows the records and the ring until ctx is canceled.
 func (d *Directory) holdAddresses(ctx context.Context) {
 	if d.WaitSync(ctx) != nil {

@@ -74,32 +74,33 @@ func (v *Mover) awaitGuest(ctx context.Context, att workload.Record) error {
 	return errors.Join(err, <-announced)
 }
 
-// welcome makes this host the host of an incoming guest that has sent a frame.
+// welcome makes this host the host of an incoming guest. It needs no other host, because the guest is running
+// here already.
 func (v *Mover) welcome(ctx context.Context, att workload.Record) error {
-	if decide(att, v.directory.Get(att.ID), v.self().Name) != doFollow {
+	r := v.directory.Get(att.ID)
+	if decide(att, r, v.self().Name) != doFollow {
 		return nil
+	}
+
+	// The new term reaches the disk no later than the workload's record, so a crash cannot undo the move.
+	publish, err := v.directory.stage(r.nextTerm(v.self()))
+	if err != nil {
+		return err
 	}
 
 	// The names are registered here before the previous host learns of the move and withdraws its own.
 	att, errNames := v.cfg.Workloads.Apply(ctx, att, workload.Arrive{})
-	v.arrive(att.ID, att.Born)
+	_ = publish() // the store keeps trying
+	v.arrived(att.ID, r)
 
-	_, err := v.Settle(ctx, att)
+	_, err = v.Settle(ctx, att)
 	return errors.Join(errNames, err)
 }
 
-// arrive starts this host's term for an incoming guest. It needs no other host, because the guest is
-// running here already.
-func (v *Mover) arrive(id string, born int64) {
-	r := v.directory.Get(id)
-	if !r.Live() || r.Born != born || v.directory.IsHere(r) {
-		return
-	}
-
-	// The term starts even if the disk fails, and the store keeps trying.
-	_ = v.directory.Assign(r, v.self())
-	v.cfg.Log.Info("workload arrived", "attachment", id, "peer", r.Place())
-	v.start(func() { v.afterArrival(id, r.Host) })
+// arrived completes a migration in the background. previous is the record of the term before.
+func (v *Mover) arrived(id string, previous Record) {
+	v.cfg.Log.Info("workload arrived", "attachment", id, "peer", previous.Place())
+	v.start(func() { v.afterArrival(id, previous.Host) })
 }
 
 // afterArrival fetches the answers and connections that a workload has gained during its migration.

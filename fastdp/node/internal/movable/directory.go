@@ -42,7 +42,8 @@ type Directory struct {
 	cfg          Config
 	shared       *gossip.Map
 	synced       chan struct{} // closed after the first synchronization, or syncTimeout
-	informed     atomic.Bool   // see WaitKnown
+	informed     atomic.Bool   // see known.go
+	ringSeen     chan struct{}
 	republishDue chan struct{}
 	holdDue      chan struct{}
 
@@ -64,6 +65,8 @@ func Open(c Config) (*Directory, error) {
 		cfg: c, shared: shared, synced: make(chan struct{}), republishDue: make(chan struct{}, 1), holdDue: make(chan struct{}, 1),
 		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{}, holding: semaphore.NewWeighted(1),
 	}
+	d.ringSeen = make(chan struct{}, 1)
+
 	stored, err := c.Store.Movables()
 	if err != nil {
 		return nil, err
@@ -90,7 +93,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { d.follow(ctx) })
-	wg.Go(func() { d.noteContact(ctx) })
+	wg.Go(func() { d.becomeInformed(ctx) })
 	wg.Go(func() { d.followExpected(ctx) })
 	wg.Go(func() { d.republish(ctx) })
 	wg.Go(func() { d.holdAddresses(ctx) })
@@ -143,11 +146,14 @@ func (d *Directory) WithAddress(addr netip.Addr) Record {
 //
 // Like Revise and End, it does nothing if a later term has arrived since the caller read r. The change takes
 // effect even if it returns an error, because the error means only that the record is not on the disk yet.
-func (d *Directory) Assign(r Record, to gossip.Member) error {
+func (d *Directory) Assign(r Record, to gossip.Member) error { return d.put(r.nextTerm(to)) }
+
+func (r Record) nextTerm(host gossip.Member) Record {
 	r.Term++
 	r.Revision = 0
-	r.Host, r.Nickname = to.Name, to.Nickname
-	return d.put(r)
+	r.Host = host.Name
+	r.Nickname = host.Nickname
+	return r
 }
 
 // Revise replaces the identity of a workload on this host.
@@ -168,15 +174,29 @@ func (d *Directory) End(r Record) error {
 }
 
 func (d *Directory) put(r Record) error {
+	publish, err := d.stage(r)
+	if err != nil {
+		return err
+	}
+	return publish()
+}
+
+// stage changes a record on this host. Other hosts learn of the change when the caller calls publish, which
+// also waits for the disk.
+func (d *Directory) stage(r Record) (publish func() error, err error) {
 	encoded, _ := json.Marshal(r) // plain values
 	e, err := decode(encoded)
 	if err != nil {
-		return fmt.Errorf("record of %s: %w", r.ID, err)
+		return nil, fmt.Errorf("record of %s: %w", r.ID, err)
 	}
-	if d.merge(e) {
-		d.publish(d.entry(e.ID))
-	}
-	return d.cfg.Store.Flush()
+
+	changed := d.merge(e)
+	return func() error {
+		if changed {
+			d.publish(d.entry(e.ID))
+		}
+		return d.cfg.Store.Flush()
+	}, nil
 }
 
 // Encoded returns the record with an ID for another host's [Directory.Learn], or nil.

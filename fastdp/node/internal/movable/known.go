@@ -4,24 +4,57 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/backoff"
+	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/ipam"
+	"github.com/overweave/overweave/mesh/peer"
 )
 
+// A host is informed once it has got the records of a cluster that has addresses. Until then, it cannot tell
+// whether an unknown ID is new. The answer of another new host does not count, because two new hosts may
+// meet before they reach the cluster.
+
+// maxWitnesses limits the hosts that a new host asks about an ID.
+const maxWitnesses = 5
+
 // WaitKnown is like WaitSync for a caller that is about to take an unknown ID for a new workload. A host
-// that has peers, but has never received their records, waits until it reaches them.
+// that has peers, but has never reached any of them, waits until it does.
 func (d *Directory) WaitKnown(ctx context.Context) error {
 	if !d.informed.Load() {
 		if err := d.awaitPeers(ctx); err != nil {
 			return d.explainWait(err)
 		}
-		d.setInformed()
 	}
 	return d.WaitSync(ctx)
+}
+
+// witnesses returns the hosts to ask about an ID after an allocation, or nil if this host is informed. The
+// ring may have overtaken the records, but the owners of its ranges have them.
+func (d *Directory) witnesses() (hosts []peer.Name) {
+	if d.informed.Load() {
+		return nil
+	}
+
+	entries := d.readRing().entries
+	for _, e := range entries {
+		_, isMember := d.cfg.Bus.Member(e.Peer)
+		if isMember && e.Peer != d.cfg.Bus.Self().Name && !slices.Contains(hosts, e.Peer) {
+			hosts = append(hosts, e.Peer)
+		}
+	}
+
+	switch {
+	case len(hosts) > 0:
+		chans.Wake(d.ringSeen)
+	case len(entries) > 0: // this host has founded the cluster
+		d.setInformed()
+	}
+	return hosts[:min(len(hosts), maxWitnesses)]
 }
 
 // explainWait returns the error of WaitKnown. A new host usually lacks the address ring too, which is what
@@ -33,10 +66,26 @@ func (d *Directory) explainWait(cause error) error {
 	return fmt.Errorf("this host has never reached its peers: %w", cause)
 }
 
-// noteContact waits for the records of the peers without any request, so that the host can work alone after
-// a restart. A host that has no peers yet may still be told to connect to a cluster.
-func (d *Directory) noteContact(ctx context.Context) {
-	if !d.informed.Load() && d.awaitPeers(ctx) == nil && len(d.cfg.Bus.Members()) > 1 {
+// becomeInformed waits until this host is informed, so that it can work alone after a restart.
+func (d *Directory) becomeInformed(ctx context.Context) {
+	if d.informed.Load() || d.awaitPeers(ctx) != nil {
+		return
+	}
+
+	// A host without peers may still be told to connect to a cluster.
+	ring := d.readRing()
+	hasRing := len(ring.entries) > 0 || !ring.universe.IsValid()
+	if hasRing && len(d.cfg.Bus.Members()) > 1 {
+		d.setInformed()
+		return
+	}
+
+	select {
+	case <-d.ringSeen:
+	case <-ctx.Done():
+		return
+	}
+	if backoff.Sleep(ctx, syncTimeout) == nil { // time for the records to follow the ring
 		d.setInformed()
 	}
 }
@@ -63,7 +112,10 @@ func (d *Directory) awaitPeers(ctx context.Context) error {
 	})
 
 	err := d.shared.WaitSync(ctx)
-	if err != nil && context.Cause(ctx) != errSilent {
+	switch {
+	case context.Cause(ctx) == errSilent:
+		d.setInformed()
+	case err != nil:
 		return err
 	}
 

@@ -55,6 +55,8 @@ type moveRig struct {
 	vm     workload.Record
 	store  *store.Store
 	guests *talkingGuests
+
+	onApply func(workload.Intent) // may be nil
 }
 
 func (r *moveRig) Update(_ context.Context, _ string, f func(workload.Record) error) error {
@@ -62,6 +64,9 @@ func (r *moveRig) Update(_ context.Context, _ string, f func(workload.Record) er
 }
 
 func (r *moveRig) Apply(_ context.Context, att workload.Record, intent workload.Intent) (_ workload.Record, err error) {
+	if r.onApply != nil {
+		r.onApply(intent)
+	}
 	r.vm, err = workload.Next(att, intent)
 	return r.vm, err
 }
@@ -213,6 +218,28 @@ func TestLostCopyDoesNotArrive(t *testing.T) {
 
 		require.NoError(t, r.welcome(t.Context(), r.vm))
 		require.Equal(t, otherHost, r.host())
+	})
+}
+
+// TestArrivalStoresTheTermFirst checks the two orders of an arrival. After a crash, a running workload
+// without its term would be closed. If the previous host heard first, the names would not resolve.
+func TestArrivalStoresTheTermFirst(t *testing.T) {
+	withMoveRig(t, func(t *testing.T, r *moveRig) {
+		r.vm.Phase = workload.Incoming
+		r.learn(moveAway)
+
+		r.onApply = func(intent workload.Intent) {
+			if _, arrives := intent.(workload.Arrive); !arrives {
+				return
+			}
+			current := r.directory.Encoded("vm")
+			published, _ := r.directory.shared.Get(recordKey + "vm")
+			require.Equal(t, thisHost, r.host())
+			require.NotEqual(t, []byte(current), published)
+		}
+
+		require.NoError(t, r.welcome(t.Context(), r.vm))
+		require.Equal(t, workload.Running, r.vm.Phase)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strings"
+	"sync"
 
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/nodeext"
@@ -31,8 +32,10 @@ type Move struct {
 // Plan finds out which workload a request means. att is the record that this host has for the ID. Plan
 // returns that record as it is after [Mover.Settle].
 func (v *Mover) Plan(ctx context.Context, att workload.Record, req workload.Request) (workload.Record, *Move, error) {
-	if err := v.awaitRecords(ctx, att, req); err != nil {
-		return att, nil, err
+	if dependsOnRecords(att, req) {
+		if err := v.directory.WaitKnown(ctx); err != nil {
+			return att, nil, fmt.Errorf("find out whether another host has %s: %w", att.ID, err)
+		}
 	}
 
 	att, err := v.Settle(ctx, att)
@@ -54,20 +57,15 @@ func (v *Mover) Plan(ctx context.Context, att workload.Record, req workload.Requ
 	return v.planMove(ctx, att, r, req)
 }
 
-// awaitRecords waits for the cluster's records if the meaning of a request depends on them.
-func (v *Mover) awaitRecords(ctx context.Context, att workload.Record, req workload.Request) error {
-	explicit := req.Movable || req.Force || req.Resume
+// dependsOnRecords reports whether the meaning of a request may depend on the cluster's records.
+func dependsOnRecords(att workload.Record, req workload.Request) bool {
 	switch {
-	case att.Phase.Exists() && !att.Movable() && !explicit:
-		return nil
-	case !att.Phase.Exists() && !req.Keep && !explicit && isGenerated(att.ID):
-		return nil
+	case req.Movable || req.Force || req.Resume:
+		return true
+	case att.Phase.Exists():
+		return att.Movable()
 	}
-
-	if err := v.directory.WaitKnown(ctx); err != nil {
-		return fmt.Errorf("find out whether another host has %s: %w", att.ID, err)
-	}
-	return nil
+	return !att.IsHost() && (req.Keep || !isGenerated(att.ID))
 }
 
 // isGenerated reports whether a container runtime has made up an ID, which no other host can then have.
@@ -114,6 +112,15 @@ func (v *Mover) planMove(ctx context.Context, att workload.Record, r Record, req
 	h, unreachable := v.fetch(ctx, r.Host, fetchRequest{ID: r.ID})
 	r = v.directory.Get(r.ID)
 
+	// Only a workload's host can detach it. If both that host and the network are gone, a forced request
+	// therefore parks the workload here, although it cannot attach the workload.
+	if req.Force && unreachable != nil && v.isOrphaned(ctx, r) {
+		if err := v.directory.Assign(r.forced(v.directory.Birth(r.ID)), v.self()); err != nil {
+			return att, nil, err
+		}
+		r = v.directory.Get(r.ID)
+	}
+
 	switch {
 	case ctx.Err() != nil:
 		return att, nil, ctx.Err()
@@ -121,20 +128,12 @@ func (v *Mover) planMove(ctx context.Context, att workload.Record, r Record, req
 	case !r.Live():
 		return att, nil, fmt.Errorf("%s is %w: it has just been detached on %s", r.ID, workload.ErrNotAttached, r.Place())
 
-	case unreachable != nil && !req.Force && !v.directory.IsHere(r):
-		return att, nil, v.unreachableError(r, unreachable)
-
-	case unreachable != nil && v.isOrphaned(ctx, r):
-		// Only a workload's host can detach it. If both that host and the network are gone, a forced
-		// request therefore parks the workload here, although it cannot attach the workload.
-		if err := v.directory.Assign(r.forced(v.directory.Birth(r.ID)), v.self()); err != nil {
-			return att, nil, err
-		}
-		fallthrough
-
-	case v.directory.IsHere(r): // the response to an earlier request was lost
+	case v.directory.IsHere(r): // for example, the response to an earlier request was lost
 		att, err := v.Settle(ctx, att)
 		return att, &Move{handover: h}, err
+
+	case unreachable != nil && !req.Force:
+		return att, nil, v.unreachableError(r, unreachable)
 	}
 
 	source, err := v.source(r)
@@ -157,14 +156,25 @@ func (v *Mover) isOrphaned(ctx context.Context, r Record) bool {
 	return !reachable && r.NetworkID != "" && v.cfg.NetworkLost(ctx, r.NetworkID)
 }
 
-// CheckUnknown returns an error if a request has taken an ID for a new workload, and the cluster's record
-// of that ID has arrived since.
-func (v *Mover) CheckUnknown(att workload.Record, a workload.Attach) error {
-	r := v.directory.Get(att.ID)
-	if att.Phase.Exists() || a.Source != nil || !means(a.Request, r) {
+// CheckUnknown returns an error if a request has taken an ID for a new workload, and the cluster turns out to
+// have that ID. Call it after the allocation, which may have waited for this host to reach the cluster.
+func (v *Mover) CheckUnknown(ctx context.Context, att workload.Record, a workload.Attach) error {
+	if att.Phase.Exists() || a.Source != nil || !dependsOnRecords(att, a.Request) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has just turned out to be on %s; repeat the request", workload.ErrElsewhere, att.ID, r.Place())
+
+	// A host that does not answer is too old to have records.
+	var asking sync.WaitGroup
+	for _, host := range v.directory.witnesses() {
+		asking.Go(func() { _, _ = v.fetch(ctx, host, fetchRequest{ID: att.ID}) })
+	}
+	asking.Wait()
+
+	r := v.directory.Get(att.ID)
+	if means(a.Request, r) {
+		return fmt.Errorf("%w: %s has just turned out to be on %s; repeat the request", workload.ErrElsewhere, att.ID, r.Place())
+	}
+	return ctx.Err()
 }
 
 // means reports whether a request for an ID that this host lacks means the workload in a record.
@@ -185,7 +195,8 @@ func (v *Mover) Take(ctx context.Context, m *Move, lifetime workload.Lifetime) (
 	switch {
 	case !m.force:
 	case m.Arrives:
-		v.arrive(m.record.ID, lifetime.Born)
+		_ = v.directory.Assign(m.record, v.self()) // it takes effect even if the disk fails
+		v.arrived(m.record.ID, m.record)
 	default:
 		lifetime.Replaces = lifetime.Born
 		lifetime.Born = v.directory.Birth(m.record.ID)

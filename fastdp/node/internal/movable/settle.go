@@ -172,10 +172,13 @@ func (v *Mover) depart(ctx context.Context, att workload.Record, r Record) (work
 
 // End ends the cluster's record of a workload that this host has deleted. Deleting an incoming copy
 // changes nothing.
-func (v *Mover) End(att workload.Record) error {
+func (v *Mover) End(ctx context.Context, att workload.Record) {
 	r := v.directory.Get(att.ID)
 	if !att.Movable() || r.Born != att.Born || !v.directory.IsHere(r) {
-		return nil
+		return
 	}
-	return v.directory.End(r)
+
+	// The record ends even if the disk fails, and the directory keeps trying both.
+	_ = v.directory.End(r)
+	_ = v.directory.unhold(ctx, r.Addresses)
 }

@@ -232,6 +232,30 @@ func Explain(att store.Attachment, err error) error {
 	return err
 }
 
+// IsLost reports whether a port is cut off because its lists are lost.
+func (m *Manager) IsLost(port string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	_, lost := m.lost[port]
+	return lost
+}
+
+// MarkLost reverses a call of Set for a port whose lists were lost. The port is never open in between.
+func (m *Manager) MarkLost(port, id string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	var withoutLists store.Attachment
+	withoutLists.Port = port
+	m.replace(withoutLists)
+	m.lost[port] = id
+
+	change := m.collect()
+	change.Ports = map[string]gate.PortChange{port: {Restriction: gate.Restriction{Lost: true}}}
+	return m.kernel.Apply(change)
+}
+
 // Remove forgets a port that no longer exists.
 func (m *Manager) Remove(port string) {
 	m.mu.Lock()

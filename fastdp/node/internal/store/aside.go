@@ -93,7 +93,9 @@ func (s *Store) SetAside() error {
 	p.Complete = true
 	s.copyRecords(p, keyIdentity, string(keyShortID), KeyExposures, KeyExposures6, KeyManualNames, KeyRoutes, KeyRestrictions)
 	for _, att := range attachments {
-		p.Attachments[att.ID] = recordOf(att)
+		if att.Phase.Exists() { // a workload that has left belongs to another host
+			p.Attachments[att.ID] = recordOf(att)
+		}
 	}
 	for _, n := range names {
 		if !slices.Contains(p.Names, n) {

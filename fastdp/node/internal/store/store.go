@@ -41,7 +41,7 @@ const (
 	KeyOpenAnswers  = reservedPrefix + "open-answers" // like KeyAnswers, for the workloads without allow-to
 	KeyDHCP         = reservedPrefix + "dhcp"
 	KeyHosts        = reservedPrefix + "hosts"
-	KeyInformed     = reservedPrefix + "informed" // see movable.Directory.WaitKnown
+	KeyInformed     = reservedPrefix + "informed" // the host has received the records of its cluster
 	KeyManualNames  = reservedPrefix + "manual-names"
 	KeyRestart      = reservedPrefix + "restart"
 	KeySettings     = reservedPrefix + "settings"

@@ -23,7 +23,6 @@ func (a Attach) apply(r Record) (Record, error) {
 	next.Phase = a.phase(base)
 	next.Keep = base.Keep || a.Keep
 	next.Adopted = false
-	next.CutOff = false
 	next.Identity = a.mergeIdentity(base)
 	next.Device = a.mergeDevice(base.Device)
 
@@ -39,11 +38,17 @@ func (a Attach) apply(r Record) (Record, error) {
 // base returns what the workload brings along from its earlier life, here or on another host.
 func (a Attach) base(r Record) (Record, error) {
 	switch {
-	case a.Source != nil:
+	case r.Phase == Closed && (a.Source == nil || !a.Force || a.Incoming):
+		// The hypervisor may run an outdated copy, whose next frame would take the workload over.
+		return r, heldError(r)
+
+	case a.Source != nil && r.Phase != Closed:
+		// The owner does not move with a guest, because a user ID means nothing on another host.
+		r.Owner = 0
 		return a.Source.record(r)
 
-	case r.Phase == Closed:
-		return r, heldError(r)
+	case a.Source != nil:
+		return a.Source.record(r)
 
 	case a.Resume && !r.Phase.Forwards() && !(r.Phase == Unplugged && r.Keep):
 		return r, fmt.Errorf("%s is %w, so there is nothing to resume", r.ID, ErrNotAttached)

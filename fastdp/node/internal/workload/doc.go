@@ -10,15 +10,15 @@
 //
 // # Phases
 //
-//	Phase      Device   Addresses  Names  Left by
-//	---------  -------  ---------  -----  ------------------------------------------------------
-//	Absent     none     none       no     Attach, Restore
-//	Pending    new      owned      yes    the end of its Attach; Unplug if the process was killed
-//	Running    open     owned      yes    Unplug, Depart, Observe (the device has disappeared)
-//	Unplugged  none     owned      no     Attach, Delete, Depart, Observe (the device is back)
-//	Incoming   open     borrowed   no     Arrive, Attach, Unplug, Depart, Observe
-//	Closed     closed   none       no     Attach, Restore, Unplug, Depart, Observe
-//	Departed   none     none       no     Attach, Restore, Delete
+//	Phase      Device  Addresses  Names  Leads to
+//	---------  ------  ---------  -----  ---------------------------------------------------------------
+//	Absent     none    none       no     Pending (Attach), Unplugged or Running (Restore)
+//	Pending    new     owned      yes    Running or Incoming; Unplugged if the process was killed
+//	Running    open    owned      yes    Unplugged (Unplug, Observe, Vacate), Closed or Departed (Depart)
+//	Unplugged  none    owned      no     Pending (Attach), Running (Observe), Departed, Absent (Delete)
+//	Incoming   open    borrowed   no     Running (Arrive, Attach), Closed or Departed (Depart, Unplug)
+//	Closed     closed  none       no     Running (Attach by force, Restore), Departed (Depart, Unplug)
+//	Departed   none    none       no     Pending (Attach), Unplugged (Restore), Absent (Delete)
 //
 // Only a movable workload can be Incoming, Closed or Departed. In those phases another host has the
 // workload, or has detached it.

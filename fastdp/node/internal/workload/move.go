@@ -23,7 +23,7 @@ func (s Source) record(r Record) (Record, error) {
 	next := Record{ID: r.ID, Identity: s.Identity, Lifetime: s.Lifetime}
 	next.Keep = true
 
-	// A workload that returns gets its former owner back. A user ID means nothing on another host.
+	// A workload that returns gets its former device back.
 	if r.MAC == s.MAC {
 		next.Device = r.Device
 	}
@@ -34,7 +34,7 @@ func (s Source) record(r Record) (Record, error) {
 }
 
 func heldError(r Record) error {
-	return fmt.Errorf("a hypervisor still holds the device %s of an earlier guest with the ID %s; stop the hypervisor, or detach the guest", r.Port, r.ID)
+	return fmt.Errorf("a hypervisor still holds the device %s of %s, which has left this host; stop the hypervisor, or detach the device", r.Port, r.ID)
 }
 
 // checkUnchanged returns an error if a request would change the identity of an incoming workload. The

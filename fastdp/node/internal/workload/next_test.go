@@ -28,6 +28,8 @@ func sandbox(phase Phase) Record {
 // intents returns an intent of each type that can change a phase. None of them mentions a list.
 func intents() map[string]Intent {
 	request := Request{ID: "vm", Identity: Identity{TAP: true}, Device: Device{Port: "port"}, Resume: true}
+	forced := request
+	forced.Force = true
 	incoming := request
 	incoming.Incoming = true
 	vm := sandbox(Running)
@@ -36,6 +38,7 @@ func intents() map[string]Intent {
 	return map[string]Intent{
 		"resume":  Attach{Request: request},
 		"move":    Attach{Request: request, Source: &source},
+		"force":   Attach{Request: forced, Source: &source},
 		"prepare": Attach{Request: incoming, Source: &source},
 		"restore": Restore{Source: source},
 		"arrive":  Arrive{},
@@ -52,8 +55,9 @@ func TestPhases(t *testing.T) {
 	const table = `
 		           absent     running    unplugged  incoming  closed     departed
 		resume     -          running    running    incoming  -          -
-		move       running    .          .          .         running    running
-		prepare    incoming   .          .          .         incoming   incoming
+		move       running    .          .          .         -          running
+		force      running    .          .          .         running    running
+		prepare    incoming   .          .          .         -          incoming
 		restore    unplugged  -          -          -         unplugged  unplugged
 		arrive     absent     running    unplugged  running   closed     departed
 		depart     .          closed     departed   closed    closed     departed
