@@ -30,6 +30,10 @@ const maxRules = 256
 // also lets the workload resolve all outside names, but a name that resolves to an excluded address stays unreachable.
 const Internet = "@internet"
 
+// Host is the [Rule.Name] for the host on which the workload runs now, at any of that host's addresses. It matches the
+// connections that the host itself opens or accepts, and not the connections that it forwards.
+const Host = "@host"
+
 // A List holds the rules for one direction of a workload. Its text form is described at [Parse].
 type List struct {
 	Rules []Rule
@@ -44,7 +48,7 @@ type Rule struct {
 	// network and the domain. Any other name with a dot is an outside name, such as "api.example.com", which is
 	// valid only for outbound connections. "*.example.com" stands for all names below example.com, and "*" for all
 	// outside names. A trailing dot marks an outside name that would otherwise look like a workload's name.
-	// Name may also be [Internet].
+	// Name may also be [Internet] or [Host].
 	Name string
 	// Prefix is a range of addresses, inside or outside the overlay.
 	Prefix netip.Prefix
@@ -104,6 +108,9 @@ func (l *List) UnmarshalText(text []byte) error {
 // IsInternet reports whether the peer of the rule is [Internet], in any letter case.
 func (r Rule) IsInternet() bool { return strings.EqualFold(r.Name, Internet) }
 
+// IsHost reports whether the peer of the rule is [Host], in any letter case.
+func (r Rule) IsHost() bool { return strings.EqualFold(r.Name, Host) }
+
 // String returns the rule in the form that [Parse] accepts.
 func (r Rule) String() string {
 	text := r.Name
@@ -145,7 +152,7 @@ func (r Rule) check() error {
 		return errors.New("ICMP has no ports")
 	case r.LastPort != 0 && (r.Port == 0 || r.Port > r.LastPort):
 		return errors.New("a range of ports starts at 1 or higher, and with its lower end")
-	case r.Name != "" && !r.IsInternet():
+	case r.Name != "" && !r.IsInternet() && !r.IsHost():
 		return checkName(r.Name)
 	}
 	return nil
@@ -163,7 +170,7 @@ func checkName(name string) error {
 	case strings.EqualFold(name, refuseOption):
 		return errors.New(`"@refuse" is an option of the whole list, and has no port or protocol`)
 	case strings.HasPrefix(name, "@"):
-		return fmt.Errorf("unknown keyword (valid: %s, %s)", Internet, refuseOption)
+		return fmt.Errorf("unknown keyword (valid: %s, %s, %s)", Host, Internet, refuseOption)
 	case strings.Trim(name, "0123456789-") == "": // a further port for the previous rule
 		return errNoPeer
 	case len(labels) > 3 && isNumber(labels[0]) && (last == "*" || isNumber(last) && strings.Contains(name, "-")):

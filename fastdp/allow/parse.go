@@ -22,15 +22,19 @@ var (
 	errNoNegation      = errors.New(`a list has no exceptions; name what is allowed, such as "@internet" for all public addresses`)
 
 	allAddresses = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+
+	// hostStandIn is how nodes write [Host] for the releases that do not know that peer.
+	hostStandIn = netip.MustParsePrefix("ff00::686f:7374/128")
 )
 
 // Parse parses rules that are separated by commas or white space. A rule is PEER[:PORT[-PORT]][/PROTOCOL]:
 //
-//	db:5432, cache, 198.51.100.0/24:443, [2001:db8::1]:53/udp, *.example.com:8000-8080, monitor/icmp, @internet:443
+//	db:5432, cache, 198.51.100.0/24:443, [2001:db8::1]:53/udp, *.example.com:8000-8080, monitor/icmp, @internet:443, @host:80
 //
 // The peer "any" stands for all IPv4 and IPv6 addresses. If the whole text is "any", the result is nil, which leaves
 // the direction open. The text "none" yields an empty List. Blank text is an error, because it could mean either.
-// The word "@refuse", beside the rules or beside "none", sets [List.Refuse].
+// The word "@refuse", beside the rules or beside "none", sets [List.Refuse]. The reserved address ff00::686f:7374 is
+// another spelling of [Host], which nodes use in their files and messages.
 //
 // Letter case does not matter, and an error names the invalid rule. Parse accepts the text form of every list that an
 // earlier release has accepted, so show [List.Warnings] to whoever has typed the text.
@@ -153,6 +157,10 @@ func parseEntry(entry string) (rules []Rule, err error) {
 			return nil, explainPeer(peer)
 		}
 		r.Name = peer
+	}
+	if r.Prefix == hostStandIn {
+		r.Name = Host
+		r.Prefix = netip.Prefix{}
 	}
 	return []Rule{r}, r.check()
 }

@@ -45,6 +45,8 @@ var canonical = map[string]string{
 	"[2001:db8::]/32:443/sctp":      "[2001:db8::/32]:443/sctp",
 	"example.shop.:1-65535,my_db-2": "example.shop.:1-65535,my_db-2",
 	"@Internet:443/tcp db":          "@internet:443/tcp,db",
+	"@Host:80/tcp @host":            "@host:80/tcp,@host",
+	"[ff00::686f:7374]:80/tcp":      "@host:80/tcp",
 	"@REFUSE, @internet":            "@internet,@refuse",
 	"none @refuse":                  "none,@refuse",
 	`"web" 'db'`:                    "web,db",
@@ -98,9 +100,11 @@ var mistakes = map[string]string{
 	`["web", "db"]`:               "within the rule",
 	"[]":                          "not an array",
 	"- web\n- db":                 "not an array",
-	"@internt":                    "valid: @internet, @refuse",
-	"@internet.":                  "valid: @internet, @refuse",
-	"db,@reject":                  "valid: @internet, @refuse",
+	"@internt":                    "valid: @host, @internet, @refuse",
+	"@host.":                      "valid: @host",
+	"@host/24":                    "prefix",
+	"@internet.":                  "valid: @host, @internet, @refuse",
+	"db,@reject":                  "valid: @host, @internet, @refuse",
 	"db,@refuse:443":              "option of the whole list",
 	"@refuse":                     `write "none,@refuse"`,
 	"any,@refuse":                 "nothing to refuse",
@@ -144,6 +148,7 @@ func TestParseErrors(t *testing.T) {
 
 // slips maps the texts that release 0.6 may have stored to a part of their warning.
 var slips = map[string]string{
+	"host:80":                  `write "@host"`,
 	"db:53/tcp,udp":            `"udp" is for a workload called udp; write a protocol after a peer`,
 	"tcp:443":                  "a workload called tcp",
 	"web:80,https":             "write a port number",
@@ -174,7 +179,7 @@ func TestWarnings(t *testing.T) {
 	}
 	for _, text := range []string{
 		"any", "none", "*", "any,*", "any,api.example.com", "any:443,db", "0.0.0.0/0,2001:db8::1", "example.com,*", "example.shop.",
-		"udp.weave.local", "dns:53", "@internet:443,db,@refuse", "2001:db8::53", "[2001:db8::1:443]:1-65535", "10.0.0.1.nip.io",
+		"udp.weave.local", "dns:53", "@host:80,db", "@internet:443,db,@refuse", "2001:db8::53", "[2001:db8::1:443]:1-65535", "10.0.0.1.nip.io",
 	} {
 		list, err := allow.Parse(text)
 		require.NoError(t, err, text)
@@ -185,7 +190,7 @@ func TestWarnings(t *testing.T) {
 // One stray character within a rule must never silently allow more than was intended: all outside names, all ports of an
 // address, or another address.
 func TestStrayCharacterIsNeverSilentlyWider(t *testing.T) {
-	for _, text := range []string{"*.example.com:443", "[2001:db8::1]:443", "[2001:db8::/32]:443/tcp", "db:53/udp", "@internet:443", "192.0.2.0/24:80"} {
+	for _, text := range []string{"*.example.com:443", "[2001:db8::1]:443", "[2001:db8::/32]:443/tcp", "db:53/udp", "@internet:443", "@host:80", "192.0.2.0/24:80"} {
 		want, err := allow.Parse(text)
 		require.NoError(t, err)
 		for i := 1; i < len(text); i++ {
@@ -225,7 +230,7 @@ func TestJSON(t *testing.T) {
 // Nodes store a list as its text, so the text of every valid list must mean the same list.
 func TestTextKeepsRules(t *testing.T) {
 	random := rand.New(rand.NewPCG(78, 1))
-	names := []string{"web", "any", "none", "1234", "a.b", "*.a.b.", "*", "a:b", "a,b", "tcp", "10.0.0.1", "-", "*.", "except", allow.Internet, "@refuse"}
+	names := []string{"web", "any", "none", "1234", "a.b", "*.a.b.", "*", "a:b", "a,b", "tcp", "10.0.0.1", "-", "*.", "except", allow.Internet, allow.Host, "@refuse"}
 	valid := 0
 	for range 5000 {
 		r := allow.Rule{Protocol: []allow.Protocol{0, 0, allow.TCP, allow.ICMP, 47}[random.IntN(5)], Port: uint16(random.IntN(3))}

@@ -56,6 +56,8 @@ func adviceForWord(name string) string {
 		return `write a port number after a peer, as in "web:443" or "any:443"`
 	case "internet", "public", "world":
 		return `write "@internet" for all public addresses`
+	case "host":
+		return `write "@host" for the host on which the workload runs`
 	case "refuse", "reject":
 		return `write "@refuse" to refuse denied connections`
 	case "all", "everything", "nothing", "true", "false", "yes", "no", "off", "null", "nil":

@@ -17,6 +17,8 @@ func explainOldDaemon(r AttachRequest, err error) error {
 		return err
 	case strings.Contains(refusal.Text, "json: unknown field"):
 		feature = "access rules"
+	case strings.Contains(refusal.Text, `invalid rule "@host`) && strings.Contains(refusal.Text, "unknown keyword (valid: @internet"):
+		feature = "@host in access rules"
 	case strings.Contains(refusal.Text, `invalid rule "@`) && strings.Contains(refusal.Text, "invalid character '@'"),
 		strings.Contains(refusal.Text, `"none" must be the whole list`) && r.AllowTo == "none,@refuse":
 		feature = "@internet and @refuse in access rules" // release 0.6 takes them for names

@@ -197,7 +197,7 @@ func (w *twins) attach(i int, r node.Request) {
 }
 
 func randomList(t *testing.T, random *rand.Rand, outbound bool) *allow.List {
-	peers := []string{"web", "db", "WEB.weave.local", "api", "any", "10.40.0.0/24", "10.40.0.12/31", "10.40.0.1", "[fd00:78:0:1::12/127]", "198.51.100.3", "[2001:db8::/32]", allow.Internet}
+	peers := []string{"web", "db", "WEB.weave.local", "api", "any", "10.40.0.0/24", "10.40.0.12/31", "10.40.0.1", "[fd00:78:0:1::12/127]", "198.51.100.3", "[2001:db8::/32]", allow.Internet, allow.Host}
 	if outbound {
 		peers = append(peers, "api.example.com", "*.example.net", "*.example.com", "*", allow.Internet)
 	}
@@ -248,6 +248,18 @@ func (w *twins) step(random *rand.Rand) {
 	require.Equal(w, w.hosts.Host("a").Resolve(fake, name), resolveAt(w.T, real, name), w.history)
 }
 
+// simulated translates a connection for the simulated host, whose own IPv6 address differs.
+func (w *twins) simulated(c allow.Connection) allow.Connection {
+	real, _ := w.real.Workload(twinID(0))
+	fake, _ := w.fake.Workload(twinID(0))
+	for _, end := range []*netip.Addr{&c.Source, &c.Destination} {
+		if *end == real.Gateway6 {
+			*end = fake.Gateway6
+		}
+	}
+	return c
+}
+
 // compare sends packets between random ends, and returns how many were allowed and denied.
 func (w *twins) compare(random *rand.Rand) (allowed, denied int) {
 	places := maps.Clone(w.others)
@@ -268,7 +280,8 @@ func (w *twins) compare(random *rand.Rand) (allowed, denied int) {
 		} else if c.Source.Is6() {
 			c.Protocol = icmpv6
 		}
-		d := w.hosts.Decide(c)
+		d := w.hosts.Decide(w.simulated(c))
+		require.Equal(w, d.Denied, w.real.Decide(c).Denied, "%s after %q", c, w.history)
 		w.packets.send(places[c.Source], c, d)
 		if d.Denied {
 			denied++

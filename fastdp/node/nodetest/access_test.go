@@ -59,6 +59,28 @@ func TestRulesFollowNamesAcrossHosts(t *testing.T) {
 	})
 }
 
+func TestHostIsTheWorkloadsOwnHost(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.create("a", network.Network{Name: "shop"})
+		lists := node.Request{ID: "job", Network: "shop", DefaultRoute: true, AllowFrom: mustParse(t, "@host:80"), AllowTo: mustParse(t, "@host:81")}
+		job := c.attach("a", lists)
+		other := c.attach("b", node.Request{ID: "other", Network: "shop", DefaultRoute: true})
+		addr := addrsOf(job)[0]
+		admits := func(from netip.Addr, port uint16) bool {
+			return !c.Decide(allow.Connection{Source: from, Destination: addr, Protocol: allow.TCP, Port: port}).Denied
+		}
+
+		require.True(t, admits(job.Gateway, 80))
+		require.False(t, admits(job.Gateway, 81))
+		require.False(t, admits(other.Gateway, 80))
+		require.False(t, admits(addrsOf(other)[0], 80))
+
+		require.True(t, c.allows(job, job.Gateway, 81))
+		require.False(t, c.allows(job, job.Gateway, 80))
+		require.False(t, c.allows(job, other.Gateway, 81))
+	})
+}
+
 func TestRequestsAfterRestartWaitForNames(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		db := addrsOf(c.attach("a", node.Request{ID: "db", AllowFrom: mustParse(t, "web")}))[0]

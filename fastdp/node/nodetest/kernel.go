@@ -212,6 +212,18 @@ func (*kernel) LocalRanges() ([]netip.Prefix, error)            { return nil, ni
 func (*kernel) IPv6Enabled() bool                               { return true }
 func (*kernel) RaiseNeighbourLimits(netip.Prefix, *slog.Logger) {}
 
+// IsLocal reports whether the host has an address on its LAN, on the bridge, in a named network or as a shared gateway.
+func (k *kernel) IsLocal(addr netip.Addr) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	own := slices.Concat(k.exposed, k.gateways, []netip.Prefix{k.lan.own})
+	for _, iface := range k.fake.Attachments(hostNetNS) {
+		own = append(own, iface.Addresses...)
+	}
+	return slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == addr })
+}
+
 // AddressedDevices returns the host's device on its LAN, if it has one.
 func (k *kernel) AddressedDevices() ([]machine.AddressedDevice, error) {
 	k.mu.Lock()

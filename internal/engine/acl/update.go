@@ -49,6 +49,10 @@ type Update struct {
 // of other classes, and is the same in both byte orders.
 const InternetClass uint32 = 0xfffdfdff
 
+// HostClass is like [InternetClass] for the host itself. It has no members, because the hook in which a packet is
+// judged shows whether the host is its peer.
+const HostClass uint32 = 0xfffcfcff
+
 // Subject is an address on this host whose connections are restricted. An address has one chain for each direction.
 type Subject struct {
 	Addr      netip.Addr

@@ -149,3 +149,12 @@ func affectsRouting(m nlwatch.Message) bool {
 	}
 	return true
 }
+
+// IsLocal reports whether the host itself receives the packets for an address. It returns false if it cannot tell.
+func IsLocal(addr netip.Addr) bool {
+	if !addr.IsValid() || addr.IsUnspecified() { // the kernel would choose a loopback address
+		return false
+	}
+	routes, err := netlink.RouteGet(addr.AsSlice())
+	return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
+}

@@ -110,6 +110,8 @@ func ContainerAddresses6(netns, port string) ([]netip.Prefix, error) {
 	return nil, errors.ErrUnsupported
 }
 
+func IsLocal(netip.Addr) bool { return false }
+
 func LocalRanges() ([]netip.Prefix, error)          { return nil, errors.ErrUnsupported }
 func LinkPrefixes() ([]netip.Prefix, error)         { return nil, errors.ErrUnsupported }
 func AllAddresses() (map[int][]netip.Prefix, error) { return nil, errors.ErrUnsupported }

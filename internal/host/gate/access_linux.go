@@ -66,9 +66,9 @@ func accessHooks(b nftacl.Builder) {
 				b.Judge(chain, acl.Egress, acl.Ingress)
 			case input:
 				acceptQueries(b, chain)
-				b.Judge(chain, acl.Egress)
+				b.JudgeWithHost(chain, acl.Egress)
 			case output:
-				b.Judge(chain, acl.Ingress)
+				b.JudgeWithHost(chain, acl.Ingress)
 			}
 		}
 	}

@@ -24,6 +24,7 @@ import (
 // The key has the subject instead of its list, because the priority can hold only one result of an earlier lookup. A new
 // connection needs at most four lookups in that map, and one lookup in a page after each of them. The last lookup is for
 // [acl.InternetClass]. If that class has the packet's port, a further page says whether the peer is a member.
+// A connection with the host itself needs one more lookup, for [acl.HostClass].
 //
 // The chains must have neither tiers nor steps, and all entries for a chain and a class must be in one update.
 type Lists struct {
@@ -57,7 +58,9 @@ func groupsMap(dir acl.Direction, ip *nft.IP) string {
 
 func listChain(dir acl.Direction) string { return "list-" + dir.String() }
 
-// declare adds the maps, and for each direction the chain that returns if a subject's list allows the packet.
+func hostChain(dir acl.Direction) string { return "host-" + dir.String() }
+
+// declare adds the maps, and for each direction the chains that return if a subject's list allows the packet.
 func (ls *Lists) declare(b Builder) {
 	clear(ls.byID)
 	ls.pages.reset()
@@ -68,39 +71,46 @@ func (ls *Lists) declare(b Builder) {
 			key := nftables.MustConcatSetType(ip.Addr, nftables.TypeClassID)
 			b.Set(nftables.Set{Name: groupsMap(dir, ip), KeyType: key, IsMap: true, DataType: nftables.TypeClassID})
 		}
-		declareListChain(b, dir)
+		declareListChains(b, dir)
 	}
 }
 
-func declareListChain(b Builder, dir acl.Direction) {
+func declareListChains(b Builder, dir acl.Direction) {
 	name := listChain(dir)
 	b.Chain(name)
 
 	// try sets the priority to matched if the subject's group for a class has the packet.
-	try := func(classify func(*nft.IP) nft.Expr) {
+	try := func(chain string, classify func(*nft.IP) nft.Expr) {
 		for _, ip := range versions {
 			subject, _ := ends(ip, dir)
-			b.Rule(name, ip.Only(), classify(ip), nft.SetMeta(expr.MetaKeyPRIORITY, nft.Mapped(groupsMap(dir, ip), subject, nft.Priority)), toPage())
+			b.Rule(chain, ip.Only(), classify(ip), nft.SetMeta(expr.MetaKeyPRIORITY, nft.Mapped(groupsMap(dir, ip), subject, nft.Priority)), toPage())
 		}
+	}
+	fixed := func(class uint32) func(*nft.IP) nft.Expr {
+		return func(*nft.IP) nft.Expr { return nft.SetMeta(expr.MetaKeyPRIORITY, nft.Value(classKey(class)...)) }
 	}
 	returnIfMatched := slices.Concat(nft.Priority.Is(matched...), unclassified(), nft.Return())
 
-	try(func(*nft.IP) nft.Expr { return unclassified() })
+	try(name, fixed(anyPeer))
 	b.Rule(name, returnIfMatched)
 
 	for _, g := range groupings {
-		try(func(ip *nft.IP) nft.Expr { return b.classify(dir, g, ip) })
+		try(name, func(ip *nft.IP) nft.Expr { return b.classify(dir, g, ip) })
 		b.Rule(name, returnIfMatched)
 	}
 
 	// The ports come before the address, so that the lists without this class need no further page.
-	try(func(*nft.IP) nft.Expr {
-		return nft.SetMeta(expr.MetaKeyPRIORITY, nft.Value(classKey(acl.InternetClass)...))
-	})
+	try(name, fixed(acl.InternetClass))
 	b.Rule(name, narrowToInternet(dir))
 	b.Rule(name, returnIfMatched)
 
 	b.Rule(name, nft.Goto(DenyChain(dir)))
+
+	host := hostChain(dir)
+	b.Chain(host)
+	try(host, fixed(acl.HostClass))
+	b.Rule(host, returnIfMatched)
+	b.Rule(host, nft.Goto(name))
 }
 
 // apply adds the changes of an update's chains, entries and subjects.

@@ -122,6 +122,15 @@ func (b Builder) Judge(chain string, dirs ...acl.Direction) {
 	}
 }
 
+// JudgeWithHost is like Judge for a chain that sees only the connections between the subjects and the host itself. It also
+// accepts the entries for [acl.HostClass]. The table must have [Layout.Lists].
+func (b Builder) JudgeWithHost(chain string, dir acl.Direction) {
+	for _, ip := range versions {
+		subject, _ := ends(ip, dir)
+		b.Rule(chain, IsSubject(ip, dir, subject), nft.Jump(hostChain(dir)))
+	}
+}
+
 // IsSubject matches the packets of one IP version for which an address is a subject in a direction.
 func IsSubject(ip *nft.IP, dir acl.Direction, addr nft.Field) nft.Expr {
 	return slices.Concat(ip.Only(), nft.In(selfSet(dir, ip), addr, addr))

@@ -29,6 +29,6 @@ func addAccessFlags(flags *userinput.FlagSet, r *api.AttachRequest) {
 			return nil
 		})
 	}
-	define(&r.AllowFrom, "allow-from", "accept only the connections that match these rules, such as web:5432,10.0.0.0/8; none denies all, and any lifts the list")
+	define(&r.AllowFrom, "allow-from", "accept only the connections that match these rules, such as web:5432,10.0.0.0/8 or @host:80; none denies all, and any lifts the list")
 	define(&r.AllowTo, "allow-to", "open only the connections that match these rules, such as db:5432,*.example.com:443 or @internet; none denies all, any lifts the list, and @refuse makes denied connections fail at once")
 }

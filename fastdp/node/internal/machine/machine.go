@@ -140,6 +140,7 @@ type Devices interface {
 type Routing interface {
 	// AddressedDevices returns the devices that have IP addresses.
 	AddressedDevices() ([]AddressedDevice, error)
+	IsLocal(netip.Addr) bool
 	LocalRanges() ([]netip.Prefix, error)
 	LinkPrefixes() ([]netip.Prefix, error)
 	Overlap(r netip.Prefix, except ...string) (route string, err error)

@@ -56,6 +56,7 @@ func (k linux) AddressedDevices() (list []AddressedDevice, err error) {
 	return list, err
 }
 
+func (linux) IsLocal(addr netip.Addr) bool          { return device.IsLocal(addr) }
 func (linux) LocalRanges() ([]netip.Prefix, error)  { return device.LocalRanges() }
 func (linux) LinkPrefixes() ([]netip.Prefix, error) { return device.LinkPrefixes() }
 

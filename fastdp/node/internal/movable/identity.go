@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/overweave/overweave/fastdp/allow"
+	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/fastdp/node/internal/workload"
 )
 
@@ -81,7 +82,7 @@ func listText(l *allow.List) string {
 	if l == nil {
 		return ""
 	}
-	return l.String()
+	return store.PortableList(l).String()
 }
 
 func parseList(text string) (*allow.List, error) {

@@ -34,7 +34,7 @@ func (m *Manager) isListed(att store.Attachment, h *history, query string) bool 
 	s := m.scopeOf(att)
 	hasAny := func(names ...string) bool {
 		return len(names) > 0 && slices.ContainsFunc(att.AllowTo.Rules, func(r allow.Rule) bool {
-			return r.Name != "" && !r.IsInternet() && slices.ContainsFunc(names, s.key(r.Name).covers)
+			return r.Name != "" && !r.IsInternet() && !r.IsHost() && slices.ContainsFunc(names, s.key(r.Name).covers)
 		})
 	}
 	return hasAny(query) || hasAny(h.aliasesOf(query)...)

@@ -83,10 +83,13 @@ func (m *Manager) compile(key listKey, source *allow.List) *list {
 	l := &list{key: key, refuse: source.Refuse, warnings: source.Warnings(), ports: map[uint32][]acl.PortRange{}}
 	for _, text := range source.Rules {
 		r := rule{Rule: text, ports: portsOf(text)}
-		if r.IsInternet() {
+		switch {
+		case r.IsHost():
+			l.hostPorts = append(l.hostPorts, r.ports...)
+		case r.IsInternet():
 			r.internet = &m.internet
 			l.internetPorts = append(l.internetPorts, r.ports...)
-		} else if r.Name != "" {
+		case r.Name != "":
 			r.name = m.acquireName(key.key(r.Name))
 			l.ports[r.name.id] = append(l.ports[r.name.id], r.ports...)
 		}
@@ -108,7 +111,7 @@ func (c *compiler) buildChain(l *list) {
 		switch {
 		case r.name != nil:
 			l.chain.Groupings[r.name.grouping()] = true
-		case r.internet == nil:
+		case r.Prefix.IsValid():
 			grants = append(grants, acl.Grant[acl.PortRange]{Span: acl.SpanOf(r.Prefix), Ports: r.ports})
 		}
 	}
@@ -201,6 +204,7 @@ func (c *compiler) addLists(change *gate.Change, lists []*list) {
 	for _, l := range lists {
 		change.AddedChains = append(change.AddedChains, l.chain)
 		change.AddedEntries = append(change.AddedEntries, l.entriesFor(acl.InternetClass, l.internetPorts)...)
+		change.AddedEntries = append(change.AddedEntries, l.entriesFor(acl.HostClass, l.hostPorts)...)
 		classes := map[*acl.Class]bool{}
 		for name := range l.ports {
 			for _, k := range slices.Concat(c.byName.With(name), c.byAnswer.With(name)) {

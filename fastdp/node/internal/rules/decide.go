@@ -39,7 +39,7 @@ func (m *Manager) Decide(c allow.Connection) allow.Decision {
 		if w == nil {
 			continue
 		}
-		switch r := w.match(c, dir); {
+		switch r := m.match(w, c, dir); {
 		case r != nil:
 			reasons = append(reasons, fmt.Sprintf("rule %s in the %s list of %s allows it", r.Rule, listNames[dir], w.id))
 		case dir == acl.Egress && m.isQuery(c):
@@ -64,14 +64,25 @@ func (m *Manager) isQuery(c allow.Connection) bool {
 	return c.Port == dnsPort && (c.Protocol == allow.UDP || c.Protocol == allow.TCP) && slices.Contains(m.resolvers, c.Destination)
 }
 
-// match returns the first rule that allows a connection, or nil.
-func (w *workload) match(c allow.Connection, dir acl.Direction) *rule {
+// match returns a rule of a workload that allows a connection, or nil.
+func (m *Manager) match(w *workload, c allow.Connection, dir acl.Direction) *rule {
 	_, peer := ends(c, dir)
 	now := time.Now()
-	for i, r := range w.lists[dir].rules {
-		if r.hasPort(c) && (r.contains(peer) || r.name != nil && r.name.has(peer) || w.answered(r, peer, now)) {
-			return &w.lists[dir].rules[i]
+	rules := w.lists[dir].rules
+	for i, r := range rules {
+		if !r.hasPort(c) {
+			continue
 		}
+		named := r.name != nil && r.name.has(peer)
+		if named || r.contains(peer) || w.answered(r, peer, now) {
+			return &rules[i]
+		}
+	}
+
+	// The host comes last, because only the kernel knows its current addresses.
+	i := slices.IndexFunc(rules, func(r rule) bool { return r.IsHost() && r.hasPort(c) })
+	if i >= 0 && m.cfg.Machine.IsLocal(peer) {
+		return &rules[i]
 	}
 	return nil
 }
@@ -113,7 +124,7 @@ func (m *Manager) report(d acl.Denial) {
 	var decision allow.Decision
 	if w := m.restricted(d.Connection, d.Direction); w != nil {
 		decision = w.denial(d.Connection, d.Direction)
-		if w.match(d.Connection, d.Direction) != nil {
+		if m.match(w, d.Connection, d.Direction) != nil {
 			decision.Reason = fmt.Sprintf("the %s list of %s denied it, but allows it by now", listNames[d.Direction], w.id)
 		}
 	}
@@ -128,11 +139,11 @@ func (m *Manager) judge(f gate.Flow, withdrawn []rule) gate.Fate {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := f.Connection
-	if w := m.restricted(c, acl.Ingress); w != nil && w.match(c, acl.Ingress) == nil {
+	if w := m.restricted(c, acl.Ingress); w != nil && m.match(w, c, acl.Ingress) == nil {
 		return gate.End
 	}
 	w := m.restricted(c, acl.Egress)
-	if w == nil || w.match(c, acl.Egress) != nil || m.isQuery(c) || w.hadAnswer(c, acl.Egress) {
+	if w == nil || m.match(w, c, acl.Egress) != nil || m.isQuery(c) || w.hadAnswer(c, acl.Egress) {
 		return gate.Keep
 	}
 	// The connection may have outlived the memory of its answer. It is then taken for a connection to an outside

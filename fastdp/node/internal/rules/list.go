@@ -95,7 +95,7 @@ func rulesOf(list *allow.List) []allow.Rule {
 func (m *Manager) checkName(att store.Attachment, dir acl.Direction, name string) error {
 	const exitRoutes = "exit"
 	switch key := m.scopeOf(att).key(name); {
-	case name == "", name == allow.Internet:
+	case name == "", name == allow.Internet, name == allow.Host:
 	case m.cfg.Names == nil:
 		return refusal{errors.New("names need DNS, which is disabled on this host")}
 	case key.outside && dir == acl.Ingress:
@@ -117,6 +117,7 @@ type list struct {
 	ports map[uint32][]acl.PortRange // by the ID of a name
 
 	internetPorts []acl.PortRange // of the rules with the peer allow.Internet
+	hostPorts     []acl.PortRange // likewise for allow.Host
 
 	refuse   bool
 	warnings []string
@@ -130,7 +131,7 @@ type listKey struct {
 
 type rule struct {
 	allow.Rule
-	name     *name     // nil for a prefix, and for the internet
+	name     *name     // nil for a prefix, the internet and the host
 	internet *internet // nil unless the peer is allow.Internet
 	ports    []acl.PortRange
 }

@@ -12,9 +12,31 @@ import (
 // and the next upgrade would restore it.
 var lostInternet = allow.Rule{Prefix: netip.PrefixFrom(netip.IPv4Unspecified(), 32), Protocol: allow.SCTP, Port: 1}
 
+// hostStandIn takes the place of allow.Host, which release 0.7 cannot parse. That release keeps such a rule as it is, but no
+// connection matches it, because hosts discard packets for this multicast scope (RFC 4291, section 2.7). allow.Parse reads the
+// address as allow.Host again, so the rule survives a rollback, and a stay of the workload on a host with release 0.7.
+var hostStandIn = netip.MustParsePrefix("ff00::686f:7374/128")
+
+// PortableList returns a list in the form that release 0.7 can parse. The list may be nil.
+func PortableList(l *allow.List) *allow.List {
+	if l == nil {
+		return nil
+	}
+
+	portable := &allow.List{Rules: slices.Clone(l.Rules), Refuse: l.Refuse}
+	for i, r := range portable.Rules {
+		if r.IsHost() {
+			portable.Rules[i].Name = ""
+			portable.Rules[i].Prefix = hostStandIn
+		}
+	}
+	return portable
+}
+
 // storedList returns the part of a list that release 0.6 can parse, and the text of the whole list if that differs.
 // No list of that release expresses allow.Internet, which excludes hosts that join later, so its rules are left out.
 func storedList(l *allow.List) (narrow *allow.List, full string) {
+	l = PortableList(l)
 	if l == nil || !l.Refuse && !slices.ContainsFunc(l.Rules, allow.Rule.IsInternet) {
 		return l, ""
 	}

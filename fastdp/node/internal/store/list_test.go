@@ -19,6 +19,8 @@ func TestListsSurviveRollback(t *testing.T) {
 	for text, narrow := range map[string]string{
 		"db:5432":                       "db:5432",
 		"@internet":                     "0.0.0.0:1/sctp",
+		"@host:80/tcp,db":               "[ff00::686f:7374]:80/tcp,db",
+		"@host,@internet":               "ff00::686f:7374,0.0.0.0:1/sctp",
 		"none,@refuse":                  "none",
 		"all,@internet":                 "all,0.0.0.0:1/sctp",
 		"db,@internet:443,*:80,@refuse": "db,*:80,0.0.0.0:1/sctp",
@@ -28,6 +30,8 @@ func TestListsSurviveRollback(t *testing.T) {
 		data, err := json.Marshal(recordOf(Attachment{Phase: workload.Running, Identity: workload.Identity{AllowFrom: list, AllowTo: list}}))
 		require.NoError(t, err)
 		require.Equal(t, Attachment{Phase: workload.Running, Identity: workload.Identity{AllowFrom: list, AllowTo: list}}, load(data))
+
+		require.NotContains(t, string(data), allow.Host)
 
 		var released struct{ AllowFrom, AllowTo string }
 		require.NoError(t, json.Unmarshal(data, &released))

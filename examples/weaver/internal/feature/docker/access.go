@@ -152,7 +152,7 @@ func (a *access) leadsOutside(w node.Workload) bool {
 			return !slices.ContainsFunc(inside, func(p netip.Prefix) bool { return p.Contains(r.Prefix.Addr()) && p.Bits() <= r.Prefix.Bits() })
 		}
 		_, outside := acl.Qualify(r.Name, strings.ToLower(strings.Trim(a.core.Config().DNSDomain, ".")), w.Network)
-		return outside || r.IsInternet()
+		return outside || r.IsInternet() || r.IsHost()
 	})
 }
 
