@@ -47,7 +47,16 @@ func (m *Manager) learn(port string, h *history, records []dnsscreen.Record, spa
 	if m.learnUnrestricted(h, records) {
 		return nil
 	}
-	records = slices.DeleteFunc(records, func(r dnsscreen.Record) bool { return r.Addr.IsValid() && m.isProtected(r.Addr) })
+
+	var protected []dnsscreen.Record
+	records = slices.DeleteFunc(records, func(r dnsscreen.Record) bool {
+		if !r.Addr.IsValid() || !m.isProtected(r.Addr) {
+			return false
+		}
+		protected = append(protected, r)
+		return true
+	})
+
 	_ = m.awaitNames(context.Background()) // it fails only if its context ends
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -58,6 +67,10 @@ func (m *Manager) learn(port string, h *history, records []dnsscreen.Record, spa
 	w := m.byPort[port]
 	if w == nil || w.history != h { // the rules have just been lifted
 		return nil
+	}
+
+	for _, r := range protected {
+		m.withhold(w, r.Addr, append(h.aliasesOf(r.Name), r.Name))
 	}
 	if slices.Contains(changed, netip.Addr{}) {
 		m.classifyAll(w)
@@ -110,20 +123,25 @@ func (m *Manager) expiryOf(r dnsscreen.Record, now time.Time) time.Time {
 func (m *Manager) adoptHistory(port string, w *workload) {
 	h := m.histories.of(port)
 	restricted := w != nil && w.lists[acl.Egress] != nil
-	if h.setRestricted(restricted) {
-		for _, addr := range h.addrs() {
-			if restricted && m.isProtected(addr) {
-				h.removeAddr(addr)
-			}
-		}
+	changed := h.setRestricted(restricted)
+	if changed {
 		m.saverOf(true).wake()
 		m.saverOf(false).wake()
 	}
-	if w != nil {
-		w.history = h
-		m.classifyAll(w)
-		m.expireBy(w, h.nextExpiry())
+	if w == nil {
+		return
 	}
+
+	w.history = h
+	if changed && restricted {
+		for _, addr := range h.addrs() {
+			if m.isProtected(addr) {
+				m.removeProtected(w, addr)
+			}
+		}
+	}
+	m.classifyAll(w)
+	m.expireBy(w, h.nextExpiry())
 }
 
 // closeAnswers closes the addresses that answers have opened for a workload. The history stays with the port.

@@ -45,7 +45,7 @@ func (m *Manager) Decide(c allow.Connection) allow.Decision {
 		case dir == acl.Egress && m.isQuery(c):
 			reasons = append(reasons, w.id+" may always ask this host's resolver")
 		default:
-			return w.denial(c, dir)
+			return m.denial(w, c, dir)
 		}
 	}
 	return allow.Decision{Reason: strings.Join(reasons, ", and ")}
@@ -101,12 +101,13 @@ func (l *list) summary() string {
 	return l.key.text
 }
 
-func (w *workload) denial(c allow.Connection, dir acl.Direction) allow.Decision {
+func (m *Manager) denial(w *workload, c allow.Connection, dir acl.Direction) allow.Decision {
 	l := w.lists[dir]
 	reason := fmt.Sprintf("the %s list of %s (%s) has no rule for it", listNames[dir], w.id, l.summary())
 	if w.hadAnswer(c, dir) {
 		reason += "; the DNS answer with this address has expired"
 	}
+	reason += m.explainWithheld(w, c, dir)
 	if slices.ContainsFunc(l.rules, func(r rule) bool { return r.internet != nil && r.hasPort(c) }) {
 		reason += "; " + allow.Internet + " excludes private ranges, this host's LAN, the cluster's hosts, the overlay and its routes"
 	}
@@ -123,7 +124,7 @@ func (m *Manager) report(d acl.Denial) {
 	m.mu.Lock()
 	var decision allow.Decision
 	if w := m.restricted(d.Connection, d.Direction); w != nil {
-		decision = w.denial(d.Connection, d.Direction)
+		decision = m.denial(w, d.Connection, d.Direction)
 		if m.match(w, d.Connection, d.Direction) != nil {
 			decision.Reason = fmt.Sprintf("the %s list of %s denied it, but allows it by now", listNames[d.Direction], w.id)
 		}

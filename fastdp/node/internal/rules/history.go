@@ -19,6 +19,9 @@ type history struct {
 	// restricted is set while the workload has an allow-to list. The table then has no protected addresses, and
 	// changes only while Manager.mu is held too.
 	restricted bool
+
+	// withheld has an allowed name for each protected address that the workload was given. Manager.mu guards it.
+	withheld map[netip.Addr]string
 }
 
 // histories holds the history of each port.

@@ -163,6 +163,9 @@ func (r rule) hasPort(c allow.Connection) bool {
 
 func (r rule) isOutside() bool { return r.name != nil && r.name.key.outside }
 
+// covers reports whether the rule has an outside name that matches the name in a DNS query.
+func (r rule) covers(query string) bool { return r.isOutside() && r.name.key.covers(query) }
+
 // entries returns the entries that the list's chain needs for a class.
 func (l *list) entries(k *acl.Class) []acl.Entry {
 	var ports []acl.PortRange

@@ -18,6 +18,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/internal/store"
 	"github.com/overweave/overweave/internal/engine/acl"
+	"github.com/overweave/overweave/internal/engine/ratelimit"
 	"github.com/overweave/overweave/internal/host/gate"
 	"github.com/overweave/overweave/mesh/gossip"
 )
@@ -73,7 +74,8 @@ type Manager struct {
 	compiler
 	names
 
-	logFailure error // why denied packets cannot be read
+	withheldLog ratelimit.Limiter
+	logFailure  error // why denied packets cannot be read
 }
 
 // New returns a Manager with the lists of the running attachments. The kernel keeps the rules of the previous run until
@@ -89,6 +91,7 @@ func New(c Config) *Manager {
 			watched: map[string][]*name{}, changed: map[*name]bool{},
 		},
 	}
+	m.withheldLog = ratelimit.Limiter{Interval: loggedNamesInterval, Burst: loggedNamesBurst}
 	m.resetClasses()
 	m.mu.Lock() // an answer may expire at once
 	defer m.mu.Unlock()

@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
@@ -26,6 +27,7 @@ import (
 var (
 	own     = netip.MustParseAddr("10.32.0.1")
 	inside  = netip.MustParseAddr("10.32.0.2")
+	local   = netip.MustParseAddr("192.0.2.1")
 	outside = netip.MustParseAddr("198.51.100.1")
 )
 
@@ -40,6 +42,11 @@ type fakeKernel struct {
 	failure  error
 	reviewed func(gate.Flow) gate.Fate // the judge of the latest review
 }
+
+// localKernel is a kernel whose only address is local.
+type localKernel struct{ machine.Kernel }
+
+func (localKernel) IsLocal(addr netip.Addr) bool { return addr == local }
 
 type fakeHost struct {
 	machine.Host
@@ -82,6 +89,7 @@ type rig struct {
 	fake         *fakeKernel
 	job          store.Attachment
 	leftShortcut bool
+	log          bytes.Buffer
 }
 
 func running(id, port string, addrs ...netip.Prefix) store.Attachment {
@@ -106,13 +114,14 @@ func (r *rig) start(s *store.Store, running ...store.Attachment) {
 	r.fake = &fakeKernel{opened: map[gate.Answer]bool{}}
 	r.Manager = New(Config{
 		Host:          fakeHost{kernel: r.fake},
+		Machine:       &machine.Machine{Kernel: localKernel{}},
 		Store:         s,
 		Running:       running,
 		Domain:        "weave.local",
 		Range6:        func() netip.Prefix { return netip.Prefix{} },
-		IsInside:      func(addr netip.Addr) bool { return addr == inside },
+		IsInside:      func(addr netip.Addr) bool { return addr == inside || addr == local },
 		LeaveShortcut: func(context.Context) { r.leftShortcut = true },
-		Log:           slog.New(slog.DiscardHandler),
+		Log:           slog.New(slog.NewTextHandler(&r.log, nil)),
 	})
 }
 
@@ -217,6 +226,64 @@ func TestNoAnswerOpensProtectedAddress(t *testing.T) {
 		r.allowTo("api.example")
 		require.Equal(t, []netip.Addr{outside}, r.opened())
 		require.True(t, r.Screen(unrestricted, dnsscreen.Query{Name: "api.example."}).Restricted, "the record lags behind")
+	})
+}
+
+func TestProtectedAnswerIsExplained(t *testing.T) {
+	const remedy = "add 10.32.0.2 to allow-to"
+	for name, setUp := range map[string]func(*rig){
+		"answer after the list": func(r *rig) {
+			r.allowTo("api.example:443")
+			require.NoError(r.t, r.resolve(time.Hour, inside))
+		},
+		"answer before the list": func(r *rig) {
+			require.NoError(r.t, r.resolve(time.Hour, inside))
+			r.allowTo("api.example:443")
+		},
+		"address becomes protected": func(r *rig) {
+			r.cfg.IsInside = func(netip.Addr) bool { return false }
+			r.allowTo("api.example:443")
+			require.NoError(r.t, r.resolve(time.Hour, inside))
+			r.cfg.IsInside = func(netip.Addr) bool { return true }
+			r.withdrawAnswers("port", r.histories.of("port"), []netip.Addr{inside})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				setUp(r)
+				d := r.Decide(flow(own, inside, 443).Connection)
+				require.True(t, d.Denied)
+				require.Regexp(t, "api.example resolves to this address.*"+remedy, d.Reason)
+				require.NotContains(t, r.Decide(flow(own, inside, 22).Connection).Reason, remedy, "the name has no rule for this port")
+				require.Regexp(t, "name=api.example .*"+remedy, r.log.String())
+
+				r.log.Reset()
+				require.NoError(t, r.resolve(time.Hour, inside))
+				require.Empty(t, r.log.String(), "a repeated lookup is not logged")
+			})
+		})
+	}
+}
+
+func TestRemedyEndsTheWarning(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.allowTo("api.example:443,10.32.0.2:443,@host:443")
+		require.NoError(t, r.resolve(time.Hour, inside, local))
+		require.Empty(t, r.log.String())
+
+		r.allowTo("api.example:443")
+		require.Contains(t, r.Decide(flow(own, local, 443).Connection).Reason, "add 192.0.2.1 or @host")
+	})
+}
+
+func TestWithheldAnswersAreLimited(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.allowTo("api.example")
+		for i := range 200 {
+			require.NoError(t, r.resolve(time.Hour, netip.AddrFrom4([4]byte{169, 254, 0, byte(i)})))
+		}
+		require.Equal(t, loggedNamesBurst, bytes.Count(r.log.Bytes(), []byte("\n")))
+		require.LessOrEqual(t, len(r.histories.of("port").withheld), maxWithheld)
 	})
 }
 

@@ -53,8 +53,7 @@ func (m *Manager) withdrawAnswers(port string, h *history, addrs []netip.Addr) {
 		return
 	}
 	for _, addr := range addrs {
-		h.removeAddr(addr)
-		m.classify(w, addr)
+		m.removeProtected(w, addr)
 		m.departed[addr] = true
 	}
 	m.saverOf(true).wake()
