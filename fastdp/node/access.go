@@ -90,6 +90,12 @@ func (b *builder) buildRules() error {
 			}
 		},
 	}
+	for _, att := range b.found.Known {
+		if att.Keep {
+			c.Kept = append(c.Kept, att.Port)
+		}
+	}
+
 	n.rules = rules.New(c)
 	b.onClose(n.rules.Close)
 	return nil

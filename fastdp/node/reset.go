@@ -92,6 +92,7 @@ func removeDevices(m *machine.Machine, bridge string, state *store.Store) error 
 	}
 	errs = append(errs, hostaddr.Reset(state, m.RemoveAddress), state.Set(store.KeyRoutes, nil), state.Set(store.KeyRestrictions, nil))
 	errs = append(errs, state.Set(store.KeyRestart, nil), state.Set(store.KeyAnswers, nil), state.Set(store.KeyOpenAnswers, nil), state.RemoveNamesFile())
+	errs = append(errs, state.ClearParkedAnswers())
 	links, err := m.ReadLinks()
 	if err != nil {
 		return errors.Join(append(errs, err)...)

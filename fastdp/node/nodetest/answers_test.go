@@ -305,3 +305,60 @@ func TestAnswersEndWithTheirWorkload(t *testing.T) {
 		require.False(t, s.reaches(addr, 443))
 	})
 }
+
+func TestParkedWorkloadKeepsItsAnswers(t *testing.T) {
+	addr := netip.MustParseAddr("203.0.113.1")
+	park := func(s *sandbox) {
+		require.NoError(s, s.node.Unplug(s.Context(), "vm"))
+		time.Sleep(5 * time.Second) // for the saver
+	}
+	for name, c := range map[string]struct {
+		pause func(*sandbox)
+		open  bool
+	}{
+		"restart": {func(s *sandbox) { park(s); s.restart() }, true},
+		"crash":   {func(s *sandbox) { park(s); s.crash() }, true},
+		"reboot":  {func(s *sandbox) { s.hosts.Host("a").Reboot(); s.join() }, true},
+		"detach": {func(s *sandbox) {
+			park(s)
+			s.restart()
+			require.NoError(s, s.node.Detach(s.Context(), "vm"))
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSandbox(t, node.Config{})
+				attach := func() {
+					var err error
+					s.Workload, err = s.node.Attach(t.Context(), node.Request{ID: "vm", TAP: true, Keep: true, AllowTo: mustParse(t, "api.example")})
+					require.NoError(t, err)
+				}
+				attach()
+				s.resolve("api.example", time.Hour, addr)
+				time.Sleep(5 * time.Second)
+
+				c.pause(s)
+				attach()
+				require.Equal(t, c.open, s.reaches(addr, 443))
+			})
+		})
+	}
+}
+
+func TestParkedAnswersMoveAfterRestart(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		addr := netip.MustParseAddr("203.0.113.1")
+		c.SetOutsideName("api.example", time.Hour, addr)
+		vm := c.attach("a", node.Request{ID: "vm", TAP: true, Movable: true, AllowTo: mustParse(t, "api.example")})
+		c.Host("a").Resolve(vm, "api.example")
+		require.NoError(t, c.nodes["a"].Unplug(t.Context(), "vm"))
+
+		require.NoError(t, c.nodes["a"].Close())
+		c.join("a")
+		time.Sleep(10 * time.Second) // for the connections
+
+		vm = c.attach("b", node.Request{ID: "vm", TAP: true})
+		require.True(t, c.allows(vm, addr, 443))
+		require.False(t, c.allows(vm, addr.Next(), 443))
+	})
+}

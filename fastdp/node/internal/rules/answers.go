@@ -99,6 +99,8 @@ func (m *Manager) learnUnrestricted(h *history, records []dnsscreen.Record) bool
 // remember adds records to a history whose lock the caller holds. It calls changed for each record that has become
 // valid or has been evicted.
 func (m *Manager) remember(h *history, records []dnsscreen.Record, spare bool, changed func(answers.Key)) {
+	h.parked = false
+
 	now := time.Now()
 	for _, r := range records {
 		key, expires := answers.Key{Name: r.Name, Addr: r.Addr, Target: r.Target, Subtree: r.Subtree}, m.expiryOf(r, now)

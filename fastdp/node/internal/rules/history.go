@@ -10,7 +10,7 @@ import (
 )
 
 // A history holds what the resolver has told the workload at one port. Every workload has a history, with or without
-// lists, because its cache keeps the answers when a list is set or changed.
+// lists, because its cache keeps the answers when a list is set or changed. A history lasts as long as a record has its port.
 type history struct {
 	// mu may be taken while Manager.mu is held. The resolver takes only mu for a workload without allow-to, so that
 	// a change of the rules never delays that workload's queries.
@@ -19,6 +19,7 @@ type history struct {
 	// restricted is set while the workload has an allow-to list. The table then has no protected addresses, and
 	// changes only while Manager.mu is held too.
 	restricted bool
+	parking
 
 	// withheld has an allowed name for each protected address that the workload was given. Manager.mu guards it.
 	withheld map[netip.Addr]string
@@ -42,6 +43,13 @@ func (s *histories) of(port string) *history {
 	return h
 }
 
+// find returns the history of a port, or nil.
+func (s *histories) find(port string) *history {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byPort[port]
+}
+
 func (s *histories) all() map[string]*history {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,17 +65,25 @@ func (s *histories) drop(port string) *history {
 	return h
 }
 
-// dropAnswers forgets the answers of a port that no longer exists, also on the disk. It keeps them if a workload with
-// lists has the port by now.
-func (m *Manager) dropAnswers(port string) {
+// Forget drops the answers of a port, also from the disk. Call [Manager.Remove] first, because Forget does nothing while a
+// workload with lists has the port.
+func (m *Manager) Forget(port string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.byPort[port] != nil {
 		return
 	}
-	if h := m.histories.drop(port); h != nil && len(h.addrs()) > 0 {
+	h := m.histories.drop(port)
+	if h == nil {
+		return
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.parked && h.table.Len() > 0 { // otherwise park has woken the saver
 		m.saverOf(false).wake()
 	}
+	m.deleteEntry(port, h)
 }
 
 // namesOf calls [answers.Table.NamesOf].
@@ -107,10 +123,19 @@ func (h *history) isRestricted() bool {
 	return h.restricted
 }
 
+func (h *history) isParked() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.parked
+}
+
 // setRestricted sets h.restricted, and reports whether that has changed it.
 func (h *history) setRestricted(restricted bool) (changed bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	changed, h.restricted = h.restricted != restricted, restricted
+	if restricted {
+		h.parked = false
+	}
 	return changed
 }

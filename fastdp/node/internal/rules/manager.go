@@ -28,6 +28,7 @@ type Config struct {
 	Machine  *machine.Machine
 	Host     machine.Host
 	Running  []store.Attachment // the attachments of previous runs whose interfaces exist
+	Kept     []string           // the ports of the workloads that outlast their devices
 	Store    *store.Store       // keeps the addresses of outside names across a restart
 	Bypassed bool               // the mode of the host bypasses netfilter
 
@@ -259,7 +260,7 @@ func (m *Manager) MarkLost(port, id string) error {
 	return m.kernel.Apply(change)
 }
 
-// Remove forgets a port that no longer exists.
+// Remove removes the rules of a port whose device has gone. The port's answers stay until [Manager.Forget].
 func (m *Manager) Remove(port string) {
 	m.mu.Lock()
 	known := m.byPort[port] != nil
@@ -273,10 +274,12 @@ func (m *Manager) Remove(port string) {
 		open.Port = port
 		_ = m.Set(context.Background(), open) // the rules of a missing port do no harm, and the host retries
 	}
-}
 
-// Forget drops the DNS answers of a port. Call Remove first.
-func (m *Manager) Forget(port string) { m.dropAnswers(port) }
+	m.park(port)
+	if known {
+		m.saverOf(true).wake() // it may have dropped the answers already, and the other saver has longer pauses
+	}
+}
 
 // replace replaces the workload at a port, and returns its two states. A workload without lists is nil.
 func (m *Manager) replace(att store.Attachment) (before, after *workload) {

@@ -88,6 +88,7 @@ type rig struct {
 	t            *testing.T
 	fake         *fakeKernel
 	job          store.Attachment
+	kept         []string
 	leftShortcut bool
 	log          bytes.Buffer
 }
@@ -116,6 +117,7 @@ func (r *rig) start(s *store.Store, running ...store.Attachment) {
 		Host:          fakeHost{kernel: r.fake},
 		Machine:       &machine.Machine{Kernel: localKernel{}},
 		Store:         s,
+		Kept:          r.kept,
 		Running:       running,
 		Domain:        "weave.local",
 		Range6:        func() netip.Prefix { return netip.Prefix{} },

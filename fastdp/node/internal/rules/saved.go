@@ -67,20 +67,40 @@ func (s *saver) wake() { chans.Wake(s.unsaved) }
 // never shorter than the workload was told.
 func roundUp(expires time.Time) time.Time { return expires.Truncate(expiryStep).Add(expiryStep) }
 
-// loadAnswers restores the histories of the running attachments. Call it before they get their lists.
+// loadAnswers restores the histories of the running and the kept workloads. Call it before they get their lists.
 func (m *Manager) loadAnswers() {
+	withoutDevice := map[string]bool{}
+	for _, port := range m.cfg.Kept {
+		m.histories.of(port)
+		withoutDevice[port] = true
+	}
 	for _, att := range m.cfg.Running {
 		m.histories.of(att.Port).restricted = att.AllowTo != nil
+		delete(withoutDevice, att.Port)
 	}
+
+	m.loadParked()
 	for _, s := range []*saver{m.saverOf(false), m.saverOf(true)} {
 		var saved storedAnswers
 		s.hasSaved = m.cfg.Store.Get(s.key, &saved) && len(saved) > 0
 		for port, h := range m.histories.byPort {
 			// The records of an unrestricted workload may have protected addresses, which are not all known yet.
-			if s.restricted || !h.restricted {
-				for _, r := range saved.recordsOf(port) {
-					h.table.Add(r.Record, time.Now())
-				}
+			if h.restricted && !s.restricted {
+				continue
+			}
+			records := saved.recordsOf(port)
+			if len(records) == 0 {
+				continue
+			}
+			for _, r := range records {
+				h.table.Add(r.Record, time.Now())
+			}
+
+			// The device may have gone while no node was running, as in a reboot.
+			h.parked = withoutDevice[port]
+			if h.parked {
+				h.unsaved = true
+				s.wake()
 			}
 		}
 	}
@@ -133,11 +153,11 @@ func (m *Manager) saveRunning(s *saver) (count int) {
 	return m.saveAnswers(s, roundUp)
 }
 
-// pruneHistories drops the histories that a late query has created for a port that was already removed.
+// pruneHistories drops the histories that a late query has created for a port that was already forgotten.
 func (m *Manager) pruneHistories() {
 	for port := range m.histories.all() {
 		if !m.cfg.HasPort(port) {
-			m.dropAnswers(port)
+			m.Forget(port)
 		}
 	}
 }
@@ -146,6 +166,13 @@ func (m *Manager) pruneHistories() {
 // stores each expiry time as round returns it. Calls for the same saver must not overlap.
 func (m *Manager) saveAnswers(s *saver, round func(time.Time) time.Time) (count int) {
 	histories, all := m.histories.all(), storedAnswers{}
+	for port, h := range histories {
+		if h.isParked() {
+			m.saveParked(port, h) // before the saver's records lose the history
+			delete(histories, port)
+		}
+	}
+
 	share := answers.MaxWithAliases
 	if !s.restricted {
 		share = max(1, maxUnrestricted/max(1, len(histories)))

@@ -22,9 +22,12 @@ type Answer struct {
 // Answers is a copy of the history of a port.
 type Answers []answers.Record
 
-// AnswersOf returns what the resolver has told the workload at a port.
+// AnswersOf returns what the resolver has told the workload at a port, which may be parked.
 func (m *Manager) AnswersOf(port string) Answers {
-	h := m.histories.of(port)
+	h := m.histories.find(port)
+	if h == nil {
+		return nil
+	}
 	return h.latest(h.isRestricted(), answers.MaxWithAliases)
 }
 

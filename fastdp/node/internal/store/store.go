@@ -107,7 +107,7 @@ func Open(p nodeext.Prefix) (*Store, error) {
 }
 
 func createBuckets(tx *bolt.Tx) error {
-	for _, name := range [][]byte{bucketMeta, bucketAttachments, bucketNames, bucketMovables} {
+	for _, name := range [][]byte{bucketMeta, bucketAttachments, bucketNames, bucketMovables, bucketParkedAnswers} {
 		if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 			return err
 		}
