@@ -16,6 +16,9 @@ func explainOldDaemon(r AttachRequest, err error) error {
 	case !ok || r.AllowFrom+r.AllowTo == "":
 		return err
 	case strings.Contains(refusal.Text, "json: unknown field"):
+		if r.TAP && !strings.Contains(refusal.Text, `unknown field "allow`) {
+			return err // the daemon lacks an option for guests, without which the caller may retry
+		}
 		feature = "access rules"
 	case strings.Contains(refusal.Text, `invalid rule "@host`) && strings.Contains(refusal.Text, "unknown keyword (valid: @internet"):
 		feature = "@host in access rules"
