@@ -55,7 +55,9 @@ func (j *jobs) start(ctx context.Context, id string, run job) {
 		s = &jobState{id: id, pause: backoff.Delay{Min: firstRetry, Max: lastRetry}}
 		j.byID[id] = s
 	}
-	if s.run = run; s.retry == nil {
+
+	s.run = run
+	if s.retry == nil {
 		j.launch(ctx, s)
 	}
 }
@@ -81,7 +83,8 @@ func (j *jobs) takeRepairs() (repairs []string) {
 // launch starts a job, or marks it to run again if it is already running. The caller must hold j.mu.
 func (j *jobs) launch(ctx context.Context, s *jobState) {
 	run := s.run
-	if s.again = s.busy; s.busy || run == nil || j.stopped || ctx.Err() != nil {
+	s.again = s.busy
+	if s.busy || run == nil || j.stopped || ctx.Err() != nil {
 		return
 	}
 	s.busy = true
@@ -98,7 +101,11 @@ func (j *jobs) launch(ctx context.Context, s *jobState) {
 				s.retry = nil
 				j.launch(ctx, s)
 			})
-		} else if s.pause.Reset(); s.again {
+			return
+		}
+
+		s.pause.Reset()
+		if s.again {
 			j.launch(ctx, s)
 		}
 	})
@@ -114,7 +121,9 @@ func (j *jobs) record(s *jobState, repairs []string, err error) {
 		j.wake()
 	}
 	j.repairs = append(j.repairs, repairs...)
-	if delete(j.failed, s.id); err != nil {
+
+	delete(j.failed, s.id)
+	if err != nil {
 		j.failed[s.id] = err
 	}
 	if s.run == nil && !s.busy { // a busy job keeps its entry, so that it never runs twice at once

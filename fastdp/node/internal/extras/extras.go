@@ -91,13 +91,15 @@ func (x *Reserver) Run(ctx context.Context) error {
 	if x == nil {
 		return nil
 	}
-	for last := ""; ; {
+
+	var logged string
+	for {
 		err := x.sync(ctx, true)
-		if text := fmt.Sprint(err); text != last && ctx.Err() == nil {
-			if last = text; err != nil {
-				x.cfg.Log.Warn("cannot reserve the addresses that containers added", "err", err)
-			}
+		if err != nil && err.Error() != logged && ctx.Err() == nil {
+			x.cfg.Log.Warn("cannot reserve the addresses that containers added", "err", err)
 		}
+		logged = fmt.Sprint(err)
+
 		if backoff.Sleep(ctx, extraInterval) != nil {
 			return nil
 		}
@@ -120,10 +122,14 @@ func (x *Reserver) follow(retry bool) (actual map[string][]netip.Prefix, changes
 		if unusual || x.unusual[port] {
 			x.changes++
 		}
-		if delete(x.unusual, port); unusual {
+
+		delete(x.unusual, port)
+		if unusual {
 			x.unusual[port] = true
 		}
-		if delete(x.actual, port); len(addrs) > 0 {
+
+		delete(x.actual, port)
+		if len(addrs) > 0 {
 			x.actual[port] = addrs
 		}
 	}
@@ -155,7 +161,8 @@ func (x *Reserver) sync(ctx context.Context, retry bool) error {
 					errs = append(errs, err)
 				}
 			} else if len(extras) > 0 {
-				if held[addr.Addr()] = true; reserved {
+				held[addr.Addr()] = true
+				if reserved {
 					reservations++
 				}
 			}
@@ -189,7 +196,8 @@ func (x *Reserver) find(attachments []workload.Record, actual map[string][]netip
 			if !x.isExtra(att, addr) {
 				continue
 			}
-			if count++; count > maxExtra {
+			count++
+			if count > maxExtra {
 				err = fmt.Errorf("%s added more than %d addresses; the rest are not reserved", att.ID, maxExtra)
 				break
 			}

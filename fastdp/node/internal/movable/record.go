@@ -85,7 +85,7 @@ func decode(data []byte) (entry, error) {
 		return entry{}, errors.New("missing ID, birth time, term or host")
 	}
 	invalid := func(p netip.Prefix) bool { return !p.IsValid() }
-	if r.Live() && len(r.Addresses) == 0 || slices.ContainsFunc(r.Addresses, invalid) {
+	if (r.Live() && len(r.Addresses) == 0) || slices.ContainsFunc(r.Addresses, invalid) {
 		return entry{}, errors.New("missing address")
 	}
 	return entry{r, data}, nil

@@ -30,7 +30,7 @@ func guestRoutes(l dhcp.Lease, routes []network.Route, lan []netip.Prefix) (list
 	for _, r := range routes {
 		// A gateway has a route back only to the subnet of its own address.
 		gateway := cmp.Or(r.Via, r.Gateways[0].Via)
-		if r.Prefix.Bits() == 0 || !r.Prefix.Addr().Is4() || gateway.IsValid() && !gateway.Contains(l.Addr.Addr()) {
+		if r.Prefix.Bits() == 0 || !r.Prefix.Addr().Is4() || (gateway.IsValid() && !gateway.Contains(l.Addr.Addr())) {
 			continue
 		}
 		// DHCP cannot express an unreachable route, but packets must not follow a broader route while the gateways

@@ -52,7 +52,8 @@ func (s *Clients) refreshRoutes(checkHost bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	routes, lan := s.routes, s.lan
-	if s.readRoutes(checkHost); slices.Equal(lan, s.lan) && maps.EqualFunc(routes, s.routes, sameRoutes) {
+	s.readRoutes(checkHost)
+	if slices.Equal(lan, s.lan) && maps.EqualFunc(routes, s.routes, sameRoutes) {
 		return
 	}
 	for _, att := range s.clients {
@@ -88,7 +89,7 @@ func (s *Clients) readLAN() (lan []netip.Prefix) {
 		return s.lan // the next RefreshRoutes tries again
 	}
 	for _, r := range host.Routes {
-		forwards := host.Forwarding && r.Prefix.Addr().Is4() || host.Forwarding6 && r.Prefix.Addr().Is6()
+		forwards := (host.Forwarding && r.Prefix.Addr().Is4()) || (host.Forwarding6 && r.Prefix.Addr().Is6())
 		if !r.OnLink || !r.Usable || !forwards || slices.Contains(lan, r.Prefix) {
 			continue
 		}
