@@ -4,7 +4,7 @@ import "github.com/overweave/overweave/internal/host/guest"
 
 // OpenGuests creates the parts that let virtual machines move between hosts. Call it once, before Run.
 func (h *Host) OpenGuests() (*guest.Ports, *guest.Gateways) {
-	ports := &guest.Ports{Bridge: h.cfg.Bridge, Uplink: h.bridge.Uplink(), Peer: h.cfg.Self.Bytes()}
+	ports := &guest.Ports{Uplink: h.bridge.Uplink(), Peer: h.cfg.Self.Bytes()}
 	h.ObserveDevices(ports.DeviceChanged)
 
 	h.routingMu.Lock()

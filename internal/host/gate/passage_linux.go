@@ -103,9 +103,7 @@ func (s *Source) checksOf(p Port) checks.Port {
 func (s *Source) unseal(b *nft.Batch) {
 	const base, restore = "unseal", "restore"
 	write := func(offset, size uint32, value nft.Field) nft.Expr {
-		return append(value.Load(unix.NFT_REG_1), &expr.Payload{
-			OperationType: expr.PayloadWrite, SourceRegister: unix.NFT_REG_1, Base: expr.PayloadBaseLLHeader, Offset: offset, Len: size,
-		})
+		return nft.Write(expr.PayloadBaseLLHeader, offset, size, value)
 	}
 	b.Set(nftables.Set{Name: setSenders, KeyType: nftables.TypeIFName})
 	b.Set(nftables.Set{Name: mapOwners, KeyType: nftables.TypeIFName, IsMap: true, DataType: nftables.TypeEtherAddr})

@@ -10,6 +10,7 @@ import (
 	"github.com/overweave/overweave/internal/link/ether"
 	"github.com/overweave/overweave/internal/link/igmp"
 	"github.com/overweave/overweave/internal/link/neighbour"
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // reportDelay is the time in which a guest must report its groups. IGMP has no shorter time.
@@ -45,23 +46,26 @@ func guestAnnouncements(g Guest) (frames [][]byte) {
 	return frames
 }
 
-// gatewayAnnouncement returns a gratuitous ARP request for a guest's gateway, unless gateway is nil.
-// Linux ignores any other change of an ARP entry that is less than a second old.
-func gatewayAnnouncement(g Guest, gateway net.HardwareAddr) [][]byte {
-	if gateway == nil {
+// gatewayAnnouncement returns a gratuitous ARP request for a guest's gateway, if it has one. A guest
+// that comes from release 0.7 knows the gateway by the MAC address of its previous host. Linux ignores
+// any other change of an ARP entry that is less than a second old.
+func gatewayAnnouncement(g Guest) [][]byte {
+	if !g.Gateway.IsValid() {
 		return nil
 	}
+	gateway := netmac.Gateway(g.Network)
 	return [][]byte{frame(broadcast, gateway, ether.TypeARP, neighbour.ARPRequest(gateway, g.Gateway, g.Gateway))}
 }
 
-// probe returns a frame to which a guest responds. gateway may be nil.
-func probe(g Guest, gateway net.HardwareAddr, peer [6]byte) []byte {
+// probe returns a frame to which a guest responds.
+func probe(g Guest, peer [6]byte) []byte {
 	i := slices.IndexFunc(g.Addresses, func(p netip.Prefix) bool { return p.Addr().Is4() })
 	if i < 0 {
 		return mldQuery(peer) // every IPv6 address has a solicited-node group
 	}
 	target := g.Addresses[i].Addr()
-	if gateway != nil {
+	if g.Gateway.IsValid() {
+		gateway := netmac.Gateway(g.Network)
 		return frame(g.MAC, gateway, ether.TypeARP, neighbour.ARPRequest(gateway, g.Gateway, target))
 	}
 	// The request names the guest's own MAC address as its sender. With any other address, a guest

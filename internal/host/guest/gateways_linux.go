@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -17,23 +19,31 @@ import (
 	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/prereq"
 	"github.com/overweave/overweave/internal/host/repair"
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 // Gateways keeps the shared gateways of one bridge in the kernel. It is safe for concurrent use.
 //
-// A gateway is a local route, and not the address of a device. The kernel answers ARP requests for
-// it on every interface and lets sockets bind it, but never chooses it as a source address, and no
-// program finds it among the host's addresses. A bridge table keeps its ARP packets off the uplinks.
+// An IPv4 gateway is a local route, and not the address of a device. The kernel answers ARP requests
+// for it on every interface and lets sockets bind it, but never chooses it as a source address. An
+// IPv6 gateway is a deprecated address of the host's interface in its network.
+//
+// Two bridge tables keep the gateways' ARP and neighbour discovery packets off the uplinks, and give
+// all gateways of a network the MAC address [netmac.Gateway]; see translate_linux.go.
 type Gateways struct {
 	bridge      string
 	unsupported error
 	changed     func()
 
-	mu     sync.Mutex
-	table  *nft.Owner
-	wanted []Gateway // sorted
-	loaded bool      // Set has been called; until then, the gateways of the previous run stay
-	err    error     // of the last attempt to set the routes
+	mu          sync.Mutex
+	confinement *nft.Owner
+	translation *nft.Owner
+	wanted      []Gateway // sorted
+	loaded      bool      // Set has been called; until then, the gateways of the previous run stay
+	err         error     // of the last attempt to configure the devices
+
+	// hostMACs has an entry for each network in wanted, which is nil while the host's interface is missing.
+	hostMACs map[netip.Prefix]net.HardwareAddr
 }
 
 // KeepGateways adds the tasks of a Gateways to a loop that is not running yet. filtered says
@@ -46,7 +56,12 @@ func KeepGateways(loop *repair.Loop, bridge string, filtered bool) *Gateways {
 	} else if err := checkARPIgnore("all", "default", bridge); err != nil {
 		g.unsupported = fmt.Errorf("%w: %w", err, errors.ErrUnsupported)
 	}
-	g.table = nft.Keep(loop, nft.Spec{Family: nftables.TableFamilyBridge, Name: tableName(bridge), Lock: &g.mu, Describe: g.describe})
+
+	keep := func(table string, describe func(*nft.Batch)) *nft.Owner {
+		return nft.Keep(loop, nft.Spec{Family: nftables.TableFamilyBridge, Name: table, Lock: &g.mu, Describe: describe})
+	}
+	g.confinement = keep(confinementTable(bridge), g.describeConfinement)
+	g.translation = keep(netmac.GatewayTable(bridge), g.describeTranslation)
 	loop.Add("shared gateways", g.repair)
 	return g
 }
@@ -64,49 +79,87 @@ func checkARPIgnore(devices ...string) error {
 // Set replaces the gateways, including the gateways of a previous run. If the host cannot have any,
 // the error wraps [errors.ErrUnsupported]. After other errors, the loop retries.
 func (g *Gateways) Set(list []Gateway) error {
-	for _, gateway := range list {
-		if !gateway.Addr.Is4() {
-			return fmt.Errorf("shared gateway %s: not an IPv4 address", gateway.Addr)
-		}
-	}
 	if g.unsupported != nil {
 		list = nil
 	}
 	list = slices.SortedFunc(slices.Values(list), func(a, b Gateway) int { return a.Addr.Compare(b.Addr) })
 	list = slices.Compact(list)
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.loaded || !slices.Equal(list, g.wanted) {
 		g.loaded = true
 		g.wanted = list
-		_ = g.table.Apply() // see g.table.Err
-		_, g.err = g.setRoutes()
+		g.hostMACs = g.readHostMACs()
+
+		// The rules come first, so that the host never answers the guests of other hosts.
+		_ = g.confinement.Apply() // see Err below
+		_ = g.translation.Apply()
+		_, g.err = configure(g.bridge, g.wanted)
 		g.changed()
 	}
+
 	if g.unsupported != nil {
 		return g.unsupported
 	}
-	return errors.Join(g.table.Err(), g.err)
+	return errors.Join(g.confinement.Err(), g.translation.Err(), g.err)
 }
 
-// Named returns the gateways in named networks, each with the prefix length of its subnet.
+// Named returns the gateways in named networks, each with the prefix length of its subnet. An
+// IPv6 gateway gets the length of the smallest subnet.
 func (g *Gateways) Named() (list []netip.Prefix) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, gateway := range g.wanted {
-		if gateway.Network.IsValid() {
+		switch {
+		case !gateway.Network.IsValid():
+		case gateway.Addr.Is4():
 			list = append(list, netip.PrefixFrom(gateway.Addr, gateway.Network.Bits()))
+		default:
+			list = append(list, netip.PrefixFrom(gateway.Addr, 64))
 		}
 	}
 	return list
 }
 
-func (g *Gateways) setRoutes() (device.Changes, error) {
-	var addrs []netip.Addr
+func (g *Gateways) readHostMACs() map[netip.Prefix]net.HardwareAddr {
+	macs := map[netip.Prefix]net.HardwareAddr{}
 	for _, gateway := range g.wanted {
-		addrs = append(addrs, gateway.Addr)
+		link, _ := device.Lookup(hostInterface(g.bridge, gateway.Network)) // repair notices when it is back
+		macs[gateway.Network] = link.MAC
 	}
-	return device.SetLocalRoutes(g.bridge, addrs)
+	return macs
+}
+
+// hostInterface returns the name of the device that has the host's own addresses in a network.
+func hostInterface(bridge string, network netip.Prefix) string {
+	if !network.IsValid() {
+		return bridge
+	}
+	_, iface := netmac.HostNames(network)
+	return iface
+}
+
+// configure sets the routes, addresses and FDB entries of the gateways. The FDB entries matter only
+// while the tables are missing: the bridge then discards the frames for a gateway instead of flooding
+// them, until the guests have asked for its MAC address again.
+func configure(bridge string, gateways []Gateway) (device.Changes, error) {
+	var v4 []netip.Addr
+	v6 := map[netip.Addr]string{}
+	macs := map[netip.Prefix]net.HardwareAddr{}
+	for _, gateway := range gateways {
+		macs[gateway.Network] = netmac.Gateway(gateway.Network)
+		if gateway.Addr.Is4() {
+			v4 = append(v4, gateway.Addr)
+		} else {
+			v6[gateway.Addr] = hostInterface(bridge, gateway.Network)
+		}
+	}
+
+	entries, errEntries := device.SetGatewayMACs(bridge, slices.Collect(maps.Values(macs)))
+	routes, errRoutes := device.SetLocalRoutes(bridge, v4)
+	addrs, errAddrs := device.SetSharedAddresses(bridge, v6)
+	return slices.Concat(entries, routes, addrs), errors.Join(errEntries, errRoutes, errAddrs)
 }
 
 func (g *Gateways) repair(context.Context) (done []string, err error) {
@@ -115,28 +168,40 @@ func (g *Gateways) repair(context.Context) (done []string, err error) {
 	if len(g.wanted) == 0 && g.err == nil {
 		return nil, nil
 	}
-	done, g.err = g.setRoutes()
+
+	if macs := g.readHostMACs(); !maps.EqualFunc(macs, g.hostMACs, slices.Equal) {
+		g.hostMACs = macs
+		_ = g.translation.Apply() // the table's task retries, and reports the error
+	}
+	done, g.err = configure(g.bridge, g.wanted)
+
 	devices := []string{"all"}
 	for _, gateway := range g.wanted {
-		devices = append(devices, hostInterface(g.bridge, gateway.Network))
+		if gateway.Addr.Is4() {
+			devices = append(devices, hostInterface(g.bridge, gateway.Network))
+		}
 	}
 	return done, errors.Join(g.err, checkARPIgnore(devices...))
 }
 
-func tableName(bridge string) string { return "overweave-gateways-" + bridge }
+// confinementTable returns the name of the table that release 0.7 maintains too. An IPv4 gateway's
+// address may pass to a workload, so these rules must not outlast a rollback.
+func confinementTable(bridge string) string { return "overweave-gateways-" + bridge }
 
-// describe drops the gateways' ARP packets in both directions, so that a host whose rules have been
-// flushed neither misleads the guests of other hosts nor gets responses for its own guests.
-func (g *Gateways) describe(b *nft.Batch) {
+// describeConfinement drops the gateways' ARP packets in both directions, so that a host whose rules have
+// been flushed neither misleads the guests of other hosts nor gets responses for its own guests.
+func (g *Gateways) describeConfinement(b *nft.Batch) {
 	if len(g.wanted) == 0 {
 		return
 	}
 	const set, priority = "gateways", -200
 	b.Set(nftables.Set{Name: set, KeyType: nftables.TypeIPAddr})
 	for _, gateway := range g.wanted {
-		b.Add(set, nftables.SetElement{Key: gateway.Addr.AsSlice()})
+		if gateway.Addr.Is4() {
+			b.Add(set, nftables.SetElement{Key: gateway.Addr.AsSlice()})
+		}
 	}
-	sender, target := nft.Network(14, 4), nft.Network(24, 4)
+	sender, target := nft.Network(arpSenderAt, 4), nft.Network(arpTargetAt, 4)
 	confine := func(base string, hook *nftables.ChainHook, port nft.Field) {
 		b.BaseChain(base, nftables.ChainTypeFilter, hook, priority)
 		rule := nftchecks.Branch(b, base, base+"-arp", unix.ETH_P_ARP)
@@ -152,7 +217,8 @@ func (g *Gateways) describe(b *nft.Batch) {
 
 // RemoveGateways removes the gateways of a bridge. It succeeds if there are none.
 func RemoveGateways(bridge string) error {
-	_, errRoutes := device.SetLocalRoutes(bridge, nil)
-	_, errTable := nft.NewTable(nftables.TableFamilyBridge, tableName(bridge), 0).Remove()
-	return errors.Join(errRoutes, errTable)
+	_, errDevices := configure(bridge, nil)
+	_, errConfinement := nft.NewTable(nftables.TableFamilyBridge, confinementTable(bridge), 0).Remove()
+	_, errTranslation := nft.NewTable(nftables.TableFamilyBridge, netmac.GatewayTable(bridge), 0).Remove()
+	return errors.Join(errDevices, errConfinement, errTranslation)
 }

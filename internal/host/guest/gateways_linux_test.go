@@ -6,21 +6,30 @@ import (
 	"net"
 	"net/netip"
 	"runtime"
+	"slices"
 	"testing"
 
+	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overweave/overweave/internal/host/device"
+	"github.com/overweave/overweave/internal/host/nft"
 	"github.com/overweave/overweave/internal/host/repair"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/internal/link/ether"
 	"github.com/overweave/overweave/internal/link/neighbour"
+	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 func TestMain(m *testing.M) { labtest.MainIsolated(m) }
 
-var gateway = Gateway{Addr: netip.MustParseAddr("10.32.0.1")}
+var (
+	gateway     = Gateway{Addr: netip.MustParseAddr("10.32.0.1")}
+	gateway6    = Gateway{Addr: netip.MustParseAddr("fd00::ffff:0:0:1")}
+	workloadMAC = net.HardwareAddr{2, 0, 0, 0, 0, 1}
+)
 
 // newBridge moves the calling goroutine into a new network namespace with a bridge, for the rest of its life.
 func newBridge(t *testing.T) *netlink.Bridge {
@@ -59,27 +68,40 @@ func keepGateways(filtered bool) *Gateways {
 	return KeepGateways(repair.NewLoop(slog.New(slog.DiscardHandler)), "br", filtered)
 }
 
-func TestGatewaysARPStaysOnHost(t *testing.T) {
-	bridge := newBridge(t)
-	guest, uplink := addPort(t, bridge, "guest"), addPort(t, bridge, "vxlan-0")
-	err := keepGateways(true).Set([]Gateway{gateway})
+func serve(t *testing.T, list ...Gateway) *Gateways {
+	g := keepGateways(true)
+	err := g.Set(list)
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip(err)
 	}
 	require.NoError(t, err)
+	return g
+}
+
+// forwards sends a frame into one port, and reports whether it leaves another port.
+func forwards(t *testing.T, from, to int, frame []byte) bool {
+	_, err := unix.Write(from, frame)
+	require.NoError(t, err)
+	return receives(to, frame)
+}
+
+func receives(port int, frame []byte) bool {
+	for buf := make([]byte, 2048); ; {
+		n, err := unix.Read(port, buf)
+		if err != nil || string(buf[:n]) == string(frame) {
+			return err == nil
+		}
+	}
+}
+
+func TestGatewaysARPStaysOnHost(t *testing.T) {
+	bridge := newBridge(t)
+	guest, uplink := addPort(t, bridge, "guest"), addPort(t, bridge, "vxlan-0")
+	serve(t, gateway)
 
 	passes := func(from, to int, sender, target netip.Addr) bool {
-		mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
-		request := frame(broadcast, mac, ether.TypeARP, neighbour.ARPRequest(mac, sender, target))
-		_, err := unix.Write(from, request)
-		require.NoError(t, err)
-
-		for buf := make([]byte, 2048); ; {
-			n, err := unix.Read(to, buf)
-			if err != nil || string(buf[:n]) == string(request) {
-				return err == nil
-			}
-		}
+		request := neighbour.ARPRequest(workloadMAC, sender, target)
+		return forwards(t, from, to, frame(broadcast, workloadMAC, ether.TypeARP, request))
 	}
 
 	a, b := netip.MustParseAddr("10.32.0.2"), netip.MustParseAddr("10.32.0.3")
@@ -90,6 +112,107 @@ func TestGatewaysARPStaysOnHost(t *testing.T) {
 	}
 }
 
+func TestGatewaysDiscoveryStaysOnHost(t *testing.T) {
+	bridge := newBridge(t)
+	guest, uplink := addPort(t, bridge, "guest"), addPort(t, bridge, "vxlan-0")
+	serve(t, gateway6)
+
+	passes := func(from, to int, sender, target netip.Addr) bool {
+		const sourceAt = 8
+		packet := neighbour.Advertisement(workloadMAC, target)
+		copy(packet[sourceAt:], sender.AsSlice())
+		return forwards(t, from, to, frame(allNodes, workloadMAC, ether.TypeIPv6, packet))
+	}
+
+	other := netip.MustParseAddr("fd00::2")
+	for from, to := range map[int]int{guest: uplink, uplink: guest} {
+		require.True(t, passes(from, to, other, other))
+		require.False(t, passes(from, to, other, gateway6.Addr))
+		require.False(t, passes(from, to, gateway6.Addr, other))
+	}
+}
+
+func TestSharedMACStaysOnHost(t *testing.T) {
+	const experimental = 0x88b5
+	bridge := newBridge(t)
+	guest, uplink := addPort(t, bridge, "guest"), addPort(t, bridge, "vxlan-0")
+	hostPort := addPort(t, bridge, "host")
+
+	// In a named network, the host's interface is behind a port. Here the bridge floods its frames to that port.
+	named := Gateway{Addr: netip.MustParseAddr("10.40.0.1"), Network: netip.MustParsePrefix("10.40.0.0/24")}
+	hostMAC := netmac.For(netip.MustParseAddr("10.40.0.2"))
+	iface := netlink.LinkAttrs{Name: hostInterface("br", named.Network), HardwareAddr: hostMAC}
+	require.NoError(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: iface, PeerName: "unused"}))
+	serve(t, named)
+
+	shared := netmac.Gateway(named.Network)
+	toGateway := frame(shared, workloadMAC, experimental, make([]byte, 50))
+	reachesHost := func(from int) bool {
+		_, err := unix.Write(from, toGateway)
+		require.NoError(t, err)
+		return receives(hostPort, frame(hostMAC, workloadMAC, experimental, make([]byte, 50)))
+	}
+	require.True(t, reachesHost(guest))
+	require.False(t, reachesHost(uplink))
+
+	forged := frame(broadcast, shared, experimental, make([]byte, 50))
+	require.False(t, forwards(t, guest, uplink, forged))
+	require.False(t, forwards(t, uplink, guest, forged))
+
+	t.Log("without the table, the bridge neither learns the address nor floods its frames")
+	_, err := nft.NewTable(nftables.TableFamilyBridge, netmac.GatewayTable("br"), 0).Remove()
+	require.NoError(t, err)
+	require.True(t, forwards(t, uplink, guest, forged))
+	require.False(t, forwards(t, guest, uplink, toGateway))
+
+	require.NoError(t, RemoveGateways("br"))
+	require.True(t, forwards(t, guest, uplink, toGateway))
+}
+
+func TestIPv6GatewayIsNoAddressOfTheHost(t *testing.T) {
+	bridge := newBridge(t)
+	own := netip.MustParsePrefix("fd00::1/64")
+	_, err := device.AddAddress("br", own)
+	require.NoError(t, err)
+	count := func() int {
+		list, err := netlink.AddrList(bridge, netlink.FAMILY_V6)
+		require.NoError(t, err)
+		return len(slices.DeleteFunc(list, func(a netlink.Addr) bool { return !a.IP.IsGlobalUnicast() }))
+	}
+
+	serve(t, gateway6)
+	require.Equal(t, 2, count())
+	listed, err := device.Addresses6("br")
+	require.NoError(t, err)
+	require.Equal(t, []netip.Prefix{own}, listed)
+
+	require.NoError(t, RemoveGateways("br"))
+	require.Equal(t, 1, count())
+}
+
+func TestGatewayFollowsTheHostsMAC(t *testing.T) {
+	bridge := newBridge(t)
+	guest := addPort(t, bridge, "guest")
+	_, err := device.AddAddress("br", netip.MustParsePrefix("10.32.0.9/24"))
+	require.NoError(t, err)
+	g := serve(t, gateway)
+
+	hostMAC := net.HardwareAddr{2, 0, 0, 0, 0, 9}
+	require.NoError(t, netlink.LinkSetHardwareAddr(bridge, hostMAC))
+	_, err = g.repair(t.Context())
+	require.NoError(t, err)
+
+	shared, addr := netmac.Gateway(netip.Prefix{}), netip.MustParseAddr("10.32.0.2")
+	_, err = unix.Write(guest, frame(shared, workloadMAC, ether.TypeARP, neighbour.ARPRequest(workloadMAC, addr, gateway.Addr)))
+	require.NoError(t, err)
+
+	const operationAt, reply, targetMACAt = 7, 2, 18
+	response := neighbour.ARPRequest(shared, gateway.Addr, addr)
+	response[operationAt] = reply
+	copy(response[targetMACAt:], workloadMAC)
+	require.True(t, receives(guest, frame(workloadMAC, hostMAC, ether.TypeARP, response)))
+}
+
 // Without the rules, all hosts would answer every guest.
 func TestNoGatewaysWithoutBridgeFilter(t *testing.T) {
 	newBridge(t)
@@ -97,7 +220,6 @@ func TestNoGatewaysWithoutBridgeFilter(t *testing.T) {
 
 	require.ErrorIs(t, g.Set([]Gateway{gateway}), errors.ErrUnsupported)
 	require.Empty(t, g.wanted)
-	require.ErrorContains(t, g.Set([]Gateway{{Addr: netip.IPv6Loopback()}}), "not an IPv4 address")
 }
 
 // A guest that is booting takes a probe for its address from any other sender for a conflict.
@@ -105,5 +227,5 @@ func TestProbeCausesNoAddressConflict(t *testing.T) {
 	g := Guest{MAC: net.HardwareAddr{2, 0, 0, 0, 0, 1}, Addresses: []netip.Prefix{netip.MustParsePrefix("10.32.0.2/24")}}
 
 	const senderAt = 14 + 8
-	require.Equal(t, []byte(g.MAC), probe(g, nil, [6]byte{2})[senderAt:senderAt+6])
+	require.Equal(t, []byte(g.MAC), probe(g, [6]byte{2})[senderAt:senderAt+6])
 }

@@ -14,10 +14,10 @@ type Guest struct {
 	MAC       net.HardwareAddr
 	Addresses []netip.Prefix
 	Network   netip.Prefix // as in Gateway
-	Gateway   netip.Addr   // its shared gateway, or zero
+	Gateway   netip.Addr   // its shared IPv4 gateway, or zero
 }
 
-// A Gateway is an IPv4 address that several hosts have at once.
+// A Gateway is an address that several hosts have at once.
 type Gateway struct {
 	Addr    netip.Addr
 	Network netip.Prefix // the IPv4 subnet of the named network, or zero for the default network

@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/overweave/overweave/internal/engine/backoff"
 	"github.com/overweave/overweave/internal/engine/chans"
-	"github.com/overweave/overweave/internal/host/device"
-	"github.com/overweave/overweave/internal/link/netmac"
 )
 
 const (
@@ -26,7 +23,6 @@ const (
 
 // Ports talks to the guests of one bridge. It is safe for concurrent use.
 type Ports struct {
-	Bridge string
 	Uplink string  // the device whose sent frames enter the overlay
 	Peer   [6]byte // the name of this host
 
@@ -67,7 +63,7 @@ func (p *Ports) watch(port string) (changed chan struct{}, stop func()) {
 
 // AwaitFrame returns nil when a guest has sent a frame, even if the port's checks drop that frame.
 // It probes the guest while a hypervisor has the device open, and otherwise runs no timer. The
-// error wraps [device.ErrNoDevice] if the device is missing or disappears.
+// error wraps device.ErrNoDevice if the device is missing or disappears.
 func (p *Ports) AwaitFrame(ctx context.Context, g Guest) error {
 	changed, stop := p.watch(g.Port)
 	defer stop()
@@ -87,7 +83,7 @@ func (p *Ports) AwaitFrame(ctx context.Context, g Guest) error {
 		}
 		var again <-chan time.Time
 		if opened {
-			_ = port.send(p.probe(g)) // the queue of a paused guest may be full
+			_ = port.send(probe(g, p.Peer)) // the queue of a paused guest may be full
 			again = time.After(probeInterval(probes))
 			probes++
 		} else {
@@ -128,7 +124,7 @@ func (p *Ports) Announce(ctx context.Context, g Guest) error {
 	}
 	defer uplink.close()
 
-	toGuest := append(gatewayAnnouncement(g, p.gatewayMAC(g)), p.probe(g))
+	toGuest := append(gatewayAnnouncement(g), probe(g, p.Peer))
 	toGuest = append(toGuest, igmpQuery(p.Peer), mldQuery(p.Peer))
 	for range announcements {
 		err = uplink.send(guestAnnouncements(g)...)
@@ -138,29 +134,9 @@ func (p *Ports) Announce(ctx context.Context, g Guest) error {
 		}
 	}
 	// A datapath without a bridge learns from the uplink too, so the guest's frame must come last.
-	_ = port.send(p.probe(g))
+	_ = port.send(probe(g, p.Peer))
 	if err != nil {
 		return fmt.Errorf("announce %s on %s: %w", g.MAC, p.Uplink, err)
 	}
 	return nil
-}
-
-// gatewayMAC returns this host's MAC address for a guest's shared gateway, or nil.
-func (p *Ports) gatewayMAC(g Guest) []byte {
-	if !g.Gateway.IsValid() {
-		return nil
-	}
-	link, _ := device.Lookup(hostInterface(p.Bridge, g.Network)) // the host may not be a member yet
-	return link.MAC
-}
-
-func (p *Ports) probe(g Guest) []byte { return probe(g, p.gatewayMAC(g), p.Peer) }
-
-// hostInterface returns the name of the device that has the host's own addresses in a network.
-func hostInterface(bridge string, network netip.Prefix) string {
-	if !network.IsValid() {
-		return bridge
-	}
-	_, iface := netmac.HostNames(network)
-	return iface
 }

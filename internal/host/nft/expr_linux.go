@@ -186,6 +186,17 @@ func SetMeta(key expr.MetaKey, value Field) Expr {
 	return append(value.load(register), &expr.Meta{Key: key, SourceRegister: true, Register: register})
 }
 
+// Write replaces a part of a header with a value. It updates no checksum.
+func Write(base expr.PayloadBase, offset, size uint32, value Field) Expr {
+	return append(value.load(register), &expr.Payload{
+		OperationType:  expr.PayloadWrite,
+		SourceRegister: register,
+		Base:           base,
+		Offset:         offset,
+		Len:            size,
+	})
+}
+
 // Established matches the packets of known connections, and ICMP errors about them.
 func Established() Expr { return InState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED) }
 

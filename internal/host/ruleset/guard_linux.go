@@ -13,8 +13,9 @@ import (
 
 // IsCheckTable reports whether a table of the bridge family has the stateless checks of a bridge's ports.
 // A [Ruleset] skips these tables, because the shortcut enforces the checks without them; see [GuardedPorts].
+// It also skips the table for the shared gateways' MAC addresses, whose frames never take the shortcut.
 func IsCheckTable(table, bridge string) bool {
-	return table == netmac.Table(bridge) || table == nftchecks.GuardTable(bridge)
+	return table == netmac.Table(bridge) || table == nftchecks.GuardTable(bridge) || table == netmac.GatewayTable(bridge)
 }
 
 // GuardedPorts returns the names of the ports that nftables has under the spoof guard. The map is not nil.

@@ -26,6 +26,19 @@ func For(addr netip.Addr) net.HardwareAddr {
 	return net.HardwareAddr{Prefix[0], Prefix[1], a[0], a[1], a[2], a[3]}
 }
 
+// Gateway returns the MAC address that the shared gateways of a network have on every host. subnet is
+// the network's IPv4 subnet, or zero for the default network. The result contains the subnet's own
+// address, which no member has, or 0.0.0.0.
+func Gateway(subnet netip.Prefix) net.HardwareAddr {
+	if !subnet.IsValid() {
+		return For(netip.IPv4Unspecified())
+	}
+	return For(subnet.Masked().Addr())
+}
+
+// GatewayTable returns the name of the nftables table that translates the results of [Gateway] on a bridge.
+func GatewayTable(bridge string) string { return "overweave-gateway-mac-" + bridge }
+
 // Guest returns the default MAC address of the virtual machine behind a port of a host. The result is the
 // same in every release. It is locally administered, and never starts with Prefix.
 func Guest(host, port string) net.HardwareAddr {
@@ -45,6 +58,8 @@ func Choose(all, subnet netip.Prefix, addrs []netip.Prefix, mac net.HardwareAddr
 	switch {
 	case !subnet.IsValid() && all.Contains(Addr(mac)):
 		return nil, fmt.Errorf("MAC address %s is reserved for named networks", mac)
+	case !subnet.IsValid() && slices.Equal(mac, Gateway(subnet)):
+		return nil, fmt.Errorf("MAC address %s is reserved for the shared gateway", mac)
 	case !subnet.IsValid():
 		return mac, nil
 	case subnet != subnet.Masked() || !all.Contains(subnet.Addr()) || subnet.Bits() < all.Bits():

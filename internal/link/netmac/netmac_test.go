@@ -34,6 +34,19 @@ func TestAdmits(t *testing.T) {
 	}
 }
 
+func TestNoWorkloadGetsAGatewaysAddress(t *testing.T) {
+	addrs := []netip.Prefix{netip.MustParsePrefix("10.39.255.7/24")}
+
+	for _, subnet := range []netip.Prefix{{}, shop} {
+		_, err := Choose(all, netip.Prefix{}, addrs, Gateway(subnet))
+		require.ErrorContains(t, err, "reserved")
+
+		mac, err := Choose(all, shop, addrs, Gateway(subnet))
+		require.NoError(t, err)
+		require.Equal(t, For(addrs[0].Addr()), mac)
+	}
+}
+
 func FuzzAdmits(f *testing.F) {
 	f.Add(broadcast([]byte{2, 0x77, 10, 39, 255, 7}, 0x86, 0xdd, 0x60))
 	f.Fuzz(func(t *testing.T, frame []byte) {

@@ -91,6 +91,13 @@ type migrant struct {
 }
 
 func bootMigrant(t *testing.T, h *pathHost, r api.AttachRequest) *migrant {
+	vm := plugMigrant(t, h, r)
+	vm.awaitResolver()
+	return vm
+}
+
+// plugMigrant attaches a guest, and gives it its addresses.
+func plugMigrant(t *testing.T, h *pathHost, r api.AttachRequest) *migrant {
 	vm := &migrant{t: t, tenant: &tenant{Namespace: h.host.container(r.ID), att: h.attach(r)}}
 	mac, err := net.ParseMAC(vm.att.MAC)
 	require.NoError(t, err)
@@ -102,7 +109,6 @@ func bootMigrant(t *testing.T, h *pathHost, r api.AttachRequest) *migrant {
 	require.NoError(t, err)
 	vm.hypervisor.Plug(tap)
 	require.NoError(t, vm.hypervisor.Configure(vm.att.MTU, vm.att.Addresses...))
-	vm.awaitResolver()
 	return vm
 }
 

@@ -34,6 +34,7 @@ var scenarios = []scenario{
 	{name: "gate", run: scenarioGate, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
 	{name: "moved-MAC", run: scenarioMovedMAC},
 	{name: "migration", run: scenarioMigration, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
+	{name: "gateway", run: scenarioGateway, needs: []lab.Feature{lab.BridgeNetfilter, lab.EBPF}},
 	{name: "NAT", run: scenarioNAT},
 	{name: "rotation", run: scenarioRotation, password: true},
 	{name: "failover", run: scenarioFailover},

@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overweave/overweave/examples/weaver/api"
+	"github.com/overweave/overweave/internal/lab"
 )
 
 // checkLiveMigration migrates the guest of TestVirtualMachine from host a to host b and back, while a client on
@@ -82,7 +83,7 @@ func checkLiveMigration(c *pathCluster, vm *qemuProcess, guest api.Attachment, a
 
 // addOutside adds a machine that stands for the internet. It is the default router and the name server of the
 // given hosts, and serves the partner's site.
-func (c *pathCluster) addOutside(hosts ...*pathHost) {
+func (c *pathCluster) addOutside(hosts ...*pathHost) *lab.Namespace {
 	outside := c.newPublicHost("outside")
 	configureLink(c.t, outside.Namespace, "lo", partner+"/32")
 	serveSite(c.t, outside.Namespace, "outside", outside.public.String())
@@ -91,6 +92,7 @@ func (c *pathCluster) addOutside(hosts ...*pathHost) {
 		setForwarding(c.t, h.Namespace, "1")
 		h.writeFile(resolvConfName, fmt.Sprintln("nameserver", outside.public))
 	}
+	return outside.Namespace
 }
 
 const guestName = "vm.shop.weave.local."

@@ -25,7 +25,7 @@ type Guests interface {
 	AdoptConnections([]netip.Addr, []Connection) error
 }
 
-// A SharedGateway is an IPv4 address at which every host serves its own workloads as gateway and resolver.
+// A SharedGateway is an address at which every host serves its own workloads as gateway and resolver.
 type SharedGateway struct {
 	Addr    netip.Addr
 	Network netip.Prefix // the IPv4 subnet of the named network, or zero for the default network
@@ -37,7 +37,7 @@ type Guest struct {
 	MAC       net.HardwareAddr
 	Addresses []netip.Prefix
 	Network   netip.Prefix // as in SharedGateway
-	Gateway   netip.Addr   // its shared gateway, or zero
+	Gateway   netip.Addr   // its shared IPv4 gateway, or zero
 }
 
 // A Connection is an entry of conntrack. Hosts exchange it as JSON.
