@@ -74,9 +74,11 @@ func (r *run) createWorkload(ctx context.Context, item string, att store.Attachm
 
 	r.create(ctx, plan, func(ctx context.Context) error {
 		if att.SharedGateway.IsValid() {
-			if err := r.directory.ClaimGateway(ctx, n.ID, att.SharedGateway); err != nil {
+			release, err := r.directory.ClaimGateway(ctx, n.ID, att.SharedGateway)
+			if err != nil {
 				return fmt.Errorf("restore its gateway: %w", err)
 			}
+			defer release()
 		}
 		return r.cfg.Attachments.Declare(ctx, att, isMovable)
 	})

@@ -156,7 +156,7 @@ func (d *Directory) hold(ctx context.Context) (err error) {
 			}
 		}
 	}
-	return err
+	return errors.Join(err, d.reviewGateways(ctx, ring))
 }
 
 // holds reports whether a member has announced that it holds the reserved addresses in its ranges.

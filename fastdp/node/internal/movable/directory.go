@@ -31,6 +31,8 @@ type Config struct {
 	Expected []netip.Addr      // as for Expect
 	// Established says that this host has had workloads before this run.
 	Established bool
+	// GatewayUses returns the shared gateways of this host's workloads, including the parked workloads.
+	GatewayUses func() []GatewayUse
 	// Changed is called with the ID of a record that has changed. It must not block.
 	Changed func(id string)
 	Log     *slog.Logger
@@ -47,12 +49,15 @@ type Directory struct {
 	republishDue chan struct{}
 	holdDue      chan struct{}
 
-	holding *semaphore.Weighted // held while addresses are allocated or freed, which may need other peers; taken before mu
+	holding  *semaphore.Weighted // held while addresses are allocated or freed, which may need other peers; taken before mu
+	reported []byte              // this run's last report on gateways; guarded by holding
 
 	mu       sync.Mutex
 	entries  map[string]entry
-	byAddr   map[netip.Addr][]string // the IDs of the live records
-	outdated map[string]bool         // the IDs for which the shared map may lack the latest record
+	byAddr   map[netip.Addr][]string      // the IDs of the live records
+	outdated map[string]bool              // the IDs for which the shared map may lack the latest record
+	chosen   map[*netip.Prefix]netip.Addr // the gateways that requests in progress have chosen
+	taken    []netip.Addr                 // the gateways of this host's workloads that have another owner
 }
 
 // Open loads the stored records, and reserves their addresses. Call it before the allocator is used.
@@ -64,6 +69,7 @@ func Open(c Config) (*Directory, error) {
 	d := &Directory{
 		cfg: c, shared: shared, synced: make(chan struct{}), republishDue: make(chan struct{}, 1), holdDue: make(chan struct{}, 1),
 		entries: map[string]entry{}, byAddr: map[netip.Addr][]string{}, outdated: map[string]bool{}, holding: semaphore.NewWeighted(1),
+		chosen: map[*netip.Prefix]netip.Addr{},
 	}
 	d.ringSeen = make(chan struct{}, 1)
 
@@ -95,6 +101,7 @@ func (d *Directory) Run(ctx context.Context) error {
 	wg.Go(func() { d.follow(ctx) })
 	wg.Go(func() { d.becomeInformed(ctx) })
 	wg.Go(func() { d.followExpected(ctx) })
+	wg.Go(func() { d.followReports(ctx) })
 	wg.Go(func() { d.republish(ctx) })
 	wg.Go(func() { d.holdAddresses(ctx) })
 	wg.Go(func() { d.expire(ctx) })
@@ -233,7 +240,7 @@ func (d *Directory) merge(e entry) (later bool) {
 func (d *Directory) insert(e entry) {
 	before := d.entries[e.ID].Addresses
 	d.entries[e.ID] = e
-	if slices.Equal(before, e.Addresses) {
+	if slices.Equal(before, e.Addresses) && !e.isGateway() { // a gateway may have started to retire
 		return
 	}
 	for _, p := range before {

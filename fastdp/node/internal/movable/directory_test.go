@@ -58,7 +58,13 @@ func start(t *testing.T, parts ...func(context.Context) error) {
 }
 
 func configOf(node *gossiptest.Node, s *store.Store) Config {
-	return Config{Bus: node, Store: s, Changed: func(string) {}, Log: slog.New(slog.DiscardHandler)}
+	return Config{
+		Bus:         node,
+		Store:       s,
+		GatewayUses: func() []GatewayUse { return nil },
+		Changed:     func(string) {},
+		Log:         slog.New(slog.DiscardHandler),
+	}
 }
 
 // runDirectories returns a running Directory for each store. They can all reach each other.

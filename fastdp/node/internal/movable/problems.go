@@ -12,9 +12,10 @@ import (
 // Problems returns the workloads whose host is unreachable or has another workload with the same ID, and the
 // reserved addresses that have or may get a second owner.
 func (d *Directory) Problems(attachments []store.Attachment) (list []problem.Problem) {
+	list = d.gatewayConflicts()
 	records := d.list(Record.Live)
 	if len(records) == 0 {
-		return nil
+		return list
 	}
 
 	// A host with an empty or older disk may have reused the ID before it learned of the record.
