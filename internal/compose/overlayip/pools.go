@@ -98,6 +98,9 @@ func (p Pools) AllocatePreferred(ctx context.Context, owner string, subnet netip
 
 // Claim records that owner uses an address. It does nothing if the family has no allocator.
 func (p Pools) Claim(ctx context.Context, owner string, addr netip.Prefix) error {
+	if IsSharedGateway6(addr.Addr()) {
+		return fmt.Errorf("%w: %s is reserved for the shared gateway", ipam.ErrConflict, addr.Addr())
+	}
 	if a := p.of(addr.Addr()); a != nil {
 		return a.Claim(ctx, owner, addr)
 	}
