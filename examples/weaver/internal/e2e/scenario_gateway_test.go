@@ -85,7 +85,7 @@ func TestGatewayOutlastsItsHost(t *testing.T) {
 	vm.awaitOutsideVia(c.b)
 
 	end(t, c.b.daemon, syscall.SIGTERM)
-	c.b.inside("reset", "--force", "--db-prefix", filepath.Join(c.b.dir, "db-"))
+	c.b.inside("reset", "--db-prefix", filepath.Join(c.b.dir, "db-"))
 	require.NotContains(t, nfttest.Run(t, c.b.Namespace, "list tables"), "gateway")
 }
 
@@ -100,7 +100,7 @@ func TestGatewayIsOnlyForItsNetwork(t *testing.T) {
 	require.NoError(t, err)
 
 	reachesOutside := func(h *pathHost, network string) bool {
-		sender := h.tenant("sender-"+network, api.AttachRequest{Network: network, DefaultRoute: true})
+		sender := h.tenant(h.nickname+"-"+network, api.AttachRequest{Network: network, DefaultRoute: true})
 		at(t, sender, "ethwe", func(link netlink.Link) error {
 			return netlink.NeighSet(&netlink.Neigh{
 				LinkIndex:    link.Attrs().Index,
