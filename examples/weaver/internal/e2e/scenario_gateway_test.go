@@ -10,6 +10,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
@@ -207,11 +208,15 @@ func (vm *routedGuest) gateways() []netip.Addr { return []netip.Addr{vm.att.Gate
 // awaitGateways waits until the resolver responds at both gateways.
 func (vm *routedGuest) awaitGateways() {
 	vm.t.Helper()
+	client := dns.Client{Timeout: 200 * time.Millisecond} // a port that has just got its carrier may lose a frame
+	query := new(dns.Msg).SetQuestion("vm.weave.local.", dns.TypeA)
+
 	for _, gateway := range vm.gateways() {
-		resolver := netip.AddrPortFrom(gateway, 53).String()
-		waitFor(vm.t, func() bool {
-			return askDNS(vm.t.Context(), vm.Namespace, resolver, "vm.weave.local.", dns.TypeA) != nil
-		})
+		ask := func() error {
+			_, _, err := client.Exchange(query, netip.AddrPortFrom(gateway, 53).String())
+			return err
+		}
+		waitFor(vm.t, func() bool { return vm.Do(ask) == nil })
 	}
 }
 
