@@ -120,6 +120,9 @@ func TestSharedIPv6Gateway(t *testing.T) {
 		require.True(t, vm.Addresses[1].Contains(vm.Gateway6))
 		require.Equal(t, vm.Gateway6, c.migrate("vm", "b").Gateway6)
 
+		job := node.Request{ID: "job", Movable: true, Network: "shop", DefaultRoute: true}
+		require.Equal(t, vm.Gateway6, c.attach("a", job).Gateway6)
+
 		c.Host("a").AddNetNS("web")
 		addr := netip.PrefixFrom(vm.Gateway6, vm.Addresses[1].Bits())
 		_, err := c.nodes["a"].Attach(t.Context(), node.Request{ID: "web", NetNS: "web", Network: "shop", Addresses: []netip.Prefix{addr}})

@@ -21,7 +21,7 @@ const sharedFlags = unix.IFA_F_DEPRECATED | unix.IFA_F_NODAD | unix.IFA_F_NOPREF
 
 // SetSharedAddresses is like [SetLocalRoutes] for IPv6, where the kernel answers solicitations only
 // for the addresses of a device. devices maps each address to the bridge, or to an interface of the
-// host in one of the bridge's named networks.
+// host in one of the bridge's named networks. It skips a missing device.
 //
 // The addresses are deprecated, so the kernel does not choose them as source addresses. They expire
 // after 68 years, so [Addresses6] omits them, in earlier releases too.
@@ -54,11 +54,13 @@ func SetSharedAddresses(bridge string, devices map[netip.Addr]string) (done Chan
 		if present[addr] {
 			continue
 		}
-		if err := addSharedAddress(device, addr); err != nil {
+
+		switch err := addSharedAddress(device, addr); {
+		case err == nil:
+			done = append(done, "address "+addr.String())
+		case !errors.Is(err, ErrNoDevice):
 			errs = append(errs, failed(err, "adding %s to %s", addr, device))
-			continue
 		}
-		done = append(done, "address "+addr.String())
 	}
 	return done, errors.Join(errs...)
 }

@@ -87,7 +87,7 @@ func (g *Gateways) Set(list []Gateway) error {
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.loaded || !slices.Equal(list, g.wanted) {
+	if !g.loaded || !slices.Equal(list, g.wanted) || g.interfaceAppeared() {
 		g.loaded = true
 		g.wanted = list
 		g.hostMACs = g.readHostMACs()
@@ -129,6 +129,20 @@ func (g *Gateways) readHostMACs() map[netip.Prefix]net.HardwareAddr {
 		macs[gateway.Network] = link.MAC
 	}
 	return macs
+}
+
+// interfaceAppeared reports whether a missing interface of the host exists now. After a reboot, the
+// request that creates the interface must not have to wait for the loop.
+func (g *Gateways) interfaceAppeared() bool {
+	for network, mac := range g.hostMACs {
+		if mac != nil {
+			continue
+		}
+		if exists, _ := device.Exists(hostInterface(g.bridge, network)); exists { // repair retries
+			return true
+		}
+	}
+	return false
 }
 
 // hostInterface returns the name of the device that has the host's own addresses in a network.

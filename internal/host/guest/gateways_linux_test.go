@@ -169,25 +169,43 @@ func TestSharedMACStaysOnHost(t *testing.T) {
 	require.True(t, forwards(t, guest, uplink, toGateway))
 }
 
+// countAddresses6 returns how many global IPv6 addresses the kernel has.
+func countAddresses6(t *testing.T) int {
+	list, err := netlink.AddrList(nil, netlink.FAMILY_V6)
+	require.NoError(t, err)
+	return len(slices.DeleteFunc(list, func(a netlink.Addr) bool { return !a.IP.IsGlobalUnicast() }))
+}
+
 func TestIPv6GatewayIsNoAddressOfTheHost(t *testing.T) {
-	bridge := newBridge(t)
+	newBridge(t)
 	own := netip.MustParsePrefix("fd00::1/64")
 	_, err := device.AddAddress("br", own)
 	require.NoError(t, err)
-	count := func() int {
-		list, err := netlink.AddrList(bridge, netlink.FAMILY_V6)
-		require.NoError(t, err)
-		return len(slices.DeleteFunc(list, func(a netlink.Addr) bool { return !a.IP.IsGlobalUnicast() }))
-	}
 
 	serve(t, gateway6)
-	require.Equal(t, 2, count())
+	require.Equal(t, 2, countAddresses6(t))
 	listed, err := device.Addresses6("br")
 	require.NoError(t, err)
 	require.Equal(t, []netip.Prefix{own}, listed)
 
 	require.NoError(t, RemoveGateways("br"))
-	require.Equal(t, 1, count())
+	require.Equal(t, 1, countAddresses6(t))
+}
+
+// After a reboot, a parked guest has a gateway in a network that the host has not joined again yet.
+func TestGatewayWaitsForItsInterface(t *testing.T) {
+	bridge := newBridge(t)
+	named := Gateway{Addr: gateway6.Addr, Network: netip.MustParsePrefix("10.40.0.0/24")}
+	g := serve(t, named)
+
+	port, iface := netmac.HostNames(named.Network)
+	pair := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: port, MasterIndex: bridge.Index}, PeerName: iface}
+	require.NoError(t, netlink.LinkAdd(pair))
+
+	require.NoError(t, g.Set([]Gateway{named}))
+	require.Equal(t, 1, countAddresses6(t))
+	require.NoError(t, g.Set(nil))
+	require.Zero(t, countAddresses6(t))
 }
 
 func TestGatewayFollowsTheHostsMAC(t *testing.T) {

@@ -86,6 +86,7 @@ func TestGatewayOutlastsItsHost(t *testing.T) {
 	vm.awaitOutsideVia(c.b)
 
 	end(t, c.b.daemon, syscall.SIGTERM)
+	c.b.store.Empty()
 	c.b.inside("reset", "--db-prefix", filepath.Join(c.b.dir, "db-"))
 	require.NotContains(t, nfttest.Run(t, c.b.Namespace, "list tables"), "gateway")
 }

@@ -60,6 +60,11 @@ func (c *change) allocateRequested(ctx context.Context, a workload.Attach) error
 		c.next.Born = c.m.Directory.Birth(c.next.ID)
 	}
 
+	// A namespace gets the shared IPv6 gateway only now that it is movable.
+	if c.next.Gateway6.IsValid() {
+		c.next.Gateway6 = cmp.Or(c.m.Gateways.Shared6(c.next), c.next.Gateway6)
+	}
+
 	return c.saveSurplus()
 }
 
@@ -127,16 +132,17 @@ func (c *change) chooseGateways(ctx context.Context, a workload.Attach, addrs []
 		att.Gateway6 = cmp.Or(v6, att.Gateway6)
 	}
 
-	att.SharedGateway, err = m.chooseSharedGateway(ctx, *att, a.Movable || att.Movable())
+	att.SharedGateway, err = c.chooseSharedGateway(ctx, a.Movable || att.Movable())
 	if att.Gateway.IsValid() {
 		att.Gateway = cmp.Or(m.Gateways.Shared(*att), att.Gateway)
 	}
 	return err
 }
 
-// chooseSharedGateway returns the shared gateway for a workload that needs a gateway or a resolver. The
+// chooseSharedGateway returns the shared IPv4 gateway for a workload that needs a gateway or a resolver. The
 // result is zero if the workload uses the host's own address.
-func (m *Manager) chooseSharedGateway(ctx context.Context, att workload.Record, mayMove bool) (netip.Prefix, error) {
+func (c *change) chooseSharedGateway(ctx context.Context, mayMove bool) (netip.Prefix, error) {
+	m, att := c.m, c.next
 	if err := m.Gateways.Unsupported(); err != nil && mayMove {
 		m.cfg.Log.Warn("gateway and resolver change when the workload moves", "attachment", att.ID, "err", err)
 	}
@@ -151,7 +157,8 @@ func (m *Manager) chooseSharedGateway(ctx context.Context, att workload.Record, 
 		return netip.Prefix{}, nil
 	}
 
-	gateway, err := m.Directory.Gateway(ctx, att.NetworkID, addr.Masked())
+	gateway, release, err := m.Directory.Gateway(ctx, att.NetworkID, addr.Masked())
+	c.releaseGateway = release
 	if err != nil && !mayMove && ctx.Err() == nil { // for example because the subnet is full
 		m.cfg.Log.Warn("guest uses the host's own address as its gateway", "attachment", att.ID, "err", err)
 		return netip.Prefix{}, nil

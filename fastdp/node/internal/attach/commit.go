@@ -37,6 +37,8 @@ type change struct {
 
 	undoing bool
 
+	releaseGateway func() // not nil while the change keeps a shared gateway from being freed
+
 	endpointMAC net.HardwareAddr // the result of an Endpoint, which its record does not hold
 }
 
@@ -155,6 +157,10 @@ func (c *change) retract(ctx context.Context) {
 
 // announce tells those who follow the table that a change has ended.
 func (c *change) announce() {
+	if c.releaseGateway != nil {
+		c.releaseGateway()
+	}
+
 	if _, isFact := c.intent.(workload.Fact); !isFact {
 		c.m.cfg.Hooks.Readdressed()
 	}

@@ -126,6 +126,7 @@ func (m *Manager) joinMoves(guests machine.Guests) (err error) {
 		Networks:    c.Networks,
 		Expected:    c.Strays.Addrs,
 		Established: slices.ContainsFunc(c.Known, showsContact),
+		GatewayUses: m.Gateways.InUse,
 		Changed:     m.reconciler.mark,
 		Log:         c.Log,
 	})

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/overweave/overweave/fastdp/node/internal/store"
+	"github.com/overweave/overweave/fastdp/node/internal/workload"
 	"github.com/overweave/overweave/internal/compose/overlayip"
 	"github.com/overweave/overweave/internal/engine/chans"
 	"github.com/overweave/overweave/internal/format/boltfile"
@@ -31,8 +32,8 @@ type Config struct {
 	Expected []netip.Addr      // as for Expect
 	// Established says that this host has had workloads before this run.
 	Established bool
-	// GatewayUses returns the shared gateways of this host's workloads, including the parked workloads.
-	GatewayUses func() []GatewayUse
+	// GatewayUses returns the shared gateways of this host's workloads, each with one of its users.
+	GatewayUses func() map[netip.Prefix]workload.Record
 	// Changed is called with the ID of a record that has changed. It must not block.
 	Changed func(id string)
 	Log     *slog.Logger

@@ -61,7 +61,7 @@ func configOf(node *gossiptest.Node, s *store.Store) Config {
 	return Config{
 		Bus:         node,
 		Store:       s,
-		GatewayUses: func() []GatewayUse { return nil },
+		GatewayUses: func() map[netip.Prefix]workload.Record { return nil },
 		Changed:     func(string) {},
 		Log:         slog.New(slog.DiscardHandler),
 	}

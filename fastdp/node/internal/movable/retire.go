@@ -38,12 +38,6 @@ type report struct {
 	Retired map[string]uint64 `json:"retired,omitempty"`
 }
 
-// A GatewayUse says that a workload on this host has a shared gateway.
-type GatewayUse struct {
-	NetworkID string
-	Addr      netip.Prefix
-}
-
 // retiring reports whether a gateway has the mark. Nothing else revises a gateway.
 func (r Record) retiring() bool { return r.liveGateway() && r.Revision > 0 }
 
@@ -52,12 +46,15 @@ func (r Record) retiring() bool { return r.liveGateway() && r.Revision > 0 }
 func (d *Directory) reviewGateways(ctx context.Context, ring ring) error {
 	// A request stores its workload before it releases the gateway, so the order of these lines matters.
 	used := d.chosenGateways()
-	uses := d.cfg.GatewayUses()
-	for _, use := range uses {
-		used = append(used, use.Addr.Addr())
+	networks := map[netip.Prefix]string{}
+	for gateway, user := range d.cfg.GatewayUses() {
+		if gateway.Addr().Is4() { // an IPv6 gateway is not allocated
+			used = append(used, gateway.Addr())
+			networks[gateway] = user.NetworkID
+		}
 	}
 
-	return errors.Join(d.restoreGateways(ctx, uses), d.retireGateways(ring, used))
+	return errors.Join(d.restoreGateways(ctx, networks), d.retireGateways(ring, used))
 }
 
 // retireGateways reports the gateways that this host uses, and takes the next step for the gateways
@@ -106,28 +103,29 @@ func (d *Directory) retireGateways(ring ring, used []netip.Addr) error {
 
 // restoreGateways claims the gateways again that have ended although this host uses them. That happens
 // if this host's ranges were reclaimed while it was away, or if it was restored from an older disk.
-func (d *Directory) restoreGateways(ctx context.Context, uses []GatewayUse) error {
+// networks has the network ID of each gateway in use.
+func (d *Directory) restoreGateways(ctx context.Context, networks map[netip.Prefix]string) error {
 	var errs []error
 	var taken []netip.Addr
-	for _, use := range uses {
-		id := gatewayID(use.NetworkID, use.Addr)
-		if d.Get(id).Live() || d.networkRemoved(use.NetworkID) {
+	for gateway, networkID := range networks {
+		id := gatewayID(networkID, gateway)
+		if d.Get(id).Live() || d.networkRemoved(networkID) {
 			continue
 		}
 
-		err := d.cfg.Pools.Claim(ctx, id, use.Addr)
+		err := d.cfg.Pools.Claim(ctx, id, gateway)
 		if errors.Is(err, ipam.ErrConflict) {
-			taken = append(taken, use.Addr.Addr())
+			taken = append(taken, gateway.Addr())
 		}
 		if err == nil {
-			err = d.recordGateway(use.NetworkID, use.Addr)
+			err = d.recordGateway(networkID, gateway)
 		}
 		errs = append(errs, err)
 	}
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.taken = taken
+	d.taken = slices.SortedFunc(slices.Values(taken), netip.Addr.Compare)
 	return errors.Join(errs...)
 }
 

@@ -20,7 +20,7 @@ type retirement struct {
 	release func()
 }
 
-const otherHost peer.Name = 2
+const secondHost peer.Name = 2
 
 func inRetirement(t *testing.T, test func(*testing.T, *retirement)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -38,7 +38,7 @@ func (r *retirement) record() Record { return r.Get(gatewayID("", r.addr)) }
 // review lets the holder take more steps than a retirement needs.
 func (r *retirement) review() {
 	ring := r.readRing()
-	ring.entries = append(ring.entries, ipam.Entry{Token: "10.32.0.128", Peer: otherHost})
+	ring.entries = append(ring.entries, ipam.Entry{Token: "10.32.0.128", Peer: secondHost})
 	for range 3 {
 		require.NoError(r.t, r.reviewGateways(r.t.Context(), ring))
 	}
@@ -46,7 +46,7 @@ func (r *retirement) review() {
 
 func (r *retirement) hear(other report) {
 	encoded, _ := json.Marshal(other)
-	require.NoError(r.t, r.shared.Set(reportKey+otherHost.String(), encoded))
+	require.NoError(r.t, r.shared.Set(reportKey+secondHost.String(), encoded))
 	r.review()
 }
 
@@ -83,7 +83,7 @@ func TestRetirementNeedsEveryConfirmation(t *testing.T) {
 func TestRetirementStopsWhenAHostDisappears(t *testing.T) {
 	inRetirement(t, func(t *testing.T, r *retirement) {
 		r.begin()
-		require.NoError(t, r.shared.Delete(reportKey+otherHost.String()))
+		require.NoError(t, r.shared.Delete(reportKey+secondHost.String()))
 		r.review()
 		require.True(t, r.record().usableGateway())
 	})

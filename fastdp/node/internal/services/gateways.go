@@ -2,7 +2,6 @@ package services
 
 import (
 	"errors"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -34,6 +33,7 @@ type GatewaysConfig struct {
 //
 // A saved or migrated workload remembers its gateway and its resolver. Both are therefore a shared
 // gateway, which is one address that every host answers for, instead of the host's own address.
+// The IPv4 gateway is allocated, and is part of the record. The IPv6 gateway follows from the subnet.
 type Gateways struct {
 	cfg         GatewaysConfig
 	unsupported error // why the host cannot have shared gateways, or nil; constant after Load
@@ -70,7 +70,8 @@ func (g *Gateways) Set(att workload.Record) error {
 	}
 
 	err := g.Apply()
-	if !att.SharedGateway.IsValid() || !att.Phase.Forwards() {
+	needed := att.SharedGateway.IsValid() || overlayip.IsSharedGateway6(att.Gateway6)
+	if !needed || !att.Phase.Forwards() {
 		return nil
 	}
 	return err
@@ -91,11 +92,27 @@ func (g *Gateways) replace(att workload.Record) (relevant bool) {
 
 	_, wasUser := g.users[att.ID]
 	delete(g.users, att.ID)
-	if !att.SharedGateway.IsValid() {
+	if !att.SharedGateway.IsValid() && !sharedGateway6(att).IsValid() {
 		return wasUser
 	}
 	g.users[att.ID] = att
 	return true
+}
+
+// sharedGateway6 returns the shared IPv6 gateway of a workload that can be saved or moved, and otherwise
+// zero. It ignores Gateway6, which release 0.7 replaces although a running guest keeps its route.
+func sharedGateway6(att workload.Record) netip.Prefix {
+	keptGuest := att.Keep && att.TAP
+	if !keptGuest && !att.Movable() {
+		return netip.Prefix{}
+	}
+
+	for _, addr := range att.Addresses {
+		if addr.Addr().Is6() {
+			return overlayip.SharedGateway6(addr)
+		}
+	}
+	return netip.Prefix{}
 }
 
 // Apply makes the host answer for the shared gateways of its workloads. Call it when the host's own
@@ -112,9 +129,9 @@ func (g *Gateways) Apply() error {
 
 // Served returns the shared gateways that this host answers for, sorted by address.
 func (g *Gateways) Served() (list []machine.SharedGateway) {
-	for _, att := range g.distinctUsers() {
-		if addr := g.Shared(att); addr.IsValid() {
-			list = append(list, machine.SharedGateway{Addr: addr, Network: att.NetworkSubnet()})
+	for gateway, att := range g.InUse() {
+		if g.CanServe(att, gateway.Addr()) {
+			list = append(list, machine.SharedGateway{Addr: gateway.Addr(), Network: att.NetworkSubnet()})
 		}
 	}
 
@@ -122,16 +139,18 @@ func (g *Gateways) Served() (list []machine.SharedGateway) {
 	return list
 }
 
-// distinctUsers returns one record for each shared gateway, in any order.
-func (g *Gateways) distinctUsers() []workload.Record {
+// InUse returns the shared gateways of all records, including parked records, each with one of its users.
+func (g *Gateways) InUse() map[netip.Prefix]workload.Record {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	byGateway := map[netip.Addr]workload.Record{}
+	byGateway := map[netip.Prefix]workload.Record{}
 	for _, att := range g.users {
-		byGateway[att.SharedGateway.Addr()] = att
+		byGateway[att.SharedGateway] = att
+		byGateway[sharedGateway6(att)] = att
 	}
-	return slices.Collect(maps.Values(byGateway))
+	delete(byGateway, netip.Prefix{})
+	return byGateway
 }
 
 // Unsupported returns why the host cannot have shared gateways, or nil.
@@ -145,7 +164,7 @@ func (g *Gateways) CanServe(att workload.Record, addr netip.Addr) bool {
 	return slices.ContainsFunc(g.ownAddresses(att), func(own netip.Prefix) bool { return own.Contains(addr) })
 }
 
-// Shared returns the shared gateway of a workload if this host answers for it, and otherwise zero.
+// Shared returns the shared IPv4 gateway of a workload if this host answers for it, and otherwise zero.
 func (g *Gateways) Shared(att workload.Record) netip.Addr {
 	if addr := att.SharedGateway.Addr(); g.CanServe(att, addr) {
 		return addr
@@ -153,12 +172,22 @@ func (g *Gateways) Shared(att workload.Record) netip.Addr {
 	return netip.Addr{}
 }
 
-// HostAddresses returns the addresses at which a workload reaches the host. Its shared gateway comes first.
-func (g *Gateways) HostAddresses(att workload.Record) []netip.Prefix {
-	if g.Shared(att).IsValid() {
-		return append([]netip.Prefix{att.SharedGateway}, g.ownAddresses(att)...)
+// Shared6 is like Shared for IPv6.
+func (g *Gateways) Shared6(att workload.Record) netip.Addr {
+	if addr := sharedGateway6(att).Addr(); g.CanServe(att, addr) {
+		return addr
 	}
-	return g.ownAddresses(att)
+	return netip.Addr{}
+}
+
+// HostAddresses returns the addresses at which a workload reaches the host. Its shared gateways come first.
+func (g *Gateways) HostAddresses(att workload.Record) (list []netip.Prefix) {
+	for _, gateway := range []netip.Prefix{att.SharedGateway, sharedGateway6(att)} {
+		if g.CanServe(att, gateway.Addr()) {
+			list = append(list, gateway)
+		}
+	}
+	return append(list, g.ownAddresses(att)...)
 }
 
 // ownAddresses returns the host's own addresses in a workload's network.
