@@ -192,6 +192,15 @@ func TestIPv6GatewayIsNoAddressOfTheHost(t *testing.T) {
 	require.Equal(t, 1, countAddresses6(t))
 }
 
+func TestIntactGatewaysNeedNoRepair(t *testing.T) {
+	newBridge(t)
+	g := serve(t, gateway, gateway6)
+
+	done, err := g.repair(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, done)
+}
+
 // After a reboot, a parked guest has a gateway in a network that the host has not joined again yet.
 func TestGatewayWaitsForItsInterface(t *testing.T) {
 	bridge := newBridge(t)
