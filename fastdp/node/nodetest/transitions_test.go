@@ -24,6 +24,7 @@ import (
 	"github.com/overweave/overweave/fastdp/node/backup"
 	"github.com/overweave/overweave/fastdp/node/internal/machine"
 	"github.com/overweave/overweave/fastdp/node/nodetest"
+	"github.com/overweave/overweave/fastdp/node/problem"
 	"github.com/overweave/overweave/internal/compose/nodeext"
 	"github.com/overweave/overweave/internal/lab/labtest"
 	"github.com/overweave/overweave/ipam/network"
@@ -164,7 +165,7 @@ func (r *stepRig) state(host string) map[string]string {
 	}
 	note("devices", fmt.Sprintf("%+v", devices))
 	note("services", h.Services("w"))
-	note("problems", n.Status().Problems)
+	note("lost rules", slices.ContainsFunc(n.Status().ProblemDetails, func(p problem.Problem) bool { return p.Code == problem.RulesLost }))
 
 	// Which owner stands for a movable workload depends on where that workload has been.
 	var allocated []string
