@@ -104,11 +104,21 @@ func (k *Keeper) filtered(p Port) checks.Port {
 	return c
 }
 
+// placeByDefault returns the placement for a port whose caller has not announced an ingress qdisc.
+// Hypervisors add that qdisc to limit a guest's bandwidth, so a TAP device leaves room for it where
+// the kernel has tcx. On other kernels, the protection takes precedence.
+func placeByDefault(p Port) tchook.Placement {
+	if p.TAP {
+		return tchook.PreferTCX
+	}
+	return tchook.Anywhere
+}
+
 // placeChecks returns the placement of a port's checks c.
 func placeChecks(p Port, c checks.Port) tchook.Placement {
 	switch {
 	case !p.IngressQdisc:
-		return tchook.Anywhere
+		return placeByDefault(p)
 	case c.DHCP, c.Range.IsValid(), p.Lists[AccessRules].listed():
 		return tchook.PreferTCX
 	}
@@ -124,7 +134,7 @@ func placeSeal(p Port) tchook.Placement {
 	case p.IngressQdisc:
 		return tchook.PreferTCX
 	}
-	return tchook.Anywhere
+	return placeByDefault(p)
 }
 
 func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
@@ -147,7 +157,7 @@ func (k *Keeper) setChecks(p Port, index int) (repaired bool, err error) {
 // setClamp clamps the TCP MSS on the port of a virtual machine. A failure is only logged, because
 // a guest with the right MTU works without the clamp.
 func (k *Keeper) setClamp(p Port, index int) (repaired bool) {
-	port := tchook.Port{Name: p.Name, Index: index}
+	port := tchook.Port{Name: p.Name, Index: index, Placement: placeByDefault(p)}
 	if p.IngressQdisc {
 		port.Placement = tchook.OnlyTCX
 	}

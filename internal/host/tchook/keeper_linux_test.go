@@ -217,6 +217,20 @@ func TestIngressQdisc(t *testing.T) {
 	}
 }
 
+func TestFiltersMakeRoomForIngressQdisc(t *testing.T) {
+	r := newTCXRig(t, Anywhere)
+	if r == nil {
+		return
+	}
+	r.protect()
+
+	r.restart()
+	r.port.Placement = PreferTCX
+	r.protect()
+	r.tc("qdisc add dev port ingress")
+	r.expect(protected, "beside the qdisc")
+}
+
 func TestSealTakesTheChecksAlong(t *testing.T) {
 	r := newTCXRig(t, Anywhere)
 	if r == nil {
@@ -255,6 +269,7 @@ func TestRollback(t *testing.T) {
 	r.expect(protected, "with the filters of the old release")
 
 	r.restart()
+	r.port.Placement = Anywhere
 	r.protect()
 	r.expect(protected, "after another upgrade")
 	programs, filters := r.roles(Ingress(r.port.Index))

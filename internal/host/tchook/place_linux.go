@@ -52,7 +52,7 @@ func (p *placer) place() (err error) {
 func (p *placer) prefersTCX() bool {
 	role := p.code.role
 	switch {
-	case p.filterPreceded():
+	case p.placement == PreferTCX, p.filterPreceded():
 		return true
 	case role == Checks && p.HasProgram(Seal):
 		return true // a filter would see the sealed header
@@ -61,7 +61,7 @@ func (p *placer) prefersTCX() bool {
 	case role == Seal && p.HasFilter(Seal):
 		return false // a seal that runs twice drops every frame, so moving it cuts the port off for a moment
 	}
-	return p.placement == PreferTCX || p.HasProgram(role)
+	return p.HasProgram(role)
 }
 
 // filterPreceded reports whether something of another agent runs before our filter, or would do so.

@@ -44,7 +44,8 @@ const (
 	// Anywhere uses tcx only where a filter cannot do the job.
 	Anywhere Placement = iota
 	// PreferTCX uses filters only if tcx is unavailable. Another program, such as the CNI plugin "bandwidth", can
-	// then add an ingress qdisc later, and the checks run before the shortcut's program.
+	// then add an ingress qdisc later, and the checks run before the shortcut's program. Existing
+	// filters become tcx programs too. The port drops all frames for a moment while its seal moves.
 	PreferTCX
 	// OnlyTCX never uses filters.
 	OnlyTCX
